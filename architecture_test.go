@@ -26,7 +26,7 @@ const module = "github.com/cluster/cluster"
 var allowedImports = map[string][]string{
 	"agent":              {"*"},
 	"agent/certificate":  {"cluster/figure", "cluster/route"},
-	"agent/config":       {"jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
+	"agent/config":       {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
 	"agent/artifact":     {"agent/bucket", "agent/internal/fstree"},
 	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
@@ -93,6 +93,7 @@ var allowedImports = map[string][]string{
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
 var libraryUsers = map[string][]string{
+	"filippo.io/age":                       {"agent/archive", "agent/internal/autobackup", "cmd"}, // the last two in tests only
 	"github.com/BurntSushi/toml":           {"jobspec/template"},
 	"github.com/Masterminds/sprig/v3":      {"jobspec/template"},
 	"go.yaml.in/yaml/v2":                   {"jobspec/template"},

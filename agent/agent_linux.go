@@ -124,6 +124,8 @@ type agent struct {
 	client       *work.Node
 	serverClient *serverclient.Client
 
+	volumeOperations autobackup.Operations // requested backups and restores
+
 	// Networking for tasks.
 	dnsServer *nodedns.Server                       // nil if simulated
 	networks  *allocnet.Manager                     // nil if allocation networks are unavailable
@@ -306,7 +308,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if schedule := a.cfg.Client.Backup; schedule.To != "" && a.client != nil {
 		group.Go(func() error {
-			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
+			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
 		})
 	}
 	if !a.simulated {

@@ -28,6 +28,7 @@ func (a *agent) nodeHandler() http.Handler {
 	allocnet.Register(mux, a.id, a.networks)
 	ingressctl.Register(mux, a.id, a.ingress.Load)
 	if a.client != nil {
+		a.volumeOperations.Register(mux, a.cfg.Client.Backup.To != "")
 		mux.Handle("/", a.client.Handler())
 	} else {
 		mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {

@@ -8,10 +8,13 @@ import (
 	"strings"
 )
 
-// BackupHost is the host whose file system has a volume's newest backup.
+// BackupHost is the host whose file system has a volume's newest backup, with the backup's
+// recipients.
 type BackupHost struct {
 	NodeID   ID     // for a scheduled backup
 	Hostname string // for `cluster volume backup`, which can run outside the cluster
+	// Recipients are the age public keys of an encrypted backup, if they are known.
+	Recipients []string `json:",omitempty"`
 }
 
 // backupHost names the host with the volume's newest backup, or is "" if that is not known. lost

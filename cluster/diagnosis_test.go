@@ -178,6 +178,11 @@ func (s *diagnosisScenario) volume(parts []string) {
 			v.Backup = &VolumeBackup{At: s.ago(ago), Place: "/mnt/my backups/" + v.Name + ".tar.zst"}
 			continue
 		}
+		if key, found := strings.CutPrefix(word, "recipient="); found {
+			v.Backup.Place += ".age"
+			s.BackupHosts = map[ID]BackupHost{v.ID: {Recipients: []string{key}}}
+			continue
+		}
 		if kind, name, found := strings.Cut(word, "="); found {
 			host := BackupHost{Hostname: name}
 			if kind == "by" {

@@ -52,6 +52,7 @@ func (e *DiagnosisInput) explainLostVolumes(c *Cause, lost []*Volume) {
 			age := backupAge(e.Now.Sub(time.Unix(0, b.At)))
 			restore.Text = fmt.Sprintf("restores the volume on another node, after confirmation; the backup is %s old, and all later writes are lost", age)
 			c.Details = append(c.Details, e.locateBackup(v, fmt.Sprintf("its newest backup is %s old: %s", age, b.Place), &restore)...)
+			restore.Text += e.identityAdvice(v)
 		} else {
 			c.Details = append(c.Details, "no backup of it is recorded")
 			restore.Text = "restores the volume on another node from a backup file of your own, after confirmation; all later writes are lost"
@@ -72,7 +73,7 @@ func backupAge(age time.Duration) string {
 func (e *DiagnosisInput) explainUnfinishedRestore(c *Cause) {
 	for _, v := range e.Volumes {
 		if v.NodeID == c.NodeID && strings.Contains(c.Text, fmt.Sprintf("volume %q", v.Name)) {
-			c.Remedies = []Remedy{{e.restoreCommand(v), "runs the restore again; the job need not be stopped, and starts when it is done"}}
+			c.Remedies = []Remedy{{e.restoreCommand(v), "runs the restore again; the job need not be stopped, and starts when it is done" + e.identityAdvice(v)}}
 		}
 	}
 }
@@ -83,8 +84,32 @@ func (e *DiagnosisInput) restoreCommand(v *Volume, flags ...string) string {
 	if v.Backup != nil && v.Backup.At > 0 {
 		backup = v.Backup.Place
 	}
+	if v.Backup.Encrypted() {
+		flags = append(flags, "-identity", "KEYFILE")
+	}
 	return e.volumeCommand("restore", v, flags, backup)
 }
+
+// identityAdvice returns the explanation to append to the text of restoreCommand, or "".
+func (e *DiagnosisInput) identityAdvice(v *Volume) string {
+	if !v.Backup.Encrypted() {
+		return ""
+	}
+	return "; " + IdentityAdvice(e.BackupHosts[v.ID].Recipients)
+}
+
+// IdentityAdvice explains the placeholder KEYFILE in the command that restores an encrypted backup.
+// recipients is empty if they are not known.
+func IdentityAdvice(recipients []string) string {
+	whose := strings.Join(recipients, " or ")
+	if whose == "" {
+		whose = "one of its recipients"
+	}
+	return "the backup is encrypted, and KEYFILE must have the age identity (private key) of " + whose
+}
+
+// Encrypted reports whether the newest backup is encrypted with age. b may be nil.
+func (b *VolumeBackup) Encrypted() bool { return b != nil && strings.HasSuffix(b.Place, ".age") }
 
 // volumeCommand returns a command line for the volume, using its ID if the name is ambiguous.
 func (e *DiagnosisInput) volumeCommand(verb string, v *Volume, flags []string, args ...string) string {

@@ -436,10 +436,14 @@ func (c *cmdContext) showVolume(client *api.Client, v *api.VolumeView) {
 	if len(modes) > 0 {
 		list = append(list, pair{"Access", strings.Join(modes, ", ")})
 	}
-	c.out.pairs(append(list, c.backupPairs(client, v.Volume)...))
+	list = append(list, c.backupPairs(client, v.Volume)...)
+	if len(v.BackupRecipients) > 0 {
+		list = append(list, pair{"Encrypted To", strings.Join(v.BackupRecipients, ", ")})
+	}
+	c.out.pairs(list)
 	switch {
 	case v.NodeLost:
-		c.showLostVolume(client, v.Volume)
+		c.showLostVolume(client, v)
 	case v.State == cluster.VolumePending && createdForRestore(v.Volume):
 		c.out.Line("\nThe volume was being created for a restore: run `cluster volume restore` again.")
 	case v.State == cluster.VolumePending:

@@ -33,23 +33,32 @@ func (app *application) volumeBackup() *cli.Command {
 			"actions \"before-backup\" and \"after-backup\", they run before and after the copy, for example to\n" +
 			"flush a database.\n\n" +
 			"The backup is a tar archive, compressed if its name ends in .zst. It appears only after it has\n" +
-			"been verified. - writes it to standard output.\n" + bucketHelp,
-		example: "cluster volume backup postgres\ncluster volume backup postgres /mnt/backup\ncluster volume backup postgres s3://backups/cluster/\ncluster volume backup postgres - | ssh nas 'cat > postgres.tar'",
-		flags:   []cli.Flag{jsonFlag(), templateFlag()},
+			"been verified. - writes it to standard output.\n\n" +
+			"With -recipient, it is encrypted with age, its name ends in .age, and a .sha256 file beside it\n" +
+			"has its checksum. `age -d` and `tar` open it.\n" + bucketHelp,
+		example: "cluster volume backup postgres\ncluster volume backup postgres /mnt/backup\ncluster volume backup postgres s3://backups/cluster/\ncluster volume backup -recipients-file keys.txt postgres /mnt/backup\ncluster volume backup -stored postgres\ncluster volume backup postgres - | ssh nas 'cat > postgres.tar'",
+		flags:   append(recipientFlags(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to its configured destination"}, jsonFlag(), templateFlag()),
 		run: func(c *cmdContext) error {
+			if c.Bool("stored") {
+				return c.backUpOnNode()
+			}
+			recipients, err := c.recipients()
+			if err != nil {
+				return err
+			}
 			client, v, err := c.findVolume(c.Args().First())
 			if err != nil {
 				return err
 			}
 			if c.Args().Get(1) == "-" {
-				return c.readVolume(client, v, c.app.stdout)
+				return c.streamVolume(client, v, recipients)
 			}
 			location, name := c.splitBackupPath(c.Args().Get(1))
-			if err := checkBackupName(location, name); err != nil {
+			if err := checkBackupName(location, name, len(recipients) > 0); err != nil {
 				return fmt.Errorf("back up volume %q: %w", v.Name, err)
 			}
 			if name == "" {
-				name = archive.NameFor(v, c.app.now())
+				name = recipients.NameFor(v, c.app.now())
 			}
 			to, err := archive.Open(location, c.app.getenv)
 			if err != nil {
@@ -57,7 +66,7 @@ func (app *application) volumeBackup() *cli.Command {
 			}
 			defer to.Close()
 			start := c.app.now()
-			sum, err := to.Save(c.ctx(), name, func(w io.Writer) error { return c.readVolume(client, v, w) })
+			sum, err := to.SaveEncrypted(c.ctx(), name, recipients, func(w io.Writer) error { return c.readVolume(client, v, w) })
 			if err != nil {
 				return err
 			}
@@ -66,8 +75,8 @@ func (app *application) volumeBackup() *cli.Command {
 			if path, err := filepath.Abs(done.Place); err == nil && !strings.HasPrefix(done.Place, "s3://") {
 				noted.Place = path // `job why` prints it in a command that runs from any directory
 			}
-			hostname, _ := os.Hostname()                                                                                                      // without it `job why` shows only the path
-			if err := client.NoteVolumeBackupOn(c.ctx(), v.ID, noted, hostname); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // a read-only token cannot record it
+			hostname, _ := os.Hostname()                                                                                                                     // without it `job why` shows only the path
+			if err := client.NoteVolumeBackupOn(c.ctx(), v.ID, noted, hostname, recipients...); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // a read-only token cannot record it
 				c.out.Warn("the backup was saved but could not be recorded, so `cluster volume status` does not show it: %v", err)
 			}
 			if c.wantsStructured() {
@@ -120,7 +129,7 @@ func (c *cmdContext) splitBackupPath(input string) (location, name string) {
 	if input == "" {
 		return ".", ""
 	}
-	if strings.HasPrefix(input, "s3://") && !strings.HasSuffix(input, ".tar") && !strings.HasSuffix(input, ".zst") {
+	if strings.HasPrefix(input, "s3://") && !hasBackupSuffix(input) {
 		return input, ""
 	}
 	if about, err := os.Stat(input); err == nil && about.IsDir() {
@@ -129,11 +138,20 @@ func (c *cmdContext) splitBackupPath(input string) (location, name string) {
 	return archive.Split(input)
 }
 
+func hasBackupSuffix(name string) bool {
+	return strings.HasSuffix(name, ".tar") || strings.HasSuffix(name, ".zst") || strings.HasSuffix(name, archive.EncryptedSuffix)
+}
+
 // checkBackupName rejects a name without a backup extension. It usually is a missing directory,
 // such as an unmounted disk.
-func checkBackupName(location, name string) error {
-	if name == "" || strings.HasSuffix(name, ".tar") || strings.HasSuffix(name, ".zst") {
+func checkBackupName(location, name string, encrypted bool) error {
+	switch sealed := strings.HasSuffix(name, archive.EncryptedSuffix); {
+	case name == "", hasBackupSuffix(name) && sealed == encrypted:
 		return nil
+	case sealed:
+		return cluster.Errorf(cluster.CodeInvalid, "%s is the name of an encrypted backup: add -recipient KEY", name)
+	case hasBackupSuffix(name):
+		return cluster.Errorf(cluster.CodeInvalid, "the name of an encrypted backup must end in .age: use %s.age", name)
 	}
 	at := filepath.Join(location, name)
 	if _, err := os.Stat(at); err == nil {
@@ -182,25 +200,39 @@ func (c *cmdContext) backupLabel(b *cluster.VolumeBackup) string {
 
 func (app *application) volumeRestore() *cli.Command {
 	return app.newCommand(commandSpec{
-		name: "restore", short: "restore a volume from a backup", args: "VOLUME FILE|DIR|s3://BUCKET/PREFIX|-", minArgs: 2, maxArgs: 2,
+		name: "restore", short: "restore a volume from a backup", args: "VOLUME [FILE|DIR|s3://BUCKET/PREFIX|-]", minArgs: 1, maxArgs: 2,
 		long: "Given a directory, the latest backup of the volume is used. A missing volume is created on\n" +
 			"-node, or on the node with the most free space, and no task can use it until the restore is\n" +
 			"complete. An existing volume must not be in use, and must be empty unless you specify -replace.\n" +
 			"Its content is unchanged until the whole backup has arrived. An interrupted restore can be run\n" +
 			"again while a job waits for the volume.\n\n" +
 			"With -lost, a volume whose node is down is abandoned and restored on another node, after\n" +
-			"confirmation. Writes since the backup are lost.\n" + bucketHelp,
-		example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst\ncluster volume restore -lost postgres /mnt/backup",
+			"confirmation. Writes since the backup are lost.\n\n" +
+			"A backup that is encrypted with age needs -identity, as `age -d -i` does.\n\n" +
+			"With -stored, the volume's node restores the newest backup in its configured destination, or the\n" +
+			"named one from `cluster volume backups`. The identity is sent to the node for that.\n" + bucketHelp,
+		example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst\ncluster volume restore -identity key.txt postgres postgres.tar.zst.age\ncluster volume restore -stored -replace postgres\ncluster volume restore -lost postgres /mnt/backup",
 		flags: []cli.Flag{&cli.StringFlag{Name: "node", Usage: "create the volume on `NODE` if it does not exist"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace the volume's current content"},
+			&cli.BoolFlag{Name: "stored", Usage: "have the volume's node read the backup from its configured destination"},
 			&cli.BoolFlag{Name: "lost", Usage: "abandon the volume on its node, which is down, and restore it on another"},
-			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation of -lost"}, jsonFlag(), templateFlag()},
+			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation of -lost"}, identityFlag(), jsonFlag(), templateFlag()},
 		run: (*cmdContext).restoreVolume,
 	})
 }
 
 func (c *cmdContext) restoreVolume() error {
+	switch {
+	case c.Bool("stored"):
+		return c.restoreOnNode()
+	case c.NArg() < 2:
+		return errors.New("restore volume: specify a backup file, directory or bucket, or use -stored for the destination of the volume's node")
+	}
 	client, err := c.client()
+	if err != nil {
+		return err
+	}
+	ids, err := c.identities(c.Args().Get(1))
 	if err != nil {
 		return err
 	}
@@ -212,9 +244,9 @@ func (c *cmdContext) restoreVolume() error {
 	if target != nil {
 		v = target.Volume
 	}
-	from, shown, err := c.openBackup(client, c.Args().Get(1), v)
+	from, shown, err := c.openBackup(client, c.Args().Get(1), v, ids)
 	if err != nil {
-		return err
+		return withIdentityHint(err)
 	}
 	defer func() { from.Close() }()
 	content := bufio.NewReader(from)
@@ -227,7 +259,7 @@ func (c *cmdContext) restoreVolume() error {
 		v, err = c.createRestoreVolume(client, c.Args().First(), volume.ParseInfo(start))
 	case target.NodeLost:
 		var reopened io.ReadCloser
-		if v, reopened, err = c.replaceLostVolume(client, v, from, shown); err != nil {
+		if v, reopened, err = c.replaceLostVolume(client, v, from, shown, ids); err != nil {
 			return err
 		}
 		from.Close()

@@ -17,9 +17,9 @@ import (
 // openBackup opens a file, standard input, or the volume's latest backup in a directory. v is nil
 // if the volume does not exist. Except for standard input, passing shown as input opens the same
 // backup again.
-func (c *cmdContext) openBackup(client *api.Client, input string, v *cluster.Volume) (from io.ReadCloser, shown string, err error) {
+func (c *cmdContext) openBackup(client *api.Client, input string, v *cluster.Volume, ids archive.Identities) (from io.ReadCloser, shown string, err error) {
 	if input == "-" {
-		if from, err = archive.Decompress(c.stdin()); err != nil {
+		if from, err = ids.Unpack(c.stdin()); err != nil {
 			return nil, "", fmt.Errorf("read backup from standard input: %w", err)
 		}
 		return from, "standard input", nil
@@ -42,7 +42,7 @@ func (c *cmdContext) openBackup(client *api.Client, input string, v *cluster.Vol
 			return nil, "", fmt.Errorf("find backup in %s: %w", location, err)
 		}
 	}
-	from, err = at.Read(c.ctx(), name)
+	from, err = at.ReadEncrypted(c.ctx(), name, ids)
 	return from, at.Location(name), err
 }
 

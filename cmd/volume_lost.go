@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
+	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
@@ -20,11 +22,15 @@ func lostVolumeCommand(v *cluster.Volume, input, backup string) string {
 	if v.Namespace != cluster.DefaultNamespace {
 		line += "-namespace=" + shellQuote(v.Namespace) + " "
 	}
+	if strings.HasSuffix(backup, archive.EncryptedSuffix) {
+		line += "-identity KEYFILE "
+	}
 	return line + shellQuote(input) + " " + shellQuote(backup)
 }
 
 // showLostVolume explains the state of a volume whose node is lost, and how to restore it.
-func (c *cmdContext) showLostVolume(client *api.Client, v *cluster.Volume) {
+func (c *cmdContext) showLostVolume(client *api.Client, view *api.VolumeView) {
+	v := view.Volume
 	backup, age := "BACKUP", "No backup is recorded"
 	if v.Backup != nil && v.Backup.At > 0 {
 		backup, age = v.Backup.Place, "The newest backup was made "+c.out.Ago(v.Backup.At)
@@ -32,6 +38,9 @@ func (c *cmdContext) showLostVolume(client *api.Client, v *cluster.Volume) {
 	c.out.Line("\nIts node %s is down or was removed. No data is lost if the node returns.", c.nodeName(client, v.Holder()))
 	c.out.Line("%s. To restore the volume on another node, and lose all writes since the backup:", age)
 	c.out.Line("  %s", termfmt.Printable(lostVolumeCommand(v, v.Name, backup)))
+	if v.Backup.Encrypted() {
+		c.out.Line("Note: %s.", cluster.IdentityAdvice(view.BackupRecipients))
+	}
 }
 
 // restoreTarget returns the volume that `volume restore` writes to, or nil if it must be created.
@@ -68,7 +77,7 @@ func createdForRestore(v *cluster.Volume) bool { return v.Parameters["content"] 
 // replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the
 // volume with one that waits for the backup. The node may only be partitioned, so a backup that
 // cannot be read must not cost its data. It consumes from, and returns a new reader of the backup.
-func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, from io.Reader, backup string) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
+func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, from io.Reader, backup string, ids archive.Identities) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
 	var node cluster.ID
 	if input := c.String("node"); input != "" {
 		if node, err = c.resolveNodeID(client, input); err != nil {
@@ -81,7 +90,7 @@ func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, fr
 	if isStream(c.Args().Get(1)) {
 		reopened, err = c.spoolBackup(from)
 	} else {
-		err = c.verifyBackupFile(client, backup)
+		err = c.verifyBackupFile(client, backup, ids)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
@@ -95,7 +104,7 @@ func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, fr
 	}
 	c.printWarnings(resp.Warnings)
 	if reopened == nil {
-		if reopened, _, err = c.openBackup(client, backup, v); err != nil {
+		if reopened, _, err = c.openBackup(client, backup, v, ids); err != nil {
 			return nil, nil, fmt.Errorf("%w; %s", err, retryRestoreHint(resp.Volume))
 		}
 	}
@@ -103,8 +112,8 @@ func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, fr
 }
 
 // verifyBackupFile opens the backup again, because a download may time out during the confirmation.
-func (c *cmdContext) verifyBackupFile(client *api.Client, backup string) error {
-	from, _, err := c.openBackup(client, backup, nil)
+func (c *cmdContext) verifyBackupFile(client *api.Client, backup string, ids archive.Identities) error {
+	from, _, err := c.openBackup(client, backup, nil, ids)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ func TestWebUI(t *testing.T) {
 		t.Skip("optional: the web UI tests require chromium; on Debian, run `apt-get install chromium`")
 	}
 	w := tempEnv(t)
+	identity := ""
 	for i, name := range []string{"attic", "cellar", "study"} {
 		flags := []string{"-name", name}
 		if i > 0 {
@@ -34,6 +35,11 @@ func TestWebUI(t *testing.T) {
 		if name == "attic" {
 			// This node runs an ingress, with certificates from the cluster's CA.
 			config += fmt.Sprintf("ingress {\n  http    = %d\n  https   = %d\n  domains = [\"home.arpa\"]\n}\n", freePort(t), freePort(t))
+		}
+		if key, err := exec.Command("age-keygen").Output(); err == nil && name == "cellar" {
+			words := strings.Fields(string(key)) // it ends with the public and the private key
+			identity = words[len(words)-1]
+			config += fmt.Sprintf("client {\n  backup {\n    to = %q\n    cron = \"0 3 1 1 *\"\n    recipients = [%q]\n  }\n}\n", t.TempDir(), words[len(words)-2])
 		}
 		if name == "study" {
 			config += "addresses {\n  http = \"127.0.0.2\"\n}\ntls {\n  http = true\n}\n" // as for remote clients
@@ -68,6 +74,7 @@ func TestWebUI(t *testing.T) {
 	axe := fetchAxeCore(t, w.dir)
 	test := exec.Command("go", "test", "-count=1", "-v", "-timeout", "20m", "-run", *browserRun, ".")
 	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+binaries.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
+	test.Env = append(test.Env, "CLUSTER_BACKUP_IDENTITY="+identity)
 	out, err := test.CombinedOutput()
 	t.Logf("%s", out)
 	t.Logf("screenshots are in %s", pictures)

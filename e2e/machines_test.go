@@ -162,7 +162,7 @@ func machineCondition(name string) (bool, error) {
 		return missing == nil, nil
 	case "aiosmtpd":
 		missing = exec.Command("/usr/bin/python3", "-c", "import aiosmtpd").Run()
-	case "dnsmasq", "openssl", "busybox", "nginx", "docker-registry":
+	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry":
 		_, missing = exec.LookPath(name)
 	default:
 		return false, fmt.Errorf("unknown condition %q", name)

@@ -1,9 +1,9 @@
 // Package archive stores volume backups in a directory or an S3 bucket. A backup is either complete
 // and verified or absent, with one exception described at [Archive.Save].
 //
-// A backup is the output of volume.Write, compressed with zstd if its name ends in .zst. Scheduled
-// backups are named after their volume and time, so that listing the destination is enough to find
-// them.
+// A backup is the output of volume.Write, compressed with zstd if its name ends in .zst, and then
+// encrypted with age if .age follows. Scheduled backups are named after their volume and time, so
+// that listing the destination is enough to find them.
 package archive
 
 import (
@@ -124,11 +124,7 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 		return sum, err
 	}
 	damaged := false
-	defer func() {
-		if to.discard(damaged) {
-			err = fmt.Errorf("%w; the backup was written, replacing any previous one, but is not verified: write it again", err)
-		}
-	}()
+	defer func() { err = discardPending(to, damaged, err) }()
 	counted := &countingWriter{to: to}
 	compressed, err := compress(counted, name)
 	if err != nil {
@@ -144,46 +140,75 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 	if err := to.flush(); err != nil {
 		return sum, err
 	}
-	if sum, damaged, err = verifyWritten(ctx, to, counted.size); damaged { // the damage may have occurred in transit
-		sum, damaged, err = verifyWritten(ctx, to, counted.size)
-	}
-	if err != nil {
+	if sum, damaged, err = verifyWritten(ctx, to, counted.size, verify); err != nil {
 		return sum, fmt.Errorf("verify: %w", err)
 	}
 	return sum, to.commit()
 }
 
+// discardPending discards a file unless it is committed, and adds to err if the file stays.
+func discardPending(file pendingFile, damaged bool, err error) error {
+	if file.discard(damaged) {
+		return fmt.Errorf("%w; the backup was written, replacing any previous one, but is not verified: write it again", err)
+	}
+	return err
+}
+
+// verifyFunc reads, checks and closes a stored file.
+type verifyFunc func(context.Context, io.ReadCloser) (volume.Sum, error)
+
 // verifyWritten reads back a file of the given size. damaged distinguishes wrong content from a
 // failure to read it.
-func verifyWritten(ctx context.Context, file pendingFile, size int64) (sum volume.Sum, damaged bool, err error) {
+func verifyWritten(ctx context.Context, file pendingFile, size int64, check verifyFunc) (sum volume.Sum, damaged bool, err error) {
+	if sum, damaged, err = readBackOnce(ctx, file, size, check); damaged { // the damage may have occurred in transit
+		return readBackOnce(ctx, file, size, check)
+	}
+	return sum, damaged, err
+}
+
+func readBackOnce(ctx context.Context, file pendingFile, size int64, check verifyFunc) (sum volume.Sum, damaged bool, err error) {
 	back, err := file.readBack()
 	if err != nil {
 		return sum, false, err
 	}
 	from := &trackingReader{ReadCloser: back}
-	switch sum, err = verify(ctx, from); {
+	switch sum, err = check(ctx, from); {
 	case err == nil || ctx.Err() != nil:
 		return sum, false, err
 	case from.err == io.EOF && from.size < size:
 		return sum, false, fmt.Errorf("only %d of its %d bytes could be read back", from.size, size)
-	case from.err != nil && from.err != io.EOF:
+	case from.failure() != nil:
 		return sum, false, from.err
 	}
 	return sum, true, err
 }
 
 // Verify reads a stored backup and checks its checksum. The error has CodeInvalid if the backup is
-// damaged.
+// damaged. An encrypted backup is compared with its checksum file, and the result then has only the
+// size and SHA-256 of the stored file.
 func (a *Archive) Verify(ctx context.Context, name string) (sum volume.Sum, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("verify backup %s: %w", a.Location(name), err)
+		}
+	}()
 	stored, err := a.store.open(ctx, name)
-	if err == nil {
-		from := &trackingReader{ReadCloser: stored}
-		if sum, err = verify(ctx, from); err != nil && from.err != nil && from.err != io.EOF {
-			err = from.err
+	if err != nil {
+		return sum, err
+	}
+	check := verify
+	if strings.HasSuffix(name, EncryptedSuffix) {
+		want, err := a.readChecksum(ctx, name)
+		if err != nil {
+			return sum, errors.Join(err, stored.Close())
+		}
+		check = func(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
+			return verifyChecksum(ctx, from, want)
 		}
 	}
-	if err != nil {
-		return sum, fmt.Errorf("verify backup %s: %w", a.Location(name), err)
+	from := &trackingReader{ReadCloser: stored}
+	if sum, err = check(ctx, from); err != nil {
+		return sum, cmp.Or(from.failure(), err)
 	}
 	return sum, nil
 }
@@ -228,6 +253,14 @@ func (r *trackingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// failure returns the first error other than the end of the file.
+func (r *trackingReader) failure() error {
+	if r.err == io.EOF {
+		return nil
+	}
+	return r.err
+}
+
 // verify reads a whole backup and checks its checksum.
 func verify(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
 	plain, err := decompress(from)
@@ -241,9 +274,15 @@ func verify(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
 // Read opens a backup as a decompressed stream for volume.Read. The error has CodeNotFound if it
 // does not exist. The caller must close the result.
 func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) {
+	return a.ReadEncrypted(ctx, name, Identities{})
+}
+
+// ReadEncrypted is like Read, and decrypts the backup if it is encrypted. The error is an
+// [IdentityError] if none of the identities fits.
+func (a *Archive) ReadEncrypted(ctx context.Context, name string, ids Identities) (io.ReadCloser, error) {
 	from, err := a.store.open(ctx, name)
 	if err == nil {
-		from, err = decompress(from)
+		from, err = ids.unpack(from)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read backup %s: %w", a.Location(name), err)
@@ -251,9 +290,16 @@ func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) 
 	return from, nil
 }
 
-// Remove deletes a backup.
+// Remove deletes a backup and its checksum file, if it has one.
 func (a *Archive) Remove(ctx context.Context, name string) error {
-	if err := a.store.remove(ctx, name); err != nil {
+	var err error
+	if strings.HasSuffix(name, EncryptedSuffix) { // first, because nothing would list it afterwards
+		err = a.store.remove(ctx, name+checksumSuffix)
+	}
+	if err == nil {
+		err = a.store.remove(ctx, name)
+	}
+	if err != nil {
 		return fmt.Errorf("remove backup %s: %w", a.Location(name), err)
 	}
 	return nil
@@ -272,14 +318,25 @@ const (
 	backupSuffix = ".tar.zst"
 )
 
-var backupNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst$`) })
+var backupNamePattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst(?:\.age)?$`)
+})
 
 // NameFor returns the file name for a scheduled backup of the volume.
 func NameFor(v *cluster.Volume, at time.Time) string {
 	return v.Name + "-" + v.ID.Short() + "-" + at.UTC().Format(timeLayout) + backupSuffix
 }
 
-// List lists the backups that are named by NameFor and for which keep returns true, oldest first.
+// NameFor is like the function NameFor, and adds EncryptedSuffix if there are recipients.
+func (r Recipients) NameFor(v *cluster.Volume, at time.Time) string {
+	if len(r) == 0 {
+		return NameFor(v, at)
+	}
+	return NameFor(v, at) + EncryptedSuffix
+}
+
+// List lists the backups that are named by NameFor, encrypted or not, and for which keep returns
+// true, oldest first.
 func (a *Archive) List(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
 	names, err := a.store.list(ctx)
 	if err != nil {
@@ -311,7 +368,21 @@ func (nopWriteCloser) Close() error { return nil }
 
 // Decompress reads a backup from a stream for volume.Read. It detects zstd compression by its magic
 // bytes. Closing the result does not close from.
-func Decompress(from io.Reader) (io.ReadCloser, error) { return decompress(io.NopCloser(from)) }
+func Decompress(from io.Reader) (io.ReadCloser, error) { return Identities{}.Unpack(from) }
+
+// Unpack is like [Decompress], and first decrypts the stream if it is encrypted. The error is an
+// [IdentityError] if none of the identities fits.
+func (ids Identities) Unpack(from io.Reader) (io.ReadCloser, error) {
+	return ids.unpack(io.NopCloser(from))
+}
+
+func (ids Identities) unpack(from io.ReadCloser) (io.ReadCloser, error) {
+	plain, err := ids.decrypt(from)
+	if err != nil {
+		return nil, err
+	}
+	return decompress(plain)
+}
 
 // decompress reverses compress, and detects the format from the content. Closing the result closes
 // from, and so does an error.

@@ -160,8 +160,13 @@ type Backup struct {
 	Dir string `hcl:"dir" default:"none (backups are disabled)"`
 	// A file whose first line is the passphrase that encrypts the backups. Keep a copy elsewhere.
 	PassphraseFile string `hcl:"passphrase_file"`
-	// The time between backups.
+	// The time between backups, unless `cron` is set.
 	Interval time.Duration `hcl:"interval"`
+	// A cron expression for the times of the backups, as in a periodic job, such as `0 3 * * *`.
+	// The first backup, and one that was missed while the agent was down, are made at once.
+	Cron string `hcl:"cron" default:"none"`
+	// The time zone of `cron`, such as `Europe/Berlin`.
+	TimeZone string `hcl:"time_zone" default:"'UTC'"`
 	// The number of backups to keep.
 	Keep int `hcl:"keep"`
 	// The retention period: older backups are deleted. `0` means no age limit. The latest backup is
@@ -244,9 +249,17 @@ type VolumeBackup struct {
 	To string `hcl:"to" default:"none (backups are disabled)"`
 	// The names of the volumes to back up, with `*` as a wildcard.
 	Volumes []string `hcl:"volumes" default:"all"`
-	// The time between backups of a volume.
+	// The time between backups of a volume, unless `cron` is set.
 	Interval time.Duration `hcl:"interval"`
-	// The number of backups to keep for each volume.
+	// A cron expression for the times of the backups, as in a periodic job, such as `0 3 * * *`.
+	// The first backup, and one that was missed while the agent was down, are made at once.
+	Cron string `hcl:"cron" default:"none"`
+	// The time zone of `cron`, such as `Europe/Berlin`.
+	TimeZone string `hcl:"time_zone" default:"'UTC'"`
+	// The age public keys (`age1…`) to encrypt the backups to. A restore needs the private key of
+	// one of them, which the node does not.
+	Recipients []string `hcl:"recipients" default:"none (backups are not encrypted)"`
+	// The number of backups to keep for each volume, encrypted or not.
 	Keep int `hcl:"keep"`
 	// The retention period: older backups are deleted. `0` means no age limit. The latest backup is
 	// always kept.
@@ -413,13 +426,13 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 		ConsulDNS:  true,
 		Ports:      Ports{HTTP: 4646, RPC: 4647, Serf: 4648, Tunnel: defaultTunnelPort, DNS: 8600},
 		Ingress:    Ingress{HTTP: 80, HTTPS: 443, ACME: ACME{Authority: "https://acme-v02.api.letsencrypt.org/directory", PropagationTimeout: 2 * time.Minute}},
-		Server:     Server{TrackedVersions: 6, MaxSource: "1M", Backup: Backup{Interval: 24 * time.Hour, Keep: 14}},
+		Server:     Server{TrackedVersions: 6, MaxSource: "1M", Backup: Backup{Interval: defaultBackupInterval, Keep: 14}},
 		Client: Client{
 			NodePool:       cluster.DefaultNodePool,
 			MinDynamicPort: 20000, MaxDynamicPort: 32000,
 			MaxKillTimeout: 30 * time.Second,
 			GCInterval:     time.Minute, GCDiskUsage: 80, GCMaxAllocs: 50,
-			Backup:   VolumeBackup{Interval: 24 * time.Hour, Keep: 14},
+			Backup:   VolumeBackup{Interval: defaultBackupInterval, Keep: 14},
 			Artifact: Artifacts{Timeout: 30 * time.Minute, MaxSize: "100GB", MaxUnpacked: "100GB", MaxFiles: 100_000},
 		},
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -224,6 +225,31 @@ func checkBackupSchedule(where string, interval time.Duration, keep int, keepFor
 	return nil
 }
 
+// defaultBackupInterval is the time between backups if neither interval nor cron is set.
+const defaultBackupInterval = 24 * time.Hour
+
+// checkBackupCron checks the cron expression and time zone of scheduled backups.
+func checkBackupCron(where, cron, zone string, interval time.Duration) error {
+	switch {
+	case cron == "" && zone != "":
+		return fmt.Errorf(`%s has a time_zone but no cron: add an expression, such as cron = "0 3 * * *"`, where)
+	case cron == "":
+		return nil
+	case interval != defaultBackupInterval:
+		return fmt.Errorf("%s has both interval and cron: remove one of them", where)
+	}
+	schedule, err := (&cluster.PeriodicConfig{Spec: cron, TimeZone: zone}).Schedule()
+	if err != nil {
+		return fmt.Errorf("%s: %w", where, err)
+	}
+	// Seconds repeat in every matching minute, so the first two times show them.
+	first := schedule.Next(time.Unix(0, 0))
+	if second := schedule.Next(first); !second.IsZero() && second.Sub(first) < time.Minute {
+		return fmt.Errorf("%s.cron is %.100q: backups must be at least 1m apart", where, cron)
+	}
+	return nil
+}
+
 func (c *Agent) checkVolumeBackup() error {
 	b := c.Client.Backup
 	switch {
@@ -234,6 +260,12 @@ func (c *Agent) checkVolumeBackup() error {
 		if err := checkBackupSchedule("client.backup", b.Interval, b.Keep, b.KeepFor); err != nil {
 			return err
 		}
+	}
+	if err := checkBackupCron("client.backup", b.Cron, b.TimeZone, b.Interval); err != nil {
+		return err
+	}
+	if err := archive.Recipients(b.Recipients).Check(); err != nil {
+		return fmt.Errorf("client.backup.recipients: %w", err)
 	}
 	for _, pattern := range b.Volumes {
 		if _, err := path.Match(pattern, ""); err != nil {
@@ -256,6 +288,9 @@ func (c *Agent) checkServer() error {
 		if err := checkBackupSchedule("server.backup", b.Interval, b.Keep, b.KeepFor); err != nil {
 			return err
 		}
+	}
+	if err := checkBackupCron("server.backup", c.Server.Backup.Cron, c.Server.Backup.TimeZone, c.Server.Backup.Interval); err != nil {
+		return err
 	}
 	if err := c.Server.Prometheus.check(); err != nil {
 		return err

@@ -16,6 +16,9 @@ import (
 // paxAccessModes is the PAX key of the volume's access modes, separated by spaces.
 const paxAccessModes = "CLUSTER.access"
 
+// paxNamespace is the PAX key of the volume's namespace.
+const paxNamespace = "CLUSTER.namespace"
+
 // InfoSize is the number of bytes at the start of a backup that ParseInfo needs.
 const InfoSize = 2 * blockSize
 
@@ -23,6 +26,7 @@ const InfoSize = 2 * blockSize
 type Info struct {
 	Size         int64 // disk usage in bytes, which approximates the size of the backup
 	Capabilities []cluster.VolumeCapability
+	Namespace    string // "" if the backup does not record it
 }
 
 // records returns the PAX records of a backup's first header.
@@ -37,6 +41,9 @@ func (i Info) records() map[string]string {
 	if len(modes) > 0 {
 		records[paxAccessModes] = strings.Join(modes, " ")
 	}
+	if i.Namespace != "" {
+		records[paxNamespace] = i.Namespace
+	}
 	return records
 }
 
@@ -48,6 +55,7 @@ func ParseInfo(start []byte) (i Info) {
 		return i
 	}
 	i.Size, _ = strconv.ParseInt(h.PAXRecords[paxTotalSize], 10, 64) // 0 if it is missing
+	i.Namespace = h.PAXRecords[paxNamespace]
 	for mode := range strings.FieldsSeq(h.PAXRecords[paxAccessModes]) {
 		i.Capabilities = append(i.Capabilities, cluster.VolumeCapability{AttachmentMode: "file-system", AccessMode: mode})
 	}

@@ -110,7 +110,7 @@ func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume
 	}
 	defer root.Close()
 	w := newStreamWriter(to)
-	if err := w.writeMagic(Info{Size: diskUsage(dir), Capabilities: v.RequestedCapabilities}); err != nil {
+	if err := w.writeMagic(Info{Size: diskUsage(dir), Capabilities: v.RequestedCapabilities, Namespace: v.Namespace}); err != nil {
 		return Sum{}, err
 	}
 	err = walk(root, ".", func(name string, err error) error {

@@ -61,19 +61,12 @@ func (m *volumeManager) serveVolumeData(v cluster.Volume, w http.ResponseWriter,
 			return cluster.Errorf(cluster.CodeInvalid, "parameter replace must be true or false, not %.40q", text)
 		}
 	}
-	release, err := m.holdForRestore(r.Context(), v)
+	sum, err := m.restore(r.Context(), v, replace, func() (io.Reader, error) {
+		http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
+		return r.Body, nil
+	})
 	if err != nil {
 		return err
-	}
-	defer release()
-	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
-	sum, err := m.store.Restore(r.Context(), v.ID, r.Body, replace)
-	if err != nil {
-		return err
-	}
-	m.log.Info("volume restored", "volume", v.Name)
-	if sum.Warning != "" {
-		m.log.Warn("the restored volume lacks some files", "volume", v.Name, "err", sum.Warning)
 	}
 	return writeJSON(w, r, sum)
 }

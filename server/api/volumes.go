@@ -46,6 +46,8 @@ type VolumeView struct {
 	*cluster.Volume
 	Allocations []AllocListStub
 	NodeLost    bool `json:",omitempty"` // State is unavailable because the node is down or was removed
+	// BackupRecipients are the age public keys of the newest backup, if they are known.
+	BackupRecipients []string `json:",omitempty"`
 }
 
 // VolumeRequest creates or registers a volume.

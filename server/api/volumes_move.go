@@ -26,6 +26,8 @@ type SelfVolumeRequest struct {
 	// HostPath is the volume's current or future path on the node.
 	HostPath string                `json:",omitempty"`
 	Backup   *cluster.VolumeBackup `json:",omitempty"` // the result of a backup
+	// Recipients are the age public keys of that backup, if it is encrypted.
+	Recipients []string `json:",omitempty"`
 }
 
 // MoveVolume starts moving a volume to the node. The volume's Move field is set until the move is
@@ -48,11 +50,12 @@ func (c *Client) NoteVolumeBackup(ctx context.Context, id cluster.ID, b cluster.
 }
 
 // NoteVolumeBackupOn is NoteVolumeBackup with the hostname of the machine that holds the backup
-// file, or "" if that is not known. Older servers ignore the hostname.
-func (c *Client) NoteVolumeBackupOn(ctx context.Context, id cluster.ID, b cluster.VolumeBackup, hostname string) error {
-	var q Query
+// file, or "" if that is not known, and the age public keys of an encrypted backup. Older servers
+// ignore both.
+func (c *Client) NoteVolumeBackupOn(ctx context.Context, id cluster.ID, b cluster.VolumeBackup, hostname string, recipients ...string) error {
+	q := Query{Params: url.Values{"recipient": recipients}}
 	if hostname != "" {
-		q.Params = url.Values{"hostname": {hostname}}
+		q = q.with("hostname", hostname)
 	}
 	_, err := c.Put(ctx, VolumeNote.URL(id.String()), q, b, nil)
 	return err

@@ -23,7 +23,7 @@ var (
 )
 
 func nodeVolumeRoutes() []Route {
-	return []Route{NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeFilesWrite, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume}
+	return append(storedBackupRoutes(), NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeFilesWrite, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume)
 }
 
 // Streams reports whether the route's request body has unlimited length and is not buffered.

@@ -48,6 +48,7 @@ func New(c Config) http.Handler {
 	h.jobRoutes()
 	h.allocRoutes()
 	h.serviceRoutes()
+	h.volumeRoutes()
 	h.variableRoutes()
 	h.accessRoutes()
 	page("search", showSearch)

@@ -14,6 +14,7 @@ var pageData = map[string]any{
 	"file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
 	"redirect": new(string), "policy": &policyPage{}, "restart": &restartPage{}, "run": &runPage{}, "search": &searchPage{}, "service": &servicePage{}, "services": &serviceListPage{},
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
+	"volume": &volumePage{}, "volumes": &volumeListPage{},
 }
 
 // TestEveryTemplateFieldIsEscaped fills every field of every page with hostile text, which also

@@ -59,6 +59,7 @@ var auditActions = map[api.Route]string{
 	api.AccessWrite:     "make cluster", // the object is "closed" or "open"
 	api.VolumeDataWrite: "restore volume", api.VolumeFilesWrite: "copy files to volume", api.VolumeMove: "move volume", api.VolumeNote: "",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
+	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
 }
@@ -87,8 +88,14 @@ func (h *apiHandler) newAuditEntry(r *request) *cluster.AuditEntry {
 	if id := r.query.Get("node_id"); entry.Object == "" {
 		entry.Object = id
 	}
+	if r.subject != (auditSubject{}) {
+		entry.Namespace, entry.Object = r.subject.namespace, r.subject.object
+	}
 	return entry
 }
+
+// auditSubject is the namespace and object of an audit entry.
+type auditSubject struct{ namespace, object string }
 
 // withAudit runs a write with an audit entry. If the write fails after the entry was committed, it
 // adds the error to the entry.

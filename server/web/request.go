@@ -34,6 +34,7 @@ type request struct {
 	authorizer *acl.Authorizer              // the caller's permissions, set by authorize
 	token      *cluster.ACLToken            // principal.token, set by authorize
 	audit      *cluster.AuditEntry          // the audit entry of this write, or nil
+	subject    auditSubject                 // of a request to a node, if its path does not name that well
 	body       []byte                       // set by bufferBody
 	upload     *backup.Source               // the body of a restore, once spoolBackup has read it
 	warnings   []string                     // about ignored keys of the body

@@ -99,6 +99,7 @@ func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.VolumeKey(id), state.NodeKey(v.Holder())}, func(api.Meta) (any, error) {
 		view := api.VolumeView{Allocations: []api.AllocListStub{}}
 		view.Volume, view.NodeLost = reportedVolume(sn, v)
+		view.BackupRecipients = backupHosts(sn, []*cluster.Volume{v})[v.ID].Recipients
 		for a := range sn.VolumeUsers(v) {
 			if r.authorizer.May(api.ReadJob, allocResource(a)) {
 				view.Allocations = append(view.Allocations, api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources())})

@@ -1,4 +1,4 @@
-// This file implements the record of which host holds a volume's backup.
+// This file implements the record of which host holds a volume's backup, and of its recipients.
 
 package web
 
@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,14 @@ const metaBackupHostPrefix = "volume-backup-hosts/"
 
 // maxHostname is the length limit of a DNS name.
 const maxHostname = 253
+
+// maxRecipients limits the recorded age public keys of a backup.
+const maxRecipients = 20
+
+// isRecipient reports whether key has the form of an age public key.
+func isRecipient(key string) bool {
+	return len(key) == 62 && strings.HasPrefix(key, "age1") && strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
+}
 
 // backupHostKey identifies the volume's newest backup, or is "" if it has none. The key omits the
 // volume's ID, because the replacement of a lost volume inherits the backup.
@@ -43,10 +52,19 @@ func backupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]c
 
 // recordBackup stores the result of a backup and, for a new backup file, the machine that holds it.
 func (h *apiHandler) recordBackup(ctx context.Context, v *cluster.Volume, reported *cluster.VolumeBackup, host cluster.BackupHost) (writeResult, error) {
+	if !reported.Encrypted() {
+		host.Recipients = nil
+	}
+	if len(host.Recipients) > maxRecipients || slices.ContainsFunc(host.Recipients, func(key string) bool { return !isRecipient(key) }) {
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: expected at most %d recipients, each an age public key", v.Name, maxRecipients)
+	}
+	if strings.HasPrefix(reported.Place, "s3://") {
+		host.NodeID, host.Hostname = cluster.ID{}, ""
+	}
 	next := *v
 	next.Backup = mergeBackupStatus(v.Backup, reported)
 	done, err := h.storeVolume(ctx, v, &next)
-	if err != nil || reported.At == 0 || host == (cluster.BackupHost{}) || strings.HasPrefix(reported.Place, "s3://") {
+	if err != nil || reported.At == 0 || host.NodeID.IsZero() && host.Hostname == "" && len(host.Recipients) == 0 {
 		return done, err
 	}
 	if err := h.storeBackupHost(ctx, &next, host); err != nil {

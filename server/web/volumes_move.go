@@ -148,7 +148,7 @@ func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 	mine := v.Move != nil && v.Move.To == r.caller.Node
 	switch {
 	case req.Backup != nil && v.NodeID == r.caller.Node:
-		return h.recordBackup(r.Context(), v, req.Backup, cluster.BackupHost{NodeID: v.NodeID})
+		return h.recordBackup(r.Context(), v, req.Backup, cluster.BackupHost{NodeID: v.NodeID, Recipients: req.Recipients})
 	case req.Step == cluster.VolumeTake && mine:
 		if next.NodeID = v.Move.To; v.NodeID != v.Move.To {
 			if _, err := h.storeVolume(r.Context(), v, &next); err != nil {
@@ -232,7 +232,7 @@ func (h *apiHandler) reportBackup(r *request) (writeResult, error) {
 	if len(host) > maxHostname {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: hostname is longer than %d bytes: shorten or omit it", v.Name, maxHostname)
 	}
-	return h.recordBackup(r.Context(), v, &reported, cluster.BackupHost{Hostname: host})
+	return h.recordBackup(r.Context(), v, &reported, cluster.BackupHost{Hostname: host, Recipients: r.query["recipient"]})
 }
 
 // mergeBackupStatus returns the backup status after another attempt. A failure keeps the last

@@ -293,3 +293,19 @@ func TestVolumeUpdateIsAppliedOrRejected(t *testing.T) {
 		t.Errorf("the node does not list the volume: %s", node)
 	}
 }
+
+func TestRecipientsOfNewestBackupAreRecorded(t *testing.T) {
+	f := newVolumeFleet(t)
+	v, _ := f.database("")
+	key := "age1" + strings.Repeat("q", 58)
+	wantRefusal(t, f.client.NoteVolumeBackupOn(t.Context(), v.ID, cluster.VolumeBackup{At: 1, Place: "x.age"}, "", "\x1b[2J"), "each an age public key")
+	for i, place := range []string{"s3://backups/data.tar.age", "/backup/data.tar"} {
+		if err := f.client.NoteVolumeBackupOn(t.Context(), v.ID, cluster.VolumeBackup{At: int64(i + 1), Place: place}, "nas", key); err != nil {
+			t.Fatal(err)
+		}
+		view, _, err := f.client.Volume(t.Context(), v.ID, api.Query{})
+		if err != nil || (strings.Join(view.BackupRecipients, " ") == key) != (i == 0) {
+			t.Errorf("%s: %+v, %v", place, view, err)
+		}
+	}
+}

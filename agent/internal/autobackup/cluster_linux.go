@@ -42,7 +42,7 @@ const (
 // RunCluster writes cluster backups on schedule until ctx is done. The newest existing backup
 // determines when the next is due.
 func RunCluster(ctx context.Context, c ClusterConfig) error {
-	times := timetable{interval: c.Schedule.Interval}
+	times := newTimetable(c.Schedule.Interval, c.Schedule.Cron, c.Schedule.TimeZone)
 	for failing := false; ; {
 		delay, now := clusterRetryDelay, time.Now()
 		err := c.backUpIfDue(ctx, times, now, &delay)

@@ -14,6 +14,15 @@ type timetable struct {
 	cron     *cluster.Schedule // takes precedence if it is not nil
 }
 
+// newTimetable returns the timetable for settings that package config has validated.
+func newTimetable(interval time.Duration, cron, zone string) timetable {
+	t := timetable{interval: interval}
+	if cron != "" {
+		t.cron, _ = (&cluster.PeriodicConfig{Spec: cron, TimeZone: zone}).Schedule()
+	}
+	return t
+}
+
 // never is the time from a backup to the next once a cron expression has no more matches.
 const never = 100 * 365 * 24 * time.Hour
 

@@ -29,6 +29,8 @@ type VolumeConfig struct {
 	API      *api.Client // authenticated as this node
 	Logger   *slog.Logger
 	Tracker  *Tracker // receives the status; may be nil
+	// Operations, if not nil, runs requested backups and restores until RunVolumes returns.
+	Operations *Operations
 }
 
 const (
@@ -54,6 +56,7 @@ type volumeBackupRunner struct {
 	schedule config.VolumeBackup
 	times    timetable
 	tracker  *Tracker
+	requests *Operations
 	node     volumeSource
 	openErr  string // why the destination could not be opened at the last poll, or ""
 	archive  *archive.Archive
@@ -76,11 +79,11 @@ type suspicion int
 
 const (
 	unverified suspicion = iota + 1 // it could not be read back
-	damaged                         // its content is wrong, and it could not be deleted
+	damaged                         // its content is wrong and it could not be deleted, or it has no checksum
 )
 
 func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *volumeBackupRunner {
-	return &volumeBackupRunner{schedule: schedule, times: timetable{interval: schedule.Interval}, tracker: new(Tracker), node: node,
+	return &volumeBackupRunner{schedule: schedule, times: newTimetable(schedule.Interval, schedule.Cron, schedule.TimeZone), tracker: new(Tracker), requests: new(Operations), node: node,
 		next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{},
 		suspects: map[cluster.ID]map[string]suspicion{}}
 }
@@ -90,12 +93,12 @@ func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *vol
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	schedule := c.Schedule
 	runner := newVolumeBackupRunner(schedule, c.Node)
-	runner.tracker = cmp.Or(c.Tracker, runner.tracker)
+	runner.tracker, runner.requests = cmp.Or(c.Tracker, runner.tracker), cmp.Or(c.Operations, runner.requests)
 	runner.report = func(ctx context.Context, v cluster.Volume, b cluster.VolumeBackup) {
 		if b.Fault != "" {
 			c.Logger.Error("cannot write volume backup; retrying", "volume", v.Name, "path", schedule.To, "err", b.Fault)
 		}
-		if _, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Backup: &b}); err != nil && ctx.Err() == nil { // not retried: the next backup is recorded anyway
+		if _, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Backup: &b, Recipients: schedule.Recipients}); err != nil && ctx.Err() == nil { // not retried: the next backup is recorded anyway
 			c.Logger.Warn("cannot record a volume backup in the cluster state", "volume", v.Name, "err", err)
 		}
 	}
@@ -109,6 +112,7 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 		}
 		return nil
 	}
+	defer runner.requests.accept(&operationEnv{ctx, schedule, c.Node, runner.tracker, runner.report})()
 	for {
 		before := runner.openErr
 		if err := runner.run(ctx, time.Now); err != nil && err.Error() != before && ctx.Err() == nil {
@@ -157,6 +161,7 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 		runner.openErr = openErr
 		clear(runner.next) // report the change at once
 	}
+	runner.noteRequestedBackups()
 	for _, v := range volumes {
 		switch {
 		case now().Before(runner.next[v.ID]) || ctx.Err() != nil:
@@ -166,11 +171,24 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 		case err != nil:
 			runner.next[v.ID] = now().Add(volumeRetryDelay)
 			runner.fail(ctx, v, now(), err)
-		default:
+		case runner.requests.reserve(v, scheduledBackup) == nil: // otherwise the next poll tries again
+			runner.noteRequestedBackups()
 			runner.attempt(ctx, v, now)
+			runner.requests.release(v)
 		}
 	}
 	return err
+}
+
+// noteRequestedBackups makes the schedule consider the backups that users have requested.
+func (runner *volumeBackupRunner) noteRequestedBackups() {
+	for _, b := range runner.requests.takeWritten() {
+		if !b.failed {
+			delete(runner.next, b.volume) // the next attempt finds it
+		} else if suspects := runner.suspects[b.volume]; suspects != nil {
+			suspects[b.name] = unverified
+		}
+	}
 }
 
 // attempt backs up a volume unless it has a recent backup, and reports the result.
@@ -248,6 +266,8 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 				if suspects[newest.Name] = damaged; runner.archive.Remove(ctx, newest.Name) == nil { // otherwise it expires later
 					backups = backups[:n-1]
 				}
+			case errors.Is(err, archive.ErrNoChecksum):
+				suspects[newest.Name] = damaged // it may be intact, so it stays until it expires
 			case recent:
 				return nil, err
 			}
@@ -257,8 +277,9 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 			return nil, nil
 		}
 	}
-	written := archive.Backup{Name: archive.NameFor(&v, now), At: now}
-	sum, err := runner.archive.Save(ctx, written.Name, func(to io.Writer) error { return runner.node.SaveVolume(ctx, v, to) })
+	recipients := archive.Recipients(runner.schedule.Recipients)
+	written := archive.Backup{Name: recipients.NameFor(&v, now), At: now}
+	sum, err := runner.archive.SaveEncrypted(ctx, written.Name, recipients, func(to io.Writer) error { return runner.node.SaveVolume(ctx, v, to) })
 	if err != nil {
 		suspects[written.Name] = unverified
 		return nil, err

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
+
 	"github.com/cluster/cluster/agent/bucket/buckettest"
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
@@ -223,4 +225,41 @@ func TestFailedDeletionIsNotRetriedEarly(t *testing.T) {
 	if len(reports) != 5 || reports[3].At == 0 || !strings.Contains(reports[4].Fault, "expired ones cannot be deleted") || downloads.Load() != 4 {
 		t.Errorf("%d downloads, reports %+v", downloads.Load(), reports)
 	}
+}
+
+func TestCronBackupsCatchUpOnceAndExpireWithPlainOnes(t *testing.T) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	node := &fakeVolumeSource{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
+	schedule := config.VolumeBackup{To: t.TempDir(), Volumes: []string{"data"}, Cron: "0 3 * * *", TimeZone: "Europe/Berlin", Keep: 2}
+	// expect starts an agent at a time in March, and compares the stored files.
+	expect := func(day, hour int, want ...string) {
+		t.Helper()
+		runner := newVolumeBackupRunner(schedule, node)
+		runner.report = func(context.Context, cluster.Volume, cluster.VolumeBackup) {}
+		for minute := range 2 {
+			if err := runner.run(t.Context(), func() time.Time { return time.Date(2026, 3, day, hour, minute, 0, 0, time.UTC) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		entries, _ := os.ReadDir(schedule.To)
+		var got []string
+		for _, entry := range entries {
+			got = append(got, strings.TrimPrefix(entry.Name(), "data-07000000-202603"))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("day %d, hour %d: got %q, want %q", day, hour, got, want)
+		}
+	}
+	expect(1, 12, "01-120000.tar.zst")
+	expect(2, 1, "01-120000.tar.zst")
+	expect(2, 2, "01-120000.tar.zst", "02-020000.tar.zst")
+	schedule.Recipients = []string{key.Recipient().String()}
+	expect(9, 12, "02-020000.tar.zst", "09-120000.tar.zst.age", "09-120000.tar.zst.age.sha256")
+	expect(9, 13, "02-020000.tar.zst", "09-120000.tar.zst.age", "09-120000.tar.zst.age.sha256")
+	schedule.Recipients = nil
+	expect(10, 2, "09-120000.tar.zst.age", "09-120000.tar.zst.age.sha256", "10-020000.tar.zst")
+	expect(11, 2, "10-020000.tar.zst", "11-020000.tar.zst")
 }

@@ -1,0 +1,276 @@
+// This file runs the backups and restores that users request, in the background.
+
+package autobackup
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// volumeStore is the node that holds the volumes.
+type volumeStore interface {
+	volumeSource
+	Volume(cluster.ID) (cluster.Volume, error)
+	RestoreVolume(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error)
+}
+
+// Operations runs requested backups and restores while [RunVolumes] runs. A volume has at most one
+// at a time, scheduled backups included. It is safe for concurrent use, and the zero value is ready.
+type Operations struct {
+	goroutines sync.WaitGroup
+
+	mu      sync.Mutex
+	env     *operationEnv             // nil unless RunVolumes runs
+	busy    map[cluster.ID]string     // what is running, by volume
+	latest  map[cluster.ID]*operation // by volume
+	written []writtenBackup           // requested backups that the schedule has not seen yet
+}
+
+// operationEnv is what operations need from RunVolumes.
+type operationEnv struct {
+	ctx      context.Context // operations outlive their requests
+	schedule config.VolumeBackup
+	node     volumeStore
+	tracker  *Tracker
+	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
+}
+
+// operation is one requested backup or restore.
+type operation struct {
+	bytes atomic.Int64
+	done  chan struct{}       // closed when state and err are final
+	state api.VolumeOperation // guarded by Operations.mu
+	err   error
+}
+
+// Write counts the bytes that have been copied.
+func (op *operation) Write(p []byte) (int, error) {
+	op.bytes.Add(int64(len(p)))
+	return len(p), nil
+}
+
+// writtenBackup is the outcome of a requested backup.
+type writtenBackup struct {
+	volume cluster.ID
+	name   string
+	failed bool
+}
+
+// accept allows operations until stop is called. stop waits for them, so env.ctx must be done.
+func (o *Operations) accept(env *operationEnv) (stop func()) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.env = env
+	return func() {
+		o.mu.Lock()
+		o.env = nil
+		o.mu.Unlock()
+		o.goroutines.Wait()
+	}
+}
+
+var errNotRunning = cluster.Errorf(cluster.CodeUnavailable, "the node's agent is starting or stopping: try again in a moment")
+
+func (o *Operations) environment() (*operationEnv, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.env == nil {
+		return nil, errNotRunning
+	}
+	return o.env, nil
+}
+
+// reserve marks the volume as busy with what, until release. It fails if the volume is busy.
+func (o *Operations) reserve(v cluster.Volume, what string) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.reserveLocked(v, what)
+}
+
+func (o *Operations) reserveLocked(v cluster.Volume, what string) error {
+	if other := o.busy[v.ID]; other != "" {
+		return cluster.Errorf(cluster.CodeRejected, "%s of volume %q is in progress: wait until it is done", other, v.Name)
+	}
+	if o.busy == nil {
+		o.busy, o.latest = map[cluster.ID]string{}, map[cluster.ID]*operation{}
+	}
+	o.busy[v.ID] = what
+	return nil
+}
+
+func (o *Operations) release(v cluster.Volume) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.busy, v.ID)
+}
+
+// takeWritten returns the requested backups that have finished since the last call.
+func (o *Operations) takeWritten() (written []writtenBackup) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	written, o.written = o.written, nil
+	return written
+}
+
+// scheduledBackup is the entry in busy while the schedule works on a volume.
+const scheduledBackup = "a scheduled backup"
+
+// awaitSchedule waits briefly while the schedule works on the volume, because it often only checks
+// whether a backup is due.
+func (o *Operations) awaitSchedule(v cluster.Volume) {
+	for deadline := time.Now().Add(resultWait); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+		o.mu.Lock()
+		scheduled := o.busy[v.ID] == scheduledBackup
+		o.mu.Unlock()
+		if !scheduled {
+			return
+		}
+	}
+}
+
+// start runs do in the background as the volume's operation.
+func (o *Operations) start(v cluster.Volume, state api.VolumeOperation, do func(*operation) (warning string, err error)) (*operation, error) {
+	what := "a backup"
+	if state.Restore {
+		what = "a restore"
+	}
+	o.awaitSchedule(v)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.env == nil {
+		return nil, errNotRunning
+	}
+	if err := o.reserveLocked(v, what); err != nil {
+		return nil, err
+	}
+	op := &operation{state: state, done: make(chan struct{})}
+	o.latest[v.ID] = op
+	o.goroutines.Go(func() {
+		defer close(op.done)
+		warning, err := do(op)
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		delete(o.busy, v.ID)
+		if op.state.Finished, op.state.Warning, op.err = time.Now(), warning, err; err != nil {
+			op.state.Error = err.Error()
+		}
+		if !state.Restore {
+			o.written = append(o.written, writtenBackup{v.ID, state.Backup, err != nil})
+		}
+	})
+	return op, nil
+}
+
+// stateOf returns the operation's current state.
+func (o *Operations) stateOf(op *operation) *api.VolumeOperation {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	state := op.state
+	state.Bytes = op.bytes.Load()
+	return &state
+}
+
+// latestState returns the state of the volume's latest operation, or nil.
+func (o *Operations) latestState(id cluster.ID) *api.VolumeOperation {
+	o.mu.Lock()
+	op := o.latest[id]
+	o.mu.Unlock()
+	if op == nil {
+		return nil
+	}
+	return o.stateOf(op)
+}
+
+// startBackup backs up a volume. It deletes no expired backups, so that a backup before a restore
+// cannot remove the one to restore. The next scheduled backup does that.
+func (o *Operations) startBackup(env *operationEnv, v cluster.Volume) (*operation, error) {
+	now, recipients := time.Now(), archive.Recipients(env.schedule.Recipients)
+	name := recipients.NameFor(&v, now)
+	return o.start(v, api.VolumeOperation{Backup: name, Started: now}, func(op *operation) (string, error) {
+		to, err := openDestination(env.schedule)
+		if err != nil {
+			return "", err
+		}
+		defer to.Close()
+		sum, err := to.SaveEncrypted(env.ctx, name, recipients, func(w io.Writer) error {
+			return env.node.SaveVolume(env.ctx, v, io.MultiWriter(w, op))
+		})
+		if err == nil {
+			env.report(env.ctx, v, cluster.VolumeBackup{At: now.UnixNano(), Place: to.Location(name), Bytes: sum.Bytes})
+		}
+		return "", err
+	})
+}
+
+// startRestore restores one of the backups that listVolumeBackups returns.
+func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name string, ids archive.Identities, replace bool) (*operation, error) {
+	return o.start(v, api.VolumeOperation{Restore: true, Backup: name, Started: time.Now()}, func(op *operation) (string, error) {
+		at, err := openDestination(env.schedule)
+		if err != nil {
+			return "", err
+		}
+		defer at.Close()
+		var from io.ReadCloser
+		sum, err := env.node.RestoreVolume(env.ctx, v, replace, func() (io.Reader, error) {
+			backup, err := findBackup(env.ctx, at, v, name)
+			if err != nil {
+				return nil, err
+			}
+			if from, err = at.ReadEncrypted(env.ctx, name, ids); err != nil {
+				return nil, err
+			}
+			content := bufio.NewReader(io.TeeReader(from, op))
+			start, err := content.Peek(volume.InfoSize)
+			if err != nil && err != io.EOF {
+				return nil, fmt.Errorf("read backup %s: %w", at.Location(name), err)
+			}
+			return content, checkOrigin(v, backup, volume.ParseInfo(start))
+		})
+		if from != nil {
+			from.Close()
+		}
+		return sum.Warning, err
+	})
+}
+
+// listVolumeBackups returns the backups with the volume's name and ID, oldest first.
+func listVolumeBackups(ctx context.Context, at *archive.Archive, v cluster.Volume) ([]archive.Backup, error) {
+	return at.List(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() && b.Volume == v.Name })
+}
+
+// findBackup returns the volume's backup with that file name. The destination also has the backups
+// of other volumes, which the caller may not be allowed to read.
+func findBackup(ctx context.Context, at *archive.Archive, v cluster.Volume, name string) (archive.Backup, error) {
+	backups, err := listVolumeBackups(ctx, at, v)
+	if err != nil {
+		return archive.Backup{}, err
+	}
+	for _, b := range backups {
+		if b.Name == name {
+			return b, nil
+		}
+	}
+	return archive.Backup{}, cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: `cluster volume backups` lists them", v.Name, name)
+}
+
+// checkOrigin refuses a backup from another namespace. Its file name proves nothing, because users
+// can choose the name and ID of a new volume. A backup that does not record its namespace must be
+// newer than the volume.
+func checkOrigin(v cluster.Volume, b archive.Backup, info volume.Info) error {
+	const clockSkew = time.Minute
+	if info.Namespace == v.Namespace || info.Namespace == "" && b.At.Add(clockSkew).After(time.Unix(0, v.CreateTime)) {
+		return nil
+	}
+	return cluster.Errorf(cluster.CodeRejected, "restore volume %q: backup %s was made of another volume: restore it from its file with `cluster volume restore`", v.Name, b.Name)
+}

@@ -1,0 +1,161 @@
+package autobackup
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// fakeVolumeStore is a node with one volume, and an API client for its routes.
+type fakeVolumeStore struct {
+	*api.Client
+	mux      *http.ServeMux
+	runner   *volumeBackupRunner
+	volume   cluster.Volume
+	inUse    bool
+	slow     time.Duration // how long a backup takes
+	restores int
+	reports  []cluster.VolumeBackup
+}
+
+func newFakeVolumeStore(t *testing.T, schedule config.VolumeBackup) *fakeVolumeStore {
+	s := &fakeVolumeStore{mux: http.NewServeMux(), volume: cluster.Volume{Namespace: "shop", Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
+	s.runner = newVolumeBackupRunner(schedule, s)
+	s.runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { s.reports = append(s.reports, b) }
+	t.Cleanup(s.runner.requests.accept(&operationEnv{t.Context(), schedule, s, s.runner.tracker, s.runner.report}))
+	s.runner.requests.Register(s.mux, schedule.To != "")
+	s.Client, _ = api.New(api.Config{HTTP: &http.Client{Transport: s}})
+	return s
+}
+
+func (s *fakeVolumeStore) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	s.mux.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+func (s *fakeVolumeStore) Volumes() []cluster.Volume { return []cluster.Volume{s.volume} }
+
+func (s *fakeVolumeStore) Volume(cluster.ID) (cluster.Volume, error) { return s.volume, nil }
+
+func (s *fakeVolumeStore) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
+	<-time.After(s.slow)
+	_, err := volume.WriteBackup(ctx, to, v.HostPath, v)
+	return err
+}
+
+func (s *fakeVolumeStore) RestoreVolume(ctx context.Context, _ cluster.Volume, _ bool, open func() (io.Reader, error)) (volume.Sum, error) {
+	if s.inUse {
+		return volume.Sum{}, cluster.Errorf(cluster.CodeRejected, "it is in use")
+	}
+	from, err := open()
+	if err != nil {
+		return volume.Sum{}, err
+	}
+	s.restores++
+	return volume.Verify(ctx, from)
+}
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want an error with %q", err, text)
+	}
+}
+
+func TestRequestedRestoreReadsOnlyTheVolumesBackups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		key, _ := age.GenerateX25519Identity()
+		s := newFakeVolumeStore(t, config.VolumeBackup{To: t.TempDir(), Interval: time.Hour, Keep: 1, Recipients: []string{key.Recipient().String()}})
+		op, err := s.CreateStoredBackup(t.Context(), s.volume.ID)
+		if err != nil || op.Running() || op.Bytes == 0 || len(s.reports) != 1 {
+			t.Fatalf("%+v, %v, reports %+v", op, err, s.reports)
+		}
+		restore := func(name, identity string) error {
+			_, err := s.RestoreStoredBackup(t.Context(), s.volume.ID, name, api.StoredBackupRestoreRequest{Identity: identity, Replace: true})
+			return err
+		}
+		wantError(t, restore(op.Backup, ""), "needs the age identity (private key) of "+key.Recipient().String())
+		wantError(t, restore(op.Backup, "hunter2"), "it is not an age identity")
+		wantError(t, restore("../"+op.Backup, key.String()), "has no stored backup")
+		s.inUse = true
+		wantError(t, restore(op.Backup, key.String()), "in use")
+		s.inUse, s.volume.Namespace = false, "other"
+		wantError(t, restore(op.Backup, key.String()), "was made of another volume")
+		s.volume.Namespace, s.volume.ID = "shop", cluster.ID{8}
+		wantError(t, restore(op.Backup, key.String()), "has no stored backup")
+		s.volume.ID = cluster.ID{7}
+		if err := restore(op.Backup, key.String()); err != nil || s.restores != 1 {
+			t.Errorf("%d restores, %v", s.restores, err)
+		}
+	})
+}
+
+func TestBackupWithoutNamespaceMustBeNewerThanItsVolume(t *testing.T) {
+	created := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	v := cluster.Volume{Namespace: "shop", CreateTime: created.UnixNano()}
+	for age, allowed := range map[time.Duration]bool{time.Hour: true, -time.Second: true, -time.Hour: false} {
+		if err := checkOrigin(v, archive.Backup{At: created.Add(age)}, volume.Info{}); (err == nil) != allowed {
+			t.Errorf("%s after the volume: %v", age, err)
+		}
+	}
+}
+
+func TestSlowBackupContinuesAndSatisfiesTheSchedule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := newFakeVolumeStore(t, config.VolumeBackup{To: dir, Interval: time.Hour, Keep: 1})
+		poll := func() {
+			if err := s.runner.run(t.Context(), time.Now); err != nil {
+				t.Fatal(err)
+			}
+		}
+		poll()
+		<-time.After(2 * time.Hour)
+		s.slow = time.Minute
+		ctx, cancel := context.WithCancel(t.Context())
+		op, err := s.CreateStoredBackup(ctx, s.volume.ID)
+		if cancel(); err != nil || !op.Running() {
+			t.Fatalf("%+v, %v", op, err)
+		}
+		_, err = s.CreateStoredBackup(t.Context(), s.volume.ID)
+		wantError(t, err, `a backup of volume "data" is in progress`)
+		poll() // it is due, but must wait
+		<-time.After(2 * time.Minute)
+		poll()
+		stored, err := s.StoredBackups(t.Context(), s.volume.ID)
+		if err != nil || len(stored.Backups) != 2 || stored.Backups[0].Name != op.Backup || stored.Operation.Running() || !stored.Due.Equal(op.Started.Add(time.Hour)) || stored.Schedule != "every 1h" {
+			t.Errorf("%+v, %v", stored, err)
+		}
+		os.RemoveAll(dir)
+		if stored, err := s.StoredBackups(t.Context(), s.volume.ID); err != nil || !strings.Contains(stored.ListError, "does not exist") {
+			t.Errorf("without the directory: %+v, %v", stored, err)
+		}
+	})
+}
+
+func TestNodeWithoutDestinationOrRoutesSaysSo(t *testing.T) {
+	s := newFakeVolumeStore(t, config.VolumeBackup{})
+	if stored, err := s.StoredBackups(t.Context(), s.volume.ID); err != nil || stored.Destination != "" {
+		t.Errorf("%+v, %v", stored, err)
+	}
+	_, err := s.CreateStoredBackup(t.Context(), s.volume.ID)
+	wantError(t, err, "has no backup destination")
+	s.mux = http.NewServeMux()
+	_, err = s.CreateStoredBackup(t.Context(), s.volume.ID)
+	wantError(t, err, "upgrade it")
+}

@@ -1,0 +1,153 @@
+// This file serves the API routes that list, create and restore stored backups.
+
+package autobackup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/web"
+)
+
+const (
+	// resultWait is how long a request waits for its operation, so that refusals and short
+	// operations need no polling.
+	resultWait = 3 * time.Second
+	// listTimeout limits listing a destination for a request. A bucket is otherwise retried for
+	// minutes.
+	listTimeout = 10 * time.Second
+	// maxRestoreRequest limits the body of a restore, in bytes.
+	maxRestoreRequest = 64 << 10
+)
+
+// Register adds the routes for stored backups to mux. configured tells whether the node has a
+// destination. The caller is responsible for authorization.
+func (o *Operations) Register(mux *http.ServeMux, configured bool) {
+	type serveFunc func(*operationEnv, cluster.Volume, *http.Request) (any, error)
+	respond := func(serve serveFunc, r *http.Request) (any, error) {
+		switch {
+		case configured:
+		case r.Method == http.MethodGet:
+			return api.StoredBackups{Backups: []api.StoredBackup{}}, nil
+		default:
+			return nil, cluster.Errorf(cluster.CodeRejected, "the volume's node has no backup destination: add client { backup { to = … } } to its configuration")
+		}
+		env, err := o.environment()
+		if err != nil {
+			return nil, err
+		}
+		id, err := cluster.ParseID(r.PathValue("volume"))
+		if err != nil {
+			return nil, err
+		}
+		v, err := env.node.Volume(id)
+		if err != nil {
+			return nil, err
+		}
+		return serve(env, v, r)
+	}
+	for route, serve := range map[api.Route]serveFunc{api.StoredBackupsList: o.serveList, api.StoredBackupCreate: o.serveBackup, api.StoredBackupRestore: o.serveRestore} {
+		handler := func(w http.ResponseWriter, r *http.Request) {
+			value, err := respond(serve, r)
+			if err != nil {
+				web.WriteError(w, err)
+				return
+			}
+			w.Header().Set("Content-Type", "application/json")
+			json.NewEncoder(w).Encode(value) // fails only if the caller has disconnected
+		}
+		mux.HandleFunc(route.Method+" "+route.Path, handler)
+		if route.Accepts(http.MethodPost) {
+			mux.HandleFunc("POST "+route.Path, handler)
+		}
+	}
+}
+
+func (o *Operations) serveList(env *operationEnv, v cluster.Volume, r *http.Request) (any, error) {
+	stored := api.StoredBackups{Destination: env.schedule.To, Recipients: env.schedule.Recipients, Backups: []api.StoredBackup{}, Operation: o.latestState(v.ID)}
+	if isSelected(env.schedule, v.Name) {
+		stored.Schedule, stored.Due = describeSchedule(env.schedule), env.tracker.status(v.ID).Due
+	}
+	if r.URL.Query().Get("list") == "false" {
+		return stored, nil
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), listTimeout)
+	defer cancel()
+	var backups []archive.Backup
+	at, err := openDestination(env.schedule)
+	if err == nil {
+		defer at.Close()
+		backups, err = listVolumeBackups(ctx, at, v)
+	}
+	if err != nil {
+		stored.ListError = err.Error()
+	}
+	for _, b := range slices.Backward(backups) {
+		stored.Backups = append(stored.Backups, api.StoredBackup{Name: b.Name, At: b.At, Encrypted: strings.HasSuffix(b.Name, archive.EncryptedSuffix)})
+	}
+	return stored, nil
+}
+
+func describeSchedule(s config.VolumeBackup) string {
+	if s.Cron != "" {
+		return fmt.Sprintf("%s (%s)", s.Cron, cmp.Or(s.TimeZone, "UTC"))
+	}
+	return "every " + strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(s.Interval.String())
+}
+
+func (o *Operations) serveBackup(env *operationEnv, v cluster.Volume, r *http.Request) (any, error) {
+	if !slices.ContainsFunc(env.node.Volumes(), func(other cluster.Volume) bool { return other.ID == v.ID }) {
+		return nil, cluster.Errorf(cluster.CodeRejected, "back up volume %q: it is being moved, or waits for a restore: try again when that is done", v.Name)
+	}
+	op, err := o.startBackup(env, v)
+	if err != nil {
+		return nil, err
+	}
+	return o.await(r.Context(), op)
+}
+
+func (o *Operations) serveRestore(env *operationEnv, v cluster.Volume, r *http.Request) (any, error) {
+	var req api.StoredBackupRestoreRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxRestoreRequest)).Decode(&req); err != nil && err != io.EOF {
+		// The decoder's error may quote the identity.
+		return nil, cluster.Errorf(cluster.CodeInvalid, `read request: expected {"Replace": true, "Identity": "…"}, of at most %d KB`, maxRestoreRequest>>10)
+	}
+	var ids archive.Identities
+	if req.Identity != "" {
+		if err := ids.Add([]byte(req.Identity), nil); err != nil {
+			return nil, fmt.Errorf("read identity: %w", err)
+		}
+	}
+	op, err := o.startRestore(env, v, r.URL.Query().Get("backup"), ids, req.Replace)
+	if err != nil {
+		return nil, err
+	}
+	return o.await(r.Context(), op)
+}
+
+// await returns the operation's error if it fails within resultWait, and otherwise its state.
+func (o *Operations) await(ctx context.Context, op *operation) (any, error) {
+	select {
+	case <-op.done:
+		if cluster.CodeOf(op.err) == cluster.CodeUnavailable { // forwarding agents would repeat the request
+			return nil, cluster.Errorf(cluster.CodeRejected, "%v", op.err)
+		}
+		if op.err != nil {
+			return nil, op.err
+		}
+	case <-time.After(resultWait):
+	case <-ctx.Done():
+	}
+	return o.stateOf(op), nil
+}

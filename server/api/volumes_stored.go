@@ -1,0 +1,98 @@
+// This file defines the routes for the backups in a node's configured destination.
+
+package api
+
+import (
+	"context"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// The routes that the volume's node serves with the destination in its client.backup block.
+var (
+	// StoredBackupsList returns [StoredBackups]. With ?list=false it does not read the destination.
+	StoredBackupsList   = Route{Method: "GET", Path: "/v1/client/volume-backups/{volume}", Needs: ReadVolume, Kind: OnNode, Global: true}
+	StoredBackupCreate  = Route{Method: "PUT", Path: "/v1/client/volume-backups/{volume}", Needs: WriteVolume, Kind: OnNode, Global: true}
+	StoredBackupRestore = Route{Method: "PUT", Path: "/v1/client/volume-backups/{volume}/restore", Needs: WriteVolume, Kind: OnNode, Global: true} // ?backup names it
+)
+
+func storedBackupRoutes() []Route {
+	return []Route{StoredBackupsList, StoredBackupCreate, StoredBackupRestore}
+}
+
+// StoredBackups describes a volume's backups in its node's destination.
+type StoredBackups struct {
+	Destination string    // a directory on the node, or a bucket; "" if none is configured
+	Schedule    string    `json:",omitempty"` // for display; "" if the schedule does not cover the volume
+	Due         time.Time `json:",omitzero"`  // of the next scheduled backup
+	Recipients  []string  `json:",omitempty"` // the age public keys of new backups
+	Backups     []StoredBackup
+	ListError   string `json:",omitempty"` // why the destination cannot be listed
+	// Operation is the latest requested backup or restore since the agent started, or nil.
+	Operation *VolumeOperation `json:",omitempty"`
+}
+
+// StoredBackup is a file in a destination. Lists have the newest first.
+type StoredBackup struct {
+	Name      string
+	At        time.Time
+	Encrypted bool
+}
+
+// VolumeOperation is a backup or restore that a node runs. It continues if the caller disconnects.
+type VolumeOperation struct {
+	Restore  bool   // otherwise it is a backup
+	Backup   string // the file name
+	Started  time.Time
+	Finished time.Time `json:",omitzero"` // zero while it runs
+	Bytes    int64     // of the volume's content, so far
+	Error    string    `json:",omitempty"`
+	Warning  string    `json:",omitempty"` // about files that were not restored
+}
+
+// Running reports whether the operation is in progress. o may be nil.
+func (o *VolumeOperation) Running() bool { return o != nil && o.Finished.IsZero() }
+
+// StoredBackupRestoreRequest is the body of StoredBackupRestore.
+type StoredBackupRestoreRequest struct {
+	Identity string `json:",omitempty"` // the age private keys for an encrypted backup; never stored
+	Replace  bool   // allows overwriting the volume's content
+}
+
+// StoredBackups lists a volume's backups in its node's destination.
+func (c *Client) StoredBackups(ctx context.Context, id cluster.ID) (*StoredBackups, error) {
+	out, _, err := read[*StoredBackups](ctx, c, StoredBackupsList.URL(id.String()), Query{})
+	return out, explainMissingRoute(err, "stored backups")
+}
+
+// VolumeOperation returns the volume's latest requested backup or restore, or nil.
+func (c *Client) VolumeOperation(ctx context.Context, id cluster.ID) (*VolumeOperation, error) {
+	out, _, err := read[StoredBackups](ctx, c, StoredBackupsList.URL(id.String()), Query{}.with("list", "false"))
+	return out.Operation, explainMissingRoute(err, "stored backups")
+}
+
+// CreateStoredBackup has the volume's node back it up to its destination. It waits a few seconds for
+// the result; if the operation still runs then, poll VolumeOperation.
+func (c *Client) CreateStoredBackup(ctx context.Context, id cluster.ID) (*VolumeOperation, error) {
+	out := new(VolumeOperation)
+	_, err := c.Put(ctx, StoredBackupCreate.URL(id.String()), Query{}, nil, out)
+	return out, explainMissingRoute(err, "stored backups")
+}
+
+// RestoreStoredBackup has the volume's node restore one of the volume's backups. It fails while the
+// volume is in use, and waits like CreateStoredBackup.
+func (c *Client) RestoreStoredBackup(ctx context.Context, id cluster.ID, backup string, req StoredBackupRestoreRequest) (*VolumeOperation, error) {
+	out := new(VolumeOperation)
+	_, err := c.Put(ctx, StoredBackupRestore.URL(id.String()), Query{}.with("backup", backup), req, out)
+	return out, explainMissingRoute(err, "stored backups")
+}
+
+// explainMissingRoute replaces the bare 404 with which an older server or node responds to a route
+// that it lacks.
+func explainMissingRoute(err error, feature string) error {
+	if err != nil && (err.Error() == "404 page not found" || err.Error() == "server returned 404 Not Found") {
+		return cluster.Errorf(cluster.CodeRejected, "the node or a server runs a version without %s: upgrade it with `cluster upgrade`", feature)
+	}
+	return err
+}

@@ -1,0 +1,234 @@
+// This file implements the volume list, and the volume page with its backups.
+
+package ui
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+const (
+	volumesPerPage = 100
+	backupsPerPage = 30
+	// operationNoticeTime is how long the page shows that a backup or restore has succeeded.
+	operationNoticeTime = 10 * time.Minute
+)
+
+func (h *handler) volumeRoutes() {
+	h.pages.Handle("GET /ui/volumes", h.sharedPageHandler(showVolumes))
+	h.pages.Handle("GET /ui/volumes/{volume}", h.pageHandler(showVolume))
+	h.pages.Handle("POST /ui/volumes/{volume}/backup", h.pageHandler(backUpVolume))
+	h.pages.Handle("POST /ui/volumes/{volume}/restore", h.pageHandler(restoreVolume))
+}
+
+func volumeURL(id cluster.ID) string { return "/ui/volumes/" + id.String() }
+
+// volumeSummary is what both pages show of a volume.
+type volumeSummary struct {
+	Address         string
+	Name, Namespace string
+	State           string
+	Condition       cluster.Condition
+	NodeID          cluster.ID
+	Node            string
+	Backup          cluster.VolumeBackup
+	BackupSize      string
+}
+
+func summarizeVolume(s api.VolumeStub, node string) volumeSummary {
+	v := volumeSummary{Address: volumeURL(s.ID), Name: s.Name, Namespace: s.Namespace, NodeID: s.NodeID, Node: cmp.Or(node, s.NodeID.Short())}
+	switch {
+	case s.NodeLost:
+		v.State, v.Condition = "Unavailable: its node is down", cluster.ConditionUnhealthy
+	case s.State == cluster.VolumeUnavailable:
+		v.State, v.Condition = "Deletion incomplete", cluster.ConditionUnhealthy
+	case s.State == cluster.VolumeReady:
+		v.State, v.Condition = "Ready", cluster.ConditionHealthy
+	default:
+		v.State, v.Condition = capitalize(string(s.State)), cluster.ConditionChanging
+	}
+	if s.Backup != nil {
+		v.Backup, v.BackupSize = *s.Backup, formatSize(s.Backup.Bytes)
+	}
+	return v
+}
+
+// volumeNodeNames returns the node names by ID, or none if the user may not read nodes.
+func (v *pageRequest) volumeNodeNames(ctx context.Context) map[cluster.ID]string {
+	nodes, _, _ := v.Nodes(ctx, api.Query{Stale: true})
+	names := map[cluster.ID]string{}
+	for _, n := range nodes {
+		names[n.ID] = n.Name
+	}
+	return names
+}
+
+type volumeListPage struct {
+	Volumes    []volumeSummary
+	All        int // before filtering
+	Find       string
+	Prev, Next string // URLs of the neighboring pages, or ""
+}
+
+func showVolumes(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
+	defer cancel()
+	stubs, meta, err := v.Volumes(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
+	if err != nil {
+		return err
+	}
+	p, names := volumeListPage{All: len(stubs), Find: v.filterText()}, v.volumeNodeNames(ctx)
+	for _, s := range stubs {
+		if hasText(p.Find, s.Name+"@"+s.Namespace, names[s.NodeID]) {
+			p.Volumes = append(p.Volumes, summarizeVolume(s, names[s.NodeID]))
+		}
+	}
+	slices.SortStableFunc(p.Volumes, func(a, b volumeSummary) int { return strings.Compare(a.Name, b.Name) })
+	p.Volumes, p.Prev, p.Next = paginate(p.Volumes, volumesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	return v.render("volumes", pageInfo{title: "Volumes", section: "volumes", topics: []string{api.TopicVolume, api.TopicNode}, index: meta.Index}, p)
+}
+
+// volumePage is the page of one volume.
+type volumePage struct {
+	volumeSummary
+	ID         cluster.ID
+	Path       string
+	Created    int64
+	NodeLost   bool
+	Moving     bool
+	Encrypted  bool     // the newest backup is encrypted
+	Needs      []string // its recipients, if they are known
+	Users      []allocRow
+	UsedBy     *allocRow // an allocation that prevents a restore, or nil
+	MayChange  bool
+	Stored     *api.StoredBackups // nil if the node was not asked or did not respond
+	Error      string             // why it did not respond
+	Due        int64              // of the next scheduled backup; 0 if unknown
+	Backups    []backupRow
+	Prev, Next string
+	Operation  *operationNotice
+}
+
+type backupRow struct {
+	Name      string
+	At        int64
+	Time      string
+	Encrypted bool
+}
+
+// operationNotice describes a requested backup or restore.
+type operationNotice struct {
+	Text      string
+	Condition cluster.Condition
+	At        int64
+	Running   bool
+}
+
+func showVolume(v *pageRequest) error {
+	id, err := cluster.ParseID(v.PathValue("volume"))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := v.withTimeout()
+	defer cancel()
+	view, meta, err := v.Volume(ctx, id, api.Query{})
+	if cluster.CodeOf(err) == cluster.CodeUnavailable { // there is no leader
+		view, meta, err = v.Volume(ctx, id, api.Query{Stale: true})
+	}
+	if err != nil {
+		return err
+	}
+	stub := api.VolumeStub{ID: id, Name: view.Name, Namespace: view.Namespace, NodeID: view.Holder(), State: view.State, NodeLost: view.NodeLost, Backup: view.Backup}
+	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID]), ID: id, Path: view.HostPath, Created: view.CreateTime,
+		NodeLost: view.NodeLost, Moving: view.Move != nil, Encrypted: view.Backup.Encrypted(), Needs: view.BackupRecipients}
+	if p.Moving && !p.NodeLost {
+		p.State, p.Condition = "Moving to another node", cluster.ConditionChanging
+	}
+	for i, a := range view.Allocations {
+		row := newAllocRow(&view.Allocations[i])
+		if p.Users = append(p.Users, row); !a.ClientStatus.Terminal() {
+			p.UsedBy = &row
+		}
+	}
+	if view.State == cluster.VolumeReady {
+		p.MayChange, _ = v.May(ctx, api.WriteVolume, view.Namespace, "")
+		v.addStoredBackups(ctx, &p)
+	}
+	if p.Operation != nil && p.Operation.Running { // its progress causes no events
+		v.w.Header().Set("Refresh", "3")
+	}
+	topics := []string{api.TopicVolume, api.TopicAllocation, api.TopicNode}
+	return v.render("volume", pageInfo{title: view.Name, section: "volumes", topics: topics, namespace: view.Namespace, index: meta.Index}, p)
+}
+
+// addStoredBackups adds what the volume's node knows.
+func (v *pageRequest) addStoredBackups(ctx context.Context, p *volumePage) {
+	stored, err := v.StoredBackups(ctx, p.ID)
+	if err != nil {
+		p.Error = err.Error()
+		return
+	}
+	p.Stored, p.Error, p.Operation = stored, stored.ListError, describeOperation(stored.Operation, v.now)
+	p.MayChange = p.MayChange && stored.Destination != "" && !p.Moving && !stored.Operation.Running()
+	if !stored.Due.IsZero() {
+		p.Due = stored.Due.UnixNano()
+	}
+	for _, b := range stored.Backups {
+		p.Backups = append(p.Backups, backupRow{b.Name, b.At.UnixNano(), b.At.UTC().Format("2 Jan 2006 15:04:05 UTC"), b.Encrypted})
+	}
+	p.Backups, p.Prev, p.Next = paginate(p.Backups, backupsPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+}
+
+// describeOperation returns nil if there is no operation, or if it succeeded some time ago.
+func describeOperation(op *api.VolumeOperation, now time.Time) *operationNotice {
+	if op == nil {
+		return nil
+	}
+	doing, done, failed := "Backing up to ", "Saved and verified ", "The requested backup failed: "
+	if op.Restore {
+		doing, done, failed = "Restoring ", "Restored ", "The restore failed: "
+	}
+	switch {
+	case op.Running():
+		text := doing + op.Backup + ": " + formatSize(op.Bytes) + " so far. You can close this page."
+		return &operationNotice{text, cluster.ConditionChanging, op.Started.UnixNano(), true}
+	case op.Error != "":
+		return &operationNotice{failed + op.Error, cluster.ConditionUnhealthy, op.Finished.UnixNano(), false}
+	case op.Warning != "":
+		return &operationNotice{done + op.Backup + ", but " + op.Warning, cluster.ConditionChanging, op.Finished.UnixNano(), false}
+	case now.Sub(op.Finished) < operationNoticeTime:
+		return &operationNotice{done + op.Backup + ": " + formatSize(op.Bytes), cluster.ConditionHealthy, op.Finished.UnixNano(), false}
+	}
+	return nil
+}
+
+func backUpVolume(v *pageRequest) error {
+	return v.startVolumeOperation(v.CreateStoredBackup)
+}
+
+// restoreVolume replaces the volume's content. The identity is only passed on, and no page shows it.
+func restoreVolume(v *pageRequest) error {
+	return v.startVolumeOperation(func(ctx context.Context, id cluster.ID) (*api.VolumeOperation, error) {
+		return v.RestoreStoredBackup(ctx, id, v.PostFormValue("backup"), api.StoredBackupRestoreRequest{Identity: strings.TrimSpace(v.PostFormValue("identity")), Replace: true})
+	})
+}
+
+// startVolumeOperation returns to the volume's page, which shows the operation.
+func (v *pageRequest) startVolumeOperation(start func(context.Context, cluster.ID) (*api.VolumeOperation, error)) error {
+	id, err := cluster.ParseID(v.PathValue("volume"))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := v.withTimeout()
+	defer cancel()
+	if _, err := start(ctx, id); err != nil {
+		return err
+	}
+	return v.redirect(volumeURL(id))
+}
