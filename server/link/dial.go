@@ -88,7 +88,7 @@ func (d *Dialer) dialNode(ctx context.Context, id cluster.ID, protocol string) (
 	if d.relayServers != nil {
 		servers = d.relayServers(id)
 	}
-	if len(servers) == 0 && !d.reverse.hasIdle(id) {
+	if len(servers) == 0 && !d.reverse.serves(id) {
 		return d.dialDirect(ctx, id, protocol)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)

@@ -34,6 +34,8 @@ const (
 	// maxIdleReverseConns limits the idle connections of one node at a server. The oldest are
 	// closed first.
 	maxIdleReverseConns = 4
+	// refillWait is how long after the use of a reverse connection its replacement is expected.
+	refillWait = time.Second
 	// maxRelayedConns and maxRelayedConnsPerHost limit the connections that a server relays for
 	// other nodes.
 	maxRelayedConns, maxRelayedConnsPerHost = 512, 128
@@ -45,8 +47,10 @@ const IdleReverseConns = 2
 
 // reverseConns is the pool of idle reverse connections. It is safe for concurrent use.
 type reverseConns struct {
-	mu   sync.Mutex
-	idle map[cluster.ID][]*reverseConn // newest last
+	mu      sync.Mutex
+	idle    map[cluster.ID][]*reverseConn // newest last
+	takenAt map[cluster.ID]time.Time      // when each node's pool was last used
+	arrived chan struct{}                 // closed when a connection is added; nil if no caller waits
 }
 
 type reverseConn struct {
@@ -60,7 +64,11 @@ func (r *reverseConns) hold(ctx context.Context, id cluster.ID, conn net.Conn) {
 	w := &reverseConn{conn: conn, taken: make(chan struct{})}
 	r.mu.Lock()
 	if r.idle == nil {
-		r.idle = map[cluster.ID][]*reverseConn{}
+		r.idle, r.takenAt = map[cluster.ID][]*reverseConn{}, map[cluster.ID]time.Time{}
+	}
+	if r.arrived != nil {
+		close(r.arrived)
+		r.arrived = nil
 	}
 	all := append(r.idle[id], w)
 	if len(all) > maxIdleReverseConns {
@@ -121,11 +129,11 @@ func (r *reverseConns) remove(id cluster.ID, w *reverseConn) bool {
 	return true
 }
 
-// hasIdle reports whether the node has an idle connection.
-func (r *reverseConns) hasIdle(id cluster.ID) bool {
+// serves reports whether the node has an idle connection, or is about to replace one.
+func (r *reverseConns) serves(id cluster.ID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.idle[id]) > 0
+	return len(r.idle[id]) > 0 || time.Since(r.takenAt[id]) < refillWait
 }
 
 // take activates and returns an idle connection to the node, or nil if there is none.
@@ -133,6 +141,9 @@ func (r *reverseConns) take(id cluster.ID) net.Conn {
 	for {
 		r.mu.Lock()
 		all := r.idle[id]
+		if len(all) > 0 {
+			r.takenAt[id] = time.Now()
+		}
 		r.mu.Unlock()
 		if len(all) == 0 {
 			return nil
@@ -147,6 +158,34 @@ func (r *reverseConns) take(id cluster.ID) net.Conn {
 		}
 		w.conn.Close()
 	}
+}
+
+// takeOrWait is like take. If other callers have just emptied the pool, it waits for the node to
+// refill it.
+func (r *reverseConns) takeOrWait(ctx context.Context, id cluster.ID) net.Conn {
+	for ctx.Err() == nil {
+		r.mu.Lock()
+		if r.arrived == nil {
+			r.arrived = make(chan struct{})
+		}
+		arrived := r.arrived
+		r.mu.Unlock()
+		if conn := r.take(id); conn != nil {
+			return conn
+		}
+		r.mu.Lock()
+		left := time.Until(r.takenAt[id].Add(refillWait))
+		r.mu.Unlock()
+		if left <= 0 {
+			break
+		}
+		select {
+		case <-arrived:
+		case <-time.After(left):
+		case <-ctx.Done():
+		}
+	}
+	return nil
 }
 
 // HoldReverseConn opens a reverse connection to the server and waits until the server activates it.
@@ -259,7 +298,7 @@ var errRelayUnreachable = errors.New("the server cannot reach it either")
 // dialReverse connects to a node through a reverse connection to this node or to one of the
 // servers. protocol is the ALPN protocol to use with the node.
 func (d *Dialer) dialReverse(ctx context.Context, id cluster.ID, protocol string, servers []cluster.ID) (Conn, error) {
-	for raw := d.reverse.take(id); raw != nil; raw = d.reverse.take(id) { // some may be broken
+	for raw := d.reverse.takeOrWait(ctx, id); raw != nil; raw = d.reverse.takeOrWait(ctx, id) { // some may be broken
 		if conn, err := d.handshake(ctx, raw, protocol); err == nil {
 			return conn, nil
 		}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -107,4 +108,37 @@ func TestTakenReverseConnSendsNoKeepAlive(t *testing.T) {
 	if err := w.signal(signalIdle); err != nil { // a write would fail, because there is no reader
 		t.Error(err)
 	}
+}
+
+func TestBurstOfDialsWaitsForReverseConns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var pool reverseConns
+		id, start := cluster.ID{2}, time.Now()
+		if pool.takeOrWait(t.Context(), id) != nil || time.Since(start) > 0 {
+			t.Error("it waited for a node that keeps no connections here")
+		}
+		const burst = 20
+		go func() { // the node replaces each connection after a round trip
+			for range burst {
+				here, there := net.Pipe()
+				go pool.hold(t.Context(), id, here)
+				there.Read(make([]byte, 1))
+				<-time.After(100 * time.Millisecond)
+			}
+		}()
+		synctest.Wait()
+		first := pool.take(id)
+		var dials sync.WaitGroup
+		for range burst - 1 {
+			dials.Go(func() {
+				if first == nil || !pool.serves(id) || pool.takeOrWait(t.Context(), id) == nil {
+					t.Error("a dial got no connection")
+				}
+			})
+		}
+		dials.Wait()
+		if pool.takeOrWait(t.Context(), id) != nil {
+			t.Error("a connection came from nowhere")
+		}
+	})
 }
