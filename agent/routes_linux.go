@@ -3,12 +3,14 @@
 package agent
 
 import (
+	"net"
 	"net/http"
 
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/debuginfo"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
+	"github.com/cluster/cluster/agent/internal/portforward"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/web"
 )
@@ -29,6 +31,7 @@ func (a *agent) nodeHandler() http.Handler {
 	ingressctl.Register(mux, a.id, a.ingress.Load)
 	if a.client != nil {
 		a.volumeOperations.Register(mux, a.cfg.Client.Backup.To != "")
+		portforward.Register(mux, a.client, a.ownPorts)
 		mux.Handle("/", a.client.Handler())
 	} else {
 		mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
@@ -36,6 +39,20 @@ func (a *agent) nodeHandler() http.Handler {
 		})
 	}
 	return mux
+}
+
+// ownPorts returns the TCP ports that the agent and its ingress listen on.
+func (a *agent) ownPorts() []int {
+	own := []int{a.cfg.Ports.RPC, a.cfg.Ports.Serf, a.cfg.Ports.DNS}
+	for _, listener := range a.apiServer.Listeners() { // the configured port may be 0
+		if address, ok := listener.Addr().(*net.TCPAddr); ok {
+			own = append(own, address.Port)
+		}
+	}
+	if a.ingress.Load() != nil {
+		own = append(own, a.cfg.Ingress.HTTP, a.cfg.Ingress.HTTPS)
+	}
+	return own
 }
 
 // routeToNode returns a function that sends a request to the node-specific routes of a node, local

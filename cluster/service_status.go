@@ -74,6 +74,18 @@ func (a *Allocation) ServiceStatuses(n *Node, name string) (all []ServiceInstanc
 	return all
 }
 
+// HasAilingTask reports whether a main task is not running, or a container's health check is
+// failing.
+func (a *Allocation) HasAilingTask() bool {
+	return slices.ContainsFunc(a.TaskStates, func(t TaskState) bool {
+		if t.State == TaskRunning {
+			return t.summarizeEvents().healthcheckFailing != nil
+		}
+		task := a.Group().Task(t.Name)
+		return task != nil && task.Lifecycle == nil
+	})
+}
+
 // notReadyReason explains why the allocation's service with that index gets no new connections, or
 // returns "" if it does.
 func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number int) (NotReadyReason, string) {

@@ -26,6 +26,7 @@ func (app *application) commands(args []string) []*cli.Command {
 		parentCommand("node", "inspect, drain and manage nodes", app.nodeStatus("status"), app.nodeAdd(), app.nodeConfig(), app.nodeDrain("drain"), app.nodeEligibility(), app.nodePool(),
 			parentCommand("meta", "manage node metadata", app.nodeMetaRead(), app.nodeMetaApply())),
 		app.composeCommand(),
+		app.portForward(),
 		app.events(),
 		app.monitorCommand(),
 		app.top(),
@@ -92,7 +93,7 @@ type commandGroup struct {
 var commandGroups = []commandGroup{
 	{"Workload Commands", []string{"job", "compose", "alloc", "deployment", "eval", "wait"}},
 	{"Data Commands", []string{"var", "volume", "image"}},
-	{"Networking Commands", []string{"service", "ingress"}},
+	{"Networking Commands", []string{"service", "ingress", "port-forward"}},
 	{"Monitoring Commands", []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},
 	{"Cluster Management Commands", []string{"init", "agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},
 	{"Access Control Commands", []string{"login", "logout", "access", "acl", "namespace", "quota"}},

@@ -23,7 +23,9 @@ var (
 	JobAction  = Route{Method: "GET", Path: "/v1/job/{job}/action", Needs: AllocExec, Kind: OnNode} // a WebSocket
 )
 
-func actionRoutes() []Route { return []Route{JobActions, JobAction} }
+func actionRoutes() []Route {
+	return []Route{JobActions, JobAction, PortForwardTargets, AllocPortForward}
+}
 
 // JobActionView is an action of a job's task.
 type JobActionView struct {

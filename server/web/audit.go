@@ -30,7 +30,7 @@ var auditActions = map[api.Route]string{
 	api.EvalsDelete:  "delete evaluations",
 	api.DeployHealth: "set health in deployment",
 	api.AllocStop:    "stop allocation", api.AllocRestart: "restart allocation", api.AllocSignal: "signal allocation", api.AllocGC: "forget allocation",
-	api.AllocCommand: "run command in allocation", api.JobAction: "run action of job",
+	api.AllocCommand: "run command in allocation", api.JobAction: "run action of job", api.AllocPortForward: "forward port",
 	api.NodeDrain: "drain node", api.NodeEvaluate: "evaluate node", api.NodePurge: "purge node", api.NodeEligibility: "set eligibility of node", api.NodeGC: "forget allocations of node",
 	api.NodeMetaApply:   "write meta of node",
 	api.NamespaceCreate: "write namespace", api.NamespaceWrite: "write namespace", api.NamespaceDelete: "delete namespace",
@@ -158,10 +158,17 @@ func (h *apiHandler) auditNodeRequest(w *responseWriter, r *request) (finish fun
 	if entry == nil || !r.targetNode().IsZero() { // the forwarding server has audited it
 		return func(error) {}
 	}
+	if r.route == api.AllocPortForward && h.forwards.covers(entry, time.Now()) {
+		return func(error) {}
+	}
 	send := func(missing string) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), auditTimeout)
 		defer cancel()
-		if err := h.sendAuditEntry(ctx, entry); err != nil {
+		err := h.sendAuditEntry(ctx, entry)
+		if err != nil || entry.Result != "" { // it must not stand for later connections
+			h.forwards.forget(entry)
+		}
+		if err != nil {
 			h.Logger.Warn("cannot write to the audit log; it is missing "+missing, "method", r.Method, "path", r.URL.Path, "err", err)
 		}
 	}

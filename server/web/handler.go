@@ -96,6 +96,7 @@ type apiHandler struct {
 	events          events.Cache
 	conditions      conditionsCache
 	restarts        restartSlots
+	forwards        recentForwards
 	variables       variableStore
 	volumePlacement volumePlacementLock
 	upstreams       upstreamCache
