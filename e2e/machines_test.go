@@ -157,7 +157,7 @@ func machineCondition(name string) (bool, error) {
 	case "nomad": // optional even if skipping is forbidden
 		_, missing = exec.LookPath("nomad")
 		return missing == nil, nil
-	case "docker-compose": // likewise
+	case "docker-compose", "ntfy": // likewise
 		_, missing = exec.LookPath(name)
 		return missing == nil, nil
 	case "aiosmtpd":

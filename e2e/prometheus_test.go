@@ -90,7 +90,9 @@ func TestPrometheusFiresAlerts(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, a := range alerts {
-			fired[strings.TrimSpace(a.Labels["alertname"]+" "+a.Labels["exported_job"])] = true
+			if a.Labels["code"] != "disk-filling" { // depends on the host
+				fired[strings.TrimSpace(a.Labels["alertname"]+" "+a.Labels["exported_job"]+a.Labels["object"])] = true
+			}
 		}
 	}))
 	defer receiver.Close()
@@ -108,7 +110,7 @@ func TestPrometheusFiresAlerts(t *testing.T) {
 	prometheus.Stderr = &log
 	must(prometheus.Start())
 
-	want := []string{"EvaluationsBlocked", "JobFailed fails", "JobQueued huge"}
+	want := []string{"EvaluationsBlocked", "JobFailed fails", "JobQueued huge", "Problem fails", "Problem huge"}
 	var got []string
 	err = w.wait("the alerts", func() bool {
 		mu.Lock()
