@@ -155,19 +155,6 @@ func (c *cmdContext) sudoPasswordSource() (func(sshsetup.Destination, int) (stri
 	}, nil
 }
 
-// prepareHost connects to a host and checks it. The caller closes the result.
-func (c *cmdContext) prepareHost(cfg sshsetup.Config, to sshsetup.Destination, r sshsetup.Request) (*sshsetup.Host, error) {
-	host, err := sshsetup.Connect(c.ctx(), cfg, to)
-	if err != nil {
-		return nil, err
-	}
-	if err := host.Prepare(r); err != nil {
-		host.Close()
-		return nil, err
-	}
-	return host, nil
-}
-
 // startHost installs and starts the agent of a prepared host, and waits until it is healthy.
 func (c *cmdContext) startHost(host *sshsetup.Host, r sshsetup.Request, joinToken string) (*api.ClusterView, setupResult, error) {
 	if err := host.Start(r, joinToken); err != nil {

@@ -77,11 +77,14 @@ func (c *cmdContext) initCluster(target string) error {
 	if err != nil {
 		return err
 	}
-	host, err := c.prepareHost(cfg, to, request)
+	host, err := sshsetup.Connect(c.ctx(), cfg, to)
+	if err == nil {
+		defer host.Close()
+		err = host.Prepare(request)
+	}
 	if err != nil {
 		return fmt.Errorf("set up %s: nothing was changed: %w", to, err)
 	}
-	defer host.Close()
 	view, result, err := c.startHost(host, request, "")
 	if err != nil {
 		return fmt.Errorf("set up %s: %w\nFix the cause, then run this command again", to, err)
@@ -143,8 +146,8 @@ func (c *cmdContext) logInThrough(host *sshsetup.Host, view *api.ClusterView, lo
 		token, err = c.saveAndTestLogin(login)
 	}
 	if cluster.CodeOf(err) == cluster.CodeUnavailable {
-		return fmt.Errorf("the cluster is running and the login is saved, but this computer cannot reach the API: %s. Open that TCP port in the host's firewall, "+
-			"or forward it (ssh -L 4646:127.0.0.1:4646 %s) and run this command again with -api-address 127.0.0.1:4646", err.Error(), host)
+		return fmt.Errorf("the cluster is running and the login is saved, but this computer cannot reach the API at %s: open that TCP port in the host's firewall, "+
+			"or forward it (ssh -L 4646:127.0.0.1:4646 %s) and run this command again with -api-address 127.0.0.1:4646", strings.Join(login.Addresses, " or "), host)
 	}
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)

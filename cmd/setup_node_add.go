@@ -56,14 +56,17 @@ func (c *cmdContext) addNodes() error {
 	var hosts []*sshsetup.Host
 	var failures []error
 	for _, to := range destinations {
-		host, err := c.prepareHost(cfg, to, request)
+		host, err := sshsetup.Connect(c.ctx(), cfg, to)
+		if err == nil {
+			defer host.Close()
+			err = c.prepareJoin(client, host, &request)
+		}
 		if c.ctx().Err() != nil && err != nil {
 			return err
 		} else if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", to, err))
 			continue
 		}
-		defer host.Close()
 		hosts, request.Reserved = append(hosts, host), append(request.Reserved, host.Name())
 		if version := view.Servers[0].Version; !host.IsMember() && host.Version() != version {
 			c.out.Warn("%s gets version %s, but server %s runs %s: align them with `cluster upgrade`", to, host.Version(), view.Servers[0].Name, version)
@@ -73,6 +76,17 @@ func (c *cmdContext) addNodes() error {
 		return fmt.Errorf("add nodes: nothing was changed:\n%w", errors.Join(failures...))
 	}
 	return c.joinHosts(client, hosts, request)
+}
+
+// prepareJoin checks a host. It reads the members again before it takes the host for a removed one.
+func (c *cmdContext) prepareJoin(client *api.Client, host *sshsetup.Host, r *sshsetup.Request) error {
+	if err := host.Prepare(*r); !errors.Is(err, sshsetup.ErrNotListed) {
+		return err
+	}
+	if _, err := c.describeCluster(client, r); err != nil {
+		return err
+	}
+	return host.Prepare(*r)
 }
 
 func (c *cmdContext) nodeAddDestinations() (all []sshsetup.Destination, err error) {

@@ -222,7 +222,10 @@ const installScript = `put() { cp "$2" "$3.new"; chmod "$1" "$3.new"; mv -f "$3.
 verb=start
 if [ -e "$stage/env" ]; then
 	if [ ! -e "$data/identity/node.crt" ]; then systemctl stop cluster cluster-tasks 2>/dev/null || :; fi
-	if [ -e "$data/identity/node.crt" ]; then echo "the host has joined a cluster in the meantime: run the command again"; exit 1; fi
+	if [ -e "$data/identity/node.crt" ]; then
+		systemctl start cluster
+		echo "the host has joined a cluster in the meantime, or is listed twice"; exit 1
+	fi
 	rm -f "$data/join-token"
 	put 600 "$stage/env" ` + envFile + `
 	grep -q '^cluster:' /etc/group || groupadd --system cluster 2>/dev/null || :
@@ -280,7 +283,7 @@ const pollInterval = 500 * time.Millisecond
 // view of the cluster.
 func (h *Host) Finish(ctx context.Context, timeout time.Duration) (*api.ClusterView, error) {
 	if err := h.awaitHealthy(ctx, timeout); err != nil {
-		log, _ := h.shell.run("journalctl -q --no-pager -o cat -n 8 -u cluster 2>/dev/null")
+		log, _ := h.shell.run("journalctl -q --no-pager -o cat -n 6 -u cluster -t cluster 2>/dev/null")
 		if log = strings.TrimSpace(log); log != "" {
 			err = fmt.Errorf("%w. The end of `journalctl -u cluster`:\n  %s", err, strings.ReplaceAll(log, "\n", "\n  "))
 		}

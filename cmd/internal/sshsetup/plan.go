@@ -131,6 +131,10 @@ func checkInstallation(f facts) error {
 	return nil
 }
 
+// ErrNotListed means that the host has a certificate of the cluster, but is not in Request.Members.
+// If that list is older than the inspection, the agent of an interrupted setup may just have joined.
+var ErrNotListed = errors.New("the host's node was removed from this cluster")
+
 // checkMembership refuses a host whose data belongs to another cluster.
 func checkMembership(f facts, r Request) error {
 	var none [sha256.Size]byte
@@ -149,7 +153,7 @@ func checkMembership(f facts, r Request) error {
 	case !r.Bootstrap && r.Authority != f.authority:
 		return fmt.Errorf("the host belongs to another cluster: %s", reuse)
 	case !r.Bootstrap && !isListed:
-		return fmt.Errorf("the host's node %s was removed from this cluster: to add it again, stop its agent and move %s away", f.nodeID.Short(), f.dataDir)
+		return fmt.Errorf("%w: to add it again, stop its agent and move %s away", ErrNotListed, f.dataDir)
 	case (r.Bootstrap || r.Server) && !f.isServer:
 		return errors.New("the host is a client of this cluster, and a node keeps its role: run `cluster leave` on it, then `cluster node add -server`")
 	case f.execStart == "":
