@@ -13,7 +13,9 @@ var (
 	SelfSubnet   = Route{Method: "PUT", Path: "/v1/internal/node/{node}/subnet", Needs: ActAsNode, Kind: Write, Global: true}
 )
 
-func networkRoutes() []Route { return []Route{NetworkRead, NetworkWrite, SelfSubnet, NetworkTry, NodeFactsRead} }
+func networkRoutes() []Route {
+	return []Route{NetworkRead, NetworkWrite, SelfSubnet, NetworkTry, NodeFactsRead}
+}
 
 // NetworkView is the cluster's address range and its node subnets.
 type NetworkView struct {
