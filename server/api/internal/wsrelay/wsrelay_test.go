@@ -85,7 +85,7 @@ func TestLostRelayIsNotACleanEnd(t *testing.T) {
 	if _, err := io.ReadAll(client); err == nil {
 		t.Error("the client saw a clean end")
 	}
-	if <-results == nil || <-results == nil {
+	if first, second := <-results, <-results; first == nil || second == nil {
 		t.Error("a relay reported success")
 	}
 }
