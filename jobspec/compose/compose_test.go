@@ -144,6 +144,7 @@ func TestServiceKeys(t *testing.T) {
 		`deploy: {placement: {constraints: ["node.labels.disk == ssd", "node.platform.arch!=aarch64"], preferences: [{spread: node.labels.zone}], max_replicas_per_node: 1}}`: {
 			`attribute = "${meta.disk}" value = "ssd"`, `operator = "!=" value = "arm64"`, `operator = "distinct_property" value = "1"`, `spread { attribute = "${meta.zone}" }`},
 		`deploy: {placement: {constraints: ["engine.labels.x == y"]}}`: {`error services.s.deploy.placement.constraints`},
+		`deploy: {placement: {constraints: ["node.labels.10g == y"]}}`: {`attribute = "$${meta.10g}"`},
 		`deploy: {mode: global}`:                   {`type = "system"`, `!reschedule`},
 		`deploy: {mode: global}, volumes: [/data]`: {`error services.s.volumes: a global service`},
 
@@ -333,7 +334,9 @@ func FuzzValuesStayVerbatim(f *testing.F) {
 	for _, value := range []string{"", `"\`, "${x}", "$${x}", "%{ if }", "%%{", "$", "a\r\n", "e\u0301", "\u2028", "\x80", "}\n}"} {
 		f.Add("KEY", value)
 	}
-	f.Add("a.b-c", "x")
+	for _, name := range []string{"a.b-c", "2FA_KEY", "hosts.0", "hosts.00", "hosts.0.1", "a.1e3"} {
+		f.Add(name, "${x}")
+	}
 	in := newInput(f, "services: {s: {image: i}}")
 	f.Fuzz(func(t *testing.T, name, value string) {
 		s := in.Project.Services["s"]

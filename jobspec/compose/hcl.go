@@ -25,8 +25,16 @@ type block struct {
 // expression is HCL source text.
 type expression string
 
-// reference returns the expression for a value that the node resolves, such as attr.cpu.arch.
-func reference(name string) expression { return expression(`"${` + name + `}"`) }
+// reference returns the expression for a value that the node resolves, such as attr.cpu.arch. It is
+// escaped unless each part is an identifier: HCL rejects meta.10g, and reads meta.a.00 as an index.
+func reference(name string) expression {
+	for part := range strings.SplitSeq(name, ".") {
+		if !hclsyntax.ValidIdentifier(part) {
+			return quote("${" + name + "}")
+		}
+	}
+	return expression(`"${` + name + `}"`)
+}
 
 // block adds a nested block.
 func (b *block) block(kind string, labels ...string) *block {
