@@ -136,16 +136,25 @@ func (c *cmdContext) describeCluster(client *api.Client, r *sshsetup.Request) (*
 	return view, nil
 }
 
-// joinHosts starts the prepared hosts one after another. A host that fails does not stop the others.
+// joinHosts starts the prepared hosts one after another. A new host that fails does not stop the
+// others. A member that fails with new settings does, because they could break all the servers.
 func (c *cmdContext) joinHosts(client *api.Client, hosts []*sshsetup.Host, r sshsetup.Request) error {
 	results := []setupResult{}
 	var failures []error
+	var stoppedBy *sshsetup.Host
 	for _, host := range hosts {
+		if stoppedBy != nil {
+			failures = append(failures, fmt.Errorf("%s: not changed, because %s failed", host, stoppedBy))
+			continue
+		}
 		result, err := c.joinHost(client, host, r)
 		if c.ctx().Err() != nil {
 			return c.ctx().Err()
 		} else if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", host, err))
+			if host.IsMember() && (len(r.Config) > 0 || r.Advertise != "") {
+				stoppedBy = host
+			}
 			continue
 		}
 		results = append(results, result)
@@ -156,8 +165,8 @@ func (c *cmdContext) joinHosts(client *api.Client, hosts []*sshsetup.Host, r ssh
 		}
 	}
 	if len(failures) > 0 {
-		return fmt.Errorf("add nodes: %d of %d failed:\n%w\nFix the cause, then run this command again. A host must reach the servers on TCP port 4647, "+
-			"at the addresses that `cluster status` shows", len(failures), len(hosts), errors.Join(failures...))
+		return fmt.Errorf("add nodes: %d of %d failed:\n%w\nFix the cause, then run this command again. Every node must reach every server "+
+			"on TCP port 4647 at the addresses that `cluster status` shows", len(failures), len(hosts), errors.Join(failures...))
 	}
 	if view, err := client.ClusterView(c.ctx()); err == nil && r.Server && len(view.Servers) == 2 {
 		c.out.Warn("two servers tolerate no more failures than one: add a third")

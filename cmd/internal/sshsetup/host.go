@@ -43,6 +43,8 @@ type Host struct {
 	plan    plan
 	stage   string // the temporary directory on the host
 	version string // of the binary that the agent will run
+
+	canRollBack bool // Start has changed the configuration of a healthy member
 }
 
 // shellSetup makes the shell independent of the user's environment, and removes the temporary
@@ -238,6 +240,9 @@ for file in "$stage"/config/*; do
 	if [ -e "$to" ]; then
 		[ "$(cksum <"$file")" != "$(cksum <"$to")" ] || continue
 		cp -p "$to" "$to.bak"
+		echo "$to" >>"$stage/replaced"
+	else
+		echo "$to" >>"$stage/created"
 	fi
 	mode=644
 	case " $private " in *" ${file##*/} "*) mode=600 ;; esac
@@ -252,6 +257,11 @@ systemctl $verb cluster
 if [ -e "$stage/env" ] && systemctl is-active --quiet systemd-resolved; then systemctl --quiet enable --now cluster-names || :; fi
 echo "$verb"`
 
+// rollBackScript undoes the configuration changes of installScript. Their names have no spaces.
+const rollBackScript = `for file in $(cat "$stage/replaced" 2>/dev/null); do mv -f "$file.bak" "$file"; done
+for file in $(cat "$stage/created" 2>/dev/null); do rm -f "$file"; done
+systemctl restart cluster`
+
 // Start installs the files and starts the agent, or restarts it if its configuration has changed,
 // which does not affect tasks. joinToken is "" for a bootstrap or a member.
 func (h *Host) Start(r Request, joinToken string) error {
@@ -265,27 +275,36 @@ func (h *Host) Start(r Request, joinToken string) error {
 			return err
 		}
 	}
+	wasHealthy := h.plan.member && len(h.plan.config) > 0 && h.checkHealth() == nil
 	private := strings.Join(sortedKeys(r.Config), " ") // the user's files may contain credentials
 	output, err := h.shell.run("data=" + quote(h.facts.dataDir) + " private=" + quote(private) + "\n" + installScript)
 	if err != nil {
 		return fmt.Errorf("install the agent: %w", err)
 	}
 	if h.plan.member && strings.HasSuffix(output, "restart\n") {
+		h.canRollBack = wasHealthy // otherwise the change may be a part of a repair
 		h.cfg.Progress(h.Destination, "restarted the agent with the new configuration")
 	}
 	return nil
 }
 
-// pollInterval is the time between health checks of a starting agent.
-const pollInterval = 500 * time.Millisecond
+const (
+	// pollInterval is the time between health checks of a starting agent.
+	pollInterval = 500 * time.Millisecond
+	// rollBackTimeout is how long an agent has to recover with its previous configuration.
+	rollBackTimeout = time.Minute
+)
 
 // Finish waits until the agent is healthy, removes the token of its first start, and returns its
-// view of the cluster.
+// view of the cluster. If a new configuration has made a member unhealthy, it rolls that back.
 func (h *Host) Finish(ctx context.Context, timeout time.Duration) (*api.ClusterView, error) {
 	if err := h.awaitHealthy(ctx, timeout); err != nil {
 		log, _ := h.shell.run("journalctl -q --no-pager -o cat -n 6 -u cluster -t cluster 2>/dev/null")
 		if log = strings.TrimSpace(log); log != "" {
 			err = fmt.Errorf("%w. The end of `journalctl -u cluster`:\n  %s", err, strings.ReplaceAll(log, "\n", "\n  "))
+		}
+		if h.canRollBack && ctx.Err() == nil {
+			err = fmt.Errorf("%w\n%s", err, h.rollBack(ctx))
 		}
 		return nil, err
 	}
@@ -300,12 +319,27 @@ func (h *Host) Finish(ctx context.Context, timeout time.Duration) (*api.ClusterV
 	return &view, h.Query(&view, "operator", "api", api.AgentCluster.Path)
 }
 
+// rollBack restores the previous configuration, and returns the outcome as a sentence.
+func (h *Host) rollBack(ctx context.Context) string {
+	h.cfg.Progress(h.Destination, "rolling back the configuration")
+	if _, err := h.shell.run(rollBackScript); err != nil {
+		return fmt.Sprintf("The configuration could not be rolled back (%v): correct the files in %s, and restart the agent.", err, configDir)
+	}
+	if err := h.awaitHealthy(ctx, rollBackTimeout); err != nil {
+		return fmt.Sprintf("The configuration was rolled back, but %v.", err)
+	}
+	return "The configuration was rolled back, and the agent is healthy again."
+}
+
+func (h *Host) checkHealth() error {
+	return h.Query(new(api.Health), "operator", "api", api.AgentHealth.Path)
+}
+
 func (h *Host) awaitHealthy(ctx context.Context, timeout time.Duration) error {
 	deadline := time.After(timeout)
 	firstPID := ""
 	for {
-		var health api.Health
-		err := h.Query(&health, "operator", "api", api.AgentHealth.Path)
+		err := h.checkHealth()
 		if err == nil || errors.Is(err, errClosed) {
 			return err
 		}
