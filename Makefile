@@ -13,10 +13,13 @@ CASES ?= 20000
 export GOFLAGS += -trimpath -tags=urfave_cli_no_docs
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all race e2e emulated picture churn chaos bench bench-failover check fuzz properties cross release clean
+.PHONY: build bin/hello demo test test-all race e2e emulated picture churn chaos bench bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
+
+bin/cluster-linux-%: FORCE ## the agent for another host, such as bin/cluster-linux-arm64
+	GOOS=linux GOARCH=$* go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/cluster
 
 bin/hello: ## the example service, statically linked to run alone in a container
 	go build -ldflags '-s -w' -o $@ ./examples/hello

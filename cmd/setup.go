@@ -27,7 +27,7 @@ const setupHelp = "A host needs Linux, systemd, and root or sudo. It is reached 
 	"and another cluster's data is never overwritten. You can run the command again at any time, for\n" +
 	"example after an interruption or with another -config.\n\n" +
 	"The running binary is installed if it matches the host's architecture. Otherwise pass -binary\n" +
-	"with the directory that `make release` writes."
+	"with a Linux build, such as that of `make bin/cluster-linux-arm64`, or a directory of builds."
 
 func setupFlags() []cli.Flag {
 	return []cli.Flag{
@@ -127,7 +127,7 @@ func pickBinary(all []binaryFile, arch string) (sshsetup.Binary, error) {
 	i := slices.IndexFunc(all, func(b binaryFile) bool { return b.os == "linux" && b.arch == arch })
 	if i < 0 {
 		return sshsetup.Binary{}, fmt.Errorf("the host needs a binary for linux/%s: pass one with -binary FILE, or a directory with -binary DIR. "+
-			"`make release` writes all architectures to dist; `GOOS=linux GOARCH=%[1]s make build` writes one to bin/cluster", arch)
+			"To build it, run `make bin/cluster-linux-%[1]s` in the source tree", arch)
 	}
 	return sshsetup.Binary{Path: all[i].path, SHA256: all[i].sha256}, nil
 }

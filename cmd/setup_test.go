@@ -53,7 +53,7 @@ func TestPickBinaryNeedsLinuxAndTheArchitecture(t *testing.T) {
 	if b, err := pickBinary(all, "amd64"); b.Path != "pc" || err != nil {
 		t.Errorf("amd64: %v, %v", b, err)
 	}
-	if _, err := pickBinary(all, "arm64"); err == nil || !strings.Contains(err.Error(), "GOOS=linux GOARCH=arm64") {
+	if _, err := pickBinary(all, "arm64"); err == nil || !strings.Contains(err.Error(), "`make bin/cluster-linux-arm64`") {
 		t.Errorf("arm64: %v", err)
 	}
 }
