@@ -97,6 +97,27 @@ func TestResolverResponses(t *testing.T) {
 	}
 }
 
+func TestEmptyAnswerIsAnErrorOnlyFromResolved(t *testing.T) {
+	root := dnsmessage.MustNewName(".")
+	answer := []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: root}, Body: &dnsmessage.NSResource{NS: dnsmessage.MustNewName("a.example.")}}}
+	for _, test := range []struct {
+		address string
+		answers []dnsmessage.Resource
+		works   bool
+	}{{resolvedStub, answer, true}, {resolvedStub, nil, false}, {"192.0.2.53:53", nil, true}} {
+		response, err := (&dnsmessage.Message{
+			Header:    dnsmessage.Header{ID: 7, Response: true},
+			Questions: []dnsmessage.Question{{Name: root, Type: dnsmessage.TypeNS}}, Answers: test.answers,
+		}).Pack()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := checkRootResponse(test.address, 7, response); (err == nil) != test.works {
+			t.Errorf("%s with %d answers: %v", test.address, len(test.answers), err)
+		}
+	}
+}
+
 func TestDiskProbesLeaveNoFile(t *testing.T) {
 	dir := t.TempDir()
 	if disks := statDisks(dir, dir, filepath.Join(dir, "missing")); len(disks) != 1 || disks[0].TotalBytes < disks[0].FreeBytes || disks[0].TotalBytes == 0 {

@@ -57,8 +57,19 @@ func queryRoot(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
-	switch header, err := new(dnsmessage.Parser).Start(response[:n]); {
-	case err != nil || header.ID != query.ID || !header.Response:
+	return checkRootResponse(address, query.ID, response[:n])
+}
+
+// resolvedStub is the address of systemd-resolved. Without a DNS server to forward to, it returns an
+// empty answer for the root zone instead of an error.
+const resolvedStub = "127.0.0.53:53"
+
+// checkRootResponse returns an error if the response shows that the resolver does not work. Other
+// resolvers than [resolvedStub] may hide the root zone, so their empty answers are accepted.
+func checkRootResponse(address string, id uint16, response []byte) error {
+	var parser dnsmessage.Parser
+	switch header, err := parser.Start(response); {
+	case err != nil || header.ID != id || !header.Response:
 		return errors.New("invalid response")
 	case header.RCode == dnsmessage.RCodeServerFailure:
 		return errors.New("SERVFAIL")
@@ -66,6 +77,8 @@ func queryRoot(ctx context.Context, address string) error {
 		return errors.New("REFUSED")
 	case header.RCode != dnsmessage.RCodeSuccess && header.RCode != dnsmessage.RCodeNameError:
 		return fmt.Errorf("response code %d", header.RCode)
+	case address == resolvedStub && !header.Truncated && parser.SkipAllQuestions() == nil && errors.Is(parser.SkipAnswer(), dnsmessage.ErrSectionDone):
+		return errors.New("systemd-resolved has no DNS server: see `resolvectl status`")
 	}
 	return nil
 }
