@@ -224,6 +224,9 @@ func (c *cmdContext) showDoctorReport(report doctorReport) {
 	if !report.Healthy {
 		summary = fmt.Sprintf("%d critical, %s", count[checkup.Critical], termfmt.Plural(count[checkup.Warning], "warning"))
 	}
+	if count[checkup.NotChecked] > 0 {
+		summary += ", but the results are incomplete"
+	}
 	if len(report.Skipped) > 0 {
 		summary += " (skipped: " + strings.Join(report.Skipped, ", ") + ")"
 	}

@@ -56,6 +56,12 @@ func TestDoctorOutputAndExitStatus(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &report); err != nil || status != exitcode.Failed || report.Healthy || len(report.Nodes) != 1 || report.Findings[0].Check != "fsync" {
 		t.Errorf("-json: status %d, %v:\n%s", status, err, out)
 	}
+	s.fake.handler[api.NodeFactsRead] = func(string, url.Values, []byte) (any, error) {
+		return nil, cluster.Errorf(cluster.CodeNotFound, "no route")
+	}
+	if out, status := s.run("doctor"); status != exitcode.Failed || !strings.HasSuffix(out, "Checked 0 of 7 nodes: 0 critical, 0 warnings, but the results are incomplete\n") {
+		t.Errorf("no facts: status %d:\n%s", status, out)
+	}
 	for line, want := range map[string]string{
 		"doctor -skip disk": `there is no check "disk"`, "doctor -node nope": "no node has that name", "doctor netwrok": "did you mean `cluster doctor network`",
 		"doctor network -skip ports": "unknown flag -skip", "doctor -timeout 0s": "expected a duration",
