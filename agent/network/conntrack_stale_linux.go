@@ -59,6 +59,10 @@ const acceptGracePeriod = 300 * time.Millisecond
 // next change.
 func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	n.mu.Lock()
+	if err := n.findRemovedBackendsLocked(); err != nil {
+		n.mu.Unlock()
+		return maxRetryDelay, err
+	}
 	changed, records, gone := n.pendingFlush, maps.Clone(n.records), n.removedBackends
 	n.pendingFlush, n.removedBackends = nil, map[serviceBackend]time.Time{}
 	h, err := n.handleLocked()
@@ -84,6 +88,35 @@ func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 		return maxRetryDelay, err
 	}
 	return retryAfter, nil
+}
+
+// findRemovedBackendsLocked completes removedBackends after the service table was rewritten. A new
+// agent does not know the previous agent's backends, so it looks for them in conntrack.
+func (n *Networks) findRemovedBackendsLocked() error {
+	if !n.backendsUnknown || len(n.services.written) == 0 {
+		return nil
+	}
+	used := map[serviceBackend]bool{}
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+		err := dumpConntrack(conntrackFilter{family: family}, func(r conntrackEntry) {
+			if v, ok := n.services.written[r.to.Addr()]; ok {
+				if v.AllPorts {
+					r.replySrc = netip.AddrPortFrom(r.replySrc.Addr(), 0)
+				}
+				used[serviceBackend{v.Address, r.replySrc}] = true
+			}
+		})
+		if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
+			return fmt.Errorf("read conntrack entries: %w", err)
+		}
+	}
+	for b := range used {
+		if v := n.services.written[b.service]; !slices.Contains(v.allEndpoints(), b.at) && n.removedBackends[b].IsZero() {
+			n.removedBackends[b] = time.Now()
+		}
+	}
+	n.backendsUnknown = false
+	return nil
 }
 
 // deleteStaleFlows deletes the conntrack entries of changed networks and removed service backends.

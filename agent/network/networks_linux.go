@@ -74,6 +74,7 @@ type Networks struct {
 	policyWarned   bool // the lack of enforcement was logged
 
 	removedBackends map[serviceBackend]time.Time // with removal times; conntrack may still point to them
+	backendsUnknown bool                         // the service table was rewritten, so removedBackends may be incomplete
 	firewallWarned  map[foreignChain]bool        // foreign chains that were already logged
 	orphans         map[string]bool              // interfaces without a network at the previous reconcile
 

@@ -82,6 +82,8 @@ func (n *Networks) syncServicesLocked() error {
 	}
 	s.written = make(map[netip.Addr]ServiceVIP, len(n.wantedServices))
 	applyChanges(s.written, changed)
+	n.backendsUnknown = true
+	n.wake()
 	return nil
 }
 

@@ -142,8 +142,13 @@ func TestCallersWaitForNextBackend(t *testing.T) {
 
 // A connection attempt to a backend whose node was just lost does not wait for a timeout.
 func TestUnacceptedConnectionsMoveToAnotherBackend(t *testing.T) {
+	t.Run("same agent", func(t *testing.T) { testUnacceptedConnectionsMove(t, func(*testHost) {}) })
+	t.Run("new agent", func(t *testing.T) { testUnacceptedConnectionsMove(t, (*testHost).reopen) })
+}
+
+// testUnacceptedConnectionsMove calls between after the first attempt, before the backend changes.
+func testUnacceptedConnectionsMove(t *testing.T, between func(*testHost)) {
 	host := newTestHost(t)
-	host.run()
 	service := netip.MustParseAddr("10.99.0.1")
 	_, lost := host.join()
 	_, other := host.join()
@@ -179,6 +184,8 @@ func TestUnacceptedConnectionsMoveToAnotherBackend(t *testing.T) {
 		check(t, dumpConntrack(conntrackFilter{family: unix.AF_INET, replySrc: lost.Addresses[0]}, func(r conntrackEntry) { left = left || r.to == addrPort(service, 80) && !r.established }))
 		return left
 	})
+	between(host)
+	host.run()
 	serve(other)
 	if got := <-logged; !strings.HasPrefix(got, "other ") {
 		t.Error(got)

@@ -25,6 +25,10 @@ const (
 	// subnetCheckInterval is the time between checks with the leader that the node still owns its
 	// subnet.
 	subnetCheckInterval = time.Minute
+	// routeRemovalDelay is how much longer than its service backends a new agent keeps the route to a
+	// node that gossip has not reported. Connection attempts move to other backends meanwhile, instead
+	// of failing with "no route to host".
+	routeRemovalDelay = time.Second
 )
 
 // tunnelInterface returns the name of the WireGuard interface.
@@ -92,7 +96,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 	group.Go(func() error { o.discoverEndpoint(ctx); return nil })
 	group.Go(func() error {
 		if o.networks.restored { // do not drop the peers that gossip has not reported yet
-			o.networks.directory.AwaitKnown(ctx, peers.StartupTimeout)
+			o.networks.directory.AwaitKnown(ctx, peers.StartupTimeout+routeRemovalDelay)
 		}
 		return o.tunnel.Run(ctx)
 	})
