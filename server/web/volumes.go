@@ -250,6 +250,10 @@ func (h *apiHandler) placeVolume(r *request, want *cluster.Volume) (*cluster.Vol
 	if v := findExistingVolume(want, all); v != nil {
 		return v, checkReusable(v, want)
 	}
+	if sharesBackupNames(sn, want.ID, want.Name) {
+		return nil, cluster.Errorf(cluster.CodeRejected, "create volume %q: another volume has that name and an ID that starts with %s, "+
+			"so their backups would replace each other: omit the ID, or change its first eight digits", want.Name, want.ID.Short())
+	}
 	target, err := scheduler.PlaceVolume(want, nodesWithoutCopy(sn, want), all)
 	if err != nil { // the node decides whether its old copy is an obstacle
 		target, err = scheduler.PlaceVolume(want, slices.Collect(sn.Nodes()), all)
@@ -263,6 +267,17 @@ func (h *apiHandler) placeVolume(r *request, want *cluster.Volume) (*cluster.Vol
 		return nil, err
 	}
 	return h.Core.Snapshot().Volume(v.ID), nil
+}
+
+// sharesBackupNames reports whether another volume, in any namespace, has the same name and short ID.
+// The file name of a backup has only these two. id is zero if the server chooses it.
+func sharesBackupNames(sn *state.Snapshot, id cluster.ID, name string) bool {
+	for other := range sn.Volumes(cluster.AllNamespaces) {
+		if other.ID != id && other.Name == name && other.ID.Short() == id.Short() {
+			return true
+		}
+	}
+	return false
 }
 
 // findExistingVolume returns the volume with the request's namespace and name, and its ID and node

@@ -142,6 +142,10 @@ func (h *apiHandler) adoptOldCopy(r *request) (writeResult, error) {
 				"choose another name with -name, or delete that volume first", old.ID.Short(), name, h.nodeName(other.NodeID))
 		}
 	}
+	if sharesBackupNames(h.Core.Snapshot(), old.ID, name) {
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "adopt old copy %s: another volume has the name %q and the same short ID, "+
+			"so their backups would replace each other: choose another name with -name", old.ID.Short(), name)
+	}
 	v := new(cluster.Volume)
 	err = h.sendVolumeRequest(r.Context(), old.NodeID, http.MethodPut, old, v) // a ready volume is looked up, never created
 	v.ID, v.Namespace, v.Name, v.NodeID, v.NodePool, v.State = old.ID, old.Namespace, name, old.NodeID, old.NodePool, cluster.VolumeReady

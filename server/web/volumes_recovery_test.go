@@ -242,6 +242,29 @@ func TestAdoptOldCopy(t *testing.T) {
 	}
 }
 
+func TestVolumesCannotShareBackupNames(t *testing.T) {
+	f := newVolumeFleet(t)
+	old, _ := f.replaced()
+	f.apply(&state.UpsertNamespace{Namespace: &cluster.Namespace{Name: "other"}})
+	create := func(namespace, name string, lastByte byte) error {
+		id := old.ID
+		id[len(id)-1] += lastByte
+		_, err := f.client.CreateVolume(t.Context(), &cluster.Volume{ID: id, Namespace: namespace, Name: name})
+		return err
+	}
+	for range 2 { // the second request is an update
+		if err := create("other", "files", 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantRefusal(t, create("default", "files", 2), "backups would replace each other")
+	if err := create("default", "logs", 2); err != nil {
+		t.Error(err)
+	}
+	_, err := f.client.AdoptVolumeCopy(t.Context(), old, "files")
+	wantRefusal(t, err, "backups would replace each other")
+}
+
 func TestSnapshotRestoreDoesNotReviveReplacedVolume(t *testing.T) {
 	f := newVolumeFleet(t)
 	old, replacement := f.replaced()
