@@ -246,7 +246,7 @@ func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name stri
 
 // listVolumeBackups returns the backups with the volume's name and ID, oldest first.
 func listVolumeBackups(ctx context.Context, at *archive.Archive, v cluster.Volume) ([]archive.Backup, error) {
-	return at.List(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() && b.Volume == v.Name })
+	return at.List(ctx, func(b archive.Backup) bool { return isNamedAfter(b, v) })
 }
 
 // findBackup returns the volume's backup with that file name. The destination also has the backups
@@ -268,8 +268,7 @@ func findBackup(ctx context.Context, at *archive.Archive, v cluster.Volume, name
 // can choose the name and ID of a new volume. A backup that does not record its namespace must be
 // newer than the volume.
 func checkOrigin(v cluster.Volume, b archive.Backup, info volume.Info) error {
-	const clockSkew = time.Minute
-	if info.Namespace == v.Namespace || info.Namespace == "" && b.At.Add(clockSkew).After(time.Unix(0, v.CreateTime)) {
+	if info.Namespace == v.Namespace || info.Namespace == "" && !predates(b, v) {
 		return nil
 	}
 	return cluster.Errorf(cluster.CodeRejected, "restore volume %q: backup %s was made of another volume: restore it from its file with `cluster volume restore`", v.Name, b.Name)

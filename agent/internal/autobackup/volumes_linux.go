@@ -41,6 +41,8 @@ const (
 	// taskStartTimeout is how long a due backup waits for a starting task before it reports a
 	// failure. It keeps trying at every poll.
 	taskStartTimeout = 10 * time.Minute
+	// clockSkew is the tolerated difference between the clocks of a node and the leader.
+	clockSkew = time.Minute
 )
 
 // volumeSource lists and exports a node's volumes.
@@ -236,11 +238,28 @@ func (runner *volumeBackupRunner) fail(ctx context.Context, v cluster.Volume, at
 	runner.report(ctx, v, cluster.VolumeBackup{Failed: at.UnixNano(), Fault: err.Error()})
 }
 
+// belongsToSchedule reports whether a stored backup can satisfy the volume's schedule, and expires
+// by it. Users can choose IDs, so the short ID in a file name may also be that of another volume, or
+// of a deleted one with the same name. A creation time in the future is ignored.
+func belongsToSchedule(b archive.Backup, v cluster.Volume, now time.Time) bool {
+	return isNamedAfter(b, v) && (!predates(b, v) || v.CreateTime > now.Add(clockSkew).UnixNano())
+}
+
+// isNamedAfter reports whether the backup's file name has the volume's name and short ID.
+func isNamedAfter(b archive.Backup, v cluster.Volume) bool {
+	return b.ID == v.ID.Short() && b.Volume == v.Name
+}
+
+// predates reports whether the backup was made before the volume was created.
+func predates(b archive.Backup, v cluster.Volume) bool {
+	return !b.At.Add(clockSkew).After(time.Unix(0, v.CreateTime))
+}
+
 // save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
 // exists, and a backup with an error if only the deletion failed. A recent upload that could not be
 // read back is verified instead of being written again.
 func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
-	backups, err := runner.archive.List(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() })
+	backups, err := runner.archive.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) })
 	if err != nil {
 		return nil, err
 	}

@@ -263,3 +263,31 @@ func TestCronBackupsCatchUpOnceAndExpireWithPlainOnes(t *testing.T) {
 	expect(10, 2, "09-120000.tar.zst.age", "09-120000.tar.zst.age.sha256", "10-020000.tar.zst")
 	expect(11, 2, "10-020000.tar.zst", "11-020000.tar.zst")
 }
+
+func TestScheduleIgnoresOtherVolumesWithTheSameShortID(t *testing.T) {
+	for _, c := range []struct {
+		name, other string
+		created     time.Time
+		stays       bool
+	}{
+		{"another name", "logs-07000000-20260301-125900.tar.zst", time.Unix(0, 0), true},
+		{"a deleted volume", "data-07000000-20260301-123000.tar.zst", time.Date(2026, 3, 1, 12, 59, 0, 0, time.UTC), true},
+		{"created by a wrong clock", "data-07000000-20260301-110000.tar.zst", time.Date(2028, 1, 1, 0, 0, 0, 0, time.UTC), false},
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, c.other), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		node, poll := pollBackups(t, dir)
+		node.volume.CreateTime = c.created.UnixNano()
+		if len(poll(time.Hour)) != 1 {
+			t.Errorf("%s: the volume was not backed up", c.name)
+		}
+		for range 4 {
+			poll(time.Hour)
+		}
+		if _, err := os.Stat(filepath.Join(dir, c.other)); (err == nil) != c.stays {
+			t.Errorf("%s: after expiry: %v", c.name, err)
+		}
+	}
+}
