@@ -193,7 +193,7 @@ func (o *Operations) latestState(id cluster.ID) *api.VolumeOperation {
 }
 
 // startBackup backs up a volume. It deletes no expired backups, so that a backup before a restore
-// cannot remove the one to restore. The next scheduled backup does that.
+// cannot remove the one to restore. The schedule does that later.
 func (o *Operations) startBackup(env *operationEnv, v cluster.Volume) (*operation, error) {
 	now, recipients := time.Now(), archive.Recipients(env.schedule.Recipients)
 	name := recipients.NameFor(&v, now)

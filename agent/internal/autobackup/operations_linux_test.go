@@ -159,3 +159,30 @@ func TestNodeWithoutDestinationOrRoutesSaysSo(t *testing.T) {
 	_, err = s.CreateStoredBackup(t.Context(), s.volume.ID)
 	wantError(t, err, "upgrade it")
 }
+
+func TestBackupsExpireAlthoughRequestsKeepPostponingTheSchedule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := newFakeVolumeStore(t, config.VolumeBackup{To: dir, Interval: time.Hour, Keep: 2})
+		poll := func() (stored int) {
+			if err := s.runner.run(t.Context(), time.Now); err != nil {
+				t.Fatal(err)
+			}
+			entries, _ := os.ReadDir(dir)
+			return len(entries)
+		}
+		for i, want := range []int{1, 2, 3, 2, 3, 2} {
+			before := poll()
+			if _, err := s.CreateStoredBackup(t.Context(), s.volume.ID); err != nil {
+				t.Fatal(err)
+			}
+			if stored := poll(); i > 0 && stored != before+1 {
+				t.Errorf("request %d left %d of %d earlier backups", i, stored-1, before)
+			}
+			<-time.After(40 * time.Minute)
+			if stored := poll(); stored != want {
+				t.Errorf("after request %d: %d backups, want %d", i, stored, want)
+			}
+		}
+	})
+}

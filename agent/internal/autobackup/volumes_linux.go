@@ -64,7 +64,10 @@ type volumeBackupRunner struct {
 	archive  *archive.Archive
 	next     map[cluster.ID]time.Time // when each volume's next attempt is due
 	waiting  map[cluster.ID]time.Time // since when a due backup has been waiting for a starting task
-	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
+	// expiry holds when each volume's expired backups are deleted, even if requested backups keep
+	// postponing the scheduled one.
+	expiry map[cluster.ID]time.Time
+	report func(context.Context, cluster.Volume, cluster.VolumeBackup)
 	// isOldCopy reports whether the servers no longer know the volume. Backups of an old copy would
 	// look newer than those of the volume that replaced it. If it is nil, there are no old copies.
 	isOldCopy func(context.Context, cluster.Volume) bool
@@ -86,7 +89,7 @@ const (
 
 func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *volumeBackupRunner {
 	return &volumeBackupRunner{schedule: schedule, times: newTimetable(schedule.Interval, schedule.Cron, schedule.TimeZone), tracker: new(Tracker), requests: new(Operations), node: node,
-		next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{},
+		next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{}, expiry: map[cluster.ID]time.Time{},
 		suspects: map[cluster.ID]map[string]suspicion{}}
 }
 
@@ -255,7 +258,7 @@ func predates(b archive.Backup, v cluster.Volume) bool {
 	return !b.At.Add(clockSkew).After(time.Unix(0, v.CreateTime))
 }
 
-// save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
+// save backs up a volume and deletes its expired backups. It returns no backup if a recent one
 // exists, and a backup with an error if only the deletion failed. A recent upload that could not be
 // read back is verified instead of being written again.
 func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
@@ -292,8 +295,7 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 			}
 		}
 		if recent && suspects[newest.Name] == 0 {
-			runner.next[v.ID] = runner.times.after(newest.At)
-			return nil, nil
+			return nil, runner.postpone(ctx, v, backups, now)
 		}
 	}
 	recipients := archive.Recipients(runner.schedule.Recipients)
@@ -326,12 +328,36 @@ func (runner *volumeBackupRunner) loadSuspects(ctx context.Context, v cluster.Vo
 	return suspects
 }
 
+// postpone schedules the next attempt for a volume whose newest backup is recent. Expired backups are
+// deleted when the first such backup stops being recent, and so never right after a request.
+func (runner *volumeBackupRunner) postpone(ctx context.Context, v cluster.Volume, backups []archive.Backup, now time.Time) error {
+	older, newest := backups[:len(backups)-1], backups[len(backups)-1]
+	if runner.expiry[v.ID].IsZero() {
+		runner.expiry[v.ID] = runner.times.after(newest.At)
+	}
+	if runner.next[v.ID] = runner.expiry[v.ID]; now.Before(runner.expiry[v.ID]) {
+		return nil
+	}
+	if err := runner.removeExpired(ctx, v, older, newest); err != nil {
+		return err
+	}
+	delete(runner.expiry, v.ID)
+	runner.next[v.ID] = runner.times.after(newest.At)
+	return nil
+}
+
 // finish schedules the backup after a verified one, and deletes the older ones that have expired.
-// A suspect is deleted once it is older than all trusted backups that are kept.
 func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
+	delete(runner.expiry, v.ID)
 	runner.next[v.ID] = runner.times.after(verified.At)
 	runner.tracker.setDue(v.ID, runner.times, verified.At, verified.At)
 	done := &cluster.VolumeBackup{At: verified.At.UnixNano(), Place: runner.archive.Location(verified.Name), Bytes: size}
+	return done, runner.removeExpired(ctx, v, older, verified)
+}
+
+// removeExpired deletes the expired ones of the backups before a verified one. A suspect is deleted
+// once it is older than all trusted backups that are kept.
+func (runner *volumeBackupRunner) removeExpired(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup) error {
 	var trusted []time.Time
 	for _, b := range older {
 		if runner.suspects[v.ID][b.Name] == 0 {
@@ -345,8 +371,8 @@ func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, 
 			break
 		}
 		if err := runner.archive.Remove(ctx, b.Name); err != nil {
-			return done, fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
+			return fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
 		}
 	}
-	return done, nil
+	return nil
 }
