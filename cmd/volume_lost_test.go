@@ -2,6 +2,8 @@ package cmd
 
 import (
 	"bytes"
+	"crypto/rand"
+	"io"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -95,7 +97,9 @@ func TestRestoreFromStandardInput(t *testing.T) {
 		compressed[:len(compressed)-2]: "truncated",
 	} {
 		c.session.stdin = input
-		c.want(exitcode.Error, want, restore...)
+		if out, status := c.session.run(restore...); status != exitcode.Error || !strings.Contains(out, want) || strings.Contains(out, "TMPDIR") {
+			t.Errorf("status %d, want an error with %q: %s", status, want, out)
+		}
 	}
 	if *replaced > 0 {
 		t.Fatal("the volume was given up")
@@ -105,6 +109,37 @@ func TestRestoreFromStandardInput(t *testing.T) {
 	}
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
 		t.Errorf("temporary files: %v, %v", left, err)
+	}
+}
+
+func TestPipedBackupIsEncryptedInItsTemporaryFile(t *testing.T) {
+	c, v, _, _ := newLostVolume(t)
+	c.loseNode(v)
+	source, tmp := t.TempDir(), t.TempDir()
+	secret := make([]byte, 4<<20) // more than the buffers hold, and not compressible
+	rand.Read(secret)
+	if err := os.WriteFile(filepath.Join(source, "secret"), secret, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var stream bytes.Buffer
+	if _, err := volume.Write(t.Context(), &stream, source); err != nil {
+		t.Fatal(err)
+	}
+	var spooled []byte
+	atEnd := &notifyingReader{strings.NewReader(""), func() {
+		if files, _ := filepath.Glob(filepath.Join(tmp, "*", "*")); len(files) == 1 {
+			spooled, _ = os.ReadFile(files[0])
+		}
+	}}
+	c.session.env["TMPDIR"] = tmp
+	var out bytes.Buffer
+	p := c.session.app(&out, &out)
+	p.stdin = io.MultiReader(&stream, atEnd)
+	if p.Run(t.Context(), []string{"volume", "restore", "-lost", "-yes", "db", "-"}) != exitcode.OK {
+		t.Fatal(out.String())
+	}
+	if len(spooled) < 1<<20 || bytes.Contains(spooled, secret[1<<19:][:64]) {
+		t.Errorf("the temporary file has %d bytes, and must have the encrypted backup", len(spooled))
 	}
 }
 

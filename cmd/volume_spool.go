@@ -10,6 +10,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/cluster"
 )
 
 // isStream reports whether a backup argument can be read only once: standard input or a pipe.
@@ -22,11 +23,16 @@ func isStream(arg string) bool {
 }
 
 // spoolBackup verifies a backup while it copies it to a compressed temporary file, and returns a
-// reader of that copy. Closing the reader deletes the file.
+// reader of that copy. Closing the reader deletes the file. from is already decrypted, so the file
+// is encrypted with a key that exists only in memory.
 func (c *cmdContext) spoolBackup(from io.Reader) (io.ReadCloser, error) {
-	const name = "spool.tar.zst"
+	const name = "spool.tar.zst" + archive.EncryptedSuffix
 	spoolError := func(err error) error {
 		return fmt.Errorf("copy it to a temporary file: %w: set TMPDIR to a directory with enough free space, or restore from a file", err)
+	}
+	recipients, ids, err := archive.GenerateKey()
+	if err != nil {
+		return nil, err
 	}
 	dir, err := os.MkdirTemp(c.app.getenv("TMPDIR"), "cluster-restore-")
 	if err != nil {
@@ -39,10 +45,10 @@ func (c *cmdContext) spoolBackup(from io.Reader) (io.ReadCloser, error) {
 	}
 	defer spool.Close()
 	var invalid error
-	_, err = spool.Save(c.ctx(), name, func(to io.Writer) error {
+	_, err = spool.SaveEncrypted(c.ctx(), name, recipients, func(to io.Writer) error {
 		w := &checkedWriter{to: to}
 		invalid = c.verifyBackup(io.TeeReader(from, w))
-		if w.err != nil {
+		if w.err != nil && cluster.CodeOf(w.err) != cluster.CodeInvalid { // SaveEncrypted also verifies
 			invalid = nil
 		}
 		return cmp.Or(w.err, invalid)
@@ -50,7 +56,7 @@ func (c *cmdContext) spoolBackup(from io.Reader) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, cmp.Or(invalid, spoolError(err))
 	}
-	copied, err := spool.Read(c.ctx(), name)
+	copied, err := spool.ReadEncrypted(c.ctx(), name, ids)
 	if err != nil {
 		return nil, spoolError(err)
 	}

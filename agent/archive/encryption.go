@@ -111,6 +111,15 @@ func (n *recipientNote) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 // Identities are age private keys. The zero value has none.
 type Identities struct{ keys []age.Identity }
 
+// GenerateKey returns a new key pair, for a temporary file that only this process can read.
+func GenerateKey() (Recipients, Identities, error) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return nil, Identities{}, err
+	}
+	return Recipients{key.Recipient().String()}, Identities{[]age.Identity{key}}, nil
+}
+
 // Add parses an identity file as `age-keygen` writes it. If the file is itself encrypted (`age -p`),
 // Add calls passphrase, which may be nil. Errors never quote the file.
 func (ids *Identities) Add(text []byte, passphrase func() (string, error)) error {
