@@ -73,9 +73,10 @@ func (c *cmdContext) identities(backup string) (ids archive.Identities, err erro
 	return ids, nil
 }
 
-// withIdentityHint adds the remedy to an error that a missing or wrong identity causes.
+// withIdentityHint adds the remedy to an error that a missing or wrong identity causes. A node
+// returns only the text of an [archive.IdentityError].
 func withIdentityHint(err error) error {
-	if _, ok := errors.AsType[*archive.IdentityError](err); ok {
+	if strings.Contains(err.Error(), "needs the age identity") {
 		return fmt.Errorf("%w: pass its file with -identity FILE", err)
 	}
 	return err
@@ -131,6 +132,9 @@ func (app *application) volumeVerify() *cli.Command {
 
 func (c *cmdContext) verifyStoredBackup(input string) (result verifiedBackup, err error) {
 	location, name := c.splitBackupPath(input)
+	if input == "-" {
+		return result, errors.New("verify backup: standard input is not supported: specify a backup file")
+	}
 	if name == "" {
 		return result, fmt.Errorf("verify backup: %q is a directory or bucket: specify one backup file", truncateInput(input))
 	}

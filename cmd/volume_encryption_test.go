@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"bytes"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,8 +10,11 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/server/api"
 )
 
 func TestEncryptedVolumeBackupsNeedTheirIdentity(t *testing.T) {
@@ -41,6 +45,12 @@ func TestEncryptedVolumeBackupsNeedTheirIdentity(t *testing.T) {
 	c.want(exitcode.Error, `recipient "" is not an age public key`, "volume", "backup", "-r", "", "db", dir)
 	c.want(exitcode.OK, "by its checksum", "volume", "verify", file)
 	c.want(exitcode.OK, `"ChecksumOnly": false`, "volume", "verify", "-json", "-i", keyFile, file)
+
+	c.want(exitcode.Error, "standard input is not supported", "volume", "verify", "-")
+	c.session.fake.handler[api.StoredBackupRestore] = func(string, url.Values, []byte) (any, error) {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "%v", &archive.IdentityError{Recipients: archive.Recipients{public}})
+	}
+	c.want(exitcode.Error, public+": pass its file with -identity FILE", "volume", "restore", "-stored", "db", filepath.Base(file))
 
 	clear(c.content)
 	c.want(exitcode.Error, "it is encrypted, and needs the age identity (private key) of "+public+": pass its file with -identity FILE", "volume", "restore", "db", dir)

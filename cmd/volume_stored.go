@@ -120,7 +120,7 @@ func (c *cmdContext) restoreOnNode() error {
 		op, err = c.awaitVolumeOperation(client, v, op, "restored")
 	}
 	if err != nil {
-		return err
+		return withIdentityHint(err)
 	}
 	if op.Warning != "" {
 		c.out.Warn("%s", termfmt.Printable(op.Warning))
