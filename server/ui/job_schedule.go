@@ -17,6 +17,7 @@ type scheduleSection struct {
 	Crons           []string
 	TimeZone        string
 	ProhibitOverlap bool
+	Overlaps        string // an unfinished launch that ProhibitOverlap would wait for, or ""
 	Next            []launchTime
 	Paused          string // why there are no next launches, or ""
 	Missed, Skipped int    // launches
@@ -78,6 +79,11 @@ func (v *pageRequest) addSchedule(ctx context.Context, p *jobPage, q api.Query) 
 	p.Schedule = newScheduleSection(p.Job, history, v.now)
 	if p.Job.Stop || p.Job.IsParameterized() {
 		return
+	}
+	for _, launch := range p.Launches {
+		if p.Schedule.ProhibitOverlap && launch.Status != cluster.JobStatusDead {
+			p.Schedule.Overlaps = launch.ID
+		}
 	}
 	if p.May.Launch = p.May.Change; !p.May.Launch { // either capability is enough
 		p.May.Launch, _ = v.May(ctx, api.DispatchJob, q.Namespace, p.Job.ID)

@@ -34,6 +34,8 @@ type overviewPage struct {
 	Jobs         int // that are not stopped
 	Allocs       int // running
 	Events       []eventRow
+
+	restricted bool // the user is denied the node list
 }
 
 // nodeCard is a node on the overview.
@@ -103,12 +105,12 @@ func showCluster(v *pageRequest) error {
 		return cmp.Or(jobsErr, viewErr)
 	}
 
-	p := overviewPage{NodesVisible: viewErr == nil && nodesErr == nil, Events: events}
+	p := overviewPage{NodesVisible: viewErr == nil && nodesErr == nil, Events: events, restricted: cluster.CodeOf(nodesErr) == cluster.CodeForbidden}
 	if viewErr == nil {
 		p.addServers(view)
 	}
 	p.addNodes(nodes, loads)
-	p.addProblems(problems, problemsErr)
+	p.addProblems(problems, problemsErr, nodes)
 	for _, j := range jobs {
 		if !j.Stop {
 			p.Jobs++

@@ -29,7 +29,7 @@ const (
 )
 
 // addProblems adds the problem list. If it is unavailable, the page must not call the cluster healthy.
-func (p *overviewPage) addProblems(list *api.ProblemList, err error) {
+func (p *overviewPage) addProblems(list *api.ProblemList, err error, nodes []api.NodeListStub) {
 	leaderless := slices.ContainsFunc(p.Issues, func(i issue) bool { return i.Code == api.ProblemNoLeader })
 	switch {
 	case err == nil:
@@ -45,7 +45,7 @@ func (p *overviewPage) addProblems(list *api.ProblemList, err error) {
 	p.Hidden = list.Hidden
 	for _, problem := range list.Problems {
 		one := issue{Code: problem.Code, Title: problem.Title, Text: problem.Detail, Remedy: problem.Remedy, Command: problem.Command,
-			Link: problemURL(problem), Severe: problem.Severity == api.SeverityCritical}
+			Link: problemURL(problem, nodes), Severe: problem.Severity == api.SeverityCritical}
 		if !problem.Since.IsZero() {
 			one.Since = problem.Since.UnixNano()
 		}
@@ -62,16 +62,20 @@ func (p *overviewPage) addProblems(list *api.ProblemList, err error) {
 }
 
 // problemURL returns the page of a problem's object, or "".
-func problemURL(p api.Problem) string {
+func problemURL(p api.Problem, nodes []api.NodeListStub) string {
 	switch {
 	case p.JobID != "":
 		return jobURL(p.Namespace, p.JobID)
 	case p.Code == api.ProblemCertificateExpiring, p.Code == api.ProblemCertificateMissing:
 		return "/ui/certificates"
-	case !p.NodeID.IsZero():
+	case !p.VolumeID.IsZero():
+		return volumeURL(p.VolumeID)
+	case p.NodeID.IsZero():
+		return ""
+	case slices.ContainsFunc(nodes, func(n api.NodeListStub) bool { return n.ID == p.NodeID }):
 		return api.NodePage(p.NodeID)
 	}
-	return ""
+	return "/ui/#servers" // a server without a client has no page
 }
 
 // summarize sorts the issues and sets the headline.
@@ -90,6 +94,8 @@ func (p *overviewPage) summarize() {
 		n += len(one.Effects)
 	}
 	switch {
+	case n == 0 && p.restricted: // such a user is not told of hidden problems
+		p.Condition, p.Headline = cluster.ConditionHealthy, "No problems are visible with your permissions"
 	case n == 0:
 		p.Condition, p.Headline = cluster.ConditionHealthy, "Cluster is healthy"
 	case p.Hidden > 0 || p.Issues[0].Severe:

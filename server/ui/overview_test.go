@@ -44,3 +44,24 @@ func TestOverviewShowsProblemList(t *testing.T) {
 		}
 	}
 }
+
+func TestOverviewDoesNotCallAnUnseenClusterHealthy(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["GET "+api.JobsConditions.Path], w.responses["GET "+api.ProblemsList.Path] = []api.JobCondition{{ID: "web"}}, api.ProblemList{}
+	w.responses["GET "+api.NodesList.Path] = errDenied
+	w.wantPage("/ui/", "No problems are visible with your permissions", "!Cluster is healthy")
+}
+
+func TestProblemLinksToItsObject(t *testing.T) {
+	client, server, volume := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
+	for want, p := range map[string]api.Problem{
+		api.NodePage(client):             {NodeID: client},
+		"/ui/#servers":                   {NodeID: server},
+		"/ui/volumes/" + volume.String(): {NodeID: client, VolumeID: volume},
+		"":                               {Code: api.ProblemQuorumAtRisk},
+	} {
+		if got := problemURL(p, []api.NodeListStub{{ID: client}}); got != want {
+			t.Errorf("%+v links to %q, want %q", p, got, want)
+		}
+	}
+}

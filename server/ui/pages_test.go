@@ -154,6 +154,18 @@ func TestRunNow(t *testing.T) {
 	}
 }
 
+func TestRunNowAsksBeforeOverlapping(t *testing.T) {
+	w := newTestUI(t)
+	w.allow(api.DispatchJob)
+	w.responses["GET /v1/job/x"] = &cluster.Job{ID: "x", Namespace: "default", Periodic: &cluster.PeriodicConfig{Enabled: true, Spec: "@daily", ProhibitOverlap: true}}
+	w.responses["GET /v1/job/x/why"] = &cluster.Diagnosis{}
+	launches := []api.JobCondition{{ID: "x/periodic-1", ParentID: "x", Status: cluster.JobStatusDead}}
+	w.responses["GET "+api.JobsConditions.Path] = launches
+	w.wantPage("/ui/jobs/x@default", ">Run now<", "!Run anyway")
+	launches[0].Status = cluster.JobStatusRunning
+	w.wantPage("/ui/jobs/x@default", "Run now…", "x/periodic-1 has not finished", "Run anyway", "!>Run now<")
+}
+
 func TestJobPageShowsURLsAndImages(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET /v1/job/x"] = &cluster.Job{ID: "x", Namespace: "default", TaskGroups: []cluster.TaskGroup{{Name: "web",

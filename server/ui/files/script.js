@@ -389,7 +389,7 @@
 
   // Some problems start and end without events, such as a disk that fills up.
   setInterval(() => {
-    if (!document.hidden && document.querySelector("[data-poll]")) refresh();
+    if (!document.hidden && document.querySelector(".verdict[data-poll]")) refresh();
   }, 15000);
 
   // Update relative times locally.
