@@ -51,7 +51,8 @@ func (s *Server) runNotifications(ctx context.Context) error {
 	return notify.Run(ctx, notify.Config{
 		Store: s.store, Apply: s.Apply, Barrier: s.Barrier, Sealer: s, Problems: s.Problems, Logger: s.logger,
 		Removal: func(p api.Problem) string {
-			return problems.Removal(problems.Input{Snapshot: s.Snapshot(), Members: s.nodes.membersByID()}, p)
+			sn := s.Snapshot()
+			return problems.Removal(problems.Input{Snapshot: sn, Members: s.nodes.membersByID(), Channels: notify.Channels(sn)}, p)
 		},
 	})
 }

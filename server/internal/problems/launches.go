@@ -33,11 +33,16 @@ func (f *finder) findLaunchProblems(job *cluster.Job) {
 		return
 	}
 	p := jobProblem(api.ProblemPeriodicMissed, job)
-	if p.Detail, p.Since = f.missedLaunch(job, launches); p.Detail != "" {
-		p.Title = "Periodic job " + qualified(job.Namespace, job.ID) + " missed a launch"
-		p.Remedy, p.Command = "Remove the cause, and launch it now if needed", command("job periodic force", job.Namespace, job.ID)
-		f.add(jobKey(job), p)
+	var overlapping *cluster.Job
+	if p.Detail, p.Since, overlapping = f.missedLaunch(job, launches); p.Detail == "" {
+		return
 	}
+	p.Title = "Periodic job " + qualified(job.Namespace, job.ID) + " missed a launch"
+	p.Remedy, p.Command = "Remove the cause, and launch it now if needed", command("job periodic force", job.Namespace, job.ID)
+	if overlapping != nil { // a forced launch would run beside it
+		p.Remedy, p.Command = "Check that launch, and stop it if it hangs", command("job why", job.Namespace, overlapping.ID)
+	}
+	f.add(jobKey(job), p)
 }
 
 // findFailedLaunch adds a problem if the last result of the job is a failure. A launch that is still
@@ -64,33 +69,34 @@ func (f *finder) findFailedLaunch(job *cluster.Job, launches []*cluster.Job) {
 	}
 }
 
-// missedLaunch returns why and when a periodic job has recently missed a launch, or "".
-func (f *finder) missedLaunch(job *cluster.Job, launches []*cluster.Job) (reason string, at time.Time) {
+// missedLaunch returns why and when a periodic job has recently missed a launch, or "". overlapping
+// is the unfinished launch that is the reason, if any.
+func (f *finder) missedLaunch(job *cluster.Job, launches []*cluster.Job) (reason string, at time.Time, overlapping *cluster.Job) {
 	history := f.Snapshot.Launches(job.Namespace, job.ID)
 	if history == nil {
-		return "", at
+		return "", at, nil
 	}
 	if blocked := evidence.BlockedLaunch(f.Snapshot, job, f.Now); blocked != "" {
-		return "its launch is blocked: " + blocked, at
+		return "its launch is blocked: " + blocked, at, nil
 	}
 	if history.LastSkipped != 0 && history.LastSkipped == history.Last {
 		for _, launch := range launches {
 			if started := fromNanos(launch.SubmitTime); launch.Status != cluster.JobStatusDead && f.Now.Sub(started) > overlapTolerance {
-				return fmt.Sprintf("prohibit_overlap is set, and launch %s has been running since %s", launch.ID, formatTime(started)), fromSeconds(history.LastSkipped)
+				return fmt.Sprintf("prohibit_overlap is set, and launch %s has been running since %s", launch.ID, formatTime(started)), fromSeconds(history.LastSkipped), launch
 			}
 		}
 	}
 	if history.LastMissed.To == 0 {
-		return "", at
+		return "", at, nil
 	}
 	slots, err := job.Periodic.Schedule()
 	if err != nil {
-		return "", at
+		return "", at, nil
 	}
 	// The slot after the missed ones was launched late. The problem ends with the next one.
 	first, late := fromSeconds(history.LastMissed.From), slots.Next(fromSeconds(history.LastMissed.To))
 	if history.Last > late.Unix() && f.Now.Sub(late) > missedNotice {
-		return "", at
+		return "", at, nil
 	}
-	return "no leader was available at " + formatTime(first), first
+	return "no leader was available at " + formatTime(first), first, nil
 }

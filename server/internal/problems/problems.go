@@ -167,6 +167,8 @@ func Removal(in Input, p api.Problem) string {
 	case p.Code == api.ProblemNodeDown && in.Snapshot.Node(p.NodeID) == nil && in.Members[p.NodeID].State != cluster.MemberAlive,
 		p.Code == api.ProblemNodeDown && hasLeft(in.Members[p.NodeID]):
 		return "the node was removed from the cluster"
+	case p.Code == api.ProblemNotificationFailed && !slices.ContainsFunc(in.Channels, func(c api.Channel) bool { return c.Name == p.Object }):
+		return "the channel was removed"
 	}
 	return ""
 }

@@ -186,6 +186,19 @@ func TestDownNodeSeverity(t *testing.T) {
 	c.expect("volume-unavailable critical")
 }
 
+func TestVolumeDeletionIsNotDataLoss(t *testing.T) {
+	c := newTestCluster(t)
+	c.putVolume(cluster.Volume{ID: cluster.ID{1}, Name: "rows", NodeID: nodeB})
+	deleting := *c.Snapshot.Volume(cluster.ID{1})
+	deleting.State = cluster.VolumeUnavailable
+	c.apply(&state.UpsertVolume{At: c.at(), Volume: &deleting, Seen: deleting.ModifyIndex})
+	c.expect()
+	c.Now = c.Now.Add(deletionTolerance)
+	if p := c.expect("volume-unavailable warning")[0]; p.Command != "cluster volume delete 01000000" {
+		t.Errorf("command: %q", p.Command)
+	}
+}
+
 func TestQuorum(t *testing.T) {
 	c := newTestCluster(t)
 	c.Peers = []api.RaftServer{{ID: nodeA, Voter: true, Leader: true}, {ID: nodeB, Voter: true}}
@@ -229,6 +242,10 @@ func TestHostFaults(t *testing.T) {
 		"backup-overdue warning: The cluster backup on server a", "notification-failed warning: Notification channel mail", "backup-overdue warning: The backup of volume late")
 	if text := fmt.Sprint(found); strings.Contains(text, "secret text") {
 		t.Error("a channel's error is shown")
+	}
+	fixed := Removal(c.Input, found[6])
+	if removed := Removal(Input{Snapshot: c.Snapshot}, found[6]); fixed != "" || removed != "the channel was removed" {
+		t.Errorf("got %q and %q", fixed, removed)
 	}
 }
 
@@ -324,8 +341,8 @@ func TestMissedLaunches(t *testing.T) {
 	c.expect()
 	c.Now = c.Now.Add(time.Hour + time.Second)
 	c.launch("dump", true)
-	if p := c.expect("periodic-missed warning")[0]; !strings.HasPrefix(p.Detail, "prohibit_overlap") {
-		t.Errorf("detail: %q", p.Detail)
+	if p := c.expect("periodic-missed warning")[0]; !strings.HasPrefix(p.Detail, "prohibit_overlap") || p.Command != "cluster job why "+hanging.JobID() {
+		t.Errorf("detail %q, command %q", p.Detail, p.Command)
 	}
 	c.report(hanging, cluster.ClientComplete)
 	c.expect()

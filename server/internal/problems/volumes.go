@@ -3,9 +3,14 @@
 package problems
 
 import (
+	"time"
+
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 )
+
+// deletionTolerance is how long the deletion of a volume may take before it is a problem.
+const deletionTolerance = 10 * time.Minute
 
 func volumeProblem(code api.ProblemCode, v *cluster.Volume) api.Problem {
 	return api.Problem{Code: code, Severity: api.SeverityCritical, Object: v.Name, Namespace: v.Namespace, VolumeID: v.ID, NodeID: v.Holder(),
@@ -25,23 +30,25 @@ func (f *finder) findVolumeProblems() {
 		name, holder := qualified(v.Namespace, v.Name), f.Snapshot.Node(v.Holder())
 		if v.Backup != nil && v.Backup.Fault != "" { // also if its node is down, or the problem would seem to end
 			p := volumeProblem(api.ProblemBackupFailed, v)
-			p.Title, p.Detail, p.Since = "The backup of volume "+name+" failed", v.Backup.Fault+"; "+lastBackup(v), fromNanos(v.Backup.Failed)
-			p.Remedy = "Fix the cause, or the node's backup block. The backup is retried every 10 minutes"
+			// Since is unknown, because the state has only the time of the last attempt.
+			p.Title, p.Detail = "The backup of volume "+name+" failed", v.Backup.Fault+"; "+lastBackup(v)
+			p.Remedy = "Fix the cause, or the node's backup block. The backup is retried every 10 minutes, so check its status then"
 			f.add(v.ID.String(), p)
 		}
 		p := volumeProblem(api.ProblemVolumeUnavailable, v)
+		p.Title = "Volume " + name + " is unavailable"
 		switch {
-		case v.State != cluster.VolumeUnavailable && !v.Lost(holder):
+		case v.State == cluster.VolumeUnavailable && f.Now.Sub(fromNanos(v.ModifyTime)) >= deletionTolerance: // only a deletion stores this state
+			p.Severity, p.Detail, p.Since, p.CausedBy = api.SeverityWarning, "its deletion has not finished", fromNanos(v.ModifyTime), f.downProblem(v.Holder())
+			p.Remedy, p.Command = "Delete it again", command("volume delete", v.Namespace, v.ID.Short())
+		case !v.Lost(holder):
 			continue
 		case holder == nil:
-			p.Detail = "its node was removed from the cluster"
-		case !holder.Alive():
-			p.Detail, p.Since, p.CausedBy = "its node "+holder.Name+" is down", fromSeconds(holder.StatusUpdatedAt), f.downProblem(holder.ID)
+			p.Detail, p.Remedy = "its node was removed from the cluster; "+lastBackup(v), "See how to restore it on another node"
 		default:
-			p.Detail, p.Since = "node "+holder.Name+" no longer has its data", fromNanos(v.ModifyTime)
+			p.Detail, p.Since, p.CausedBy = "its node "+holder.Name+" is down; "+lastBackup(v), fromSeconds(holder.StatusUpdatedAt), f.downProblem(holder.ID)
+			p.Remedy = "Bring its node back, or see how to restore it"
 		}
-		p.Title, p.Detail = "Volume "+name+" is unavailable", p.Detail+"; "+lastBackup(v)
-		p.Remedy = "Bring its node or disk back, or see how to restore it"
 		f.add(v.ID.String(), p)
 	}
 }
