@@ -78,6 +78,7 @@ func (h *apiHandler) testChannel(r *request) (writeResult, error) {
 	}
 	if _, repeated := h.cachedResult(r); !repeated {
 		if err := notify.Test(r.Context(), h.Core.Snapshot(), sealer, r.arg); err != nil {
+			h.recordFailedTest(r, err)
 			return writeResult{}, err
 		}
 	}
@@ -85,6 +86,15 @@ func (h *apiHandler) testChannel(r *request) (writeResult, error) {
 		swap, err := notify.RecordTest(sn, r.arg, time.Now())
 		return []state.MetaSwap{swap}, err
 	})
+}
+
+// recordFailedTest marks the channel as failing. The entry has no request ID, or a retry of the request
+// would seem to succeed.
+func (h *apiHandler) recordFailedTest(r *request, testErr error) {
+	now := time.Now()
+	if swap, ok := notify.RecordFailedTest(h.Core.Snapshot(), r.arg, testErr, now); ok && r.Context().Err() == nil {
+		_, _ = h.Core.Apply(r.Context(), &state.SwapMeta{At: now.UnixNano(), Swaps: []state.MetaSwap{swap}}) // the caller gets testErr in any case
+	}
 }
 
 // swapChannel commits the swaps that decide returns for the newest state, once per request.

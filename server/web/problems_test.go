@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,4 +80,20 @@ func TestOnlyOperatorsManageChannelsAndNobodyReadsCredentials(t *testing.T) {
 	}
 	expect(root, api.ChannelDelete, "", http.StatusNoContent)
 	expect(root, api.ChannelTest, "", http.StatusNotFound)
+}
+
+func TestFailedTestMarksTheChannelAsFailing(t *testing.T) {
+	var status atomic.Int32
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(int(status.Load())) }))
+	defer receiver.Close()
+	w, root := newTestAPI(t), HostIdentity{Standing: Operator, Name: "root"}
+	w.doAs(root, "", "PUT", api.ChannelWrite.URL("hook"), `{"Type": "webhook", "URL": "`+receiver.URL+`"}`)
+	for _, code := range []int32{http.StatusOK, http.StatusGone, http.StatusOK} {
+		status.Store(code)
+		test := w.doAs(root, "", "PUT", api.ChannelTest.URL("hook"), "")
+		list := w.doAs(root, "", "GET", api.ChannelsList.Path, "").Body.String()
+		if fails := code == http.StatusGone; (test.Code != http.StatusNoContent) != fails || strings.Contains(list, "status 410") != fails {
+			t.Errorf("receiver status %d: test %d, list %s", code, test.Code, list)
+		}
+	}
 }

@@ -168,6 +168,17 @@ func errNoChannel(name string) error {
 	return cluster.Errorf(cluster.CodeNotFound, "notification channel %.64q not found: `cluster notify list` shows the channels", name)
 }
 
+// RecordFailedTest returns the swap that marks a channel as failing, given the error of [Test]. ok is
+// false if the error is not that of a delivery.
+func RecordFailedTest(sn *state.Snapshot, name string, testErr error, now time.Time) (swap state.MetaSwap, ok bool) {
+	failure, ok := errors.AsType[*sendError](testErr)
+	if !ok || sn.Meta(MetaChannel+name) == nil {
+		return swap, false
+	}
+	swap, err := swapDelivery(sn, name, func(d *deliveryState) { d.recordFailure(failure, now, d.NextAttempt) })
+	return swap, err == nil
+}
+
 // RecordTest returns the swap that records a successful test. Queued messages are then retried at once.
 func RecordTest(sn *state.Snapshot, name string, now time.Time) (state.MetaSwap, error) {
 	if sn.Meta(MetaChannel+name) == nil {

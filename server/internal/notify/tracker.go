@@ -117,6 +117,9 @@ func (t *tracker) findStarted(c *changes, current []api.Problem, now time.Time) 
 		switch {
 		case !known && len(c.open) >= maxOpenProblems:
 		case due && t.waited(c.open, p, now) >= t.delay/2, announced[p.CausedBy]:
+			if !announced[p.CausedBy] { // it is announced without its cause, and so is its end
+				p.CausedBy, old.CausedBy = "", ""
+			}
 			announced[p.ID], c.started = true, append(c.started, p)
 			if known {
 				p.CausedBy, p.Since = old.CausedBy, old.Since
@@ -128,12 +131,13 @@ func (t *tracker) findStarted(c *changes, current []api.Problem, now time.Time) 
 	}
 }
 
-// waited returns how long a problem has needed a message of its own, or -1 if it needs none.
+// waited returns how long a problem has needed a message of its own, or -1 if it needs none. A
+// warning that becomes critical needs one even if it has a cause, which may be days old.
 func (t *tracker) waited(open map[string]api.Problem, p api.Problem, now time.Time) time.Duration {
 	old, known := open[p.ID]
 	s := t.seen[p.ID]
 	switch {
-	case p.CausedBy != "", old.CausedBy != "", old.Severity == api.SeverityCritical, !known && len(open) >= maxOpenProblems:
+	case old.Severity == api.SeverityCritical, !known && (p.CausedBy != "" || len(open) >= maxOpenProblems):
 		return -1
 	case !known && !t.criticalOnly:
 		return now.Sub(s.first)
