@@ -47,6 +47,10 @@ func (app *application) notifyAdd() *cli.Command {
 			&cli.BoolFlag{Name: "replace", Usage: "replace all settings of an existing channel, and keep its undelivered messages"},
 		},
 		run: func(c *cmdContext) error {
+			name := c.Args().First()
+			if name == "" { // the request would match no route, as on an old server
+				return errors.New("add notification channel: the name is empty")
+			}
 			channel, err := c.readChannel()
 			if err != nil {
 				return err
@@ -55,7 +59,6 @@ func (app *application) notifyAdd() *cli.Command {
 			if err != nil {
 				return err
 			}
-			name := c.Args().First()
 			if err := client.PutChannel(c.ctx(), name, channel, c.Bool("replace")); err != nil {
 				return explainMissingNotify(err)
 			}
