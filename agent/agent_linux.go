@@ -311,6 +311,12 @@ func (a *agent) runComponents(ctx context.Context) error {
 			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
 		})
 	}
+	if schedule := a.cfg.Client.Backup; a.client != nil {
+		group.Go(func() error {
+			autobackup.ClearUnscheduledFailures(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Self: a.id, Node: a.client, API: a.serverClient.API()})
+			return nil
+		})
+	}
 	if !a.simulated {
 		group.Go(func() error { return a.watchFaults(serverCtx) })
 	}

@@ -219,11 +219,20 @@ func (runner *volumeBackupRunner) attempt(ctx context.Context, v cluster.Volume,
 		}
 		runner.fail(ctx, v, start, err)
 	default:
-		if done == nil && runner.tracker.status(v.ID).Err != "" {
+		if done == nil && runner.hasFailed(ctx, v) {
 			runner.report(ctx, v, cluster.VolumeBackup{}) // clears the failure, and keeps the newest backup
 		}
 		runner.tracker.setResult(v.ID, start, nil)
 	}
+}
+
+// hasFailed reports whether the last attempt failed, also if that was before the agent started.
+func (runner *volumeBackupRunner) hasFailed(ctx context.Context, v cluster.Volume) bool {
+	if failed := runner.tracker.status(v.ID).Err != ""; failed || runner.recorded == nil {
+		return failed
+	}
+	status := runner.recorded(ctx, v)
+	return status != nil && status.Fault != ""
 }
 
 // fail records and reports a failed attempt.
