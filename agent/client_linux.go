@@ -145,7 +145,7 @@ func hostNetworks(c *config.Agent) []cluster.HostNetwork {
 // runClient reports readiness to the supervisor and runs the client, if the node has one. It fails
 // when the supervisor exits.
 func (a *agent) runClient(ctx context.Context) error {
-	if err := a.supervisor.Ready(ctx); err != nil {
+	if err := a.supervisor.Ready(ctx); err != nil && ctx.Err() == nil { // a stop during the start is not a failure
 		return fmt.Errorf("notify the supervisor: %w", err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
