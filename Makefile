@@ -13,7 +13,7 @@ CASES ?= 20000
 export GOFLAGS += -trimpath -tags=urfave_cli_no_docs
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all race e2e emulated picture churn chaos bench bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all race e2e emulated picture churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -84,6 +84,9 @@ properties: ## property tests with CASES new cases each; run it after changing d
 
 bench: build bin/hello ## prints benchmark results
 	.ci/bench
+
+bench-compare: build ## compares the headline benchmarks with those of the commit REV
+	.ci/bench-compare '$(REV)'
 
 bench-failover: build bin/hello ## failover times, on hosts made of network namespaces; needs root. FLAGS="-runs 3 -rows leader,client"
 	go build -o bin/failover ./e2e/bench/failover

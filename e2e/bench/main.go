@@ -27,11 +27,14 @@ type bench struct {
 	rounds  int           // repetitions of comparisons with another program
 }
 
-// rows are the measurements by name, in the order in which they run.
-var rows = []struct {
+// row is a named measurement that prints its results.
+type row struct {
 	name string
 	run  func(*bench, context.Context) error
-}{
+}
+
+// rows are the measurements in the order in which they run. figureRows follow them.
+var rows = []row{
 	{"size", (*bench).size},
 	{"start", (*bench).start},
 	{"latency", (*bench).latency},
@@ -70,10 +73,16 @@ func perform(args []string) error {
 	if len(args) == 1 && args[0] == "write" {
 		return write(os.Stdout)
 	}
+	if len(args) == 2 && args[0] == "request" {
+		took, err := timeRequest(args[1])
+		fmt.Println(took)
+		return err
+	}
 	return run(args)
 }
 
-// run measures the named rows, or all.
+// run measures the named rows, or all. With "compare REVISION BINARY" before the names, it compares
+// the binary under test with that one.
 func run(names []string) error {
 	b := &bench{idle: time.Minute, settle: 10 * time.Second, runs: 20, jobs: 100, rounds: 5}
 	err := errors.Join(duration("BENCH_IDLE", &b.idle), duration("BENCH_SETTLE", &b.settle), number("BENCH_RUNS", &b.runs), number("BENCH_JOBS", &b.jobs), number("BENCH_ROUNDS", &b.rounds))
@@ -89,7 +98,14 @@ func run(names []string) error {
 	if err := install(env("CLUSTER_BIN", "bin/cluster"), b.program); err != nil {
 		return err
 	}
-	for _, row := range rows {
+	if len(names) > 3 && names[0] == "compare" {
+		return b.compare(context.Background(), names[1], names[2], names[3:])
+	}
+	all := slices.Clone(rows)
+	for _, r := range figureRows {
+		all = append(all, row{r.name, r.print})
+	}
+	for _, row := range all {
 		if len(names) > 0 && !slices.Contains(names, row.name) {
 			continue
 		}

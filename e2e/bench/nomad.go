@@ -41,10 +41,11 @@ const burstJobs = 200
 
 // comparisonResult holds one program's measurements, one per round.
 type comparisonResult struct {
-	ready   []time.Duration // from exec until the node is ready
-	running []time.Duration // from submitting a job until its process runs
-	burst   []time.Duration // from submitting the first of burstJobs until the last is complete
-	idle    []int64         // bytes of memory before the first job
+	ready     []time.Duration // from exec until the node is ready
+	running   []time.Duration // from submitting a job until its process runs
+	burst     []time.Duration // from submitting the first of burstJobs until the last is complete
+	submitted []time.Duration // from submitting the first of burstJobs until the last is accepted
+	idle      []int64         // bytes of memory before the first job
 }
 
 // compareWithNomad alternately measures this binary and the Nomad binary in NOMAD_BIN.
@@ -76,6 +77,7 @@ func (b *bench) compareWithNomad(ctx context.Context) error {
 		}
 		fmt.Printf("  memory when idle: %.0f to %.0f MB\n", megabytes(lowest), megabytes(highest))
 		fmt.Printf("  a job submitted to its process running: %s\n", summarize(f.running))
+		fmt.Printf("  submitting %d jobs: %s\n", burstJobs, summarize(f.submitted))
 		fmt.Printf("  %d jobs submitted to all of them done: %s\n", burstJobs, summarize(f.burst))
 	}
 	return nil
@@ -147,13 +149,15 @@ func (b *bench) compareOnce(ctx context.Context, program, more string, f *compar
 			return err
 		}
 	}
-	took, err := a.burst(ctx)
+	submitted, took, err := a.burst(ctx)
+	f.submitted = append(f.submitted, submitted)
 	f.burst = append(f.burst, took)
 	return err
 }
 
-// burst submits burstJobs jobs, eight at a time, and waits until all are complete.
-func (a *agent) burst(ctx context.Context) (time.Duration, error) {
+// burst submits burstJobs jobs, eight at a time, and waits until all are complete. It returns the
+// time until the last was accepted, and until the last was complete.
+func (a *agent) burst(ctx context.Context) (submitted, finished time.Duration, err error) {
 	begin := time.Now()
 	var submitters sync.WaitGroup
 	errs := make([]error, 8)
@@ -166,12 +170,13 @@ func (a *agent) burst(ctx context.Context) (time.Duration, error) {
 	}
 	submitters.Wait()
 	if err := errors.Join(errs...); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
+	submitted = time.Since(begin)
 	for {
 		jobs, _, err := a.api.Jobs(ctx, api.Query{Prefix: "many-"})
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		over := 0
 		for _, j := range jobs {
@@ -180,9 +185,9 @@ func (a *agent) burst(ctx context.Context) (time.Duration, error) {
 			}
 		}
 		if took := time.Since(begin); over == burstJobs {
-			return took, nil
+			return submitted, took, nil
 		} else if took > 10*waitTimeout {
-			return 0, fmt.Errorf("%d of %d jobs are over after %v", over, burstJobs, took)
+			return 0, 0, fmt.Errorf("%d of %d jobs are over after %v", over, burstJobs, took)
 		}
 		wait(100 * pollInterval)
 	}
