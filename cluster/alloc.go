@@ -118,6 +118,8 @@ type AllocationExtra struct {
 	// Deregistered has a bit, as in Passing, for each service whose registration a user deleted. It is
 	// cleared when the allocation gets another version of its job.
 	Deregistered uint64
+	PreemptedBy  ID          // the allocation for which it was evicted
+	Preemption   *Preemption // the allocations whose resources it took over, or nil
 }
 
 // RescheduleEvent records one reschedule in the history of an allocation. Lists are oldest first.

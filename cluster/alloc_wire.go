@@ -107,6 +107,10 @@ type allocationWire struct {
 	Index            int32         `json:",omitzero"`
 	Role             Role          `json:",omitzero"`
 	NetworkStatus    *AllocNetwork `json:",omitempty"`
+
+	PreemptedByAllocation ID   `json:",omitzero"`
+	PreemptedAllocations  []ID `json:",omitempty"`
+	AwaitedAllocations    []ID `json:",omitempty"` // Preemption.Awaited
 }
 
 // AllocRestartRequest selects the tasks to restart: one task, all running tasks, or with AllTasks
@@ -434,8 +438,12 @@ func (v TaskStateView) state(name string) TaskState {
 func (a *Allocation) MarshalJSON() ([]byte, error) { return json.Marshal(a.wire()) }
 
 func (a *Allocation) wire() allocationWire {
-	return allocationWire{AllocationStub: a.Stub(), Job: a.Job, AllocModifyIndex: a.AllocModifyIndex, Passing: a.Passing, Index: a.Index, Role: a.Role, NetworkStatus: a.NetworkStatus,
-		Deregistered: a.Details().Deregistered}
+	w := allocationWire{AllocationStub: a.Stub(), Job: a.Job, AllocModifyIndex: a.AllocModifyIndex, Passing: a.Passing, Index: a.Index, Role: a.Role, NetworkStatus: a.NetworkStatus,
+		Deregistered: a.Details().Deregistered, PreemptedByAllocation: a.Details().PreemptedBy}
+	if p := a.Details().Preemption; p != nil {
+		w.PreemptedAllocations, w.AwaitedAllocations = p.Victims, p.Awaited
+	}
+	return w
 }
 
 // UnmarshalJSON decodes the output of MarshalJSON. The job is required.
@@ -474,12 +482,15 @@ func (a *Allocation) UnmarshalJSON(text []byte) error {
 func (w *allocationWire) extra() *AllocationExtra {
 	r := AllocationExtra{DesiredDescription: w.DesiredDescription, ClientDescription: w.ClientDescription,
 		PreviousAllocation: w.PreviousAllocation, NextAllocation: w.NextAllocation,
-		FollowupEvalID: w.FollowupEvalID, Grants: w.grants(), Deregistered: w.Deregistered}
+		FollowupEvalID: w.FollowupEvalID, Grants: w.grants(), Deregistered: w.Deregistered, PreemptedBy: w.PreemptedByAllocation}
+	if len(w.PreemptedAllocations)+len(w.AwaitedAllocations) > 0 {
+		r.Preemption = &Preemption{Victims: w.PreemptedAllocations, Awaited: w.AwaitedAllocations}
+	}
 	if w.RescheduleTracker != nil {
 		r.Reschedules = w.RescheduleTracker.Events
 	}
 	if r.DesiredDescription+r.ClientDescription == "" && r.PreviousAllocation.IsZero() && r.NextAllocation.IsZero() &&
-		r.FollowupEvalID.IsZero() && len(r.Reschedules) == 0 && len(r.Grants) == 0 && r.Deregistered == 0 {
+		r.FollowupEvalID.IsZero() && len(r.Reschedules) == 0 && len(r.Grants) == 0 && r.Deregistered == 0 && r.PreemptedBy.IsZero() && r.Preemption == nil {
 		return nil
 	}
 	return &r

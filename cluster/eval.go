@@ -25,6 +25,7 @@ const (
 	TriggerReconnect         = "reconnect"              // a disconnected node returned
 	TriggerPeriodicJob       = "periodic-job"           // a periodic launch
 	TriggerJobScaling        = "job-scaling"
+	TriggerPreemption        = "preemption" // allocations of the job were evicted
 	// a user requested a rebalance; NodeModifyIndex is the state index at that time
 	TriggerRebalance = "rebalance"
 )

@@ -68,4 +68,7 @@ type Placement struct {
 	// Claims are the volumes that the allocation's index is bound to from now on, by name. A zero
 	// ID is a volume from the agent configuration.
 	Claims map[string]ID
+	// Preemption is set if the placement fits only once other allocations on the node have stopped.
+	// Its victims are evicted only if the placement is applied.
+	Preemption *Preemption
 }

@@ -10,9 +10,10 @@ const (
 
 // SchedulerConfig is the cluster-wide scheduler configuration. The zero value is the default.
 type SchedulerConfig struct {
-	SchedulerAlgorithm            string // empty means AlgorithmBinpack
-	MemoryOversubscriptionEnabled bool   // whether memory_max has an effect
-	PauseEvalBroker               bool   `json:",omitempty"` // no evaluation is scheduled
+	SchedulerAlgorithm            string           // empty means AlgorithmBinpack
+	MemoryOversubscriptionEnabled bool             // whether memory_max has an effect
+	PauseEvalBroker               bool             `json:",omitempty"` // no evaluation is scheduled
+	PreemptionConfig              PreemptionConfig `json:",omitzero"`
 	CreateIndex                   uint64
 	ModifyIndex                   uint64
 }
