@@ -13,6 +13,8 @@
 //     allocation stays.
 //   - A failed deployment leaves the old allocations alone. If they fail, they are replaced with
 //     their own version.
+//   - A placement that fits nowhere may preempt allocations of lower priority, if the
+//     configuration allows it.
 //
 // # Scores
 //

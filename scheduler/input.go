@@ -41,6 +41,11 @@ type Input struct {
 	// that allocation or the caller (alone) needs exclusive access. Otherwise it returns "". nil
 	// means that there are no other jobs.
 	VolumeHolder func(node cluster.ID, volume string, alone bool) string
+	// Occupants returns what makes up a node's usage in Nodes, for preemption. If it is nil, nothing
+	// is preempted.
+	Occupants func(node cluster.ID) Occupants
+	// LowestPriority returns the lowest priority of any job that can be preempted. It can be nil.
+	LowestPriority func() int
 }
 
 // Package cluster defines the parts of a plan, because the leader checks them and the state stores

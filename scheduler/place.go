@@ -54,8 +54,9 @@ func keepOrder(a placementRequest) int {
 func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, left int) bool {
 	old, home := a.previous, -1
 	var before Node // the old allocation's node, before releasing it
+	var replaced *cluster.Allocation
 	if a.reason != "" && p.live(old) && !role.Beside() {
-		home = p.node(old.NodeID)
+		home, replaced = p.node(old.NodeID), old
 		before = p.nodes[home]
 		p.nodes[home] = p.without(home, old)
 		r.changed(home, -1)
@@ -72,6 +73,10 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 	} else if r.scorers[node] == 0 {
 		node = -1
 	}
+	var preemption *preemptionOption
+	if node < 0 && p.preempting && role != cluster.RoleSurge { // stopping the old one first harms no other job
+		node, preemption = r.leastHarmfulNode(a, replaced)
+	}
 	if node < 0 {
 		if home >= 0 {
 			p.nodes[home] = before
@@ -80,17 +85,24 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		return false
 	}
 	n := &p.nodes[node]
+	atStart, score, scorers := n, r.score[node], r.scorers[node]
+	if preemption != nil {
+		atStart, score, scorers = &preemption.vacated, preemption.score, preemption.scorers
+	}
 	placement := Placement{
 		NodeID:      n.ID,
 		TaskGroup:   r.group.Name,
 		Index:       a.index,
 		KeepVersion: a.keepVersion,
-		Ports:       r.ports.assign(*n, p.in.Seed, int32(len(p.plan.Places))),
+		Ports:       r.ports.assign(*atStart, p.in.Seed, int32(len(p.plan.Places))),
 		Needs:       r.need,
-		Grants:      r.grants.grants(n),
+		Grants:      r.grants.grants(atStart),
 		Reschedules: a.reschedules,
 		Claims:      p.newClaims(r.group, a.index, n.Node),
 		Role:        role,
+	}
+	if preemption != nil {
+		p.recordPreemption(&placement, preemption)
 	}
 	if old != nil {
 		placement.Previous = old.ID
@@ -119,7 +131,7 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		p.stopped[a.failed.ID] = true
 	}
 	if p.scored {
-		p.placementScores = append(p.placementScores, finalScore(r.score[node], r.scorers[node], r.boost(node)))
+		p.placementScores = append(p.placementScores, finalScore(score, scorers, r.boost(node)))
 	}
 	*n = n.With(&placement)
 	if !role.Beside() {

@@ -72,6 +72,9 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 	}
 	for i := range p.plan.Places {
 		begins(p.plan.Places[i].TaskGroup, p.plan.Places[i].Previous, p.plan.Places[i].Role)
+		if preemption := p.plan.Places[i].Preemption; preemption != nil {
+			count(p.plan.Places[i].TaskGroup, func(u *cluster.DesiredUpdates) { u.Preemptions += uint64(len(preemption.Victims)) })
+		}
 	}
 	for i := range p.groups {
 		for _, a := range p.groups[i].unplaced {

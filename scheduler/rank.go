@@ -39,6 +39,7 @@ type ranker struct {
 	propertyCounts  []*propertyCounts // one per distinct_property constraint
 	spread          *spreadScorer     // nil without spreads
 	heap            *scoreHeap        // nil if nodes are scanned instead
+	preemptions     []preemptionCache // by node; nil until a placement has to preempt
 }
 
 // newRanker scores the nodes for the given number of placements. index is that of the first
@@ -228,6 +229,9 @@ func finalScore(sum float64, parts uint8, boost float64) float64 {
 // changed rescores the node after its load changed and its allocation count changed by delta.
 func (r *ranker) changed(node int, delta int32) {
 	r.peers[node] += delta
+	if r.preemptions != nil {
+		r.preemptions[node] = preemptionCache{}
+	}
 	if r.jobPeers != nil {
 		r.jobPeers[node] += delta
 	}

@@ -45,7 +45,7 @@ const (
 const userSteeredDescription = "somebody steered the deployment"
 
 // automaticTriggers are the triggers of evaluations that the cluster creates by itself.
-var automaticTriggers = []string{cluster.TriggerNodeUpdate, cluster.TriggerDeploymentWatcher, cluster.TriggerAllocFailure, cluster.TriggerMaxDisconnect, cluster.TriggerReconnect}
+var automaticTriggers = []string{cluster.TriggerNodeUpdate, cluster.TriggerDeploymentWatcher, cluster.TriggerAllocFailure, cluster.TriggerMaxDisconnect, cluster.TriggerReconnect, cluster.TriggerPreemption}
 
 func isAutomatic(eval *cluster.Evaluation) bool {
 	return slices.Contains(automaticTriggers, eval.TriggeredBy) && eval.StatusDescription != userSteeredDescription

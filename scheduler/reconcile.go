@@ -81,6 +81,7 @@ func (p *planner) reconcile() {
 		p.planGroup(&all[i])
 	}
 	p.retryUnplaced(all)
+	p.preemptUnplaced(all)
 	for i := range all {
 		w := &all[i]
 		p.updateUnmoved(w)

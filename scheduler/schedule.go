@@ -64,6 +64,11 @@ type planner struct {
 	listMovesOnly    bool      // only list rebalance moves
 	scored           bool      // record the scores
 	placementScores  []float64 // of plan.Places, if scored
+
+	preempting    bool                 // placements may evict allocations; see preempt.go
+	evicted       map[cluster.ID]bool  // the plan's victims
+	placesByNode  map[cluster.ID][]int // indexes of the first placesIndexed of plan.Places
+	placesIndexed int
 }
 
 type filterKey struct {
