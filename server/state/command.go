@@ -61,6 +61,8 @@ const (
 	// KindNotifications is never written. A server that announces it sends notifications as leader.
 	// Their channels are meta values.
 	KindNotifications
+	// KindCommitPreemptions also announces that a server obeys SchedulerConfig.PreemptionConfig.
+	KindCommitPreemptions
 	kindEnd // not a kind; add new kinds above
 )
 

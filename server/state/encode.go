@@ -63,6 +63,7 @@ var kinds = [...]struct {
 	KindDeregisterService: {"DeregisterService", 1, func() Command { return new(DeregisterService) }},
 	KindJobFeatures:       {"JobFeatures", 0, nil},
 	KindNotifications:     {"Notifications", 0, nil},
+	KindCommitPreemptions: {"CommitPreemptions", 5, func() Command { return &CommitPlan{hasGrants: true} }},
 }
 
 // String returns the command's name.

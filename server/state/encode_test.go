@@ -51,6 +51,7 @@ func sampleCommands(t testing.TB) []Command {
 		&CommitPlan{At: 4, Seed: [16]byte{1, 2}, Plan: plan},
 		&CommitPlan{At: 4, Seed: [16]byte{1, 2}, Plan: cluster.Plan{JobID: "web", Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web"}}}},
 		&CommitPlan{At: 4, Seed: [16]byte{1, 2}, Plan: cluster.Plan{JobID: "web", Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Grants: grants}}}},
+		&CommitPlan{At: 4, Seed: [16]byte{1, 2}, Plan: cluster.Plan{JobID: "web", Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Role: cluster.RoleCanary}}}},
 		&ReportAllocs{At: 5, Updates: []cluster.AllocUpdate{update, update, {ID: id(9)}}, Evals: evals},
 		&ReportAllocs{At: 5, Updates: []cluster.AllocUpdate{{ID: id(9), ClientStatus: cluster.ClientRunning}}},
 		&ReportAllocs{At: 5, Updates: []cluster.AllocUpdate{{ID: id(9), NetworkStatus: update.NetworkStatus}, {ID: id(10)}}},

@@ -76,5 +76,8 @@ func (sn *Snapshot) PutSchedulerConfig(config cluster.SchedulerConfig) (MetaSwap
 	return MetaSwap{Key: metaScheduler, Old: sn.Meta(metaScheduler), New: text}, err
 }
 
+// SchedulerConfigIndex returns the index of the last change of the scheduler configuration, or 0.
+func (sn *Snapshot) SchedulerConfigIndex() uint64 { return sn.MetaIndex(metaScheduler) }
+
 // SchedulerConfigKey returns the watch key for the scheduler configuration.
 func SchedulerConfigKey() Key { return MetaKey(metaScheduler) }

@@ -21,7 +21,7 @@ import (
 // later sections refer to these numbers.
 const (
 	snapshotMagic  = "clusterS"
-	formatVersion  = 11        // newest version that can be read; Snapshot.format chooses the one to write
+	formatVersion  = 12        // newest version that can be read; Snapshot.format chooses the one to write
 	frameFlushSize = 128 << 10 // a longer frame is flushed
 	maxFrameSize   = 64 << 20  // a longer frame is rejected
 )
@@ -45,6 +45,7 @@ const (
 	frameEnd
 	frameVolumes
 	frameClaims
+	framePreemptions
 )
 
 // snapshotSections lists the sections of a saved snapshot in order. save writes all items of a
@@ -67,6 +68,7 @@ var snapshotSections = []struct {
 	{frameServices, (*Snapshot).saveServices, (*loader).loadService},
 	{frameVolumes, (*Snapshot).saveVolumes, (*loader).loadVolume},
 	{frameClaims, (*Snapshot).saveClaims, (*loader).loadClaim},
+	{framePreemptions, (*Snapshot).savePreemptions, (*loader).loadPreemption},
 	{frameEnd, (*Snapshot).saveEnd, (*loader).loadEnd},
 }
 
@@ -156,19 +158,23 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // previous release can read a state without new features. Version 2 added launches, 3 scaling
 // events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
 // networks and ports on host networks, 9 allocation roles and paused deployments, 10 deleted
-// service registrations, and 11 gated job features.
+// service registrations, 11 gated job features, and 12 preemptions.
 func (sn *Snapshot) format() byte {
-	if sn.hasGatedJob() {
-		return 11
-	}
-	hasGrants, hasNetworks, hasRoles := false, false, false
+	hasGrants, hasNetworks, hasRoles, hasDeregistered := false, false, false, false
 	for a := range sn.Allocs() {
-		if a.Rare != nil && a.Rare.Deregistered != 0 {
-			return 10
+		if isPartOfPreemption(a) {
+			return preemptionFormat
 		}
+		hasDeregistered = hasDeregistered || a.Rare != nil && a.Rare.Deregistered != 0
 		hasRoles = hasRoles || a.Role != cluster.RoleOrdinary
 		hasNetworks = hasNetworks || a.NetworkStatus != nil || needsPortFlags(a.Ports)
 		hasGrants = hasGrants || len(a.Grants()) > 0
+	}
+	if sn.hasGatedJob() {
+		return 11
+	}
+	if hasDeregistered {
+		return 10
 	}
 	if hasRoles {
 		return 9

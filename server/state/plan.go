@@ -14,7 +14,7 @@ import (
 // planned. A placement is dropped if its node is not ready or has changed, together with the stop
 // of the allocation that it replaces (unless that is lost). If any placement is dropped, the plan's
 // evaluation stays unchanged and its blocked evaluations are not stored, so that the leader plans
-// again; see PlanResult.
+// again; see PlanResult. A placement's victims are evicted only if it is applied.
 type CommitPlan struct {
 	At   int64
 	Seed [16]byte     // random for each command; allocation IDs derive from it and the index in Places
@@ -33,9 +33,12 @@ type PlanResult struct {
 // IsComplete reports whether the entire plan was applied.
 func (r PlanResult) IsComplete() bool { return r.Stale == "" && len(r.Dropped) == 0 }
 
-// kind returns KindCommitGrants for a plan with task grants, and KindCommitRoles for one with
-// allocation roles. Older servers would drop either.
+// kind returns KindCommitGrants for a plan with task grants, KindCommitRoles for one with allocation
+// roles, and KindCommitPreemptions for one that preempts. Older servers would drop each of them.
 func (c *CommitPlan) kind() Kind {
+	if c.hasPreemptions() {
+		return KindCommitPreemptions
+	}
 	if c.hasRoles() {
 		return KindCommitRoles
 	}
@@ -55,6 +58,10 @@ func (c *CommitPlan) apply(w *writer) (Result, error) {
 		return Result{Plan: PlanResult{Stale: stale}}, nil
 	}
 	dropped, unreplaced := w.findDroppedPlacements(p, job.newest())
+	preempts := c.hasPreemptions()
+	if preempts {
+		dropped, unreplaced = w.dropInvalidPreemptions(p, job.job.Priority, dropped, unreplaced)
+	}
 	w.putDeployments(p.Deployments)
 	for i := range p.Stops {
 		if s := &p.Stops[i]; s.Lost || !slices.Contains(unreplaced, s.ID) {
@@ -69,6 +76,9 @@ func (c *CommitPlan) apply(w *writer) (Result, error) {
 		w.setFollowupEval(wait)
 	}
 	w.createAllocs(c, job.newest(), dropped)
+	if preempts {
+		w.evaluatePreemptedJobs(c)
+	}
 	for i := range p.Evals {
 		if len(dropped) == 0 || p.Evals[i].Status != cluster.EvalBlocked {
 			w.putEval(&p.Evals[i])
@@ -156,8 +166,11 @@ func (w *writer) createAllocs(c *CommitPlan, v *jobVersionEntry, dropped []int) 
 			Index: place.Index,
 			Role:  place.Role,
 		}
-		if !place.Previous.IsZero() || len(place.Reschedules) > 0 || len(place.Grants) > 0 {
+		if !place.Previous.IsZero() || len(place.Reschedules) > 0 || len(place.Grants) > 0 || place.Preemption != nil {
 			a.Rare = &cluster.AllocationExtra{PreviousAllocation: place.Previous, Reschedules: place.Reschedules, Grants: place.Grants}
+		}
+		if place.Preemption != nil {
+			a.Rare.Preemption = w.evictFor(a.ID, place.Preemption)
 		}
 		w.insertAlloc(a)
 		w.bindClaims(c, uint32(i), spec)
@@ -252,8 +265,11 @@ func (c *CommitPlan) hasRoles() bool {
 }
 
 // version returns 2 for a plan that marks allocations unknown, which the first release does not
-// support, 3 for one with volume claims, and 4 for one with roles.
+// support, 3 for one with volume claims, 4 for one with roles, and 5 for one that preempts.
 func (c *CommitPlan) version() byte {
+	if c.hasPreemptions() {
+		return 5
+	}
 	if c.hasRoles() {
 		return 4
 	}
@@ -304,6 +320,7 @@ const (
 	placeClaims
 	placeRole
 	placeLike
+	placePreemption
 )
 
 // encodePlacement omits Needs, which is derived from the group.
@@ -327,6 +344,9 @@ func encodePlacement(e *codec.Encoder, p *cluster.Placement) {
 	if !p.Like.IsZero() {
 		flags |= placeLike
 	}
+	if p.Preemption != nil {
+		flags |= placePreemption
+	}
 	e.Byte(flags)
 	e.ID(p.NodeID)
 	e.String(p.TaskGroup)
@@ -347,6 +367,9 @@ func encodePlacement(e *codec.Encoder, p *cluster.Placement) {
 	}
 	if flags&placeLike != 0 {
 		e.RawID(p.Like)
+	}
+	if flags&placePreemption != 0 {
+		encodePreemption(e, p.Preemption)
 	}
 }
 
@@ -372,6 +395,10 @@ func decodePlacement(d *codec.Decoder, p *cluster.Placement) {
 	}
 	if flags&placeLike != 0 {
 		p.Like = d.RawID()
+	}
+	if flags&placePreemption != 0 && d.Version >= 5 {
+		p.Preemption = new(cluster.Preemption)
+		decodePreemption(d, p.Preemption)
 	}
 }
 

@@ -31,7 +31,7 @@ func Needs(c Command) Kind {
 		}
 	case *CommitPlan:
 		if slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return needsPortFlags(p.Ports) }) {
-			return KindReportNetworks
+			return max(KindReportNetworks, c.kind())
 		}
 		if c.hasClaims() {
 			return max(KindUpsertVolume, c.kind())
@@ -87,6 +87,8 @@ func (sn *Snapshot) hasGatedJob() bool {
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {
 	switch sn.format() {
+	case preemptionFormat:
+		return KindCommitPreemptions
 	case 11:
 		return KindJobFeatures
 	case 10:
