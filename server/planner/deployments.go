@@ -59,6 +59,12 @@ func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deploymen
 			in.Evals = append(in.Evals, eval)
 		}
 	}
+	// Watch requests an evaluation for a step that lacks capacity, unless one is blocked already.
+	// Then it must see that the step can preempt.
+	if len(in.Evals) > 0 {
+		in.Config = p.schedulerConfig(snapshot, in.Job)
+		p.addPreemption(&in, snapshot)
+	}
 	return in
 }
 

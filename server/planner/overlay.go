@@ -33,12 +33,12 @@ func (o *planOverlay) reset() {
 }
 
 // capacityIndexes returns the last indexes at which capacity may have appeared. nodes covers
-// changes of nodes and volumes, which matter to every blocked evaluation. all also covers freed
-// capacity, which matters only if some node was too full.
+// changes of nodes, volumes and the scheduler configuration, which matter to every blocked
+// evaluation. all also covers freed capacity, which matters only if some node was too full.
 func (o *planOverlay) capacityIndexes(snapshot *state.Snapshot) (nodes, all uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	nodes = max(snapshot.TableIndex(state.Nodes), snapshot.TableIndex(state.Volumes))
+	nodes = max(snapshot.TableIndex(state.Nodes), snapshot.TableIndex(state.Volumes), snapshot.SchedulerConfigIndex())
 	return nodes, max(nodes, snapshot.TableIndex(state.Room), o.freedIndex)
 }
 
@@ -161,9 +161,17 @@ func (o *planOverlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 			touched[node.ID] = node
 		}
 	}
+	var inFlight map[cluster.ID][]*cluster.Placement // read only for a plan that preempts
 	for i := range plan.Places {
 		node, ok := touched[plan.Places[i].NodeID]
-		if !ok || node.Lacks(&plan.Places[i]) != "" {
+		atStart := node
+		if ok && plan.Places[i].Preemption != nil {
+			if inFlight == nil {
+				inFlight = o.placementsByNodeLocked(snapshot)
+			}
+			atStart = vacated(snapshot, node, &plan.Places[i], gone, inFlight[node.ID])
+		}
+		if !ok || atStart.Lacks(&plan.Places[i]) != "" {
 			return false
 		}
 		touched[node.ID] = node.With(&plan.Places[i])

@@ -64,6 +64,9 @@ func (p *Planner) prepare(ctx context.Context, snapshot *state.Snapshot, eval *c
 		q.wake() // the next round plans the version that the job was reverted to
 		return nil
 	}
+	if lowersPriority(snapshot, eval) {
+		q.blocked.retryAll() // this plan's commit starts the next round
+	}
 	plan := p.schedule(snapshot, eval)
 	if isNoopRetry(&plan, eval) {
 		q.blocked.recordFailure(eval.ID, snapshot.Index(), time.Now())
@@ -183,6 +186,7 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 	in.Returning = scheduler.RollbackVersion(snapshot.JobVersions(eval.Namespace, eval.JobID), slices.Collect(snapshot.DeploymentsByJob(eval.Namespace, eval.JobID)))
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, in.Job)
 	in.VolumeHolder = p.overlay.volumeHolder(snapshot, cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID})
+	p.addPreemption(&in, snapshot)
 	for other := range snapshot.EvalsByJob(eval.Namespace, eval.JobID) {
 		if other.ID != eval.ID && !other.Done() {
 			in.Evals = append(in.Evals, other)
@@ -355,6 +359,7 @@ func (p *Planner) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *clus
 	in := p.schedulerInput(snapshot, eval)
 	in.Job, in.Config = job, p.schedulerConfig(snapshot, job)
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, job)
+	p.addPreemption(&in, snapshot)
 	if eval.TriggeredBy == cluster.TriggerNodeDrain {
 		in.SimulateDrain(eval.NodeID)
 	}

@@ -63,6 +63,7 @@ type Planner struct {
 	metricsClient *http.Client                       // for external autoscaling metrics
 	prometheus    *prometheusClient
 	ingressStats  ingressStats
+	priorityFloor atomic.Pointer[priorityFloor] // cache of lowestPriority
 }
 
 // New returns a planner. It does nothing until Run is called.

@@ -105,7 +105,7 @@ func (p *Planner) planEvaluations(ctx context.Context) error {
 		}
 		p.planRound(ctx, snapshot, due, q, group)
 		Await(ctx, p.store, snapshot.Index(), next, q.wakeup,
-			state.TableKey(state.Evals), state.TableKey(state.Nodes), state.TableKey(state.Room), state.TableKey(state.Volumes))
+			state.TableKey(state.Evals), state.TableKey(state.Nodes), state.TableKey(state.Room), state.TableKey(state.Volumes), state.SchedulerConfigKey())
 	}
 	return group.Wait()
 }
