@@ -192,6 +192,9 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		if blocker := r.node.volumeBlocker(r.rec); blocker != "" && r.rec.hasPendingTask() && !r.desiredState().Stop {
 			r.setRecord(r.rec.withWaitingEvent(blocker, now()), persistNone)
 		}
+		if r.node.awaitsPreempted(r.rec.Alloc) && r.node.volumeBlocker(r.rec) == "" && !r.desiredState().Stop {
+			r.setRecord(r.rec.withWaitingEvent("starts once the allocations that it preempted have stopped", now()), persistNone)
+		}
 		until := earlier(earlier(s.Until, r.healthAt), nextChange)
 		if r.saveErr != nil {
 			until = earlier(until, r.saveAt)

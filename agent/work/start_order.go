@@ -27,6 +27,15 @@ func (n *Node) mustWaitForPredecessor(a *cluster.Allocation) bool {
 	return false
 }
 
+// awaitsPreempted reports whether an allocation whose resources a takes over is still stopping.
+func (n *Node) awaitsPreempted(a *cluster.Allocation) bool {
+	p := a.Details().Preemption
+	return p != nil && slices.ContainsFunc(slices.Concat(p.Victims, p.Awaited), func(id cluster.ID) bool {
+		r := n.runner(id)
+		return r != nil && !r.record().isDone()
+	})
+}
+
 // hasPendingTask reports whether a task other than a poststop task is waiting to start.
 func (r allocRecord) hasPendingTask() bool {
 	for i, t := range r.Tasks {
@@ -74,14 +83,17 @@ func sortForApply(all []*cluster.Allocation, here func(cluster.ID) bool) []*clus
 
 // mustWaitFor reports whether a must not start until the stopping allocation before has finished.
 // That is the case if it has the same group and index and is not meant to run alongside, if the
-// other's group is no longer in the job (it may have been renamed), or if they share a port, core
-// or device.
+// other's group is no longer in the job (it may have been renamed), if it preempted the other, or if
+// they share a port, core or device.
 func mustWaitFor(a, before *cluster.Allocation) bool {
 	if a.ID == before.ID {
 		return false
 	}
 	if a.Job.Key() == before.Job.Key() &&
 		(a.TaskGroup == before.TaskGroup && a.Index == before.Index && !a.Role.Beside() || a.Job.Group(before.TaskGroup) == nil) {
+		return true
+	}
+	if a.Details().Preemption.Includes(before.ID) {
 		return true
 	}
 	if held := before.Units(); len(held) > 0 && slices.ContainsFunc(a.Units(), held.Has) {

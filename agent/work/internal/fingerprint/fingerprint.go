@@ -86,6 +86,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 	}
 	set(cluster.AttributeSkipShutdownDelay, "1")
 	set(cluster.AttributeDeregister, "1")
+	set(cluster.AttributePreemption, "1")
 	set("unique.advertise.address", c.HTTPAddr)
 	kernel, _ := host.KernelVersion()
 	set("kernel.version", kernel)
