@@ -36,7 +36,11 @@ import (
 //	report NAME STATUS [HEALTH]
 //	                        the status "ready" is that of a prestaged allocation
 //	exit NAME               its task exits with code 0, which completes it
-//	user-stop NAME
+//	user-stop NAME, evict NAME
+//	preempt TYPE…           enable preemption for these job types
+//	other JOB NODE PRIORITY word…
+//	                        an allocation of another job runs; see addOther
+//	others-exit             the stopping allocations of other jobs exit
 //	moves                   list what a rebalance would move
 //	rebalance               start a rebalance; "plan due" continues it
 //	new-leader              restart the leader's timers for silent nodes
@@ -132,6 +136,15 @@ func (w *clusterSim) command(t *testing.T, text string) string {
 	case "user-stop":
 		w.index++
 		w.edit(w.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredStop, w.index })
+	case "evict":
+		w.index++
+		w.edit(w.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredEvict, w.index })
+	case "preempt":
+		w.allowPreemption(words...)
+	case "other":
+		w.addOther(words)
+	case "others-exit":
+		w.exitOthers()
 	case "moves":
 		return w.movesCommand()
 	case "rebalance":

@@ -30,8 +30,10 @@ type clusterSim struct {
 	claims      []*cluster.VolumeClaim
 	holders     map[string]string // allocations of other jobs, by volume name and node ID
 	scalings    map[string][]cluster.ScalingEvent
-	older       bool // a server runs an older version
-	slow        bool // prestaged allocations do not become ready
+	older       bool       // a server runs an older version
+	slow        bool       // prestaged allocations do not become ready
+	others      []Occupant // allocations of other jobs
+	config      cluster.SchedulerConfig
 }
 
 func newClusterSim() *clusterSim {
@@ -48,7 +50,7 @@ func (w *clusterSim) addNode(words []string) {
 	n := &cluster.Node{
 		ID: w.id('n'), Name: words[0], Datacenter: cluster.DefaultDatacenter, NodePool: cluster.DefaultNodePool,
 		Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
-		Attributes: map[string]string{cluster.AttributeJobFeatures: "1"}, Meta: map[string]string{},
+		Attributes: map[string]string{cluster.AttributeJobFeatures: "1", cluster.AttributePreemption: "1"}, Meta: map[string]string{},
 		Drivers: map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true}, "docker": {Detected: true, Healthy: true}},
 	}
 	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB, n.NodeResources.Disk.DiskMB = 4000, 4000, 100000
@@ -105,6 +107,8 @@ func (w *clusterSim) setJob(text string) {
 			j.Datacenters = strings.Split(value, ",")
 		case "pool":
 			j.NodePool = value
+		case "priority":
+			j.Priority, _ = strconv.Atoi(value)
 		case "constraint":
 			j.Constraints = append(j.Constraints, parseConstraint(value))
 		case "affinity":
@@ -345,6 +349,7 @@ func (w *clusterSim) input(eval *cluster.Evaluation) Input {
 		}
 		in.Nodes = append(in.Nodes, node)
 	}
+	w.addOthers(&in)
 	return in
 }
 
@@ -423,8 +428,9 @@ func (w *clusterSim) place(plan *Plan, p Placement) {
 		ID: w.id('a'), EvalID: plan.Eval.ID, NodeID: p.NodeID, NodeName: node.Name, Job: w.job, TaskGroup: p.TaskGroup,
 		Index: p.Index, Role: p.Role, Ports: p.Ports, DeploymentID: p.DeploymentID, CreateIndex: w.index, ModifyIndex: w.index, AllocModifyIndex: w.index,
 		CreateTime: w.now.UnixNano(), ModifyTime: w.now.UnixNano(),
-		Rare: &cluster.AllocationExtra{PreviousAllocation: p.Previous, Reschedules: p.Reschedules, Grants: p.Grants},
+		Rare: &cluster.AllocationExtra{PreviousAllocation: p.Previous, Reschedules: p.Reschedules, Grants: p.Grants, Preemption: p.Preemption},
 	}
+	w.evictOthers(p.Preemption)
 	if !p.Previous.IsZero() {
 		w.edit(p.Previous, func(old *cluster.Allocation) {
 			old.Rare.NextAllocation = a.ID
@@ -554,6 +560,7 @@ func (w *clusterSim) runAgents() {
 		case !a.Occupies() || !node.Alive():
 		case a.ServerTerminal():
 			w.report(a, cluster.ClientComplete, cluster.HealthUnknown)
+		case w.awaitsOthers(a):
 		case w.isPrestaged(a):
 			if !w.slow {
 				w.ready(a)
@@ -595,7 +602,7 @@ func (w *clusterSim) describe(plan *Plan) string {
 			for _, port := range a.Ports {
 				fmt.Fprintf(&b, " %s=%d", port.Label, port.Value)
 			}
-			b.WriteString(describeRole(a))
+			b.WriteString(describeRole(a) + w.describePreemption(a.Details().Preemption))
 			b.WriteByte('\n')
 		}
 	}

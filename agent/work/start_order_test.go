@@ -240,6 +240,10 @@ func TestMustWaitFor(t *testing.T) {
 		{"another job with its port", func(a *cluster.Allocation) {
 			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) { j.ID = "other" }, "db").Job
 		}, true},
+		{"another job that preempted it", func(a *cluster.Allocation) {
+			a.Ports, a.Rare = nil, &cluster.AllocationExtra{Preemption: &cluster.Preemption{Victims: []cluster.ID{before.ID}}}
+			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) { j.ID = "other" }, "db").Job
+		}, true},
 		{"itself", func(a *cluster.Allocation) { a.ID = before.ID }, false},
 	} {
 		a := testAlloc(2, cluster.JobTypeService, nil, "db")
