@@ -32,6 +32,7 @@ const (
 	CauseVolumeMissing  CauseCode = "volume-missing"  // no node has the volume
 	CauseVolumeTaken    CauseCode = "volume-taken"    // another allocation is using the exclusive volume
 	CausePortTaken      CauseCode = "port-taken"      // the port is in use
+	CausePreempted      CauseCode = "preempted"       // allocations were evicted, and no node has capacity for them
 	CauseNoRoom         CauseCode = "no-room"         // no node has enough capacity
 	CauseNoNode         CauseCode = "no-node"         // no node is eligible
 	CausePlanningFailed CauseCode = "planning-failed" // scheduling failed
@@ -70,7 +71,8 @@ var causeSummaries = []struct {
 	text string
 }{
 	{CauseNodeLost, "its node is unreachable"}, {CauseWaitsForNode, "its data is on an unavailable node"}, {CauseVolumeMissing, "its volume is missing"},
-	{CauseVolumeTaken, "its volume is in use by another allocation"}, {CausePortTaken, "its port is in use"}, {CauseNoRoom, "no node has enough capacity"}, {CauseNoNode, "no node is eligible"}, {CausePlanningFailed, "scheduling failed"},
+	{CauseVolumeTaken, "its volume is in use by another allocation"}, {CausePortTaken, "its port is in use"}, {CausePreempted, "it was preempted"},
+	{CauseNoRoom, "no node has enough capacity"}, {CauseNoNode, "no node is eligible"}, {CausePlanningFailed, "scheduling failed"},
 	{CauseImageMissing, "its image is unavailable"}, {CauseFileMissing, "an artifact cannot be downloaded"}, {CauseStartFailed, "it fails to start"},
 	{CauseOutOfMemory, "it runs out of memory"}, {CauseCrashLoop, "it is in a crash loop"}, {CauseTaskFailed, "it has failed"},
 	{CauseCheckFailing, "its health checks are failing"}, {CauseUnhealthy, "it did not become healthy in time"},
@@ -159,6 +161,10 @@ type DiagnosisInput struct {
 	Images  []*PushedImage // of the job's namespace
 
 	BackupHosts map[ID]BackupHost // by volume ID; optional
+
+	// Preemptor is optional. It returns an allocation of any job, or nil if the caller may not read
+	// it.
+	Preemptor func(ID) *Allocation
 
 	BrokerPaused bool // pending evaluations are not scheduled
 
@@ -355,6 +361,7 @@ func (e *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 	d.Since = newest
 	d.Notes = append(d.Notes, e.serviceNotes(slots)...)
 	d.Notes = append(d.Notes, e.drainNotes()...)
+	e.explainPreemptions(d)
 	e.explainImages(d)
 	e.addDeploymentCause(d, old)
 	d.sort()

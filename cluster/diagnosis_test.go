@@ -21,7 +21,7 @@ import (
 //	node NAME [STATUS|closed|draining]
 //	alloc NAME NODE STATUS key…  an allocation such as web[0]: healthy, unhealthy, passing, stop,
 //	                             canary, version=N, purged (of an earlier job with that name),
-//	                             ago=TIME, replaces=NODE, deployed, again=TIME
+//	                             ago=TIME, replaces=NODE, deployed, again=TIME, evicted[=JOB]
 //	task KEY=VALUE…              the last allocation's task: running, pending, dead, failed,
 //	                             restarts=N
 //	event TYPE AGO [MESSAGE]     of that task; Terminated takes exit=N or oom, others oom MESSAGE
@@ -288,6 +288,13 @@ func (s *diagnosisScenario) addAlloc(parts []string) {
 		case "again": // time of the reschedule
 			e := &Evaluation{ID: s.id(0xe0), Status: EvalPending, WaitUntil: s.ago("-" + value)}
 			s.Evals, a.Rare.FollowupEvalID = append(s.Evals, e), e.ID
+		case "evicted": // by an allocation of this job, or without a value of one that the caller may not read
+			a.DesiredStatus, a.Rare.PreemptedBy = DesiredEvict, s.id(0xdb)
+			if value != "" {
+				s.Preemptor = func(id ID) *Allocation {
+					return &Allocation{ID: id, Job: &Job{ID: value, Namespace: DefaultNamespace, Priority: 80}}
+				}
+			}
 		case "purged":
 			old := *s.Job
 			old.CreateIndex = 0

@@ -66,7 +66,8 @@ type Job struct {
 	// completes. System and sysbatch jobs do the same on every eligible node.
 	Type string `hcl:"type" enum:"service batch system sysbatch"`
 	// Priority is the scheduling priority, from 1 to 100. Jobs with a higher priority are placed
-	// first.
+	// first, and can preempt jobs whose priority is at least 10 lower if the scheduler configuration
+	// allows it.
 	Priority int `hcl:"priority"`
 	// AllAtOnce requests that either all allocations of a plan are placed or none.
 	AllAtOnce bool `hcl:"all_at_once"`

@@ -54,6 +54,7 @@ func showAllocation(c *cmdContext, client *api.Client, id cluster.ID) error {
 		cancel()
 	}
 	c.out.allocationHeader(a, withDetail(a.ClientStatus.String(), allocStatusDetail(api.StubOf(a), hasFailingCheck(checks))), c.Bool("verbose"))
+	c.allocPreemptions(client, a)
 	if len(a.Ports) > 0 && !c.Bool("short") {
 		c.out.Heading("Allocation Addresses")
 		rows := [][]string{{"Label", "Address", "To"}}

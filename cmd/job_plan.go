@@ -24,8 +24,8 @@ func (app *application) jobPlan(name string) *cli.Command {
 	return app.newCommand(commandSpec{
 		name: name, short: "preview the changes that running a job would make", args: "FILE|URL|-", minArgs: 1, maxArgs: 1,
 		long: "Shows the diff against the registered job (+ added, - removed, +/- changed), the effect on each\n" +
-			"group's allocations, where they would be placed or why they cannot be, and which ports would\n" +
-			"open. Nothing is submitted.\n\n" +
+			"group's allocations, where they would be placed or why they cannot be, which allocations they\n" +
+			"would preempt, and which ports would open. Nothing is submitted.\n\n" +
 			"Exit status: 0 no allocations would be created or stopped, 1 some would (whether or not they can\n" +
 			"be placed), 255 error.",
 		example: "cluster job plan web.hcl\ncluster job plan -var count=3 -verbose web.hcl\ncluster job plan -json-output - < web.hcl",
@@ -70,6 +70,7 @@ func planJob(c *cmdContext) error {
 	}
 	c.out.dryRun(file.job, resp)
 	c.out.planPlacements(resp, c.Bool("verbose"))
+	c.out.planPreemptions(resp.Annotations, c.Bool("verbose"))
 	c.out.planPorts(resp.Ports)
 	c.out.upstreams(file.job)
 	c.out.planVariables(resp.Variables)

@@ -38,7 +38,12 @@ func (app *application) schedulerGetConfig() *cli.Command {
 				return err
 			}
 			c.out.pairs([]pair{{"Scheduler Algorithm", settings.SchedulerAlgorithm}, {"Memory Oversubscription", strconv.FormatBool(settings.MemoryOversubscriptionEnabled)},
-				{"Pause Eval Broker", strconv.FormatBool(settings.PauseEvalBroker)}, {"Modify Index", strconv.FormatUint(settings.ModifyIndex, 10)}})
+				{"Pause Eval Broker", strconv.FormatBool(settings.PauseEvalBroker)},
+				{"Preemption System Scheduler", strconv.FormatBool(settings.PreemptionConfig.SystemSchedulerEnabled)},
+				{"Preemption Service Scheduler", strconv.FormatBool(settings.PreemptionConfig.ServiceSchedulerEnabled)},
+				{"Preemption Batch Scheduler", strconv.FormatBool(settings.PreemptionConfig.BatchSchedulerEnabled)},
+				{"Preemption SysBatch Scheduler", strconv.FormatBool(settings.PreemptionConfig.SysBatchSchedulerEnabled)},
+				{"Modify Index", strconv.FormatUint(settings.ModifyIndex, 10)}})
 			return nil
 		},
 	})
@@ -48,15 +53,20 @@ func (app *application) schedulerSetConfig() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "set-config", short: "update the scheduler configuration",
 		long: "Settings that you omit are unchanged. Changes apply only to new placements. A node pool can\n" +
-			"override them with a scheduler_config block.",
-		example: "cluster operator scheduler set-config -memory-oversubscription=true\ncluster operator scheduler set-config -scheduler-algorithm spread",
+			"override the algorithm and memory oversubscription with a scheduler_config block.\n\n" +
+			"With preemption, a job that finds no capacity evicts allocations of jobs whose priority is at\n" +
+			"least 10 lower, in any namespace.",
+		example: "cluster operator scheduler set-config -memory-oversubscription=true\ncluster operator scheduler set-config -scheduler-algorithm spread\n" +
+			"cluster operator scheduler set-config -preempt-service-scheduler=true",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "scheduler-algorithm", Usage: "algorithm `NAME`: binpack (fullest node first) or spread (emptiest node first)"},
 			&cli.BoolFlag{Name: "memory-oversubscription", Usage: "allow tasks to use more memory than they reserve, up to memory_max"},
 			&cli.BoolFlag{Name: "pause-eval-broker", Usage: "stop scheduling: no allocation is placed or replaced until this is false again"},
+			&cli.BoolFlag{Name: "preempt-service-scheduler", Usage: "allow service jobs to evict allocations of lower priority"},
+			&cli.BoolFlag{Name: "preempt-batch-scheduler", Usage: "allow batch jobs to evict allocations of lower priority"},
+			&cli.BoolFlag{Name: "preempt-system-scheduler", Usage: "allow system jobs to evict allocations of lower priority"},
+			&cli.BoolFlag{Name: "preempt-sysbatch-scheduler", Usage: "allow sysbatch jobs to evict allocations of lower priority"},
 			&cli.Uint64Flag{Name: "check-index", Usage: "update only if the configuration's modify index is `INDEX`"},
-			&cli.BoolFlag{Name: "preempt-system-scheduler", Hidden: true}, &cli.BoolFlag{Name: "preempt-sysbatch-scheduler", Hidden: true},
-			&cli.BoolFlag{Name: "preempt-batch-scheduler", Hidden: true}, &cli.BoolFlag{Name: "preempt-service-scheduler", Hidden: true},
 			&cli.BoolFlag{Name: "reject-job-registration", Hidden: true},
 			&cli.IntFlag{Name: "node-limit-for-feasibility-checks", Hidden: true},
 		},

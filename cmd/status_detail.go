@@ -37,6 +37,8 @@ func allocStatusDetail(a api.AllocListStub, unhealthy bool) string {
 		return false
 	}
 	switch {
+	case a.ClientStatus == cluster.ClientComplete && a.DesiredStatus == cluster.DesiredEvict:
+		return "preempted"
 	case a.ClientStatus == cluster.ClientComplete && a.DesiredStatus != cluster.DesiredRun && ended(cluster.EventKilled):
 		return "stopped"
 	case a.ClientStatus.Terminal() || a.ClientStatus == cluster.ClientUnknown:

@@ -36,8 +36,8 @@ func TestUnknownNamespaceIsEmpty(t *testing.T) {
 
 func TestRefusalsHaveStatus400(t *testing.T) {
 	client := connect(t)
-	_, _, err := client.Operator().SchedulerSetConfiguration(&api.SchedulerConfiguration{PreemptionConfig: api.PreemptionConfig{SystemSchedulerEnabled: true}}, nil)
-	wantStatus(t, err, 400, "preemption is not supported")
+	_, _, err := client.Operator().SchedulerSetConfiguration(&api.SchedulerConfiguration{RejectJobRegistration: true}, nil)
+	wantStatus(t, err, 400, "would not be enforced")
 	_, _, err = client.Jobs().EnforceRegister(quietJob(t, "batch"), 7, nil)
 	wantStatus(t, err, 400, api.RegisterEnforceIndexErrPrefix)
 	_, err = client.Namespaces().Register(&api.Namespace{Name: "*"}, nil)
@@ -52,7 +52,7 @@ func TestRefusalsHaveStatus400(t *testing.T) {
 func TestCLIReportsUnknownNamespaceAndRefusals(t *testing.T) {
 	wantText(t, nomad(t, "job", "status", "-namespace", "gone"), "No running jobs")
 	wantText(t, nomadFails(t, "var", "get", "-namespace", "gone", "x"), "Variable not found")
-	wantText(t, nomadFails(t, "operator", "scheduler", "set-config", "-preempt-system-scheduler=true"), "400", "preemption is not supported")
+	wantText(t, nomadFails(t, "operator", "scheduler", "set-config", "-reject-job-registration=true"), "400", "would not be enforced")
 	file := writeJobFile(t, quietJob(t, "batch"))
 	wantText(t, nomadFails(t, "job", "run", "-json", "-check-index", "7", file), "Job not updated")
 }

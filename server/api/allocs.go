@@ -108,7 +108,17 @@ func (q Query) WithoutShutdownDelay() Query { return q.with("no_shutdown_delay",
 
 // StubOf returns the list form of an allocation.
 func StubOf(a *cluster.Allocation) AllocListStub {
-	return AllocListStub{AllocFields: AllocFields(a.Stub()), DesiredTransition: TransitionOf(a)}
+	return listStub(a, a.Stub())
+}
+
+// StubWithoutResourcesOf is like StubOf but omits AllocatedResources.
+func StubWithoutResourcesOf(a *cluster.Allocation) AllocListStub {
+	return listStub(a, a.StubWithoutResources())
+}
+
+func listStub(a *cluster.Allocation, fields cluster.AllocationStub) AllocListStub {
+	return AllocListStub{AllocFields: AllocFields(fields), DesiredTransition: TransitionOf(a),
+		PreemptedAllocations: a.PreemptedAllocations(), PreemptedByAllocation: a.Details().PreemptedBy}
 }
 
 // AllocView is the full API form of an allocation.

@@ -57,7 +57,9 @@ const MaxPlacements = 1000
 // PlanAnnotations counts the planned changes of each group.
 type PlanAnnotations struct {
 	DesiredTGUpdates map[string]cluster.DesiredUpdates
-	PreemptedAllocs  []AllocListStub // always nil: there is no preemption
+	// PreemptedAllocs lists at most MaxPlacements of the allocations that would be evicted, and only
+	// those that the caller may read. DesiredUpdates.Preemptions counts all of them.
+	PreemptedAllocs []AllocListStub
 }
 
 // PlanPlacement is an allocation that would be placed. For a rolling update, only the first step is

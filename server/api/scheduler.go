@@ -16,7 +16,8 @@ var (
 func schedulerRoutes() []Route { return []Route{SchedulerRead, SchedulerWrite} }
 
 // SchedulerSettings is a cluster.SchedulerConfig with Nomad's additional settings. Servers accept
-// only their zero values, except for PauseEvalBroker, which takes the place of the embedded field.
+// only their zero values, except for PreemptionConfig and PauseEvalBroker, which take the place of
+// the embedded fields.
 type SchedulerSettings struct {
 	cluster.SchedulerConfig
 	PreemptionConfig              PreemptionSettings
@@ -25,7 +26,7 @@ type SchedulerSettings struct {
 	NodeLimitForFeasibilityChecks int
 }
 
-// PreemptionSettings exist for Nomad clients. Preemption is not supported.
+// PreemptionSettings select the job types that may preempt; see cluster.PreemptionConfig.
 type PreemptionSettings struct {
 	SystemSchedulerEnabled   bool
 	SysBatchSchedulerEnabled bool

@@ -199,8 +199,9 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 		return true
 	}
 	group, lost := job.Group(a.TaskGroup), a.ClientStatus == cluster.ClientLost
+	evicted := a.DesiredStatus == cluster.DesiredEvict && !job.IsSystem() // it explains why its index is empty
 	switch {
-	case group == nil || !a.Details().NextAllocation.IsZero() || a.Role.Beside() || a.ServerTerminal() && !lost:
+	case group == nil || !a.Details().NextAllocation.IsZero() || a.Role.Beside() || a.ServerTerminal() && !lost && !evicted:
 		return false
 	case job.IsSystem():
 		return !lost // a lost one went down with its node, which starts over

@@ -66,7 +66,7 @@ func allocListResult(r *request, allocs iter.Seq[*cluster.Allocation], keys ...s
 			return fields
 		},
 		view: func(a *cluster.Allocation) api.AllocListStub {
-			stub := api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources()), DesiredTransition: api.TransitionOf(a)}
+			stub := api.StubWithoutResourcesOf(a)
 			if resources {
 				stub = api.StubOf(a)
 			}

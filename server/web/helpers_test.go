@@ -136,6 +136,7 @@ func (a *testAPI) Preview(sn *state.Snapshot, job *cluster.Job, eval *cluster.Ev
 	for node, used := range sn.Usages() {
 		in.Nodes = append(in.Nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports})
 	}
+	addPreemption(&in, sn)
 	if eval.TriggeredBy == cluster.TriggerNodeDrain {
 		in.SimulateDrain(eval.NodeID)
 	}

@@ -59,6 +59,7 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	eval := p.job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
 	p.preview = h.Keeper.Preview(snapshot, p.job, &eval)
 	response := p.response(now)
+	response.Annotations.PreemptedAllocs = preemptedAllocs(r, snapshot, &p.preview.Plan)
 	if req.Diff {
 		response.Diff = p.diff
 	}

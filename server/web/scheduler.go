@@ -24,7 +24,8 @@ func readScheduler(_ *request, sn *state.Snapshot) (readResult, error) {
 		return readResult{}, err
 	}
 	config.SchedulerAlgorithm = cmp.Or(config.SchedulerAlgorithm, cluster.AlgorithmBinpack)
-	return staticResult(api.SchedulerResponse{SchedulerConfig: api.SchedulerSettings{SchedulerConfig: config, PauseEvalBroker: config.PauseEvalBroker}}, state.SchedulerConfigKey()), nil
+	settings := api.SchedulerSettings{SchedulerConfig: config, PreemptionConfig: api.PreemptionSettings(config.PreemptionConfig), PauseEvalBroker: config.PauseEvalBroker}
+	return staticResult(api.SchedulerResponse{SchedulerConfig: settings}, state.SchedulerConfigKey()), nil
 }
 
 func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
@@ -35,18 +36,14 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 	if err := cluster.CheckAlgorithm(req.SchedulerAlgorithm); err != nil {
 		return writeResult{}, err
 	}
-	const noPreemption = "preemption is not supported"
 	if err := rejectUnenforced("scheduler configuration", []unenforcedSetting{
-		{"PreemptionConfig.SystemSchedulerEnabled", req.PreemptionConfig.SystemSchedulerEnabled, noPreemption},
-		{"PreemptionConfig.SysBatchSchedulerEnabled", req.PreemptionConfig.SysBatchSchedulerEnabled, noPreemption},
-		{"PreemptionConfig.BatchSchedulerEnabled", req.PreemptionConfig.BatchSchedulerEnabled, noPreemption},
-		{"PreemptionConfig.ServiceSchedulerEnabled", req.PreemptionConfig.ServiceSchedulerEnabled, noPreemption},
 		{"RejectJobRegistration", req.RejectJobRegistration, "use ACL policies to control job submission"},
 		{"NodeLimitForFeasibilityChecks", req.NodeLimitForFeasibilityChecks != 0, "all nodes are always considered"},
 	}); err != nil {
 		return writeResult{}, err
 	}
-	if err := h.checkOversubscription(req.MemoryOversubscriptionEnabled); err != nil {
+	preemption := cluster.PreemptionConfig(req.PreemptionConfig)
+	if err := cmp.Or(h.checkOversubscription(req.MemoryOversubscriptionEnabled), h.checkPreemptionSupported(preemption)); err != nil {
 		return writeResult{}, err
 	}
 	if c, ok := h.Core.(interface{ CheckSupported(state.Kind) error }); ok && req.PauseEvalBroker {
@@ -72,6 +69,7 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 		}
 		next := req.SchedulerConfig
 		next.PauseEvalBroker, next.CreateIndex, next.ModifyIndex = req.PauseEvalBroker, old.CreateIndex, 0
+		next.PreemptionConfig = preemption
 		swap, err := sn.PutSchedulerConfig(next)
 		if err != nil {
 			return writeResult{}, err

@@ -38,11 +38,10 @@ func TestSchedulerConfiguration(t *testing.T) {
 		t.Errorf("changed back: %+v", now)
 	}
 	for body, want := range map[string]string{
-		`{"SchedulerAlgorithm": "random"}`:                      `expected "binpack"`,
-		`{"PreemptionConfig": {"BatchSchedulerEnabled": true}}`: "PreemptionConfig.BatchSchedulerEnabled would not be enforced",
-		`{"RejectJobRegistration": true}`:                       "use ACL policies to control job submission",
-		`{"NodeLimitForFeasibilityChecks": 7}`:                  "all nodes are always considered",
-		`{"MemoryOversubscriptionEnabled": "yes"}`:              "MemoryOversubscriptionEnabled",
+		`{"SchedulerAlgorithm": "random"}`:         `expected "binpack"`,
+		`{"RejectJobRegistration": true}`:          "use ACL policies to control job submission",
+		`{"NodeLimitForFeasibilityChecks": 7}`:     "all nodes are always considered",
+		`{"MemoryOversubscriptionEnabled": "yes"}`: "MemoryOversubscriptionEnabled",
 	} {
 		if got := w.do("PUT", path, body); got.status < 400 || !strings.Contains(got.body, want) {
 			t.Errorf("%s: %d %s", body, got.status, got.body)

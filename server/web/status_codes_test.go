@@ -83,7 +83,7 @@ func TestNoRouteAnswersBadRequestWith500(t *testing.T) {
 func TestRefusedSettingsHaveStatus400(t *testing.T) {
 	w := newTestAPI(t)
 	for path, body := range map[string]string{
-		api.SchedulerWrite.Path: `{"PreemptionConfig": {"SystemSchedulerEnabled": true}}`,
+		api.SchedulerWrite.Path: `{"RejectJobRegistration": true}`,
 		api.NodePoolCreate.Path: `{"Name": "p", "NodeIdentityTTL": "1h"}`,
 		api.QuotaCreate.Path:    `{"Name": "q", "Limits": [{"Region": "global", "RegionLimit": {"Devices": [{"Name": "gpu"}]}}]}`,
 	} {

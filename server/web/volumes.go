@@ -102,7 +102,7 @@ func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
 		view.BackupRecipients = backupHosts(sn, []*cluster.Volume{v})[v.ID].Recipients
 		for a := range sn.VolumeUsers(v) {
 			if r.authorizer.May(api.ReadJob, allocResource(a)) {
-				view.Allocations = append(view.Allocations, api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources())})
+				view.Allocations = append(view.Allocations, api.StubWithoutResourcesOf(a))
 			}
 		}
 		return view, nil

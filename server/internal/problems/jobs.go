@@ -18,7 +18,7 @@ const rollbackNotice = time.Hour
 
 // placementCauses are the causes for which a job is blocked rather than unhealthy.
 var placementCauses = []cluster.CauseCode{cluster.CauseNoRoom, cluster.CauseNoNode, cluster.CausePortTaken, cluster.CausePlanningFailed,
-	cluster.CauseWaitsForNode, cluster.CauseVolumeMissing, cluster.CauseVolumeTaken}
+	cluster.CauseWaitsForNode, cluster.CauseVolumeMissing, cluster.CauseVolumeTaken, cluster.CausePreempted}
 
 func (f *finder) findJobProblems() {
 	for job := range f.Snapshot.Jobs(cluster.AllNamespaces, "") {
