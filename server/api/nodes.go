@@ -195,8 +195,7 @@ func (c *Client) RegisterSelf(ctx context.Context, node *cluster.Node) (*SelfReg
 // reports do not wake it. Pass that index's epoch in the epoch parameter: if the epoch has changed,
 // everything is returned at once.
 func (c *Client) OwnAllocations(ctx context.Context, node cluster.ID, q Query) (*SelfAllocsResponse, error) {
-	out, _, err := read[*SelfAllocsResponse](ctx, c, SelfAllocs.URL(node.String()), q)
-	return out, err
+	return c.OwnAllocationsWith(ctx, node, q, unmarshalJob)
 }
 
 // Report sends the calling node's allocation updates. It returns once they are committed.

@@ -100,6 +100,7 @@ type apiHandler struct {
 	variables       variableStore
 	volumePlacement volumePlacementLock
 	upstreams       upstreamCache
+	encodedJobs     encodedJobCache
 	routes          routeTable
 	httpMetrics     httpMetrics
 	leaderTimeout   time.Duration        // how long a request waits for a leader

@@ -274,7 +274,11 @@ func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, 
 				}
 			}
 		}
-		return response, nil
+		if r.query.Get("packed") != "1" {
+			return response, nil
+		}
+		pieces, err := response.Pack(h.encodedJobs.encode)
+		return packedBody(pieces), err
 	}}, nil
 }
 

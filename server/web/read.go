@@ -80,11 +80,15 @@ func (h *apiHandler) serveRead(w *responseWriter, r *request, e endpoint) error 
 		value, meta.NextToken = p.items, p.next
 	}
 	meta.Write(w.Header())
-	if f, ok := value.(fileBody); ok {
-		w.writeFile(f)
-		return nil
+	switch body := value.(type) {
+	case fileBody:
+		w.writeFile(body)
+	case packedBody:
+		w.writePacked(body)
+	default:
+		return w.writeJSON(r, value)
 	}
-	return w.writeJSON(r, value)
+	return nil
 }
 
 // maxKeyIndex returns the index of the latest change to the keys. It is at least 1, because clients
