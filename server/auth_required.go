@@ -40,7 +40,7 @@ func (ap *autopilot) checkAuthSupported() error {
 // serversWithoutAuth returns the live servers that a cluster does not admit if it requires
 // authentication.
 func (ap *autopilot) serversWithoutAuth() map[cluster.ID]cluster.Member {
-	members := ap.nodes.membersByID()
+	members := maps.Clone(ap.nodes.membersByID())
 	maps.DeleteFunc(members, func(id cluster.ID, m cluster.Member) bool {
 		return m.State != cluster.MemberAlive || m.Left || AuthUnsupportedReason(m) == "" || ap.state.isRemoved(id)
 	})

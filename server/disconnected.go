@@ -38,6 +38,7 @@ func (lt *livenessTracker) watchDisconnected(ctx context.Context) error {
 				return err
 			}
 		}
+		planner.PaceNodeScans(ctx, snapshot)
 		planner.Await(ctx, lt.state.store, snapshot.Index(), time.Time{}, nil, keys...)
 	}
 	return nil

@@ -139,13 +139,19 @@ func registrationMessage(known, node *cluster.Node) string {
 // CodeConflict if the node has changed since the caller read it.
 func (lt *livenessTracker) setNodeStatus(ctx context.Context, node *cluster.Node, status, why string) error {
 	now := time.Now()
+	command := nodeStatusCommand(node, status, why, now)
+	command.Evals = EvalsForNode(lt.state.snapshot(), node, now)
+	_, err := lt.state.apply(ctx, command)
+	return err
+}
+
+// nodeStatusCommand returns the command that sets the status if the node is unchanged.
+func nodeStatusCommand(node *cluster.Node, status, why string, now time.Time) *state.NodeStatus {
 	event := &cluster.NodeEvent{Message: "Node status is " + status, Subsystem: "Cluster", Timestamp: now.UTC().Format(time.RFC3339)}
 	if why != "" {
 		event.Message += ": " + why
 	}
-	_, err := lt.state.apply(ctx, &state.NodeStatus{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Status: status, Description: why,
-		Event: event, Evals: EvalsForNode(lt.state.snapshot(), node, now)})
-	return err
+	return &state.NodeStatus{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Status: status, Description: why, Event: event}
 }
 
 // EvalsForNode returns the evaluations that a change of the node requires. Blocked evaluations are

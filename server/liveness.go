@@ -4,6 +4,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
@@ -222,6 +223,7 @@ func (lt *livenessTracker) watchNodes(ctx context.Context) error {
 			result.next = planner.Earlier(result.next, time.Now().Add(livenessInterval))
 		}
 		lt.leases.prune(func(id cluster.ID) bool { return snapshot.Node(id) != nil }, now)
+		planner.PaceNodeScans(ctx, snapshot)
 		planner.Await(ctx, lt.state.store, snapshot.Index(), result.next, changed, state.TableKey(state.Nodes))
 		if late := time.Since(result.next); !result.next.IsZero() && late > maxLeaderPause {
 			lt.logger.Info("this server was stalled; extending the heartbeat leases of all nodes", "for", late.Round(time.Second).String())
@@ -231,15 +233,48 @@ func (lt *livenessTracker) watchNodes(ctx context.Context) error {
 	return nil
 }
 
+// lostNode is a node to mark down, with the reason.
+type lostNode struct {
+	node *cluster.Node
+	why  string
+}
+
 // markDown marks a node as down or disconnected. If the node has changed since it was read, it is
 // left for the next sweep.
 func (lt *livenessTracker) markDown(ctx context.Context, node *cluster.Node, why string) error {
-	silent := time.Since(lt.leases.lastRenewal(node.ID)).Round(time.Millisecond)
-	lt.logger.Warn("node is lost, rescheduling its allocations", "node", node.ID, "for", silent.String(), "why", why)
-	err := lt.setNodeStatus(ctx, node, cluster.AbsentStatus(lt.state.snapshot().AllocsByNode(node.ID)), why)
-	if cluster.CodeOf(err) == cluster.CodeConflict {
-		lt.logger.Info("node changed while being marked down; checking it again", "node", node.ID)
-		return nil
+	return lt.markAllDown(ctx, []lostNode{{node, why}})
+}
+
+// markAllDown is like markDown for several nodes, in one log entry. Each affected job gets one
+// evaluation, however many of the nodes it runs on.
+func (lt *livenessTracker) markAllDown(ctx context.Context, lost []lostNode) error {
+	snapshot, now := lt.state.snapshot(), time.Now()
+	var commands []state.Command
+	evals, evaluated := &state.UpsertEvals{At: now.UnixNano()}, map[cluster.JobKey]bool{}
+	for _, l := range lost {
+		silent := now.Sub(lt.leases.lastRenewal(l.node.ID)).Round(time.Millisecond)
+		lt.logger.Warn("node is lost, rescheduling its allocations", "node", l.node.ID, "for", silent.String(), "why", l.why)
+		command := nodeStatusCommand(l.node, cluster.AbsentStatus(snapshot.AllocsByNode(l.node.ID)), l.why, now)
+		commands = append(commands, command)
+		for _, eval := range EvalsForNode(snapshot, l.node, now) {
+			if key := (cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID}); !evaluated[key] {
+				evaluated[key], evals.Evals = true, append(evals.Evals, eval)
+			}
+		}
+		if len(lost) == 1 {
+			command.Evals = evals.Evals
+		}
+	}
+	if len(lost) > 1 { // the evaluations must not depend on the success of one node's command
+		commands = append(commands, evals)
+	}
+	results, err := lt.state.applyAll(ctx, commands)
+	for i, result := range results {
+		if cluster.CodeOf(result.Err) == cluster.CodeConflict {
+			lt.logger.Info("node changed while being marked down; checking it again", "node", lost[i].node.ID)
+		} else {
+			err = cmp.Or(err, result.Err)
+		}
 	}
 	return err
 }
@@ -282,11 +317,9 @@ func (lt *livenessTracker) markUnreachableDown(ctx context.Context, suspects []*
 			return nil
 		})
 	}
-	for range suspects {
-		found := <-results
-		if ctx.Err() != nil {
-			return nil
-		}
+	var lost []lostNode
+	var decisions []func()
+	decide := func(found probeResult) {
 		id, why := found.node.ID, "no gossip or heartbeats, and no other node can reach it"
 		if len(found.witnesses) > 0 {
 			why = "no gossip or heartbeats, and only node " + found.witnesses[0].Short() + " reports reaching it"
@@ -294,18 +327,35 @@ func (lt *livenessTracker) markUnreachableDown(ctx context.Context, suspects []*
 		next, reachable := probes[id].update(found.self, found.witnesses, time.Now())
 		if reachable {
 			probes[id] = next
-			continue
+			return
 		}
 		if lt.isAliveInGossip(id) {
+			return
+		}
+		if decided, silent := lt.leases.beginMarkDown(id, probedAt); silent {
+			delete(probes, id)
+			lost, decisions = append(lost, lostNode{found.node, why}), append(decisions, decided)
+		}
+	}
+	for left := len(suspects); left > 0; {
+		found := []probeResult{<-results}
+		for len(results) > 0 { // probes that have failed meanwhile share the commit
+			found = append(found, <-results)
+		}
+		if left -= len(found); ctx.Err() != nil {
+			return nil
+		}
+		lost, decisions = nil, nil
+		for _, result := range found {
+			decide(result)
+		}
+		if len(lost) == 0 {
 			continue
 		}
-		decided, silent := lt.leases.beginMarkDown(id, probedAt)
-		if !silent {
-			continue
+		err := lt.markAllDown(ctx, lost)
+		for _, decided := range decisions {
+			decided()
 		}
-		delete(probes, id)
-		err := lt.markDown(ctx, found.node, why)
-		decided()
 		if err != nil {
 			return err
 		}

@@ -52,6 +52,7 @@ func (s *Server) gcDepartedNodes(ctx context.Context) error {
 			}
 			s.logger.Info("removed a node that left the cluster permanently", "node", node.ID)
 		}
+		planner.PaceNodeScans(ctx, snapshot)
 		planner.Await(ctx, s.store, snapshot.Index(), time.Time{}, changed, keys...)
 	}
 	return nil

@@ -3,6 +3,8 @@
 package server
 
 import (
+	"sync/atomic"
+
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
 )
@@ -16,18 +18,30 @@ type nodeDirectory struct {
 	members       Members // nil without gossip
 	dialer        *link.Dialer
 	gossipAddress func(cluster.ID) string // may be nil; see Config.Gossip
+	index         atomic.Pointer[memberIndex]
 }
 
-// membersByID returns the gossip members, or nil without gossip.
+// memberIndex caches membersByID for one result of Members.Members. Every plan and most commits
+// need the map, and building it for thousands of members takes longer than they do.
+type memberIndex struct {
+	list []cluster.Member
+	byID map[cluster.ID]cluster.Member
+}
+
+// membersByID returns the gossip members, or nil without gossip. The result must not be modified.
 func (nd *nodeDirectory) membersByID() map[cluster.ID]cluster.Member {
 	if nd.members == nil {
 		return nil
 	}
 	members := nd.members.Members()
+	if last := nd.index.Load(); last != nil && len(members) > 0 && len(last.list) == len(members) && &last.list[0] == &members[0] {
+		return last.byID
+	}
 	byID := make(map[cluster.ID]cluster.Member, len(members))
 	for _, m := range members {
 		byID[m.Node] = m
 	}
+	nd.index.Store(&memberIndex{members, byID})
 	return byID
 }
 

@@ -3,6 +3,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -62,8 +63,8 @@ type Config struct {
 
 // Members is the gossip view of all nodes. Its methods must be safe for concurrent use.
 type Members interface {
-	// Members returns all nodes that gossip knows, including this one. The result must not be
-	// modified.
+	// Members returns all nodes that gossip knows, including this one. Neither side may modify
+	// the result.
 	Members() []cluster.Member
 	// Changed returns a channel that is closed when the result of Members changes.
 	Changed() <-chan struct{}
@@ -127,7 +128,7 @@ func Open(c Config) (*Server, error) {
 // initComponents creates the server's components and connects them. Raft must be open.
 func (s *Server) initComponents() {
 	c := s.config
-	s.state = &stateClient{store: s.store, apply: s.Apply}
+	s.state = &stateClient{store: s.store, apply: s.Apply, applyAll: s.applyAll}
 	s.nodes = &nodeDirectory{
 		self: c.Identity.ID(), name: c.Name, advertise: c.Advertise,
 		members: c.Members, dialer: c.Dialer, gossipAddress: c.Gossip,
@@ -303,6 +304,22 @@ func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result
 		return state.Result{}, fmt.Errorf("commit command: %d results for one command", len(reply.Results))
 	}
 	return reply.Results[0], reply.Results[0].Err
+}
+
+// applyAll commits several commands as one entry, and returns the result of each. Unlike
+// Apply, it is not for job changes or audited requests.
+func (s *Server) applyAll(ctx context.Context, commands []state.Command) ([]state.Result, error) {
+	for _, command := range commands {
+		if err := s.autopilot.checkCommandSupported(command); err != nil {
+			return nil, err
+		}
+	}
+	text, err := state.Encode(commands...)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := s.commits.apply(ctx, text)
+	return reply.Results, cmp.Or(err, reply.Err)
 }
 
 // Collect garbage-collects all terminal objects, regardless of their age.

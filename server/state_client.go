@@ -16,6 +16,8 @@ import (
 type stateClient struct {
 	store *state.Store
 	apply func(context.Context, state.Command) (state.Result, error) // see [Server.Apply]
+	// applyAll commits several commands as one entry; see [Server.applyAll].
+	applyAll func(context.Context, []state.Command) ([]state.Result, error)
 }
 
 // snapshot returns this server's newest state.

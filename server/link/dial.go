@@ -25,6 +25,9 @@ const (
 	idleConnTimeout     = 90 * time.Second
 	maxIdleConnsPerNode = 8
 	maxMessageBytes     = 64 << 10 // limits an error message or JSON response
+	// maxIdleForwardingConns replaces maxIdleConnsPerNode on servers. A follower forwards the
+	// concurrent requests of many nodes to the leader, and each new connection costs a handshake.
+	maxIdleForwardingConns = 512
 )
 
 // Dialer connects to other nodes by ID. It is safe for concurrent use.
@@ -56,6 +59,9 @@ func NewDialer(c DialerConfig) *Dialer {
 		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: setUserTimeout}).DialContext
 	}
 	d.http = d.Transport()
+	if c.Identity != nil && c.Identity.Role() == pki.RoleServer {
+		d.http.MaxIdleConnsPerHost = maxIdleForwardingConns
+	}
 	return d
 }
 

@@ -54,6 +54,7 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 		if len(keys) > 1 {
 			Pause(ctx, drainCheckInterval)
 		}
+		PaceNodeScans(ctx, snapshot)
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil

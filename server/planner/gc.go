@@ -229,6 +229,12 @@ func (c *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Alloca
 func (c *garbageSet) command() *state.GC {
 	reap := &state.GC{Jobs: c.jobs}
 	held := map[cluster.ID]bool{} // evaluations, deployments and nodes
+	isOldNode := func(node *cluster.Node) bool {
+		return node.Status == cluster.NodeStatusDown && c.isOld(node.StatusUpdatedAt*int64(time.Second), nodeGCAge)
+	}
+	if len(c.marked) == 0 && !slices.ContainsFunc(slices.Collect(c.snapshot.Nodes()), isOldNode) {
+		return reap // saves a scan of all allocations
+	}
 	for alloc := range c.snapshot.Allocs() {
 		if c.marked[alloc.ID] {
 			reap.Allocs = append(reap.Allocs, alloc.ID)
@@ -248,7 +254,7 @@ func (c *garbageSet) command() *state.GC {
 		}
 	}
 	for node := range c.snapshot.Nodes() {
-		if node.Status == cluster.NodeStatusDown && c.isOld(node.StatusUpdatedAt*int64(time.Second), nodeGCAge) && !held[node.ID] {
+		if isOldNode(node) && !held[node.ID] {
 			reap.Nodes = append(reap.Nodes, node.ID)
 		}
 	}

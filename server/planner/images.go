@@ -38,6 +38,7 @@ func (p *Planner) replicateImages(ctx context.Context) error {
 				return err
 			}
 		}
+		PaceNodeScans(ctx, sn)
 		Await(ctx, p.store, sn.Index(), now.Add(imageCheckInterval), nil, state.ImagesKey(), state.TableKey(state.Nodes))
 	}
 	return nil

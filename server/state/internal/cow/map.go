@@ -39,6 +39,9 @@ func (m *Map[K, V]) Get(key K) (V, bool) {
 	return none, false
 }
 
+// Len returns the number of keys.
+func (m *Map[K, V]) Len() int { return m.tree.Len() }
+
 // Set stores a value under the key.
 func (m *Map[K, V]) Set(key K, value V) {
 	m.frozen = nil
