@@ -25,7 +25,7 @@ import (
 func (a *agent) openServer() (err error) {
 	servers := peers.ServerList{Directory: a.directory, Dialer: a.dialer}
 	if a.identity.Role() != pki.RoleServer {
-		a.api = serverproxy.New(serverproxy.Config{Self: a.id, Directory: a.directory, Dialer: a.dialer, Local: web.Config{
+		a.api = serverproxy.New(serverproxy.Config{Self: a.id, Directory: a.directory, Dialer: a.dialer, Leader: a.heartbeatLeader, Local: web.Config{
 			ID: a.id, Reach: a.routeToNode, Logger: a.logger, Version: a.version,
 			Self: a.status.Self, Members: a.status.Members, Health: a.status.Health, Figures: a.status.Metrics, Cluster: a.status.Cluster, Leave: a.leave,
 			Servers: servers,
@@ -61,6 +61,14 @@ func (a *agent) openServer() (err error) {
 		MaxSource: a.cfg.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskProblems { return CheckTasks(job, a.cfg.Drivers) },
 	})
 	return nil
+}
+
+// heartbeatLeader returns the leader that this node's heartbeats reach directly, or zero.
+func (a *agent) heartbeatLeader() cluster.ID {
+	if a.serverClient == nil {
+		return cluster.ID{}
+	}
+	return a.serverClient.Leader()
 }
 
 // openJoinPort prepares a server's endpoint for joining nodes.

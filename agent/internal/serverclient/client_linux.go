@@ -91,6 +91,13 @@ func (c *Client) Status() string {
 	return c.status
 }
 
+// Leader returns the server that last responded directly as the leader, or zero.
+func (c *Client) Leader() cluster.ID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.leader
+}
+
 // Eligibility returns the node's scheduling eligibility as the servers last reported it.
 func (c *Client) Eligibility() string {
 	if c.ineligible.Load() {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"slices"
@@ -28,11 +29,13 @@ type Config struct {
 	Directory *peers.Directory
 	Dialer    *link.Dialer
 	Local     web.Config // the handler of the agent's own routes; New sets its Core
+	// Leader returns the leader if this node reaches it directly, and otherwise zero. It may be nil.
+	Leader func() cluster.ID
 }
 
 // New returns the API handler of a node that is not a server.
 func New(c Config) http.Handler {
-	p := &proxy{self: c.Self, directory: c.Directory, dialer: c.Dialer, picker: peers.NewServerPicker(c.Directory, c.Dialer)}
+	p := &proxy{self: c.Self, directory: c.Directory, dialer: c.Dialer, leader: c.Leader, picker: peers.NewServerPicker(c.Directory, c.Dialer)}
 	c.Local.Core = noServerCore{state.New()}
 	p.local = web.DelegatedAuth(web.NewHandler(c.Local), p.forward)
 	return p
@@ -45,6 +48,7 @@ type proxy struct {
 	dialer    *link.Dialer
 	local     http.Handler // the agent's own routes, with authorization
 	picker    *peers.ServerPicker
+	leader    func() cluster.ID // may be nil
 }
 
 const (
@@ -53,6 +57,10 @@ const (
 	// retryDelay separates two rounds over all servers. A round is started only if minRoundTime
 	// remains.
 	retryDelay, minRoundTime = 100 * time.Millisecond, 500 * time.Millisecond
+	// reconnectSpread is the time per cluster member over which the nodes spread their new
+	// connections after a server has failed. If thousands connected at once, the handshakes would
+	// delay the election.
+	reconnectSpread = 2 * time.Millisecond
 )
 
 // ServeHTTP answers the request locally, or tries one server after another until one responds.
@@ -103,10 +111,11 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 		return err
 	}
 	ctx, blocking := request.Context(), request.URL.Query().Has("index")
+	own := strings.HasPrefix(request.URL.Path, "/v1/internal/") // PrepareForward denies these to users
 	deadline := time.Now().Add(serverTimeout)
 	for {
 		start := time.Now()
-		failed := p.tryServers(ctx, w, newRequest)
+		failed := p.tryServers(ctx, w, newRequest, own, blocking)
 		if failed == nil {
 			return nil
 		}
@@ -124,11 +133,19 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 }
 
 // tryServers tries each server once, fastest first. It returns nil if one has answered the request.
-func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newRequest func() *http.Request) *roundErrors {
+// The node's own requests go to the leader first, because any other server would only forward them.
+func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newRequest func() *http.Request, own, blocking bool) *roundErrors {
 	all := roundErrors{errs: map[cluster.ID]error{}}
 	for servers := p.directory.Servers(); len(servers) > 0 && ctx.Err() == nil; {
-		id, unreached := p.picker.Pick(ctx, servers)
-		maps.Copy(all.errs, unreached)
+		var id cluster.ID
+		if own && p.leader != nil {
+			id = p.leader()
+		}
+		if !slices.Contains(servers, id) {
+			var unreached map[cluster.ID]error
+			id, unreached = p.picker.Pick(ctx, servers)
+			maps.Copy(all.errs, unreached)
+		}
 		if id.IsZero() {
 			break
 		}
@@ -140,6 +157,12 @@ func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newReques
 		all.errs[id] = err
 		all.delivered = all.delivered || !errors.Is(err, link.ErrUnsent)
 		servers = slices.DeleteFunc(servers, func(id cluster.ID) bool { return all.errs[id] != nil })
+		if own && blocking && !errors.Is(err, link.ErrUnsent) {
+			select {
+			case <-time.After(rand.N(time.Duration(len(p.directory.Members())+1) * reconnectSpread)):
+			case <-ctx.Done():
+			}
+		}
 	}
 	return &all
 }
