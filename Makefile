@@ -37,7 +37,7 @@ SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./server ./cmd
 FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
 # The race stage leaves out the packages that drive real agents. Except in `make test-all`, it also
 # leaves out those that start no goroutine and take minutes with the race detector.
-NOT_RACED := e2e e2e/fleet e2e/emulated $(if $(CLUSTER_TEST_ALL),,cluster jobspec server/backup)
+NOT_RACED := e2e e2e/bench/scale e2e/fleet e2e/emulated $(if $(CLUSTER_TEST_ALL),,cluster jobspec server/backup)
 
 test: ## the tests that need neither root nor extra software
 	@echo "Running the fast tier. Root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
@@ -51,7 +51,7 @@ race: ## the package tests with the race detector, including those that need roo
 		$$(go list ./... | grep -vxF "$$(go list $(addprefix ./,$(NOT_RACED)))") $(REPORT)
 
 e2e: build bin/hello ## real binaries, processes and containers
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 6 -timeout 40m ./e2e ./e2e/fleet $(FLAGS) $(REPORT)
+	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 6 -timeout 40m ./e2e ./e2e/fleet ./e2e/bench/scale $(FLAGS) $(REPORT)
 
 emulated: ## task isolation tests on an emulated Debian kernel; slow without FLAGS=-kvm; FLAGS="-run /STEP" runs one
 	go test -count=1 -timeout 4h -v ./e2e/emulated -all $(FLAGS)
@@ -91,6 +91,11 @@ bench-compare: build ## compares the headline benchmarks with those of the commi
 bench-failover: build bin/hello ## failover times, on hosts made of network namespaces; needs root. FLAGS="-runs 3 -rows leader,client"
 	go build -o bin/failover ./e2e/bench/failover
 	bin/failover $(FLAGS)
+
+.PHONY: bench-scale
+bench-scale: build ## three servers with thousands of simulated nodes; FLAGS=-h lists the rows
+	go build -o bin/scale ./e2e/bench/scale
+	bin/scale $(FLAGS)
 
 release: ## dist/: binaries and packages for amd64, arm64 and armv7, with checksums
 	.ci/release $(VERSION)

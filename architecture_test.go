@@ -69,6 +69,7 @@ var allowedImports = map[string][]string{
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
 	"e2e/bench/failover": {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
+	"e2e/bench/scale":    {"server/api", "server/link", "server/pki", "e2e/fleet"},
 	"e2e/fleet":          {"server/api", "e2e/lan"},
 	"e2e/load":           {"e2e/fleet"},
 
@@ -142,7 +143,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {""},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity"},
+	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
 	"golang.org/x/sys":                     {"agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
