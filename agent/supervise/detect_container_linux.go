@@ -8,6 +8,8 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"sync"
+	"sync/atomic"
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 )
@@ -27,24 +29,50 @@ func Confined(pid, supervisor int) (string, error) {
 		return "", fmt.Errorf("find own cgroups: %w", err)
 	}
 	switch {
-	case taskFromCgroups(there) != taskFromCgroups(here), taskFromAncestry(pid, self, supervisor) != taskFromAncestry(self, self, supervisor):
+	case taskFromCgroups(there) != taskFromCgroups(here), taskFromAncestry(pid, self, supervisor) != ownTask():
 		return "a task", nil
 	case !bytes.Equal(containerID.Find(there), containerID.Find(here)):
 		return "a container", nil
 	}
-	for _, own := range []func(int) (string, error){pidNamespace, userNamespace} {
-		there, err := own(pid)
+	for _, ns := range []struct {
+		of  func(int) (string, error)
+		own func() (string, error)
+	}{{pidNamespace, ownPIDNamespace}, {userNamespace, ownUserNamespace}} {
+		there, err := ns.of(pid)
 		if err != nil {
 			return "", fmt.Errorf("find namespaces of process %d: %w", pid, err)
 		}
-		if here, err := own(self); err != nil || here != there {
+		if here, err := ns.own(); err != nil || here != there {
 			return "a separate namespace", err
 		}
 	}
 	return "", nil
 }
 
-func readCgroupFile(pid int) ([]byte, error) { return os.ReadFile(procFile(pid, "cgroup")) }
+// The task and the namespaces of this process do not change, so they are read once. Its cgroups can.
+var (
+	ownTask          = sync.OnceValue(func() string { return taskFromAncestry(os.Getpid(), os.Getpid(), 0) })
+	ownPIDNamespace  = cacheForSelf(pidNamespace)
+	ownUserNamespace = cacheForSelf(userNamespace)
+)
+
+// cacheForSelf returns a function that calls read for this process until that succeeds, and then
+// returns the same result.
+func cacheForSelf(read func(pid int) (string, error)) func() (string, error) {
+	var cached atomic.Pointer[string]
+	return func() (string, error) {
+		if value := cached.Load(); value != nil {
+			return *value, nil
+		}
+		value, err := read(os.Getpid())
+		if err == nil {
+			cached.Store(&value)
+		}
+		return value, err
+	}
+}
+
+func readCgroupFile(pid int) ([]byte, error) { return readProcFile(procFile(pid, "cgroup")) }
 
 func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
@@ -88,7 +116,7 @@ func taskFromAncestry(pid, self, supervisor int) string {
 // pidNamespace identifies a process's PID namespace by its nesting depth, which is enough to tell
 // it from this process's.
 func pidNamespace(pid int) (string, error) {
-	text, err := os.ReadFile(procFile(pid, "status"))
+	text, err := readProcFile(procFile(pid, "status"))
 	if err != nil {
 		return "", err
 	}

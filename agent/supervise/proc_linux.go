@@ -21,8 +21,34 @@ type procStat struct {
 	status                   int    // wait status of a zombie, if readable
 }
 
+// readProcFile is like os.ReadFile, with less than half of its system calls. Identifying one API
+// caller reads dozens of files.
+func readProcFile(path string) ([]byte, error) {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	for err == unix.EINTR {
+		fd, err = unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	}
+	if err != nil {
+		return nil, &os.PathError{Op: "open", Path: path, Err: err}
+	}
+	defer unix.Close(fd)
+	var content []byte
+	var chunk [4096]byte
+	for {
+		switch n, err := unix.Read(fd, chunk[:]); {
+		case err == unix.EINTR:
+		case err != nil:
+			return content, &os.PathError{Op: "read", Path: path, Err: err}
+		case n == 0:
+			return content, nil
+		default:
+			content = append(content, chunk[:n]...)
+		}
+	}
+}
+
 func readStat(pid int) (procStat, error) {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	b, err := readProcFile(procFile(pid, "stat"))
 	if err != nil {
 		return procStat{}, err
 	}
@@ -111,7 +137,7 @@ func hasEnv(pid int, variable string) bool {
 // taskIDOf returns the MarkerEnv that a process started with, or "" if it has none or is
 // unreadable.
 func taskIDOf(pid int) string {
-	env, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
+	env, _ := readProcFile(procFile(pid, "environ"))
 	for entry := range bytes.SplitSeq(env, []byte{0}) {
 		if id, ok := bytes.CutPrefix(entry, []byte(MarkerEnv+"=")); ok {
 			return string(id)

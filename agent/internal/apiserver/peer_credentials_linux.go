@@ -3,7 +3,6 @@
 package apiserver
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -67,17 +66,21 @@ func (s *Server) connContext(ctx context.Context, conn net.Conn) context.Context
 // operator.
 func (s *Server) identify(conn net.Conn) web.HostIdentity {
 	var cred peerCred
-	var findPID func() int
+	var confinement func() (string, error)
 	var err error
 	switch conn := conn.(type) {
 	case *net.UnixConn:
-		cred.uid, findPID, err = unixPeer(conn)
+		var pid int
+		cred.uid, pid, err = unixPeer(conn)
+		confinement = func() (string, error) { return s.processConfinement(pid) }
 	case *net.TCPConn:
 		local, remote := conn.LocalAddr().(*net.TCPAddr), conn.RemoteAddr().(*net.TCPAddr)
 		if !remote.IP.IsLoopback() {
 			return web.RemoteIdentity(remote.String())
 		}
-		cred.uid, findPID, err = tcpPeer(remote, local)
+		var inode uint32
+		cred.uid, inode, err = socketOwner(remote, local)
+		confinement = func() (string, error) { return s.socketConfinement(inode) }
 	default:
 		if conn.RemoteAddr().Network() == "pipe" { // in-memory connection
 			return web.HostIdentity{Standing: web.Operator, Name: "agent"}
@@ -90,11 +93,33 @@ func (s *Server) identify(conn net.Conn) web.HostIdentity {
 	}
 	cred.name, cred.privileged = lookupUser(cred.uid)
 	if cred.mayBeOperator() {
-		pid := findPID()
-		cred.confined, err = supervise.Confined(pid, s.cfg.SupervisorPID)
-		cred.hiddenProcess = pid <= 0 || err != nil
+		cred.confined, err = confinement()
+		cred.hiddenProcess = err != nil
 	}
 	return cred.visitor()
+}
+
+var errHiddenProcess = errors.New("the caller's process is not visible")
+
+// processConfinement returns the task or container of a process; see supervise.Confined.
+func (s *Server) processConfinement(pid int) (string, error) {
+	if pid <= 0 { // the process is in a PID namespace that this one cannot see
+		return "", errHiddenProcess
+	}
+	return supervise.Confined(pid, s.cfg.SupervisorPID)
+}
+
+// socketConfinement returns the task or container of the process that holds a TCP socket.
+func (s *Server) socketConfinement(inode uint32) (string, error) {
+	holder, ok := s.holders.find(inode)
+	if !ok {
+		return "", errHiddenProcess
+	}
+	confined, err := s.processConfinement(holder.pid)
+	if !holder.isCurrent() {
+		return "", errHiddenProcess
+	}
+	return confined, err
 }
 
 // lookupUser returns a user's name, and whether it is the agent's own user or a member of
@@ -127,24 +152,18 @@ func operatorGID() (gid int, ok bool) {
 }
 
 // unixPeer returns the user and the process at the other end of a Unix socket (SO_PEERCRED).
-func unixPeer(conn *net.UnixConn) (uid int, findPID func() int, err error) {
+func unixPeer(conn *net.UnixConn) (uid, pid int, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
-		return 0, nil, err
+		return 0, 0, err
 	}
 	var peer *unix.Ucred
 	var sockErr error
 	err = raw.Control(func(fd uintptr) { peer, sockErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
 	if err = errors.Join(err, sockErr); err != nil {
-		return 0, nil, fmt.Errorf("get Unix socket peer credentials: %w", err)
+		return 0, 0, fmt.Errorf("get Unix socket peer credentials: %w", err)
 	}
-	return int(peer.Uid), func() int { return int(peer.Pid) }, nil
-}
-
-// tcpPeer returns the user and the process at the other end of a loopback TCP connection.
-func tcpPeer(remote, local *net.TCPAddr) (uid int, findPID func() int, err error) {
-	uid, inode, err := socketOwner(remote, local)
-	return uid, func() int { return socketPID(inode) }, err
+	return int(peer.Uid), int(peer.Pid), nil
 }
 
 // The sizes of the sock_diag(7) header, request and response in bytes, and the query timeout.
@@ -199,45 +218,4 @@ func socketOwner(local, remote *net.TCPAddr) (uid int, inode uint32, err error) 
 		return 0, 0, fmt.Errorf("query the owner of the socket at %s: %w", local, err)
 	}
 	return int(binary.NativeEndian.Uint32(msg[64:])), binary.NativeEndian.Uint32(msg[68:]), nil
-}
-
-// socketPID returns a process that has the socket open, or 0 if none is visible. It checks the
-// highest PIDs first, because callers have often just started.
-func socketPID(inode uint32) int {
-	proc, err := os.Open("/proc")
-	if err != nil || inode == 0 { // inode 0: the socket was closed
-		return 0
-	}
-	defer proc.Close()
-	names, _ := proc.Readdirnames(-1)
-	pids := make([]int, 0, len(names))
-	for _, name := range names {
-		if pid, err := strconv.Atoi(name); err == nil {
-			pids = append(pids, pid)
-		}
-	}
-	slices.Sort(pids)
-	socket := fmt.Appendf(nil, "socket:[%d]", inode)
-	for _, pid := range slices.Backward(pids) {
-		if hasOpenFile(pid, socket) {
-			return pid
-		}
-	}
-	return 0
-}
-
-// hasOpenFile reports whether one of a process's file descriptors links to file. It is called for
-// many processes with many files, so it must be fast.
-func hasOpenFile(pid int, file []byte) bool {
-	fds, err := os.Open("/proc/" + strconv.Itoa(pid) + "/fd")
-	if err != nil {
-		return false
-	}
-	defer fds.Close()
-	names, _ := fds.Readdirnames(-1)
-	dir, name := int(fds.Fd()), make([]byte, len(file)+1)
-	return slices.ContainsFunc(names, func(fd string) bool {
-		n, err := unix.Readlinkat(dir, fd, name)
-		return err == nil && bytes.Equal(name[:n], file)
-	})
 }

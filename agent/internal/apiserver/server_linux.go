@@ -34,6 +34,7 @@ type Server struct {
 	listeners     []net.Listener
 	certs         *certSource // nil if HTTPS is disabled
 	socketPending bool        // opening the Unix socket failed, but may succeed later
+	holders       holderSearch
 }
 
 // Open listens on the configured HTTP addresses and on the Unix socket. A failure to open the
