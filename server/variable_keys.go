@@ -40,23 +40,22 @@ func (s *Server) reencryptVariables(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		renewed, lost := 0, 0
-		for _, r := range old {
-			swaps, err := s.dataKeys.Renew(sn, r, time.Now().UnixNano())
-			if cluster.CodeOf(err) == cluster.CodeUnavailable {
-				return err // retried until this server has the CA key
-			}
+		found, lost := len(old), 0
+		for len(old) > 0 {
+			now := time.Now().UnixNano()
+			batch, err := s.dataKeys.RenewBatch(s.Snapshot(), old, now)
 			if err != nil {
-				lost++
+				return err // retried, for example until this server has the CA key
+			}
+			if old, lost = batch.Rest, lost+batch.Lost; batch.Swaps == nil {
 				continue
 			}
-			_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: swaps})
+			_, err = s.Apply(ctx, &state.SwapMeta{At: now, Swaps: batch.Swaps})
 			if err != nil && cluster.CodeOf(err) != cluster.CodeConflict { // a conflict means a concurrent write
 				return err
 			}
-			renewed++
 		}
-		if renewed > 0 {
+		if found > lost {
 			continue // pick up concurrent changes
 		}
 		if lost > 0 {

@@ -101,18 +101,26 @@ func (k *Keys) Seal(sn *state.Snapshot, r *Record, items map[string]string, now 
 	if err != nil {
 		return nil, err
 	}
+	if err := k.sealWith(key, r, items); err != nil {
+		return nil, err
+	}
+	return swaps, nil
+}
+
+// sealWith encrypts the items into r with the given key.
+func (k *Keys) sealWith(key *DataKey, r *Record, items map[string]string) error {
 	aead, err := k.cipherFor(key)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	text, err := json.Marshal(items)
 	if err != nil {
-		return nil, fmt.Errorf("encrypt variable %q: %w", r.Path, err)
+		return fmt.Errorf("encrypt variable %q: %w", r.Path, err)
 	}
 	nonce := make([]byte, aead.NonceSize(), aead.NonceSize()+len(text)+aead.Overhead())
 	rand.Read(nonce)
 	r.Key, r.Sealed = key.ID, aead.Seal(nonce, nonce, text, additionalData(r))
-	return swaps, nil
+	return nil
 }
 
 // activeKey returns the active key, and a swap that succeeds only while it is active. If there is
@@ -182,6 +190,59 @@ func (k *Keys) Renew(sn *state.Snapshot, r *Record, now int64) ([]state.MetaSwap
 	}
 	swap, err := Put(sn, &next)
 	return append(swaps, swap), err
+}
+
+// The limits of one call of RenewBatch, which keep its Raft entry small. The entry holds each
+// ciphertext twice.
+const (
+	maxBatchRecords = 128
+	maxBatchBytes   = 128 << 10
+)
+
+// Batch is the result of [Keys.RenewBatch].
+type Batch struct {
+	Swaps []state.MetaSwap // to be committed together; nil if there is nothing to write
+	Rest  []*Record        // the records that did not fit
+	Lost  int              // the number of records that cannot be decrypted
+}
+
+// RenewBatch is like Renew for as many of the records as fit into one Raft entry. The records may
+// be from an older snapshot: it reads them again, and skips those that no longer need it.
+func (k *Keys) RenewBatch(sn *state.Snapshot, old []*Record, now int64) (Batch, error) {
+	key, guard, err := k.activeKey(sn, now) // once, because it may create a key
+	if err != nil {
+		return Batch{}, err
+	}
+	b, size := Batch{Rest: old}, 0
+	for len(b.Rest) > 0 && len(b.Swaps) < maxBatchRecords && size < maxBatchBytes {
+		r, err := Find(sn, b.Rest[0].Namespace, b.Rest[0].Path)
+		if err != nil {
+			return Batch{}, err
+		}
+		if b.Rest = b.Rest[1:]; r == nil || r.Key == key.ID {
+			continue
+		}
+		items, err := k.Open(sn, r)
+		if cluster.CodeOf(err) == cluster.CodeUnavailable {
+			return Batch{}, err
+		}
+		if err != nil {
+			b.Lost++
+			continue
+		}
+		if err := k.sealWith(key, r, items); err != nil {
+			return Batch{}, err
+		}
+		swap, err := Put(sn, r)
+		if err != nil {
+			return Batch{}, err
+		}
+		b.Swaps, size = append(b.Swaps, swap), size+len(swap.New)
+	}
+	if len(b.Swaps) > 0 {
+		b.Swaps = append(guard, b.Swaps...)
+	}
+	return b, nil
 }
 
 // Retire returns the swap that deletes unused inactive keys. ok is false if there are none.

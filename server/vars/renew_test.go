@@ -1,0 +1,92 @@
+package vars
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// rotate activates a new key, and returns the records that use an old one.
+func (w *testStore) rotate() []*Record {
+	w.t.Helper()
+	_, swap, err := w.keys.Rotate(w.store.Snapshot(), 6)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.apply(swap)
+	old, err := Old(w.store.Snapshot())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return old
+}
+
+// renewAll re-encrypts the records, and returns the number of Raft entries and of lost records.
+func (w *testStore) renewAll(old []*Record) (entries, lost int) {
+	w.t.Helper()
+	for len(old) > 0 {
+		batch, err := w.keys.RenewBatch(w.store.Snapshot(), old, 7)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		if old, lost = batch.Rest, lost+batch.Lost; batch.Swaps != nil {
+			w.apply(batch.Swaps...)
+			entries++
+		}
+	}
+	return entries, lost
+}
+
+func TestRenewalIsBatchedAndInvisible(t *testing.T) {
+	for _, c := range []struct{ count, size, entries int }{{maxBatchRecords + 1, 10, 2}, {6, maxBatchBytes / 2, 3}} {
+		w, value := newTestStore(t), strings.Repeat("x", c.size)
+		for i := range c.count {
+			w.put("default", fmt.Sprint(i), map[string]string{"x": value})
+		}
+		old := w.rotate()
+		if entries, lost := w.renewAll(old); entries != c.entries || lost != 0 {
+			t.Errorf("%+v took %d entries and lost %d", c, entries, lost)
+		}
+		w.restart()
+		for _, before := range old {
+			after, _ := Find(w.store.Snapshot(), "default", before.Path)
+			if after.Key == before.Key || after.CreateIndex != before.CreateIndex || after.ModifyIndex != before.ModifyIndex {
+				t.Fatalf("variable %s: key %s, indexes %d and %d", before.Path, after.Key, after.CreateIndex, after.ModifyIndex)
+			}
+			if items, err := w.get(before.Path); err != nil || items["x"] != value {
+				t.Fatalf("variable %s has changed: %v", before.Path, err)
+			}
+		}
+	}
+}
+
+func TestRenewalKeepsConcurrentWrites(t *testing.T) {
+	w := newTestStore(t)
+	w.put("default", "changed", map[string]string{"x": "1"})
+	w.put("default", "deleted", map[string]string{"x": "1"})
+	old := w.rotate()
+	w.put("default", "changed", map[string]string{"x": "2"})
+	w.apply(Drop(w.store.Snapshot(), "default", "deleted"))
+	if entries, lost := w.renewAll(old); entries != 0 || lost != 0 {
+		t.Errorf("wrote %d entries and lost %d", entries, lost)
+	}
+}
+
+func TestRenewalSkipsLostVariables(t *testing.T) {
+	w := newTestStore(t)
+	w.put("default", "lost", map[string]string{"x": "1"})
+	w.sealer.key = 9
+	w.restart()
+	w.put("default", "readable", map[string]string{"x": "2"})
+	old := w.rotate()
+	w.sealer.key = 0
+	if _, err := (&Keys{Safe: w.sealer}).RenewBatch(w.store.Snapshot(), old, 7); cluster.CodeOf(err) != cluster.CodeUnavailable {
+		t.Errorf("without the CA key: %v", err)
+	}
+	w.sealer.key = 9
+	if entries, lost := w.renewAll(old); entries != 1 || lost != 1 {
+		t.Errorf("wrote %d entries and lost %d", entries, lost)
+	}
+}
