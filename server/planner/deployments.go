@@ -12,17 +12,21 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
+// deploymentScanPause is the pause per active deployment after all were checked. The deployment of
+// an unplaceable job stays active, so there can be thousands.
+const deploymentScanPause = 50 * time.Microsecond
+
 // watchDeployments checks the progress of active deployments, and creates an evaluation when the
 // next step is due.
 func (p *Planner) watchDeployments(ctx context.Context) error {
 	p.autoRevertAll(ctx)
 	for ctx.Err() == nil {
 		snapshot, now := p.store.Snapshot(), time.Now()
-		next := time.Time{}
+		next, active := time.Time{}, 0
 		var nodes []scheduler.Node
 		keys := []state.Key{state.TableKey(state.Deployments)}
 		for deployment := range snapshot.ActiveDeployments() {
-			if len(keys) == 1 { // the other tables matter only if there is an active deployment
+			if active++; active == 1 { // the other tables matter only if there is an active deployment
 				nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
 				keys = append(keys, state.TableKey(state.Evals), state.TableKey(state.Allocs), state.TableKey(state.Nodes))
 			}
@@ -39,6 +43,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 				p.autoRevert(ctx, progress.Deployment)
 			}
 		}
+		PauseAfterScan(ctx, active, deploymentScanPause)
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
@@ -48,10 +53,8 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deployment, now time.Time) scheduler.Input {
 	in := scheduler.Input{
 		Now: now, Seed: randomSeed(), Deployment: d, SnapshotIndex: snapshot.Index(),
-		Job:     snapshot.Job(d.Namespace, d.JobID),
-		Allocs:  slices.Collect(snapshot.AllocsByJob(d.Namespace, d.JobID)),
-		Standby: p.config.Understood(state.KindNumberAllocs) == nil,
-		Roles:   p.config.Understood(state.KindCommitRoles) == nil,
+		Job:    snapshot.Job(d.Namespace, d.JobID),
+		Allocs: slices.Collect(snapshot.AllocsByJob(d.Namespace, d.JobID)),
 	}
 	in.ScalingEvents = snapshot.ScalingEvents(d.Namespace, d.JobID)
 	for eval := range snapshot.EvalsByJob(d.Namespace, d.JobID) {
@@ -59,6 +62,11 @@ func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deploymen
 			in.Evals = append(in.Evals, eval)
 		}
 	}
+	if len(in.Allocs) == 0 { // Watch needs the rest only to try a step, and there is none
+		return in
+	}
+	in.Standby = p.config.Understood(state.KindNumberAllocs) == nil
+	in.Roles = p.config.Understood(state.KindCommitRoles) == nil
 	// Watch requests an evaluation for a step that lacks capacity, unless one is blocked already.
 	// Then it must see that the step can preempt.
 	if len(in.Evals) > 0 {

@@ -271,7 +271,27 @@ const (
 type blockedEvals struct {
 	mu         sync.Mutex // guards attempts
 	attempts   map[cluster.ID]failedAttempt
-	generation uint64 // incremented to retry all evaluations, regardless of the state
+	generation uint64      // incremented to retry all evaluations, regardless of the state
+	settled    blockedScan // the last scan that found nothing to retry; only dueEvals uses it
+}
+
+// blockedScan describes a scan of the blocked evaluations.
+type blockedScan struct {
+	triggers retryTriggers
+	index    uint64 // of the snapshot
+}
+
+// retryTriggers holds all that can make an unchanged blocked evaluation due.
+type retryTriggers struct {
+	nodes, all uint64 // see planOverlay.capacityIndexes
+	generation uint64
+}
+
+// currentGeneration returns the number of calls of retryAll.
+func (b *blockedEvals) currentGeneration() uint64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.generation
 }
 
 type failedAttempt struct {

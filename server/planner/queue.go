@@ -126,9 +126,16 @@ func (p *Planner) dueEvals(snapshot *state.Snapshot, blocked *blockedEvals, now 
 		}
 		due = append(due, eval)
 	}
-	blocked.prune(snapshot)
 	nodes, all := p.overlay.capacityIndexes(snapshot)
+	scan, pending := blockedScan{retryTriggers{nodes, all, blocked.currentGeneration()}, snapshot.Index()}, len(due)
+	if scan.triggers != blocked.settled.triggers {
+		blocked.settled = blockedScan{}
+		blocked.prune(snapshot)
+	}
 	for eval := range snapshot.BlockedEvals() {
+		if eval.ModifyIndex <= blocked.settled.index {
+			continue
+		}
 		capacityIndex := nodes
 		if scheduler.WaitsForCapacity(eval) {
 			capacityIndex = all
@@ -141,6 +148,9 @@ func (p *Planner) dueEvals(snapshot *state.Snapshot, blocked *blockedEvals, now 
 			next = Earlier(next, at)
 		}
 		due = append(due, eval)
+	}
+	if len(due) == pending {
+		blocked.settled = scan
 	}
 	sortQueue(snapshot, due)
 	return due, next
