@@ -17,6 +17,9 @@ import (
 // another server may have become the leader.
 func (s *Server) RenewLock(id string) bool { return s.lockRenewals.Renew(id, time.Now()) }
 
+// lockScanPause is the pause per variable after a search for locks. It can only delay an expiry.
+const lockScanPause = 10 * time.Microsecond
+
 // expireVariableLocks revokes variable locks that are not renewed, and makes them available again
 // after their lock delay.
 func (s *Server) expireVariableLocks(ctx context.Context) error {
@@ -38,7 +41,8 @@ func (s *Server) expireVariableLocks(ctx context.Context) error {
 		if len(due) > 0 {
 			continue
 		}
-		planner.Await(ctx, s.store, sn.KeyIndex(key), next, nil, key)
+		planner.PauseAfterScan(ctx, vars.Count(sn), lockScanPause)
+		planner.Await(ctx, s.store, sn.Index(), next, nil, key)
 		if !next.IsZero() && time.Since(next) > maxLeaderPause {
 			s.lockRenewals.Forget() // this server was stalled, so no holder could renew
 		}

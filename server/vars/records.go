@@ -70,6 +70,14 @@ func List(sn *state.Snapshot, open Open, namespace, prefix string) iter.Seq2[*cl
 	}
 }
 
+// Count returns the number of variables in all namespaces.
+func Count(sn *state.Snapshot) (n int) {
+	for range sn.Metas(metaVariablePrefix) {
+		n++
+	}
+	return n
+}
+
 // Find returns a variable's record, or nil.
 func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
 	key := metaVariablePrefix + namespace + "/" + path
