@@ -37,6 +37,10 @@ const envBootID = "CLUSTER_BOOT_ID"
 // startupPeriod is the time after which all start-up work is assumed to be finished.
 const startupPeriod = 10 * time.Second
 
+// firstReleaseDelay is the time after which the memory that start-up used is first released. Most
+// nodes are ready long before.
+const firstReleaseDelay = 2 * time.Second
+
 // Run implements `cluster agent`. It runs until it receives a termination signal or ctx is done.
 // The process that the user starts becomes the supervisor, which runs the same command line again
 // as the agent. An error of type *[ExitStatus] carries the status with which the process must exit.
@@ -160,6 +164,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 		}
 		if !started {
 			a.printBanner(start.Stdout)
+			defer time.AfterFunc(firstReleaseDelay, supervise.ReleaseMemory).Stop()
 			defer time.AfterFunc(startupPeriod, func() {
 				opts.dnsSockets.CloseUnused()
 				supervise.ReleaseMemory()

@@ -125,8 +125,8 @@ func (a *agent) purge(ctx context.Context, id string) error {
 // More than half of the idle CPU is memberlist's gossip timer, which ticks ten times a second even
 // without peers. Five ticks would cost less, but ten keep every node alive at 30 % packet loss, and
 // the timer is set before the cluster's size is known. The binary runs from its own copy, because
-// PSS halves pages that another agent maps. Ten seconds after its start, a process releases unused
-// pages of the binary and later maps some again.
+// PSS halves pages that another agent maps. Two and ten seconds after its start, the agent releases
+// unused pages of the binary, and later maps some again.
 func (b *bench) idleNode(ctx context.Context) error {
 	a, err := b.startOnDisk(ctx, "idle")
 	if err != nil {
