@@ -120,6 +120,7 @@ func localRequests(ctx context.Context, a *agent, _ processGroup) ([]figure, err
 			_ = idle.Wait()
 		}()
 	}
+	wait(time.Second) // until they have all started
 	busy, err := medianOf(100, request)
 	if err != nil {
 		return nil, err
