@@ -39,7 +39,7 @@ func (e *DiagnosisInput) explainPreemptions(d *Diagnosis) {
 	}
 	if len(replaced) > 0 {
 		last := slices.MaxFunc(replaced, compareEvictions)
-		d.Notes = append(d.Notes, fmt.Sprintf("%s preempted, most recently at %s by %s", pluralize(len(replaced), "earlier allocation was", "earlier allocations were"), formatClock(last.ModifyTime), e.describePreemptor(last)))
+		d.Notes = append(d.Notes, fmt.Sprintf("%s preempted, most recently by %s", pluralize(len(replaced), "earlier allocation was", "earlier allocations were"), e.describePreemptor(last)))
 	}
 	if victims > 0 {
 		d.Notes = append(d.Notes, fmt.Sprintf("it preempted %s of lower priority in the last 24 hours", pluralize(victims, "allocation", "allocations")))
@@ -56,7 +56,7 @@ func (e *DiagnosisInput) blamePreemption(c *Cause, evicted []*Allocation) {
 	slices.SortFunc(evicted, func(a, b *Allocation) int { return compareEvictions(b, a) })
 	var details []string
 	for _, a := range evicted[:min(len(evicted), maxPreemptionDetails)] {
-		details = append(details, fmt.Sprintf("%s on node %s was preempted by %s", a.Name(), a.NodeName, e.describePreemptor(a)))
+		details = append(details, fmt.Sprintf("allocation %s on node %s was preempted by %s", a.Name(), a.NodeName, e.describePreemptor(a)))
 	}
 	if more := len(evicted) - len(details); more > 0 {
 		details = append(details, fmt.Sprintf("and %d more", more))

@@ -205,3 +205,30 @@ func checkPreemptions(t *rapid.T, sn *state.Snapshot) {
 		}
 	}
 }
+
+// It records who took its place.
+func TestGCKeepsEvictedAllocUntilItIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestState(t)
+		l.addPreemptingNode(nodeID)
+		l.enablePreemption()
+		p, _ := l.planner()
+		go p.planEvaluations(t.Context())
+		l.register(newJob("web", 1, 4000))
+		synctest.Wait()
+		victim := slices.Collect(l.Snapshot().Allocs())[0].ID
+		isGarbage := func() bool {
+			synctest.Wait()
+			return slices.Contains(findGarbage(l.Snapshot(), time.Now(), true).Allocs, victim)
+		}
+		l.submit("high", 80, 1, 4000)
+		synctest.Wait()
+		if !l.exitStopping() || isGarbage() {
+			t.Error("it was not evicted, or is collected before it is replaced")
+		}
+		l.complete("high")
+		if !isGarbage() {
+			t.Error("it is kept after it was replaced")
+		}
+	})
+}
