@@ -5,8 +5,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -132,6 +134,10 @@ func (a *agent) setNodeMeta(ctx context.Context, value string) error {
 	})
 }
 
+// concurrentDispatches shortens the row: a node reports at most every 150 ms, so jobs that run one
+// after the other would take that long each.
+const concurrentDispatches = 10
+
 // dispatches measures dispatched jobs from the request to their end, beside those that have ended.
 func (b *bench) dispatches(ctx context.Context) ([]figure, error) {
 	g, err := b.startGrowthRun(ctx)
@@ -145,7 +151,7 @@ func (b *bench) dispatches(ctx context.Context) ([]figure, error) {
 	if _, err := g.api.Put(ctx, "/v1/jobs", api.Query{}, map[string]any{"Job": job}, nil); err != nil {
 		return nil, err
 	}
-	dispatch := func(int) error {
+	dispatch := func() error {
 		var out struct{ DispatchedJobID string }
 		if _, err := g.api.Put(ctx, "/v1/job/parent/dispatch", api.Query{}, map[string]any{}, &out); err != nil {
 			return err
@@ -159,13 +165,26 @@ func (b *bench) dispatches(ctx context.Context) ([]figure, error) {
 			return err
 		})
 	}
+	dispatchAll := func(n int) error {
+		var workers sync.WaitGroup
+		errs := make([]error, concurrentDispatches)
+		for i := range errs {
+			workers.Go(func() {
+				for job := i; job < n && errs[i] == nil; job += len(errs) {
+					errs[i] = dispatch()
+				}
+			})
+		}
+		workers.Wait()
+		return errors.Join(errs...)
+	}
 	step, have := 3*b.jobs, 0
 	for _, size := range []int{step, growthFactor * step} {
-		if err := repeat(have, size-step, dispatch); err != nil {
+		if err := dispatchAll(size - step - have); err != nil {
 			return nil, err
 		}
 		have = size
-		if err := g.record(ctx, fmt.Sprintf("CPU to run a dispatched job, of %d", size), step, func() error { return repeat(size-step, size, dispatch) }); err != nil {
+		if err := g.record(ctx, fmt.Sprintf("CPU to run a dispatched job, of %d", size), step, func() error { return dispatchAll(step) }); err != nil {
 			return nil, err
 		}
 	}
