@@ -16,6 +16,10 @@ import (
 // an unplaceable job stays active, so there can be thousands.
 const deploymentScanPause = 50 * time.Microsecond
 
+// allocScanPause is the further pause per allocation and node that the checks have read. Without it,
+// the reports of large deployments would keep one core busy.
+const allocScanPause = 5 * time.Microsecond
+
 // watchDeployments checks the progress of active deployments, and creates an evaluation when the
 // next step is due.
 func (p *Planner) watchDeployments(ctx context.Context) error {
@@ -24,6 +28,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 		snapshot, now := p.store.Snapshot(), time.Now()
 		next, active := time.Time{}, 0
 		var nodes []scheduler.Node
+		scanned := 0 // allocations
 		keys := []state.Key{state.TableKey(state.Deployments)}
 		for deployment := range snapshot.ActiveDeployments() {
 			if active++; active == 1 { // the other tables matter only if there is an active deployment
@@ -31,7 +36,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 				keys = append(keys, state.TableKey(state.Evals), state.TableKey(state.Allocs), state.TableKey(state.Nodes))
 			}
 			in := p.deploymentInput(snapshot, deployment, now)
-			in.Nodes = nodes
+			in.Nodes, scanned = nodes, scanned+len(in.Allocs)
 			progress := scheduler.Watch(in)
 			if !progress.Wake.IsZero() {
 				next = Earlier(next, progress.Wake)
@@ -44,6 +49,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 			}
 		}
 		PauseAfterScan(ctx, active, deploymentScanPause)
+		PauseAfterScan(ctx, scanned+len(nodes), allocScanPause)
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil

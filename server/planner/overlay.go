@@ -46,7 +46,7 @@ func (o *planOverlay) capacityIndexes(snapshot *state.Snapshot) (nodes, all uint
 // that in the snapshot plus that of in-flight plans. A plan that is already in the snapshot is not
 // counted twice.
 func (o *planOverlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
-	var nodes []scheduler.Node
+	nodes := make([]scheduler.Node, 0, snapshot.MaxNodes())
 	for node, used := range snapshot.Usages() {
 		nodes = append(nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports, Elsewhere: used.Elsewhere, Units: used.Units, Emptied: hasOnlySystemAllocs(snapshot, node)})
 	}
@@ -61,14 +61,19 @@ func (o *planOverlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []sche
 		if !isInFlight(snapshot, plan) {
 			continue
 		}
-		for i := range plan.Places {
-			place := &plan.Places[i]
-			if at, found := findNode(nodes, place.NodeID); found {
-				nodes[at] = nodes[at].With(withoutSharedCapacity(snapshot, place))
-			}
-		}
+		addPlacements(nodes, snapshot, plan)
 	}
 	return nodes
+}
+
+// addPlacements adds the usage of a plan that the snapshot does not contain to the nodes.
+func addPlacements(nodes []scheduler.Node, snapshot *state.Snapshot, plan *cluster.Plan) {
+	for i := range plan.Places {
+		place := &plan.Places[i]
+		if at, found := findNode(nodes, place.NodeID); found {
+			nodes[at] = nodes[at].With(withoutSharedCapacity(snapshot, place))
+		}
+	}
 }
 
 // findNode returns the index of the node with the ID.
@@ -85,6 +90,11 @@ func standbyPairs(snapshot *state.Snapshot, job cluster.JobKey) iter.Seq2[*clust
 			jobs = append(jobs, key)
 		}
 	}
+	return standbyPairsOf(snapshot, jobs...)
+}
+
+// standbyPairsOf is like standbyPairs for only the given jobs.
+func standbyPairsOf(snapshot *state.Snapshot, jobs ...cluster.JobKey) iter.Seq2[*cluster.Allocation, *cluster.Allocation] {
 	return func(yield func(old, next *cluster.Allocation) bool) {
 		for _, key := range jobs {
 			for next := range snapshot.AllocsByJob(key.Namespace, key.ID) {
@@ -118,7 +128,7 @@ func withoutSharedCapacity(snapshot *state.Snapshot, p *cluster.Placement) *clus
 func (o *planOverlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	touched := map[cluster.ID]scheduler.Node{}
+	touched := make(map[cluster.ID]scheduler.Node, min(len(plan.Places), snapshot.MaxNodes()))
 	for i := range plan.Places {
 		if node := snapshot.Node(plan.Places[i].NodeID); node != nil {
 			touched[node.ID] = schedulerNode(snapshot, node)

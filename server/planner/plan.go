@@ -67,7 +67,7 @@ func (p *Planner) prepare(ctx context.Context, snapshot *state.Snapshot, eval *c
 	if lowersPriority(snapshot, eval) {
 		q.blocked.retryAll() // this plan's commit starts the next round
 	}
-	plan := p.schedule(snapshot, eval)
+	plan := p.schedule(p.inputWithNodes(snapshot, eval, q.nodes.forJob(p, snapshot, jobOf(eval))))
 	if isNoopRetry(&plan, eval) {
 		q.blocked.recordFailure(eval.ID, snapshot.Index(), time.Now())
 		return nil
@@ -76,7 +76,24 @@ func (p *Planner) prepare(ctx context.Context, snapshot *state.Snapshot, eval *c
 		q.wake() // the snapshot is outdated
 		return nil
 	}
+	q.nodes.add(snapshot, &plan)
+	cancelCoveredEvals(snapshot, &plan)
 	return &plan
+}
+
+// cancelCoveredEvals makes a plan for a node update cancel the job's other pending evaluations of
+// node updates. They are in the plan's snapshot, so it has seen their nodes too.
+func cancelCoveredEvals(snapshot *state.Snapshot, plan *cluster.Plan) {
+	if plan.Eval.TriggeredBy != cluster.TriggerNodeUpdate || plan.Eval.Status != cluster.EvalComplete {
+		return
+	}
+	for other := range snapshot.EvalsByJob(plan.Namespace, plan.JobID) {
+		if other.ID != plan.Eval.ID && other.Status == cluster.EvalPending && other.TriggeredBy == cluster.TriggerNodeUpdate && other.WaitUntil == 0 {
+			canceled := *other
+			canceled.Status, canceled.StatusDescription = cluster.EvalCanceled, "covered by evaluation "+plan.Eval.ID.Short()
+			plan.Evals = append(plan.Evals, canceled)
+		}
+	}
 }
 
 // commit applies an admitted plan. If the state drops part of it, its evaluation stays unchanged
@@ -113,8 +130,8 @@ func (p *Planner) postponeEval(ctx context.Context, eval *cluster.Evaluation, wh
 }
 
 // schedule runs the scheduler. If it panics, only this evaluation fails.
-func (p *Planner) schedule(snapshot *state.Snapshot, eval *cluster.Evaluation) (plan cluster.Plan) {
-	in := p.schedulerInput(snapshot, eval)
+func (p *Planner) schedule(in scheduler.Input) (plan cluster.Plan) {
+	eval := in.Eval
 	defer func() {
 		panicValue := recover()
 		if panicValue == nil {
@@ -168,6 +185,16 @@ func stableFailureReasons(failed map[string]cluster.AllocMetric) map[string]clus
 
 // schedulerInput builds the scheduler's input for an evaluation.
 func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluation) scheduler.Input {
+	return p.inputWithNodes(snapshot, eval, p.schedulerNodes(snapshot, jobOf(eval)))
+}
+
+// schedulerNodes returns scheduler.Input.Nodes for the job.
+func (p *Planner) schedulerNodes(snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
+	return p.addSilenceDurations(p.excludeGossipDead(p.overlay.nodes(snapshot, job)), time.Now())
+}
+
+// inputWithNodes is like schedulerInput, with the result of schedulerNodes.
+func (p *Planner) inputWithNodes(snapshot *state.Snapshot, eval *cluster.Evaluation, nodes []scheduler.Node) scheduler.Input {
 	in := scheduler.Input{
 		Now:           time.Now(),
 		Seed:          randomSeed(),
@@ -175,7 +202,7 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 		Job:           snapshot.Job(eval.Namespace, eval.JobID),
 		Allocs:        slices.Collect(snapshot.AllocsByJob(eval.Namespace, eval.JobID)),
 		Deployment:    snapshot.LatestDeployment(eval.Namespace, eval.JobID),
-		Nodes:         p.addSilenceDurations(p.excludeGossipDead(p.overlay.nodes(snapshot, cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID})), time.Now()),
+		Nodes:         nodes,
 		SnapshotIndex: snapshot.Index(),
 		ScalingEvents: snapshot.ScalingEvents(eval.Namespace, eval.JobID),
 		Standby:       p.config.Understood(state.KindNumberAllocs) == nil, // released together with standby

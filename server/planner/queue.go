@@ -34,6 +34,7 @@ type evalQueue struct {
 	// committing holds the plans whose commit has not been collected. Only rounds use it.
 	committing map[cluster.JobKey]*cluster.Plan
 	wakeup     chan struct{} // buffered: another round is needed
+	nodes      roundNodes
 
 	mu       sync.Mutex // guards finished
 	finished []commitResult
@@ -67,6 +68,7 @@ func (q *evalQueue) finish(result commitResult) {
 // collect releases the jobs and the reserved capacity of finished commits. It runs between rounds,
 // because a round's snapshot does not contain the plans that were committed during it.
 func (q *evalQueue) collect(o *planOverlay) {
+	q.nodes = roundNodes{}
 	q.mu.Lock()
 	finished := q.finished
 	q.finished = nil
@@ -191,7 +193,8 @@ func sortQueue(snapshot *state.Snapshot, evals []*cluster.Evaluation) {
 // early; a finishing commit then wakes the queue.
 func (p *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, q *evalQueue, commits *errgroup.Group) {
 	_, freed := p.overlay.capacityIndexes(snapshot)
-	var nodes []scheduler.Node // for mayFit; nil when outdated
+	defer func() { q.nodes = roundNodes{} }() // an idle leader must not retain the snapshot
+	var nodes []scheduler.Node                // for mayFit; nil when outdated
 	pending := 0
 	for _, eval := range due {
 		if ctx.Err() != nil || pending == maxPendingPerRound {

@@ -45,21 +45,13 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// nodeScanPause is the pause per node after a scan of all nodes. It is about a hundred times the
-// cost of the scan.
+// nodeScanPause is the pause per node after a scan of all nodes.
 const nodeScanPause = 20 * time.Microsecond
 
-// PaceNodeScans is for loops that scan all nodes after each change. It pauses for 100 ms at 5,000
-// nodes, so that a busy cluster does not keep such a loop running constantly.
+// PaceNodeScans is for loops that scan all nodes after each change. It pauses in proportion to
+// them, so that a busy cluster does not keep such a loop running constantly.
 func PaceNodeScans(ctx context.Context, snapshot *state.Snapshot) {
-	pace(ctx, time.Duration(snapshot.MaxNodes())*nodeScanPause)
-}
-
-// pace is like Pause, but skips the short pauses of a small cluster.
-func pace(ctx context.Context, d time.Duration) {
-	if d >= time.Millisecond {
-		Pause(ctx, d)
-	}
+	PauseAfterScan(ctx, snapshot.MaxNodes(), nodeScanPause)
 }
 
 // Earlier returns the earlier of two times. A zero a means never.
