@@ -3,8 +3,8 @@
 package scheduler
 
 import (
+	"encoding/binary"
 	"reflect"
-	"slices"
 	"strings"
 	"sync"
 
@@ -144,11 +144,22 @@ func (p *planner) newEval(trigger, status string) cluster.Evaluation {
 
 // node returns the index of the node with that ID, or -1.
 func (p *planner) node(id cluster.ID) int {
-	i, found := slices.BinarySearchFunc(p.nodes, id, func(n Node, id cluster.ID) int { return n.ID.Compare(id) })
-	if !found {
+	// This runs several times per allocation. slices.BinarySearchFunc would copy each Node.
+	lead := binary.BigEndian.Uint64(id[:])
+	low, high := 0, len(p.nodes)
+	for low < high {
+		middle := (low + high) / 2
+		other := &p.nodes[middle].ID
+		if its := binary.BigEndian.Uint64(other[:]); its < lead || its == lead && other.Compare(id) < 0 {
+			low = middle + 1
+		} else {
+			high = middle
+		}
+	}
+	if low == len(p.nodes) || p.nodes[low].ID != id {
 		return -1
 	}
-	return i
+	return low
 }
 
 func (p *planner) filter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
