@@ -17,16 +17,19 @@ import (
 // IngressTags warns of ingress tags that would not route as intended. Such tags never
 // prevent a job from running.
 func IngressTags(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	entries := entryPoints(sn)
-	if entries == nil {
-		return noIngressWarning(job)
-	}
 	age := uint64(math.MaxUint64) // a new job has the lowest priority
 	if old := sn.Job(job.Namespace, job.ID); old != nil {
 		age = old.CreateIndex
 	}
-	var warnings cluster.Problems
 	own := taggedServices(job, age)
+	if len(own) == 0 {
+		return nil
+	}
+	entries := entryPoints(sn)
+	if entries == nil {
+		return noIngressWarning(job)
+	}
+	var warnings cluster.Problems
 	parts := make([]route.ServiceRoutes, len(own))
 	for i, s := range own {
 		part, problems := route.ParseTags(s.TaggedService)

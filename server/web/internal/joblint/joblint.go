@@ -35,6 +35,9 @@ func InvalidTemplates(job *cluster.Job) (all cluster.Problems) {
 func MissingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	known := map[string]bool{}
 	for node := range sn.Nodes() {
+		if hasDrivers(node, job) {
+			return nil
+		}
 		for name, driver := range node.Drivers {
 			known[name] = known[name] || driver.Detected
 		}
@@ -63,8 +66,23 @@ func MissingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	return absent
 }
 
+// hasDrivers reports whether the node has the drivers of all of the job's tasks.
+func hasDrivers(node *cluster.Node, job *cluster.Job) bool {
+	for i := range job.TaskGroups {
+		for k := range job.TaskGroups[i].Tasks {
+			if !node.Drivers[job.TaskGroups[i].Tasks[k].Driver].Detected {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // MissingVolumes warns of volumes that no node has. Such groups stay unplaced until a node does.
 func MissingVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+	if !slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return len(g.Volumes) > 0 }) {
+		return nil
+	}
 	known := map[string]bool{}
 	for v := range sn.Volumes(job.Namespace) {
 		known[v.Name] = true

@@ -15,6 +15,9 @@ import (
 // MissingNetworks warns of host networks that no node has, and of bridge networks if no node
 // supports them. Such groups stay unplaced until a node does.
 func MissingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+	if !slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.OwnNetwork() || len(g.PortRequests()) > 0 }) {
+		return nil
+	}
 	known, ok := map[string]bool{}, false
 	for node := range sn.Nodes() {
 		for name := range node.HostNetworks() {
