@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
@@ -30,6 +32,8 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 		var nodes []scheduler.Node
 		scanned := 0 // allocations
 		keys := []state.Key{state.TableKey(state.Deployments)}
+		commits := new(errgroup.Group) // concurrent, so that Raft can batch them
+		commits.SetLimit(maxConcurrentCommits)
 		for deployment := range snapshot.ActiveDeployments() {
 			if active++; active == 1 { // the other tables matter only if there is an active deployment
 				nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
@@ -41,12 +45,19 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 			if !progress.Wake.IsZero() {
 				next = Earlier(next, progress.Wake)
 			}
-			if err := p.recordProgress(ctx, deployment, progress, now); err != nil {
+			if progress.Deployment == nil && progress.Eval == nil {
+				continue
+			}
+			commits.Go(func() error {
+				err := p.recordProgress(ctx, deployment, progress, now)
+				if err == nil && progress.Deployment != nil {
+					p.autoRevert(ctx, progress.Deployment)
+				}
 				return err
-			}
-			if progress.Deployment != nil {
-				p.autoRevert(ctx, progress.Deployment)
-			}
+			})
+		}
+		if err := commits.Wait(); err != nil {
+			return err
 		}
 		PauseAfterScan(ctx, active, deploymentScanPause)
 		PauseAfterScan(ctx, scanned+len(nodes), allocScanPause)
@@ -82,11 +93,8 @@ func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deploymen
 	return in
 }
 
-// recordProgress commits the changes of a deployment, if there are any.
+// recordProgress commits the changes of a deployment.
 func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, progress scheduler.Progress, now time.Time) error {
-	if progress.Deployment == nil && progress.Eval == nil {
-		return nil
-	}
 	command := &state.UpsertDeployments{At: now.UnixNano()}
 	if progress.Deployment != nil {
 		command.Deployments = []cluster.Deployment{*progress.Deployment}

@@ -10,7 +10,7 @@ import (
 // The bounds of a pause after a scan. A shorter one is not worth a timer.
 const (
 	minScanPause = time.Millisecond
-	maxScanPause = 200 * time.Millisecond
+	maxScanPause = time.Second
 )
 
 // PauseAfterScan waits for perObject for each object that a loop has just scanned, or until ctx is
