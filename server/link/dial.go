@@ -28,6 +28,9 @@ const (
 	// maxIdleForwardingConns replaces maxIdleConnsPerNode on servers. A follower forwards the
 	// concurrent requests of many nodes to the leader, and each new connection costs a handshake.
 	maxIdleForwardingConns = 512
+	// nodesPerTimeoutStep is the number of nodes for which the timeouts of handshakes and
+	// heartbeats grow by their base value; see [Dialer.scaled].
+	nodesPerTimeoutStep = 500
 )
 
 // Dialer connects to other nodes by ID. It is safe for concurrent use.
@@ -36,6 +39,7 @@ type Dialer struct {
 	address      func(cluster.ID) (string, bool)
 	dial         func(ctx context.Context, network, address string) (net.Conn, error)
 	relayServers func(cluster.ID) []cluster.ID
+	clusterSize  func() int // may be nil
 	reverse      reverseConns
 	http         *http.Transport
 }
@@ -50,11 +54,13 @@ type DialerConfig struct {
 	Through func(cluster.ID) []cluster.ID
 	// Dial opens a connection. nil uses the host's network.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// ClusterSize returns the approximate number of nodes. nil means a small cluster.
+	ClusterSize func() int
 }
 
 // NewDialer returns a Dialer. It opens no connections.
 func NewDialer(c DialerConfig) *Dialer {
-	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through}
+	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through, clusterSize: c.ClusterSize}
 	if d.dial == nil {
 		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: setUserTimeout}).DialContext
 	}
@@ -67,6 +73,16 @@ func NewDialer(c DialerConfig) *Dialer {
 
 // Address returns the latest known address of the node's port 4647.
 func (d *Dialer) Address(id cluster.ID) (hostPort string, known bool) { return d.address(id) }
+
+// scaled returns a timeout in proportion to the size of the cluster. Each attempt that times out is
+// followed by a new handshake. If thousands of nodes gave up sooner than a server can serve them all,
+// their handshakes would keep it overloaded indefinitely.
+func (d *Dialer) scaled(timeout time.Duration) time.Duration {
+	if d.clusterSize == nil {
+		return timeout
+	}
+	return timeout * time.Duration(max(1, d.clusterSize()/nodesPerTimeoutStep))
+}
 
 // keepAlive detects a peer that vanished from an idle connection. Two probes fit into the TCP user
 // timeout, because one may be lost.
@@ -157,7 +173,7 @@ func (c Conn) Peer() (cluster.ID, pki.Role) {
 
 // DialAddress connects to whichever node of this cluster listens at the address.
 func (d *Dialer) DialAddress(ctx context.Context, address, protocol string) (Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.scaled(dialTimeout))
 	defer cancel()
 	raw, err := d.dial(ctx, "tcp", address)
 	if err != nil {

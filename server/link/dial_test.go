@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -36,6 +37,17 @@ func TestForwardedErrorsHaveTheStatusOfThisVersion(t *testing.T) {
 		}
 		if status != want || code != sent.code {
 			t.Errorf("%+v: status %d, code %q", sent, status, code)
+		}
+	}
+}
+
+func TestTimeoutsGrowWithTheCluster(t *testing.T) {
+	if got := NewDialer(DialerConfig{}).scaled(time.Second); got != time.Second {
+		t.Errorf("without a cluster size: %v", got)
+	}
+	for nodes, want := range map[int]time.Duration{0: time.Second, 999: time.Second, 1000: 2 * time.Second, 5000: 10 * time.Second} {
+		if got := NewDialer(DialerConfig{ClusterSize: func() int { return nodes }}).scaled(time.Second); got != want {
+			t.Errorf("%d nodes: %v, want %v", nodes, got, want)
 		}
 	}
 }

@@ -184,7 +184,7 @@ func (d *Dialer) HeartbeatClient(server cluster.ID) *HeartbeatClient {
 // Beat renews the lease. If relay is set and another server is the leader, the server relays the
 // heartbeat to it. A connection that timed out is not reused.
 func (b *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+	ctx, cancel := context.WithTimeout(ctx, b.dialer.scaled(heartbeatTimeout))
 	defer cancel()
 	op := byte(opRenew)
 	if relay {

@@ -121,7 +121,7 @@ func joinNode(ctx context.Context, config nodeProcessConfig, number int, jobs *j
 	slices.SortFunc(servers, func(a, b link.ServerAddress) int { return a.ID.Compare(b.ID) })
 	n := &simulatedNode{id: node.ID, clusterSize: config.ClusterSize, jobs: jobs, wake: make(chan struct{}, 1), running: map[cluster.ID]bool{}}
 	addresses := map[cluster.ID]string{}
-	n.dialer = link.NewDialer(link.DialerConfig{Identity: identity, Dial: dial,
+	n.dialer = link.NewDialer(link.DialerConfig{Identity: identity, Dial: dial, ClusterSize: func() int { return config.ClusterSize },
 		Address: func(id cluster.ID) (string, bool) { return addresses[id], addresses[id] != "" }})
 	httpClient := &http.Client{Transport: n.dialer.Transport()}
 	for _, s := range servers {
