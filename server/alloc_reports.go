@@ -16,9 +16,10 @@ const maxReportBatch = 4096
 
 // allocReport is a node's report that waits to be committed.
 type allocReport struct {
-	node    cluster.ID
-	updates []cluster.AllocUpdate
-	done    chan<- error // has capacity 1
+	node     cluster.ID
+	updates  []cluster.AllocUpdate
+	onCommit func()       // called before done if the command was committed
+	done     chan<- error // has capacity 1
 }
 
 // Report commits a node's updates of its own allocations, and ignores updates of other allocations.
@@ -27,7 +28,7 @@ type allocReport struct {
 func (s *Server) Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error {
 	done := make(chan error, 1)
 	select {
-	case s.reports <- allocReport{node, updates, done}:
+	case s.reports <- allocReport{node, updates, func() { setCommitFlag(ctx) }, done}:
 	case <-s.commits.stopped:
 		return errShuttingDown
 	case <-ctx.Done():
@@ -50,11 +51,16 @@ func (s *Server) commitReports(ctx context.Context) error {
 		case first := <-s.reports:
 			batch := s.collectReportBatch(first)
 			var err error
+			committed := false
 			if command := mergeReports(s.Snapshot(), batch, randomSeed(), time.Now()); len(command.Updates) > 0 {
 				s.downgradeReport(command)
 				_, err = s.Apply(ctx, command)
+				committed = err == nil
 			}
 			for _, r := range batch {
+				if committed {
+					r.onCommit()
+				}
 				r.done <- err
 			}
 		case <-ctx.Done():

@@ -266,11 +266,18 @@ func (s *Server) Store() *state.Store { return s.store }
 
 type committedKey struct{}
 
-// WithCommitFlag returns a context and a flag that Apply sets when it commits a command under that
-// context. Only the leader can commit.
+// WithCommitFlag returns a context and a flag that Apply and Report set when they commit a command
+// under that context. Only the leader can commit.
 func WithCommitFlag(ctx context.Context) (watched context.Context, committed *atomic.Bool) {
 	committed = new(atomic.Bool)
 	return context.WithValue(ctx, committedKey{}, committed), committed
+}
+
+// setCommitFlag sets the context's flag from [WithCommitFlag], if it has one.
+func setCommitFlag(ctx context.Context) {
+	if committed, ok := ctx.Value(committedKey{}).(*atomic.Bool); ok {
+		committed.Store(true)
+	}
 }
 
 // Apply commits a command and returns its result and index. It blocks until the command is applied
@@ -294,9 +301,7 @@ func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result
 	if err != nil {
 		return state.Result{}, err
 	}
-	if committed, ok := ctx.Value(committedKey{}).(*atomic.Bool); ok {
-		committed.Store(true)
-	}
+	setCommitFlag(ctx)
 	if reply.Err != nil {
 		return state.Result{}, reply.Err
 	}

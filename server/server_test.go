@@ -659,6 +659,21 @@ func TestAllocReportsAreBatched(t *testing.T) {
 	}
 }
 
+func TestReportSetsTheCommitFlagOnlyIfItCommits(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.register(newJob("web", 1, 200))
+	sn := l.eventually("an allocation", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 })
+	for id, want := range map[cluster.ID]bool{activeAllocs(sn, "web")[0].ID: true, {1}: false} {
+		ctx, committed := WithCommitFlag(t.Context())
+		l.must(l.Report(ctx, nodeID, []cluster.AllocUpdate{{ID: id, ClientStatus: cluster.ClientRunning}}))
+		if committed.Load() != want {
+			t.Errorf("a report of allocation %s: the flag is %v, want %v", id, committed.Load(), want)
+		}
+	}
+}
+
 func TestApplyHandlesCanceledAndLateCallers(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())

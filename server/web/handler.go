@@ -101,6 +101,8 @@ type apiHandler struct {
 	volumePlacement volumePlacementLock
 	upstreams       upstreamCache
 	encodedJobs     encodedJobCache
+	assignmentPacer *ratelimit.Pacer
+	reportPacer     *ratelimit.Pacer
 	routes          routeTable
 	httpMetrics     httpMetrics
 	leaderTimeout   time.Duration        // how long a request waits for a leader
@@ -112,7 +114,7 @@ type apiHandler struct {
 func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 
 func newAPIHandler(c Config) *apiHandler {
-	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout}
+	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer()}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certrecords.MetaPrefix}
 	h.routes = newRouteTable(h.endpoints())

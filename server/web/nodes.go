@@ -252,6 +252,13 @@ func (h *apiHandler) nodeStatusResult(r *request) writeResult {
 	return writeResult{api.SelfRegisterResponse{Status: node.Status}, node.ModifyIndex}
 }
 
+// resumesAssignments reports whether a node queries its allocations from a state that it has seen.
+// The leader need not confirm its leadership for that. If it was deposed, it has nothing newer to
+// send, or only what is committed, and the query fails as soon as it notices.
+func (h *apiHandler) resumesAssignments(r *request) bool {
+	return r.route == api.SelfAllocs && r.index > 0 && r.query.Get("epoch") == strconv.FormatUint(h.Core.Leadership().Epoch, 10)
+}
+
 // readOwnAllocs returns the calling node's allocations, and wakes only for changes made by servers.
 // The node is up to date as of the request's index, so only later changes are sent in full. An
 // index from another epoch is ignored: a newer stop may have a lower index and would never be sent.
@@ -288,6 +295,9 @@ func (h *apiHandler) reportAllocs(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	err := h.Keeper.Report(r.Context(), r.caller.Node, req.Allocs)
+	if err == nil {
+		r.pace(h.reportPacer)
+	}
 	return writeResult{index: h.Core.Snapshot().Index()}, err
 }
 

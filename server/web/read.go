@@ -40,7 +40,8 @@ func notFoundResult(what string, keys ...state.Key) readResult {
 
 // serveRead serves a read from the state. A blocking query first waits for a change.
 func (h *apiHandler) serveRead(w *responseWriter, r *request, e endpoint) error {
-	if !r.stale {
+	resumes := h.resumesAssignments(r)
+	if !r.stale && !resumes {
 		if err := h.Core.Barrier(r.Context()); err != nil {
 			return err
 		}
@@ -58,9 +59,13 @@ func (h *apiHandler) serveRead(w *responseWriter, r *request, e endpoint) error 
 	if err != nil {
 		return err
 	}
-	if r.index > 0 && r.changeIndex(snapshot, found.keys) <= r.index {
+	if resumes || r.index > 0 && r.changeIndex(snapshot, found.keys) <= r.index {
 		if snapshot, err = h.waitForChange(w, r, found.keys); err != nil {
 			return err
+		}
+		if resumes {
+			r.pace(h.assignmentPacer)
+			snapshot = h.Core.Snapshot()
 		}
 		if err := h.authorize(r, snapshot); err != nil {
 			return err

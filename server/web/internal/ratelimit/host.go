@@ -1,5 +1,5 @@
-// Package ratelimit limits the rate of join requests per host, and of the log lines that remote
-// peers can cause.
+// Package ratelimit limits the rate of join requests per host, of responses to nodes, and of the log
+// lines that remote peers can cause.
 package ratelimit
 
 import (

@@ -1,0 +1,37 @@
+// This file spaces out the responses to thousands of nodes.
+
+package ratelimit
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// pacerBurst is how far the events of a [Pacer] may run ahead of its rate without a delay.
+	pacerBurst = 200 * time.Millisecond
+	// maxPacerDelay keeps a delay well below the timeouts of requests.
+	maxPacerDelay = 5 * time.Second
+)
+
+// Pacer delays events that exceed a rate, in order of arrival. It is safe for concurrent use.
+type Pacer struct {
+	interval time.Duration
+	mu       sync.Mutex // guards next
+	next     time.Time  // when the next event would be due without the burst
+}
+
+// NewPacer returns a Pacer for a number of events per second.
+func NewPacer(rate int) *Pacer { return &Pacer{interval: time.Second / time.Duration(rate)} }
+
+// Reserve counts an event, and returns how long it must wait.
+func (p *Pacer) Reserve(now time.Time) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	ahead := max(p.next.Sub(now), 0)
+	if ahead-pacerBurst >= maxPacerDelay {
+		return maxPacerDelay
+	}
+	p.next = now.Add(ahead + p.interval)
+	return max(ahead-pacerBurst, 0)
+}
