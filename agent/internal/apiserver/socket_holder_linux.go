@@ -21,19 +21,22 @@ const (
 	// newestPIDs is the number of most recently assigned PIDs that are searched next. Threads use
 	// PIDs too.
 	newestPIDs = 64
+	// nearbyFDs is how far a recent caller's new socket is expected from its previous one. The kernel
+	// assigns the lowest free number.
+	nearbyFDs = 8
 )
 
 // socketHolder is a process and its file descriptor for a socket.
 type socketHolder struct {
 	pid  int
-	fd   string
+	fd   int
 	link []byte // the target of /proc/PID/fd/FD
 }
 
 // isCurrent reports whether the process still holds the socket. If so, what /proc has said about the
 // PID since it was found describes this process, not its zombie or a process that reuses the PID.
 func (h socketHolder) isCurrent() bool {
-	return linksTo(unix.AT_FDCWD, fdDir(h.pid)+"/"+h.fd, h.link)
+	return linksTo(unix.AT_FDCWD, fdDir(h.pid)+"/"+strconv.Itoa(h.fd), h.link)
 }
 
 // holderSearch finds the holders of sockets. The cost does not depend on the number of processes if
@@ -42,8 +45,8 @@ func (h socketHolder) isCurrent() bool {
 // What it remembers only orders the search. Every result is read from /proc, so a stale or reused
 // PID costs time but cannot identify a caller wrongly. The zero value is ready for concurrent use.
 type holderSearch struct {
-	mu     sync.Mutex // guards recent
-	recent []int      // PIDs of recent callers, newest first; replaced, never modified
+	mu     sync.Mutex     // guards recent
+	recent []socketHolder // recent callers, newest first; replaced, never modified
 }
 
 // find returns a process that has the socket open. ok is false if none is visible.
@@ -52,29 +55,53 @@ func (s *holderSearch) find(inode uint32) (holder socketHolder, ok bool) {
 		return holder, false
 	}
 	link := fmt.Appendf(nil, "socket:[%d]", inode)
-	for pid := range s.candidates() {
+	s.mu.Lock()
+	recent := s.recent
+	s.mu.Unlock()
+	for _, last := range recent {
+		if holder, ok := findNearby(last, link); ok {
+			s.remember(holder)
+			return holder, true
+		}
+	}
+	for pid := range candidatePIDs(recent) {
 		if fd, ok := findOpenFile(pid, link); ok {
-			s.remember(pid)
-			return socketHolder{pid, fd, link}, true
+			holder = socketHolder{pid, fd, link}
+			s.remember(holder)
+			return holder, true
 		}
 	}
 	return holder, false
 }
 
-// candidates yields the recent callers, then the newest processes, and then all. It may repeat a PID.
-func (s *holderSearch) candidates() iter.Seq[int] {
+// findNearby searches the file descriptors around that of a caller's previous socket. The caller may
+// have thousands, and a search of all would delay the first request of every other process.
+func findNearby(last socketHolder, link []byte) (holder socketHolder, ok bool) {
+	if !isProcess(last.pid) {
+		return holder, false
+	}
+	for distance := range nearbyFDs + 1 {
+		for _, fd := range slices.Compact([]int{last.fd + distance, last.fd - distance}) {
+			if holder = (socketHolder{last.pid, fd, link}); fd >= 0 && holder.isCurrent() {
+				return holder, true
+			}
+		}
+	}
+	return socketHolder{}, false
+}
+
+// candidatePIDs yields the newest processes, then the recent callers, and then all. It may repeat a
+// PID.
+func candidatePIDs(recent []socketHolder) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		s.mu.Lock()
-		recent := s.recent
-		s.mu.Unlock()
-		for _, pid := range recent {
+		last := lastPID()
+		for pid := last; pid > max(0, last-newestPIDs); pid-- {
 			if isProcess(pid) && !yield(pid) {
 				return
 			}
 		}
-		last := lastPID()
-		for pid := last; pid > max(0, last-newestPIDs); pid-- {
-			if isProcess(pid) && !yield(pid) {
+		for _, caller := range recent {
+			if isProcess(caller.pid) && !yield(caller.pid) {
 				return
 			}
 		}
@@ -88,15 +115,12 @@ func (s *holderSearch) candidates() iter.Seq[int] {
 
 // remember puts a caller first. It drops callers that have exited, so that short-lived ones such as
 // curl do not displace a long-lived one.
-func (s *holderSearch) remember(pid int) {
+func (s *holderSearch) remember(caller socketHolder) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.recent) > 0 && s.recent[0] == pid {
-		return
-	}
-	recent := []int{pid}
+	recent := []socketHolder{caller}
 	for _, other := range s.recent {
-		if other != pid && len(recent) < maxRecentCallers && isProcess(other) {
+		if other.pid != caller.pid && len(recent) < maxRecentCallers && isProcess(other.pid) {
 			recent = append(recent, other)
 		}
 	}
@@ -140,22 +164,23 @@ func fdDir(pid int) string { return "/proc/" + strconv.Itoa(pid) + "/fd" }
 
 // findOpenFile returns the file descriptor of a process that links to file. It is called for many
 // processes with many files, so it uses system calls directly.
-func findOpenFile(pid int, file []byte) (fd string, ok bool) {
+func findOpenFile(pid int, file []byte) (fd int, ok bool) {
 	dir, err := unix.Open(fdDir(pid), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return "", false
+		return 0, false
 	}
 	defer unix.Close(dir)
 	var entries [4096]byte
 	for {
 		n, err := unix.ReadDirent(dir, entries[:])
 		if err != nil || n <= 0 {
-			return "", false
+			return 0, false
 		}
 		_, _, names := unix.ParseDirent(entries[:n], -1, nil)
-		for _, fd := range slices.Backward(names) { // a new socket tends to have a high number
-			if linksTo(dir, fd, file) {
-				return fd, true
+		for _, name := range slices.Backward(names) { // a new socket tends to have a high number
+			if linksTo(dir, name, file) {
+				fd, err := strconv.Atoi(name)
+				return fd, err == nil
 			}
 		}
 	}

@@ -70,16 +70,16 @@ func TestSearchSkipsThreadsAndStalePIDs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	search := holderSearch{recent: []int{os.Getpid(), 1 << 30}}
+	search := holderSearch{recent: []socketHolder{{pid: os.Getpid()}, {pid: 1 << 30}}}
 	for _, thread := range threads {
 		if id, _ := strconv.Atoi(thread.Name()); id != cmd.Process.Pid {
-			search.recent = append(search.recent, id)
+			search.recent = append(search.recent, socketHolder{pid: id})
 		}
 	}
 	if holder, ok := search.find(peerInode(t, conn)); !ok || holder.pid != cmd.Process.Pid {
 		t.Errorf("found %+v, %v, want process %d", holder, ok, cmd.Process.Pid)
 	}
-	if want := []int{cmd.Process.Pid, os.Getpid()}; !slices.Equal(search.recent, want) {
+	if want := []int{cmd.Process.Pid, os.Getpid()}; !slices.EqualFunc(search.recent, want, func(h socketHolder, pid int) bool { return h.pid == pid }) {
 		t.Errorf("the recent callers are %v, want %v", search.recent, want)
 	}
 }
@@ -93,6 +93,20 @@ func TestSearchFindsOldProcess(t *testing.T) {
 	}
 	if holder, ok := new(holderSearch).find(peerInode(t, conn)); !ok || holder.pid != cmd.Process.Pid {
 		t.Errorf("found %+v, %v, want process %d", holder, ok, cmd.Process.Pid)
+	}
+}
+
+func TestNearbySearchIsLimited(t *testing.T) {
+	_, conn := startCaller(t)
+	holder, ok := new(holderSearch).find(peerInode(t, conn))
+	if !ok {
+		t.Fatal("the caller was not found")
+	}
+	for distance, want := range map[int]bool{0: true, -1: true, nearbyFDs: true, nearbyFDs + 1: false} {
+		got, ok := findNearby(socketHolder{pid: holder.pid, fd: holder.fd + distance}, holder.link)
+		if ok != want || ok && got.fd != holder.fd {
+			t.Errorf("from a distance of %d: found %+v, %v, want %v", distance, got, ok, want)
+		}
 	}
 }
 
