@@ -95,22 +95,49 @@ func taskFromCgroups(groups []byte) string {
 // The supervisor adopts orphans, so any of its descendants that does not descend from the agent,
 // self, belongs to some task.
 func taskFromAncestry(pid, self, supervisor int) string {
+	return settledAncestry(func() (string, int) { return walkAncestry(pid, self, supervisor) })
+}
+
+// unknownTask stands for a task whose ID cannot be determined.
+const unknownTask = "?"
+
+// maxAncestryWalks limits the walks of one process's ancestors.
+const maxAncestryWalks = 5
+
+// settledAncestry repeats a walk that an exiting ancestor has interrupted, because the process has a
+// new parent then. An ancestor that is unreadable twice is hidden from this user, and ends the walk.
+// If the ancestors keep exiting, the process counts as a task.
+func settledAncestry(walk func() (task string, unreadable int)) string {
+	last := 0
+	for range maxAncestryWalks {
+		task, unreadable := walk()
+		if unreadable == 0 || unreadable == last {
+			return task
+		}
+		last = unreadable
+	}
+	return unknownTask
+}
+
+// walkAncestry is one attempt of taskFromAncestry. It also returns the process that it could not
+// read, or 0.
+func walkAncestry(pid, self, supervisor int) (task string, unreadable int) {
 	own := false
 	for pid > 0 {
 		if id := taskIDOf(pid); id != "" {
-			return id
+			return id, 0
 		}
 		own = own || pid == self
 		if pid == supervisor && !own {
-			return "?"
+			return unknownTask, 0
 		}
 		s, err := readStat(pid)
 		if err != nil {
-			return ""
+			return "", pid
 		}
 		pid = s.ppid
 	}
-	return ""
+	return "", 0
 }
 
 // pidNamespace identifies a process's PID namespace by its nesting depth, which is enough to tell
