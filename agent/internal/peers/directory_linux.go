@@ -62,6 +62,10 @@ type snapshot struct {
 	catalog        *cluster.Catalog
 	duplicateNames []string      // warnings about nodes with the same name
 	next           chan struct{} // closed when a newer snapshot replaces this one
+
+	// Every heartbeat and forwarded request needs the servers, so they are computed only once.
+	serversOnce               sync.Once
+	liveServers, otherServers []cluster.ID
 }
 
 // savedPeer is a node's entry in the address cache.
@@ -158,22 +162,26 @@ func newestEpoch(addrs map[cluster.ID]savedPeer) (newest uint64) {
 // Servers returns the servers, live ones first, each group ordered by ID. Live servers whose state
 // is from an older epoch than another server's are left out.
 func (d *Directory) Servers() []cluster.ID {
-	alive, others := d.serversByLiveness()
-	return append(alive, others...)
+	return slices.Concat(d.current.Load().serversByLiveness())
 }
 
 // OtherServers returns the live servers except this node.
 func (d *Directory) OtherServers() []cluster.ID {
-	alive, _ := d.serversByLiveness()
-	return slices.DeleteFunc(alive, func(id cluster.ID) bool { return id == d.self })
+	alive, _ := d.current.Load().serversByLiveness()
+	return slices.DeleteFunc(slices.Clone(alive), func(id cluster.ID) bool { return id == d.self })
 }
 
-// serversByLiveness returns the servers that gossip reports alive, and the remaining ones.
-func (d *Directory) serversByLiveness() (alive, others []cluster.ID) {
-	current := d.current.Load()
-	newest := newestEpoch(current.addrs)
+// serversByLiveness returns the servers that gossip reports alive, and the remaining ones. The
+// results must not be modified.
+func (s *snapshot) serversByLiveness() (alive, others []cluster.ID) {
+	s.serversOnce.Do(func() { s.liveServers, s.otherServers = s.findServers() })
+	return s.liveServers, s.otherServers
+}
+
+func (s *snapshot) findServers() (alive, others []cluster.ID) {
+	newest := newestEpoch(s.addrs)
 	seen := map[cluster.ID]bool{}
-	for _, m := range current.members {
+	for _, m := range s.members {
 		seen[m.Node] = true
 		switch {
 		case !m.Server || m.State == cluster.MemberLeft || m.Left || m.Epoch < newest && m.State == cluster.MemberAlive:
@@ -183,7 +191,7 @@ func (d *Directory) serversByLiveness() (alive, others []cluster.ID) {
 			others = append(others, m.Node)
 		}
 	}
-	for id, p := range current.addrs {
+	for id, p := range s.addrs {
 		if p.Server && !seen[id] {
 			others = append(others, id)
 		}
