@@ -2,11 +2,18 @@
 
 package cluster
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // PreemptionPriorityGap is how much higher a job's priority must be than that of the jobs whose
 // allocations it evicts.
 const PreemptionPriorityGap = 10
+
+// MaxEvictionDelay limits the shutdown delay of an evicted allocation's tasks, so that a job cannot
+// hold up one with a higher priority.
+const MaxEvictionDelay = 30 * time.Second
 
 // AttributePreemption marks nodes that delay an allocation's start until the allocations that it
 // preempted have stopped. Nothing is preempted on other nodes.

@@ -7,13 +7,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"pgregory.net/rapid"
 )
 
 // addOther adds a running allocation of another job: "JOB NODE PRIORITY word…". A word is a job
-// type, "deploying", "stopping", or a key=value of its group.
+// type, "deploying", "stopping", "slow" for a long shutdown delay, or a key=value of its group.
 func (w *clusterSim) addOther(words []string) {
 	j := cluster.DefaultJob(cluster.JobTypeService)
 	j.ID = words[0]
@@ -29,6 +30,7 @@ func (w *clusterSim) addOther(words []string) {
 			o.Deploying = true
 		case word == "stopping":
 			o.DesiredStatus = cluster.DesiredStop
+		case word == "slow":
 		case strings.Contains(word, "="):
 			group = append(group, word)
 		default:
@@ -36,6 +38,9 @@ func (w *clusterSim) addOther(words []string) {
 		}
 	}
 	j.TaskGroups = []cluster.TaskGroup{parseGroup(&j, group)}
+	if slices.Contains(words[3:], "slow") {
+		j.TaskGroups[0].ShutdownDelay = time.Hour
+	}
 	for _, port := range o.Group().PortRequests() {
 		o.Ports = append(o.Ports, cluster.AllocatedPort{Label: port.Label, Value: int32(port.Value)})
 	}

@@ -34,6 +34,14 @@ func isCostlyToEvict(o Occupant) bool {
 	return o.Deploying || o.Job.IsSystem() || len(g.Volumes) > 0 || g.EphemeralDisk.Sticky
 }
 
+// stopsSlowly reports whether the allocation was stopped with a shutdown delay that is too long to
+// wait for.
+func stopsSlowly(a *cluster.Allocation) bool {
+	g := a.Group()
+	return a.DesiredStatus == cluster.DesiredStop && !a.SkipsShutdownDelay() &&
+		slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return g.ShutdownDelay+t.ShutdownDelay > cluster.MaxEvictionDelay })
+}
+
 // candidate is an allocation whose resources a placement may take over.
 type candidate struct {
 	alloc *cluster.Allocation
@@ -55,7 +63,7 @@ func (p *planner) candidatesOn(n Node, replaced *cluster.Allocation) ([]candidat
 			continue
 		}
 		stopping := o.ServerTerminal() || o.Evicting || p.evicted[o.ID]
-		if !stopping && (!cluster.MayPreempt(p.in.Job.Priority, o.Priority) || o.Job.Key() == p.in.Job.Key()) {
+		if stopsSlowly(o.Allocation) || !stopping && (!cluster.MayPreempt(p.in.Job.Priority, o.Priority) || o.Job.Key() == p.in.Job.Key()) {
 			staying = append(staying, o.Ports...)
 			continue
 		}

@@ -24,6 +24,9 @@ func (r allocRecord) shutdownDelay(i int, reason stopReason) time.Duration {
 	if reason != reasonSibling && (r.hasServices() || group.HasAliases()) && (group.Count > 1 || followed || group.Update != nil && group.Update.Canary > 0 || r.Alloc.Job.Type == cluster.JobTypeSystem) {
 		delay = max(delay, deregisterDelay)
 	}
+	if r.Alloc.DesiredStatus == cluster.DesiredEvict {
+		return min(delay, cluster.MaxEvictionDelay)
+	}
 	return delay
 }
 

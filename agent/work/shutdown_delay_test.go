@@ -44,6 +44,25 @@ func TestStopWithoutShutdownDelayStillRunsPoststopTasks(t *testing.T) {
 	}
 }
 
+func TestEvictionLimitsShutdownDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withLongDelays, "web", "cleanup"), nil)
+		sleep(time.Second)
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredEvict })
+		sleep(cluster.MaxEvictionDelay - time.Second)
+		if len(w.sentSignals()) != 0 {
+			t.Fatalf("signals during the delay: %v", w.sentSignals())
+		}
+		sleep(2 * time.Second)
+		if len(w.sentSignals()) != 1 {
+			t.Errorf("signals after the delay: %v", w.sentSignals())
+		}
+	})
+}
+
 func TestRestartSkipsShutdownDelayOnRequest(t *testing.T) {
 	for query, want := range map[string]uint32{"": 0, "?no_shutdown_delay=true": 1} {
 		synctest.Test(t, func(t *testing.T) {
