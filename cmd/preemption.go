@@ -42,7 +42,7 @@ func (o *output) planPreemptions(plan api.PlanAnnotations, verbose bool) {
 	case len(listed) == api.MaxPlacements:
 		o.Line("Only the first %d are shown", len(shown))
 	case len(listed) < total:
-		o.Line("Not shown: %d of jobs that your token may not read", total-len(listed))
+		o.Line("Not shown: %s that your token may not read", termfmt.Plural(total-len(listed), "allocation"))
 	}
 }
 

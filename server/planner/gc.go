@@ -192,14 +192,14 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	if job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex {
 		return false
 	}
+	evicted := a.DesiredStatus == cluster.DesiredEvict && !job.IsSystem() // it explains why its index is empty
 	if job.IsBatch() {
-		return !a.ServerTerminal()
+		return !a.ServerTerminal() || evicted && a.Details().NextAllocation.IsZero()
 	}
 	if a.Job.Version == job.Version && a.RanToCompletion() || c.lastServing(job, a.TaskGroup) == a {
 		return true
 	}
 	group, lost := job.Group(a.TaskGroup), a.ClientStatus == cluster.ClientLost
-	evicted := a.DesiredStatus == cluster.DesiredEvict && !job.IsSystem() // it explains why its index is empty
 	switch {
 	case group == nil || !a.Details().NextAllocation.IsZero() || a.Role.Beside() || a.ServerTerminal() && !lost && !evicted:
 		return false

@@ -242,10 +242,15 @@ func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 	if n == nil {
 		return ""
 	}
+	var holder *cluster.Allocation // a stopping one only if none waits to take the port over
 	for a := range snapshot.AllocsByNode(node) {
-		if a.Occupies() && slices.ContainsFunc(a.Ports, func(allocated cluster.AllocatedPort) bool { return int(allocated.Value) == port }) {
-			return fmt.Sprintf("job %q on node %s (allocation %s)", a.JobID(), n.Name, a.ID.Short())
+		holds := a.Occupies() && slices.ContainsFunc(a.Ports, func(allocated cluster.AllocatedPort) bool { return int(allocated.Value) == port })
+		if holds && (holder == nil || holder.Terminal()) {
+			holder = a
 		}
+	}
+	if holder != nil {
+		return fmt.Sprintf("job %q on node %s (allocation %s)", holder.JobID(), n.Name, holder.ID.Short())
 	}
 	if kept, err := cluster.ParsePorts(n.ReservedResources.Networks.ReservedHostPorts); err == nil && kept.Has(port) {
 		return fmt.Sprintf("node %s, which reserves it in its configuration", n.Name)

@@ -37,6 +37,22 @@ func TestPortHolderIsNamed(t *testing.T) {
 	}
 }
 
+func TestPortHolderIsNotTheAllocationThatItWaitsFor(t *testing.T) {
+	l := newTestState(t)
+	l.readyNode()
+	var allocs []*cluster.Allocation
+	for i, name := range []string{"old", "new"} {
+		job := newJob(name, 1, 100)
+		eval := job.NewEval(cluster.ID{byte(i + 1)}, cluster.TriggerJobRegister, time.Now())
+		l.apply(&state.RegisterJob{At: 1, Job: job, Eval: &eval})
+		allocs = append(allocs, l.place(name, eval, cluster.AllocatedPort{Label: "http", Value: 80}))
+	}
+	l.apply(&state.StopAllocs{At: 1, Stops: []cluster.Stop{{ID: allocs[0].ID}}})
+	if got, want := portHolder(l.Snapshot(), nodeID, 80), `job "new" on node one (allocation `+allocs[1].ID.Short()+")"; got != want {
+		t.Errorf("the port is held by %s, want %s", got, want)
+	}
+}
+
 func TestFailedBlockedRetryWritesNothing(t *testing.T) {
 	l := newTestState(t)
 	l.readyNode()

@@ -112,13 +112,12 @@ func vacated(snapshot *state.Snapshot, node scheduler.Node, place *cluster.Place
 	return node.With(&staying)
 }
 
-// lowersPriority reports whether the evaluation is for a job version with a lower priority than the
-// one before. Blocked jobs may now preempt it, although no capacity has appeared.
+// lowersPriority reports whether the evaluation is for a job version with a lower priority than an
+// earlier one. Blocked jobs may now preempt it, although no capacity has appeared.
 func lowersPriority(snapshot *state.Snapshot, eval *cluster.Evaluation) bool {
 	job := snapshot.Job(eval.Namespace, eval.JobID)
 	if job == nil || job.Version == 0 || eval.TriggeredBy != cluster.TriggerJobRegister {
 		return false
 	}
-	before := snapshot.JobVersion(job.Namespace, job.ID, job.Version-1)
-	return before != nil && before.Priority > job.Priority
+	return slices.ContainsFunc(snapshot.JobVersions(job.Namespace, job.ID), func(before *cluster.Job) bool { return before.Priority > job.Priority })
 }

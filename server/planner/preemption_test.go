@@ -208,13 +208,21 @@ func checkPreemptions(t *rapid.T, sn *state.Snapshot) {
 
 // It records who took its place.
 func TestGCKeepsEvictedAllocUntilItIsReplaced(t *testing.T) {
+	for _, jobType := range []string{cluster.JobTypeService, cluster.JobTypeBatch} {
+		t.Run(jobType, func(t *testing.T) { testGCKeepsEvictedAlloc(t, jobType) })
+	}
+}
+
+func testGCKeepsEvictedAlloc(t *testing.T, jobType string) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestState(t)
 		l.addPreemptingNode(nodeID)
 		l.enablePreemption()
 		p, _ := l.planner()
 		go p.planEvaluations(t.Context())
-		l.register(newJob("web", 1, 4000))
+		job := newJob("web", 1, 4000)
+		job.Type = jobType
+		l.register(job)
 		synctest.Wait()
 		victim := slices.Collect(l.Snapshot().Allocs())[0].ID
 		isGarbage := func() bool {
