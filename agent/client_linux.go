@@ -91,6 +91,8 @@ func (a *agent) openClient() error {
 		Resolvers:       func() []netip.Addr { return a.networks.Resolvers() },
 		MachineFiles:    c.Client.Template.DisableFileSandbox,
 		Artifacts:       artifacts,
+
+		HeartbeatTimeout: a.dialer.HeartbeatTimeout,
 	})
 	return err
 }

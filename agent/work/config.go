@@ -116,6 +116,8 @@ type Config struct {
 	TaskAPI         TaskAPI               // nil: tasks get no API socket
 	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
 
+	HeartbeatTimeout func() time.Duration // how long a heartbeat may take; nil: 1.5 s
+
 	Heartbeat      time.Duration // heartbeat interval; 0: 1 s
 	StopTasks      bool          // stop all tasks when Run ends; otherwise they keep running and are recovered
 	MaxKillTimeout time.Duration // upper limit for kill_timeout; 0: 30 s
@@ -150,6 +152,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Heartbeat == 0 {
 		c.Heartbeat = time.Second
+	}
+	if c.HeartbeatTimeout == nil {
+		c.HeartbeatTimeout = func() time.Duration { return 1500 * time.Millisecond }
 	}
 	if c.MaxKillTimeout == 0 {
 		c.MaxKillTimeout = 30 * time.Second

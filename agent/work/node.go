@@ -533,7 +533,7 @@ func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.No
 
 // heartbeat renews the lease, with a short timeout because a late renewal is useless.
 func (n *Node) heartbeat(ctx context.Context) (NodeStatus, error) {
-	callCtx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
+	callCtx, cancel := context.WithTimeout(ctx, n.config.HeartbeatTimeout())
 	defer cancel()
 	sent := Boottime() // the lease counts from when the heartbeat was sent
 	status, err := n.config.Control.Heartbeat(callCtx, n.ID())

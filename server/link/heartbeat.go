@@ -181,10 +181,13 @@ func (d *Dialer) HeartbeatClient(server cluster.ID) *HeartbeatClient {
 	return &HeartbeatClient{dialer: d, server: server}
 }
 
+// HeartbeatTimeout returns how long a heartbeat may take in a cluster of the current size.
+func (d *Dialer) HeartbeatTimeout() time.Duration { return d.scaled(heartbeatTimeout) }
+
 // Beat renews the lease. If relay is set and another server is the leader, the server relays the
 // heartbeat to it. A connection that timed out is not reused.
 func (b *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.dialer.scaled(heartbeatTimeout))
+	ctx, cancel := context.WithTimeout(ctx, b.dialer.HeartbeatTimeout())
 	defer cancel()
 	op := byte(opRenew)
 	if relay {
