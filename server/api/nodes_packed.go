@@ -36,7 +36,8 @@ type packedAlloc struct {
 	Job int
 }
 
-// allocFields has the default JSON encoding.
+// allocFields has the default JSON encoding, so the Go names of the fields are part of the format. A
+// test pins them.
 type allocFields cluster.Allocation
 
 // Pack returns the response in the form of PackedAllocsType, as pieces to send in order. encodeJob

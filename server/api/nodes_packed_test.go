@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"net/http"
+	"os"
 	"reflect"
 	"testing"
 
@@ -63,6 +64,26 @@ func TestPackedAllocationsDecodeLikeTheirJSON(t *testing.T) {
 		if !reflect.DeepEqual(got[0], got[1]) {
 			t.Errorf("%s: JSON gives %+v, the packed form %+v", name, got[0], got[1])
 		}
+	}
+}
+
+// Nodes and servers of different versions exchange this form, and a renamed field would be dropped
+// silently. A new field may be added to the file.
+func TestPackedFormIsStable(t *testing.T) {
+	r := packedExample(t)
+	r.Changed = r.Changed[1:2]
+	a := r.Changed[0]
+	a.Rare.Preemption, a.NetworkStatus = &cluster.Preemption{Victims: []cluster.ID{{3}}, Awaited: []cluster.ID{{4}}}, &cluster.AllocNetwork{Address: "192.0.2.2"}
+	pieces, err := r.Pack(func(*cluster.Job) ([]byte, error) { return nil, nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got bytes.Buffer
+	if err := json.Indent(&got, append(pieces[1], '\n'), "", "  "); err != nil {
+		t.Fatal(err)
+	}
+	if want, err := os.ReadFile("testdata/packed_allocs.json"); err != nil || got.String() != string(want) {
+		t.Errorf("the form differs from testdata/packed_allocs.json (%v):\n%s", err, &got)
 	}
 }
 
