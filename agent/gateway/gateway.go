@@ -73,9 +73,11 @@ func Serve(ctx context.Context, c Config) error {
 
 // serveTCP proxies each accepted connection to the address to.
 func (c Config) serveTCP(ctx context.Context, listener net.Listener, to string) {
-	stop := context.AfterFunc(ctx, func() { listener.Close() })
-	defer stop()
 	var all sync.WaitGroup
+	all.Go(func() { // Accept can fail before Close has released the port
+		<-ctx.Done()
+		listener.Close()
+	})
 	var mu sync.Mutex
 	open := map[net.Conn]bool{}
 	for {
