@@ -1,5 +1,5 @@
-// Package ratelimit limits the rate of join requests per host, of responses to nodes, and of the log
-// lines that remote peers can cause.
+// Package ratelimit limits the rate of join requests per host, and of the log lines that remote
+// peers can cause.
 package ratelimit
 
 import (
@@ -104,10 +104,12 @@ func (l *HostLimiter) RecordFailure(host netip.Addr, now time.Time) {
 	}
 }
 
-// RecordSuccess resets the host's failures.
+// RecordSuccess resets the host's failures. The request no longer counts toward the total rate, so
+// that many hosts with a valid token can join at once.
 func (l *HostLimiter) RecordSuccess(host netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.total.tokens = min(totalBurst, l.total.tokens+1)
 	if v := l.hosts[host]; v != nil {
 		v.failures, v.blockedUntil = 0, time.Time{}
 	}

@@ -50,3 +50,15 @@ func TestJoinLimiterThrottlesFloods(t *testing.T) {
 }
 
 func addressOf(hostPort string) netip.Addr { return netip.MustParseAddrPort(hostPort).Addr() }
+
+func TestSuccessfulRequestsDoNotCountTowardTheTotal(t *testing.T) {
+	var l HostLimiter
+	now := time.Unix(1000, 0)
+	for i := range 4 * totalBurst {
+		host := netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})
+		if wait := l.Reserve(host, now); wait > 0 {
+			t.Fatalf("host %d must wait %v", i, wait)
+		}
+		l.RecordSuccess(host)
+	}
+}
