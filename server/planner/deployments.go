@@ -29,18 +29,21 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 	for ctx.Err() == nil {
 		snapshot, now := p.store.Snapshot(), time.Now()
 		next, active := time.Time{}, 0
-		var nodes []scheduler.Node
-		scanned := 0 // allocations
+		var shared scheduler.Input // the parts that are the same for all deployments
+		scanned := 0               // allocations
 		keys := []state.Key{state.TableKey(state.Deployments)}
 		commits := new(errgroup.Group) // concurrent, so that Raft can batch them
 		commits.SetLimit(maxConcurrentCommits)
 		for deployment := range snapshot.ActiveDeployments() {
 			if active++; active == 1 { // the other tables matter only if there is an active deployment
-				nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
+				shared.Nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
+				shared.Standby = p.config.Understood(state.KindNumberAllocs) == nil
+				shared.Roles = p.config.Understood(state.KindCommitRoles) == nil
 				keys = append(keys, state.TableKey(state.Evals), state.TableKey(state.Allocs), state.TableKey(state.Nodes))
 			}
 			in := p.deploymentInput(snapshot, deployment, now)
-			in.Nodes, scanned = nodes, scanned+len(in.Allocs)
+			in.Nodes, in.Standby, in.Roles = shared.Nodes, shared.Standby, shared.Roles
+			scanned += len(in.Allocs)
 			progress := scheduler.Watch(in)
 			if !progress.Wake.IsZero() {
 				next = Earlier(next, progress.Wake)
@@ -60,7 +63,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 			return err
 		}
 		PauseAfterScan(ctx, active, deploymentScanPause)
-		PauseAfterScan(ctx, scanned+len(nodes), allocScanPause)
+		PauseAfterScan(ctx, scanned+len(shared.Nodes), allocScanPause)
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
@@ -82,8 +85,6 @@ func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deploymen
 	if len(in.Allocs) == 0 { // Watch needs the rest only to try a step, and there is none
 		return in
 	}
-	in.Standby = p.config.Understood(state.KindNumberAllocs) == nil
-	in.Roles = p.config.Understood(state.KindCommitRoles) == nil
 	// Watch requests an evaluation for a step that lacks capacity, unless one is blocked already.
 	// Then it must see that the step can preempt.
 	if len(in.Evals) > 0 {
