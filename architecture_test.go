@@ -61,10 +61,10 @@ var allowedImports = map[string][]string{
 	"jobspec/compose":    {"jobspec"},                      // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"}, // tests only
 	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
-	"server/link":        {"server/pki"},
+	"server/link":        {"server/internal/pace", "server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},

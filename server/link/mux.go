@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/pace"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -25,6 +27,9 @@ const (
 	// are closed immediately, so a host that holds many open blocks only itself.
 	maxHandshakes        = 1024
 	maxHandshakesPerHost = 32
+	// handshakesPerCPU is the rate of handshakes per second, which takes about a quarter of a CPU.
+	// Raft's are exempt.
+	handshakesPerCPU = 250
 )
 
 // Mux is the listener on port 4647. It dispatches connections by the ALPN protocol in the TLS
@@ -37,6 +42,7 @@ type Mux struct {
 	heartbeats *connQueue
 	reverse    *connQueue
 	handshakes *ConnLimiter // limits unauthenticated connections
+	pacer      *pace.Pacer
 }
 
 // PortConfig configures a [Mux].
@@ -54,7 +60,8 @@ type PortConfig struct {
 // NewMux returns a [Mux]. It accepts no connections until Run is called.
 func NewMux(c PortConfig) *Mux {
 	at := c.Listener.Addr()
-	return &Mux{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewConnLimiter(maxHandshakes, maxHandshakesPerHost)}
+	return &Mux{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewConnLimiter(maxHandshakes, maxHandshakesPerHost),
+		pacer: pace.New(handshakesPerCPU * runtime.GOMAXPROCS(0))}
 }
 
 // Raft returns the listener for Raft connections from permitted servers.
@@ -173,6 +180,9 @@ func (p *Mux) tlsConfig() *tls.Config {
 	}
 	config := members.Clone()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if !slices.Contains(hello.SupportedProtos, ProtocolRaft) {
+			p.pacer.Wait(hello.Context())
+		}
 		if slices.Equal(hello.SupportedProtos, []string{ProtocolJoin}) {
 			return joinConfig, nil
 		}

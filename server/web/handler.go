@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
+	"github.com/cluster/cluster/server/internal/pace"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 	"github.com/cluster/cluster/server/web/internal/events"
@@ -101,8 +102,9 @@ type apiHandler struct {
 	volumePlacement volumePlacementLock
 	upstreams       upstreamCache
 	encodedJobs     encodedJobCache
-	assignmentPacer *ratelimit.Pacer
-	reportPacer     *ratelimit.Pacer
+	assignmentPacer *pace.Pacer
+	reportPacer     *pace.Pacer
+	nodeWork        workSlots
 	routes          routeTable
 	httpMetrics     httpMetrics
 	leaderTimeout   time.Duration        // how long a request waits for a leader
@@ -114,7 +116,7 @@ type apiHandler struct {
 func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 
 func newAPIHandler(c Config) *apiHandler {
-	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer()}
+	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer(), nodeWork: newWorkSlots()}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certrecords.MetaPrefix}
 	h.routes = newRouteTable(h.endpoints())

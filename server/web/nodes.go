@@ -284,19 +284,29 @@ func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, 
 		if r.query.Get("packed") != "1" {
 			return response, nil
 		}
-		pieces, err := response.Pack(h.encodedJobs.encode)
-		return packedBody(pieces), err
+		var pieces packedBody
+		var err error
+		h.nodeWork.do(func() { pieces, err = response.Pack(h.encodedJobs.encode) })
+		return pieces, err
 	}}, nil
 }
 
 func (h *apiHandler) reportAllocs(r *request) (writeResult, error) {
 	var req api.SelfReportRequest
-	if err := r.decodeUpTo(maxReport, "report", &req); err != nil {
+	var err error
+	text := r.body // thousands of reports may wait for a slot, so it is not copied
+	if text == nil {
+		text, err = r.readBody("report", maxReport)
+	}
+	if err == nil {
+		h.nodeWork.do(func() { err = decodeJSON("report", text, &req) })
+	}
+	if err != nil {
 		return writeResult{}, err
 	}
-	err := h.Keeper.Report(r.Context(), r.caller.Node, req.Allocs)
+	err = h.Keeper.Report(r.Context(), r.caller.Node, req.Allocs)
 	if err == nil {
-		r.pace(h.reportPacer)
+		h.reportPacer.Wait(r.Context())
 	}
 	return writeResult{index: h.Core.Snapshot().Index()}, err
 }

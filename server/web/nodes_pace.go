@@ -8,22 +8,27 @@ package web
 
 import (
 	"runtime"
-	"time"
 
-	"github.com/cluster/cluster/server/web/internal/ratelimit"
+	"github.com/cluster/cluster/server/internal/pace"
 )
 
 // nodeResponsesPerCPU is the rate of each kind of response, per second. It takes about a tenth of a
 // CPU.
 const nodeResponsesPerCPU = 500
 
-func newNodePacer() *ratelimit.Pacer {
-	return ratelimit.NewPacer(nodeResponsesPerCPU * runtime.GOMAXPROCS(0))
+func newNodePacer() *pace.Pacer {
+	return pace.New(nodeResponsesPerCPU * runtime.GOMAXPROCS(0))
 }
 
-// pace delays the request if it exceeds the pacer's rate.
-func (r *request) pace(p *ratelimit.Pacer) {
-	if delay := p.Reserve(time.Now()); delay > 0 {
-		r.sleep(delay)
-	}
+// workSlots limits the handlers that encode or decode allocations at once. That takes milliseconds
+// for a full node, so the rate alone does not leave a CPU for everything else.
+type workSlots chan struct{}
+
+func newWorkSlots() workSlots { return make(workSlots, max(1, runtime.GOMAXPROCS(0)/2)) }
+
+// do calls work in a free slot. work must not block.
+func (s workSlots) do(work func()) {
+	s <- struct{}{}
+	defer func() { <-s }()
+	work()
 }

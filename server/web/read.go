@@ -64,7 +64,7 @@ func (h *apiHandler) serveRead(w *responseWriter, r *request, e endpoint) error 
 			return err
 		}
 		if resumes {
-			r.pace(h.assignmentPacer)
+			h.assignmentPacer.Wait(r.Context())
 			snapshot = h.Core.Snapshot()
 		}
 		if err := h.authorize(r, snapshot); err != nil {

@@ -1,8 +1,9 @@
-// This file spaces out the responses to thousands of nodes.
-
-package ratelimit
+// Package pace spaces out the work that thousands of nodes cause on a server. Go runs goroutines in
+// order of arrival, so Raft's heartbeats would otherwise wait behind all of it.
+package pace
 
 import (
+	"context"
 	"sync"
 	"time"
 )
@@ -21,11 +22,21 @@ type Pacer struct {
 	next     time.Time  // when the next event would be due without the burst
 }
 
-// NewPacer returns a Pacer for a number of events per second.
-func NewPacer(rate int) *Pacer { return &Pacer{interval: time.Second / time.Duration(rate)} }
+// New returns a Pacer for a number of events per second.
+func New(rate int) *Pacer { return &Pacer{interval: time.Second / time.Duration(rate)} }
 
-// Reserve counts an event, and returns how long it must wait.
-func (p *Pacer) Reserve(now time.Time) time.Duration {
+// Wait counts an event, and returns when it is due or ctx is done.
+func (p *Pacer) Wait(ctx context.Context) {
+	if delay := p.reserve(time.Now()); delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// reserve counts an event, and returns how long it must wait.
+func (p *Pacer) reserve(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	ahead := max(p.next.Sub(now), 0)
