@@ -261,11 +261,11 @@ type TaskState struct {
 	Name        string
 	Events      []TaskEvent // the newest MaxTaskEvents, oldest first
 	StartedAt   int64       // unix nanoseconds of the first start; 0 before
-	FinishedAt  int64       // unix nanoseconds of the final exit; 0 before
-	LastRestart int64
-	Restarts    uint32
+	FinishedAt  int64       `json:",omitzero"` // unix nanoseconds of the final exit; 0 before
+	LastRestart int64       `json:",omitzero"`
+	Restarts    uint32      `json:",omitzero"`
 	State       TaskPhase
-	Failed      bool
+	Failed      bool `json:",omitzero"`
 }
 
 // Ready reports whether the task has everything that it needs to start. It may have started since.

@@ -5,12 +5,12 @@ package cluster
 type AllocUpdate struct {
 	ID                ID
 	ClientStatus      ClientStatus
-	ClientDescription string
+	ClientDescription string `json:",omitzero"`
 	TaskStates        []TaskState
-	Health            HealthStatus
-	HealthTime        int64
+	Health            HealthStatus `json:",omitzero"`
+	HealthTime        int64        `json:",omitzero"`
 	// the deployment in which Health was decided; zero outside one, and from older nodes
-	DeploymentID  ID `json:",omitzero"`
-	Passing       uint64
+	DeploymentID  ID            `json:",omitzero"`
+	Passing       uint64        `json:",omitzero"`
 	NetworkStatus *AllocNetwork `json:",omitempty"` // nil keeps the value that the servers have
 }

@@ -61,7 +61,7 @@ func ParseEventType(name string) EventType {
 // TaskEvent is one entry of a task's event history.
 type TaskEvent struct {
 	Time    int64         // unix nanoseconds
-	Details *EventDetails // nil if the type needs no details
+	Details *EventDetails `json:",omitzero"` // nil if the type needs no details
 	Type    EventType
 }
 
