@@ -145,7 +145,7 @@ func (c *testCluster) check(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		if !killed[n.ID] && (n.Status != cluster.NodeStatusReady || n.ModifyIndex != n.CreateIndex) {
-			return fmt.Errorf("node %s was wrongly declared down; it is now %s", n.Name, n.Status)
+			return fmt.Errorf("node %s was wrongly declared down; it is now %s, and its events are %+v", n.Name, n.Status, c.nodeEvents(ctx, n.ID))
 		}
 	}
 	if len(nodes) != c.size {
@@ -172,5 +172,15 @@ func (c *testCluster) check(ctx context.Context) error {
 		return fmt.Errorf("the nodes run %d allocations instead of %d, and up to %d each with capacity for %d", stats.Running, want, stats.Fullest, c.capacity)
 	}
 	fmt.Fprintf(c.out, "  checked: %d allocations run and are healthy, and no live node was declared down\n", want)
+	fmt.Fprintf(c.out, "  longest time between a node's heartbeats so far: %.1f s\n", stats.LongestGap.Seconds())
 	return nil
+}
+
+// nodeEvents returns a node's events for an error message, or nothing if they cannot be read.
+func (c *testCluster) nodeEvents(ctx context.Context, id cluster.ID) []cluster.NodeEvent {
+	node, _, err := c.leader.api.Node(ctx, id, api.Query{})
+	if err != nil {
+		return nil
+	}
+	return node.Events
 }

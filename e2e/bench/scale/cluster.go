@@ -230,6 +230,7 @@ func (c *testCluster) logTails() (text string) {
 	for _, s := range c.servers {
 		log, _ := os.ReadFile(s.dir + ".log")
 		lines := strings.Split(strings.TrimSpace(string(log)), "\n")
+		lines = slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, "deployment finished") })
 		text += fmt.Sprintf("\n\nThe log of %s ends with:\n%s", s.name, strings.Join(lines[max(0, len(lines)-10):], "\n"))
 	}
 	return text

@@ -17,7 +17,7 @@
 //   - It takes no part in gossip and accepts no connections. The leader therefore waits 30 seconds
 //     before it declares a silent node down, and the cost of gossip is not measured.
 //   - It does not keep the blocking query for gossip keys, which is one more idle connection.
-//   - The nodes of one process decode each job only once.
+//   - The nodes of one process decode each job only once, and take turns at reading responses.
 //
 // Rows with the same number of nodes run in turn on one cluster. A row fails if a live node was
 // ever declared down, or if the servers and the nodes disagree on what runs.

@@ -56,6 +56,7 @@ type simulatedNode struct {
 	leader      atomic.Pointer[serverConn]
 	picked      atomic.Pointer[serverConn] // gets the requests while no leader is known
 	lease       atomic.Int64               // when a leader last confirmed a heartbeat, in Unix nanoseconds
+	longestGap  atomic.Int64               // between two confirmed heartbeats, in nanoseconds
 	wake        chan struct{}              // holds a token while there may be updates to report
 
 	mu       sync.Mutex // guards the fields below
@@ -101,7 +102,7 @@ func (c *jobCache) decode(text []byte) (*cluster.Job, error) {
 }
 
 // joinNode joins the cluster, finds the leader and registers.
-func joinNode(ctx context.Context, config nodeProcessConfig, number int, jobs *jobCache) (*simulatedNode, error) {
+func joinNode(ctx context.Context, config nodeProcessConfig, number int, jobs *jobCache, turns chan struct{}) (*simulatedNode, error) {
 	token, err := link.ParseToken(config.Token)
 	if err != nil {
 		return nil, err
@@ -123,7 +124,7 @@ func joinNode(ctx context.Context, config nodeProcessConfig, number int, jobs *j
 	addresses := map[cluster.ID]string{}
 	n.dialer = link.NewDialer(link.DialerConfig{Identity: identity, Dial: dial, ClusterSize: func() int { return config.ClusterSize },
 		Address: func(id cluster.ID) (string, bool) { return addresses[id], addresses[id] != "" }})
-	httpClient := &http.Client{Transport: n.dialer.Transport()}
+	httpClient := &http.Client{Transport: turnTransport{n.dialer.Transport(), turns}}
 	for _, s := range servers {
 		addresses[s.ID] = s.Address
 		client, err := api.New(api.Config{Address: link.URL(s.ID), HTTP: httpClient})
@@ -189,7 +190,7 @@ func (n *simulatedNode) sendHeartbeats(ctx context.Context, group *sync.WaitGrou
 			defer s.busy.Store(false)
 			reply, err := s.heartbeat.Beat(ctx, leader == nil)
 			if err == nil && reply.Leader {
-				n.lease.Store(time.Now().UnixNano())
+				n.renewLease(time.Now().UnixNano())
 			}
 			if err == nil && reply.Leader && !reply.Passed {
 				n.leader.Store(s)
@@ -197,6 +198,13 @@ func (n *simulatedNode) sendHeartbeats(ctx context.Context, group *sync.WaitGrou
 				n.leader.CompareAndSwap(s, nil)
 			}
 		})
+	}
+}
+
+// renewLease records a heartbeat that a leader has confirmed.
+func (n *simulatedNode) renewLease(now int64) {
+	if last := n.lease.Swap(now); last > 0 && now-last > n.longestGap.Load() {
+		n.longestGap.Store(now - last)
 	}
 }
 
@@ -339,5 +347,5 @@ func (a simulatedAlloc) update() cluster.AllocUpdate {
 func (n *simulatedNode) stats() nodeStats {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return nodeStats{Running: len(n.running), Fullest: len(n.running), OldestLease: n.lease.Load()}
+	return nodeStats{Running: len(n.running), Fullest: len(n.running), OldestLease: n.lease.Load(), LongestGap: time.Duration(n.longestGap.Load())}
 }

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"runtime/pprof"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -37,13 +38,14 @@ type nodeCommand struct {
 
 // nodeStats describes a set of nodes.
 type nodeStats struct {
-	Running     int   // allocations
-	Fullest     int   // allocations on the fullest node
-	OldestLease int64 // the least recent of the nodes' last heartbeats to a leader, in Unix nanoseconds
+	Running     int           // allocations
+	Fullest     int           // allocations on the fullest node
+	OldestLease int64         // the least recent of the nodes' last heartbeats to a leader, in Unix nanoseconds
+	LongestGap  time.Duration // between two of a node's heartbeats that a leader confirmed
 }
 
 func (s nodeStats) plus(other nodeStats) nodeStats {
-	return nodeStats{s.Running + other.Running, max(s.Fullest, other.Fullest), min(s.OldestLease, other.OldestLease)}
+	return nodeStats{s.Running + other.Running, max(s.Fullest, other.Fullest), min(s.OldestLease, other.OldestLease), max(s.LongestGap, other.LongestGap)}
 }
 
 // nodeProcess is the parent's end.
@@ -129,11 +131,12 @@ func simulateNodes(config nodeProcessConfig, input io.Reader, output io.Writer) 
 	defer cancel()
 	nodes := make([]*simulatedNode, config.Count)
 	jobs := &jobCache{jobs: map[string]*cluster.Job{}}
+	turns := make(chan struct{}, concurrentReads)
 	joins, joining := errgroup.WithContext(ctx)
 	joins.SetLimit(concurrentJoins)
 	for i := range nodes {
 		joins.Go(func() (err error) {
-			if nodes[i], err = joinNode(joining, config, config.First+i, jobs); err == nil {
+			if nodes[i], err = joinNode(joining, config, config.First+i, jobs, turns); err == nil {
 				running.Go(func() { nodes[i].run(ctx) })
 			}
 			return err
