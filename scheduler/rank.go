@@ -29,7 +29,7 @@ type ranker struct {
 
 	grants grantAssigner // assigns the tasks' grants
 
-	feasible        []bool            // by node: ready, and accepted by the filter
+	feasibility     []feasibility     // by node: the cache of isFeasible
 	score           []float64         // by node: the sum of all scorers except spread
 	scorers         []uint8           // by node: the number of scorers in that sum; 0 if the placement does not fit
 	volumeConflicts []string          // by node: see planner.volumeConflict; nil without volumes
@@ -56,7 +56,7 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 		exclusiveReason: p.exclusiveVolumeReason(g),
 		emptiest:        p.in.Config.SchedulerAlgorithm == cluster.AlgorithmSpread,
 		grants:          newGrantAssigner(g, p.in.Config),
-		feasible:        make([]bool, len(p.nodes)),
+		feasibility:     make([]feasibility, len(p.nodes)),
 		score:           make([]float64, len(p.nodes)),
 		scorers:         make([]uint8, len(p.nodes)),
 		peers:           make([]int32, len(p.nodes)),
@@ -77,11 +77,10 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 	}
 	for i := range p.nodes {
 		n := p.nodes[i].Node
-		r.feasible[i] = n.Ready() && r.filter.covers(n) && r.rejects(n) == ""
-		if score != nil && r.feasible[i] {
+		if score != nil && r.isFeasible(i) {
 			r.affinity[i] = score.score(n)
 		}
-		if r.feasible[i] && r.volumeConflicts != nil {
+		if r.volumeConflicts != nil && r.isFeasible(i) {
 			r.volumeConflicts[i] = p.volumeConflict(g, index, n.ID)
 		}
 		r.rate(i)
@@ -93,6 +92,28 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 		r.heap = newScoreHeap(r)
 	}
 	return r
+}
+
+// feasibility is a node's result of ranker.isFeasible.
+type feasibility uint8
+
+const (
+	feasibilityUnknown feasibility = iota
+	feasibleNode
+	infeasibleNode
+)
+
+// isFeasible reports whether the node is ready and accepted by the filter. It is computed on first
+// use, because it costs several times as much as finding that a node is full, which bin packing
+// makes most nodes.
+func (r *ranker) isFeasible(node int) bool {
+	if r.feasibility[node] == feasibilityUnknown {
+		r.feasibility[node] = infeasibleNode
+		if n := r.p.nodes[node].Node; n.Ready() && r.filter.covers(n) && r.rejects(n) == "" {
+			r.feasibility[node] = feasibleNode
+		}
+	}
+	return r.feasibility[node] == feasibleNode
 }
 
 // rejects returns why the node is infeasible, regardless of its allocations, or "".
@@ -151,12 +172,9 @@ func (r *ranker) conflict(node int) string {
 // rate recomputes the node's score.
 func (r *ranker) rate(node int) {
 	r.scorers[node] = 0
-	if !r.feasible[node] || r.conflict(node) != "" {
-		return
-	}
 	n := &r.p.nodes[node]
 	total, rest, need := n.Schedulable(), n.free(), r.grants.totalNeed(r.need, n)
-	if rest.Lacking(need) != "" || !r.ports.lacks(n).none() || r.grants.lacks(n) != "" {
+	if rest.Lacking(need) != "" || !r.isFeasible(node) || r.conflict(node) != "" || !r.ports.lacks(n).none() || r.grants.lacks(n) != "" {
 		return
 	}
 	rest = rest.Minus(need)

@@ -57,7 +57,7 @@ func newSpreadScorer(r *ranker, wanted []cluster.Spread) *spreadScorer {
 				}
 				values[i] = id
 				s.axes[i].counts[id] += int(r.peers[node])
-				s.axes[i].offered[id] = s.axes[i].offered[id] || r.feasible[node]
+				s.axes[i].offered[id] = s.axes[i].offered[id] || r.isFeasible(node)
 			}
 			key = append(key, byte(values[i]), byte(values[i]>>8), byte(values[i]>>16), byte(values[i]>>24))
 		}
