@@ -93,6 +93,7 @@ func (a *agent) openClient() error {
 		Artifacts:       artifacts,
 
 		HeartbeatTimeout: a.dialer.HeartbeatTimeout,
+		RelaxedHeartbeat: a.dialer.HeartbeatInterval,
 	})
 	return err
 }

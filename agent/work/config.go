@@ -117,6 +117,9 @@ type Config struct {
 	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
 
 	HeartbeatTimeout func() time.Duration // how long a heartbeat may take; nil: 1.5 s
+	// RelaxedHeartbeat returns a longer interval for large clusters. It does not apply while an
+	// allocation has stop_on_client_after. It may be nil.
+	RelaxedHeartbeat func() time.Duration
 
 	Heartbeat      time.Duration // heartbeat interval; 0: 1 s
 	StopTasks      bool          // stop all tasks when Run ends; otherwise they keep running and are recovered

@@ -47,6 +47,7 @@ type fenceState struct {
 	sent       time.Duration // when the newest heartbeat that the leader confirmed was sent
 	hasLease   bool          // the leader has confirmed a heartbeat
 	leased     chan struct{} // closed when hasLease is set
+	renewed    chan struct{} // closed and replaced when sent is updated
 	assigned   chan struct{} // closed after the first assignments are applied
 	registered map[cluster.ID]bool
 	reconciled bool // the previous agent's registrations have been cleaned up
@@ -72,6 +73,8 @@ func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
 	wanted, stale := map[cluster.ID]FenceSpec{}, []cluster.ID{}
 	n.fenceMu.Lock()
 	n.fence.sent = max(n.fence.sent, sent)
+	close(n.fence.renewed)
+	n.fence.renewed = make(chan struct{})
 	if !n.fence.hasLease {
 		n.fence.hasLease = true
 		close(n.fence.leased)
@@ -144,6 +147,35 @@ func (n *Node) removeFromFence(ctx context.Context, ids []cluster.ID) {
 	}
 }
 
+// heartbeatInterval returns the time between heartbeats. Allocations with a fence need the short one,
+// because they are killed when the lease is older than their limit.
+func (n *Node) heartbeatInterval() time.Duration {
+	n.fenceMu.Lock()
+	defer n.fenceMu.Unlock()
+	if n.config.RelaxedHeartbeat == nil || len(n.fence.registered) > 0 {
+		return n.config.Heartbeat
+	}
+	return max(n.config.Heartbeat, n.config.RelaxedHeartbeat())
+}
+
+// refreshRelaxedLease renews the lease now if heartbeats are relaxed, because it may be older than
+// the limit of the first allocation with a fence. It gives up after the heartbeat timeout.
+func (n *Node) refreshRelaxedLease(ctx context.Context) {
+	if n.heartbeatInterval() == n.config.Heartbeat {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.config.HeartbeatTimeout())
+	defer cancel()
+	n.fenceMu.Lock()
+	renewed := n.fence.renewed
+	n.fenceMu.Unlock()
+	n.wakeHeartbeatLoop()
+	select {
+	case <-renewed:
+	case <-ctx.Done():
+	}
+}
+
 // fenceBeforeStart registers an allocation with the fence before one of its tasks starts. It waits
 // for this process's first lease and first assignments: an allocation from the journal may have
 // been rescheduled since, and the fence is empty after a reboot.
@@ -162,6 +194,7 @@ func (n *Node) fenceBeforeStart(ctx context.Context, a *cluster.Allocation) erro
 			return context.Cause(ctx)
 		}
 	}
+	n.refreshRelaxedLease(ctx)
 	if r := n.runner(a.ID); r != nil && (r.record().Alloc.Terminal() || r.record().Orphan) {
 		return errStopRequested
 	}

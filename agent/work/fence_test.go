@@ -63,6 +63,31 @@ func fencedJob(j *cluster.Job) {
 	j.TaskGroups[0].Disconnect = &d
 }
 
+func TestHeartbeatsAreRelaxedOnlyWithoutFencedAllocs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]FenceSpec{}}
+		n := w.start(0, func(c *Config) { c.Fence, c.RelaxedHeartbeat = f, func() time.Duration { return time.Minute } })
+		defer n.stop()
+		during := func(d time.Duration) int {
+			w.mu.Lock()
+			w.heartbeats = 0
+			w.mu.Unlock()
+			sleep(d)
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return w.heartbeats
+		}
+		sleep(90 * time.Second)
+		if got := during(10 * time.Minute); got != 10 {
+			t.Errorf("%d heartbeats in 10 minutes without allocations", got)
+		}
+		w.putAlloc(testAlloc(1, cluster.JobTypeBatch, fencedJob, "web"), nil)
+		if got := during(10 * time.Second); got < 9 || len(w.running()) != 1 {
+			t.Errorf("%d heartbeats in 10 s with a fenced allocation, and %v run", got, w.running())
+		}
+	})
+}
+
 func TestFencedAllocIsKilledPermanently(t *testing.T) {
 	for _, serversReachable := range []bool{true, false} { // whether the servers are reachable when the lease expires
 		synctest.Test(t, func(t *testing.T) {

@@ -118,7 +118,7 @@ func Open(config Config) (*Node, error) {
 	config.Meta = meta.Meta
 	n := &Node{
 		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe.Run,
-		fence:       fenceState{leased: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
+		fence:       fenceState{leased: make(chan struct{}), renewed: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
 	}
 	n.volumes = &volumeManager{
@@ -467,6 +467,10 @@ func (n *Node) updateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
 		return
 	}
 	n.self.Store(next)
+	n.wakeHeartbeatLoop()
+}
+
+func (n *Node) wakeHeartbeatLoop() {
 	select {
 	case n.selfChanged <- struct{}{}:
 	default:
@@ -507,7 +511,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 			close(registered)
 			registered = nil
 		}
-		pause := n.config.Heartbeat
+		pause := n.heartbeatInterval()
 		if failures > 0 {
 			pause = min(timeutil.Backoff(failures), 2*n.config.Heartbeat)
 		}

@@ -78,10 +78,15 @@ func (d *Dialer) Address(id cluster.ID) (hostPort string, known bool) { return d
 // followed by a new handshake. If thousands of nodes gave up sooner than a server can serve them all,
 // their handshakes would keep it overloaded indefinitely.
 func (d *Dialer) scaled(timeout time.Duration) time.Duration {
+	return timeout * time.Duration(max(1, d.size()/nodesPerTimeoutStep))
+}
+
+// size returns the approximate number of nodes, or 0 if it is unknown.
+func (d *Dialer) size() int {
 	if d.clusterSize == nil {
-		return timeout
+		return 0
 	}
-	return timeout * time.Duration(max(1, d.clusterSize()/nodesPerTimeoutStep))
+	return d.clusterSize()
 }
 
 // keepAlive detects a peer that vanished from an idle connection. Two probes fit into the TCP user

@@ -23,6 +23,8 @@ const (
 	heartbeatTimeout = 1500 * time.Millisecond
 	// heartbeatIdleTimeout is how long a server keeps an idle heartbeat connection.
 	heartbeatIdleTimeout = 30 * time.Second
+	// nodesPerIntervalStep is the number of nodes for each second between a node's heartbeats.
+	nodesPerIntervalStep = 1000
 )
 
 // HeartbeatReply is a server's reply to a heartbeat: its view of the node. It is encoded in one byte.
@@ -179,6 +181,12 @@ type HeartbeatClient struct {
 // HeartbeatClient returns a heartbeat client for the server. It does not connect yet.
 func (d *Dialer) HeartbeatClient(server cluster.ID) *HeartbeatClient {
 	return &HeartbeatClient{dialer: d, server: server}
+}
+
+// HeartbeatInterval returns the time between a node's heartbeats in a cluster of the current size.
+// The leader gets at most 2,000 a second, and a lease lasts at least two intervals.
+func (d *Dialer) HeartbeatInterval() time.Duration {
+	return time.Second * time.Duration(max(1, d.size()/nodesPerIntervalStep))
 }
 
 // HeartbeatTimeout returns how long a heartbeat may take in a cluster of the current size.

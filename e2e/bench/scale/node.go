@@ -28,11 +28,11 @@ import (
 )
 
 const (
-	heartbeatInterval = time.Second
-	followerInterval  = 5 * time.Second        // between heartbeats to a follower
-	reportInterval    = 150 * time.Millisecond // minimum time between reports
-	maxReportBatch    = 1000
-	reconnectSpread   = 2 * time.Millisecond // per node of the cluster, after a blocking query has failed
+	healthInterval   = time.Second            // between checks for allocations that have become healthy
+	followerInterval = 5 * time.Second        // between heartbeats to a follower
+	reportInterval   = 150 * time.Millisecond // minimum time between reports
+	maxReportBatch   = 1000
+	reconnectSpread  = 2 * time.Millisecond // per node of the cluster, after a blocking query has failed
 )
 
 // maxNodes is the number of loopback addresses that nodeAddress assigns.
@@ -171,9 +171,14 @@ func (n *simulatedNode) run(ctx context.Context) {
 	defer group.Wait()
 	group.Go(func() { n.watchAllocs(ctx) })
 	group.Go(func() { n.reportAllocs(ctx) })
-	for pause := rand.N(heartbeatInterval); sleep(ctx, pause); pause = heartbeatInterval {
+	group.Go(func() {
+		for sleep(ctx, healthInterval) {
+			n.markHealthy(time.Now().UnixNano())
+		}
+	})
+	interval := n.dialer.HeartbeatInterval()
+	for pause := rand.N(interval); sleep(ctx, pause); pause = interval {
 		n.sendHeartbeats(ctx, &group)
-		n.markHealthy(time.Now().UnixNano())
 	}
 }
 
