@@ -92,8 +92,7 @@ func (a *agent) openClient() error {
 		MachineFiles:    c.Client.Template.DisableFileSandbox,
 		Artifacts:       artifacts,
 
-		HeartbeatTimeout: a.dialer.HeartbeatTimeout,
-		RelaxedHeartbeat: a.dialer.HeartbeatInterval,
+		RelaxedHeartbeat: a.dialer.HeartbeatTimes,
 	})
 	return err
 }

@@ -116,10 +116,9 @@ type Config struct {
 	TaskAPI         TaskAPI               // nil: tasks get no API socket
 	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
 
-	HeartbeatTimeout func() time.Duration // how long a heartbeat may take; nil: 1.5 s
-	// RelaxedHeartbeat returns a longer interval for large clusters. It does not apply while an
-	// allocation has stop_on_client_after. It may be nil.
-	RelaxedHeartbeat func() time.Duration
+	// RelaxedHeartbeat returns a longer interval and timeout for large clusters. They do not apply
+	// while an allocation has stop_on_client_after. It may be nil.
+	RelaxedHeartbeat func() (interval, timeout time.Duration)
 
 	Heartbeat      time.Duration // heartbeat interval; 0: 1 s
 	StopTasks      bool          // stop all tasks when Run ends; otherwise they keep running and are recovered
@@ -155,9 +154,6 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Heartbeat == 0 {
 		c.Heartbeat = time.Second
-	}
-	if c.HeartbeatTimeout == nil {
-		c.HeartbeatTimeout = func() time.Duration { return 1500 * time.Millisecond }
 	}
 	if c.MaxKillTimeout == 0 {
 		c.MaxKillTimeout = 30 * time.Second

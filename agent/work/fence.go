@@ -147,24 +147,39 @@ func (n *Node) removeFromFence(ctx context.Context, ids []cluster.ID) {
 	}
 }
 
-// heartbeatInterval returns the time between heartbeats. Allocations with a fence need the short one,
-// because they are killed when the lease is older than their limit.
-func (n *Node) heartbeatInterval() time.Duration {
-	n.fenceMu.Lock()
-	defer n.fenceMu.Unlock()
-	if n.config.RelaxedHeartbeat == nil || len(n.fence.registered) > 0 {
-		return n.config.Heartbeat
+// heartbeatTimes returns the time between heartbeats, and the timeout of one. Allocations with a
+// fence need the short ones, because they are killed when the lease is older than their limit.
+func (n *Node) heartbeatTimes() (interval, timeout time.Duration) {
+	interval, timeout = n.relaxedHeartbeatTimes()
+	if (interval > n.config.Heartbeat || timeout > heartbeatTimeout) && n.hasFencedAllocs() {
+		return n.config.Heartbeat, heartbeatTimeout
 	}
-	return max(n.config.Heartbeat, n.config.RelaxedHeartbeat())
+	return interval, timeout
+}
+
+// relaxedHeartbeatTimes is heartbeatTimes for a node without fenced allocations.
+func (n *Node) relaxedHeartbeatTimes() (interval, timeout time.Duration) {
+	if n.config.RelaxedHeartbeat != nil {
+		interval, timeout = n.config.RelaxedHeartbeat()
+	}
+	return max(interval, n.config.Heartbeat), max(timeout, heartbeatTimeout)
+}
+
+func (n *Node) hasFencedAllocs() bool {
+	return slices.ContainsFunc(n.allRunners(), func(r *allocRunner) bool {
+		_, fenced := fenceSpecOf(r.record().Alloc)
+		return fenced && !r.record().isDone()
+	})
 }
 
 // refreshRelaxedLease renews the lease now if heartbeats are relaxed, because it may be older than
 // the limit of the first allocation with a fence. It gives up after the heartbeat timeout.
 func (n *Node) refreshRelaxedLease(ctx context.Context) {
-	if n.heartbeatInterval() == n.config.Heartbeat {
+	interval, timeout := n.relaxedHeartbeatTimes()
+	if interval == n.config.Heartbeat {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.config.HeartbeatTimeout())
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	n.fenceMu.Lock()
 	renewed := n.fence.renewed

@@ -66,8 +66,11 @@ func fencedJob(j *cluster.Job) {
 func TestHeartbeatsAreRelaxedOnlyWithoutFencedAllocs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]FenceSpec{}}
-		n := w.start(0, func(c *Config) { c.Fence, c.RelaxedHeartbeat = f, func() time.Duration { return time.Minute } })
-		defer n.stop()
+		relaxed := func(c *Config) {
+			c.Fence, c.RelaxedHeartbeat = f, func() (time.Duration, time.Duration) { return time.Minute, time.Hour }
+		}
+		n := w.start(0, relaxed)
+		defer func() { n.stop() }()
 		during := func(d time.Duration) int {
 			w.mu.Lock()
 			w.heartbeats = 0
@@ -84,6 +87,14 @@ func TestHeartbeatsAreRelaxedOnlyWithoutFencedAllocs(t *testing.T) {
 		w.putAlloc(testAlloc(1, cluster.JobTypeBatch, fencedJob, "web"), nil)
 		if got := during(10 * time.Second); got < 9 || len(w.running()) != 1 {
 			t.Errorf("%d heartbeats in 10 s with a fenced allocation, and %v run", got, w.running())
+		}
+		if _, timeout := n.node.heartbeatTimes(); timeout != heartbeatTimeout {
+			t.Errorf("a heartbeat may take %v with a fenced allocation", timeout)
+		}
+		n.stop()
+		n = w.start(0, relaxed)
+		if got := during(10 * time.Second); got < 8 {
+			t.Errorf("%d heartbeats in the 10 s after a restart", got)
 		}
 	})
 }

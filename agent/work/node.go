@@ -511,7 +511,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 			close(registered)
 			registered = nil
 		}
-		pause := n.heartbeatInterval()
+		pause, _ := n.heartbeatTimes()
 		if failures > 0 {
 			pause = min(timeutil.Backoff(failures), 2*n.config.Heartbeat)
 		}
@@ -535,9 +535,13 @@ func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.No
 	return NodeStatus{}, n.config.Control.Register(ctx, self)
 }
 
+// heartbeatTimeout is how long a heartbeat may take in a small cluster.
+const heartbeatTimeout = 1500 * time.Millisecond
+
 // heartbeat renews the lease, with a short timeout because a late renewal is useless.
 func (n *Node) heartbeat(ctx context.Context) (NodeStatus, error) {
-	callCtx, cancel := context.WithTimeout(ctx, n.config.HeartbeatTimeout())
+	_, timeout := n.heartbeatTimes()
+	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	sent := Boottime() // the lease counts from when the heartbeat was sent
 	status, err := n.config.Control.Heartbeat(callCtx, n.ID())

@@ -54,7 +54,7 @@ func TestTimeoutsGrowWithTheCluster(t *testing.T) {
 
 func TestHeartbeatIntervalGrowsWithTheCluster(t *testing.T) {
 	for nodes, want := range map[int]time.Duration{0: time.Second, 1999: time.Second, 5003: 5 * time.Second} {
-		if got := NewDialer(DialerConfig{ClusterSize: func() int { return nodes }}).HeartbeatInterval(); got != want {
+		if got, _ := NewDialer(DialerConfig{ClusterSize: func() int { return nodes }}).HeartbeatTimes(); got != want {
 			t.Errorf("%d nodes: %v, want %v", nodes, got, want)
 		}
 	}

@@ -183,19 +183,17 @@ func (d *Dialer) HeartbeatClient(server cluster.ID) *HeartbeatClient {
 	return &HeartbeatClient{dialer: d, server: server}
 }
 
-// HeartbeatInterval returns the time between a node's heartbeats in a cluster of the current size.
-// The leader gets at most 2,000 a second, and a lease lasts at least two intervals.
-func (d *Dialer) HeartbeatInterval() time.Duration {
-	return time.Second * time.Duration(max(1, d.size()/nodesPerIntervalStep))
+// HeartbeatTimes returns the time between a node's heartbeats, and the timeout of one, in a cluster
+// of the current size. The leader gets at most 2,000 a second, and a lease lasts at least two
+// intervals.
+func (d *Dialer) HeartbeatTimes() (interval, timeout time.Duration) {
+	return time.Second * time.Duration(max(1, d.size()/nodesPerIntervalStep)), d.scaled(heartbeatTimeout)
 }
-
-// HeartbeatTimeout returns how long a heartbeat may take in a cluster of the current size.
-func (d *Dialer) HeartbeatTimeout() time.Duration { return d.scaled(heartbeatTimeout) }
 
 // Beat renews the lease. If relay is set and another server is the leader, the server relays the
 // heartbeat to it. A connection that timed out is not reused.
 func (b *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.dialer.HeartbeatTimeout())
+	ctx, cancel := context.WithTimeout(ctx, b.dialer.scaled(heartbeatTimeout))
 	defer cancel()
 	op := byte(opRenew)
 	if relay {

@@ -176,7 +176,7 @@ func (n *simulatedNode) run(ctx context.Context) {
 			n.markHealthy(time.Now().UnixNano())
 		}
 	})
-	interval := n.dialer.HeartbeatInterval()
+	interval, _ := n.dialer.HeartbeatTimes()
 	for pause := rand.N(interval); sleep(ctx, pause); pause = interval {
 		n.sendHeartbeats(ctx, &group)
 	}
