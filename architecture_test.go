@@ -40,7 +40,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":     {"e2e/lan"}, // tests only
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"cmd/internal/dotenv", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
 	"driver/container":   {"agent/volume"}, // only to copy trees
@@ -64,7 +64,7 @@ var allowedImports = map[string][]string{
 	"server/link":        {"server/internal/pace", "server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
@@ -81,6 +81,9 @@ var allowedImports = map[string][]string{
 	"server/internal/evidence":    {"server/state"},
 	"server/internal/problems":    {"server/api", "server/state", "server/internal/certrecords", "server/internal/evidence"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
+
+	// Image builds: what the CLI, the servers and the nodes share.
+	"internal/buildsession": {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport"},
@@ -593,7 +596,7 @@ func TestExampleDriverModuleIsTidy(t *testing.T) {
 }
 
 func TestTopLevelLayout(t *testing.T) {
-	allowed := []string{"cluster", "agent", "server", "jobspec", "scheduler", "driver", "cmd", "e2e", "docs", "examples", "bin", "dist", ".ci", ".git", ".github"}
+	allowed := []string{"cluster", "agent", "server", "jobspec", "scheduler", "driver", "cmd", "e2e", "internal", "docs", "examples", "bin", "dist", ".ci", ".git", ".github"}
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)
