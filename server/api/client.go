@@ -204,8 +204,16 @@ func responseError(resp *http.Response) error {
 	if err != nil || message == "" {
 		message = "server returned " + resp.Status
 	}
-	return cluster.Errorf(codeOf(resp.StatusCode, resp.Header), "%s", message)
+	return cluster.Errorf(codeOf(resp.StatusCode, resp.Header), "%w", &responseText{resp.StatusCode, message})
 }
+
+// responseText is the cause of an error response.
+type responseText struct {
+	status  int
+	message string
+}
+
+func (e *responseText) Error() string { return e.message }
 
 // read sends a GET request and decodes the response.
 func read[T any](ctx context.Context, c *Client, path string, q Query) (T, Meta, error) {

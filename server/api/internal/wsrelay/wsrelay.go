@@ -1,5 +1,5 @@
-// Package wsrelay carries one TCP connection over a WebSocket, for port forwarding. Both ends run
-// the same code.
+// Package wsrelay carries one TCP connection over a WebSocket, for port forwarding, or a byte
+// stream, for image builds. Both ends run the same code.
 //
 // Each binary message starts with its type. Half-close is a message, because the proxies on the way
 // close both directions together. A window limits the unacknowledged data, so each end always reads
