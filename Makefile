@@ -5,7 +5,8 @@ SHELL := /bin/bash
 
 # VERSION overrides the version that .ci/version derives from git.
 VERSION ?=
-LDFLAGS = -s -w -X main.version=$(or $(shell .ci/version '$(VERSION)'),$(error cannot determine the version))
+# -funcalign=16 saves 0.5 MB of padding between functions.
+LDFLAGS = -s -w -funcalign=16 -X main.version=$(or $(shell .ci/version '$(VERSION)'),$(error cannot determine the version))
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SECONDS ?= 5
 CASES ?= 20000

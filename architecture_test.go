@@ -128,8 +128,8 @@ var libraryUsers = map[string][]string{
 	"github.com/prometheus/common":         {"agent/ingress", "cluster/figure"}, // tests only
 	"github.com/tg123/go-htpasswd":         {"agent/ingress"},
 	"github.com/containerd/errdefs":        {"driver/docker"},
-	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin"},
-	"github.com/opencontainers/image-spec": {"driver/docker", "driver/image"},
+	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder"},
+	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "driver/docker", "driver/image"},
 	"github.com/rogpeppe/go-internal":      {"e2e"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work"},
 	"github.com/tidwall/btree":             {"server/state"},
@@ -146,8 +146,8 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {""},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
+	"golang.org/x/sys":                     {"internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
@@ -157,21 +157,26 @@ var libraryUsers = map[string][]string{
 	"github.com/sirupsen/logrus":            {"cmd", "cmd/internal/dotenv"},
 	"go.yaml.in/yaml/v4":                    {"cmd"},
 
+	// Dockerfiles: BuildKit's parser, and the libraries that it uses for .dockerignore and --chmod.
+	"github.com/moby/buildkit":           {"internal/dockerfile"},
+	"github.com/moby/patternmatcher":     {"internal/dockerfile", "internal/buildcontext"},
+	"github.com/tonistiigi/dchapes-mode": {"internal/dockerfile"},
+
 	// The default seccomp profile of container engines.
 	"github.com/moby/profiles":               {"driver/container"},
 	"github.com/opencontainers/runtime-spec": {"driver/container"},
 
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
-	"github.com/containerd/platforms":        {"driver/image"},
+	"github.com/containerd/platforms":        {"internal/dockerfile", "agent/internal/builder", "cmd", "driver/image"},
 	"github.com/moby/go-archive":             {"driver/image"},
-	"github.com/moby/sys/userns":             {"driver/container", "driver/image"},
-	"github.com/moby/docker-image-spec":      {"driver/image"},
-	"github.com/opencontainers/go-digest":    {"agent", "driver/docker", "driver/image"},
+	"github.com/moby/sys/userns":             {"agent/internal/builder", "driver/container", "driver/image"},
+	"github.com/moby/docker-image-spec":      {"internal/dockerfile", "driver/image"},
+	"github.com/opencontainers/go-digest":    {"internal/dockerfile", "agent", "driver/docker", "driver/image"},
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/dockerfile", "cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

@@ -1,0 +1,262 @@
+// This file lists the files that a source of a COPY, ADD or bind mount selects.
+
+package buildcontext
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/moby/patternmatcher"
+)
+
+// Query is one source path of a step.
+type Query struct {
+	Path    string   // relative to the tree's root; it may have wildcards
+	Literal bool     `json:",omitempty"` // Path has no wildcards, whatever its characters
+	Exclude []string `json:",omitempty"` // patterns relative to each match
+	// Parents makes the selected paths relative to the root, or to the "/./" in Path.
+	Parents bool `json:",omitempty"`
+}
+
+// File describes a selected file. A list of them has the matches of a query in order. Each match
+// starts with the File whose Path is ".", and a directory precedes its entries.
+type File struct {
+	Path     string // relative to the match
+	Name     string `json:",omitempty"` // if Path is ".": the match's base name
+	Mode     fs.FileMode
+	ModTime  int64             // in Unix seconds
+	Size     int64             `json:",omitempty"` // of a regular file
+	Digest   string            `json:",omitempty"` // of a regular file: its SHA-256, in hexadecimal
+	Link     string            `json:",omitempty"` // the target of a symbolic link
+	HardLink string            `json:",omitempty"` // the Path of an earlier file with the same inode
+	UID, GID int               `json:",omitempty"`
+	Device   uint64            `json:",omitempty"`
+	Xattrs   map[string][]byte `json:",omitempty"`
+
+	origin string // the path in the tree
+}
+
+// MaxFiles limits the files that one query selects.
+const MaxFiles = 500_000
+
+// ErrTooManyFiles means that a query exceeds MaxFiles.
+var ErrTooManyFiles = fmt.Errorf("the source exceeds the limit of %d files: copy less at a time, or list more in .dockerignore", MaxFiles)
+
+// Select lists the files that a query selects, with their digests. A wildcard may match nothing.
+// A symbolic link is followed if the query names it, and listed if it is inside a directory.
+func (t *Tree) Select(ctx context.Context, q Query) ([]File, error) {
+	w := &walker{ctx: ctx, tree: t}
+	var err error
+	if w.exclude, err = newMatcher(q.Exclude); err != nil {
+		return nil, err
+	}
+	base := q.Path
+	if q.Parents {
+		if base, err = w.setParents(q.Path); err != nil {
+			return nil, err
+		}
+	}
+	names := []string{path.Join("/", base)}
+	if !q.Literal && hasWildcard(base) {
+		if names, err = t.glob(names[0]); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range names {
+		before := len(w.files)
+		err := w.addMatch(name)
+		if errors.Is(err, errIgnored) && hasWildcard(base) && len(w.files) == before {
+			continue
+		}
+		if err != nil {
+			return nil, t.explain(name, q, err)
+		}
+	}
+	return w.files, t.addDigests(ctx, w.files)
+}
+
+// explain says why a source was not found.
+func (t *Tree) explain(name string, q Query, err error) error {
+	switch {
+	case errors.Is(err, errIgnored):
+		return fmt.Errorf("%q is excluded by .dockerignore", relative(name))
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	case t.isImage:
+		return fmt.Errorf("%q does not exist in the source", name)
+	case strings.HasPrefix(path.Clean(q.Path), ".."):
+		return fmt.Errorf("%q is outside the build context: build from a parent directory, and select the Dockerfile with -f", q.Path)
+	}
+	if target, err := t.readLink(name); err == nil {
+		return fmt.Errorf("%q is a symbolic link to %q, which is not in the build context", relative(name), target)
+	}
+	return fmt.Errorf("%q does not exist in the build context", relative(name))
+}
+
+// glob returns the paths that match an absolute pattern. Links are followed only before the first
+// wildcard.
+func (t *Tree) glob(pattern string) ([]string, error) {
+	elements := strings.Split(pattern[1:], "/")
+	first := slices.IndexFunc(elements, hasWildcard)
+	start, err := t.RealPath(path.Join(elements[:first]...))
+	names := []string{start}
+	for _, element := range elements[first:] {
+		dirs := names
+		names = nil
+		for _, dir := range dirs {
+			if info, statErr := t.lstat(dir); err != nil || statErr != nil || !info.IsDir() {
+				continue
+			}
+			var entries []string
+			entries, err = t.readDir(dir)
+			for _, entry := range entries {
+				if ok, _ := path.Match(element, entry); ok {
+					names = append(names, path.Join(dir, entry))
+				}
+			}
+		}
+	}
+	return names, err
+}
+
+// readDir returns the sorted names in a directory, including ignored ones.
+func (t *Tree) readDir(name string) ([]string, error) {
+	dir, err := t.root.Open(relative(name))
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(-1)
+	slices.Sort(names)
+	return names, err
+}
+
+// walker collects the files of a query.
+type walker struct {
+	ctx     context.Context
+	tree    *Tree
+	exclude *patternmatcher.PatternMatcher
+	include *patternmatcher.PatternMatcher // with --parents, the one pattern; nil includes all
+	inodes  map[inode]string               // of the current match: the first Path of each
+	files   []File
+}
+
+// setParents prepares a --parents query, and returns the directory that its paths are relative to.
+func (w *walker) setParents(source string) (base string, err error) {
+	base, pattern, found := strings.Cut(source, "/./")
+	if !found {
+		base, pattern = "/", source
+	}
+	pattern = relative(path.Join("/", pattern))
+	if whole := path.Join("/", base, pattern); !hasWildcard(whole) {
+		dir, err := w.tree.RealPath(path.Dir(whole))
+		if err == nil {
+			_, err = w.tree.lstat(path.Join(dir, path.Base(whole)))
+		}
+		if err != nil {
+			return "", w.tree.explain(whole, Query{Path: source}, err)
+		}
+	}
+	if pattern != "." {
+		w.include, err = newMatcher([]string{pattern})
+	}
+	return base, err
+}
+
+func (w *walker) addMatch(name string) error {
+	real, err := w.tree.RealPath(name)
+	if err != nil {
+		return err
+	}
+	info, err := w.tree.lstat(real)
+	if err != nil {
+		return err
+	}
+	start := len(w.files)
+	w.inodes = map[inode]string{}
+	if err := w.add(real, ".", info); err != nil {
+		return err
+	}
+	if len(w.files) == start && matches(w.tree.ignore, relative(real)) {
+		return errIgnored
+	}
+	if len(w.files) > start {
+		w.files[start].Name = path.Base(name)
+	}
+	return nil
+}
+
+// add lists a file, and the entries of a directory. A directory that is itself filtered out is
+// listed only if one of its entries is.
+func (w *walker) add(real, name string, info fs.FileInfo) error {
+	if w.ctx.Err() != nil {
+		return context.Cause(w.ctx)
+	}
+	excluded := matches(w.exclude, name)
+	omitted := w.include != nil && name != "." && !matches(w.include, name)
+	switch {
+	case excluded && !(info.IsDir() && hasExceptionIn(w.exclude, name)):
+		return nil
+	case omitted && !(info.IsDir() && canMatchIn(slashPath(w.include.Patterns()[0].String()), name)):
+		return nil
+	case info.Mode()&fs.ModeSocket != 0, info.Mode()&(fs.ModeDevice|fs.ModeIrregular) != 0 && !w.tree.isImage:
+		return nil
+	case len(w.files) >= MaxFiles:
+		return ErrTooManyFiles
+	}
+	file, err := w.describe(real, name, info)
+	if err != nil {
+		return err
+	}
+	w.files = append(w.files, file)
+	if !info.IsDir() {
+		return nil
+	}
+	start := len(w.files)
+	entries, err := w.tree.readDir(real)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		info, err := w.tree.lstat(path.Join(real, entry))
+		if err == nil {
+			err = w.add(path.Join(real, entry), path.Join(name, entry), info)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // ignored, or removed meanwhile
+			return err
+		}
+	}
+	if len(w.files) == start && (excluded || omitted || matches(w.tree.ignore, relative(real))) {
+		w.files = w.files[:start-1]
+	}
+	return nil
+}
+
+func (w *walker) describe(real, name string, info fs.FileInfo) (f File, err error) {
+	f = File{Path: name, Mode: fileMode(info), ModTime: info.ModTime().Unix(), origin: relative(real)}
+	switch {
+	case info.Mode()&fs.ModeSymlink != 0:
+		f.Link, err = w.tree.readLink(real)
+	case info.Mode().IsRegular():
+		f.Size = info.Size()
+		if id, shared := inodeOf(info); shared {
+			if f.HardLink = w.inodes[id]; f.HardLink == "" {
+				w.inodes[id] = name
+			}
+		}
+	}
+	switch {
+	case err != nil:
+	case w.tree.isImage:
+		err = w.tree.addImageMetadata(&f, info)
+	case !utf8.ValidString(real) || !utf8.ValidString(f.Link):
+		err = fmt.Errorf("the name or link target of %q is not valid UTF-8: rename the file, or list it in .dockerignore", f.origin)
+	}
+	return f, err
+}
