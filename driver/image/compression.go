@@ -32,6 +32,10 @@ func compressionOf(start []byte) string {
 	return ""
 }
 
+// Decompress returns the content of a stream that is compressed with gzip, zstd, xz or bzip2, or not
+// at all.
+func Decompress(r io.Reader) (io.ReadCloser, error) { return decompress(r) }
+
 // decompress returns a reader for a compressed or uncompressed layer.
 func decompress(r io.Reader) (io.ReadCloser, error) {
 	b := bufio.NewReaderSize(r, 256<<10)

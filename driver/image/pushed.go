@@ -67,22 +67,31 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	if pushed == nil {
 		return Image{}, false, s.rememberPushed(key, "")
 	}
-	if _, ok := s.lookup(pushed.ID); !ok {
-		err := s.pulls.Do(ctx, ref, "pushed "+pushed.ID, notice, func(ctx context.Context, onProgress func(string)) error {
-			err := s.pullPushed(ctx, pushed, onProgress)
-			if ctx.Err() != nil && err != nil {
-				err = context.Cause(ctx)
-			}
-			return err
-		})
-		if err != nil {
-			return Image{}, true, cause.Image(fmt.Errorf("pull image %q from the nodes that store it: %w", reference.FamiliarString(ref), err))
-		}
+	if err := s.fetchPushed(ctx, ref, pushed, notice); err != nil {
+		return Image{}, true, err
 	}
 	if err := s.rememberPushed(key, pushed.ID); err != nil {
 		return Image{}, true, err
 	}
 	return s.hold(u, pushed.ID)
+}
+
+// fetchPushed stores a pushed image, unless it is stored already.
+func (s *Store) fetchPushed(ctx context.Context, ref reference.Named, pushed *cluster.PushedImage, notice func(string)) error {
+	if _, ok := s.lookup(pushed.ID); ok {
+		return nil
+	}
+	err := s.pulls.Do(ctx, ref, "pushed "+pushed.ID, notice, func(ctx context.Context, onProgress func(string)) error {
+		err := s.pullPushed(ctx, pushed, onProgress)
+		if ctx.Err() != nil && err != nil {
+			err = context.Cause(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return cause.Image(fmt.Errorf("pull image %q from the nodes that store it: %w", reference.FamiliarString(ref), err))
+	}
+	return nil
 }
 
 // ResolvePushed returns the image pushed to the namespace as ref, or nil. Unless the caller has a
