@@ -24,6 +24,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/auditlog"
 	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/agent/internal/builder"
 	"github.com/cluster/cluster/agent/internal/clonecheck"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/doctor"
@@ -67,6 +68,7 @@ type options struct {
 	driverAliases   map[string]string          // maps an alias to the name of its driver
 	engineMigration *drivers.Migration         // nil unless container volumes are being copied
 	containerDNS    *nodedns.ContainerResolver // nil if no driver runs containers
+	builder         *builder.Driver            // nil if the node has no such driver
 	images          *imagedist.Distributor     // nil if no driver runs containers
 
 	// The network. If dial or gossipTransport is nil, the host's is used.

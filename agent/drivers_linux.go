@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/nodedns"
@@ -16,11 +17,13 @@ func (o *options) openDrivers(client *supervise.Client) error {
 	o.containerDNS, o.images = &nodedns.ContainerResolver{}, &imagedist.Distributor{}
 	set, err := drivers.Open(drivers.Config{
 		Agent: &o.cfg, Dir: o.dir, Supervisor: client, Resolvers: o.containerDNS.Addresses, Images: o.images, Logger: o.logger,
+		Fetcher: artifact.New(artifactConfig(o.cfg.Client.Artifact)),
 	})
 	if err != nil {
 		return err
 	}
 	o.drivers, o.driverAliases, o.engineMigration, o.supervisor = set.Drivers, set.Aliases, set.Migration, set.Supervisor
+	o.builder = set.Builder
 	return nil
 }
 

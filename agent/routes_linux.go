@@ -31,6 +31,9 @@ func (a *agent) nodeHandler() http.Handler {
 	ingressctl.Register(mux, a.id, a.ingress.Load)
 	if a.client != nil {
 		a.volumeOperations.Register(mux, a.cfg.Client.Backup.To != "")
+		if a.builder != nil {
+			a.builder.Register(mux)
+		}
 		portforward.Register(mux, a.client, a.ownPorts)
 		mux.Handle("/", a.client.Handler())
 	} else {

@@ -11,13 +11,18 @@ import (
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/driver/wait"
+	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/server/web"
 )
 
 // configChecks validate a task's `config` block, by driver name. Only a driver knows its options,
 // and without these checks an error would appear only when the task starts on a node.
-var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.ConfigError{"raw_exec": rawexec.CheckTask, "docker": docker.CheckTask, "wait": wait.CheckTask,
+var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.ConfigError{"raw_exec": rawexec.CheckTask, "docker": docker.CheckTask, "wait": wait.CheckTask, buildjob.Driver: checkBuildTask,
 	"podman": docker.CheckTask, "containerd-driver": docker.CheckTask, jail.Exec: jail.CheckTask, jail.Exec2: jail.CheckTask, jail.Java: jail.CheckTask, jail.Qemu: jail.CheckTask}
+
+func checkBuildTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
+	return driver.CheckConfig(t.Config, new(buildjob.TaskConfig))
+}
 
 // CheckTasks validates the `config` blocks of a job's tasks with the built-in drivers and the given
 // custom drivers.

@@ -33,6 +33,9 @@ type Options struct {
 	// The Linux capabilities that containers may have; `all` allows every capability. Docker's
 	// default capabilities are dropped unless they are listed.
 	AllowCaps []string `config:"allow_caps"`
+	// Keeps image builds off this node. Builds always use the built-in runtime, with the registry
+	// settings, `allow_caps` and `pids_limit` of this plugin.
+	DisableBuilds bool `config:"disable_builds"`
 	// The OCI runtimes that tasks may select.
 	AllowRuntimes []string     `config:"allow_runtimes"`
 	AllowedModes  modesOptions `config:"allowed_modes"`

@@ -70,6 +70,18 @@ func (t *Tree) Open(f File) (*os.File, error) {
 	return file, nil
 }
 
+// OpenPath opens the regular file at a path. Anything else counts as missing.
+func (t *Tree) OpenPath(name string) (*os.File, error) {
+	real, err := t.RealPath(name)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := t.lstat(real); err != nil || !info.Mode().IsRegular() {
+		return nil, fs.ErrNotExist
+	}
+	return t.Open(File{origin: relative(real)})
+}
+
 // errIgnored means that a path exists, but .dockerignore excludes it.
 var errIgnored = fmt.Errorf("%w", fs.ErrNotExist)
 

@@ -77,6 +77,9 @@ func (d Dir) Docker() string { return filepath.Join(string(d), "docker") }
 // Containers returns the directory of the built-in container runtime.
 func (d Dir) Containers() string { return filepath.Join(string(d), "containers") }
 
+// Builds returns the directory of image builds and their cache.
+func (d Dir) Builds() string { return filepath.Join(string(d), "builds") }
+
 // Images returns the directory of pushed images.
 func (d Dir) Images() string { return filepath.Join(string(d), "images") }
 

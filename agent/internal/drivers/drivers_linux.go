@@ -7,8 +7,11 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"slices"
 
+	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/builder"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/supervise"
@@ -17,6 +20,7 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/buildjob"
 )
 
 // Config configures [Open].
@@ -27,6 +31,7 @@ type Config struct {
 	// Resolvers returns the DNS servers for containers, given the gateways of the engine's network.
 	Resolvers func(gateways []netip.Addr) ([]netip.Addr, error)
 	Images    *imagedist.Distributor // need not be open yet
+	Fetcher   *artifact.Fetcher      // for the downloads of image builds
 	Logger    *slog.Logger
 }
 
@@ -35,6 +40,7 @@ type Set struct {
 	Drivers    map[string]driver.Driver // by name, including aliases
 	Aliases    map[string]string        // maps an alias to the name of its driver
 	Supervisor Supervisor
+	Builder    *builder.Driver // nil if a custom driver has its name
 	// Migration is non-nil if container volumes must first be copied to another engine. The caller
 	// must run it.
 	Migration *Migration
@@ -99,6 +105,9 @@ func (s *Set) open() error {
 			return fmt.Errorf("open driver %q: %w", plugin.Name, err)
 		}
 	}
+	if s.Drivers[buildjob.Driver] == nil && s.cfg.Images != nil {
+		s.openBuilder(dockerOptions, containers, &sup)
+	}
 	s.Aliases = map[string]string{}
 	for _, name := range docker.CompatibleDrivers {
 		if s.Drivers[name] == nil { // a custom driver may have this name
@@ -107,6 +116,25 @@ func (s *Set) open() error {
 	}
 	s.Supervisor = sup
 	return nil
+}
+
+// openBuilder creates the driver of image builds. containers is the driver of other containers.
+func (s *Set) openBuilder(options docker.Options, containers driver.Driver, sup *Supervisor) {
+	engine, _ := containers.(*docker.Driver)
+	disabled := func() error {
+		switch {
+		case options.DisableBuilds:
+			return errors.New(`disabled: remove disable_builds from the node's plugin "docker" config`)
+		case !slices.Contains(options.AllowRuntimes, "runc"): // the operator wants a stronger sandbox than the built-in runtime
+			return errors.New(`disabled: allow_runtimes in the node's plugin "docker" config lacks runc`)
+		case engine != nil && engine.Networks() != nil:
+			return errors.New("disabled: the node's Docker Engine is remote, rootless or uses userns-remap, and builds would run as root on this host")
+		}
+		return nil
+	}
+	s.Builder = builder.New(builder.Config{Dir: s.cfg.Dir.Builds(), Processes: Processes{sup.Client}, Options: options, Disabled: disabled,
+		Peers: s.cfg.Images, Blobs: s.cfg.Images.Blobs, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
+	s.Drivers[buildjob.Driver], sup.processDrivers = s.Builder, append(sup.processDrivers, s.Builder.Steps)
 }
 
 // openDriver creates a custom driver.

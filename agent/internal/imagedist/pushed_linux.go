@@ -76,6 +76,9 @@ func (d *Distributor) Open(c Config) error {
 	return nil
 }
 
+// Blobs returns the node's store of pushed images, or nil before Open.
+func (d *Distributor) Blobs() *image.BlobStore { return d.depot.Load() }
+
 // blobPath is the route at which nodes download image blobs from each other. Its parameters are
 // namespace, digest and from, the offset in the compressed blob.
 const blobPath = "/v1/internal/image-part"

@@ -1,0 +1,298 @@
+// This file runs the stages and steps of one build, and decides which steps the cache has.
+
+package builder
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/containerd/platforms"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/dockerfile"
+)
+
+// build holds the state of one build.
+type build struct {
+	driver     *Driver
+	task       *buildTask
+	session    *buildsession.Session
+	request    *buildsession.Request
+	cache      *namespaceCache
+	work       *workDir
+	disk       *diskBudget
+	bases      *baseImages
+	exporter   *exporter
+	stages     map[*dockerfile.Stage]snapshot // the results so far
+	stepNumber int                            // of the current step in the progress
+	lastOutput []byte                         // of the current step
+}
+
+// snapshot is a file system: a base image and the layers of some steps.
+type snapshot struct {
+	key     string // identifies the content
+	layers  []layer
+	history []oci.History
+}
+
+// layer is a directory in the format of overlayfs.
+type layer struct {
+	dir   string
+	id    string     // unique in the namespace's cache
+	base  *baseImage // nil for a step's layer
+	index int        // in base
+}
+
+// build runs a build. The caller removes its work directory.
+func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsession.Session) (*cluster.PushedImage, error) {
+	timeout := buildjob.DefaultTimeout
+	if seconds := task.limits.TimeoutSeconds; seconds > 0 {
+		timeout = time.Duration(min(seconds, int(buildjob.MaxTimeout/time.Second))) * time.Second
+	}
+	ctx, stop := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the build exceeded its time limit of %v: raise it with -timeout", timeout))
+	defer stop()
+	store, err := d.imageStore()
+	if err != nil {
+		return nil, err
+	}
+	blobs := d.config.Blobs()
+	if blobs == nil {
+		return nil, errors.New("this node does not store images")
+	}
+	b := &build{driver: d, task: task, session: session, request: &session.Request, stages: map[*dockerfile.Stage]snapshot{},
+		work: &workDir{path: d.workDir(task.AllocID)}}
+	b.request.Platform = platforms.Normalize(platforms.DefaultSpec())
+	if b.cache, err = d.cache.open(ctx, task.Namespace); err != nil {
+		return nil, fmt.Errorf("open the build cache: %w", err)
+	}
+	defer b.cache.close()
+	if err := os.MkdirAll(b.work.path, 0o700); err != nil {
+		return nil, err
+	}
+	var background sync.WaitGroup
+	b.bases = &baseImages{build: b, store: store, group: &background, slots: make(chan struct{}, maxParallelPulls), byName: map[string]*baseImage{}}
+	defer b.bases.release()
+	defer background.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	b.exporter = &exporter{blobs: blobs, cache: b.cache, namespace: task.Namespace, group: &background,
+		slots: make(chan struct{}, maxParallelExports), byLayer: map[string]*export{}}
+	b.disk = newDiskBudget(b.work.path, int64(cmp.Or(max(task.limits.DiskLimitMB, 0), buildjob.DefaultDiskLimitMB))<<20)
+	background.Go(func() { cancel(b.disk.watch(ctx)) })
+	result, err := b.run(ctx)
+	if located, ok := errors.AsType[*dockerfile.Error](err); ok {
+		failure := &buildsession.Failure{}
+		errors.As(err, &failure)
+		failure.Message, failure.Line = located.Error(), located.Line
+		return nil, failure
+	}
+	return result, err
+}
+
+func (b *build) run(ctx context.Context) (*cluster.PushedImage, error) {
+	if outline, err := dockerfile.Check(b.request.Options, false); err == nil { // otherwise the plan fails too
+		for _, name := range outline.Images {
+			b.bases.start(ctx, name)
+		}
+	}
+	plan, err := dockerfile.NewPlan(b.request.Options, func(name string) (*dockerfile.Image, error) { return b.bases.await(ctx, name) })
+	if err != nil {
+		return nil, err
+	}
+	for _, text := range plan.Warnings {
+		b.warn(text)
+	}
+	target := plan.Stages[len(plan.Stages)-1]
+	for _, stage := range plan.Stages {
+		if err := b.runStage(ctx, stage, extends(target, stage), len(plan.Stages) > 1); err != nil {
+			return nil, err
+		}
+	}
+	var result *cluster.PushedImage
+	err = b.report(ctx, "storing the image", func() (cached bool, err error) {
+		result, err = b.exporter.finish(ctx, b.stages[target], target.Image, b.request.Platform)
+		return false, err
+	})
+	return result, err
+}
+
+// extends reports whether a stage is another, or is built on it.
+func extends(stage, other *dockerfile.Stage) bool {
+	for ; stage != nil && stage != other; stage = stage.Base.Stage {
+	}
+	return stage != nil
+}
+
+// snapshotOf returns the file system of a stage that has run, or of an image.
+func (b *build) snapshotOf(source dockerfile.Source) snapshot {
+	if source.Image != "" {
+		return b.bases.byName[source.Image].snapshot()
+	}
+	return b.stages[source.Stage]
+}
+
+// runStage runs a stage's steps. If its layers are part of the result, their export starts early.
+func (b *build) runStage(ctx context.Context, stage *dockerfile.Stage, exported, named bool) error {
+	current := b.snapshotOf(stage.Base)
+	current.layers, current.history = slices.Clip(current.layers), slices.Clip(current.history)
+	total, number, prefix := 0, 0, ""
+	for _, step := range stage.Steps {
+		if step.ChangesFiles() {
+			total++
+		}
+	}
+	if named {
+		prefix = stage.Name + " "
+	}
+	useCache := !b.request.NoCache && !slices.Contains(b.request.NoCacheStages, stage.Name)
+	for _, step := range stage.Steps {
+		if exported {
+			b.exporter.start(ctx, current.layers)
+		}
+		var result stepResult
+		if step.ChangesFiles() {
+			number++
+			err := b.report(ctx, fmt.Sprintf("[%s%d/%d] %s", prefix, number, total, step.Text), func() (cached bool, err error) {
+				result, cached, err = b.runStep(ctx, current, step, useCache)
+				return cached, err
+			})
+			if err != nil {
+				return &dockerfile.Error{File: cmp.Or(b.request.Name, "Dockerfile"), Line: step.Line, Err: err}
+			}
+		}
+		if current = current.with(step, result, b.cache.layerDir(result.ID)); len(current.layers) >= cluster.MaxImageParts {
+			return fmt.Errorf("stage %q exceeds the limit of %d layers: combine some of its steps", stage.Name, cluster.MaxImageParts-1)
+		}
+	}
+	b.stages[stage] = current
+	return nil
+}
+
+// stepResult is the cache record of a step.
+type stepResult struct {
+	ID      string // of its layer; "" if it changed no file
+	Created time.Time
+}
+
+// with returns the snapshot after a step.
+func (s snapshot) with(step dockerfile.Step, result stepResult, dir string) snapshot {
+	entry := oci.History{CreatedBy: step.Text, EmptyLayer: result.ID == ""}
+	if !result.Created.IsZero() {
+		entry.Created = &result.Created
+	} else if len(s.history) > 0 { // so that a cached build gives the same image ID
+		entry.Created = s.history[len(s.history)-1].Created
+	}
+	s.history = append(s.history, entry)
+	if result.ID != "" {
+		s.key, s.layers = cacheKey(s.key, result.ID), append(s.layers, layer{dir: dir, id: result.ID})
+	}
+	return s
+}
+
+// report shows do as a step of the progress. Its error is a [*buildsession.Failure].
+func (b *build) report(ctx context.Context, title string, do func() (cached bool, err error)) error {
+	b.stepNumber, b.lastOutput = b.stepNumber+1, nil
+	start := time.Now()
+	b.session.Report(buildsession.Event{Type: buildsession.EventStart, Step: b.stepNumber, Text: title})
+	cached, err := do()
+	switch {
+	case ctx.Err() != nil:
+		return &buildsession.Failure{Message: context.Cause(ctx).Error(), Step: title, Output: b.lastOutput}
+	case err != nil:
+		return &buildsession.Failure{Message: err.Error(), Step: title, Output: b.lastOutput}
+	case cached:
+		b.session.Report(buildsession.Event{Type: buildsession.EventCached, Step: b.stepNumber})
+	default:
+		b.session.Report(buildsession.Event{Type: buildsession.EventDone, Step: b.stepNumber, Duration: time.Since(start)})
+	}
+	return nil
+}
+
+func (b *build) warn(text string) {
+	b.session.Report(buildsession.Event{Type: buildsession.EventWarning, Text: text})
+}
+
+// operation is a step whose inputs are known.
+type operation struct {
+	// key covers the step and its inputs, but not the layers below it.
+	key string
+	// contentKey, if not nil, returns another such key, which takes longer to compute and changes
+	// less often.
+	contentKey func() (string, error)
+	// apply makes the step's changes in the overlay.
+	apply func(root *overlay) error
+}
+
+// runStep returns the result of a step that can change files, from the cache if possible.
+func (b *build) runStep(ctx context.Context, below snapshot, step dockerfile.Step, useCache bool) (result stepResult, cached bool, err error) {
+	defer func() { err = cmp.Or(err, b.work.clear()) }()
+	var op operation
+	switch {
+	case step.Run != nil:
+		op, err = b.prepareRun(ctx, step.Run)
+	case step.Copy != nil:
+		if op, err = b.prepareCopy(ctx, step.Copy); step.Copy.Link {
+			below = snapshot{}
+		}
+	default:
+		op = b.prepareMkdir(ctx, step.Mkdir)
+	}
+	if err != nil {
+		return result, false, err
+	}
+	keys := []string{cacheKey("step", below.key, op.key)}
+	if result, cached = b.cache.step(keys[0]); cached && useCache {
+		return result, true, nil
+	}
+	if op.contentKey != nil {
+		key, err := op.contentKey()
+		if err != nil {
+			return result, false, err
+		}
+		keys = append(keys, cacheKey("step", below.key, key))
+		if result, cached = b.cache.step(keys[1]); cached && useCache {
+			return result, true, b.cache.put(keys[0], result)
+		}
+	}
+	if result, err = b.execute(ctx, below, op); err != nil {
+		return result, false, err
+	}
+	for _, key := range keys {
+		err = cmp.Or(err, b.cache.put(key, result))
+	}
+	return result, false, err
+}
+
+// execute applies an operation to a snapshot, and moves the changes to the cache.
+func (b *build) execute(ctx context.Context, below snapshot, op operation) (stepResult, error) {
+	result := stepResult{Created: time.Now().UTC()}
+	if err := image.CheckDiskSpace(b.work.path, 0); err != nil {
+		return result, err
+	}
+	root, err := b.work.mount(below.layers)
+	if err != nil {
+		return result, err
+	}
+	if err := cmp.Or(op.apply(root), root.unmount(), context.Cause(ctx)); err != nil {
+		return result, err
+	}
+	if isEmptyDir(root.upper) {
+		return result, nil
+	}
+	size := diskUsage(ctx, root.upper)
+	if err := b.disk.add(size); err != nil {
+		return result, err
+	}
+	result.ID, err = b.cache.addLayer(root.upper, size)
+	return result, err
+}

@@ -1,0 +1,184 @@
+// This file implements the build cache of each namespace.
+
+package builder
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/buildcontext"
+)
+
+// The kinds of cache entries, which are the subdirectories of a namespace.
+const keysDir, layersDir, filesDir, mountsDir = "keys", "layers", "files", "mounts"
+
+var entryKinds = []string{keysDir, layersDir, filesDir, mountsDir}
+
+// The names within a layer or a cache mount.
+const contentName, sizeName = "content", "size"
+
+// cache holds what builds can reuse. An entry's modification time is its last use. Entries that a
+// running build has used are never removed. It is safe for concurrent use.
+type cache struct {
+	dir        string
+	log        *slog.Logger
+	mountLocks image.Locks
+	collecting sync.Mutex // held during garbage collection
+
+	mu        sync.Mutex
+	builds    []*namespaceCache // those that are running
+	started   int               // the number of builds so far
+	recovered bool              // damage from a power loss has been ruled out
+	lastGC    time.Time
+	startedGC int // started at lastGC
+}
+
+// namespaceCache is one build's access to the cache of its namespace.
+type namespaceCache struct {
+	*cache
+	dir   string
+	since time.Time // before any of its uses
+	files *os.Root
+	copy  []byte // the buffer of addFile
+}
+
+// cacheVersion changes when the same key would give another result.
+const cacheVersion = 1
+
+// cacheKey returns a key for values that have a JSON form.
+func cacheKey(values ...any) string {
+	sum := sha256.New()
+	if err := json.NewEncoder(sum).Encode([]any{cacheVersion, values}); err != nil {
+		panic(err) // the types are ours
+	}
+	return hex.EncodeToString(sum.Sum(nil))
+}
+
+// open starts a build's use of the cache. The caller must call close.
+func (c *cache) open(ctx context.Context, namespace string) (*namespaceCache, error) {
+	if !filepath.IsLocal(namespace) || strings.Contains(namespace, "/") {
+		return nil, fmt.Errorf("invalid namespace %q", namespace)
+	}
+	if image.CheckDiskSpace(c.dir, 0) != nil {
+		c.collect(ctx, time.Now())
+	}
+	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), since: time.Now().Add(-2 * time.Second)} // file times are coarse
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	err := c.markUnsyncedLocked()
+	for _, kind := range entryKinds {
+		err = cmp.Or(err, os.MkdirAll(filepath.Join(n.dir, kind), 0o700))
+	}
+	if err == nil {
+		n.files, err = os.OpenRoot(filepath.Join(n.dir, filesDir))
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.builds, c.started = append(c.builds, n), c.started+1
+	return n, nil
+}
+
+func (n *namespaceCache) close() {
+	n.files.Close()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.builds = slices.DeleteFunc(n.builds, func(other *namespaceCache) bool { return other == n })
+}
+
+func (n *namespaceCache) path(kind, name string) string { return filepath.Join(n.dir, kind, name) }
+
+// touch reports whether an entry exists, and keeps it until the build ends.
+func (n *namespaceCache) touch(entry string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := time.Now()
+	return os.Chtimes(entry, now, now) == nil
+}
+
+// get decodes the record with a key, and reports whether there is one.
+func (n *namespaceCache) get(key string, into any) bool {
+	if !n.touch(n.path(keysDir, key)) {
+		return false
+	}
+	text, err := os.ReadFile(n.path(keysDir, key))
+	return err == nil && json.Unmarshal(text, into) == nil
+}
+
+// put replaces the record with a key.
+func (n *namespaceCache) put(key string, value any) error {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	temp := n.path(keysDir, rand.Text())
+	if err := os.WriteFile(temp, text, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(temp, n.path(keysDir, key))
+}
+
+// step returns the result of the step with a key, if the cache still has its layer.
+func (n *namespaceCache) step(key string) (r stepResult, ok bool) {
+	ok = n.get(key, &r) && (r.ID == "" || n.touch(n.path(layersDir, r.ID)))
+	return r, ok
+}
+
+func (n *namespaceCache) layerDir(id string) string {
+	return filepath.Join(n.path(layersDir, id), contentName)
+}
+
+// addLayer moves a directory of the given size into the cache, and returns the layer's ID. The ID is
+// new each time, so that the steps above a step that ran again are not found in the cache.
+func (n *namespaceCache) addLayer(dir string, size int64) (id string, err error) {
+	id = rand.Text()
+	if err := os.Mkdir(n.path(layersDir, id), 0o700); err != nil {
+		return "", err
+	}
+	if err := os.WriteFile(filepath.Join(n.path(layersDir, id), sizeName), strconv.AppendInt(nil, size, 10), 0o600); err != nil {
+		return "", err
+	}
+	return id, os.Rename(dir, n.layerDir(id))
+}
+
+func (n *namespaceCache) hasFile(digest string) bool {
+	return digest != "" && n.touch(n.path(filesDir, digest))
+}
+
+// openFile opens the content of a file. It works in a chroot.
+func (n *namespaceCache) openFile(f buildcontext.File) (io.ReadCloser, error) {
+	return n.files.Open(f.Digest)
+}
+
+// addFile stores content under its digest. It writes it to tempDir first. Calls must not overlap.
+func (n *namespaceCache) addFile(tempDir string, content io.Reader) (digest string, size int64, err error) {
+	file, err := os.OpenFile(filepath.Join(tempDir, "incoming"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return "", 0, err
+	}
+	if n.copy == nil {
+		n.copy = make([]byte, 256<<10)
+	}
+	sum := sha256.New()
+	size, err = io.CopyBuffer(io.MultiWriter(file, sum), content, n.copy)
+	if err = cmp.Or(err, file.Close()); err != nil {
+		return "", 0, err
+	}
+	digest = hex.EncodeToString(sum.Sum(nil))
+	return digest, size, os.Rename(file.Name(), n.path(filesDir, digest))
+}

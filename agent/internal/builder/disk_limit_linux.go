@@ -1,0 +1,111 @@
+// This file enforces a build's disk limit. File system quotas are not generally available, so it
+// polls.
+
+package builder
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/cluster/cluster/driver/image"
+)
+
+// diskBudget accounts for what a build writes. It is safe for concurrent use.
+type diskBudget struct {
+	workDir string
+	limit   int64
+
+	mu     sync.Mutex
+	cached int64    // bytes that the build has added to the cache
+	mounts []string // the cache mounts of the running step
+}
+
+func newDiskBudget(workDir string, limit int64) *diskBudget {
+	return &diskBudget{workDir: workDir, limit: limit}
+}
+
+func (d *diskBudget) exceeded() error {
+	return fmt.Errorf("the build exceeded its disk limit of %d MB: raise it with -disk, or list more in .dockerignore", d.limit>>20)
+}
+
+// add accounts for bytes that go to the cache.
+func (d *diskBudget) add(bytes int64) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.cached += bytes; d.cached > d.limit {
+		return d.exceeded()
+	}
+	return nil
+}
+
+func (d *diskBudget) setMounts(dirs []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mounts = dirs
+}
+
+// watch returns an error once the build exceeds its limit or the disk is full, and nil when ctx is
+// done. Measuring is expensive, so it waits until the disk has lost as much as the build has left.
+func (d *diskBudget) watch(ctx context.Context) error {
+	mostFree, left := diskSpaceOf(d.workDir).free, d.limit
+	for tick := time.Tick(200 * time.Millisecond); ; {
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return nil
+		}
+		if err := image.CheckDiskSpace(d.workDir, 0); err != nil {
+			return err
+		}
+		free := diskSpaceOf(d.workDir).free
+		if mostFree = max(mostFree, free); mostFree-free <= left {
+			continue
+		}
+		d.mu.Lock()
+		used, dirs := d.cached, append([]string{d.workDir}, d.mounts...)
+		d.mu.Unlock()
+		for _, dir := range dirs {
+			used += diskUsage(ctx, dir)
+		}
+		if used > d.limit {
+			return d.exceeded()
+		}
+		mostFree, left = free, d.limit-used
+	}
+}
+
+// diskUsage returns the bytes that a directory occupies, without the mounts in it. It ignores files
+// that vanish.
+func diskUsage(ctx context.Context, dir string) (total int64) {
+	var device uint64
+	linked := map[uint64]bool{}
+	filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
+		var info fs.FileInfo
+		if err == nil {
+			info, err = entry.Info()
+		}
+		if err != nil {
+			return nil
+		}
+		switch st := info.Sys().(*syscall.Stat_t); {
+		case name == dir:
+			device = uint64(st.Dev)
+		case info.IsDir() && uint64(st.Dev) != device:
+			return fs.SkipDir
+		case linked[st.Ino]:
+			return nil
+		case !info.IsDir() && st.Nlink > 1:
+			linked[st.Ino] = true
+		}
+		total += blocksOf(info)
+		return ctx.Err()
+	})
+	return total
+}
+
+func blocksOf(info fs.FileInfo) int64 { return int64(info.Sys().(*syscall.Stat_t).Blocks) * 512 }

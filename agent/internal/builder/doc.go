@@ -1,0 +1,22 @@
+// Package builder is the "build" driver, which builds container images from Dockerfiles. It uses the
+// built-in runtime, whichever engine runs the node's other containers.
+//
+// A build task waits for the CLI to attach (package buildsession), plans the Dockerfile (package
+// dockerfile), and runs its steps one at a time. Each step gets an overlay of the previous layers,
+// whose upper directory becomes the next layer. A RUN step is a container of the supervisor. COPY
+// and ADD run in the agent, on a thread that is chrooted into the overlay, so that the kernel keeps
+// every path inside the image. Only the layers of the target become archives, in the node's store
+// of pushed images.
+//
+// A build ends with the agent that runs it. The next agent removes what it left.
+//
+//	images/                     base images; see package image
+//	cache/NAMESPACE/keys/KEY    small records, such as the layer that a step produced
+//	cache/NAMESPACE/layers/ID   a step's layer
+//	cache/NAMESPACE/files/HEX   the content of a context file or download, by its SHA-256
+//	cache/NAMESPACE/mounts/KEY  a cache mount
+//	cache.unsynced              the boot ID, while the cache has writes that a power loss could damage
+//	trash/                      cache entries that are being removed
+//	work/ALLOC/N/root           the mount point of an overlay, beside its upper and work directories
+//	work/ALLOC/tmpfs            secrets and command output, which must not reach the disk
+package builder

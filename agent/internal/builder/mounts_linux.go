@@ -1,0 +1,210 @@
+// This file prepares the mounts of a RUN step, and keeps their mount points out of its layer.
+
+package builder
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/buildcontext"
+	"github.com/cluster/cluster/internal/dockerfile"
+)
+
+// addMounts adds the step's mounts to the process. sets has the context files of each.
+func (c *stepContainer) addMounts(ctx context.Context, mounts []dockerfile.Mount, sets []fileSet) (err error) {
+	if err := c.lockCaches(ctx, mounts); err != nil {
+		return err
+	}
+	var caches []string
+	for i, m := range mounts {
+		mount := container.Mount{Target: m.Target, ReadOnly: m.ReadOnly}
+		switch m.Type {
+		case dockerfile.MountTmpfs:
+			mount.Tmpfs = &container.Tmpfs{Size: m.Size, Exec: true}
+		case dockerfile.MountBind:
+			mount.Source, err = c.bindSource(ctx, m, sets[i])
+		case dockerfile.MountCache:
+			mount.Source, err = c.cacheSource(ctx, m, sets[i])
+			caches = append(caches, mount.Source)
+		case dockerfile.MountScript:
+			mount.Source, err = c.memoryFile(i, m, []byte(m.Script))
+		case dockerfile.MountSecret:
+			mount.Source, err = c.addSecret(i, m)
+			mount.ReadOnly = true
+		}
+		if err != nil {
+			return fmt.Errorf("mount %s: %w", cmp.Or(m.Target, m.ID), err)
+		}
+		if mount.Source != "" || mount.Tmpfs != nil {
+			c.process.Mounts = append(c.process.Mounts, mount)
+		}
+	}
+	c.disk.setMounts(caches)
+	return nil
+}
+
+func (c *stepContainer) memoryFile(i int, m dockerfile.Mount, content []byte) (string, error) {
+	name := filepath.Join(c.memoryDir, "mount-"+strconv.Itoa(i))
+	return name, cmp.Or(writeFile(name, content, m.Mode), os.Chown(name, m.UID, m.GID))
+}
+
+// addSecret sets a secret's variable, and returns its file, if the mount has them.
+func (c *stepContainer) addSecret(i int, m dockerfile.Mount) (file string, err error) {
+	value, given := c.request.Secrets[m.ID]
+	if m.Env != "" {
+		if bytes.IndexByte(value, 0) >= 0 {
+			return "", errors.New("the secret contains a NUL, so it cannot be a variable: mount it as a file")
+		}
+		env := slices.DeleteFunc(c.process.Env, func(entry string) bool { return strings.HasPrefix(entry, m.Env+"=") })
+		c.process.Env = append(env, m.Env+"="+string(value))
+	}
+	if !given || m.Target == "" {
+		return "", nil
+	}
+	return c.memoryFile(i, m, value)
+}
+
+// bindSource returns a host path with the mount's files. Writes to it are discarded.
+func (c *stepContainer) bindSource(ctx context.Context, m dockerfile.Mount, set fileSet) (string, error) {
+	if m.From.Context != "" {
+		dir, err := c.work.newDir(c.work.path)
+		if err == nil {
+			err = c.fetch(ctx, set)
+		}
+		if err != nil {
+			return "", err
+		}
+		return materialize(ctx, set, dir)
+	}
+	from, err := c.work.mount(c.snapshotOf(m.From).layers)
+	if err != nil {
+		return "", err
+	}
+	real, err := from.tree.RealPath(m.Path)
+	if err != nil {
+		return "", err
+	}
+	if _, err := os.Lstat(filepath.Join(from.dir, real)); err != nil {
+		return "", fmt.Errorf("%q does not exist in the source", m.Path)
+	}
+	return filepath.Join(from.dir, real), nil
+}
+
+// materialize writes the files of a single match into an empty directory, and returns their path.
+func materialize(ctx context.Context, set fileSet, dir string) (string, error) {
+	if len(set.files) == 0 || !set.files[0].Mode.IsDir() && !set.files[0].Mode.IsRegular() {
+		return "", errors.New("the source is neither a directory nor a regular file")
+	}
+	w := &fileWriter{ctx: ctx}
+	err := inChroot(dir, func() error {
+		for _, f := range set.files {
+			if err := w.copyFile(set, f, "/"+contentName); err != nil {
+				return err
+			}
+		}
+		return setDirTimes(set.files, "/"+contentName)
+	})
+	return filepath.Join(dir, contentName), err
+}
+
+func cacheMountKey(m dockerfile.Mount) string {
+	return cacheKey("mount", m.ID, m.UID, m.GID, m.Mode, m.Path)
+}
+
+// lockCaches waits until no other build uses the caches that are not shared. The order prevents
+// deadlocks.
+func (c *stepContainer) lockCaches(ctx context.Context, mounts []dockerfile.Mount) error {
+	var keys []string
+	for _, m := range mounts {
+		if m.Type == dockerfile.MountCache && m.Sharing != "shared" {
+			keys = append(keys, c.cache.path(mountsDir, cacheMountKey(m)))
+		}
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		unlock, err := c.cache.mountLocks.Acquire(ctx, key)
+		if err != nil {
+			return err
+		}
+		c.unlocks = append(c.unlocks, unlock)
+	}
+	return nil
+}
+
+// cacheSource returns the directory of a cache mount, and creates it at its first use.
+func (c *stepContainer) cacheSource(ctx context.Context, m dockerfile.Mount, set fileSet) (string, error) {
+	entry := c.cache.path(mountsDir, cacheMountKey(m))
+	if c.cache.touch(entry) {
+		return filepath.Join(entry, contentName), nil
+	}
+	dir, err := c.work.newDir(c.work.path)
+	switch {
+	case err != nil:
+	case m.From == dockerfile.Source{}:
+		set = fileSet{files: []buildcontext.File{{Path: ".", Mode: fs.ModeDir | m.Mode, UID: m.UID, GID: m.GID}}}
+	case m.From.Context != "":
+		err = c.fetch(ctx, set)
+	default:
+		var from *overlay
+		if from, err = c.work.mount(c.snapshotOf(m.From).layers); err == nil {
+			set, err = selectInOverlay(ctx, from, buildcontext.Query{Path: m.Path, Literal: true})
+		}
+	}
+	if err == nil {
+		_, err = materialize(ctx, set, dir)
+	}
+	if err != nil {
+		return "", err
+	}
+	if err := os.Rename(dir, entry); err != nil && !c.cache.touch(entry) { // another build may have created it
+		return "", err
+	}
+	return filepath.Join(entry, contentName), nil
+}
+
+// missingMountPoints returns the paths that the runtime will create for mounts, deepest first.
+func (c *stepContainer) missingMountPoints() ([]string, error) {
+	targets := []string{"/etc/hosts", "/etc/resolv.conf", "/dev", "/proc", "/sys"}
+	for _, m := range c.process.Mounts {
+		targets = append(targets, m.Target)
+	}
+	var missing []string
+	for _, target := range targets {
+		real, err := c.root.tree.RealPath(target)
+		if err != nil {
+			return nil, err
+		}
+		for ; real != "/"; real = path.Dir(real) {
+			if _, err := os.Lstat(filepath.Join(c.root.dir, real)); err == nil {
+				break
+			}
+			missing = append(missing, real)
+		}
+	}
+	slices.Sort(missing)
+	slices.Reverse(missing)
+	return missing, nil
+}
+
+// removeMountPoints removes those of the paths that are still empty.
+func removeMountPoints(root *overlay, paths []string) error {
+	return inChroot(root.dir, func() error {
+		for _, name := range paths {
+			if info, err := os.Lstat(name); err == nil && (info.IsDir() || info.Mode().IsRegular() && info.Size() == 0) {
+				os.Remove(name) // fails for a directory to which the command has written
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,103 @@
+// This file extracts the archives of ADD. All of it runs in a chroot.
+
+package builder
+
+import (
+	"archive/tar"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/buildcontext"
+)
+
+// unpack extracts a file into the directory dest, if its content is a tar archive, compressed or not.
+func (w *fileWriter) unpack(match fileSet, dest string) (isArchive bool, err error) {
+	file, err := match.open(match.files[0])
+	if err != nil {
+		return false, err
+	}
+	defer file.Close()
+	plain, err := image.Decompress(file)
+	if err != nil {
+		return false, nil
+	}
+	defer plain.Close()
+	archive := tar.NewReader(plain)
+	header, err := archive.Next()
+	if err != nil {
+		return false, nil
+	}
+	own := &fileWriter{ctx: w.ctx, tree: w.tree, owner: w.owner} // --chmod does not apply
+	if dest, err = own.makeDirs(dest); err == nil {
+		err = own.extract(archive, header, dest)
+	}
+	if err != nil {
+		return true, fmt.Errorf("extract %q: %w", match.files[0].Name, err)
+	}
+	return true, nil
+}
+
+// extract extracts an archive whose first header has been read.
+func (w *fileWriter) extract(archive *tar.Reader, header *tar.Header, dest string) (err error) {
+	var dirs []buildcontext.File
+	for count := 0; err == nil; header, err = archive.Next() {
+		f := describeEntry(header)
+		if header.Typeflag == tar.TypeXGlobalHeader || f.Path == "." {
+			continue
+		}
+		if count++; count > buildcontext.MaxFiles {
+			return fmt.Errorf("the archive exceeds the limit of %d files: extract it with RUN", buildcontext.MaxFiles)
+		}
+		if err := w.extractFile(f, dest, archive); err != nil {
+			return err
+		}
+		if f.Mode.IsDir() {
+			dirs = append(dirs, buildcontext.File{Path: f.Path, Mode: f.Mode, ModTime: f.ModTime})
+		}
+	}
+	if err != io.EOF {
+		return err
+	}
+	return setDirTimes(dirs, dest)
+}
+
+// extractFile creates an entry. It replaces an existing file, and merges directories.
+func (w *fileWriter) extractFile(f buildcontext.File, dest string, content io.Reader) error {
+	name := path.Join(dest, f.Path)
+	if info, err := os.Stat(path.Dir(name)); err != nil || !info.IsDir() {
+		if _, err := w.makeDirs(path.Dir(name)); err != nil {
+			return err
+		}
+	}
+	if existing, err := os.Lstat(name); err == nil && !(existing.IsDir() && f.Mode.IsDir()) {
+		if err := os.RemoveAll(name); err != nil {
+			return err
+		}
+	}
+	return w.create(f, dest, content)
+}
+
+// describeEntry converts a header. Its paths cannot lead above the destination by "..".
+func describeEntry(h *tar.Header) buildcontext.File {
+	local := func(name string) string { return path.Join(".", path.Join("/", name)) }
+	f := buildcontext.File{Path: local(h.Name), Mode: h.FileInfo().Mode(), ModTime: h.ModTime.Unix(), UID: h.Uid, GID: h.Gid,
+		Link: h.Linkname, Device: unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))}
+	if h.Typeflag == tar.TypeLink {
+		f.HardLink = local(h.Linkname)
+	}
+	for key, value := range h.PAXRecords {
+		if name, ok := strings.CutPrefix(key, paxXattr); ok && buildcontext.IsCopiedXattr(name) {
+			if f.Xattrs == nil {
+				f.Xattrs = map[string][]byte{}
+			}
+			f.Xattrs[name] = []byte(value)
+		}
+	}
+	return f
+}
