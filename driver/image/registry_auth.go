@@ -89,7 +89,11 @@ func (e *endpoint) authorize(ctx context.Context, u *url.URL, c challenge) error
 	scopes := strings.Fields(c.params["scope"])
 	if e.isRegistry(u) {
 		auth = *cmp.Or(e.auth, &auth)
-		if own := "repository:" + e.repository + ":pull"; !slices.Contains(scopes, own) {
+		own := "repository:" + e.repository + ":pull"
+		if e.push {
+			own += ",push"
+		}
+		if !slices.Contains(scopes, own) {
 			scopes = slices.Insert(scopes, 0, own) // some token servers read only the first scope
 		}
 	}

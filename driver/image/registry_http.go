@@ -33,6 +33,7 @@ type endpoint struct {
 	apiPath    string // usually "/v2"
 	repository string
 	auth       *Credentials // nil for anonymous access
+	push       bool         // the endpoint is used for pushing
 
 	hasClientCert atomic.Bool // a connection was set up with a client certificate
 
@@ -217,7 +218,11 @@ func (e *endpoint) sendAuthorized(req *http.Request) (*http.Response, error) {
 		if err := e.authorize(req.Context(), req.URL, c); err != nil {
 			return nil, err
 		}
-		req = req.Clone(req.Context())
+		if req = req.Clone(req.Context()); req.GetBody != nil {
+			if req.Body, err = req.GetBody(); err != nil {
+				return nil, err
+			}
+		}
 	}
 }
 
@@ -297,6 +302,9 @@ func (e *endpoint) newTransport(u *url.URL, dialer *net.Dialer) (*http.Transport
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	dialer.Timeout = 10 * time.Second
 	transport.DialContext, transport.ResponseHeaderTimeout = dialer.DialContext, registryTimeout
+	if e.push {
+		transport.ResponseHeaderTimeout = pushResponseTimeout
+	}
 	if u.Scheme != "https" {
 		return transport, nil
 	}
@@ -329,8 +337,10 @@ func discardBody(resp *http.Response) {
 	resp.Body.Close()
 }
 
+var errPlainHTTP = errors.New("would be accessed over plain HTTP")
+
 func plainHTTPError(host string) error {
-	return &settingError{fmt.Errorf("%s would be accessed over plain HTTP: give it a TLS certificate, or add it to insecure_registries in the node's docker plugin config", host)}
+	return &settingError{fmt.Errorf("%s %w: give it a TLS certificate, or add it to insecure_registries in the node's docker plugin config", host, errPlainHTTP)}
 }
 
 // explainTLS adds the remedy to a certificate error, and returns other errors unchanged.
