@@ -1,0 +1,169 @@
+package builder
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/cluster/cluster/agent/artifact"
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/buildcontext"
+	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/dockerfile"
+)
+
+// noProcesses is a supervisor that runs nothing. The end-to-end tests cover RUN.
+type noProcesses struct{ rawexec.Processes }
+
+func (noProcesses) Boxes() error                                   { return nil }
+func (noProcesses) List(context.Context) ([]rawexec.Status, error) { return nil, nil }
+
+// testNode runs builds with real overlays.
+type testNode struct {
+	t       *testing.T
+	driver  *Driver
+	blobs   *image.BlobStore
+	context string // the directory of the build context
+	builds  byte
+}
+
+func newTestNode(t *testing.T) *testNode {
+	agenttest.NeedsRoot(t)
+	dir := t.TempDir()
+	if err := container.CheckOverlay(filepath.Join(dir, "trial")); err != nil {
+		t.Skip("optional: ", err)
+	}
+	t.Parallel()
+	blobs, err := image.OpenBlobStore(filepath.Join(dir, "images"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	allowLoopback := func(a netip.AddrPort) error {
+		if a.Addr() != netip.MustParseAddr("127.0.0.1") {
+			return errors.New("it is blocked in this test")
+		}
+		return nil
+	}
+	return &testNode{t: t, blobs: blobs, context: t.TempDir(), driver: New(Config{
+		Dir: filepath.Join(dir, "builds"), Processes: noProcesses{}, Options: docker.DefaultOptions(), Disabled: func() error { return nil },
+		Blobs: func() *image.BlobStore { return blobs }, Fetcher: artifact.New(artifact.Config{Allow: allowLoopback}), Logger: slog.New(slog.DiscardHandler),
+	})}
+}
+
+func (n *testNode) check(err error) {
+	n.t.Helper()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// write creates a file in the context. Content that starts with "-> " makes it a symbolic link.
+func (n *testNode) write(name, content string) {
+	n.t.Helper()
+	name = filepath.Join(n.context, name)
+	n.check(os.MkdirAll(filepath.Dir(name), 0o755))
+	if target, isLink := strings.CutPrefix(content, "-> "); isLink {
+		n.check(os.Symlink(target, name))
+	} else {
+		n.check(os.WriteFile(name, []byte(content), 0o644))
+	}
+}
+
+// testBuild is the input of a build. Its zero values are the defaults.
+type testBuild struct {
+	buildsession.Request
+	namespace string
+	config    map[string]any
+}
+
+// outcome is what a build has reported.
+type outcome struct {
+	image *cluster.PushedImage
+	err   error
+	steps string // a letter for each step: "r" if it ran, and "c" if it was cached
+	sent  int    // files
+}
+
+func (n *testNode) build(text string, b testBuild) (o outcome) {
+	n.t.Helper()
+	n.builds++
+	ctx, alloc := n.t.Context(), cluster.ID{n.builds}
+	if b.Dockerfile = []byte(text); b.namespace == "" {
+		b.namespace = cluster.DefaultNamespace
+	}
+	task := driver.Task{ID: alloc.String() + "/build/0", AllocID: alloc, Name: "build", Namespace: b.namespace, Config: b.config}
+	cli, node := net.Pipe()
+	var served sync.WaitGroup
+	served.Go(func() { n.driver.Serve(ctx, alloc, node) })
+	n.check(n.driver.Start(ctx, task, nil))
+	tree, err := buildcontext.OpenContext(n.context, strings.NewReader(""), nil)
+	n.check(err)
+	defer tree.Close()
+	client := &buildsession.Client{Request: b.Request, Contexts: map[string]*buildcontext.Tree{dockerfile.MainContext: tree},
+		OnEvent: func(e buildsession.Event) {
+			o.steps += map[buildsession.EventType]string{buildsession.EventDone: "r", buildsession.EventCached: "c"}[e.Type]
+		},
+		OnUpload: func(_ int, endOfFile bool) {
+			if endOfFile {
+				o.sent++
+			}
+		}}
+	o.image, o.err = client.Run(ctx, cli)
+	served.Wait()
+	n.check(n.driver.Destroy(ctx, task.ID))
+	if _, err := os.Stat(n.driver.workDir(alloc)); err == nil {
+		n.t.Error("the build has left its work directory")
+	}
+	if o.err == nil {
+		o.steps = strings.TrimSuffix(o.steps, "r") // storing the image
+	}
+	return o
+}
+
+func (n *testNode) mustBuild(text string, b testBuild) outcome {
+	n.t.Helper()
+	o := n.build(text, b)
+	n.check(o.err)
+	return o
+}
+
+// files returns the content of the regular files in an image of the default namespace, by path.
+func (n *testNode) files(built *cluster.PushedImage) string {
+	n.t.Helper()
+	all := map[string]string{}
+	for _, part := range built.Parts[1:] {
+		file, err := n.blobs.Open(cluster.DefaultNamespace, part.Digest)
+		n.check(err)
+		defer file.Close()
+		plain, err := image.Decompress(file)
+		n.check(err)
+		defer plain.Close()
+		for archive := tar.NewReader(plain); ; {
+			h, err := archive.Next()
+			if err == io.EOF {
+				break
+			}
+			n.check(err)
+			if content, _ := io.ReadAll(archive); h.Typeflag == tar.TypeReg {
+				all["/"+h.Name] = string(content)
+			}
+		}
+	}
+	return fmt.Sprint(all)
+}
