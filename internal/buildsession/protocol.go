@@ -71,7 +71,7 @@ type Event struct {
 
 // Failure is why a build has failed.
 type Failure struct {
-	Message string
+	Message string // without the file and line
 	Line    int    `json:",omitempty"` // in the Dockerfile; 0 if no instruction is at fault
 	Step    string `json:",omitempty"` // the title of the step that failed
 	Output  []byte `json:",omitempty"` // the last lines that its command wrote

@@ -90,10 +90,10 @@ func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsessi
 	b.disk = newDiskBudget(b.work.path, int64(cmp.Or(max(task.limits.DiskLimitMB, 0), buildjob.DefaultDiskLimitMB))<<20)
 	background.Go(func() { cancel(b.disk.watch(ctx)) })
 	result, err := b.run(ctx)
-	if located, ok := errors.AsType[*dockerfile.Error](err); ok {
+	if located, ok := errors.AsType[*dockerfile.Error](err); ok && located.Line > 0 {
 		failure := &buildsession.Failure{}
 		errors.As(err, &failure)
-		failure.Message, failure.Line = located.Error(), located.Line
+		failure.Message, failure.Line = located.Err.Error(), located.Line
 		return nil, failure
 	}
 	return result, err

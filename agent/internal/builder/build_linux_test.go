@@ -169,7 +169,7 @@ func TestReadsStayInsideTheirSource(t *testing.T) {
 func TestFailureNamesItsLineAndStep(t *testing.T) {
 	o := newTestNode(t).build("FROM scratch\n\nWORKDIR /app\nCOPY missing .\n", testBuild{})
 	failure, ok := errors.AsType[*buildsession.Failure](o.err)
-	if !ok || failure.Line != 4 || failure.Step != "[2/2] COPY missing ." || failure.Message != `Dockerfile:4: "missing" does not exist in the build context` {
+	if !ok || failure.Line != 4 || failure.Step != "[2/2] COPY missing ." || failure.Message != `"missing" does not exist in the build context` {
 		t.Errorf("got %#v", o.err)
 	}
 }
