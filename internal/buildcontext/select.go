@@ -51,6 +51,20 @@ var ErrTooManyFiles = fmt.Errorf("the source exceeds the limit of %d files: copy
 // Select lists the files that a query selects, with their digests. A wildcard may match nothing.
 // A symbolic link is followed if the query names it, and listed if it is inside a directory.
 func (t *Tree) Select(ctx context.Context, q Query) ([]File, error) {
+	files, err := t.list(ctx, q)
+	if err == nil {
+		err = t.addDigests(ctx, files)
+	}
+	if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("read %q: %w: make it readable, or list it in .dockerignore", denied.Path, denied.Err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return files, nil
+}
+
+func (t *Tree) list(ctx context.Context, q Query) ([]File, error) {
 	w := &walker{ctx: ctx, tree: t}
 	var err error
 	if w.exclude, err = newMatcher(q.Exclude); err != nil {
@@ -78,7 +92,7 @@ func (t *Tree) Select(ctx context.Context, q Query) ([]File, error) {
 			return nil, t.explain(name, q, err)
 		}
 	}
-	return w.files, t.addDigests(ctx, w.files)
+	return w.files, nil
 }
 
 // explain says why a source was not found.
@@ -205,8 +219,10 @@ func (w *walker) add(real, name string, info fs.FileInfo) error {
 		return nil
 	case omitted && !(info.IsDir() && canMatchIn(slashPath(w.include.Patterns()[0].String()), name)):
 		return nil
-	case info.Mode()&fs.ModeSocket != 0, info.Mode()&(fs.ModeDevice|fs.ModeIrregular) != 0 && !w.tree.isImage:
+	case info.Mode()&fs.ModeSocket != 0: // an archive cannot hold it
 		return nil
+	case info.Mode()&(fs.ModeDevice|fs.ModeIrregular) != 0 && !w.tree.isImage:
+		return fmt.Errorf("%q is a device or another special file: list it in .dockerignore", relative(real))
 	case len(w.files) >= MaxFiles:
 		return ErrTooManyFiles
 	}
