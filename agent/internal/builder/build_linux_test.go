@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/buildsession"
 )
 
@@ -163,6 +165,15 @@ func TestReadsStayInsideTheirSource(t *testing.T) {
 		"ADD hard.tgz /":                                  "no such file or directory",
 	} {
 		wantError(t, n.build("FROM scratch AS links\nCOPY links /\nFROM scratch\n"+steps, testBuild{}), want)
+	}
+}
+
+// The files of a bind mount are those that the CLI describes, and a CLI can describe anything.
+func TestSourceOfABindMountIsNeverALink(t *testing.T) {
+	newTestNode(t)
+	set := fileSet{files: []buildcontext.File{{Path: ".", Mode: fs.ModeNamedPipe}, {Path: ".", Mode: fs.ModeSymlink, Link: hostDir(t)}}}
+	if _, err := materialize(t.Context(), set, t.TempDir()); err == nil || !strings.Contains(err.Error(), "neither a directory nor a regular file") {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -103,15 +103,16 @@ func (c *stepContainer) bindSource(ctx context.Context, m dockerfile.Mount, set 
 
 // materialize writes the files of a single match into an empty directory, and returns their path.
 func materialize(ctx context.Context, set fileSet, dir string) (string, error) {
-	if len(set.files) == 0 || !set.files[0].Mode.IsDir() && !set.files[0].Mode.IsRegular() {
-		return "", errors.New("the source is neither a directory nor a regular file")
-	}
 	w := &fileWriter{ctx: ctx}
 	err := inChroot(dir, func() error {
 		for _, f := range set.files {
 			if err := w.copyFile(set, f, "/"+contentName); err != nil {
 				return err
 			}
+		}
+		// The runtime would follow a symbolic link here on the host.
+		if info, err := os.Lstat("/" + contentName); err != nil || !info.IsDir() && !info.Mode().IsRegular() {
+			return errors.New("the source is neither a directory nor a regular file")
 		}
 		return setDirTimes(set.files, "/"+contentName)
 	})
