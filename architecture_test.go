@@ -79,7 +79,7 @@ var allowedImports = map[string][]string{
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/evidence":    {"server/state"},
-	"server/internal/problems":    {"server/api", "server/state", "server/internal/certrecords", "server/internal/evidence"},
+	"server/internal/problems":    {"internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/evidence"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	// Image builds: what the CLI, the servers and the nodes share.

@@ -51,7 +51,7 @@ var imageDrivers = []string{"docker", "podman", "containerd-driver"}
 func (t *Task) HasImage() bool { return slices.Contains(imageDrivers, t.Driver) }
 
 // knownDrivers are the drivers that real job files use. A node can have others.
-var knownDrivers = []string{"docker", "raw_exec", "wait", "exec", "exec2", "java", "qemu", "podman", "containerd-driver", "mock_driver", "lxc", "nix", "nix2", "pot", "virt"}
+var knownDrivers = []string{"docker", "raw_exec", "wait", "build", "exec", "exec2", "java", "qemu", "podman", "containerd-driver", "mock_driver", "lxc", "nix", "nix2", "pot", "virt"}
 
 func (v *validator) environment(at Path, env map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(env)) {

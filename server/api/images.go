@@ -35,7 +35,8 @@ var (
 )
 
 func imageRoutes() []Route {
-	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, ImageResolve, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
+	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, ImageResolve, ImageBuildCreate, ImageBuildRead, ImageBuildDelete, ImageBuildAttach,
+		NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
 }
 
 // MaxImagePiece limits a chunk's uncompressed size in bytes, and roughly its compressed size.

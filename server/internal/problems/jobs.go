@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/evidence"
 )
@@ -24,6 +25,7 @@ func (f *finder) findJobProblems() {
 	for job := range f.Snapshot.Jobs(cluster.AllNamespaces, "") {
 		switch {
 		case job.Stop || job.ParentID != "": // a parent stands for its launches
+		case buildjob.IsBuild(job): // the user who started it sees its failure
 		case job.IsTemplate():
 			f.findLaunchProblems(job)
 		default:
