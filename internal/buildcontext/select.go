@@ -77,7 +77,8 @@ func (t *Tree) list(ctx context.Context, q Query) ([]File, error) {
 		}
 	}
 	names := []string{path.Join("/", base)}
-	if !q.Literal && hasWildcard(base) {
+	isPattern := !q.Literal && slices.ContainsFunc(strings.Split(names[0], "/"), hasWildcard)
+	if isPattern {
 		if names, err = t.glob(names[0]); err != nil {
 			return nil, err
 		}
@@ -85,7 +86,7 @@ func (t *Tree) list(ctx context.Context, q Query) ([]File, error) {
 	for _, name := range names {
 		before := len(w.files)
 		err := w.addMatch(name)
-		if errors.Is(err, errIgnored) && hasWildcard(base) && len(w.files) == before {
+		if errors.Is(err, errIgnored) && isPattern && len(w.files) == before {
 			continue
 		}
 		if err != nil {
@@ -119,16 +120,21 @@ func (t *Tree) glob(pattern string) ([]string, error) {
 	elements := strings.Split(pattern[1:], "/")
 	first := slices.IndexFunc(elements, hasWildcard)
 	start, err := t.RealPath(path.Join(elements[:first]...))
+	if err != nil {
+		return nil, err
+	}
 	names := []string{start}
 	for _, element := range elements[first:] {
 		dirs := names
 		names = nil
 		for _, dir := range dirs {
-			if info, statErr := t.lstat(dir); err != nil || statErr != nil || !info.IsDir() {
+			if info, err := t.lstat(dir); err != nil || !info.IsDir() {
 				continue
 			}
-			var entries []string
-			entries, err = t.readDir(dir)
+			entries, err := t.readDir(dir)
+			if err != nil {
+				return nil, err
+			}
 			for _, entry := range entries {
 				if ok, _ := path.Match(element, entry); ok {
 					names = append(names, path.Join(dir, entry))
@@ -136,7 +142,7 @@ func (t *Tree) glob(pattern string) ([]string, error) {
 			}
 		}
 	}
-	return names, err
+	return names, nil
 }
 
 // readDir returns the sorted names in a directory, including ignored ones.

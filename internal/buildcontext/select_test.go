@@ -182,6 +182,8 @@ func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 func FuzzSelect(f *testing.F) {
 	dir := writeTree(f, escapeLinks...)
 	f.Add("up/../*", "*\n!dir/**", false)
+	f.Add("*/..", "", false)
+	f.Add("\x00/*", "", false)
 	f.Add("parent/./outside", "", true)
 	f.Add("[a-z]*/\\*", "[", true)
 	f.Fuzz(func(t *testing.T, source, ignore string, parents bool) {
