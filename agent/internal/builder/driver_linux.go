@@ -262,6 +262,12 @@ func (d *Driver) Register(mux *http.ServeMux) {
 // waits for the allocation's task to start.
 func (d *Driver) Serve(ctx context.Context, alloc cluster.ID, stream io.ReadWriteCloser) {
 	var task *buildTask
+	defer func() { // after the result, which need not wait for this
+		if task != nil {
+			d.cleanUp(alloc)
+			task.end()
+		}
+	}()
 	buildsession.Serve(ctx, stream, func(ctx context.Context, session *buildsession.Session) (_ *cluster.PushedImage, err error) {
 		if task, err = d.claimTask(ctx, alloc); err != nil {
 			return nil, err
@@ -271,10 +277,6 @@ func (d *Driver) Serve(ctx context.Context, alloc cluster.ID, stream io.ReadWrit
 		defer context.AfterFunc(task.ctx, func() { cancel(context.Cause(task.ctx)) })()
 		return d.build(ctx, task, session)
 	})
-	if task != nil { // after the result, which need not wait for this
-		d.cleanUp(alloc)
-		task.end()
-	}
 }
 
 func (d *Driver) claimTask(ctx context.Context, alloc cluster.ID) (*buildTask, error) {
