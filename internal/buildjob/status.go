@@ -50,21 +50,22 @@ func Ended(a *cluster.Allocation, node *cluster.Node) string {
 	return reason + ": " + failure
 }
 
-// lastFailure returns the newest task event that explains a failure, or "".
+// lastFailure returns the newest event of the build task that explains a failure, or "".
 func lastFailure(a *cluster.Allocation) string {
-	for _, task := range a.TaskStates {
-		exit := ""
-		for _, e := range slices.Backward(task.Events) {
-			switch e.Type {
-			case cluster.EventSetupFailure, cluster.EventDriverFailure, cluster.EventFailedValidation, cluster.EventFailedRestoring, cluster.EventKilling:
-				return e.DisplayMessage()
-			case cluster.EventTerminated:
-				if task.Failed {
-					exit = cmp.Or(exit, e.DisplayMessage())
-				}
+	task := a.Task(TaskName)
+	if task == nil {
+		return ""
+	}
+	exit := ""
+	for _, e := range slices.Backward(task.Events) {
+		switch e.Type {
+		case cluster.EventSetupFailure, cluster.EventDriverFailure, cluster.EventFailedValidation, cluster.EventFailedRestoring, cluster.EventKilling:
+			return e.DisplayMessage()
+		case cluster.EventTerminated:
+			if task.Failed {
+				exit = cmp.Or(exit, e.DisplayMessage())
 			}
 		}
-		return exit
 	}
-	return ""
+	return exit
 }
