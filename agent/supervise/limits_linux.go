@@ -14,9 +14,16 @@ import (
 // supervisor.
 func MissingControllers() []string { return cgroup.Missing(cgroup.HostControllers()) }
 
+// defaultCPUPeriod is the period of a CPU limit that is given in percent, in microseconds.
+const defaultCPUPeriod = 100_000
+
 // cgroupLimits returns the task's resource limits.
 func (s Spec) cgroupLimits() cgroup.Limits {
-	return cgroup.Limits{CPUShares: s.CPUShares, CPUHardLimit: s.CPUHardLimit, MemoryLimit: s.MemoryLimit, MemoryLow: s.MemoryLow, PidsLimit: s.PidsLimit}
+	quota, period := s.CPUQuota, s.CPUPeriod
+	if quota <= 0 || period <= 0 {
+		quota, period = s.CPUHardLimit*defaultCPUPeriod/100, defaultCPUPeriod
+	}
+	return cgroup.Limits{CPUShares: s.CPUShares, CPUQuota: quota, CPUPeriod: period, MemoryLimit: s.MemoryLimit, MemoryLow: s.MemoryLow, PidsLimit: s.PidsLimit}
 }
 
 // inCgroup creates the cgroup with its limits, and makes the process fork into it. The caller

@@ -70,6 +70,10 @@ type Spec struct {
 	PidsLimit    int64 `json:",omitempty"` // processes and threads; 0: none
 	OOMScoreAdj  int   `json:",omitempty"` // -1000 to 1000; ignored if not permitted
 
+	// CPUQuota is the CPU time that the task may use per CPUPeriod, both in microseconds. If both are
+	// set, they override CPUHardLimit. Set that too: a supervisor of version 0.2.0 ignores these.
+	CPUQuota, CPUPeriod int64 `json:",omitempty"`
+
 	Stdout, Stderr Output
 
 	// Mounts are bind mounts that only this task sees. A task with mounts that runs as another user
@@ -132,7 +136,7 @@ type Stats struct {
 	MemoryCurrent int64         // all charged bytes, page cache included; 0 without a memory cgroup
 	Cache         int64         `json:",omitempty"` // page cache bytes; 0 without a memory cgroup
 	Pids          int64         // processes; with a pids cgroup, threads too
-	Throttled     time.Duration // time spent waiting because of CPUHardLimit
+	Throttled     time.Duration // time spent waiting because of the CPU limit
 	ThrottledN    int64         // number of throttled periods
 	OOMKills      int64         // processes that the kernel killed because of MemoryLimit
 	Read, Written int64         // disk bytes, of live processes only

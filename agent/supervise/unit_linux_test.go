@@ -180,7 +180,7 @@ func TestFreezerKillsForkBomb(t *testing.T) {
 	}
 	defer c.Close()
 	g := c.Group("bomb")
-	s := cgroup.Limits{CPUShares: 1000, CPUHardLimit: 250, MemoryLimit: 64 << 20, MemoryLow: 32 << 20, PidsLimit: 200}
+	s := cgroup.Limits{CPUShares: 1000, CPUQuota: 250_000, CPUPeriod: 100_000, MemoryLimit: 64 << 20, MemoryLow: 32 << 20, PidsLimit: 200}
 	if err := g.Create(s); err != nil {
 		t.Fatal(err)
 	}

@@ -162,6 +162,7 @@ func TestOptions(t *testing.T) {
 		{"memory_hard_limit", 256.0, `"MemoryLimit":268435456,"MemoryLow":134217728`},
 		{"memory_hard_limit", -1.0, `"MemoryLimit":0,"MemoryLow":134217728`},
 		{"cpu_limit", 1.5, `"CPUHardLimit":150`},
+		{"cpu_limit", 0.019, `"CPUQuota":1900,"CPUPeriod":100000`},
 		{"pids_limit", 50.0, `"PidsLimit":50`},
 		{"shm_size", 1000000.0, `"ShmSize":1000000`},
 		{"oom_score_adj", 5.0, `"OOMScoreAdj":5`},

@@ -90,6 +90,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 		p.Stderr = rawexec.Output{}
 	}
 	if r.CPUPeriod > 0 {
+		p.CPUQuota, p.CPUPeriod = r.CPUQuota, r.CPUPeriod
 		p.CPUHardLimit = int(max(1, r.CPUQuota*100/r.CPUPeriod))
 	}
 	p.PidsLimit = container.DefaultPidsLimit()

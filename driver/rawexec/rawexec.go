@@ -112,6 +112,9 @@ type Process struct {
 	// container do not need it.
 	Box    *container.Spec
 	Mounts []container.Mount
+	// CPUQuota is the CPU time that the process may use per CPUPeriod, both in microseconds. If set,
+	// they are the exact limit, and CPUHardLimit is its approximation for a runner that ignores them.
+	CPUQuota, CPUPeriod int64
 }
 
 // Output is the log destination of a stream: the files Dir/Name.0, Dir/Name.1 and so on, each of at

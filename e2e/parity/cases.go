@@ -197,6 +197,7 @@ template {
 
 	// Limits, mounts, devices and networks.
 	{name: "limits", image: "plain", config: "pids_limit = 50\nshm_size = 1000000\noom_score_adj = 300\nulimit {\n  nofile = \"1000:2000\"\n  core = \"0\"\n  nproc = \"4000\"\n}\ncpu_hard_limit = true\nmemory_hard_limit = 64"},
+	{name: "cpu-quota-and-period", image: "plain", config: "cpu_limit = 0.255\ncpu_cfs_period = 50000", wantOutput: []string{"\t\"12750"}},
 	{name: "sysctl", image: "plain", config: "sysctl = {\n  \"net.core.somaxconn\" = \"99\"\n  \"kernel.shmmax\" = \"12345678\"\n  \"net.ipv4.ip_unprivileged_port_start\" = \"1000\"\n}"},
 	{name: "volume-with-content", image: "keeps", config: "args = [\"list\", \"/data\"]\nmount {\n  type = \"volume\"\n  target = \"/data\"\n}", wantOutput: []string{"list /data\t\"040750 of 1000:50\""}},
 	{name: "mounts", image: "plain", config: `

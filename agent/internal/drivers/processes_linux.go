@@ -88,6 +88,7 @@ func toSpec(process rawexec.Process) supervise.Spec {
 		Mounts: mounts, Network: supervise.Network(process.Network), Box: process.Box, PidsLimit: process.PidsLimit,
 		ID: process.ID, Command: process.Command, Args: process.Args, Env: process.Env, Dir: process.Dir, User: process.User,
 		CPUShares: int64(process.CPUShares), CPUHardLimit: int64(process.CPUHardLimit), Cores: process.Cores, MemoryLimit: process.MemoryLimit, MemoryLow: process.MemoryLow,
+		CPUQuota: process.CPUQuota, CPUPeriod: process.CPUPeriod,
 		OOMScoreAdj: process.OOMScoreAdj, Stdout: supervise.Output(process.Stdout), Stderr: supervise.Output(process.Stderr),
 	}
 }

@@ -59,11 +59,12 @@ const AgentName = "agent"
 
 // Limits are the resource limits of a cgroup. A zero field sets no limit.
 type Limits struct {
-	CPUShares    int64 // relative weight
-	CPUHardLimit int64 // percent of one core
-	MemoryLimit  int64 // bytes
-	MemoryLow    int64 // bytes protected from reclaim, if possible
-	PidsLimit    int64 // processes and threads
+	CPUShares   int64 // relative weight
+	CPUQuota    int64 // microseconds of CPU time per CPUPeriod
+	CPUPeriod   int64 // microseconds; required with CPUQuota
+	MemoryLimit int64 // bytes
+	MemoryLow   int64 // bytes protected from reclaim, if possible
+	PidsLimit   int64 // processes and threads
 }
 
 // Open creates the parent cgroups with the given name. With preferDelegated, the v2 parent is
@@ -408,24 +409,23 @@ func (g *Group) limitFiles(s Limits) []limitFile {
 		all = append(all, limitFile{path: filepath.Join(dir, file), value: value})
 	}
 	number := func(n int64) string { return strconv.FormatInt(n, 10) }
-	const period = 100_000 // microseconds
 	shares := min(max(s.CPUShares, 2), 262_144)
-	quota := max(s.CPUHardLimit*period/100, 1000)
+	quota := max(s.CPUQuota, 1000) // the kernel's minimum
 
 	if dir := g.v1Dir("cpu"); dir != "" {
 		if s.CPUShares > 0 {
 			add(dir, "cpu.shares", number(shares))
 		}
-		if s.CPUHardLimit > 0 {
-			add(dir, "cpu.cfs_period_us", number(period))
+		if s.CPUQuota > 0 {
+			add(dir, "cpu.cfs_period_us", number(s.CPUPeriod))
 			add(dir, "cpu.cfs_quota_us", number(quota))
 		}
 	} else if g.manager.hasController("cpu") {
 		if s.CPUShares > 0 {
 			add(g.UnifiedDir(), "cpu.weight", number(1+(shares-2)*9999/262_142))
 		}
-		if s.CPUHardLimit > 0 {
-			add(g.UnifiedDir(), "cpu.max", number(quota)+" "+number(period))
+		if s.CPUQuota > 0 {
+			add(g.UnifiedDir(), "cpu.max", number(quota)+" "+number(s.CPUPeriod))
 		}
 	}
 	if s.MemoryLimit > 0 { // no swap: a task over its limit is killed instead of slowing down the host

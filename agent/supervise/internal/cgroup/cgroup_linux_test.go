@@ -48,7 +48,7 @@ func readAll(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-var testLimits = Limits{CPUShares: 1000, CPUHardLimit: 250, MemoryLimit: 64 << 20, MemoryLow: 32 << 20, PidsLimit: 100}
+var testLimits = Limits{CPUShares: 1000, CPUQuota: 250_000, CPUPeriod: 100_000, MemoryLimit: 64 << 20, MemoryLow: 32 << 20, PidsLimit: 100}
 
 func TestCgroupVersion2(t *testing.T) {
 	at := t.TempDir()

@@ -15,7 +15,7 @@ type Stats struct {
 	MemoryCurrent int64         // all charged bytes, including the page cache
 	Cache         int64         // page cache bytes
 	Pids          int64         // processes; with the pids controller, threads too
-	Throttled     time.Duration // time spent waiting because of CPUHardLimit
+	Throttled     time.Duration // time spent waiting because of CPUQuota
 	ThrottledN    int64         // number of throttled periods
 	OOMKills      int64         // processes that the OOM killer has killed
 
