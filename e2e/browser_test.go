@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/server/signin/signintest"
 )
@@ -72,7 +73,7 @@ func TestWebUI(t *testing.T) {
 		t.Fatal(err)
 	}
 	axe := fetchAxeCore(t, w.dir)
-	test := exec.Command("go", "test", "-count=1", "-v", "-timeout", "20m", "-run", *browserRun, ".")
+	test := exec.Command("go", "test", "-count=1", "-v", "-timeout", nestedTimeout(t).String(), "-run", *browserRun, ".")
 	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+binaries.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
 	test.Env = append(test.Env, "CLUSTER_BACKUP_IDENTITY="+identity)
 	out, err := test.CombinedOutput()
@@ -81,6 +82,16 @@ func TestWebUI(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+}
+
+// nestedTimeout returns the -timeout of a `go test` that t runs: most of t's remaining time, so that
+// the nested run times out first and its stack traces are logged. It is 0 if t has no deadline.
+func nestedTimeout(t *testing.T) time.Duration {
+	deadline, ok := t.Deadline()
+	if !ok {
+		return 0
+	}
+	return time.Until(deadline) / 10 * 9
 }
 
 // fetchAxeCore downloads the axe-core accessibility checker and returns its path, or "" if that
