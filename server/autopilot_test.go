@@ -113,12 +113,16 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 }
 
 // useLegacyAddresses sets the peers' Raft addresses to their network addresses, as release 8048afd
-// did. The servers must be stopped or be the leader: Raft reads the address without a lock whenever
-// a server responds.
+// did. The servers must be stopped or be the leader. A follower is removed and added again, because
+// changing its address in place is a data race in Raft, whose replication reads it without a lock.
 func useLegacyAddresses(leader *clusterServer, servers ...*clusterServer) {
 	leader.t.Helper()
 	for _, s := range servers {
-		leader.must(leader.raftNode.raft.AddVoter(raft.ServerID(s.id.String()), raft.ServerAddress(s.Address()), 0, 0).Error())
+		id := raft.ServerID(s.id.String())
+		if s != leader {
+			leader.must(leader.raftNode.raft.RemoveServer(id, 0, 0).Error())
+		}
+		leader.must(leader.raftNode.raft.AddVoter(id, raft.ServerAddress(s.Address()), 0, 0).Error())
 	}
 }
 
