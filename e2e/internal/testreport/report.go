@@ -37,6 +37,7 @@ type result struct {
 	passed, failed bool
 	skipReason     string  // of the last skipped run
 	seconds        float64 // of the longest run
+	excerpt        string  // of the output of the last failed run
 }
 
 func (r result) skipped() bool { return !r.passed && !r.failed }
@@ -146,7 +147,7 @@ func (r *Report) finishTestLocked(id testID, e event) {
 	case "skip":
 		res.skipReason = skipReason(string(output))
 	case "fail":
-		res.failed = true
+		res.failed, res.excerpt = true, excerpt(string(output))
 		fmt.Fprintf(r.progress, "=== FAIL: %s\n%s", id, output)
 	}
 	r.results[id] = res

@@ -13,6 +13,9 @@ import (
 type Summary struct {
 	// Slowest is how many of the slowest tests to list.
 	Slowest int
+	// Excerpts is how many failed tests to show an excerpt of the output for. It keeps the cause of
+	// a failure in a log of which only the end is stored.
+	Excerpts int
 	// Strict makes a skipped test a failure, unless its reason starts with one of AllowedSkips.
 	Strict       bool
 	AllowedSkips []string
@@ -36,6 +39,7 @@ func (r *Report) WriteSummary(w io.Writer, s Summary) bool {
 	}
 	r.writeSlowestLocked(w, s.Slowest)
 	r.writeSkippedLocked(w, skipped)
+	r.writeExcerptsLocked(w, failed, s.Excerpts)
 
 	var problems []string
 	for _, id := range failed {

@@ -18,6 +18,7 @@ const statusInterval = 30 * time.Second
 func main() {
 	var summary testreport.Summary
 	flag.IntVar(&summary.Slowest, "slowest", 0, "list the `N` slowest tests")
+	flag.IntVar(&summary.Excerpts, "excerpts", 0, "repeat the start and end of the output of up to `N` failed tests")
 	flag.BoolVar(&summary.Strict, "strict", false, "fail if a test was skipped in every run")
 	flag.Func("allow-skip", "with -strict, allow skip reasons that start with `PREFIX` (repeatable)", func(prefix string) error {
 		summary.AllowedSkips = append(summary.AllowedSkips, prefix)
