@@ -65,7 +65,7 @@ var allowedImports = map[string][]string{
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
 	"server/web":         {"internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
-	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity"},
+	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
 	"e2e/bench/failover": {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},

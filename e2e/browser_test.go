@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"bytes"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -10,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/e2e/internal/testreport"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
 
@@ -73,15 +76,33 @@ func TestWebUI(t *testing.T) {
 		t.Fatal(err)
 	}
 	axe := fetchAxeCore(t, w.dir)
-	test := exec.Command("go", "test", "-count=1", "-v", "-timeout", nestedTimeout(t).String(), "-run", *browserRun, ".")
+	test := exec.Command("go", "test", "-count=1", "-json", "-timeout", nestedTimeout(t).String(), "-run", *browserRun, ".")
 	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+binaries.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
 	test.Env = append(test.Env, "CLUSTER_BACKUP_IDENTITY="+identity)
-	out, err := test.CombinedOutput()
-	t.Logf("%s", out)
-	t.Logf("screenshots are in %s", pictures)
+	events, err := test.CombinedOutput()
 	if err != nil {
-		t.Error(err)
+		var failures strings.Builder // the output of the failed tests only
+		if err := testreport.New(&failures).Read(bytes.NewReader(events)); err != nil {
+			t.Error(err)
+		}
+		t.Errorf("browser tests: %v\n%s", err, &failures)
+	} else {
+		t.Log(verboseOutput(events))
 	}
+	t.Logf("screenshots are in %s", pictures)
+}
+
+// verboseOutput converts the output of `go test -json` to that of `go test -v`.
+func verboseOutput(events []byte) string {
+	var text strings.Builder
+	for line := range bytes.Lines(events) {
+		var event struct{ Output string }
+		if json.Unmarshal(line, &event) != nil {
+			event.Output = string(line)
+		}
+		text.WriteString(event.Output)
+	}
+	return text.String()
 }
 
 // nestedTimeout returns the -timeout of a `go test` that t runs: most of t's remaining time, so that
