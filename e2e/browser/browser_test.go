@@ -21,8 +21,9 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// waitTimeout limits every wait. Nothing that works takes nearly as long.
-const waitTimeout = 30 * time.Second
+// waitTimeout limits every wait. Some take 10 seconds on an idle host, and the browser is several
+// times slower while the other end-to-end tests run.
+const waitTimeout = 90 * time.Second
 
 // uiURL is the address of an agent's web UI, and screenshotDir is where screenshots are saved.
 var uiURL, screenshotDir = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_PICTURES")
@@ -232,19 +233,6 @@ func (p *tab) until(what, expression string) {
 func (p *tab) see(text string) {
 	p.t.Helper()
 	p.until(fmt.Sprintf("%q", text), fmt.Sprintf("document.body.innerText.includes(%q)", text))
-}
-
-// press clicks the element with that text like a mouse, so an element that covers it would get the
-// click.
-func (p *tab) press(text string) {
-	p.t.Helper()
-	p.pressIn("main", text)
-}
-
-// pressIn is like press, within the element with the given ID.
-func (p *tab) pressIn(id, text string) {
-	p.t.Helper()
-	p.do(chromedp.Click(fmt.Sprintf(`//*[@id=%q]//*[self::a or self::button or self::summary][normalize-space()=%s]`, id, xpathString(text)), chromedp.NodeVisible))
 }
 
 // fill replaces the contents of the field with that label.

@@ -14,7 +14,7 @@ import (
 // has the confirm button, saves a screenshot, and closes it.
 func (p *tab) dialog(name, label, confirm string) {
 	p.t.Helper()
-	p.do(chromedp.Click(fmt.Sprintf(`(//main//summary[normalize-space()=%s])[1]`, xpathString(label)), chromedp.NodeVisible))
+	p.click(fmt.Sprintf(`(//main//summary[normalize-space()=%s])[1]`, xpathString(label)))
 	const form = `document.querySelector("details.act[open] > form")`
 	p.until("the button "+confirm, fmt.Sprintf(`%s?.querySelector("button").textContent.startsWith(%q)`, form, confirm))
 	if !get(p, chromedp.Evaluate[bool](`(box => box.left >= 0 && box.right <= innerWidth)(`+form+`.getBoundingClientRect())`)) {
@@ -95,7 +95,7 @@ func TestDialogs(t *testing.T) {
 			p.see("Planned migrations")
 			p.screenshot("drain-blocked")
 			t.Cleanup(func() { cluster(t, "node", "drain", "-disable", "-yes", node) })
-			p.do(chromedp.Click("#drain", chromedp.NodeVisible))
+			p.click(`//*[@id="drain"]`)
 			p.see("cannot be placed on another node")
 			p.dialog("node-cancel-drain", "Cancel drain…", "Cancel drain of ")
 

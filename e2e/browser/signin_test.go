@@ -88,7 +88,7 @@ func TestRemoteBrowserUsesHTTPS(t *testing.T) {
 	p.see("Cross-origin request rejected")
 	p.load(there + "/ui/")
 	p.see("guest")
-	p.do(chromedp.Click(`//button[normalize-space()="Sign out"]`, chromedp.NodeVisible))
+	p.click(`//button[normalize-space()="Sign out"]`)
 	p.see("Login token or ACL token")
 	p.load(there + "/ui/jobs")
 	p.see("Login token or ACL token")

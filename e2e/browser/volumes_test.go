@@ -98,7 +98,9 @@ func TestVolumes(t *testing.T) {
 		p.visit("/ui/volumes")
 		p.press("ledger")
 		p.see("Encrypted to")
-		p.do(chromedp.Click(`(//main//summary)[1]`, chromedp.NodeVisible), chromedp.SendKeys(`details[open] input[name=identity]`, identity), chromedp.Click(`details[open] button`))
+		p.click(`(//main//summary)[1]`)
+		p.do(chromedp.SendKeys(`details[open] input[name=identity]`, identity))
+		p.click(`//details[@open]//button`)
 	}
 	other, err := exec.Command("sh", "-c", "age-keygen 2>/dev/null | tail -n 1").Output()
 	if err != nil {
