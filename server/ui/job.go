@@ -238,9 +238,10 @@ func showJob(v *pageRequest) error {
 	var source *api.JobSubmission
 	var meta api.Meta
 	var err, whyErr error
+	// Live updates start after this response's index, so nothing else may be read before it.
+	p.Why, meta, whyErr = v.JobWhy(ctx, key.ID, q)
 	var wg sync.WaitGroup
 	wg.Go(func() { p.Job, _, err = v.Job(ctx, key.ID, q) })
-	wg.Go(func() { p.Why, meta, whyErr = v.JobWhy(ctx, key.ID, q) })
 	wg.Go(func() { allocs, _, _ = v.JobAllocations(ctx, key.ID, false, q) }) // these requests are optional
 	wg.Go(func() { versions, _ = v.JobDiffs(ctx, key.ID, nil, q) })
 	wg.Go(func() { deployment, _, _ = v.JobDeployment(ctx, key.ID, q) })
