@@ -96,6 +96,12 @@
     return behind;
   }
 
+  // Times of refreshes, in milliseconds. The timeout exceeds pageTimeout in handler.go.
+  const refreshTimeout = 30000, minPause = 100, firstRetry = 1000, maxPause = 10000;
+  let retryDelay = 0; // 0 unless the last refresh failed
+
+  // refresh fetches the page and patches it. It retries after a failure, because no further event
+  // may arrive.
   async function refresh() {
     if (busy) {
       again = true;
@@ -104,9 +110,11 @@
     busy = true;
     late = false;
     const began = performance.now();
+    let failed = true;
     try {
-      const answer = await fetch(location.href, { credentials: "same-origin" });
+      const answer = await fetch(location.href, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+      failed = answer.status >= 500 || answer.status === 429;
       const main = page.getElementById("main");
       if (main && answer.status === 403) { // access was revoked: replace the whole page
         morph(body, page.body);
@@ -119,15 +127,16 @@
         followLogs();
         updateTimes();
       }
-    } catch { /* the event stream signals when the agent is back */ }
+    } catch { /* a failed request is retried below */ }
+    retryDelay = failed ? Math.min(maxPause, Math.max(firstRetry, 2 * retryDelay)) : 0;
     // Refresh slow pages less often.
     setTimeout(() => {
       busy = false;
-      if (again) {
+      if (again || failed && !document.hidden) {
         again = false;
         refresh();
       }
-    }, Math.max(100, 4 * (performance.now() - began)));
+    }, Math.max(minPause, retryDelay, Math.min(maxPause, 4 * (performance.now() - began))));
   }
 
   document.addEventListener("toggle", event => {
@@ -165,6 +174,7 @@
       source = null;
     } else {
       listen();
+      if (retryDelay) refresh();
     }
   });
   listen();

@@ -1,0 +1,42 @@
+package browser
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// failFirstRefresh makes the page's next request for itself return the result of a JavaScript
+// expression, which can use the request's options. That request's timeout is shortened.
+const failFirstRefresh = `{
+	const real = fetch, timeout = AbortSignal.timeout.bind(AbortSignal);
+	AbortSignal.timeout = milliseconds => timeout(window.refreshFailed ? milliseconds : 100);
+	window.fetch = (address, options) => {
+		if (address !== location.href) return real(address, options);
+		window.fetch = real;
+		window.refreshFailed = true;
+		return %s;
+	};
+}`
+
+// TestFailedRefreshIsRetried checks that a page shows a change although the refresh for its only
+// event has failed and the event stream stays connected.
+func TestFailedRefreshIsRetried(t *testing.T) {
+	p := open(t, desktop)
+	signIn(p)
+	for name, failure := range map[string]string{
+		"network-error": `Promise.reject(new TypeError("Failed to fetch"))`,
+		"server-error":  `Promise.resolve(new Response("", {status: 503}))`,
+		"no-response":   `new Promise((_, reject) => options.signal?.addEventListener("abort", reject))`,
+	} {
+		p.visit("/ui/variables")
+		p.until("the event stream", `document.getElementById("live").dataset.state === "on"`)
+		p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(failFirstRefresh, failure)))
+		path := "retried/" + name
+		cluster(t, "var", "put", "-force", path, "key=value")
+		t.Cleanup(func() { cluster(t, "var", "purge", path) })
+		p.until("the refresh to fail", `window.refreshFailed`)
+		p.see(path)
+	}
+}
