@@ -83,7 +83,8 @@ var allowedImports = map[string][]string{
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
-	"internal/buildsession": {"internal/buildcontext", "internal/dockerfile", "driver/image"},
+	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
+	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport"},

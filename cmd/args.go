@@ -264,7 +264,7 @@ var equivalents = map[string]string{
 	"deployment revert": "job revert JOB VERSION", "deployment undo": "job revert JOB VERSION",
 
 	"ps": "job status", "ls": "job status", "start": "job start JOB", "restart": "job restart JOB", "scale": "job scale JOB COUNT",
-	"push": "image push IMAGE", "images": "image list", "stats": "top", "audit": "access log",
+	"build": "image build -t IMAGE .", "push": "image push IMAGE", "images": "image list", "stats": "top", "audit": "access log",
 
 	"secret": "var", "secrets": "var", "variable": "var", "variables": "var",
 

@@ -62,6 +62,29 @@ func (c *cmdContext) saveImage() error {
 		return err
 	}
 	progress := c.newProgressBar("received")
+	sources := c.imagePartSources(client, img, name, progress)
+	write := func(to io.Writer) error { return image.Save(to, &img.PushedImage, sources) }
+	if file == "-" {
+		err = write(c.app.stdout)
+	} else {
+		err = replaceFile(file, write)
+	}
+	progress.clear()
+	switch {
+	case cluster.CodeOf(err) == cluster.CodeNotFound:
+		return fmt.Errorf("save image %q: %w; if the servers or those nodes run an older version, upgrade them first", img.ShortName(), err)
+	case err != nil:
+		return fmt.Errorf("save image %q: %w", img.ShortName(), err)
+	case c.wantsStructured():
+		return c.printStructured(imageSaveOutput{img.PushedImage, file})
+	case file != "-":
+		c.out.Line("Saved %s to %s: %s in %s", img.ShortName(), file, termfmt.Bytes(img.Size()), termfmt.Plural(len(img.Parts)-1, "layer"))
+	}
+	return nil
+}
+
+// imagePartSources returns a source for each live node that stores the image.
+func (c *cmdContext) imagePartSources(client *api.Client, img *api.ImageListStub, name func(cluster.ID) string, progress *progressBar) []image.PartSource {
 	var sources []image.PartSource
 	for _, holder := range img.Holders {
 		if !holder.Whole || slices.Contains(img.DownHolders, holder.NodeID) {
@@ -83,24 +106,7 @@ func (c *cmdContext) saveImage() error {
 			}{progress.reader(body), body}, nil
 		})
 	}
-	write := func(to io.Writer) error { return image.Save(to, &img.PushedImage, sources) }
-	if file == "-" {
-		err = write(c.app.stdout)
-	} else {
-		err = replaceFile(file, write)
-	}
-	progress.clear()
-	switch {
-	case cluster.CodeOf(err) == cluster.CodeNotFound:
-		return fmt.Errorf("save image %q: %w; if the servers or those nodes run an older version, upgrade them first", img.ShortName(), err)
-	case err != nil:
-		return fmt.Errorf("save image %q: %w", img.ShortName(), err)
-	case c.wantsStructured():
-		return c.printStructured(imageSaveOutput{img.PushedImage, file})
-	case file != "-":
-		c.out.Line("Saved %s to %s: %s in %s", img.ShortName(), file, termfmt.Bytes(img.Size()), termfmt.Plural(len(img.Parts)-1, "layer"))
-	}
-	return nil
+	return sources
 }
 
 // imageOutput returns the file to write the archive to, "-" for standard output.

@@ -1,0 +1,257 @@
+// This file implements `cluster image build`.
+
+package cmd
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/imagebuild"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/server/api"
+)
+
+func (app *application) imageBuild() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "build", short: "build an image from a Dockerfile on a node", args: "CONTEXT", minArgs: 1, maxArgs: 1,
+		long: "CONTEXT is a directory. The build runs as a batch job, and Docker is not required. Only files that\n" +
+			"the node lacks are sent, and unchanged steps are reused. The image is stored like a pushed one, so\n" +
+			"jobs in the namespace can use it: image = \"shop:2\". Progress goes to standard error.",
+		example: "cluster image build -t shop:2 .\ncluster image build -t shop:2 -target web -build-arg VERSION=2 -secret id=npm,src=.npmrc .\n" +
+			"cluster image build -t registry.example/shop:2 -platform linux/arm64 -push .\ncluster image build -check .",
+		flags: []cli.Flag{
+			&cli.StringSliceFlag{Name: "tag", Aliases: []string{"t"}, Usage: "store the image as `NAME[:TAG]` (repeatable)"},
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the Dockerfile from `FILE`; - is standard input (default: CONTEXT/Dockerfile)"},
+			&cli.StringFlag{Name: "target", Usage: "build the stage `NAME` instead of the last one"},
+			&cli.StringSliceFlag{Name: "build-arg", KeepSpace: true, Usage: "set the build argument `NAME[=VALUE]` (repeatable)"},
+			&cli.StringSliceFlag{Name: "build-context", KeepSpace: true, Usage: "add a context: `NAME=DIR` or NAME=docker-image://IMAGE (repeatable)"},
+			&cli.StringSliceFlag{Name: "secret", KeepSpace: true, Usage: "offer a `SECRET` to RUN --mount: id=ID,src=FILE or id=ID,env=VARIABLE (repeatable)"},
+			&cli.StringSliceFlag{Name: "label", KeepSpace: true, Usage: "set the image label `NAME=VALUE` (repeatable)"},
+			&cli.StringFlag{Name: "platform", Usage: "build on a node of `PLATFORM`, such as linux/arm64"},
+			&cli.BoolFlag{Name: "no-cache", Usage: "do not reuse cached steps"},
+			&cli.StringSliceFlag{Name: "no-cache-filter", Usage: "do not reuse the cached steps of `STAGE` (repeatable)"},
+			&cli.BoolFlag{Name: "pull", Usage: "pull newer versions of the base images"},
+			&cli.BoolFlag{Name: "push", Usage: "also push the image to the registry in its name"},
+			&cli.BoolFlag{Name: "check", Usage: "check the Dockerfile without building, pulling or contacting an agent"},
+			&cli.StringFlag{Name: "network", Usage: "network `MODE` of RUN steps: default, none or host"},
+			&cli.StringSliceFlag{Name: "add-host", Usage: "add `HOST:IP` to /etc/hosts in RUN steps (repeatable)"},
+			&cli.StringFlag{Name: "node-pool", Usage: "build on a node of `POOL`"},
+			&cli.StringFlag{Name: "cpus", Usage: "limit RUN steps to `NUMBER` cores, such as 1.5"},
+			&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "reserve `SIZE` of memory, such as 2g, and limit RUN steps to it"},
+			&cli.StringFlag{Name: "disk", Usage: "limit what the build writes to `SIZE` (default: 20g)"},
+			&cli.StringFlag{Name: "shm-size", Usage: "`SIZE` of /dev/shm in RUN steps"},
+			&cli.DurationFlag{Name: "timeout", Usage: "stop the build after `DURATION` (default: 1h)"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the image ID, warnings and errors"},
+			// Scripts for `docker build` pass these, and they describe what every build does.
+			&cli.StringFlag{Name: "progress", Usage: "progress `STYLE`: auto, plain, tty or quiet", Hidden: true},
+			&cli.BoolFlag{Name: "load", Usage: "no effect", Hidden: true},
+			&cli.BoolFlag{Name: "rm", Aliases: []string{"force-rm"}, Usage: "no effect", Hidden: true},
+			jsonFlag()},
+		run: (*cmdContext).buildImage,
+	})
+}
+
+// imageBuildOutput is the output of `image build -json`.
+type imageBuildOutput struct {
+	cluster.PushedImage
+	Names      []string // fully qualified
+	NodeName   string
+	Size, Sent int64             // bytes of the image, and of the context
+	Pushed     map[string]string `json:",omitempty"` // with -push: the manifest's digest, by name
+}
+
+func (c *cmdContext) buildImage() error {
+	spec, err := c.buildSpec()
+	if err != nil {
+		return err
+	}
+	if c.Bool("check") {
+		return c.checkDockerfile(spec)
+	}
+	names, err := qualifyTags(c.StringSlice("tag"))
+	if err != nil {
+		return err
+	}
+	client, err := c.client()
+	if err != nil {
+		return err
+	}
+	start, runner := c.app.now(), c.newBuildRunner(client, c.namespace(cluster.DefaultNamespace))
+	result, err := runner.Run(c.ctx(), spec, names[0], func(*cluster.PushedImage) []string { return names })
+	if err != nil {
+		return err
+	}
+	built, verbose := &result.Image, !c.Bool("json") && !c.Bool("quiet")
+	if verbose {
+		c.out.Line("Built %s in %.1fs: %s in %s, ID %.19s", strings.Join(c.StringSlice("tag"), ", "), c.app.now().Sub(start).Seconds(),
+			termfmt.Bytes(built.Size()), termfmt.Plural(len(built.Parts)-1, "layer"), built.ID)
+		c.out.Line("Stored in namespace %q; use it in jobs with image = %q", built.Namespace, c.StringSlice("tag")[0])
+		for _, job := range slices.Compact(slices.Sorted(slices.Values(result.OutdatedJobs))) {
+			c.out.Line("Job %s still runs the previous image: run `%s` to update it", job, c.jobCommand("restart", cluster.JobKey{Namespace: built.Namespace, ID: job}))
+		}
+	}
+	out := imageBuildOutput{*built, names, result.NodeName, built.Size(), result.Sent, map[string]string{}}
+	for i := 0; i < len(names) && c.Bool("push"); i++ {
+		if out.Pushed[names[i]], err = c.pushToRegistry(client, built, names[i]); err != nil {
+			return fmt.Errorf("the image is in the cluster, but not in the registry: %v", err) // not wrapped, or it would be reported as an unreachable agent
+		}
+		if verbose {
+			c.out.Line("Pushed %s@%s", names[i], out.Pushed[names[i]])
+		}
+	}
+	if c.Bool("json") {
+		return c.out.JSON(out)
+	}
+	if c.Bool("quiet") {
+		c.out.Line("%s", built.ID)
+	}
+	return nil
+}
+
+// qualifyTags returns the fully qualified names for the values of -t.
+func qualifyTags(tags []string) (names []string, err error) {
+	if len(tags) == 0 {
+		return nil, errors.New("build image: it has no name: specify one with -t, such as -t app:1")
+	}
+	for _, tag := range tags {
+		ref, err := image.Parse(tag)
+		if err != nil {
+			return nil, fmt.Errorf("read flag -t: %w", err)
+		}
+		if err := cluster.CheckImageName(ref.String()); err != nil {
+			return nil, fmt.Errorf("read flag -t: %w: use a tag instead of a digest", err)
+		}
+		names = append(names, ref.String())
+	}
+	return names, nil
+}
+
+// buildSpec returns the build that the command line describes.
+func (c *cmdContext) buildSpec() (*imagebuild.Spec, error) {
+	if c.Args().First() == "-" {
+		return nil, errors.New("open build context: it cannot be standard input: specify a directory, and use -f - for the Dockerfile")
+	}
+	s := &imagebuild.Spec{Job: api.ImageBuildRequest{NodePool: c.String("node-pool"), Timeout: c.Duration("timeout")}}
+	s.Target, s.NoCache, s.Pull = c.String("target"), c.Bool("no-cache"), c.Bool("pull")
+	if err := s.SetContext(c.Args().First()); err != nil {
+		return nil, err
+	}
+	for _, flag := range c.buildFlagParsers(s) {
+		values := []string{c.String(flag.name)}
+		if _, single := c.Value(flag.name).(string); !single {
+			values = c.StringSlice(flag.name)
+		}
+		for i := 0; i < len(values) && c.IsSet(flag.name); i++ {
+			if err := flag.parse(values[i]); err != nil {
+				return nil, fmt.Errorf("read flag -%s: %w", flag.name, err)
+			}
+		}
+	}
+	if c.String("file") == "-" {
+		return s, s.ReadDockerfile("Dockerfile", c.stdin())
+	}
+	return s, s.LoadDockerfile(c.String("file"))
+}
+
+// buildFlagParser applies one value of a flag.
+type buildFlagParser struct {
+	name  string
+	parse func(value string) error
+}
+
+func (c *cmdContext) buildFlagParsers(s *imagebuild.Spec) []buildFlagParser {
+	env := func(name string) (string, bool) {
+		real, isSet := os.LookupEnv(name) // getenv cannot tell an empty variable from a missing one
+		value := c.app.getenv(name)
+		return value, value != "" || isSet && real == ""
+	}
+	return []buildFlagParser{
+		{"platform", s.SetPlatform}, {"network", s.SetNetwork}, {"label", s.AddLabel}, {"add-host", s.AddHost},
+		{"build-arg", func(v string) error { return s.AddBuildArg(v, env) }},
+		{"secret", func(v string) error { return s.AddSecret(v, env) }},
+		{"build-context", func(v string) error { name, source, _ := strings.Cut(v, "="); return s.AddContext(name, source) }},
+		{"no-cache-filter", func(v string) error { s.NoCacheStages = append(s.NoCacheStages, strings.Split(v, ",")...); return nil }},
+		{"memory", func(v string) (err error) { s.Job.MemoryMB, err = imagebuild.ParseMB(v); return err }},
+		{"disk", func(v string) (err error) { s.Job.DiskMB, err = imagebuild.ParseMB(v); return err }},
+		{"shm-size", func(v string) error { mb, err := imagebuild.ParseMB(v); s.ShmSize = int64(mb) << 20; return err }},
+		{"cpus", func(v string) error {
+			cores, err := strconv.ParseFloat(v, 64)
+			if err != nil || !(cores >= 0.01 && cores <= 1<<16) {
+				return fmt.Errorf("%q is not a number of cores of at least 0.01: use one such as 1.5", truncateInput(v))
+			}
+			s.Job.CPULimit = int(math.Round(cores * 100))
+			return nil
+		}},
+	}
+}
+
+func (c *cmdContext) newBuildRunner(client *api.Client, namespace string) *imagebuild.Runner {
+	_, terminal := c.app.terminal()
+	style := c.String("progress")
+	runner := &imagebuild.Runner{Client: client, Namespace: namespace, Progress: &imagebuild.Progress{
+		Out: c.app.stderr, Now: time.Now, Quiet: c.Bool("quiet") || style == "quiet", Terminal: terminal && style != "plain"}}
+	if dir := c.app.getenv("XDG_CACHE_HOME"); dir != "" {
+		runner.CacheDir = filepath.Join(dir, "cluster", "build")
+	} else if home := c.app.getenv("HOME"); home != "" {
+		runner.CacheDir = filepath.Join(home, ".cache", "cluster", "build")
+	}
+	return runner
+}
+
+// dockerfileCheckOutput is the output of `image build -check -json`.
+type dockerfileCheckOutput struct {
+	Stages, Images, Warnings []string
+}
+
+func (c *cmdContext) checkDockerfile(spec *imagebuild.Spec) error {
+	plan, err := spec.Check()
+	if err != nil {
+		return err
+	}
+	out := dockerfileCheckOutput{Images: append([]string{}, plan.Images...), Warnings: append([]string{}, plan.Warnings...)}
+	for _, stage := range plan.Stages {
+		out.Stages = append(out.Stages, stage.Name)
+	}
+	if c.Bool("json") {
+		return c.out.JSON(out)
+	}
+	for _, warning := range plan.Warnings {
+		c.out.Warn("%s", warning)
+	}
+	if !c.Bool("quiet") {
+		c.out.Line("%s is valid: %s, %s", spec.Name, termfmt.Plural(len(plan.Stages), "stage"), termfmt.Plural(len(plan.Images), "base image"))
+	}
+	return nil
+}
+
+// pushToRegistry copies a stored image through this host to the registry in name, with the user's
+// credentials. It returns the digest of the manifest.
+func (c *cmdContext) pushToRegistry(client *api.Client, stored *cluster.PushedImage, name string) (string, error) {
+	ref, err := image.Parse(name)
+	if err != nil {
+		return "", err
+	}
+	domain, _, _ := strings.Cut(name, "/")
+	auth, err := image.AuthConfig{}.For(c.ctx(), domain)
+	if err != nil {
+		return "", err
+	}
+	sources := c.imagePartSources(client, &api.ImageListStub{PushedImage: *stored}, cluster.ID.Short, &progressBar{})
+	digest, err := image.Registries{}.Push(c.ctx(), ref, auth, stored, sources, func(text string) {
+		if !c.Bool("quiet") {
+			fmt.Fprintln(c.app.stderr, termfmt.OneLine(text))
+		}
+	})
+	return digest.String(), err
+}
