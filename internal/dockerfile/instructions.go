@@ -5,13 +5,11 @@ package dockerfile
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/moby/buildkit/frontend/dockerfile/command"
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 
 	"github.com/cluster/cluster/cluster"
@@ -94,9 +92,7 @@ func (s *stagePlanner) evaluate(c instructions.Command, step *Step) (err error) 
 		err = s.setEnv(c)
 	case *instructions.LabelCommand:
 		for _, label := range c.Labels {
-			if s.setLabel(label.Key, label.Value); c.Unset {
-				delete(config.Labels, label.Key)
-			}
+			s.setLabel(label.Key, label.Value)
 		}
 	case *instructions.CmdCommand:
 		config.Cmd, s.hasCmd = s.commandLine(c.CmdLine, c.PrependShell), true
@@ -169,11 +165,8 @@ func (s *stagePlanner) setEnv(c *instructions.EnvCommand) error {
 			return errors.New("ENV needs a variable name")
 		case len(s.env) > maxVariables:
 			return errTooManyVariables
-		case c.Unset:
-			s.env, config.Env = s.env.without(pair.Key), variables(config.Env).without(pair.Key)
-		default:
-			s.env, config.Env = s.env.with(pair.Key, pair.Value), variables(config.Env).with(pair.Key, pair.Value)
 		}
+		s.env, config.Env = s.env.with(pair.Key, pair.Value), variables(config.Env).with(pair.Key, pair.Value)
 	}
 	return nil
 }
@@ -197,14 +190,10 @@ func addKey(set map[string]struct{}, key string) map[string]struct{} {
 func (s *stagePlanner) setVolumes(c *instructions.VolumeCommand) error {
 	config := &s.Image.Config
 	for _, volume := range c.Volumes {
-		switch {
-		case volume == "":
+		if volume == "" {
 			return errors.New("VOLUME needs a path")
-		case c.Unset:
-			maps.DeleteFunc(config.Volumes, func(other string, _ struct{}) bool { return path.Clean(other) == path.Clean(volume) })
-		default:
-			config.Volumes = addKey(config.Volumes, volume)
 		}
+		config.Volumes = addKey(config.Volumes, volume)
 	}
 	return nil
 }
@@ -248,41 +237,4 @@ func parsePorts(text string) (first, last int, protocol string, err error) {
 		return 0, 0, "", fmt.Errorf("invalid port %.100q: expected a form such as 80, 53/udp or 8000-8010", text)
 	}
 	return int(from), int(to), protocol, nil
-}
-
-// reset clears the parts of the base image's configuration that FROM --reset names.
-func (s *stagePlanner) reset(keys []string) {
-	c := &s.Image.Config
-	for _, key := range keys {
-		switch key {
-		case command.Cmd:
-			c.Cmd = nil
-		case command.Entrypoint:
-			c.Entrypoint = nil
-		case command.Env:
-			for _, entry := range c.Env {
-				name, _, _ := strings.Cut(entry, "=")
-				s.env = s.env.without(name)
-			}
-			c.Env = nil
-		case command.Expose:
-			c.ExposedPorts = nil
-		case command.Healthcheck:
-			c.Healthcheck = nil
-		case command.Label:
-			c.Labels = nil
-		case command.Onbuild:
-			c.OnBuild = nil
-		case command.Shell:
-			c.Shell = nil
-		case command.StopSignal:
-			c.StopSignal = ""
-		case command.User:
-			c.User = ""
-		case command.Volume:
-			c.Volumes = nil
-		case command.Workdir:
-			c.WorkingDir = ""
-		}
-	}
 }

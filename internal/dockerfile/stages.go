@@ -262,7 +262,6 @@ func (s *stagePlanner) start(from instructions.Stage) (triggers []string, err er
 	if len(c.Env) > maxVariables {
 		return nil, errTooManyVariables
 	}
-	s.reset(from.Reset)
 	triggers, c.OnBuild = c.OnBuild, nil
 	if _, ok := variables(c.Env).get("PATH"); !ok {
 		c.Env = variables(c.Env).with("PATH", defaultPath)

@@ -51,13 +51,6 @@ func (v variables) with(name, value string) variables {
 	return v
 }
 
-func (v variables) without(name string) variables {
-	if i := v.index(name); i >= 0 {
-		return slices.Concat(v[:i], v[i+1:])
-	}
-	return v
-}
-
 // expander expands the words of a Dockerfile.
 type expander struct {
 	escape   rune
