@@ -85,6 +85,9 @@ func (s *stagePlanner) evaluate(c instructions.Command, step *Step) (err error) 
 		if config.WorkingDir = s.absolute(c.Path); config.WorkingDir != "/" {
 			step.Mkdir = &Mkdir{Path: config.WorkingDir, Owner: config.User}
 		}
+		if path.IsAbs(c.Path) { // Docker records it as written
+			config.WorkingDir = c.Path
+		}
 		err = s.spend(len(config.WorkingDir))
 	case *instructions.ArgCommand:
 		err = s.declareArgs(c)
