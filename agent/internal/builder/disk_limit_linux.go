@@ -49,10 +49,17 @@ func (d *diskBudget) setMounts(dirs []string) {
 	d.mounts = dirs
 }
 
+// A build's files are measured at least every minMeasureInterval, or less often if that would take
+// more than one part in measureCostRatio of the time.
+const minMeasureInterval, measureCostRatio = 5 * time.Second, 50
+
 // watch returns an error once the build exceeds its limit or the disk is full, and nil when ctx is
-// done. Measuring is expensive, so it waits until the disk has lost as much as the build has left.
+// done. Measuring is expensive, so it normally waits until the disk has lost as much as the build has
+// left. It also measures periodically, because space that others free hides what the build writes.
 func (d *diskBudget) watch(ctx context.Context) error {
-	mostFree, left := diskSpaceOf(d.workDir).free, d.limit
+	mostFree, left, due := diskSpaceOf(d.workDir).free, d.limit, time.Now().Add(minMeasureInterval)
+	// Earlier builds have filled the cache mounts, so only their growth counts.
+	initial, growth := map[string]int64{}, map[string]int64{}
 	for tick := time.Tick(200 * time.Millisecond); ; {
 		select {
 		case <-tick:
@@ -62,20 +69,30 @@ func (d *diskBudget) watch(ctx context.Context) error {
 		if err := image.CheckDiskSpace(d.workDir, 0); err != nil {
 			return err
 		}
-		free := diskSpaceOf(d.workDir).free
-		if mostFree = max(mostFree, free); mostFree-free <= left {
+		d.mu.Lock()
+		used, mounts := d.cached, d.mounts
+		d.mu.Unlock()
+		for _, dir := range mounts {
+			if _, known := initial[dir]; !known {
+				initial[dir] = diskUsage(ctx, dir)
+			}
+		}
+		free, start := diskSpaceOf(d.workDir).free, time.Now()
+		if mostFree = max(mostFree, free); mostFree-free <= left && start.Before(due) {
 			continue
 		}
-		d.mu.Lock()
-		used, dirs := d.cached, append([]string{d.workDir}, d.mounts...)
-		d.mu.Unlock()
-		for _, dir := range dirs {
-			used += diskUsage(ctx, dir)
+		used += diskUsage(ctx, d.workDir)
+		for _, dir := range mounts {
+			growth[dir] = max(0, diskUsage(ctx, dir)-initial[dir])
+		}
+		for _, bytes := range growth {
+			used += bytes
 		}
 		if used > d.limit {
 			return d.exceeded()
 		}
 		mostFree, left = free, d.limit-used
+		due = time.Now().Add(max(minMeasureInterval, measureCostRatio*time.Since(start)))
 	}
 }
 
