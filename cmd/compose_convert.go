@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/composeplan"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/filetree"
+	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/jobspec/compose"
 )
@@ -163,6 +164,12 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 	for _, j := range jobs {
 		for _, name := range j.Services {
 			if s := p.source.Services[name]; s.Build != nil {
+				program := []string{"docker"}
+				onNode := imagebuild.Unsupported(s.Build) == ""
+				if onNode {
+					section := *s.Build
+					program, section.CacheFrom, s.Build = []string{"cluster", "image"}, nil, &section
+				}
 				args, env := composeplan.BuildArguments(p.source.Project, s, s.Platform)
 				for _, setting := range env {
 					if key, _, _ := strings.Cut(setting, "="); p.source.Literals[setting] {
@@ -171,11 +178,13 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 						lines = append(lines, fmt.Sprintf("read -r %s && export %[1]s %s", shellQuote(key), askedValue))
 					}
 				}
-				add(append([]string{"docker"}, args...)...)
+				add(append(program, args...)...)
 				if s.Build.DockerfileInline != "" {
 					lines[len(lines)-1] += " # reads dockerfile_inline from standard input"
 				}
-				add("cluster", "image", "push", compose.ImageName(p.name, s))
+				if !onNode {
+					add("cluster", "image", "push", compose.ImageName(p.name, s))
+				}
 			}
 		}
 		if j.FilesImage != "" {

@@ -180,12 +180,13 @@ func (d *composeDeployer) resolveImages() error {
 	if err := d.report(problems); err != nil {
 		return err
 	}
+	builder := d.newServiceBuilder(node)
 	for _, s := range builds {
 		if d.dryRun {
 			d.out.Line("The image of service %q would be built first", s.Name)
 		} else if d.Bool("no-build") {
 			return fmt.Errorf("deploy service %q: its image has not been built: omit --no-build", s.Name)
-		} else if err := d.buildImage(s, node); err != nil {
+		} else if err := builder.build(s); err != nil {
 			return err
 		}
 	}

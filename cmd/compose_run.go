@@ -36,6 +36,7 @@ func (app *application) composeRun() *cli.Command {
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "print the job's ID, and do not wait"},
 			&cli.BoolFlag{Name: "no-deps", Usage: "do not start the service's dependencies"},
 			&cli.BoolFlag{Name: "build", Usage: "build the images first"},
+			composeBuilderFlag(),
 			&cli.BoolFlag{Name: "service-ports", Aliases: []string{"P"}, Usage: "publish the service's ports"},
 			&cli.StringFlag{Name: "entrypoint", Usage: "replace the entrypoint with `COMMAND`"},
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER`"}, yesFlag()),

@@ -42,6 +42,7 @@ func (app *application) composeUp() *cli.Command {
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan with the changes to each job, and change nothing"},
 			&cli.BoolFlag{Name: "build", Usage: "build images even if the cluster has them"},
 			&cli.BoolFlag{Name: "no-build", Usage: "do not build missing images"},
+			composeBuilderFlag(),
 			&cli.StringFlag{Name: "pull", Usage: "with `POLICY` always, use the newest image of each tag (default: missing)"},
 			&cli.BoolFlag{Name: "force-recreate", Usage: "replace containers even if nothing has changed"},
 			&cli.BoolFlag{Name: "no-deps", Usage: "do not deploy the services that the named ones depend on"},
