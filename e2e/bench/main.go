@@ -41,6 +41,7 @@ var rows = []row{
 	{"supplies", (*bench).templateLatency},
 	{"tasks", (*bench).tasks},
 	{"containers", (*bench).containers},
+	{"build", (*bench).imageBuild},
 	{"checks", (*bench).checks},
 	{"follow", (*bench).follow},
 	{"idle", (*bench).idleNode},
