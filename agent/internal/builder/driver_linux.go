@@ -204,13 +204,20 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	}
 }
 
-var errStopped = errors.New("the build's allocation was stopped, for example by a drain or by `cluster job stop`")
+// stopCause explains why a task is being stopped. The node evicts an allocation that fills its disk
+// before the build's own check fails, and drivers are not told the reason.
+func (d *Driver) stopCause() error {
+	if disk := diskSpaceOf(d.config.Dir); disk.free < min(disk.total/20, 1<<30) { // the node's eviction threshold
+		return fmt.Errorf("the build was stopped, and the node's disk is nearly full (%d MB free): free up disk space, or build on another node", disk.free>>20)
+	}
+	return errors.New("the build's allocation was stopped, for example by a drain or by `cluster job stop`")
+}
 
 // Signal implements driver.Driver. Every signal ends the build.
 func (d *Driver) Signal(_ context.Context, id, _ string) error {
 	t, err := d.task(id)
 	if err == nil {
-		t.cancel(errStopped)
+		t.cancel(d.stopCause())
 	}
 	return err
 }
@@ -221,7 +228,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	if err != nil {
 		return nil // Run removes what a previous agent left
 	}
-	t.cancel(errStopped)
+	t.cancel(d.stopCause())
 	if _, err := d.Wait(ctx, id); err != nil && !errors.Is(err, driver.ErrUnknown) {
 		return fmt.Errorf("destroy build %s: %w", id, err)
 	}
