@@ -16,6 +16,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/dockerfile"
@@ -31,7 +33,7 @@ func (c *stepContainer) addMounts(ctx context.Context, mounts []dockerfile.Mount
 		mount := container.Mount{Target: m.Target, ReadOnly: m.ReadOnly}
 		switch m.Type {
 		case dockerfile.MountTmpfs:
-			mount.Tmpfs = &container.Tmpfs{Size: m.Size, Exec: true}
+			mount.Tmpfs = &container.Tmpfs{Size: m.Size, Mode: c.tmpfsMode(m.Target), Exec: true}
 		case dockerfile.MountBind:
 			mount.Source, err = c.bindSource(ctx, m, sets[i])
 		case dockerfile.MountCache:
@@ -52,6 +54,15 @@ func (c *stepContainer) addMounts(ctx context.Context, mounts []dockerfile.Mount
 	}
 	c.disk.setMounts(caches)
 	return nil
+}
+
+// tmpfsMode returns the mode of the directory that a tmpfs covers, which it gets in Docker, or 0.
+func (c *stepContainer) tmpfsMode(target string) fs.FileMode {
+	var st unix.Stat_t
+	if real, err := c.root.tree.RealPath(target); err != nil || unix.Lstat(filepath.Join(c.root.dir, real), &st) != nil {
+		return 0
+	}
+	return fs.FileMode(st.Mode & 0o7777)
 }
 
 func (c *stepContainer) memoryFile(i int, m dockerfile.Mount, content []byte) (string, error) {
