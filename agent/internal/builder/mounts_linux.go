@@ -187,7 +187,7 @@ func (c *stepContainer) cacheSource(ctx context.Context, m dockerfile.Mount, set
 
 // missingMountPoints returns the paths that the runtime will create for mounts, deepest first.
 func (c *stepContainer) missingMountPoints() ([]string, error) {
-	targets := []string{"/etc/hosts", "/etc/resolv.conf", "/dev", "/proc", "/sys"}
+	targets := []string{"/etc/hosts", "/etc/resolv.conf"} // as in Docker, /dev, /proc and /sys remain
 	for _, m := range c.process.Mounts {
 		targets = append(targets, m.Target)
 	}
