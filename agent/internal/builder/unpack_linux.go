@@ -71,7 +71,8 @@ func (w *fileWriter) extract(archive *tar.Reader, header *tar.Header, dest strin
 func (w *fileWriter) extractFile(f buildcontext.File, dest string, content io.Reader) error {
 	name := path.Join(dest, f.Path)
 	if info, err := os.Stat(path.Dir(name)); err != nil || !info.IsDir() {
-		if _, err := w.makeDirs(path.Dir(name)); err != nil {
+		asRoot := &fileWriter{tree: w.tree} // as in Docker, --chown applies only to the entries
+		if _, err := asRoot.makeDirs(path.Dir(name)); err != nil {
 			return err
 		}
 	}
