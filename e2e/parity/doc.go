@@ -5,4 +5,6 @@
 //
 // A difference is either fixed in driver/builtin or driver/container, or listed with its reason in
 // cases.go and in docs/guides/containers.md.
+//
+// saved_image.go has the helpers of another comparison, that of image builds with BuildKit.
 package parity
