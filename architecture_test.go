@@ -40,7 +40,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":     {"e2e/lan"}, // tests only
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
 	"driver/container":   {"agent/volume"}, // only to copy trees
@@ -62,7 +62,7 @@ var allowedImports = map[string][]string{
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"}, // tests only
 	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
 	"server/link":        {"server/internal/pace", "server/pki"},
-	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
+	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
 	"server/web":         {"internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
@@ -130,7 +130,7 @@ var libraryUsers = map[string][]string{
 	"github.com/tg123/go-htpasswd":         {"agent/ingress"},
 	"github.com/containerd/errdefs":        {"driver/docker"},
 	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder"},
-	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "driver/docker", "driver/image"},
+	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
 	"github.com/rogpeppe/go-internal":      {"e2e"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work"},
 	"github.com/tidwall/btree":             {"server/state"},
@@ -154,7 +154,7 @@ var libraryUsers = map[string][]string{
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
 
 	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
-	"github.com/compose-spec/compose-go/v2": {"cmd", "e2e", "cmd/internal/dotenv", "jobspec/compose"},
+	"github.com/compose-spec/compose-go/v2": {"cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
 	"github.com/sirupsen/logrus":            {"cmd", "cmd/internal/dotenv"},
 	"go.yaml.in/yaml/v4":                    {"cmd"},
 
@@ -169,7 +169,7 @@ var libraryUsers = map[string][]string{
 
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
-	"github.com/containerd/platforms":        {"internal/dockerfile", "agent/internal/builder", "cmd", "driver/image"},
+	"github.com/containerd/platforms":        {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/image"},
 	"github.com/moby/go-archive":             {"driver/image"},
 	"github.com/moby/sys/userns":             {"agent/internal/builder", "driver/container", "driver/image"},
 	"github.com/moby/docker-image-spec":      {"internal/dockerfile", "driver/image"},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -18,6 +19,7 @@ const (
 	evalGCAge       = time.Hour
 	deploymentGCAge = time.Hour
 	jobGCAge        = 4 * time.Hour
+	buildJobGCAge   = time.Minute // only a CLI that was killed leaves one behind
 	nodeGCAge       = 24 * time.Hour
 	batchEvalGCAge  = 24 * time.Hour // a batch job's completed allocations record that its work is done
 )
@@ -144,7 +146,11 @@ func (c *garbageSet) markJob(job *cluster.Job) {
 		}
 		last, ids = max(last, deployment.ModifyTime), append(ids, deployment.ID)
 	}
-	if !c.isOld(last, jobGCAge) {
+	age := jobGCAge
+	if buildjob.IsBuild(job) {
+		age = buildJobGCAge
+	}
+	if !c.isOld(last, age) {
 		return
 	}
 	c.jobs = append(c.jobs, job.Key())

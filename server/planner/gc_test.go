@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -116,6 +117,33 @@ func TestGCCollectsOldTerminalObjects(t *testing.T) {
 				t.Errorf("there is still garbage: %+v", again)
 			}
 		})
+	}
+}
+
+func TestGCCollectsAbandonedBuildEarly(t *testing.T) {
+	w := newTestState(t)
+	const image = "docker.io/library/shop:1"
+	job, err := buildjob.Spec{Request: buildjob.Request{Architecture: "amd64"}, ID: buildjob.JobID(image, [4]byte{}), Image: image,
+		Namespace: &cluster.Namespace{Name: "default"}}.Job()
+	if err != nil {
+		t.Fatal(err)
+	}
+	eval := job.NewEval(cluster.ID{1}, cluster.TriggerJobRegister, time.Unix(0, garbageTime))
+	w.apply(&state.RegisterJob{At: garbageTime, Job: job, Eval: &eval})
+	later := time.Unix(0, garbageTime).Add(2 * time.Minute)
+	if jobs := findGarbage(w.Snapshot(), later, false).Jobs; len(jobs) != 0 {
+		t.Errorf("collected a pending build: %v", jobs)
+	}
+	w.readyNode()
+	eval.Status = cluster.EvalComplete
+	sn := w.Snapshot()
+	w.apply(&state.CommitPlan{At: garbageTime, Seed: [16]byte{1}, Plan: cluster.Plan{Namespace: "default", JobID: job.ID, Eval: eval,
+		CreateIndex: sn.Job("default", job.ID).CreateIndex, SnapshotIndex: sn.Index(), Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: buildjob.TaskName}}}})
+	for a := range w.Snapshot().Allocs() {
+		w.apply(&state.ReportAllocs{At: garbageTime, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
+	}
+	if reap := findGarbage(w.Snapshot(), later, false); len(reap.Jobs) != 1 || len(reap.Allocs) != 1 {
+		t.Errorf("collected %+v, want the finished build", reap)
 	}
 }
 
