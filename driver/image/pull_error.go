@@ -155,6 +155,11 @@ func engineStatus(ref reference.Named, message string) int {
 	return 0
 }
 
+// missingImageError is a registry's response that it lacks an image, or denies access to it.
+type missingImageError struct{ error }
+
+func (e missingImageError) Unwrap() error { return e.error }
+
 // explainPull explains a failed pull by the registry's status, which is 0 if there was no response.
 func explainPull(ref reference.Named, status int, err error) error {
 	image, registry := reference.FamiliarString(ref), reference.Domain(ref)
@@ -169,9 +174,9 @@ func explainPull(ref reference.Named, status int, err error) error {
 		}
 		err = fmt.Errorf("pull image %q: rate limited by registry %s: %s, or use credentials or a mirror: %w", image, registry, wait, err)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		err = driver.Invalidf("pull image %q: registry %s denied access, or the image does not exist: check the name and the credentials in option \"auth\": %w", image, registry, err)
+		err = driver.Invalidf("pull image %q: registry %s denied access, or the image does not exist: check the name and the credentials in option \"auth\": %w", image, registry, missingImageError{err})
 	case status == http.StatusNotFound:
-		err = driver.Invalidf("pull image %q: registry %s has no such image or tag for this platform: correct option \"image\" or push it: %w", image, registry, err)
+		err = driver.Invalidf("pull image %q: registry %s has no such image or tag for this platform: correct option \"image\" or push it: %w", image, registry, missingImageError{err})
 	case hasRemedy:
 		err = fmt.Errorf("pull image %q: registry %s: %w", image, registry, err)
 	default:
