@@ -182,7 +182,12 @@ func (c *cmdContext) buildFlagParsers(s *imagebuild.Spec) []buildFlagParser {
 		{"secret", func(v string) error { return s.AddSecret(v, env) }},
 		{"build-context", func(v string) error { name, source, _ := strings.Cut(v, "="); return s.AddContext(name, source) }},
 		{"no-cache-filter", func(v string) error { s.NoCacheStages = append(s.NoCacheStages, strings.Split(v, ",")...); return nil }},
-		{"memory", func(v string) (err error) { s.Job.MemoryMB, err = imagebuild.ParseMB(v); return err }},
+		{"memory", func(v string) (err error) {
+			if s.Job.MemoryMB, err = imagebuild.ParseMB(v); err == nil && s.Job.MemoryMB < 10 {
+				return errors.New("a task needs at least 10 MB: use a size such as 512m")
+			}
+			return err
+		}},
 		{"disk", func(v string) (err error) { s.Job.DiskMB, err = imagebuild.ParseMB(v); return err }},
 		{"shm-size", func(v string) error { mb, err := imagebuild.ParseMB(v); s.ShmSize = int64(mb) << 20; return err }},
 		{"cpus", func(v string) error {

@@ -90,7 +90,12 @@ func otherArchitecture() string {
 func (r *Runner) deleteJob(ctx context.Context, name, jobID string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), jobRequestTimeout)
 	defer cancel()
-	if err := r.Client.DeleteImageBuild(ctx, r.Namespace, name, jobID); err != nil {
+	err := r.Client.DeleteImageBuild(ctx, r.Namespace, name, jobID)
+	for cluster.CodeOf(err) == cluster.CodeUnavailable && ctx.Err() == nil { // the agent may be restarting
+		pause(ctx, time.Second)
+		err = r.Client.DeleteImageBuild(ctx, r.Namespace, name, jobID)
+	}
+	if err != nil {
 		r.Progress.warn(fmt.Sprintf("cannot delete build job %q, so it stays until garbage collection: %v", jobID, err))
 	}
 }
