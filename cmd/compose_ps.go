@@ -95,6 +95,27 @@ func listContainers(c *cmdContext) error {
 	return nil
 }
 
+// imagesByAlloc returns the service's image in each allocation. They differ during an update.
+func (p *composeProject) imagesByAlloc(s deployedService, allocs []api.AllocListStub) (images map[cluster.ID]string, err error) {
+	var versions []*cluster.Job
+	if slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.JobVersion != s.job.Version }) {
+		if versions, _, err = p.client.JobVersions(p.ctx(), s.job.ID, p.query()); err != nil {
+			return nil, err
+		}
+	}
+	images = map[cluster.ID]string{}
+	for _, a := range allocs {
+		task := s.job.TaskGroups[0].Task(s.name)
+		for _, v := range versions {
+			if v.Version == a.JobVersion && v.TaskGroups[0].Task(s.name) != nil {
+				task = v.TaskGroups[0].Task(s.name)
+			}
+		}
+		images[a.ID], _ = task.Config["image"].(string)
+	}
+	return images, nil
+}
+
 // listContainers returns the containers of the named services, or of all.
 func (p *composeProject) listContainers(names []string) (all []composeContainer, err error) {
 	services, err := p.deployedServices(names, true)
@@ -108,10 +129,13 @@ func (p *composeProject) listContainers(names []string) (all []composeContainer,
 		}
 		allocs = composeplan.Latest(s.job, allocs)
 		g := &s.job.TaskGroups[0]
-		image, _ := g.Task(s.name).Config["image"].(string)
+		images, err := p.imagesByAlloc(s, allocs)
+		if err != nil {
+			return nil, err
+		}
 		containers, _ := p.containers(allocs, s.name)
 		for _, c := range containers {
-			row := composeContainer{Container: c, Project: p.name, Image: image, Job: s.job.ID, Publishers: []composePublisher{}, movable: g.PinnedReason() == "" && len(g.Volumes) == 0 && !s.job.IsSystem()}
+			row := composeContainer{Container: c, Project: p.name, Image: images[c.AllocID], Job: s.job.ID, Publishers: []composePublisher{}, movable: g.PinnedReason() == "" && len(g.Volumes) == 0 && !s.job.IsSystem()}
 			if s.job.Meta[compose.MetaOneOff] != "" {
 				row.Name = s.job.ID
 			}
