@@ -83,7 +83,7 @@ var allowedImports = map[string][]string{
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
-	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
+	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// Test support.

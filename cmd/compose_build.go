@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -26,10 +27,11 @@ func (app *application) composeBuild() *cli.Command {
 		long: "Builds on a node, as `cluster image build` does. If no node can run a build, the local Docker or\n" +
 			"Podman runs it. The next `up` deploys the new images.",
 		example: "cluster compose build --no-cache web && cluster compose up",
-		flags: composeFlags(&cli.BoolFlag{Name: "no-cache", Usage: "do not use the build cache"},
+		flags: composeFlags(append(buildJobFlags(), &cli.BoolFlag{Name: "no-cache", Usage: "do not use the build cache"},
 			&cli.BoolFlag{Name: "pull", Usage: "pull newer versions of the base images"},
 			&cli.StringSliceFlag{Name: "build-arg", KeepSpace: true, Usage: "set the build argument `NAME[=VALUE]` (repeatable)"},
-			composeBuilderFlag()),
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "do not print the progress of builds on nodes"},
+			progressFlag(), composeBuilderFlag())...),
 		run: buildProject,
 	})
 }
@@ -54,10 +56,19 @@ func buildProject(c *cmdContext) error {
 		s.Build.Args = types.MappingWithEquals{}.OverrideBy(s.Build.Args).OverrideBy(args)
 	}
 	builder := p.newServiceBuilder(node)
+	if builder.job, err = c.buildJobRequest(); err != nil {
+		return err
+	}
+	p.warnOfBuildKeys(services)
 	for _, s := range services {
 		if err := builder.build(s); err != nil {
 			return err
 		}
+		// Another command may have changed the record during the build.
+		if err := p.readRecord(); err != nil {
+			return err
+		}
+		builder.recordAll()
 		if err := p.saveRecord(); err != nil {
 			return err
 		}
@@ -68,15 +79,25 @@ func buildProject(c *cmdContext) error {
 	return nil
 }
 
+// warnOfBuildKeys prints the warnings about the services' build sections that `up` would print.
+func (p *composeProject) warnOfBuildKeys(services []types.ServiceConfig) {
+	for _, problem := range compose.Translate(p.input()).Problems {
+		if key := problem.Key; len(key) > 2 && key[2] == "build" && slices.ContainsFunc(services, func(s types.ServiceConfig) bool { return s.Name == key[1] }) {
+			p.warnOnce(p.describe(problem))
+		}
+	}
+}
+
 // serviceBuilder builds the images of services, each at most once.
 type serviceBuilder struct {
 	*composeProject
-	node     cluster.ID      // resolves images, and has the default architecture
-	finished map[string]bool // by service; false while its build is in progress
+	node  cluster.ID                // resolves images, and has the default architecture
+	job   api.ImageBuildRequest     // the limits and the node pool
+	built map[string]*compose.Image // by compose.ImageName; nil while the build is in progress
 }
 
 func (p *composeProject) newServiceBuilder(node cluster.ID) *serviceBuilder {
-	return &serviceBuilder{p, node, map[string]bool{}}
+	return &serviceBuilder{composeProject: p, node: node, built: map[string]*compose.Image{}}
 }
 
 // locatedBuildError is an error that already names a service's build section.
@@ -84,12 +105,18 @@ type locatedBuildError struct{ error }
 
 // build builds a service's image, stores it under a tag that names its content, and records it.
 func (b *serviceBuilder) build(s types.ServiceConfig) error {
-	if finished, started := b.finished[s.Name]; finished {
+	name := compose.ImageName(b.name, s)
+	if image, started := b.built[name]; image != nil {
 		return nil
 	} else if started {
 		return fmt.Errorf("the builds of this service and of %q need each other's images: remove one dependency", s.Name)
 	}
-	b.finished[s.Name] = false
+	b.built[name] = nil
+	for _, other := range b.source.ServiceNames() {
+		if o := b.source.Services[other]; o.Build != nil && compose.ImageName(b.name, o) == name && !reflect.DeepEqual(o.Build, s.Build) {
+			b.warnOnce(fmt.Sprintf("services %q and %q build %s differently, and both run the build of %[1]q: give each its own image", s.Name, other, name))
+		}
+	}
 	reference, err := b.buildAnywhere(s)
 	var image compose.Image
 	if err == nil {
@@ -102,9 +129,19 @@ func (b *serviceBuilder) build(s types.ServiceConfig) error {
 		return err
 	}
 	image.Content = "" // the tag names it
-	b.record.Images[compose.ImageName(b.name, s)], b.finished[s.Name] = image, true
-	b.notePushed(reference)
+	b.built[name] = &image
+	b.recordAll()
 	return nil
+}
+
+// recordAll adds the built images to the project's record.
+func (b *serviceBuilder) recordAll() {
+	for _, name := range slices.Sorted(maps.Keys(b.built)) {
+		if image := b.built[name]; image != nil {
+			b.record.Images[name] = *image
+			b.notePushed(image.Reference)
+		}
+	}
 }
 
 // buildAnywhere builds on a node if possible, and else locally. It returns the image's name.
@@ -137,51 +174,28 @@ func (b *serviceBuilder) buildAnywhere(s types.ServiceConfig) (reference string,
 }
 
 func (b *serviceBuilder) buildOnNode(s types.ServiceConfig, platform string) (reference string, err error) {
-	spec, err := imagebuild.FromCompose(b.source.Project, s.Build, platform)
+	spec, err := imagebuild.FromCompose(b.source.Project, s.Build, platform, b.job)
 	if err != nil {
 		return "", err
 	}
-	if err := b.addServiceImages(spec, s); err != nil {
-		return "", err
+	used := imagebuild.UsedServices(b.source.Project, s)
+	for _, context := range slices.Sorted(maps.Keys(used)) {
+		other := used[context]
+		if other.Build == nil {
+			return "", fmt.Errorf("the additional context %q names a service that has no build section", context)
+		}
+		if err := b.build(other); err != nil {
+			return "", err
+		}
+		if err := spec.AddContext(context, "docker-image://"+b.built[compose.ImageName(b.name, other)].Reference); err != nil {
+			return "", err
+		}
 	}
-	name := compose.ImageName(b.name, s)
+	name, _, _ := strings.Cut(compose.ImageName(b.name, s), "@")
 	b.out.Line("Building %s for service %q", name, s.Name)
-	nameFor := func(id string) string { return composeplan.BuiltImageName(b.name, name, []byte(id)) }
-	_, err = b.newBuildRunner(b.client, b.namespace).Run(b.ctx(), spec, cluster.QualifyImageName(nameFor("")), func(built *cluster.PushedImage) []string {
-		reference = nameFor(built.ID)
+	_, err = b.newBuildRunner(b.client, b.namespace).Run(b.ctx(), spec, cluster.QualifyImageName(name), func(built *cluster.PushedImage) []string {
+		reference = composeplan.BuiltImageName(b.name, name, []byte(built.ID))
 		return []string{cluster.QualifyImageName(reference)}
 	})
 	return reference, err
-}
-
-// addServiceImages builds the other services whose images a build uses, as an additional context or
-// by name, and makes those names refer to the results.
-func (b *serviceBuilder) addServiceImages(spec *imagebuild.Spec, s types.ServiceConfig) error {
-	all, needed := b.source.AllServices(), map[string]string{} // services by context name
-	if plan, err := spec.Check(); err == nil {                 // otherwise the build reports the error
-		for _, other := range slices.Sorted(maps.Keys(all)) {
-			name := compose.ImageName(b.name, all[other])
-			if all[other].Build != nil && name != compose.ImageName(b.name, s) && slices.Contains(plan.Images, cluster.QualifyImageName(name)) {
-				needed[strings.TrimSuffix((&cluster.PushedImage{Name: cluster.QualifyImageName(name)}).ShortName(), ":latest")] = other
-			}
-		}
-	}
-	for name, source := range s.Build.AdditionalContexts {
-		if delete(needed, name); strings.HasPrefix(source, imagebuild.ServiceContextPrefix) {
-			needed[name] = strings.TrimPrefix(source, imagebuild.ServiceContextPrefix)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(needed)) {
-		other := all[needed[name]]
-		if other.Build == nil {
-			return fmt.Errorf("the additional context %q names the service %q, which has no build section", name, needed[name])
-		}
-		if err := b.build(other); err != nil {
-			return err
-		}
-		if err := spec.AddContext(name, "docker-image://"+b.record.Images[compose.ImageName(b.name, other)].Reference); err != nil {
-			return err
-		}
-	}
-	return nil
 }

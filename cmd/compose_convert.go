@@ -13,6 +13,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/urfave/cli/v2"
 
 	"github.com/cluster/cluster/agent"
@@ -122,6 +123,54 @@ func filesArchive(dir string, j *compose.Job) string { return filepath.Join(dir,
 // askedValue ends a command that reads a value which must not be printed.
 const askedValue = "# asks for the value, which `cluster compose config` shows"
 
+// buildCommands returns the shell commands that build a service's image, after those that it uses.
+// built has the images that need no command any more.
+func (p *composeProject) buildCommands(s types.ServiceConfig, built map[string]bool) (lines []string) {
+	name := compose.ImageName(p.name, s)
+	if s.Build == nil || built[name] {
+		return nil
+	}
+	built[name] = true
+	section, used := *s.Build, imagebuild.UsedServices(p.source.Project, s)
+	s.Build, section.AdditionalContexts = &section, maps.Clone(section.AdditionalContexts)
+	for _, context := range slices.Sorted(maps.Keys(used)) {
+		lines = append(lines, p.buildCommands(used[context], built)...)
+		if section.AdditionalContexts[context] != "" {
+			section.AdditionalContexts[context] = "docker-image://" + compose.ImageName(p.name, used[context])
+		}
+	}
+	program, onNode := "docker", imagebuild.Unsupported(&section) == ""
+	if onNode {
+		program, section.CacheFrom = "cluster image", nil
+	}
+	args, env := composeplan.BuildArguments(p.source.Project, s, s.Platform)
+	for _, setting := range env {
+		if key, _, _ := strings.Cut(setting, "="); p.source.Literals[setting] {
+			lines = append(lines, "export "+shellQuote(setting))
+		} else {
+			lines = append(lines, fmt.Sprintf("read -r %s && export %[1]s %s", shellQuote(key), askedValue))
+		}
+	}
+	command := program + " " + shellJoin(args)
+	if inline := section.DockerfileInline; inline != "" && p.source.Literals[inline] {
+		command = `printf '%s\n' ` + shellJoin(strings.Split(strings.TrimSuffix(inline, "\n"), "\n")) + " | " + command
+	} else if inline != "" { // it has interpolated values, which must not be printed
+		command += " # reads dockerfile_inline from standard input"
+	}
+	if lines = append(lines, command); !onNode {
+		lines = append(lines, "cluster image push "+shellQuote(name))
+	}
+	return lines
+}
+
+func shellJoin(words []string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = shellQuote(word)
+	}
+	return strings.Join(quoted, " ")
+}
+
 // setupCommands returns the shell commands that do what `up` does.
 func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.Job, dir string) (lines []string) {
 	add := func(words ...string) {
@@ -161,31 +210,10 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 			lines = append(lines, "fi")
 		}
 	}
+	built := map[string]bool{}
 	for _, j := range jobs {
 		for _, name := range j.Services {
-			if s := p.source.Services[name]; s.Build != nil {
-				program := []string{"docker"}
-				onNode := imagebuild.Unsupported(s.Build) == ""
-				if onNode {
-					section := *s.Build
-					program, section.CacheFrom, s.Build = []string{"cluster", "image"}, nil, &section
-				}
-				args, env := composeplan.BuildArguments(p.source.Project, s, s.Platform)
-				for _, setting := range env {
-					if key, _, _ := strings.Cut(setting, "="); p.source.Literals[setting] {
-						add("export", setting)
-					} else {
-						lines = append(lines, fmt.Sprintf("read -r %s && export %[1]s %s", shellQuote(key), askedValue))
-					}
-				}
-				add(append(program, args...)...)
-				if s.Build.DockerfileInline != "" {
-					lines[len(lines)-1] += " # reads dockerfile_inline from standard input"
-				}
-				if !onNode {
-					add("cluster", "image", "push", compose.ImageName(p.name, s))
-				}
-			}
+			lines = append(lines, p.buildCommands(p.source.Services[name], built)...)
 		}
 		if j.FilesImage != "" {
 			add("cluster", "image", "push", "-file", filesArchive(dir, j), j.FilesImage)

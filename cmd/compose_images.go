@@ -128,6 +128,9 @@ const maxImageLookups = 4
 // resolveImages pins the images that have no recorded digest or are always pulled, and builds those
 // that are missing.
 func (d *composeDeployer) resolveImages() error {
+	if d.Bool("build") && d.Bool("no-build") {
+		return errors.New("--build and --no-build contradict each other: omit one")
+	}
 	var lookups []*imageLookup
 	var builds []types.ServiceConfig
 	for _, s := range d.imageUsers() {
@@ -252,16 +255,25 @@ func withTempFile(use func(*os.File) error) error {
 }
 
 // removeUnusedImages removes the images that the project pushed, except the newest keep tags of each
-// name and those that a job or the record needs.
-func (p *composeProject) removeUnusedImages(keep int) (err error) {
+// name, those that a job runs or may roll back to, and those that the record pins. Without jobs, and
+// with nothing to keep, the pins do not count.
+func (p *composeProject) removeUnusedImages(keep int) error {
+	if len(p.record.Pushed) == 0 {
+		return nil
+	}
+	versions, err := p.neededJobVersions()
+	if err != nil {
+		return err
+	}
 	needed, tags := map[string]bool{}, map[string]int{}
 	for _, pinned := range p.record.Images {
-		needed[pinned.Reference] = true
+		needed[pinned.Reference] = keep > 0 || len(versions) > 0
 	}
 	for _, name := range slices.Backward(p.record.Pushed) {
 		repository := name[:max(strings.LastIndexByte(name, ':'), 0)]
 		tags[repository]++
-		needed[name] = needed[name] || tags[repository] <= keep
+		image := cluster.PushedImage{Namespace: p.namespace, Name: cluster.QualifyImageName(name)}
+		needed[name] = needed[name] || tags[repository] <= keep || slices.ContainsFunc(versions, image.UsedBy)
 	}
 	p.record.Pushed = slices.DeleteFunc(p.record.Pushed, func(name string) bool {
 		if needed[name] {
@@ -274,6 +286,30 @@ func (p *composeProject) removeUnusedImages(keep int) (err error) {
 		return failure == nil || cluster.CodeOf(failure) == cluster.CodeNotFound
 	})
 	return err
+}
+
+// neededJobVersions returns, for each job of the project, the newest version, the newest stable one,
+// and those that allocations still run.
+func (p *composeProject) neededJobVersions() (needed []*cluster.Job, err error) {
+	for _, id := range p.ownJobIDs() {
+		versions, _, err := p.client.JobVersions(p.ctx(), id, p.query())
+		var allocs []api.AllocListStub
+		if err == nil {
+			allocs, _, err = p.client.JobAllocations(p.ctx(), id, false, p.query())
+		}
+		if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+			return nil, err
+		}
+		stable := slices.IndexFunc(versions, func(v *cluster.Job) bool { return v.Stable })
+		for i, v := range versions {
+			if i == 0 || i == stable || slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
+				return a.JobVersion == v.Version && a.ClientStatus == cluster.ClientRunning
+			}) {
+				needed = append(needed, v)
+			}
+		}
+	}
+	return needed, nil
 }
 
 // notePushed records an image as the project's newest.

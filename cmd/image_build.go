@@ -3,6 +3,7 @@
 package cmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -30,7 +31,7 @@ func (app *application) imageBuild() *cli.Command {
 			"jobs in the namespace can use it: image = \"shop:2\". Progress goes to standard error.",
 		example: "cluster image build -t shop:2 .\ncluster image build -t shop:2 -target web -build-arg VERSION=2 -secret id=npm,src=.npmrc .\n" +
 			"cluster image build -t registry.example/shop:2 -platform linux/arm64 -push .\ncluster image build -check .",
-		flags: []cli.Flag{
+		flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "tag", Aliases: []string{"t"}, Usage: "store the image as `NAME[:TAG]` (repeatable)"},
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the Dockerfile from `FILE`; - is standard input (default: CONTEXT/Dockerfile)"},
 			&cli.StringFlag{Name: "target", Usage: "build the stage `NAME` instead of the last one"},
@@ -46,20 +47,51 @@ func (app *application) imageBuild() *cli.Command {
 			&cli.BoolFlag{Name: "check", Usage: "check the Dockerfile without building, pulling or contacting an agent"},
 			&cli.StringFlag{Name: "network", Usage: "network `MODE` of RUN steps: default, none or host"},
 			&cli.StringSliceFlag{Name: "add-host", Usage: "add `HOST:IP` to /etc/hosts in RUN steps (repeatable)"},
-			&cli.StringFlag{Name: "node-pool", Usage: "build on a node of `POOL`"},
-			&cli.StringFlag{Name: "cpus", Usage: "limit RUN steps to `NUMBER` cores, such as 1.5"},
-			&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "reserve `SIZE` of memory, such as 2g, and limit RUN steps to it"},
-			&cli.StringFlag{Name: "disk", Usage: "limit what the build writes to `SIZE` (default: 20g)"},
 			&cli.StringFlag{Name: "shm-size", Usage: "`SIZE` of /dev/shm in RUN steps"},
-			&cli.DurationFlag{Name: "timeout", Usage: "stop the build after `DURATION` (default: 1h)"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the image ID, warnings and errors"},
 			// Scripts for `docker build` pass these, and they describe what every build does.
-			&cli.StringFlag{Name: "progress", Usage: "progress `STYLE`: auto, plain, tty or quiet", Hidden: true},
 			&cli.BoolFlag{Name: "load", Usage: "no effect", Hidden: true},
 			&cli.BoolFlag{Name: "rm", Aliases: []string{"force-rm"}, Usage: "no effect", Hidden: true},
-			jsonFlag()},
+			progressFlag(), jsonFlag()}, buildJobFlags()...),
 		run: (*cmdContext).buildImage,
 	})
+}
+
+func progressFlag() cli.Flag {
+	return &cli.StringFlag{Name: "progress", Usage: "progress `STYLE`: auto, plain, tty or quiet", Hidden: true}
+}
+
+// buildJobFlags returns the flags that buildJobRequest reads.
+func buildJobFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "node-pool", Usage: "build on a node of `POOL`"},
+		&cli.StringFlag{Name: "cpus", Usage: "limit RUN steps to `NUMBER` cores, such as 1.5"},
+		&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "reserve `SIZE` of memory, such as 2g, and limit RUN steps to it"},
+		&cli.StringFlag{Name: "disk", Usage: "limit what a build writes to `SIZE` (default: 20g)"},
+		&cli.DurationFlag{Name: "timeout", Usage: "stop a build after `DURATION` (default: 1h)"},
+	}
+}
+
+func (c *cmdContext) buildJobRequest() (job api.ImageBuildRequest, err error) {
+	job.NodePool, job.Timeout = c.String("node-pool"), c.Duration("timeout")
+	err = c.parseBuildFlags([]buildFlagParser{
+		{"disk", func(v string) (err error) { job.DiskMB, err = imagebuild.ParseMB(v); return err }},
+		{"memory", func(v string) (err error) {
+			if job.MemoryMB, err = imagebuild.ParseMB(v); err == nil && job.MemoryMB < 10 {
+				return errors.New("a task needs at least 10 MB: use a size such as 512m")
+			}
+			return err
+		}},
+		{"cpus", func(v string) error {
+			cores, err := strconv.ParseFloat(v, 64)
+			if err != nil || !(cores >= 0.01 && cores <= 1<<16) {
+				return fmt.Errorf("%q is not a number of cores of at least 0.01: use one such as 1.5", truncateInput(v))
+			}
+			job.CPULimit = int(math.Round(cores * 100))
+			return nil
+		}},
+	})
+	return job, err
 }
 
 // imageBuildOutput is the output of `image build -json`.
@@ -142,21 +174,11 @@ func (c *cmdContext) buildSpec() (*imagebuild.Spec, error) {
 	if c.Args().First() == "-" {
 		return nil, errors.New("open build context: it cannot be standard input: specify a directory, and use -f - for the Dockerfile")
 	}
-	s := &imagebuild.Spec{Job: api.ImageBuildRequest{NodePool: c.String("node-pool"), Timeout: c.Duration("timeout")}}
+	job, err := c.buildJobRequest()
+	s := &imagebuild.Spec{Job: job}
 	s.Target, s.NoCache, s.Pull = c.String("target"), c.Bool("no-cache"), c.Bool("pull")
-	if err := s.SetContext(c.Args().First()); err != nil {
+	if err := cmp.Or(err, s.SetContext(c.Args().First()), c.parseBuildFlags(c.buildFlagParsers(s))); err != nil {
 		return nil, err
-	}
-	for _, flag := range c.buildFlagParsers(s) {
-		values := []string{c.String(flag.name)}
-		if _, single := c.Value(flag.name).(string); !single {
-			values = c.StringSlice(flag.name)
-		}
-		for i := 0; i < len(values) && c.IsSet(flag.name); i++ {
-			if err := flag.parse(values[i]); err != nil {
-				return nil, fmt.Errorf("read flag -%s: %w", flag.name, err)
-			}
-		}
 	}
 	if c.String("file") == "-" {
 		return s, s.ReadDockerfile("Dockerfile", c.stdin())
@@ -170,6 +192,21 @@ type buildFlagParser struct {
 	parse func(value string) error
 }
 
+func (c *cmdContext) parseBuildFlags(flags []buildFlagParser) error {
+	for _, flag := range flags {
+		values := []string{c.String(flag.name)}
+		if _, single := c.Value(flag.name).(string); !single {
+			values = c.StringSlice(flag.name)
+		}
+		for i := 0; i < len(values) && c.IsSet(flag.name); i++ {
+			if err := flag.parse(values[i]); err != nil {
+				return fmt.Errorf("read flag -%s: %w", flag.name, err)
+			}
+		}
+	}
+	return nil
+}
+
 func (c *cmdContext) buildFlagParsers(s *imagebuild.Spec) []buildFlagParser {
 	env := func(name string) (string, bool) {
 		real, isSet := os.LookupEnv(name) // getenv cannot tell an empty variable from a missing one
@@ -181,23 +218,8 @@ func (c *cmdContext) buildFlagParsers(s *imagebuild.Spec) []buildFlagParser {
 		{"build-arg", func(v string) error { return s.AddBuildArg(v, env) }},
 		{"secret", func(v string) error { return s.AddSecret(v, env) }},
 		{"build-context", func(v string) error { name, source, _ := strings.Cut(v, "="); return s.AddContext(name, source) }},
-		{"no-cache-filter", func(v string) error { s.NoCacheStages = append(s.NoCacheStages, strings.Split(v, ",")...); return nil }},
-		{"memory", func(v string) (err error) {
-			if s.Job.MemoryMB, err = imagebuild.ParseMB(v); err == nil && s.Job.MemoryMB < 10 {
-				return errors.New("a task needs at least 10 MB: use a size such as 512m")
-			}
-			return err
-		}},
-		{"disk", func(v string) (err error) { s.Job.DiskMB, err = imagebuild.ParseMB(v); return err }},
+		{"no-cache-filter", s.AddNoCacheStages},
 		{"shm-size", func(v string) error { mb, err := imagebuild.ParseMB(v); s.ShmSize = int64(mb) << 20; return err }},
-		{"cpus", func(v string) error {
-			cores, err := strconv.ParseFloat(v, 64)
-			if err != nil || !(cores >= 0.01 && cores <= 1<<16) {
-				return fmt.Errorf("%q is not a number of cores of at least 0.01: use one such as 1.5", truncateInput(v))
-			}
-			s.Job.CPULimit = int(math.Round(cores * 100))
-			return nil
-		}},
 	}
 }
 

@@ -92,6 +92,19 @@ func parseTrigger(text string) (instructions.Command, error) {
 	return instructions.ParseCommand(tree.AST.Children[0])
 }
 
+// LastLine returns the line at which the instruction that starts at a line ends, including its
+// heredocs. If there is no such instruction, it returns that line.
+func LastLine(text []byte, first int) int {
+	if tree, err := parser.Parse(bytes.NewReader(text)); err == nil {
+		for _, node := range tree.AST.Children {
+			if node.StartLine == first {
+				return node.EndLine
+			}
+		}
+	}
+	return first
+}
+
 func firstLine(at []parser.Range) int {
 	if len(at) == 0 {
 		return 0

@@ -33,7 +33,7 @@ func (b *build) prepareRun(ctx context.Context, step *dockerfile.Run) (op operat
 	for i, m := range step.Mounts {
 		switch {
 		case m.Type == dockerfile.MountSecret && m.Required && b.request.Secrets[m.ID] == nil:
-			return op, fmt.Errorf("secret %q is required: pass -secret id=%[1]s,src=FILE", m.ID)
+			return op, fmt.Errorf("secret %q is required: pass -secret id=%[1]s,src=FILE, or list it under build.secrets in a Compose file", m.ID)
 		case m.From.Context != "":
 			if sets[i], err = b.selectInContext(ctx, m.From.Context, buildcontext.Query{Path: m.Path, Literal: true}); err != nil {
 				return op, err
@@ -45,7 +45,7 @@ func (b *build) prepareRun(ctx context.Context, step *dockerfile.Run) (op operat
 	}
 	network := cmp.Or(step.Network, b.task.limits.NetworkMode)
 	if network == buildjob.NetworkHost && b.task.limits.NetworkMode != buildjob.NetworkHost {
-		return op, errors.New("RUN --network=host needs a build with -network host")
+		return op, errors.New("RUN --network=host needs a build with -network host, or with build.network: host in a Compose file")
 	}
 	op.key = cacheKey("run", step, keys, network)
 	op.apply = func(root *overlay) error {

@@ -44,6 +44,12 @@ func (s *Spec) AddLabel(text string) error {
 	return nil
 }
 
+// AddNoCacheStages adds a comma-separated list of stages that do not use the cache.
+func (s *Spec) AddNoCacheStages(text string) error {
+	s.NoCacheStages = append(s.NoCacheStages, strings.Split(strings.ToLower(text), ",")...) // the parser lowercases names
+	return nil
+}
+
 // AddHost adds HOST=IP or HOST:IP to the hosts file of RUN steps.
 func (s *Spec) AddHost(text string) error {
 	host, address, found := strings.Cut(text, "=")

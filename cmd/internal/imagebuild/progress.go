@@ -159,20 +159,13 @@ func (p *Progress) explain(s *Spec, err error) error {
 	return err
 }
 
-// excerpt returns the numbered lines of the instruction that starts at a line.
+// excerpt returns the first numbered lines of the instruction that starts at a line.
 func excerpt(text []byte, first int) string {
 	const maxLines = 10
+	lines := strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n")
 	var out strings.Builder
-	number := 0
-	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
-		if number++; number < first {
-			continue
-		}
-		line = strings.TrimRight(line, " \t\r\n")
-		fmt.Fprintf(&out, "%4d | %.200s\n", number, line)
-		if !strings.HasSuffix(line, `\`) || number-first+1 == maxLines {
-			break
-		}
+	for number := first; number <= min(dockerfile.LastLine(text, first), first+maxLines-1, len(lines)); number++ {
+		fmt.Fprintf(&out, "%4d | %.200s\n", number, strings.TrimRight(lines[number-1], " \t\r"))
 	}
 	return out.String()
 }

@@ -14,7 +14,8 @@ Last output of [2/2] RUN make:
   no rule
 
    2 | RUN make \
-   3 |   all
+   3 | # comment
+   4 |   all
 
 `
 	for quiet, want := range map[bool]string{true: "Warning: a\\nb\n" + failure, false: `#1 [1/2] COPY . .
@@ -42,7 +43,7 @@ Warning: a\nb
 			p.event(buildsession.Event{Type: buildsession.EventOutput, Step: 2, Output: []byte(part)})
 		}
 		var s Spec
-		s.Name, s.Dockerfile = "app/Dockerfile", []byte("FROM scratch\r\nRUN make \\\r\n  all\r\nCMD x\r\n")
+		s.Name, s.Dockerfile = "app/Dockerfile", []byte("FROM scratch\r\nRUN make \\\r\n# comment\r\n  all\r\nCMD x\r\n")
 		err := p.explain(&s, &buildsession.Failure{Message: "exit code 2", Line: 2, Step: "[2/2] RUN make", Output: []byte("no rule\n")})
 		if out.String() != want || err.Error() != "app/Dockerfile:2: exit code 2" {
 			t.Errorf("quiet %v: got %v after\n%s\nwant\n%s", quiet, err, &out, want)

@@ -9,11 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/dockerfile"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -67,8 +69,13 @@ func (r *Runner) Run(ctx context.Context, s *Spec, name string, tags func(*clust
 	defer r.Progress.finish()
 	if plan, err := s.outline(job.Architecture, false); err == nil {
 		s.loadCredentials(ctx, plan.Images, r.Progress.warn)
+		for _, stage := range s.NoCacheStages {
+			if !slices.ContainsFunc(plan.Stages, func(planned *dockerfile.Stage) bool { return planned.Name == stage }) {
+				r.Progress.warn(fmt.Sprintf("-no-cache-filter %s has no effect: the build has no such stage", stage))
+			}
+		}
 	}
-	if job, err = r.awaitNode(ctx, name, job.JobID); err != nil {
+	if job, err = r.awaitNode(ctx, name, job.JobID, min(cmp.Or(s.Job.Timeout, placementTimeout), placementTimeout)); err != nil {
 		return nil, err
 	}
 	r.Progress.begin(job)
@@ -126,20 +133,20 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-func (r *Runner) awaitNode(ctx context.Context, name, jobID string) (*api.ImageBuild, error) {
-	ctx, cancel := context.WithTimeout(ctx, placementTimeout)
+func (r *Runner) awaitNode(ctx context.Context, name, jobID string, timeout time.Duration) (*api.ImageBuild, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reason := ""
 	job, err := r.watch(ctx, name, jobID, func(job *api.ImageBuild) bool {
 		if job.Pending != "" && job.Pending != reason {
 			reason = job.Pending
-			r.Progress.warn(fmt.Sprintf("the build waits for a node, for up to %v: %s", placementTimeout, reason))
+			r.Progress.warn(fmt.Sprintf("the build waits for a node, for up to %v: %s", timeout, reason))
 		}
 		return job.Ended != "" || !job.AllocID.IsZero()
 	})
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return nil, fmt.Errorf("no node took the build within %v: %s", placementTimeout, cmp.Or(reason, "the servers do not respond"))
+		return nil, fmt.Errorf("no node took the build within %v: %s", timeout, cmp.Or(reason, "the servers do not respond"))
 	case err == nil && job.Ended != "":
 		return nil, fmt.Errorf("the build did not start: %s", job.Ended)
 	}

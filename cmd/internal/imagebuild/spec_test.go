@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/server/api"
 )
 
 func TestIgnoreFilePrecedence(t *testing.T) {
@@ -67,7 +68,7 @@ func TestFromCompose(t *testing.T) {
 		Args: types.NewMappingWithEquals([]string{"A=1", "UNSET"}), ExtraHosts: types.HostsList{"db": {"10.0.0.7"}},
 		Secrets:            []types.ServiceSecretConfig{{Source: "key", Target: "renamed"}, {Source: "token"}},
 		AdditionalContexts: types.Mapping{"assets": filepath.Join(dir, "assets"), "base": "docker-image://alpine", "other": "service:other"}}
-	s, err := FromCompose(project, section, "linux/arm64")
+	s, err := FromCompose(project, section, "linux/arm64", api.ImageBuildRequest{})
 	if err != nil || Unsupported(section) != "" {
 		t.Fatal(err, Unsupported(section))
 	}
