@@ -37,7 +37,7 @@ type Spec struct {
 }
 
 // ErrRemoteContext means that a build context is a URL.
-var ErrRemoteContext = errors.New("Git and HTTP build contexts are not supported: clone or download it, and specify its directory")
+var ErrRemoteContext = errors.New("a Git or HTTP URL is not supported: clone or download it, and specify its directory")
 
 // SetContext sets the directory of the main build context.
 func (s *Spec) SetContext(dir string) error { return s.addDir(dockerfile.MainContext, dir) }
