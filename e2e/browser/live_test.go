@@ -2,6 +2,7 @@ package browser
 
 import (
 	"fmt"
+	"os"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -38,5 +39,34 @@ func TestFailedRefreshIsRetried(t *testing.T) {
 		t.Cleanup(func() { cluster(t, "var", "purge", path) })
 		p.until("the refresh to fail", `window.refreshFailed`)
 		p.see(path)
+	}
+}
+
+// expireNoticeDuringRefresh does what the notice's timer does, while the next refresh is in flight.
+const expireNoticeDuringRefresh = `{
+	const real = fetch;
+	window.fetch = async (address, options) => {
+		const isRefresh = address === location.href, response = await real(address, options);
+		if (isRefresh) {
+			history.replaceState(null, "", location.pathname);
+			document.querySelector(".said")?.remove();
+			new MutationObserver(() => { window.noticeRestored ||= !!document.querySelector(".said"); })
+				.observe(document.body, {childList: true, subtree: true, attributes: true});
+		}
+		return response;
+	};
+}`
+
+func TestSlowRefreshDoesNotRestoreExpiredNotice(t *testing.T) {
+	p := open(t, desktop)
+	signIn(p)
+	const name = "expired-notice"
+	p.visit("/ui/jobs?done=removed")
+	p.until("the event stream", `document.getElementById("live").dataset.state === "on"`)
+	p.do(chromedp.Evaluate[chromedp.Void](expireNoticeDuringRefresh))
+	submit(t, name, fmt.Sprintf(webJob, name, os.Getenv("HELLO_BIN")))
+	p.see(name)
+	if get(p, chromedp.Evaluate[bool](`window.noticeRestored === true`)) {
+		t.Error("the refresh has restored the notice")
 	}
 }

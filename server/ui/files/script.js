@@ -112,8 +112,10 @@
     const began = performance.now();
     let failed = true;
     try {
-      const answer = await fetch(location.href, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
+      const url = location.href;
+      const answer = await fetch(url, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+      if (url !== location.href) page.querySelector(".said")?.remove(); // the notice expired meanwhile
       failed = answer.status >= 500 || answer.status === 429;
       const main = page.getElementById("main");
       if (main && answer.status === 403) { // access was revoked: replace the whole page
