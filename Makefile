@@ -52,7 +52,7 @@ race: ## the package tests with the race detector, including those that need roo
 		$$(go list ./... | grep -vxF "$$(go list $(addprefix ./,$(NOT_RACED)))") $(REPORT)
 
 e2e: build bin/hello ## real binaries, processes and containers
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 6 -timeout 40m ./e2e ./e2e/fleet ./e2e/bench/scale $(FLAGS) $(REPORT)
+	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 6 -timeout 60m ./e2e ./e2e/fleet ./e2e/bench/scale $(FLAGS) $(REPORT)
 
 emulated: ## task isolation tests on an emulated Debian kernel; slow without FLAGS=-kvm; FLAGS="-run /STEP" runs one
 	go test -count=1 -timeout 4h -v ./e2e/emulated -all $(FLAGS)

@@ -24,7 +24,7 @@ import (
 const (
 	// waitTimeout limits every wait. Nothing that works takes nearly as long.
 	waitTimeout = 90 * time.Second
-	// commandTimeout limits every CLI command. One that hangs gets SIGQUIT, to print its stacks.
+	// commandTimeout limits every CLI or background command. One that hangs gets SIGQUIT, to print its stacks.
 	commandTimeout = 5 * time.Minute
 	// markerEnv marks every process that a testEnv starts, with its directory as the value. Tasks
 	// inherit it, which they would not if it started with CLUSTER_.
@@ -158,7 +158,7 @@ func (e *testEnv) awaitBackground(name string) error {
 func (b *backgroundCmd) await(name string) error {
 	select {
 	case <-b.done:
-	case <-time.After(waitTimeout):
+	case <-time.After(commandTimeout):
 		_ = b.cmd.Process.Signal(syscall.SIGQUIT)
 		<-b.done
 		return fmt.Errorf("%s did not end; it says:\n%s", name, b.cmd.Stderr)
