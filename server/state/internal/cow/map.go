@@ -16,24 +16,27 @@ type row[K, V any] struct {
 	value V
 }
 
-// Map is an ordered copy-on-write map, for tables of moderate size. Its tree stores pointers,
-// because the compiler then generates one tree for all instantiations. With values it would
-// generate one for each, adding 1.7 MB to the binary.
+func (r *row[K, V]) pair() (K, V) { return r.key, r.value }
+
+// Map is an ordered copy-on-write map, for tables of moderate size.
+//
+// Its tree holds *row[K, V] as any, so that all maps share one tree type. The compiler generates the
+// methods of each tree type again in every package that can reach it, which takes seconds.
 type Map[K, V any] struct {
-	tree   *btree.BTreeG[*row[K, V]]
+	tree   *btree.BTreeG[any]
 	frozen *Map[K, V] // the last frozen copy; nil after a change
 }
 
 // NewMap returns an empty Map whose keys are ordered by compare.
 func NewMap[K, V any](compare func(a, b K) int) *Map[K, V] {
-	less := func(a, b *row[K, V]) bool { return compare(a.key, b.key) < 0 }
+	less := func(a, b any) bool { return compare(a.(*row[K, V]).key, b.(*row[K, V]).key) < 0 }
 	return &Map[K, V]{tree: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true, Degree: 16})}
 }
 
 // Get returns the value of the key, and whether the key exists.
 func (m *Map[K, V]) Get(key K) (V, bool) {
 	if r, ok := m.tree.Get(&row[K, V]{key: key}); ok {
-		return r.value, true
+		return r.(*row[K, V]).value, true
 	}
 	var none V
 	return none, false
@@ -57,21 +60,21 @@ func (m *Map[K, V]) Delete(key K) {
 // From iterates in ascending order, starting at the first key that is not below the given one.
 func (m *Map[K, V]) From(key K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
-		m.tree.Ascend(&row[K, V]{key: key}, func(r *row[K, V]) bool { return yield(r.key, r.value) })
+		m.tree.Ascend(&row[K, V]{key: key}, func(r any) bool { return yield(r.(*row[K, V]).pair()) })
 	}
 }
 
 // All iterates over the keys and values in key order.
 func (m *Map[K, V]) All() iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
-		m.tree.Scan(func(r *row[K, V]) bool { return yield(r.key, r.value) })
+		m.tree.Scan(func(r any) bool { return yield(r.(*row[K, V]).pair()) })
 	}
 }
 
 // Values iterates over the values in key order.
 func (m *Map[K, V]) Values() iter.Seq[V] {
 	return func(yield func(V) bool) {
-		m.tree.Scan(func(r *row[K, V]) bool { return yield(r.value) })
+		m.tree.Scan(func(r any) bool { return yield(r.(*row[K, V]).value) })
 	}
 }
 
