@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// nextRelease is the release that development builds lead up to. Raise it after each release.
-// .ci/version reads this line.
-const nextRelease = "0.3.0"
+// nextRelease is the release that development builds lead up to. It must be later than those in
+// .ci/releases. .ci/version reads this line.
+const nextRelease = "0.4.0"
 
 // devVersion is the version of a development build whose commit is unknown.
 const devVersion = nextRelease + "-dev"

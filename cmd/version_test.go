@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -40,6 +41,33 @@ func TestVersionFromBuildInfo(t *testing.T) {
 	} {
 		if have := versionIn(&c.built); have != c.want {
 			t.Errorf("%s: %q instead of %q", c.name, have, c.want)
+		}
+	}
+}
+
+func TestChangelogAndNextReleaseMatchReleases(t *testing.T) {
+	releases := readRepoFile(t, ".ci/releases")
+	newer, headings := nextRelease, "Unreleased\n"
+	for line := range strings.Lines(releases) {
+		version, _, _ := strings.Cut(line, " ")
+		if laterRelease(version, newer) == version {
+			t.Errorf("%s is not older than %s: raise nextRelease, and list the newest release first", version, newer)
+		}
+		if !strings.Contains(readRepoFile(t, "docs/operations/upgrades.md"), "\n## From "+version+"\n") {
+			t.Errorf("the upgrade page has no section for %s", version)
+		}
+		newer, headings = version, headings+version+"\n"
+	}
+	for pattern, want := range map[string]string{
+		`(?m)^## (.*)$`: headings,
+		`(?m)^\| (\d+\.\d+\.\d+) \| ([0-9a-f]{7,}) \|`: releases,
+	} {
+		got := ""
+		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(readRepoFile(t, "CHANGELOG.md"), -1) {
+			got += strings.Join(match[1:], " ") + "\n"
+		}
+		if got != want {
+			t.Errorf("the changelog lists\n%sbut .ci/releases requires\n%s", got, want)
 		}
 	}
 }
