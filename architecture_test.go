@@ -144,7 +144,7 @@ var libraryUsers = map[string][]string{
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},
 	"golang.org/x/crypto":                  {"agent/artifact", "agent/certificate", "jobspec", "server/backup"},
-	"golang.org/x/mod":                     {""},
+	"golang.org/x/mod":                     {"", "e2e"},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},

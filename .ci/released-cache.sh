@@ -10,7 +10,8 @@ fi
 cache=$(realpath -m "$cache")
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -buildvcs=false -trimpath -tags=urfave_cli_no_docs"
 
-# resolve_commit COMMIT sets $commit to the full hash of a commit, or of a version in .ci/releases.
+# resolve_commit COMMIT sets $commit to the full hash of a commit, or of a version in .ci/releases,
+# and $commit_cache to its directory for the target architecture.
 resolve_commit() {
 	if [ $# != 1 ]; then
 		echo "usage: $0 COMMIT" >&2
@@ -18,7 +19,10 @@ resolve_commit() {
 	fi
 	local name
 	name=$(awk -v name="$1" '$1 == name { name = $2 } END { print name }' .ci/releases)
-	commit=$(git rev-parse --quiet --verify "$name^{commit}") && return
+	if commit=$(git rev-parse --quiet --verify "$name^{commit}"); then
+		commit_cache=$cache/released/$commit/$(go env GOOS)-$(go env GOARCH)$(go env GOARM)
+		return
+	fi
 	case $(git rev-parse --is-shallow-repository 2>/dev/null) in
 	true) echo "commit $name is not in this shallow clone: run git fetch --unshallow" ;;
 	false) echo "\"$name\" is neither a commit nor a version in .ci/releases: check it, or run git fetch" ;;
@@ -27,24 +31,26 @@ resolve_commit() {
 	exit 1
 }
 
-# cached NAME FUNCTION prints the path of the file NAME of $commit. If the file is missing, it calls
-# FUNCTION in the commit's source, with the path to write. Concurrent callers wait for one build.
-cached() {
-	local file=$cache/released/$commit/$1
-	[ -e "$file" ] || (
-		mkdir -p "$(dirname "$file")"
-		exec 9>"$file.lock"
+# build_once FILE FUNCTION creates FILE unless it exists. FUNCTION gets a temporary path to write,
+# with the same base name. Concurrent callers wait for one build.
+build_once() {
+	[ -e "$1" ] || (
+		mkdir -p "$(dirname "$1")"
+		exec 9>"$1.lock"
 		flock 9
-		[ ! -e "$file" ] || exit 0
-		echo "building $1 of ${commit:0:7}"
-		work=$file.tmp
+		[ ! -e "$1" ] || exit 0
+		echo "building $1"
+		work=$1.tmp
 		trap 'rm -rf "$work"' EXIT
 		rm -rf "$work" # a killed build leaves it behind
-		mkdir -p "$work/source"
-		git archive "$commit" | tar x -C "$work/source"
-		cd "$work/source"
-		"$2" "$work/output"
-		mv "$work/output" "$file"
+		mkdir "$work"
+		"$2" "$work/${1##*/}"
+		mv "$work/${1##*/}" "$1"
 	) >&2
-	echo "$file"
+}
+
+# enter_source changes to a temporary copy of $commit. It is for the functions of build_once.
+enter_source() {
+	git archive --prefix=source/ "$commit" | tar x -C "$work"
+	cd "$work/source" || exit
 }

@@ -6,64 +6,41 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"sync"
 	"syscall"
 
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// builds caches the binaries that scripts request, because linking one takes seconds of CPU.
-var builds struct {
-	mu     sync.Mutex
-	byName map[string]func() (path string, err error) // by version and commit
+// variants are the other builds of this tree. Each is linked once, when a script first needs it.
+// That takes seconds of CPU, so add a variant only if no existing one will do.
+var variants = map[string]func() (path string, err error){
+	"9.9.9":      linkOnce("newer", ""),
+	"clock-skew": linkOnce("clock-skew", "-X github.com/cluster/cluster/server.skew=17520h"),
 }
 
-// cmdBuild builds the binary with another version number, optionally from an older commit.
+// linkOnce returns a function that builds this tree as version 9.9.9, with further linker flags.
+func linkOnce(name, ldflags string) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		path := filepath.Join(binaries.dir, name)
+		_, err := runInRepository("go", "build", "-buildvcs=false",
+			"-ldflags", "-s -w -X main.version=9.9.9 "+ldflags, "-o", path, "./cmd/cluster")
+		return path, err
+	})
+}
+
+// cmdBuild copies a variant of this tree, or the binary of a release, to a file.
 func cmdBuild(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && (len(args) == 2 || len(args) == 3), "build FILE VERSION [COMMIT]")
-	version, commit := args[1], strings.Join(args[2:], "")
-	builds.mu.Lock()
-	name := version + "@" + commit
-	if builds.byName == nil {
-		builds.byName = map[string]func() (string, error){}
+	usage(ts, !neg && len(args) == 2, "build FILE 9.9.9|clock-skew|RELEASE")
+	binary, isVariant := variants[args[1]]
+	if !isVariant {
+		binary = release(args[1]).binary
 	}
-	if builds.byName[name] == nil {
-		builds.byName[name] = sync.OnceValues(func() (string, error) { return buildVersion(version, commit) })
-	}
-	built := builds.byName[name]
-	builds.mu.Unlock()
-	path, err := built()
+	path, err := binary()
 	ts.Check(err)
-	if out, err := exec.Command("cp", path, ts.MkAbs(args[0])).CombinedOutput(); err != nil {
-		ts.Fatalf("copy version %s: %v: %s", version, err, out)
+	if out, err := copyFile(path, ts.MkAbs(args[0])); err != nil {
+		ts.Fatalf("copy version %s: %v: %s", args[1], err, out)
 	}
-}
-
-// buildVersion builds the binary into a new directory.
-func buildVersion(version, commit string) (string, error) {
-	dir, err := os.MkdirTemp(binaries.dir, "version")
-	if err != nil {
-		return "", err
-	}
-	path := filepath.Join(dir, "cluster")
-	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags", "-s -w -X main.version="+version, "-o", path, "./cmd/cluster")
-	build.Dir, build.Env = "..", append(os.Environ(), "CGO_ENABLED=0")
-	if commit != "" {
-		build.Dir = filepath.Join(dir, "source")
-		if err := os.Mkdir(build.Dir, 0o755); err != nil {
-			return "", err
-		}
-		unpack := exec.Command("sh", "-c", `git archive --format=tar "$1" | tar x -C "$2"`, "sh", commit, build.Dir)
-		unpack.Dir = ".." // archive the whole tree
-		if out, err := unpack.CombinedOutput(); err != nil || !exists(filepath.Join(build.Dir, "go.mod")) {
-			return "", fmt.Errorf("unpack the source of %s: %v\n%s", commit, err, out)
-		}
-	}
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build version %s: %w\n%s", version, err, out)
-	}
-	return path, nil
 }
 
 // cmdProgram copies the binary to a file, and uses that for all later agents and commands.
