@@ -73,12 +73,18 @@ func setupWithWebhook(env *testscript.Env) error {
 
 // releasedDataCommands returns the commands of TestScripts, and these:
 //
+//	launch NAME         like agent, but does not wait: older releases have fewer drivers
 //	record PATH…        saves the API's responses, which must not be empty
 //	unchanged [FIELD…]  waits until the API returns all saved values, except in these fields
 func releasedDataCommands() map[string]func(*testscript.TestScript, bool, []string) {
 	all := commands()
-	all["record"], all["unchanged"] = cmdRecord, cmdUnchanged
+	all["launch"], all["record"], all["unchanged"] = cmdLaunch, cmdRecord, cmdUnchanged
 	return all
+}
+
+func cmdLaunch(ts *testscript.TestScript, neg bool, args []string) {
+	usage(ts, !neg && len(args) == 1, "launch NAME")
+	ts.Check(testEnvOf(ts).launch(args[0]))
 }
 
 // recordedFile has the saved responses of a script, as a JSON object with their paths as keys.
