@@ -284,6 +284,7 @@ func mayStep(in Input) bool {
 		case a.ServerTerminal() || a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
 		case !current:
 			old[a.TaskGroup] = true
+		case a.ClientStatus == cluster.ClientFailed: // its retry can be the next step
 		case a.Health != cluster.HealthHealthy && a.DeploymentID == in.Deployment.ID && !a.RanToCompletion():
 			budget[a.TaskGroup]--
 		}

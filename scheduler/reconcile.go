@@ -58,6 +58,7 @@ type groupState struct {
 	scaledAway   int // allocations of the serving version that this plan's scale-down stops
 
 	requests []placementRequest // to place immediately
+	retries  []placementRequest // steps whose replacement failed, to repeat as max_parallel allows
 	steps    []placementRequest // to place as the deployment allows, best first
 	leaving  []placementRequest // to place as the drain of their nodes allows
 
@@ -123,6 +124,7 @@ func (p *planner) planGroup(w *groupState) {
 	}
 	before := len(p.plan.Places)
 	p.place(w, w.requests)
+	p.place(w, p.nextRetries(w, p.plan.Places[before:]))
 	p.place(w, p.nextSteps(w, p.plan.Places[before:]))
 	p.place(w, p.drainMoves(w))
 	p.startRebalanceMoves(w)
@@ -393,7 +395,7 @@ func (p *planner) decide(w *groupState, s *slot) {
 			if w.phase == phaseHeld {
 				step.role = p.canaryRole()
 			}
-			w.requests = append(w.requests, step)
+			w.retries = append(w.retries, step)
 		}
 	case !s.open:
 	case p.current(a) && p.rollout.retried != nil:
@@ -561,37 +563,4 @@ func (p *planner) nextSteps(w *groupState, placed []Placement) []placementReques
 		}
 	}
 	return steps
-}
-
-// updateBudget returns how many more allocations of the newest version the rolling update may
-// start, after the given placements.
-func (p *planner) updateBudget(w *groupState, placed []Placement) int {
-	budget := w.strategy.MaxParallel
-	for i := range w.slots {
-		a := w.slots[i].alloc
-		if tried := w.slots[i].failedReplacement; tried != nil {
-			a = tried
-		} else if next := w.slots[i].surge; next != nil {
-			a = next
-		}
-		switch {
-		case a == nil || p.stopped[a.ID]:
-		case !p.current(a):
-			if p.live(a) && !p.unknown(a) && p.updatable(a) {
-				budget-- // it has just joined the deployment, and its health is reset
-			}
-		case a.Health == cluster.HealthHealthy, p.done(a):
-		case a.DeploymentID != p.rollout.deployment.ID:
-		case a.Health == cluster.HealthUnhealthy:
-			return 0
-		default:
-			budget--
-		}
-	}
-	for i := range placed {
-		if !placed[i].KeepVersion && placed[i].Like.IsZero() {
-			budget--
-		}
-	}
-	return max(0, budget)
 }
