@@ -101,6 +101,13 @@ func (p *planner) isEvalPending(id cluster.ID) bool {
 	return id != p.in.Eval.ID && slices.ContainsFunc(p.in.Evals, func(e *cluster.Evaluation) bool { return e.ID == id && !e.Done() })
 }
 
+// isDisconnectTimeout reports whether the evaluation with that ID waits for disconnected nodes.
+func (p *planner) isDisconnectTimeout(id cluster.ID) bool {
+	return slices.ContainsFunc(p.in.Evals, func(e *cluster.Evaluation) bool {
+		return e.ID == id && e.TriggeredBy == cluster.TriggerMaxDisconnect
+	})
+}
+
 // unknown reports whether a live allocation's status is unknown, including by this plan.
 func (p *planner) unknown(a *cluster.Allocation) bool {
 	return p.live(a) && (a.ClientStatus == cluster.ClientUnknown || p.newlyUnknown[a.ID])

@@ -42,6 +42,9 @@ func (f *partitionSim) sync() {
 			case !begins:
 				delete(f.running, a.ID)
 				f.reportStatus(a, cluster.ClientComplete)
+			case f.leaseExpired(a): // the fence refuses the start
+				f.dead[a.ID] = true
+				f.reportStatus(a, cluster.ClientFailed)
 			case !a.ClientStatus.Terminal():
 				f.running[a.ID] = true
 				f.reportStatus(a, cluster.ClientRunning)
@@ -67,13 +70,19 @@ func (f *partitionSim) advance(span time.Duration) {
 			f.renewed[n.ID] = f.now
 		}
 		for _, a := range f.allocs {
-			d := a.Group().Disconnect
-			if a.NodeID == n.ID && d != nil && d.StopOnClientAfter > 0 && f.now.Sub(f.renewed[n.ID]) >= d.StopOnClientAfter && f.running[a.ID] {
+			if a.NodeID == n.ID && f.leaseExpired(a) && f.running[a.ID] {
 				delete(f.running, a.ID)
 				f.dead[a.ID] = true
 			}
 		}
 	}
+}
+
+// leaseExpired reports whether the node's lease is older than the allocation's
+// stop_on_client_after.
+func (f *partitionSim) leaseExpired(a *cluster.Allocation) bool {
+	d := a.Group().Disconnect
+	return d != nil && d.StopOnClientAfter > 0 && f.now.Sub(f.renewed[a.NodeID]) >= d.StopOnClientAfter
 }
 
 // updateNodeStatus lets the leader notice a node's state. Its timer starts at or after the last
@@ -102,7 +111,9 @@ func (f *partitionSim) runEvals(t *rapid.T) {
 			checkedPlan(t, f.clusterSim, e)
 		}
 	}
-	checkedPlan(t, f.clusterSim, f.newEval())
+	eval := f.newEval()
+	eval.TriggeredBy = cluster.TriggerNodeUpdate // unlike a user's request, it is rate limited
+	checkedPlan(t, f.clusterSim, eval)
 }
 
 // check counts the copies of each allocation that really run, and those that the servers want on
@@ -144,8 +155,8 @@ func TestPartitionsNeverCauseSurplusAllocations(t *testing.T) {
 		}
 		f.setJob(text)
 		alone := strings.Contains(how, "replace=false") || strings.Contains(how, "stop_on_client_after")
-		for range rapid.IntRange(1, 40).Draw(t, "steps") {
-			n := rapid.SampledFrom(f.nodes).Draw(t, "node")
+		for range rapid.IntRange(40, 80).Draw(t, "steps") { // shorter runs rarely reach a timeout
+			n := f.nodes[rapid.IntRange(0, len(f.nodes)-1).Draw(t, "node")]
 			event := rapid.SampledFrom([]string{"cut", "heal", "decide", "decide", "sync", "sync", "work", "work", "pass", "new-leader"}).Draw(t, "event")
 			switch event {
 			case "cut":

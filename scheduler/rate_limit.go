@@ -87,7 +87,9 @@ func (p *planner) isThrottled(s *slot) bool {
 		return false
 	}
 	if followupID := lost.Details().FollowupEvalID; !followupID.IsZero() {
-		return p.isEvalPending(followupID)
+		// The follow-up of an unknown allocation is its disconnect timeout. That is cancelled once
+		// the allocation is lost, so nothing may wait for it.
+		return p.isEvalPending(followupID) && !p.isDisconnectTimeout(followupID)
 	}
 	moves := 0
 	for _, a := range p.in.Allocs {
