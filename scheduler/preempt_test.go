@@ -86,9 +86,18 @@ func (w *clusterSim) evictOthers(p *cluster.Preemption) {
 	}
 }
 
-// awaitsOthers reports whether the allocation's node would not start it yet.
+// awaitsOthers reports whether the allocation's node would not start it yet: it waits for
+// the allocations that it preempted, and for stopping ones that hold one of its ports.
 func (w *clusterSim) awaitsOthers(a *cluster.Allocation) bool {
-	return slices.ContainsFunc(w.others, func(o Occupant) bool { return a.Details().Preemption.Includes(o.ID) })
+	return slices.ContainsFunc(w.others, func(o Occupant) bool {
+		return a.Details().Preemption.Includes(o.ID) || o.ServerTerminal() && sharePort(a, o.Allocation)
+	})
+}
+
+func sharePort(a, b *cluster.Allocation) bool {
+	return a.NodeID == b.NodeID && slices.ContainsFunc(a.Ports, func(p cluster.AllocatedPort) bool {
+		return slices.ContainsFunc(b.Ports, func(q cluster.AllocatedPort) bool { return p.Value == q.Value })
+	})
 }
 
 // exitOthers removes the stopping allocations of other jobs.

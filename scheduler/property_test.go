@@ -330,10 +330,13 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	}
 }
 
-// keepsSlotWhileLost reports whether a lost allocation keeps its slot.
+// keepsSlotWhileLost reports whether a lost allocation keeps its slot. A new version of the job
+// ends that, unless it only scales a held deployment.
 func (w *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
 	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
-	return a.ClientStatus == cluster.ClientLost && a.Group().Unique() && a.Job == w.job && a.Details().NextAllocation.IsZero() && !node.Alive()
+	d := w.deployment()
+	current := a.Job == w.job || d != nil && ofVersion(d, w.job) && a.Job.JobModifyIndex >= d.JobSpecModifyIndex
+	return a.ClientStatus == cluster.ClientLost && a.Group().Unique() && current && a.Details().NextAllocation.IsZero() && !node.Alive()
 }
 
 func placedNow(w *clusterSim, a *cluster.Allocation) bool { return a.CreateIndex == w.index }
