@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -171,7 +170,6 @@ func testOpenPagesUpdatePromptly(t *testing.T) {
 	}
 	defer stream.Body.Close()
 	ticks := bufio.NewReader(stream.Body)
-	var took []time.Duration
 	for i := range 5 {
 		job := cluster.DefaultJob(cluster.JobTypeService)
 		job.ID = fmt.Sprintf("new-%d", i)
@@ -186,12 +184,9 @@ func testOpenPagesUpdatePromptly(t *testing.T) {
 		}
 		start := time.Now()
 		awaitPage(t, client, url, ticks, job.ID)
-		took = append(took, time.Since(start))
-	}
-	slices.Sort(took)
-	t.Logf("%v", took)
-	if took[0] > 3*time.Second {
-		t.Errorf("a page shows what has happened after %v at best", took[0])
+		if took, limit := time.Since(start), 100*time.Millisecond; took > limit {
+			t.Errorf("the page showed job %s after %v, want at most %v", job.ID, took, limit)
+		}
 	}
 }
 
