@@ -14,10 +14,10 @@ import (
 // service is updated, and a host is lost. `make bench-failover` does the same for longer, with more
 // requests.
 //
-// It does not run in parallel with other tests. Agents that get no CPU miss gossip probes, are
-// declared dead and lose their connections, which is correct but is not one of the trial's events.
+// No request may fail, except on a connection to the lost host. The timeout is long, because a busy
+// host delays responses.
 func TestRequestsSurviveClusterOperations(t *testing.T) {
-	skipIfShort(t)
+	endToEnd(t)
 	if err := lan.Missing(); err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
 		t.Skipf("machines cannot be made: %v", err)
 	}
@@ -40,17 +40,16 @@ func TestRequestsSurviveClusterOperations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	trial := load.Trial{Self: []string{self, "load"}, Rate: 100, Updates: 1, Timeout: 8 * time.Second, Say: t.Logf}
+	trial := load.Trial{Self: []string{self, "load"}, Rate: 40, Updates: 1, Timeout: 20 * time.Second, Say: t.Logf}
 	result, err := trial.Run(t.Context(), f, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Log(result)
-	allowed := 0
-	if result.Late > time.Second/4 { // the host was too busy to send requests on time, so tasks can stop before they respond
-		allowed = result.Sent / 100
+	if n := result.Failed(); n > 0 {
+		t.Errorf("%d requests failed", n)
 	}
-	if result.Failed() > allowed || result.Download.Failed != "" {
-		t.Errorf("users noticed: %d requests failed, %d may on this machine", result.Failed(), allowed)
+	if result.Download.Failed != "" {
+		t.Errorf("the download failed at %s", result.Download.Failed)
 	}
 }

@@ -31,6 +31,9 @@ type generator struct {
 // clients is the number of clients of each kind.
 const clients = 16
 
+// requestsPerChunk scales the download with the request rate: 1.6 MB per second at 1,000 requests.
+const requestsPerChunk = 10
+
 // client is a minimal HTTP client, so that 1,000 requests per second leave CPU for the servers.
 type client struct {
 	kind      string
@@ -57,9 +60,9 @@ func (g generator) run(ctx context.Context) error {
 			&client{kind: "keeps its connection", gen: &g, resolve: g.resolve, keepAlive: true})
 	}
 	rec := &recorder{report: Report{Begun: time.Now()}}
-	url := "http://" + g.name + "/"
+	url := fmt.Sprintf("http://%s/download?interval=%v", g.name, requestsPerChunk*time.Second/time.Duration(g.rate))
 	var open sync.WaitGroup
-	open.Go(func() { g.download(ctx, rec, url+"download") })
+	open.Go(func() { g.download(ctx, rec, url) })
 	written := time.Now()
 	for i := 0; ; i++ {
 		due := rec.report.Begun.Add(time.Duration(i) * time.Second / time.Duration(g.rate))
@@ -274,9 +277,10 @@ func (m *dnsCache) resolve(ctx context.Context) (netip.Addr, error) {
 		return m.at, err
 	}
 	servers := slices.Repeat(system.Servers, system.Attempts) // a query can be lost with the agent that has read it
+	resolver := dns.Client{Timeout: time.Duration(system.Timeout) * time.Second}
 	for _, server := range servers {
 		var reply *dns.Msg
-		if reply, err = dns.ExchangeContext(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(m.name), dns.TypeA), net.JoinHostPort(server, system.Port)); err != nil {
+		if reply, _, err = resolver.ExchangeContext(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(m.name), dns.TypeA), net.JoinHostPort(server, system.Port)); err != nil {
 			continue
 		}
 		for _, record := range reply.Answer {

@@ -33,14 +33,19 @@ func serve(ctx context.Context, port string) error {
 
 const (
 	chunkSize     = 16 << 10              // bytes per chunk of a download
-	chunkInterval = 10 * time.Millisecond // time between chunks
+	chunkInterval = 10 * time.Millisecond // default time between chunks
 )
 
-// download streams 1.6 MB per second until the client disconnects.
+// download streams 1.6 MB per second until the client disconnects. A positive duration in the query
+// parameter "interval" overrides chunkInterval.
 func download(w http.ResponseWriter, r *http.Request, self string) {
+	interval, err := time.ParseDuration(r.FormValue("interval"))
+	if err != nil || interval <= 0 {
+		interval = chunkInterval
+	}
 	w.Header().Set(fromHeader, self[:len(self)-1])
 	out := http.NewResponseController(w)
-	tick := time.NewTicker(chunkInterval)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	text := make([]byte, chunkSize)
 	for {

@@ -49,6 +49,9 @@ func (r *Result) Failed() (n int) {
 }
 
 // trialJob is the service: three allocations that are replaced, and one that stays.
+//
+// A task's cpu is also its cgroup weight, beside the agent's 1,024. With a token value, the tasks
+// here and in generatorJob would starve on a busy host.
 const trialJob = `variable "release" {}
 variable "canary" {
   default = 0
@@ -104,7 +107,7 @@ job "web" {
         NODE    = node.unique.name
       }
       resources {
-        cpu    = 10
+        cpu    = 200
         memory = 10
       }
     }
@@ -132,7 +135,7 @@ job "web" {
         args    = [%[2]s"serve", "8080"]
       }
       resources {
-        cpu    = 10
+        cpu    = 200
         memory = 10
       }
     }
@@ -161,7 +164,7 @@ const generatorJob = `job "users" {
         args    = [%[2]s"ask", "-name", "web.cluster.internal", "-steady", "files", "-rate", "%[3]d", "-timeout", "%[4]s", "-report", %[5]q]
       }
       resources {
-        cpu    = 10
+        cpu    = 500
         memory = 10
       }
     }
@@ -247,6 +250,9 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 	}
 	if start := result.Phases[0].Begun; result.Begun.After(start) {
 		return nil, fmt.Errorf("the load generator restarted %v after the start, so its earlier results are lost", result.Begun.Sub(start))
+	}
+	if open := result.Sent - result.Answered - len(result.Failures); open != 0 {
+		return nil, fmt.Errorf("the load generator exited without the results of %d requests", open)
 	}
 	result.assignPhases()
 	return result, nil
