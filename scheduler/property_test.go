@@ -341,6 +341,35 @@ func (w *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
 
 func placedNow(w *clusterSim, a *cluster.Allocation) bool { return a.CreateIndex == w.index }
 
+// runLeader resumes, promotes and watches the deployment, and schedules the due and blocked
+// evaluations.
+func runLeader(t *rapid.T, w *clusterSim) {
+	if d := w.deployment(); d != nil && d.Active() {
+		steer(w, cluster.DeploymentRunning)
+		steer(w, "promoted")
+		checkedPlan(t, w, w.newEval())
+	}
+	progress := Watch(w.input(nil))
+	if progress.Deployment != nil {
+		w.storeDeployment(progress.Deployment)
+	}
+	if progress.Eval != nil {
+		checkedPlan(t, w, progress.Eval)
+	}
+	for _, e := range slices.Clone(w.evals) {
+		if e.Status == cluster.EvalPending && e.WaitUntil <= w.now.UnixNano() || e.Status == cluster.EvalBlocked {
+			checkedPlan(t, w, e)
+		}
+	}
+}
+
+// hasPendingWork reports whether a deployment is active or an evaluation is pending.
+func (w *clusterSim) hasPendingWork() bool {
+	d := w.deployment()
+	return d != nil && d.Active() ||
+		slices.ContainsFunc(w.evals, func(e *cluster.Evaluation) bool { return e.Status == cluster.EvalPending })
+}
+
 // converge lets time pass without faults until nothing changes, and checks the final state.
 func converge(t *rapid.T, w *clusterSim, kind string) {
 	for _, n := range w.nodes {
@@ -352,27 +381,17 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 	}
 	w.older = false
 	w.slow = rapid.IntRange(0, 3).Draw(t, "slow") == 0
-	for round := range 60 {
-		w.runAgents()
-		if round == 0 {
-			checkedPlan(t, w, w.newEval()) // for the nodes and their unknown allocations
-		}
-		if d := w.deployment(); d != nil && d.Active() {
-			steer(w, cluster.DeploymentRunning)
-			steer(w, "promoted")
-			checkedPlan(t, w, w.newEval())
-		}
-		progress := Watch(w.input(nil))
-		if progress.Deployment != nil {
-			w.storeDeployment(progress.Deployment)
-		}
-		if progress.Eval != nil {
-			checkedPlan(t, w, progress.Eval)
-		}
-		for _, e := range slices.Clone(w.evals) {
-			if e.Status == cluster.EvalPending && e.WaitUntil <= w.now.UnixNano() || e.Status == cluster.EvalBlocked {
-				checkedPlan(t, w, e)
+	w.runAgents()
+	checkedPlan(t, w, w.newEval()) // for the nodes and their unknown allocations
+	const rounds = 60
+	for round, idle := 1, false; round <= rounds; round++ {
+		if !idle || round == rounds { // the last round covers deadlines that passed meanwhile
+			before := slices.Clone(w.allocs)
+			if round > 1 {
+				w.runAgents()
 			}
+			runLeader(t, w)
+			idle = round > 1 && slices.Equal(before, w.allocs) && !w.hasPendingWork()
 		}
 		w.now = w.now.Add(2 * time.Minute)
 	}
