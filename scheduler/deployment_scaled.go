@@ -194,7 +194,7 @@ func (p *planner) scaleUp(w *groupState, s *slot) {
 			w.throttled++ // an older server cannot place a version other than the newest
 			return
 		}
-		next.job, next.like, next.previous = old.Job, old, nil
+		next = p.withVersionOf(next, old)
 	}
 	w.requests = append(w.requests, next)
 }

@@ -139,6 +139,16 @@ func (p *planner) drainingNode(a *cluster.Allocation) *Node {
 // drainReason returns the description for an allocation that a drain stops.
 func drainReason(n *Node) string { return fmt.Sprintf("node %s is being drained", n.Name) }
 
+// drainStopsSystemAlloc reports whether the allocation belongs to a system job, and its node's drain
+// stops it now.
+func (p *planner) drainStopsSystemAlloc(a *cluster.Allocation) bool {
+	if p.in.Job.Type != cluster.JobTypeSystem {
+		return false
+	}
+	n := p.drainingNode(a)
+	return n != nil && !n.DrainStrategy.IgnoreSystemJobs && (n.Emptied || n.DrainStrategy.Forced(p.in.Now))
+}
+
 // decideDrain handles a live allocation on a draining node, and reports whether its slot is
 // decided. An allocation that a deployment will replace anyway is left to the deployment.
 func (p *planner) decideDrain(w *groupState, s *slot) bool {
@@ -150,7 +160,7 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	forced := n.DrainStrategy.Forced(p.in.Now)
 	switch p.in.Job.Type {
 	case cluster.JobTypeSystem:
-		if n.DrainStrategy.IgnoreSystemJobs || !forced && !n.Emptied {
+		if !p.drainStopsSystemAlloc(a) {
 			return false
 		}
 	case cluster.JobTypeBatch, cluster.JobTypeSysBatch:

@@ -451,8 +451,8 @@ func (p *planner) fill(w *groupState, s *slot) {
 		}
 		w.requests = append(w.requests, next)
 	case w.phase == phaseHeld && !old: // a scale-up while the newest version is not yet promoted
-		if next.like = p.olderVersionAlloc(w); next.like != nil {
-			next.job, next.previous = next.like.Job, nil
+		if model := p.olderVersionAlloc(w); model != nil {
+			next = p.withVersionOf(next, model)
 		}
 		w.requests = append(w.requests, next)
 	case old:
@@ -460,9 +460,8 @@ func (p *planner) fill(w *groupState, s *slot) {
 	case s.former == nil && w.prior == nil: // a first version has nothing to break
 		w.requests = append(w.requests, next)
 	case s.former == nil: // as in phaseHeld
-		if next.like = p.olderVersionAlloc(w); next.like != nil {
-			next.job = next.like.Job
-			w.requests = append(w.requests, next)
+		if model := p.olderVersionAlloc(w); model != nil {
+			w.requests = append(w.requests, p.withVersionOf(next, model))
 		}
 	case s.former != nil && p.current(s.former) && p.replaceableAfterFailure(s.former, w):
 		w.requests = append(w.requests, next)
@@ -498,6 +497,15 @@ func (p *planner) interrupted(w *groupState, a *cluster.Allocation) bool {
 // withPreviousVersion returns the request changed to run the previous allocation's version.
 func (a placementRequest) withPreviousVersion() placementRequest {
 	a.job, a.keepVersion, a.reschedules = a.previous.Job, true, a.previous.Details().Reschedules
+	return a
+}
+
+// withVersionOf returns the request changed to run the model's older version, unless the next plan
+// would update that in place anyway.
+func (p *planner) withVersionOf(a placementRequest, model *cluster.Allocation) placementRequest {
+	if p.node(model.NodeID) < 0 || !p.updatable(model) {
+		a.job, a.like, a.previous = model.Job, model, nil
+	}
 	return a
 }
 

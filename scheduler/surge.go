@@ -153,6 +153,9 @@ func (p *planner) olderVersionAlloc(w *groupState) (model *cluster.Allocation) {
 		if a == nil && s.open && s.former != nil && p.interrupted(w, s.former) {
 			a = s.former // it is replaced with its own version
 		}
+		if a != nil && p.live(a) && p.drainStopsSystemAlloc(a) {
+			continue // whether or not its slot has been decided yet
+		}
 		if p.in.Roles && a != nil && !p.current(a) && a.Job.CreateIndex == p.in.Job.CreateIndex &&
 			(model == nil || p.live(a) && !p.live(model) || p.live(a) == p.live(model) && a.Job.Version > model.Job.Version) {
 			model = a
