@@ -251,7 +251,12 @@ func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 		if s == nil || down[g.Name] == 0 {
 			continue
 		}
+		d := w.deployment()
+		unpromoted := d != nil && d.TaskGroups[g.Name].AwaitsPromotion()
 		for _, a := range w.allocs {
+			if unpromoted && a.Details().PreviousAllocation.IsZero() {
+				continue // it took nothing down, and a system job's canaries do not wait for it
+			}
 			if a.TaskGroup == g.Name && !a.Terminal() && !stopped[a.ID] && !stopped[a.Details().PreviousAllocation] && a.Job.Version == w.job.Version && !a.DeploymentID.IsZero() && a.Health != cluster.HealthHealthy &&
 				a.ClientStatus != cluster.ClientUnknown && !slices.Contains(plan.Unknown, a.ID) {
 				down[g.Name]++
