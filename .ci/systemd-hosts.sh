@@ -1,30 +1,19 @@
 # shellcheck shell=bash
 # Three Debian hosts for .ci/systemd and .ci/ssh-setup: containers with their own root file system,
 # systemd and sshd, on a private bridge. They need root, debootstrap, systemd-nspawn and the host's
-# configured package source. The base systems are cached in $SYSTEMD_CACHE (/var/tmp/cluster-systemd).
-# Everything else is removed, also after a failure.
-top=$PWD cache=${SYSTEMD_CACHE:-/var/tmp/cluster-systemd}
-for tool in debootstrap systemd-nspawn ip ssh-keygen; do
-	command -v $tool >/dev/null || { echo "needs $tool"; exit 2; }
-done
-[ "$(id -u)" = 0 ] || { echo "needs root to boot containers"; exit 2; }
+# configured package source. .ci/rootfs caches the base systems. Everything else is removed, also
+# after a failure.
+# shellcheck source=.ci/debian.sh
+. .ci/debian.sh
+top=$PWD
+need_root
+need systemd-nspawn systemd-container
+need ip iproute2
+need ssh-keygen openssh-client
 [ -x bin/cluster ] && [ -x bin/hello ] || { echo "needs the binaries: make build bin/hello"; exit 2; }
 names="first second third"
 groups=$(awk '$3 == "cgroup2" {print $2; exit}' /proc/mounts)
 [ -n "$groups" ] || { echo "needs the unified cgroup hierarchy"; exit 2; }
-
-# debian SUITE: creates the base system unless it is cached.
-debian() {
-	local source packages=systemd,systemd-sysv,dbus,iproute2,procps,openssh-server,systemd-resolved,sudo,tcsh
-	[ "$(cat "$cache/$1.done" 2>/dev/null)" != $packages ] || return 0
-	source=$(sed -n 's/^URIs: *//p; s/^deb \(\[[^]]*\] \)\?\([^ ]*\) .*/\2/p' /etc/apt/sources.list.d/debian.sources /etc/apt/sources.list 2>/dev/null | head -1) || : # only one of the files needs to exist
-	grep -qx ID=debian /etc/os-release || source=http://deb.debian.org/debian
-	mkdir -p "$cache"
-	rm -rf --one-file-system "${cache:?}/$1" "$cache/$1.done"
-	debootstrap --variant=minbase --include=$packages "$1" "$cache/$1" ${source:+"$source"} >"$cache/$1.log" 2>&1 ||
-		{ tail -5 "$cache/$1.log"; exit 1; }
-	echo $packages >"$cache/$1.done"
-}
 
 finish() {
 	local status=$? name pid
@@ -75,7 +64,7 @@ has() { grep -qE -- "$1" || { echo "the output does not match '$1'"; return 1; }
 fails() { if "$@"; then echo "it should have failed: $*"; return 1; fi; }
 
 machines() {
-	local suite=$1 n=0 name root
+	local rootfs=$1 n=0 name root
 	ip netns add "$run-switch"
 	ip -n "$run-switch" link add lan type bridge
 	ip -n "$run-switch" address add 10.99.0.1/24 dev lan
@@ -83,7 +72,7 @@ machines() {
 	ssh-keygen -q -t ed25519 -N '' -f "$work/key"
 	for name in $names; do
 		n=$((n + 1)) root=$work/$name
-		cp -a --reflink=auto "$cache/$suite" "$root"
+		cp -a --reflink=auto "$rootfs" "$root"
 		: >"$root/etc/machine-id"
 		echo "$name" >"$root/etc/hostname"
 		printf '127.0.0.1 localhost\n10.99.0.11 first\n10.99.0.12 second\n10.99.0.13 third\n' >"$root/etc/hosts"
@@ -113,16 +102,17 @@ machines() {
 # each_suite SUITE…: runs the script's function "try" on new hosts of each Debian suite.
 each_suite() {
 	for suite; do
-		debian "$suite"
+		rootfs=$(.ci/rootfs "$suite")
+		suite_start=$SECONDS
 		run=cs$$ work=$(mktemp -d /var/tmp/cluster-systemd-XXXXXX)
 		(
 			trap finish EXIT
 			trap 'exit 1' INT TERM PIPE
 			echo "== $suite: boot"
-			machines "$suite"
+			machines "$rootfs"
 			on first systemctl --version | sed -n 1p
 			try "$suite"
 		)
-		echo "== $suite: passed"
+		echo "== $suite: passed in $((SECONDS - suite_start)) s"
 	done
 }
