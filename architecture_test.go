@@ -87,7 +87,8 @@ var allowedImports = map[string][]string{
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// Test support.
-	"e2e/emulated":                {"e2e/internal/testreport"},
+	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
+	"e2e/hosts":                   {"e2e/internal/vm"},
 	"e2e/internal/cmd/testreport": {"e2e/internal/testreport"},
 	"agent/bucket/buckettest":     {"agent/bucket"},
 
@@ -131,7 +132,7 @@ var libraryUsers = map[string][]string{
 	"github.com/containerd/errdefs":        {"driver/docker"},
 	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder"},
 	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
-	"github.com/rogpeppe/go-internal":      {"e2e"},
+	"github.com/rogpeppe/go-internal":      {"e2e", "e2e/hosts"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work"},
 	"github.com/tidwall/btree":             {"server/state"},
 	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
@@ -143,12 +144,12 @@ var libraryUsers = map[string][]string{
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},
-	"golang.org/x/crypto":                  {"agent/artifact", "agent/certificate", "jobspec", "server/backup"},
+	"golang.org/x/crypto":                  {"agent/artifact", "agent/certificate", "e2e/internal/vm", "jobspec", "server/backup"},
 	"golang.org/x/mod":                     {"", "e2e"},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "cmd/internal/dotenv"},

@@ -1,3 +1,5 @@
+//go:build linux
+
 package emulated
 
 import (
@@ -8,22 +10,17 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/cluster/cluster/e2e/internal/testreport"
+	"github.com/cluster/cluster/e2e/internal/vm"
 )
 
-var (
-	all = flag.Bool("all", false, "run whole suites, which is slow without -kvm")
-	// Not detected automatically: with nested virtualization, /dev/kvm can open and still fail to
-	// boot a kernel.
-	kvm = flag.Bool("kvm", false, "use hardware acceleration")
-)
-
-const module = "github.com/cluster/cluster/"
+var all = flag.Bool("all", false, "run whole suites, which is slow without -kvm")
 
 // guestPrograms are built into the guest's /programs. Tests build some of them themselves: see
 // goStub.
@@ -38,11 +35,10 @@ var guestPrograms = map[string][]string{
 	"driver/drivertest/probe":          {"build"},
 	"cmd/cluster":                      {"build"},
 	"examples/hello":                   {"build"},
-	"e2e/emulated/init":                {"build"},
 }
 
 // shortSuitePrograms are those that the short suite needs.
-var shortSuitePrograms = []string{"agent", "driver/drivertest/probe", "e2e/emulated/init"}
+var shortSuitePrograms = []string{"agent", "driver/drivertest/probe"}
 
 // goStub stands in for `go build -o FILE PACKAGE` in the guest.
 const goStub = `#!/bin/sh
@@ -71,11 +67,7 @@ func buildDiskDir(t *testing.T) string {
 		if args[0] == "test" {
 			name += ".test"
 		}
-		build := exec.Command("go", append(args, "-ldflags", "-s -w", "-o", filepath.Join(dir, "programs", name), module+path)...)
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v\n%s", path, err, out)
-		}
+		vm.Compile(t, runtime.GOARCH, path, filepath.Join(dir, "programs", name), args...)
 	}
 	copyWithLibraries(t, dir, strings.Fields(`sh awk cat cp cut dd env grep head id kill ln ls mkdir mount mv readlink rm sed setsid sha256sum sleep sort tail tar timeout touch tr true umount uname unshare`)...)
 	if *all {
@@ -116,8 +108,8 @@ const unitCgroup = "system.slice/cluster.service"
 const unsupportedTests = "^TestFreezerKillsForkBomb$" // needs cgroup v1
 
 // testStep returns a step that runs the matching tests of a package.
-func testStep(name, program, names string) step {
-	return step{
+func testStep(name, program, names string) vm.Step {
+	return vm.Step{
 		Name: name, Group: unitCgroup, Env: []string{"CLUSTER_TEST_PATIENCE=5m"},
 		Command: []string{"/programs/" + program + ".test", "-test.v", "-test.run", names, "-test.timeout", stepTimeout.String(), "-test.skip", unsupportedTests},
 	}
@@ -125,14 +117,14 @@ func testStep(name, program, names string) step {
 
 // cgroupsOnly skips the step's subtests for process groups, which do not depend on the kernel's
 // cgroup version.
-func cgroupsOnly(s step) step {
+func cgroupsOnly(s vm.Step) vm.Step {
 	s.Command = append(slices.Clone(s.Command), "-test.skip", unsupportedTests+"|/process group")
 	return s
 }
 
 // inContainer runs the step in a cgroup namespace. Its cgroup then looks like the root, but the
 // kernel's "no internal processes" rule still applies to it.
-func inContainer(s step) step {
+func inContainer(s vm.Step) vm.Step {
 	const within = `umount /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec "$@"`
 	s.Name, s.Group = s.Name+" in a container", "containers/one"
 	s.Command = append([]string{"/bin/unshare", "--cgroup", "--mount", "/bin/sh", "-c", within, "sh"}, s.Command...)
@@ -140,9 +132,9 @@ func inContainer(s step) step {
 }
 
 // withWireGuard loads the WireGuard module, and forbids the userspace fallback.
-func withWireGuard(s step) step {
+func withWireGuard(s vm.Step) vm.Step {
 	s.Env = append(slices.Clone(s.Env), "CLUSTER_TEST_KERNEL_ENCRYPTS=1")
-	s.modules = strings.Fields(`tun udp_tunnel ip6_udp_tunnel libchacha chacha-x86_64 poly1305-x86_64 libchacha20poly1305 libcurve25519-generic curve25519-x86_64 wireguard`)
+	s.Modules = []string{"tun", "wireguard"}
 	return s
 }
 
@@ -151,8 +143,8 @@ const stepTimeout = 40 * time.Minute
 
 // shortSuite is the default; -all selects fullSuite.
 var (
-	shortSuite = []step{testStep("some containers", "agent", "^TestContainersWithoutAnEngine$/^(ExitCodes|Freeze|Exec|Stats)$")}
-	fullSuite  = []step{
+	shortSuite = []vm.Step{testStep("some containers", "agent", "^TestContainersWithoutAnEngine$/^(ExitCodes|Freeze|Exec|Stats)$")}
+	fullSuite  = []vm.Step{
 		inContainer(cgroupsOnly(testStep("supervisor", "supervise", "^Test(Exits|KillLeaves.*|Descendants.*|ForkBomb|AgentHas.*|Limits|Containers.*|ContainerL.*|ContainerStart.*|SupervisorCrash|UpgradeUnderChurn|StandaloneSupervisor)$"))),
 		inContainer(testStep("cgroup", "cgroup", "^TestProcessesAreMovedToLeaf$")),
 		testStep("supervisor", "supervise", "."),
@@ -174,13 +166,12 @@ func TestCgroupV2(t *testing.T) {
 	if !*all && os.Getenv("CLUSTER_TEST_ALL") == "" {
 		t.Skip("test-all: boots an emulated kernel")
 	}
-	k := findKernel(t)
+	kernel := vm.NewKernel(t, runtime.GOARCH)
 	steps := shortSuite
 	if *all {
 		steps = fullSuite
 	}
-	dir := buildDiskDir(t)
-	m := newMachine(t, k, filepath.Join(dir, "programs/init"), dir)
+	disk := vm.NewDisk(t, buildDiskDir(t))
 	for _, s := range steps {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
@@ -188,10 +179,8 @@ func TestCgroupV2(t *testing.T) {
 			if *all { // show progress during the long suite
 				live = &prefixWriter{name: s.Name}
 			}
-			out := m.run(t, s, stepTimeout+5*time.Minute, live)
-			if !strings.Contains(out, "\nok  \t"+s.Name+"\t") {
-				t.Errorf("the step failed; its output ends with:\n%s", out[max(0, len(out)-8000):])
-			}
+			s.SMP = true
+			out := s.Run(t, kernel, disk, stepTimeout+5*time.Minute, live)
 			if slices.Contains(s.Command, "-test.v") {
 				checkTests(t, s.Name, out)
 			}

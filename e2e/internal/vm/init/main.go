@@ -1,7 +1,7 @@
 //go:build linux
 
-// Command init is the first process of the emulated guest. It loads modules, mounts the file
-// systems, runs the command in /step.json, and powers off.
+// Command init is the first process of a guest. It loads modules and mounts the disk. Then it runs
+// the command in /step.json and powers off or, without that file, starts the disk's own init.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// step is the command to run; package emulated has the same type. Its output ends with a result
+// step is the command to run; package vm has the same type. Its output ends with a result
 // line in the format of `go test -v`.
 type step struct {
 	Name    string
@@ -28,19 +28,15 @@ type step struct {
 func main() {
 	err := run()
 	if err != nil {
-		fmt.Println("the emulated machine:", err)
+		fmt.Println("init:", err)
 	}
 	unix.Sync()
 	unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
 }
 
 func run() error {
-	text, err := os.ReadFile("/step.json")
-	if err != nil {
-		return err
-	}
-	var s step
-	if err := json.Unmarshal(text, &s); err != nil {
+	stepJSON, err := os.ReadFile("/step.json")
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	if err := loadModules("/modules"); err != nil {
@@ -49,8 +45,21 @@ func run() error {
 	if err := mountRoot(); err != nil {
 		return err
 	}
-	// The first serial port is for kernel messages.
-	out, err := os.OpenFile("/dev/ttyS1", os.O_RDWR, 0)
+	if stepJSON == nil {
+		return unix.Exec("/sbin/init", []string{"/sbin/init"}, os.Environ())
+	}
+	return runStep(stepJSON)
+}
+
+func runStep(stepJSON []byte) error {
+	var s step
+	if err := json.Unmarshal(stepJSON, &s); err != nil {
+		return err
+	}
+	if err := prepareSystem(); err != nil {
+		return err
+	}
+	out, err := os.OpenFile(waitForDevice("/dev/vport*p1"), os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
@@ -85,28 +94,34 @@ func loadModules(dir string) error {
 		}
 		err = unix.FinitModule(int(f.Fd()), "", flags)
 		f.Close()
-		if err != nil && err != unix.EEXIST {
+		if err != nil && err != unix.EEXIST && err != unix.ENODEV { // ENODEV: optimized for another CPU
 			return fmt.Errorf("load %s: %w", path, err)
 		}
 	}
 	return nil
 }
 
-// mountRoot makes the disk the root, and mounts the usual file systems.
+// waitForDevice returns the first path that matches, once the kernel has found the device. After a
+// minute it returns the pattern, which then fails to open.
+func waitForDevice(pattern string) string {
+	for range 6000 {
+		if paths, _ := filepath.Glob(pattern); len(paths) > 0 {
+			return paths[0]
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return pattern
+}
+
+// mountRoot makes the disk the root.
 func mountRoot() error {
 	const disk = "/disk"
 	err := errors.Join(os.MkdirAll("/dev", 0o755), os.MkdirAll(disk, 0o755))
 	if mounted := unix.Mount("devtmpfs", "/dev", "devtmpfs", 0, ""); mounted != unix.EBUSY { // the kernel may have mounted it
 		err = errors.Join(err, mounted)
 	}
-	for try := 0; err == nil && try < 1000; try++ { // until the kernel has found the disk
-		if _, missing := os.Stat("/dev/vda"); missing == nil {
-			break
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 	if err == nil {
-		err = unix.Mount("/dev/vda", disk, "ext4", 0, "")
+		err = unix.Mount(waitForDevice("/dev/vda"), disk, "ext4", 0, "")
 	}
 	if err == nil {
 		err = os.Chdir(disk)
@@ -118,8 +133,13 @@ func mountRoot() error {
 		err = unix.Chroot(".")
 	}
 	if err != nil {
-		return fmt.Errorf("have the disk as root: %w", err)
+		return fmt.Errorf("mount the root file system: %w", err)
 	}
+	return nil
+}
+
+// prepareSystem does the work of an init system: the usual mounts, the host name and loopback.
+func prepareSystem() error {
 	for _, m := range []struct {
 		at, kind, options string
 		mode              os.FileMode

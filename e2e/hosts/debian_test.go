@@ -1,0 +1,53 @@
+//go:build linux
+
+package hosts
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/cluster/cluster/e2e/internal/vm"
+)
+
+func TestDebianHost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs root and QEMU")
+	}
+	if runtime.GOARCH != "amd64" {
+		t.Fatal("cannot build the guest's disk and packages: run this test on an amd64 host")
+	}
+	kernel := vm.NewKernel(t, "amd64")
+	packages := vm.NewDisk(t, buildPackages(t))
+	testscript.Run(t, testscript.Params{
+		Dir:  "testdata/debian",
+		Cmds: scriptCommands,
+		Setup: func(env *testscript.Env) error {
+			host := vm.NewHost(env.T().(testing.TB), kernel, packages)
+			env.Values[hostKey{}] = host
+			return upload(host, env.WorkDir)
+		},
+	})
+}
+
+// buildPackages returns a directory with current.deb and released.deb. CLUSTER_BIN can name the
+// current binary, which is otherwise built.
+func buildPackages(t *testing.T) string {
+	t.Helper()
+	current := os.Getenv("CLUSTER_BIN")
+	if current == "" {
+		current = filepath.Join(t.TempDir(), "cluster")
+		vm.Compile(t, "amd64", "cmd/cluster", current, "build")
+	}
+	lastRelease, _, _ := strings.Cut(vm.RunTool(t, "grep", "-m1", "^[0-9]", ".ci/releases"), " ")
+	released := vm.RunTool(t, ".ci/released-binary", lastRelease)
+
+	dir := t.TempDir()
+	vm.RunTool(t, ".ci/deb/native", current, filepath.Join(dir, "current.deb"))
+	vm.RunTool(t, ".ci/deb/native", released, filepath.Join(dir, "released.deb"))
+	return dir
+}

@@ -1,0 +1,5 @@
+plugin "docker" {
+  config {
+    allow_privileged = true # for seccomp=unconfined
+  }
+}
