@@ -149,7 +149,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"internal/testhost", "internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
@@ -285,6 +285,9 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 			}
 			allowed := allowedImports[owner(s.dir)]
 			if s.isTest() && inner == "driver/drivertest" && strings.HasPrefix(s.dir, "driver/") {
+				continue
+			}
+			if s.isTest() && inner == "internal/testhost" {
 				continue
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {

@@ -11,12 +11,11 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // containerNode is a testNode whose tasks are containers.
@@ -63,10 +62,7 @@ func probeImageArchive(t testing.TB) string {
 
 // TestContainersWithoutAnEngine runs the driver conformance suite with the built-in runtime.
 func TestContainersWithoutAnEngine(t *testing.T) {
-	agenttest.NeedsRoot(t)
-	if err := container.Supported(); err != nil {
-		t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(t)
 	t.Parallel()
 	saved := probeImageArchive(t)
 	drivertest.Test(t, drivertest.Config{

@@ -7,21 +7,17 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/drivertest"
 	"github.com/cluster/cluster/driver/jail"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // TestJails runs the driver conformance suite for exec, exec2 and java. The probe stands in for the
 // JVM.
 func TestJails(t *testing.T) {
 	t.Parallel()
-	agenttest.NeedsRoot(t)
-	if err := container.Supported(); err != nil {
-		t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(t)
 	content, err := os.ReadFile(drivertest.Probe(t))
 	if err != nil {
 		t.Fatal(err)
@@ -69,17 +65,15 @@ func TestJails(t *testing.T) {
 
 // The host's real JVM must see the task's memory limit.
 func TestJavaSeesMemoryLimit(t *testing.T) {
-	agenttest.NeedsRoot(t)
-	if err := container.Supported(); err != nil {
-		t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(t)
 	if _, err := exec.LookPath("java"); err != nil {
-		t.Skip("optional: there is no Java here")
+		t.Skip("there is no Java here")
 	}
 	t.Parallel()
 	node := newTestNode(t, testNodeConfig{Jail: jail.Java})
+	testhost.NeedsCgroups(t, "cpu", "memory")
 	if !node.enforcesLimits() {
-		t.Skip("there are no cgroups for cpu and memory here")
+		t.Fatal("the supervisor does not enforce CPU and memory limits")
 	}
 	task := drivertest.Task(t, "web")
 	task.Config = map[string]any{"class": "None", "jvm_options": []any{"-XshowSettings:system", "-version"}}

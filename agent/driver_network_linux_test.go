@@ -10,17 +10,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // A container and a process in one allocation reach each other at 127.0.0.1.
 func TestContainerAndProcessShareNetwork(t *testing.T) {
 	t.Parallel()
-	agenttest.NeedsRoot(t)
+	testhost.NeedsNamespaces(t)
 	if exec.Command("docker", "version").Run() != nil {
 		t.Skip("no Docker engine answers here")
 	}
@@ -31,7 +31,7 @@ func TestContainerAndProcessShareNetwork(t *testing.T) {
 	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true}})
 	for _, d := range []driver.NetworkJoiner{engine, node} {
 		if err := d.Networks(); err != nil {
-			t.Skip(err)
+			t.Fatal(err)
 		}
 	}
 	probe := drivertest.Probe(t)

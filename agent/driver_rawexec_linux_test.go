@@ -22,7 +22,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
@@ -33,6 +32,7 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // The test binary also acts as a node's processes. With envRole set, it is a supervisor or its
@@ -646,14 +646,15 @@ func TestDriverCallFailsAfterSupervisorExit(t *testing.T) {
 // limit.
 func TestRawExecHardLimits(t *testing.T) {
 	t.Parallel()
-	agenttest.NeedsRoot(t)
+	testhost.NeedsRoot(t)
 	core := work.CoreMHz(0)
 	if got := work.CoreMHz(500 * runtime.NumCPU()); got != 500 {
 		t.Errorf("a machine of 500 MHz for each core has cores of %d", got)
 	}
 	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true, HardLimits: true}, CoreMHz: core})
+	testhost.NeedsCgroups(t, "cpu", "memory")
 	if !node.enforcesLimits() {
-		t.Skip("there are no cgroups for cpu and memory here")
+		t.Fatal("the supervisor does not enforce CPU and memory limits")
 	}
 	command := probeCommand(t)
 	task := drivertest.Task(t, "web")
@@ -689,7 +690,7 @@ func TestRawExecHardLimits(t *testing.T) {
 // TestRawExecUnprivileged runs TestRawExec as an unprivileged user.
 func TestRawExecUnprivileged(t *testing.T) {
 	t.Parallel()
-	agenttest.NeedsRoot(t)
+	testhost.NeedsRoot(t)
 	runAs(t, 65534, "^TestRawExec$")
 }
 
@@ -723,7 +724,7 @@ func runAs(t *testing.T, uid int, tests string) {
 	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "HOME="+dir, envProbe+"="+filepath.Join(dir, "probe"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(uid)}}
 	out, err := cmd.CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "\n--- PASS") && !strings.Contains(string(out), "\nPASS") {
+	if err != nil || !strings.Contains(string(out), "\n--- PASS") {
 		t.Errorf("as user %d: %v\n%s", uid, err, out)
 	}
 }

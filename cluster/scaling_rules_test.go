@@ -13,7 +13,7 @@ import (
 func readPolicy(t testing.TB, text string) *cluster.ScalingPolicy {
 	p := new(cluster.ScalingPolicy)
 	if err := json.Unmarshal([]byte(text), &p.Policy); err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	return p
 }
@@ -105,7 +105,11 @@ func FuzzScalingPolicy(f *testing.F) {
 	f.Add(`{"cooldown": "1m", "check": [{"a": [{"query": "avg_cpu", "group": 1, "schedule": [{"start": "0 9 * * *", "end": "x"}], "strategy": [{"target-value": [{"target": 7e99}]}]}]}]}`)
 	f.Add(`{"check": {"strategy": {"threshold": {"lower_bound": 1, "percentage": -50}}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		rules, problems := readPolicy(t, text).Rules()
+		var p cluster.ScalingPolicy
+		if json.Unmarshal([]byte(text), &p.Policy) != nil {
+			return
+		}
+		rules, problems := p.Rules()
 		if rules == nil {
 			return
 		}

@@ -73,32 +73,33 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// TestCompletionScripts has each installed shell parse its script. Bash must also complete a
+// TestCompletionScripts has each shell parse its script. Bash must also complete a
 // command with it.
 func TestCompletionScripts(t *testing.T) {
 	s := newSession(t)
 	for shell, check := range map[string]string{"bash": "-n", "zsh": "-n", "fish": "--no-execute"} {
-		script, status := s.run("completion", shell)
-		if status != exitcode.OK {
-			t.Errorf("%s: status %d", shell, status)
-		}
-		if _, err := exec.LookPath(shell); err != nil {
-			t.Logf("%s is not here: its script was not read", shell)
-			continue
-		}
-		cmd := exec.Command(shell, check)
-		cmd.Stdin = strings.NewReader(script)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%s refuses its script: %v\n%s", shell, err, out)
-		}
-		if shell != "bash" {
-			continue
-		}
-		use := script + `cluster() { printf '%s\n' "$@"; }
+		t.Run(shell, func(t *testing.T) {
+			script, status := s.run("completion", shell)
+			if status != exitcode.OK {
+				t.Errorf("%s: status %d", shell, status)
+			}
+			if _, err := exec.LookPath(shell); err != nil {
+				t.Skip("needs", shell)
+			}
+			cmd := exec.Command(shell, check)
+			cmd.Stdin = strings.NewReader(script)
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Errorf("%s refuses its script: %v\n%s", shell, err, out)
+			}
+			if shell != "bash" {
+				return
+			}
+			use := script + `cluster() { printf '%s\n' "$@"; }
 COMP_WORDS=(cluster job "st"); COMP_CWORD=2; _cluster; printf '%s|' "${COMPREPLY[@]}"`
-		out, err := exec.Command(shell, "-c", use).CombinedOutput()
-		if err != nil || string(out) != "__complete|--|job|st|" {
-			t.Errorf("bash asked for %s, %v", out, err)
-		}
+			out, err := exec.Command(shell, "-c", use).CombinedOutput()
+			if err != nil || string(out) != "__complete|--|job|st|" {
+				t.Errorf("bash asked for %s, %v", out, err)
+			}
+		})
 	}
 }

@@ -140,7 +140,6 @@ func (e *testEnv) awaitListeners(addresses ...string) error {
 // from a real ACME server, for each challenge type.
 func TestACMECertificates(t *testing.T) {
 	endToEnd(t)
-	buildsThirdParty(t)
 	for _, challenge := range []string{"http-01", "tls-alpn-01", "dns-01"} {
 		t.Run(challenge, func(t *testing.T) {
 			w := tempEnv(t)
@@ -215,7 +214,6 @@ func TestACMECertificates(t *testing.T) {
 // places the order, the one that is validated answers the challenge, and all serve the certificate.
 func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 	endToEnd(t)
-	buildsThirdParty(t)
 	w := tempEnv(t)
 	plain, secure := freePort(t), freePort(t)
 	dir, url := startACMEServer(t, w, plain, secure)
@@ -280,7 +278,6 @@ func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 // with a hook that keeps one value per record, an IP address, a profile, and an early renewal by ARI.
 func TestACMEExtensions(t *testing.T) {
 	endToEnd(t)
-	buildsThirdParty(t)
 	w := tempEnv(t)
 	plain, secure := freePort(t), freePort(t)
 	dir, url := startACMEServer(t, w, plain, secure)

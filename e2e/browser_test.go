@@ -22,7 +22,7 @@ var browserRun = flag.String("browser.run", ".", "run only the browser tests tha
 func TestWebUI(t *testing.T) {
 	endToEnd(t)
 	if _, err := exec.LookPath("chromium"); err != nil {
-		t.Skip("optional: the web UI tests require chromium; on Debian, run `apt-get install chromium`")
+		t.Skip("the web UI tests require chromium; on Debian, run `apt-get install chromium`")
 	}
 	w := tempEnv(t)
 	identity := ""

@@ -42,11 +42,8 @@ const (
 func TestComposeCorpusStarts(t *testing.T) {
 	skipIfShort(t)
 	corpus := os.Getenv("CLUSTER_COMPOSE_CORPUS")
-	if !testAll {
-		t.Skip("test-all: starts real Compose projects")
-	}
 	if corpus == "" {
-		t.Skip("optional: CLUSTER_COMPOSE_CORPUS names no directory")
+		t.Skip("CLUSTER_COMPOSE_CORPUS names no directory")
 	}
 	dir, err := os.MkdirTemp("", "corpus") // t.TempDir is too long for socket paths
 	if err != nil {

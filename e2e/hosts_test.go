@@ -31,11 +31,11 @@ func inNamespaces(t *testing.T, attr syscall.SysProcAttr, setup string) bool {
 	out, err := cmd.CombinedOutput()
 	switch {
 	case cmd.Process == nil:
-		t.Skip("optional: cannot create the namespaces: ", err)
-	case err != nil:
+		t.Skip("cannot create the namespaces: ", err)
+	case err == nil && strings.Contains(string(out), "--- SKIP: "):
+		t.Skipf("%s", out)
+	case err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()+" "):
 		t.Errorf("%v:\n%s", err, out)
-	case !strings.Contains(string(out), "--- PASS: "+t.Name()+" "):
-		t.Skipf("optional: %s", out)
 	}
 	return false
 }

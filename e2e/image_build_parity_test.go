@@ -56,9 +56,6 @@ func TestDockerfiles(t *testing.T) {
 // TestDockerfilesWithBuildKit checks the recorded results against BuildKit, or updates them.
 func TestDockerfilesWithBuildKit(t *testing.T) {
 	endToEnd(t)
-	if !*updateDockerfiles {
-		buildsThirdParty(t)
-	}
 	f := newDockerfileFixture(t)
 	buildctl := startBuildKit(t, f.server.URL)
 	f.forEachCase(t, func(t *testing.T, c *dockerfileCase) {
@@ -90,7 +87,7 @@ type dockerfileFixture struct {
 }
 
 func newDockerfileFixture(t *testing.T) *dockerfileFixture {
-	if _, err := os.Stat("/usr/share/doc/busybox-static"); (err != nil || os.Geteuid() != 0) && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
+	if _, err := os.Stat("/usr/share/doc/busybox-static"); err != nil || os.Geteuid() != 0 {
 		t.Skip("building images needs root and the packages of .ci/setup")
 	}
 	dir := t.TempDir()

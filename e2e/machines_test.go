@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -105,7 +106,7 @@ func TestMachinesSerial(t *testing.T) {
 
 func runMachines(t *testing.T, files []string) {
 	t.Helper()
-	if err := lan.Missing(); err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
+	if err := lan.Missing(); err != nil {
 		t.Skipf("machines cannot be made: %v", err)
 	}
 	testscript.Run(t, testscript.Params{
@@ -116,6 +117,9 @@ func runMachines(t *testing.T, files []string) {
 
 // builtinCommands are the testscript commands that these scripts use.
 var builtinCommands = []string{"cd", "cmp", "cp", "env", "exec", "exists", "grep", "mkdir", "mv", "rm", "skip", "stderr", "stdout", "stop"}
+
+// literalBar matches a call of the system's grep that has alternatives but no -E.
+var literalBar = regexp.MustCompile(`\b(on \S+|exec) grep( -[^E\s]+)* '[^']*[^\\']\|`)
 
 // TestScriptsUseKnownCommands also checks the scripts that cannot run on this host.
 func TestScriptsUseKnownCommands(t *testing.T) {
@@ -138,6 +142,9 @@ func TestScriptsUseKnownCommands(t *testing.T) {
 			if len(words) > 0 && known[words[0]] == nil && !slices.Contains(builtinCommands, words[0]) {
 				t.Errorf("%s: there is no command %q", file, words[0])
 			}
+			if literalBar.MatchString(line) {
+				t.Errorf("%s: the system's grep takes | literally: use -E, or the script command grep: %s", file, line)
+			}
 		}
 	}
 }
@@ -148,26 +155,18 @@ const firstReleaseCommit = "8048afd"
 func machineCondition(name string) (bool, error) {
 	var missing error
 	switch name {
-	case "all":
-		return testAll, nil
 	case "docker":
 		missing = fleet.MissingEngine()
 	case "history":
 		missing = exec.Command("git", "cat-file", "-e", firstReleaseCommit).Run()
-	case "nomad": // optional even if skipping is forbidden
-		_, missing = exec.LookPath("nomad")
-		return missing == nil, nil
-	case "docker-compose", "ntfy": // likewise
-		_, missing = exec.LookPath(name)
-		return missing == nil, nil
 	case "aiosmtpd":
 		missing = exec.Command("/usr/bin/python3", "-c", "import aiosmtpd").Run()
-	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry":
+	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry", "docker-compose", "nomad", "ntfy":
 		_, missing = exec.LookPath(name)
 	default:
 		return false, fmt.Errorf("unknown condition %q", name)
 	}
-	return os.Getenv("CLUSTER_FORBID_SKIP") != "" || missing == nil, nil
+	return missing == nil, nil
 }
 
 // multiHostEnv is the state of a multi-host script: its hosts and background commands.

@@ -24,7 +24,7 @@ func TestNomadCLI(t *testing.T) {
 func needsNomad(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("nomad"); err != nil {
-		t.Skip("optional: needs Nomad's command line, which .ci/setup installs if micromamba is present")
+		t.Skip("needs Nomad's command line, which .ci/setup installs if micromamba is present")
 	}
 }
 
@@ -32,7 +32,6 @@ func needsNomad(t *testing.T) {
 // Prometheus' service discovery, against an agent.
 func TestThirdPartyDiscovery(t *testing.T) {
 	endToEnd(t)
-	buildsThirdParty(t)
 	testModule(t, "discovery")
 }
 

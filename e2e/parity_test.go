@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/e2e/parity"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -14,11 +15,9 @@ import (
 // the built-in runtime.
 func TestRuntimeParity(t *testing.T) {
 	endToEnd(t)
-	if os.Geteuid() != 0 {
-		t.Skip("optional: only root can run containers without an engine, and nobody compares them with those of one")
-	}
-	if forbidden := os.Getenv("CLUSTER_FORBID_SKIP") != ""; !forbidden && exec.Command("docker", "version").Run() != nil {
-		t.Skip("optional: this machine has no Docker engine, and nobody compares its containers with those that need none")
+	testhost.NeedsRoot(t)
+	if exec.Command("docker", "version").Run() != nil {
+		t.Skip("needs a Docker engine")
 	}
 	w := tempEnv(t)
 	parity.Test(t, w.startParityAgent(t, "docker"), w.startParityAgent(t, "built-in"))

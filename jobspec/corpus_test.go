@@ -27,7 +27,7 @@ func corpus(t *testing.T, kind string) []string {
 	t.Helper()
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
-		t.Skip("optional: CLUSTER_CORPUS is not set: it names a folder of real job files")
+		t.Skip("CLUSTER_CORPUS is not set: it names a folder of real job files")
 	}
 	files, err := filepath.Glob(filepath.Join(root, kind, "*.hcl"))
 	if err != nil || len(files) == 0 {
@@ -270,7 +270,7 @@ func isEmpty(value any) bool {
 func BenchmarkCorpus(b *testing.B) {
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
-		b.Skip("optional: CLUSTER_CORPUS is not set: it names a folder of real job files")
+		b.Skip("CLUSTER_CORPUS is not set: it names a folder of real job files")
 	}
 	paths, err := filepath.Glob(filepath.Join(root, "valid", "*.hcl"))
 	if err != nil || len(paths) == 0 {

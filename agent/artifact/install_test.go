@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // With chown, the task's user owns the artifact and the directories created for it.
@@ -36,9 +37,7 @@ func TestChownDuringFetch(t *testing.T) {
 }
 
 func TestChownAfterFetch(t *testing.T) {
-	if testing.Short() || os.Getuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	w := newHarness(t)
 	w.files["/a"] = []byte("1")
 	a, fetcher := cluster.Artifact{GetterSource: w.server.URL + "/a", RelativeDest: "local/x/y", Chown: true}, New(w.config)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/bucket"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // seaweedAddress is free, because the test has its own network namespace.
@@ -30,9 +31,9 @@ func inOwnNetwork(t *testing.T) bool {
 	if os.Getenv(marker) != "" {
 		return true
 	}
-	again := exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--kill-child", "sh", "-c", `ip link set lo up && "$0" -test.run "^$1\$"`, os.Args[0], t.Name())
+	again := exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--kill-child", "sh", "-c", `ip link set lo up && "$0" -test.v -test.run "^$1\$"`, os.Args[0], t.Name())
 	again.Env = append(os.Environ(), marker+"=1")
-	if output, err := again.CombinedOutput(); err != nil {
+	if output, err := again.CombinedOutput(); err != nil || !strings.Contains(string(output), "--- PASS: "+t.Name()+" ") {
 		t.Errorf("%v\n%s", err, output)
 	}
 	return false
@@ -107,14 +108,9 @@ func startFaultProxy(t *testing.T) (endpoint string, faults *atomic.Int32) {
 }
 
 func TestSeaweedFS(t *testing.T) {
-	if os.Getenv("CLUSTER_TEST_ALL") == "" {
-		t.Skip("test-all: starts SeaweedFS")
-	}
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	if _, err := exec.LookPath("weed"); err != nil {
-		t.Skip("optional: SeaweedFS is not installed; .ci/setup installs it if the host has micromamba")
+		t.Skip("SeaweedFS is not installed; .ci/setup installs it if the host has micromamba")
 	}
 	if !inOwnNetwork(t) {
 		return

@@ -2,16 +2,15 @@ package dns
 
 import (
 	"net/netip"
-	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // This test creates a bridge with one end of a veth pair, as container engines do.
 func TestLocalContainersAreLocalClients(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	ip := func(args ...string) {
 		t.Helper()
 		out, err := exec.Command("ip", args...).CombinedOutput()

@@ -7,12 +7,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // A real Docker Engine starts after the first network, drops unknown traffic, restarts, and
 // outlives the last network.
 func TestCoexistsWithDocker(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsNamespaces(t)
 	for _, program := range []string{"dockerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip(err)

@@ -24,13 +24,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // TestMain runs all tests in their own network namespace, so the host is not changed.
 func TestMain(m *testing.M) {
 	const mark = "CLUSTER_TEST_APART"
 	flag.Parse()
-	if testing.Short() || os.Getenv(mark) != "" || CheckSupport() != nil {
+	if testing.Short() || os.Getenv(mark) != "" || testhost.CheckNamespaces() != nil {
 		os.Exit(m.Run())
 	}
 	again := exec.Command("/proc/self/exe", os.Args[1:]...)
@@ -43,17 +44,6 @@ func TestMain(m *testing.M) {
 		}
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
-	}
-}
-
-// needsRoot skips the test unless TestMain has moved it into a network namespace of its own.
-func needsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-	if err := CheckSupport(); err != nil {
-		t.Skip(err)
 	}
 }
 
@@ -88,7 +78,7 @@ type testHost struct {
 // newTestHost returns a host with pristine interfaces and sysctls, and an assigned subnet.
 func newTestHost(t testing.TB) *testHost {
 	t.Helper()
-	needsRoot(t)
+	testhost.NeedsNamespaces(t)
 	host := &testHost{TB: t, config: Config{Dir: filepath.Join(t.TempDir(), "networks"), Tunnel: "cl-tunnel"}}
 	if testing.Verbose() {
 		host.config.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -21,6 +21,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var loopback4, loopback6 = netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()
@@ -431,7 +432,7 @@ func TestPortsWorkWithoutNftables(t *testing.T) {
 // Without nftables, Leave leaves no iptables-legacy rules, and no work for an agent that starts
 // after a reboot.
 func TestLeaveCleansUpWithoutNftables(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsNamespaces(t)
 	const x = "iptables-legacy"
 	if out, err := exec.Command(x, "-S").CombinedOutput(); err != nil {
 		t.Skipf("%s: %v: %s", x, err, out)

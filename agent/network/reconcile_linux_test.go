@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func TestReconcileRestoresRemovedState(t *testing.T) {
@@ -115,7 +116,7 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 
 // Docker and ufw drop all traffic that their rules do not accept.
 func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsNamespaces(t)
 	for _, kind := range []string{"nft", "legacy"} {
 		for name, c := range map[string]struct{ script, again string }{
 			"docker": {"$x -w 60 -N DOCKER-USER; $x -w 60 -A DOCKER-USER -j RETURN; $x -w 60 -A FORWARD -j DOCKER-USER; $x -w 60 -P FORWARD DROP", "$x -w 60 -F; $x -w 60 -A FORWARD -j DOCKER-USER"},
@@ -178,7 +179,7 @@ func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
 // The operator's rules remain, and those about allocations stay ahead of ours when more allocations
 // start.
 func TestOperatorRulesKeepPrecedence(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsNamespaces(t)
 	for _, kind := range []string{"nft", "legacy"} {
 		t.Run(kind, func(t *testing.T) {
 			x := "iptables-" + kind

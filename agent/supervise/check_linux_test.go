@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // Check predicts the errors of Start.
@@ -91,7 +93,7 @@ func (h *harness) tryStart(spec Spec) error {
 
 // Check predicts the permission errors of Start.
 func TestCheckUser(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	h := newHarness(t).startAndConnect()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {
@@ -210,7 +212,7 @@ func TestExecCheckUsesBinfmt(t *testing.T) {
 		}
 	}
 	if _, ok := architectures[own]; !ok || architectures[own].name != runtime.GOARCH {
-		t.Skip("no programs are judged on this kind of machine")
+		t.Fatalf("architectures lacks %s", runtime.GOARCH)
 	}
 	const ofOther = "it is built for s390x, but this host is " + runtime.GOARCH + ": use the build for " + runtime.GOARCH + ", or constrain the task to nodes where ${attr.cpu.arch} is s390x"
 	build := "use the build for linux/" + runtime.GOARCH

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var buildTestProbe = sync.OnceValues(func() ([]byte, error) {
@@ -37,10 +38,7 @@ var buildTestProbe = sync.OnceValues(func() ([]byte, error) {
 // image returns a root file system that contains only the container test binary.
 func (h *harness) image() string {
 	h.t.Helper()
-	needsRoot(h.t)
-	if err := container.Supported(); err != nil {
-		h.t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(h.t)
 	program, err := buildTestProbe()
 	if err != nil {
 		h.t.Fatal(err)
@@ -448,7 +446,7 @@ func BenchmarkContainer(b *testing.B) {
 func BenchmarkRunc(b *testing.B) {
 	runc, err := exec.LookPath("runc")
 	if err != nil {
-		b.Skip("optional: ", err)
+		b.Skip(err)
 	}
 	h := newHarness(b)
 	bundle := h.image()
@@ -616,8 +614,9 @@ func TestDevicePermissions(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
 	const device = "/dev/loop-control" // safe: it supports neither read nor write
-	if _, err := os.Stat(device); err != nil || h.cgroups() == nil || h.cgroups().UnifiedParent() == "" {
-		t.Skip("optional: no such device, or no unified control groups: ", err)
+	testhost.NeedsCgroupV2(t)
+	if _, err := os.Stat(device); err != nil {
+		t.Skip(err)
 	}
 	for access, want := range map[string][2]string{"": {"invalid argument", "invalid argument"}, "r": {"invalid argument", "operation not permitted"}, "wm": {"operation not permitted", "invalid argument"}} {
 		id := "may-" + access
@@ -644,12 +643,10 @@ func TestDevicePermissions(t *testing.T) {
 func TestDeviceFilterReplacesNoDev(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
-	if !h.c.Mode().Cgroup {
-		t.Skip("optional: this host has no cgroups")
-	}
+	testhost.NeedsCgroups(t, "pids")
 	own := filepath.Join(filepath.Dir(h.logs), "null")
 	if err := syscall.Mknod(own, syscall.S_IFCHR|0o600, 1<<8|3); err != nil {
-		t.Skip("optional: ", err)
+		t.Skip(err)
 	}
 	const words = "write /dev/random x , chmod /dev/own , device /dev/other 240 0 , device /other 240 0" // no driver has that number
 	spec := h.containerSpec(image, "web", words+" , wait")

@@ -581,14 +581,6 @@ func (h *harness) cgroups() *cgroup.Manager {
 	return c
 }
 
-// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
-func needsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
-
 // asNobody runs the supervisor unprivileged, if the test runs as root.
 func asNobody(h *harness) {
 	if os.Geteuid() == 0 {

@@ -7,15 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // A task and its exec commands see its mounts, and other processes do not.
 func TestMounts(t *testing.T) {
-	needsRoot(t)
-	if err := container.MountsSupported(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	h := newHarness(t, func(*harness) {}).startAndConnect()
 	dir := t.TempDir()
 	for _, name := range []string{"data/kept", "fixed", "own/data", "own/fixed"} {
@@ -58,10 +55,7 @@ func TestMounts(t *testing.T) {
 // A task of another user can use a command and a working directory in a mount, although the mount's
 // source is inaccessible to that user.
 func TestExecutableInMount(t *testing.T) {
-	needsRoot(t)
-	if err := container.MountsSupported(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	h := newHarness(t, func(*harness) {}).startAndConnect()
 	volume, path := filepath.Join(h.rc.Dir, "volume"), filepath.Join(h.logs, "app")
 	for _, dir := range []string{volume, volume + "/data", path} {

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // newNetNamespace returns the file of a network namespace with only loopback, which is removed
@@ -35,10 +36,7 @@ func newNetNamespace(t *testing.T) string {
 // A task and its exec commands get the configured network, hostname and files, also after a
 // supervisor crash.
 func TestNetwork(t *testing.T) {
-	needsRoot(t)
-	if err := container.NetworksSupported(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	h := newHarness(t, func(*harness) {}).startAndConnect()
 	dir := t.TempDir()
 	hosts, resolv := filepath.Join(dir, "hosts"), filepath.Join(dir, "resolv")
@@ -85,10 +83,7 @@ func TestNetwork(t *testing.T) {
 
 // A task must not hold another allocation's network namespace, which could then not be removed.
 func TestTaskDoesNotPinOtherNetworks(t *testing.T) {
-	needsRoot(t)
-	if err := container.NetworksSupported(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	dir := filepath.Join(t.TempDir(), "two words")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -135,10 +130,7 @@ func TestOldSupervisor(t *testing.T) {
 // A task keeps its own files when the host's are replaced, as DHCP clients and systemd-resolved do,
 // and does not see the latter's socket. The test's host has a private /etc and /run.
 func TestNameFilesSurviveReplacement(t *testing.T) {
-	needsRoot(t)
-	if err := container.NetworksSupported(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	for name, resolv := range map[string]string{"file": "/etc/resolv.conf", "elsewhere": "/etc/run/resolv", "systemd-resolved": "/run/systemd/resolve/stub-resolv.conf"} {
 		t.Run(name, func(t *testing.T) { testNameFilesSurviveReplacement(t, resolv) })
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // afterGate returns a script that waits for a file and then continues.
@@ -465,7 +467,7 @@ func TestUpgradeRefused(t *testing.T) {
 }
 
 func TestFullDisk(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	h := newHarness(t)
 	h.startAndConnect()
 	if err := syscall.Mount("tmpfs", h.logs, "tmpfs", 0, "size=8m"); err != nil {

@@ -13,12 +13,13 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // inBothModes runs a test with cgroups, if possible, and without.
 func inBothModes(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Run("cgroup", func(t *testing.T) {
-		needsRoot(t)
+		testhost.NeedsRoot(t)
 		f(t, newHarness(t).startAndConnect())
 	})
 	t.Run("process group", func(t *testing.T) {
@@ -160,7 +161,7 @@ func TestStartErrors(t *testing.T) {
 }
 
 func TestUser(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	h := newHarness(t).startAndConnect()
 	for user, want := range map[string]string{
 		"nobody":      "65534 65534\n",
@@ -300,7 +301,7 @@ func TestForkBomb(t *testing.T) {
 
 // An OOM kill of the agent must not affect the supervisor.
 func TestAgentHasOwnCgroup(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	h := newHarness(t).startAndConnect()
 	groups := func(pid int) map[string]string {
 		own, err := cgroup.ReadMembership(fmt.Sprintf("/proc/%d/cgroup", pid))
@@ -338,7 +339,7 @@ func TestAgentHasOwnCgroup(t *testing.T) {
 }
 
 func TestLimits(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	h := newHarness(t).startAndConnect()
 	if m := h.c.Mode(); !m.Cgroup || m.String() != "cgroup" {
 		t.Fatalf("mode %+v", m)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func TestRestartDelay(t *testing.T) {
@@ -169,14 +170,14 @@ func TestJournalRejectsNewerVersion(t *testing.T) {
 // Without the unified hierarchy, a fork bomb is frozen before it is killed. This uses the real
 // freezer.
 func TestFreezerKillsForkBomb(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsCgroupV1(t, "freezer")
 	c, reason := cgroup.Open("cluster-test-freezer", false)
 	if c == nil {
-		t.Skip("no cgroups:", reason)
+		t.Fatal("no cgroups:", reason)
 	}
 	c = c.WithUnifiedParent("")
 	if c.Group("x").ProcsDir() == "" {
-		t.Skip("no version 1 freezer is mounted")
+		t.Fatal("the freezer controller was not found")
 	}
 	defer c.Close()
 	g := c.Group("bomb")

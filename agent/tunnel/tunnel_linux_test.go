@@ -190,13 +190,15 @@ func TestFailedProcessStartIsRetried(t *testing.T) {
 	t.Parallel()
 	machine, err := lan.New(t, lan.Config{}).Machine("a")
 	check(t, err)
-	var kernel bool
-	err = machine.Do(func() (err error) {
-		kernel, err = DryRun()
-		return err
-	})
-	if err != nil || kernel {
-		t.Skipf("no process is needed here: the kernel encrypts, or there is no tunnel: %v", err)
+	inKernel := machine.Command(t.Context(), "sh", "-c", "ip link add probe type wireguard && ip link del probe").Run() == nil
+	check(t, machine.Do(func() error {
+		if found, err := DryRun(); err != nil || found != inKernel {
+			return fmt.Errorf("DryRun returned %t, %v; want %t", found, err, inKernel)
+		}
+		return nil
+	}))
+	if inKernel {
+		t.Skip("needs a kernel without WireGuard")
 	}
 	within := rangeOf("10.130.0.0/16", "fd01::/48")
 	other := cluster.Tunnel{Subnet: cluster.Subnet{AddressRange: rangeOf("10.130.2.0/24", "fd01:0:0:2::/64"), Range: within, Given: 2}, Key: cluster.TunnelKey{2}, Port: 4649}

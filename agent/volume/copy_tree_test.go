@@ -13,19 +13,19 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // writeSpecialFiles fills dir with the sample tree and special files: devices, one of them
 // hard-linked, a named pipe and a stale socket.
 func writeSpecialFiles(t *testing.T, dir string) {
 	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	writeSampleTree(t, dir)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	if err := unix.Mknod(at("null"), unix.S_IFCHR|0o600, int(unix.Mkdev(1, 3))); err != nil {
-		t.Skip("optional: no files of devices can be made here: ", err)
+		t.Skip("no files of devices can be made here: ", err)
 	}
 	long := time.Unix(77, 88)
 	for _, err := range []error{

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // roundTrip backs up one directory and restores it into a new one.
@@ -61,7 +62,7 @@ func TestBackupHasDevicesAndMoveNamesThem(t *testing.T) {
 	from := tempDir(t)
 	writeSpecialFiles(t, from)
 	if err := unix.Mknod(filepath.Join(from, "whiteout"), unix.S_IFCHR, 0); err != nil {
-		t.Skip("optional: the temporary directory cannot hold a whiteout: ", err)
+		t.Skip("the temporary directory cannot hold a whiteout: ", err)
 	}
 	snapshot := &Copy{from: from, to: tempDir(t), stamps: map[string]fileStamp{}}
 	if err := snapshot.Update(t.Context()); err != nil {
@@ -103,7 +104,7 @@ func TestRestoreKeepsTimesAfter2262(t *testing.T) {
 		err = unix.UtimesNano(to, []unix.Timespec{stamp, stamp})
 	}
 	if info, _ := os.Stat(to); err != nil || !info.ModTime().Equal(late) {
-		t.Skip("optional: the temporary directory cannot store the year 2400")
+		t.Skip("the temporary directory cannot store the year 2400")
 	}
 	entries := []*fileEntry{{path: "dir", kind: tar.TypeDir}, {path: "file", kind: tar.TypeReg}, {path: "link", kind: tar.TypeSymlink, target: "/x"}}
 	for _, f := range entries {
@@ -120,14 +121,12 @@ func TestRestoreKeepsTimesAfter2262(t *testing.T) {
 }
 
 func TestRestoreKeepsAttributesOfSymlinksAndPipes(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	from := tempDir(t)
 	writeSampleTree(t, from)
 	for _, name := range []string{"out", "pipe"} {
 		if err := unix.Lsetxattr(filepath.Join(from, name), "trusted.note", []byte(name), 0); err != nil {
-			t.Skip("optional: the temporary directory has no trusted attributes: ", err)
+			t.Skip("the temporary directory has no trusted attributes: ", err)
 		}
 	}
 	to, _, _ := roundTrip(t, from)
@@ -149,7 +148,7 @@ func TestRestoreSkipsHoles(t *testing.T) {
 	}
 	defer file.Close()
 	if _, err := file.WriteAt([]byte("middle"), size/2); errors.Join(err, file.Truncate(size)) != nil {
-		t.Skip("optional: the temporary directory cannot hold a sparse file of 15 TiB")
+		t.Skip("the temporary directory cannot hold a sparse file of 15 TiB")
 	}
 	to, _, _ := roundTrip(t, from)
 	restored, err := os.Open(filepath.Join(to, "map"))

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // writeSampleTree fills dir with one of each kind of file that a stream preserves.
@@ -139,9 +140,7 @@ func TestStreamRoundTrip(t *testing.T) {
 
 // A backup must be usable without a cluster.
 func TestTarExtractsStream(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	program, err := exec.LookPath("tar")
 	if err != nil {
 		t.Skip("needs tar")

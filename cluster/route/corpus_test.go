@@ -18,7 +18,7 @@ import (
 func TestCorpus(t *testing.T) {
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
-		t.Skip("optional: CLUSTER_CORPUS is not set: it names a folder of real job files")
+		t.Skip("CLUSTER_CORPUS is not set: it names a folder of real job files")
 	}
 	files, err := filepath.Glob(filepath.Join(root, "valid", "*.json"))
 	if err != nil || len(files) == 0 {

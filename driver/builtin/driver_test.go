@@ -33,6 +33,7 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // recordingProcesses is a rawexec.Processes that records the processes it is asked to start.
@@ -51,9 +52,7 @@ func (p *recordingProcesses) List(context.Context) ([]rawexec.Status, error) { r
 // pushTestImage pushes an image to a loopback registry and returns its name.
 func pushTestImage(t *testing.T) string {
 	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(server.Close)
 	var b bytes.Buffer

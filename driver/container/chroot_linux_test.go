@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // chroot confines this thread to a minimal chroot with shared mounts and the host's /proc, /sys,
@@ -105,10 +107,7 @@ func testChrootConfinement(t *testing.T, root string) {
 
 // TestTaskWithVolumesCannotEscapeChroot checks the same for a task outside a container.
 func TestTaskWithVolumesCannotEscapeChroot(t *testing.T) {
-	needsRoot(t)
-	if err := MountsSupported(); err != nil {
-		t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(t)
 	for _, kind := range []string{"folder", "disk"} {
 		t.Run(kind, func(t *testing.T) { testChrootConfinementWithVolumes(t, filepath.Join(t.TempDir(), kind)) })
 	}

@@ -56,7 +56,7 @@ func TestPopulateVolumeKeepsMetadata(t *testing.T) {
 	names := []string{"", "inner", "inner/file"}
 	for _, name := range names {
 		if err := unix.Setxattr(at(name), "user.note", []byte("x"), 0); err != nil {
-			t.Skip("optional: the temporary directory has no extended attributes: ", err)
+			t.Skip("the temporary directory has no extended attributes: ", err)
 		}
 	}
 	if stillEmpty, err := r.populateVolume(volume, "/data"); stillEmpty || err != nil {

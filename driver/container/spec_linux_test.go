@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // buildTestProbe builds the binary that tests run in containers. It is static, because they contain
@@ -40,21 +42,10 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
-func needsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
-
 // newLayer creates an image layer with the test probe and the given files.
 func newLayer(t *testing.T, files map[string]string) string {
 	t.Helper()
-	needsRoot(t)
-	if err := Supported(); err != nil {
-		t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(t)
 	program, err := buildTestProbe()
 	if err != nil {
 		t.Fatal(err)
@@ -366,13 +357,13 @@ func TestPrivilegedContainer(t *testing.T) {
 // TestOverlaySupportCheck checks a supported file system, and overlayfs itself, which is not
 // supported.
 func TestOverlaySupportCheck(t *testing.T) {
-	needsRoot(t)
-	if err := Supported(); err != nil {
-		t.Skip("optional: ", err)
+	testhost.NeedsOverlay(t)
+	if err := errors.Join(Supported(), MountsSupported(), NetworksSupported()); err != nil {
+		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	if err := CheckOverlay(filepath.Join(dir, "trial")); err != nil {
-		t.Skip("optional: the host's temporary directory does not support containers: ", err)
+		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("the trial leaves %v, %v", left, err)

@@ -48,7 +48,7 @@ func TestStartOpensNoDeviceOfImage(t *testing.T) {
 	v := newContainer(t, map[string]string{"etc/group": ""})
 	full := int(unix.Mkdev(1, 7)) // writes to it fail
 	if err := unix.Mknod(filepath.Join(v.Box.Layers[0], "etc/hostname"), unix.S_IFCHR|0o666, full); err != nil {
-		t.Skip("optional: ", err)
+		t.Skip(err)
 	}
 	v.Network.Hostname = "web"
 	if out, status, err := runContainer(t, "", v, Program{Command: "testprobe", DeviceFilter: true}); err != nil || status != 0 {

@@ -62,8 +62,9 @@ func TestContainersUseNodeDNS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	needsBridge(t)
 	if len(gateways) == 0 {
-		t.Skip("the engine has no default network")
+		t.Fatal("the default network has no gateway")
 	}
 	serveDNS(t, gateways[0], netip.MustParseAddr("192.0.2.7"))
 	resolve := func(network, server string) string {

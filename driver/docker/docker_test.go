@@ -14,7 +14,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -58,9 +57,7 @@ func freePort(t *testing.T) int32 {
 
 func TestPorts(t *testing.T) {
 	endpoint := sharedEngine(t)
-	if slices.Contains(sharedDockerd.engine.args, "none") {
-		t.Skip("there is no network bridge for the Docker engine")
-	}
+	needsBridge(t)
 	d := newTestDriver(t, Config{Options: testOptions(endpoint), Dir: t.TempDir()})
 	task := probeTask(t, d, "listen", ":80", ":81")
 	task.Ports = []cluster.AllocatedPort{

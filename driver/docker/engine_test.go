@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/drivertest"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // probeImage is the image that test tasks run. Every test dockerd has it.
@@ -56,14 +58,6 @@ func TestMain(m *testing.M) {
 // testTimeout limits every wait in these tests.
 const testTimeout = 90 * time.Second
 
-// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
-func needsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
-
 // sharedEngine returns the endpoint of a running engine that has the probe image.
 func sharedEngine(t *testing.T) string {
 	t.Helper()
@@ -75,10 +69,18 @@ func sharedEngine(t *testing.T) string {
 	return sharedDockerd.engine.endpoint()
 }
 
+// needsBridge skips the test if the host could not create a bridge for the shared engine.
+func needsBridge(t *testing.T) {
+	t.Helper()
+	if slices.Contains(sharedDockerd.engine.args, "none") {
+		t.Skip("needs a network bridge for the Docker engine")
+	}
+}
+
 // newDockerd starts an engine. With liveRestore, containers keep running while it is down.
 func newDockerd(t *testing.T, liveRestore bool) *dockerd {
 	t.Helper()
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	if _, err := exec.LookPath("dockerd"); err != nil {
 		t.Skip("dockerd is not installed")
 	}

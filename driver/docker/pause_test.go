@@ -15,11 +15,12 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/driver/drivertest"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // The pause binary joins the network and waits until it gets a stop signal.
 func TestPauseBinary(t *testing.T) {
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	network := drivertest.Namespace(t)
 	root := filepath.Dir(network)
 	if filepath.Base(network) != filepath.Base(pauseNetnsPath) {

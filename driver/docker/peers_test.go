@@ -24,6 +24,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // layerProvider serves registry images to other nodes.
@@ -82,7 +83,7 @@ func (p *fakePeer) Look(ctx context.Context, name string, layers []oci.Digest) (
 // storeWithImage returns a built-in runtime image store that has pulled the image.
 func storeWithImage(t *testing.T, name string) *image.Store {
 	t.Helper()
-	needsRoot(t)
+	testhost.NeedsRoot(t)
 	s, err := image.Open(t.TempDir(), image.Settings{})
 	if err != nil {
 		t.Fatal(err)

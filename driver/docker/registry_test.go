@@ -29,6 +29,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/drivertest"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // imageServer is a registry that serves one image under any name with the tag "1". Its lowest layer
@@ -51,7 +52,7 @@ func newImageServer(t *testing.T) *imageServer { return newImageServerOf(t, 1) }
 
 func newImageServerOf(t *testing.T, layers int) *imageServer {
 	t.Helper()
-	needsRoot(t) // all callers do; skip before building and compressing the image
+	testhost.NeedsRoot(t) // all callers do; skip before building and compressing the image
 	r := &imageServer{blobs: map[string][]byte{}}
 	for range layers {
 		r.addRandomLayer(t)

@@ -96,13 +96,13 @@ type networkView struct {
 func testNetwork(h *harness) {
 	n, ok := h.driver.(driver.NetworkJoiner)
 	if !ok {
-		h.Skip("optional: the driver does not support network namespaces")
+		h.Skip("the driver does not support network namespaces")
 	}
 	if testing.Short() {
 		h.Skip("needs root")
 	}
 	if err := n.Networks(); err != nil {
-		h.Skip("optional:", err)
+		h.Skip(err)
 	}
 	task := h.newTask("network")
 	task.Network = driver.Network{Hostname: "web-1", Hosts: filepath.Join(task.AllocDir, "hosts"), Resolv: filepath.Join(task.AllocDir, "resolv")}

@@ -357,11 +357,11 @@ func testSignal(h *harness) {
 func testFreeze(h *harness) {
 	f, ok := h.driver.(driver.Freezer)
 	if !ok {
-		h.Skip("optional: the driver does not support freezing tasks")
+		h.Skip("the driver does not support freezing tasks")
 	}
 	task := h.newTask("serve")
 	if err := f.Freeze(h.ctx, task.ID, true); errors.Is(err, driver.ErrInvalid) {
-		h.Skip("optional:", err)
+		h.Skip(err)
 	} else if !errors.Is(err, driver.ErrUnknown) {
 		h.Errorf("freeze a task that never started: %v", err)
 	}
@@ -775,7 +775,7 @@ func testTerminal(h *harness) {
 // continues across agent restarts.
 func testTaskTerminal(h *harness) {
 	if h.config.Terminal == nil {
-		h.Skip("optional: the driver does not support task terminals")
+		h.Skip("the driver does not support task terminals")
 	}
 	short := h.newTask("exit", "7", "bye")
 	h.config.Terminal(&short)

@@ -150,7 +150,7 @@ func TestDistributionRegistry(t *testing.T) {
 		t.Skip("needs docker-registry: run .ci/setup")
 	}
 	if usesProxy(&url.URL{Scheme: "https", Host: unverifiedHost}) || usesProxy(&url.URL{Scheme: "http", Host: unverifiedHost}) {
-		t.Skip("optional: add " + unverifiedHost + " to NO_PROXY")
+		t.Skip("add " + unverifiedHost + " to NO_PROXY")
 	}
 	data, cert := t.TempDir(), newSelfSigned(t)
 	plainPort := startDistribution(t, data, "")

@@ -88,7 +88,7 @@ func compressWith(t *testing.T, program string, content []byte) []byte {
 	cmd.Stdin = bytes.NewReader(content)
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {
-		t.Skip("optional: ", err)
+		t.Skip(err)
 	}
 	if err != nil {
 		t.Fatal(err)

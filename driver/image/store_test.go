@@ -35,6 +35,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // testRegistry is a loopback registry with injectable failures.
@@ -156,9 +157,7 @@ func mustParse(t testing.TB, text string) reference.Named {
 
 func openStore(t testing.TB, dir string, c Settings) *Store {
 	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	s, err := Open(dir, c)
 	if err != nil {
 		t.Fatal(err)
@@ -527,7 +526,7 @@ func TestDiskFull(t *testing.T) {
 	dirPath := t.TempDir()
 	openStore(t, dirPath, Settings{}) // skips the test if it cannot mount
 	if err := unix.Mount("tmpfs", dirPath, "tmpfs", 0, "size=8m"); err != nil {
-		t.Skipf("optional: mount a small file system: %v", err)
+		t.Skipf("mount a small file system: %v", err)
 	}
 	t.Cleanup(func() { unix.Unmount(dirPath, unix.MNT_DETACH) })
 	s, err := Open(dirPath, Settings{})

@@ -48,7 +48,7 @@ func TestVolumes(t *testing.T) {
 	p := open(t, desktop)
 	identity := os.Getenv("CLUSTER_BACKUP_IDENTITY")
 	if identity == "" {
-		t.Skip("optional: needs age-keygen; on Debian, run `apt-get install age`")
+		t.Skip("needs age-keygen; on Debian, run `apt-get install age`")
 	}
 	for name, node := range map[string]string{"ledger": "cellar", "cache": "attic"} {
 		cluster(t, "volume", "create", "-name", name, "-node", node)

@@ -197,7 +197,7 @@ func shopJob(program, rule string, count int) *api.Job {
 func TestServicesAreFound(t *testing.T) {
 	address, hello := os.Getenv("CLUSTER_ADDR"), os.Getenv("HELLO")
 	if address == "" || hello == "" {
-		t.Skip("optional: CLUSTER_ADDR and HELLO are not set; go test ./e2e -run TestThirdPartyDiscovery starts an agent and sets them")
+		t.Skip("CLUSTER_ADDR and HELLO are not set; go test ./e2e -run TestThirdPartyDiscovery starts an agent and sets them")
 	}
 	client, err := api.NewClient(&api.Config{Address: address, SecretID: os.Getenv("CLUSTER_TOKEN")})
 	if err != nil {

@@ -317,7 +317,7 @@ func churn(ctx context.Context, clients []*api.Client, registered map[uint64]boo
 func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	addresses := strings.Fields(os.Getenv("CLUSTER_ADDRS"))
 	if len(addresses) < 3 {
-		t.Skip("optional: CLUSTER_ADDRS does not name three servers, with spaces between them")
+		t.Skip("CLUSTER_ADDRS does not name three servers, with spaces between them")
 	}
 	long, err := time.ParseDuration(os.Getenv("CLUSTER_CHURN"))
 	if err != nil {

@@ -190,7 +190,7 @@ func programs(t testing.TB) (probe, shell string) {
 	}
 	busybox, err := exec.LookPath("busybox")
 	if err != nil || isDynamicallyLinked(busybox) {
-		t.Skip("optional: this machine has no busybox without libraries, which is the images' shell; on Debian `apt-get install busybox-static` brings it")
+		t.Skip("this machine has no busybox without libraries, which is the images' shell; on Debian `apt-get install busybox-static` brings it")
 	}
 	var texts [2]string
 	for i, file := range []string{path, busybox} {

@@ -13,27 +13,16 @@ import (
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/fstree"
-	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/testhost"
 )
-
-// NeedsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
-func NeedsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
 
 // WithTmpfs runs f in a new mount namespace, with a tmpfs of the given size at path. It skips the
 // test if that is not possible.
 func WithTmpfs(t *testing.T, path, size string, f func() error) error {
 	t.Helper()
-	NeedsRoot(t)
-	if err := container.MountsSupported(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	var err error
 	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNS); err != nil {
@@ -50,10 +39,7 @@ func WithTmpfs(t *testing.T, path, size string, f func() error) error {
 // InNetns runs f in a new, empty network namespace. It skips the test if that is not possible.
 func InNetns(t *testing.T, f func() error) error {
 	t.Helper()
-	NeedsRoot(t)
-	if err := network.CheckSupport(); err != nil {
-		t.Skip(err)
-	}
+	testhost.NeedsNamespaces(t)
 	var err error
 	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/supervise"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/web"
 )
 
@@ -92,7 +92,7 @@ func dialAs(network, address string) (io.Reader, error) {
 
 // The callers are processes of several users, in tasks and in other namespaces.
 func TestLocalCallersAreIdentified(t *testing.T) {
-	agenttest.NeedsRoot(t)
+	testhost.NeedsRoot(t)
 	dir, err := os.MkdirTemp("", "visitor-") // other users must be able to reach the socket
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestLocalCallersAreIdentified(t *testing.T) {
 	for network, address := range map[string]string{"unix": socket, "tcp4": "127.0.0.1:0", "tcp6": "[::1]:0"} {
 		listener, err := net.Listen(network, address)
 		if err != nil && network == "tcp6" {
-			t.Log("no IPv6 here:", err)
+			t.Run(network, func(t *testing.T) { t.Skip("needs IPv6:", err) })
 			continue
 		}
 		if err != nil {
@@ -145,7 +145,7 @@ func TestLocalCallersAreIdentified(t *testing.T) {
 			output := &strings.Builder{}
 			cmd.Stdout = output
 			if err := cmd.Start(); err != nil {
-				t.Logf("%+v: %v", tc, err) // the host does not allow this namespace
+				t.Run(tc.want.Name, func(t *testing.T) { t.Skip("cannot create the namespace:", err) })
 				continue
 			}
 			go func() { // unblock Accept if the caller fails

@@ -44,7 +44,7 @@ func peerInode(t testing.TB, conn *net.TCPConn) uint32 {
 	t.Helper()
 	_, inode, err := socketOwner(conn.RemoteAddr().(*net.TCPAddr), conn.LocalAddr().(*net.TCPAddr))
 	if err != nil {
-		t.Skip("optional: the kernel does not report socket owners:", err)
+		t.Fatal("find the socket's owner (the kernel needs CONFIG_INET_DIAG):", err)
 	}
 	return inode
 }

@@ -16,16 +16,15 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/agent/artifact"
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/buildsession"
 	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // noProcesses is a supervisor that runs nothing. The end-to-end tests cover RUN.
@@ -44,11 +43,8 @@ type testNode struct {
 }
 
 func newTestNode(t *testing.T) *testNode {
-	agenttest.NeedsRoot(t)
+	testhost.NeedsOverlay(t)
 	dir := t.TempDir()
-	if err := container.CheckOverlay(filepath.Join(dir, "trial")); err != nil {
-		t.Skip("optional: ", err)
-	}
 	t.Parallel()
 	blobs, err := image.OpenBlobStore(filepath.Join(dir, "images"))
 	if err != nil {

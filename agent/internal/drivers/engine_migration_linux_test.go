@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // fakeVolumeStore keeps volumes as subdirectories.
@@ -104,10 +104,10 @@ func createVolumes(t *testing.T, dir string) {
 // The node is killed at every step of a migration. After the next start, the configured engine, old
 // or new, must have all volumes.
 func TestMigrationSurvivesCrashAtEveryStep(t *testing.T) {
-	agenttest.NeedsRoot(t)
+	testhost.NeedsRoot(t)
 	shared, err := os.MkdirTemp("/dev/shm", "volumes-")
 	if err != nil {
-		t.Skip("optional: there is no other disk: ", err)
+		t.Skip("there is no other disk: ", err)
 	}
 	t.Cleanup(func() { os.RemoveAll(shared) })
 	for where, disk := range map[string]string{"one disk": "", "two disks": shared} {

@@ -12,13 +12,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // openContainerDriver opens the container driver for a data directory, and returns its state and
@@ -68,10 +67,7 @@ func TestEngineDetectionLogsNoWarning(t *testing.T) {
 
 // The stopped engine still has the volumes of a node that is configured for the built-in runtime.
 func TestStoppedEngineWithVolumesBlocksSwitch(t *testing.T) {
-	agenttest.NeedsRoot(t)
-	if err := container.Supported(); err != nil {
-		t.Skip("optional: ", err)
-	}
+	testhost.NeedsNamespaces(t)
 	dir := t.TempDir()
 	stale := filepath.Join(dir, "stale.sock")
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: stale, Net: "unix"})

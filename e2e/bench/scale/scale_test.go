@@ -13,15 +13,15 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestSmallClusterPassesItsChecks leaves the row "loss" to `make test-all`, because the leader waits
-// 30 seconds for a node that gossip has never seen.
-func TestSmallClusterPassesItsChecks(t *testing.T) {
+func TestSmallClusterPassesItsChecks(t *testing.T) { checkRows(t, "full,leader") }
+
+// TestSmallClusterReplacesLostNodes is slow, because the leader waits 30 seconds for a node that
+// gossip has never seen.
+func TestSmallClusterReplacesLostNodes(t *testing.T) { checkRows(t, "spread,full,loss,leader") }
+
+func checkRows(t *testing.T, rows string) {
 	if testing.Short() || os.Getenv("CLUSTER_BIN") == "" {
 		t.Skip("end-to-end test: `make e2e` runs it")
-	}
-	rows := "full,leader"
-	if os.Getenv("CLUSTER_TEST_ALL") != "" {
-		rows = "spread,full,loss,leader"
 	}
 	var out strings.Builder
 	o, err := parseFlags([]string{"-bin", os.Getenv("CLUSTER_BIN"), "-rows", rows, "-nodes", "20", "-jobs", "5", "-count", "30", "-timeout", "4m"}, &out)

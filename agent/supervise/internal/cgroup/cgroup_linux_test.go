@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // fakeProc creates a fake /proc with cgroup information. "AT" in mounts is replaced by at.
@@ -201,24 +203,12 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 // A cgroup with processes cannot delegate some controllers, and with others no process can start
 // below it.
 func TestProcessesAreMovedToLeaf(t *testing.T) {
-	needsRoot(t)
-	mounts, err := cgroupMounts("/proc/self/mountinfo")
-	if err != nil {
-		t.Fatal(err)
-	}
-	i := slices.IndexFunc(mounts, func(m cgroupMount) bool { return m.v2 })
-	if i < 0 {
-		t.Skip("no unified hierarchy is mounted")
-	}
-	top := mounts[i].point
-	b, _ := os.ReadFile(filepath.Join(top, "cgroup.controllers"))
-	names := strings.Fields(string(b))
+	top, names := testhost.NeedsCgroupV2(t)
 	if len(names) == 0 {
 		t.Skip("all controllers are in old hierarchies")
 	}
-	c := &Manager{}
 	for _, name := range names {
-		if err := c.write(filepath.Join(top, "cgroup.subtree_control"), "+"+name); err != nil {
+		if err := os.WriteFile(filepath.Join(top, "cgroup.subtree_control"), []byte("+"+name), 0); err != nil {
 			t.Skip("controllers are not ours:", err)
 		}
 	}
@@ -391,13 +381,5 @@ func TestGroupWasUsed(t *testing.T) {
 		if got := (&Manager{unified: dir}).Group("task").WasUsed(); got != c.want {
 			t.Errorf("%s: used %v", c.name, got)
 		}
-	}
-}
-
-// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
-func needsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
 	}
 }

@@ -9,20 +9,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // The supervisor's tests cover the filter of cgroup v2.
 func TestDevicesControllerOfVersion1(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsCgroupV1(t, "devices")
 	m, reason := Open(fmt.Sprint("cluster-devices-test-", os.Getpid()), false)
 	if m == nil {
-		t.Skip("optional: ", reason)
+		t.Fatal(reason)
 	}
 	defer m.Close()
 	if m.devices.parent == "" {
-		t.Skip("optional: this host has no devices controller of cgroup v1")
+		t.Fatal("the devices controller was not found")
 	}
 	g := m.WithUnifiedParent("").Group("task")
 	defer func() {
@@ -37,7 +36,7 @@ func TestDevicesControllerOfVersion1(t *testing.T) {
 		}
 	}
 	if _, err := os.ReadFile(filepath.Join(dir, "null")); err != nil {
-		t.Skip("optional: the temporary directory is nodev: ", err)
+		t.Skip("the temporary directory is nodev: ", err)
 	}
 	if err := g.Create(Limits{}); err != nil {
 		t.Fatal(err)

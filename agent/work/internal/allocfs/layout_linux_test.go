@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // canWrite reports whether a user of the host can create a file in the directory.
@@ -20,9 +22,7 @@ func canWrite(t *testing.T, uid uint32, dir string) bool {
 }
 
 func TestHostUsersStayOutOfAllocation(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	const taskUser, otherUser = 4321, 4322
 	parent, err := os.MkdirTemp("", "allocs")
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -32,9 +34,7 @@ func TestSubpathStaysInsideVolume(t *testing.T) {
 }
 
 func TestPinOutlastsReplacedPath(t *testing.T) {
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testhost.NeedsRoot(t)
 	volume, pins := t.TempDir(), t.TempDir()
 	at := func(name string) string { return filepath.Join(volume, name) }
 	must(t, unix.Mount("tmpfs", volume, "tmpfs", 0, ""))
