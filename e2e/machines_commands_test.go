@@ -124,7 +124,7 @@ func cmdProbe(ts *testscript.TestScript, neg bool, args []string) {
 func copyFile(from, to string) ([]byte, error) {
 	// Use cp: if this process had the file open for writing during a fork, executing it could fail
 	// with ETXTBSY.
-	return exec.Command("cp", from, to).CombinedOutput()
+	return exec.Command("cp", "--remove-destination", from, to).CombinedOutput()
 }
 
 func (e *multiHostEnv) machines(names []string) error {
@@ -325,9 +325,12 @@ func (e *multiHostEnv) eventually(args []string) error {
 		return err
 	}
 	var stdout, stderr string
+	start := time.Now()
 	err = fleet.Wait(context.Background(), limit, strings.Join(args, " "), func(ctx context.Context) error {
 		stdout, stderr, _ = e.probe(ctx, args[1:]) // only the output matters
 		if !pattern.MatchString(stdout + stderr) {
+			// Most probes start a process, so a long wait would take CPU time from the agents.
+			<-time.After(min(time.Since(start)/10, 500*time.Millisecond))
 			return errors.New("no match")
 		}
 		return nil

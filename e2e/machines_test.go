@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -149,16 +150,11 @@ func TestScriptsUseKnownCommands(t *testing.T) {
 	}
 }
 
-// firstReleaseCommit is the commit of version 0.1.0.
-const firstReleaseCommit = "8048afd"
-
 func machineCondition(name string) (bool, error) {
 	var missing error
 	switch name {
 	case "docker":
 		missing = fleet.MissingEngine()
-	case "history":
-		missing = exec.Command("git", "cat-file", "-e", firstReleaseCommit).Run()
 	case "aiosmtpd":
 		missing = exec.Command("/usr/bin/python3", "-c", "import aiosmtpd").Run()
 	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry", "docker-compose", "nomad", "ntfy":
@@ -189,11 +185,25 @@ func multiHostOf(ts *testscript.TestScript) *multiHostEnv {
 	return s
 }
 
+// sharedBinary returns a copy of the binary on the scripts' file system. Each script gets a hard
+// link to it, which it can replace but must not write to.
+var sharedBinary = sync.OnceValues(func() (string, error) {
+	path := filepath.Join(binaries.dir, "shared")
+	if out, err := copyFile(binaries.cluster, path); err != nil {
+		return "", fmt.Errorf("copy the binary: %w: %s", err, out)
+	}
+	return path, nil
+})
+
 func setupMachines(env *testscript.Env) error {
 	s := &multiHostEnv{dir: env.WorkDir, t: fleetT{env}, backgrounds: map[string]*backgroundCmd{}, loads: map[string]*browserLoad{}}
-	s.program = filepath.Join(env.WorkDir, "cluster") // a copy, so that scripts can replace it
-	if out, err := copyFile(binaries.cluster, s.program); err != nil {
-		return fmt.Errorf("copy program: %w: %s", err, out)
+	s.program = filepath.Join(env.WorkDir, "cluster")
+	shared, err := sharedBinary()
+	if err != nil {
+		return err
+	}
+	if err := os.Link(shared, s.program); err != nil {
+		return err
 	}
 	jobs, err := filepath.Glob("testdata/machines/*.hcl")
 	if err != nil {
