@@ -10,11 +10,12 @@ LDFLAGS = -s -w -funcalign=16 -X main.version=$(or $(shell .ci/version '$(VERSIO
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SECONDS ?= 5
 CASES ?= 20000
-# One set of flags for programs, tests and checks: so the compiler's work is done once.
-export GOFLAGS += -trimpath -tags=urfave_cli_no_docs
+# One set of flags for programs, tests and checks: so the compiler's work is done once. The linker
+# would discard debug information, so the compiler does not write any.
+export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all race e2e emulated picture churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated picture churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -28,44 +29,55 @@ bin/hello: ## the example service, statically linked to run alone in a container
 demo: build bin/hello ## the main job, end to end
 	examples/demo.sh
 
-# CONTRIBUTING.md describes the test tiers. EVENTS names a file that keeps the `go test -json` output.
+# CONTRIBUTING.md describes the test tiers. These variables apply to test, race, e2e and properties:
+#   RUN, SKIP    patterns for `go test -run` and `-skip`; a RUN that matches no test is an error
+#   PACKAGES     the packages to test
+#   FLAGS        other flags of `go test`
+#   EVENTS       a file that keeps the JSON output
 EVENTS ?= /dev/null
-GOTEST := go test -json -count=1 -shuffle=on -vet=off
-REPORT := 2>&1 | tee $(EVENTS) | go run ./e2e/internal/cmd/testreport
-# The slowest packages start first, so that the others fill the time in which they wait.
+GOTEST = go run ./e2e/internal/cmd/testreport -events $(EVENTS) go test -count=1 -shuffle=on -vet=off -run '$(value RUN)' -skip '$(value SKIP)'
+BINARIES := CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello
+# QUICK packages compile soonest, so that an empty cache gives results early. The SLOW ones start
+# next, and the others fill the time in which they wait.
+QUICK := . ./cluster/... ./scheduler/...
 SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./server ./cmd
 # With -short, rapid divides its checks by 5 and its steps by 2. This restores its defaults.
 FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
-# The race stage leaves out the packages that drive real agents. Except in `make test-all`, it also
-# leaves out those that start no goroutine and take minutes with the race detector.
-NOT_RACED := e2e e2e/bench/scale e2e/fleet e2e/emulated $(if $(CLUSTER_TEST_ALL),,cluster jobspec server/backup)
+# The packages that drive real agents or kernels are not tested with the race detector.
+E2E := ./e2e ./e2e/fleet ./e2e/bench/scale
+RACED = $(SLOW) $$(go list ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts $(EXCLUDE))")
 
 test: ## the tests that need neither root nor extra software
 	@echo "Running the fast tier. Root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
-	@$(FULL_PROPERTIES) $(GOTEST) -short -p 5 -parallel 8 -timeout 15m $(SLOW) ./... $(REPORT)
+	@$(FULL_PROPERTIES) $(GOTEST) -short -p 5 -parallel 8 -timeout 15m $(or $(PACKAGES),$(QUICK) $(SLOW) ./...) $(FLAGS)
 
-test-all: ## everything, including the tests that .ci/run leaves out; needs root
+test-all: ## .ci/run and the slow tests that it leaves out; needs root
 	.ci/run -all
 
+test-hosts: ## Debian hosts with systemd, cgroup v2 and AppArmor, and arm64; needs root
+	.ci/run -hosts
+
+race-build:
+	CGO_ENABLED=1 go list -race -export -test $(RACED) >/dev/null
+
 race: ## the package tests with the race detector, including those that need root or Docker
-	CGO_ENABLED=1 $(GOTEST) -race -p 3 -parallel 4 -timeout 40m $(SLOW) \
-		$$(go list ./... | grep -vxF "$$(go list $(addprefix ./,$(NOT_RACED)))") $(REPORT)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race -p 3 -parallel 4 -timeout 40m $(or $(PACKAGES),$(RACED)) $(FLAGS)
 
 e2e: build bin/hello ## real binaries, processes and containers
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 6 -timeout 60m ./e2e ./e2e/fleet ./e2e/bench/scale $(FLAGS) $(REPORT)
+	$(BINARIES) $(GOTEST) -parallel 6 -timeout 60m $(or $(PACKAGES),$(E2E)) $(FLAGS)
 
-emulated: ## task isolation tests on an emulated Debian kernel; slow without FLAGS=-kvm; FLAGS="-run /STEP" runs one
-	go test -count=1 -timeout 4h -v ./e2e/emulated -all $(FLAGS)
+emulated: ## task isolation tests on an emulated Debian kernel; slow without FLAGS=-kvm; RUN=/STEP runs one
+	$(GOTEST) -timeout 4h -v ./e2e/emulated -all $(FLAGS)
 
 picture: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -v ./e2e -run '^TestWebUI$$' -browser.run '^TestPages$$'
+	$(BINARIES) $(GOTEST) -v ./e2e -run '^TestWebUI$$/^TestPages$$'
 	cp bin/pictures/interface.png docs/guides/web-ui.png
 
 churn: build bin/hello ## checks the event stream while servers are killed, for SECONDS
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -timeout 0 -v ./e2e -run '^TestEventStreamSurvivesServerLoss$$' -events.time $(SECONDS)s
+	$(BINARIES) $(GOTEST) -timeout 0 -v ./e2e -run '^TestEventStreamSurvivesServerLoss$$' -events.time $(SECONDS)s
 
-chaos: build ## runs a database through random failures for SECONDS, and prints how to repeat the run
-	CLUSTER_BIN=$(CURDIR)/bin/cluster go test -count=1 -timeout 0 -v ./e2e -run '^TestVolumeDataSurvivesFailures$$' -data.time $(SECONDS)s $(FLAGS)
+chaos: build bin/hello ## runs a database through random failures for SECONDS, and prints how to repeat the run
+	$(BINARIES) $(GOTEST) -timeout 0 -v ./e2e -run '^TestVolumeDataSurvivesFailures$$' -data.time $(SECONDS)s $(FLAGS)
 
 # The modules with third-party programs take minutes to compile: `make test-all` checks them.
 MODULES ?= . .ci/platforms examples/script e2e/nomadapi e2e/browser
@@ -74,14 +86,16 @@ check: ## format, vet and staticcheck, tests included
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
 	for module in $(MODULES); do (cd $$module && go vet ./... && go run $(STATICCHECK) ./...); done
 
-cross: build ## the command line compiles everywhere; the agent is Linux's
+cross: ## the command line compiles everywhere; the agent is Linux's
 	go run ./.ci/platforms linux/arm64 linux/arm darwin/arm64 windows/amd64
 
 fuzz: ## every fuzz target for some seconds
 	.ci/fuzz $(SECONDS)
 
+PROPERTY_PACKAGES = $$(grep -rl --include='*_test.go' 'rapid\.Check(' . | xargs -n1 dirname | sort -u)
+
 properties: ## property tests with CASES new cases each; run it after changing decision code
-	RAPID_CHECKS=$(CASES) go test -count=1 -timeout 0 $$(grep -rl --include='*_test.go' 'rapid\.Check(' . | xargs -n1 dirname | sort -u)
+	RAPID_CHECKS=$(CASES) $(GOTEST) -timeout 0 $(or $(PACKAGES),$(PROPERTY_PACKAGES)) $(FLAGS)
 
 bench: build bin/hello ## prints benchmark results
 	.ci/bench

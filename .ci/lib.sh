@@ -1,19 +1,60 @@
 # shellcheck shell=bash
-# Stage timing and leak detection for .ci/run, which sets $run to its temporary directory.
+# Stage timing, the Docker engine and leak detection for .ci/run. $run is its temporary directory.
 : "${run:?}"
 
-# stage NAME COMMAND... runs the command with NAME before each output line, and records its time
-# and result. A failure does not stop the run: the other stages are still worth knowing.
-stage() {
-	local name=$1 start=$SECONDS result=ok status
-	shift
-	echo "== $name"
+# run_stage NAME runs the stage with NAME before each output line, and records its time and result.
+# A failure does not stop the run: the other stages are still worth knowing.
+run_stage() {
+	# shellcheck disable=SC2034
+	local stage=$1 events=$run/$1.json start=$SECONDS result=ok status cpu
+	cpu=$(cpu_seconds)
+	echo "== $stage"
 	set +e # errexit would be ignored inside a command that is tested with `||` or `if`
-	(set -e; "$@") </dev/null 2>&1 | sed -u "s/^/[$name] /"
+	(set -e; "stage_${stage//-/_}") </dev/null 2>&1 | sed -u "s/^/[$stage] /"
 	status=${PIPESTATUS[0]}
 	set -e
+	[ ! -e "$run/$stage.skipped" ] || result=$(cat "$run/$stage.skipped")
 	[ "$status" = 0 ] || result=FAILED
-	printf '  %-16s %5ds  %s\n' "$name" $((SECONDS - start)) $result >>"$run/stages"
+	cpu=$(($(cpu_seconds) - cpu))s
+	[ "$(stage_column "$stage" 4)" != idle ] || cpu=idle
+	stage_row "$stage" $((SECONDS - start)) "$(stage_column "$stage" 3)" $cpu "$result" | tee -a "$run/stages"
+}
+
+# cpu_seconds prints how long this machine's cores have been busy, without low-priority processes.
+cpu_seconds() { awk '$1 == "cpu" {print int(($2 + $4 + $7 + $8) / 100)}' /proc/stat; }
+
+# stage_row NAME SECONDS BUDGET CPU RESULT prints a line of the summary.
+stage_row() {
+	local result=$5
+	[ "$2" -le "$3" ] || result+="${result:+, }over budget"
+	printf '  %-18s %5ds %6ds %7s  %s\n' "$1" "$2" "$3" "$4" "$result"
+}
+
+# needs_input VARIABLE ends the current stage as skipped unless the optional input is present.
+needs_input() {
+	[ -z "${!1:-}" ] || return 0
+	echo "skipped: $1 is not set" >"$run/$stage.skipped"
+	exit 0
+}
+
+# start_docker starts an engine unless one is running. stop_docker stops only that one.
+start_docker() {
+	docker version >/dev/null 2>&1 && return
+	TMPDIR=/tmp dockerd --pidfile "$run/docker.pid" >"$run/docker.log" 2>&1 &
+	for _ in $(seq 600); do
+		docker version >/dev/null 2>&1 && return
+		sleep 0.1
+	done
+	tail -n 40 "$run/docker.log"
+	echo "the Docker engine did not start"
+	return 1
+}
+
+stop_docker() {
+	local pid
+	pid=$(cat "$run/docker.pid" 2>/dev/null) || return 0
+	kill "$pid"
+	timeout 60 tail --pid "$pid" --sleep-interval 0.1 -f /dev/null
 }
 
 # Every process of a run inherits a timer slack slightly above the default of 50,000 ns. Unlike a
@@ -36,7 +77,7 @@ run_mounts() { awk -v dir="$run/" 'index($2, dir) == 1 {print $2}' /proc/self/mo
 
 # host_objects prints the running containers, and the mounts that keep a namespace alive.
 host_objects() {
-	docker ps --format 'container {{.Names}}' || :
+	docker ps --format 'container {{.Names}}' 2>/dev/null || :
 	awk '$3 == "nsfs" && $2 !~ "^/run/docker/" {print "namespace", $2}' /proc/self/mounts
 }
 

@@ -8,7 +8,8 @@ else
 	cache=${CLUSTER_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/cluster-ci}
 fi
 cache=$(realpath -m "$cache")
-export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -buildvcs=false -trimpath -tags=urfave_cli_no_docs"
+GOFLAGS="${GOFLAGS:-} -buildvcs=false $(cat .ci/goflags)"
+export CGO_ENABLED=0 GOFLAGS
 
 # resolve_commit COMMIT sets $commit to the full hash of a commit, or of a version in .ci/releases,
 # and $commit_cache to its directory for the target architecture.

@@ -28,7 +28,7 @@ func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url 
 		t.Fatal(err)
 	}
 	program := filepath.Join(dir, "acmeserver")
-	build := exec.Command("go", "build", "-o", program, ".")
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, ".")
 	build.Dir = "acmeserver"
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build authority: %v\n%s", err, out)

@@ -1,22 +1,15 @@
 package e2e
 
 import (
-	"bytes"
-	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/cluster/cluster/e2e/internal/testreport"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
-
-var browserRun = flag.String("browser.run", ".", "run only the browser tests that match this pattern")
 
 // TestWebUI starts three nodes and runs the tests of the browser module against their web UI.
 func TestWebUI(t *testing.T) {
@@ -75,58 +68,22 @@ func TestWebUI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	axe := fetchAxeCore(t, w.dir)
-	test := exec.Command("go", "test", "-count=1", "-json", "-timeout", nestedTimeout(t).String(), "-run", *browserRun, ".")
-	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+binaries.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
-	test.Env = append(test.Env, "CLUSTER_BACKUP_IDENTITY="+identity)
-	events, err := test.CombinedOutput()
-	if err != nil {
-		var failures strings.Builder // the output of the failed tests only
-		if err := testreport.New(&failures).Read(bytes.NewReader(events)); err != nil {
-			t.Error(err)
-		}
-		t.Errorf("browser tests: %v\n%s", err, &failures)
-	} else {
-		t.Log(verboseOutput(events))
-	}
+	nestedTests{dir: "browser", env: []string{
+		"CLUSTER_UI=" + address, "CLUSTER_UI_HTTPS=" + strings.Replace(encrypted, "http:", "https:", 1),
+		"CLUSTER_PROVIDER=" + provider.URL, "CLUSTER_ADDR=unix://" + w.socket("attic"),
+		"CLUSTER_BIN=" + w.cluster, "HELLO_BIN=" + binaries.hello, "CLUSTER_PICTURES=" + pictures,
+		"CLUSTER_AXE=" + fetchAxeCore(t, w.dir), "CLUSTER_BACKUP_IDENTITY=" + identity,
+	}}.runAsSubtests(t)
 	t.Logf("screenshots are in %s", pictures)
 }
 
-// verboseOutput converts the output of `go test -json` to that of `go test -v`.
-func verboseOutput(events []byte) string {
-	var text strings.Builder
-	for line := range bytes.Lines(events) {
-		var event struct{ Output string }
-		if json.Unmarshal(line, &event) != nil {
-			event.Output = string(line)
-		}
-		text.WriteString(event.Output)
-	}
-	return text.String()
-}
-
-// nestedTimeout returns the -timeout of a `go test` that t runs: most of t's remaining time, so that
-// the nested run times out first and its stack traces are logged. It is 0 if t has no deadline.
-func nestedTimeout(t *testing.T) time.Duration {
-	deadline, ok := t.Deadline()
-	if !ok {
-		return 0
-	}
-	return time.Until(deadline) / 10 * 9
-}
-
-// fetchAxeCore downloads the axe-core accessibility checker and returns its path, or "" if that
-// fails.
+// fetchAxeCore downloads the axe-core accessibility checker and returns its path.
 func fetchAxeCore(t *testing.T, dir string) string {
 	t.Helper()
-	fetch := exec.Command("sh", "-c", "npm pack --silent axe-core@4.14.1 && tar -xzf axe-core-*.tgz package/axe.min.js")
+	fetch := exec.Command("sh", "-c", "npm pack --silent --prefer-offline axe-core@4.14.1 && tar -xzf axe-core-*.tgz package/axe.min.js")
 	fetch.Dir = dir
 	if out, err := fetch.CombinedOutput(); err != nil {
-		if os.Getenv("CLUSTER_FORBID_SKIP") != "" {
-			t.Fatalf("npm pack axe-core: %v\n%s", err, out)
-		}
-		t.Log("skipping the accessibility checks: they require npm and its registry")
-		return ""
+		t.Fatalf("download axe-core, which requires npm and its registry: %v\n%s", err, out)
 	}
 	return filepath.Join(dir, "package", "axe.min.js")
 }

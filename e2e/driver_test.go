@@ -17,7 +17,7 @@ const exampleDriver = "../examples/script"
 func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "example FILE")
 	own := ts.MkAbs(args[0])
-	build := exec.Command("go", "build", "-o", own, ".")
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", own, ".")
 	build.Dir, build.Env = exampleDriver, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		ts.Fatalf("build %s: %v\n%s", exampleDriver, err, out)
@@ -31,9 +31,5 @@ func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 // TestExampleDriverPassesConformanceSuite runs the example's own tests.
 func TestExampleDriverPassesConformanceSuite(t *testing.T) {
 	endToEnd(t)
-	test := exec.CommandContext(t.Context(), "go", "test", "-count=1", "./...")
-	test.Dir = exampleDriver
-	if out, err := test.CombinedOutput(); err != nil {
-		t.Errorf("test %s: %v\n%s", exampleDriver, err, out)
-	}
+	nestedTests{dir: exampleDriver}.runAsSubtests(t)
 }

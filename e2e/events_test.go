@@ -2,9 +2,6 @@ package e2e
 
 import (
 	"flag"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -43,14 +40,10 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 		out, errs, _ := w.run("operator", "raft", "list-peers")
 		t.Fatalf("%v: %s%s", err, out, errs)
 	}
-	program := filepath.Join(w.dir, "events.test")
-	build := exec.Command("go", "test", "-c", "-o", program, ".") // build before any server is killed, because nothing reads meanwhile
-	build.Dir = "nomadapi"
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the reader: %v\n%s", err, out)
-	}
-	test := exec.Command(program, "-test.v", "-test.run", "^TestEventStreamSurvivesServerLoss$")
-	test.Dir, test.Env = "nomadapi", append(os.Environ(), "CLUSTER_ADDRS="+strings.Join(addresses, " "), "CLUSTER_CHURN="+eventsTime.String())
+	test := nestedTests{ // compile before any server is killed, because nothing reads meanwhile
+		dir: "nomadapi", run: "^TestEventStreamSurvivesServerLoss$",
+		env: []string{"CLUSTER_ADDRS=" + strings.Join(addresses, " "), "CLUSTER_CHURN=" + eventsTime.String()},
+	}.command(t)
 	done := make(chan error, 1)
 	var output []byte
 	go func() {
@@ -63,10 +56,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	for kills := 0; ; kills++ {
 		select {
 		case err := <-done:
-			t.Logf("%s", output)
-			if err != nil {
-				t.Error(err)
-			}
+			reportNested(t, test, output, err)
 			return
 		case <-next.C:
 			if kills < 4 || kills%8 == 0 {

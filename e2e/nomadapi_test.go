@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"os"
 	"os/exec"
 	"testing"
 )
@@ -11,14 +10,14 @@ import (
 func TestNomadGoClient(t *testing.T) {
 	endToEnd(t)
 	// TestEventStreamSurvivesServerLoss is run by this package's test of that name.
-	testModule(t, "nomadapi", "-skip", "^TestEventStreamSurvivesServerLoss$|^TestCLI")
+	testModule(t, nestedTests{dir: "nomadapi", skip: "^TestEventStreamSurvivesServerLoss$|^TestCLI"})
 }
 
 // TestNomadCLI runs the tests of the nomadapi module that use Nomad's command line.
 func TestNomadCLI(t *testing.T) {
 	endToEnd(t)
 	needsNomad(t)
-	testModule(t, "nomadapi", "-run", "^TestCLI")
+	testModule(t, nestedTests{dir: "nomadapi", run: "^TestCLI"})
 }
 
 func needsNomad(t *testing.T) {
@@ -32,12 +31,12 @@ func needsNomad(t *testing.T) {
 // Prometheus' service discovery, against an agent.
 func TestThirdPartyDiscovery(t *testing.T) {
 	endToEnd(t)
-	testModule(t, "discovery")
+	testModule(t, nestedTests{dir: "discovery"})
 }
 
-// testModule runs the tests of a module in this directory, with extra flags for go test. It sets
-// CLUSTER_ADDR to an agent's address and HELLO to the binary for tasks.
-func testModule(t *testing.T, dir string, flags ...string) {
+// testModule runs the tests of another module. It sets CLUSTER_ADDR to an agent's address and
+// HELLO to the binary for tasks.
+func testModule(t *testing.T, tests nestedTests) {
 	w := tempEnv(t)
 	if err := w.launch("one"); err != nil {
 		t.Fatal(err)
@@ -49,11 +48,6 @@ func testModule(t *testing.T, dir string, flags ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	test := exec.Command("go", append([]string{"test", "-count=1", "-v", "."}, flags...)...)
-	test.Dir, test.Env = dir, append(os.Environ(), "CLUSTER_ADDR="+address, "HELLO="+binaries.hello)
-	out, err := test.CombinedOutput()
-	t.Logf("%s", out)
-	if err != nil {
-		t.Error(err)
-	}
+	tests.env = []string{"CLUSTER_ADDR=" + address, "HELLO=" + binaries.hello}
+	tests.runAsSubtests(t)
 }

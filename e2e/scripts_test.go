@@ -60,7 +60,7 @@ func findOrBuild(variable, pkg, path string) (string, error) {
 	if given := os.Getenv(variable); given != "" {
 		return given, nil
 	}
-	build := exec.Command("go", "build", "-o", path, pkg)
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, pkg)
 	build.Dir, build.Env = "..", append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w\n%s", pkg, err, out)
@@ -90,7 +90,7 @@ func findOrBuild(variable, pkg, path string) (string, error) {
 //	sequence FILE             checks that the file's lines are consecutive numbers
 //	image [INSTRUCTION]       creates the image $IMAGE with /bin/sh, /bin/cat and $HELLO,
 //	                          and an optional Dockerfile instruction
-//	build FILE VERSION [REV]  builds the binary as that version, optionally from a commit
+//	build FILE VERSION        writes the binary of a release, or of a variant of this tree
 //	program FILE              copies the binary to FILE and uses that from now on
 //	example FILE              builds examples/script ($EXAMPLE) and uses it from now on
 //	logged NAME RE            waits until the agent's log matches

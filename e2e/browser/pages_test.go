@@ -178,7 +178,7 @@ func TestPages(t *testing.T) {
 		{"sign-in", "/ui/sign-in", "Login token"},
 	}
 	axe, err := os.ReadFile(os.Getenv("CLUSTER_AXE"))
-	if err != nil && os.Getenv("CLUSTER_AXE") != "" {
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Run("looks", func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestPages(t *testing.T) {
 					}
 					for colours, rules := range map[string]string{"light": "", "dark": `runOnly: ["color-contrast"], `} {
 						p.setColorScheme(colours)
-						if len(axe) > 0 && (width == desktop || rules == "") { // colours are the same at every width
+						if width == desktop || rules == "" { // colours are the same at every width
 							p.checkAxe(page.name+" in "+colours, string(axe), rules)
 						}
 						p.screenshot(page.name + "-" + colours)

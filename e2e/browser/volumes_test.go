@@ -37,9 +37,11 @@ func (p *tab) checkVolumePage(name string) {
 		p.checkKeyboard(name)
 		p.checkScreenReader(name)
 	}
-	if axe, err := os.ReadFile(os.Getenv("CLUSTER_AXE")); err == nil {
-		p.checkAxe(name, string(axe), "")
+	axe, err := os.ReadFile(os.Getenv("CLUSTER_AXE"))
+	if err != nil {
+		p.t.Fatal(err)
 	}
+	p.checkAxe(name, string(axe), "")
 	p.screenshot(name)
 }
 

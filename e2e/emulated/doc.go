@@ -5,5 +5,5 @@
 // everything is about ten times slower, so the default is a short suite. To run all steps, or one:
 //
 //	make emulated
-//	make emulated FLAGS='-run /raw_exec'
+//	make emulated RUN=/raw_exec
 package emulated

@@ -103,8 +103,8 @@ func buildDiskDir(t *testing.T) string {
 // unitCgroup is the cgroup of a systemd unit.
 const unitCgroup = "system.slice/cluster.service"
 
-// unsupportedTests cannot run in the guest. Any other skip is a failure, unless it is marked
-// optional.
+// unsupportedTests cannot run in the guest. Any other skip is a failure, unless
+// .ci/expected-skips lists it.
 const unsupportedTests = "^TestFreezerKillsForkBomb$" // needs cgroup v1
 
 // testStep returns a step that runs the matching tests of a package.
@@ -163,8 +163,8 @@ var (
 // TestCgroupV2 runs the task isolation tests on a kernel with only cgroup v2, both in a systemd
 // unit's cgroup and in a container. Each step boots its own guest.
 func TestCgroupV2(t *testing.T) {
-	if !*all && os.Getenv("CLUSTER_TEST_ALL") == "" {
-		t.Skip("test-all: boots an emulated kernel")
+	if testing.Short() {
+		t.Skip("needs root and QEMU")
 	}
 	kernel := vm.NewKernel(t, runtime.GOARCH)
 	steps := shortSuite
@@ -182,16 +182,20 @@ func TestCgroupV2(t *testing.T) {
 			s.SMP = true
 			out := s.Run(t, kernel, disk, stepTimeout+5*time.Minute, live)
 			if slices.Contains(s.Command, "-test.v") {
-				checkTests(t, s.Name, out)
+				checkTests(t, s, out)
 			}
 		})
 	}
 }
 
-// checkTests fails unless every test in the verbose output passed or was skipped as optional.
-func checkTests(t *testing.T, name, output string) {
+// checkTests fails unless every test in the verbose output passed or was expected to be skipped.
+func checkTests(t *testing.T, s vm.Step, output string) {
 	t.Helper()
-	convert := exec.Command("go", "tool", "test2json", "-p", name)
+	expected, err := testreport.ReadList("../../.ci/expected-skips")
+	if err != nil {
+		t.Fatal(err)
+	}
+	convert := exec.Command("go", "tool", "test2json", "-p", packageOf(s))
 	convert.Stdin = strings.NewReader(output)
 	events, err := convert.Output()
 	if err != nil {
@@ -201,9 +205,19 @@ func checkTests(t *testing.T, name, output string) {
 	if err := report.Read(bytes.NewReader(events)); err != nil {
 		t.Fatal(err)
 	}
-	if !report.WriteSummary(t.Output(), testreport.Summary{Strict: true, AllowedSkips: []string{"optional:"}}) {
+	if !report.WriteSummary(t.Output(), testreport.Summary{Strict: true, ExpectedSkips: expected, Run: testreport.RunPattern(s.Command)}) {
 		t.Fail()
 	}
+}
+
+// packageOf returns the package whose tests the step runs.
+func packageOf(s vm.Step) string {
+	for path := range guestPrograms {
+		if slices.Contains(s.Command, "/programs/"+filepath.Base(path)+".test") {
+			return path
+		}
+	}
+	return s.Name
 }
 
 // prefixWriter prints whole lines, each prefixed with a name.

@@ -25,7 +25,7 @@ func program(t *testing.T) string {
 		return given
 	}
 	path := filepath.Join(t.TempDir(), "cluster")
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", path, "./cmd/cluster")
+	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", path, "./cmd/cluster")
 	build.Dir, build.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v: %s", err, out)

@@ -52,6 +52,8 @@ type activeTest struct {
 // passed counts as passed; a test that any run failed counts as failed. It is safe for
 // concurrent use.
 type Report struct {
+	// Verbose also writes the output of running tests to the progress output. Set it before Read.
+	Verbose  bool
 	progress io.Writer
 
 	mu       sync.Mutex // guards the fields below and writes to progress
@@ -108,6 +110,9 @@ func (r *Report) addLocked(e event) {
 	case "start", "run", "cont", "pause":
 		r.trackLocked(id).paused = e.Action == "pause"
 	case "output":
+		if r.Verbose {
+			fmt.Fprint(r.progress, e.Output)
+		}
 		if r.active[id] == nil { // a benchmark, or a test that has finished
 			id.name = ""
 		}

@@ -99,7 +99,7 @@ const (
 )
 
 func TestMergesRuns(t *testing.T) {
-	strict := Summary{Strict: true, AllowedSkips: []string{"optional:"}}
+	strict := Summary{Strict: true, ExpectedSkips: []string{"q TestB", "p Test"}}
 	for _, c := range []struct {
 		name    string
 		summary Summary
@@ -108,10 +108,13 @@ func TestMergesRuns(t *testing.T) {
 		want    string
 	}{
 		{"skipped everywhere", strict, []string{skipB, skipB}, false, "p TestB must not be skipped: needs root"},
-		{"allowed skip", Summary{Strict: true, AllowedSkips: []string{"needs"}}, []string{skipB}, true, "1 passed, 0 failed, 1 skipped"},
+		{"allowed skip", Summary{Strict: true, ExpectedSkips: []string{"p TestB"}}, []string{skipB}, true, "1 passed, 0 failed, 1 skipped"},
 		{"skipped in one run", strict, []string{passB, skipB}, true, "2 passed, 0 failed, 0 skipped"},
 		{"a later pass does not hide a failure", strict, []string{failB, passB}, false, "1 passed, 1 failed"},
 		{"truncated run", strict, []string{startB}, false, "Failed:\n  p TestB\n"},
+		{"unmatched pattern", Summary{Run: "TestA|TestB/c"}, []string{passB}, false, "-run TestB/c matches no test"},
+		{"pattern below a skipped test", Summary{Run: "TestA|TestB/c"}, []string{skipB}, true, "0 failed"},
+		{"failed stage", Summary{OtherFailures: []string{"stage check"}}, []string{passB}, false, "2 passed, 1 failed"},
 		{"empty run", strict, []string{""}, false, "no test ran"},
 		{"plain text", strict, []string{"go: no such flag\n"}, false, "go: no such flag\n"},
 		{"slowest", Summary{Slowest: 1}, []string{passB}, true, "slowest tests:\n     2.5s  p TestB\n\n"},

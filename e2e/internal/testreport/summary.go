@@ -16,9 +16,13 @@ type Summary struct {
 	// Excerpts is how many failed tests to show an excerpt of the output for. It keeps the cause of
 	// a failure in a log of which only the end is stored.
 	Excerpts int
-	// Strict makes a skipped test a failure, unless its reason starts with one of AllowedSkips.
-	Strict       bool
-	AllowedSkips []string
+	// Strict makes a skipped test a failure, unless ExpectedSkips has it as "PACKAGE TEST".
+	Strict        bool
+	ExpectedSkips []string
+	// Run is the -run flag of the runs, if any. Each alternative that matches no test is a failure.
+	Run Pattern
+	// OtherFailures are listed and counted with the failed tests.
+	OtherFailures []string
 }
 
 // WriteSummary writes the slowest, skipped and failed tests, then the totals as the last line.
@@ -41,7 +45,7 @@ func (r *Report) WriteSummary(w io.Writer, s Summary) bool {
 	r.writeSkippedLocked(w, skipped)
 	r.writeExcerptsLocked(w, failed, s.Excerpts)
 
-	var problems []string
+	problems := slices.Clone(s.OtherFailures)
 	for _, id := range failed {
 		problems = append(problems, id.String())
 	}
@@ -51,10 +55,13 @@ func (r *Report) WriteSummary(w io.Writer, s Summary) bool {
 		}
 	}
 	for _, id := range skipped {
-		reason := r.results[id].skipReason
-		allowed := func(prefix string) bool { return strings.HasPrefix(reason, prefix) }
-		if s.Strict && !slices.ContainsFunc(s.AllowedSkips, allowed) {
-			problems = append(problems, fmt.Sprintf("%s must not be skipped: %s", id, reason))
+		if s.Strict && !slices.Contains(s.ExpectedSkips, id.String()) {
+			problems = append(problems, fmt.Sprintf("%s must not be skipped: %s", id, r.results[id].skipReason))
+		}
+	}
+	if s.Run != "" && len(r.broken) == 0 { // a failure can keep tests from starting
+		for _, pattern := range r.unmatchedLocked(s.Run) {
+			problems = append(problems, "-run "+pattern+" matches no test")
 		}
 	}
 	if len(passed) == 0 && len(problems) == 0 {
@@ -65,6 +72,21 @@ func (r *Report) WriteSummary(w io.Writer, s Summary) bool {
 	}
 	fmt.Fprintf(w, "\n%d passed, %d failed, %d skipped\n", len(passed), len(problems), len(skipped))
 	return len(problems) == 0
+}
+
+// unmatchedLocked returns the alternatives that match no test. The subtests of a skipped test are
+// unknown, so it leaves out the alternatives for those.
+func (r *Report) unmatchedLocked(run Pattern) []string {
+	var names, skipped []string
+	for id, res := range r.results {
+		names = append(names, id.name)
+		if res.skipped() {
+			skipped = append(skipped, id.name)
+		}
+	}
+	return slices.DeleteFunc(run.Unmatched(names), func(alternative string) bool {
+		return slices.ContainsFunc(skipped, func(name string) bool { return Pattern(alternative).Below(name) != "" })
+	})
 }
 
 // writeSlowestLocked lists the n slowest tests. A test's time can include that of its subtests.

@@ -1,12 +1,18 @@
-// Command testreport prints progress and a summary for `go test -json` on standard input, or one
-// summary for the saved runs that its arguments name. It exits with 1 if the tests did not pass.
+// Command testreport runs tests and prints their progress and a summary, or prints one summary for
+// saved runs. It exits with 1 if the tests did not pass, or if a -run pattern matched no test.
+//
+//	testreport [FLAG…] go test ARG…
+//	testreport [FLAG…] FILE…
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/e2e/internal/testreport"
@@ -17,29 +23,38 @@ const statusInterval = 30 * time.Second
 
 func main() {
 	var summary testreport.Summary
+	events := flag.String("events", os.DevNull, "save the JSON output of go test in `FILE`")
 	flag.IntVar(&summary.Slowest, "slowest", 0, "list the `N` slowest tests")
 	flag.IntVar(&summary.Excerpts, "excerpts", 0, "repeat the start and end of the output of up to `N` failed tests")
-	flag.BoolVar(&summary.Strict, "strict", false, "fail if a test was skipped in every run")
-	flag.Func("allow-skip", "with -strict, allow skip reasons that start with `PREFIX` (repeatable)", func(prefix string) error {
-		summary.AllowedSkips = append(summary.AllowedSkips, prefix)
+	flag.Func("expected-skips", "fail if a test was skipped in every run, unless `FILE` lists it (repeatable)", func(path string) error {
+		tests, err := testreport.ReadList(path)
+		summary.Strict, summary.ExpectedSkips = true, append(summary.ExpectedSkips, tests...)
+		return err
+	})
+	flag.Func("failed-stage", "count the stage `NAME` as a failure (repeatable)", func(name string) error {
+		summary.OtherFailures = append(summary.OtherFailures, "stage "+name)
 		return nil
 	})
 	flag.Parse()
 
-	report, err := read(flag.Args())
-	if err != nil {
+	var report *testreport.Report
+	var err error
+	if flag.Arg(0) == "go" && flag.Arg(1) == "test" {
+		summary.Run = testreport.RunPattern(flag.Args())
+		report, err = goTest(flag.Args()[2:], *events)
+	} else {
+		report, err = readFiles(flag.Args())
+	}
+	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		fmt.Fprintln(os.Stderr, "testreport:", err)
 		os.Exit(2)
 	}
-	if !report.WriteSummary(os.Stdout, summary) {
+	if !report.WriteSummary(os.Stdout, summary) || err != nil {
 		os.Exit(1)
 	}
 }
 
-func read(files []string) (*testreport.Report, error) {
-	if len(files) == 0 {
-		return follow(os.Stdin)
-	}
+func readFiles(files []string) (*testreport.Report, error) {
 	report := testreport.New(io.Discard)
 	for _, name := range files {
 		file, err := os.Open(name)
@@ -55,15 +70,33 @@ func read(files []string) (*testreport.Report, error) {
 	return report, nil
 }
 
-// follow reads a run as it happens and prints its progress.
-func follow(run io.Reader) (*testreport.Report, error) {
+// goTest runs `go test` and prints its progress. With an *exec.ExitError, the report is valid.
+func goTest(args []string, eventsPath string) (*testreport.Report, error) {
+	events, err := os.Create(eventsPath)
+	if err != nil {
+		return nil, err
+	}
+	defer events.Close()
+	cmd := exec.Command("go", append([]string{"test", "-json"}, args...)...)
+	output, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
 	report := testreport.New(os.Stdout)
+	report.Verbose = slices.Contains(args, "-v")
 	done := make(chan error)
-	go func() { done <- report.Read(run) }()
+	go func() { done <- report.Read(io.TeeReader(output, events)) }()
 	for status := time.Tick(statusInterval); ; {
 		select {
 		case err := <-done:
-			return report, err
+			if err != nil {
+				return nil, errors.Join(err, cmd.Process.Kill())
+			}
+			return report, cmd.Wait()
 		case <-status:
 			report.WriteStatus()
 		}

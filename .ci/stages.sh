@@ -1,0 +1,162 @@
+# shellcheck shell=bash disable=SC2154
+# The stages of .ci/run, which sets $run, $cache and $selected. The function stage_NAME, with "_"
+# for "-", runs a stage, and saves the results of its Go tests in the file $events.
+
+# Budgets are seconds on two cores with a warm cache. The tier "every" is part of every run.
+stage_table='STAGE             TIER   BUDGET  MODE  RUNS
+setup             every      10  -     installation of missing packages and modules
+build             every      15  -     make build bin/hello
+test              ci        180  -     make test, as an ordinary user
+race-build        ci        240  idle  compilation for the race stage
+check             ci        300  idle  gofmt, vet and staticcheck
+e2e               ci        600  -     make e2e, without .ci/slow-tests
+race              ci        330  -     make race, without .ci/slow-tests and pure packages
+external          ci         60  -     the checks in CLUSTER_RELEASE_CHECKS for the last release
+check-peers       all       120  idle  vet and staticcheck on the modules with third-party programs
+cross             all       300  idle  type checks for other platforms
+install           all       300  idle  go install of the last commit
+compose-convert   all       120  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
+e2e-slow          all       900  -     the end-to-end tests in .ci/slow-tests
+race-slow         all       300  -     the other tests in .ci/slow-tests, with the race detector
+race-pure         all       120  -     the pure packages, with the race detector
+external-data     all       120  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
+corpus            all       120  -     the job files in CLUSTER_CORPUS, on a real agent
+benchmarks        all       120  -     each benchmark, once
+fuzz              all       240  -     each fuzz target, for one second
+debian            hosts     480  -     the Debian package on a stock kernel with systemd and AppArmor
+arm64             hosts     180  -     a container on an emulated arm64 kernel
+cgroup-v2         hosts     120  -     driver tests on an emulated kernel with only cgroup v2
+systemd           hosts     240  -     the installation guide and the package, on three hosts
+ssh-setup         hosts     120  -     cluster init and cluster node add, on three hosts
+leaks             every      15  -     a search for leftover processes, mounts and containers'
+
+# stage_column NAME N prints column N of the stage's row.
+stage_column() { awk -v name="$1" -v n="$2" 'NR > 1 && $1 == name {print $n}' <<<"$stage_table"; }
+
+# This user runs `make test`. It shares Go's caches with root, so that each package is compiled once.
+user=cluster-ci
+as_user() { HOME=$run/home setpriv --reuid $user --regid $user --clear-groups "$@"; }
+
+stage_setup() {
+	# shellcheck disable=SC2046
+	.ci/setup $(for name in $selected; do stage_column "$name" 2; done | grep -vx every | sort -u)
+	mkdir -p "$GOCACHE"
+	go mod download
+	record_existing
+}
+
+stage_build() {
+	go build -o "$run/testreport" ./e2e/internal/cmd/testreport
+	make -s build bin/hello
+}
+
+# stage_test uses copies of the work tree and the corpus, which the user may not be able to read.
+stage_test() {
+	id $user >/dev/null 2>&1 || useradd --system --user-group --shell /usr/sbin/nologin $user
+	if ! as_user test -x "$(go env GOROOT)/bin/go"; then
+		echo "user $user cannot run Go: install it outside a private home directory, for example in /usr/local/go"
+		return 1
+	fi
+	mkdir -p "$run/home/tree"
+	git ls-files -z --cached --others --exclude-standard | tar c --null --ignore-failed-read -T - | tar x -C "$run/home/tree"
+	if [ -n "${CLUSTER_CORPUS:-}" ]; then
+		cp -rL "$CLUSTER_CORPUS" "$run/home/corpus"
+		CLUSTER_CORPUS=$run/home/corpus
+	fi
+	find "$run/home" "$GOCACHE" "$GOMODCACHE" ! -user $user -exec chown -h $user: {} +
+	cd "$run/home/tree" || return
+	as_user make -s test EVENTS="$events"
+}
+
+# slow_tests e2e|race prints the lines of .ci/slow-tests for that make target.
+slow_tests() { awk -v target="$1" '/^[a-z]/ && ($1 ~ /^e2e/) == (target == "e2e") {print $1, $2}' .ci/slow-tests; }
+
+# slow_pattern TARGET prints a pattern for those tests, and slow_packages TARGET their packages.
+slow_pattern() { slow_tests "$1" | sed 's/.* /^/; s/\./\\./g; s,/,$/^,g; s/$/$/' | paste -sd'|'; }
+slow_packages() { slow_tests "$1" | sed 's,^,./,; s/ .*//' | sort -u | xargs; }
+
+# make_tests ARGUMENT... runs a make target whose tests need a Docker engine.
+make_tests() {
+	start_docker
+	make -s "$@" EVENTS="$events"
+}
+
+stage_e2e() { SKIP=$(slow_pattern e2e) make_tests e2e; }
+stage_e2e_slow() { RUN=$(slow_pattern e2e) make_tests e2e PACKAGES="$(slow_packages e2e)"; }
+
+# These packages only compute, so the race detector slows them most and has little to find.
+pure_packages='. ./cluster/... ./jobspec/... ./scheduler/... ./server/backup ./internal/dockerfile'
+
+stage_race_build() { make -s race-build EXCLUDE="$pure_packages"; }
+stage_race() { SKIP=$(slow_pattern race) make_tests race EXCLUDE="$pure_packages"; }
+stage_race_slow() { RUN=$(slow_pattern race) make_tests race PACKAGES="$(slow_packages race)"; }
+stage_race_pure() { make -s race PACKAGES="$pure_packages" EVENTS="$events"; }
+
+stage_check() { make -s check; }
+stage_check_peers() { make -s check MODULES='e2e/acmeserver e2e/discovery'; }
+stage_cross() { make -s cross; }
+stage_install() { .ci/install; }
+stage_fuzz() { make -s fuzz SECONDS=1; }
+
+stage_benchmarks() {
+	local out packages
+	start_docker
+	packages=$(grep -rl --include='*_test.go' '^func Benchmark' . | xargs -n1 dirname | sort -u)
+	# shellcheck disable=SC2086
+	out=$(go test -vet=off -run '^$' -bench . -benchtime 1x -timeout 30m $packages 2>&1) || { echo "$out"; return 1; }
+	grep '^ok' <<<"$out"
+}
+
+release_commits() { awk '/^[0-9]/ {print $2}' .ci/releases; }
+
+stage_external() {
+	needs_input CLUSTER_RELEASE_CHECKS
+	local old
+	old=$(.ci/released-binary "$(release_commits | sed -n 1p)")
+	"$CLUSTER_RELEASE_CHECKS/names"
+	"$CLUSTER_RELEASE_CHECKS/commands" bin/cluster
+	"$CLUSTER_RELEASE_CHECKS/project" bin/cluster "$old"
+}
+
+# The check uses port 4646 and kills agents, so each gets its own network and PID namespaces. It
+# mostly waits, so all run at once.
+stage_external_data() {
+	needs_input CLUSTER_RELEASE_CHECKS
+	local commit
+	for commit in $(release_commits); do # the check would build the release if this file were missing
+		install -D "$(.ci/released-binary "$commit")" "$TMPDIR/released-$commit/cluster"
+	done
+	# shellcheck disable=SC2016
+	release_commits | xargs -n 1 -P 3 unshare --net --pid --fork --mount-proc \
+		sh -ec 'ip link set lo up; "$@"; exit' sh "$CLUSTER_RELEASE_CHECKS/data" bin/cluster
+}
+
+# stage_corpus submits the real job files with a stand-in image, in new Linux namespaces. Only the
+# files in .ci/corpus-failures may fail: they need an unsupported feature or a GPU, or fail on Nomad too.
+stage_corpus() {
+	needs_input CLUSTER_CORPUS
+	local least=222 out started unexpected
+	out=$("$CLUSTER_CORPUS/really-runs" bin/cluster "$CLUSTER_CORPUS") || : # it fails for messages that it cannot classify
+	started=$(sed -n 's/^\([0-9]*\) of [0-9]* real job files start$/\1/p' <<<"$out")
+	unexpected=$(sed -n 's/^(.) \([^:]*\): .*/\1/p' <<<"$out" | grep -vxFf <(cut -f1 .ci/corpus-failures)) || :
+	[ "${started:-0}" -lt $least ] || [ -n "$unexpected" ] || return 0
+	echo "$out"
+	echo "${started:-no} job files start, and at least $least must. Unexpected failures: ${unexpected:-none}"
+	return 1
+}
+
+stage_compose_convert() {
+	needs_input CLUSTER_COMPOSE_CORPUS
+	"$CLUSTER_COMPOSE_CORPUS/../check" bin/cluster compose
+}
+
+# boot_test PACKAGE TEST runs a test that boots a kernel.
+boot_test() { "$run/testreport" -events "$events" go test -count=1 -vet=off -timeout 1h -run "^$2\$" "$1"; }
+
+stage_debian() { boot_test ./e2e/hosts TestDebianHost; }
+stage_arm64() { boot_test ./e2e/hosts TestARM64Host; }
+stage_cgroup_v2() { boot_test ./e2e/emulated TestCgroupV2; }
+stage_systemd() { .ci/systemd; }
+stage_ssh_setup() { .ci/ssh-setup; }
+
+stage_leaks() { check_leaks stop_docker; }
