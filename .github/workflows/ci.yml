@@ -17,30 +17,32 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
-    if: github.event_name == 'push' || github.event_name == 'pull_request'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-          cache: false # .ci/run has its own cache directory
-      - run: .ci/run
-
-  test-all:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+  test:
+    name: ${{ matrix.command }}
+    strategy:
+      fail-fast: false
+      matrix:
+        command: >-
+          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
+          && '[".ci/run"]' || '["make test-all", "make test-hosts"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the upgrade tests build an earlier release
+          fetch-depth: 0 # the compatibility tests build earlier releases
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
-          cache: false
-      - name: Unpack Debian's kernel for the emulated machine
-        run: docker run --rm -v "$PWD/.ci:/ci:ro" -v "$RUNNER_TEMP/kernel:/kernel" debian:bookworm /ci/kernel /kernel
-      - run: CLUSTER_KERNEL="$RUNNER_TEMP/kernel" make test-all
+          go-version-file: go.mod
+          cache: false # .ci/run has its own cache directory
+      - run: sudo install -d -o "$USER" /var/cache/cluster-ci
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /var/cache/cluster-ci/build
+            /var/cache/cluster-ci/modules
+            /var/cache/cluster-ci/released
+          key: ${{ matrix.command }}-${{ hashFiles('**/go.sum', 'go.mod', '.ci/goflags', '.ci/releases') }}
+      - run: ${{ matrix.command }}
+      - name: Let the cache action read the caches
+        run: sudo chown -R "$USER" /var/cache/cluster-ci/{build,modules,released}
