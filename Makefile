@@ -84,7 +84,11 @@ MODULES ?= . .ci/platforms examples/script e2e/nomadapi e2e/browser
 
 check: ## format, vet and staticcheck, tests included
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
-	for module in $(MODULES); do (cd $$module && go vet ./... && go run $(STATICCHECK) ./...); done
+	for module in $(MODULES); do ( \
+		[ $$module != examples/script ] || export GOWORK=$(CURDIR)/.ci/example.work; \
+		cd $$module && go vet ./... && go run $(STATICCHECK) ./...); \
+	done
+	GOWORK=off go list -C examples/script -deps -test >/dev/null # its own go.mod is complete
 
 cross: ## the command line compiles everywhere; the agent is Linux's
 	go run ./.ci/platforms linux/arm64 linux/arm darwin/arm64 windows/amd64

@@ -11,7 +11,8 @@ race-build        ci        240  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
 e2e               ci        600  -     make e2e, without .ci/slow-tests
 race              ci        330  -     make race, without .ci/slow-tests and pure packages
-external          ci         60  -     the checks in CLUSTER_RELEASE_CHECKS for the last release
+external-project  ci         45  -     the Compose project check in CLUSTER_RELEASE_CHECKS
+external-names    all       120  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
 check-peers       all       120  idle  vet and staticcheck on the modules with third-party programs
 cross             all       300  idle  type checks for other platforms
 install           all       300  idle  go install of the last commit
@@ -109,12 +110,16 @@ stage_benchmarks() {
 
 release_commits() { awk '/^[0-9]/ {print $2}' .ci/releases; }
 
-stage_external() {
+stage_external_names() {
+	needs_input CLUSTER_RELEASE_CHECKS
+	"$CLUSTER_RELEASE_CHECKS/names"
+	"$CLUSTER_RELEASE_CHECKS/commands" bin/cluster
+}
+
+stage_external_project() {
 	needs_input CLUSTER_RELEASE_CHECKS
 	local old
 	old=$(.ci/released-binary "$(release_commits | sed -n 1p)")
-	"$CLUSTER_RELEASE_CHECKS/names"
-	"$CLUSTER_RELEASE_CHECKS/commands" bin/cluster
 	"$CLUSTER_RELEASE_CHECKS/project" bin/cluster "$old"
 }
 

@@ -38,6 +38,7 @@ func (n nestedTests) command(t *testing.T) *exec.Cmd {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "nested.test")
 	build := exec.Command("go", "test", "-C", n.dir, "-vet=off", "-ldflags=-s -w", "-c", "-o", binary)
+	build.Env = append(os.Environ(), n.env...)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("compile the tests in %s: %v\n%s", n.dir, err, out)
 	}
@@ -48,7 +49,7 @@ func (n nestedTests) command(t *testing.T) *exec.Cmd {
 	cmd := exec.Command("go", "tool", "test2json", "-t", "-p", n.dir, binary, "-test.v=test2json", "-test.paniconexit0",
 		"-test.timeout", nestedTimeout(t).String(),
 		"-test.run", cmp.Or(outer("test.run"), string(n.run)), "-test.skip", strings.Join(skips, "|"))
-	cmd.Dir, cmd.Env = n.dir, append(os.Environ(), n.env...)
+	cmd.Dir, cmd.Env = n.dir, build.Env
 	return cmd
 }
 
