@@ -119,10 +119,8 @@ func (p *planner) plannedChanges() map[cluster.ID]plannedChange {
 				delete(changes, s.alloc.ID) // letting a prestaged allocation start is not an update
 			}
 		}
-		for _, a := range p.groups[i].requests {
-			if a.failed != nil {
-				changes[a.previous.ID] = changeReplace
-			}
+		for _, a := range p.groups[i].retries {
+			changes[a.previous.ID] = changeReplace
 		}
 		for _, a := range p.groups[i].leaving {
 			changes[a.previous.ID] = changeMigrate
