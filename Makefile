@@ -34,8 +34,7 @@ demo: build bin/hello ## the main job, end to end
 #   PACKAGES     the packages to test
 #   FLAGS        other flags of `go test`
 #   EVENTS       a file that keeps the JSON output
-EVENTS ?= /dev/null
-GOTEST = go run ./e2e/internal/cmd/testreport -events $(EVENTS) go test -count=1 -shuffle=on -vet=off -run '$(value RUN)' -skip '$(value SKIP)'
+GOTEST = go run ./e2e/internal/cmd/testreport -events $(or $(EVENTS),/dev/null) go test -count=1 -shuffle=on -vet=off -run '$(value RUN)' -skip '$(value SKIP)'
 BINARIES := CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello
 # QUICK packages compile soonest, so that an empty cache gives results early. The SLOW ones start
 # next, and the others fill the time in which they wait.

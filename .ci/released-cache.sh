@@ -14,7 +14,7 @@ export CGO_ENABLED=0 GOFLAGS
 # resolve_commit COMMIT sets $commit to the full hash of a commit, or of a version in .ci/releases,
 # and $commit_cache to its directory for the target architecture.
 resolve_commit() {
-	if [ $# != 1 ]; then
+	if [[ $# != 1 || $1 = -* ]]; then
 		echo "usage: $0 COMMIT" >&2
 		exit 2
 	fi

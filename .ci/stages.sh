@@ -2,7 +2,9 @@
 # The stages of .ci/run, which sets $run, $cache and $selected. The function stage_NAME, with "_"
 # for "-", runs a stage, and saves the results of its Go tests in the file $events.
 
-# Budgets are seconds on two cores with a warm cache. The tier "every" is part of every run.
+stage_legend='TIER    ci: .ci/run and make test-all; all: make test-all; hosts: make test-hosts; every: always
+BUDGET  seconds on two cores with a warm cache
+MODE    idle: at low priority, beside the next stage'
 stage_table='STAGE             TIER   BUDGET  MODE  RUNS
 setup             every      10  -     installation of missing packages and modules
 build             every      15  -     make build bin/hello

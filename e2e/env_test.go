@@ -55,7 +55,7 @@ type backgroundCmd struct {
 func newTestEnv(dir string) *testEnv {
 	w := &testEnv{dir: dir, cluster: binaries.cluster, agents: map[string]*exec.Cmd{}, ports: map[string]*portRange{}, backgrounds: map[string]*backgroundCmd{}}
 	for _, variable := range os.Environ() {
-		if !strings.HasPrefix(variable, "CLUSTER_") {
+		if !strings.HasPrefix(variable, "CLUSTER_") && !strings.HasPrefix(variable, "XDG_") {
 			w.env = append(w.env, variable)
 		}
 	}

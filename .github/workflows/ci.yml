@@ -42,7 +42,8 @@ jobs:
             /var/cache/cluster-ci/build
             /var/cache/cluster-ci/modules
             /var/cache/cluster-ci/released
-          key: ${{ matrix.command }}-${{ hashFiles('**/go.sum', 'go.mod', '.ci/goflags', '.ci/releases') }}
+          key: ${{ matrix.command }}-${{ github.sha }}
+          restore-keys: ${{ matrix.command }}-
       - run: ${{ matrix.command }}
       - name: Let the cache action read the caches
         run: sudo chown -R "$USER" /var/cache/cluster-ci/{build,modules,released}

@@ -59,14 +59,15 @@ type Report struct {
 	mu       sync.Mutex // guards the fields below and writes to progress
 	results  map[testID]result
 	active   map[testID]*activeTest
-	packages int      // finished
-	broken   []string // packages that failed or did not finish
+	tested   map[string]bool // running packages of which a test has finished
+	packages int             // finished
+	broken   []string        // packages that failed or did not finish
 }
 
 // New returns an empty report that writes a line per finished package, and the output of each
 // failed test, to progress.
 func New(progress io.Writer) *Report {
-	return &Report{progress: progress, results: map[testID]result{}, active: map[testID]*activeTest{}}
+	return &Report{progress: progress, results: map[testID]result{}, active: map[testID]*activeTest{}, tested: map[string]bool{}}
 }
 
 // Read adds one run to the report. Lines that are not events are copied to the progress output.
@@ -155,7 +156,7 @@ func (r *Report) finishTestLocked(id testID, e event) {
 		res.failed, res.excerpt = true, excerpt(string(output))
 		fmt.Fprintf(r.progress, "=== FAIL: %s\n%s", id, output)
 	}
-	r.results[id] = res
+	r.results[id], r.tested[id.pkg] = res, true
 }
 
 func (r *Report) finishPackageLocked(pkg string, e event) {
@@ -171,6 +172,10 @@ func (r *Report) finishPackageLocked(pkg string, e event) {
 	id := testID{pkg: pkg}
 	output := r.trackLocked(id).output
 	delete(r.active, id)
+	if e.Action == "pass" && !r.tested[pkg] && !strings.Contains(string(output), "no tests to run") {
+		e.Action, output = "fail", append(output, "TestMain returned without running the tests\n"...)
+	}
+	delete(r.tested, pkg)
 	switch e.Action {
 	case "pass":
 		r.packages++

@@ -60,6 +60,9 @@ func TestReportsRealRuns(t *testing.T) {
 			false, []string{"panic: boom", "Failed:\n  example TestA\n"}},
 		{"compile error", `func TestA(t *testing.T) { missing() }`,
 			false, []string{"undefined: missing", "example did not build"}},
+		{"early return in TestMain", `func TestA(t *testing.T) {}
+			func TestMain(m *testing.M) {}`,
+			false, []string{"without running the tests", "failed outside its tests"}},
 		{"failure in TestMain", `func TestA(t *testing.T) {}
 			func TestMain(m *testing.M) { m.Run(); panic("leak") }`,
 			false, []string{"panic: leak", "failed outside its tests"}},
