@@ -212,9 +212,13 @@ func checkShell(t *testing.T, at, text string) {
 				t.Errorf("%s: %s: names no command that does something", at, strings.TrimSpace(line))
 			}
 		case "make":
-			for _, target := range words[1:] {
-				if !strings.Contains(makefile, "\n"+target+":") {
-					t.Errorf("%s: there is no target %s", at, target)
+			for _, arg := range words[1:] {
+				if name, _, isVariable := strings.Cut(arg, "="); isVariable {
+					if !strings.Contains(makefile, "$("+name+")") && !strings.Contains(makefile, "$(value "+name+")") {
+						t.Errorf("%s: the Makefile does not use the variable %s", at, name)
+					}
+				} else if !strings.Contains(makefile, "\n"+arg+":") {
+					t.Errorf("%s: there is no target %s", at, arg)
 				}
 			}
 		}
