@@ -84,8 +84,6 @@ func (g *guest) commandLine() []string {
 		"-nodefaults", "-nic", "none", "-display", "none", "-no-reboot", "-serial", "stdio",
 		// Completed writes are in the host's page cache, so they survive powerOff.
 		"-drive", "file=disk.img,format=raw,if=virtio,cache=unsafe",
-		// Event indexes rely on memory barriers, which QEMU can omit for a single emulated CPU.
-		"-global", "virtio-device.event_idx=off",
 		"-device", "virtio-rng-pci",
 		// Synchronous notifications deliver the last output before the guest powers off.
 		"-device", "virtio-serial-pci,max_ports=2,ioeventfd=off",
