@@ -83,9 +83,10 @@ MODULES ?= . .ci/platforms examples/script e2e/nomadapi e2e/browser
 
 check: ## format, vet and staticcheck, tests included
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
+	staticcheck=$$(.ci/tool $(STATICCHECK)); \
 	for module in $(MODULES); do ( \
 		[ $$module != examples/script ] || export GOWORK=$(CURDIR)/.ci/example.work; \
-		cd $$module && go vet ./... && go run $(STATICCHECK) ./...); \
+		cd $$module && go vet ./... && "$$staticcheck" ./...); \
 	done
 	GOWORK=off go list -C examples/script -deps -test >/dev/null # its own go.mod is complete
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A cache of files that are built from this repository's earlier commits. It is in $CLUSTER_CI_CACHE:
+# A cache of tools, and of files that are built from earlier commits. It is in $CLUSTER_CI_CACHE:
 # by default /var/cache/cluster-ci for root, and cluster-ci in the user's cache directory otherwise.
 
 if [ "$(id -u)" = 0 ]; then
