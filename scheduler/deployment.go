@@ -189,28 +189,55 @@ func (p *planner) cancelOutdated() {
 	}
 }
 
-// joinDeployment adds the group to the version's deployment, creating that if necessary.
-func (p *planner) joinDeployment(w *groupState) {
-	j, g, s := p.in.Job, w.group, w.strategy
-	if !p.rollout.created {
-		p.rollout.deployment = &cluster.Deployment{
-			ID:                 p.newID(),
-			Namespace:          j.Namespace,
-			JobID:              j.ID,
-			JobVersion:         j.Version,
-			JobModifyIndex:     j.ModifyIndex,
-			JobSpecModifyIndex: j.JobModifyIndex,
-			JobCreateIndex:     j.CreateIndex,
-			TaskGroups:         map[string]cluster.DeploymentGroup{},
-			Status:             cluster.DeploymentRunning,
-			StatusDescription:  deploymentRunning,
+// enterRollout adds the group to the version's deployment if it needs one, and returns its phase.
+func (p *planner) enterRollout(w *groupState) phase {
+	switch {
+	case w.strategy == nil:
+	case p.rollout.mayStart():
+		if p.needsDeployment(w) {
+			p.ensureDeployment()
+			p.joinDeployment(w)
 		}
-		p.rollout.created = true
+	case p.rollout.phase(w.group.Name) == phaseNone && p.replacesRunning(w):
+		// The deployment started without the group, as when all its nodes were ineligible.
+		if !p.rollout.deployment.Active() {
+			return phaseFailed
+		}
+		p.joinDeployment(w)
 	}
+	return p.rollout.phase(w.group.Name)
+}
+
+// ensureDeployment creates a deployment for the version, unless this plan already has.
+func (p *planner) ensureDeployment() {
+	if p.rollout.created {
+		return
+	}
+	j := p.in.Job
+	p.rollout.deployment = &cluster.Deployment{
+		ID:                 p.newID(),
+		Namespace:          j.Namespace,
+		JobID:              j.ID,
+		JobVersion:         j.Version,
+		JobModifyIndex:     j.ModifyIndex,
+		JobSpecModifyIndex: j.JobModifyIndex,
+		JobCreateIndex:     j.CreateIndex,
+		TaskGroups:         map[string]cluster.DeploymentGroup{},
+		Status:             cluster.DeploymentRunning,
+		StatusDescription:  deploymentRunning,
+	}
+	p.rollout.created = true
+}
+
+// joinDeployment adds the group to the version's active deployment.
+func (p *planner) joinDeployment(w *groupState) {
+	d, g, s := p.rollout.deployment, w.group, w.strategy
 	part := cluster.DeploymentGroup{ProgressDeadline: s.ProgressDeadline, AutoRevert: s.AutoRevert, AutoPromote: s.AutoPromote, DesiredCanaries: p.wantedCanaries(w)}
 	part.Promoted = part.DesiredCanaries > 0 && p.promotedBefore(g.Name)
-	p.rollout.deployment.TaskGroups[g.Name] = part
-	p.rollout.deployment.StatusDescription = describeRollout(p.rollout.deployment)
+	d.TaskGroups[g.Name] = part
+	if d.Status == cluster.DeploymentRunning {
+		d.StatusDescription = describeRollout(d)
+	}
 	p.rollout.changed = true
 }
 

@@ -107,11 +107,7 @@ func (p *planner) retryUnplaced(all []groupState) {
 
 // planGroup plans one group after assignSlots.
 func (p *planner) planGroup(w *groupState) {
-	g := w.group
-	if w.strategy != nil && p.rollout.mayStart() && p.needsDeployment(w) {
-		p.joinDeployment(w)
-	}
-	w.phase = p.rollout.phase(g.Name)
+	w.phase = p.enterRollout(w)
 	empty := 0
 	for i := range w.slots {
 		if s := &w.slots[i]; s.open && s.alloc == nil {
@@ -339,15 +335,20 @@ func (p *planner) needsDeployment(w *groupState) bool {
 	}
 	for i := range w.slots {
 		s := &w.slots[i]
-		if missing := s.alloc == nil || !p.live(s.alloc) && !p.done(s.alloc); missing {
-			if s.open && !w.placedBefore {
-				return true
-			}
-		} else if s.open && !p.current(s.alloc) && !p.updatable(s.alloc) {
+		missing := s.alloc == nil || !p.live(s.alloc) && !p.done(s.alloc)
+		if missing && s.open && !w.placedBefore {
 			return true
 		}
 	}
-	return false
+	return p.replacesRunning(w)
+}
+
+// replacesRunning reports whether the group has a live allocation that is due for a destructive
+// update.
+func (p *planner) replacesRunning(w *groupState) bool {
+	return slices.ContainsFunc(w.slots, func(s slot) bool {
+		return s.open && s.alloc != nil && p.live(s.alloc) && !p.current(s.alloc) && !p.updatable(s.alloc)
+	})
 }
 
 // updatable reports whether a live allocation can be updated in place to the newest version.
