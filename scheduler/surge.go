@@ -80,7 +80,7 @@ func (p *planner) decideSurge(w *groupState, s *slot) bool {
 	case w.phase == phaseFailed && !moves && (exists || awaits):
 		why = "the deployment failed before it started"
 	}
-	if why != "" && (exists || awaits) {
+	if why != "" && (exists || awaits || p.yieldsSlot(next)) {
 		p.stop(next, why)
 		s.surge = nil
 		return true
