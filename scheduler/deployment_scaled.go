@@ -182,8 +182,16 @@ func (p *planner) versionIndex() uint64 {
 
 // addedByScaling reports whether the empty slot was added while the group's rollout is held back.
 func (p *planner) addedByScaling(w *groupState, s *slot) bool {
-	return p.scaled() && (w.phase == phaseHeld || w.phase == phaseFailed) &&
-		(s.former == nil || s.former.ServerTerminal() && s.former.AllocModifyIndex < p.in.Job.JobModifyIndex)
+	switch a := s.former; {
+	case !p.scaled() || w.phase != phaseHeld && w.phase != phaseFailed:
+		return false
+	case a == nil:
+		return true
+	case !p.current(a) && !p.destructive(a): // had it been running, it would have been updated in place
+		return true
+	default: // marking a stopped allocation as lost changes its index
+		return a.ServerTerminal() && !p.stopped[a.ID] && a.AllocModifyIndex < p.in.Job.JobModifyIndex
+	}
 }
 
 // scaleUp fills the slot with the serving version: the older one, if there is one.

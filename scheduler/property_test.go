@@ -207,13 +207,27 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	t.Logf("> plan\n%s", lazyText(func() string { return w.describe(&plan) + "> show\n" + w.show() }))
 	checkAllocs(t, w, &plan)
 	again := Schedule(w.input(w.newEval()))
-	if d := w.deployment(); d != nil && d.AwaitsPromotion() && !isNoop(w, again) { // canaries may only find capacity now that the old allocations are placed
+	// Canaries may only find capacity now that the old allocations are placed.
+	if d := w.deployment(); (d != nil && d.AwaitsPromotion() || followsOlderVersion(w, &plan, &again)) && !isNoop(w, again) {
 		w.apply(&again)
 		again = Schedule(w.input(w.newEval()))
 	}
 	if !isNoop(w, again) {
 		t.Fatalf("the plan\n%swas followed by\n%sof\n%s", w.describe(&plan), w.describe(&again), w.show())
 	}
+}
+
+// followsOlderVersion reports whether the second plan reacts to an allocation of an older version
+// that the first one placed. A blocked scale-up may copy that version, now that it is live. And the
+// allocation is updated in place if its node meets the newest version's constraints.
+func followsOlderVersion(w *clusterSim, first, second *Plan) bool {
+	placed := func(id cluster.ID) bool {
+		return slices.ContainsFunc(w.allocs, func(a *cluster.Allocation) bool {
+			return a.ID == id && a.CreateIndex == w.index && a.Job.Version < w.job.Version
+		})
+	}
+	return len(first.Eval.FailedTGAllocs) > 0 && slices.ContainsFunc(second.Places, func(p Placement) bool { return placed(p.Like) }) ||
+		slices.ContainsFunc(second.Updates, func(u Update) bool { return placed(u.ID) })
 }
 
 // isNoop reports whether the plan only changes the reasons for waiting. Stopped allocations hold
