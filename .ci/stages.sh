@@ -9,28 +9,28 @@ stage_table='STAGE             TIER   BUDGET  MODE  RUNS
 setup             every      10  -     installation of missing packages and modules
 build             every      15  -     make build bin/hello
 test              ci        180  -     make test, as an ordinary user
-race-build        ci        240  idle  compilation for the race stage
+race-build        ci        500  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
-e2e               ci        600  -     make e2e, without .ci/slow-tests
-race              ci        330  -     make race, without .ci/slow-tests and pure packages
-external-project  ci         45  -     the Compose project check in CLUSTER_RELEASE_CHECKS
-external-names    all       120  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
-check-peers       all       120  idle  vet and staticcheck on the modules with third-party programs
+e2e               ci        540  -     make e2e, without .ci/slow-tests
+race              ci        390  -     make race, without .ci/slow-tests and pure packages
+external-project  ci         30  -     the Compose project check in CLUSTER_RELEASE_CHECKS
+external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
+check-peers       all       240  idle  vet and staticcheck on the modules with third-party programs
 cross             all       300  idle  type checks for other platforms
-install           all       300  idle  go install of the last commit
-compose-convert   all       120  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
-e2e-slow          all       900  -     the end-to-end tests in .ci/slow-tests
+install           all       120  idle  go install of the last commit
+compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
+e2e-slow          all       780  -     the end-to-end tests in .ci/slow-tests
 race-slow         all       300  -     the other tests in .ci/slow-tests, with the race detector
-race-pure         all       120  -     the pure packages, with the race detector
-external-data     all       120  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
-corpus            all       120  -     the job files in CLUSTER_CORPUS, on a real agent
-benchmarks        all       120  -     each benchmark, once
-fuzz              all       240  -     each fuzz target, for one second
-debian            hosts     480  -     the Debian package on a stock kernel with systemd and AppArmor
+race-pure         all       130  -     the pure packages, with the race detector
+external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
+corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
+benchmarks        all        90  -     each benchmark, once
+fuzz              all       400  -     each fuzz target, for one second
+debian            hosts     420  -     the Debian package on a stock kernel with systemd and AppArmor
 arm64             hosts     180  -     a container on an emulated arm64 kernel
 cgroup-v2         hosts     120  -     driver tests on an emulated kernel with only cgroup v2
 systemd           hosts     240  -     the installation guide and the package, on three hosts
-ssh-setup         hosts     120  -     cluster init and cluster node add, on three hosts
+ssh-setup         hosts     180  -     cluster init and cluster node add, on three hosts
 leaks             every      15  -     a search for leftover processes, mounts and containers'
 
 # stage_column NAME N prints column N of the stage's row.
