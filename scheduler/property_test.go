@@ -312,7 +312,9 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 			continue
 		}
 		used[a.NodeID] = used[a.NodeID].Plus(a.Group().Resources())
-		if w.job.IsSystem() {
+		if w.job.IsSystem() && a.Role.Beside() && a.Job != w.job { // it took over while a server was older
+			once("%s on %s", a.TaskGroup, a.NodeName)
+		} else if w.job.IsSystem() {
 			once("%s on %s%s", a.TaskGroup, a.NodeName, describeRole(a))
 		} else if a.Role.Beside() && a.Job == w.job { // an older one can be the only one left
 			once("%s[%d] beside another", a.TaskGroup, a.Index)
