@@ -208,7 +208,8 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	checkAllocs(t, w, &plan)
 	again := Schedule(w.input(w.newEval()))
 	// Canaries may only find capacity now that the old allocations are placed.
-	if d := w.deployment(); (d != nil && d.AwaitsPromotion() || followsOlderVersion(w, &plan, &again)) && !isNoop(w, again) {
+	canaries := w.deployment() != nil && w.deployment().AwaitsPromotion()
+	if (canaries || followsOlderVersion(w, &plan, &again) || blockedByWithdrawn(w, &plan)) && !isNoop(w, again) {
 		w.apply(&again)
 		again = Schedule(w.input(w.newEval()))
 	}
@@ -228,6 +229,16 @@ func followsOlderVersion(w *clusterSim, first, second *Plan) bool {
 	}
 	return len(first.Eval.FailedTGAllocs) > 0 && slices.ContainsFunc(second.Places, func(p Placement) bool { return placed(p.Like) }) ||
 		slices.ContainsFunc(second.Updates, func(u Update) bool { return placed(u.ID) })
+}
+
+// blockedByWithdrawn reports whether a plan with failed placements replaces an allocation whose
+// earlier replacement is still stopping. The plan counts that one's capacity, while later plans see
+// it as shared.
+func blockedByWithdrawn(w *clusterSim, plan *Plan) bool {
+	return len(plan.Eval.FailedTGAllocs) > 0 && slices.ContainsFunc(w.allocs, func(a *cluster.Allocation) bool {
+		return a.ServerTerminal() && a.Shared(w.previous(a)) != (cluster.Capacity{}) &&
+			slices.ContainsFunc(plan.Places, func(p Placement) bool { return p.Previous == a.Details().PreviousAllocation })
+	})
 }
 
 // isNoop reports whether the plan only changes the reasons for waiting. Stopped allocations hold
