@@ -123,9 +123,8 @@ func TestContainers(t *testing.T) {
 	if out := h.stdout("web"); slices.Contains(h.c.Mode().Controllers, "memory") && !strings.Contains(out, ": 67108864\n") {
 		t.Errorf("it does not see its limit: %q", out)
 	}
-	if out := h.readLogs("web.stderr"); out != "careful\n" {
-		t.Errorf("it warns %q", out)
-	}
+	// The two streams are copied independently, so stderr can reach its file after stdout.
+	h.eventually("the warning on stderr", func() bool { return h.readLogs("web.stderr") == "careful\n" })
 	if stats, err := h.c.Stats(h.ctx(), "web"); err != nil || stats.Pids == 0 {
 		t.Errorf("measured: %+v, %v", stats, err)
 	}
