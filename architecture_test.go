@@ -33,7 +33,7 @@ var allowedImports = map[string][]string{
 	"agent/network":      {"driver/container"},
 	"agent/volume":       {"agent/internal/fstree"},
 	"agent/template":     {"jobspec/template"},
-	"agent/work":         {"driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":         {"internal/hostaccess", "driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":      {"agent/internal/passthrough"},
 	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -55,16 +55,16 @@ var allowedImports = map[string][]string{
 	"server/vars":        {"server/state"},
 	"server/signin":      {"server/signin/signintest"}, // tests only
 	"server/backup":      {"server/pki"},
-	"cluster":            {"cluster/storytest"},            // tests only
-	"cluster/route":      {"jobspec", "cluster/storytest"}, // tests only
-	"scheduler":          {"cluster/storytest"},            // tests only
-	"jobspec/compose":    {"jobspec"},                      // tests only
-	"scheduler/scaling":  {"jobspec", "cluster/storytest"}, // tests only
+	"cluster":            {"cluster/storytest"},                        // tests only
+	"cluster/route":      {"jobspec", "cluster/storytest"},             // tests only
+	"scheduler":          {"internal/hostaccess", "cluster/storytest"}, // tests only
+	"jobspec/compose":    {"jobspec"},                                  // tests only
+	"scheduler/scaling":  {"jobspec", "cluster/storytest"},             // tests only
 	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
 	"server/link":        {"server/internal/pace", "server/pki"},
 	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"internal/hostaccess", "internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
@@ -74,7 +74,7 @@ var allowedImports = map[string][]string{
 	"e2e/load":           {"e2e/fleet"},
 
 	// Pure, unlike the rest of cmd.
-	"cmd/internal/checkup": {"cmd/internal/termfmt", "server/api"},
+	"cmd/internal/checkup": {"internal/hostaccess", "cmd/internal/termfmt", "server/api"},
 
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
@@ -178,7 +178,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/dockerfile", "cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/hostaccess", "internal/dockerfile", "cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

@@ -113,6 +113,8 @@ type Job struct {
 	DispatchIdempotencyToken string `hcl:"-"`
 	// Payload is the payload of the dispatch request, at most 16 KB.
 	Payload []byte `hcl:"-"`
+	// HostAccess says whether the job may use options that give control of a host.
+	HostAccess HostAccess `hcl:"-" json:",omitempty"`
 	// VersionTag is the name that a user gave this version; tagged versions are kept.
 	VersionTag *JobVersionTag `hcl:"-,state"`
 

@@ -15,7 +15,7 @@ import (
 // hasEngine reports whether the node runs containers with Docker Engine.
 func (d nodeDriver) hasEngine() bool { return d.attribute("version") != "" }
 
-func (d nodeDriver) deniesPrivileged() bool { return d.attribute("privileged.enabled") == "false" }
+func (d nodeDriver) deniesPrivileged() bool { return d.attribute(AttributePrivileged) == "false" }
 
 // needsEngine returns the problem of a value that the built-in runtime lacks, unless the node has
 // Docker Engine or the value is not known yet.

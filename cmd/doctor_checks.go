@@ -182,7 +182,7 @@ func (c *cmdContext) gatherNodeFacts(client *api.Client, in checkup.Input) {
 	_ = group.Wait() // the nodes have the errors
 }
 
-// gatherClusterFacts reads the backups and certificates from the cluster state.
+// gatherClusterFacts reads the backups, certificates and jobs from the cluster state.
 func (c *cmdContext) gatherClusterFacts(client *api.Client, in *checkup.Input) {
 	ctx, cancel := context.WithTimeout(c.ctx(), c.Duration("timeout"))
 	defer cancel()
@@ -194,6 +194,37 @@ func (c *cmdContext) gatherClusterFacts(client *api.Client, in *checkup.Input) {
 	in.Volumes, _, volumesErr = client.Volumes(ctx, api.Query{Namespace: cluster.AllNamespaces, Stale: true})
 	in.Unavailable[checkup.CheckBackups] = cmp.Or(backupErr, volumesErr)
 	in.Certificates, _, in.Unavailable[checkup.CheckCertificates] = client.Certificates(ctx, api.Query{Stale: true})
+	if !slices.Contains(in.Skip, checkup.CheckHostAccess) {
+		in.Jobs, in.Unavailable[checkup.CheckHostAccess] = readActiveJobs(ctx, client)
+	}
+}
+
+// readActiveJobs returns the jobs of all namespaces, except stopped jobs and finished child jobs. With
+// an error, it returns those that it could read.
+func readActiveJobs(ctx context.Context, client *api.Client) ([]*cluster.Job, error) {
+	stubs, _, err := client.Jobs(ctx, api.Query{Namespace: cluster.AllNamespaces, Stale: true})
+	if err != nil {
+		return nil, err
+	}
+	jobs := make([]*cluster.Job, len(stubs))
+	var group errgroup.Group
+	group.SetLimit(maxConcurrentNodeRequests)
+	for i, stub := range stubs {
+		if stub.Stop || stub.ParentID != "" && stub.Status == cluster.JobStatusDead {
+			continue
+		}
+		group.Go(func() error {
+			job, _, err := client.Job(ctx, stub.ID, api.Query{Namespace: stub.Namespace, Stale: true})
+			if err == nil {
+				jobs[i] = job
+			} else if cluster.CodeOf(err) != cluster.CodeNotFound { // it can be purged meanwhile
+				return err
+			}
+			return nil
+		})
+	}
+	err = group.Wait()
+	return slices.DeleteFunc(jobs, func(job *cluster.Job) bool { return job == nil }), err
 }
 
 // maxFindingSubjects limits the lines under one finding, except with -verbose.

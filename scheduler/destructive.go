@@ -6,6 +6,7 @@ import (
 	"reflect"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hostaccess"
 )
 
 // destructive reports whether updating the group from the old version to the new one requires new
@@ -15,6 +16,9 @@ func destructive(old, new *cluster.Job, group string) bool {
 	a, b := old.Group(group), new.Group(group)
 	if len(a.Tasks) != len(b.Tasks) || replaceFieldsDiffer(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem()) {
 		return true
+	}
+	if new.HostAccess == cluster.HostAccessRestricted && old.HostAccess != new.HostAccess && len(hostaccess.OfGroup(b)) > 0 {
+		return true // the running tasks have access that the new version must not inherit
 	}
 	for i := range a.Tasks {
 		was, is := &a.Tasks[i], b.Task(a.Tasks[i].Name)

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hostaccess"
 )
 
 // nodeFilter checks the feasibility of nodes for one group of one job version, regardless of their
@@ -13,8 +14,9 @@ type nodeFilter struct {
 	job         *cluster.Job
 	drivers     []string
 	options     []cluster.Requirement
-	ports       []cluster.Port // all ports, if any names a host network or an address
-	shared      []nodeTest     // tests with the same result for a whole node class
+	hostAccess  []hostaccess.Use // only of a restricted job
+	ports       []cluster.Port   // all ports, if any names a host network or an address
+	shared      []nodeTest       // tests with the same result for a whole node class
 	unique      []nodeTest
 	classes     map[string]string // first failed shared test by computed class; "" if all pass
 	datacenters map[string]bool   // whether the job allows each datacenter
@@ -55,6 +57,9 @@ func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 	}
 	if g.UsesExtendedResources() {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for task schedules, cores, devices or task ports", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLimits] != "" }})
+	}
+	if j.HostAccess == cluster.HostAccessRestricted {
+		f.hostAccess = hostaccess.OfGroup(g)
 	}
 	if feature := g.GatedFeature(); feature != "" {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for " + feature, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeJobFeatures] != "" }})
@@ -130,6 +135,9 @@ func (f *nodeFilter) rejects(n *cluster.Node) string {
 		if reason := f.options[i].Unmet(n); reason != "" {
 			return reason
 		}
+	}
+	if reason := hostaccess.Unmet(f.hostAccess, n); reason != "" {
+		return reason
 	}
 	for i := range f.ports {
 		if address := f.ports[i].BindAddress(); address.IsValid() && !n.CanPublishOn(address) {

@@ -48,6 +48,7 @@ var setupSteps = []func(*taskSetup, context.Context) error{
 	(*taskSetup).attachVolumes,
 	(*taskSetup).checkNetworkSupport,
 	(*taskSetup).configure,
+	(*taskSetup).checkHostAccess,
 	(*taskSetup).deferOwnerToDriver,
 }
 

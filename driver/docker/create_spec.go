@@ -166,7 +166,7 @@ func (o Options) Attributes() map[string]string {
 	attributes := map[string]string{
 		"driver.docker":                         "1",
 		prefix + "volumes.enabled":              fmt.Sprint(o.Volumes.Enabled),
-		prefix + "privileged.enabled":           fmt.Sprint(o.AllowPrivileged),
+		prefix + cluster.AttributePrivileged:    fmt.Sprint(o.AllowPrivileged),
 		prefix + cluster.AttributeAllowCaps:     cluster.AttributeList(caps),
 		prefix + cluster.AttributeAllowRuntimes: cluster.AttributeList(o.AllowRuntimes),
 		prefix + cluster.AttributeSELinux:       fmt.Sprint(o.selinux),

@@ -27,8 +27,8 @@ type Options struct {
 	Auth     authOptions    `config:"auth"`
 	Volumes  volumesOptions `config:"volumes"`
 	GC       gcOptions      `config:"gc"`
-	// Allows tasks to set `privileged = true`, and to use whatever the allow lists below do not
-	// permit.
+	// Allows tasks to set `privileged = true`, to use any device, and to use whatever the allow
+	// lists below do not permit.
 	AllowPrivileged bool `config:"allow_privileged"`
 	// The Linux capabilities that containers may have; `all` allows every capability. Docker's
 	// default capabilities are dropped unless they are listed.

@@ -91,7 +91,11 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	for key, value := range d.config.Options.attributes(d.config.Name) {
 		state.Attributes[name+"."+key] = value
 	}
-	for key, value := range map[string]string{".version": found.version, ".runtime": found.runtime, ".vm": found.vm} {
+	o := d.config.Options
+	for key, value := range map[string]string{
+		".version": found.version, ".runtime": found.runtime, ".vm": found.vm,
+		".default_pid_mode": o.PidMode, ".default_ipc_mode": o.IpcMode, "." + cluster.AttributePrivileged: fmt.Sprint(o.AllowPrivileged),
+	} {
 		if value != "" {
 			state.Attributes[name+key] = value
 		}

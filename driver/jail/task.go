@@ -29,6 +29,9 @@ type Options struct {
 	IpcMode string `config:"default_ipc_mode"`
 	// The Linux capabilities that tasks may request with `cap_add`.
 	AllowCaps []string `config:"allow_caps"`
+	// Allows jobs of any user to run as root, and to use the host's PID and IPC namespaces.
+	// Otherwise, only operators may submit such jobs.
+	AllowPrivileged bool `config:"allow_privileged"`
 	// User IDs that tasks may not run as, given as numbers and ranges: `0,10-20`.
 	DeniedUIDs string `config:"denied_host_uids"`
 	// Group IDs that tasks may not run as.

@@ -63,6 +63,9 @@ const (
 	KindNotifications
 	// KindCommitPreemptions also announces that a server obeys SchedulerConfig.PreemptionConfig.
 	KindCommitPreemptions
+	// KindHostAccess is never written. A server that announces it knows cluster.Job.HostAccess, and
+	// reads version 3 of the commands that store a job with it.
+	KindHostAccess
 	kindEnd // not a kind; add new kinds above
 )
 

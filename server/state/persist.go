@@ -21,7 +21,7 @@ import (
 // later sections refer to these numbers.
 const (
 	snapshotMagic  = "clusterS"
-	formatVersion  = 12        // newest version that can be read; Snapshot.format chooses the one to write
+	formatVersion  = 13        // newest version that can be read; Snapshot.format chooses the one to write
 	frameFlushSize = 128 << 10 // a longer frame is flushed
 	maxFrameSize   = 64 << 20  // a longer frame is rejected
 )
@@ -158,20 +158,20 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // previous release can read a state without new features. Version 2 added launches, 3 scaling
 // events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
 // networks and ports on host networks, 9 allocation roles and paused deployments, 10 deleted
-// service registrations, 11 gated job features, and 12 preemptions.
+// service registrations, 11 gated job features, 12 preemptions, and 13 the host access of jobs.
 func (sn *Snapshot) format() byte {
 	hasGrants, hasNetworks, hasRoles, hasDeregistered := false, false, false, false
 	for a := range sn.Allocs() {
 		if isPartOfPreemption(a) {
-			return preemptionFormat
+			return max(preemptionFormat, sn.jobFormat())
 		}
 		hasDeregistered = hasDeregistered || a.Rare != nil && a.Rare.Deregistered != 0
 		hasRoles = hasRoles || a.Role != cluster.RoleOrdinary
 		hasNetworks = hasNetworks || a.NetworkStatus != nil || needsPortFlags(a.Ports)
 		hasGrants = hasGrants || len(a.Grants()) > 0
 	}
-	if sn.hasGatedJob() {
-		return 11
+	if format := sn.jobFormat(); format != 0 {
+		return format
 	}
 	if hasDeregistered {
 		return 10

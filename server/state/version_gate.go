@@ -13,8 +13,8 @@ import (
 // would schedule like any other), a namespace with rules, a report with cause codes, and a plan
 // with volume claims or ports on host networks, and a job with a gated feature.
 func Needs(c Command) Kind {
-	if storesGatedJob(c) {
-		return KindJobFeatures
+	if gate := gateOf(storedJob(c)); gate != ungated {
+		return gate.kind
 	}
 	switch c := c.(type) {
 	case *RegisterJob:
@@ -42,54 +42,69 @@ func Needs(c Command) Kind {
 	return c.kind()
 }
 
-// storesGatedJob reports whether the command stores a job with settings that release 0.2.0 would
-// drop.
-func storesGatedJob(c Command) bool {
-	var job *cluster.Job
+// jobGate keeps a job from the releases that would drop some of its fields. The encodings are the
+// same for all gates: the numbers only make such a release halt.
+type jobGate struct {
+	kind           Kind
+	commandVersion byte
+	format         byte // of snapshots
+}
+
+var (
+	ungated        = jobGate{commandVersion: 1}
+	featuresGate   = jobGate{KindJobFeatures, 2, 11}
+	hostAccessGate = jobGate{KindHostAccess, 3, 13}
+)
+
+// gateOf returns the newest gate that applies to the job, which can be nil.
+func gateOf(job *cluster.Job) jobGate {
+	switch {
+	case job == nil:
+	case job.HostAccess != "":
+		return hostAccessGate
+	case job.GatedFeature() != "":
+		return featuresGate
+	}
+	return ungated
+}
+
+// storedJob returns the job that the command stores, or nil.
+func storedJob(c Command) *cluster.Job {
 	switch c := c.(type) {
 	case *RegisterJob:
-		job = c.Job
+		return c.Job
 	case *LaunchJob:
-		job = c.Job
+		return c.Job
 	case *WithAdmission:
-		return storesGatedJob(c.Change)
+		return storedJob(c.Change)
 	}
-	return job != nil && job.GatedFeature() != ""
+	return nil
 }
 
-// jobCommandVersion returns 2 for a command that stores a gated job. The encoding is that of version
-// 1: the number only makes release 0.2.0 halt instead of dropping settings.
-func jobCommandVersion(c Command) byte {
-	if storesGatedJob(c) {
-		return 2
-	}
-	return 1
-}
+func (c *RegisterJob) version() byte   { return gateOf(c.Job).commandVersion }
+func (c *LaunchJob) version() byte     { return gateOf(c.Job).commandVersion }
+func (c *WithAdmission) version() byte { return gateOf(storedJob(c)).commandVersion }
 
-func (c *RegisterJob) version() byte   { return jobCommandVersion(c) }
-func (c *LaunchJob) version() byte     { return jobCommandVersion(c) }
-func (c *WithAdmission) version() byte { return jobCommandVersion(c) }
-
-// hasGatedJob reports whether any retained job version has a gated feature.
-func (sn *Snapshot) hasGatedJob() bool {
+// jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
+func (sn *Snapshot) jobFormat() (format byte) {
 	for _, number := range sn.jobNumbers.All() {
 		versions := sn.jobs.At(number).versions
 		for i := range versions {
-			if versions[i].spec.GatedFeature() != "" {
-				return true
-			}
+			format = max(format, gateOf(versions[i].spec).format)
 		}
 	}
-	return false
+	return format
 }
 
 // RestoreNeeds returns the newest command kind that all servers must support before this state can
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {
 	switch sn.format() {
+	case hostAccessGate.format:
+		return KindHostAccess
 	case preemptionFormat:
 		return KindCommitPreemptions
-	case 11:
+	case featuresGate.format:
 		return KindJobFeatures
 	case 10:
 		return KindDeregisterService

@@ -1,6 +1,10 @@
 package state
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
 
 // Release 0.2.0 reads version 1 of these commands and snapshots up to format 9, and halts at others.
 func TestGatedJobIsUnreadableForOlderServers(t *testing.T) {
@@ -15,7 +19,7 @@ func TestGatedJobIsUnreadableForOlderServers(t *testing.T) {
 			if (entry[1] == 2) != gated || (Needs(c) == KindJobFeatures) != gated {
 				t.Errorf("%s, gated %v: has version %d and needs %s", c.kind(), gated, entry[1], Needs(c))
 			}
-			if decoded, err := decodeEntry(entry, nil); err != nil || storesGatedJob(decoded[0]) != gated {
+			if decoded, err := decodeEntry(entry, nil); err != nil || (storedJob(decoded[0]).GatedFeature() != "") != gated {
 				t.Errorf("%s, gated %v: decoded as %+v, %v", c.kind(), gated, decoded, err)
 			}
 		}
@@ -27,4 +31,25 @@ func TestGatedJobIsUnreadableForOlderServers(t *testing.T) {
 		}
 		restored(t, s.Store)
 	}
+}
+
+// Release 0.3.0 reads version 2 of these commands and snapshots up to format 12.
+func TestHostAccessIsUnreadableForOlderServers(t *testing.T) {
+	job := testJob("web")
+	job.HostAccess = cluster.HostAccessRestricted
+	for _, c := range []Command{&RegisterJob{Job: job}, &LaunchJob{Job: job}, &WithAdmission{&RegisterJob{Job: job}}} {
+		entry, err := Encode(c)
+		if err != nil || entry[1] != 3 || Needs(c) != KindHostAccess {
+			t.Fatalf("%s: has version %d and needs %s: %v", c.kind(), versionOf(c), Needs(c), err)
+		}
+		if decoded, err := decodeEntry(entry, nil); err != nil || storedJob(decoded[0]).HostAccess != job.HostAccess {
+			t.Errorf("%s: decoded as %+v, %v", c.kind(), decoded, err)
+		}
+	}
+	s := newTestStore(t)
+	s.mustApply(&RegisterJob{At: s.now, Job: job})
+	if sn := s.Snapshot(); sn.format() != 13 || sn.RestoreNeeds() != KindHostAccess {
+		t.Errorf("the snapshot has format %d and needs %s", sn.format(), sn.RestoreNeeds())
+	}
+	restored(t, s.Store)
 }

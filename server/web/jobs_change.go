@@ -95,6 +95,9 @@ func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, sour
 	if err := h.admitVolumes(r, &next); err != nil {
 		return writeResult{}, err
 	}
+	if err := h.admitHostAccess(r, h.Core.Snapshot(), &next); err != nil {
+		return writeResult{}, err
+	}
 	if err := admitJob(&next); err != nil {
 		return writeResult{}, err
 	}

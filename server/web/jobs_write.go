@@ -82,6 +82,9 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 			return writeResult{}, err
 		}
 	}
+	if err := h.admitHostAccess(r, sn, job); err != nil {
+		return writeResult{}, err
+	}
 	if (req.PreserveCounts || req.PreserveResources || scaled) && !req.EnforceIndex {
 		command.EnforceIndex, command.JobModifyIndex = true, jobModifyIndex(old)
 	}

@@ -51,7 +51,7 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	if err := snapshot.Admits(job); err != nil {
 		return writeResult{}, admissionError(snapshot, job, err)
 	}
-	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(snapshot, job)); err != nil {
+	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(snapshot, job), h.admitHostAccess(r, snapshot, job)); err != nil {
 		return writeResult{}, err
 	}
 	p := newJobPlan(snapshot, job)

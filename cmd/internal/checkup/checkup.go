@@ -21,6 +21,7 @@ const (
 	CheckDiskSpace    = "disk-space"
 	CheckFirewall     = "firewall"
 	CheckFsync        = "fsync"
+	CheckHostAccess   = "host-access"
 	CheckMTU          = "mtu"
 	CheckNode         = "node" // a node provided no facts; this cannot be skipped
 	CheckPorts        = "ports"
@@ -35,7 +36,7 @@ var checks = []struct {
 }{
 	{CheckBackups, judgeBackups}, {CheckCertificates, judgeCertificates}, {CheckCgroups, judgeCgroups}, {CheckClock, judgeClocks},
 	{CheckContainers, judgeContainers}, {CheckDiskSpace, judgeDiskSpace}, {CheckFirewall, judgeFirewalls}, {CheckFsync, judgeFsync},
-	{CheckMTU, judgeMTU}, {CheckPorts, judgePorts}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
+	{CheckHostAccess, judgeHostAccess}, {CheckMTU, judgeMTU}, {CheckPorts, judgePorts}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
 }
 
 // Names returns the names of the checks that can be skipped.
@@ -80,6 +81,7 @@ type Input struct {
 	Backup       *api.KeptBackup // the newest backup of the cluster state; nil if unknown
 	Volumes      []api.VolumeStub
 	Certificates []cluster.CertificateStatus // of the ingress
+	Jobs         []*cluster.Job              // those that can still start tasks
 	// Unavailable has, by check name, why cluster-wide data of that check could not be read.
 	Unavailable map[string]error
 }
@@ -93,7 +95,7 @@ type Finding struct {
 	Subjects []Subject
 }
 
-// Subject is a node, volume or certificate that a finding is about.
+// Subject is a node, job, volume or certificate that a finding is about.
 type Subject struct {
 	Name   string
 	NodeID cluster.ID `json:",omitzero"`  // zero unless the subject is a node
@@ -141,6 +143,14 @@ func (r *report) add(severity Severity, message, remedy string, subjects ...Subj
 
 func (n Node) subject(detail string) Subject {
 	return Subject{Name: n.Name, NodeID: n.ID, Detail: detail}
+}
+
+// qualifiedName prefixes a name with its namespace, unless that is the default.
+func qualifiedName(namespace, name string) string {
+	if namespace == cluster.DefaultNamespace {
+		return name
+	}
+	return namespace + "/" + name
 }
 
 // checked returns the nodes that have facts.

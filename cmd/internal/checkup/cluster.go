@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 )
 
@@ -141,10 +140,7 @@ func judgeBackups(r *report, in Input) {
 	}
 	const volumeRemedy = "Schedule backups with a `client { backup { … } }` block, or run `cluster volume backup VOLUME FILE`."
 	for _, v := range in.Volumes {
-		subject := Subject{Name: v.Name}
-		if v.Namespace != cluster.DefaultNamespace {
-			subject.Name = v.Namespace + "/" + v.Name
-		}
+		subject := Subject{Name: qualifiedName(v.Namespace, v.Name)}
 		switch b := v.Backup; {
 		case b != nil && b.Failed > 0:
 			subject.Detail = b.Fault

@@ -72,6 +72,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 			cluster.AttributeLimits:    "1",
 
 			cluster.AttributeTaskOptions: "1",
+			cluster.AttributeHostAccess:  "1",
 			cluster.AttributeJobFeatures: "1",
 		},
 		Drivers: map[string]cluster.DriverState{},

@@ -1,0 +1,61 @@
+// This file decides whether a submitted job may use options that give control of a host.
+
+package web
+
+import (
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hostaccess"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// admitHostAccess sets the job's HostAccess, and denies a restricted job that no node would run.
+// Call it after all other changes to the job.
+func (h *apiHandler) admitHostAccess(r *request, sn *state.Snapshot, job *cluster.Job) error {
+	uses := hostaccess.OfJob(job)
+	if len(uses) == 0 {
+		job.HostAccess = ""
+		return nil
+	}
+	var unsupported error
+	if c, gated := h.Core.(interface{ CheckSupported(state.Kind) error }); gated {
+		unsupported = c.CheckSupported(state.KindHostAccess)
+	}
+	isOperator := r.authorizer.May(api.WriteOperator, acl.Resource{})
+	job.HostAccess = hostAccessOf(job, sn.Job(job.Namespace, job.ID), isOperator)
+	if job.HostAccess != cluster.HostAccessRestricted {
+		if unsupported != nil {
+			job.HostAccess = ""
+		}
+		return nil
+	}
+	nodes := slices.Collect(sn.Nodes())
+	for _, u := range uses {
+		if !u.Undecided && !slices.ContainsFunc(nodes, u.AllowedOn) {
+			return cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s", u.Refusal())
+		}
+	}
+	if unsupported != nil {
+		return cluster.Errorf(cluster.CodeOf(unsupported), "option %s needs the capability operator:write until all servers are upgraded: %w", uses[0], unsupported)
+	}
+	return nil
+}
+
+// hostAccessOf returns the HostAccess for a job with options that need it. old can be nil.
+func hostAccessOf(job, old *cluster.Job, isOperator bool) cluster.HostAccess {
+	// An operator who only starts or reverts a stored job has not reviewed it.
+	if isOperator && job.HostAccess != cluster.HostAccessRestricted {
+		return cluster.HostAccessApproved
+	}
+	if old != nil {
+		unchanged := *job
+		unchanged.HostAccess = old.HostAccess
+		if state.SameSpec(&unchanged, old) {
+			return old.HostAccess
+		}
+	}
+	return cluster.HostAccessRestricted
+}
