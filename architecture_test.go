@@ -30,15 +30,15 @@ var allowedImports = map[string][]string{
 	"agent/artifact":     {"agent/bucket", "agent/internal/fstree"},
 	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
-	"agent/network":      {"driver/container"},
+	"agent/network":      {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
 	"agent/volume":       {"agent/internal/fstree"},
 	"agent/template":     {"jobspec/template"},
 	"agent/work":         {"internal/hostaccess", "driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":      {"agent/internal/passthrough"},
 	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
-	"agent/floating":     {"e2e/lan"}, // tests only
-	"agent/tunnel":       {"e2e/lan"}, // tests only
+	"agent/floating":     {"e2e/lan"},                            // tests only
+	"agent/tunnel":       {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":        {"cmd"},
 	"cmd":                {"internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container", "driver/logindex"},
@@ -73,6 +73,8 @@ var allowedImports = map[string][]string{
 	"e2e/fleet":          {"server/api", "e2e/lan"},
 	"e2e/load":           {"e2e/fleet"},
 
+	"agent/internal/firewall": {"e2e/lan"}, // tests only
+
 	// Pure, unlike the rest of cmd.
 	"cmd/internal/checkup": {"internal/hostaccess", "cmd/internal/termfmt", "server/api"},
 
@@ -106,7 +108,7 @@ var libraryUsers = map[string][]string{
 	"github.com/bmatcuk/doublestar/v4":     {"jobspec"},
 	"github.com/coreos/go-oidc/v3":         {"server/signin"},
 	"github.com/go-jose/go-jose/v4":        {"agent/certificate", "server", "server/signin", "server/signin/signintest"},
-	"github.com/google/nftables":           {"agent/network"},
+	"github.com/google/nftables":           {"agent/internal/firewall", "agent/tunnel", "agent/network"},
 	"github.com/hashicorp/cronexpr":        {"cluster"},
 	"github.com/hashicorp/go-bexpr":        {"server/acl", "server/web"},
 	"github.com/armon/go-metrics":          {"agent", "server"}, // the hook through which Raft and memberlist emit metrics
@@ -119,7 +121,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/raft":            {"server"},
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},
 	"github.com/klauspost/compress":        {"cmd", "agent/archive", "agent/artifact", "agent/ingress", "driver/image"},
-	"github.com/mdlayher/netlink":          {"agent/network"},
+	"github.com/mdlayher/netlink":          {"agent/internal/netwatch", "agent/tunnel", "agent/network"},
 	"github.com/miekg/dns":                 {"agent/certificate", "agent/dns", "e2e", "e2e/fleet", "e2e/load"},
 	"github.com/anishathalye/porcupine":    {"e2e"},
 	"github.com/minio/minio-go/v7":         {"agent/bucket"},
@@ -149,7 +151,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"internal/testhost", "internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/testhost", "internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "cmd/internal/dotenv"},

@@ -15,6 +15,9 @@
 // ignoring its default routes. A host network with overlapping addresses therefore keeps working,
 // and State reports the overlap.
 //
+// The overlay fails closed: if another program removes the routing, a firewall rule drops the
+// traffic. Run watches both and restores them at once.
+//
 // Peer selection, relay selection, handshake resets and the path MTU search are pure logic without
 // I/O.
 package tunnel

@@ -48,12 +48,13 @@ func TestMain(m *testing.M) {
 
 // agentConfig configures a test agent.
 type agentConfig struct {
-	Self    cluster.ID
-	Dir     string
-	Subnet  cluster.Subnet
-	Port    uint16
-	Members string        // path of a file that lists all members
-	KeyLife time.Duration // 0 for the default
+	Self      cluster.ID
+	Dir       string
+	Subnet    cluster.Subnet
+	Port      uint16
+	Members   string        // path of a file that lists all members
+	KeyLife   time.Duration // 0 for the default
+	NoPolling bool          // reconcile only after a change
 }
 
 // runTestAgent runs a tunnel as an agent would. It prints its record, and then one line of state
@@ -93,7 +94,8 @@ func runTestAgent(text string) error {
 			defer mu.Unlock()
 			return changed
 		},
-		Linger: time.Millisecond,
+		Services: netip.MustParsePrefix("169.254.64.0/18"),
+		Linger:   time.Millisecond,
 		Start: func(_ context.Context, arguments []string) error {
 			serve := exec.Command("/proc/self/exe", arguments...)
 			serve.Env = append(os.Environ(), roleEnv+"=serve")
@@ -102,6 +104,9 @@ func runTestAgent(text string) error {
 			return serve.Start()
 		}})
 	t.sessionLifetime = cmp.Or(o.KeyLife, t.sessionLifetime)
+	if o.NoPolling {
+		t.pollInterval = idleInterval
+	}
 	if err := t.SetSubnet(o.Subnet); err != nil {
 		return err
 	}

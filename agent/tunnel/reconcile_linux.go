@@ -4,25 +4,27 @@ package tunnel
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
 )
 
 const (
-	// reconcileInterval is the period of routine reconciles, which restore removed state and reset
-	// the endpoints of silent peers.
-	reconcileInterval = 15 * time.Second
-
 	// natReconcileInterval replaces reconcileInterval on a node behind NAT.
 	natReconcileInterval = 5 * time.Second
+
+	// minRepairInterval limits the rate of repairs, in case another program undoes each one.
+	minRepairInterval = 100 * time.Millisecond
 
 	minRetryDelay = 200 * time.Millisecond
 	maxRetryDelay = 30 * time.Second
@@ -42,6 +44,10 @@ type wgDevice interface {
 func (t *Tunnel) Run(ctx context.Context) error {
 	r := &runner{Tunnel: t, watchdog: handshakeWatchdog{}, lastSeen: lastSeen{}, paths: pathTable{}}
 	defer r.closeDevice()
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
+	hostChanged := make(chan struct{}, 1)
+	t.watchHost(ctx, &watchers, hostChanged)
 	retry, crashes := minRetryDelay, 0
 	for {
 		changed, members := t.Changed(), t.config.Changed()
@@ -54,22 +60,28 @@ func (t *Tunnel) Run(ctx context.Context) error {
 			r.closeDevice()
 			continue
 		}
+		if errors.Is(err, netlink.ErrDumpInterrupted) { // the host's network changed while it was read
+			r.await(ctx, minRepairInterval, nil, nil, nil)
+			continue
+		}
 		t.setError(err)
+		repair := hostChanged
 		if err != nil {
 			r.closeDevice() // the connection itself may be broken
+			repair = nil    // a failed attempt changes the host too, and must not cut its own backoff short
 			wait, retry = retry, min(2*retry, maxRetryDelay)
 		} else {
 			retry, crashes = minRetryDelay, 0
 		}
-		if r.await(ctx, wait, changed, members); ctx.Err() != nil {
+		if r.await(ctx, wait, changed, members, repair); ctx.Err() != nil {
 			return nil
 		}
 	}
 }
 
 // await runs MTU probe rounds until the next reconcile is due, for at most wait.
-func (r *runner) await(ctx context.Context, wait time.Duration, changed, members <-chan struct{}) {
-	timer := time.NewTimer(wait)
+func (r *runner) await(ctx context.Context, wait time.Duration, changed, members, repair <-chan struct{}) {
+	start, timer := time.Now(), time.NewTimer(wait)
 	defer timer.Stop()
 	for {
 		select {
@@ -77,6 +89,10 @@ func (r *runner) await(ctx context.Context, wait time.Duration, changed, members
 			if !r.probeRound() {
 				continue
 			}
+		case <-repair:
+			timer.Reset(minRepairInterval - time.Since(start))
+			repair = nil
+			continue
 		case <-timer.C:
 		case <-changed:
 		case <-members:
@@ -120,7 +136,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 	}
 	if subnet == (cluster.Subnet{}) {
 		r.peers = nil
-		return r.removeIfIdle(link != nil)
+		return r.removeIfIdle(link != nil || r.guard.wanted)
 	}
 	r.unusedSince = time.Time{}
 	if r.hasProcessExited() {
@@ -128,6 +144,11 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 		r.closeDevice()
 	}
 	peers := peersOf(r.config.Self, subnet, r.config.Members())
+	if len(peers) > 0 || link != nil || r.guard.wanted { // first, because the other steps can fail
+		if err := r.syncGuard(subnet); err != nil {
+			return 0, err
+		}
+	}
 	if len(peers) == 0 && link == nil {
 		r.closeDevice()
 		return idleInterval, nil
@@ -178,7 +199,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 	case self.isBehindNAT():
 		return natReconcileInterval, nil
 	}
-	return reconcileInterval, nil
+	return r.pollInterval, nil
 }
 
 // selfPeer returns this node as other nodes see it.
@@ -213,7 +234,10 @@ func (r *runner) syncNetwork(link netlink.Link, subnet cluster.Subnet, peers []p
 		}
 	}
 	r.paths.syncPeers(peers, routed)
-	overlaps, err := r.syncRouting(link, r.usableRange(subnet.Range), own, peers, r.paths)
+	if err := r.syncRouting(link, r.usableRange(subnet.Range), own, peers, r.paths); err != nil {
+		return err
+	}
+	overlaps, err := r.overlappingRoutes(unix.RT_TABLE_MAIN, subnet)
 	if err != nil {
 		return err
 	}

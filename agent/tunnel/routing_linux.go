@@ -23,6 +23,10 @@ const (
 	tunnelRulePriority = 5301
 )
 
+// routeProtocol marks our routes and rules. systemd-networkd deletes those of any other protocol
+// when it starts or reconfigures an interface.
+const routeProtocol = unix.RTPROT_KERNEL
+
 // maxDefaultRouteBits is the longest prefix that counts as a default route, including the split
 // ones that VPNs add. See cluster.IsDefaultRoute.
 const maxDefaultRouteBits = 6
@@ -109,8 +113,8 @@ func (t *Tunnel) usableRange(r cluster.AddressRange) cluster.AddressRange {
 }
 
 // syncRouting routes the peers' subnets through the tunnel and marks the rest of the range
-// unreachable. It returns the host networks that overlap the range.
-func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange, peers []peer, known pathTable) (overlaps []netip.Prefix, err error) {
+// unreachable.
+func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange, peers []peer, known pathTable) error {
 	for _, clusterRange := range within.Prefixes() {
 		family := familyOf(clusterRange)
 		source := own.IPv4
@@ -130,19 +134,21 @@ func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange
 				want[prefix] = route
 			}
 		}
+		ranges := []netip.Prefix{clusterRange}
+		if services := t.config.Services; services.IsValid() && familyOf(services) == family {
+			want[services] = netlink.Route{Table: t.tableNumber(), Dst: ipNet(services), LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK}
+			ranges = append(ranges, services)
+		}
 		if err := t.syncRoutes(family, t.tableNumber(), want); err != nil {
-			return nil, err
+			return err
 		}
-		if err := t.ensureRules(family, clusterRange); err != nil {
-			return nil, err
+		for _, to := range ranges {
+			if err := t.ensureRules(family, to); err != nil {
+				return err
+			}
 		}
-		some, err := t.overlappingRoutes(family, clusterRange, own)
-		if err != nil {
-			return nil, err
-		}
-		overlaps = append(overlaps, some...)
 	}
-	return overlaps, nil
+	return nil
 }
 
 func (t *Tunnel) tableNumber() int { return int(t.config.Port) }
@@ -160,7 +166,7 @@ func (t *Tunnel) syncRoutes(family, table int, want map[netip.Prefix]netlink.Rou
 		p := prefixOf(r.Dst)
 		w, wanted := want[p]
 		if wanted && (w.Type == unix.RTN_UNREACHABLE) == (r.Type == unix.RTN_UNREACHABLE) && (w.LinkIndex == 0 || w.LinkIndex == r.LinkIndex && w.Src.Equal(r.Src)) {
-			if w.MTU == r.MTU { // otherwise it is replaced atomically below
+			if w.MTU == r.MTU && r.Protocol == routeProtocol { // otherwise it is replaced atomically below
 				delete(want, p)
 			}
 		} else if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
@@ -168,6 +174,7 @@ func (t *Tunnel) syncRoutes(family, table int, want map[netip.Prefix]netlink.Rou
 		}
 	}
 	for p, r := range want {
+		r.Protocol = routeProtocol
 		if err := netlink.RouteReplace(&r); err != nil {
 			return fmt.Errorf("add route to %s via %s: %w", p, t.config.Link, err)
 		}
@@ -195,6 +202,7 @@ func (t *Tunnel) routingRules(family int, to netip.Prefix) []*netlink.Rule {
 	mainRule, tunnel := netlink.NewRule(), netlink.NewRule()
 	mainRule.Family, mainRule.Priority, mainRule.Table, mainRule.SuppressPrefixlen, mainRule.Dst = family, mainRulePriority, unix.RT_TABLE_MAIN, maxDefaultRouteBits, ipNet(to)
 	tunnel.Family, tunnel.Priority, tunnel.Table, tunnel.Dst = family, tunnelRulePriority, t.tableNumber(), ipNet(to)
+	mainRule.Protocol, tunnel.Protocol = routeProtocol, routeProtocol
 	return []*netlink.Rule{mainRule, tunnel}
 }
 
@@ -204,10 +212,15 @@ func (t *Tunnel) ensureRules(family int, to netip.Prefix) error {
 		return fmt.Errorf("read routing rules: %w", err)
 	}
 	for _, want := range t.routingRules(family, to) {
-		if slices.ContainsFunc(have, func(r netlink.Rule) bool { return sameRule(r, *want) }) {
+		i := slices.IndexFunc(have, func(r netlink.Rule) bool { return sameRule(r, *want) })
+		if i >= 0 && have[i].Protocol == routeProtocol {
 			continue
 		}
-		if err := netlink.RuleAdd(want); err != nil && !errors.Is(err, unix.EEXIST) {
+		err := netlink.RuleAdd(want)
+		if err == nil && i >= 0 { // an older release added it without the protocol
+			err = netlink.RuleDel(&have[i])
+		}
+		if err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add routing rule for %s: %w", to, err)
 		}
 	}
@@ -218,19 +231,20 @@ func sameRule(a, b netlink.Rule) bool {
 	return a.Priority == b.Priority && a.Table == b.Table && a.Dst != nil && b.Dst != nil && prefixOf(a.Dst) == prefixOf(b.Dst)
 }
 
-// overlappingRoutes returns the host's other networks that overlap the cluster's range.
-func (t *Tunnel) overlappingRoutes(family int, clusterRange netip.Prefix, own cluster.AddressRange) (all []netip.Prefix, err error) {
-	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
+// overlappingRoutes returns the host's other networks in a routing table that overlap the cluster's
+// range. RT_TABLE_UNSPEC means all tables but the tunnel's.
+func (t *Tunnel) overlappingRoutes(table int, subnet cluster.Subnet) (all []netip.Prefix, err error) {
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("read routes: %w", err)
 	}
 	for _, r := range routes {
-		if r.Dst == nil {
+		if r.Dst == nil || r.Table == t.tableNumber() || r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_UNICAST {
 			continue
 		}
 		p := prefixOf(r.Dst)
-		ours := p.Bits() > 0 && slices.ContainsFunc(own.Prefixes(), func(own netip.Prefix) bool { return own.Bits() <= p.Bits() && own.Contains(p.Addr()) })
-		if !cluster.IsDefaultRoute(p) && !ours && p.Overlaps(clusterRange) && !slices.Contains(all, p) {
+		ours := p.Bits() > 0 && slices.ContainsFunc(subnet.Prefixes(), func(own netip.Prefix) bool { return own.Bits() <= p.Bits() && own.Contains(p.Addr()) })
+		if !cluster.IsDefaultRoute(p) && !ours && slices.ContainsFunc(subnet.Range.Prefixes(), p.Overlaps) && !slices.Contains(all, p) {
 			all = append(all, p)
 		}
 	}
@@ -248,7 +262,7 @@ func (t *Tunnel) Remove() error {
 	if link != nil {
 		otherErr = netlink.LinkDel(link) // this also stops the userspace process
 	}
-	if err := errors.Join(err, otherErr); err != nil {
+	if err := errors.Join(err, otherErr, t.removeGuard()); err != nil {
 		return fmt.Errorf("remove the tunnel: %w", err)
 	}
 	return removeTableNumber(t.config.Dir) // another agent on this host may reuse the number

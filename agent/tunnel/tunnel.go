@@ -22,11 +22,18 @@ const MTU = 1280
 // path carries.
 const MinMTU = 512
 
-// Config configures a tunnel. Behind, Port, Linger and Log are optional.
+// reconcileInterval is the period of routine reconciles, which reset the endpoints of silent peers.
+const reconcileInterval = 15 * time.Second
+
+// Config configures a tunnel. Services, Behind, Port, Linger and Log are optional.
 type Config struct {
 	Self cluster.ID
 	Dir  string // holds the key and the control socket; created on first use
-	Link string // interface name
+	// Link is the interface name. The interfaces of allocations must start with the same two letters.
+	Link string
+	// Services is the range of service virtual IPs. While the NAT rules that translate them are
+	// missing, their packets are routed into the tunnel, which drops them.
+	Services netip.Prefix
 	// Port is the UDP port at which other nodes reach this one. If 0, a free port is picked and
 	// saved. It is also the number of the routing table.
 	Port uint16
@@ -50,6 +57,8 @@ type Config struct {
 type Tunnel struct {
 	config          Config
 	sessionLifetime time.Duration // shorter in tests
+	pollInterval    time.Duration // reconcileInterval, but longer in tests
+	guard           guardState
 
 	mu          sync.Mutex
 	subnet      cluster.Subnet    // zero if no local allocation has a network
@@ -69,7 +78,7 @@ func New(config Config) *Tunnel {
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Tunnel{config: config, sessionLifetime: sessionLifetime, changed: make(chan struct{})}
+	return &Tunnel{config: config, sessionLifetime: sessionLifetime, pollInterval: reconcileInterval, changed: make(chan struct{})}
 }
 
 // SetSubnet sets the subnet of this node's allocations. The zero Subnet means that none has a

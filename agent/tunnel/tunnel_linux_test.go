@@ -64,6 +64,10 @@ func TestAllocationsConnectAcrossNodes(t *testing.T) {
 		t.Errorf("unused: %+v", state)
 	}
 	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.command("state").There })
+	eventually(t, "the removal of its firewall rules", time.Minute, func() bool {
+		out, err := a.Command(t.Context(), "nft", "list", "tables").Output()
+		return err == nil && len(out) == 0
+	})
 	for _, args := range []string{"rule", "-6 rule", "route show table all", "-6 route show table all", "link"} {
 		out, err := a.Command(t.Context(), "ip", strings.Fields(args)...).Output()
 		if err != nil || strings.Contains(string(out), "4649") || strings.Contains(string(out), "tunnel0") || strings.Contains(string(out), "10.130.") || strings.Contains(string(out), "fd01:") {

@@ -20,3 +20,5 @@ func (t *Tunnel) Remove() error { return nil }
 
 // Serve returns an error on this platform.
 func Serve(context.Context, string, string) error { return errUnsupported }
+
+type guardState struct{}

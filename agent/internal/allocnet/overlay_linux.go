@@ -60,7 +60,7 @@ type Overlay struct {
 // NewOverlay prepares the tunnel. It creates nothing on the host until an allocation has a network.
 func NewOverlay(c OverlayConfig) *Overlay {
 	m := c.Networks
-	t := tunnel.New(tunnel.Config{Self: m.self, Dir: c.Dir, Link: tunnelInterface(m.self), Port: c.Port,
+	t := tunnel.New(tunnel.Config{Self: m.self, Dir: c.Dir, Link: tunnelInterface(m.self), Port: c.Port, Services: serviceRange,
 		Members: m.directory.Members, Changed: m.directory.Changed, Behind: c.PublicAddr, Log: m.log,
 		Start: func(ctx context.Context, args []string) error {
 			return daemon.Start(ctx, c.Supervisor, tunnelIDPrefix, c.Dir, append([]string{"tunnel"}, args...))
@@ -68,6 +68,8 @@ func NewOverlay(c OverlayConfig) *Overlay {
 	if have := m.subnet.Load(); have != nil && m.restored { // the first gossip record must include the tunnel, or peers would remove it
 		if err := t.SetSubnet(*have); err != nil {
 			m.log.Warn("allocations on other nodes are unreachable", "err", err)
+		} else if err := t.FailClosed(); err != nil {
+			m.log.Warn("traffic for other nodes can leave unencrypted until the tunnel is up", "err", err)
 		}
 	}
 	return &Overlay{cfg: c, networks: m, tunnel: t, wakeRelay: make(chan struct{}, 1)}
