@@ -18,6 +18,6 @@ func (a *agent) newFactCollector() *hostfacts.Collector {
 	return hostfacts.New(hostfacts.Config{
 		Agent: &a.cfg, Self: a.id, Version: a.version, IsServer: a.server != nil, Now: now, Dir: a.dir, Identity: a.identity,
 		Directory: a.directory, Gossip: a.gossip, Dialer: a.dialer, Transport: a.transport,
-		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: doctor.ProbeTunnel,
+		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: doctor.ProbeTunnel, Ingress: a.ingress.Load,
 	})
 }

@@ -87,6 +87,15 @@ func (o *output) ingressNodes(all []ingressNode) {
 		}
 	}
 	o.Table(rows)
+	for _, n := range all {
+		for _, b := range n.State.Blocked {
+			problem := fmt.Sprintf("the firewall (%s) blocks the entry point %q", b.Firewall, b.EntryPoint)
+			if b.Partial {
+				problem += ", except for some addresses or interfaces"
+			}
+			o.Line("\n%s: %s: run `%s` on the node", o.Bold(n.NodeName), termfmt.OneLine(problem), termfmt.OneLine(b.Command))
+		}
+	}
 }
 
 // showRoutes prints the merged routes of all nodes, limited to the services in the arguments, if

@@ -10,11 +10,12 @@ import (
 
 // foreignChain is a firewall chain that this package does not own.
 type foreignChain struct {
-	Family      string // ip, ip6 or inet
-	Table       string
-	Name        string
-	Hook        string // forward, input, or "" if it is not a base chain
-	DefaultDrop bool   // the chain's policy is drop
+	Family            string // ip, ip6 or inet
+	Table             string
+	Name              string
+	Hook              string // forward, input, or "" if it is not a base chain
+	DefaultDrop       bool   // the chain's policy or a final rule drops packets
+	AllowsAllocations bool   // an operator's chain has rules that accept our interfaces
 }
 
 // acceptRule is a rule at the top of a foreign chain that lets allocation traffic pass. It uses
@@ -55,6 +56,7 @@ func planAcceptRules(all []foreignChain, links, tunnel string) (open map[foreign
 		rules := acceptRulesFor(c, links, tunnel)
 		switch {
 		case c.Hook == "" || !c.DefaultDrop && (c.Table != "firewalld" || rules == nil): // firewalld's last rule rejects all other packets
+		case c.AllowsAllocations:
 		case rules == nil:
 			blocked = append(blocked, c)
 		default:

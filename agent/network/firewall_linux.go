@@ -7,19 +7,16 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
-)
 
-// familyNames names the table families in which other firewalls can drop packets.
-var familyNames = map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
+	"github.com/cluster/cluster/agent/internal/firewall"
+)
 
 // syncFirewallLocked adds accept rules to foreign chains that would drop allocation traffic. If
 // remove is set, it removes them instead.
@@ -67,7 +64,7 @@ func (n *Networks) syncFirewallLocked(remove bool) error {
 	return nil
 }
 
-// listForeignChains returns the chains outside our NAT table. It returns none if the kernel lacks
+// listForeignChains returns the chains outside agents' tables. It returns none if the kernel lacks
 // nftables; writing the NAT table reports that.
 func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, byName map[foreignChain]*nftables.Chain, err error) {
 	found, err := conn.ListChains()
@@ -79,8 +76,8 @@ func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, b
 	}
 	byName = map[foreignChain]*nftables.Chain{}
 	for _, c := range found {
-		if family, ok := familyNames[c.Table.Family]; ok && c.Table.Name != n.nat.name {
-			it := describeChain(c, family)
+		if firewall.IsForeign(c) {
+			it := n.describeChain(conn, c)
 			all, byName[it] = append(all, it), c
 		}
 	}
@@ -126,31 +123,15 @@ func (n *Networks) FirewallProblems() (all []string, err error) {
 
 // syncLegacyFirewallLocked is syncFirewallLocked for iptables-legacy tables, if any are in use.
 func (n *Networks) syncLegacyFirewallLocked(remove bool) {
-	for names, programs := range map[string][]string{
-		"/proc/net/ip_tables_names":  {"iptables-legacy", "iptables"},
-		"/proc/net/ip6_tables_names": {"ip6tables-legacy", "ip6tables"},
-	} {
-		text, _ := os.ReadFile(names)
-		if !slices.Contains(strings.Fields(string(text)), "filter") {
-			continue
-		}
-		i := slices.IndexFunc(programs, func(p string) bool { _, err := exec.LookPath(p); return err == nil })
-		if i < 0 {
-			continue // without the binary, nothing else can change them either
-		}
-		rules, err := exec.Command(programs[i], "-w", "5", "-S").Output()
-		links, tunnel := n.config.Prefix, n.config.Tunnel
-		commands := legacyCommands(string(rules), links, tunnel)
-		if remove {
-			commands = legacyCommands(strings.ReplaceAll(string(rules), " DROP\n", " ACCEPT\n"), links, tunnel) // with an accept policy, no rules are needed
-		}
-		for _, args := range commands {
+	for _, ipv6 := range []bool{false, true} {
+		program, rules, err := firewall.ListLegacy(ipv6)
+		for _, args := range legacyCommands(rules, n.config.Prefix, n.config.Tunnel, remove) {
 			if err == nil {
-				err = exec.Command(programs[i], append([]string{"-w", "5"}, args...)...).Run()
+				err = exec.Command(program, append([]string{"-w", "5"}, args...)...).Run()
 			}
 		}
 		if err != nil {
-			n.warnBlockedLocked(foreignChain{Family: "ip", Table: "filter", Name: "FORWARD", Hook: "forward"}, fmt.Errorf("%s: %w", programs[i], err))
+			n.warnBlockedLocked(foreignChain{Family: "ip", Table: "filter", Name: "FORWARD", Hook: "forward"}, fmt.Errorf("%s: %w", program, err))
 		}
 	}
 }
@@ -195,8 +176,8 @@ func (n *Networks) remedy(c foreignChain) string {
 	return fmt.Sprintf("%s iifname '\"%s*\"' accept, and the same with oifname", rule, n.config.Prefix)
 }
 
-func describeChain(c *nftables.Chain, family string) foreignChain {
-	it := foreignChain{Family: family, Table: c.Table.Name, Name: c.Name, DefaultDrop: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
+func (n *Networks) describeChain(conn *nftables.Conn, c *nftables.Chain) foreignChain {
+	it := foreignChain{Family: firewall.FamilyNames[c.Table.Family], Table: c.Table.Name, Name: c.Name, DefaultDrop: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
 	if c.Hooknum != nil && c.Type == nftables.ChainTypeFilter {
 		switch *c.Hooknum {
 		case *nftables.ChainHookForward:
@@ -204,6 +185,23 @@ func describeChain(c *nftables.Chain, family string) foreignChain {
 		case *nftables.ChainHookInput:
 			it.Hook = "input"
 		}
+	}
+	if it.Hook == "" || it.Table == "firewalld" {
+		return it
+	}
+	accepts := func(p firewall.Packet) bool {
+		p.IPv6 = it.Family == "ip6"
+		return firewall.EvaluateChain(conn, c, p) == firewall.Open
+	}
+	it.DefaultDrop = it.DefaultDrop || !accepts(firewall.Packet{})
+	if link := n.config.Prefix; it.DefaultDrop && acceptRulesFor(it, link, n.config.Tunnel) == nil {
+		if it.Hook == "input" {
+			it.AllowsAllocations = accepts(firewall.Packet{In: link, UDP: true, Port: 53})
+		} else {
+			it.AllowsAllocations = accepts(firewall.Packet{In: link}) && accepts(firewall.Packet{Out: link})
+		}
+		// If other interfaces seem to pass too, a rule such as a verdict map was not understood.
+		it.AllowsAllocations = it.AllowsAllocations && !accepts(firewall.Packet{})
 	}
 	return it
 }
@@ -288,7 +286,11 @@ func isTerminalRule(r *nftables.Rule) bool {
 	decides := false
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
-		case *expr.Counter:
+		case *expr.Counter, *expr.Log:
+		case *expr.Match:
+			if e.Name != "comment" {
+				return false
+			}
 		case *expr.Verdict:
 			decides = e.Kind == expr.VerdictDrop || e.Kind == expr.VerdictAccept || e.Kind == expr.VerdictReturn
 		case *expr.Reject:

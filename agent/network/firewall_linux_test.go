@@ -37,3 +37,22 @@ func TestAcceptRuleMatchesIptablesEncodings(t *testing.T) {
 		t.Error("what decides about every packet is taken for another rule, or the other way round")
 	}
 }
+
+func TestOperatorChainIsReportedUntilItAcceptsAllocations(t *testing.T) {
+	host := newTestHost(t)
+	t.Cleanup(host.flushRules)
+	for _, step := range []struct {
+		command  string
+		problems int
+	}{
+		{"add table inet mine; add chain inet mine forward { type filter hook forward priority 0; }", 0},
+		{"add rule inet mine forward log reject", 1},
+		{`insert rule inet mine forward iifname "cl-*" accept`, 1},
+		{`insert rule inet mine forward oifname "cl-*" accept`, 0},
+	} {
+		host.command("nft", step.command)
+		if problems, err := host.FirewallProblems(); err != nil || len(problems) != step.problems {
+			t.Errorf("after %s: %q, %v", step.command, problems, err)
+		}
+	}
+}

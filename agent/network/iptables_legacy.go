@@ -6,17 +6,20 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/agent/internal/firewall"
 )
 
 // legacyCommands returns the iptables arguments that put our accept rules into iptables-legacy
-// tables, which netlink cannot reach. rules is the output of iptables -S.
-func legacyCommands(rules, links, tunnel string) [][]string {
+// tables, which netlink cannot reach, or that remove them. rules is the output of iptables -S.
+func legacyCommands(rules, links, tunnel string, remove bool) [][]string {
 	all := strings.Split(strings.TrimSpace(rules), "\n")
 	var chains []foreignChain
 	for _, line := range all {
 		switch f := strings.Fields(line); {
 		case len(f) == 3 && f[0] == "-P" && (f[1] == "FORWARD" || f[1] == "INPUT"):
-			chains = append(chains, foreignChain{Family: "ip", Table: "filter", Name: f[1], Hook: strings.ToLower(f[1]), DefaultDrop: f[2] == "DROP"})
+			drops := f[2] == "DROP" || firewall.EvaluateIptables(rules, f[1], firewall.Packet{}) != firewall.Open
+			chains = append(chains, foreignChain{Family: "ip", Table: "filter", Name: f[1], Hook: strings.ToLower(f[1]), DefaultDrop: drops && !remove})
 		case len(f) == 2 && f[0] == "-N":
 			chains = append(chains, foreignChain{Family: "ip", Table: "filter", Name: f[1]})
 		}

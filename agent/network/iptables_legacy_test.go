@@ -27,7 +27,7 @@ func TestLegacyCommands(t *testing.T) {
 		{"nothing", "", ""},
 	} {
 		var got []string
-		for _, args := range legacyCommands(c.rules, "cl-", "clt0") {
+		for _, args := range legacyCommands(c.rules, "cl-", "clt0", false) {
 			got = append(got, strings.Join(args, " "))
 		}
 		if text := strings.Join(got, "\n"); text != c.want {

@@ -13,6 +13,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/netwatch"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -29,11 +30,12 @@ func (n *Networks) Run(ctx context.Context) error {
 	n.mu.Lock()
 	n.stopped = false
 	n.mu.Unlock()
-	rules, err := subscribeNetlink(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
+	rules, err := netwatch.Subscribe(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
 		n.config.Log.Warn("cannot watch firewall rules; they will not be restored after a flush", "err", err)
 	}
-	links, err := subscribeNetlink(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
+	links, err := netwatch.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,
+		unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE)
 	if err != nil {
 		return errors.Join(fmt.Errorf("watch interfaces: %w", err), closeAll(rules))
 	}
@@ -146,20 +148,7 @@ func (n *Networks) closeSockets() {
 
 // watch triggers a reconcile on relevant netlink notifications until the connection is closed.
 func (n *Networks) watch(c *netlink.Conn, family int) {
-	for {
-		messages, err := c.Receive()
-		if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS means that notifications were lost
-			return
-		}
-		for _, m := range messages {
-			if needsReconcile(family, m, n.config.Prefix) {
-				err = unix.ENOBUFS
-			}
-		}
-		if err != nil {
-			notify(n.reconcileCh)
-		}
-	}
+	netwatch.Watch(c, func(m netlink.Message) bool { return needsReconcile(family, m, n.config.Prefix) }, n.reconcileCh)
 }
 
 const (
@@ -241,7 +230,7 @@ func (n *Networks) reconcile() (done bool, err error) {
 	}
 	n.orphans = orphans
 	if open {
-		errs = append(errs, n.enableForwardingLocked(links))
+		errs = append(errs, n.enableForwardingLocked(links), n.restoreRoutesLocked(links))
 		if n.nat.written != nil && !n.nat.isIntact() {
 			n.config.Log.Info("restored the missing firewall rules of allocations")
 			n.nat.written = nil

@@ -116,10 +116,12 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 
 // Docker and ufw drop all traffic that their rules do not accept.
 func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
+	const finalReject = "$x -w 60 -A INPUT -p ipv6-icmp -j ACCEPT; $x -w 60 -A INPUT -j REJECT; $x -w 60 -A FORWARD -m comment --comment last -j DROP"
 	testhost.NeedsNamespaces(t)
 	for _, kind := range []string{"nft", "legacy"} {
 		for name, c := range map[string]struct{ script, again string }{
 			"docker": {"$x -w 60 -N DOCKER-USER; $x -w 60 -A DOCKER-USER -j RETURN; $x -w 60 -A FORWARD -j DOCKER-USER; $x -w 60 -P FORWARD DROP", "$x -w 60 -F; $x -w 60 -A FORWARD -j DOCKER-USER"},
+			"reject": {finalReject, "$x -w 60 -F; " + finalReject},
 			"ufw":    {"$x -w 60 -P FORWARD DROP; $x -w 60 -P INPUT DROP; $x -w 60 -A INPUT -p ipv6-icmp -j ACCEPT", "$x -w 60 -F; $x -w 60 -A INPUT -p ipv6-icmp -j ACCEPT"},
 		} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
@@ -287,6 +289,17 @@ func TestCoexistsWithFirewalld(t *testing.T) {
 	check(t, host.Leave(t.Context(), id))
 	if after := host.dumpRules(); after != before {
 		t.Errorf("rules were\n%sand are\n%s", before, after)
+	}
+}
+
+func TestRestoresRoutesToAllocations(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	_, made := host.join()
+	host.serveName(made.Namespace, "web", 80)
+	for _, a := range made.Addresses {
+		host.command("ip", "route", "del", a.String())
+		host.eventually("the route is restored", func() bool { return host.tryQuery(hostNamespace, "tcp", a, 80) != "" })
 	}
 }
 

@@ -33,3 +33,30 @@ func Routes() ([]netip.Prefix, error) {
 	}
 	return all, nil
 }
+
+// restoreRoutesLocked adds the routes to allocations that another program removed.
+func (n *Networks) restoreRoutesLocked(links []netlink.Link) error {
+	routes, err := Routes()
+	if err != nil {
+		return err
+	}
+	for id, r := range n.records {
+		for _, a := range r.Addresses {
+			if slices.Contains(routes, netip.PrefixFrom(a, a.BitLen())) {
+				continue
+			}
+			name := linkName(n.config.Prefix, id)
+			if i := slices.IndexFunc(links, func(l netlink.Link) bool { return l.Attrs().Name == name }); i >= 0 {
+				if err := n.handle.RouteReplace(allocRoute(links[i], a)); err != nil {
+					return fmt.Errorf("restore the route to %s: %w", a, err)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// allocRoute returns the host's route to an address of an allocation.
+func allocRoute(veth netlink.Link, to netip.Addr) *netlink.Route {
+	return &netlink.Route{LinkIndex: veth.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: hostIPNet(to)}
+}

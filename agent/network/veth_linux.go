@@ -166,7 +166,7 @@ func configureHostEnd(h *netlink.Handle, link netlink.Link, to []netip.Addr) err
 		return err
 	}
 	for _, a := range to {
-		if err := h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: hostIPNet(a)}); err != nil {
+		if err := h.RouteReplace(allocRoute(link, a)); err != nil {
 			return fmt.Errorf("add route to %s: %w", a, err)
 		}
 	}

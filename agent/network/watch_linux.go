@@ -5,20 +5,21 @@ package network
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"strings"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/internal/netwatch"
 )
 
 // needsReconcile reports whether a netlink notification may require a repair: a foreign interface
-// was added, one of ours was removed, forwarding changed host-wide or was disabled on an interface,
-// or firewall tables, chains or rules changed.
+// was added, one of ours or its route was removed, forwarding changed host-wide or was disabled on
+// an interface, or firewall tables, chains or rules changed.
 func needsReconcile(family int, m netlink.Message, links string) bool {
 	if family == unix.NETLINK_NETFILTER {
 		switch m.Header.Type & 0xff {
-		case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_DELTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELSET:
+		case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_DELTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_NEWRULE, unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELSET:
 			return true
 		}
 		return false
@@ -26,9 +27,12 @@ func needsReconcile(family int, m netlink.Message, links string) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK:
 		const created = 1<<32 - 1 // a new interface has all flags marked as changed
-		return len(m.Data) >= unix.SizeofIfInfomsg && binary.NativeEndian.Uint32(m.Data[12:]) == created && !strings.HasPrefix(linkNameOf(m), links)
+		return len(m.Data) >= unix.SizeofIfInfomsg && binary.NativeEndian.Uint32(m.Data[12:]) == created && !strings.HasPrefix(netwatch.LinkName(m), links)
 	case unix.RTM_DELLINK:
-		return strings.HasPrefix(linkNameOf(m), links)
+		return strings.HasPrefix(netwatch.LinkName(m), links)
+	case unix.RTM_DELROUTE: // routes to allocations are in the main table, and lead to one address
+		to := netwatch.Attribute(m, unix.SizeofRtMsg, unix.RTA_DST)
+		return to != nil && int(m.Data[1]) == 8*len(to) && m.Data[4] == unix.RT_TABLE_MAIN
 	case unix.RTM_NEWNETCONF:
 		const device, all = 1, -1 // the interface index attribute, and its value for all interfaces
 		const forwards = 2
@@ -46,32 +50,4 @@ func needsReconcile(family int, m netlink.Message, links string) bool {
 		}
 	}
 	return false
-}
-
-// linkNameOf returns the interface name in a link message.
-func linkNameOf(m netlink.Message) string {
-	if len(m.Data) < unix.SizeofIfInfomsg {
-		return ""
-	}
-	attributes, _ := netlink.UnmarshalAttributes(m.Data[unix.SizeofIfInfomsg:])
-	for _, a := range attributes {
-		if a.Type == unix.IFLA_IFNAME {
-			return strings.TrimRight(string(a.Data), "\x00")
-		}
-	}
-	return ""
-}
-
-// subscribeNetlink opens a netlink connection that receives notifications for the groups.
-func subscribeNetlink(family int, groups ...uint32) (*netlink.Conn, error) {
-	c, err := netlink.Dial(family, nil)
-	if err != nil {
-		return nil, err
-	}
-	for _, g := range groups {
-		if err := c.JoinGroup(g); err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-	}
-	return c, nil
 }

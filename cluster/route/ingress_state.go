@@ -20,6 +20,16 @@ type IngressState struct {
 	Problems []Problem     `json:",omitempty"` // of the routing table
 	Requests Requests      // requests that matched no route
 	Needs    Pending
+	// Blocked lists the entry points that a firewall on the node blocks.
+	Blocked []FirewallBlock `json:",omitempty"`
+}
+
+// FirewallBlock describes a host firewall that keeps clients from an entry point.
+type FirewallBlock struct {
+	EntryPoint string
+	Firewall   string // such as "ufw"
+	Command    string // opens the port
+	Partial    bool   // the firewall accepts some addresses or interfaces on all ports
 }
 
 // EntryPointState is the status of one listening port.

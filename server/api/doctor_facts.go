@@ -38,11 +38,21 @@ type NodeFacts struct {
 	Firewalls      []string `json:",omitempty"` // firewalls that drop allocation traffic, each with a remedy
 	UsesBridge     bool     // allocations use bridge networks
 
+	BlockedEntryPoints []BlockedEntryPoint `json:",omitempty"`
+
 	Resolvers []ResolverFacts // nil if skipped, and empty if the host has none
 	Ports     []PortFacts
 
 	NodeCertificateExpires time.Time
 	APICertificateExpires  time.Time `json:",omitzero"` // of tls.cert_file; zero without one
+}
+
+// BlockedEntryPoint is an entry point of the ingress that a host firewall blocks.
+type BlockedEntryPoint struct {
+	EntryPoint string
+	Firewall   string // such as "ufw"
+	Command    string // opens the port
+	Partial    bool   // the firewall accepts some addresses or interfaces on all ports
 }
 
 // DiskFacts describes one file system.

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/tunnel"
@@ -43,6 +44,8 @@ type Config struct {
 	Client   *work.Node        // nil on a node that runs no allocations
 	Networks *allocnet.Manager // nil without bridge networks
 	Tunnel   *tunnel.Tunnel    // nil if the node has none
+	// Ingress returns nil while the node has no ingress.
+	Ingress func() *ingressctl.Controller
 	// ProbeTunnel pings a peer through the tunnel, and returns the size of the largest packet that
 	// arrives, up to the peer's MTU.
 	ProbeTunnel func(ctx context.Context, port uint16, peer tunnel.Peer) (int, error)
@@ -101,6 +104,7 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 	if !slices.Contains(skip, api.ProbePeers) {
 		probes.Go(func() { facts.Ports = c.probePeers(ctx) })
 	}
+	probes.Go(func() { facts.BlockedEntryPoints = c.cfg.Ingress().BlockedEntryPoints(ctx) })
 	probes.Wait()
 
 	if files := c.cfg.Agent.TLS; c.cfg.Agent.HTTPS() && files.CertFile != "" {

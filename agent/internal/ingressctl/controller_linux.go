@@ -388,6 +388,9 @@ func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
 	handle(api.IngressCount, func(ctx context.Context, c *Controller) (any, error) { return c.proxy.Count(ctx) })
 	handle(api.IngressRead, func(ctx context.Context, c *Controller) (any, error) {
 		state, err := c.proxy.State(ctx)
+		for _, e := range state.Entries {
+			state.Blocked = append(state.Blocked, c.firewallBlocks(e)...)
+		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		state.Problems = append(slices.Clone(c.problems), state.Problems...)

@@ -76,6 +76,10 @@ func TestJudge(t *testing.T) {
 			in.Nodes[a].Facts.MissingCgroups, in.Nodes[d].Facts.MissingCgroups = []string{"memory", "cpu"}, []string{"memory"}
 		}, "warning cgroups a d | warning cgroups a"},
 		"overlayfs": {func(in *Input) { in.Nodes[d].Facts.ContainerError = "no overlayfs" }, "warning containers d(no overlayfs)"},
+		"a blocked ingress is critical unless some clients reach it": {func(in *Input) {
+			in.Nodes[a].Facts.BlockedEntryPoints = []api.BlockedEntryPoint{{Firewall: "ufw", Partial: true}}
+			in.Nodes[b].Facts.BlockedEntryPoints = []api.BlockedEntryPoint{{Firewall: "ufw"}}
+		}, "critical firewall b(ufw) | warning firewall a(ufw)"},
 		"a firewall is critical once it matters": {func(in *Input) {
 			in.Nodes[a].Facts.Firewalls, in.Nodes[b].Facts.Firewalls, in.Nodes[b].Facts.UsesBridge = []string{"x drops: run y"}, []string{"x drops: run y"}, true
 		}, "critical firewall b(X drops) | warning firewall a(X drops)"},

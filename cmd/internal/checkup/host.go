@@ -85,6 +85,13 @@ func judgeFirewalls(r *report, in Input) {
 			firewall, remedy := splitRemedy(problem)
 			r.add(severityIf(n.Facts.UsesBridge), "A firewall drops the traffic of allocations in bridge mode", remedy, n.subject(firewall))
 		}
+		for _, b := range n.Facts.BlockedEntryPoints {
+			summary := fmt.Sprintf("A firewall blocks the ingress entry point %q", b.EntryPoint)
+			if b.Partial {
+				summary += ", except for some addresses or interfaces"
+			}
+			r.add(severityIf(!b.Partial), summary, "Run `"+b.Command+"` on the node.", n.subject(b.Firewall))
+		}
 	}
 }
 
