@@ -115,7 +115,8 @@ func (p *planner) decidePrestaged(w *groupState, s *slot) bool {
 		p.stop(next, why)
 		s.alloc, s.outgoing = old, nil
 		return true
-	case !p.live(old), p.pastDrainDeadline(old), w.phase == phaseNone, next.Ready() && p.inFlight(w) < w.strategy.MaxParallel:
+	case !p.live(old), p.pastDrainDeadline(old), w.phase == phaseNone,
+		next.Ready() && !p.isPaused(w) && p.inFlight(w) < w.strategy.MaxParallel:
 		switch {
 		case p.stopped[old.ID] || old.ServerTerminal():
 		case p.pastDrainDeadline(old):

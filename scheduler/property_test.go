@@ -277,6 +277,9 @@ func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 			continue
 		}
 		d := w.deployment()
+		if d != nil && d.Status == cluster.DeploymentPaused && d.JobVersion == w.job.Version && d.JobCreateIndex == w.job.CreateIndex && d.TaskGroups[g.Name].DesiredTotal > 0 {
+			t.Fatalf("a paused deployment replaces %d of group %s:\n%s", down[g.Name], g.Name, w.show())
+		}
 		unpromoted := d != nil && d.TaskGroups[g.Name].AwaitsPromotion()
 		for _, a := range w.allocs {
 			if unpromoted && a.Details().PreviousAllocation.IsZero() {

@@ -391,6 +391,9 @@ func (p *planner) decide(w *groupState, s *slot) {
 			w.steps = append(w.steps, step)
 			return
 		}
+		if p.isPaused(w) {
+			return
+		}
 		if events, due := p.due(s.failedReplacement, reschedulePolicy(p.in.Job, w.group)); due && (p.in.Roles || w.phase != phaseHeld) {
 			step.failed, step.reschedules = s.failedReplacement, events
 			if w.phase == phaseHeld {

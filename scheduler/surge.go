@@ -138,6 +138,11 @@ func (p *planner) updateSurge(w *groupState, next *cluster.Allocation) {
 	}
 }
 
+// isPaused reports whether a user has paused the group's rollout, which then starts no step.
+func (p *planner) isPaused(w *groupState) bool {
+	return w.phase == phaseHeld && p.rollout.deployment.Status == cluster.DeploymentPaused
+}
+
 // awaitsPromotion reports whether the group's canaries have not been promoted.
 func (p *planner) awaitsPromotion(group string) bool {
 	d := p.rollout.deployment
