@@ -16,6 +16,7 @@ import (
 	"net/textproto"
 	"net/url"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -86,7 +87,7 @@ func openSMTP(conn net.Conn, c api.ChannelRequest, server *url.URL) (*smtp.Clien
 	client, err := smtp.NewClient(conn, server.Hostname())
 	if err == nil {
 		hostname, _ := os.Hostname()
-		err = client.Hello(cmp.Or(hostname, "localhost"))
+		err = client.Hello(helloName(hostname, conn.LocalAddr()))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("greet %s: %w", server.Host, err)
@@ -109,6 +110,20 @@ func openSMTP(conn net.Conn, c api.ChannelRequest, server *url.URL) (*smtp.Clien
 		return nil, fmt.Errorf("log in to %s: %w", server.Host, err)
 	}
 	return client, nil
+}
+
+// helloName returns the argument of EHLO, which must be a fully qualified domain name or an address
+// literal (RFC 5321, section 4.1.4). Strict servers also reject names that cannot be public.
+func helloName(hostname string, local net.Addr) string {
+	hostname = strings.TrimSuffix(hostname, ".")
+	address, isTCP := local.(*net.TCPAddr)
+	switch {
+	case !isTCP, !slices.Contains([]string{"", ".local", ".localdomain", ".lan", ".internal"}, path.Ext(hostname)):
+		return hostname
+	case address.IP.To4() == nil:
+		return "[IPv6:" + address.IP.String() + "]"
+	}
+	return "[" + address.IP.String() + "]"
 }
 
 // submit sends the message to the recipients that the server accepts.

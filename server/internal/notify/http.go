@@ -109,10 +109,14 @@ func sendHTTP(ctx context.Context, c api.ChannelRequest, to *url.URL, m api.Noti
 		return err
 	}
 	defer response.Body.Close()
-	if response.StatusCode/100 == 2 {
+	accepted := response.StatusCode/100 == 2
+	if accepted && c.Type != api.ChannelHeartbeat {
 		return nil
 	}
 	text, _ := io.ReadAll(io.LimitReader(response.Body, 4<<10)) // the status alone is enough
+	if accepted {
+		return checkHeartbeatResponse(to.Host, string(text))
+	}
 	failure := &sendError{text: to.Host + " responded with status " + strconv.Itoa(response.StatusCode)}
 	if response.StatusCode/100 == 3 {
 		return errors.New(failure.text + ", a redirect: use the final URL")
@@ -124,8 +128,25 @@ func sendHTTP(ctx context.Context, c api.ChannelRequest, to *url.URL, m api.Noti
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
 		failure.permanent = true
 	}
-	if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 31); err == nil {
-		failure.retryAfter = time.Duration(seconds) * time.Second
-	}
+	failure.retryAfter = requestedDelay(response.StatusCode, response.Header)
 	return failure
+}
+
+// checkHeartbeatResponse detects a ping that Healthchecks discarded with status 200. A ping that
+// it only rate-limited is no failure, because the check has received others.
+func checkHeartbeatResponse(host, body string) error {
+	if body = strings.TrimSpace(body); body == "OK (not found)" {
+		return fmt.Errorf("%s responded with %q, so nothing monitors the heartbeat: copy the check's ping URL again", host, body)
+	}
+	return nil
+}
+
+// requestedDelay returns how long a receiver asks its client to wait, or 0. Discord's Retry-After
+// counts milliseconds in its unversioned API, but its own header always counts seconds.
+func requestedDelay(status int, header http.Header) time.Duration {
+	if delay, err := time.ParseDuration(header.Get("X-RateLimit-Reset-After") + "s"); err == nil && delay > 0 && status == http.StatusTooManyRequests {
+		return delay
+	}
+	seconds, _ := strconv.ParseUint(header.Get("Retry-After"), 10, 31)
+	return time.Duration(seconds) * time.Second
 }

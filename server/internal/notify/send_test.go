@@ -8,6 +8,7 @@ import (
 	"log"
 	"mime"
 	"mime/quotedprintable"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/mail"
@@ -68,6 +69,10 @@ func TestFailedRequests(t *testing.T) {
 		case "limit":
 			w.Header().Set("Retry-After", "90")
 			w.WriteHeader(http.StatusTooManyRequests)
+		case "discord":
+			w.Header().Set("Retry-After", "1800")
+			w.Header().Set("X-RateLimit-Reset-After", "1.8")
+			w.WriteHeader(http.StatusTooManyRequests)
 		case "quote":
 			http.Error(w, "cannot POST "+r.URL.Path+"\nwith "+password, http.StatusBadRequest)
 		case "move":
@@ -79,9 +84,10 @@ func TestFailedRequests(t *testing.T) {
 	defer receiver.Close()
 	host := receiver.Listener.Addr().String()
 	for do, want := range map[string]sendError{
-		"limit": {text: host + " responded with status 429", retryAfter: 90 * time.Second},
-		"quote": {text: host + " responded with status 400: cannot POST /hook/[redacted] with [redacted]", permanent: true},
-		"move":  {text: host + " responded with status 302, a redirect: use the final URL"},
+		"limit":   {text: host + " responded with status 429", retryAfter: 90 * time.Second},
+		"discord": {text: host + " responded with status 429", retryAfter: 1800 * time.Millisecond},
+		"quote":   {text: host + " responded with status 400: cannot POST /hook/[redacted] with [redacted]", permanent: true},
+		"move":    {text: host + " responded with status 302, a redirect: use the final URL"},
 	} {
 		c := newChannel(api.ChannelWebhook, "https://user:hunter2@"+host+"/hook/long-token?do="+do)
 		if got := send(t.Context(), c, api.Notification{}); got == nil || !strings.HasSuffix(got.text, "set it with -receiver-ca") {
@@ -90,6 +96,29 @@ func TestFailedRequests(t *testing.T) {
 		c.CA = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw}))
 		if got := send(t.Context(), c, api.Notification{}); got == nil || *got != want {
 			t.Errorf("%s: got %+v", do, got)
+		}
+	}
+}
+
+func TestHeartbeatToUnknownCheckFails(t *testing.T) {
+	for body, fails := range map[string]bool{"OK": false, "OK (rate limited)": false, "OK (not found)": true} {
+		receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }))
+		defer receiver.Close()
+		if got := send(t.Context(), newChannel(api.ChannelHeartbeat, receiver.URL), api.Notification{}); (got != nil) != fails {
+			t.Errorf("%s: got %+v", body, got)
+		}
+	}
+}
+
+func TestHelloName(t *testing.T) {
+	for _, c := range []struct{ hostname, local, want string }{
+		{"a.example.org", "192.0.2.1", "a.example.org"},
+		{"first", "192.0.2.1", "[192.0.2.1]"},
+		{"localhost.localdomain", "192.0.2.1", "[192.0.2.1]"},
+		{"", "2001:db8::1", "[IPv6:2001:db8::1]"},
+	} {
+		if got := helloName(c.hostname, &net.TCPAddr{IP: net.ParseIP(c.local)}); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
 		}
 	}
 }
