@@ -3,6 +3,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -119,7 +120,7 @@ func (a *attempt) explain(err error) error {
 	}
 	text := strings.TrimSuffix(strings.Join(strings.Fields(response.Error()), " "), ".")
 	message := fmt.Sprintf("%.200s (%d %s)", text, a.status, http.StatusText(a.status))
-	if region := a.header.Get("X-Amz-Bucket-Region"); region != "" && region != a.bucket.region {
+	if region := cmp.Or(a.header.Get("X-Amz-Bucket-Region"), response.Region); region != "" && region != a.bucket.region {
 		return cluster.Errorf(cluster.CodeRejected, "bucket %s is in region %s: set AWS_REGION=%[2]s (%s)", a.bucket.name, region, message)
 	}
 	switch a.status {

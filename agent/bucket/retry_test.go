@@ -131,6 +131,17 @@ func TestRetriesAreLimited(t *testing.T) {
 	}
 }
 
+// Garage names its region only in the body of the error.
+func TestWrongRegionIsExplained(t *testing.T) {
+	b := openThrough(t, buckettest.New(t), func(*http.Request, func() *http.Response) (*http.Response, error) {
+		const text = "<Error><Code>AuthorizationHeaderMalformed</Code><Message>wrong scope</Message><Region>garage</Region></Error>"
+		return &http.Response{StatusCode: http.StatusBadRequest, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(text))}, nil
+	})
+	if err := upload(t, b, "x", nil); err == nil || !strings.Contains(err.Error(), "set AWS_REGION=garage") {
+		t.Error(err)
+	}
+}
+
 func TestDownloadResumes(t *testing.T) {
 	s := buckettest.New(t)
 	content := []byte(strings.Repeat("0123456789", 100))
