@@ -101,6 +101,8 @@ func (c *clientConn) reset() {
 	c.Close()
 }
 
+var errPostgresWithoutTLS = errors.New("PostgreSQL refused TLS, which the ingress offers on a port with TLS routes: enable TLS on the server, or connect with sslmode=disable")
+
 // proxyTCP relays data between the client and a backend until both directions are closed. client is
 // either c or the TLS connection on top of it.
 func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client passthrough.HalfCloseConn, postgres bool) {
@@ -121,12 +123,13 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client pass
 		c.reset()
 		return
 	}
+	failed := false
 	defer func() {
 		client.Close()
 		c.Close()
 		service.Close()
-		e.end(0, false, time.Since(start))
-		l.stats.end(0, false, time.Since(start))
+		e.end(0, failed, time.Since(start))
+		l.stats.end(0, failed, time.Since(start))
 	}()
 	defer context.AfterFunc(ctx, func() { c.Close(); service.Close() })()
 	if postgres { // replay the SSLRequest, which the ingress has already answered
@@ -135,6 +138,8 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client pass
 			return
 		}
 		if _, err := io.ReadFull(service, reply); err != nil || reply[0] != postgresSSLAccept {
+			failed = true
+			e.lastError.Store(&backendError{time.Now(), errPostgresWithoutTLS})
 			return
 		}
 	}

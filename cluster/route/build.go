@@ -49,8 +49,27 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 			j.addRouter(&j.parts[i], &j.parts[i].routers[k])
 		}
 	}
+	j.checkPostgresPort()
 	j.poolBackends()
 	return j.table, j.problems
+}
+
+// checkPostgresPort warns about a plain route that shares PostgreSQL's port with TLS routes. The
+// ingress must accept a client's SSLRequest before it learns the server name, and so the route.
+func (j *tableBuilder) checkPostgresPort() {
+	entry := j.entries["5432"]
+	usesEntry := func(r Router) bool {
+		return r.Protocol == TCP && slices.Contains(r.Entries, entry)
+	}
+	if entry == "" || !slices.ContainsFunc(j.table.Routers, func(r Router) bool { return usesEntry(r) && r.TLS != nil }) {
+		return
+	}
+	for _, b := range j.bindings {
+		if b.index >= 0 && usesEntry(b.router) && b.router.TLS == nil {
+			j.addProblem(b.part, -1, false, "the route shares the entry point %q with a TLS route, so PostgreSQL clients are offered TLS: "+
+				"if this server has no TLS, connect with sslmode=disable, or give it an entry point of its own", entry)
+		}
+	}
 }
 
 // compareCanary orders a part that is marked as a canary after the others.
