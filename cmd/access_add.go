@@ -71,6 +71,7 @@ func (app *application) accessAdd() *cli.Command {
 // grant is the access that the flags of `access add` or `access pipeline` request.
 type grant struct {
 	name, namespace string
+	needsRemote     bool   // the user cannot work on a node
 	permissions     string // the value of -may
 	rules           string // the policy rules; "" means full access, which needs no policy
 }
@@ -137,6 +138,9 @@ func (c *cmdContext) prepareGrant(client *api.Client, g grant) (link.Login, erro
 	login, err := c.newLogin(client)
 	if err != nil {
 		return link.Login{}, err
+	}
+	if len(login.Addresses) == 0 && g.needsRemote {
+		return link.Login{}, cluster.Errorf(cluster.CodeRejected, "add access: no server accepts remote connections yet: %s", enableRemoteAccess)
 	}
 	if err := c.freeGranteeName(client, g.name, all); err != nil {
 		return link.Login{}, err
@@ -228,7 +232,11 @@ func (c *cmdContext) applyGrant(client *api.Client, g grant, bind func() error) 
 	return err
 }
 
-// newLogin returns a login without a secret for the servers that accept remote connections.
+const enableRemoteAccess = "add this line to the configuration of the servers and reload them (systemctl reload cluster):\n\n" +
+	"  addresses { http = \"0.0.0.0\" }\n\nRemote requests then require HTTPS and a token"
+
+// newLogin returns a login without a secret for the servers that accept remote connections. It has
+// no addresses if none does.
 func (c *cmdContext) newLogin(client *api.Client) (link.Login, error) {
 	view, err := client.ClusterView(c.ctx())
 	if err != nil {
@@ -241,8 +249,7 @@ func (c *cmdContext) newLogin(client *api.Client) (link.Login, error) {
 		}
 	}
 	if len(login.Addresses) == 0 || len(view.Authority) != sha256.Size {
-		return link.Login{}, cluster.Errorf(cluster.CodeRejected, "add access: no server accepts remote connections yet: add this line to the configuration of the servers and reload them "+
-			"(systemctl reload cluster):\n\n  addresses { http = \"0.0.0.0\" }\n\nRemote requests then require HTTPS and a token. For programs that run on a node, use `cluster acl token create` instead")
+		return link.Login{}, nil
 	}
 	login.Authority = [sha256.Size]byte(view.Authority)
 	return login, nil
@@ -250,17 +257,29 @@ func (c *cmdContext) newLogin(client *api.Client) (link.Login, error) {
 
 // accessAddOutput is the output of `access add -json`.
 type accessAddOutput struct {
-	Login string // the login token for `cluster login`, including the secret
+	Login string // the login token for `cluster login`, including the secret; "" without remote access
 	Token *cluster.ACLToken
 }
 
 func (c *cmdContext) showLogin(g grant, created *cluster.ACLToken, login link.Login) error {
+	output := accessAddOutput{Token: created}
+	if len(login.Addresses) > 0 {
+		output.Login = login.Text()
+	} else {
+		fmt.Fprintf(c.out.ErrOut, "Warning: the token works only on the nodes, because no server accepts remote connections. For `cluster login`, %s. "+
+			"Then run `cluster access remove %s` and this command again.\n", enableRemoteAccess, shellQuote(g.name))
+	}
 	if c.wantsStructured() {
-		return c.printStructured(accessAddOutput{login.Text(), created})
+		return c.printStructured(output)
 	}
 	until := ""
 	if created.ExpirationTime != nil {
 		until = "; expires " + c.out.Timestamp(created.ExpirationTime.UnixNano())
+	}
+	if output.Login == "" {
+		fmt.Fprintf(c.out.ErrOut, "Token for %s (permissions: %s%s). On a node, set CLUSTER_TOKEN to:\n", g.name, g.description(), until)
+		c.out.Line("%s", created.SecretID)
+		return nil
 	}
 	fmt.Fprintf(c.out.ErrOut, "Login token for %s (permissions: %s%s). On the user's computer, run: cluster login -\n", g.name, g.description(), until)
 	c.printTokenAddresses(login.Addresses)

@@ -58,6 +58,7 @@ func (app *application) accessPipeline() *cli.Command {
 			if err != nil {
 				return err
 			}
+			g.needsRemote = true
 			login, err := c.prepareGrant(client, g)
 			if err != nil {
 				return err
