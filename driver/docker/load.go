@@ -38,7 +38,7 @@ func (c taskConfig) archivePath(t driver.Task) (string, error) {
 			return real, nil
 		}
 	}
-	return "", driver.Invalidf(`option "load": file %q not found in the task directory: fetch it with an artifact block`, c.Load)
+	return "", driver.Invalidf(`option "load": file %q not found in the task directory: fetch it with an artifact block that has options { archive = "false" }, so that it is not unpacked`, c.Load)
 }
 
 // loadImage loads the task's image into the engine from an archive.

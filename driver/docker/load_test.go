@@ -95,7 +95,7 @@ func TestImagesFromArchives(t *testing.T) {
 			task.Config["image"] = "cluster.test/loaded:2"
 			return task
 		}(),
-		`file "none.tar" not found in the task directory`: func() driver.Task {
+		`file "none.tar" not found in the task directory: fetch it with an artifact block that has options { archive = "false" }`: func() driver.Task {
 			task := probeTask(t, d)
 			task.Config["load"] = "none.tar"
 			return task
