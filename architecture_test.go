@@ -27,7 +27,7 @@ var allowedImports = map[string][]string{
 	"agent":              {"*"},
 	"agent/certificate":  {"cluster/figure", "cluster/route"},
 	"agent/config":       {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
-	"agent/artifact":     {"agent/bucket", "agent/internal/fstree"},
+	"agent/artifact":     {"agent/bucket", "agent/internal/fstree", "driver/container"},
 	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
 	"agent/network":      {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},

@@ -175,7 +175,10 @@ func (g *gitRunner) output(ctx context.Context, args ...string) (string, error) 
 	var out, stderr bytes.Buffer
 	c := g.command(ctx, args...)
 	c.Stdout, c.Stderr = &out, &stderr
-	if err := c.Run(); err != nil {
+	if err := startGit(c); err != nil {
+		return "", fmt.Errorf("start git: %w", err)
+	}
+	if err := c.Wait(); err != nil {
 		return "", gitError{stderr.String(), err}
 	}
 	return out.String(), nil
@@ -212,7 +215,7 @@ func (g *gitRunner) unpack(ctx context.Context, commit string, u *unpacker) erro
 	if err != nil {
 		return err
 	}
-	if err := c.Start(); err != nil {
+	if err := startGit(c); err != nil {
 		return err
 	}
 	err = u.unpackTar(out)

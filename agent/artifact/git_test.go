@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // testRepo is a Git repository with two commits. The first has the tag v1, the second is on the
@@ -97,8 +98,12 @@ func (r *testRepo) serve(t *testing.T, password string) *httptest.Server {
 func newGitHarness(t *testing.T, servers ...*httptest.Server) *harness {
 	w := newHarness(t)
 	w.config.Allow = allowOnly(servers...)
+	mode := os.FileMode(0o711)
+	if testhost.CheckNamespaces() == nil {
+		mode = 0o700 // as for a container, whose directory git's user cannot traverse
+	}
 	for _, dir := range []string{w.place.Root, filepath.Dir(w.place.Root)} {
-		if err := os.Chmod(dir, 0o711); err != nil {
+		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
