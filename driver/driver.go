@@ -285,6 +285,10 @@ type Task struct {
 	// DNS is the group's dns block, or nil. Network.Resolv, if set, already reflects it.
 	DNS *cluster.DNSConfig `json:",omitempty"`
 
+	// NoNewPrivileges keeps a task that runs the host's binaries from gaining privileges through
+	// setuid bits and file capabilities.
+	NoNewPrivileges bool `json:",omitempty"`
+
 	// Verbatim lists, for each variable in Env, the sorted byte offsets at which "$" is literal.
 	// See [Task.ExpandEnv].
 	Verbatim map[string][]int `json:",omitempty"`

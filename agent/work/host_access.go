@@ -17,6 +17,7 @@ func (s *taskSetup) checkHostAccess(context.Context) error {
 	if s.alloc.Job.HostAccess != cluster.HostAccessRestricted {
 		return nil
 	}
+	s.task.NoNewPrivileges = hostaccess.SeesHostFiles(s.spec) && !s.node.AllowsPrivileged(s.spec.Driver)
 	interpolated := *s.spec
 	interpolated.User, interpolated.Config = s.task.User, s.task.Config
 	for _, use := range hostaccess.OfTask(&interpolated) {

@@ -270,6 +270,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 	for _, file := range t.Devices {
 		p.Box.Devices = append(p.Box.Devices, container.Device{Source: file})
 	}
+	p.Box.Locked = t.NoNewPrivileges
 	p.Box.Root = filepath.Dir(t.LocalDir)
 	p.Mounts, err = o.hostMounts(d.config.Name, c.Unveil)
 	if err != nil {

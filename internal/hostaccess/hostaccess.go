@@ -73,6 +73,17 @@ func OfGroup(g *cluster.TaskGroup) (uses []Use) {
 // isolatedDrivers run host binaries, and can read the host's /etc with the task's credentials.
 var isolatedDrivers = []string{"exec", "exec2", "java", "qemu"}
 
+// SeesHostFiles reports whether the task could read the host's secrets if it became root. A job can
+// arrange that without any option, by supplying a setuid binary or the configuration of su.
+func SeesHostFiles(t *cluster.Task) bool { return slices.Contains(isolatedDrivers, t.Driver) }
+
+// AnySeesHostFiles reports whether [SeesHostFiles] holds for a task of the job.
+func AnySeesHostFiles(j *cluster.Job) bool {
+	return slices.ContainsFunc(j.TaskGroups, func(g cluster.TaskGroup) bool {
+		return slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return SeesHostFiles(&t) })
+	})
+}
+
 // OfTask returns the uses in a task's config and user.
 func OfTask(t *cluster.Task) (uses []Use) {
 	check := func(option string, values []string, controlsHost func(string) bool) {
@@ -87,7 +98,7 @@ func OfTask(t *cluster.Task) (uses []Use) {
 	case t.HasImage():
 		check(optionDevices, devicePaths(t.Config[optionDevices]), func(name string) bool { return !isOrdinaryDevice(name) })
 		check("logging", logEndpoints(t.Config["logging"]), isHostFile)
-	case slices.Contains(isolatedDrivers, t.Driver):
+	case SeesHostFiles(t):
 		check("user", texts(t.User), isPrivilegedUser)
 		check("cap_add", texts(t.Config["cap_add"]), leadsToRoot)
 		for _, option := range []string{"pid_mode", "ipc_mode"} {

@@ -16,7 +16,7 @@ import (
 // Call it after all other changes to the job.
 func (h *apiHandler) admitHostAccess(r *request, sn *state.Snapshot, job *cluster.Job) error {
 	uses := hostaccess.OfJob(job)
-	if len(uses) == 0 {
+	if len(uses) == 0 && !hostaccess.AnySeesHostFiles(job) {
 		job.HostAccess = ""
 		return nil
 	}
@@ -26,7 +26,10 @@ func (h *apiHandler) admitHostAccess(r *request, sn *state.Snapshot, job *cluste
 	}
 	isOperator := r.authorizer.May(api.WriteOperator, acl.Resource{})
 	job.HostAccess = hostAccessOf(job, sn.Job(job.Namespace, job.ID), isOperator)
-	if job.HostAccess != cluster.HostAccessRestricted {
+	if len(uses) == 0 && job.HostAccess == cluster.HostAccessApproved { // there is nothing to approve
+		job.HostAccess = ""
+	}
+	if job.HostAccess != cluster.HostAccessRestricted || len(uses) == 0 {
 		if unsupported != nil {
 			job.HostAccess = ""
 		}

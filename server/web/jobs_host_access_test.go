@@ -41,6 +41,10 @@ func TestHostAccessNeedsOperatorOrNodeSetting(t *testing.T) {
 	expect("deployer", "/revert", `{"JobID": "disk", "JobVersion": 0}`, denied)
 	expect("operator", "/revert", `{"JobID": "disk", "JobVersion": 1}`, cluster.HostAccessRestricted)
 
+	const exec = `{"Job": {"ID": "disk", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "exec", "Config": {"command": "su"}}]}]}}`
+	expect("deployer", "", exec, cluster.HostAccessRestricted)
+	expect("operator", "", exec, "")
+
 	stored := *w.Snapshot().JobVersion("default", "disk", 0)
 	stored.HostAccess = "" // as release 0.3.0 stores it
 	w.apply(&state.RegisterJob{At: 1, Job: &stored})

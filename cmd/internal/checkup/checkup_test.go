@@ -80,6 +80,10 @@ func TestJudge(t *testing.T) {
 			in.Nodes[a].Facts.BlockedEntryPoints = []api.BlockedEntryPoint{{Firewall: "ufw", Partial: true}}
 			in.Nodes[b].Facts.BlockedEntryPoints = []api.BlockedEntryPoint{{Firewall: "ufw"}}
 		}, "critical firewall b(ufw) | warning firewall a(ufw)"},
+		"only unreviewed jobs with host access are listed": {func(in *Input) {
+			groups := []cluster.TaskGroup{{Tasks: []cluster.Task{{Name: "t", Driver: "exec", User: "root"}}}}
+			in.Jobs = []*cluster.Job{{ID: "plain"}, {Namespace: "default", ID: "old", TaskGroups: groups}, {ID: "new", TaskGroups: groups, HostAccess: cluster.HostAccessApproved}}
+		}, `warning host-access old(user "root" of task "t")`},
 		"a firewall is critical once it matters": {func(in *Input) {
 			in.Nodes[a].Facts.Firewalls, in.Nodes[b].Facts.Firewalls, in.Nodes[b].Facts.UsesBridge = []string{"x drops: run y"}, []string{"x drops: run y"}, true
 		}, "critical firewall b(X drops) | warning firewall a(X drops)"},
