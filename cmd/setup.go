@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -102,7 +103,7 @@ func (c *cmdContext) setupLine(format string, args ...any) {
 	c.out.Line(format, args...)
 }
 
-// ownBinaries returns this program, and the files of `make release` beside it.
+// ownBinaries returns this program, and the binaries for Linux beside it.
 func ownBinaries() (all []binaryFile) {
 	self, err := os.Executable()
 	if err != nil {
@@ -113,13 +114,19 @@ func ownBinaries() (all []binaryFile) {
 	}
 	entries, _ := os.ReadDir(filepath.Dir(self)) // on error, there is only this program
 	for _, entry := range entries {
-		if matched, _ := filepath.Match("cluster_*_linux_*", entry.Name()); matched {
+		if isLinuxBinaryName(entry.Name()) {
 			if b, err := inspectBinary(filepath.Join(filepath.Dir(self), entry.Name())); err == nil && b.path != self {
 				all = append(all, b)
 			}
 		}
 	}
 	return all
+}
+
+// isLinuxBinaryName matches the files of `make release` and `make bin/cluster-linux-ARCH`.
+func isLinuxBinaryName(name string) bool {
+	released, _ := filepath.Match("cluster_*_linux_*", name)
+	return released || strings.HasPrefix(name, "cluster-linux-")
 }
 
 // pickBinary returns the first binary for linux/arch.

@@ -13,3 +13,8 @@ var Units embed.FS
 //
 //go:embed default.hcl
 var DefaultConfig string
+
+// NeedrestartConfig is /etc/needrestart/conf.d/cluster.conf.
+//
+//go:embed needrestart.conf
+var NeedrestartConfig string

@@ -40,6 +40,9 @@ type NodeFacts struct {
 
 	BlockedEntryPoints []BlockedEntryPoint `json:",omitempty"`
 
+	// NeedrestartStopsTasks is true if needrestart may restart the supervisor's unit.
+	NeedrestartStopsTasks bool `json:",omitempty"`
+
 	Resolvers []ResolverFacts // nil if skipped, and empty if the host has none
 	Ports     []PortFacts
 

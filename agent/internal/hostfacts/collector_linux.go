@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +20,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
@@ -115,6 +117,7 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 	if c.cfg.Client != nil {
 		self := c.cfg.Client.Self()
 		facts.MissingCgroups = self.MissingCgroups()
+		facts.NeedrestartStopsTasks = supervise.HasStandalone(c.cfg.Dir.Supervisor()) && needrestartStopsTasks(os.DirFS("/"))
 		if driver, enabled := self.Drivers["docker"]; enabled && !driver.Healthy {
 			facts.ContainerError = driver.HealthDescription
 		}

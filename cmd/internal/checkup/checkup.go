@@ -23,6 +23,7 @@ const (
 	CheckFsync        = "fsync"
 	CheckHostAccess   = "host-access"
 	CheckMTU          = "mtu"
+	CheckNeedrestart  = "needrestart"
 	CheckNode         = "node" // a node provided no facts; this cannot be skipped
 	CheckPorts        = "ports"
 	CheckResolver     = "resolver"
@@ -36,7 +37,8 @@ var checks = []struct {
 }{
 	{CheckBackups, judgeBackups}, {CheckCertificates, judgeCertificates}, {CheckCgroups, judgeCgroups}, {CheckClock, judgeClocks},
 	{CheckContainers, judgeContainers}, {CheckDiskSpace, judgeDiskSpace}, {CheckFirewall, judgeFirewalls}, {CheckFsync, judgeFsync},
-	{CheckHostAccess, judgeHostAccess}, {CheckMTU, judgeMTU}, {CheckPorts, judgePorts}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
+	{CheckHostAccess, judgeHostAccess}, {CheckMTU, judgeMTU}, {CheckNeedrestart, judgeNeedrestart},
+	{CheckPorts, judgePorts}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
 }
 
 // Names returns the names of the checks that can be skipped.

@@ -75,7 +75,8 @@ func TestJudge(t *testing.T) {
 		"equal findings are merged": {func(in *Input) {
 			in.Nodes[a].Facts.MissingCgroups, in.Nodes[d].Facts.MissingCgroups = []string{"memory", "cpu"}, []string{"memory"}
 		}, "warning cgroups a d | warning cgroups a"},
-		"overlayfs": {func(in *Input) { in.Nodes[d].Facts.ContainerError = "no overlayfs" }, "warning containers d(no overlayfs)"},
+		"needrestart": {func(in *Input) { in.Nodes[d].Facts.NeedrestartStopsTasks = true }, "warning needrestart d"},
+		"overlayfs":   {func(in *Input) { in.Nodes[d].Facts.ContainerError = "no overlayfs" }, "warning containers d(no overlayfs)"},
 		"a blocked ingress is critical unless some clients reach it": {func(in *Input) {
 			in.Nodes[a].Facts.BlockedEntryPoints = []api.BlockedEntryPoint{{Firewall: "ufw", Partial: true}}
 			in.Nodes[b].Facts.BlockedEntryPoints = []api.BlockedEntryPoint{{Firewall: "ufw"}}

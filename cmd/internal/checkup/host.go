@@ -95,6 +95,16 @@ func judgeFirewalls(r *report, in Input) {
 	}
 }
 
+func judgeNeedrestart(r *report, in Input) {
+	// The file is not the package's cluster.conf, about which dpkg would ask at the next upgrade.
+	const remedy = "On the host, run `echo '$nrconf{override_rc}{qr(^cluster-tasks)} = 0;' | sudo tee /etc/needrestart/conf.d/cluster-tasks.conf`."
+	for _, n := range in.checked() {
+		if n.Facts.NeedrestartStopsTasks {
+			r.add(Warning, "After a package upgrade, needrestart can restart cluster-tasks.service, which stops every task", remedy, n.subject(""))
+		}
+	}
+}
+
 // splitRemedy splits an agent's "problem: remedy" into two sentences.
 func splitRemedy(text string) (problem, remedy string) {
 	problem, remedy, found := strings.Cut(text, ": ")

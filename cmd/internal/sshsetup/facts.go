@@ -20,6 +20,8 @@ const (
 	configDir    = "/etc/cluster.d"
 	envFile      = "/etc/cluster.env"
 	settingsFile = "00-setup.hcl" // in configDir; the name sorts first, so other files override it
+
+	needrestartDir = "/etc/needrestart/conf.d"
 )
 
 // inspectScript prints the facts as "KEY VALUE" lines. A value of several lines repeats its key. The

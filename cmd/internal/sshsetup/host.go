@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/examples"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -109,6 +110,9 @@ func (h *Host) Prepare(r Request) error {
 	if h.plan, err = makePlan(h.Destination, h.facts, r); err != nil {
 		return err
 	}
+	if warning := platformWarning(h.facts); warning != "" {
+		h.cfg.Progress(h.Destination, warning)
+	}
 	binary, err := h.stageFiles()
 	if err != nil {
 		return err
@@ -151,6 +155,9 @@ func (h *Host) stageFiles() (binary string, err error) {
 				return "", err
 			}
 		}
+	}
+	if err := h.stageText("needrestart", examples.NeedrestartConfig); err != nil {
+		return "", err
 	}
 	if local.Path == "" || local.SHA256 == h.facts.checksum {
 		return h.plan.binary, nil
@@ -250,6 +257,8 @@ for file in "$stage"/config/*; do
 	verb=restart
 done
 for file in "$stage"/units/*; do [ ! -f "$file" ] || put 644 "$file" "` + unitDir + `/${file##*/}"; done
+mkdir -p ` + needrestartDir + `
+[ -e ` + needrestartDir + `/cluster.conf ] || put 644 "$stage/needrestart" ` + needrestartDir + `/cluster.conf
 sync "$stage/../cluster" 2>/dev/null || :
 systemctl daemon-reload
 systemctl --quiet enable cluster

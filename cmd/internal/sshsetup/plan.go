@@ -114,6 +114,15 @@ func checkPlatform(f facts) error {
 	return nil
 }
 
+// platformWarning returns what a node lacks on a supported platform, or "".
+func platformWarning(f facts) string {
+	if slices.Contains([]string{"amd64", "arm64", "arm"}, architectures[f.machine]) {
+		return ""
+	}
+	return fmt.Sprintf("Warning: the built-in runtime does not support %s, so the node cannot build images or run exec tasks: "+
+		"install Docker Engine to run containers", f.machine)
+}
+
 // checkInstallation refuses files that belong to another program, and agents whose data directory
 // the configuration does not show.
 func checkInstallation(f facts) error {

@@ -120,3 +120,11 @@ func FuzzParseFacts(f *testing.F) {
 		_, _ = makePlan(Destination{host: "web"}, parseFacts(output), Request{Bootstrap: true}) // must not panic
 	})
 }
+
+func TestWarnsWithoutBuiltInRuntime(t *testing.T) {
+	for machine, want := range map[string]bool{"x86_64": false, "armv7l": false, "riscv64": true, "i686": true} {
+		if got := platformWarning(facts{machine: machine}); (got != "") != want {
+			t.Errorf("%s: got %q", machine, got)
+		}
+	}
+}
