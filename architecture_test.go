@@ -41,12 +41,12 @@ var allowedImports = map[string][]string{
 	"agent/tunnel":       {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":        {"cmd"},
 	"cmd":                {"internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
-	"agent/supervise":    {"driver/container", "driver/logindex"},
+	"agent/supervise":    {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
-	"driver/container":   {"agent/volume"}, // only to copy trees
+	"driver/container":   {"internal/apparmor", "agent/volume"}, // only to copy trees
 	"driver/docker":      {"agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":       {"driver", "driver/internal/cause"},
-	"driver/builtin":     {"driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
+	"driver/builtin":     {"internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":  {"driver", "driver/container", "driver/rawexec"},
 	"driver/rawexec":     {"driver", "driver/container"},
 	"driver/jail":        {"driver", "driver/container", "driver/rawexec"},

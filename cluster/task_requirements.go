@@ -22,6 +22,7 @@ const (
 	AttributeAllowedModes   = "allowed_modes."      // followed by pid, ipc, uts or userns
 	AttributePidsLimit      = "pids_limit"          // the highest pids_limit of a task
 	AttributeSELinux        = "selinux"             // "true" if SELinux labels have an effect
+	AttributeAppArmor       = "apparmor"            // "true" if the built-in runtime can apply AppArmor profiles
 	AttributeMountFlags     = "mount_flags"         // "true" if volumes can be noexec, nosuid, nodev or U
 	AttributeUnveilByTask   = "unveil_by_task"      // "true" or "false"
 	AttributeAllowEmulators = "emulators_allowlist" // qemu binaries

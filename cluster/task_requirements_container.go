@@ -224,6 +224,9 @@ func checkSecurityOpt(value string, d nodeDriver) string {
 		return d.notAllowed(value, "allow_privileged = true")
 	case name == "no-new-privileges", name == "seccomp", name == "label" && setting == "disable", setting == "unconfined" && name != "label":
 		return ""
+	case name == "apparmor":
+		return when(!d.hasEngine() && d.attribute(AttributeAppArmor) != "true",
+			fmt.Sprintf("%.100s requires AppArmor; remove the option, or enable AppArmor on a node and upgrade its agent", value))
 	}
 	return d.needsEngine(value, "remove the option")
 }

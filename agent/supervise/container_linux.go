@@ -23,6 +23,7 @@ func (a *spawnAttr) inContainer(make func(container.Program) (*container.Launche
 		}
 		b.path, b.awaitExec = entry.Path, entry.WaitStarted
 		b.entry.Launcher = entry
+		b.argv = []string{container.InitName} // the stub has the command's own arguments
 		return nil
 	}
 	a.entry = &containerEntry{}

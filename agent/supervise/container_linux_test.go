@@ -668,3 +668,15 @@ func TestDeviceFilterReplacesNoDev(t *testing.T) {
 	h.pollExit("web")
 	h.wantNoLeftovers(spec)
 }
+
+func TestInitHasItsOwnName(t *testing.T) {
+	h := newHarness(t).startAndConnect()
+	spec := h.containerSpec(h.image(), "web", "sleep")
+	spec.Box.Init = true
+	pid := strconv.Itoa(h.start(spec).PID)
+	for file, want := range map[string]string{"cmdline": "cluster-init\x00", "comm": "cluster-init\n"} {
+		if got, err := os.ReadFile(filepath.Join("/proc", pid, file)); string(got) != want {
+			t.Errorf("%s: got %q, %v; want %q", file, got, err, want)
+		}
+	}
+}

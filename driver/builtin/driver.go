@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/apparmor"
 )
 
 // Config configures a [Driver].
@@ -45,6 +46,7 @@ type Driver struct {
 	processes rawexec.Processes
 	images    *image.Store
 	locks     image.Locks
+	profiles  apparmor.Loader
 	log       *slog.Logger
 
 	mu      sync.Mutex
@@ -119,6 +121,9 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	state.Attributes["driver.docker.runtimes"] = "runc"
 	if m, ok := d.processes.(rawexec.MountRestricter); ok && m.RestrictsMounts() {
 		state.Attributes["driver.docker."+cluster.AttributeMountFlags] = "true"
+	}
+	if apparmor.Enabled() {
+		state.Attributes["driver.docker."+cluster.AttributeAppArmor] = "true"
 	}
 	return state
 }

@@ -3,12 +3,14 @@ package builtin
 import (
 	"encoding/json"
 	"errors"
+	"strconv"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
+	"github.com/cluster/cluster/internal/apparmor"
 )
 
 // The scheduler must exclude a node for exactly the options that its driver refuses.
@@ -20,7 +22,8 @@ func TestSchedulerAgreesWithDriver(t *testing.T) {
 			`"pid_mode": "host"`, `"pid_mode": "container:x"`, `"ipc_mode": "private"`, `"ipc_mode": "host"`, `"uts_mode": "host"`, `"userns_mode": "host"`,
 			`"network_mode": "host"`, `"network_mode": "bridge"`, `"network_mode": "proxy"`, `"network_mode": "container:vpn"`,
 			`"security_opt": ["no-new-privileges"]`, `"security_opt": ["no-new-privileges:false"]`, `"security_opt": ["seccomp=unconfined"]`,
-			`"security_opt": ["apparmor=unconfined"]`, `"security_opt": ["apparmor=own"]`, `"security_opt": ["label=type:spc_t"]`, `"security_opt": ["label:disable"]`,
+			`"security_opt": ["apparmor=unconfined"]`, `"security_opt": ["apparmor:unconfined"]`, `"security_opt": ["apparmor=own"]`,
+			`"security_opt": ["label=type:spc_t"]`, `"security_opt": ["label:disable"]`,
 			`"volumes": ["/etc:/host:ro"]`, `"volumes": ["local:/data"]`, `"volumes": ["../alloc/data:/data"]`, `"volumes": ["../..:/data"]`,
 			`"volume_driver": "local", "volumes": ["db:/data"]`, `"volume_driver": "nfs", "volumes": ["db:/data"]`, `"volume_driver": "nfs"`,
 			`"mount": {"type": "bind", "source": "/etc", "target": "/host"}`, `"mounts": [{"type": "tmpfs", "target": "/run"}]`,
@@ -45,6 +48,7 @@ func TestSchedulerAgreesWithDriver(t *testing.T) {
 			d := &Driver{config: Config{Docker: docker.Config{Options: options.WithSELinux(selinux)}}}
 			node := &cluster.Node{Attributes: d.config.Docker.Options.Attributes()}
 			node.Attributes[cluster.AttributeTaskOptions], node.Attributes["driver.docker."+cluster.AttributeMountFlags] = "1", "true"
+			node.Attributes["driver.docker."+cluster.AttributeAppArmor] = strconv.FormatBool(apparmor.Enabled())
 			for name, all := range configs {
 				node.Attributes["driver."+name+"."+cluster.AttributeAliasOf] = "docker"
 				for _, config := range all {

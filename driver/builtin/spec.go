@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/apparmor"
 )
 
 // checkSupported rejects options that require Docker Engine, and suggests alternatives.
@@ -42,9 +43,13 @@ func (d *Driver) checkSupported(t driver.Task, c docker.Container) error {
 	reject(strings.HasPrefix(string(h.IpcMode), "container:"), "ipc_mode", `the built-in runtime cannot join another container's IPC namespace: share files in the allocation directory, or use "host"`)
 	reject(strings.HasPrefix(string(h.PidMode), "container:"), "pid_mode", `the built-in runtime cannot join another container's PID namespace: use "host"`)
 	for _, opt := range h.SecurityOpt {
-		name, value, _ := strings.Cut(strings.Replace(opt, ":", "=", 1), "=")
-		supported := name == "no-new-privileges" || name == "seccomp" || opt == "apparmor=unconfined" || name == "label" && value == "disable" || name == "systempaths" && value == "unconfined"
-		reject(!supported, "security_opt", fmt.Sprintf(`%q requires Docker Engine, which this node does not use: the built-in runtime supports no-new-privileges, seccomp=FILE and seccomp=unconfined`, opt))
+		name, value := splitSecurityOpt(opt)
+		if name == "apparmor" {
+			reject(value != container.Unconfined && !apparmor.Enabled(), "security_opt", fmt.Sprintf("%q requires AppArmor, which this node does not have: enable it, or remove the option", opt))
+			continue
+		}
+		supported := name == "no-new-privileges" || name == "seccomp" || name == "label" && value == "disable" || name == "systempaths" && value == "unconfined"
+		reject(!supported, "security_opt", fmt.Sprintf(`%q requires Docker Engine, which this node does not use: the built-in runtime supports no-new-privileges, apparmor=PROFILE, seccomp=FILE and seccomp=unconfined`, opt))
 	}
 	for _, m := range h.Mounts {
 		if m.Type != mount.TypeVolume || m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil {
@@ -58,6 +63,14 @@ func (d *Driver) checkSupported(t driver.Task, c docker.Container) error {
 		return driver.Invalidf("config of task %q: %s", t.Name, strings.Join(errs, "; "))
 	}
 	return nil
+}
+
+// splitSecurityOpt splits "NAME=VALUE" or "NAME:VALUE". The value can contain both separators.
+func splitSecurityOpt(option string) (name, value string) {
+	if i := strings.IndexAny(option, ":="); i >= 0 {
+		return option[:i], option[i+1:]
+	}
+	return option, ""
 }
 
 // buildProcess returns the process that runs the task's container.
@@ -79,6 +92,9 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 		return rawexec.Process{}, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
 	addImageMounts(spec, img, mounts)
+	if spec.AppArmor, err = d.appArmorProfile(c.Host, spec.DefaultAppArmor(mounts)); err != nil {
+		return rawexec.Process{}, wrapStartError(t, err)
+	}
 	r := c.Host.Resources
 	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection || c.DiscardsOutput()
 	p := rawexec.Process{
@@ -182,7 +198,7 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 		b.AllDevices, b.Unmasked, b.Seccomp = true, true, container.Unconfined
 	}
 	for _, entry := range h.SecurityOpt {
-		name, value, _ := strings.Cut(strings.Replace(entry, ":", "=", 1), "=")
+		name, value := splitSecurityOpt(entry)
 		switch name {
 		case "no-new-privileges":
 			b.Locked = value != "false"

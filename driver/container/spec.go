@@ -59,6 +59,8 @@ type Spec struct {
 	// Capabilities, and [Unconfined] allows all system calls. Any other value is a JSON profile in
 	// Docker's format.
 	Seccomp string `json:",omitempty"`
+	// AppArmor is the name of a loaded AppArmor profile; "" applies none.
+	AppArmor string `json:",omitempty"`
 	// Unmasked exposes all of /proc and /sys, writable as far as the task's privileges allow.
 	Unmasked bool `json:",omitempty"`
 
@@ -106,6 +108,10 @@ type Device struct {
 
 // Ulimit is a per-process resource limit; -1 means unlimited.
 type Ulimit struct{ Soft, Hard int64 }
+
+// InitName is the process name and command line of a container's init, so that pidof and killall
+// do not take it for the task.
+const InitName = "cluster-init"
 
 // Unconfined is the [Spec.Seccomp] value that allows all system calls.
 const Unconfined = "unconfined"

@@ -162,7 +162,7 @@ func (b *Spec) prepareLaunch(r rootFS, p Program, creds credentials, dir string,
 	attr.Dir = dir
 	var s stubProgram
 	s.addPrologue()
-	b.addRootSetup(&s, procMounts)
+	s.withAppArmor(b.AppArmor, func() { b.addRootSetup(&s, procMounts) })
 	return b.newLauncher(&s, r, p, creds, attr)
 }
 
@@ -641,10 +641,12 @@ func (v Isolation) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Launcher,
 	}
 	var s stubProgram
 	s.addPrologue()
-	for _, namespace := range []struct{ at, kind uintptr }{{cgroupNSFD, unix.CLONE_NEWCGROUP}, {mountNSFD, unix.CLONE_NEWNS}} {
-		s.call("enter the container", unix.SYS_SETNS, namespace.at, namespace.kind)
-		s.call("enter the container", unix.SYS_CLOSE, namespace.at)
-	}
+	s.withAppArmor(execProfile(spec.AppArmor, procDir), func() {
+		for _, namespace := range []struct{ at, kind uintptr }{{cgroupNSFD, unix.CLONE_NEWCGROUP}, {mountNSFD, unix.CLONE_NEWNS}} {
+			s.call("enter the container", unix.SYS_SETNS, namespace.at, namespace.kind)
+			s.call("enter the container", unix.SYS_CLOSE, namespace.at)
+		}
+	})
 	attr.Dir = "/"
 	e, err := spec.newLauncher(&s, r, p, creds, attr)
 	if err != nil {
@@ -781,6 +783,7 @@ func (s *stubProgram) addInitLoop() {
 	}
 	// Changing the user gave /proc/1 to root, and the init never makes the exec that would undo that.
 	add("", unix.SYS_PRCTL, unix.PR_SET_DUMPABLE, 1)
+	add("", unix.SYS_PRCTL, unix.PR_SET_NAME, s.addString(InitName))
 	add("", unix.SYS_RT_SIGPROCMASK, block, everything, 0, setSize)
 	s.call("start the task under its init process", unix.SYS_CLONE, uintptr(unix.SIGCHLD))
 	fork := len(s.ops) - 1

@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/apparmor"
 	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/internal/buildsession"
 	"github.com/cluster/cluster/server/api"
@@ -45,7 +46,8 @@ type Config struct {
 
 // Driver runs build tasks. The caller must report process exits to Steps.
 type Driver struct {
-	Steps *rawexec.Driver // watches the containers of RUN steps
+	profiles apparmor.Loader
+	Steps    *rawexec.Driver // watches the containers of RUN steps
 
 	config Config
 	cache  *cache

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/apparmor"
 	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/internal/dockerfile"
@@ -101,6 +102,7 @@ func (c *stepContainer) configure(step *dockerfile.Run, network string) (err err
 		Stdout: outputIn(c.memoryDir, "stdout"), Stderr: outputIn(c.memoryDir, "stderr"),
 		Box: &container.Spec{Root: c.root.dir, Capabilities: capabilities, ShmSize: max(c.request.ShmSize, 0), Offline: network == buildjob.NetworkNone},
 	}
+	c.process.Box.AppArmor = c.driver.profiles.Ensure(apparmor.Default, c.driver.config.Logger)
 	return c.configureNetwork(network)
 }
 
