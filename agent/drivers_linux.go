@@ -34,3 +34,11 @@ func fenceOf(s supervisor) work.Fence {
 	}
 	return nil
 }
+
+// stopPoliciesOf returns nil unless the supervisor stops tasks at a host shutdown.
+func stopPoliciesOf(s supervisor) work.StopPolicies {
+	if s, ok := s.(drivers.Supervisor); ok && s.Client.UsesStopPolicies() {
+		return drivers.Processes{Client: s.Client}
+	}
+	return nil
+}

@@ -99,6 +99,7 @@ func runSupervisor(ctx context.Context, start Start) error {
 		StopTasks:  start.Config.Dev,
 		Standing:   start.Supervisor,
 		Listening:  func() { systemd.Notify("READY=1") },
+		Stopping:   systemd.ExtendTimeout,
 		BootID:     os.Getenv(envBootID),
 		Logger:     logger,
 	})

@@ -3,9 +3,9 @@
 // parent learns on every kernel how a process exited, and a unit's main process must exit when the
 // unit restarts. The main process must therefore be the agent, not the parent of the tasks.
 //
-// At shutdown, the host stops the agent and then sends SIGTERM to all tasks, while the network and
-// the file systems are still available. After the next boot, the node restarts what its journal
-// lists.
+// At shutdown, the host stops the agent and then the supervisor, which stops all tasks while the
+// network and the file systems are still available. After the next boot, the node restarts what
+// its journal lists.
 
 package agent
 

@@ -289,6 +289,11 @@ type Task struct {
 	// setuid bits and file capabilities.
 	NoNewPrivileges bool `json:",omitempty"`
 
+	// KillSignal and KillTimeout are for a runtime that stops tasks by itself when the host shuts
+	// down. Zero values mean its defaults.
+	KillSignal  string        `json:",omitempty"`
+	KillTimeout time.Duration `json:",omitempty"`
+
 	// Verbatim lists, for each variable in Env, the sorted byte offsets at which "$" is literal.
 	// See [Task.ExpandEnv].
 	Verbatim map[string][]int `json:",omitempty"`
@@ -312,6 +317,9 @@ type Exit struct {
 	Unknown bool
 	Message string // optional details
 	At      time.Time
+	// Interrupted is true if the host stopped the task. A service then starts again, regardless of
+	// its restart policy.
+	Interrupted bool `json:",omitempty"`
 }
 
 // Successful reports whether the task is known to have exited on its own with code 0.

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/apparmor"
 )
 
 // envSocket passes the agent the descriptor number of its connection to the supervisor.
@@ -28,6 +29,7 @@ var ErrGone = errors.New("the supervisor is gone")
 
 // These errors occur when the supervisor is still an older version after an upgrade.
 var (
+	errAppArmorUnsupported   = errors.New("the supervisor is an older version that cannot apply an AppArmor profile: restart it")
 	errMountFlagsUnsupported = errors.New("the supervisor is an older version that cannot mount volumes with noexec, nosuid or nodev: restart it")
 	errMountsUnsupported     = errors.New("the supervisor is an older version that cannot mount volumes: restart it")
 	errNetworksUnsupported   = errors.New("the supervisor is an older version that cannot attach tasks to a network: restart it")
@@ -137,6 +139,9 @@ func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	if spec.Box != nil && !c.hello.Guards && (spec.Box.Terminal || slices.ContainsFunc(spec.Box.Devices, func(d container.Device) bool { return d.Access != "" })) {
 		return Status{}, &TaskError{"start", spec.ID, errTerminalsUnsupported}
 	}
+	if spec.Box != nil && !c.hello.AppArmor && spec.Box.AppArmor != "" && !apparmor.IsBuiltIn(spec.Box.AppArmor) {
+		return Status{}, &TaskError{"start", spec.ID, errAppArmorUnsupported}
+	}
 	r, err := c.call(ctx, request{Verb: verbStart, Spec: &spec})
 	if err != nil {
 		return Status{}, err
@@ -151,6 +156,16 @@ func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 // and ErrUnknownTask if there is no such task.
 func (c *Client) Signal(ctx context.Context, id string, sig syscall.Signal) error {
 	_, err := c.call(ctx, request{Verb: verbSignal, Task: id, Signal: int(sig)})
+	return err
+}
+
+// UsesStopPolicies reports whether the supervisor supports and needs [Client.SetStopPolicy].
+func (c *Client) UsesStopPolicies() bool { return c.hello.StopPolicies }
+
+// SetStopPolicy sets how a shutdown stops the task. It succeeds for an exited task, and returns
+// ErrUnknownTask if there is no such task.
+func (c *Client) SetStopPolicy(ctx context.Context, id string, policy StopPolicy) error {
+	_, err := c.call(ctx, request{Verb: verbStopPolicy, Task: id, Stop: policy})
 	return err
 }
 

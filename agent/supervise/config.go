@@ -17,6 +17,10 @@ type Config struct {
 	Standing  bool
 	Listening func()
 
+	// Stopping, if not nil, is called when a standalone supervisor begins to stop its tasks, with
+	// the time that this can take.
+	Stopping func(timeout time.Duration)
+
 	// Agent is the argv of the agent process. Env is its environment; nil means the supervisor's.
 	Agent []string
 	Env   []string

@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// execEnv is set, in addition to MarkerEnv, for every exec command. Without cgroups it
+// execEnv is set, in addition to MarkerEnv, for every exec command. Without its own cgroup, it
 // distinguishes the command's processes from the task's.
 const execEnv = "CLUSTER_ERRAND"
 
@@ -28,8 +28,9 @@ const execCgroupPrefix = "errand-"
 // execProc is an exec command in a task. It is not journaled, because it ends with the agent that
 // requested it.
 type execProc struct {
+	number string
 	tree   processTree
-	cgroup *cgroup.Group // a child of the task's cgroup; nil without cgroups
+	cgroup *cgroup.Group // a child of the task's cgroup, or nil; see joinCgroup
 	task   *cgroup.Group // the task's cgroup; nil without cgroups
 	// keepBackground leaves the command's remaining processes to the task when it exits.
 	keepBackground bool
@@ -65,8 +66,9 @@ func (s *supervisor) startExec(sess *session, q request) error {
 	s.mu.Lock()
 	ended := t.rec.Exit != nil
 	pid, view := t.rec.PID, t.rec.Spec.view()
-	s.execCount++
-	number := s.execCount
+	limits := t.rec.Spec.cgroupLimits()
+	s.lastExec++
+	number := strconv.FormatUint(s.lastExec, 10)
 	s.mu.Unlock()
 	if ended {
 		return &TaskError{"exec in", spec.ID, ErrExited}
@@ -85,7 +87,7 @@ func (s *supervisor) startExec(sess *session, q request) error {
 	if err != nil {
 		return &TaskError{"exec in", spec.ID, err}
 	}
-	e := &execProc{task: tree.cgroup, keepBackground: q.KeepBackground, tree: processTree{id: spec.ID, marker: fmt.Sprintf("%s=%s#%d", execEnv, spec.ID, number), forkMu: tree.forkMu}}
+	e := &execProc{number: number, task: tree.cgroup, keepBackground: q.KeepBackground, tree: processTree{id: spec.ID, marker: execMarker(spec.ID, number), forkMu: tree.forkMu}}
 	b := spawnAttr{
 		path:        path,
 		argv:        append([]string{spec.Command}, spec.Args...),
@@ -106,15 +108,11 @@ func (s *supervisor) startExec(sess *session, q request) error {
 		b.setUpNamespaces = func(*spawnAttr) error { return container.Join(pid, needsNoNewPrivs(cred)) }
 	}
 	if tree.cgroup != nil {
-		e.cgroup = tree.cgroup.Subgroup(execCgroupPrefix + strconv.FormatUint(number, 10))
-		e.tree.cgroup = e.cgroup
-		fd, err := b.inCgroup(e.cgroup, cgroup.Limits{})
+		fd, err := e.joinCgroup(&b, limits)
 		if err != nil {
 			return &TaskError{"exec in", spec.ID, err}
 		}
 		defer unix.Close(fd)
-		b.beforeFork = func() error { return errors.Join(tree.cgroup.EnterThread(), e.cgroup.EnterThread()) }
-		b.afterFork = tree.cgroup.LeaveThread
 	}
 	s.mu.Lock()
 	gone := sess.closed
@@ -132,6 +130,28 @@ func (s *supervisor) startExec(sess *session, q request) error {
 		return &TaskError{"exec in", spec.ID, newExecCheck(spec, cred).explainFailure(path, err)}
 	}
 	return nil
+}
+
+func execMarker(taskID, number string) string { return execEnv + "=" + taskID + "#" + number }
+
+// joinCgroup makes the command fork into a child of the task's cgroup, which tracks its processes.
+// Language runtimes size themselves by the limits in their own cgroup, so if the child would hide
+// those, the command joins the task's cgroup as in Docker. Its processes are then found by session,
+// ancestry and execEnv. The caller closes the descriptor after the fork.
+func (e *execProc) joinCgroup(a *spawnAttr, limits cgroup.Limits) (int, error) {
+	a.afterFork = e.task.LeaveThread
+	hasLimits := max(limits.MemoryLimit, limits.CPUQuota, limits.PidsLimit) > 0
+	if hasLimits && e.task.HidesLimitsFromSubgroups() && e.task.RecordExec(e.number) == nil {
+		e.tree.within, a.beforeFork = e.task, e.task.EnterThread
+		return e.task.SetCloneTarget(a.attr.Sys)
+	}
+	e.cgroup = e.task.Subgroup(execCgroupPrefix + e.number)
+	if err := e.cgroup.Create(cgroup.Limits{}); err != nil {
+		return -1, err
+	}
+	e.tree.cgroup = e.cgroup
+	a.beforeFork = func() error { return errors.Join(e.task.EnterThread(), e.cgroup.EnterThread()) }
+	return e.cgroup.SetCloneTarget(a.attr.Sys)
 }
 
 // openExecFiles opens a command's stdin, stdout and stderr at the agent's paths.
@@ -188,7 +208,11 @@ func (s *supervisor) onExecExit(sess *session, id uint64, e *execProc, exit Exit
 	sess.send(reply{ExecID: id, Exit: &exit})
 }
 
+// removeExecCgroup undoes joinCgroup.
 func (s *supervisor) removeExecCgroup(e *execProc) {
+	if e.tree.within != nil {
+		e.tree.within.ForgetExec(e.number)
+	}
 	if e.cgroup == nil {
 		return
 	}
@@ -239,9 +263,15 @@ func (s *supervisor) killStaleExecs(t *task) {
 		return
 	}
 	dirs, _ := filepath.Glob(filepath.Join(tree.cgroup.ProcsDir(), execCgroupPrefix+"*"))
+	var stale []execProc
 	for _, dir := range dirs {
-		e := execProc{cgroup: tree.cgroup.Subgroup(filepath.Base(dir))}
-		e.tree = processTree{id: tree.id, cgroup: e.cgroup}
+		g := tree.cgroup.Subgroup(filepath.Base(dir))
+		stale = append(stale, execProc{cgroup: g, tree: processTree{id: tree.id, cgroup: g}})
+	}
+	for _, number := range tree.cgroup.RecordedExecs() {
+		stale = append(stale, execProc{number: number, tree: processTree{id: tree.id, within: tree.cgroup, marker: execMarker(tree.id, number)}})
+	}
+	for _, e := range stale {
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 		if err := e.tree.kill(ctx); err != nil {
 			s.log.Warn("cannot stop an exec command that a previous agent started", "task", tree.id, "err", err)

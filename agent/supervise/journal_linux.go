@@ -33,6 +33,8 @@ type taskRecord struct {
 	StartedAt time.Time
 	Exit      *Exit `json:",omitempty"`
 	Final     bool  `json:",omitempty"`
+
+	Stop StopPolicy `json:",omitzero"` // zero until an agent sets it
 }
 
 func (r *taskRecord) status() Status {

@@ -23,6 +23,8 @@ type processTree struct {
 	// marker is the "KEY=value" in the environment of all its processes; "" means MarkerEnv with
 	// the ID.
 	marker string
+	// within, if not nil, is a cgroup that the processes share with others.
+	within *cgroup.Group
 	// forkMu is held during a fork into the task, when a supervisor thread may be in its cgroups.
 	// It is nil if there are no such forks.
 	forkMu *sync.Mutex
@@ -105,7 +107,11 @@ func (t processTree) liveProcesses() ([]procStat, error) {
 	if t.cgroup == nil {
 		return t.scanProcesses()
 	}
-	pids, err := t.cgroup.PIDs()
+	return cgroupProcesses(t.cgroup)
+}
+
+func cgroupProcesses(g *cgroup.Group) ([]procStat, error) {
+	pids, err := g.PIDs()
 	var all []procStat
 	for _, pid := range pids {
 		if s, err := readStat(pid); err == nil && s.isAlive() {
@@ -115,10 +121,18 @@ func (t processTree) liveProcesses() ([]procStat, error) {
 	return all, err
 }
 
+// candidates returns the processes that scanProcesses examines.
+func (t processTree) candidates() ([]procStat, error) {
+	if t.within != nil {
+		return cgroupProcesses(t.within)
+	}
+	return listProcesses()
+}
+
 // scanProcesses finds the live processes of a task without a cgroup: its session and process group,
 // processes with its marker, and their descendants.
 func (t processTree) scanProcesses() ([]procStat, error) {
-	all, err := listProcesses()
+	all, err := t.candidates()
 	if err != nil {
 		return nil, err
 	}

@@ -31,6 +31,7 @@ const (
 	verbCancelExec verb = "dismiss"
 	verbFreeze     verb = "freeze"
 	verbHold       verb = "hold"
+	verbStopPolicy verb = "stop-policy"
 )
 
 // request is a message from the agent. A re-exec replays requests that had no reply yet, so all
@@ -47,6 +48,7 @@ type request struct {
 	Terminal bool         `json:",omitempty"`       // all three are one terminal
 	Frozen   bool         `json:",omitempty"`       // freeze or thaw
 	Held     *holdRequest `json:",omitempty"`
+	Stop     StopPolicy   `json:",omitzero"`
 
 	KeepBackground bool `json:",omitempty"` // see Exec
 }
@@ -76,7 +78,9 @@ type hello struct {
 	Guards   bool // supports container terminals and device permissions
 	Holds    bool // holds sockets for the next agent
 
-	MountFlags bool // supports the NoExec, NoSuid and NoDev of a Mount
+	MountFlags   bool // supports the NoExec, NoSuid and NoDev of a Mount
+	AppArmor     bool // supports the AppArmor profile of a container
+	StopPolicies bool // uses stop policies, which only a standalone supervisor does
 }
 
 // wireError carries an error over the connection; errors.Is works on the other side for the errors
@@ -95,6 +99,9 @@ func (e *wireError) Is(target error) bool {
 	return e.Code != "" && e.Code == codeOf(target)
 }
 
+// errStopping refuses a start during a shutdown.
+var errStopping = errors.New("the supervisor is shutting down")
+
 func codeOf(err error) string {
 	switch {
 	case errors.Is(err, ErrUnknownTask):
@@ -105,6 +112,8 @@ func codeOf(err error) string {
 		return "fenced"
 	case errors.Is(err, ErrUnrunnable):
 		return "unrunnable"
+	case errors.Is(err, errStopping):
+		return "stopping"
 	}
 	return ""
 }

@@ -84,6 +84,9 @@ func (sess *session) serve(replay [][]byte) {
 			r := sess.handle(q)
 			r.ID = q.ID
 			<-slots
+			if r.Error != nil && errors.Is(r.Error, errStopping) {
+				return // a reply would fail the task; without one, the next agent repeats the start
+			}
 			sess.send(r)
 			if q.Verb == verbHello {
 				sess.s.attach(sess)
@@ -117,7 +120,8 @@ func (sess *session) handle(q request) (r reply) {
 	var err error
 	switch s := sess.s; q.Verb {
 	case verbHello:
-		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, MountFlags: true, Holds: !s.config.Standing}
+		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, MountFlags: true,
+			AppArmor: true, StopPolicies: s.config.Standing, Holds: !s.config.Standing}
 	case verbReady:
 		s.markAgentReady()
 	case verbStart:
@@ -132,6 +136,8 @@ func (sess *session) handle(q request) (r reply) {
 		err = s.signal(q.Task, q.Signal)
 	case verbFreeze:
 		err = s.freeze(q.Task, q.Frozen)
+	case verbStopPolicy:
+		err = s.setStopPolicy(q.Task, q.Stop)
 	case verbKill:
 		err = s.kill(q.Task)
 	case verbList:

@@ -1,4 +1,4 @@
-// This file implements the supervisor's main loop, signal handling and shutdown.
+// This file implements the supervisor's main loop and signal handling.
 
 package supervise
 
@@ -35,9 +35,6 @@ var (
 const (
 	// releaseMemoryDelay is how long after a task starts or exits unused memory is released.
 	releaseMemoryDelay = 5 * time.Second
-
-	// taskStopTimeout is how long tasks have to exit when a standalone supervisor stops.
-	taskStopTimeout = 30 * time.Second
 
 	// maxProcs limits GOMAXPROCS, because each processor costs memory on a large host.
 	maxProcs = 4
@@ -80,7 +77,8 @@ type supervisor struct {
 
 	mu            sync.Mutex
 	tasks         map[string]*task
-	execCount     uint64       // exec commands started so far
+	lastExec      uint64       // the number of the newest exec command; unique across restarts
+	stopping      bool         // a shutdown is stopping the tasks
 	session       *session     // receives exits; nil before an agent's hello
 	agentWasReady bool         // an agent has called Ready, possibly before a re-exec
 	sockets       []heldSocket // for the next agent
@@ -135,6 +133,7 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 		journal:       journal{dir: filepath.Join(c.Dir, "tasks")},
 		syncSlots:     make(chan struct{}, 8),
 		tasks:         map[string]*task{},
+		lastExec:      uint64(boottime().Microseconds()),
 		agentExits:    make(chan Exit, 1),
 		upgradeChecks: make(chan error, 1),
 		sigchld:       make(chan os.Signal, 1),
@@ -337,94 +336,6 @@ func (s *supervisor) stopAgent(sig syscall.Signal) (done bool) {
 	}
 	s.agent.stopping = true
 	s.signalAgent(sig)
-	return false
-}
-
-// shutDown stops the tasks if so configured, and stops the holder if none is left.
-func (s *supervisor) shutDown(status int) (int, error) {
-	if s.config.Standing {
-		s.terminateTasks()
-	}
-	if s.config.StopTasks || s.config.Standing {
-		s.killTasks()
-	}
-	if !s.hasUnfinishedTasks() {
-		s.stopHolder()
-	}
-	return status, nil
-}
-
-// terminateTasks sends SIGTERM to all tasks, and waits until they exit, another signal arrives or
-// taskStopTimeout passes.
-func (s *supervisor) terminateTasks() {
-	s.mu.Lock()
-	var all []*task
-	for id, t := range s.tasks {
-		if !t.rec.Final {
-			all = append(all, t)
-			s.goTracked(func() { s.signal(id, int(syscall.SIGTERM)) }) // fails harmlessly for an exited task
-		}
-	}
-	s.mu.Unlock()
-	if len(all) > 0 {
-		s.log.Info("stopping all tasks", "grace", taskStopTimeout)
-	}
-	timeout := time.After(taskStopTimeout)
-	for _, t := range all {
-		for waiting := true; waiting; {
-			select {
-			case <-t.done:
-				waiting = false
-			case <-s.sigchld:
-				s.reaper.reap()
-			case <-s.signals:
-				return
-			case <-timeout:
-				s.log.Warn("tasks did not stop in time, killing them")
-				return
-			}
-		}
-	}
-}
-
-// killTasks kills all tasks, and waits until they are gone or another signal arrives.
-func (s *supervisor) killTasks() {
-	s.mu.Lock()
-	var all []*task
-	for id, t := range s.tasks {
-		if !t.rec.Final {
-			all = append(all, t)
-			s.goTracked(func() { s.kill(id) })
-		}
-	}
-	s.mu.Unlock()
-	for _, t := range all {
-		for waiting := true; waiting; {
-			select {
-			case <-t.done:
-				waiting = false
-			case <-s.sigchld:
-				s.reaper.reap()
-			case <-s.signals:
-				s.log.Warn("received a stop signal while killing tasks; some may keep running")
-				return
-			case <-time.After(killTimeout):
-				s.log.Error("cannot kill task", "task", t.rec.Spec.ID)
-				waiting = false
-			}
-		}
-	}
-}
-
-// hasUnfinishedTasks reports whether any task is running or not yet cleaned up.
-func (s *supervisor) hasUnfinishedTasks() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, t := range s.tasks {
-		if !t.rec.Final {
-			return true
-		}
-	}
 	return false
 }
 

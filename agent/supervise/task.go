@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/driver/container"
@@ -89,6 +90,12 @@ type Spec struct {
 	Box *container.Spec `json:",omitempty"`
 }
 
+// StopPolicy is how a standalone supervisor stops a task when it shuts down.
+type StopPolicy struct {
+	Signal      syscall.Signal
+	GracePeriod time.Duration // until the task is killed
+}
+
 // Mount is a bind mount of a host directory or file into a task.
 type Mount = container.Mount
 
@@ -127,6 +134,8 @@ type Exit struct {
 	Reboot    bool `json:",omitempty"` // it is gone because the host rebooted
 	At        time.Time
 	Message   string `json:",omitempty"` // human-readable; always set if Unknown
+
+	Interrupted bool `json:",omitempty"` // the supervisor's shutdown stopped it
 }
 
 // Stats is the resource usage of a task and all its descendants.

@@ -122,6 +122,10 @@ func (s *supervisor) startTask(spec Spec) (Status, error) {
 	fresh.rec.NotForked = fresh.rec.Unified == ""
 	s.mu.Lock()
 	t := s.tasks[spec.ID]
+	if t == nil && s.stopping {
+		s.mu.Unlock()
+		return Status{}, errStopping
+	}
 	if t == nil {
 		s.tasks[spec.ID] = fresh
 	}
@@ -315,6 +319,7 @@ func (s *supervisor) unlinkPipes(t *task) {
 // cleanup.
 func (s *supervisor) onTaskExit(t *task, e Exit) {
 	s.mu.Lock()
+	e.Interrupted = s.stopping
 	t.rec.Exit = &e
 	s.mu.Unlock()
 	if err := s.save(t); err != nil {

@@ -348,6 +348,9 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 			r.applyRestartPolicy(i, t, attemptOutcome{}, at)
 		case reason == reasonRestart:
 			t.scheduleRestart(at.Now, 0, cmp.Or(cause, "User requested a restart"))
+		case exit.Interrupted && !r.Alloc.Job.IsBatch() && r.spec(i).IsLongRunning(): // as after a reboot
+			t.State, t.Due = cluster.TaskPending, at.Now
+			t.addEvent(at.Now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host stopped the task"})
 		default:
 			r.applyRestartPolicy(i, t, attemptOutcome{Success: exit.Successful()}, at)
 		}

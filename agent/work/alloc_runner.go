@@ -181,6 +181,7 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		r.syncTemplateWatchers(ctx)
 		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.saveErr != nil, MaxKill: r.node.config.MaxKillTimeout,
 			NetworkOwners: r.node.networkOwners(r.rec)}
+		r.syncStopPolicies(ctx, state)
 		s := nextStep(r.desiredState(), state)
 		if s.Action != actWait {
 			r.doStep(ctx, s, state)

@@ -115,6 +115,7 @@ type Config struct {
 	MachineFiles    bool                  // templates may read any file on the host
 	TaskAPI         TaskAPI               // nil: tasks get no API socket
 	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
+	StopPolicies    StopPolicies          // nil if nothing stops tasks at a host shutdown
 
 	// RelaxedHeartbeat returns a longer interval and timeout for large clusters. They do not apply
 	// while an allocation has stop_on_client_after. It may be nil.

@@ -36,6 +36,9 @@ type pendingOp struct {
 	RetryAt  int64 // earliest retry of a failed action
 	WatchAt  int64 // earliest retry of a failed Wait
 	serial   int   // identifies the action in flight
+
+	published  stopPolicy // see syncStopPolicies
+	publishing bool
 }
 
 // stepAction is an action on a task.

@@ -99,6 +99,9 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 		SecretsDir: dirs.Secrets(spec.Name),
 		LogConfig:  spec.LogConfig,
 		Network:    own,
+
+		KillSignal:  spec.KillSignal,
+		KillTimeout: min(spec.KillTimeout, n.config.MaxKillTimeout),
 	}}
 }
 

@@ -51,6 +51,7 @@ func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice
 		Image: image, User: t.User, Hostname: c.Hostname, WorkingDir: c.WorkDir, Labels: labels,
 		Entrypoint: c.Entrypoint, Cmd: c.Args, Tty: c.TTY, OpenStdin: c.Interactive, Healthcheck: c.Healthchecks.overrides(),
 	}
+	setStopPolicy(config, t)
 	if c.Command != "" {
 		config.Cmd = append([]string{c.Command}, c.Args...)
 	}

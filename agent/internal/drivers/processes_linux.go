@@ -3,11 +3,13 @@
 package drivers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
@@ -102,6 +104,20 @@ func (p Processes) Signal(ctx context.Context, id string, signal syscall.Signal)
 	return translateUnknown(err)
 }
 
+// SetStopPolicy sets how a shutdown stops a task. It ignores tasks that the supervisor does not
+// run, such as those of Docker Engine. An empty signal is SIGTERM.
+func (p Processes) SetStopPolicy(ctx context.Context, id, signal string, gracePeriod time.Duration) error {
+	number, err := cluster.SignalNumber(cmp.Or(signal, "SIGTERM"))
+	if err != nil {
+		return err
+	}
+	err = p.Client.SetStopPolicy(ctx, id, supervise.StopPolicy{Signal: syscall.Signal(number), GracePeriod: gracePeriod})
+	if errors.Is(err, supervise.ErrUnknownTask) {
+		return nil
+	}
+	return err
+}
+
 // Freeze pauses or resumes the process and its descendants.
 func (p Processes) Freeze(ctx context.Context, id string, frozen bool) error {
 	return translateUnknown(p.Client.Freeze(ctx, id, frozen))
@@ -178,7 +194,7 @@ func toExit(status supervise.Status) *driver.Exit {
 	if e == nil {
 		return nil
 	}
-	return &driver.Exit{Code: e.Code, Signal: e.Signal, OOMKilled: e.OOMKilled, Unknown: e.Unknown, Message: e.Message, At: e.At}
+	return &driver.Exit{Code: e.Code, Signal: e.Signal, OOMKilled: e.OOMKilled, Unknown: e.Unknown, Message: e.Message, At: e.At, Interrupted: e.Interrupted}
 }
 
 // ForwardExits reports task exits to the drivers. It returns nil when ctx is done, and an error

@@ -25,6 +25,12 @@ func Notify(state string) {
 	}
 }
 
+// ExtendTimeout asks systemd to wait that long for this service to stop, even if TimeoutStopSec= is
+// shorter.
+func ExtendTimeout(timeout time.Duration) {
+	Notify("EXTEND_TIMEOUT_USEC=" + strconv.FormatInt(timeout.Microseconds(), 10))
+}
+
 // IsShuttingDown reports whether this process is a systemd service on a host that is shutting down.
 func IsShuttingDown() bool {
 	if os.Getenv("INVOCATION_ID") == "" {

@@ -93,6 +93,17 @@ func (g *Group) Subgroup(name string) *Group {
 	return &Group{manager: &part, name: filepath.Join(g.name, name)}
 }
 
+// HidesLimitsFromSubgroups reports whether a process in a [Group.Subgroup] would find no limit
+// files in its own cgroup. In cgroup v2, a cgroup with processes cannot enable controllers for its
+// children. If a task has enabled some, as systemd in a container does, no process can join it.
+func (g *Group) HidesLimitsFromSubgroups() bool {
+	if len(g.manager.enabled) == 0 {
+		return false
+	}
+	delegated, err := os.ReadFile(filepath.Join(g.UnifiedDir(), "cgroup.subtree_control"))
+	return err == nil && strings.TrimSpace(string(delegated)) == ""
+}
+
 // MoveProcessesTo moves the processes of a [Group.Subgroup] to another cgroup.
 func (g *Group) MoveProcessesTo(to *Group) error {
 	for range 10 { // a process may fork while it is being moved
