@@ -76,22 +76,26 @@ const freezeTimeout = 10 * time.Second
 // setFrozen stops or continues all processes with signals. The cgroup freezer would also stop a
 // thread that forks an exec command into the task.
 func (t processTree) setFrozen(frozen bool) error {
-	signal := unix.SIGCONT
-	if frozen {
-		signal = unix.SIGSTOP
-	}
 	for deadline := time.Now().Add(freezeTimeout); ; time.Sleep(time.Millisecond) {
 		found, err := t.liveProcesses()
 		if err != nil {
 			return fmt.Errorf("freeze task %q: %w", t.id, err)
+		}
+		// After vfork, a parent cannot stop until its child has called exec, so that child must run.
+		uninterruptible := map[int]bool{}
+		for _, s := range found {
+			uninterruptible[s.pid] = s.state == 'D'
 		}
 		running := 0
 		for _, s := range found {
 			if s.state != 'T' {
 				running++
 			}
-			if frozen != (s.state == 'T') {
-				unix.Kill(s.pid, signal)
+			switch stop := frozen && !uninterruptible[s.ppid]; {
+			case stop && s.state != 'T':
+				unix.Kill(s.pid, unix.SIGSTOP)
+			case !stop && (s.state == 'T' || s.state == 'D'): // the latter can have a pending SIGSTOP
+				unix.Kill(s.pid, unix.SIGCONT)
 			}
 		}
 		if running == 0 || !frozen { // stopped processes cannot fork, so none was missed

@@ -376,3 +376,14 @@ func TestLimits(t *testing.T) {
 		return len(dirs) == 0
 	})
 }
+
+// The shell uses vfork, so it is often waiting for a child that has not called exec yet.
+func TestFreezeStopsForkingTask(t *testing.T) {
+	h := newHarness(t).startAndConnect()
+	h.start(h.sh("busy", "while :; do /bin/true; done"))
+	for i := range 100 {
+		if err := h.c.Freeze(h.ctx(), "busy", i%2 == 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
