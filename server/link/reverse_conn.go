@@ -213,6 +213,11 @@ func (d *Dialer) HoldReverseConn(ctx context.Context, server cluster.ID, serve f
 		return ctx.Err()
 	}
 	conn.SetReadDeadline(time.Time{})
+	// Like an accepted connection, it has no TCP user timeout, which would also end a download whose
+	// reader pauses. TCP keepalives still detect a dead server.
+	if raw := rawSocket(conn); raw != nil {
+		swapUserTimeout(raw, 0)
+	}
 	serve(conn)
 	return nil
 }

@@ -63,7 +63,12 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 	for range IdleReverseConns {
 		running.Go(func() {
 			for ctx.Err() == nil {
-				out.HoldReverseConn(ctx, server, func(conn net.Conn) { inside.Serve(ctx, conn) })
+				out.HoldReverseConn(ctx, server, func(conn net.Conn) {
+					if timeout := swapUserTimeout(rawSocket(conn), 0); timeout != 0 {
+						t.Errorf("a download fails if its reader pauses for %v", timeout)
+					}
+					inside.Serve(ctx, conn)
+				})
 			}
 		})
 	}

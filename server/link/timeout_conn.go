@@ -29,7 +29,11 @@ type timeoutConn struct {
 }
 
 func newTimeoutConn(conn net.Conn) *timeoutConn {
-	p := &timeoutConn{Conn: conn}
+	return &timeoutConn{Conn: conn, raw: rawSocket(conn)}
+}
+
+// rawSocket returns the kernel socket below any TLS layers, or nil.
+func rawSocket(conn net.Conn) (raw syscall.RawConn) {
 	for {
 		outer, wraps := conn.(interface{ NetConn() net.Conn })
 		if !wraps {
@@ -38,9 +42,9 @@ func newTimeoutConn(conn net.Conn) *timeoutConn {
 		conn = outer.NetConn()
 	}
 	if c, ok := conn.(syscall.Conn); ok {
-		p.raw, _ = c.SyscallConn()
+		raw, _ = c.SyscallConn()
 	}
-	return p
+	return raw
 }
 
 // Write sends part of a request.

@@ -120,7 +120,7 @@ type deadlineBody struct {
 
 // Read renews the deadline and reads. It clears the deadline at the end of the body.
 func (b *deadlineBody) Read(p []byte) (int, error) {
-	_ = b.w.control.SetReadDeadline(time.Now().Add(bodyReadTimeout))
+	_ = b.w.control.SetReadDeadline(b.w.deadline(bodyReadTimeout))
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
 		_ = b.w.control.SetReadDeadline(time.Time{})

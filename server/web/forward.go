@@ -372,6 +372,7 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 	if err != nil {
 		return err
 	}
+	w.allowPauses(r.route)
 	finishAudit := h.auditNodeRequest(w, r)
 	defer func() { finishAudit(err) }()
 	until := time.Now().Add(h.leaderTimeout)

@@ -11,6 +11,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
 )
 
 // pipeListener accepts in-memory connections, whose deadlines use fake time.
@@ -99,4 +103,25 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 			t.Error("an answer nobody took was kept for ever")
 		}
 	})
+}
+
+func TestVolumeTransfersMayPause(t *testing.T) {
+	for method, sent := range map[string][2]string{"GET": {"\r\n"}, "PUT": {"Content-Length: 2\r\n\r\na", "b"}} {
+		synctest.Test(t, func(t *testing.T) {
+			a, id := newUnlistenedAPI(t), cluster.ID{5}
+			a.apply(&state.UpsertVolume{Volume: &cluster.Volume{ID: id, Namespace: "default", Name: "data", NodeID: nodeID, State: cluster.VolumeReady}})
+			a.node = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if _, err := io.ReadAll(r.Body); err == nil {
+					io.WriteString(w, "complete")
+				}
+			})
+			conn := a.dial(t)
+			io.WriteString(conn, method+" "+api.VolumeDataRead.URL(id.String())+" HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"+sent[0])
+			<-time.After(10 * writeTimeout)
+			go io.WriteString(conn, sent[1])
+			if text, _ := io.ReadAll(conn); !strings.Contains(string(text), "complete") {
+				t.Errorf("%s: %q", method, text)
+			}
+		})
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -32,6 +33,7 @@ type responseWriter struct {
 	control   *http.ResponseController
 	status    int           // 0 until the response has started
 	waited    time.Duration // time spent blocking
+	untimed   atomic.Bool   // see allowPauses
 	errorBody []byte        // the first maxAuditResult bytes of an error response
 }
 
@@ -64,7 +66,21 @@ func (w *responseWriter) Flush() { _ = w.control.Flush() }
 
 // extendDeadline renews the write deadline, if the underlying writer supports one.
 func (w *responseWriter) extendDeadline() {
-	_ = w.control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	_ = w.control.SetWriteDeadline(w.deadline(writeTimeout))
+}
+
+// allowPauses lets an authorized caller pause for any time while it transfers a volume's content,
+// as a pipe from or to another program does. TCP still detects a caller that is gone.
+func (w *responseWriter) allowPauses(route api.Route) {
+	w.untimed.Store(route.Streams() || route == api.VolumeDataRead)
+}
+
+// deadline returns the deadline of the next read or write; zero means none.
+func (w *responseWriter) deadline(timeout time.Duration) time.Time {
+	if w.untimed.Load() {
+		return time.Time{}
+	}
+	return time.Now().Add(timeout)
 }
 
 // statusCode returns the response's status.

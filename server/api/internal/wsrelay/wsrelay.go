@@ -14,6 +14,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/coder/websocket"
@@ -50,8 +51,9 @@ type relay struct {
 	queue    chan []byte   // received messages of the types msgData, msgEOF and msgReset
 	inFlight chan struct{} // has an element for each unacknowledged data message
 	sent     chan struct{} // closed when conn has no more data to send
+	writing  chan struct{} // has an element during a write to conn
 
-	sentEOF, delivered, peerDone, sentReset atomic.Bool
+	sentEOF, delivered, peerDone, sentReset, writeReset atomic.Bool
 }
 
 // errFinished is the cancellation cause after both directions have ended.
@@ -64,6 +66,8 @@ func Run(ctx context.Context, ws *websocket.Conn, conn net.Conn) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r := &relay{ws: ws, conn: conn, cancel: cancel, queue: make(chan []byte, window+3), inFlight: make(chan struct{}, window), sent: make(chan struct{})}
+	r.writing = make(chan struct{}, 1)
+	r.setLinger(0) // the kernel then also resets conn if this process is killed
 	ws.SetReadLimit(1 + maxData)
 	var loops sync.WaitGroup
 	loops.Go(func() { cancel(r.receive(ctx)) })
@@ -76,9 +80,6 @@ func Run(ctx context.Context, ws *websocket.Conn, conn net.Conn) error {
 		case <-ctx.Done():
 		}
 	}
-	if tcp, ok := conn.(*net.TCPConn); ok && !r.delivered.Load() {
-		tcp.SetLinger(0)
-	}
 	conn.Close()
 	ws.CloseNow()
 	loops.Wait()
@@ -89,6 +90,23 @@ func Run(ctx context.Context, ws *websocket.Conn, conn net.Conn) error {
 		return nil
 	}
 	return context.Cause(ctx)
+}
+
+func (r *relay) setLinger(seconds int) {
+	if tcp, ok := r.conn.(*net.TCPConn); ok {
+		tcp.SetLinger(seconds)
+	}
+}
+
+// writeSawReset reports whether a write to conn got a reset. The kernel reports that only once, so
+// the next read looks like a clean end.
+func (r *relay) writeSawReset() bool {
+	select {
+	case r.writing <- struct{}{}:
+		<-r.writing
+	case <-time.After(time.Second): // a reset would have ended the write
+	}
+	return r.writeReset.Load()
 }
 
 // write sends a message. A failure ends the relay.
@@ -146,7 +164,7 @@ func (r *relay) send(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case err == io.EOF:
+		case err == io.EOF && !r.writeSawReset():
 			r.sentEOF.Store(true)
 			r.write(ctx, msgEOF)
 			return
@@ -179,6 +197,7 @@ func (r *relay) deliver(ctx context.Context, loops *sync.WaitGroup) {
 		case msgReset:
 			r.cancel(ErrReset)
 		case msgEOF:
+			r.setLinger(-1)
 			if half, ok := r.conn.(interface{ CloseWrite() error }); ok {
 				half.CloseWrite() // the next read reports a failure
 			}
@@ -188,7 +207,10 @@ func (r *relay) deliver(ctx context.Context, loops *sync.WaitGroup) {
 			}
 		case msgData:
 			if !broken {
+				r.writing <- struct{}{}
 				_, err := r.conn.Write(message[1:])
+				r.writeReset.Store(errors.Is(err, syscall.ECONNRESET))
+				<-r.writing
 				if broken = err != nil; broken && ctx.Err() == nil {
 					loops.Go(func() { <-r.sent; r.reset(ctx) })
 				}

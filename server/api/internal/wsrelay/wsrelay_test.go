@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"syscall"
 	"testing"
 	"time"
 
@@ -121,4 +122,39 @@ func TestPeerCannotExceedTheWindow(t *testing.T) {
 	if err := <-results; err == nil || err.Error() != "the other end has exceeded the window" {
 		t.Errorf("got %v", err)
 	}
+}
+
+// A process that is killed closes its sockets without running any more code.
+func TestKilledRelayIsNotACleanEnd(t *testing.T) {
+	ws, server, results := dialRelay(t.Context(), t)
+	client, near := tcpPair(t)
+	go func() { results <- Run(t.Context(), ws, near) }()
+	must(server.Write([]byte("half")))
+	must(io.ReadFull(client, make([]byte, 4)))
+	near.Close()
+	if _, err := io.ReadAll(client); err == nil {
+		t.Error("the client saw a clean end")
+	}
+	<-results
+	<-results
+}
+
+// resetOnWrite is a connection whose reset is reported to a write, so that reads just end.
+type resetOnWrite struct{ *net.TCPConn }
+
+func (c resetOnWrite) Write([]byte) (int, error) {
+	c.CloseRead()
+	return 0, syscall.ECONNRESET
+}
+
+func TestResetDuringAWriteIsNotACleanEnd(t *testing.T) {
+	ws, server, results := dialRelay(t.Context(), t)
+	_, near := tcpPair(t)
+	go func() { results <- Run(t.Context(), ws, resetOnWrite{near}) }()
+	must(server.Write([]byte("x")))
+	if _, err := io.ReadAll(server); err == nil {
+		t.Error("the server saw a clean end")
+	}
+	<-results
+	<-results
 }
