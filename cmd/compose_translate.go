@@ -71,7 +71,7 @@ func (p *composeProject) parseComposeJob(j *compose.Job) (*cluster.Job, []compos
 // checkTranslation prints the warnings about the jobs and the project, and returns the parsed jobs, or
 // an error that lists the fatal problems.
 func (p *composeProject) checkTranslation(result *compose.Result, jobs []*compose.Job) (map[string]*cluster.Job, error) {
-	problems := slices.DeleteFunc(slices.Clone(result.Problems), func(problem compose.Problem) bool {
+	problems := slices.DeleteFunc(slices.Concat(p.source.Problems, result.Problems), func(problem compose.Problem) bool {
 		j := result.Job(problem.Service())
 		return j != nil && !slices.ContainsFunc(jobs, func(selected *compose.Job) bool { return slices.Contains(selected.Services, problem.Service()) })
 	})

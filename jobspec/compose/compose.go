@@ -70,6 +70,7 @@ type OneOff struct {
 	Suffix       string              // makes the job ID unique
 	Service      types.ServiceConfig // with the command line's overrides
 	ServicePorts bool
+	Attach       bool // the container waits for a client to attach to its standard streams
 }
 
 // Result is a translated project. It is usable only if Problems has no error.

@@ -207,8 +207,8 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 	}
 	update.put("min_healthy_time", stable).put("healthy_deadline", deadline).put("progress_deadline", deadline+time.Minute)
 	update.set("auto_revert", c.FailureAction == "rollback")
-	if c.FailureAction == "continue" {
-		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "failure_action"), "continue has no effect, and a failed update pauses: use pause or rollback")
+	if !slices.Contains([]string{"", "pause", "rollback"}, c.FailureAction) {
+		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "failure_action"), "%s has no effect, and a failed update pauses: use pause or rollback", c.FailureAction)
 	}
 	exclusive := b.count == 1 && (b.fixedPort || len(b.job.Volumes)+len(b.job.HostPaths) > 0)
 	update.set("stop_first", exclusive || c.Order == "stop-first")
@@ -248,6 +248,9 @@ func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
 		constrain("node.unique.id", "=", b.Record.Node.String())
 	case b.Offline && len(nodes) == 0:
 		constrain("meta."+NodeMetaKey(b.Project.Name), "is_set", "")
+	}
+	if b.oneOff != nil && b.oneOff.Attach {
+		constrain("attr.driver.docker.attach", "is_set", "")
 	}
 	if b.job.DockerSocket != "" {
 		constrain("attr.driver.docker.version", "is_set", "")

@@ -94,6 +94,34 @@ func (t *translator) checkProjectKeys() {
 
 func (t *translator) checkServiceKeys(s types.ServiceConfig) {
 	t.checkKeys(s, serviceKeys, serviceKey(s.Name))
+	ignored := func(set bool, key, reason string) {
+		if set {
+			t.warn(serviceKey(s.Name, strings.Split(key, ".")...), "has no effect %s", reason)
+		}
+	}
+	deploy := cmp.Or(s.Deploy, &types.DeployConfig{})
+	ignored(s.Build != nil && len(s.Build.CacheFrom) > 0, "build.cache_from", "when a node builds the image: nodes use their own cache")
+	ignored(s.CPUPeriod != 0 && s.CPUQuota <= 0, "cpu_period", "without cpu_quota: set both, or use cpus")
+	ignored(s.NetworkMode == "none" && len(s.Ports) > 0, "ports", "with network_mode: none: remove it")
+	ignored(slices.ContainsFunc(sortedKeys(deploy.Labels), func(key string) bool { return !isTraefikLabel(key) }), "deploy.labels", "except for Traefik's labels: remove the others")
+	ignored(deploy.UpdateConfig != nil && t.networkOwner(s).Name != s.Name, "deploy.update_config", "in a service that shares another's network: set it there")
+	const gpuOnly = "except for gpu: the service gets a GPU, and NVIDIA_DRIVER_CAPABILITIES in environment selects its features"
+	ignored(hasOtherCapability(s.Gpus), "gpus.capabilities", gpuOnly)
+	if r := deploy.Resources.Reservations; r != nil {
+		ignored(hasOtherCapability(r.Devices), "deploy.resources.reservations.devices.capabilities", gpuOnly)
+	}
+	for _, name := range sortedKeys(s.DependsOn) {
+		_, disabled := t.Project.DisabledServices[name]
+		if disabled && s.DependsOn[name].Required {
+			t.warn(serviceKey(s.Name, "depends_on", name), "has no effect, because that service is not enabled: activate its profile")
+		}
+	}
+}
+
+func hasOtherCapability(requests []types.DeviceRequest) bool {
+	return slices.ContainsFunc(requests, func(r types.DeviceRequest) bool {
+		return slices.ContainsFunc(r.Capabilities, func(name string) bool { return name != "gpu" })
+	})
 }
 
 // checkKeys reports the keys of value that are set and not listed in supported.

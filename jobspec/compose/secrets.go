@@ -88,6 +88,9 @@ func (t *taskBuilder) secretFiles() {
 	}
 	for _, use := range t.service.Configs {
 		source, target := t.Project.Configs[use.Source], path.Join("/", cmp.Or(use.Target, use.Source))
+		if source.External && source.File != "" {
+			t.warn([]string{"configs", use.Source}, "external and file contradict each other: remove one")
+		}
 		if source.File == "" || use.Mode != nil || use.UID+use.GID != "" {
 			t.secretFile("configs", types.FileReferenceConfig(use), types.FileObjectConfig(source), target)
 		} else if t.Files.Kind(source.File) == Missing {

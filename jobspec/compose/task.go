@@ -91,6 +91,7 @@ func (t *taskBuilder) process() {
 	}
 	t.config.set("entrypoint", t.arguments("entrypoint", s.Entrypoint)).set("args", t.arguments("command", s.Command))
 	t.config.set("work_dir", s.WorkingDir).set("tty", s.Tty).set("interactive", s.StdinOpen).set("init", s.Init != nil && *s.Init)
+	t.config.set("attach", t.oneOff != nil && t.oneOff.Attach)
 	labels := maps.Clone(s.Labels)
 	maps.DeleteFunc(labels, func(key, _ string) bool { return isTraefikLabel(key) && !t.ownTraefik })
 	values := map[string]expression{}

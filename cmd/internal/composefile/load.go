@@ -19,6 +19,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/sirupsen/logrus"
+
+	"github.com/cluster/cluster/jobspec/compose"
 )
 
 // ErrNoFile means that no Compose file was named, and none was found.
@@ -42,6 +44,7 @@ type Project struct {
 	*types.Project
 	Literals map[string]bool // see compose.Input
 	Warnings []string
+	Problems []compose.Problem // of single services, which must not be deployed
 	sources  *sources
 	resolved *types.Project // with absolute paths
 }
@@ -98,7 +101,7 @@ func (p *Project) load(ctx context.Context, o Options) (err error) {
 			err = fmt.Errorf("a value has an unexpected type (%v): check the file with `docker compose config`", cause)
 		}
 	}()
-	options, err := o.projectOptions()
+	options, err := o.projectOptions(cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
 	if err != nil {
 		return err
 	}
@@ -120,6 +123,7 @@ func (p *Project) load(ctx context.Context, o Options) (err error) {
 	if p.Project, err = p.WithServicesEnabled(o.Services...); err != nil {
 		return err
 	}
+	p.readServiceFiles()
 
 	// The paths as they are written. $PWD is the customary way to write a relative one.
 	options, err = o.projectOptions(cli.WithResolvedPaths(false), cli.WithConsistency(false), cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
@@ -133,7 +137,7 @@ func (p *Project) load(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return err
 	}
-	if p.resolved, err = p.WithServicesEnvironmentResolved(true); err != nil { // a deep copy
+	if p.resolved, err = p.WithServicesEnabled(); err != nil { // a deep copy
 		return err
 	}
 	p.restorePaths(written)

@@ -56,6 +56,9 @@ func FromCompose(project *types.Project, b *types.BuildConfig, platform string, 
 		if id, secret := cmp.Or(use.Target, use.Source), project.Secrets[use.Source]; secret.Environment != "" {
 			errs = append(errs, s.AddSecret("id="+id+",env="+secret.Environment, project.Environment.Resolve))
 		} else {
+			if secret.File != "" && !filepath.IsAbs(secret.File) {
+				secret.File = filepath.Join(project.WorkingDir, secret.File)
+			}
 			errs = append(errs, s.AddSecretFile(id, secret.File))
 		}
 	}
