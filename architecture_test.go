@@ -33,7 +33,7 @@ var allowedImports = map[string][]string{
 	"agent/network":      {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
 	"agent/volume":       {"agent/internal/fstree"},
 	"agent/template":     {"jobspec/template"},
-	"agent/work":         {"internal/hostaccess", "driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":         {"internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":      {"agent/internal/passthrough"},
 	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -44,9 +44,9 @@ var allowedImports = map[string][]string{
 	"agent/supervise":    {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
 	"driver/container":   {"internal/apparmor", "agent/volume"}, // only to copy trees
-	"driver/docker":      {"agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/docker":      {"internal/attach", "agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":       {"driver", "driver/internal/cause"},
-	"driver/builtin":     {"internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
+	"driver/builtin":     {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":  {"driver", "driver/container", "driver/rawexec"},
 	"driver/rawexec":     {"driver", "driver/container"},
 	"driver/jail":        {"driver", "driver/container", "driver/rawexec"},
@@ -61,6 +61,7 @@ var allowedImports = map[string][]string{
 	"jobspec/compose":    {"jobspec"},                                  // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"},             // tests only
 	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
+	"server/api":         {"internal/execstream"},
 	"server/link":        {"server/internal/pace", "server/pki"},
 	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
@@ -86,6 +87,7 @@ var allowedImports = map[string][]string{
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
+	"internal/attach":         {"driver"},
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// Test support.
@@ -127,7 +129,7 @@ var libraryUsers = map[string][]string{
 	"github.com/minio/minio-go/v7":         {"agent/bucket"},
 	"github.com/moby/moby/api":             {"driver/docker", "driver/builtin"},
 	"github.com/moby/moby/client":          {"driver/docker"},
-	"github.com/coder/websocket":           {"agent/work", "agent/ingress", "server/api"},
+	"github.com/coder/websocket":           {"internal/execstream", "agent/ingress", "server/api"},
 	"github.com/pires/go-proxyproto":       {"agent/ingress"},
 	"github.com/prometheus/common":         {"agent/ingress", "cluster/figure"}, // tests only
 	"github.com/tg123/go-htpasswd":         {"agent/ingress"},
@@ -286,7 +288,7 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 				continue
 			}
 			allowed := allowedImports[owner(s.dir)]
-			if s.isTest() && inner == "driver/drivertest" && strings.HasPrefix(s.dir, "driver/") {
+			if s.isTest() && (inner == "driver/drivertest" || inner == "driver/internal/optiontest") && strings.HasPrefix(s.dir, "driver/") {
 				continue
 			}
 			if s.isTest() && inner == "internal/testhost" {

@@ -136,7 +136,7 @@ func (c *cmdContext) execAttached(client *api.Client, e api.Exec, q api.Query, s
 	ctx, cancel := context.WithCancelCause(c.ctx())
 	defer cancel(nil)
 	e.Stdout, e.Stderr = c.app.stdout, c.app.stderr
-	if streams.stdin {
+	if streams.stdin && c.hasInput() {
 		e.Stdin = c.app.stdin
 	}
 	stdin, stdinIsTerminal := terminalFile(c.app.stdin)
@@ -174,6 +174,18 @@ func (c *cmdContext) execAttached(client *api.Client, e api.Exec, q api.Query, s
 		return err
 	}
 	return &agent.ExitStatus{Status: status}
+}
+
+// hasInput reports whether standard input is anything but the null device, which nohup opens so that
+// reads fail.
+func (c *cmdContext) hasInput() bool {
+	file, terminal := terminalFile(c.app.stdin)
+	if file == nil || terminal {
+		return c.app.stdin != nil
+	}
+	info, err := file.Stat()
+	null, nullErr := os.Stat(os.DevNull)
+	return err == nil && (nullErr != nil || info.Mode()&os.ModeCharDevice == 0 || !os.SameFile(info, null))
 }
 
 // terminalFile returns stream as a file and reports whether it is a terminal.

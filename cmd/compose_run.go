@@ -14,11 +14,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 
-	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/composeplan"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )
@@ -28,8 +25,8 @@ func (app *application) composeRun() *cli.Command {
 		name: "run", short: "run a command once, in a new container of a service", args: "SERVICE [" + trailingCommandArgs + "]", minArgs: 1, maxArgs: -1,
 		long: "Starts the service's dependencies first. The container has the service's networks and volumes, but\n" +
 			"not its names or ports. The exit status is that of the command.\n\n" +
-			"Standard input reaches the command if it is a terminal, a pipe or a file, and the image has sh.\n" +
-			"The command then runs beside that shell, instead of as process 1.",
+			"Without a terminal, or with -T, the standard streams carry any bytes, and the container is killed\n" +
+			"if the connection is lost. With a terminal, the command runs beside sh, instead of as process 1.",
 		example: "cluster compose run --rm web ./manage.py migrate\ncluster compose run --rm --no-deps --entrypoint sh web",
 		flags: composeExecFlags(
 			&cli.BoolFlag{Name: "rm", Usage: "remove the container and its logs when it exits"},
@@ -44,12 +41,16 @@ func (app *application) composeRun() *cli.Command {
 	})
 }
 
-// expandEnvFlags gives each KEY without a value that of the local environment, or drops it.
+// expandEnvFlags gives each KEY without a value that of the environment or .env, or drops it.
 func (p *composeProject) expandEnvFlags(flags []string) (all []string) {
+	lookup := os.LookupEnv
+	if p.source != nil {
+		lookup = p.source.Environment.Resolve
+	}
 	for _, text := range flags {
 		if strings.Contains(text, "=") {
 			all = append(all, text)
-		} else if value, set := os.LookupEnv(text); set {
+		} else if value, set := lookup(text); set {
 			all = append(all, text+"="+value)
 		}
 	}
@@ -81,15 +82,7 @@ func (p *composeProject) oneOffService(name string) (types.ServiceConfig, error)
 	return s, nil
 }
 
-// hasInput reports whether standard input is a terminal, a pipe or a file.
-func (p *composeProject) hasInput() bool {
-	file, terminal := terminalFile(p.app.stdin)
-	if terminal || file == nil {
-		return terminal
-	}
-	info, err := file.Stat()
-	return err == nil && (info.Mode().IsRegular() || info.Mode()&os.ModeNamedPipe != 0)
-}
+func newOneOffSuffix() string { return strings.ToLower(rand.Text()[:8]) }
 
 func runOneOff(c *cmdContext) error {
 	c.out.Out = c.app.stderr // standard output is the command's
@@ -102,7 +95,7 @@ func runOneOff(c *cmdContext) error {
 	if err != nil {
 		return err
 	}
-	d := &composeDeployer{composeProject: p, oneOff: &compose.OneOff{Service: s, Suffix: strings.ToLower(rand.Text()[:8]), ServicePorts: c.Bool("service-ports")}}
+	d := &composeDeployer{composeProject: p, oneOff: &compose.OneOff{Service: s, Suffix: newOneOffSuffix(), ServicePorts: c.Bool("service-ports")}}
 	if !c.Bool("no-deps") {
 		d.services = slices.Sorted(maps.Keys(s.DependsOn))
 	}
@@ -124,17 +117,7 @@ func runOneOff(c *cmdContext) error {
 		fmt.Fprintln(c.app.stdout, job.ID)
 		return nil
 	}
-	if c.Bool("interactive") && p.hasInput() {
-		if err := d.runAttached(); !errors.Is(err, errNoShell) {
-			return err
-		}
-		c.out.Warn("the command gets no standard input, because the image has no sh")
-		d.oneOff.Service, d.oneOff.Suffix = s, strings.ToLower(rand.Text()[:8])
-		if err := d.translate(); err != nil {
-			return err
-		}
-	}
-	return d.runAsMainProcess()
+	return d.runInForeground()
 }
 
 // startDependencies starts the jobs that the one-off container depends on, and waits for its conditions.
@@ -155,74 +138,9 @@ func (d *composeDeployer) startDependencies() error {
 	return d.startInOrder(append(jobs, last), false)
 }
 
-var errNoShell = errors.New("the image has no shell")
-
-// runAttached starts a container that only waits, and runs the command in it with the user's input.
-func (d *composeDeployer) runAttached() error {
-	s := &d.oneOff.Service
-	node, err := d.imageNode(d.nodes)
-	if err != nil {
-		return err
-	}
-	entrypoint, args := s.Entrypoint, s.Command
-	if entrypoint == nil {
-		name, _ := d.jobs[len(d.jobs)-1].spec.TaskGroups[0].Tasks[0].Config["image"].(string)
-		image, err := d.client.ResolveImage(d.ctx(), node, d.namespace, name)
-		if err != nil {
-			return fmt.Errorf("read the entrypoint of the image: %w; to run without standard input, pass --interactive=false", err)
-		}
-		if entrypoint = image.Entrypoint; len(args) == 0 {
-			args = image.Cmd
-		}
-	}
-	s.Entrypoint, s.Command, s.StdinOpen, s.StopSignal = types.ShellCommand{"sh"}, nil, true, "SIGKILL"
-	if err := d.translate(); err != nil {
-		return err
-	}
-	return d.withOneOff(true, func(a api.AllocListStub) error {
-		if a.TaskStates[s.Name].State != cluster.TaskRunning {
-			return errNoShell
-		}
-		return d.attach(api.Exec{Alloc: a.ID, Task: s.Name, Command: slices.Concat(entrypoint, args)})
-	})
-}
-
-// runAsMainProcess runs the container, copies its output and returns its exit status.
-func (d *composeDeployer) runAsMainProcess() error {
-	service := d.oneOff.Service.Name
-	return d.withOneOff(d.Bool("rm"), func(stub api.AllocListStub) error {
-		if stub.TaskStates[service].StartedAt.IsZero() {
-			text := stub.ClientDescription
-			if why, _, err := d.client.JobWhy(d.ctx(), stub.JobID, d.query()); err == nil && len(why.Causes) > 0 {
-				text = why.Causes[0].Text
-			}
-			return &agent.ExitStatus{Status: composeplan.NewContainer(d.name, stub, service, nil).ExitCode, Cause: fmt.Errorf("start service %q: %s", service, text)}
-		}
-		a, _, err := d.client.Allocation(d.ctx(), stub.ID, d.query())
-		if err != nil {
-			return err
-		}
-		readers, ctx := errgroup.WithContext(d.ctx())
-		for _, stream := range []logStream{{"stdout", d.app.stdout}, {"stderr", d.app.stderr}} {
-			reader := &logReader{client: d.client, alloc: a, task: service, stream: stream.name, to: stream.to, notes: d.app.stderr, tail: -1, bytes: -1}
-			readers.Go(func() error { return reader.followWhenStarted(ctx) })
-		}
-		if err := readers.Wait(); err != nil {
-			return err
-		}
-		stub, err = d.awaitOneOff(stub.JobID, func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() })
-		if c := composeplan.NewContainer(d.name, stub, service, nil); err == nil && c.State == composeplan.Lost {
-			return fmt.Errorf("run service %q: node %s was lost, so the result is unknown", service, c.Node)
-		} else if err == nil && c.ExitCode != 0 {
-			return &agent.ExitStatus{Status: c.ExitCode}
-		}
-		return err
-	})
-}
-
-// withOneOff submits the one-off job, and calls use once its container has started or failed to. The
+// withOneOff submits the one-off job, and calls use once ready is true of its allocation. The
 // job is stopped afterwards, also after an interrupt.
-func (d *composeDeployer) withOneOff(remove bool, use func(api.AllocListStub) error) (err error) {
+func (d *composeDeployer) withOneOff(remove bool, ready func(api.AllocListStub) bool, use func(api.AllocListStub) error) (err error) {
 	j := d.jobs[len(d.jobs)-1]
 	if err := d.readSecrets(j); err != nil {
 		return err
@@ -246,9 +164,7 @@ func (d *composeDeployer) withOneOff(remove bool, use func(api.AllocListStub) er
 	if err := d.submit(j); err != nil {
 		return err
 	}
-	a, err := d.awaitOneOff(j.ID, func(a api.AllocListStub) bool {
-		return a.ClientStatus.Terminal() || !a.TaskStates[j.Services[0]].StartedAt.IsZero()
-	})
+	a, err := d.awaitOneOff(j.ID, ready)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func TestManualListsDriverOptions(t *testing.T) {
 	}
 	option := regexp.MustCompile("(?m)^\t\\w+ +\\S+ +`config:\"(\\w+)")
 	for driver, at := range map[string][3]string{
-		"docker":   {"docker/config.go", "type taskConfig struct {", "mounts cpuset_cpus"}, // an alias, and an option without effect
+		"docker":   {"docker/config.go", "type taskConfig struct {", "mounts"}, // an alias
 		"raw_exec": {"rawexec/task.go", "type taskConfig struct {", ""},
 		"exec":     {"jail/task.go", "type execConfig struct {", ""},
 		"exec2":    {"jail/task.go", "type exec2Config struct {", ""},

@@ -124,6 +124,10 @@ func (c *Client) Ready(ctx context.Context) error {
 // starts nothing and returns that task's status. After an error the task does not exist, unless the
 // error is ErrGone or the context's.
 func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
+	return c.start(ctx, spec, [3]string{})
+}
+
+func (c *Client) start(ctx context.Context, spec Spec, stdio [3]string) (Status, error) {
 	if len(spec.Mounts) > 0 && !c.hello.Mounts {
 		return Status{}, &TaskError{"start", spec.ID, errMountsUnsupported}
 	}
@@ -142,7 +146,7 @@ func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	if spec.Box != nil && !c.hello.AppArmor && spec.Box.AppArmor != "" && !apparmor.IsBuiltIn(spec.Box.AppArmor) {
 		return Status{}, &TaskError{"start", spec.ID, errAppArmorUnsupported}
 	}
-	r, err := c.call(ctx, request{Verb: verbStart, Spec: &spec})
+	r, err := c.call(ctx, request{Verb: verbStart, Spec: &spec, Files: stdio})
 	if err != nil {
 		return Status{}, err
 	}

@@ -50,6 +50,12 @@ func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 		return Exit{}, &TaskError{"exec in", e.Spec.ID, err}
 	}
 	defer s.close()
+	if e.Terminal == nil {
+		if s.held, err = c.holdInput(s, ""); err != nil {
+			return Exit{}, &TaskError{"exec in", e.Spec.ID, err}
+		}
+		defer s.held.release()
+	}
 	done := make(chan Exit, 1)
 	c.mu.Lock()
 	c.lastID++
@@ -68,7 +74,6 @@ func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 	if err != nil {
 		return Exit{}, err
 	}
-	defer context.AfterFunc(ctx, s.closeParentEnds)() // the command may have passed its descriptors to another process
 	s.startCopying(e)
 	if e.Terminal != nil {
 		stop := make(chan struct{})
@@ -89,6 +94,9 @@ func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 	case <-c.done:
 		return Exit{}, &TaskError{"exec in", e.Spec.ID, ErrGone}
 	}
+	// The command may have passed its descriptors to another process. Closing them any earlier
+	// would look like the end of its input.
+	defer context.AfterFunc(ctx, s.closeParentEnds)()
 	if e.KeepBackground {
 		s.stopOutput()
 	}
@@ -113,6 +121,7 @@ func (c *Client) mainPID(ctx context.Context, id string) int {
 type execStreams struct {
 	child, parent [3]*os.File // nil for unused streams
 	stdin         io.Closer
+	held          heldInput
 	in, out       sync.WaitGroup
 }
 
@@ -190,6 +199,7 @@ func (s *execStreams) startCopying(e Exec) {
 		s.in.Go(func() {
 			io.Copy(s.parent[0], e.Stdin) // an error means that the command stopped reading
 			s.parent[0].Close()
+			s.held.end()
 		})
 	}
 	for i, w := range []io.Writer{e.Stdout, e.Stderr} {

@@ -32,6 +32,11 @@ const (
 	verbFreeze     verb = "freeze"
 	verbHold       verb = "hold"
 	verbStopPolicy verb = "stop-policy"
+
+	// See heldInput, whose ID is ExecID.
+	verbHoldInput    verb = "hold-input"
+	verbEndInput     verb = "end-input"
+	verbReleaseInput verb = "release-input"
 )
 
 // request is a message from the agent. A re-exec replays requests that had no reply yet, so all
@@ -76,6 +81,7 @@ type hello struct {
 	Networks bool // supports Spec.Network
 	Boxes    bool // supports Spec.Box
 	Guards   bool // supports container terminals and device permissions
+	Streams  bool // supports Files with verbStart, and verbHoldInput
 	Holds    bool // holds sockets for the next agent
 
 	MountFlags   bool // supports the NoExec, NoSuid and NoDev of a Mount

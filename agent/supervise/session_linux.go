@@ -33,6 +33,7 @@ type session struct {
 	pending map[uint64][]byte
 
 	execs  map[uint64]*execProc // by the agent's exec ID; guarded by supervisor.mu
+	inputs map[uint64]inputPipe // guarded by supervisor.mu
 	closed bool                 // the agent has disconnected, so no exec may start; guarded by supervisor.mu
 }
 
@@ -55,6 +56,7 @@ func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 		in:      frameReader{from: conn, rest: rest},
 		pending: map[uint64][]byte{},
 		execs:   map[uint64]*execProc{},
+		inputs:  map[uint64]inputPipe{},
 	}, nil
 }
 
@@ -111,6 +113,7 @@ func (sess *session) serve(replay [][]byte) {
 			sess.s.log.Debug("connection to agent closed", "err", err)
 			sess.conn.Close()
 			sess.s.cancelAllExecs(sess)
+			sess.s.abandonInputs(sess)
 			return
 		}
 	}
@@ -121,7 +124,7 @@ func (sess *session) handle(q request) (r reply) {
 	switch s := sess.s; q.Verb {
 	case verbHello:
 		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, MountFlags: true,
-			AppArmor: true, StopPolicies: s.config.Standing, Holds: !s.config.Standing}
+			AppArmor: true, Streams: true, StopPolicies: s.config.Standing, Holds: !s.config.Standing}
 	case verbReady:
 		s.markAgentReady()
 	case verbStart:
@@ -130,7 +133,7 @@ func (sess *session) handle(q request) (r reply) {
 			break
 		}
 		var st Status
-		st, err = s.startTask(*q.Spec)
+		st, err = s.startTask(*q.Spec, q.Files)
 		r.Status = &st
 	case verbSignal:
 		err = s.signal(q.Task, q.Signal)
@@ -152,6 +155,10 @@ func (sess *session) handle(q request) (r reply) {
 		err = s.startExec(sess, q)
 	case verbCancelExec:
 		err = s.cancelExec(sess, q.ExecID)
+	case verbHoldInput:
+		err = s.holdInput(sess, q)
+	case verbEndInput, verbReleaseInput:
+		s.endInput(sess, q)
 	case verbFence:
 		if q.Guard == nil {
 			err = errors.New("fence allocations: the request has no allocations")

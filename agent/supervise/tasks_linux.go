@@ -98,8 +98,9 @@ func (s *supervisor) status(t *task) Status {
 	return t.rec.status()
 }
 
-// startTask starts a task unless its ID is already known.
-func (s *supervisor) startTask(spec Spec) (Status, error) {
+// startTask starts a task unless its ID is already known. stdio, if set, has the paths of its
+// standard streams.
+func (s *supervisor) startTask(spec Spec, stdio [3]string) (Status, error) {
 	if err := spec.validate(); err != nil {
 		return Status{}, err
 	}
@@ -135,7 +136,7 @@ func (s *supervisor) startTask(spec Spec) (Status, error) {
 		return s.status(t), t.err
 	}
 	t = fresh
-	err := s.launchTask(t, env)
+	err := s.launchTask(t, env, stdio)
 	if err != nil {
 		err = &TaskError{"start", spec.ID, err}
 		s.cleanUpFailedStart(t)
@@ -148,7 +149,7 @@ func (s *supervisor) startTask(spec Spec) (Status, error) {
 
 // launchTask journals the task and then forks it, so that nothing ever runs that the next
 // supervisor would not find.
-func (s *supervisor) launchTask(t *task, env []string) error {
+func (s *supervisor) launchTask(t *task, env []string, stdio [3]string) error {
 	spec := t.rec.Spec
 	if err := s.fence.checkTask(spec.ID); err != nil { // the task is already listed, so a later expiry kills it
 		return err
@@ -160,7 +161,7 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 	if err := s.save(t); err != nil {
 		return err
 	}
-	files, err := s.openOutput(t, cred)
+	files, err := s.openOutput(t, cred, stdio)
 	defer func() {
 		for _, fd := range files {
 			unix.Close(int(fd))
@@ -232,7 +233,10 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 
 // openOutput creates the pipes and returns the task's descriptors 0, 1 and 2, which the caller
 // closes.
-func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, error) {
+func (s *supervisor) openOutput(t *task, cred *syscall.Credential, stdio [3]string) ([]uintptr, error) {
+	if stdio[0] != "" {
+		return openExecFiles(stdio, false, cred)
+	}
 	var files []uintptr
 	null, err := unix.Open("/dev/null", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -35,6 +35,8 @@ type allocRunner struct {
 	migrateLock chan struct{}
 	// networkLock holds a token while the network is being set up.
 	networkLock chan struct{}
+	// attachQueues has a queue for each task.
+	attachQueues []attachQueue
 
 	// Only the loop may use the fields from here to goroutines.
 
@@ -79,6 +81,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		inbox:            make(chan func()),
 		migrateLock:      make(chan struct{}, 1),
 		networkLock:      make(chan struct{}, 1),
+		attachQueues:     newAttachQueues(len(r.Tasks)),
 		done:             make(chan struct{}),
 		rec:              r,
 		ops:              make([]pendingOp, len(r.Tasks)),
@@ -410,7 +413,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			defer ready.unpinSubpaths()
 			r.reportGaps(ctx, i, ready, notices)
 			kind = cluster.EventDriverFailure
-			begin := d.Start
+			begin := r.attachQueues[i].startFunc(d, ready.spec)
 			if prepareOnly {
 				begin = prepareFunc(d)
 			} else {

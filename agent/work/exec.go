@@ -6,31 +6,15 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
-
-	"github.com/coder/websocket"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-)
-
-const (
-	// maxExecMessage is the size limit of a WebSocket message from the client, in bytes.
-	maxExecMessage = 4 << 20
-	// terminalSizeTimeout is how long to wait for the terminal size before starting a command,
-	// which may query it immediately.
-	terminalSizeTimeout = 200 * time.Millisecond
-	// pingInterval is the time between WebSocket pings, and pingTimeout the time allowed for a
-	// pong.
-	pingInterval, pingTimeout = 15 * time.Second, 30 * time.Second
+	"github.com/cluster/cluster/internal/execstream"
 )
 
 // execRequest is a request to run a command or a named action in a task.
@@ -137,163 +121,40 @@ func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	if !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		return cluster.Errorf(cluster.CodeInvalid, "this route requires a WebSocket connection: use `cluster alloc exec %s COMMAND`", run.id.Short())
 	}
-	// The API server has already checked the origin.
-	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true})
-	if err != nil {
-		return nil // Accept has written the response
+	return n.serveStreams(w, r, req.terminal, func(ctx context.Context, s execstream.Streams) (int, error) {
+		return execStatus(p.exec(ctx, driver.ExecRequest{Command: line, Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Terminal: s.Terminal, KeepBackground: true}))
+	})
+}
+
+// serveStreams runs a command for a WebSocket client. Run cancels it and waits for it, so that it is
+// killed before the agent's exit closes its input.
+func (n *Node) serveStreams(w http.ResponseWriter, r *http.Request, terminal bool, command execstream.Command) error {
+	n.streams.RLock()
+	defer n.streams.RUnlock()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	live := n.runContext()
+	if live == nil || live.Err() != nil {
+		return cluster.Errorf(cluster.CodeUnavailable, "the agent is starting or stopping: try again")
 	}
-	defer conn.CloseNow()
-	conn.SetReadLimit(maxExecMessage)
-	s := &execSession{conn: conn}
-	s.serve(r.Context(), p, line, req.terminal)
+	defer context.AfterFunc(live, cancel)()
+	execstream.Serve(w, r.WithContext(ctx), terminal, command)
 	return nil
 }
 
-// execSession connects a WebSocket client to a command in a task.
-type execSession struct {
-	conn         *websocket.Conn
-	stdinBlocked atomic.Bool // the command is not reading its input, so pongs are not read either
-}
-
-// serve runs the command until it exits or the client disconnects.
-func (s *execSession) serve(ctx context.Context, p *taskSetup, line []string, terminal bool) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer s.conn.CloseNow()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stdinR, stdinW := io.Pipe()
-	defer stdinR.Close()
-	sizes, sized := make(chan cluster.TerminalSize, 1), make(chan struct{})
-	wg.Go(func() {
-		defer cancel()
-		defer stdinW.Close()
-		s.readInput(stdinW, sizes, sync.OnceFunc(func() { close(sized) }))
-	})
-	wg.Go(func() {
-		defer cancel()
-		s.keepAlive(ctx)
-	})
-	e := driver.ExecRequest{Command: line, Stdin: stdinR, Stdout: &execWriter{s, ctx, false}, Stderr: &execWriter{s, ctx, true}, KeepBackground: true}
-	if terminal {
-		e.Terminal = sizes
-		select {
-		case <-sized:
-		case <-time.After(terminalSizeTimeout):
-		case <-ctx.Done():
-		}
-	}
-	exit, err := p.exec(ctx, e)
-	if ctx.Err() == nil {
-		s.sendExit(ctx, exit, err)
-	}
-}
-
-// readInput reads client messages until the connection closes. Only the newest terminal size is
-// kept.
-func (s *execSession) readInput(stdin *io.PipeWriter, sizes chan cluster.TerminalSize, sized func()) {
-	for {
-		_, text, err := s.conn.Read(context.Background()) // closing the connection ends the read
-		if err != nil {
-			return
-		}
-		var in cluster.ExecInput
-		if err := json.Unmarshal(text, &in); err != nil {
-			s.conn.Close(websocket.StatusInvalidFramePayloadData, "invalid exec message")
-			return
-		}
-		if in.TTYSize != nil {
-			select {
-			case <-sizes:
-			default:
-			}
-			sizes <- *in.TTYSize
-			sized()
-		}
-		if in.Stdin == nil {
-			continue
-		}
-		if len(in.Stdin.Data) > 0 {
-			s.stdinBlocked.Store(true)
-			stdin.Write(in.Stdin.Data) // fails once the command has exited
-			s.stdinBlocked.Store(false)
-		}
-		if in.Stdin.Close {
-			stdin.Close()
-		}
-	}
-}
-
-// keepAlive pings the client, and returns when it stops responding.
-func (s *execSession) keepAlive(ctx context.Context) {
-	ticker := time.NewTicker(pingInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
-		callCtx, cancel := context.WithTimeout(ctx, pingTimeout)
-		err := s.conn.Ping(callCtx)
-		cancel()
-		if err != nil && !(s.stdinBlocked.Load() && errors.Is(err, context.DeadlineExceeded)) {
-			return
-		}
-	}
-}
-
-// sendExit sends the exit status, or the error that prevented the command from running.
-func (s *execSession) sendExit(ctx context.Context, exit driver.Exit, err error) {
-	if err == nil {
-		status := exit.Code
-		if exit.Signal != 0 {
-			status = 128 + exit.Signal // the shell convention
-		}
-		s.send(ctx, cluster.ExecOutput{Stdout: &cluster.ExecBytes{Close: true}})
-		s.send(ctx, cluster.ExecOutput{Stderr: &cluster.ExecBytes{Close: true}})
-		s.send(ctx, cluster.ExecOutput{Exited: true, Result: &cluster.ExecResult{ExitCode: status}})
-		s.conn.Close(websocket.StatusNormalClosure, "")
-		return
-	}
-	code, status := cluster.CodeOf(err), websocket.StatusPolicyViolation
+// execStatus converts a driver's result to an exit status, or to an error with a code.
+func execStatus(exit driver.Exit, err error) (int, error) {
 	switch {
 	case errors.Is(err, driver.ErrInvalid):
-		code = cluster.CodeInvalid
+		return 0, cluster.Errorf(cluster.CodeInvalid, "%v", err)
 	case errors.Is(err, driver.ErrUnknown):
-		code = cluster.CodeRejected
-	case code == cluster.CodeInternal:
-		status = websocket.StatusInternalError
-	}
-	s.send(ctx, cluster.ExecOutput{Error: &cluster.ExecError{Code: code, Text: err.Error()}})
-	const limit = 123 // WebSocket limit for a close reason, in bytes
-	reason := err.Error()
-	s.conn.Close(status, strings.ToValidUTF8(reason[:min(len(reason), limit)], ""))
-}
-
-func (s *execSession) send(ctx context.Context, out cluster.ExecOutput) error {
-	text, err := json.Marshal(out)
-	if err != nil {
-		return err
-	}
-	return s.conn.Write(ctx, websocket.MessageText, text)
-}
-
-// execWriter sends a command's stdout or stderr to the client.
-type execWriter struct {
-	session *execSession
-	ctx     context.Context
-	stderr  bool
-}
-
-// Write implements io.Writer.
-func (w *execWriter) Write(p []byte) (int, error) {
-	out := cluster.ExecOutput{Stdout: &cluster.ExecBytes{Data: p}}
-	if w.stderr {
-		out = cluster.ExecOutput{Stderr: out.Stdout}
-	}
-	if err := w.session.send(w.ctx, out); err != nil {
+		return 0, cluster.Errorf(cluster.CodeRejected, "%v", err)
+	case err != nil:
 		return 0, err
+	case exit.Unknown:
+		return 0, cluster.Errorf(cluster.CodeRejected, "the command's exit status is unknown, so its output may be incomplete")
+	case exit.Signal != 0:
+		return 128 + exit.Signal, nil // the shell convention
 	}
-	return len(p), nil
+	return exit.Code, nil
 }

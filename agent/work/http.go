@@ -55,6 +55,7 @@ func (n *Node) Handler() http.Handler {
 	}{
 		"stats": {get, n.serveStats}, "history": {get, n.serveHistory}, "checks": {get, n.serveChecks}, "restart": {put, n.serveRestart},
 		"signal": {put, n.serveSignal}, "gc": {anyMethod, n.serveGC}, "exec": {get, n.serveExec}, "snapshot": {get, n.serveSnapshot},
+		"attach": {get, n.serveAttach},
 	} {
 		mux.Handle("/v1/client/allocation/{alloc}/"+verb, handleRoute(one.methods, n.withAlloc(one.serve)))
 	}

@@ -72,6 +72,7 @@ type Node struct {
 	collected map[cluster.ID]bool // garbage collected allocations that the servers still list
 	runCtx    context.Context     // context of the runners; nil before Run
 	group     sync.WaitGroup      // waits for the runners
+	streams   sync.RWMutex        // read-locked by each serveStreams
 }
 
 // Open restores the node's state from its directory and fingerprints the host, which takes a few
@@ -370,6 +371,8 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	cancel()
 	n.group.Wait()
+	n.streams.Lock()
+	defer n.streams.Unlock()
 	stopReporting()
 	reporter.Wait()
 	// Try one final report. Anything that is lost is resynchronized at the next start.

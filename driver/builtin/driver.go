@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/apparmor"
+	"github.com/cluster/cluster/internal/attach"
 )
 
 // Config configures a [Driver].
@@ -125,6 +126,9 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if apparmor.Enabled() {
 		state.Attributes["driver.docker."+cluster.AttributeAppArmor] = "true"
 	}
+	if d.canAttach() {
+		state.Attributes[attach.Attribute] = "true"
+	}
 	return state
 }
 
@@ -156,6 +160,11 @@ func (d *Driver) Mounts() driver.Mounts { return docker.Mounts }
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+	return d.start(ctx, t, notice, d.processes.Start)
+}
+
+// start prepares a task's process and calls launch, unless the task has already started.
+func (d *Driver) start(ctx context.Context, t driver.Task, notice func(string), launch func(context.Context, rawexec.Process) error) error {
 	release, err := d.locks.Acquire(ctx, taskKey(t))
 	if err != nil {
 		return fmt.Errorf("start task %q: %w", t.Name, err)
@@ -170,7 +179,7 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	}
 	process, err := d.prepareProcess(ctx, t, t.ID, notice)
 	if err == nil {
-		err = wrapStartError(t, d.processes.Start(ctx, process))
+		err = wrapStartError(t, launch(ctx, process))
 	}
 	if err != nil && ctx.Err() != nil { // the task may be running and need its image; Destroy releases it
 		return err
@@ -209,20 +218,29 @@ func wrapStartError(t driver.Task, err error) error {
 // taskKey identifies a task within its allocation, across restarts.
 func taskKey(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
 
-// prepareProcess fetches the image, holds it for holder, and returns the process to run.
-func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder string, notice func(string)) (rawexec.Process, error) {
+// translate reads the task's config. It refuses or warns of what this runtime does not support.
+func (d *Driver) translate(t driver.Task, notice func(string)) (docker.Container, error) {
 	var notes []string
 	c, err := d.config.Docker.Container(t, func(text string) { notes = append(notes, text) })
 	if err == nil && !c.Joins {
 		err = c.MountDNSFiles(t)
 	}
 	if err != nil {
-		return rawexec.Process{}, err
+		return c, err
 	}
-	if err := d.checkSupported(t, c); err != nil { // fail before pulling
-		return rawexec.Process{}, err
+	if err := d.checkSupported(t, c); err != nil {
+		return c, err
 	}
 	driver.Warn(notice, strings.Join(notes, "; "))
+	return c, nil
+}
+
+// prepareProcess fetches the image, holds it for holder, and returns the process to run.
+func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder string, notice func(string)) (rawexec.Process, error) {
+	c, err := d.translate(t, notice) // fail before pulling
+	if err != nil {
+		return rawexec.Process{}, err
+	}
 	found, err := d.ensureImage(ctx, t, c, holder, notice)
 	if err != nil {
 		return rawexec.Process{}, wrapStartError(t, err)
@@ -309,7 +327,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 	t.Network = joined
 	env := buildEnv(c, found, containerHostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
 	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(c.Config.WorkingDir, found.Config.WorkingDir, "/"),
-		User: cmp.Or(c.Config.User, found.Config.User), Cores: t.Cores, OOMScoreAdj: c.Host.OomScoreAdj}, e)
+		User: cmp.Or(c.Config.User, found.Config.User), Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)
 	if err != nil {
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)
 	}

@@ -18,6 +18,7 @@ import (
 	engine "github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/docker"
@@ -99,7 +100,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection || c.DiscardsOutput()
 	p := rawexec.Process{
 		ID: t.ID, Command: command[0], Args: command[1:], Env: env, Dir: dir,
-		User: cmp.Or(c.Config.User, img.Config.User), CPUShares: int(r.CPUShares), Cores: t.Cores, MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
+		User: cmp.Or(c.Config.User, img.Config.User), CPUShares: int(r.CPUShares), Cores: cluster.ParseCoreList(r.CpusetCpus), MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
 		OOMScoreAdj: c.Host.OomScoreAdj, Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Box: spec, Mounts: mounts,
 	}
 	if c.Config.Tty { // a TTY has a single output stream

@@ -29,6 +29,7 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 		errs = append(errs, driver.ConfigError{Option: strings.Split(option, ".")[0], Text: text, Weight: driver.SeverityWarning})
 	}
 	errs = append(errs, checkMountOptions(t.Driver, t.Config)...)
+	errs = append(errs, c.ignoredEverywhere(t.Resources)...)
 	report := func(severity driver.Severity, option string, err error) {
 		if err != nil {
 			errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q: %v", option, err), Weight: severity})
@@ -82,6 +83,9 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	}
 	if c.MemoryHardLimit > 0 && c.MemoryHardLimit < int64(t.Resources.MemoryMB) {
 		report(driver.SeverityError, "memory_hard_limit", fmt.Errorf("%d MB is less than the task's memory (%d MB)", c.MemoryHardLimit, t.Resources.MemoryMB))
+	}
+	if value, set := config["attach"]; set && value != false && (value != true || c.TTY) {
+		report(driver.SeverityError, "attach", errors.New("it must be true or false without quotes, and cannot be combined with tty"))
 	}
 	report(driver.SeverityError, "cpu_limit", c.checkCPULimit())
 	report(driver.SeverityError, "healthchecks", c.Healthchecks.check())

@@ -59,6 +59,7 @@ type taskConfig struct {
 	Init             bool              `config:"init"`
 	TTY              bool              `config:"tty"`
 	Interactive      bool              `config:"interactive"`
+	Attach           bool              `config:"attach"` // see package attach
 	WorkDir          string            `config:"work_dir"`
 	Runtime          string            `config:"runtime"`
 	Labels           map[string]string `config:"labels"`
@@ -66,7 +67,7 @@ type taskConfig struct {
 	Healthchecks     healthConfig      `config:"healthchecks"`
 	Logging          loggingConfig     `config:"logging"`
 	ExistsAttempts   int               `config:"container_exists_attempts"`
-	CpusetCpus       string            `config:"cpuset_cpus"` // ignored, with a notice
+	CpusetCpus       string            `config:"cpuset_cpus"`
 }
 
 type mountConfig struct {

@@ -49,7 +49,8 @@ func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice
 	}
 	config := &container.Config{
 		Image: image, User: t.User, Hostname: c.Hostname, WorkingDir: c.WorkDir, Labels: labels,
-		Entrypoint: c.Entrypoint, Cmd: c.Args, Tty: c.TTY, OpenStdin: c.Interactive, Healthcheck: c.Healthchecks.overrides(),
+		Entrypoint: c.Entrypoint, Cmd: c.Args, Tty: c.TTY, OpenStdin: c.Interactive || c.Attach, StdinOnce: c.Attach,
+		Healthcheck: c.Healthchecks.overrides(),
 	}
 	setStopPolicy(config, t)
 	if c.Command != "" {
@@ -138,6 +139,12 @@ func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*
 	}
 	for _, path := range t.Devices {
 		host.Devices = append(host.Devices, container.DeviceMapping{PathOnHost: path, PathInContainer: path, CgroupPermissions: "rwm"})
+	}
+	if c.CpusetCpus != "" {
+		var warning string
+		if t.Cores, warning = chooseCores(c.CpusetCpus, t.Cores, availableCores()); warning != "" {
+			notice(warning)
+		}
 	}
 	return host, d.setResources(t, c, &host.Resources)
 }

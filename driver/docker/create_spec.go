@@ -56,6 +56,9 @@ func (c Config) Container(t driver.Task, notice func(string)) (Container, error)
 	if read.Logging.isExternal() {
 		notice(read.Logging.unavailable("the built-in runtime"))
 	}
+	for _, ignored := range read.ignoredByBuiltIn() {
+		notice(ignored.Text)
+	}
 	d := &Driver{config: c}
 	create, err := d.createOptions(t, read, reference.FamiliarString(ref), notice)
 	result := Container{Ref: ref, Config: create.Config, Host: create.HostConfig, Joins: joinsAllocNetwork(t, read), Hostname: own, options: c.Options, config: read}

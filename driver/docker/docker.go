@@ -30,6 +30,7 @@ import (
 	own "github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/internal/cause"
+	"github.com/cluster/cluster/internal/attach"
 )
 
 // Config configures a [Driver]. Dir is required.
@@ -191,6 +192,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	if d.userns.Load() {
 		state.Attributes["driver.docker.userns"] = "true"
 	}
+	state.Attributes[attach.Attribute] = "true"
 	state.Attributes["driver.docker.version"] = info.Info.ServerVersion
 	state.Attributes["driver.docker.os_type"] = info.Info.OSType
 	state.Attributes["driver.docker.runtimes"] = strings.Join(slices.Sorted(maps.Keys(info.Info.Runtimes)), ",")
@@ -199,6 +201,11 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+	return d.start(ctx, t, notice, nil)
+}
+
+// start starts a task. attachTo, if not nil, gets the container's ID before that runs.
+func (d *Driver) start(ctx context.Context, t driver.Task, notice func(string), attachTo func(id string) error) error {
 	c, ref, err := d.parseTask(ctx, t)
 	if err != nil {
 		return err
@@ -224,7 +231,7 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 			return fmt.Errorf("start task %q: %w", t.Name, err)
 		}
 	}
-	if err := d.createAndStart(ctx, t, create); err != nil {
+	if err := d.createAndStart(ctx, t, create, attachTo); err != nil {
 		return err
 	}
 	if err := d.pulled.reserve(taskKey(t), ""); err != nil { // harmless: the image is only kept longer
@@ -253,9 +260,6 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 	create, err := d.createOptions(t, c, reference.FamiliarString(ref), func(text string) { notes = append(notes, text) })
 	if err != nil {
 		return create, err
-	}
-	if c.CpusetCpus != "" {
-		notes = append(notes, "option \"cpuset_cpus\" is ignored: the task's resources block assigns cores")
 	}
 	if err := rejectMountFlags(t, create.HostConfig); err != nil {
 		return create, err
@@ -347,7 +351,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 
 // createAndStart creates and starts the container. On failure it removes the container, provided
 // that the engine responds.
-func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
+func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions, attachTo func(id string) error) error {
 	root := engineRoot(d.engine.api().DaemonHost())
 	if differsUnderRoot(root, t.SecretsDir) || slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return differsUnderRoot(root, v.Source) }) {
 		return fmt.Errorf("start task %q: Docker Engine cannot see the agent's mounts, so the task would lack its secrets or volumes: one of them runs in "+
@@ -364,6 +368,9 @@ func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create clien
 	d.chownNewVolumes(ctx, id, t)
 	if err = d.setOwner(ctx, id, t); err == nil {
 		err = d.initCursor(id, create.Config.Labels)
+	}
+	if err == nil && attachTo != nil {
+		err = attachTo(id)
 	}
 	if err == nil {
 		err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {

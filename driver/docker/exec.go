@@ -79,7 +79,12 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 	if e.Terminal != nil {
 		sizes.Go(func() { d.resizeTTY(ctx, created.ID, size, e.Terminal, stop) })
 	}
-	streamErr := copyStreams(ctx, attached, e, filter)
+	output := newOutputDrain(attached.Reader, func(ctx context.Context) bool {
+		now, err := d.engine.api().ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
+		return err == nil && now.Running
+	}, nil)
+	streamErr := copyStreams(ctx, attached, output, e, filter, mark)
+	output.stop(attached.Conn)
 	close(stop)
 	sizes.Wait()
 	exit, started, err := d.waitExec(ctx, created.ID, mark, e.KeepBackground)
@@ -93,9 +98,15 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 }
 
 // copyStreams copies the command's input and output until the output ends or ctx is canceled.
-func copyStreams(ctx context.Context, attached client.ExecAttachResult, e driver.ExecRequest, stdout io.Writer) error {
-	defer attached.Close()
-	defer context.AfterFunc(ctx, attached.Close)()
+// A canceled command is killed before its input is closed, which would look like the input's end.
+func copyStreams(ctx context.Context, attached client.ExecAttachResult, output io.Reader, e driver.ExecRequest, stdout io.Writer, mark string) error {
+	disconnect := sync.OnceFunc(func() {
+		if ctx.Err() != nil {
+			killMarked(mark)
+		}
+		attached.Close()
+	})
+	defer context.AfterFunc(ctx, disconnect)()
 	var input sync.WaitGroup
 	if e.Stdin != nil {
 		input.Go(func() {
@@ -113,11 +124,11 @@ func copyStreams(ctx context.Context, attached client.ExecAttachResult, e driver
 	}
 	var err error
 	if e.Terminal != nil {
-		_, err = io.Copy(stdout, attached.Reader)
+		_, err = io.Copy(stdout, output)
 	} else {
-		_, err = stdcopy.StdCopy(stdout, stderr, attached.Reader)
+		_, err = stdcopy.StdCopy(stdout, stderr, output)
 	}
-	attached.Close()
+	disconnect()
 	if e.Stdin != nil {
 		e.Stdin.Close()
 	}
@@ -173,9 +184,7 @@ func (d *Driver) waitExec(ctx context.Context, id, mark string, keepBackground b
 		}
 		switch {
 		case ctx.Err() != nil || err != nil && !isNotFound(err):
-			if killed := killMarked(mark); killed == 0 {
-				d.log.Debug("cannot find the process of an exec command to stop it", "container", id)
-			}
+			killMarked(mark)
 			return driver.Exit{}, true, errors.Join(err, context.Cause(ctx))
 		case err != nil: // the container is gone, with all its processes
 			return driver.Exit{}, true, driver.ErrUnknown

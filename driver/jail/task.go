@@ -204,6 +204,12 @@ func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	if err != nil && len(errs) == 0 {
 		errs = append(errs, driver.ConfigError{Text: err.Error()})
 	}
+	for _, text := range p.Unveil {
+		if m, err := parseUnveil(text); err == nil && strings.HasPrefix(m.Target, "/tmp/") {
+			errs = append(errs, driver.ConfigError{Option: "unveil", Weight: driver.SeverityWarning,
+				Text: fmt.Sprintf(`option "unveil": %q has no effect, because the task has its own /tmp: use another directory`, text)})
+		}
+	}
 	return append(errs, p.validate()...)
 }
 

@@ -35,6 +35,7 @@ func TestCheckTask(t *testing.T) {
 		{Exec2, map[string]any{"command": "cat", "unveil": []any{"r:/proc", "rwc:/dev/shm"}}, ""},
 		{Exec2, map[string]any{"command": "cat", "unveil": []any{"/srv"}}, `entries such as "r:/srv/models"`},
 		{Exec2, map[string]any{"command": "cat", "unveil": []any{"rw:/"}}, `entries such as "r:/srv/models"`},
+		{Exec2, map[string]any{"command": "cat", "unveil": []any{"r:/tmp/in"}}, "has no effect"},
 		{Qemu, map[string]any{"image_path": "local/disk.img", "port_map": map[string]any{"ssh": 22}, "accelerator": "${meta.accelerator}"}, ""},
 		{Qemu, map[string]any{}, `"image_path" is required`},
 		{Qemu, map[string]any{"image_path": "a", "accelerator": "kwm"}, `"accelerator" must be one of tcg, kvm, not "kwm"`},

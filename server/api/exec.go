@@ -5,16 +5,14 @@ package api
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"strconv"
-	"sync"
-	"time"
 
 	"github.com/coder/websocket"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/execstream"
 )
 
 // The routes of the actions of a job's tasks.
@@ -23,8 +21,12 @@ var (
 	JobAction  = Route{Method: "GET", Path: "/v1/job/{job}/action", Needs: AllocExec, Kind: OnNode} // a WebSocket
 )
 
+// AllocAttach is a WebSocket with the messages of AllocCommand. It reaches only a task whose job asks
+// for it, so it needs the capability to write that job.
+var AllocAttach = Route{Method: "GET", Path: "/v1/client/allocation/{alloc}/attach", Needs: SubmitJob, Kind: OnNode}
+
 func actionRoutes() []Route {
-	return []Route{JobActions, JobAction, PortForwardTargets, AllocPortForward}
+	return []Route{JobActions, JobAction, AllocAttach, PortForwardTargets, AllocPortForward}
 }
 
 // JobActionView is an action of a job's task.
@@ -51,14 +53,11 @@ type Exec struct {
 	Terminal <-chan cluster.TerminalSize
 }
 
-const (
-	execHeartbeatInterval = 10 * time.Second
-	// maxExecMessage limits one output message, in bytes.
-	maxExecMessage = 16 << 20
-)
+// maxExecMessage limits one output message, in bytes.
+const maxExecMessage = 16 << 20
 
 // Exec runs a command in a task and returns its exit status, which is 128 plus the signal number if
-// it was killed. Canceling ctx stops it.
+// it was killed. Canceling ctx stops it, and so does an error of one of its streams.
 func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err error) {
 	q = q.with("task", e.Task).with("tty", strconv.FormatBool(e.Terminal != nil))
 	path := AllocCommand.URL(e.Alloc.String())
@@ -74,106 +73,35 @@ func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err err
 		}
 		q = q.with("command", string(command))
 	}
-	conn, err := c.dialWebSocket(ctx, path, q)
+	return c.runStreams(ctx, path, e, q)
+}
+
+// Attach starts the task e.Task of e.Alloc, which must have the option attach, and copies the streams
+// of its main process until it exits. The allocation then has its result, also if it could not
+// start. The error has CodeNotFound until the node has the allocation. Canceling ctx kills the task.
+func (c *Client) Attach(ctx context.Context, e Exec, q Query) error {
+	_, err := c.runStreams(ctx, AllocAttach.URL(e.Alloc.String()), e, q.with("task", e.Task))
+	return explainMissingRoute(err, "attaching to tasks")
+}
+
+func (c *Client) runStreams(ctx context.Context, path string, e Exec, q Query) (status int, err error) {
+	conn, err := c.dialWebSocket(ctx, path, q, execstream.Subprotocol)
 	if err != nil {
 		return 0, err
 	}
-	defer conn.CloseNow()
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	send := func(in cluster.ExecInput) error {
-		text, err := json.Marshal(in)
-		if err != nil {
-			return err
-		}
-		return conn.Write(ctx, websocket.MessageText, text)
+	streams := execstream.Streams{Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal}
+	if e.Stdin != nil {
+		streams.Stdin = io.NopCloser(e.Stdin)
 	}
-	if e.Terminal != nil { // send the initial size first
-		select {
-		case size := <-e.Terminal:
-			send(cluster.ExecInput{TTYSize: &size})
-		default:
-		}
-	}
-	wg.Go(func() {
-		ticker := time.NewTicker(execHeartbeatInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case size := <-e.Terminal:
-				send(cluster.ExecInput{TTYSize: &size})
-			case <-ticker.C:
-				send(cluster.ExecInput{})
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
-	if e.Stdin == nil {
-		send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
-	} else {
-		go sendStdin(e.Stdin, send) // exits at the first read after the connection closes
-	}
-	return copyOutput(ctx, conn, e)
+	return execstream.Run(ctx, conn, streams)
 }
 
-// sendStdin forwards the input until it ends.
-func sendStdin(from io.Reader, send func(cluster.ExecInput) error) {
-	buffer := make([]byte, 32<<10)
-	for {
-		n, err := from.Read(buffer)
-		if n > 0 && send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Data: buffer[:n]}}) != nil {
-			return
-		}
-		if err != nil {
-			break
-		}
-	}
-	send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
-}
-
-// copyOutput writes the command's output until it exits.
-func copyOutput(ctx context.Context, conn *websocket.Conn, e Exec) (status int, err error) {
-	for {
-		_, text, err := conn.Read(ctx)
-		var out cluster.ExecOutput
-		if err == nil {
-			err = json.Unmarshal(text, &out)
-		}
-		switch closed := (websocket.CloseError{}); {
-		case ctx.Err() != nil:
-			return 0, context.Cause(ctx)
-		case errors.As(err, &closed) && closed.Reason != "":
-			return 0, cluster.Errorf(cluster.CodeRejected, "%s", closed.Reason)
-		case err != nil:
-			return 0, cluster.Errorf(cluster.CodeUnavailable, "the connection was lost, so the command was terminated: %w", err)
-		case out.Error != nil:
-			return 0, cluster.Errorf(out.Error.Code, "%s", out.Error.Text)
-		case out.Exited && out.Result != nil:
-			return out.Result.ExitCode, nil
-		}
-		for _, stream := range []struct {
-			to   io.Writer
-			says *cluster.ExecBytes
-		}{{e.Stdout, out.Stdout}, {e.Stderr, out.Stderr}} {
-			if stream.says == nil || stream.to == nil {
-				continue
-			}
-			if _, err := stream.to.Write(stream.says.Data); err != nil {
-				return 0, err
-			}
-		}
-	}
-}
-
-func (c *Client) dialWebSocket(ctx context.Context, path string, q Query) (*websocket.Conn, error) {
+func (c *Client) dialWebSocket(ctx context.Context, path string, q Query, subprotocols ...string) (*websocket.Conn, error) {
 	target, headers := c.requestURL(path, q), http.Header{}
 	if c.config.Token != "" {
 		headers.Set(HeaderToken, c.config.Token)
 	}
-	conn, response, err := websocket.Dial(ctx, target, &websocket.DialOptions{HTTPClient: c.http, HTTPHeader: headers})
+	conn, response, err := websocket.Dial(ctx, target, &websocket.DialOptions{HTTPClient: c.http, HTTPHeader: headers, Subprotocols: subprotocols})
 	switch {
 	case err == nil:
 		conn.SetReadLimit(maxExecMessage)

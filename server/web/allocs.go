@@ -22,7 +22,7 @@ func (h *apiHandler) allocEndpoints() map[api.Route]endpoint {
 		api.AllocStop:         {write: h.stopAlloc},
 	}
 	for _, route := range []api.Route{
-		api.AllocChecks, api.AllocNodeChecks, api.AllocStats, api.AllocHistory, api.AllocRestart, api.AllocSignal, api.AllocGC, api.AllocCommand, api.AllocSnapshot,
+		api.AllocChecks, api.AllocNodeChecks, api.AllocStats, api.AllocHistory, api.AllocRestart, api.AllocSignal, api.AllocGC, api.AllocCommand, api.AllocAttach, api.AllocSnapshot,
 		api.FSList, api.FSStat, api.FSCat, api.FSReadAt, api.FSStream, api.FSLogs,
 	} {
 		endpoints[route] = endpoint{node: h.nodeOfAlloc}

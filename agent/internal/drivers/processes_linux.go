@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/attach"
 )
 
 // Processes implements the process interfaces of package rawexec with the supervisor.
@@ -40,6 +41,18 @@ func (p Processes) Start(ctx context.Context, process rawexec.Process) error {
 		<-ctx.Done()
 	}
 	return translateUnrunnable(unwrapTaskError(err))
+}
+
+// AttachesStreams reports whether the supervisor supports StartAttached.
+func (p Processes) AttachesStreams() bool { return p.Client.AttachesStreams() }
+
+// StartAttached starts a process, and returns its standard streams.
+func (p Processes) StartAttached(ctx context.Context, process rawexec.Process) (attach.Streams, error) {
+	streams, err := p.Client.StartAttached(ctx, toSpec(process))
+	if err != nil {
+		return nil, translateUnrunnable(unwrapTaskError(err))
+	}
+	return streams, nil
 }
 
 // Check validates a process locally. The supervisor runs on the same host as the same user.
