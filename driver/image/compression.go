@@ -20,9 +20,10 @@ const magicLength = 10
 // These are the formats that Docker reads.
 func compressionOf(start []byte) string {
 	switch {
-	case bytes.HasPrefix(start, []byte{0x1f, 0x8b}):
+	case bytes.HasPrefix(start, []byte{0x1f, 0x8b, 0x08}):
 		return "gzip"
-	case bytes.HasPrefix(start, []byte{0x28, 0xb5, 0x2f, 0xfd}):
+	case bytes.HasPrefix(start, []byte{0x28, 0xb5, 0x2f, 0xfd}),
+		len(start) >= 4 && start[0]&0xf0 == 0x50 && bytes.HasPrefix(start[1:], []byte{0x2a, 0x4d, 0x18}): // a skippable frame, as pzstd writes
 		return "zstd"
 	case bytes.HasPrefix(start, []byte("\xfd7zXZ\x00")):
 		return "xz"

@@ -67,10 +67,11 @@ func (t *Tree) addDigest(ctx context.Context, f *File, buffer []byte) error {
 	return nil
 }
 
-// DigestCache remembers the digests of a context's large files by their size and modification time.
-// A nil cache remembers nothing.
+// DigestCache remembers the digests of a context's large files by their inode, size and times.
+// Tools can restore the modification time, but not the change time. A nil cache remembers nothing.
 type DigestCache struct {
 	file string
+	now  func() time.Time
 
 	mu      sync.Mutex
 	entries map[string]cachedDigest // by path
@@ -91,7 +92,7 @@ const (
 
 // LoadDigestCache reads a cache from a file. A missing or damaged file gives an empty cache.
 func LoadDigestCache(file string) *DigestCache {
-	c := &DigestCache{file: file}
+	c := &DigestCache{file: file, now: time.Now}
 	text, err := os.ReadFile(file)
 	if err != nil || json.Unmarshal(text, &c.entries) != nil || c.entries == nil || len(c.entries) > maxCachedDigests {
 		c.entries = map[string]cachedDigest{}
@@ -122,11 +123,12 @@ func (c *DigestCache) version(f *File, file *os.File) string {
 		return ""
 	}
 	info, err := file.Stat()
-	if err != nil || info.Size() != f.Size || time.Since(info.ModTime()) < minCachedAge {
+	changed, known := changeTime(file)
+	if err != nil || !known || info.Size() != f.Size || min(c.now().Sub(changed), c.now().Sub(info.ModTime())) < minCachedAge {
 		return ""
 	}
 	id, _ := inodeOf(info)
-	return fmt.Sprint(f.Size, info.ModTime().UnixNano(), id)
+	return fmt.Sprint(f.Size, info.ModTime().UnixNano(), changed.UnixNano(), id)
 }
 
 func (c *DigestCache) get(name, version string) string {

@@ -31,6 +31,7 @@ type File struct {
 	Name     string `json:",omitempty"` // if Path is ".": the match's base name
 	Mode     fs.FileMode
 	ModTime  int64             // in Unix seconds
+	ModNanos int               `json:",omitempty"` // the fraction of ModTime
 	Size     int64             `json:",omitempty"` // of a regular file
 	Digest   string            `json:",omitempty"` // of a regular file: its SHA-256, in hexadecimal
 	Link     string            `json:",omitempty"` // the target of a symbolic link
@@ -48,8 +49,9 @@ const MaxFiles = 500_000
 // ErrTooManyFiles means that a query exceeds MaxFiles.
 var ErrTooManyFiles = fmt.Errorf("the source exceeds the limit of %d files: copy less at a time, or list more in .dockerignore", MaxFiles)
 
-// Select lists the files that a query selects, with their digests. A wildcard may match nothing.
-// A symbolic link is followed if the query names it, and listed if it is inside a directory.
+// Select lists the files that a query selects, with their digests. A wildcard may match nothing,
+// but the directory before it must exist. A symbolic link is followed if the query names it, and
+// listed if it is inside a directory.
 func (t *Tree) Select(ctx context.Context, q Query) ([]File, error) {
 	files, err := t.list(ctx, q)
 	if err == nil {
@@ -79,7 +81,7 @@ func (t *Tree) list(ctx context.Context, q Query) ([]File, error) {
 	names := []string{path.Join("/", base)}
 	isPattern := !q.Literal && slices.ContainsFunc(strings.Split(names[0], "/"), hasWildcard)
 	if isPattern {
-		if names, err = t.glob(names[0]); err != nil {
+		if names, err = t.glob(ctx, names[0], q); err != nil {
 			return nil, err
 		}
 	}
@@ -116,19 +118,24 @@ func (t *Tree) explain(name string, q Query, err error) error {
 
 // glob returns the paths that match an absolute pattern. Links are followed only before the first
 // wildcard.
-func (t *Tree) glob(pattern string) ([]string, error) {
+func (t *Tree) glob(ctx context.Context, pattern string, q Query) ([]string, error) {
 	elements := strings.Split(pattern[1:], "/")
 	first := slices.IndexFunc(elements, hasWildcard)
-	start, err := t.RealPath(path.Join(elements[:first]...))
+	parent := "/" + path.Join(elements[:first]...)
+	start, err := t.findDir(ctx, parent)
 	if err != nil {
-		return nil, err
+		return nil, t.explain(parent, q, err)
 	}
 	names := []string{start}
 	for _, element := range elements[first:] {
 		dirs := names
 		names = nil
 		for _, dir := range dirs {
-			if info, err := t.lstat(dir); err != nil || !info.IsDir() {
+			info, err := t.lstat(dir)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return nil, err
+			}
+			if err != nil || !info.IsDir() {
 				continue
 			}
 			entries, err := t.readDir(dir)
@@ -143,6 +150,23 @@ func (t *Tree) glob(pattern string) ([]string, error) {
 		}
 	}
 	return names, nil
+}
+
+// findDir returns the path without links of a directory that must exist.
+func (t *Tree) findDir(ctx context.Context, name string) (string, error) {
+	real, err := t.RealPath(name)
+	if err != nil {
+		return "", err
+	}
+	switch info, err := t.lstat(real); {
+	case err != nil:
+		return "", err
+	case !info.IsDir():
+		return "", fmt.Errorf("%q is not a directory", relative(name))
+	case matches(t.ignore, relative(real)): // it exists only if an exception applies within it
+		return real, (&walker{ctx: ctx, tree: t}).addMatch(real)
+	}
+	return real, nil
 }
 
 // readDir returns the sorted names in a directory, including ignored ones.
@@ -261,7 +285,7 @@ func (w *walker) add(real, name string, info fs.FileInfo) error {
 }
 
 func (w *walker) describe(real, name string, info fs.FileInfo) (f File, err error) {
-	f = File{Path: name, Mode: fileMode(info), ModTime: info.ModTime().Unix(), origin: relative(real)}
+	f = File{Path: name, Mode: fileMode(info), ModTime: info.ModTime().Unix(), ModNanos: info.ModTime().Nanosecond(), origin: relative(real)}
 	switch {
 	case info.Mode()&fs.ModeSymlink != 0:
 		f.Link, err = w.tree.readLink(real)

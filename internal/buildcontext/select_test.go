@@ -72,6 +72,12 @@ func TestSelect(t *testing.T) {
 		{"", Query{Path: "*.go"}, "a.go: b.go:"},
 		{"", Query{Path: "*/*/*.md"}, "e.md:"},
 		{"", Query{Path: "*.rs"}, ""},
+		{"", Query{Path: "src/*.rs"}, ""},
+		{"", Query{Path: "target/*.jar"}, `"target" does not exist in the build context`},
+		{"", Query{Path: "a.go/*"}, `"a.go" is not a directory`},
+		{"src", Query{Path: "src/*.go"}, `"src" is excluded by .dockerignore`},
+		{"src\n!**/none", Query{Path: "src/*.go"}, `"src" is excluded by .dockerignore`},
+		{"src\n!src/c.go", Query{Path: "src/*.rs"}, ""},
 		{"", Query{Path: "[x]", Literal: true}, "[x]:"},
 		{"", Query{Path: "alias/deep"}, "deep: d.go e.md"},
 		{"", Query{Path: "src/link"}, "link:"},
@@ -104,6 +110,7 @@ func TestNothingOutsideTheContextIsSelected(t *testing.T) {
 		"dir/../../outside": "is outside the build context",
 		"/../outside":       "does not exist in the build context",
 		"up/outside":        "does not exist in the build context",
+		"parent/*":          "which is not in the build context",
 		"parent/outside":    "does not exist in the build context",
 		"relative":          "which is not in the build context",
 		"absolute":          "which is not in the build context",
@@ -114,7 +121,7 @@ func TestNothingOutsideTheContextIsSelected(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", source, got, want)
 		}
 	}
-	for _, source := range []string{"up/out*", "parent/*", "../out*", "*/outside"} {
+	for _, source := range []string{"up/out*", "../out*", "*/outside"} {
 		if got := listing(t, tree, Query{Path: source}); got != "" {
 			t.Errorf("%s: got %s, want no match", source, got)
 		}
@@ -148,15 +155,22 @@ func TestInvalidIgnorePatternIsNamed(t *testing.T) {
 
 func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 	dir, cacheFile := t.TempDir(), filepath.Join(t.TempDir(), "new", "digests")
-	digestAfterWrite := func(content string, modified time.Time) string {
-		name := filepath.Join(dir, "large")
-		if err := os.WriteFile(name, []byte(strings.Repeat(content, minCachedSize)), 0o644); err != nil {
-			t.Fatal(err)
+	file, err := os.Create(filepath.Join(dir, "large"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	write := func(content string) time.Time { // keeps the size and the modification time
+		_, err := file.WriteAt([]byte(content), minCachedSize)
+		changed, known := changeTime(file)
+		if err != nil || !known || os.Chtimes(file.Name(), time.Time{}, time.Unix(1e9, 0)) != nil {
+			t.Fatalf("cannot rewrite the file: %v", err)
 		}
-		if err := os.Chtimes(name, modified, modified); err != nil {
-			t.Fatal(err)
-		}
+		return changed
+	}
+	digestAt := func(now time.Time) (digest string, stored bool) {
 		cache := LoadDigestCache(cacheFile)
+		cache.now = func() time.Time { return now }
 		files, err := openTree(t, dir, "", cache).Select(t.Context(), Query{Path: "large"})
 		if err == nil {
 			err = cache.Save()
@@ -164,18 +178,21 @@ func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return files[0].Digest
+		return files[0].Digest, cache.changed
 	}
-	old, recent := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	first := digestAfterWrite("a", old)
-	if digestAfterWrite("b", old) != first {
-		t.Error("a file with the same size and time was read again")
-	}
-	if digestAfterWrite("b", old.Add(time.Second)) == first {
-		t.Error("a modified file kept its digest")
-	}
-	if digestAfterWrite("c", recent) == digestAfterWrite("d", recent) {
+	if _, stored := digestAt(write("a")); stored {
 		t.Error("the digest of a file that was just written was cached")
+	}
+	written, _ := changeTime(file)
+	later := written.Add(time.Hour)
+	first, stored := digestAt(later)
+	if second, storedAgain := digestAt(later); !stored || storedAgain || second != first {
+		t.Error("an unchanged file was read again")
+	}
+	for write("b").Equal(written) { // file times are coarse
+	}
+	if second, _ := digestAt(later); second == first {
+		t.Error("a file that was rewritten with the same size and time kept its digest")
 	}
 }
 

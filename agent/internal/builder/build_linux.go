@@ -5,6 +5,7 @@ package builder
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -33,6 +34,7 @@ type build struct {
 	disk       *diskBudget
 	bases      *baseImages
 	exporter   *exporter
+	mounts     *cacheMounts
 	stages     map[*dockerfile.Stage]snapshot // the results so far
 	stepNumber int                            // of the current step in the progress
 	lastOutput []byte                         // of the current step
@@ -40,7 +42,7 @@ type build struct {
 
 // snapshot is a file system: a base image and the layers of some steps.
 type snapshot struct {
-	key     string // identifies the content
+	key     string // identifies the base image and the executions of the steps
 	layers  []layer
 	history []oci.History
 }
@@ -112,6 +114,7 @@ func (b *build) run(ctx context.Context) (*cluster.PushedImage, error) {
 	for _, text := range plan.Warnings {
 		b.warn(text)
 	}
+	b.mounts = newCacheMounts(plan, b.usesCache)
 	target := plan.Stages[len(plan.Stages)-1]
 	for _, stage := range plan.Stages {
 		if err := b.runStage(ctx, stage, extends(target, stage), len(plan.Stages) > 1); err != nil {
@@ -141,6 +144,10 @@ func (b *build) snapshotOf(source dockerfile.Source) snapshot {
 	return b.stages[source.Stage]
 }
 
+func (b *build) usesCache(stage *dockerfile.Stage) bool {
+	return !b.request.NoCache && !slices.Contains(b.request.NoCacheStages, stage.Name)
+}
+
 // runStage runs a stage's steps. If its layers are part of the result, their export starts early.
 func (b *build) runStage(ctx context.Context, stage *dockerfile.Stage, exported, named bool) error {
 	current := b.snapshotOf(stage.Base)
@@ -154,7 +161,6 @@ func (b *build) runStage(ctx context.Context, stage *dockerfile.Stage, exported,
 	if named {
 		prefix = stage.Name + " "
 	}
-	useCache := !b.request.NoCache && !slices.Contains(b.request.NoCacheStages, stage.Name)
 	for _, step := range stage.Steps {
 		if exported {
 			b.exporter.start(ctx, current.layers)
@@ -163,12 +169,15 @@ func (b *build) runStage(ctx context.Context, stage *dockerfile.Stage, exported,
 		if step.ChangesFiles() {
 			number++
 			err := b.report(ctx, fmt.Sprintf("[%s%d/%d] %s", prefix, number, total, step.Text), func() (cached bool, err error) {
-				result, cached, err = b.runStep(ctx, current, step, useCache)
+				result, cached, err = b.runStep(ctx, current, step, b.usesCache(stage))
 				return cached, err
 			})
 			if err != nil {
 				return &dockerfile.Error{File: cmp.Or(b.request.Name, "Dockerfile"), Line: step.Line, Err: err}
 			}
+		}
+		if result.Warning != "" {
+			b.warn(fmt.Sprintf("%s:%d: %s", cmp.Or(b.request.Name, "Dockerfile"), step.Line, result.Warning))
 		}
 		if current = current.with(step, result, b.cache.layerDir(result.ID)); len(current.layers) >= cluster.MaxImageParts {
 			return fmt.Errorf("stage %q exceeds the limit of %d layers: combine some of its steps", stage.Name, cluster.MaxImageParts-1)
@@ -182,6 +191,11 @@ func (b *build) runStage(ctx context.Context, stage *dockerfile.Stage, exported,
 type stepResult struct {
 	ID      string // of its layer; "" if it changed no file
 	Created time.Time
+	// Execution is new each time the step runs, so that the later steps run again too. Even a step
+	// without a layer can affect them, through a cache mount.
+	Execution string
+	HasFiles  bool   // its layer has more than directories
+	Warning   string `json:",omitempty"`
 }
 
 // with returns the snapshot after a step.
@@ -193,8 +207,11 @@ func (s snapshot) with(step dockerfile.Step, result stepResult, dir string) snap
 		entry.Created = s.history[len(s.history)-1].Created
 	}
 	s.history = append(s.history, entry)
+	if step.ChangesFiles() {
+		s.key = cacheKey(s.key, result.Execution)
+	}
 	if result.ID != "" {
-		s.key, s.layers = cacheKey(s.key, result.ID), append(s.layers, layer{dir: dir, id: result.ID})
+		s.layers = append(s.layers, layer{dir: dir, id: result.ID})
 	}
 	return s
 }
@@ -231,6 +248,10 @@ type operation struct {
 	contentKey func() (string, error)
 	// apply makes the step's changes in the overlay.
 	apply func(root *overlay) error
+	// warning, if not nil, returns a warning about what apply did, or "".
+	warning func() string
+	// cacheEntries are those of the step's cache mounts.
+	cacheEntries []string
 }
 
 // runStep returns the result of a step that can change files, from the cache if possible.
@@ -250,6 +271,19 @@ func (b *build) runStep(ctx context.Context, below snapshot, step dockerfile.Ste
 	if err != nil {
 		return result, false, err
 	}
+	result, cached, err = b.reuseOrExecute(ctx, below, op, useCache)
+	if err != nil || result.HasFiles || len(op.cacheEntries) == 0 {
+		return result, cached, err
+	}
+	b.mounts.producers = append(b.mounts.producers, mountProducer{step.Text, result.Execution, below, op})
+	if !cached {
+		err = recordProducers(b.mounts.producers, op.cacheEntries)
+	}
+	return result, cached, err
+}
+
+// reuseOrExecute returns the cached result of an operation, or else executes it and caches that.
+func (b *build) reuseOrExecute(ctx context.Context, below snapshot, op operation, useCache bool) (result stepResult, cached bool, err error) {
 	keys := []string{cacheKey("step", below.key, op.key)}
 	if result, cached = b.cache.step(keys[0]); cached && useCache {
 		return result, true, nil
@@ -264,6 +298,9 @@ func (b *build) runStep(ctx context.Context, below snapshot, step dockerfile.Ste
 			return result, true, b.cache.put(keys[0], result)
 		}
 	}
+	if err := b.restoreCacheMounts(ctx, b.mounts.producers, op.cacheEntries); err != nil {
+		return result, false, err
+	}
 	if result, err = b.execute(ctx, below, op); err != nil {
 		return result, false, err
 	}
@@ -275,7 +312,7 @@ func (b *build) runStep(ctx context.Context, below snapshot, step dockerfile.Ste
 
 // execute applies an operation to a snapshot, and moves the changes to the cache.
 func (b *build) execute(ctx context.Context, below snapshot, op operation) (stepResult, error) {
-	result := stepResult{Created: time.Now().UTC()}
+	result := stepResult{Created: time.Now().UTC(), Execution: rand.Text()}
 	if err := image.CheckDiskSpace(b.work.path, 0); err != nil {
 		return result, err
 	}
@@ -286,6 +323,9 @@ func (b *build) execute(ctx context.Context, below snapshot, op operation) (step
 	if err := cmp.Or(op.apply(root), root.unmount(), context.Cause(ctx)); err != nil {
 		return result, err
 	}
+	if op.warning != nil {
+		result.Warning = op.warning()
+	}
 	if isEmptyDir(root.upper) {
 		return result, nil
 	}
@@ -293,6 +333,7 @@ func (b *build) execute(ctx context.Context, below snapshot, op operation) (step
 	if err := b.disk.add(size); err != nil {
 		return result, err
 	}
+	result.HasFiles = hasFiles(root.upper)
 	result.ID, err = b.cache.addLayer(root.upper, size)
 	return result, err
 }

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"sort"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -122,14 +121,12 @@ func entrySize(ctx context.Context, path string, info fs.FileInfo) int64 {
 }
 
 // evict moves an entry to the trash, unless it has been used since it was listed, or a running build
-// may be using it.
+// has used it.
 func (c *cache) evict(e cacheEntry) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	info, err := os.Lstat(e.path)
-	if err != nil || !info.ModTime().Equal(e.used) || slices.ContainsFunc(c.builds, func(b *namespaceCache) bool {
-		return strings.HasPrefix(e.path, b.dir+"/") && !e.used.Before(b.since)
-	}) {
+	if err != nil || !info.ModTime().Equal(e.used) || slices.ContainsFunc(c.builds, func(b *namespaceCache) bool { return b.used[e.path] }) {
 		return nil
 	}
 	return c.discard(e.path)

@@ -52,13 +52,13 @@ type cache struct {
 type namespaceCache struct {
 	*cache
 	dir   string
-	since time.Time // before any of its uses
+	used  map[string]bool // the paths of the entries that it has used; guarded by mu
 	files *os.Root
 	copy  []byte // the buffer of addFile
 }
 
 // cacheVersion changes when the same key would give another result.
-const cacheVersion = 1
+const cacheVersion = 2
 
 // cacheKey returns a key for values that have a JSON form.
 func cacheKey(values ...any) string {
@@ -77,7 +77,7 @@ func (c *cache) open(ctx context.Context, namespace string) (*namespaceCache, er
 	if image.CheckDiskSpace(c.dir, 0) != nil {
 		c.collect(ctx, time.Now())
 	}
-	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), since: time.Now().Add(-2 * time.Second)} // file times are coarse
+	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), used: map[string]bool{}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := c.markUnsyncedLocked()
@@ -103,10 +103,20 @@ func (n *namespaceCache) close() {
 
 func (n *namespaceCache) path(kind, name string) string { return filepath.Join(n.dir, kind, name) }
 
+// keep returns the path of an entry, which need not exist yet, and keeps it until the build ends.
+func (n *namespaceCache) keep(kind, name string) string {
+	entry := n.path(kind, name)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.used[entry] = true
+	return entry
+}
+
 // touch reports whether an entry exists, and keeps it until the build ends.
 func (n *namespaceCache) touch(entry string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.used[entry] = true
 	now := time.Now()
 	return os.Chtimes(entry, now, now) == nil
 }
@@ -126,11 +136,11 @@ func (n *namespaceCache) put(key string, value any) error {
 	if err != nil {
 		return err
 	}
-	temp := n.path(keysDir, rand.Text())
+	temp := n.keep(keysDir, rand.Text())
 	if err := os.WriteFile(temp, text, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(temp, n.path(keysDir, key))
+	return os.Rename(temp, n.keep(keysDir, key))
 }
 
 // step returns the result of the step with a key, if the cache still has its layer.
@@ -143,11 +153,10 @@ func (n *namespaceCache) layerDir(id string) string {
 	return filepath.Join(n.path(layersDir, id), contentName)
 }
 
-// addLayer moves a directory of the given size into the cache, and returns the layer's ID. The ID is
-// new each time, so that the steps above a step that ran again are not found in the cache.
+// addLayer moves a directory of the given size into the cache, and returns the layer's ID.
 func (n *namespaceCache) addLayer(dir string, size int64) (id string, err error) {
 	id = rand.Text()
-	if err := os.Mkdir(n.path(layersDir, id), 0o700); err != nil {
+	if err := os.Mkdir(n.keep(layersDir, id), 0o700); err != nil {
 		return "", err
 	}
 	if err := os.WriteFile(filepath.Join(n.path(layersDir, id), sizeName), strconv.AppendInt(nil, size, 10), 0o600); err != nil {
@@ -180,5 +189,5 @@ func (n *namespaceCache) addFile(tempDir string, content io.Reader) (digest stri
 		return "", 0, err
 	}
 	digest = hex.EncodeToString(sum.Sum(nil))
-	return digest, size, os.Rename(file.Name(), n.path(filesDir, digest))
+	return digest, size, os.Rename(file.Name(), n.keep(filesDir, digest))
 }

@@ -73,7 +73,7 @@ func (b *build) prepareCopy(ctx context.Context, step *dockerfile.Copy) (op oper
 		for i, input := range step.Inputs {
 			switch {
 			case input.URL == "" && !isPath(input):
-				sets[i], err = b.inlineFile(input, time.Now().Unix())
+				sets[i], err = b.inlineFile(input, time.Now())
 			case isPath(input) && step.From.Context != "":
 				err = b.fetch(ctx, sets[i])
 			}
@@ -82,6 +82,14 @@ func (b *build) prepareCopy(ctx context.Context, step *dockerfile.Copy) (op oper
 			}
 		}
 		return b.applyCopy(ctx, root, step, sets)
+	}
+	op.warning = func() string {
+		for _, set := range sets {
+			if len(set.files) > 1 || len(set.files) == 1 && !step.Parents { // --parents always lists the root
+				return ""
+			}
+		}
+		return "no file matches the sources, so nothing is copied: check the paths and .dockerignore"
 	}
 	return op, nil
 }

@@ -14,7 +14,7 @@
 //	cache/NAMESPACE/keys/KEY    small records, such as the layer that a step produced
 //	cache/NAMESPACE/layers/ID   a step's layer
 //	cache/NAMESPACE/files/HEX   the content of a context file or download, by its SHA-256
-//	cache/NAMESPACE/mounts/KEY  a cache mount
+//	cache/NAMESPACE/mounts/ID   a cache mount
 //	cache.unsynced              the boot ID, while the cache has writes that a power loss could damage
 //	trash/                      cache entries that are being removed
 //	work/ALLOC/N/root           the mount point of an overlay, beside its upper and work directories

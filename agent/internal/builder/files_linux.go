@@ -175,11 +175,11 @@ func (w *fileWriter) setAttributes(name string, f buildcontext.File) error {
 			return fmt.Errorf("set extended attribute %q of %q: %w", attribute, name, err)
 		}
 	}
-	return setTime(name, f.ModTime)
+	return setTime(name, f)
 }
 
-func setTime(name string, seconds int64) error {
-	at := unix.NsecToTimespec(min(max(seconds, 0), 1<<33) * 1e9)
+func setTime(name string, f buildcontext.File) error {
+	at := unix.NsecToTimespec(min(max(f.ModTime, 0), 1<<33)*1e9 + int64(f.ModNanos))
 	return pathError(name, unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW))
 }
 
@@ -189,7 +189,7 @@ func setDirTimes(files []buildcontext.File, dest string) error {
 		if !f.Mode.IsDir() {
 			continue
 		}
-		if err := setTime(path.Join(dest, f.Path), f.ModTime); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {
+		if err := setTime(path.Join(dest, f.Path), f); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {
 			return err
 		}
 	}

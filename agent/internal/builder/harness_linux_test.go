@@ -27,25 +27,67 @@ import (
 	"github.com/cluster/cluster/internal/testhost"
 )
 
-// noProcesses is a supervisor that runs nothing. The end-to-end tests cover RUN.
-type noProcesses struct{ rawexec.Processes }
+// fakeProcesses is a supervisor whose only command is "cat SOURCE... > TARGET". It skips missing
+// sources, and copies a word that is not an absolute path as it is. The end-to-end tests run real
+// containers.
+type fakeProcesses struct {
+	rawexec.Processes
+	beforeRun func() // may be nil
+	runs      int
+	exited    []rawexec.Status
+}
 
-func (noProcesses) Boxes() error                                   { return nil }
-func (noProcesses) List(context.Context) ([]rawexec.Status, error) { return nil, nil }
+func (*fakeProcesses) Boxes() error                                     { return nil }
+func (*fakeProcesses) Kill(context.Context, string) error               { return nil }
+func (f *fakeProcesses) Forget(context.Context, string) error           { f.exited = nil; return nil }
+func (f *fakeProcesses) List(context.Context) ([]rawexec.Status, error) { return f.exited, nil }
+
+func (f *fakeProcesses) Start(_ context.Context, p rawexec.Process) error {
+	if f.runs++; f.beforeRun != nil {
+		f.beforeRun()
+	}
+	hostPath := func(name string) string {
+		for _, m := range p.Mounts {
+			if rest, ok := strings.CutPrefix(name+"/", m.Target+"/"); ok {
+				return filepath.Join(m.Source, rest)
+			}
+		}
+		return filepath.Join(p.Box.Root, name)
+	}
+	sources, target, _ := strings.Cut(p.Args[len(p.Args)-1], " > ")
+	var output []byte
+	for _, word := range strings.Fields(sources)[1:] {
+		content := []byte(word)
+		if filepath.IsAbs(word) {
+			content, _ = os.ReadFile(hostPath(word))
+		}
+		output = append(output, content...)
+	}
+	exit := &driver.Exit{}
+	if os.WriteFile(hostPath(target), output, 0o644) != nil {
+		exit.Code = 1
+	}
+	f.exited = []rawexec.Status{{ID: p.ID, Exit: exit}}
+	return nil
+}
 
 // testNode runs builds with real overlays.
 type testNode struct {
-	t       *testing.T
-	driver  *Driver
-	blobs   *image.BlobStore
-	context string // the directory of the build context
-	builds  byte
+	t         *testing.T
+	driver    *Driver
+	processes *fakeProcesses
+	blobs     *image.BlobStore
+	context   string // the directory of the build context
+	builds    byte
 }
 
 func newTestNode(t *testing.T) *testNode {
 	testhost.NeedsOverlay(t)
-	dir := t.TempDir()
 	t.Parallel()
+	return newTestNodeIn(t, t.TempDir())
+}
+
+func newTestNodeIn(t *testing.T, dir string) *testNode {
 	blobs, err := image.OpenBlobStore(filepath.Join(dir, "images"))
 	if err != nil {
 		t.Fatal(err)
@@ -56,8 +98,9 @@ func newTestNode(t *testing.T) *testNode {
 		}
 		return nil
 	}
-	return &testNode{t: t, blobs: blobs, context: t.TempDir(), driver: New(Config{
-		Dir: filepath.Join(dir, "builds"), Processes: noProcesses{}, Options: docker.DefaultOptions(), Disabled: func() error { return nil },
+	processes := &fakeProcesses{}
+	return &testNode{t: t, processes: processes, blobs: blobs, context: t.TempDir(), driver: New(Config{
+		Dir: filepath.Join(dir, "builds"), Processes: processes, Options: docker.DefaultOptions(), Disabled: func() error { return nil },
 		Blobs: func() *image.BlobStore { return blobs }, Fetcher: artifact.New(artifact.Config{Allow: allowLoopback}), Logger: slog.New(slog.DiscardHandler),
 	})}
 }
@@ -90,10 +133,11 @@ type testBuild struct {
 
 // outcome is what a build has reported.
 type outcome struct {
-	image *cluster.PushedImage
-	err   error
-	steps string // a letter for each step: "r" if it ran, and "c" if it was cached
-	sent  int    // files
+	image    *cluster.PushedImage
+	err      error
+	steps    string // a letter for each step: "r" if it ran, and "c" if it was cached
+	sent     int    // files
+	warnings string
 }
 
 func (n *testNode) build(text string, b testBuild) (o outcome) {
@@ -114,6 +158,9 @@ func (n *testNode) build(text string, b testBuild) (o outcome) {
 	client := &buildsession.Client{Request: b.Request, Contexts: map[string]*buildcontext.Tree{dockerfile.MainContext: tree},
 		OnEvent: func(e buildsession.Event) {
 			o.steps += map[buildsession.EventType]string{buildsession.EventDone: "r", buildsession.EventCached: "c"}[e.Type]
+			if e.Type == buildsession.EventWarning {
+				o.warnings += e.Text
+			}
 		},
 		OnUpload: func(_ int, endOfFile bool) {
 			if endOfFile {

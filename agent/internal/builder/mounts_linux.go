@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/dockerfile"
 )
 
@@ -37,7 +36,7 @@ func (c *stepContainer) addMounts(ctx context.Context, mounts []dockerfile.Mount
 		case dockerfile.MountBind:
 			mount.Source, err = c.bindSource(ctx, m, sets[i])
 		case dockerfile.MountCache:
-			mount.Source, err = c.cacheSource(ctx, m, sets[i])
+			mount.Source, err = c.cacheSource(ctx, m, sets[i], c.cacheEntries[i])
 			caches = append(caches, mount.Source)
 		case dockerfile.MountScript:
 			mount.Source, err = c.memoryFile(i, m, []byte(m.Script))
@@ -128,61 +127,6 @@ func materialize(ctx context.Context, set fileSet, dir string) (string, error) {
 		return setDirTimes(set.files, "/"+contentName)
 	})
 	return filepath.Join(dir, contentName), err
-}
-
-func cacheMountKey(m dockerfile.Mount) string {
-	return cacheKey("mount", m.ID, m.UID, m.GID, m.Mode, m.Path)
-}
-
-// lockCaches waits until no other build uses the caches that are not shared. The order prevents
-// deadlocks.
-func (c *stepContainer) lockCaches(ctx context.Context, mounts []dockerfile.Mount) error {
-	var keys []string
-	for _, m := range mounts {
-		if m.Type == dockerfile.MountCache && m.Sharing != "shared" {
-			keys = append(keys, c.cache.path(mountsDir, cacheMountKey(m)))
-		}
-	}
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		unlock, err := c.cache.mountLocks.Acquire(ctx, key)
-		if err != nil {
-			return err
-		}
-		c.unlocks = append(c.unlocks, unlock)
-	}
-	return nil
-}
-
-// cacheSource returns the directory of a cache mount, and creates it at its first use.
-func (c *stepContainer) cacheSource(ctx context.Context, m dockerfile.Mount, set fileSet) (string, error) {
-	entry := c.cache.path(mountsDir, cacheMountKey(m))
-	if c.cache.touch(entry) {
-		return filepath.Join(entry, contentName), nil
-	}
-	dir, err := c.work.newDir(c.work.path)
-	switch {
-	case err != nil:
-	case m.From == dockerfile.Source{}:
-		set = fileSet{files: []buildcontext.File{{Path: ".", Mode: fs.ModeDir | m.Mode, UID: m.UID, GID: m.GID}}}
-	case m.From.Context != "":
-		err = c.fetch(ctx, set)
-	default:
-		var from *overlay
-		if from, err = c.work.mount(c.snapshotOf(m.From).layers); err == nil {
-			set, err = selectInOverlay(ctx, from, buildcontext.Query{Path: m.Path, Literal: true})
-		}
-	}
-	if err == nil {
-		_, err = materialize(ctx, set, dir)
-	}
-	if err != nil {
-		return "", err
-	}
-	if err := os.Rename(dir, entry); err != nil && !c.cache.touch(entry) { // another build may have created it
-		return "", err
-	}
-	return filepath.Join(entry, contentName), nil
 }
 
 // missingMountPoints returns the paths that the runtime will create for mounts, deepest first.

@@ -31,6 +31,7 @@ const stepSeparator = "#step-"
 // prepareRun lists the context files that the step mounts. Secrets are no part of its key.
 func (b *build) prepareRun(ctx context.Context, step *dockerfile.Run) (op operation, err error) {
 	sets, keys := make([]fileSet, len(step.Mounts)), make([]string, len(step.Mounts))
+	entries := map[int]string{}
 	for i, m := range step.Mounts {
 		switch {
 		case m.Type == dockerfile.MountSecret && m.Required && b.request.Secrets[m.ID] == nil:
@@ -43,14 +44,31 @@ func (b *build) prepareRun(ctx context.Context, step *dockerfile.Run) (op operat
 		default:
 			keys[i] = b.snapshotOf(m.From).key
 		}
+		if m.Type == dockerfile.MountCache {
+			if entries[i], err = b.cacheMountEntry(ctx, m, keys[i]); err != nil {
+				return op, err
+			}
+			op.cacheEntries = append(op.cacheEntries, entries[i])
+		}
 	}
 	network := cmp.Or(step.Network, b.task.limits.NetworkMode)
 	if network == buildjob.NetworkHost && b.task.limits.NetworkMode != buildjob.NetworkHost {
 		return op, errors.New("RUN --network=host needs a build with -network host, or with build.network: host in a Compose file")
 	}
 	op.key = cacheKey("run", step, keys, network)
+	if slices.ContainsFunc(step.Mounts, bindsSnapshot) {
+		op.contentKey = func() (_ string, err error) {
+			for i, m := range step.Mounts {
+				if err == nil && bindsSnapshot(m) {
+					keys[i], err = b.mountedFilesKey(ctx, m)
+				}
+			}
+			// The mounted stage may also have left its result in a cache mount.
+			return cacheKey("run", step, keys, network, executionsIn(b.mounts.producers, op.cacheEntries...)), err
+		}
+	}
 	op.apply = func(root *overlay) error {
-		c := &stepContainer{build: b, root: root}
+		c := &stepContainer{build: b, root: root, cacheEntries: entries}
 		defer c.release()
 		if err := c.configure(step, network); err != nil {
 			return err
@@ -67,13 +85,37 @@ func (b *build) prepareRun(ctx context.Context, step *dockerfile.Run) (op operat
 	return op, nil
 }
 
+func bindsSnapshot(m dockerfile.Mount) bool {
+	return m.Type == dockerfile.MountBind && m.From.Context == ""
+}
+
+// mountedFilesKey identifies the files that a bind mount takes from a stage or image.
+func (b *build) mountedFilesKey(ctx context.Context, m dockerfile.Mount) (key string, err error) {
+	source := b.snapshotOf(m.From)
+	record := cacheKey("mounted files", source.key, m.Path)
+	if b.cache.get(record, &key) {
+		return key, nil
+	}
+	from, err := b.work.mount(source.layers)
+	if err != nil {
+		return "", err
+	}
+	set, err := selectInOverlay(ctx, from, buildcontext.Query{Path: m.Path, Literal: true})
+	if err != nil { // too many files to list can still be mounted, and mounting reports other errors
+		return source.key, nil
+	}
+	key = set.key()
+	return key, b.cache.put(record, key)
+}
+
 // stepContainer is the container of a RUN step.
 type stepContainer struct {
 	*build
-	root      *overlay
-	memoryDir string // on a tmpfs
-	process   rawexec.Process
-	unlocks   []func() // of cache mounts
+	root         *overlay
+	memoryDir    string // on a tmpfs
+	process      rawexec.Process
+	cacheEntries map[int]string // by the position of the mount
+	unlocks      []func()       // of cache mounts
 }
 
 func (c *stepContainer) release() {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -69,9 +70,10 @@ func selectInOverlay(ctx context.Context, from *overlay, q buildcontext.Query) (
 }
 
 // inlineFile returns the file of a heredoc.
-func (b *build) inlineFile(input dockerfile.Input, modTime int64) (fileSet, error) {
+func (b *build) inlineFile(input dockerfile.Input, modTime time.Time) (fileSet, error) {
 	id, size, err := b.cache.addFile(b.work.path, strings.NewReader(input.Content))
-	return fileSet{[]buildcontext.File{{Path: ".", Name: input.Name, Mode: 0o644, ModTime: modTime, Size: size, Digest: id}}, b.cache.openFile}, err
+	return fileSet{[]buildcontext.File{{Path: ".", Name: input.Name, Mode: 0o644, ModTime: modTime.Unix(), ModNanos: modTime.Nanosecond(),
+		Size: size, Digest: id}}, b.cache.openFile}, err
 }
 
 // downloadRecord is the cache record of a URL.

@@ -159,7 +159,7 @@ func (s *Spec) openContexts(cacheDir string) (*contexts, error) {
 		}
 		ignore, err := readIgnoreFile(firstExisting(candidates...))
 		var digests *buildcontext.DigestCache
-		if absolute, absErr := filepath.Abs(dir); absErr == nil && cacheDir != "" {
+		if absolute, absErr := filepath.Abs(dir); absErr == nil && cacheDir != "" && !s.NoCache {
 			digests = buildcontext.LoadDigestCache(filepath.Join(cacheDir, fmt.Sprintf("%x.json", sha256.Sum256([]byte(absolute)))))
 			all.caches = append(all.caches, digests)
 		}
