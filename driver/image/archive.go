@@ -272,7 +272,51 @@ func (a *imageArchive) images() ([]archiveImage, error) {
 	for _, one := range saved {
 		all = append(all, archiveImage{one.RepoTags, one.Config, one.Layers})
 	}
+	for i := range all {
+		all[i] = a.selectPlatform(all[i])
+	}
 	return all, err
+}
+
+// selectPlatform returns the variant of an image in manifest.json that has the selected
+// architecture, or else the image itself. With the containerd store, `docker save` lists one
+// platform there, and all in index.json, even those whose content it lacks.
+func (a *imageArchive) selectPlatform(listed archiveImage) archiveImage {
+	if a.platformOf(listed).Architecture == a.arch {
+		return listed
+	}
+	for _, entry := range a.readIndex("index.json") {
+		if entry.Digest.Validate() != nil || !slices.ContainsFunc(a.readIndex(blobPath(entry.Digest)), func(variant oci.Descriptor) bool {
+			image, err := a.manifest(variant, 1)
+			return err == nil && image.config == path.Clean(listed.config)
+		}) {
+			continue
+		}
+		image, err := a.manifest(entry, 0)
+		lacksLayer := slices.ContainsFunc(image.layers, func(name string) bool { _, found := a.size(name); return !found })
+		if err == nil && !lacksLayer && a.platformOf(image).Architecture == a.arch {
+			image.names = listed.names
+			return image
+		}
+	}
+	return listed
+}
+
+// platformOf returns the platform in an image's configuration. It is zero if that is unreadable.
+func (a *imageArchive) platformOf(image archiveImage) (platform oci.Platform) {
+	if content, err := a.readMetadata(image.config); err != nil || json.Unmarshal(content, &platform) != nil {
+		return oci.Platform{}
+	}
+	return platform
+}
+
+// readIndex returns the entries of an index, or nil if the file is not an index.
+func (a *imageArchive) readIndex(name string) []oci.Descriptor {
+	var index oci.Index
+	if content, err := a.readMetadata(name); err != nil || json.Unmarshal(content, &index) != nil {
+		return nil
+	}
+	return index.Manifests
 }
 
 // ociImages returns the images in an OCI layout.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
 
@@ -37,7 +38,7 @@ func (s *Store) Base(ctx context.Context, namespace string, r Request, verifiedI
 		}
 	}
 	if b.pushed != nil {
-		if err = s.fetchPushed(ctx, r.Ref, b.pushed, notice); err == nil {
+		if err = s.fetchPushed(ctx, r, b.pushed, notice); err == nil {
 			b.Image, _, err = s.hold(r.Use, b.pushed.ID)
 		}
 		if err == nil {
@@ -46,7 +47,7 @@ func (s *Store) Base(ctx context.Context, namespace string, r Request, verifiedI
 		return b, err
 	}
 	s.mu.Lock()
-	cached := s.images[s.idLocked(r.Ref.String())]
+	cached := s.images[s.idLocked(r.storedName())]
 	s.mu.Unlock()
 	r.Fresh = r.Fresh || cached.Shared == nil && (cached.Private == nil || cached.ID != verifiedID)
 	if b.Image, err = s.Pull(ctx, r, notice); err != nil {
@@ -67,6 +68,17 @@ func (s *Store) Base(ctx context.Context, namespace string, r Request, verifiedI
 		return nil, fmt.Errorf("read image %q: its configuration and manifests exceed the limit of %d KB", reference.FamiliarString(r.Ref), maxSharedSize>>10)
 	}
 	return b, nil
+}
+
+// PlatformWarning returns a warning if the image is not for the requested platform, and otherwise "".
+func (b BaseImage) PlatformWarning() string {
+	if b.request.Platform == "" {
+		return b.Image.PlatformWarning()
+	}
+	if wanted, err := platforms.Parse(b.request.Platform); err == nil && checkPlatform(b.platform, wanted) != nil {
+		return fmt.Sprintf("it exists only for %s, so that image is used", platforms.Format(b.platform))
+	}
+	return ""
 }
 
 // StoreLayer stores layer i, whose uncompressed digest is want, in a namespace of a blob store.
@@ -113,7 +125,7 @@ func (b *BaseImage) copyPushedPart(ctx context.Context, want digest.Digest, to *
 
 // downloadLayer writes a layer from the image's registry, uncompressed.
 func (b *BaseImage) downloadLayer(ctx context.Context, want digest.Digest, to io.Writer) error {
-	found, err := b.store.config.Registries.resolve(ctx, b.request.Ref, b.request.Auth)
+	found, err := b.request.resolveAt(ctx, b.store.config.Registries)
 	if err != nil {
 		return err
 	}

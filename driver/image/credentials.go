@@ -36,7 +36,7 @@ type AuthConfig struct {
 func (k AuthConfig) For(ctx context.Context, domain string) (*Credentials, error) {
 	path := k.File
 	if path == "" && k.Helper == "" {
-		path = defaultDockerConfig()
+		path = DockerConfigPath()
 	}
 	if path != "" {
 		known, err := readDockerConfig(path)
@@ -61,9 +61,8 @@ type dockerConfig struct {
 	CredHelpers map[string]string // helper by registry
 }
 
-// defaultDockerConfig returns the path of the config.json of the agent's user, or "" if it does not
-// exist.
-func defaultDockerConfig() string {
+// DockerConfigPath returns the path of the current user's config.json, or "" if it does not exist.
+func DockerConfigPath() string {
 	dir := os.Getenv("DOCKER_CONFIG")
 	if dir == "" {
 		home := os.Getenv("HOME")

@@ -67,7 +67,7 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	if pushed == nil {
 		return Image{}, false, s.rememberPushed(key, "")
 	}
-	if err := s.fetchPushed(ctx, ref, pushed, notice); err != nil {
+	if err := s.fetchPushed(ctx, Request{Ref: ref}, pushed, notice); err != nil {
 		return Image{}, true, err
 	}
 	if err := s.rememberPushed(key, pushed.ID); err != nil {
@@ -77,11 +77,14 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 }
 
 // fetchPushed stores a pushed image, unless it is stored already.
-func (s *Store) fetchPushed(ctx context.Context, ref reference.Named, pushed *cluster.PushedImage, notice func(string)) error {
-	if _, ok := s.lookup(pushed.ID); ok {
+func (s *Store) fetchPushed(ctx context.Context, r Request, pushed *cluster.PushedImage, notice func(string)) error {
+	if err := CheckArchitecture(pushed); err != nil && r.Platform == "" {
+		return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(r.Ref), err))
+	}
+	if s.Hold(Use{}, pushed.ID) == nil { // this counts as a use, so it stays until the caller holds it
 		return nil
 	}
-	err := s.pulls.Do(ctx, ref, "pushed "+pushed.ID, notice, func(ctx context.Context, onProgress func(string)) error {
+	err := s.pulls.Do(ctx, r.Ref, "pushed "+pushed.ID, notice, func(ctx context.Context, onProgress func(string)) error {
 		err := s.pullPushed(ctx, pushed, onProgress)
 		if ctx.Err() != nil && err != nil {
 			err = context.Cause(ctx)
@@ -89,7 +92,7 @@ func (s *Store) fetchPushed(ctx context.Context, ref reference.Named, pushed *cl
 		return err
 	})
 	if err != nil {
-		return cause.Image(fmt.Errorf("pull image %q from the nodes that store it: %w", reference.FamiliarString(ref), err))
+		return cause.Image(fmt.Errorf("pull image %q from the nodes that store it: %w", reference.FamiliarString(r.Ref), err))
 	}
 	return nil
 }
@@ -153,9 +156,6 @@ func (s *Store) rememberPushed(key, id string) error {
 }
 
 func (s *Store) pullPushed(ctx context.Context, pushed *cluster.PushedImage, onProgress func(string)) error {
-	if err := CheckArchitecture(pushed); err != nil {
-		return err
-	}
 	config, err := readPart(ctx, s.config.Neighbours, pushed, pushed.Parts[0])
 	if err != nil {
 		return fmt.Errorf("image configuration: %w", err)

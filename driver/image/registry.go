@@ -3,6 +3,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -170,7 +171,7 @@ func (e *endpoint) getManifest(ctx context.Context, id string, want digest.Diges
 			err = readManifest(content, &m)
 			return m, texts, err
 		}
-		one, err := choosePlatform(index.Manifests, hostPlatform())
+		one, err := choosePlatform(index.Manifests, *cmp.Or(e.registries.platform, new(hostPlatform())))
 		if err != nil {
 			return m, nil, err
 		}

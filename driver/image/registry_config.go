@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/distribution/reference"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 // Registries configures a node's access to registries. Registries and mirrors are identified as in
@@ -40,6 +41,8 @@ type Registries struct {
 	// TokenServers lists, by registry or mirror, the token servers that it may use although they
 	// have a private address, such as "https://10.0.0.7:8443".
 	TokenServers map[string][]string
+
+	platform *oci.Platform // to select from an index; nil means the host's
 }
 
 // Validate checks the syntax of the mirror and token server addresses.

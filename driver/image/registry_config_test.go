@@ -27,7 +27,7 @@ func TestMirrorAddresses(t *testing.T) {
 		for _, e := range endpoints {
 			got = append(got, e.apiHost()+e.apiPath+"/"+e.repository)
 		}
-		if want += " index.docker.io/v2/library/nginx"; err != nil || strings.Join(got, " ") != want {
+		if want += " registry-1.docker.io/v2/library/nginx"; err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%s: got %q, %v; want %s", address, got, err, want)
 		}
 	}

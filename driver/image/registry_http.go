@@ -48,10 +48,14 @@ type endpoint struct {
 
 func (e *endpoint) isMirror() bool { return e.upstream != "" }
 
+// dockerHubHost serves Docker Hub's API, and is in Docker's allow list for firewalls. TLS settings
+// for dockerHubAlias apply to it too.
+const dockerHubHost, dockerHubAlias = "registry-1.docker.io", "index.docker.io"
+
 // apiHost returns the host that serves the API, which for Docker Hub differs from its name.
 func (e *endpoint) apiHost() string {
 	if e.host == "docker.io" {
-		return "index.docker.io"
+		return dockerHubHost
 	}
 	return e.host
 }
@@ -70,6 +74,7 @@ func (e *endpoint) isSameHost(u *url.URL) bool {
 // of a registry extends to the other ports of its host, such as its token server or object store.
 func (e *endpoint) isInsecure(u *url.URL) bool {
 	return e.registries.isInsecure(u.Host) || e.registries.isInsecure(hostPort(u)) ||
+		u.Host == dockerHubHost && e.registries.isInsecure(dockerHubAlias) ||
 		e.isSameHost(u) && (e.registries.isInsecure(e.host) || e.plainHTTP && u.Scheme == "http")
 }
 
@@ -315,6 +320,9 @@ func (e *endpoint) newTransport(u *url.URL, dialer *net.Dialer) (*http.Transport
 	err := e.registries.addCertificates(config, e.host, e.isSameHost(u))
 	if err == nil && hostPort(u) != e.host {
 		err = e.registries.addCertificates(config, hostPort(u), true)
+	}
+	if err == nil && u.Host == dockerHubHost {
+		err = e.registries.addCertificates(config, dockerHubAlias, true)
 	}
 	if len(config.Certificates) > 0 {
 		e.hasClientCert.Store(true)

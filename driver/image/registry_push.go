@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/distribution/reference"
@@ -30,14 +31,18 @@ const (
 	// pushResponseTimeout is how long a registry may take to respond after it has received a
 	// request. It may have to copy a large layer to its object store first.
 	pushResponseTimeout = 5 * time.Minute
-	// maxPushRetries limits how often the upload of one blob or manifest is repeated.
-	maxPushRetries = 3
+	// pushOutageTimeout is how long a failing request is repeated once the registry has responded.
+	pushOutageTimeout = 2 * time.Minute
+	// pushRestartTimeout is the same for a registry that refuses the first connection, and
+	// pushRetryTimeout for other failures, which are probably permanent.
+	pushRestartTimeout, pushRetryTimeout = 10 * time.Second, time.Second
 )
 
 // Push uploads an image to the registry of ref, never to a mirror, and returns the digest of its OCI
 // manifest. It reads the parts as [Save] does, and needs temporary disk space for the largest
 // compressed layer. The same image always gives the same blobs, so those that the registry has are
-// skipped. auth is nil for anonymous access. progress receives one line for each blob, and may be nil.
+// skipped. auth is nil for anonymous access. progress receives one line for each blob and each long
+// wait, and may be nil.
 func (r Registries) Push(ctx context.Context, ref reference.Named, auth *Credentials, img *cluster.PushedImage, sources []PartSource, progress func(text string)) (manifestDigest digest.Digest, err error) {
 	if err := img.Check(); err != nil {
 		return "", err
@@ -63,7 +68,7 @@ func (r Registries) Push(ctx context.Context, ref reference.Named, auth *Credent
 
 // pushImage uploads the blobs, and then the manifest that refers to them.
 func (e *endpoint) pushImage(ctx context.Context, tag string, img *cluster.PushedImage, sources []PartSource, progress func(string)) (digest.Digest, error) {
-	if err := e.retryPush(ctx, func() error { return e.connect(ctx) }); err != nil {
+	if err := e.retryPush(ctx, progress, func() error { return e.connect(ctx) }); err != nil {
 		return "", err
 	}
 	var blobs []oci.Descriptor
@@ -72,7 +77,7 @@ func (e *endpoint) pushImage(ctx context.Context, tag string, img *cluster.Pushe
 			blobs = append(blobs, blobs[earlier])
 			continue
 		}
-		blob, uploaded, err := e.pushPart(ctx, part, i > 0, sources)
+		blob, uploaded, err := e.pushPart(ctx, part, i > 0, sources, progress)
 		if err != nil {
 			return "", err
 		}
@@ -90,14 +95,14 @@ func (e *endpoint) pushImage(ctx context.Context, tag string, img *cluster.Pushe
 	if err != nil {
 		return "", err
 	}
-	return digest.FromBytes(manifest), e.retryPush(ctx, func() error {
+	return digest.FromBytes(manifest), e.retryPush(ctx, progress, func() error {
 		_, err := e.upload(ctx, http.MethodPut, e.pushURL("manifests/"+tag), oci.MediaTypeImageManifest, bytes.NewReader(manifest), int64(len(manifest)))
 		return err
 	})
 }
 
 // pushPart uploads the configuration or a layer, unless the registry has it.
-func (e *endpoint) pushPart(ctx context.Context, part cluster.ImagePart, isLayer bool, sources []PartSource) (blob oci.Descriptor, uploaded bool, err error) {
+func (e *endpoint) pushPart(ctx context.Context, part cluster.ImagePart, isLayer bool, sources []PartSource, progress func(string)) (blob oci.Descriptor, uploaded bool, err error) {
 	spool, err := os.CreateTemp("", "cluster-push-")
 	if err != nil {
 		return blob, false, err
@@ -109,7 +114,7 @@ func (e *endpoint) pushPart(ctx context.Context, part cluster.ImagePart, isLayer
 	if blob, err = spoolPart(spool, part, isLayer, sources); err != nil {
 		return blob, false, err
 	}
-	err = e.retryPush(ctx, func() (err error) {
+	err = e.retryPush(ctx, progress, func() (err error) {
 		uploaded, err = e.pushBlob(ctx, blob, spool)
 		return err
 	})
@@ -191,19 +196,37 @@ func (e *endpoint) upload(ctx context.Context, method string, to *url.URL, conte
 	return resp, nil
 }
 
+// pushRetryDelay returns how long to wait before a step is repeated, or false to give up. connected
+// means that the registry has responded before. elapsed is the time since the step first failed.
+func pushRetryDelay(err error, connected bool, retries int, elapsed time.Duration) (time.Duration, bool) {
+	const maxDoublings = 6
+	delay, temporary := retryDelay(err, min(retries, maxDoublings))
+	_, misconfigured := errors.AsType[*settingError](err)
+	_, unreachable := errors.AsType[*url.Error](err)
+	timeout := pushRetryTimeout
+	switch {
+	case statusOf(err) != 0, connected && unreachable:
+		timeout = pushOutageTimeout
+	case errors.Is(err, syscall.ECONNREFUSED):
+		timeout = pushRestartTimeout
+	}
+	return delay, temporary && !misconfigured && elapsed+delay <= timeout
+}
+
 // retryPush repeats a step while it fails temporarily, and explains its last error.
-func (e *endpoint) retryPush(ctx context.Context, step func() error) error {
-	for retries := 0; ; retries++ {
-		err := step()
-		if err == nil {
-			return nil
+func (e *endpoint) retryPush(ctx context.Context, progress func(string), step func() error) error {
+	err := step()
+	for retries, failedAt := 0, time.Now(); err != nil; retries++ {
+		delay, retry := pushRetryDelay(err, e.scheme != "", retries, time.Since(failedAt))
+		if retry && delay >= time.Second {
+			progress(fmt.Sprintf("registry %s: %v; retrying in %v", e.host, err, delay.Round(time.Second)))
 		}
-		_, misconfigured := errors.AsType[*settingError](err)
-		delay, temporary := retryDelay(err, retries)
-		if misconfigured || !temporary || retries == maxPushRetries || waitForRetry(ctx, delay, func() {}) != nil {
+		if !retry || waitForRetry(ctx, delay, func() {}) != nil {
 			return e.explainPush(err)
 		}
+		err = step()
 	}
+	return nil
 }
 
 // explainPush adds the remedy to a registry's error. A push runs in the CLI, where the settings of

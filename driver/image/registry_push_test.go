@@ -2,15 +2,20 @@ package image
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
@@ -111,5 +116,39 @@ func TestPushExplainsUnreachableRegistry(t *testing.T) {
 	defer broken.Close()
 	if _, err := (Registries{}).Push(t.Context(), mustParse(t, broken.Listener.Addr().String()+"/app"), nil, img, sources, nil); err == nil || !strings.Contains(err.Error(), "is unreachable") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestPushOutlastsAnOutage(t *testing.T) {
+	status := func(code int) error {
+		return newStatusError(&http.Response{StatusCode: code, Body: http.NoBody, Request: httptest.NewRequest("PUT", "/", nil)})
+	}
+	refused := &url.Error{Err: syscall.ECONNREFUSED}
+	for _, tc := range []struct {
+		err      error
+		scheme   string
+		outage   time.Duration
+		succeeds bool
+	}{
+		{status(503), "", 90 * time.Second, true},
+		{status(502), "https", 5 * time.Minute, false},
+		{status(403), "https", time.Millisecond, false},
+		{refused, "https", 90 * time.Second, true},
+		{refused, "", 5 * time.Second, true},
+		{refused, "", 30 * time.Second, false},
+		{errors.New("no upload location"), "https", 3 * time.Second, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			err := (&endpoint{scheme: tc.scheme}).retryPush(t.Context(), func(string) {}, func() error {
+				if time.Since(start) < tc.outage {
+					return tc.err
+				}
+				return nil
+			})
+			if (err == nil) != tc.succeeds {
+				t.Errorf("%v for %v: got %v", tc.err, tc.outage, err)
+			}
+		})
 	}
 }

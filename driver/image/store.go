@@ -195,10 +195,12 @@ func (s *Store) discardLayer(chain string) error {
 }
 
 // Find returns and holds the stored image with this name. It returns false if there is none.
-func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
+func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) { return s.find(ref.String(), u) }
+
+func (s *Store) find(name string, u Use) (Image, bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id := s.idLocked(ref.String())
+	id := s.idLocked(name)
 	if id == "" {
 		return Image{}, false, nil
 	}

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
 
@@ -25,13 +27,31 @@ type Request struct {
 	// Registry disables the fallback to peers when the registry is unavailable.
 	Registry bool
 	Use      Use
+	// Platform, such as linux/arm64, selects an image that the host need not be able to run. Such
+	// an image is stored apart from the host's, and is not shared with peers.
+	Platform string
+}
+
+// storedName returns the name under which the store keeps the image.
+func (r Request) storedName() string { return strings.TrimSpace(r.Ref.String() + " " + r.Platform) }
+
+// resolveAt resolves the image at its registry. The caches have only the host's platform.
+func (r Request) resolveAt(ctx context.Context, registries Registries, caches ...metadataCache) (*RemoteImage, error) {
+	if r.Platform != "" {
+		platform, err := platforms.Parse(r.Platform)
+		if err != nil {
+			return nil, err
+		}
+		registries.platform, caches = &platform, nil
+	}
+	return registries.resolve(ctx, r.Ref, r.Auth, caches...)
 }
 
 // Pull pulls an image if necessary, and holds it. notice, which may be nil, receives progress.
 // Errors that a retry cannot fix wrap driver.ErrInvalid.
 func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image, error) {
 	if !r.Fresh {
-		if found, ok, err := s.Find(r.Ref, r.Use); ok || err != nil {
+		if found, ok, err := s.find(r.storedName(), r.Use); ok || err != nil {
 			return found, err
 		}
 	}
@@ -39,7 +59,7 @@ func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image
 	if r.Auth != nil {
 		secret = r.Auth.Username + "\x00" + r.Auth.Password + "\x00" + r.Auth.IdentityToken
 	}
-	err := s.pulls.Do(ctx, r.Ref, secret, notice, func(ctx context.Context, onProgress func(string)) error {
+	err := s.pulls.Do(ctx, r.Ref, r.Platform+"\x00"+secret, notice, func(ctx context.Context, onProgress func(string)) error {
 		err := s.pull(ctx, r, s.config.Neighbours, onProgress)
 		if errors.Is(err, errPeerLayers) && ctx.Err() == nil {
 			err = s.pull(ctx, r, nil, onProgress)
@@ -58,7 +78,7 @@ func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image
 	if err != nil {
 		return Image{}, err
 	}
-	found, ok, err := s.Find(r.Ref, r.Use)
+	found, ok, err := s.find(r.storedName(), r.Use)
 	if err == nil && !ok {
 		err = fmt.Errorf("image %q was removed while it was being pulled", reference.FamiliarString(r.Ref))
 	}
@@ -90,7 +110,7 @@ func (s *Store) pull(ctx context.Context, r Request, peers Peers, onProgress fun
 		sizes = append(sizes, l.Size)
 	}
 	var usedPeer atomic.Bool // a layer came from a peer
-	err = s.add(ctx, m.Config.Digest, found.Config, []string{r.Ref.String()}, sizes, func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
+	err = s.add(ctx, m.Config.Digest, found.Config, []string{r.storedName()}, sizes, func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
 		if from, err := peerLayers.open(ctx, layers[i]); err == nil {
 			usedPeer.Store(true)
 			return &progressReader{ReadCloser: from, progress: progress}, nil
@@ -103,7 +123,7 @@ func (s *Store) pull(ctx context.Context, r Request, peers Peers, onProgress fun
 	case err != nil:
 		return err
 	}
-	return s.keepMetadata(m.Config.Digest, found.Shared, found.isPublic() && r.Auth == nil)
+	return s.keepMetadata(m.Config.Digest, found.Shared, found.isPublic() && r.Auth == nil && r.Platform == "")
 }
 
 // resolve resolves an image name. If the registry is unavailable, it pulls the image that a peer has
@@ -111,11 +131,11 @@ func (s *Store) pull(ctx context.Context, r Request, peers Peers, onProgress fun
 // unless the caller can use a cached image.
 func (s *Store) resolve(ctx context.Context, r Request, peers Peers, onProgress func(string)) (*RemoteImage, error) {
 	for retries := 0; ; retries++ {
-		found, err := s.config.Registries.resolve(ctx, r.Ref, r.Auth, s.localCache(r.Ref), peerCache(peers, r.Ref))
+		found, err := r.resolveAt(ctx, s.config.Registries, s.localCache(r.Ref), peerCache(peers, r.Ref))
 		if err == nil || !isUnavailable(err) || ctx.Err() != nil {
 			return found, err
 		}
-		if peers != nil && !r.Registry {
+		if peers != nil && !r.Registry && r.Platform == "" {
 			switch ok, peerErr := s.pullFromPeers(ctx, r.Ref, onProgress); {
 			case ok && peerErr == nil:
 				s.log.Info("registry is unavailable; got the image from another node", "image", r.Ref.String(), "err", err)
