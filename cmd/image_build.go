@@ -52,6 +52,12 @@ func (app *application) imageBuild() *cli.Command {
 			// Scripts for `docker build` pass these, and they describe what every build does.
 			&cli.BoolFlag{Name: "load", Usage: "no effect", Hidden: true},
 			&cli.BoolFlag{Name: "rm", Aliases: []string{"force-rm"}, Usage: "no effect", Hidden: true},
+			&cli.StringFlag{Name: "provenance", Usage: "only false is supported", Hidden: true},
+			&cli.StringFlag{Name: "sbom", Usage: "only false is supported", Hidden: true},
+			// These get a better message than "unknown flag".
+			&cli.StringSliceFlag{Name: "cache-from", Usage: "no effect", Hidden: true},
+			&cli.StringSliceFlag{Name: "ssh", Usage: "not supported", Hidden: true},
+			&cli.StringSliceFlag{Name: "ulimit", Usage: "not supported", Hidden: true},
 			progressFlag(), jsonFlag()}, buildJobFlags()...),
 		run: (*cmdContext).buildImage,
 	})
@@ -67,6 +73,7 @@ func buildJobFlags() []cli.Flag {
 		&cli.StringFlag{Name: "node-pool", Usage: "build on a node of `POOL`"},
 		&cli.StringFlag{Name: "cpus", Usage: "limit RUN steps to `NUMBER` cores, such as 1.5"},
 		&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "reserve `SIZE` of memory, such as 2g, and limit RUN steps to it"},
+		&cli.StringFlag{Name: "memory-max", Usage: "limit RUN steps to `SIZE` of memory without reserving it (default: half of the node's)"},
 		&cli.StringFlag{Name: "disk", Usage: "limit what a build writes to `SIZE` (default: 20g)"},
 		&cli.DurationFlag{Name: "timeout", Usage: "stop a build after `DURATION` (default: 1h)"},
 	}
@@ -74,14 +81,17 @@ func buildJobFlags() []cli.Flag {
 
 func (c *cmdContext) buildJobRequest() (job api.ImageBuildRequest, err error) {
 	job.NodePool, job.Timeout = c.String("node-pool"), c.Duration("timeout")
-	err = c.parseBuildFlags([]buildFlagParser{
-		{"disk", func(v string) (err error) { job.DiskMB, err = imagebuild.ParseMB(v); return err }},
-		{"memory", func(v string) (err error) {
-			if job.MemoryMB, err = imagebuild.ParseMB(v); err == nil && job.MemoryMB < 10 {
+	parseMemory := func(mb *int) func(string) error {
+		return func(v string) (err error) {
+			if *mb, err = imagebuild.ParseMB(v); err == nil && *mb < 10 {
 				return errors.New("a task needs at least 10 MB: use a size such as 512m")
 			}
 			return err
-		}},
+		}
+	}
+	err = c.parseBuildFlags([]buildFlagParser{
+		{"disk", func(v string) (err error) { job.DiskMB, err = imagebuild.ParseMB(v); return err }},
+		{"memory", parseMemory(&job.MemoryMB)}, {"memory-max", parseMemory(&job.MemoryMaxMB)},
 		{"cpus", func(v string) error {
 			cores, err := strconv.ParseFloat(v, 64)
 			if err != nil || !(cores >= 0.01 && cores <= 1<<16) {
@@ -213,7 +223,23 @@ func (c *cmdContext) buildFlagParsers(s *imagebuild.Spec) []buildFlagParser {
 		value := c.app.getenv(name)
 		return value, value != "" || isSet && real == ""
 	}
+	unsupported := func(remedy string) func(string) error {
+		return func(string) error { return errors.New("it is not supported: " + remedy) }
+	}
+	noAttestation := func(v string) error {
+		if enabled, err := strconv.ParseBool(v); err != nil || enabled {
+			return errors.New("builds create no attestations: remove the flag, or set it to false")
+		}
+		return nil
+	}
 	return []buildFlagParser{
+		{"provenance", noAttestation}, {"sbom", noAttestation},
+		{"ssh", unsupported("pass a key or token with -secret")},
+		{"ulimit", unsupported("call ulimit in the RUN step")},
+		{"cache-from", func(string) error {
+			c.out.Warn("-cache-from has no effect: the node uses its own build cache")
+			return nil
+		}},
 		{"platform", s.SetPlatform}, {"network", s.SetNetwork}, {"label", s.AddLabel}, {"add-host", s.AddHost},
 		{"build-arg", func(v string) error { return s.AddBuildArg(v, env) }},
 		{"secret", func(v string) error { return s.AddSecret(v, env) }},

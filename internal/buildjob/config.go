@@ -26,4 +26,6 @@ type TaskConfig struct {
 	// MemoryBurst lets a step use up to half of the node's memory, if that is more than the task
 	// reserves. Otherwise the reservation is the limit.
 	MemoryBurst bool `config:"memory_burst"`
+	// MemoryLimitMB raises the limit of a step above the reservation.
+	MemoryLimitMB int `config:"memory_limit"`
 }

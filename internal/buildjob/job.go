@@ -38,6 +38,7 @@ type Request struct {
 	CPULimit              int
 	MemoryMB, DiskMB      int
 	Timeout               time.Duration
+	MemoryMaxMB           int
 }
 
 // Check validates a request.
@@ -48,11 +49,13 @@ func (r Request) Check() error {
 		return invalid("invalid architecture %.40q: use a name such as amd64 or arm64", r.Architecture)
 	case r.NetworkMode != "" && r.NetworkMode != NetworkNone && r.NetworkMode != NetworkHost:
 		return invalid("invalid network mode %.40q: use %s or %s, or omit it", r.NetworkMode, NetworkNone, NetworkHost)
+	case r.MemoryMaxMB > 0 && r.MemoryMaxMB < r.MemoryMB:
+		return invalid("the memory limit of %d MB is below the reservation of %d MB: raise -memory-max, or lower -memory", r.MemoryMaxMB, r.MemoryMB)
 	case r.Timeout < 0 || r.Timeout > MaxTimeout:
 		return invalid("invalid timeout %s: use a positive duration of at most %s", r.Timeout, MaxTimeout)
 	}
-	names := []string{"CPU reservation", "CPU limit", "memory limit", "disk limit"}
-	for i, amount := range []int{r.CPU, r.CPULimit, r.MemoryMB, r.DiskMB} {
+	names := []string{"CPU reservation", "CPU limit", "memory limit", "memory limit", "disk limit"}
+	for i, amount := range []int{r.CPU, r.CPULimit, r.MemoryMB, r.MemoryMaxMB, r.DiskMB} {
 		if amount < 0 || amount > maxAmount {
 			return invalid("invalid %s %d: use a number from 1 to %d, or omit it", names[i], amount, maxAmount)
 		}
@@ -112,6 +115,10 @@ func (s Spec) Job() (*cluster.Job, error) {
 	type object = map[string]any
 	config, memory := object{}, s.MemoryMB
 	switch {
+	case s.MemoryMaxMB > 0 && s.MemoryLeftMB >= 0: // a quota counts only what is reserved
+		memory = s.MemoryMaxMB
+	case s.MemoryMaxMB > 0:
+		memory, config["memory_limit"] = cmp.Or(memory, min(burstMemoryMB, s.MemoryMaxMB)), s.MemoryMaxMB
 	case memory > 0:
 	case s.MemoryLeftMB < 0:
 		memory, config["memory_burst"] = burstMemoryMB, true
@@ -187,8 +194,8 @@ func Admit(ns *cluster.Namespace, job *cluster.Job, memoryQuota bool) error {
 	}
 	for option, value := range job.TaskGroups[0].Tasks[0].Config {
 		switch {
-		case strings.EqualFold(option, "memory_burst") && value != false && memoryQuota:
-			return cluster.Errorf(cluster.CodeRejected, "job %q sets memory_burst, but quota %q limits the memory of namespace %q: remove the option", job.ID, ns.Quota, ns.Name)
+		case memoryQuota && (strings.EqualFold(option, "memory_burst") && value != false || strings.EqualFold(option, "memory_limit")):
+			return cluster.Errorf(cluster.CodeRejected, "job %q sets %s, but quota %q limits the memory of namespace %q: remove the option", job.ID, strings.ToLower(option), ns.Quota, ns.Name)
 		case strings.EqualFold(option, "network_mode") && value != "" && value != NetworkNone:
 			if err := allowsHostNetwork(ns); err != nil {
 				return err

@@ -41,6 +41,7 @@ func TestRequestCheck(t *testing.T) {
 		{CPU: -1}:                       "invalid CPU reservation",
 		{CPULimit: -1}:                  "invalid CPU limit",
 		{MemoryMB: maxAmount + 1}:       "invalid memory limit",
+		{MemoryMB: 20, MemoryMaxMB: 10}: "below the reservation",
 		{DiskMB: -1}:                    "invalid disk limit",
 	} {
 		checkError(t, fmt.Sprintf("%+v", request), request.Check(), want)
@@ -78,6 +79,9 @@ func TestJobLimits(t *testing.T) {
 		want         string // CPU, memory and config
 	}{
 		{"defaults", Request{}, -1, "500 256 map[memory_burst:true]"},
+		{"limit", Request{MemoryMaxMB: 700}, -1, "500 256 map[memory_limit:700]"},
+		{"limit and reservation", Request{MemoryMB: 64, MemoryMaxMB: 700}, -1, "500 64 map[memory_limit:700]"},
+		{"limit under a quota", Request{MemoryMaxMB: 700}, 5000, "500 700 map[]"},
 		{"large quota", Request{}, 5000, "500 1024 map[]"},
 		{"small quota", Request{}, 300, "500 300 map[]"},
 		{"exhausted quota", Request{}, 0, "500 128 map[]"},
@@ -90,6 +94,12 @@ func TestJobLimits(t *testing.T) {
 			t.Errorf("%s: got %s for %s, want %s for arm64", tc.name, got, Architecture(job), tc.want)
 		}
 	}
+}
+
+func TestQuotaForbidsAnUnreservedMemoryLimit(t *testing.T) {
+	ns, job := testJob(t, Request{MemoryMaxMB: 700}, nil, -1)
+	checkError(t, "without a quota", Admit(ns, job, false), "")
+	checkError(t, "with a quota", Admit(ns, job, true), "sets memory_limit")
 }
 
 func TestAdmit(t *testing.T) {

@@ -31,6 +31,7 @@ type Image = docker.DockerOCIImage
 type Plan struct {
 	Stages   []*Stage // each follows the stages that it uses; the last is the target
 	Images   []string // the full names of the images that the stages use
+	Pulls    []Source // the same images, once for each platform
 	Warnings []string
 }
 
@@ -41,15 +42,19 @@ type Stage struct {
 	From  string // the FROM instruction, expanded
 	Base  Source // never a context
 	Steps []Step
+	// OtherPlatform is the stage's platform, such as linux/arm64, or "" if it is that of the build.
+	OtherPlatform string
 	// Image is the resulting configuration. Its layers and history are those of the base image.
 	Image Image
 }
 
-// Source is a file system that a step reads. At most one field is set; with none it is empty.
+// Source is a file system that a step reads. At most one of Stage, Image and Context is set; with
+// none it is empty.
 type Source struct {
-	Stage   *Stage
-	Image   string // a full image name
-	Context string // MainContext, or the name of a directory in Options.Contexts
+	Stage    *Stage
+	Image    string // a full image name
+	Platform string // of Image; "" means that of the build
+	Context  string // MainContext, or the name of a directory in Options.Contexts
 }
 
 // MainContext is the name of the build context in a [Source].

@@ -15,11 +15,11 @@ import (
 var arm = oci.Platform{OS: "linux", Architecture: "arm", Variant: "v7"}
 
 // resolveBase knows the images "base" and "triggers".
-func resolveBase(name string) (*Image, error) {
+func resolveBase(source Source) (*Image, error) {
 	image := &Image{}
 	image.Config.Env, image.Config.Cmd = []string{"PATH=/bin", "PORT=8080"}, []string{"sh"}
 	image.Config.Labels = map[string]string{"from": "base"}
-	switch name {
+	switch source.Image {
 	case "docker.io/library/base:latest":
 	case "docker.io/library/triggers:latest":
 		image.Config.OnBuild = []string{"COPY app /app", "ENV TRIGGERED=yes"}
@@ -44,6 +44,18 @@ func wantEqual(t *testing.T, what string, got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%s = %#v, want %#v", what, got, want)
 	}
+}
+
+func TestStageOfAnotherPlatformSuppliesFiles(t *testing.T) {
+	const name = "docker.io/library/base:latest"
+	plan, _ := mustPlan(t, "FROM --platform=linux/s390x base\nCOPY --from=base a /\nFROM --platform=linux/arm/v6 base\nRUN --mount=from=0,target=/in x\n", Options{})
+	wantEqual(t, "pulls", plan.Pulls, []Source{{Image: name, Platform: "linux/arm/v6"}, {Image: name, Platform: "linux/s390x"}, {Image: name}})
+}
+
+func TestOptionalSSHMountIsLeftOut(t *testing.T) {
+	plan, stage := mustPlan(t, "FROM base\nRUN --mount=type=ssh x\n", Options{})
+	wantEqual(t, "mounts", len(stage.Steps[0].Run.Mounts), 0)
+	wantEqual(t, "warnings", len(plan.Warnings), 1)
 }
 
 func TestPlanHasOnlyTheStagesOfTheTarget(t *testing.T) {
@@ -119,34 +131,34 @@ EOF`, Options{})
 
 // refusals maps Dockerfiles to the start of their errors.
 var refusals = map[string]string{
-	"":                                              "Dockerfile: the file is empty",
-	"\xff\xfeF\x00R\x00":                            "Dockerfile: the file is UTF-16",
-	"ARG A":                                         "Dockerfile: the file has no FROM",
-	"RUN x":                                         "Dockerfile:1: RUN must follow a FROM",
-	"# syntax=example/other\nFROM base":             `Dockerfile:1: the custom frontend "example/other" is not supported`,
-	"FROM base\n\nCOPPY a b":                        "Dockerfile:3: unknown instruction: COPPY (did you mean COPY?)",
-	"FROM base\nCOPY --fast a b":                    "Dockerfile:2: unknown flag: --fast",
-	"FROM base\nRUN <<EOF\nx":                       "Dockerfile:2: unterminated heredoc",
-	"FROM $NONE":                                    `Dockerfile:1: the base image "$NONE" is empty`,
-	"FROM Upper":                                    `Dockerfile:1: "Upper" is neither an earlier stage nor an image name`,
-	"FROM base\nCOPY --from=missing a b":            "Dockerfile:2: no such image",
-	"FROM --platform=linux/amd64 base":              "Dockerfile:1: the stage is for linux/amd64, but the build runs on linux/arm/v7",
-	"FROM base AS a\nCOPY --from=a x x":             "Dockerfile:2: --from=a: a stage can use only the stages before it",
-	"FROM base\nCOPY --from=3 x x":                  "Dockerfile:2: --from=3: there is no such stage",
-	"FROM base\nCOPY --from=$A x x":                 "Dockerfile:2: --from=$A: variables are not expanded here",
-	"FROM base AS a\nEXPOSE x\nFROM a":              `Dockerfile:2: invalid port "x"`,
-	"FROM base\nSTOPSIGNAL SIGNONE":                 "Dockerfile:2: unknown signal",
-	"FROM base\nCOPY --chmod=99 a b":                "Dockerfile:2: --chmod=99 is not a mode",
-	"FROM base\nCOPY --link --chown=app a b":        "Dockerfile:2: --chown=app: --link cannot look up names",
-	"FROM base\nCOPY https://example.com/a b":       "Dockerfile:2: COPY cannot download a URL",
-	"FROM base\nADD --checksum=sha256:00 a b":       "Dockerfile:2: --checksum needs exactly one source",
-	"FROM base\nADD https://example.com/a.git#v1 b": "Dockerfile:2: ADD of a Git repository is not supported",
-	"FROM base\nRUN --mount=type=ssh x":             "Dockerfile:2: RUN --mount=type=ssh is not supported",
-	"FROM base\nRUN --security=insecure x":          "Dockerfile:2: RUN --security=insecure is not supported",
-	"FROM base\nRUN --device=gpu x":                 "Dockerfile:2: RUN --device is not supported",
-	"FROM base\nRUN --mount=type=cache x":           "Dockerfile:2: RUN --mount needs a target",
-	"FROM base\nRUN []":                             "Dockerfile:2: RUN needs a command",
-	"FROM base AS a\nONBUILD EXPOSE x\nFROM a":      `Dockerfile:3: ONBUILD EXPOSE x: invalid port "x"`,
+	"":                                   "Dockerfile: the file is empty",
+	"\xff\xfeF\x00R\x00":                 "Dockerfile: the file is UTF-16",
+	"ARG A":                              "Dockerfile: the file has no FROM",
+	"RUN x":                              "Dockerfile:1: RUN must follow a FROM",
+	"# syntax=example/other\nFROM base":  `Dockerfile:1: the custom frontend "example/other" is not supported`,
+	"FROM base\n\nCOPPY a b":             "Dockerfile:3: unknown instruction: COPPY (did you mean COPY?)",
+	"FROM base\nCOPY --fast a b":         "Dockerfile:2: unknown flag: --fast",
+	"FROM base\nRUN <<EOF\nx":            "Dockerfile:2: unterminated heredoc",
+	"FROM $NONE":                         `Dockerfile:1: the base image "$NONE" is empty`,
+	"FROM Upper":                         `Dockerfile:1: "Upper" is neither an earlier stage nor an image name`,
+	"FROM base\nCOPY --from=missing a b": "Dockerfile:2: no such image",
+	"FROM --platform=linux/amd64 base AS a\nFROM a\nRUN x": "Dockerfile:3: the stage is for linux/amd64, but the build runs on linux/arm/v7",
+	"FROM base AS a\nCOPY --from=a x x":                    "Dockerfile:2: --from=a: a stage can use only the stages before it",
+	"FROM base\nCOPY --from=3 x x":                         "Dockerfile:2: --from=3: there is no such stage",
+	"FROM base\nCOPY --from=$A x x":                        "Dockerfile:2: --from=$A: variables are not expanded here",
+	"FROM base AS a\nEXPOSE x\nFROM a":                     `Dockerfile:2: invalid port "x"`,
+	"FROM base\nSTOPSIGNAL SIGNONE":                        "Dockerfile:2: unknown signal",
+	"FROM base\nCOPY --chmod=99 a b":                       "Dockerfile:2: --chmod=99 is not a mode",
+	"FROM base\nCOPY --link --chown=app a b":               "Dockerfile:2: --chown=app: --link cannot look up names",
+	"FROM base\nCOPY https://example.com/a b":              "Dockerfile:2: COPY cannot download a URL",
+	"FROM base\nADD --checksum=sha256:00 a b":              "Dockerfile:2: --checksum needs exactly one source",
+	"FROM base\nADD https://example.com/a.git#v1 b":        "Dockerfile:2: ADD of a Git repository is not supported",
+	"FROM base\nRUN --mount=type=ssh,required x":           "Dockerfile:2: RUN --mount=type=ssh is not supported",
+	"FROM base\nRUN --security=insecure x":                 "Dockerfile:2: RUN --security=insecure is not supported",
+	"FROM base\nRUN --device=gpu x":                        "Dockerfile:2: RUN --device is not supported",
+	"FROM base\nRUN --mount=type=cache x":                  "Dockerfile:2: RUN --mount needs a target",
+	"FROM base\nRUN []":                                    "Dockerfile:2: RUN needs a command",
+	"FROM base AS a\nONBUILD EXPOSE x\nFROM a":             `Dockerfile:3: ONBUILD EXPOSE x: invalid port "x"`,
 }
 
 func TestMistakesAreReportedWithTheirLine(t *testing.T) {

@@ -5,12 +5,14 @@ package dockerfile
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/containerd/platforms"
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
 )
@@ -19,6 +21,9 @@ func (s *stagePlanner) planRun(c *instructions.RunCommand) (*Run, error) {
 	switch {
 	case instructions.GetSecurity(c) == instructions.SecurityInsecure:
 		return nil, unsupportedError{"RUN --security=insecure", "steps run without extra privileges"}
+	case s.resolve != nil && !s.canRun():
+		return nil, fmt.Errorf("the stage is for %s, but the build runs on %s and has no emulation for RUN: pass -platform %[1]s, or remove --platform",
+			s.OtherPlatform, platforms.Format(s.Platform))
 	case len(instructions.GetDevices(c)) > 0:
 		return nil, unsupportedError{"RUN --device", "steps have no access to the node's devices"}
 	}
@@ -34,6 +39,11 @@ func (s *stagePlanner) planRun(c *instructions.RunCommand) (*Run, error) {
 		return nil, errors.New("RUN needs a command")
 	}
 	for _, written := range instructions.GetMounts(c) {
+		if written.Type == instructions.MountTypeSSH && !written.Required { // as in Docker without --ssh
+			s.plan.Warnings = append(s.plan.Warnings, fmt.Sprintf("%s:%d: builds have no SSH agent, so the step runs without its ssh mount: if it needs a key, use --mount=type=secret",
+				s.Options.Name, firstLine(c.Location())))
+			continue
+		}
 		m, err := s.planMount(written)
 		if err != nil {
 			return nil, err

@@ -16,8 +16,8 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 )
 
-// Resolver returns the configuration of the image with a full name. The planner does not modify it.
-type Resolver func(name string) (*Image, error)
+// Resolver returns the configuration of an image. The planner does not modify it.
+type Resolver func(image Source) (*Image, error)
 
 // NewPlan plans a build. Its errors are of type [*Error].
 func NewPlan(o Options, resolve Resolver) (*Plan, error) {
@@ -230,12 +230,12 @@ func (s *stagePlanner) start(from instructions.Stage) (triggers []string, err er
 	if name == "" {
 		return nil, fmt.Errorf("the base image %.100q is empty: give its ARG a default before the first FROM, or pass -build-arg", from.BaseName)
 	}
-	if err := s.checkPlatform(from.Platform); err != nil {
+	if err := s.setPlatform(from.Platform); err != nil {
 		return nil, err
 	}
 	s.From = "FROM " + name
 	s.Image.Config.WorkingDir = "/"
-	if s.Base, err = s.source(name); err != nil {
+	if s.Base, err = s.source(name, s.OtherPlatform); err != nil {
 		return nil, err
 	}
 	switch {
@@ -245,10 +245,11 @@ func (s *stagePlanner) start(from instructions.Stage) (triggers []string, err er
 	case s.Base.Stage != nil:
 		base := s.stages[s.findStage(name, s.position)]
 		s.Image, s.env, s.unknownBase = base.Image, base.env, base.unknownBase
+		s.OtherPlatform = base.OtherPlatform // as in Docker, --platform cannot change it
 	case s.Base.Image != "" && s.resolve == nil:
 		s.unknownBase = true
 	case s.Base.Image != "":
-		base, err := s.resolve(s.Base.Image)
+		base, err := s.resolve(s.Base)
 		if err != nil {
 			return nil, err
 		}
@@ -278,8 +279,8 @@ func (s *stagePlanner) start(from instructions.Stage) (triggers []string, err er
 	return triggers, nil
 }
 
-// checkPlatform refuses a stage for another platform, which would need emulation.
-func (s *stagePlanner) checkPlatform(written string) error {
+// setPlatform evaluates the --platform of a FROM instruction.
+func (s *stagePlanner) setPlatform(written string) error {
 	if written == "" {
 		return nil
 	}
@@ -291,15 +292,26 @@ func (s *stagePlanner) checkPlatform(written string) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("--platform=%.100s: %.100q is not a platform, such as linux/amd64", written, text)
-	case s.resolve != nil && !platforms.NewMatcher(s.Platform).Match(wanted):
-		return fmt.Errorf("the stage is for %s, but the build runs on %s and has no emulation: pass -platform %[1]s, or remove --platform",
-			platforms.Format(wanted), platforms.Format(s.Platform))
+	case s.resolve != nil && wanted.OS != "linux":
+		return fmt.Errorf("the stage is for %s, but only Linux images are supported", platforms.Format(wanted))
+	case !platforms.NewMatcher(s.Platform).Match(wanted):
+		s.OtherPlatform = platforms.Format(wanted)
 	}
 	return nil
 }
 
-// source resolves a name in FROM: a named context, an earlier stage, or an image.
-func (s *stagePlanner) source(name string) (Source, error) {
+// canRun reports whether the stage's programs run without emulation. The CPU level of an amd64 or
+// arm64 node is unknown, so all variants of its architecture count.
+func (s *stagePlanner) canRun() bool {
+	if s.OtherPlatform == "" {
+		return true
+	}
+	wanted, err := platforms.Parse(s.OtherPlatform)
+	return err == nil && (wanted.Architecture == s.Platform.Architecture || platforms.Only(s.Platform).Match(wanted))
+}
+
+// source resolves a name in FROM: a named context, an earlier stage, or an image for a platform.
+func (s *stagePlanner) source(name, platform string) (Source, error) {
 	if at := s.findStage(name, s.position); at >= 0 {
 		return s.stageSource(at)
 	}
@@ -324,7 +336,11 @@ func (s *stagePlanner) source(name string) (Source, error) {
 	if !slices.Contains(s.plan.Images, full) {
 		s.plan.Images = append(s.plan.Images, full)
 	}
-	return Source{Image: full}, nil
+	image := Source{Image: full, Platform: platform}
+	if !slices.Contains(s.plan.Pulls, image) {
+		s.plan.Pulls = append(s.plan.Pulls, image)
+	}
+	return image, nil
 }
 
 // stepSource resolves the name in a step's from option, which can also be a stage's position.
@@ -348,9 +364,9 @@ func (s *stagePlanner) stepSource(name string) (Source, error) {
 	case at >= 0:
 		return s.stageSource(at)
 	}
-	source, err := s.source(name)
+	source, err := s.source(name, "")
 	if source.Image != "" && s.resolve != nil {
-		_, err = s.resolve(source.Image)
+		_, err = s.resolve(source)
 	}
 	return source, err
 }

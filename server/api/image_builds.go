@@ -37,6 +37,8 @@ type ImageBuildRequest struct {
 	CPULimit              int // percent of one core
 	MemoryMB, DiskMB      int
 	Timeout               time.Duration
+	// MemoryMaxMB is the memory limit, of which only MemoryMB is reserved.
+	MemoryMaxMB int `json:",omitempty"`
 }
 
 // ImageBuild is the status of a build job.
@@ -50,6 +52,8 @@ type ImageBuild struct {
 	// Ended is why the build no longer runs: its allocation is terminal, stopped or lost, its node
 	// is down or disconnected, or the job is gone. It is "" until then.
 	Ended string
+	// MemoryMaxMB repeats that of the request in the response to it. Older servers ignore the limit.
+	MemoryMaxMB int `json:",omitempty"`
 }
 
 // cannotBuildError marks the errors for which CannotBuild is true.

@@ -54,7 +54,9 @@ func (h *apiHandler) createImageBuild(r *request) (writeResult, error) {
 	random := sha256.Sum256([]byte(cmp.Or(r.requestID(), rand.Text())))
 	id := buildjob.JobID(r.arg, [4]byte(random[:]))
 	if result, done := h.cachedResult(r); done && result.Err == nil {
-		return writeResult{imageBuildStatus(h.Core.Snapshot(), r.namespace, id), result.Index}, nil
+		build := imageBuildStatus(h.Core.Snapshot(), r.namespace, id)
+		build.MemoryMaxMB = req.MemoryMaxMB
+		return writeResult{build, result.Index}, nil
 	}
 	sn := h.Core.Snapshot()
 	job, err := h.newBuildJob(r, sn, id, buildjob.Request(req))
@@ -68,7 +70,7 @@ func (h *apiHandler) createImageBuild(r *request) (writeResult, error) {
 	if cluster.CodeOf(err) == cluster.CodeRejected {
 		err = buildError(r, admissionError(sn, job, err))
 	}
-	return writeResult{api.ImageBuild{JobID: id, Architecture: buildjob.Architecture(job)}, result.Index}, err
+	return writeResult{api.ImageBuild{JobID: id, Architecture: buildjob.Architecture(job), MemoryMaxMB: req.MemoryMaxMB}, result.Index}, err
 }
 
 // newBuildJob returns the job for a request, after the admission checks that precede the commit.

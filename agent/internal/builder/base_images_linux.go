@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"sync"
 	"sync/atomic"
 
@@ -22,11 +23,11 @@ const maxParallelPulls = 3
 
 // baseImages holds the images of one build. Only the build's goroutine calls its methods.
 type baseImages struct {
-	build  *build
-	store  *image.Store
-	group  *sync.WaitGroup
-	slots  chan struct{}
-	byName map[string]*baseImage
+	build    *build
+	store    *image.Store
+	group    *sync.WaitGroup
+	slots    chan struct{}
+	bySource map[dockerfile.Source]*baseImage
 }
 
 // baseImage is an image that is being pulled. Its other fields are set before ready is closed.
@@ -40,38 +41,40 @@ type baseImage struct {
 }
 
 // start starts to pull an image, unless that has been done.
-func (all *baseImages) start(ctx context.Context, name string) *baseImage {
-	if all.byName[name] != nil {
-		return all.byName[name]
+func (all *baseImages) start(ctx context.Context, source dockerfile.Source) *baseImage {
+	if all.bySource[source] != nil {
+		return all.bySource[source]
 	}
 	base := &baseImage{ready: make(chan struct{})}
-	all.byName[name] = base
+	all.bySource[source] = base
 	all.group.Go(func() {
 		defer close(base.ready)
 		all.slots <- struct{}{}
 		defer func() { <-all.slots }()
-		base.err = all.pull(ctx, name, base)
+		base.err = all.pull(ctx, source, base)
 	})
 	return base
 }
 
-func (all *baseImages) holder(name string) string { return all.build.task.ID + "/" + name }
+func (all *baseImages) holder(source dockerfile.Source) string {
+	return path.Join(all.build.task.ID, source.Image, source.Platform)
+}
 
-func (all *baseImages) pull(ctx context.Context, name string, base *baseImage) error {
+func (all *baseImages) pull(ctx context.Context, source dockerfile.Source, base *baseImage) error {
 	b := all.build
-	ref, err := image.Parse(name)
+	ref, err := image.Parse(source.Image)
 	if err != nil {
 		return err
 	}
 	request := image.Request{Ref: ref, Auth: b.request.Credentials[reference.Domain(ref)], Fresh: b.request.Pull, Registry: b.request.Pull,
-		Use: image.Use{By: all.holder(name)}}
+		Platform: source.Platform, Use: image.Use{By: all.holder(source)}}
 	if request.Auth == nil {
 		if request.Auth, err = b.driver.config.Options.NodeCredentials(ctx, ref); err != nil {
 			return err
 		}
 	}
 	var previousID string
-	key := cacheKey("image", name)
+	key := cacheKey("image", source.Image, source.Platform)
 	b.cache.get(key, &previousID)
 	base.stored, err = all.store.Base(ctx, b.task.Namespace, request, previousID, func(text string) {
 		if step := base.step.Load(); step != 0 {
@@ -82,7 +85,7 @@ func (all *baseImages) pull(ctx context.Context, name string, base *baseImage) e
 		return err
 	}
 	if err := json.Unmarshal(base.stored.RawConfig, &base.config); err != nil {
-		return fmt.Errorf("read the configuration of image %q: %w", name, err)
+		return fmt.Errorf("read the configuration of image %q: %w", source.Image, err)
 	}
 	if len(base.config.RootFS.DiffIDs) != len(base.stored.Layers) {
 		return errors.New("the image's configuration does not list its layers")
@@ -94,14 +97,17 @@ func (all *baseImages) pull(ctx context.Context, name string, base *baseImage) e
 }
 
 // await returns the configuration of an image. The first call for a name is a step of the progress.
-func (all *baseImages) await(ctx context.Context, name string) (*dockerfile.Image, error) {
-	base := all.start(ctx, name)
+func (all *baseImages) await(ctx context.Context, source dockerfile.Source) (*dockerfile.Image, error) {
+	base := all.start(ctx, source)
 	if base.step.Load() != 0 {
 		return &base.config, base.err
 	}
-	shown := name
-	if ref, err := image.Parse(name); err == nil {
+	shown := source.Image
+	if ref, err := image.Parse(source.Image); err == nil {
 		shown = reference.FamiliarString(ref)
+	}
+	if source.Platform != "" {
+		shown += " (" + source.Platform + ")"
 	}
 	err := all.build.report(ctx, "FROM "+shown, func() (bool, error) {
 		base.step.Store(int32(all.build.stepNumber))
@@ -116,9 +122,9 @@ func (all *baseImages) await(ctx context.Context, name string) (*dockerfile.Imag
 
 // release lets the store collect the images. All pulls must have ended.
 func (all *baseImages) release() {
-	for name := range all.byName {
-		if err := all.store.Release(all.holder(name)); err != nil { // the hold ends with the allocation anyway
-			all.build.driver.config.Logger.Warn("cannot release the base image of a build", "image", name, "err", err)
+	for source := range all.bySource {
+		if err := all.store.Release(all.holder(source)); err != nil { // the hold ends with the allocation anyway
+			all.build.driver.config.Logger.Warn("cannot release the base image of a build", "image", source.Image, "err", err)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsessi
 		return nil, errors.New("this node does not store images")
 	}
 	b := &build{driver: d, task: task, session: session, request: &session.Request, stages: map[*dockerfile.Stage]snapshot{},
-		work: &workDir{path: d.workDir(task.AllocID)}}
+		work: &workDir{path: d.workDir(task.AllocID), allowDevices: d.restrictsDevices()}}
 	b.request.Platform = platforms.Normalize(platforms.DefaultSpec())
 	if b.cache, err = d.cache.open(ctx, task.Namespace); err != nil {
 		return nil, fmt.Errorf("open the build cache: %w", err)
@@ -82,7 +82,7 @@ func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsessi
 		return nil, err
 	}
 	var background sync.WaitGroup
-	b.bases = &baseImages{build: b, store: store, group: &background, slots: make(chan struct{}, maxParallelPulls), byName: map[string]*baseImage{}}
+	b.bases = &baseImages{build: b, store: store, group: &background, slots: make(chan struct{}, maxParallelPulls), bySource: map[dockerfile.Source]*baseImage{}}
 	defer b.bases.release()
 	defer background.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -103,11 +103,11 @@ func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsessi
 
 func (b *build) run(ctx context.Context) (*cluster.PushedImage, error) {
 	if outline, err := dockerfile.Check(b.request.Options, false); err == nil { // otherwise the plan fails too
-		for _, name := range outline.Images {
-			b.bases.start(ctx, name)
+		for _, source := range outline.Pulls {
+			b.bases.start(ctx, source)
 		}
 	}
-	plan, err := dockerfile.NewPlan(b.request.Options, func(name string) (*dockerfile.Image, error) { return b.bases.await(ctx, name) })
+	plan, err := dockerfile.NewPlan(b.request.Options, func(source dockerfile.Source) (*dockerfile.Image, error) { return b.bases.await(ctx, source) })
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +116,13 @@ func (b *build) run(ctx context.Context) (*cluster.PushedImage, error) {
 	}
 	b.mounts = newCacheMounts(plan, b.usesCache)
 	target := plan.Stages[len(plan.Stages)-1]
+	platform := b.request.Platform
+	if target.OtherPlatform != "" {
+		if platform, err = platforms.Parse(target.OtherPlatform); err != nil {
+			return nil, err
+		}
+		b.warn(fmt.Sprintf("the image is for %s, not for %s, because of FROM --platform", target.OtherPlatform, platforms.Format(b.request.Platform)))
+	}
 	for _, stage := range plan.Stages {
 		if err := b.runStage(ctx, stage, extends(target, stage), len(plan.Stages) > 1); err != nil {
 			return nil, err
@@ -123,7 +130,7 @@ func (b *build) run(ctx context.Context) (*cluster.PushedImage, error) {
 	}
 	var result *cluster.PushedImage
 	err = b.report(ctx, "storing the image", func() (cached bool, err error) {
-		result, err = b.exporter.finish(ctx, b.stages[target], target.Image, b.request.Platform)
+		result, err = b.exporter.finish(ctx, b.stages[target], target.Image, platform)
 		return false, err
 	})
 	return result, err
@@ -139,7 +146,7 @@ func extends(stage, other *dockerfile.Stage) bool {
 // snapshotOf returns the file system of a stage that has run, or of an image.
 func (b *build) snapshotOf(source dockerfile.Source) snapshot {
 	if source.Image != "" {
-		return b.bases.byName[source.Image].snapshot()
+		return b.bases.bySource[source].snapshot()
 	}
 	return b.stages[source.Stage]
 }

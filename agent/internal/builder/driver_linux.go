@@ -100,6 +100,13 @@ func (d *Driver) available() error {
 	return container.CheckStart()
 }
 
+// restrictsDevices reports whether the supervisor keeps containers from opening the host's devices,
+// with a device filter or else with nodev mounts. All supervisors that support mount flags do.
+func (d *Driver) restrictsDevices() bool {
+	runner, ok := d.config.Processes.(rawexec.MountRestricter)
+	return ok && runner.RestrictsMounts()
+}
+
 // Fingerprint implements driver.Driver.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if err := d.available(); err != nil {

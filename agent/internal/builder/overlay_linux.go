@@ -29,6 +29,9 @@ type workDir struct {
 	dirs     []string
 	overlays []*overlay
 	hasTmpfs bool
+	// allowDevices lets a step open device nodes in its overlay, such as dev/null in a chroot. The
+	// agent has no device filter, so it must open only regular files there.
+	allowDevices bool
 }
 
 const rootName, tmpfsName = "root", "tmpfs"
@@ -126,7 +129,7 @@ func (w *workDir) mount(layers []layer) (*overlay, error) {
 			dirs = append(dirs, l.dir)
 		}
 	}
-	if err := mountOverlay(o.dir, append(dirs, empty)); err != nil {
+	if err := w.mountOverlay(o.dir, append(dirs, empty)); err != nil {
 		return nil, err
 	}
 	if o.tree, err = buildcontext.OpenImage(o.dir); err != nil {
@@ -137,7 +140,7 @@ func (w *workDir) mount(layers []layer) (*overlay, error) {
 }
 
 // mountOverlay mounts the upper, work and lower directories, which are listed in that order.
-func mountOverlay(at string, dirs []string) error {
+func (w *workDir) mountOverlay(at string, dirs []string) error {
 	paths := make([]string, len(dirs))
 	for i, dir := range dirs { // by descriptor, as the options have a limited length
 		file, err := os.Open(dir)
@@ -153,9 +156,13 @@ func mountOverlay(at string, dirs []string) error {
 		features = "index=off,userxattr" // this implies the other two
 	}
 	options := fmt.Sprintf("upperdir=%s,workdir=%s,lowerdir=%s,%s", paths[0], paths[1], strings.Join(paths[2:], ":"), features)
-	err := unix.Mount("overlay", at, "overlay", unix.MS_NODEV, options+",volatile") // the cache syncs later
-	if err == unix.EINVAL {                                                         // Linux before 5.10
-		err = unix.Mount("overlay", at, "overlay", unix.MS_NODEV, options)
+	flags := uintptr(unix.MS_NODEV)
+	if w.allowDevices {
+		flags = 0
+	}
+	err := unix.Mount("overlay", at, "overlay", flags, options+",volatile") // the cache syncs later
+	if err == unix.EINVAL {                                                 // Linux before 5.10
+		err = unix.Mount("overlay", at, "overlay", flags, options)
 	}
 	if err != nil {
 		return fmt.Errorf("mount the step's file system: %w: the kernel and the file system of the agent's data_dir must support overlayfs", err)

@@ -142,10 +142,22 @@ func (c *stepContainer) configure(step *dockerfile.Run, network string) (err err
 		CPUShares: t.Resources.CPU, CPUHardLimit: max(t.limits.CPULimit, 0), Cores: t.Cores, MemoryLimit: memoryLimit(t, hostMemory()),
 		PidsLimit: cmp.Or(max(options.PidsLimit, 0), container.DefaultPidsLimit()), OOMScoreAdj: oomScoreAdj,
 		Stdout: outputIn(c.memoryDir, "stdout"), Stderr: outputIn(c.memoryDir, "stderr"),
-		Box: &container.Spec{Root: c.root.dir, Capabilities: capabilities, ShmSize: max(c.request.ShmSize, 0), Offline: network == buildjob.NetworkNone},
+		Box: &container.Spec{Root: c.root.dir, Capabilities: capabilities, ShmSize: max(c.request.ShmSize, 0), Offline: network == buildjob.NetworkNone,
+			Ulimits: stepUlimits()},
 	}
 	c.process.Box.AppArmor = c.driver.profiles.Ensure(apparmor.Default, c.driver.config.Logger)
 	return c.configureNetwork(network)
+}
+
+// stepUlimits raises the soft limit on open files, which is only 1,024 in most shells. The agent has
+// inherited its hard limit from the supervisor. Above a million, some programs become very slow.
+func stepUlimits() map[string]container.Ulimit {
+	var limit unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
+		return nil
+	}
+	files := int64(min(limit.Max, 1<<20))
+	return map[string]container.Ulimit{"nofile": {Soft: files, Hard: files}}
 }
 
 // oomScoreAdj makes the kernel kill a build before a service if the node runs out of memory.
@@ -153,7 +165,7 @@ const oomScoreAdj = 500
 
 // memoryLimit returns the memory limit of a step on a host with the given memory, both in bytes.
 func memoryLimit(t *buildTask, host int64) int64 {
-	limit := int64(max(t.Resources.MemoryMB, t.Resources.MemoryMaxMB)) << 20
+	limit := int64(max(t.Resources.MemoryMB, t.Resources.MemoryMaxMB, t.limits.MemoryLimitMB)) << 20
 	if t.limits.MemoryBurst {
 		return max(limit, host/2)
 	}
@@ -238,7 +250,7 @@ func exitError(exit driver.Exit, memoryLimit int64) error {
 	case exit.Code == 0 && exit.Signal == 0 && !exit.Unknown:
 		return nil
 	case exit.OOMKilled:
-		return fmt.Errorf("the command ran out of memory; its limit is %d MB: raise it with -memory", memoryLimit>>20)
+		return fmt.Errorf("the command ran out of memory; its limit is %d MB: raise it with -memory-max, or reserve more with -memory", memoryLimit>>20)
 	case exit.Unknown:
 		return errors.New("the command's exit status was lost: run the build again")
 	case exit.Signal != 0:

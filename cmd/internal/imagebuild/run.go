@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/buildsession"
 	"github.com/cluster/cluster/internal/dockerfile"
 	"github.com/cluster/cluster/server/api"
@@ -48,6 +49,9 @@ const (
 // Run builds an image of the repository that name, a fully qualified image name, belongs to. It then
 // stores the image under the fully qualified names that tags returns. The job is gone when it returns.
 func (r *Runner) Run(ctx context.Context, s *Spec, name string, tags func(*cluster.PushedImage) []string) (*Result, error) {
+	if err := s.loadProxies(image.DockerConfigPath()); err != nil {
+		r.Progress.warn(fmt.Sprintf("cannot read your proxy settings, so the build runs without them: %v", err))
+	}
 	// Report mistakes before a job exists. They may depend on the architecture, if that is still open.
 	if _, err := s.outline(cmp.Or(s.Job.Architecture, runtime.GOARCH), false); err != nil {
 		if _, other := s.outline(otherArchitecture(), false); s.Job.Architecture != "" || other != nil {
@@ -67,6 +71,9 @@ func (r *Runner) Run(ctx context.Context, s *Spec, name string, tags func(*clust
 	}
 	defer r.deleteJob(ctx, name, job.JobID)
 	defer r.Progress.finish()
+	if job.MemoryMaxMB != s.Job.MemoryMaxMB {
+		return nil, errors.New("the servers run a version without -memory-max: upgrade them with `cluster upgrade`, or use -memory")
+	}
 	if plan, err := s.outline(job.Architecture, false); err == nil {
 		s.loadCredentials(ctx, plan.Images, r.Progress.warn)
 		for _, stage := range s.NoCacheStages {
