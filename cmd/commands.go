@@ -34,7 +34,7 @@ func (app *application) commands(args []string) []*cli.Command {
 		app.varCommand(),
 		parentCommand("volume", "manage persistent volumes", app.volumeCreate(), app.volumeList(), app.volumeStatus(), app.volumeDelete(), app.volumeBackup(), app.volumeBackups(), app.volumeRestore(), app.volumeVerify(), app.volumeCopy(), app.volumeMove(), app.volumeAdopt(), app.volumeRegister(), app.volumeInit(),
 			parentCommand("claim", "manage the claims that bind allocations to volumes", app.claimList(), app.claimDelete())),
-		parentCommand("image", "build, push and manage container images without a registry", app.imageBuild(), app.imagePush(), app.imageSave(), app.imageList(), app.imageRemove()),
+		parentCommand("image", "build, push and manage container images without a registry", app.imageBuild(), app.imagePush(), app.imageSave(), app.imageList(), app.imageRemove(), app.imageUsage(), app.imagePrune()),
 		parentCommand("service", "inspect services and manage network policy", app.serviceList(), app.serviceInfo(), app.serviceAllow(), app.serviceDeny(),
 			parentCommand("rule", "list and delete network policy rules", app.serviceRuleList(), app.serviceRuleDelete())),
 		parentCommand("ingress", "inspect ingress routes and TLS certificates", app.ingressStatus(), app.ingressCertificate()),

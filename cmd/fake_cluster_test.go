@@ -68,6 +68,7 @@ func newFakeCluster(t testing.TB) *fakeCluster {
 	maps.Copy(w.handler, w.serviceRuleRoutes())
 	maps.Copy(w.handler, w.certificateRoutes())
 	maps.Copy(w.handler, w.problemRoutes())
+	maps.Copy(w.handler, w.imageRoutes())
 	w.server = httptest.NewServer(w)
 	t.Cleanup(func() {
 		w.mu.Lock()

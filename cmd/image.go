@@ -291,6 +291,7 @@ func (app *application) imageList() *cli.Command {
 				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, termfmt.Bytes(one.Size()), c.out.Ago(one.PushTime), formatHolders(&one, name)})
 			}
 			c.out.Table(rows)
+			c.noteImageUsage(client, list)
 			if slices.ContainsFunc(list, func(one api.ImageListStub) bool { return !one.Available() }) {
 				c.out.Warn("an image that no live node has cannot be pulled, so its tasks may not start: start a node that stores it, or push it again with `cluster image push`")
 			}

@@ -27,7 +27,7 @@ import (
 // returns their names. An archive may be compressed. An unnamed image is named after the file, with
 // the prefix "local/".
 func (s *Store) Load(ctx context.Context, file string, notice func(string)) ([]reference.Named, error) {
-	from, err := openArchive(ctx, file, filepath.Join(s.dir, workDir), func() error { return CheckDiskSpace(s.dir, 0) })
+	from, err := openArchive(ctx, file, filepath.Join(s.dir, workDir), func() error { return s.ensureSpace(ctx) })
 	if err == nil {
 		defer from.Close()
 		var all []archiveImage

@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -34,6 +35,11 @@ import (
 type BlobStore struct {
 	dir   string
 	locks Locks
+
+	mu         sync.Mutex
+	registered []cluster.PushedImage
+	leases     []*Lease
+	pruning    int // running calls of Prune
 }
 
 // uploadState records the valid length of a partial upload. Any data beyond it was being written
@@ -103,6 +109,7 @@ func (d *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePa
 		return 0, err
 	}
 	defer release()
+	d.renewLeases(namespace, p.Digest)
 	have := d.Has(namespace, p)
 	if from < have || have == p.Size && p.Size > 0 {
 		return have, nil

@@ -21,6 +21,11 @@ import (
 // Write compresses and stores the content that write produces. It must have the digest want, unless
 // that is "".
 func (d *BlobStore) Write(ctx context.Context, namespace string, want digest.Digest, write func(io.Writer) error) (cluster.ImagePart, error) {
+	return d.write(ctx, namespace, want, nil, write)
+}
+
+// write implements Write. It adds the blob to the lease, which may be nil, before the blob exists.
+func (d *BlobStore) write(ctx context.Context, namespace string, want digest.Digest, lease *Lease, write func(io.Writer) error) (cluster.ImagePart, error) {
 	somePath, err := d.path(namespace, digest.FromString("").String()) // validates the namespace
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(somePath), 0o700)
@@ -57,6 +62,9 @@ func (d *BlobStore) Write(ctx context.Context, namespace string, want digest.Dig
 	path, err := d.path(namespace, part.Digest)
 	if err = errors.Join(err, file.Sync()); err != nil {
 		return part, err
+	}
+	if lease != nil {
+		lease.Add(part)
 	}
 	if err := os.Link(file.Name(), path); !errors.Is(err, os.ErrExist) { // another node may be reading an existing blob at an offset
 		return part, err

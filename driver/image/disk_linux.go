@@ -64,3 +64,12 @@ func isOpaque(root *os.Root, name string) bool {
 	n, err := unix.Fgetxattr(int(dirPath.Fd()), attribute, value)
 	return err == nil && n == 1 && value[0] == 'y'
 }
+
+// diskShare returns the bytes that a file occupies, divided among its hard links.
+func diskShare(info os.FileInfo) int64 {
+	stat := info.Sys().(*syscall.Stat_t)
+	if info.IsDir() {
+		return int64(stat.Blocks) * 512
+	}
+	return int64(stat.Blocks) * 512 / max(int64(stat.Nlink), 1)
+}

@@ -17,3 +17,5 @@ func bootID() string { return "" }
 func isWhiteout(os.FileInfo) bool { return false }
 
 func isOpaque(*os.Root, string) bool { return false }
+
+func diskShare(info os.FileInfo) int64 { return info.Size() }

@@ -224,25 +224,24 @@ func (s *Store) gc(now time.Time, delay time.Duration, known func(cluster.ID) bo
 		last = now.Add(-slotTTL)
 	}
 	changed = s.refs.expireSlots(last) || changed
-	var errs []error
-	for _, id := range s.refs.unused(since) {
-		s.log.Info("removing unused image", "image", s.nameLocked(id))
-		errs = append(errs, os.Remove(filepath.Join(s.dir, imagesDir, digest.Digest(id).Encoded())))
-		delete(s.images, id)
-		changed = true
-	}
-	if changed {
-		s.refs.prune(func(id string) bool { _, ok := s.images[id]; return ok })
-		errs = append(errs, s.saveLocked())
-	}
-	wanted := maps.Clone(s.pendingLayers)
-	for _, r := range s.images {
-		for _, chain := range r.Chain {
-			wanted[chain]++
-		}
+	var err error
+	if ids := s.refs.unused(since); changed || len(ids) > 0 {
+		err = s.removeImagesLocked(ids)
 	}
 	s.mu.Unlock()
-	return errors.Join(append(errs, s.removeLayers(wanted), s.removeBlobs(now))...)
+	_, layersErr := s.removeLayers()
+	return errors.Join(err, layersErr, s.removeBlobs(now))
+}
+
+// removeImagesLocked removes images, but not their layers, and saves the usage records.
+func (s *Store) removeImagesLocked(ids []string) (err error) {
+	for _, id := range ids {
+		s.log.Info("removing unused image", "image", s.nameLocked(id))
+		err = errors.Join(err, os.Remove(filepath.Join(s.dir, imagesDir, digest.Digest(id).Encoded())))
+		delete(s.images, id)
+	}
+	s.refs.prune(func(id string) bool { _, ok := s.images[id]; return ok })
+	return errors.Join(err, s.saveLocked())
 }
 
 // nameLocked returns a name of the image, or its ID if it has none.
@@ -255,34 +254,45 @@ func (s *Store) nameLocked(id string) string {
 	return id
 }
 
-// removeLayers removes the layers that no image uses.
-func (s *Store) removeLayers(wanted map[string]int) error {
+// removeLayers removes the layers that no image uses, and returns their bytes.
+func (s *Store) removeLayers() (freed int64, err error) {
+	s.removing.Lock()
+	defer s.removing.Unlock()
+	s.mu.Lock()
+	wanted := maps.Clone(s.pendingLayers)
+	for _, r := range s.images {
+		for _, chain := range r.Chain {
+			wanted[chain]++
+		}
+	}
+	s.mu.Unlock()
 	entries, err := os.ReadDir(filepath.Join(s.dir, layersDir))
 	for _, entry := range entries {
 		if wanted[entry.Name()] == 0 {
-			err = errors.Join(err, s.removeLayer(entry.Name()))
+			size, removeErr := s.removeLayer(entry.Name())
+			freed, err = freed+size, errors.Join(err, removeErr)
 		}
 	}
-	return err
+	return freed, err
 }
 
 // removeLayer removes a layer, unless an image that was added meanwhile or is being pulled uses it.
-func (s *Store) removeLayer(chain string) error {
+func (s *Store) removeLayer(chain string) (freed int64, err error) {
 	s.mu.Lock()
 	needed := s.pendingLayers[chain] > 0
 	for _, r := range s.images {
 		needed = needed || slices.Contains(r.Chain, chain)
 	}
 	trash := filepath.Join(s.dir, workDir, "gone-"+chain)
-	err := error(nil)
 	if !needed {
 		err = os.Rename(filepath.Join(s.dir, layersDir, chain), trash)
 	}
 	s.mu.Unlock()
 	if needed || err != nil {
-		return err
+		return 0, err
 	}
-	return os.RemoveAll(trash)
+	s.layerSizes.Delete(chain)
+	return treeSize(trash), os.RemoveAll(trash)
 }
 
 // removeBlobs removes expired partial downloads.

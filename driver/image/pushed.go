@@ -233,6 +233,7 @@ func WriteArchive(ctx context.Context, to io.Writer, from Peers, pushed *cluster
 		layers = append(layers, digest.Digest(part.Digest))
 		all.Layer(part.Digest, 0, part.Size, false)
 	}
+	reclaimSpace(ctx, from, pushed.Size()) // the engine usually shares the agent's disk
 	return writeDockerArchive(to, config, name, layers, func(i int) (int64, func(io.Writer) error, error) {
 		part := pushed.Parts[i+1]
 		return part.Size, func(to io.Writer) error {

@@ -46,6 +46,8 @@ type Store struct {
 	blobs       blobDownloader
 	layerServer *layerServer
 	syncNeeded  chan struct{} // signals that new layers are not yet synced to disk
+	layerSizes  sync.Map      // bytes by chain ID, for the layers that Usage has measured
+	removing    sync.Mutex    // held while unused layers are removed
 
 	mu            sync.Mutex
 	images        map[string]imageRecord // by ID
@@ -303,13 +305,16 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	s.addPending(chain, 1)
 	defer s.addPending(chain, -1)
 	var all Progress
+	var missing int64
 	for i, one := range chain {
 		if s.isComplete(one) {
 			all.Layer(one, 0, 0, true)
 		} else {
 			all.Layer(one, 0, sizes[i], false)
+			missing += sizes[i]
 		}
 	}
+	reclaimSpace(ctx, s.config.Neighbours, missing) // for the download; unpacking checks as it goes
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelLayers)
 	below := make(chan struct{}) // closed when all lower layers are in place
@@ -416,7 +421,7 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 			}
 		}()
 	}
-	implied, err := unpack(ctx, compressed, work, files, part, func() error { onProgress(); return CheckDiskSpace(s.dir, 0) })
+	implied, err := unpack(ctx, compressed, work, files, part, func() error { onProgress(); return s.ensureSpace(ctx) })
 	if err = errors.Join(err, compressed.Close()); err != nil {
 		return cmp.Or(diskFullError(err, s.dir), err)
 	}

@@ -60,7 +60,7 @@ var auditActions = map[api.Route]string{
 	api.VolumeDataWrite: "restore volume", api.VolumeFilesWrite: "copy files to volume", api.VolumeMove: "move volume", api.VolumeNote: "",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
 	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume",
-	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "",
+	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "", api.ImagePrune: "prune images",
 	api.ImageBuildCreate: "build image", api.ImageBuildDelete: "remove build of image",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
 }

@@ -29,6 +29,8 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 		api.ImagePartWrite: {node: h.nodeOfQuery},
 		api.ImagePartRead:  {node: h.nodeOfImagePart},
 		api.ImageResolve:   {node: h.nodeOfImageName},
+		api.ImageUsageRead: {node: h.nodeOfQuery},
+		api.ImagePrune:     {node: h.nodeOfQuery},
 		api.NodeImageParts: {node: h.nodeOfQuery},
 		api.SelfImages:     {read: h.readOwnImages},
 		api.SelfImageNote:  {write: h.updateImageHolder},

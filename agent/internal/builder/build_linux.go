@@ -17,7 +17,6 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/internal/buildsession"
 	"github.com/cluster/cluster/internal/dockerfile"
@@ -25,19 +24,20 @@ import (
 
 // build holds the state of one build.
 type build struct {
-	driver     *Driver
-	task       *buildTask
-	session    *buildsession.Session
-	request    *buildsession.Request
-	cache      *namespaceCache
-	work       *workDir
-	disk       *diskBudget
-	bases      *baseImages
-	exporter   *exporter
-	mounts     *cacheMounts
-	stages     map[*dockerfile.Stage]snapshot // the results so far
-	stepNumber int                            // of the current step in the progress
-	lastOutput []byte                         // of the current step
+	driver      *Driver
+	task        *buildTask
+	session     *buildsession.Session
+	request     *buildsession.Request
+	cache       *namespaceCache
+	work        *workDir
+	disk        *diskBudget
+	bases       *baseImages
+	exporter    *exporter
+	mounts      *cacheMounts
+	stages      map[*dockerfile.Stage]snapshot // the results so far
+	stepNumber  int                            // of the current step in the progress
+	fetchFailed bool                           // the session cannot continue
+	lastOutput  []byte                         // of the current step
 }
 
 // snapshot is a file system: a base image and the layers of some steps.
@@ -63,6 +63,7 @@ func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsessi
 	}
 	ctx, stop := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the build exceeded its time limit of %v: raise it with -timeout", timeout))
 	defer stop()
+	d.config.ReclaimSpace(ctx, 0)
 	store, err := d.imageStore()
 	if err != nil {
 		return nil, err
@@ -74,22 +75,24 @@ func (d *Driver) build(ctx context.Context, task *buildTask, session *buildsessi
 	b := &build{driver: d, task: task, session: session, request: &session.Request, stages: map[*dockerfile.Stage]snapshot{},
 		work: &workDir{path: d.workDir(task.AllocID), allowDevices: d.restrictsDevices()}}
 	b.request.Platform = platforms.Normalize(platforms.DefaultSpec())
-	if b.cache, err = d.cache.open(ctx, task.Namespace); err != nil {
+	if b.cache, err = d.cache.open(task.Namespace); err != nil {
 		return nil, fmt.Errorf("open the build cache: %w", err)
 	}
 	defer b.cache.close()
 	if err := os.MkdirAll(b.work.path, 0o700); err != nil {
 		return nil, err
 	}
+	lease := blobs.Lease(task.Namespace)
+	defer lease.Release()
 	var background sync.WaitGroup
 	b.bases = &baseImages{build: b, store: store, group: &background, slots: make(chan struct{}, maxParallelPulls), bySource: map[dockerfile.Source]*baseImage{}}
 	defer b.bases.release()
 	defer background.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	b.exporter = &exporter{blobs: blobs, cache: b.cache, namespace: task.Namespace, group: &background,
+	b.exporter = &exporter{blobs: blobs, lease: lease, reclaim: d.config.ReclaimSpace, cache: b.cache, namespace: task.Namespace, group: &background,
 		slots: make(chan struct{}, maxParallelExports), byLayer: map[string]*export{}}
-	b.disk = newDiskBudget(b.work.path, int64(cmp.Or(max(task.limits.DiskLimitMB, 0), buildjob.DefaultDiskLimitMB))<<20)
+	b.disk = newDiskBudget(b.work.path, int64(cmp.Or(max(task.limits.DiskLimitMB, 0), buildjob.DefaultDiskLimitMB))<<20, d.config.ReclaimSpace)
 	background.Go(func() { cancel(b.disk.watch(ctx)) })
 	result, err := b.run(ctx)
 	if located, ok := errors.AsType[*dockerfile.Error](err); ok && located.Line > 0 {
@@ -131,7 +134,11 @@ func (b *build) run(ctx context.Context) (*cluster.PushedImage, error) {
 	var result *cluster.PushedImage
 	err = b.report(ctx, "storing the image", func() (cached bool, err error) {
 		result, err = b.exporter.finish(ctx, b.stages[target], target.Image, platform)
-		return false, err
+		if err != nil {
+			return false, err
+		}
+		b.exporter.lease.ReleaseOnRegistration(result.ID)
+		return false, b.cache.recordResult(result.ID)
 	})
 	return result, err
 }
@@ -262,8 +269,26 @@ type operation struct {
 }
 
 // runStep returns the result of a step that can change files, from the cache if possible.
+// A step can fill the disk faster than unused data is removed. It then gets a second attempt.
 func (b *build) runStep(ctx context.Context, below snapshot, step dockerfile.Step, useCache bool) (result stepResult, cached bool, err error) {
 	defer func() { err = cmp.Or(err, b.work.clear()) }()
+	for attempt := 1; ; attempt++ {
+		b.disk.wasFull.Store(false)
+		result, cached, err = b.attemptStep(ctx, below, step, useCache)
+		if err == nil || ctx.Err() != nil || b.fetchFailed {
+			return result, cached, err
+		}
+		if full := b.disk.ensureSpace(ctx); full != nil || !b.disk.wasFull.Load() || attempt == 2 {
+			return result, false, cmp.Or(full, err)
+		}
+		b.warn("the node's disk was nearly full, so unused image data was removed, and the step runs again")
+		if err := b.work.clear(); err != nil {
+			return result, false, err
+		}
+	}
+}
+
+func (b *build) attemptStep(ctx context.Context, below snapshot, step dockerfile.Step, useCache bool) (result stepResult, cached bool, err error) {
 	var op operation
 	switch {
 	case step.Run != nil:
@@ -320,9 +345,10 @@ func (b *build) reuseOrExecute(ctx context.Context, below snapshot, op operation
 // execute applies an operation to a snapshot, and moves the changes to the cache.
 func (b *build) execute(ctx context.Context, below snapshot, op operation) (stepResult, error) {
 	result := stepResult{Created: time.Now().UTC(), Execution: rand.Text()}
-	if err := image.CheckDiskSpace(b.work.path, 0); err != nil {
+	if err := b.disk.ensureSpace(ctx); err != nil {
 		return result, err
 	}
+	b.disk.wasFull.Store(false)
 	root, err := b.work.mount(below.layers)
 	if err != nil {
 		return result, err

@@ -64,7 +64,7 @@ func TestUnchangedStepsAndFilesAreReused(t *testing.T) {
 	wantSteps(t, "no cache", n.mustBuild(text, testBuild{Request: buildsession.Request{NoCache: true}}), "rrr", 0)
 	wantSteps(t, "another namespace", n.mustBuild(text, testBuild{namespace: "other"}), "rrr", 3)
 
-	n.driver.cache.collect(t.Context(), time.Now().Add(maxUnusedAge+time.Hour))
+	n.driver.cache.collect(t.Context(), time.Now().Add(maxUnusedAge+time.Hour), 0)
 	wantSteps(t, "after garbage collection", n.mustBuild(text, testBuild{}), "rrr", 3)
 }
 

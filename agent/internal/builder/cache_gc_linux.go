@@ -67,28 +67,43 @@ func (c *cache) maintain(ctx context.Context, now time.Time) {
 	err := c.recoverLocked()
 	c.mu.Unlock()
 	if due || diskSpaceOf(c.dir).shortage() > 0 {
-		c.collect(ctx, now)
+		c.collect(ctx, now, 0)
 	}
 	if err = cmp.Or(err, c.sync()); err != nil {
 		c.log.Warn("cannot sync the build cache to disk", "err", err)
 	}
 }
 
-func (c *cache) collect(ctx context.Context, now time.Time) {
-	c.collecting.Lock()
-	defer c.collecting.Unlock()
+// collect applies selectEvictions, as if need more bytes had been written to the disk.
+func (c *cache) collect(ctx context.Context, now time.Time, need int64) {
 	c.mu.Lock()
 	if c.lastGC = now; len(c.builds) == 0 { // a running build adds more
 		c.startedGC = c.started
 	}
 	c.mu.Unlock()
-	var err error
-	for _, e := range selectEvictions(c.list(ctx), diskSpaceOf(c.dir), now) {
-		err = cmp.Or(err, c.evict(e))
-	}
-	if err = cmp.Or(err, c.emptyTrash()); err != nil {
+	_, err := c.remove(ctx, func(entries []cacheEntry) []cacheEntry {
+		disk := diskSpaceOf(c.dir)
+		disk.free -= need
+		return selectEvictions(entries, disk, now)
+	})
+	if err != nil {
 		c.log.Warn("cannot garbage collect the build cache", "err", err)
 	}
+}
+
+// remove removes the entries that choose selects from all entries, and returns their bytes.
+func (c *cache) remove(ctx context.Context, choose func([]cacheEntry) []cacheEntry) (freed int64, err error) {
+	c.collecting.Lock()
+	defer c.collecting.Unlock()
+	entries := c.list(ctx)
+	if ctx.Err() != nil { // the list is incomplete
+		return 0, nil
+	}
+	for _, e := range choose(entries) {
+		size, evictErr := c.evict(e)
+		freed, err = freed+size, cmp.Or(err, evictErr)
+	}
+	return freed, cmp.Or(err, c.emptyTrash())
 }
 
 // list returns the entries of all namespaces.
@@ -122,14 +137,17 @@ func entrySize(ctx context.Context, path string, info fs.FileInfo) int64 {
 
 // evict moves an entry to the trash, unless it has been used since it was listed, or a running build
 // has used it.
-func (c *cache) evict(e cacheEntry) error {
+func (c *cache) evict(e cacheEntry) (freed int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	info, err := os.Lstat(e.path)
 	if err != nil || !info.ModTime().Equal(e.used) || slices.ContainsFunc(c.builds, func(b *namespaceCache) bool { return b.used[e.path] }) {
-		return nil
+		return 0, nil
 	}
-	return c.discard(e.path)
+	if err := c.discard(e.path); err != nil {
+		return 0, err
+	}
+	return e.size, nil
 }
 
 func (c *cache) discard(path string) error {

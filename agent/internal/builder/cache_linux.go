@@ -4,7 +4,6 @@ package builder
 
 import (
 	"cmp"
-	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -25,9 +24,9 @@ import (
 )
 
 // The kinds of cache entries, which are the subdirectories of a namespace.
-const keysDir, layersDir, filesDir, mountsDir = "keys", "layers", "files", "mounts"
+const keysDir, layersDir, filesDir, mountsDir, resultsDir = "keys", "layers", "files", "mounts", "results"
 
-var entryKinds = []string{keysDir, layersDir, filesDir, mountsDir}
+var entryKinds = []string{keysDir, layersDir, filesDir, mountsDir, resultsDir}
 
 // The names within a layer or a cache mount.
 const contentName, sizeName = "content", "size"
@@ -70,17 +69,14 @@ func cacheKey(values ...any) string {
 }
 
 // open starts a build's use of the cache. The caller must call close.
-func (c *cache) open(ctx context.Context, namespace string) (*namespaceCache, error) {
+func (c *cache) open(namespace string) (*namespaceCache, error) {
 	if !filepath.IsLocal(namespace) || strings.Contains(namespace, "/") {
 		return nil, fmt.Errorf("invalid namespace %q", namespace)
-	}
-	if image.CheckDiskSpace(c.dir, 0) != nil {
-		c.collect(ctx, time.Now())
 	}
 	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), used: map[string]bool{}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	err := c.markUnsyncedLocked()
+	err := cmp.Or(c.markUnsyncedLocked(), os.MkdirAll(filepath.Join(c.dir, "trash"), 0o700)) // before the disk is full
 	for _, kind := range entryKinds {
 		err = cmp.Or(err, os.MkdirAll(filepath.Join(n.dir, kind), 0o700))
 	}

@@ -33,7 +33,7 @@ func TestSelectEvictions(t *testing.T) {
 
 func TestEntriesOfARunningBuildAreKept(t *testing.T) {
 	c := &cache{dir: t.TempDir(), log: slog.New(slog.DiscardHandler)}
-	running, err := c.open(t.Context(), "default")
+	running, err := c.open("default")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,11 +41,11 @@ func TestEntriesOfARunningBuildAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	later := time.Now().Add(2 * maxUnusedAge)
-	if c.collect(t.Context(), later); !running.get("key", new(int)) {
+	if c.collect(t.Context(), later, 0); !running.get("key", new(int)) {
 		t.Error("the entry was removed during its build")
 	}
 	running.close()
-	if c.collect(t.Context(), later); running.get("key", new(int)) {
+	if c.collect(t.Context(), later, 0); running.get("key", new(int)) {
 		t.Error("the entry was kept after its build")
 	}
 }

@@ -72,7 +72,8 @@ func (b *build) cacheMountEntry(ctx context.Context, m dockerfile.Mount, seedKey
 		name = rand.Text()
 		err = b.cache.put(key, name)
 	}
-	b.mounts.entries[key] = b.cache.keep(mountsDir, name)
+	b.mounts.entries[key] = b.cache.path(mountsDir, name)
+	b.cache.touch(b.mounts.entries[key])
 	return b.mounts.entries[key], err
 }
 

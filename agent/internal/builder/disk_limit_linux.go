@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,14 +20,31 @@ import (
 type diskBudget struct {
 	workDir string
 	limit   int64
+	reclaim func(ctx context.Context, need int64)
+	wasFull atomic.Bool // the disk was full, or nearly so, before ensureSpace freed space
 
 	mu     sync.Mutex
 	cached int64    // bytes that the build has added to the cache
 	mounts []string // the cache mounts of the running step
 }
 
-func newDiskBudget(workDir string, limit int64) *diskBudget {
-	return &diskBudget{workDir: workDir, limit: limit}
+func newDiskBudget(workDir string, limit int64, reclaim func(context.Context, int64)) *diskBudget {
+	return &diskBudget{workDir: workDir, limit: limit, reclaim: reclaim}
+}
+
+// ensureSpace removes unused image data if space is low, and returns an error if the disk stays full.
+func (d *diskBudget) ensureSpace(ctx context.Context) error {
+	if image.CheckDiskSpace(d.workDir, 0) == nil {
+		const fillsQuickly = 1 << 30 // a step can use up this much while data is being removed
+		before := diskSpaceOf(d.workDir).free
+		if d.reclaim(ctx, 0); before < fillsQuickly && diskSpaceOf(d.workDir).free > before {
+			d.wasFull.Store(true)
+		}
+		return nil
+	}
+	d.wasFull.Store(true)
+	d.reclaim(ctx, d.limit) // how much the step needs is unknown
+	return image.CheckDiskSpace(d.workDir, 0)
 }
 
 func (d *diskBudget) exceeded() error {
@@ -66,7 +84,7 @@ func (d *diskBudget) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if err := image.CheckDiskSpace(d.workDir, 0); err != nil {
+		if err := d.ensureSpace(ctx); err != nil {
 			return err
 		}
 		d.mu.Lock()

@@ -32,7 +32,7 @@ func TestDiskBudgetCountsWhatTheBuildWrites(t *testing.T) {
 				}
 				return dir
 			}
-			budget := newDiskBudget(fill(t.TempDir(), "work", tc.work), limit)
+			budget := newDiskBudget(fill(t.TempDir(), "work", tc.work), limit, func(context.Context, int64) {})
 			mounts := []string{fill(t.TempDir(), "existing", tc.existing), t.TempDir()}
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())

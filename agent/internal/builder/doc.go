@@ -15,6 +15,7 @@
 //	cache/NAMESPACE/layers/ID   a step's layer
 //	cache/NAMESPACE/files/HEX   the content of a context file or download, by its SHA-256
 //	cache/NAMESPACE/mounts/ID   a cache mount
+//	cache/NAMESPACE/results/HEX the entries that the build of an image used, by the image's ID
 //	cache.unsynced              the boot ID, while the cache has writes that a power loss could damage
 //	trash/                      cache entries that are being removed
 //	work/ALLOC/N/root           the mount point of an overlay, beside its upper and work directories

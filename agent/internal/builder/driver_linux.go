@@ -42,6 +42,8 @@ type Config struct {
 	Blobs    func() *image.BlobStore // receives the results; it may return nil until the node has started
 	Fetcher  *artifact.Fetcher       // for ADD
 	Logger   *slog.Logger
+	// ReclaimSpace is that of image.SpaceReclaimer. It may call ShrinkCache.
+	ReclaimSpace func(ctx context.Context, need int64)
 }
 
 // Driver runs build tasks. The caller must report process exits to Steps.

@@ -23,6 +23,8 @@ const maxParallelExports = 2
 // its methods.
 type exporter struct {
 	blobs     *image.BlobStore
+	lease     *image.Lease // of the blobs that the image needs
+	reclaim   func(ctx context.Context, need int64)
 	cache     *namespaceCache
 	namespace string
 	group     *sync.WaitGroup
@@ -59,17 +61,26 @@ func (e *exporter) store(ctx context.Context, l layer) (part cluster.ImagePart, 
 	switch {
 	case ctx.Err() != nil:
 		return part, context.Cause(ctx)
-	case e.cache.get(key, &part) && e.blobs.Has(e.namespace, part) == part.Size:
+	case e.cache.get(key, &part) && e.has(part):
 		return part, nil
-	case l.base != nil:
+	}
+	e.reclaim(ctx, diskUsage(ctx, l.dir))
+	if l.base != nil {
+		e.lease.Add(cluster.ImagePart{Digest: l.id})
 		part, err = l.base.stored.StoreLayer(ctx, l.index, digest.Digest(l.id), e.blobs, e.namespace)
-	default:
-		part, err = e.blobs.Write(ctx, e.namespace, "", func(w io.Writer) error { return writeLayer(w, l.dir) })
+	} else {
+		part, err = e.lease.Write(ctx, func(w io.Writer) error { return writeLayer(w, l.dir) })
 	}
 	if err != nil {
 		return part, err
 	}
 	return part, e.cache.put(key, part)
+}
+
+// has leases a part, and reports whether it is stored.
+func (e *exporter) has(part cluster.ImagePart) bool {
+	e.lease.Add(part)
+	return e.blobs.Has(e.namespace, part) == part.Size
 }
 
 // finish stores the remaining layers and the configuration.
@@ -95,8 +106,8 @@ func (e *exporter) finish(ctx context.Context, result snapshot, config dockerfil
 		return nil, fmt.Errorf("the image configuration exceeds the limit of %d MB: use fewer or shorter labels, variables and ports", cluster.MaxImageConfig>>20)
 	}
 	parts[0] = cluster.ImagePart{Digest: digest.FromBytes(text).String(), Size: int64(len(text))}
-	if e.blobs.Has(e.namespace, parts[0]) != parts[0].Size {
-		_, err = e.blobs.Write(ctx, e.namespace, "", func(w io.Writer) error { _, err := w.Write(text); return err })
+	if !e.has(parts[0]) {
+		_, err = e.lease.Write(ctx, func(w io.Writer) error { _, err := w.Write(text); return err })
 	}
 	if err != nil {
 		return nil, fmt.Errorf("store the image configuration: %w", err)

@@ -99,10 +99,17 @@ func newTestNodeIn(t *testing.T, dir string) *testNode {
 		return nil
 	}
 	processes := &fakeProcesses{}
-	return &testNode{t: t, processes: processes, blobs: blobs, context: t.TempDir(), driver: New(Config{
+	var n *testNode
+	n = &testNode{t: t, processes: processes, blobs: blobs, context: t.TempDir(), driver: New(Config{
 		Dir: filepath.Join(dir, "builds"), Processes: processes, Options: docker.DefaultOptions(), Disabled: func() error { return nil },
 		Blobs: func() *image.BlobStore { return blobs }, Fetcher: artifact.New(artifact.Config{Allow: allowLoopback}), Logger: slog.New(slog.DiscardHandler),
+		ReclaimSpace: func(ctx context.Context, need int64) {
+			if disk := diskSpaceOf(dir); disk.free-need < disk.total/50 {
+				n.driver.ShrinkCache(ctx, need)
+			}
+		},
 	})}
+	return n
 }
 
 func (n *testNode) check(err error) {

@@ -54,13 +54,16 @@ func (b *build) fetch(ctx context.Context, s fileSet) error {
 	if err := b.disk.add(size); err != nil {
 		return err
 	}
-	return b.session.Fetch(ctx, missing, func(f buildcontext.File, content io.Reader) error {
+	b.disk.reclaim(ctx, size)
+	err := b.session.Fetch(ctx, missing, func(f buildcontext.File, content io.Reader) error {
 		got, _, err := b.cache.addFile(b.work.path, io.LimitReader(content, f.Size+1))
 		if err == nil && got != f.Digest {
 			err = fmt.Errorf("%q changed while it was being sent: run the build again", strings.TrimPrefix(f.Name+"/"+f.Path, "/"))
 		}
 		return err
 	})
+	b.fetchFailed = err != nil
+	return err
 }
 
 func selectInOverlay(ctx context.Context, from *overlay, q buildcontext.Query) (fileSet, error) {

@@ -133,7 +133,8 @@ func (s *Set) openBuilder(options docker.Options, containers driver.Driver, sup 
 		return nil
 	}
 	s.Builder = builder.New(builder.Config{Dir: s.cfg.Dir.Builds(), Processes: Processes{sup.Client}, Options: options, Disabled: disabled,
-		Peers: s.cfg.Images, Blobs: s.cfg.Images.Blobs, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
+		Peers: s.cfg.Images, Blobs: s.cfg.Images.Blobs, ReclaimSpace: s.cfg.Images.ReclaimSpace, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
+	s.cfg.Images.SetBuildCache(s.Builder)
 	s.Drivers[buildjob.Driver], sup.processDrivers = s.Builder, append(sup.processDrivers, s.Builder.Steps)
 }
 

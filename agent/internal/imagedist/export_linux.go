@@ -19,7 +19,9 @@ func (d *Distributor) exportBlob(w http.ResponseWriter, request *http.Request) {
 		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))
 		return
 	}
-	file, err := depot.Open(cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("digest"))
+	namespace := cmp.Or(query.Get("namespace"), cluster.DefaultNamespace)
+	defer depot.LeaseForReading(namespace, query.Get("digest")).Release()
+	file, err := depot.Open(namespace, query.Get("digest"))
 	if err != nil {
 		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
 		return

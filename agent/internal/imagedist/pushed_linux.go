@@ -32,11 +32,17 @@ type Distributor struct {
 	layerSource atomic.Pointer[LayerSource]     // nil if no registry images are shared
 	resolver    atomic.Pointer[Resolver]        // nil if the node has no container runtime
 
-	self    cluster.ID
-	members func() []cluster.Member
-	client  *api.Client
-	http    *http.Client
-	log     *slog.Logger
+	self       cluster.ID
+	members    func() []cluster.Member
+	client     *api.Client
+	http       *http.Client
+	log        *slog.Logger
+	dir        string
+	buildCache BuildCache // nil if the node has no build driver
+
+	reclaiming       image.Locks // its only lock guards the next two fields
+	reclaimedAt      time.Time
+	freeAfterReclaim int64
 
 	mu     sync.Mutex // guards grants
 	grants map[imageGrant]time.Time
@@ -69,7 +75,7 @@ func (d *Distributor) Open(c Config) error {
 	if err != nil {
 		return err
 	}
-	d.members = c.Members
+	d.members, d.dir = c.Members, c.Dir
 	d.self, d.client, d.log, d.grants = c.Self, c.API, c.Logger, map[imageGrant]time.Time{}
 	d.http = &http.Client{Transport: c.Transport}
 	d.depot.Store(depot)
@@ -110,11 +116,14 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 	}
 	mux.HandleFunc("GET "+api.ImagePartRead.Path, d.exportBlob)
 	mux.HandleFunc("GET "+api.ImageResolve.Path, d.serveResolve)
+	mux.HandleFunc("GET "+api.ImageUsageRead.Path, handle(d.serveUsage))
+	mux.HandleFunc("PUT "+api.ImagePrune.Path, handle(d.servePrune))
 	mux.HandleFunc("PUT "+api.NodeImageParts.Path, handle(func(request *http.Request, depot *image.BlobStore) (any, error) {
 		var req cluster.PushedImage
 		if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&req); err != nil {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "read image: %w", err)
 		}
+		depot.Lease(req.Namespace, req.Parts...).ReleaseOnRegistration(req.ID)
 		have := make([]int64, len(req.Parts))
 		for i, part := range req.Parts {
 			have[i] = depot.Has(req.Namespace, part)
@@ -142,6 +151,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 		case cluster.AllNamespaces:
 			return nil, cluster.Errorf(cluster.CodeInvalid, "append to image blob: a single namespace is required")
 		}
+		d.ReclaimSpace(request.Context(), int64(len(chunk)))
 		return depot.Add(request.Context(), namespace, cluster.ImagePart{Digest: request.PathValue("part"), Size: size}, from, chunk)
 	}))
 }
@@ -159,6 +169,7 @@ func (d *Distributor) serveBlob(w http.ResponseWriter, request *http.Request) {
 		web.WriteError(w, err)
 		return
 	}
+	defer depot.LeaseForReading(namespace, query.Get("digest")).Release()
 	file, err := depot.Open(namespace, query.Get("digest"))
 	if err != nil {
 		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
@@ -243,7 +254,7 @@ func (d *Distributor) Alike(ctx context.Context, namespace, name string) []strin
 // the nodes that hold the image, resuming on the next one after a failure.
 func (d *Distributor) Part(ctx context.Context, img *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
 	if file, err := d.depot.Load().Open(img.Namespace, part.Digest); err == nil {
-		return file, nil
+		return leasedBlob{file, d.depot.Load().LeaseForReading(img.Namespace, part.Digest)}, nil
 	}
 	r := &blobReader{ctx: ctx, distributor: d, image: img, part: part}
 	for _, h := range img.Holders {
@@ -253,6 +264,17 @@ func (d *Distributor) Part(ctx context.Context, img *cluster.PushedImage, part c
 	}
 	rand.Shuffle(len(r.remaining), func(i, j int) { r.remaining[i], r.remaining[j] = r.remaining[j], r.remaining[i] })
 	return r, r.failOver(errors.New("no node has it: push it again"))
+}
+
+// leasedBlob releases its lease on Close.
+type leasedBlob struct {
+	io.ReadCloser
+	lease *image.Lease
+}
+
+func (b leasedBlob) Close() error {
+	b.lease.Release()
+	return b.ReadCloser.Close()
 }
 
 const (
@@ -265,6 +287,9 @@ const (
 
 // Run replicates the images that the servers assign to this node, until ctx is done.
 func (d *Distributor) Run(ctx context.Context) {
+	var reclaimer sync.WaitGroup
+	defer reclaimer.Wait()
+	reclaimer.Go(func() { d.reclaimPeriodically(ctx) })
 	var epoch, index uint64
 	var lastGC time.Time
 	wait, backoff := maxRetryDelay, minRetryDelay
@@ -278,6 +303,7 @@ func (d *Distributor) Run(ctx context.Context) {
 			continue
 		}
 		epoch, index = resp.Epoch, resp.Index
+		d.depot.Load().SetRegistered(resp.Images)
 		complete := true
 		for i := range resp.Images {
 			if err := d.replicate(ctx, &resp.Images[i]); err != nil && ctx.Err() == nil {
@@ -309,6 +335,7 @@ func sleep(ctx context.Context, d time.Duration) {
 // replicate downloads the missing blobs of an image and reports the result to the servers.
 func (d *Distributor) replicate(ctx context.Context, img *cluster.PushedImage) error {
 	depot := d.depot.Load()
+	defer depot.Lease(img.Namespace, img.Parts...).Release() // a running prune may not know the image yet
 	for _, part := range img.Parts {
 		if depot.Has(img.Namespace, part) == part.Size {
 			continue
@@ -317,6 +344,7 @@ func (d *Distributor) replicate(ctx context.Context, img *cluster.PushedImage) e
 		if err != nil {
 			return errors.Join(err, d.reportHolding(ctx, img, false))
 		}
+		d.ReclaimSpace(ctx, part.Size)
 		err = depot.Take(ctx, img.Namespace, part, from)
 		if err = errors.Join(err, from.Close()); err != nil {
 			return err
