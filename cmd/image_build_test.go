@@ -11,7 +11,7 @@ import (
 func TestImageBuildChecksItsInput(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "Dockerfile")
-	text := "ARG BASE=alpine\nFROM $BASE AS first\nFROM first AS good\nFROM scratch AS bad\nRUN --mount=type=ssh true\n"
+	text := "ARG BASE=alpine\nFROM $BASE AS first\nFROM first AS good\nFROM scratch AS bad\nRUN --mount=type=ssh,required true\n"
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +23,7 @@ func TestImageBuildChecksItsInput(t *testing.T) {
 		{"--check --json --target=good --build-arg BASE -t ignored DIR", `"docker.io/library/debian:13"`, 0},
 		{"-check -f - DIR", "Dockerfile is valid: 1 stage, 0 base images", 0},
 		{"-check DIR", "Dockerfile:5: RUN --mount=type=ssh is not supported", 1},
-		{"-t app DIR", "5 | RUN --mount=type=ssh true", 1},
+		{"-t app DIR", "5 | RUN --mount=type=ssh,required true", 1},
 		{"-check -target god DIR", "god", 1},
 		{"DIR", "specify one with -t", 1},
 		{"-t App DIR", "read flag -t", 1},
