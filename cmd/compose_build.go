@@ -69,6 +69,9 @@ func buildProject(c *cmdContext) error {
 			return err
 		}
 		builder.recordAll()
+		if err := p.removeUnusedImages(keptImageTags); err != nil { // each build has its own tag
+			c.out.Warn("cannot remove the project's unused images: %v", err)
+		}
 		if err := p.saveRecord(); err != nil {
 			return err
 		}
