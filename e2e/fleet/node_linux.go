@@ -304,10 +304,11 @@ func (n *Node) Crash(what string) error {
 	case "agent":
 		return syscall.Kill(agent, syscall.SIGKILL)
 	case "supervisor", "both":
-		err := syscall.Kill(supervisor, syscall.SIGKILL)
-		if what == "both" {
-			err = errors.Join(err, syscall.Kill(agent, syscall.SIGKILL))
+		var err error
+		if what == "both" { // neither may react to the other's death
+			err = errors.Join(syscall.Kill(supervisor, syscall.SIGSTOP), syscall.Kill(agent, syscall.SIGKILL))
 		}
+		err = errors.Join(err, syscall.Kill(supervisor, syscall.SIGKILL))
 		<-end
 		return err
 	}
