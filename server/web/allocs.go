@@ -186,6 +186,9 @@ func (h *apiHandler) nodeOfAlloc(r *request) (cluster.ID, error) {
 			return cluster.ID{}, err
 		}
 	}
+	if r.route == api.AllocAttach {
+		return alloc.NodeID, h.authorizeAttach(r, sn, alloc.Job)
+	}
 	if r.route == api.AllocChecks {
 		r.nodePath = api.AllocNodeChecks.URL(r.arg)
 	}

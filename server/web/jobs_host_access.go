@@ -62,3 +62,15 @@ func hostAccessOf(job, old *cluster.Job, isOperator bool) cluster.HostAccess {
 	}
 	return cluster.HostAccessRestricted
 }
+
+// authorizeAttach keeps a caller who may only deploy from the standard input of a task with host
+// access. That caller could not have submitted the task.
+func (h *apiHandler) authorizeAttach(r *request, sn *state.Snapshot, job *cluster.Job) error {
+	if job.HostAccess != cluster.HostAccessApproved {
+		return nil
+	}
+	if err := h.authorize(r, sn); err != nil || r.authorizer.May(api.WriteOperator, acl.Resource{}) {
+		return err
+	}
+	return h.requireCapability(r, api.AllocExec, r.resource(sn))
+}

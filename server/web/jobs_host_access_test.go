@@ -56,3 +56,29 @@ func TestHostAccessNeedsOperatorOrNodeSetting(t *testing.T) {
 	}
 	expect("deployer", "", job("b", "/dev/sda"), cluster.HostAccessRestricted)
 }
+
+func TestAttachToApprovedJobNeedsMoreThanDeploy(t *testing.T) {
+	const deploy = `namespace "default" { capabilities = ["submit-job"] }`
+	w := newTestAPI(t)
+	ordinary := w.populate("web")[0]
+	job := *ordinary.Job.Spec()
+	job.ID, job.HostAccess = "disk", cluster.HostAccessApproved
+	eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, w.Time())
+	w.apply(&state.RegisterJob{At: 1, Job: &job, Eval: &eval})
+	approved := w.placeAlloc("disk", eval.ID)
+	w.node = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
+	w.requireAuth(map[string]string{
+		"reader": `namespace "default" { policy = "read" }`, "deployer": deploy,
+		"exec": `namespace "default" { policy = "write" }`, "operator": deploy + "\n" + `operator { policy = "write" }`,
+	})
+	for token, want := range map[string][2]int{
+		"unknown": {403, 403}, "reader": {403, 403}, "deployer": {200, 403}, "exec": {200, 200}, "operator": {200, 200},
+	} {
+		for i, alloc := range []*cluster.Allocation{ordinary, approved} {
+			got := w.doAs(HostIdentity{Standing: Remote}, token, "GET", "/v1/client/allocation/"+alloc.ID.String()+"/attach", "")
+			if got.Code != want[i] {
+				t.Errorf("token %s, job %s: got %d %s, want %d", token, alloc.Job.ID, got.Code, got.Body, want[i])
+			}
+		}
+	}
+}
