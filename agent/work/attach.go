@@ -3,6 +3,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -110,13 +111,15 @@ func (a attachment) relay(ctx context.Context, d driver.Driver, client execstrea
 		}
 	})
 	copied := make(chan error, 1)
-	copying.Go(func() { copied <- a.streams.CopyOutput(client.Stdout, client.Stderr) })
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	stdout, stderr := drainingWriter{client.Stdout, fail}, drainingWriter{client.Stderr, fail}
+	copying.Go(func() { copied <- a.streams.CopyOutput(stdout, stderr) })
 	select {
 	case err = <-copied:
 	case <-ctx.Done():
-		err = ctx.Err()
 	}
-	if err == nil { // a process can close its output and keep reading
+	if err = cmp.Or(err, context.Cause(ctx)); err == nil { // a process can close its output and keep reading
 		if _, err = d.Wait(ctx, a.id); err == nil || errors.Is(err, driver.ErrUnknown) {
 			return nil
 		}
@@ -127,4 +130,18 @@ func (a attachment) relay(ctx context.Context, d driver.Driver, client execstrea
 		d.Wait(ctx, a.id) // the allocation records the exit
 	}
 	return err
+}
+
+// drainingWriter passes errors to fail instead of returning them, so that the output is still read.
+// Docker Engine does not report a container's exit while its output is blocked.
+type drainingWriter struct {
+	to   io.Writer
+	fail func(error)
+}
+
+func (w drainingWriter) Write(p []byte) (int, error) {
+	if _, err := w.to.Write(p); err != nil {
+		w.fail(err)
+	}
+	return len(p), nil
 }
