@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/interrupt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
@@ -135,10 +136,7 @@ type execStreams struct {
 func (c *cmdContext) execAttached(client *api.Client, e api.Exec, q api.Query, streams execStreams) error {
 	ctx, cancel := context.WithCancelCause(c.ctx())
 	defer cancel(nil)
-	e.Stdout, e.Stderr = c.app.stdout, c.app.stderr
-	if streams.stdin && c.hasInput() {
-		e.Stdin = c.app.stdin
-	}
+	c.connectStreams(&e, streams.stdin)
 	stdin, stdinIsTerminal := terminalFile(c.app.stdin)
 	_, stdoutIsTerminal := terminalFile(c.app.stdout)
 	size, hasSize := c.app.terminal()
@@ -174,6 +172,14 @@ func (c *cmdContext) execAttached(client *api.Client, e api.Exec, q api.Query, s
 		return err
 	}
 	return &agent.ExitStatus{Status: status}
+}
+
+// connectStreams gives the command the CLI's output streams, and its input if withInput is set.
+func (c *cmdContext) connectStreams(e *api.Exec, withInput bool) {
+	e.Stdout, e.Stderr = interrupt.Writer(c.ctx(), c.app.stdout), interrupt.Writer(c.ctx(), c.app.stderr)
+	if withInput && c.hasInput() {
+		e.Stdin = interrupt.Reader(c.ctx(), c.app.stdin)
+	}
 }
 
 // hasInput reports whether standard input is anything but the null device, which nohup opens so that

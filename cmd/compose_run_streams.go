@@ -3,6 +3,7 @@
 package cmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,12 @@ import (
 
 // runInForeground runs the one-off container in the first way that its image and the nodes support.
 func (d *composeDeployer) runInForeground() error {
+	if !signal.Ignored(syscall.SIGHUP) { // a closed terminal is an interrupt, except under nohup
+		parent := d.ctx()
+		ctx, stop := signal.NotifyContext(parent, syscall.SIGHUP)
+		d.Context.Context = ctx
+		defer func() { stop(); d.Context.Context = parent }()
+	}
 	brokenPipe := make(chan os.Signal, 1) // the write fails instead, and the job is cleaned up
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
@@ -88,10 +95,8 @@ func (d *composeDeployer) attachOneOff(a api.AllocListStub) error {
 		case <-ctx.Done():
 		}
 	})
-	e := api.Exec{Alloc: a.ID, Task: d.oneOff.Service.Name, Stdout: d.app.stdout, Stderr: d.app.stderr}
-	if d.Bool("interactive") && d.hasInput() {
-		e.Stdin = d.app.stdin
-	}
+	e := api.Exec{Alloc: a.ID, Task: d.oneOff.Service.Name}
+	d.connectStreams(&e, d.Bool("interactive"))
 	const allocTimeout, retryDelay = time.Minute, 100 * time.Millisecond // until the node has the allocation
 	for start := time.Now(); ; time.Sleep(retryDelay) {
 		err := d.client.Attach(ctx, e, d.query())
@@ -130,6 +135,12 @@ func (d *composeDeployer) runBesideShell() error {
 	return d.withOneOff(true, d.hasStarted, func(a api.AllocListStub) error {
 		if a.TaskStates[s.Name].State != cluster.TaskRunning {
 			return errCannotConnect // the image has no sh
+		}
+		if s.Init != nil && *s.Init { // Docker Engine's init starts before it looks for sh
+			probe := api.Exec{Alloc: a.ID, Task: s.Name, Command: []string{"sh", "-c", ":"}}
+			if status, err := d.client.Exec(d.ctx(), probe, d.query()); err != nil || status != 0 {
+				return cmp.Or(context.Cause(d.ctx()), errCannotConnect)
+			}
 		}
 		err := d.attach(api.Exec{Alloc: a.ID, Task: s.Name, Command: slices.Concat(entrypoint, args)})
 		if cluster.CodeOf(err) == cluster.CodeForbidden && !(d.Bool("interactive") && d.hasInput()) {
