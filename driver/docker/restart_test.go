@@ -119,11 +119,14 @@ func TestEngineRestartDead(t *testing.T) {
 	done := waitFor(t, d, task.ID)
 	engine.mustStop(t)
 	engine.start(t)
-	if o := <-done; o.err != nil || o.exit.Code != 7 {
+	if o := <-done; o.err != nil || o.exit.Code != 7 || !o.exit.Interrupted {
 		t.Errorf("it ended with %+v", o)
 	}
 	if got, want := drivertest.Output(t, task, "stdout"), "ready\ngot terminated\n"; got != want {
 		t.Errorf("output %q, want %q", got, want)
+	}
+	if restarted, err := d.engine.restartedSince(t.Context(), time.Now()); restarted || err != nil {
+		t.Errorf("a later exit counts as interrupted: %v, %v", restarted, err)
 	}
 }
 

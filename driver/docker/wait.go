@@ -84,6 +84,9 @@ func (d *Driver) watch(ctx context.Context, found container.Summary) (driver.Exi
 	if err := d.copyRemainingLogs(ctx, found, out, &exit); err != nil {
 		return driver.Exit{}, err
 	}
+	if exit.Interrupted, err = d.engine.restartedSince(ctx, exit.At); err != nil {
+		return driver.Exit{}, err
+	}
 	return d.recheckOOM(ctx, found.ID, exit)
 }
 
