@@ -7,6 +7,9 @@ import "time"
 // Driver is the name of the task driver that builds images.
 const Driver = "build"
 
+// MemoryLimitAttribute is "1" on the nodes whose driver accepts [TaskConfig.MemoryLimitMB].
+const MemoryLimitAttribute = "driver.build.memory_limit"
+
 // The defaults and limits of a build.
 const (
 	DefaultTimeout     = time.Hour

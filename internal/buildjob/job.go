@@ -110,15 +110,20 @@ type Spec struct {
 	MemoryLeftMB int
 }
 
+// HasMemoryLimit reports whether the job sets a memory limit apart from its reservation.
+func (s Spec) HasMemoryLimit() bool { return s.MemoryMaxMB > 0 && s.MemoryLeftMB < 0 }
+
 // Job returns the build job. It runs at most once, because only the attached CLI can drive it.
 func (s Spec) Job() (*cluster.Job, error) {
 	type object = map[string]any
 	config, memory := object{}, s.MemoryMB
+	constraints := []object{{"LTarget": architectureTarget, "Operand": "=", "RTarget": s.Architecture}}
 	switch {
-	case s.MemoryMaxMB > 0 && s.MemoryLeftMB >= 0: // a quota counts only what is reserved
-		memory = s.MemoryMaxMB
-	case s.MemoryMaxMB > 0:
+	case s.HasMemoryLimit():
 		memory, config["memory_limit"] = cmp.Or(memory, min(burstMemoryMB, s.MemoryMaxMB)), s.MemoryMaxMB
+		constraints = append(constraints, object{"LTarget": "${attr." + MemoryLimitAttribute + "}", "Operand": "=", "RTarget": "1"})
+	case s.MemoryMaxMB > 0: // a quota counts only what is reserved
+		memory = s.MemoryMaxMB
 	case memory > 0:
 	case s.MemoryLeftMB < 0:
 		memory, config["memory_burst"] = burstMemoryMB, true
@@ -147,7 +152,7 @@ func (s Spec) Job() (*cluster.Job, error) {
 	}
 	text, err := json.Marshal(object{"ID": s.ID, "Namespace": s.Namespace.Name, "Type": cluster.JobTypeBatch, "NodePool": s.NodePool,
 		"Meta":        object{MetaImage: s.Image},
-		"Constraints": []object{{"LTarget": architectureTarget, "Operand": "=", "RTarget": s.Architecture}},
+		"Constraints": constraints,
 		// A job's only affinity adds 1 to the score, which bin packing cannot outweigh.
 		"Affinities": []object{{"LTarget": "${node.unique.id}", "Operand": "=", "RTarget": s.PreferredNode.String(), "Weight": 100}},
 		"TaskGroups": []object{group}})

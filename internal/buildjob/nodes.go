@@ -21,6 +21,7 @@ type Placement struct {
 	Ranked       []*cluster.Node        // the result of scheduler.ImageCandidates for the image
 	Images       []*cluster.PushedImage // those of the namespace
 	ShowNodes    bool                   // the caller may read nodes, so an error may describe them
+	MemoryLimit  bool                   // see [Spec.HasMemoryLimit]
 }
 
 // Choose returns the node that most likely has the build cache, and its architecture, which is that
@@ -57,6 +58,12 @@ func (p Placement) Choose() (architecture string, preferred cluster.ID, err erro
 			p.NodePool, architecture, "linux/"+strings.Join(existing, " or linux/"))
 	}
 	able = slices.DeleteFunc(able, func(n *cluster.Node) bool { return n.Attributes[architectureAttribute] != architecture })
+	if p.MemoryLimit { // only now, so that the limit never changes the architecture
+		able = slices.DeleteFunc(able, func(n *cluster.Node) bool { return n.Attributes[MemoryLimitAttribute] == "" })
+		if len(able) == 0 {
+			return "", preferred, cluster.Errorf(cluster.CodeRejected, "the nodes that can build for %s run a version without -memory-max: upgrade them with `cluster upgrade`, or use -memory", architecture)
+		}
+	}
 	if last := p.newestImage(architecture); last != nil {
 		for _, holder := range last.Holders { // the node that built it is the first
 			if slices.ContainsFunc(able, func(n *cluster.Node) bool { return n.ID == holder.NodeID }) {

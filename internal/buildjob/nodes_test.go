@@ -68,3 +68,23 @@ func TestChooseExplainsWhyNoNodeCanBuild(t *testing.T) {
 		checkError(t, "with that right", err, "(node a: "+want+")")
 	}
 }
+
+func TestMemoryLimitAvoidsOlderNodes(t *testing.T) {
+	nodes := []*cluster.Node{buildNode("a", "amd64"), buildNode("b", "amd64"), buildNode("c", "arm64")}
+	nodes[2].Attributes[MemoryLimitAttribute] = "1"
+	p := Placement{Image: testImage, NodePool: cluster.DefaultNodePool, Nodes: nodes, Ranked: nodes, MemoryLimit: true}
+	_, _, err := p.Choose()
+	checkError(t, "only another architecture is upgraded", err, "amd64 run a version without -memory-max")
+
+	nodes[1].Attributes[MemoryLimitAttribute] = "1"
+	if _, node, err := p.Choose(); err != nil || node != nodes[1].ID {
+		t.Errorf("got node %s and error %v, want node b", node[:1], err)
+	}
+
+	for memoryLeftMB, want := range map[int]bool{-1: true, 5000: false} {
+		_, job := testJob(t, Request{MemoryMaxMB: 700}, nil, memoryLeftMB)
+		if got := job.Constraints[len(job.Constraints)-1].LTarget == "${attr.driver.build.memory_limit}"; got != want {
+			t.Errorf("with %d MB of quota left, the constraints are %v", memoryLeftMB, job.Constraints)
+		}
+	}
+}

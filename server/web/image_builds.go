@@ -89,7 +89,7 @@ func (h *apiHandler) newBuildJob(r *request, sn *state.Snapshot, id string, req 
 		return nil, err
 	}
 	nodes := slices.Collect(sn.Nodes())
-	spec.Architecture, spec.PreferredNode, err = buildjob.Placement{Image: r.arg, Architecture: req.Architecture, NodePool: spec.NodePool,
+	spec.Architecture, spec.PreferredNode, err = buildjob.Placement{Image: r.arg, Architecture: req.Architecture, NodePool: spec.NodePool, MemoryLimit: spec.HasMemoryLimit(),
 		Nodes: nodes, Ranked: scheduler.ImageCandidates(&cluster.PushedImage{Namespace: ns.Name, Name: r.arg}, nodes),
 		Images: slices.Collect(sn.Images(ns.Name)), ShowNodes: r.authorizer.May(api.ReadNode, acl.Resource{})}.Choose()
 	if err != nil {

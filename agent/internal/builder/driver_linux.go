@@ -114,7 +114,8 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if err := d.available(); err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
 	}
-	return cluster.DriverState{Detected: true, Healthy: true, HealthDescription: "Healthy", Attributes: map[string]string{"driver." + buildjob.Driver: "1"}}
+	return cluster.DriverState{Detected: true, Healthy: true, HealthDescription: "Healthy",
+		Attributes: map[string]string{"driver." + buildjob.Driver: "1", buildjob.MemoryLimitAttribute: "1"}}
 }
 
 // Secludes implements driver.NetworkIsolator. A build has its own network, as a container has.
