@@ -34,6 +34,7 @@ type fakeProcesses struct {
 	rawexec.Processes
 	beforeRun func() // may be nil
 	runs      int
+	last      rawexec.Process
 	exited    []rawexec.Status
 }
 
@@ -43,6 +44,7 @@ func (f *fakeProcesses) Forget(context.Context, string) error           { f.exit
 func (f *fakeProcesses) List(context.Context) ([]rawexec.Status, error) { return f.exited, nil }
 
 func (f *fakeProcesses) Start(_ context.Context, p rawexec.Process) error {
+	f.last = p
 	if f.runs++; f.beforeRun != nil {
 		f.beforeRun()
 	}
