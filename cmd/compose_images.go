@@ -288,8 +288,8 @@ func (p *composeProject) removeUnusedImages(keep int) error {
 	return err
 }
 
-// neededJobVersions returns, for each job of the project, the newest version, the newest stable one,
-// and those that allocations still run.
+// neededJobVersions returns, for each job of the project, the newest version, the last stable one
+// before it, and those that allocations still run.
 func (p *composeProject) neededJobVersions() (needed []*cluster.Job, err error) {
 	for _, id := range p.ownJobIDs() {
 		versions, _, err := p.client.JobVersions(p.ctx(), id, p.query())
@@ -300,7 +300,7 @@ func (p *composeProject) neededJobVersions() (needed []*cluster.Job, err error) 
 		if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 			return nil, err
 		}
-		stable := slices.IndexFunc(versions, func(v *cluster.Job) bool { return v.Stable })
+		stable := slices.IndexFunc(versions, func(v *cluster.Job) bool { return v.Stable && v != versions[0] })
 		for i, v := range versions {
 			if i == 0 || i == stable || slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
 				return a.JobVersion == v.Version && a.ClientStatus == cluster.ClientRunning
