@@ -55,7 +55,7 @@ func TestCompletion(t *testing.T) {
 		"access show ":            "deploy-web deputy",
 		"access remove deputy ":   "",
 		"access add ":             "",
-		"image ":                  "build list push remove save",
+		"image ":                  "build list prune push remove save usage",
 		"image l":                 "list",
 		"image ls":                "ls",
 		"image rm":                "rm",
