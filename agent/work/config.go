@@ -117,6 +117,8 @@ type Config struct {
 	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
 	StopPolicies    StopPolicies          // nil if nothing stops tasks at a host shutdown
 
+	interfaces []net.Interface // replace the host's in tests
+
 	// RelaxedHeartbeat returns a longer interval and timeout for large clusters. They do not apply
 	// while an allocation has stop_on_client_after. It may be nil.
 	RelaxedHeartbeat func() (interval, timeout time.Duration)

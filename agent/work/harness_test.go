@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -150,7 +151,8 @@ func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 	n := &testAgent{testEnv: e, dieAt: dieAt, done: make(chan struct{})}
 	config := Config{Dir: e.dir + "/client", AllocDir: e.dir + "/alloc", NodeID: cluster.ID{9}, Name: "n1", Address: "127.0.0.1", BootID: e.boot,
 		Drivers: map[string]driver.Driver{"fake": n}, Control: n,
-		GCDiskUsage: 101} // ignore how full the real disk is
+		interfaces:  []net.Interface{}, // other tests change the host's, which would register the node again
+		GCDiskUsage: 101}               // ignore how full the real disk is
 	for _, f := range edit {
 		f(&config)
 	}

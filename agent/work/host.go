@@ -15,7 +15,7 @@ func (c Config) fingerprintConfig() fingerprint.Config {
 		Meta: c.Meta, Attributes: c.Attributes, HTTPAddr: c.HTTPAddr, TLSEnabled: c.TLSEnabled, AllocDir: c.AllocDir,
 		Total: c.Total, Reserved: c.Reserved, ReservedCores: c.ReservedCores,
 		Address: c.Address, ReservedPorts: c.ReservedPorts, MinDynamicPort: c.MinDynamicPort, MaxDynamicPort: c.MaxDynamicPort,
-		HostNetworks: c.HostNetworks, Routes: c.Routes, BridgeNetworks: c.Networks != nil,
+		HostNetworks: c.HostNetworks, Routes: c.Routes, Interfaces: c.interfaces, BridgeNetworks: c.Networks != nil,
 		Volumes: c.Volumes, DynamicVolumes: c.VolumeDir != "",
 	}
 }

@@ -44,7 +44,8 @@ type Config struct {
 	MinDynamicPort, MaxDynamicPort int
 	HostNetworks                   []cluster.HostNetwork
 	Routes                         func() []netip.Prefix
-	BridgeNetworks                 bool // the node supports bridge networking
+	Interfaces                     []net.Interface // nil: those of the host
+	BridgeNetworks                 bool            // the node supports bridge networking
 
 	Volumes        []cluster.HostVolume
 	DynamicVolumes bool // the node supports dynamic volumes
@@ -102,7 +103,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 	resources.Cpu = fingerprintCPU(c, set)
 	resources.Memory.MemoryMB = fingerprintMemory(c, set)
 	resources.Disk.DiskMB = fingerprintStorage(c, set)
-	resources.NodeNetworks = fingerprintNetworks(c, interfaceAddrs(), set)
+	resources.NodeNetworks = fingerprintNetworks(c, interfaceAddrs(c.Interfaces), set)
 	n.ReservedResources = cluster.NodeReserved{
 		Cpu: reservedCPU(c, resources.Cpu), Memory: cluster.NodeMemory{MemoryMB: c.Reserved.MemoryMB},
 		Disk: cluster.NodeDisk{DiskMB: c.Reserved.DiskMB}, Networks: cluster.NodeReservedPorts{ReservedHostPorts: c.ReservedPorts},
@@ -345,7 +346,7 @@ func driverAttribute(driver, key string) string {
 // WithAddress returns the node with the host's current addresses, and whether that changed it.
 func WithAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	found := map[string]string{}
-	now := fingerprintNetworks(c, interfaceAddrs(), func(key, value string) { found[key] = value })
+	now := fingerprintNetworks(c, interfaceAddrs(c.Interfaces), func(key, value string) { found[key] = value })
 	if reflect.DeepEqual(n.NodeResources.NodeNetworks, now) && n.Attributes[cluster.AttributeRoutes] == found[cluster.AttributeRoutes] &&
 		n.Attributes[cluster.AttributeAddresses] == found[cluster.AttributeAddresses] {
 		return n, false

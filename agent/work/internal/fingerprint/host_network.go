@@ -18,10 +18,12 @@ type interfaceAddr struct {
 }
 
 // interfaceAddrs returns the addresses of the interfaces that are up, in order, except link-local
-// ones.
-func interfaceAddrs() []interfaceAddr {
+// ones. nil means all interfaces of the host.
+func interfaceAddrs(interfaces []net.Interface) []interfaceAddr {
 	var all []interfaceAddr
-	interfaces, _ := net.Interfaces()
+	if interfaces == nil {
+		interfaces, _ = net.Interfaces()
+	}
 	for _, one := range interfaces {
 		addrs, _ := one.Addrs()
 		for _, a := range addrs {
@@ -92,7 +94,7 @@ func hostNetworks(configured []cluster.HostNetwork, addrs []interfaceAddr) []clu
 
 // WarnMissingHostNetworks logs the configured host networks in which the host has no address.
 func WarnMissingHostNetworks(log *slog.Logger, configured []cluster.HostNetwork) {
-	addrs := interfaceAddrs()
+	addrs := interfaceAddrs(nil)
 	names := make([]string, len(addrs))
 	for i, addr := range addrs {
 		names[i] = addr.device + " " + addr.address.String()
