@@ -1,10 +1,11 @@
-// This file defines who vouches for the options of a job that give control of a host.
+// This file defines the approval of job options that give control of a host.
 
 package cluster
 
 // HostAccess says whether a job may use options that give control of a host, such as a block
-// device. It is "" for a job without such options, and for one that was stored while a server ran
-// release 0.3.0 or older. That job is not restricted.
+// device. A job whose tasks see the host's files is also restricted unless an operator submitted
+// it. The value is "" for all other jobs, and for a job that was stored while a server ran release
+// 0.3.0 or older. Those are not restricted.
 type HostAccess string
 
 // The values of [Job.HostAccess].

@@ -63,8 +63,8 @@ func hostAccessOf(job, old *cluster.Job, isOperator bool) cluster.HostAccess {
 	return cluster.HostAccessRestricted
 }
 
-// authorizeAttach keeps a caller who may only deploy from the standard input of a task with host
-// access. That caller could not have submitted the task.
+// authorizeAttach denies a deploy-only token the standard input of a task with host access,
+// because that token could not have submitted the task.
 func (h *apiHandler) authorizeAttach(r *request, sn *state.Snapshot, job *cluster.Job) error {
 	if job.HostAccess != cluster.HostAccessApproved {
 		return nil

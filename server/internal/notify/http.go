@@ -133,7 +133,7 @@ func sendHTTP(ctx context.Context, c api.ChannelRequest, to *url.URL, m api.Noti
 }
 
 // checkHeartbeatResponse detects a ping that Healthchecks discarded with status 200. A ping that
-// it only rate-limited is no failure, because the check has received others.
+// it only rate-limited is not a failure, because the check has received others.
 func checkHeartbeatResponse(host, body string) error {
 	if body = strings.TrimSpace(body); body == "OK (not found)" {
 		return fmt.Errorf("%s responded with %q, so nothing monitors the heartbeat: copy the check's ping URL again", host, body)
