@@ -50,7 +50,7 @@ func (s *supervisor) startAgent() error {
 		return fmt.Errorf("create connection: %w", err)
 	}
 	defer unix.Close(pair[1])
-	sess, err := newSession(s, pair[0], nil)
+	sess, err := openSession(s, pair[0], nil)
 	if err != nil {
 		return err
 	}

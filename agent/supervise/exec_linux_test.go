@@ -163,7 +163,7 @@ func TestReexecBeforeExecStarts(t *testing.T) {
 	}
 	open := func(fd int) *session {
 		s := &supervisor{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-		sess, err := newSession(s, fd, nil)
+		sess, err := openSession(s, fd, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

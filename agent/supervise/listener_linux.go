@@ -44,7 +44,7 @@ func (s *supervisor) listen() error {
 				s.sleep(time.Second)
 				continue
 			}
-			sess := &session{s: s, conn: conn, in: frameReader{from: conn}, pending: map[uint64][]byte{}, execs: map[uint64]*execProc{}}
+			sess := newSession(s, conn, nil)
 			sess.start(nil)
 			s.goTracked(func() { // close the connection when the supervisor exits
 				select {

@@ -37,8 +37,8 @@ type session struct {
 	closed bool                 // the agent has disconnected, so no exec may start; guarded by supervisor.mu
 }
 
-// newSession takes ownership of the socket fd.
-func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
+// openSession takes ownership of the socket fd.
+func openSession(s *supervisor, fd int, rest []byte) (*session, error) {
 	f := os.NewFile(uintptr(fd), "agent")
 	defer f.Close()
 	c, err := net.FileConn(f)
@@ -50,6 +50,11 @@ func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 		c.Close()
 		return nil, errors.New("open connection to agent: not a unix socket")
 	}
+	return newSession(s, conn, rest), nil
+}
+
+// newSession returns a session that has not started. rest was already read from conn.
+func newSession(s *supervisor, conn *net.UnixConn, rest []byte) *session {
 	return &session{
 		s:       s,
 		conn:    conn,
@@ -57,7 +62,7 @@ func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 		pending: map[uint64][]byte{},
 		execs:   map[uint64]*execProc{},
 		inputs:  map[uint64]inputPipe{},
-	}, nil
+	}
 }
 
 // start starts serving. replay holds the unanswered requests from before a re-exec.

@@ -314,7 +314,7 @@ func (s *supervisor) adoptAgent(b *reexecState) error {
 	if b.Agent.PID == 0 {
 		return nil
 	}
-	sess, err := newSession(s, b.Agent.Socket, b.Agent.Rest)
+	sess, err := openSession(s, b.Agent.Socket, b.Agent.Rest)
 	if err != nil {
 		return err
 	}
