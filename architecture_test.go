@@ -313,6 +313,19 @@ func TestServerDoesNotImportAgent(t *testing.T) {
 	}
 }
 
+// TestOnlyCmdImportsCommandGroups keeps the command groups, the packages cmd/internal/NAMEcmd,
+// independent of each other.
+func TestOnlyCmdImportsCommandGroups(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, path := range imports(s) {
+			isGroup := strings.HasPrefix(path, module+"/cmd/internal/") && strings.HasSuffix(path, "cmd")
+			if isGroup && s.dir != "cmd" {
+				t.Errorf("%s imports %s: move the code to a shared package, or pass it in from cmd/commands.go", s.path, path)
+			}
+		}
+	}
+}
+
 // TestRootPackageOnlyForwardsReleasedNames checks that the root package keeps exactly its released
 // names, and that code in this module imports the domain types directly.
 func TestRootPackageOnlyForwardsReleasedNames(t *testing.T) {

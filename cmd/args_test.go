@@ -1,15 +1,13 @@
 package cmd
 
 import (
-	"context"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
-	"github.com/urfave/cli/v2"
 )
 
 func TestParseCommandLine(t *testing.T) {
@@ -37,11 +35,11 @@ func TestParseCommandLine(t *testing.T) {
 		{"a word that is a command elsewhere", "job status help", "job status -- help"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			line, err := parseCommandLine(newSession(t).app(io.Discard, io.Discard).commands(nil), strings.Fields(c.line))
+			line, err := cli.ParseCommandLine(newSession(t).App(io.Discard, io.Discard).Commands(), strings.Fields(c.line))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := strings.Join(line.argv, " "); got != c.want {
+			if got := strings.Join(line.Argv, " "); got != c.want {
 				t.Errorf("%s\nbecame %s\nwant   %s", c.line, got, c.want)
 			}
 		})
@@ -62,27 +60,27 @@ func walkLeafCommands(commands []*cli.Command, path []string, visit func(path []
 // TestFlagOrder checks that every flag of every command means the same before and after the
 // arguments.
 func TestFlagOrder(t *testing.T) {
-	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
+	commands := newSession(t).App(io.Discard, io.Discard).Commands()
 	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
-		if strings.Contains(c.ArgsUsage, trailingCommandArgs) {
+		if strings.Contains(c.ArgsUsage, cli.TrailingCommandArgs) {
 			return // flags after its arguments belong to the child command
 		}
 		for _, f := range c.Flags {
 			for _, name := range f.Names() {
 				flag := []string{"-" + name}
-				if takesOptionalCount(f) {
+				if cli.TakesOptionalCount(f) {
 					flag = []string{"-" + name, "7"}
-				} else if takesValue(f) {
+				} else if cli.TakesValue(f) {
 					flag = []string{"-" + name, "value"}
 				}
-				before, err1 := parseCommandLine(commands, slices.Concat(path, flag, []string{"one", "two"}))
-				after, err2 := parseCommandLine(commands, slices.Concat(path, []string{"one", "two"}, flag))
-				double, err3 := parseCommandLine(commands, slices.Concat(path, []string{"one", "-" + flag[0]}, flag[1:], []string{"two"}))
+				before, err1 := cli.ParseCommandLine(commands, slices.Concat(path, flag, []string{"one", "two"}))
+				after, err2 := cli.ParseCommandLine(commands, slices.Concat(path, []string{"one", "two"}, flag))
+				double, err3 := cli.ParseCommandLine(commands, slices.Concat(path, []string{"one", "-" + flag[0]}, flag[1:], []string{"two"}))
 				if err1 != nil || err2 != nil || err3 != nil {
 					t.Errorf("%v %v: %v %v %v", path, flag, err1, err2, err3)
 				}
-				if !slices.Equal(before.argv, after.argv) || !slices.Equal(before.argv, double.argv) {
-					t.Errorf("%v %v: %v, %v, %v", path, flag, before.argv, after.argv, double.argv)
+				if !slices.Equal(before.Argv, after.Argv) || !slices.Equal(before.Argv, double.Argv) {
+					t.Errorf("%v %v: %v, %v, %v", path, flag, before.Argv, after.Argv, double.Argv)
 				}
 			}
 		}
@@ -92,14 +90,14 @@ func TestFlagOrder(t *testing.T) {
 // TestHelp checks that every command's help has an example, and that every example parses.
 func TestHelp(t *testing.T) {
 	s := newSession(t)
-	commands := s.app(io.Discard, io.Discard).commands(nil)
+	commands := s.App(io.Discard, io.Discard).Commands()
 	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
 		for _, flag := range []string{"-h", "--help"} {
 			words := []string{"some", "argument", flag}
-			if strings.Contains(c.ArgsUsage, trailingCommandArgs) {
+			if strings.Contains(c.ArgsUsage, cli.TrailingCommandArgs) {
 				words = words[2:]
 			}
-			out, status := s.run(append(slices.Clone(path), words...)...)
+			out, status := s.Run(append(slices.Clone(path), words...)...)
 			if status != 0 || !strings.Contains(out, "Usage: cluster "+strings.Join(path, " ")) {
 				t.Errorf("%v %s: status %d\n%s", path, flag, status, out)
 			}
@@ -116,14 +114,14 @@ func TestHelp(t *testing.T) {
 					t.Errorf("%v: %q is no cluster command", path, example)
 					continue
 				}
-				if line, err := parseCommandLine(commands, words[1:]); err != nil || line.help || !slices.Contains(c.Names(), line.path[len(line.path)-1].Name) && !c.Hidden {
+				if line, err := cli.ParseCommandLine(commands, words[1:]); err != nil || line.Help || !slices.Contains(c.Names(), line.Path[len(line.Path)-1].Name) && !c.Hidden {
 					t.Errorf("%v: example %q cannot be read as this command: %v", path, example, err)
 				}
 			}
 		}
 	})
 	for _, group := range [][]string{nil, {"help"}, {"job"}, {"job", "-h"}, {"help", "alloc"}, {"-h"}} {
-		if out, status := s.run(group...); status != 0 || !strings.Contains(out, "Commands\n") {
+		if out, status := s.Run(group...); status != 0 || !strings.Contains(out, "Commands\n") {
 			t.Errorf("%v: status %d\n%s", group, status, out)
 		}
 	}
@@ -132,8 +130,7 @@ func TestHelp(t *testing.T) {
 // Every command must reject extra arguments without exiting the test process.
 func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 	s := newSession(t)
-	s.agent = func(context.Context, agent.Start) error { return nil }
-	walkLeafCommands(s.app(io.Discard, io.Discard).commands(nil), nil, func(path []string, c *cli.Command) {
+	walkLeafCommands(s.App(io.Discard, io.Discard).Commands(), nil, func(path []string, c *cli.Command) {
 		if strings.HasSuffix(strings.TrimSuffix(c.ArgsUsage, "]"), "…") { // it accepts any number
 			return
 		}
@@ -141,31 +138,22 @@ func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 		if c.Name == "plan" {
 			want = exitcode.PlanError
 		}
-		if out, status := s.run(append(slices.Clone(path), "a", "b", "c", "d")...); status != want || !strings.Contains(out, "too many") {
+		if out, status := s.Run(append(slices.Clone(path), "a", "b", "c", "d")...); status != want || !strings.Contains(out, "too many") {
 			t.Errorf("%v a b c d: status %d\n%s", path, status, out)
 		}
 	})
 }
 
-func TestClosestMatch(t *testing.T) {
-	words := []string{"start", "status", "stop", "run", "inspect", "eval", "agent", "node", "server", "job", "alloc", "deployment", "fmt"}
-	for input, want := range map[string]string{"stauts": "status", "stp": "stop", "rn": "run", "xyz": "", "": "", "inspct": "inspect", strings.Repeat("s", 1000): "", "rnu": "run", "var": "", "acl": "", "volume": "", "fs": "", "monitor": ""} {
-		if got := closestMatch(input, words); got != want {
-			t.Errorf("closestMatch(%q) is %q, want %q", input, got, want)
-		}
-	}
-}
-
 // As in Docker Compose, -f before the subcommand names a file, and a command line starts after the service.
 func TestComposeFlagsAreReadAsComposeDoes(t *testing.T) {
-	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
+	commands := newSession(t).App(io.Discard, io.Discard).Commands()
 	for args, want := range map[string]string{
 		"compose -f a.yaml logs -f web":     "compose logs -file=a.yaml -f -- web",
 		"compose -p shop run -T web --help": "compose run -p=shop -T -- web --help",
 		"compose exec web ls -l":            "compose exec -- web ls -l",
 	} {
-		if line, err := parseCommandLine(commands, strings.Fields(args)); err != nil || strings.Join(line.argv, " ") != want {
-			t.Errorf("%s: got %q, %v", args, line.argv, err)
+		if line, err := cli.ParseCommandLine(commands, strings.Fields(args)); err != nil || strings.Join(line.Argv, " ") != want {
+			t.Errorf("%s: got %q, %v", args, line.Argv, err)
 		}
 	}
 }

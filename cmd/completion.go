@@ -9,8 +9,12 @@ import (
 	"strings"
 	"time"
 
+	urfave "github.com/urfave/cli/v2"
+
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/grants"
+	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/server/api"
-	"github.com/urfave/cli/v2"
 )
 
 // completionScripts pass the words typed so far, with the incomplete one last, to `cluster
@@ -39,30 +43,30 @@ complete -c cluster -a '(__cluster_complete)'
 `,
 }
 
-func (app *application) completion() *cli.Command {
-	return app.newCommand(commandSpec{
-		name: "completion", short: "print a shell completion script for commands, flags and IDs", args: "bash|zsh|fish",
-		minArgs: 1, maxArgs: 1, noAgent: true,
-		long:    "Load the script from ~/.bashrc, ~/.zshrc (after compinit) or ~/.config/fish/config.fish.",
-		example: "source <(cluster completion bash)\ncluster completion fish",
-		run: func(c *cmdContext) error {
+func completionCommand(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "completion", Short: "print a shell completion script for commands, flags and IDs", Args: "bash|zsh|fish",
+		MinArgs: 1, MaxArgs: 1, NoAgent: true,
+		Long:    "Load the script from ~/.bashrc, ~/.zshrc (after compinit) or ~/.config/fish/config.fish.",
+		Example: "source <(cluster completion bash)\ncluster completion fish",
+		Run: func(c *cli.Context) error {
 			script, ok := completionScripts[c.Args().First()]
 			if !ok {
-				return fmt.Errorf("unsupported shell %q: expected bash, zsh or fish", truncateInput(c.Args().First()))
+				return fmt.Errorf("unsupported shell %q: expected bash, zsh or fish", cli.TruncateInput(c.Args().First()))
 			}
-			fmt.Fprint(app.stdout, script)
+			fmt.Fprint(app.Stdout, script)
 			return nil
 		},
 	})
 }
 
-func (app *application) complete() *cli.Command {
-	return app.newCommand(commandSpec{
-		name: "__complete", short: "print completions for the last word", args: "WORD…", maxArgs: -1, hidden: true,
-		example: "cluster __complete -- job st",
-		run: func(c *cmdContext) error {
-			for _, word := range c.completions(c.Args().Slice()) {
-				c.out.Line("%s", word)
+func completeCommand(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "__complete", Short: "print completions for the last word", Args: "WORD…", MaxArgs: -1, Hidden: true,
+		Example: "cluster __complete -- job st",
+		Run: func(c *cli.Context) error {
+			for _, word := range completions(c, c.Args().Slice()) {
+				c.Out.Line("%s", word)
 			}
 			return nil
 		},
@@ -73,27 +77,27 @@ func (app *application) complete() *cli.Command {
 const completionTimeout = time.Second
 
 // completions returns the sorted completions of the last word.
-func (c *cmdContext) completions(words []string) []string {
+func completions(c *cli.Context, words []string) []string {
 	if len(words) == 0 {
 		words = []string{""}
 	}
 	previous, last := words[:len(words)-1], words[len(words)-1]
-	commands := c.app.commands(nil)
+	commands := c.App.Commands()
 	var path []*cli.Command
 	arguments := 0
 	for i := 0; i < len(previous); i++ {
 		word := previous[i]
 		switch {
 		case strings.HasPrefix(word, "-"):
-			f := findFlag(commandLine{path: path}.allowedFlags(c.app.commands(nil)), strings.TrimLeft(word, "-"))
-			if f != nil && takesValue(f) && !takesOptionalCount(f) {
+			f := cli.FindFlag(cli.CommandLine{Path: path}.AllowedFlags(c.App.Commands()), strings.TrimLeft(word, "-"))
+			if f != nil && cli.TakesValue(f) && !cli.TakesOptionalCount(f) {
 				if i == len(previous)-1 {
-					return filterByPrefix(c.completeResources(flagResourceKind(f), last), last) // if there are none, the shell completes file names
+					return filterByPrefix(completeResources(c, flagResourceKind(f), last), last) // if there are none, the shell completes file names
 				}
 				i++
 			}
 		case commands != nil:
-			command := findCommand(commands, word)
+			command := cli.FindCommand(commands, word)
 			if command == nil {
 				return nil
 			}
@@ -105,7 +109,7 @@ func (c *cmdContext) completions(words []string) []string {
 	var list []string
 	switch {
 	case strings.HasPrefix(last, "-"):
-		for _, f := range (commandLine{path: path}).allowedFlags(commands) {
+		for _, f := range (cli.CommandLine{Path: path}).AllowedFlags(commands) {
 			list = append(list, "-"+f.Names()[0])
 		}
 	case commands != nil:
@@ -119,7 +123,7 @@ func (c *cmdContext) completions(words []string) []string {
 		if noun == "acl" || len(path) > 2 && path[1].Name == "claim" {
 			noun += " " + path[1].Name
 		}
-		list = c.completeResources(noun, last)
+		list = completeResources(c, noun, last)
 	}
 	return filterByPrefix(list, last)
 }
@@ -145,7 +149,7 @@ func filterByPrefix(list []string, input string) []string {
 // flagResourceKind returns the kind of resource that the flag's value names, or "" if it names
 // none.
 func flagResourceKind(f cli.Flag) string {
-	described, ok := f.(cli.DocGenerationFlag)
+	described, ok := f.(urfave.DocGenerationFlag)
 	if !ok {
 		return ""
 	}
@@ -172,18 +176,18 @@ func createsName(command *cli.Command) bool {
 
 // completeResources returns candidate IDs and names of a kind of resource. It returns nil if no
 // agent is reachable.
-func (c *cmdContext) completeResources(kind, prefix string) []string {
-	client, err := c.client()
+func completeResources(c *cli.Context, kind, prefix string) []string {
+	client, err := c.Client()
 	if err != nil {
 		return nil
 	}
-	ctx, stop := context.WithTimeout(c.ctx(), completionTimeout)
+	ctx, stop := context.WithTimeout(c.Ctx(), completionTimeout)
 	defer stop()
 	var list []string
-	q := api.Query{Namespace: c.lookupNamespace()}
+	q := api.Query{Namespace: resolve.LookupNamespace(c)}
 	switch kind {
 	case "wait":
-		list = c.completeWaitTargets(prefix)
+		list = completeWaitTargets(c, prefix)
 	case "job", "stop", "inspect":
 		jobs, _, _ := client.Jobs(ctx, api.Query{Prefix: prefix})
 		for _, j := range jobs {
@@ -230,7 +234,7 @@ func (c *cmdContext) completeResources(kind, prefix string) []string {
 			list = append(list, claim.ID.Short())
 		}
 	case "access":
-		grantees, _ := c.listGrantees(client)
+		grantees, _ := grants.ListGrantees(c, client)
 		for _, p := range grantees {
 			list = append(list, p.Name)
 		}
@@ -268,4 +272,19 @@ func (c *cmdContext) completeResources(kind, prefix string) []string {
 		}
 	}
 	return list
+}
+
+// completeWaitTargets returns the shell completions for `cluster wait`.
+func completeWaitTargets(c *cli.Context, prefix string) (list []string) {
+	for _, kind := range []string{"service", "job", "node"} {
+		name, chosen := strings.CutPrefix(prefix, kind+"/")
+		if !chosen {
+			list = append(list, kind+"/")
+			continue
+		}
+		for _, found := range completeResources(c, kind, name) {
+			list = append(list, kind+"/"+found)
+		}
+	}
+	return append(list, "var/")
 }

@@ -12,11 +12,11 @@ import (
 
 func TestCompletion(t *testing.T) {
 	s := newSession(t)
-	s.run("run", "-detach", "testdata/jobs/web.hcl")
-	s.fake.apply("settle")
-	s.fake.apply("https 192.0.2.7:4646")
-	s.run("access", "add", "deputy", "-may", "read")
-	s.run("access", "pipeline", "deploy-web", "-project", "acme/shop", "-may", "deploy web")
+	s.Run("run", "-detach", "testdata/jobs/web.hcl")
+	s.Fake.Apply("settle")
+	s.Fake.Apply("https 192.0.2.7:4646")
+	s.Run("access", "add", "deputy", "-may", "read")
+	s.Run("access", "pipeline", "deploy-web", "-project", "acme/shop", "-may", "deploy web")
 	for line, want := range map[string]string{
 		"jo":                      "job join-token",
 		"job st":                  "start status stop",
@@ -60,15 +60,15 @@ func TestCompletion(t *testing.T) {
 		"image ls":                "ls",
 		"image rm":                "rm",
 	} {
-		out, status := s.run(append([]string{"__complete", "--"}, strings.Split(line, " ")...)...)
+		out, status := s.Run(append([]string{"__complete", "--"}, strings.Split(line, " ")...)...)
 		if got := strings.Join(strings.Fields(out), " "); status != exitcode.OK || got != want {
 			t.Errorf("%q completes to %q, want %q (status %d)", line, got, want, status)
 		}
 	}
 	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer broken.Close()
-	s.env["CLUSTER_ADDR"] = broken.URL
-	if out, status := s.run("__complete", "--", "job", "status", ""); status != exitcode.OK || out != "" {
+	s.Env["CLUSTER_ADDR"] = broken.URL
+	if out, status := s.Run("__complete", "--", "job", "status", ""); status != exitcode.OK || out != "" {
 		t.Errorf("without an agent: status %d, %q", status, out)
 	}
 }
@@ -79,7 +79,7 @@ func TestCompletionScripts(t *testing.T) {
 	s := newSession(t)
 	for shell, check := range map[string]string{"bash": "-n", "zsh": "-n", "fish": "--no-execute"} {
 		t.Run(shell, func(t *testing.T) {
-			script, status := s.run("completion", shell)
+			script, status := s.Run("completion", shell)
 			if status != exitcode.OK {
 				t.Errorf("%s: status %d", shell, status)
 			}

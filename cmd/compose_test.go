@@ -1,25 +1,13 @@
 package cmd
 
 import (
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-)
 
-func TestOnlyOwnSecretItemsAreRemoved(t *testing.T) {
-	users := map[string]string{"external": "x"}
-	first := mergeOwnItems(users, map[string]string{"A": "1", "B": "2"}, false)
-	during := mergeOwnItems(first, map[string]string{"A": "3"}, false)
-	after := mergeOwnItems(during, map[string]string{"A": "3"}, true)
-	if during["B"] != "2" || !maps.Equal(after, map[string]string{"external": "x", "A": "3", ownItemsKey: "A"}) {
-		t.Errorf("during an update %v, after it %v", during, after)
-	}
-	if left := mergeOwnItems(during, nil, true); !maps.Equal(left, users) {
-		t.Errorf("down leaves %v", left)
-	}
-}
+	"github.com/cluster/cluster/cmd/internal/cli"
+)
 
 // writeProject writes files into a directory named shop, and returns the path of compose.yaml there.
 func writeProject(t *testing.T, files map[string]string) string {
@@ -50,7 +38,7 @@ secrets: {key: {file: key}}
 `})
 	s, dir := newSession(t), t.TempDir()
 	job := filepath.Join(dir, "shop-web.nomad.hcl")
-	out, status := s.run("compose", "-f", file, "convert", "-o", dir)
+	out, status := s.Run("compose", "-f", file, "convert", "-o", dir)
 	text, err := os.ReadFile(job)
 	if status != 0 || err != nil || strings.Contains(out+string(text), "hunter2") {
 		t.Fatalf("status %d, %v:\n%s\n%s", status, err, out, text)
@@ -62,11 +50,11 @@ secrets: {key: {file: key}}
 			t.Fatalf("%q is missing, or out of order:\n%s", want, out)
 		}
 	}
-	commands := s.app(nil, nil).commands(nil)
+	commands := s.App(nil, nil).Commands()
 	for line := range strings.Lines(out) {
 		command, _, _ := strings.Cut(line, " #")
 		if words := strings.Fields(command); words[0] == "cluster" {
-			if parsed, err := parseCommandLine(commands, words[1:]); err != nil || parsed.help {
+			if parsed, err := cli.ParseCommandLine(commands, words[1:]); err != nil || parsed.Help {
 				t.Errorf("%s: %v", line, err)
 			}
 		}
@@ -75,7 +63,7 @@ secrets: {key: {file: key}}
 	if err := os.WriteFile(job, []byte("edited"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	out, status = s.run("compose", "-f", file, "convert", "-o", dir)
+	out, status = s.Run("compose", "-f", file, "convert", "-o", dir)
 	if text, _ := os.ReadFile(job); status == 0 || string(text) != "edited" || !strings.Contains(out, "--force") {
 		t.Errorf("status %d, and the file is now %q:\n%s", status, text, out)
 	}
@@ -84,7 +72,7 @@ secrets: {key: {file: key}}
 func TestComposeProblemsHaveFileAndLine(t *testing.T) {
 	file := writeProject(t, map[string]string{"compose.yaml": "services:\n  web:\n    image: web\n    cpuset: '0'\n    sysctls: {vm.max_map_count: 1}\n"})
 	for _, args := range [][]string{{"job", "validate", file}, {"compose", "-f", file, "config"}} {
-		out, status := newSession(t).run(args...)
+		out, status := newSession(t).Run(args...)
 		for _, want := range []string{"compose.yaml:4: services.web.cpuset: has no effect", "compose.yaml:5: services.web.sysctls: ", "not namespaced"} {
 			if status != 1 || !strings.Contains(out, want) {
 				t.Errorf("%v: status %d, want %q in:\n%s", args, status, want, out)
@@ -95,7 +83,7 @@ func TestComposeProblemsHaveFileAndLine(t *testing.T) {
 
 func TestComposeConfigPrintsTheResolvedProject(t *testing.T) {
 	file := writeProject(t, map[string]string{".env": "TAG=2", "compose.yaml": "services: {web: {image: 'web:${TAG}', command: ['$$x'], volumes: ['./data:/data']}}"})
-	out, status := newSession(t).run("compose", "-f", file, "config")
+	out, status := newSession(t).Run("compose", "-f", file, "config")
 	for _, want := range []string{"image: web:2", "$$x", "source: " + filepath.Join(filepath.Dir(file), "data")} {
 		if status != 0 || !strings.Contains(out, want) {
 			t.Errorf("status %d, want %q in:\n%s", status, want, out)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/jobspec"
 )
@@ -134,8 +135,8 @@ func TestComposePage(t *testing.T) {
 		}
 	}
 	s, dir := newSession(t), t.TempDir()
-	s.stdin = project
-	if out, status := s.run("compose", "-f", "-", "convert", "-o", dir); status != 0 || strings.Contains(out, "arning") {
+	s.Stdin = project
+	if out, status := s.Run("compose", "-f", "-", "convert", "-o", dir); status != 0 || strings.Contains(out, "arning") {
 		t.Fatalf("convert ends with %d:\n%s", status, out)
 	}
 	if got, err := os.ReadFile(filepath.Join(dir, "shop-db.nomad.hcl")); err != nil || strings.TrimSpace(string(got)) != strings.TrimSpace(job) {
@@ -189,7 +190,7 @@ func checkHCL(t *testing.T, at, text string) {
 // checkShell validates each command of a script.
 func checkShell(t *testing.T, at, text string) {
 	t.Helper()
-	p := &application{stdin: strings.NewReader(""), stdout: io.Discard, stderr: io.Discard, getenv: func(string) string { return "" }, now: time.Now}
+	p := &cli.App{Tree: testTree, Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard, Getenv: func(string) string { return "" }, Now: time.Now}
 	makefile := readRepoFile(t, "Makefile")
 	for line := range strings.Lines(text) {
 		words := slices.DeleteFunc(shellWords(line), func(w string) bool { return w == "$CLUSTER_FLAGS" }) // from the systemd unit
@@ -204,11 +205,11 @@ func checkShell(t *testing.T, at, text string) {
 		}
 		switch words[0] {
 		case "cluster":
-			app := p.cliApp(words[1:])
-			parsed, err := parseCommandLine(app.Commands, words[1:])
+			app := p.Root(words[1:])
+			parsed, err := cli.ParseCommandLine(app.Commands, words[1:])
 			if err != nil {
 				t.Errorf("%s: %s: %v", at, strings.TrimSpace(line), err)
-			} else if parsed.help && !slices.Contains(words, "-h") {
+			} else if parsed.Help && !slices.Contains(words, "-h") {
 				t.Errorf("%s: %s: names no command that does something", at, strings.TrimSpace(line))
 			}
 		case "make":

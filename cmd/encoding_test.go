@@ -1,24 +1,14 @@
 package cmd
 
 import (
-	"encoding/binary"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"unicode/utf16"
 
+	"github.com/cluster/cluster/cmd/internal/clitest"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
-
-// asPowerShell encodes text like a PowerShell redirection: UTF-16 with CRLF line endings.
-func asPowerShell(text string) string {
-	raw := []byte("\xff\xfe")
-	for _, unit := range utf16.Encode([]rune(strings.ReplaceAll(text, "\n", "\r\n"))) {
-		raw = binary.LittleEndian.AppendUint16(raw, unit)
-	}
-	return string(raw)
-}
 
 // Every input file may use another operating system's encoding.
 func TestInputFilesAcceptForeignEncodings(t *testing.T) {
@@ -30,7 +20,7 @@ func TestInputFilesAcceptForeignEncodings(t *testing.T) {
 		plain  = "{\"name\": \"a\", \"data_dir\": \"/tmp/x\", \"client\":\n {\"meta\": {\"x\": \"café\"}}}"
 	)
 	forms := map[string]func(string) string{
-		"plain": func(text string) string { return text }, "PowerShell": asPowerShell,
+		"plain": func(text string) string { return text }, "PowerShell": clitest.AsPowerShell,
 		"Notepad": func(text string) string { return "\xef\xbb\xbf" + strings.ReplaceAll(text, "\n", "\r\n") },
 		"ANSI":    func(text string) string { return strings.ReplaceAll(text, "é", "\xe9") },
 	}
@@ -52,7 +42,7 @@ func TestInputFilesAcceptForeignEncodings(t *testing.T) {
 			{[]string{"config", "validate", path("agent.hcl")}, "Configuration is valid"},
 			{[]string{"config", "validate", path("agent.json")}, "Configuration is valid"},
 		} {
-			out, status := s.run(c.args...)
+			out, status := s.Run(c.args...)
 			if name == "ANSI" {
 				if status != exitcode.Error || !strings.Contains(out, "save it as UTF-8") || !strings.Contains(out, dir) {
 					t.Errorf("%s, %v: status %d\n%s", name, c.args, status, out)
@@ -78,12 +68,12 @@ func TestVariableValuesArePassedVerbatim(t *testing.T) {
 		}
 	}
 	s := newSession(t)
-	out, status := s.run("run", "-output", "-var", "x="+value, file)
+	out, status := s.Run("run", "-output", "-var", "x="+value, file)
 	check("-var", out, status)
-	s.stdin = "x = \" a, \\\"b\\\" = c\\t\"\r\n"
-	out, status = s.run("run", "-output", "-var-file", "-", file)
+	s.Stdin = "x = \" a, \\\"b\\\" = c\\t\"\r\n"
+	out, status = s.Run("run", "-output", "-var-file", "-", file)
 	check("standard input", out, status)
 	t.Setenv("NOMAD_VAR_x", value)
-	out, status = s.run("run", "-output", file)
+	out, status = s.Run("run", "-output", file)
 	check("environment", out, status)
 }

@@ -6,17 +6,18 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestEveryCommandIsInOneGroup(t *testing.T) {
 	s := newSession(t)
-	commands := s.app(io.Discard, io.Discard).commands(nil)
+	commands := s.App(io.Discard, io.Discard).Commands()
 	groups := map[string]int{}
 	for _, group := range commandGroups {
-		for _, name := range group.names {
-			if c := findCommand(commands, name); c == nil || c.Hidden {
-				t.Fatalf("group %q lists %q, which is not a visible command", group.title, name)
+		for _, name := range group.Names {
+			if c := cli.FindCommand(commands, name); c == nil || c.Hidden {
+				t.Fatalf("group %q lists %q, which is not a visible command", group.Title, name)
 			}
 			groups[name]++
 		}
@@ -26,11 +27,11 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 			t.Errorf("`cluster %s` is in %d groups of commandGroups, want 1", c.Name, groups[c.Name])
 		}
 	}
-	help, _ := s.run("-h")
+	help, _ := s.Run("-h")
 	for _, group := range commandGroups {
-		section := "\n" + group.title + "\n  " + strings.Join(group.names, "[ ,].*\n  ") + "[ ,].*\n\n"
+		section := "\n" + group.Title + "\n  " + strings.Join(group.Names, "[ ,].*\n  ") + "[ ,].*\n\n"
 		if !regexp.MustCompile(section).MatchString(help) {
-			t.Errorf("`cluster -h` does not list %q under %q:\n%s", group.names, group.title, help)
+			t.Errorf("`cluster -h` does not list %q under %q:\n%s", group.Names, group.Title, help)
 		}
 	}
 }
@@ -51,24 +52,24 @@ func TestUnknownCommandSuggestsEquivalent(t *testing.T) {
 		"job rm -f web":         "job stop -purge JOB",
 		"-namespace a job rm b": "job stop -purge JOB",
 	} {
-		out, status := s.run(strings.Fields(input)...)
+		out, status := s.Run(strings.Fields(input)...)
 		if status != exitcode.Error || !strings.HasSuffix(out, "use `cluster "+want+"` instead\n") {
 			t.Errorf("cluster %s: status %d, want %d and a hint at `cluster %s`:\n%s", input, status, exitcode.Error, want, out)
 		}
 	}
-	if out, _ := s.run("volume", "rollback"); strings.Contains(out, "job revert") {
+	if out, _ := s.Run("volume", "rollback"); strings.Contains(out, "job revert") {
 		t.Errorf("a suggestion for jobs was made for volumes: %s", out)
 	}
 }
 
 // TestEquivalentsAreCurrent checks that each suggestion is reachable and is a valid command line.
 func TestEquivalentsAreCurrent(t *testing.T) {
-	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
-	for input, equivalent := range equivalents {
-		if _, err := parseCommandLine(commands, strings.Fields(input)); err == nil || !strings.Contains(err.Error(), "`cluster "+equivalent+"`") {
+	commands := newSession(t).App(io.Discard, io.Discard).Commands()
+	for input, equivalent := range cli.Equivalents {
+		if _, err := cli.ParseCommandLine(commands, strings.Fields(input)); err == nil || !strings.Contains(err.Error(), "`cluster "+equivalent+"`") {
 			t.Errorf("`cluster %s` does not suggest `cluster %s`: %v", input, equivalent, err)
 		}
-		if _, err := parseCommandLine(commands, strings.Fields(equivalent)); err != nil {
+		if _, err := cli.ParseCommandLine(commands, strings.Fields(equivalent)); err != nil {
 			t.Errorf("`cluster %s` suggests `cluster %s`: %v", input, equivalent, err)
 		}
 	}

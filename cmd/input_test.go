@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cmd/internal/clitest"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
@@ -15,8 +16,8 @@ func TestStdinReadIsInterruptible(t *testing.T) {
 		s := newSession(t)
 		silent, writer := io.Pipe()
 		ctx, stop := context.WithCancel(t.Context())
-		p := s.app(io.Discard, io.Discard)
-		p.stdin = &notifyingReader{silent, stop}
+		p := s.App(io.Discard, io.Discard)
+		p.Stdin = &clitest.NotifyingReader{Reader: silent, OnRead: stop}
 		ended := make(chan int, 1)
 		go func() { ended <- p.Run(ctx, args) }()
 		select {
@@ -30,15 +31,4 @@ func TestStdinReadIsInterruptible(t *testing.T) {
 		writer.Close()
 		stop()
 	}
-}
-
-// notifyingReader calls read before each Read.
-type notifyingReader struct {
-	io.Reader
-	read func()
-}
-
-func (r *notifyingReader) Read(p []byte) (int, error) {
-	r.read()
-	return r.Reader.Read(p)
 }

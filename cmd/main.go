@@ -14,10 +14,12 @@ import (
 	"time"
 	_ "time/tzdata"
 
+	"golang.org/x/term"
+
 	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/driver"
-	"golang.org/x/term"
 )
 
 // Build describes a binary that embeds the CLI.
@@ -37,16 +39,17 @@ func Main(b Build) {
 		fmt.Fprintln(os.Stderr, "Error:", err)
 		os.Exit(exitcode.Error)
 	}
-	p := &application{
-		build: b,
-		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr,
-		getenv:   os.Getenv,
-		now:      time.Now,
-		terminal: terminalSizeFunc(os.Stdout),
-		runAgent: agent.Run,
+	app := &cli.App{
+		Version: b.Version, Drivers: b.Drivers,
+		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
+		Getenv:   os.Getenv,
+		Now:      time.Now,
+		Terminal: terminalSizeFunc(os.Stdout),
+		Groups:   commandGroups,
+		Tree:     func(app *cli.App, args []string) []*cli.Command { return commandTree(app, args, agent.Run) },
 	}
 	start := time.Now()
-	status := p.Run(context.Background(), os.Args[1:])
+	status := app.Run(context.Background(), os.Args[1:])
 	if status != exitcode.OK && status != agent.CheckStatus && len(os.Args) > 1 && os.Args[1] == "agent" {
 		agent.DelayRestart(time.Since(start))
 	}
@@ -54,9 +57,9 @@ func Main(b Build) {
 }
 
 // terminalSizeFunc returns a function that reports f's current size, and whether f is a terminal.
-func terminalSizeFunc(f *os.File) func() (terminalSize, bool) {
-	return func() (terminalSize, bool) {
+func terminalSizeFunc(f *os.File) func() (cli.TerminalSize, bool) {
+	return func() (cli.TerminalSize, bool) {
 		width, height, err := term.GetSize(int(f.Fd()))
-		return terminalSize{width, height}, err == nil && width > 0 && height > 0
+		return cli.TerminalSize{Width: width, Height: height}, err == nil && width > 0 && height > 0
 	}
 }

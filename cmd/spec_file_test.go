@@ -28,7 +28,7 @@ func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {
 		}
 		args := strings.Fields(c.command)
 		args[len(args)-1] = strings.Replace(args[len(args)-1], "FILE", file, 1)
-		if out, status := newSession(t).run(args...); status != exitcode.Error || !strings.Contains(out, c.want) {
+		if out, status := newSession(t).Run(args...); status != exitcode.Error || !strings.Contains(out, c.want) {
 			t.Errorf("%s of %s: status %d: %s", c.command, c.file, status, out)
 		}
 	}
@@ -39,17 +39,17 @@ func TestAuthMethodsAcceptTheirJSONOutput(t *testing.T) {
 	s := newSession(t)
 	run := func(command string) string {
 		t.Helper()
-		out, status := s.run(strings.Fields("acl auth-method " + command)...)
+		out, status := s.Run(strings.Fields("acl auth-method " + command)...)
 		if status != exitcode.OK {
 			t.Fatalf("%s: status %d: %s", command, status, out)
 		}
 		return out
 	}
 	run(`create -name ci -type JWT -max-token-ttl 1m -config {"JWKSURL":"https://ci.example/keys","BoundAudiences":["shop"]}`)
-	s.stdin = run("info -json ci")
+	s.Stdin = run("info -json ci")
 	run(`update -max-token-ttl 1h -config {"BoundAudiences":["other"]} ci`)
-	if got := run("update -json -config - ci"); got != s.stdin {
-		t.Errorf("got %s, want %s", got, s.stdin)
+	if got := run("update -json -config - ci"); got != s.Stdin {
+		t.Errorf("got %s, want %s", got, s.Stdin)
 	}
 	if got := run(`create -name copy -max-token-ttl 2m -config - -t {{.Name}},{{.Type}},{{.MaxTokenTTL}}`); got != "copy,JWT,2m0s\n" {
 		t.Errorf("flags do not override the file: %s", got)

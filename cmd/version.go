@@ -9,7 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
+	"github.com/cluster/cluster/cmd/internal/binaries"
+	"github.com/cluster/cluster/cmd/internal/cli"
 )
 
 // nextRelease is the release that development builds lead up to. It must be later than those in
@@ -19,9 +20,6 @@ const nextRelease = "0.4.0"
 // devVersion is the version of a development build whose commit is unknown.
 const devVersion = nextRelease + "-dev"
 
-// modulePath is the path of this Go module.
-const modulePath = "github.com/cluster/cluster"
-
 // pseudoVersion matches the version that Go gives an untagged commit. Its groups are the lowest
 // release that can follow the commit, the abbreviated commit, and the mark of uncommitted changes.
 const pseudoVersion = `^v(\d+\.\d+\.\d+)-(?:.*\.)?\d{14}-([0-9a-f]{7})[0-9a-f]{5}(\+dirty)?$`
@@ -30,7 +28,7 @@ const pseudoVersion = `^v(\d+\.\d+\.\d+)-(?:.*\.)?\d{14}-([0-9a-f]{7})[0-9a-f]{5
 // that embeds it. A tagged commit has its tag. Any other is a prerelease, as in .ci/version.
 func versionIn(about *debug.BuildInfo) string {
 	for _, m := range append([]*debug.Module{&about.Main}, about.Deps...) {
-		if m.Path != modulePath || m.Replace != nil {
+		if m.Path != binaries.ModulePath || m.Replace != nil {
 			continue
 		}
 		if parts := regexp.MustCompile(pseudoVersion).FindStringSubmatch(m.Version); parts != nil {
@@ -40,7 +38,7 @@ func versionIn(about *debug.BuildInfo) string {
 			return tag
 		}
 	}
-	if commit, dirty := commitIn(about); about.Main.Path == modulePath && len(commit) >= 7 {
+	if commit, dirty := commitIn(about); about.Main.Path == binaries.ModulePath && len(commit) >= 7 {
 		return developmentVersion(nextRelease, commit[:7], dirty)
 	}
 	return devVersion
@@ -66,22 +64,22 @@ func laterRelease(a, b string) string {
 	return a
 }
 
-// version prints the version. Nodes of every release parse the first line and the Drivers line
+// versionCommand prints the version. Nodes of every release parse the first line and the Drivers line
 // before they install a binary.
-func (app *application) version() *cli.Command {
-	return app.newCommand(commandSpec{
-		name: "version", short: "print the version of this program", example: "cluster version", noAgent: true,
-		run: func(c *cmdContext) error {
-			c.out.Line("Cluster v%s", app.build.Version)
+func versionCommand(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "version", Short: "print the version of this program", Example: "cluster version", NoAgent: true,
+		Run: func(c *cli.Context) error {
+			c.Out.Line("Cluster v%s", app.Version)
 			if revision := revision(); revision != "" {
-				c.out.Line("Revision %s", revision)
+				c.Out.Line("Revision %s", revision)
 			}
-			if len(app.build.Drivers) > 0 { // a node checks this line before it installs the binary
+			if len(app.Drivers) > 0 { // a node checks this line before it installs the binary
 				names := "Drivers"
-				for _, d := range app.build.Drivers {
+				for _, d := range app.Drivers {
 					names += " " + d.Name
 				}
-				c.out.Line("%s", names)
+				c.Out.Line("%s", names)
 			}
 			return nil
 		},

@@ -9,35 +9,37 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/binaries"
 )
 
 func TestVersionFromBuildInfo(t *testing.T) {
-	if !strings.HasPrefix(readRepoFile(t, "go.mod"), "module "+modulePath+"\n") {
-		t.Errorf("go.mod is not that of %s", modulePath)
+	if !strings.HasPrefix(readRepoFile(t, "go.mod"), "module "+binaries.ModulePath+"\n") {
+		t.Errorf("go.mod is not that of %s", binaries.ModulePath)
 	}
 	other := debug.Module{Path: "example.com/other", Version: "v9.9.9"}
 	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: "abc1234def56"}, {Key: "vcs.modified", Value: "false"}}
 	built := func(version string) debug.BuildInfo {
-		return debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: version}}
+		return debug.BuildInfo{Main: debug.Module{Path: binaries.ModulePath, Version: version}}
 	}
 	for _, c := range []struct {
 		name  string
 		built debug.BuildInfo
 		want  string
 	}{
-		{"installed", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "v1.4.0"}, Deps: []*debug.Module{&other}}, "1.4.0"},
-		{"built in its repository", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "(devel)"}}, devVersion},
+		{"installed", debug.BuildInfo{Main: debug.Module{Path: binaries.ModulePath, Version: "v1.4.0"}, Deps: []*debug.Module{&other}}, "1.4.0"},
+		{"built in its repository", debug.BuildInfo{Main: debug.Module{Path: binaries.ModulePath, Version: "(devel)"}}, devVersion},
 		{"tagged, with changes", built("v1.4.0+dirty"), "1.4.0+dirty"},
 		{"a tagged prerelease", built("v1.4.0-rc.1"), "1.4.0-rc.1"},
 		{"a commit without any tag", built("v0.0.0-20261226120000-abc1234def56"), devVersion + "+abc1234"},
 		{"a commit with changes", built("v0.0.0-20261226120000-abc1234def56+dirty"), devVersion + "+abc1234.dirty"},
 		{"a commit after an earlier release", built("v0.2.1-0.20261226120000-abc1234def56"), devVersion + "+abc1234"},
 		{"a commit after a later release", built("v10.2.4-0.20261226120000-abc1234def56"), "10.2.4-dev+abc1234"},
-		{"only the commit is known", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "(devel)"}, Settings: commit}, devVersion + "+abc1234"},
+		{"only the commit is known", debug.BuildInfo{Main: debug.Module{Path: binaries.ModulePath, Version: "(devel)"}, Settings: commit}, devVersion + "+abc1234"},
 		{"the commit is another module's", debug.BuildInfo{Main: other, Settings: commit}, devVersion},
 		{"nothing is known", debug.BuildInfo{}, devVersion},
-		{"part of another program", debug.BuildInfo{Main: other, Deps: []*debug.Module{&other, {Path: modulePath, Version: "v1.5.0"}}}, "1.5.0"},
-		{"part of another program, from a working tree", debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: modulePath, Version: "v0.0.0", Replace: &debug.Module{Path: ".."}}}}, devVersion},
+		{"part of another program", debug.BuildInfo{Main: other, Deps: []*debug.Module{&other, {Path: binaries.ModulePath, Version: "v1.5.0"}}}, "1.5.0"},
+		{"part of another program, from a working tree", debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: binaries.ModulePath, Version: "v0.0.0", Replace: &debug.Module{Path: ".."}}}}, devVersion},
 	} {
 		if have := versionIn(&c.built); have != c.want {
 			t.Errorf("%s: %q instead of %q", c.name, have, c.want)

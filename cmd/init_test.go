@@ -1,0 +1,33 @@
+package cmd
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/specfile"
+)
+
+func TestInitOverwritesNothing(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := newSession(t)
+	if out, status := s.Run("job", "init"); status != exitcode.OK || !strings.Contains(out, "cluster job run example.nomad.hcl") {
+		t.Fatalf("%d %s", status, out)
+	}
+	if text, err := os.ReadFile(specfile.ExampleFile); err != nil || string(text) != specfile.ExampleJob {
+		t.Errorf("the file has %d bytes, %v", len(text), err)
+	}
+	if out, status := s.Run("job", "init", "-short"); status != exitcode.Error || !strings.Contains(out, "example.nomad.hcl already exists") {
+		t.Errorf("once more: %d %s", status, out)
+	}
+	if out, status := s.Run("init", "-short", "other.hcl"); status != exitcode.OK {
+		t.Errorf("under another name: %d %s", status, out)
+	}
+	if out, status := s.Run("job", "init", "-docker", "-short", "web.hcl"); status != exitcode.OK || strings.Contains(out, "raw_exec") {
+		t.Errorf("a container: %d %s", status, out)
+	}
+	if out, status := s.Run("job", "init", "no/such/place.hcl"); status != exitcode.Error || !strings.Contains(out, "no such") {
+		t.Errorf("nowhere: %d %s", status, out)
+	}
+}

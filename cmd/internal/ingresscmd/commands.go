@@ -1,0 +1,12 @@
+// Package ingresscmd implements `cluster ingress`.
+package ingresscmd
+
+import "github.com/cluster/cluster/cmd/internal/cli"
+
+// Command returns `cluster ingress`.
+func Command(app *cli.App) *cli.Command {
+	return cli.ParentCommand("ingress", "inspect ingress routes and TLS certificates",
+		ingressStatus(app),
+		ingressCertificate(app),
+	)
+}

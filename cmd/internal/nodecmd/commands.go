@@ -1,0 +1,25 @@
+// Package nodecmd implements `cluster node` and `cluster leave`.
+package nodecmd
+
+import "github.com/cluster/cluster/cmd/internal/cli"
+
+// Command returns `cluster node`. add is the subcommand of that name.
+func Command(app *cli.App, add *cli.Command) *cli.Command {
+	return cli.ParentCommand("node", "inspect, drain and manage nodes",
+		nodeStatus(app, "status"),
+		add,
+		nodeConfig(app),
+		nodeDrain(app, "drain"),
+		nodeEligibility(app),
+		nodePool(app),
+		cli.ParentCommand("meta", "manage node metadata",
+			nodeMetaRead(app),
+			nodeMetaApply(app),
+		),
+	)
+}
+
+// Shortcuts returns the commands that are also available at the top level.
+func Shortcuts(app *cli.App) []*cli.Command {
+	return []*cli.Command{nodeStatus(app, "node-status"), nodeDrain(app, "node-drain")}
+}

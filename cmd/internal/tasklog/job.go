@@ -1,0 +1,342 @@
+// This file prints and follows the logs of all allocations of a job.
+
+package tasklog
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/server/api"
+)
+
+// FollowAll follows the logs of several jobs as one stream, until all have stopped.
+func FollowAll(c *cli.Context, streamers []*JobStreamer) error {
+	merger := newLogMerger()
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer merger.close()
+	writer.Go(merger.run)
+	readers, ctx := errgroup.WithContext(c.Ctx())
+	for _, l := range streamers {
+		l.merger = merger
+		readers.Go(func() error { return l.feedMerger(ctx) })
+	}
+	if err := readers.Wait(); c.Ctx().Err() == nil {
+		return err
+	}
+	return nil // interrupted by the user
+}
+
+// Stream is a log stream, "stdout" or "stderr", and where its lines are written.
+type Stream struct {
+	Name string
+	To   io.Writer
+}
+
+// JobStreamer prints the logs of all allocations of a job.
+type JobStreamer struct {
+	Client      *api.Client
+	Key         cluster.JobKey
+	Group, Task string // "" means all
+	Tail        int    // initial lines per log; negative means all
+	Streams     []Stream
+	Out         *cli.Output
+	Notes       io.Writer
+	Prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
+
+	merger *logMerger          // set when following; if nil, logs are printed one after another
+	times  *Range              // nil without -since, -until and -timestamps
+	seen   map[cluster.ID]bool // the allocations that are already being followed
+}
+
+// matches reports whether the allocation has started, and has the selected group and task.
+func (l *JobStreamer) matches(a api.AllocListStub) bool {
+	_, has := a.TaskStates[l.Task]
+	return (l.Group == "" || a.TaskGroup == l.Group) && (l.Task == "" || has) && len(a.TaskStates) > 0
+}
+
+// selectAllocs returns the allocations to read: the running ones, or else the newest for each
+// allocation name.
+func (l *JobStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub {
+	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return !l.matches(a) })
+	if running := slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() }); len(running) > 0 {
+		list = running
+	}
+	newest := map[string]api.AllocListStub{}
+	for _, a := range list {
+		if old, ok := newest[a.Name]; !ok || old.CreateIndex < a.CreateIndex {
+			newest[a.Name] = a
+		}
+	}
+	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return newest[a.Name].ID != a.ID && a.ClientStatus.Terminal() })
+	slices.SortFunc(list, func(a, b api.AllocListStub) int { return display.CompareAllocNames(a.Name, b.Name) })
+	return list
+}
+
+// Print prints the existing logs, one allocation after another.
+func (l *JobStreamer) Print(ctx context.Context) error {
+	list, _, err := l.Client.JobAllocations(ctx, l.Key.ID, false, api.Query{Namespace: l.Key.Namespace})
+	if err != nil {
+		return err
+	}
+	found := l.selectAllocs(list)
+	if len(found) == 0 {
+		return l.errNoLogs()
+	}
+	var silent []error // from allocations without logs yet
+	for i, stub := range found {
+		err := l.read(ctx, stub, i, false)
+		if cluster.CodeOf(err) == cluster.CodeNotFound {
+			silent = append(silent, err)
+		} else if err != nil {
+			return err
+		}
+	}
+	if len(silent) == len(found) {
+		return silent[0]
+	}
+	return nil
+}
+
+func (l *JobStreamer) errNoLogs() error {
+	return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.Key.ID, l.describeFilter(), l.Key.ID)
+}
+
+func (l *JobStreamer) describeFilter() string {
+	switch {
+	case l.Task != "":
+		return " with task " + strconv.Quote(cli.TruncateInput(l.Task))
+	case l.Group != "":
+		return " of group " + strconv.Quote(cli.TruncateInput(l.Group))
+	}
+	return ""
+}
+
+// Follow streams the logs, including those of new allocations, until the job has stopped and all
+// logs are read.
+func (l *JobStreamer) Follow(ctx context.Context) error {
+	l.merger = newLogMerger()
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer l.merger.close()
+	writer.Go(l.merger.run)
+	return l.feedMerger(ctx)
+}
+
+// feedMerger is follow for a merger that the caller runs.
+func (l *JobStreamer) feedMerger(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer stop(nil)
+	seen := map[cluster.ID]bool{}
+	maps.Copy(seen, l.seen)
+	q := api.Query{Namespace: l.Key.Namespace}
+	for pause := cli.MinBackoff; ; {
+		list, meta, err := l.Client.JobAllocations(ctx, l.Key.ID, false, q)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil && (!cli.IsTransient(err) || len(seen) == 0) {
+			return err
+		}
+		if err != nil {
+			cli.Sleep(ctx, pause)
+			pause, q.Index = min(2*pause, cli.MaxBackoff), 0
+			continue
+		}
+		pause, q.Index, q.Wait = cli.MinBackoff, meta.Index, 2*time.Second
+		for _, stub := range l.selectAllocs(list) {
+			if seen[stub.ID] {
+				continue
+			}
+			number := len(seen)
+			seen[stub.ID] = true
+			readers.Go(func() {
+				if err := l.read(ctx, stub, number, true); err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+					stop(err)
+				}
+			})
+		}
+		job, _, err := l.Client.Job(ctx, l.Key.ID, api.Query{Namespace: l.Key.Namespace})
+		if cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && job.Status == cluster.JobStatusDead {
+			readers.Wait()
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// LabelColors are assigned to the allocation labels in rotation.
+var LabelColors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
+
+// tasks returns the allocation's selected tasks.
+func (l *JobStreamer) tasks(a *cluster.Allocation) []string {
+	return slices.DeleteFunc(display.TaskNames(a), func(name string) bool { return l.Task != "" && name != l.Task })
+}
+
+// label returns the prefix of a task's lines. number selects its color.
+func (l *JobStreamer) label(stub api.AllocListStub, a *cluster.Allocation, task string, number int) string {
+	if l.Prefix != nil {
+		return l.Prefix(stub)
+	}
+	label := strings.TrimPrefix(stub.Name, l.Key.ID+".")
+	if len(display.TaskNames(a)) > 1 {
+		label += " " + task
+	}
+	return l.Out.Paint(LabelColors[number%len(LabelColors)], label) + " | "
+}
+
+// read prints the selected streams of all selected tasks of one allocation.
+func (l *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
+	if l.times != nil {
+		return l.followTimed(ctx, stub, number)
+	}
+	a, _, err := l.Client.Allocation(ctx, stub.ID, api.Query{Namespace: l.Key.Namespace})
+	if err != nil {
+		return err
+	}
+	tasks := l.tasks(a)
+	if started := slices.DeleteFunc(slices.Clone(tasks), func(name string) bool {
+		return !slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Name == name && t.StartedAt != 0 })
+	}); !follow && len(started) > 0 { // tasks that have not started, such as poststop tasks, have no logs
+		tasks = started
+	}
+	var all sync.WaitGroup
+	errs := make([]error, len(tasks)*len(l.Streams))
+	for i, task := range tasks {
+		for k, stream := range l.Streams {
+			to := &prefixWriter{label: l.label(stub, a, task, number)}
+			reader := &Reader{Client: l.Client, Alloc: a, Task: task, Stream: stream.Name, To: to, Notes: l.Notes, Tail: l.Tail, Bytes: -1}
+			to.emit = func(lines []byte) error {
+				_, err := stream.To.Write(lines)
+				return err
+			}
+			if follow {
+				last := int64(0)
+				to.emit = func(lines []byte) error {
+					last = max(last, cmp.Or(reader.at, time.Now().UnixNano())) // keep a task's lines in order even if its clock jumps
+					return l.merger.add(logChunk{at: last, to: stream.To, lines: lines})
+				}
+			}
+			if !follow {
+				errs[i*len(l.Streams)+k] = errors.Join(reader.Run(ctx, false), to.flush())
+				continue
+			}
+			all.Go(func() { errs[i*len(l.Streams)+k] = errors.Join(reader.FollowWhenStarted(ctx), to.flush()) })
+		}
+	}
+	all.Wait()
+	return errors.Join(errs...)
+}
+
+// maxLineLength is how much of an unterminated line is buffered before it is written as a line.
+const maxLineLength = 64 << 10
+
+// prefixWriter emits whole lines, each prefixed with a label.
+type prefixWriter struct {
+	label   string
+	emit    func(lines []byte) error // may retain its argument
+	partial []byte                   // the unterminated last line
+}
+
+func (w *prefixWriter) Write(text []byte) (int, error) {
+	end := bytes.LastIndexByte(text, '\n') + 1
+	if end == 0 {
+		if w.partial = append(w.partial, text...); len(w.partial) >= maxLineLength {
+			return len(text), w.flush()
+		}
+		return len(text), nil
+	}
+	err := w.emitLines(w.partial, text[:end])
+	w.partial = append(w.partial[:0], text[end:]...)
+	return len(text), err
+}
+
+// flush emits the unterminated last line, if any.
+func (w *prefixWriter) flush() error {
+	if len(w.partial) == 0 {
+		return nil
+	}
+	err := w.emitLines(w.partial, []byte{'\n'})
+	w.partial = w.partial[:0]
+	return err
+}
+
+// emitLines emits the lines in text. started is the buffered beginning of the first one.
+func (w *prefixWriter) emitLines(started, text []byte) error {
+	out := make([]byte, 0, len(started)+len(text)+bytes.Count(text, []byte{'\n'})*len(w.label))
+	out = append(append(out, w.label...), started...)
+	for first := true; len(text) > 0; first = false {
+		end := bytes.IndexByte(text, '\n') + 1
+		if !first {
+			out = append(out, w.label...)
+		}
+		out, text = append(out, text[:end]...), text[end:]
+	}
+	return w.emit(out)
+}
+
+// maxStoppedLogs limits the stopped allocations that a time range adds. All are read at once.
+const maxStoppedLogs = 50
+
+// selectAllocsInRange adds to selectAllocs the newest stopped allocations that existed between -since
+// and -until, if one of them is set.
+func (l *JobStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api.AllocListStub, omitted int) {
+	found = l.selectAllocs(list)
+	if l.times.since == 0 && l.times.until == noUntil {
+		return found, 0
+	}
+	slack := int64(time.Minute) // between the clocks of servers and clients
+	stopped := slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool {
+		return !l.matches(a) || a.ModifyTime+slack < l.times.since || a.CreateTime-slack > l.times.until ||
+			slices.ContainsFunc(found, func(b api.AllocListStub) bool { return a.ID == b.ID })
+	})
+	slices.SortFunc(stopped, func(a, b api.AllocListStub) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
+	n := min(len(stopped), maxStoppedLogs)
+	return append(found, stopped[:n]...), len(stopped) - n
+}
+
+// timedLogs returns the selected streams of all selected tasks of one allocation.
+func (l *JobStreamer) timedLogs(ctx context.Context, stub api.AllocListStub, number int) (logs []*timedLog, err error) {
+	a, _, err := l.Client.Allocation(ctx, stub.ID, api.Query{Namespace: l.Key.Namespace})
+	if err != nil {
+		return nil, err
+	}
+	for _, task := range l.tasks(a) {
+		warned := new(atomic.Bool)
+		for _, stream := range l.Streams {
+			reader := &Reader{Client: l.Client, Alloc: a, Task: task, Stream: stream.Name, To: stream.To, Notes: l.Notes, Tail: l.Tail, Bytes: -1}
+			logs = append(logs, newTimedLog(*l.times, reader, l.label(stub, a, task, number), warned))
+		}
+	}
+	return logs, nil
+}
+
+// followTimed follows an allocation that appeared after the existing output was printed.
+func (l *JobStreamer) followTimed(ctx context.Context, stub api.AllocListStub, number int) error {
+	logs, err := l.timedLogs(ctx, stub, number)
+	if err != nil {
+		return err
+	}
+	var readers errgroup.Group
+	for _, t := range logs {
+		readers.Go(func() error { return t.follow(ctx, l.merger) })
+	}
+	return readers.Wait()
+}

@@ -1,0 +1,33 @@
+package transfer
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/filetree"
+	"github.com/cluster/cluster/server/api"
+)
+
+// CopyToVolume streams local files into a volume, with a progress bar on a terminal.
+func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources []filetree.Source) error {
+	progress := NewProgressBar(c, "sent")
+	defer progress.Clear()
+	archive, to := io.Pipe()
+	var writer errgroup.Group
+	writer.Go(func() error {
+		err := filetree.Write(to, sources)
+		to.CloseWithError(err)
+		return err
+	})
+	err := client.CopyToVolume(c.Ctx(), v.Namespace, v.ID, progress.Reader(archive))
+	archive.Close()
+	if readErr := writer.Wait(); readErr != nil && !errors.Is(readErr, io.ErrClosedPipe) {
+		return fmt.Errorf("copy to volume %q: %w: the volume is unchanged", v.Name, readErr)
+	}
+	return err
+}

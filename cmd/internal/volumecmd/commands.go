@@ -1,0 +1,27 @@
+// Package volumecmd implements `cluster volume`.
+package volumecmd
+
+import "github.com/cluster/cluster/cmd/internal/cli"
+
+// Command returns `cluster volume`.
+func Command(app *cli.App) *cli.Command {
+	return cli.ParentCommand("volume", "manage persistent volumes",
+		volumeCreate(app),
+		volumeList(app),
+		volumeStatus(app),
+		volumeDelete(app),
+		volumeBackup(app),
+		volumeBackups(app),
+		volumeRestore(app),
+		volumeVerify(app),
+		volumeCopy(app),
+		volumeMove(app),
+		volumeAdopt(app),
+		volumeRegister(app),
+		volumeInit(app),
+		cli.ParentCommand("claim", "manage the claims that bind allocations to volumes",
+			claimList(app),
+			claimDelete(app),
+		),
+	)
+}

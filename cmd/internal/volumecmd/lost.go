@@ -1,0 +1,178 @@
+// This file implements `cluster volume restore -lost`, for volumes whose node is down.
+
+package volumecmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/resolve"
+	"github.com/cluster/cluster/cmd/internal/specfile"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/server/api"
+)
+
+// lostVolumeCommand returns the command line that restores a lost volume on another node.
+func lostVolumeCommand(v *cluster.Volume, input, backup string) string {
+	line := "cluster volume restore -lost "
+	if v.Namespace != cluster.DefaultNamespace {
+		line += "-namespace=" + cli.ShellQuote(v.Namespace) + " "
+	}
+	if strings.HasSuffix(backup, archive.EncryptedSuffix) {
+		line += "-identity KEYFILE "
+	}
+	return line + cli.ShellQuote(input) + " " + cli.ShellQuote(backup)
+}
+
+// showLostVolume explains the state of a volume whose node is lost, and how to restore it.
+func showLostVolume(c *cli.Context, client *api.Client, view *api.VolumeView) {
+	v := view.Volume
+	backup, age := "BACKUP", "No backup is recorded"
+	if v.Backup != nil && v.Backup.At > 0 {
+		backup, age = v.Backup.Place, "The newest backup was made "+c.Out.Ago(v.Backup.At)
+	}
+	c.Out.Line("\nIts node %s is down or was removed. No data is lost if the node returns.", resolve.NodeName(c, client, v.Holder()))
+	c.Out.Line("%s. To restore the volume on another node, and lose all writes since the backup:", age)
+	c.Out.Line("  %s", termfmt.Printable(lostVolumeCommand(v, v.Name, backup)))
+	if v.Backup.Encrypted() {
+		c.Out.Line("Note: %s.", cluster.IdentityAdvice(view.BackupRecipients))
+	}
+}
+
+// restoreTarget returns the volume that `volume restore` writes to, or nil if it must be created.
+func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) {
+	input, lost := c.Args().First(), c.Bool("lost")
+	if lost && c.Bool("replace") {
+		return nil, errors.New("restore volume: -lost cannot be combined with -replace: -lost never overwrites the data of a node that has returned")
+	}
+	var v *api.VolumeView
+	id, err := ResolveID(c, client, input)
+	if err == nil {
+		v, _, err = client.Volume(c.Ctx(), id, api.Query{})
+	}
+	switch {
+	case cluster.CodeOf(err) == cluster.CodeNotFound && lost:
+		return nil, fmt.Errorf("restore volume %q: there is no such volume to abandon: run the command with the volume's name and without -lost", cli.TruncateInput(input))
+	case cluster.CodeOf(err) == cluster.CodeNotFound:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case v.NodeLost && !lost:
+		return nil, fmt.Errorf("restore volume %q: its node %s is down or was removed: wait for the node, or abandon its data with `%s`",
+			v.Name, resolve.NodeName(c, client, v.Holder()), lostVolumeCommand(v.Volume, input, c.Args().Get(1)))
+	case !v.NodeLost && lost && !createdForRestore(v.Volume): // otherwise this may repeat an interrupted restore
+		return nil, fmt.Errorf("restore volume %q: the volume is not lost, so nothing was changed: its node %s is up, or the leader is too old for -lost",
+			v.Name, resolve.NodeName(c, client, v.Holder()))
+	}
+	return v, nil
+}
+
+// createdForRestore reports whether the volume started as the target of a restore.
+func createdForRestore(v *cluster.Volume) bool { return v.Parameters["content"] == "backup" }
+
+// replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the
+// volume with one that waits for the backup. The node may only be partitioned, so a backup that
+// cannot be read must not cost its data. It consumes from, and returns a new reader of the backup.
+func replaceLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, from io.Reader, backup string, ids archive.Identities) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
+	var node cluster.ID
+	if input := c.String("node"); input != "" {
+		if node, err = resolve.NodeID(c, client, input); err != nil {
+			return nil, nil, err
+		}
+	}
+	if err := confirmLostVolume(c, client, v, backup); err != nil {
+		return nil, nil, err
+	}
+	if isStream(c.Args().Get(1)) {
+		reopened, err = spoolBackup(c, from)
+	} else {
+		err = verifyBackupFile(c, client, backup, ids)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
+	}
+	resp, err := client.ReplaceVolume(c.Ctx(), v.ID, node)
+	if err != nil {
+		if reopened != nil {
+			reopened.Close()
+		}
+		return nil, nil, err
+	}
+	specfile.PrintWarnings(c, resp.Warnings)
+	if reopened == nil {
+		if reopened, _, err = openBackup(c, client, backup, v, ids); err != nil {
+			return nil, nil, fmt.Errorf("%w; %s", err, retryRestoreHint(resp.Volume))
+		}
+	}
+	return resp.Volume, reopened, nil
+}
+
+// verifyBackupFile opens the backup again, because a download may time out during the confirmation.
+func verifyBackupFile(c *cli.Context, client *api.Client, backup string, ids archive.Identities) error {
+	from, _, err := openBackup(c, client, backup, nil, ids)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	return verifyBackup(c, from)
+}
+
+// verifyBackup reads a backup to its end.
+func verifyBackup(c *cli.Context, from io.Reader) (err error) {
+	progress := transfer.NewProgressBar(c, "verified")
+	defer progress.Clear()
+	if _, err = volume.Verify(c.Ctx(), progress.Reader(from)); err == nil {
+		_, err = io.Copy(io.Discard, from) // the compressed file's checksum comes last
+	}
+	return err
+}
+
+// oldAgentWarning returns a warning if the node's agent does not handle old copies, and ""
+// otherwise. An agent that handles them reports its volumes. node is nil if it cannot be read.
+func oldAgentWarning(node *cluster.Node, v *cluster.Volume) string {
+	const consequence = "when it returns, it may start the old tasks on its copy of volume %q until it reaches a server, " +
+		"and `cluster volume list` does not show that copy. Upgrade the node's binary before its agent starts again"
+	switch {
+	case node == nil:
+		return fmt.Sprintf("cannot check the version of node %s. If it runs an older version, then "+consequence, v.Holder().Short(), v.Name)
+	case !slices.ContainsFunc(node.VolumeCopies(), func(c cluster.VolumeCopy) bool { return c.ID == v.ID }):
+		return fmt.Sprintf("node %s runs an older version: "+consequence, node.Name, v.Name)
+	}
+	return ""
+}
+
+func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, backup string) error {
+	holder, _, err := client.Node(c.Ctx(), v.Holder(), api.Query{})
+	if err != nil { // the node was removed, or the token cannot read nodes
+		holder = nil
+	}
+	onReturn := " If the node returns, it stops those tasks and keeps its data as an old copy."
+	if warning := oldAgentWarning(holder, v); warning != "" {
+		c.Out.Warn("%s", warning)
+		onReturn = ""
+	}
+	if c.Bool("yes") {
+		return nil
+	}
+	if v.Backup != nil && v.Backup.Place == backup {
+		backup += ", made " + c.Out.Ago(v.Backup.At)
+	}
+	node := resolve.NodeName(c, client, v.Holder())
+	c.Out.Warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost.%s",
+		node, v.Name, termfmt.Printable(backup), onReturn)
+	if _, terminal := c.App.Terminal(); !terminal || c.Args().Get(1) == "-" {
+		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
+	}
+	if !c.Confirm(fmt.Sprintf("Abandon volume %q on node %s and restore it on another node?", v.Name, node)) {
+		return fmt.Errorf("restore volume %q: canceled, nothing was changed", v.Name)
+	}
+	return nil
+}

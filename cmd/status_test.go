@@ -1,0 +1,41 @@
+package cmd
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/clitest"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestStatusMentionsDrain(t *testing.T) {
+	s := newSession(t)
+	draining := s.Fake.Nodes[0]
+	draining.DrainStrategy = &cluster.DrainStrategy{DrainSpec: cluster.DrainSpec{Deadline: time.Hour}, ForceDeadline: time.Date(2026, 3, 1, 13, 0, 0, 0, time.UTC)}
+	s.Fake.Handlers[api.NodeRead] = func(string, url.Values, []byte) (any, error) { return draining, nil }
+	s.Fake.Handlers[api.NodesList] = func(string, url.Values, []byte) (any, error) {
+		return []api.NodeListStub{
+			{ID: draining.ID, Name: "n1", Status: cluster.NodeStatusReady, Drain: true, SchedulingEligibility: cluster.NodeIneligible},
+			{Name: "n2", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeIneligible},
+			{Name: "n3", Status: cluster.NodeStatusDown, Drain: true},
+		}, nil
+	}
+	want := "Nodes\n2 of 3 ready, 1 of them draining, 1 of them ineligible\n" +
+		"Node n1 is draining until 2026-03-01 13:00:00: follow it with `cluster node drain -monitor " + draining.ID.Short() + "`\n\n"
+	if out, status := s.Run("status"); status != exitcode.OK || !strings.Contains(out, want) {
+		t.Errorf("status %d:\n%s", status, out)
+	}
+}
+
+// TestStatusOmitsForbiddenSections uses the permission "read metrics".
+func TestStatusOmitsForbiddenSections(t *testing.T) {
+	s := newSession(t)
+	s.Fake.Handlers[api.NodesList], s.Fake.Handlers[api.JobsList] = clitest.Forbidden, clitest.Forbidden
+	if out, status := s.Run("status"); status != exitcode.OK || !strings.Contains(out, "Servers") || strings.Contains(out, "Nodes") || strings.Contains(out, "Jobs") {
+		t.Errorf("status %d:\n%s", status, out)
+	}
+}
