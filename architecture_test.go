@@ -40,7 +40,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":     {"e2e/lan"},                            // tests only
 	"agent/tunnel":       {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
 	"driver/container":   {"internal/apparmor", "agent/volume"}, // only to copy trees
@@ -64,7 +64,7 @@ var allowedImports = map[string][]string{
 	"server/api":         {"internal/execstream"},
 	"server/link":        {"server/internal/pace", "server/pki"},
 	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
-	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
+	"server/ui":          {"internal/logmerge", "cluster/route", "jobspec", "server/api", "server/link"},
 	"server/web":         {"internal/hostaccess", "internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
 	"e2e/bench":          {"server/api"},

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"net/http"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/logmerge"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -30,7 +32,6 @@ const (
 // logLine is a line of a task's log, without its newline.
 type logLine struct {
 	written int64 // unix nanoseconds; 0 if unknown
-	order   int64 // written, but never less than that of the stream's previous line
 	label   string
 	text    []byte
 }
@@ -72,10 +73,7 @@ func showJobLog(v *pageRequest) error {
 	for i := range allocs {
 		a := &allocs[i]
 		for _, task := range slices.Sorted(maps.Keys(a.TaskStates)) {
-			label := strings.TrimPrefix(a.Name, key.ID+".")
-			if len(a.TaskStates) > 1 {
-				label += " " + task
-			}
+			label := logmerge.Label(key.ID, a.Name, task, len(a.TaskStates))
 			for _, kind := range []string{"stdout", "stderr"} {
 				streams = append(streams, &mergedStream{alloc: a, label: label, LogOptions: api.LogOptions{Task: task, Type: kind, Origin: "end", Timestamps: true}})
 			}
@@ -105,24 +103,28 @@ func (v *pageRequest) readLines(ctx context.Context, s *mergedStream) error {
 		return err
 	}
 	defer frames.Close()
-	var size, order int64
-	for open := false; ; { // open: the last line has no newline yet
+	splitter := logmerge.Splitter{Emit: func(lines []byte, written int64) error {
+		for line := range bytes.Lines(bytes.Clone(lines)) {
+			s.lines = append(s.lines, logLine{written: written, label: s.label, text: line[:len(line)-1]})
+		}
+		return nil
+	}}
+	var size int64
+	for {
 		frame, err := frames.Next()
 		if errors.Is(err, io.EOF) {
 			break
 		}
+		if err == nil {
+			err = splitter.Add(frame.Data, frame.Written)
+		}
 		if err != nil {
-			return err
+			return cmp.Or(splitter.Flush(), err)
 		}
-		size, order = size+int64(len(frame.Data)), max(order, frame.Written)
-		for text := range bytes.Lines(frame.Data) {
-			if !open {
-				s.lines = append(s.lines, logLine{written: frame.Written, order: order, label: s.label})
-			}
-			text, whole := bytes.CutSuffix(text, []byte("\n"))
-			last := &s.lines[len(s.lines)-1]
-			last.text, open = append(last.text, text...), !whole
-		}
+		size += int64(len(frame.Data))
+	}
+	if err := splitter.Flush(); err != nil {
+		return err
 	}
 	if size >= s.Offset && len(s.lines) > 1 { // the first line is probably cut off
 		s.lines = s.lines[1:]
@@ -132,7 +134,7 @@ func (v *pageRequest) readLines(ctx context.Context, s *mergedStream) error {
 
 // formatMergedLog returns the last lines of all streams, followed by notes on what is missing.
 func formatMergedLog(streams []*mergedStream, moreAllocs int) []byte {
-	var lines []logLine
+	var sources []iter.Seq[logLine]
 	var notes []string
 	note := func(format string, args ...any) {
 		if text := fmt.Sprintf(format, args...); !slices.Contains(notes, text) {
@@ -140,12 +142,12 @@ func formatMergedLog(streams []*mergedStream, moreAllocs int) []byte {
 		}
 	}
 	for _, s := range streams {
-		lines = append(lines, s.lines...)
+		sources = append(sources, slices.Values(s.lines))
 		if s.err != nil && cluster.CodeOf(s.err) != cluster.CodeNotFound { // otherwise it has not started, or was garbage collected
 			note("The logs on node %s are missing, because it did not respond.", s.alloc.NodeName)
 		}
 	}
-	slices.SortStableFunc(lines, func(a, b logLine) int { return cmp.Compare(a.order, b.order) })
+	lines := slices.Collect(logmerge.Sorted(sources, func(l logLine) int64 { return l.written }))
 	var text []byte
 	for _, line := range lines[max(len(lines)-maxMergedLines, 0):] {
 		at := "-"

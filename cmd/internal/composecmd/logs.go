@@ -71,7 +71,7 @@ func printProjectLogs(c *cli.Context) (err error) {
 		return tasklog.PrintTimedJobs(c, *times, streamers, c.Bool("follow"))
 	}
 	if c.Bool("follow") {
-		return tasklog.FollowAll(c, streamers)
+		return tasklog.Follow(c.Ctx(), streamers...)
 	}
 	for _, l := range streamers {
 		if err := l.Print(c.Ctx()); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {

@@ -61,10 +61,7 @@ func jobLogs(app *cli.App) *cli.Command {
 			if !c.Bool("f") {
 				return l.Print(c.Ctx())
 			}
-			if err := l.Follow(c.Ctx()); c.Ctx().Err() == nil {
-				return err
-			}
-			return nil // interrupted by the user
+			return tasklog.Follow(c.Ctx(), l)
 		},
 	})
 }

@@ -11,7 +11,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,26 +20,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/internal/logmerge"
 	"github.com/cluster/cluster/server/api"
 )
-
-// FollowAll follows the logs of several jobs as one stream, until all have stopped.
-func FollowAll(c *cli.Context, streamers []*JobStreamer) error {
-	merger := newLogMerger()
-	var writer sync.WaitGroup
-	defer writer.Wait()
-	defer merger.close()
-	writer.Go(merger.run)
-	readers, ctx := errgroup.WithContext(c.Ctx())
-	for _, l := range streamers {
-		l.merger = merger
-		readers.Go(func() error { return l.feedMerger(ctx) })
-	}
-	if err := readers.Wait(); c.Ctx().Err() == nil {
-		return err
-	}
-	return nil // interrupted by the user
-}
 
 // Stream is a log stream, "stdout" or "stderr", and where its lines are written.
 type Stream struct {
@@ -59,7 +41,7 @@ type JobStreamer struct {
 	Notes       io.Writer
 	Prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
 
-	merger *logMerger          // set when following; if nil, logs are printed one after another
+	merger *logmerge.Merger    // set when following; if nil, logs are printed one after another
 	times  *Range              // nil without -since, -until and -timestamps
 	seen   map[cluster.ID]bool // the allocations that are already being followed
 }
@@ -127,18 +109,32 @@ func (l *JobStreamer) describeFilter() string {
 	return ""
 }
 
-// Follow streams the logs, including those of new allocations, until the job has stopped and all
-// logs are read.
-func (l *JobStreamer) Follow(ctx context.Context) error {
-	l.merger = newLogMerger()
+// Follow prints the logs of the jobs as one stream, until all have stopped or ctx is done.
+func Follow(ctx context.Context, jobs ...*JobStreamer) error { return followMerged(ctx, nil, jobs) }
+
+// followMerged follows single logs and whole jobs through one merger. The end of ctx is not an error.
+func followMerged(ctx context.Context, logs []*timedLog, jobs []*JobStreamer) error {
+	merger := logmerge.New()
 	var writer sync.WaitGroup
 	defer writer.Wait()
-	defer l.merger.close()
-	writer.Go(l.merger.run)
-	return l.feedMerger(ctx)
+	defer merger.Close()
+	writer.Go(merger.Run)
+	readers, readCtx := errgroup.WithContext(ctx)
+	for _, t := range logs {
+		readers.Go(func() error { return t.follow(readCtx, merger) })
+	}
+	for _, l := range jobs {
+		l.merger = merger
+		readers.Go(func() error { return l.feedMerger(readCtx) })
+	}
+	if err := readers.Wait(); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }
 
-// feedMerger is follow for a merger that the caller runs.
+// feedMerger streams the logs, including those of new allocations, until the job has stopped and all
+// logs are read.
 func (l *JobStreamer) feedMerger(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -195,10 +191,7 @@ func (l *JobStreamer) label(stub api.AllocListStub, a *cluster.Allocation, task 
 	if l.Prefix != nil {
 		return l.Prefix(stub)
 	}
-	label := strings.TrimPrefix(stub.Name, l.Key.ID+".")
-	if len(display.TaskNames(a)) > 1 {
-		label += " " + task
-	}
+	label := logmerge.Label(l.Key.ID, stub.Name, task, len(display.TaskNames(a)))
 	return l.Out.Paint(LabelColors[number%len(LabelColors)], label) + " | "
 }
 
@@ -221,7 +214,7 @@ func (l *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number i
 	errs := make([]error, len(tasks)*len(l.Streams))
 	for i, task := range tasks {
 		for k, stream := range l.Streams {
-			to := &prefixWriter{label: l.label(stub, a, task, number)}
+			to := newPrefixWriter(l.label(stub, a, task, number))
 			reader := &Reader{Client: l.Client, Alloc: a, Task: task, Stream: stream.Name, To: to, Notes: l.Notes, Tail: l.Tail, Bytes: -1}
 			to.emit = func(lines []byte) error {
 				_, err := stream.To.Write(lines)
@@ -231,14 +224,14 @@ func (l *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number i
 				last := int64(0)
 				to.emit = func(lines []byte) error {
 					last = max(last, cmp.Or(reader.at, time.Now().UnixNano())) // keep a task's lines in order even if its clock jumps
-					return l.merger.add(logChunk{at: last, to: stream.To, lines: lines})
+					return l.merger.Add(logmerge.Chunk{At: last, To: stream.To, Lines: lines})
 				}
 			}
 			if !follow {
-				errs[i*len(l.Streams)+k] = errors.Join(reader.Run(ctx, false), to.flush())
+				errs[i*len(l.Streams)+k] = errors.Join(reader.Run(ctx, false), to.Flush())
 				continue
 			}
-			all.Go(func() { errs[i*len(l.Streams)+k] = errors.Join(reader.FollowWhenStarted(ctx), to.flush()) })
+			all.Go(func() { errs[i*len(l.Streams)+k] = errors.Join(reader.FollowWhenStarted(ctx), to.Flush()) })
 		}
 	}
 	all.Wait()
@@ -250,44 +243,23 @@ const maxLineLength = 64 << 10
 
 // prefixWriter emits whole lines, each prefixed with a label.
 type prefixWriter struct {
-	label   string
-	emit    func(lines []byte) error // may retain its argument
-	partial []byte                   // the unterminated last line
+	label string
+	emit  func(lines []byte) error // may retain its argument
+	logmerge.Splitter
 }
 
-func (w *prefixWriter) Write(text []byte) (int, error) {
-	end := bytes.LastIndexByte(text, '\n') + 1
-	if end == 0 {
-		if w.partial = append(w.partial, text...); len(w.partial) >= maxLineLength {
-			return len(text), w.flush()
-		}
-		return len(text), nil
-	}
-	err := w.emitLines(w.partial, text[:end])
-	w.partial = append(w.partial[:0], text[end:]...)
-	return len(text), err
+func newPrefixWriter(label string) *prefixWriter {
+	w := &prefixWriter{label: label}
+	w.Splitter = logmerge.Splitter{Emit: w.emitLines, MaxPartial: maxLineLength}
+	return w
 }
 
-// flush emits the unterminated last line, if any.
-func (w *prefixWriter) flush() error {
-	if len(w.partial) == 0 {
-		return nil
-	}
-	err := w.emitLines(w.partial, []byte{'\n'})
-	w.partial = w.partial[:0]
-	return err
-}
+func (w *prefixWriter) Write(text []byte) (int, error) { return len(text), w.Add(text, 0) }
 
-// emitLines emits the lines in text. started is the buffered beginning of the first one.
-func (w *prefixWriter) emitLines(started, text []byte) error {
-	out := make([]byte, 0, len(started)+len(text)+bytes.Count(text, []byte{'\n'})*len(w.label))
-	out = append(append(out, w.label...), started...)
-	for first := true; len(text) > 0; first = false {
-		end := bytes.IndexByte(text, '\n') + 1
-		if !first {
-			out = append(out, w.label...)
-		}
-		out, text = append(out, text[:end]...), text[end:]
+func (w *prefixWriter) emitLines(lines []byte, _ int64) error {
+	out := make([]byte, 0, len(lines)+bytes.Count(lines, []byte{'\n'})*len(w.label))
+	for line := range bytes.Lines(lines) {
+		out = append(append(out, w.label...), line...)
 	}
 	return w.emit(out)
 }

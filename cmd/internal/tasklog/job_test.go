@@ -7,16 +7,17 @@ import (
 
 func TestPrefixWriterEmitsWholeLines(t *testing.T) {
 	var out strings.Builder
-	l := &prefixWriter{label: "a | ", emit: func(lines []byte) error {
+	l := newPrefixWriter("a | ")
+	l.emit = func(lines []byte) error {
 		out.Write(lines)
 		return nil
-	}}
+	}
 	for _, part := range []string{"on", "e\ntwo\nth", "ree\n", "four"} {
 		if _, err := l.Write([]byte(part)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := l.flush(); err != nil || out.String() != "a | one\na | two\na | three\na | four\n" {
+	if err := l.Flush(); err != nil || out.String() != "a | one\na | two\na | three\na | four\n" {
 		t.Errorf("%q, %v", out.String(), err)
 	}
 }

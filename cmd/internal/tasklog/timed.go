@@ -1,5 +1,5 @@
 // This file prints logs in time order, for -since, -until and -timestamps. The existing output is
-// merged exactly. Output that arrives afterwards goes through a logMerger.
+// merged exactly. Output that arrives afterwards goes through a logmerge.Merger.
 
 package tasklog
 
@@ -10,15 +10,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/logmerge"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -28,7 +28,7 @@ const timestampLayout = "2006-01-02T15:04:05.000000000Z07:00"
 // errUntilReached ends the reading of a log at its first line after -until.
 var errUntilReached = errors.New("the end of the time range was reached")
 
-// timedLog filters and formats the lines of one log stream. A line's time is that of its first byte.
+// timedLog filters and formats the lines of one log stream.
 type timedLog struct {
 	Range
 	reader *Reader // writes to this timedLog
@@ -36,67 +36,39 @@ type timedLog struct {
 	to     io.Writer
 	warned *atomic.Bool // about lines without times; shared by the streams of a task
 
-	emit        func(logChunk) error
+	emit        func(logmerge.Chunk) error
 	following   bool // the existing output has been printed
 	stopAtUntil bool
-	keepLast    int        // if not negative, only that many last lines are emitted, by flush
-	kept        []logChunk // one line each
-	partial     []byte     // the unterminated last line
-	partialAt   int64      // 0 if unknown
-	last        int64      // the sort key of the previous line
-	backlogErr  error      // from reading the existing output
+	keepLast    int              // if not negative, only that many last lines are emitted, by flush
+	kept        []logmerge.Chunk // one line each
+	splitter    logmerge.Splitter
+	last        int64 // the sort key of the previous line
+	backlogErr  error // from reading the existing output
 }
 
 // newTimedLog redirects the reader's output through a timedLog.
 func newTimedLog(r Range, reader *Reader, label string, warned *atomic.Bool) *timedLog {
 	t := &timedLog{Range: r, reader: reader, label: label, to: reader.To, warned: warned, keepLast: -1}
+	t.splitter = logmerge.Splitter{Emit: t.emitLines, MaxPartial: maxLineLength}
 	reader.To, reader.timestamps, reader.since = t, true, r.since
 	return t
 }
 
 // Write takes output that was written at reader.written.
 func (t *timedLog) Write(text []byte) (int, error) {
-	end := bytes.LastIndexByte(text, '\n') + 1
-	whole, rest := text[:end], text[end:]
-	if len(t.partial) > 0 && end > 0 {
-		first := bytes.IndexByte(whole, '\n') + 1
-		t.partial, whole = append(t.partial, whole[:first]...), whole[first:]
-		if err := t.emitPartial(); err != nil {
-			return 0, err
-		}
-	}
-	if err := t.emitLines(whole, t.reader.written); err != nil {
-		return 0, err
-	}
-	if len(t.partial) == 0 {
-		t.partialAt = t.reader.written
-	}
-	if t.partial = append(t.partial, rest...); len(t.partial) >= maxLineLength {
-		return len(text), t.emitPartial()
-	}
-	return len(text), nil
-}
-
-func (t *timedLog) emitPartial() error {
-	line := t.partial
-	if t.partial = t.partial[:0]; len(line) > 0 && line[len(line)-1] != '\n' {
-		line = append(line, '\n')
-	}
-	return t.emitLines(line, t.partialAt)
+	return len(text), t.splitter.Add(text, t.reader.written)
 }
 
 // emitLines emits whole lines that were written at the same time. Lines without a time are never
 // filtered out.
 func (t *timedLog) emitLines(lines []byte, at int64) error {
 	switch {
-	case len(lines) == 0:
-		return nil
 	case at == 0:
 		if t.following {
 			t.last = max(t.last, time.Now().UnixNano())
 		}
 		if !t.warned.Swap(true) { // not a sync.Once: emit can block until the other stream has emitted
-			if err := t.emit(logChunk{at: t.last, to: t.reader.Notes, lines: t.untimedWarning()}); err != nil {
+			if err := t.emit(logmerge.Chunk{At: t.last, To: t.reader.Notes, Lines: t.untimedWarning()}); err != nil {
 				return err
 			}
 		}
@@ -112,12 +84,12 @@ func (t *timedLog) emitLines(lines []byte, at int64) error {
 	} else if t.timestamps {
 		prefix += time.Unix(0, at).UTC().Format(timestampLayout) + " "
 	}
-	chunk := logChunk{at: t.last, to: t.to}
+	chunk := logmerge.Chunk{At: t.last, To: t.to}
 	for line := range bytes.Lines(lines) {
-		chunk.lines = append(append(chunk.lines, prefix...), line...)
+		chunk.Lines = append(append(chunk.Lines, prefix...), line...)
 		if t.keepLast >= 0 {
 			t.kept = append(t.kept, chunk)
-			t.kept, chunk.lines = t.kept[max(len(t.kept)-t.keepLast, 0):], nil
+			t.kept, chunk.Lines = t.kept[max(len(t.kept)-t.keepLast, 0):], nil
 		}
 	}
 	if t.keepLast >= 0 {
@@ -133,7 +105,7 @@ func (t *timedLog) untimedWarning() []byte {
 
 // flush emits what is held back at the end of the log.
 func (t *timedLog) flush() error {
-	if err := t.emitPartial(); err != nil && !errors.Is(err, errUntilReached) {
+	if err := t.splitter.Flush(); err != nil && !errors.Is(err, errUntilReached) {
 		return err
 	}
 	for _, chunk := range t.kept {
@@ -157,7 +129,7 @@ func (t *timedLog) readBacklog(ctx context.Context, follow bool) error {
 	}
 	err := t.reader.Run(ctx, false)
 	if errors.Is(err, errUntilReached) {
-		err, t.partial = nil, nil
+		err = nil
 	}
 	if t.isFollowed(follow) {
 		return err
@@ -167,12 +139,12 @@ func (t *timedLog) readBacklog(ctx context.Context, follow bool) error {
 
 // follow emits new output to the merger until the allocation is terminal. It continues after the
 // backlog, if that was read.
-func (t *timedLog) follow(ctx context.Context, merger *logMerger) error {
+func (t *timedLog) follow(ctx context.Context, merger *logmerge.Merger) error {
 	read := t.reader.FollowWhenStarted
 	if t.emit != nil && (t.backlogErr == nil || t.reader.file != "") {
 		read = t.reader.follow
 	}
-	t.emit, t.following = merger.add, true
+	t.emit, t.following = merger.Add, true
 	err := errors.Join(read(ctx), t.flush())
 	if cluster.CodeOf(err) == cluster.CodeNotFound { // the task never started
 		return nil
@@ -187,39 +159,32 @@ func printBacklog(ctx context.Context, logs []*timedLog, follow bool) error {
 	defer readers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type source struct {
-		chunks chan logChunk
-		head   logChunk
-	}
-	var sources []*source
+	var streams []iter.Seq[logmerge.Chunk]
 	for _, t := range logs {
-		s := &source{chunks: make(chan logChunk, 8)}
-		sources = append(sources, s)
-		t.emit = func(chunk logChunk) error {
+		chunks := make(chan logmerge.Chunk, 8)
+		streams = append(streams, func(yield func(logmerge.Chunk) bool) {
+			for chunk := range chunks {
+				if !yield(chunk) {
+					return
+				}
+			}
+		})
+		t.emit = func(chunk logmerge.Chunk) error {
 			select {
-			case s.chunks <- chunk:
+			case chunks <- chunk:
 				return nil
 			case <-ctx.Done():
 				return ctx.Err()
 			}
 		}
 		readers.Go(func() {
-			defer close(s.chunks)
+			defer close(chunks)
 			t.backlogErr = t.readBacklog(ctx, follow)
 		})
 	}
-	advance := func(s *source) (open bool) {
-		s.head, open = <-s.chunks
-		return open
-	}
-	sources = slices.DeleteFunc(sources, func(s *source) bool { return !advance(s) })
-	for len(sources) > 0 {
-		first := slices.MinFunc(sources, func(a, b *source) int { return cmp.Compare(a.head.at, b.head.at) })
-		if _, err := first.head.to.Write(first.head.lines); err != nil {
+	for chunk := range logmerge.Sorted(streams, func(c logmerge.Chunk) int64 { return c.At }) {
+		if _, err := chunk.To.Write(chunk.Lines); err != nil {
 			return err
-		}
-		if !advance(first) {
-			sources = slices.DeleteFunc(sources, func(s *source) bool { return s == first })
 		}
 	}
 	return ctx.Err()
@@ -248,7 +213,7 @@ func backlogError(c *cli.Context, logs []*timedLog, follow bool) error {
 	return nil
 }
 
-// untilGrace is how long following continues after -until, for lines that are still on their way.
+// untilGrace is how long following continues after -until, for lines that are still in transit.
 const untilGrace = time.Second
 
 // PrintTimed prints the streams of one task in time order.
@@ -281,25 +246,8 @@ func printTimed(c *cli.Context, r Range, logs []*timedLog, jobs []*JobStreamer, 
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(r.until-c.App.Now().UnixNano())+untilGrace)
 		defer cancel()
 	}
-	merger := newLogMerger()
-	var writer sync.WaitGroup
-	defer writer.Wait()
-	defer merger.close()
-	writer.Go(merger.run)
-	readers, readCtx := errgroup.WithContext(ctx)
-	for _, t := range logs {
-		if t.isFollowed(follow) {
-			readers.Go(func() error { return t.follow(readCtx, merger) })
-		}
-	}
-	for _, l := range jobs {
-		l.merger = merger
-		readers.Go(func() error { return l.feedMerger(readCtx) })
-	}
-	if err := readers.Wait(); ctx.Err() == nil {
-		return err
-	}
-	return nil // interrupted by the user, or -until has passed
+	logs = slices.DeleteFunc(logs, func(t *timedLog) bool { return !t.isFollowed(follow) })
+	return followMerged(ctx, logs, jobs)
 }
 
 // PrintTimedJobs is printTimed for all allocations of the jobs.

@@ -1,4 +1,4 @@
-package tasklog
+package logmerge
 
 import (
 	"bytes"
@@ -10,14 +10,14 @@ import (
 )
 
 // Lines are ordered by time even if some nodes deliver them later than others.
-func TestLogMergerOrdersByTime(t *testing.T) {
+func TestMergerOrdersByTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		m := newLogMerger()
+		m := New()
 		var running sync.WaitGroup
-		running.Go(m.run)
+		running.Go(m.Run)
 		report := func(at int64, line string) {
-			if err := m.add(logChunk{at: at, to: &out, lines: []byte(line + "\n")}); err != nil {
+			if err := m.Add(Chunk{At: at, To: &out, Lines: []byte(line + "\n")}); err != nil {
 				t.Error(err)
 			}
 		}
@@ -29,13 +29,13 @@ func TestLogMergerOrdersByTime(t *testing.T) {
 		time.Sleep(2 * mergeMinInterval)
 		synctest.Wait()
 		if got := out.String(); got != "first\nsecond\nthird\n" {
-			t.Errorf("after the time that lines wait there is %q", got)
+			t.Errorf("output after the merge window = %q, want the first three lines in order", got)
 		}
 		report(35, "late")
-		m.close()
+		m.Close()
 		running.Wait()
 		if got := out.String(); !strings.HasSuffix(got, "third\nlate\nfourth\n") {
-			t.Errorf("at the end there is %q", got)
+			t.Errorf("output after Close = %q, want the late line before the fourth", got)
 		}
 	})
 }

@@ -1,4 +1,6 @@
-package tasklog
+// This file orders live output, which arrives from the nodes with different delays.
+
+package logmerge
 
 import (
 	"cmp"
@@ -19,74 +21,75 @@ const (
 	maxMergeBytes = 16 << 20
 )
 
-// logChunk is one or more lines of one task's output.
-type logChunk struct {
-	at       int64 // when the last line was written, in Unix nanoseconds
-	to       io.Writer
-	lines    []byte
+// Chunk is one or more lines of one task's output.
+type Chunk struct {
+	At       int64 // when the last line was written, in Unix nanoseconds
+	To       io.Writer
+	Lines    []byte
 	received time.Time
 }
 
-// logMerger writes chunks from many tasks in time order.
-type logMerger struct {
+// Merger writes chunks from many tasks in time order. It is safe for concurrent use.
+type Merger struct {
 	mu      sync.Mutex
 	changed *sync.Cond // signaled when buffered chunks are removed
-	waiting []logChunk
+	waiting []Chunk
 	size    int
 	closed  bool
 	err     error // the first write error
 	wake    chan struct{}
 }
 
-func newLogMerger() *logMerger {
-	m := &logMerger{wake: make(chan struct{}, 1)}
+// New returns a merger. It writes nothing until Run is called.
+func New() *Merger {
+	m := &Merger{wake: make(chan struct{}, 1)}
 	m.changed = sync.NewCond(&m.mu)
 	return m
 }
 
-// add queues a chunk. It blocks while the buffer is full.
-func (m *logMerger) add(p logChunk) error {
+// Add queues a chunk. It blocks while the buffer is full.
+func (m *Merger) Add(chunk Chunk) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for m.size > maxMergeBytes && m.err == nil {
 		m.changed.Wait()
 	}
-	p.received = time.Now()
-	m.waiting, m.size = append(m.waiting, p), m.size+len(p.lines)
+	chunk.received = time.Now()
+	m.waiting, m.size = append(m.waiting, chunk), m.size+len(chunk.Lines)
 	if len(m.waiting) == 1 || m.size > maxMergeBytes/2 {
 		m.notify()
 	}
 	return m.err
 }
 
-func (m *logMerger) notify() {
+func (m *Merger) notify() {
 	select {
 	case m.wake <- struct{}{}:
 	default:
 	}
 }
 
-// close makes run flush the buffer and return. add must not be called afterwards.
-func (m *logMerger) close() {
+// Close makes Run flush the buffer and return. Add must not be called afterwards.
+func (m *Merger) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.closed = true
 	m.notify()
 }
 
-// run writes chunks until close is called.
-func (m *logMerger) run() {
+// Run writes chunks until Close is called.
+func (m *Merger) Run() {
 	for {
-		due, next, over := m.takeDue(time.Now())
-		for _, p := range due {
-			if _, err := p.to.Write(p.lines); err != nil {
+		due, next, closed := m.takeDue(time.Now())
+		for _, chunk := range due {
+			if _, err := chunk.To.Write(chunk.Lines); err != nil {
 				m.mu.Lock()
 				m.err = cmp.Or(m.err, err)
 				m.mu.Unlock()
 				break
 			}
 		}
-		if over {
+		if closed {
 			return
 		}
 		if len(due) > 0 {
@@ -105,13 +108,13 @@ func (m *logMerger) run() {
 
 // takeDue removes and returns the chunks that have waited long enough, and all earlier ones. next
 // is the time until more are due, or 0 if none is waiting.
-func (m *logMerger) takeDue(now time.Time) (due []logChunk, next time.Duration, over bool) {
+func (m *Merger) takeDue(now time.Time) (due []Chunk, next time.Duration, closed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	slices.SortStableFunc(m.waiting, func(a, b logChunk) int { return cmp.Compare(a.at, b.at) })
+	slices.SortStableFunc(m.waiting, func(a, b Chunk) int { return cmp.Compare(a.At, b.At) })
 	until := 0
-	for i, p := range m.waiting {
-		waited := now.Sub(p.received)
+	for i, chunk := range m.waiting {
+		waited := now.Sub(chunk.received)
 		if waited >= mergeWindow || m.size > maxMergeBytes/2 || m.closed {
 			until = i + 1
 		} else if left := mergeWindow - waited; next == 0 || left < next {
@@ -120,8 +123,8 @@ func (m *logMerger) takeDue(now time.Time) (due []logChunk, next time.Duration, 
 	}
 	due = slices.Clone(m.waiting[:until])
 	m.waiting = slices.Delete(m.waiting, 0, until)
-	for _, p := range due {
-		m.size -= len(p.lines)
+	for _, chunk := range due {
+		m.size -= len(chunk.Lines)
 	}
 	if len(due) > 0 {
 		m.changed.Broadcast()
