@@ -1,4 +1,4 @@
-# Every target works on a machine that has git, make and Go; what a target cannot do there it says.
+# The targets need git, make and Go. One that needs more reports what is missing.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := build
@@ -10,12 +10,12 @@ LDFLAGS = -s -w -funcalign=16 -X main.version=$(or $(shell .ci/version '$(VERSIO
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SECONDS ?= 5
 CASES ?= 20000
-# One set of flags for programs, tests and checks: so the compiler's work is done once. The linker
+# Builds, tests and checks use the same flags, so that they share the build cache. The linker
 # would discard debug information, so the compiler does not write any.
 export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated picture churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -26,7 +26,7 @@ bin/cluster-linux-%: FORCE ## the agent for another host, such as bin/cluster-li
 bin/hello: ## the example service, statically linked to run alone in a container
 	go build -ldflags '-s -w' -o $@ ./examples/hello
 
-demo: build bin/hello ## the main job, end to end
+demo: build bin/hello ## runs a three-node cluster through a deployment, a failover and an update
 	examples/demo.sh
 
 # CONTRIBUTING.md describes the test tiers. These variables apply to test, race, e2e and properties:
@@ -68,7 +68,7 @@ e2e: build bin/hello ## real binaries, processes and containers
 emulated: ## task isolation tests on an emulated Debian kernel; slow without FLAGS=-kvm; RUN=/STEP runs one
 	$(GOTEST) -timeout 4h -v ./e2e/emulated -all $(FLAGS)
 
-picture: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
+screenshot: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
 	$(BINARIES) $(GOTEST) -v ./e2e -run '^TestWebUI$$/^TestPages$$'
 	cp bin/pictures/interface.png docs/guides/web-ui.png
 
@@ -88,12 +88,12 @@ check: ## format, vet and staticcheck, tests included
 		[ $$module != examples/script ] || export GOWORK=$(CURDIR)/.ci/example.work; \
 		cd $$module && go vet ./... && "$$staticcheck" ./...); \
 	done
-	GOWORK=off go list -C examples/script -deps -test >/dev/null # its own go.mod is complete
+	GOWORK=off go list -C examples/script -deps -test >/dev/null # checks that its go.mod is complete
 
-cross: ## the command line compiles everywhere; the agent is Linux's
+cross: ## type-checks the code for the other platforms
 	go run ./.ci/platforms linux/arm64 linux/arm darwin/arm64 windows/amd64
 
-fuzz: ## every fuzz target for some seconds
+fuzz: ## runs each fuzz target for SECONDS
 	.ci/fuzz $(SECONDS)
 
 PROPERTY_PACKAGES = $$(grep -rl --include='*_test.go' 'rapid\.Check(' . | xargs -n1 dirname | sort -u)

@@ -92,7 +92,7 @@ func runHomelabJobs(t *testing.T) {
 	submit(t, "backup", periodicJob)
 }
 
-// manualScreenshot takes the screenshot that `make picture` puts into the manual.
+// manualScreenshot takes the screenshot that `make screenshot` puts into the manual.
 func (p *tab) manualScreenshot() {
 	p.t.Helper()
 	p.visit("/ui/")
