@@ -70,7 +70,7 @@ emulated: ## task isolation tests on an emulated Debian kernel; slow without FLA
 
 screenshot: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
 	$(BINARIES) $(GOTEST) -v ./e2e -run '^TestWebUI$$/^TestPages$$'
-	cp bin/pictures/interface.png docs/guides/web-ui.png
+	cp bin/screenshots/interface.png docs/guides/web-ui.png
 
 churn: build bin/hello ## checks the event stream while servers are killed, for SECONDS
 	$(BINARIES) $(GOTEST) -timeout 0 -v ./e2e -run '^TestEventStreamSurvivesServerLoss$$' -events.time $(SECONDS)s

@@ -61,9 +61,9 @@ func TestWebUI(t *testing.T) {
 	}
 	provider := signintest.New(t)
 	provider.Asks = true
-	pictures, err := filepath.Abs("../bin/pictures")
+	screenshots, err := filepath.Abs("../bin/screenshots")
 	if err == nil {
-		err = os.MkdirAll(pictures, 0o755)
+		err = os.MkdirAll(screenshots, 0o755)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -71,10 +71,10 @@ func TestWebUI(t *testing.T) {
 	nestedTests{dir: "browser", env: []string{
 		"CLUSTER_UI=" + address, "CLUSTER_UI_HTTPS=" + strings.Replace(encrypted, "http:", "https:", 1),
 		"CLUSTER_PROVIDER=" + provider.URL, "CLUSTER_ADDR=unix://" + w.socket("attic"),
-		"CLUSTER_BIN=" + w.cluster, "HELLO_BIN=" + binaries.hello, "CLUSTER_PICTURES=" + pictures,
+		"CLUSTER_BIN=" + w.cluster, "HELLO_BIN=" + binaries.hello, "CLUSTER_SCREENSHOTS=" + screenshots,
 		"CLUSTER_AXE=" + fetchAxeCore(t, w.dir), "CLUSTER_BACKUP_IDENTITY=" + identity,
 	}}.runAsSubtests(t)
-	t.Logf("screenshots are in %s", pictures)
+	t.Logf("screenshots are in %s", screenshots)
 }
 
 // fetchAxeCore downloads the axe-core accessibility checker and returns its path.

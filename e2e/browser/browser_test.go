@@ -26,7 +26,7 @@ import (
 const waitTimeout = 90 * time.Second
 
 // uiURL is the address of an agent's web UI, and screenshotDir is where screenshots are saved.
-var uiURL, screenshotDir = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_PICTURES")
+var uiURL, screenshotDir = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_SCREENSHOTS")
 
 // browser is shared by all tests.
 var browser context.Context
@@ -269,7 +269,7 @@ func (p *tab) screenshot(name string) {
 		err = os.WriteFile(filepath.Join(screenshotDir, fmt.Sprintf("%s-%d.png", name, p.width)), text, 0o644)
 	}
 	if err != nil {
-		p.t.Errorf("save picture %s: %v", name, err)
+		p.t.Errorf("save screenshot %s: %v", name, err)
 	}
 }
 

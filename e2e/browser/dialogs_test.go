@@ -15,7 +15,7 @@ import (
 func (p *tab) dialog(name, label, confirm string) {
 	p.t.Helper()
 	p.click(fmt.Sprintf(`(//main//summary[normalize-space()=%s])[1]`, xpathString(label)))
-	const form = `document.querySelector("details.act[open] > form")`
+	const form = `document.querySelector("details.dialog[open] > form")`
 	p.until("the button "+confirm, fmt.Sprintf(`%s?.querySelector("button").textContent.startsWith(%q)`, form, confirm))
 	if !get(p, chromedp.Evaluate[bool](`(box => box.left >= 0 && box.right <= innerWidth)(`+form+`.getBoundingClientRect())`)) {
 		p.t.Errorf("the dialog %s does not fit the window", name)
@@ -82,7 +82,7 @@ func TestDialogs(t *testing.T) {
 			p.dialog("roll-back", "Roll back…", "Fail deployment")
 			p.press("Promote")
 			p.see("The canaries were promoted.")
-			p.until("the deployment to finish", `document.querySelector(".verdict.well") && !document.getElementById("rollout")`)
+			p.until("the deployment to finish", `document.querySelector(".banner.healthy") && !document.getElementById("rollout")`)
 
 			// No other node satisfies this job's constraint, so the drain does not finish.
 			node, pinned := allocs[0].NodeID, name+"-pinned"

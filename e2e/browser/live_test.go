@@ -49,8 +49,8 @@ const expireNoticeDuringRefresh = `{
 		const isRefresh = address === location.href, response = await real(address, options);
 		if (isRefresh) {
 			history.replaceState(null, "", location.pathname);
-			document.querySelector(".said")?.remove();
-			new MutationObserver(() => { window.noticeRestored ||= !!document.querySelector(".said"); })
+			document.querySelector(".notice")?.remove();
+			new MutationObserver(() => { window.noticeRestored ||= !!document.querySelector(".notice"); })
 				.observe(document.body, {childList: true, subtree: true, attributes: true});
 		}
 		return response;

@@ -141,7 +141,7 @@ func TestPages(t *testing.T) {
 	}
 	instances = slices.DeleteFunc(instances, func(one struct{ ID, ClientStatus string }) bool { return one.ClientStatus != "running" })
 	p.visit("/ui/jobs")
-	p.until("mail to have failed", `document.querySelectorAll("td .ill").length >= 1`)
+	p.until("mail to have failed", `document.querySelectorAll("td .unhealthy").length >= 1`)
 
 	pages := []struct{ name, path, says string }{
 		{"cluster", "/ui/", "Nodes"},

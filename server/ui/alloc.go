@@ -286,7 +286,7 @@ func changeAlloc(v *pageRequest) error {
 		return err
 	}
 	q, done := api.Query{Namespace: a.Namespace()}, ""
-	switch v.PathValue("act") {
+	switch v.PathValue("action") {
 	case "restart":
 		done, err = "restarted", v.RestartAllocation(ctx, id, cluster.AllocRestartRequest{TaskName: v.PostFormValue("task")}, q)
 	case "signal":
@@ -309,5 +309,5 @@ func (h *handler) allocRoutes() {
 	h.pages.Handle("GET /ui/allocations/{alloc}/log", h.pageHandler(streamLog))
 	h.pages.Handle("GET /ui/allocations/{alloc}/curves", h.pageHandler(showAllocCharts))
 	h.fileRoutes()
-	h.pages.Handle("POST /ui/allocations/{alloc}/{act}", h.pageHandler(changeAlloc))
+	h.pages.Handle("POST /ui/allocations/{alloc}/{action}", h.pageHandler(changeAlloc))
 }

@@ -52,12 +52,12 @@ func TestPagesHaveCharts(t *testing.T) {
 	node, alloc := cluster.ID{7}, cluster.ID{7}
 	for path, wants := range map[string][]string{
 		"/ui/clients/" + node.String():                  {"<figcaption>CPU", "Network", "Received"},
-		"/ui/clients/" + node.String() + "/curves":      {"<figcaption>CPU", `data-again="/ui/clients/`},
+		"/ui/clients/" + node.String() + "/curves":      {"<figcaption>CPU", `data-refresh="/ui/clients/`},
 		"/ui/allocations/" + alloc.String():             {"<figcaption>CPU", "Memory"},
-		"/ui/allocations/" + alloc.String() + "/curves": {"Memory", `data-again="/ui/allocations/`},
+		"/ui/allocations/" + alloc.String() + "/curves": {"Memory", `data-refresh="/ui/allocations/`},
 	} {
 		got := w.get(path)
-		for _, want := range append(wants, `id="curves"`, ", min ", `class="line" d="M`) {
+		for _, want := range append(wants, `id="charts"`, ", min ", `class="line" d="M`) {
 			if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), want) {
 				t.Errorf("%s: %d, without %q", path, got.Code, want)
 			}

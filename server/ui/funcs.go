@@ -20,6 +20,7 @@ var templateFuncs = template.FuncMap{
 	"asset":         func(name string) string { return assetPrefix + assetVersion() + "/" + name },
 	"style":         func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
 	"ago":           func(at int64) template.HTML { return ago(at, time.Now()) },
+	"statusClass":   statusClass,
 	"clock":         clock,
 	"agoRFC3339":    agoRFC3339,
 	"relativeTimes": func(text string) template.HTML { return relativeTimes(text, time.Now()) },
@@ -184,4 +185,15 @@ func newUsageBar(part, whole int, text string) usageBar {
 		s.Percent = 1
 	}
 	return s
+}
+
+// statusClass returns the CSS class that colors a condition.
+func statusClass(c cluster.Condition) string {
+	switch c {
+	case cluster.ConditionHealthy:
+		return "healthy"
+	case cluster.ConditionUnhealthy:
+		return "unhealthy"
+	}
+	return string(c)
 }

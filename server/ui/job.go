@@ -459,7 +459,7 @@ func changeJob(v *pageRequest) error {
 	key := parseJobKey(v.PathValue("job"))
 	q := api.Query{Namespace: key.Namespace}
 	done, err := "", error(nil)
-	switch act := v.PathValue("act"); act {
+	switch act := v.PathValue("action"); act {
 	case "scale":
 		done, err = "scaled", v.scaleJob(ctx, key, q)
 	case "stop":
@@ -553,7 +553,7 @@ func (v *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Qu
 
 func (h *handler) jobRoutes() {
 	h.pages.Handle("GET /ui/jobs/{job}", h.sharedPageHandler(showJob))
-	h.pages.Handle("POST /ui/jobs/{job}/{act}", h.pageHandler(changeJob))
+	h.pages.Handle("POST /ui/jobs/{job}/{action}", h.pageHandler(changeJob))
 	h.pages.Handle("POST /ui/jobs/{job}/restart", h.pageHandler(restartJob))
 	h.pages.Handle("POST /ui/jobs/{job}/launch", h.pageHandler(launchJob))
 	h.pages.Handle("GET /ui/jobs/{job}/log", h.sharedPageHandler(showJobLog))

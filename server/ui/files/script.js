@@ -10,12 +10,12 @@
 
   // dialogContent identifies what a confirmation dialog does. It returns "" for other nodes.
   function dialogContent(node) {
-    if (!node.matches?.("details.act")) return "";
+    if (!node.matches?.("details.dialog")) return "";
     return [...node.querySelectorAll("summary, button, input[type=hidden]")].map(part => part.value || part.textContent).join("\n");
   }
 
   // isEditing reports whether a node contains an open dialog that has the focus or changed input.
-  const openDialogs = "details.act[open]", fields = "input:not([type=hidden]), textarea, select";
+  const openDialogs = "details.dialog[open]", fields = "input:not([type=hidden]), textarea, select";
   function isEdited(field) {
     if (field === document.activeElement) return true;
     if (field.matches("select")) return field.selectedIndex !== Math.max(0, [...field.options].findIndex(one => one.defaultSelected));
@@ -30,7 +30,7 @@
   function nodeKey(node) {
     if (node.id) return node.id;
     if (node.nodeName === "SECTION") return node.getAttribute("aria-labelledby") || node.getAttribute("aria-label") || "";
-    return node.matches?.("details.act") ? node.querySelector("summary").textContent : "";
+    return node.matches?.("details.dialog") ? node.querySelector("summary").textContent : "";
   }
 
   // morph updates a node to match another and leaves equal parts alone, so that open, typed and
@@ -115,7 +115,7 @@
       const url = location.href;
       const answer = await fetch(url, { credentials: "same-origin", signal: AbortSignal.timeout?.(refreshTimeout) });
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-      if (url !== location.href) page.querySelector(".said")?.remove(); // the notice expired meanwhile
+      if (url !== location.href) page.querySelector(".notice")?.remove(); // the notice expired meanwhile
       failed = answer.status >= 500 || answer.status === 429;
       const main = page.getElementById("main");
       if (main && answer.status === 403) { // access was revoked: replace the whole page
@@ -307,14 +307,14 @@
 
   // Search as you type. "/" focuses the field, the arrow keys move through the results, and Escape
   // closes them.
-  const search = document.getElementById("search"), found = document.getElementById("found"), told = document.getElementById("told");
+  const search = document.getElementById("search"), found = document.getElementById("found"), searchStatus = document.getElementById("search-status");
   const links = () => [...found.querySelectorAll("a")];
   let asked = 0, soon = 0;
   function close() {
     asked++;
     clearTimeout(soon);
     found.hidden = true;
-    told.textContent = "";
+    searchStatus.textContent = "";
   }
   async function find() {
     const number = ++asked;
@@ -325,7 +325,7 @@
       if (number !== asked || !page) return;
       found.replaceChildren(...page.childNodes);
       found.hidden = false;
-      told.textContent = links().length + (links().length === 1 ? " result" : " results");
+      searchStatus.textContent = links().length + (links().length === 1 ? " result" : " results");
     } catch { /* Enter still opens the search page */ }
   }
   search.addEventListener("input", () => {
@@ -367,7 +367,7 @@
       here.searchParams.delete("done");
       here.searchParams.delete("renewed");
       history.replaceState(null, "", here);
-      document.querySelector(".said")?.remove();
+      document.querySelector(".notice")?.remove();
     }, 10000);
   }
 
@@ -389,10 +389,10 @@
 
   // Charts, usage, images and the audit log change without events, so poll them.
   setInterval(async () => {
-    const old = document.querySelector("[data-again]");
+    const old = document.querySelector("[data-refresh]");
     if (!old || document.hidden) return;
     try {
-      const answer = await fetch(old.dataset.again, { credentials: "same-origin" });
+      const answer = await fetch(old.dataset.refresh, { credentials: "same-origin" });
       const next = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById(old.id);
       if (next) morph(old, next);
       updateTimes();
@@ -401,7 +401,7 @@
 
   // Some problems start and end without events, such as a disk that fills up.
   setInterval(() => {
-    if (!document.hidden && document.querySelector(".verdict[data-poll]")) refresh();
+    if (!document.hidden && document.querySelector(".banner[data-poll]")) refresh();
   }, 15000);
 
   // Update relative times locally.

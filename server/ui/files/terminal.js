@@ -2,7 +2,7 @@
 import { Terminal } from "./xterm.mjs";
 
 const box = document.getElementById("terminal");
-const said = document.getElementById("terminal-state");
+const statusLine = document.getElementById("terminal-state");
 const again = document.getElementById("terminal-again");
 const keys = document.getElementById("terminal-keys");
 const dark = matchMedia("(prefers-color-scheme: dark)");
@@ -20,7 +20,7 @@ function begin() {
   box.textContent = "";
   again.hidden = true;
   const term = new Terminal({
-    theme: theme(), fontFamily: getComputedStyle(said.parentElement).getPropertyValue("--mono"), fontSize: innerWidth < 600 ? 12 : 14,
+    theme: theme(), fontFamily: getComputedStyle(statusLine.parentElement).getPropertyValue("--mono"), fontSize: innerWidth < 600 ? 12 : 14,
     minimumContrastRatio: 4.5, screenReaderMode: aloud.checked, scrollback: 5000, cursorBlink: false, macOptionIsMeta: true,
   });
   term.open(box);
@@ -98,7 +98,7 @@ function begin() {
   const away = event => { if (term.buffer.active.type === "alternate") event.preventDefault(); }; // an editor may have unsaved text
   addEventListener("beforeunload", away);
   line.onopen = () => {
-    said.textContent = "Connected";
+    statusLine.textContent = "Connected";
     size();
     term.focus();
   };
@@ -113,8 +113,8 @@ function begin() {
     removeEventListener("beforeunload", away);
     dark.removeEventListener("change", recolor);
     room.disconnect();
-    said.textContent = ended || (event.reason ? "Cannot open a shell: " + event.reason
-      : said.textContent === "Connected" ? "Connection lost. The processes in the terminal were stopped." : "Cannot connect to the allocation. It may have stopped, or you are no longer signed in.");
+    statusLine.textContent = ended || (event.reason ? "Cannot open a shell: " + event.reason
+      : statusLine.textContent === "Connected" ? "Connection lost. The processes in the terminal were stopped." : "Cannot connect to the allocation. It may have stopped, or you are no longer signed in.");
     term.options.disableStdin = true;
     again.hidden = false;
     again.onclick = () => {
@@ -123,7 +123,7 @@ function begin() {
     };
     if (document.activeElement === document.body || box.contains(document.activeElement)) again.focus();
   };
-  said.textContent = "Connecting…";
+  statusLine.textContent = "Connecting…";
 }
 
 keys.hidden = !matchMedia("(pointer: coarse)").matches;
