@@ -46,7 +46,7 @@ func BenchmarkSchedule(b *testing.B) {
 				placed += len(plan.Places)
 			}
 			if placed > 0 {
-				b.ReportMetric(float64(placed)/b.Elapsed().Seconds(), "places/s")
+				b.ReportMetric(float64(placed)/b.Elapsed().Seconds(), "placements/s")
 			}
 		})
 	}

@@ -154,7 +154,7 @@ func BenchmarkPort(b *testing.B) {
 				took = append(took, time.Since(start))
 			}
 			slices.Sort(took)
-			b.ReportMetric(requests/took[len(took)/2].Seconds(), "p50-answers/s")
+			b.ReportMetric(requests/took[len(took)/2].Seconds(), "p50-responses/s")
 		})
 	}
 }

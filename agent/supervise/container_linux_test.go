@@ -550,7 +550,7 @@ func BenchmarkContainers(b *testing.B) {
 			h.pollExit("c" + strconv.Itoa(i))
 			h.c.Forget(h.ctx(), "c"+strconv.Itoa(i))
 		}
-		b.ReportMetric(ended.Seconds(), "s/200-ends")
+		b.ReportMetric(ended.Seconds(), "s/200-exits")
 	}
 }
 

@@ -82,7 +82,7 @@ func (b *bench) launch(ctx context.Context, args ...string) (*agent, error) {
 	}
 	a.stop()
 	text, _ := os.ReadFile(log.Name())
-	return nil, fmt.Errorf("the agent did not say where its API is; its log:\n%s", text)
+	return nil, fmt.Errorf("the agent did not log its API address; its log:\n%s", text)
 }
 
 // stop sends SIGTERM and waits for the agent. With -dev, its tasks stop too. An agent that hangs
@@ -105,7 +105,7 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("gave up waiting until %s: %w", what, err)
+			return fmt.Errorf("timed out waiting until %s: %w", what, err)
 		}
 		wait(pollInterval)
 	}
@@ -151,7 +151,7 @@ func (a *agent) register(ctx context.Context, id, kind string, count int, task m
 
 // awaitRunning waits until count allocations of the job are running.
 func (a *agent) awaitRunning(ctx context.Context, id string, count int) error {
-	return until(ctx, fmt.Sprintf("%d instances of %s run", count, id), func(ctx context.Context) error {
+	return until(ctx, fmt.Sprintf("%d allocations of %s are running", count, id), func(ctx context.Context) error {
 		allocs, _, err := a.api.JobAllocations(ctx, id, false, api.Query{})
 		if err != nil {
 			return err
@@ -164,7 +164,7 @@ func (a *agent) awaitRunning(ctx context.Context, id string, count int) error {
 		}
 		if n != count {
 			wait(time.Duration(len(allocs)) * pollInterval) // listing 200 allocations costs the agent CPU
-			return fmt.Errorf("%d of %d run: %w", n, count, errNotYet)
+			return fmt.Errorf("%d of %d are running: %w", n, count, errNotYet)
 		}
 		return nil
 	})

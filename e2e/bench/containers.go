@@ -74,7 +74,7 @@ func (b *bench) containers(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	fmt.Printf("containers: from submitting a job to a time that its container writes: %s\n", summarize(all))
+	fmt.Printf("containers: job submitted to container running: %s\n", summarize(all))
 	return b.measureIdleTasks(ctx, a, box("rest"))
 }
 

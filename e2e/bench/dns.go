@@ -44,7 +44,7 @@ func (b *bench) dns(ctx context.Context) error {
 	for _, start := range []func(context.Context, string) (*dnsServer, func(), error){b.startClusterDNS, startDnsmasq, startUnbound(1), startUnbound(2)} {
 		s, stop, err := start(ctx, b.dir)
 		if errors.Is(err, exec.ErrNotFound) {
-			fmt.Printf("dns: left out: %v\n", err)
+			fmt.Printf("dns: skipped: %v\n", err)
 			continue
 		}
 		if err != nil {
@@ -66,7 +66,7 @@ func (b *bench) dns(ctx context.Context) error {
 				return err
 			}
 			highest[s] = max(highest[s], r.perSecond())
-			fmt.Printf("dns: %s: %.0f answers/s, %.0f for each second of its CPU; of %d questions %d answered, %d wrong\n", s.what, r.perSecond(), float64(r.answered)/cpu.Seconds(), r.sent, r.answered, r.wrong)
+			fmt.Printf("dns: %s: %.0f responses/s, %.0f per CPU second; %d queries, %d answered, %d wrong\n", s.what, r.perSecond(), float64(r.answered)/cpu.Seconds(), r.sent, r.answered, r.wrong)
 		}
 	}
 	slowest := slices.Min(slices.Collect(maps.Values(highest)))
@@ -77,7 +77,7 @@ func (b *bench) dns(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			fmt.Printf("dns: %s at half of what the slowest can do, %.0f/s: median %v, p99 %v, p99.9 %v; %d of %d answered\n", s.what, r.perSecond(), r.quantile(0.5), r.quantile(0.99), r.quantile(0.999), r.answered, r.sent)
+			fmt.Printf("dns: %s at half the slowest server's rate, %.0f/s: median %v, p99 %v, p99.9 %v; %d of %d answered\n", s.what, r.perSecond(), r.quantile(0.5), r.quantile(0.99), r.quantile(0.999), r.answered, r.sent)
 		}
 	}
 	return nil

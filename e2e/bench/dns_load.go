@@ -167,7 +167,7 @@ func (s *dnsSocket) send(n int) error {
 		for from := 0; from < len(batch); {
 			sent, err := s.conn.WriteBatch(batch[from:], 0)
 			if err != nil {
-				return fmt.Errorf("ask %s: %w", s.load.address, err)
+				return fmt.Errorf("send query to %s: %w", s.load.address, err)
 			}
 			from += sent
 		}
@@ -186,7 +186,7 @@ func (s *dnsSocket) receive(within time.Duration) (int, error) {
 		return 0, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("hear %s: %w", s.load.address, err)
+		return 0, fmt.Errorf("read response from %s: %w", s.load.address, err)
 	}
 	now := time.Now()
 	for _, m := range s.in[:n] {

@@ -62,7 +62,7 @@ func (b *bench) follow(ctx context.Context) (err error) {
 		return err
 	}
 	rate := float64(lines.number-before) * lineSize / 1e6 / time.Since(start).Seconds()
-	fmt.Printf("follow: output of %d instances on one node, in lines of %d bytes: %.0f MB/s of the %d offered; %d of %d lines missing\n",
+	fmt.Printf("follow: output of %d allocations on one node, in lines of %d bytes: %.0f MB/s of the %d offered; %d of %d lines missing\n",
 		len(lines.last), lineSize, rate, writers*perSecond*lineSize/1_000_000, lines.missing, lines.number)
 	return nil
 }
@@ -77,7 +77,7 @@ func (c *lineCounter) read(from *bufio.Reader, until time.Time) error {
 	for c.number%1000 != 0 || time.Now().Before(until) {
 		line, err := from.ReadSlice('\n')
 		if err != nil {
-			return fmt.Errorf("read what the command prints: %w", err)
+			return fmt.Errorf("read command output: %w", err)
 		}
 		at := bytes.LastIndexByte(line, ' ') + 1
 		n, err := strconv.Atoi(string(line[at : len(line)-1]))

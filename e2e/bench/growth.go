@@ -107,7 +107,7 @@ func (b *bench) unplaceableJobs(ctx context.Context) ([]figure, error) {
 		if err != nil {
 			return nil, err
 		}
-		err = g.record(ctx, fmt.Sprintf("CPU for a node meta change beside %d", size), 1, func() error { return g.setNodeMeta(ctx, strconv.Itoa(size)) })
+		err = g.record(ctx, fmt.Sprintf("CPU for a node meta change with %d unplaceable jobs", size), 1, func() error { return g.setNodeMeta(ctx, strconv.Itoa(size)) })
 		if err != nil {
 			return nil, err
 		}

@@ -58,8 +58,8 @@ func (b *bench) latency(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("latency: answer to a registration to a time written by its task: %s\n", summarize(stamped))
-	fmt.Printf("  the answer itself: %s\n", summarize(answered))
+	fmt.Printf("latency: job registered to task running: %s\n", summarize(stamped))
+	fmt.Printf("  registration request: %s\n", summarize(answered))
 	for i, name := range stageNames {
 		fmt.Printf("  %s: %s\n", name, summarize(stages[i]))
 	}
@@ -70,9 +70,9 @@ func (b *bench) latency(ctx context.Context) error {
 // response.
 var stageNames = [...]string{
 	"registered to planned",
-	"planned to known to the node (commit, wake)",
-	"known to started (directories, journals, cgroups, fork)",
-	"started to the time written (exec, the program's own start)",
+	"planned to received by the node (commit, wake)",
+	"received to started (directories, journals, cgroups, fork)",
+	"started to running (exec, process startup)",
 }
 
 // stagesOf derives each stage's duration from the task events of the job's only allocation.

@@ -38,7 +38,7 @@ var rows = []row{
 	{"size", (*bench).size},
 	{"start", (*bench).start},
 	{"latency", (*bench).latency},
-	{"supplies", (*bench).templateLatency},
+	{"templates", (*bench).templateLatency},
 	{"tasks", (*bench).tasks},
 	{"containers", (*bench).containers},
 	{"build", (*bench).imageBuild},
@@ -47,7 +47,7 @@ var rows = []row{
 	{"idle", (*bench).idleNode},
 	{"pages", (*bench).pages},
 	{"dns", (*bench).dns},
-	{"beside", (*bench).compareWithNomad},
+	{"nomad", (*bench).compareWithNomad},
 	{"move", (*bench).move},
 }
 
@@ -176,7 +176,7 @@ func summarize(all []time.Duration) string {
 	at := func(q float64) time.Duration {
 		return all[int(q*float64(len(all)-1)+0.5)].Round(10 * time.Microsecond)
 	}
-	return fmt.Sprintf("median %v, p95 %v, least %v, most %v of %d", at(0.5), at(0.95), at(0), at(1), len(all))
+	return fmt.Sprintf("median %v, p95 %v, min %v, max %v of %d", at(0.5), at(0.95), at(0), at(1), len(all))
 }
 
 // wait sleeps for d.

@@ -32,7 +32,7 @@ const (
 func (b *bench) move(ctx context.Context) error {
 	for _, tool := range []string{"ip", "tc"} {
 		if _, err := exec.LookPath(tool); err != nil || os.Geteuid() != 0 {
-			fmt.Println("move     left out: it needs root, ip and tc")
+			fmt.Println("move     skipped: it needs root, ip and tc")
 			return nil
 		}
 	}
@@ -41,7 +41,7 @@ func (b *bench) move(ctx context.Context) error {
 		return exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", ns}, args...)...)
 	}
 	if out, err := exec.CommandContext(ctx, "ip", "netns", "add", ns).CombinedOutput(); err != nil {
-		return fmt.Errorf("make a network: %w: %s", err, out)
+		return fmt.Errorf("create network namespace: %w: %s", err, out)
 	}
 	defer func() { _ = exec.Command("ip", "netns", "del", ns).Run() }()
 	for _, line := range []string{"ip link set lo up", "tc qdisc add dev lo root tbf rate " + linkRate + " burst 1mb latency 50ms"} {
@@ -51,7 +51,7 @@ func (b *bench) move(ctx context.Context) error {
 	}
 	output, err := inside("/proc/"+strconv.Itoa(os.Getpid())+"/exe", "line").Output()
 	if err != nil {
-		return fmt.Errorf("measure the line: %w", err)
+		return fmt.Errorf("measure link bandwidth: %w", err)
 	}
 	linkSpeed, err := strconv.ParseFloat(strings.TrimSpace(string(output)), 64)
 	if err != nil {
@@ -64,7 +64,7 @@ func (b *bench) move(ctx context.Context) error {
 	defer end()
 	token, err := exec.CommandContext(ctx, b.program, "join-token", "-address", "unix://"+filepath.Join(b.dir, "one", "api.sock"), "client").Output()
 	if err != nil {
-		return fmt.Errorf("make a token: %w", err)
+		return fmt.Errorf("create join token: %w", err)
 	}
 	_, end, err = b.startMember(inside, "two", "-join", strings.TrimSpace(string(token)))
 	if err != nil {
@@ -112,7 +112,7 @@ func (b *bench) move(ctx context.Context) error {
 			wait(100 * pollInterval)
 		}
 		speed := volumeSize / time.Since(start).Seconds() / 1e6
-		fmt.Printf("move     1 GiB to another node: %.0f MB/s, %.0f %% of the %.0f that the line carries\n", speed, 100*speed/linkSpeed, linkSpeed)
+		fmt.Printf("move     1 GiB to another node: %.0f MB/s, %.0f %% of the link's %.0f MB/s\n", speed, 100*speed/linkSpeed, linkSpeed)
 	}
 	return nil
 }
@@ -142,7 +142,7 @@ func (b *bench) startMember(inside func(...string) *exec.Cmd, name string, args 
 		}
 	}
 	end()
-	return nil, nil, fmt.Errorf("agent %s did not say where its API is", name)
+	return nil, nil, fmt.Errorf("agent %s did not log its API address", name)
 }
 
 // writeRandomFile writes and syncs an incompressible file.

@@ -52,7 +52,7 @@ type comparisonResult struct {
 func (b *bench) compareWithNomad(ctx context.Context) error {
 	nomad := os.Getenv("NOMAD_BIN")
 	if nomad == "" {
-		fmt.Println("beside: NOMAD_BIN names no program to measure beside this one")
+		fmt.Println("nomad: skipped, because NOMAD_BIN is not set")
 		return nil
 	}
 	programs := []struct {
@@ -69,23 +69,23 @@ func (b *bench) compareWithNomad(ctx context.Context) error {
 	}
 	for _, p := range programs {
 		f := p.figures
-		fmt.Printf("beside: %s\n", p.name)
-		fmt.Printf("  exec of agent -dev to a node that is ready: %s\n", summarize(f.ready))
+		fmt.Printf("nomad: %s\n", p.name)
+		fmt.Printf("  agent start to node ready: %s\n", summarize(f.ready))
 		lowest, highest := f.idle[0], f.idle[0]
 		for _, bytes := range f.idle {
 			lowest, highest = min(lowest, bytes), max(highest, bytes)
 		}
 		fmt.Printf("  memory when idle: %.0f to %.0f MB\n", megabytes(lowest), megabytes(highest))
-		fmt.Printf("  a job submitted to its process running: %s\n", summarize(f.running))
+		fmt.Printf("  job submitted to process running: %s\n", summarize(f.running))
 		fmt.Printf("  submitting %d jobs: %s\n", burstJobs, summarize(f.submitted))
-		fmt.Printf("  %d jobs submitted to all of them done: %s\n", burstJobs, summarize(f.burst))
+		fmt.Printf("  %d jobs submitted, until the last finishes: %s\n", burstJobs, summarize(f.burst))
 	}
 	return nil
 }
 
 // compareOnce measures one round of one program.
 func (b *bench) compareOnce(ctx context.Context, program, more string, f *comparisonResult) (err error) {
-	dir, err := os.MkdirTemp(b.dir, "beside-")
+	dir, err := os.MkdirTemp(b.dir, "nomad-")
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (a *agent) burst(ctx context.Context) (submitted, finished time.Duration, e
 		if took := time.Since(begin); over == burstJobs {
 			return submitted, took, nil
 		} else if took > 10*waitTimeout {
-			return 0, 0, fmt.Errorf("%d of %d jobs are over after %v", over, burstJobs, took)
+			return 0, 0, fmt.Errorf("%d of %d jobs have finished after %v", over, burstJobs, took)
 		}
 		wait(100 * pollInterval)
 	}

@@ -70,7 +70,7 @@ func (a *agent) open(ctx context.Context, path string, cookie *http.Cookie) (*op
 	}
 	output := pageAttrsPattern.FindStringSubmatch(text)
 	if output == nil {
-		return nil, fmt.Errorf("%s does not say where it hears of changes", path)
+		return nil, fmt.Errorf("%s has no URL for live updates", path)
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.address+html.UnescapeString(output[1])+"&index="+output[2], nil)
 	if err != nil {
@@ -163,7 +163,7 @@ func (b *bench) pages(ctx context.Context) (err error) {
 	fmt.Printf("pages: %d open pages add %.1f MB: %.1f MB before, %.1f MB when all were open, %.1f MB %v later\n",
 		openPages, megabytes(to.pss-before.pss), megabytes(before.pss), megabytes(opened.pss), megabytes(to.pss), b.settle+b.idle)
 	procs.describe()
-	fmt.Printf("  while nothing happens: %s\n", to.since(from))
+	fmt.Printf("  idle: %s\n", to.since(from))
 
 	one, every := make([]time.Duration, changes), make([]time.Duration, changes)
 	for i := range changes {
@@ -193,7 +193,7 @@ func (b *bench) pages(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("  from the answer to a change until the first page shows it: %s\n  until all do: %s\n", summarize(one), summarize(every))
+	fmt.Printf("  change committed to first page updated: %s\n  to all pages updated: %s\n", summarize(one), summarize(every))
 	fmt.Printf("  after %d changes: %.1f MB\n", changes, megabytes(after.pss))
 	return nil
 }

@@ -58,7 +58,7 @@ func (p process) describe() string {
 	pss, _ := p.field("smaps_rollup", "Pss:")
 	own, _ := p.field("smaps_rollup", "Pss_Anon:")
 	threads, _ := p.field("status", "Threads:")
-	return fmt.Sprintf("process %d: %.1f MB PSS, of that %.1f MB not from a file; %d threads", p, megabytes(pss<<10), megabytes(own<<10), threads)
+	return fmt.Sprintf("process %d: %.1f MB PSS, %.1f MB anonymous; %d threads", p, megabytes(pss<<10), megabytes(own<<10), threads)
 }
 
 func (o processGroup) describe() {
@@ -137,6 +137,6 @@ func (p process) addTo(u *usage) error {
 func (u usage) since(from usage) string {
 	took := u.at.Sub(from.at)
 	share := func(d time.Duration) float64 { return 100 * d.Seconds() / took.Seconds() }
-	return fmt.Sprintf("in %v: %.3f %% of a core (%.3f %% by thread times), %.1f wakings/s, %d bytes written to disk, %d to files, pipes and sockets",
+	return fmt.Sprintf("in %v: %.3f %% of a core (%.3f %% by thread times), %.1f wakeups/s, %d bytes written to disk, %d to files, pipes and sockets",
 		took.Round(time.Second), share(u.ticks-from.ticks), share(u.cpu-from.cpu), float64(u.wakeups-from.wakeups)/took.Seconds(), u.disk-from.disk, u.written-from.written)
 }

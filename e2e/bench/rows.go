@@ -33,8 +33,8 @@ func (b *bench) start(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("start: exec of agent -dev to the first accepted job: %s\n", summarize(accepted))
-	fmt.Printf("  of that, until the ports are open: %s\n", summarize(output))
+	fmt.Printf("start: agent start to the first accepted job: %s\n", summarize(accepted))
+	fmt.Printf("  agent start to ports open: %s\n", summarize(output))
 	return nil
 }
 
@@ -104,10 +104,10 @@ func (b *bench) measureIdleTasks(ctx context.Context, a *agent, idle map[string]
 	if err != nil {
 		return err
 	}
-	fmt.Printf("tasks: %d idle tasks add %.1f MB to our processes: %.1f MB before, %.1f MB when all ran, %.1f MB %v later\n",
+	fmt.Printf("tasks: %d idle tasks add %.1f MB to the agent and supervisor: %.1f MB before, %.1f MB when all ran, %.1f MB %v later\n",
 		idleTasks, megabytes(from.pss-before.pss), megabytes(before.pss), megabytes(start.pss), megabytes(from.pss), 3*b.settle)
-	fmt.Printf("  to start them took %v and %v of CPU\n", start.at.Sub(before.at).Round(time.Millisecond), start.ticks-before.ticks)
-	fmt.Printf("  with them: %s\n", to.since(from))
+	fmt.Printf("  starting them took %v and %v of CPU\n", start.at.Sub(before.at).Round(time.Millisecond), start.ticks-before.ticks)
+	fmt.Printf("  idle with the tasks: %s\n", to.since(from))
 	return nil
 }
 
@@ -142,7 +142,7 @@ func (b *bench) idleNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("idle: %.1f MB PSS at first, %.1f MB in the end; %s\n", megabytes(from.pss), megabytes(to.pss), to.since(from))
+	fmt.Printf("idle: %.1f MB PSS at first, %.1f MB at the end; %s\n", megabytes(from.pss), megabytes(to.pss), to.since(from))
 	procs.describe()
 	return nil
 }

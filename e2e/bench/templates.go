@@ -13,7 +13,7 @@ import (
 
 // templateLatency compares the start latency of tasks with and without a template and two secrets.
 func (b *bench) templateLatency(ctx context.Context) error {
-	a, err := b.startOnDisk(ctx, "supplies")
+	a, err := b.startOnDisk(ctx, "templates")
 	if err != nil {
 		return err
 	}
@@ -54,8 +54,8 @@ func (b *bench) templateLatency(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("supplies: answer to a registration to a time written by its task: %s\n", summarize(plain))
-	fmt.Printf("  the same of tasks with a template and two secrets: %s\n", summarize(supplied))
+	fmt.Printf("templates: job registered to task running: %s\n", summarize(plain))
+	fmt.Printf("  the same with a template and two secrets: %s\n", summarize(supplied))
 	return nil
 }
 

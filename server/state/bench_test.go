@@ -81,7 +81,7 @@ func benchFill(b *testing.B, s *Store, index uint64) uint64 {
 		took := benchApply(b, s, index, plan)
 		placing, longest = placing+took, max(longest, took)
 	}
-	b.ReportMetric(float64(benchJobs*benchInstances)/placing.Seconds(), "places/s")
+	b.ReportMetric(float64(benchJobs*benchInstances)/placing.Seconds(), "placements/s")
 	b.ReportMetric(float64(longest.Microseconds())/1e3, "longest-plan-ms")
 
 	sn := s.Snapshot()
@@ -244,6 +244,6 @@ func benchChurn(b *testing.B, s *Store, index uint64) {
 	ended := benchApply(b, s, index+1, &ReportAllocs{At: now, Updates: updates})
 	reaped := benchApply(b, s, index+2, &reap)
 	n := float64(len(updates))
-	b.ReportMetric(n/ended.Seconds(), "ends/s")
+	b.ReportMetric(n/ended.Seconds(), "exits/s")
 	b.ReportMetric(n/reaped.Seconds(), "reaps/s")
 }

@@ -80,7 +80,7 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("gave up waiting until %s: %w", what, err)
+			return fmt.Errorf("timed out waiting until %s: %w", what, err)
 		case <-time.After(pollInterval):
 		}
 	}
@@ -131,7 +131,7 @@ func write(ctx context.Context, client *api.Client, i int) error {
 // awaitRescheduled waits until an observer reports that all allocations run, none of them on the
 // victim.
 func awaitRescheduled(ctx context.Context, observers []*fleet.Node, victim string, count int) (time.Time, error) {
-	err := until(ctx, "the work of "+victim+" runs elsewhere", func(ctx context.Context) error {
+	err := until(ctx, "the allocations of "+victim+" are rescheduled", func(ctx context.Context) error {
 		var err error
 		for _, n := range observers {
 			var placed map[string]string
@@ -150,11 +150,11 @@ func awaitRescheduled(ctx context.Context, observers []*fleet.Node, victim strin
 func checkRescheduled(placed map[string]string, victim string, count int) error {
 	for _, node := range placed {
 		if node == victim {
-			return fmt.Errorf("there are %v", placed)
+			return fmt.Errorf("unexpected placement: %v", placed)
 		}
 	}
 	if len(placed) != count {
-		return fmt.Errorf("there are %v", placed)
+		return fmt.Errorf("unexpected placement: %v", placed)
 	}
 	return nil
 }
@@ -171,15 +171,15 @@ func awaitDNSRemoval(ctx context.Context, f *fleet.Fleet, victim *fleet.Node) (t
 			continue
 		}
 		asking.Go(func() {
-			err := until(ctx, n.Name+" does not name "+victim.Name, func(ctx context.Context) error {
+			err := until(ctx, n.Name+" no longer resolves to "+victim.Name, func(ctx context.Context) error {
 				found, err := n.Resolve(ctx, service+".cluster.internal")
 				for _, address := range found {
 					if slices.Contains(gone, address) {
-						return errors.New("it does")
+						return errors.New("the address is still in DNS")
 					}
 				}
 				if err == nil && len(found) == 0 {
-					err = errors.New("it names nobody")
+					err = errors.New("the DNS response is empty")
 				}
 				return err
 			})
@@ -259,7 +259,7 @@ func (b *bench) leaderKilled(ctx context.Context) error {
 		took = append(took, accepted.Sub(at))
 		return err
 	})
-	fmt.Println("  killed to written:", summarize(took))
+	fmt.Println("  leader killed to next write:", summarize(took))
 	return err
 }
 
@@ -274,7 +274,7 @@ func chooseVictim(ctx context.Context, f *fleet.Fleet, not *fleet.Node) (*fleet.
 			return n, nil
 		}
 	}
-	return nil, fmt.Errorf("no node has an instance: %v", placed)
+	return nil, fmt.Errorf("no node has an allocation: %v", placed)
 }
 
 // cut partitions a host, and measures the time until its allocations are rescheduled and its DNS
@@ -303,8 +303,8 @@ func (b *bench) cuts(ctx context.Context, t topology, choose func(f *fleet.Fleet
 		work, names = append(work, w), append(names, u)
 		return err
 	})
-	fmt.Println("  cut to running elsewhere:", summarize(work))
-	fmt.Println("  cut to gone from the DNS of all others:", summarize(names))
+	fmt.Println("  disconnected to rescheduled:", summarize(work))
+	fmt.Println("  disconnected to removed from DNS on all nodes:", summarize(names))
 	return err
 }
 
@@ -328,7 +328,7 @@ func (b *bench) leaderCut(ctx context.Context) error {
 	return b.cuts(ctx, threeNodes, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) {
 		placed, err := f.Placed(ctx, service)
 		if err == nil && checkRescheduled(placed, leader.Name, 3) == nil {
-			err = fmt.Errorf("the leader %s has no work to lose: %v", leader.Name, placed)
+			err = fmt.Errorf("the leader %s has no allocations: %v", leader.Name, placed)
 		}
 		return leader, err
 	})
@@ -356,6 +356,6 @@ func (b *bench) start(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Println("  first process started to all six ready, tokens made on the way:", summarize(took))
+	fmt.Println("  first process started to all six ready, including join tokens:", summarize(took))
 	return nil
 }

@@ -43,7 +43,7 @@ var rows = []struct {
 }{
 	{"leader", "3 servers + 3 clients: leader killed (-9) to the next accepted write", (*bench).leaderKilled},
 	{"client", "3 + 3: client failure to its allocations running elsewhere, and its endpoints gone from DNS", (*bench).clientCut},
-	{"client-after-leader", "the same, cut 3 s after the leader was killed", (*bench).clientCutAfterLeader},
+	{"client-after-leader", "the same, disconnected 3 s after the leader was killed", (*bench).clientCutAfterLeader},
 	{"three", "three combined nodes: leader failure to its allocations running elsewhere", (*bench).leaderCut},
 	{"start", "3 + 3: cold start to all ready", (*bench).start},
 	{"templates", "three nodes: variable written to templates rendered", (*bench).templates},
@@ -105,12 +105,12 @@ func (b *bench) measure(ctx context.Context, chosen string) (err error) {
 	} else {
 		defer os.RemoveAll(b.dir)
 	}
-	fmt.Printf("machine: %d CPUs, Linux %s; network: 1500 byte frames, no loss or delay but where said; %d runs each, %v of rest between them\n",
+	fmt.Printf("machine: %d CPUs, Linux %s; network: 1500 byte frames, no loss or delay unless stated; %d runs each, %v apart\n",
 		runtime.NumCPU(), kernelRelease(), b.runs, b.settle)
 	wanted := strings.FieldsFunc(chosen, func(r rune) bool { return r == ',' || r == ' ' })
 	for _, name := range wanted {
 		if !strings.Contains(","+names()+",", ","+name+",") {
-			return fmt.Errorf("there is no row %s; there are %s", name, names())
+			return fmt.Errorf("unknown row %s: the rows are %s", name, names())
 		}
 	}
 	var errs []error
@@ -150,7 +150,7 @@ func summarize(all []time.Duration) string {
 	at := func(q float64) time.Duration {
 		return all[int(q*float64(len(all)-1)+0.5)].Round(time.Millisecond)
 	}
-	return fmt.Sprintf("median %v, p95 %v, least %v, most %v of %d", at(0.5), at(0.95), at(0), at(1), len(all))
+	return fmt.Sprintf("median %v, p95 %v, min %v, max %v of %d", at(0.5), at(0.95), at(0), at(1), len(all))
 }
 
 // topology maps a fleet's node names to their roles.

@@ -49,7 +49,7 @@ func (b *bench) measureStability(ctx context.Context, disturb func(context.Conte
 		}
 		restarts += count - was
 	}
-	fmt.Printf("  in %v: %d moves, %d restarts; the leader changed %d times; 3 servers with clients and 2 clients\n", b.window, moves, restarts, leaders)
+	fmt.Printf("  in %v: %d reschedules, %d restarts; the leader changed %d times; 3 servers with clients and 2 clients\n", b.window, moves, restarts, leaders)
 	return nil
 }
 

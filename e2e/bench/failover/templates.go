@@ -89,7 +89,7 @@ func (b *bench) templates(ctx context.Context) (err error) {
 				}
 			}
 			if left > 0 {
-				return fmt.Errorf("%d have not", left)
+				return fmt.Errorf("%d files have the old value", left)
 			}
 			return nil
 		})
@@ -105,9 +105,9 @@ func (b *bench) templates(ctx context.Context) (err error) {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	fmt.Printf("  answer to the variable's storing: %s\n", summarize(stored))
-	fmt.Printf("  from there to the first file: %s\n", summarize(first))
-	fmt.Printf("  from there to the last of three: %s\n", summarize(last))
+	fmt.Printf("  variable write: %s\n", summarize(stored))
+	fmt.Printf("  written to the first template rendered: %s\n", summarize(first))
+	fmt.Printf("  written to all three rendered: %s\n", summarize(last))
 	return nil
 }
 

@@ -65,7 +65,7 @@ func (b *bench) tunnels(ctx context.Context) (err error) {
 	}
 	for _, n := range f.Nodes() {
 		pids := n.TaskIDs("cluster tunnel")
-		fmt.Printf("  %s: %.1f MB of its own, %.2f %% of a core\n", n.Name, float64(privateKB(pids))/1024, 100*(cpu(pids)-before[n.Name]).Seconds()/time.Since(start).Seconds())
+		fmt.Printf("  %s: %.1f MB private memory, %.2f %% of a core\n", n.Name, float64(privateKB(pids))/1024, 100*(cpu(pids)-before[n.Name]).Seconds()/time.Since(start).Seconds())
 	}
 	return nil
 }
