@@ -65,7 +65,7 @@ var allowedImports = map[string][]string{
 	"server/link":        {"server/internal/pace", "server/pki"},
 	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"internal/logmerge", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"internal/hostaccess", "internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/pace", "server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
@@ -84,6 +84,8 @@ var allowedImports = map[string][]string{
 	"server/internal/evidence":    {"server/state"},
 	"server/internal/problems":    {"internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/evidence"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
+
+	"server/internal/volumes": {"scheduler", "server/state"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 // grantTimeout limits how long the first token waits for all templates to be rendered. Jobs that
@@ -41,9 +42,9 @@ func (a aclHandler) keepVariableAccess(ctx context.Context, sn *state.Snapshot) 
 		}
 		var paths, reasons []string
 		for _, job := range families[key] {
-			f := a.dryRunTemplates(ctx, acl.Everything(), sn, job)
-			reasons = append(reasons, f.unknown...)
-			for _, use := range f.uses {
+			f := joblint.DryRunTemplates(ctx, &a.variables.keys, acl.Everything(), sn, job)
+			reasons = append(reasons, f.Unknown...)
+			for _, use := range f.Uses {
 				if use.Namespace == key.Namespace && !acl.ReadsWithoutPolicy(job, use.Group, use.Task, use.Path) {
 					paths = append(paths, use.Path)
 				}

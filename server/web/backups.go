@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
 	"github.com/cluster/cluster/server/state"
@@ -76,7 +77,7 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 			}
 			before := h.Core.Snapshot()
 			if err = b.RestoreArchive(r.Context(), r.requestID(), archive, passphrase); err == nil {
-				h.dropSuperseded(r.Context(), before)
+				h.volumes.DropSuperseded(acl.WithAuditEntry(r.Context(), nil), before)
 			}
 			return writeResult{index: h.Core.Snapshot().Index()}, err
 		}},

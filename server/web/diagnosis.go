@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -31,7 +32,7 @@ func addStorage(r *request, sn *state.Snapshot, e *cluster.DiagnosisInput) {
 	namespace := e.Job.Namespace
 	if r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: namespace}) {
 		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
-		e.BackupHosts = backupHosts(sn, e.Volumes)
+		e.BackupHosts = volumes.BackupHosts(sn, e.Volumes)
 	}
 	for image := range sn.Images(namespace) {
 		if image.UsedBy(e.Job) || r.authorizer.May(api.ImagesList.Needs, imageResource(namespace, image.Name)) {

@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 // flagBlockedRestart adds causes for a job whose tasks could not start again, because a variable is
@@ -21,7 +22,7 @@ func (h *apiHandler) flagBlockedRestart(r *request, sn *state.Snapshot, job *clu
 		return d
 	}
 	var causes []cluster.Cause
-	for _, use := range h.dryRunTemplates(r.Context(), r.authorizer, sn, job).certain {
+	for _, use := range joblint.DryRunTemplates(r.Context(), &h.variables.keys, r.authorizer, sn, job).Certain {
 		if (use.Refused || use.Missing) && !use.Optional {
 			causes = append(causes, blockedRestart(job, use))
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
 	"github.com/cluster/cluster/server/internal/pace"
+	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 	"github.com/cluster/cluster/server/web/internal/events"
@@ -99,7 +100,7 @@ type apiHandler struct {
 	restarts        restartSlots
 	forwards        recentForwards
 	variables       variableStore
-	volumePlacement volumePlacementLock
+	volumes         *volumes.Manager
 	upstreams       upstreamCache
 	encodedJobs     encodedJobCache
 	assignmentPacer *pace.Pacer
@@ -119,6 +120,7 @@ func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer(), nodeWork: newWorkSlots()}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certrecords.MetaPrefix}
+	h.volumes = volumes.NewManager(c.Core, volumeNodeClient{&h.Config}, c.Logger)
 	h.routes = newRouteTable(h.endpoints())
 	return h
 }

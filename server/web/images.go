@@ -348,3 +348,11 @@ func checkImageAccess(r *request, sn *state.Snapshot) (readResult, error) {
 	}
 	return staticResult(api.SelfImageUseResponse{May: canReadImages(sn, other, r.query.Get("of"))}, state.ImagesKey()), nil
 }
+
+// nodeName returns the node's name, or else its short ID.
+func (h *apiHandler) nodeName(id cluster.ID) string {
+	if n := h.Core.Snapshot().Node(id); n != nil && n.Name != "" {
+		return n.Name
+	}
+	return id.Short()
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
+	"github.com/cluster/cluster/server/web/internal/varlookup"
 )
 
 // lookupHandler serves the variables, services and identity tokens that a node's tasks read. A node
@@ -199,10 +200,10 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 		return found, err
 	case cluster.LookupVariables, cluster.LookupPaths:
 		var err error
-		if found.Variables, err = variablesUnder(sn, t.authorizer, l.keys, q); err != nil {
+		if found.Variables, err = varlookup.UnderPrefix(sn, t.authorizer, l.keys, q); err != nil {
 			return nil, err
 		}
-		if len(found.Variables) == 0 && isPrefixDenied(sn, t.authorizer, q) { // a denial differs from an empty result
+		if len(found.Variables) == 0 && varlookup.PrefixDenied(sn, t.authorizer, q) { // a denial differs from an empty result
 			return &cluster.LookupResult{Refused: t.readDenial(fmt.Sprintf("any variable under %q", q.Name), q.Namespace)}, nil
 		}
 	case cluster.LookupService:
@@ -219,44 +220,6 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 		return nil, cluster.Errorf(cluster.CodeInvalid, "look up %.40q: not supported by this server, which is older than the node", q.Kind)
 	}
 	return found, nil
-}
-
-// variablesUnder resolves a prefix lookup to the variables that the authorizer allows.
-func variablesUnder(sn *state.Snapshot, authorizer *acl.Authorizer, keys *vars.Keys, q cluster.Lookup) (all []*cluster.Variable, _ error) {
-	capability, open := acl.ReadVariable, keys.Open
-	if q.Kind == cluster.LookupPaths {
-		capability, open = acl.ListVariable, nil
-	}
-	for r, err := range vars.Records(sn, q.Namespace, q.Name) {
-		if err != nil {
-			return nil, err
-		}
-		if !authorizer.Variable(capability, q.Namespace, r.Path) {
-			continue
-		}
-		v, err := r.Variable(sn, open)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, v)
-	}
-	return all, nil
-}
-
-// isPrefixDenied reports whether the lookup reads a directory that has variables, none of which the
-// task may read.
-func isPrefixDenied(sn *state.Snapshot, authorizer *acl.Authorizer, q cluster.Lookup) bool {
-	some, folder := false, strings.TrimSuffix(q.Name, "/")+"/"
-	if q.Kind != cluster.LookupVariables {
-		return false
-	}
-	for r, err := range vars.Records(sn, q.Namespace, q.Name) {
-		if err == nil && authorizer.Variable(acl.ReadVariable, q.Namespace, r.Path) {
-			return false
-		}
-		some = some || err == nil && strings.HasPrefix(r.Path+"/", folder)
-	}
-	return some
 }
 
 // distinctServices returns one registration per service name and tag set, sorted by name.

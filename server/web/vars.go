@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 // variableStore holds the keys and the lock for the variable routes.
@@ -390,4 +391,11 @@ func (h *apiHandler) unlockVariable(r *request, lock string) (writeResult, error
 		return writeResult{}, h.variableConflict(r, sn, nil)
 	}
 	return h.lockResult(r, sn, change, "")
+}
+
+// planVariables returns the variables that the job's tasks read, and warnings about missing or
+// denied ones.
+func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.Job) (uses []api.VariableUse, warnings cluster.Problems) {
+	f := joblint.DryRunTemplates(r.Context(), &h.variables.keys, r.authorizer, sn, job)
+	return f.Uses, f.Warnings()
 }

@@ -125,7 +125,7 @@ func TestOnlyNewestBackupHostIsKept(t *testing.T) {
 		}
 	}
 	var records []string
-	for _, value := range f.Snapshot().Metas(metaBackupHostPrefix) {
+	for _, value := range f.Snapshot().Metas("volume-backup-hosts/") {
 		records = append(records, string(value))
 	}
 	if len(records) != 1 || !strings.Contains(records[0], `"new"`) {
@@ -182,7 +182,7 @@ func TestReplaceLostVolume(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if now := response.Volume; now.ID == v.ID || now.NodeID != otherID || !sameAccess(now, v) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumeStates() != "default/data ready\n" {
+	if now := response.Volume; now.ID == v.ID || now.NodeID != otherID || !slices.Equal(now.RequestedCapabilities, v.RequestedCapabilities) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumeStates() != "default/data ready\n" {
 		t.Errorf("the replacement is %+v, of\n%s", now, f.volumeStates())
 	}
 	if status := f.Snapshot().Alloc(alloc.ID).ClientStatus; status != cluster.ClientLost || !strings.Contains(response.Warnings, "replace = false") {
@@ -272,7 +272,7 @@ func TestSnapshotRestoreDoesNotReviveReplacedVolume(t *testing.T) {
 	for id, name := range map[cluster.ID]string{old.ID: "data", {9}: "other"} { // as the snapshot has them
 		f.apply(&state.UpsertVolume{At: 1, Volume: &cluster.Volume{ID: id, Namespace: "default", Name: name, NodeID: nodeID, State: cluster.VolumeReady}})
 	}
-	f.handler.(*apiHandler).dropSuperseded(t.Context(), before)
+	f.handler.(*apiHandler).volumes.DropSuperseded(t.Context(), before)
 	if sn := f.Snapshot(); sn.Volume(old.ID) != nil || sn.Volume(replacement.ID) == nil || sn.Volume(cluster.ID{9}) == nil {
 		t.Errorf("there are\n%s", f.volumeStates())
 	}
@@ -309,7 +309,7 @@ func TestVolumeUpdateIsAppliedOrRejected(t *testing.T) {
 		t.Errorf("by ID: %d %s", got.status, got.body)
 	}
 	byName, err := f.client.CreateVolume(t.Context(), &cluster.Volume{Name: "data", RequestedCapacityMinBytes: 1024})
-	if err != nil || byName.Volume.RequestedCapacityMinBytes != 1024 || byName.Volume.RequestedCapacityMaxBytes != 2048 || !sameAccess(byName.Volume, now) {
+	if err != nil || byName.Volume.RequestedCapacityMinBytes != 1024 || byName.Volume.RequestedCapacityMaxBytes != 2048 || !slices.Equal(byName.Volume.RequestedCapabilities, now.RequestedCapabilities) {
 		t.Errorf("by name: %+v, %v", byName.Volume, err)
 	}
 	if node := f.do("GET", "/v1/node/"+nodeID.String(), "").body; !strings.Contains(node, `"HostVolumes":{"data":{"Name":"data"`) {

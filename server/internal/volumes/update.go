@@ -1,18 +1,15 @@
 // This file implements updating a volume's settings.
 
-package web
+package volumes
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -99,58 +96,59 @@ func updateObstacle(sn *state.Snapshot, v, next *cluster.Volume) string {
 	}
 	if !sameAccess(v, next) {
 		for a := range sn.VolumeUsers(v) {
-			return fmt.Sprintf("its access modes cannot change while allocation %s of job %q uses it: stop the job first", a.ID.Short(), a.JobID())
+			return fmt.Sprintf("its access modes cannot change while allocation %s of job %q uses it: stop the job first",
+				a.ID.Short(), a.JobID())
 		}
 	}
 	return ""
 }
 
-// updateVolume applies a create or register request to a volume that is ready, or refuses it.
-func (h *apiHandler) updateVolume(r *request, v, want *cluster.Volume) (writeResult, error) {
-	refuse := func(problem any) (writeResult, error) {
-		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "update volume %q: %v", v.Name, problem)
-	}
-	sn, next := h.Core.Snapshot(), updatedVolume(v, want)
+// planUpdate returns v with the settings of a create or register request, or nil if it has them.
+func planUpdate(sn *state.Snapshot, v, want *cluster.Volume) (*cluster.Volume, error) {
+	next := updatedVolume(v, want)
 	if pool := want.NodePool; pool != "" && pool != cluster.AllNodePool && pool != v.NodePool {
 		if node := sn.Node(v.NodeID); node == nil || node.NodePool != pool {
-			return refuse(fmt.Sprintf("it exists on node %s, which is not in node pool %q: use `cluster volume move`", h.nodeName(v.NodeID), pool))
+			return nil, fmt.Errorf("it exists on node %s, which is not in node pool %q: use `cluster volume move`",
+				nodeName(sn, v.NodeID), pool)
 		}
 		next.NodePool = pool
 	}
 	if sameSettings(v, next) && v.NodePool == next.NodePool {
-		return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+		return nil, nil
 	}
-	if problem := updateObstacle(sn, v, next); problem != "" {
-		return refuse(problem)
+	if obstacle := updateObstacle(sn, v, next); obstacle != "" {
+		return nil, errors.New(obstacle)
 	}
-	if !sameOnNode(v, next) {
-		if err := h.updateOnNode(r.Context(), next); err != nil {
-			return refuse(err)
-		}
+	return next, nil
+}
+
+// updateVolume applies a create or register request to a volume that is ready, or refuses it.
+func (m *Manager) updateVolume(ctx context.Context, v, want *cluster.Volume, onUpdate func()) (Result, error) {
+	next, err := planUpdate(m.core.Snapshot(), v, want)
+	if next != nil && !sameOnNode(v, next) {
+		err = m.updateOnNode(ctx, next)
 	}
-	r.auditAction("update volume")
-	done, err := h.storeVolume(r.Context(), v, next)
 	if err != nil {
-		return writeResult{}, err
+		return Result{}, cluster.Errorf(cluster.CodeInvalid, "update volume %q: %v", v.Name, err)
 	}
-	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(capacityWarnings(next), "\n")}, index: done.index}, nil
+	if next == nil {
+		return Result{Volume: v, Index: v.ModifyIndex}, nil
+	}
+	onUpdate()
+	result, err := m.storeVolume(ctx, v, next)
+	result.Warnings = capacityWarnings(next)
+	return result, err
 }
 
 // updateOnNode has the volume's node apply its name and settings.
-func (h *apiHandler) updateOnNode(ctx context.Context, v *cluster.Volume) error {
-	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)
-	defer cancel()
-	body, err := json.Marshal(v)
+func (m *Manager) updateOnNode(ctx context.Context, v *cluster.Volume) error {
+	applied, err := m.nodes.Update(ctx, v.NodeID, v)
 	if err != nil {
 		return err
 	}
-	var applied cluster.Volume
-	path := api.NodeVolumeMake.URL(v.ID.String()) + "?update=true&node_id=" + v.NodeID.String()
-	if err := CallNode(ctx, h.ID, v.NodeID, h.Reach, http.MethodPut, path, body, &applied); err != nil {
-		return err
-	}
-	if !sameOnNode(v, &applied) { // it ignored ?update
-		return cluster.Errorf(cluster.CodeRejected, "node %s runs an older version, which cannot update volumes: upgrade it first", h.nodeName(v.NodeID))
+	if !sameOnNode(v, applied) {
+		return cluster.Errorf(cluster.CodeRejected, "node %s runs an older version, which cannot update volumes: "+
+			"upgrade it first", m.nodeName(v.NodeID))
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
 // This file implements the record of which host holds a volume's backup, and of its recipients.
 
-package web
+package volumes
 
 import (
 	"context"
@@ -17,9 +17,6 @@ import (
 // metaBackupHostPrefix prefixes the keys that record which machine holds a volume's newest backup. They
 // are metadata, and not a field of the volume, so that servers of every release can store them.
 const metaBackupHostPrefix = "volume-backup-hosts/"
-
-// maxHostname is the length limit of a DNS name.
-const maxHostname = 253
 
 // maxRecipients limits the recorded age public keys of a backup.
 const maxRecipients = 20
@@ -38,8 +35,8 @@ func backupHostKey(v *cluster.Volume) string {
 	return fmt.Sprintf("%s%s/%s/%d", metaBackupHostPrefix, v.Namespace, v.Name, v.Backup.At)
 }
 
-// backupHosts are the known hosts of the volumes' newest backups, by volume ID.
-func backupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]cluster.BackupHost {
+// BackupHosts are the known hosts of the volumes' newest backups, by volume ID.
+func BackupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]cluster.BackupHost {
 	hosts := map[cluster.ID]cluster.BackupHost{}
 	for _, v := range volumes {
 		var host cluster.BackupHost
@@ -50,39 +47,40 @@ func backupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]c
 	return hosts
 }
 
-// recordBackup stores the result of a backup and, for a new backup file, the machine that holds it.
-func (h *apiHandler) recordBackup(ctx context.Context, v *cluster.Volume, reported *cluster.VolumeBackup, host cluster.BackupHost) (writeResult, error) {
+// RecordBackup stores the result of a backup and, for a new backup file, the machine that holds it.
+func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported *cluster.VolumeBackup, host cluster.BackupHost) (Result, error) {
 	if !reported.Encrypted() {
 		host.Recipients = nil
 	}
 	if len(host.Recipients) > maxRecipients || slices.ContainsFunc(host.Recipients, func(key string) bool { return !isRecipient(key) }) {
-		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: expected at most %d recipients, each an age public key", v.Name, maxRecipients)
+		return Result{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: "+
+			"expected at most %d recipients, each an age public key", v.Name, maxRecipients)
 	}
 	if strings.HasPrefix(reported.Place, "s3://") {
 		host.NodeID, host.Hostname = cluster.ID{}, ""
 	}
 	next := *v
 	next.Backup = mergeBackupStatus(v.Backup, reported)
-	done, err := h.storeVolume(ctx, v, &next)
+	done, err := m.storeVolume(ctx, v, &next)
 	if err != nil || reported.At == 0 || host.NodeID.IsZero() && host.Hostname == "" && len(host.Recipients) == 0 {
 		return done, err
 	}
-	if err := h.storeBackupHost(ctx, &next, host); err != nil {
-		h.Logger.Warn("cannot record which host holds a volume backup; job why shows only its path", "volume", v.Name, "err", err)
+	if err := m.storeBackupHost(ctx, &next, host); err != nil {
+		m.log.Warn("cannot record which host holds a volume backup; job why shows only its path", "volume", v.Name, "err", err)
 	}
 	return done, nil
 }
 
 // storeBackupHost also deletes the records of superseded backups and of deleted volumes.
-func (h *apiHandler) storeBackupHost(ctx context.Context, v *cluster.Volume, host cluster.BackupHost) error {
+func (m *Manager) storeBackupHost(ctx context.Context, v *cluster.Volume, host cluster.BackupHost) error {
 	value, err := json.Marshal(host)
 	if err != nil {
 		return err
 	}
-	if _, err := h.Core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: backupHostKey(v), Value: value}); err != nil {
+	if _, err := m.core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: backupHostKey(v), Value: value}); err != nil {
 		return err
 	}
-	sn, current := h.Core.Snapshot(), map[string]bool{}
+	sn, current := m.core.Snapshot(), map[string]bool{}
 	for other := range sn.Volumes(cluster.AllNamespaces) {
 		current[backupHostKey(other)] = true
 	}
@@ -90,9 +88,19 @@ func (h *apiHandler) storeBackupHost(ctx context.Context, v *cluster.Volume, hos
 		if current[key] {
 			continue
 		}
-		if _, err := h.Core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
+		if _, err := m.core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// mergeBackupStatus returns the backup status after another attempt. A failure keeps the last
+// successful backup.
+func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
+	next := *reported
+	if next.At == 0 && before != nil {
+		next.At, next.Place, next.Bytes = before.At, before.Place, before.Bytes
+	}
+	return &next
 }

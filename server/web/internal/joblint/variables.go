@@ -1,4 +1,4 @@
-package web
+package joblint
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
+	"github.com/cluster/cluster/server/web/internal/varlookup"
 )
 
 // This file finds the variables that a job's tasks will read, with a dry run of their templates
@@ -23,27 +24,20 @@ import (
 // dryRunTimeout limits the dry run of one job's templates.
 const dryRunTimeout = time.Second
 
-// variableReport lists the variables that a job's tasks will read.
-type variableReport struct {
-	uses          []api.VariableUse // each variable once per task, by path
-	certain       []api.VariableUse // those whose path does not depend on the allocation or its node
+// VariableReport lists the variables that a job's tasks will read.
+type VariableReport struct {
+	Uses          []api.VariableUse // each variable once per task, by path
+	Certain       []api.VariableUse // those whose path does not depend on the allocation or its node
 	missingFields cluster.Problems  // fields that templates print and that do not exist
-	unknown       []string          // why uses may be incomplete
+	Unknown       []string          // why Uses may be incomplete
 }
 
-// planVariables returns the variables that the job's tasks read, and warnings about missing or
-// denied ones.
-func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.Job) (uses []api.VariableUse, warnings cluster.Problems) {
-	f := h.dryRunTemplates(r.Context(), r.authorizer, sn, job)
-	return f.uses, slices.Concat(variableWarnings(f.uses), f.missingFields)
-}
-
-// dryRunTemplates renders the job's templates against the current variables. If a task may not read a
+// DryRunTemplates renders the job's templates against the current variables. If a task may not read a
 // variable, only a caller that may list it learns that it is missing.
-func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Authorizer, sn *state.Snapshot, job *cluster.Job) *variableReport {
+func DryRunTemplates(ctx context.Context, keys *vars.Keys, caller *acl.Authorizer, sn *state.Snapshot, job *cluster.Job) *VariableReport {
 	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 	defer cancel()
-	all := new(variableReport)
+	all := new(VariableReport)
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		alloc := &cluster.Allocation{Job: job, TaskGroup: g.Name}
@@ -54,21 +48,21 @@ func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Authorizer
 			}
 			authorizer, err := acl.TaskAuthorizer(sn, alloc, t.Name)
 			if err != nil {
-				all.unknown = append(all.unknown, fmt.Sprintf("task %q: %v", t.Name, err))
+				all.Unknown = append(all.Unknown, fmt.Sprintf("task %q: %v", t.Name, err))
 				continue
 			}
-			of := taskDryRun{variableReport: all, h: h, sn: sn, authorizer: authorizer, caller: caller, alloc: alloc, task: t, recorded: map[[2]string]bool{}}
+			of := taskDryRun{VariableReport: all, keys: keys, sn: sn, authorizer: authorizer, caller: caller, alloc: alloc, task: t, recorded: map[[2]string]bool{}}
 			of.run(ctx)
 		}
 	}
-	slices.SortStableFunc(all.uses, func(a, b api.VariableUse) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortStableFunc(all.Uses, func(a, b api.VariableUse) int { return strings.Compare(a.Path, b.Path) })
 	return all
 }
 
-// taskDryRun adds the reads of one task to a variableReport.
+// taskDryRun adds the reads of one task to a VariableReport.
 type taskDryRun struct {
-	*variableReport
-	h          *apiHandler
+	*VariableReport
+	keys       *vars.Keys
 	sn         *state.Snapshot
 	authorizer *acl.Authorizer // the task's
 	caller     *acl.Authorizer
@@ -154,7 +148,7 @@ func (d *taskDryRun) render(ctx context.Context, at cluster.Path, it *cluster.Te
 		why = "it reads all variables under a prefix, including future ones"
 	}
 	if why != "" {
-		d.unknown = append(d.unknown, string(at)+": "+why)
+		d.Unknown = append(d.Unknown, string(at)+": "+why)
 	}
 	return t
 }
@@ -203,12 +197,12 @@ func (d *taskDryRun) isDenied(q cluster.Lookup) bool {
 // lookup resolves a lookup with the variables that the task may read, so that the template
 // continues to the reads that depend on them. All other lookups return an empty result.
 func (d *taskDryRun) lookup(q cluster.Lookup) *cluster.LookupResult {
-	found, keys := new(cluster.LookupResult), &d.h.variables.keys
+	found, keys := new(cluster.LookupResult), d.keys
 	q.Namespace = d.namespaceOf(q)
 	switch {
 	case keys.Safe == nil, d.isDenied(q):
 	case isPrefixLookup(q):
-		found.Variables, _ = variablesUnder(d.sn, d.authorizer, keys, q) // the task will report an error
+		found.Variables, _ = varlookup.UnderPrefix(d.sn, d.authorizer, keys, q) // the task will report an error
 	case q.Kind == cluster.LookupVariable:
 		if v, err := vars.Get(d.sn, keys.Open, q.Namespace, q.Name); err == nil && v != nil {
 			found.Variables = []*cluster.Variable{v}
@@ -222,7 +216,7 @@ func (d *taskDryRun) recordLookup(q cluster.Lookup, t *renderResult, reached boo
 	use := api.VariableUse{Namespace: d.namespaceOf(q), Path: q.Name, Optional: !reached}
 	guessed := slices.Contains(t.runtimeDependent, q)
 	switch {
-	case isPrefixDenied(d.sn, d.authorizer, cluster.Lookup{Kind: q.Kind, Namespace: use.Namespace, Name: q.Name}):
+	case varlookup.PrefixDenied(d.sn, d.authorizer, cluster.Lookup{Kind: q.Kind, Namespace: use.Namespace, Name: q.Name}):
 		use.Path, use.Refused = strings.TrimSuffix(q.Name, "/")+"/*", true // as policies name it
 		d.addUse(use, guessed)
 	case isPrefixLookup(q):
@@ -270,14 +264,14 @@ func (d *taskDryRun) addUse(use api.VariableUse, guessed bool) {
 		return
 	}
 	if noted {
-		d.uses = slices.DeleteFunc(d.uses, func(old api.VariableUse) bool {
+		d.Uses = slices.DeleteFunc(d.Uses, func(old api.VariableUse) bool {
 			return old.Group == use.Group && old.Task == use.Task && old.Namespace == use.Namespace && old.Path == use.Path
 		})
 	}
 	d.recorded[key] = use.Optional
-	d.uses = append(d.uses, use)
+	d.Uses = append(d.Uses, use)
 	if !guessed {
-		d.certain = append(d.certain, use)
+		d.Certain = append(d.Certain, use)
 	}
 }
 
@@ -296,9 +290,9 @@ func secretLookups(t *cluster.Task, namespace string) (all []cluster.Lookup) {
 	return all
 }
 
-// variableWarnings warns of variables that tasks would wait for.
-func variableWarnings(uses []api.VariableUse) (all cluster.Problems) {
-	for _, use := range uses {
+// Warnings warns of variables that tasks would wait for, and of fields that render as empty.
+func (r *VariableReport) Warnings() (all cluster.Problems) {
+	for _, use := range r.Uses {
 		at := cluster.Path("").Label("group", use.Group).Label("task", use.Task)
 		if use.Refused && !use.Optional {
 			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait until it may read variable %q: bind a policy to the job with `cluster acl policy apply -job JOB NAME FILE`", use.Path)})
@@ -307,5 +301,5 @@ func variableWarnings(uses []api.VariableUse) (all cluster.Problems) {
 			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait for variable %q: `%s`", use.Path, template.PutCommand(use.Namespace, use.Path, use.Items...))})
 		}
 	}
-	return all
+	return append(all, r.missingFields...)
 }

@@ -1,0 +1,118 @@
+// This file handles old copies: volumes on a node's disk that the state does not list.
+
+package volumes
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// OldCopies are the volumes on the node's disk that the state does not have.
+func OldCopies(sn *state.Snapshot, n *cluster.Node) []cluster.VolumeCopy {
+	if n == nil {
+		return nil
+	}
+	return slices.DeleteFunc(n.VolumeCopies(), func(c cluster.VolumeCopy) bool { return sn.Volume(c.ID) != nil })
+}
+
+// blockingCopy is the old copy that may keep the node from having v, because it has the same name.
+func blockingCopy(sn *state.Snapshot, n *cluster.Node, v *cluster.Volume) (cluster.VolumeCopy, bool) {
+	for _, c := range OldCopies(sn, n) {
+		if c.Namespace == v.Namespace && c.Name == v.Name && c.ID != v.ID {
+			return c, true
+		}
+	}
+	return cluster.VolumeCopy{}, false
+}
+
+// nodesWithoutCopy are the nodes on which no old copy blocks v.
+func nodesWithoutCopy(sn *state.Snapshot, v *cluster.Volume) []*cluster.Node {
+	return slices.DeleteFunc(slices.Collect(sn.Nodes()), func(n *cluster.Node) bool {
+		_, blocked := blockingCopy(sn, n, v)
+		return blocked
+	})
+}
+
+// oldCopyConflict explains a node's refusal of v if an old copy is the reason, and is nil otherwise.
+// Only the node can refuse: it accepts v beside the leftover of a finished move.
+func oldCopyConflict(sn *state.Snapshot, denial error, node cluster.ID, v *cluster.Volume) error {
+	n := sn.Node(node)
+	c, blocked := blockingCopy(sn, n, v)
+	if !blocked || cluster.CodeOf(denial) != cluster.CodeConflict {
+		return nil
+	}
+	return cluster.Errorf(cluster.CodeRejected, "node %s has an old copy of volume %q, %s: delete it with `cluster volume delete %[4]s`, or keep it with `cluster volume adopt %[4]s`",
+		n.Name, c.Name, c.ID, c.ID.Short())
+}
+
+// DeleteOldCopy has v's node delete its old copy. requestID is as for Delete.
+func (m *Manager) DeleteOldCopy(ctx context.Context, v *cluster.Volume, requestID string) (index uint64, err error) {
+	if err := m.nodes.Delete(ctx, v.NodeID, v); err != nil {
+		return 0, cluster.Errorf(cluster.CodeOf(err), "delete the old copy of volume %q on node %s: %w",
+			v.Name, m.nodeName(v.NodeID), err)
+	}
+	m.awaitRemoval(ctx, v)
+	// The state has nothing to change. The empty entry records the request ID and the audit note.
+	result, err := m.core.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), RequestID: requestID})
+	return result.Index, err
+}
+
+// checkAdopt returns an error if an old copy cannot become a volume with that name.
+func checkAdopt(sn *state.Snapshot, old *cluster.Volume, name string) error {
+	if err := (&cluster.Volume{Name: name}).Validate(); err != nil {
+		return err
+	}
+	for other := range sn.Volumes(old.Namespace) {
+		if other.Name == name {
+			return cluster.Errorf(cluster.CodeRejected, "adopt old copy %s: volume %q exists on node %s, and jobs could start on either: "+
+				"choose another name with -name, or delete that volume first", old.ID.Short(), name, nodeName(sn, other.NodeID))
+		}
+	}
+	if sharesBackupNames(sn, old.ID, name) {
+		return cluster.Errorf(cluster.CodeRejected, "adopt old copy %s: another volume has the name %q and the same short ID, "+
+			"so their backups would replace each other: choose another name with -name", old.ID.Short(), name)
+	}
+	return nil
+}
+
+// Adopt makes an old copy a volume again, with the settings that its node has recorded. requestID
+// is as for Delete.
+func (m *Manager) Adopt(ctx context.Context, old *cluster.Volume, name, requestID string) (Result, error) {
+	if err := checkAdopt(m.core.Snapshot(), old, name); err != nil {
+		return Result{}, err
+	}
+	v, err := m.nodes.Create(ctx, old.NodeID, old) // a ready volume is looked up, never created
+	if err == nil {
+		v.ID, v.Namespace, v.Name, v.NodeID, v.NodePool = old.ID, old.Namespace, name, old.NodeID, old.NodePool
+		v.State, v.Move, v.Backup = cluster.VolumeReady, nil, nil
+	}
+	if err == nil && name != old.Name {
+		err = m.updateOnNode(ctx, v)
+	}
+	if err != nil {
+		return Result{}, cluster.Errorf(cluster.CodeOf(err), "adopt old copy %s on node %s: %w",
+			old.ID.Short(), m.nodeName(old.NodeID), err)
+	}
+	result, err := m.core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), RequestID: requestID, Volume: v})
+	return Result{Volume: m.core.Snapshot().Volume(v.ID), Index: result.Index}, err
+}
+
+// DropSuperseded runs after a snapshot restore. The snapshot may bring back a volume that has since
+// been replaced by a newer one of its name. Its data stays an old copy, so that no job starts on it.
+func (m *Manager) DropSuperseded(ctx context.Context, before *state.Snapshot) {
+	for v := range m.core.Snapshot().Volumes(cluster.AllNamespaces) {
+		if before.Volume(v.ID) != nil || !slices.ContainsFunc(slices.Collect(before.Volumes(v.Namespace)), func(newer *cluster.Volume) bool {
+			return newer.Name == v.Name && newer.Parameters[contentParameter] == contentBackup && newer.CreateTime > v.CreateTime
+		}) {
+			continue
+		}
+		if err := m.abandonVolume(ctx, v); err != nil {
+			m.log.Warn("the snapshot brought back a replaced volume, and jobs may start on its old data; delete it with `cluster volume delete -force`",
+				"volume", v.Name, "node", v.NodeID.String(), "err", err)
+		}
+	}
+}

@@ -1,0 +1,151 @@
+// This file decides on which node a new volume or a replacement is created.
+
+package volumes
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler"
+	"github.com/cluster/cluster/server/state"
+)
+
+// planPlacement returns the requested volume if it exists, even as pending. Otherwise it returns a
+// new one on the best node, with the ID id unless the request has one.
+func planPlacement(sn *state.Snapshot, want *cluster.Volume, id cluster.ID) (_ *cluster.Volume, exists bool, _ error) {
+	all := slices.Collect(sn.Volumes(cluster.AllNamespaces))
+	if v := sn.Volume(want.ID); v != nil {
+		if err := checkIdentity(v, want); err != nil {
+			return nil, false, err
+		}
+	}
+	if v := findExistingVolume(want, all); v != nil {
+		return v, true, checkReusable(v, want)
+	}
+	if sharesBackupNames(sn, want.ID, want.Name) {
+		return nil, false, cluster.Errorf(cluster.CodeRejected, "create volume %q: "+
+			"another volume has that name and an ID that starts with %s, so their backups would replace each other: "+
+			"omit the ID, or change its first eight digits", want.Name, want.ID.Short())
+	}
+	target, err := scheduler.PlaceVolume(want, nodesWithoutCopy(sn, want), all)
+	if err != nil { // the node decides whether its old copy is an obstacle
+		target, err = scheduler.PlaceVolume(want, slices.Collect(sn.Nodes()), all)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	v := *want
+	v.ID = cmp.Or(want.ID, id) // a given ID can reclaim data that the state no longer lists
+	v.NodeID, v.NodePool = target.ID, target.NodePool
+	return &v, false, nil
+}
+
+// sharesBackupNames reports whether another volume, in any namespace, has the same name and short ID.
+// The file name of a backup has only these two. id is zero if the server chooses it.
+func sharesBackupNames(sn *state.Snapshot, id cluster.ID, name string) bool {
+	for other := range sn.Volumes(cluster.AllNamespaces) {
+		if other.ID != id && other.Name == name && other.ID.Short() == id.Short() {
+			return true
+		}
+	}
+	return false
+}
+
+// findExistingVolume returns the volume with the request's namespace and name, and its ID and node
+// if given. It prefers a ready volume, and returns nil if there is none.
+func findExistingVolume(want *cluster.Volume, all []*cluster.Volume) (same *cluster.Volume) {
+	for _, v := range all {
+		if !want.ID.IsZero() && v.ID != want.ID || v.Namespace != want.Namespace || v.Name != want.Name || !want.NodeID.IsZero() && v.NodeID != want.NodeID {
+			continue
+		}
+		if same == nil || same.State != cluster.VolumeReady && v.State == cluster.VolumeReady {
+			same = v
+		}
+	}
+	return same
+}
+
+// checkReusable returns an error if the existing volume v cannot satisfy the request.
+func checkReusable(v, want *cluster.Volume) error {
+	switch {
+	case v.State == cluster.VolumeUnavailable:
+		return cluster.Errorf(cluster.CodeRejected, "create volume %q: volume %s has that name and is pending deletion: "+
+			"delete it again first", v.Name, v.ID.Short())
+	case want.HostPath != "" && v.HostPath != want.HostPath:
+		return cluster.Errorf(cluster.CodeRejected, "register volume %q: its node already has a volume with that name at %s",
+			v.Name, cmp.Or(v.HostPath, "a path that the node manages"))
+	}
+	return nil
+}
+
+// planReplacement returns the pending volume that replaces lost: one that an earlier attempt has
+// left, or else a new one with the ID id. node is the operator's choice, or zero.
+func planReplacement(sn *state.Snapshot, lost *cluster.Volume, node, id cluster.ID) (_ *cluster.Volume, exists bool, _ error) {
+	if err := checkReplaceable(sn, lost); err != nil {
+		return nil, false, err
+	}
+	for v := range sn.Volumes(lost.Namespace) {
+		n := sn.Node(v.NodeID)
+		if v.Name == lost.Name && v.State == cluster.VolumePending && v.Parameters[contentParameter] == contentBackup &&
+			n != nil && n.Alive() && (node.IsZero() || node == n.ID) {
+			return v, true, nil
+		}
+	}
+	v := *lost
+	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = id, node, cluster.VolumePending, cluster.VolumeFolder, ""
+	v.Parameters = map[string]string{contentParameter: contentBackup}
+	maps.Copy(v.Parameters, lost.Parameters)
+	if !node.IsZero() { // the operator's choice overrides rules that may only fit the lost node
+		v.Constraints, v.NodePool = nil, ""
+	}
+	target, err := replacementNode(sn, lost, &v)
+	if err != nil {
+		return nil, false, err
+	}
+	v.NodeID, v.NodePool = target.ID, target.NodePool
+	return &v, false, nil
+}
+
+// replacementNode is the node that v names, or else one that can run the allocations of lost. It
+// prefers a node that has their other volumes, which may have been restored a moment ago.
+func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
+	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
+	if !v.NodeID.IsZero() {
+		return scheduler.PlaceVolume(v, slices.Collect(sn.Nodes()), volumes)
+	}
+	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
+	for _, a := range lastUsers(sn, lost) {
+		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return scheduler.Infeasible(a, n) != "" })
+		for _, request := range a.Group().Volumes {
+			companions[request.SourceFor(int(a.Index))] = true
+		}
+	}
+	preferred := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
+		return !slices.ContainsFunc(volumes, func(other *cluster.Volume) bool {
+			return other.NodeID == n.ID && other.Namespace == v.Namespace && companions[other.Name]
+		})
+	})
+	if target, err := scheduler.PlaceVolume(v, preferred, volumes); err == nil {
+		return target, nil
+	}
+	target, err := scheduler.PlaceVolume(v, nodes, volumes)
+	if err != nil {
+		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was "+
+			"changed: add a node, or choose one with -node (%v)", err)
+	}
+	return target, nil
+}
+
+// lastUsers are the allocations that had the volume and have no successor, of jobs that still run.
+func lastUsers(sn *state.Snapshot, v *cluster.Volume) (users []*cluster.Allocation) {
+	for job := range sn.Jobs(v.Namespace, "") {
+		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
+			if !job.Stop && a.Uses(v) && a.Details().NextAllocation.IsZero() && (a.Occupies() || a.ClientStatus == cluster.ClientLost) {
+				users = append(users, a)
+			}
+		}
+	}
+	return users
+}

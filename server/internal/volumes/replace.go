@@ -1,0 +1,105 @@
+// This file implements replacing a volume whose node is lost.
+
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// Replace gives up a volume whose node is lost and creates one for a restore on another node.
+// node is the operator's choice of that node, or zero.
+//
+// The replacement is created first and stays pending until the lost volume is deleted. So nothing is
+// given up unless a node can take over, and a job never finds the name missing. A repeated request
+// continues with the pending volume.
+func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluster.ID) (Result, error) {
+	warnings := noReplaceWarnings(m.core.Snapshot(), lost)
+	v, err := m.createReplacement(ctx, lost, node)
+	if err != nil {
+		return Result{}, cluster.Errorf(cluster.CodeOf(err), "replace volume %q: %w", lost.Name, err)
+	}
+	if err := checkReplaceable(m.core.Snapshot(), lost); err != nil { // the node has returned meanwhile
+		return Result{}, cluster.Errorf(cluster.CodeRejected, "replace volume %q: "+
+			"%w; `cluster volume delete %s` removes the unused replacement", lost.Name, err, v.ID.Short())
+	}
+	if err := m.abandonVolume(ctx, lost); err != nil {
+		return Result{}, err
+	}
+	ready := *v
+	ready.State = cluster.VolumeReady
+	done, err := m.storeVolume(ctx, v, &ready)
+	if err != nil {
+		return Result{}, err
+	}
+	ready.HostPath = "" // a path would mark it as a registered directory
+	done.Warnings = append(warnings, duplicateNameWarnings(m.core.Snapshot(), &ready)...)
+	return done, nil
+}
+
+// checkReplaceable refuses to give up a volume that is available, or whose tasks are being fenced.
+func checkReplaceable(sn *state.Snapshot, v *cluster.Volume) error {
+	if !v.Lost(sn.Node(v.Holder())) {
+		return cluster.Errorf(cluster.CodeRejected, "its node is not down, so nothing was changed: "+
+			"see `cluster volume status %s`", v.ID.Short())
+	}
+	for a := range sn.VolumeUsers(v) {
+		if d := a.Group().Disconnect; d != nil && d.StopOnClientAfter > 0 {
+			return cluster.Errorf(cluster.CodeRejected, "allocation %s of job %q may run until its stop_on_client_after of "+
+				"%s has passed: try again then", a.ID.Short(), a.JobID(), d.StopOnClientAfter)
+		}
+	}
+	if v.Move != nil {
+		return cluster.Errorf(cluster.CodeRejected, "it was being moved: "+
+			"cancel that with `cluster volume move %s -to %s`, and try again", v.ID.Short(), v.Move.From.Short())
+	}
+	return nil
+}
+
+// createReplacement creates the directory that replaces lost, and returns it as a pending volume.
+func (m *Manager) createReplacement(ctx context.Context, lost *cluster.Volume, node cluster.ID) (*cluster.Volume, error) {
+	v, err := m.placeReplacement(ctx, lost, node)
+	if err != nil {
+		return nil, err
+	}
+	made, err := m.createOnNode(ctx, v.NodeID, *v)
+	if err != nil {
+		if cluster.CodeOf(err) != cluster.CodeUnavailable { // else the node may have created it
+			if _, deleteErr := m.core.Apply(ctx, &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID}); deleteErr != nil {
+				return nil, deleteErr
+			}
+		}
+		return nil, cmp.Or(oldCopyConflict(m.core.Snapshot(), err, v.NodeID, v), fmt.Errorf("create it on node %s: %w",
+			m.nodeName(v.NodeID), err))
+	}
+	next := *v
+	next.HostPath, next.CapacityBytes = made.HostPath, made.CapacityBytes
+	return &next, nil
+}
+
+// placeReplacement stores the pending replacement, unless an earlier attempt has left a usable one.
+func (m *Manager) placeReplacement(ctx context.Context, lost *cluster.Volume, node cluster.ID) (*cluster.Volume, error) {
+	m.placementMu.Lock()
+	defer m.placementMu.Unlock()
+	v, exists, err := planReplacement(m.core.Snapshot(), lost, node, newID())
+	if err != nil || exists {
+		return v, err
+	}
+	return m.storeNew(ctx, v)
+}
+
+// noReplaceWarnings name the jobs that the scheduler does not restart while their node is only down.
+func noReplaceWarnings(sn *state.Snapshot, v *cluster.Volume) (warnings []string) {
+	for _, a := range lastUsers(sn, v) {
+		if n := sn.Node(a.NodeID); n != nil && a.Group().Unique() {
+			warnings = append(warnings, fmt.Sprintf("job %q has disconnect { replace = false }, so it starts only when node %s is back or removed: "+
+				"make sure that the node is off, then run `cluster operator member remove %s`", a.JobID(), n.Name, n.ID.Short()))
+		}
+	}
+	return warnings
+}
