@@ -103,6 +103,9 @@ var allowedImports = map[string][]string{
 	"agent/config/reference": {"agent/config", "driver/docker", "driver/jail", "driver/rawexec", "jobspec/reference/manual"},
 }
 
+// leafPackages are small helpers that every package may import.
+var leafPackages = []string{"internal/atomicfile"}
+
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
 var libraryUsers = map[string][]string{
 	"filippo.io/age":                       {"agent/archive", "agent/internal/autobackup", "cmd"}, // the last two in tests only
@@ -287,6 +290,9 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 		for _, path := range imports(s) {
 			inner, inModule := strings.CutPrefix(path, module+"/")
 			if !inModule || inner == "cluster" || inner == s.dir || owner(inner) == owner(s.dir) {
+				continue
+			}
+			if slices.Contains(leafPackages, inner) {
 				continue
 			}
 			allowed := allowedImports[owner(s.dir)]

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -55,7 +56,7 @@ type allocRunner struct {
 	reported         cluster.AllocUpdate
 	checkCancels     map[string]context.CancelFunc
 	templateWatchers map[string]templateWatcher // by task name
-	rendered         map[string]*renderResult   // what each task was last started with
+	rendered         map[string]*render.Result  // what each task was last started with
 	loopCtx          context.Context            // canceled when the loop exits; nil before it starts
 	commands         map[string]*activeCommand  // commands in progress, by ID
 	goroutines       sync.WaitGroup
@@ -90,7 +91,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		cancelTaskAPI:    make([]context.CancelFunc, len(r.Tasks)),
 		checkCancels:     map[string]context.CancelFunc{},
 		templateWatchers: map[string]templateWatcher{},
-		rendered:         map[string]*renderResult{},
+		rendered:         map[string]*render.Result{},
 		checkResults:     map[string]cluster.CheckStatus{},
 		commands:         map[string]*activeCommand{},
 	}

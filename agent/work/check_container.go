@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/redact"
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -56,7 +57,7 @@ func (h containerHealth) wait(now int64) time.Duration {
 
 // runContainerCheck follows the health of the check's task until ctx is done. given is what the task
 // was started with, or nil if that is unknown.
-func (r *allocRunner) runContainerCheck(ctx context.Context, rec *allocRecord, c allocCheck, given *renderResult) {
+func (r *allocRunner) runContainerCheck(ctx context.Context, rec *allocRecord, c allocCheck, given *render.Result) {
 	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
 	config, redactor := r.healthCheckConfig(ctx, rec, i, given)
 	spec, id := rec.spec(i), taskID(r.id, c.task, rec.Tasks[i].Attempt)
@@ -110,15 +111,15 @@ func (r *allocRunner) runContainerCheck(ctx context.Context, rec *allocRecord, c
 
 // healthCheckConfig returns the i-th task's driver config, interpolated if it configures the health
 // check, and the redactor for the secrets that the check can then contain.
-func (r *allocRunner) healthCheckConfig(ctx context.Context, rec *allocRecord, i int, given *renderResult) (map[string]any, redact.Redactor) {
+func (r *allocRunner) healthCheckConfig(ctx context.Context, rec *allocRecord, i int, given *render.Result) (map[string]any, redact.Redactor) {
 	spec := rec.spec(i)
 	if !spec.ConfiguresHealthcheck() {
 		return spec.Config, nil
 	}
 	if given == nil { // a previous agent started the task
-		given = &renderResult{given: r.cachedValues(ctx, rec, i)}
+		given = &render.Result{Given: r.cachedValues(ctx, rec, i)}
 	}
-	p, _ := r.setupForExec(ctx, rec, i, given.given) // the script prober reports the error
+	p, _ := r.setupForExec(ctx, rec, i, given.Given) // the script prober reports the error
 	config, _ := p.scope.InterpolateValue(spec.Config).(map[string]any)
 	return config, p.redactor
 }

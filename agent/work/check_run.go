@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 )
@@ -46,7 +47,7 @@ func (r *allocRunner) syncChecks(ctx context.Context) {
 // the first pass it probes more often, so that a service that starts quickly is discovered quickly.
 // A check whose initial status is passing first waits one interval. given is what the checked task
 // was started with, or nil if that is unknown.
-func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocCheck, given *renderResult) {
+func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocCheck, given *render.Result) {
 	dirs := r.node.allocDir(r.id)
 	c, address := c.interpolated(rec.Alloc, r.node.self.Load(), taskDirs(missingDriver(""), dirs, c.owner))
 	if c.Type == checkTypeImage {
@@ -109,7 +110,7 @@ func alignInterval(now int64, interval time.Duration) time.Duration {
 }
 
 // newProber returns the prober for the check's type.
-func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCheck, address string, given *renderResult) prober {
+func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCheck, address string, given *render.Result) prober {
 	if c.Type == cluster.CheckScript {
 		return r.scriptProber(ctx, rec, c, given)
 	}

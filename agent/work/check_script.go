@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/agent/work/internal/probe"
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -21,7 +22,7 @@ type prober func(ctx context.Context) (status string, code int, output string)
 
 // scriptProber returns a prober that runs the check's command in its task. given is what that task
 // was started with.
-func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allocCheck, given *renderResult) prober {
+func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allocCheck, given *render.Result) prober {
 	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
 	if i < 0 {
 		return func(context.Context) (string, int, string) {
@@ -29,9 +30,9 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 		}
 	}
 	if given == nil { // a previous agent started the task
-		given = &renderResult{given: r.cachedValues(ctx, rec, i)}
+		given = &render.Result{Given: r.cachedValues(ctx, rec, i)}
 	}
-	p, err := r.setupForExec(ctx, rec, i, given.given)
+	p, err := r.setupForExec(ctx, rec, i, given.Given)
 	if err != nil {
 		return func(context.Context) (string, int, string) { return cluster.CheckFailure, 0, "nomad: " + err.Error() }
 	}

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/execstream"
@@ -91,12 +92,12 @@ func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int)
 	}
 	sub := r.node.deps.Subscribe(r.id, spec.Name)
 	defer sub.Close()
-	sub.Seed(cachedLookups(r.node.allocDir(r.id), spec.Name))
-	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).render(ctx, sub.Snapshot())
-	if err != nil || len(k.missing) > 0 {
+	sub.Seed(render.CachedLookups(r.node.allocDir(r.id), spec.Name))
+	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).Render(ctx, sub.Snapshot())
+	if err != nil || len(k.Missing) > 0 {
 		r.log.Debug("exec command runs without part of the task's environment", "task", spec.Name, "err", err)
 	}
-	return k.given
+	return k.Given
 }
 
 // serveExec runs a command in a task over a WebSocket, for as long as the client is connected.

@@ -6,10 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
-	"slices"
 
 	"github.com/cluster/cluster/agent/work/internal/redact"
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -19,7 +18,7 @@ import (
 func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int, given cluster.TaskInputs) (*taskSetup, error) {
 	t := rec.Tasks[i]
 	p := r.node.newTaskSetup(*rec, i, taskID(r.id, t.Name, t.Attempt), r.driver(rec.spec(i)), func(string) {})
-	p.rendered, p.redactor = &renderResult{given: given}, redact.New(p.alloc, p.spec, given)
+	p.rendered, p.redactor = &render.Result{Given: given}, redact.New(p.alloc, p.spec, given)
 	p.scope = p.alloc.TaskScopeWith(p.node, p.spec.Name, p.taskDirs, given)
 	return p, p.configure(ctx)
 }
@@ -34,27 +33,9 @@ func (s *taskSetup) exec(ctx context.Context, e driver.ExecRequest) (driver.Exit
 	return exit, s.redactor.Err(err)
 }
 
-// addChangeScript appends the script unless it is nil or already listed.
-func addChangeScript(all []*cluster.ChangeScript, one *cluster.ChangeScript) []*cluster.ChangeScript {
-	if one == nil || slices.ContainsFunc(all, func(other *cluster.ChangeScript) bool { return reflect.DeepEqual(other, one) }) {
-		return all
-	}
-	return append(all, one)
-}
-
-// firstRenderScripts returns the change scripts that have run_on_first_render.
-func firstRenderScripts(k *renderResult) (all []*cluster.ChangeScript) {
-	for _, f := range k.files {
-		if f.onChange.mode == "script" && f.onChange.script != nil && f.onChange.script.RunOnFirstRender {
-			all = addChangeScript(all, f.onChange.script)
-		}
-	}
-	return all
-}
-
 // runChangeScripts runs scripts in the i-th task in order, and records each result as a task event.
 // Their output may contain secrets and is discarded.
-func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i int, k *renderResult, scripts []*cluster.ChangeScript) {
+func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i int, k *render.Result, scripts []*cluster.ChangeScript) {
 	for _, script := range scripts {
 		err := r.runChangeScript(ctx, &rec, i, k, script)
 		if ctx.Err() != nil {
@@ -77,11 +58,11 @@ func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i i
 	}
 }
 
-func (r *allocRunner) runChangeScript(ctx context.Context, rec *allocRecord, i int, k *renderResult, script *cluster.ChangeScript) error {
+func (r *allocRunner) runChangeScript(ctx context.Context, rec *allocRecord, i int, k *render.Result, script *cluster.ChangeScript) error {
 	errTimeout := fmt.Errorf("timed out after %v", script.Timeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, script.Timeout, errTimeout)
 	defer cancel()
-	p, err := r.setupForExec(ctx, rec, i, k.given)
+	p, err := r.setupForExec(ctx, rec, i, k.Given)
 	if err != nil {
 		return err
 	}

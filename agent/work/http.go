@@ -39,11 +39,11 @@ func (n *Node) Handler() http.Handler {
 		}
 		return writeJSON(w, r, nil)
 	}))
-	mux.Handle("/v1/client/volume/{volume}/data", handleRoute(get+" "+put, n.volumes.withVolume(n.volumes.serveVolumeData)))
-	mux.Handle("/v1/client/volume/{volume}/files", handleRoute(put, n.volumes.withVolume(n.volumes.serveVolumeFiles)))
-	mux.Handle("/v1/client/follow/{node}", handleRoute(get, n.volumes.withVolume(n.volumes.serveFollow)))
-	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.volumes.withVolume(n.volumes.serveProgress)))
-	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.volumes.withVolumeID(n.volumes.serveVolume)))
+	mux.Handle("/v1/client/volume/{volume}/data", handleRoute(get+" "+put, n.withVolume(n.serveVolumeData)))
+	mux.Handle("/v1/client/volume/{volume}/files", handleRoute(put, n.withVolume(n.serveVolumeFiles)))
+	mux.Handle("/v1/client/follow/{node}", handleRoute(get, n.withVolume(n.serveFollow)))
+	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.withVolume(n.serveProgress)))
+	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.serveVolume))
 	for verb, serve := range map[string]func(*allocRunner, http.ResponseWriter, *http.Request) error{
 		"ls": n.serveList, "stat": n.serveStat, "cat": n.serveCat, "readat": n.serveReadAt, "stream": n.serveStream, "logs": n.serveLogs,
 	} {

@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/agent/work/internal/depwatch"
 	"github.com/cluster/cluster/agent/work/internal/fingerprint"
+	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/agent/work/internal/subpath"
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
@@ -46,7 +47,7 @@ type Node struct {
 	probe     func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
 	deps      *depwatch.Watcher
 	fetcher   *artifact.Fetcher
-	volumes   *volumeManager
+	volumes   *nodevolumes.Manager
 	lastUsage lastUsage // for the stats routes
 	history   usageHistory
 	counters  failureCounters
@@ -122,16 +123,14 @@ func Open(config Config) (*Node, error) {
 		fence:       fenceState{leased: make(chan struct{}), renewed: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
 	}
-	n.volumes = &volumeManager{
-		store: volumes, migrator: config.Movers, drivers: config.Drivers, stateDir: config.Dir, log: n.log,
-		self: n.self.Load, updateSelf: n.updateSelf, allRunners: n.allRunners, runContext: n.runContext, group: &n.group,
-		migrations: newVolumeMigrations(),
-	}
+	n.volumes = nodevolumes.New(nodevolumes.Config{
+		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
+	})
 	if n.bootID == "" {
 		n.bootID = fingerprint.BootID()
 	}
 	n.self.Store(fingerprint.Host(config.fingerprintConfig(), id))
-	n.volumes.publishVolumes()
+	n.volumes.Publish()
 	fingerprint.WarnMissingHostNetworks(n.log, config.HostNetworks)
 	n.reporter = newStatusReporter(func(ctx context.Context, updates []cluster.AllocUpdate) error {
 		err := config.Control.Report(ctx, id, updates)
@@ -231,7 +230,7 @@ func (n *Node) runAlloc(run *allocRunner) {
 	}
 	run.log.Info("allocation finished", "status", run.record().Status.String())
 	for _, other := range n.allRunners() {
-		if a := other.record().Alloc; mustWaitFor(a, run.record().Alloc) || n.volumes.conflictingVolume(a, run.record().Alloc) != "" {
+		if a := other.record().Alloc; mustWaitFor(a, run.record().Alloc) || n.volumes.ConflictingVolume(a, run.record().Alloc) != "" {
 			other.post(ctx, func() {})
 		}
 	}
@@ -340,7 +339,7 @@ func (n *Node) Run(ctx context.Context) error {
 	reporter.Go(func() { n.reporter.run(reporting) })
 
 	n.checkJournal()
-	n.volumes.thawAll()
+	n.volumes.ThawAll()
 	loops, loopCtx := errgroup.WithContext(ctx)
 	registered := make(chan struct{})
 	fingerprinted := make(chan struct{})
@@ -355,7 +354,7 @@ func (n *Node) Run(ctx context.Context) error {
 		loops.Go(func() error { n.evictionLoop(loopCtx, n.config.AllocDir); return nil })
 	}
 	loops.Go(func() error { n.sampleLoop(loopCtx); return nil })
-	loops.Go(func() error { n.volumes.migrationLoop(loopCtx); return nil })
+	loops.Go(func() error { n.volumes.RunMigrations(loopCtx); return nil })
 	for d := range n.drivers() {
 		if c, ok := d.(driver.Cleaner); ok {
 			loops.Go(func() error { c.Run(loopCtx, n.hasAlloc); return nil })

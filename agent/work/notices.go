@@ -112,10 +112,10 @@ func noticeCause(text string) cluster.CauseCode {
 // reportGaps records which values the templates of a prepared task were rendered without. This is
 // not a notice, because the driver's next progress notice would replace it.
 func (r *allocRunner) reportGaps(ctx context.Context, i int, p *taskSetup, notices *noticeThrottle) {
-	if p.rendered == nil || len(p.rendered.gaps) == 0 {
+	if p.rendered == nil || len(p.rendered.Gaps) == 0 {
 		return
 	}
 	notices.flush()
-	text := p.redactor.Text(strings.Join(p.rendered.gaps, ", ") + ": the task starts without it")
+	text := p.redactor.Text(strings.Join(p.rendered.Gaps, ", ") + ": the task starts without it")
 	r.post(ctx, func() { r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone) })
 }

@@ -78,9 +78,9 @@ func (s *taskSetup) userFiles() []string {
 		names = append(names, path.Join(task, "local", s.payload))
 	}
 	if s.rendered != nil {
-		for _, file := range s.rendered.files {
-			if file.userOwned {
-				names = append(names, file.path)
+		for _, file := range s.rendered.Files {
+			if file.UserOwned {
+				names = append(names, file.Path)
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/agent/work/internal/redact"
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -29,7 +30,7 @@ type taskSetup struct {
 	dirs     allocfs.Dir
 	taskDirs cluster.TaskDirs // the task's directories as the task sees them
 	scope    cluster.Scope
-	rendered *renderResult   // rendered templates and secrets; nil if the task has none
+	rendered *render.Result  // rendered templates and secrets; nil if the task has none
 	task     driver.Task     // filled in step by step
 	notice   func(string)    // reports progress
 	redactor redact.Redactor // for the values that scope has so far
@@ -142,11 +143,11 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 	scope := s.scope
 	if s.spec.UsesClusterData() { // headers and options may reference secrets
 		k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, false, s.notice)
-		s.redactor = redact.New(s.alloc, s.spec, k.given)
+		s.redactor = redact.New(s.alloc, s.spec, k.Given)
 		if err != nil {
 			return err
 		}
-		scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
+		scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.Given)
 	}
 	into := artifact.Destination{Root: string(s.dirs), Task: s.spec.Name, Namespace: s.alloc.Namespace(), UID: -1, GID: -1}
 	if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
@@ -182,12 +183,12 @@ func (s *taskSetup) renderTemplates(ctx context.Context) error {
 		return nil
 	}
 	k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, true, s.notice)
-	s.redactor = redact.New(s.alloc, s.spec, k.given)
+	s.redactor = redact.New(s.alloc, s.spec, k.Given)
 	if err != nil {
 		return err
 	}
 	s.rendered = &k
-	s.scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
+	s.scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.Given)
 	return nil
 }
 
@@ -201,7 +202,7 @@ func (s *taskSetup) configure(context.Context) error {
 	s.task.Devices = paths
 	var given cluster.TaskInputs
 	if s.rendered != nil {
-		given = s.rendered.given
+		given = s.rendered.Given
 	}
 	s.task.Env = s.scope.Env()
 	if s.rendered != nil || s.alloc.Job.Dispatched {

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -23,11 +24,11 @@ func TestArtifactStepKeepsLookupCache(t *testing.T) {
 		n = w.start(0)
 		sleep(time.Second)
 		spec := a.Group().Task("web")
-		before := len(cachedLookups(n.node.allocDir(a.ID), "web"))
+		before := len(render.CachedLookups(n.node.allocDir(a.ID), "web"))
 		if _, err := n.node.renderAndWrite(t.Context(), a, spec, n.node.config.Drivers[spec.Driver], false, func(string) {}); err != nil { // as fetchArtifacts does
 			t.Fatal(err)
 		}
-		if after := len(cachedLookups(n.node.allocDir(a.ID), "web")); after != before {
+		if after := len(render.CachedLookups(n.node.allocDir(a.ID), "web")); after != before {
 			t.Errorf("known before %d, after the step for artifacts %d", before, after)
 		}
 		w.setDown(false)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -55,35 +54,4 @@ func (n *Node) WaitingForServers() []string {
 	n.offline.mu.Lock()
 	defer n.offline.mu.Unlock()
 	return slices.Sorted(maps.Values(n.offline.messages))
-}
-
-// describePending lists the lookups that have no answer yet.
-func (r *renderResult) describePending() string {
-	const listed = 5
-	var names []string
-	for _, q := range r.lookups {
-		if r.results[q] == nil {
-			names = append(names, describeLookup(q))
-		}
-	}
-	slices.Sort(names)
-	names = slices.Compact(names)
-	if len(names) > listed {
-		names = append(names[:listed], fmt.Sprintf("and %d more", len(names)-listed))
-	}
-	return strings.Join(names, ", ")
-}
-
-func describeLookup(q cluster.Lookup) string {
-	switch q.Kind {
-	case cluster.LookupVariables, cluster.LookupPaths:
-		return fmt.Sprintf("the variables under %q", q.Name)
-	case cluster.LookupServices:
-		return "the list of services"
-	case cluster.LookupNodes:
-		return "the list of nodes"
-	case cluster.LookupIdentity:
-		return fmt.Sprintf("a token for identity %q", q.Name)
-	}
-	return fmt.Sprintf("%s %q", q.Kind, q.Name)
 }

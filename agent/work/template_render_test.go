@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -500,7 +501,7 @@ func TestInvalidTemplateSourceFails(t *testing.T) {
 		want string
 	}{
 		"program": {[]byte("\x7fELF\x00{{ x"), "is not a text file"},
-		"long":    {make([]byte, maxTemplateSize+1), "is larger than 4 MB"},
+		"long":    {make([]byte, render.MaxTemplateSize+1), "is larger than 4 MB"},
 	} {
 		source := filepath.Join(dir, name)
 		if err := os.WriteFile(source, c.text, 0o600); err != nil {

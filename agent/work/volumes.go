@@ -13,8 +13,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -88,11 +90,11 @@ func (s *taskSetup) attachVolume(m cluster.VolumeMount, v cluster.HostVolume, wr
 		return driver.Invalidf("%w", err)
 	}
 	if attached.Populate { // in case the image has no directory there
-		if err := s.client.volumes.shareIfNew(v); err != nil {
+		if err := s.client.volumes.ShareIfNew(v); err != nil {
 			return err
 		}
 	}
-	attached.Unclaimed = s.client.volumes.store != nil && s.client.volumes.store.UnclaimedAt(v.ID, name)
+	attached.Unclaimed = s.client.volumes.UnclaimedAt(v, name)
 	if !hasOwnFilesystem(s.driver) && attached.Unclaimed && !attached.ReadOnly {
 		if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 			if err := os.Chown(attached.Source, uid, gid); err != nil {
@@ -153,7 +155,7 @@ func (n *Node) volumeBlocker(own allocRecord) string {
 		if !other.holdsVolumes() && (other.isStopping() || other.Standby || compareAge(other.Alloc, own.Alloc) > 0) {
 			continue
 		}
-		if volume := n.volumes.conflictingVolume(own.Alloc, other.Alloc); volume != "" {
+		if volume := n.volumes.ConflictingVolume(own.Alloc, other.Alloc); volume != "" {
 			return fmt.Sprintf("volume %q is in use by allocation %s of job %q; waiting for it to be released", volume, id.String()[:8], other.Alloc.JobID())
 		}
 	}
@@ -181,4 +183,66 @@ func (r allocRecord) holdsVolumes() bool {
 // compareAge orders allocations by creation, oldest first.
 func compareAge(a, b *cluster.Allocation) int {
 	return cmp.Or(cmp.Compare(a.CreateIndex, b.CreateIndex), a.ID.Compare(b.ID))
+}
+
+// volumePollInterval is the time between attempts to get a volume that is held.
+const volumePollInterval = 500 * time.Millisecond
+
+// awaitVolume looks up a volume, and waits while an operation such as a backup holds it.
+func (s *taskSetup) awaitVolume(ctx context.Context, name string) (v cluster.HostVolume, exists bool, err error) {
+	if _, configured := s.node.HostVolume(name); !configured {
+		if err := s.confirmAssignment(ctx, name); err != nil {
+			return v, false, err
+		}
+	}
+	for reported := ""; ; {
+		v, exists, err = s.client.volumes.Find(s.alloc.Namespace(), name)
+		if cluster.CodeOf(err) != cluster.CodeUnavailable {
+			return v, exists, err
+		}
+		if reported != err.Error() {
+			reported = err.Error()
+			s.notice(reported)
+		}
+		if !timeutil.Sleep(ctx, volumePollInterval) {
+			return v, exists, context.Cause(ctx)
+		}
+	}
+}
+
+// assignmentGrace is how long tasks with a volume wait for the servers, once per agent start.
+const assignmentGrace = 20 * time.Second
+
+// confirmAssignment keeps a task from the journal off a volume that was restored on another node
+// while this one was down. It waits for the servers' first list of allocations. If none arrives
+// within assignmentGrace the task starts, so that a database survives a power loss without servers.
+func (s *taskSetup) confirmAssignment(ctx context.Context, volume string) error {
+	n := s.client
+	n.fenceMu.Lock()
+	if n.fence.graceEnd.IsZero() {
+		n.fence.graceEnd = time.Now().Add(assignmentGrace)
+	}
+	timeout := time.NewTimer(time.Until(n.fence.graceEnd))
+	n.fenceMu.Unlock()
+	defer timeout.Stop()
+	select {
+	case <-n.fence.assigned:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-timeout.C:
+	}
+	select {
+	case <-n.fence.assigned:
+	default:
+		n.log.Warn("no server confirms that the volume is still current; the task starts on the local data", "volume", volume, "alloc", s.alloc.ID.String())
+	}
+	r := n.runner(s.alloc.ID)
+	switch {
+	case r == nil:
+	case r.record().Orphan, r.record().Alloc.ClientStatus == cluster.ClientLost: // this includes poststop tasks
+		return driver.Invalidf("the servers have abandoned this allocation, so the data on this node may be stale")
+	case r.record().Alloc.Terminal() && s.spec.Hook() != cluster.HookPoststop:
+		return errStopRequested
+	}
+	return nil
 }

@@ -225,8 +225,8 @@ func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
 				t.Errorf("%s: %d %.200q", path, got.Code, got.Body)
 			}
 		}
-		if _, given := n.node.volumes.store.Migrating(); len(given) > 0 {
-			t.Error("it was given away")
+		if len(n.node.Volumes()) == 0 {
+			t.Error("the volume is migrating, want it to stay on this node")
 		}
 	})
 }
@@ -239,7 +239,7 @@ func TestFrozenTasksThawAfterAgentRestart(t *testing.T) {
 		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
 		a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})
 		sleep(3 * time.Second)
-		if _, err := n.node.volumes.freeze(t.Context(), made); err != nil {
+		if _, err := n.node.volumes.Freeze(t.Context(), made); err != nil {
 			t.Fatal(err)
 		}
 		n.stop()
@@ -288,7 +288,7 @@ func TestThawIsRetried(t *testing.T) {
 			if want = append(want, thawed...); !slices.Equal(w.signals, want) {
 				t.Errorf("there was %v, want %v", w.signals, want)
 			}
-			if _, err := os.Stat(w.dir + "/client/" + frozenFile); err == nil {
+			if _, err := os.Stat(w.dir + "/client/frozen.json"); err == nil {
 				t.Error("there are still tasks noted that stand still")
 			}
 		})

@@ -31,7 +31,7 @@ func (n *Node) rejectVolumePath(run *allocRunner, name string) error {
 				seen = strings.TrimPrefix(relPath, spec.Name+"/")
 			}
 			where := ""
-			if v, exists, err := n.volumes.findVolume(rec.Alloc.Namespace(), request.SourceFor(int(rec.Alloc.Index))); err == nil && exists {
+			if v, exists, err := n.volumes.Find(rec.Alloc.Namespace(), request.SourceFor(int(rec.Alloc.Index))); err == nil && exists {
 				where = fmt.Sprintf("in %s on the node, and ", v.Path)
 			}
 			return cluster.Errorf(cluster.CodeInvalid, "open %q: the files of volume %q are %svisible inside the task: run `cluster alloc exec -task %s %s ls %s`", name, m.Volume, where, spec.Name, run.id.Short(), seen)

@@ -1,41 +1,83 @@
+// This file connects the node and its allocations to the volume manager.
+
 package work
 
 import (
 	"context"
 	"io"
-	"log/slog"
-	"sync"
 
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver"
 )
-
-// volumeManager manages a node's volumes: lookup, the lifecycle of dynamic volumes, backup and
-// restore, and migration between nodes. Its methods may be called concurrently.
-type volumeManager struct {
-	store    *volume.Manager // nil if dynamic volumes are disabled
-	migrator VolumeMigrator  // nil if migration is disabled
-	drivers  map[string]driver.Driver
-	stateDir string // holds frozenFile
-	log      *slog.Logger
-
-	// The Node provides these.
-	self       func() *cluster.Node
-	updateSelf func(edit func(*cluster.Node) (*cluster.Node, bool))
-	allRunners func() []*allocRunner
-	runContext func() context.Context
-	group      *sync.WaitGroup // Node.Run waits for it
-
-	migrations volumeMigrations
-	freezeMu   sync.Mutex // held while tasks are frozen for a backup
-}
 
 // Volumes returns this node's dynamic volumes, except those that are migrating or awaiting a
 // restore.
-func (n *Node) Volumes() (all []cluster.Volume) { return n.volumes.list() }
+func (n *Node) Volumes() (all []cluster.Volume) { return n.volumes.List() }
 
 // SaveVolume writes a point-in-time archive of the volume.
 func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
-	return n.volumes.save(ctx, v, to)
+	return n.volumes.Save(ctx, v, to)
+}
+
+// Volume returns one of this node's dynamic volumes. The error has CodeNotFound if there is none.
+func (n *Node) Volume(id cluster.ID) (cluster.Volume, error) {
+	return n.volumes.Volume(id)
+}
+
+// RestoreVolume restores a volume from the backup that open returns. It fails without calling open
+// while the volume is in use, and keeps tasks from starting with it until it returns. Without
+// replace, the volume must be empty.
+func (n *Node) RestoreVolume(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error) {
+	return n.volumes.Restore(ctx, v, replace, open)
+}
+
+// VolumeMigrator is the node's client interface for volume migration. It reaches the servers and,
+// through them, other nodes. All methods may be called concurrently.
+type VolumeMigrator interface {
+	// MoveVolume reports a migration step and returns the volume's resulting state, or nil if it
+	// does not exist. Only the ID and HostPath of v are used.
+	MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error)
+	// FollowVolume streams from the source node the changes that the local copy lacks. last
+	// requests the final pass, for which the source's tasks must have stopped, and after which none
+	// starts there. The caller closes the stream.
+	FollowVolume(ctx context.Context, node, id cluster.ID, copied string, last bool) (io.ReadCloser, error)
+}
+
+// ErrTaskStarting matches the error of a backup that has to wait until a task of the volume runs.
+var ErrTaskStarting = nodevolumes.ErrTaskStarting
+
+// volumeHost implements nodevolumes.Host.
+type volumeHost struct{ node *Node }
+
+func (h volumeHost) Self() *cluster.Node      { return h.node.self.Load() }
+func (h volumeHost) Context() context.Context { return h.node.runContext() }
+func (h volumeHost) Go(f func())              { h.node.group.Go(f) }
+
+func (h volumeHost) UpdateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
+	h.node.updateSelf(edit)
+}
+
+func (h volumeHost) Allocs() (all []nodevolumes.Alloc) {
+	for _, r := range h.node.allRunners() {
+		if rec := r.record(); !rec.isDone() && rec.group() != nil {
+			all = append(all, nodevolumes.Alloc{Allocation: rec.Alloc, ActiveTasks: r.activeTasks})
+		}
+	}
+	return all
+}
+
+// activeTasks returns the tasks that are running or starting.
+func (r *allocRunner) activeTasks() (all []nodevolumes.Task) {
+	rec := r.record()
+	for i, t := range rec.Tasks {
+		starting := t.Stage == stageStarting && !t.PrepareOnly
+		if starting || t.Stage == stageRunning {
+			all = append(all, nodevolumes.Task{
+				Spec: rec.spec(i), ID: taskID(r.id, t.Name, t.Attempt), Starting: starting,
+				RunAction: func(ctx context.Context, action string) error { return r.runBackupHook(ctx, rec, i, action) },
+			})
+		}
+	}
+	return all
 }

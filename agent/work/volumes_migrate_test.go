@@ -117,14 +117,14 @@ func newFakeMigration(t *testing.T) (j *fakeMigration, from, to *testEnv, begin 
 
 // contentAt returns what a task starting on the node would find in the volume.
 func contentAt(n *testAgent) string {
-	v, exists, err := n.node.volumes.store.Find("default", "data")
+	v, exists, err := n.node.volumes.Find("default", "data")
 	switch {
 	case err != nil:
 		return string(cluster.CodeOf(err))
 	case !exists:
 		return "nothing"
 	}
-	text, err := os.ReadFile(v.HostPath + "/rows")
+	text, err := os.ReadFile(v.Path + "/rows")
 	if err != nil {
 		return "an empty volume"
 	}

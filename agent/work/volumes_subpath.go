@@ -5,10 +5,8 @@ package work
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 
-	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work/internal/subpath"
 	"github.com/cluster/cluster/cluster"
 )
@@ -29,7 +27,7 @@ func (s *taskSetup) pinSubpath(v cluster.HostVolume, name string, writable bool)
 		return "", errors.New("it does not exist, and the volume is read-only: create it first")
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = s.client.volumes.makeSubpath(v, name); err == nil {
+		if err = s.client.volumes.MakeSubpath(v, name); err == nil {
 			source, err = subpath.Pin(pins, v.Path, name)
 		}
 	}
@@ -47,24 +45,4 @@ func (s *taskSetup) unpinSubpaths() {
 		}
 	}
 	s.pins = nil
-}
-
-func (m *volumeManager) makeSubpath(v cluster.HostVolume, name string) error {
-	if err := m.shareIfNew(v); err != nil { // no task can claim the volume once it has content
-		return err
-	}
-	root, err := os.OpenRoot(v.Path)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	return volume.MakeDirs(root, name)
-}
-
-// shareIfNew is volume.Manager.ShareIfNew for any volume.
-func (m *volumeManager) shareIfNew(v cluster.HostVolume) error {
-	if m.store == nil {
-		return nil
-	}
-	return m.store.ShareIfNew(v.ID)
 }

@@ -1,4 +1,4 @@
-package work
+package render
 
 import (
 	"bytes"
@@ -37,11 +37,11 @@ func (c cachedLookup) hasSecret() bool {
 	return c.Found.Token != nil || slices.ContainsFunc(c.Found.Variables, func(v *cluster.Variable) bool { return len(v.Items) > 0 })
 }
 
-// saveLookups caches the answers that k was rendered from. The task's next start uses them.
-func saveLookups(d allocfs.Dir, task string, k *renderResult) error {
+// SaveLookups caches the answers that k was rendered from. The task's next start uses them.
+func SaveLookups(d allocfs.Dir, task string, k *Result) error {
 	all := make([]cachedLookup, 0, len(k.results))
 	for q, found := range k.results {
-		if found != nil && slices.Contains(k.lookups, q) {
+		if found != nil && slices.Contains(k.Lookups, q) {
 			all = append(all, cachedLookup{q, found})
 		}
 	}
@@ -82,13 +82,13 @@ func writeDurably(root *os.Root, name string, text []byte) error {
 	return errors.Join(file.Sync(), file.Close())
 }
 
-// cachedLookups returns the answers that saveLookups cached since the last reboot, or nil.
-func cachedLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.LookupResult {
+// CachedLookups returns the answers that SaveLookups cached since the last reboot, or nil.
+func CachedLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.LookupResult {
 	return readLookups(d, lookupCacheFile(task))
 }
 
-// offlineLookups returns the answers that saveLookups cached on disk, or nil.
-func offlineLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.LookupResult {
+// OfflineLookups returns the answers that SaveLookups cached on disk, or nil.
+func OfflineLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.LookupResult {
 	return readLookups(d, offlineCacheFile(task))
 }
 

@@ -1,6 +1,7 @@
-// This file renders a task's templates and secrets.
-
-package work
+// Package render renders a task's templates, secrets and identity tokens, writes them to the
+// allocation directory, and caches the data that they read. It decides what a change requires; the
+// allocation runner restarts or signals the task.
+package render
 
 import (
 	"bytes"
@@ -12,7 +13,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -26,83 +26,73 @@ import (
 	"github.com/cluster/cluster/jobspec/template"
 )
 
-// renderer renders a task's templates, secrets and identity tokens from lookup results. It neither
-// queries the servers nor writes files.
-type renderer struct {
-	alloc         *cluster.Allocation
-	spec          *cluster.Task
-	node          *cluster.Node
-	dirs          allocfs.Dir
-	taskDirs      cluster.TaskDirs
-	known         map[cluster.Lookup]*cluster.LookupResult // set during render
-	skipTemplates bool                                     // render only secrets and identities
+// Renderer renders a task's templates, secrets and identity tokens from lookup results. It does
+// not query the servers.
+type Renderer struct {
+	Alloc         *cluster.Allocation
+	Spec          *cluster.Task
+	Node          *cluster.Node
+	Dirs          allocfs.Dir
+	TaskDirs      cluster.TaskDirs
+	known         map[cluster.Lookup]*cluster.LookupResult // set during Render
+	SkipTemplates bool                                     // render only secrets and identities
 
-	allowHostFiles bool   // templates may read any file on the host
-	isolated       bool   // the task has its own file system
-	defaultUser    string // the driver's default user
+	AllowHostFiles bool   // templates may read any file on the host
+	Isolated       bool   // the task has its own file system
+	User           string // the task's user, or else the driver's default user
 
-	drivers map[string]driver.Driver // of all tasks, by name
+	Drivers map[string]driver.Driver // of all tasks, by name
 }
 
-// renderResult holds a task's rendered files and environment at one point in time.
-type renderResult struct {
-	given   cluster.TaskInputs
-	files   []renderedFile
-	lookups []cluster.Lookup
+// Result holds a task's rendered files and environment at one point in time.
+type Result struct {
+	Given   cluster.TaskInputs
+	Files   []File
+	Lookups []cluster.Lookup
 	results map[cluster.Lookup]*cluster.LookupResult // the lookup results that it was rendered from
 	// descriptions of the data still awaited; empty if the result is complete
-	missing []string
-	gaps    []string // descriptions of absent values that templates printed as empty
-	pending bool     // some of the missing data has not been queried yet
-	renewAt int64    // when the first token must be renewed; 0: never
+	Missing []string
+	Gaps    []string // descriptions of absent values that templates printed as empty
+	Pending bool     // some of the missing data has not been queried yet
+	RenewAt int64    // when the first token must be renewed; 0: never
 }
 
-// renderedFile is a rendered template or token file.
-type renderedFile struct {
+// File is a rendered template or token file.
+type File struct {
 	description string // for task events
-	path        string // relative to the allocation directory
+	Path        string // relative to the allocation directory
 	text        []byte
 	owner       allocfs.Ownership
-	userOwned   bool                                     // owned by the task's user, who could not read it otherwise
+	UserOwned   bool                                     // owned by the task's user, who could not read it otherwise
 	inputs      map[cluster.Lookup]*cluster.LookupResult // the lookup results that it was rendered from
 	onChange    changePolicy
-}
-
-// changePolicy says what happens when a file changes while its task is running.
-type changePolicy struct {
-	mode   string // noop, restart, signal or script
-	signal string
-	script *cluster.ChangeScript
-	splay  time.Duration
-	wait   *cluster.WaitConfig
-	once   bool // never render again
 }
 
 // renderTimeout limits the rendering of one template.
 const renderTimeout = 30 * time.Second
 
-// maxTemplateSize limits the size of a template source file, in bytes.
-const maxTemplateSize = 4 << 20
+// MaxTemplateSize limits the size of a template source file, in bytes.
+const MaxTemplateSize = 4 << 20
 
-// render renders everything from a snapshot of lookup results. An error means that waiting will not
+// Render renders everything from a snapshot of lookup results. An error means that waiting will not
 // help, as with an invalid template or path.
-func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.LookupResult) (k renderResult, err error) {
+func (r Renderer) Render(ctx context.Context, known map[cluster.Lookup]*cluster.LookupResult) (k Result, err error) {
 	r.known, k.results = known, known
-	k.given = cluster.TaskInputs{Env: map[string]string{}, Secrets: map[string]string{}, Files: map[string]string{}}
+	k.Given = cluster.TaskInputs{Env: map[string]string{}, Secrets: map[string]string{}, Files: map[string]string{}}
 	r.renderIdentities(&k)
 	if err := r.renderSecrets(&k); err != nil {
 		return k, err
 	}
-	if len(k.missing) > 0 || r.skipTemplates { // templates may need variables that are still missing
+	if len(k.Missing) > 0 || r.SkipTemplates { // templates may need variables that are still missing
 		return k, nil
 	}
-	root, err := os.OpenRoot(string(r.dirs))
+	root, err := os.OpenRoot(string(r.Dirs))
 	if err != nil {
 		return k, fmt.Errorf("render templates: %w", err)
 	}
 	defer root.Close()
-	for i := range r.spec.Templates {
-		if err := r.renderTemplate(ctx, root, &k, &r.spec.Templates[i]); err != nil {
+	for i := range r.Spec.Templates {
+		if err := r.renderTemplate(ctx, root, &k, &r.Spec.Templates[i]); err != nil {
 			return k, err
 		}
 	}
@@ -110,14 +100,14 @@ func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.
 }
 
 // find returns the result of a lookup, and whether there is one.
-func (r *renderer) find(q cluster.Lookup) (*cluster.LookupResult, bool) {
+func (r *Renderer) find(q cluster.Lookup) (*cluster.LookupResult, bool) {
 	return r.known[q], r.known[q] != nil
 }
 
 // lookUp records q as a dependency and returns its result. If it is pending or refused, lookUp
 // notes that in k and returns nil.
-func (r *renderer) lookUp(k *renderResult, q cluster.Lookup) *cluster.LookupResult {
-	k.lookups = append(k.lookups, q)
+func (r *Renderer) lookUp(k *Result, q cluster.Lookup) *cluster.LookupResult {
+	k.Lookups = append(k.Lookups, q)
 	found, known := r.find(q)
 	if !known {
 		k.addMissing("", true)
@@ -130,18 +120,18 @@ func (r *renderer) lookUp(k *renderResult, q cluster.Lookup) *cluster.LookupResu
 	return found
 }
 
-func (r *renderResult) addMissing(what string, pending bool) {
-	r.pending = r.pending || pending
-	if what = cmp.Or(what, "a response from the servers"); !slices.Contains(r.missing, what) {
-		r.missing = append(r.missing, what)
+func (r *Result) addMissing(what string, pending bool) {
+	r.Pending = r.Pending || pending
+	if what = cmp.Or(what, "a response from the servers"); !slices.Contains(r.Missing, what) {
+		r.Missing = append(r.Missing, what)
 	}
 }
 
 // renderIdentities adds the task's workload identity tokens, as variables and as files.
-func (r *renderer) renderIdentities(k *renderResult) {
-	all := slices.Clone(r.spec.Identities)
-	if r.spec.Identity != nil {
-		all = append(all, *r.spec.Identity)
+func (r *Renderer) renderIdentities(k *Result) {
+	all := slices.Clone(r.Spec.Identities)
+	if r.Spec.Identity != nil {
+		all = append(all, *r.Spec.Identity)
 	}
 	for _, identity := range all {
 		if !identity.Env && !identity.File {
@@ -152,39 +142,39 @@ func (r *renderer) renderIdentities(k *renderResult) {
 		if found == nil || found.Token == nil {
 			continue
 		}
-		if at := found.Token.Renew; at > 0 && (k.renewAt == 0 || at < k.renewAt) {
-			k.renewAt = at
+		if at := found.Token.Renew; at > 0 && (k.RenewAt == 0 || at < k.RenewAt) {
+			k.RenewAt = at
 		}
 		variable, file := "NOMAD_TOKEN", "nomad_token"
 		if !own {
 			variable, file = "NOMAD_TOKEN_"+identity.Name, "nomad_"+identity.Name+".jwt"
 		}
 		if identity.Env {
-			k.given.Env[variable] = found.Token.Text
+			k.Given.Env[variable] = found.Token.Text
 			if own {
-				k.given.Env["CLUSTER_TOKEN"] = found.Token.Text
+				k.Given.Env["CLUSTER_TOKEN"] = found.Token.Text
 			}
 		}
 		if identity.File {
-			relPath := r.spec.Name + "/secrets/" + file
+			relPath := r.Spec.Name + "/secrets/" + file
 			if identity.Filepath != "" {
-				if named, err := allocfs.ResolveTaskPath(r.spec.Name, identity.Filepath, r.taskDirs); err == nil {
+				if named, err := allocfs.ResolveTaskPath(r.Spec.Name, identity.Filepath, r.TaskDirs); err == nil {
 					relPath = named
 				}
 			}
 			mode := fs.FileMode(0o600)
-			if r.isolated && strings.HasPrefix(relPath, r.spec.Name+"/secrets/") {
+			if r.Isolated && strings.HasPrefix(relPath, r.Spec.Name+"/secrets/") {
 				mode = 0o644 // an entrypoint may switch to any user, and the directories keep others out
 			}
-			k.files = append(k.files, renderedFile{description: "token " + file, path: relPath, text: []byte(found.Token.Text), owner: r.ownership(mode), userOwned: true,
+			k.Files = append(k.Files, File{description: "token " + file, Path: relPath, text: []byte(found.Token.Text), owner: r.ownership(mode), UserOwned: true,
 				onChange: changePolicy{mode: cmp.Or(identity.ChangeMode, "noop"), signal: identity.ChangeSignal}})
 		}
 	}
 }
 
 // renderSecrets resolves the task's secret blocks, for ${secret.NAME.KEY}.
-func (r *renderer) renderSecrets(k *renderResult) error {
-	for _, secret := range r.spec.Secrets {
+func (r *Renderer) renderSecrets(k *Result) error {
+	for _, secret := range r.Spec.Secrets {
 		namespace, _ := secret.Config["namespace"].(string)
 		at := secret.Path
 		if secret.Provider == "vault" {
@@ -198,17 +188,17 @@ func (r *renderer) renderSecrets(k *renderResult) error {
 			continue
 		}
 		if len(found.Variables) == 0 {
-			k.addMissing(fmt.Sprintf("variable %q does not exist: %s", at, template.PutCommand(cmp.Or(namespace, r.alloc.Namespace()), at)), false)
+			k.addMissing(fmt.Sprintf("variable %q does not exist: %s", at, template.PutCommand(cmp.Or(namespace, r.Alloc.Namespace()), at)), false)
 			continue
 		}
 		items := found.Variables[0].Items
 		for _, key := range r.referencedKeys(secret.Name) {
 			if _, exists := items[key]; !exists {
-				k.addMissing(fmt.Sprintf("variable %q has no item %q: %s", at, key, strings.Replace(template.PutCommand(cmp.Or(namespace, r.alloc.Namespace()), at, key), " put ", " put -merge ", 1)), false)
+				k.addMissing(fmt.Sprintf("variable %q has no item %q: %s", at, key, strings.Replace(template.PutCommand(cmp.Or(namespace, r.Alloc.Namespace()), at, key), " put ", " put -merge ", 1)), false)
 			}
 		}
 		for key, value := range items {
-			k.given.Secrets[secret.Name+"."+key] = value
+			k.Given.Secrets[secret.Name+"."+key] = value
 		}
 	}
 	return nil
@@ -218,8 +208,8 @@ func (r *renderer) renderSecrets(k *renderResult) error {
 var secretReference = regexp.MustCompile(`\$\{secret\.([\w-]+)\.([\w.-]+)\}`)
 
 // referencedKeys returns the keys of the secret that the task's settings reference.
-func (r *renderer) referencedKeys(secret string) (keys []string) {
-	spec := *r.spec
+func (r *Renderer) referencedKeys(secret string) (keys []string) {
+	spec := *r.Spec
 	spec.Templates = nil // template text is not interpolated
 	text, err := json.Marshal(spec)
 	if err != nil {
@@ -233,16 +223,16 @@ func (r *renderer) referencedKeys(secret string) (keys []string) {
 	return keys
 }
 
-func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderResult, t *cluster.Template) error {
-	scope := r.alloc.TaskScopeWith(r.node, r.spec.Name, r.taskDirs, k.given)
+func (r *Renderer) renderTemplate(ctx context.Context, root *os.Root, k *Result, t *cluster.Template) error {
+	scope := r.Alloc.TaskScopeWith(r.Node, r.Spec.Name, r.TaskDirs, k.Given)
 	to := scope.Interpolate(t.DestPath)
-	relPath, err := allocfs.ResolveTaskPath(r.spec.Name, to, r.taskDirs)
+	relPath, err := allocfs.ResolveTaskPath(r.Spec.Name, to, r.TaskDirs)
 	if err != nil {
 		return driver.Invalidf("render template: destination %w", err)
 	}
 	text, what := t.EmbeddedTmpl, "template "+to
 	if to != t.DestPath {
-		what = "template " + redact.New(r.alloc, r.spec, k.given).Text(to)
+		what = "template " + redact.New(r.Alloc, r.Spec, k.Given).Text(to)
 	}
 	if text == "" && t.SourcePath != "" {
 		if text, err = r.readSource(root, scope.Interpolate(t.SourcePath)); err != nil {
@@ -266,9 +256,9 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 		Find: r.find,
 		Now:  time.Now(),
 
-		Namespace: r.alloc.Namespace(),
+		Namespace: r.Alloc.Namespace(),
 	})
-	k.lookups = append(k.lookups, result.Asked...)
+	k.Lookups = append(k.Lookups, result.Asked...)
 	if err != nil && len(result.Asked) > 0 && ctx.Err() == nil { // different data may fix it
 		k.addMissing(fmt.Sprintf("a change to the data that %s reads: %v", what, err), false)
 		return nil
@@ -284,11 +274,11 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 	for _, missing := range result.Missing {
 		k.addMissing(missing.Why, false)
 	}
-	if len(k.missing) > 0 {
+	if len(k.Missing) > 0 {
 		return nil
 	}
 	for _, gap := range result.Gaps {
-		k.gaps = append(k.gaps, what+": "+gap)
+		k.Gaps = append(k.Gaps, what+": "+gap)
 	}
 	mode, _ := strconv.ParseUint(cmp.Or(t.Perms, "0644"), 8, 12)
 	owner := allocfs.Ownership{Mode: r.fileMode(mode), UID: -1, GID: -1}
@@ -306,30 +296,30 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 	for _, q := range result.Asked {
 		read[q], _ = r.find(q)
 	}
-	file := renderedFile{description: what, path: relPath, text: result.Text, owner: owner, userOwned: userOwned, inputs: read,
+	file := File{description: what, Path: relPath, text: result.Text, owner: owner, UserOwned: userOwned, inputs: read,
 		onChange: changePolicy{cmp.Or(t.ChangeMode, "restart"), t.ChangeSignal, t.ChangeScript, t.Splay, t.Wait, t.Once}}
-	k.files = append(k.files, file)
+	k.Files = append(k.Files, file)
 	if t.Envvars {
 		variables, err := parseEnvTemplate(result.Text)
 		if err != nil {
 			return driver.Invalidf("render %s: env = true requires NAME=VALUE lines: %w", what, err)
 		}
 		for name, value := range variables {
-			k.given.Files[name] = value
+			k.Given.Files[name] = value
 		}
 	}
 	return nil
 }
 
 // readSource reads a template's source file, which an artifact may have provided.
-func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
+func (r *Renderer) readSource(root *os.Root, jobPath string) (string, error) {
 	text, err := r.readFile(root, jobPath)
 	if errors.Is(err, allocfs.ErrOutside) {
 		return "", driver.Invalidf("render template: source %w", err)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		hint := "fetch it with an artifact block, or inline it with data = <<EOF"
-		if path.IsAbs(jobPath) && !r.allowHostFiles {
+		if path.IsAbs(jobPath) && !r.AllowHostFiles {
 			hint += "; a host file requires `client { template { disable_file_sandbox = true } }` in the agent's configuration"
 		}
 		return "", driver.Invalidf("render template: source %.200q not found in the task directory: %s", jobPath, hint)
@@ -348,46 +338,58 @@ func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
 
 // readFile reads a file that the job names: in the allocation directory or, if the node allows it,
 // on the host.
-func (r *renderer) readFile(root *os.Root, jobPath string) ([]byte, error) {
-	relPath, err := allocfs.ResolveTaskPath(r.spec.Name, jobPath, r.taskDirs)
+func (r *Renderer) readFile(root *os.Root, jobPath string) ([]byte, error) {
+	relPath, err := allocfs.ResolveTaskPath(r.Spec.Name, jobPath, r.TaskDirs)
 	var text []byte
 	if err == nil {
-		text, err = allocfs.ReadIn(root, relPath, maxTemplateSize)
+		text, err = allocfs.ReadIn(root, relPath, MaxTemplateSize)
 	}
-	if r.allowHostFiles && path.IsAbs(jobPath) && errors.Is(err, fs.ErrNotExist) {
+	if r.AllowHostFiles && path.IsAbs(jobPath) && errors.Is(err, fs.ErrNotExist) {
 		file, err := os.OpenFile(jobPath, os.O_RDONLY|allocfs.NonBlocking, 0)
 		if err != nil {
 			return nil, err
 		}
-		return allocfs.ReadAndClose(file, jobPath, maxTemplateSize)
+		return allocfs.ReadAndClose(file, jobPath, MaxTemplateSize)
 	}
 	return text, err
 }
 
 // ownership returns mode with the task's user as the owner.
-func (r *renderer) ownership(mode fs.FileMode) allocfs.Ownership {
-	uid, gid, ok := r.dirs.Owner(r.spec.Name, cmp.Or(taskUser(r.alloc, r.spec, r.node), r.defaultUser))
+func (r *Renderer) ownership(mode fs.FileMode) allocfs.Ownership {
+	uid, gid, ok := r.Dirs.Owner(r.Spec.Name, r.User)
 	if !ok {
 		uid, gid = -1, -1
 	}
 	return allocfs.Ownership{Mode: mode, UID: uid, GID: gid}
 }
 
-// newGaps returns the gaps that later has and r does not.
-func (r *renderResult) newGaps(later *renderResult) []string {
-	return slices.DeleteFunc(slices.Clone(later.gaps), func(gap string) bool { return slices.Contains(r.gaps, gap) })
-}
-
-// changedFiles returns the files that differ in later, except those rendered once. A file with
-// unchanged inputs counts as unchanged, even if it uses randomness or the time.
-func (r *renderResult) changedFiles(later *renderResult) []*renderedFile {
-	var files []*renderedFile
-	for i := range later.files {
-		f := &later.files[i]
-		before := slices.IndexFunc(r.files, func(old renderedFile) bool { return old.path == f.path })
-		if !f.onChange.once && (before < 0 || !bytes.Equal(r.files[before].text, f.text) && (f.inputs == nil || !reflect.DeepEqual(r.files[before].inputs, f.inputs))) {
-			files = append(files, f)
+// DescribePending lists the lookups that have no answer yet.
+func (r *Result) DescribePending() string {
+	const listed = 5
+	var names []string
+	for _, q := range r.Lookups {
+		if r.results[q] == nil {
+			names = append(names, describeLookup(q))
 		}
 	}
-	return files
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if len(names) > listed {
+		names = append(names[:listed], fmt.Sprintf("and %d more", len(names)-listed))
+	}
+	return strings.Join(names, ", ")
+}
+
+func describeLookup(q cluster.Lookup) string {
+	switch q.Kind {
+	case cluster.LookupVariables, cluster.LookupPaths:
+		return fmt.Sprintf("the variables under %q", q.Name)
+	case cluster.LookupServices:
+		return "the list of services"
+	case cluster.LookupNodes:
+		return "the list of nodes"
+	case cluster.LookupIdentity:
+		return fmt.Sprintf("a token for identity %q", q.Name)
+	}
+	return fmt.Sprintf("%s %q", q.Kind, q.Name)
 }

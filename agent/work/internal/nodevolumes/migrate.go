@@ -1,11 +1,10 @@
 // This file moves volumes between nodes.
 
-package work
+package nodevolumes
 
 import (
 	"context"
 	"io"
-	"net/http"
 	"sync"
 	"time"
 
@@ -14,15 +13,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// VolumeMigrator is the node's client interface for volume migration. It reaches the servers and,
-// through them, other nodes. All methods may be called concurrently.
-type VolumeMigrator interface {
-	// MoveVolume reports a migration step and returns the volume's resulting state, or nil if it
-	// does not exist. Only the ID and HostPath of v are used.
+// Migrator reaches the servers and other nodes for a move. work.VolumeMigrator states its contract.
+type Migrator interface {
 	MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error)
-	// FollowVolume streams from the source node the changes that the local copy lacks. last
-	// requests the final pass, for which the source's tasks must have stopped, and after which none
-	// starts there. The caller closes the stream.
 	FollowVolume(ctx context.Context, node, id cluster.ID, copied string, last bool) (io.ReadCloser, error)
 }
 
@@ -99,8 +92,8 @@ func (m *volumeMigrations) updateProgress(id cluster.ID, change func(*cluster.Vo
 	m.progress[id] = p
 }
 
-// migrationLoop receives incoming volumes and cleans up outgoing ones, until ctx is done.
-func (m *volumeManager) migrationLoop(ctx context.Context) {
+// RunMigrations receives incoming volumes and cleans up outgoing ones, until ctx is done.
+func (m *Manager) RunMigrations(ctx context.Context) {
 	if m.store == nil || m.migrator == nil {
 		return
 	}
@@ -111,7 +104,7 @@ func (m *volumeManager) migrationLoop(ctx context.Context) {
 		for _, v := range outgoing {
 			m.finishOutgoing(ctx, v)
 		}
-		m.publishVolumes()
+		m.Publish()
 		for _, v := range incoming {
 			if m.migrations.tryAcquire(v.ID) {
 				wg.Go(func() {
@@ -136,12 +129,12 @@ func (m *volumeManager) migrationLoop(ctx context.Context) {
 
 // finishOutgoing removes the local copy of a volume that has moved, or takes the volume back if the
 // move was canceled.
-func (m *volumeManager) finishOutgoing(ctx context.Context, v cluster.Volume) {
-	current, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
+func (m *Manager) finishOutgoing(ctx context.Context, v cluster.Volume) {
+	current, err := m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeLook)
 	if err != nil || current == nil || current.Move != nil { // keep the data of an unknown volume: it may be the only copy
 		return
 	}
-	if current.NodeID == m.self().ID {
+	if current.NodeID == m.host.Self().ID {
 		if err = m.store.AbortMoveOut(v.ID); err == nil {
 			m.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
 		}
@@ -157,30 +150,30 @@ func (m *volumeManager) finishOutgoing(ctx context.Context, v cluster.Volume) {
 
 // migrateIncoming makes one attempt to receive a volume, and records a failure in its progress. It
 // reports whether the migration is finished.
-func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
-	current, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
-	for passes := 1; err == nil && current != nil && current.Move != nil && current.Move.To == m.self().ID && current.NodeID != m.self().ID; passes++ {
+func (m *Manager) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
+	current, err := m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeLook)
+	for passes := 1; err == nil && current != nil && current.Move != nil && current.Move.To == m.host.Self().ID && current.NodeID != m.host.Self().ID; passes++ {
 		start := time.Now()
 		if err = m.receivePass(ctx, v, false); err != nil {
 			break
 		}
 		if time.Since(start) < cutoverThreshold || passes == maxLivePasses {
-			current, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
+			current, err = m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeTake)
 		}
 	}
-	for err == nil && current != nil && current.Move != nil && current.Move.To == m.self().ID {
+	for err == nil && current != nil && current.Move != nil && current.Move.To == m.host.Self().ID {
 		if err = m.receivePass(ctx, v, true); err == nil {
-			current, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeHave)
+			current, err = m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeHave)
 		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks are still using it
 			m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
 			if !timeutil.Sleep(ctx, cutoverRetryDelay) {
 				return false
 			}
-			current, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
+			current, err = m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeTake)
 		}
 	}
 	switch {
-	case err == nil && (current == nil || current.NodeID != m.self().ID):
+	case err == nil && (current == nil || current.NodeID != m.host.Self().ID):
 		err = m.store.AbortMoveIn(v.ID) // the move was canceled
 	case err == nil:
 		if err = m.store.CompleteMoveIn(v.ID); err == nil {
@@ -202,8 +195,8 @@ func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) b
 }
 
 // receivePass receives one stream of changes from the source node.
-func (m *volumeManager) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
-	from, err := m.migrator.FollowVolume(ctx, m.self().ID, v.ID, m.store.SyncedCopyID(v.ID), last)
+func (m *Manager) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
+	from, err := m.migrator.FollowVolume(ctx, m.host.Self().ID, v.ID, m.store.SyncedCopyID(v.ID), last)
 	if err != nil {
 		return err
 	}
@@ -231,37 +224,34 @@ func (c countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// serveFollow streams the changes of a volume that another node lacks.
-func (m *volumeManager) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+// BeginPass prepares to send the changes of a volume to another node. The caller calls release when
+// it has sent them. The last pass fails with CodeConflict while the volume is in use, and no task
+// starts with the volume after it.
+func (m *Manager) BeginPass(v cluster.Volume, last bool) (_ *volume.SyncSender, release func(), err error) {
 	if err := m.store.Readable(v.ID); err != nil {
-		return err
+		return nil, nil, err
 	}
-	if r.URL.Query().Get("last") == "true" {
-		release, err := m.holdUnused(v, "it is being moved to another node")
-		if cluster.CodeOf(err) == cluster.CodeRejected {
-			return cluster.Errorf(cluster.CodeConflict, "%w", err)
-		}
-		if err != nil {
-			return err
-		}
-		defer release()
-		if err := m.store.BeginMoveOut(v.ID); err != nil {
-			return err
-		}
-		m.migrations.notify()
+	if !last {
+		return m.migrations.source(v.ID), func() {}, nil
 	}
-	w.Header().Set("Content-Type", "application/x-tar")
-	if _, err := m.migrations.source(v.ID).Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
-		m.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
-		abortVolumeStream(w, err)
+	release, err = m.holdUnused(v, "it is being moved to another node")
+	if cluster.CodeOf(err) == cluster.CodeRejected {
+		return nil, nil, cluster.Errorf(cluster.CodeConflict, "%w", err)
 	}
-	return nil
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := m.store.BeginMoveOut(v.ID); err != nil {
+		release()
+		return nil, nil, err
+	}
+	m.migrations.notify()
+	return m.migrations.source(v.ID), release, nil
 }
 
-// serveProgress returns the progress of an incoming volume.
-func (m *volumeManager) serveProgress(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+// Progress returns the progress of an incoming volume.
+func (m *Manager) Progress(id cluster.ID) cluster.VolumeProgress {
 	m.migrations.mu.Lock()
-	p := m.migrations.progress[v.ID]
-	m.migrations.mu.Unlock()
-	return writeJSON(w, r, p)
+	defer m.migrations.mu.Unlock()
+	return m.migrations.progress[id]
 }

@@ -1,4 +1,4 @@
-package work
+package render
 
 import (
 	"io/fs"
@@ -21,17 +21,17 @@ func (bindDriver) BindSources(_ string, config map[string]any) []string {
 }
 
 func TestOnlyMountedTemplatesAreRewrittenInPlace(t *testing.T) {
-	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
-		tasks := j.TaskGroups[0].Tasks
-		tasks[0].Config, tasks[1].Config = map[string]any{"source": "${NOMAD_TASK_DIR}/own"}, map[string]any{"source": "../alloc/shared"}
-	}, "web", "side")
+	a := &cluster.Allocation{TaskGroup: "g", Job: &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "g", Tasks: []cluster.Task{
+		{Name: "web", Driver: "fake", Config: map[string]any{"source": "${NOMAD_TASK_DIR}/own"}},
+		{Name: "side", Driver: "fake", Config: map[string]any{"source": "../alloc/shared"}},
+	}}}}}
 	dir := t.TempDir()
-	r := &renderer{alloc: a, spec: &a.Group().Tasks[0], node: new(cluster.Node), dirs: allocfs.Dir(dir), drivers: map[string]driver.Driver{"fake": bindDriver{}}}
+	r := &Renderer{Alloc: a, Spec: &a.Group().Tasks[0], Node: new(cluster.Node), Dirs: allocfs.Dir(dir), Drivers: map[string]driver.Driver{"fake": bindDriver{}}}
 	for name, inPlace := range map[string]bool{"web/local/own": true, "alloc/shared": true, "web/local/other": false, "web/local/" + strings.Repeat("n", 255): false} {
 		var first *os.File // like a mount, it keeps the first inode
 		for _, text := range []string{"first", "longer than that", "short"} {
-			k := &renderResult{files: []renderedFile{{path: name, text: []byte(text), owner: allocfs.Ownership{Mode: 0o444, UID: -1, GID: -1}}}}
-			err := r.write(k, func(*renderedFile) bool { return true })
+			k := &Result{Files: []File{{Path: name, text: []byte(text), owner: allocfs.Ownership{Mode: 0o444, UID: -1, GID: -1}}}}
+			err := r.Write(k, func(*File) bool { return true })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -53,7 +53,7 @@ func TestOnlyMountedTemplatesAreRewrittenInPlace(t *testing.T) {
 
 func TestSetgidBitIsKeptOnlyForImages(t *testing.T) {
 	for name, want := range map[string]fs.FileMode{"docker": 0o755 | fs.ModeSetgid | fs.ModeSetuid, "exec": 0o755, "raw_exec": 0o755} {
-		r := renderer{spec: &cluster.Task{Driver: name}, node: new(cluster.Node)}
+		r := Renderer{Spec: &cluster.Task{Driver: name}, Node: new(cluster.Node)}
 		if got := r.fileMode(0o6755); got != want {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}

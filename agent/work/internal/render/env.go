@@ -1,6 +1,6 @@
 // This file parses templates with env = true.
 
-package work
+package render
 
 import (
 	"bytes"

@@ -1,0 +1,79 @@
+// This file decides which allocations use a volume, and which may not share it.
+
+package nodevolumes
+
+import (
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// isSameVolume reports whether the name refers to the same volume for both allocations.
+func (m *Manager) isSameVolume(name string, a, b *cluster.Allocation) bool {
+	_, configured := m.host.Self().HostVolume(name)
+	return configured || a.Namespace() == b.Namespace()
+}
+
+// volumeUsers returns the unfinished allocations that use a dynamic volume.
+func (m *Manager) volumeUsers(v cluster.Volume) (all []Alloc) {
+	if _, configured := m.host.Self().HostVolume(v.Name); configured {
+		return nil
+	}
+	for _, a := range m.host.Allocs() {
+		if a.Namespace() != v.Namespace {
+			continue
+		}
+		for _, request := range a.Group().Volumes {
+			if request.SourceFor(int(a.Index)) == v.Name {
+				all = append(all, a)
+				break
+			}
+		}
+	}
+	return all
+}
+
+// holdUnused keeps tasks from starting with the volume until release is called. It fails if the
+// volume is in use.
+func (m *Manager) holdUnused(v cluster.Volume, what string) (release func(), err error) {
+	release, err = m.store.Hold(v.ID, what)
+	if err != nil {
+		return nil, err
+	}
+	// Later allocations find the volume held, and earlier ones are listed here.
+	for _, a := range m.volumeUsers(v) {
+		release()
+		return nil, cluster.Errorf(cluster.CodeRejected, "volume %q is in use by allocation %s of job %q: stop the job first",
+			v.Name, a.ID.Short(), a.JobID())
+	}
+	return release, nil
+}
+
+// ConflictingVolume returns a single-writer volume that both allocations would write to, or "".
+func (m *Manager) ConflictingVolume(a, b *cluster.Allocation) string {
+	g, h := a.Group(), b.Group()
+	if a.ID == b.ID || g == nil || h == nil {
+		return ""
+	}
+	for _, one := range g.Volumes {
+		for _, other := range h.Volumes {
+			name := one.SourceFor(int(a.Index))
+			if one.ReadOnly || other.ReadOnly || name != other.SourceFor(int(b.Index)) || !m.isSameVolume(name, a, b) {
+				continue
+			}
+			if one.Exclusive() || other.Exclusive() || m.isSingleWriter(a.Namespace(), name) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// isSingleWriter reports whether the dynamic volume was created for a single writer, which
+// overrides the job's access mode.
+func (m *Manager) isSingleWriter(namespace, name string) bool {
+	if _, configured := m.host.Self().HostVolume(name); configured || m.store == nil {
+		return false
+	}
+	return slices.ContainsFunc(m.store.All(), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Exclusive() })
+}

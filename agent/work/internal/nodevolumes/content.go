@@ -1,0 +1,47 @@
+// This file prepares a volume's files and their owner for tasks.
+
+package nodevolumes
+
+import (
+	"context"
+	"io"
+	"os"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+)
+
+// CopyIn extracts a tar archive over a volume's content.
+func (m *Manager) CopyIn(ctx context.Context, v cluster.Volume, archive io.Reader) error {
+	if err := m.store.CopyIn(ctx, v.ID, archive); err != nil {
+		return err
+	}
+	m.log.Info("copied files to volume", "volume", v.Name)
+	return nil
+}
+
+// MakeSubpath creates a directory in a volume.
+func (m *Manager) MakeSubpath(v cluster.HostVolume, name string) error {
+	if err := m.ShareIfNew(v); err != nil { // no task can claim the volume once it has content
+		return err
+	}
+	root, err := os.OpenRoot(v.Path)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return volume.MakeDirs(root, name)
+}
+
+// ShareIfNew is volume.Manager.ShareIfNew for any volume.
+func (m *Manager) ShareIfNew(v cluster.HostVolume) error {
+	if m.store == nil {
+		return nil
+	}
+	return m.store.ShareIfNew(v.ID)
+}
+
+// UnclaimedAt is volume.Manager.UnclaimedAt for any volume.
+func (m *Manager) UnclaimedAt(v cluster.HostVolume, name string) bool {
+	return m.store != nil && m.store.UnclaimedAt(v.ID, name)
+}

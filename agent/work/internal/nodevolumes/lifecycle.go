@@ -1,0 +1,55 @@
+// This file creates, updates and deletes dynamic volumes.
+
+package nodevolumes
+
+import "github.com/cluster/cluster/cluster"
+
+// Create creates a volume unless it exists. If the volume is moving here, its transfer starts.
+func (m *Manager) Create(want cluster.Volume) (cluster.Volume, error) {
+	defer m.Publish()
+	if want.Move != nil { // another node has the data, so a copy left from an earlier migration is stale
+		if err := m.store.CompleteMoveOut(want.ID); err != nil {
+			return cluster.Volume{}, err
+		}
+	}
+	v, err := m.store.Create(want)
+	if err == nil {
+		m.migrations.notify()
+	}
+	return v, err
+}
+
+// Update applies a volume's name and settings. It refuses to rename a volume that is in use.
+func (m *Manager) Update(want cluster.Volume) (cluster.Volume, error) {
+	defer m.Publish()
+	v, err := m.store.Volume(want.ID)
+	if err != nil {
+		return cluster.Volume{}, err
+	}
+	if want.Name != v.Name { // tasks find their volume by name
+		release, err := m.holdUnused(v, "it is being renamed")
+		if err != nil {
+			return cluster.Volume{}, err
+		}
+		defer release()
+	}
+	return m.store.Update(want)
+}
+
+// Delete removes a volume, unless it is in use. A missing volume is not an error.
+func (m *Manager) Delete(id cluster.ID) error {
+	defer m.Publish()
+	v, err := m.store.Volume(id)
+	if cluster.CodeOf(err) == cluster.CodeNotFound {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	release, err := m.holdUnused(v, "it is being deleted")
+	if err != nil {
+		return err
+	}
+	defer release()
+	return m.store.Remove(id)
+}

@@ -1,0 +1,129 @@
+// Package nodevolumes coordinates a node's volumes with the allocations that use them: lookup,
+// single-writer access, creation and deletion, consistent backups, restores, and moves between
+// nodes. Package agent/volume stores the data.
+package nodevolumes
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// Host is the node that has the volumes. All methods may be called concurrently.
+type Host interface {
+	// Self returns the node's registration, which must not be modified. It takes no lock.
+	Self() *cluster.Node
+	// UpdateSelf replaces the registration with the result of edit, if edit reports a change.
+	UpdateSelf(edit func(*cluster.Node) (*cluster.Node, bool))
+	// Allocs returns the unfinished allocations. Each has a task group.
+	Allocs() []Alloc
+	// Context is done when the node shuts down.
+	Context() context.Context
+	// Go runs f in a goroutine, for which the node waits when it shuts down.
+	Go(f func())
+}
+
+// Alloc is an unfinished allocation on the node.
+type Alloc struct {
+	*cluster.Allocation
+	// ActiveTasks returns the tasks that are running or starting at the time of the call.
+	ActiveTasks func() []Task
+}
+
+// Task is a task that is running or starting.
+type Task struct {
+	Spec     *cluster.Task
+	ID       string // as its driver knows it
+	Starting bool
+	// RunAction runs one of the task's actions, with a timeout.
+	RunAction func(ctx context.Context, action string) error
+}
+
+// Config configures a Manager.
+type Config struct {
+	Host     Host
+	Store    *volume.Manager // nil disables dynamic volumes
+	Migrator Migrator        // nil disables moves
+	Drivers  map[string]driver.Driver
+	StateDir string // holds the list of frozen tasks
+	Logger   *slog.Logger
+}
+
+// Manager manages a node's volumes. Its methods may be called concurrently. Those that change or
+// copy a dynamic volume require that CheckEnabled succeeds.
+type Manager struct {
+	host     Host
+	store    *volume.Manager
+	migrator Migrator
+	drivers  map[string]driver.Driver
+	stateDir string
+	log      *slog.Logger
+
+	migrations volumeMigrations
+	freezeMu   sync.Mutex // held while tasks are frozen for a backup
+}
+
+// New returns a Manager. When the node starts, it calls Publish, ThawAll and RunMigrations.
+func New(c Config) *Manager {
+	return &Manager{
+		host: c.Host, store: c.Store, migrator: c.Migrator, drivers: c.Drivers, stateDir: c.StateDir, log: c.Logger,
+		migrations: newVolumeMigrations(),
+	}
+}
+
+// CheckEnabled returns an error if dynamic volumes are disabled.
+func (m *Manager) CheckEnabled() error {
+	if m.store == nil {
+		return cluster.Errorf(cluster.CodeRejected, "this node does not support dynamic volumes")
+	}
+	return nil
+}
+
+// Volume returns a dynamic volume. The error has CodeNotFound if there is none.
+func (m *Manager) Volume(id cluster.ID) (cluster.Volume, error) {
+	if err := m.CheckEnabled(); err != nil {
+		return cluster.Volume{}, err
+	}
+	return m.store.Volume(id)
+}
+
+// Find looks up a volume by name: a host volume from the configuration, which all namespaces
+// share, or a dynamic volume. The error says why an existing volume is currently unavailable.
+func (m *Manager) Find(namespace, name string) (v cluster.HostVolume, exists bool, err error) {
+	if v, exists := m.host.Self().HostVolume(name); exists || m.store == nil {
+		return v, exists, nil
+	}
+	made, exists, err := m.store.Find(namespace, name)
+	return cluster.HostVolume{Name: name, Path: made.HostPath, ID: made.ID.String()}, exists, err
+}
+
+// List returns this node's dynamic volumes, except those that are migrating or awaiting a
+// restore.
+func (m *Manager) List() (all []cluster.Volume) {
+	if m.store == nil {
+		return nil
+	}
+	incoming, outgoing := m.store.Migrating()
+	migrating := slices.Concat(incoming, outgoing)
+	return slices.DeleteFunc(m.store.All(), func(v cluster.Volume) bool {
+		return m.store.AwaitsRestore(v.ID) || slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
+	})
+}
+
+// Publish reports the volumes on this node's disk in its attributes, if they have changed.
+// The servers find old copies by comparing them with their state.
+func (m *Manager) Publish() {
+	if m.store == nil {
+		return
+	}
+	m.host.UpdateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
+		next := self.WithVolumeCopies(m.store.All())
+		return next, !maps.Equal(self.Attributes, next.Attributes)
+	})
+}

@@ -1,0 +1,60 @@
+// This file restores volumes from backups.
+
+package nodevolumes
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
+	"github.com/cluster/cluster/cluster"
+)
+
+// Restore restores a volume from the backup that open returns. It fails without calling open while
+// the volume is in use. Without replace, the volume must be empty.
+func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error) {
+	release, err := m.holdForRestore(ctx, v)
+	if err != nil {
+		return volume.Sum{}, err
+	}
+	defer release()
+	from, err := open()
+	if err != nil {
+		return volume.Sum{}, err
+	}
+	sum, err := m.store.Restore(ctx, v.ID, from, replace)
+	if err != nil {
+		return sum, err
+	}
+	m.log.Info("volume restored", "volume", v.Name)
+	if sum.Warning != "" {
+		m.log.Warn("the restored volume lacks some files", "volume", v.Name, "err", sum.Warning)
+	}
+	return sum, nil
+}
+
+// restorePollInterval is the time between attempts to hold a volume for a restore.
+const restorePollInterval = 500 * time.Millisecond
+
+// restoreHandoverTimeout is how long a restore waits for an interrupted one to release the volume.
+const restoreHandoverTimeout = 10 * time.Second
+
+// holdForRestore is holdUnused for a restore. Allocations that wait for an unfinished restore have
+// not opened the volume, so they do not prevent another attempt.
+func (m *Manager) holdForRestore(ctx context.Context, v cluster.Volume) (release func(), err error) {
+	const what = "a backup is being restored into it"
+	for deadline := time.Now().Add(restoreHandoverTimeout); m.store.AwaitsRestore(v.ID); {
+		release, err = m.store.Hold(v.ID, what)
+		switch {
+		case err == nil && m.store.AwaitsRestore(v.ID):
+			return release, nil
+		case err == nil: // another restore has just finished
+			release()
+		case time.Now().After(deadline) || !timeutil.Sleep(ctx, restorePollInterval):
+			return nil, err
+		}
+	}
+	return m.holdUnused(v, what)
+}

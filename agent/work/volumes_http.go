@@ -1,0 +1,141 @@
+// This file serves the node's volume routes.
+
+package work
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+)
+
+// volumeID parses the request's volume ID. The volume need not exist.
+func (n *Node) volumeID(r *http.Request) (cluster.ID, error) {
+	if err := n.volumes.CheckEnabled(); err != nil {
+		return cluster.ID{}, err
+	}
+	return cluster.ParseID(cmp.Or(r.PathValue("volume"), r.URL.Query().Get("volume")))
+}
+
+// withVolume looks up the volume that the request names.
+func (n *Node) withVolume(serve func(cluster.Volume, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		id, err := n.volumeID(r)
+		if err != nil {
+			return err
+		}
+		v, err := n.volumes.Volume(id)
+		if err != nil {
+			return err
+		}
+		return serve(v, w, r)
+	}
+}
+
+// serveVolume creates, updates or deletes a volume.
+func (n *Node) serveVolume(w http.ResponseWriter, r *http.Request) error {
+	id, err := n.volumeID(r)
+	if err != nil {
+		return err
+	}
+	if r.Method == http.MethodDelete {
+		if err := n.volumes.Delete(id); err != nil {
+			return err
+		}
+		return writeJSON(w, r, cluster.IndexResponse{})
+	}
+	var v cluster.Volume
+	if err := readJSON(r, &v); err != nil {
+		return err
+	}
+	if v.ID != id {
+		return cluster.Errorf(cluster.CodeInvalid, "create volume %s: the request body describes volume %s", id, v.ID)
+	}
+	apply := n.volumes.Create
+	if r.URL.Query().Get("update") == "true" {
+		apply = n.volumes.Update
+	}
+	if v, err = apply(v); err != nil {
+		return err
+	}
+	return writeJSON(w, r, v)
+}
+
+// serveVolumeData streams a backup of a volume (GET), or restores one.
+func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	if r.Method == http.MethodGet {
+		return n.serveBackup(v, w, r)
+	}
+	replace := false
+	if text := r.URL.Query().Get("replace"); text != "" {
+		var err error
+		if replace, err = strconv.ParseBool(text); err != nil {
+			return cluster.Errorf(cluster.CodeInvalid, "parameter replace must be true or false, not %.40q", text)
+		}
+	}
+	sum, err := n.volumes.Restore(r.Context(), v, replace, func() (io.Reader, error) {
+		http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
+		return r.Body, nil
+	})
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, sum)
+}
+
+// serveBackup streams a point-in-time archive of the volume.
+func (n *Node) serveBackup(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	dir, release, err := n.volumes.ConsistentView(r.Context(), v)
+	if err != nil {
+		return err
+	}
+	defer release()
+	w.Header().Set("Content-Type", "application/x-tar")
+	if _, err := volume.WriteBackup(r.Context(), w, dir, v); err != nil {
+		n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
+		abortVolumeStream(w, err)
+	}
+	return nil
+}
+
+// serveVolumeFiles extracts the tar archive in the request over a volume's content.
+func (n *Node) serveVolumeFiles(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
+	if err := n.volumes.CopyIn(r.Context(), v, r.Body); err != nil {
+		return err
+	}
+	return writeJSON(w, r, cluster.IndexResponse{})
+}
+
+// serveFollow streams the changes of a volume that another node lacks.
+func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	sender, release, err := n.volumes.BeginPass(v, r.URL.Query().Get("last") == "true")
+	if err != nil {
+		return err
+	}
+	defer release()
+	w.Header().Set("Content-Type", "application/x-tar")
+	if _, err := sender.Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
+		n.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
+		abortVolumeStream(w, err)
+	}
+	return nil
+}
+
+// serveProgress returns the progress of an incoming volume.
+func (n *Node) serveProgress(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	return writeJSON(w, r, n.volumes.Progress(v.ID))
+}
+
+// abortVolumeStream sends the error of a stream that has begun, and aborts the response, so that it
+// does not look complete. It does not return.
+func abortVolumeStream(w http.ResponseWriter, cause error) {
+	if volume.WriteFailure(w, cause) == nil {
+		_ = http.NewResponseController(w).Flush() // fails if the receiver is gone
+	}
+	panic(http.ErrAbortHandler)
+}
