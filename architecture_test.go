@@ -27,13 +27,14 @@ var allowedImports = map[string][]string{
 	"agent":              {"*"},
 	"agent/certificate":  {"cluster/figure", "cluster/route"},
 	"agent/config":       {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
-	"agent/artifact":     {"agent/bucket", "agent/internal/fstree", "driver/container"},
+	"agent/artifact":     {"agent/bucket", "internal/fstree", "driver/container"},
 	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
 	"agent/network":      {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
-	"agent/volume":       {"agent/internal/fstree"},
+	"agent/volume":       {"internal/fstree", "internal/treecopy"},
+	"internal/treecopy":  {"internal/fstree"},
 	"agent/template":     {"jobspec/template"},
-	"agent/work":         {"internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":         {"internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":      {"agent/internal/passthrough"},
 	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -43,8 +44,8 @@ var allowedImports = map[string][]string{
 	"cmd":                {"internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
-	"driver/container":   {"internal/apparmor", "agent/volume"}, // only to copy trees
-	"driver/docker":      {"internal/attach", "agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/container":   {"internal/apparmor", "internal/treecopy"},
+	"driver/docker":      {"internal/attach", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":       {"driver", "driver/internal/cause"},
 	"driver/builtin":     {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":  {"driver", "driver/container", "driver/rawexec"},
@@ -158,7 +159,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/testhost", "internal/buildcontext", "agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/internal/builder", "cmd/internal/dotenv"},
@@ -309,12 +310,13 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 	}
 }
 
-// TestServerDoesNotImportAgent applies regardless of allowedImports: the agent wires up the server,
-// never the reverse.
-func TestServerDoesNotImportAgent(t *testing.T) {
+// TestServerAndDriversDoNotImportAgent applies regardless of allowedImports: the agent wires up the
+// server and the drivers, never the reverse.
+func TestServerAndDriversDoNotImportAgent(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, path := range imports(s) {
-			if strings.HasPrefix(s.path, "server/") && strings.HasPrefix(path+"/", module+"/agent/") {
+			top, _, _ := strings.Cut(s.path, "/")
+			if slices.Contains([]string{"server", "driver", "internal"}, top) && strings.HasPrefix(path+"/", module+"/agent/") {
 				t.Errorf("%s imports %s: move the shared code out of agent", s.path, path)
 			}
 		}

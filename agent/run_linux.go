@@ -18,12 +18,12 @@ import (
 	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/drivers"
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/server"
 )
 

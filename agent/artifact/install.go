@@ -15,8 +15,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // installer installs one artifact. Its paths are relative to the allocation directory.

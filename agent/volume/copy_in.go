@@ -16,6 +16,7 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // CopyIn extracts an uncompressed tar archive over the volume's content, and keeps its other files.
@@ -57,8 +58,8 @@ func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) 
 	}
 	defer os.Remove(spool.Name())
 	defer spool.Close()
-	upload := io.TeeReader(bufio.NewReaderSize(from, chunkSize), &spoolWriter{file: spool})
-	if err := readArchive(ctx, upload, checkCopyEntry); err != nil {
+	upload := io.TeeReader(bufio.NewReaderSize(from, treecopy.ChunkSize), &spoolWriter{file: spool})
+	if err := treecopy.ReadArchive(ctx, upload, checkCopyEntry); err != nil {
 		return fmt.Errorf("the volume is unchanged: %w", err)
 	}
 	_, release, err := m.holdForCopy(v.ID)
@@ -76,7 +77,7 @@ func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) 
 		if _, err := spool.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
-		return readArchive(ctx, bufio.NewReader(spool), each)
+		return treecopy.ReadArchive(ctx, bufio.NewReader(spool), each)
 	}
 	if err := replay(conflictChecker{root, map[string]bool{}}.check); err != nil {
 		return fmt.Errorf("the volume is unchanged: %w", err)
@@ -84,20 +85,20 @@ func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) 
 	if err := m.ShareIfNew(v.ID.String()); err != nil {
 		return err
 	}
-	x := newExtractor(root)
+	x := treecopy.NewExtractor(root)
 	err = replay(func(h *tar.Header, content io.Reader) error {
 		h.PAXRecords = nil // the extended attributes of other systems cannot be set
-		return x.extract(h, content)
+		return x.Extract(h, content)
 	})
-	if err = errors.Join(err, x.finish()); err != nil {
+	if err = errors.Join(err, x.Finish()); err != nil {
 		return fmt.Errorf("only some files were copied: %w", err)
 	}
-	if x.dirs["."] != nil {
+	if x.HasDir(".") {
 		if err := m.updateMetadata(v.ID, func(r *volumeMeta) { r.Owned = true }); err != nil {
 			return err
 		}
 	}
-	return syncFilesystem(v.HostPath)
+	return treecopy.SyncFilesystem(v.HostPath)
 }
 
 // spoolReserve is the disk space that an upload leaves free, in bytes.
@@ -160,7 +161,7 @@ func (c conflictChecker) check(h *tar.Header, _ io.Reader) error {
 }
 
 func isEmptyDir(root *os.Root, name string) bool {
-	dir, err := root.OpenFile(name, os.O_RDONLY|onlyDirectory, 0)
+	dir, err := root.OpenFile(name, os.O_RDONLY|treecopy.OnlyDirectory, 0)
 	if err != nil {
 		return false
 	}

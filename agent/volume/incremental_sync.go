@@ -16,10 +16,10 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // This file implements incremental sync, which replicates a volume to another node while tasks
@@ -38,7 +38,7 @@ const (
 // concurrent use, but writes one stream at a time.
 type SyncSender struct {
 	mu   sync.Mutex
-	sent map[string]map[string]fileStamp // by copy ID: the receiver's current copy, and the next one
+	sent map[string]map[string]treecopy.Stamp // by copy ID: the receiver's current copy, and the next one
 }
 
 // Write writes the changes since the copy baseID. If baseID is empty or unknown, it writes all
@@ -50,7 +50,7 @@ func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string
 	if !known {
 		baseID = ""
 	}
-	if err := syncFilesystem(dir); err != nil { // after a sync, every write updates the file's times, even through mmap
+	if err := treecopy.SyncFilesystem(dir); err != nil { // after a sync, every write updates the file's times, even through mmap
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	root, err := os.OpenRoot(dir)
@@ -62,12 +62,12 @@ func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string
 	if baseID == "" {
 		size = diskUsage(dir)
 	}
-	w, next := newStreamWriter(to), map[string]fileStamp{}
-	w.padTruncated, w.rewritten, w.sentDirs = true, map[inode]bool{}, map[string]bool{}
+	w, next := newStreamWriter(to), map[string]treecopy.Stamp{}
+	w.padTruncated, w.rewritten, w.sentDirs = true, map[treecopy.Inode]bool{}, map[string]bool{}
 	if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": syncMagic, paxCopyID: name, paxBaseID: baseID, paxTotalSize: strconv.FormatInt(size, 10)}); err != nil {
 		return Sum{}, err
 	}
-	err = walk(root, ".", func(name string, err error) error {
+	err = treecopy.Walk(root, ".", func(name string, err error) error {
 		if err == nil {
 			err = context.Cause(ctx)
 		}
@@ -85,14 +85,14 @@ func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string
 	}
 	defer invalidateStamps(before, next, true)
 	for _, name := range slices.Sorted(maps.Keys(before)) {
-		if wasRemoved(name, next) {
+		if treecopy.WasRemoved(name, next) {
 			if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{paxRemoved: name}); err != nil {
 				return Sum{}, err
 			}
 		}
 	}
 	sum, err := w.writeTrailer()
-	s.sent = map[string]map[string]fileStamp{name: next}
+	s.sent = map[string]map[string]treecopy.Stamp{name: next}
 	if baseID != "" { // the receiver may request this base again
 		s.sent[baseID] = before
 	}
@@ -102,69 +102,69 @@ func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string
 // invalidateStamps clears the stamps in before of files that this stream may have changed on the
 // receiver. If the stream is interrupted, the next one from the same base then resends them.
 // complete means that the stream also included removals.
-func invalidateStamps(before, next map[string]fileStamp, complete bool) {
+func invalidateStamps(before, next map[string]treecopy.Stamp, complete bool) {
 	for name := range before {
 		now, ok := next[name]
-		replaced := ok && !before[name].unchanged(now) || !ok && complete
+		replaced := ok && !before[name].Unchanged(now) || !ok && complete
 		for at := path.Dir(name); !replaced && at != "."; at = path.Dir(at) { // replacing a directory removed everything below it
 			parent, ok := next[at]
-			replaced = ok && !parent.isDir
+			replaced = ok && !parent.IsDir
 		}
 		if replaced {
-			before[name] = fileStamp{}
+			before[name] = treecopy.Stamp{}
 		}
 	}
 	for name := range next {
 		if _, ok := before[name]; !ok && before != nil { // the next stream may have to remove it
-			before[name] = fileStamp{}
+			before[name] = treecopy.Stamp{}
 		}
 	}
 }
 
 // writeIfChanged writes a file, unless it is unchanged.
-func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next map[string]fileStamp) error {
-	if now, multiLink, isDir, err := statStamp(root, name); err != nil || !isDir && before[name].unchanged(now) && !w.rewritten[now.id] {
+func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next map[string]treecopy.Stamp) error {
+	if now, multiLink, isDir, err := treecopy.StatStamp(root, name); err != nil || !isDir && before[name].Unchanged(now) && !w.rewritten[now.ID] {
 		if err == nil {
 			next[name] = now
-			if _, seen := w.linked[now.id]; multiLink && !seen {
-				w.linked[now.id] = name
+			if _, seen := w.linked[now.ID]; multiLink && !seen {
+				w.linked[now.ID] = name
 			}
 		}
 		return err
 	}
-	f, from, err := openEntry(root, name)
-	if err == nil && isDevice(f.kind) && isHostDevice(f.tarHeader()) { // skipping it would lose it with the source's copy
+	f, from, err := treecopy.OpenEntry(root, name)
+	if err == nil && treecopy.IsDevice(f.Kind) && isHostDevice(f.TarHeader()) { // skipping it would lose it with the source's copy
 		err = cluster.Errorf(cluster.CodeRejected, "%s is a device file, which is specific to its host: remove it from the volume", name)
 	}
-	if err != nil || f.kind == 0 {
+	if err != nil || f.Kind == 0 {
 		return err
 	}
 	if from != nil {
 		defer from.Close()
 	}
-	now := fileStamp{id: f.id, size: f.size, ctime: f.ctime, recent: time.Since(time.Unix(0, f.ctime)) < ctimeGranularity, isDir: f.kind == tar.TypeDir}
+	now := f.Stamp()
 	next[name] = now
-	first, multiLink := w.linked[f.id]
-	if f.links > 1 && !multiLink {
-		w.linked[f.id] = name
+	first, multiLink := w.linked[f.ID]
+	if f.Links > 1 && !multiLink {
+		w.linked[f.ID] = name
 	}
-	if f.kind == tar.TypeDir && before[name].unchanged(now) {
+	if f.Kind == tar.TypeDir && before[name].Unchanged(now) {
 		return nil
 	}
-	w.rewritten[f.id] = f.links > 1 && f.kind != tar.TypeDir // its other names must be linked again, even if they look unchanged
+	w.rewritten[f.ID] = f.Links > 1 && f.Kind != tar.TypeDir // its other names must be linked again, even if they look unchanged
 	if err := w.writeParents(root, name); err != nil {
 		return err
 	}
-	w.sentDirs[name] = f.kind == tar.TypeDir
+	w.sentDirs[name] = f.Kind == tar.TypeDir
 	w.files++
 	switch {
-	case multiLink && f.links > 1 && f.kind != tar.TypeDir:
+	case multiLink && f.Links > 1 && f.Kind != tar.TypeDir:
 		if err := w.writeParents(root, first); err != nil { // the receiver must be able to reach the target
 			return err
 		}
-		f.kind, f.target = tar.TypeLink, first
+		f.Kind, f.Target = tar.TypeLink, first
 		return w.writeHeader(f, nil)
-	case f.kind != tar.TypeReg:
+	case f.Kind != tar.TypeReg:
 		return w.writeHeader(f, nil)
 	}
 	return w.writeContent(f, from)
@@ -181,11 +181,11 @@ func (w *streamWriter) writeParents(root *os.Root, name string) error {
 	if err := w.writeParents(root, dir); err != nil {
 		return err
 	}
-	f, from, err := openEntry(root, dir)
+	f, from, err := treecopy.OpenEntry(root, dir)
 	if from != nil {
 		from.Close()
 	}
-	if errors.Is(err, fs.ErrNotExist) || err == nil && f.kind != tar.TypeDir {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && f.Kind != tar.TypeDir {
 		return nil // a task removed or replaced it after the walk: the next stream has that change
 	}
 	if err != nil {
@@ -223,7 +223,7 @@ func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied 
 			return "", Sum{}, cluster.Errorf(cluster.CodeRejected, "write volume: it needs %d MB, but only %d MB are free: free up disk space", size>>20, free>>20)
 		}
 	}
-	r.buffer = make([]byte, chunkSize)
+	r.buffer = make([]byte, treecopy.ChunkSize)
 	dirs := map[string]*tar.Header{}
 	sum, err = r.readEntries(ctx, func(h *tar.Header, content io.Reader) error {
 		if removed := h.PAXRecords[paxRemoved]; h.Typeflag == tar.TypeXGlobalHeader {
@@ -248,11 +248,11 @@ func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied 
 		return "", Sum{}, err
 	}
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := setMetadataByName(root, dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed later in the stream
+		if err := treecopy.SetMetadataByName(root, dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed later in the stream
 			return "", Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
 		}
 	}
-	if err := syncFilesystem(dir); err != nil {
+	if err := treecopy.SyncFilesystem(dir); err != nil {
 		return "", Sum{}, fmt.Errorf("write volume: %w", err)
 	}
 	return first.PAXRecords[paxCopyID], sum, nil
@@ -293,7 +293,7 @@ func removeContents(root *os.Root) error {
 
 // writeZeros pads a file that was truncated while it was being read.
 func (w *streamWriter) writeZeros(length int64) error {
-	empty := make([]byte, min(length, chunkSize))
+	empty := make([]byte, min(length, treecopy.ChunkSize))
 	for length > 0 {
 		some := min(length, int64(len(empty)))
 		if err := w.write(empty[:some]); err != nil {

@@ -58,7 +58,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	backdate := func() { // pretend that all files were written long ago
 		for _, marks := range source.sent {
 			for name, m := range marks {
-				m.recent = false
+				m.Recent = false
 				marks[name] = m
 			}
 		}

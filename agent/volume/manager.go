@@ -27,8 +27,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 const (
@@ -142,7 +143,7 @@ func (m volumeMeta) write(dir string) error {
 	if err := os.Rename(file.Name(), filepath.Join(dir, metadataFile)); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return atomicfile.SyncDir(dir)
 }
 
 // Create creates the volume unless it exists, and returns it with HostPath set. If v
@@ -225,7 +226,7 @@ func (m *Manager) create(v cluster.Volume) (r volumeMeta, err error) {
 	if err := os.Rename(staging, dir); err != nil {
 		return r, err
 	}
-	return r, syncDir(m.dir)
+	return r, atomicfile.SyncDir(m.dir)
 }
 
 // checkRegistered checks that an existing path can be registered as a volume.
@@ -414,7 +415,7 @@ func (m *Manager) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
 	if ok {
 		if err = os.Rename(dir, removedDir); err == nil || errors.Is(err, fs.ErrNotExist) {
 			delete(m.volumes, id)
-			err = syncDir(m.dir)
+			err = atomicfile.SyncDir(m.dir)
 		}
 	}
 	m.mu.Unlock()

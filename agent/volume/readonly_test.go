@@ -12,8 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // Root ignores file modes, so most tests in this file detect a fault only as an ordinary user.
@@ -152,9 +153,9 @@ func TestRestoreInaccessibleDirectories(t *testing.T) {
 	var backup bytes.Buffer
 	w := newStreamWriter(&backup)
 	noErrors(t, w.writeMagic(Info{}),
-		w.writeHeader(&fileEntry{path: ".", kind: tar.TypeDir, mode: 0o700}, nil),
-		w.writeHeader(&fileEntry{path: "locked", kind: tar.TypeDir}, nil),
-		w.writeHeader(&fileEntry{path: "locked/file", kind: tar.TypeReg}, nil))
+		w.writeHeader(&treecopy.Entry{Path: ".", Kind: tar.TypeDir, Mode: 0o700}, nil),
+		w.writeHeader(&treecopy.Entry{Path: "locked", Kind: tar.TypeDir}, nil),
+		w.writeHeader(&treecopy.Entry{Path: "locked/file", Kind: tar.TypeReg}, nil))
 	w.files = 3
 	_, err := w.writeTrailer()
 	noErrors(t, err)
@@ -237,7 +238,7 @@ func TestMoveUpdatesFilesBelowInaccessibleDirectories(t *testing.T) {
 	}
 	send()
 	for name, m := range source.sent[copyID] { // recently changed files would all be sent again
-		m.recent = false
+		m.Recent = false
 		source.sent[copyID][name] = m
 	}
 	noErrors(t, os.Chmod(to+"/a", 0), os.Chmod(to+"/b", 0))

@@ -11,8 +11,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // stagingDirName is the directory that holds restored content until it is complete. It is next to
@@ -73,7 +74,7 @@ func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, re
 		err = m.replaceContents(r, parent, old)
 	}
 	if err == nil && managed { // the parent of a registered directory is unchanged, and may be unreadable
-		err = syncDir(filepath.Dir(v.HostPath))
+		err = atomicfile.SyncDir(filepath.Dir(v.HostPath))
 	}
 	if err == nil {
 		err = m.removeStaging(v)
@@ -142,7 +143,7 @@ func (m *Manager) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry
 	if err := copyOwnerAndMode(staging, r.Volume.HostPath); err != nil {
 		return err
 	}
-	if err := syncDir(r.Volume.HostPath); err != nil {
+	if err := atomicfile.SyncDir(r.Volume.HostPath); err != nil {
 		return err
 	}
 	return m.setIncomplete(r, false)

@@ -21,8 +21,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // maxFileSize is the size of the largest file accepted in a stream.
@@ -80,7 +80,7 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 		return Sum{}, fmt.Errorf("write volume: %w", err)
 	}
 	defer root.Close()
-	r.buffer = make([]byte, chunkSize)
+	r.buffer = make([]byte, treecopy.ChunkSize)
 	dirs := map[string]*tar.Header{} // their metadata is applied last, because a mode may forbid writing
 	skipped := map[string]bool{}
 	sum, err := r.readAll(ctx, func(h *tar.Header, content io.Reader) error {
@@ -96,7 +96,7 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 			return root.Mkdir(h.Name, 0o700)
 		}
 		err := r.extractEntry(root, h, content)
-		if isDevice(h.Typeflag) && errors.Is(err, fs.ErrPermission) { // a whiteout needs privileges before Linux 5.8
+		if treecopy.IsDevice(h.Typeflag) && errors.Is(err, fs.ErrPermission) { // a whiteout needs privileges before Linux 5.8
 			skipped[h.Name], err = true, nil
 		}
 		return err
@@ -106,14 +106,14 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 	}
 	sum.Warning = skippedWarning(slices.Sorted(maps.Keys(skipped)))
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := setMetadataByName(root, dirs[name]); err != nil {
+		if err := treecopy.SetMetadataByName(root, dirs[name]); err != nil {
 			return Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
 		}
 	}
 	if r.skipSync {
 		return sum, nil
 	}
-	if err := syncFilesystem(dir); err != nil {
+	if err := treecopy.SyncFilesystem(dir); err != nil {
 		return Sum{}, fmt.Errorf("write volume: %w", err)
 	}
 	return sum, nil
@@ -257,126 +257,11 @@ func (r *streamReader) verifyTrailer() (Sum, error) {
 
 // extractEntry creates a non-directory entry from the stream.
 func (r *streamReader) extractEntry(root *os.Root, h *tar.Header, content io.Reader) error {
-	return createEntry(root, h, func(to *os.File) error {
+	return treecopy.CreateEntry(root, h, func(to *os.File) error {
 		if sparse, ok := content.(*sparseContent); ok {
 			return sparse.writeTo(to, h.Size, r.buffer)
 		}
-		_, err := io.CopyBuffer(&writebackWriter{file: to}, content, r.buffer)
+		_, err := io.CopyBuffer(&treecopy.WritebackWriter{File: to}, content, r.buffer)
 		return err
 	})
-}
-
-// createEntry creates a non-directory entry. fill writes the content of a regular file.
-func createEntry(root *os.Root, h *tar.Header, fill func(*os.File) error) error {
-	switch h.Typeflag {
-	case tar.TypeLink:
-		return root.Link(path.Clean(h.Linkname), h.Name)
-	case tar.TypeSymlink:
-		if err := root.Symlink(h.Linkname, h.Name); err != nil {
-			return err
-		}
-		return setMetadataUnopened(root, h)
-	case tar.TypeFifo:
-		if err := makePipe(root, h.Name); err != nil {
-			return err
-		}
-		return setMetadataByName(root, h)
-	case tar.TypeChar, tar.TypeBlock: // never open a device: that has side effects
-		if err := makeDevice(root, h); err != nil {
-			return err
-		}
-		return setMetadataUnopened(root, h)
-	}
-	to, err := root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	defer to.Close()
-	if err = fill(to); err == nil {
-		err = setMetadata(root, to, h)
-	}
-	return errors.Join(err, to.Close())
-}
-
-// writebackWriter writes to a file and starts writeback early, which shortens the final sync. It
-// also hides the file's ReadFrom, so that io.CopyBuffer uses its buffer.
-type writebackWriter struct {
-	file             *os.File
-	written, flushed int64
-}
-
-func (w *writebackWriter) Write(p []byte) (int, error) {
-	n, err := w.file.Write(p)
-	if w.written += int64(n); w.written-w.flushed >= 8*chunkSize {
-		startWriteback(w.file, w.flushed, w.written-w.flushed)
-		w.flushed = w.written
-	}
-	return n, err
-}
-
-// setOwner sets a file's owner if the process is root.
-func setOwner(chown func(uid, gid int) error, h *tar.Header) error {
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	return chown(h.Uid, h.Gid)
-}
-
-// setMetadata applies the owner, mode, extended attributes and times, in an order in which no step
-// undoes an earlier one.
-func setMetadata(root *os.Root, to *os.File, h *tar.Header) error {
-	if err := setOwner(to.Chown, h); err != nil {
-		return err
-	}
-	// Setting a user attribute requires write permission, which the mode or an ACL may take away.
-	set := func(name, value string) error { return setXattr(to, name, value) }
-	if err := setXattrs(set, h, true); err != nil {
-		return err
-	}
-	if err := to.Chmod(h.FileInfo().Mode()); err != nil {
-		return err
-	}
-	if err := setXattrs(set, h, false); err != nil {
-		return err
-	}
-	return fstree.SetTime(root, h.Name, h.ModTime)
-}
-
-// setMetadataUnopened is setMetadata for a symlink or a device file, which cannot have user
-// attributes.
-func setMetadataUnopened(root *os.Root, h *tar.Header) error {
-	if err := setOwner(func(uid, gid int) error { return root.Lchown(h.Name, uid, gid) }, h); err != nil {
-		return err
-	}
-	if h.Typeflag != tar.TypeSymlink {
-		if err := root.Chmod(h.Name, h.FileInfo().Mode().Perm()); err != nil {
-			return err
-		}
-	}
-	if err := setXattrs(func(name, value string) error { return setXattrByName(root, h.Name, name, value) }, h, false); err != nil {
-		return err
-	}
-	return fstree.SetTime(root, h.Name, h.ModTime)
-}
-
-// setXattrs sets either the extended attributes in the "user" namespace or all the others.
-func setXattrs(set func(name, value string) error, h *tar.Header, user bool) error {
-	for key, value := range h.PAXRecords {
-		if name, is := strings.CutPrefix(key, paxXattrPrefix); is && strings.HasPrefix(name, "user.") == user {
-			if err := set(name, value); err != nil {
-				return fmt.Errorf("set attribute %.100q: %w", name, err)
-			}
-		}
-	}
-	return nil
-}
-
-// setMetadataByName is setMetadata for a directory or a named pipe.
-func setMetadataByName(root *os.Root, h *tar.Header) error {
-	to, err := root.OpenFile(h.Name, os.O_RDONLY|nonBlocking, 0)
-	if err != nil {
-		return err
-	}
-	defer to.Close()
-	return setMetadata(root, to, h)
 }

@@ -12,7 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // maxHeadersSize limits the recorded headers of one entry: PAX records and a sparse map of up to
@@ -24,7 +25,7 @@ var errSparseMap = errors.New("invalid sparse map")
 // sparseContent is the content of a sparse file. Read returns only the data of its extents.
 type sparseContent struct {
 	io.LimitedReader
-	extents []extent
+	extents []treecopy.Extent
 }
 
 // isSparse reports whether the entry is a sparse file. It rejects formats other than GNU 1.0, which
@@ -43,7 +44,7 @@ func isSparse(h *tar.Header) (bool, error) {
 
 // parseSparseMap returns the extents of a file of the given size, and their total length. headers
 // is what precedes the file's data in the stream: a PAX header, a ustar header and the sparse map.
-func parseSparseMap(headers []byte, size int64) (extents []extent, total int64, err error) {
+func parseSparseMap(headers []byte, size int64) (extents []treecopy.Extent, total int64, err error) {
 	if len(headers) < blockSize || headers[156] != tar.TypeXHeader {
 		return nil, 0, errSparseMap
 	}
@@ -64,11 +65,11 @@ func parseSparseMap(headers []byte, size int64) (extents []extent, total int64, 
 		return nil, 0, errSparseMap
 	}
 	for i, end := 1, int64(0); i < len(numbers); i += 2 {
-		e := extent{numbers[i], numbers[i+1]}
-		if e.offset < end || e.offset > size || e.length < 0 || e.length > size-e.offset {
+		e := treecopy.Extent{Offset: numbers[i], Length: numbers[i+1]}
+		if e.Offset < end || e.Offset > size || e.Length < 0 || e.Length > size-e.Offset {
 			return nil, 0, errSparseMap
 		}
-		extents, total, end = append(extents, e), total+e.length, e.offset+e.length
+		extents, total, end = append(extents, e), total+e.Length, e.Offset+e.Length
 	}
 	return extents, total, nil
 }
@@ -77,14 +78,14 @@ func parseSparseMap(headers []byte, size int64) (extents []extent, total int64, 
 // hole for every page of zeros.
 func (c *sparseContent) writeTo(to *os.File, size int64, buffer []byte) error {
 	for _, e := range c.extents {
-		if _, err := to.Seek(e.offset, io.SeekStart); err != nil {
+		if _, err := to.Seek(e.Offset, io.SeekStart); err != nil {
 			return err
 		}
-		n, err := io.CopyBuffer(fstree.SparseWriter{File: to}, io.LimitReader(c, e.length), buffer)
+		n, err := io.CopyBuffer(fstree.SparseWriter{File: to}, io.LimitReader(c, e.Length), buffer)
 		if err != nil {
 			return err
 		}
-		if n < e.length {
+		if n < e.Length {
 			return io.ErrUnexpectedEOF
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/testhost"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // roundTrip backs up one directory and restores it into a new one.
@@ -35,7 +36,7 @@ func roundTrip(t *testing.T, from string) (to string, stream []byte, sum Sum) {
 }
 
 // streamOf returns a backup of entries without content.
-func streamOf(t testing.TB, entries ...*fileEntry) *bytes.Buffer {
+func streamOf(t testing.TB, entries ...*treecopy.Entry) *bytes.Buffer {
 	var stream bytes.Buffer
 	w := newStreamWriter(&stream)
 	err := w.writeMagic(Info{})
@@ -51,8 +52,8 @@ func streamOf(t testing.TB, entries ...*fileEntry) *bytes.Buffer {
 
 func TestRestoreNamesDevicesInsteadOfCreatingThem(t *testing.T) {
 	to := t.TempDir()
-	sum, err := Read(t.Context(), streamOf(t, &fileEntry{path: "disk", kind: tar.TypeBlock}, &fileEntry{path: "null", kind: tar.TypeChar, major: 1, minor: 3},
-		&fileEntry{path: "void", kind: tar.TypeLink, target: "null"}), to)
+	sum, err := Read(t.Context(), streamOf(t, &treecopy.Entry{Path: "disk", Kind: tar.TypeBlock}, &treecopy.Entry{Path: "null", Kind: tar.TypeChar, Major: 1, Minor: 3},
+		&treecopy.Entry{Path: "void", Kind: tar.TypeLink, Target: "null"}), to)
 	if left, _ := os.ReadDir(to); err != nil || len(left) > 0 || !strings.Contains(sum.Warning, `"disk" "null" "void"`) {
 		t.Errorf("restored %v with the warning %q: %v", left, sum.Warning, err)
 	}
@@ -64,7 +65,8 @@ func TestBackupHasDevicesAndMoveNamesThem(t *testing.T) {
 	if err := unix.Mknod(filepath.Join(from, "whiteout"), unix.S_IFCHR, 0); err != nil {
 		t.Skip("the temporary directory cannot hold a whiteout: ", err)
 	}
-	snapshot := &Copy{from: from, to: tempDir(t), stamps: map[string]fileStamp{}}
+	snapshot := &Copy{dir: tempDir(t)}
+	snapshot.mirror = treecopy.NewMirror(from, snapshot.dir)
 	if err := snapshot.Update(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -106,16 +108,16 @@ func TestRestoreKeepsTimesAfter2262(t *testing.T) {
 	if info, _ := os.Stat(to); err != nil || !info.ModTime().Equal(late) {
 		t.Skip("the temporary directory cannot store the year 2400")
 	}
-	entries := []*fileEntry{{path: "dir", kind: tar.TypeDir}, {path: "file", kind: tar.TypeReg}, {path: "link", kind: tar.TypeSymlink, target: "/x"}}
+	entries := []*treecopy.Entry{{Path: "dir", Kind: tar.TypeDir}, {Path: "file", Kind: tar.TypeReg}, {Path: "link", Kind: tar.TypeSymlink, Target: "/x"}}
 	for _, f := range entries {
-		f.mode, f.mtime = 0o700, late
+		f.Mode, f.ModTime = 0o700, late
 	}
 	if _, err := Read(t.Context(), streamOf(t, entries...), to); err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range entries {
-		if info, err := os.Lstat(filepath.Join(to, f.path)); err != nil || !info.ModTime().Equal(late) {
-			t.Errorf("%s: %v, %v", f.path, info, err)
+		if info, err := os.Lstat(filepath.Join(to, f.Path)); err != nil || !info.ModTime().Equal(late) {
+			t.Errorf("%s: %v, %v", f.Path, info, err)
 		}
 	}
 }
@@ -164,9 +166,14 @@ func TestRestoreSkipsHoles(t *testing.T) {
 }
 
 func FuzzSparseMap(f *testing.F) {
-	for _, extents := range [][]extent{nil, {{0, 10}, {4096, 1}}, {{10, 10}, {0, 1}}, {{0, 1 << 62}}} {
+	for _, extents := range [][]treecopy.Extent{
+		nil,
+		{{Length: 10}, {Offset: 4096, Length: 1}},
+		{{Offset: 10, Length: 10}, {Length: 1}},
+		{{Length: 1 << 62}},
+	} {
 		var headers bytes.Buffer
-		if err := newStreamWriter(&headers).writeHeader(&fileEntry{path: "a", kind: tar.TypeReg, size: 1 << 20}, extents); err != nil {
+		if err := newStreamWriter(&headers).writeHeader(&treecopy.Entry{Path: "a", Kind: tar.TypeReg, Size: 1 << 20}, extents); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(headers.Bytes())
@@ -175,10 +182,10 @@ func FuzzSparseMap(f *testing.F) {
 		extents, total, _ := parseSparseMap(headers, 1<<20)
 		end := int64(0)
 		for _, e := range extents {
-			if e.offset < end || e.length < 0 {
+			if e.Offset < end || e.Length < 0 {
 				t.Fatalf("overlapping extents %v", extents)
 			}
-			end, total = e.offset+e.length, total-e.length
+			end, total = e.Offset+e.Length, total-e.Length
 		}
 		if end > 1<<20 || total != 0 {
 			t.Errorf("the extents %v do not fit", extents)

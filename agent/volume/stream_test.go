@@ -21,6 +21,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/testhost"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // writeSampleTree fills dir with one of each kind of file that a stream preserves.
@@ -199,17 +200,17 @@ func TestSparseMapIsLimited(t *testing.T) {
 	if got, err := os.ReadFile(filepath.Join(to, "disk")); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes are others than the %d that were written: %v", len(got), len(want), err)
 	}
-	var extents []extent
+	var extents []treecopy.Extent
 	for at := int64(1 << 40); len(extents) < 100_000; at += 8 << 10 {
-		extents = append(extents, extent{at, 4 << 10})
+		extents = append(extents, treecopy.Extent{Offset: at, Length: 4 << 10})
 	}
 	stream.Reset()
 	w = newStreamWriter(&stream)
-	f := &fileEntry{path: "disk", kind: tar.TypeReg, size: 1 << 41}
-	if err := w.writeHeader(f, w.coalesceExtents(extents, f.size)); err != nil {
+	f := &treecopy.Entry{Path: "disk", Kind: tar.TypeReg, Size: 1 << 41}
+	if err := w.writeHeader(f, w.coalesceExtents(extents, f.Size)); err != nil {
 		t.Fatal(err)
 	}
-	if h, err := tar.NewReader(&stream).Next(); err != nil || h.Size != f.size {
+	if h, err := tar.NewReader(&stream).Next(); err != nil || h.Size != f.Size {
 		t.Errorf("another program reads %+v, %v", h, err)
 	}
 }
@@ -243,13 +244,13 @@ func TestTruncatedOrModifiedStreamIsRejected(t *testing.T) {
 func TestExtractionStaysInsideDirectory(t *testing.T) {
 	outside := t.TempDir()
 	for name, write := range map[string]func(w *streamWriter) error{
-		"above": func(w *streamWriter) error { return w.writeHeader(&fileEntry{path: "../rows", kind: '0'}, nil) },
+		"above": func(w *streamWriter) error { return w.writeHeader(&treecopy.Entry{Path: "../rows", Kind: '0'}, nil) },
 		"through link": func(w *streamWriter) error {
-			w.writeHeader(&fileEntry{path: "a", kind: '2', target: outside}, nil)
-			return w.writeHeader(&fileEntry{path: "a/rows", kind: '0'}, nil)
+			w.writeHeader(&treecopy.Entry{Path: "a", Kind: '2', Target: outside}, nil)
+			return w.writeHeader(&treecopy.Entry{Path: "a/rows", Kind: '0'}, nil)
 		},
 		"hard link": func(w *streamWriter) error {
-			return w.writeHeader(&fileEntry{path: "a", kind: '1', target: "../../etc/passwd"}, nil)
+			return w.writeHeader(&treecopy.Entry{Path: "a", Kind: '1', Target: "../../etc/passwd"}, nil)
 		},
 	} {
 		var stream bytes.Buffer

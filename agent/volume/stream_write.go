@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"io/fs"
 	"maps"
 	"os"
 	"path"
@@ -20,6 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // This file writes the backup stream of a volume. The stream is a tar archive that any tar tool can
@@ -33,12 +33,8 @@ import (
 const (
 	streamMagic     = "cluster volume 1"
 	blockSize       = 512
-	paxXattrPrefix  = "SCHILY.xattr."
 	paxSparsePrefix = "GNU.sparse."
 )
-
-// chunkSize is the size of the I/O buffer.
-const chunkSize = 1 << 20
 
 // maxSparseMapSize is the size in bytes of the largest sparse map that archive/tar reads.
 const maxSparseMapSize = 1 << 20
@@ -56,44 +52,20 @@ func (s Sum) String() string {
 	return fmt.Sprintf("%s ends: sha256 %s files %d\n", streamMagic, s.SHA256, s.Files)
 }
 
-// fileEntry is the metadata of one file in a stream.
-type fileEntry struct {
-	path     string // slash-separated and relative to the volume; "." is the top directory
-	kind     byte   // the tar type flag
-	mode     int64
-	uid, gid int
-	size     int64
-	mtime    time.Time
-	target   string // of a link; for a hard link, in the same form as path
-	xattrs   map[string]string
-
-	major, minor uint32 // of a device
-
-	id    inode
-	links uint64 // number of hard links
-	ctime int64  // in Unix nanoseconds
-}
-
-// extent is a range of a file that contains data. The gaps between extents are holes.
-type extent struct{ offset, length int64 }
-
 // streamWriter writes a backup or sync stream.
 type streamWriter struct {
 	to           io.Writer
 	hash         hash.Hash
 	bytesWritten int64
 	files        int
-	linked       map[inode]string // the first path of each hard-linked file
+	linked       map[treecopy.Inode]string // the first path of each hard-linked file
 	buffer       []byte
 	maxSparseMap int // in bytes
 
-	rewritten    map[inode]bool  // hard-linked files that this stream has written
-	sentDirs     map[string]bool // directories whose header this stream has written
-	padTruncated bool            // tolerate files that shrink while being read; the next stream resends them
+	rewritten    map[treecopy.Inode]bool // hard-linked files that this stream has written
+	sentDirs     map[string]bool         // directories whose header this stream has written
+	padTruncated bool                    // tolerate files that shrink while being read; the next stream resends them
 }
-
-// inode identifies a file across its hard links.
-type inode struct{ device, number uint64 }
 
 // Write writes the contents of dir as a backup stream. The directory must not be modified
 // meanwhile: a file that shrinks causes an error. Sockets are skipped, because they are meaningless
@@ -113,7 +85,7 @@ func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume
 	if err := w.writeMagic(Info{Size: diskUsage(dir), Capabilities: v.RequestedCapabilities, Namespace: v.Namespace}); err != nil {
 		return Sum{}, err
 	}
-	err = walk(root, ".", func(name string, err error) error {
+	err = treecopy.Walk(root, ".", func(name string, err error) error {
 		if err == nil {
 			err = context.Cause(ctx)
 		}
@@ -128,44 +100,8 @@ func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume
 	return w.writeTrailer()
 }
 
-// walk visits dir and everything below it in name order. It visits an unreadable directory a second
-// time, with the error. Unlike fs.FS, it accepts names that are not UTF-8.
-func walk(root *os.Root, dir string, visit func(name string, err error) error) error {
-	if err := visit(dir, nil); err != nil {
-		return err
-	}
-	entries, err := readDirSorted(root, dir)
-	if err != nil {
-		return visit(dir, err)
-	}
-	for _, entry := range entries {
-		name := path.Join(dir, entry.Name())
-		if entry.IsDir() {
-			err = walk(root, name, visit)
-		} else {
-			err = visit(name, nil)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// readDirSorted lists a directory in name order.
-func readDirSorted(root *os.Root, name string) ([]fs.DirEntry, error) {
-	dir, err := root.OpenFile(name, os.O_RDONLY|nonBlocking, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer dir.Close()
-	entries, err := dir.ReadDir(-1)
-	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
-	return entries, err
-}
-
 func newStreamWriter(to io.Writer) *streamWriter {
-	return &streamWriter{to: to, hash: sha256.New(), linked: map[inode]string{}, buffer: make([]byte, chunkSize), maxSparseMap: maxSparseMapSize}
+	return &streamWriter{to: to, hash: sha256.New(), linked: map[treecopy.Inode]string{}, buffer: make([]byte, treecopy.ChunkSize), maxSparseMap: maxSparseMapSize}
 }
 
 func (w *streamWriter) writeMagic(info Info) error {
@@ -199,111 +135,51 @@ func (w *streamWriter) pad() error {
 
 // writeEntry writes one file with its content.
 func (w *streamWriter) writeEntry(root *os.Root, name string) error {
-	f, from, err := openEntry(root, name)
-	if err != nil || f.kind == 0 {
+	f, from, err := treecopy.OpenEntry(root, name)
+	if err != nil || f.Kind == 0 {
 		return err
 	}
 	if from != nil {
 		defer from.Close()
 	}
 	w.files++
-	if first, known := w.linked[f.id]; known && f.links > 1 && f.kind != tar.TypeDir {
-		f.kind, f.target = tar.TypeLink, first
+	if first, known := w.linked[f.ID]; known && f.Links > 1 && f.Kind != tar.TypeDir {
+		f.Kind, f.Target = tar.TypeLink, first
 		return w.writeHeader(f, nil)
 	}
-	if f.links > 1 {
-		w.linked[f.id] = name
+	if f.Links > 1 {
+		w.linked[f.ID] = name
 	}
-	if f.kind != tar.TypeReg {
+	if f.Kind != tar.TypeReg {
 		return w.writeHeader(f, nil)
 	}
 	return w.writeContent(f, from)
 }
-
-func isDevice(kind byte) bool { return kind == tar.TypeChar || kind == tar.TypeBlock }
 
 // isHostDevice reports whether a file gives access to a device. Such a file is never created from a
 // stream: its numbers are specific to a host, and it would open the host's disks to the stream's
 // author. Character device 0:0 is not a device but an overlayfs whiteout, which Docker in Docker
 // creates.
 func isHostDevice(h *tar.Header) bool {
-	return isDevice(h.Typeflag) && (h.Typeflag == tar.TypeBlock || h.Devmajor != 0 || h.Devminor != 0)
-}
-
-// openEntry returns a file's metadata, and opens it if it is a regular file or a directory. The
-// kind is 0 for a file that is skipped.
-func openEntry(root *os.Root, name string) (f *fileEntry, from *os.File, err error) {
-	info, err := root.Lstat(name)
-	if err != nil {
-		return nil, nil, err
-	}
-	f = &fileEntry{path: name, mode: int64(info.Mode().Perm()), mtime: info.ModTime()}
-	for bit, is := range map[int64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
-		if info.Mode()&is != 0 {
-			f.mode |= bit
-		}
-	}
-	f.setStat(info)
-	switch info.Mode().Type() {
-	case 0:
-		f.kind, f.size = tar.TypeReg, info.Size()
-	case fs.ModeDir:
-		f.kind = tar.TypeDir
-	case fs.ModeNamedPipe:
-		f.kind = tar.TypeFifo
-	case fs.ModeSymlink:
-		f.kind = tar.TypeSymlink
-		if f.target, err = root.Readlink(name); err != nil {
-			return nil, nil, err
-		}
-	case fs.ModeSocket:
-		return f, nil, nil
-	case fs.ModeDevice:
-		f.kind = tar.TypeBlock
-	case fs.ModeDevice | fs.ModeCharDevice:
-		f.kind = tar.TypeChar
-	default:
-		return nil, nil, cluster.Errorf(cluster.CodeRejected, "%s has an unsupported file type: remove it from the volume", name)
-	}
-	if f.kind != tar.TypeReg && f.kind != tar.TypeDir {
-		if f.xattrs, err = readXattrsByName(root, name); err != nil {
-			return nil, nil, fmt.Errorf("read %s: %w", name, err)
-		}
-		return f, nil, nil
-	}
-	if from, err = root.OpenFile(name, os.O_RDONLY|nonBlocking, 0); err != nil {
-		return nil, nil, err
-	}
-	now, err := from.Stat()
-	if err == nil && !os.SameFile(now, info) {
-		err = fmt.Errorf("%s changed while it was being read", name)
-	}
-	if err == nil {
-		f.xattrs, err = readXattrs(from)
-	}
-	if err != nil {
-		from.Close()
-		return nil, nil, fmt.Errorf("read %s: %w", name, err)
-	}
-	return f, from, nil
+	return treecopy.IsDevice(h.Typeflag) && (h.Typeflag == tar.TypeBlock || h.Devmajor != 0 || h.Devminor != 0)
 }
 
 // writeContent writes a regular file. For a sparse file it writes only the data extents.
-func (w *streamWriter) writeContent(f *fileEntry, from *os.File) error {
-	extents, err := dataExtents(from, f.size)
+func (w *streamWriter) writeContent(f *treecopy.Entry, from *os.File) error {
+	extents, err := treecopy.DataExtents(from, f.Size)
 	if err != nil {
-		return fmt.Errorf("read %s: %w", f.path, err)
+		return fmt.Errorf("read %s: %w", f.Path, err)
 	}
-	extents = w.coalesceExtents(extents, f.size)
+	extents = w.coalesceExtents(extents, f.Size)
 	if err := w.writeHeader(f, extents); err != nil {
 		return err
 	}
 	for _, s := range extents {
-		if _, err := from.Seek(s.offset, io.SeekStart); err != nil {
+		if _, err := from.Seek(s.Offset, io.SeekStart); err != nil {
 			return err
 		}
-		for left := s.length; left > 0; {
-			n, err := from.Read(w.buffer[:min(left, chunkSize)])
+		for left := s.Length; left > 0; {
+			n, err := from.Read(w.buffer[:min(left, treecopy.ChunkSize)])
 			if n > 0 {
 				if err := w.write(w.buffer[:n]); err != nil {
 					return err
@@ -315,9 +191,9 @@ func (w *streamWriter) writeContent(f *fileEntry, from *os.File) error {
 				}
 				break
 			} else if errors.Is(err, io.EOF) && left > 0 {
-				return fmt.Errorf("%s changed while it was being read", f.path)
+				return fmt.Errorf("%s changed while it was being read", f.Path)
 			} else if err != nil && left > 0 {
-				return fmt.Errorf("read %s: %w", f.path, err)
+				return fmt.Errorf("read %s: %w", f.Path, err)
 			}
 		}
 	}
@@ -325,28 +201,28 @@ func (w *streamWriter) writeContent(f *fileEntry, from *os.File) error {
 }
 
 // writeHeader writes a file's headers and, for a sparse file, its sparse map.
-func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
-	name := f.path
-	if f.kind == tar.TypeDir {
+func (w *streamWriter) writeHeader(f *treecopy.Entry, extents []treecopy.Extent) error {
+	name := f.Path
+	if f.Kind == tar.TypeDir {
 		name += "/"
 	}
-	records := map[string]string{"path": name, "uid": strconv.Itoa(f.uid), "gid": strconv.Itoa(f.gid), "mtime": formatPAXTime(f.mtime)}
-	if f.target != "" {
-		records["linkpath"] = f.target
+	records := map[string]string{"path": name, "uid": strconv.Itoa(f.UID), "gid": strconv.Itoa(f.GID), "mtime": formatPAXTime(f.ModTime)}
+	if f.Target != "" {
+		records["linkpath"] = f.Target
 	}
-	for name, value := range f.xattrs {
-		records[paxXattrPrefix+name] = value
+	for name, value := range f.Xattrs {
+		records[treecopy.PAXXattrPrefix+name] = value
 	}
-	size, sparseMap := f.size, ""
-	if holes := len(extents) != 1 || extents[0].length != f.size; f.kind == tar.TypeReg && f.size > 0 && holes {
-		sparseMap = encodeSparseMap(extents, f.size)
+	size, sparseMap := f.Size, ""
+	if holes := len(extents) != 1 || extents[0].Length != f.Size; f.Kind == tar.TypeReg && f.Size > 0 && holes {
+		sparseMap = encodeSparseMap(extents, f.Size)
 		size = int64(len(sparseMap))
 		for _, s := range extents {
-			size += s.length
+			size += s.Length
 		}
 		records["path"] = path.Join(path.Dir(name), "GNUSparseFile.0", path.Base(name)) // the name seen by tools without sparse file support
 		records[paxSparsePrefix+"major"], records[paxSparsePrefix+"minor"] = "1", "0"
-		records[paxSparsePrefix+"name"], records[paxSparsePrefix+"realsize"] = name, strconv.FormatInt(f.size, 10)
+		records[paxSparsePrefix+"name"], records[paxSparsePrefix+"realsize"] = name, strconv.FormatInt(f.Size, 10)
 	}
 	records["size"] = strconv.FormatInt(size, 10)
 	if err := w.writePAXHeader(tar.TypeXHeader, records); err != nil {
@@ -360,12 +236,12 @@ func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
 
 // coalesceExtents treats short holes as data until the sparse map is small enough for readers to
 // accept.
-func (w *streamWriter) coalesceExtents(extents []extent, size int64) []extent {
+func (w *streamWriter) coalesceExtents(extents []treecopy.Extent, size int64) []treecopy.Extent {
 	for gap := int64(4 << 10); len(encodeSparseMap(extents, size)) > w.maxSparseMap; gap *= 2 {
 		joined := extents[:1]
 		for _, s := range extents[1:] {
-			if last := &joined[len(joined)-1]; s.offset-last.offset-last.length <= gap {
-				last.length = s.offset + s.length - last.offset
+			if last := &joined[len(joined)-1]; s.Offset-last.Offset-last.Length <= gap {
+				last.Length = s.Offset + s.Length - last.Offset
 			} else {
 				joined = append(joined, s)
 			}
@@ -376,14 +252,14 @@ func (w *streamWriter) coalesceExtents(extents []extent, size int64) []extent {
 }
 
 // encodeSparseMap returns the GNU sparse map (format 1.0), padded to whole blocks.
-func encodeSparseMap(extents []extent, size int64) string {
-	if n := len(extents); n == 0 || extents[n-1].offset+extents[n-1].length < size { // otherwise some tools drop a trailing hole
-		extents = append(slices.Clip(extents), extent{size, 0})
+func encodeSparseMap(extents []treecopy.Extent, size int64) string {
+	if n := len(extents); n == 0 || extents[n-1].Offset+extents[n-1].Length < size { // otherwise some tools drop a trailing hole
+		extents = append(slices.Clip(extents), treecopy.Extent{Offset: size, Length: 0})
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "%d\n", len(extents))
 	for _, s := range extents {
-		fmt.Fprintf(&text, "%d\n%d\n", s.offset, s.length)
+		fmt.Fprintf(&text, "%d\n%d\n", s.Offset, s.Length)
 	}
 	if over := text.Len() % blockSize; over > 0 {
 		text.WriteString(strings.Repeat("\x00", blockSize-over))
@@ -410,7 +286,7 @@ func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) erro
 		}
 		text.WriteString(strconv.Itoa(length) + line)
 	}
-	if err := w.writeUstarHeader(&fileEntry{kind: kind, mode: 0o644}, "more", int64(text.Len())); err != nil {
+	if err := w.writeUstarHeader(&treecopy.Entry{Kind: kind, Mode: 0o644}, "more", int64(text.Len())); err != nil {
 		return err
 	}
 	if err := w.write([]byte(text.String())); err != nil {
@@ -421,7 +297,7 @@ func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) erro
 
 // writeUstarHeader writes a basic ustar header. Values that do not fit are in the preceding PAX
 // header.
-func (w *streamWriter) writeUstarHeader(f *fileEntry, name string, size int64) error {
+func (w *streamWriter) writeUstarHeader(f *treecopy.Entry, name string, size int64) error {
 	head := make([]byte, blockSize)
 	number := func(at, digits int, value int64) {
 		if text := fmt.Sprintf("%0*o", digits, max(value, 0)); len(text) == digits {
@@ -431,17 +307,17 @@ func (w *streamWriter) writeUstarHeader(f *fileEntry, name string, size int64) e
 		}
 	}
 	copy(head[:100], name)
-	number(100, 7, f.mode)
-	number(108, 7, int64(f.uid))
-	number(116, 7, int64(f.gid))
+	number(100, 7, f.Mode)
+	number(108, 7, int64(f.UID))
+	number(116, 7, int64(f.GID))
 	number(124, 11, size)
-	number(136, 11, f.mtime.Unix())
+	number(136, 11, f.ModTime.Unix())
 	copy(head[148:], "        ") // the checksum field counts as spaces
-	head[156] = cmp.Or(f.kind, tar.TypeReg)
+	head[156] = cmp.Or(f.Kind, tar.TypeReg)
 	copy(head[257:], "ustar\x0000")
-	if isDevice(f.kind) {
-		number(329, 7, int64(f.major))
-		number(337, 7, int64(f.minor))
+	if treecopy.IsDevice(f.Kind) {
+		number(329, 7, int64(f.Major))
+		number(337, 7, int64(f.Minor))
 	}
 	sum := int64(0)
 	for _, b := range head {

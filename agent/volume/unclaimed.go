@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // Unclaimed reports whether the cluster created the volume, it has no configured or copied owner, and
@@ -30,9 +31,9 @@ func (m *Manager) UnclaimedAt(id, subpath string) bool {
 	if err != nil {
 		return false
 	}
-	var f fileEntry
-	f.setStat(info)
-	return f.uid == os.Geteuid() && isEmptyDir(root, subpath)
+	var f treecopy.Entry
+	f.SetStat(info)
+	return f.UID == os.Geteuid() && isEmptyDir(root, subpath)
 }
 
 // ShareIfNew lets every user read an unclaimed volume that has no configured mode, as Docker does. Call

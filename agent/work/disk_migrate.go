@@ -12,10 +12,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // With a sticky ephemeral disk, an allocation starts with the previous allocation's alloc/data and

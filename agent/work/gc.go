@@ -9,8 +9,8 @@ import (
 
 	"github.com/shirou/gopsutil/v4/disk"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // gcLoop runs garbage collection periodically and on triggerGC. It has its own goroutine because a

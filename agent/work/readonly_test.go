@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // Root ignores file modes, so the tests in this file detect a fault only as an ordinary user.

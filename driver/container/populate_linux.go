@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // The copy is made in partialCopyDir, which is renamed to completeCopyDir before its entries move up
@@ -34,9 +34,9 @@ func (r rootFS) populateVolume(dir, from string) (stillEmpty bool, err error) {
 			return false, nil // missing, or not a directory
 		}
 		defer unix.Close(source)
-		copyTree := volume.CopyTree
+		copyTree := treecopy.CopyTree
 		if empty, _ := isEmptyDir(fdPath(source)); empty { // it is copied at every start, so do not wait for the disk
-			copyTree = volume.CopyTreeUnsynced
+			copyTree = treecopy.CopyTreeUnsynced
 		}
 		// It skips only device nodes that this process may not create, which no layer here has either.
 		_, err = copyTree(context.Background(), fdPath(source), staging)

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // prepareVolume applies the Fill and Unclaimed of a mount. source is its opened Source.
@@ -65,7 +65,7 @@ func (r rootFS) mountAnonymousVolume(dir, target string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if _, err := volume.CopyTreeUnsynced(context.Background(), fdPath(fd), dir); err != nil { // each start makes a new copy
+	if _, err := treecopy.CopyTreeUnsynced(context.Background(), fdPath(fd), dir); err != nil { // each start makes a new copy
 		return err
 	}
 	if err := unix.Mount(dir, fdPath(fd), "", unix.MS_BIND, ""); err != nil {

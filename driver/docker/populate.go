@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
-	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/driver"
 	own "github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // populateVolumes fills the task's empty volumes that have Populate set. It returns the task's
@@ -59,5 +59,5 @@ func (d *Driver) copyFromImage(ctx context.Context, t driver.Task, create client
 		return false, err
 	}
 	defer archive.Content.Close()
-	return true, volume.ExtractDir(ctx, archive.Content, dir)
+	return true, treecopy.ExtractDir(ctx, archive.Content, dir)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/internal/buildcontext"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // workDir holds a build's temporary files. The mounts are in the agent's mount namespace, where the

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // leftMarker records that the node has left its cluster.

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/logindex"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // Dir is the path of an allocation directory. It contains alloc/{data,logs,tmp}, which the

@@ -1,6 +1,6 @@
 // This file extracts plain tar archives over a directory that other processes may be changing.
 
-package volume
+package treecopy
 
 import (
 	"archive/tar"
@@ -16,8 +16,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // ExtractDir extracts the archive of one directory, as `docker cp` writes it, into the empty
@@ -29,29 +29,29 @@ func ExtractDir(ctx context.Context, from io.Reader, dir string) error {
 		return err
 	}
 	defer root.Close()
-	x, top := newExtractor(root), ""
+	x, top := NewExtractor(root), ""
 	relative := func(name string) string { return path.Clean("./" + strings.TrimPrefix(name+"/", top+"/")) }
-	err = readArchive(ctx, from, func(h *tar.Header, content io.Reader) error {
+	err = ReadArchive(ctx, from, func(h *tar.Header, content io.Reader) error {
 		if top == "" {
 			top = h.Name
 		}
 		if h.Name = relative(h.Name); h.Typeflag == tar.TypeLink {
 			h.Linkname = relative(h.Linkname)
 		}
-		if isDevice(h.Typeflag) {
+		if IsDevice(h.Typeflag) {
 			return nil
 		}
-		return x.extract(h, content)
+		return x.Extract(h, content)
 	})
-	if err = errors.Join(err, x.finish()); err != nil {
+	if err = errors.Join(err, x.Finish()); err != nil {
 		return err
 	}
-	return syncFilesystem(dir)
+	return SyncFilesystem(dir)
 }
 
-// readArchive calls each for every entry of a tar archive, with a clean relative name. The archive
+// ReadArchive calls each for every entry of a tar archive, with a clean relative name. The archive
 // must have its end marker.
-func readArchive(ctx context.Context, from io.Reader, each func(*tar.Header, io.Reader) error) error {
+func ReadArchive(ctx context.Context, from io.Reader, each func(*tar.Header, io.Reader) error) error {
 	archive := tar.NewReader(noEOFReader{from})
 	for ctx.Err() == nil {
 		h, err := archive.Next()
@@ -94,24 +94,29 @@ func (r noEOFReader) Read(p []byte) (int, error) {
 	return 0, io.ErrUnexpectedEOF
 }
 
-// extractor writes archive entries over a directory. It never leaves that directory, whatever
+// Extractor writes archive entries over a directory. It never leaves that directory, whatever
 // symlinks appear in it.
-type extractor struct {
+type Extractor struct {
 	root   *os.Root
-	dirs   map[string]*tar.Header // finish applies their metadata, because a mode may forbid writing
+	dirs   map[string]*tar.Header // Finish applies their metadata, because a mode may forbid writing
 	buffer []byte
 }
 
-func newExtractor(root *os.Root) *extractor {
-	return &extractor{root: root, dirs: map[string]*tar.Header{}, buffer: make([]byte, chunkSize)}
+// NewExtractor returns an Extractor for root. The caller calls Finish after the last entry.
+func NewExtractor(root *os.Root) *Extractor {
+	return &Extractor{root: root, dirs: map[string]*tar.Header{}, buffer: make([]byte, ChunkSize)}
 }
 
-func (x *extractor) extract(h *tar.Header, content io.Reader) error {
+// HasDir reports whether the archive had an entry for the directory.
+func (x *Extractor) HasDir(name string) bool { return x.dirs[name] != nil }
+
+// Extract writes one entry.
+func (x *Extractor) Extract(h *tar.Header, content io.Reader) error {
 	if err := x.makeParent(path.Dir(h.Name)); err != nil {
 		return err
 	}
 	fill := func(to *os.File) error {
-		_, err := io.CopyBuffer(&writebackWriter{file: to}, content, x.buffer)
+		_, err := io.CopyBuffer(&WritebackWriter{File: to}, content, x.buffer)
 		return err
 	}
 	if h.Typeflag == tar.TypeReg {
@@ -133,22 +138,22 @@ func (x *extractor) extract(h *tar.Header, content io.Reader) error {
 		if h.Typeflag == tar.TypeDir {
 			return x.root.Mkdir(h.Name, 0o700)
 		}
-		return createEntry(x.root, h, fill)
+		return CreateEntry(x.root, h, fill)
 	}, path.Dir(h.Name))
 }
 
 // makeParent creates a directory that has no entry of its own, and those above it.
-func (x *extractor) makeParent(name string) error {
+func (x *Extractor) makeParent(name string) error {
 	if name == "." || x.dirs[name] != nil {
 		return nil
 	}
 	return MakeDirs(x.root, name)
 }
 
-// finish applies the metadata of the directories.
-func (x *extractor) finish() error {
+// Finish applies the metadata of the directories.
+func (x *Extractor) Finish() error {
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(x.dirs))) {
-		dir, err := x.root.OpenFile(name, os.O_RDONLY|onlyDirectory, 0)
+		dir, err := x.root.OpenFile(name, os.O_RDONLY|OnlyDirectory, 0)
 		if err == nil {
 			err = errors.Join(setMetadata(x.root, dir, x.dirs[name]), dir.Close())
 		}
@@ -177,13 +182,13 @@ func MakeDirs(root *os.Root, name string) error {
 	} else if err != nil {
 		return err
 	}
-	dir, err := root.OpenFile(name, os.O_RDONLY|onlyDirectory, 0)
+	dir, err := root.OpenFile(name, os.O_RDONLY|OnlyDirectory, 0)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	var owner fileEntry
-	owner.setStat(parent)
-	_ = dir.Chown(owner.uid, owner.gid) // fails without root, and on NFS with root_squash
+	var owner Entry
+	owner.SetStat(parent)
+	_ = dir.Chown(owner.UID, owner.GID) // fails without root, and on NFS with root_squash
 	return dir.Chmod(0o755)             // override the umask
 }

@@ -1,4 +1,4 @@
-package volume
+package treecopy
 
 import (
 	"fmt"
@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onlyDirectory makes an open fail for other files. Opening a device or a pipe has side effects.
-const onlyDirectory = unix.O_DIRECTORY
+// OnlyDirectory makes an open fail for other files. Opening a device or a pipe has side effects.
+const OnlyDirectory = unix.O_DIRECTORY
 
 // openForRewrite opens a regular file that has no other hard links for writing. It returns nil if
 // the name must be replaced instead, as for a symlink or a running program.

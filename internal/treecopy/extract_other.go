@@ -1,10 +1,11 @@
 //go:build !linux
 
-package volume
+package treecopy
 
 import "os"
 
-const onlyDirectory = 0
+// OnlyDirectory is not available on this platform.
+const OnlyDirectory = 0
 
 // openForRewrite returns nil, so files are replaced. No task mounts them on other platforms.
 func openForRewrite(*os.Root, string) *os.File { return nil }

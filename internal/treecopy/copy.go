@@ -1,0 +1,182 @@
+// This file copies a tree, and updates the copy.
+
+package treecopy
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/cluster/cluster/internal/fstree"
+)
+
+// Mirror is a copy of a tree that can be updated. It is not safe for concurrent use.
+type Mirror struct {
+	from, to string
+	stamps   map[string]Stamp // the files copied so far, by path
+	skipped  []string
+}
+
+// NewMirror prepares a copy of the directory from in the empty directory to. Update fills it.
+func NewMirror(from, to string) *Mirror {
+	return &Mirror{from: from, to: to, stamps: map[string]Stamp{}}
+}
+
+// CopyTree copies a directory tree into an empty directory, for example on another disk. It preserves
+// content, sparse files, links, owners, modes, times and extended attributes, including those of
+// the top directory. The source must not be modified meanwhile. Sockets are skipped, because their
+// processes have exited. Device files that this process may not create are skipped and returned. On
+// success everything else is synced to disk. After an error the copy is partial.
+func CopyTree(ctx context.Context, from, to string) (skipped []string, err error) {
+	if skipped, err = CopyTreeUnsynced(ctx, from, to); err != nil {
+		return nil, err
+	}
+	return skipped, SyncFilesystem(to)
+}
+
+// CopyTreeUnsynced is like [CopyTree], for a copy that need not survive a power loss. It does not
+// wait for the disk, which can take seconds if other programs are writing to it.
+func CopyTreeUnsynced(ctx context.Context, from, to string) (skipped []string, err error) {
+	c := NewMirror(from, to)
+	if err := c.Update(ctx); err != nil {
+		return nil, err
+	}
+	return c.skipped, nil
+}
+
+// Skipped returns the device files that the copy lacks, because this process may not create
+// them.
+func (c *Mirror) Skipped() []string { return slices.Compact(slices.Sorted(slices.Values(c.skipped))) }
+
+// Update synchronizes the copy with its source. While tasks write, a file in the copy can
+// mix old and new data. Another Update after the writes have stopped corrects that.
+func (c *Mirror) Update(ctx context.Context) error {
+	if len(c.stamps) == 0 { // after a sync, every write updates the file's times, even through mmap
+		if err := SyncFilesystem(c.from); err != nil {
+			return fmt.Errorf("copy volume: %w", err)
+		}
+	}
+	from, err := os.OpenRoot(c.from)
+	if err != nil {
+		return fmt.Errorf("copy volume: %w", err)
+	}
+	defer from.Close()
+	to, err := os.OpenRoot(c.to)
+	if err != nil {
+		return fmt.Errorf("copy volume: %w", err)
+	}
+	defer to.Close()
+	next, dirs, linked := map[string]Stamp{}, map[string]*tar.Header{}, hardLinks{first: map[Inode]string{}, rewritten: map[Inode]bool{}}
+	err = Walk(from, ".", func(name string, err error) error {
+		if err == nil {
+			err = context.Cause(ctx)
+		}
+		if err == nil {
+			err = c.copyFile(from, to, name, next, dirs, linked)
+		}
+		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("copy volume: %w", err)
+	}
+	for name := range c.stamps {
+		if WasRemoved(name, next) {
+			if err := fstree.RemoveAllIn(to, name); err != nil {
+				return fmt.Errorf("copy volume: %w", err)
+			}
+		}
+	}
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
+		if err := SetMetadataByName(to, dirs[name]); err != nil {
+			return fmt.Errorf("copy volume: %w", err)
+		}
+	}
+	c.stamps = next
+	return nil
+}
+
+// hardLinks tracks files with several names: the first name seen, and whether the file was copied
+// again.
+type hardLinks struct {
+	first     map[Inode]string
+	rewritten map[Inode]bool
+}
+
+// add records a file's name if it has several, and returns the first name if one was recorded
+// earlier.
+func (l hardLinks) add(id Inode, name string, multiLink bool) (first string, seen bool) {
+	if first, seen = l.first[id]; !seen && multiLink {
+		l.first[id] = name
+	}
+	return first, seen
+}
+
+// copyFile copies one file, unless it is unchanged.
+func (c *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
+	if now, multiLink, isDir, err := StatStamp(from, name); err != nil || !isDir && c.stamps[name].Unchanged(now) && !linked.rewritten[now.ID] {
+		if err == nil {
+			next[name] = now
+			linked.add(now.ID, name, multiLink)
+		}
+		return err
+	}
+	f, content, err := OpenEntry(from, name)
+	if err != nil || f.Kind == 0 {
+		return err
+	}
+	if content != nil {
+		defer content.Close()
+	}
+	now := f.Stamp()
+	if f.Kind == tar.TypeDir {
+		next[name], dirs[name] = now, f.TarHeader()
+		if existing, err := to.Lstat(name); err == nil && existing.IsDir() {
+			return to.Chmod(name, existing.Mode()|0o700) // Update sets the final mode after the content
+		}
+	}
+	first, multiLink := linked.add(f.ID, name, f.Links > 1)
+	if err := fstree.RemoveAllIn(to, name); err != nil {
+		return err
+	}
+	if f.Kind == tar.TypeDir {
+		return to.Mkdir(name, 0o700)
+	}
+	device := IsDevice(f.Kind)
+	linked.rewritten[f.ID] = f.Links > 1 // its other names must be linked again, even if they look unchanged
+	if multiLink && f.Links > 1 {
+		f.Kind, f.Target = tar.TypeLink, first
+	}
+	next[name] = now
+	err = CreateEntry(to, f.TarHeader(), func(into *os.File) error {
+		extents, err := DataExtents(content, f.Size)
+		if err != nil {
+			return err
+		}
+		for _, s := range extents {
+			if _, err := content.Seek(s.Offset, io.SeekStart); err != nil {
+				return err
+			}
+			if _, err := into.Seek(s.Offset, io.SeekStart); err != nil {
+				return err
+			}
+			if _, err := io.Copy(into, io.LimitReader(content, s.Length)); err != nil { // copies inside the kernel
+				return err
+			}
+		}
+		return into.Truncate(f.Size)
+	})
+	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // ErrNotExist is a hard link to a skipped device
+		c.skipped = append(c.skipped, name)
+		return nil
+	}
+	return err
+}

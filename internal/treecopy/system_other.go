@@ -1,0 +1,32 @@
+//go:build !linux
+
+package treecopy
+
+import (
+	"archive/tar"
+	"errors"
+	"os"
+)
+
+// Fallbacks for the system calls in system_linux.go. Copies preserve only file content and modes.
+
+// nonBlocking is not needed on this platform.
+const nonBlocking = 0
+
+// SetStat fills in the link count and ctime.
+func (f *Entry) SetStat(info os.FileInfo)            { f.Links, f.ctime = 1, info.ModTime().UnixNano() }
+func readXattrs(*os.File) (map[string]string, error) { return nil, nil }
+func setXattr(*os.File, string, string) error        { return errors.ErrUnsupported }
+
+// DataExtents reports no holes.
+func DataExtents(_ *os.File, size int64) ([]Extent, error) { return []Extent{{0, size}}, nil }
+func makePipe(*os.Root, string) error                      { return errors.ErrUnsupported }
+func makeDevice(*os.Root, *tar.Header) error               { return errors.ErrUnsupported }
+
+// SyncFilesystem does nothing.
+func SyncFilesystem(string) error { return nil }
+
+func startWriteback(*os.File, int64, int64) {}
+
+func readXattrsByName(*os.Root, string) (map[string]string, error) { return nil, nil }
+func setXattrByName(*os.Root, string, string, string) error        { return errors.ErrUnsupported }
