@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -43,7 +44,7 @@ func saveJoinToken(dir datadir.Dir, source JoinSource, logger *slog.Logger) (nee
 	if _, err := link.ParseToken(text); err != nil {
 		return false, err
 	}
-	if err := link.WriteFile(dir.JoinToken(), []byte(strings.TrimSpace(text)+"\n")); err != nil {
+	if err := atomicfile.WriteConcurrent(dir.JoinToken(), []byte(strings.TrimSpace(text)+"\n"), atomicfile.SyncFile); err != nil {
 		return false, fmt.Errorf("write join token: %w: %s", err, datadir.WriteAdvice)
 	}
 	return source.isExposed(os.Getenv), nil

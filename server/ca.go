@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -76,10 +77,10 @@ func Bootstrap(dir, identityDir string, id cluster.ID, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if err := link.WriteFile(filepath.Join(dir, sealKeyFile), sealKey); err != nil {
+	if err := atomicfile.WriteConcurrent(filepath.Join(dir, sealKeyFile), sealKey, atomicfile.SyncFile); err != nil {
 		return fmt.Errorf("write seal key: %w", err)
 	}
-	if err := link.WriteFile(filepath.Join(dir, sealedCAKeyFile), sealed); err != nil {
+	if err := atomicfile.WriteConcurrent(filepath.Join(dir, sealedCAKeyFile), sealed, atomicfile.SyncFile); err != nil {
 		return fmt.Errorf("write encrypted CA key: %w", err)
 	}
 	if err := os.MkdirAll(identityDir, 0o700); err != nil {
@@ -134,7 +135,7 @@ func (k *caKeyStore) ensureSealKey() ([]byte, error) {
 func (k *caKeyStore) newSealKey() ([]byte, error) {
 	sealKey := make([]byte, sealKeySize)
 	rand.Read(sealKey)
-	if err := link.WriteFile(filepath.Join(k.dir, sealKeyFile), sealKey); err != nil {
+	if err := atomicfile.WriteConcurrent(filepath.Join(k.dir, sealKeyFile), sealKey, atomicfile.SyncFile); err != nil {
 		return nil, fmt.Errorf("write seal key: %w", err)
 	}
 	return sealKey, nil
@@ -150,7 +151,7 @@ func (k *caKeyStore) saveSealedKey(sealed []byte) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, sealed) {
 		return nil
 	}
-	if err := link.WriteFile(path, sealed); err != nil {
+	if err := atomicfile.WriteConcurrent(path, sealed, atomicfile.SyncFile); err != nil {
 		return fmt.Errorf("write encrypted CA key: %w", err)
 	}
 	return nil

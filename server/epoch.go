@@ -21,6 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
@@ -124,7 +125,7 @@ func openEpochStore(c *Config) (e *epochStore, recovered bool, err error) {
 func (e *epochStore) write(next epochFile) error {
 	text, err := json.Marshal(next)
 	if err == nil {
-		err = link.WriteFile(filepath.Join(e.dir, epochFileName), text)
+		err = atomicfile.WriteConcurrent(filepath.Join(e.dir, epochFileName), text, atomicfile.SyncFile)
 	}
 	if err != nil {
 		return fmt.Errorf("write epoch: %w", err)

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/backup"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
@@ -130,7 +131,10 @@ func (bm *backupManager) stageRestore(found *backup.Contents, old *state.Snapsho
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(link.WriteFile(filepath.Join(dir, sealedCAKeyFile), sealed), link.WriteFile(filepath.Join(dir, epochFileName), epochs)); err != nil {
+	if err := errors.Join(
+		atomicfile.WriteConcurrent(filepath.Join(dir, sealedCAKeyFile), sealed, atomicfile.SyncFile),
+		atomicfile.WriteConcurrent(filepath.Join(dir, epochFileName), epochs, atomicfile.SyncFile),
+	); err != nil {
 		return err
 	}
 	return os.Rename(staging, filepath.Join(bm.dir, restoredDir))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // dirStore is the path of a backup directory.
@@ -92,15 +93,7 @@ func (f *dirFile) commit() error {
 		return err
 	}
 	f.done = true
-	dir, err := os.Open(filepath.Dir(f.path))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	if err := dir.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOTSUP) { // some network file systems cannot sync directories
-		return err
-	}
-	return nil
+	return atomicfile.SyncDir(filepath.Dir(f.path))
 }
 
 func (f *dirFile) discard(bool) (left bool) {

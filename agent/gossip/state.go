@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 const (
@@ -72,29 +73,9 @@ func (f *stateFile) save(m savedState) error {
 	if err != nil || bytes.Equal(text, f.last) {
 		return err
 	}
-	temporary := f.path + ".new"
-	if err := writeSynced(temporary, text); err != nil {
-		return errors.Join(err, os.Remove(temporary))
-	}
-	if err := os.Rename(temporary, f.path); err != nil {
+	if err := atomicfile.Write(f.path, text, atomicfile.SyncFile); err != nil {
 		return err
 	}
 	f.last = text
-	dir, err := os.Open(filepath.Dir(f.path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
-}
-
-func writeSynced(path string, text []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
+	return atomicfile.SyncDir(filepath.Dir(f.path))
 }

@@ -51,7 +51,7 @@ func (s *supervisor) ensureHolder() {
 	pid, start, err := s.reaper.startHolder(s.onHolderExit)
 	if err == nil {
 		s.holder.pid, s.holder.start = pid, start
-		err = writeFile(s.holderPIDFile(), fmt.Appendf(nil, "%d %d\n", pid, start), false)
+		err = os.WriteFile(s.holderPIDFile(), fmt.Appendf(nil, "%d %d\n", pid, start), 0o600)
 	}
 	if err != nil && !s.holder.warned {
 		s.holder.warned = true

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // fencePollInterval is the time between checks for new containers of an expired allocation. A hung
@@ -188,10 +190,7 @@ func (f *fence) saveLocked() error {
 	}
 	b, err := json.Marshal(fenceFile{Version: recordVersion, Boot: f.boot, Allocs: f.allocs})
 	if err == nil {
-		err = writeFile(f.path+".tmp", b, false) // no sync: a host crash also ends the tasks
-	}
-	if err == nil {
-		err = os.Rename(f.path+".tmp", f.path)
+		err = atomicfile.Write(f.path, b, atomicfile.NoSync) // a host crash also ends the tasks
 	}
 	if err != nil {
 		return fmt.Errorf("write fence: %w", err)

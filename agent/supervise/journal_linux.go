@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 const recordVersion = 1
@@ -57,16 +59,12 @@ func (j journal) write(r *taskRecord) error {
 	if err != nil {
 		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
 	}
-	path := j.path(r.Spec.ID)
-	if err := writeFile(path+".tmp", b, r.Final); err != nil {
-		os.Remove(path + ".tmp")
-		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
-	}
-	if err := os.Rename(path+".tmp", path); err != nil {
-		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
-	}
+	durability := atomicfile.NoSync
 	if r.Final {
-		return syncDir(j.dir)
+		durability = atomicfile.SyncAll
+	}
+	if err := atomicfile.Write(j.path(r.Spec.ID), b, durability); err != nil {
+		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
 	}
 	return nil
 }
@@ -87,7 +85,7 @@ func (j journal) read(log *slog.Logger) ([]*taskRecord, error) {
 	var all []*taskRecord
 	for _, e := range entries {
 		path := filepath.Join(j.dir, e.Name())
-		if strings.HasSuffix(path, ".tmp") {
+		if strings.HasSuffix(path, atomicfile.TempSuffix) {
 			os.Remove(path)
 			continue
 		}
@@ -133,25 +131,4 @@ func decodeRecord(b []byte) (*taskRecord, error) {
 		return nil, fmt.Errorf("decode record: %w", err)
 	}
 	return r, nil
-}
-
-func writeFile(path string, b []byte, sync bool) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil && sync {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
 }

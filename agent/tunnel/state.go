@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // loadOrCreateKey reads the node's private key, or generates one.
@@ -51,15 +52,8 @@ func writeStateFile(file, text string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	fresh, err := os.OpenFile(file+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = fresh.WriteString(text + "\n")
-	if err = errors.Join(err, fresh.Sync(), fresh.Close()); err != nil { // without the sync, a power loss could leave an empty key and break the tunnel
-		return err
-	}
-	return os.Rename(file+".new", file)
+	// Without the sync, a power loss could leave an empty key and break the tunnel.
+	return atomicfile.Write(file, []byte(text+"\n"), atomicfile.SyncFile)
 }
 
 // loadOrPickPort returns the saved tunnel port, or picks and saves a free one.

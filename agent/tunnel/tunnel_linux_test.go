@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 func TestAllocationsConnectAcrossNodes(t *testing.T) {
@@ -182,7 +183,7 @@ func TestPortChangeRemovesOldRouting(t *testing.T) {
 func TestFullDiskDoesNotBlockRouting(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	check(t, os.MkdirAll(filepath.Join(dir, tableFile+".new", "full"), 0o700))
+	check(t, os.MkdirAll(filepath.Join(dir, tableFile+atomicfile.TempSuffix, "full"), 0o700))
 	tunnel := New(Config{Dir: dir, Port: 4649})
 	check(t, tunnel.removeOldTable())
 	if loadTableNumber(dir) != 0 {

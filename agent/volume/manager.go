@@ -131,19 +131,7 @@ func (m volumeMeta) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(dir, metadataFile+"-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(file.Name()) // fails harmlessly after the rename
-	_, err = file.Write(append(text, '\n'))
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(file.Name(), filepath.Join(dir, metadataFile)); err != nil {
-		return err
-	}
-	return atomicfile.SyncDir(dir)
+	return atomicfile.WriteConcurrent(filepath.Join(dir, metadataFile), append(text, '\n'), atomicfile.SyncAll)
 }
 
 // Create creates the volume unless it exists, and returns it with HostPath set. If v

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // journal persists one file per allocation. A saved record survives a crash of this process, and a
@@ -40,7 +41,7 @@ func (j *journal) load() (records []allocRecord, problems []error, err error) {
 	for _, entry := range entries {
 		path := filepath.Join(j.dir, entry.Name())
 		switch {
-		case strings.HasSuffix(entry.Name(), ".tmp"): // from an interrupted write
+		case strings.HasSuffix(entry.Name(), atomicfile.TempSuffix): // from an interrupted write
 			os.Remove(path)
 			continue
 		case !strings.HasSuffix(entry.Name(), ".json"):
@@ -104,7 +105,7 @@ func (j *journal) save(r allocRecord, sync bool) error {
 	if err := j.before("save " + path); err != nil {
 		return err
 	}
-	if err := replaceFile(path, text, sync && !j.noSync); err != nil {
+	if err := atomicfile.Write(path, text, j.durability(sync)); err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
 	j.after("save " + path)
@@ -117,7 +118,7 @@ func (j *journal) probeWrite() error {
 	if err := j.before("try " + path); err != nil {
 		return err
 	}
-	if err := replaceFile(path, make([]byte, 64<<10), !j.noSync); err != nil {
+	if err := atomicfile.Write(path, make([]byte, 64<<10), j.durability(true)); err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
 	if err := os.Remove(path); err != nil {
@@ -140,33 +141,9 @@ func (j *journal) remove(id cluster.ID) error {
 
 func (j *journal) path(id cluster.ID) string { return filepath.Join(j.dir, id.String()+".json") }
 
-// replaceFile atomically replaces a file, with mode 0600.
-func replaceFile(path string, text []byte, sync bool) error {
-	file, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
+func (j *journal) durability(sync bool) atomicfile.Durability {
+	if sync && !j.noSync {
+		return atomicfile.SyncAll
 	}
-	_, err = file.Write(text)
-	if err == nil && sync {
-		err = file.Sync()
-	}
-	if err = errors.Join(err, file.Close()); err == nil {
-		err = os.Rename(path+".tmp", path)
-	}
-	if err != nil {
-		os.Remove(path + ".tmp")
-		return err
-	}
-	if !sync {
-		return nil
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	if err := dir.Sync(); err != nil && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, fs.ErrPermission) {
-		return err // Windows cannot sync a directory and reports a permission error
-	}
-	return nil
+	return atomicfile.NoSync
 }

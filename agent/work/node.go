@@ -34,6 +34,7 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // Node is a client node, which runs allocations. Create it with Open and start it with Run. ID,
@@ -183,7 +184,7 @@ func loadNodeID(c Config) (cluster.ID, error) {
 	var seed [16]byte
 	rand.Read(seed[:])
 	id := cluster.IDFrom(seed, 0)
-	if err := replaceFile(nodeIDFile(c.Dir), []byte(id.String()+"\n"), true); err != nil {
+	if err := atomicfile.Write(nodeIDFile(c.Dir), []byte(id.String()+"\n"), atomicfile.SyncAll); err != nil {
 		return cluster.ID{}, fmt.Errorf("write node ID: %w", err)
 	}
 	return id, nil

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 func metaFile(dir string) string { return filepath.Join(dir, "meta.json") }
@@ -46,7 +47,7 @@ func (n *Node) serveMeta(w http.ResponseWriter, r *http.Request) error {
 	}
 	text, err := json.Marshal(next.Dynamic)
 	if err == nil {
-		err = replaceFile(metaFile(n.config.Dir), text, true)
+		err = atomicfile.Write(metaFile(n.config.Dir), text, atomicfile.SyncAll)
 	}
 	if err != nil {
 		return fmt.Errorf("write node metadata: %w", err)

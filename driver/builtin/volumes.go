@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // unmigratedFile, next to the directories of the named volumes, lists the volumes that remain in
@@ -59,10 +60,7 @@ func (d *Driver) SetEngineVolumes(names map[string]string) error {
 	file := filepath.Join(d.volumesRoot(), unmigratedFile)
 	text, err := json.Marshal(names)
 	if err == nil {
-		err = os.WriteFile(file+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(file+".new", file)
+		err = atomicfile.Write(file, text, atomicfile.NoSync)
 	}
 	if err != nil {
 		return fmt.Errorf("write the list of unmigrated volumes: %w", err)

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // Run implements driver.Cleaner. At the configured intervals, it removes this node's containers of
@@ -128,10 +129,7 @@ func (p *pulledImages) save(name string, all map[string]string) error {
 	path := filepath.Join(p.dir, name)
 	content, err := json.Marshal(all)
 	if err == nil {
-		err = os.WriteFile(path+".new", content, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
+		err = atomicfile.Write(path, content, atomicfile.NoSync)
 	}
 	return wrap(err, "write pulled images")
 }

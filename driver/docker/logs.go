@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // How far the log files may get ahead of the saved cursor. This much is copied again after an agent
@@ -221,11 +222,7 @@ func (o *logCopier) save() error {
 	if err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
-	next := o.path + ".new"
-	if err := os.WriteFile(next, content, 0o600); err != nil {
-		return fmt.Errorf("save cursor: %w", err)
-	}
-	if err := os.Rename(next, o.path); err != nil {
+	if err := atomicfile.Write(o.path, content, atomicfile.NoSync); err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
 	o.unsaved, o.savedAt = 0, time.Now()

@@ -19,6 +19,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
+
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // NamedVolume is a Docker named volume, which outlives its tasks. Another runtime can migrate it
@@ -76,10 +78,7 @@ func (v *volumeNames) update(present bool, names ...string) error {
 	}
 	text, err := json.Marshal(slices.Sorted(maps.Keys(next)))
 	if err == nil {
-		err = os.WriteFile(v.path+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(v.path+".new", v.path)
+		err = atomicfile.Write(v.path, text, atomicfile.NoSync)
 	}
 	if err == nil {
 		v.names = next

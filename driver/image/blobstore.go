@@ -21,6 +21,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // BlobStore is the blob store for images pushed to the cluster. It keeps blobs as compressed files, so
@@ -155,10 +156,7 @@ func (d *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePa
 	note.Have, note.Packed = have, note.Packed+int64(len(chunk))
 	text, err := json.Marshal(note)
 	if err == nil {
-		err = os.WriteFile(path+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path+".note")
+		err = atomicfile.Write(path+".note", text, atomicfile.NoSync)
 	}
 	return have, err
 }
@@ -238,19 +236,16 @@ func (d *BlobStore) Take(ctx context.Context, namespace string, p cluster.ImageP
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	file, err := os.OpenFile(path+".copy", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	file, err := atomicfile.CreateNamed(path, path+".copy")
 	if err != nil {
 		return err
 	}
-	err = verifyBlob(ctx, p, io.TeeReader(compressed, file))
-	if err == nil {
-		err = file.Sync()
-	}
-	if err = errors.Join(err, file.Close()); err == nil {
-		err = os.Rename(path+".copy", path)
+	defer file.Discard()
+	if err = verifyBlob(ctx, p, io.TeeReader(compressed, file)); err == nil {
+		err = file.Commit(atomicfile.SyncFile)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("fetch image blob %s: %w", p.Digest, err), ignoreNotExist(os.Remove(path+".copy")))
+		return fmt.Errorf("fetch image blob %s: %w", p.Digest, err)
 	}
 	return nil
 }

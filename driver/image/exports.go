@@ -18,6 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // Exports serves Docker Engine's public images to other nodes. The engine keeps layers unpacked and
@@ -119,10 +120,7 @@ func (e exportedImage) summary() exportedImage {
 func (e *Exports) write(id string, one exportedImage) error {
 	content, err := json.Marshal(one)
 	if err == nil {
-		err = os.WriteFile(e.path(id)+".new", content, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(e.path(id)+".new", e.path(id))
+		err = atomicfile.Write(e.path(id), content, atomicfile.NoSync)
 	}
 	if err == nil {
 		e.images[id] = one.summary()

@@ -18,6 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // Use identifies the holder of an image.
@@ -191,13 +192,8 @@ func (s *Store) syncLayers() error {
 	}
 	for _, chain := range unsynced {
 		path := filepath.Join(s.dir, layersDir, chain, "layer")
-		if err := os.WriteFile(path+".new", content, 0o600); err != nil {
-			if errors.Is(err, os.ErrNotExist) { // removed concurrently
-				continue
-			}
-			return err
-		}
-		if err := os.Rename(path+".new", path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		err := atomicfile.Write(path, content, atomicfile.NoSync)
+		if err != nil && !errors.Is(err, os.ErrNotExist) { // a layer may be removed concurrently
 			return err
 		}
 	}

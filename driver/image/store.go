@@ -5,6 +5,7 @@ package image
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // Settings configures a [Store].
@@ -257,19 +259,8 @@ func (s *Store) writeJSON(name string, value any) error {
 	if err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(filepath.Join(s.dir, workDir), "file-")
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(content)
-	err = errors.Join(err, file.Close())
-	if err == nil {
-		err = os.Rename(file.Name(), filepath.Join(s.dir, name))
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(file.Name()))
-	}
-	return nil
+	temp := filepath.Join(s.dir, workDir, "file-"+rand.Text())
+	return atomicfile.WriteVia(filepath.Join(s.dir, name), temp, content, atomicfile.NoSync)
 }
 
 func (s *Store) image(id string) Image {

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // Save writes a backup atomically with mode 0600. The file replaces path only after it has been
@@ -25,20 +25,20 @@ func Save(path string, text []byte, passphrase string) (*Archive, error) {
 
 // SaveStream is Save in bounded memory.
 func SaveStream(path string, from io.Reader, passphrase string) (*About, error) {
-	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
+	file, err := atomicfile.Create(path)
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
-	defer os.Remove(file.Name()) // fails after the rename
+	defer file.Discard()
 	size, err := io.Copy(file, from)
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
+	if err = errors.Join(err, file.Sync()); err != nil { // before it is read back
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
 	about, err := readBack(file.Name(), size, passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("read back backup: %w", err)
 	}
-	if err := os.Rename(file.Name(), path); err != nil {
+	if err := file.Commit(atomicfile.SyncFile); err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
 	return about, nil

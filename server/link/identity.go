@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -202,14 +203,5 @@ func (i *Identity) Verify(node cluster.ID, certificate, digest, signature []byte
 // WriteFile atomically replaces a file, so that it has either the old or the new content after a
 // crash. Its mode is 0600.
 func WriteFile(path string, text []byte) error {
-	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(file.Name()) // fails harmlessly after the rename
-	_, err = file.Write(text)
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	return os.Rename(file.Name(), path)
+	return atomicfile.WriteConcurrent(path, text, atomicfile.SyncFile)
 }

@@ -28,8 +28,8 @@ import (
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/link"
 )
 
 // Config configures a [Manager].
@@ -323,7 +323,7 @@ func (m *Manager) saveSubnet(assigned cluster.Subnet) error {
 	if err != nil {
 		return err
 	}
-	if err := link.WriteFile(m.file, text); err != nil {
+	if err := atomicfile.WriteConcurrent(m.file, text, atomicfile.SyncFile); err != nil {
 		return err
 	}
 	m.useSubnet(assigned)

@@ -17,8 +17,8 @@ import (
 
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/link"
 )
 
 // policyEnforcer enforces the network policy in the kernel, for connections to and from this node's
@@ -119,7 +119,7 @@ func (enforcer *policyEnforcer) setRules(rules cluster.ServiceRules) {
 		return
 	}
 	if err == nil {
-		err = link.WriteFile(enforcer.file, text)
+		err = atomicfile.WriteConcurrent(enforcer.file, text, atomicfile.SyncFile)
 	}
 	enforcer.encoded, enforcer.persisted = text, err == nil
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // serviceRange contains the virtual IPs of services. They are local to a node, whose kernel
@@ -70,7 +70,7 @@ func (a *serviceIPAllocator) assign(all []cluster.VIPService) map[cluster.Servic
 	}
 	text, err := json.Marshal(saved)
 	if err == nil {
-		err = link.WriteFile(a.file, text)
+		err = atomicfile.WriteConcurrent(a.file, text, atomicfile.SyncFile)
 	}
 	if err != nil {
 		a.log.Warn("cannot save the services' virtual IPs; they may change when this node restarts", "err", err)

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
-	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -93,5 +93,5 @@ func (f logFile) write(snapshot *state.Snapshot) error {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	return link.WriteFile(f.markFile, []byte(strconv.FormatUint(newest, 10)+"\n"))
+	return atomicfile.WriteConcurrent(f.markFile, []byte(strconv.FormatUint(newest, 10)+"\n"), atomicfile.SyncFile)
 }

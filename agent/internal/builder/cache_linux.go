@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/internal/buildcontext"
 )
 
@@ -133,10 +134,7 @@ func (n *namespaceCache) put(key string, value any) error {
 		return err
 	}
 	temp := n.keep(keysDir, rand.Text())
-	if err := os.WriteFile(temp, text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(temp, n.keep(keysDir, key))
+	return atomicfile.WriteVia(n.keep(keysDir, key), temp, text, atomicfile.NoSync)
 }
 
 // step returns the result of the step with a key, if the cache still has its layer.

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 )
 
 // formatVersion is the version of the directory layout that this binary reads and writes.
@@ -159,16 +160,7 @@ func (d Dir) NodeID() (cluster.ID, error) {
 
 // WriteFile writes a file atomically.
 func WriteFile(path, text string) error {
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".new-*")
-	if err != nil {
-		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)
-	}
-	defer os.Remove(tmp.Name()) // fails after the rename
-	_, err = tmp.WriteString(text)
-	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
+	if err := atomicfile.WriteConcurrent(path, []byte(text), atomicfile.SyncFile); err != nil {
 		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)
 	}
 	return nil

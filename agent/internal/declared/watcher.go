@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/link"
 )
 
 const (
@@ -176,7 +176,7 @@ func (w *Watcher) saveLoop(ctx context.Context) {
 		w.mu.Unlock()
 		text, err := json.Marshal(current)
 		if err == nil {
-			err = link.WriteFile(w.cfg.File, text)
+			err = atomicfile.WriteConcurrent(w.cfg.File, text, atomicfile.SyncFile)
 		}
 		if err != nil {
 			w.cfg.Logger.Warn("cannot cache service names for use while no server is reachable", "err", err)

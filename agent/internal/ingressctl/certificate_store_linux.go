@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/link"
 )
 
 // certificateStore is the certificate store that all ingress nodes share through the servers. It
@@ -105,7 +105,7 @@ func (s *certificateStore) saveCache(records []cluster.CertificateRecord) {
 	slices.SortFunc(records, func(a, b cluster.CertificateRecord) int { return strings.Compare(a.Key, b.Key) })
 	text, err := json.Marshal(records)
 	if err == nil {
-		err = link.WriteFile(s.file, text)
+		err = atomicfile.WriteConcurrent(s.file, text, atomicfile.SyncFile)
 	}
 	if err != nil {
 		s.log.Warn("cannot cache certificates for use while no server is reachable", "err", err)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -371,7 +372,7 @@ func (d *Directory) save(addrs map[cluster.ID]savedPeer) {
 	}
 	text, err := json.Marshal(addrs)
 	if err == nil {
-		err = link.WriteFile(d.file, text)
+		err = atomicfile.WriteConcurrent(d.file, text, atomicfile.SyncFile)
 	}
 	if err != nil {
 		d.logger.Warn("cannot cache node addresses", "file", d.file, "err", err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -85,7 +86,7 @@ func (m *Monitor) detectNAT() {
 	}
 	m.publicAddr.Store(&address)
 	if text, err := json.Marshal(natState{m.cfg.Gossip.Address().Addr(), address}); err == nil {
-		if err := link.WriteFile(m.cfg.NATFile, text); err != nil {
+		if err := atomicfile.WriteConcurrent(m.cfg.NATFile, text, atomicfile.SyncFile); err != nil {
 			m.cfg.Logger.Debug("cannot save this node's public address", "err", err)
 		}
 	}

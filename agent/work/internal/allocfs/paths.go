@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/internal/fstree"
 )
 
@@ -80,21 +81,18 @@ func writeAndRename(root *os.Root, relPath string, text []byte, owner Ownership)
 	if err := fstree.RemoveAllIn(root, tmp); err != nil {
 		return err
 	}
-	file, err := root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := atomicfile.CreateIn(root, relPath, tmp)
 	if err != nil {
 		return err
 	}
-	_, err = file.Write(text)
-	if err == nil {
-		err = owner.apply(file)
+	defer file.Discard()
+	if _, err := file.Write(text); err != nil {
+		return err
 	}
-	if err = errors.Join(err, file.Close()); err == nil {
-		err = root.Rename(tmp, relPath)
+	if err := owner.apply(file.File); err != nil {
+		return err
 	}
-	if err != nil {
-		root.Remove(tmp)
-	}
-	return err
+	return file.Commit(atomicfile.NoSync)
 }
 
 // OverwriteIn rewrites the regular file that info describes in place, so that its bind mounts show the
