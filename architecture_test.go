@@ -105,7 +105,7 @@ var allowedImports = map[string][]string{
 }
 
 // leafPackages are small helpers that every package may import.
-var leafPackages = []string{"internal/atomicfile"}
+var leafPackages = []string{"internal/atomicfile", "internal/bytesize", "internal/timeutil"}
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
 var libraryUsers = map[string][]string{
@@ -439,6 +439,9 @@ func TestPurePackagesUseNoClockOrRandomness(t *testing.T) {
 			continue
 		}
 		for _, path := range imports(s) {
+			if path == module+"/internal/timeutil" || path == module+"/internal/atomicfile" {
+				t.Errorf("%s imports %s: pure packages neither wait nor write files", s.path, path)
+			}
 			if path == "math/rand" || path == "math/rand/v2" || path == "crypto/rand" || path == "log" || path == "log/slog" {
 				t.Errorf("%s imports %s: pure packages use neither randomness nor a logger", s.path, path)
 			}

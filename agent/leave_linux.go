@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -28,9 +29,7 @@ func (a *agent) checkLeave(ctx context.Context) error {
 		if cluster.CodeOf(err) != cluster.CodeUnavailable {
 			return err
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

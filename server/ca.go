@@ -18,10 +18,10 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
-	"github.com/cluster/cluster/server/planner"
 )
 
 // The CA files in the server's directory, with mode 0600.
@@ -218,7 +218,7 @@ const certRenewalInterval = time.Minute
 // that is years off would lock itself out.
 func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool) error {
 	failing := false
-	for planner.Pause(ctx, certRenewalInterval); ctx.Err() == nil; planner.Pause(ctx, certRenewalInterval) {
+	for timeutil.Sleep(ctx, certRenewalInterval); ctx.Err() == nil; timeutil.Sleep(ctx, certRenewalInterval) {
 		if hasRemoteLeader() {
 			continue
 		}
@@ -279,7 +279,7 @@ func (ca *caManager) maintainCAKey(ctx context.Context) error {
 				ca.logger.Warn("fetched the CA key, but cannot save it for the next start", "err", err)
 			}
 			failing, logged, handedOver = false, false, false
-			planner.Pause(ctx, certRenewalInterval)
+			timeutil.Sleep(ctx, certRenewalInterval)
 			continue
 		}
 		lost := !errors.Is(openErr, errNoCAKey) && ca.leadership().Self
@@ -296,7 +296,7 @@ func (ca *caManager) maintainCAKey(ctx context.Context) error {
 			ca.logger.Debug("CA key is not available yet", "err", err)
 		}
 		failing = err != nil
-		planner.Pause(ctx, caKeyFetchInterval)
+		timeutil.Sleep(ctx, caKeyFetchInterval)
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -37,7 +37,7 @@ func (s *Server) CatchUp(ctx context.Context) (lagging bool) {
 		if ctx.Err() != nil {
 			return true
 		}
-		planner.Pause(ctx, catchUpPoll)
+		timeutil.Sleep(ctx, catchUpPoll)
 	}
 	return false
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/link"
-	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -71,7 +71,7 @@ func (s *Server) syncClock(ctx context.Context) error {
 		case before != nil && (len(others) == 0 || time.Since(before.local) > clockReadingTTL):
 			s.clock.Store(nil)
 		}
-		planner.Pause(ctx, delay)
+		timeutil.Sleep(ctx, delay)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ const (
 
 // gcExpiredTokens deletes ACL tokens that expired long ago, until ctx is done.
 func (s *Server) gcExpiredTokens(ctx context.Context) error {
-	for planner.Pause(ctx, expiredTokenRetention); ctx.Err() == nil; planner.Pause(ctx, tokenGCInterval) {
+	for timeutil.Sleep(ctx, expiredTokenRetention); ctx.Err() == nil; timeutil.Sleep(ctx, tokenGCInterval) {
 		for more := true; more && ctx.Err() == nil; {
 			err := s.state.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
 				over, err = acl.CollectExpired(sn, s.Time().Add(-expiredTokenRetention))

@@ -22,9 +22,9 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
-	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -353,7 +353,7 @@ func (rm *recoveryManager) queryEpochs(ctx context.Context) {
 	for len(silent) > 0 && ctx.Err() == nil && !rm.epochs.current().isSuperseded() {
 		silent = rm.exchangeEpochs(ctx, silent)
 		if len(silent) > 0 {
-			planner.Pause(ctx, epochQueryInterval)
+			timeutil.Sleep(ctx, epochQueryInterval)
 		}
 	}
 }
@@ -394,7 +394,7 @@ func (rm *recoveryManager) announceEpoch(ctx context.Context) error {
 			return nil
 		}
 		rm.exchangeEpochs(ctx, behind)
-		planner.Pause(ctx, epochAnnounceInterval)
+		timeutil.Sleep(ctx, epochAnnounceInterval)
 	}
 	return nil
 }

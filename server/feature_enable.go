@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -28,7 +28,7 @@ func (s *Server) enableFeatures(ctx context.Context) error {
 			if done {
 				break
 			}
-			planner.Pause(ctx, featureCheckInterval)
+			timeutil.Sleep(ctx, featureCheckInterval)
 		}
 	}
 	return nil

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
-	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -92,7 +92,7 @@ func (ca *caManager) runKeyRotation(ctx context.Context) error {
 		}
 		next, ok := nextKeyring(*ring, ca.keyringAcks.missing(ca.gossipMembers(), ring.Version))
 		if !ok {
-			planner.Pause(ctx, keyringPollInterval)
+			timeutil.Sleep(ctx, keyringPollInterval)
 			continue
 		}
 		if err := ca.putKeyring(ctx, text, next); err != nil {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -61,7 +61,7 @@ func (ca *caManager) awaitKeyringAcks(ctx context.Context, version uint64) []clu
 		if len(missing) == 0 || ctx.Err() != nil {
 			return missing
 		}
-		planner.Pause(ctx, keyringPollInterval)
+		timeutil.Sleep(ctx, keyringPollInterval)
 	}
 }
 

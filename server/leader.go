@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/pki"
-	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -59,7 +59,7 @@ func (s *Server) startLeaderLoop(ctx context.Context) (stop func()) {
 		for term.Err() == nil {
 			if err := s.leaderLoop(term); err != nil && term.Err() == nil {
 				s.logger.Warn("leader loop failed, restarting it", "err", err)
-				planner.Pause(term, leaderRetryDelay)
+				timeutil.Sleep(term, leaderRetryDelay)
 			}
 		}
 	}()
@@ -116,9 +116,9 @@ func (s *Server) runLeaderTask(ctx context.Context, name string, task func(conte
 			delay = leaderRetryDelay
 		}
 		s.logger.Warn("leader task for "+name+" failed, restarting it", "err", err)
-		planner.Pause(ctx, delay)
+		timeutil.Sleep(ctx, delay)
 		for ctx.Err() == nil && s.waitForLogApplied() != nil { // commands that the task had in flight may still commit
-			planner.Pause(ctx, leaderRetryDelay)
+			timeutil.Sleep(ctx, leaderRetryDelay)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // handOverLeadership transfers leadership if this server is the leader and another voter is alive.
@@ -63,7 +63,7 @@ func (ap *autopilot) leave(ctx context.Context) error {
 		if ctx.Err() == nil { // after cancellation, the last query would only report the cancellation
 			why = blocker
 		}
-		planner.Pause(ctx, leavePollInterval)
+		timeutil.Sleep(ctx, leavePollInterval)
 		if ctx.Err() != nil {
 			return cluster.Errorf(cluster.CodeUnavailable, "remove server %s from Raft: the other servers have not confirmed it: %s: see `cluster status`, or leave with -force",
 				ap.nodes.self, why)

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/link"
-	"github.com/cluster/cluster/server/planner"
 )
 
 // Progress describes a server's replication progress and its view of the leader.
@@ -120,7 +120,7 @@ func (s *Server) WaitForReplication(ctx context.Context, index uint64) {
 		copies, _ := QueryAllProgress(ctx, s.config.Dialer, behind, s.Epoch())
 		behind = slices.DeleteFunc(behind, func(id cluster.ID) bool { return copies[id].Applied >= index })
 		if len(behind) > 0 {
-			planner.Pause(ctx, replicationPollInterval)
+			timeutil.Sleep(ctx, replicationPollInterval)
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/raftstore"
-	"github.com/cluster/cluster/server/planner"
 )
 
 // compactRetryDelay is the delay after a failed snapshot.
@@ -35,7 +35,7 @@ func (r *raftNode) compactBySize(ctx context.Context, log *slog.Logger) {
 		}
 		if err := r.compact(); err != nil {
 			log.Warn("cannot trim the Raft log; it keeps growing until a retry succeeds", "err", err)
-			planner.Pause(ctx, compactRetryDelay)
+			timeutil.Sleep(ctx, compactRetryDelay)
 		}
 	}
 }

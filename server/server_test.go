@@ -18,9 +18,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
-	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -558,7 +558,7 @@ func (s *testServer) startHeartbeats(id cluster.ID) (stop func()) {
 		defer close(done)
 		for ctx.Err() == nil {
 			s.Heartbeat(ctx, id)
-			planner.Pause(ctx, 500*time.Millisecond)
+			timeutil.Sleep(ctx, 500*time.Millisecond)
 		}
 	}()
 	return func() { cancel(); <-done }

@@ -12,6 +12,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Get opens an object for streaming. The error has CodeNotFound if it does not exist. Reading
@@ -96,8 +97,8 @@ func (d *download) resume(cause error) error {
 	if d.failures++; d.failures == maxAttempts {
 		return cluster.Errorf(cluster.CodeUnavailable, "%s interrupted the download %d times after %d bytes: %v", d.bucket.address.Host, d.failures, d.offset, cause)
 	}
-	if err := sleep(d.ctx, retryDelay(d.failures, "", time.Time{})); err != nil {
-		return err
+	if !timeutil.Sleep(d.ctx, retryDelay(d.failures, "", time.Time{})) {
+		return context.Cause(d.ctx)
 	}
 	return d.open()
 }

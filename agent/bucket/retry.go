@@ -10,13 +10,13 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -59,8 +59,8 @@ func (b *Bucket) call(ctx context.Context, request func(*attempt, *minio.Core) e
 		case number == maxAttempts || number == maxFirstAttempts && !b.responded.Load():
 			return fmt.Errorf("%w (tried %d times)", a.explain(err), number)
 		}
-		if err := sleep(ctx, retryDelay(number, a.header.Get("Retry-After"), time.Now())); err != nil {
-			return err
+		if !timeutil.Sleep(ctx, retryDelay(number, a.header.Get("Retry-After"), time.Now())) {
+			return context.Cause(ctx)
 		}
 	}
 }
@@ -68,22 +68,8 @@ func (b *Bucket) call(ctx context.Context, request func(*attempt, *minio.Core) e
 // retryDelay returns the delay after a failed attempt, counted from 1. retryAfter is the response's
 // Retry-After header, in seconds or as a date.
 func retryDelay(attempt int, retryAfter string, now time.Time) time.Duration {
-	var requested time.Duration
-	if seconds, err := strconv.ParseUint(retryAfter, 10, 32); err == nil {
-		requested = time.Duration(seconds) * time.Second
-	} else if at, err := http.ParseTime(retryAfter); err == nil {
-		requested = at.Sub(now)
-	}
+	requested := timeutil.RetryAfter(retryAfter, now)
 	return max(min(minRetryDelay<<(attempt-1), maxRetryDelay), min(requested, maxRetryAfter))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
 
 // isTransient reports whether another attempt may succeed after this one failed with err.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -142,9 +143,7 @@ func (m *Manager) recordOrderResult(ctx context.Context, attempt *orderAttempt, 
 			stop()
 			c = m.newRecordWriter(w.name, m.lookupRecord(c.key))
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, wait) {
 			return
 		}
 	}

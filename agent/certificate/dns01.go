@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -52,8 +53,8 @@ func (a *orderAttempt) withTXTRecord(ctx context.Context, value string, validate
 		m.Logger.Warn("DNS check found a problem; the ACME order may fail", "name", name, "why", a.dnsProblem)
 	}
 	if waited { // the CA may still have the previous order's value in its cache
-		if err := sleep(ctx, time.Until(lockedAt.Add(min(ttl, maxTXTCacheTime)))); err != nil {
-			return err
+		if !timeutil.Sleep(ctx, time.Until(lockedAt.Add(min(ttl, maxTXTCacheTime)))) {
+			return ctx.Err()
 		}
 	}
 	return validate()
@@ -81,7 +82,7 @@ func (m *Manager) lockTXTRecord(ctx context.Context, txtName string) (unlock fun
 				return nil, waited, err
 			}
 		}
-		if sleep(ctx, time.Second) != nil {
+		if !timeutil.Sleep(ctx, time.Second) {
 			return nil, waited, errTXTRecordBusy
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -191,7 +193,7 @@ func (l *txtLookup) awaitTXT(ctx context.Context, name, value string, timeout ti
 		if len(missing) == 0 {
 			return ttl, ""
 		}
-		if !time.Now().Before(deadline) || sleep(ctx, propagationPollInterval) != nil {
+		if !time.Now().Before(deadline) || !timeutil.Sleep(ctx, propagationPollInterval) {
 			return ttl, fmt.Sprintf("the TXT record %s did not appear at %s within %v", name, strings.Join(missing, ", "), timeout)
 		}
 	}

@@ -12,13 +12,13 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/crypto/acme"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // operatorError is an error that the operator must fix.
@@ -159,14 +159,7 @@ func outageDelay(err error, now time.Time) (time.Duration, bool) {
 
 // retryAfter returns the delay in the Retry-After header, limited to one week.
 func retryAfter(header http.Header, now time.Time) time.Duration {
-	text := header.Get("Retry-After")
-	wait := time.Duration(0)
-	if seconds, err := strconv.ParseInt(text, 10, 32); err == nil {
-		wait = time.Duration(seconds) * time.Second
-	} else if at, err := http.ParseTime(text); err == nil {
-		wait = at.Sub(now)
-	}
-	return min(max(wait, 0), week)
+	return min(timeutil.RetryAfter(header.Get("Retry-After"), now), week)
 }
 
 func marshalState(f *certState) ([]byte, error) { return json.Marshal(f) }

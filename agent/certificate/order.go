@@ -19,6 +19,7 @@ import (
 	"golang.org/x/crypto/acme"
 
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // orderAttempt is one attempt to get a certificate. Its fields also explain a failure.
@@ -176,7 +177,8 @@ func (a *orderAttempt) shareResponse(ctx context.Context, challenge *acme.Challe
 		return fmt.Errorf("share the challenge response: %w", err)
 	}
 	if challenge.Type == challengeTLSALPN {
-		return sleep(ctx, propagationDelay)
+		timeutil.Sleep(ctx, propagationDelay)
+		return ctx.Err()
 	}
 	return nil
 }
@@ -211,19 +213,9 @@ func retryOutage(ctx context.Context, step func() error) error {
 		err := step()
 		requested, retry := outageDelay(err, time.Now())
 		wait := max(backoff, requested)
-		if deadline, ok := ctx.Deadline(); !retry || ok && time.Until(deadline) <= wait || sleep(ctx, wait) != nil {
+		if deadline, ok := ctx.Deadline(); !retry || ok && time.Until(deadline) <= wait || !timeutil.Sleep(ctx, wait) {
 			return err
 		}
-	}
-}
-
-// sleep waits for the duration, or returns ctx's error.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // storeWarnDelay is how long the servers may be unavailable before a warning is logged.
@@ -51,10 +52,7 @@ func (m *Manager) watchStore(ctx context.Context) {
 			warned = true
 			m.Logger.Warn("cannot fetch certificates from the servers; serving the cached ones", "err", err)
 		}
-		select {
-		case <-time.After(wait + rand.N(wait/4)):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, wait+rand.N(wait/4))
 		wait = min(2*wait, maxBackoff)
 	}
 }
@@ -186,9 +184,7 @@ func (w *recordWriter) update(ctx context.Context, secret []byte, edit func(*cer
 // It calls cancel if another node has taken over.
 func (w *recordWriter) renewLease(ctx context.Context, cancel context.CancelFunc) {
 	for {
-		select {
-		case <-time.After(leaseTimeout / 3):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, leaseTimeout/3) {
 			return
 		}
 		if err := w.update(ctx, nil, func(*certState) {}); cluster.CodeOf(err) == cluster.CodeConflict {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // accept serves TCP connections until ctx is done, and waits for them to close.
@@ -35,7 +37,7 @@ func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 			if failures++; failures > maxFailures {
 				return err
 			}
-			sleep(ctx, time.Duration(failures)*10*time.Millisecond)
+			timeutil.Sleep(ctx, time.Duration(failures)*10*time.Millisecond)
 			continue
 		}
 		failures = 0
@@ -51,13 +53,6 @@ func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 			return nil
 		})
 	}
-}
-
-// sleep waits for d or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, d)
-	defer cancel()
-	<-ctx.Done()
 }
 
 // acquireConn counts a client's connection, or returns false if a limit is reached.

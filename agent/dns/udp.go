@@ -12,6 +12,8 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // message is a packet and its peer. On a wildcard socket, OOB holds the local address.
@@ -83,7 +85,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgr
 			if failures++; failures > maxFailures {
 				return err
 			}
-			sleep(ctx, time.Duration(failures)*time.Millisecond)
+			timeutil.Sleep(ctx, time.Duration(failures)*time.Millisecond)
 			continue
 		}
 		failures = 0

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -66,9 +67,7 @@ func (a *Address) Run(ctx context.Context) error {
 			a.config.Log.Warn("cannot manage the virtual IP", "name", a.config.Address, "err", err)
 		}
 		a.updateState(func(s *State) { s.Holds, s.Holder, s.Problem = false, "", err.Error() })
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, retryDelay) {
 			return nil
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -37,12 +38,7 @@ func (g *Gossip) rejoinLoop(ctx context.Context) {
 		} else {
 			pause = time.Second
 		}
-		timer := time.NewTimer(wait/2 + rand.N(wait)) // jitter keeps nodes from retrying in lockstep
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-		timer.Stop()
+		timeutil.Sleep(ctx, wait/2+rand.N(wait)) // jitter keeps nodes from retrying in lockstep
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Transport carries packets and streams between nodes, over real sockets or an in-memory network.
@@ -299,12 +301,7 @@ func (t *netTransport) receive() {
 // backOff waits briefly after a socket error, such as too many open files, and reports whether to
 // continue.
 func (t *netTransport) backOff() bool {
-	select {
-	case <-t.ctx.Done():
-		return false
-	case <-time.After(50 * time.Millisecond):
-		return true
-	}
+	return timeutil.Sleep(t.ctx, 50*time.Millisecond)
 }
 
 // FinalAdvertiseAddr returns the given address and port, with the bound ones as defaults.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // execEnv is set, in addition to MarkerEnv, for every exec command. Without its own cgroup, it
@@ -199,7 +200,7 @@ func (s *supervisor) onExecExit(sess *session, id uint64, e *execProc, exit Exit
 			break
 		}
 		s.log.Error("exec command exited, but its child processes are still running", "task", e.tree.id, "err", err)
-		s.sleep(time.Second)
+		timeutil.Sleep(s.ctx, time.Second)
 	}
 	s.removeExecCgroup(e)
 	s.mu.Lock()

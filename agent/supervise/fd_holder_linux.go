@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -70,7 +72,7 @@ func (s *supervisor) onHolderExit(e Exit) {
 		s.holder.mu.Lock()
 		s.holder.pid = 0
 		s.holder.mu.Unlock()
-		s.sleep(holderRestartDelay)
+		timeutil.Sleep(s.ctx, holderRestartDelay)
 		s.ensureHolder()
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // fencePollInterval is the time between checks for new containers of an expired allocation. A hung
@@ -275,7 +276,7 @@ func (s *supervisor) killAllocTasks(alloc string) {
 						return
 					}
 					s.log.Error("cannot kill a task of a disconnected allocation", "task", id, "err", err)
-					s.sleep(fencePollInterval)
+					timeutil.Sleep(s.ctx, fencePollInterval)
 				}
 			})
 		}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // socketName is the standalone supervisor's socket, in its private directory.
@@ -41,7 +43,7 @@ func (s *supervisor) listen() error {
 			}
 			if err != nil {
 				s.log.Error("cannot accept agent connection", "err", err)
-				s.sleep(time.Second)
+				timeutil.Sleep(s.ctx, time.Second)
 				continue
 			}
 			sess := newSession(s, conn, nil)
@@ -86,9 +88,7 @@ func Dial(ctx context.Context, dir string, log *slog.Logger) (*Client, error) {
 		if !logged {
 			log.Info("waiting for the supervisor", "file", path)
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 20*time.Millisecond) {
 			return nil, fmt.Errorf("connect to supervisor: no response on %s: start it (systemctl start cluster-tasks), or remove that file to run without it", path)
 		}
 	}

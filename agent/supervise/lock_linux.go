@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // agentExitTimeout is how long a new agent waits for the previous one to exit.
@@ -50,11 +52,9 @@ func connect(conn net.Conn) (*Client, error) {
 			conn.Close()
 			return nil, fmt.Errorf("connect to supervisor: %w", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 20*time.Millisecond) {
 			conn.Close()
 			return nil, fmt.Errorf("connect to supervisor: the previous agent (PID %s) did not exit within %v: stop it", holder, agentExitTimeout)
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // processTree is a task's main process and all its descendants.
@@ -41,12 +42,10 @@ func (t processTree) kill(ctx context.Context) error {
 		if left == 0 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pause) {
 			return fmt.Errorf("kill task %q: %d of its processes are still running: %w", t.id, left, context.Cause(ctx))
-		case <-time.After(pause):
-			pause = min(pause*2, 50*time.Millisecond)
 		}
+		pause = min(pause*2, 50*time.Millisecond)
 	}
 }
 

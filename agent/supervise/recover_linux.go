@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // reexecTask is one task's state across a re-exec. It has more than the journal does.
@@ -114,7 +115,7 @@ func (s *supervisor) watchNonChild(t *task, old recoveredFDs) {
 
 // nonChildExit determines the exit status of a process that was not a child.
 func (s *supervisor) nonChildExit(t *task) Exit {
-	for deadline := time.Now().Add(reapTimeout); ; s.sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(reapTimeout); ; timeutil.Sleep(s.ctx, 5*time.Millisecond) {
 		if w, ok := readExitStatus(t.rec.PID, t.rec.Start, t.pidfd); ok {
 			e := exitFromWaitStatus(w)
 			e.At = time.Now().UTC()

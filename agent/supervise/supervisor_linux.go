@@ -23,6 +23,7 @@ import (
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // The loop receives handledSignals. discardedSignals would needlessly kill the supervisor. They are
@@ -186,7 +187,7 @@ func (s *supervisor) lockDir(b *reexecState) error {
 	}
 	var holder string
 	var err error
-	for deadline := time.Now().Add(lockTimeout); ; s.sleep(time.Millisecond) {
+	for deadline := time.Now().Add(lockTimeout); ; timeutil.Sleep(s.ctx, time.Millisecond) {
 		s.lock, holder, err = lockFile(filepath.Join(s.config.Dir, "lock"))
 		// The descriptor holder of a killed supervisor releases the lock a moment later.
 		if pid, _ := parseUint32(holder); !errors.Is(err, errLocked) || isAlive(int(pid)) || time.Now().After(deadline) {
@@ -368,11 +369,3 @@ func (s *supervisor) notifyTasksChanged() {
 }
 
 func (s *supervisor) goTracked(f func()) { s.group.Go(f) }
-
-// sleep waits for d, or until the supervisor exits.
-func (s *supervisor) sleep(d time.Duration) {
-	select {
-	case <-s.ctx.Done():
-	case <-time.After(d):
-	}
-}

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -347,7 +348,7 @@ func (s *supervisor) cleanUpTask(t *task) {
 			break
 		}
 		s.log.Error("task exited, but its child processes are still running", "task", id, "err", err)
-		s.sleep(time.Second)
+		timeutil.Sleep(s.ctx, time.Second)
 	}
 	if s.ctx.Err() != nil {
 		return

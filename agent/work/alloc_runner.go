@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/render"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // allocRunner runs one allocation. All decisions are made in its loop (run). Slow operations run in

@@ -10,9 +10,9 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/agent/work/internal/render"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // containerHealth derives a container's health from the results of its check, and schedules that.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/render"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // syncChecks starts and stops check goroutines to match the active checks.

@@ -9,8 +9,8 @@ import (
 	"github.com/shirou/gopsutil/v4/disk"
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // An allocation may exceed its ephemeral_disk size while the disk has space, because job files rely

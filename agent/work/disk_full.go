@@ -8,8 +8,8 @@ import (
 
 	"github.com/shirou/gopsutil/v4/disk"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // A node whose disk is too full to write the journal reports that in cluster.Node.Impediment, and

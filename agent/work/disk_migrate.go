@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // With a sticky ephemeral disk, an allocation starts with the previous allocation's alloc/data and

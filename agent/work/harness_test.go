@@ -20,9 +20,9 @@ import (
 
 	"github.com/shirou/gopsutil/v4/disk"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // testEnv holds everything that outlives an agent: the host's tasks and the servers. An agent

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 func writeFileIn(t *testing.T, dir, name, text string) {

@@ -31,10 +31,10 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/agent/work/internal/subpath"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Node is a client node, which runs allocations. Create it with Open and start it with Run. ID,

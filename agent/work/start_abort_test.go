@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // slowDriver is slow to abort a start and to destroy tasks.

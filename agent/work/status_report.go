@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // statusReporter sends allocation status updates to the servers in batches. An update is the whole

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // engineDriver records its tasks, and takes five seconds to start the one named "pod".

@@ -13,9 +13,9 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/agent/work/internal/render"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 func (n *Node) newRenderer(a *cluster.Allocation, spec *cluster.Task, d driver.Driver) *render.Renderer {

@@ -19,9 +19,9 @@ import (
 	"github.com/shirou/gopsutil/v4/mem"
 
 	"github.com/cluster/cluster/agent/history"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // CheckVolumes returns an error if a host volume does not exist. A missing path is never created:

@@ -31,6 +31,7 @@ import (
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/internal/cause"
 	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Config configures a [Driver]. Dir is required.
@@ -747,12 +748,8 @@ func wrap(err error, format string, args ...any) error {
 
 // sleepJitter sleeps for d ± 50%, or until ctx is canceled.
 func sleepJitter(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d/2 + rand.N(d))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
+	if !timeutil.Sleep(ctx, d/2+rand.N(d)) {
 		return context.Cause(ctx)
 	}
+	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/internal/cause"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // statusError is an error response of a registry or of its token server.
@@ -83,15 +83,10 @@ func errorDetail(body []byte) string {
 	return fmt.Sprintf("%.300s", strings.Join(words, " "))
 }
 
-// parseRetryAfter returns the delay of a Retry-After header, or 0 if it is missing or invalid.
+// parseRetryAfter returns the delay of a Retry-After header, rounded up to seconds for messages.
 func parseRetryAfter(header string, now time.Time) time.Duration {
-	if seconds, err := strconv.ParseUint(header, 10, 31); err == nil {
-		return time.Duration(seconds) * time.Second
-	}
-	if at, err := http.ParseTime(header); err == nil && at.After(now) {
-		return at.Sub(now).Truncate(time.Second) + time.Second
-	}
-	return 0
+	delay := timeutil.RetryAfter(header, now)
+	return max(delay, (delay + time.Second - 1).Truncate(time.Second)) // the sum can overflow
 }
 
 // settingError is a failure that the node's registry settings can fix. Its text has the remedy.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Role is an agent's role in the cluster.
@@ -223,10 +224,8 @@ func Wait(ctx context.Context, timeout time.Duration, what string, done func(con
 		if errors.Is(err, errNotRunning) {
 			return fmt.Errorf("wait for %s: %w", what, err)
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pause) {
 			return fmt.Errorf("gave up waiting for %s: %w", what, err)
-		case <-time.After(pause):
 		}
 		pause = min(pause*5/4, 200*time.Millisecond)
 	}

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // generator is the configuration of the load generator.
@@ -67,10 +69,7 @@ func (g generator) run(ctx context.Context) error {
 	for i := 0; ; i++ {
 		due := rec.report.Begun.Add(time.Duration(i) * time.Second / time.Duration(g.rate))
 		if wait := time.Until(due); wait > 0 {
-			select {
-			case <-time.After(wait):
-			case <-ctx.Done():
-			}
+			timeutil.Sleep(ctx, wait)
 		}
 		if ctx.Err() != nil {
 			break

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -63,7 +64,7 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 				delay = expiredRetryDelay
 			}
 		}
-		sleep(ctx, delay)
+		timeutil.Sleep(ctx, delay)
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -153,7 +154,7 @@ func (c *JoinConfig) tryServers(ctx context.Context, attempt func(address string
 			warned = true
 			c.Logger.Warn("none of the token's servers has accepted this node yet, retrying", "err", all)
 		}
-		sleep(ctx, delay)
+		timeutil.Sleep(ctx, delay)
 		if ctx.Err() != nil {
 			return cluster.Errorf(cluster.CodeUnavailable, "join cluster: none of the token's servers responded: %s: check that one of them is running and that its port is reachable from this host", all)
 		}

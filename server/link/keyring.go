@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Files that a node stores with its identity, so that it can restart without a server.
@@ -133,7 +134,7 @@ func KeepKeyring(ctx context.Context, c KeyringConfig) error {
 			if failures++; failures == keyringWarnAfterFailures && ctx.Err() == nil {
 				c.Logger.Warn("cannot fetch gossip keys, retrying", "err", err)
 			}
-			sleep(ctx, keyringRetryDelay)
+			timeutil.Sleep(ctx, keyringRetryDelay)
 			continue
 		}
 		index, failures = update.Index, 0
@@ -159,14 +160,4 @@ func (c *KeyringConfig) install(held, next cluster.Keyring) (cluster.Keyring, er
 		return held, fmt.Errorf("install gossip keys: %w", err)
 	}
 	return next, nil
-}
-
-// sleep waits for d, or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/internal/pace"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -112,10 +113,7 @@ func (p *Mux) Run(ctx context.Context) error {
 		}
 		if err != nil { // probably out of file descriptors; wait for some to be closed
 			p.Logger.Warn("cannot accept connection", "err", err)
-			select {
-			case <-time.After(100 * time.Millisecond):
-			case <-ctx.Done():
-			}
+			timeutil.Sleep(ctx, 100*time.Millisecond)
 			continue
 		}
 		host := HostOf(conn.RemoteAddr())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -52,7 +53,7 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 			return err
 		}
 		if len(keys) > 1 {
-			Pause(ctx, drainCheckInterval)
+			timeutil.Sleep(ctx, drainCheckInterval)
 		}
 		PaceNodeScans(ctx, snapshot)
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)

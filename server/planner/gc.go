@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -30,7 +31,7 @@ func (p *Planner) runGC(ctx context.Context) error {
 		if err := p.collect(ctx, false); err != nil {
 			return err
 		}
-		Pause(ctx, gcInterval)
+		timeutil.Sleep(ctx, gcInterval)
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ package planner
 import (
 	"context"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // The bounds of a pause after a scan. A shorter one is not worth a timer.
@@ -18,6 +20,6 @@ const (
 // scan covers all writes since the last, while a small table or a rare write is not delayed.
 func PauseAfterScan(ctx context.Context, objects int, perObject time.Duration) {
 	if d := time.Duration(objects) * perObject; d >= minScanPause {
-		Pause(ctx, min(d, maxScanPause))
+		timeutil.Sleep(ctx, min(d, maxScanPause))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -61,7 +62,7 @@ func (p *Planner) runPeriodic(ctx context.Context) error {
 			continue
 		}
 		if len(known) > 0 {
-			Pause(ctx, periodicCheckDelay)
+			timeutil.Sleep(ctx, periodicCheckDelay)
 			next = Earlier(next, now.Add(maxPeriodicSleep))
 		}
 		Await(ctx, p.store, snapshot.Index(), next, nil, state.TableKey(state.Jobs))

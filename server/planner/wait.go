@@ -6,6 +6,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -36,14 +37,7 @@ func Await(ctx context.Context, store *state.Store, index uint64, next time.Time
 }
 
 // Pause waits for d, or until ctx is done.
-func Pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
+func Pause(ctx context.Context, d time.Duration) { timeutil.Sleep(ctx, d) }
 
 // nodeScanPause is the pause per node after a scan of all nodes.
 const nodeScanPause = 20 * time.Microsecond

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Limits on requests to a provider.
@@ -91,11 +93,7 @@ func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	public := r.Method == http.MethodGet && r.Header.Get("Authorization") == ""
 	for wait := t.reserve(r, public); wait > 0; wait = t.reserve(r, public) {
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-r.Context().Done():
-			timer.Stop()
+		if !timeutil.Sleep(r.Context(), wait) {
 			return nil, r.Context().Err()
 		}
 	}

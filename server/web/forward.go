@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -130,7 +131,7 @@ func (h *apiHandler) serveViaLeader(w *responseWriter, r *request, e endpoint) e
 			return err
 		}
 		h.httpMetrics.retries.Add(1)
-		r.sleep(maxPollInterval)
+		timeutil.Sleep(r.Context(), maxPollInterval)
 	}
 }
 
@@ -402,14 +403,6 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 		}
 		sent = true
 		h.httpMetrics.retries.Add(1)
-		r.sleep(maxPollInterval)
-	}
-}
-
-// sleep waits for d, or until the request is canceled.
-func (r *request) sleep(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-r.Context().Done():
+		timeutil.Sleep(r.Context(), maxPollInterval)
 	}
 }

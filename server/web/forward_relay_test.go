@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
@@ -184,7 +185,7 @@ func TestRetriesToBusyLeaderAreLimited(t *testing.T) {
 		follower.leader.Store(&server.Leadership{ID: otherID})
 		follower.forward = func(_ http.ResponseWriter, r *http.Request) error {
 			requested++
-			(&request{Request: r}).sleep(busy)
+			timeutil.Sleep(r.Context(), busy)
 			return cluster.Errorf(cluster.CodeUnavailable, "the leader is too busy")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

@@ -29,6 +29,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -463,9 +464,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		select {
-		case <-time.After(serviceSyncDelay):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, serviceSyncDelay) {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/aliases"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // announceDelay is how long a new member waits if its networks have members on other nodes. It covers a
@@ -61,10 +62,7 @@ func (m *Manager) prepareAttached(ctx context.Context, s network.Spec, isNew boo
 	}) {
 		return nil
 	}
-	select {
-	case <-time.After(announceDelay):
-	case <-ctx.Done():
-	}
+	timeutil.Sleep(ctx, announceDelay)
 	return ctx.Err()
 }
 

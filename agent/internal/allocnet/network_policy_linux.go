@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -93,10 +94,7 @@ func (enforcer *policyEnforcer) watch(ctx context.Context) {
 			enforcer.log.Debug("cannot fetch network policy from the servers", "err", err)
 			delay = min(2*delay, time.Minute/2)
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, delay)
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -142,10 +143,7 @@ func (s *Server) RenewCertificate(ctx context.Context, servers *api.Client, iden
 		if failing = err != nil; failing {
 			delay = certRetryDelay
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, delay)
 	}
 	return nil
 }

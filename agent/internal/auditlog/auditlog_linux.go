@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/state"
@@ -46,10 +47,7 @@ func Run(ctx context.Context, c Config) error {
 			c.Logger.Error("cannot write the audit log file; missing entries will be written later", "file", log.path, "err", err)
 		}
 		if failing = err != nil; failing {
-			select {
-			case <-time.After(retryDelay):
-			case <-ctx.Done():
-			}
+			timeutil.Sleep(ctx, retryDelay)
 			continue
 		}
 		if _, err := c.Server.Store().Wait(ctx, snapshot.KeyIndex(acl.Changed()), acl.Changed()); err != nil && ctx.Err() == nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
@@ -55,9 +56,7 @@ func RunCluster(ctx context.Context, c ClusterConfig) error {
 			}
 			c.Tracker.setResult(cluster.ID{}, now, err)
 		}
-		select {
-		case <-time.After(min(delay, maxClusterDelay)):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, min(delay, maxClusterDelay)) {
 			return nil
 		}
 	}

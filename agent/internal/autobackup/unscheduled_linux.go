@@ -5,10 +5,10 @@ package autobackup
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -36,9 +36,7 @@ func clearUnscheduled(ctx context.Context, schedule config.VolumeBackup, volumes
 		if volumes = slices.DeleteFunc(volumes, done); len(volumes) == 0 {
 			return
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, delay) {
 			return
 		}
 	}

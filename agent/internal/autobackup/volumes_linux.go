@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -123,9 +124,7 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 		if err := runner.run(ctx, time.Now); err != nil && err.Error() != before && ctx.Err() == nil {
 			c.Logger.Error("cannot write volume backups", "path", schedule.To, "err", err)
 		}
-		select {
-		case <-time.After(volumePollInterval):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, volumePollInterval) {
 			return nil
 		}
 	}

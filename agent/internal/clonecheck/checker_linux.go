@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -104,9 +105,7 @@ func (c *Checker) Claim(ctx context.Context) error {
 		case stepYield:
 			return c.conflictError(found)
 		}
-		select {
-		case <-time.After(roundInterval):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, roundInterval) {
 			return ctx.Err()
 		}
 	}
@@ -266,10 +265,7 @@ func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr s
 			}
 		}
 		if len(clones) > 0 {
-			select {
-			case <-time.After(cloneCheckInterval):
-			case <-ctx.Done():
-			}
+			timeutil.Sleep(ctx, cloneCheckInterval)
 			continue
 		}
 		if view, err := g.Wait(ctx, version); err == nil {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -72,9 +73,6 @@ func record(w io.Writer, r *http.Request, start func(io.Writer) error, stop func
 		return cluster.Errorf(cluster.CodeInvalid, "record profile: %v: wait for the other recording to finish", err)
 	}
 	defer stop()
-	select {
-	case <-time.After(time.Duration(max(seconds, 1)) * time.Second):
-	case <-r.Context().Done():
-	}
+	timeutil.Sleep(r.Context(), time.Duration(max(seconds, 1))*time.Second)
 	return nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/builtin"
 	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // When the configured container engine changes, named volumes move to the new engine. Each volume
@@ -334,10 +335,8 @@ func (m *Migration) Run(ctx context.Context) error {
 			return nil // the next agent starts over
 		}
 		m.migrator.log.Error("cannot migrate container volumes", "delay", delay, "err", err)
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, delay) {
 			return nil
-		case <-time.After(delay):
 		}
 	}
 }

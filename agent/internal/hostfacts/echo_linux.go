@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -64,10 +65,7 @@ func (c *Collector) RegisterPeer(mux *http.ServeMux) {
 		defer release()
 		json.NewEncoder(w).Encode(offer) // both fail only if the caller has disconnected
 		http.NewResponseController(w).Flush()
-		select {
-		case <-request.Context().Done():
-		case <-time.After(echoLifetime):
-		}
+		timeutil.Sleep(request.Context(), echoLifetime)
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -299,7 +300,7 @@ func (d *Distributor) Run(ctx context.Context) {
 			if cluster.CodeOf(err) != cluster.CodeNotFound { // older servers do not have the route
 				d.log.Debug("cannot fetch the list of pushed images from the servers", "err", err)
 			}
-			sleep(ctx, minRetryDelay)
+			timeutil.Sleep(ctx, minRetryDelay)
 			continue
 		}
 		epoch, index = resp.Epoch, resp.Index
@@ -322,13 +323,6 @@ func (d *Distributor) Run(ctx context.Context) {
 				d.log.Warn("cannot garbage collect unused pushed images", "err", err)
 			}
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -110,7 +111,7 @@ func (d *Distributor) ReclaimSpace(ctx context.Context, need int64) {
 
 // reclaimPeriodically makes room for other writers, such as Docker Engine, until ctx is done.
 func (d *Distributor) reclaimPeriodically(ctx context.Context) {
-	for sleep(ctx, reclaimInterval); ctx.Err() == nil; sleep(ctx, reclaimInterval) {
+	for timeutil.Sleep(ctx, reclaimInterval); ctx.Err() == nil; timeutil.Sleep(ctx, reclaimInterval) {
 		d.ReclaimSpace(ctx, 0)
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -61,10 +62,7 @@ func (s *certificateStore) Read(ctx context.Context, index uint64) ([]cluster.Ce
 	q := api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(s.epoch, 10)}}}
 	resp, err := s.client.SharedCertificates(ctx, s.node, q)
 	for since := time.Now(); cluster.CodeOf(err) == cluster.CodeForbidden && s.records == nil && time.Since(since) < registrationTimeout && ctx.Err() == nil; {
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, 200*time.Millisecond)
 		resp, err = s.client.SharedCertificates(ctx, s.node, q)
 	}
 	if err != nil {

@@ -34,6 +34,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -184,10 +185,7 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 					c.cfg.Logger.Warn("ingress is not serving traffic", "err", err)
 				}
 				applied = nil
-				select {
-				case <-time.After(retryDelay):
-				case <-ctx.Done():
-				}
+				timeutil.Sleep(ctx, retryDelay)
 				continue
 			}
 			applied = text
@@ -210,10 +208,7 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		select {
-		case <-time.After(max(batchDelay, 2*took)): // limits CPU use when thousands of services change constantly
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, max(batchDelay, 2*took)) // limits CPU use when thousands of services change constantly
 	}
 	return nil
 }
@@ -309,9 +304,7 @@ func (c *Controller) awaitProxy(ctx context.Context) error {
 		if err == nil && version == c.cfg.Version {
 			return nil
 		}
-		select {
-		case <-time.After(batchDelay):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, batchDelay) {
 			return fmt.Errorf("start ingress proxy: no response after %v, see %s: %w", proxyStartTimeout, filepath.Join(c.cfg.Dir, "log.0"), errors.Join(err, context.Cause(ctx)))
 		}
 	}
@@ -333,20 +326,14 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 				c.certificates.RequestOnDemand(slices.DeleteFunc(needs.Names, func(name string) bool { return !alike(name) }))
 			}
 			c.wake(ctx, needs.Groups, lastWake)
-			select {
-			case <-time.After(5 * batchDelay): // rate limit: unauthenticated clients can request any name
-			case <-ctx.Done():
-			}
+			timeutil.Sleep(ctx, 5*batchDelay) // rate limit: unauthenticated clients can request any name
 			continue
 		}
 		select {
 		case exited <- struct{}{}:
 		default: // already signaled
 		}
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, retryDelay)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -53,10 +54,7 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 				first = false
 			}
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, delay)
 	}
 	return nil
 }

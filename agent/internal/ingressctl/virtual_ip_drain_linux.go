@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,12 +25,12 @@ func (c *Controller) watchDrain(ctx context.Context) {
 	for ctx.Err() == nil {
 		drained, meta, err := c.cfg.API.Drained(ctx, c.cfg.Self, api.Query{Index: index, Wait: drainQueryWait})
 		if err != nil {
-			sleep(ctx, drainRetryDelay)
+			timeutil.Sleep(ctx, drainRetryDelay)
 			continue
 		}
 		c.drained.Store(drained)
 		index = max(meta.Index, 1)
-		sleep(ctx, batchDelay)
+		timeutil.Sleep(ctx, batchDelay)
 	}
 }
 
@@ -61,11 +62,4 @@ func (c *Controller) VirtualIP() (v VirtualIPState) {
 		v.Yields = state.Hardware
 	}
 	return v
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -113,10 +114,7 @@ func (m *Monitor) keepReverseConn(ctx context.Context, server cluster.ID, wg *sy
 			delay = minReconnectDelay
 		}
 		m.cfg.Logger.Debug("keep reverse connection to server", "peer", server, "err", err)
-		select {
-		case <-time.After(delay/2 + rand.N(delay)):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, delay/2+rand.N(delay))
 		delay = min(2*delay, maxReconnectDelay)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -124,9 +125,7 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 		} else if now.Add(minRoundTime).After(deadline) {
 			return cluster.Errorf(cluster.CodeUnavailable, "No server is reachable: %s", failed.describe(p.directory))
 		}
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, retryDelay) {
 			return ctx.Err()
 		}
 	}
@@ -158,10 +157,7 @@ func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newReques
 		all.delivered = all.delivered || !errors.Is(err, link.ErrUnsent)
 		servers = slices.DeleteFunc(servers, func(id cluster.ID) bool { return all.errs[id] != nil })
 		if own && blocking && !errors.Is(err, link.ErrUnsent) {
-			select {
-			case <-time.After(rand.N(time.Duration(len(p.directory.Members())+1) * reconnectSpread)):
-			case <-ctx.Done():
-			}
+			timeutil.Sleep(ctx, rand.N(time.Duration(len(p.directory.Members())+1)*reconnectSpread))
 		}
 	}
 	return &all

@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -408,10 +409,8 @@ func (state upgradeState) awaitHealthy(ctx context.Context) error {
 		} else if ctx.Err() == nil {
 			last = err
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 200*time.Millisecond) {
 			return fmt.Errorf("after %v: %w", state.Timeout, last)
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }

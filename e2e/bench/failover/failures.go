@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -78,10 +79,8 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("timed out waiting until %s: %w", what, err)
-		case <-time.After(pollInterval):
 		}
 	}
 }
@@ -211,10 +210,7 @@ func (b *bench) awaitHealthy(ctx context.Context, f *fleet.Fleet, count int) err
 	if err := f.AwaitPlaced(ctx, service, count, waitTimeout); err != nil {
 		return err
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(b.settle):
-	}
+	timeutil.Sleep(ctx, b.settle)
 	return f.AwaitPlaced(ctx, service, count, waitTimeout)
 }
 

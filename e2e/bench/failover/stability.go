@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -67,10 +68,7 @@ func (b *bench) watch(ctx context.Context, f *fleet.Fleet, disturb func(context.
 			}
 			last = leader
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(200 * time.Millisecond):
-		}
+		timeutil.Sleep(ctx, 200*time.Millisecond)
 	}
 	<-done
 	return changes
@@ -115,10 +113,8 @@ func (b *bench) blips(ctx context.Context) error {
 				length time.Duration
 			}{{n.CutOff, time.Second}, {n.Heal, 19 * time.Second}} {
 				step.do()
-				select {
-				case <-ctx.Done():
+				if !timeutil.Sleep(ctx, step.length) {
 					return
-				case <-time.After(step.length):
 				}
 			}
 		}
@@ -151,10 +147,7 @@ func (b *bench) idleNodes(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	select { // let the startup activity end
-	case <-ctx.Done():
-	case <-time.After(15 * time.Second):
-	}
+	timeutil.Sleep(ctx, 15*time.Second) // let the startup activity end
 	type figures struct {
 		traffic lan.Traffic
 		cpu     time.Duration
@@ -167,10 +160,7 @@ func (b *bench) idleNodes(ctx context.Context) (err error) {
 		return all
 	}
 	before, start := sample(), time.Now()
-	select {
-	case <-ctx.Done():
-	case <-time.After(b.idle):
-	}
+	timeutil.Sleep(ctx, b.idle)
 	after, seconds := sample(), time.Since(start).Seconds()
 	for _, n := range f.Nodes() {
 		was, is := before[n.Name], after[n.Name]

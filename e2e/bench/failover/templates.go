@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -99,10 +100,8 @@ func (b *bench) templates(ctx context.Context) (err error) {
 		stored = append(stored, answered.Sub(submitted))
 		first = append(first, slices.MinFunc(seen, time.Time.Compare).Sub(answered))
 		last = append(last, slices.MaxFunc(seen, time.Time.Compare).Sub(answered))
-		select { // so that all watchers are blocked before the next change
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 20*time.Millisecond) { // so that all watchers are blocked before the next change
 			return ctx.Err()
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 	fmt.Printf("  variable write: %s\n", summarize(stored))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // bridgeJob has one bridge-mode allocation per node.
@@ -51,18 +52,12 @@ func (b *bench) tunnels(ctx context.Context) (err error) {
 	if _, err := f.Named(threeNodes.first()).CLI(ctx, "job", "run", job); err != nil {
 		return err
 	}
-	select { // let the startup activity end
-	case <-ctx.Done():
-	case <-time.After(15 * time.Second):
-	}
+	timeutil.Sleep(ctx, 15*time.Second) // let the startup activity end
 	before, start := map[string]time.Duration{}, time.Now()
 	for _, n := range f.Nodes() {
 		before[n.Name] = cpu(n.TaskIDs("cluster tunnel"))
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(b.idle):
-	}
+	timeutil.Sleep(ctx, b.idle)
 	for _, n := range f.Nodes() {
 		pids := n.TaskIDs("cluster tunnel")
 		fmt.Printf("  %s: %.1f MB private memory, %.2f %% of a core\n", n.Name, float64(privateKB(pids))/1024, 100*(cpu(pids)-before[n.Name]).Seconds()/time.Since(start).Seconds())

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -27,21 +28,9 @@ func until(ctx context.Context, what string, try func() error) error {
 		if ctx.Err() == nil || last == nil {
 			last = err
 		}
-		if !sleep(ctx, min(max(3*time.Since(start), 2*time.Millisecond), 500*time.Millisecond)) {
+		if !timeutil.Sleep(ctx, min(max(3*time.Since(start), 2*time.Millisecond), 500*time.Millisecond)) {
 			return fmt.Errorf("wait until %s: %w: %w", what, ctx.Err(), last)
 		}
-	}
-}
-
-// sleep waits for d. It reports false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -99,7 +88,7 @@ func (c *testCluster) awaitSettled(ctx context.Context) error {
 		_, err := c.leader.api.Get(ctx, api.DeploysList.Path, api.Query{}, &deployments)
 		for _, d := range deployments {
 			if d.Status != cluster.DeploymentSuccessful {
-				sleep(ctx, 250*time.Millisecond) // this wait is not measured
+				timeutil.Sleep(ctx, 250*time.Millisecond) // this wait is not measured
 				return fmt.Errorf("the deployment of job %s is %s", d.JobID, d.Status)
 			}
 		}
@@ -123,7 +112,7 @@ func (c *testCluster) awaitLeases(ctx context.Context, after time.Time) error {
 	return until(ctx, "all nodes hold a lease", func() error {
 		stats, err := c.nodeStats()
 		if err == nil && stats.OldestLease < after.UnixNano() {
-			sleep(ctx, 50*time.Millisecond)
+			timeutil.Sleep(ctx, 50*time.Millisecond)
 			err = errors.New("some nodes have not reached the leader")
 		}
 		return err

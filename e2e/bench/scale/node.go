@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -172,12 +173,12 @@ func (n *simulatedNode) run(ctx context.Context) {
 	group.Go(func() { n.watchAllocs(ctx) })
 	group.Go(func() { n.reportAllocs(ctx) })
 	group.Go(func() {
-		for sleep(ctx, healthInterval) {
+		for timeutil.Sleep(ctx, healthInterval) {
 			n.markHealthy(time.Now().UnixNano())
 		}
 	})
 	interval, _ := n.dialer.HeartbeatTimes()
-	for pause := rand.N(interval); sleep(ctx, pause); pause = interval {
+	for pause := rand.N(interval); timeutil.Sleep(ctx, pause); pause = interval {
 		n.sendHeartbeats(ctx, &group)
 	}
 }
@@ -259,7 +260,7 @@ func (n *simulatedNode) watchAllocs(ctx context.Context) {
 			if !errors.Is(err, link.ErrUnsent) {
 				pause += rand.N(time.Duration(n.clusterSize) * reconnectSpread)
 			}
-			sleep(ctx, pause)
+			timeutil.Sleep(ctx, pause)
 			continue
 		}
 		n.startAllocs(response.Changed)
@@ -334,7 +335,7 @@ func (n *simulatedNode) reportAllocs(ctx context.Context) {
 		}
 		n.queueLocked()
 		n.mu.Unlock()
-		sleep(ctx, pause)
+		timeutil.Sleep(ctx, pause)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -147,6 +148,5 @@ func requestedDelay(status int, header http.Header) time.Duration {
 	if delay, err := time.ParseDuration(header.Get("X-RateLimit-Reset-After") + "s"); err == nil && delay > 0 && status == http.StatusTooManyRequests {
 		return delay
 	}
-	seconds, _ := strconv.ParseUint(header.Get("Retry-After"), 10, 31)
-	return time.Duration(seconds) * time.Second
+	return timeutil.RetryAfter(header.Get("Retry-After"), time.Now())
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/planner"
@@ -149,7 +150,7 @@ func (n *notifier) queueMessages(ctx, term context.Context, channels []storedCha
 				return err
 			}
 		}
-		planner.Pause(ctx, max(interval, pollCostFactor*cost))
+		timeutil.Sleep(ctx, max(interval, pollCostFactor*cost))
 	}
 	return nil
 }
@@ -271,7 +272,7 @@ func (n *notifier) sendHeartbeats(ctx, term context.Context, c storedChannel) er
 		if err != nil {
 			return err
 		}
-		planner.Pause(ctx, time.Until(start.Add(delay)))
+		timeutil.Sleep(ctx, time.Until(start.Add(delay)))
 	}
 	return nil
 }

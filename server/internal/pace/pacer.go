@@ -6,6 +6,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -28,10 +30,7 @@ func New(rate int) *Pacer { return &Pacer{interval: time.Second / time.Duration(
 // Wait counts an event, and returns when it is due or ctx is done.
 func (p *Pacer) Wait(ctx context.Context) {
 	if delay := p.reserve(time.Now()); delay > 0 {
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, delay)
 	}
 }
 

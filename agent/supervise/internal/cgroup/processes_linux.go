@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Kill kills the cgroup's current processes and returns how many it found. It uses cgroup.kill
@@ -160,10 +162,8 @@ func (g *Group) Remove(ctx context.Context) error {
 			if !errors.Is(err, unix.EBUSY) {
 				return fmt.Errorf("remove cgroup: %w", err)
 			}
-			select {
-			case <-ctx.Done():
+			if !timeutil.Sleep(ctx, 5*time.Millisecond) {
 				return fmt.Errorf("remove cgroup: %w", err)
-			case <-time.After(5 * time.Millisecond):
 			}
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/logindex"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (

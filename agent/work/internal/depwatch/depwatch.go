@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Results holds the servers' results for the lookups of a node's tasks.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Migrator reaches the servers and other nodes for a move. work.VolumeMigrator states its contract.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Restore restores a volume from the backup that open returns. It fails without calling open while

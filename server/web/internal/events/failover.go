@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // failoverTimeout is how long a stream waits for another server after losing one.
@@ -47,9 +49,7 @@ func StreamWithFailover(w http.ResponseWriter, hr *http.Request, forward func(ht
 			query.Del("since")
 			query.Set("index", strconv.FormatUint(s.lastIndex+1, 10))
 		}
-		select {
-		case <-time.After(retryDelay):
-		case <-hr.Context().Done():
+		if !timeutil.Sleep(hr.Context(), retryDelay) {
 			return nil
 		}
 	}
