@@ -105,7 +105,9 @@ var allowedImports = map[string][]string{
 }
 
 // leafPackages are small helpers that every package may import.
-var leafPackages = []string{"internal/atomicfile", "internal/bytesize", "internal/timeutil"}
+var leafPackages = []string{
+	"internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/hclquote", "internal/timeutil", "internal/userdb",
+}
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
 var libraryUsers = map[string][]string{
@@ -124,7 +126,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
 	"github.com/hashicorp/go-version":      {"cluster", "scheduler"},
-	"github.com/hashicorp/hcl/v2":          {"jobspec", "jobspec/compose", "agent/config", "server/acl"},
+	"github.com/hashicorp/hcl/v2":          {"internal/hclquote", "jobspec", "jobspec/compose", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
 	"github.com/hashicorp/raft":            {"server"},
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},
@@ -150,7 +152,7 @@ var libraryUsers = map[string][]string{
 	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel"},
 	"github.com/vishvananda/netns":         {"agent/network"},
 	"golang.zx2c4.com/wireguard":           {"agent/tunnel"},
-	"github.com/zclconf/go-cty":            {"jobspec", "jobspec/compose"},
+	"github.com/zclconf/go-cty":            {"internal/hclquote", "jobspec", "jobspec/compose"},
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},
@@ -173,6 +175,10 @@ var libraryUsers = map[string][]string{
 	"github.com/moby/buildkit":           {"internal/dockerfile"},
 	"github.com/moby/patternmatcher":     {"internal/dockerfile", "internal/buildcontext"},
 	"github.com/tonistiigi/dchapes-mode": {"internal/dockerfile"},
+
+	// Sizes and passwd files, as Docker parses them.
+	"github.com/docker/go-units": {"internal/bytesize"},
+	"github.com/moby/sys/user":   {"internal/userdb", "driver/docker"},
 
 	// The default seccomp profile of container engines.
 	"github.com/moby/profiles":               {"driver/container"},

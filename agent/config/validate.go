@@ -5,7 +5,6 @@ package config
 import (
 	"fmt"
 	"maps"
-	"math"
 	"net/netip"
 	"net/url"
 	"path"
@@ -19,6 +18,7 @@ import (
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/bytesize"
 )
 
 // check returns an error with a remedy for the first invalid setting. It looks only at the values,
@@ -298,7 +298,7 @@ func (c *Agent) checkServer() error {
 	if err := checkLenient(c.Server.OIDCIssuer); err != nil {
 		return err
 	}
-	if _, ok := parseSize(c.Server.MaxSource, cluster.MaxJobSize); !ok {
+	if n, ok := bytesize.ParseBinary(c.Server.MaxSource); !ok || n > cluster.MaxJobSize {
 		return fmt.Errorf("server.job_max_source_size is %.40q: expected a size up to 1M, such as 512k, or 0 to keep none", c.Server.MaxSource)
 	}
 	return nil
@@ -307,7 +307,7 @@ func (c *Agent) checkServer() error {
 // SourceSize returns MaxSource in bytes, for web.Config. A negative result means that no
 // source is stored.
 func (s *Server) SourceSize() int {
-	if n, _ := parseSize(s.MaxSource, cluster.MaxJobSize); n > 0 {
+	if n, _ := bytesize.ParseBinary(s.MaxSource); n > 0 && n <= cluster.MaxJobSize {
 		return int(n)
 	}
 	return -1
@@ -315,33 +315,9 @@ func (s *Server) SourceSize() int {
 
 // Limits returns MaxSize and MaxUnpacked in bytes.
 func (a *Artifacts) Limits() (fetched, unpacked int64) {
-	fetched, _ = parseSize(a.MaxSize, math.MaxInt64)
-	unpacked, _ = parseSize(a.MaxUnpacked, math.MaxInt64)
+	fetched, _ = bytesize.ParseBinary(a.MaxSize)
+	unpacked, _ = bytesize.ParseBinary(a.MaxUnpacked)
 	return fetched, unpacked
-}
-
-// sizeUnits lists the suffixes that a size may have.
-var sizeUnits = []struct {
-	word string
-	unit int64
-}{{"kib", 1 << 10}, {"mib", 1 << 20}, {"gib", 1 << 30}, {"tib", 1 << 40}, {"kb", 1 << 10}, {"mb", 1 << 20}, {"gb", 1 << 30}, {"tb", 1 << 40},
-	{"k", 1 << 10}, {"m", 1 << 20}, {"g", 1 << 30}, {"t", 1 << 40}, {"b", 1}, {"", 1}}
-
-// parseSize parses a size in bytes that must not exceed limit.
-func parseSize(text string, limit int64) (n int64, ok bool) {
-	text = strings.ToLower(strings.TrimSpace(text))
-	for _, size := range sizeUnits {
-		digits, found := strings.CutSuffix(text, size.word)
-		if !found {
-			continue
-		}
-		count, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
-		if err != nil || count < 0 || count > limit/size.unit {
-			return 0, false
-		}
-		return count * size.unit, true
-	}
-	return 0, false
 }
 
 // checkDrivers validates the custom drivers of this binary and their options.
@@ -418,7 +394,7 @@ func checkArtifacts(a *Artifacts) error {
 	for _, size := range []struct{ key, text string }{
 		{"http_max_size", a.MaxSize}, {"decompression_size_limit", a.MaxUnpacked},
 	} {
-		if n, ok := parseSize(size.text, math.MaxInt64); !ok || n == 0 {
+		if n, ok := bytesize.ParseBinary(size.text); !ok || n == 0 {
 			return fmt.Errorf("client.artifact.%s is %.40q: expected a size such as 10GB", size.key, size.text)
 		}
 	}

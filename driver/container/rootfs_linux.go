@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/userdb"
 )
 
 // rootFS is a container's root directory, opened from the host. Its methods take container paths.
@@ -195,22 +197,18 @@ func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, er
 	if name == "" {
 		name = "0"
 	}
-	line := findEntry(passwd, name)
 	p.home = "/"
-	if len(line) > 5 {
-		name = line[0]
-		p.uid, _ = strconv.Atoi(line[2])
-		p.gid, _ = strconv.Atoi(line[3])
-		p.home = line[5]
+	if u, found := userdb.FindUser(string(passwd), name); found {
+		name, p.uid, p.gid, p.home = u.Name, u.Uid, u.Gid, u.Home
 	} else if p.uid, err = parseID(name); err != nil {
 		return p, fmt.Errorf("run as user %q: not found in the container's /etc/passwd", name)
 	}
 	number := func(group string) (int, error) {
-		if line := findEntry(groups, group); len(line) > 2 {
-			return strconv.Atoi(line[2])
+		if n, err := parseID(group); err == nil {
+			return n, nil
 		}
-		n, err := parseID(group)
-		if err != nil {
+		n, found := userdb.GroupID(string(groups), group)
+		if !found {
 			return 0, fmt.Errorf("run as group %q: not found in the container's /etc/group", group)
 		}
 		return n, nil
@@ -220,13 +218,9 @@ func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, er
 			return p, err
 		}
 	} else {
-		for line := range strings.Lines(string(groups)) {
-			fields := strings.Split(strings.TrimSpace(line), ":")
-			if len(fields) < 4 || !slices.Contains(strings.Split(fields[3], ","), name) {
-				continue
-			}
-			if n, err := strconv.Atoi(fields[2]); err == nil {
-				p.groups = append(p.groups, n)
+		for _, g := range userdb.Groups(string(groups)) {
+			if slices.Contains(g.List, name) {
+				p.groups = append(p.groups, g.Gid)
 			}
 		}
 	}
@@ -246,22 +240,6 @@ func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, er
 func parseID(text string) (int, error) {
 	n, err := strconv.ParseUint(text, 10, 31)
 	return int(n), err
-}
-
-// findEntry returns the fields of the entry for a name or ID in a file such as /etc/passwd, or nil
-// if there is none. A numeric string matches only IDs.
-func findEntry(text []byte, name string) []string {
-	column := 0
-	if _, err := parseID(name); err == nil {
-		column = 2
-	}
-	for line := range strings.Lines(string(text)) {
-		fields := strings.Split(strings.TrimSpace(line), ":")
-		if len(fields) > column && fields[column] == name {
-			return fields
-		}
-	}
-	return nil
 }
 
 // lookPath finds a command as a shell in the container would.

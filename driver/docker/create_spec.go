@@ -105,15 +105,6 @@ func UsesBridgeNetwork(name string, config map[string]any) (inside map[string]in
 	return inside, c.NetworkMode == "" || c.NetworkMode == "bridge" || c.NetworkMode == "default"
 }
 
-// HealthCheckDisabled reports whether a task's config disables the image's health check. name is
-// the driver name used in the job.
-func HealthCheckDisabled(name string, config map[string]any) bool {
-	var c taskConfig
-	config, _ = translateConfig(name, config)
-	driver.CheckConfig(config, &c, unsupportedTaskOptions...)
-	return c.Healthchecks.Disable
-}
-
 // PullPolicy reports whether to query the registry even if the image is cached, and whether the cached
 // image must not be used if that fails.
 func (c Container) PullPolicy() (fresh, must bool) {

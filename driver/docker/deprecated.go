@@ -20,7 +20,7 @@ func Secludes(name string, config map[string]any) (inside map[string]int, seclud
 
 // Unasked is the former name of [HealthCheckDisabled].
 //
-// Deprecated: Use [HealthCheckDisabled].
+// Deprecated: Use [EffectiveHealthCheck].
 func Unasked(name string, config map[string]any) bool {
 	return HealthCheckDisabled(name, config)
 }
@@ -65,4 +65,15 @@ func (o Options) PullIdle() time.Duration {
 // Deprecated: Use [Options.ImageGCDelay].
 func (o Options) KeepImages() time.Duration {
 	return o.ImageGCDelay()
+}
+
+// HealthCheckDisabled reports whether a task's config disables the image's health check. name is
+// the driver name used in the job.
+//
+// Deprecated: Use [EffectiveHealthCheck].
+func HealthCheckDisabled(name string, config map[string]any) bool {
+	var c taskConfig
+	config, _ = translateConfig(name, config)
+	driver.CheckConfig(config, &c, unsupportedTaskOptions...)
+	return c.Healthchecks.Disable
 }

@@ -12,8 +12,10 @@ import (
 	"strings"
 
 	"github.com/moby/moby/client"
+	"github.com/moby/sys/user"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/userdb"
 )
 
 // maxUserFile limits how much of an image's /etc/passwd or /etc/group is read.
@@ -59,6 +61,8 @@ func ImageUser(user string, image Files, open func(name string) (fs.File, error)
 	})
 }
 
+var errUnknownOwner = driver.Invalidf("the user or group does not exist in the image")
+
 // resolveUser resolves a container's user as the engine does. read returns a file of the container.
 func resolveUser(spec string, read func(name string) (string, error)) (uid, gid int, err error) {
 	if spec == "" {
@@ -69,16 +73,15 @@ func resolveUser(spec string, read func(name string) (string, error)) (uid, gid 
 	if err != nil && !isNotFound(err) && !errors.Is(err, fs.ErrNotExist) {
 		return 0, 0, err
 	}
-	user := findEntry(passwd, name)
+	entry, found := findEntry(passwd, name)
 	if uid, err = strconv.Atoi(name); err != nil {
-		uid, err = parseIDField(user, 2)
-	}
-	if err != nil {
-		return 0, 0, err
+		if !found {
+			return 0, 0, errUnknownOwner
+		}
+		uid = entry.Uid
 	}
 	if !grouped {
-		gid, _ = parseIDField(user, 3) // as in Docker, an unknown user gets root's group
-		return uid, gid, nil
+		return uid, entry.Gid, nil // as in Docker, an unknown user gets root's group
 	}
 	if gid, err = strconv.Atoi(group); err == nil {
 		return uid, gid, nil
@@ -87,32 +90,10 @@ func resolveUser(spec string, read func(name string) (string, error)) (uid, gid 
 	if err != nil {
 		return 0, 0, err
 	}
-	gid, err = parseIDField(findEntry(groups, group), 2)
-	return uid, gid, err
-}
-
-// findEntry returns the fields of the entry for name in a file such as /etc/passwd. If no name
-// matches, it matches by ID. It returns nil if there is no entry.
-func findEntry(text, name string) []string {
-	var numbered []string
-	for line := range strings.Lines(text) {
-		fields := strings.Split(strings.TrimSpace(line), ":")
-		if fields[0] == name {
-			return fields
-		}
-		if numbered == nil && len(fields) > 2 && fields[2] == name {
-			numbered = fields
-		}
+	if gid, found = userdb.GroupID(groups, group); !found {
+		return uid, 0, errUnknownOwner
 	}
-	return numbered
-}
-
-func parseIDField(fields []string, i int) (int, error) {
-	if i >= len(fields) {
-		return 0, driver.Invalidf("the user or group does not exist in the image")
-	}
-	n, err := strconv.ParseUint(fields[i], 10, 31)
-	return int(n), err
+	return uid, gid, nil
 }
 
 // readContainerFile returns the contents of a small file in a container.
@@ -132,4 +113,14 @@ func (d *Driver) readContainerFile(ctx context.Context, containerID, path string
 		return err
 	})
 	return text, err
+}
+
+// findEntry returns the passwd entry with that name, even a numeric one, or else with that UID.
+func findEntry(passwd, name string) (user.User, bool) {
+	for _, u := range userdb.Users(passwd) {
+		if u.Name == name {
+			return u, true
+		}
+	}
+	return userdb.FindUser(passwd, name)
 }

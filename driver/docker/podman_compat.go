@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/bytesize"
 )
 
 // The names of other container drivers, whose options are equivalent but named differently.
@@ -311,13 +312,7 @@ func parseSize(value any) (int64, bool) {
 		n, err := v.Int64()
 		return n, err == nil
 	case string:
-		text := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(strings.TrimSpace(v)), "b"), "i")
-		shift := 0
-		if cut := strings.TrimRight(text, "kmgt"); len(text)-len(cut) == 1 {
-			shift, text = 10*(1+strings.Index("kmgt", text[len(cut):])), cut
-		}
-		n, err := strconv.ParseInt(text, 10, 64)
-		return n << shift, err == nil && n >= 0 && n<<shift>>shift == n
+		return bytesize.ParseBinary(v)
 	}
 	return 0, false
 }

@@ -4,15 +4,14 @@ package docker
 
 import (
 	"archive/tar"
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 
 	"github.com/moby/moby/client"
+	"github.com/moby/sys/user"
 )
 
 // checkUser returns why the engine would not find the container's user or group, or "" if it would
@@ -26,8 +25,8 @@ func (d *Driver) checkUser(ctx context.Context, id string, image *imageFiles, hi
 	if err != nil {
 		return "", ctx.Err() // do not reject the task if the check itself fails
 	}
-	user, group, _ := strings.Cut(found.Config.User, ":")
-	for _, one := range []struct{ kind, name, file string }{{"user", user, "/etc/passwd"}, {"group", group, "/etc/group"}} {
+	name, group, _ := strings.Cut(found.Config.User, ":")
+	for _, one := range []struct{ kind, name, file string }{{"user", name, "/etc/passwd"}, {"group", group, "/etc/group"}} {
 		if _, err := strconv.Atoi(one.name); one.name == "" || err == nil {
 			continue
 		}
@@ -46,7 +45,7 @@ func (d *Driver) checkUser(ctx context.Context, id string, image *imageFiles, hi
 	return "", nil
 }
 
-// hasEntry reports whether a line of a container's file starts with name and a colon.
+// hasEntry reports whether a container's passwd or group file has an entry for name.
 func (d *Driver) hasEntry(ctx context.Context, id, file, name string) (has bool, err error) {
 	const limit = 1 << 20 // bytes to read
 	err = d.engine.call(ctx, func(ctx context.Context) error {
@@ -63,12 +62,10 @@ func (d *Driver) hasEntry(ctx context.Context, id, file, name string) (has bool,
 		if err != nil {
 			return fmt.Errorf("read %s: %w", file, err)
 		}
-		lines := bufio.NewScanner(io.LimitReader(archive, limit))
-		lines.Buffer(nil, limit+1)
-		for lines.Scan() && !has {
-			has = strings.HasPrefix(strings.TrimSpace(lines.Text()), name+":")
-		}
-		return lines.Err()
+		// The engine accepts malformed entries, which userdb skips. Both files start with the name.
+		entries, err := user.ParseGroupFilter(archive, func(g user.Group) bool { return g.Name == name })
+		has = len(entries) > 0
+		return err
 	})
 	return has, err
 }

@@ -64,7 +64,7 @@ func fileURL(a *cluster.Allocation, page, name string, more ...string) string {
 	return api.AllocationPage(a.ID) + "/" + page + "?" + q.Encode()
 }
 
-func formatSize(n int64) string { return formatUnits(float64(n), 1024, "B", "KB", "MB", "GB", "TB") }
+func formatSize(n int64) string { return formatBytes(float64(n)) }
 
 func showFiles(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()

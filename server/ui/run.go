@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hclquote"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -106,7 +107,7 @@ func variableFile(s *api.JobSubmission) string {
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
 		value := s.VariableFlags[name]
 		if !unquotedValue.MatchString(value) {
-			value = quoteHCL(value)
+			value = hclquote.String(value)
 		}
 		text = strings.TrimSuffix(text, "\n")
 		if text != "" {
@@ -124,11 +125,6 @@ var (
 	bareAssignment = regexp.MustCompile(`^\s*([\pL_][\pL\pN_-]*)\s*=\s*([^\s"(].*?)\s*$`)
 )
 
-// quoteHCL returns text as an HCL string literal.
-func quoteHCL(text string) string {
-	return strings.NewReplacer("${", "$${", "%{", "%%{").Replace(strconv.Quote(text))
-}
-
 // quoteBareValues quotes single-line values that are not expressions.
 func quoteBareValues(variables string) string {
 	if strings.Contains(variables, "<<") {
@@ -137,7 +133,7 @@ func quoteBareValues(variables string) string {
 	lines := strings.Split(variables, "\n")
 	for i, line := range lines {
 		if found := bareAssignment.FindStringSubmatch(line); found != nil && !unquotedValue.MatchString(found[2]) {
-			lines[i] = found[1] + " = " + quoteHCL(found[2])
+			lines[i] = found[1] + " = " + hclquote.String(found[2])
 		}
 	}
 	return strings.Join(lines, "\n")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/bytesize"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -365,12 +366,4 @@ func (h *apiHandler) submission(s *api.JobSubmission) (kept *state.Submission, w
 }
 
 // formatBytes formats a size for messages.
-func formatBytes(n int) string {
-	switch {
-	case n >= 1<<20:
-		return fmt.Sprintf("%.1f MB", float64(n)/(1<<20))
-	case n >= 1<<10:
-		return fmt.Sprintf("%.1f kB", float64(n)/(1<<10))
-	}
-	return fmt.Sprintf("%d B", n)
-}
+func formatBytes(n int) string { return bytesize.Format(int64(n), "B", "kB", "MB") }

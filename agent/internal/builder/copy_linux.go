@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/internal/buildcontext"
 	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/userdb"
 )
 
 func (b *build) prepareMkdir(ctx context.Context, step *dockerfile.Mkdir) operation {
@@ -168,30 +169,19 @@ func resolveOwner(text, passwd, groups string) (o owner, unknown string) {
 	user, group, _ := strings.Cut(text, ":")
 	if id, err := strconv.ParseUint(user, 10, 31); err == nil {
 		o = owner{int(id), int(id)}
-	} else if entry := findEntry(passwd, user); len(entry) > 3 {
-		o.uid, _ = strconv.Atoi(entry[2])
-		o.gid, _ = strconv.Atoi(entry[3])
+	} else if u, found := userdb.FindUser(passwd, user); found && user != "" {
+		o = owner{u.Uid, u.Gid}
 	} else if user != "" && user != "root" {
 		unknown = fmt.Sprintf("user %.100q", user)
 	}
 	if id, err := strconv.ParseUint(group, 10, 31); err == nil {
 		o.gid = int(id)
-	} else if entry := findEntry(groups, group); len(entry) > 2 {
-		o.gid, _ = strconv.Atoi(entry[2])
+	} else if gid, found := userdb.GroupID(groups, group); found && group != "" {
+		o.gid = gid
 	} else if group == "root" {
 		o.gid = 0
 	} else if group != "" {
 		unknown = cmp.Or(unknown, fmt.Sprintf("group %.100q", group))
 	}
 	return o, unknown
-}
-
-// findEntry returns the fields of a name's line, or nil.
-func findEntry(database, name string) []string {
-	for line := range strings.Lines(database) {
-		if name != "" && strings.HasPrefix(line, name+":") {
-			return strings.Split(strings.TrimSpace(line), ":")
-		}
-	}
-	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/diskcheck"
 )
 
 // Config lists what a Monitor watches.
@@ -125,26 +126,16 @@ func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults 
 	return faults
 }
 
-// A disk is short of space if it is below both the percentage and the size.
-const (
-	warningPercent, warningBytes   = 10, 10 << 30
-	criticalPercent, criticalBytes = 3, 1 << 30
-	warningInodePercent            = 5
-)
-
-// shortage describes a disk that is short of space or inodes, or returns "". An active fault ends
-// only a fifth above the limits. The text has whole percentages, so that it rarely changes.
+// shortage describes a disk that is short of space or inodes, or returns "". active tells whether
+// it has a fault already. The text has whole percentages, so that it rarely changes.
 func (u diskUsage) shortage(active bool) (text string, critical bool) {
-	margin := 1.0
-	if active {
-		margin = 1.2
-	}
+	space, inodes := diskcheck.Space(u.free, u.total, active), diskcheck.Inodes(u.freeInodes, u.totalInodes, active)
 	percent, inodePercent := 100*float64(u.free)/float64(u.total), 100*float64(u.freeInodes)/float64(u.totalInodes)
 	switch {
-	case u.total > 0 && percent < warningPercent*margin && float64(u.free) < warningBytes*margin:
-		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, formatSize(u.total), u.dir), percent < criticalPercent && u.free < criticalBytes
-	case u.totalInodes > 0 && inodePercent < warningInodePercent*margin:
-		return fmt.Sprintf("less than %d %% of the inodes for %s are free", int(inodePercent)+1, u.dir), inodePercent < 1
+	case space != diskcheck.OK:
+		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, formatSize(u.total), u.dir), space == diskcheck.Critical
+	case inodes != diskcheck.OK:
+		return fmt.Sprintf("less than %d %% of the inodes for %s are free", int(inodePercent)+1, u.dir), inodes == diskcheck.Critical
 	}
 	return "", false
 }

@@ -63,6 +63,8 @@ func TestJudge(t *testing.T) {
 		"under 1 GiB but not 3%":                {disk(10<<30, 1<<29), "warning disk-space a(512.0 MiB of 10.0 GiB free in /data)"},
 		"under 3% and 1 GiB":                    {disk(100<<30, 1<<29), "critical disk-space a(512.0 MiB of 100.0 GiB free in /data)"},
 		"no inodes":                             {func(in *Input) { in.Nodes[a].Facts.Disks[0].TotalInodes = 1000 }, "critical disk-space a(0 of 1000 free in /data)"},
+		"under 5 % of inodes":                   {func(in *Input) { d := &in.Nodes[a].Facts.Disks[0]; d.TotalInodes, d.FreeInodes = 1000, 49 }, "warning disk-space a(49 of 1000 free in /data)"},
+		"under 1 % of inodes":                   {func(in *Input) { d := &in.Nodes[a].Facts.Disks[0]; d.TotalInodes, d.FreeInodes = 1000, 9 }, "critical disk-space a(9 of 1000 free in /data)"},
 		"only servers need a fast disk":         {func(in *Input) { in.Nodes[a].Facts.Fsync, in.Nodes[d].Facts.Fsync = time.Second/5, time.Second/5 }, "warning fsync a(fsync takes 200ms)"},
 		"a disk that cannot be written":         {func(in *Input) { in.Nodes[d].Facts.FsyncError = "read-only" }, "critical fsync d(read-only)"},
 		"a slow client clock":                   {skew(-5*time.Second, d), "warning clock d(5s behind the servers)"},

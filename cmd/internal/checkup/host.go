@@ -9,24 +9,19 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-)
-
-// A disk is low on space when it is below both the share and the size.
-const (
-	warningFreePercent, warningFreeBytes   = 10, 10 << 30
-	criticalFreePercent, criticalFreeBytes = 3, 1 << 30
+	"github.com/cluster/cluster/internal/diskcheck"
 )
 
 func judgeDiskSpace(r *report, in Input) {
 	for _, n := range in.checked() {
 		for _, d := range n.Facts.Disks {
-			if d.FreeBytes*100 < d.TotalBytes*warningFreePercent && d.FreeBytes < warningFreeBytes {
-				r.add(severityIf(d.FreeBytes*100 < d.TotalBytes*criticalFreePercent && d.FreeBytes < criticalFreeBytes),
+			if level := diskcheck.Space(uint64(d.FreeBytes), uint64(d.TotalBytes), false); level != diskcheck.OK {
+				r.add(severityIf(level == diskcheck.Critical),
 					"The disk is almost full; a node with a full disk starts no tasks", "Free up space, move volumes to another node, or enlarge the disk.",
 					n.subject(fmt.Sprintf("%s of %s free in %s", termfmt.Bytes(d.FreeBytes), termfmt.Bytes(d.TotalBytes), d.Path)))
 			}
-			if d.TotalInodes > 0 && d.FreeInodes < d.TotalInodes/100*criticalFreePercent {
-				r.add(severityIf(d.FreeInodes == 0), "The disk is almost out of inodes, so it cannot take many more files",
+			if level := diskcheck.Inodes(uint64(d.FreeInodes), uint64(d.TotalInodes), false); level != diskcheck.OK {
+				r.add(severityIf(level == diskcheck.Critical), "The disk is almost out of inodes, so it cannot take many more files",
 					"Find directories with many small files (`du --inodes`), and delete them.",
 					n.subject(fmt.Sprintf("%d of %d free in %s", d.FreeInodes, d.TotalInodes, d.Path)))
 			}
