@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -256,9 +257,7 @@ func (f *portForwarder) dial(ctx context.Context, port string) (*api.ForwardedCo
 		if !retry || time.Now().After(deadline) {
 			return conn, err
 		}
-		select {
-		case <-time.After(forwardRetryDelay):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, forwardRetryDelay) {
 			return nil, ctx.Err()
 		}
 	}

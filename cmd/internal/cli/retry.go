@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // RetryUnavailable retries do for up to 30 seconds while the agent, or a node behind it, is
@@ -18,9 +19,7 @@ func RetryUnavailable[T any](ctx context.Context, do func() (T, error)) (T, erro
 		if cluster.CodeOf(err) != cluster.CodeUnavailable || time.Now().After(until) {
 			return done, err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pause) {
 			return done, err
 		}
 	}
@@ -38,10 +37,7 @@ const (
 
 // Sleep waits for d, or until ctx is done.
 func Sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	timeutil.Sleep(ctx, d)
 }
 
 // IsTransient reports whether a retry might succeed.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -69,5 +70,5 @@ func (app *App) SaveLogin(login link.Login) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	return link.WriteFile(file, []byte(login.FileContent()))
+	return atomicfile.WriteConcurrent(file, []byte(login.FileContent()), atomicfile.SyncFile)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -185,16 +186,13 @@ func replaceFile(name string, write func(io.Writer) error) error {
 		}
 		return errors.Join(write(out), out.Close())
 	}
-	temp, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*")
+	temp, err := atomicfile.Create(name)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(temp.Name())
-	if err = write(temp); err == nil {
-		err = temp.Sync()
-	}
-	if err = errors.Join(err, temp.Close()); err != nil {
+	defer temp.Discard()
+	if err := write(temp); err != nil {
 		return err
 	}
-	return os.Rename(temp.Name(), name)
+	return temp.Commit(atomicfile.SyncFile)
 }

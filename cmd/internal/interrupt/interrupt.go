@@ -6,6 +6,8 @@ import (
 	"context"
 	"io"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -29,12 +31,10 @@ func (r reader) Read(p []byte) (int, error) {
 	if err != io.EOF {
 		return n, err
 	}
-	select {
-	case <-r.ctx.Done():
+	if !timeutil.Sleep(r.ctx, signalDelay) {
 		return n, context.Cause(r.ctx)
-	case <-time.After(signalDelay):
-		return n, io.EOF
 	}
+	return n, io.EOF
 }
 
 // Writer returns a writer that gives up a blocked write once ctx is done. That write continues in

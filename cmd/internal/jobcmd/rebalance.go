@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -117,7 +118,7 @@ func rebalanceJob(c *cli.Context, client *api.Client, key cluster.JobKey) (healt
 				unreachableSince = now
 				c.Out.Line("%s: %v; retrying", c.Out.Clock(), c.ExplainError(err))
 			}
-			cli.Sleep(c.Ctx(), cli.MaxBackoff)
+			timeutil.Sleep(c.Ctx(), cli.MaxBackoff)
 			read = q
 			continue
 		case err != nil:

@@ -9,6 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -63,10 +64,8 @@ func WatchQuery(ctx context.Context, wake chan<- struct{}, read BlockingQuery) {
 		if err == nil && meta.Index == index && time.Since(start) > cli.MaxBackoff {
 			continue // the query timed out without a change
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 		pause = min(2*pause, cli.MaxBackoff)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/display"
 	"github.com/cluster/cluster/cmd/internal/monitor"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -80,10 +81,8 @@ func (v *ProgressView) Draw(lines []string, size cli.TerminalSize) {
 // Wait returns on a wakeup or, if again is set, after length. Meanwhile it redraws the live view to
 // keep its times current.
 func (v *ProgressView) Wait(ctx context.Context, wake <-chan struct{}, length time.Duration, again bool) error {
-	select { // debounce bursts of changes
-	case <-ctx.Done():
+	if !timeutil.Sleep(ctx, min(DebounceInterval, max(length, 0))) { // debounce bursts of changes
 		return ctx.Err()
-	case <-time.After(min(DebounceInterval, max(length, 0))):
 	}
 	for {
 		var tick <-chan time.Time

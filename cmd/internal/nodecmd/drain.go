@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/resolve"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -203,10 +204,8 @@ func monitorDrain(c *cli.Context, client *api.Client, id cluster.ID) error {
 			return meta, err
 		},
 		func(ctx context.Context, q api.Query) (api.Meta, error) { // a placement failure changes nothing on the node
-			select { // throttle: any evaluation ends this query, and a large cluster has many
-			case <-ctx.Done():
+			if !timeutil.Sleep(ctx, jobwatch.DebounceInterval) { // throttle: any evaluation ends this query, and a large cluster has many
 				return api.Meta{}, ctx.Err()
-			case <-time.After(jobwatch.DebounceInterval):
 			}
 			_, meta, err := listBlockedEvals(ctx, client, q)
 			return meta, err

@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -113,10 +114,7 @@ func waitForLeader(c *cli.Context, client *api.Client, wanted func(*api.ClusterV
 		if view, err := client.ClusterView(ctx); err == nil && wanted(view) {
 			return nil
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-		}
+		timeutil.Sleep(ctx, 200*time.Millisecond)
 	}
 	if c.Ctx().Err() != nil {
 		return c.Ctx().Err()

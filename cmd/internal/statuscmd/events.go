@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -123,9 +124,7 @@ func streamWithRetry(ctx context.Context, read func() (started bool, err error))
 		case time.Since(lost) > streamReconnectTimeout:
 			return err
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, 200*time.Millisecond) {
 			return nil
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -98,7 +99,7 @@ func Top(app *cli.App) *cli.Command {
 			}
 			show := jobwatch.NewProgressView(c)
 			for pause := topInitialDelay; ; pause = topInterval {
-				cli.Sleep(c.Ctx(), pause)
+				timeutil.Sleep(c.Ctx(), pause)
 				used, err := w.sample(c.Ctx())
 				switch {
 				case c.Ctx().Err() != nil && show.Height > 0:

@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/display"
 	"github.com/cluster/cluster/internal/logmerge"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -153,7 +154,7 @@ func (l *JobStreamer) feedMerger(ctx context.Context) error {
 			return err
 		}
 		if err != nil {
-			cli.Sleep(ctx, pause)
+			timeutil.Sleep(ctx, pause)
 			pause, q.Index = min(2*pause, cli.MaxBackoff), 0
 			continue
 		}

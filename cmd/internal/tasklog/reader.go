@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -202,10 +203,8 @@ func (l *Reader) follow(ctx context.Context) error {
 			fmt.Fprintf(l.Notes, "%s, task %q: the task has exited and its node is unreachable, so the remaining logs are unavailable\n", l.Alloc.Name(), l.Task)
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, pause) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 		pause = min(2*pause, cli.MaxBackoff)
 	}
@@ -355,7 +354,7 @@ func (l *Reader) FollowWhenStarted(ctx context.Context) error {
 		if cluster.CodeOf(err) != cluster.CodeNotFound || l.file != "" || ended || ctx.Err() != nil {
 			return err
 		}
-		cli.Sleep(ctx, cli.MinBackoff)
+		timeutil.Sleep(ctx, cli.MinBackoff)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/bytesize"
 )
 
 // ID returns the short form of an ID, or the full one if full is set.
@@ -49,15 +50,7 @@ func Megabytes(n int) string {
 
 // Bytes formats a size with a binary unit, such as "1.5 MiB".
 func Bytes(n int64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	value, unit := float64(n), 0
-	for ; value >= 1024 && unit < len(units)-1; unit++ {
-		value /= 1024
-	}
-	if unit == 0 {
-		return fmt.Sprintf("%d B", n)
-	}
-	return fmt.Sprintf("%.1f %s", value, units[unit])
+	return bytesize.Format(n, "B", "KiB", "MiB", "GiB", "TiB")
 }
 
 // Rate formats bytes per second. It returns "-" for nil.

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/hclquote"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -353,34 +354,9 @@ func survivesHCL(v *cluster.Variable) bool {
 func variableHCL(v *cluster.Variable) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "namespace    = %s\npath         = %s\ncreate_index = %d\nmodify_index = %d\ncreate_time  = %d\nmodify_time  = %d\n\nitems = {\n",
-		quoteHCL(v.Namespace), quoteHCL(v.Path), v.CreateIndex, v.ModifyIndex, v.CreateTime, v.ModifyTime)
+		hclquote.String(v.Namespace), hclquote.String(v.Path), v.CreateIndex, v.ModifyIndex, v.CreateTime, v.ModifyTime)
 	for _, key := range slices.Sorted(maps.Keys(v.Items)) {
-		fmt.Fprintf(&b, "  %s = %s\n", quoteHCL(key), quoteHCL(v.Items[key]))
+		fmt.Fprintf(&b, "  %s = %s\n", hclquote.String(key), hclquote.String(v.Items[key]))
 	}
 	return b.String() + "}\n"
-}
-
-// quoteHCL returns text as an HCL string literal.
-func quoteHCL(text string) string {
-	var b strings.Builder
-	b.WriteByte('"')
-	for i, r := range text {
-		switch {
-		case r == '"' || r == '\\':
-			b.WriteString(`\` + string(r))
-		case r == '\n':
-			b.WriteString(`\n`)
-		case r == '\r':
-			b.WriteString(`\r`)
-		case r == '\t':
-			b.WriteString(`\t`)
-		case r < ' ' || r == 0x7f:
-			fmt.Fprintf(&b, `\u%04x`, r)
-		case (r == '$' || r == '%') && strings.HasPrefix(text[i+1:], "{"):
-			b.WriteString(string(r) + string(r))
-		default:
-			b.WriteRune(r)
-		}
-	}
-	return b.String() + `"`
 }

@@ -13,7 +13,6 @@ import (
 	"io/fs"
 	"net/url"
 	"reflect"
-	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -22,6 +21,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/bytesize"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -263,21 +263,11 @@ func applyVolumeFlags(c *cli.Context, v *cluster.Volume, capacity *string) error
 // parseSize parses a size in bytes. 10GB is 10 × 1000³, and 10GiB is 10 × 1024³.
 func parseSize(text string) (int64, error) {
 	text = strings.ToUpper(strings.TrimSpace(text))
-	digits := strings.TrimRight(text, " BKMGTPI")
-	unit := strings.TrimSuffix(strings.TrimSpace(text[len(digits):]), "B")
-	base := 1000.0
-	if short, binary := strings.CutSuffix(unit, "I"); binary {
-		unit, base = short, 1024
-	}
-	factor := 1.0
-	for range strings.Index(" KMGTP", cmp.Or(unit, " ")) {
-		factor *= base
-	}
-	n, err := strconv.ParseFloat(digits, 64)
-	if err != nil || strings.Trim(digits, "0123456789.") != "" || len(unit) > 1 || base == 1024 && unit == "" || n*factor >= 1<<62 {
+	n, ok := bytesize.Parse(text)
+	if !ok {
 		return 0, fmt.Errorf("read size %q: expected a number and a unit, such as 10GB or 512MiB", cli.TruncateInput(text))
 	}
-	return int64(n * factor), nil
+	return n, nil
 }
 
 func volumeList(app *cli.App) *cli.Command {

@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/monitor"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -161,7 +162,7 @@ func waitForAll(c *cli.Context, ctx context.Context, all []*waitTarget, wake <-c
 			return reportWaitTimeout(c, all, report)
 		case <-settling:
 		case <-wake:
-			cli.Sleep(ctx, jobwatch.DebounceInterval) // debounce bursts of changes
+			timeutil.Sleep(ctx, jobwatch.DebounceInterval) // debounce bursts of changes
 		}
 	}
 }
