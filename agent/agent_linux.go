@@ -27,7 +27,6 @@ import (
 	"github.com/cluster/cluster/agent/internal/builder"
 	"github.com/cluster/cluster/agent/internal/clonecheck"
 	"github.com/cluster/cluster/agent/internal/datadir"
-	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/faults"
 	"github.com/cluster/cluster/agent/internal/hostfacts"
@@ -35,12 +34,13 @@ import (
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/agent/internal/metrics"
+	"github.com/cluster/cluster/agent/internal/netdoctor"
+	"github.com/cluster/cluster/agent/internal/nodecreds"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/status"
-	"github.com/cluster/cluster/agent/internal/trust"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
@@ -94,7 +94,7 @@ type agent struct {
 	options
 	id       cluster.ID
 	identity *link.Identity
-	trust    trust.State
+	trust    nodecreds.State
 
 	// Communication with other nodes.
 	rpcPort       *link.Mux
@@ -113,7 +113,7 @@ type agent struct {
 	localListener *memconn.Listener // serves the API to the components of this process
 	status        status.Reporter
 	upgrader      *upgrade.Upgrader
-	doctor        *doctor.Doctor
+	doctor        *netdoctor.Doctor
 	facts         *hostfacts.Collector
 	faults        faults.Monitor
 	backups       autobackup.Tracker

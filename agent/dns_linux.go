@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/dns"
-	"github.com/cluster/cluster/agent/internal/declared"
+	"github.com/cluster/cluster/agent/internal/jobservices"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -47,12 +47,12 @@ func (a *agent) openDNS() (err error) {
 }
 
 // newDeclaredWatcher prepares the watch of the service names in registered jobs.
-func (a *agent) newDeclaredWatcher() (*declared.Watcher, error) {
+func (a *agent) newDeclaredWatcher() (*jobservices.Watcher, error) {
 	client, err := api.New(api.Config{HTTP: a.localListener.HTTPClient()})
 	if err != nil {
 		return nil, err
 	}
-	return declared.New(declared.Config{File: a.dir.DeclaredServices(), Logger: a.logger,
+	return jobservices.New(jobservices.Config{File: a.dir.DeclaredServices(), Logger: a.logger,
 		Query: func(ctx context.Context, q api.Query) (*api.SelfDeclaredServicesResponse, error) {
 			return client.DeclaredServices(ctx, a.id, q)
 		}}), nil
@@ -60,7 +60,7 @@ func (a *agent) newDeclaredWatcher() (*declared.Watcher, error) {
 
 // consulNamespaces returns the function that chooses the namespace for Consul's DNS names, or nil if
 // they are disabled.
-func (a *agent) consulNamespaces(names *declared.Watcher) dns.NamespaceFunc {
+func (a *agent) consulNamespaces(names *jobservices.Watcher) dns.NamespaceFunc {
 	if !a.cfg.ConsulDNS {
 		return nil
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/faults"
+	"github.com/cluster/cluster/agent/internal/nodecreds"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/systemd"
-	"github.com/cluster/cluster/agent/internal/trust"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/state"
 )
@@ -34,7 +34,7 @@ func (a *agent) openGossip() error {
 		return fmt.Errorf("create gossip directory: %w", err)
 	}
 	g, err := gossip.Open(gossip.Config{
-		ID: a.id, Cluster: a.identity.Cluster().String(), Keys: trust.GossipKeys(a.identity),
+		ID: a.id, Cluster: a.identity.Cluster().String(), Keys: nodecreds.GossipKeys(a.identity),
 		Bind: c.SerfAddress(), Advertise: a.advertised.Gossip, Transport: a.gossipTransport,
 		Hint: a.advertised.RPC, Registration: gossipRegistration, Sign: a.identity.Sign, Certificate: func() []byte { return a.identity.Leaf().Raw },
 		Verify: func(node cluster.ID, certificate, digest, signature []byte) error {

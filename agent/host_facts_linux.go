@@ -5,8 +5,8 @@ package agent
 import (
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/hostfacts"
+	"github.com/cluster/cluster/agent/internal/netdoctor"
 )
 
 // newFactCollector returns the collector of the node's facts. All other components must be open.
@@ -18,6 +18,6 @@ func (a *agent) newFactCollector() *hostfacts.Collector {
 	return hostfacts.New(hostfacts.Config{
 		Agent: &a.cfg, Self: a.id, Version: a.version, IsServer: a.server != nil, Now: now, Dir: a.dir, Identity: a.identity,
 		Directory: a.directory, Gossip: a.gossip, Dialer: a.dialer, Transport: a.transport,
-		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: doctor.ProbeTunnel, Ingress: a.ingress.Load,
+		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: netdoctor.ProbeTunnel, Ingress: a.ingress.Load,
 	})
 }

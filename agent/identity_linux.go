@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/cluster/cluster/agent/internal/trust"
+	"github.com/cluster/cluster/agent/internal/nodecreds"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -57,10 +57,10 @@ func (a *agent) runCredentials(ctx context.Context) error {
 	if a.server == nil && a.apiServer.NeedsCertificate() {
 		group.Go(func() error { return a.apiServer.RenewCertificate(ctx, client, a.identity) })
 	}
-	c := trust.Config{
+	c := nodecreds.Config{
 		Identity: a.identity, API: client, Directory: a.directory, Gossip: a.gossip, State: &a.trust, Dial: a.dial, Logger: a.logger,
 	}
-	group.Go(func() error { return trust.RenewCertificate(ctx, c) })
-	group.Go(func() error { return trust.SyncKeyring(ctx, c) })
+	group.Go(func() error { return nodecreds.RenewCertificate(ctx, c) })
+	group.Go(func() error { return nodecreds.SyncKeyring(ctx, c) })
 	return group.Wait()
 }

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/agent/internal/allocnet"
-	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/drivers"
+	"github.com/cluster/cluster/agent/internal/netdoctor"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -38,8 +38,8 @@ func (a *agent) openOverlay() {
 }
 
 // newDoctor returns the network diagnostics. All other components must be open.
-func (a *agent) newDoctor() *doctor.Doctor {
-	return doctor.New(doctor.Config{
+func (a *agent) newDoctor() *netdoctor.Doctor {
+	return netdoctor.New(netdoctor.Config{
 		Self: a.id, Name: a.cfg.Name, IsClient: a.client != nil, ScratchDir: filepath.Join(string(a.dir), "rehearsal"),
 		Networks: a.networks, Tunnel: a.overlay.Tunnel(), Members: a.directory.Members,
 		TaskAddr: a.advertised.Tasks, PublicAddr: a.reachability.PublicAddr,

@@ -9,9 +9,9 @@ import (
 	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/clonecheck"
+	"github.com/cluster/cluster/agent/internal/nodecreds"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/ports"
-	"github.com/cluster/cluster/agent/internal/trust"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/wait"
 	"github.com/cluster/cluster/server/link"
@@ -71,7 +71,7 @@ func (a *agent) peerHandler() http.Handler {
 		mux.Handle(a.server.RelayHandler())
 		mux.Handle("/", a.api)
 	} else {
-		mux.Handle("/v1/client/", trust.ServersOnly(a.nodeHandler()))
+		mux.Handle("/v1/client/", nodecreds.ServersOnly(a.nodeHandler()))
 	}
 	return a.trust.RejectRemoved(mux)
 }

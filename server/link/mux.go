@@ -18,7 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
-	"github.com/cluster/cluster/server/internal/pace"
+	"github.com/cluster/cluster/server/internal/throttle"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -43,7 +43,7 @@ type Mux struct {
 	heartbeats *connQueue
 	reverse    *connQueue
 	handshakes *ConnLimiter // limits unauthenticated connections
-	pacer      *pace.Pacer
+	pacer      *throttle.Pacer
 }
 
 // PortConfig configures a [Mux].
@@ -62,7 +62,7 @@ type PortConfig struct {
 func NewMux(c PortConfig) *Mux {
 	at := c.Listener.Addr()
 	return &Mux{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewConnLimiter(maxHandshakes, maxHandshakesPerHost),
-		pacer: pace.New(handshakesPerCPU * runtime.GOMAXPROCS(0))}
+		pacer: throttle.New(handshakesPerCPU * runtime.GOMAXPROCS(0))}
 }
 
 // Raft returns the listener for Raft connections from permitted servers.

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 )
@@ -19,7 +19,7 @@ func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResul
 	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
 	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
 	return jobResult(r, sn, func(j *cluster.Job) any {
-		d := evidence.Collect(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.DiagnosisInput) {
+		d := diagnosis.Collect(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.DiagnosisInput) {
 			addStorage(r, sn, e)
 			e.Preemptor = func(id cluster.ID) *cluster.Allocation { return readableAlloc(r, sn, id) }
 		}).Diagnose()

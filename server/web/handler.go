@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
-	"github.com/cluster/cluster/server/internal/pace"
+	"github.com/cluster/cluster/server/internal/throttle"
 	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -103,8 +103,8 @@ type apiHandler struct {
 	volumes         *volumes.Manager
 	upstreams       upstreamCache
 	encodedJobs     encodedJobCache
-	assignmentPacer *pace.Pacer
-	reportPacer     *pace.Pacer
+	assignmentPacer *throttle.Pacer
+	reportPacer     *throttle.Pacer
 	nodeWork        workSlots
 	routes          routeTable
 	httpMetrics     httpMetrics

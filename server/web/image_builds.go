@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -174,7 +174,7 @@ func imageBuildStatus(sn *state.Snapshot, namespace, id string) api.ImageBuild {
 	if job.Stop {
 		build.Ended = "the build job was stopped"
 	} else if first == nil {
-		build.Pending = buildjob.Pending(evidence.Collect(sn, job, slices.Collect(sn.Nodes()), time.Now()).Diagnose())
+		build.Pending = buildjob.Pending(diagnosis.Collect(sn, job, slices.Collect(sn.Nodes()), time.Now()).Diagnose())
 	}
 	return build
 }

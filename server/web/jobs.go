@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -112,7 +112,7 @@ func readJob(r *request, sn *state.Snapshot) (readResult, error) {
 func readJobSummary(r *request, sn *state.Snapshot) (readResult, error) {
 	return jobResult(r, sn, func(j *cluster.Job) any {
 		summary := sn.JobSummary(j.Namespace, j.ID)
-		summary.HeldUp = evidence.BlockedLaunch(sn, j, time.Now())
+		summary.HeldUp = diagnosis.BlockedLaunch(sn, j, time.Now())
 		return summary
 	}, state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg))
 }

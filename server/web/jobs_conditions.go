@@ -10,7 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -63,7 +63,7 @@ func (c *jobConditions) conditionOf(j *cluster.Job) api.JobCondition {
 			c.nodesByID[node.ID] = node
 		}
 	}
-	e := evidence.Collect(c.snapshot, j, c.nodes, c.now)
+	e := diagnosis.Collect(c.snapshot, j, c.nodes, c.now)
 	e.Node = func(id cluster.ID) *cluster.Node { return c.nodesByID[id] } // called once per allocation
 	d := e.Diagnose()
 	found := api.JobCondition{

@@ -9,15 +9,15 @@ package web
 import (
 	"runtime"
 
-	"github.com/cluster/cluster/server/internal/pace"
+	"github.com/cluster/cluster/server/internal/throttle"
 )
 
 // nodeResponsesPerCPU is the rate of each kind of response, per second. It takes about a tenth of a
 // CPU.
 const nodeResponsesPerCPU = 500
 
-func newNodePacer() *pace.Pacer {
-	return pace.New(nodeResponsesPerCPU * runtime.GOMAXPROCS(0))
+func newNodePacer() *throttle.Pacer {
+	return throttle.New(nodeResponsesPerCPU * runtime.GOMAXPROCS(0))
 }
 
 // workSlots limits the handlers that encode or decode allocations at once. That takes milliseconds

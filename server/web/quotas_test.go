@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 )
 
 func TestQuotaHoldsUnderConcurrency(t *testing.T) {
@@ -58,14 +58,14 @@ func TestLaunchBlockedByQuotaIsReported(t *testing.T) {
 	w.mustDo("PUT", "/v1/namespace/default", `{"Quota": "one"}`)
 	w.submit(batchText("nightly", `"Periodic": {"Specs": ["@daily"]}`))
 	job, tomorrow := w.Snapshot().Job("default", "nightly"), time.Now().Add(24*time.Hour)
-	if got := evidence.BlockedLaunch(w.Snapshot(), job, tomorrow); got != "" {
+	if got := diagnosis.BlockedLaunch(w.Snapshot(), job, tomorrow); got != "" {
 		t.Errorf("with room: %s", got)
 	}
 	w.submit(batchText("other", `"Priority": 50`))
-	if got := evidence.BlockedLaunch(w.Snapshot(), job, tomorrow); !strings.Contains(got, `job "nightly/periodic-`) || !strings.Contains(got, `exceeds quota "one": it requests 1 more allocation`) {
+	if got := diagnosis.BlockedLaunch(w.Snapshot(), job, tomorrow); !strings.Contains(got, `job "nightly/periodic-`) || !strings.Contains(got, `exceeds quota "one": it requests 1 more allocation`) {
 		t.Errorf("without room: %s", got)
 	}
-	if got := evidence.BlockedLaunch(w.Snapshot(), job, time.Unix(0, job.SubmitTime)); got != "" {
+	if got := diagnosis.BlockedLaunch(w.Snapshot(), job, time.Unix(0, job.SubmitTime)); got != "" {
 		t.Errorf("before its time: %s", got)
 	}
 }

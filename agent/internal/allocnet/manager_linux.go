@@ -19,9 +19,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/dns"
-	"github.com/cluster/cluster/agent/internal/aliases"
 	"github.com/cluster/cluster/agent/internal/datadir"
-	"github.com/cluster/cluster/agent/internal/declared"
+	"github.com/cluster/cluster/agent/internal/jobservices"
+	"github.com/cluster/cluster/agent/internal/netaliases"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
@@ -60,7 +60,7 @@ type Manager struct {
 	upstreams  func() []string // resolvers for names outside the cluster
 	directory  *peers.Directory
 	serviceIPs *serviceIPAllocator
-	declared   *declared.Watcher
+	declared   *jobservices.Watcher
 	policy     *policyEnforcer
 	catalog    atomic.Pointer[cluster.Catalog] // with virtual IPs, as allocations see it
 	log        *slog.Logger
@@ -74,7 +74,7 @@ type Manager struct {
 	addresses   atomic.Pointer[map[netip.Addr]cluster.ID]
 	attached    atomic.Pointer[[]network.Attached] // the allocations with named networks
 
-	aliases       atomic.Pointer[aliases.Table] // nil before the first sync
+	aliases       atomic.Pointer[netaliases.Table] // nil before the first sync
 	readiness     func(cluster.ID) cluster.NetworkReadiness
 	recordChanged chan<- struct{}
 
@@ -199,7 +199,7 @@ func (m *Manager) AllocAt(address netip.Addr) (alloc cluster.ID, found bool) {
 }
 
 // SetDeclared sets the source of the service names in registered jobs. It must be called before Run.
-func (m *Manager) SetDeclared(w *declared.Watcher) { m.declared = w }
+func (m *Manager) SetDeclared(w *jobservices.Watcher) { m.declared = w }
 
 // AwaitServiceNames implements work.NetworkDNS.
 func (m *Manager) AwaitServiceNames(ctx context.Context, jobIndex uint64) {
@@ -476,7 +476,7 @@ func (m *Manager) syncServices() {
 	defer m.servicesMu.Unlock()
 	catalog := m.directory.Catalog().WithDeclared(m.declared.Names())
 	all := withUpstreams(catalog.VIPServices(m.self), m.Upstreams())
-	table := aliases.New(aliases.Input{Self: m.self, Catalog: catalog, Local: m.NetworkEndpoints(), Declared: m.declared.Aliases()})
+	table := netaliases.New(netaliases.Input{Self: m.self, Catalog: catalog, Local: m.NetworkEndpoints(), Declared: m.declared.Aliases()})
 	addresses := m.serviceIPs.assign(withAliases(all, table))
 	virtual := make([]network.ServiceVIP, 0, len(all))
 	if m.NftablesError() == nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/dns"
-	"github.com/cluster/cluster/agent/internal/aliases"
+	"github.com/cluster/cluster/agent/internal/netaliases"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -73,7 +73,7 @@ func aliasServiceName(a cluster.NetworkAlias) cluster.ServiceName {
 }
 
 // withAliases returns the services and the table's aliases, which share the range of virtual IPs.
-func withAliases(services []cluster.VIPService, table *aliases.Table) []cluster.VIPService {
+func withAliases(services []cluster.VIPService, table *netaliases.Table) []cluster.VIPService {
 	all := slices.Clip(services)
 	for _, a := range table.Aliases() {
 		all = append(all, cluster.VIPService{ServiceName: aliasServiceName(a)})
@@ -82,7 +82,7 @@ func withAliases(services []cluster.VIPService, table *aliases.Table) []cluster.
 }
 
 // aliasVIPs gives the table's aliases their addresses, and returns them for the kernel.
-func aliasVIPs(table *aliases.Table, addresses map[cluster.ServiceName]netip.Addr) (all []network.ServiceVIP) {
+func aliasVIPs(table *netaliases.Table, addresses map[cluster.ServiceName]netip.Addr) (all []network.ServiceVIP) {
 	const maxComment = 120 // the kernel limits the comment of a set element
 	table.SetVirtualIPs(func(a cluster.NetworkAlias) netip.Addr { return addresses[aliasServiceName(a)] })
 	for _, a := range table.Aliases() {
@@ -100,7 +100,7 @@ func aliasVIPs(table *aliases.Table, addresses map[cluster.ServiceName]netip.Add
 }
 
 // networkPeers returns the addresses that may connect to the table's local members.
-func networkPeers(table *aliases.Table, members []cluster.Member) network.Peers {
+func networkPeers(table *netaliases.Table, members []cluster.Member) network.Peers {
 	peers := network.Peers{Members: table.Members()}
 	if len(peers.Members) == 0 {
 		return peers

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/datadir"
-	"github.com/cluster/cluster/agent/internal/declared"
+	"github.com/cluster/cluster/agent/internal/jobservices"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
@@ -40,7 +40,7 @@ func withRestartedManager(t *testing.T, f func(*Manager)) {
 				return err
 			}
 			defer m.Networks.Known(func(cluster.ID) bool { return false })
-			m.SetDeclared(declared.New(declared.Config{File: dir.DeclaredServices(), Logger: log}))
+			m.SetDeclared(jobservices.New(jobservices.Config{File: dir.DeclaredServices(), Logger: log}))
 			m.policy.once.Do(func() { close(m.policy.loaded) })
 			if _, err = m.Networks.Join(t.Context(), network.Spec{Alloc: cluster.ID{7}}); err != nil {
 				return err

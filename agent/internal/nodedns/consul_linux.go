@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ScopeSource provides the service scope; see declared.Watcher.
+// ScopeSource provides the service scope; see jobservices.Watcher.
 type ScopeSource interface {
 	Scope(jobIndex uint64) (scope *cluster.ServiceScope, settled bool)
 	Await(ctx context.Context, jobIndex uint64)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/dns"
-	"github.com/cluster/cluster/agent/internal/declared"
+	"github.com/cluster/cluster/agent/internal/jobservices"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -28,9 +28,9 @@ type Config struct {
 	Address  string // host:port to listen on
 	Self     cluster.ID
 	Catalog  func() *cluster.Catalog
-	Consul   dns.NamespaceFunc // nil if Consul's names are forwarded
-	Declared *declared.Watcher // run along with the server; may be nil
-	Sockets  *Sockets          // nil if no supervisor holds sockets across restarts
+	Consul   dns.NamespaceFunc    // nil if Consul's names are forwarded
+	Declared *jobservices.Watcher // run along with the server; may be nil
+	Sockets  *Sockets             // nil if no supervisor holds sockets across restarts
 }
 
 // Server is the node's DNS server.

@@ -16,8 +16,8 @@ import (
 	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/metrics"
+	"github.com/cluster/cluster/agent/internal/nodecreds"
 	"github.com/cluster/cluster/agent/internal/peers"
-	"github.com/cluster/cluster/agent/internal/trust"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
@@ -37,7 +37,7 @@ type Config struct {
 	Identity       *link.Identity
 	Directory      *peers.Directory
 	Dialer         *link.Dialer
-	Trust          *trust.State
+	Trust          *nodecreds.State
 	Record         func() cluster.Record // returns the node's current gossip record
 	Conflicts      func() []string
 	IngressMetrics func() []figure.Sample

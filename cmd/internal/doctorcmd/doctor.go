@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/checkup"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/doctorchecks"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
@@ -27,7 +27,7 @@ func Command(app *cli.App) *cli.Command {
 		Name: "doctor", Short: "check all nodes for problems, and suggest fixes",
 		Long: "Each node measures its host and probes the ports of a few other nodes. Nothing is changed. A node\n" +
 			"that is down or too old is reported as not checked. The checks are:\n\n" +
-			"  " + strings.Join(checkup.Names()[:6], ", ") + ",\n  " + strings.Join(checkup.Names()[6:], ", ") + "\n\n" +
+			"  " + strings.Join(doctorchecks.Names()[:6], ", ") + ",\n  " + strings.Join(doctorchecks.Names()[6:], ", ") + "\n\n" +
 			"Exit status: 0 if there are no findings, 2 if there are any, and 1 if the command failed.",
 		Example: "cluster doctor\ncluster doctor -node web1 -json\ncluster doctor -skip backups,resolver",
 		Flags: []cli.Flag{
@@ -45,7 +45,7 @@ func Command(app *cli.App) *cli.Command {
 // doctorReport is the output of `cluster doctor -json`.
 type doctorReport struct {
 	Healthy  bool // there are no findings
-	Findings []checkup.Finding
+	Findings []doctorchecks.Finding
 	Skipped  []string `json:",omitempty"` // the checks of -skip
 	Nodes    []doctorNode
 }
@@ -69,7 +69,7 @@ func runDoctor(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	in := checkup.Input{Skip: skip, OtherNames: map[cluster.ID]string{}, Unavailable: map[string]error{}}
+	in := doctorchecks.Input{Skip: skip, OtherNames: map[cluster.ID]string{}, Unavailable: map[string]error{}}
 	if err := listDoctorNodes(c, client, &in); err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func runDoctor(c *cli.Context) error {
 		return err
 	}
 	in.Now = c.App.Now()
-	report := doctorReport{Findings: checkup.Judge(in), Skipped: skip}
+	report := doctorReport{Findings: doctorchecks.Judge(in), Skipped: skip}
 	report.Healthy = len(report.Findings) == 0
 	for _, n := range in.Nodes {
 		report.Nodes = append(report.Nodes, doctorNode{ID: n.ID, Name: n.Name, Checked: n.Facts != nil, Facts: n.Facts})
@@ -99,8 +99,8 @@ func runDoctor(c *cli.Context) error {
 
 func skippedChecks(c *cli.Context) (skip []string, err error) {
 	for name := range strings.SplitSeq(strings.Join(c.StringSlice("skip"), ","), ",") {
-		if name = strings.TrimSpace(name); name != "" && !slices.Contains(checkup.Names(), name) {
-			return nil, fmt.Errorf("read flag -skip: there is no check %q: the checks are %s", cli.TruncateInput(name), strings.Join(checkup.Names(), ", "))
+		if name = strings.TrimSpace(name); name != "" && !slices.Contains(doctorchecks.Names(), name) {
+			return nil, fmt.Errorf("read flag -skip: there is no check %q: the checks are %s", cli.TruncateInput(name), strings.Join(doctorchecks.Names(), ", "))
 		}
 		if name != "" && !slices.Contains(skip, name) {
 			skip = append(skip, name)
@@ -110,7 +110,7 @@ func skippedChecks(c *cli.Context) (skip []string, err error) {
 }
 
 // listDoctorNodes sets the nodes to check. Stale reads let that work without a leader.
-func listDoctorNodes(c *cli.Context, client *api.Client, in *checkup.Input) error {
+func listDoctorNodes(c *cli.Context, client *api.Client, in *doctorchecks.Input) error {
 	view, err := client.ClusterView(c.Ctx())
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func listDoctorNodes(c *cli.Context, client *api.Client, in *checkup.Input) erro
 	}
 	for _, n := range all {
 		if len(wanted) == 0 || slices.ContainsFunc(wanted, func(input string) bool { return matches(n, input) }) {
-			in.Nodes = append(in.Nodes, checkup.Node{ID: n.ID, Name: n.Name, Version: n.Version, Down: n.Down})
+			in.Nodes = append(in.Nodes, doctorchecks.Node{ID: n.ID, Name: n.Name, Version: n.Version, Down: n.Down})
 		} else {
 			in.OtherNames[n.ID] = n.Name
 		}
@@ -145,10 +145,10 @@ func listDoctorNodes(c *cli.Context, client *api.Client, in *checkup.Input) erro
 }
 
 // gatherNodeFacts fills in the facts of the nodes that are not down.
-func gatherNodeFacts(c *cli.Context, client *api.Client, in checkup.Input) {
+func gatherNodeFacts(c *cli.Context, client *api.Client, in doctorchecks.Input) {
 	var probes []string
 	for probe, checks := range map[string][]string{
-		api.ProbeFsync: {checkup.CheckFsync}, api.ProbeResolver: {checkup.CheckResolver}, api.ProbePeers: {checkup.CheckPorts, checkup.CheckMTU},
+		api.ProbeFsync: {doctorchecks.CheckFsync}, api.ProbeResolver: {doctorchecks.CheckResolver}, api.ProbePeers: {doctorchecks.CheckPorts, doctorchecks.CheckMTU},
 	} {
 		if !slices.ContainsFunc(checks, func(check string) bool { return !slices.Contains(in.Skip, check) }) {
 			probes = append(probes, probe)
@@ -185,7 +185,7 @@ func gatherNodeFacts(c *cli.Context, client *api.Client, in checkup.Input) {
 }
 
 // gatherClusterFacts reads the backups, certificates and jobs from the cluster state.
-func gatherClusterFacts(c *cli.Context, client *api.Client, in *checkup.Input) {
+func gatherClusterFacts(c *cli.Context, client *api.Client, in *doctorchecks.Input) {
 	ctx, cancel := context.WithTimeout(c.Ctx(), c.Duration("timeout"))
 	defer cancel()
 	backup, backupErr := client.KeptBackup(ctx)
@@ -194,10 +194,10 @@ func gatherClusterFacts(c *cli.Context, client *api.Client, in *checkup.Input) {
 	}
 	var volumesErr error
 	in.Volumes, _, volumesErr = client.Volumes(ctx, api.Query{Namespace: cluster.AllNamespaces, Stale: true})
-	in.Unavailable[checkup.CheckBackups] = cmp.Or(backupErr, volumesErr)
-	in.Certificates, _, in.Unavailable[checkup.CheckCertificates] = client.Certificates(ctx, api.Query{Stale: true})
-	if !slices.Contains(in.Skip, checkup.CheckHostAccess) {
-		in.Jobs, in.Unavailable[checkup.CheckHostAccess] = readActiveJobs(ctx, client)
+	in.Unavailable[doctorchecks.CheckBackups] = cmp.Or(backupErr, volumesErr)
+	in.Certificates, _, in.Unavailable[doctorchecks.CheckCertificates] = client.Certificates(ctx, api.Query{Stale: true})
+	if !slices.Contains(in.Skip, doctorchecks.CheckHostAccess) {
+		in.Jobs, in.Unavailable[doctorchecks.CheckHostAccess] = readActiveJobs(ctx, client)
 	}
 }
 
@@ -233,10 +233,10 @@ func readActiveJobs(ctx context.Context, client *api.Client) ([]*cluster.Job, er
 const maxFindingSubjects = 5
 
 func showDoctorReport(c *cli.Context, report doctorReport) {
-	count := map[checkup.Severity]int{}
+	count := map[doctorchecks.Severity]int{}
 	for _, f := range report.Findings {
 		count[f.Severity]++
-		color := map[checkup.Severity]string{checkup.Critical: "31", checkup.Warning: "33", checkup.NotChecked: "36"}[f.Severity]
+		color := map[doctorchecks.Severity]string{doctorchecks.Critical: "31", doctorchecks.Warning: "33", doctorchecks.NotChecked: "36"}[f.Severity]
 		c.Out.Line("%s %s: %s", c.Out.Paint(color, "["+string(f.Severity)+"]"), c.Out.Bold(f.Check), termfmt.OneLine(f.Message))
 		for i, subject := range f.Subjects {
 			if i == maxFindingSubjects && !c.Bool("verbose") {
@@ -255,9 +255,9 @@ func showDoctorReport(c *cli.Context, report doctorReport) {
 	}
 	summary := "no problems found"
 	if !report.Healthy {
-		summary = fmt.Sprintf("%d critical, %s", count[checkup.Critical], termfmt.Plural(count[checkup.Warning], "warning"))
+		summary = fmt.Sprintf("%d critical, %s", count[doctorchecks.Critical], termfmt.Plural(count[doctorchecks.Warning], "warning"))
 	}
-	if count[checkup.NotChecked] > 0 {
+	if count[doctorchecks.NotChecked] > 0 {
 		summary += ", but the results are incomplete"
 	}
 	if len(report.Skipped) > 0 {

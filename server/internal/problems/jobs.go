@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 )
 
 // rollbackNotice is how long a failed deployment stays a problem after its job was rolled back.
@@ -36,7 +36,7 @@ func (f *finder) findJobProblems() {
 }
 
 func (f *finder) diagnose(job *cluster.Job) *cluster.Diagnosis {
-	return evidence.Collect(f.Snapshot, job, f.nodes, f.Now).Diagnose()
+	return diagnosis.Collect(f.Snapshot, job, f.nodes, f.Now).Diagnose()
 }
 
 func jobKey(job *cluster.Job) string { return job.Namespace + "/" + job.ID }

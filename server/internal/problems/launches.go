@@ -10,7 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/evidence"
+	"github.com/cluster/cluster/server/internal/diagnosis"
 )
 
 const (
@@ -76,7 +76,7 @@ func (f *finder) missedLaunch(job *cluster.Job, launches []*cluster.Job) (reason
 	if history == nil {
 		return "", at, nil
 	}
-	if blocked := evidence.BlockedLaunch(f.Snapshot, job, f.Now); blocked != "" {
+	if blocked := diagnosis.BlockedLaunch(f.Snapshot, job, f.Now); blocked != "" {
 		return "its launch is blocked: " + blocked, at, nil
 	}
 	if history.LastSkipped != 0 && history.LastSkipped == history.Last {

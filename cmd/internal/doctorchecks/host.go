@@ -1,6 +1,6 @@
 // This file judges each host by itself: disks, cgroups, containers, firewalls and resolvers.
 
-package checkup
+package doctorchecks
 
 import (
 	"fmt"

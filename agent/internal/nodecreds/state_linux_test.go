@@ -1,4 +1,4 @@
-package trust
+package nodecreds
 
 import (
 	"crypto/tls"

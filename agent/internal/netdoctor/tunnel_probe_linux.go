@@ -1,6 +1,6 @@
 // This file probes one tunnel peer for `cluster doctor`.
 
-package doctor
+package netdoctor
 
 import (
 	"context"

@@ -1,6 +1,6 @@
-// Package pace spaces out the work that thousands of nodes cause on a server. Go runs goroutines in
+// Package throttle spaces out the work that thousands of nodes cause on a server. Go runs goroutines in
 // order of arrival, so Raft's heartbeats would otherwise wait behind all of it.
-package pace
+package throttle
 
 import (
 	"context"

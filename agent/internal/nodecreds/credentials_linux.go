@@ -1,6 +1,6 @@
 // This file renews the node certificate and follows the rotation of gossip keys.
 
-package trust
+package nodecreds
 
 import (
 	"context"

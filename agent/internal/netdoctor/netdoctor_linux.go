@@ -1,6 +1,6 @@
 // This file runs the steps of `cluster doctor network`.
 
-package doctor
+package netdoctor
 
 import (
 	"cmp"

@@ -1,6 +1,6 @@
 // This file tracks removed nodes and authorizes requests on the RPC port.
 
-package trust
+package nodecreds
 
 import (
 	"net/http"

@@ -1,6 +1,6 @@
-// Package checkup judges the facts that `cluster doctor` has gathered. It is pure: the same
+// Package doctorchecks judges the facts that `cluster doctor` has gathered. It is pure: the same
 // [Input] always gives the same findings.
-package checkup
+package doctorchecks
 
 import (
 	"cmp"

@@ -1,5 +1,5 @@
-// Package evidence gathers the input of a job's diagnosis from the state.
-package evidence
+// Package diagnosis gathers the input of a job's diagnosis from the state.
+package diagnosis
 
 import (
 	"slices"

@@ -1,6 +1,6 @@
 // This file has the TCP, DNS and ICMP probes.
 
-package doctor
+package netdoctor
 
 import (
 	"bytes"

@@ -1,7 +1,7 @@
 // This file judges what needs several nodes or the cluster state: clocks, versions, certificates and
 // backups.
 
-package checkup
+package doctorchecks
 
 import (
 	"cmp"

@@ -1,6 +1,6 @@
 // This file judges the probes between nodes: blocked ports and MTU.
 
-package checkup
+package doctorchecks
 
 import (
 	"fmt"

@@ -1,6 +1,6 @@
 // This file judges the stored jobs.
 
-package checkup
+package doctorchecks
 
 import "github.com/cluster/cluster/internal/hostaccess"
 

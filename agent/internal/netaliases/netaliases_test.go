@@ -1,4 +1,4 @@
-package aliases
+package netaliases
 
 import (
 	"fmt"

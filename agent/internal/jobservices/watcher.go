@@ -1,7 +1,7 @@
-// Package declared follows the service names in registered jobs. Gossip carries only running
+// Package jobservices follows the service names in registered jobs. Gossip carries only running
 // allocations, but programs such as nginx resolve their upstreams at start-up and exit if a name is
 // unknown, and Consul's DNS names must not fall back to another namespace while a service is down.
-package declared
+package jobservices
 
 import (
 	"context"

@@ -1,10 +1,10 @@
-// Package aliases decides what the host names in named networks resolve to, and which allocations
+// Package netaliases decides what the host names in named networks resolve to, and which allocations
 // receive the connections to an alias. It is pure logic, for the networks of one node's allocations.
 //
 // An alias resolves to a virtual IP, so that a client that caches the address survives updates and
 // failover. An allocation that has the alias itself gets real addresses instead, because programs
 // bind to their own name.
-package aliases
+package netaliases
 
 import (
 	"net/netip"

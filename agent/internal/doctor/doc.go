@@ -1,3 +1,0 @@
-// Package doctor implements `cluster doctor network`. It diagnoses allocation networking by sending
-// real packets between temporary test allocations and to other nodes.
-package doctor
