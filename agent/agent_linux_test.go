@@ -42,7 +42,7 @@ func TestWaitDriverUsesCurrentAgentDirectory(t *testing.T) {
 			}
 			cancel()
 			if err := r.Run(ctx); err != nil {
-				t.Errorf("end agent: %v", err)
+				t.Errorf("run agent: %v", err)
 			}
 		}
 	})

@@ -20,9 +20,9 @@ func TestCheckRequiresBootstrapOrJoin(t *testing.T) {
 		want string
 	}{
 		{"nothing said", func(*Start) {}, "start the first node with -bootstrap"},
-		{"begins a cluster", func(s *Start) { s.Config.Bootstrap = true }, ""},
+		{"bootstraps a cluster", func(s *Start) { s.Config.Bootstrap = true }, ""},
 		{"joins one", func(s *Start) { s.Join.Spec = "@token" }, ""},
-		{"belongs to one", func(s *Start) {
+		{"already a member", func(s *Start) {
 			if err := os.MkdirAll(datadir.Dir(s.Config.DataDir).Identity()+"/node.crt", 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -50,7 +50,7 @@ func TestCheckAcceptsPortHeldBySupervisor(t *testing.T) {
 	settings.DataDir, settings.Bind, settings.Bootstrap = t.TempDir(), "127.0.0.1", true
 	settings.Ports = config.Ports{DNS: names.Addr().(*net.TCPAddr).Port}
 	if err := checkConfig(Start{Config: settings}); err == nil || !strings.Contains(err.Error(), "listen for DNS") {
-		t.Errorf("another program has the port: %v", err)
+		t.Errorf("port in use by another program: error = %v, want a DNS listen error", err)
 	}
 	dir := datadir.Dir(settings.DataDir).Supervisor()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -60,6 +60,6 @@ func TestCheckAcceptsPortHeldBySupervisor(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := checkConfig(Start{Config: settings}); err != nil {
-		t.Errorf("the supervisor has it: %v", err)
+		t.Errorf("port held by the supervisor: error = %v, want none", err)
 	}
 }

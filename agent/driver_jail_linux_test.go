@@ -67,7 +67,7 @@ func TestJails(t *testing.T) {
 func TestJavaSeesMemoryLimit(t *testing.T) {
 	testhost.NeedsNamespaces(t)
 	if _, err := exec.LookPath("java"); err != nil {
-		t.Skip("there is no Java here")
+		t.Skip("Java is not installed")
 	}
 	t.Parallel()
 	node := newTestNode(t, testNodeConfig{Jail: jail.Java})
@@ -83,6 +83,6 @@ func TestJavaSeesMemoryLimit(t *testing.T) {
 	exit, err := node.Wait(t.Context(), task.ID)
 	output := drivertest.Output(t, task, "stdout") + drivertest.Output(t, task, "stderr")
 	if err != nil || !exit.Successful() || !strings.Contains(output, "Memory Limit: 128.00M") {
-		t.Errorf("it ended with %+v, %v, and says\n%s", exit, err, output)
+		t.Errorf("exit = %+v, %v; want success and a memory limit of 128 MB in:\n%s", exit, err, output)
 	}
 }

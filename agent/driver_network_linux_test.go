@@ -22,7 +22,7 @@ func TestContainerAndProcessShareNetwork(t *testing.T) {
 	t.Parallel()
 	testhost.NeedsNamespaces(t)
 	if exec.Command("docker", "version").Run() != nil {
-		t.Skip("no Docker engine answers here")
+		t.Skip("Docker Engine is not running")
 	}
 	engine, err := docker.New(docker.Config{Options: docker.DefaultOptions(), Dir: t.TempDir()})
 	if err != nil {
@@ -81,7 +81,7 @@ func TestContainerAndProcessShareNetwork(t *testing.T) {
 		caller := task(d, "ask"+port, "ask", "127.0.0.1:"+port)
 		exit, err := d.Wait(t.Context(), caller.ID)
 		if out := drivertest.Output(t, caller, "stdout"); err != nil || !exit.Successful() || out != "hello\n" {
-			t.Errorf("at port %s it is told %q: %+v, %v", port, out, exit, err)
+			t.Errorf("port %s: response %q, exit %+v, %v; want \"hello\"", port, out, exit, err)
 		}
 	}
 }

@@ -365,7 +365,7 @@ func newTestNode(t testing.TB, c testNodeConfig) *testNode {
 		select {
 		case <-canceled.Done():
 		case <-time.After(testNodeTimeout):
-			t.Errorf("the supervisor has not ended in %v", testNodeTimeout)
+			t.Errorf("the supervisor did not exit within %v", testNodeTimeout)
 			cmd.Process.Signal(syscall.SIGABRT) // dumps all stacks
 			<-canceled.Done()
 		}
@@ -559,7 +559,7 @@ func (node *testNode) pid(ctx context.Context) int {
 	defer cancel()
 	a, err := node.call(ctx, "Fingerprint", "")
 	if err != nil {
-		node.t.Fatalf("the agent does not answer: %v", err)
+		node.t.Fatalf("the agent does not respond: %v", err)
 	}
 	return a.PID
 }
@@ -571,7 +571,7 @@ func (node *testNode) killAgent() {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		node.t.Fatal(err)
 	}
-	drivertest.Await(node.t, "there is another agent", func() bool { return node.pid(node.t.Context()) != pid })
+	drivertest.Await(node.t, "the agent has restarted", func() bool { return node.pid(node.t.Context()) != pid })
 }
 
 // restartableDriver is a driver in an agent process that a test can kill.
@@ -638,7 +638,7 @@ func TestDriverCallFailsAfterSupervisorExit(t *testing.T) {
 	}
 	err = node.Destroy(context.Background(), "gone") // the agent may still be running and return the error itself
 	if err == nil || !strings.Contains(err.Error(), "the supervisor has ended: signal: killed") && !strings.Contains(err.Error(), supervise.ErrGone.Error()) {
-		t.Errorf("call after the supervisor exited: %v", err)
+		t.Errorf("call after the supervisor exited: %v, want an error that reports the exit", err)
 	}
 }
 
@@ -649,7 +649,7 @@ func TestRawExecHardLimits(t *testing.T) {
 	testhost.NeedsRoot(t)
 	core := work.CoreMHz(0)
 	if got := work.CoreMHz(500 * runtime.NumCPU()); got != 500 {
-		t.Errorf("a machine of 500 MHz for each core has cores of %d", got)
+		t.Errorf("CoreMHz = %d, want 500", got)
 	}
 	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true, HardLimits: true}, CoreMHz: core})
 	testhost.NeedsCgroups(t, "cpu", "memory")
@@ -673,7 +673,7 @@ func TestRawExecHardLimits(t *testing.T) {
 		return stats.ThrottledPeriods >= 10 && stats.ThrottledTime > 0
 	})
 	if elapsed := time.Since(start); stats.CPUTime > elapsed/5 {
-		t.Errorf("with a tenth of a core it used %v in %v", stats.CPUTime, elapsed)
+		t.Errorf("used %v of CPU in %v, want at most a fifth with a limit of 0.1 cores", stats.CPUTime, elapsed)
 	}
 
 	greedy := drivertest.Task(t, "web")
@@ -683,7 +683,7 @@ func TestRawExecHardLimits(t *testing.T) {
 	}
 	exit, err := node.Wait(t.Context(), greedy.ID)
 	if err != nil || !exit.OOMKilled || exit.Successful() {
-		t.Errorf("with 128 MB it ate 256: %+v, %v", exit, err)
+		t.Errorf("task over its memory limit: exit = %+v, %v; want an OOM kill", exit, err)
 	}
 }
 

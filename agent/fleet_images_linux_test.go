@@ -101,11 +101,11 @@ func (f *fleet) push(through *fleetNode, name, text string) {
 		req.NodeID = resp.NodeID
 		for i, open := range img.Parts {
 			if have, err := through.client.PushImagePart(ctx, cluster.DefaultNamespace, resp.NodeID, open, 0, bytes.NewReader(zstdFrame(parts[i]))); err != nil || have != open.Size {
-				f.t.Fatalf("%s: of part %d are there %d bytes, %v", fakeNow(), i, have, err)
+				f.t.Fatalf("%s: part %d: stored %d bytes, %v; want %d", fakeNow(), i, have, err, open.Size)
 			}
 		}
 	}
-	f.t.Fatalf("%s: %s was sent and is not kept", fakeNow(), name)
+	f.t.Fatalf("%s: image %s was pushed but is not stored", fakeNow(), name)
 }
 
 // imageHolders returns the nodes that have the whole image. It fails the test if a copy is
@@ -116,7 +116,7 @@ func (f *fleet) imageHolders(name string) (all []*fleetNode) {
 		for _, node := range img.Holders {
 			at := slices.IndexFunc(f.nodes, func(n *fleetNode) bool { return n.id == node.NodeID })
 			if img.Name == name && !node.Whole {
-				f.t.Errorf("%s: %s has not got %s yet", fakeNow(), f.nodes[at].name, name)
+				f.t.Errorf("%s: node %s does not have image %s yet", fakeNow(), f.nodes[at].name, name)
 			} else if img.Name == name {
 				all = append(all, f.nodes[at])
 			}
@@ -135,18 +135,18 @@ func TestPushedImageSurvivesLossOfHolders(t *testing.T) {
 		f.advance(20 * time.Second)
 		first := f.imageHolders(name)
 		if len(first) != cluster.ImageCopies {
-			f.t.Fatalf("%s: %d nodes keep the image", fakeNow(), len(first))
+			f.t.Fatalf("%s: %d nodes store the image, want %d", fakeNow(), len(first), cluster.ImageCopies)
 		}
 		f.logEvent("crash %s", first[0].name)
 		first[0].crash(true)
 		f.advance(4 * time.Minute)
 		if now := f.imageHolders(name); !slices.Equal(now, first) {
-			f.t.Errorf("%s: a node that is away for a moment was replaced", fakeNow())
+			f.t.Errorf("%s: a replica was replaced after only a short outage", fakeNow())
 		}
 		f.advance(3 * time.Minute)
 		second := f.imageHolders(name)
 		if len(second) != cluster.ImageCopies || slices.Contains(second, first[0]) || !slices.Contains(second, first[1]) {
-			f.t.Fatalf("%s: no other node has got a copy: %d keep the image", fakeNow(), len(second))
+			f.t.Fatalf("%s: %d nodes store the image, want a new replica in place of the lost one", fakeNow(), len(second))
 		}
 		f.logEvent("crash %s", first[1].name)
 		first[1].crash(true)
@@ -166,7 +166,7 @@ func TestPushedImageSurvivesLossOfHolders(t *testing.T) {
 		f.advance(20 * time.Second)
 		for _, n := range f.nodes[1:] {
 			if want := !slices.Contains(first, n); n.runningTasks("app") != map[bool]int{true: 1}[want] {
-				f.t.Errorf("%s: %s runs %d instances; is it there? %t", fakeNow(), n.name, n.runningTasks("app"), want)
+				f.t.Errorf("%s: %s runs %d allocations, want 1 if it is up (up: %t) and 0 otherwise", fakeNow(), n.name, n.runningTasks("app"), want)
 			}
 		}
 
@@ -175,11 +175,11 @@ func TestPushedImageSurvivesLossOfHolders(t *testing.T) {
 		}
 		f.advance(time.Minute)
 		if now := f.imageHolders(name); len(now) != cluster.ImageCopies {
-			f.t.Errorf("%s: after all are back, %d keep the image", fakeNow(), len(now))
+			f.t.Errorf("%s: after all nodes returned, %d store the image, want %d", fakeNow(), len(now), cluster.ImageCopies)
 		}
 		for _, n := range f.nodes[1:] {
 			if n.runningTasks("app") != 1 || strings.Contains(n.log.String(), "cannot store a pushed image") {
-				f.t.Errorf("%s: %s runs %d instances, or could not keep the image", fakeNow(), n.name, n.runningTasks("app"))
+				f.t.Errorf("%s: %s runs %d allocations, want 1 and no image storage error in its log", fakeNow(), n.name, n.runningTasks("app"))
 			}
 		}
 	})

@@ -337,7 +337,7 @@ func runFleet(t *testing.T, seed uint64, servers, clients int, scenario func(f *
 			return
 		}
 		if t.Failed() {
-			t.Logf("again with -fleet.seed=%d", seed)
+			t.Logf("reproduce with -fleet.seed=%d", seed)
 		}
 		if *fleetLogs != "" {
 			for _, n := range f.nodes {

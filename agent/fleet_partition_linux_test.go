@@ -33,7 +33,7 @@ func (f *fleet) wantStatus(n *fleetNode, status string, since time.Time) {
 	f.t.Helper()
 	node := f.leader().agent.server.Snapshot().Node(n.id)
 	if at := time.Unix(node.StatusUpdatedAt, 0); node.Status != status || at.Before(since.Add(-time.Second)) {
-		f.t.Errorf("%s: %s is %s since %s", fakeNow(), n.name, node.Status, at.UTC().Format("15:04:05"))
+		f.t.Errorf("%s: %s is %s since %s, want %s since %s", fakeNow(), n.name, node.Status, at.UTC().Format("15:04:05"), status, since)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestClientHeartbeatsAreRelayedToLeader(t *testing.T) {
 		for range 30 {
 			f.advance(time.Second)
 			if lease := time.Since(stopNetwork); lease > 5*time.Second && client.agent.serverClient.Status() != cluster.NodeStatusReady {
-				f.t.Errorf("%v after the cut the client has no lease", lease)
+				f.t.Errorf("the client has no lease %v after the partition", lease)
 			}
 		}
 	})
@@ -98,14 +98,14 @@ func TestFollowerRequestsAreRelayedToLeader(t *testing.T) {
 			start := time.Now()
 			f.register(id)
 			if took := time.Since(start); len(f.jobs[id].candidates) != 1 || took > 8*time.Second || start.Sub(stopNetwork) > 10*time.Second && took > time.Second {
-				f.t.Errorf("%v after the cut %s was registered in %v: %d versions may be", start.Sub(stopNetwork), id, took, len(f.jobs[id].candidates))
+				f.t.Errorf("%v after the partition: registering %s took %v and left %d possible versions, want a prompt, certain result", start.Sub(stopNetwork), id, took, len(f.jobs[id].candidates))
 			}
 			f.advance(10 * time.Second)
 			ctx, cancel := context.WithTimeout(f.t.Context(), time.Second)
 			job, _, err := side.client.Job(ctx, id, api.Query{})
 			cancel()
 			if err != nil || !sameJob(f.jobs[id].candidates[0], job) {
-				f.t.Errorf("%v after the cut the server reads %s as another: %v", time.Since(stopNetwork), id, err)
+				f.t.Errorf("%v after the partition: job %s differs from the registered one: %v", time.Since(stopNetwork), id, err)
 			}
 		}
 		f.entryNode = nil

@@ -49,14 +49,14 @@ func TestPlanWorksThroughAnyNode(t *testing.T) {
 		leader := f.leader()
 		unchanged, want := planSummary(f.plan(leader, job)), planSummary(f.plan(leader, &more))
 		if !strings.HasPrefix(unchanged, cluster.DiffNone) || !strings.HasPrefix(want, cluster.DiffEdited) || !strings.Contains(want, "Place:1") {
-			f.t.Errorf("planned are %q and %q", unchanged, want)
+			f.t.Errorf("plans = %q and %q, want no change and one placement", unchanged, want)
 		}
 		for _, n := range f.nodes {
 			if have := planSummary(f.plan(n, job)); have != unchanged {
-				f.t.Errorf("through %s: %q, through the leader %q", n.name, have, unchanged)
+				f.t.Errorf("plan through %s = %q, want the leader's %q", n.name, have, unchanged)
 			}
 			if have := planSummary(f.plan(n, &more)); have != want {
-				f.t.Errorf("through %s: %q, through the leader %q", n.name, have, want)
+				f.t.Errorf("plan through %s = %q, want the leader's %q", n.name, have, want)
 			}
 		}
 		index := f.plan(leader, &more).JobModifyIndex
@@ -65,17 +65,17 @@ func TestPlanWorksThroughAnyNode(t *testing.T) {
 		leader.crash(true)
 		start, side := time.Now(), f.nodes[3]
 		if resp := f.plan(side, &more); resp.JobModifyIndex != index || resp.Diff.Type != cluster.DiffEdited || resp.Annotations.DesiredTGUpdates[more.TaskGroups[0].Name].Place != 1 {
-			f.t.Errorf("after the leader's loss: %s", planSummary(resp))
+			f.t.Errorf("plan after losing the leader = %s, want one placement", planSummary(resp))
 		}
 		if took := time.Since(start); took > 10*time.Second {
-			f.t.Errorf("after the leader's loss a plan took %v", took)
+			f.t.Errorf("after the leader's loss a plan took %v, want at most 10s", took)
 		}
 		f.mu.Lock()
 		f.limit["job-0"] += 2
 		f.mu.Unlock()
 		before := index - 1
 		if _, err := side.client.RegisterJob(f.t.Context(), &more, api.RegisterOptions{CheckIndex: &before}); cluster.CodeOf(err) != cluster.CodeConflict && cluster.CodeOf(err) != cluster.CodeRejected {
-			f.t.Errorf("registered at %d of %d: %v", before, index, err)
+			f.t.Errorf("register with check index %d instead of %d: error = %v, want a conflict", before, index, err)
 		}
 		f.entryNode = side
 		f.write("register job-0 as planned", "job-0", &more, func(ctx context.Context, client *api.Client) error {
@@ -83,7 +83,7 @@ func TestPlanWorksThroughAnyNode(t *testing.T) {
 			return err
 		})
 		if len(f.jobs["job-0"].candidates) != 1 {
-			f.t.Errorf("%s: what was planned was not registered", fakeNow())
+			f.t.Errorf("%s: the planned job was not registered", fakeNow())
 		}
 		f.entryNode = nil
 		leader.recoverNode()

@@ -17,7 +17,7 @@ func TestJoinFlagIsRemovedFromArgs(t *testing.T) {
 		"agent -joint x -- -join TOKEN": "agent -joint x -- -join TOKEN",
 	} {
 		if got := withoutJoinFlag(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
-			t.Errorf("%q becomes %q", line, got)
+			t.Errorf("withoutJoinFlag(%q) = %q, want %q", line, got, want)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestJoinTokenSources(t *testing.T) {
 		text, err := source.read()
 		visible := source.isExposed(func(string) string { return test.env })
 		if err != nil || text != test.want || visible != test.visible {
-			t.Errorf("%q with %q: %q, visible %v, %v", test.spec, test.env, text, visible, err)
+			t.Errorf("%q with %q: %q, visible %v, %v; want %q, visible %v", test.spec, test.env, text, visible, err, test.want, test.visible)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestJoinTokenSources(t *testing.T) {
 func TestJoinTokenFileEncodings(t *testing.T) {
 	for _, file := range []string{"\xef\xbb\xbfab\r\n", "\xff\xfea\x00b\x00\r\x00\n\x00"} {
 		if got, err := (JoinSource{Spec: "-", Stdin: strings.NewReader(file)}).read(); err != nil || got != "ab\n" {
-			t.Errorf("%q: %q, %v", file, got, err)
+			t.Errorf("%q: %q, %v; want \"ab\\n\"", file, got, err)
 		}
 	}
 }

@@ -333,11 +333,11 @@ func (s *simNode) checkPeriodicJob() {
 	slots := int(launches.Last/60 - start/60)
 	s.t.Logf("%d slots, %d of them missed", slots, launches.Missed)
 	if len(s.driver.launches)+int(launches.Missed) != slots || summary.Children.Dead != len(s.driver.launches) || len(s.driver.launches) < 50 {
-		s.t.Errorf("of %d slots %d ran and %d were missed: %+v", slots, len(s.driver.launches), launches.Missed, summary)
+		s.t.Errorf("%d slots: %d ran and %d were missed, want each counted once and at least 50 runs: %+v", slots, len(s.driver.launches), launches.Missed, summary)
 	}
 	for id, times := range s.driver.launches {
 		if times != 1 {
-			s.t.Errorf("%s ran %d times", id, times)
+			s.t.Errorf("got %s ran %d times, want once", id, times)
 		}
 	}
 }
@@ -425,7 +425,7 @@ func TestSimulatedHourConverges(t *testing.T) {
 			log, dir := new(strings.Builder), tmpfsDir(t)
 			defer func() {
 				if t.Failed() {
-					t.Logf("again with -bubble.seed=%d; the agent's log:\n%s", seed, log)
+					t.Logf("reproduce with -bubble.seed=%d; the agent's log:\n%s", seed, log)
 				}
 			}()
 			synctest.Test(t, func(t *testing.T) { simulateHour(t, seed, dir, log) })
@@ -454,11 +454,11 @@ func simulateHour(t *testing.T, seed uint64, path string, log *strings.Builder) 
 		}
 	}
 	if last != "" {
-		t.Errorf("twenty minutes after the last change %s", last)
+		t.Errorf("not converged 20 minutes after the last change: %s", last)
 	}
 	if warnings := strings.Count(log.String(), "level=WARN") + strings.Count(log.String(), "level=ERROR") -
 		strings.Count(log.String(), "launches missed"); warnings > 0 {
-		t.Errorf("the agent logged %d warnings or errors", warnings)
+		t.Errorf("the agent logged %d warnings or errors, want none", warnings)
 	}
 	b.stop()
 	for _, task := range b.driver.tasks {

@@ -100,7 +100,7 @@ func browse(t testing.TB, pages http.Handler, path string) *httptest.ResponseRec
 	rw := httptest.NewRecorder()
 	pages.ServeHTTP(rw, hr)
 	if rw.Code != http.StatusOK {
-		t.Fatalf("%s: %d %s", path, rw.Code, rw.Body)
+		t.Fatalf("%s: %d %s, want status 200", path, rw.Code, rw.Body)
 	}
 	return rw
 }
@@ -119,7 +119,7 @@ func TestUIFirstPageIsSmall(t *testing.T) {
 	}
 	t.Logf("%d bytes, %d before they are compressed", sum, len(text))
 	if sum > 100_000 {
-		t.Errorf("the first page and what it loads are %d bytes", sum)
+		t.Errorf("the first page and its assets have %d bytes, want at most 100,000", sum)
 	}
 }
 

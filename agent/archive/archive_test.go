@@ -82,7 +82,7 @@ func TestSaveIsAtomic(t *testing.T) {
 			for _, name := range []string{"a.tar", "a.tar.zst"} {
 				sum, err := at.archive.Save(t.Context(), name, write)
 				if err != nil || sum.Files != 2 {
-					t.Fatalf("%s: %+v, %v", name, sum, err)
+					t.Fatalf("%s: %+v, %v; want 2 files", name, sum, err)
 				}
 				from, err := at.archive.Read(t.Context(), name)
 				if err != nil {
@@ -96,25 +96,25 @@ func TestSaveIsAtomic(t *testing.T) {
 			}
 			before := at.have()
 			if compressed, plain := len(before["a.tar.zst"]), len(before["a.tar"]); compressed*10 > plain {
-				t.Errorf("%d bytes were compressed to %d", plain, compressed)
+				t.Errorf("got %d bytes were compressed to %d, want at most a tenth", plain, compressed)
 			}
 			broken := errors.New("the node is gone")
 			for name, write := range map[string]func(io.Writer) error{
-				"that breaks off": func(to io.Writer) error {
+				"interrupted stream": func(to io.Writer) error {
 					_, err := to.Write(make([]byte, 17<<20))
 					return errors.Join(err, broken)
 				},
-				"that is none": func(to io.Writer) error {
+				"invalid content": func(to io.Writer) error {
 					_, err := io.WriteString(to, "no backup")
 					return err
 				},
 			} {
 				if _, err := at.archive.Save(t.Context(), "a.tar", write); err == nil || !strings.HasPrefix(err.Error(), "write backup ") {
-					t.Errorf("one %s: %v", name, err)
+					t.Errorf("%s: error = %v, want a write error", name, err)
 				}
 			}
 			if kind == "folder" && !maps.EqualFunc(before, at.have(), slices.Equal) {
-				t.Errorf("what breaks off left %q", slices.Sorted(maps.Keys(at.have())))
+				t.Errorf("files after a failed save = %q, want them unchanged", slices.Sorted(maps.Keys(at.have())))
 			}
 		})
 	}
@@ -149,7 +149,7 @@ func TestFailedReadBackKeepsBackup(t *testing.T) {
 		})
 		_, err := a.Save(ctx, name, write)
 		if err == nil || !strings.Contains(err.Error(), "replacing any previous one, but is not verified") || strings.Contains(err.Error(), "volume backup: it is") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want one that calls the backup unverified", name, err)
 		}
 		s.Refuse(nil)
 		if _, err := a.Verify(t.Context(), name); err != nil {
@@ -158,7 +158,7 @@ func TestFailedReadBackKeepsBackup(t *testing.T) {
 		s.Put(name, nil)
 	}
 	if _, err := a.Save(t.Context(), "data.tar", func(to io.Writer) error { _, err := io.WriteString(to, "no backup"); return err }); err == nil || len(s.Objects()) > 0 {
-		t.Errorf("a damaged one is left: %v", err)
+		t.Errorf("saving a corrupt backup: error = %v, want an error and no stored object", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestCorruptBackupIsDetected(t *testing.T) {
 						from.Close()
 					}
 					if err == nil || !strings.Contains(err.Error(), "volume backup: ") {
-						t.Errorf("%s, %s: %v", name, what, err)
+						t.Errorf("%s, %s: error = %v, want a corrupt backup error", name, what, err)
 					}
 				}
 			}
@@ -199,13 +199,13 @@ func TestBackupsAreListedOldestFirst(t *testing.T) {
 			}
 			backups, err := place.archive.List(t.Context(), func(b Backup) bool { return b.ID == v.ID.Short() })
 			if err != nil || len(backups) != 2 || backups[0].At != at || backups[1].Volume != "data[0]" {
-				t.Errorf("%+v, %v", backups, err)
+				t.Errorf("got %+v, %v; want 2 backups, oldest first", backups, err)
 			}
 			if err := place.archive.Remove(t.Context(), backups[0].Name); err != nil {
 				t.Error(err)
 			}
 			if backups, _ := place.archive.List(t.Context(), func(Backup) bool { return true }); len(backups) != 1 {
-				t.Errorf("after one was removed: %+v", backups)
+				t.Errorf("backups after removing one = %+v, want 1", backups)
 			}
 		})
 	}
@@ -230,7 +230,7 @@ func TestMissingDirectoryIsNotCreated(t *testing.T) {
 func TestSplit(t *testing.T) {
 	for at, want := range map[string][2]string{"a.tar": {".", "a.tar"}, "/x/a.tar": {"/x/", "a.tar"}, "/x/": {"/x/", ""}, "s3://b/c/a.tar": {"s3://b/c/", "a.tar"}, "s3://b": {"s3://b", ""}} {
 		if place, name := Split(at); place != want[0] || name != want[1] {
-			t.Errorf("%s: %q, %q", at, place, name)
+			t.Errorf("%s: %q, %q; want %q", at, place, name, want)
 		}
 	}
 }
@@ -260,6 +260,6 @@ func TestPartSizeFollowsVolumeSize(t *testing.T) {
 		return err
 	})
 	if cluster.CodeOf(err) != cluster.CodeForbidden || firstPart.Load() != 21<<20 {
-		t.Errorf("the first part has %d bytes: %v", firstPart.Load(), err)
+		t.Errorf("first part: %d bytes, %v; want 21 MiB and a permission error", firstPart.Load(), err)
 	}
 }

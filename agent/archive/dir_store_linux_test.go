@@ -45,10 +45,10 @@ func TestFullDiskKeepsPreviousBackup(t *testing.T) {
 		at.archive.store = fullDirStore{at.archive.store.(dirStore)}
 		_, err := at.archive.Save(t.Context(), name, sampleBackup(t))
 		if cluster.CodeOf(err) != cluster.CodeRejected || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "the disk is full after 0 MB, and the partial file was removed: free up disk space") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want a full disk error", name, err)
 		}
 		if !maps.EqualFunc(before, at.have(), slices.Equal) {
-			t.Errorf("%s: there is %q", name, slices.Sorted(maps.Keys(at.have())))
+			t.Errorf("%s: files = %q, want them unchanged", name, slices.Sorted(maps.Keys(at.have())))
 		}
 	}
 }

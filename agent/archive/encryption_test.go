@@ -60,10 +60,10 @@ func TestEncryptedBackupIsVerifiedWithoutIdentity(t *testing.T) {
 		const name = "db-07000000-20260301-120000.tar.zst.age"
 		sum, err := at.archive.SaveEncrypted(t.Context(), name, slices.Concat(first, second), writing(content))
 		if err != nil || sum.Bytes != int64(len(content)) || sum.Files != 2 || len(at.have()) != 2 {
-			t.Fatalf("%s: %+v, %v, %d files", kind, sum, err, len(at.have()))
+			t.Fatalf("%s: %+v, %v, %d files; want the whole content and 2 files", kind, sum, err, len(at.have()))
 		}
 		if listed := must(at.archive.List(t.Context(), func(Backup) bool { return true })); len(listed) != 1 || listed[0].Name != name {
-			t.Errorf("%s: listed %+v", kind, listed)
+			t.Errorf("%s: listed %+v, want only the backup", kind, listed)
 		}
 		if _, err := at.archive.Verify(t.Context(), name); err != nil {
 			t.Errorf("%s: %v", kind, err)
@@ -78,21 +78,21 @@ func TestEncryptedBackupIsVerifiedWithoutIdentity(t *testing.T) {
 		for _, ids := range []Identities{{}, otherID} {
 			_, err := at.archive.ReadEncrypted(t.Context(), name, ids)
 			if _, ok := errors.AsType[*IdentityError](err); !ok || cluster.CodeOf(err) != cluster.CodeInvalid || !strings.HasSuffix(err.Error(), first[0]+" or "+second[0]) {
-				t.Errorf("%s: without the identity: %v", kind, err)
+				t.Errorf("%s: without the identity: %v, want an IdentityError that lists the recipients", kind, err)
 			}
 		}
 		stored := slices.Clone(at.have()[name])
 		stored[len(stored)-20] ^= 1
 		at.put(name, stored)
 		if _, err := at.archive.Verify(t.Context(), name); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("%s: a damaged file: %v", kind, err)
+			t.Errorf("%s: a damaged file: %v, want an invalid backup error", kind, err)
 		}
 		at.put(name+checksumSuffix, []byte("oops"))
 		if _, err := at.archive.Verify(t.Context(), name); !errors.Is(err, ErrNoChecksum) || cluster.CodeOf(err) == cluster.CodeInvalid {
-			t.Errorf("%s: a damaged checksum file: %v", kind, err)
+			t.Errorf("%s: a damaged checksum file: %v, want ErrNoChecksum", kind, err)
 		}
 		if err := at.archive.Remove(t.Context(), name); err != nil || len(at.have()) != 0 {
-			t.Errorf("%s: %v, %d files are left", kind, err, len(at.have()))
+			t.Errorf("%s: %v, %d files are left; want none", kind, err, len(at.have()))
 		}
 		for _, bad := range [][]byte{content[:len(content)/2], bytes.Replace(content, []byte("secret"), []byte("SECRET"), 1), bytes.Repeat([]byte("x"), 1<<20)} {
 			if _, err := at.archive.SaveEncrypted(t.Context(), name, first, writing(bad)); err == nil || len(at.have()) != 0 {
@@ -117,7 +117,7 @@ func TestUnreadEncryptedUploadCanBeVerifiedLater(t *testing.T) {
 	})
 	recipients, _ := newKeyPair()
 	if _, err := at.SaveEncrypted(t.Context(), "db.tar.age", recipients, writing(secretBackup(t))); err == nil || !strings.Contains(err.Error(), "is not verified") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that calls the backup unverified", err)
 	}
 	store.Refuse(nil)
 	if _, err := at.Verify(t.Context(), "db.tar.age"); err != nil {
@@ -146,10 +146,10 @@ func TestDamagedEncryptedStreamIsInvalid(t *testing.T) {
 	offline := errors.New("the network is down")
 	for _, size := range []int{30, 150, 1000, 100_000, len(file) - 1} {
 		if err := read(bytes.NewReader(file[:size])); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("cut at %d: %v", size, err)
+			t.Errorf("truncated at %d: error = %v, want an invalid backup error", size, err)
 		}
 		if err := read(io.MultiReader(bytes.NewReader(file[:size]), iotest.ErrReader(offline))); !errors.Is(err, offline) {
-			t.Errorf("read error at %d: %v", size, err)
+			t.Errorf("read error at %d: %v, want that read error", size, err)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestKeyErrorsDoNotQuotePrivateKeys(t *testing.T) {
 		}
 	}
 	if _, err := ParseRecipients([]byte(secret)); err == nil || strings.Contains(err.Error(), secret[16:30]) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error without the private key", err)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestIdentityFileMayHaveAPassphrase(t *testing.T) {
 	for words, opens := range map[string]bool{"open sesame": true, "other": false} {
 		var got Identities
 		if err := got.Add(file.Bytes(), func() (string, error) { return words, nil }); (err == nil) != opens || opens && got.Export() != ids.Export() {
-			t.Errorf("%q: %v", words, err)
+			t.Errorf("passphrase %q: error = %v, want success = %v", words, err, opens)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func TestStockAgeAndTarAreCompatible(t *testing.T) {
 	at, content := must(Open(dir, nil)), secretBackup(t)
 	must(at.SaveEncrypted(t.Context(), "db.tar.age", recipients, writing(content)))
 	if got := run("sha256sum -c db.tar.age.sha256 >/dev/null; age -d -i key.txt db.tar.age | tar -xOf - rows 2>/dev/null"); got != secretRows {
-		t.Errorf("age and tar returned %.100q", got)
+		t.Errorf("age and tar returned %.100q, want the original rows", got)
 	}
 	must(at.Save(t.Context(), "plain.tar.zst", writing(content)))
 	run("age -r " + recipients[0] + " -o binary.age plain.tar.zst; age -a -r " + recipients[0] + " -o armored.age plain.tar.zst")

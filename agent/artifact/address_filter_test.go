@@ -26,6 +26,6 @@ func TestReachable(t *testing.T) {
 		}
 	}
 	if CheckAddress(netip.Addr{}) == nil {
-		t.Error("no address at all is allowed")
+		t.Error("the zero address is allowed, want an error")
 	}
 }

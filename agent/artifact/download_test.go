@@ -55,7 +55,7 @@ func TestRedirectIsFilteredAndDropsCredentials(t *testing.T) {
 	defer second.Close()
 	first := httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-Token") != "open sesame" {
-			t.Errorf("the first server got %v", r.Header)
+			t.Errorf("the first server got %v, want the X-Token header", r.Header)
 		}
 		http.Redirect(to, r, second.URL+"/elsewhere?signature=very+secret", http.StatusFound)
 	}))
@@ -74,7 +74,7 @@ func TestRedirectIsFilteredAndDropsCredentials(t *testing.T) {
 	}
 	w.expectFiles("local/a=2")
 	if seen.Get("X-Token")+seen.Get("Authorization")+seen.Get("Referer") != "" {
-		t.Errorf("the second server got %v", seen)
+		t.Errorf("the second server got %v, want no credentials", seen)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestFetchStopsBeforeDiskIsFull(t *testing.T) {
 		err := f.Fetch(t.Context(), cluster.Artifact{GetterSource: w.server.URL + name}, w.place, nil)
 		w.expectError(err, "not enough space on the node's disk", "1 MB are left")
 		if requests != 1 {
-			t.Errorf("%s: the disk was looked at %d times", name, requests)
+			t.Errorf("%s: free space was checked %d times, want once", name, requests)
 		}
 	}
 	w.expectFiles()
@@ -162,7 +162,7 @@ func TestProgress(t *testing.T) {
 	var messages []string
 	err := New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: w.server.URL + "/a.tar"}, w.place, func(text string) { messages = append(messages, text) })
 	if err != nil || len(messages) != 1 || !regexp.MustCompile(`^fetching a\.tar: \d+ of 1 KB$`).MatchString(messages[0]) {
-		t.Errorf("%v: said %q within a second, want one text", err, messages)
+		t.Errorf("%v: progress within a second = %q, want one message", err, messages)
 	}
 	for want, received := range map[string]string{
 		"0 of 999 bytes": formatSize(0, 999), "120 of 400 MB": formatSize(120e6, 400e6), "1.5 of 12.0 GB": formatSize(15e8, 12e9), "3 KB": formatSize(3000, -1),

@@ -116,11 +116,11 @@ func (h *harness) expectError(err error, texts ...string) {
 	}
 	for _, text := range texts {
 		if !strings.Contains(err.Error(), text) {
-			h.t.Errorf("%v\ndoes not say %q", err, text)
+			h.t.Errorf("error = %v\nwant it to contain %q", err, text)
 		}
 	}
 	if left, _ := filepath.Glob(filepath.Join(h.place.Root, "web/private/*")); len(left) > 0 {
-		h.t.Errorf("the attempt left %q", left)
+		h.t.Errorf("the attempt left %q, want no files", left)
 	}
 }
 
@@ -190,23 +190,23 @@ func TestFetchInstallsAtDestination(t *testing.T) {
 		"a URL without a name, as a file":        {"", "any", "local/page", "", []string{"local/page=page"}},
 		"a URL without a name, into a directory": {"", "any", "local/", "", []string{"local/index.html=page"}},
 		"the root of a site, as a file":          {"/", "file", "local/page", "", []string{"local/page=page"}},
-		"a file into a folder":                   {"/conf.yml", "any", "local/etc", "", []string{"local/etc/conf.yml=a: 1"}},
+		"a file into a directory":                {"/conf.yml", "any", "local/etc", "", []string{"local/etc/conf.yml=a: 1"}},
 		"a file with its own name":               {"/conf.yml", "file", "local/etc/my.yml", "", []string{"local/etc/my.yml=a: 1"}},
-		"a file, but a folder is said":           {"/conf.yml", "file", "local/etc/", "", []string{"local/etc/conf.yml=a: 1"}},
-		"another name by an option":              {"/conf.yml?filename=x.yml", "any", "/local", "", []string{"local/x.yml=a: 1"}},
-		"the allocation's own folder":            {"/conf.yml", "any", "../alloc/data", "", []string{"alloc/data/conf.yml=a: 1"}},
+		"a file in directory mode":               {"/conf.yml", "file", "local/etc/", "", []string{"local/etc/conf.yml=a: 1"}},
+		"renamed by an option":                   {"/conf.yml?filename=x.yml", "any", "/local", "", []string{"local/x.yml=a: 1"}},
+		"the allocation directory":               {"/conf.yml", "any", "../alloc/data", "", []string{"alloc/data/conf.yml=a: 1"}},
 		"an archive":                             {"/tool-1.2.tgz", "any", "", "", []string{"local/tool-1.2/README=read", "local/tool-1.2/bin/tool=#!"}},
-		"a part of it":                           {"/tool-1.2.tgz//tool-1.2/bin", "dir", "local/bin", "", []string{"local/bin/tool=#!"}},
-		"a part by a pattern":                    {"/tool-1.2.tgz//tool-*", "any", "local", "", []string{"local/README=read", "local/bin/tool=#!"}},
-		"a file in it":                           {"/tool-1.2.tgz//tool-1.2/bin/tool", "file", "local/t", "", []string{"local/t=#!"}},
+		"archive subdirectory":                   {"/tool-1.2.tgz//tool-1.2/bin", "dir", "local/bin", "", []string{"local/bin/tool=#!"}},
+		"archive subdirectory by pattern":        {"/tool-1.2.tgz//tool-*", "any", "local", "", []string{"local/README=read", "local/bin/tool=#!"}},
+		"single file of an archive":              {"/tool-1.2.tgz//tool-1.2/bin/tool", "file", "local/t", "", []string{"local/t=#!"}},
 		"the only file of a zip":                 {"/one.zip", "file", "local/1", "", []string{"local/1=1"}},
 		"a zip made by Windows":                  {"/two.zip", "any", "", "", []string{"local/one=1", "local/dir/two=2"}},
-		"a packed file":                          {"/data.csv.gz", "any", "", "", []string{"local/data.csv=x,y"}},
-		"a packed file that stays":               {"/data.csv.gz?archive=false", "any", "", "", []string{"local/data.csv.gz=" + string(files["/data.csv.gz"])}},
-		"an odd name":                            {"/a%20b/c%25d.txt", "any", "", "", []string{"local/c%d.txt=odd"}},
+		"a compressed file":                      {"/data.csv.gz", "any", "", "", []string{"local/data.csv=x,y"}},
+		"a compressed file without unpacking":    {"/data.csv.gz?archive=false", "any", "", "", []string{"local/data.csv.gz=" + string(files["/data.csv.gz"])}},
+		"an unusual name":                        {"/a%20b/c%25d.txt", "any", "", "", []string{"local/c%d.txt=odd"}},
 		"two slashes in a file's name":           {"/double//it.txt", "any", "", "", []string{"local/it.txt=twice"}},
-		"a sum in the address":                   {"/conf.yml?checksum=" + fmt.Sprintf("sha256:%x", sha256.Sum256([]byte("a: 1"))), "any", "", "", []string{"local/conf.yml=a: 1"}},
-		"a sum without its kind":                 {"/conf.yml", "any", "", fmt.Sprintf("checksum=%x", sha256.Sum256([]byte("a: 1"))), []string{"local/conf.yml=a: 1"}},
+		"a checksum in the URL":                  {"/conf.yml?checksum=" + fmt.Sprintf("sha256:%x", sha256.Sum256([]byte("a: 1"))), "any", "", "", []string{"local/conf.yml=a: 1"}},
+		"a checksum without an algorithm":        {"/conf.yml", "any", "", fmt.Sprintf("checksum=%x", sha256.Sum256([]byte("a: 1"))), []string{"local/conf.yml=a: 1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newHarness(t)
@@ -232,7 +232,7 @@ func TestInstalledArtifactIsNotFetchedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := w.requests.Load(); n != requests {
-			t.Errorf("the server was asked %d times, want %d", n, requests)
+			t.Errorf("the server received %d requests, want %d", n, requests)
 		}
 	}
 	fetch(1)
@@ -264,7 +264,7 @@ func TestSameURLWithDifferentQueriesIsTrackedSeparately(t *testing.T) {
 	}
 	w.expectFiles("local/id=1=1", "local/id=2=1")
 	if n := w.requests.Load(); n != 2 {
-		t.Errorf("the server was asked %d times", n)
+		t.Errorf("the server received %d requests, want 2", n)
 	}
 
 	// Older agents wrote one manifest for both, keyed by the URL without its query.
@@ -282,7 +282,7 @@ func TestSameURLWithDifferentQueriesIsTrackedSeparately(t *testing.T) {
 		}
 	}
 	if n := w.requests.Load(); n != 2 {
-		t.Errorf("after an upgrade the server was asked %d times", n)
+		t.Errorf("after an upgrade the server received %d requests, want 2", n)
 	}
 }
 
@@ -294,11 +294,11 @@ func TestInvalidArtifactsAreRejected(t *testing.T) {
 	w.expectError(w.fetch("/a", "any", "../../x"), "escapes the allocation directory")
 	for _, err := range []error{w.fetch("/", "any", ""), w.fetch("/a?checksum=x", "any", ""), w.fetch("/a", "any", "../../x")} {
 		if !errors.Is(err, ErrInvalid) {
-			t.Errorf("%v: another attempt would do no better", err)
+			t.Errorf("error = %v, want ErrInvalid", err)
 		}
 	}
 	if err := w.fetch("/b", "any", ""); errors.Is(err, ErrInvalid) {
-		t.Errorf("%v: it may come yet", err)
+		t.Errorf("error = %v, want a retryable one", err)
 	}
 	w.config.MaxBytes = 3
 	w.files["/large"] = []byte("1234")

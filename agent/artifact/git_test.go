@@ -119,15 +119,15 @@ func TestGitFetch(t *testing.T) {
 		ref    string
 		want   []string
 	}{
-		"what it shows first":   {"git::URL/shop.git", "", head},
-		"known by its name":     {"URL/shop.git", "", head},
+		"default branch":        {"git::URL/shop.git", "", head},
+		"detected from the URL": {"URL/shop.git", "", head},
 		"a branch":              {"git::URL/shop.git?ref=next&depth=1", "", head},
 		"a tag":                 {"git::URL/shop.git", "v1", []string{"local/README=one"}},
 		"a commit":              {"git::URL/shop.git", r.first, []string{"local/README=one"}},
-		"the start of a commit": {"git::URL/shop.git", r.first[:9], []string{"local/README=one"}},
+		"abbreviated commit":    {"git::URL/shop.git", r.first[:9], []string{"local/README=one"}},
 		"a folder":              {"git::URL/shop.git//conf/", "", []string{"local/app.yml=a: 1"}},
 		"a file":                {"git::URL/shop.git//conf/app.yml", "", []string{"local/app.yml=a: 1"}},
-		"one that moved":        {"git::URL/old/shop.git", "", head},
+		"moved repository":      {"git::URL/old/shop.git", "", head},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newGitHarness(t, server)
@@ -171,7 +171,7 @@ func TestGitFetchErrors(t *testing.T) {
 	}
 	w.config.MaxBytes = 100
 	if err := fetch("git::" + server.URL + "/shop.git"); err == nil || !strings.Contains(err.Error(), "artifact size limit") {
-		t.Errorf("%v: want it to be too large", err)
+		t.Errorf("error = %v, want a size limit error", err)
 	}
 }
 

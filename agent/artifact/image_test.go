@@ -20,7 +20,7 @@ func (h *harness) fetchImage(last error, layers ...[]byte) error {
 	h.place.Namespace = "shop"
 	h.config.ImageLayers = func(_ context.Context, namespace, name string, read func(io.Reader) error) error {
 		if namespace != "shop" || name != "team/files:1" {
-			h.t.Errorf("requested %s in %s", name, namespace)
+			h.t.Errorf("requested %s in %s, want team/files:1 in shop", name, namespace)
 		}
 		for _, layer := range layers {
 			if err := read(bytes.NewReader(layer)); err != nil {
@@ -46,7 +46,7 @@ func TestImageKeepsModesTimesAndLinks(t *testing.T) {
 	for name, want := range map[string]fs.FileMode{".": fs.ModeDir | 0o751, "empty": fs.ModeDir | fs.ModeSticky | 0o770, "0/run": 0o750} {
 		info, err := os.Lstat(filepath.Join(h.place.Root, "web/local/files", name))
 		if err != nil || info.Mode() != want || !info.ModTime().Equal(at) {
-			t.Errorf("%s: %v, %v", name, info, err)
+			t.Errorf("%s: %v, %v; want mode %v and time %v", name, info, err, want, at)
 		}
 	}
 	if err := h.fetchImage(errors.New("no node has it")); err != nil {

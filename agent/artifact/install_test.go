@@ -31,7 +31,7 @@ func TestChownDuringFetch(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s := info.Sys().(*syscall.Stat_t); int(s.Uid) != w.place.UID || int(s.Gid) != w.place.GID {
-			t.Errorf("%s belongs to %d:%d", name, s.Uid, s.Gid)
+			t.Errorf("%s is owned by %d:%d, want %d:%d", name, s.Uid, s.Gid, w.place.UID, w.place.GID)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestChownAfterFetch(t *testing.T) {
 	start()
 	expect(7, "local/x/y/a")
 	if requests := w.requests.Load(); requests != 1 {
-		t.Errorf("the artifact was downloaded %d times", requests)
+		t.Errorf("the artifact was downloaded %d times, want once", requests)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestInstallMergesWithExistingFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := w.fetch("/data", "any", ""); err == nil {
-		t.Error("a folder with files gave way to a file")
+		t.Error("a file replaced a non-empty directory, want an error")
 	}
 	w.expectFiles("local/conf/old=1", "local/conf/new=4", "local/conf/sub/b=5", "local/data/a=3")
 }
@@ -113,7 +113,7 @@ func TestSecretsAreStagedInSecretsDirectory(t *testing.T) {
 	defer root.Close()
 	p, err := newInstaller(root, source{}, cluster.Artifact{RelativeDest: "secrets/key"}, w.place)
 	if err != nil || filepath.Dir(p.stagingDir) != "web/secrets" {
-		t.Errorf("it is made in %s, %v", p.stagingDir, err)
+		t.Errorf("staging directory = %s, %v; want it in web/secrets", p.stagingDir, err)
 	}
 	if err := p.noSpaceError(syscall.ENOSPC); !strings.Contains(err.Error(), "resources { secrets = … }") {
 		t.Error(err)

@@ -86,7 +86,7 @@ func TestS3PrefixURLs(t *testing.T) {
 		s, err := parseSource(cluster.Artifact{GetterSource: text})
 		if want == "!" {
 			if err == nil || !strings.Contains(err.Error(), "has no bucket") {
-				t.Errorf("%s: %v", text, err)
+				t.Errorf("%s: error = %v, want a missing bucket error", text, err)
 			}
 			continue
 		}
@@ -117,8 +117,8 @@ func TestChecksumFileFormats(t *testing.T) {
 	sum, other := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
 	for name, text := range map[string]string{
 		"as sha256sum prints":  other + "  b.zip\n" + sum + "  a.zip\n",
-		"of binary files":      sum + " *a.zip\r\n" + other + " *b.zip\r\n",
-		"as BSD prints":        "SHA256 (b.zip) = " + other + "\nSHA256 (a.zip) = " + sum,
+		"binary mode":          sum + " *a.zip\r\n" + other + " *b.zip\r\n",
+		"BSD format":           "SHA256 (b.zip) = " + other + "\nSHA256 (a.zip) = " + sum,
 		"with folders":         sum + "  ./dist/a.zip\n",
 		"one alone":            "\ufeff" + sum + "\n",
 		"signed":               "-----BEGIN PGP SIGNED MESSAGE-----\nHash: SHA256\n\n" + sum + "  a.zip\n-----BEGIN PGP SIGNATURE-----",
@@ -132,10 +132,10 @@ func TestChecksumFileFormats(t *testing.T) {
 		received, err := findChecksum(text, "a.zip")
 		if strings.HasPrefix(name, "!") {
 			if err == nil {
-				t.Errorf("%s: found %x", name, received.want)
+				t.Errorf("%s: found %x, want an error", name, received.want)
 			}
 		} else if err != nil || received.kind != "sha256" || received.want[0] != 0xab {
-			t.Errorf("%s: %s %x, %v", name, received.kind, received.want, err)
+			t.Errorf("%s: %s %x, %v; want the SHA-256 checksum", name, received.kind, received.want, err)
 		}
 	}
 }
@@ -155,10 +155,10 @@ func FuzzSource(f *testing.F) {
 			return
 		}
 		if s.url.Host == "" || s.getter != getterGit && (s.name == "" || s.name == "." || s.name == ".." || strings.Contains(s.name, "/")) {
-			t.Errorf("%q: host %q, name %q", text, s.url.Host, s.name)
+			t.Errorf("%q: host %q, name %q; want a host and a plain file name", text, s.url.Host, s.name)
 		}
 		if strings.HasPrefix(s.subpath, "/") || strings.HasPrefix(s.subpath, "..") && (len(s.subpath) == 2 || s.subpath[2] == '/') {
-			t.Errorf("%q: the part %q is outside", text, s.subpath)
+			t.Errorf("%q: subpath %q escapes the artifact", text, s.subpath)
 		}
 	})
 }

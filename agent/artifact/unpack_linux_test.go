@@ -17,7 +17,7 @@ func TestSparseFileKeepsItsHoles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(filepath.Join(w.place.Root, "web/local/hole")); err != nil || info.Size() != 10e6 || info.Sys().(*syscall.Stat_t).Blocks > 100 {
-		t.Errorf("%+v, %v", info, err)
+		t.Errorf("got %+v, %v; want a sparse file of 10 MB", info, err)
 	}
 }
 
@@ -30,7 +30,7 @@ func TestDirectoriesIgnoreUmask(t *testing.T) {
 	}
 	for _, name := range []string{"new", "new/implied"} {
 		if info, err := os.Stat(filepath.Join(w.place.Root, "web/local", name)); err != nil || info.Mode() != fs.ModeDir|0o755 {
-			t.Errorf("%s: %v, %v", name, info, err)
+			t.Errorf("%s: %v, %v; want a directory with mode 0755", name, info, err)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func TestUnpackEveryArchiveType(t *testing.T) {
 		if err := w.fetch("/x."+kind, "file", "local/"+kind); err != nil {
 			t.Error(err)
 		} else if text, _ := os.ReadFile(filepath.Join(w.place.Root, "web/local", kind)); string(text) != "1" {
-			t.Errorf("%s has %q", kind, text)
+			t.Errorf("got %s has %q, want \"1\"", kind, text)
 		}
 	}
 }
@@ -76,29 +76,29 @@ func TestArchiveEntryValidation(t *testing.T) {
 		entries []tar.Header
 		want    string // the files, or part of the error
 	}{
-		"nothing":                     {nil, ""},
-		"an absolute name":            {[]tar.Header{file("/etc/x", "1")}, "local/etc/x=1"},
-		"the folder itself":           {[]tar.Header{other(tar.TypeDir, "./", ""), file("./x", "1")}, "local/x=1"},
-		"one name twice":              {[]tar.Header{file("x", "1"), file("x", "2")}, "local/x=2"},
-		"links in it":                 {[]tar.Header{file("lib/a", "1"), link("lib64", "lib"), file("lib64/b", "2"), link("bin/a", "../lib/a")}, "local/bin/a->../lib/a local/lib/a=1 local/lib/b=2 local/lib64->lib"},
-		"a second name":               {[]tar.Header{file("a", "1"), other(tar.TypeLink, "b", "a")}, "local/a=1 local/b=1"},
-		"a link instead of a file":    {[]tar.Header{file("a", "1"), link("b", "a"), file("b", "2")}, "local/a=1 local/b=2"},
-		"a name outside":              {[]tar.Header{file("../x", "1")}, `!"../x" escapes the archive`},
-		"a name outside, hidden":      {[]tar.Header{file("a/../../x", "1")}, "!escapes the archive"},
-		"a link outside":              {[]tar.Header{link("x", "../y")}, `!"x" is a link to "../y", which is outside the artifact`},
-		"an absolute link":            {[]tar.Header{link("x", "/y")}, "local/x->/y"},
-		"a file behind a link":        {[]tar.Header{link("x", "/"), file("x/y", "1")}, `!"x" is a directory, but an earlier entry with that name is not`},
-		"a link that another carries": {[]tar.Header{link("a/b/top", "../.."), link("a/b/out", "top/../y")}, "!which is outside the artifact"},
-		"a link behind a link":        {[]tar.Header{link("a/b/top", "../.."), link("a/b/top/out", "../../y")}, "!which is outside the artifact"},
-		"a second name outside":       {[]tar.Header{other(tar.TypeLink, "b", "../../secrets/a")}, "!escapes the archive"},
-		"a second name of a link":     {[]tar.Header{link("a", "/y"), other(tar.TypeLink, "b", "a")}, "!which is not a file in the archive"},
-		"a device":                    {[]tar.Header{other(tar.TypeChar, "null", "")}, `!"null" is a device or other special file`},
-		"a pipe":                      {[]tar.Header{other(tar.TypeFifo, "p", "")}, "!is a device or other special file"},
-		"a folder in place of a file": {[]tar.Header{file("a", "1"), file("a/b", "2")}, "!an earlier entry with that name is not"},
-		"many files":                  {many, "!more than 20 files and directories"},
-		"folders without end":         {[]tar.Header{file(strings.Repeat("a/", 200)+"a", "")}, "!more than 100 directories deep"},
-		"folders as if files":         {[]tar.Header{file(strings.Repeat("a/", 30)+"a", "")}, "!more than 20 files and directories"},
-		"much":                        {[]tar.Header{file("a", strings.Repeat("0", 800)), file("b", strings.Repeat("0", 300))}, "!unpacked size exceeds the limit of 1 KB"},
+		"nothing":                                {nil, ""},
+		"an absolute name":                       {[]tar.Header{file("/etc/x", "1")}, "local/etc/x=1"},
+		"the root directory":                     {[]tar.Header{other(tar.TypeDir, "./", ""), file("./x", "1")}, "local/x=1"},
+		"one name twice":                         {[]tar.Header{file("x", "1"), file("x", "2")}, "local/x=2"},
+		"internal symlinks":                      {[]tar.Header{file("lib/a", "1"), link("lib64", "lib"), file("lib64/b", "2"), link("bin/a", "../lib/a")}, "local/bin/a->../lib/a local/lib/a=1 local/lib/b=2 local/lib64->lib"},
+		"a hard link":                            {[]tar.Header{file("a", "1"), other(tar.TypeLink, "b", "a")}, "local/a=1 local/b=1"},
+		"a link instead of a file":               {[]tar.Header{file("a", "1"), link("b", "a"), file("b", "2")}, "local/a=1 local/b=2"},
+		"a name outside":                         {[]tar.Header{file("../x", "1")}, `!"../x" escapes the archive`},
+		"a name outside, hidden":                 {[]tar.Header{file("a/../../x", "1")}, "!escapes the archive"},
+		"a link outside":                         {[]tar.Header{link("x", "../y")}, `!"x" is a link to "../y", which is outside the artifact`},
+		"an absolute link":                       {[]tar.Header{link("x", "/y")}, "local/x->/y"},
+		"a file behind a link":                   {[]tar.Header{link("x", "/"), file("x/y", "1")}, `!"x" is a directory, but an earlier entry with that name is not`},
+		"a symlink that escapes through another": {[]tar.Header{link("a/b/top", "../.."), link("a/b/out", "top/../y")}, "!which is outside the artifact"},
+		"a link behind a link":                   {[]tar.Header{link("a/b/top", "../.."), link("a/b/top/out", "../../y")}, "!which is outside the artifact"},
+		"a hard link outside":                    {[]tar.Header{other(tar.TypeLink, "b", "../../secrets/a")}, "!escapes the archive"},
+		"a hard link to a symlink":               {[]tar.Header{link("a", "/y"), other(tar.TypeLink, "b", "a")}, "!which is not a file in the archive"},
+		"a device":                               {[]tar.Header{other(tar.TypeChar, "null", "")}, `!"null" is a device or other special file`},
+		"a pipe":                                 {[]tar.Header{other(tar.TypeFifo, "p", "")}, "!is a device or other special file"},
+		"a directory in place of a file":         {[]tar.Header{file("a", "1"), file("a/b", "2")}, "!an earlier entry with that name is not"},
+		"many files":                             {many, "!more than 20 files and directories"},
+		"unlimited directory depth":              {[]tar.Header{file(strings.Repeat("a/", 200)+"a", "")}, "!more than 100 directories deep"},
+		"directories count as files":             {[]tar.Header{file(strings.Repeat("a/", 30)+"a", "")}, "!more than 20 files and directories"},
+		"much":                                   {[]tar.Header{file("a", strings.Repeat("0", 800)), file("b", strings.Repeat("0", 300))}, "!unpacked size exceeds the limit of 1 KB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newHarness(t)
@@ -223,14 +223,14 @@ func TestAbsoluteLinkIsNeverFollowed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := w.fetch("/merge.tar", "any", "local/out"); err == nil || !strings.Contains(err.Error(), "web/local/out is a link") {
-		t.Errorf("a destination behind the link: %v", err)
+		t.Errorf("destination behind the symlink: error = %v, want a refusal", err)
 	}
 	if err := w.fetch("/merge.tar", "any", ""); err != nil {
 		t.Error(err)
 	}
 	w.expectFiles("local/out/new=2")
 	if entries, _ := os.ReadDir(outside); len(entries) != 1 {
-		t.Errorf("outside there are %v", entries)
+		t.Errorf("entries outside the destination = %v, want 1", entries)
 	}
 }
 
@@ -280,7 +280,7 @@ func FuzzUnpack(f *testing.F) {
 		fetcher := New(Config{MaxUnpacked: 1 << 16, MaxFiles: 50})
 		fetcher.unpack(t.Context(), source{name: "x", archive: kind}, file, into)
 		if entries, _ := os.ReadDir(parent); len(entries) != 2 {
-			t.Errorf("outside there are %v", entries)
+			t.Errorf("entries outside the destination = %v, want 2", entries)
 		}
 		var bytes, files int64
 		fs.WalkDir(into.FS(), ".", func(name string, e fs.DirEntry, err error) error {
@@ -291,7 +291,7 @@ func FuzzUnpack(f *testing.F) {
 			return err
 		})
 		if bytes > 1<<16+1+50 || files > 51 {
-			t.Errorf("%d bytes in %d files", bytes, files)
+			t.Errorf("unpacked %d bytes in %d files, want both within the limits", bytes, files)
 		}
 	})
 }

@@ -44,12 +44,12 @@ func TestUploadAndDownloadAnySize(t *testing.T) {
 		back, err := io.ReadAll(from)
 		from.Close()
 		if err != nil || !bytes.Equal(back, text) {
-			t.Errorf("%s: %d bytes came back of %d, %v", name, len(back), len(text), err)
+			t.Errorf("%s: downloaded %d bytes, want %d: %v", name, len(back), len(text), err)
 		}
 	}
 	names, err := b.Names(t.Context(), "a b/")
 	if err != nil || strings.Join(names, ",") != "a b/empty,a b/large,a b/small+" {
-		t.Errorf("names: %q, %v", names, err)
+		t.Errorf("names: %q, %v; want the three uploaded objects", names, err)
 	}
 	for range 2 {
 		if err := b.Remove(t.Context(), "a b/large"); err != nil {
@@ -57,7 +57,7 @@ func TestUploadAndDownloadAnySize(t *testing.T) {
 		}
 	}
 	if _, err := b.Get(t.Context(), "a b/large"); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("read what was removed: %v", err)
+		t.Errorf("read a removed object: error = %v, want not found", err)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestBusyStoreIsRetried(t *testing.T) {
 		return 0
 	})
 	if err := b.Create(t.Context(), "x").Close(); err != nil || requests.Load() != 2 {
-		t.Errorf("after %d requests: %v", requests.Load(), err)
+		t.Errorf("after %d requests: %v, want success after 2", requests.Load(), err)
 	}
 }
 
@@ -80,12 +80,12 @@ func TestStoreErrorsAreExplained(t *testing.T) {
 	s := buckettest.New(t)
 	to := open(t, s, "wrong").Create(t.Context(), "x")
 	if err := to.Close(); cluster.CodeOf(err) != cluster.CodeForbidden || !strings.Contains(err.Error(), "denied access to key K: The request signature") {
-		t.Errorf("with a wrong key: %v", err)
+		t.Errorf("with a wrong key: %v, want a permission error", err)
 	}
 	for _, c := range []bucket.Config{{Name: ""}, {Name: "a b"}, {Name: "a", Endpoint: "minio:9000"}, {Name: "a", Endpoint: "ftp://x"},
 		{Name: "a", AddressingStyle: "dns"}, {Name: "a", ID: "K"}} {
 		if _, err := bucket.Open(c); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: %v, want an invalid configuration error", c, err)
 		}
 	}
 }
@@ -97,11 +97,11 @@ func TestAbortedUploadLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.Unfinished() != 1 {
-		t.Error("nothing was sent while it was written")
+		t.Error("no multipart upload is in progress during the write")
 	}
 	to.Abort()
 	if s.Unfinished() != 0 || len(s.Objects()) != 0 {
-		t.Error("something is left")
+		t.Error("the aborted upload left parts or objects")
 	}
 }
 
@@ -126,7 +126,7 @@ func TestInstanceRoleIsUsedOnlyIfEnabled(t *testing.T) {
 		}
 		defer b.Close()
 		if err := upload(t, b, "x", nil); (err == nil) != enabled || (requests.Load() > 0) != enabled {
-			t.Errorf("enabled: %v: %d metadata requests, %v", enabled, requests.Load(), err)
+			t.Errorf("enabled: %v: %d metadata requests, %v; want requests and success only if enabled", enabled, requests.Load(), err)
 		}
 	}
 }

@@ -14,11 +14,11 @@ func TestListingDecodesNamesAndToken(t *testing.T) {
 		var l Listing
 		names, err := l.ParsePage([]byte(page))
 		if err != nil || !slices.Equal(names, []string{want}) || l.Done() || !strings.HasPrefix(l.Query(), "continuation-token=r%26d&") {
-			t.Errorf("%q, %v, then %s", names, err, l.Query())
+			t.Errorf("got %q, %v, then %s; want the decoded name and continuation token", names, err, l.Query())
 		}
 	}
 	if names, next := ReadList(samplePage); !slices.Equal(names, []string{"r&d+ "}) || next != "r&d" {
-		t.Errorf("ReadList: %q, %q", names, next)
+		t.Errorf("ReadList: %q, %q; want the decoded name and token", names, next)
 	}
 }
 
@@ -34,6 +34,6 @@ func FuzzListing(f *testing.F) {
 				return
 			}
 		}
-		t.Error("the listing continues")
+		t.Error("the listing does not end")
 	})
 }

@@ -108,7 +108,7 @@ func TestUploadSurvivesTransientFaults(t *testing.T) {
 		})
 		content := bytes.Repeat([]byte("0123456789abcdef"), 1<<20+1)
 		if err := upload(t, b, "x", content); err != nil || !bytes.Equal(s.Objects()["x"], content) || s.Unfinished() > 0 {
-			t.Errorf("after the attempts %v: %v", attempts, err)
+			t.Errorf("after the attempts %v: %v, want a complete upload", attempts, err)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestDownloadResumes(t *testing.T) {
 				return cutAfter(&http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Length": {"1000"}}, Body: io.NopCloser(bytes.NewReader(content))}, 70*requests)
 			})
 			if got, err := download(t, b, "x"); err != nil || !bytes.Equal(got, content) || requests != 15 {
-				t.Errorf("Range supported: %v: %d bytes in %d requests: %v", supportsRange, len(got), requests, err)
+				t.Errorf("Range supported: %v: %d bytes in %d requests: %v, want the whole content in 15 requests", supportsRange, len(got), requests, err)
 			}
 		})
 	}

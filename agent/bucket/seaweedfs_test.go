@@ -129,7 +129,7 @@ func TestSeaweedFS(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := download(t, b, "large"); err != nil || !bytes.Equal(got, large) || faults.Load() != 2 {
-		t.Errorf("downloaded %d of %d bytes after %d faults: %v", len(got), len(large), faults.Load(), err)
+		t.Errorf("downloaded %d of %d bytes after %d faults: %v, want all bytes after 2 faults", len(got), len(large), faults.Load(), err)
 	}
 
 	want := []string{"many/100%.txt", "many/a b.txt", "many/grün.txt", "many/it's", "many/libstdc++.so"}
@@ -145,12 +145,12 @@ func TestSeaweedFS(t *testing.T) {
 		t.Errorf("listed %d of %d names, first %q: %v", len(got), len(want), got[:min(len(got), 6)], err)
 	}
 	if status, err := signedRequest(http.MethodGet, "/shop/many/libstdc++.so", http.Header{"Accept": {"*/*"}, "Accept-Language": {"en"}}); status != http.StatusOK {
-		t.Errorf("a request with custom headers: status %d, %v", status, err)
+		t.Errorf("a request with custom headers: status %d, %v; want 200", status, err)
 	}
 	if err := b.Remove(t.Context(), "large"); err != nil {
 		t.Error(err)
 	}
 	if _, err := download(t, b, "large"); err == nil || !strings.Contains(err.Error(), "not found") {
-		t.Errorf("download a removed object: %v", err)
+		t.Errorf("download a removed object: %v, want not found", err)
 	}
 }

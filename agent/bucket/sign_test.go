@@ -37,7 +37,7 @@ func TestSignersAgree(t *testing.T) {
 			signatures = append(signatures, strings.ReplaceAll(r.Header.Get("Authorization"), " ", ""))
 		}
 		if signatures[0] != signatures[1] || signatures[0] == "" {
-			t.Errorf("%q", signatures)
+			t.Errorf("signatures = %q, want two equal ones", signatures)
 		}
 	})
 }

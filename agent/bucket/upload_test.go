@@ -20,6 +20,6 @@ func TestUnexpectedTerabytesFitIntoParts(t *testing.T) {
 		total += int64(partSize(0, part))
 	}
 	if total < 2<<40 {
-		t.Errorf("an upload ends at %d GiB", total>>30)
+		t.Errorf("the largest upload is %d GiB, want at least 2 TiB", total>>30)
 	}
 }

@@ -117,14 +117,14 @@ func TestOrdersTakeTurnsAtOneTXTRecord(t *testing.T) {
 		tc.start("*.example.org", "example.net")
 		tc.advance(110 * time.Second)
 		if got := servedCerts(m); got != "*.example.org ordered; example.net ordered; example.org ordered" || len(tc.ca.orderedNames()) != 3 {
-			t.Errorf("serves %q after %q", got, tc.ca.orderedNames())
+			t.Errorf("served %q after the orders %q, want 3 certificates from 3 orders", got, tc.ca.orderedNames())
 		}
 		if got, turn := d.hookLog(), "present _acme-challenge.example.org.; cleanup _acme-challenge.example.org.; "; got+"; " != strings.Repeat(turn, 3) {
-			t.Errorf("the hook ran as %s", got)
+			t.Errorf("hook calls = %s, want present and cleanup to alternate 3 times", got)
 		}
 		for key := range tc.store.records {
 			if strings.HasPrefix(key, lockPrefix) {
-				t.Errorf("%s is left", key)
+				t.Errorf("lock %s was not released", key)
 			}
 		}
 	})
@@ -144,7 +144,7 @@ func TestAbandonedTXTLockExpires(t *testing.T) {
 		start := time.Now()
 		unlock, waited, err := m.lockTXTRecord(tc.Context(), "a.")
 		if err != nil || !waited || time.Since(start) != leaseTimeout {
-			t.Fatalf("after %v: waited %v, %v", time.Since(start), waited, err)
+			t.Fatalf("after %v: waited %v, %v; want a wait of %v", time.Since(start), waited, err, leaseTimeout)
 		}
 		unlock()
 	})
@@ -165,7 +165,7 @@ func TestFollowCNAME(t *testing.T) {
 	} {
 		l := &txtLookup{exchange: (&fakeDNS{cnames: test.cnames}).exchange, resolvers: []string{fakeResolverAddr}}
 		if got, problem := l.followCNAME(t.Context(), name); got != test.want || !strings.Contains(problem, test.problem) || test.problem == "" && problem != "" {
-			t.Errorf("%v: got %q, %q", test.cnames, got, problem)
+			t.Errorf("%v: got %q, %q; want %q, %q", test.cnames, got, problem, test.want, test.problem)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func TestDNS01Settings(t *testing.T) {
 			m := tc.start("example.org")
 			tc.advance(test.after)
 			if s := m.State()[0]; s.Ends.IsZero() != (test.want != "") || !strings.Contains(s.Trouble, test.want) || len(tc.ca.orderedNames()) != 1 {
-				t.Errorf("%s: %+v after %q", test.name, s, tc.ca.orderedNames())
+				t.Errorf("%s: status %+v after the orders %q, want one order and the problem %q", test.name, s, tc.ca.orderedNames(), test.want)
 			}
 		})
 	}

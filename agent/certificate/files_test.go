@@ -56,20 +56,20 @@ func TestParsePEMLayouts(t *testing.T) {
 		{"two files", []string{certificate, key}, "shop.example.org"},
 		{"swapped", []string{key, certificate}, "shop.example.org"},
 		{"one file", []string{key + certificate}, "shop.example.org"},
-		{"the authority first", []string{other + certificate, key}, "shop.example.org"},
+		{"CA certificate first", []string{other + certificate, key}, "shop.example.org"},
 		{"saved on Windows", []string{"\ufeff" + strings.ReplaceAll(certificate, "\n", "\r\n"), strings.ReplaceAll(key, "\n", "\r\n")}, "shop.example.org"},
-		{"a text before it", []string{"subject=CN = shop\n" + certificate, key}, "shop.example.org"},
-		{"the key of another", []string{certificate, otherKey}, "key does not match the certificate for shop.example.org"},
+		{"leading text", []string{"subject=CN = shop\n" + certificate, key}, "shop.example.org"},
+		{"mismatched key", []string{certificate, otherKey}, "key does not match the certificate for shop.example.org"},
 		{"no key", []string{certificate}, "no key found: specify the key file"},
-		{"a key alone", []string{key}, "but no certificate"},
+		{"key without a certificate", []string{key}, "but no certificate"},
 		{"nothing", []string{"", key}, "empty"},
 		{"text", []string{"hello", key}, "-----BEGIN CERTIFICATE-----"},
 		{"binary", []string{string(block.Bytes), key}, "binary"},
 		{"a request", []string{strings.ReplaceAll(certificate, "CERTIFICATE", "CERTIFICATE REQUEST"), key}, "CSR"},
 		{"a password", []string{certificate, strings.ReplaceAll(key, "EC PRIVATE", "ENCRYPTED PRIVATE")}, "password"},
-		{"a torn file", []string{certificate[:200], key}, "-----BEGIN CERTIFICATE-----"},
-		{"a torn key", []string{certificate, key[:60]}, "PRIVATE KEY-----"},
-		{"a key that is none", []string{certificate, "hello"}, "-----BEGIN PRIVATE KEY-----"},
+		{"truncated file", []string{certificate[:200], key}, "-----BEGIN CERTIFICATE-----"},
+		{"truncated key", []string{certificate, key[:60]}, "PRIVATE KEY-----"},
+		{"invalid key", []string{certificate, "hello"}, "-----BEGIN PRIVATE KEY-----"},
 	} {
 		var texts [][]byte
 		for _, text := range test.texts {
@@ -98,7 +98,7 @@ func FuzzParsePEM(f *testing.F) {
 			return
 		}
 		if _, err := tls.X509KeyPair(p.chain, p.key); err != nil || p.leaf == nil {
-			t.Errorf("%v of %q and %q", err, one, other)
+			t.Errorf("accepted an unusable key pair (%v): %q and %q", err, one, other)
 		}
 	})
 }
@@ -155,12 +155,12 @@ func TestCertificateFilesAreReloaded(t *testing.T) {
 			for _, c := range m.Certificates() {
 				got += strings.Join(c.Names, " ")
 				if c.Source != route.SourceFile {
-					t.Errorf("source is %q", c.Source)
+					t.Errorf("source is %q, want %q", c.Source, route.SourceFile)
 				}
 			}
 			state := m.State()
 			if got != names || len(state) != 1 || !strings.Contains(state[0].Trouble, trouble) || trouble == "" && state[0].Trouble != "" {
-				t.Errorf("got %q and %+v, want %q and trouble %q", got, state, names, trouble)
+				t.Errorf("got %q and %+v, want %q and the problem %q", got, state, names, trouble)
 			}
 		}
 		shown("", "no such file")

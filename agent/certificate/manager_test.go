@@ -131,14 +131,14 @@ func TestThreeIngressesShareOneOrder(t *testing.T) {
 		tc.advance(3 * time.Second)
 		for _, m := range tc.managers {
 			if got := servedCerts(m); got != "shop.example.org ordered" {
-				t.Errorf("%s shows %q: %+v", m.Node, got, m.State())
+				t.Errorf("%s serves %q, want the ordered certificate: %+v", m.Node, got, m.State())
 			}
 		}
 		if orders := tc.ca.orderedNames(); len(orders) != 1 || len(tc.ca.accounts) != 1 {
-			t.Errorf("orders %q of %d accounts", orders, len(tc.ca.accounts))
+			t.Errorf("orders = %q from %d accounts, want 1 from 1", orders, len(tc.ca.accounts))
 		}
 		if tc.store.writeCount() > 5 {
-			t.Errorf("%d writes", tc.store.writeCount())
+			t.Errorf("got %d writes, want at most 5", tc.store.writeCount())
 		}
 	})
 }
@@ -150,15 +150,15 @@ func TestRenewalAtTwoThirdsOfLifetime(t *testing.T) {
 		tc.start("shop.example.org")
 		tc.advance(56 * 24 * time.Hour)
 		if orders := tc.ca.orderedNames(); len(orders) != 1 {
-			t.Errorf("after 56 of 90 days: %q", orders)
+			t.Errorf("orders after 56 of 90 days = %q, want 1", orders)
 		}
 		tc.advance(5 * 24 * time.Hour)
 		if orders := tc.ca.orderedNames(); len(orders) != 2 {
-			t.Errorf("after 61 days: %q", orders)
+			t.Errorf("orders after 61 days = %q, want 2", orders)
 		}
 		tc.advance(365 * 24 * time.Hour)
 		if orders := tc.ca.orderedNames(); len(orders) < 7 || len(orders) > 9 {
-			t.Errorf("after a year more: %q", orders)
+			t.Errorf("orders after another year = %q, want 7 to 9", orders)
 		}
 	})
 }
@@ -181,13 +181,13 @@ func TestOtherNodeTakesOverExpiredLease(t *testing.T) {
 		second := tc.start("shop.example.org")
 		tc.advance(time.Minute)
 		if orders := tc.ca.orderedNames(); len(orders) != 1 {
-			t.Fatalf("while the first lives: %q", orders)
+			t.Fatalf("orders while the first node holds the lease = %q, want 1", orders)
 		}
 		tc.stops[0]()
 		close(hangs)
 		tc.advance(leaseTimeout + 3*time.Second)
 		if got := servedCerts(second); got != "shop.example.org ordered" {
-			t.Errorf("the second shows %q: %+v", got, second.State())
+			t.Errorf("the second node serves %q, want the ordered certificate: %+v", got, second.State())
 		}
 	})
 }
@@ -207,17 +207,17 @@ func TestRetryAfterIsObeyed(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.advance(time.Minute)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "too many certificates") || time.Until(s.Next) < 118*time.Minute {
-			t.Errorf("people read %+v", s)
+			t.Errorf("status = %+v, want the rate limit error and a retry in 2 hours", s)
 		}
 		tc.stops[0]()
 		m = tc.start("shop.example.org", "new.example.org")
 		tc.advance(110 * time.Minute)
 		if got := servedCerts(m); got != "new.example.org ordered" || len(tc.ca.orderedNames()) != 1 {
-			t.Errorf("before its time: %q, orders %q", got, tc.ca.orderedNames())
+			t.Errorf("before Retry-After: served %q, orders %q; want only new.example.org", got, tc.ca.orderedNames())
 		}
 		tc.advance(time.Hour)
 		if got := servedCerts(m); got != "new.example.org ordered; shop.example.org ordered" {
-			t.Errorf("after its time: %q", got)
+			t.Errorf("after Retry-After: served %q, want both certificates", got)
 		}
 	})
 }
@@ -236,17 +236,17 @@ func TestFailingNameBacksOff(t *testing.T) {
 		tc.advance(59 * time.Minute)
 		orders := len(tc.ca.orderedNames()) - 1
 		if orders < 3 || orders > maxOrdersPerNameHour {
-			t.Errorf("%d orders in the first hour", orders)
+			t.Errorf("got %d orders in the first hour, want 3 to %d", orders, maxOrdersPerNameHour)
 		}
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "port 80 or 443") || s.Next.IsZero() {
-			t.Errorf("people read %+v", s)
+			t.Errorf("status = %+v, want advice on ports and a retry time", s)
 		}
 		if got := servedCerts(m); got != "open.example.org ordered" {
-			t.Errorf("shows %q", got)
+			t.Errorf("served %q, want only open.example.org", got)
 		}
 		tc.advance(23 * time.Hour)
 		if orders = len(tc.ca.orderedNames()) - 1; orders > 9 {
-			t.Errorf("%d orders in a day", orders)
+			t.Errorf("got %d orders in a day, want at most 9", orders)
 		}
 	})
 }
@@ -265,18 +265,18 @@ func TestOrderingListsPendingNames(t *testing.T) {
 		names := []string{"closed.example.org", "later.example.org", "nas.lan", "shop.example.org"}
 		m, other := tc.start(names...), tc.start(names...)
 		if got := strings.Replace(strings.Join(m.Ordering(), " "), "later.example.org ", "", 1); got != "closed.example.org shop.example.org" { // this name's preflight may have run already
-			t.Errorf("at once: %q", got)
+			t.Errorf("pending names at the start = %q, want closed and shop", got)
 		}
 		tc.advance(3 * time.Second)
 		for _, m := range []*Manager{m, other} {
 			if got := strings.Join(m.Ordering(), " "); got != "closed.example.org shop.example.org" {
-				t.Errorf("%s after 3 s: %q", m.Node, got)
+				t.Errorf("%s: pending names after 3 s = %q, want closed and shop", m.Node, got)
 			}
 		}
 		tc.advance(20 * time.Second)
 		for _, m := range []*Manager{m, other} {
 			if got := m.Ordering(); len(got) != 0 {
-				t.Errorf("%s after the orders: %q", m.Node, got)
+				t.Errorf("%s: pending names after the orders = %q, want none", m.Node, got)
 			}
 		}
 	})
@@ -326,11 +326,11 @@ func TestStatusFollowsSettings(t *testing.T) {
 				"[closed.example.org]  ACME is not enabled:; [nas.home.lan]  public CAs do not is; [own.example.org]  ACME is not enabled:; [shop.example.org]  ACME is not enabled:"},
 			{"with a file and a domain", func(s *Settings) { s.Given, s.Inside = []Files{{Certificate: file}}, append(s.Inside, "home.lan") },
 				"[closed.example.org]  ACME is not enabled:; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org]  ACME is not enabled:"},
-			{"with an authority", func(s *Settings) { s.ACME = acme },
+			{"with an ACME CA", func(s *Settings) { s.ACME = acme },
 				"[closed.example.org] ordered the CA returned \"the; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered "},
 			{"without it", func(s *Settings) { s.ACME = nil },
 				"[closed.example.org]  ACME is not enabled:; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered ACME is not enabled:"},
-			{"with it again", func(s *Settings) { s.ACME = acme },
+			{"with ACME enabled again", func(s *Settings) { s.ACME = acme },
 				"[closed.example.org] ordered the CA returned \"the; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered "},
 		} {
 			tc.stopAll()
@@ -339,16 +339,16 @@ func TestStatusFollowsSettings(t *testing.T) {
 			tc.start("closed.example.org", "nas.home.lan", "own.example.org", "shop.example.org")
 			tc.advance(5 * time.Second)
 			if got := tc.storedStatus(); got != step.want {
-				t.Errorf("%s: people read\n%s, not\n%s", step.what, got, step.want)
+				t.Errorf("%s: status =\n%s\nwant\n%s", step.what, got, step.want)
 			}
 			writes := tc.store.writeCount()
 			tc.advance(10 * time.Second)
 			if tc.store.writeCount() != writes {
-				t.Errorf("%s: %d writes more", step.what, tc.store.writeCount()-writes)
+				t.Errorf("%s: %d more writes, want none", step.what, tc.store.writeCount()-writes)
 			}
 		}
 		if len(tc.ca.orderedNames()) != 2 {
-			t.Errorf("orders %q", tc.ca.orderedNames())
+			t.Errorf("orders %q, want 2", tc.ca.orderedNames())
 		}
 	})
 }
@@ -376,14 +376,14 @@ func TestManualRenewalSkipsBackoff(t *testing.T) {
 		}
 		tc.advance(3 * time.Second)
 		if got := servedCerts(m); got != "grafana.cluster.internal inside; shop.example.org ordered" || len(tc.ca.orderedNames()) != orders+1 {
-			t.Errorf("shows %q after %d orders more, %+v", got, len(tc.ca.orderedNames())-orders, m.State())
+			t.Errorf("served %q after %d more orders, want both certificates after 1: %+v", got, len(tc.ca.orderedNames())-orders, m.State())
 		}
 		if s := m.State()[0]; s.Ends.Before(time.Now().Add(leafLifetime - time.Minute)) {
-			t.Errorf("the one inside is the old one: %+v", s)
+			t.Errorf("the internal certificate was not renewed: %+v", s)
 		}
 		tc.advance(time.Hour)
 		if len(tc.ca.orderedNames()) != orders+1 {
-			t.Error("one wish has several orders")
+			t.Error("one renewal request caused several orders")
 		}
 	})
 }
@@ -395,12 +395,12 @@ func TestOrderWaitsForDNSRecord(t *testing.T) {
 		m := tc.start("later.example.org")
 		tc.advance(5 * time.Minute)
 		if s := m.State()[0]; len(tc.ca.orderedNames()) != 0 || !strings.Contains(s.Trouble, "create a DNS record") {
-			t.Errorf("orders %q, people read %+v", tc.ca.orderedNames(), s)
+			t.Errorf("orders %q, status %+v; want no order and advice to create a DNS record", tc.ca.orderedNames(), s)
 		}
 		tc.resolver.absent.Clear()
 		tc.advance(unresolvedPollInterval + 3*time.Second)
 		if got := servedCerts(m); got != "later.example.org ordered" {
-			t.Errorf("shows %q, %+v", got, m.State())
+			t.Errorf("served %q, want later.example.org: %+v", got, m.State())
 		}
 	})
 }
@@ -421,12 +421,12 @@ func TestCAOutageKeepsCertificates(t *testing.T) {
 		m.SetNames([]string{"old.example.org", "new.example.org"})
 		tc.advance(time.Hour)
 		if s := m.State()[0]; servedCerts(m) != "old.example.org ordered" || !strings.Contains(s.Trouble, "the CA is unavailable") {
-			t.Errorf("shows %q, people read %+v", servedCerts(m), s)
+			t.Errorf("served %q, status %+v; want the old certificate and a CA outage error", servedCerts(m), s)
 		}
 		transient.Store(false)
 		tc.advance(7 * time.Minute)
 		if got := servedCerts(m); got != "new.example.org ordered; old.example.org ordered" {
-			t.Errorf("shows %q, %+v", got, m.State())
+			t.Errorf("served %q, want both certificates: %+v", got, m.State())
 		}
 	})
 }
@@ -440,12 +440,12 @@ func TestServerOutageKeepsCertificates(t *testing.T) {
 		m.SetNames([]string{"old.example.org", "new.example.org"})
 		tc.advance(time.Hour)
 		if orders := tc.ca.orderedNames(); servedCerts(m) != "old.example.org ordered" || len(orders) != 1 || !strings.Contains(m.State()[0].Trouble, "no leader") {
-			t.Errorf("shows %q, orders %q, %+v", servedCerts(m), orders, m.State())
+			t.Errorf("served %q, orders %q, status %+v; want the old certificate and a \"no leader\" error", servedCerts(m), orders, m.State())
 		}
 		tc.store.setError(nil)
 		tc.advance(time.Minute)
 		if got := servedCerts(m); got != "new.example.org ordered; old.example.org ordered" {
-			t.Errorf("shows %q", got)
+			t.Errorf("served %q, want both certificates", got)
 		}
 	})
 }
@@ -457,7 +457,7 @@ func TestOlderServersAreReported(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.advance(time.Hour)
 		if s := m.State(); len(s) != 1 || !strings.Contains(s[0].Trouble, "upgrade them first") || len(tc.ca.accounts) != 0 {
-			t.Errorf("people read %+v", s)
+			t.Errorf("status = %+v, want advice to upgrade the servers", s)
 		}
 	})
 }
@@ -470,14 +470,14 @@ func TestOnDemandCertificates(t *testing.T) {
 		m.RequestOnDemand([]string{"a.cluster.internal", "shop.example.org", "a b.cluster.internal"})
 		tc.advance(3 * time.Second)
 		if got := servedCerts(m); got != "a.cluster.internal inside; grafana.cluster.internal inside" || len(tc.ca.orderedNames()) != 0 {
-			t.Errorf("shows %q", got)
+			t.Errorf("served %q, want two internal certificates and no order", got)
 		}
 		for i := range 2 * maxOnDemand {
 			m.RequestOnDemand([]string{fmt.Sprintf("n%d.cluster.internal", i)})
 		}
 		tc.advance(10 * time.Second)
 		if n := len(m.Certificates()); n != maxOnDemand+1 || m.OnDemandDomains() != nil {
-			t.Errorf("%d certificates, more in %q", n, m.OnDemandDomains())
+			t.Errorf("%d certificates, on-demand domains %q; want %d and none", n, m.OnDemandDomains(), maxOnDemand+1)
 		}
 	})
 }
@@ -498,14 +498,14 @@ func TestWrongDirectoryURLIsReported(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.advance(10 * time.Minute)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "https://authority.test/wrong returned status 404") {
-			t.Errorf("people read %+v", s)
+			t.Errorf("status = %+v, want the URL and its status 404", s)
 		}
 		tc.stopAll()
 		tc.managers, tc.stops, tc.settings.ACME = nil, nil, right
 		m = tc.start("shop.example.org")
 		tc.advance(3 * time.Second)
 		if got := servedCerts(m); got != "shop.example.org ordered" {
-			t.Errorf("shows %q: %+v", got, m.State())
+			t.Errorf("served %q, want shop.example.org: %+v", got, m.State())
 		}
 	})
 }
@@ -519,17 +519,17 @@ func TestInternalCAIssuesInternalNames(t *testing.T) {
 		tc.advance(3 * time.Second)
 		for _, m := range tc.managers {
 			if got := servedCerts(m); got != "*.apps.cluster.internal inside; grafana.cluster.internal inside" {
-				t.Errorf("%s shows %q, %+v", m.Node, got, m.State())
+				t.Errorf("%s serves %q, want two internal certificates: %+v", m.Node, got, m.State())
 			}
 		}
 		all := loadInternalCAs(tc.managers[0].lookupRecord(cluster.CertificateAuthorityKey))
 		if len(all) != 1 || len(tc.ca.orderedNames()) != 0 {
-			t.Fatalf("%d authorities; orders %q", len(all), tc.ca.orderedNames())
+			t.Fatalf("%d CAs, orders %q; want 1 CA and no order", len(all), tc.ca.orderedNames())
 		}
 		tc.advance(400 * 24 * time.Hour)
 		for _, c := range tc.managers[1].Certificates() {
 			if c.Ends.Before(time.Now().Add(9 * 24 * time.Hour)) {
-				t.Errorf("%q ends at %v", c.Names, c.Ends)
+				t.Errorf("%q expires at %v, want at least 9 more days", c.Names, c.Ends)
 			}
 		}
 		tc.settings.Inside = append(tc.settings.Inside, "home.lan")
@@ -537,7 +537,7 @@ func TestInternalCAIssuesInternalNames(t *testing.T) {
 		tc.advance(3 * time.Second)
 		all = loadInternalCAs(m.lookupRecord(cluster.CertificateAuthorityKey))
 		if got := servedCerts(m); got != "*.apps.cluster.internal inside; grafana.cluster.internal inside; nas.home.lan inside" || len(all) != 2 || !slices.Equal(all[1].certificate.PermittedDNSDomains, []string{"home.lan"}) {
-			t.Errorf("with another domain: %q, %d authorities", got, len(all))
+			t.Errorf("with another domain: served %q from %d CAs, want a second CA for home.lan", got, len(all))
 		}
 	})
 }
@@ -551,7 +551,7 @@ func TestNewProcessLoadsExistingCertificates(t *testing.T) {
 		m := tc.start()
 		<-m.Loaded()
 		if got := servedCerts(m); got != "shop.example.org ordered" {
-			t.Errorf("shows %q", got)
+			t.Errorf("served %q, want shop.example.org", got)
 		}
 		tc.store.setError(cluster.Errorf(cluster.CodeUnavailable, "no leader"))
 		<-tc.start().Loaded()
@@ -565,10 +565,10 @@ func TestNoOrderWithoutACMESettings(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.advance(time.Hour)
 		if s := m.State(); len(s) != 1 || !strings.Contains(s[0].Trouble, "acme { }") || len(tc.ca.accounts) != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("status = %+v, want advice to add an acme block", s)
 		}
 		if record, ok := tc.store.records[nodePrefix+"n1"]; !ok || !strings.Contains(string(record.Text), "acme { }") {
-			t.Errorf("others read %s", record.Text)
+			t.Errorf("stored status = %s, want advice to add an acme block", record.Text)
 		}
 	})
 }
@@ -584,7 +584,7 @@ func TestNodeReportIsTruncated(t *testing.T) {
 		tc.start(names...)
 		tc.advance(time.Hour)
 		if tc.store.writeCount() != 1 || tc.store.refused != 0 {
-			t.Errorf("%d records were written and %d refused", tc.store.writeCount(), tc.store.refused)
+			t.Errorf("got %d records were written and %d refused, want 1 and 0", tc.store.writeCount(), tc.store.refused)
 		}
 		var r nodeReport
 		if err := json.Unmarshal(tc.store.records[nodePrefix+"n1"].Text, &r); err != nil {
@@ -592,7 +592,7 @@ func TestNodeReportIsTruncated(t *testing.T) {
 		}
 		listed := len(r.Status) - 1
 		if listed < 100 || r.Status[listed].Names[0] != fmt.Sprintf("… and %d more", 1000-listed) {
-			t.Errorf("of %d names the last is %+v", listed, r.Status[max(listed, 0)])
+			t.Errorf("%d names listed, followed by %+v; want at least 100 and a count of the rest", listed, r.Status[max(listed, 0)])
 		}
 	})
 }
@@ -607,7 +607,7 @@ func TestOnDemandLimitWarningIsRateLimited(t *testing.T) {
 				m.RequestOnDemand([]string{fmt.Sprintf("n%d.cluster.internal", i)})
 			}
 			if n := strings.Count(log.String(), "\n"); n != hours {
-				t.Errorf("%d lines in %d hours", n, hours)
+				t.Errorf("got %d lines in %d hours, want one per hour", n, hours)
 			}
 			time.Sleep(time.Hour)
 		}
@@ -654,7 +654,7 @@ func TestCertificateSourceSelection(t *testing.T) {
 		}
 	}
 	if wants := (&Settings{ACME: &ACME{Authority: "x", Hook: "h"}}).requestsFor([]string{"*.example.org", "a.example.org", "example.org"}, nil); len(wants) != 2 {
-		t.Errorf("a name beside one for all: %+v", wants)
+		t.Errorf("requests = %+v, want 2, because the wildcard covers a.example.org", wants)
 	}
 }
 
@@ -671,10 +671,10 @@ func TestFallbackFromHTTP01ToTLSALPN01(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.advance(2 * time.Minute)
 		if got := servedCerts(m); got != "shop.example.org ordered" || len(tc.ca.orderedNames()) != 2 {
-			t.Errorf("shows %q after %q, %+v", got, tc.ca.orderedNames(), m.State())
+			t.Errorf("served %q after the orders %q, want the certificate after 2: %+v", got, tc.ca.orderedNames(), m.State())
 		}
 		if c := m.Certificates(); len(c) != 1 || len(m.Challenges()) != 0 {
-			t.Errorf("answers stay: %+v", c)
+			t.Errorf("certificates = %+v, want 1 and no remaining challenge", c)
 		}
 	})
 }
@@ -699,7 +699,7 @@ func TestDNS01Hook(t *testing.T) {
 		tc.advance(2 * time.Minute)
 		text, err := os.ReadFile(zone)
 		if lines := strings.Split(string(text), "\n"); err != nil || servedCerts(m) != "*.example.org ordered" || len(lines) != 3 || !strings.HasPrefix(lines[1], "cleanup ") || !strings.HasSuffix(lines[1], " example.org") {
-			t.Errorf("shows %q, the program was asked %q, %v; %+v", servedCerts(m), text, err, m.State())
+			t.Errorf("served %q, hook calls %q, %v; want the wildcard after present and cleanup: %+v", servedCerts(m), text, err, m.State())
 		}
 		if err := os.WriteFile(filepath.Join(dir, "broken"), nil, 0o600); err != nil {
 			t.Fatal(err)
@@ -707,7 +707,7 @@ func TestDNS01Hook(t *testing.T) {
 		m.SetNames([]string{"*.example.org", "*.example.com"})
 		tc.advance(10 * time.Second)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "no such zone") || !strings.Contains(s.Trouble, hook+" present _acme-challenge.example.com.") {
-			t.Errorf("people read %+v", s)
+			t.Errorf("status = %+v, want the hook's command and error", s)
 		}
 	})
 }
@@ -723,7 +723,7 @@ func TestLostAccountIsRegisteredAgain(t *testing.T) {
 		m.SetNames([]string{"a.example.org", "b.example.org"})
 		tc.advance(3 * time.Second)
 		if got := servedCerts(m); got != "a.example.org ordered; b.example.org ordered" {
-			t.Errorf("shows %q, %+v", got, m.State())
+			t.Errorf("served %q, want both certificates: %+v", got, m.State())
 		}
 	})
 }
@@ -739,15 +739,15 @@ func TestManyNamesStayWithinRateLimits(t *testing.T) {
 		tc.start(names...)
 		tc.advance(10 * time.Second)
 		if n := len(m.Certificates()); n < 50 {
-			t.Errorf("%d certificates after 10 s", n)
+			t.Errorf("got %d certificates after 10 s, want at least 50", n)
 		}
 		tc.advance(50 * time.Minute)
 		if n := len(tc.ca.orderedNames()); n < maxOrdersPerHour || n > maxOrdersPerHour+2*maxConcurrentOrders {
-			t.Errorf("%d orders in an hour", n)
+			t.Errorf("got %d orders in an hour, want about %d", n, maxOrdersPerHour)
 		}
 		tc.advance(3 * time.Hour)
 		if n, orders := len(m.Certificates()), len(tc.ca.orderedNames()); n != 250 || orders != 250 {
-			t.Errorf("%d certificates after 4 hours, %d orders", n, orders)
+			t.Errorf("got %d certificates after 4 hours, %d orders; want 250 of each", n, orders)
 		}
 	})
 }
@@ -760,7 +760,7 @@ func TestConflictingSettingsDoNotOrderForever(t *testing.T) {
 		tc.start("shop.example.org")
 		tc.advance(5 * 24 * time.Hour)
 		if n := len(tc.ca.orderedNames()); n > maxIssuerChangesPerWeek+1 {
-			t.Errorf("%d orders", n)
+			t.Errorf("got %d orders, want at most %d", n, maxIssuerChangesPerWeek+1)
 		}
 	})
 }

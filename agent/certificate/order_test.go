@@ -41,12 +41,12 @@ func TestOutageCostsNoOrderBudget(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.advance(3 * time.Minute)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "cannot reach") || !s.Next.After(time.Now()) {
-			t.Errorf("status %+v", s)
+			t.Errorf("status %+v, want a connection error and a retry time", s)
 		}
 		tc.ca.unreachable.Store(false)
 		tc.advance(3 * time.Minute)
 		if got := servedCerts(m); got != "shop.example.org ordered" {
-			t.Errorf("serves %q: %+v", got, m.State())
+			t.Errorf("serves %q: %+v, want shop.example.org", got, m.State())
 		}
 	})
 }
@@ -75,7 +75,7 @@ func TestThrottledStepIsRetried(t *testing.T) {
 			tc.ca.intercept = func(w http.ResponseWriter, r *http.Request) bool {
 				n := requests.Add(1)
 				if n == failing+1 && time.Since(throttledAt) < 20*time.Second {
-					t.Errorf("request %d, %s, came %v after the 503", n, r.URL.Path, time.Since(throttledAt))
+					t.Errorf("request %d, %s, came %v after the 503; want at least 20s", n, r.URL.Path, time.Since(throttledAt))
 				}
 				if n != failing {
 					return false
@@ -88,10 +88,10 @@ func TestThrottledStepIsRetried(t *testing.T) {
 			m := tc.start("shop.example.org")
 			tc.advance(40 * time.Second)
 			if got := servedCerts(m); got != "shop.example.org ordered" || len(tc.ca.orderedNames()) != 1 {
-				tc.Fatalf("with a 503 for request %d: serves %q after %q: %+v", failing, got, tc.ca.orderedNames(), m.State())
+				tc.Fatalf("with a 503 for request %d: serves %q after %q: %+v, want the certificate from one order", failing, got, tc.ca.orderedNames(), m.State())
 			}
 			if rec := m.lookupRecord(namePrefix + "shop.example.org"); len(rec.Orders) != 1 {
-				t.Errorf("with a 503 for request %d: %d orders are counted", failing, len(rec.Orders))
+				t.Errorf("with a 503 for request %d: %d orders are counted, want 1", failing, len(rec.Orders))
 			}
 		})
 		if !reached || t.Failed() {
@@ -113,14 +113,14 @@ func TestRenewalRequestAboveLimitIsExplained(t *testing.T) {
 		}
 		tc.advance(5 * time.Second)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "limit of 4 orders per hour") || time.Until(s.Next) < 59*time.Minute {
-			t.Errorf("status %+v", s)
+			t.Errorf("status %+v, want the hourly limit and a retry in an hour", s)
 		}
 		writes := tc.store.writeCount()
 		if tc.advance(50 * time.Minute); tc.store.writeCount() != writes {
-			t.Errorf("%d writes while waiting", tc.store.writeCount()-writes)
+			t.Errorf("got %d writes while waiting, want none", tc.store.writeCount()-writes)
 		}
 		if tc.advance(11 * time.Minute); len(tc.ca.orderedNames()) != maxOrdersPerNameHour+1 || m.State()[0].Trouble != "" {
-			t.Errorf("after an hour: %q, %+v", tc.ca.orderedNames(), m.State())
+			t.Errorf("after an hour: %q, %+v; want one more order and no problem", tc.ca.orderedNames(), m.State())
 		}
 	})
 }
@@ -140,14 +140,14 @@ func TestRenewalFollowsARI(t *testing.T) {
 		writes := tc.store.writeCount()
 		tc.advance(69 * day)
 		if s := m.State()[0]; len(tc.ca.orderedNames()) != 1 || s.Next.Before(time.Now()) || tc.store.writeCount() != writes {
-			t.Errorf("before the window: %q, %+v, %d writes", tc.ca.orderedNames(), s, tc.store.writeCount()-writes)
+			t.Errorf("before the window: %q, %+v, %d writes; want no renewal and no write", tc.ca.orderedNames(), s, tc.store.writeCount()-writes)
 		}
 		if tc.advance(3 * day); len(tc.ca.orderedNames()) != 2 {
-			t.Fatalf("after the window: %q", tc.ca.orderedNames())
+			t.Fatalf("orders after the window = %q, want 2", tc.ca.orderedNames())
 		}
 		revoked.Store(true)
 		if tc.advance(ariInterval + time.Minute); len(tc.ca.orderedNames()) != 3 {
-			t.Fatalf("after a revocation: %q", tc.ca.orderedNames())
+			t.Fatalf("orders after a revocation = %q, want 3", tc.ca.orderedNames())
 		}
 		for n, o := range tc.ca.orders[1:] {
 			if want := renewalID(string(tc.ca.orders[n].chain)); o.request.Replaces != want || want == "" {
@@ -173,7 +173,7 @@ func TestUnreasonableARIWindowsAreLimited(t *testing.T) {
 			tc.start("shop.example.org")
 			tc.advance(test.period)
 			if n := len(tc.ca.orderedNames()); n < test.min || n > test.max {
-				t.Errorf("%s: %d orders", test.name, n)
+				t.Errorf("%s: %d orders, want %d to %d", test.name, n, test.min, test.max)
 			}
 		})
 	}
@@ -194,7 +194,7 @@ func TestRejectedReplacementIsOrderedAsNew(t *testing.T) {
 		}
 		tc.start("shop.example.org")
 		if tc.advance(day + 10*time.Second); len(tc.ca.orderedNames()) != 2 || tc.ca.orders[1].request.Replaces != "" {
-			t.Errorf("orders %q", tc.ca.orderedNames())
+			t.Errorf("orders %q, want a second one that replaces nothing", tc.ca.orderedNames())
 		}
 	})
 }
@@ -211,7 +211,7 @@ func TestRenewalID(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := renewalID(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))); got != "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE", got)
 	}
 }
 
@@ -226,13 +226,13 @@ func TestProfilesAndAddresses(t *testing.T) {
 		}
 		slices.Sort(got)
 		if want := "[{dns shop.example.org}]classic [{ip 2001:db8::1}]shortlived [{ip 203.0.113.7}]shortlived"; strings.Join(got, " ") != want || len(m.Certificates()) != 3 {
-			t.Errorf("orders %q, status %+v", got, m.State())
+			t.Errorf("orders %q, status %+v; want %s", got, m.State(), want)
 		}
 		tc.settings.ACME = &ACME{Authority: tc.settings.ACME.Authority, Profile: "clasic"}
 		m = tc.start("new.example.org")
 		tc.advance(3 * time.Second)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, `no profile "clasic", only ["classic" "shortlived"]`) {
-			t.Errorf("status %+v", s)
+			t.Errorf("status %+v, want the list of valid profiles", s)
 		}
 	})
 }
@@ -247,7 +247,7 @@ func TestValidatingListsOrderedNames(t *testing.T) {
 			tc.advance(wait)
 			for _, m := range []*Manager{m, other} {
 				if got := m.Validating(); !slices.Equal(got, []string{"shop.example.org"}) {
-					t.Errorf("%s after %v: %q", m.Node, wait, got)
+					t.Errorf("%s after %v: %q, want shop.example.org", m.Node, wait, got)
 				}
 			}
 		}
@@ -258,6 +258,6 @@ func TestExpiryMetric(t *testing.T) {
 	file := cluster.CertificateStatus{Names: []string{"a.example.org", "b.example.org"}, Source: "given", From: "/a.pem", Ends: time.Unix(1e9, 0)}
 	got := Metrics([]cluster.CertificateStatus{file, file, {Names: []string{"c.example.org"}}})
 	if len(got) != 2 || got[0].Value != 1e9 || got[0].Labels["names"] != "a.example.org,b.example.org" || got[1].Value != 0 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v, want the expiry of one certificate, and 0 for the other", got)
 	}
 }

@@ -33,16 +33,16 @@ func TestConfigDefaults(t *testing.T) {
 		t.Fatal(err, warnings)
 	}
 	if c.DataDir != testHost.dataHome || !c.Server.Enabled.On() || !c.Client.Enabled.On() || c.Bootstrap {
-		t.Errorf("%+v", c)
+		t.Errorf("defaults = %+v, want a server and client that does not bootstrap", c)
 	}
 	if got := c.HTTPAddresses(); !slices.Equal(got, []string{"127.0.0.1:4646"}) {
-		t.Errorf("HTTP listens on %v", got)
+		t.Errorf("HTTP listens on %v, want only 127.0.0.1:4646", got)
 	}
 	if c.RPCAddress() != "0.0.0.0:4647" || c.SerfAddress() != "0.0.0.0:4648" {
 		t.Error(c.RPCAddress(), c.SerfAddress())
 	}
 	if dev := defaultsFor(testHost, true); dev.DataDir != "" || dev.Bind != "127.0.0.1" || dev.Plugins.RawExec.Config["enabled"] != true {
-		t.Errorf("%+v", dev)
+		t.Errorf("dev defaults = %+v, want no data directory, loopback and raw_exec", dev)
 	}
 	if root := defaultsFor(hostInfo{root: true, dataHome: "/root/x"}, false); root.DataDir != "/var/lib/cluster" {
 		t.Error(root.DataDir)
@@ -115,18 +115,18 @@ disable_update_check = true
 	docker := map[string]any{"volumes": map[string]any{"enabled": true, "selinuxlabel": "z"}, "allow_privileged": false,
 		"extra_labels": []any{"*"}, "gc": map[string]any{"image": false}, "pids_limit": int64(-1)}
 	if !reflect.DeepEqual(want.Plugins.Docker.Config, docker) {
-		t.Errorf("docker is told %v", want.Plugins.Docker.Config)
+		t.Errorf("docker plugin config = %v, want %v", want.Plugins.Docker.Config, docker)
 	}
 	c := want.Client
 	if !maps.Equal(c.Meta, map[string]string{"rack": "r1", "quoted.key": "7", "zone": "z"}) || c.MaxKillTimeout != time.Minute ||
 		c.Reserved != (Reserved{CPU: 500, MemoryMB: 256, DiskMB: 1024, ReservedPorts: "22,80-90"}) || c.CPUTotalCompute != 4000 || !want.Bootstrap {
-		t.Errorf("%+v", want)
+		t.Errorf("got %+v, want the settings of the file", want)
 	}
 	if !maps.Equal(c.HostVolumes, map[string]HostVolume{"data": {Path: "/srv/data"}, "media": {Path: "/srv/media", ReadOnly: true}}) {
-		t.Errorf("%+v", c.HostVolumes)
+		t.Errorf("host volumes = %+v, want data and media", c.HostVolumes)
 	}
 	if !maps.Equal(c.HostNetworks, map[string]HostNetwork{"lan": {Interface: "eth1"}, "vpn": {CIDR: "10.9.0.0/16", ReservedPorts: "22,80-90"}}) {
-		t.Errorf("%+v", c.HostNetworks)
+		t.Errorf("host networks = %+v, want lan and vpn", c.HostNetworks)
 	}
 	if !slices.Equal(want.HTTPAddresses(), []string{"127.0.0.2:1"}) || want.RPCAddress() != "192.0.2.1:2" || want.Level().String() != "DEBUG" {
 		t.Error(want.HTTPAddresses(), want.RPCAddress(), want.Level())
@@ -136,7 +136,7 @@ disable_update_check = true
 func TestConfigLaterWins(t *testing.T) {
 	c, _, err := loadTexts(t, "datacenter = \"a\"\nclient { meta { a = \"1\" b = \"1\" } }", "client { meta { b = \"2\" } }\ndatacenter = \"b\"")
 	if err != nil || c.Datacenter != "b" || !maps.Equal(c.Client.Meta, map[string]string{"a": "1", "b": "2"}) {
-		t.Errorf("%+v %v", c, err)
+		t.Errorf("got %+v %v, want the later datacenter and merged metadata", c, err)
 	}
 	for text, want := range map[string][2]bool{
 		"":                             {true, true},
@@ -146,7 +146,7 @@ func TestConfigLaterWins(t *testing.T) {
 		"server { enabled = true }\nclient { enabled = true }": {true, true},
 	} {
 		if c, _, err := loadTexts(t, text); err != nil || c.Server.Enabled.On() != want[0] || c.Client.Enabled.On() != want[1] {
-			t.Errorf("%q: server %t, client %t, %v", text, c.Server.Enabled.On(), c.Client.Enabled.On(), err)
+			t.Errorf("%q: server %t, client %t, %v; want %v", text, c.Server.Enabled.On(), c.Client.Enabled.On(), err, want)
 		}
 	}
 }
@@ -249,7 +249,7 @@ func TestConfigErrors(t *testing.T) {
 	// The scanner's messages depend on its version, so check only that they have a position.
 	for _, text := range []string{"name = \"open", "name = <<EOF\nx", "a ; b", "\x00", "name = \"\xff\""} {
 		if _, _, err := loadTexts(t, text); err == nil || !strings.HasPrefix(err.Error(), "read configuration: a.hcl:") {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("%q: %v, want an error with the file name", text, err)
 		}
 	}
 }
@@ -274,10 +274,10 @@ func TestConfigWarnings(t *testing.T) {
 		`a.hcl:12: client.reserved.cores is a list and has no effect: use core numbers and ranges, such as cores = "0,2-3"`,
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("warned of\n%s", strings.Join(got, "\n"))
+		t.Errorf("warnings:\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	if c.Client.Reserved.Cores != "0,2-3" {
-		t.Errorf("keeps the cores %q", c.Client.Reserved.Cores)
+		t.Errorf("reserved cores = %q, want \"0,2-3\"", c.Client.Reserved.Cores)
 	}
 }
 
@@ -302,10 +302,10 @@ func TestCustomDriverConfig(t *testing.T) {
 	}
 	c, warnings, err := load("plugin \"script\" {\n config { shell = \"bash\" }\n}\nplugin \"nix\" { }")
 	if err != nil || c.Plugins.Others["script"].Config["shell"] != "bash" || len(c.Plugins.Others) != 1 {
-		t.Errorf("%+v, %v", c.Plugins.Others, err)
+		t.Errorf("got %+v, %v; want only the script plugin", c.Plugins.Others, err)
 	}
 	if len(warnings) != 1 || warnings[0].Text != "plugin.nix is not supported yet and has no effect" {
-		t.Errorf("%v", warnings)
+		t.Errorf("warnings = %v, want one about plugin.nix", warnings)
 	}
 	_, _, err = load("\nplugin \"script\" {\n config { shel = \"bash\" }\n}")
 	if want := "check configuration: " + dir + `/a.hcl:2: plugin "script": unknown option "shel" (did you mean "shell"?)`; err == nil || err.Error() != want {
@@ -344,7 +344,7 @@ func FuzzConfig(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if _, _, err := loadTexts(t, text); err != nil && !strings.HasPrefix(err.Error(), "check configuration: ") && !strings.HasPrefix(err.Error(), "read configuration: a.hcl") {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("%q: %v, want a read or check error", text, err)
 		}
 	})
 }
@@ -372,7 +372,7 @@ func TestInvalidLenientSettingsOnlyWarn(t *testing.T) {
 			t.Errorf("%s\n got %v, %v\nwant %s", text, warnings, err, want)
 		}
 		if without, _, _ := loadTexts(t); !reflect.DeepEqual(c.Client, without.Client) || !reflect.DeepEqual(c.Server, without.Server) {
-			t.Errorf("%s changed something: %+v", text, c.Client)
+			t.Errorf("%s changed the configuration, want no effect: %+v", text, c.Client)
 		}
 	}
 	for _, text := range []string{
@@ -381,7 +381,7 @@ func TestInvalidLenientSettingsOnlyWarn(t *testing.T) {
 		`{"client": {"host_volume": [{"bad": {"path": "x"}}, {"good": {"path": "/srv"}}]}}`,
 	} {
 		if c, warnings, err := loadTexts(t, text); err != nil || len(warnings) != 1 || !maps.Equal(c.Client.HostVolumes, map[string]HostVolume{"good": {Path: "/srv"}}) {
-			t.Errorf("%s\n gives %v, %v, %v", text, c.Client.HostVolumes, warnings, err)
+			t.Errorf("got %s\n gives %v, %v, %v\nwant only the valid volume and one warning", text, c.Client.HostVolumes, warnings, err)
 		}
 	}
 }

@@ -40,10 +40,10 @@ func TestIngress(t *testing.T) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 		if on := c.Ingress.Enabled.On(); want == "" && on == strings.Contains(text, "false") {
-			t.Errorf("%s: enabled is %v", text, on)
+			t.Errorf("%s: enabled is %v, want %v", text, on, !on)
 		}
 	}
 	if c := Default(false, func(string) string { return "" }); c.Ingress.Enabled.On() || c.Ingress.ACME.Enabled.On() {
-		t.Error("without a block there is an ingress")
+		t.Error("the ingress is enabled without an ingress block")
 	}
 }

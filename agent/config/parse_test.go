@@ -9,7 +9,7 @@ import (
 func TestJSONSurrogatePairs(t *testing.T) {
 	root, err := parseConfig("a.json", []byte(`{"name": "\ud83d\uDE00 \u00e9\u00e8"}`))
 	if err != nil || root.items[0].value.text != "😀 éè" {
-		t.Errorf("%+v, %v", root, err)
+		t.Errorf("got %+v, %v; want \"😀 éè\"", root, err)
 	}
 	if _, err := parseConfig("a.json", []byte(`{"name": "\ud83d\u0041"}`)); err == nil {
 		t.Error("an unpaired surrogate was accepted")
@@ -30,6 +30,6 @@ func TestDottedKeysAreNotCopiedForEachPart(t *testing.T) {
 	_, err := parseConfig("a.hcl", text)
 	runtime.ReadMemStats(&after)
 	if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; err != nil || allocated > 100 {
-		t.Errorf("allocated %d MB, %v", allocated, err)
+		t.Errorf("allocated %d MB, %v; want at most 100 MB", allocated, err)
 	}
 }

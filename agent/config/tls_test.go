@@ -26,7 +26,7 @@ func TestHTTPListenAddresses(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
 		} else if got := c.HTTPAddresses(); !slices.Equal(got, want.at) || c.Remote() != want.remote || c.HTTPS() != want.https {
-			t.Errorf("%s: %v, remote %t, HTTPS %t", text, got, c.Remote(), c.HTTPS())
+			t.Errorf("%s: %v, remote %t, HTTPS %t; want %+v", text, got, c.Remote(), c.HTTPS(), want)
 		}
 	}
 }

@@ -60,6 +60,6 @@ func TestAliasesAreAnsweredOnlyToMembers(t *testing.T) {
 	}
 	isMember.Store(false)
 	if got := formatResponse(srv.query(t, "udp", "shop_db.", upstream.TypeA)); got != "REFUSED" {
-		t.Errorf("a non-member got %q", got)
+		t.Errorf("a non-member got %q, want REFUSED", got)
 	}
 }

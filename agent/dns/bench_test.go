@@ -82,7 +82,7 @@ func TestCachedAnswerDoesNotAllocate(t *testing.T) {
 	a.setCatalog(manyServices(10))
 	out := make([]byte, 0, maxUDPSize)
 	if n := testing.AllocsPerRun(100, func() { a.reply(out, packet, netip.IPv6Loopback(), 0) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations, want none", n)
 	}
 }
 
@@ -111,7 +111,7 @@ func FuzzAnswer(f *testing.F) {
 		a.setCatalog(cluster.NewCatalog([]cluster.Member{{Record: r, State: cluster.MemberAlive}}))
 		reply, _, what := a.reply(nil, packet, netip.IPv6Loopback(), 0)
 		if what != actionReply || len(reply) > min(max(dns.MinMsgSize, int(size)), maxUDPSize) {
-			t.Fatalf("%d, %d bytes", what, len(reply))
+			t.Fatalf("action %d with %d bytes, want a reply within the size limit", what, len(reply))
 		}
 		if err := new(dns.Msg).Unpack(reply); err != nil {
 			t.Fatalf("%x: %v", reply, err)

@@ -19,10 +19,10 @@ func TestCanariesResolveByTag(t *testing.T) {
 		want       map[string]string // by the labels before the service name
 	}{
 		{"a canary", nil, cluster.RoleCanary, map[string]string{"": both, "live.tag.": both, "canary.tag.": canary}},
-		{"of a system job", nil, cluster.RoleSystemCanary, map[string]string{"": both, "live.tag.": both, "canary.tag.": canary}},
+		{"system job", nil, cluster.RoleSystemCanary, map[string]string{"": both, "live.tag.": both, "canary.tag.": canary}},
 		{"with canary_tags", []string{"next"}, cluster.RoleCanary, map[string]string{"": both, "live.tag.": old, "next.tag.": canary, "canary.tag.": none}},
-		{"once it is promoted", []string{"next"}, cluster.RoleOrdinary, map[string]string{"": both, "live.tag.": both, "next.tag.": none, "canary.tag.": none}},
-		{"a step of a rolling deploy", []string{"next"}, cluster.RoleSurge, map[string]string{"": both, "live.tag.": both, "next.tag.": none, "canary.tag.": none}},
+		{"after promotion", []string{"next"}, cluster.RoleOrdinary, map[string]string{"": both, "live.tag.": both, "next.tag.": none, "canary.tag.": none}},
+		{"during a rolling update", []string{"next"}, cluster.RoleSurge, map[string]string{"": both, "live.tag.": both, "next.tag.": none, "canary.tag.": none}},
 	} {
 		var members []cluster.Member
 		for i, role := range []cluster.Role{cluster.RoleOrdinary, c.role} {

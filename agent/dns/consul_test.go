@@ -140,7 +140,7 @@ func TestConsulQueryWaitsForItsNamespace(t *testing.T) {
 		wantResponses(t, srv, "A web.service.consul. NOERROR /SOA")
 		proceed <- struct{}{}
 		if response := <-got; response != "NOERROR A 10.0.0.1" {
-			t.Errorf("over %s: %s", network, response)
+			t.Errorf("over %s: %s, want NOERROR A 10.0.0.1", network, response)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func TestUnknownConsulNamesAreNotCachedByClients(t *testing.T) {
 	srv := startServer(t, func(c *dns.Config) { withConsul(t)(c); withUpstreams(resolver)(c) })
 	got := srv.query(t, "udp", "later.service.consul.", upstream.TypeA)
 	if got.Rcode != upstream.RcodeNameError || len(got.Ns) != 1 || got.Ns[0].Header().Ttl != 0 {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want NXDOMAIN with TTL 0", got)
 	}
 }
 
@@ -166,7 +166,7 @@ func FuzzConsulNames(f *testing.F) {
 			return
 		}
 		if got := srv.exchange(t, "udp", m); got.Rcode != upstream.RcodeSuccess && got.Rcode != upstream.RcodeNameError {
-			t.Errorf("%q: %v", prefix, got)
+			t.Errorf("%q: %v, want NOERROR or NXDOMAIN", prefix, got)
 		}
 	})
 }

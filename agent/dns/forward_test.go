@@ -107,21 +107,21 @@ func TestForwardedResponsesAreCached(t *testing.T) {
 	for _, network := range []string{"udp", "tcp", "udp"} {
 		m := srv.query(t, network, "wWw.Example.com.", upstream.TypeA)
 		if got := formatResponse(m); got != "NOERROR A 192.0.2.1" || !m.RecursionAvailable || m.Authoritative || m.Answer[0].Header().Name != "wWw.Example.com." {
-			t.Errorf("%s: %v", network, m)
+			t.Errorf("%s: %v, want a recursive answer in the query's case", network, m)
 		}
 	}
 	srv.query(t, "udp", "www.example.com.", upstream.TypeA)
 	if n := r.queries.Load(); n != 1 {
-		t.Errorf("it was asked %d times", n)
+		t.Errorf("the upstream received %d queries, want 1", n)
 	}
 	if c := srv.server.Counters(); c.Forwarded != 1 || c.Cached != 3 || c.Queries != 4 {
-		t.Errorf("%+v", c)
+		t.Errorf("counters = %+v, want 1 forwarded and 3 cached of 4", c)
 	}
 	m := &upstream.Msg{}
 	m.SetQuestion("www.example.com.", upstream.TypeA)
 	m.RecursionDesired = false
 	if got := formatResponse(srv.exchange(t, "udp", m)); got != "REFUSED" {
-		t.Errorf("who does not want others to be asked: %s", got)
+		t.Errorf("unexpected response to a non-recursive query: %s", got)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestNegativeCachingFollowsSOA(t *testing.T) {
 		srv := startServer(t, withUpstreams(r))
 		for range 2 {
 			if m := srv.query(t, "udp", "no.example.com.", upstream.TypeA); m.Rcode != upstream.RcodeNameError {
-				t.Errorf("%v", m)
+				t.Errorf("got %v, want NXDOMAIN", m)
 			}
 		}
 		if n := r.queries.Load(); n != test.asked {
@@ -173,7 +173,7 @@ func TestFailingUpstreamIsSkipped(t *testing.T) {
 				}
 			}
 			if n := first.queries.Load(); name == "is quiet" && n != 1 {
-				t.Errorf("who does not answer was asked %d times", n)
+				t.Errorf("the unresponsive upstream received %d queries, want 1", n)
 			}
 		})
 	}
@@ -182,14 +182,14 @@ func TestFailingUpstreamIsSkipped(t *testing.T) {
 func TestForwardingFailureReturnsErrorCode(t *testing.T) {
 	srv := startServer(t, nil)
 	if got := formatResponse(srv.query(t, "udp", "example.com.", upstream.TypeA)); got != "REFUSED" {
-		t.Errorf("nobody to ask: %s", got)
+		t.Errorf("without upstreams: got %s, want REFUSED", got)
 	}
 	failing := startServer(t, withUpstreams(startResolver(t, respondWith(upstream.RcodeServerFailure))))
 	if got := formatResponse(failing.query(t, "udp", "example.com.", upstream.TypeA)); got != "SERVFAIL" {
-		t.Errorf("nobody answers: %s", got)
+		t.Errorf("with failing upstreams: got %s, want SERVFAIL", got)
 	}
 	if c := failing.server.Counters(); c.Failed != 1 {
-		t.Errorf("%+v", c)
+		t.Errorf("counters = %+v, want 1 failure", c)
 	}
 }
 
@@ -207,10 +207,10 @@ func TestTruncatedUpstreamResponseIsRetriedOverTCP(t *testing.T) {
 	})
 	srv := startServer(t, withUpstreams(r))
 	if m := srv.query(t, "tcp", "long.example.com.", upstream.TypeA); m.Truncated || len(m.Answer) != 200 {
-		t.Errorf("by TCP: truncated %v with %d answers", m.Truncated, len(m.Answer))
+		t.Errorf("over TCP: truncated %v with %d answers, want all 200", m.Truncated, len(m.Answer))
 	}
 	if m := srv.query(t, "udp", "long.example.com.", upstream.TypeA); !m.Truncated {
-		t.Errorf("by UDP: not truncated with %d answers", len(m.Answer))
+		t.Errorf("over UDP: %d answers, want a truncated response", len(m.Answer))
 	}
 }
 
@@ -243,11 +243,11 @@ func TestConcurrentQueriesAreCoalesced(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "all have asked", func() bool { return srv.server.Counters().Queries == 20 })
+	waitFor(t, "all queries have arrived", func() bool { return srv.server.Counters().Queries == 20 })
 	close(open)
 	group.Wait()
 	if n := r.queries.Load(); n != 1 {
-		t.Errorf("it was asked %d times", n)
+		t.Errorf("the upstream received %d queries, want 1", n)
 	}
 }
 
@@ -266,7 +266,7 @@ func TestForwardingLoopsAreAvoided(t *testing.T) {
 	us.Store(&port)
 	srv.address = net.JoinHostPort("127.0.0.1", port)
 	if got := formatResponse(srv.query(t, "udp", "example.com.", upstream.TypeA)); got != "REFUSED" {
-		t.Errorf("only ourselves to ask: %s", got)
+		t.Errorf("with itself as the only upstream: got %s, want REFUSED", got)
 	}
 
 	back := startResolver(t, func(_ string, m *upstream.Msg) *upstream.Msg {
@@ -279,10 +279,10 @@ func TestForwardingLoopsAreAvoided(t *testing.T) {
 	loop := startServer(t, withUpstreams(back))
 	us.Store(&loop.address)
 	if got := formatResponse(loop.query(t, "udp", "example.com.", upstream.TypeA)); got != "SERVFAIL" {
-		t.Errorf("a loop: %s", got)
+		t.Errorf("forwarding loop: got %s, want SERVFAIL", got)
 	}
 	if n := back.queries.Load(); n > 10 {
-		t.Errorf("the loop went round %d times", n)
+		t.Errorf("the query looped %d times, want at most 10", n)
 	}
 }
 
@@ -295,13 +295,13 @@ func TestOnlyLocalClientsMayRecurse(t *testing.T) {
 	for _, network := range []string{"udp", "tcp"} {
 		m := srv.query(t, network, "www.example.com.", upstream.TypeA)
 		if m.Rcode != upstream.RcodeRefused || m.RecursionAvailable {
-			t.Errorf("%s: %v", network, m)
+			t.Errorf("%s: %v, want REFUSED without recursion", network, m)
 		}
 		if m := srv.query(t, network, "node1.node.cluster.internal.", upstream.TypeA); len(m.Answer) != 1 || m.RecursionAvailable {
-			t.Errorf("%s: %v", network, m)
+			t.Errorf("%s: %v, want one answer without recursion", network, m)
 		}
 	}
 	if r.queries.Load() != 0 || srv.server.Counters().Refused != 2 {
-		t.Errorf("asked %d, %+v", r.queries.Load(), srv.server.Counters())
+		t.Errorf("%d upstream queries, counters %+v; want none and 2 refusals", r.queries.Load(), srv.server.Counters())
 	}
 }

@@ -52,7 +52,7 @@ func startServer(t testing.TB, change func(*dns.Config), members ...cluster.Memb
 				t.Errorf("run: %v", err)
 			}
 		case <-time.After(20 * time.Second):
-			t.Error("the server does not end")
+			t.Error("the server did not stop")
 		}
 	})
 	return srv
@@ -89,7 +89,7 @@ func (s *testServer) exchange(t testing.TB, network string, m *upstream.Msg) *up
 	client := upstream.Client{Net: network, Timeout: 10 * time.Second, UDPSize: 4096}
 	r, _, err := client.Exchange(m, s.address)
 	if err != nil {
-		t.Fatalf("ask for %s: %v", m.Question[0].Name, err)
+		t.Fatalf("query %s: %v", m.Question[0].Name, err)
 	}
 	return r
 }

@@ -27,9 +27,9 @@ func TestStubResolverUpstreamsAreUsed(t *testing.T) {
 		{"no file", "", "", ""},
 		{"plain", "# a\nsearch b\nnameserver 192.0.2.1\nnameserver\t2001:db8::1 \nnameserver nonsense\nnameserver", "nameserver 192.0.2.9", "192.0.2.1:53 [2001:db8::1]:53"},
 		{"systemd", "nameserver 127.0.0.53\noptions edns0", "nameserver 192.0.2.9", "192.0.2.9:53"},
-		{"a stub that leads nowhere", "nameserver 127.0.0.53", "nameserver 127.0.0.1", "127.0.0.53:53"},
-		{"a resolver of this machine", "nameserver ::1", "", "[::1]:53"},
-		{"one of this machine and another", "nameserver 127.0.0.1\nnameserver 192.0.2.1", "nameserver 192.0.2.9", "127.0.0.1:53 192.0.2.1:53"},
+		{"stub resolver without upstreams", "nameserver 127.0.0.53", "nameserver 127.0.0.1", "127.0.0.53:53"},
+		{"local resolver", "nameserver ::1", "", "[::1]:53"},
+		{"local and remote resolvers", "nameserver 127.0.0.1\nnameserver 192.0.2.1", "nameserver 192.0.2.9", "127.0.0.1:53 192.0.2.1:53"},
 		{"a link", "nameserver fe80::1%eth0", "", "[fe80::1%eth0]:53"},
 	} {
 		dir := t.TempDir()
@@ -50,7 +50,7 @@ func TestStubResolverUpstreamsAreUsed(t *testing.T) {
 		}
 		r.checkedAt = time.Time{}
 		if got := strings.Join(r.servers(), " "); got != "198.51.100.1:53" {
-			t.Errorf("%s: after a change %s", test.name, got)
+			t.Errorf("%s: servers after a change = %s, want 198.51.100.1:53", test.name, got)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func FuzzResolvConf(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, server := range parseResolvConf(strings.NewReader(text)) {
 			if at, err := netip.ParseAddrPort(server); err != nil || at.Port() != 53 {
-				t.Errorf("%q: %v", server, err)
+				t.Errorf("%q: %v, want an address with port 53", server, err)
 			}
 		}
 	})
@@ -70,15 +70,15 @@ func TestHostAddressesAreLocalClients(t *testing.T) {
 	m := &hostInfo{}
 	for address, want := range map[string]bool{"127.0.0.1": true, "127.9.9.9": true, "::1": true, "192.0.2.77": false, "2001:db8::7": false} {
 		if got := m.isLocalClient(netip.MustParseAddr(address)); got != want {
-			t.Errorf("%s is near: %v", address, got)
+			t.Errorf("isLocalClient(%s) = %v, want %v", address, got, want)
 		}
 	}
 	if m.isLocalClient(netip.Addr{}) {
-		t.Error("nobody is near")
+		t.Error("the zero address counts as a local client")
 	}
 	for own := range m.addrs().own {
 		if !m.isLocalClient(own) || !m.isOwn(own) {
-			t.Errorf("our own %s is not near", own)
+			t.Errorf("the host's address %s does not count as local", own)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestBridgeWithNICIsExternal(t *testing.T) {
 	inside := internalBridges(all)
 	for index := range 30 {
 		if want := index >= 10 && index <= 12; inside[index] != want {
-			t.Errorf("%d is inside: %v", index, inside[index])
+			t.Errorf("interface %d: internal = %v, want %v", index, inside[index], want)
 		}
 	}
 }
@@ -119,11 +119,11 @@ func TestCacheTTL(t *testing.T) {
 		want   time.Duration
 	}{
 		{"the shortest", testResponse(dns.TypeA, "a.example. 60 IN CNAME b.example.;b.example. 20 IN A 192.0.2.1", ""), 20 * time.Second},
-		{"not too long", testResponse(dns.TypeA, "a.example. 604800 IN A 192.0.2.1", ""), time.Hour},
+		{"capped TTL", testResponse(dns.TypeA, "a.example. 604800 IN A 192.0.2.1", ""), time.Hour},
 		{"nothing", testResponse(dns.TypeA, "", soa), 50 * time.Second},
-		{"nothing, and nobody says how long", testResponse(dns.TypeA, "", ""), 0},
-		{"an alias of nothing", testResponse(dns.TypeA, "a.example. 10 IN CNAME b.example.", soa), 10 * time.Second},
-		{"at once forgotten", testResponse(dns.TypeA, "a.example. 0 IN A 192.0.2.1", ""), 0},
+		{"negative response without SOA", testResponse(dns.TypeA, "", ""), 0},
+		{"dangling CNAME", testResponse(dns.TypeA, "a.example. 10 IN CNAME b.example.", soa), 10 * time.Second},
+		{"zero TTL", testResponse(dns.TypeA, "a.example. 0 IN A 192.0.2.1", ""), 0},
 	} {
 		if got := cacheTTL(test.answer); got != test.want {
 			t.Errorf("%s: %v, want %v", test.name, got, test.want)
@@ -136,23 +136,23 @@ func TestCacheExpiresAndEvicts(t *testing.T) {
 	m := testResponse(dns.TypeA, "a.example. 20 IN A 192.0.2.1", "")
 	c.add(cacheKey{name: "a."}, m, now)
 	if _, age, ok := c.get(cacheKey{name: "a."}, now.Add(19*time.Second)); !ok || age != 19 {
-		t.Errorf("found %v, %d s old", ok, age)
+		t.Errorf("found %v, %d s old; want an entry of 19 s", ok, age)
 	}
 	if got := withReducedTTL(m.Answer, "A.Example.", 19); got[0].Header().Ttl != 1 || got[0].Header().Name != "A.Example." || m.Answer[0].Header().Ttl != 20 {
-		t.Errorf("%v of %v", got, m.Answer)
+		t.Errorf("got %v from %v, want a copy with TTL 1 in the query's case", got, m.Answer)
 	}
 	if _, _, ok := c.get(cacheKey{name: "a."}, now.Add(20*time.Second)); ok || c.bytes != 0 || len(c.entries) != 0 {
-		t.Error("what is old is found")
+		t.Error("the expired entry is still cached")
 	}
 	for n := range 3 * maxCached {
 		c.add(cacheKey{name: "a.", qtype: uint16(n)}, m, now)
 		c.get(cacheKey{name: "a.", qtype: 0}, now)
 	}
 	if c.order.Len() > maxCached || len(c.entries) != c.order.Len() || c.bytes > maxCachedBytes {
-		t.Errorf("%d entries, %d bytes", c.order.Len(), c.bytes)
+		t.Errorf("got %d entries, %d bytes; want both within the limits", c.order.Len(), c.bytes)
 	}
 	if _, _, ok := c.get(cacheKey{name: "a.", qtype: 0}, now); !ok {
-		t.Error("what is used most was forgotten")
+		t.Error("the most recently used entry was evicted")
 	}
 	large := testResponse(dns.TypeTXT, strings.TrimSuffix(strings.Repeat(`a.example. 20 IN TXT "`+strings.Repeat("x", 250)+`";`, 200), ";"), "")
 	for n := range 100 {
@@ -163,7 +163,7 @@ func TestCacheExpiresAndEvicts(t *testing.T) {
 		sum += at.Value.(*cacheEntry).size
 	}
 	if c.bytes > maxCachedBytes || c.bytes != sum {
-		t.Errorf("%d bytes, counted %d", sum, c.bytes)
+		t.Errorf("entries have %d bytes and the counter %d, want them equal and within the limit", sum, c.bytes)
 	}
 }
 
@@ -173,9 +173,9 @@ func TestUnresponsiveUpstreamsAreTriedLast(t *testing.T) {
 	now := time.Unix(1000, 0)
 	f.recordResult("192.0.2.1:53", os.ErrDeadlineExceeded, now)
 	if got := f.orderedUpstreams(now); !slices.Equal(got, []string{"192.0.2.2:53", "192.0.2.1:53"}) {
-		t.Errorf("%v", got)
+		t.Errorf("order = %v, want the unresponsive upstream last", got)
 	}
 	if got := f.orderedUpstreams(now.Add(upstreamBackoff)); !slices.Equal(got, []string{"192.0.2.1:53", "192.0.2.2:53"}) {
-		t.Errorf("later %v", got)
+		t.Errorf("order after the backoff = %v, want the configured one", got)
 	}
 }

@@ -15,7 +15,7 @@ func TestLocalContainersAreLocalClients(t *testing.T) {
 		t.Helper()
 		out, err := exec.Command("ip", args...).CombinedOutput()
 		if err != nil {
-			t.Skipf("this machine makes no bridge: ip %v: %s", args, out)
+			t.Skipf("cannot create a bridge: ip %v: %s", args, out)
 		}
 	}
 	defer exec.Command("ip", "link", "del", "cluster-near0").Run()
@@ -26,7 +26,7 @@ func TestLocalContainersAreLocalClients(t *testing.T) {
 	ip("link", "set", "cluster-near1", "master", "cluster-near0")
 	m := &hostInfo{}
 	if !m.isLocalClient(netip.MustParseAddr("198.18.77.9")) || m.isLocalClient(netip.MustParseAddr("198.18.78.9")) {
-		t.Errorf("networks of containers: %v", m.addrs().networks)
+		t.Errorf("container networks = %v, want 198.18.77.9 included and 198.18.78.9 not", m.addrs().networks)
 	}
 	kinds := map[string]bool{}
 	all, err := listLinks()
@@ -37,7 +37,7 @@ func TestLocalContainersAreLocalClients(t *testing.T) {
 		kinds[l.kind] = true
 	}
 	if !kinds["bridge"] || !kinds["veth"] || !kinds[""] {
-		t.Errorf("interfaces: %v", all)
+		t.Errorf("interfaces: %v, want a bridge, a veth and one without a kind", all)
 	}
 }
 
@@ -46,7 +46,7 @@ func FuzzLinkKind(f *testing.F) {
 	f.Add([]byte("\x05\x00\x02\x00x\x00\x00\x00\x09\x00\x01\x00veth\x00"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if kind := parseLinkKind(data); len(kind) > len(data) {
-			t.Errorf("%q of %q", kind, data)
+			t.Errorf("kind %q is longer than its input %q", kind, data)
 		}
 	})
 }

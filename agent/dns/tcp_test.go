@@ -102,12 +102,12 @@ func TestShutdownClosesConnections(t *testing.T) {
 	}
 	t.Cleanup(func() { udp.Close() })
 	udp.Write(packet)
-	waitFor(t, "the question is under way", func() bool { return quiet.queries.Load() > 0 })
+	waitFor(t, "the query is in flight", func() bool { return quiet.queries.Load() > 0 })
 }
 
 func TestIPv6(t *testing.T) {
 	if l, err := net.Listen("tcp", "[::1]:0"); err != nil {
-		t.Skipf("this machine has no IPv6: %v", err)
+		t.Skipf("the host has no IPv6: %v", err)
 	} else {
 		l.Close()
 	}
@@ -118,10 +118,10 @@ func TestIPv6(t *testing.T) {
 	}, demoMembers()...)
 	for _, network := range []string{"udp", "tcp"} {
 		if got := formatResponse(srv.query(t, network, "db.cluster.internal.", upstream.TypeAAAA)); got != "NOERROR AAAA fd00::5" {
-			t.Errorf("%s: %s", network, got)
+			t.Errorf("%s: %s, want NOERROR AAAA fd00::5", network, got)
 		}
 		if got := formatResponse(srv.query(t, network, "example.com.", upstream.TypeAAAA)); got != "NOERROR AAAA 2001:db8::1" {
-			t.Errorf("%s: %s", network, got)
+			t.Errorf("%s: %s, want NOERROR AAAA 2001:db8::1", network, got)
 		}
 	}
 }

@@ -45,17 +45,17 @@ func TestLargeResponseIsTruncatedOverUDP(t *testing.T) {
 		r := srv.exchange(t, "udp", m)
 		r.Compress = true
 		if !r.Truncated || len(r.Answer) == 0 || r.Len() > test.most {
-			t.Errorf("size %d: truncated %v with %d answers", test.size, r.Truncated, len(r.Answer))
+			t.Errorf("size %d: truncated %v with %d answers, want a truncated response of at most %d bytes", test.size, r.Truncated, len(r.Answer), test.most)
 		}
 		if opt := r.IsEdns0(); (opt != nil) != (test.size > 0) || opt != nil && !opt.Do() {
-			t.Errorf("size %d: EDNS is %v", test.size, opt)
+			t.Errorf("size %d: EDNS is %v, want it echoed only if the query had it", test.size, opt)
 		}
 		if r := srv.exchange(t, "tcp", m); r.Truncated || len(r.Answer) != 300 {
-			t.Errorf("by TCP: truncated %v with %d answers", r.Truncated, len(r.Answer))
+			t.Errorf("over TCP: truncated %v with %d answers, want all 300", r.Truncated, len(r.Answer))
 		}
 	}
 	if got := srv.server.Counters().Truncated; got != 5 {
-		t.Errorf("%d answers are counted as cut", got)
+		t.Errorf("truncated responses = %d, want 5", got)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestSmallResponseFitsWithoutEDNS(t *testing.T) {
 	srv := startServer(t, nil, manyMembers(20)...)
 	m := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA)
 	if m.Truncated || len(m.Answer) != 20 {
-		t.Errorf("truncated %v with %d answers", m.Truncated, len(m.Answer))
+		t.Errorf("truncated %v with %d answers, want all 20", m.Truncated, len(m.Answer))
 	}
 }
 
@@ -134,7 +134,7 @@ func TestMalformedQueries(t *testing.T) {
 		}
 		m := &upstream.Msg{}
 		if err := m.Unpack(answer); err != nil || m.Rcode != test.rcode || !m.Response {
-			t.Errorf("%s: %v, %v", test.name, m, err)
+			t.Errorf("%s: %v, %v; want rcode %d", test.name, m, err, test.rcode)
 		}
 	}
 }
@@ -158,7 +158,7 @@ func TestTCPPipelining(t *testing.T) {
 	for n := range 20 {
 		m, err := conn.ReadMsg()
 		if err != nil || m.Id != uint16(n) {
-			t.Fatalf("answer %d: %v, %v", n, m, err)
+			t.Fatalf("answer %d: %v, %v; want the query's ID", n, m, err)
 		}
 	}
 }
@@ -174,11 +174,11 @@ func TestPerHostConnectionLimit(t *testing.T) {
 		defer conn.Close()
 		open = append(open, conn)
 	}
-	waitFor(t, "some are closed", func() bool { return srv.server.Counters().Dropped == 36 })
+	waitFor(t, "excess connections are closed", func() bool { return srv.server.Counters().Dropped == 36 })
 	for _, conn := range open {
 		conn.Close()
 	}
-	waitFor(t, "there is room again", func() bool {
+	waitFor(t, "connections are accepted again", func() bool {
 		m := &upstream.Msg{}
 		m.SetQuestion("web.cluster.internal.", upstream.TypeA)
 		r, _, err := (&upstream.Client{Net: "tcp"}).Exchange(m, srv.address)
@@ -196,7 +196,7 @@ func TestGarbageClosesTCPConnection(t *testing.T) {
 		conn.SetDeadline(time.Now().Add(10 * time.Second))
 		io.WriteString(conn, garbage)
 		if n, err := io.Copy(io.Discard, conn); err != nil && !strings.Contains(err.Error(), "reset") || n != 0 {
-			t.Errorf("%q: %d bytes, %v", garbage, n, err)
+			t.Errorf("%q: %d bytes, %v; want a closed connection without data", garbage, n, err)
 		}
 		conn.Close()
 	}
@@ -214,7 +214,7 @@ func TestWildcardListenerRepliesFromQueriedAddress(t *testing.T) {
 		for _, host := range hosts {
 			srv.address = net.JoinHostPort(host, port)
 			if got := formatResponse(srv.query(t, "udp", "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
-				t.Errorf("%s: %s", srv.address, got)
+				t.Errorf("%s: %s, want NOERROR A 10.0.0.1", srv.address, got)
 			}
 		}
 	}
@@ -223,7 +223,7 @@ func TestWildcardListenerRepliesFromQueriedAddress(t *testing.T) {
 func TestOpenFailsIfPortInUse(t *testing.T) {
 	srv := startServer(t, nil, demoMembers()...)
 	if _, err := dns.Open(dns.Config{Listen: []string{srv.address}, Catalog: srv.catalog.Load}); err == nil || !strings.Contains(err.Error(), "address already in use") {
-		t.Errorf("a second server: %v", err)
+		t.Errorf("a second server: %v, want \"address already in use\"", err)
 	}
 }
 
@@ -251,17 +251,17 @@ func TestListenAddsAddresses(t *testing.T) {
 	}
 	many.Wait()
 	if err := server.Listen(srv.address); !errors.Is(err, syscall.EADDRINUSE) {
-		t.Errorf("an address that others have: %v", err)
+		t.Errorf("listen on a used address: error = %v, want EADDRINUSE", err)
 	}
 	all := server.Addresses()
 	if len(all) != 22 {
-		t.Errorf("it listens on %v", all)
+		t.Errorf("listen addresses = %v, want 22", all)
 	}
 	for _, at := range all {
 		srv.address = at.String()
 		for _, network := range []string{"udp", "tcp"} {
 			if got := formatResponse(srv.query(t, network, "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
-				t.Errorf("%s on %s: %s", at, network, got)
+				t.Errorf("%s on %s: %s, want NOERROR A 10.0.0.1", at, network, got)
 			}
 		}
 	}
@@ -270,7 +270,7 @@ func TestListenAddsAddresses(t *testing.T) {
 		t.Error(err)
 	}
 	if err := server.Listen("127.0.0.1:0"); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("at its end: %v", err)
+		t.Errorf("listen after shutdown: error = %v, want ErrClosed", err)
 	}
 }
 
@@ -310,10 +310,10 @@ func FuzzPacket(f *testing.F) {
 		}
 		m := &upstream.Msg{}
 		if err := m.Unpack(answer); err != nil {
-			t.Fatalf("%x is answered by %x: %v", packet, answer, err)
+			t.Fatalf("query %x: invalid response %x: %v", packet, answer, err)
 		}
 		if !m.Response || m.Id != binary.BigEndian.Uint16(packet) || len(answer) > 1232 {
-			t.Fatalf("%x is answered by %v", packet, m)
+			t.Fatalf("query %x: got %v, want a response with its ID and at most 1232 bytes", packet, m)
 		}
 	})
 }

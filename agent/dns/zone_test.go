@@ -90,15 +90,15 @@ func TestZoneRecords(t *testing.T) {
 				t.Errorf("%s %s by %s:\n got %s\nwant %s", fields[0], name, network, got, want)
 			}
 			if m.Question[0].Name != name {
-				t.Errorf("asked for %s, told of %s", name, m.Question[0].Name)
+				t.Errorf("query for %s: the response has the question %s", name, m.Question[0].Name)
 			}
 			for _, r := range m.Answer {
 				if r.Header().Name != name {
-					t.Errorf("asked for %s, answered %s", name, r)
+					t.Errorf("query for %s: record %s has another name", name, r)
 				}
 			}
 			if addrs := m.Rcode != upstream.RcodeRefused; m.Authoritative != addrs {
-				t.Errorf("%s: authoritative is %v", name, m.Authoritative)
+				t.Errorf("%s: authoritative is %v, want %v", name, m.Authoritative, addrs)
 			}
 		}
 	}
@@ -115,17 +115,17 @@ func TestSRVRecordsHaveWeights(t *testing.T) {
 func TestTTLs(t *testing.T) {
 	srv := startServer(t, func(c *dns.Config) { c.TTL = 3e9 }, demoMembers()...)
 	if got := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 3 {
-		t.Errorf("an address lives for %d s", got)
+		t.Errorf("TTL = %d, want 3", got)
 	}
 	for name := range strings.FieldsSeq("no.cluster.internal. ill.cluster.internal.") {
 		soa := srv.query(t, "udp", name, upstream.TypeA).Ns[0].(*upstream.SOA)
 		if soa.Hdr.Ttl != 1 || soa.Minttl != 1 || soa.Hdr.Name != "cluster.internal." {
-			t.Errorf("%s: %v", name, soa)
+			t.Errorf("%s: %v, want the zone's SOA with TTL 1", name, soa)
 		}
 	}
 	none := startServer(t, func(c *dns.Config) { c.TTL = -1 }, demoMembers()...)
 	if got := none.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 0 {
-		t.Errorf("an address lives for %d s", got)
+		t.Errorf("TTL = %d, want 0", got)
 	}
 }
 
@@ -139,12 +139,12 @@ func TestLocalEndpointsComeFirstAndOthersRotate(t *testing.T) {
 	for range 100 {
 		answer := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer
 		if len(answer) != 5 || answer[0].(*upstream.A).A.String() != "10.0.0.1" {
-			t.Fatalf("the first is not ours: %v", answer)
+			t.Fatalf("answers = %v, want 5 with the local endpoint first", answer)
 		}
 		second[answer[1].(*upstream.A).A.String()] = true
 	}
 	if len(second) != 4 {
-		t.Errorf("only %v take turns", second)
+		t.Errorf("second answers = %v, want all 4 remote endpoints in rotation", second)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestCatalogChangeTakesEffectImmediately(t *testing.T) {
 	}
 	srv.catalog.Store(nil)
 	if got := formatResponse(srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != "NXDOMAIN /SOA" {
-		t.Errorf("without a catalog: %s", got)
+		t.Errorf("without a catalog: %s, want NXDOMAIN", got)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestCustomZone(t *testing.T) {
 	}
 	for _, zone := range []string{".", "a..b", strings.Repeat("a", 64)} {
 		if _, err := dns.Open(dns.Config{Zone: zone}); zone != "." && err == nil {
-			t.Errorf("the zone %q is taken", zone)
+			t.Errorf("invalid zone %q was accepted", zone)
 		}
 	}
 }

@@ -20,24 +20,24 @@ func TestElectionActions(t *testing.T) {
 		// . silence, < and > a claim from a lower or higher MAC address, x not ready, z suspended
 		// before this tick
 		{"nobody answers", election{}, 0, "..........", "-----Tttt-"},
-		{"the next one waits longer", election{}, 2, "..........", "-------Ttt"},
-		{"somebody has it", election{}, 0, "...>..>...", "----------"},
-		{"it does not serve", election{}, 0, "xxxxxxxxxx", "----------"},
-		{"it serves no more", election{holds: true}, 0, "..xx.", "---L-"},
+		{"a higher rank waits longer", election{}, 2, "..........", "-------Ttt"},
+		{"another node holds the address", election{}, 0, "...>..>...", "----------"},
+		{"not serving", election{}, 0, "xxxxxxxxxx", "----------"},
+		{"stops serving", election{holds: true}, 0, "..xx.", "---L-"},
 		{"it stumbles", election{holds: true}, 0, "..x..", "-----"},
 		{"two parts of a network meet: the lower one keeps it", election{holds: true}, 0, ".<", "-L"},
 		{"… and says so to the higher one", election{holds: true}, 0, ".>....", "-t----"},
-		{"somebody does not listen", election{holds: true}, 0, ">>>>>>", "tttL--"},
-		{"it slept, and another has taken it", election{holds: true}, 0, ".z>...", "--L---"},
-		{"it slept, and nobody has", election{holds: true}, 0, ".z......", "----t---"},
+		{"another holder ignores the claim", election{holds: true}, 0, ">>>>>>", "tttL--"},
+		{"resumed after another node took over", election{holds: true}, 0, ".z>...", "--L---"},
+		{"resumed without a new holder", election{holds: true}, 0, ".z......", "----t---"},
 		// d a drained node claims, D this node is drained and sees a higher address, E both are
 		// drained, n a drained node claims and this one is not ready
-		{"it takes over from a drained node", election{}, 0, "<ddd....", "-Tttttt-"},
-		{"the next one leaves that to the first", election{}, 1, "dd<<ddddd", "--------T"},
-		{"it does not take over unless it serves", election{}, 0, "nnnn", "----"},
-		{"a drained node gives way", election{holds: true}, 0, ".D", "-L"},
+		{"takes over from a drained node", election{}, 0, "<ddd....", "-Tttttt-"},
+		{"a higher rank leaves the takeover to the lowest", election{}, 1, "dd<<ddddd", "--------T"},
+		{"no takeover unless serving", election{}, 0, "nnnn", "----"},
+		{"a drained node releases the address", election{holds: true}, 0, ".D", "-L"},
 		{"a drained node does not take over from another", election{}, 0, "EEEE", "----"},
-		{"another agent began with it", resumedElection(), 0, "......", "---t--"},
+		{"address acquired by a previous agent", resumedElection(), 0, "......", "---t--"},
 	} {
 		k, now, action := c.begin, time.Unix(1000, 0), ""
 		for _, what := range c.see {
@@ -70,7 +70,7 @@ func TestLowestRankAcquiresWithinThreeSeconds(t *testing.T) {
 	for ticks := 1; ; ticks++ {
 		if k.next(observation{now: time.Unix(1000, 0).Add(time.Duration(ticks) * tickInterval), ready: true, rank: maxRank, ownMAC: macAddr{2}}) == actionAcquire {
 			if took := time.Duration(ticks) * tickInterval; took > 3*time.Second-tickInterval {
-				t.Errorf("it takes %s", took)
+				t.Errorf("acquiring the address took %s, want under 3s", took)
 			}
 			return
 		}
@@ -132,7 +132,7 @@ func TestElectionConvergesToOneHolder(t *testing.T) {
 		first := fmt.Sprint(round())
 		for range 100 {
 			if holders := round(); len(holders) != 1 || fmt.Sprint(holders) != first {
-				t.Fatalf("seed %d: holders are %v, were %s", seed, holders, first)
+				t.Fatalf("seed %d: holders = %v, want the single holder %s", seed, holders, first)
 			}
 		}
 	}
@@ -143,10 +143,10 @@ func FuzzParseClaim(f *testing.F) {
 	v4, v6, own := netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::9"), macAddr{2, 1, 1, 1, 1, 1}
 	for _, address := range []netip.Addr{v4, v6} {
 		if got := parseClaim(announceFrame(address, own), address); got != own {
-			f.Errorf("%s is announced by %v", address, got)
+			f.Errorf("got %s is announced by %v, want %v", address, got, own)
 		}
 		if got := parseClaim(probeFrame(address, own, macAddr{}), address); got != (macAddr{}) {
-			f.Errorf("who asks for %s has it: %v", address, got)
+			f.Errorf("a probe for %s counts as a claim by %v", address, got)
 		}
 		f.Add(announceFrame(address, own))
 		f.Add(probeFrame(address, own, macAddr{}))

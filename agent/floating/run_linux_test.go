@@ -85,7 +85,7 @@ func awaitNewHolder(t *testing.T, from *lan.Machine, address netip.Addr, not str
 			return name, time.Since(start)
 		}
 	}
-	t.Fatalf("nobody but %q answers at %s", not, address)
+	t.Fatalf("no node other than %q responds at %s", not, address)
 	return "", 0
 }
 
@@ -120,13 +120,13 @@ func TestVirtualIPFailsOver(t *testing.T) {
 			}
 			at := shared.Addr()
 			first, took := awaitNewHolder(t, client, at, "")
-			t.Logf("%s has it after %s", first, took)
+			t.Logf("%s holds the address after %s", first, took)
 
 			if err := nodes[first].Kill(); err != nil {
 				t.Fatal(err)
 			}
 			second, took := awaitNewHolder(t, client, at, first)
-			t.Logf("%s was turned off: %s has it after %s", first, second, took)
+			t.Logf("%s was powered off: %s holds the address after %s", first, second, took)
 
 			nodes[first].stop()
 			if err := nodes[first].Boot(); err != nil {
@@ -136,19 +136,19 @@ func TestVirtualIPFailsOver(t *testing.T) {
 			nodes[first].start(t, shared, peers, cluster.ID{})
 			<-time.After(3 * time.Second) // long enough for it to preempt
 			if now, _ := awaitNewHolder(t, client, at, ""); now != second {
-				t.Errorf("after %s came back %q has the address, not %s", first, now, second)
+				t.Errorf("after %s returned, %q holds the address, want %s", first, now, second)
 			}
 
 			nodes[second].serves.Store(false)
 			third, took := awaitNewHolder(t, client, at, second)
-			t.Logf("%s serves no more: %s has it after %s", second, third, took)
+			t.Logf("%s stopped serving: %s holds the address after %s", second, third, took)
 			nodes[second].serves.Store(true)
 
 			nodes[third].CutOff()
 			fourth, took := awaitNewHolder(t, client, at, third)
-			t.Logf("%s is cut off: %s has it after %s", third, fourth, took)
+			t.Logf("%s was disconnected: %s holds the address after %s", third, fourth, took)
 			if !nodes[third].address.State().Holds {
-				t.Errorf("%s gave the address up on its side", third)
+				t.Errorf("disconnected node %s released the address, want it kept", third)
 			}
 			nodes[third].Heal()
 			alone := func() (holders int) {
@@ -164,13 +164,13 @@ func TestVirtualIPFailsOver(t *testing.T) {
 			for ; holders != 1 && time.Since(start) < waitTimeout; holders = alone() {
 				<-time.After(tickInterval)
 			}
-			t.Logf("after %s one of the two has it", time.Since(start))
+			t.Logf("one holder remains after %s", time.Since(start))
 			if holders != 1 {
-				t.Errorf("%d nodes have the address", holders)
+				t.Errorf("%d nodes hold the address, want 1", holders)
 			}
 			holder, _ := awaitNewHolder(t, client, at, "")
 			if !nodes[holder].address.State().Holds {
-				t.Errorf("%s answers and does not hold the address", holder)
+				t.Errorf("%s responds but does not hold the address", holder)
 			}
 		})
 	}
@@ -196,7 +196,7 @@ func TestForeignAddressIsNotTaken(t *testing.T) {
 	}
 	<-time.After(2 * time.Second) // longer than the takeover delay
 	if s := n.address.State(); s.Holds || s.Problem == "" || s.Holder == "" {
-		t.Errorf("at the address of a printer: %+v", s)
+		t.Errorf("state with another device's address = %+v, want a conflict", s)
 	}
 	n.stop()
 	leased := netip.MustParsePrefix("10.77.0.77/24") // as DHCP would assign it
@@ -217,10 +217,10 @@ func TestForeignAddressIsNotTaken(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		if err := machine.Do(func() error { return own.Run(ctx) }); cluster.CodeOf(err) != cluster.CodeRejected {
-			t.Errorf("the machine's own address %s: %v", at, err)
+			t.Errorf("the host's own address %s: error = %v, want a refusal", at, err)
 		}
 		if have := ip("-4", "address", "show", "dev", "eth0"); !strings.Contains(have, at.String()) {
-			t.Errorf("the machine lost its address %s, and has\n%s", at, have)
+			t.Errorf("the host lost its address %s, and has\n%s", at, have)
 		}
 	}
 }
@@ -253,7 +253,7 @@ func TestConflictClearsOnceHolderIsKnownPeer(t *testing.T) {
 	for _, wrong := range []bool{true, false} {
 		for start := time.Now(); (address.State().Problem != "") != wrong; <-time.After(tickInterval / 10) {
 			if time.Since(start) > waitTimeout {
-				t.Fatalf("the node sees %+v", address.State())
+				t.Fatalf("timed out in state %+v", address.State())
 			}
 		}
 		known.Store(true)
@@ -277,7 +277,7 @@ func TestRestartedAgentKeepsVirtualIP(t *testing.T) {
 		n.start(t, netip.MustParsePrefix("10.77.0.200/24"), nil, cluster.ID{1})
 		for start := time.Now(); !n.address.State().Holds; <-time.After(tickInterval / 10) {
 			if time.Since(start) > waitTimeout {
-				t.Fatalf("the node has not got the address: %+v", n.address.State())
+				t.Fatalf("the node did not acquire the address: %+v", n.address.State())
 			}
 		}
 		n.stop()

@@ -128,11 +128,11 @@ func TestTCPConnectionsCloseGracefully(t *testing.T) {
 	fmt.Fprint(conn, "there and")
 	_ = conn.(*net.TCPConn).CloseWrite()
 	if text, err := bufio.NewReader(conn).ReadString(0); text != "there and back" || err != io.EOF {
-		t.Errorf("%q %v", text, err)
+		t.Errorf("got %q %v, want the echoed text and EOF", text, err)
 	}
 	stop()
 	if _, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-		t.Error("it still listens")
+		t.Error("the gateway still listens after it stopped")
 	}
 }
 
@@ -181,11 +181,11 @@ func TestTrafficPassesUnchanged(t *testing.T) {
 		return string(text[:n])
 	}
 	if got := exchange(port, "GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n", 0); !strings.Contains(got, "Sec-WebSocket-Accept") {
-		t.Errorf("an upgrade got %q", got)
+		t.Errorf("an upgrade got %q, want a WebSocket handshake", got)
 	}
 	for range 50 { // the fault was a race
 		if got := exchange(plainPort, "POST / HTTP/1.1\r\nContent-Length: 900000000\r\n", 9e8); !strings.HasPrefix(got, "HTTP/1.1 413") {
-			t.Fatalf("an upload got %q", got)
+			t.Fatalf("an upload got %q, want status 413", got)
 		}
 	}
 
@@ -203,7 +203,7 @@ func TestTrafficPassesUnchanged(t *testing.T) {
 		return resp, string(text)
 	}
 	if _, got := post("/%2F/a|b?x=1;y", nil); got != "web/%2F/a|b?x=1;y" {
-		t.Errorf("the service saw %q", got)
+		t.Errorf("the service saw %q, want the path unchanged", got)
 	}
 	for range 300 {
 		if resp, _ := post("/error", nil); resp.ContentLength != 0 || resp.Header.Get("Grpc-Status") != "5" {
@@ -212,6 +212,6 @@ func TestTrafficPassesUnchanged(t *testing.T) {
 	}
 	open, _ := io.Pipe()
 	if resp, _ := post("/stream", open); resp.Trailer.Get("Grpc-Status") != "9" {
-		t.Errorf("an open stream got the trailers %v", resp.Trailer)
+		t.Errorf("an open stream got the trailers %v, want Grpc-Status 9", resp.Trailer)
 	}
 }

@@ -15,14 +15,14 @@ func TestPublishReachesAllNodes(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(5)
 		publishParts(t, nodes[3], "one", "two", "three")
-		took := tc.eventually(2*time.Second, "three parts everywhere", func() bool {
+		took := tc.eventually(2*time.Second, "all nodes have three parts", func() bool {
 			return !slices.ContainsFunc(nodes, func(n *node) bool {
 				return !slices.Equal(partStrings(n.member(idOf(3))), []string{"one", "two", "three"})
 			})
 		})
-		t.Logf("a change is everywhere after %v", took)
+		t.Logf("the change reached all nodes after %v", took)
 		publishParts(t, nodes[3], "one")
-		tc.eventually(2*time.Second, "one part everywhere", func() bool {
+		tc.eventually(2*time.Second, "all nodes have one part", func() bool {
 			return !slices.ContainsFunc(nodes, func(n *node) bool { return !slices.Equal(partStrings(n.member(idOf(3))), []string{"one"}) })
 		})
 	})
@@ -50,13 +50,13 @@ func TestCrashIsDetectedWithinThreeSeconds(t *testing.T) {
 				rest := slices.Delete(slices.Clone(nodes), 1, 2)
 				all = append(all, tc.eventually(6*time.Second, "dead everywhere", func() bool { return allSeeState(rest, idOf(1), cluster.MemberDead) }))
 				if got := partStrings(nodes[0].member(idOf(1))); !slices.Equal(got, []string{"I am 1"}) {
-					t.Errorf("the dead node's record is %q", got)
+					t.Errorf("the dead node's record is %q, want its last publication", got)
 				}
 			})
 		}
-		t.Logf("%d nodes: dead everywhere after %v at most", size, slices.Max(all))
+		t.Logf("%d nodes: all detected the crash within %v", size, slices.Max(all))
 		if countLate(all) > 2 {
-			t.Errorf("that is too late too often: %v", all)
+			t.Errorf("detection times = %v, want at most 2 late ones", all)
 		}
 	}
 }
@@ -82,9 +82,9 @@ func TestCrashAfterPartitionIsDetectedInTime(t *testing.T) {
 				all = append(all, tc.eventually(6*time.Second, "dead again", func() bool { return allSeeState(rest, idOf(1), cluster.MemberDead) }))
 			})
 		}
-		t.Logf("%d nodes: a crash 1.5 s after a recovery is known after %v at most", size, slices.Max(all))
+		t.Logf("%d nodes: a crash 1.5 s after a recovery was detected within %v", size, slices.Max(all))
 		if countLate(all) > 2 {
-			t.Errorf("that is too late too often: %v", all)
+			t.Errorf("detection times = %v, want at most 2 late ones", all)
 		}
 	}
 }
@@ -106,10 +106,10 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 			}
 			tc.advance(time.Minute)
 			tc.net.Heal()
-			took := tc.eventually(30*time.Second, "whole again, nothing stale", func() bool {
+			took := tc.eventually(30*time.Second, "the partition has healed", func() bool {
 				return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("%d in the cut", i), "more"} })
 			})
-			t.Logf("whole %v after the cut", took)
+			t.Logf("healed %v after the partition", took)
 		})
 	}
 }
@@ -134,12 +134,12 @@ func TestSustainedLossCausesFewFalsePositives(t *testing.T) {
 			}
 			tc.advance(100 * time.Millisecond)
 		}
-		t.Logf("30 %% loss, 5 nodes, 10 minutes: %d false deaths", deaths)
+		t.Logf("30 %% loss, 5 nodes, 10 minutes: %d false positives", deaths)
 		if deaths > 60 {
-			t.Errorf("%d false deaths", deaths)
+			t.Errorf("%d false positives, want at most 60", deaths)
 		}
 		tc.net.SetLoss(0)
-		tc.eventually(30*time.Second, "all alive after it", func() bool {
+		tc.eventually(30*time.Second, "all nodes are alive again", func() bool {
 			return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} })
 		})
 	})
@@ -156,7 +156,7 @@ func TestSuspendedNodeRejoins(t *testing.T) {
 		took := tc.eventually(30*time.Second, "back", func() bool {
 			return agree(nodes, func(i int) []string { return []string{[]string{"news", "I am 1", "I am 2"}[i]} })
 		})
-		t.Logf("back after %v", took)
+		t.Logf("rejoined after %v", took)
 	})
 }
 
@@ -172,7 +172,7 @@ func TestWipedNodeWithNewRegistrationIsNewer(t *testing.T) {
 		c.Registration = 9
 		nodes[2] = tc.startAt(addrOf(2), c)
 		publishParts(t, nodes[2], "wiped")
-		tc.eventually(5*time.Second, "the wiped node's word", func() bool {
+		tc.eventually(5*time.Second, "the wiped node's new record", func() bool {
 			return agree(nodes, func(i int) []string { return []string{[]string{"I am 0", "I am 1", "wiped"}[i]} })
 		})
 	})
@@ -193,11 +193,11 @@ func TestRestoredNodeSupersedesOwnOldRecord(t *testing.T) {
 		took := tc.eventually(20*time.Second, "its word", func() bool {
 			return slices.Equal(partStrings(nodes[0].member(idOf(2))), []string{"after the backup", "a"}) && slices.Equal(partStrings(nodes[1].member(idOf(2))), []string{"after the backup", "a"})
 		})
-		t.Logf("believed after %v", took)
+		t.Logf("accepted after %v", took)
 		// The node is not treated as a duplicate for long; the conflict counter covers only equal
 		// versions.
 		if m := nodes[2].member(idOf(2)); m.Edition <= 20 {
-			t.Errorf("edition %d is not above what it had said", m.Edition)
+			t.Errorf("edition = %d, want it above the previous 20", m.Edition)
 		}
 	})
 }
@@ -219,17 +219,17 @@ func TestAddressChangeTakesEffectImmediately(t *testing.T) {
 				return m.Address != addrOf(12) || m.State != cluster.MemberAlive || !slices.Equal(partStrings(m), []string{"moved"})
 			})
 		})
-		t.Logf("taken over after %v", took)
+		t.Logf("the new address was accepted after %v", took)
 		for range 600 {
 			for _, n := range rest {
 				if m := n.member(idOf(2)); m.State != cluster.MemberAlive || m.Address != addrOf(12) {
-					t.Fatalf("it is %v at %v", m.State, m.Address)
+					t.Fatalf("member is %v at %v, want it alive at its new address", m.State, m.Address)
 				}
 			}
 			tc.advance(100 * time.Millisecond)
 		}
 		if all := nodes[0].Conflicts(); len(all) > 0 {
-			t.Errorf("conflicts: %q", all)
+			t.Errorf("conflicts: %q, want none", all)
 		}
 	})
 }
@@ -244,17 +244,17 @@ func TestDuplicateIDIsReported(t *testing.T) {
 		tc.advance(time.Minute)
 		for _, n := range nodes {
 			if all := n.Conflicts(); len(all) == 0 || n.Stats().Conflicts == 0 {
-				t.Errorf("node %s knows of no conflict", n.id)
+				t.Errorf("node %s reports no conflict", n.id)
 			}
 		}
 		if all := nodes[2].DuplicateHints(); !slices.Equal(all, []string{c.Hint}) {
-			t.Errorf("the first knows of the twins %q", all)
+			t.Errorf("duplicates seen by the first node = %q, want %q", all, c.Hint)
 		}
 		if all := nodes[0].DuplicateHints(); len(all) > 0 {
-			t.Errorf("a node whose ID is its own has twins: %q", all)
+			t.Errorf("duplicates of a unique node = %q, want none", all)
 		}
 		clone.stop(tc)
-		tc.eventually(20*time.Second, "nobody else with its ID", func() bool { return len(nodes[2].DuplicateHints()) == 0 })
+		tc.eventually(20*time.Second, "the duplicate ID is gone", func() bool { return len(nodes[2].DuplicateHints()) == 0 })
 		t.Logf("%q", nodes[0].Conflicts())
 	})
 }
@@ -273,7 +273,7 @@ func TestKeyRotationLosesNoMember(t *testing.T) {
 				for _, n := range nodes {
 					for i := range nodes {
 						if n.member(idOf(i)).State != cluster.MemberAlive {
-							t.Fatalf("node %d is lost with keys %x", i, keys)
+							t.Fatalf("node %d is not alive with the keys %x", i, keys)
 						}
 					}
 				}
@@ -283,7 +283,7 @@ func TestKeyRotationLosesNoMember(t *testing.T) {
 		tc.keys = [][]byte{key(3)}
 		late := tc.start(5)
 		publishParts(t, late, "new")
-		tc.eventually(10*time.Second, "a node with the new key alone", func() bool { return allSeeState(nodes, idOf(5), cluster.MemberAlive) })
+		tc.eventually(10*time.Second, "a node with only the new key joins", func() bool { return allSeeState(nodes, idOf(5), cluster.MemberAlive) })
 	})
 }
 
@@ -306,7 +306,7 @@ func TestClustersNeverMerge(t *testing.T) {
 					outsiders = append(outsiders, tc.startAt(addrOf(i), config))
 					publishParts(t, outsiders[i-10], "stranger")
 				}
-				tc.eventually(30*time.Second, "the strangers among themselves", func() bool { return allSeeState(outsiders, idOf(12), cluster.MemberAlive) })
+				tc.eventually(30*time.Second, "the other cluster has formed", func() bool { return allSeeState(outsiders, idOf(12), cluster.MemberAlive) })
 				// A node of the other cluster now reuses one of our addresses.
 				nodes[2].stop(tc)
 				config := tc.config(13)
@@ -318,10 +318,10 @@ func TestClustersNeverMerge(t *testing.T) {
 					t.Errorf("%d members, want 3", n)
 				}
 				if s := nodes[0].member(idOf(2)).State; s != cluster.MemberDead {
-					t.Errorf("the node whose address a stranger uses is %v", s)
+					t.Errorf("the node whose address another cluster reuses is %v, want dead", s)
 				}
 				if n := len(outsiders[0].View().Members); n != 4 {
-					t.Errorf("the strangers are %d, want 4", n)
+					t.Errorf("the other cluster has %d members, want 4", n)
 				}
 			})
 		})
@@ -338,26 +338,26 @@ func TestLeaveIsPermanent(t *testing.T) {
 		}
 		tc.eventually(time.Second, "left", func() bool { return allSeeState(nodes[:2], idOf(2), cluster.MemberLeft) })
 		if err := nodes[2].Publish(nil); err == nil {
-			t.Error("who left publishes")
+			t.Error("Publish succeeded after leaving, want an error")
 		}
 		nodes[2].stop(tc)
 		if got := partStrings(nodes[0].member(idOf(2))); got != nil {
-			t.Errorf("who left says %q", got)
+			t.Errorf("record of the node that left = %q, want none", got)
 		}
 		tc.net.Heal()
-		tc.eventually(30*time.Second, "left for who missed it", func() bool { return allSeeState(nodes[3:], idOf(2), cluster.MemberLeft) })
+		tc.eventually(30*time.Second, "the node that missed the leave learns of it", func() bool { return allSeeState(nodes[3:], idOf(2), cluster.MemberLeft) })
 		tc.advance(15 * time.Second) // a join attempt to the isolated node may still be finishing
 		before := nodes[0].Stats().Unjoined
 		tc.advance(3 * time.Minute)
 		if after := nodes[0].Stats().Unjoined; after != before {
-			t.Errorf("%d attempts to reach who left", after-before)
+			t.Errorf("%d attempts to rejoin the node that left, want none", after-before)
 		}
 		if !allSeeState([]*node{nodes[0], nodes[1], nodes[3]}, idOf(2), cluster.MemberLeft) {
-			t.Error("left is not what it is later")
+			t.Error("the member did not stay in the state left")
 		}
 		nodes[2] = tc.start(2)
 		publishParts(t, nodes[2], "I am 2")
-		tc.eventually(10*time.Second, "who left is back", func() bool {
+		tc.eventually(10*time.Second, "the node that left has rejoined", func() bool {
 			return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} })
 		})
 	})
@@ -367,21 +367,21 @@ func TestForgottenMemberIsNotRelearned(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(4)
 		if nodes[0].Forget(idOf(3)) {
-			t.Error("forgot a living member")
+			t.Error("Forget removed a live member")
 		}
 		tc.net.Isolate(addrOf(3))
 		tc.eventually(6*time.Second, "dead", func() bool { return allSeeState(nodes[:3], idOf(3), cluster.MemberDead) })
 		tc.advance(2 * time.Minute)
 		if s := nodes[0].member(idOf(3)).State; s != cluster.MemberDead {
-			t.Errorf("a dead member is %v after two minutes", s)
+			t.Errorf("a dead member is %v after two minutes, want dead", s)
 		}
 		nodes[0].Forget(idOf(3))
 		tc.advance(2 * time.Minute) // the others still have the record
 		if m := nodes[0].member(idOf(3)); !m.ID.IsZero() {
-			t.Errorf("it is back: %+v", m)
+			t.Errorf("the forgotten member was learned again: %+v", m)
 		}
 		tc.net.Heal()
-		tc.eventually(40*time.Second, "back by itself", func() bool {
+		tc.eventually(40*time.Second, "the forgotten member rejoins", func() bool {
 			return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} })
 		})
 	})
@@ -403,7 +403,7 @@ func TestFlushDeliversBeforeExit(t *testing.T) {
 				return !slices.ContainsFunc(nodes[:2], func(n *node) bool { return !slices.Equal(partStrings(n.member(idOf(2))), []string{"I restart"}) })
 			})
 			if took > 3*time.Second {
-				t.Errorf("flushed after %v", took)
+				t.Errorf("flushed after %v, want at most 3s", took)
 			}
 		})
 	}
@@ -431,7 +431,7 @@ func TestHintArrivesBeforeRecord(t *testing.T) {
 		publishParts(t, second, "hello")
 		tc.eventually(5*time.Second, "a record", func() bool { return slices.Equal(partStrings(first.member(idOf(1))), []string{"hello"}) })
 		if got := second.member(idOf(0)).Hint; got != "" {
-			t.Errorf("a node without a hint has %q", got)
+			t.Errorf("a node without a hint has %q, want \"\"", got)
 		}
 	})
 }
@@ -451,19 +451,19 @@ func TestIndirectlyKnownMembersAreRejoined(t *testing.T) {
 		for i := range nodes {
 			start(i, tc.config(i).Peers)
 		}
-		tc.eventually(20*time.Second, "all know all", func() bool { return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }) })
+		tc.eventually(20*time.Second, "all nodes know each other", func() bool { return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }) })
 		tc.advance(3 * time.Second) // let the addresses be saved
 		tc.net.Split([]netip.AddrPort{addrOf(0), addrOf(2)}, []netip.AddrPort{addrOf(1), addrOf(3)})
-		tc.eventually(20*time.Second, "the cut is noticed", func() bool {
+		tc.eventually(20*time.Second, "the partition is detected", func() bool {
 			return nodes[2].member(idOf(1)).State == cluster.MemberDead && nodes[3].member(idOf(0)).State == cluster.MemberDead
 		})
 		for i, beyond := range []cluster.ID{idOf(1), idOf(0)} {
 			for range 2 { // the second restart uses state saved during the partition
 				nodes[i].stop(tc)
 				start(i, nil)
-				tc.eventually(time.Minute, "its companion tells", func() bool { return nodes[i].member(beyond).Parts != nil })
+				tc.eventually(time.Minute, "a peer reports the member", func() bool { return nodes[i].member(beyond).Parts != nil })
 				if at := nodes[i].member(beyond).Address; at.IsValid() {
-					t.Fatalf("it knows more than what is told: %s", at)
+					t.Fatalf("the indirectly known member has the address %s, want none", at)
 				}
 				tc.advance(3 * time.Second)
 			}
@@ -471,7 +471,7 @@ func TestIndirectlyKnownMembersAreRejoined(t *testing.T) {
 		nodes[2].stop(tc)
 		nodes[3].stop(tc)
 		tc.net.Heal()
-		tc.eventually(time.Minute, "they find one another", func() bool {
+		tc.eventually(time.Minute, "the nodes rejoin", func() bool {
 			return nodes[0].member(idOf(1)).State == cluster.MemberAlive && nodes[1].member(idOf(0)).State == cluster.MemberAlive
 		})
 	})
@@ -487,14 +487,14 @@ func TestUpdatesSpreadWithUDPBlocked(t *testing.T) {
 			tc.advance(time.Minute)
 			for i, n := range nodes {
 				if got, want := n.UDPBlocked(), n == blocked || size == 2; got != want {
-					t.Errorf("%d nodes: node %d is unheard: %t", size, i, got)
+					t.Errorf("%d nodes: node %d: UDPBlocked = %t, want %t", size, i, got, want)
 				}
 			}
 			for i := range 8 { // push/pull alone, every 30 s, would miss most of these deadlines
 				text := fmt.Sprint("news ", i)
 				publishParts(t, nodes[0], text)
 				publishParts(t, blocked, text)
-				tc.eventually(5*time.Second, "all have the news", func() bool {
+				tc.eventually(5*time.Second, "all nodes have the update", func() bool {
 					return agree(nodes, func(i int) []string {
 						if i <= 1 {
 							return []string{text}
@@ -508,7 +508,7 @@ func TestUpdatesSpreadWithUDPBlocked(t *testing.T) {
 			tc.advance(5 * time.Second)
 			for i, n := range nodes {
 				if n.UDPBlocked() {
-					t.Errorf("%d nodes: node %d is unheard after the end", size, i)
+					t.Errorf("%d nodes: node %d still reports blocked UDP", size, i)
 				}
 			}
 		})

@@ -167,7 +167,7 @@ func (c *testCluster) fetch(ctx context.Context, at netip.AddrPort, from cluster
 	}
 	answer, err := n.HandleFetch(request)
 	if len(answer) > gossip.MaxAnswer {
-		c.t.Errorf("an answer of %d bytes", len(answer))
+		c.t.Errorf("response has %d bytes, want at most %d", len(answer), gossip.MaxAnswer)
 	}
 	return answer, err
 }
@@ -180,7 +180,7 @@ func (c *testCluster) startAll(n int) []*node {
 		nodes = append(nodes, c.start(i))
 		publishParts(c.t, nodes[i], fmt.Sprintf("I am %d", i))
 	}
-	c.eventually(20*time.Second, "all know all", func() bool { return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }) })
+	c.eventually(20*time.Second, "all nodes know each other", func() bool { return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }) })
 	return nodes
 }
 
@@ -232,7 +232,7 @@ func (c *testCluster) eventually(limit time.Duration, what string, ok func() boo
 	start := time.Now()
 	for !ok() {
 		if time.Since(start) > limit {
-			c.t.Fatalf("%s: not within %v", what, limit)
+			c.t.Fatalf("timed out waiting for %s after %v", what, limit)
 		}
 		c.advance(10 * time.Millisecond)
 	}

@@ -30,7 +30,7 @@ func TestSetKeysLeavesExactKeyring(t *testing.T) {
 				default:
 					for _, k := range ring.GetKeys() {
 						if len(k) != keySize || k[0] != k[keySize-1] {
-							t.Errorf("a torn key %x", k)
+							t.Errorf("the keyring has a corrupt key %x", k)
 						}
 					}
 				}
@@ -49,7 +49,7 @@ func TestSetKeysLeavesExactKeyring(t *testing.T) {
 			}
 			for _, k := range keys {
 				if !bytes.Contains(bytes.Join(held, nil), k) {
-					t.Fatalf("lacks %x", k)
+					t.Fatalf("the keyring lacks %x", k)
 				}
 			}
 		}

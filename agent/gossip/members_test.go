@@ -22,13 +22,13 @@ func TestMemberAddrOrder(t *testing.T) {
 		moves []memberAddr
 		want  []string
 	}{
-		{"dead is remembered", []memberAddr{testAddr(a, 1, true, 0), testAddr(a, 1, false, 1)}, []string{a}},
-		{"restart elsewhere, newer run", []memberAddr{testAddr(a, 2, true, 5), testAddr(b, 3, true, 1)}, []string{b, a}},
-		{"restart elsewhere, run forgotten", []memberAddr{testAddr(a, 1, true, 0), testAddr(b, 1, true, 1)}, []string{b, a}},
-		{"the old one dies", []memberAddr{testAddr(a, 1, true, 0), testAddr(b, 2, true, 1), testAddr(a, 1, false, 2)}, []string{b}},
-		{"the old one is heard of late", []memberAddr{testAddr(b, 2, true, 1), testAddr(a, 1, true, 2)}, []string{b, a}},
+		{"a dead address is kept", []memberAddr{testAddr(a, 1, true, 0), testAddr(a, 1, false, 1)}, []string{a}},
+		{"restart at another address with a newer incarnation", []memberAddr{testAddr(a, 2, true, 5), testAddr(b, 3, true, 1)}, []string{b, a}},
+		{"restart at another address with a lost incarnation", []memberAddr{testAddr(a, 1, true, 0), testAddr(b, 1, true, 1)}, []string{b, a}},
+		{"the old address fails", []memberAddr{testAddr(a, 1, true, 0), testAddr(b, 2, true, 1), testAddr(a, 1, false, 2)}, []string{b}},
+		{"late update from the old address", []memberAddr{testAddr(b, 2, true, 1), testAddr(a, 1, true, 2)}, []string{b, a}},
 		{"all dead: the newest run", []memberAddr{testAddr(a, 1, true, 0), testAddr(b, 2, true, 1), testAddr(b, 2, false, 2), testAddr(a, 1, false, 3)}, []string{a}},
-		{"dead, then elsewhere", []memberAddr{testAddr(a, 1, false, 0), testAddr(c, 2, true, 1)}, []string{c}},
+		{"dead, then another address", []memberAddr{testAddr(a, 1, false, 0), testAddr(c, 2, true, 1)}, []string{c}},
 	} {
 		var e memberState
 		for _, p := range test.moves {
@@ -59,22 +59,22 @@ func TestLeftMembersExpireAfterOneDay(t *testing.T) {
 	g.savedAddrs = map[cluster.ID]netip.AddrPort{testNodeID: netip.MustParseAddrPort("10.0.0.9:1")} // it was alive when this node started
 	g.updateStateLocked(g.members[testNodeID])
 	if s := g.members[testNodeID].state; s != cluster.MemberLeft {
-		t.Fatalf("it is %v", s)
+		t.Fatalf("state = %v, want left", s)
 	}
 	g.reap(now.Add(23 * time.Hour))
 	if len(g.members) != 1 {
-		t.Error("forgotten before its time")
+		t.Error("the member expired too early")
 	}
 	g.reap(now.Add(25 * time.Hour))
 	if len(g.members) != 0 || !g.isTombstonedLocked(testNodeID, version{1, 1}) || g.isTombstonedLocked(testNodeID, version{1, 2}) {
-		t.Errorf("%d members, tombs %v", len(g.members), g.tombstones)
+		t.Errorf("%d members, tombstones %v; want only a tombstone for the old version", len(g.members), g.tombstones)
 	}
 	if kept, missing := g.stateToSave().Members, g.rejoinCandidates(now); len(kept)+len(missing) != 0 {
-		t.Errorf("the disk remembers %v, and %v is tried", kept, missing)
+		t.Errorf("saved members %v, rejoin candidates %v; want none", kept, missing)
 	}
 	g.reap(now.Add(72 * time.Hour))
 	if len(g.tombstones) != 0 {
-		t.Error("its tomb stays for ever")
+		t.Error("the tombstone did not expire")
 	}
 }
 
@@ -91,11 +91,11 @@ func TestMemberLimitEvictsDeadMembers(t *testing.T) {
 		e.since = time.Unix(int64(1000-i%2), 0)
 	}
 	if g.ensureMemberLocked(id(maxMembers)) == nil || g.members[id(1)] != nil || g.members[id(0)] == nil {
-		t.Error("not the longest dead gave way")
+		t.Error("the member that was dead the longest was not evicted")
 	}
 	g.updateStateLocked(g.members[id(maxMembers)])
 	if g.ensureMemberLocked(id(maxMembers+1)) == nil || g.ensureMemberLocked(id(maxMembers+2)) == nil {
-		t.Error("no dead member gave way")
+		t.Error("no dead member was evicted")
 	}
 	for i := range maxMembers + 3 {
 		if e := g.members[id(i)]; e != nil && e.state != cluster.MemberAlive {
@@ -104,6 +104,6 @@ func TestMemberLimitEvictsDeadMembers(t *testing.T) {
 		}
 	}
 	if g.ensureMemberLocked(id(maxMembers+9)) != nil || len(g.members) != maxMembers {
-		t.Errorf("%d members", len(g.members))
+		t.Errorf("got %d members, want %d", len(g.members), maxMembers)
 	}
 }

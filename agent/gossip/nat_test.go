@@ -34,7 +34,7 @@ func FuzzNATPacket(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if _, ok := decodeNATPacket(text, self, [][]byte{key}); ok {
-			t.Fatal("what nobody has signed is taken")
+			t.Fatal("an unsigned packet was accepted")
 		}
 		to := ""
 		if len(text) > 1 && text[1] == kindObserved {
@@ -46,7 +46,7 @@ func FuzzNATPacket(f *testing.F) {
 		}
 		again, ok := decodeNATPacket(n.encode(key), self, [][]byte{key})
 		if !ok || again.kind != n.kind || again.name != n.name || again.cookie != n.cookie || again.observed != n.observed || string(again.body) != string(n.body) {
-			t.Fatalf("%+v is read again as %+v", n, again)
+			t.Fatalf("round trip changed %+v to %+v", n, again)
 		}
 	})
 }
@@ -67,13 +67,13 @@ func TestReplayedKeepaliveIsIgnored(t *testing.T) {
 	goes := func() string { direct, _ := p.routeTo(name, "192.168.1.2:4648"); return direct }
 	greet([cookieSize]byte{}, home)
 	if answer.observed != home || goes() != "192.168.1.2:4648" {
-		t.Fatalf("the first greeting is answered by %+v, and packets go to %s", answer, goes())
+		t.Fatalf("first keepalive: reply %+v, destination %s; want the observed address and an unchanged destination", answer, goes())
 	}
 	cookie := answer.cookie
 	greet(cookie, home)
 	greet(cookie, elsewhere)
 	if goes() != home.String() {
-		t.Errorf("packets go to %s", goes())
+		t.Errorf("destination = %s, want %s", goes(), home)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestNATDetection(t *testing.T) {
 		p.updatePeer(name, other, version{}, true)
 		p.handlePacket(natPacket{kind: kindObserved, name: name, observed: netip.MustParseAddrPort(seen)}.encode(p.keyring.GetPrimaryKey()), other)
 		if _, behindNAT := p.observedAddrLocked(); behindNAT != want {
-			t.Errorf("seen as %s: hidden is %v", seen, behindNAT)
+			t.Errorf("observed as %s: behindNAT = %v, want %v", seen, behindNAT, want)
 		}
 	}
 }
@@ -116,9 +116,9 @@ func TestObservedAddrIsBoundToRecipient(t *testing.T) {
 	}
 	member.handlePacket(natPacket{kind: kindKeepalive, name: sender.name}.encode(member.keyring.GetPrimaryKey()), home)
 	if at, behindNAT := sender.observedAddrLocked(); !behindNAT || at != home {
-		t.Errorf("who greeted is seen at %v, %v", at, behindNAT)
+		t.Errorf("the sender's observed address = %v, %v; want %v, true", at, behindNAT, home)
 	}
 	if at, behindNAT := third.observedAddrLocked(); behindNAT {
-		t.Errorf("another counts as hidden, seen at %v", at)
+		t.Errorf("a third node considers itself behind NAT at %v", at)
 	}
 }

@@ -42,13 +42,13 @@ func TestForgedPartsAreRejected(t *testing.T) {
 		tc.advance(2 * time.Minute)
 		for _, n := range nodes {
 			if m := n.member(idOf(1)); !slices.Equal(partStrings(m), []string{"I am 1"}) || m.Registration != 1 {
-				t.Errorf("node 1 says %q (registration %d)", partStrings(m), m.Registration)
+				t.Errorf("record of node 1 = %q (registration %d), want the original", partStrings(m), m.Registration)
 			}
 			if m := n.member(idOf(7)); m.Parts != nil {
-				t.Errorf("the forger says %q", partStrings(m))
+				t.Errorf("the forged record %q was accepted", partStrings(m))
 			}
 			if s := n.Stats(); s.Refused == 0 {
-				t.Errorf("nothing was refused: %+v", s)
+				t.Errorf("stats = %+v, want refusals", s)
 			}
 		}
 	})
@@ -71,19 +71,19 @@ func TestLargeRecordsAreFetched(t *testing.T) {
 		}
 		took := tc.eventually(10*time.Second, "1100 parts", everywhere(nodes))
 		after, bytes := tc.net.Sent()
-		t.Logf("1100 parts are everywhere after %v; %d packets, %d bytes meanwhile", took, after-packets, bytes-before)
+		t.Logf("1100 parts reached all nodes after %v, in %d packets and %d bytes", took, after-packets, bytes-before)
 
 		text[1034] = "changed"
 		publishParts(t, nodes[1], text...)
-		took = tc.eventually(2*time.Second, "one of them changed", everywhere(nodes))
-		t.Logf("a change of one is everywhere after %v", took)
+		took = tc.eventually(2*time.Second, "one part has changed", everywhere(nodes))
+		t.Logf("a change of one part reached all nodes after %v", took)
 
 		text = text[:10]
 		publishParts(t, nodes[1], text...)
-		tc.eventually(2*time.Second, "most of them gone", everywhere(nodes))
+		tc.eventually(2*time.Second, "most parts are removed", everywhere(nodes))
 
 		late := tc.start(9)
-		tc.eventually(10*time.Second, "a late node", everywhere([]*node{late}))
+		tc.eventually(10*time.Second, "a new node has all parts", everywhere([]*node{late}))
 		if err := nodes[1].Publish([][]byte{make([]byte, 1<<17)}); err == nil {
 			t.Error("a part of 128 KiB was published")
 		}
@@ -111,7 +111,7 @@ func TestPublicationsAreAtomic(t *testing.T) {
 					}
 					seen[j][got[0]] = true
 					if len(got) > 1 && slices.ContainsFunc(got[:len(got)-1], func(s string) bool { return s != got[0] }) {
-						t.Fatalf("node %d sees a mix: %q", j, got)
+						t.Fatalf("node %d sees parts of different publications: %q", j, got)
 					}
 				}
 				tc.advance(20 * time.Millisecond)
@@ -120,10 +120,10 @@ func TestPublicationsAreAtomic(t *testing.T) {
 		for j := range nodes {
 			t.Logf("node %d saw %d of 100 publications", j, len(seen[j]))
 			if len(seen[j]) < 20 {
-				t.Errorf("node %d saw %d of 100 publications", j, len(seen[j]))
+				t.Errorf("node %d saw %d of 100 publications, want at least 20", j, len(seen[j]))
 			}
 		}
-		tc.eventually(30*time.Second, "the last one", func() bool {
+		tc.eventually(30*time.Second, "the last publication", func() bool {
 			return !slices.ContainsFunc(nodes, func(n *node) bool { return partStrings(n.member(idOf(0)))[0] != "edition 99" })
 		})
 	})
@@ -159,7 +159,7 @@ func TestRenewedCertificateIsPublished(t *testing.T) {
 		signer = 77
 		tc.eventually(15*time.Second, "renewed", func() bool { return second.member(idOf(0)).Edition > before })
 		publishParts(t, first, "said after")
-		tc.eventually(5*time.Second, "a word signed with the new key", func() bool { return slices.Equal(partStrings(second.member(idOf(0))), []string{"said after"}) })
+		tc.eventually(5*time.Second, "a record signed with the new key", func() bool { return slices.Equal(partStrings(second.member(idOf(0))), []string{"said after"}) })
 	})
 }
 
@@ -175,14 +175,14 @@ func TestAddressesArePersistedOnlyOnChange(t *testing.T) {
 		tc.advance(5 * time.Second)
 		path := filepath.Join(dir, "gossip.json")
 		if text, err := os.ReadFile(path); err != nil || !strings.Contains(string(text), addrOf(2).String()) {
-			t.Errorf("%v: %s", err, text)
+			t.Errorf("%v: %s, want the peer's address in the file", err, text)
 		}
 		if err := os.Rename(path, path+".kept"); err != nil {
 			t.Fatal(err)
 		}
 		tc.advance(3 * time.Minute)
 		if _, err := os.Stat(path); err == nil {
-			t.Error("three idle minutes wrote the file")
+			t.Error("the file was written while the cluster was idle")
 		}
 		if err := os.Rename(path+".kept", path); err != nil {
 			t.Fatal(err)
@@ -192,12 +192,12 @@ func TestAddressesArePersistedOnlyOnChange(t *testing.T) {
 		c.Peers = nil
 		n = tc.startAt(addrOf(3), c)
 		publishParts(t, n, "from disk alone")
-		took := tc.eventually(5*time.Second, "back from disk alone", func() bool {
+		took := tc.eventually(5*time.Second, "the node rejoins from its saved addresses", func() bool {
 			return slices.Equal(partStrings(nodes[2].member(idOf(3))), []string{"from disk alone"})
 		})
 		t.Logf("joined after %v", took)
 		if m := nodes[2].member(idOf(3)); m.Edition>>32 != 1 {
-			t.Errorf("edition %x does not count the starts", m.Edition)
+			t.Errorf("edition = %x, want a start count of 1", m.Edition)
 		}
 		n.stop(tc)
 		if err := os.WriteFile(path, []byte("not this"), 0o600); err != nil {
@@ -221,7 +221,7 @@ func TestIdleTraffic(t *testing.T) {
 			t.Errorf("the view changed from %d to %d without a cause", version, v)
 		}
 		if s := nodes[0].Stats(); s.Queued != 0 || s.Needed != 0 || s.Refused+s.Malformed+s.Dropped+s.Conflicts != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want nothing queued and no errors", s)
 		}
 	})
 }
@@ -240,7 +240,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		c := tc.config(1)
 		change(&c)
 		if _, err := gossip.Open(c); err == nil {
-			t.Errorf("%s: opened", what)
+			t.Errorf("%s: Open succeeded, want an error", what)
 		} else {
 			t.Log(err)
 		}
@@ -269,10 +269,10 @@ func TestFetchRetriesUntilComplete(t *testing.T) {
 		})
 		large := strings.Repeat("large", 5000)
 		publishParts(t, nodes[1], large)
-		took := tc.eventually(15*time.Minute, "the part that only one gives", func() bool { return slices.Equal(partStrings(nodes[3].member(idOf(1))), []string{large}) })
+		took := tc.eventually(15*time.Minute, "the part that only one peer serves", func() bool { return slices.Equal(partStrings(nodes[3].member(idOf(1))), []string{large}) })
 		t.Logf("after %v and %d requests", took, tries)
 		if s := nodes[3].Stats(); s.Needed != 0 || s.Unfetched == 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want failed fetches and nothing needed", s)
 		}
 	})
 }

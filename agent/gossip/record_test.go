@@ -119,7 +119,7 @@ func TestRecordConvergesToLastPublication(t *testing.T) {
 		for _, p := range shuffled(t, got) {
 			r = r.merge(p).promote()
 			if r.base != nil && !slices.ContainsFunc(records, func(was []recordPart) bool { return reflect.DeepEqual(was, r.base) }) {
-				t.Fatalf("shows what was never published: %v", r.base)
+				t.Fatalf("the record has parts that were never published together: %v", r.base)
 			}
 		}
 		for _, p := range shuffled(t, last) {
@@ -164,7 +164,7 @@ func TestLargeResponsesArePaginated(t *testing.T) {
 	for items != nil {
 		b := buildResponse(items, func(id cluster.ID) nodeRecord { return records[id] }).encode()
 		if len(b) > MaxAnswer {
-			t.Fatalf("an answer of %d bytes", len(b))
+			t.Fatalf("response has %d bytes, want at most %d", len(b), MaxAnswer)
 		}
 		a, err := decodeResponse(b)
 		if err != nil {
@@ -175,7 +175,7 @@ func TestLargeResponsesArePaginated(t *testing.T) {
 		items = a.remaining(items)
 	}
 	if got != want || rounds < 2 {
-		t.Errorf("%d of %d parts in %d rounds", got, want, rounds)
+		t.Errorf("got %d of %d parts in %d rounds, want all in at least 2", got, want, rounds)
 	}
 }
 
@@ -183,11 +183,11 @@ func TestLargeResponsesArePaginated(t *testing.T) {
 func TestInlinePartFitsInPacket(t *testing.T) {
 	p := recordPart{node: testNodeID, count: 1, version: version{1, 1}, signature: make([]byte, 72)}.withBody(0, make([]byte, Inline))
 	if n := len(encodePart(p)); n > maxPacket {
-		t.Errorf("%d bytes, a packet has %d", n, maxPacket)
+		t.Errorf("encoded part has %d bytes, want at most %d", n, maxPacket)
 	}
 	// memberlist's overhead: label, encryption, compound header and entry, message type.
 	if n := maxPacket + 2 + 64 + 29 + 2 + 2 + 1; n > packetSize {
-		t.Errorf("a message of %d bytes needs a packet of %d, they have %d", maxPacket, n, packetSize)
+		t.Errorf("a message of %d bytes needs a packet of %d, want at most %d", maxPacket, n, packetSize)
 	}
 }
 
@@ -205,7 +205,7 @@ func FuzzMessage(f *testing.F) {
 			again = encodeAnnounce(m.part, m.announcer)
 		}
 		if !bytes.Equal(again, b) {
-			t.Errorf("%x became %x", b, again)
+			t.Errorf("round trip changed %x to %x", b, again)
 		}
 		r := nodeRecord{}.merge(m.part).promote()
 		r.knows(m.part)
@@ -217,7 +217,7 @@ func FuzzSummary(f *testing.F) {
 	f.Add(summary{testNodeID, []recordDigest{{node: testNodeID, version: version{1, 2}}}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := decodeSummary(b); err == nil && !bytes.Equal(s.encode(), b) {
-			t.Errorf("%x became %x", b, s.encode())
+			t.Errorf("round trip changed %x to %x", b, s.encode())
 		}
 	})
 }
@@ -230,7 +230,7 @@ func FuzzRequest(f *testing.F) {
 			return
 		}
 		if !bytes.Equal(encodeRequest(items), b) {
-			t.Errorf("%x became %x", b, encodeRequest(items))
+			t.Errorf("round trip changed %x to %x", b, encodeRequest(items))
 		}
 		all := publication{certificate: []byte("c"), bodies: [][]byte{{1}, {2}}}.nextParts(nil, recordPart{node: testNodeID, version: version{1, 1}})
 		buildResponse(items, func(cluster.ID) nodeRecord { return nodeRecord{base: all} })
@@ -246,7 +246,7 @@ func FuzzResponse(f *testing.F) {
 			return
 		}
 		if !bytes.Equal(a.encode(), b) {
-			t.Errorf("%x became %x", b, a.encode())
+			t.Errorf("round trip changed %x to %x", b, a.encode())
 		}
 		a.remaining([]fetchItem{{}, {}})
 		nodeRecord{}.merge(a.parts...).promote()
@@ -257,7 +257,7 @@ func FuzzName(f *testing.F) {
 	f.Add("3d6ef362-0000-4000-8000-000002000000@10.0.0.2:4648")
 	f.Fuzz(func(t *testing.T, name string) {
 		if id, at, err := parseName(name); err == nil && nameOf(id, at) != name {
-			t.Errorf("%q is %v at %v", name, id, at)
+			t.Errorf("name %q parses as %v at %v, which formats differently", name, id, at)
 		}
 		parseMeta([]byte(name))
 	})

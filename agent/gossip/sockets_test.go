@@ -51,21 +51,21 @@ func TestRealSockets(t *testing.T) {
 	if took, err := nodes[0].Ping(idOf(2)); err != nil {
 		t.Error(err)
 	} else {
-		t.Logf("ping: %v", took)
+		t.Logf("ping failed after %v: %v", took, err)
 	}
 	start := time.Now()
 	nodes[2].stop(tc)
 	rest := nodes[:2]
 	await(t, rest, "dead", func() bool { return allSeeState(rest, idOf(2), cluster.MemberDead) })
-	t.Logf("dead everywhere %v after the end began", time.Since(start))
+	t.Logf("all nodes detected the failure after %v", time.Since(start))
 	if since := nodes[0].member(idOf(2)).Since; !strings.Contains(since.String(), " m=") {
-		t.Errorf("it is dead since %v: how long that is depends on whether the clock is set", since)
+		t.Errorf("Since = %v, want a monotonic clock reading", since)
 	}
 	if _, err := nodes[0].Ping(idOf(2)); err == nil {
-		t.Error("a dead node answers")
+		t.Error("Ping of a dead node succeeded")
 	}
 	if got := partStrings(nodes[0].member(idOf(2))); !slices.Equal(got, []string{"I am 2", "and more"}) {
-		t.Errorf("the dead node says %q", got)
+		t.Errorf("the dead node's record = %q, want its last publication", got)
 	}
 }
 
@@ -94,7 +94,7 @@ func await(t *testing.T, nodes []*node, what string, ok func() bool) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			t.Fatalf("%s: not within 30 s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

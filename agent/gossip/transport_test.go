@@ -40,17 +40,17 @@ func TestInboundStreamsAreLimited(t *testing.T) {
 		inbound, refused := d.inbound, d.refused
 		d.mu.Unlock()
 		if inbound != maxStreams || refused != 20 {
-			t.Errorf("%d streams are open, %d refused", inbound, refused)
+			t.Errorf("got %d streams are open, %d refused; want %d and 20", inbound, refused, maxStreams)
 		}
 		time.Sleep(streamLifetime + time.Second)
 		d.mu.Lock()
 		inbound = d.inbound
 		d.mu.Unlock()
 		if inbound != 0 {
-			t.Errorf("%d streams are open after their time", inbound)
+			t.Errorf("%d streams are open after the timeout, want none", inbound)
 		}
 		if _, err := open[0].Read(make([]byte, 1)); err == nil {
-			t.Error("a stream is open after its time")
+			t.Error("a stream is still open after the timeout")
 		}
 		close(d.streams)
 	})
@@ -75,7 +75,7 @@ func TestStreamReadIsLimited(t *testing.T) {
 		}()
 		got, err := io.Copy(io.Discard, s)
 		if got != maxStreamRead || err == nil {
-			t.Errorf("read %d bytes: %v", got, err)
+			t.Errorf("read %d bytes: %v, want %d bytes and an error", got, err, maxStreamRead)
 		}
 		d.Shutdown()
 	})

@@ -25,7 +25,7 @@ func TestFindUDPBlocked(t *testing.T) {
 			peers = append(peers, udpHealth{lastAck: now.Add(-time.Duration(seconds) * time.Second)})
 		}
 		if all, some := findUDPBlocked(peers, now); all != c.all || len(some) != c.some {
-			t.Errorf("%v: all %t, %d of them", c.silent, all, len(some))
+			t.Errorf("%v: all %t, %d of them; want %t, %d", c.silent, all, len(some), c.all, c.some)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestAccessLogHasOneLinePerRequest(t *testing.T) {
 127.0.0.1 - - ~ "GET / HTTP/1.1" 404 0 "-" "Go-http-client/1.1" "http://other.example.org" - - ~
 `
 	if got != want {
-		t.Errorf("the log is\n%s\nnot\n%s", got, want)
+		t.Errorf("log:\n%s\nwant\n%s", got, want)
 	}
 }
 
@@ -59,12 +59,12 @@ func TestAccessLogRotation(t *testing.T) {
 	all, _ := filepath.Glob(path + "*")
 	first, _ := os.ReadFile(path + ".1")
 	if len(all) != maxLogFiles || len(first) != maxLogFiles+2 {
-		t.Errorf("%d files, the last one has %d bytes", len(all), len(first))
+		t.Errorf("got %d files, the last one has %d bytes; want %d and %d", len(all), len(first), maxLogFiles, maxLogFiles+2)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := os.Rename(path, path+".moved"); err != nil || !j.wasMoved() {
-		t.Errorf("a file that was moved away is not missed: %v", err)
+		t.Errorf("the moved file was not detected: %v", err)
 	}
 	j.closeLocked()
 }
@@ -93,10 +93,10 @@ func TestAccessLogRecoversFromWriteErrors(t *testing.T) {
 			j.mu.Unlock()
 			time.Sleep(2 * logFlushInterval)
 			if got, _ := os.ReadFile(j.path); string(got) != want {
-				t.Errorf("after %q the file has %q", text, got)
+				t.Errorf("after %q the file has %q, want %q", text, got, want)
 			}
 			if well := strings.HasSuffix(want, text); well != (j.lastError() == nil) {
-				t.Errorf("after %q the problem is %v", text, j.lastError())
+				t.Errorf("after %q: error = %v, want one only if the write failed", text, j.lastError())
 			}
 		}
 		say("lost ", "")
@@ -126,9 +126,9 @@ func TestMetricsParseAsPrometheusText(t *testing.T) {
 	}
 	requests := all["cluster_ingress_requests_total"].Metric
 	if len(all) != 10 || len(requests) != 2 || requests[0].Label[2].GetValue() != `sh"op` || requests[0].Counter.GetValue() != 1 {
-		t.Errorf("%d families, requests are %v", len(all), requests)
+		t.Errorf("got %d families, requests are %v; want 10 families and 2 request series", len(all), requests)
 	}
 	if h := all["cluster_ingress_request_seconds"].Metric[0].Histogram; h.GetSampleCount() != 1 {
-		t.Errorf("the times are %v", h)
+		t.Errorf("histogram = %v, want 1 sample", h)
 	}
 }

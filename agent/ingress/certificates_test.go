@@ -104,7 +104,7 @@ func TestExpiringInternalCertIsRequestedAgain(t *testing.T) {
 		}
 	}
 	if names := w.state().Needs.Names; !slices.Equal(names, []string{"old.example.org"}) {
-		t.Errorf("the agent is asked for certificates for %v", names)
+		t.Errorf("requested certificates = %v, want old.example.org", names)
 	}
 }
 
@@ -131,15 +131,15 @@ func TestBestCertificateIsServed(t *testing.T) {
 			continue
 		}
 		if got := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; got != want {
-			t.Errorf("%s is shown a certificate %q, not %q", name, got, want)
+			t.Errorf("%s: served certificate %q, want %q", name, got, want)
 		}
 	}
 	s := w.state()
 	if len(s.Problems) != 1 || !strings.Contains(s.Problems[0].Place, "wrong.example.org") {
-		t.Errorf("the problems are %+v", s.Problems)
+		t.Errorf("problems = %+v, want one for wrong.example.org", s.Problems)
 	}
 	if strings.Join(s.Needs.Names, " ") != "a.b.example.org other.test" {
-		t.Errorf("names are needed: %q", s.Needs.Names)
+		t.Errorf("requested names = %q, want a.b.example.org and other.test", s.Needs.Names)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestCertificateIsSelectedByIPWithoutSNI(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := c.ConnectionState().PeerCertificates[0].Subject.CommonName; got != want {
-			t.Errorf("%s is shown a certificate %q, not %q", address, got, want)
+			t.Errorf("%s: served certificate %q, want %q", address, got, want)
 		}
 		c.Close()
 	}
@@ -180,7 +180,7 @@ func TestHandshakeWaitsForOrderedCertificate(t *testing.T) {
 	}()
 	n, err := w.Pending(t.Context())
 	if err != nil || len(n.Names) != 1 || n.Names[0] != "shop.example.org" {
-		t.Fatalf("the agent hears of %+v (%v)", n, err)
+		t.Fatalf("pending = %+v (%v), want shop.example.org", n, err)
 	}
 	w.config.Certificates = append(w.config.Certificates, a.sign(t, route.SourceACME, "shop.example.org"))
 	w.apply()
@@ -213,7 +213,7 @@ func TestHandshakeWaitsForOnDemandCertificate(t *testing.T) {
 		p.table.Store(&routingTable{matchesHostRegexp: rules.HostRegexpMatcher(), onDemandDomains: []string{"home.lan"}})
 		for name, want := range map[string]time.Duration{"a.home.lan": internalCertTimeout, "a1.home.lan": 0, "a.example.org": 0, "home.lan": 0} {
 			if waited := handshakeDuration(t, p, name); waited != want {
-				t.Errorf("%s is waited for %v, not %v", name, waited, want)
+				t.Errorf("%s: the handshake waited %v, want %v", name, waited, want)
 			}
 		}
 	})
@@ -229,16 +229,16 @@ func TestHandshakeWaitsOnceForMissingCertificate(t *testing.T) {
 		p.table.Store(&routingTable{ordering: map[string]bool{"shop.example.org": true}})
 		shake := func(name string) time.Duration { return handshakeDuration(t, p, name) }
 		if waited := shake("blog.example.org"); waited != 0 {
-			t.Errorf("a client waits for %v where nothing is ordered", waited)
+			t.Errorf("the handshake waited %v without a pending order, want 0", waited)
 		}
 		for _, want := range []time.Duration{acmeOrderTimeout, 0, 0} {
 			if waited := shake("shop.example.org"); waited != want {
-				t.Errorf("a client waits for %v, not %v", waited, want)
+				t.Errorf("the handshake waited %v, want %v", waited, want)
 			}
 		}
 		time.Sleep(certMissTTL)
 		if waited := shake("shop.example.org"); waited != acmeOrderTimeout {
-			t.Errorf("a minute later a client waits for %v", waited)
+			t.Errorf("a minute later the handshake waited %v, want %v", waited, acmeOrderTimeout)
 		}
 	})
 }
@@ -253,11 +253,11 @@ func TestACMEChallengesAreAnswered(t *testing.T) {
 	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceFile, "shop.example.org"), proof}
 	w.apply()
 	if resp, text := w.get("http://shop.example.org" + acmeChallengePath + "abc"); resp.StatusCode != http.StatusOK || text != "abc.def" {
-		t.Errorf("http-01: %s %q", resp.Status, text)
+		t.Errorf("http-01: %s %q, want 200 \"abc.def\"", resp.Status, text)
 	}
 	conn, err := w.dialTLS("https", &tls.Config{ServerName: "shop.example.org", NextProtos: []string{acmeALPNProtocol}})
 	if err != nil || conn.ConnectionState().NegotiatedProtocol != acmeALPNProtocol || conn.ConnectionState().PeerCertificates[0].SerialNumber.Cmp(parseLeaf(t, proof).SerialNumber) != 0 {
-		t.Errorf("tls-alpn-01: %v", err)
+		t.Errorf("tls-alpn-01: %v, want the challenge certificate", err)
 	}
 
 	// Another node placed the order, and the token reaches this node late.
@@ -279,7 +279,7 @@ func TestACMEChallengesAreAnswered(t *testing.T) {
 	w.config.Challenges = append(w.config.Challenges, route.Challenge{Token: "late", Answer: "late.def"})
 	w.apply()
 	if text := <-late; text != "late.def" {
-		t.Errorf("a token that is heard of late is answered %q", text)
+		t.Errorf("response for a late token = %q, want \"late.def\"", text)
 	}
 }
 
@@ -300,7 +300,7 @@ func TestUnknownChallengeTokenReachesBackendAfterTimeout(t *testing.T) {
 		}
 		start := time.Now()
 		if text := p.challengeResponse(context.Background(), "foreign"); text != "" || time.Since(start) != challengeTimeout {
-			t.Errorf("%q after %s", text, time.Since(start))
+			t.Errorf("got %q after %s, want \"\" after %s", text, time.Since(start), challengeTimeout)
 		}
 	})
 }
@@ -321,18 +321,18 @@ func TestRedirectToHTTPSWhenCertificateIsTrusted(t *testing.T) {
 	for asked, want := range map[string]string{"": "", ":" + localAddr: ":" + port} { // a Host without a port implies forwarding from port 80
 		resp, _ := w.get("http://ordered.example.org" + asked + "/a%2Fb?c=d")
 		if resp.StatusCode != http.StatusFound || resp.Header.Get("Location") != "https://ordered.example.org"+want+"/a%2Fb?c=d" {
-			t.Errorf("a trusted name answers %s to %q", resp.Status, resp.Header.Get("Location"))
+			t.Errorf("name with a trusted certificate: got %s to %q, want a redirect to HTTPS", resp.Status, resp.Header.Get("Location"))
 		}
 	}
 	if resp, _ := w.get("http://wanted.example.org"); resp.Header.Get("Location") != "https://wanted.example.org/" {
-		t.Errorf("a service that wants HTTPS answers %s", resp.Status)
+		t.Errorf("service that requires HTTPS: got %s, want a redirect", resp.Status)
 	}
 	for _, name := range []string{"inside", "none", "http"} {
 		if resp, text := w.get("http://" + name + ".example.org"); text != "here" {
-			t.Errorf("%s answers %s: %q", name, resp.Status, text)
+			t.Errorf("%s: got %s %q, want \"here\"", name, resp.Status, text)
 		}
 	}
 	if resp, text := w.get("https://ordered.example.org"); text != "here" {
-		t.Errorf("by HTTPS it answers %s: %q", resp.Status, text)
+		t.Errorf("over HTTPS: got %s %q, want \"here\"", resp.Status, text)
 	}
 }

@@ -69,7 +69,7 @@ func TestForwardedProtoSpellings(t *testing.T) {
 	} {
 		response, port := w.get("http://shop.test", func(r *http.Request) { r.Header.Set(forwardedProto, proto) })
 		if passed := response.StatusCode == http.StatusOK; passed != secure || passed && port != "443" {
-			t.Errorf("%q: status %d, forwarded port %q", proto, response.StatusCode, port)
+			t.Errorf("%q: status %d, forwarded port %q; want secure = %v", proto, response.StatusCode, port, secure)
 		}
 	}
 }

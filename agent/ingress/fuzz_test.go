@@ -25,10 +25,10 @@ func FuzzPaths(f *testing.F) {
 		want := "/" + strings.TrimPrefix(u.Path[n:], "/")
 		trimPathPrefix(u, n)
 		if u.Path != want || u.EscapedPath() == "" {
-			t.Errorf("%q without %d bytes is %q (%q), not %q", text, n, u.Path, u.EscapedPath(), want)
+			t.Errorf("%q without %d bytes is %q (%q), want %q", text, n, u.Path, u.EscapedPath(), want)
 		}
 		if again, err := url.PathUnescape(u.EscapedPath()); err != nil || again != u.Path {
-			t.Errorf("%q is written %q: %v", u.Path, u.EscapedPath(), err)
+			t.Errorf("path %q is escaped as %q, which does not decode to it: %v", u.Path, u.EscapedPath(), err)
 		}
 	})
 }
@@ -42,13 +42,13 @@ func FuzzForwarded(f *testing.F) {
 	f.Fuzz(func(t *testing.T, list string) {
 		untrusted, proxy := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.0.0.9")
 		if got := lastUntrustedAddr(list, untrusted, proxies); got != untrusted {
-			t.Errorf("a stranger that says %q is taken for %s", list, got)
+			t.Errorf("untrusted peer with the list %q: client = %s, want the peer", list, got)
 		}
 		if got := lastUntrustedAddr(list, proxy, proxies); !got.IsValid() {
-			t.Errorf("%q names nobody", list)
+			t.Errorf("list %q yields no client address", list)
 		}
 		if got := lastUntrustedAddr(list+", 192.0.2.7", proxy, proxies); got != netip.MustParseAddr("192.0.2.7") {
-			t.Errorf("after %q a proxy's client is taken for %s", list, got)
+			t.Errorf("trusted proxy with the list %q: client = %s, want 192.0.2.7", list, got)
 		}
 	})
 }
@@ -106,7 +106,7 @@ func FuzzClientHello(f *testing.F) {
 			}
 		}
 		if string(got) != string(said) {
-			t.Errorf("%q was said, and %q is left", said, got)
+			t.Errorf("sent %q, but %q was passed on", said, got)
 		}
 	})
 }

@@ -31,17 +31,17 @@ func TestRequestsAreCountedByGroup(t *testing.T) {
 	count := func() string {
 		c, err := w.Count(t.Context())
 		if err != nil || c.Age <= 0 || c.Heir {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: %v, want the counts of a first process", c, err)
 		}
 		return fmt.Sprint(c.Groups)
 	}
 	if got := count(); got != "[{default shop web 3 1}]" {
-		t.Errorf("one is under way: %s", got)
+		t.Errorf("with a request in flight: %s, want 3 total and 1 open", got)
 	}
 	close(leave)
 	<-done
 	if got := count(); got != "[{default shop web 3 0}]" {
-		t.Errorf("all are answered: %s", got)
+		t.Errorf("after all responses: %s, want 3 total and none open", got)
 	}
 }
 

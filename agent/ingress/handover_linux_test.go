@@ -32,11 +32,11 @@ func TestFailedHandoverKeepsOldProcess(t *testing.T) {
 	next.oldProcess.conn.Close() // as if the old process had timed out
 	if control, err := next.openControlSocket(); err == nil {
 		control.Close()
-		t.Error("the new process does not notice")
+		t.Error("the new process did not detect the failed handover")
 	}
 	w.apply()
 	if s := w.state(); s.Version != "1" {
-		t.Errorf("version %q answers", s.Version)
+		t.Errorf("serving version = %q, want \"1\"", s.Version)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestHandoverUnderLoad(t *testing.T) {
 				resp.Body.Close()
 				if err != nil || string(text) != "here" {
 					bad.Add(1)
-					t.Logf("%s: %s %q %v", control.name, resp.Status, text, err)
+					t.Logf("%s: %s %q %v, want \"here\"", control.name, resp.Status, text, err)
 					continue
 				}
 				verified.Add(1)
@@ -112,11 +112,11 @@ func TestHandoverUnderLoad(t *testing.T) {
 		startProcess(t, w.Dir, fmt.Sprint(version+2), limits{})
 		s := w.state()
 		if s.Version != fmt.Sprint(version+2) {
-			t.Errorf("version %s answers", s.Version)
+			t.Errorf("serving version = %s, want %d", s.Version, version+2)
 		}
 		for _, e := range s.Entries {
 			if e.Error != "" || e.Address != addresses[e.Name] {
-				t.Errorf("after %d: %+v", version, e)
+				t.Errorf("after %d: %+v, want the same address and no error", version, e)
 			}
 		}
 		w.config.Table.Services["shop"] = serviceOf(startBackend(t, respondWith("here")))
@@ -128,21 +128,21 @@ func TestHandoverUnderLoad(t *testing.T) {
 	end()
 	clients.Wait()
 	if bad.Load() > 0 {
-		t.Errorf("%d requests failed, %d did not", bad.Load(), verified.Load())
+		t.Errorf("%d requests failed and %d succeeded, want no failures", bad.Load(), verified.Load())
 	}
 
 	ws.Write(t.Context(), websocket.MessageText, []byte("still here"))
 	if _, text, err := ws.Read(t.Context()); string(text) != "still here" {
-		t.Errorf("the WebSocket says %q (%v)", text, err)
+		t.Errorf("WebSocket message = %q (%v), want \"still here\"", text, err)
 	}
 	ws.Close(websocket.StatusNormalClosure, "")
 	if text := sendLineAndReadAll(t, db.(*net.TCPConn)); text != "db hello bye" {
-		t.Errorf("the connection says %q", text)
+		t.Errorf("TCP response = %q, want \"db hello bye\"", text)
 	}
 	more <- "the end"
 	close(more)
 	if text, err := io.ReadAll(slow.Body); string(text) != "begin, the end" {
-		t.Errorf("the download has %q (%v)", text, err)
+		t.Errorf("the download has %q (%v), want \"begin, the end\"", text, err)
 	}
 	slow.Body.Close()
 }

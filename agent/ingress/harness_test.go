@@ -93,7 +93,7 @@ func (h *harness) addr(entry string) string {
 			return e.Address
 		}
 	}
-	h.Fatalf("there is no entry %s", entry)
+	h.Fatalf("entry point %s does not exist", entry)
 	return ""
 }
 

@@ -39,7 +39,7 @@ func TestUnhealthyBackendIsSkipped(t *testing.T) {
 	until(true)
 	for range 20 {
 		if _, text := w.get("http://shop.example.org/"); text != "well" {
-			t.Fatalf("the instance that is not well has answered: %q", text)
+			t.Fatalf("got %q, want a response from the healthy backend", text)
 		}
 	}
 	unhealthy.Store(false)

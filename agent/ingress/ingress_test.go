@@ -16,15 +16,15 @@ func TestHostRuleRoutesToService(t *testing.T) {
 	w.apply()
 	for _, name := range []string{"shop", "blog"} {
 		if resp, text := w.get("http://" + name + ".example.org/"); resp.StatusCode != http.StatusOK || text != name {
-			t.Errorf("%s answers %s: %q", name, resp.Status, text)
+			t.Errorf("%s: got %s %q, want 200 and the service's name", name, resp.Status, text)
 		}
 	}
 	if resp, text := w.get("http://other.example.org/"); resp.StatusCode != http.StatusNotFound {
-		t.Errorf("a name that nobody serves answers %s: %q", resp.Status, text)
+		t.Errorf("unknown host: got %s %q, want 404", resp.Status, text)
 	}
 	s := w.state()
 	if len(s.Routes) != 2 || s.Routes[1].Name != "shop" || s.Routes[1].Total != 1 || s.Routes[1].ByStatus["2xx"] != 1 || s.Routes[1].Endpoints[0].Total != 1 {
-		t.Errorf("the state is %+v", s)
+		t.Errorf("state = %+v, want 2 routes and one successful request to shop", s)
 	}
 }
 

@@ -52,16 +52,16 @@ func TestMalformedOrOversizedHeadersAreRejected(t *testing.T) {
 		status  int
 		says    string
 	}{
-		"1 MB":              {"GET / HTTP/1.1\r\n" + host + "X-Long: " + strings.Repeat("x", 1<<20) + "\r\n\r\n", 431, ""},
-		"two lengths":       {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\nContent-Length: 4\r\n\r\nabcd", 400, ""},
-		"one length twice":  {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\nContent-Length: 3\r\n\r\nabc", 200, "3 [] abc"},
-		"length and pieces": {"POST / HTTP/1.1\r\n" + host + "Content-Length: 30\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n", 200, "-1 [chunked] abc"},
-		"odd pieces":        {"POST / HTTP/1.1\r\n" + host + "Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n", 501, ""},
-		"a negative length": {"POST / HTTP/1.1\r\n" + host + "Content-Length: -3\r\n\r\n", 400, ""},
-		"two hosts":         {"GET / HTTP/1.1\r\n" + host + "Host: other.example.org\r\n\r\n", 400, ""},
-		"no host":           {"GET / HTTP/1.1\r\n\r\n", 400, ""},
-		"no HTTP":           {"hello, is anybody here?\r\n\r\n", 400, ""},
-		"a space in a name": {"GET / HTTP/1.1\r\n" + host + "Content-Length : 3\r\n\r\nabc", 400, ""},
+		"1 MB":                       {"GET / HTTP/1.1\r\n" + host + "X-Long: " + strings.Repeat("x", 1<<20) + "\r\n\r\n", 431, ""},
+		"two lengths":                {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\nContent-Length: 4\r\n\r\nabcd", 400, ""},
+		"duplicate Content-Length":   {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\nContent-Length: 3\r\n\r\nabc", 200, "3 [] abc"},
+		"Content-Length and chunked": {"POST / HTTP/1.1\r\n" + host + "Content-Length: 30\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n", 200, "-1 [chunked] abc"},
+		"odd pieces":                 {"POST / HTTP/1.1\r\n" + host + "Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n", 501, ""},
+		"a negative length":          {"POST / HTTP/1.1\r\n" + host + "Content-Length: -3\r\n\r\n", 400, ""},
+		"two hosts":                  {"GET / HTTP/1.1\r\n" + host + "Host: other.example.org\r\n\r\n", 400, ""},
+		"no host":                    {"GET / HTTP/1.1\r\n\r\n", 400, ""},
+		"no HTTP":                    {"hello, is anybody here?\r\n\r\n", 400, ""},
+		"a space in a name":          {"GET / HTTP/1.1\r\n" + host + "Content-Length : 3\r\n\r\nabc", 400, ""},
 	} {
 		conn := w.dialRaw("http")
 		sent := make(chan error, 1)
@@ -73,7 +73,7 @@ func TestMalformedOrOversizedHeadersAreRejected(t *testing.T) {
 		}
 		text, _ := io.ReadAll(resp.Body)
 		if resp.StatusCode != c.status || c.says != "" && string(text) != c.says {
-			t.Errorf("%s: %s %q", name, resp.Status, text)
+			t.Errorf("%s: %s %q, want %d %q", name, resp.Status, text, c.status, c.says)
 		}
 		conn.Close()
 		<-sent
@@ -95,11 +95,11 @@ func TestAmbiguousFramingClosesConnection(t *testing.T) {
 		request string
 		answers int
 	}{
-		"a length alone":     {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\n\r\nabc", 2},
-		"length and pieces":  {"POST / HTTP/1.1\r\n" + host + both, 1},
-		"after early hints":  {"POST /hints HTTP/1.1\r\n" + host + both, 1},
-		"for nobody":         {"POST / HTTP/1.1\r\nHost: other.example.org\r\n" + both, 1},
-		"pieces by HTTP/1.0": {"POST / HTTP/1.0\r\n" + host + "Connection: keep-alive\r\nTransfer-Encoding: chunked\r\nContent-Length: 0\r\n\r\n", 1},
+		"Content-Length only":        {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\n\r\nabc", 2},
+		"Content-Length and chunked": {"POST / HTTP/1.1\r\n" + host + both, 1},
+		"after early hints":          {"POST /hints HTTP/1.1\r\n" + host + both, 1},
+		"for nobody":                 {"POST / HTTP/1.1\r\nHost: other.example.org\r\n" + both, 1},
+		"pieces by HTTP/1.0":         {"POST / HTTP/1.0\r\n" + host + "Connection: keep-alive\r\nTransfer-Encoding: chunked\r\nContent-Length: 0\r\n\r\n", 1},
 	} {
 		conn := w.dialRaw("http")
 		io.WriteString(conn, c.request+"GET / HTTP/1.1\r\n"+host+"Connection: close\r\n\r\n")
@@ -134,22 +134,22 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	c := w.dialRaw("http")
 	fmt.Fprint(c, "GET / HT")
 	if _, err := io.ReadAll(c); err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("a client that says half a head: %v", err)
+		t.Errorf("incomplete request headers: error = %v, want a closed connection", err)
 	}
 	for _, length := range []int{100, 100_000} { // a short body is buffered before the backend is contacted
 		c = w.dialRaw("http")
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: shop.example.org\r\nContent-Length: %d\r\n\r\nbegin", length)
 		if text, _ := io.ReadAll(c); !strings.HasPrefix(string(text), "HTTP/1.1 408 ") {
-			t.Errorf("a client that stops in its body hears %q", text)
+			t.Errorf("stalled request body: got %q, want status 408", text)
 		}
 	}
 	if err := <-gone; err == nil {
-		t.Error("the service does not hear that the client was left")
+		t.Error("the backend saw no error after the client was disconnected")
 	}
 	c = w.dialRaw("http")
 	fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: shop.example.org\r\n\r\n")
 	if err := <-gone; err == nil {
-		t.Error("the service does not hear that the client does not read")
+		t.Error("the backend saw no error although the client does not read")
 	}
 }
 
@@ -230,11 +230,11 @@ func TestConnectionLimits(t *testing.T) {
 		ok   bool
 	}{{1, true}, {1, true}, {1, false}, {2, true}, {2, false}, {3, false}} {
 		if got := from(want.host); got != want.ok {
-			t.Errorf("connection %d, of 127.0.0.%d: %v", i, want.host, got)
+			t.Errorf("connection %d from 127.0.0.%d: accepted = %v, want %v", i, want.host, got, want.ok)
 		}
 	}
 	if e := w.state().Entries[0]; e.Open != 3 || e.Refused != 3 {
-		t.Errorf("the entry is %+v", e)
+		t.Errorf("entry point = %+v, want 3 open and 3 refused", e)
 	}
 }
 
@@ -313,7 +313,7 @@ func TestRequestsCannotBypassRouting(t *testing.T) {
 		}
 		text, _ := io.ReadAll(resp.Body)
 		if got := fmt.Sprint(resp.StatusCode, " ", string(text)); got != want {
-			t.Errorf("%.20q is answered %q, not %q", request, got, want)
+			t.Errorf("request %.20q: got %q, want %q", request, got, want)
 		}
 	}
 }
@@ -330,11 +330,11 @@ func TestWhitespaceInMethodOrURIIsRejected(t *testing.T) {
 		{"GET", "shop.example.org", "/?a b", "400"}, {"GET", "shop.example.org: 1", "/", "400"},
 	} {
 		if got := rawHTTP2Status(t, at, c.method, c.host, c.path); got != c.status {
-			t.Errorf("%q of %q at %q is answered %s, want %s", c.method, c.path, c.host, got, c.status)
+			t.Errorf("method %q, URI %q, host %q: got %s, want %s", c.method, c.path, c.host, got, c.status)
 		}
 	}
 	if e := w.state().Routes[0].Endpoints[0]; e.Total != 2 {
-		t.Errorf("the service was asked %d times", e.Total)
+		t.Errorf("the backend received %d requests, want 2", e.Total)
 	}
 }
 
@@ -398,7 +398,7 @@ func TestBackendMayPauseDuringRequestBody(t *testing.T) {
 			}
 			defer resp.Body.Close()
 			if text, err := io.ReadAll(resp.Body); string(text) != fmt.Sprint(size-1000, nil) {
-				t.Errorf("%s: the service has read %q (%v)", control.name, text, err)
+				t.Errorf("%s: the backend read %q (%v), want the whole body", control.name, text, err)
 			}
 		})
 	}
@@ -424,7 +424,7 @@ func TestUnreadBodyClosesConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 		if resp.StatusCode != http.StatusForbidden || resp.Close == reused {
-			t.Errorf("%s: %s, the connection ends: %v", path, resp.Status, resp.Close)
+			t.Errorf("%s: got %s, close = %v; want 403, close = %v", path, resp.Status, resp.Close, !reused)
 		}
 		c.Close()
 	}
@@ -445,7 +445,7 @@ func TestConnectionHeaderCannotRemoveForwardedHeaders(t *testing.T) {
 			t.Fatal(err)
 		}
 		if text, _ := io.ReadAll(resp.Body); string(text) != "1 1 0" {
-			t.Errorf("the service reads %q", text)
+			t.Errorf("header counts at the backend = %q, want \"1 1 0\"", text)
 		}
 	}
 }
@@ -481,7 +481,7 @@ func TestAbortedRequestIsNotRetriedOnEveryIdleConn(t *testing.T) {
 		t.Error(resp, err)
 	}
 	if n := asked.Load(); n > 2 {
-		t.Errorf("one request has reached the service %d times", n)
+		t.Errorf("the backend received the request %d times, want at most 2", n)
 	}
 }
 
@@ -508,6 +508,6 @@ func TestUpgradedConnectionsMayIdle(t *testing.T) {
 	c := w.dialRaw("http")
 	io.WriteString(c, "GET / HTTP/1.1\r\nHost: shop.example.org\r\nConnection: Upgrade\r\nUpgrade: words\r\n\r\n")
 	if text, err := io.ReadAll(c); err != nil || !strings.HasSuffix(string(text), "\r\n\r\none two") {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("got %q, %v; want both messages", text, err)
 	}
 }

@@ -53,15 +53,15 @@ func TestRefusingBackendIsEjectedWithoutClientErrors(t *testing.T) {
 	for range 20 {
 		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://shop.example.org", strings.NewReader("body"))
 		if resp, text := w.do(r); text != "here" {
-			t.Fatalf("%s: %q", resp.Status, text)
+			t.Fatalf("%s: %q, want \"here\"", resp.Status, text)
 		}
 	}
 	s := w.state().Routes[0]
 	if s.Errors != 0 || s.Endpoints[1].Total != 20 || s.Endpoints[0].Total+s.Endpoints[2].Total > 4 {
-		t.Errorf("the endpoints had %+v", s.Endpoints)
+		t.Errorf("endpoints = %+v, want all 20 requests served by the working one", s.Endpoints)
 	}
 	if !strings.Contains(s.Endpoints[0].Trouble+s.Endpoints[2].Trouble, "connection refused") || s.Endpoints[1].Trouble != "" {
-		t.Errorf("their troubles are %+v", s.Endpoints)
+		t.Errorf("endpoints = %+v, want errors only for the refusing ones", s.Endpoints)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestOnlyIdempotentRequestsAreRetriedAfterSend(t *testing.T) {
 		heard.Store(0)
 		r, _ := http.NewRequestWithContext(t.Context(), method, "http://shop.example.org", nil)
 		if resp, text := w.do(r); resp.StatusCode != http.StatusBadGateway || heard.Load() != want {
-			t.Errorf("%s was sent %d times, not %d: %s %q", method, heard.Load(), want, resp.Status, text)
+			t.Errorf("%s was sent %d times, want %d: %s %q", method, heard.Load(), want, resp.Status, text)
 		}
 	}
 }
@@ -97,10 +97,10 @@ func TestRetryMiddlewareRepeatsAttempts(t *testing.T) {
 	w.config.Table.Middlewares["again"] = route.Middleware{Retry: &route.Retry{Attempts: 6, Interval: time.Millisecond}}
 	w.apply()
 	if resp, _ := w.get("http://shop.example.org"); resp.StatusCode != http.StatusBadGateway {
-		t.Errorf("%s", resp.Status)
+		t.Errorf("got %s, want 502", resp.Status)
 	}
 	if e := w.state().Routes[0].Endpoints[0]; e.Total != 6 || e.Errors != 6 {
-		t.Errorf("the endpoint had %+v", e)
+		t.Errorf("endpoint = %+v, want 6 attempts and 6 errors", e)
 	}
 }
 
@@ -112,7 +112,7 @@ func TestRequestWaitsForRestartingBackend(t *testing.T) {
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(endpointOf(at)))
 	w.apply()
 	if _, text := w.get("http://shop.example.org"); text != "first" {
-		t.Fatalf("%q", text)
+		t.Fatalf("got %q, want \"first\"", text)
 	}
 	s.Close()
 	c, said := w.client("http", "h1"), make(chan string)
@@ -138,7 +138,7 @@ func TestRequestWaitsForRestartingBackend(t *testing.T) {
 	s.Start()
 	defer s.Close()
 	if text := <-said; text != "second" {
-		t.Errorf("%q", text)
+		t.Errorf("got %q, want \"second\"", text)
 	}
 }
 
@@ -149,15 +149,15 @@ func TestBalancerPicksLessLoadedBackend(t *testing.T) {
 	l.backends[0].open.Store(5)
 	for range 100 {
 		if l.pickBackend(nil) != l.backends[1] {
-			t.Fatal("the busier one was chosen")
+			t.Fatal("picked the busier backend")
 		}
 	}
 	if l.pickBackend(l.backends[1:]) != l.backends[0] || l.pickBackend(l.backends) != nil {
-		t.Error("what was tried is chosen again")
+		t.Error("picked a backend that was already tried")
 	}
 	l.backends[1].eject()
 	if l.pickBackend(nil) != l.backends[0] {
-		t.Error("a resting one is chosen")
+		t.Error("picked an ejected backend")
 	}
 }
 
@@ -172,7 +172,7 @@ func TestBalancerFollowsWeightsWhenIdle(t *testing.T) {
 		}
 	}
 	if got < 500 || got > 1500 {
-		t.Errorf("the endpoint with a tenth of the weight had %d of 10000", got)
+		t.Errorf("the endpoint with a tenth of the weight had %d of 10000, want 500 to 1500", got)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestStickySessionKeepsBackend(t *testing.T) {
 	first := ask()
 	for range 10 {
 		if got := ask(); got != first {
-			t.Fatalf("%s after %s", got, first)
+			t.Fatalf("backend = %s, want the same as before, %s", got, first)
 		}
 	}
 	s := w.config.Table.Services["shop"] // remove the client's backend
@@ -214,7 +214,7 @@ func TestStickySessionKeepsBackend(t *testing.T) {
 	second := ask()
 	for range 10 {
 		if got := ask(); got != second || got == first {
-			t.Fatalf("%s after %s", got, second)
+			t.Fatalf("backend = %s, want the replacement %s", got, second)
 		}
 	}
 }
@@ -226,7 +226,7 @@ func TestFirstRequestWakesScaledToZeroGroup(t *testing.T) {
 	w.addRoute("none", "Host(`none.example.org`)", route.Service{})
 	w.apply()
 	if resp, _ := w.get("http://none.example.org"); resp.StatusCode != http.StatusServiceUnavailable {
-		t.Errorf("a service that nobody can wake answers %s", resp.Status)
+		t.Errorf("service without backends or autoscaling: got %s, want 503", resp.Status)
 	}
 	c, said := w.client("http", "h1"), make(chan string)
 	go func() {
@@ -240,12 +240,12 @@ func TestFirstRequestWakesScaledToZeroGroup(t *testing.T) {
 		said <- string(text)
 	}()
 	if n, err := w.Pending(t.Context()); err != nil || len(n.Groups) != 1 || n.Groups[0] != group {
-		t.Fatalf("the agent hears of %+v (%v)", n, err)
+		t.Fatalf("pending = %+v (%v), want the group", n, err)
 	}
 	w.config.Table.Services["shop"] = route.Service{Wakes: &group, Endpoints: []route.Endpoint{startBackend(t, respondWith("awake"))}}
 	w.apply()
 	if got := <-said; got != "awake" {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want \"awake\"", got)
 	}
 }
 
@@ -254,7 +254,7 @@ func TestWaitForBackendsTimesOut(t *testing.T) {
 		p, start := newBackendPool("shop"), time.Now()
 		p.update(route.Service{Wakes: &route.Group{}})
 		if l := p.waitForBackends(context.Background(), func(route.Group) {}); len(l.backends) != 0 || time.Since(start) != wakeTimeout {
-			t.Errorf("after %s", time.Since(start))
+			t.Errorf("waited %s, want %s", time.Since(start), wakeTimeout)
 		}
 		p = newBackendPool("shop")
 		for _, s := range []route.Service{serviceOf(route.Endpoint{}), {}} {
@@ -263,7 +263,7 @@ func TestWaitForBackendsTimesOut(t *testing.T) {
 		for _, timeout := range []time.Duration{replacementTimeout, 0} {
 			start = time.Now()
 			if l := p.waitForBackends(context.Background(), nil); len(l.backends) != 0 || time.Since(start) != timeout {
-				t.Errorf("where the last instance is lost, after %s", time.Since(start))
+				t.Errorf("after losing the last backend: waited %s, want %s", time.Since(start), timeout)
 			}
 		}
 	})
@@ -304,7 +304,7 @@ func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 				resp.Body.Close()
 				if err != nil || string(text) != "here" {
 					bad.Add(1)
-					t.Logf("%s %q", resp.Status, text)
+					t.Logf("got %s %q, want \"here\"", resp.Status, text)
 					continue
 				}
 				verified[i].Add(1)
@@ -328,6 +328,6 @@ func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 		s.Close()
 	}
 	if bad.Load() > 0 {
-		t.Errorf("%d requests failed", bad.Load())
+		t.Errorf("got %d requests failed, want none", bad.Load())
 	}
 }

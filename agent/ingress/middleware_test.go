@@ -81,7 +81,7 @@ func TestMiddlewares(t *testing.T) {
 		{"replace in the path", route.Middleware{ReplacePath: &route.Replacement{Regex: "^/api/(.*)", With: "/$1"}}, []asked{
 			{path: "/api/x", headers: "Show: X-Replaced-Path", status: 200, says: "GET /x X-Replaced-Path=/api/x"}, {path: "/x", status: 200, says: "GET /x"},
 		}},
-		{"names and passwords", route.Middleware{BasicAuth: &route.BasicAuth{Users: []string{md5, sha, bcrypt}, Realm: "the shop", HeaderField: "X-User", RemoveHeader: true}}, []asked{
+		{"basic authentication", route.Middleware{BasicAuth: &route.BasicAuth{Users: []string{md5, sha, bcrypt}, Realm: "the shop", HeaderField: "X-User", RemoveHeader: true}}, []asked{
 			{path: "/", status: 401, has: []string{`Www-Authenticate: Basic realm="the shop"`}},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:myPassword") + "\nShow: X-User\nShow: Authorization", status: 200, says: "GET / X-User=ann Authorization="},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("bob:myPassword"), status: 200},
@@ -90,7 +90,7 @@ func TestMiddlewares(t *testing.T) {
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:wrong"), status: 401},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("dan:myPassword"), status: 401},
 		}},
-		{"somebody else judges", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: authServer.URL, AuthResponseHeaders: []string{"X-User", "X-Group"}}}, []asked{
+		{"forward authentication", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: authServer.URL, AuthResponseHeaders: []string{"X-User", "X-Group"}}}, []asked{
 			{method: "POST", path: "/in?a=b", body: "text", headers: "Cookie: good\nX-Group: admins\nShow: X-User\nShow: X-Group", status: 200, says: "POST /in?a=b X-User=ann X-Group= text"},
 			{path: "/in?a=b", status: 302, says: "who are you?", has: []string{"Location: " + authServer.URL + "/login"}},
 		}},
@@ -143,12 +143,12 @@ func TestMiddlewares(t *testing.T) {
 				}
 				resp, text := w.do(r)
 				if resp.StatusCode != ask.status || ask.says != "" && text != strings.TrimSpace(ask.says) {
-					t.Errorf("%d: %s %.100q", i, resp.Status, text)
+					t.Errorf("%d: %s %.100q, want %d %q", i, resp.Status, text, ask.status, ask.says)
 				}
 				for _, want := range ask.has {
 					name, value, _ := strings.Cut(strings.TrimPrefix(want, "!"), ": ")
 					if got := resp.Header.Values(name); strings.HasPrefix(want, "!") && len(got) > 0 || !strings.HasPrefix(want, "!") && !slices.Contains(got, value) {
-						t.Errorf("%d: %s is %q, not %q", i, name, got, value)
+						t.Errorf("%d: header %s is %q, want %q", i, name, got, value)
 					}
 				}
 				if resp.Header.Get("Content-Encoding") == "gzip" {
@@ -157,7 +157,7 @@ func TestMiddlewares(t *testing.T) {
 						t.Fatal(err)
 					}
 					if all, err := io.ReadAll(in); err != nil || string(all) != "GET "+ask.path {
-						t.Errorf("%d: %.100q (%v)", i, all, err)
+						t.Errorf("%d: %.100q (%v), want the request line", i, all, err)
 					}
 				}
 			}
@@ -198,7 +198,7 @@ func TestForwardAuthResolvesClusterDNSNames(t *testing.T) {
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, echoRequest)), "judge")
 	w.apply()
 	if resp, text := w.get("http://shop.example.org/"); resp.StatusCode != http.StatusTeapot {
-		t.Errorf("%s %q", resp.Status, text)
+		t.Errorf("got %s %q, want 418 from the auth service", resp.Status, text)
 	}
 }
 
@@ -219,11 +219,11 @@ func TestInvalidMiddlewareFailsClosed(t *testing.T) {
 	w.apply()
 	for _, name := range names {
 		if resp, _ := w.get("http://" + name + ".example.org/"); resp.StatusCode != http.StatusServiceUnavailable {
-			t.Errorf("%s: %s", name, resp.Status)
+			t.Errorf("%s: %s, want 503", name, resp.Status)
 		}
 	}
 	if s := w.state(); len(s.Problems) != len(names) {
-		t.Errorf("the problems are %+v", s.Problems)
+		t.Errorf("problems = %+v, want %d", s.Problems, len(names))
 	}
 }
 
@@ -248,10 +248,10 @@ func TestInFlightLimitPerClient(t *testing.T) {
 	<-localAddr
 	w.apply() // the in-flight count survives the update
 	if resp, _ := w.get("http://shop.example.org/"); resp.StatusCode != http.StatusTooManyRequests {
-		t.Errorf("the second is answered %s", resp.Status)
+		t.Errorf("second request: got %s, want 429", resp.Status)
 	}
 	on <- true
 	if status := <-first; status != http.StatusOK {
-		t.Errorf("the first is answered %d", status)
+		t.Errorf("first request: got %d, want 200", status)
 	}
 }

@@ -118,7 +118,7 @@ func TestGRPCErrorIsOneFrame(t *testing.T) {
 			head, _ = f.(*http2.MetaHeadersFrame)
 		}
 		if fields := fmt.Sprint(head.Fields); !head.StreamEnded() || !strings.Contains(fields, `"grpc-status" = "5"`) || strings.Contains(fields, "content-length") {
-			t.Fatalf("stream %d: ended %v, with %s", stream, head.StreamEnded(), fields)
+			t.Fatalf("stream %d: ended %v, with %s; want one frame with grpc-status 5", stream, head.StreamEnded(), fields)
 		}
 	}
 }
@@ -170,13 +170,13 @@ func TestUpgradesReachHTTP2Backends(t *testing.T) {
 		}))
 		w.apply()
 		if _, text := w.get("http://" + scheme + ".example.org"); text != "HTTP/2.0" {
-			t.Errorf("%s: other requests use %q", scheme, text)
+			t.Errorf("%s: other requests use %q, want HTTP/2.0", scheme, text)
 		}
 		for _, protocol := range []string{"websocket", "SPDY/3.1"} {
 			c := connectTo(t, w.addr("http"))
 			fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s.example.org\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", scheme, protocol)
 			if head := readHead(bufio.NewReader(c)); !strings.HasPrefix(head, "HTTP/1.1 101") {
-				t.Errorf("%s to %s: %q", protocol, scheme, head)
+				t.Errorf("%s to %s: %q, want status 101", protocol, scheme, head)
 			}
 		}
 	}
@@ -192,7 +192,7 @@ func TestWebSocketHeadersKeepTheirSpelling(t *testing.T) {
 	io.WriteString(c, "GET / HTTP/1.1\r\nHost: shop.example.org\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: k\r\nSec-WebSocket-Version: 13\r\n\r\n")
 	in := bufio.NewReader(c)
 	if both := readHead(in) + readHead(in); strings.Count(both, "Sec-WebSocket-") != 3 || strings.Contains(both, "Websocket") {
-		t.Errorf("the response and the request were:\n%s", both)
+		t.Errorf("the response and the request were:\n%s\nwant the spelling Sec-WebSocket-", both)
 	}
 }
 
@@ -267,7 +267,7 @@ func TestEarlyResponseWinsOverFailedUpload(t *testing.T) {
 		address := w.addr(entry)
 		for i := range 100 { // the fault was a race
 			if got := uploadUntilResponse(t, address); got != refusal {
-				t.Fatalf("upload %d to %s got %q", i, entry, got)
+				t.Fatalf("upload %d to %s got %q, want %q", i, entry, got, refusal)
 			}
 		}
 	}
@@ -278,7 +278,7 @@ func TestUploadWithoutResponseIsBadGateway(t *testing.T) {
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startRawBackend(t, func(c net.Conn) { io.CopyN(io.Discard, c, 100<<10) })))
 	w.apply()
 	if got := uploadUntilResponse(t, w.addr("http")); got != "HTTP/1.1 502 Bad Gateway" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want status 502", got)
 	}
 }
 
@@ -294,7 +294,7 @@ func TestPlainRouteWorksBesideTLSRoute(t *testing.T) {
 	w.apply()
 	c := connectTo(t, w.addr("shared"))
 	if line, err := bufio.NewReader(c).ReadString('\n'); line != "220 hello\n" {
-		t.Errorf("a client that waits for the greeting got %q (%v)", line, err)
+		t.Errorf("a client that waits for the greeting got %q (%v), want \"220 hello\"", line, err)
 	}
 	c.Close()
 
@@ -314,7 +314,7 @@ func TestPlainRouteWorksBesideTLSRoute(t *testing.T) {
 	c.Write(postgresSSLRequest)
 	c.Read(make([]byte, 1))
 	if line, err := bufio.NewReader(tls.Client(c, &tls.Config{ServerName: "db.example.org", InsecureSkipVerify: true})).ReadString('\n'); line != "ready\n" {
-		t.Errorf("a PostgreSQL client got %q (%v)", line, err)
+		t.Errorf("a PostgreSQL client got %q (%v), want \"ready\"", line, err)
 	}
 }
 
@@ -342,7 +342,7 @@ func TestCompressionRecognizesStreamsByResponse(t *testing.T) {
 			}
 			resp.Body.Close()
 			if text := fmt.Sprint(resp.Header); strings.Contains(strings.ToLower(text), "gzip") {
-				t.Errorf("%s: headers %s", query, text)
+				t.Errorf("%s: headers %s, want no compression", query, text)
 			}
 		}
 	}
@@ -392,14 +392,14 @@ func TestForwardAuthOptions(t *testing.T) {
 		return w.do(r)
 	}
 	if resp, text := put("12345"); text != "[PUT 12345] []12345" || fmt.Sprint(resp.Header["Set-Cookie"]) != "[cart=1 session=renewed]" {
-		t.Errorf("got %q with the cookies %q", text, resp.Header["Set-Cookie"])
+		t.Errorf("got %q with the cookies %q, want the body forwarded and both cookies", text, resp.Header["Set-Cookie"])
 	}
 	if resp, _ := put("123456"); resp.StatusCode != http.StatusRequestEntityTooLarge {
-		t.Errorf("a body above the limit got %s", resp.Status)
+		t.Errorf("a body above the limit got %s, want 413", resp.Status)
 	}
 	large, _ := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://wide/", strings.NewReader(strings.Repeat("x", 2_000_000)))
 	if _, text := w.do(large); text != "[2000000] [http] 2000000" {
-		t.Errorf("without a body limit, and with a regular expression that matches the forwarding headers: %.100q", text)
+		t.Errorf("without a body limit, and with a regular expression that matches the forwarding headers: %.100q; want the whole body and the original headers", text)
 	}
 }
 

@@ -109,10 +109,10 @@ func TestLargeBodiesPassBothWaysWithTrailers(t *testing.T) {
 		defer resp.Body.Close()
 		got, err := io.ReadAll(resp.Body)
 		if err != nil || !bytes.Equal(got, body) {
-			t.Errorf("%d of %d bytes came back: %v", len(got), len(body), err)
+			t.Errorf("received %d bytes, want %d: %v", len(got), len(body), err)
 		}
 		if resp.Trailer.Get("X-Sum") != sum || resp.Trailer.Get("X-Late") != "at the end" {
-			t.Errorf("the trailers are %v", resp.Trailer)
+			t.Errorf("trailers = %v, want X-Sum and X-Late", resp.Trailer)
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestResponsesAreStreamed(t *testing.T) {
 		in := bufio.NewReader(resp.Body)
 		for _, want := range []string{"first\n", "second\n"} {
 			if line, err := in.ReadString('\n'); line != want {
-				t.Fatalf("%q (%v) in place of %q", line, err, want)
+				t.Fatalf("got %q (%v), want %q", line, err, want)
 			}
 			if want == "first\n" {
 				again <- struct{}{}
@@ -164,7 +164,7 @@ func TestResponseHeadersAreSentBeforeBody(t *testing.T) {
 		defer resp.Body.Close()
 		again <- struct{}{}
 		if text, err := io.ReadAll(resp.Body); string(text) != "data: one" {
-			t.Errorf("%q (%v)", text, err)
+			t.Errorf("got %q (%v), want \"data: one\"", text, err)
 		}
 	})
 }
@@ -178,7 +178,7 @@ func TestGRPCStreaming(t *testing.T) {
 		w.Header().Set("Content-Type", "application/grpc")
 		w.Header().Set("Trailer", "Grpc-Status")
 		if r.Header.Get("Te") != "trailers" {
-			t.Errorf("TE is %q", r.Header.Get("Te"))
+			t.Errorf("TE is %q, want \"trailers\"", r.Header.Get("Te"))
 		}
 		w.WriteHeader(http.StatusOK)
 		http.NewResponseController(w).Flush()
@@ -212,14 +212,14 @@ func TestGRPCStreaming(t *testing.T) {
 		for _, field := range []string{"one\n", "two\n"} {
 			fmt.Fprint(in, field)
 			if line, err := reverse.ReadString('\n'); line != strings.ToUpper(field) {
-				t.Fatalf("%s: %q (%v)", control.name, line, err)
+				t.Fatalf("%s: %q (%v), want %q", control.name, line, err, strings.ToUpper(field))
 			}
 		}
 		in.Close()
 		io.Copy(io.Discard, reverse)
 		resp.Body.Close()
 		if got := resp.Trailer.Get("Grpc-Status"); got != "7" {
-			t.Errorf("%s: the status is %q", control.name, got)
+			t.Errorf("%s: Grpc-Status = %q, want 7", control.name, got)
 		}
 	}
 }
@@ -257,7 +257,7 @@ func TestWebSockets(t *testing.T) {
 		for _, field := range []string{"one", "two"} {
 			c.Write(t.Context(), websocket.MessageText, []byte(field))
 			if _, text, err := c.Read(t.Context()); string(text) != "heard "+field {
-				t.Errorf("%s: %q (%v)", control.name, text, err)
+				t.Errorf("%s: %q (%v), want %q", control.name, text, err, "heard "+field)
 			}
 		}
 		c.Close(websocket.StatusNormalClosure, "")
@@ -284,7 +284,7 @@ func TestExpectContinue(t *testing.T) {
 		in := bufio.NewReader(c)
 		line, err := in.ReadString('\n')
 		if strings.TrimSpace(line) != want {
-			t.Errorf("%s: %q (%v)", path, line, err)
+			t.Errorf("%s: %q (%v), want %q", path, line, err, want)
 		}
 		if path == "/" {
 			in.ReadString('\n')
@@ -294,7 +294,7 @@ func TestExpectContinue(t *testing.T) {
 				t.Fatal(err)
 			}
 			if text, _ := io.ReadAll(resp.Body); string(text) != "got body" {
-				t.Errorf("the answer is %q", text)
+				t.Errorf("response = %q, want \"got body\"", text)
 			}
 		}
 		c.Close()
@@ -321,15 +321,15 @@ func TestForwardedHeadersIdentifyClient(t *testing.T) {
 	}
 	strange := "host=shop.example.org Forwarded-For=127.0.0.1 Forwarded-Host=shop.example.org Forwarded-Proto=http Forwarded-Port=80 Real-Ip=127.0.0.1"
 	if _, text := w.get("http://shop.example.org"); text != strange {
-		t.Errorf("of a client: %s", text)
+		t.Errorf("headers for a direct client = %s, want %s", text, strange)
 	}
 	if _, text := w.get("http://shop.example.org", said); text != strange {
-		t.Errorf("of a client that says more: %s", text)
+		t.Errorf("headers for a client that forges them = %s, want %s", text, strange)
 	}
 	w.config.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("10.0.0.0/8")}
 	w.apply()
 	if _, text := w.get("http://shop.example.org", said); text != "host=shop.example.org Forwarded-For=1.2.3.4, 10.0.0.9, 127.0.0.1 Forwarded-Host=front.example.org Forwarded-Proto=https Forwarded-Port=443 Real-Ip=1.2.3.4 Forwarded=for=1.2.3.4" {
-		t.Errorf("of a trusted proxy: %s", text)
+		t.Errorf("headers from a trusted proxy = %s, want its values kept", text)
 	}
 }
 
@@ -363,7 +363,7 @@ func TestInformationalResponsesAreForwarded(t *testing.T) {
 			text, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
 			if strings.Join(on1xx, " ") != "103 [</style.css>; rel=preload]" || string(text) != method+"[] [] []" || resp.Header["Link"] != nil || resp.Header["X-Hop"] != nil {
-				t.Errorf("%s: before the answer %q, then %q with %v", method, on1xx, text, resp.Header)
+				t.Errorf("%s: informational responses %q, then %q with %v; want one 103 whose headers are not repeated", method, on1xx, text, resp.Header)
 			}
 		}
 	})
@@ -388,7 +388,7 @@ func TestTruncatedResponseIsAborted(t *testing.T) {
 			text, err := io.ReadAll(resp.Body)
 			resp.Body.Close()
 			if err == nil {
-				t.Errorf("%s: %q is taken for all", method, text)
+				t.Errorf("%s: the truncated body %q ended without an error", method, text)
 			}
 		}
 	})
@@ -411,7 +411,7 @@ func TestClientCloseKeepsUpstreamConnection(t *testing.T) {
 		w.get("http://shop.example.org", func(r *http.Request) { r.Close = true })
 	}
 	if conns.Load() != 1 {
-		t.Errorf("the service had %d connections", conns.Load())
+		t.Errorf("the backend had %d connections, want 1", conns.Load())
 	}
 }
 
@@ -439,7 +439,7 @@ func TestCompressionDoesNotBufferEvents(t *testing.T) {
 	}
 	line, err := bufio.NewReader(in).ReadString('\n')
 	if line != "data: one\n" {
-		t.Errorf("%q (%v)", line, err)
+		t.Errorf("got %q (%v), want the first event", line, err)
 	}
 	more <- true
 }

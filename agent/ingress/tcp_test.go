@@ -95,10 +95,10 @@ func TestTCPRoutingBySNI(t *testing.T) {
 		return c.(*net.TCPConn)
 	}
 	if text := sendLineAndReadAll(t, open("db")); text != "plain hello bye" {
-		t.Errorf("without TLS: %q", text)
+		t.Errorf("without TLS: %q, want \"plain hello bye\"", text)
 	}
 	if text := sendLineAndReadAll(t, open("mixed")); text != "beside hello bye" {
-		t.Errorf("without TLS beside names: %q", text)
+		t.Errorf("without TLS on a port with SNI routes: %q, want \"beside hello bye\"", text)
 	}
 	for entry, name := range map[string]string{"mixed": "own", "https": "ended"} {
 		c, err := w.dialTLS(entry, &tls.Config{ServerName: name + ".example.org"})
@@ -107,18 +107,18 @@ func TestTCPRoutingBySNI(t *testing.T) {
 			continue
 		}
 		if text := sendLineAndReadAll(t, c); text != name+" hello bye" {
-			t.Errorf("%s: %q", name, text)
+			t.Errorf("%s: %q, want %q", name, text, name+" hello bye")
 		}
 	}
 	if resp, text := w.get("https://shop.example.org"); resp.StatusCode != http.StatusOK || text != "shop" {
-		t.Errorf("HTTP at the same port: %s %q", resp.Status, text)
+		t.Errorf("HTTP at the same port: %s %q, want 200 \"shop\"", resp.Status, text)
 	}
 	c, err := net.Dial("tcp", w.addr("none"))
 	if err == nil {
 		_, err = io.ReadAll(c)
 	}
 	if err == nil {
-		t.Error("a port without a service does not refuse")
+		t.Error("a port without a service accepted the connection")
 	}
 }
 
@@ -155,20 +155,20 @@ func TestBackendMayPauseBeforeReading(t *testing.T) {
 	all.Go(func() {
 		resp, err := shop.Post("http://shop.example.org", "", bytes.NewReader(make([]byte, size)))
 		if err != nil {
-			t.Errorf("by HTTP: %v", err)
+			t.Errorf("over HTTP: %v", err)
 			return
 		}
 		defer resp.Body.Close()
 		if text, err := io.ReadAll(resp.Body); string(text) != want {
-			t.Errorf("by HTTP the service has read %q (%v)", text, err)
+			t.Errorf("over HTTP the backend read %q (%v), want %q", text, err, want)
 		}
 	})
 	if _, err := db.Write(make([]byte, size)); err != nil {
-		t.Errorf("by TCP: %v", err)
+		t.Errorf("over TCP: %v", err)
 	}
 	db.(*net.TCPConn).CloseWrite()
 	if text, err := io.ReadAll(db); string(text) != want {
-		t.Errorf("by TCP the service has read %q (%v)", text, err)
+		t.Errorf("over TCP the backend read %q (%v), want %q", text, err, want)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestProxyProtocolHeaderPrecedesTLS(t *testing.T) {
 	w.apply()
 	c := w.dialRaw("db")
 	if text, err := io.ReadAll(c); string(text) != c.LocalAddr().String() {
-		t.Errorf("the service hears of %q (%v)", text, err)
+		t.Errorf("client address at the backend = %q (%v), want %s", text, err, c.LocalAddr())
 	}
 }
 
@@ -250,7 +250,7 @@ func TestTCPClientsMayPause(t *testing.T) {
 	}
 	<-time.After(6 * b.slowTimeout)
 	if n, err := io.Copy(io.Discard, c); n != size || err != nil {
-		t.Errorf("%d bytes have come: %v", n, err)
+		t.Errorf("received %d bytes, %v; want %d", n, err, size)
 	}
 }
 
@@ -269,10 +269,10 @@ func TestPostgresSSLRequest(t *testing.T) {
 	c.Write(postgresSSLRequest)
 	yes := make([]byte, 1)
 	if _, err := io.ReadFull(c, yes); err != nil || yes[0] != 'S' {
-		t.Fatalf("the answer is %q (%v)", yes, err)
+		t.Fatalf("response = %q (%v), want \"S\"", yes, err)
 	}
 	if text := sendLineAndReadAll(t, tls.Client(c, &tls.Config{ServerName: "db.example.org", RootCAs: a.pool})); text != "db hello bye" {
-		t.Errorf("%q", text)
+		t.Errorf("got %q, want \"db hello bye\"", text)
 	}
 }
 
@@ -321,7 +321,7 @@ func TestProxyProtocolFromTrustedProxies(t *testing.T) {
 			}
 			text, _ := io.ReadAll(resp.Body)
 			if trusted && string(text) != "192.0.2.7" || !trusted && resp.StatusCode != http.StatusBadRequest {
-				t.Errorf("version %d, trusted %v: %s %q", version, trusted, resp.Status, text)
+				t.Errorf("version %d, trusted %v: %s %q; want the client's address if trusted, and otherwise 400", version, trusted, resp.Status, text)
 			}
 			c.Close()
 		}
@@ -333,7 +333,7 @@ func TestProxyProtocolFromTrustedProxies(t *testing.T) {
 	defer c.Close()
 	proxyproto.HeaderProxyFromAddrs(1, from, to).WriteTo(c)
 	if got := <-heard; got != "2 192.0.2.7:4711" {
-		t.Errorf("the service hears %q", got)
+		t.Errorf("PROXY header at the backend = %q, want \"2 192.0.2.7:4711\"", got)
 	}
 }
 
@@ -380,15 +380,15 @@ func TestUDPProxy(t *testing.T) {
 	}
 	for _, text := range []string{"a", "b"} {
 		if got := ask(text); got != "first "+text {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want %q", got, "first "+text)
 		}
 	}
 	if r := w.state().Routes[0]; r.Total != 1 || r.Open != 1 {
-		t.Errorf("one client is counted as %+v", r.Requests)
+		t.Errorf("counts for one client = %+v, want 1 total and 1 open", r.Requests)
 	}
 	w.config.Table.Services["dns"] = serviceOf(second)
 	w.apply()
 	if got := ask("c"); got != "second c" {
-		t.Errorf("after the first endpoint was taken out: %q", got)
+		t.Errorf("after removing the first endpoint: %q, want \"second c\"", got)
 	}
 }

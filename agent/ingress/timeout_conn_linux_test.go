@@ -41,7 +41,7 @@ func TestBackendMayStallAfterSendingData(t *testing.T) {
 	<-time.After(deadPeerTimeout + 2*time.Second)
 	there.SetReadDeadline(time.Now().Add(time.Minute))
 	if n, err := io.CopyN(io.Discard, there, int64(sent)); err != nil {
-		t.Errorf("the service has read %d of %d bytes: %v", n, sent, err)
+		t.Errorf("the backend read %d bytes, want %d: %v", n, sent, err)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestUserTimeoutGrowsWithUnsentData(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := time.Duration(got) * time.Millisecond; got != step.want {
-			t.Errorf("after %+v it is %s", step, got)
+			t.Errorf("step %+v: timeout = %s", step, got)
 		}
 	}
 }
