@@ -31,7 +31,7 @@ func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url 
 	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, ".")
 	build.Dir = "acmeserver"
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build authority: %v\n%s", err, out)
+		t.Fatalf("build the ACME server: %v\n%s", err, out)
 	}
 	log, err := os.Create(w.logPath("acmeserver"))
 	if err != nil {
@@ -189,7 +189,7 @@ func TestACMECertificates(t *testing.T) {
 			}
 			for until := time.Now().Add(4 * time.Second); time.Now().Before(until); <-time.After(30 * time.Millisecond) { // while another one starts
 				if text, err := getHTTPS(secure, "shop.example.org", string(root)); err != nil || !strings.HasPrefix(text, "200 ") {
-					t.Fatal("after the agent was killed: ", text, err)
+					t.Fatal("want status 200 after the agent was killed, got: ", text, err)
 				}
 			}
 			if err := w.awaitReady(); err != nil {
@@ -201,10 +201,10 @@ func TestACMECertificates(t *testing.T) {
 				t.Fatal(own, advice, err)
 			}
 			if text, err := getHTTPS(secure, "grafana.cluster.internal", own); err != nil || !strings.HasPrefix(text, "200 ") {
-				t.Error("a name inside: ", text, err)
+				t.Error("want status 200 for an internal name, got: ", text, err)
 			}
 			if _, err := getHTTPS(secure, "shop.example.org", own); err == nil {
-				t.Error("who trusts the cluster's own authority trusts others, too")
+				t.Error("the internal CA also verifies a public name")
 			}
 		})
 	}
@@ -270,7 +270,7 @@ func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := strings.Count(string(orders), "Issued certificate"); n != len(names) {
-		t.Errorf("the authority has signed %d certificates for %d names", n, len(names))
+		t.Errorf("the CA issued %d certificates, want %d", n, len(names))
 	}
 }
 

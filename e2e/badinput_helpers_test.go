@@ -63,10 +63,10 @@ func (e *testEnv) runErrorCase(t *testing.T, m errorCase) {
 	stdout, stderr, status := e.runWithStdin(m.stdin, strings.Fields(strings.ReplaceAll(m.args, "<dir>", e.dir))...)
 	output := strings.TrimSuffix(errorText(stderr), "\n")
 	if status != m.status || !e.matches(output, m.wantStderr) {
-		t.Errorf("cluster %s\nends with status %d, want %d, and says\n%s\nwant\n%s\nstandard output:\n%s", m.args, status, m.status, output, m.wantStderr, stdout)
+		t.Errorf("cluster %s\nexit status = %d, want %d; error:\n%s\nwant\n%s\nstandard output:\n%s", m.args, status, m.status, output, m.wantStderr, stdout)
 	}
 	if strings.Contains(stderr, "goroutine ") {
-		t.Errorf("it crashed:\n%s", stderr)
+		t.Errorf("the command crashed:\n%s", stderr)
 	}
 }
 
@@ -96,7 +96,7 @@ func (e *testEnv) startAgent(t *testing.T, flags ...string) {
 func (e *testEnv) checkAgentAlive(t *testing.T) {
 	t.Helper()
 	if out, stderr, status := e.runWithStdin("", "node", "status"); status != 0 || !strings.Contains(out, "ready") {
-		t.Errorf("the agent does not answer: %s%s", out, stderr)
+		t.Errorf("the agent does not respond: %s%s", out, stderr)
 	}
 	log, err := os.ReadFile(e.logPath("one"))
 	if err != nil {
@@ -118,7 +118,7 @@ func (e *testEnv) mountTmpfs(t *testing.T, name, options string) string {
 		t.Fatal(err)
 	}
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, options); err != nil {
-		t.Skipf("this machine lets nobody mount: %v", err)
+		t.Skipf("cannot mount on this host: %v", err)
 	}
 	t.Cleanup(func() {
 		e.killAll() // no process may still use the mount

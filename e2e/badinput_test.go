@@ -36,10 +36,10 @@ var badCommandLineCases = []errorCase{
 	{"wrong value of a flag", "job run -check-index x in", trueJob, "", 1, `read flag -check-index "x": expected a number, the job's modify index`},
 	{"wrong variable", "job run -var x in", trueJob, "", 1, `read flag -var "x": expected NAME=VALUE`},
 	{"argument missing", "job run", "", "", 1, "missing argument for `cluster job run`: usage is `cluster job run FILE|URL|-`"},
-	{"argument too many", "node status a b", "", "", 1, "too many arguments for `cluster node status`, starting at \"b\": usage is `cluster node status [ID|NAME]`"},
-	{"job that is not there", "job status nope", "", "", 1, `find job "nope": no match for that ID or prefix`},
+	{"too many arguments", "node status a b", "", "", 1, "too many arguments for `cluster node status`, starting at \"b\": usage is `cluster node status [ID|NAME]`"},
+	{"unknown job", "job status nope", "", "", 1, `find job "nope": no match for that ID or prefix`},
 	{"wrong ID", "alloc status nope", "", "", 1, "find allocation \"nope\": expected an ID or ID prefix in hexadecimal digits: `cluster job allocs JOB` lists a job's allocations"},
-	{"ID that is not there", "alloc status 00ff00ff", "", "", 1, `find allocation "00ff00ff": no match for that ID or prefix`},
+	{"unknown ID", "alloc status 00ff00ff", "", "", 1, `find allocation "00ff00ff": no match for that ID or prefix`},
 	{"no agent", "node status -address http://127.0.0.1:1", "", "", 1, "cannot reach an agent at http://127.0.0.1:1: start one with `cluster agent -dev`, or set CLUSTER_ADDR"},
 	{"no socket", "node status -address unix://<dir>/no.sock", "", "", 1, "cannot reach an agent at unix://<dir>/no.sock: start one with `cluster agent -dev`, or set CLUSTER_ADDR"},
 	{"unknown region", "job status -region mars", "", "", 1, `No path to region "mars": the only region is "global"`},
@@ -94,7 +94,7 @@ var badJobFileCases = []errorCase{
 		"<any>in:5,<any>: option \"command\" must be a string, not a list; driver raw_exec would not start the task<any>invalid job: 1 problem:<any>"},
 	{"no signal", "job run in", strings.Replace(trueJob, "driver", "kill_signal = \"SIGTREM\"\n      driver", 1), "", 1,
 		"<any>in:4,<any>: unknown signal \"SIGTREM\"; did you mean \"SIGTERM\"?<any>invalid job: 1 problem:<any>"},
-	{"validate says the same", "job validate in", trueJob + "}", "", 1, "in:9,1-2: Closing brace without a block; There is an extra closing brace here or earlier.\n     9 | }"},
+	{"validate reports the same", "job validate in", trueJob + "}", "", 1, "in:9,1-2: Closing brace without a block; There is an extra closing brace here or earlier.\n     9 | }"},
 }
 
 // s390xHeader is the ELF header of an s390x binary.
@@ -102,14 +102,14 @@ var s390xHeader = "\x7fELF\x02\x02\x01" + strings.Repeat("\x00", 9) + "\x00\x02\
 
 // badTaskCases must exit with status 2 and print the wanted line.
 var badTaskCases = []struct{ name, config, more, want string }{
-	{"command that is not there", `command = "/no/such"`, "", `Driver Failure: config of task "t": option "command" is "/no/such": no such file`},
+	{"missing command", `command = "/no/such"`, "", `Driver Failure: config of task "t": option "command" is "/no/such": no such file`},
 	{"command that is not in PATH", `command = "nosuchprogram"`, "", `Driver Failure: config of task "t": option "command" is "nosuchprogram": not found in the task's local directory or in PATH (<any>)`},
 	{"command that is not executable", `command = "/etc/passwd"`, "", `Driver Failure: config of task "t": option "command" is "/etc/passwd": /etc/passwd is not executable`},
 	{"command that is a directory", `command = "/tmp"`, "", `Driver Failure: config of task "t": option "command" is "/tmp": /tmp is a directory`},
 	{"script without its interpreter", `command = "<dir>/script"`, "", `Driver Failure: start task "t": run "<dir>/script": its interpreter "/no/such/interpreter" is not installed on this host: install it`},
-	{"program for another machine", `command = "<dir>/foreign"`, "", `Driver Failure: start task "t": run "<dir>/foreign": it is built for s390x, but this host is <any>: use the build for <any>, or constrain the task to nodes where ${attr.cpu.arch} is s390x`},
+	{"binary for another architecture", `command = "<dir>/foreign"`, "", `Driver Failure: start task "t": run "<dir>/foreign": it is built for s390x, but this host is <any>: use the build for <any>, or constrain the task to nodes where ${attr.cpu.arch} is s390x`},
 	{"no program", `command = "<dir>/noprogram"`, "", `Driver Failure: start task "t": run "<dir>/noprogram": not a valid executable for this host; a script needs a shebang line such as #!/bin/sh`},
-	{"working directory that is not there", "command = \"/bin/true\"\n work_dir = \"/no/dir\"", "", `Driver Failure: config of task "t": option "work_dir" is "/no/dir", which is not a directory on this node`},
+	{"missing working directory", "command = \"/bin/true\"\n work_dir = \"/no/dir\"", "", `Driver Failure: config of task "t": option "work_dir" is "/no/dir", which is not a directory on this node`},
 	{"user that does not exist", `command = "/bin/true"`, `user = "nosuchuser"`, `Driver Failure: start task "t": look up user "nosuchuser": no such user on this host`},
 	{"command that fails", "command = \"/bin/sh\"\n args = [\"-c\", \"exit 7\"]", "", `Terminated: Exit Code: 7`},
 }
@@ -126,7 +126,7 @@ func TestBadInput(t *testing.T) {
 	}
 	w.checkAgentAlive(t)
 	if out, _, _ := w.runWithStdin("", "job", "status"); strings.Contains(out, "service") {
-		t.Errorf("something was accepted:\n%s", out)
+		t.Errorf("an invalid job was registered:\n%s", out)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestTaskStartErrors(t *testing.T) {
 				found = found || w.matches(strings.TrimSpace(line), "<any>"+row.want)
 			}
 			if e.status != 2 || !found {
-				t.Errorf("it ends with status %d and says\n%s%s\nwant\n%s", e.status, e.out, e.stderr, row.want)
+				t.Errorf("exit status %d with the output\n%s%s\nwant\n%s", e.status, e.out, e.stderr, row.want)
 			}
 		})
 	}
@@ -179,7 +179,7 @@ var badStartCases = []errorCase{
 	{"wrong level", "agent -dev -log-level loud", "", "", 1, `check configuration: log_level is "loud": expected DEBUG, INFO, WARN or ERROR`},
 	{"wrong metadata", "agent -dev -meta x", "", "", 1, `read flag -meta "x": expected KEY=VALUE`},
 	{"wrong address", "agent -dev -bind host", "", "", 1, `check configuration: bind_addr is "host": expected an IP address such as 192.0.2.7, without a port`},
-	{"address of another machine", "agent -dev -config ok -bind 192.0.2.7", "", "", 1, "listen for RPC on 192.0.2.7:0: this host does not have that address: choose a local address with -bind or `addresses { rpc = … }`"},
+	{"address of another host", "agent -dev -config ok -bind 192.0.2.7", "", "", 1, "listen for RPC on 192.0.2.7:0: this host does not have that address: choose a local address with -bind or `addresses { rpc = … }`"},
 	{"HTTP port in use", "agent -dev -config ok -config in", "ports {\n  http = <port>\n}", "", 1, "listen for HTTP on 127.0.0.1:<n>: the port is in use: stop the process that uses it, or choose another port with `ports { http = … }`"},
 	{"RPC port in use", "agent -dev -config ok -config in", "ports {\n  rpc = <port>\n}", "", 1, "listen for RPC on 127.0.0.1:<n>: the port is in use: stop the process that uses it, or choose another port with `ports { rpc = … }`"},
 	{"missing configuration", "agent -dev -config nope", "", "", 1, "read configuration: stat nope: no such file or directory"},
@@ -194,13 +194,13 @@ var badStartCases = []errorCase{
 		"open data directory <dir>/x: this node does not belong to a cluster yet: start the first node with -bootstrap, and other nodes with -join and a join token (cluster join-token)"},
 	{"quote missing", "agent -dev -config in", "a = \"b", "", 1, "read configuration: in:1: the string has no closing quote"},
 	{"brace missing", "agent -dev -config in", "client {\n", "", 1, "read configuration: in:2: unexpected end of file: a block has no closing brace"},
-	{"a program as configuration", "agent -dev -config in", "\x7fELF\x02\x01\x01\x00\x00", "", 1, "read configuration: in:1: <any>"},
+	{"a binary as configuration", "agent -dev -config in", "\x7fELF\x02\x01\x01\x00\x00", "", 1, "read configuration: in:1: <any>"},
 	{"configuration nested deeply", "agent -dev -config in", strings.Repeat("a {", 1e4), "", 1, "read configuration: in:1: blocks are nested more than 32 levels deep"},
 	{"configuration too large", "agent -dev -config in", strings.Repeat("#\n", 3<<20), "", 1, "read configuration: in is larger than 4 MB"},
 	{"known but not supported", "config validate in", "vault {\n  enabled = true\n}\nlog_file = \"x\"\n", "", 0,
 		"Warning: in:1: vault is not supported yet and has no effect\nWarning: in:4: log_file is not supported yet and has no effect"},
 	{"data directory below a file", "agent -bootstrap -config ok -data-dir in/x", "x", "", 1, "create data directory: mkdir <dir>/in: not a directory: choose another with -data-dir"},
-	{"data directory that nobody can make", "agent -bootstrap -config ok -data-dir /proc/x", "", "", 1, "create data directory: mkdir /proc/x: no such file or directory: choose another with -data-dir"},
+	{"data directory that cannot be created", "agent -bootstrap -config ok -data-dir /proc/x", "", "", 1, "create data directory: mkdir /proc/x: no such file or directory: choose another with -data-dir"},
 }
 
 // TestAgentStartErrors checks that an agent that cannot start prints an error and exits with status
@@ -233,7 +233,7 @@ var corruptionCases = []struct {
 	{"format damaged", "format", replaceWith("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: restore the file, or choose another directory with -data-dir`},
 	{"node ID damaged", "node-id", replaceWith("garbage"), "read node ID: <dir>/one/node-id is corrupt: restore it, or remove the directory to start as a new node"},
 	{"log overwritten", "server/raft.db", replaceWith("garbage"), "open log <dir>/one/server/raft.db: it has no valid header: restore it from a copy, or move the data directory away to start over"},
-	{"log cut short", "server/raft.db", func(text []byte) []byte { return text[:30000] },
+	{"truncated log", "server/raft.db", func(text []byte) []byte { return text[:30000] },
 		"open log <dir>/one/server/raft.db: the file is truncated: it has 30000 of at least <n> bytes: restore it from a copy, or move the data directory away to start over"},
 	{"log empty", "server/raft.db", replaceWith(""), "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
 	{"log missing", "server/raft.db", nil, "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
@@ -349,7 +349,7 @@ func TestFullDisk(t *testing.T) {
 			return false
 		}
 		if !w.matches(strings.TrimSpace(errorText(stderr)), refused) && !strings.Contains(stderr, "No cluster leader") {
-			t.Errorf("it says %s", stderr)
+			t.Errorf("error = %s, want a full disk or no leader", stderr)
 		}
 		return strings.Contains(stderr, "no space left")
 	})
@@ -442,7 +442,7 @@ func TestBadRequests(t *testing.T) {
 				t.Fatal(err)
 			}
 			if response.StatusCode != row.status || !w.matches(strings.TrimSpace(string(text)), row.want) {
-				t.Errorf("the answer is %d %s\nwant %d %s", response.StatusCode, text, row.status, row.want)
+				t.Errorf("response = %d %s\nwant %d %s", response.StatusCode, text, row.status, row.want)
 			}
 		})
 	}
@@ -494,10 +494,10 @@ func TestGarbageOnPorts(t *testing.T) {
 				}
 				// A connection that is reset during a write loses the response.
 				if http && row.name != "huge header" && !w.matches(response, row.want) {
-					t.Errorf("the answer is %q", response)
+					t.Errorf("response = %q, want %q", response, row.want)
 				}
 				if !http && strings.HasPrefix(response, "HTTP") {
-					t.Errorf("the port for nodes answers %q without a certificate", response)
+					t.Errorf("the RPC port responded with %q without a client certificate", response)
 				}
 			})
 		}
@@ -564,14 +564,14 @@ func TestBrokenDockerEngine(t *testing.T) {
 			w.writeFile(t, "one.hcl", e.agentConfig())
 			w.startAgent(t)
 			if _, stderr, status := w.runWithStdin(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-"); status != 0 {
-				t.Errorf("other work does not run: %s", stderr)
+				t.Errorf("a raw_exec job failed too: %s", stderr)
 			}
 			out, stderr, status := w.runWithStdin(dockerJob, "job", "run", "-")
 			if status != 2 || !strings.Contains(out, `Constraint "missing drivers": 1 node excluded by filter`) {
-				t.Errorf("it ends with status %d and says\n%s%s", status, out, stderr)
+				t.Errorf("exit status %d, want 2 and \"missing drivers\" in:\n%s%s", status, out, stderr)
 			}
 			output := ""
-			err := w.wait("a word about the engine", func() bool {
+			err := w.wait("a report of the broken engine", func() bool {
 				nodes, _, _ := w.runWithStdin("", "operator", "api", "/v1/nodes")
 				var list []struct {
 					Drivers map[string]struct{ HealthDescription string }
@@ -583,7 +583,7 @@ func TestBrokenDockerEngine(t *testing.T) {
 				return output != "" && w.matches(output, row.want)
 			})
 			if err != nil {
-				t.Errorf("%v; the node says %q", err, output)
+				t.Errorf("%v; node status: %q", err, output)
 			}
 			w.checkAgentAlive(t)
 		})
@@ -617,7 +617,7 @@ func TestMissingImage(t *testing.T) {
 	says := `Driver Failure: start task "t": pull image "nope.example/nope:1": registry nope.example has no such image or tag for this platform: correct option "image" or push it: Error response from daemon: manifest for nope.example/nope:1 not found<any>`
 	out, stderr, status := w.runWithStdin(strings.Replace(dockerJob, "    task", "    reschedule {\n      attempts  = 0\n      unlimited = false\n    }\n    restart {\n      attempts = 0\n      mode     = \"fail\"\n    }\n    task", 1), "job", "run", "-")
 	if status != 2 || !w.matches(out, "<any>"+says) {
-		t.Errorf("it ends with status %d and says\n%s%s\nwant\n%s", status, out, stderr, says)
+		t.Errorf("exit status %d with the output\n%s%s\nwant\n%s", status, out, stderr, says)
 	}
 	e.server.Close()
 	os.Remove(e.path)
@@ -625,7 +625,7 @@ func TestMissingImage(t *testing.T) {
 		out, _, _ := w.runWithStdin("", "operator", "api", "/v1/nodes")
 		return strings.Contains(out, "the Docker Engine is unavailable: not found at unix://"+e.path)
 	}
-	if err := w.wait("the node to say that its engine is away", away); err != nil { // the driver checks every 30 s
+	if err := w.wait("the node to report that its engine is down", away); err != nil { // the driver checks every 30 s
 		t.Error(err)
 	}
 	w.checkAgentAlive(t)

@@ -43,7 +43,7 @@ func TestComposeCorpusStarts(t *testing.T) {
 	skipIfShort(t)
 	corpus := os.Getenv("CLUSTER_COMPOSE_CORPUS")
 	if corpus == "" {
-		t.Skip("CLUSTER_COMPOSE_CORPUS names no directory")
+		t.Skip("CLUSTER_COMPOSE_CORPUS is not set")
 	}
 	dir, err := os.MkdirTemp("", "corpus") // t.TempDir is too long for socket paths
 	if err != nil {

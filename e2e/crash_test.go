@@ -194,7 +194,7 @@ func (c *crashTest) mustRun(args ...string) {
 		return err == nil
 	})
 	if err != nil {
-		c.t.Fatalf("%s: %v; it says %s", strings.Join(args[:2], " "), err, output)
+		c.t.Fatalf("%s: %v; output: %s", strings.Join(args[:2], " "), err, output)
 	}
 }
 
@@ -284,7 +284,7 @@ func (c *crashTest) checkProcesses() {
 	maps.DeleteFunc(c.wanted, func(_ string, n int) bool { return n == 0 })
 	var have map[string]int
 	var strays []process
-	err := c.wait("the wanted processes", func() bool {
+	err := c.wait("the expected processes", func() bool {
 		have, strays = map[string]int{}, nil
 		supervisor := c.agents["one"].Process.Pid
 		ours := map[int]bool{supervisor: true, c.agentPID(supervisor): true, c.backgrounds["steady"].cmd.Process.Pid: true}
@@ -306,7 +306,7 @@ func (c *crashTest) checkProcesses() {
 		for job := range c.releaseOf {
 			c.t.Logf("%s: %+v", job, c.allocations(job))
 		}
-		c.t.Fatalf("%v: want %v, have %v and besides %+v", err, c.wanted, have, strays)
+		c.t.Fatalf("%v: want %v, got %v and the extra processes %+v", err, c.wanted, have, strays)
 	}
 }
 
@@ -384,7 +384,7 @@ func (c *crashTest) checkRestartCount() {
 	c.mustRun("job", "stop", "failer")
 	list := c.allocations("failer")
 	if len(list) != 1 {
-		c.t.Fatalf("the failer has %d allocations: %+v", len(list), list)
+		c.t.Fatalf("the failing job has %d allocations, want 1: %+v", len(list), list)
 	}
 	text, err := os.ReadFile(filepath.Join(c.dir, "one", "alloc", list[0].ID, "alloc", "starts"))
 	c.check(err)
@@ -394,9 +394,9 @@ func (c *crashTest) checkRestartCount() {
 		limit += len(c.kills)
 	}
 	if restarts+1 < starts || restarts > limit || restarts == 0 {
-		c.t.Errorf("the failer was started %d times and has %d restarts", starts, restarts)
+		c.t.Errorf("the failing task started %d times and reports %d restarts, want the counts to agree", starts, restarts)
 	}
-	c.t.Logf("the failer was started %d times and has %d restarts", starts, restarts)
+	c.t.Logf("the failing task started %d times and reports %d restarts", starts, restarts)
 }
 
 // checkLogs checks that every log has every line once, also for tasks that exited while the agent
@@ -414,7 +414,7 @@ func (c *crashTest) checkLogs() {
 				}
 			}
 			if task.Restarts > interrupted {
-				c.t.Errorf("%s was started again: %+v", a.Name, a)
+				c.t.Errorf("%s restarted unexpectedly: %+v", a.Name, a)
 			}
 			last, err := os.ReadFile(filepath.Join(c.dir, "one", "alloc", a.ID, "alloc", "last"))
 			if err != nil {
@@ -433,7 +433,7 @@ func (c *crashTest) checkLogs() {
 	out, _, err := c.run("alloc", "logs", c.allocations("steady")[0].ID)
 	c.check(err)
 	if string(followed) != out {
-		c.t.Errorf("following the steady job showed %d bytes, there are %d", len(followed), len(out))
+		c.t.Errorf("following the steady job printed %d bytes, want %d", len(followed), len(out))
 	}
 	c.t.Logf("%d lines of counters", lines)
 }

@@ -29,32 +29,32 @@ func TestLinearizabilityModel(t *testing.T) {
 		want bool
 		ops  []op
 	}{
-		"read what was written":         {true, []op{{1, 2, write(1), at(5)}, {3, 4, read, is(1, 5)}}},
-		"read of nothing":               {true, []op{{1, 2, read, done}, {3, 4, write(1), at(5)}}},
-		"forgotten write":               {false, []op{{1, 2, write(1), at(5)}, {3, 4, read, done}}},
-		"stale read":                    {false, []op{{1, 2, write(1), at(5)}, {3, 4, write(2), at(6)}, {5, 6, read, is(1, 5)}}},
-		"read during a write":           {true, []op{{1, 2, write(1), at(5)}, {3, 6, write(2), at(6)}, {4, 5, read, is(1, 5)}}},
-		"back and forth":                {false, []op{{1, 2, write(1), at(5)}, {3, 8, write(2), at(6)}, {4, 5, read, is(2, 6)}, {6, 7, read, is(1, 5)}}},
-		"wrong index":                   {false, []op{{1, 2, write(1), at(5)}, {3, 4, read, is(1, 7)}}},
-		"index that falls":              {false, []op{{1, 2, write(1), at(5)}, {3, 4, write(2), at(4)}}},
-		"checked write":                 {true, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 5), at(6)}}},
-		"two with one index":            {false, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 5), at(6)}, {5, 6, checked(3, 5), at(7)}}},
-		"refused rightly":               {true, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 0), refused}}},
-		"refused wrongly":               {false, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 5), refused}}},
-		"unknown that was done":         {true, []op{{1, never, write(1), unknown}, {3, 4, read, is(1, 9)}, {5, 6, read, is(1, 9)}}},
-		"unknown that was not done":     {true, []op{{1, never, write(1), unknown}, {3, 4, read, done}}},
-		"unknown that is done late":     {true, []op{{1, never, write(1), unknown}, {3, 4, read, done}, {5, 6, read, is(1, 9)}}},
-		"unknown that is done twice":    {false, []op{{1, 2, write(1), at(5)}, {3, never, write(2), unknown}, {4, 5, read, is(2, 6)}, {6, 7, write(3), at(7)}, {8, 9, read, is(2, 8)}}},
-		"unknown and checked, not done": {true, []op{{1, 2, write(1), at(5)}, {3, never, checked(2, 4), unknown}, {4, 5, read, is(1, 5)}}},
-		"stopped":                       {true, []op{{1, 2, write(1), at(5)}, {3, 4, stop, done}, {5, 6, read, jobOutput{value: 1, stopped: true, index: 6}}, {7, 8, write(2), at(7)}, {9, 10, read, is(2, 7)}}},
-		"stopped and yet not":           {false, []op{{1, 2, write(1), at(5)}, {3, 4, stop, done}, {5, 6, read, is(1, 5)}}},
+		"read what was written":                           {true, []op{{1, 2, write(1), at(5)}, {3, 4, read, is(1, 5)}}},
+		"read of a missing job":                           {true, []op{{1, 2, read, done}, {3, 4, write(1), at(5)}}},
+		"forgotten write":                                 {false, []op{{1, 2, write(1), at(5)}, {3, 4, read, done}}},
+		"stale read":                                      {false, []op{{1, 2, write(1), at(5)}, {3, 4, write(2), at(6)}, {5, 6, read, is(1, 5)}}},
+		"read during a write":                             {true, []op{{1, 2, write(1), at(5)}, {3, 6, write(2), at(6)}, {4, 5, read, is(1, 5)}}},
+		"value flips back":                                {false, []op{{1, 2, write(1), at(5)}, {3, 8, write(2), at(6)}, {4, 5, read, is(2, 6)}, {6, 7, read, is(1, 5)}}},
+		"wrong index":                                     {false, []op{{1, 2, write(1), at(5)}, {3, 4, read, is(1, 7)}}},
+		"decreasing index":                                {false, []op{{1, 2, write(1), at(5)}, {3, 4, write(2), at(4)}}},
+		"checked write":                                   {true, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 5), at(6)}}},
+		"duplicate index":                                 {false, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 5), at(6)}, {5, 6, checked(3, 5), at(7)}}},
+		"refused rightly":                                 {true, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 0), refused}}},
+		"refused wrongly":                                 {false, []op{{1, 2, checked(1, 0), at(5)}, {3, 4, checked(2, 5), refused}}},
+		"unknown outcome, applied":                        {true, []op{{1, never, write(1), unknown}, {3, 4, read, is(1, 9)}, {5, 6, read, is(1, 9)}}},
+		"unknown outcome, not applied":                    {true, []op{{1, never, write(1), unknown}, {3, 4, read, done}}},
+		"unknown outcome, applied late":                   {true, []op{{1, never, write(1), unknown}, {3, 4, read, done}, {5, 6, read, is(1, 9)}}},
+		"unknown outcome, applied twice":                  {false, []op{{1, 2, write(1), at(5)}, {3, never, write(2), unknown}, {4, 5, read, is(2, 6)}, {6, 7, write(3), at(7)}, {8, 9, read, is(2, 8)}}},
+		"unknown outcome with a check index, not applied": {true, []op{{1, 2, write(1), at(5)}, {3, never, checked(2, 4), unknown}, {4, 5, read, is(1, 5)}}},
+		"stopped":                                         {true, []op{{1, 2, write(1), at(5)}, {3, 4, stop, done}, {5, 6, read, jobOutput{value: 1, stopped: true, index: 6}}, {7, 8, write(2), at(7)}, {9, 10, read, is(2, 7)}}},
+		"running after a stop":                            {false, []op{{1, 2, write(1), at(5)}, {3, 4, stop, done}, {5, 6, read, is(1, 5)}}},
 	} {
 		var history []porcupine.Operation
 		for i, o := range c.ops {
 			history = append(history, porcupine.Operation{ClientId: i, Input: o.in, Output: o.out, Call: o.from, Return: o.to})
 		}
 		if got := porcupine.CheckOperations(jobModel, history); got != c.want {
-			t.Errorf("%s: linearizable is %v", name, got)
+			t.Errorf("%s: linearizable = %v, want %v", name, got, c.want)
 		}
 	}
 }
@@ -89,6 +89,6 @@ func TestJobsAreLinearizableOnOneNode(t *testing.T) {
 	stop()
 	h.check(t)
 	if h.answered < 100 {
-		t.Errorf("only %d requests were answered", h.answered)
+		t.Errorf("%d requests got a response, want at least 100", h.answered)
 	}
 }

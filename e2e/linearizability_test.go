@@ -279,10 +279,10 @@ func (h *history) check(t *testing.T) {
 	result, info := porcupine.CheckOperationsVerbose(jobModel, h.ops, time.Minute)
 	switch result {
 	case porcupine.Unknown:
-		t.Error("a minute was not enough to find an order of the requests, or that there is none")
+		t.Error("the linearizability check timed out after a minute")
 	case porcupine.Illegal:
 		file := filepath.Join(os.TempDir(), "history-"+strconv.FormatUint(h.seed, 10)+".html")
-		t.Errorf("no order of the requests explains all answers; see %s, %v\n%s", file, porcupine.VisualizePath(jobModel, info, file), h.describeViolation(info))
+		t.Errorf("the history is not linearizable; see %s, %v\n%s", file, porcupine.VisualizePath(jobModel, info, file), h.describeViolation(info))
 	}
 }
 

@@ -75,13 +75,13 @@ var faults = []struct {
 	do, undo func(f *fleet.Fleet, n, other *fleet.Node) error
 }{
 	{"cut off", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.CutOff() }), healNetwork},
-	{"heard by nobody", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Out(func(c *lan.Condition) { c.Cut = true }) }), healNetwork},
+	{"outbound traffic dropped", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Out(func(c *lan.Condition) { c.Cut = true }) }), healNetwork},
 	{"hears nobody", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.In(func(c *lan.Condition) { c.Cut = true }) }), healNetwork},
-	{"cut from one", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
+	{"partitioned from one node", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
 		f.LAN.Set(n.Machine, other.Machine, lan.Condition{Cut: true})
 		f.LAN.Set(other.Machine, n.Machine, lan.Condition{Cut: true})
 	}), healNetwork},
-	{"not heard by one", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
+	{"traffic to one node dropped", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
 		f.LAN.Set(n.Machine, other.Machine, lan.Condition{Cut: true})
 	}), healNetwork},
 	{"losses", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.SetLoss(0.3) }), healNetwork},
@@ -239,7 +239,7 @@ func checkNoOverlap(t *testing.T, dir string) error {
 	slices.SortFunc(all, func(a, b span) int { return a.first.Compare(b.first) })
 	for i := range all[:max(0, len(all)-1)] {
 		rest := all[i+1].first.Sub(all[i].last)
-		t.Logf("%s wrote its last %v before %s wrote its first", all[i].file, rest, all[i+1].file)
+		t.Logf("%s stopped writing %v before %s started", all[i].file, rest, all[i+1].file)
 		if rest <= 0 {
 			return fmt.Errorf("%s and %s wrote at the same time", all[i].file, all[i+1].file)
 		}
@@ -279,7 +279,7 @@ func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 		for range 8 {
 			asking.Go(func() {
 				if out, err := ask(jobInput{verb: readJob, job: "asleep"}); err == nil && out.value != value+1 {
-					t.Errorf("%s woke up and says %d, which was %d before it was asked", suspended.Name, out.value, value+1)
+					t.Errorf("resumed leader %s returned the stale value %d, want %d", suspended.Name, out.value, value+1)
 				}
 			})
 		}
@@ -288,7 +288,7 @@ func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 				return // an error promises nothing
 			}
 			if out, err := ask(jobInput{verb: readJob, job: fresh}); err == nil && !out.stopped {
-				t.Errorf("%s woke up, said that %s is stopped, and it is not", suspended.Name, fresh)
+				t.Errorf("resumed leader %s confirmed the stop of %s, but the job is not stopped", suspended.Name, fresh)
 			}
 		})
 		<-time.After(200 * time.Millisecond) // let the requests reach its sockets

@@ -108,7 +108,7 @@ func TestMachinesSerial(t *testing.T) {
 func runMachines(t *testing.T, files []string) {
 	t.Helper()
 	if err := lan.Missing(); err != nil {
-		t.Skipf("machines cannot be made: %v", err)
+		t.Skipf("cannot create test hosts: %v", err)
 	}
 	testscript.Run(t, testscript.Params{
 		Files: files, RequireExplicitExec: true, RequireUniqueNames: true,
@@ -141,7 +141,7 @@ func TestScriptsUseKnownCommands(t *testing.T) {
 			line, _, _ = strings.Cut(line, "#")
 			words := slices.DeleteFunc(strings.Fields(line), func(w string) bool { return w == "!" || w[0] == '[' })
 			if len(words) > 0 && known[words[0]] == nil && !slices.Contains(builtinCommands, words[0]) {
-				t.Errorf("%s: there is no command %q", file, words[0])
+				t.Errorf("%s: unknown command %q", file, words[0])
 			}
 			if literalBar.MatchString(line) {
 				t.Errorf("%s: the system's grep takes | literally: use -E, or the script command grep: %s", file, line)
@@ -271,11 +271,11 @@ func (t fleetT) Failed() bool {
 // node returns the named node, or fails the script.
 func (e *multiHostEnv) node(name string) *fleet.Node {
 	if e.Fleet == nil {
-		e.ts.Fatalf("there are no machines")
+		e.ts.Fatalf("no hosts were started")
 	}
 	n := e.Named(name)
 	if n == nil {
-		e.ts.Fatalf("there is no machine %s", name)
+		e.ts.Fatalf("unknown host %s", name)
 	}
 	return n
 }

@@ -48,12 +48,12 @@ func freePort(t *testing.T) int {
 func TestPortReservationsAreExclusive(t *testing.T) {
 	a, b := freePort(t), freePort(t)
 	if a == b {
-		t.Errorf("both have %d", a)
+		t.Errorf("both reservations have port %d", a)
 	}
 	t.Run("given back", func(t *testing.T) { b = freePort(t) })
 	c, err := reservePorts(b-1, b+1, 1)
 	if err != nil {
-		t.Fatalf("nobody gets port %d any more", b)
+		t.Fatalf("port %d cannot be reserved again", b)
 	}
 	c.release()
 }

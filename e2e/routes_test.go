@@ -100,7 +100,7 @@ func TestTenThousandRoutes(t *testing.T) {
 			status, _, _ := w.run("job", "why", job)
 			state, _, _ := w.run("ingress", "status")
 			own, _ := os.ReadFile(filepath.Join(w.dir, "one", "ingress", "log.0"))
-			t.Fatalf("%v; the last answer was %.1000s\n%s\n%s\n%s", err, last, status, state, own)
+			t.Fatalf("%v; the last response was %.1000s\n%s\n%s\n%s", err, last, status, state, own)
 		}
 	}
 	start := submit("alone", 1)
@@ -120,7 +120,7 @@ func TestTenThousandRoutes(t *testing.T) {
 	serving, agent := ingressPID(t, w), w.agentPID(w.agents["one"].Process.Pid)
 	used := func() time.Duration { return cpuTime(t, serving) + cpuTime(t, agent) }
 	if cost, err := awaitIdleCPU(w, time.Second, 200*time.Millisecond, used); err != nil {
-		t.Errorf("%v: agent and ingress take %v in 1 s when nobody asks", err, cost)
+		t.Errorf("%v: the idle agent and ingress use %v of CPU in 1 s", err, cost)
 	}
 	const slow = 2 * time.Second
 	fastest := time.Hour // other load on the host only adds time
@@ -129,21 +129,21 @@ func TestTenThousandRoutes(t *testing.T) {
 		start = submit(name, 1)
 		live(name + "-0-19.example.org")
 		took, cost := time.Since(start), used()-before
-		t.Logf("another one is served after %v, which took %v of processor time", took, cost)
+		t.Logf("one more route is served after %v and %v of CPU", took, cost)
 		fastest = min(fastest, cost)
 	}
 	if fastest > slow {
-		t.Errorf("one more route takes %v of processor time", fastest)
+		t.Errorf("one more route takes %v of CPU, want at most %v", fastest, slow)
 	}
 
 	cost, err := awaitIdleCPU(w, 3*time.Second, 30*time.Millisecond, func() time.Duration { return cpuTime(t, serving) }) // 1 % of a core
 	if err != nil {
-		t.Errorf("%v: what serves takes %v in 3 s when nobody asks", err, cost)
+		t.Errorf("%v: the idle proxy uses %v of CPU in 3 s", err, cost)
 	}
 	size := residentBytes(t, serving) >> 20
-	t.Logf("at rest it takes %v of processor time in 3 s, and has %d MB", cost, size)
+	t.Logf("the idle proxy uses %v of CPU in 3 s, and %d MB", cost, size)
 	if size > 300 {
-		t.Errorf("what serves has %d MB", size)
+		t.Errorf("the proxy uses %d MB, want at most 300", size)
 	}
 }
 

@@ -98,9 +98,9 @@ func TestScaleFromZero(t *testing.T) {
 	}
 	events, _, _ := w.run("job", "scaling-events", "shop")
 	if status != http.StatusOK || !strings.Contains(events, "a request arrived at the ingress on node ") {
-		t.Fatalf("the first request is answered %d after %v\n%s", status, took, events)
+		t.Fatalf("first request: status %d after %v, want 200 and a scaling event in\n%s", status, took, events)
 	}
-	t.Logf("the first request was answered after %v", took)
+	t.Logf("the first request took %v", took)
 
 	instances := func(n int) {
 		t.Helper()
@@ -125,6 +125,6 @@ func TestScaleFromZero(t *testing.T) {
 	calm()
 	instances(0)
 	if status, err := ask(t.Context(), nil); status != http.StatusOK {
-		t.Errorf("the next one is answered %d (%v)", status, err)
+		t.Errorf("second request: status %d (%v), want 200", status, err)
 	}
 }

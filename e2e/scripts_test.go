@@ -106,7 +106,7 @@ func TestScripts(t *testing.T) {
 func TestUnprivileged(t *testing.T) {
 	endToEnd(t)
 	if os.Geteuid() != 0 {
-		t.Skip("only root can become another user; for this one TestScripts/first_job shows the same")
+		t.Skip("needs root to switch users; TestScripts/first_job covers the current user")
 	}
 	testscript.Run(t, testscript.Params{
 		Files: []string{"testdata/first_job.txt"}, RequireExplicitExec: true, Condition: condition, Cmds: commands(),
@@ -189,7 +189,7 @@ func cmdAgent(ts *testscript.TestScript, neg bool, args []string) {
 		text, _ := os.ReadFile(w.logPath(name))
 		fmt.Fprintf(ts.Stderr(), "%s", text)
 		if err == nil {
-			ts.Fatalf("agent %s ended with status 0", name)
+			ts.Fatalf("agent %s exited with status 0, want a failure", name)
 		}
 		return
 	}
@@ -256,7 +256,7 @@ func cmdExits(ts *testscript.TestScript, neg bool, args []string) {
 		status = exit.ExitCode()
 	}
 	if status != want {
-		ts.Fatalf("it ended with status %d", status)
+		ts.Fatalf("exit status = %d, want %d", status, want)
 	}
 }
 
@@ -307,7 +307,7 @@ func cmdTasks(ts *testscript.TestScript, neg bool, args []string) {
 		return len(have) == want
 	})
 	if err != nil {
-		ts.Fatalf("%v; there are %+v", err, have)
+		ts.Fatalf("%v; the tasks are %+v", err, have)
 	}
 }
 
@@ -335,7 +335,7 @@ func cmdLines(ts *testscript.TestScript, neg bool, args []string) {
 		return have >= want
 	})
 	if err != nil {
-		ts.Fatalf("%v; there are %d", err, have)
+		ts.Fatalf("%v; found %d lines", err, have)
 	}
 }
 

@@ -81,6 +81,6 @@ func awaitEndpoints(t *testing.T, w *testEnv, dnsServer string, want int) {
 		})
 	})
 	if err != nil {
-		t.Fatalf("%v; the last answer was:\n%s", err, response)
+		t.Fatalf("%v; the last response was:\n%s", err, response)
 	}
 }

@@ -49,7 +49,7 @@ func cmdProgram(ts *testscript.TestScript, neg bool, args []string) {
 	w := testEnvOf(ts)
 	own := ts.MkAbs(args[0])
 	if out, err := exec.Command("cp", w.cluster, own).CombinedOutput(); err != nil {
-		ts.Fatalf("copy program: %v: %s", err, out)
+		ts.Fatalf("copy binary: %v: %s", err, out)
 	}
 	w.cluster = own
 }
@@ -59,7 +59,7 @@ func cmdSighup(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "sighup NAME")
 	supervisor := testEnvOf(ts).agents[args[0]]
 	if supervisor == nil {
-		ts.Fatalf("there is no agent %s", args[0])
+		ts.Fatalf("unknown agent %s", args[0])
 	}
 	ts.Check(supervisor.Process.Signal(syscall.SIGHUP))
 }

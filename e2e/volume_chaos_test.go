@@ -86,7 +86,7 @@ func TestVolumeDataSurvivesFailures(t *testing.T) {
 		at := time.Since(start)
 		k.must(op.do(t.Context()))
 		k.must(k.awaitAck(t.Context()))
-		t.Logf("%v: %s, over after %v; %d numbers", at.Round(time.Millisecond), op.name, (time.Since(start) - at).Round(time.Millisecond), k.ackCount())
+		t.Logf("%v: %s, finished after %v; %d writes", at.Round(time.Millisecond), op.name, (time.Since(start) - at).Round(time.Millisecond), k.ackCount())
 	}
 	stop()
 	k.verify()
@@ -198,13 +198,13 @@ func (r *redisTest) operations() []operation {
 		{"drained", r.drain},
 		{"stopped", r.stop},
 		{"moved", r.move(func(context.Context) error { return nil })},
-		{"moved while the agent that gives is killed", r.move(func(context.Context) error { return r.volumeNode().Crash("agent") })},
-		{"moved while the agent that gets is killed", r.move(func(context.Context) error { return r.Named(r.otherNode()).Crash("agent") })},
+		{"moved while the source agent is killed", r.move(func(context.Context) error { return r.volumeNode().Crash("agent") })},
+		{"moved while the destination agent is killed", r.move(func(context.Context) error { return r.Named(r.otherNode()).Crash("agent") })},
 		{"backed up while it is written to", r.backUp},
-		{"restored on another machine", r.restore},
+		{"restored on another node", r.restore},
 		{"agent killed in an update", during(fault("agent"))},
 		{"supervisor and agent killed in an update", during(fault("both"))},
-		{"machine off in an update", during(off)},
+		{"host powered off in an update", during(off)},
 		{"Redis killed in an update", during(r.killRedis)},
 	}
 }
@@ -446,10 +446,10 @@ func (r *redisTest) verify() {
 			wanted++
 		case wanted - 1: // a retried write
 		default:
-			r.t.Fatalf("after %d comes %d: numbers are lost", wanted-1, n)
+			r.t.Fatalf("writes were lost: %d is followed by %d", wanted-1, n)
 		}
 	}
 	if wanted < int64(r.ackCount()) {
-		r.t.Fatalf("there are %d numbers, and %d were acknowledged", wanted, r.ackCount())
+		r.t.Fatalf("%d writes are stored, want all %d acknowledged ones", wanted, r.ackCount())
 	}
 }

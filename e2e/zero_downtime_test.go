@@ -19,7 +19,7 @@ import (
 func TestRequestsSurviveClusterOperations(t *testing.T) {
 	endToEnd(t)
 	if err := lan.Missing(); err != nil {
-		t.Skipf("machines cannot be made: %v", err)
+		t.Skipf("cannot create test hosts: %v", err)
 	}
 	f := fleet.New(t, fleet.Config{Program: binaries.cluster})
 	roles := map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both}
@@ -47,7 +47,7 @@ func TestRequestsSurviveClusterOperations(t *testing.T) {
 	}
 	t.Log(result)
 	if n := result.Failed(); n > 0 {
-		t.Errorf("%d requests failed", n)
+		t.Errorf("got %d requests failed, want none", n)
 	}
 	if result.Download.Failed != "" {
 		t.Errorf("the download failed at %s", result.Download.Failed)

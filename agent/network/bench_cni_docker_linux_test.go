@@ -35,7 +35,7 @@ type cni struct {
 func newCNI(host *testHost) networkProvider {
 	path := os.Getenv("CNI_PATH")
 	if path == "" {
-		host.Skip("CNI_PATH names no folder with the plugins")
+		host.Skip("CNI_PATH is not set")
 	}
 	return &cni{host, path, host.TempDir(), map[string]json.RawMessage{}}
 }
@@ -106,7 +106,7 @@ func newDocker(host *testHost) *docker {
 	}}}}
 	for deadline := time.Now().Add(time.Minute); exec.Command("docker", "version").Run() != nil; <-time.After(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			host.Fatal("the engine does not start")
+			host.Fatal("Docker Engine did not start")
 		}
 	}
 	host.command("sh", "-c", `tar -ch $(ldd /bin/sleep | grep -o '/[^ :]*' | sort -u) /bin/sleep 2>/dev/null | docker import - bench`)

@@ -61,7 +61,7 @@ func BenchmarkServe(b *testing.B) {
 	}
 	host.SetServices(services())
 	if !host.services.isIntact() {
-		b.Fatal("the rules are not there")
+		b.Fatal("the service rules are missing")
 	}
 	var all []time.Duration
 	for b.Loop() {

@@ -44,7 +44,7 @@ func TestConnectionsToLostNodesAreReset(t *testing.T) {
 	open := false
 	check(t, dumpConntrack(conntrackFilter{family: unix.AF_INET, replySrc: lost.Addresses[0]}, func(r conntrackEntry) { open = open || r.to == addrPort(service, 80) && r.established }))
 	if !open {
-		t.Error("the connection does not count as open: it would not live through a change")
+		t.Error("conntrack does not list the connection as established")
 	}
 	_, err := c.Write([]byte("?"))
 	check(t, err)
@@ -52,6 +52,6 @@ func TestConnectionsToLostNodesAreReset(t *testing.T) {
 	host.FlushConntrack([]netip.Prefix{netip.PrefixFrom(lost.Addresses[0], 32)})
 	check(t, c.SetDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the connection ends with %v", err)
+		t.Errorf("read error = %v, want ECONNRESET", err)
 	}
 }

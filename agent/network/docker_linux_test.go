@@ -33,13 +33,13 @@ func TestCoexistsWithDocker(t *testing.T) {
 		t.Cleanup(func() { _ = engine.Process.Signal(syscall.SIGTERM); _ = engine.Wait() })
 		for deadline := time.Now().Add(time.Minute); exec.Command("docker", "--host", socket, "version").Run() != nil; <-time.After(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatal("the engine does not start")
+				t.Fatal("Docker Engine did not start")
 			}
 		}
 		if rules := host.command("iptables", "-S"); !strings.Contains(rules, "-P FORWARD DROP") {
-			t.Fatalf("the engine drops nothing:\n%s", rules)
+			t.Fatalf("want Docker's policy FORWARD DROP in:\n%s", rules)
 		}
-		host.eventually("the port answers", func() bool { return host.tryQuery(host.client, "tcp", node4, 8080) != "" })
+		host.eventually("the port responds", func() bool { return host.tryQuery(host.client, "tcp", node4, 8080) != "" })
 		host.expect(host.client, node4, 8080, "web 192.0.2.2")
 		host.expect(host.client, node6, 8080, "web 2001:db8::2")
 		host.expect(made.Namespace, client4, 80, "server 192.0.2.1")
@@ -48,7 +48,7 @@ func TestCoexistsWithDocker(t *testing.T) {
 	}
 	check(t, host.Leave(t.Context(), id))
 	if rules := host.command("iptables", "-S"); strings.Contains(rules, "cl-") || readSysctl(ipv4ForwardAll) != "1" || readSysctl("ipv4/conf/lan0/forwarding") != "1" {
-		t.Errorf("the engine has lost its forwarding, or rules are left:\n%s", rules)
+		t.Errorf("forwarding was disabled for Docker Engine, or cluster rules remain:\n%s", rules)
 	}
 	host.flushRules()
 	host.command("ip", "link", "del", "docker0")

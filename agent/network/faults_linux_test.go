@@ -28,7 +28,7 @@ func TestReadOnlySysctlsFailCleanly(t *testing.T) {
 		refused, kept := Spec{Alloc: host.nextAllocID()}, Spec{Alloc: host.nextAllocID(), Ports: []Port{{Port: 8080, To: 80}}}
 		fails := func(s Spec) {
 			if _, err := host.Join(t.Context(), s); !errors.Is(err, unix.EROFS) || !strings.Contains(err.Error(), "the agent needs write access to /proc/sys/net") {
-				t.Fatalf("with %s forbidden: %v", dir, err)
+				t.Fatalf("with %s read-only: error = %v, want EROFS and a remedy", dir, err)
 			}
 		}
 		tidied := func(s Spec) {
@@ -85,7 +85,7 @@ func TestManyShortConnections(t *testing.T) {
 					return err
 				})
 				if err != nil {
-					t.Errorf("call %s: %v", to, err)
+					t.Errorf("connect to %s: %v", to, err)
 				}
 			})
 		}

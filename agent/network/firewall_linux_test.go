@@ -22,19 +22,19 @@ func TestAcceptRuleMatchesIptablesEncodings(t *testing.T) {
 		rule []expr.Any
 		same bool
 	}{
-		"as we write it":  {ownRules, true},
-		"as newer ones":   {slices.Concat(head, exprList(payload), matchEqual(unix.IPPROTO_UDP), loadDstPort(reg1), matchEqual(0, 53), tail), true},
-		"as older ones":   {slices.Concat(head, matchL4Proto(unix.IPPROTO_UDP), match(53, 53), tail), true},
-		"several ports":   {slices.Concat(head, matchL4Proto(unix.IPPROTO_UDP), match(53, 54), tail), false},
-		"another port":    {slices.Concat(head, exprList(payload), matchEqual(unix.IPPROTO_UDP), loadDstPort(reg1), matchEqual(0, 54), tail), false},
-		"somebody's more": {slices.Concat(head, tail), false},
+		"the agent's encoding": {ownRules, true},
+		"newer iptables":       {slices.Concat(head, exprList(payload), matchEqual(unix.IPPROTO_UDP), loadDstPort(reg1), matchEqual(0, 53), tail), true},
+		"older iptables":       {slices.Concat(head, matchL4Proto(unix.IPPROTO_UDP), match(53, 53), tail), true},
+		"several ports":        {slices.Concat(head, matchL4Proto(unix.IPPROTO_UDP), match(53, 54), tail), false},
+		"another port":         {slices.Concat(head, exprList(payload), matchEqual(unix.IPPROTO_UDP), loadDstPort(reg1), matchEqual(0, 54), tail), false},
+		"somebody's more":      {slices.Concat(head, tail), false},
 	} {
 		if got := sameRule(&nftables.Rule{Exprs: c.rule}, ownRules); got != c.same {
-			t.Errorf("%s: the same: %v", name, got)
+			t.Errorf("%s: sameRule = %v, want %v", name, got, c.same)
 		}
 	}
 	if drop := append(exprList(&expr.Counter{}), verdictExpr(expr.VerdictDrop, "")...); !isTerminalRule(&nftables.Rule{Exprs: drop}) || isTerminalRule(&nftables.Rule{Exprs: ownRules}) || isTerminalRule(&nftables.Rule{Exprs: exprList(&expr.Counter{})}) {
-		t.Error("what decides about every packet is taken for another rule, or the other way round")
+		t.Error("isTerminalRule must be true only for the unconditional drop rule")
 	}
 }
 
@@ -52,7 +52,7 @@ func TestOperatorChainIsReportedUntilItAcceptsAllocations(t *testing.T) {
 	} {
 		host.command("nft", step.command)
 		if problems, err := host.FirewallProblems(); err != nil || len(problems) != step.problems {
-			t.Errorf("after %s: %q, %v", step.command, problems, err)
+			t.Errorf("after %s: %q, %v; want %d problems", step.command, problems, err, step.problems)
 		}
 	}
 }

@@ -50,7 +50,7 @@ add rule inet firewalld filter_FORWARD_POLICIES oifname "cl-*" counter`)
 	host.serveName(host.client, "server", 80)
 	host.expect(made.Namespace, client4, 80, "")
 	if got := host.FirewallWarning(); got != problem {
-		t.Errorf("the warning is %q", got)
+		t.Errorf("warning = %q, want %q", got, problem)
 	}
 
 	run(`add rule inet firewalld filter_FORWARD_POLICIES iifname "cl-tunnel" accept`)
@@ -60,7 +60,7 @@ add rule inet firewalld filter_FORWARD_POLICIES oifname "cl-*" counter`)
 	host.expect(made.Namespace, client4, 80, "server 192.0.2.1")
 	check(t, host.Leave(t.Context(), id))
 	if got := host.FirewallWarning(); got != "" {
-		t.Errorf("without networks, the warning is %q", got)
+		t.Errorf("without networks, the warning is %q; want none", got)
 	}
 
 	run("flush chain inet firewalld filter_FORWARD_POLICIES")

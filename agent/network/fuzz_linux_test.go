@@ -25,15 +25,15 @@ func TestNeedsReconcile(t *testing.T) {
 		want   bool
 	}{
 		{"a new interface", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, created, "eth1"), true},
-		{"one that changed", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, 1, "eth1"), false},
-		{"a new one of ours", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, created, "cl-1"), false},
-		{"one of ours that went", unix.NETLINK_ROUTE, linkMessage(unix.RTM_DELLINK, 0, "cl-1"), true},
-		{"another that went", unix.NETLINK_ROUTE, linkMessage(unix.RTM_DELLINK, 0, "eth1"), false},
-		{"a table that went", unix.NETLINK_NETFILTER, netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELTABLE}}, true},
+		{"a changed interface", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, 1, "eth1"), false},
+		{"a new allocation interface", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, created, "cl-1"), false},
+		{"a deleted allocation interface", unix.NETLINK_ROUTE, linkMessage(unix.RTM_DELLINK, 0, "cl-1"), true},
+		{"another deleted interface", unix.NETLINK_ROUTE, linkMessage(unix.RTM_DELLINK, 0, "eth1"), false},
+		{"a deleted table", unix.NETLINK_NETFILTER, netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELTABLE}}, true},
 		{"a new element", unix.NETLINK_NETFILTER, netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWSETELEM}}, false},
 	} {
 		if got := needsReconcile(c.family, c.m, "cl-"); got != c.want {
-			t.Errorf("%s: %v", c.what, got)
+			t.Errorf("%s: needsReconcile = %v, want %v", c.what, got, c.want)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func FuzzKernelMessages(f *testing.F) {
 		needsReconcile(unix.NETLINK_ROUTE, m, "cl-")
 		needsReconcile(unix.NETLINK_NETFILTER, m, "cl-")
 		if once := replyPktInfo(slices.Clone(data)); replyPktInfo([]byte(once)) != once {
-			t.Errorf("%x is not what an answer needs", once)
+			t.Errorf("replyPktInfo is not idempotent for %x", once)
 		}
 	})
 }
@@ -61,7 +61,7 @@ func FuzzLegacyCommands(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rules string) {
 		for _, args := range legacyCommands(rules, "cl-", "clt", false) {
 			if len(args) < 3 || args[0] != "-D" && args[0] != "-I" {
-				t.Errorf("iptables is called with %q", args)
+				t.Errorf("iptables arguments = %q, want -D or -I", args)
 			}
 		}
 	})

@@ -197,7 +197,7 @@ func (h *testHost) eventually(what string, f func() bool) {
 	h.Helper()
 	for deadline := time.Now().Add(waitTimeout); !f(); <-time.After(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			h.Fatalf("never: %s", what)
+			h.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }

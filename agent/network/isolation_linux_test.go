@@ -46,7 +46,7 @@ func (h *testHost) ping(namespace string, to netip.Addr) {
 	reply := make([]byte, 100)
 	_, from, err := c.ReadFrom(reply)
 	if err != nil || from.String() != to.String() || reply[0] != byte(ipv4.ICMPTypeEchoReply) {
-		h.Errorf("ping %s: type %d from %v: %v", to, reply[0], from, err)
+		h.Errorf("ping %s: type %d from %v: %v, want an echo reply", to, reply[0], from, err)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestAliasForwardsAllPorts(t *testing.T) {
 
 	host.serveName(hostNamespace, "dns", 53)
 	if got := host.query(web.Namespace, "tcp", netip.MustParseAddr(DockerResolver), 53); got != "dns"+from {
-		t.Errorf("Docker's resolver address responds with %q", got)
+		t.Errorf("Docker's resolver address responds with %q, want the cluster's DNS server", got)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestNamedNetworksAreIsolated(t *testing.T) {
 	host.expect(blog.Namespace, node4, 20000, "published "+blog.Addresses[0].String())
 	host.expect(host.client, node4, 20000, "published "+client4.String())
 	if got := host.query(hostNamespace, "tcp", db.Addresses[0], 5432); !strings.HasPrefix(got, "db ") {
-		t.Errorf("the host gets %q", got)
+		t.Errorf("the host gets %q, want a response from db", got)
 	}
 
 	// The rules outlive the agent, and are restored after a flush.

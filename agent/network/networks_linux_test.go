@@ -50,7 +50,7 @@ func TestPublishedPortsReachAllocation(t *testing.T) {
 	host.expect(other.Namespace, gateway, 8080, "web "+other.Addresses[0].String())
 	host.expect(web.Namespace, node4, 8080, "web 192.0.2.1") // hairpin through the node
 	if got := host.query(web.Namespace, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
-		t.Errorf("by its own port the allocation gets %q", got)
+		t.Errorf("through its own published port the allocation got %q, want its own response", got)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestTunnelTrafficKeepsSourceAndFitsMTU(t *testing.T) {
 	size := 0
 	check(t, raw.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG) }))
 	if check(t, err); size > 1240 {
-		t.Errorf("the other side sends pieces of %d bytes", size)
+		t.Errorf("segment size = %d, want at most 1240", size)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestLeaveRestoresHostState(t *testing.T) {
 	host.run()
 	before := host.hostState()
 	if _, err := os.Stat(host.config.Dir); err == nil {
-		t.Error("there is a folder before the first network")
+		t.Error("the state directory exists before the first network")
 	}
 	var all []cluster.ID
 	for range 3 {
@@ -199,12 +199,12 @@ func (h *testHost) waitForState(before string) {
 	was, is := strings.Split(before, "\n"), strings.Split(after, "\n")
 	for _, line := range was {
 		if !slices.Contains(is, line) {
-			h.Error("gone:", line)
+			h.Error("missing:", line)
 		}
 	}
 	for _, line := range is {
 		if !slices.Contains(was, line) {
-			h.Error("left:", line)
+			h.Error("left over:", line)
 		}
 	}
 }
@@ -216,14 +216,14 @@ func TestAddressSurvivesAgentRestart(t *testing.T) {
 	c := host.dial(host.client, "udp", node4, 8080)
 	defer c.Close()
 	if got := awaitResponse(c); got != "web 192.0.2.2" {
-		t.Fatalf("answers %q", got)
+		t.Fatalf("response = %q, want \"web 192.0.2.2\"", got)
 	}
 	host.reopen() // simulate an agent restart
 	host.join()   // another allocation joins first
 	again, err := host.Join(t.Context(), Spec{Alloc: id, Ports: []Port{{Port: 8081, To: 80}}})
 	check(t, err)
 	if !slices.Equal(again.Addresses, made.Addresses) || again.Namespace != made.Namespace {
-		t.Errorf("the network was %v and is %v", made, again)
+		t.Errorf("the network changed from %v to %v", made, again)
 	}
 	host.expect(host.client, node4, 8081, "web 192.0.2.2")
 	host.expect(host.client, node4, 8080, "")
@@ -236,7 +236,7 @@ func TestModeNoneHasOnlyLoopback(t *testing.T) {
 	made, err := host.Join(t.Context(), Spec{Alloc: id, Closed: true, Ports: []Port{{Port: 8080, To: 80}}})
 	check(t, err)
 	if len(made.Addresses) > 0 {
-		t.Errorf("it has addresses %v", made.Addresses)
+		t.Errorf("addresses = %v, want none", made.Addresses)
 	}
 	host.serveName(made.Namespace, "alone", 80)
 	host.expect(made.Namespace, loopback4, 80, "alone 127.0.0.1")
@@ -252,7 +252,7 @@ func TestJoinWaitsForSubnet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := n.Join(ctx, Spec{Alloc: host.nextAllocID()}); err == nil || !strings.Contains(err.Error(), "no server has assigned a subnet to this node") {
-		t.Errorf("the error is %v", err)
+		t.Errorf("error = %v, want one about the missing subnet", err)
 	}
 	go n.Assign(subnet)
 	id := host.nextAllocID()
@@ -275,7 +275,7 @@ func TestRemovedNamespaceIsRecreated(t *testing.T) {
 		if i == 0 {
 			first = made
 		} else if !slices.Equal(made.Addresses, first.Addresses) {
-			t.Errorf("the addresses were %v and are %v", first.Addresses, made.Addresses)
+			t.Errorf("the addresses changed from %v to %v", first.Addresses, made.Addresses)
 		}
 		host.serveName(made.Namespace, fmt.Sprint("web", i), 80)
 		host.expect(host.client, node4, 8080, fmt.Sprintf("web%d 192.0.2.2", i))
@@ -291,7 +291,7 @@ func TestPortMovesToNextAllocation(t *testing.T) {
 	early := host.dial(host.client, "udp", node4, 8080)
 	defer early.Close()
 	if got := tryResponse(early); got != "" {
-		t.Errorf("nobody answers %q", got)
+		t.Errorf("response without an allocation = %q, want none", got)
 	}
 	clients := map[string]net.Conn{"early": early, "from outside": host.dial(host.client, "udp", node4, 8080), "by loopback": host.dial(hostNamespace, "udp", loopback4, 8080)}
 	var last cluster.ID
@@ -304,7 +304,7 @@ func TestPortMovesToNextAllocation(t *testing.T) {
 				got = tryResponse(c)
 			}
 			if !strings.HasPrefix(got, name+" ") {
-				t.Errorf("%s: %q answers instead of %s", sender, got, name)
+				t.Errorf("%s: response = %q, want one from %s", sender, got, name)
 			}
 		}
 		if !last.IsZero() {
@@ -328,7 +328,7 @@ func TestFailedConntrackFlushIsRetried(t *testing.T) {
 		} else {
 			withNetfilterError(t, unix.ENOBUFS, func() {
 				if again, err := host.flushStaleFlows(); err == nil || again == 0 {
-					t.Errorf("the error is %v, and it is tried again after %v", err, again)
+					t.Errorf("error %v, retry after %v; want an error and a retry", err, again)
 				}
 			})
 		}
@@ -337,7 +337,7 @@ func TestFailedConntrackFlushIsRetried(t *testing.T) {
 		got := ""
 		host.eventually("an answer", func() bool { got = tryResponse(c); return got != "" })
 		if !strings.HasPrefix(got, name+" ") {
-			t.Errorf("%q answers instead of %s", got, name)
+			t.Errorf("response = %q, want one from %s", got, name)
 		}
 	}
 }
@@ -354,7 +354,7 @@ func TestJoinFailsIfPortInUse(t *testing.T) {
 		check(t, err)
 		_, err = host.Join(t.Context(), Spec{Alloc: host.nextAllocID(), Ports: []Port{port}})
 		if err == nil || !strings.Contains(err.Error(), "8080") || !strings.Contains(err.Error(), "in use") {
-			t.Errorf("at %v the error is %v", port.Address, err)
+			t.Errorf("address %v: error = %v, want \"8080 in use\"", port.Address, err)
 		}
 		l.Close()
 	}
@@ -363,7 +363,7 @@ func TestJoinFailsIfPortInUse(t *testing.T) {
 	check(t, err)
 	_, err = host.Join(t.Context(), Spec{Alloc: host.nextAllocID(), Ports: []Port{{Address: node4, Port: 8080, To: 80}}})
 	if err == nil {
-		t.Error("an allocation has a port of the agent itself")
+		t.Error("an allocation published a port that the agent uses")
 	}
 	socket, err := l.(*net.TCPListener).File()
 	check(t, err)
@@ -400,7 +400,7 @@ func TestLeaveClosesIdleProxyConnections(t *testing.T) {
 	check(t, host.Leave(t.Context(), id))
 	check(t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the client hears %v", err)
+		t.Errorf("read error = %v, want a closed connection", err)
 	}
 	stop()
 }
@@ -420,10 +420,10 @@ func TestPortsWorkWithoutNftables(t *testing.T) {
 	host.expect(other.Namespace, node4, 8080, "web "+Gateway)
 	host.expect(other.Namespace, web.Addresses[0], 80, "web "+other.Addresses[0].String())
 	if got := host.query(host.client, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
-		t.Errorf("by IPv6 the port answers %q", got)
+		t.Errorf("response over IPv6 = %q, want one from web", got)
 	}
 	if rules := host.dumpRules(); rules != "" {
-		t.Errorf("there are rules: %s", rules)
+		t.Errorf("nftables rules = %s, want none", rules)
 	}
 	check(t, host.Leave(t.Context(), id))
 	host.expect(host.client, node4, 8080, "")
@@ -444,11 +444,11 @@ func TestLeaveCleansUpWithoutNftables(t *testing.T) {
 	withNetfilterError(t, unix.EPROTONOSUPPORT, func() {
 		id, _ := host.join(Port{Port: 8080, To: 80})
 		if during := host.command(x, "-w", "60", "-S"); during == rules || host.nftablesErr == nil {
-			t.Errorf("the kernel lacks %v, and iptables has\n%s", host.nftablesErr, during)
+			t.Errorf("nftables error = %v; want an error, and new iptables rules in\n%s", host.nftablesErr, during)
 		}
 		check(t, host.Leave(t.Context(), id))
 		if after := host.command(x, "-w", "60", "-S"); after != rules {
-			t.Errorf("rules were\n%sand are\n%s", rules, after)
+			t.Errorf("the rules changed from\n%sto\n%s", rules, after)
 		}
 		check(t, saveJSON(host.statePath(sysctlsFile), []sysctl{}))
 		host.reopen()

@@ -72,7 +72,7 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	instances := []cluster.ServiceInstance{instanceOf("web", web), instanceOf("job", job), instanceOf("api", api, addrPort(node4, 20000)),
 		{Offers: []cluster.ServiceOffer{{ServiceName: cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: "db"}, At: []netip.AddrPort{addrPort(node4, 5432)}}}}}
 	slots := map[string]netip.AddrPort{"service": addrPort(service, 80), "instance": addrPort(api.Addresses[0], 80), "instance by IPv6": addrPort(api.Addresses[1], 80),
-		"port of the node": addrPort(node4, 20000), "another port": addrPort(api.Addresses[0], 81), "program of the machine": addrPort(node4, 5432)}
+		"published port": addrPort(node4, 20000), "another port": addrPort(api.Addresses[0], 81), "host process": addrPort(node4, 5432)}
 	look := func(rules []cluster.ServiceRule, refused map[string]string) {
 		t.Helper()
 		all := cluster.ServiceRules{Rules: rules}
@@ -88,7 +88,7 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 						udpTimeout = pollTimeout
 					}
 					if got := host.refuses(caller.Namespace, protocol, to, udpTimeout); got != want {
-						t.Errorf("with %v %s calls %s by %s: refused %t", rules, name, what, protocol, got)
+						t.Errorf("rules %v: %s to %s over %s: refused = %t, want %t", rules, name, what, protocol, got, want)
 					}
 				}
 			}
@@ -101,14 +101,14 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	look([]cluster.ServiceRule{policyRule("deny", "*", "*"), policyRule("allow", "job", "*"), policyRule("deny", "job", "db")}, map[string]string{"web": all + "program of the machine,", "job": "program of the machine,"})
 	host.expect(host.client, node4, 20000, "api "+client4.String()) // the LAN is allowed
 	if got := host.query(hostNamespace, "tcp", api.Addresses[0], 80); !strings.HasPrefix(got, "api") {
-		t.Errorf("the machine itself is refused: %q", got)
+		t.Errorf("the host got %q, want a response from api", got)
 	}
 	host.flushRules()
-	host.eventually("the rules are there again", func() bool { // this can reset a connection that just started
+	host.eventually("the rules are restored", func() bool { // this can reset a connection that just started
 		return errors.Is(host.call(web.Namespace, "tcp", slots["instance"], pollTimeout), unix.ECONNREFUSED)
 	})
 	host.SetPolicy(nil)
-	host.eventually("nothing is left", func() bool { return host.dumpRules() == without })
+	host.eventually("the rules are removed", func() bool { return host.dumpRules() == without })
 	look(nil, nil)
 }
 
@@ -132,7 +132,7 @@ func TestPolicyResetsOpenConnections(t *testing.T) {
 		_ = c.SetDeadline(time.Now().Add(waitTimeout))
 		_, _ = c.Write([]byte("still there?"))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
-			t.Errorf("the connection goes on: %v", err)
+			t.Errorf("read error = %v, want ECONNRESET", err)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestUDPFloodIsLimited(t *testing.T) {
 	host.run()
 	_, made := host.join(Port{Port: 8080, To: 80})
 	host.serveName(made.Namespace, "web", 80)
-	host.eventually("the port answers", func() bool { return host.tryQuery(hostNamespace, "udp", loopback4, 8080) != "" })
+	host.eventually("the port responds", func() bool { return host.tryQuery(hostNamespace, "udp", loopback4, 8080) != "" })
 	for range 4 * maxUDPFlows {
 		c, err := net.Dial("udp", "127.0.0.1:8080")
 		check(t, err)
@@ -23,14 +23,14 @@ func TestUDPFloodIsLimited(t *testing.T) {
 		check(t, err)
 		c.Close()
 	}
-	host.eventually("the port answers again", func() bool { return host.tryQuery(hostNamespace, "udp", loopback4, 8080) != "" })
+	host.eventually("the port responds again", func() bool { return host.tryQuery(hostNamespace, "udp", loopback4, 8080) != "" })
 	host.mu.Lock()
 	f := host.portProxies[proxySocket{AddrPort: netip.AddrPortFrom(loopback4, 8080)}]
 	host.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.flows) > maxUDPFlows {
-		t.Errorf("there are %d flows", len(f.flows))
+		t.Errorf("%d flows, want at most %d", len(f.flows), maxUDPFlows)
 	}
 }
 
@@ -59,12 +59,12 @@ func TestPortProxyPropagatesHalfCloseAndReset(t *testing.T) {
 	answer, err := io.ReadAll(c)
 	check(t, err)
 	if string(question) != "question" || string(answer) != numElements {
-		t.Errorf("%q was asked, and %d of %d bytes answered", question, len(answer), len(numElements))
+		t.Errorf("the backend read %q and the client %d bytes, want \"question\" and %d", question, len(answer), len(numElements))
 	}
 	if c := host.dial(hostNamespace, "tcp", loopback4, 8081); c != nil {
 		defer c.Close()
 		if n, err := c.Read(make([]byte, 1)); err == nil || err == io.EOF {
-			t.Errorf("nobody listens, but %d bytes came, %v", n, err)
+			t.Errorf("without a backend: read %d bytes, %v; want a reset", n, err)
 		}
 	}
 }

@@ -23,6 +23,6 @@ func TestPortIsPublishedOnlyForItsProtocol(t *testing.T) {
 		}
 	}
 	if got := host.query(host.client, "udp", node4, 5002); !strings.HasPrefix(got, "two ") {
-		t.Errorf("the port on one address responds with %q", got)
+		t.Errorf("the port on one address responds with %q, want a response from two", got)
 	}
 }

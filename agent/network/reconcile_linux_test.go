@@ -75,10 +75,10 @@ func TestUpdateSucceedsAfterFailedUpdate(t *testing.T) {
 	held := host.nat.updateConn != nil
 	host.mu.Unlock()
 	if opErr == nil || errs != nil || partly || !held {
-		t.Errorf("the wrong one: %v; those after it: %v; a part of it was done: %v; a connection is held: %v", opErr, errs, partly, held)
+		t.Errorf("invalid update: %v; later updates: %v; partly applied: %v; connection kept: %v; want an error, nil, false, true", opErr, errs, partly, held)
 	}
 	if stop(); host.nat.updateConn != nil {
-		t.Error("a connection is held after Run")
+		t.Error("the netlink connection is still open after Run")
 	}
 }
 
@@ -100,7 +100,7 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 		return strings.Count(string(text), "enabled it again")
 	}
 	for i, path := range []string{ipv4ForwardAll, ipv6ForwardAll, ipv6ForwardAll, "ipv4/conf/lan0/forwarding", "ipv4/conf/" + linkName("cl-", id) + "/forwarding"} {
-		host.eventually("nothing is left to mend", func() bool { return len(host.reconcileCh) == 0 })
+		host.eventually("reconciliation has finished", func() bool { return len(host.reconcileCh) == 0 })
 		host.mu.Lock() // block reconciling while the kernel updates the interfaces
 		before, err := countLogged(), writeSysctl(path, "0")
 		host.mu.Unlock()
@@ -110,7 +110,7 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 		host.expect(host.client, node6, 8080, "web 2001:db8::2")
 	}
 	if readSysctl(ipv4ForwardAll) != "0" {
-		t.Error("the machine forwards for everybody again")
+		t.Error("global forwarding was enabled again")
 	}
 }
 
@@ -157,21 +157,21 @@ func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
 				during := rules()
 				for _, line := range []string{"-i cl-+ -j ACCEPT", "-o cl-+ -j ACCEPT"} {
 					if strings.Count(during, line) != 2 {
-						t.Errorf("iptables shows not twice %s:\n%s", line, during)
+						t.Errorf("want %s twice in:\n%s", line, during)
 					}
 				}
 				each(c.again) // as an operator would
 				if kind == "legacy" {
 					host.mustReconcile() // legacy tables send no notifications
 				}
-				host.eventually("the port answers again", func() bool {
+				host.eventually("the port responds again", func() bool {
 					return host.tryQuery(host.client, "tcp", node6, 8080) != "" && host.tryQuery(host.client, "tcp", node4, 8080) != ""
 				})
 				all()
 				each("$x-save | $x-restore -w 60") // our rules must still be recognized afterwards
 				check(t, host.Leave(t.Context(), id))
 				if after := rules(); name != "docker" && after != before || strings.Contains(after, "cl-") {
-					t.Errorf("rules were\n%sand are\n%s", before, after)
+					t.Errorf("the rules changed from\n%sto\n%s", before, after)
 				}
 			})
 		}
@@ -206,13 +206,13 @@ func TestOperatorRulesKeepPrecedence(t *testing.T) {
 			for range 2 {
 				id, made := host.join()
 				host.mustReconcile()
-				host.eventually("what is let pass answers", func() bool { return host.tryQuery(made.Namespace, "tcp", client4, 80) == "server 192.0.2.1" })
+				host.eventually("the allowed port responds", func() bool { return host.tryQuery(made.Namespace, "tcp", client4, 80) == "server 192.0.2.1" })
 				if got := host.tryQuery(made.Namespace, "tcp", client4, 81); got != "" {
-					t.Errorf("what people drop answers %q", got)
+					t.Errorf("the port that an operator rule drops responded with %q", got)
 				}
 				check(t, host.Leave(t.Context(), id))
 				if after := host.command(x, "-w", "60", "-S") + host.dumpRules(); after != before {
-					t.Errorf("rules were\n%sand are\n%s", before, after)
+					t.Errorf("the rules changed from\n%sto\n%s", before, after)
 				}
 			}
 		})
@@ -252,11 +252,11 @@ func TestRelayedTrafficPassesFirewall(t *testing.T) {
 		return err == nil
 	}
 	if !arrives(waitTimeout) {
-		t.Errorf("nothing arrives, by these rules:\n%s", host.command("iptables-nft", "-S"))
+		t.Errorf("the relayed packet did not arrive; the rules are:\n%s", host.command("iptables-nft", "-S"))
 	}
 	host.command("iptables-nft", "-F", "DOCKER-USER")
 	if arrives(pollTimeout) {
-		t.Error("it would arrive without our rules")
+		t.Error("the packet also arrives without the cluster's rules, so the test proves nothing")
 	}
 }
 
@@ -288,7 +288,7 @@ func TestCoexistsWithFirewalld(t *testing.T) {
 	host.expect(made.Namespace, gateway, 54, "")
 	check(t, host.Leave(t.Context(), id))
 	if after := host.dumpRules(); after != before {
-		t.Errorf("rules were\n%sand are\n%s", before, after)
+		t.Errorf("the rules changed from\n%sto\n%s", before, after)
 	}
 }
 
@@ -314,10 +314,10 @@ func TestNetworksSurviveAgentRestart(t *testing.T) {
 	host.expect(hostNamespace, loopback4, 8080, "")
 	host.reopen()
 	host.run()
-	host.eventually("loopback has the port", func() bool { return host.tryQuery(hostNamespace, "tcp", loopback4, 8080) != "" })
+	host.eventually("the port is open on loopback", func() bool { return host.tryQuery(hostNamespace, "tcp", loopback4, 8080) != "" })
 	host.Known(func(known cluster.ID) bool { return known == id })
 	if host.records[gone].Addresses != nil || len(host.records) != 1 {
-		t.Errorf("records of %v are left", host.records)
+		t.Errorf("records = %v, want only the running allocation's", host.records)
 	}
 	host.expect(hostNamespace, loopback4, 8080, "web "+Gateway)
 }
@@ -346,16 +346,16 @@ func TestNoListenersOpenAfterStop(t *testing.T) {
 					}
 					if c := host.dial(namespace, "tcp", loopback4, port); c != nil {
 						c.Close()
-						t.Errorf("somebody listens at port %d", port)
+						t.Errorf("port %d is still open", port)
 					}
 				}
 			}
 			if host.serviceProxy.namespace != nil {
-				t.Error("services are carried")
+				t.Error("the service proxy is still running")
 			}
 			host.run()
 			host.serveName(shadowed.Namespace, "late", 80)
-			host.eventually("another run serves it", func() bool { return host.tryQuery(hostNamespace, "tcp", loopback4, 8082) != "" })
+			host.eventually("the next run serves the port", func() bool { return host.tryQuery(hostNamespace, "tcp", loopback4, 8082) != "" })
 			host.Known(func(cluster.ID) bool { return false })
 		})
 	}
@@ -388,7 +388,7 @@ func TestRecoversFromKill(t *testing.T) {
 		child := exec.CommandContext(ctx, "/proc/self/exe", "-test.run=^TestRecoversFromKill$")
 		child.Env = append(os.Environ(), mark+"="+host.config.Dir)
 		check(t, child.Start())
-		host.eventually("it has begun", func() bool { _, err := os.Stat(host.config.Dir); return err == nil })
+		host.eventually("the child has started", func() bool { _, err := os.Stat(host.config.Dir); return err == nil })
 		<-time.After(time.Duration(rng.IntN(30_000)) * time.Microsecond)
 		cancel()
 		if err := child.Wait(); !errors.Is(err, context.Canceled) && child.ProcessState.ExitCode() > 0 {

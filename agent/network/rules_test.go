@@ -59,7 +59,7 @@ func TestProxyTargets(t *testing.T) {
 		{"loopback alone", testRecords([2]string{both, "127.0.0.1:80>8080"}), "127.0.0.1:80>10.0.0.2:8080", "127.0.0.1:80>10.0.0.2:8080"},
 		{"no IPv6 inside", testRecords([2]string{"10.0.0.2", ":80>8080 [2001:db8::1]:81>81"}),
 			"127.0.0.1:80>10.0.0.2:8080 [2001:db8::1]:81>10.0.0.2:81 [::]:80>10.0.0.2:8080", "0.0.0.0:80>10.0.0.2:8080 [2001:db8::1]:81>10.0.0.2:81 [::]:80>10.0.0.2:8080"},
-		{"the later one has it", testRecords([2]string{"10.0.0.2", "127.0.0.1:80>1"}, [2]string{"10.0.0.3", "127.0.0.1:80>2"}), "127.0.0.1:80>10.0.0.3:2", "127.0.0.1:80>10.0.0.3:2"},
+		{"the later allocation wins", testRecords([2]string{"10.0.0.2", "127.0.0.1:80>1"}, [2]string{"10.0.0.3", "127.0.0.1:80>2"}), "127.0.0.1:80>10.0.0.3:2", "127.0.0.1:80>10.0.0.3:2"},
 		{"closed", testRecords([2]string{"", ":80>8080"}), "", ""},
 	} {
 		for table, want := range map[bool]string{true: c.table, false: c.none} {
@@ -99,7 +99,7 @@ func TestNATElements(t *testing.T) {
 	at := elementKey{"everywhere4", "\x00\x50\x00\x00\x06\x00\x00\x00"}
 	changed[at] = elementValue{"another", ""}
 	if gone, added := diffKeys(all, changed), diffKeys(changed, all); !slices.Equal(gone, []elementKey{at}) || !slices.Equal(added, gone) {
-		t.Errorf("what changed is taken away at %q and added at %q", gone, added)
+		t.Errorf("removed %q and added %q, want only the changed element in both", gone, added)
 	}
 }
 
@@ -135,11 +135,11 @@ func TestAllocateAddrs(t *testing.T) {
 	}
 	for _, p := range []string{"10.0.0.0/31", "10.0.0.1/32", "fd00::/127"} {
 		if _, _, err := allocateAddrs([]netip.Prefix{netip.MustParsePrefix(p)}, 0, is); err == nil {
-			t.Errorf("%s has room", p)
+			t.Errorf("allocated an address in %s, want an error", p)
 		}
 	}
 	if all, _, err := allocateAddrs([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, 1<<16-3, is); err != nil || all[0].String() != "10.0.255.254" {
-		t.Errorf("the last address is %v, %v", all, err)
+		t.Errorf("the last address is %v, %v; want 10.0.255.254", all, err)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestForwardingSysctls(t *testing.T) {
 			"ipv6/conf/all/force_forwarding=0 ipv6/conf/eth0/force_forwarding=0 ipv6/conf/eth1/force_forwarding=0 ipv6/conf/br0/force_forwarding=0 ipv6/conf/eth0/accept_ra=1",
 			"ipv4/conf/eth0/forwarding=1 ipv4/conf/br0/forwarding=1 ipv6/conf/eth0/force_forwarding=1 ipv6/conf/eth1/force_forwarding=1 ipv6/conf/br0/force_forwarding=1",
 			"apart4 eth0, apart6 eth0, apart6 eth1"},
-		{"an old kernel hears its routers before it forwards", "ipv4/ip_forward=1 ipv6/conf/all/forwarding=0 ipv6/conf/eth0/accept_ra=1 ipv6/conf/eth1/accept_ra=0",
+		{"an old kernel accepts router advertisements before it forwards", "ipv4/ip_forward=1 ipv6/conf/all/forwarding=0 ipv6/conf/eth0/accept_ra=1 ipv6/conf/eth1/accept_ra=0",
 			"ipv6/conf/eth0/accept_ra=2 ipv6/conf/all/forwarding=1", "apart6 eth0, apart6 eth1"},
 		{"no IPv6", "ipv4/ip_forward=0 ipv4/conf/eth0/forwarding=0", "ipv4/conf/eth0/forwarding=1", "apart4 eth0"},
 	} {
@@ -173,7 +173,7 @@ func TestForwardingSysctls(t *testing.T) {
 			t.Errorf("%s:\ngot  %s\nwant %s", c.name, text, c.want)
 		}
 		if more := forwardingSysctls(devices, true, read); len(more) > 0 {
-			t.Errorf("%s: it does not end: %v", c.name, more)
+			t.Errorf("%s: a second pass still changes %v", c.name, more)
 		}
 		got = nil
 		for _, at := range diffKeys(isolationElements(devices, changed, read), nil) {
@@ -185,7 +185,7 @@ func TestForwardingSysctls(t *testing.T) {
 		machine["ipv4/ip_forward"] = "1" // Docker was started in the meantime
 		for _, s := range sysctlsToRestore(changed, read) {
 			if !strings.HasSuffix(s.Path, "force_forwarding") {
-				t.Errorf("%s: %s goes back under Docker's feet", c.name, s.Path)
+				t.Errorf("%s: %s is reverted although Docker needs it", c.name, s.Path)
 			}
 		}
 	}
@@ -206,7 +206,7 @@ func TestPlanAcceptRules(t *testing.T) {
 	}{
 		{"nothing", nil, nil, nil},
 		{"Docker drops", []foreignChain{docker, forward}, []foreignChain{docker}, nil},
-		{"Docker does not", []foreignChain{docker, accepting}, nil, nil},
+		{"Docker without a drop policy", []foreignChain{docker, accepting}, nil, nil},
 		{"ufw", []foreignChain{forward, input, accepting}, []foreignChain{forward, input}, nil},
 		{"firewalld", []foreignChain{firewalld}, []foreignChain{firewalld}, nil},
 		{"a person", []foreignChain{own}, nil, []foreignChain{own}},
@@ -214,11 +214,11 @@ func TestPlanAcceptRules(t *testing.T) {
 		open, blocked := planAcceptRules(c.all, "cl-", "clt0")
 		for _, at := range c.open {
 			if len(open[at]) == 0 {
-				t.Errorf("%s: no door in %v", c.name, at)
+				t.Errorf("%s: no accept rule in %v", c.name, at)
 			}
 		}
 		if len(open) != len(c.open) || !slices.Equal(blocked, c.blocked) {
-			t.Errorf("%s: doors in %v, blocked by %v", c.name, open, blocked)
+			t.Errorf("%s: accept rules in %v, blocked by %v; want %v and %v", c.name, open, blocked, c.open, c.blocked)
 		}
 	}
 }

@@ -41,13 +41,13 @@ func TestServiceVIPsBalanceLoad(t *testing.T) {
 			name, source, _ := strings.Cut(host.query(caller.Namespace, protocol, address, port), " ")
 			seen[name]++
 			if own := caller.Addresses[0]; address.Is4() && name != "" && name != "far" && source != own.String() {
-				t.Errorf("%s sees %s instead of %s", name, source, own)
+				t.Errorf("%s sees the source %s, want %s", name, source, own)
 			}
 		}
 		var names []string
 		for name, n := range seen {
 			if n < 2*numSlots/len(seen)-5 { // other packets occasionally use up a turn
-				t.Errorf("by %s %s answers only %d of %d", protocol, name, n, 2*numSlots)
+				t.Errorf("over %s, backend %s received %d of %d connections, want an equal share", protocol, name, n, 2*numSlots)
 			}
 			names = append(names, name)
 		}
@@ -58,35 +58,35 @@ func TestServiceVIPsBalanceLoad(t *testing.T) {
 	for _, protocol := range []string{"tcp", "udp"} {
 		for _, port := range []uint16{80, 443} {
 			if got := sender(protocol, service4, port); got != "a b" {
-				t.Errorf("%s %d: %s", protocol, port, got)
+				t.Errorf("%s port %d: backends = %s, want a b", protocol, port, got)
 			}
 		}
 		if got := sender(protocol, service6, 80); got != "a b" {
-			t.Errorf("%s by IPv6: %s", protocol, got)
+			t.Errorf("%s over IPv6: backends = %s, want a b", protocol, got)
 		}
 	}
 	open := host.dial(caller.Namespace, "udp", service4, 80)
 	defer open.Close()
 	serve(0)
 	if got := host.query(a.Namespace, "tcp", service4, 80); !strings.HasPrefix(got, "a ") {
-		t.Errorf("an instance that asks for its own service gets %q", got)
+		t.Errorf("an allocation that calls its own service got %q, want its own response", got)
 	}
 	serve(2)
-	host.eventually("who goes on sending comes to the new instance", func() bool { return strings.HasPrefix(tryResponse(open), "far ") })
+	host.eventually("the open UDP flow moves to the new backend", func() bool { return strings.HasPrefix(tryResponse(open), "far ") })
 	if got := sender("tcp", service4, 80); got != "far" {
-		t.Errorf("after a change: %s", got)
+		t.Errorf("backends after a change = %s, want far", got)
 	}
 	host.flushRules()
-	host.eventually("the service is there again", func() bool { return host.tryQuery(caller.Namespace, "tcp", service4, 80) != "" })
+	host.eventually("the service is restored", func() bool { return host.tryQuery(caller.Namespace, "tcp", service4, 80) != "" })
 	host.expect(a.Namespace, service4, 81, "")
 	serve()
 	if c := host.dial(caller.Namespace, "tcp", service4, 80); c != nil {
-		t.Error("a service without instances accepts")
+		t.Error("a service without backends accepted a connection")
 	}
 	host.expect(host.client, service4, 80, "")
 	serve(0, 1)
 	if got := sender("tcp", service4, 80); got != "a b" {
-		t.Errorf("with instances again: %s", got)
+		t.Errorf("backends after they returned = %s, want a b", got)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestCallersWaitForNextBackend(t *testing.T) {
 	}
 	var parseErr net.Error
 	if _, err := call(100 * time.Millisecond); !errors.As(err, &parseErr) || !parseErr.Timeout() {
-		t.Errorf("between two instances: %v", err)
+		t.Errorf("while the backend is replaced: error = %v, want a timeout", err)
 	}
 	logged := make(chan string, 1)
 	go func() {
@@ -180,7 +180,7 @@ func testUnacceptedConnectionsMove(t *testing.T, between func(*testHost)) {
 		defer c.Close()
 		logged <- awaitResponse(c)
 	}()
-	host.eventually("the first try has left", func() (left bool) {
+	host.eventually("the first SYN was sent", func() (left bool) {
 		check(t, dumpConntrack(conntrackFilter{family: unix.AF_INET, replySrc: lost.Addresses[0]}, func(r conntrackEntry) { left = left || r.to == addrPort(service, 80) && !r.established }))
 		return left
 	})
@@ -212,7 +212,7 @@ func TestFlowsToRestoredBackendAreKept(t *testing.T) {
 	kept := false
 	check(t, dumpConntrack(conntrackFilter{family: unix.AF_INET, replySrc: missed.Addresses[0]}, func(r conntrackEntry) { kept = kept || r.to == addrPort(service, 80) }))
 	if !kept {
-		t.Error("the kernel has forgotten it")
+		t.Error("the conntrack entry was deleted")
 	}
 }
 
@@ -247,7 +247,7 @@ func TestFlushKeepsReusedConntrackEntry(t *testing.T) {
 		now := reach(other)
 		check(t, before.delete(unix.AF_INET))
 		if got := find().replySrc; got != addrPort(other.Addresses[0], 80) {
-			t.Fatalf("what was answered by %v is now by %v", now.replySrc, got)
+			t.Fatalf("the flow's backend changed from %v to %v", now.replySrc, got)
 		}
 		before, one, other = now, other, one
 	}
@@ -278,11 +278,11 @@ func TestConntrackFilter(t *testing.T) {
 		n := 0
 		check(t, dumpConntrack(c.conntrackFilter, func(r conntrackEntry) {
 			if n++; !c.fits(r) {
-				t.Errorf("%+v: got %+v", c.conntrackFilter, r.conntrackFlow)
+				t.Errorf("filter %+v returned %+v, which does not match", c.conntrackFilter, r.conntrackFlow)
 			}
 		}))
 		if n == 0 {
-			t.Errorf("%+v: none", c.conntrackFilter)
+			t.Errorf("filter %+v returned no flow", c.conntrackFilter)
 		}
 	}
 }
@@ -295,7 +295,7 @@ func TestLeaveRemovesServiceRulesOfPreviousAgent(t *testing.T) {
 	host.reopen()
 	check(t, host.Leave(t.Context(), id))
 	if left := host.dumpRules(); left != "" {
-		t.Errorf("there are rules:\n%s", left)
+		t.Errorf("rules remain:\n%s", left)
 	}
 }
 

@@ -26,22 +26,22 @@ func TestAssignSlots(t *testing.T) {
 	for n := 1; n <= 100; n++ {
 		counts := countSlots(assignSlots(endpoints(1, n), "a"))
 		if len(counts) != min(n, numSlots) {
-			t.Errorf("%d of %d get something", len(counts), n)
+			t.Errorf("%d of %d endpoints have slots, want %d", len(counts), n, min(n, numSlots))
 		}
 		for e, got := range counts {
 			if !e.IsValid() || got < numSlots/n || got > numSlots/n+1 {
-				t.Errorf("of %d endpoints %s gets %d shares", n, e, got)
+				t.Errorf("with %d endpoints, %s has %d slots, want an equal share", n, e, got)
 			}
 		}
 	}
 	if assignSlots(nil, "a") != [numSlots]netip.AddrPort{} {
-		t.Error("nobody gets something")
+		t.Error("slots are assigned without endpoints")
 	}
 	all := endpoints(1, 10)
 	turned := append(all[5:len(all):len(all)], all[:5]...)
 	before := assignSlots(all, "a")
 	if assignSlots(turned, "a") != before {
-		t.Error("the order matters")
+		t.Error("the assignment depends on the order of the endpoints")
 	}
 	moved := 0
 	for i, e := range assignSlots(all[1:], "a") {
@@ -50,7 +50,7 @@ func TestAssignSlots(t *testing.T) {
 		}
 	}
 	if moved > 25 {
-		t.Errorf("when one of ten goes %d of %d shares move", moved, numSlots)
+		t.Errorf("removing one of ten endpoints moved %d of %d slots, want at most 25", moved, numSlots)
 	}
 	seen := map[netip.AddrPort]bool{} // more endpoints than one node has slots
 	for node := range 20 {
@@ -59,7 +59,7 @@ func TestAssignSlots(t *testing.T) {
 		}
 	}
 	if len(seen) != 100 {
-		t.Errorf("20 nodes use %d of 100 endpoints", len(seen))
+		t.Errorf("20 nodes use %d of 100 endpoints, want all", len(seen))
 	}
 }
 
@@ -71,7 +71,7 @@ func TestRebalanceMovesFewSlots(t *testing.T) {
 		counts, before, moved, least := countSlots(next), countSlots(shared), 0, 0
 		for e, got := range counts {
 			if !e.IsValid() || got < numSlots/len(all) || got > numSlots/len(all)+1 {
-				t.Fatalf("round %d: of %d endpoints %s gets %d shares", round, len(all), e, got)
+				t.Fatalf("round %d: with %d endpoints, %s has %d slots, want an equal share", round, len(all), e, got)
 			}
 			least += max(0, got-before[e])
 		}
@@ -81,7 +81,7 @@ func TestRebalanceMovesFewSlots(t *testing.T) {
 			}
 		}
 		if len(counts) != min(len(all), numSlots) || moved != least {
-			t.Fatalf("round %d: %d of %d get something, and %d shares move instead of %d", round, len(counts), len(all), moved, least)
+			t.Fatalf("round %d: %d of %d endpoints have slots, and %d slots moved, want %d", round, len(counts), len(all), moved, least)
 		}
 		shared = next
 	}
@@ -96,20 +96,20 @@ func TestDiffServices(t *testing.T) {
 	want := []ServiceVIP{service(1, 1, 3), service(2, 2, 3), service(4, 7, 1)}
 	changed := diffServices(have, want)
 	if len(changed) != 3 {
-		t.Errorf("changes are %v", changed)
+		t.Errorf("changes = %v, want 3", changed)
 	}
 	gone := removedBackends(changed)
 	for _, i := range []serviceBackend{{netip.MustParseAddr("10.99.0.2"), endpoints(1, 1)[0]}, {netip.MustParseAddr("10.99.0.3"), endpoints(7, 1)[0]}} {
 		if !gone[i] {
-			t.Errorf("%v has not left", i)
+			t.Errorf("backend %v was not removed", i)
 		}
 	}
 	if len(gone) != 2 {
-		t.Errorf("%v have left", gone)
+		t.Errorf("removed backends = %v, want 2", gone)
 	}
 	applyChanges(have, changed)
 	if changed := diffServices(have, want); len(changed) > 0 {
-		t.Errorf("nothing changes %v", changed)
+		t.Errorf("changes without a difference = %v, want none", changed)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestConsecutiveConnectionsSpreadAcrossBackends(t *testing.T) {
 			turns[turnOfSlot(slot)] = to
 		}
 		if fmt.Sprint(countSlots(turns)) != fmt.Sprint(countSlots(shared)) {
-			t.Fatalf("of %d instances some have other turns than shares: %v", n, turns)
+			t.Fatalf("with %d backends, reordering changed the slot counts: %v", n, turns)
 		}
 		for every := 1; every <= 3; every++ {
 			for first := range numSlots {
@@ -132,7 +132,7 @@ func TestConsecutiveConnectionsSpreadAcrossBackends(t *testing.T) {
 				for i := range 10 {
 					at := turns[(first+i*every)%numSlots]
 					if got[at]++; got[at] > 7 {
-						t.Fatalf("one of %d instances gets most of ten connections from turn %d on, with every %d", n, first, every)
+						t.Fatalf("one of %d backends gets over 7 of 10 connections from slot %d with stride %d", n, first, every)
 					}
 				}
 			}
@@ -156,14 +156,14 @@ func TestPortsHaveTheirOwnEndpoints(t *testing.T) {
 	served := map[netip.Addr]ServiceVIP{}
 	first := diffServices(served, []ServiceVIP{before})
 	if _, want := diffElements(first, ""); targets(want, public) != numSlots || targets(want, admin) != numSlots {
-		t.Errorf("%d rules lead to the public port and %d to the admin port", targets(want, public), targets(want, admin))
+		t.Errorf("got %d rules lead to the public port and %d to the admin port, want %d each", targets(want, public), targets(want, admin), numSlots)
 	}
 	applyChanges(served, first)
 	second := diffServices(served, []ServiceVIP{after})
 	if have, want := diffElements(second, ""); targets(have, admin) != numSlots || targets(want, next) != numSlots || targets(want, public) != 0 {
-		t.Errorf("a change of one port replaces %v by %v", have, want)
+		t.Errorf("a change of one port replaces %v by %v, want only that port's rules replaced", have, want)
 	}
 	if gone := removedBackends(second); len(gone) != 1 || !gone[serviceBackend{before.Address, admin[0]}] {
-		t.Errorf("removed endpoints: %v", gone)
+		t.Errorf("removed endpoints: %v, want only the admin endpoint", gone)
 	}
 }

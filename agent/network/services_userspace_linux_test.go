@@ -63,11 +63,11 @@ func TestServiceVIPsWorkWithoutNftables(t *testing.T) {
 	defer open.Close()
 	first, _, _ := strings.Cut(awaitResponse(open), " ")
 	if again, _, _ := strings.Cut(awaitResponse(open), " "); first == "" || again != first {
-		t.Errorf("datagrams go to %q and then to %q", first, again)
+		t.Errorf("datagrams go to %q and then to %q, want one backend", first, again)
 	}
 	serve(b)
 	expect("tcp", api, 80, "b.")
-	host.eventually("who goes on sending comes to the new instance", func() bool { return strings.HasPrefix(tryResponse(open), "b ") })
+	host.eventually("the open UDP flow moves to the new backend", func() bool { return strings.HasPrefix(tryResponse(open), "b ") })
 	serve()
 	expect("tcp", api, 80, ".")
 	serve(b)
@@ -87,7 +87,7 @@ func TestServiceVIPsWorkWithoutNftables(t *testing.T) {
 	host.nftablesErr = unix.EOPNOTSUPP
 	host.run()
 	serve(a)
-	host.eventually("another agent serves it", func() bool { return sender("tcp", api, 80) == "a." })
+	host.eventually("the next agent serves the service", func() bool { return sender("tcp", api, 80) == "a." })
 }
 
 // An open connection continues after its service leaves the catalog, until the agent stops.
@@ -115,7 +115,7 @@ func TestProxiedConnectionSurvivesServiceRemoval(t *testing.T) {
 	check(t, err)
 	check(t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); err != nil {
-		t.Errorf("the answer is %v", err)
+		t.Errorf("read from the open connection: %v", err)
 	}
 	stop() // does not wait for the client
 }

@@ -56,19 +56,19 @@ func TestUpstreams(t *testing.T) {
 	open := host.dial(caller.Namespace, "udp", netip.MustParseAddr("127.0.0.1"), 8080)
 	defer open.Close()
 	serve(b)
-	host.eventually("who goes on sending comes to the new instance", func() bool { return strings.HasPrefix(tryResponse(open), "b ") })
+	host.eventually("the open UDP flow moves to the new backend", func() bool { return strings.HasPrefix(tryResponse(open), "b ") })
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
 	stop()
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
 	host.reopen() // a new agent that does not know the services yet
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
 	if got := host.Upstreams(); len(got) != 3 {
-		t.Errorf("a new agent knows %d upstreams", len(got))
+		t.Errorf("a new agent knows %d upstreams, want 3", len(got))
 	}
 	host.mustReconcile()
 	serve()
 	if c := host.dial(caller.Namespace, "tcp", netip.MustParseAddr("127.0.0.1"), 8080); c != nil {
-		t.Error("a service without instances accepts")
+		t.Error("a service without backends accepted a connection")
 	}
 }
 
@@ -90,12 +90,12 @@ func TestUpstreamsWorkWithoutNftables(t *testing.T) {
 	to := netip.MustParseAddr("127.0.0.1")
 	for _, protocol := range []string{"tcp", "udp"} {
 		if got := host.query(caller.Namespace, protocol, to, 8080); !strings.HasPrefix(got, "a ") {
-			t.Errorf("by %s: %q", protocol, got)
+			t.Errorf("over %s: got %q, want a response from a", protocol, got)
 		}
 	}
 	check(t, host.Leave(context.Background(), id))
 	if len(host.upstreamProxies) > 0 {
-		t.Error("a relay is left of a network that is gone")
+		t.Error("a proxy remains after its network was removed")
 	}
 	stop()
 }
@@ -131,11 +131,11 @@ func TestLoopbackServicesAreReachable(t *testing.T) {
 	own, from := made.Addresses[0], caller.Addresses[0]
 	for _, port := range []uint16{9001, 80} {
 		if got := host.query(caller.Namespace, "tcp", own, port); got != "local "+from.String() {
-			t.Errorf("port %d: %q", port, got)
+			t.Errorf("port %d: %q, want \"local %s\"", port, got, from)
 		}
 	}
 	if got := host.query(host.client, "tcp", node4, 7000); got != "local "+client4.String() {
-		t.Errorf("by the node's port: %q", got)
+		t.Errorf("through the published port: got %q, want \"local %s\"", got, client4)
 	}
 }
 
@@ -188,9 +188,9 @@ func TestExposedPaths(t *testing.T) {
 	}
 	stop()
 	if got := get("/metrics"); !strings.Contains(got, "refused") {
-		t.Errorf("without an agent: %q", got)
+		t.Errorf("without an agent: %q, want a refused connection", got)
 	}
 	host.reopen()
 	stop = host.run()
-	host.eventually("another agent serves it", func() bool { return strings.HasPrefix(get("/metrics"), "200 ") })
+	host.eventually("the next agent serves the path", func() bool { return strings.HasPrefix(get("/metrics"), "200 ") })
 }

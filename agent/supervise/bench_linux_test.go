@@ -21,7 +21,7 @@ func BenchmarkOutput(b *testing.B) {
 		s.Stdout = Output{Dir: h.logs, Name: "flood", MaxBytes: 16 << 20, MaxFiles: 4}
 		h.start(s)
 		if e := h.awaitExit(s.ID); e.Code != 0 {
-			b.Fatalf("%+v", e)
+			b.Fatalf("exit = %+v, want code 0", e)
 		}
 	}
 }

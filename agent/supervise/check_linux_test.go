@@ -40,7 +40,7 @@ func TestCheck(t *testing.T) {
 	}
 	lost := bytes.Replace(content, []byte("/ld-"), []byte("/xx-"), 1) // its loader does not exist
 	if bytes.Equal(lost, content) {
-		t.Log("sh has no loader here")
+		t.Log("sh is not dynamically linked")
 	}
 	for name, change := range map[string]func(*Spec){
 		"good":                 func(*Spec) {},
@@ -50,10 +50,10 @@ func TestCheck(t *testing.T) {
 		"no interpreter":       func(s *Spec) { s.Command = write("lost", "#!/no/such/python3 -u\n") },
 		"relative interpreter": func(s *Spec) { s.Command, s.Dir = write("near", "#!./none\n"), dir },
 		"no loader":            func(s *Spec) { s.Command, s.Args = write("foreign", string(lost)), []string{"-c", ":"} },
-		"no first line":        func(s *Spec) { s.Command = write("plain", "exit 0\n") },
-		"a mark before it":     func(s *Spec) { s.Command = write("marked", "\ufeff#!"+sh+"\n") },
+		"no shebang":           func(s *Spec) { s.Command = write("plain", "exit 0\n") },
+		"byte order mark":      func(s *Spec) { s.Command = write("marked", "\ufeff#!"+sh+"\n") },
 		"a page":               func(s *Spec) { s.Command = write("page", "<!DOCTYPE html>\n<title>404</title>\n") },
-		"nothing in it":        func(s *Spec) { s.Command = write("empty", "") },
+		"empty file":           func(s *Spec) { s.Command = write("empty", "") },
 		"no program":           func(s *Spec) { s.Command = "/no/such" },
 		"not in PATH":          func(s *Spec) { s.Command = "nosuch" },
 		"no user":              func(s *Spec) { s.User = "nosuchuser" },
@@ -65,7 +65,7 @@ func TestCheck(t *testing.T) {
 		change(&spec)
 		before := Check(spec)
 		if err := h.tryStart(spec); fmt.Sprint(before) != fmt.Sprint(err) {
-			t.Errorf("%s:\nbefore %v\nstart  %v", name, before, err)
+			t.Errorf("%s: the errors differ:\ncheck %v\nstart %v", name, before, err)
 		}
 	}
 	// Check detects a foreign architecture if it can see that there is no emulator. Start always
@@ -75,7 +75,7 @@ func TestCheck(t *testing.T) {
 	before, known := Check(spec), readBinfmt(binfmtDir).complete
 	err = h.tryStart(spec)
 	if err != nil && !strings.Contains(err.Error(), "it is built for s390x") || before != nil && fmt.Sprint(before) != fmt.Sprint(err) || before == nil && err != nil && known {
-		t.Errorf("for another machine, all known %v:\nbefore %v\nstart  %v", known, before, err)
+		t.Errorf("other architecture (binfmt known: %v): the errors differ or do not name it:\ncheck %v\nstart %v", known, before, err)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestCheckUser(t *testing.T) {
 	}
 	noexec := "its file system is mounted with noexec: move it elsewhere"
 	if err := mountNoexec(t, filepath.Join(dir, "data"), "#!"+sh+"\n"); err != nil {
-		t.Log("nothing is mounted here:", err)
+		t.Log("cannot mount:", err)
 		noexec = syscall.ENOENT.Error()
 	}
 	const mayNotEnter = `user "65534" cannot access <dir>/closed: move the executable elsewhere, or set another ` + "`user` for the task"
@@ -167,7 +167,7 @@ func TestCheckUser(t *testing.T) {
 	// The check's credentials must not leak to later work on the same thread.
 	for range 100 {
 		if isExecDenied(nil, filepath.Join(dir, "closed/all")) {
-			t.Fatal("we are somebody else now")
+			t.Fatal("the check did not restore the process's user")
 		}
 	}
 }
@@ -203,7 +203,7 @@ func TestExecCheckUsesBinfmt(t *testing.T) {
 	}
 	full := readBinfmt(dir)
 	if !full.complete || len(full.entries) != 2 {
-		t.Fatalf("this machine runs %+v", full)
+		t.Fatalf("binfmt table = %+v, want 2 entries", full)
 	}
 	own := elf.EM_X86_64
 	for machine, a := range architectures {
@@ -249,7 +249,7 @@ func TestExecCheckUsesBinfmt(t *testing.T) {
 				want = "<nil>"
 			}
 			if got := (execCheck{dir: dir, binfmt: f}).findProblem(test.name); fmt.Sprint(got) != want {
-				t.Errorf("%s, all known %v:\ngot  %v\nwant %s", test.name, known, got, want)
+				t.Errorf("%s (binfmt known: %v):\ngot  %v\nwant %s", test.name, known, got, want)
 			}
 		}
 	}
@@ -284,6 +284,6 @@ func TestReadELF32(t *testing.T) {
 		}
 	}
 	if machine, have, err := readELF(bytes.NewReader(text.Bytes())); machine != elf.EM_ARM || have != loader || err != nil {
-		t.Errorf("it is for %v with %q, %v", machine, have, err)
+		t.Errorf("readELF = %v, %q, %v; want ARM and %q", machine, have, err, loader)
 	}
 }

@@ -75,7 +75,7 @@ func (h *harness) execInContainer(image, id, output string) string {
 		h.t.Fatal(err)
 	}
 	logged := ""
-	h.eventually("what a command in the container says", func() bool {
+	h.eventually("the output of the exec command", func() bool {
 		text, _ := os.ReadFile(result)
 		logged = string(text)
 		return strings.Contains(logged, "say over: done\n")
@@ -91,16 +91,16 @@ func (h *harness) wantNoLeftovers(specs ...Spec) {
 		h.t.Fatal(err)
 	}
 	if dir := filepath.Dir(h.logs); strings.Contains(string(mounts), dir) {
-		h.t.Errorf("something is mounted below %s:\n%s", dir, mounts)
+		h.t.Errorf("mounts remain below %s:\n%s", dir, mounts)
 	}
 	for _, s := range specs {
 		if _, err := os.Lstat(s.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
-			h.t.Errorf("what %s wrote is left: %v", s.ID, err)
+			h.t.Errorf("the writable layer of %s was not removed: %v", s.ID, err)
 		}
 		if groups := h.cgroups(); groups != nil {
 			for _, dir := range groups.Group(fileName(s.ID)).Dirs() {
 				if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-					h.t.Errorf("the control group %s is left: %v", dir, err)
+					h.t.Errorf("cgroup %s was not removed: %v", dir, err)
 				}
 			}
 		}
@@ -118,33 +118,33 @@ func TestContainers(t *testing.T) {
 	st := h.start(spec)
 	h.waitForOutput("web", "ready")
 	if out := h.stdout("web"); !strings.HasPrefix(out, "hello\n") || !strings.Contains(out, "see: 1\n") {
-		t.Errorf("it says %q", out)
+		t.Errorf("output = %q, want \"hello\" and one visible process", out)
 	}
 	if out := h.stdout("web"); slices.Contains(h.c.Mode().Controllers, "memory") && !strings.Contains(out, ": 67108864\n") {
-		t.Errorf("it does not see its limit: %q", out)
+		t.Errorf("output = %q, want the memory limit 67108864", out)
 	}
 	// The two streams are copied independently, so stderr can reach its file after stdout.
 	h.eventually("the warning on stderr", func() bool { return h.readLogs("web.stderr") == "careful\n" })
 	if stats, err := h.c.Stats(h.ctx(), "web"); err != nil || stats.Pids == 0 {
-		t.Errorf("measured: %+v, %v", stats, err)
+		t.Errorf("stats = %+v, %v; want at least one process", stats, err)
 	}
 
 	logged := h.execInContainer(image, "web", "see , self , host , mount tmpfs /mnt , link /proc/1/exe")
 	if !strings.HasPrefix(logged, "see: 1 ") || !strings.Contains(logged, "CapBnd=00000000a80425fb") || !strings.Contains(logged, "Seccomp=2") || !strings.Contains(logged, "mount tmpfs /mnt: operation not permitted") {
-		t.Errorf("within: %s", logged)
+		t.Errorf("exec output = %s, want the container's capabilities and seccomp filter", logged)
 	}
 
 	if err := h.c.Signal(h.ctx(), "web", syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	if e := h.awaitExit("web"); e.Code != 7 || e.Signal != 0 {
-		t.Errorf("it ended with %+v", e)
+		t.Errorf("exit = %+v, want code 7", e)
 	}
 	if _, err := os.Stat(spec.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("what it wrote is left: %v", err)
+		t.Errorf("the writable layer was not removed: %v", err)
 	}
 	if _, err := os.Stat("/proc/" + strconv.Itoa(st.PID)); err == nil {
-		t.Error("its process is left")
+		t.Error("the container's process still exists")
 	}
 
 	spec = h.containerSpec(image, "long", "sleep")
@@ -153,16 +153,16 @@ func TestContainers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e := h.awaitExit("long"); e.Signal != 9 {
-		t.Errorf("killed: %+v", e)
+		t.Errorf("exit = %+v, want SIGKILL", e)
 	}
 
 	spec = h.containerSpec(image, "none", "")
 	spec.Command = "missing"
 	if _, err := h.c.Start(h.ctx(), spec); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "/usr/bin") {
-		t.Errorf("without its program: %v", err)
+		t.Errorf("missing executable: error = %v, want ErrUnrunnable with the PATH", err)
 	}
 	if _, err := os.Stat(spec.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("of a start that failed is left: %v", err)
+		t.Errorf("the writable layer of a failed start was not removed: %v", err)
 	}
 }
 
@@ -181,14 +181,14 @@ func TestContainersSurviveSupervisorCrash(t *testing.T) {
 	h.startAndConnect()
 	h.pollExit("gone")
 	if _, err := os.Stat(gone.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("what it wrote is left: %v", err)
+		t.Errorf("the writable layer was not removed: %v", err)
 	}
 	if err := h.c.Signal(h.ctx(), "db", syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	h.pollExit("db")
 	if out := h.stdout("db"); !strings.HasSuffix(out, "read /kept: x\n") {
-		t.Errorf("it says %q", out)
+		t.Errorf("output = %q, want the content of /kept", out)
 	}
 }
 
@@ -218,7 +218,7 @@ func TestContainersSurviveUpgrade(t *testing.T) {
 		h.connect()
 		for _, s := range all[i:] {
 			if logged := h.execInContainer(image, s.ID, "read /kept"); !strings.HasPrefix(logged, "read /kept: "+s.ID+"\n") {
-				t.Errorf("a command in %s says %q", s.ID, logged)
+				t.Errorf("exec in %s: output = %q, want the content of /kept", s.ID, logged)
 			}
 		}
 		s := all[i]
@@ -226,10 +226,10 @@ func TestContainersSurviveUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 		if e := h.pollExit(s.ID); e.Code != i+3 && !e.Unknown || e.Unknown && i < 2 {
-			t.Errorf("%s ended with %+v", s.ID, e)
+			t.Errorf("%s: exit = %+v, want code %d", s.ID, e, i+3)
 		}
 		if out := h.stdout(s.ID); !strings.HasSuffix(out, "read /kept: "+s.ID+"\n") {
-			t.Errorf("%s says %q", s.ID, out)
+			t.Errorf("%s: output = %q, want the content of /kept", s.ID, out)
 		}
 	}
 	h.wantNoLeftovers(all...)
@@ -258,21 +258,21 @@ func TestContainerLeftoversAreRemoved(t *testing.T) {
 	h.rc.Crash = crashPlan{At: pointFork}
 	h.startAndConnect()
 	if e := h.pollExit("old"); !e.Reboot {
-		t.Errorf("it ended with %+v", e)
+		t.Errorf("exit = %+v, want Reboot", e)
 	}
 	h.wantNoLeftovers(old)
 
 	victim := h.containerSpec(image, "victim", "wait")
 	if st, err := h.c.Start(h.ctx(), victim); err == nil {
-		t.Fatalf("the supervisor survived: %+v", st)
+		t.Fatalf("the supervisor did not crash: %+v", st)
 	}
 	<-h.done
 	if _, err := os.Stat(victim.Box.Scratch); err != nil {
-		t.Errorf("the start was not interrupted where it should: %v", err)
+		t.Errorf("the start was interrupted before it created the writable layer: %v", err)
 	}
 	h.rc.Crash = crashPlan{}
 	h.startAndConnect()
-	h.eventually("the end of what was interrupted", func() bool {
+	h.eventually("the cleanup of the interrupted start", func() bool {
 		_, err := os.Stat(victim.Box.Scratch)
 		return errors.Is(err, os.ErrNotExist)
 	})
@@ -282,7 +282,7 @@ func TestContainerLeftoversAreRemoved(t *testing.T) {
 	wrong := h.containerSpec(image, "wrong", "wait")
 	wrong.Box.Scratch = volume
 	if _, err := h.c.Start(h.ctx(), wrong); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "does not exist") {
-		t.Errorf("with a folder of somebody else's: %v", err)
+		t.Errorf("with an unrelated directory: error = %v, want ErrUnrunnable", err)
 	}
 	for _, name := range []string{filepath.Join(volume, "kept"), filepath.Join(other, "upper"), filepath.Join(image, "bin/testprobe")} {
 		if _, err := os.Stat(name); err != nil {
@@ -325,7 +325,7 @@ func TestContainerTerminal(t *testing.T) {
 		}
 	}
 	if want := "tty: /dev/pts/0\r\nsize: 97x31\r\nlistening\r\nhello\r\nhear: hello\r\nsize: 120x40\r\n"; logged != want {
-		t.Errorf("it says %q, not %q", logged, want)
+		t.Errorf("output = %q, want %q", logged, want)
 	}
 }
 
@@ -347,7 +347,7 @@ func TestContainerStartLeavesSupervisorUnchanged(t *testing.T) {
 		spec.OOMScoreAdj = 300
 		st := h.start(spec)
 		if own, now := score(st.PID), score(h.cmd.Process.Pid); own != "300" || now != before {
-			t.Errorf("the kernel ends the task by %s, and the supervisor by %s instead of %s", own, now, before)
+			t.Errorf("OOM scores: task %s, supervisor %s; want 300 and %s", own, now, before)
 		}
 		text, err := os.ReadFile(filepath.Join(h.rc.Dir, "tasks", fileName(spec.ID)+".json"))
 		if err != nil {
@@ -356,7 +356,7 @@ func TestContainerStartLeavesSupervisorUnchanged(t *testing.T) {
 		noted, err := decodeRecord(text)
 		now, err2 := readStat(st.PID)
 		if err != nil || err2 != nil || noted.Start != now.start {
-			t.Errorf("noted is %+v, the process is %+v: %v, %v", noted, now, err, err2)
+			t.Errorf("recorded %+v, want the start time of process %+v: %v, %v", noted, now, err, err2)
 		}
 	}
 }
@@ -375,10 +375,10 @@ func TestContainerLimits(t *testing.T) {
 		s.PidsLimit = 40
 		h.start(s)
 		if e := h.awaitExit("bomb"); e.Code != 0 && e.Code != 2 { // a Go program exits if it cannot create a thread
-			t.Errorf("the one that forks ended with %+v", e)
+			t.Errorf("fork bomb: exit = %+v, want code 0 or 2", e)
 		}
 		if out := h.stdout("bomb") + h.readLogs("bomb.stderr"); !strings.Contains(out, "resource temporarily unavailable") && !strings.Contains(out, "errno=11") {
-			t.Errorf("the one that forks was told %q", out)
+			t.Errorf("fork bomb: output = %q, want EAGAIN", out)
 		}
 	}
 	if has("memory") {
@@ -386,7 +386,7 @@ func TestContainerLimits(t *testing.T) {
 		s.MemoryLimit = 48 << 20
 		h.start(s)
 		if e := h.awaitExit("eater"); !e.OOMKilled || e.Signal != 9 {
-			t.Errorf("the one that eats memory ended with %+v", e)
+			t.Errorf("task over its memory limit: exit = %+v, want an OOM kill", e)
 		}
 	}
 	disk := filepath.Join(filepath.Dir(h.logs), "disk")
@@ -402,10 +402,10 @@ func TestContainerLimits(t *testing.T) {
 	h.start(s)
 	h.awaitExit("filler")
 	if out := h.stdout("filler"); !strings.Contains(out, "no space left on device") {
-		t.Errorf("the one that fills its disk was told %q", out)
+		t.Errorf("task that fills its disk: output = %q, want ENOSPC", out)
 	}
 	if left, err := os.ReadDir(disk); err != nil || len(left) > 0 {
-		t.Errorf("its disk still has %v, %v", left, err)
+		t.Errorf("files on the disk = %v, %v; want none", left, err)
 	}
 
 	if err := h.c.Signal(h.ctx(), "neighbour", syscall.SIGTERM); err != nil {
@@ -413,7 +413,7 @@ func TestContainerLimits(t *testing.T) {
 	}
 	h.awaitExit("neighbour")
 	if out := h.stdout("neighbour"); !strings.HasSuffix(out, "fork 3: 3\neat 32: done\nfill /file 3: done\n") {
-		t.Errorf("the neighbour says %q", out)
+		t.Errorf("the other task's output = %q, want all its steps to succeed", out)
 	}
 }
 
@@ -476,7 +476,7 @@ func BenchmarkRunc(b *testing.B) {
 			b.Fatal(err)
 		}
 		if _, err := out.Read(make([]byte, 1)); err != nil {
-			b.Fatal("it says nothing: ", err)
+			b.Fatal("no output: ", err)
 		}
 		all = append(all, time.Since(begin))
 		c.Wait()
@@ -536,7 +536,7 @@ func BenchmarkContainers(b *testing.B) {
 		inits := 0.0
 		for _, s := range running {
 			if s.Exit != nil {
-				b.Fatalf("%s has ended: %+v", s.ID, s.Exit)
+				b.Fatalf("%s has exited: %+v", s.ID, s.Exit)
 			}
 			if s.ID != "first" {
 				inits += pss(b, s.PID)
@@ -565,7 +565,7 @@ func TestTerminalSurvivesSupervisorRestart(t *testing.T) {
 	mute.Box.Terminal, mute.Stdout, mute.Stderr = true, Output{}, Output{}
 	h.start(mute)
 	if e := h.awaitExit("mute"); e.Code != 3 {
-		t.Errorf("one that nobody reads ended with %+v", e)
+		t.Errorf("task whose output is not read: exit = %+v, want code 3", e)
 	}
 	idle := h.containerSpec(image, "idle", "hear")
 	idle.Box.Input = true
@@ -578,7 +578,7 @@ func TestTerminalSurvivesSupervisorRestart(t *testing.T) {
 		if err := h.c.Signal(h.ctx(), "web", what); err != nil {
 			t.Fatal(err)
 		}
-		h.eventually("the next word", func() bool { return strings.Count(h.stdout("web"), "ready\r\n") == times })
+		h.eventually("the next output", func() bool { return strings.Count(h.stdout("web"), "ready\r\n") == times })
 	}
 	before := h.agentPID()
 	h.cmd.Process.Signal(syscall.SIGHUP)
@@ -592,14 +592,14 @@ func TestTerminalSurvivesSupervisorRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e := h.pollExit("web"); e.Code != 7 && !e.Unknown || kernelKeepsExitStatus() && e.Unknown {
-		t.Errorf("it ended with %+v", e)
+		t.Errorf("exit = %+v, want code 7", e)
 	}
 	want := "tty: /dev/pts/0\r\nshownwrite /dev/console shown: done\r\ncareful\r\nwarn careful: done\r\nready\r\nwait: user defined signal 1\r\nready\r\nwait: interrupt\r\nready\r\nwait: terminated\r\n"
 	if out := h.stdout("web"); out != want || h.readLogs("web.stderr") != "" {
 		t.Errorf("unexpected stdout %q, want %q and stderr %q", out, want, h.readLogs("web.stderr"))
 	}
 	if all, err := h.c.List(h.ctx()); err != nil || slices.ContainsFunc(all, func(s Status) bool { return s.ID == "idle" && s.Exit != nil }) {
-		t.Errorf("an input that does not end has ended: %+v, %v", all, err)
+		t.Errorf("the task that waits for input has exited: %+v, %v", all, err)
 	}
 	if err := h.c.Kill(h.ctx(), "idle"); err != nil {
 		t.Error(err)
@@ -626,7 +626,7 @@ func TestDevicePermissions(t *testing.T) {
 		for _, logged := range []string{h.stdout(id), h.execInContainer(image, id, "read /dev/own , write /dev/own x , write /dev/null x")} {
 			if !strings.Contains(logged, "read /dev/own: read /dev/own: "+want[0]) && !strings.Contains(logged, "read /dev/own: open /dev/own: "+want[0]) ||
 				!strings.Contains(logged, "write /dev/own x: write /dev/own: "+want[1]) && !strings.Contains(logged, "write /dev/own x: open /dev/own: "+want[1]) || !strings.Contains(logged, "write /dev/null x: done") {
-				t.Errorf("access %q: %s", access, logged)
+				t.Errorf("access %q: %s, want %q", access, logged, want)
 			}
 		}
 		if err := h.c.Kill(h.ctx(), id); err != nil {
@@ -657,7 +657,7 @@ func TestDeviceFilterReplacesNoDev(t *testing.T) {
 		t.Errorf("got %q, want %q", out, want)
 	}
 	if out := h.execInContainer(image, "web", "read /other"); !strings.Contains(out, "operation not permitted") {
-		t.Errorf("an exec command got %q", out)
+		t.Errorf("an exec command got %q, want \"operation not permitted\"", out)
 	}
 	if info, err := os.Stat(own); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the host's device has changed: %v, %v", info, err)

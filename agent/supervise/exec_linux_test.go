@@ -29,7 +29,7 @@ func (h *harness) startExec(task string, number uint64) int {
 		h.t.Fatal(err)
 	}
 	pid := 0
-	h.eventually("a command in the task", func() bool {
+	h.eventually("the exec command to start", func() bool {
 		text, _ := os.ReadFile(file)
 		pid, _ = strconv.Atoi(strings.TrimSpace(string(text)))
 		return pid > 0
@@ -49,19 +49,19 @@ func TestExecEndsWithAgent(t *testing.T) {
 				t.Fatal(err)
 			}
 			if isAlive(left) || !isAlive(stays) || !isAlive(st.PID) {
-				t.Errorf("after the end of one it lives: %v, the other: %v, the task: %v", isAlive(left), isAlive(stays), isAlive(st.PID))
+				t.Errorf("alive: canceled command %v, other command %v, task %v; want false, true, true", isAlive(left), isAlive(stays), isAlive(st.PID))
 			}
 			h.c.call(h.ctx(), request{Verb: verbTestExit, Signal: 3})
-			h.eventually("the end of an agent's commands", func() bool { return !isAlive(stays) })
+			h.eventually("the agent's exec commands to exit", func() bool { return !isAlive(stays) })
 			h.connect()
 			stray, grouped := h.startExec("web", 1), h.c.Mode().Cgroup
 			h.crash()
 			h.startAndConnect()
 			if grouped && isAlive(stray) {
-				t.Error("a command outlives its supervisor and the next")
+				t.Error("an exec command survived a restart of the supervisor")
 			}
 			if !isAlive(st.PID) {
-				t.Error("the task has ended")
+				t.Error("the task has exited")
 			}
 			if err := h.c.Kill(h.ctx(), "web"); err != nil {
 				t.Fatal(err)
@@ -72,7 +72,7 @@ func TestExecEndsWithAgent(t *testing.T) {
 			}
 			spec := h.sh("web", "true")
 			if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: 5}); !errors.Is(err, ErrExited) {
-				t.Errorf("exec in a task that has exited: %v", err)
+				t.Errorf("exec in a task that has exited: %v, want ErrExited", err)
 			}
 		})
 	}
@@ -89,7 +89,7 @@ func TestExecKeepsBackgroundProcesses(t *testing.T) {
 		t.Fatal(err)
 	}
 	var shell, background int
-	h.eventually("the end of the command", func() bool {
+	h.eventually("the command to exit", func() bool {
 		text, _ := os.ReadFile(file)
 		fmt.Sscan(string(text), &shell, &background)
 		groups, _ := readCgroupFile(background)
@@ -123,7 +123,7 @@ func TestOutputEndsDespiteOpenPipe(t *testing.T) {
 	}
 	s.stopOutput()
 	if copyOutput(&out, s.parent[1], 0); out.String() != "last" {
-		t.Errorf("got %q", out.String())
+		t.Errorf("got %q, want \"last\"", out.String())
 	}
 }
 
@@ -141,12 +141,12 @@ func TestUpgradeDuringExec(t *testing.T) {
 			t.Fatal(err)
 		}
 		there := func(file string) bool { _, err := os.Stat(file); return err == nil }
-		h.eventually("a command in the task", func() bool { return there(begun) })
+		h.eventually("the exec command to start", func() bool { return there(begun) })
 		before := h.agentPID()
 		h.cmd.Process.Signal(syscall.SIGHUP)
-		h.eventually("the end of the agent", func() bool { return !isAlive(before) })
+		h.eventually("the agent to exit", func() bool { return !isAlive(before) })
 		if !there(done) {
-			t.Error("it had to be killed, as it waited for its command")
+			t.Error("the agent was killed while it waited for its exec command")
 		}
 	})
 }
@@ -191,6 +191,6 @@ func TestReexecBeforeExecStarts(t *testing.T) {
 	old.suspend()
 	next.start(slices.Collect(maps.Values(old.pending)))
 	if err := <-failed; err == nil || !strings.Contains(err.Error(), "run the command again") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want advice to run the command again", err)
 	}
 }

@@ -16,7 +16,7 @@ func (h *harness) crashBoth() {
 	h.cmd.Process.Kill()
 	syscall.Kill(agent, syscall.SIGKILL)
 	<-h.done
-	h.eventually("the agent's end", func() bool { return !isAlive(agent) })
+	h.eventually("the agent to exit", func() bool { return !isAlive(agent) })
 }
 
 // holderPID returns the descriptor holder's PID, or 0 if none is recorded.
@@ -39,17 +39,17 @@ func TestOutputAndExitSurviveDoubleCrash(t *testing.T) {
 		h.startAndConnect()
 		e := h.pollExit("task")
 		if kernelKeepsExitStatus() && (e.Unknown || e.Code != 3) {
-			t.Errorf("it ended as %+v", e)
+			t.Errorf("exit = %+v, want code 3", e)
 		}
 		if out, err := h.stdout("task"), h.readLogs("task.stderr"); out != "last words\n" || err != "of it\n" {
-			t.Errorf("output %q and %q", out, err)
+			t.Errorf("output %q and %q, want the last line of each stream", out, err)
 		}
 		h.openGate("on")
 		if e := h.pollExit("living"); kernelKeepsExitStatus() && e.Code != 4 {
-			t.Errorf("what went on ended as %+v", e)
+			t.Errorf("surviving task: exit = %+v, want code 4", e)
 		}
 		if out := h.stdout("living"); out != "one\ntwo\n" {
-			t.Errorf("output %q", out)
+			t.Errorf("output %q, want both lines", out)
 		}
 	})
 }
@@ -58,16 +58,16 @@ func TestHolderLifecycle(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t).startAndConnect()
 	if h.holderPID() != 0 {
-		t.Error("there is a keeper before there is a task")
+		t.Error("the descriptor holder runs before the first task")
 	}
 	h.start(h.sh("task", h.afterGate("go", "exit 3")))
 	first := h.holderPID()
 	if !isAlive(first) {
-		t.Fatal("there is no keeper")
+		t.Fatal("the descriptor holder is not running")
 	}
 	parent, err := readStat(first)
 	if err != nil || parent.ppid != h.cmd.Process.Pid {
-		t.Errorf("the keeper is a child of %d: %v", parent.ppid, err)
+		t.Errorf("the descriptor holder's parent = %d, %v; want the supervisor", parent.ppid, err)
 	}
 
 	// It is replaced when killed.
@@ -96,7 +96,7 @@ func TestHolderLifecycle(t *testing.T) {
 	// An upgrade replaces it.
 	third := h.holderPID()
 	h.cmd.Process.Signal(syscall.SIGHUP)
-	h.eventually("the end of the keeper from before the upgrade", func() bool { return !isAlive(third) })
+	h.eventually("the old descriptor holder to exit", func() bool { return !isAlive(third) })
 	h.connect()
 
 	// After a graceful exit, it remains only if tasks are still running.
@@ -104,7 +104,7 @@ func TestHolderLifecycle(t *testing.T) {
 	h.cmd.Process.Signal(syscall.SIGTERM)
 	<-h.done
 	if !isAlive(fourth) {
-		t.Error("the keeper ended before the task")
+		t.Error("the descriptor holder exited before the task")
 	}
 	h.startAndConnect()
 	h.openGate("go")
@@ -112,7 +112,7 @@ func TestHolderLifecycle(t *testing.T) {
 	fifth := h.holderPID()
 	h.cmd.Process.Signal(syscall.SIGTERM)
 	<-h.done
-	h.eventually("the last keeper's end", func() bool { return !isAlive(fifth) })
+	h.eventually("the last descriptor holder to exit", func() bool { return !isAlive(fifth) })
 }
 
 // An orphaned holder exits on SIGTERM, so that it does not delay a host shutdown.

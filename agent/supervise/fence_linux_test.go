@@ -40,7 +40,7 @@ func (h *harness) silentSpec(id, script string) Spec {
 // less the tolerance early. TestFencePersistence checks the exact deadline with a fake clock.
 func (h *harness) wantExitAt(pid int, at, early time.Duration) {
 	h.t.Helper()
-	h.eventually("the end of a fenced task", func() bool { return !isAlive(pid) })
+	h.eventually("the fenced task to exit", func() bool { return !isAlive(pid) })
 	if now := boottime(); now < at-early {
 		h.t.Errorf("the process exited %v before its deadline", at-now)
 	}
@@ -83,12 +83,12 @@ func TestFencedTaskIsKilledWithoutAgent(t *testing.T) {
 				sent, _ = h.renewLease(guarded, after)
 			}
 			if !isAlive(st.PID) {
-				t.Fatal("it died although its lease was renewed")
+				t.Fatal("the task was killed although its lease was renewed")
 			}
 			row.what(h)
 			h.wantExitAt(st.PID, sent+after, after/10) // the persisted lease may be that much older
 			if !isAlive(free.PID) {
-				t.Error("what is not guarded died, too")
+				t.Error("a task without a lease was killed too")
 			}
 		})
 	}
@@ -103,23 +103,23 @@ func TestExpiredAllocStaysDown(t *testing.T) {
 	sent, _ := h.renewLease("a1", after)
 	h.wantExitAt(st.PID, sent+after, 0)
 	if _, expired := h.renewLease("a1", time.Hour); !reflect.DeepEqual(expired, []string{"a1"}) {
-		t.Errorf("fallen after another renewal: %v", expired)
+		t.Errorf("expired after another renewal = %v, want a1", expired)
 	}
 	if _, err := h.c.Start(h.ctx(), h.silentSpec("a1/main/2", "sleep 1000")); !errors.Is(err, ErrFenced) {
-		t.Errorf("start of a fallen allocation: %v", err)
+		t.Errorf("start of an expired allocation: error = %v, want ErrFenced", err)
 	}
 	h.crash()
 	h.launch()
 	h.connect()
 	if _, err := h.c.Start(h.ctx(), h.silentSpec("a1/main/2", "sleep 1000")); !errors.Is(err, ErrFenced) {
-		t.Errorf("start of a fallen allocation by the next supervisor: %v", err)
+		t.Errorf("start of an expired allocation after a restart: error = %v, want ErrFenced", err)
 	}
 	if err := h.c.Unguard(h.ctx(), []string{"a1"}); err != nil {
 		t.Fatal(err)
 	}
 	h.start(h.silentSpec("a1/main/3", "sleep 1000"))
 	if _, err := os.Stat(filepath.Join(h.rc.Dir, "fence.json")); !os.IsNotExist(err) {
-		t.Errorf("the file of an empty fence: %v", err)
+		t.Errorf("the fence file exists without leases: %v", err)
 	}
 }
 
@@ -147,35 +147,35 @@ func TestFencePersistence(t *testing.T) {
 	apply(100*time.Second, 101*time.Second)
 	apply(100500*time.Millisecond, 101*time.Second)
 	if got := open("b1").allocs["a"].Sent; got != 100*time.Second {
-		t.Errorf("a renewal that changes little was written: %v", got)
+		t.Errorf("stored renewal = %v, want 100s, because small changes are not written", got)
 	}
 	apply(102*time.Second, 102*time.Second)
 	if got := open("b1").allocs["a"].Sent; got != 102*time.Second {
-		t.Errorf("on disk is %v", got)
+		t.Errorf("stored renewal = %v, want 102s", got)
 	}
 	if got := len(open("b2").allocs); got != 0 {
-		t.Errorf("after a start of the machine %d are guarded", got)
+		t.Errorf("%d leases after a reboot, want none", got)
 	}
 	if expired := apply(112*time.Second, 112*time.Second); !reflect.DeepEqual(expired, []string{"a"}) {
-		t.Errorf("a renewal that came after the deadline: %v", expired)
+		t.Errorf("expired after a late renewal = %v, want a", expired)
 	}
 	f = open("b1")
 	expired, next, err := f.expire(113 * time.Second)
 	if err != nil || !expired["a"].Expired || len(expired) != 1 || next != 172*time.Second {
-		t.Errorf("fallen %v, next %v, %v", expired, next, err)
+		t.Errorf("expired %v, next deadline %v, %v; want a and 172s", expired, next, err)
 	}
 	if got := apply(500*time.Second, 114*time.Second); len(got) != 1 || f.allocs["b"].Sent != 114*time.Second {
-		t.Errorf("a renewal from the future: %v, %v", got, f.allocs["b"])
+		t.Errorf("a renewal from the future: %v, %v; want it capped at the current time", got, f.allocs["b"])
 	}
 	f.apply(fenceUpdate{Removed: []string{"a", "b", "c"}}, 115*time.Second)
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
-		t.Errorf("the file of an empty fence: %v", err)
+		t.Errorf("the fence file exists without leases: %v", err)
 	}
 	if err := os.WriteFile(path, []byte(`{"Ver`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got := len(open("b1").allocs); got != 0 {
-		t.Errorf("of a damaged file %d are guarded", got)
+		t.Errorf("%d leases from a corrupt file, want none", got)
 	}
 }
 
@@ -223,9 +223,9 @@ func TestFenceKillsContainers(t *testing.T) {
 	syscall.Kill(h.agentPID(), syscall.SIGKILL)
 	h.wantExitAt(foreign.Process.Pid, sent+300*time.Millisecond, 0)
 	foreign.Wait()
-	h.eventually("the engine's kill", func() bool { return killed.Load() != nil })
+	h.eventually("the kill request to Docker Engine", func() bool { return killed.Load() != nil })
 	if got := killed.Load(); got != "/containers/c1/kill?signal=KILL" {
-		t.Errorf("the engine was asked %v", got)
+		t.Errorf("request = %v, want SIGKILL for c1", got)
 	}
 	if !isAlive(bystander.Process.Pid) {
 		t.Error("a process of another allocation was killed")

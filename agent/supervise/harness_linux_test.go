@@ -377,7 +377,7 @@ func (h *harness) raceEnv() string {
 // connect waits for an agent to respond, and uses it from then on.
 func (h *harness) connect() {
 	h.t.Helper()
-	h.eventually("an agent that answers", func() bool {
+	h.eventually("the agent to respond", func() bool {
 		conn, err := net.Dial("unix", h.rc.Socket)
 		if err != nil {
 			return false
@@ -410,7 +410,7 @@ func (h *harness) eventually(what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-deadline.C:
-			h.t.Fatalf("waited in vain for %s", what)
+			h.t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
@@ -451,7 +451,7 @@ func (h *harness) start(s Spec) Status {
 		h.t.Fatal(err)
 	}
 	if st.PID == 0 || st.StartedAt.IsZero() {
-		h.t.Fatalf("started task has status %+v", st)
+		h.t.Fatalf("started task has status %+v, want a PID and a start time", st)
 	}
 	return st
 }
@@ -466,7 +466,7 @@ func (h *harness) awaitExit(id string) Exit {
 				return *s.Exit
 			}
 		case <-h.ctx().Done():
-			h.t.Fatalf("no exit of %s", id)
+			h.t.Fatalf("%s did not exit", id)
 		}
 	}
 }
@@ -531,7 +531,7 @@ func (h *harness) cleanUp() {
 	select {
 	case <-h.done:
 	case <-time.After(testTimeout):
-		h.t.Error("the supervisor does not end")
+		h.t.Error("the supervisor did not exit")
 		h.cmd.Process.Kill()
 		<-h.done
 	}
@@ -547,7 +547,7 @@ func (h *harness) cleanUp() {
 		report, _ := os.ReadFile(path)
 		h.t.Errorf("%s", report)
 	}
-	h.eventually("the end of all processes", func() bool {
+	h.eventually("all processes to exit", func() bool {
 		all, _ := listProcesses()
 		found := 0
 		for _, s := range all {
@@ -569,7 +569,7 @@ func (h *harness) removeCgroups() {
 	if c == nil {
 		return
 	}
-	h.eventually("the end of all cgroups", func() bool {
+	h.eventually("all cgroups to be removed", func() bool {
 		return c.Group("").Remove(h.ctx()) == nil // the parents themselves
 	})
 }

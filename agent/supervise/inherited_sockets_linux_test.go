@@ -83,7 +83,7 @@ func TestSocketsOutliveAgent(t *testing.T) {
 	h.crashAgent(1)
 	second := do()
 	if second == first || second != strconv.Itoa(h.agentPID()) {
-		t.Errorf("%s answered, and %s after it was gone", first, second)
+		t.Errorf("responses came from PID %s and then %s, want the new agent's second", first, second)
 	}
 	h.connect()
 	_ = h.cmd.Process.Signal(syscall.SIGHUP)

@@ -16,13 +16,13 @@ func TestInterruptedStartOutcome(t *testing.T) {
 		have partialStart
 		want startOutcome
 	}{
-		{"its group was not made, or nothing was ever in it", partialStart{hasCgroup: true}, outcomeNeverRan},
-		{"something is or was in its group", partialStart{hasCgroup: true, cgroupUsed: true}, outcomeUnknown},
-		{"the keeper has its process", partialStart{hasCgroup: true, cgroupUsed: true, hasPidfd: true}, outcomeFound},
-		{"the keeper has its process, which has not run yet", partialStart{hasCgroup: true, hasPidfd: true}, outcomeFound},
-		{"no group, before the fork", partialStart{notForked: true}, outcomeNeverRan},
-		{"no group, at the fork or after it", partialStart{}, outcomeUnknown},
-		{"no group, and the keeper has its process", partialStart{hasPidfd: true}, outcomeFound},
+		{"the cgroup is missing or was never used", partialStart{hasCgroup: true}, outcomeNeverRan},
+		{"the cgroup was used", partialStart{hasCgroup: true, cgroupUsed: true}, outcomeUnknown},
+		{"the descriptor holder has the process", partialStart{hasCgroup: true, cgroupUsed: true, hasPidfd: true}, outcomeFound},
+		{"the descriptor holder has a process that has not run yet", partialStart{hasCgroup: true, hasPidfd: true}, outcomeFound},
+		{"no cgroup, before the fork", partialStart{notForked: true}, outcomeNeverRan},
+		{"no cgroup, at or after the fork", partialStart{}, outcomeUnknown},
+		{"no cgroup, and the descriptor holder has the process", partialStart{hasPidfd: true}, outcomeFound},
 	} {
 		if got := c.have.outcome(); got != c.want {
 			t.Errorf("%s: fate %d, want %d", c.name, got, c.want)
@@ -42,7 +42,7 @@ func TestInterruptedRecord(t *testing.T) {
 		{taskRecord{Boot: "before"}, false},
 	} {
 		if got := c.have.isInterrupted("now"); got != c.want {
-			t.Errorf("%+v: interrupted %v", c.have, got)
+			t.Errorf("%+v: interrupted %v, want %v", c.have, got, c.want)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func (h *harness) crashDuringStart(d crashPlan, script string) Spec {
 	h.startAndConnect()
 	s := h.sh("victim", "echo ran; "+script)
 	if st, err := h.c.Start(h.ctx(), s); err == nil {
-		h.t.Fatalf("the supervisor survived: %+v", st)
+		h.t.Fatalf("the supervisor did not crash: %+v", st)
 	}
 	<-h.done
 	h.rc.Crash = crashPlan{}
@@ -101,24 +101,24 @@ func TestCrashBeforeFork(t *testing.T) {
 				s := h.crashDuringStart(crashPlan{At: pointFork, KillHolder: holder}, "exit 3")
 				all, err := h.c.List(h.ctx())
 				if err != nil || len(all) != 0 {
-					t.Errorf("the supervisor knows %+v, %v", all, err)
+					t.Errorf("tasks = %+v, %v; want none", all, err)
 				}
 				for _, dir := range []string{"tasks", "pipes"} {
 					if left, err := os.ReadDir(filepath.Join(h.rc.Dir, dir)); len(left) != 0 || err != nil {
-						t.Errorf("left in %s: %v, %v", dir, left, err)
+						t.Errorf("left in %s: %v, %v; want no files", dir, left, err)
 					}
 				}
 				if c := h.cgroups(); c != nil && c.UnifiedParent() != "" {
 					if _, err := os.Stat(c.Group(fileName(s.ID)).UnifiedDir()); !os.IsNotExist(err) {
-						t.Errorf("its cgroup is left: %v", err)
+						t.Errorf("the task's cgroup was not removed: %v", err)
 					}
 				}
 				h.start(s)
 				if e := h.pollExit(s.ID); e.Code != 3 || e.Unknown {
-					t.Errorf("got %+v", e)
+					t.Errorf("exit = %+v, want code 3", e)
 				}
 				if out := h.stdout(s.ID); out != "ran\n" {
-					t.Errorf("output %q", out)
+					t.Errorf("output %q, want one run", out)
 				}
 			})
 		})
@@ -136,7 +136,7 @@ func TestCrashAfterFork(t *testing.T) {
 		if !kernelKeepsExitStatus() {
 			h.openGate("go")
 			if e, out := h.pollExit(s.ID), h.stdout(s.ID); !e.Unknown && e.Code != 5 || strings.Count(out, "ran") > 1 {
-				t.Errorf("got %+v, output %q", e, out)
+				t.Errorf("got %+v, output %q; want code 5 or unknown, and at most one run", e, out)
 			}
 			return
 		}
@@ -145,10 +145,10 @@ func TestCrashAfterFork(t *testing.T) {
 		h.startAndConnect()
 		h.openGate("go")
 		if e := h.pollExit(s.ID); e.Code != 5 || e.Unknown {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want code 5", e)
 		}
 		if out := h.stdout(s.ID); out != "ran\nend\n" {
-			t.Errorf("output %q", out)
+			t.Errorf("output %q, want one complete run", out)
 		}
 	})
 }
@@ -166,13 +166,13 @@ func TestCrashAfterTaskExit(t *testing.T) {
 				}
 				e := h.pollExit(s.ID)
 				if known && (e.Code != 7 || e.Unknown) || !known && (!e.Unknown || !strings.Contains(e.Message, "interrupted")) {
-					t.Errorf("got %+v", e)
+					t.Errorf("exit = %+v, want code 7, or unknown if the kernel does not keep it", e)
 				}
 				if e.At.IsZero() || time.Since(e.At) > testTimeout {
-					t.Errorf("it ended at %v", e.At)
+					t.Errorf("exit time = %v, want a recent one", e.At)
 				}
 				if out := h.stdout(s.ID); !holder && out != "ran\n" || strings.Count(out, "\n") > 1 {
-					t.Errorf("output %q", out)
+					t.Errorf("output %q, want at most one run", out)
 				}
 			})
 		})
@@ -201,7 +201,7 @@ func TestCrashAtAnyPointOfStart(t *testing.T) {
 			e, out := h.pollExit(s.ID), h.stdout(s.ID)
 			sure := kernelKeepsExitStatus() && h.c.Mode().Cgroup
 			if sure && (e.Code != 3 || e.Unknown || out != "ran\n") || !e.Unknown && e.Code != 3 || len(out) > len("ran\n") {
-				t.Errorf("after %d times 0.6 ms: got %+v, output %q", i, e, out)
+				t.Errorf("after %d times 0.6 ms: got %+v, output %q; want code 3 and at most one run", i, e, out)
 			}
 		}
 	})

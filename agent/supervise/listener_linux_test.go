@@ -35,16 +35,16 @@ func TestStandaloneSupervisor(t *testing.T) {
 		h.waitForOutput("long", "ready")
 		h.exitAgent()
 		h.openGate("go")
-		h.eventually("the end of the task, known without an agent", func() bool {
+		h.eventually("the task to be reaped without an agent", func() bool {
 			_, err := readStat(task.PID)
 			return err != nil
 		})
 		if s, err := readStat(long.PID); err != nil || s.ppid != h.cmd.Process.Pid {
-			t.Errorf("the parent of a task without an agent: %+v, %v", s, err)
+			t.Errorf("task without an agent: %+v, %v; want the supervisor as its parent", s, err)
 		}
 		h.dial()
 		if e := h.awaitExit("task"); e.Code != 7 || e.Unknown || h.stdout("task") != "bye\n" {
-			t.Errorf("got %+v, output %q", e, h.stdout("task"))
+			t.Errorf("got %+v, output %q; want code 7 and \"bye\"", e, h.stdout("task"))
 		}
 
 		// It re-executes while an agent is connected, which must reconnect.
@@ -52,12 +52,12 @@ func TestStandaloneSupervisor(t *testing.T) {
 		select {
 		case <-h.c.Done():
 		case <-h.ctx().Done():
-			t.Fatal("the supervisor did not replace itself")
+			t.Fatal("the supervisor did not re-execute")
 		}
 		h.exitAgent()
 		h.dial()
 		if s, err := readStat(long.PID); err != nil || s.ppid != h.cmd.Process.Pid {
-			t.Errorf("the parent of a task after an upgrade: %+v, %v", s, err)
+			t.Errorf("task after an upgrade: %+v, %v; want the supervisor as its parent", s, err)
 		}
 
 		// It stops its tasks when it exits, gracefully at first.
@@ -65,10 +65,10 @@ func TestStandaloneSupervisor(t *testing.T) {
 		h.wantExitStatus(0)
 		h.wantAllGone([]int{long.PID})
 		if got := h.stdout("long"); got != "ready\npolite\n" {
-			t.Errorf("output %q", got)
+			t.Errorf("output %q, want a graceful stop", got)
 		}
 		if HasStandalone(h.rc.Dir) {
-			t.Error("it is gone and its socket is there")
+			t.Error("the socket remains after the supervisor exited")
 		}
 	})
 }

@@ -21,7 +21,7 @@ Anonymous:             0 kB
 Anonymous:             0 kB
 `
 	if got := cleanMappings(strings.NewReader(smaps), "/opt/my cluster"); !slices.Equal(got, []memoryMapping{{0x400000, 0x1001000}}) {
-		t.Errorf("%x", got)
+		t.Errorf("mappings = %x, want only the binary's clean range", got)
 	}
 }
 
@@ -29,7 +29,7 @@ func TestSettleReleasesMemory(t *testing.T) {
 	before := residentFileBytes(t)
 	ReleaseMemory()
 	if after := residentFileBytes(t); after >= before {
-		t.Errorf("%d bytes of the program are mapped, %d were before", after, before)
+		t.Errorf("%d bytes of the binary are resident, want less than %d", after, before)
 	}
 }
 
@@ -41,7 +41,7 @@ func residentFileBytes(t *testing.T) (bytes int64) {
 	}
 	pages, ok := parseUint32(strings.Fields(string(text))[2])
 	if !ok {
-		t.Fatalf("%s", text)
+		t.Fatalf("unexpected process status: %s", text)
 	}
 	return int64(pages) * int64(os.Getpagesize())
 }

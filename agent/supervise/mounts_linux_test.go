@@ -28,12 +28,12 @@ func TestMounts(t *testing.T) {
 		text, _ := os.ReadFile(filepath.Join(dir, "data", name))
 		return string(text)
 	}
-	h.eventually("what the task writes", func() bool { return strings.HasSuffix(read("refused"), "\n") })
+	h.eventually("the task's output file", func() bool { return strings.HasSuffix(read("refused"), "\n") })
 	if !strings.Contains(read("seen"), "kept") || !strings.Contains(read("refused"), "Read-only") {
-		t.Errorf("the task saw %q and was told %q", read("seen"), read("refused"))
+		t.Errorf("the task read %q and its write failed with %q, want \"kept\" and a read-only error", read("seen"), read("refused"))
 	}
 	if entries, err := os.ReadDir(own + "/data"); err != nil || len(entries) > 0 {
-		t.Errorf("others see it, too: %v %v", entries, err)
+		t.Errorf("the mount is visible on the host: %v %v", entries, err)
 	}
 	within := h.sh("db", "echo here >"+own+"/data/errand")
 	within.Stdout, within.Stderr = Output{}, Output{}
@@ -41,10 +41,10 @@ func TestMounts(t *testing.T) {
 	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &within, ExecID: 1, Files: [3]string{null, null, null}}); err != nil {
 		t.Fatal(err)
 	}
-	h.eventually("what a command in the task writes", func() bool { return read("errand") == "here\n" })
+	h.eventually("the exec command's output file", func() bool { return read("errand") == "here\n" })
 	spec.ID, spec.Mounts[0].Source = "other", filepath.Join(dir, "gone")
 	if _, err := h.c.Start(h.ctx(), spec); err == nil || !strings.Contains(err.Error(), "gone") {
-		t.Errorf("without its volume: %v", err)
+		t.Errorf("missing volume: error = %v, want one that names it", err)
 	}
 	if err := h.c.Kill(h.ctx(), "db"); err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func TestExecutableInMount(t *testing.T) {
 	lost.ID, lost.Command = "lost", path+"/lost"
 	before := Check(lost)
 	if err := h.tryStart(lost); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "its interpreter") || before == nil || before.Error() != err.Error() {
-		t.Errorf("without its interpreter:\nbefore %v\nstart  %v", before, err)
+		t.Errorf("missing interpreter: want the same ErrUnrunnable from both:\ncheck %v\nstart %v", before, err)
 	}
 	if err := h.c.Kill(h.ctx(), "web"); err != nil {
 		t.Fatal(err)

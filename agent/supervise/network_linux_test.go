@@ -57,7 +57,7 @@ func TestNetwork(t *testing.T) {
 	seen := read("task")
 	own, _ := os.Readlink("/proc/self/ns/net")
 	if len(seen) != 4 || seen[0] == own || seen[1] != "web-1" || seen[2] != "10.0.0.1 friend" || seen[3] != "nameserver 10.0.0.2" {
-		t.Errorf("it sees %q", seen)
+		t.Errorf("the task sees %q, want its own namespace, host name, hosts file and resolver", seen)
 	}
 	run := func(name string) {
 		t.Helper()
@@ -67,7 +67,7 @@ func TestNetwork(t *testing.T) {
 			t.Fatal(err)
 		}
 		if there := read(name); strings.Join(there, "\n") != strings.Join(seen, "\n") {
-			t.Errorf("%s sees %q, the task %q", name, there, seen)
+			t.Errorf("%s sees %q, want the same as the task, %q", name, there, seen)
 		}
 	}
 	run("command")
@@ -77,7 +77,7 @@ func TestNetwork(t *testing.T) {
 
 	spec.ID, spec.Network.Namespace = "lost", filepath.Join(dir, "hosts")
 	if _, err := h.c.Start(h.ctx(), spec); err == nil || !strings.Contains(err.Error(), "it no longer exists") {
-		t.Errorf("in a network that is none any more: %v", err)
+		t.Errorf("removed network: error = %v, want \"no longer exists\"", err)
 	}
 }
 
@@ -106,12 +106,12 @@ func TestTaskDoesNotPinOtherNetworks(t *testing.T) {
 	h.start(spec)
 	h.waitForOutput("web", "end\n")
 	if logged := h.stdout("web"); strings.Contains(logged, "11111111") {
-		t.Errorf("it has mounted\n%s", logged)
+		t.Errorf("the task has another allocation's network mounted:\n%s", logged)
 	}
 	for _, file := range files {
 		var s unix.Statfs_t
 		if err := unix.Statfs(file, &s); err != nil || s.Type != unix.NSFS_MAGIC {
-			t.Errorf("%s is not mounted for others any more: %v", file, err)
+			t.Errorf("%s is no longer mounted on the host: %v", file, err)
 		}
 	}
 }
@@ -167,7 +167,7 @@ exec unshare -m sh -c '
 	h.waitForOutput("task", "own\nown\n")
 	h.start(h.sh("machine", "for f in /etc/hosts "+resolv+"; do echo new >/etc/x; mv /etc/x $f; done; cat /etc/hosts /etc/resolv.conf"))
 	h.waitForOutput("machine", "new\nnew\n")
-	h.eventually("the task's own files in their places", func() bool {
+	h.eventually("the task's DNS files to be mounted again", func() bool {
 		next, err := os.OpenFile(dir+"/next", os.O_WRONLY, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -178,6 +178,6 @@ exec unshare -m sh -c '
 		return strings.HasSuffix(logged, strings.Repeat("own\n", 4)) && strings.Count(logged, "own\n") >= 6
 	})
 	if logged := h.stdout("task"); strings.Contains(logged, "socket") {
-		t.Errorf("it sees who else tells names: %s", logged)
+		t.Errorf("the task sees the host's name service socket: %s", logged)
 	}
 }

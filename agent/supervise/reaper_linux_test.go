@@ -30,6 +30,6 @@ func TestSetThreadAffinity(t *testing.T) {
 		t.Errorf("bound to %v, then to %v, want %d and %v", bound, after, core, all)
 	}
 	if _, err := setThreadAffinity([]int{1000}); err == nil {
-		t.Error("bound to a core that is not there")
+		t.Error("binding to a nonexistent core succeeded")
 	}
 }

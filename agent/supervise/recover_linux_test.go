@@ -38,7 +38,7 @@ func (h *harness) crashAgent(status int) {
 	select {
 	case <-h.c.Done():
 	case <-h.ctx().Done():
-		h.t.Fatal("the agent does not crash")
+		h.t.Fatal("the agent did not crash")
 	}
 }
 
@@ -53,10 +53,10 @@ func TestAgentCrashLosesNothing(t *testing.T) {
 		for i := range 10 {
 			id := "t" + strconv.Itoa(i)
 			if e := h.pollExit(id); e.Code != i+1 || e.Unknown {
-				t.Errorf("%s: %+v", id, e)
+				t.Errorf("%s: %+v, want exit code %d", id, e, i+1)
 			}
 			if got := h.stdout(id); got != "bye\n" {
-				t.Errorf("%s: output %q", id, got)
+				t.Errorf("%s: output %q, want \"bye\"", id, got)
 			}
 		}
 		h.crashAgent(1)
@@ -74,10 +74,10 @@ func (h *harness) wantExitStatus(want int) {
 	select {
 	case <-h.done:
 	case <-h.ctx().Done():
-		h.t.Fatal("the supervisor does not end")
+		h.t.Fatal("the supervisor did not exit")
 	}
 	if got := h.cmd.ProcessState.ExitCode(); got != want {
-		h.t.Errorf("the supervisor ended with status %d, want %d", got, want)
+		h.t.Errorf("the supervisor exited with status %d, want %d", got, want)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestSupervisorExit(t *testing.T) {
 		h.crashAgent(StopStatus)
 		h.wantExitStatus(StopStatus)
 	})
-	t.Run("second in one directory", func(t *testing.T) {
+	t.Run("second supervisor in one directory", func(t *testing.T) {
 		h := newHarness(t).startAndConnect()
 		second := &harness{t: t, rc: h.rc, logs: h.logs}
 		config, _ := json.Marshal(h.rc)
@@ -101,7 +101,7 @@ func TestSupervisorExit(t *testing.T) {
 		out, _ := cmd.CombinedOutput()
 		want := fmt.Sprintf("start supervisor: another agent (PID %d) is using %s: stop it, or choose another data directory\n", h.cmd.Process.Pid, filepath.Dir(second.rc.Dir))
 		if string(out) != want || cmd.ProcessState.ExitCode() != 1 {
-			t.Errorf("status %d, output %q", cmd.ProcessState.ExitCode(), out)
+			t.Errorf("status %d, output %q; want 1 and %q", cmd.ProcessState.ExitCode(), out, want)
 		}
 	})
 }
@@ -122,7 +122,7 @@ func TestSignalsToSupervisor(t *testing.T) {
 		h.wantExitStatus(0)
 		h.wantAllGone([]int{st.PID})
 	})
-	t.Run("with all stacks", func(t *testing.T) {
+	t.Run("with a stack dump", func(t *testing.T) {
 		h := newHarness(t).startAndConnect()
 		st := h.start(h.sh("task", "sleep 1000"))
 		h.cmd.Process.Signal(syscall.SIGQUIT)
@@ -154,10 +154,10 @@ func TestSignalsToSupervisor(t *testing.T) {
 		h.startAndConnect()
 		h.openGate("go")
 		if e := h.pollExit("task"); e.Code != 3 && kernelKeepsExitStatus() {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want code 3", e)
 		}
 		if got := h.stdout("task"); got != "before\nafter\n" {
-			t.Errorf("output %q", got)
+			t.Errorf("output %q, want both lines", got)
 		}
 	})
 	t.Run("asked twice", func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestSignalsToSupervisor(t *testing.T) {
 		})
 		h.cmd.Process.Signal(syscall.SIGTERM)
 		h.wantExitStatus(0)
-		h.eventually("the agent's end", func() bool {
+		h.eventually("the agent to exit", func() bool {
 			s, err := readStat(agent)
 			return err != nil || !s.isAlive()
 		})
@@ -225,7 +225,7 @@ func TestSupervisorCrash(t *testing.T) {
 		gone := h.start(h.sh("gone", "sleep 1000"))
 		h.start(h.sh("ended", "exit 4"))
 		if e := h.awaitExit("ended"); e.Code != 4 {
-			t.Fatalf("got %+v", e)
+			t.Fatalf("exit = %+v, want code 4", e)
 		}
 		h.crash()
 		syscall.Kill(gone.PID, syscall.SIGKILL)
@@ -237,10 +237,10 @@ func TestSupervisorCrash(t *testing.T) {
 
 		e := h.pollExit("gone")
 		if kernelKeepsExitStatus() && (e.Unknown || e.Signal != 9) || !kernelKeepsExitStatus() && (!e.Unknown || e.Reboot || e.Message == "") {
-			t.Errorf("what nobody saw ended as %+v", e)
+			t.Errorf("unobserved exit = %+v, want SIGKILL, or unknown if the kernel does not keep it", e)
 		}
 		if e := h.pollExit("ended"); e.Code != 4 || e.Unknown {
-			t.Errorf("what was seen before ended as %+v", e)
+			t.Errorf("exit before the crash = %+v, want code 4", e)
 		}
 		if err := h.c.Signal(h.ctx(), "signalled", syscall.SIGTERM); err != nil {
 			t.Error(err)
@@ -249,10 +249,10 @@ func TestSupervisorCrash(t *testing.T) {
 		sig, code := h.pollExit("signalled"), h.pollExit("code")
 		// Older kernels provide the status only until the task is reaped.
 		if sig.Signal != 15 && !sig.Unknown || code.Code != 5 && !code.Unknown || kernelKeepsExitStatus() && (sig.Unknown || code.Unknown) {
-			t.Errorf("got %+v and %+v", sig, code)
+			t.Errorf("got %+v and %+v, want SIGTERM and code 5", sig, code)
 		}
 		if got := h.stdout("code"); got != "one\ntwo\n" {
-			t.Errorf("output %q", got)
+			t.Errorf("output %q, want both lines", got)
 		}
 		if err := h.c.Kill(h.ctx(), "killed"); err != nil {
 			t.Error(err)
@@ -275,7 +275,7 @@ func TestOutputOfUnsupervisedTaskIsKept(t *testing.T) {
 	h.startAndConnect()
 	h.pollExit("task")
 	if got := h.stdout("task"); got != "last words\n" {
-		t.Errorf("output %q", got)
+		t.Errorf("output %q, want \"last words\"", got)
 	}
 }
 
@@ -288,7 +288,7 @@ func TestReboot(t *testing.T) {
 	h.rc.BootID = "another"
 	h.startAndConnect()
 	if e := h.pollExit("old"); !e.Unknown || !e.Reboot {
-		t.Errorf("got %+v", e)
+		t.Errorf("exit = %+v, want Unknown and Reboot", e)
 	}
 }
 
@@ -321,12 +321,12 @@ func TestInterruptedStart(t *testing.T) {
 		h.startAndConnect()
 		e := h.pollExit("first")
 		if !e.Unknown || !strings.Contains(e.Message, "interrupted") {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want an interrupted start", e)
 		}
 		h.wantAllGone([]int{st[0].PID})
 		h.c.Forget(h.ctx(), "first")
 		if left, _ := os.ReadDir(filepath.Join(h.rc.Dir, "tasks")); len(left) != 0 {
-			t.Errorf("left in the journal: %v", left)
+			t.Errorf("left in the journal: %v, want no records", left)
 		}
 	})
 }
@@ -341,9 +341,9 @@ func (h *harness) checkLines(id string) {
 	}
 	if rest != fmt.Sprintf("end %d\n", n) {
 		line, _, _ := strings.Cut(rest, "\n")
-		h.t.Fatalf("%s: %q where line %d should be", id, line, n)
+		h.t.Fatalf("%s: got %q, want line %d", id, line, n)
 	}
-	h.t.Logf("%s: %d lines, none lost, none doubled", id, n)
+	h.t.Logf("%s: %d lines, none lost or duplicated", id, n)
 }
 
 // startWriters starts two tasks that write numbered lines into files of odd size, all of which are
@@ -366,7 +366,7 @@ func (h *harness) stopWriters() {
 			h.t.Fatal(err)
 		}
 		if e := h.pollExit(id); e.Code != 0 || e.Signal != 0 {
-			h.t.Errorf("%s: %+v", id, e)
+			h.t.Errorf("%s: %+v, want exit code 0", id, e)
 		}
 		h.checkLines(id)
 	}
@@ -435,12 +435,12 @@ func TestUpgradeUnderChurn(t *testing.T) {
 				t.Errorf("%s: want %d, got %+v", id, code, e)
 			}
 			if got := h.stdout(id); strings.Count(got, "\n") != 1 {
-				t.Errorf("%s: output %q", id, got)
+				t.Errorf("%s: output %q, want one line", id, got)
 			}
 		}
 		h.openGate("go")
 		if e := h.pollExit("long"); e.Code != 6 {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want code 6", e)
 		}
 		h.stopWriters()
 		h.wantNoZombies()
@@ -462,7 +462,7 @@ func TestUpgradeRefused(t *testing.T) {
 	}
 	h.openGate("go")
 	if e := h.awaitExit("task"); e.Code != 2 {
-		t.Errorf("got %+v", e)
+		t.Errorf("exit = %+v, want code 2", e)
 	}
 }
 
@@ -488,7 +488,7 @@ func TestFullDisk(t *testing.T) {
 		return unix.Statfs(h.logs, &st) == nil && st.Bfree == 0
 	})
 	if all, err := h.c.List(h.ctx()); err != nil || all[0].Exit != nil {
-		t.Fatalf("the task does not wait: %+v %v", all, err)
+		t.Fatalf("tasks = %+v %v, want the task blocked but running", all, err)
 	}
 	h.crash() // with the disk full
 	h.startAndConnect()
@@ -498,12 +498,12 @@ func TestFullDisk(t *testing.T) {
 	for i := range lines {
 		line, rest, _ := strings.Cut(got, "\n")
 		if line != fmt.Sprintf("line %012d", i) {
-			t.Fatalf("%q where line %d should be", line, i)
+			t.Fatalf("got %q, want line %d", line, i)
 		}
 		got = rest
 	}
 	if got != "" {
-		t.Errorf("%d bytes too many", len(got))
+		t.Errorf("%d extra bytes", len(got))
 	}
 	h.c.conn.Close()
 }
@@ -515,12 +515,12 @@ func TestRotationLimitsDiskUsage(t *testing.T) {
 	s.Stdout.MaxBytes, s.Stdout.MaxFiles = 1_000_003, 3
 	h.start(s)
 	if e := h.awaitExit("flood"); e.Code != 0 {
-		t.Errorf("got %+v", e)
+		t.Errorf("exit = %+v, want code 0", e)
 	}
 	last := size / 1_000_003
 	names, _ := filepath.Glob(filepath.Join(h.logs, "flood.stdout.*"))
 	if len(names) != 3 {
-		t.Errorf("files: %v", names)
+		t.Errorf("files: %v, want 3", names)
 	}
 	for n := last - 2; n <= last; n++ {
 		want := int64(1_000_003)
@@ -539,6 +539,6 @@ func TestRotationLimitsDiskUsage(t *testing.T) {
 	h.awaitExit(s.ID)
 	st, err := os.Stat(filepath.Join(h.logs, "flood.stdout."+strconv.Itoa(last)))
 	if err != nil || st.Size() != size-int64(last)*1_000_003+65536 {
-		t.Errorf("the next attempt did not go on: %v %v", st, err)
+		t.Errorf("the restarted task did not append to the last file: %v %v", st, err)
 	}
 }

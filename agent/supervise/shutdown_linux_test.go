@@ -36,7 +36,7 @@ func TestShutdownUsesStopPolicies(t *testing.T) {
 		lateStart <- err
 	}()
 	if e := h.pollExit("stuck"); e.Signal != int(syscall.SIGKILL) {
-		t.Errorf("the task that ignores its signal: %+v", e)
+		t.Errorf("the task that ignores its signal: %+v, want SIGKILL", e)
 	}
 	h.openGate("flushed")
 	h.wantExitStatus(0)
@@ -48,9 +48,9 @@ func TestShutdownUsesStopPolicies(t *testing.T) {
 	h.launch()
 	h.dial()
 	if e := h.pollExit("db"); e.Code != 3 || !e.Interrupted {
-		t.Errorf("the stopped task: %+v", e)
+		t.Errorf("the stopped task: %+v, want code 3 and Interrupted", e)
 	}
 	if e := h.pollExit("finished"); e.Interrupted {
-		t.Errorf("the task that had exited before: %+v", e)
+		t.Errorf("the task that had exited before: %+v, want it not marked Interrupted", e)
 	}
 }

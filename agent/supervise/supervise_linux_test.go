@@ -39,34 +39,34 @@ func TestExits(t *testing.T) {
 			st := h.start(s)
 			e := h.awaitExit(s.ID)
 			if e.At.Before(st.StartedAt) {
-				t.Errorf("%s: ended at %v, before its start at %v", script, e.At, st.StartedAt)
+				t.Errorf("%s: exited at %v, before its start at %v", script, e.At, st.StartedAt)
 			}
 			e.At = want.At
 			if e != want {
-				t.Errorf("%s: got %+v", script, e)
+				t.Errorf("%s: got %+v, want %+v", script, e, want)
 			}
 			if got := h.stdout(s.ID); got != "before\n" {
-				t.Errorf("%s: output %q when the exit was reported", script, got)
+				t.Errorf("%s: output %q when the exit was reported, want \"before\"", script, got)
 			}
 			if replay := h.start(s); replay.PID != st.PID || replay.Exit == nil {
-				t.Errorf("second start of an ID gave %+v", replay)
+				t.Errorf("second start of an ID gave %+v, want the first task's status", replay)
 			}
 			if err := h.c.Signal(h.ctx(), s.ID, syscall.SIGTERM); !errors.Is(err, ErrExited) {
-				t.Errorf("signalling what has ended: %v", err)
+				t.Errorf("signal an exited task: error = %v, want ErrExited", err)
 			}
 			if err := h.c.Forget(h.ctx(), s.ID); err != nil {
 				t.Error(err)
 			}
 			if err := h.c.Signal(h.ctx(), s.ID, syscall.SIGTERM); !errors.Is(err, ErrUnknownTask) {
-				t.Errorf("signalling what was forgotten: %v", err)
+				t.Errorf("signal a removed task: error = %v, want ErrUnknownTask", err)
 			}
 		}
 		if all, err := h.c.List(h.ctx()); err != nil || len(all) != 0 {
-			t.Errorf("after forgetting all: %v, %v", all, err)
+			t.Errorf("tasks after removing all = %v, %v; want none", all, err)
 		}
 		for _, dir := range []string{"pipes", "tasks"} {
 			if left, err := os.ReadDir(h.rc.Dir + "/" + dir); err != nil || len(left) != 0 {
-				t.Errorf("left in %s: %v, %v", dir, left, err)
+				t.Errorf("left in %s: %v, %v; want no files", dir, left, err)
 			}
 		}
 	})
@@ -83,7 +83,7 @@ func TestTaskStartsClean(t *testing.T) {
 		s.Dir = "/usr"
 		h.start(s)
 		if e := h.awaitExit(s.ID); e.Code != 0 {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want code 0", e)
 		}
 		got := h.stdout(s.ID)
 		for _, want := range []string{
@@ -94,11 +94,11 @@ func TestTaskStartsClean(t *testing.T) {
 			"\nCLUSTER_TASK_ID=clean\nHOUSE=" + h.logs + "\nPATH=/usr/local/bin:/usr/bin:/bin\nSECRET=x\n/usr\n1\n",
 		} {
 			if !strings.Contains(got, want) {
-				t.Errorf("no %q in:\n%s", want, got)
+				t.Errorf("want %q in:\n%s", want, got)
 			}
 		}
 		if n := strings.Count(got, " -> "); n != 3 {
-			t.Errorf("%d descriptors are open:\n%s", n, got)
+			t.Errorf("%d descriptors are open, want 3:\n%s", n, got)
 		}
 		s = h.sh("signals", "")
 		s.Command, s.Args = "cat", []string{"/proc/self/status"}
@@ -109,10 +109,10 @@ func TestTaskStartsClean(t *testing.T) {
 		for _, mask := range []string{"SigBlk", "SigIgn", "SigCgt"} {
 			text := regexp.MustCompile(mask + `:\t([0-9a-f]{16})\n`).FindStringSubmatch(h.stdout(s.ID))
 			if len(text) != 2 {
-				t.Fatalf("no %s in:\n%s", mask, h.stdout(s.ID))
+				t.Fatalf("want %s in:\n%s", mask, h.stdout(s.ID))
 			}
 			if set, err := strconv.ParseUint(text[1], 16, 64); err != nil || set&^(3<<31) != 0 {
-				t.Errorf("%s is %s", mask, text[1])
+				t.Errorf("%s = %s, want an empty mask", mask, text[1])
 			}
 		}
 	})
@@ -144,18 +144,18 @@ func TestStartErrors(t *testing.T) {
 		if h.uid != 0 {
 			_, err := h.c.Start(h.ctx(), plain(func(s *Spec) { s.User = "root" }))
 			if err == nil || !strings.Contains(err.Error(), "must run as root") {
-				t.Errorf("start as root without being root: %v", err)
+				t.Errorf("start as root without being root: %v, want \"must run as root\"", err)
 			}
 		}
 		if _, err := h.c.Start(h.ctx(), plain(func(s *Spec) { s.Env = []string{strings.Repeat("x", maxFrame)} })); err == nil {
 			t.Error("a task too large for a message was accepted")
 		}
 		if all, err := h.c.List(h.ctx()); err != nil || len(all) != 0 {
-			t.Errorf("tasks after failed starts: %v, %v", all, err)
+			t.Errorf("tasks after failed starts: %v, %v; want none", all, err)
 		}
 		h.start(plain(func(*Spec) {})) // the ID is free again
 		if e := h.awaitExit("bad"); e.Code != 0 {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want code 0", e)
 		}
 	})
 }
@@ -174,13 +174,13 @@ func TestUser(t *testing.T) {
 		s.User = user
 		h.start(s)
 		if e := h.awaitExit(s.ID); e.Code != 0 {
-			t.Errorf("%s: %+v %s", user, e, h.readLogs(s.ID+".stderr"))
+			t.Errorf("%s: %+v %s, want exit code 0", user, e, h.readLogs(s.ID+".stderr"))
 		}
 		if got := h.stdout(s.ID); got != want {
-			t.Errorf("%s: ran as %q", user, got)
+			t.Errorf("%s: ran as %q, want %q", user, got, want)
 		}
 		if got := h.readLogs(s.ID + ".stderr"); got != "reopened\n" {
-			t.Errorf("%s: stderr %q", user, got)
+			t.Errorf("%s: stderr %q, want \"reopened\"", user, got)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func (h *harness) wantAllGone(pids []int) {
 	h.t.Helper()
 	for _, pid := range pids {
 		if s, err := readStat(pid); err == nil && s.isAlive() {
-			h.t.Errorf("process %d lives on", pid)
+			h.t.Errorf("process %d is still running", pid)
 		}
 	}
 }
@@ -228,13 +228,13 @@ func TestKillLeavesNothing(t *testing.T) {
 		}
 		h.wantAllGone(pids)
 		if e := h.awaitExit("unruly"); e.Signal != 9 {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want SIGKILL", e)
 		}
 		if err := h.c.Kill(h.ctx(), "unruly"); err != nil {
-			t.Errorf("killing what has ended: %v", err)
+			t.Errorf("kill an exited task: %v", err)
 		}
 		if err := h.c.Kill(h.ctx(), "nothing"); !errors.Is(err, ErrUnknownTask) {
-			t.Errorf("killing what never was: %v", err)
+			t.Errorf("kill an unknown task: error = %v, want ErrUnknownTask", err)
 		}
 		h.wantNoZombies()
 	})
@@ -250,7 +250,7 @@ func TestDescendantsExitWithMainProcess(t *testing.T) {
 		}
 		syscall.Kill(st[0].PID, syscall.SIGKILL)
 		if e := h.awaitExit("main"); e.Signal != 9 {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want SIGKILL", e)
 		}
 		h.wantAllGone(pids)
 		h.wantNoZombies()
@@ -292,7 +292,7 @@ func TestForkBomb(t *testing.T) {
 		}
 		left, _ := processTree{id: s.ID, pid: st.PID}.scanProcesses()
 		if len(left) > 0 {
-			t.Errorf("%d processes are left", len(left))
+			t.Errorf("got %d processes are left, want none", len(left))
 		}
 		h.awaitExit(s.ID)
 		h.wantNoZombies()
@@ -319,22 +319,22 @@ func TestAgentHasOwnCgroup(t *testing.T) {
 	stays := h.cgroups().IsOutsideUnit() // the agent stays in the supervisor's systemd unit
 	for _, name := range append(h.c.Mode().Controllers, "") {
 		if group, ok := target[name]; ok && (stays != (group == mine[name]) || !stays && filepath.Base(group) != cgroup.AgentName) {
-			t.Errorf("in hierarchy %q the agent is in %s, the supervisor in %s", name, group, mine[name])
+			t.Errorf("in hierarchy %q the agent is in %s, the supervisor in %s; want the same cgroup = %v", name, group, mine[name], stays)
 		}
 	}
 	if score(supervisor) == "0" {
-		t.Log("the kernel does not let us lower OOM scores here")
+		t.Log("cannot lower OOM scores on this host")
 	} else if score(supervisor) != "-1000" || score(agent) != "-500" {
-		t.Errorf("OOM scores %s and %s", score(supervisor), score(agent))
+		t.Errorf("OOM scores %s and %s, want -1000 and -500", score(supervisor), score(agent))
 	}
 	st := h.start(h.sh("task", "sleep 1000"))
 	if score(st.PID) != "0" {
-		t.Errorf("the task has the OOM score %s", score(st.PID))
+		t.Errorf("the task has the OOM score %s, want 0", score(st.PID))
 	}
 	h.crashAgent(1)
 	h.connect()
 	if group := groups(h.agentPID())["memory"]; group != target["memory"] {
-		t.Errorf("the next agent is in %s", group)
+		t.Errorf("the next agent is in %s, want %s", group, target["memory"])
 	}
 }
 
@@ -342,14 +342,14 @@ func TestLimits(t *testing.T) {
 	testhost.NeedsRoot(t)
 	h := newHarness(t).startAndConnect()
 	if m := h.c.Mode(); !m.Cgroup || m.String() != "cgroup" {
-		t.Fatalf("mode %+v", m)
+		t.Fatalf("mode %+v, want cgroup", m)
 	}
 	t.Run("memory", func(t *testing.T) {
 		s := h.sh("greedy", `exec dd if=/dev/zero of=/dev/null bs=200M count=1`)
 		s.MemoryLimit = 20 << 20
 		h.start(s)
 		if e := h.awaitExit(s.ID); !e.OOMKilled || e.Signal != 9 {
-			t.Errorf("got %+v", e)
+			t.Errorf("exit = %+v, want an OOM kill", e)
 		}
 	})
 	t.Run("cpu", func(t *testing.T) {
@@ -366,7 +366,7 @@ func TestLimits(t *testing.T) {
 		h.awaitExit(s.ID)
 	})
 	c := h.cgroups()
-	h.eventually("no cgroups of tasks", func() bool {
+	h.eventually("the tasks' cgroups to be removed", func() bool {
 		var dirs []string
 		for _, parent := range c.Group("").Dirs() {
 			more, _ := filepath.Glob(parent + "/*/cgroup.procs")

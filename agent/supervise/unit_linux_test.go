@@ -27,10 +27,10 @@ func TestRestartDelay(t *testing.T) {
 		got = append(got, d/time.Millisecond)
 	}
 	if want := []time.Duration{100, 200, 400, 800, 1600, 3200, 5000, 5000}; !slices.Equal(got, want) {
-		t.Errorf("crashing at once: %d", got)
+		t.Errorf("delays in a crash loop = %d, want %d", got, want)
 	}
 	if d := restartDelay(5*time.Second, stableUptime); d != minRestartDelay {
-		t.Errorf("crashing late: %v", d)
+		t.Errorf("delay after a stable run = %v, want %v", d, minRestartDelay)
 	}
 }
 
@@ -39,7 +39,7 @@ func TestParseStat(t *testing.T) {
 	got, err := parseStat(line)
 	want := procStat{pid: 42, ppid: 7, pgrp: 8, session: 9, state: 'Z', start: 123456, ticks: 7, rss: 5, status: 256}
 	if err != nil || got != want {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 	for _, bad := range []string{"", "1", "1 (x", "1 (x) R 1", ") (", "x (y) " + strings.Repeat("1 ", 50)} {
 		if _, err := parseStat(bad); err == nil {
@@ -53,10 +53,10 @@ func TestFileName(t *testing.T) {
 	for _, id := range []string{"a/b", "a-b", "a.b", "../..", strings.Repeat("x", 500), strings.Repeat("x", 501), "ü/\n"} {
 		name := fileName(id)
 		if strings.ContainsAny(name, "/.\n") || len(name) > 100 {
-			t.Errorf("%q becomes %q", id, name)
+			t.Errorf("fileName(%q) = %q, want a short, safe name", id, name)
 		}
 		if other, ok := seen[name]; ok {
-			t.Errorf("%q and %q become the same", id, other)
+			t.Errorf("%q and %q have the same file name", id, other)
 		}
 		seen[name] = id
 	}
@@ -67,10 +67,10 @@ func TestWireErrorRoundTrip(t *testing.T) {
 		b, _ := json.Marshal(toWireError(fmt.Errorf("verb: %w", err)))
 		got := new(wireError)
 		if json.Unmarshal(b, got) != nil || got.Error() != "verb: "+err.Error() {
-			t.Errorf("%v arrived as %v", err, got)
+			t.Errorf("round trip changed %v to %v", err, got)
 		}
 		if errors.Is(got, ErrUnknownTask) != (err == ErrUnknownTask) || errors.Is(got, ErrExited) != (err == ErrExited) {
-			t.Errorf("%v arrived as something else", err)
+			t.Errorf("round trip changed the identity of %v", err)
 		}
 	}
 	b, _ := json.Marshal(toWireError(&TaskError{"start", "x/web/1", fmt.Errorf("its program: %w", ErrUnrunnable)}))
@@ -80,7 +80,7 @@ func TestWireErrorRoundTrip(t *testing.T) {
 	}
 	tree, ok := errors.AsType[*TaskError](got.toError())
 	if !ok || tree.Error() != got.Text || tree.Err.Error() != "its program: the command cannot be executed" || !errors.Is(tree, ErrUnrunnable) || got.Text != `start task "x/web/1": its program: the command cannot be executed` {
-		t.Errorf("it arrived as %#v", tree)
+		t.Errorf("decoded error = %#v, want ErrUnrunnable with its text", tree)
 	}
 }
 
@@ -96,7 +96,7 @@ func FuzzFrames(f *testing.F) {
 			x, errX := whole.next()
 			y, errY := pieces.next()
 			if (errX == nil) != (errY == nil) || !bytes.Equal(x, y) {
-				t.Fatalf("whole %q %v, in pieces %q %v", x, errX, y, errY)
+				t.Fatalf("read at once: %q %v; read in pieces: %q %v; want the same", x, errX, y, errY)
 			}
 			if errX != nil {
 				return
@@ -130,7 +130,7 @@ func TestFrameReaderResumes(t *testing.T) {
 			n++
 		}
 		if n != 2 {
-			t.Errorf("cut at %d: %d frames", cut, n)
+			t.Errorf("cut at %d: %d frames, want 2", cut, n)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		if strings.Contains(r.Cgroup, "/") || r.PID == 1 || r.PID < 0 || r.Final && r.Exit == nil {
-			t.Errorf("accepted %+v", r)
+			t.Errorf("accepted the invalid record %+v", r)
 		}
 		replay, err := json.Marshal(r)
 		if err != nil {
@@ -154,7 +154,7 @@ func FuzzRecord(f *testing.F) {
 		}
 		r2, err := decodeRecord(replay)
 		if err != nil || !reflect.DeepEqual(r, r2) {
-			t.Errorf("%+v became %+v, %v", r, r2, err)
+			t.Errorf("round trip changed %+v to %+v, %v", r, r2, err)
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestJournalRejectsNewerVersion(t *testing.T) {
 	j := journal{dir: t.TempDir()}
 	os.WriteFile(filepath.Join(j.dir, "x.json"), []byte(`{"Version":99}`), 0o600)
 	if _, err := j.read(nil); !errors.Is(err, errNewerVersion) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want errNewerVersion", err)
 	}
 }
 

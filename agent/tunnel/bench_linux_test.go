@@ -39,7 +39,7 @@ func BenchmarkBetweenNodes(b *testing.B) {
 	inside := to.addAllocation(5, false)
 	eventually(b, "an answer", 10*time.Second, func() bool { _, err := from.reaches(inside, "hello"); return err == nil })
 	if at := from.command("state").Peers[0].Endpoint; at.Addr() != to.at {
-		b.Fatalf("packets go to %s, and not by the cable", at)
+		b.Fatalf("endpoint = %s, want the direct link", at)
 	}
 	for _, c := range []struct{ name, address string }{{"tunnel", strings.TrimSuffix(inside, ":80")}, {"plain", to.at.String()}} {
 		b.Run(c.name, func(b *testing.B) {

@@ -50,13 +50,13 @@ func TestJunkFloodDoesNotDisruptTunnel(t *testing.T) {
 			check(t, err)
 		}
 		if round%10 == 0 {
-			check(t, checkEcho(conn, "in the flood", time.Minute))
+			check(t, checkEcho(conn, "during the flood", time.Minute))
 		}
 	}
 	later := tc.add("c")
 	tc.publishMembers()
 	later.connect(at)
 	if state := b.command("state"); state.Problem != "" || len(state.Peers) != 2 || state.Peers[0].Endpoint.Addr() != a.Address() {
-		t.Errorf("afterwards its state is %+v", state)
+		t.Errorf("state after the flood = %+v, want 2 unchanged peers", state)
 	}
 }

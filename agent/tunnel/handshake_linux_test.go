@@ -62,7 +62,7 @@ func TestPeerRecoversAfterClockStepsBack(t *testing.T) {
 	check(t, err)
 	defer old.Close()
 	initiation := futureHandshake(t, a, b)
-	eventually(t, "an answer to the greeting", time.Minute, func() bool { // WireGuard ignores initiations in quick succession
+	eventually(t, "a handshake response", time.Minute, func() bool { // WireGuard ignores initiations in quick succession
 		check(t, old.SetDeadline(time.Now().Add(time.Second)))
 		_, err := old.Write(initiation)
 		check(t, err)
@@ -73,7 +73,7 @@ func TestPeerRecoversAfterClockStepsBack(t *testing.T) {
 	tc.publishMembers()
 	eventually(t, "its greeting", time.Minute, func() bool { peers := a.command("state").Peers; return len(peers) == 1 && peers[0].Sent > 0 })
 	if _, err := a.reaches(at, "hello"); err == nil {
-		t.Fatal("it is not ignored: the test sees nothing")
+		t.Fatal("the old handshake is not ignored, so the test proves nothing")
 	}
 
 	b.restart(func(o *agentConfig) { o.KeyLife = 3 * time.Second }) // the device keeps running

@@ -20,12 +20,12 @@ func TestHandshakeWatchdogResets(t *testing.T) {
 		want  []time.Duration
 	}{
 		{"never heard", peer{endpoint: at, alive: true}, func(time.Duration) time.Time { return time.Time{} }, []time.Duration{0, between, 2 * between}},
-		{"never heard, and it comes by itself", peer{alive: true}, func(time.Duration) time.Time { return time.Time{} }, nil},
-		{"new keys in time", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(d.Truncate(165 * time.Second)) }, nil},
-		{"new keys while this clock goes back", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(-30 * d.Truncate(2*time.Minute)) }, nil},
-		{"no new keys", peer{endpoint: at, alive: true}, once, []time.Duration{sessionLifetime}},
-		{"no new keys, and it comes by itself", peer{alive: true}, once, []time.Duration{sessionLifetime}},
-		{"no new keys, and no gossip", peer{endpoint: at}, once, nil},
+		{"no handshake yet, and the peer initiates", peer{alive: true}, func(time.Duration) time.Time { return time.Time{} }, nil},
+		{"rekeyed in time", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(d.Truncate(165 * time.Second)) }, nil},
+		{"rekeyed while the local clock steps back", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(-30 * d.Truncate(2*time.Minute)) }, nil},
+		{"not rekeyed", peer{endpoint: at, alive: true}, once, []time.Duration{sessionLifetime}},
+		{"not rekeyed, and the peer initiates", peer{alive: true}, once, []time.Duration{sessionLifetime}},
+		{"not rekeyed, and no gossip", peer{endpoint: at}, once, nil},
 	} {
 		g := handshakeWatchdog{}
 		var got []time.Duration
@@ -36,7 +36,7 @@ func TestHandshakeWatchdogResets(t *testing.T) {
 				continue
 			}
 			if got = append(got, after); len(changes) != 2 || !changes[0].remove || changes[1].endpoint != at {
-				t.Errorf("%s: %+v", c.what, changes)
+				t.Errorf("%s: changes = %+v, want the peer removed and added again", c.what, changes)
 			}
 		}
 		if !slices.Equal(got, c.want) {

@@ -281,7 +281,7 @@ func eventually(t testing.TB, what string, within time.Duration, is func() bool)
 	defer ticker.Stop()
 	for !is() {
 		if time.Since(start) > within {
-			t.Fatalf("%s: not within %v", what, within)
+			t.Fatalf("timed out waiting for %s after %v", what, within)
 		}
 		<-ticker.C
 	}

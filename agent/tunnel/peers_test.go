@@ -34,18 +34,18 @@ func TestPeerSelection(t *testing.T) {
 		members []cluster.Member
 		want    string
 	}{
-		{"this node alone", []cluster.Member{self}, ""},
-		{"others, by name", []cluster.Member{self, testMember(3, "c", "10.130.3.0/24", 3, nil), testMember(2, "b", "10.130.2.0/24", 2, nil)}, "b 192.0.2.2:4649, c 192.0.2.3:4649"},
-		{"one that does not answer", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberDead })}, "b 192.0.2.2:4649"},
-		{"one that left", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberLeft })}, ""},
-		{"one without allocations that have networks", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.Tunnel = nil })}, ""},
-		{"one that others reach elsewhere", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "198.51.100.7:4647" })}, "b 198.51.100.7:4649"},
-		{"one that is reached by name", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "b.example.com:4647" })}, "b 192.0.2.2:4649"},
-		{"two with one subnet", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 9, nil), testMember(3, "c", "10.130.2.128/25", 3, nil)}, "c 192.0.2.3:4649"},
-		{"one with this node's", []cluster.Member{testMember(2, "b", "10.130.0.0/24", 0, nil)}, ""},
-		{"one that wants everything", []cluster.Member{testMember(2, "b", "0.0.0.0/0", 2, nil)}, ""},
-		{"one that wants the whole range", []cluster.Member{testMember(2, "b", "10.130.0.0/16", 2, nil)}, ""},
-		{"one of another range", []cluster.Member{testMember(2, "b", "10.131.0.0/24", 2, func(m *cluster.Member) { m.Tunnel.Subnet.Range.IPv4 = netip.MustParsePrefix("10.131.0.0/16") })}, ""},
+		{"only this node", []cluster.Member{self}, ""},
+		{"peers sorted by name", []cluster.Member{self, testMember(3, "c", "10.130.3.0/24", 3, nil), testMember(2, "b", "10.130.2.0/24", 2, nil)}, "b 192.0.2.2:4649, c 192.0.2.3:4649"},
+		{"unresponsive node", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberDead })}, "b 192.0.2.2:4649"},
+		{"node that left", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberLeft })}, ""},
+		{"node without bridge allocations", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.Tunnel = nil })}, ""},
+		{"node with another advertised address", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "198.51.100.7:4647" })}, "b 198.51.100.7:4649"},
+		{"node that advertises a host name", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "b.example.com:4647" })}, "b 192.0.2.2:4649"},
+		{"duplicate subnet", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 9, nil), testMember(3, "c", "10.130.2.128/25", 3, nil)}, "c 192.0.2.3:4649"},
+		{"duplicate of the local subnet", []cluster.Member{testMember(2, "b", "10.130.0.0/24", 0, nil)}, ""},
+		{"subnet that covers all addresses", []cluster.Member{testMember(2, "b", "0.0.0.0/0", 2, nil)}, ""},
+		{"subnet that covers the whole range", []cluster.Member{testMember(2, "b", "10.130.0.0/16", 2, nil)}, ""},
+		{"subnet outside the range", []cluster.Member{testMember(2, "b", "10.131.0.0/24", 2, func(m *cluster.Member) { m.Tunnel.Subnet.Range.IPv4 = netip.MustParsePrefix("10.131.0.0/16") })}, ""},
 	} {
 		var got []string
 		for _, p := range peersOf(self.Node, self.Tunnel.Subnet, c.members) {
@@ -72,14 +72,14 @@ func TestDiffDevice(t *testing.T) {
 		want []peer
 		then deviceChange
 	}{
-		{"a new one", deviceState{}, []peer{b}, deviceChange{key: key, port: 4649, peers: []peerChange{full}}},
+		{"new peer", deviceState{}, []peer{b}, deviceChange{key: key, port: 4649, peers: []peerChange{full}}},
 		{"nothing", is(b.endpoint, time.Minute), []peer{b}, deviceChange{}},
-		{"it speaks from elsewhere", is(behind, time.Minute), []peer{b}, deviceChange{}},
-		{"it spoke from elsewhere", is(behind, time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
+		{"peer roams to another endpoint", is(behind, time.Minute), []peer{b}, deviceChange{}},
+		{"peer roamed earlier", is(behind, time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
 		{"the clock jumps ahead", is(b.endpoint, 24*time.Hour), []peer{b}, deviceChange{}},
 		{"the clock jumps back", is(b.endpoint, -24*time.Hour), []peer{b}, deviceChange{}},
-		{"it spoke from elsewhere before the clock jumped back", is(behind, -24*time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
-		{"it is gone", is(b.endpoint, 0), nil, deviceChange{peers: []peerChange{{key: b.key, remove: true}}}},
+		{"peer roamed before the clock jumped back", is(behind, -24*time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
+		{"peer removed", is(b.endpoint, 0), nil, deviceChange{peers: []peerChange{{key: b.key, remove: true}}}},
 	} {
 		if got := diffDevice(c.have, key, 4649, c.want, now); !reflect.DeepEqual(got, c.then) && !(got.isEmpty() && c.then.isEmpty()) {
 			t.Errorf("%s: %+v, want %+v", c.what, got, c.then)
@@ -95,16 +95,16 @@ func TestReadDevice(t *testing.T) {
 	d, err := readDevice(in)
 	first := d.peers[cluster.TunnelKey(bytes.Repeat([]byte{2}, 32))]
 	if err != nil || d.port != 4649 || len(d.peers) != 2 || first.received != 20 || first.sent != 10 || !first.lastHandshake.Equal(time.Unix(7, 5)) || len(first.allowed) != 2 || first.keepalive != keepaliveInterval {
-		t.Errorf("%+v, %v", d, err)
+		t.Errorf("got %+v, %v; want 2 peers with the input's values", d, err)
 	}
 	if rest, _ := in.Peek(4); string(rest) != "rest" {
-		t.Errorf("the rest begins with %q", rest)
+		t.Errorf("remaining input = %q, want \"rest\"", rest)
 	}
 	if _, err := readDevice(bufio.NewReader(strings.NewReader("errno=-98\n\n"))); !errors.Is(err, syscall.EADDRINUSE) {
-		t.Errorf("a port in use: %v", err)
+		t.Errorf("a port in use: %v, want EADDRINUSE", err)
 	}
 	if _, err := readDevice(bufio.NewReader(strings.NewReader("private_key=secret\n\n"))); err == nil || strings.Contains(err.Error(), "secret") {
-		t.Errorf("a broken key: %v", err)
+		t.Errorf("invalid key: error = %v, want one without the key", err)
 	}
 }
 

@@ -25,7 +25,7 @@ func echoMegabyte(t *testing.T, conn net.Conn) {
 	writer.Go(func() { conn.Write(sent) }) // a write error shows up as missing data
 	back := make([]byte, len(sent))
 	if n, err := io.ReadFull(conn, back); err != nil || !bytes.Equal(back, sent) {
-		t.Fatalf("%d of %d bytes came back: %v", n, len(sent), err)
+		t.Fatalf("received %d bytes, want %d: %v", n, len(sent), err)
 	}
 }
 
@@ -48,14 +48,14 @@ func TestLowMTUPathIsNotBlackHole(t *testing.T) {
 		silent       int    // larger packets are dropped silently
 		mtu          int
 	}{
-		"their own interfaces":       {ends: "ip link set eth0 mtu 1280", mtu: MTU},
-		"their own, by IPv6":         {ends: "ip link set eth0 mtu 1280", v6: true, mtu: MTU},
-		"a router":                   {router: narrow, mtu: MTU},
-		"a router that tells nobody": {router: narrow + "; ip rule add iif lo ipproto 1 blackhole", mtu: MTU}, // protocol 1 is ICMP; not every host knows the name
-		"in silence":                 {silent: 1200, mtu: 1136},
-		"in silence, by IPv6":        {silent: 1280, v6: true, mtu: 1200},
-		"in silence, IPv6 inside":    {silent: 1300, inside6: true, mtu: 1232},
-		"in silence, the narrowest":  {silent: 576, mtu: MinMTU},
+		"low MTU on the hosts' interfaces": {ends: "ip link set eth0 mtu 1280", mtu: MTU},
+		"their own, by IPv6":               {ends: "ip link set eth0 mtu 1280", v6: true, mtu: MTU},
+		"a router":                         {router: narrow, mtu: MTU},
+		"router without ICMP errors":       {router: narrow + "; ip rule add iif lo ipproto 1 blackhole", mtu: MTU}, // protocol 1 is ICMP; not every host knows the name
+		"in silence":                       {silent: 1200, mtu: 1136},
+		"in silence, by IPv6":              {silent: 1280, v6: true, mtu: 1200},
+		"in silence, IPv6 inside":          {silent: 1300, inside6: true, mtu: 1232},
+		"minimum MTU without ICMP errors":  {silent: 576, mtu: MinMTU},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -99,7 +99,7 @@ func TestMTUFollowsPathChanges(t *testing.T) {
 	a.Out(func(c *lan.Condition) { c.Largest = 1000 })
 	start := time.Now()
 	echoMegabyte(t, conn)
-	t.Logf("the connection stood still for %v", time.Since(start))
+	t.Logf("the connection stalled for %v", time.Since(start))
 	a.waitForMTU(928)
 
 	a.kill()
@@ -109,14 +109,14 @@ func TestMTUFollowsPathChanges(t *testing.T) {
 	tc.publishMembers()
 	echoMegabyte(t, a.connect(b.addAllocation(6, true)))
 	if peers := a.command("state").Peers; len(peers) != 1 || peers[0].MTU != 928 {
-		t.Errorf("the next agent has %+v", peers)
+		t.Errorf("peers after an agent restart = %+v, want one with MTU 928", peers)
 	}
 
 	a.Heal()
 	for _, n := range tc.nodes {
 		n.run("echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
 	}
-	eventually(t, "the whole MTU", time.Minute, func() bool {
+	eventually(t, "the full MTU", time.Minute, func() bool {
 		echoMegabyte(t, conn)
 		return a.command("members").Peers[0].MTU == MTU
 	})
@@ -130,7 +130,7 @@ func FuzzProbeReply(f *testing.F) {
 		for _, family := range []icmpFamily{icmpV4, icmpV6} {
 			p := prober{id: 7, icmpFamily: family}
 			if size, is := p.parseReply(packet); is && (size != len(packet)+p.headerLen || size < MinMTU || size > MTU) {
-				t.Errorf("%d bytes show that %d pass", len(packet), size)
+				t.Errorf("a reply of %d bytes confirms the wrong MTU %d", len(packet), size)
 			}
 		}
 	})

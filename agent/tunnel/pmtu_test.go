@@ -83,7 +83,7 @@ func TestSearchFindsEveryMTU(t *testing.T) {
 			l := newPathSim(1, largest)
 			l.late = late
 			if l.advance(within, 0); l.countWrongMTU(min(MTU, largest/fineStep*fineStep)) > 0 {
-				t.Fatalf("%d bytes pass, %d rounds late: %+v after %v", largest, late, l.known[l.peers[0].key], within)
+				t.Fatalf("path MTU %d, replies %d rounds late: got %+v after %v, want that MTU rounded down", largest, late, l.known[l.peers[0].key], within)
 			}
 		}
 	}
@@ -99,17 +99,17 @@ func TestSearchRestartConditions(t *testing.T) {
 		want          int
 	}{
 		{"nothing is sent", MTU, 1000, func(*pathSim) {}, MTU},
-		{"a connection sends its packet again and again", MTU, 1000, used, 992},
-		{"the peer speaks from elsewhere", MTU, 1000, func(l *pathSim) {
+		{"a connection keeps retransmitting", MTU, 1000, used, 992},
+		{"the peer's endpoint changes", MTU, 1000, func(l *pathSim) {
 			l.updatePeers(func(c *peerStatus) { c.endpoint = netip.MustParseAddrPort("198.51.100.2:4649") })
 		}, 992},
-		{"another one relays", MTU, 1000, relayed, 992},
+		{"the relay changes", MTU, 1000, relayed, 992},
 		{"narrower still", 1000, 800, used, 800},
-		{"a little wider", 1000, 1010, used, 1008},
+		{"the MTU rises slightly", 1000, 1010, used, 1008},
 		{"much wider", 800, 1200, used, 1200},
 		{"wide again", 1000, MTU, used, MTU},
-		{"nothing came back at first", 0, 1000, used, 992},
-		{"nothing comes back any more", 1000, 0, used, 992},
+		{"no replies at first", 0, 1000, used, 992},
+		{"replies stop", 1000, 0, used, 992},
 	} {
 		l := newPathSim(2, c.before)
 		l.advance(time.Minute, 0)
@@ -133,12 +133,12 @@ func TestProbeTrafficIsLimited(t *testing.T) {
 		most    int
 	}{
 		{"idle", MTU, idle, false, 2 << 10},
-		{"idle and narrow", 1000, idle, false, 4 << 10},
-		{"idle, and it ignores probes", 0, idle, false, 8 << 10},
+		{"idle with a low MTU", 1000, idle, false, 4 << 10},
+		{"idle peer that ignores probes", 0, idle, false, 8 << 10},
 		{"busy", MTU, busy, false, 256 << 10},
-		{"busy and narrow", 1000, busy, false, 512 << 10},
-		{"busy, and it ignores probes", 0, busy, false, 1 << 20},
-		{"it is gone, and still called", 0, busy, true, 0},
+		{"busy with a low MTU", 1000, busy, false, 512 << 10},
+		{"busy peer that ignores probes", 0, busy, false, 1 << 20},
+		{"traffic to a lost peer", 0, busy, true, 0},
 	} {
 		l := newPathSim(1, c.largest)
 		l.gone = c.gone
@@ -153,7 +153,7 @@ func TestProbeTrafficIsLimited(t *testing.T) {
 func TestAllBusyPathsAreSearched(t *testing.T) {
 	l := newPathSim(1000, 1000)
 	if l.advance(5*time.Minute, 1<<20); l.countWrongMTU(992) > 0 {
-		t.Errorf("%d paths are not known", l.countWrongMTU(992))
+		t.Errorf("%d paths have a wrong MTU, want none", l.countWrongMTU(992))
 	}
 }
 
@@ -164,10 +164,10 @@ func TestPacketLossDoesNotLowerMTU(t *testing.T) {
 	l.advance(5*time.Minute, 0)
 	for _, p := range l.known {
 		if p.searchedAt.IsZero() || p.mtu < MTU-coarseStep {
-			t.Errorf("one is %+v", p)
+			t.Errorf("path = %+v, want nearly the full MTU", p)
 		}
 	}
 	if n := l.countWrongMTU(MTU); n > 2 {
-		t.Errorf("%d of 1000 are taken for narrow", n)
+		t.Errorf("%d of 1000 paths have a lowered MTU, want at most 2", n)
 	}
 }

@@ -39,10 +39,10 @@ func TestBothEndsPickSameRelay(t *testing.T) {
 			here, found := pickRelay(a, b, without(all, a))
 			exists, also := pickRelay(b, a, without(all, b))
 			if found != also || here.node != exists.node {
-				t.Errorf("%s has %s relay to %s, which has %s", a.name, here.name, b.name, exists.name)
+				t.Errorf("%s uses relay %s for %s, which uses %s; want the same", a.name, here.name, b.name, exists.name)
 			}
 			if want := a.isBehindNAT() && b.isBehindNAT(); found != want {
-				t.Errorf("whether a node relays between %s and %s: %v", a.name, b.name, found)
+				t.Errorf("relay between %s and %s = %v, want %v", a.name, b.name, found, want)
 			}
 			if found {
 				used[here.name]++
@@ -50,7 +50,7 @@ func TestBothEndsPickSameRelay(t *testing.T) {
 		}
 	}
 	if len(used) < 2 {
-		t.Errorf("one node has all the work: %v", used)
+		t.Errorf("relays in use = %v, want at least 2", used)
 	}
 }
 
@@ -60,14 +60,14 @@ func TestPickRelay(t *testing.T) {
 		apply func(all []peer)
 		want  string // "" for no relay
 	}{
-		{"one that both hear", func(all []peer) {
+		{"a relay that both reach", func(all []peer) {
 			all[3].reachable, all[4].reachable = []string{all[0].node.Short(), all[1].node.Short()}, []string{all[1].node.Short()}
 		}, "n2"},
-		{"the one that lives", func(all []peer) { all[0].alive, all[1].alive = false, false }, "n3"},
-		{"nobody where they hear each other", func(all []peer) {
+		{"the live relay", func(all []peer) { all[0].alive, all[1].alive = false, false }, "n3"},
+		{"no relay if they reach each other", func(all []peer) {
 			all[3].reachable, all[4].reachable = append(all[3].reachable, all[4].node.Short()), append(all[4].reachable, all[3].node.Short())
 		}, ""},
-		{"nobody whom both hear", func(all []peer) { all[3].reachable = nil }, ""},
+		{"no relay that both reach", func(all []peer) { all[3].reachable = nil }, ""},
 	} {
 		all := natTopology()
 		c.apply(all)
@@ -78,13 +78,13 @@ func TestPickRelay(t *testing.T) {
 	all := natTopology() // reachable in one direction only
 	all[3].reachable = append(all[3].reachable, all[4].node.Short())
 	if _, found := pickRelay(all[3], all[4], all); !found {
-		t.Error("nobody relays between two of whom one hears the other")
+		t.Error("no relay for nodes that reach each other in only one direction")
 	}
 	for i := range 3 { // a dead relay is better than none
 		all[i].alive = false
 	}
 	if _, found := pickRelay(all[3], all[4], all); !found {
-		t.Error("nobody relays while all agents that could are away")
+		t.Error("no relay while the agents of all candidates are down")
 	}
 }
 
@@ -99,12 +99,12 @@ func TestEachPrefixHasOneNextHop(t *testing.T) {
 				carried[prefix]++
 			}
 			if self.isBehindNAT() && p.isBehindNAT() && (len(p.allowed) > 0 || p.via == "") {
-				t.Errorf("%s sends to %s itself", self.name, p.name)
+				t.Errorf("%s sends directly to %s, want a relay", self.name, p.name)
 			}
 		}
 		for _, p := range peers {
 			if carried[p.subnet.IPv4] != 1 {
-				t.Errorf("from %s, %d peers carry what is for %s", self.name, carried[p.subnet.IPv4], p.name)
+				t.Errorf("%s has %d next hops for %s, want 1", self.name, carried[p.subnet.IPv4], p.name)
 			}
 		}
 	}
@@ -120,19 +120,19 @@ func TestPickEndpoint(t *testing.T) {
 	}
 	slices.SortFunc(near, netip.AddrPort.Compare)
 	if !slices.Equal(near, []netip.AddrPort{neighbour.endpoint, neighbour.observedAddr}) {
-		t.Errorf("one behind the same router is looked for at %v", near)
+		t.Errorf("endpoints of a peer behind the same NAT = %v, want its local and public ones", near)
 	}
 	for _, c := range []struct {
 		what    string
 		self, p peer
 		want    netip.AddrPort
 	}{
-		{"one that all reach", home, all[0], all[0].endpoint},
-		{"one behind another router", home, all[4], all[4].observedAddr},
-		{"one behind a router, from where all reach", all[0], home, netip.AddrPort{}},
+		{"public peer", home, all[0], all[0].endpoint},
+		{"peer behind another NAT", home, all[4], all[4].observedAddr},
+		{"peer behind NAT, from a public node", all[0], home, netip.AddrPort{}},
 	} {
 		if got := pickEndpoint(c.self, c.p, now); got != c.want {
-			t.Errorf("%s is looked for at %v, want %v", c.what, got, c.want)
+			t.Errorf("%s: endpoints = %v, want %v", c.what, got, c.want)
 		}
 	}
 }
@@ -145,14 +145,14 @@ func TestSilentPeerBecomesUnreachable(t *testing.T) {
 	e := lastSeen{}
 	e.update(device(100), now)
 	if !e.isReachable(device(100), p, now) {
-		t.Error("one that has just agreed on keys is not heard")
+		t.Error("a peer is unreachable right after a handshake")
 	}
 	e.update(device(100), now.Add(natReceiveTimeout))
 	if e.isReachable(device(100), p, now.Add(natReceiveTimeout)) {
-		t.Error("one that has been silent is heard")
+		t.Error("a silent peer is still reachable")
 	}
 	e.update(device(101), now.Add(natReceiveTimeout))
 	if !e.isReachable(device(101), p, now.Add(natReceiveTimeout)) {
-		t.Error("one that speaks again is not heard")
+		t.Error("a peer that sends again is still unreachable")
 	}
 }

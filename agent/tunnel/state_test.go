@@ -13,7 +13,7 @@ func TestNATStateIsPersisted(t *testing.T) {
 	expect := func(what string, want netip.AddrPort) {
 		t.Helper()
 		if seen, got := loadNATState(dir); seen != want || !slices.Equal(got, heard) {
-			t.Errorf("%s: seen at %v, hears %q", what, seen, got)
+			t.Errorf("%s: observed address %v, reachable peers %q; want %v, %q", what, seen, got, want, heard)
 		}
 	}
 	for _, seen := range []netip.AddrPort{{}, netip.MustParseAddrPort("203.0.113.1:51820"), netip.MustParseAddrPort("[2001:db8::1]:51820")} {

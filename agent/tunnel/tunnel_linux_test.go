@@ -27,15 +27,15 @@ func TestAllocationsConnectAcrossNodes(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		at := b.addAllocation(5, v6)
 		took := eventually(t, "an answer from "+at, time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
-		t.Logf("the first answer from %s after %v", at, took)
+		t.Logf("first response from %s after %v", at, took)
 		var from netip.Addr
-		eventually(t, "an answer to the third", time.Minute, func() bool {
+		eventually(t, "a response to the third node", time.Minute, func() bool {
 			var err error
 			from, err = c.reaches(at, "hello")
 			return err == nil
 		})
 		if !c.config.Subnet.IPv4.Contains(from) && !c.config.Subnet.IPv6.Contains(from) {
-			t.Errorf("the third is seen as %v", from)
+			t.Errorf("source address = %v, want one in the third node's subnet", from)
 		}
 	}
 	for _, pid := range a.Processes() {
@@ -43,12 +43,12 @@ func TestAllocationsConnectAcrossNodes(t *testing.T) {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		if _, rest, found := strings.Cut(string(status), "VmRSS:"); err == nil && found && bytes.Contains(environ, []byte(roleEnv+"=serve")) {
 			line, _, _ := strings.Cut(rest, "\n")
-			t.Logf("the process that encrypts has %s of memory", strings.TrimSpace(line))
+			t.Logf("the tunnel process uses %s of memory", strings.TrimSpace(line))
 		}
 	}
 	state := a.command("state")
 	if !state.There || state.Problem != "" || len(state.Peers) != 2 || state.Peers[0].Name != "b" || !state.Peers[0].Alive(time.Now()) || state.Peers[0].Received == 0 {
-		t.Errorf("its state: %+v", state)
+		t.Errorf("state = %+v, want 2 peers and traffic from b", state)
 	}
 	// Connecting a UDP socket sends nothing, so its error comes from the routing table, not from a
 	// timeout of address resolution.
@@ -58,13 +58,13 @@ func TestAllocationsConnectAcrossNodes(t *testing.T) {
 			conn.Close()
 		}
 		if err == nil || !strings.Contains(err.Error(), "no route to host") {
-			t.Fatalf("%s to an address that no node has: %v", protocol, err)
+			t.Fatalf("%s to an address that no node has: %v, want \"no route to host\"", protocol, err)
 		}
 	}
 	if state = a.command("unused"); state.Subnet != (cluster.Subnet{}) {
-		t.Errorf("unused: %+v", state)
+		t.Errorf("unused: %+v, want no subnet", state)
 	}
-	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.command("state").There })
+	eventually(t, "the tunnel to be removed", time.Minute, func() bool { return !a.command("state").There })
 	eventually(t, "the removal of its firewall rules", time.Minute, func() bool {
 		out, err := a.Command(t.Context(), "nft", "list", "tables").Output()
 		return err == nil && len(out) == 0
@@ -72,7 +72,7 @@ func TestAllocationsConnectAcrossNodes(t *testing.T) {
 	for _, args := range []string{"rule", "-6 rule", "route show table all", "-6 route show table all", "link"} {
 		out, err := a.Command(t.Context(), "ip", strings.Fields(args)...).Output()
 		if err != nil || strings.Contains(string(out), "4649") || strings.Contains(string(out), "tunnel0") || strings.Contains(string(out), "10.130.") || strings.Contains(string(out), "fd01:") {
-			t.Errorf("afterwards `ip %s` has: %s %v", args, out, err)
+			t.Errorf("`ip %s` still shows the tunnel: %s %v", args, out, err)
 		}
 	}
 }
@@ -99,14 +99,14 @@ func TestTrafficBetweenNodesIsEncrypted(t *testing.T) {
 	for _, frame := range frames() {
 		if bytes.Contains(frame, []byte(text)) || bytes.Contains(frame, []byte{10, 130, 2, 5}) {
 			inside++
-			t.Logf("readable frame: %x", frame)
+			t.Logf("unencrypted frame: %x", frame)
 		}
 		if len(frame) > 42 && frame[23] == 17 && int(frame[36])<<8|int(frame[37]) == 4649 {
 			packets++
 		}
 	}
 	if packets < 5 || inside > 0 {
-		t.Errorf("%d packets of the tunnel, %d with something readable", packets, inside)
+		t.Errorf("%d tunnel packets, %d with plain text; want at least 5 and none", packets, inside)
 	}
 }
 
@@ -129,11 +129,11 @@ func TestTunnelSurvivesAgentAndProcessKill(t *testing.T) {
 	tc.publishMembers()
 	check(t, checkEcho(conn, "with the next agent", time.Minute))
 	if state := a.command("state"); len(state.Peers) != 1 || state.Peers[0].Heard.IsZero() {
-		t.Errorf("the next agent sees %+v", state)
+		t.Errorf("state after an agent restart = %+v, want one connected peer", state)
 	}
 
 	if os.Getenv("CLUSTER_TEST_KERNEL_ENCRYPTS") != "" && !a.command("state").Kernel {
-		t.Fatal("a process encrypts, though the kernel has WireGuard")
+		t.Fatal("the userspace tunnel runs although the kernel has WireGuard")
 	}
 	if a.command("state").Kernel {
 		return // there is no userspace process
@@ -148,10 +148,10 @@ func TestTunnelSurvivesAgentAndProcessKill(t *testing.T) {
 	}
 	start := time.Now()
 	if killed != 1 {
-		t.Fatalf("%d processes encrypt", killed)
+		t.Fatalf("%d tunnel processes, want 1", killed)
 	}
 	check(t, checkEcho(conn, "with the next process", time.Minute))
-	t.Logf("the connection stood still for %v", time.Since(start))
+	t.Logf("the connection stalled for %v", time.Since(start))
 }
 
 // Routing for a previous port must not block nodes that join later, nor be left behind.
@@ -170,11 +170,11 @@ func TestPortChangeRemovesOldRouting(t *testing.T) {
 		eventually(t, "an answer from "+at, time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
 	}
 	a.command("unused")
-	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.command("state").There })
+	eventually(t, "the tunnel to be removed", time.Minute, func() bool { return !a.command("state").There })
 	for _, args := range []string{"rule", "-6 rule", "route show table all", "-6 route show table all"} {
 		out, err := a.Command(t.Context(), "ip", strings.Fields(args)...).Output()
 		if err != nil || strings.Contains(string(out), "10.130.") || strings.Contains(string(out), "fd01:") {
-			t.Errorf("afterwards `ip %s` has: %s %v", args, out, err)
+			t.Errorf("`ip %s` still shows the old routing: %s %v", args, out, err)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func TestFullDiskDoesNotBlockRouting(t *testing.T) {
 	tunnel := New(Config{Dir: dir, Port: 4649})
 	check(t, tunnel.removeOldTable())
 	if loadTableNumber(dir) != 0 {
-		t.Error("it could be written: the test sees nothing")
+		t.Error("the file was written, so the test proves nothing")
 	}
 }
 
@@ -226,7 +226,7 @@ func TestFailedProcessStartIsRetried(t *testing.T) {
 	<-tries
 	<-tries
 	if state, err := tunnel.State(); err != nil || !strings.Contains(state.Problem, "no more processes") {
-		t.Errorf("its state: %+v, %v", state, err)
+		t.Errorf("state = %+v, %v; want the start error", state, err)
 	}
 	end()
 	check(t, <-ended)
@@ -251,14 +251,14 @@ func TestHostNetworkTakesPrecedence(t *testing.T) {
 	}
 	neighbour := c.serveEcho(netip.MustParseAddr("10.130.2.78"))
 	tc.publishMembers() // triggers a reconcile
-	eventually(t, "word of it", time.Minute, func() bool {
+	eventually(t, "the overlap to be reported", time.Minute, func() bool {
 		state := a.command("state")
 		return slices.Equal(state.InTheWay, []netip.Prefix{netip.MustParsePrefix("10.130.2.0/24")}) && state.Problem == ""
 	})
 	if from, err := a.reachesWithin(neighbour, "hello", time.Minute); err != nil || from != netip.MustParseAddr("10.130.2.77") {
-		t.Errorf("the neighbour on the LAN is reached from %v, %v", from, err)
+		t.Errorf("source address for a LAN host = %v, %v; want 10.130.2.77", from, err)
 	}
 	if from, err := a.reachesWithin(inC, "hello", time.Minute); err != nil || !a.config.Subnet.IPv4.Contains(from) {
-		t.Errorf("an allocation whose address the LAN does not have is reached from %v, %v", from, err)
+		t.Errorf("source address for an allocation outside the overlap = %v, %v; want an overlay address", from, err)
 	}
 }

@@ -106,7 +106,7 @@ const phone, desktop = 390, 1440
 func open(t *testing.T, width int64) *tab {
 	t.Helper()
 	if uiURL == "" {
-		t.Skip("CLUSTER_UI does not say where an agent answers: run TestWebUI of e2e, which starts some")
+		t.Skip("CLUSTER_UI is not set: run TestWebUI in e2e, which starts the agents")
 	}
 	p := &tab{t: t, width: width}
 	ctx, end := chromedp.NewContext(browser, chromedp.WithNewBrowserContext(), chromedp.WithListener(p.recordError))
@@ -119,7 +119,7 @@ func open(t *testing.T, width int64) *tab {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for _, fault := range p.errors {
-			t.Errorf("the browser complains: %s", fault)
+			t.Errorf("browser error: %s", fault)
 		}
 	})
 	if err := chromedp.Do(ctx); err != nil { // the tab lives as long as this first call's context
@@ -191,7 +191,7 @@ func (p *tab) load(address string) {
 			p.t.Fatalf("%v\n%s", err, p.describe())
 		}
 	}
-	p.t.Fatalf("the machine's network changes again and again while %s is loaded", address)
+	p.t.Fatalf("the host's network kept changing while %s was loading", address)
 }
 
 // describe returns the page's address and text, for failure messages.
@@ -224,7 +224,7 @@ func (p *tab) until(what, expression string) {
 			return
 		}
 		if time.Since(start) > waitTimeout {
-			p.t.Fatalf("gave up waiting for %s\n%s", what, p.describe())
+			p.t.Fatalf("timed out waiting for %s\n%s", what, p.describe())
 		}
 	}
 }

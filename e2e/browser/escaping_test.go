@@ -112,11 +112,11 @@ func (p *tab) checkEscaped(name string, wild bool) {
 		p.until("the text", `[document.body.innerText, ...[...document.querySelectorAll("textarea")].map(field => field.value)].join().includes("onerror=alert(1)>")`)
 	}
 	if made := get(p, chromedp.Evaluate[int](`document.querySelectorAll("img, main script, a[href^=javascript], [onerror]").length`)); made > 0 {
-		p.t.Errorf("%s: text has become markup", name)
+		p.t.Errorf("%s: user text was rendered as HTML", name)
 	}
 	// Check tooltips, screen reader labels and the page title.
 	if turned := get(p, chromedp.Evaluate[string](`[document.title, document.body.innerText, ...[...document.querySelectorAll("[title], [aria-label]")].map(one => one.title + one.ariaLabel)].find(text => /\p{Bidi_Control}/u.test(text)) ?? ""`)); turned != "" {
-		p.t.Errorf("%s: text is turned around: %q", name, turned)
+		p.t.Errorf("%s: text contains bidirectional control characters: %q", name, turned)
 	}
 	if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
 		p.t.Errorf("%s is %d pixels wider than the window", name, wide)

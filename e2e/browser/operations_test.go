@@ -90,7 +90,7 @@ func TestTokenSecretIsShownOnce(t *testing.T) {
 	p.do(chromedp.Evaluate[chromedp.Void](`location.reload()`))
 	p.see("Create a token")
 	if n := strings.Count(cluster(t, "acl", "token", "list"), "night-shift"); n != 1 {
-		t.Errorf("there are %d tokens after a reload", n)
+		t.Errorf("there are %d tokens after a reload, want 1", n)
 	}
 	p.visit("/ui/access/audit?find=night-shift")
 	p.see("Create token night-shift")
@@ -117,7 +117,7 @@ func TestRemoveImage(t *testing.T) {
 	p.press("Remove image")
 	p.see("The image was removed.")
 	if list := cluster(t, "image", "list"); strings.Contains(list, "shop/web") {
-		t.Errorf("the image is still there:\n%s", list)
+		t.Errorf("the image was not removed:\n%s", list)
 	}
 	p.screenshot("images-empty")
 }

@@ -98,7 +98,7 @@ func (p *tab) manualScreenshot() {
 	p.visit("/ui/")
 	for start := time.Now(); !get(p, chromedp.Evaluate[bool](`["6 allocations running", "Cluster is healthy"].every(text => document.body.innerText.includes(text))`)); p.visit("/ui/") {
 		if time.Since(start) > waitTimeout { // a late server response is not an event, so the page would not refresh
-			p.t.Fatalf("the cluster does not get well\n%s", p.describe())
+			p.t.Fatalf("the cluster did not become healthy\n%s", p.describe())
 		}
 		<-time.After(200 * time.Millisecond)
 	}
@@ -112,7 +112,7 @@ func (p *tab) manualScreenshot() {
 // TestPages checks every page at phone and desktop width, in light and dark mode.
 func TestPages(t *testing.T) {
 	if uiURL == "" {
-		t.Skip("CLUSTER_UI does not say where an agent answers")
+		t.Skip("CLUSTER_UI is not set")
 	}
 	runHomelabJobs(t)
 	cluster(t, "var", "put", "-force", "nomad/jobs/photos", "user=photos", "password=correct horse battery staple")
@@ -208,7 +208,7 @@ func TestPages(t *testing.T) {
 				}
 				p.visit("/ui/")
 				p.do(chromedp.Focus("#search"), call(input.InsertText, input.InsertTextParams{Text: "photos"}))
-				p.until("what was found", `document.querySelectorAll("#found a").length > 3`)
+				p.until("the search results", `document.querySelectorAll("#found a").length > 3`)
 				p.screenshot("searching")
 			})
 		}
@@ -279,5 +279,5 @@ func (p *tab) checkKeyboard(name string) {
 			return
 		}
 	}
-	p.t.Errorf("%s: the key Tab does not come to an end", name)
+	p.t.Errorf("%s: keyboard focus is trapped", name)
 }

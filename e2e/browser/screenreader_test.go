@@ -93,7 +93,7 @@ func (p *tab) checkScreenReader(page string) {
 		switch {
 		case slices.Contains(controlRoles, one.role):
 			if one.name == "" {
-				p.t.Errorf("%s: nobody hears what this is for: %s", page, one)
+				p.t.Errorf("%s: control without an accessible name: %s", page, one)
 			}
 			if one.role != "link" { // several links may lead to the same page
 				uses[one.name]++
@@ -101,21 +101,21 @@ func (p *tab) checkScreenReader(page string) {
 		case one.role == "heading":
 			now := int(one.properties["level"][0] - '0')
 			if one.name == "" || now > level+1 {
-				p.t.Errorf("%s: after a heading of level %d comes %s", page, level, one)
+				p.t.Errorf("%s: an empty heading or a skipped level follows level %d: %s", page, level, one)
 			}
 			level = now
 		case slices.Contains([]string{"image", "img", "graphics-document", "navigation", "region", "search"}, one.role) && one.name == "":
-			p.t.Errorf("%s: nobody hears what this shows: %s", page, one)
+			p.t.Errorf("%s: image without an accessible name: %s", page, one)
 		}
 	}
 	for name, times := range uses {
 		if times > 1 {
-			p.t.Errorf("%s: %d controls are called %q", page, times, name)
+			p.t.Errorf("%s: %d controls are called %q, want unique names", page, times, name)
 		}
 	}
 	for role, wanted := range map[string]int{"main": 1, "banner": 1} {
 		if count[role] != wanted {
-			p.t.Errorf("%s: there are %d parts of the role %s", page, count[role], role)
+			p.t.Errorf("%s: %d elements have the role %s, want %d", page, count[role], role, wanted)
 		}
 	}
 	if err := os.WriteFile(filepath.Join(screenshotDir, page+".txt"), []byte(text.String()), 0o644); err != nil {

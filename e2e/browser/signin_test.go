@@ -44,13 +44,13 @@ func TestOIDCSignIn(t *testing.T) {
 	p.press("Sign in with household")
 	p.press("I am ada")
 	p.see("ada at home")
-	p.until("the page that was asked for", fmt.Sprintf("location.href === %q", here+wanted))
+	p.until("the requested page", fmt.Sprintf("location.href === %q", here+wanted))
 
 	token := cluster(t, "acl", "token", "list", "-t", `{{range .}}{{if eq .Name "ada at home"}}{{.AccessorID}}{{end}}{{end}}`)
 	cluster(t, "acl", "token", "delete", strings.TrimSpace(token))
 	const ended = "Your token has expired or was revoked"
 	p.see(ended) // without a reload
-	p.until("nobody to be signed in", `!document.body.innerText.includes("ada at home")`)
+	p.until("the sign-out", `!document.body.innerText.includes("ada at home")`)
 
 	cluster(t, "acl", "auth-method", "update", "-max-token-ttl", "5s", "household")
 	p.press("Sign in with household")
@@ -69,12 +69,12 @@ func TestRemoteBrowserUsesHTTPS(t *testing.T) {
 	p.fill("Login token or ACL token", token)
 	p.press("Sign in")
 	p.see("Sign out")
-	p.until("the page that was asked for", fmt.Sprintf("location.href === %q", there+"/ui/jobs"))
-	p.until("changes to come", `document.getElementById("live").dataset.state === "on"`)
+	p.until("the requested page", fmt.Sprintf("location.href === %q", there+"/ui/jobs"))
+	p.until("live updates", `document.getElementById("live").dataset.state === "on"`)
 
 	cookies := get(p, query(network.GetCookies, network.GetCookiesParams{URLs: []string{there + "/ui/"}})).Cookies
 	if len(cookies) != 1 || cookies[0].Value != token || !cookies[0].Secure || !cookies[0].HTTPOnly || cookies[0].SameSite != network.CookieSameSiteStrict || !cookies[0].Session {
-		t.Errorf("the browser keeps %+v", cookies)
+		t.Errorf("cookies = %+v, want one secure, HTTP-only, strict session cookie", cookies)
 	}
 
 	p.load(provider + "/keys") // another site, which submits its own form

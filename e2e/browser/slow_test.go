@@ -23,10 +23,10 @@ func TestPageLoadOnSlowNetwork(t *testing.T) {
 		p.visit(path)
 		const painted = `performance.getEntriesByName("first-contentful-paint")[0]?.startTime`
 		p.until("the first text", painted)
-		t.Logf("%s is there after %.0f ms, whole after %d ms; answered after %.0f ms", path, get(p, chromedp.Evaluate[float64](painted)), time.Since(start).Milliseconds(),
+		t.Logf("%s: first paint after %.0f ms, loaded after %d ms, response after %.0f ms", path, get(p, chromedp.Evaluate[float64](painted)), time.Since(start).Milliseconds(),
 			get(p, chromedp.Evaluate[float64](`performance.getEntriesByType("navigation")[0].responseEnd`)))
 		if waits := get(p, chromedp.Evaluate[int](`performance.getEntriesByType("resource").filter(one => one.renderBlockingStatus === "blocking").length`)); waits > 0 {
-			t.Errorf("%s: nothing is shown before %d other answers have come", path, waits)
+			t.Errorf("%s: %d resources block rendering, want none", path, waits)
 		}
 	}
 }

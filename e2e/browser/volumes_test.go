@@ -115,6 +115,6 @@ func TestVolumes(t *testing.T) {
 	p.see("Restored ledger-")
 	p.screenshot("volume-restored")
 	if got, err := os.ReadFile(file); string(got) != "100" {
-		t.Errorf("the restored file has %q, %v", got, err)
+		t.Errorf("the restored file has %q, %v; want \"100\"", got, err)
 	}
 }

@@ -51,7 +51,7 @@ const webJob = `job "%s" {
 // buttons during a click.
 func (p *tab) settle() {
 	p.t.Helper()
-	p.until("the page to rest", `document.querySelector(".banner.healthy") && !document.getElementById("rollout") && !document.querySelector(".notice")`)
+	p.until("the page to settle", `document.querySelector(".banner.healthy") && !document.getElementById("rollout") && !document.querySelector(".notice")`)
 }
 
 // TestJobWorkflow runs, inspects, edits and reverts a job in the web UI.
@@ -72,7 +72,7 @@ func TestJobWorkflow(t *testing.T) {
 			t.Cleanup(func() { remove(t, name) })
 			p.press("Run " + name)
 			p.see("web 3 of 3")
-			p.until("all of them to be healthy", `document.querySelector(".banner.healthy")`)
+			p.until("all allocations to be healthy", `document.querySelector(".banner.healthy")`)
 
 			p.press("Edit…")
 			p.fill("Job file", strings.Replace(text, `"1"`, `"2"`, 1))
@@ -107,7 +107,7 @@ func TestJobWorkflow(t *testing.T) {
 			p.screenshot("revert")
 			p.press("Revert to version 0")
 			p.see("Reverting to the earlier version.")
-			p.until("the end of going back", `document.querySelector(".banner.healthy")`)
+			p.until("the rollback to finish", `document.querySelector(".banner.healthy")`)
 			p.screenshot("reverted")
 		})
 	}
@@ -124,9 +124,9 @@ func TestOpenDialogDoesNotChangeAction(t *testing.T) {
 	p.press("Restart…")
 	p.see("Restart quiz")
 	cluster(t, "job", "stop", "-detach", "quiz")
-	p.until("the question whether to remove it", `[...document.querySelectorAll("summary")].some(s => s.textContent === "Purge…")`)
+	p.until("the purge dialog", `[...document.querySelectorAll("summary")].some(s => s.textContent === "Purge…")`)
 	if get(p, chromedp.Evaluate[bool](`!!document.querySelector("details.dialog[open]")`)) {
-		t.Errorf("nobody has asked that, and it is open:\n%s", p.describe())
+		t.Errorf("a dialog is open that the user did not open:\n%s", p.describe())
 	}
 }
 
@@ -142,12 +142,12 @@ func TestDialogInputSurvivesRefresh(t *testing.T) {
 	p.press("Scale…")
 	p.do(chromedp.Evaluate[chromedp.Void](number+`.focus()`), chromedp.Evaluate[chromedp.Void](number+`.select()`), call(input.InsertText, input.InsertTextParams{Text: "7"}))
 	cluster(t, "job", "scale", "-detach", "draft", "2") // the page gains sections while the second allocation starts
-	p.until("the next version in the place of the first", `document.querySelector("#v1") && document.querySelector(".banner.healthy")`)
+	p.until("the next version to be deployed", `document.querySelector("#v1") && document.querySelector(".banner.healthy")`)
 	if !get(p, chromedp.Evaluate[bool](number+`?.value === "7" && document.activeElement === `+number)) {
-		t.Errorf("the number is gone, or the cursor:\n%s", p.describe())
+		t.Errorf("the input lost its value or the focus:\n%s", p.describe())
 	}
 	p.do(chromedp.KeyEvent("\u001b"))
-	p.until("the end of the question", `!document.querySelector("details.dialog[open]")`)
+	p.until("the dialog to close", `!document.querySelector("details.dialog[open]")`)
 }
 
 // delayedJob has a task that starts only once a file exists.

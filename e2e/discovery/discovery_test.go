@@ -206,7 +206,7 @@ func TestServicesAreFound(t *testing.T) {
 	t.Cleanup(client.Close)
 	consumers := []consumer{
 		traefik(t, "Traefik by events", address, func(*nomad.Configuration) {}),
-		traefik(t, "Traefik by asking", address, usePolling),
+		traefik(t, "Traefik by polling", address, usePolling),
 		traefik(t, "Traefik with empty services", address, func(c *nomad.Configuration) { usePolling(c); c.AllowEmptyServices = true }),
 		prometheusSD(t, address),
 	}
@@ -251,7 +251,7 @@ func (c consumer) await(t *testing.T, rule string, count int) []string {
 				return last.addresses
 			}
 		case <-timeout:
-			t.Fatalf("%s knows %+v, not %d instances for %q", c.name, last, count, rule)
+			t.Fatalf("%s has %+v, want %d instances for %q", c.name, last, count, rule)
 		}
 	}
 }
@@ -268,7 +268,7 @@ func awaitResponse(t *testing.T, address string) {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-timeout:
-			t.Fatalf("%s says %q (%v)", address, body, err)
+			t.Fatalf("%s responded with %q (%v)", address, body, err)
 		}
 	}
 }

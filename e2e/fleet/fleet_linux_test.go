@@ -77,20 +77,20 @@ func TestNodeLifecycle(t *testing.T) {
 	check(t, f.AwaitPlaced(ctx, "sleep", 2, time.Minute))
 	leader, err := f.Leader(ctx)
 	if err != nil || leader != n {
-		t.Errorf("the leader is %v, %v", leader, err)
+		t.Errorf("the leader is %v, %v; want the only node", leader, err)
 	}
 	if _, err := n.CLI(ctx, "job", "status", "nothing"); err == nil {
-		t.Error("a command that fails is said to succeed")
+		t.Error("a failing command returned no error")
 	}
 	if n.Tasks("sleep 4831") != 2 {
-		t.Errorf("%d tasks run", n.Tasks("sleep 4831"))
+		t.Errorf("got %d tasks run, want 2", n.Tasks("sleep 4831"))
 	}
 	before := fmt.Sprint(n.Processes())
 	check(t, n.Crash("agent"))
 	check(t, n.Ready(ctx))
 	check(t, n.Crash("both"))
 	if n.Running() || n.Tasks("sleep 4831") != 2 {
-		t.Errorf("after a crash there are %v, before there were %s", n.Processes(), before)
+		t.Errorf("processes after a crash = %v, want the tasks of %s without the agent", n.Processes(), before)
 	}
 	check(t, n.Start(""))
 	check(t, n.Ready(ctx))
@@ -100,7 +100,7 @@ func TestNodeLifecycle(t *testing.T) {
 
 	check(t, n.PowerOff())
 	if n.Running() || n.On() {
-		t.Error("the machine is off and the agent runs")
+		t.Error("the agent runs although the host is off")
 	}
 	check(t, n.Start(""))
 	check(t, n.Ready(ctx))
@@ -112,7 +112,7 @@ func TestNodeLifecycle(t *testing.T) {
 	}))
 	text, err := n.Get(ctx, "http://127.0.0.1:4646/v1/status/leader")
 	if err != nil || !strings.Contains(text, n.Address().String()) {
-		t.Errorf("HTTP says %q, %v", text, err)
+		t.Errorf("HTTP response = %q, %v; want the node's address", text, err)
 	}
 	check(t, Wait(ctx, time.Minute, "the job's end", func(ctx context.Context) error {
 		return f.TryNodes(ctx, func(ctx context.Context, client *api.Client) error {
@@ -151,7 +151,7 @@ func TestIsAgentIgnoresUpgradeCheck(t *testing.T) {
 	check(t, err)
 	for pid := range taken {
 		if !strings.Contains(string(log), fmt.Sprintf("\"agent started\" pid=%d\n", pid)) {
-			t.Errorf("process %d was taken for an agent, and the supervisor has started none such", pid)
+			t.Errorf("process %d was taken for an agent, but the supervisor did not start it", pid)
 		}
 	}
 }

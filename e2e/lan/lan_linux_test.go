@@ -100,7 +100,7 @@ func TestMachinesReachEachOther(t *testing.T) {
 	echo(t, b)
 	for _, address := range b.Addresses() {
 		if n := countReplies(t, a, at(address, 7), 3, soon); n != 3 {
-			t.Errorf("%s answers %d of 3", address, n)
+			t.Errorf("%s sent %d replies, want 3", address, n)
 		}
 		listener, err := b.Listen(t.Context(), "tcp", at(address, 80))
 		check(t, err)
@@ -116,7 +116,7 @@ func TestMachinesReachEachOther(t *testing.T) {
 	}
 	traffic := a.Traffic()
 	if udp := traffic.Flows[Flow{protocolUDP, 7}]; udp.Frames != 12 || traffic.Flows[Flow{protocolTCP, 80}].Frames < 6 || traffic.Lost.Frames != 0 {
-		t.Errorf("the traffic of a was %+v", traffic)
+		t.Errorf("the traffic of a was %+v, want 12 UDP frames, at least 6 TCP frames and no loss", traffic)
 	}
 }
 
@@ -124,11 +124,11 @@ func TestOnlyIPv6(t *testing.T) {
 	_, a, b := pair(t, Config{Networks: []netip.Prefix{IPv6}})
 	echo(t, b)
 	if n := countReplies(t, a, at(b.Address(), 7), 1, soon); n != 1 || !b.Address().Is6() {
-		t.Errorf("%s does not answer", b.Address())
+		t.Errorf("%s does not reply", b.Address())
 	}
 	out, err := a.Command(t.Context(), "ip", "-4", "addr", "show", "dev", device).CombinedOutput()
 	if err != nil || len(out) > 0 {
-		t.Errorf("there is IPv4: %s, %v", out, err)
+		t.Errorf("IPv4 addresses = %s, %v; want none", out, err)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestLANsAreIsolated(t *testing.T) {
 	_, _, b := pair(t, Config{})
 	echo(t, b)
 	if n := countReplies(t, a, at(b.Address(), 7), 1, never); n != 0 {
-		t.Error("a machine of another LAN answers")
+		t.Error("a host on another LAN replied")
 	}
 }
 
@@ -150,10 +150,10 @@ func TestCutAndHeal(t *testing.T) {
 		return countReplies(t, a, at(to.Address(), 7), 1, timeout)
 	}
 	if asked(b, soon) != 1 {
-		t.Fatal("b does not answer")
+		t.Fatal("b does not reply")
 	}
 	for name, cut := range map[string]func(){
-		"cable of b": b.CutOff, "cable of a": a.CutOff,
+		"b disconnected": b.CutOff, "a disconnected": a.CutOff,
 		"way there": func() { l.Set(a, b, Condition{Cut: true}) },
 		"way back":  func() { l.Set(b, a, Condition{Cut: true}) },
 		"into b":    func() { b.In(func(c *Condition) { c.Cut = true }) },
@@ -161,18 +161,18 @@ func TestCutAndHeal(t *testing.T) {
 	} {
 		cut()
 		if asked(b, never) != 0 {
-			t.Errorf("%s: b answers", name)
+			t.Errorf("%s: b replied, want no reply", name)
 		}
 		timeout, want := soon, 1
 		if name == "cable of a" {
 			timeout, want = never, 0
 		}
 		if n := asked(c, timeout); n != want {
-			t.Errorf("%s: %d answers of c", name, n)
+			t.Errorf("%s: c sent %d replies, want %d", name, n, want)
 		}
 		l.Heal()
 		if asked(b, soon) != 1 {
-			t.Errorf("%s: healed, and b does not answer", name)
+			t.Errorf("%s: b does not reply after the network healed", name)
 		}
 	}
 }
@@ -189,11 +189,11 @@ func TestHalfOpen(t *testing.T) {
 	check(t, err)
 	l.Set(b, a, Condition{Cut: true})
 	if countReplies(t, a, at(b.Address(), 7), 1, never) != 0 {
-		t.Error("a hears b")
+		t.Error("a received a packet from b")
 	}
 	check(t, listener.SetReadDeadline(time.Now().Add(soon)))
 	if _, _, err := listener.ReadFrom(buffer); err != nil {
-		t.Error("b does not hear a:", err)
+		t.Error("b received no packet from a:", err)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestPacketLossRate(t *testing.T) {
 	for _, part := range []float64{0, 0.1, 0.3, 1} {
 		n := received(part)
 		if spread := 5*math.Sqrt(2000*part*(1-part)) + 1; math.Abs(float64(n)-2000*(1-part)) > spread {
-			t.Errorf("with a loss of %v, %d of 2000 arrive", part, n)
+			t.Errorf("with a loss of %v, %d of 2000 arrive; want about %.0f", part, n, 2000*(1-part))
 		}
 	}
 }
@@ -252,10 +252,10 @@ func TestDelayKeepsOrder(t *testing.T) {
 		_, err := conn.Read(buffer)
 		check(t, err)
 		if int(buffer[0]) != i {
-			t.Fatalf("%d comes in place of %d", buffer[0], i)
+			t.Fatalf("got packet %d, want %d", buffer[0], i)
 		}
 		if took := time.Since(start); i == 0 && took < 100*time.Millisecond {
-			t.Errorf("there and back took %v", took)
+			t.Errorf("round trip took %v, want at least 100ms", took)
 		}
 	}
 }
@@ -267,7 +267,7 @@ func TestBlockedPorts(t *testing.T) {
 	b.Block(7, 80)
 	for _, address := range b.Addresses() {
 		if countReplies(t, a, at(address, 7), 1, never) != 0 {
-			t.Errorf("blocked port 7 of %s answers", address)
+			t.Errorf("blocked port 7 of %s replied", address)
 		}
 	}
 	listener, err := b.Listen(t.Context(), "tcp", at(b.Address(), 80))
@@ -276,14 +276,14 @@ func TestBlockedPorts(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), never)
 	defer cancel()
 	if _, err := a.DialContext(ctx, "tcp", at(b.Address(), 80)); err == nil {
-		t.Error("blocked port 80 answers")
+		t.Error("blocked port 80 accepted a connection")
 	}
 	if countReplies(t, b, at(a.Address(), 7), 1, soon) != 1 {
-		t.Error("port 7 of a does not answer")
+		t.Error("port 7 of a does not reply")
 	}
 	b.Heal()
 	if countReplies(t, a, at(b.Address(), 7), 1, soon) != 1 {
-		t.Error("healed, and port 7 of b does not answer")
+		t.Error("port 7 of b does not reply after the network healed")
 	}
 }
 
@@ -338,26 +338,26 @@ func TestKillEndsProcessesWithoutSendingFIN(t *testing.T) {
 	_ = cmd.Wait()             // reports the kill
 	for _, pid := range pids { // an exiting process leaves its namespace before it becomes a zombie
 		if err := eventually(func() bool { fields := stat(pid); return len(fields) == 0 || fields[0] == "Z" }); err != nil {
-			t.Errorf("process %d lives: %v", pid, err)
+			t.Errorf("process %d is still running: %v", pid, err)
 		}
 	}
 	accepted.Close() // its FIN must not arrive
 	check(t, conn.SetReadDeadline(time.Now().Add(never)))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("b hears of the death: %v", err)
+		t.Errorf("read from the killed host: error = %v, want a timeout", err)
 	}
 	if a.On() || a.Command(t.Context(), "true").Run() == nil {
-		t.Error("a runs something while it is off")
+		t.Error("a runs commands while it is off")
 	}
 	check(t, a.Boot())
 	check(t, conn.SetDeadline(time.Now().Add(soon)))
 	_, _ = conn.Write([]byte("still there?"))
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("a knows its old connections: %v", err)
+		t.Errorf("old connection after a reboot: error = %v, want a reset", err)
 	}
 	echo(t, a)
 	if countReplies(t, b, at(a.Address(), 7), 1, soon) != 1 {
-		t.Error("a does not answer after its start")
+		t.Error("a does not reply after its start")
 	}
 }
 
@@ -371,7 +371,7 @@ func TestSuspendStopsProcesses(t *testing.T) {
 	check(t, err)
 	check(t, a.Suspend())
 	if fields := stat(cmd.Process.Pid); len(fields) == 0 || fields[0] != "T" {
-		t.Errorf("the state of a process is %v", fields)
+		t.Errorf("process state = %v, want T", fields)
 	}
 	a.Resume()
 	_, err = io.ReadFull(out, make([]byte, 100000))
@@ -387,16 +387,16 @@ func TestAddressesChange(t *testing.T) {
 	echo(t, b)
 	for i, address := range b.Addresses() {
 		if address == before[i] || countReplies(t, a, at(address, 7), 1, soon) != 1 {
-			t.Errorf("%s does not answer", address)
+			t.Errorf("new address %s does not reply", address)
 		}
 		if countReplies(t, a, at(before[i], 7), 1, never) != 0 {
-			t.Errorf("%s answers still", before[i])
+			t.Errorf("old address %s still replies", before[i])
 		}
 	}
 	was := b.Address()
 	check(t, a.Inherit(b))
 	if a.Address() != was || b.Address() == was {
-		t.Errorf("a has %s, b has %s", a.Address(), b.Address())
+		t.Errorf("a has %s, b has %s; want only b's address changed", a.Address(), b.Address())
 	}
 }
 
@@ -442,11 +442,11 @@ func TestOpenRemovesAbandonedLANs(t *testing.T) {
 func TestDialRequiresIPAddress(t *testing.T) {
 	_, a, _ := pair(t, Config{})
 	if _, err := a.DialContext(t.Context(), "tcp", "localhost:80"); err == nil {
-		t.Error("it looks up names, on whatever machine that is")
+		t.Error("dialing a host name succeeded, want an error")
 	}
 	var wrong *net.OpError
 	if _, err := a.DialContext(t.Context(), "tcp", "127.0.0.1:1"); !errors.As(err, &wrong) {
-		t.Errorf("nobody listens, and it says %v", err)
+		t.Errorf("closed port: error = %v, want a network error", err)
 	}
 }
 
@@ -456,7 +456,7 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		if p := parse(frame); p.neighbour && p.hasPorts {
-			t.Errorf("%x is two things at once", frame)
+			t.Errorf("frame %x parses as both neighbor discovery and TCP or UDP", frame)
 		}
 	})
 }

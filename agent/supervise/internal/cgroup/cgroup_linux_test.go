@@ -61,7 +61,7 @@ func TestCgroupVersion2(t *testing.T) {
 		t.Fatal(reason)
 	}
 	if got := c.Controllers(); !slices.Equal(got, []string{"cpu", "memory", "pids"}) {
-		t.Errorf("controllers %v", got)
+		t.Errorf("controllers %v, want cpu, memory and pids", got)
 	}
 	g := c.Group("t")
 	if err := g.Create(testLimits); err != nil {
@@ -73,7 +73,7 @@ func TestCgroupVersion2(t *testing.T) {
 	var attr syscall.SysProcAttr
 	fd, err := g.SetCloneTarget(&attr)
 	if err != nil || !attr.UseCgroupFD || attr.CgroupFD != fd {
-		t.Errorf("place: %v %+v", err, attr)
+		t.Errorf("place: %v %+v, want the cgroup's descriptor in the attributes", err, attr)
 	}
 	syscall.Close(fd)
 	want := map[string]string{
@@ -106,25 +106,25 @@ func TestCgroupVersion2(t *testing.T) {
 	st, _, err := g.Stats()
 	wantStats := Stats{CPU: 5 * time.Second, Memory: 4096, MemoryCurrent: 12288, Cache: 8192, Pids: 6, Throttled: 7 * time.Millisecond, ThrottledN: 3, OOMKills: 1}
 	if err != nil || st != wantStats {
-		t.Errorf("stats %+v, %v", st, err)
+		t.Errorf("stats %+v, %v; want %+v", st, err, wantStats)
 	}
 	if n := g.OOMKills(); n != 1 {
-		t.Errorf("%d processes killed for memory", n)
+		t.Errorf("OOMKills = %d, want 1", n)
 	}
 	if n, err := g.Kill(); n != 0 || err != nil {
-		t.Errorf("strike at nothing: %d %v", n, err)
+		t.Errorf("Kill of an empty cgroup = %d, %v; want 0", n, err)
 	}
 	os.WriteFile(filepath.Join(g.UnifiedDir(), "cgroup.events"), []byte("populated 1\nfrozen 0\n"), 0o644)
 	if n, err := g.Kill(); n != 1 || err != nil {
-		t.Errorf("strike at one that is just ending: %d %v", n, err)
+		t.Errorf("Kill with an exiting process = %d, %v; want 1", n, err)
 	}
 	os.Mkdir(filepath.Join(g.UnifiedDir(), "below"), 0o755)
 	os.WriteFile(filepath.Join(g.UnifiedDir(), "below", "cgroup.procs"), []byte("999999999\n"), 0o644)
 	if n, err := g.Kill(); n != 1 || err != nil {
-		t.Errorf("strike at one in a group below: %d %v", n, err)
+		t.Errorf("Kill with a process in a child cgroup = %d, %v; want 1", n, err)
 	}
 	if b, _ := os.ReadFile(filepath.Join(g.UnifiedDir(), "cgroup.kill")); string(b) != "1" {
-		t.Errorf("cgroup.kill has %q", b)
+		t.Errorf("cgroup.kill has %q, want \"1\"", b)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestCgroupVersion2Delegated(t *testing.T) {
 			t.Fatal(c, reason)
 		}
 		if got := c.Controllers(); !slices.Equal(got, []string{"memory", "pids"}) {
-			t.Errorf("controllers %v", got)
+			t.Errorf("controllers %v, want memory and pids", got)
 		}
 		os.WriteFile(filepath.Join(proc, "self/cgroup"), []byte("0::/user.slice/app/supervisor\n"), 0o644)
 	}
@@ -172,7 +172,7 @@ func TestCgroupVersion2Unit(t *testing.T) {
 	}
 	// A task from a supervisor that was started by hand is still found.
 	if g := c.WithUnifiedParent(filepath.Join(at, "cluster-x")).Group("t"); g.UnifiedDir() != filepath.Join(at, "cluster-x/t") || c.Group("t").UnifiedDir() != filepath.Join(unit, "cluster-x/t") {
-		t.Errorf("groups %s and %s", g.UnifiedDir(), c.Group("t").UnifiedDir())
+		t.Errorf("cgroups = %s and %s, want one under the recorded parent and one under the unit", g.UnifiedDir(), c.Group("t").UnifiedDir())
 	}
 }
 
@@ -188,7 +188,7 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 		t.Helper()
 		c, reason := openCgroups(proc, "cluster-x", inside, os.O_CREATE)
 		if c == nil || reason != "" || c.unified != unified || c.outsideUnit != abroad {
-			t.Errorf("inside %v: got %+v, %s", inside, c, reason)
+			t.Errorf("inside %v: got %+v, %s; want outsideUnit = %v", inside, c, reason, abroad)
 		}
 	}
 	check(false, filepath.Join(at, "cluster-x"), true)
@@ -205,11 +205,11 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 func TestProcessesAreMovedToLeaf(t *testing.T) {
 	top, names := testhost.NeedsCgroupV2(t)
 	if len(names) == 0 {
-		t.Skip("all controllers are in old hierarchies")
+		t.Skip("all controllers are in cgroup v1 hierarchies")
 	}
 	for _, name := range names {
 		if err := os.WriteFile(filepath.Join(top, "cgroup.subtree_control"), []byte("+"+name), 0); err != nil {
-			t.Skip("controllers are not ours:", err)
+			t.Skip("cannot enable controllers:", err)
 		}
 	}
 	begin := func(group string) *exec.Cmd {
@@ -221,7 +221,7 @@ func TestProcessesAreMovedToLeaf(t *testing.T) {
 		cmd := exec.Command("sleep", "1000")
 		cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(dir.Fd())}
 		if err := cmd.Start(); err != nil {
-			t.Fatalf("begin in %s: %v", group, err)
+			t.Fatalf("start in %s: %v", group, err)
 		}
 		t.Cleanup(func() {
 			cmd.Process.Kill()
@@ -247,13 +247,13 @@ func TestProcessesAreMovedToLeaf(t *testing.T) {
 		c := &Manager{}
 		c.enable(parent, own, name)
 		if c.reason != "" || !slices.Equal(c.enabled, []string{name}) {
-			t.Errorf("enabled %v: %s", c.enabled, c.reason)
+			t.Errorf("enabled %v: %s, want %s", c.enabled, c.reason, name)
 		}
 		if b, _ := os.ReadFile(filepath.Join(parent, leafName, "cgroup.procs")); strings.TrimSpace(string(b)) != fmt.Sprint(cmd.Process.Pid) {
-			t.Errorf("in the leaf: %q", b)
+			t.Errorf("processes in the leaf = %q, want %d", b, cmd.Process.Pid)
 		}
 		if b, _ := os.ReadFile(filepath.Join(own, "cgroup.subtree_control")); strings.TrimSpace(string(b)) != name {
-			t.Errorf("handed down: %q", b)
+			t.Errorf("subtree_control = %q, want %q", b, name)
 		}
 		begin(filepath.Join(own, "task"))
 	}
@@ -292,7 +292,7 @@ func TestCgroupVersion1Alone(t *testing.T) {
 		t.Fatal(reason)
 	}
 	if got := c.Controllers(); !slices.Equal(got, []string{"cpu", "cpuacct", "memory", "pids"}) {
-		t.Errorf("controllers %v", got)
+		t.Errorf("controllers %v, want cpu, cpuacct, memory and pids", got)
 	}
 	g := c.Group("t")
 	if err := g.Create(testLimits); err != nil {
@@ -344,8 +344,8 @@ func TestDedupeMounts(t *testing.T) {
 		mounts, want []cgroupMount
 	}{
 		{"each once", []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu"), v2("/sys/fs/cgroup/unified")}, []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu"), v2("/sys/fs/cgroup/unified")}},
-		{"another root's beside ours", []cgroupMount{v2("/sys/fs/cgroup"), v2("/var/root/sys/fs/cgroup")}, []cgroupMount{v2("/sys/fs/cgroup")}},
-		{"another root's before ours", []cgroupMount{v1("/var/root/sys/fs/cgroup/cpu", "rw,cpu"), v1("/sys/fs/cgroup/cpu", "rw,cpu")}, []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu")}},
+		{"another root's mount beside the host's", []cgroupMount{v2("/sys/fs/cgroup"), v2("/var/root/sys/fs/cgroup")}, []cgroupMount{v2("/sys/fs/cgroup")}},
+		{"another root's mount before the host's", []cgroupMount{v1("/var/root/sys/fs/cgroup/cpu", "rw,cpu"), v1("/sys/fs/cgroup/cpu", "rw,cpu")}, []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu")}},
 		{"none in the usual place", []cgroupMount{v2("/a"), v2("/b")}, []cgroupMount{v2("/a")}},
 	} {
 		if got := dedupeMounts(c.mounts); !reflect.DeepEqual(got, c.want) {
@@ -364,8 +364,8 @@ func TestGroupWasUsed(t *testing.T) {
 		{"made", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 0\n", "cpu.stat": "usage_usec 0\nuser_usec 0\n"}, false},
 		{"left", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 0\n", "cpu.stat": "usage_usec 93\nuser_usec 0\n"}, true},
 		{"in use", map[string]string{"cgroup.procs": "7\n", "cgroup.events": "populated 1\n", "cpu.stat": "usage_usec 0\n"}, true},
-		{"just being left", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 1\n", "cpu.stat": "usage_usec 0\n"}, true},
-		{"in use below", map[string]string{"sub/cgroup.procs": "7\n", "cpu.stat": "usage_usec 0\n"}, true},
+		{"last process exiting", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 1\n", "cpu.stat": "usage_usec 0\n"}, true},
+		{"child cgroup in use", map[string]string{"sub/cgroup.procs": "7\n", "cpu.stat": "usage_usec 0\n"}, true},
 		{"without figures", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 0\n"}, true},
 	} {
 		dir := t.TempDir()
@@ -379,7 +379,7 @@ func TestGroupWasUsed(t *testing.T) {
 			}
 		}
 		if got := (&Manager{unified: dir}).Group("task").WasUsed(); got != c.want {
-			t.Errorf("%s: used %v", c.name, got)
+			t.Errorf("%s: used %v, want %v", c.name, got, c.want)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestDevicesControllerOfVersion1(t *testing.T) {
 	g := m.WithUnifiedParent("").Group("task")
 	defer func() {
 		if err := g.Remove(t.Context()); err != nil || g.hasV1DeviceRules() {
-			t.Errorf("the cgroup is left: %v", err)
+			t.Errorf("the cgroup was not removed: %v", err)
 		}
 	}()
 	dir := t.TempDir()

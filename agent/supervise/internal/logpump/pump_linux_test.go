@@ -21,7 +21,7 @@ func TestIdlePumpIsNotInSystemCall(t *testing.T) {
 	stacks := make([]byte, 4<<20)
 	for deadline := time.Now().Add(time.Minute); !parked.Match(stacks[:runtime.Stack(stacks, true)]); <-time.After(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("the idle mover does not wait in Go's poller")
+			t.Fatal("the idle pump does not wait in Go's poller")
 		}
 	}
 }
