@@ -27,7 +27,7 @@ func corpus(t *testing.T, kind string) []string {
 	t.Helper()
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
-		t.Skip("CLUSTER_CORPUS is not set: it names a folder of real job files")
+		t.Skip("CLUSTER_CORPUS is not set: it names a directory of real job files")
 	}
 	files, err := filepath.Glob(filepath.Join(root, kind, "*.hcl"))
 	if err != nil || len(files) == 0 {
@@ -91,12 +91,12 @@ func checkSupported(t *testing.T, result *jobspec.Result) {
 	}
 	for _, d := range result.Refused {
 		if !begins(d, "region = ", `type = "csi"`, `the "csi_plugin" block`) {
-			t.Errorf("refused: %s", d)
+			t.Errorf("unexpected refusal: %s", d)
 		}
 	}
 	for _, d := range result.Warnings {
 		if strings.Contains(d.Text, "not supported") && !begins(d, `the "vault" block`, `the "consul" block`, `"all_at_once"`, `"meta"`) {
-			t.Errorf("warned of: %s", d)
+			t.Errorf("unexpected warning: %s", d)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func checkLocated(t *testing.T, path string, result *jobspec.Result) {
 	t.Helper()
 	for _, d := range append(result.Refused, result.Warnings...) {
 		if d.File != filepath.Base(path) || d.Line == 0 {
-			t.Errorf("%s: no place: %s", filepath.Base(path), d)
+			t.Errorf("%s: the diagnostic has no file and line: %s", filepath.Base(path), d)
 		}
 	}
 }
@@ -115,7 +115,7 @@ func TestCorpusInvalid(t *testing.T) {
 	for _, path := range corpus(t, "invalid") {
 		result, err := parseFile(t, path)
 		if err == nil {
-			t.Errorf("%s: accepted %+v", filepath.Base(path), result.Job)
+			t.Errorf("%s: accepted %+v, want an error", filepath.Base(path), result.Job)
 			continue
 		}
 		if !strings.Contains(err.Error(), filepath.Base(path)+":") {
@@ -270,7 +270,7 @@ func isEmpty(value any) bool {
 func BenchmarkCorpus(b *testing.B) {
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
-		b.Skip("CLUSTER_CORPUS is not set: it names a folder of real job files")
+		b.Skip("CLUSTER_CORPUS is not set: it names a directory of real job files")
 	}
 	paths, err := filepath.Glob(filepath.Join(root, "valid", "*.hcl"))
 	if err != nil || len(paths) == 0 {

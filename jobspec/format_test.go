@@ -16,16 +16,16 @@ func TestFormat(t *testing.T) {
 	} {
 		got, err := Format(File{"f", []byte(c.text)})
 		if err != nil || string(got) != c.want {
-			t.Errorf("%q becomes %q, %v", c.text, got, err)
+			t.Errorf("Format(%q) = %q, %v; want %q", c.text, got, err, c.want)
 		}
 		again, err := Format(File{"f", got})
 		if err != nil || !bytes.Equal(again, got) {
-			t.Errorf("%q is formatted again to %q, %v", got, again, err)
+			t.Errorf("formatting %q again gives %q, %v; want no change", got, again, err)
 		}
 	}
 	for _, text := range []string{"job {", "a = ", strings.Repeat("[", 10000), "a = \"\xff\""} {
 		if got, err := Format(File{"f.hcl", []byte(text)}); err == nil || !strings.Contains(err.Error(), "f.hcl") {
-			t.Errorf("%.20q: %.20q, %v", text, got, err)
+			t.Errorf("%.20q: %.20q, %v; want an error with the file name", text, got, err)
 		}
 	}
 }
@@ -42,15 +42,15 @@ func FuzzFormat(f *testing.F) {
 func TestDeclaredAndAssignedNames(t *testing.T) {
 	file := File{"f", []byte("variable \"b\" {}\nvariables {\n a = 1\n}\njob \"x\" {}\nlocals {\n c = 2\n}")}
 	if got := Declared(file); !slices.Equal(got, []string{"a", "b"}) {
-		t.Errorf("declared are %v", got)
+		t.Errorf("Declared = %v, want a and b", got)
 	}
 	if got := Declared(File{"f", []byte(`{"variable": {"j": {}}, "job": {"x": {}}}`)}); !slices.Equal(got, []string{"j"}) {
-		t.Errorf("declared in JSON are %v", got)
+		t.Errorf("Declared in JSON = %v, want j", got)
 	}
 	if got := Assigned(File{"v", []byte("b = 1\na = [2]\n")}); !slices.Equal(got, []string{"a", "b"}) {
-		t.Errorf("assigned are %v", got)
+		t.Errorf("Assigned = %v, want a and b", got)
 	}
 	if got := append(Declared(File{"f", []byte("}")}), Assigned(File{"f", []byte("{")})...); len(got) > 0 {
-		t.Errorf("files that cannot be read have %v", got)
+		t.Errorf("names in invalid files = %v, want none", got)
 	}
 }

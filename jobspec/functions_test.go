@@ -136,7 +136,7 @@ func TestFunctions(t *testing.T) {
 	}
 	for name, calls := range functionCalls {
 		if have := evalExpression(t, "can("+name+"())", dir); strings.Contains(have, "no function") {
-			t.Errorf("there is no function %s", name)
+			t.Errorf("function %s does not exist", name)
 		}
 		for _, call := range calls {
 			have := evalExpression(t, call[0], dir)
@@ -146,7 +146,7 @@ func TestFunctions(t *testing.T) {
 		}
 	}
 	if len(functionCalls) != 83 {
-		t.Errorf("%d functions", len(functionCalls))
+		t.Errorf("got %d functions, want 83", len(functionCalls))
 	}
 }
 
@@ -155,7 +155,7 @@ func TestReferencesInArguments(t *testing.T) {
 	text := "job \"a\" {\n  meta = { x = upper(\"${host.name}\") }\n  group \"g\" {\n    task \"t\" {\n      driver = \"raw_exec\"\n      config {\n        command = \"x\"\n      }\n    }\n  }\n}\n"
 	result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "f.hcl", Text: []byte(text)}})
 	if err != nil || len(result.Warnings) > 0 || result.Job.Meta["x"] != "${HOST.NAME}" {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("got %+v, %v; want ${HOST.NAME} without warnings", result, err)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestBcryptHashes(t *testing.T) {
 	}
 	many := evalExpression(t, `[for i in range(1000) : bcrypt("a", 12)]`, "")
 	if !strings.Contains(many, "more than 8 MB") {
-		t.Errorf("have %.200s", many)
+		t.Errorf("got %.200s, want a limit error", many)
 	}
 }
 
@@ -190,10 +190,10 @@ func TestRSADecrypt(t *testing.T) {
 	text := base64.StdEncoding.EncodeToString(ciphertext)
 	for _, block := range []*pem.Block{{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}, {Type: "PRIVATE KEY", Bytes: modern}} {
 		if have := evalExpression(t, fmt.Sprintf("rsadecrypt(%q, %q)", text, pem.EncodeToMemory(block)), ""); have != `"secret"` {
-			t.Errorf("%s: have %s", block.Type, have)
+			t.Errorf("%s: got %s, want \"secret\"", block.Type, have)
 		}
 		if have := evalExpression(t, fmt.Sprintf("rsadecrypt(%q, %q)", text[:40], pem.EncodeToMemory(block)), ""); !strings.Contains(have, "was not encrypted with this key") {
-			t.Errorf("%s: have %s", block.Type, have)
+			t.Errorf("%s: got %s, want a wrong key error", block.Type, have)
 		}
 	}
 }
@@ -205,7 +205,7 @@ func TestYAMLAliases(t *testing.T) {
 		text += fmt.Sprintf("s%d:\n  <<: *base\n  n: %d\n", i, i)
 	}
 	if have := evalExpression(t, fmt.Sprintf("yamldecode(%q).s499.list", text), ""); have != `["x"]` {
-		t.Errorf("have %.300s", have)
+		t.Errorf("got %.300s, want [\"x\"]", have)
 	}
 }
 
@@ -223,7 +223,7 @@ func TestYAMLAliasBombsFailFast(t *testing.T) {
 		before := cpuTime(t)
 		have := evalExpression(t, fmt.Sprintf("yamldecode(%q)", bomb), "")
 		if took := cpuTime(t) - before; took > 10*time.Second || !strings.Contains(have, "more than 8 MB") {
-			t.Errorf("took %s: %.300s", took, have)
+			t.Errorf("took %s: %.300s, want a limit error within 10s of CPU", took, have)
 		}
 	}
 }

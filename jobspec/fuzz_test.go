@@ -20,15 +20,15 @@ func parseTwice(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 	before := cpuTime(t)
 	result, err := jobspec.Parse(c)
 	if took := cpuTime(t) - before; took > 10*time.Second { // generous enough for any host, with fuzzing instrumentation
-		t.Errorf("it took %s", took)
+		t.Errorf("parsing took %s of CPU, want at most 10s", took)
 	}
 	again, repeated := jobspec.Parse(c)
 	if fmt.Sprint(err) != fmt.Sprint(repeated) {
-		t.Fatalf("at first %v\nthen %v", err, repeated)
+		t.Fatalf("the error is not deterministic:\nfirst %v\nthen  %v", err, repeated)
 	}
 	if err != nil {
 		if cluster.CodeOf(err) != cluster.CodeInvalid && cluster.CodeOf(err) != cluster.CodeTooLarge {
-			t.Errorf("code %q: %v", cluster.CodeOf(err), err)
+			t.Errorf("code %q: %v, want CodeInvalid or CodeTooLarge", cluster.CodeOf(err), err)
 		}
 		file, rest, _ := strings.Cut(err.Error(), ":")
 		var line int
@@ -36,7 +36,7 @@ func parseTwice(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 			t.Errorf("no file and line: %v", err)
 		}
 		if len(err.Error()) > 200_000 {
-			t.Errorf("the error is %d bytes long", len(err.Error()))
+			t.Errorf("the error is %d bytes long, want at most 200,000", len(err.Error()))
 		}
 		return nil, err
 	}
@@ -45,10 +45,10 @@ func parseTwice(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 	}
 	first, err := json.Marshal(result.Job)
 	if err != nil {
-		t.Fatalf("the job is no JSON: %v", err)
+		t.Fatalf("encode the job as JSON: %v", err)
 	}
 	if second, _ := json.Marshal(again.Job); string(first) != string(second) {
-		t.Errorf("at first %s\nthen %s", first, second)
+		t.Errorf("the job is not deterministic:\nfirst %s\nthen  %s", first, second)
 	}
 	return result, nil
 }
@@ -83,13 +83,13 @@ func FuzzVariables(f *testing.F) {
 		c := jobspec.Config{File: minimalJob(declaration, "jsonencode(var.x)"), VariableFiles: []jobspec.File{{Name: "f.vars", Text: file}}, Lenient: kind >= 128}
 		fromFile, err := parseTwice(t, c)
 		if err == nil && !json.Valid([]byte(fromFile.Job.Meta["x"])) {
-			t.Errorf("the value is %q", fromFile.Job.Meta["x"])
+			t.Errorf("the value is %q, want valid JSON", fromFile.Job.Meta["x"])
 		}
 		if c.Lenient && err == nil {
 			joined := c
 			joined.VariableFiles = []jobspec.File{{Name: "joined.vars", Text: []byte(jobspec.MergeVariableFiles([]jobspec.File{{Name: "g.vars", Text: []byte("z = 1\n")}, c.VariableFiles[0]}))}}
 			if result, err := jobspec.Parse(joined); err != nil || result.Job.Meta["x"] != fromFile.Job.Meta["x"] {
-				t.Errorf("%q, written as one file %q: %v", file, joined.VariableFiles[0].Text, err)
+				t.Errorf("%q, written as one file %q: %v; want the same value", file, joined.VariableFiles[0].Text, err)
 			}
 		}
 		_, _ = jobspec.Declared(c.VariableFiles[0]), jobspec.Assigned(c.VariableFiles[0])
@@ -98,7 +98,7 @@ func FuzzVariables(f *testing.F) {
 		if err == nil && int(kind)%len(variableTypes) == 0 {
 			var have string
 			if err := json.Unmarshal([]byte(fromLine.Job.Meta["x"]), &have); err != nil || have != normalizeNFC(t, value) {
-				t.Errorf("the text %q becomes %q, %v", value, have, err)
+				t.Errorf("the text %q becomes %q, %v; want it unchanged", value, have, err)
 			}
 		}
 	})
@@ -127,7 +127,7 @@ func FuzzDecoders(f *testing.F) {
 		c := jobspec.Config{File: minimalJob("variable \"x\" {\n  type = string\n}\n", "jsonencode("+decode+"(var.x))"), Variables: map[string]string{"x": text}}
 		result, err := parseTwice(t, c)
 		if err == nil && !json.Valid([]byte(result.Job.Meta["x"])) {
-			t.Errorf("%s of %q is %q", decode, text, result.Job.Meta["x"])
+			t.Errorf("got %s of %q is %q, want valid JSON", decode, text, result.Job.Meta["x"])
 		}
 	})
 }

@@ -75,7 +75,7 @@ func TestFiles(t *testing.T) {
 			have := map[string][]byte{base + ".json": nil, base + ".err": nil, base + ".warn": nil}
 			if err != nil {
 				if cluster.CodeOf(err) != cluster.CodeInvalid {
-					t.Errorf("code %q", cluster.CodeOf(err))
+					t.Errorf("code %q, want CodeInvalid", cluster.CodeOf(err))
 				}
 				have[base+".err"] = []byte(err.Error() + "\n")
 			} else {
@@ -178,7 +178,7 @@ func TestServerDecodesSameJob(t *testing.T) {
 			continue
 		}
 		if len(stored.Datacenters) == 0 || stored.NodePool == "" {
-			t.Errorf("%s: datacenters %v and node pool %q after admission", path, stored.Datacenters, stored.NodePool)
+			t.Errorf("%s: datacenters %v and node pool %q after admission, want both set", path, stored.Datacenters, stored.NodePool)
 		}
 		stored.Datacenters, stored.NodePool = job.Datacenters, job.NodePool
 		for g := range job.TaskGroups {
@@ -195,7 +195,7 @@ func TestServerDecodesSameJob(t *testing.T) {
 			}
 		}
 		if again := compactJobJSON(t, stored); !bytes.Equal(again, compactJobJSON(t, job)) {
-			t.Errorf("%s: the server reads\n%s", path, again)
+			t.Errorf("%s: the server decodes a different job:\n%s", path, again)
 		}
 	}
 }
@@ -213,9 +213,9 @@ func TestForeignEncodingsYieldSameJob(t *testing.T) {
 		return func(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\n"), []byte(end)) }
 	}
 	forms := map[string]func([]byte) []byte{
-		"line ends of Windows": lineEnds("\r\n"), "line ends of old Macs": lineEnds("\r"), "UTF-16": utf16le,
+		"CRLF line endings": lineEnds("\r\n"), "CR line endings": lineEnds("\r"), "UTF-16": utf16le,
 		"a redirect in PowerShell": func(text []byte) []byte { return utf16le(lineEnds("\r\n")(text)) },
-		"no end of its last line":  func(text []byte) []byte { return bytes.TrimRight(text, "\n") },
+		"no final newline":         func(text []byte) []byte { return bytes.TrimRight(text, "\n") },
 		"a byte-order mark":        func(text []byte) []byte { return append([]byte("\xef\xbb\xbf"), text...) },
 	}
 	files, err := filepath.Glob("testdata/*.json")
@@ -236,7 +236,7 @@ func TestForeignEncodingsYieldSameJob(t *testing.T) {
 			if result, err := jobspec.Parse(c); err != nil {
 				t.Errorf("%s with %s: %v", path, name, err)
 			} else if have := compactJobJSON(t, result.Job); !bytes.Equal(have, want) {
-				t.Errorf("%s with %s is\n%s", path, name, have)
+				t.Errorf("%s with %s gives a different job:\n%s", path, name, have)
 			}
 		}
 	}
@@ -250,7 +250,7 @@ func TestTooLarge(t *testing.T) {
 	} {
 		_, err := jobspec.Parse(c)
 		if err == nil || cluster.CodeOf(err) != cluster.CodeTooLarge || !strings.Contains(err.Error(), "long.hcl") {
-			t.Errorf("have %v", err)
+			t.Errorf("error = %v, want CodeTooLarge with the file name", err)
 		}
 	}
 }
@@ -263,7 +263,7 @@ func TestUnreadableVariableFileReportsNoUnsetVariables(t *testing.T) {
 			VariableFiles: []jobspec.File{{Name: "values.hcl", Text: []byte(values)}},
 		})
 		if err == nil || !strings.Contains(err.Error(), "values.hcl:") || strings.Contains(err.Error(), "Unset") {
-			t.Errorf("%q: have %v", values, err)
+			t.Errorf("%q: error = %v, want only the error of the variable file", values, err)
 		}
 	}
 }
@@ -285,7 +285,7 @@ func TestExpansionBombsFailFast(t *testing.T) {
 		{"strings that double", doubling + "}\njob \"a\" {}", "Expression too large"},
 		{"lists that share", nesting + "}\njob \"a\" {}", "Expression too large"},
 		{"nested for", meta(`length([for a in range(1000) : [for b in range(1000) : [for c in range(1000) : c]]])`), "Expression too large"},
-		{"for of text", meta(`"%{for a in range(1000)}%{for b in range(1000)}%{for c in range(1000)}x%{endfor}%{endfor}%{endfor}"`), "more than 8 MB"},
+		{"for directive in a string", meta(`"%{for a in range(1000)}%{for b in range(1000)}%{for c in range(1000)}x%{endfor}%{endfor}%{endfor}"`), "more than 8 MB"},
 		{"product", meta(`length(setproduct(range(1000), range(1000), range(1000)))`), "more than 8 MB"},
 		{"join", meta(`join(join("", [for a in range(1000) : "0123456789"]), [for a in range(1000) : "0123456789012345678901234567890"])`), "more than 8 MB"},
 		{"replace", meta(`replace(join("", [for a in range(1000) : "0123456789"]), "", join("", [for a in range(1000) : "01234567890123456789"]))`), "more than 8 MB"},
@@ -309,14 +309,14 @@ func TestExpansionBombsFailFast(t *testing.T) {
 		{"type", "variable \"x\" {\n  type = " + strings.Repeat("list(", 20_000) + "\n}\n", "nested at most 100 levels deep"},
 		{"type in JSON", `{"variable": {"x": {"type": "` + strings.Repeat("list(", 150_000) + `"}}, "job": {"a": {}}}`, "nested at most 100 levels deep"},
 		{"iterator in JSON", `{"job": {"a": {"dynamic": {"group": {"for_each": [1], "iterator": "` + strings.Repeat("a[", 9_000) + `", "content": {}}}}}}`, "Invalid iterator"},
-		{"each compared with each", big + meta(`length(distinct([for i, x in local.big : i]))`), tooMany},
+		{"pairwise comparison", big + meta(`length(distinct([for i, x in local.big : i]))`), tooMany},
 		{"list of very many types", meta(`length(concat([` + strings.Repeat("1,", 60_000) + `]))`), tooMany},
 		{"splats of splats", big + meta(`length(local.big`+strings.Repeat("[*]", 2400)+`)`), "more than 2 million steps"},
 		{"large choices", big + meta(`[`+strings.Repeat("true ? local.big : local.big,", 4000)+`]`), tooMany},
 		{"large conversions", big + meta(`[`+strings.Repeat("convert(local.big, list(string)),", 4000)+`]`), tooMany},
-		{"large expressions of texts", meta(`regex_replace("` + strings.Repeat("a", 90_000) + `", "` + strings.Repeat("[ab]{999}x|[ac]{999}x|", 30) + `", "")`), tooMany},
-		{"JSON in a text", meta(`jsondecode("` + strings.Repeat("[", 900_000) + `")`), "nested at most 100 levels deep"},
-		{"YAML in a text", meta(`yamldecode("` + strings.Repeat("[", 900_000) + `")`), "10000 opening brackets"},
+		{"large string expressions", meta(`regex_replace("` + strings.Repeat("a", 90_000) + `", "` + strings.Repeat("[ab]{999}x|[ac]{999}x|", 30) + `", "")`), tooMany},
+		{"JSON in a string", meta(`jsondecode("` + strings.Repeat("[", 900_000) + `")`), "nested at most 100 levels deep"},
+		{"YAML in a string", meta(`yamldecode("` + strings.Repeat("[", 900_000) + `")`), "10000 opening brackets"},
 		{"YAML of dashes", meta(`yamldecode("` + strings.Repeat("- ", 450_000) + `")`), "nested at most 100 levels deep"},
 		{"YAML of keys", meta(`yamldecode("` + strings.Repeat("? ", 450_000) + `")`), "nested at most 100 levels deep"},
 		{"lists in lists of other values", "locals {\n  a = " + strings.Repeat("[", 60) + strings.Repeat("]", 60) + "\n  b = " + strings.Repeat("[", 60) + "local.a" + strings.Repeat("]", 60) + "\n}\njob \"a\" {}\n", "nested at most 100 levels deep"},
@@ -325,10 +325,10 @@ func TestExpansionBombsFailFast(t *testing.T) {
 		{"names of blocks", "job \"a\" {\n  " + strings.Repeat("x", 900_000) + " {\n  }\n}\n", "Unsupported block type"},
 		{"names of values", meta("var." + strings.Repeat("x", 900_000)), "Unsupported attribute"},
 		{"brackets after closing ones", "x " + strings.Repeat("]", 400_000) + "\na = " + strings.Repeat("[", 400_000), "nested at most 100 levels deep"},
-		{"blocks whose ends are missed", strings.Repeat("b{\nx}\n", 170_000), "10000 blocks"},
+		{"unclosed blocks", strings.Repeat("b{\nx}\n", 170_000), "10000 blocks"},
 		{"indexes and attributes", meta("x" + strings.Repeat("[x].y", 200_000)), "5000 operators"},
-		{"objects behind a text that does not end", `{"a": "` + "\n" + `, "b": ` + strings.Repeat("[", 900_000), "10000 opening brackets"},
-		{"objects behind a text that ends elsewhere", `{"a": "` + "\u0600" + `" x", "b": ` + strings.Repeat("[", 900_000), "10000 opening brackets"},
+		{"objects after an unterminated string", `{"a": "` + "\n" + `, "b": ` + strings.Repeat("[", 900_000), "10000 opening brackets"},
+		{"objects after a string that ends later", `{"a": "` + "\u0600" + `" x", "b": ` + strings.Repeat("[", 900_000), "10000 opening brackets"},
 		{"label", `job "` + strings.Repeat("x", 1_000_000) + `" {}`, "is 1000000 bytes long, the limit is 128"},
 		{"zeros", strings.Repeat("\x00", 1000), "Not a text file"},
 	} {
@@ -338,10 +338,10 @@ func TestExpansionBombsFailFast(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("want %q, have %.1000v", c.want, err)
 			} else if len(err.Error()) > 50_000 {
-				t.Errorf("the error is %d bytes long", len(err.Error()))
+				t.Errorf("the error is %d bytes long, want at most 50,000", len(err.Error()))
 			}
 			if took := cpuTime(t) - before; took > 20*time.Second { // allows for slow hosts
-				t.Errorf("it took %s", took)
+				t.Errorf("parsing took %s of CPU, want at most 20s", took)
 			}
 		})
 	}
@@ -362,7 +362,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "fuzz.hcl", Text: text}})
 		if err != nil && cluster.CodeOf(err) == cluster.CodeInternal {
-			t.Errorf("no code: %v", err)
+			t.Errorf("the error has no code: %v", err)
 		}
 		if err == nil && result.Job.Validate() != nil {
 			t.Errorf("the job is not valid: %v", result.Job.Validate())
@@ -403,7 +403,7 @@ func TestValues(t *testing.T) {
 			t.Errorf("have\n%s\nwant\n%s", have, c.want)
 		}
 		if again := jobspec.MergeVariableFiles([]jobspec.File{{"all", []byte(have)}, {"none", nil}}); len(c.files) > 1 && again != have {
-			t.Errorf("read again it is\n%s", again)
+			t.Errorf("merging again changed the text to\n%s", again)
 		}
 	}
 }
@@ -423,7 +423,7 @@ func TestEnvironmentValuesAreRedacted(t *testing.T) {
 				Environ: []string{prefix + "a=" + value},
 			})
 			if err == nil || strings.Contains(err.Error(), "hunter2") || !strings.Contains(err.Error(), "value of the environment variable "+prefix+"a") || strings.Contains(err.Error(), "Unset") {
-				t.Errorf("%s: %v", declaration, err)
+				t.Errorf("%s: %v, want an error that names the variable without its value", declaration, err)
 			}
 		}
 	}
@@ -448,7 +448,7 @@ func TestEnvironmentValuesAreRedactedInDerivedErrors(t *testing.T) {
 			Environ: []string{"CLUSTER_VAR_a=" + value},
 		})
 		if err == nil || strings.Contains(err.Error(), "hunter") {
-			t.Errorf("%s: %v", body, err)
+			t.Errorf("%s: %v, want an error without the value", body, err)
 		}
 	}
 	_, err := jobspec.Parse(jobspec.Config{
@@ -456,7 +456,7 @@ func TestEnvironmentValuesAreRedactedInDerivedErrors(t *testing.T) {
 		Environ: []string{`CLUSTER_VAR_a={b = "hunter2hunter2"}`},
 	})
 	if err == nil || strings.Contains(err.Error(), "hunter") || !strings.Contains(err.Error(), "(the environment variable CLUSTER_VAR_a)") {
-		t.Errorf("of a map: %v", err)
+		t.Errorf("map value: error = %v, want the variable's name without its value", err)
 	}
 }
 
@@ -490,7 +490,7 @@ job "a" {
 			continue
 		}
 		if env := result.Job.TaskGroups[0].Tasks[0].Env; env["DIR"] != text || env["ALL"] != text {
-			t.Errorf("%s: %q", name, env)
+			t.Errorf("%s: %q, want the text unchanged", name, env)
 		}
 	}
 }
@@ -501,7 +501,7 @@ func TestPlacedReportsExplicitNamespace(t *testing.T) {
 		text := "job \"a\" {\n" + line + "\ngroup \"g\" {\ntask \"t\" {\ndriver = \"raw_exec\"\nconfig { command = \"/bin/true\" }\n}\n}\n}\n"
 		result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "a.hcl", Text: []byte(text)}})
 		if err != nil || result.Placed != want {
-			t.Errorf("%q: %+v, %v", line, result, err)
+			t.Errorf("%q: %+v, %v; want Placed = %v", line, result, err, want)
 		}
 	}
 }

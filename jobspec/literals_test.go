@@ -46,7 +46,7 @@ func TestLongTemplatesParseInLinearSpace(t *testing.T) {
 			})
 		}
 		if small, large := cost(500), cost(4000); large > 14*small {
-			t.Errorf("%s: 8 times the lines allocate %d times the bytes", name, large/small)
+			t.Errorf("%s: 8 times the lines allocate %d times the bytes, want at most 14 times", name, large/small)
 		}
 	}
 }

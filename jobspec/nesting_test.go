@@ -28,7 +28,7 @@ func TestPrescan(t *testing.T) {
 		}
 	}
 	if byBytes < len(files)*2/3 {
-		t.Errorf("only %d of %d files are read by their bytes", byBytes, len(files))
+		t.Errorf("%d of %d files pass the prescan, want at least two thirds", byBytes, len(files))
 	}
 	for text, want := range map[string]bool{
 		"":                                true,
@@ -51,7 +51,7 @@ func TestPrescan(t *testing.T) {
 		strings.Repeat("!", 5001):         false,
 	} {
 		if have := passesPrescan([]byte(text)); have != want {
-			t.Errorf("%.40q: %t", text, have)
+			t.Errorf("%.40q: %t, want %t", text, have, want)
 		}
 	}
 }
@@ -87,11 +87,11 @@ func FuzzPrescan(f *testing.F) {
 		var n nestingTracker
 		for _, token := range tokens {
 			if n.add(token.Type); len(n.open) > deepest {
-				t.Fatalf("%s: the tokens are nested %d deep, the bytes %d", token.Range, len(n.open), deepest)
+				t.Fatalf("%s: nesting depth is %d, but the prescan counted only %d", token.Range, len(n.open), deepest)
 			}
 		}
 		if n.operators > o.operators || n.blocks > o.blocks {
-			t.Errorf("the tokens have %d operators and %d blocks, the bytes %d and %d", n.operators, n.blocks, o.operators, o.blocks)
+			t.Errorf("there are %d operators and %d blocks, but the prescan counted only %d and %d", n.operators, n.blocks, o.operators, o.blocks)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestNestingLimitBoundsStack(t *testing.T) {
 		}
 		_, err := Parse(Config{File: File{"f.hcl", []byte(job + text)}})
 		if err == nil || !strings.Contains(err.Error(), "f.hcl:") {
-			t.Errorf("%.20q: %.200v", text, err)
+			t.Errorf("%.20q: %.200v, want an error with the file name", text, err)
 		}
 		if strings.Contains(err.Error(), "Too many") || strings.Contains(err.Error(), "Nested") {
 			t.Errorf("%.20q does not reach the parser: %.200v", text, err)

@@ -31,7 +31,7 @@ node_pool_config { allowed = [] }`,
 	} {
 		got, err := Object(File{Name: "file.hcl", Text: []byte(c.text)}, c.noun, c.block)
 		if string(got) != c.want && c.want != "" || (err != nil) != (c.wantProblem != "") || err != nil && !strings.Contains(err.Error(), c.wantProblem) {
-			t.Errorf("%s\n%s, %v", c.text, got, err)
+			t.Errorf("got %s\n%s, %v\nwant %s or the error %q", c.text, got, err, c.want, c.wantProblem)
 		}
 	}
 }

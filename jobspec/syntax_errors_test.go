@@ -24,7 +24,7 @@ func TestSyntaxErrorMessages(t *testing.T) {
 		file, _, _ = strings.Cut(file, "---\n")
 		_, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "f", Text: []byte(file)}})
 		if err == nil {
-			t.Errorf("%s: it is valid", name)
+			t.Errorf("%s: no error, want a syntax error", name)
 			continue
 		}
 		have.WriteString("=== " + name + "\n" + file + "---\n" + err.Error() + "\n\n")

@@ -27,22 +27,22 @@ func TestPrometheusParsesText(t *testing.T) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	all, err := parser.TextToMetricFamilies(bytes.NewReader(text))
 	if err != nil || len(all) != 5 {
-		t.Fatalf("%d families, %v, of\n%s", len(all), err, text)
+		t.Fatalf("got %d families, %v, of\n%s\nwant 5 families", len(all), err, text)
 	}
 	if a := all["a"]; a.GetHelp() != "Of a." || !math.IsInf(a.Metric[0].GetGauge().GetValue(), -1) {
-		t.Errorf("a is %v", a)
+		t.Errorf("a is %v, want its help and -Inf", a)
 	}
 	b := all["b_total"]
 	if b.GetHelp() != "Of\nb\\." || len(b.Metric) != 2 || b.Metric[0].Label[0].GetValue() != hostile || b.Metric[0].GetCounter().GetValue() != 3e9 || b.Metric[1].GetCounter().GetValue() != 4 {
-		t.Errorf("b is %v", b)
+		t.Errorf("b is %v, want its escaped help and label, and two counters", b)
 	}
 	if e := all["e"].Metric[0].GetSummary(); e.GetSampleCount() != 3 || e.GetSampleSum() != 9 || len(e.Quantile) != 2 || e.Quantile[0].GetValue() != 2 || !math.IsNaN(e.Quantile[1].GetValue()) {
-		t.Errorf("e is %v", e)
+		t.Errorf("e is %v, want a summary of 3 samples", e)
 	}
 	for _, name := range []string{"c_seconds", "d_seconds"} {
 		c := all[name].Metric[0].GetHistogram()
 		if c.GetSampleCount() != 4 || c.GetSampleSum() != 7.65 || len(c.Bucket) != 3 || c.Bucket[0].GetCumulativeCount() != 2 || c.Bucket[1].GetCumulativeCount() != 3 || c.Bucket[1].GetUpperBound() != 1 || c.Bucket[2].GetCumulativeCount() != 4 {
-			t.Errorf("%s is %v", name, c)
+			t.Errorf("got %s is %v, want cumulative counts of 2, 3 and 4", name, c)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func BenchmarkMatch(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
 					if (m.HTTP(EntryHTTPS, r, from) == nil) != (name == "none") {
-						b.Fatal("the wrong router")
+						b.Fatal("matched the wrong router")
 					}
 				}
 			})
@@ -130,7 +130,7 @@ func TestTagCacheMatchesFreshRead(t *testing.T) {
 		got, more := BuildTable(parts, nil)
 		want, rest := BuildTable(fresh, nil)
 		if !reflect.DeepEqual(got, want) || !slices.Equal(append(problems, more...), append(fault, rest...)) {
-			t.Errorf("step %d: the table is not what it would be if all had been read anew", step)
+			t.Errorf("step %d: the cached table differs from a newly built one", step)
 		}
 	}
 }

@@ -13,6 +13,6 @@ func TestAddressesGetCertificatesOnlyWithExplicitHTTPS(t *testing.T) {
 		{Protocol: HTTP, Rule: "Host(`203.0.113.4`)", Entries: []string{EntryHTTP}},
 	}}
 	if got := fmt.Sprint(table.CertificateSubjects()); got != "[shop.example.org] [203.0.113.2 203.0.113.3]" {
-		t.Errorf("got %s", got)
+		t.Errorf("got %s, want the name and the two HTTPS addresses", got)
 	}
 }

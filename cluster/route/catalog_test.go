@@ -28,7 +28,7 @@ func TestServicesFromCatalog(t *testing.T) {
 	})
 	offers := TaggedServices(c, nil)
 	if len(offers) != 1 {
-		t.Fatalf("offers: %+v", offers)
+		t.Fatalf("services = %+v, want 1", offers)
 	}
 	var at []string
 	for _, e := range offers[0].Endpoints {

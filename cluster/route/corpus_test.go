@@ -18,7 +18,7 @@ import (
 func TestCorpus(t *testing.T) {
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
-		t.Skip("CLUSTER_CORPUS is not set: it names a folder of real job files")
+		t.Skip("CLUSTER_CORPUS is not set: it names a directory of real job files")
 	}
 	files, err := filepath.Glob(filepath.Join(root, "valid", "*.json"))
 	if err != nil || len(files) == 0 {
@@ -45,7 +45,7 @@ func TestCorpus(t *testing.T) {
 				silent++
 				if fields := strings.SplitN(strings.TrimSpace(strings.SplitN(key, "=", 2)[0]), ".", 5); len(fields) == 5 {
 					if w, _, found := findKey(fields[2], fields[4]); !found || w.set == nil {
-						t.Errorf("%s: %s does nothing, and nobody says so", filepath.Base(file), tag)
+						t.Errorf("%s: tag %s has no effect and no warning", filepath.Base(file), tag)
 					}
 				}
 			}
@@ -53,7 +53,7 @@ func TestCorpus(t *testing.T) {
 				continue
 			}
 			if services++; !part.Served() && len(problems) == 0 {
-				t.Errorf("%s: service %s is not served, and nobody says why", filepath.Base(file), o.From)
+				t.Errorf("%s: service %s is not routed, and no problem is reported", filepath.Base(file), o.From)
 			}
 			for _, a := range part.routers {
 				entries = append(entries, a.Entries...)
@@ -75,9 +75,9 @@ func TestCorpus(t *testing.T) {
 		}
 	}
 	if served == 0 {
-		t.Error("nothing is served")
+		t.Error("no service is routed")
 	}
-	t.Logf("%d services with %d tags, of which %d do what they say, make %d routes of HTTP", services, tags, silent, served)
+	t.Logf("%d services with %d tags, %d of them without a warning, give %d HTTP routes", services, tags, silent, served)
 }
 
 var variable = regexp.MustCompile(`\$\{NOMAD_([A-Z]+)_\w+\}`)

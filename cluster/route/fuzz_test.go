@@ -28,16 +28,16 @@ func FuzzTags(f *testing.F) {
 		table, more := BuildTable([]ServiceRoutes{part, rival}, []string{"x", "pg:5432"})
 		for _, p := range append(problems, more...) {
 			if p.Text == "" || p.Tag < 0 || p.Tag > len(o.Tags) || !strings.HasPrefix(p.Place, "service ") {
-				t.Fatalf("%q has the problem %+v", text, p)
+				t.Fatalf("got %q has the problem %+v, want a text, a tag and a place", text, p)
 			}
 		}
 		m, fault := Compile(table)
 		if len(fault) > 0 {
-			t.Fatalf("%q makes %v", text, fault)
+			t.Fatalf("tags %q give an invalid table: %v", text, fault)
 		}
 		for _, r := range table.Routers {
 			if _, found := table.Services[r.Service]; !found || r.Priority == 0 {
-				t.Fatalf("%q makes %+v", text, r)
+				t.Fatalf("tags %q give a router without a service or priority: %+v", text, r)
 			}
 			for _, name := range r.Middlewares {
 				if _, found := table.Middlewares[name]; !found {

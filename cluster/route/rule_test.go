@@ -153,7 +153,7 @@ func TestRuleErrors(t *testing.T) {
 	} {
 		_, _, fault := parse(test.protocol, test.rule)
 		if fault == nil {
-			t.Errorf("%.100s is taken", test.rule)
+			t.Errorf("invalid rule %.100s was accepted", test.rule)
 		} else if got := fault.in(test.rule); got != test.want {
 			t.Errorf("%.100s\n got %s\nwant %s", test.rule, got, test.want)
 		}
@@ -179,7 +179,7 @@ func FuzzRule(f *testing.F) {
 		r.URL.Path, r.Host = path, path
 		one, two := matchInput{host: normalizeHost(path), path: cleanPath(path), request: r}, matchInput{host: normalizeHost(path), path: cleanPath(path), request: r}
 		if fault == nil && (again.String() != e.String() || again.matches(&one) != e.matches(&two)) {
-			t.Fatalf("%q is written as %q, and that as %q (%v)", rule, e, again, notes)
+			t.Fatalf("got %q is written as %q, and that as %q (%v); want a stable round trip", rule, e, again, notes)
 		}
 		m, problems := Compile(Table{Routers: []Router{{Protocol: HTTP, Rule: rule, Name: "r"}}})
 		want := e.matches(&one)
@@ -205,13 +205,13 @@ func TestTooComplexRuleHasLowestPriority(t *testing.T) {
 	}}
 	table, problems := s.table()
 	if len(problems) != 1 || problems[0].Origin.Job != "many" {
-		t.Errorf("the problems are %v", problems)
+		t.Errorf("problems = %v, want one for job many", problems)
 	}
 	m, _ := Compile(table)
 	for call, want := range map[string]string{"GET shop.example.org/1": "shop", "GET h1.example.org/1": "many"} {
 		r, from := parseRequest(t, call)
 		if found := m.HTTP(EntryHTTP, r, from); found == nil || found.Job != want {
-			t.Errorf("%s is for %v", call, found)
+			t.Errorf("%s matches %v, want job %s", call, found, want)
 		}
 	}
 }

@@ -21,12 +21,12 @@ func TestIdleServicesAreRouted(t *testing.T) {
 	table, _ := BuildTable(parts, nil)
 	want := map[string]bool{"Host(`new.example`)": true, "Host(`plain.example`)": false, "Host(`asleep.example`)": true, "Host(`off.example`)": false}
 	if len(table.Routers) != len(want) {
-		t.Errorf("%+v", table.Routers)
+		t.Errorf("routers = %+v, want %d", table.Routers, len(want))
 	}
 	for _, r := range table.Routers {
 		group := table.Services[r.Service].Wakes
 		if wakes, there := want[r.Rule]; !there || wakes != (group != nil) || wakes && *group != (Group{"default", r.Job, "web"}) {
-			t.Errorf("%s wakes %+v", r.Rule, group)
+			t.Errorf("got %s wakes %+v, want wakes = %v", r.Rule, group, wakes)
 		}
 	}
 }

@@ -87,7 +87,7 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 		}
 		m, fault := Compile(table)
 		if len(fault) > 0 {
-			t.Errorf("%v", fault)
+			t.Errorf("invalid table: %v", fault)
 		}
 		var found *Router
 		switch fields[0] {

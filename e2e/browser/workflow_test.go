@@ -120,7 +120,7 @@ func TestOpenDialogDoesNotChangeAction(t *testing.T) {
 	signIn(p)
 	service(t, "quiz", "", 1, 100, `[]`, "")
 	p.visit("/ui/jobs/quiz")
-	p.until("the instance", `document.querySelector(".banner.healthy")`)
+	p.until("the allocation", `document.querySelector(".banner.healthy")`)
 	p.press("Restart…")
 	p.see("Restart quiz")
 	cluster(t, "job", "stop", "-detach", "quiz")

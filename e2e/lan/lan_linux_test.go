@@ -164,7 +164,7 @@ func TestCutAndHeal(t *testing.T) {
 			t.Errorf("%s: b replied, want no reply", name)
 		}
 		timeout, want := soon, 1
-		if name == "cable of a" {
+		if name == "a disconnected" {
 			timeout, want = never, 0
 		}
 		if n := asked(c, timeout); n != want {

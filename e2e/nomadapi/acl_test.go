@@ -45,7 +45,7 @@ func createToken(t *testing.T, client *api.Client, wanted *api.ACLToken) *api.AC
 	created, meta, err := client.ACLTokens().Create(wanted, nil)
 	wantComplete(t, "token", created, err)
 	if meta.LastIndex == 0 || created.AccessorID == "" || created.SecretID == "" || created.CreateTime.IsZero() || created.CreateIndex == 0 || created.ModifyIndex == 0 {
-		t.Errorf("the token is %+v at %d", created, meta.LastIndex)
+		t.Errorf("token = %+v at index %d, want its IDs, time and indexes set", created, meta.LastIndex)
 	}
 	t.Cleanup(func() { client.ACLTokens().Delete(created.AccessorID, nil) })
 	return created
@@ -58,11 +58,11 @@ func TestBootstrapHappensOnce(t *testing.T) {
 	case err != nil: // bootstrapped by an earlier run
 		wantError(t, "bootstrap", err, 400, "ACL bootstrap already done (reset index: ")
 	case first.Type != "management" || !first.Global || first.SecretID == "" || first.ExpirationTime != nil:
-		t.Errorf("the first token is %+v", first)
+		t.Errorf("bootstrap token = %+v, want a management token", first)
 	default:
 		t.Cleanup(func() { tokens.Delete(first.AccessorID, nil) })
 		if list, _, err := clientWithToken(t, first).ACLTokens().List(nil); err != nil || len(list) == 0 {
-			t.Errorf("by the first token: %d, %v", len(list), err)
+			t.Errorf("list with the bootstrap token: %d tokens, %v; want at least 1", len(list), err)
 		}
 	}
 	_, _, err = tokens.BootstrapOpts("8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b", nil)
@@ -75,12 +75,12 @@ func TestPolicies(t *testing.T) {
 	written := &api.ACLPolicy{Name: name, Description: "sees the shop", Rules: `namespace "shop" { policy = "read" }`,
 		JobACL: &api.JobACL{Namespace: "shop", JobID: "web", Group: "app", Task: "main"}}
 	if meta, err := policies.Upsert(written, nil); err != nil || meta.LastIndex == 0 {
-		t.Fatalf("write: %+v, %v", meta, err)
+		t.Fatalf("write: %+v, %v; want an index", meta, err)
 	}
 	read, meta, err := policies.Info(name, nil)
 	wantComplete(t, "policy", read, err)
 	if read.Rules != written.Rules || read.Description != written.Description || *read.JobACL != *written.JobACL || read.CreateIndex == 0 || meta.LastIndex == 0 {
-		t.Errorf("it is %+v at %d", read, meta.LastIndex)
+		t.Errorf("policy = %+v at index %d, want %+v", read, meta.LastIndex, written)
 	}
 	written.Rules = `{"namespace": {"shop": {"policy": "write"}}}`
 	if _, err := policies.Upsert(written, nil); err != nil {
@@ -88,12 +88,12 @@ func TestPolicies(t *testing.T) {
 	}
 	again, _, err := policies.Info(name, nil)
 	if err != nil || again.Rules != written.Rules || again.CreateIndex != read.CreateIndex || again.ModifyIndex <= read.ModifyIndex {
-		t.Errorf("written again it is %+v, %v", again, err)
+		t.Errorf("updated policy = %+v, %v; want the new rules and a higher index", again, err)
 	}
 	list, _, err := policies.List(&api.QueryOptions{Prefix: name})
 	wantComplete(t, "policies", list, err)
 	if len(list) != 1 || list[0].Name != name || list[0].Description != written.Description {
-		t.Errorf("the list is %+v", list)
+		t.Errorf("policies = %+v, want only %s", list, name)
 	}
 	_, err = policies.Upsert(&api.ACLPolicy{Name: name, Rules: `namespace "shop" { policy = "own" }`}, nil)
 	wantError(t, "write nonsense", err, 400, "failed to parse rules")
@@ -113,19 +113,19 @@ func TestRoles(t *testing.T) {
 	role, _, err := roles.Create(&api.ACLRole{Name: name, Description: "sees nodes", Policies: []*api.ACLRolePolicyLink{{Name: name}}}, nil)
 	wantComplete(t, "role", role, err)
 	if role.ID == "" || role.Name != name || role.Policies[0].Name != name || role.CreateIndex == 0 {
-		t.Errorf("it is %+v", role)
+		t.Errorf("role = %+v, want an ID, its name and its policy", role)
 	}
 	eve := clientWithToken(t, createToken(t, client, &api.ACLToken{Type: "client", Roles: []*api.ACLTokenRoleLink{{Name: name}}}))
 	if _, _, err := eve.Nodes().List(nil); err != nil {
-		t.Errorf("who has the role: %v", err)
+		t.Errorf("list nodes with the role: %v", err)
 	}
 	for what, own := range map[string]func(*api.QueryOptions) ([]*api.ACLPolicyListStub, *api.QueryMeta, error){"list": eve.ACLPolicies().List, "self": eve.ACLPolicies().Self} {
 		if list, _, err := own(nil); err != nil || len(list) != 1 || list[0].Name != name {
-			t.Errorf("%s shows her %+v, %v", what, list, err)
+			t.Errorf("%s returned %+v, %v; want the token's one policy", what, list, err)
 		}
 	}
 	if list, _, err := eve.ACLRoles().List(nil); err != nil || len(list) != 1 || list[0].ID != role.ID {
-		t.Errorf("she sees the roles %+v, %v", list, err)
+		t.Errorf("roles visible to the token = %+v, %v; want only its own", list, err)
 	}
 	role.Name += "-2"
 	if _, _, err := roles.Update(role, nil); err != nil {
@@ -134,10 +134,10 @@ func TestRoles(t *testing.T) {
 	byID, _, err := roles.Get(role.ID, nil)
 	byName, _, wrong := roles.GetByName(role.Name, nil)
 	if err != nil || wrong != nil || byID.Name != role.Name || byName.ID != role.ID {
-		t.Errorf("by its ID it is %+v, %v; by its name %+v, %v", byID, err, byName, wrong)
+		t.Errorf("role by ID = %+v, %v; by name = %+v, %v; want the renamed role from both", byID, err, byName, wrong)
 	}
 	if self, _, err := eve.ACLTokens().Self(nil); err != nil || self.Roles[0].Name != role.Name {
-		t.Errorf("her token is %+v, %v", self, err)
+		t.Errorf("token = %+v, %v; want the role's new name", self, err)
 	}
 	if _, err := roles.Delete(role.ID, nil); err != nil {
 		t.Errorf("delete: %v", err)
@@ -152,19 +152,19 @@ func TestTokens(t *testing.T) {
 	tokens := client.ACLTokens()
 	created := createToken(t, client, &api.ACLToken{Name: name, Type: "client", Policies: []string{name}, ExpirationTTL: time.Hour})
 	if created.ExpirationTTL != time.Hour || created.ExpirationTime == nil || !created.ExpirationTime.Equal(created.CreateTime.Add(time.Hour)) {
-		t.Errorf("it ends after %v, at %v", created.ExpirationTTL, created.ExpirationTime)
+		t.Errorf("TTL %v, expiry %v; want one hour", created.ExpirationTTL, created.ExpirationTime)
 	}
 	read, _, err := tokens.Info(created.AccessorID, nil)
 	wantComplete(t, "token", read, err)
 	if read.SecretID != created.SecretID || read.Name != name || !slices.Equal(read.Policies, []string{name}) {
-		t.Errorf("it is %+v", read)
+		t.Errorf("token = %+v, want the created one", read)
 	}
 	eve := clientWithToken(t, created)
 	if self, _, err := eve.ACLTokens().Self(nil); err != nil || self.AccessorID != created.AccessorID || self.SecretID != created.SecretID {
-		t.Errorf("she is %+v, %v", self, err)
+		t.Errorf("self = %+v, %v; want the created token", self, err)
 	}
 	if _, _, err := eve.Jobs().List(nil); err != nil {
-		t.Errorf("she lists jobs: %v", err)
+		t.Errorf("list jobs with the token: %v", err)
 	}
 	_, _, err = eve.Jobs().Register(counterJob(name), nil)
 	wantError(t, "she registers a job", err, 403, `lacks the capability "submit-job"`)
@@ -174,10 +174,10 @@ func TestTokens(t *testing.T) {
 	read.Name, read.Type, read.Policies = name+"-2", "management", nil
 	changed, _, err := tokens.Update(read, nil)
 	if err != nil || changed.Name != read.Name || changed.SecretID != created.SecretID || changed.ModifyIndex <= created.ModifyIndex {
-		t.Errorf("written as it was read, with changes, it is %+v, %v", changed, err)
+		t.Errorf("updated token = %+v, %v; want the same secret and a higher index", changed, err)
 	}
 	if _, _, err := eve.ACLTokens().List(nil); err != nil {
-		t.Errorf("she lists tokens now: %v", err)
+		t.Errorf("list tokens after the update: %v", err)
 	}
 	checkTokenListing(t, client, created)
 	_, _, err = eve.Jobs().List(nil)
@@ -197,7 +197,7 @@ func checkTokenListing(t *testing.T, client *api.Client, one *api.ACLToken) {
 	for {
 		page, meta, err := tokens.List(query)
 		if err != nil || len(page) != 1 {
-			t.Fatalf("a page is %+v, %v", page, err)
+			t.Fatalf("page = %+v, %v; want 1 token", page, err)
 		}
 		seen = append(seen, page[0].AccessorID)
 		if query.NextToken = meta.NextToken; query.NextToken == "" {
@@ -205,13 +205,13 @@ func checkTokenListing(t *testing.T, client *api.Client, one *api.ACLToken) {
 		}
 	}
 	if !slices.Contains(seen, one.AccessorID) || !slices.Contains(seen, other.AccessorID) {
-		t.Errorf("the pages have %v", seen)
+		t.Errorf("the pages have %v, want both tokens", seen)
 	}
 	filter := &api.QueryOptions{Filter: fmt.Sprintf("AccessorID == %q", one.AccessorID)}
 	list, meta, err := tokens.List(filter)
 	wantComplete(t, "tokens", list, err)
 	if len(list) != 1 {
-		t.Errorf("by its accessor ID there are %+v", list)
+		t.Errorf("tokens with that accessor ID = %+v, want 1", list)
 	}
 	deleted := make(chan error, 1)
 	go func() {
@@ -226,7 +226,7 @@ func checkTokenListing(t *testing.T, client *api.Client, one *api.ACLToken) {
 		}
 	}
 	if err := <-deleted; err != nil || len(list) != 0 {
-		t.Errorf("delete: %v; there are %+v", err, list)
+		t.Errorf("delete: %v; tokens = %+v, want none", err, list)
 	}
 }
 
@@ -237,7 +237,7 @@ func TestTokenExpires(t *testing.T) {
 	created := createToken(t, client, &api.ACLToken{Type: "management", ExpirationTTL: 2 * time.Second})
 	short := clientWithToken(t, created)
 	if _, _, err := short.Jobs().List(nil); err != nil {
-		t.Errorf("before its end: %v", err)
+		t.Errorf("before the token expires: %v", err)
 	}
 	<-time.After(time.Until(*created.ExpirationTime))
 	_, _, err = short.Jobs().List(nil)
@@ -250,11 +250,11 @@ func TestTokenUpload(t *testing.T) {
 	id := func(kind int) string { return fmt.Sprintf("%08x-0000-4000-8000-%012x", kind, os.Getpid()) }
 	created, _, err := client.ACLTokens().Upload(&api.ACLToken{AccessorID: id(1), SecretID: id(2), Type: "client", Policies: []string{name}}, nil)
 	if err != nil || created.AccessorID != id(1) || created.SecretID != id(2) {
-		t.Fatalf("it is %+v, %v", created, err)
+		t.Fatalf("token = %+v, %v; want the uploaded IDs", created, err)
 	}
 	t.Cleanup(func() { client.ACLTokens().Delete(created.AccessorID, nil) })
 	if _, _, err := clientWithToken(t, created).Nodes().List(nil); err != nil {
-		t.Errorf("by its secret: %v", err)
+		t.Errorf("list nodes with the uploaded secret: %v", err)
 	}
 }
 
@@ -264,11 +264,11 @@ func TestOneTimeTokenWorksOnce(t *testing.T) {
 	once, _, err := clientWithToken(t, created).ACLTokens().UpsertOneTimeToken(nil)
 	wantComplete(t, "one-time token", once, err)
 	if left := time.Until(once.ExpiresAt); once.AccessorID != created.AccessorID || left < 9*time.Minute || left > 11*time.Minute {
-		t.Errorf("it is %+v", once)
+		t.Errorf("one-time token = %+v, want one that expires in 10 minutes", once)
 	}
 	traded, _, err := client.ACLTokens().ExchangeOneTimeToken(once.OneTimeSecretID, nil)
 	if err != nil || traded.SecretID != created.SecretID {
-		t.Errorf("it stands for %+v, %v", traded, err)
+		t.Errorf("exchange = %+v, %v; want the original token", traded, err)
 	}
 	_, _, err = client.ACLTokens().ExchangeOneTimeToken(once.OneTimeSecretID, nil)
 	wantError(t, "use it again", err, 403, "Permission denied")

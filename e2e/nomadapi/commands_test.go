@@ -92,26 +92,26 @@ func TestNomadCLIFieldsArePresent(t *testing.T) {
 	wantComplete(t, "allocation", alloc, nil)
 	total, own := alloc.Resources, alloc.TaskResources["main"]
 	if *total.CPU != 70 || *total.MemoryMB != 40 || *total.DiskMB != 300 || own == nil || *own.CPU != 70 || *own.MemoryMB != 40 {
-		t.Errorf("resources are %+v, those of the task %+v", total, own)
+		t.Errorf("allocation resources %+v, task resources %+v; want 70 MHz and 40 MB", total, own)
 	}
 	if m := alloc.Metrics; m.NodesEvaluated == 0 || m.NodePool != "default" || m.NodesAvailable["dc1"] == 0 {
-		t.Errorf("it was placed by %+v", m)
+		t.Errorf("placement metrics = %+v, want evaluated nodes in dc1", m)
 	}
 	if n := alloc.NetworkStatus; n.Address == "" || n.InterfaceName == "" {
-		t.Errorf("it is in the network at %+v", n)
+		t.Errorf("network status = %+v, want an address and an interface", n)
 	}
 	shared := alloc.AllocatedResources.Shared
 	if len(shared.Networks) != 1 || !shared.Networks[0].HasPorts() || shared.Networks[0].Mode != "host" || shared.Networks[0].IP != shared.Ports[0].HostIP {
-		t.Fatalf("networks are %+v, ports %+v", shared.Networks, shared.Ports)
+		t.Fatalf("networks are %+v, ports %+v; want one host network with the ports' address", shared.Networks, shared.Ports)
 	}
 	if n := shared.Networks[0]; n.ReservedPorts[0].Value != 20999 || n.ReservedPorts[0].To != 80 || n.DynamicPorts[0].Value < 20000 {
-		t.Errorf("ports of the network are %+v and %+v", n.ReservedPorts, n.DynamicPorts)
+		t.Errorf("ports of the network are %+v and %+v, want 20999 mapped to 80 and a dynamic port", n.ReservedPorts, n.DynamicPorts)
 	}
 	if attempts, total := alloc.RescheduleInfo(time.Now()); attempts != 0 || total != 0 {
-		t.Errorf("rescheduled %d of %d times", attempts, total)
+		t.Errorf("rescheduled %d of %d times, want 0 of 0", attempts, total)
 	}
 	usage, err := client.Allocations().Stats(alloc, nil)
-	wantComplete(t, "use of the allocation", usage, err)
+	wantComplete(t, "allocation stats", usage, err)
 	checks, err := client.Allocations().Checks(alloc.ID, nil)
 	wantComplete(t, "checks", checks, err)
 
@@ -128,17 +128,17 @@ func TestNomadCLIFieldsArePresent(t *testing.T) {
 
 	self, err := client.Agent().Self()
 	if err != nil || self.Stats["client"]["node_id"] != alloc.NodeID {
-		t.Fatalf("the agent's node is %q, %v", self.Stats["client"]["node_id"], err)
+		t.Fatalf("the agent's node is %q, %v; want %q", self.Stats["client"]["node_id"], err, alloc.NodeID)
 	}
 	if ui, _ := self.Config["UI"].(map[string]any); ui["ShowCLIHints"] != true {
-		t.Errorf("the command line shows no links to the web interface: %+v", self.Config["UI"])
+		t.Errorf("UI config = %+v, want ShowCLIHints", self.Config["UI"])
 	}
 	node, _, err := client.Nodes().Info(alloc.NodeID, nil)
 	wantComplete(t, "node", node, err)
 	stubs, _, err := client.Nodes().List(nil)
 	wantComplete(t, "nodes", stubs, err)
 	stats, err := client.Nodes().Stats(node.ID, nil)
-	wantComplete(t, "use of the node", stats, err)
+	wantComplete(t, "node stats", stats, err)
 	allocs, _, err := client.Nodes().Allocations(node.ID, nil)
 	wantComplete(t, "allocations of the node", allocs, err)
 	used := 0
@@ -148,11 +148,11 @@ func TestNomadCLIFieldsArePresent(t *testing.T) {
 		}
 	}
 	if free := int(node.NodeResources.Cpu.CpuShares) - int(node.ReservedResources.Cpu.CpuShares); used < 70 || used > free {
-		t.Errorf("%d of %d MHz are allocated", used, free)
+		t.Errorf("got %d of %d MHz are allocated, want at least 70", used, free)
 	}
 	for name, info := range node.Drivers {
 		if info.UpdateTime.IsZero() {
-			t.Errorf("driver %s was looked at: %v", name, info.UpdateTime)
+			t.Errorf("driver %s: UpdateTime = %v, want it set", name, info.UpdateTime)
 		}
 	}
 }
@@ -161,11 +161,11 @@ func TestParseJobWithAndWithoutCanonicalize(t *testing.T) {
 	jobs := connect(t).Jobs()
 	written, err := jobs.ParseHCL(`job "example" {}`, false)
 	if err != nil || *written.Name != "example" || *written.ID != "example" || written.Namespace != nil || written.Priority != nil {
-		t.Errorf("as it is written it is %+v, %v", written, err)
+		t.Errorf("without Canonicalize: %+v, %v; want no defaults", written, err)
 	}
 	whole, err := jobs.ParseHCL(`job "example" {}`, true)
 	if err != nil || *whole.Namespace != "default" || *whole.Priority != 50 {
-		t.Errorf("whole it is %+v, %v", whole, err)
+		t.Errorf("with Canonicalize: %+v, %v; want the defaults", whole, err)
 	}
 }
 
@@ -174,21 +174,21 @@ func TestNamespaceRulesAreEnforcedOrRejected(t *testing.T) {
 	namespaces := client.Namespaces()
 	vault := &api.NamespaceVaultConfiguration{Allowed: []string{"shop"}}
 	if _, err := namespaces.Register(&api.Namespace{Name: name, VaultConfiguration: vault}, nil); err == nil || !strings.Contains(err.Error(), "VaultConfiguration.Allowed") {
-		t.Errorf("with a rule that nobody enforces: %v", err)
+		t.Errorf("unsupported restriction: error = %v, want one that names it", err)
 	}
 	rules := &api.NamespaceCapabilities{DisabledTaskDrivers: []string{"raw_exec"}}
 	if _, err := namespaces.Register(&api.Namespace{Name: name, Capabilities: rules}, nil); err != nil {
-		t.Errorf("with a driver that is forbidden: %v", err)
+		t.Errorf("register a namespace that disables a driver: %v", err)
 	}
 	if _, _, err := client.Jobs().Register(counterJob(name), &api.WriteOptions{Namespace: name}); err == nil || !strings.Contains(err.Error(), "raw_exec") {
-		t.Errorf("a job with that driver: %v", err)
+		t.Errorf("a job with that driver: %v, want a refusal of raw_exec", err)
 	}
 	read, _, err := namespaces.Info(name, nil)
 	if err != nil {
 		t.Fatalf("read: %v", err)
 	}
 	if _, err := namespaces.Register(read, nil); err != nil {
-		t.Errorf("write it as it was read: %v", err)
+		t.Errorf("write the namespace back unchanged: %v", err)
 	}
 	if _, err := namespaces.Delete(name, nil); err != nil {
 		t.Errorf("delete: %v", err)

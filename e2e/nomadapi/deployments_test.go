@@ -51,11 +51,11 @@ func TestDeploymentPromotePauseFail(t *testing.T) {
 	d := awaitCanary(t, client, id, 1)
 	allocs, _, err := deployments.Allocations(d.ID, nil)
 	if err != nil || len(allocs) != 1 || !allocs[0].DeploymentStatus.Canary {
-		t.Errorf("the canary is %+v, %v", allocs, err)
+		t.Errorf("allocations = %+v, %v; want one canary", allocs, err)
 	}
 	promoted, _, err := deployments.PromoteAll(d.ID, nil)
 	if err != nil || promoted.EvalID == "" || promoted.DeploymentModifyIndex == 0 {
-		t.Fatalf("promote: %+v, %v", promoted, err)
+		t.Fatalf("promote: %+v, %v; want an evaluation and an index", promoted, err)
 	}
 	awaitDeployment(t, client, id, 1)
 
@@ -65,20 +65,20 @@ func TestDeploymentPromotePauseFail(t *testing.T) {
 		t.Errorf("pause: %v", err)
 	}
 	if now, _, err := deployments.Info(d.ID, nil); err != nil || now.Status != api.DeploymentStatusPaused {
-		t.Errorf("paused: %+v, %v", now, err)
+		t.Errorf("paused: %+v, %v; want the status paused", now, err)
 	}
 	if _, _, err := deployments.Pause(d.ID, false, nil); err != nil {
 		t.Errorf("resume: %v", err)
 	}
 	if _, _, err := deployments.PromoteGroups(d.ID, []string{"none"}, nil); err == nil || !strings.Contains(err.Error(), `group "none" not found`) {
-		t.Errorf("promote a group that is not there: %v", err)
+		t.Errorf("promote an unknown group: error = %v, want not found", err)
 	}
 	if _, _, err := deployments.Unblock(d.ID, nil); err == nil || !strings.Contains(err.Error(), "there is only one region") {
-		t.Errorf("unblock: %v", err)
+		t.Errorf("unblock: %v, want \"there is only one region\"", err)
 	}
 	failed, _, err := deployments.Fail(d.ID, nil)
 	if err != nil || failed.RevertedJobVersion == nil || *failed.RevertedJobVersion != 1 {
-		t.Fatalf("fail: %+v, %v", failed, err)
+		t.Fatalf("fail: %+v, %v; want a rollback to version 1", failed, err)
 	}
 	awaitDeployment(t, client, id, 3)
 }

@@ -56,7 +56,7 @@ func TestPlanAndJobDetails(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := *plan.Annotations.DesiredTGUpdates["app"]; got != (api.DesiredUpdates{Canary: 1, Ignore: 2}) || plan.Annotations.PreemptedAllocs != nil {
-		t.Errorf("plan: %+v, preempted %#v", got, plan.Annotations.PreemptedAllocs)
+		t.Errorf("plan: %+v, preempted %#v; want 1 canary, 2 ignored and no preemption", got, plan.Annotations.PreemptedAllocs)
 	}
 	stored, _, err := client.Jobs().Info(*job.ID, nil)
 	if err != nil {
@@ -64,7 +64,7 @@ func TestPlanAndJobDetails(t *testing.T) {
 	}
 	policy := stored.TaskGroups[0].Scaling
 	if want := map[string]string{"Namespace": "default", "Job": *job.ID, "Group": "app"}; !maps.Equal(policy.Target, want) || policy.CreateIndex == 0 {
-		t.Errorf("scaling policy: %+v", policy)
+		t.Errorf("scaling policy: %+v, want the target %v", policy, want)
 	}
 	if _, _, err := client.Scaling().GetPolicy(policy.ID, nil); err != nil {
 		t.Errorf("read the policy by its ID: %v", err)
@@ -109,13 +109,13 @@ func TestNodeDetails(t *testing.T) {
 		t.Fatal(err)
 	}
 	if networks := node.NodeResources.Networks; node.HostVolumes[volume.Name] == nil || len(networks) == 0 || networks[0].IP == "" || networks[0].Mode != "host" {
-		t.Errorf("volumes %v, networks %v", node.HostVolumes, networks)
+		t.Errorf("volumes %v, networks %v; want the volume and a host network", node.HostVolumes, networks)
 	}
 	if stubs, _, err := client.Nodes().PrefixList(node.ID); err != nil || len(stubs) != 1 || stubs[0].Version != node.Attributes["nomad.version"] {
-		t.Errorf("list nodes: %+v, %v", stubs, err)
+		t.Errorf("list nodes: %+v, %v; want one node with its Nomad version", stubs, err)
 	}
 	if keys, _, err := client.Keyring().List(nil); err != nil || len(keys) == 0 {
-		t.Errorf("root keys: %v, %v", keys, err)
+		t.Errorf("root keys: %v, %v; want at least 1", keys, err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestOIDCMethodNeedsNoRedirectURIs(t *testing.T) {
 	}
 	defer methods.Delete(method.Name, nil)
 	if method.TokenNameFormat != "${auth_method_type}-${auth_method_name}" {
-		t.Errorf("token name format %q", method.TokenNameFormat)
+		t.Errorf("token name format %q, want the default", method.TokenNameFormat)
 	}
 }
 
@@ -180,7 +180,7 @@ func wantSignIn(t *testing.T, link, secret string) {
 	}
 	response.Body.Close()
 	if cookies := response.Cookies(); len(cookies) != 1 || cookies[0].Value != secret {
-		t.Errorf("%s: %s, %d cookies", link, response.Status, len(cookies))
+		t.Errorf("%s: %s, %d cookies; want one with the token", link, response.Status, len(cookies))
 	}
 }
 
@@ -238,13 +238,13 @@ func TestJobStatuses(t *testing.T) {
 	for begin := time.Now(); len(statuses) != 1 || len(statuses[0].Allocs) != 1 || statuses[0].Allocs[0].ClientStatus != "running"; {
 		meta, err := client.Raw().Query("/v1/jobs/statuses", &statuses, query)
 		if err != nil || time.Since(begin) > waitTimeout {
-			t.Fatalf("%+v, %v", statuses, err)
+			t.Fatalf("timed out with the statuses %+v, %v", statuses, err)
 		}
 		query.WaitIndex = meta.LastIndex
 	}
 	var named []jobStatus
 	if _, err := client.Raw().Write("/v1/jobs/statuses", api.JobStatusesRequest{Jobs: []api.NamespacedID{{ID: *job.ID}}}, &named, nil); err != nil || len(named) != 1 || named[0].ID != *job.ID {
-		t.Errorf("by name: %+v, %v", named, err)
+		t.Errorf("by name: %+v, %v; want that job", named, err)
 	}
 }
 
@@ -257,6 +257,6 @@ func TestCLIReadsJobStatuses(t *testing.T) {
 	post := nomadCommand(t, "operator", "api", "-X", "POST", "/v1/jobs/statuses")
 	post.Stdin = strings.NewReader(fmt.Sprintf(`{"Jobs": [{"ID": %q}]}`, *job.ID))
 	if out, err := post.CombinedOutput(); err != nil || !strings.Contains(string(out), alloc.ID) {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("%v: %s, want the allocation's ID", err, out)
 	}
 }

@@ -43,7 +43,7 @@ func TestDeleteEvaluations(t *testing.T) {
 	_, err = evals.Delete([]string{first}, nil)
 	wantStatus(t, err, 404, "eval not found")
 	if deleted, _, err := evals.DeleteOpts(&api.EvalDeleteRequest{Filter: filter}, nil); err != nil || deleted.Count != 2 {
-		t.Errorf("by filter: %+v, %v", deleted, err)
+		t.Errorf("by filter: %+v, %v; want 2 deleted", deleted, err)
 	}
 	kept := submitJob(t, client, job).EvalID
 	setBrokerPaused(t, client, false)

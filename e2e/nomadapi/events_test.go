@@ -99,7 +99,7 @@ func TestJobEvents(t *testing.T) {
 	})
 	for _, wrong := range []map[api.Topic][]string{{"Moon": {"*"}}} {
 		if _, err := client.EventStream().Stream(t.Context(), wrong, 0, nil); err == nil || !strings.Contains(err.Error(), "400") {
-			t.Errorf("topics %v: %v", wrong, err)
+			t.Errorf("topics %v: %v, want status 400", wrong, err)
 		}
 	}
 }
@@ -148,7 +148,7 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 	for _, stale := range []bool{true, false} {
 		stubs, _, err := client.Services().List(&api.QueryOptions{AllowStale: stale})
 		if err != nil || len(stubs) != 1 || len(stubs[0].Services) != 2 {
-			t.Fatalf("list services (stale %t): %+v, %v", stale, stubs, err)
+			t.Fatalf("list services (stale %t): %+v, %v; want 2 services", stale, stubs, err)
 		}
 		found := map[string]int{}
 		for _, service := range stubs[0].Services {
@@ -158,22 +158,22 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 			}
 			all, _, err := client.Services().Get(service.ServiceName, &api.QueryOptions{AllowStale: stale})
 			if err != nil || len(all) != 1 {
-				t.Fatalf("read service %s: %+v, %v", service.ServiceName, all, err)
+				t.Fatalf("read service %s: %+v, %v; want 1 registration", service.ServiceName, all, err)
 			}
 			if s := all[0]; s.ID == "" || s.Address == "" || s.Port == 0 || s.NodeID == "" || s.Datacenter == "" || s.Namespace != namespace || s.ServiceName != service.ServiceName || len(s.Tags) == 0 {
-				t.Errorf("the service lacks something: %+v", s)
+				t.Errorf("the registration has empty fields: %+v", s)
 			}
 			found[service.ServiceName] = len(exposed)
 		}
 		if found["shop"] != 1 || found["hidden"] != 0 {
-			t.Errorf("exposed are %v", found)
+			t.Errorf("exposed services = %v, want only shop", found)
 		}
 	}
 	// With allowEmptyServices = true, Traefik reads the jobs too.
 	if jobs, _, err := client.Jobs().List(&api.QueryOptions{AllowStale: true}); err != nil || len(jobs) != 1 {
-		t.Errorf("list jobs: %+v, %v", jobs, err)
+		t.Errorf("list jobs: %+v, %v; want 1", jobs, err)
 	} else if job, _, err := client.Jobs().Info(jobs[0].ID, nil); err != nil || job.TaskGroups[0].Services[0].Tags[0] != "traefik.enable=true" {
-		t.Errorf("read job: %+v, %v", job, err)
+		t.Errorf("read job: %+v, %v; want its Traefik tag", job, err)
 	}
 	if other, _, err := client.Services().List(&api.QueryOptions{Namespace: "default"}); err == nil && len(other) > 0 {
 		t.Errorf("the token reads another namespace: %+v", other)
@@ -291,7 +291,7 @@ func (r *eventReader) between(t *testing.T, first, last uint64) []eventRecord {
 			return all[from:sort.Search(len(all), func(i int) bool { return all[i].index > last })]
 		}
 		if !pauseBriefly(ctx) {
-			t.Fatalf("change %d is not told of, the last one that was is %d", last, next-1)
+			t.Fatalf("no event for index %d; the last one had %d", last, next-1)
 		}
 	}
 }
@@ -367,7 +367,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 				})
 				if err == nil {
 					if compared++; !slices.Equal(again, got) {
-						t.Errorf("from %d to %d server %d tells %d events, the reader has got %d", from, to, i, len(again), len(got))
+						t.Errorf("indexes %d to %d: server %d replays %d events, want the subscriber's %d", from, to, i, len(again), len(got))
 					}
 					break
 				}
@@ -385,17 +385,17 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	t.Logf("%d events of %d registrations in %s, over the loss of %d servers; %d times one told the same once more", len(live.all), len(registered), time.Since(begin).Round(time.Second), live.breaks-1, compared)
+	t.Logf("%d events for %d registrations in %s, with %d servers lost; %d replays matched", len(live.all), len(registered), time.Since(begin).Round(time.Second), live.breaks-1, compared)
 	for _, e := range live.all {
 		if e.kind == "JobRegistered" {
 			delete(registered, e.index)
 		}
 	}
 	if len(registered) > 0 {
-		t.Errorf("%d registrations were not told of", len(registered))
+		t.Errorf("%d registrations have no event", len(registered))
 	}
 	if compared < 3 || live.breaks < 2 { // the last break is the end of the test
-		t.Errorf("%d comparisons, %d changes of the server", compared, live.breaks)
+		t.Errorf("%d comparisons and %d server switches, want at least 3 and 2", compared, live.breaks)
 	}
 }
 
@@ -424,7 +424,7 @@ func compareWithState(t *testing.T, clients []*api.Client, live *eventReader) {
 	defer cancel()
 	for i := 0; len(wrong) > 0; i++ {
 		if !pauseBriefly(ctx) {
-			t.Fatalf("%d things are not what was told, such as %s", len(wrong), wrong[0])
+			t.Fatalf("%d objects differ from their last event, such as %s", len(wrong), wrong[0])
 		}
 		q := &api.QueryOptions{Namespace: "*"}
 		allocs, _, err := clients[i%len(clients)].Allocations().List(q)

@@ -35,7 +35,7 @@ func TestAllocExec(t *testing.T) {
 	status, err := client.Allocations().Exec(ctx, alloc, "main", false, []string{"/bin/sh", "-c", "cat; echo oops >&2; exit 3"},
 		strings.NewReader("a b\n"), &out, &errs, sizes, nil)
 	if err != nil || status != 3 || out.String() != "a b\n" || errs.String() != "oops\n" {
-		t.Errorf("exec: %d, %v, %q, %q", status, err, &out, &errs)
+		t.Errorf("exec: %d, %v, %q, %q; want 3, \"a b\" and \"oops\"", status, err, &out, &errs)
 	}
 
 	out.Reset()
@@ -45,22 +45,22 @@ func TestAllocExec(t *testing.T) {
 	const size = `until [ "$(stty size)" = "33 10000" ]; do sleep 0.05; done; stty size` // the size arrives after the command has started
 	status, err = client.Allocations().Exec(ctx, alloc, "main", true, []string{"/bin/sh", "-c", size}, typing, &out, &errs, sizes, nil)
 	if err != nil || status != 0 || strings.TrimSpace(out.String()) != "33 10000" {
-		t.Errorf("a terminal: %d, %v, %q", status, err, &out)
+		t.Errorf("a terminal: %d, %v, %q; want 0 and \"33 10000\"", status, err, &out)
 	}
 
 	if status, err = client.Allocations().Exec(ctx, alloc, "main", false, []string{"no-such-program"}, strings.NewReader(""), &out, &errs, sizes, nil); err == nil || !strings.Contains(err.Error(), "no-such-program") {
-		t.Errorf("a program that is not there: %d, %v", status, err)
+		t.Errorf("missing executable: %d, %v; want an error that names it", status, err)
 	}
 
 	var actions []struct{ Name, TaskName, TaskGroupName string }
 	_, err = client.Raw().Query("/v1/job/"+url.PathEscape(id)+"/actions", &actions, nil)
 	if err != nil || len(actions) != 1 || actions[0].Name != "greet" || actions[0].TaskName != "main" || actions[0].TaskGroupName != "app" {
-		t.Errorf("actions: %+v, %v", actions, err)
+		t.Errorf("actions: %+v, %v; want only greet", actions, err)
 	}
 	out.Reset()
 	status, err = client.Jobs().ActionExec(ctx, alloc, id, "main", false, nil, "greet", strings.NewReader(""), &out, &errs, sizes, nil)
 	if err != nil || status != 4 || out.String() != "hello\n" {
-		t.Errorf("an action: %d, %v, %q", status, err, &out)
+		t.Errorf("an action: %d, %v, %q; want 4 and \"hello\"", status, err, &out)
 	}
 }
 
@@ -109,10 +109,10 @@ func TestExecWithTokenInWebSocket(t *testing.T) {
 		said += string(text) + "\n"
 	}
 	if !strings.Contains(said, `{"stdout":{"data":"aGkK"}}`) || !strings.Contains(said, `"exit_code":6`) {
-		t.Errorf("the command said %s", said)
+		t.Errorf("frames = %s, want the output and exit code 6", said)
 	}
 	_, _, err := open(unable.SecretID).ReadMessage()
 	if !websocket.IsCloseError(err, websocket.ClosePolicyViolation) || !strings.Contains(err.Error(), "Permission denied") {
-		t.Errorf("with a token that may not: %v", err)
+		t.Errorf("token without permission: error = %v, want \"Permission denied\"", err)
 	}
 }

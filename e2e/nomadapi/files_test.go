@@ -35,7 +35,7 @@ func readFrames(t *testing.T, what, until string, frames <-chan *api.StreamFrame
 		case err := <-errs:
 			t.Fatalf("%s: %v after %q", what, err, &text)
 		case <-timeout:
-			t.Fatalf("%s: only %q came", what, &text)
+			t.Fatalf("%s: timed out after reading %q", what, &text)
 		}
 	}
 	return text.String()
@@ -64,9 +64,9 @@ func TestAllocFilesAndSignals(t *testing.T) {
 	if err := client.Allocations().Signal(alloc, nil, "", "SIGHUP"); err != nil {
 		t.Errorf("signal all tasks: %v", err)
 	}
-	readFrames(t, "after a signal to all", "HUP\n", logs, errs)
+	readFrames(t, "after signaling all tasks", "HUP\n", logs, errs)
 	if err := client.Allocations().Signal(alloc, nil, "main", "SIGNONE"); err == nil || !strings.Contains(err.Error(), "SIGNONE") {
-		t.Errorf("a signal that is none: %v", err)
+		t.Errorf("unknown signal: error = %v, want one that names it", err)
 	}
 
 	top, _, err := files.List(alloc, "/", nil)
@@ -75,14 +75,14 @@ func TestAllocFilesAndSignals(t *testing.T) {
 		names = append(names, f.Name)
 	}
 	if err != nil || !slices.Contains(names, "alloc") || !slices.Contains(names, "main") {
-		t.Errorf("list: %v, %v", names, err)
+		t.Errorf("list: %v, %v; want alloc and main", names, err)
 	}
 	const name = "main/local/dir/digits"
 	if f, _, err := files.Stat(alloc, name, nil); err != nil || f.Name != "digits" || f.IsDir || f.Size != 10 || f.ModTime.IsZero() || f.FileMode != "-rw-r--r--" {
-		t.Errorf("stat: %+v, %v", f, err)
+		t.Errorf("stat: %+v, %v; want a file of 10 bytes", f, err)
 	}
 	if f, _, err := files.Stat(alloc, "main/local/dir", nil); err != nil || !f.IsDir {
-		t.Errorf("stat a folder: %+v, %v", f, err)
+		t.Errorf("stat a directory: %+v, %v; want IsDir", f, err)
 	}
 	for want, open := range map[string]func() (io.ReadCloser, error){
 		"0123456789": func() (io.ReadCloser, error) { return files.Cat(alloc, name, nil) },
@@ -101,9 +101,9 @@ func TestAllocFilesAndSignals(t *testing.T) {
 	}
 	frames, errs := files.Stream(alloc, name, api.OriginEnd, 4, done, nil)
 	if text := readFrames(t, "stream", "9", frames, errs); text != "6789" {
-		t.Errorf("the last four bytes are %q", text)
+		t.Errorf("the last four bytes are %q, want \"6789\"", text)
 	}
 	if _, _, err := files.Stat(alloc, "../../etc/passwd", nil); err == nil {
-		t.Error("a path leads out of the allocation's folder")
+		t.Error("a path outside the allocation directory was accepted")
 	}
 }

@@ -37,7 +37,7 @@ func TestPreemption(t *testing.T) {
 		t.Fatal(err)
 	}
 	if listed := plan.Annotations.PreemptedAllocs; len(listed) != 1 || listed[0].ID != victim.ID || plan.Annotations.DesiredTGUpdates["app"].Preemptions != 1 {
-		t.Errorf("plan: %+v", plan.Annotations)
+		t.Errorf("plan: %+v, want the victim as the only preemption", plan.Annotations)
 	}
 	submitJob(t, client, high)
 	by := waitRunning(t, client, *high.ID)
@@ -46,7 +46,7 @@ func TestPreemption(t *testing.T) {
 		t.Fatal(err)
 	}
 	if evicted.DesiredStatus != api.AllocDesiredStatusEvict || evicted.PreemptedByAllocation != by.ID || !slices.Equal(by.PreemptedAllocations, []string{victim.ID}) {
-		t.Errorf("%s by %q, which preempted %v", evicted.DesiredStatus, evicted.PreemptedByAllocation, by.PreemptedAllocations)
+		t.Errorf("got %s by %q, which preempted %v; want an eviction that both allocations record", evicted.DesiredStatus, evicted.PreemptedByAllocation, by.PreemptedAllocations)
 	}
 }
 

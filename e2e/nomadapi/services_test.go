@@ -23,7 +23,7 @@ func runService(t *testing.T, client *api.Client, id string) *api.ServiceRegistr
 	waitRunning(t, client, id)
 	registered, _, err := client.Services().Get(id, nil)
 	if err != nil || len(registered) != 1 {
-		t.Fatalf("read service: %+v, %v", registered, err)
+		t.Fatalf("read service: %+v, %v; want 1 registration", registered, err)
 	}
 	return registered[0]
 }
@@ -32,16 +32,16 @@ func TestDeleteServiceRegistration(t *testing.T) {
 	client := connect(t)
 	r := runService(t, client, "deregistered")
 	if meta, err := client.Services().Delete(r.ServiceName, r.ID, nil); err != nil || meta.LastIndex <= r.ModifyIndex {
-		t.Fatalf("delete: %+v, %v", meta, err)
+		t.Fatalf("delete: %+v, %v; want a higher index", meta, err)
 	}
 	if left, _, err := client.Services().Get(r.ServiceName, nil); err != nil || len(left) != 0 {
-		t.Errorf("after the deletion: %+v, %v", left, err)
+		t.Errorf("after the deletion: %+v, %v; want none", left, err)
 	}
 	if alloc := waitRunning(t, client, r.JobID); alloc.ID != r.AllocID || alloc.DesiredStatus != api.AllocDesiredStatusRun {
-		t.Errorf("the allocation is %+v", alloc)
+		t.Errorf("the allocation is %+v, want it to keep running", alloc)
 	}
 	if _, err := client.Services().Delete(r.ServiceName, r.ID, nil); err == nil || !strings.Contains(err.Error(), "service registration not found") {
-		t.Errorf("a second deletion: %v", err)
+		t.Errorf("a second deletion: %v, want not found", err)
 	}
 }
 

@@ -94,7 +94,7 @@ func createAuthMethod(t *testing.T, client *api.Client, m *api.ACLAuthMethod) {
 		t.Fatalf("write auth method: %v", err)
 	}
 	if created.Name != m.Name || created.MaxTokenTTL != m.MaxTokenTTL || created.CreateIndex == 0 || created.CreateTime.IsZero() {
-		t.Errorf("the method is %+v", created)
+		t.Errorf("the method is %+v, want the submitted values and indexes", created)
 	}
 	t.Cleanup(func() { client.ACLAuthMethods().Delete(m.Name, nil) })
 }
@@ -105,7 +105,7 @@ func createBindingRule(t *testing.T, client *api.Client, rule *api.ACLBindingRul
 	created, _, err := client.ACLBindingRules().Create(rule, nil)
 	wantComplete(t, "binding rule", created, err)
 	if created.ID == "" || created.AuthMethod != rule.AuthMethod || created.CreateIndex == 0 {
-		t.Errorf("the rule is %+v", created)
+		t.Errorf("the rule is %+v, want an ID and an index", created)
 	}
 	t.Cleanup(func() { client.ACLBindingRules().Delete(created.ID, nil) })
 	return created
@@ -122,28 +122,28 @@ func TestAuthMethodsAndBindingRules(t *testing.T) {
 		t.Fatalf("read auth method: %v", err)
 	}
 	if read.Config.OIDCClientSecret == "hidden" || read.Config.ExpirationLeeway != time.Minute || read.Config.ClaimMappings["sub"] != "user" {
-		t.Errorf("the method reads %+v", read.Config)
+		t.Errorf("config = %+v, want the submitted one with its secret redacted", read.Config)
 	}
 	read.MaxTokenTTL = 2 * time.Hour
 	if changed, _, err := methods.Update(read, nil); err != nil || changed.MaxTokenTTL != 2*time.Hour {
-		t.Errorf("update: %+v, %v", changed, err)
+		t.Errorf("update: %+v, %v; want a TTL of 2 hours", changed, err)
 	}
 	list, _, err := methods.List(nil)
 	if err != nil || !slices.ContainsFunc(list, func(m *api.ACLAuthMethodListStub) bool { return m.Name == name && m.Type == "OIDC" && !m.Default }) {
-		t.Errorf("list: %+v, %v", list, err)
+		t.Errorf("list: %+v, %v; want the method", list, err)
 	}
 
 	rule := createBindingRule(t, client, &api.ACLBindingRule{AuthMethod: name, BindType: api.ACLBindingRuleBindTypeManagement, Selector: `value.user == "root"`})
 	rule.Description = "of a test"
 	if changed, _, err := rules.Update(rule, nil); err != nil || changed.Description != "of a test" || changed.Selector != rule.Selector {
-		t.Errorf("update: %+v, %v", changed, err)
+		t.Errorf("update: %+v, %v; want the new description", changed, err)
 	}
 	if read, _, err := rules.Get(rule.ID, nil); err != nil || read.Description != "of a test" {
-		t.Errorf("read: %+v, %v", read, err)
+		t.Errorf("read: %+v, %v; want the new description", read, err)
 	}
 	all, _, err := rules.List(nil)
 	if err != nil || !slices.ContainsFunc(all, func(r *api.ACLBindingRuleListStub) bool { return r.ID == rule.ID && r.AuthMethod == name }) {
-		t.Errorf("list: %+v, %v", all, err)
+		t.Errorf("list: %+v, %v; want the rule", all, err)
 	}
 	if _, err := rules.Delete(rule.ID, nil); err != nil {
 		t.Error(err)
@@ -169,10 +169,10 @@ func TestJWTLogin(t *testing.T) {
 	wantComplete(t, "token", token, err)
 	t.Cleanup(func() { client.ACLTokens().Delete(token.AccessorID, nil) })
 	if token.SecretID == "" || !slices.Equal(token.Policies, []string{uniqueName("deploy")}) || token.ExpirationTime == nil || token.Name != "JWT-"+name {
-		t.Errorf("the token is %+v", token)
+		t.Errorf("the token is %+v, want an expiring token with the bound policy", token)
 	}
 	if _, _, err := clientWithToken(t, token).Jobs().List(nil); err != nil {
-		t.Errorf("by that token: %v", err)
+		t.Errorf("list jobs with the token: %v", err)
 	}
 	_, _, err = client.ACLAuth().Login(&api.ACLLoginRequest{AuthMethodName: name, LoginToken: from.sign(map[string]any{"project": "other"})}, nil)
 	wantError(t, "another project", err, 403, "no role or policy bindings matched")
@@ -193,14 +193,14 @@ func TestOIDCLogin(t *testing.T) {
 	}
 	at, err := url.Parse(asked.AuthURL)
 	if err != nil || !strings.HasPrefix(asked.AuthURL, from.URL+"/authorize?") || at.Query().Get("nonce") != from.nonce || at.Query().Get("redirect_uri") != back {
-		t.Fatalf("%s, %v", asked.AuthURL, err)
+		t.Fatalf("auth URL = %s, %v; want the provider's, with the nonce and redirect URI", asked.AuthURL, err)
 	}
 	done := &api.ACLOIDCCompleteAuthRequest{AuthMethodName: name, ClientNonce: from.nonce, State: at.Query().Get("state"), Code: "ada", RedirectURI: back}
 	token, _, err := client.ACLAuth().CompleteAuth(done, nil)
 	wantComplete(t, "token", token, err)
 	t.Cleanup(func() { client.ACLTokens().Delete(token.AccessorID, nil) })
 	if token.Type != "management" || !token.Global || token.ExpirationTime == nil {
-		t.Errorf("the token is %+v", token)
+		t.Errorf("the token is %+v, want an expiring, global management token", token)
 	}
 	_, _, err = client.ACLAuth().CompleteAuth(done, nil)
 	wantError(t, "the same again", err, 403, "already completed")

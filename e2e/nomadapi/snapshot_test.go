@@ -32,13 +32,13 @@ func TestSnapshotSaveAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := client.Operator().SnapshotRestore(bytes.NewReader(saved[:len(saved)/2]), nil); err == nil {
-		t.Error("half a snapshot is restored")
+		t.Error("a truncated snapshot was restored")
 	}
 	if _, err := client.Operator().SnapshotRestore(bytes.NewReader(saved), nil); err != nil {
 		t.Fatal(err)
 	}
 	found, _, err := namespaces.Info(name, nil)
 	if err != nil || found.Description != "before" {
-		t.Errorf("after the restore: %+v, %v", found, err)
+		t.Errorf("after the restore: %+v, %v; want the description \"before\"", found, err)
 	}
 }

@@ -20,12 +20,12 @@ func TestUnknownNamespaceIsEmpty(t *testing.T) {
 	client := connect(t)
 	client.SetNamespace("gone")
 	if jobs, _, err := client.Jobs().List(nil); err != nil || len(jobs) != 0 {
-		t.Errorf("list jobs: %v, %v", jobs, err)
+		t.Errorf("list jobs: %v, %v; want none", jobs, err)
 	}
 	_, _, err := client.Jobs().Info("x", nil)
 	wantStatus(t, err, 404, "job not found")
 	if _, _, err := client.Variables().Read("x", nil); !errors.Is(err, api.ErrVariablePathNotFound) {
-		t.Errorf("read a variable: %v", err)
+		t.Errorf("read a variable: %v, want not found", err)
 	}
 	if _, _, err := client.Jobs().Deregister("x", true, nil); err != nil {
 		t.Errorf("purge a job: %v", err)

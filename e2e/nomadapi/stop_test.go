@@ -65,7 +65,7 @@ func TestStopWithoutShutdownDelay(t *testing.T) {
 	}
 	next := waitReplaced(t, client, alloc)
 	if old, _, err := client.Allocations().Info(alloc.ID, nil); err != nil || !old.DesiredTransition.ShouldReschedule() || !old.DesiredTransition.ShouldIgnoreShutdownDelay() {
-		t.Errorf("the stopped allocation: %+v, %v", old, err)
+		t.Errorf("the stopped allocation: %+v, %v; want both transition flags", old, err)
 	}
 	for _, skip := range []bool{false, true} { // the second request ends the delay that the first began
 		if _, _, err := client.Jobs().DeregisterOpts(alloc.JobID, &api.DeregisterOptions{NoShutdownDelay: skip}, nil); err != nil {
@@ -111,12 +111,12 @@ func wantFirstFrame(t *testing.T, client *api.Client, alloc *api.Allocation, ori
 	select {
 	case frame := <-frames:
 		if frame == nil || string(frame.Data) != "started\n" {
-			t.Fatalf("logs from the %s: %+v", origin, frame)
+			t.Fatalf("logs from the %s: %+v, want \"started\"", origin, frame)
 		}
 	case err := <-errs:
 		t.Fatalf("logs from the %s: %v", origin, err)
 	case <-time.After(waitTimeout):
-		t.Fatalf("logs from the %s: nothing came", origin)
+		t.Fatalf("logs from the %s: timed out", origin)
 	}
 }
 

@@ -19,20 +19,20 @@ func TestHostVolumes(t *testing.T) {
 	made := created.Volume
 	t.Cleanup(func() { volumes.Delete(&api.HostVolumeDeleteRequest{ID: made.ID}, nil) })
 	if made.State != api.HostVolumeStateReady || made.NodeID == "" || made.HostPath == "" || made.Namespace != "default" || made.CreateIndex == 0 || meta.LastIndex == 0 {
-		t.Fatalf("made is %+v at %d", made, meta.LastIndex)
+		t.Fatalf("volume = %+v at index %d, want it ready on a node", made, meta.LastIndex)
 	}
 	if again, _, err := volumes.Create(&api.HostVolumeCreateRequest{Volume: wanted}, nil); err != nil || again.Volume.ID != made.ID {
-		t.Errorf("create once more: %+v, %v", again, err)
+		t.Errorf("create again: %+v, %v; want the same volume", again, err)
 	}
 
 	folder, _, err := volumes.Register(&api.HostVolumeRegisterRequest{Volume: &api.HostVolume{Name: uniqueName("media"), NodeID: made.NodeID, HostPath: t.TempDir()}}, nil)
 	wantComplete(t, "register", folder, err)
 	list, _, err := volumes.List(&api.HostVolumeListRequest{NodeID: made.NodeID}, &api.QueryOptions{Prefix: folder.Volume.ID[:8]})
 	if err != nil || len(list) != 1 || list[0].ID != folder.Volume.ID || list[0].State != api.HostVolumeStateReady {
-		t.Errorf("list: %+v, %v", list, err)
+		t.Errorf("list: %+v, %v; want the registered volume", list, err)
 	}
 	if _, _, err := volumes.Delete(&api.HostVolumeDeleteRequest{ID: folder.Volume.ID, Force: true}, nil); err != nil {
-		t.Errorf("delete what was registered: %v", err)
+		t.Errorf("delete the registered volume: %v", err)
 	}
 	_, _, err = volumes.Get(folder.Volume.ID, nil)
 	wantError(t, "read what was deleted", err, 404, "not found")
@@ -48,12 +48,12 @@ func TestHostVolumes(t *testing.T) {
 	read, _, err := volumes.Get(made.ID, nil)
 	wantComplete(t, "read", read, err)
 	if len(read.Allocations) != 1 || read.Allocations[0].ID != alloc.ID {
-		t.Errorf("who has it: %+v", read.Allocations)
+		t.Errorf("the volume's allocations = %+v, want the running one", read.Allocations)
 	}
 	claims := client.TaskGroupHostVolumeClaims()
 	bound, _, err := claims.List(&api.TaskGroupHostVolumeClaimsListRequest{JobID: *job.ID, TaskGroup: "app", VolumeName: name}, nil)
 	if err != nil || len(bound) != 1 || bound[0].AllocID != alloc.ID || bound[0].VolumeID != made.ID {
-		t.Fatalf("claims: %+v, %v", bound, err)
+		t.Fatalf("claims: %+v, %v; want the allocation's", bound, err)
 	}
 	_, _, err = volumes.Delete(&api.HostVolumeDeleteRequest{ID: made.ID}, nil)
 	wantError(t, "delete what is in use", err, 400, "stop the job first")
@@ -61,6 +61,6 @@ func TestHostVolumes(t *testing.T) {
 		t.Errorf("delete claim: %v", err)
 	}
 	if all, _, err := claims.List(nil, nil); err != nil || slices.ContainsFunc(all, func(c *api.TaskGroupHostVolumeClaim) bool { return c.ID == bound[0].ID }) {
-		t.Errorf("claims after that: %+v, %v", all, err)
+		t.Errorf("claims after the deletion = %+v, %v; want that claim gone", all, err)
 	}
 }

@@ -40,14 +40,14 @@ func TestRenderAllocatesLittle(t *testing.T) {
 		}
 	}
 	if n := testing.AllocsPerRun(1000, render); n > 1000 {
-		t.Errorf("a render makes %v pieces of memory", n)
+		t.Errorf("a render makes %v allocations, want at most 1000", n)
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	render()
 	runtime.ReadMemStats(&after)
 	if n := after.TotalAlloc - before.TotalAlloc; n > 1<<20 {
-		t.Errorf("a render allocates %d bytes", n)
+		t.Errorf("a render allocates %d bytes, want at most 1 MiB", n)
 	}
 }
 
@@ -72,15 +72,15 @@ func FuzzRender(f *testing.F) {
 		template := Template{Text: text, Left: left}
 		got, err := Render(t.Context(), template, shopEnvironment().World())
 		if err != nil && (got.Text != nil || strings.Contains(err.Error(), "geheim") && !strings.Contains(text, "geheim")) {
-			t.Errorf("%q gives %q and %v", text, got.Text, err)
+			t.Errorf("got %q gives %q and %v, want no output and no secret with an error", text, got.Text, err)
 		}
 		if err != nil && utf8.ValidString(text) && !utf8.ValidString(err.Error()) {
-			t.Errorf("%q: error %q", text, err)
+			t.Errorf("%q: error %q, want valid UTF-8", text, err)
 		}
 		w := shopEnvironment()
 		w.unknown = true
 		if got, _ := Render(t.Context(), template, w.World()); len(got.Asked) > 0 && got.Text != nil {
-			t.Errorf("%q gives %q before it is known", text, got.Text)
+			t.Errorf("%q renders %q although lookups are pending", text, got.Text)
 		}
 	})
 }

@@ -87,7 +87,7 @@ func TestStrict(t *testing.T) {
 	text := "{{ with secret \"kv/db\" }}\n{{ .Data.nothing }}{{ end }}"
 	got, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
 	if err != nil || string(got.Text) != "\n<no value>" {
-		t.Errorf("gives %q, %v", got.Text, err)
+		t.Errorf("got %q, %v; want \"<no value>\"", got.Text, err)
 	}
 	got, err = Render(t.Context(), Template{Text: text, Strict: true}, shopEnvironment().World())
 	if want := `line 2: key "nothing" not found (at .Data.nothing)`; err == nil || err.Error() != want || formatLookups(got.Asked) != "variable:kv/db" {
@@ -110,7 +110,7 @@ func TestErrorsOmitValues(t *testing.T) {
 		text := `{{ with (nomadVar "nomad/jobs/web").password.Value }}{{ ` + expression + ` }}` + end + `{{ end }}`
 		_, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
 		if err != nil && strings.Contains(err.Error(), "geheim") {
-			t.Errorf("%s: %v", expression, err)
+			t.Errorf("%s: the error shows a secret: %v", expression, err)
 		}
 		if err != nil {
 			t.Log(expression, ": ", err)
@@ -147,7 +147,7 @@ func TestBOMIsRemovedAndOtherBytesKept(t *testing.T) {
 		t.Errorf("gives %q, %v, want %q", got.Text, err, want)
 	}
 	if got, err := Render(t.Context(), Template{}, shopEnvironment().World()); err != nil || got.Text == nil || len(got.Text) > 0 {
-		t.Errorf("nothing gives %q, %v", got.Text, err)
+		t.Errorf("empty template: got %q, %v; want empty output", got.Text, err)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestCanceledContextStopsRender(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Render(ctx, Template{Text: `{{ range 1000000 }}{{ end }}`}, shopEnvironment().World()); err == nil || !strings.Contains(err.Error(), "took too long") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want \"took too long\"", err)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestConcurrentRenders(t *testing.T) {
 		group.Go(func() {
 			for range 50 {
 				if got, err := Render(t.Context(), Template{Text: text}, environment); err != nil || string(got.Text) != "5433[1]password: geheim\nuser: ann" {
-					t.Errorf("gives %q, %v", got.Text, err)
+					t.Errorf("got %q, %v; want the same output as a single render", got.Text, err)
 				}
 			}
 		})

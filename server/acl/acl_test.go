@@ -36,7 +36,7 @@ func TestPolicyEvaluation(t *testing.T) {
 			namespace "shop-*" { policy = "read" }
 			namespace "shop-eu" { capabilities = ["list-jobs"] }`},
 			"submit-job other web\nread-job shop-us web\nlist-jobs shop-eu -", "submit-job shop-us web\nread-job shop-eu web"},
-		{"deny is stronger", []string{`namespace "shop" { policy = "write" }`, `namespace "shop" { policy = "deny" }`, `node { policy = "write" }`, `node { policy = "deny" }`},
+		{"deny takes precedence", []string{`namespace "shop" { policy = "write" }`, `namespace "shop" { policy = "deny" }`, `node { policy = "write" }`, `node { policy = "deny" }`},
 			"", "list-jobs shop -\nnode:read - -\nnamespace:read shop -"},
 		{"one job and its launches", []string{`{"namespace": {"shop": {"job": {"web*": {"policy": "write"}}}}}`},
 			"submit-job shop web\nsubmit-job shop web-2\nread-logs shop web/dispatch-1766-aa\nread-job shop web/periodic-1766", "submit-job shop db\nread-job shop -\nsubmit-job default web"},
@@ -61,7 +61,7 @@ func TestPolicyEvaluation(t *testing.T) {
 				words := strings.Fields(strings.ReplaceAll(line, " -", " "))
 				words = append(words, "", "")
 				if got := r.May(api.Capability(words[0]), Resource{Namespace: words[1], Job: words[2]}); got != want {
-					t.Errorf("%s: %q is %v", test.name, line, got)
+					t.Errorf("%s: %q is %v, want %v", test.name, line, got, want)
 				}
 			}
 		}
@@ -71,7 +71,7 @@ func TestPolicyEvaluation(t *testing.T) {
 	keeper := NodeOperator(node)
 	for to, want := range map[Resource]bool{{Node: node, Namespace: "shop", Job: "web"}: true, {Node: cluster.ID{8}, Namespace: "shop", Job: "web"}: false, {Namespace: "shop", Job: "web"}: false} {
 		if keeper.May(api.AllocLifecycle, to) != want || keeper.May(api.WriteNode, to) != want || keeper.May(api.SubmitJob, to) || keeper.May(api.Trust, to) || keeper.May(api.ManageAccess, to) {
-			t.Errorf("who looks after a node may not do what belongs to it, or more: %+v", to)
+			t.Errorf("wrong permissions of a node operator for %+v: want node and allocation rights = %v, and no others", to, want)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestNodePoolRules(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := rights.May(c.can, Resource{Pool: c.pool}); got != c.want || got && !rights.Some(c.can, "default") {
-			t.Errorf("%s: %s of %s is %v", c.rules, c.can, c.pool, got)
+			t.Errorf("%s: %s of %s is %v, want %v", c.rules, c.can, c.pool, got, c.want)
 		}
 	}
 }
@@ -133,12 +133,12 @@ func TestPermissionAliases(t *testing.T) {
 	} {
 		rules, all, err := Rules(words, "shop")
 		if err != nil || rules != want || all != (want == "") {
-			t.Errorf("%q: %q, %v, %v", words, rules, all, err)
+			t.Errorf("%q: %q, %v, %v; want %q", words, rules, all, err, want)
 		}
 		mustParse(t, rules)
 	}
 	if rules, _, err := Rules("exec web", "shop"); err != nil || !strings.Contains(rules, "alloc-exec") || !strings.Contains(fmt.Sprint(Phrases()), "exec") {
-		t.Errorf("exec is read and offered: %s, %v, %v", rules, err, Phrases())
+		t.Errorf("exec: rules %s, %v, phrases %v; want alloc-exec and exec among the phrases", rules, err, Phrases())
 	}
 	for words, want := range map[string]string{
 		"":                  "it grants no permissions",
@@ -167,7 +167,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if r, err := Of(p, p); err != nil || r.All() {
-			t.Errorf("%v, %v", r, err)
+			t.Errorf("got %v, %v; want limited rights and no error", r, err)
 		}
 	})
 }

@@ -35,7 +35,7 @@ func TestPoliciesAreParsedInBoundedMemory(t *testing.T) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
 		if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > 150 {
-			t.Errorf("%s: allocated %d MB", name, allocated)
+			t.Errorf("%s: allocated %d MB, want at most 150", name, allocated)
 		}
 	}
 	if _, err := Parse(rule(`[for what in ["job", "logs"] : "read-${what}"]`)); err != nil {
@@ -46,7 +46,7 @@ func TestPoliciesAreParsedInBoundedMemory(t *testing.T) {
 func TestStoredPoliciesIgnoreParseLimits(t *testing.T) {
 	rules := `node { policy = ` + strings.Repeat("(", 200) + `"read"` + strings.Repeat(")", 200) + " }"
 	if _, err := Parse(rules); err == nil {
-		t.Fatal("the rules are within the limits")
+		t.Fatal("the rules are within the limits, so the test proves nothing")
 	}
 	store := state.New()
 	swap, err := PutPolicy(store.Snapshot(), &cluster.ACLPolicy{Name: "old", Rules: rules})

@@ -83,7 +83,7 @@ func TestSelectors(t *testing.T) {
 		`value.user matches "^a" and not ("guests" in list.groups)`: true,
 	} {
 		if is, err := identity.selects(selector); is != want || err != nil {
-			t.Errorf("%s: %v, %v", selector, is, err)
+			t.Errorf("%s: %v, %v; want %v", selector, is, err, want)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func FuzzClaimsAndSelectors(f *testing.F) {
 			return
 		}
 		if _, err := interpolate(format, identity, nil); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
-			t.Errorf("the rule was taken, and its name %q is not: %v", format, err)
+			t.Errorf("the rule was accepted, but its bind name %q is invalid: %v", format, err)
 		}
 		_, _ = identity.selects(selector)
 	})

@@ -43,7 +43,7 @@ func TestOpenWithPassphraseOrOwnCA(t *testing.T) {
 	authority, file := writeTestBackup(t, "correct horse")
 	archive := mustRead(t, file)
 	if archive.Version != "9.8.7" || archive.Index != 42 || archive.Jobs != 3 {
-		t.Errorf("without being opened it says %+v", archive.About)
+		t.Errorf("metadata = %+v, want version 9.8.7, index 42 and 3 jobs", archive.About)
 	}
 	for name, open := range map[string]func() (*Contents, error){
 		"passphrase":  func() (*Contents, error) { return archive.Open("correct horse") },
@@ -59,7 +59,7 @@ func TestOpenWithPassphraseOrOwnCA(t *testing.T) {
 		}
 		secret, err := found.Authority.OpenSecret("password", sealed)
 		if string(found.State) != content || len(found.Places) != 1 || found.Places[0].RPC != "192.0.2.2:4647" || string(secret) != "hunter2" {
-			t.Errorf("%s: state %q, secret %q, %v", name, found.State, secret, err)
+			t.Errorf("%s: state %q, secret %q, %v; want the saved content", name, found.State, secret, err)
 		}
 	}
 }
@@ -68,18 +68,18 @@ func TestOpenFailsWithoutValidKey(t *testing.T) {
 	_, file := writeTestBackup(t, "correct horse")
 	archive := mustRead(t, file)
 	if _, err := archive.Open("battery staple"); err == nil || err.Error() != "open backup: the passphrase is wrong" {
-		t.Errorf("another passphrase: %v", err)
+		t.Errorf("another passphrase: %v, want \"the passphrase is wrong\"", err)
 	}
 	if _, err := archive.Open(""); err == nil || !strings.Contains(err.Error(), "requires the passphrase") {
-		t.Errorf("no passphrase: %v", err)
+		t.Errorf("no passphrase: %v, want \"requires the passphrase\"", err)
 	}
 	other, _ := writeTestBackup(t, "")
 	if _, err := archive.OpenOwn(other); err == nil {
-		t.Error("another cluster opens it")
+		t.Error("another cluster's CA opened the backup")
 	}
 	_, file = writeTestBackup(t, "")
 	if _, err := mustRead(t, file).Open("any"); err == nil || !strings.Contains(err.Error(), "saved without a passphrase") {
-		t.Errorf("one without a passphrase: %v", err)
+		t.Errorf("backup without a passphrase: error = %v, want \"saved without a passphrase\"", err)
 	}
 	for _, secret := range []string{"payroll", "PRIVATE KEY", "correct horse"} {
 		if bytes.Contains(file, []byte(secret)) {
@@ -92,11 +92,11 @@ func TestCorruptFileIsRejected(t *testing.T) {
 	_, file := writeTestBackup(t, "")
 	for cut := range len(file) {
 		if _, err := Read(file[:cut]); err == nil {
-			t.Fatalf("the first %d bytes of %d are taken for the whole", cut, len(file))
+			t.Fatalf("a file truncated to %d of %d bytes was accepted", cut, len(file))
 		}
 	}
 	if _, err := Read(file[:len(file)/2]); err != errCorrupt {
-		t.Errorf("half of it: %v", err)
+		t.Errorf("truncated file: error = %v, want errCorrupt", err)
 	}
 	whole := mustRead(t, file)
 	for i := range file {
@@ -104,11 +104,11 @@ func TestCorruptFileIsRejected(t *testing.T) {
 		damaged[i] ^= 0x10
 		found, err := Read(damaged) // gzip has unused bits
 		if err == nil && (!bytes.Equal(found.about, whole.about) || found.stateSum != whole.stateSum) {
-			t.Fatalf("damage in byte %d of %d goes unnoticed", i, len(file))
+			t.Fatalf("corruption in byte %d of %d was not detected", i, len(file))
 		}
 	}
 	if _, err := Read([]byte("PK garbage")); err != errNotBackup {
-		t.Errorf("another file: %v", err)
+		t.Errorf("another file: %v, want errNotBackup", err)
 	}
 }
 
@@ -120,6 +120,6 @@ func TestNewerFormatIsRejected(t *testing.T) {
 	_, err = Read(file)
 	const want = "read backup: it was written by version 12.0.0 in format 2, but this binary supports up to format 1: use that version or a later one"
 	if err == nil || err.Error() != want {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want %s", err, want)
 	}
 }

@@ -17,16 +17,16 @@ func TestSaveIsAtomic(t *testing.T) {
 		t.Fatal(archive, err)
 	}
 	_, other := writeTestBackup(t, "battery staple")
-	for name, broken := range map[string][]byte{"cut off": file[:len(file)/2], "of another passphrase": other} {
+	for name, broken := range map[string][]byte{"cut off": file[:len(file)/2], "wrong passphrase": other} {
 		if _, err := Save(path, broken, "correct horse"); err == nil {
-			t.Errorf("%s: it was saved", name)
+			t.Errorf("%s: Save succeeded, want an error", name)
 		}
 	}
 	if there, err := os.ReadFile(path); err != nil || !bytes.Equal(there, file) {
-		t.Errorf("the good one is gone: %d bytes, %v", len(there), err)
+		t.Errorf("the previous backup was changed: %d bytes, %v", len(there), err)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
-		t.Errorf("beside it there are %v, %v", entries, err)
+		t.Errorf("files = %v, %v; want only the backup", entries, err)
 	}
 }
 
@@ -37,15 +37,15 @@ func TestPassphraseIgnoresFileEncoding(t *testing.T) {
 	}
 	for name, text := range map[string]string{"plain": "geheim", "with more": "geheim\n# of the cluster\n", "Notepad": "\xef\xbb\xbfgeheim\r\n", "PowerShell": utf16} {
 		if got, err := Passphrase([]byte(text)); err != nil || got != "geheim" {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: %q, %v; want \"geheim\"", name, got, err)
 		}
 	}
 	if got, err := Passphrase([]byte("\xe9\x00\xff\nx")); err != nil || got != "\xe9\x00\xff" {
-		t.Errorf("of bytes at random: %q, %v", got, err)
+		t.Errorf("binary passphrase: %q, %v; want the first line unchanged", got, err)
 	}
 	for _, text := range []string{"", "\ngeheim", strings.Repeat("x", maxPassphrase+1)} {
 		if got, err := Passphrase([]byte(text)); err == nil {
-			t.Errorf("%.10q gives %.10q", text, got)
+			t.Errorf("got %.10q gives %.10q, want an error", text, got)
 		}
 	}
 }

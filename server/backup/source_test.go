@@ -48,7 +48,7 @@ func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 		}
 	}
 	if _, err := Spool(io.MultiReader(bytes.NewReader(large)), 20<<20); cluster.CodeOf(err) != cluster.CodeTooLarge {
-		t.Errorf("over the limit: %v", err)
+		t.Errorf("over the limit: %v, want CodeTooLarge", err)
 	}
 	if left, _ := os.ReadDir(os.TempDir()); len(left) > 0 {
 		t.Errorf("temporary files are left: %v", left)

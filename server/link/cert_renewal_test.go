@@ -33,16 +33,16 @@ func TestSkewedClockDoesNotCauseRenewalLoop(t *testing.T) {
 			<-time.After(pki.LeafLifetime/2 + 4*time.Hour)
 			synctest.Wait()
 			if n := asked.Load(); n < 2 || n > 1+4*6 {
-				t.Errorf("off by %v: it asked %d times in 4 hours", off, n)
+				t.Errorf("clock off by %v: %d renewals in 4 hours, want 2 to 25", off, n)
 			}
 			if n := strings.Count(log.String(), "correct the clock"); n != 1 {
-				t.Errorf("off by %v: it said so %d times:\n%s", off, n, log)
+				t.Errorf("clock off by %v: %d warnings, want 1:\n%s", off, n, log)
 			}
 			wrong.Store(0)
 			<-time.After(clockSkewRenewalDelay + time.Second)
 			synctest.Wait()
 			if now := time.Now(); identity.Due(now) {
-				t.Errorf("with right clocks again the certificate is valid until %v, at %v", identity.Leaf().NotAfter, now)
+				t.Errorf("after the clock was corrected, the certificate expires at %v and is still due at %v", identity.Leaf().NotAfter, now)
 			}
 			cancel()
 			if err := <-done; err != nil {

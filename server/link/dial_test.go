@@ -36,14 +36,14 @@ func TestForwardedErrorsHaveTheStatusOfThisVersion(t *testing.T) {
 			status, code = cluster.StatusOf(err), cluster.CodeOf(err)
 		}
 		if status != want || code != sent.code {
-			t.Errorf("%+v: status %d, code %q", sent, status, code)
+			t.Errorf("%+v: status %d, code %q; want %d and the same code", sent, status, code, want)
 		}
 	}
 }
 
 func TestTimeoutsGrowWithTheCluster(t *testing.T) {
 	if got := NewDialer(DialerConfig{}).scaled(time.Second); got != time.Second {
-		t.Errorf("without a cluster size: %v", got)
+		t.Errorf("without a cluster size: %v, want 1s", got)
 	}
 	for nodes, want := range map[int]time.Duration{0: time.Second, 999: time.Second, 1000: 2 * time.Second, 5000: 10 * time.Second} {
 		if got := NewDialer(DialerConfig{ClusterSize: func() int { return nodes }}).scaled(time.Second); got != want {

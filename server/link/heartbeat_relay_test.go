@@ -59,26 +59,26 @@ func TestServersRelayHeartbeats(t *testing.T) {
 	ready := HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}
 	want := []HeartbeatReply{ready, {}, {Leader: true, Unknown: true}, ready}
 	if err != nil || len(got) != len(want) {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("got %+v, %v; want %d replies", got, err, len(want))
 	}
 	for i := range want {
 		if got[i] != want[i] {
-			t.Errorf("of node %d the leader says %+v, want %+v", i, got[i], want[i])
+			t.Errorf("reply for node %d = %+v, want %+v", i, got[i], want[i])
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	if got, err := server.RelayHeartbeats(ctx, otherID, []cluster.ID{slowID, nodeID}); err != nil || got[0] != (HeartbeatReply{}) || got[1] != ready {
-		t.Errorf("with one that takes long: %+v, %v", got, err)
+		t.Errorf("with a slow node: %+v, %v; want only its reply empty", got, err)
 	}
 	if got, err := server.RelayHeartbeats(t.Context(), otherID, make([]cluster.ID, MaxRelayBatch)); err != nil || len(got) != MaxRelayBatch {
-		t.Errorf("as many as may be: %d, %v", len(got), err)
+		t.Errorf("largest batch: %d replies, %v; want %d", len(got), err, MaxRelayBatch)
 	}
 	if _, err := server.RelayHeartbeats(t.Context(), otherID, make([]cluster.ID, MaxRelayBatch+1)); err == nil {
-		t.Error("more than may be are taken")
+		t.Error("a batch over the limit was accepted")
 	}
 	if _, err := dialer(pki.RoleClient).RelayHeartbeats(t.Context(), otherID, []cluster.ID{nodeID}); err == nil || !strings.Contains(err.Error(), "403") {
-		t.Errorf("a client relayed heartbeats: %v", err)
+		t.Errorf("a client relayed heartbeats: %v, want status 403", err)
 	}
 }
 
@@ -93,7 +93,7 @@ func FuzzRelayedHeartbeats(f *testing.F) {
 		}
 		nodes, err := readRelayedNodes(r)
 		if whole := method == "PUT" && len(body)%16 == 0; (err == nil) != whole || err == nil && len(nodes) != len(body)/16 {
-			t.Errorf("%s of %d bytes: %d nodes, %v", method, len(body), len(nodes), err)
+			t.Errorf("%s of %d bytes: %d nodes, %v; want one node per 16 bytes of a PUT, or an error", method, len(body), len(nodes), err)
 		}
 	})
 }
@@ -128,7 +128,7 @@ func TestRelayFallsBackOnOlderServers(t *testing.T) {
 	beater := dialer.HeartbeatClient(otherID)
 	for _, relay := range []bool{true, false, true} {
 		if got, err := beater.Beat(t.Context(), relay); err != nil || got != (HeartbeatReply{Status: cluster.NodeStatusReady}) {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("got %+v, %v; want the status ready", got, err)
 		}
 	}
 	beater.Close()
@@ -154,9 +154,9 @@ func TestFirstReturnsFirstReachableNode(t *testing.T) {
 		failed int
 	}{
 		{"at once", []cluster.ID{otherID, {1}}, otherID, 0},
-		{"after one that refuses", []cluster.ID{{2}, otherID}, otherID, 1},
-		{"after some that say nothing", []cluster.ID{{1}, {3}, otherID}, otherID, 0},
-		{"after one that nobody knows", []cluster.ID{{4}, otherID}, otherID, 1},
+		{"after a refused connection", []cluster.ID{{2}, otherID}, otherID, 1},
+		{"after timeouts", []cluster.ID{{1}, {3}, otherID}, otherID, 0},
+		{"after an unknown node", []cluster.ID{{4}, otherID}, otherID, 1},
 		{"none", []cluster.ID{{1}, {2}, {3}, {4}}, cluster.ID{}, 4},
 		{"of none", nil, cluster.ID{}, 0},
 	} {
@@ -167,7 +167,7 @@ func TestFirstReturnsFirstReachableNode(t *testing.T) {
 		first, failures := dialer.FirstReachable(ctx, c.nodes)
 		cancel()
 		if first != c.first || len(failures) != c.failed {
-			t.Errorf("%s: %s, in vain %v", c.name, first, failures)
+			t.Errorf("%s: got %s with the failures %v, want %s with %d", c.name, first, failures, c.first, c.failed)
 		}
 	}
 }

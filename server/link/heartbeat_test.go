@@ -16,7 +16,7 @@ func TestHeartbeatReplyRoundTrips(t *testing.T) {
 		for bits := range 8 {
 			want := HeartbeatReply{Status: status, Leader: bits&1 != 0, Unknown: bits&2 != 0, Passed: bits&4 != 0}
 			if got := decodeHeartbeatReply(want.encode()); got != want {
-				t.Errorf("%+v arrives as %+v", want, got)
+				t.Errorf("round trip changed %+v to %+v", want, got)
 			}
 		}
 	}
@@ -42,7 +42,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	go func() {
 		ended <- ServeHeartbeats(ctx, port.Heartbeats(), func(_ context.Context, id cluster.ID, relay bool) (HeartbeatReply, error) {
 			if id != nodeID {
-				t.Errorf("node %s renews", id)
+				t.Errorf("heartbeat from node %s, want %s", id, nodeID)
 			}
 			if renewed.Add(1) == 4 {
 				return HeartbeatReply{}, context.Canceled
@@ -56,17 +56,17 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	want := HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}
 	for range 3 {
 		if got, err := beater.Beat(ctx, false); err != nil || got != want {
-			t.Fatalf("%+v, %v", got, err)
+			t.Fatalf("got %+v, %v; want %+v", got, err, want)
 		}
 	}
 	if n := counted.conns.Load(); n != 1 {
-		t.Errorf("three heartbeats took %d connections", n)
+		t.Errorf("three heartbeats took %d connections, want 1", n)
 	}
 	if _, err := beater.Beat(ctx, false); err == nil {
-		t.Error("a renewal that failed is taken for one")
+		t.Error("a failed renewal returned no error")
 	}
 	if got, err := beater.Beat(ctx, false); err != nil || got != want {
-		t.Errorf("over a new connection: %+v, %v", got, err)
+		t.Errorf("over a new connection: %+v, %v; want %+v", got, err, want)
 	}
 	if n := counted.conns.Load(); n != 2 {
 		t.Errorf("the fifth heartbeat took connection %d, want the second", n)
@@ -80,7 +80,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := beater.Beat(t.Context(), false); err == nil {
-		t.Error("a server that has ended answers")
+		t.Error("a heartbeat to a stopped server succeeded")
 	}
 	beater.Close()
 }

@@ -28,19 +28,19 @@ func TestLoginTokenRoundTrips(t *testing.T) {
 	for _, form := range []string{text, " " + text + "\n", text[:50] + "\n  " + text[50:]} {
 		got, err := ParseLogin(form)
 		if err != nil || got.Authority != want.Authority || got.Secret != want.Secret || !slices.Equal(got.Addresses, want.Addresses) {
-			t.Errorf("%q reads as %+v, %v", form, got, err)
+			t.Errorf("got %q reads as %+v, %v; want the original login", form, got, err)
 		}
 	}
 	if strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" || strings.Contains(want.String(), want.Secret) {
-		t.Errorf("%s is %s", want, text)
+		t.Errorf("login %s encodes as %s, want plain characters and a redacted String", want, text)
 	}
 	for end := range len(text) {
 		if _, err := ParseLogin(text[:end]); err == nil {
-			t.Fatalf("cut after %d of %d characters it is taken", end, len(text))
+			t.Fatalf("a token truncated to %d of %d characters was accepted", end, len(text))
 		}
 	}
 	if _, err := ParseLogin(testToken().Text()); err == nil || !strings.Contains(err.Error(), "invalid format: it must start with clusterlogin1_") {
-		t.Errorf("a join token: %v", err)
+		t.Errorf("a join token: %v, want a format error", err)
 	}
 }
 
@@ -49,11 +49,11 @@ func TestLoginNamespaceIsOptional(t *testing.T) {
 	const old = "clusterlogin1_abnaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaabbyytsmrogaxdelrxhi2dmnbwmiydambqgrrwillcgaydaljugaydaljygaydaljqgaydambqgaydambqgq24gig3"
 	login, err := ParseLogin(old)
 	if err != nil || login.Namespace != "" || login.Text() != old {
-		t.Fatalf("it has the namespace %q, and is written as %s: %v", login.Namespace, login.Text(), err)
+		t.Fatalf("namespace %q, encoding %s, %v; want no namespace and the same text", login.Namespace, login.Text(), err)
 	}
 	login.Namespace = "shop"
 	if got, err := ParseLoginFile(login.FileContent()); err != nil || !reflect.DeepEqual(got, login) {
-		t.Errorf("it has the namespace %q and the secret %q: %v", got.Namespace, got.Secret, err)
+		t.Errorf("round trip gave the namespace %q and the secret %q, %v; want the original", got.Namespace, got.Secret, err)
 	}
 }
 
@@ -113,12 +113,12 @@ func TestLoginFailsOverToNextServer(t *testing.T) {
 	}
 	both := ask(foreign, one, two)
 	if got := both(); got != "one" {
-		t.Errorf("%q answers", got)
+		t.Errorf("response from server %q, want one", got)
 	}
 	failing.Store(true)
 	first.CloseClientConnections()
 	if got := both(); got != "two" {
-		t.Errorf("%q answers when one has ended", got)
+		t.Errorf("after the first server stopped: response from %q, want two", got)
 	}
 	if got := ask(one)(); !strings.Contains(got, "none of the login token's servers responded: "+one+": ") {
 		t.Error(got)
@@ -154,7 +154,7 @@ func TestLoginPresentsClientCertificate(t *testing.T) {
 		t.Helper()
 		kept, err := ParseLoginFile(l.FileContent())
 		if err != nil || !reflect.DeepEqual(kept, l) {
-			t.Fatalf("kept as %+v, %v", kept, err)
+			t.Fatalf("round trip gave %+v, %v; want the original", kept, err)
 		}
 		client := &http.Client{Transport: kept.Transport()}
 		defer client.CloseIdleConnections()
@@ -165,7 +165,7 @@ func TestLoginPresentsClientCertificate(t *testing.T) {
 		return err
 	}
 	if err := ask(l); err == nil || !strings.Contains(err.Error(), "certificate required") {
-		t.Errorf("without one: %v", err)
+		t.Errorf("without a certificate: error = %v, want \"certificate required\"", err)
 	}
 	l.CertFile, l.KeyFile = filepath.Join(dir, nodeCertFile), filepath.Join(dir, nodeKeyFile)
 	if err := ask(l); err != nil {
@@ -173,10 +173,10 @@ func TestLoginPresentsClientCertificate(t *testing.T) {
 	}
 	l.CertFile = filepath.Join(dir, "none")
 	if err := ask(l); err == nil || !strings.Contains(err.Error(), "read client certificate") {
-		t.Errorf("with a file that is not there: %v", err)
+		t.Errorf("missing certificate file: error = %v, want a read error", err)
 	}
 	if old, err := ParseLoginFile(l.Text()); err != nil || old.Secret != "secret" || old.CertFile != "" {
-		t.Errorf("a file of the text alone: %+v, %v", old, err)
+		t.Errorf("file with only the token: %+v, %v; want a login without a certificate", old, err)
 	}
 }
 

@@ -123,7 +123,7 @@ func servePortLogging(t *testing.T, ca testCA, level slog.Level) (address string
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("run wire: %v", err)
+			t.Errorf("run listener: %v", err)
 		}
 		for conn := range raft {
 			conn.Close()
@@ -159,7 +159,7 @@ func TestPortAdmitsOnlyAuthorizedPeers(t *testing.T) {
 		{"a server's requests", ca.config(nodeID, pki.RoleServer, ProtocolHTTP1), http},
 		{"a client's requests", ca.config(nodeID, pki.RoleClient, ProtocolHTTP1), http},
 		{"a client's Raft", ca.config(nodeID, pki.RoleClient, ProtocolRaft), nil},
-		{"Raft of a server that is no member", ca.config(otherID, pki.RoleServer, ProtocolRaft), nil},
+		{"Raft from a server that is not a member", ca.config(otherID, pki.RoleServer, ProtocolRaft), nil},
 		{"another cluster's server", skipVerify(otherCA.config(nodeID, pki.RoleServer, ProtocolRaft)), nil},
 		{"another cluster's client", skipVerify(otherCA.config(nodeID, pki.RoleClient, ProtocolHTTP1)), nil},
 		{"a protocol of another version", skipVerify(ca.config(nodeID, pki.RoleServer, "raft/2")), nil},
@@ -169,7 +169,7 @@ func TestPortAdmitsOnlyAuthorizedPeers(t *testing.T) {
 	} {
 		if c.to == nil {
 			if !isRefused(address, c.config) {
-				t.Errorf("%s: let in", c.name)
+				t.Errorf("%s: accepted, want a refusal", c.name)
 			}
 			continue
 		}
@@ -218,7 +218,7 @@ func TestPortIgnoresNonTLSInput(t *testing.T) {
 	(<-http).Close()
 	conn.Close()
 	if log.String() != "" {
-		t.Errorf("garbage is worth a line to operators:\n%s", log)
+		t.Errorf("non-TLS input was logged:\n%s", log)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestHandshakeLimitIsPerHost(t *testing.T) {
 		t.Error("no limit per host")
 	}
 	if other := netip.MustParseAddr("192.0.2.2"); !h.Enter(other) {
-		t.Error("one host shuts out another")
+		t.Error("one host's handshakes block another host")
 	} else {
 		h.Leave(other)
 	}
@@ -266,7 +266,7 @@ func TestHandshakeLimitIsPerHost(t *testing.T) {
 		slow = append(slow, conn)
 	}
 	if !isRefused(address, ca.config(nodeID, pki.RoleClient, ProtocolHTTP1)) {
-		t.Error("let in beyond the limit")
+		t.Error("a connection over the limit was accepted")
 	}
 	if !strings.Contains(log.String(), "connection refused: too many") {
 		t.Errorf("the connection was not refused by the limit:\n%s", log)
@@ -286,7 +286,7 @@ func TestUnacceptedConnectionIsClosed(t *testing.T) {
 	defer conn.Close()
 	conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the connection is kept: %v", err)
+		t.Errorf("read error = %v, want a closed connection", err)
 	}
 }
 
@@ -303,6 +303,6 @@ func TestHostsAreCountedByNetwork(t *testing.T) {
 		}
 	}
 	if got := HostOf(&net.UnixAddr{}); got.IsValid() {
-		t.Errorf("host of a unix socket is %s", got)
+		t.Errorf("host of a unix socket is %s, want none", got)
 	}
 }

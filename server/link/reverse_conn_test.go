@@ -93,12 +93,12 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 			for deadline := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(deadline); err = reached() { // no connection is idle at the moment
 			}
 			if err != nil {
-				t.Fatalf("%s does not reach it: %v", name, err)
+				t.Fatalf("%s cannot reach the node: %v", name, err)
 			}
 		}
 	}
 	if _, err := other.DialNode(ctx, cluster.ID{4}, ProtocolHTTP1); err == nil {
-		t.Error("a node that is nowhere is reached")
+		t.Error("dialing an unknown node succeeded")
 	}
 }
 
@@ -120,7 +120,7 @@ func TestBurstOfDialsWaitsForReverseConns(t *testing.T) {
 		var pool reverseConns
 		id, start := cluster.ID{2}, time.Now()
 		if pool.takeOrWait(t.Context(), id) != nil || time.Since(start) > 0 {
-			t.Error("it waited for a node that keeps no connections here")
+			t.Error("the dial waited for a node without reverse connections")
 		}
 		const burst = 20
 		go func() { // the node replaces each connection after a round trip
@@ -143,7 +143,7 @@ func TestBurstOfDialsWaitsForReverseConns(t *testing.T) {
 		}
 		dials.Wait()
 		if pool.takeOrWait(t.Context(), id) != nil {
-			t.Error("a connection came from nowhere")
+			t.Error("got a connection from an empty pool")
 		}
 	})
 }

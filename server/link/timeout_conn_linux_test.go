@@ -35,13 +35,13 @@ func TestBulkWriteTimeoutSurvivesEarlyResponse(t *testing.T) {
 	<-time.After(tcpUserTimeout + 2*time.Second)
 	there.SetReadDeadline(time.Now().Add(time.Minute))
 	if n, err := io.CopyN(io.Discard, there, int64(sent)); err != nil {
-		t.Fatalf("the node has read %d of %d bytes: %v", n, sent, err)
+		t.Fatalf("the node read %d bytes, want %d: %v", n, sent, err)
 	}
 	there.Write([]byte("x"))
 	if _, err := c.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
 	if now := swapUserTimeout(c.raw, tcpUserTimeout); now != tcpUserTimeout {
-		t.Errorf("a node that has taken all is waited for for %s", now)
+		t.Errorf("TCP user timeout after the transfer = %s, want %s", now, tcpUserTimeout)
 	}
 }

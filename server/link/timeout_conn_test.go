@@ -49,6 +49,6 @@ func TestBulkWriteToleratesStalledReader(t *testing.T) {
 	}
 	defer response.Body.Close()
 	if text, err := io.ReadAll(response.Body); string(text) != fmt.Sprint(much, nil) {
-		t.Errorf("the node has read %q (%v)", text, err)
+		t.Errorf("the node read %q (%v), want all bytes", text, err)
 	}
 }

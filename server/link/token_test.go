@@ -32,17 +32,17 @@ func TestJoinTokenRoundTrips(t *testing.T) {
 	text := want.Text()
 	for _, form := range []string{text, " " + text + "\n", strings.ToUpper(text), text[:50] + "\n  " + text[50:]} {
 		if got, err := ParseToken(form); err != nil || !sameToken(got, want) {
-			t.Errorf("%q reads as %+v, %v", form, got, err)
+			t.Errorf("got %q reads as %+v, %v; want the original token", form, got, err)
 		}
 	}
 	if want.Role = pki.RoleClient; want.Text() == text {
 		t.Error("the role is not in the token")
 	}
 	if got, err := ParseToken(want.Text()); err != nil || got.Role != pki.RoleClient {
-		t.Errorf("a client's token reads as %+v, %v", got, err)
+		t.Errorf("a client's token reads as %+v, %v; want the client role", got, err)
 	}
 	if strings.Contains(want.String(), text[20:40]) || !strings.Contains(want.String(), "0001020304050607") {
-		t.Errorf("a token calls itself %q", want)
+		t.Errorf("String = %q, want the ID without the secret", want)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestInvalidTokenErrorsGiveRemedy(t *testing.T) {
 	}
 	for n := range text {
 		if _, err := ParseToken(text[:n]); err == nil || !strings.Contains(err.Error(), "truncated") && n > 0 {
-			t.Errorf("cut to %d characters: %v", n, err)
+			t.Errorf("cut to %d characters: %v, want a truncation error", n, err)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func FuzzToken(f *testing.F) {
 		}
 		again, err := ParseToken(token.Text())
 		if err != nil || !sameToken(again, token) {
-			t.Errorf("%q reads as %+v, then as %+v, %v", text, token, again, err)
+			t.Errorf("got %q reads as %+v, then as %+v, %v; want the same token", text, token, again, err)
 		}
 	})
 }

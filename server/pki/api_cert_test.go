@@ -21,7 +21,7 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 		return made
 	}
 	if _, _, isNode := Identity(site(ca).Leaf); isNode {
-		t.Error("it names a node")
+		t.Error("the API certificate has a node identity")
 	}
 	withAuthority := func(leaf *tls.Certificate, a *Authority) *tls.Certificate {
 		chain := *leaf
@@ -30,22 +30,22 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 	}
 	node := issueLeaf(t, ca, cluster.ID{1}, RoleServer, now)
 	if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*site(ca)}}, APIClientTLS(Fingerprint(ca.Certificate))); err != nil {
-		t.Errorf("the API is not believed: %v", err)
+		t.Errorf("verify the API certificate: %v", err)
 	}
 	for name, shown := range map[string]*tls.Certificate{
-		"a node's":                            withAuthority(node(), ca),
-		"another cluster's":                   site(otherCA),
-		"another's, with our authority's":     withAuthority(site(otherCA), ca),
-		"one without the authority behind it": nil,
+		"a node's":                              withAuthority(node(), ca),
+		"another cluster's":                     site(otherCA),
+		"a foreign leaf with this cluster's CA": withAuthority(site(otherCA), ca),
+		"a leaf without its CA":                 nil,
 	} {
-		if name == "one without the authority behind it" {
+		if name == "a leaf without its CA" {
 			whole := site(ca)
 			shown = &tls.Certificate{Certificate: whole.Certificate[:1], PrivateKey: whole.PrivateKey}
 		}
 		if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*shown}}, APIClientTLS(Fingerprint(ca.Certificate))); err == nil {
-			t.Errorf("%s certificate passes for the API", name)
+			t.Errorf("%s: the certificate was accepted for the API", name)
 		} else if name == "another cluster's" && !errors.Is(err, ErrForeign) {
-			t.Errorf("%s certificate: %v", name, err)
+			t.Errorf("%s certificate: %v, want ErrForeign", name, err)
 		}
 	}
 	clock := func() time.Time { return now }
@@ -53,10 +53,10 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 	shown := site(ca)
 	asNode := TLS(ca.Certificate, func() *tls.Certificate { return shown }, clock, "raft/1")
 	if _, err := handshake(asNode, nodes); err == nil {
-		t.Error("a node takes the API's certificate for a node's that it asked")
+		t.Error("a node accepted the API certificate from a server")
 	}
 	if err, _ := handshake(nodes, asNode); err == nil {
-		t.Error("a node takes the API's certificate for a node's that asks")
+		t.Error("a node accepted the API certificate from a client")
 	}
 }
 
@@ -70,7 +70,7 @@ func TestAPICertificatePassesStandardVerification(t *testing.T) {
 	roots.AddCert(ca.Certificate)
 	for name, ok := range map[string]bool{"localhost": true, ServerName: true, "192.0.2.7": true, "::1": true, "192.0.2.8": false, "other": false} {
 		if _, err := made.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name}); (err == nil) != ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want valid = %v", name, err, ok)
 		}
 	}
 }

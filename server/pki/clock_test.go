@@ -27,7 +27,7 @@ func TestHandshakeToleratesWrongClocks(t *testing.T) {
 		"right clocks":                           {right, right, true},
 		"a clock ahead":                          {right, side{10 * day, 12*day + years}, true},
 		"a clock behind":                         {right, side{10 * day, 12*day - years}, true},
-		"both off, to either side":               {side{10 * day, years}, side{11 * day, -years}, true},
+		"both clocks off in opposite directions": {side{10 * day, years}, side{11 * day, -years}, true},
 		"both ahead":                             {side{10 * day, years}, side{11 * day, years}, true},
 		"behind, with one of 1970 of its own":    {right, side{-begin.Sub(time.Unix(0, 0)), -begin.Sub(time.Unix(0, 0))}, false},
 		"ahead, and issued by such a clock":      {right, side{10*day + years, 12 * day}, true},
@@ -36,7 +36,7 @@ func TestHandshakeToleratesWrongClocks(t *testing.T) {
 		"expired by years, the clock right":      {side{years, years}, side{0, years}, false},
 		"expired, and the clock set back for it": {side{31 * day, 32 * day}, side{0, 15 * day}, false},
 		"both expired together":                  {side{0, years}, side{10 * day, years}, true},
-		"away so long that all others renewed":   {side{40 * day, 41 * day}, side{0, 41 * day}, false},
+		"offline until all other nodes renewed":  {side{40 * day, 41 * day}, side{0, 41 * day}, false},
 	} {
 		config := func(id byte, s side) *tls.Config {
 			return TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{id}, RoleServer, begin.Add(s.issued)), func() time.Time { return begin.Add(s.clock) }, "raft/1")
@@ -44,7 +44,7 @@ func TestHandshakeToleratesWrongClocks(t *testing.T) {
 		for _, pair := range [][2]side{{test.one, test.other}, {test.other, test.one}} {
 			serverErr, clientErr := handshake(config(1, pair[0]), config(2, pair[1]))
 			if ok := serverErr == nil && clientErr == nil; ok != test.ok {
-				t.Errorf("%s: server says %v, client says %v", name, serverErr, clientErr)
+				t.Errorf("%s: server error %v, client error %v; want success = %v", name, serverErr, clientErr, test.ok)
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func TestHandshakeSurvivesClockJumps(t *testing.T) {
 	for _, jump := range []time.Duration{day, 730 * day, -730 * day, 40 * day, -day, 3 * time.Hour, 100 * 365 * day} {
 		now = begin.Add(jump)
 		if serverErr, clientErr := handshake(server, client); serverErr != nil || clientErr != nil {
-			t.Errorf("off by %v: server says %v, client says %v", jump, serverErr, clientErr)
+			t.Errorf("clock off by %v: server error %v, client error %v; want none", jump, serverErr, clientErr)
 		}
 	}
 }

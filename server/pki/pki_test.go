@@ -93,7 +93,7 @@ func TestHandshakeRequiresOwnCA(t *testing.T) {
 	} {
 		serverErr, clientErr := handshake(server, test.client)
 		if ok := serverErr == nil && clientErr == nil; ok != test.ok {
-			t.Errorf("%s: server says %v, client says %v", test.name, serverErr, clientErr)
+			t.Errorf("%s: server error %v, client error %v; want success = %v", test.name, serverErr, clientErr, test.ok)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestCAIsValidAtAnyTime(t *testing.T) {
 		server := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{1}, RoleServer, now), clock, "raft/1")
 		client := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, now), clock, "raft/1")
 		if serverErr, clientErr := handshake(server, client); serverErr != nil || clientErr != nil {
-			t.Errorf("in %d: server says %v, client says %v", year, serverErr, clientErr)
+			t.Errorf("year %d: server error %v, client error %v; want none", year, serverErr, clientErr)
 		}
 	}
 }
@@ -124,14 +124,14 @@ func TestSealedKeyRequiresItsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !back.Certificate.Equal(a.Certificate) {
-		t.Error("another authority came back")
+		t.Error("decryption returned a different CA")
 	}
 	issueLeaf(t, back, cluster.ID{3}, RoleClient, now)
 	if _, err := Unseal(a.PEM(), sealed, other); err == nil {
-		t.Error("a foreign key opens the seal")
+		t.Error("a wrong key decrypted the CA key")
 	}
 	if _, err := Unseal(a.PEM(), sealed[:5], key); err == nil {
-		t.Error("a cut seal opens")
+		t.Error("a truncated ciphertext was decrypted")
 	}
 }
 
@@ -141,7 +141,7 @@ func TestDeriveDependsOnKeyAndPurpose(t *testing.T) {
 		t.Helper()
 		secret, err := a.Derive(purpose, 16)
 		if err != nil || len(secret) != 16 {
-			t.Fatalf("%x, %v", secret, err)
+			t.Fatalf("got %x, %v; want 16 bytes", secret, err)
 		}
 		return string(secret)
 	}
@@ -155,7 +155,7 @@ func TestDeriveDependsOnKeyAndPurpose(t *testing.T) {
 		t.Fatal(err)
 	}
 	if one := derive(a, "one"); one != derive(back, "one") || one == derive(a, "two") || one == derive(b, "one") {
-		t.Error("it does not follow from both and nothing else")
+		t.Error("the derived secret must depend on exactly the key and the purpose")
 	}
 }
 
@@ -164,7 +164,7 @@ func TestIdentityIsReadBack(t *testing.T) {
 	pair := issueLeaf(t, newTestCA(t), cluster.ID{7, 15: 1}, RoleClient, now)
 	node, role, ok := Identity(pair().Leaf)
 	if !ok || node != (cluster.ID{7, 15: 1}) || role != RoleClient {
-		t.Errorf("Identity = %v, %v, %v", node, role, ok)
+		t.Errorf("Identity = %v, %v, %v; want the node's ID and the client role", node, role, ok)
 	}
 }
 
@@ -172,10 +172,10 @@ func TestSecretIsBoundToCAAndPurpose(t *testing.T) {
 	a, b := newTestCA(t), newTestCA(t)
 	sealed, err := a.SealSecret("password", []byte("hunter2"))
 	if err != nil || strings.Contains(string(sealed), "hunter2") {
-		t.Fatalf("%q, %v", sealed, err)
+		t.Fatalf("got %q, %v; want a ciphertext", sealed, err)
 	}
 	if secret, err := a.OpenSecret("password", sealed); err != nil || string(secret) != "hunter2" {
-		t.Errorf("%q, %v", secret, err)
+		t.Errorf("got %q, %v; want \"hunter2\"", secret, err)
 	}
 	for name, open := range map[string]func() ([]byte, error){
 		"another authority": func() ([]byte, error) { return b.OpenSecret("password", sealed) },
@@ -183,7 +183,7 @@ func TestSecretIsBoundToCAAndPurpose(t *testing.T) {
 		"cut":               func() ([]byte, error) { return a.OpenSecret("password", sealed[:5]) },
 	} {
 		if secret, err := open(); err == nil {
-			t.Errorf("%s: opens as %q", name, secret)
+			t.Errorf("%s: decrypted to %q, want an error", name, secret)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func FuzzToken(f *testing.F) {
 	f.Add(`{"payload": "e30", "signatures": [{"protected": "eyJhbGciOiJFZERTQSJ9", "signature": "AAAA"}]}`)
 	f.Fuzz(func(t *testing.T, token string) {
 		if claims, err := p.Verify(t.Context(), token); err == nil {
-			t.Errorf("%q says %v", token, claims)
+			t.Errorf("forged token %q was accepted with the claims %v", token, claims)
 		}
 	})
 }
@@ -42,7 +42,7 @@ func FuzzMethod(f *testing.F) {
 			return
 		}
 		if _, err := New(testMethod(kind, c)); err != nil && cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("%s: %v, want CodeInvalid", text, err)
 		}
 	})
 }

@@ -42,12 +42,12 @@ func TestVerifyWithRemoteKeys(t *testing.T) {
 		for range 2 {
 			claims, err := p.Verify(t.Context(), from.Token(map[string]any{"project": "shop/web"}))
 			if err != nil || claims["project"] != "shop/web" {
-				t.Errorf("%s: %v, %v", name, claims, err)
+				t.Errorf("%s: %v, %v; want the project shop/web", name, claims, err)
 			}
 			from.Rotate()
 		}
 		if _, err := p.Verify(t.Context(), signintest.New(t).Token(nil)); cluster.CodeOf(err) != cluster.CodeForbidden {
-			t.Errorf("%s: another's token: %v", name, err)
+			t.Errorf("%s: token of another provider: error = %v, want CodeForbidden", name, err)
 		}
 	}
 }
@@ -76,14 +76,14 @@ func TestVerifyWithStaticKeys(t *testing.T) {
 	}
 	claims, err := p.Verify(t.Context(), sign(jose.RS256, private))
 	if err != nil || claims["sub"] != "me" {
-		t.Errorf("%v, %v", claims, err)
+		t.Errorf("got %v, %v; want the subject \"me\"", claims, err)
 	}
 	// An HMAC with the public key must not be accepted.
 	if claims, err := p.Verify(t.Context(), sign(jose.HS256, []byte(text))); err == nil {
-		t.Errorf("signed by what is public: %v", claims)
+		t.Errorf("a token signed with the public key was accepted: %v", claims)
 	}
 	if claims, err := p.Verify(t.Context(), "eyJhbGciOiJub25lIn0.eyJzdWIiOiJtZSJ9."); err == nil {
-		t.Errorf("not signed: %v", claims)
+		t.Errorf("an unsigned token was accepted: %v", claims)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestHungProviderHonorsContext(t *testing.T) {
 		}()
 		_, err := mustNew(t, testMethod(cluster.ACLMethodJWT, config)).Verify(ctx, token)
 		if cluster.CodeOf(err) != cluster.CodeUnavailable {
-			t.Errorf("%+v: %v", config, err)
+			t.Errorf("%+v: %v, want CodeUnavailable", config, err)
 		}
 	}
 }
@@ -150,11 +150,11 @@ func TestProviderRedirectsAndSizeAreLimited(t *testing.T) {
 	for path, want := range map[string]string{"/away": "other hosts are not followed", "/around": "too many redirects", "/long": "exceeds the limit", "/none": "404"} {
 		_, err := mustNew(t, testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: from.URL + path})).Verify(t.Context(), token)
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: %v, want an error with %q", path, err, want)
 		}
 	}
 	if elsewhere.Load() {
-		t.Error("the other host was asked")
+		t.Error("the redirect to another host was followed")
 	}
 }
 
@@ -188,14 +188,14 @@ func TestOIDCLogin(t *testing.T) {
 
 	back := startLogin(t, p, a)
 	if back.Get("state") != a.State {
-		t.Errorf("%v", back)
+		t.Errorf("got %v, want the login's state", back)
 	}
 	claims, err := p.Complete(t.Context(), a, back.Get("code"), back.Get("iss"))
 	if err != nil || claims["sub"] != "ada" || claims["groups"] == nil || claims["iss"] != from.URL {
-		t.Fatalf("%v, %v", claims, err)
+		t.Fatalf("got %v, %v; want ada's claims", claims, err)
 	}
 	if _, err := p.Complete(t.Context(), a, back.Get("code"), back.Get("iss")); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("the same code again: %v", err)
+		t.Errorf("the same code again: %v, want CodeForbidden", err)
 	}
 	for name, change := range map[string]func(a *Attempt, issuer *string){
 		"verifier": func(a *Attempt, _ *string) { a.Verifier = strings.Repeat("w", 43) },
@@ -207,7 +207,7 @@ func TestOIDCLogin(t *testing.T) {
 		issuer := back.Get("iss")
 		change(&other, &issuer)
 		if claims, err := p.Complete(t.Context(), other, back.Get("code"), issuer); cluster.CodeOf(err) != cluster.CodeForbidden {
-			t.Errorf("another %s: %v, %v", name, claims, err)
+			t.Errorf("another %s: %v, %v; want CodeForbidden", name, claims, err)
 		}
 	}
 }
@@ -261,7 +261,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 			OIDCClientAssertion: &cluster.OIDCClientAssertion{KeySource: "nomad"}}),
 	} {
 		if _, err := New(m); cluster.CodeOf(err) != cluster.CodeInvalid || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v", want, err)
+			t.Errorf("want an error with %q, got %v", want, err)
 		}
 	}
 }

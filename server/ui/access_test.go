@@ -27,32 +27,32 @@ func TestAccessPageRespectsPermissions(t *testing.T) {
 	for _, c := range []struct{ refusal, words string }{{"no", "You are not signed in"}, {"", "permissions of your local user"}} {
 		w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.AuthzResult{Refusal: c.refusal}
 		if text := w.get("/ui/access").Body.String(); !strings.Contains(text, c.words) {
-			t.Errorf("who shows no token is not told %q:\n%s", c.words, text)
+			t.Errorf("without a token: want %q in:\n%s", c.words, text)
 		}
 	}
 	page := func() string { return w.get("/ui/access", "Cookie", "cluster-token=s3cret").Body.String() }
 	got := page()
 	for _, want := range []string{"You are signed in as <b>deputy</b>", "in 1 h", "Read task logs", "Your policies", "read logs"} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%q is not in\n%s", want, got)
+			t.Errorf("want %q in\n%s", want, got)
 		}
 	}
 	if strings.Contains(got, "ACL tokens") || w.wasRequested("GET "+api.ACLTokensList.Path+" s3cret") || strings.Contains(got, "s3cret") {
-		t.Errorf("who does not say who may what sees\n%s", got)
+		t.Errorf("a user without ACL permissions sees tokens:\n%s", got)
 	}
 	w.responses["GET "+api.AccessMay.URL(string(api.ManageAccess))] = api.AuthzResult{}
 	got = page()
 	for _, want := range []string{"read logs; role ops", "all (management token)", "token id-of-ro", "You are signed in with this token.", ">1 token<"} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%q is not in\n%s", want, got)
+			t.Errorf("want %q in\n%s", want, got)
 		}
 	}
 	if strings.Contains(got, "s3cret") {
-		t.Errorf("a secret is in\n%s", got)
+		t.Errorf("the page shows a secret:\n%s", got)
 	}
 	w.responses["DELETE "+api.ACLTokenDelete.URL("id-of-deputy")] = ""
 	if got := w.post("/ui/access/remove", url.Values{"token": {"id-of-deputy"}}, sameOriginHeaders...); got.Code != http.StatusSeeOther || !w.wasRequested("DELETE "+api.ACLTokenDelete.URL("id-of-deputy")) {
-		t.Errorf("%d\n%s", got.Code, got.Body)
+		t.Errorf("got %d\n%s\nwant a redirect and a DELETE request", got.Code, got.Body)
 	}
 }
 

@@ -23,10 +23,10 @@ func TestChartPathsAndSummaries(t *testing.T) {
 	}{
 		{"a line", chartSpec{series: []cluster.Series{series(0, 100, 50)}, format: formatPercent, minScale: 1}, "now 50\u00a0%, min 0\u00a0%, max 100\u00a0%", "M0 100L300 0L600 50", 0},
 		{"a gap", chartSpec{series: []cluster.Series{series(1, 1, -1, 1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 0L150 0M450 0L600 0", 0},
-		{"one that has ended", chartSpec{series: []cluster.Series{series(1, 2, -1)}, format: formatPercent, minScale: 1}, "no current value, min 1\u00a0%, max 2\u00a0%", "M0 50L300 0", 0},
-		{"two of which one began later", chartSpec{series: []cluster.Series{series(0, 0, 0), series(9, 9)}, names: []string{"in", "out"}, format: formatRate, minScale: 1},
+		{"a series that has ended", chartSpec{series: []cluster.Series{series(1, 2, -1)}, format: formatPercent, minScale: 1}, "no current value, min 1\u00a0%, max 2\u00a0%", "M0 50L300 0", 0},
+		{"two series with different starts", chartSpec{series: []cluster.Series{series(0, 0, 0), series(9, 9)}, names: []string{"in", "out"}, format: formatRate, minScale: 1},
 			"now 0\u00a0B/s, min 0\u00a0B/s, max 0\u00a0B/s; now 9\u00a0B/s, min 9\u00a0B/s, max 9\u00a0B/s", "M0 100L300 100L600 100", 0},
-		{"a new start", chartSpec{series: []cluster.Series{series(0, 0, 0)}, format: formatPercent, minScale: 1, starts: []int64{1, 99 * minute}}, "now 0\u00a0%, min 0\u00a0%, max 0\u00a0%", "M0 100L300 100L600 100", 300},
+		{"a restart", chartSpec{series: []cluster.Series{series(0, 0, 0)}, format: formatPercent, minScale: 1, starts: []int64{1, 99 * minute}}, "now 0\u00a0%, min 0\u00a0%, max 0\u00a0%", "M0 100L300 100L600 100", 300},
 		{"a single value", chartSpec{series: []cluster.Series{series(-1, 5)}, format: formatPercent, minScale: 1}, "", "", 0},
 		{"nothing", chartSpec{format: formatPercent, minScale: 1}, "", "", 0},
 	} {
@@ -36,13 +36,13 @@ func TestChartPathsAndSummaries(t *testing.T) {
 			format = append(format, line.Summary)
 		}
 		if drawn != (c.told != "") || strings.Join(format, "; ") != c.told || drawn && got.Lines[0].Path != c.path || c.mark > 0 && (len(got.Marks) != 1 || got.Marks[0] != c.mark) {
-			t.Errorf("%s: %+v", c.name, got)
+			t.Errorf("%s: %+v, want the summary %q and the path %q", c.name, got, c.told, c.path)
 		}
 	}
 	long := make([]float64, 720)
 	long[300] = 7
 	if got, _ := drawChart(h, chartSpec{series: []cluster.Series{series(long...)}, format: formatPercent, minScale: 1}); strings.Count(got.Lines[0].Path, "L") > maxChartPoints || !strings.Contains(got.Lines[0].Path, " 12L") {
-		t.Errorf("six hours with a moment's peak: %s", got.Lines[0].Path)
+		t.Errorf("path of six hours = %s, want it downsampled with its peak", got.Lines[0].Path)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestPagesHaveCharts(t *testing.T) {
 		got := w.get(path)
 		for _, want := range append(wants, `id="charts"`, ", min ", `class="line" d="M`) {
 			if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), want) {
-				t.Errorf("%s: %d, without %q", path, got.Code, want)
+				t.Errorf("%s: status %d, want 200 and %q", path, got.Code, want)
 			}
 		}
 	}
@@ -83,7 +83,7 @@ func TestChartAxesAndLevels(t *testing.T) {
 			t.Errorf("got %s, want %s", text, c.want)
 		}
 		if !slices.Equal(got.XAxis, []int64{420e9, 480e9, 540e9, 600e9}) {
-			t.Errorf("times %v", got.XAxis)
+			t.Errorf("times %v, want one per minute", got.XAxis)
 		}
 	}
 }

@@ -31,26 +31,26 @@ func TestConcurrentRendersAreCoalesced(t *testing.T) {
 		var asked sync.WaitGroup
 		asked.Go(func() {
 			if got := req("a"); got.Header().Get("Number") != "1" {
-				t.Errorf("the first gets page %s", got.Header().Get("Number"))
+				t.Errorf("the first request got render %s, want 1", got.Header().Get("Number"))
 			}
 		})
 		synctest.Wait()
 		for range 100 {
 			asked.Go(func() {
 				if got := req("a"); got.Header().Get("Number") != "3" || got.Body.String() != "a" {
-					t.Errorf("who asks while it is made gets page %s: %s", got.Header().Get("Number"), got.Body)
+					t.Errorf("a request during the render got render %s: %s; want 3 for token a", got.Header().Get("Number"), got.Body)
 				}
 			})
 		}
 		synctest.Wait()
 		asked.Go(func() {
 			if got := req("b"); got.Header().Get("Number") != "2" || got.Body.String() != "b" {
-				t.Errorf("who has another token gets page %s: %s", got.Header().Get("Number"), got.Body)
+				t.Errorf("a request with another token got render %s: %s; want 2 for token b", got.Header().Get("Number"), got.Body)
 			}
 		})
 		asked.Wait()
 		if made.Load() != 3 || len(all.pending) != 0 {
-			t.Errorf("%d pages were made, %d are kept", made.Load(), len(all.pending))
+			t.Errorf("%d renders, %d pending; want 3 and none", made.Load(), len(all.pending))
 		}
 	})
 }

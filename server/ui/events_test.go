@@ -39,6 +39,6 @@ func TestOverviewReadsOnlyNewestEvents(t *testing.T) {
 	w.responses["GET "+api.EventsStream.Path] = jobUpdate(1)
 	page := w.get("/ui/").Body.String()
 	if query := w.sent["GET "+api.EventsStream.Path]; !strings.Contains(query, "last=48") || !strings.Contains(page, "was updated to version 1") {
-		t.Errorf("the query %s gave:\n%s", query, page)
+		t.Errorf("the query %s gave:\n%s\nwant last=48 and the update event", query, page)
 	}
 }

@@ -16,7 +16,7 @@ func TestOverviewWarnsOfMissingCgroups(t *testing.T) {
 		{Name: "pi2", Status: cluster.NodeStatusReady, MissingCgroups: []string{"memory"}},
 	}, nil)
 	if len(p.Notes) != 1 || !strings.HasPrefix(p.Notes[0].Text, "On 2 nodes, such as pi1, the memory cgroup") {
-		t.Errorf("notes: %+v", p.Notes)
+		t.Errorf("notes: %+v, want one about the memory cgroup on 2 nodes", p.Notes)
 	}
 }
 

@@ -72,7 +72,7 @@ func TestImagesPage(t *testing.T) {
 	w.responses[remove] = ""
 	got := w.post("/ui/images/remove", url.Values{"namespace": {"shop"}, "image": {"docker.io/library/app:1"}}, sameOriginHeaders...)
 	if got.Code != http.StatusSeeOther || !strings.Contains(w.sent[remove], "namespace=shop") || strings.Contains(w.sent[remove], "force") {
-		t.Errorf("%d, sent %q", got.Code, w.sent)
+		t.Errorf("got %d, sent %q; want a redirect and a request in namespace shop without force", got.Code, w.sent)
 	}
 }
 
@@ -113,18 +113,18 @@ func TestCreateToken(t *testing.T) {
 		got := w.post("/ui/access/new", values, sameOriginHeaders...)
 		page := got.Body.String()
 		if got.Code != http.StatusBadRequest || !strings.Contains(page, want) || w.wasRequested(create) || values.Has("policy") != strings.Contains(page, `"readers" checked`) {
-			t.Errorf("%s: %d\n%s", form, got.Code, page)
+			t.Errorf("%s: %d\n%s\nwant 400 with %q", form, got.Code, page, want)
 		}
 	}
 	w.responses["GET /v1/agent/cluster"] = map[string]any{"Authority": make([]byte, 32), "Servers": []map[string]string{{"HTTPS": "server:4646"}}}
 	login := link.Login{Addresses: []string{"server:4646"}, Secret: "s3cret"}
 	got := w.post("/ui/access/new", url.Values{"name": {"ci"}, "policy": {"readers"}, "ttl": {"24h"}}, sameOriginHeaders...)
 	if !strings.Contains(got.Body.String(), "s3cret") || !strings.Contains(got.Body.String(), login.Text()) || got.Header().Get("Cache-Control") != "no-store" {
-		t.Errorf("%v\n%s", got.Header(), got.Body)
+		t.Errorf("got %v\n%s\nwant the secret and login token, uncached", got.Header(), got.Body)
 	}
 	for _, want := range []string{`"Type":"client"`, `"Policies":["readers"]`, `"24h0m0s"`} {
 		if !strings.Contains(w.sent[create], want) {
-			t.Errorf("%s is not in %s", want, w.sent[create])
+			t.Errorf("want %s in %s", want, w.sent[create])
 		}
 	}
 }
@@ -133,11 +133,11 @@ func TestScheduleIsInItsTimeZone(t *testing.T) {
 	job := &cluster.Job{Periodic: &cluster.PeriodicConfig{Enabled: true, Specs: []string{"0 4 * * *"}, TimeZone: "Europe/Berlin"}}
 	s := newScheduleSection(job, nil, time.Date(2026, 3, 27, 12, 0, 0, 0, time.UTC))
 	if len(s.Next) != maxNextLaunches || s.Next[0].Local != "Sat 28 Mar 2026, 04:00 CET" || s.Next[1].Local != "Sun 29 Mar 2026, 04:00 CEST" {
-		t.Errorf("%+v", s)
+		t.Errorf("got %+v, want launches at 04:00 local time", s)
 	}
 	job.Periodic.Enabled = false
 	if s := newScheduleSection(job, nil, time.Unix(0, 0)); len(s.Next) > 0 || s.Paused != "The schedule is disabled." {
-		t.Errorf("%+v", s)
+		t.Errorf("got %+v, want a disabled schedule", s)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestRunNow(t *testing.T) {
 	w.allow(api.DispatchJob)
 	w.wantPage("/ui/jobs/x@default", "Run now", "!Stop…")
 	if got := w.post("/ui/jobs/x@default/launch", nil, sameOriginHeaders...).Header().Get("Location"); got != jobURL("default", "x/periodic-1")+"?done=launched" {
-		t.Errorf("redirected to %q", got)
+		t.Errorf("redirected to %q, want the launch's page", got)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestPlainRules(t *testing.T) {
 		"HostSNI(`a`)":                                 "HostSNI(`a`)",
 	} {
 		if got := strings.Join(plainRules(rule), "; "); got != want {
-			t.Errorf("%s: got %s", rule, got)
+			t.Errorf("%s: got %s, want %s", rule, got, want)
 		}
 	}
 }
@@ -202,7 +202,7 @@ func FuzzPlainRules(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rule string) {
 		for _, plain := range plainRules(rule) {
 			if plain != rule && !plainRule.MatchString(plain) {
-				t.Errorf("%q gives %q", rule, plain)
+				t.Errorf("got %q gives %q, want a plain rule", rule, plain)
 			}
 		}
 	})
@@ -236,6 +236,6 @@ func TestJobLogIsMergedByTime(t *testing.T) {
 	}
 	w.responses[third] = errDenied
 	if got := w.get("/ui/jobs/x@default/log"); got.Code != http.StatusForbidden {
-		t.Errorf("without permission: %d", got.Code)
+		t.Errorf("without permission: %d, want 403", got.Code)
 	}
 }

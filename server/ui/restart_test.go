@@ -25,18 +25,18 @@ func TestRestartStreamsProgress(t *testing.T) {
 	w.responses["PUT /v1/client/allocation/"+stubs[1].ID.String()+"/restart"] = cluster.Errorf(cluster.CodeUnavailable, "its node does not answer")
 	w.responses["GET /v1/job/x/allocations"] = stubs
 	if got := w.post("/ui/jobs/x/restart", url.Values{"batch": {"1"}}); got.Code != 403 {
-		t.Errorf("from nowhere: %d", got.Code)
+		t.Errorf("without an origin: status %d, want 403", got.Code)
 	}
 	got := w.post("/ui/jobs/x/restart", url.Values{"batch": {"1"}}, sameOriginHeaders...).Body.String()
 	at := 0
 	for _, want := range []string{"[0]", "restarting on", "[0]", "is running again", "[1]", "restarting on", "[1]", "failed to restart: its node does not answer", "Restart aborted", "</html>"} {
 		next := strings.Index(got[at:], want)
 		if next < 0 {
-			t.Fatalf("%q does not follow:\n%s", want, got)
+			t.Fatalf("want %q next in:\n%s", want, got)
 		}
 		at += next
 	}
 	if strings.Contains(got, "<img") || strings.Contains(got, "\u202e") || w.wasRequested("PUT /v1/client/allocation/"+stubs[2].ID.String()+"/restart") {
-		t.Errorf("markup of a user, or the last instance was restarted too:\n%s", got)
+		t.Errorf("user text is not escaped, or the last allocation was restarted too:\n%s", got)
 	}
 }

@@ -18,7 +18,7 @@ func TestConflictingRunShowsNewPlan(t *testing.T) {
 	w.responses["PUT "+api.JobsRegister.Path] = cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index 7: job exists with conflicting job modify index: 9")
 	got := w.post("/ui/jobs/run", url.Values{"do": {"run"}, "index": {"7"}, "source": {"job"}}, sameOriginHeaders...).Body.String()
 	if !strings.Contains(got, "The job has changed since you planned it") || !strings.Contains(got, `name="index" value="9"`) || strings.Contains(got, "Enforcing") {
-		t.Errorf("changed meanwhile:\n%s", got)
+		t.Errorf("want a conflict notice and a new plan in:\n%s", got)
 	}
 }
 
@@ -42,18 +42,18 @@ func TestEditKeepsNamespaceAndFormat(t *testing.T) {
 			form.Set(field[1], field[2])
 		}
 		if got := w.post("/ui/jobs/run", form, sameOriginHeaders...); got.Code != http.StatusSeeOther || !strings.HasSuffix(got.Header().Get("Location"), "x@shop?done=submitted") {
-			t.Errorf("%s: %d %s\n%s", format, got.Code, got.Header().Get("Location"), got.Body)
+			t.Errorf("%s: %d %s\n%s\nwant a redirect to the job in shop", format, got.Code, got.Header().Get("Location"), got.Body)
 		}
 		if sent := w.sent["PUT "+api.JobsRegister.Path]; !strings.Contains(sent, `"Namespace":"shop"`) || !strings.Contains(sent, `"Format":"`+format+`"`) {
-			t.Errorf("%s: %s", format, sent)
+			t.Errorf("%s: %s, want the namespace shop and that format", format, sent)
 		}
 		form.Set("do", "plan")
 		if got := w.post("/ui/jobs/run", form, sameOriginHeaders...).Body.String(); !strings.Contains(got, "Plan: update x") || !strings.Contains(got, `name="namespace" value="shop"`) {
-			t.Errorf("%s: %s", format, got)
+			t.Errorf("%s: %s, want an update plan in shop", format, got)
 		}
 		form.Set("source", map[string]string{"hcl2": "job in namespace", "json": strings.Replace(text, `"ID"`, `"Namespace": "default", "ID"`, 1)}[format])
 		if got := w.post("/ui/jobs/run", form, sameOriginHeaders...).Body.String(); strings.Contains(got, "in shop</span>") {
-			t.Errorf("%s: it names the default namespace, and would run in another: %s", format, got)
+			t.Errorf("%s: a job that names the default namespace is planned in another: %s", format, got)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestBareVariableValuesAreQuoted(t *testing.T) {
 		"count=3": "count=3", `name = "web"`: `name = "web"`, `all = ["a"]`: `all = ["a"]`, "on = true": "on = true",
 	} {
 		if got := quoteBareValues(line); got != want {
-			t.Errorf("%s became %s, not %s", line, got, want)
+			t.Errorf("quoteBareValues(%s) = %s, want %s", line, got, want)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestOnlyHTTPEndpointsAreLinked(t *testing.T) {
 		{Name: "shop", PortLabel: "sql", Tags: []string{"ingress.host=shop.example.org"}}}}}}
 	for name, want := range map[string]string{"web": "http://192.0.2.7:20001/", "safe": "https://192.0.2.7:20001/", "db": "", "own": "", "rpc": "", "syslog": "", "names": "", "game": "", "shop": "http://192.0.2.7:20001/"} {
 		if got := browserURL(job, &cluster.ServiceRegistration{ServiceName: name, Address: "192.0.2.7", Port: 20001}); got != want {
-			t.Errorf("%s: %q, not %q", name, got, want)
+			t.Errorf("%s: URL = %q, want %q", name, got, want)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestSecretsDirDoesNotPromptSignIn(t *testing.T) {
 	w.responses["GET /v1/client/fs/ls/"+id] = cluster.Errorf(cluster.CodeForbidden, "the secrets of tasks cannot be read")
 	w.allow(api.ReadFS)
 	if got := w.get("/ui/allocations/" + id + "/files?path=/web/secrets"); got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), "Only the task can read") || strings.Contains(got.Body.String(), `name="token"`) {
-		t.Errorf("%d\n%s", got.Code, got.Body)
+		t.Errorf("got %d\n%s\nwant 403 without a sign-in form", got.Code, got.Body)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestSecretsDirDoesNotPromptSignIn(t *testing.T) {
 func TestControlCharsAreStripped(t *testing.T) {
 	const page = "<a title=\"\x1b[1mbold\u202e\" href=\"\u202e\">" + "<pre>\x1b[31mred\x1b[0m \x1b]0;title\x07and\x1b(B plain</pre><textarea>\x1b[1m</textarea>"
 	if got := string(stripControlChars([]byte(page))); got != "<a title=\"bold\" href=\"\u202e\"><pre>red and plain</pre><textarea>\x1b[1m</textarea>" {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want control characters removed outside links and inputs", got)
 	}
 }
 
@@ -105,6 +105,6 @@ func TestRestartingAllocIsNotShownAsRunning(t *testing.T) {
 	a.ClientStatus = cluster.ClientRunning
 	a.TaskStates = map[string]cluster.TaskStateView{"web": {State: cluster.TaskPending, Restarts: 2}}
 	if got := newAllocRow(a); got.State != "waiting to restart" || got.Condition != cluster.ConditionChanging {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want \"waiting to restart\"", got)
 	}
 }

@@ -23,13 +23,13 @@ func TestSearchResultsLinkToPages(t *testing.T) {
 	_, main, _ := strings.Cut(text, `<main id="main">`)
 	for _, want := range []string{"/ui/jobs/web@shop", "/ui/services/web@shop", "/ui/clients/0123456789", "/ui/variables/var/nomad/jobs/web@default", "/ui/allocations/abcdef0123"} {
 		if strings.Count(main, `href="`+want+`"`) != 1 {
-			t.Errorf("there is not one link to %s in\n%s", want, main)
+			t.Errorf("want one link to %s in\n%s", want, main)
 		}
 	}
 	if strings.Count(main, "href=") != 5 || strings.Count(main, "There are more results") != 1 || !strings.Contains(main, "abcdef01, complete") || !strings.Contains(w.sent["PUT "+api.SearchFuzzy.Path], `{"Text":"web"`) {
-		t.Errorf("sent %s, found\n%s", w.sent["PUT "+api.SearchFuzzy.Path], main)
+		t.Errorf("sent %s, found\n%s\nwant a search for web, with a truncation notice", w.sent["PUT "+api.SearchFuzzy.Path], main)
 	}
 	if w.get("/ui/search?q=" + url.QueryEscape(strings.Repeat("ü", 5000))); len(w.sent["PUT "+api.SearchFuzzy.Path]) > 300 {
-		t.Errorf("a long text is searched for: %.400s", w.sent["PUT "+api.SearchFuzzy.Path])
+		t.Errorf("the search text was not truncated: %.400s", w.sent["PUT "+api.SearchFuzzy.Path])
 	}
 }

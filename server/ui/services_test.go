@@ -41,10 +41,10 @@ func TestServiceListFilterAndPagination(t *testing.T) {
 	w.responses["GET "+api.ServicesList.Path] = []api.ServiceList{list}
 	rows := func(path string) int { return strings.Count(w.get(path).Body.String(), `<tr id=`) }
 	if got := []int{rows("/ui/services"), rows("/ui/services?page=2"), rows("/ui/services?page=9"), rows("/ui/services?find=S249"), rows("/ui/services?find=n1&page=1")}; got[0] != 100 || got[1] != 50 || got[2] != 0 || got[3] != 1 || got[4] != 25 {
-		t.Errorf("rows: %d", got)
+		t.Errorf("rows: %d, want 100, 50, 0, 1 and 25", got)
 	}
 	if text := w.get("/ui/services?find=s&page=0").Body.String(); !strings.Contains(text, "No healthy allocations") || !strings.Contains(text, "1 of 2 allocations healthy") || !strings.Contains(text, "find=s&amp;page=1") {
-		t.Errorf("the page says\n%s", text)
+		t.Errorf("want the health summaries and a page link in\n%s", text)
 	}
 }
 
@@ -60,23 +60,23 @@ func TestCertificateListActions(t *testing.T) {
 	text := w.get("/ui/certificates").Body.String()
 	for _, want := range []string{"No name server knows it", "Not issued yet", "in 47 h", "is not renewed automatically"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("%q is not in\n%s", want, text)
+			t.Errorf("want %q in\n%s", want, text)
 		}
 	}
 	if strings.Contains(text, "Renew…") {
-		t.Error("there is a button for who may do nothing")
+		t.Error("a user without permission sees the Renew button")
 	}
 	w.responses["GET "+api.AccessMay.URL(string(api.WriteNode))] = api.AuthzResult{}
 	if text := w.get("/ui/certificates").Body.String(); strings.Count(text, ">Renew…") != 1 {
-		t.Errorf("there is not one button:\n%s", text)
+		t.Errorf("want one Renew button in:\n%s", text)
 	}
 	w.responses["PUT "+api.CertificateRenew.URL("shop.example.org")] = map[string]any{}
 	if got := w.post("/ui/certificates/renew", url.Values{"name": {"shop.example.org"}}, sameOriginHeaders...); got.Header().Get("Location") != "/ui/certificates?renewed=shop.example.org" {
-		t.Errorf("%d\n%s", got.Code, got.Body)
+		t.Errorf("got %d\n%s\nwant a redirect to the list", got.Code, got.Body)
 	}
 	for name, known := range map[string]bool{"shop.example.org": true, "shop. Call 555 at once: it": false} {
 		if text := w.get("/ui/certificates?renewed=" + url.QueryEscape(name)).Body.String(); strings.Contains(text, "Renewing the certificate for "+name) != known {
-			t.Errorf("%s:\n%s", name, text)
+			t.Errorf("%s:\n%s\nwant a renewal notice = %v", name, text, known)
 		}
 	}
 }
@@ -85,11 +85,11 @@ func TestIngressLinkRequiresNodeRead(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.ServicesList.Path] = []api.ServiceList{}
 	if text := w.get("/ui/services").Body.String(); strings.Contains(text, `href="/ui/ingress"`) {
-		t.Errorf("who may not see them is led to the ways in:\n%s", text)
+		t.Errorf("a user without node:read sees the ingress link:\n%s", text)
 	}
 	w.responses["GET "+api.AccessMay.URL(string(api.ReadNode))] = api.AuthzResult{}
 	if text := w.get("/ui/services").Body.String(); !strings.Contains(text, `href="/ui/ingress"`) {
-		t.Errorf("nothing leads to the ways in:\n%s", text)
+		t.Errorf("want an ingress link in:\n%s", text)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestServiceInstanceStatus(t *testing.T) {
 		{cluster.ServiceInstanceStatus{Reason: cluster.AbsentNode, Why: "its node is away", Ailing: true}, cluster.ConditionUnhealthy, "its node is away"},
 	} {
 		if condition, says := instanceStatus(c.one); condition != c.condition || !strings.Contains(says, c.says) {
-			t.Errorf("%+v is %s: %s", c.one, condition, says)
+			t.Errorf("%+v is %s: %s, want %s: %s", c.one, condition, says, c.condition, c.says)
 		}
 	}
 }

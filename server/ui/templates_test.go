@@ -22,7 +22,7 @@ var pageData = map[string]any{
 func TestEveryTemplateFieldIsEscaped(t *testing.T) {
 	for name, page := range templates() {
 		if pageData[name] == nil {
-			t.Errorf("page %s: say in this file what it is made of", name)
+			t.Errorf("page %s: add its data type to pageData", name)
 			continue
 		}
 		for _, yes := range []bool{false, true} {
@@ -35,10 +35,10 @@ func TestEveryTemplateFieldIsEscaped(t *testing.T) {
 			}
 			got := string(stripControlChars([]byte(text.String())))
 			if at := strings.Index(got, "<img"); at >= 0 || strings.Contains(got, "ZgotmplZ") {
-				t.Errorf("%s: text has become markup:\n%s", name, got[max(0, at-200):])
+				t.Errorf("%s: user text is not escaped:\n%s", name, got[max(0, at-200):])
 			}
 			if bidiOverride.MatchString(editable.ReplaceAllString(got, "")) {
-				t.Errorf("%s: text turns around what stands behind it:\n%s", name, got)
+				t.Errorf("%s: the page contains a bidirectional override:\n%s", name, got)
 			}
 		}
 	}

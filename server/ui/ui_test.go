@@ -84,19 +84,19 @@ func TestUserTextIsEscaped(t *testing.T) {
 		got := w.get(path, "Cookie", "cluster-token=secret", "Referer", "http://example.com/ui/"+hostileText)
 		text := got.Body.String()
 		if strings.Contains(text, "<img") || strings.Contains(text, "{{") && !strings.Contains(text, "{{.}}") || strings.Contains(text, "ZgotmplZ") || !strings.HasSuffix(strings.TrimSpace(text), "</html>") {
-			t.Errorf("%s: markup of a user, or half a page:\n%s", path, text)
+			t.Errorf("%s: user text is not escaped, or the page is truncated:\n%s", path, text)
 		}
 		if slices.Contains(telling, path) && (got.Code != http.StatusOK || !strings.Contains(text, "&lt;img src=x onerror=alert(1)&gt;")) {
-			t.Errorf("%s: %d, the text is not there:\n%s", path, got.Code, text)
+			t.Errorf("%s: status %d, want 200 and the escaped text in:\n%s", path, got.Code, text)
 		}
 		if bidiOverride.MatchString(editable.ReplaceAllString(text, "")) {
-			t.Errorf("%s: text of a user turns around what stands behind it:\n%s", path, text)
+			t.Errorf("%s: the page contains a bidirectional override:\n%s", path, text)
 		}
 		if strings.Contains(text, "secret") {
 			t.Errorf("%s shows the token", path)
 		}
 		if policy := got.Header().Get("Content-Security-Policy"); !strings.Contains(policy, "default-src 'none'") || !strings.Contains(policy, "frame-ancestors 'none'") {
-			t.Errorf("%s: policy %q", path, policy)
+			t.Errorf("%s: policy %q, want default-src and frame-ancestors 'none'", path, policy)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func TestCrossSiteFormsAreRejected(t *testing.T) {
 	} {
 		got := w.post("/ui/sign-in", form, c.headers...)
 		if taken := got.Code == http.StatusSeeOther && got.Header().Get("Set-Cookie") != ""; taken != c.taken {
-			t.Errorf("%q: %d, taken: %t", c.headers, got.Code, taken)
+			t.Errorf("%q: status %d, accepted = %t, want %t", c.headers, got.Code, taken, c.taken)
 		}
 	}
 }
@@ -152,28 +152,28 @@ func TestActionsCallAPI(t *testing.T) {
 		form, _ := url.ParseQuery(c.form)
 		w.requests = nil
 		if got := w.post(c.at, form, "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden || w.wasRequested(c.asks+" secret") {
-			t.Errorf("%s from nowhere: %d", c.at, got.Code)
+			t.Errorf("%s without an origin: status %d, want 403", c.at, got.Code)
 		}
 		if got := w.post(c.at, form, "Cookie", "cluster-token=secret", "Sec-Fetch-Site", "same-origin"); got.Code != http.StatusSeeOther || !w.wasRequested(c.asks+" secret") {
-			t.Errorf("%s: %d\n%s", c.at, got.Code, got.Body)
+			t.Errorf("%s: %d\n%s\nwant a redirect and the request %s", c.at, got.Code, got.Body, c.asks)
 		}
 	}
 	if got := w.post("/ui/jobs/x@default/scale", url.Values{"group": {"web"}, "count": {"many"}}, sameOriginHeaders...); got.Code != http.StatusBadRequest || !strings.Contains(got.Body.String(), "is not a valid number") {
-		t.Errorf("no number: %d\n%s", got.Code, got.Body)
+		t.Errorf("invalid count: status %d, want 400:\n%s", got.Code, got.Body)
 	}
 	with := func(path string) bool { return strings.Contains(w.get(path).Body.String(), `method="post"`) }
 	if with("/ui/jobs/x@default") {
-		t.Error("there are buttons for who may do nothing")
+		t.Error("a user without permissions sees action buttons")
 	}
 	w.responses["GET "+api.AccessMay.URL(string(api.AllocLifecycle))] = api.AuthzResult{}
 	if text := w.get("/ui/jobs/x@default").Body.String(); !strings.Contains(text, "Restart…") || strings.Contains(text, "Stop…") {
-		t.Errorf("who may restart alone sees\n%s", text)
+		t.Errorf("want only the Restart button in\n%s", text)
 	}
 	for _, needs := range []api.Capability{api.SubmitJob, api.ScaleJob} {
 		w.responses["GET "+api.AccessMay.URL(string(needs))] = api.AuthzResult{}
 	}
 	if !with("/ui/jobs/x@default") {
-		t.Error("there are no buttons for who may do all")
+		t.Error("a user with all permissions sees no action buttons")
 	}
 }
 
@@ -182,11 +182,11 @@ func TestPurgeRequiresStoppedJob(t *testing.T) {
 	job := &cluster.Job{ID: "x", Namespace: "default"}
 	w.responses["GET /v1/job/x"], w.responses["DELETE /v1/job/x"] = job, api.JobDeregisterResponse{}
 	if got := w.post("/ui/jobs/x@default/remove", nil, sameOriginHeaders...); got.Code != http.StatusConflict || w.wasRequested("DELETE /v1/job/x") {
-		t.Errorf("a job that runs was removed: %d", got.Code)
+		t.Errorf("purge a running job: status %d, want 409", got.Code)
 	}
 	job.Stop, job.JobModifyIndex = true, 7
 	if got := w.post("/ui/jobs/x@default/remove", nil, sameOriginHeaders...); got.Code != http.StatusSeeOther || !strings.Contains(w.sent["DELETE /v1/job/x"], "job_modify_index=7&namespace=default&purge=true") {
-		t.Errorf("a job that is stopped stays: %d\n%s", got.Code, got.Body)
+		t.Errorf("purge a stopped job: status %d, want a redirect and a DELETE request:\n%s", got.Code, got.Body)
 	}
 }
 
@@ -200,15 +200,15 @@ func TestSignInAndOut(t *testing.T) {
 		}
 	}
 	if got := w.get("/ui/jobs"); got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), `name="to" value="/ui/jobs"`) {
-		t.Errorf("nobody is asked who he is: %d\n%s", got.Code, got.Body)
+		t.Errorf("without a token: status %d, want 403 and the sign-in form:\n%s", got.Code, got.Body)
 	}
 	if got := w.get("/ui/jobs", "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate"); got.Header().Get("Refresh") != "0;url=/ui/jobs" {
-		t.Errorf("who comes by a link from elsewhere is to load the page once more, with his cookie: %v", got.Header())
+		t.Errorf("cross-site navigation: headers = %v, want a refresh that sends the cookie", got.Header())
 	}
 	got := w.post("/ui/sign-in", url.Values{"token": {" secret\n"}, "to": {"/ui/jobs"}}, sameOriginHeaders...)
 	cookie := got.Header().Get("Set-Cookie")
 	if got.Code != http.StatusSeeOther || got.Header().Get("Location") != "/ui/jobs" || !w.wasRequested("GET /v1/acl/token/self secret") {
-		t.Fatalf("%d to %q", got.Code, got.Header().Get("Location"))
+		t.Fatalf("got %d to %q, want a redirect to /ui/jobs", got.Code, got.Header().Get("Location"))
 	}
 	for _, part := range []string{"cluster-token=secret", "Path=/ui/", "HttpOnly", "SameSite=Strict"} {
 		if !strings.Contains(cookie, part) {
@@ -216,22 +216,22 @@ func TestSignInAndOut(t *testing.T) {
 		}
 	}
 	if got := w.get("/ui/jobs", "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden || !w.wasRequested("GET /v1/jobs/why secret") || strings.Contains(got.Body.String(), `name="token"`) {
-		t.Errorf("who has signed in and may not: %d\n%s", got.Code, got.Body)
+		t.Errorf("signed in without permission: status %d, want 403 and no sign-in form:\n%s", got.Code, got.Body)
 	}
 	for _, to := range []string{"https://evil.example/ui/", "//evil.example/ui/", "/v1/jobs", `/\evil.example`, ""} {
 		if got := w.post("/ui/sign-in", url.Values{"token": {"secret"}, "to": {to}}, sameOriginHeaders...); got.Header().Get("Location") != "/ui/" {
-			t.Errorf("to %q leads to %q", to, got.Header().Get("Location"))
+			t.Errorf("target %q redirects to %q, want /ui/", to, got.Header().Get("Location"))
 		}
 	}
 	w.responses["GET /v1/acl/token/self"] = refused
 	if got := w.post("/ui/sign-in", url.Values{"token": {"wrong"}}, sameOriginHeaders...); got.Code != http.StatusForbidden || got.Header().Get("Set-Cookie") != "" {
-		t.Errorf("a wrong token: %d", got.Code)
+		t.Errorf("a wrong token: %d, want 403 and no cookie", got.Code)
 	}
 	if got := w.get("/ui/jobs", "Cookie", "cluster-token=secret"); !strings.Contains(got.Body.String(), `name="token"`) || !strings.Contains(got.Header().Get("Set-Cookie"), "Max-Age=0") {
-		t.Errorf("who shows a token that counts no more is not asked for another: %d\n%s", got.Code, got.Body)
+		t.Errorf("revoked token: status %d, want the sign-in form and a cleared cookie:\n%s", got.Code, got.Body)
 	}
 	if got := w.post("/ui/sign-out", nil, sameOriginHeaders...); !strings.Contains(got.Header().Get("Set-Cookie"), "Max-Age=0") {
-		t.Errorf("signing out leaves %q", got.Header().Get("Set-Cookie"))
+		t.Errorf("cookie after signing out = %q, want Max-Age=0", got.Header().Get("Set-Cookie"))
 	}
 }
 
@@ -239,13 +239,13 @@ func TestNonUIPathsReachAPI(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET /v1/jobs"], w.responses["GET /"] = "jobs", "greeting"
 	if got := w.get("/v1/jobs"); got.Body.String() != "jobs" || got.Header().Get("Content-Security-Policy") != "" {
-		t.Errorf("/v1/jobs: %s", got.Body)
+		t.Errorf("/v1/jobs: %s, want the API's response", got.Body)
 	}
 	if got := w.get("/"); got.Body.String() != "greeting" {
-		t.Errorf("/ for programs: %s", got.Body)
+		t.Errorf("/ for programs: %s, want the API's response", got.Body)
 	}
 	if got := w.get("/", "Accept", "text/html,*/*"); got.Header().Get("Location") != "/ui/" {
-		t.Errorf("/ for browsers: %v", got.Header())
+		t.Errorf("/ for browsers: %v, want a redirect to /ui/", got.Header())
 	}
 }
 
@@ -253,7 +253,7 @@ func TestChangesBecomeServerSentEvents(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.EventsStream.Path] = "{}\n" + `{"Index":41,"Events":[]}` + "\n" + `{"Index":42,"Events":[{"Topic":"Job"}]}` + "\n" + `{"Ind`
 	if got := w.get("/ui/changes?topic=Job&index=40"); got.Body.String() != "id: 42\ndata: 42\n\n" || got.Header().Get("Content-Type") != "text/event-stream" {
-		t.Errorf("%v\n%s", got.Header(), got.Body)
+		t.Errorf("got %v\n%s\nwant one server-sent event with ID 42", got.Header(), got.Body)
 	}
 }
 
@@ -269,7 +269,7 @@ func TestHiddenJobsAreNotReportedHealthy(t *testing.T) {
 		pages := w.get("/ui/").Body.String() + w.get("/ui/jobs").Body.String()
 		for _, words := range []string{"Cluster is healthy", "No allocations.", "No jobs yet"} {
 			if strings.Contains(pages, words) != (len(jobs) == 0) {
-				t.Errorf("with %d jobs %q is wrong in\n%s", len(jobs), words, pages)
+				t.Errorf("with %d jobs: want %q only if there are none, in\n%s", len(jobs), words, pages)
 			}
 		}
 	}
@@ -279,7 +279,7 @@ func TestNomadUIPathsRedirect(t *testing.T) {
 	w := newTestUI(t)
 	for path, want := range map[string]string{"/ui/servers": "/ui/#servers", "/ui/nodes": "/ui/clients", "/ui/variables/path/a/b": "/ui/variables"} {
 		if got := w.get(path).Header().Get("Location"); got != want {
-			t.Errorf("%s leads to %q", path, got)
+			t.Errorf("%s redirects to %q, want %q", path, got, want)
 		}
 	}
 }

@@ -56,10 +56,10 @@ func TestRestoreSendsTheIdentityOnlyInTheBody(t *testing.T) {
 	w.responses[route] = cluster.Errorf(cluster.CodeInvalid, "it is encrypted to another key")
 	form := url.Values{"backup": {"data.age"}, "identity": {"AGE-SECRET-KEY-1X"}}
 	if got := w.post(volumeURL(id)+"/restore", form); got.Code != http.StatusForbidden || w.sent[route] != "" {
-		t.Errorf("from another site: %d", got.Code)
+		t.Errorf("from another site: %d, want 403", got.Code)
 	}
 	page := w.post(volumeURL(id)+"/restore", form, sameOriginHeaders...).Body.String()
 	if want := `backup=data.age {"Identity":"AGE-SECRET-KEY-1X","Replace":true}`; w.sent[route] != want || !strings.Contains(page, "another key") || strings.Contains(page, "AGE-SECRET") {
-		t.Errorf("sent %q, and got:\n%s", w.sent[route], page)
+		t.Errorf("sent %q, and got:\n%s\nwant the identity in the request body only", w.sent[route], page)
 	}
 }

@@ -47,13 +47,13 @@ func TestRenewalIsBatchedAndInvisible(t *testing.T) {
 		}
 		old := w.rotate()
 		if entries, lost := w.renewAll(old); entries != c.entries || lost != 0 {
-			t.Errorf("%+v took %d entries and lost %d", c, entries, lost)
+			t.Errorf("got %+v took %d entries and lost %d, want none lost", c, entries, lost)
 		}
 		w.restart()
 		for _, before := range old {
 			after, _ := Find(w.store.Snapshot(), "default", before.Path)
 			if after.Key == before.Key || after.CreateIndex != before.CreateIndex || after.ModifyIndex != before.ModifyIndex {
-				t.Fatalf("variable %s: key %s, indexes %d and %d", before.Path, after.Key, after.CreateIndex, after.ModifyIndex)
+				t.Fatalf("variable %s: key %s, indexes %d and %d; want a new key and unchanged indexes", before.Path, after.Key, after.CreateIndex, after.ModifyIndex)
 			}
 			if items, err := w.get(before.Path); err != nil || items["x"] != value {
 				t.Fatalf("variable %s has changed: %v", before.Path, err)
@@ -70,7 +70,7 @@ func TestRenewalKeepsConcurrentWrites(t *testing.T) {
 	w.put("default", "changed", map[string]string{"x": "2"})
 	w.apply(Drop(w.store.Snapshot(), "default", "deleted"))
 	if entries, lost := w.renewAll(old); entries != 0 || lost != 0 {
-		t.Errorf("wrote %d entries and lost %d", entries, lost)
+		t.Errorf("wrote %d entries and lost %d, want 0 and 0", entries, lost)
 	}
 }
 
@@ -83,10 +83,10 @@ func TestRenewalSkipsLostVariables(t *testing.T) {
 	old := w.rotate()
 	w.sealer.key = 0
 	if _, err := (&Keys{Safe: w.sealer}).RenewBatch(w.store.Snapshot(), old, 7); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("without the CA key: %v", err)
+		t.Errorf("without the CA key: %v, want CodeUnavailable", err)
 	}
 	w.sealer.key = 9
 	if entries, lost := w.renewAll(old); entries != 1 || lost != 1 {
-		t.Errorf("wrote %d entries and lost %d", entries, lost)
+		t.Errorf("wrote %d entries and lost %d, want 1 and 1", entries, lost)
 	}
 }

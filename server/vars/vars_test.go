@@ -101,10 +101,10 @@ func TestItemsAreEncryptedAtRest(t *testing.T) {
 	w.put("default", "app/db", items)
 	w.restart()
 	if got, err := w.get("app/db"); err != nil || !maps.Equal(got, items) {
-		t.Fatalf("got %q, %v", got, err)
+		t.Fatalf("got %q, %v; want %q", got, err, items)
 	}
 	if got, err := w.get("app"); got != nil || err != nil {
-		t.Errorf("what is not there: %q, %v", got, err)
+		t.Errorf("missing variable: %q, %v; want nil", got, err)
 	}
 	for key, text := range w.store.Snapshot().Metas("") {
 		if bytes.Contains(text, []byte("hunter2")) || bytes.Contains(text, []byte("password")) {
@@ -121,7 +121,7 @@ func TestItemsAreBoundToPath(t *testing.T) {
 	swap, _ := Put(w.store.Snapshot(), r)
 	w.apply(swap)
 	if got, err := w.get("b"); err == nil || got != nil || strings.Contains(err.Error(), "secret of a") {
-		t.Errorf("moved, it opens: %q, %v", got, err)
+		t.Errorf("a ciphertext at another path gave %q, %v; want an error", got, err)
 	}
 }
 
@@ -131,18 +131,18 @@ func TestMissingCAKey(t *testing.T) {
 	w.sealer.key = 0
 	w.restart()
 	if _, err := w.get("a"); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("without the authority's key: %v", err)
+		t.Errorf("read without the CA key: error = %v, want CodeUnavailable", err)
 	}
 	if _, err := w.keys.Seal(w.store.Snapshot(), &Record{}, nil, 5); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("sealing without the authority's key: %v", err)
+		t.Errorf("encrypt without the CA key: error = %v, want CodeUnavailable", err)
 	}
 	w.sealer.key = 9 // with another CA, old variables are lost but new ones work
 	if _, err := w.get("a"); err == nil {
-		t.Error("another authority opens it")
+		t.Error("another CA's key decrypted the variable")
 	}
 	w.put("default", "b", map[string]string{"x": "2"})
 	if got, err := w.get("b"); err != nil || got["x"] != "2" {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("got %q, %v; want x = 2", got, err)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestListsAndWatchKeys(t *testing.T) {
 		{"other", "", ""},
 	} {
 		if got := list(test.namespace, test.prefix); got != test.want {
-			t.Errorf("%s %q: got %s", test.namespace, test.prefix, got)
+			t.Errorf("%s %q: got %s, want %s", test.namespace, test.prefix, got, test.want)
 		}
 	}
 	before := w.store.Snapshot()
@@ -179,7 +179,7 @@ func TestListsAndWatchKeys(t *testing.T) {
 		PrefixKey("default", "app-2/"): false, PrefixKey("shop", ""): false, PathKey("default", "web"): false,
 	} {
 		if changed := w.store.Snapshot().KeyIndex(key) > before.KeyIndex(key); changed != changes {
-			t.Errorf("%v changed: %v", key, changed)
+			t.Errorf("%v changed: %v, want %v", key, changed, changes)
 		}
 	}
 }
@@ -205,11 +205,11 @@ func TestLocksExpireUnlessRenewed(t *testing.T) {
 	both := []*Record{lock("a", false), lock("b", false)}
 	step(100, both, "", 110) // regardless of their age under an earlier leader
 	if !r.Renew("b", at(108)) {
-		t.Error("b is not renewed")
+		t.Error("lock b was not renewed")
 	}
 	step(110, both, "a lost=true", 118)
 	if r.Renew("a", at(110)) {
-		t.Error("a is renewed while it is being taken away")
+		t.Error("lock a was renewed while it was expiring")
 	}
 	step(111, both, "a lost=true", 118) // the previous revocation was not committed
 	both[0] = lock("a", true)
