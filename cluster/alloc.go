@@ -120,6 +120,8 @@ type AllocationExtra struct {
 	Deregistered uint64
 	PreemptedBy  ID          // the allocation for which it was evicted
 	Preemption   *Preemption // the allocations whose resources it took over, or nil
+
+	DesiredTransition DesiredTransition `json:",omitzero"` // read it with Allocation.Transition
 }
 
 // RescheduleEvent records one reschedule in the history of an allocation. Lists are oldest first.

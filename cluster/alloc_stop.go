@@ -1,11 +1,26 @@
-// This file defines how an allocation records the options of a user's request to stop it.
+// This file defines how an allocation records why and how it is stopped.
 
 package cluster
 
-import "strings"
+// DesiredTransition holds the facts about an allocation's stop that decisions depend on.
+type DesiredTransition struct {
+	Reschedule      bool `json:",omitzero"` // a user asked to reschedule it
+	NoShutdownDelay bool `json:",omitzero"` // a user asked to skip its shutdown delay
+	ScaleDown       bool `json:",omitzero"` // its group's count was lowered
+}
 
-// The options are part of the allocation's DesiredDescription, which every version stores and sends
-// to nodes. The texts are therefore fixed.
+// Transition returns the desired transition of an allocation of any release.
+func (a *Allocation) Transition() DesiredTransition {
+	switch {
+	case a.Rare == nil:
+		return DesiredTransition{}
+	case a.Rare.DesiredTransition != DesiredTransition{}:
+		return a.Rare.DesiredTransition
+	}
+	return decodeTransition(a.Rare.DesiredDescription)
+}
+
+// Releases up to 0.3.0 read the transition from DesiredDescription, so these texts are fixed.
 const (
 	// RescheduledByUser starts the description of an allocation that a user asked to reschedule.
 	RescheduledByUser = "rescheduled by a user"
@@ -18,11 +33,7 @@ const (
 const AttributeSkipShutdownDelay = "cluster.skip_shutdown_delay"
 
 // SkipsShutdownDelay reports whether a user asked to stop the allocation without its shutdown delay.
-func (a *Allocation) SkipsShutdownDelay() bool {
-	return a.Rare != nil && strings.HasSuffix(a.Rare.DesiredDescription, NoShutdownDelaySuffix)
-}
+func (a *Allocation) SkipsShutdownDelay() bool { return a.Transition().NoShutdownDelay }
 
 // IsRescheduledByUser reports whether a user stopped the allocation in order to reschedule it.
-func (a *Allocation) IsRescheduledByUser() bool {
-	return a.Rare != nil && strings.HasPrefix(a.Rare.DesiredDescription, RescheduledByUser)
-}
+func (a *Allocation) IsRescheduledByUser() bool { return a.Transition().Reschedule }

@@ -111,6 +111,8 @@ type allocationWire struct {
 	PreemptedByAllocation ID   `json:",omitzero"`
 	PreemptedAllocations  []ID `json:",omitempty"`
 	AwaitedAllocations    []ID `json:",omitempty"` // Preemption.Awaited
+
+	DesiredTransition DesiredTransition `json:",omitzero"`
 }
 
 // AllocRestartRequest selects the tasks to restart: one task, all running tasks, or with AllTasks
@@ -439,7 +441,8 @@ func (a *Allocation) MarshalJSON() ([]byte, error) { return json.Marshal(a.wire(
 
 func (a *Allocation) wire() allocationWire {
 	w := allocationWire{AllocationStub: a.Stub(), Job: a.Job, AllocModifyIndex: a.AllocModifyIndex, Passing: a.Passing, Index: a.Index, Role: a.Role, NetworkStatus: a.NetworkStatus,
-		Deregistered: a.Details().Deregistered, PreemptedByAllocation: a.Details().PreemptedBy}
+		Deregistered: a.Details().Deregistered, PreemptedByAllocation: a.Details().PreemptedBy,
+		DesiredTransition: a.Details().DesiredTransition}
 	if p := a.Details().Preemption; p != nil {
 		w.PreemptedAllocations, w.AwaitedAllocations = p.Victims, p.Awaited
 	}
@@ -481,7 +484,7 @@ func (a *Allocation) UnmarshalJSON(text []byte) error {
 
 func (w *allocationWire) extra() *AllocationExtra {
 	r := AllocationExtra{DesiredDescription: w.DesiredDescription, ClientDescription: w.ClientDescription,
-		PreviousAllocation: w.PreviousAllocation, NextAllocation: w.NextAllocation,
+		PreviousAllocation: w.PreviousAllocation, NextAllocation: w.NextAllocation, DesiredTransition: w.DesiredTransition,
 		FollowupEvalID: w.FollowupEvalID, Grants: w.grants(), Deregistered: w.Deregistered, PreemptedBy: w.PreemptedByAllocation}
 	if len(w.PreemptedAllocations)+len(w.AwaitedAllocations) > 0 {
 		r.Preemption = &Preemption{Victims: w.PreemptedAllocations, Awaited: w.AwaitedAllocations}
@@ -490,6 +493,7 @@ func (w *allocationWire) extra() *AllocationExtra {
 		r.Reschedules = w.RescheduleTracker.Events
 	}
 	if r.DesiredDescription+r.ClientDescription == "" && r.PreviousAllocation.IsZero() && r.NextAllocation.IsZero() &&
+		r.DesiredTransition == (DesiredTransition{}) &&
 		r.FollowupEvalID.IsZero() && len(r.Reschedules) == 0 && len(r.Grants) == 0 && r.Deregistered == 0 && r.PreemptedBy.IsZero() && r.Preemption == nil {
 		return nil
 	}

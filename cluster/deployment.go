@@ -1,8 +1,7 @@
 package cluster
 
 import (
-	"strconv"
-	"strings"
+	"cmp"
 	"time"
 )
 
@@ -16,6 +15,7 @@ const (
 )
 
 // RollingBack precedes the job version in the description of a failed deployment that auto-reverts.
+// Releases up to 0.3.0 parse it, so the text is fixed.
 const RollingBack = " - rolling back to job version "
 
 // Deployment is the rolling update to one job version. Each batch of replacements waits until the
@@ -31,6 +31,8 @@ type Deployment struct {
 	TaskGroups         map[string]DeploymentGroup
 	Status             string
 	StatusDescription  string
+	StatusReason       StatusReason `json:",omitzero"` // read it with Reason
+	RollbackTo         *uint64      `json:",omitzero"` // read it with RollbackVersion
 	CreateIndex        uint64
 	ModifyIndex        uint64
 	CreateTime         int64
@@ -45,11 +47,15 @@ func (d *Deployment) Active() bool {
 // RollbackVersion returns the job version that the failed deployment rolls back to, or nil if it does
 // not roll back.
 func (d *Deployment) RollbackVersion() *uint64 {
-	_, text, back := strings.Cut(d.StatusDescription, RollingBack)
-	if version, err := strconv.ParseUint(text, 10, 64); back && err == nil {
-		return &version
+	if d.RollbackTo != nil {
+		return new(*d.RollbackTo)
 	}
-	return nil
+	return decodeRollbackVersion(d.StatusDescription)
+}
+
+// Reason returns the status reason of a deployment of any release, or "".
+func (d *Deployment) Reason() StatusReason {
+	return cmp.Or(d.StatusReason, decodeStatusReason(d.StatusDescription))
 }
 
 // AwaitsPromotion reports whether the canaries of a group must be promoted before the deployment

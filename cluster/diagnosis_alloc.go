@@ -95,7 +95,7 @@ func (e *DiagnosisInput) hasRecovered(a *Allocation) bool {
 func (a *Allocation) healthcheckPassedSince(since int64) bool {
 	return slices.ContainsFunc(a.TaskStates, func(t TaskState) bool {
 		return slices.ContainsFunc(t.Events, func(e TaskEvent) bool {
-			return e.Time > since && e.Type == EventHookMessage && e.Details != nil && e.Details.Message == HealthcheckPasses
+			return e.Time > since && e.Type == EventHookMessage && e.cause() == CauseNone
 		})
 	})
 }

@@ -102,28 +102,31 @@ func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c 
 			c.Remedies = append(c.Remedies, Remedy{command, text})
 		}
 	}
-	port := ""
-	for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
-		if strings.HasPrefix(dimension, "network: ") {
-			port = dimension
+	port, portHolder := "", ""
+	for _, r := range m.Exhausted() {
+		switch r.Code {
+		case PlacementPortInUse:
+			port, portHolder = fmt.Sprintf("%s=%d", r.PortLabel, r.Port), r.Holder
+		case PlacementNoDynamicPort:
+			port = r.Text()
 		}
 	}
-	volumes := map[CauseCode]string{}
-	for _, reason := range slices.Sorted(maps.Keys(m.ConstraintFiltered)) {
-		volumes[VolumeCause(reason)] = cmp.Or(volumes[VolumeCause(reason)], reason)
+	volumes := map[CauseCode]*PlacementReason{}
+	for _, r := range m.Filtered() {
+		volumes[r.volumeCause()] = cmp.Or(volumes[r.volumeCause()], &r.PlacementReason)
 	}
 	volume := cmp.Or(volumes[CauseVolumeTaken], volumes[CauseWaitsForNode], volumes[CauseVolumeMissing])
 	switch {
-	case volume != "":
-		c.Code, c.Text = VolumeCause(volume), DisplayReason(volume)
+	case volume != nil:
+		c.Code, c.Text = volume.volumeCause(), volume.Text()
 		if c.Code == CauseVolumeMissing {
 			c.Text = "no eligible node has the volume: " + c.Text
 		}
-		add("", VolumeAdvice(volume, e.Job.Namespace))
+		add("", volume.Advice(e.Job.Namespace))
 	case port != "" && m.NodesExhausted > 0:
-		c.Code, c.Text = CausePortTaken, fmt.Sprintf("port %s of group %q is in use on every eligible node", strings.TrimPrefix(port, "network: reserved port collision "), g.Name)
-		if who := m.PortHolders[port]; who != "" {
-			c.Text += ", by " + who
+		c.Code, c.Text = CausePortTaken, fmt.Sprintf("port %s of group %q is in use on every eligible node", port, g.Name)
+		if portHolder != "" {
+			c.Text += ", by " + portHolder
 		}
 		add("", "stop whatever uses the port, remove the static port number from the job file to get a dynamic one, or run fewer allocations than there are nodes")
 	case m.NodesExhausted > 0:
@@ -149,7 +152,7 @@ func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c 
 	// The details list the other reasons, without repeating the one in the text.
 	m.NodesExhausted, m.ClassExhausted, m.ClassFiltered, m.DimensionExhausted = 0, nil, nil, nil
 	m.ConstraintFiltered = maps.Clone(m.ConstraintFiltered)
-	delete(m.ConstraintFiltered, volume)
+	delete(m.ConstraintFiltered, volume.Key())
 	if m.NodesEvaluated > 0 || c.Code != CauseNoNode {
 		c.Details = m.Reasons(e.Job.Namespace)
 	}
@@ -210,7 +213,11 @@ func (e *DiagnosisInput) addIneligibleNodes(c *Cause) {
 			continue
 		}
 		if len(closed) < 5 {
-			closed = append(closed, n.Name+strings.Replace(n.UnavailableClause(), reasonNodeIneligible, ", which is ineligible", 1))
+			clause := n.UnavailableClause()
+			if state := n.Unavailability(); state == UnavailableIneligible {
+				clause = state.clause()
+			}
+			closed = append(closed, n.Name+clause)
 		}
 		if n.Status == NodeStatusReady && n.DrainStrategy == nil && len(c.Remedies) < 4 {
 			c.Remedies = append(c.Remedies, Remedy{"cluster node eligibility -enable " + ShellWord(n.Name), "makes that node eligible again"})

@@ -49,8 +49,9 @@ func (c Code) Status() int {
 
 // Error is an error with a Code. Its message is complete, and callers print it unchanged.
 type Error struct {
-	Code Code
-	err  error
+	Code   Code
+	reason ErrorReason
+	err    error
 }
 
 // Errorf returns an error of the given class. The format can wrap a cause with %w.

@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Evaluation statuses.
 const (
@@ -33,17 +36,18 @@ const (
 // Evaluation is a request to schedule one job, and afterwards the record of the result.
 type Evaluation struct {
 	ID                ID
-	Namespace         string `json:",omitzero"`
-	Priority          int    `json:",omitzero"`
-	Type              string `json:",omitzero"` // the job's type
-	TriggeredBy       string `json:",omitzero"`
-	JobID             string `json:",omitzero"`
-	JobModifyIndex    uint64 `json:",omitzero"`
-	NodeID            ID     `json:",omitzero"`
-	NodeModifyIndex   uint64 `json:",omitzero"`
-	DeploymentID      ID     `json:",omitzero"`
-	Status            string `json:",omitzero"`
-	StatusDescription string `json:",omitzero"`
+	Namespace         string       `json:",omitzero"`
+	Priority          int          `json:",omitzero"`
+	Type              string       `json:",omitzero"` // the job's type
+	TriggeredBy       string       `json:",omitzero"`
+	JobID             string       `json:",omitzero"`
+	JobModifyIndex    uint64       `json:",omitzero"`
+	NodeID            ID           `json:",omitzero"`
+	NodeModifyIndex   uint64       `json:",omitzero"`
+	DeploymentID      ID           `json:",omitzero"`
+	Status            string       `json:",omitzero"`
+	StatusDescription string       `json:",omitzero"`
+	StatusReason      StatusReason `json:",omitzero"` // read it with Reason
 	// unix nanoseconds; 0: immediately. A time in JSON, see MarshalJSON
 	WaitUntil    int64 `json:"-"`
 	NextEval     ID    `json:",omitzero"`
@@ -65,6 +69,21 @@ func (j *Job) NewEval(id ID, trigger string, now time.Time) Evaluation {
 		ID: id, Namespace: j.Namespace, Priority: j.Priority, Type: j.Type, TriggeredBy: trigger, JobID: j.ID,
 		JobModifyIndex: j.JobModifyIndex, Status: EvalPending, CreateTime: now.UnixNano(), ModifyTime: now.UnixNano(),
 	}
+}
+
+// StatusReason is the code for a StatusDescription that decisions depend on. It is replaced together
+// with the description. The values are stored, so they never change.
+type StatusReason string
+
+// Status reasons.
+const (
+	StatusManualStep   StatusReason = "manual_step"    // the evaluation is for a user's change to a deployment
+	StatusFailedByUser StatusReason = "failed_by_user" // a user failed the deployment
+)
+
+// Reason returns the status reason of an evaluation of any release, or "".
+func (e *Evaluation) Reason() StatusReason {
+	return cmp.Or(e.StatusReason, decodeStatusReason(e.StatusDescription))
 }
 
 // Done reports whether the evaluation is neither pending nor blocked.
@@ -89,4 +108,7 @@ type AllocMetric struct {
 	Free               Capacity       `json:",omitzero"` // the most that any node had free in those dimensions
 
 	PortHolders map[string]string `json:",omitempty"` // the holder of each exhausted port, by dimension
+	// PlacementReasons are the typed forms of the keys of ConstraintFiltered and DimensionExhausted.
+	// Older data lacks them, so read them with Filtered and Exhausted.
+	PlacementReasons map[string]PlacementReason `json:",omitempty"`
 }

@@ -1,11 +1,9 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 )
 
 // Reasons formats the placement failure of a job in the namespace as the sentences that Nomad's CLI
@@ -27,14 +25,10 @@ func (m AllocMetric) Reasons(namespace string) []string {
 	for _, class := range slices.Sorted(maps.Keys(m.ClassFiltered)) {
 		add("Class %q: %s excluded by filter", class, nodeCount(m.ClassFiltered[class]))
 	}
-	for _, constraint := range slices.Sorted(maps.Keys(m.ConstraintFiltered)) {
-		add("Constraint \"%s\": %s excluded by filter", DisplayReason(constraint), nodeCount(m.ConstraintFiltered[constraint]))
-		_, remedy := cutOptionRemedy(constraint)
-		if advice := cmp.Or(remedy, VolumeAdvice(constraint, namespace), NetworkAdvice(constraint)); advice != "" {
+	for _, r := range m.Filtered() {
+		add("Constraint \"%s\": %s excluded by filter", r.Text(), nodeCount(r.Nodes))
+		if advice := r.Advice(namespace); advice != "" {
 			add("%s", advice)
-		}
-		if constraint == "missing drivers" {
-			add("`cluster node status -verbose NODE` shows why each driver is unavailable")
 		}
 	}
 	if m.NodesExhausted > 0 {
@@ -43,40 +37,13 @@ func (m AllocMetric) Reasons(namespace string) []string {
 	for _, class := range slices.Sorted(maps.Keys(m.ClassExhausted)) {
 		add("Class %q exhausted on %s", class, nodeCount(m.ClassExhausted[class]))
 	}
-	for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
-		add("Dimension %q exhausted on %s%s", dimension, nodeCount(m.DimensionExhausted[dimension]), m.shortage(dimension))
-		if who := m.PortHolders[dimension]; who != "" {
-			add("The port is in use by %s", who)
+	for _, r := range m.Exhausted() {
+		add("Dimension %q exhausted on %s%s", r.Text(), nodeCount(r.Nodes), m.shortage(r.Detail))
+		if r.Holder != "" {
+			add("The port is in use by %s", r.Holder)
 		}
 	}
 	return reasons
-}
-
-// DisplayReason rewords a key of AllocMetric.ConstraintFiltered for display. The keys themselves are
-// fixed: they are stored, and servers and clients of version 0.2.0 match on them.
-func DisplayReason(reason string) string {
-	if reason == NoNetworks {
-		return "bridge networking is not supported"
-	}
-	if problem, remedy := cutOptionRemedy(reason); remedy != "" {
-		return problem
-	}
-	if rest, taken := strings.CutPrefix(reason, reasonVolumeInUse); taken {
-		if name, holder, other := strings.Cut(rest, `": `); other {
-			return fmt.Sprintf(`host volume %s" allows one allocation at a time and is in use by %s`, name, strings.TrimSuffix(holder, reasonHolderSuffix))
-		}
-		return "host volume " + rest + " allows one allocation at a time"
-	}
-	if !strings.HasPrefix(reason, "host volume ") {
-		return reason
-	}
-	return strings.NewReplacer(
-		reasonVolumePending, " is still pending: create it again to finish",
-		reasonVolumeBound, ", which the allocation used before, is on node ",
-		reasonNodeDraining, ", which is draining",
-		reasonNodeIneligible, ", which is ineligible",
-		", which is gone", ", which was removed",
-	).Replace(reason)
 }
 
 // shortage describes the requested and the free amount of a dimension, or returns "" if the servers

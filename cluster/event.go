@@ -136,10 +136,10 @@ func (e TaskEvent) DisplayMessage() string {
 	case EventSiblingFailed:
 		return fmt.Sprintf("Task's sibling %q failed", d.Message)
 	case EventHookMessage:
-		switch d.Message {
-		case HealthcheckFails:
+		switch e.cause() {
+		case CauseCheckFailing:
 			return "The image's HEALTHCHECK is failing"
-		case HealthcheckPasses:
+		case CauseNone:
 			return "The image's HEALTHCHECK is passing again"
 		}
 	}

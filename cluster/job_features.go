@@ -1,30 +1,71 @@
-// This file finds the job settings that release 0.2.0 would ignore. A job that has one is accepted
+// This file finds the job settings that older releases would ignore. A job that has one is accepted
 // only if all servers support it, and is placed only on nodes that do.
 
 package cluster
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// AttributeJobFeatures marks nodes that support the settings of [TaskGroup.GatedFeature].
+// AttributeJobFeatures is the node attribute with the highest feature level that the agent supports.
 const AttributeJobFeatures = "cluster.job_features"
 
-// GatedFeature names a setting of the job that release 0.2.0 does not support, or returns "".
-func (j *Job) GatedFeature() string {
-	for i := range j.TaskGroups {
-		if name := j.TaskGroups[i].GatedFeature(); name != "" {
-			return name
-		}
-	}
-	return when(j.Update.StopFirst, "stop_first")
+// featureLevels has an entry for each release that added job settings, starting at level 1. Each
+// names a setting of its level that the group uses, or returns "". A released level never changes.
+var featureLevels = []func(*TaskGroup) string{
+	(*TaskGroup).level1Feature, // 0.3.0
 }
 
-// GatedFeature names a setting of the group that release 0.2.0 does not support, or returns "".
+// NewestFeatureLevel returns the highest feature level that this version supports.
+func NewestFeatureLevel() int { return len(featureLevels) }
+
+// FeatureLevel returns the highest feature level that the node supports, which is 0 up to 0.2.0.
+func (n *Node) FeatureLevel() int {
+	level, _ := strconv.Atoi(n.Attributes[AttributeJobFeatures])
+	return level
+}
+
+// FeatureLevel returns the feature level that the job needs, and a setting that needs it. Every
+// release supports level 0.
+func (j *Job) FeatureLevel() (level int, setting string) {
+	for i := range j.TaskGroups {
+		if needed, name := j.TaskGroups[i].FeatureLevel(); needed > level {
+			level, setting = needed, name
+		}
+	}
+	if level == 0 && j.Update.StopFirst {
+		return 1, "stop_first"
+	}
+	return level, setting
+}
+
+// FeatureLevel is like [Job.FeatureLevel] for one group.
+func (g *TaskGroup) FeatureLevel() (level int, setting string) {
+	for i, find := range slices.Backward(featureLevels) {
+		if name := find(g); name != "" {
+			return i + 1, name
+		}
+	}
+	return 0, ""
+}
+
+// GatedFeature returns the setting that [Job.FeatureLevel] names, or "".
+func (j *Job) GatedFeature() string {
+	_, setting := j.FeatureLevel()
+	return setting
+}
+
+// GatedFeature returns the setting that [TaskGroup.FeatureLevel] names, or "".
 func (g *TaskGroup) GatedFeature() string {
+	_, setting := g.FeatureLevel()
+	return setting
+}
+
+func (g *TaskGroup) level1Feature() string {
 	for i := range g.Tasks {
-		if name := g.Tasks[i].gatedFeature(); name != "" {
+		if name := g.Tasks[i].level1Feature(); name != "" {
 			return name
 		}
 	}
@@ -34,10 +75,10 @@ func (g *TaskGroup) GatedFeature() string {
 	case g.StopsFirst():
 		return "stop_first"
 	}
-	return gatedNetworkFeature(g.Networks)
+	return level1NetworkFeature(g.Networks)
 }
 
-func (t *Task) gatedFeature() string {
+func (t *Task) level1Feature() string {
 	switch {
 	case t.RestartPolicy.OnlyOnFailure:
 		return "only_on_failure"
@@ -54,10 +95,10 @@ func (t *Task) gatedFeature() string {
 	case t.HasUnlimitedMemory():
 		return "memory_hard_limit = -1"
 	}
-	return gatedNetworkFeature(t.Resources.Networks)
+	return level1NetworkFeature(t.Resources.Networks)
 }
 
-func gatedNetworkFeature(networks []Network) string {
+func level1NetworkFeature(networks []Network) string {
 	for i := range networks {
 		n := &networks[i]
 		if len(n.Attachments) > 0 {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -81,27 +80,8 @@ func (g *TaskGroup) HostNetworks() []string {
 	return slices.Sorted(maps.Keys(named))
 }
 
-// missingNetworkPrefix starts the result of NoHostNetwork.
-const missingNetworkPrefix = "missing host network "
-
 // NoHostNetwork returns the placement failure reason for a node that lacks the named host network.
-func NoHostNetwork(name string) string { return missingNetworkPrefix + strconv.Quote(name) }
-
-// NetworkAdvice returns the remedy for a placement failure reason, or "" if the reason is not about
-// networks.
-func NetworkAdvice(reason string) string {
-	if reason == NoNetworks {
-		return "bridge networking requires Linux and an up-to-date agent that runs as root"
-	}
-	if strings.HasPrefix(reason, missingAddressPrefix) {
-		return "set the port's host_ip to an address of a node, or remove it to publish on all addresses"
-	}
-	name, found := strings.CutPrefix(reason, missingNetworkPrefix)
-	if !found {
-		return ""
-	}
-	return fmt.Sprintf("add it to a node's configuration: client { host_network %s { interface = \"…\" } }", name)
-}
+func NoHostNetwork(name string) string { return reasonMissingNetwork + strconv.Quote(name) }
 
 // AddressPorts holds ports that are bound to specific addresses of a node, by address. Values are
 // immutable, and nil is empty.

@@ -31,6 +31,7 @@ type Stop struct {
 	ID          ID
 	Description string // the reason, for display
 	Lost        bool   // its node is gone, so the client status becomes lost too
+	Transition  DesiredTransition
 }
 
 // Update moves an allocation to the plan's job version in place. It keeps its ID, node and ports.

@@ -36,11 +36,8 @@ func (n *Node) CanPublishOn(address netip.Addr) bool {
 	return address.IsLoopback() || n.hasAddress(address.String()) || slices.Contains(strings.Split(n.Attributes[AttributeAddresses], ","), address.String())
 }
 
-// missingAddressPrefix starts the result of NoHostIP.
-const missingAddressPrefix = "missing host IP "
-
 // NoHostIP returns the placement failure reason for a node that lacks a port's host_ip.
-func NoHostIP(address netip.Addr) string { return missingAddressPrefix + address.String() }
+func NoHostIP(address netip.Addr) string { return reasonMissingAddress + address.String() }
 
 // SharesDefaultPorts reports whether a port that is bound to one address of the node conflicts with the
 // same port on the default network. Only the other addresses of host networks have separate ports.

@@ -48,36 +48,29 @@ type Requirement struct {
 	check  optionCheck
 }
 
-// optionCheck returns why a node cannot run an option's value, as "problem; remedy", or "".
-type optionCheck func(value string, d nodeDriver) string
+// optionCheck returns why a node cannot run an option's value, or the zero value.
+type optionCheck func(value string, d nodeDriver) optionProblem
 
-// optionReasonPrefix starts the placement failure reasons of unmet requirements.
-const optionReasonPrefix = "option "
+type optionProblem struct{ detail, remedy string }
 
-// Unmet returns the placement failure reason if the node cannot run the setting, and otherwise "".
-// The reason ends with a remedy. A value that depends on the allocation counts as met unless the
-// rest of it decides the matter.
-func (r *Requirement) Unmet(n *Node) string {
+// Unmet returns the key of the result of Check, which ends with a remedy, or "".
+func (r *Requirement) Unmet(n *Node) string { return r.Check(n).Key() }
+
+// Check returns why the node cannot run the setting, or nil. A value that depends on the allocation
+// counts as met unless the rest of it decides the matter.
+func (r *Requirement) Check(n *Node) *PlacementReason {
 	d := nodeDriver{n, n.actualDriver(r.driver)}
 	if d.name != "docker" && slices.Contains(imageDrivers, r.driver) && r.Option != "network" {
-		return "" // a custom driver, with its own options
+		return nil // a custom driver, with its own options
 	}
 	value := r.value
 	if strings.Contains(value, "${") {
 		value = Scope{node: n}.Interpolate(value)
 	}
-	if lack := r.check(value, d); lack != "" {
-		return fmt.Sprintf("%s%s of task %q: %s", optionReasonPrefix, r.Option, r.Task, lack)
+	if p := r.check(value, d); p != (optionProblem{}) {
+		return &PlacementReason{Code: PlacementOption, Task: r.Task, Option: r.Option, Detail: p.detail, Remedy: p.remedy}
 	}
-	return ""
-}
-
-// cutOptionRemedy splits the reason for an unmet requirement. Other reasons have no remedy.
-func cutOptionRemedy(reason string) (problem, remedy string) {
-	if at := strings.LastIndex(reason, "; "); at >= 0 && strings.HasPrefix(reason, optionReasonPrefix) {
-		return reason[:at], reason[at+2:]
-	}
-	return reason, ""
+	return nil
 }
 
 // actualDriver returns the name of the driver that runs a driver's tasks on the node. It differs for
@@ -117,8 +110,9 @@ func (d nodeDriver) denies(list, value string) bool {
 func (d nodeDriver) isOlder() bool { return d.node.Attributes[AttributeTaskOptions] == "" }
 
 // notAllowed returns the problem of a value that the node's plugin config does not allow.
-func (d nodeDriver) notAllowed(value, setting string) string {
-	return fmt.Sprintf("%.100s is not allowed; set %s in a node's plugin %q config", value, setting, d.name)
+func (d nodeDriver) notAllowed(value, setting string) optionProblem {
+	return optionProblem{fmt.Sprintf("%.100s is not allowed", value),
+		"set " + setting + ` in a node's plugin "` + d.name + `" config`}
 }
 
 // Requirements returns the settings of the group's tasks that depend on the node.
@@ -164,41 +158,43 @@ func (l *requirementList) each(option string, check optionCheck) {
 // addIsolated adds the requirements of an exec, exec2, java or qemu task.
 func (l *requirementList) addIsolated() {
 	l.each("cap_add", checkCapability)
-	l.each("unveil", func(value string, d nodeDriver) string {
+	l.each("unveil", func(value string, d nodeDriver) optionProblem {
 		return when(d.attribute(AttributeUnveilByTask) == "false", d.notAllowed(value, "unveil_by_task = true"))
 	})
 	if l.t.Driver != "qemu" {
 		return
 	}
-	l.each("emulator", func(value string, d nodeDriver) string {
+	l.each("emulator", func(value string, d nodeDriver) optionProblem {
 		return when(d.denies(AttributeAllowEmulators, value), d.notAllowed(value, "emulators_allowlist"))
 	})
-	l.each("args", func(value string, d nodeDriver) string {
+	l.each("args", func(value string, d nodeDriver) optionProblem {
 		return when(strings.HasPrefix(value, "-") && d.denies(AttributeAllowQemuArgs, value), d.notAllowed(value, "args_allowlist"))
 	})
-	l.each("accelerator", func(value string, d nodeDriver) string {
-		return when(value == "kvm" && d.attribute(AttributeKVM) == "false", `kvm requires /dev/kvm; enable virtualization on a node, or use "tcg"`)
+	l.each("accelerator", func(value string, d nodeDriver) optionProblem {
+		return when(value == "kvm" && d.attribute(AttributeKVM) == "false",
+			optionProblem{"kvm requires /dev/kvm", `enable virtualization on a node, or use "tcg"`})
 	})
 }
 
-// when returns text if the condition holds, and otherwise "".
-func when(condition bool, text string) string {
+// when returns value if the condition holds, and otherwise the zero value.
+func when[T any](condition bool, value T) (zero T) {
 	if condition {
-		return text
+		return value
 	}
-	return ""
+	return zero
 }
 
-func needsUpgrade(_ string, d nodeDriver) string {
-	return when(d.isOlder(), "the agent's version does not support it; upgrade a node")
+func needsUpgrade(_ string, d nodeDriver) optionProblem {
+	return when(d.isOlder(), optionProblem{"the agent's version does not support it", "upgrade a node"})
 }
 
-func checkJoinsNetworks(_ string, d nodeDriver) string {
-	return when(d.attribute(AttributeJoinsNetworks) == "false", "the driver cannot join the group's network, as with a rootless or remote Docker Engine; "+
-		"use a node on which it runs as root, or remove mode from the network block")
+func checkJoinsNetworks(_ string, d nodeDriver) optionProblem {
+	return when(d.attribute(AttributeJoinsNetworks) == "false", optionProblem{
+		"the driver cannot join the group's network, as with a rootless or remote Docker Engine",
+		"use a node on which it runs as root, or remove mode from the network block"})
 }
 
-func checkCapability(value string, d nodeDriver) string {
+func checkCapability(value string, d nodeDriver) optionProblem {
 	name := strings.TrimPrefix(strings.ToLower(value), "cap_")
 	return when(d.denies(AttributeAllowCaps, name) && d.denies(AttributeAllowCaps, "all"), d.notAllowed(value, "allow_caps"))
 }

@@ -19,15 +19,16 @@ func (d nodeDriver) deniesPrivileged() bool { return d.attribute(AttributePrivil
 
 // needsEngine returns the problem of a value that the built-in runtime lacks, unless the node has
 // Docker Engine or the value is not known yet.
-func (d nodeDriver) needsEngine(value, alternative string) string {
+func (d nodeDriver) needsEngine(value, alternative string) optionProblem {
 	if d.hasEngine() || strings.HasPrefix(value, "${") {
-		return ""
+		return optionProblem{}
 	}
-	return fmt.Sprintf(`%.100s requires Docker Engine; %s, or install Docker on a node and set engine = "docker" in its plugin "docker" config`, value, alternative)
+	return optionProblem{fmt.Sprintf("%.100s requires Docker Engine", value),
+		alternative + `, or install Docker on a node and set engine = "docker" in its plugin "docker" config`}
 }
 
 // needsHostVolumes returns the problem of a mount that the node's operator must enable.
-func (d nodeDriver) needsHostVolumes(what string) string {
+func (d nodeDriver) needsHostVolumes(what string) optionProblem {
 	return when(d.attribute("volumes.enabled") == "false", d.notAllowed(what, "volumes { enabled = true }"))
 }
 
@@ -39,15 +40,15 @@ func (l *requirementList) addContainer() {
 	config := l.t.Config
 	l.each("runtime", checkRuntime)
 	if slices.Equal(configStrings(config["entrypoint"]), []string{""}) {
-		l.add("entrypoint", "", func(value string, d nodeDriver) string { return when(!d.hasEngine(), needsUpgrade(value, d)) })
+		l.add("entrypoint", "", func(value string, d nodeDriver) optionProblem { return when(!d.hasEngine(), needsUpgrade(value, d)) })
 	}
-	l.each("pids_limit", func(value string, d nodeDriver) string {
+	l.each("pids_limit", func(value string, d nodeDriver) optionProblem {
 		limit, _ := strconv.ParseInt(d.attribute(AttributePidsLimit), 10, 64)
 		wanted, _ := strconv.ParseInt(value, 10, 64)
 		return when(limit > 0 && (wanted > limit || wanted < 0), d.notAllowed(value, "a higher pids_limit"))
 	})
 	if slices.ContainsFunc(configBlocks(config["storage_opt"]), func(block map[string]any) bool { return len(block) > 0 }) {
-		l.add("storage_opt", "a limit on the writable layer", func(value string, d nodeDriver) string {
+		l.add("storage_opt", "a limit on the writable layer", func(value string, d nodeDriver) optionProblem {
 			return d.needsEngine(value, "remove the option")
 		})
 	}
@@ -65,20 +66,22 @@ func (l *requirementList) addContainer() {
 // checkPlatform requires a value to equal one of the node's attributes, because a node pulls images
 // for its own platform.
 func checkPlatform(attributes ...string) optionCheck {
-	return func(value string, d nodeDriver) string {
+	return func(value string, d nodeDriver) optionProblem {
 		matches := strings.Contains(value, "${") || slices.ContainsFunc(attributes, func(key string) bool { return d.node.Attributes[key] == value })
-		return cmp.Or(needsUpgrade(value, d), when(!matches, fmt.Sprintf("%.100s is not the node's platform; remove the option, or add such a node", value)))
+		return cmp.Or(needsUpgrade(value, d), when(!matches, optionProblem{fmt.Sprintf("%.100s is not the node's platform", value),
+			"remove the option, or add such a node"}))
 	}
 }
 
-func checkRuntime(value string, d nodeDriver) string {
+func checkRuntime(value string, d nodeDriver) optionProblem {
 	switch {
 	case d.denies(AttributeAllowRuntimes, value):
 		return d.notAllowed(value, "allow_runtimes")
 	case value == "runc":
-		return ""
+		return optionProblem{}
 	case d.hasEngine() && d.denies("runtimes", value):
-		return fmt.Sprintf("Docker Engine has no runtime %.100s; add it to the engine on a node, or remove the option", value)
+		return optionProblem{fmt.Sprintf("Docker Engine has no runtime %.100s", value),
+			"add it to the engine on a node, or remove the option"}
 	}
 	return d.needsEngine(value, "remove the option and request any GPU with a device block in resources")
 }
@@ -93,17 +96,17 @@ func (l *requirementList) addContainerNetwork() {
 	case owner == nil:
 		l.add("network_mode", mode, checkNetworkMode)
 	default:
-		l.add("network_mode", ownerMode, func(ownerMode string, d nodeDriver) string {
+		l.add("network_mode", ownerMode, func(ownerMode string, d nodeDriver) optionProblem {
 			if strings.HasPrefix(mode, "task:") || !d.hasEngine() {
 				return cmp.Or(needsUpgrade(mode, d), when(ownerMode == NetworkNone,
 					d.needsEngine("joining a container without a network", `set mode = "none" in the group's network block instead`)))
 			}
-			return ""
+			return optionProblem{}
 		})
 	}
 	l.each(t.macOption(), needsUpgrade)
 	if t.MACAddress() != "" && g.otherMACAddress(t) != nil {
-		l.add(t.macOption(), "a MAC address for each task", func(value string, d nodeDriver) string {
+		l.add(t.macOption(), "a MAC address for each task", func(value string, d nodeDriver) optionProblem {
 			return d.needsEngine(value, "set it in only one task of the group")
 		})
 	}
@@ -115,9 +118,9 @@ func (l *requirementList) addContainerNetwork() {
 	}
 }
 
-func checkNetworkMode(mode string, d nodeDriver) string {
+func checkNetworkMode(mode string, d nodeDriver) optionProblem {
 	if slices.Contains([]string{"", "default", NetworkBridge, NetworkHost, NetworkNone}, mode) {
-		return ""
+		return optionProblem{}
 	}
 	return d.needsEngine(mode, `use network { mode = "bridge" } in the group, which its tasks share`)
 }
@@ -129,12 +132,12 @@ func (l *requirementList) addContainerMounts() {
 		if source, _, _ := strings.Cut(text, ":"); volumeDriver != "" && !path.IsAbs(source) && !strings.HasPrefix(source, "${") {
 			l.add("volume_driver", volumeDriver, checkVolumeDriver)
 		}
-		l.add("volumes", text, func(text string, d nodeDriver) string {
+		l.add("volumes", text, func(text string, d nodeDriver) optionProblem {
 			parts := append(strings.Split(text, ":"), "", "")
 			return cmp.Or(l.checkBindSource(parts[0], d), checkVolumeModes(parts[2], d))
 		})
 	}
-	l.each("tmpfs", func(_ string, d nodeDriver) string { return d.needsHostVolumes("a tmpfs") })
+	l.each("tmpfs", func(_ string, d nodeDriver) optionProblem { return d.needsHostVolumes("a tmpfs") })
 	for _, option := range []string{"mount", "mounts"} {
 		for _, mount := range configBlocks(config[option]) {
 			l.addMount(option, mount)
@@ -147,13 +150,13 @@ func (l *requirementList) addMount(option string, mount map[string]any) {
 	case "bind":
 		l.add(option, configValue(mount["source"]), l.checkBindSource)
 	case "tmpfs":
-		l.add(option, "a tmpfs", func(what string, d nodeDriver) string { return d.needsHostVolumes(what) })
+		l.add(option, "a tmpfs", func(what string, d nodeDriver) optionProblem { return d.needsHostVolumes(what) })
 	case "", "volume":
 		for _, options := range configBlocks(mount["volume_options"]) {
 			for _, driver := range configBlocks(options["driver_config"]) {
 				l.add(option, configValue(driver["name"]), checkVolumeDriver)
 				if slices.ContainsFunc(configBlocks(driver["options"]), func(block map[string]any) bool { return len(block) > 0 }) {
-					l.add(option, "a volume with driver options", func(what string, d nodeDriver) string {
+					l.add(option, "a volume with driver options", func(what string, d nodeDriver) optionProblem {
 						return cmp.Or(d.needsHostVolumes(what), d.needsEngine(what, useHostVolume))
 					})
 				}
@@ -164,12 +167,12 @@ func (l *requirementList) addMount(option string, mount map[string]any) {
 
 const useHostVolume = "mount the storage on the node and declare it as a host_volume"
 
-func checkVolumeDriver(name string, d nodeDriver) string {
+func checkVolumeDriver(name string, d nodeDriver) optionProblem {
 	return when(name != "" && name != "local", d.needsEngine(name, useHostVolume))
 }
 
 // checkBindSource requires host volumes for a source that is certainly outside the allocation.
-func (l *requirementList) checkBindSource(source string, d nodeDriver) string {
+func (l *requirementList) checkBindSource(source string, d nodeDriver) optionProblem {
 	outside := path.IsAbs(source) && !strings.Contains(source, "_ALLOC_ID}")
 	if rest, up := strings.CutPrefix(path.Clean(source)+"/", "../"); up && !strings.Contains(source, "${") {
 		outside = !strings.HasPrefix(rest, "alloc/") && !strings.HasPrefix(rest, l.t.Name+"/")
@@ -177,12 +180,13 @@ func (l *requirementList) checkBindSource(source string, d nodeDriver) string {
 	return when(outside, d.needsHostVolumes("the host path "+source))
 }
 
-func checkVolumeModes(modes string, d nodeDriver) string {
+func checkVolumeModes(modes string, d nodeDriver) optionProblem {
 	for mode := range strings.SplitSeq(modes, ",") {
 		switch mode {
 		case "noexec", "nosuid", "nodev", "U":
 			if d.attribute(AttributeMountFlags) != "true" {
-				return fmt.Sprintf("mode %s requires the built-in runtime of an up-to-date agent and supervisor; remove the mode, or use such a node", mode)
+				return optionProblem{fmt.Sprintf("mode %s requires the built-in runtime of an up-to-date agent and supervisor", mode),
+					"remove the mode, or use such a node"}
 			}
 		case "exec", "suid", "dev", "bind", "rbind", "copy":
 			if d.isOlder() {
@@ -190,22 +194,22 @@ func checkVolumeModes(modes string, d nodeDriver) string {
 			}
 		}
 	}
-	return ""
+	return optionProblem{}
 }
 
 func (l *requirementList) addContainerPrivileges() {
-	l.each("privileged", func(value string, d nodeDriver) string {
+	l.each("privileged", func(value string, d nodeDriver) optionProblem {
 		return when(value == "true" && d.deniesPrivileged(), d.notAllowed("a privileged container", "allow_privileged = true"))
 	})
 	l.each("cap_add", checkCapability)
 	l.each("security_opt", checkSecurityOpt)
 	for _, alias := range [][2]string{{"selinux_opts", "label="}, {"apparmor_profile", "apparmor="}, {"seccomp_profile", "seccomp="}} {
-		l.each(alias[0], func(value string, d nodeDriver) string { return checkSecurityOpt(alias[1]+value, d) })
+		l.each(alias[0], func(value string, d nodeDriver) optionProblem { return checkSecurityOpt(alias[1]+value, d) })
 	}
 	for _, kind := range []string{"pid", "ipc", "uts", "userns"} {
 		l.each(kind+"_mode", checkNamespaceMode(kind))
 	}
-	l.each("userns", func(mode string, d nodeDriver) string {
+	l.each("userns", func(mode string, d nodeDriver) optionProblem {
 		if mode == "host" {
 			return checkNamespaceMode("userns")(mode, d)
 		}
@@ -213,30 +217,31 @@ func (l *requirementList) addContainerPrivileges() {
 	})
 }
 
-func checkSecurityOpt(value string, d nodeDriver) string {
+func checkSecurityOpt(value string, d nodeDriver) optionProblem {
 	name, setting, _ := strings.Cut(strings.Replace(value, ":", "=", 1), "=")
 	switch {
 	case strings.Contains(name, "${"), name == "no-new-privileges" && (setting == "" || setting == "true"):
-		return ""
+		return optionProblem{}
 	case name == "label" && !d.isOlder() && d.attribute(AttributeSELinux) != "true":
-		return ""
+		return optionProblem{}
 	case d.deniesPrivileged():
 		return d.notAllowed(value, "allow_privileged = true")
 	case name == "no-new-privileges", name == "seccomp", name == "label" && setting == "disable", setting == "unconfined" && name != "label":
-		return ""
+		return optionProblem{}
 	case name == "apparmor":
 		return when(!d.hasEngine() && d.attribute(AttributeAppArmor) != "true",
-			fmt.Sprintf("%.100s requires AppArmor; remove the option, or enable AppArmor on a node and upgrade its agent", value))
+			optionProblem{fmt.Sprintf("%.100s requires AppArmor", value),
+				"remove the option, or enable AppArmor on a node and upgrade its agent"})
 	}
 	return d.needsEngine(value, "remove the option")
 }
 
 // checkNamespaceMode checks pid_mode, ipc_mode, uts_mode or userns_mode.
 func checkNamespaceMode(kind string) optionCheck {
-	return func(mode string, d nodeDriver) string {
+	return func(mode string, d nodeDriver) optionProblem {
 		switch {
 		case mode == "private" || mode == "none":
-			return ""
+			return optionProblem{}
 		case d.deniesPrivileged() && (strings.HasPrefix(mode, "task:") || strings.HasPrefix(mode, "container:") && strings.Contains(mode, "_ALLOC_ID}")):
 			return d.notAllowed(mode, "allow_privileged = true") // no list can have the container's name
 		case d.deniesPrivileged() && d.denies(AttributeAllowedModes+kind, mode):

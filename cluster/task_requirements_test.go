@@ -72,8 +72,10 @@ func TestRequirementsSelectNodes(t *testing.T) {
 			for _, r := range requirements {
 				reason := r.Unmet(n.Node)
 				feasible = feasible && reason == ""
-				if _, remedy := cutOptionRemedy(reason); reason != "" && (remedy == "" || !strings.Contains(reason, r.Option)) {
+				if typed := r.Check(n.Node); typed != nil && (typed.Remedy == "" || !strings.Contains(reason, r.Option)) {
 					t.Errorf("the reason lacks the option or a remedy: %s", reason)
+				} else if decoded := decodeFilterKey(reason); typed != nil && decoded != *typed {
+					t.Errorf("decoded reason = %+v, want %+v", decoded, *typed)
 				}
 			}
 			if feasible {

@@ -139,32 +139,9 @@ func (n *Node) HostVolumes() map[string]HostVolume {
 // volumes.
 const AttributeVolumes = "host_volumes"
 
-// Fragments of the placement failure reasons about volumes. They are stored and matched, so the
-// text is fixed; DisplayReason rewords it.
-const (
-	reasonMissingVolume  = "missing host volume "
-	reasonVolumeInUse    = "one instance at a time may have host volume "
-	reasonVolumeDeleted  = ", which held data before"
-	reasonHolderSuffix   = " has it"
-	reasonVolumePending  = " is not made yet: create it again to go on"
-	reasonVolumeBound    = " that the instance used before is on node "
-	reasonNodeDraining   = ", which is being drained"
-	reasonNodeIneligible = ", which takes nothing new"
-)
-
 // UnavailableClause returns a clause to follow the node's name that explains why it accepts no
 // allocations, or "" if it does.
-func (n *Node) UnavailableClause() string {
-	switch {
-	case n.Status != NodeStatusReady:
-		return ", which is " + n.Status
-	case n.DrainStrategy != nil:
-		return reasonNodeDraining
-	case !n.Ready():
-		return reasonNodeIneligible
-	}
-	return ""
-}
+func (n *Node) UnavailableClause() string { return n.Unavailability().keyClause() }
 
 // NoVolume returns the placement failure reason for a node that lacks the volume.
 func NoVolume(name string) string { return reasonMissingVolume + strconv.Quote(name) }
@@ -179,7 +156,7 @@ func AwaitedVolume(name, node, why string, bound bool) string {
 	if bound {
 		return fmt.Sprintf("host volume %q%s%s%s", name, reasonVolumeBound, node, why)
 	}
-	return fmt.Sprintf("host volume %q%s%s%s", name, onNode, node, why)
+	return fmt.Sprintf("host volume %q%s%s%s", name, reasonVolumeOnNode, node, why)
 }
 
 // UnmadeVolume returns the placement failure reason for a volume that is still pending.
@@ -194,84 +171,6 @@ func TakenVolume(name, holder string) string {
 		return reasonVolumeInUse + strconv.Quote(name)
 	}
 	return fmt.Sprintf("%s%q: %s%s", reasonVolumeInUse, name, holder, reasonHolderSuffix)
-}
-
-// VolumeCause classifies a placement failure reason about a volume. It returns "" for other
-// reasons, and for one that only says that the volume is on another eligible node, because a
-// different reason then applies to that node.
-func VolumeCause(reason string) CauseCode {
-	_, at, _ := strings.Cut(reason, onNode)
-	switch {
-	case strings.HasPrefix(reason, reasonVolumeInUse):
-		return CauseVolumeTaken
-	case strings.HasPrefix(reason, reasonMissingVolume), strings.HasSuffix(reason, reasonVolumePending):
-		return CauseVolumeMissing
-	case strings.HasPrefix(reason, "host volume ") && strings.Contains(at, ","):
-		return CauseWaitsForNode
-	}
-	return ""
-}
-
-// onNode separates the volume from its node in a placement failure reason.
-const onNode = " is on node "
-
-// VolumeAdvice returns the remedy for a placement failure reason of a job in the namespace, or ""
-// if the reason is not about a volume.
-func VolumeAdvice(reason, namespace string) string {
-	if rest, taken := strings.CutPrefix(reason, reasonVolumeInUse); taken {
-		if _, holder, other := strings.Cut(rest, `": `); other {
-			return fmt.Sprintf("it starts automatically once %s has stopped: stop that allocation, or give this group its own volume; set read_only = true if the group only reads", strings.TrimSuffix(holder, reasonHolderSuffix))
-		}
-		return "another allocation of the group is using it: set count = 1, or per_alloc = true for one volume per allocation"
-	}
-	if volume, at, bound := strings.Cut(reason, reasonVolumeBound); bound {
-		node, why, _ := strings.Cut(at, ",")
-		volume = shellVolumeName(strings.TrimPrefix(volume, "host volume "))
-		switch why {
-		case reasonNodeDraining[1:]:
-			return fmt.Sprintf("it stays there until the drain deadline, then waits for the node: `cluster volume move %s -to NODE` moves it to another node, and `cluster node drain -enable -force %s` stops it now", volume, node)
-		case reasonNodeIneligible[1:]:
-			return fmt.Sprintf("it is waiting for that node: make the node eligible with `cluster node eligibility -enable %s`", node)
-		}
-		return "it is waiting for that node and never starts with different data; if the node is lost, restore a backup (`cluster volume restore -h`), or see `cluster volume claim delete -h` for a host_volume in the node's configuration"
-	}
-	if _, at, found := strings.Cut(reason, onNode); found && strings.HasPrefix(reason, "host volume ") {
-		switch node, why, _ := strings.Cut(at, ","); why {
-		case "":
-			return ""
-		case reasonNodeDraining[1:]:
-			return fmt.Sprintf("it is waiting for that node: cancel the drain with `cluster node drain -disable %s`", node)
-		case reasonNodeIneligible[1:]:
-			return fmt.Sprintf("it is waiting for that node: make the node eligible with `cluster node eligibility -enable %s`", node)
-		case " which is gone":
-			return "that node was removed from the cluster: restore a backup (`cluster volume restore -h`)"
-		default:
-			return fmt.Sprintf("it is waiting for that node: `cluster node status %s` shows since when; check that the host is up and reachable", node)
-		}
-	}
-	name, found := strings.CutPrefix(reason, reasonMissingVolume)
-	if !found {
-		return ""
-	}
-	name, lost := strings.CutSuffix(name, reasonVolumeDeleted)
-	plain := shellVolumeName(name)
-	if namespace != "" && namespace != DefaultNamespace {
-		plain += " -namespace " + namespace
-	}
-	restore := fmt.Sprintf("restore a backup with `cluster volume restore %s BACKUP`", plain)
-	if lost {
-		return restore
-	}
-	return fmt.Sprintf("if it is new, create it with `cluster volume create -name %s`, or add it to a node's configuration: client { host_volume %s { path = \"/srv/…\" } }; if it was lost, %s", plain, name, restore)
-}
-
-// shellVolumeName converts a quoted volume name to a shell argument, quoting brackets.
-func shellVolumeName(quoted string) string {
-	plain, err := strconv.Unquote(quoted)
-	if err != nil || strings.ContainsAny(plain, "[]") {
-		return "'" + strings.Trim(quoted, `"`) + "'"
-	}
-	return plain
 }
 
 // CSIPluginConfig runs the task as a CSI storage plugin.

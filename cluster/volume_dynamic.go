@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -29,6 +30,9 @@ type Volume struct {
 	RequestedCapabilities     []VolumeCapability
 	// Parameters are the mode, uid and gid of the directory.
 	Parameters map[string]string
+	// RestoreTarget is set if the volume was created to receive a backup. Use IsRestoreTarget and
+	// MarkRestoreTarget, which also handle the form of older releases.
+	RestoreTarget bool `json:",omitempty"`
 
 	HostPath string
 	State    VolumeState
@@ -41,6 +45,24 @@ type Volume struct {
 	CreateTime  int64
 	ModifyIndex uint64
 	ModifyTime  int64
+}
+
+// The entry of Volume.Parameters by which releases up to 0.3.0 recognize a restore target.
+const (
+	RestoreParameter      = "content"
+	RestoreParameterValue = "backup"
+)
+
+// IsRestoreTarget reports whether the volume was created to receive a backup.
+func (v *Volume) IsRestoreTarget() bool { return v.RestoreTarget || decodeRestoreTarget(v.Parameters) }
+
+// MarkRestoreTarget makes the volume a restore target for all releases. It replaces Parameters with
+// a copy.
+func (v *Volume) MarkRestoreTarget() {
+	parameters := map[string]string{}
+	maps.Copy(parameters, v.Parameters)
+	parameters[RestoreParameter] = RestoreParameterValue
+	v.RestoreTarget, v.Parameters = true, parameters
 }
 
 // VolumeMove is the migration of a volume to another node. While NodeID is From, To copies the data
@@ -90,6 +112,9 @@ type VolumeBackup struct {
 	// Failed is the time of the newest attempt if it failed, and otherwise 0. Fault is its error.
 	Failed int64  `json:",omitempty"`
 	Fault  string `json:",omitempty"`
+	// Host is the host and the recipients of the newest successful backup. Only servers set it. It is
+	// nil if they are unknown, or were recorded without typed fields.
+	Host *BackupHost `json:",omitempty"`
 }
 
 // VolumeFolder is the PluginID of volumes that are plain directories.

@@ -17,9 +17,6 @@ import (
 // resubmission, so the job file is not the cause. One automatic rollback therefore never follows
 // another. Counts are ignored in this comparison, because scaling does not change what the job
 // does. A client that keeps submitting bad versions gets at most maxAutoReverts rollbacks per hour.
-//
-// The remark in the deployment is authoritative, because a different leader can carry out the
-// rollback much later.
 func AutoRevertVersion(d *cluster.Deployment, versions []*cluster.Job, deployments []*cluster.Deployment, same func(a, b *cluster.Job) bool, now time.Time) (*cluster.Job, string) {
 	wanted := false
 	for _, part := range d.TaskGroups {
@@ -45,6 +42,18 @@ func AutoRevertVersion(d *cluster.Deployment, versions []*cluster.Job, deploymen
 		return nil, fmt.Sprintf(" - not rolling back: the job was already rolled back automatically %d times within an hour", n)
 	}
 	return target, fmt.Sprintf("%s%d", cluster.RollingBack, target.Version)
+}
+
+// WithAutoRevert returns a copy of the deployment that records the decision of [AutoRevertVersion].
+// That record is authoritative, because a different leader can carry out the rollback much later.
+func WithAutoRevert(d *cluster.Deployment, versions []*cluster.Job, deployments []*cluster.Deployment,
+	same func(a, b *cluster.Job) bool, now time.Time) *cluster.Deployment {
+	target, remark := AutoRevertVersion(d, versions, deployments, same, now)
+	next := withStatus(d, d.Status, d.StatusDescription+remark)
+	if target != nil {
+		next.RollbackTo = new(target.Version)
+	}
+	return next
 }
 
 // PendingRevertVersion returns the version that a failed deployment still has to roll back to. It

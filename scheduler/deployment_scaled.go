@@ -14,12 +14,8 @@ import (
 // and JobModifyIndex follow the job, while JobSpecModifyIndex keeps naming the version that it
 // started with. All versions from that one on count as the current version.
 
-const (
-	// carriedNote follows the cause in the description of a failed deployment that was carried over.
-	carriedNote = " (before the job was scaled)"
-	// scaledDown starts the description of an allocation that a lower count stopped.
-	scaledDown = "count is now "
-)
+// carriedNote follows the cause in the description of a failed deployment that was carried over.
+const carriedNote = " (before the job was scaled)"
 
 // onlyScaledSince reports whether the job has newer versions than the deployment's, all of which
 // were created by scaling.
@@ -71,7 +67,7 @@ func (p *planner) carryOver() {
 }
 
 // carriedDescription adds carriedNote once. A remark about auto_revert stays at the end, where
-// Deployment.RollbackVersion parses it.
+// releases up to 0.3.0 parse it.
 func carriedDescription(description string) string {
 	cause, _, _ := strings.Cut(description, " - ")
 	return strings.TrimSuffix(cause, carriedNote) + carriedNote + description[len(cause):]
@@ -84,7 +80,7 @@ func (p *planner) holdsBack(d *cluster.Deployment) bool {
 	if d.Status != cluster.DeploymentFailed {
 		return d.Status == cluster.DeploymentPaused || d.Active() && p.needsPromotion(d)
 	}
-	return strings.Contains(d.StatusDescription, deploymentFailedByUser) || d.RollbackVersion() != nil ||
+	return d.Reason() == cluster.StatusFailedByUser || d.RollbackVersion() != nil ||
 		slices.ContainsFunc(p.in.Job.TaskGroups, func(g cluster.TaskGroup) bool { return p.lastServing(d, g.Name) != nil })
 }
 
@@ -120,7 +116,7 @@ func (p *planner) servedBefore(d *cluster.Deployment, a *cluster.Allocation) boo
 		return false
 	}
 	// Its canary looks like a replacement once the canary has been garbage collected.
-	return !a.Terminal() || !p.isReplaced(a) || strings.HasPrefix(a.Details().DesiredDescription, scaledDown)
+	return !a.Terminal() || !p.isReplaced(a) || a.Transition().ScaleDown
 }
 
 // LastServing returns the group's newest allocation of the version that d was to replace, or nil.

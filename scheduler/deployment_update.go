@@ -14,10 +14,11 @@ import (
 // setting health. Each returns the deployment to store, or an error that says what is missing. The
 // arguments are not modified.
 
-// Status descriptions after a user operation.
+// Status descriptions after a user operation. Releases up to 0.3.0 parse the last two.
 const (
 	deploymentPaused       = "Deployment is paused"
 	deploymentFailedByUser = "Deployment marked as failed"
+	evalManualStep         = "somebody steered the deployment"
 )
 
 // Promote promotes the canaries of the named groups, or of all groups if none is named, so that the
@@ -112,12 +113,14 @@ func resetDeadline(part cluster.DeploymentGroup, now time.Time) cluster.Deployme
 	return part
 }
 
-// Fail marks a deployment as failed. [AutoRevertVersion] decides about the rollback.
+// Fail marks a deployment as failed. [WithAutoRevert] decides about the rollback.
 func Fail(d *cluster.Deployment) (*cluster.Deployment, error) {
 	if err := requireActive(d, "fail"); err != nil {
 		return nil, err
 	}
-	return withStatus(d, cluster.DeploymentFailed, deploymentFailedByUser), nil
+	next := withStatus(d, cluster.DeploymentFailed, deploymentFailedByUser)
+	next.StatusReason = cluster.StatusFailedByUser
+	return next, nil
 }
 
 // ValidateHealthUpdate validates a request to set allocation health manually. The allocations must
@@ -151,7 +154,7 @@ func ValidateHealthUpdate(d *cluster.Deployment, allocs []*cluster.Allocation, h
 // from the seed.
 func Step(d *cluster.Deployment, j *cluster.Job, seed [16]byte) *cluster.Evaluation {
 	eval := deploymentEval(Input{Deployment: d, Job: j, Seed: seed})
-	eval.StatusDescription = userSteeredDescription
+	eval.StatusDescription, eval.StatusReason = evalManualStep, cluster.StatusManualStep
 	return eval
 }
 

@@ -41,15 +41,15 @@ func (p *grantAssigner) totalNeed(need cluster.Capacity, n *Node) cluster.Capaci
 	return need
 }
 
-// missing returns what even the empty node lacks, or "".
-func (p *grantAssigner) missing(n *cluster.Node) string {
+// missing returns what even the empty node lacks, or nil.
+func (p *grantAssigner) missing(n *cluster.Node) *rejection {
 	if !p.exclusive {
-		return ""
+		return nil
 	}
 	if lack := p.lacks(&Node{Node: n}); lack != "" {
-		return "missing " + lack
+		return otherRejection("missing " + lack)
 	}
-	return ""
+	return nil
 }
 
 // lacks returns the resource that is exhausted on the node, or "".

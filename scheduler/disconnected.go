@@ -54,7 +54,7 @@ func (p *planner) handleDisconnected() {
 // it cannot be replaced. On a draining node it has to stop anyway.
 func (p *planner) isTiedToNode(a *cluster.Allocation) bool {
 	i := p.node(a.NodeID)
-	return i >= 0 && !p.in.Job.IsSystem() && p.nodes[i].DrainStrategy == nil && p.waitsForNodeReason(a.Group(), a.Index, p.nodes[i].Node) != ""
+	return i >= 0 && !p.in.Job.IsSystem() && p.nodes[i].DrainStrategy == nil && p.waitsForNodeReason(a.Group(), a.Index, p.nodes[i].Node) != nil
 }
 
 // reachable reports whether the allocation's node exists and is alive.

@@ -9,7 +9,7 @@ import (
 // distinctProperty is a distinct_property constraint: it limits the allocations of a group, or of
 // its job, per value of a node attribute.
 type distinctProperty struct {
-	text      string // the constraint as placement failures show it
+	reason    *rejection
 	attribute string
 	limit     int
 	wholeJob  bool
@@ -21,7 +21,7 @@ func newDistinctProperty(c cluster.Constraint, wholeJob bool) distinctProperty {
 	if err != nil || limit < 1 {
 		limit = 1
 	}
-	return distinctProperty{c.String(), c.LTarget, limit, wholeJob}
+	return distinctProperty{constraintRejection(c), c.LTarget, limit, wholeJob}
 }
 
 // propertyCounts counts the allocations for each value of a property.

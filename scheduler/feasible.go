@@ -18,23 +18,24 @@ type nodeFilter struct {
 	ports       []cluster.Port   // all ports, if any names a host network or an address
 	shared      []nodeTest       // tests with the same result for a whole node class
 	unique      []nodeTest
-	classes     map[string]string // first failed shared test by computed class; "" if all pass
-	datacenters map[string]bool   // whether the job allows each datacenter
+	classes     map[string]*rejection // first failed shared test by computed class; nil if all pass
+	datacenters map[string]bool       // whether the job allows each datacenter
 	// The last results, because adjacent nodes are often alike.
-	lastClass, lastReason, lastDatacenter string
-	lastWanted                            bool
+	lastClass, lastDatacenter string
+	lastReason                *rejection
+	lastWanted                bool
 
 	distinctJob, distinctGroup bool // distinct_hosts for the job or the group
 	properties                 []distinctProperty
 }
 
 type nodeTest struct {
-	text   string
+	reason *rejection
 	passes func(*cluster.Node) bool
 }
 
 func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
-	f := &nodeFilter{job: j, options: g.Requirements(), classes: map[string]string{}, datacenters: map[string]bool{}}
+	f := &nodeFilter{job: j, options: g.Requirements(), classes: map[string]*rejection{}, datacenters: map[string]bool{}}
 	f.add(j.Constraints, &f.distinctJob, true)
 	f.add(g.Constraints, &f.distinctGroup, false)
 	for i := range g.Tasks {
@@ -44,28 +45,29 @@ func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 		}
 	}
 	if slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.NeedsFiles() }) {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for task files or secrets", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeTemplates] != "" }})
+		f.requireAttribute(cluster.AttributeTemplates, olderAgent("task files or secrets"))
 	}
 	if g.HasScriptOrGRPCChecks() {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for script or grpc checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
+		f.requireAttribute(cluster.AttributeChecks, olderAgent("script or grpc checks"))
 	}
 	if g.HasManualHealth() {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for manual health checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
+		f.requireAttribute(cluster.AttributeChecks, olderAgent("manual health checks"))
 	}
 	if g.HasLifecycle() {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for task lifecycles", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLifecycle] != "" }})
+		f.requireAttribute(cluster.AttributeLifecycle, olderAgent("task lifecycles"))
 	}
 	if g.UsesExtendedResources() {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for task schedules, cores, devices or task ports", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLimits] != "" }})
+		f.requireAttribute(cluster.AttributeLimits, olderAgent("task schedules, cores, devices or task ports"))
 	}
 	if j.HostAccess == cluster.HostAccessRestricted {
 		f.hostAccess = hostaccess.OfGroup(g)
 	}
-	if feature := g.GatedFeature(); feature != "" {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for " + feature, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeJobFeatures] != "" }})
+	if level, feature := g.FeatureLevel(); level > 0 {
+		supports := func(n *cluster.Node) bool { return n.FeatureLevel() >= level }
+		f.shared = append(f.shared, nodeTest{olderAgent(feature), supports})
 	}
 	if g.OwnNetwork() || slices.ContainsFunc(g.Services, func(s cluster.Service) bool { return s.Connect != nil && s.Connect.Gateway != nil }) {
-		f.shared = append(f.shared, nodeTest{cluster.NoNetworks, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeNetworks] != "" }})
+		f.requireAttribute(cluster.AttributeNetworks, noBridge)
 	}
 	if len(g.HostNetworks()) > 0 || g.OwnNetwork() && slices.ContainsFunc(g.PortRequests(), func(p cluster.PortRequest) bool { return p.HostIP != "" }) {
 		for _, port := range g.PortRequests() {
@@ -73,6 +75,10 @@ func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 		}
 	}
 	return f
+}
+
+func (f *nodeFilter) requireAttribute(name string, reason *rejection) {
+	f.shared = append(f.shared, nodeTest{reason, func(n *cluster.Node) bool { return n.Attributes[name] != "" }})
 }
 
 func (f *nodeFilter) add(constraints []cluster.Constraint, distinct *bool, wholeJob bool) {
@@ -91,7 +97,7 @@ func (f *nodeFilter) add(constraints []cluster.Constraint, distinct *bool, whole
 }
 
 func (f *nodeFilter) match(c cluster.Constraint) {
-	if t := (nodeTest{c.String(), c.Matcher()}); c.Unique() {
+	if t := (nodeTest{constraintRejection(c), c.Matcher()}); c.Unique() {
 		f.unique = append(f.unique, t)
 	} else {
 		f.shared = append(f.shared, t)
@@ -116,54 +122,54 @@ func (f *nodeFilter) allowsDatacenter(dc string) bool {
 	return wanted
 }
 
-// rejects returns why the node is infeasible: the first failed constraint, its impediment, "missing
-// drivers", a task option that it cannot run, or a missing host network. It returns "" for a
+// rejects returns why the node is infeasible: the first failed constraint, its impediment, a missing
+// driver, a task option that it cannot run, or a missing host network. It returns nil for a
 // feasible node.
-func (f *nodeFilter) rejects(n *cluster.Node) string {
-	if reason := f.failedConstraint(n); reason != "" {
+func (f *nodeFilter) rejects(n *cluster.Node) *rejection {
+	if reason := f.failedConstraint(n); reason != nil {
 		return reason
 	}
 	if n.Impediment != "" {
-		return n.Impediment
+		return otherRejection(n.Impediment)
 	}
 	for _, driver := range f.drivers {
 		if state := n.Drivers[driver]; !state.Detected || !state.Healthy {
-			return "missing drivers"
+			return driverMissing
 		}
 	}
 	for i := range f.options {
-		if reason := f.options[i].Unmet(n); reason != "" {
+		if reason := f.options[i].Check(n); reason != nil {
 			return reason
 		}
 	}
-	if reason := hostaccess.Unmet(f.hostAccess, n); reason != "" {
+	if reason := hostaccess.Unmet(f.hostAccess, n); reason != nil {
 		return reason
 	}
 	for i := range f.ports {
 		if address := f.ports[i].BindAddress(); address.IsValid() && !n.CanPublishOn(address) {
-			return cluster.NoHostIP(address)
+			return &rejection{Code: cluster.PlacementNoHostIP, Address: address.String()}
 		}
 		if name := f.ports[i].NetworkOn(n); name != "" {
 			if _, exists := n.HostNetwork(name); !exists {
-				return cluster.NoHostNetwork(name)
+				return &rejection{Code: cluster.PlacementNoHostNetwork, Network: name}
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
 // failedConstraint is like rejects without the transient reasons: impediment, drivers, options and
 // host networks. It decides whether a running allocation may stay.
-func (f *nodeFilter) failedConstraint(n *cluster.Node) string {
-	if reason := f.failedClassConstraint(n); reason != "" {
+func (f *nodeFilter) failedConstraint(n *cluster.Node) *rejection {
+	if reason := f.failedClassConstraint(n); reason != nil {
 		return reason
 	}
 	return firstFailed(f.unique, n)
 }
 
-func (f *nodeFilter) failedClassConstraint(n *cluster.Node) string {
+func (f *nodeFilter) failedClassConstraint(n *cluster.Node) *rejection {
 	if len(f.shared) == 0 {
-		return ""
+		return nil
 	}
 	if n.ComputedClass == "" {
 		return firstFailed(f.shared, n)
@@ -180,11 +186,11 @@ func (f *nodeFilter) failedClassConstraint(n *cluster.Node) string {
 	return reason
 }
 
-func firstFailed(tests []nodeTest, n *cluster.Node) string {
+func firstFailed(tests []nodeTest, n *cluster.Node) *rejection {
 	for i := range tests {
 		if !tests[i].passes(n) {
-			return tests[i].text
+			return tests[i].reason
 		}
 	}
-	return ""
+	return nil
 }

@@ -13,5 +13,5 @@ func Infeasible(a *cluster.Allocation, n *cluster.Node) string {
 	if !f.covers(n) {
 		return "the job is restricted to other datacenters or another node pool"
 	}
-	return f.rejects(n)
+	return f.rejects(n).Key()
 }

@@ -39,9 +39,9 @@ func TestPortsWithHostIPAndProtocol(t *testing.T) {
 		g := &cluster.TaskGroup{Networks: []cluster.Network{{Mode: cluster.NetworkBridge, ReservedPorts: c.ports}}}
 		filter, assigner := newNodeFilter(&cluster.Job{}, g), newPortAssigner(g)
 		filter.shared = nil // of the node's features
-		got := filter.rejects(node)
+		got := filter.rejects(node).Key()
 		if lack := assigner.lacks(&used); got == "" && !lack.none() {
-			got = lack.String()
+			got = lack.reason().Key()
 		}
 		if got == "" {
 			place := Placement{Ports: assigner.assign(used, [16]byte{}, 0)}

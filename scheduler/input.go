@@ -37,6 +37,8 @@ type Input struct {
 	// PortHolder describes the allocation that uses a port of a node in the same state, or returns
 	// "". It can be nil.
 	PortHolder func(node cluster.ID, port int) string
+	// PortAlloc returns the allocation that PortHolder describes, or nil. It is optional.
+	PortAlloc func(node cluster.ID, port int) *cluster.Allocation
 	// VolumeHolder names an allocation of another job that writes to the node's volume, if either
 	// that allocation or the caller (alone) needs exclusive access. Otherwise it returns "". nil
 	// means that there are no other jobs.

@@ -254,10 +254,10 @@ func (p *planner) explain(all []groupState) {
 func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	n := &r.p.nodes[node]
 	if !n.Ready() && r.filter.covers(n.Node) {
-		if reason := r.p.waitsForNodeReason(r.group, r.index, n.Node); reason != "" {
+		if reason := r.p.waitsForNodeReason(r.group, r.index, n.Node); reason != nil {
 			m.NodesEvaluated++
 			m.NodesFiltered++
-			m.ConstraintFiltered[reason]++
+			countRejection(m, m.ConstraintFiltered, reason)
 		}
 	}
 	if !n.Ready() || r.filter.job.NodePool != cluster.AllNodePool && n.NodePool != r.filter.job.NodePool {
@@ -270,12 +270,12 @@ func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	m.NodesAvailable[n.Datacenter]++
 	m.NodesEvaluated++
 	reason := r.rejects(n.Node)
-	if reason == "" {
+	if reason == nil {
 		reason = r.conflict(node)
 	}
-	if reason != "" {
+	if reason != nil {
 		m.NodesFiltered++
-		m.ConstraintFiltered[reason]++
+		countRejection(m, m.ConstraintFiltered, reason)
 		countClass(m.ClassFiltered, n)
 		return
 	}
@@ -293,22 +293,26 @@ func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 		m.Free.DiskMB = max(m.Free.DiskMB, free.DiskMB)
 	case "":
 		if lack := r.ports.lacks(n); !lack.none() {
-			dimension = lack.String()
-			r.p.recordPortHolder(n, lack, m)
-		} else {
-			dimension = r.grants.lacks(n)
+			r.p.recordPortHolder(n, lack, countExhausted(m, n, lack.reason()), m)
+			return
 		}
+		dimension = r.grants.lacks(n)
 	}
 	if dimension != "" {
-		m.NodesExhausted++
-		m.DimensionExhausted[dimension]++
-		countClass(m.ClassExhausted, n)
+		countExhausted(m, n, &rejection{Code: cluster.PlacementExhausted, Detail: dimension})
 	}
 }
 
+// countExhausted counts a node that lacks a resource, and returns the reason's key.
+func countExhausted(m *cluster.AllocMetric, n *Node, reason *rejection) string {
+	m.NodesExhausted++
+	countClass(m.ClassExhausted, n)
+	return countRejection(m, m.DimensionExhausted, reason)
+}
+
 // recordPortHolder records which allocation uses a conflicting port, for one of the nodes.
-func (p *planner) recordPortHolder(n *Node, lack portFailure, m *cluster.AllocMetric) {
-	if lack.any || p.in.PortHolder == nil || m.PortHolders[lack.String()] != "" {
+func (p *planner) recordPortHolder(n *Node, lack portFailure, key string, m *cluster.AllocMetric) {
+	if lack.any || p.in.PortHolder == nil || m.PortHolders[key] != "" {
 		return
 	}
 	holder := p.in.PortHolder(n.ID, lack.port)
@@ -318,7 +322,14 @@ func (p *planner) recordPortHolder(n *Node, lack portFailure, m *cluster.AllocMe
 	if m.PortHolders == nil {
 		m.PortHolders = map[string]string{}
 	}
-	m.PortHolders[lack.String()] = holder
+	reason := m.PlacementReasons[key]
+	reason.Holder = holder
+	if p.in.PortAlloc != nil {
+		if a := p.in.PortAlloc(n.ID, lack.port); a != nil {
+			reason.HolderJob = a.JobID()
+		}
+	}
+	m.PortHolders[key], m.PlacementReasons[key] = holder, reason
 }
 
 func countClass(counts map[string]int, n *Node) {

@@ -4,7 +4,6 @@ package scheduler
 
 import (
 	"encoding/binary"
-	"fmt"
 	"hash/fnv"
 	"net/netip"
 
@@ -13,7 +12,7 @@ import (
 
 // collision returns the placement failure reason for a static port that is taken.
 func collision(label string, port int) string {
-	return fmt.Sprintf("network: reserved port collision %s=%d", label, port)
+	return portFailure{label: label, port: port}.reason().Key()
 }
 
 // portFailure is a port that a node cannot provide: a static one, or any dynamic one. The zero
@@ -26,11 +25,11 @@ type portFailure struct {
 
 func (l portFailure) none() bool { return l == portFailure{} }
 
-func (l portFailure) String() string {
+func (l portFailure) reason() *rejection {
 	if l.any {
-		return "network: no free dynamic port"
+		return &rejection{Code: cluster.PlacementNoDynamicPort}
 	}
-	return collision(l.label, l.port)
+	return &rejection{Code: cluster.PlacementPortInUse, Port: l.port, PortLabel: l.label}
 }
 
 // The default range of dynamic ports.

@@ -75,7 +75,7 @@ func (r *ranker) leastHarmfulNode(a *placementRequest, replaced *cluster.Allocat
 	}
 	at, bestScore, avoid := -1, 0.0, r.p.penaltyNodes(a)
 	for node := first; node < end; node++ {
-		if !r.isFeasible(node) || r.conflict(node) != "" {
+		if !r.isFeasible(node) || r.conflict(node) != nil {
 			continue
 		}
 		if !r.preemptions[node].known {

@@ -458,7 +458,7 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 			f := newNodeFilter(w.job, &g)
 			wanted = 0
 			for _, n := range w.nodes {
-				if f.covers(n) && f.rejects(n) == "" {
+				if f.covers(n) && f.rejects(n) == nil {
 					wanted++
 				}
 			}

@@ -22,17 +22,17 @@ type ranker struct {
 	filter          *nodeFilter
 	ports           portAssigner
 	need            cluster.Capacity
-	count           float64 // the group's desired count
-	index           int32   // the allocation index, if it matters; see perAllocNeeds
-	exclusiveReason string  // see planner.exclusiveVolumeReason
-	emptiest        bool    // prefer the emptiest node (spread algorithm)
+	count           float64    // the group's desired count
+	index           int32      // the allocation index, if it matters; see perAllocNeeds
+	exclusiveReason *rejection // see planner.exclusiveVolumeReason
+	emptiest        bool       // prefer the emptiest node (spread algorithm)
 
 	grants grantAssigner // assigns the tasks' grants
 
 	feasibility     []feasibility     // by node: the cache of isFeasible
 	score           []float64         // by node: the sum of all scorers except spread
 	scorers         []uint8           // by node: the number of scorers in that sum; 0 if the placement does not fit
-	volumeConflicts []string          // by node: see planner.volumeConflict; nil without volumes
+	volumeConflicts []*rejection      // by node: see planner.volumeConflict; nil without volumes
 	peers           []int32           // by node: the group's live allocations
 	jobPeers        []int32           // by node: the job's live allocations; nil unless a constraint needs it
 	affinity        []float64         // by node: its affinity score; nil without affinities
@@ -73,7 +73,7 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 		r.affinity = make([]float64, len(p.nodes))
 	}
 	if len(g.Volumes) > 0 {
-		r.volumeConflicts = make([]string, len(p.nodes))
+		r.volumeConflicts = make([]*rejection, len(p.nodes))
 	}
 	for i := range p.nodes {
 		n := p.nodes[i].Node
@@ -109,19 +109,19 @@ const (
 func (r *ranker) isFeasible(node int) bool {
 	if r.feasibility[node] == feasibilityUnknown {
 		r.feasibility[node] = infeasibleNode
-		if n := r.p.nodes[node].Node; n.Ready() && r.filter.covers(n) && r.rejects(n) == "" {
+		if n := r.p.nodes[node].Node; n.Ready() && r.filter.covers(n) && r.rejects(n) == nil {
 			r.feasibility[node] = feasibleNode
 		}
 	}
 	return r.feasibility[node] == feasibleNode
 }
 
-// rejects returns why the node is infeasible, regardless of its allocations, or "".
-func (r *ranker) rejects(n *cluster.Node) string {
-	if reason := r.filter.rejects(n); reason != "" {
+// rejects returns why the node is infeasible, regardless of its allocations, or nil.
+func (r *ranker) rejects(n *cluster.Node) *rejection {
+	if reason := r.filter.rejects(n); reason != nil {
 		return reason
 	}
-	if lack := r.p.volumeRejects(r.group, r.index, n); lack != "" {
+	if lack := r.p.volumeRejects(r.group, r.index, n); lack != nil {
 		return lack
 	}
 	return r.grants.missing(n)
@@ -150,21 +150,21 @@ func (r *ranker) countPeers() {
 }
 
 // conflict returns the constraint or volume that other allocations on the node, or on nodes like
-// it, would violate, or "".
-func (r *ranker) conflict(node int) string {
+// it, would violate, or nil.
+func (r *ranker) conflict(node int) *rejection {
 	if r.filter.distinctGroup && r.peers[node] > 0 || r.filter.distinctJob && r.jobPeers[node] > 0 {
-		return cluster.OperandDistinctHosts
+		return distinctHosts
 	}
 	for _, q := range r.propertyCounts {
 		if q.full(node) {
-			return q.text
+			return q.reason
 		}
 	}
-	if r.peers[node] > 0 && r.exclusiveReason != "" {
+	if r.peers[node] > 0 && r.exclusiveReason != nil {
 		return r.exclusiveReason
 	}
 	if r.volumeConflicts == nil {
-		return ""
+		return nil
 	}
 	return r.volumeConflicts[node]
 }
@@ -174,7 +174,7 @@ func (r *ranker) rate(node int) {
 	r.scorers[node] = 0
 	n := &r.p.nodes[node]
 	total, rest, need := n.Schedulable(), n.free(), r.grants.totalNeed(r.need, n)
-	if rest.Lacking(need) != "" || !r.isFeasible(node) || r.conflict(node) != "" || !r.ports.lacks(n).none() || r.grants.lacks(n) != "" {
+	if rest.Lacking(need) != "" || !r.isFeasible(node) || r.conflict(node) != nil || !r.ports.lacks(n).none() || r.grants.lacks(n) != "" {
 		return
 	}
 	rest = rest.Minus(need)

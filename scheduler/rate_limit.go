@@ -40,15 +40,11 @@ const (
 	throttledEvalInterval = 30 * time.Second
 )
 
-// userSteeredDescription marks an evaluation that a user caused, although its trigger is an
-// automatic one.
-const userSteeredDescription = "somebody steered the deployment"
-
 // automaticTriggers are the triggers of evaluations that the cluster creates by itself.
 var automaticTriggers = []string{cluster.TriggerNodeUpdate, cluster.TriggerDeploymentWatcher, cluster.TriggerAllocFailure, cluster.TriggerMaxDisconnect, cluster.TriggerReconnect, cluster.TriggerPreemption}
 
 func isAutomatic(eval *cluster.Evaluation) bool {
-	return slices.Contains(automaticTriggers, eval.TriggeredBy) && eval.StatusDescription != userSteeredDescription
+	return slices.Contains(automaticTriggers, eval.TriggeredBy) && eval.Reason() != cluster.StatusManualStep
 }
 
 // Throttle returns the time until which a pending evaluation is throttled, with the reason, or the

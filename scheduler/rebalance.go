@@ -3,7 +3,6 @@ package scheduler
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -65,7 +64,7 @@ func Moves(in Input) (moves []Move, stays map[string]string) {
 			home := p.node(a.NodeID)
 			p.nodes[home], p.nodes[next.node] = p.nodes[home].Minus(a), p.nodes[next.node].With(&Placement{Needs: a.Group().Resources()})
 			moves = append(moves, Move{AllocID: a.ID, Name: a.Name(), TaskGroup: a.TaskGroup, JobID: a.JobID(), Namespace: a.Namespace(), FromID: a.NodeID, From: a.NodeName,
-				ToID: p.nodes[next.node].ID, To: p.nodes[next.node].Name, Why: strings.TrimPrefix(next.reason, rebalancedPrefix)})
+				ToID: p.nodes[next.node].ID, To: p.nodes[next.node].Name, Why: next.moveGain})
 		}
 	}
 	return moves, stays
@@ -189,7 +188,8 @@ func (p *planner) rebalanceMoves(w *groupState, limit int) []placementRequest {
 		r.changed(best.from, -1)
 		p.nodes[best.to] = p.nodes[best.to].With(&Placement{Needs: r.need})
 		r.changed(best.to, 1)
-		requests = append(requests, placementRequest{index: s.index, node: best.to, job: p.in.Job, previous: s.alloc, reason: rebalancedPrefix + best.why, reschedules: s.alloc.Details().Reschedules})
+		requests = append(requests, placementRequest{index: s.index, node: best.to, job: p.in.Job, previous: s.alloc,
+			reason: rebalancedPrefix + best.why, moveGain: best.why, reschedules: s.alloc.Details().Reschedules})
 	}
 	return requests
 }

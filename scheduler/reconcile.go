@@ -35,6 +35,7 @@ type placementRequest struct {
 	keepVersion bool         // that version is the one of previous
 	previous    *cluster.Allocation
 	reason      string // the description for stopping previous once this is placed; "" if it has already stopped
+	moveGain    string // what a rebalance improves, for display
 	reschedules []cluster.RescheduleEvent
 	failed      *cluster.Allocation // an earlier replacement for previous that failed, or nil
 	role        cluster.Role        // set for a canary
@@ -245,7 +246,7 @@ func (p *planner) indexSlots(w *groupState) func(*cluster.Allocation) *slot {
 			if p.scaled() && p.servedBefore(p.rollout.deployment, a) {
 				w.scaledAway++
 			}
-			p.stop(a, fmt.Sprint(scaledDown, w.group.Count))
+			p.scaleDown(a, w.group.Count)
 		}
 		return nil
 	}
@@ -265,9 +266,9 @@ func (p *planner) nodeSlots(w *groupState) func(*cluster.Allocation) *slot {
 	for i := range p.nodes {
 		n := p.nodes[i].Node
 		at[i] = -1
-		if w.group.Count > 0 && n.Alive() && f.covers(n) && f.failedConstraint(n) == "" {
+		if w.group.Count > 0 && n.Alive() && f.covers(n) && f.failedConstraint(n) == nil {
 			at[i] = int32(len(w.slots))
-			w.slots = append(w.slots, slot{node: i, open: n.Ready() && f.rejects(n) == "" && p.volumeRejects(w.group, 0, n) == "" && grants.missing(n) == ""})
+			w.slots = append(w.slots, slot{node: i, open: n.Ready() && f.rejects(n) == nil && p.volumeRejects(w.group, 0, n) == nil && grants.missing(n) == nil})
 		}
 	}
 	return func(a *cluster.Allocation) *slot {
@@ -358,7 +359,7 @@ func (p *planner) updatable(a *cluster.Allocation) bool {
 	}
 	f := p.filter(p.in.Job, p.in.Job.Group(a.TaskGroup))
 	n := p.nodes[p.node(a.NodeID)].Node
-	return f.covers(n) && f.failedConstraint(n) == ""
+	return f.covers(n) && f.failedConstraint(n) == nil
 }
 
 // decide plans one slot.

@@ -293,13 +293,13 @@ func TestNewFeaturesNeedCapableNodes(t *testing.T) {
 	} {
 		group := cluster.TaskGroup{Tasks: make([]cluster.Task, 2)}
 		old, new := &cluster.Node{}, &cluster.Node{Attributes: map[string]string{row.attribute: "1"}}
-		if reason := newNodeFilter(&cluster.Job{}, &group).failedConstraint(old); reason != "" {
+		if reason := newNodeFilter(&cluster.Job{}, &group).failedConstraint(old).Key(); reason != "" {
 			t.Errorf("plain tasks: %s", reason)
 		}
 		row.edit(&group.Tasks[1])
 		f := newNodeFilter(&cluster.Job{}, &group)
-		if f.failedConstraint(old) == "" || f.failedConstraint(new) != "" {
-			t.Errorf("%s: an old node lacks %q, a new one %q", name, f.failedConstraint(old), f.failedConstraint(new))
+		if f.failedConstraint(old) == nil || f.failedConstraint(new) != nil {
+			t.Errorf("%s: an old node lacks %q, a new one %q", name, f.failedConstraint(old).Key(), f.failedConstraint(new).Key())
 		}
 	}
 }

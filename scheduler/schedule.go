@@ -4,8 +4,7 @@ package scheduler
 
 import (
 	"encoding/binary"
-	"reflect"
-	"strings"
+	"fmt"
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
@@ -198,6 +197,12 @@ func (p *planner) stop(a *cluster.Allocation, description string) {
 	p.freed++
 }
 
+// scaleDown stops an allocation whose index is beyond the group's count.
+func (p *planner) scaleDown(a *cluster.Allocation, count int) {
+	p.stop(a, fmt.Sprint("count is now ", count)) // releases up to 0.3.0 parse this text
+	p.plan.Stops[len(p.plan.Stops)-1].Transition.ScaleDown = true
+}
+
 func (p *planner) release(a *cluster.Allocation) {
 	if i := p.node(a.NodeID); i >= 0 {
 		p.nodes[i] = p.without(i, a)
@@ -289,7 +294,7 @@ func (p *planner) finish() {
 	keepFree(eval.FailedTGAllocs, p.in.Eval.FailedTGAllocs)
 	// A blocked evaluation, even if it was made pending for a retry, stays the blocked one.
 	waiting := failed && (p.in.Eval.Status == cluster.EvalBlocked || p.in.Eval.TriggeredBy == cluster.TriggerQueuedAllocs)
-	eval.Status, eval.StatusDescription = cluster.EvalComplete, ""
+	eval.Status, eval.StatusDescription, eval.StatusReason = cluster.EvalComplete, "", ""
 	if waiting {
 		eval.Status, eval.StatusDescription = cluster.EvalBlocked, blockedDescription
 	}
@@ -305,7 +310,7 @@ func (p *planner) finish() {
 		}
 		waiting = true
 		eval.BlockedEval = other.ID
-		if next := p.blocked(*other); !reflect.DeepEqual(next, *other) {
+		if next := p.blocked(*other); !sameEval(next, *other) {
 			next.SnapshotIndex = p.in.SnapshotIndex
 			p.plan.Evals = append(p.plan.Evals, next)
 		}
@@ -326,7 +331,7 @@ func keepFree(now, before map[string]cluster.AllocMetric) {
 			continue
 		}
 		metric.Free = old.Free
-		if reflect.DeepEqual(metric, old) {
+		if sameFailure(metric, old) {
 			now[group] = metric
 		}
 	}
@@ -353,8 +358,9 @@ func WaitsForCapacity(blocked *cluster.Evaluation) bool {
 		if metric.NodesExhausted > 0 {
 			return true
 		}
-		for reason := range metric.ConstraintFiltered {
-			if reason == cluster.OperandDistinctHosts || strings.Contains(reason, cluster.OperandDistinctProperty) || cluster.VolumeCause(reason) == cluster.CauseVolumeTaken {
+		for _, reason := range metric.Filtered() {
+			switch reason.Code {
+			case cluster.PlacementDistinctHosts, cluster.PlacementDistinctProperty, cluster.PlacementVolumeInUse:
 				return true
 			}
 		}

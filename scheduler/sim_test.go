@@ -170,8 +170,9 @@ func (w *clusterSim) autoRevert() bool {
 	if d == nil {
 		return false
 	}
-	to, remark := AutoRevertVersion(d, w.versions(), w.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, w.now)
-	w.storeDeployment(withStatus(d, d.Status, d.StatusDescription+remark))
+	d = WithAutoRevert(d, w.versions(), w.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, w.now)
+	w.storeDeployment(d)
+	to := PendingRevertVersion(d, w.versions())
 	if to != nil {
 		w.register(*to)
 	}
@@ -361,6 +362,9 @@ func (w *clusterSim) newEval() *cluster.Evaluation {
 // plan schedules the evaluation and applies the plan.
 func (w *clusterSim) plan(eval *cluster.Evaluation) Plan {
 	plan := Schedule(w.input(eval))
+	if err := checkTextMatchesTypedFields(&plan); err != nil {
+		panic(err)
+	}
 	w.apply(&plan)
 	return plan
 }
@@ -381,6 +385,7 @@ func (w *clusterSim) apply(plan *Plan) {
 	for _, s := range plan.Stops {
 		w.edit(s.ID, func(a *cluster.Allocation) {
 			a.DesiredStatus, a.Rare.DesiredDescription, a.AllocModifyIndex = cluster.DesiredStop, s.Description, w.index
+			a.Rare.DesiredTransition = s.Transition
 			if s.Lost {
 				a.ClientStatus = cluster.ClientLost
 			}

@@ -3,7 +3,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -83,11 +82,11 @@ func (p *planner) claimNode(c *cluster.VolumeClaim) cluster.ID {
 	return c.NodeID
 }
 
-// volumeRejects returns why the node cannot provide the volumes for the allocation index, or "". It
+// volumeRejects returns why the node cannot provide the volumes for the allocation index, or nil. It
 // only affects new placements: running allocations keep their directories.
-func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
+func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.Node) *rejection {
 	if len(g.Volumes) == 0 {
-		return ""
+		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
@@ -98,48 +97,48 @@ func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.No
 		}
 		switch {
 		case !exists:
-			return cmp.Or(p.locateVolume(source).reason, cluster.NoVolume(source))
+			return p.locateVolume(source).reason
 		case readOnly && !request.ReadOnly:
-			return fmt.Sprintf("host volume %q is read-only on the node, but the group requests write access", source)
+			return otherRejection(fmt.Sprintf("host volume %q is read-only on the node, but the group requests write access", source))
 		}
 		if at := slices.IndexFunc(p.volumes.byName[source], func(v *cluster.Volume) bool { return v.ID == id }); at >= 0 {
 			if reason := p.volumes.byName[source][at].Refuses(request); reason != "" {
-				return reason
+				return otherRejection(reason)
 			}
 		}
 	}
 	for i := range g.Tasks {
 		t := &g.Tasks[i]
 		if len(t.VolumeMounts) > 0 && !n.MountsVolumes(t.Driver) {
-			return fmt.Sprintf("driver %q cannot mount volumes on the node: use a driver that supports them, and an agent that runs as root", t.Driver)
+			return otherRejection(fmt.Sprintf("driver %q cannot mount volumes on the node: use a driver that supports them, and an agent that runs as root", t.Driver))
 		}
 	}
-	return ""
+	return nil
 }
 
 // claimedElsewhere explains where the claimed volume is, and why this node cannot provide it.
-func (p *planner) claimedElsewhere(c *cluster.VolumeClaim, n *cluster.Node) string {
+func (p *planner) claimedElsewhere(c *cluster.VolumeClaim, n *cluster.Node) *rejection {
 	home := p.claimNode(c)
+	reason := p.volumeOnNode(cluster.PlacementVolumeClaimed, c.VolumeName, home)
 	if n.ID == home {
-		return cluster.AwaitedVolume(c.VolumeName, n.Name, ", which no longer offers it", true)
+		reason.NodeState = cluster.UnavailableVolumeGone
 	}
-	name, why := p.nodeAvailability(home)
-	return cluster.AwaitedVolume(c.VolumeName, name, why, true)
+	return reason
 }
 
-// nodeAvailability returns a node's name, and why it accepts no allocations, or "" if it does.
-func (p *planner) nodeAvailability(id cluster.ID) (name, why string) {
-	at := p.node(id)
+// volumeOnNode returns a new reason that names the volume's node and its availability.
+func (p *planner) volumeOnNode(code cluster.PlacementCode, volume string, node cluster.ID) *rejection {
+	at := p.node(node)
 	if at < 0 {
-		return id.Short(), ", which is gone"
+		return &rejection{Code: code, Volume: volume, Node: node.Short(), NodeState: cluster.UnavailableRemoved}
 	}
-	return p.nodes[at].Name, p.nodes[at].UnavailableClause()
+	return &rejection{Code: code, Volume: volume, Node: p.nodes[at].Name, NodeState: p.nodes[at].Unavailability()}
 }
 
 // volumeLocation describes where the volumes with one name are.
 type volumeLocation struct {
-	reason string // the rejection reason for nodes without one; "" if none exists
-	open   bool   // a node that has one accepts allocations
+	reason *rejection // for nodes without one; never nil
+	open   bool       // a node that has one accepts allocations
 }
 
 // locateVolume finds the volumes with that name, for an allocation without a claim.
@@ -150,11 +149,10 @@ func (p *planner) locateVolume(name string) volumeLocation {
 	var w volumeLocation
 	for _, v := range p.volumes.byName[name] {
 		if v.State == cluster.VolumePending {
-			w.reason = cluster.UnmadeVolume(name)
+			w.reason = &rejection{Code: cluster.PlacementVolumePending, Volume: name}
 		}
 		if v.State == cluster.VolumeReady && p.node(v.NodeID) < 0 {
-			node, why := p.nodeAvailability(v.NodeID)
-			w.reason = cluster.AwaitedVolume(name, node, why, false)
+			w.reason = p.volumeOnNode(cluster.PlacementVolumeElsewhere, name, v.NodeID)
 		}
 	}
 	for i := range p.nodes {
@@ -162,16 +160,18 @@ func (p *planner) locateVolume(name string) volumeLocation {
 		if _, _, exists := p.volumes.onNode(n, name); !exists {
 			continue
 		}
-		node, why := p.nodeAvailability(n.ID)
-		switch {
-		case why == "" && w.open:
-			w.reason = fmt.Sprintf("host volume %q is on other nodes", name)
-		case why == "" || !w.open:
-			w.reason, w.open = cluster.AwaitedVolume(name, node, why, false), why == ""
+		switch available := n.Unavailability() == ""; {
+		case available && w.open:
+			w.reason = otherRejection(fmt.Sprintf("host volume %q is on other nodes", name))
+		case available || !w.open:
+			w.reason, w.open = p.volumeOnNode(cluster.PlacementVolumeElsewhere, name, n.ID), available
 		}
 	}
-	if w.reason == "" && p.forceDeleted(name) {
-		w.reason = cluster.DeletedVolume(name)
+	if w.reason == nil {
+		w.reason = &rejection{Code: cluster.PlacementVolumeMissing, Volume: name}
+		if p.forceDeleted(name) {
+			w.reason.Code = cluster.PlacementVolumeDeleted
+		}
 	}
 	p.volumes.locations[name] = w
 	return w
@@ -191,21 +191,20 @@ func (p *planner) forceDeleted(name string) bool {
 }
 
 // waitsForNodeReason returns why the allocation index waits for this particular unavailable node,
-// or "" if it does not.
-func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
+// or nil if it does not.
+func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *cluster.Node) *rejection {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		source := request.SourceFor(int(index))
 		if c := p.claim(g, index, request); c != nil && p.claimNode(c) == n.ID {
-			_, why := p.nodeAvailability(n.ID)
-			return cluster.AwaitedVolume(source, n.Name, why, true)
+			return p.volumeOnNode(cluster.PlacementVolumeClaimed, source, n.ID)
 		} else if _, _, exists := p.volumes.onNode(n, source); c == nil && exists {
 			if w := p.locateVolume(source); !w.open {
 				return w.reason
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
 // newClaims returns the claims that a placement on the node creates.
@@ -236,21 +235,21 @@ func (p *planner) perAllocNeeds(g *cluster.TaskGroup) bool {
 	return false
 }
 
-// exclusiveVolumeReason returns why a node can take only one allocation of the group, or "" if it
+// exclusiveVolumeReason returns why a node can take only one allocation of the group, or nil if it
 // can take several.
-func (p *planner) exclusiveVolumeReason(g *cluster.TaskGroup) string {
+func (p *planner) exclusiveVolumeReason(g *cluster.TaskGroup) *rejection {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		if request := g.Volumes[name]; !request.PerAlloc && p.volumes.exclusive(request, 0) {
-			return cluster.TakenVolume(request.Source, "")
+			return &rejection{Code: cluster.PlacementVolumeInUse, Volume: request.Source}
 		}
 	}
-	return ""
+	return nil
 }
 
 // volumeConflict returns the rejection reason if an allocation of another group or job uses a
-// volume on the node, or "". The job's own stopping allocations do not count, because the next one
+// volume on the node, or nil. The job's own stopping allocations do not count, because the next one
 // on the node waits for them.
-func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster.ID) string {
+func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster.ID) *rejection {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		if request.ReadOnly {
@@ -262,10 +261,10 @@ func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster
 			holder = p.in.VolumeHolder(node, volume, alone)
 		}
 		if holder != "" {
-			return cluster.TakenVolume(volume, holder)
+			return &rejection{Code: cluster.PlacementVolumeInUse, Volume: volume, Holder: holder}
 		}
 	}
-	return ""
+	return nil
 }
 
 // siblingWriter names an allocation of another group of the job that writes to the volume on the

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -73,7 +74,7 @@ func (ap *autopilot) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bo
 
 // Established reports whether this server's state contains the cluster record, and therefore the
 // ACLs. A new server must first receive it from the leader.
-func (s *Server) Established() bool { return s.Snapshot().Meta(metaCluster) != nil }
+func (s *Server) Established() bool { return s.Snapshot().Meta(metakey.Cluster) != nil }
 
 // aclResetFile is the file in which an operator with access to the data directory allows another
 // ACL bootstrap, as in Nomad. It holds the index of the previous bootstrap.

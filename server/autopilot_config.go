@@ -10,11 +10,12 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
 // MetaAutopilot is the meta key of the autopilot configuration, an api.AutopilotConfig.
-const MetaAutopilot = "autopilot"
+const MetaAutopilot = metakey.Autopilot
 
 // maxStabilizationTime limits how long a cluster can be made to wait for a new voter.
 const maxStabilizationTime = time.Hour

@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
-	"github.com/cluster/cluster/server/internal/notify"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
@@ -56,9 +56,9 @@ func (bm *backupManager) save(sn *state.Snapshot, version, passphrase string) ([
 		return nil, fmt.Errorf("save backup: %w", err)
 	}
 	about := backup.About{At: time.Now().UTC().Truncate(time.Second), Cluster: bm.identity.Cluster(), Version: version, Index: sn.Index(), Allocs: sn.AllocCount()}
-	if text := sn.Meta(metaEpoch); text != nil {
+	if text := sn.Meta(metakey.Epoch); text != nil {
 		if err := json.Unmarshal(text, &about.Epoch); err != nil {
-			return nil, fmt.Errorf("save backup: read %q from the state: %w", metaEpoch, err)
+			return nil, fmt.Errorf("save backup: read %q from the state: %w", metakey.Epoch, err)
 		}
 	}
 	for range sn.Jobs(cluster.AllNamespaces, "") {
@@ -92,26 +92,6 @@ func (bm *backupManager) nodeAddresses() []backup.NodeAddress {
 
 // restorePartSize is the number of snapshot bytes in one log entry during a restore.
 const restorePartSize = 512 << 10
-
-// keptOnRestore lists every meta key and key prefix of the state. The value is true if a restore
-// keeps the current value, and false if it takes the value from the backup. A restore keeps the
-// cluster's identity, its members, the resources that they hold, and the audit log.
-var keptOnRestore = map[string]bool{
-	metaCluster: true, metaSealedBy: true, metaEpoch: true, metaRecovered: true, metaSigning: true, MetaKeyring: true, metaMember: true, MetaRemoved: true, metaToken: true,
-	"access/log/": true, metaBackup: true,
-	"network/range": true, "network/nodes/": true, // running allocations use these addresses
-	notify.MetaDelivery: true, // what receivers were told cannot be undone
-	"images/":           true, // nodes hold the images pushed since the backup, and not those removed since
-
-	"access": false, "access/policy/": false, "access/role/": false, "access/named/": false, "access/token/": false, "access/secret/": false, "access/used": false,
-	"access/first": false, "access/once/": false, "access/method/": false, "access/rule/": false,
-	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, MetaAutopilot: false, "autoscaling": false, state.MetaTrackedVersions: false,
-	"ingress/certificates/": false, // a new cluster gets them from the backup; expired ones are ordered again
-	notify.MetaChannel:      false,
-	"volume-backup-hosts/":  false, // belongs to the backup records of the volumes
-
-	state.MetaReplaced: false, "replacing/": false, // managed by the state store itself
-}
 
 // Restore replaces the state with a backup of this cluster. All servers do so at the same log
 // entry. The whole file is verified first. The passphrase may be empty, because a cluster can
@@ -215,7 +195,7 @@ func (bm *backupManager) openOrRestoreCA(ctx context.Context, archive *backup.Ar
 	if err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
-	key := metaSealedBy + bm.identity.ID().String()
+	key := metakey.CAKeyPrefix + bm.identity.ID().String()
 	if _, err := bm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key, Value: sealed}); err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
@@ -228,12 +208,7 @@ func (bm *backupManager) openOrRestoreCA(ctx context.Context, archive *backup.Ar
 func (bm *backupManager) replaceState(ctx context.Context, request string, saved []byte, old *state.Snapshot) error {
 	now := time.Now()
 	command := &state.ReplaceState{At: now.UnixNano(), RequestID: request, Name: rand.Text(), Parts: (len(saved) + restorePartSize - 1) / restorePartSize, Evals: evalsForAllJobs(old, now)}
-	for key, keep := range keptOnRestore {
-		if keep {
-			command.Keep = append(command.Keep, key)
-		}
-	}
-	slices.Sort(command.Keep)
+	command.Keep = metakey.KeptOnRestore()
 	if err := bm.checkSupported(old.RestoreNeeds()); err != nil {
 		return cluster.Errorf(cluster.CodeOf(err), "restore backup: %w", err)
 	}
@@ -351,9 +326,6 @@ func (bm *backupManager) waitForRestore(ctx context.Context) {
 	}
 }
 
-// metaBackup is the meta key of the newest verified backup, an api.KeptBackup.
-const metaBackup = "backup"
-
 // RecordBackup records a backup that was written and read back. It must be called on the leader.
 func (s *Server) RecordBackup(ctx context.Context, kept api.KeptBackup) error {
 	return s.backups.recordBackup(ctx, kept)
@@ -365,7 +337,7 @@ func (bm *backupManager) recordBackup(ctx context.Context, kept api.KeptBackup) 
 	if err != nil {
 		return fmt.Errorf("record backup: %w", err)
 	}
-	_, err = bm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaBackup, Value: text})
+	_, err = bm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metakey.Backup, Value: text})
 	return err
 }
 
@@ -396,6 +368,6 @@ func (bm *backupManager) reportBackup(ctx context.Context, kept api.KeptBackup) 
 
 // NewestBackup returns the newest backup that was read back, or nil if there is none.
 func NewestBackup(sn *state.Snapshot) (*api.KeptBackup, error) {
-	kept, _, err := readMeta[api.KeptBackup](sn, metaBackup)
+	kept, _, err := readMeta[api.KeptBackup](sn, metakey.Backup)
 	return kept, err
 }

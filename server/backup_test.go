@@ -6,8 +6,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -206,39 +205,6 @@ func TestForeignBackupRejectedByNonEmptyCluster(t *testing.T) {
 	}
 }
 
-// Every new meta key must be listed in keptOnRestore.
-func TestEveryMetaKeyHasRestorePolicy(t *testing.T) {
-	name := regexp.MustCompile(`(?m)^(?:const |\t)([mM]eta[A-Z]\w*)\s*=\s*"([^"]+)"`)
-	files, err := filepath.Glob("*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	more, err := filepath.Glob("*/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	internal, err := filepath.Glob("internal/*/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	found := 0
-	for _, path := range slices.Concat(files, more, internal) {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, fact := range name.FindAllStringSubmatch(string(text), -1) {
-			found++
-			if _, known := keptOnRestore[fact[2]]; !known {
-				t.Errorf("%s: %s (%q) is not in keptOnRestore: decide whether a restore keeps its current value", path, fact[1], fact[2])
-			}
-		}
-	}
-	if found < len(keptOnRestore)-2 {
-		t.Errorf("found %d meta keys in the source, but keptOnRestore has %d", found, len(keptOnRestore))
-	}
-}
-
 // The leader stops when half of the backup is in the log. Nothing has changed then, and the next
 // leader restores the whole backup on all servers.
 func TestRestoreSurvivesLeaderFailure(t *testing.T) {
@@ -258,7 +224,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 		})
 		sealed, err := r.authority.Seal(sealKey)
 		r.must(err)
-		_, err = a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaSealedBy + s.id.String(), Value: sealed})
+		_, err = a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metakey.CAKeyPrefix + s.id.String(), Value: sealed})
 		r.must(err)
 	}
 	writeMeta(r, "node_pool/old", a, b, c)
@@ -286,7 +252,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	a = r.start(1, 2, 3)
 	r.eventually("all servers in the old state", func() bool {
 		for _, s := range []*clusterServer{a, b, c} {
-			if s.has("node_pool/new") || !s.has("node_pool/old") || !s.has(metaMember+a.id.String()) || s.Snapshot().Index() != next.Snapshot().Index() {
+			if s.has("node_pool/new") || !s.has("node_pool/old") || !s.has(metakey.MemberPrefix+a.id.String()) || s.Snapshot().Index() != next.Snapshot().Index() {
 				return false
 			}
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/state"
@@ -51,7 +52,6 @@ const (
 	epochFileName  = "epoch.json" // an epochFile, in the server's directory
 	logFileName    = "raft.db"
 	oldEpochPrefix = "old-epoch-" // prefix of the directories of superseded copies; only the newest is kept
-	metaEpoch      = "epoch"      // meta key of the epoch, as JSON
 )
 
 const (
@@ -413,10 +413,10 @@ func (rm *recoveryManager) serversLeftBehind() []cluster.ID {
 func (rm *recoveryManager) storeEpoch(ctx context.Context) error {
 	epoch := rm.epochs.epoch()
 	text, err := json.Marshal(epoch)
-	if err != nil || epoch == 0 || string(rm.state.snapshot().Meta(metaEpoch)) == string(text) {
+	if err != nil || epoch == 0 || string(rm.state.snapshot().Meta(metakey.Epoch)) == string(text) {
 		return err
 	}
-	if _, err := rm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaEpoch, Value: text}); err != nil {
+	if _, err := rm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metakey.Epoch, Value: text}); err != nil {
 		return fmt.Errorf("write epoch: %w", err)
 	}
 	return nil

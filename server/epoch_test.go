@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -349,7 +350,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 	a.waitForRestart()
 	a = r.start(1, 2, 3)
 	writeMeta(r, "after", a)
-	if !a.has("before") || a.Snapshot().Meta(metaEpoch) == nil {
+	if !a.has("before") || a.Snapshot().Meta(metakey.Epoch) == nil {
 		t.Fatal("the state before is gone, or the epoch is not in it")
 	}
 	if !a.Snapshot().Numbered(1) {
@@ -560,7 +561,7 @@ func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 	gone, remaining := serverID(7), serverID(8)
 	for _, id := range []cluster.ID{gone, remaining} {
 		r.must(a.Register(t.Context(), newNode(id, "n"+id.Short())))
-		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
+		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metakey.MemberPrefix + id.String(), Value: []byte("{}")})
 		r.must(err)
 	}
 	r.updateGossip(func() {
@@ -569,9 +570,9 @@ func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 	})
 	r.eventually("its end", func() bool {
 		sn := a.Snapshot()
-		return sn.Node(gone) == nil && sn.Meta(metaMember+gone.String()) == nil
+		return sn.Node(gone) == nil && sn.Meta(metakey.MemberPrefix+gone.String()) == nil
 	})
-	if sn := a.Snapshot(); sn.Node(remaining) == nil || sn.Meta(metaMember+remaining.String()) == nil {
+	if sn := a.Snapshot(); sn.Node(remaining) == nil || sn.Meta(metakey.MemberPrefix+remaining.String()) == nil {
 		t.Error("another is forgotten")
 	}
 }

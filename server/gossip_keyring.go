@@ -15,12 +15,13 @@ import (
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/state"
 )
 
 // MetaKeyring is the meta key of the gossip keyring, a cluster.Keyring.
-const MetaKeyring = "gossip-keyring"
+const MetaKeyring = metakey.GossipKeyring
 
 // keyringPollInterval is the time between checks whether all nodes have a new keyring.
 const keyringPollInterval = 250 * time.Millisecond

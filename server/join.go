@@ -22,18 +22,14 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
 )
 
-// Meta keys for join tokens and members.
-const (
-	metaToken     = "join-token/" // + tokenRecord.ID
-	metaMember    = "member/"     // + memberRecord.ID
-	metaRecovered = "began"       // a recoveryRecord, if the cluster was restored from a backup or recovered
-	MetaRemoved   = "removed"     // []cluster.ID, ascending: former members that were removed
-)
+// MetaRemoved is the meta key of the removed members, an ascending []cluster.ID.
+const MetaRemoved = metakey.Removed
 
 const (
 	defaultTokenTTL = time.Hour
@@ -154,7 +150,7 @@ func admissionSwaps(f joinState, a *Admission, now time.Time, key []byte) ([]sta
 	if err != nil {
 		return nil, fmt.Errorf("write member: %w", err)
 	}
-	swaps := []state.MetaSwap{{Key: metaMember + a.Node.String(), Old: f.rawMember, New: member}}
+	swaps := []state.MetaSwap{{Key: metakey.MemberPrefix + a.Node.String(), Old: f.rawMember, New: member}}
 	token := *f.token
 	if token.Limited {
 		token.Uses--
@@ -164,7 +160,7 @@ func admissionSwaps(f joinState, a *Admission, now time.Time, key []byte) ([]sta
 	if err != nil {
 		return nil, fmt.Errorf("write join token: %w", err)
 	}
-	swaps = append(swaps, state.MetaSwap{Key: metaToken + token.ID, Old: f.rawToken, New: text})
+	swaps = append(swaps, state.MetaSwap{Key: metakey.JoinTokenPrefix + token.ID, Old: f.rawToken, New: text})
 	if i, gone := slices.BinarySearchFunc(f.removed, a.Node, cluster.ID.Compare); gone {
 		swaps = append(swaps, removedSwap(f.rawRemoved, slices.Delete(slices.Clone(f.removed), i, i+1)))
 	}
@@ -204,10 +200,10 @@ func removedNodes(sn *state.Snapshot) ([]cluster.ID, []byte, error) {
 }
 
 func loadJoinState(sn *state.Snapshot, a *Admission) (f joinState, err error) {
-	if f.token, f.rawToken, err = readMeta[tokenRecord](sn, metaToken+a.Token); err != nil {
+	if f.token, f.rawToken, err = readMeta[tokenRecord](sn, metakey.JoinTokenPrefix+a.Token); err != nil {
 		return f, err
 	}
-	if f.member, f.rawMember, err = readMeta[memberRecord](sn, metaMember+a.Node.String()); err != nil {
+	if f.member, f.rawMember, err = readMeta[memberRecord](sn, metakey.MemberPrefix+a.Node.String()); err != nil {
 		return f, err
 	}
 	f.removed, f.rawRemoved, err = removedNodes(sn)
@@ -360,7 +356,7 @@ func (ca *caManager) createJoinToken(ctx context.Context, request string, r api.
 		hash := sha256.Sum256(token.Secret[:])
 		text, err := json.Marshal(tokenRecord{ID: token.Name(), Role: role, Hash: hash[:], Made: now.UnixNano(), MadeBy: request,
 			Expires: now.Add(r.TTL).Truncate(time.Second).UnixNano(), Limited: r.Uses > 0, Uses: r.Uses})
-		return append(swaps, state.MetaSwap{Key: metaToken + token.Name(), New: text}), err
+		return append(swaps, state.MetaSwap{Key: metakey.JoinTokenPrefix + token.Name(), New: text}), err
 	}})
 	if err != nil {
 		return nil, err
@@ -382,7 +378,7 @@ func (ca *caManager) joinTokenResponse(authority *pki.Authority, request string,
 	out := &api.JoinToken{Role: r.Role}
 	recent := func(at int64) bool { return now.UnixNano()-at < state.RequestWindow }
 	var created *tokenRecord
-	for key, text := range ca.state.snapshot().Metas(metaToken) {
+	for key, text := range ca.state.snapshot().Metas(metakey.JoinTokenPrefix) {
 		var t tokenRecord
 		if err := json.Unmarshal(text, &t); err != nil {
 			return nil, fmt.Errorf("read %q from the state: %w", key, err)
@@ -424,7 +420,7 @@ func (ca *caManager) fillToken(out *api.JoinToken, authority *pki.Authority, t *
 // revoke others.
 func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenRequest, now time.Time) (swaps []state.MetaSwap, err error) {
 	valid := 0
-	for key, text := range sn.Metas(metaToken) {
+	for key, text := range sn.Metas(metakey.JoinTokenPrefix) {
 		var t tokenRecord
 		if err := json.Unmarshal(text, &t); err != nil {
 			return nil, fmt.Errorf("read %q from the state: %w", key, err)
@@ -498,7 +494,7 @@ type recoveryRecord struct {
 // mayHaveUnknownMembers reports whether the cluster may have members that the state does not know.
 // Such nodes joined after the restored backup was written, and their certificates are still valid.
 func mayHaveUnknownMembers(sn *state.Snapshot, now time.Time) (since time.Time, is bool) {
-	from, _, err := readMeta[recoveryRecord](sn, metaRecovered)
+	from, _, err := readMeta[recoveryRecord](sn, metakey.Recovered)
 	if err != nil || from == nil {
 		return since, false
 	}
@@ -509,7 +505,7 @@ func mayHaveUnknownMembers(sn *state.Snapshot, now time.Time) (since time.Time, 
 // readmit restores the member record of a node that the state does not know. The node's
 // certificate, issued before the restore, proves its role and key.
 func (ca *caManager) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) error {
-	if r.Certificate == nil || ca.state.snapshot().Meta(metaMember+node.String()) != nil {
+	if r.Certificate == nil || ca.state.snapshot().Meta(metakey.MemberPrefix+node.String()) != nil {
 		return nil
 	}
 	certificate, err := x509.ParseCertificate(r.Certificate)
@@ -525,7 +521,7 @@ func (ca *caManager) readmit(ctx context.Context, node cluster.ID, r *api.SelfRe
 	return ca.state.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		since, possible := mayHaveUnknownMembers(sn, now)
 		if !possible || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // allow for clock skew
-			sn.Meta(metaMember+node.String()) != nil || CheckTrusted(sn, node) != nil {
+			sn.Meta(metakey.MemberPrefix+node.String()) != nil || CheckTrusted(sn, node) != nil {
 			return nil, nil
 		}
 		if known := sn.Node(node); known != nil {
@@ -537,7 +533,7 @@ func (ca *caManager) readmit(ctx context.Context, node cluster.ID, r *api.SelfRe
 		if err != nil {
 			return nil, fmt.Errorf("write member: %w", err)
 		}
-		return []state.MetaSwap{{Key: metaMember + node.String(), New: text}}, nil
+		return []state.MetaSwap{{Key: metakey.MemberPrefix + node.String(), New: text}}, nil
 	}})
 }
 
@@ -547,7 +543,7 @@ func (ca *caManager) lookupMember(node cluster.ID) (*memberRecord, error) {
 	if err := CheckTrusted(ca.state.snapshot(), node); err != nil {
 		return nil, err
 	}
-	member, _, err := readMeta[memberRecord](ca.state.snapshot(), metaMember+node.String())
+	member, _, err := readMeta[memberRecord](ca.state.snapshot(), metakey.MemberPrefix+node.String())
 	if err == nil && member == nil {
 		err = cluster.Errorf(cluster.CodeForbidden, "node %s is not a member of the cluster: join it with a token", node)
 	}
@@ -576,7 +572,7 @@ func (ca *caManager) sealKeyFor(ctx context.Context, node cluster.ID, key []byte
 	if err != nil {
 		return err
 	}
-	at := metaSealedBy + node.String()
+	at := metakey.CAKeyPrefix + node.String()
 	if sealed := ca.state.snapshot().Meta(at); sealed != nil {
 		if _, err := pki.Unseal(authority.PEM(), sealed, key); err == nil {
 			return nil
@@ -600,7 +596,7 @@ func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.
 // removeMember implements [Server.RemoveMember].
 func (ca *caManager) removeMember(ctx context.Context, request string, node cluster.ID) error {
 	return ca.state.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		member, text, err := readMeta[memberRecord](sn, metaMember+node.String())
+		member, text, err := readMeta[memberRecord](sn, metakey.MemberPrefix+node.String())
 		if err != nil {
 			return nil, err
 		}
@@ -615,9 +611,9 @@ func (ca *caManager) removeMember(ctx context.Context, request string, node clus
 			return nil, err
 		}
 		if member != nil {
-			swaps = append(swaps, state.MetaSwap{Key: metaMember + node.String(), Old: text})
+			swaps = append(swaps, state.MetaSwap{Key: metakey.MemberPrefix + node.String(), Old: text})
 		}
-		if at := metaSealedBy + node.String(); sn.Meta(at) != nil {
+		if at := metakey.CAKeyPrefix + node.String(); sn.Meta(at) != nil {
 			swaps = append(swaps, state.MetaSwap{Key: at, Old: sn.Meta(at)})
 		}
 		return swaps, nil
@@ -627,7 +623,7 @@ func (ca *caManager) removeMember(ctx context.Context, request string, node clus
 // ListTrusted returns the members in their API form.
 func ListTrusted(sn *state.Snapshot) ([]api.Trusted, error) {
 	list := []api.Trusted{}
-	for key, text := range sn.Metas(metaMember) {
+	for key, text := range sn.Metas(metakey.MemberPrefix) {
 		var m memberRecord
 		if err := json.Unmarshal(text, &m); err != nil {
 			return nil, fmt.Errorf("read %q from the state: %w", key, err)
@@ -647,16 +643,16 @@ func (ca *caManager) initTrust(ctx context.Context) error {
 	}
 	sum := sha256.Sum256(key)
 	return ca.state.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
-		if from, text, err := readMeta[recoveryRecord](sn, metaRecovered); err != nil {
+		if from, text, err := readMeta[recoveryRecord](sn, metakey.Recovered); err != nil {
 			return nil, err
 		} else if epoch := ca.epochs.epoch(); epoch > 0 && (from == nil || from.Epoch != epoch) {
 			next, err := json.Marshal(recoveryRecord{epoch, now.UnixNano()})
 			if err != nil {
 				return nil, fmt.Errorf("write recovery time: %w", err)
 			}
-			swaps = append(swaps, state.MetaSwap{Key: metaRecovered, Old: text, New: next})
+			swaps = append(swaps, state.MetaSwap{Key: metakey.Recovered, Old: text, New: next})
 		}
-		if at := metaMember + identity.ID().String(); sn.Meta(at) == nil {
+		if at := metakey.MemberPrefix + identity.ID().String(); sn.Meta(at) == nil {
 			text, err := json.Marshal(memberRecord{ID: identity.ID(), Name: ca.nodes.name, Role: identity.Role(), Key: sum[:], Joined: now.UnixNano()})
 			if err != nil {
 				return nil, fmt.Errorf("write member: %w", err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
 )
@@ -22,7 +23,7 @@ func TestRevokedJoinTokensDoNotCountTowardLimit(t *testing.T) {
 		id := fmt.Sprintf("%016x", i)
 		text, err := json.Marshal(tokenRecord{ID: id, Role: pki.RoleClient, Made: now.UnixNano(), Expires: now.Add(time.Hour).UnixNano()})
 		s.must(err)
-		fill.Swaps = append(fill.Swaps, state.MetaSwap{Key: metaToken + id, New: text})
+		fill.Swaps = append(fill.Swaps, state.MetaSwap{Key: metakey.JoinTokenPrefix + id, New: text})
 	}
 	_, err := s.Apply(t.Context(), fill)
 	s.must(err)

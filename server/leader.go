@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
 )
@@ -94,6 +95,7 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 		"node heartbeats": s.liveness.watchNodes, "disconnected nodes": s.liveness.watchDisconnected, "Raft membership": s.autopilot.reconcilePeers, "departed nodes": s.gcDepartedNodes, "servers of older epochs": s.recovery.announceEpoch,
 		"gossip keys": s.ca.runKeyRotation, "state migration": s.enableFeatures, "expired tokens": s.gcExpiredTokens,
 		"variable locks": s.expireVariableLocks, "variable keys": s.reencryptVariables, "notifications": s.runNotifications,
+		"typed fields": s.enableTypedFields,
 	} {
 		tasks.Go(func() { s.runLeaderTask(ctx, name, task) })
 	}
@@ -132,12 +134,6 @@ func (s *Server) waitForLogApplied() error {
 	return nil
 }
 
-// Meta keys that identify the cluster.
-const (
-	metaCluster  = "cluster" // clusterRecord
-	metaSealedBy = "ca-key/" // + server ID: the CA key, encrypted for that server
-)
-
 // clusterRecord is the replicated identity of the cluster.
 type clusterRecord struct {
 	Authority string // CA certificate, PEM
@@ -148,13 +144,16 @@ type clusterRecord struct {
 // unless they exist.
 func (s *Server) establishLeadership(ctx context.Context) error {
 	snapshot := s.Snapshot()
-	if snapshot.Meta(metaCluster) == nil {
+	if snapshot.Meta(metakey.Cluster) == nil {
 		now := time.Now().UnixNano()
 		text, err := json.Marshal(clusterRecord{Authority: string(pki.PEM(s.config.Identity.Authority())), CreatedAt: now})
 		if err != nil {
 			return fmt.Errorf("write cluster record: %w", err)
 		}
-		bootstrap := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{{Key: metaCluster, New: text}}}
+		bootstrap := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{
+			{Key: metakey.Cluster, New: text},
+			{Key: metakey.TypedFields, New: []byte("1")},
+		}}
 		if s.config.Closed { // require authentication from the first entry
 			closed, err := acl.SetEnforced(snapshot, true, now)
 			if err != nil {
@@ -185,7 +184,7 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 	if err := s.initDataKey(ctx); err != nil {
 		return err
 	}
-	key := metaSealedBy + s.config.Identity.ID().String()
+	key := metakey.CAKeyPrefix + s.config.Identity.ID().String()
 	if snapshot.Meta(key) != nil {
 		return nil
 	}

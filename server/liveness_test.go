@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -135,7 +136,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	l := &testServer{Server: a.Server, t: t}
 	removed, remaining := serverID(7), serverID(8)
 	joins := func(id cluster.ID) {
-		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
+		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metakey.MemberPrefix + id.String(), Value: []byte("{}")})
 		r.must(err)
 		l.registerNode(id, 1000)
 		r.updateGossip(func() {

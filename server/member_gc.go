@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
 )
@@ -23,7 +24,7 @@ func (s *Server) gcDepartedNodes(ctx context.Context) error {
 				continue
 			}
 			left[id] = true
-			if _, possible := mayHaveUnknownMembers(snapshot, time.Now()); snapshot.Meta(metaMember+id.String()) == nil && (!possible || s.Removed(id)) {
+			if _, possible := mayHaveUnknownMembers(snapshot, time.Now()); snapshot.Meta(metakey.MemberPrefix+id.String()) == nil && (!possible || s.Removed(id)) {
 				continue
 			}
 			if err := s.state.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return departureSwaps(sn, id, time.Now()) }}); err != nil {
@@ -91,7 +92,7 @@ func departureSwaps(sn *state.Snapshot, id cluster.ID, now time.Time) (swaps []s
 			return nil, err
 		}
 	}
-	for _, key := range []string{metaMember + id.String(), metaSealedBy + id.String()} {
+	for _, key := range []string{metakey.MemberPrefix + id.String(), metakey.CAKeyPrefix + id.String()} {
 		if old := sn.Meta(key); old != nil {
 			swaps = append(swaps, state.MetaSwap{Key: key, Old: old})
 		}

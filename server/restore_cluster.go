@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -73,7 +74,7 @@ func (bm *backupManager) restoreForeignBackup(archive *backup.Archive, passphras
 // keys.
 func (bm *backupManager) deleteOwnRecords(old *state.Store) error {
 	self, now := bm.identity.ID().String(), time.Now().UnixNano()
-	entry, err := state.Encode(&state.SetMeta{At: now, Key: metaSealedBy + self}, &state.SetMeta{At: now, Key: metaMember + self})
+	entry, err := state.Encode(&state.SetMeta{At: now, Key: metakey.CAKeyPrefix + self}, &state.SetMeta{At: now, Key: metakey.MemberPrefix + self})
 	if err != nil {
 		return err
 	}
@@ -95,11 +96,11 @@ func (bm *backupManager) existingData() string {
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
 		return fmt.Sprintf("the job %q", job.ID)
 	}
-	for range sn.Metas("vars/") {
+	for range sn.Metas(metakey.VariablePrefix) {
 		return "variables"
 	}
-	for key := range sn.Metas(metaMember) {
-		if key != metaMember+bm.identity.ID().String() {
+	for key := range sn.Metas(metakey.MemberPrefix) {
+		if key != metakey.MemberPrefix+bm.identity.ID().String() {
 			return "other nodes"
 		}
 	}
@@ -195,7 +196,7 @@ func (bm *backupManager) stageLog(dir string, old *state.Snapshot) (err error) {
 
 // serverMembers returns the members with the server role.
 func serverMembers(sn *state.Snapshot) (ids []cluster.ID) {
-	for _, text := range sn.Metas(metaMember) {
+	for _, text := range sn.Metas(metakey.MemberPrefix) {
 		var m memberRecord
 		if json.Unmarshal(text, &m) == nil && m.Role == pki.RoleServer {
 			ids = append(ids, m.ID)

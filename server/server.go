@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
@@ -158,7 +159,7 @@ func (s *Server) initComponents() {
 		hasLiveSuccessor:   s.autopilot.hasLiveSuccessor,
 		handOverLeadership: s.autopilot.handOverLeadership,
 		keys: caKeyStore{c.Dir, c.Identity, func() []byte {
-			return s.store.Snapshot().Meta(metaSealedBy + c.Identity.ID().String())
+			return s.store.Snapshot().Meta(metakey.CAKeyPrefix + c.Identity.ID().String())
 		}},
 	}
 	s.backups = &backupManager{
@@ -293,7 +294,7 @@ func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result
 	if err != nil {
 		return state.Result{}, err
 	}
-	text, err := state.Encode(commands...)
+	text, err := state.EncodeTyped(s.StoresTypedFields, commands...)
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -319,7 +320,7 @@ func (s *Server) applyAll(ctx context.Context, commands []state.Command) ([]stat
 			return nil, err
 		}
 	}
-	text, err := state.Encode(commands...)
+	text, err := state.EncodeTyped(s.StoresTypedFields, commands...)
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/state"
@@ -301,7 +302,7 @@ func TestStateSurvivesRestart(t *testing.T) {
 			l.registerNode(nodeID, 1000)
 			l.register(newJob("web", 2, 100))
 			l.eventually("two allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
-			l.eventually("all that a leader begins with", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }) // otherwise the next leader writes it
+			l.eventually("all that a leader begins with", func(sn *state.Snapshot) bool { return sn.Meta(metakey.SigningKeys) != nil }) // otherwise the next leader writes it
 			if c.snapshot {
 				l.must(l.raftNode.raft.Snapshot().Error())
 			}
@@ -622,7 +623,7 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 func TestRegistrationIsOneEntry(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
-	before := l.eventually("all that a new cluster is given", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }).Index()
+	before := l.eventually("all that a new cluster is given", func(sn *state.Snapshot) bool { return sn.Meta(metakey.SigningKeys) != nil }).Index()
 	l.registerNode(nodeID, 1000)
 	if sn := l.Snapshot(); sn.Index() != before+1 || !sn.Node(nodeID).Ready() {
 		t.Errorf("registration took entries %d to %d, the node is %s", before+1, sn.Index(), sn.Node(nodeID).Status)

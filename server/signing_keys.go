@@ -15,13 +15,10 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
 )
-
-// metaSigning is the meta key of the workload identity keys, a []signingKey. The first key signs.
-// The others stay published while tokens that they signed may still be in use.
-const metaSigning = "token-keys"
 
 // signingKey signs workload identity tokens. Third parties verify them with the public key alone,
 // so it uses the algorithm that every OIDC consumer supports.
@@ -86,7 +83,7 @@ func (k *signingKey) publicJWK() (api.PublicKey, error) {
 // have the CA key. It runs on the leader.
 func (ca *caManager) initSigningKey(ctx context.Context) (done bool, err error) {
 	sn := ca.state.snapshot()
-	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	keys, _, err := readMeta[[]signingKey](sn, metakey.SigningKeys)
 	if err != nil {
 		return false, err
 	}
@@ -114,7 +111,7 @@ func (ca *caManager) initSigningKey(ctx context.Context) (done bool, err error) 
 
 // NextSigningKey returns the meta change that adds a new key and makes it the signing key.
 func NextSigningKey(sn *state.Snapshot, authority *pki.Authority, now time.Time) (state.MetaSwap, error) {
-	keys, old, err := readMeta[[]signingKey](sn, metaSigning)
+	keys, old, err := readMeta[[]signingKey](sn, metakey.SigningKeys)
 	if err != nil {
 		return state.MetaSwap{}, err
 	}
@@ -130,13 +127,13 @@ func NextSigningKey(sn *state.Snapshot, authority *pki.Authority, now time.Time)
 	if err != nil {
 		return state.MetaSwap{}, fmt.Errorf("write signing key: %w", err)
 	}
-	return state.MetaSwap{Key: metaSigning, Old: old, New: text}, nil
+	return state.MetaSwap{Key: metakey.SigningKeys, Old: old, New: text}, nil
 }
 
 // PublicKeys returns the keys that verify workload identity tokens, the signing key first. It
 // returns nil while the cluster is initializing.
 func PublicKeys(sn *state.Snapshot) ([]api.PublicKey, error) {
-	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	keys, _, err := readMeta[[]signingKey](sn, metakey.SigningKeys)
 	if err != nil || keys == nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -18,7 +19,7 @@ func (s *testServer) signingKeys(n int) []signingKey {
 	var keys *[]signingKey
 	s.eventually("a key for tokens", func(sn *state.Snapshot) (found bool) {
 		var err error
-		keys, _, err = readMeta[[]signingKey](sn, metaSigning)
+		keys, _, err = readMeta[[]signingKey](sn, metakey.SigningKeys)
 		return err == nil && keys != nil && len(*keys) == n
 	})
 	return *keys
@@ -67,7 +68,7 @@ func TestUnusableSigningKeyIsReplaced(t *testing.T) {
 	corrupt[0].Sealed = []byte("not sealed by this authority")
 	text, err := json.Marshal(corrupt)
 	l.must(err)
-	_, err = l.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaSigning, Value: text})
+	_, err = l.Apply(t.Context(), &state.SetMeta{At: 1, Key: metakey.SigningKeys, Value: text})
 	l.must(err)
 	l.must(l.stop())
 

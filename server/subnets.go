@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -40,7 +41,7 @@ func (s *Server) AssignSubnet(ctx context.Context, node cluster.ID, request clus
 }
 
 // networkSeed returns the seed for choosing the address range. It is the same after a restore.
-func (s *Server) networkSeed() [32]byte { return sha256.Sum256(s.Snapshot().Meta(metaCluster)) }
+func (s *Server) networkSeed() [32]byte { return sha256.Sum256(s.Snapshot().Meta(metakey.Cluster)) }
 
 // subnetsInUse returns the subnets that other members announce by gossip, including those that the
 // state no longer has.

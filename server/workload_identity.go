@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -81,7 +82,7 @@ func (s *TaskSigner) Sign(sn *state.Snapshot, open func(purpose string, sealed [
 
 // currentSigner returns a signer for the newest key.
 func (s *TaskSigner) currentSigner(sn *state.Snapshot, open func(purpose string, sealed []byte) ([]byte, error)) (jose.Signer, error) {
-	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	keys, _, err := readMeta[[]signingKey](sn, metakey.SigningKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +124,7 @@ func VerifyTask(sn *state.Snapshot, text string, now time.Time) (*TaskClaims, er
 	if err != nil || len(token.Headers) != 1 {
 		return nil, errors.New("read token: not a workload identity token")
 	}
-	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	keys, _, err := readMeta[[]signingKey](sn, metakey.SigningKeys)
 	if err != nil {
 		return nil, fmt.Errorf("read token: %w", err)
 	}

@@ -228,7 +228,7 @@ func (ids Identities) decrypt(from io.ReadCloser) (io.ReadCloser, error) {
 	limited.N = 1<<63 - 1
 	r := &decryptReader{plain, source}
 	if _, unmatched := errors.AsType[*age.NoIdentityMatchError](err); unmatched {
-		err = cluster.Errorf(cluster.CodeInvalid, "%w", &IdentityError{Recipients(named), len(ids.keys) > 0})
+		err = cluster.ErrorIdentityRequired.Errorf(cluster.CodeInvalid, "%w", &IdentityError{Recipients(named), len(ids.keys) > 0})
 	} else if err != nil {
 		err = r.explain(err)
 	}

@@ -75,11 +75,8 @@ func handleRoute(methods string, serve func(http.ResponseWriter, *http.Request) 
 		if err != nil && r.Context().Err() == nil {
 			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 			w.Header().Set("X-Content-Type-Options", "nosniff")
-			code := cluster.CodeOf(err)
-			if code != cluster.CodeInternal {
-				w.Header().Set(cluster.HeaderError, string(code))
-			}
-			w.WriteHeader(code.Status())
+			cluster.SetErrorHeaders(w.Header(), err)
+			w.WriteHeader(cluster.CodeOf(err).Status())
 			io.WriteString(w, err.Error())
 		}
 	})

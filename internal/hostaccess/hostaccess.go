@@ -26,13 +26,20 @@ type Use struct {
 func (u Use) String() string { return fmt.Sprintf("%s %.100q of task %q", u.Option, u.Value, u.Task) }
 
 // Refusal explains why the use is not allowed, and how to allow it.
-func (u Use) Refusal() string {
+func (u Use) Refusal() string { return u.refusalReason().Key() }
+
+func (u Use) refusalReason() *cluster.PlacementReason {
 	plugin := "docker"
 	if slices.Contains(isolatedDrivers, u.Driver) {
 		plugin = u.Driver
 	}
-	return fmt.Sprintf("option %s gives control of the host; submit the job with the capability operator:write, "+
-		"or set allow_privileged = true in a node's plugin %q config", u, plugin)
+	return u.reason("gives control of the host", fmt.Sprintf("submit the job with the capability operator:write, "+
+		"or set allow_privileged = true in a node's plugin %q config", plugin))
+}
+
+func (u Use) reason(problem, remedy string) *cluster.PlacementReason {
+	detail := fmt.Sprintf("option %s %s", u, problem)
+	return &cluster.PlacementReason{Code: cluster.PlacementHostAccess, Detail: detail, Remedy: remedy}
 }
 
 // AllowedOn reports whether the node's configuration allows the use.
@@ -40,18 +47,18 @@ func (u Use) AllowedOn(n *cluster.Node) bool {
 	return n.AllowsPrivileged(u.Driver) || n.Attributes["driver."+u.Driver+".default_"+u.Option] == "host"
 }
 
-// Unmet returns why a restricted job with these uses cannot be placed on the node, or "".
-func Unmet(uses []Use, n *cluster.Node) string {
+// Unmet returns why a restricted job with these uses cannot be placed on the node, or nil.
+func Unmet(uses []Use, n *cluster.Node) *cluster.PlacementReason {
 	for _, u := range uses {
 		switch {
 		case u.AllowedOn(n):
 		case !u.Undecided:
-			return u.Refusal()
+			return u.refusalReason()
 		case n.Attributes[cluster.AttributeHostAccess] == "":
-			return fmt.Sprintf("option %s needs a check that the agent's version lacks; upgrade a node", u)
+			return u.reason("needs a check that the agent's version lacks", "upgrade a node")
 		}
 	}
-	return ""
+	return nil
 }
 
 // OfJob returns the uses of all tasks of the job.

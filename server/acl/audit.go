@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -19,8 +20,6 @@ import (
 
 // MaxAuditEntries is the size of the audit log, a ring buffer.
 const MaxAuditEntries = 4096
-
-const metaAuditPrefix = "access/log/" // followed by the position in the ring
 
 type auditEntryKey struct{}
 
@@ -72,13 +71,13 @@ func (n *AuditLog) nextNumber(sn *state.Snapshot) uint64 {
 // AuditCommand returns the command that writes an audit entry that already has its number.
 func AuditCommand(entry cluster.AuditEntry) (*state.SetMeta, error) {
 	text, err := json.Marshal(entry)
-	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", metaAuditPrefix, entry.Number%MaxAuditEntries), Value: text}, err
+	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", metakey.AuditPrefix, entry.Number%MaxAuditEntries), Value: text}, err
 }
 
 // AuditEntries yields the audit log, oldest first. Each entry has the index of its write.
 func AuditEntries(sn *state.Snapshot) iter.Seq[*cluster.AuditEntry] {
 	var all []*cluster.AuditEntry
-	for key, text := range sn.Metas(metaAuditPrefix) {
+	for key, text := range sn.Metas(metakey.AuditPrefix) {
 		entry := new(cluster.AuditEntry)
 		if json.Unmarshal(text, entry) == nil { // otherwise from a newer server
 			entry.Index = sn.KeyIndex(state.MetaKey(key))

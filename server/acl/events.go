@@ -5,6 +5,7 @@ package acl
 import (
 	"strings"
 
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -24,7 +25,7 @@ const (
 // Named returns the kind and the ID or name of the ACL object under a metadata key. For a token
 // that is its accessor ID.
 func Named(fact state.ChangedMetaKey) (ObjectKind, string) {
-	for thing, prefix := range [...]string{KindToken: metaTokenPrefix, KindPolicy: metaPolicyPrefix, KindRole: metaRolePrefix, KindAuthMethod: metaMethodPrefix, KindBindingRule: metaBindingRulePrefix} {
+	for thing, prefix := range [...]string{KindToken: metakey.ACLTokenPrefix, KindPolicy: metakey.ACLPolicyPrefix, KindRole: metakey.ACLRolePrefix, KindAuthMethod: metakey.ACLMethodPrefix, KindBindingRule: metakey.ACLBindingRulePrefix} {
 		if id, ok := strings.CutPrefix(string(fact), prefix); ok && prefix != "" {
 			return ObjectKind(thing), id
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -28,7 +29,7 @@ func JobGrants(sn *state.Snapshot, job cluster.JobKey, paths []string) []cluster
 	serial := 0
 	for part := range slices.Chunk(slices.Compact(paths), pathsPerGrant) {
 		name := ""
-		for ; name == "" || sn.Meta(metaPolicyPrefix+name) != nil; serial++ {
+		for ; name == "" || sn.Meta(metakey.ACLPolicyPrefix+name) != nil; serial++ {
 			name = grantName(job, serial)
 		}
 		grants = append(grants, cluster.VariableGrant{Namespace: job.Namespace, JobID: job.ID, Policy: name, Paths: part})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -17,17 +18,15 @@ type OneTime struct {
 	Traded   string // the ID of the request that exchanged it, or ""
 }
 
-const metaOneTimePrefix = "access/once/" // followed by the secret's digest
-
 // OneTimeOf returns the one-time token with the secret, or nil.
 func OneTimeOf(sn *state.Snapshot, secret string) (*OneTime, error) {
 	var index uint64
-	return readObject(sn, metaOneTimePrefix+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
+	return readObject(sn, metakey.ACLOneTimePrefix+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
 }
 
 // PutOneTime returns the swap that stores a one-time token.
 func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, error) {
-	return putObject(sn, metaOneTimePrefix+Digest(secret), o)
+	return putObject(sn, metakey.ACLOneTimePrefix+Digest(secret), o)
 }
 
 // IsExpired reports whether the token has expired at the given time.
@@ -50,7 +49,7 @@ func CollectExpired(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, err
 			return swaps, nil
 		}
 	}
-	for key, text := range sn.Metas(metaOneTimePrefix) {
+	for key, text := range sn.Metas(metakey.ACLOneTimePrefix) {
 		var index uint64
 		o, err := readObject(sn, key, func(*OneTime) (*uint64, *uint64) { return &index, &index })
 		if err != nil {

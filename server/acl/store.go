@@ -10,20 +10,8 @@ import (
 	"iter"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
-)
-
-// ACL objects are stored under metadata keys. A token is found by the digest of its secret. The
-// secret itself is stored only encrypted with the CA key, for callers that may read tokens.
-const (
-	metaEnforcement    = "access"         // holds [Enforcement]
-	metaPolicyPrefix   = "access/policy/" // followed by the name
-	metaRolePrefix     = "access/role/"   // followed by the ID
-	metaRoleNamePrefix = "access/named/"  // followed by a role's name; holds its ID
-	metaTokenPrefix    = "access/token/"  // followed by the accessor ID; holds a TokenRecord
-	metaSecretPrefix   = "access/secret/" // followed by a secret's digest; holds the accessor ID
-	metaTokenCreated   = "access/used"    // exists once any token has been created
-	metaBootstrap      = "access/first"   // holds the accessor ID of the bootstrap token
 )
 
 // Enforcement records that the cluster requires authentication. Clusters of the first release lack it,
@@ -33,14 +21,14 @@ type Enforcement struct {
 }
 
 // IsEnforced reports whether the cluster requires authentication.
-func IsEnforced(sn *state.Snapshot) bool { return sn.Meta(metaEnforcement) != nil }
+func IsEnforced(sn *state.Snapshot) bool { return sn.Meta(metakey.ACLEnforcement) != nil }
 
 // EnforcementKey returns the watch key of [IsEnforced].
-func EnforcementKey() state.Key { return state.MetaKey(metaEnforcement) }
+func EnforcementKey() state.Key { return state.MetaKey(metakey.ACLEnforcement) }
 
 // SetEnforced returns the swap that sets whether the cluster requires authentication.
 func SetEnforced(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
-	swap := state.MetaSwap{Key: metaEnforcement, Old: sn.Meta(metaEnforcement)}
+	swap := state.MetaSwap{Key: metakey.ACLEnforcement, Old: sn.Meta(metakey.ACLEnforcement)}
 	if !closed {
 		return swap, nil
 	}
@@ -98,37 +86,37 @@ func roleIndexes(r *cluster.ACLRole) (*uint64, *uint64)     { return &r.CreateIn
 
 // Tokens yields all tokens, ordered by accessor ID.
 func Tokens(sn *state.Snapshot) iter.Seq2[*TokenRecord, error] {
-	return listObjects(sn, metaTokenPrefix, tokenIndexes)
+	return listObjects(sn, metakey.ACLTokenPrefix, tokenIndexes)
 }
 
 // Policies yields all policies, ordered by name.
 func Policies(sn *state.Snapshot) iter.Seq2[*cluster.ACLPolicy, error] {
-	return listObjects(sn, metaPolicyPrefix, policyIndexes)
+	return listObjects(sn, metakey.ACLPolicyPrefix, policyIndexes)
 }
 
 // Roles yields all roles, ordered by ID.
 func Roles(sn *state.Snapshot) iter.Seq2[*cluster.ACLRole, error] {
-	return listObjects(sn, metaRolePrefix, roleIndexes)
+	return listObjects(sn, metakey.ACLRolePrefix, roleIndexes)
 }
 
 // Token returns the token with the accessor ID, or nil.
 func Token(sn *state.Snapshot, accessor string) (*TokenRecord, error) {
-	return readObject(sn, metaTokenPrefix+accessor, tokenIndexes)
+	return readObject(sn, metakey.ACLTokenPrefix+accessor, tokenIndexes)
 }
 
 // PolicyNamed returns the policy with the name, or nil.
 func PolicyNamed(sn *state.Snapshot, name string) (*cluster.ACLPolicy, error) {
-	return readObject(sn, metaPolicyPrefix+name, policyIndexes)
+	return readObject(sn, metakey.ACLPolicyPrefix+name, policyIndexes)
 }
 
 // Role returns the role with the ID, or nil.
 func Role(sn *state.Snapshot, id string) (*cluster.ACLRole, error) {
-	return readObject(sn, metaRolePrefix+id, roleIndexes)
+	return readObject(sn, metakey.ACLRolePrefix+id, roleIndexes)
 }
 
 // RoleNamed returns the role with the name, or nil.
 func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
-	id := sn.Meta(metaRoleNamePrefix + name)
+	id := sn.Meta(metakey.ACLRoleNamePrefix + name)
 	if id == nil {
 		return nil, nil
 	}
@@ -137,20 +125,20 @@ func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
 
 // BootstrapIndex returns the index of the ACL bootstrap, or 0 if there was none.
 func BootstrapIndex(sn *state.Snapshot) uint64 {
-	if sn.Meta(metaBootstrap) == nil {
+	if sn.Meta(metakey.ACLBootstrap) == nil {
 		return 0
 	}
-	return sn.KeyIndex(state.MetaKey(metaBootstrap))
+	return sn.KeyIndex(state.MetaKey(metakey.ACLBootstrap))
 }
 
 // PutBootstrap returns the swap that records the ACL bootstrap.
 func PutBootstrap(sn *state.Snapshot, accessor string) state.MetaSwap {
-	return state.MetaSwap{Key: metaBootstrap, Old: sn.Meta(metaBootstrap), New: []byte(accessor)}
+	return state.MetaSwap{Key: metakey.ACLBootstrap, Old: sn.Meta(metakey.ACLBootstrap), New: []byte(accessor)}
 }
 
 // TokenOf returns the token with the secret, or nil.
 func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
-	accessor := sn.Meta(metaSecretPrefix + Digest(secret))
+	accessor := sn.Meta(metakey.ACLSecretPrefix + Digest(secret))
 	if accessor == nil {
 		return nil, nil
 	}
@@ -159,17 +147,17 @@ func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
 
 // HasEverHadToken reports whether a token was ever created. Until then, tokens in requests are ignored.
 // Afterwards, an unknown token grants nothing, not even anonymous permissions.
-func HasEverHadToken(sn *state.Snapshot) bool { return sn.Meta(metaTokenCreated) != nil }
+func HasEverHadToken(sn *state.Snapshot) bool { return sn.Meta(metakey.ACLTokenCreated) != nil }
 
 // DependencyKeys returns the state keys on which a token's permissions depend.
 func DependencyKeys(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
-	keys := []state.Key{state.MetaKey(metaTokenPrefix + t.AccessorID)}
+	keys := []state.Key{state.MetaKey(metakey.ACLTokenPrefix + t.AccessorID)}
 	for _, link := range t.Roles {
-		keys = append(keys, state.MetaKey(metaRolePrefix+link.ID))
+		keys = append(keys, state.MetaKey(metakey.ACLRolePrefix+link.ID))
 	}
 	policies, _ := PoliciesOf(sn, t) // an unreadable role grants nothing
 	for _, name := range policies {
-		keys = append(keys, state.MetaKey(metaPolicyPrefix+name))
+		keys = append(keys, state.MetaKey(metakey.ACLPolicyPrefix+name))
 	}
 	return keys
 }
@@ -231,19 +219,19 @@ func PutToken(sn *state.Snapshot, t TokenRecord, secret string) ([]state.MetaSwa
 	var swaps []state.MetaSwap
 	if secret != "" {
 		t.Secret = Digest(secret)
-		swaps = append(swaps, state.MetaSwap{Key: metaSecretPrefix + t.Secret, New: []byte(t.AccessorID)})
+		swaps = append(swaps, state.MetaSwap{Key: metakey.ACLSecretPrefix + t.Secret, New: []byte(t.AccessorID)})
 		if !HasEverHadToken(sn) {
-			swaps = append(swaps, state.MetaSwap{Key: metaTokenCreated, New: []byte("1")})
+			swaps = append(swaps, state.MetaSwap{Key: metakey.ACLTokenCreated, New: []byte("1")})
 		}
 	}
 	t.SecretID = ""
-	swap, err := putObject(sn, metaTokenPrefix+t.AccessorID, &t)
+	swap, err := putObject(sn, metakey.ACLTokenPrefix+t.AccessorID, &t)
 	return append(swaps, swap), err
 }
 
 // PutPolicy returns the swap that stores a policy.
 func PutPolicy(sn *state.Snapshot, p *cluster.ACLPolicy) (state.MetaSwap, error) {
-	return putObject(sn, metaPolicyPrefix+p.Name, p)
+	return putObject(sn, metakey.ACLPolicyPrefix+p.Name, p)
 }
 
 // PutRole returns the swaps that store a role. They fail if another role has its name.
@@ -252,15 +240,15 @@ func PutRole(sn *state.Snapshot, r *cluster.ACLRole) ([]state.MetaSwap, error) {
 	if err != nil {
 		return nil, err
 	}
-	swap, err := putObject(sn, metaRolePrefix+r.ID, r)
+	swap, err := putObject(sn, metakey.ACLRolePrefix+r.ID, r)
 	swaps := []state.MetaSwap{swap}
 	if before != nil && before.Name == r.Name {
 		return swaps, err
 	}
 	if before != nil {
-		swaps = append(swaps, state.MetaSwap{Key: metaRoleNamePrefix + before.Name, Old: []byte(r.ID)})
+		swaps = append(swaps, state.MetaSwap{Key: metakey.ACLRoleNamePrefix + before.Name, Old: []byte(r.ID)})
 	}
-	return append(swaps, state.MetaSwap{Key: metaRoleNamePrefix + r.Name, New: []byte(r.ID)}), err
+	return append(swaps, state.MetaSwap{Key: metakey.ACLRoleNamePrefix + r.Name, New: []byte(r.ID)}), err
 }
 
 func putObject(sn *state.Snapshot, key string, value any) (state.MetaSwap, error) {
@@ -274,15 +262,15 @@ func DropToken(sn *state.Snapshot, accessor string) []state.MetaSwap {
 	if t == nil || err != nil {
 		return nil
 	}
-	return []state.MetaSwap{{Key: metaTokenPrefix + accessor, Old: sn.Meta(metaTokenPrefix + accessor)}, {Key: metaSecretPrefix + t.Secret, Old: []byte(accessor)}}
+	return []state.MetaSwap{{Key: metakey.ACLTokenPrefix + accessor, Old: sn.Meta(metakey.ACLTokenPrefix + accessor)}, {Key: metakey.ACLSecretPrefix + t.Secret, Old: []byte(accessor)}}
 }
 
 // DropPolicy returns the swap that deletes a policy. Its tokens lose its permissions.
 func DropPolicy(sn *state.Snapshot, name string) state.MetaSwap {
-	return state.MetaSwap{Key: metaPolicyPrefix + name, Old: sn.Meta(metaPolicyPrefix + name)}
+	return state.MetaSwap{Key: metakey.ACLPolicyPrefix + name, Old: sn.Meta(metakey.ACLPolicyPrefix + name)}
 }
 
 // DropRole returns the swaps that delete a role. Its tokens lose its permissions.
 func DropRole(sn *state.Snapshot, r *cluster.ACLRole) []state.MetaSwap {
-	return []state.MetaSwap{{Key: metaRolePrefix + r.ID, Old: sn.Meta(metaRolePrefix + r.ID)}, {Key: metaRoleNamePrefix + r.Name, Old: []byte(r.ID)}}
+	return []state.MetaSwap{{Key: metakey.ACLRolePrefix + r.ID, Old: sn.Meta(metakey.ACLRolePrefix + r.ID)}, {Key: metakey.ACLRoleNamePrefix + r.Name, Old: []byte(r.ID)}}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -17,7 +18,7 @@ func ServicesRestricted(sn *state.Snapshot) bool { return IsEnforced(sn) && HasE
 
 // ServicePermissionKeys returns the watch keys of [MayReadServices].
 func ServicePermissionKeys() []state.Key {
-	return []state.Key{PoliciesChanged(), EnforcementKey(), state.MetaKey(metaTokenCreated)}
+	return []state.Key{PoliciesChanged(), EnforcementKey(), state.MetaKey(metakey.ACLTokenCreated)}
 }
 
 // MayReadServices reports whether a task with these permissions may read the services of another

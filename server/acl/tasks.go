@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -83,7 +84,7 @@ func (r *Authorizer) IsTaskIn(namespace string) bool {
 func (r *Authorizer) Since() uint64 { return r.since }
 
 // PoliciesChanged returns the watch key for changes to any policy.
-func PoliciesChanged() state.Key { return state.MetasKey(metaPolicyPrefix) }
+func PoliciesChanged() state.Key { return state.MetasKey(metakey.ACLPolicyPrefix) }
 
 func isBoundTo(to *cluster.JobACL, namespace, job, group, task string) bool {
 	return to != nil && cmp.Or(to.Namespace, cluster.DefaultNamespace) == namespace && (to.JobID == "" || to.JobID == job) &&

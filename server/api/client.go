@@ -204,7 +204,8 @@ func responseError(resp *http.Response) error {
 	if err != nil || message == "" {
 		message = "server returned " + resp.Status
 	}
-	return cluster.Errorf(codeOf(resp.StatusCode, resp.Header), "%w", &responseText{resp.StatusCode, message})
+	reason := cluster.ResponseReason(resp.Header, message)
+	return reason.Errorf(codeOf(resp.StatusCode, resp.Header), "%w", &responseText{resp.StatusCode, message})
 }
 
 // responseText is the cause of an error response.

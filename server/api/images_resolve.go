@@ -5,7 +5,6 @@ package api
 import (
 	"context"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -38,7 +37,7 @@ func (c *Client) ResolveImage(ctx context.Context, node cluster.ID, namespace, n
 	defer cancel()
 	q := Query{Namespace: namespace, Params: url.Values{"node_id": {node.String()}, "image": {name}}}
 	out, _, err := read[*ResolvedImage](ctx, c, ImageResolve.Path, q)
-	if cluster.CodeOf(err) == cluster.CodeNotFound && !strings.HasPrefix(err.Error(), "resolve image ") { // the node or the route is missing
+	if cluster.CodeOf(err) == cluster.CodeNotFound && cluster.ReasonOf(err) != cluster.ErrorImageUnresolved { // the node or the route is missing
 		return nil, cluster.Errorf(cluster.CodeRejected, "resolve image %q on node %s: %v: check that the node exists, and that it and the servers are up to date", name, node.Short(), err)
 	}
 	return out, err

@@ -91,7 +91,7 @@ func (c *Client) RestoreStoredBackup(ctx context.Context, id cluster.ID, backup 
 // explainMissingRoute replaces the bare 404 with which an older server or node responds to a route
 // that it lacks.
 func explainMissingRoute(err error, feature string) error {
-	if err != nil && (err.Error() == "404 page not found" || err.Error() == "server returned 404 Not Found") {
+	if cluster.ReasonOf(err) == cluster.ErrorUnknownRoute {
 		return cluster.Errorf(cluster.CodeRejected, "the node or a server runs a version without %s: upgrade it with `cluster upgrade`", feature)
 	}
 	return err

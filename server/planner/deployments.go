@@ -101,8 +101,7 @@ func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, pro
 		command.Deployments = []cluster.Deployment{*progress.Deployment}
 		if progress.Deployment.Status != d.Status {
 			snapshot := p.store.Snapshot()
-			_, remark := scheduler.AutoRevertVersion(progress.Deployment, snapshot.JobVersions(d.Namespace, d.JobID), slices.Collect(snapshot.DeploymentsByJob(d.Namespace, d.JobID)), state.SameSpec, now)
-			progress.Deployment.StatusDescription += remark
+			progress.Deployment = scheduler.WithAutoRevert(progress.Deployment, snapshot.JobVersions(d.Namespace, d.JobID), slices.Collect(snapshot.DeploymentsByJob(d.Namespace, d.JobID)), state.SameSpec, now)
 			command.Deployments[0] = *progress.Deployment
 			p.logger.Info("deployment finished", "deployment", d.ID, "job", d.JobID, "status", progress.Deployment.Status, "why", progress.Deployment.StatusDescription)
 		}

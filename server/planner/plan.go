@@ -124,7 +124,7 @@ const upgradeRetryDelay = 10 * time.Second
 // affected.
 func (p *Planner) postponeEval(ctx context.Context, eval *cluster.Evaluation, why error) error {
 	later, now := *eval, time.Now()
-	later.WaitUntil, later.StatusDescription = now.Add(upgradeRetryDelay).UnixNano(), why.Error()
+	later.WaitUntil, later.StatusDescription, later.StatusReason = now.Add(upgradeRetryDelay).UnixNano(), why.Error(), ""
 	_, err := p.config.Apply(ctx, &state.UpsertEvals{At: now.UnixNano(), Evals: []cluster.Evaluation{later}})
 	return err
 }
@@ -154,7 +154,7 @@ func failedPlan(in scheduler.Input, why string) cluster.Plan {
 	if in.Job != nil {
 		plan.CreateIndex, plan.Version = in.Job.CreateIndex, in.Job.Version
 	}
-	plan.Eval.Status, plan.Eval.StatusDescription = cluster.EvalFailed, why
+	plan.Eval.Status, plan.Eval.StatusDescription, plan.Eval.StatusReason = cluster.EvalFailed, why, ""
 	return plan
 }
 
@@ -173,11 +173,11 @@ func isNoopRetry(plan *cluster.Plan, eval *cluster.Evaluation) bool {
 }
 
 // stableFailureReasons returns the placement failures without the details that change with other
-// allocations, which are not worth a write.
+// allocations, which are not worth a write, and without the typed reasons, which may not be stored.
 func stableFailureReasons(failed map[string]cluster.AllocMetric) map[string]cluster.AllocMetric {
 	kept := maps.Clone(failed)
 	for group, metric := range kept {
-		metric.Free, metric.PortHolders = cluster.Capacity{}, nil
+		metric.Free, metric.PortHolders, metric.PlacementReasons = cluster.Capacity{}, nil, nil
 		kept[group] = metric
 	}
 	return kept
@@ -209,6 +209,7 @@ func (p *Planner) inputWithNodes(snapshot *state.Snapshot, eval *cluster.Evaluat
 		Roles:         p.config.Understood(state.KindCommitRoles) == nil,
 		Config:        p.schedulerConfig(snapshot, snapshot.Job(eval.Namespace, eval.JobID)),
 		PortHolder:    func(node cluster.ID, port int) string { return portHolder(snapshot, node, port) },
+		PortAlloc:     func(node cluster.ID, port int) *cluster.Allocation { return portAlloc(snapshot, node, port) },
 	}
 	in.Returning = scheduler.RollbackVersion(snapshot.JobVersions(eval.Namespace, eval.JobID), slices.Collect(snapshot.DeploymentsByJob(eval.Namespace, eval.JobID)))
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, in.Job)
@@ -242,14 +243,7 @@ func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 	if n == nil {
 		return ""
 	}
-	var holder *cluster.Allocation // a stopping one only if none waits to take the port over
-	for a := range snapshot.AllocsByNode(node) {
-		holds := a.Occupies() && slices.ContainsFunc(a.Ports, func(allocated cluster.AllocatedPort) bool { return int(allocated.Value) == port })
-		if holds && (holder == nil || holder.Terminal()) {
-			holder = a
-		}
-	}
-	if holder != nil {
+	if holder := portAlloc(snapshot, node, port); holder != nil {
 		return fmt.Sprintf("job %q on node %s (allocation %s)", holder.JobID(), n.Name, holder.ID.Short())
 	}
 	if kept, err := cluster.ParsePorts(n.ReservedResources.Networks.ReservedHostPorts); err == nil && kept.Has(port) {
@@ -259,6 +253,18 @@ func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 		return fmt.Sprintf("the ingress on node %s", n.Name)
 	}
 	return fmt.Sprintf("an allocation just placed on node %s: a static port can be used only once per node", n.Name)
+}
+
+// portAlloc returns the allocation that uses a port of the node, or nil.
+func portAlloc(snapshot *state.Snapshot, node cluster.ID, port int) *cluster.Allocation {
+	var holder *cluster.Allocation // a stopping one only if none waits to take the port over
+	for a := range snapshot.AllocsByNode(node) {
+		holds := a.Occupies() && slices.ContainsFunc(a.Ports, func(allocated cluster.AllocatedPort) bool { return int(allocated.Value) == port })
+		if holds && (holder == nil || holder.Terminal()) {
+			holder = a
+		}
+	}
+	return holder
 }
 
 // excludeGossipDead marks nodes as ineligible that gossip reports dead but that are not marked down

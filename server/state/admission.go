@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
@@ -71,9 +72,6 @@ func (w *writer) checkRerunRules(entry *jobEntry) error {
 	return w.checkAdmissionOf(entry, entry.job, w.remainingUsage(entry))
 }
 
-// metaQuota is the key prefix of quotas. The name follows. The state store itself reads these keys.
-const metaQuota = "quota/"
-
 // checkAdmission returns an error if the namespace's rules do not allow the job's next version.
 // entry is nil for a new job.
 func (c *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
@@ -103,7 +101,7 @@ func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, request
 
 // quota returns a quota, or nil if it does not exist.
 func (c *stateData) quota(name string) (*cluster.QuotaSpec, error) {
-	quota, index, err := readMeta[cluster.QuotaSpec](c, metaQuota+name)
+	quota, index, err := readMeta[cluster.QuotaSpec](c, metakey.QuotaPrefix+name)
 	if quota != nil {
 		quota.CreateIndex, quota.ModifyIndex = cmp.Or(quota.CreateIndex, index), index
 	}
@@ -125,7 +123,7 @@ func readMeta[T any](c *stateData, key string) (*T, uint64, error) {
 }
 
 // QuotaKey returns the watch key for a quota.
-func QuotaKey(name string) Key { return MetaKey(metaQuota + name) }
+func QuotaKey(name string) Key { return MetaKey(metakey.QuotaPrefix + name) }
 
 // Quota returns the named quota, or nil.
 func (sn *Snapshot) Quota(name string) (*cluster.QuotaSpec, error) { return sn.quota(name) }
@@ -133,8 +131,8 @@ func (sn *Snapshot) Quota(name string) (*cluster.QuotaSpec, error) { return sn.q
 // Quotas lists the quotas by name.
 func (sn *Snapshot) Quotas() ([]*cluster.QuotaSpec, error) {
 	all := []*cluster.QuotaSpec{}
-	for key := range sn.Metas(metaQuota) {
-		quota, err := sn.quota(strings.TrimPrefix(key, metaQuota))
+	for key := range sn.Metas(metakey.QuotaPrefix) {
+		quota, err := sn.quota(strings.TrimPrefix(key, metakey.QuotaPrefix))
 		if err != nil {
 			return nil, err
 		}
@@ -146,12 +144,12 @@ func (sn *Snapshot) Quotas() ([]*cluster.QuotaSpec, error) {
 // PutQuota returns the change that stores a quota.
 func (sn *Snapshot) PutQuota(quota *cluster.QuotaSpec) (MetaSwap, error) {
 	text, err := json.Marshal(quota)
-	return MetaSwap{Key: metaQuota + quota.Name, Old: sn.Meta(metaQuota + quota.Name), New: text}, err
+	return MetaSwap{Key: metakey.QuotaPrefix + quota.Name, Old: sn.Meta(metakey.QuotaPrefix + quota.Name), New: text}, err
 }
 
 // DropQuota returns the change that deletes a quota.
 func (sn *Snapshot) DropQuota(name string) MetaSwap {
-	return MetaSwap{Key: metaQuota + name, Old: sn.Meta(metaQuota + name)}
+	return MetaSwap{Key: metakey.QuotaPrefix + name, Old: sn.Meta(metakey.QuotaPrefix + name)}
 }
 
 // Claimed returns the quota usage of a namespace, and of all namespaces that share its quota. Both

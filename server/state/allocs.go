@@ -332,7 +332,7 @@ func (w *writer) stopAlloc(s *cluster.Stop) bool {
 	}
 	next := old.WithDetails(func(r *cluster.AllocationExtra) {
 		if old.DesiredStatus == cluster.DesiredRun {
-			r.DesiredDescription = s.Description
+			r.DesiredDescription, r.DesiredTransition = s.Description, s.Transition
 		}
 		if lose {
 			r.ClientDescription = s.Description
@@ -456,12 +456,13 @@ func encodeStops(e *codec.Encoder, stops []cluster.Stop) {
 		e.RawID(s.ID)
 		e.String(s.Description)
 		e.Bool(s.Lost)
+		encodeTransition(e, s.Transition)
 	})
 }
 
 func decodeStops(d *codec.Decoder) []cluster.Stop {
 	return codec.DecodeSlice(d, func(s *cluster.Stop) {
-		*s = cluster.Stop{ID: d.RawID(), Description: d.String(), Lost: d.Bool()}
+		*s = cluster.Stop{ID: d.RawID(), Description: d.String(), Lost: d.Bool(), Transition: decodeTransition(d)}
 	})
 }
 
@@ -620,12 +621,13 @@ func encodeRare(e *codec.Encoder, r *cluster.AllocationExtra) {
 	e.ID(r.NextAllocation)
 	e.ID(r.FollowupEvalID)
 	encodeReschedules(e, r.Reschedules)
+	encodeTransition(e, r.DesiredTransition)
 }
 
 func decodeRare(d *codec.Decoder) *cluster.AllocationExtra {
 	return &cluster.AllocationExtra{
 		DesiredDescription: d.String(), ClientDescription: d.String(),
 		PreviousAllocation: d.ID(), NextAllocation: d.ID(), FollowupEvalID: d.ID(),
-		Reschedules: decodeReschedules(d),
+		Reschedules: decodeReschedules(d), DesiredTransition: decodeTransition(d),
 	}
 }

@@ -7,14 +7,12 @@ import (
 	"encoding/json"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
-
-// metaAutoscaling is the meta key of the autoscaling configuration.
-const metaAutoscaling = "autoscaling"
 
 // Autoscaling returns the autoscaling configuration, or the zero value if none was set.
 func (sn *Snapshot) Autoscaling() (cluster.AutoscalingConfig, error) {
-	config, index, err := readMeta[cluster.AutoscalingConfig](&sn.stateData, metaAutoscaling)
+	config, index, err := readMeta[cluster.AutoscalingConfig](&sn.stateData, metakey.Autoscaling)
 	if config == nil || err != nil {
 		return cluster.AutoscalingConfig{}, err
 	}
@@ -25,8 +23,8 @@ func (sn *Snapshot) Autoscaling() (cluster.AutoscalingConfig, error) {
 // PutAutoscaling returns the change that stores the autoscaling configuration.
 func (sn *Snapshot) PutAutoscaling(config cluster.AutoscalingConfig) (MetaSwap, error) {
 	text, err := json.Marshal(config)
-	return MetaSwap{Key: metaAutoscaling, Old: sn.Meta(metaAutoscaling), New: text}, err
+	return MetaSwap{Key: metakey.Autoscaling, Old: sn.Meta(metakey.Autoscaling), New: text}, err
 }
 
 // AutoscalingKey returns the watch key for the autoscaling configuration.
-func AutoscalingKey() Key { return MetaKey(metaAutoscaling) }
+func AutoscalingKey() Key { return MetaKey(metakey.Autoscaling) }

@@ -66,6 +66,8 @@ const (
 	// KindHostAccess is never written. A server that announces it knows cluster.Job.HostAccess, and
 	// reads version 3 of the commands that store a job with it.
 	KindHostAccess
+	// KindTypedFields wraps a command whose objects have typed fields; see EncodeTyped.
+	KindTypedFields
 	kindEnd // not a kind; add new kinds above
 )
 

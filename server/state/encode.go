@@ -65,6 +65,7 @@ var kinds = [...]struct {
 	KindNotifications:     {"Notifications", 0, nil},
 	KindCommitPreemptions: {"CommitPreemptions", 5, func() Command { return &CommitPlan{hasGrants: true} }},
 	KindHostAccess:        {"HostAccess", 0, nil},
+	KindTypedFields:       {"TypedFields", 1, func() Command { return new(withTypedFields) }},
 }
 
 // String returns the command's name.
@@ -76,13 +77,22 @@ func (k Kind) String() string {
 }
 
 // Encode encodes commands as one log entry, in the order in which they are applied. Encoded entries
-// can be concatenated. An entry without commands is empty.
+// can be concatenated. An entry without commands is empty. Typed fields that repeat the text of an
+// object are omitted.
 func Encode(commands ...Command) ([]byte, error) {
+	return EncodeTyped(func() bool { return false }, commands...)
+}
+
+// EncodeTyped is like Encode, but keeps all typed fields if allowed returns true, which requires that
+// all servers support KindTypedFields. It calls allowed only for commands that have such fields.
+func EncodeTyped(allowed func() bool, commands ...Command) ([]byte, error) {
 	var entry []byte
 	for _, c := range commands {
-		e := codec.NewEncoder(c.at())
-		e.Int(c.at())
-		c.encode(e)
+		e := encodeBody(c)
+		if hasBackupHost(c) || e.OmittedTyped && allowed() {
+			c = &withTypedFields{c}
+			e = encodeBody(c)
+		}
 		if e.Err != nil {
 			return nil, fmt.Errorf("encode %s: %w", c.kind(), e.Err)
 		}
@@ -91,6 +101,13 @@ func Encode(commands ...Command) ([]byte, error) {
 		entry = append(entry, e.Buf...)
 	}
 	return entry, nil
+}
+
+func encodeBody(c Command) *codec.Encoder {
+	e := codec.NewEncoder(c.at())
+	e.Int(c.at())
+	c.encode(e)
+	return e
 }
 
 // versionOf returns the version in which a command is written: the oldest that can express it.
@@ -109,15 +126,8 @@ func decodeEntry(entry []byte, intern *codec.Interner) ([]Command, error) {
 			return nil, errors.New("decode entry: unexpected end of input")
 		}
 		kind, version := Kind(entry[0]), entry[1]
-		if kind == 0 || version == 0 {
-			return nil, fmt.Errorf("decode entry: no command has kind %d, version %d", kind, version)
-		}
-		if int(kind) >= len(kinds) {
-			return nil, fmt.Errorf("decode entry: unknown %s: %w", kind, ErrNewer)
-		}
-		if version > kinds[kind].version {
-			return nil, fmt.Errorf("decode entry: %s has version %d, this release supports up to %d: %w",
-				kind, version, kinds[kind].version, ErrNewer)
+		if err := checkDecodable(kind, version); err != nil {
+			return nil, fmt.Errorf("decode entry: %w", err)
 		}
 		length, n := binary.Uvarint(entry[2:])
 		if n <= 0 || length > uint64(len(entry)-2-n) {
@@ -132,6 +142,21 @@ func decodeEntry(entry []byte, intern *codec.Interner) ([]Command, error) {
 		commands = append(commands, c)
 	}
 	return commands, nil
+}
+
+// checkDecodable returns nil if this release supports the version of the command kind.
+func checkDecodable(kind Kind, version byte) error {
+	if kind == 0 || version == 0 {
+		return fmt.Errorf("no command has kind %d, version %d", kind, version)
+	}
+	if int(kind) >= len(kinds) {
+		return fmt.Errorf("unknown %s: %w", kind, ErrNewer)
+	}
+	if version > kinds[kind].version {
+		return fmt.Errorf("%s has version %d, this release supports up to %d: %w",
+			kind, version, kinds[kind].version, ErrNewer)
+	}
+	return nil
 }
 
 func decodeCommand(kind Kind, d *codec.Decoder) (Command, error) {

@@ -55,13 +55,16 @@ func encodeEval(e *codec.Encoder, v *cluster.Evaluation) {
 	e.ID(v.DeploymentID)
 	e.String(v.Status)
 	e.String(v.StatusDescription)
+	if e.TypedField(v.StatusReason != "") {
+		e.String(string(v.StatusReason))
+	}
 	e.Time(v.WaitUntil)
 	e.ID(v.NextEval)
 	e.ID(v.PreviousEval)
 	e.ID(v.BlockedEval)
 	e.Bool(len(v.FailedTGAllocs) > 0)
 	if len(v.FailedTGAllocs) > 0 {
-		e.JSON(v.FailedTGAllocs)
+		encodeMetrics(e, v.FailedTGAllocs)
 	}
 	codec.EncodeMap(e, v.QueuedAllocations, func(n int) { e.Int(int64(n)) })
 	e.Uint(v.SnapshotIndex)
@@ -84,6 +87,9 @@ func decodeEval(d *codec.Decoder, v *cluster.Evaluation) {
 	v.DeploymentID = d.ID()
 	v.Status = d.String()
 	v.StatusDescription = d.String()
+	if d.Typed {
+		v.StatusReason = cluster.StatusReason(d.String())
+	}
 	v.WaitUntil = d.Time()
 	v.NextEval = d.ID()
 	v.PreviousEval = d.ID()
@@ -133,6 +139,10 @@ func encodeDeployment(e *codec.Encoder, v *cluster.Deployment) {
 	})
 	e.String(v.Status)
 	e.String(v.StatusDescription)
+	if e.TypedField(v.StatusReason != "" || v.RollbackTo != nil) {
+		e.String(string(v.StatusReason))
+		codec.EncodeOptional(e, v.RollbackTo, func(e *codec.Encoder, version *uint64) { e.Uint(*version) })
+	}
 	e.Uint(v.CreateIndex)
 	e.Uint(v.ModifyIndex)
 	e.Time(v.CreateTime)
@@ -165,6 +175,10 @@ func decodeDeployment(d *codec.Decoder, v *cluster.Deployment) {
 	})
 	v.Status = d.String()
 	v.StatusDescription = d.String()
+	if d.Typed {
+		v.StatusReason = cluster.StatusReason(d.String())
+		v.RollbackTo = codec.DecodeOptional(d, func(d *codec.Decoder, version *uint64) { *version = d.Uint() })
+	}
 	v.CreateIndex = d.Uint()
 	v.ModifyIndex = d.Uint()
 	v.CreateTime = d.Time()
@@ -349,9 +363,8 @@ const eventDetailed = 0x80
 
 // eventCauses numbers the causes of task events, from 1. The numbers are stored: only append.
 //
-// A cause is stored as its negated number in the place of the signal, which no release sets or
-// displays for events other than Terminated. It therefore needs no new command or snapshot format, and
-// a downgrade stays possible. Causes are stored only once all servers announce KindEventCauses.
+// Without typed fields, a cause is stored as its negated number in the place of the signal, which only
+// Terminated events have. That needs KindEventCauses.
 var eventCauses = []cluster.CauseCode{
 	cluster.CauseNone, cluster.CauseImageMissing, cluster.CauseFileMissing, cluster.CauseVolumeMissing,
 	cluster.CausePortTaken, cluster.CauseStartFailed, cluster.CauseCheckFailing,
@@ -367,6 +380,14 @@ func hasEventCause(u cluster.AllocUpdate) bool {
 		}
 	}
 	return false
+}
+
+// knownCause drops a cause from a newer node, which this version's diagnosis could not explain.
+func knownCause(cause cluster.CauseCode) cluster.CauseCode {
+	if slices.Contains(eventCauses, cause) {
+		return cause
+	}
+	return ""
 }
 
 // packSignal returns the stored signal of an event with details. It drops a cause without a number.
@@ -395,11 +416,19 @@ func encodeEvent(e *codec.Encoder, v *cluster.TaskEvent) {
 	e.Int(v.Time - e.Base)
 	e.String(v.Details.Message)
 	e.Int(int64(v.Details.ExitCode))
-	e.Int(int64(packSignal(v)))
+	typed := e.TypedField(v.Details.Cause != "")
+	if typed {
+		e.Int(int64(v.Details.Signal))
+	} else {
+		e.Int(int64(packSignal(v)))
+	}
 	e.Bool(v.Details.OOMKilled)
 	e.Int(int64(v.Details.StartDelay))
 	e.Int(int64(v.Details.Timeout))
 	e.Bool(v.Details.FailsTask)
+	if typed {
+		e.String(string(knownCause(v.Details.Cause)))
+	}
 }
 
 func decodeEvents(d *codec.Decoder) []cluster.TaskEvent {
@@ -419,7 +448,11 @@ func decodeEvents(d *codec.Decoder) []cluster.TaskEvent {
 				Message: d.String(), ExitCode: int(d.Int()), Signal: int(d.Int()), OOMKilled: d.Bool(),
 				StartDelay: time.Duration(d.Int()), Timeout: time.Duration(d.Int()), FailsTask: d.Bool(),
 			}
-			unpackSignal(&v)
+			if d.Typed {
+				v.Details.Cause = cluster.CauseCode(d.String())
+			} else {
+				unpackSignal(&v)
+			}
 		}
 		events = append(events, v)
 	}

@@ -156,13 +156,13 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 	commands := sampleCommands(t)
 	var joined []byte
 	for _, c := range commands {
-		entry, err := Encode(c)
+		entry, err := EncodeTyped(always, c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		joined = append(joined, entry...)
 	}
-	combined, err := Encode(commands...)
+	combined, err := EncodeTyped(always, commands...)
 	if err != nil || !bytes.Equal(joined, combined) {
 		t.Fatalf("entries joined differ from an entry of all: %v", err)
 	}
@@ -177,6 +177,10 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 		}
 	}
 	for i, c := range commands {
+		if typed, ok := decoded[i].(*withTypedFields); ok {
+			delete(missing, typed.kind())
+			decoded[i] = typed.Command
+		}
 		if !reflect.DeepEqual(decoded[i], c) {
 			t.Errorf("%s:\n%+v\nbecame\n%+v", c.kind(), c, decoded[i])
 		}
@@ -199,6 +203,8 @@ func TestDecodeRejectsInvalidEntries(t *testing.T) {
 	}{
 		{"newer version", newer, "decode entry: DeleteNamespace has version 9, this release supports up to 1: written by a newer release: upgrade this server", true},
 		{"newer kind", []byte{200, 1, 0}, "decode entry: unknown command kind 200: written by a newer release: upgrade this server", true},
+		{"newer kind with typed fields", []byte{byte(KindTypedFields), 1, 3, 0, 200, 1}, "decode TypedFields: unknown command kind 200: written by a newer release: upgrade this server", true},
+		{"nested typed fields", []byte{byte(KindTypedFields), 1, 3, 0, byte(KindTypedFields), 1}, "decode TypedFields: TypedFields cannot be nested", false},
 		{"no kind", []byte{0, 1, 0}, "decode entry: no command has kind 0, version 1", false},
 		{"one byte", good[:1], "decode entry: unexpected end of input", false},
 		{"cut", good[:len(good)-1], "decode DeleteNamespace: unexpected end of input", false},

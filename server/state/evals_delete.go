@@ -4,6 +4,7 @@ package state
 
 import (
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
@@ -25,7 +26,7 @@ func (c *DeleteEvals) request() string { return c.RequestID }
 
 func (c *DeleteEvals) apply(w *writer) (Result, error) {
 	// Only this field is decoded, so that all versions agree whatever else is stored.
-	config, _, _ := readMeta[struct{ PauseEvalBroker bool }](&w.stateData, metaScheduler)
+	config, _, _ := readMeta[struct{ PauseEvalBroker bool }](&w.stateData, metakey.Scheduler)
 	if config == nil || !config.PauseEvalBroker {
 		return Result{}, ErrBrokerEnabled
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
 
 // EventBatch is the batch of change events of one log entry. It depends only on the entry and the
@@ -72,6 +73,8 @@ func (w *writer) recordChange(c Change) {
 // variants to their base kind.
 func causeOf(c Command) Kind {
 	switch c := c.(type) {
+	case *withTypedFields:
+		return causeOf(c.Command)
 	case *WithAdmission:
 		return causeOf(c.Change)
 	case *SkipShutdownDelay:
@@ -255,9 +258,9 @@ func (l *Subscription) Close() {
 
 // isRestorePart reports whether a meta key holds part of an uploaded snapshot. Such keys produce no
 // events.
-func isRestorePart(key string) bool { return strings.HasPrefix(key, metaRestorePart) }
+func isRestorePart(key string) bool { return strings.HasPrefix(key, metakey.RestorePartPrefix) }
 
 // NodePool returns the name of the node pool whose definition the key holds, if it holds one.
 func (f ChangedMetaKey) NodePool() (name string, ok bool) {
-	return strings.CutPrefix(string(f), metaNodePool)
+	return strings.CutPrefix(string(f), metakey.NodePoolPrefix)
 }

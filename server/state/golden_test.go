@@ -327,9 +327,12 @@ func TestOldLogsAndSnapshotsAreRead(t *testing.T) {
 }
 
 func testGolden(t *testing.T, name string, commands []Command) {
-	var log []byte
+	testGoldenLog(t, name, encodeLog(t, commands, false))
+}
+
+func encodeLog(t *testing.T, commands []Command, typed bool) (log []byte) {
 	for i, c := range commands {
-		entry, err := Encode(c)
+		entry, err := EncodeTyped(func() bool { return typed }, c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -337,9 +340,14 @@ func testGolden(t *testing.T, name string, commands []Command) {
 		log = binary.AppendUvarint(log, uint64(len(entry)))
 		log = append(log, entry...)
 	}
+	return log
+}
+
+// testGoldenLog returns the states that the golden log and the golden snapshot lead to.
+func testGoldenLog(t *testing.T, name string, log []byte) (applied, next *Store) {
 	log = golden(t, name+".log", log)
 
-	applied := New()
+	applied = New()
 	for len(log) > 0 {
 		index, n := binary.Uvarint(log)
 		length, m := binary.Uvarint(log[n:])
@@ -356,11 +364,12 @@ func testGolden(t *testing.T, name string, commands []Command) {
 	}
 
 	saved := golden(t, name+".snapshot", save(t, applied).Bytes())
-	next := New()
+	next = New()
 	if err := next.Restore(bytes.NewReader(saved)); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := dump(t, next.Snapshot()), dump(t, applied.Snapshot()); got != want {
 		t.Errorf("the snapshot holds\n%s\nthe log led to\n%s", got, want)
 	}
+	return applied, next
 }

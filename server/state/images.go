@@ -7,16 +7,13 @@ import (
 	"iter"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
 
-// metaImages is the key prefix of pushed images. The namespace and name follow, and the value is a
-// cluster.PushedImage. The state records only which nodes hold an image.
-const metaImages = "images/"
-
 // ImagesKey returns the watch key for any change of pushed images.
-func ImagesKey() Key { return MetasKey(metaImages) }
+func ImagesKey() Key { return MetasKey(metakey.ImagePrefix) }
 
-func imageKey(namespace, name string) string { return metaImages + namespace + "/" + name }
+func imageKey(namespace, name string) string { return metakey.ImagePrefix + namespace + "/" + name }
 
 // Image returns the image pushed to the namespace under the full name, or nil.
 func (sn *Snapshot) Image(namespace, name string) (*cluster.PushedImage, error) {
@@ -29,7 +26,7 @@ func (sn *Snapshot) Image(namespace, name string) (*cluster.PushedImage, error) 
 func (sn *Snapshot) Images(namespace string) iter.Seq[*cluster.PushedImage] {
 	prefix := imageKey(namespace, "")
 	if namespace == cluster.AllNamespaces {
-		prefix = metaImages
+		prefix = metakey.ImagePrefix
 	}
 	return func(yield func(*cluster.PushedImage) bool) {
 		for _, text := range sn.Metas(prefix) {

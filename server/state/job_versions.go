@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
@@ -19,7 +20,7 @@ const DefaultTrackedVersions = 6
 // and those that an allocation runs or ran. The value is a decimal number of at least 1, and the
 // state store itself reads it. It applies to a job at its next change. It is replicated because
 // servers with different limits would delete different versions.
-const MetaTrackedVersions = "job_tracked_versions"
+const MetaTrackedVersions = metakey.TrackedVersions
 
 // JobVersion identifies one version of a job.
 type JobVersion struct {
@@ -221,7 +222,7 @@ func (w *writer) trackedVersionSet(entry *jobEntry) map[int]bool {
 // autoscaling, such versions would soon displace all others. It returns false until autoscaling has
 // been configured, to match the first release, whose servers may still be in the cluster.
 func (w *writer) differsOnlyInCounts(entry *jobEntry, i int) bool {
-	if _, configured := w.meta.Get(metaAutoscaling); !configured || i+1 >= len(entry.versions) {
+	if _, configured := w.meta.Get(metakey.Autoscaling); !configured || i+1 >= len(entry.versions) {
 		return false
 	}
 	return entry.versions[i].hashWithoutCounts() == entry.versions[i+1].hashWithoutCounts()

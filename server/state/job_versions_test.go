@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
 
 // registerNextVersion registers the job's next version.
@@ -228,7 +229,7 @@ func TestScalingDoesNotEvictVersions(t *testing.T) {
 	}
 	scale(2)
 	s.wantKept(3, 2, 1, 0)
-	s.mustApply(&SetMeta{Key: metaAutoscaling, Value: []byte("{}")})
+	s.mustApply(&SetMeta{Key: metakey.Autoscaling, Value: []byte("{}")})
 	scale(30)
 	s.wantKept(33, 0)
 	s.registerNextVersion("web")

@@ -126,11 +126,11 @@ func (c *RegisterJob) checkModifyIndex(old *cluster.Job) error {
 	case old == nil && c.JobModifyIndex == 0:
 		return nil
 	case old == nil:
-		return cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job does not exist", c.JobModifyIndex)
+		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job does not exist", c.JobModifyIndex)
 	case c.JobModifyIndex == 0:
-		return cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index 0: job already exists")
+		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index 0: job already exists")
 	case c.JobModifyIndex != old.JobModifyIndex:
-		return cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job exists with conflicting job modify index: %d",
+		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job exists with conflicting job modify index: %d",
 			c.JobModifyIndex, old.JobModifyIndex)
 	}
 	return nil

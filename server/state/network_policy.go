@@ -6,15 +6,12 @@ import (
 	"encoding/json"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
-
-// metaServiceRules is the meta key of the network policy, a []cluster.ServiceRule. Nodes watch it.
-// Once written, it is never deleted.
-const metaServiceRules = "services/rules"
 
 // ServiceRules returns the network policy rules, in order.
 func (sn *Snapshot) ServiceRules() ([]cluster.ServiceRule, error) {
-	rules, _, err := readMeta[[]cluster.ServiceRule](&sn.stateData, metaServiceRules)
+	rules, _, err := readMeta[[]cluster.ServiceRule](&sn.stateData, metakey.ServiceRules)
 	if rules == nil {
 		return nil, err
 	}
@@ -22,7 +19,7 @@ func (sn *Snapshot) ServiceRules() ([]cluster.ServiceRule, error) {
 }
 
 // ServiceRulesKey returns the watch key for the network policy.
-func ServiceRulesKey() Key { return MetaKey(metaServiceRules) }
+func ServiceRulesKey() Key { return MetaKey(metakey.ServiceRules) }
 
 // PutServiceRules returns the change that stores the rules, without those that refer to deleted
 // namespaces.
@@ -37,5 +34,5 @@ func (sn *Snapshot) PutServiceRules(rules []cluster.ServiceRule) (MetaSwap, erro
 		return MetaSwap{}, cluster.Errorf(cluster.CodeRejected, "write service rule: the limit of %d rules is reached: use * to cover several services with one rule", cluster.MaxServiceRules)
 	}
 	text, err := json.Marshal(next)
-	return MetaSwap{Key: metaServiceRules, Old: sn.Meta(metaServiceRules), New: text}, err
+	return MetaSwap{Key: metakey.ServiceRules, Old: sn.Meta(metakey.ServiceRules), New: text}, err
 }

@@ -8,16 +8,14 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 )
-
-// metaNodePool is the key prefix of node pool definitions. The name follows.
-const metaNodePool = "node_pool/"
 
 // NodePools returns the defined node pools, by name. Pools that are only named by nodes are not
 // included.
 func (sn *Snapshot) NodePools() ([]*cluster.NodePool, error) {
 	var all []*cluster.NodePool
-	for key := range sn.Metas(metaNodePool) {
+	for key := range sn.Metas(metakey.NodePoolPrefix) {
 		pool, index, err := readMeta[cluster.NodePool](&sn.stateData, key)
 		if err != nil {
 			return nil, err
@@ -25,7 +23,7 @@ func (sn *Snapshot) NodePools() ([]*cluster.NodePool, error) {
 		if pool.ModifyIndex = index; pool.CreateIndex == 0 {
 			pool.CreateIndex = index
 		}
-		pool.Name = strings.TrimPrefix(key, metaNodePool)
+		pool.Name = strings.TrimPrefix(key, metakey.NodePoolPrefix)
 		all = append(all, pool)
 	}
 	return all, nil
@@ -34,21 +32,18 @@ func (sn *Snapshot) NodePools() ([]*cluster.NodePool, error) {
 // PutNodePool returns the change that stores a node pool definition.
 func (sn *Snapshot) PutNodePool(pool *cluster.NodePool) (MetaSwap, error) {
 	text, err := json.Marshal(pool)
-	return MetaSwap{Key: metaNodePool + pool.Name, Old: sn.Meta(metaNodePool + pool.Name), New: text}, err
+	return MetaSwap{Key: metakey.NodePoolPrefix + pool.Name, Old: sn.Meta(metakey.NodePoolPrefix + pool.Name), New: text}, err
 }
 
 // DropNodePool returns the change that deletes a node pool definition.
 func (sn *Snapshot) DropNodePool(name string) MetaSwap {
-	return MetaSwap{Key: metaNodePool + name, Old: sn.Meta(metaNodePool + name)}
+	return MetaSwap{Key: metakey.NodePoolPrefix + name, Old: sn.Meta(metakey.NodePoolPrefix + name)}
 }
-
-// metaScheduler is the meta key of the scheduler configuration.
-const metaScheduler = "scheduler"
 
 // SchedulerConfig returns the cluster-wide scheduler configuration, or the zero value if none was
 // set.
 func (sn *Snapshot) SchedulerConfig() (cluster.SchedulerConfig, error) {
-	config, index, err := readMeta[cluster.SchedulerConfig](&sn.stateData, metaScheduler)
+	config, index, err := readMeta[cluster.SchedulerConfig](&sn.stateData, metakey.Scheduler)
 	if config == nil || err != nil {
 		return cluster.SchedulerConfig{}, err
 	}
@@ -60,7 +55,7 @@ func (sn *Snapshot) SchedulerConfig() (cluster.SchedulerConfig, error) {
 // server that cannot be decoded count as unset.
 func (sn *Snapshot) SchedulerConfigOf(pool string) cluster.SchedulerConfig {
 	config, _ := sn.SchedulerConfig()
-	own, _, _ := readMeta[cluster.NodePool](&sn.stateData, metaNodePool+pool)
+	own, _, _ := readMeta[cluster.NodePool](&sn.stateData, metakey.NodePoolPrefix+pool)
 	return config.In(own)
 }
 
@@ -73,11 +68,11 @@ func (sn *Snapshot) IsEvalBrokerPaused() bool {
 // PutSchedulerConfig returns the change that stores the scheduler configuration.
 func (sn *Snapshot) PutSchedulerConfig(config cluster.SchedulerConfig) (MetaSwap, error) {
 	text, err := json.Marshal(config)
-	return MetaSwap{Key: metaScheduler, Old: sn.Meta(metaScheduler), New: text}, err
+	return MetaSwap{Key: metakey.Scheduler, Old: sn.Meta(metakey.Scheduler), New: text}, err
 }
 
 // SchedulerConfigIndex returns the index of the last change of the scheduler configuration, or 0.
-func (sn *Snapshot) SchedulerConfigIndex() uint64 { return sn.MetaIndex(metaScheduler) }
+func (sn *Snapshot) SchedulerConfigIndex() uint64 { return sn.MetaIndex(metakey.Scheduler) }
 
 // SchedulerConfigKey returns the watch key for the scheduler configuration.
-func SchedulerConfigKey() Key { return MetaKey(metaScheduler) }
+func SchedulerConfigKey() Key { return MetaKey(metakey.Scheduler) }

@@ -106,6 +106,7 @@ func (s *saver) item(time int64) *codec.Encoder {
 	}
 	if s.e == nil {
 		s.e = codec.NewEncoder(time)
+		s.e.Typed = s.format >= typedFieldsFormat
 	}
 	s.items++
 	return s.e
@@ -158,8 +159,12 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // previous release can read a state without new features. Version 2 added launches, 3 scaling
 // events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
 // networks and ports on host networks, 9 allocation roles and paused deployments, 10 deleted
-// service registrations, 11 gated job features, 12 preemptions, and 13 the host access of jobs.
+// service registrations, 11 gated job features, 12 preemptions, and 13 the host access of jobs and
+// typed fields.
 func (sn *Snapshot) format() byte {
+	if sn.hasTypedFields {
+		return max(typedFieldsFormat, sn.jobFormat())
+	}
 	hasGrants, hasNetworks, hasRoles, hasDeregistered := false, false, false, false
 	for a := range sn.Allocs() {
 		if isPartOfPreemption(a) {
@@ -241,6 +246,9 @@ func (sn *Snapshot) saveHead(s *saver) {
 	}
 	if grows { // always true in format 4
 		sn.allocs.slotNumbering.encode(e)
+	}
+	if e.Typed {
+		e.Bool(sn.hasTypedFields)
 	}
 }
 

@@ -10,15 +10,13 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // MetaReplaced is a meta key that exists once the state has been restored from a backup. Its index
 // is that of the last restore.
-const MetaReplaced = "replaced"
-
-// metaRestorePart is the key prefix of the parts of an uploaded snapshot.
-const metaRestorePart = "replacing/"
+const MetaReplaced = metakey.Replaced
 
 // maxRestoreParts bounds the memory that a corrupt part count can cost.
 const maxRestoreParts = 1 << 20
@@ -43,12 +41,12 @@ func PutPart(at int64, name string, number int, part []byte) *SetMeta {
 }
 
 func partKey(name string, number int) string {
-	return fmt.Sprintf("%s%s/%06d", metaRestorePart, name, number)
+	return fmt.Sprintf("%s%s/%06d", metakey.RestorePartPrefix, name, number)
 }
 
 // Parts returns the keys of all uploaded snapshot parts.
 func (sn *Snapshot) Parts() (keys []string) {
-	for key := range sn.Metas(metaRestorePart) {
+	for key := range sn.Metas(metakey.RestorePartPrefix) {
 		keys = append(keys, key)
 	}
 	return keys
@@ -104,7 +102,7 @@ func (w *writer) switchTo(next *writer, keep []string) {
 	}
 	var gone []string
 	for key := range next.meta.All() {
-		if stays(key) || strings.HasPrefix(key, metaRestorePart) {
+		if stays(key) || strings.HasPrefix(key, metakey.RestorePartPrefix) {
 			gone = append(gone, key)
 		}
 	}
@@ -116,6 +114,7 @@ func (w *writer) switchTo(next *writer, keep []string) {
 			next.meta.Set(key, entry)
 		}
 	}
+	next.hasTypedFields = next.hasTypedFields || w.hasTypedFields // for the volumes that are carried over
 	next.carryOverVolumes(w)
 	next.carryOverLaunches(w)
 	next.setMeta(MetaReplaced, []byte("1"))

@@ -131,7 +131,7 @@ func (l *loader) loadFrame(kind frameKind, body []byte) error {
 
 // decodeFrame reads the items of a frame with a new decoder.
 func decodeFrame(kind frameKind, body []byte, d *codec.Decoder, item func(*codec.Decoder)) error {
-	d.Buf = body
+	d.Buf, d.Typed = body, d.Version >= typedFieldsFormat
 	d.Base = d.Int()
 	for range d.Count() {
 		if d.Err != nil {
@@ -215,6 +215,7 @@ func (l *loader) loadHead(d *codec.Decoder) {
 	if d.Version == 4 || d.Version >= 5 && d.Bool() {
 		l.w.allocs.slotNumbering.decode(d)
 	}
+	l.w.hasTypedFields = d.Typed && d.Bool()
 }
 
 func (l *loader) loadEnd(d *codec.Decoder) {

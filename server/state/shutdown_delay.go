@@ -31,7 +31,7 @@ func (c *SkipShutdownDelay) apply(w *writer) (Result, error) {
 	switch stop := stop.(type) {
 	case *StopAllocs:
 		for _, s := range stop.Stops {
-			w.stopWithoutDelay(w.alloc(s.ID), s.Description)
+			w.stopWithoutDelay(w.alloc(s.ID), s.Description, s.Transition)
 		}
 	case *DeregisterJob:
 		w.stopJobWithoutDelay(stop)
@@ -52,26 +52,31 @@ func (w *writer) stopJobWithoutDelay(c *DeregisterJob) {
 	}
 	for _, slot := range slices.Clone(entry.slots) {
 		if a := w.allocs.at(slot); a.Occupies() && a.ClientStatus != cluster.ClientUnknown && w.isNodeAlive(a.NodeID) {
-			w.stopWithoutDelay(a, description)
+			w.stopWithoutDelay(a, description, cluster.DesiredTransition{})
 		}
 	}
 }
 
 // stopWithoutDelay stops an allocation, which may be nil. One that is already stopping keeps its
 // reason.
-func (w *writer) stopWithoutDelay(old *cluster.Allocation, description string) {
+func (w *writer) stopWithoutDelay(old *cluster.Allocation, description string, transition cluster.DesiredTransition) {
 	if old == nil || old.SkipsShutdownDelay() {
 		return
 	}
 	if old.ServerTerminal() {
-		description = old.Details().DesiredDescription
+		description, transition = old.Details().DesiredDescription, old.Transition()
 	}
 	next := old.WithDetails(func(r *cluster.AllocationExtra) { r.DesiredDescription = description + cluster.NoShutdownDelaySuffix })
+	if w.hasTypedFields {
+		transition.NoShutdownDelay = true
+		next.Rare.DesiredTransition = transition
+	}
 	next.DesiredStatus = max(old.DesiredStatus, cluster.DesiredStop)
 	w.replaceAllocAndNotify(old, next)
 }
 
 func (c *SkipShutdownDelay) encode(e *codec.Encoder) {
+	e.TypedField(true) // apply sets DesiredTransition.NoShutdownDelay
 	e.Byte(byte(c.Stop.kind()))
 	e.Byte(versionOf(c.Stop))
 	c.Stop.encode(e)

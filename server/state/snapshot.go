@@ -66,11 +66,15 @@ type stateData struct {
 	requests    *cow.Map[string, requestResult]
 	volumes     *cow.Map[cluster.ID, *cluster.Volume]
 	claims      *cow.Map[claimKey, *cluster.VolumeClaim]
+
+	hasTypedFields bool // see Snapshot.HasTypedFields
 }
 
 // freeze returns an immutable copy. The receiver can still be changed.
 func (c *stateData) freeze() stateData {
 	return stateData{
+		hasTypedFields: c.hasTypedFields,
+
 		allocs:      c.allocs.freeze(),
 		nodes:       c.nodes.Freeze(),
 		jobs:        c.jobs.Freeze(),

@@ -9,12 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-)
-
-// Meta keys for allocation addresses.
-const (
-	metaRange  = "network/range"  // addressRange
-	metaSubnet = "network/nodes/" // + node ID: cluster.Subnet
+	"github.com/cluster/cluster/server/internal/metakey"
 )
 
 // addressRangeRecord is the stored address range. Every subnet change also updates it, so that only
@@ -26,7 +21,7 @@ type addressRangeRecord struct {
 
 // AddressRange returns the range of allocation addresses, or zero if none has been chosen yet.
 func (sn *Snapshot) AddressRange() (cluster.AddressRange, error) {
-	r, _, err := readMeta[addressRangeRecord](&sn.stateData, metaRange)
+	r, _, err := readMeta[addressRangeRecord](&sn.stateData, metakey.AddressRange)
 	if r == nil || err != nil {
 		return cluster.AddressRange{}, err
 	}
@@ -34,14 +29,14 @@ func (sn *Snapshot) AddressRange() (cluster.AddressRange, error) {
 }
 
 // AddressRangeKey returns the watch key for the address range and the subnets.
-func AddressRangeKey() Key { return MetaKey(metaRange) }
+func AddressRangeKey() Key { return MetaKey(metakey.AddressRange) }
 
 // Subnets returns the subnets of nodes, including deleted nodes whose subnets have not been
 // reclaimed yet.
 func (sn *Snapshot) Subnets() (map[cluster.ID]cluster.Subnet, error) {
 	all := map[cluster.ID]cluster.Subnet{}
-	for key := range sn.Metas(metaSubnet) {
-		id, err := cluster.ParseID(strings.TrimPrefix(key, metaSubnet))
+	for key := range sn.Metas(metakey.SubnetPrefix) {
+		id, err := cluster.ParseID(strings.TrimPrefix(key, metakey.SubnetPrefix))
 		if err != nil {
 			return nil, cluster.Errorf(cluster.CodeInternal, "read %q from the state: %w", key, err)
 		}
@@ -114,7 +109,7 @@ func chooseRange(request cluster.SubnetRequest, used map[cluster.ID]cluster.Subn
 // deleted.
 func (sn *Snapshot) putSubnets(addressRange cluster.AddressRange, changed map[cluster.ID]cluster.Subnet) ([]MetaSwap, error) {
 	next := addressRangeRecord{AddressRange: addressRange, Changes: 1}
-	old, _, err := readMeta[addressRangeRecord](&sn.stateData, metaRange)
+	old, _, err := readMeta[addressRangeRecord](&sn.stateData, metakey.AddressRange)
 	if err != nil {
 		return nil, err
 	}
@@ -125,9 +120,9 @@ func (sn *Snapshot) putSubnets(addressRange cluster.AddressRange, changed map[cl
 	if err != nil {
 		return nil, err
 	}
-	swaps := []MetaSwap{{Key: metaRange, Old: sn.Meta(metaRange), New: text}}
+	swaps := []MetaSwap{{Key: metakey.AddressRange, Old: sn.Meta(metakey.AddressRange), New: text}}
 	for _, id := range slices.SortedFunc(maps.Keys(changed), cluster.ID.Compare) {
-		swap := MetaSwap{Key: metaSubnet + id.String(), Old: sn.Meta(metaSubnet + id.String())}
+		swap := MetaSwap{Key: metakey.SubnetPrefix + id.String(), Old: sn.Meta(metakey.SubnetPrefix + id.String())}
 		if changed[id] != (cluster.Subnet{}) {
 			if swap.New, err = json.Marshal(changed[id]); err != nil {
 				return nil, err

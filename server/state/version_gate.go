@@ -11,7 +11,8 @@ import (
 // Needs returns the newest command kind that a server must support to apply c as its proposer
 // intends. That is c's own kind, except for a periodic or parameterized job (which older servers
 // would schedule like any other), a namespace with rules, a report with cause codes, and a plan
-// with volume claims or ports on host networks, and a job with a gated feature.
+// with volume claims or ports on host networks, a job with a gated feature, and a volume with a
+// backup host.
 func Needs(c Command) Kind {
 	if gate := gateOf(storedJob(c)); gate != ungated {
 		return gate.kind
@@ -24,6 +25,10 @@ func Needs(c Command) Kind {
 	case *ReportAllocs:
 		if slices.ContainsFunc(c.Updates, hasEventCause) {
 			return KindEventCauses
+		}
+	case *UpsertVolume:
+		if hasBackupHost(c) {
+			return KindTypedFields
 		}
 	case *UpsertNamespace:
 		if c.Namespace.HasRules() {
@@ -42,6 +47,11 @@ func Needs(c Command) Kind {
 	return c.kind()
 }
 
+func hasBackupHost(c Command) bool {
+	upsert, ok := c.(*UpsertVolume)
+	return ok && upsert.Volume != nil && upsert.Volume.Backup != nil && upsert.Volume.Backup.Host != nil
+}
+
 // jobGate keeps a job from the releases that would drop some of its fields. The encodings are the
 // same for all gates: the numbers only make such a release halt.
 type jobGate struct {
@@ -52,20 +62,24 @@ type jobGate struct {
 
 var (
 	ungated        = jobGate{commandVersion: 1}
-	featuresGate   = jobGate{KindJobFeatures, 2, 11}
 	hostAccessGate = jobGate{KindHostAccess, 3, 13}
+	// featureGates has the gate of each feature level; see cluster.Job.FeatureLevel.
+	featureGates = []jobGate{ungated, {KindJobFeatures, 2, 11}}
 )
+
+// FeatureLevelNeeds returns the command kind that servers announce if they support a feature level.
+func FeatureLevelNeeds(level int) Kind { return featureGates[level].kind }
 
 // gateOf returns the newest gate that applies to the job, which can be nil.
 func gateOf(job *cluster.Job) jobGate {
-	switch {
-	case job == nil:
-	case job.HostAccess != "":
-		return hostAccessGate
-	case job.GatedFeature() != "":
-		return featuresGate
+	if job == nil {
+		return ungated
 	}
-	return ungated
+	level, _ := job.FeatureLevel()
+	if job.HostAccess != "" && featureGates[level].kind < hostAccessGate.kind {
+		return hostAccessGate
+	}
+	return featureGates[level]
 }
 
 // storedJob returns the job that the command stores, or nil.
@@ -99,13 +113,17 @@ func (sn *Snapshot) jobFormat() (format byte) {
 // RestoreNeeds returns the newest command kind that all servers must support before this state can
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {
-	switch sn.format() {
-	case hostAccessGate.format:
-		return KindHostAccess
+	format := sn.format()
+	for _, gate := range slices.Backward(featureGates) {
+		if gate.format == format {
+			return gate.kind
+		}
+	}
+	switch format {
+	case typedFieldsFormat:
+		return KindTypedFields
 	case preemptionFormat:
 		return KindCommitPreemptions
-	case featuresGate.format:
-		return KindJobFeatures
 	case 10:
 		return KindDeregisterService
 	}

@@ -48,8 +48,14 @@ func TestHostAccessIsUnreadableForOlderServers(t *testing.T) {
 	}
 	s := newTestStore(t)
 	s.mustApply(&RegisterJob{At: s.now, Job: job})
-	if sn := s.Snapshot(); sn.format() != 13 || sn.RestoreNeeds() != KindHostAccess {
+	if sn := s.Snapshot(); sn.format() != 13 || sn.RestoreNeeds() != KindTypedFields {
 		t.Errorf("the snapshot has format %d and needs %s", sn.format(), sn.RestoreNeeds())
 	}
 	restored(t, s.Store)
+}
+
+func TestEveryFeatureLevelHasGate(t *testing.T) {
+	if got, want := len(featureGates)-1, cluster.NewestFeatureLevel(); got != want {
+		t.Errorf("featureGates ends at level %d, want %d", got, want)
+	}
 }

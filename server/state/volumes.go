@@ -273,7 +273,7 @@ func (sn *Snapshot) ClaimsOfJob(job *cluster.Job) iter.Seq[*cluster.VolumeClaim]
 
 func (c *UpsertVolume) encode(e *codec.Encoder) {
 	e.Bytes(c.RequestID)
-	e.JSON(c.Volume)
+	encodeVolume(e, c.Volume)
 	e.Uint(c.Seen)
 }
 

@@ -298,11 +298,11 @@ func describeUpdates(u cluster.DesiredUpdates) (does []string) {
 // placementFailure explains why allocations cannot be placed.
 func placementFailure(m *cluster.AllocMetric) string {
 	var reasons []string
-	for what, n := range m.DimensionExhausted {
-		reasons = append(reasons, fmt.Sprintf("%s exhausted on %s", what, pluralize(n, "node", "nodes")))
+	for _, r := range m.Exhausted() {
+		reasons = append(reasons, fmt.Sprintf("%s exhausted on %s", r.Text(), pluralize(r.Nodes, "node", "nodes")))
 	}
-	for what, n := range m.ConstraintFiltered {
-		reasons = append(reasons, fmt.Sprintf("constraint %q excluded %s", cluster.DisplayReason(what), pluralize(n, "node", "nodes")))
+	for _, r := range m.Filtered() {
+		reasons = append(reasons, fmt.Sprintf("constraint %q excluded %s", r.Text(), pluralize(r.Nodes, "node", "nodes")))
 	}
 	slices.Sort(reasons)
 	return "Some allocations cannot be placed: " + cmp.Or(strings.Join(reasons, "; "), "no eligible nodes")

@@ -12,12 +12,9 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
-
-// metaDataKeys holds the []DataKey. The first is active; the others are kept while variables still
-// use them.
-const metaDataKeys = "data-keys"
 
 // DataKey is a key that encrypts variables.
 type DataKey struct {
@@ -49,7 +46,7 @@ type Keys struct {
 
 // DataKeys returns the data keys, the active one first, and their raw stored value.
 func DataKeys(sn *state.Snapshot) (keys []DataKey, text []byte, err error) {
-	if text = sn.Meta(metaDataKeys); text == nil {
+	if text = sn.Meta(metakey.DataKeys); text == nil {
 		return nil, nil, nil
 	}
 	if err := json.Unmarshal(text, &keys); err != nil {
@@ -132,7 +129,7 @@ func (k *Keys) activeKey(sn *state.Snapshot, now int64) (*DataKey, []state.MetaS
 	}
 	if len(keys) > 0 {
 		if _, err := k.cipherFor(&keys[0]); err == nil || cluster.CodeOf(err) == cluster.CodeUnavailable {
-			return &keys[0], []state.MetaSwap{{Key: metaDataKeys, Old: text, New: text}}, err
+			return &keys[0], []state.MetaSwap{{Key: metakey.DataKeys, Old: text, New: text}}, err
 		}
 	}
 	key, swap, err := k.Rotate(sn, now)
@@ -154,11 +151,11 @@ func (k *Keys) Rotate(sn *state.Snapshot, now int64) (*DataKey, state.MetaSwap, 
 		return nil, state.MetaSwap{}, err
 	}
 	text, err := json.Marshal(append([]DataKey{key}, keys...))
-	return &key, state.MetaSwap{Key: metaDataKeys, Old: old, New: text}, err
+	return &key, state.MetaSwap{Key: metakey.DataKeys, Old: old, New: text}, err
 }
 
 // KeysKey returns the watch key of the data keys.
-func KeysKey() state.Key { return state.MetaKey(metaDataKeys) }
+func KeysKey() state.Key { return state.MetaKey(metakey.DataKeys) }
 
 // Old returns the records that are not encrypted with the active key.
 func Old(sn *state.Snapshot) (old []*Record, err error) {
@@ -265,7 +262,7 @@ func Retire(sn *state.Snapshot) (swap state.MetaSwap, ok bool, err error) {
 		return swap, false, nil
 	}
 	next, err := json.Marshal(stay)
-	return state.MetaSwap{Key: metaDataKeys, Old: text, New: next}, true, err
+	return state.MetaSwap{Key: metakey.DataKeys, Old: text, New: next}, true, err
 }
 
 // cipherFor decrypts a data key and caches its cipher.

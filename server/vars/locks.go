@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -33,7 +34,7 @@ func (r *Record) Conflicts(check *uint64, lock string) bool {
 
 // Held returns the variables that are locked or in their lock delay.
 func Held(sn *state.Snapshot) (held []*Record) {
-	for key, text := range sn.Metas(metaVariablePrefix) {
+	for key, text := range sn.Metas(metakey.VariablePrefix) {
 		if !bytes.HasPrefix(text, []byte(`{"Lock":`)) {
 			continue
 		}

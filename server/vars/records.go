@@ -10,10 +10,9 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
-
-const metaVariablePrefix = "vars/" // followed by namespace/path; holds a Record
 
 // Record is a stored variable: a line of JSON followed by the encrypted items.
 type Record struct {
@@ -33,16 +32,16 @@ type Open func(*state.Snapshot, *Record) (map[string]string, error)
 
 // PathKey returns the watch key of a variable, which covers its creation and deletion.
 func PathKey(namespace, path string) state.Key {
-	return state.MetaKey(metaVariablePrefix + namespace + "/" + path)
+	return state.MetaKey(metakey.VariablePrefix + namespace + "/" + path)
 }
 
 // PrefixKey returns a watch key for the variables under a prefix. It also fires for others in the
 // same directory. The namespace may be cluster.AllNamespaces.
 func PrefixKey(namespace, prefix string) state.Key {
 	if namespace == cluster.AllNamespaces {
-		return state.MetasKey(metaVariablePrefix)
+		return state.MetasKey(metakey.VariablePrefix)
 	}
-	return state.MetasKey(metaVariablePrefix + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
+	return state.MetasKey(metakey.VariablePrefix + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
 }
 
 // Get returns a variable with its items, or nil.
@@ -72,7 +71,7 @@ func List(sn *state.Snapshot, open Open, namespace, prefix string) iter.Seq2[*cl
 
 // Count returns the number of variables in all namespaces.
 func Count(sn *state.Snapshot) (n int) {
-	for range sn.Metas(metaVariablePrefix) {
+	for range sn.Metas(metakey.VariablePrefix) {
 		n++
 	}
 	return n
@@ -80,7 +79,7 @@ func Count(sn *state.Snapshot) (n int) {
 
 // Find returns a variable's record, or nil.
 func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
-	key := metaVariablePrefix + namespace + "/" + path
+	key := metakey.VariablePrefix + namespace + "/" + path
 	text := sn.Meta(key)
 	if text == nil {
 		return nil, nil
@@ -90,7 +89,7 @@ func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
 
 // Records yields the records under the prefix. The namespace may be cluster.AllNamespaces.
 func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, error] {
-	from := metaVariablePrefix
+	from := metakey.VariablePrefix
 	if namespace != cluster.AllNamespaces {
 		from += namespace + "/" + prefix
 	}
@@ -109,7 +108,7 @@ func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, er
 
 func decodeRecord(sn *state.Snapshot, key string, text []byte) (*Record, error) {
 	r := new(Record)
-	r.Namespace, r.Path, _ = strings.Cut(strings.TrimPrefix(key, metaVariablePrefix), "/")
+	r.Namespace, r.Path, _ = strings.Cut(strings.TrimPrefix(key, metakey.VariablePrefix), "/")
 	head, sealed, _ := bytes.Cut(text, []byte("\n"))
 	if err := json.Unmarshal(head, r); err != nil {
 		return nil, fmt.Errorf("read variable %q from the state: %w", r.Path, err)
@@ -140,12 +139,12 @@ func (r *Record) Variable(sn *state.Snapshot, open Open) (v *cluster.Variable, e
 // Put returns the swap that stores the record.
 func Put(sn *state.Snapshot, r *Record) (state.MetaSwap, error) {
 	head, err := json.Marshal(r)
-	key := metaVariablePrefix + r.Namespace + "/" + r.Path
+	key := metakey.VariablePrefix + r.Namespace + "/" + r.Path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key), New: append(append(head, '\n'), r.Sealed...)}, err
 }
 
 // Drop returns the swap that deletes the variable.
 func Drop(sn *state.Snapshot, namespace, path string) state.MetaSwap {
-	key := metaVariablePrefix + namespace + "/" + path
+	key := metakey.VariablePrefix + namespace + "/" + path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key)}
 }

@@ -112,7 +112,7 @@ func (a aclHandler) bootstrap(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	if req.BootstrapSecret != "" && !isUUID(req.BootstrapSecret) {
-		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "invalid acl token") // Nomad's exact text
+		return writeResult{}, cluster.ErrorMalformedToken.Errorf(cluster.CodeInvalid, "invalid acl token") // Nomad's exact text
 	}
 	t := cluster.ACLToken{Name: "Bootstrap Token", Type: cluster.ACLTokenManagement, Global: true, SecretID: req.BootstrapSecret}
 	return a.storeToken(r, t, func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error) {

@@ -132,7 +132,7 @@ func (h *apiHandler) stopAlloc(r *request) (writeResult, error) {
 	}
 	stop := cluster.Stop{ID: id, Description: "stopped by a user"}
 	if reschedule { // it is replaced either way, also in a batch job
-		stop.Description = cluster.RescheduledByUser
+		stop.Description, stop.Transition.Reschedule = cluster.RescheduledByUser, true
 	}
 	now := time.Now()
 	eval := alloc.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerAllocStop, now)

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -58,7 +59,7 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return readResult{[]state.Key{state.MetasKey(certrecords.MetaPrefix)}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{state.MetasKey(metakey.CertificatePrefix)}, func(meta api.Meta) (any, error) {
 		records, sealed := certrecords.Records(sn)
 		for i := range records {
 			record := &records[i]
@@ -112,7 +113,7 @@ func (h *apiHandler) shareCertificate(r *request) (writeResult, error) {
 	if result, again := h.cachedResult(r); again {
 		return writeResult{noBody{}, result.Index}, nil
 	}
-	sn, key := h.Core.Snapshot(), certrecords.MetaPrefix+record.Key
+	sn, key := h.Core.Snapshot(), metakey.CertificatePrefix+record.Key
 	before, index := sn.Meta(key), uint64(0)
 	if before != nil {
 		index = sn.KeyIndex(state.MetaKey(key))
@@ -139,7 +140,7 @@ func checkCertificateRecord(record *cluster.CertificateRecord) error {
 
 // listCertificates lists the status of the ingresses' certificates, sorted by name.
 func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
-	return readResult{[]state.Key{state.MetasKey(certrecords.MetaPrefix)}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{state.MetasKey(metakey.CertificatePrefix)}, func(api.Meta) (any, error) {
 		return certrecords.Statuses(sn)
 	}}, nil
 }
@@ -153,7 +154,7 @@ func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 		if result, again := h.cachedResult(r); again {
 			return writeResult{noBody{}, result.Index}, nil
 		}
-		key := certrecords.MetaPrefix + cluster.CertificateNameKey + name
+		key := metakey.CertificatePrefix + cluster.CertificateNameKey + name
 		before := sn.Meta(key)
 		if before == nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
@@ -191,7 +192,7 @@ func markForRenewal(text []byte) ([]byte, error) {
 }
 
 func readCertificateAuthority(_ *request, sn *state.Snapshot) (readResult, error) {
-	key := certrecords.MetaPrefix + cluster.CertificateAuthorityKey
+	key := metakey.CertificatePrefix + cluster.CertificateAuthorityKey
 	return readResult{[]state.Key{state.MetaKey(key)}, func(api.Meta) (any, error) {
 		text, _, _ := bytes.Cut(sn.Meta(key), []byte("\n"))
 		var fact cluster.CertificateFact

@@ -109,8 +109,7 @@ func (h *apiHandler) failDeployment(r *request) (writeResult, error) {
 		if err != nil {
 			return nil, err
 		}
-		_, remark := scheduler.AutoRevertVersion(next, s.state.JobVersions(next.Namespace, next.JobID), slices.Collect(s.state.DeploymentsByJob(next.Namespace, next.JobID)), state.SameSpec, s.now)
-		next.StatusDescription += remark
+		next = scheduler.WithAutoRevert(next, s.state.JobVersions(next.Namespace, next.JobID), slices.Collect(s.state.DeploymentsByJob(next.Namespace, next.JobID)), state.SameSpec, s.now)
 		return s.commandWithEval(next), nil
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/certrecords"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/throttle"
 	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
@@ -119,8 +119,8 @@ func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer(), nodeWork: newWorkSlots()}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
-	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certrecords.MetaPrefix}
 	h.volumes = volumes.NewManager(c.Core, volumeNodeClient{&h.Config}, c.Logger)
+	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: metakey.CertificatePrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h
 }

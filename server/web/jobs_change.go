@@ -243,7 +243,7 @@ func (h *apiHandler) scale(r *request, sn *state.Snapshot, req *api.JobScaleRequ
 		return writeResult{}, jobNotFound()
 	}
 	if req.JobModifyIndex != 0 && req.JobModifyIndex != job.JobModifyIndex {
-		return writeResult{}, cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job exists with conflicting job modify index: %d",
+		return writeResult{}, cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job exists with conflicting job modify index: %d",
 			req.JobModifyIndex, job.JobModifyIndex)
 	}
 	name := req.Target["Group"]
@@ -335,7 +335,8 @@ func (h *apiHandler) evaluateJob(r *request) (writeResult, error) {
 	for a := range sn.AllocsByJob(job.Namespace, job.ID) {
 		if req.EvalOptions.ForceReschedule && a.ClientStatus == cluster.ClientFailed && a.DesiredStatus == cluster.DesiredRun &&
 			a.Details().NextAllocation.IsZero() && job.Group(a.TaskGroup) != nil {
-			stops = append(stops, cluster.Stop{ID: a.ID, Description: cluster.RescheduledByUser})
+			stops = append(stops, cluster.Stop{ID: a.ID, Description: cluster.RescheduledByUser,
+				Transition: cluster.DesiredTransition{Reschedule: true}})
 		}
 	}
 	now := time.Now()

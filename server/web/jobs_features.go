@@ -12,11 +12,11 @@ import (
 // checkGatedFeature rejects a job with a setting that some server does not support.
 func (h *apiHandler) checkGatedFeature(job *cluster.Job) error {
 	c, gated := h.Core.(interface{ CheckSupported(state.Kind) error })
-	feature := job.GatedFeature()
-	if !gated || feature == "" {
+	level, feature := job.FeatureLevel()
+	if !gated || level == 0 {
 		return nil
 	}
-	if err := c.CheckSupported(state.KindJobFeatures); err != nil {
+	if err := c.CheckSupported(state.FeatureLevelNeeds(level)); err != nil {
 		return cluster.Errorf(cluster.CodeOf(err), "job %q uses %s: %w", job.ID, feature, err)
 	}
 	return nil

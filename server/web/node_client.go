@@ -4,7 +4,6 @@ package web
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -32,7 +31,8 @@ func CallNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID)
 	}
 	if got.status >= http.StatusBadRequest {
 		code := cluster.Code(got.header.Get(cluster.HeaderError))
-		return cluster.Errorf(cmp.Or(code, cluster.CodeInternal), "%s", bytes.TrimSpace(got.body.Bytes()))
+		body := string(bytes.TrimSpace(got.body.Bytes()))
+		return cluster.ResponseReason(got.header, body).Errorf(code, "%s", body)
 	}
 	if out == nil {
 		return nil

@@ -8,6 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/notify"
 	"github.com/cluster/cluster/server/state"
 )
@@ -38,7 +39,7 @@ func (h *apiHandler) channelSealer(r *request) (notify.Sealer, error) {
 
 func (h *apiHandler) listChannels(r *request, sn *state.Snapshot) (readResult, error) {
 	_, err := h.channelSealer(r)
-	return staticResult(notify.Channels(sn), state.MetasKey(notify.MetaChannel), state.MetasKey(notify.MetaDelivery)), err
+	return staticResult(notify.Channels(sn), state.MetasKey(metakey.ChannelPrefix), state.MetasKey(metakey.DeliveryPrefix)), err
 }
 
 func (h *apiHandler) writeChannel(r *request) (writeResult, error) {

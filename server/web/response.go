@@ -203,9 +203,7 @@ func (h *apiHandler) writeError(w *responseWriter, hr *http.Request, err error) 
 	}
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if code != cluster.CodeInternal {
-		w.Header().Set(cluster.HeaderError, string(code))
-	}
+	cluster.SetErrorHeaders(w.Header(), err)
 	w.WriteHeader(status)
 	io.WriteString(w, text)
 }

@@ -40,7 +40,7 @@ func (d *Distributor) serveResolve(w http.ResponseWriter, request *http.Request)
 		if ctx.Err() != nil {
 			code = cluster.CodeUnavailable
 		}
-		web.WriteError(w, cluster.Errorf(code, "resolve image %.400q: %w", query.Get("image"), err))
+		web.WriteError(w, cluster.ErrorImageUnresolved.Errorf(code, "resolve image %.400q: %w", query.Get("image"), err))
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

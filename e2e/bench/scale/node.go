@@ -159,9 +159,10 @@ func describeNode(number, capacity int) *cluster.Node {
 		},
 	}
 	for _, feature := range []string{cluster.AttributeStandby, cluster.AttributeTemplates, cluster.AttributeLifecycle, cluster.AttributeChecks,
-		cluster.AttributeLimits, cluster.AttributeTaskOptions, cluster.AttributeJobFeatures, cluster.AttributeNetworks} {
+		cluster.AttributeLimits, cluster.AttributeTaskOptions, cluster.AttributeNetworks} {
 		n.Attributes[feature] = "1"
 	}
+	n.Attributes[cluster.AttributeJobFeatures] = strconv.Itoa(cluster.NewestFeatureLevel())
 	n.ComputedClass = n.ComputeClass()
 	return n
 }

@@ -11,18 +11,15 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
-// MetaPrefix prefixes the meta keys of the records. A value is a line of JSON followed by the
-// encrypted secret.
-const MetaPrefix = "ingress/certificates/"
-
 // Records returns the shared records without secrets, and the encrypted secret of each.
 func Records(sn *state.Snapshot) (records []cluster.CertificateRecord, sealed [][]byte) {
-	for key, value := range sn.Metas(MetaPrefix) {
+	for key, value := range sn.Metas(metakey.CertificatePrefix) {
 		text, secret, _ := bytes.Cut(value, []byte("\n"))
-		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, MetaPrefix), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
+		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, metakey.CertificatePrefix), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
 		sealed = append(sealed, secret)
 	}
 	return records, sealed

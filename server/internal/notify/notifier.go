@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -91,9 +92,9 @@ func (n *notifier) runChannels(term context.Context) error {
 	if channels = slices.DeleteFunc(channels, func(c storedChannel) bool { return c.Type == api.ChannelHeartbeat }); len(channels) > 0 {
 		group.Go(func() error { return n.queueMessages(ctx, term, channels) })
 	}
-	before := maps.Collect(sn.Metas(MetaChannel))
-	for ctx.Err() == nil && maps.EqualFunc(before, maps.Collect(sn.Metas(MetaChannel)), bytes.Equal) {
-		planner.Await(ctx, n.Store, sn.Index(), time.Time{}, nil, state.MetasKey(MetaChannel))
+	before := maps.Collect(sn.Metas(metakey.ChannelPrefix))
+	for ctx.Err() == nil && maps.EqualFunc(before, maps.Collect(sn.Metas(metakey.ChannelPrefix)), bytes.Equal) {
+		planner.Await(ctx, n.Store, sn.Index(), time.Time{}, nil, state.MetasKey(metakey.ChannelPrefix))
 		sn = n.Store.Snapshot()
 	}
 	cancel()
@@ -103,8 +104,8 @@ func (n *notifier) runChannels(term context.Context) error {
 // deleteOrphans deletes the delivery state of channels that a restore has removed.
 func (n *notifier) deleteOrphans(ctx context.Context, sn *state.Snapshot) error {
 	command := &state.SwapMeta{At: time.Now().UnixNano()}
-	for key, value := range sn.Metas(MetaDelivery) {
-		if sn.Meta(MetaChannel+strings.TrimPrefix(key, MetaDelivery)) == nil {
+	for key, value := range sn.Metas(metakey.DeliveryPrefix) {
+		if sn.Meta(metakey.ChannelPrefix+strings.TrimPrefix(key, metakey.DeliveryPrefix)) == nil {
 			command.Swaps = append(command.Swaps, state.MetaSwap{Key: key, Old: value})
 		}
 	}
@@ -121,7 +122,7 @@ func (n *notifier) update(ctx context.Context, name string, change func(*deliver
 	for {
 		sn := n.Store.Snapshot()
 		swap, err := swapDelivery(sn, name, change)
-		if err != nil || sn.Meta(MetaChannel+name) == nil || bytes.Equal(swap.Old, swap.New) {
+		if err != nil || sn.Meta(metakey.ChannelPrefix+name) == nil || bytes.Equal(swap.Old, swap.New) {
 			return err
 		}
 		if _, err := n.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}}); cluster.CodeOf(err) != cluster.CodeConflict {
@@ -202,7 +203,7 @@ func (n *notifier) deliverMessages(ctx, term context.Context, c storedChannel) e
 			failures, next = 0, time.Time{}
 		}
 		if len(d.Queue) == 0 || time.Now().Before(next) {
-			planner.Await(ctx, n.Store, sn.Index(), next, nil, state.MetaKey(MetaDelivery+c.name))
+			planner.Await(ctx, n.Store, sn.Index(), next, nil, state.MetaKey(metakey.DeliveryPrefix+c.name))
 			continue
 		}
 		m := d.Queue[0]

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/state"
 )
@@ -259,7 +260,7 @@ func TestRemovedChannelLeavesNothing(t *testing.T) {
 		l.pass(2*time.Minute, "a")
 		l.expect("Warning: a", "Warning: a")
 		l.swap(Delete(l.store.Snapshot(), "deleted"))
-		l.swap([]state.MetaSwap{{Key: MetaChannel + "restored-away", Old: l.store.Snapshot().Meta(MetaChannel + "restored-away")}}, nil)
+		l.swap([]state.MetaSwap{{Key: metakey.ChannelPrefix + "restored-away", Old: l.store.Snapshot().Meta(metakey.ChannelPrefix + "restored-away")}}, nil)
 		l.pass(time.Hour, "")
 		l.expect()
 		for key := range l.store.Snapshot().Metas("notify/") {

@@ -12,13 +12,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
-)
-
-// The prefixes of the meta keys, which end in a channel's name.
-const (
-	MetaChannel  = "notify/channels/"
-	MetaDelivery = "notify/delivery/"
 )
 
 // Sealer encrypts secrets for the state, so that only servers can read them.
@@ -27,7 +22,7 @@ type Sealer interface {
 	OpenSecret(purpose string, sealed []byte) ([]byte, error)
 }
 
-// storedChannel is the value of a key with MetaChannel.
+// storedChannel is the value of a key with metakey.ChannelPrefix.
 type storedChannel struct {
 	api.ChannelSettings
 	Receiver string
@@ -36,7 +31,7 @@ type storedChannel struct {
 	name string
 }
 
-// deliveryState is the value of a key with MetaDelivery.
+// deliveryState is the value of a key with metakey.DeliveryPrefix.
 type deliveryState struct {
 	// Open has the problems whose start was announced, without their details. Here CausedBy means
 	// that the problem's end is announced with that of its cause.
@@ -54,8 +49,8 @@ func credentialsPurpose(name string) string { return "notification channel: " + 
 
 // storedChannels returns the channels by name. It omits those of a newer version that it cannot read.
 func storedChannels(sn *state.Snapshot) (all []storedChannel) {
-	for key, value := range sn.Metas(MetaChannel) {
-		c := storedChannel{name: strings.TrimPrefix(key, MetaChannel)}
+	for key, value := range sn.Metas(metakey.ChannelPrefix) {
+		c := storedChannel{name: strings.TrimPrefix(key, metakey.ChannelPrefix)}
 		if json.Unmarshal(value, &c) == nil {
 			all = append(all, c)
 		}
@@ -65,7 +60,7 @@ func storedChannels(sn *state.Snapshot) (all []storedChannel) {
 
 // readDelivery returns a channel's delivery state. It starts over if that cannot be read.
 func readDelivery(sn *state.Snapshot, name string) (d deliveryState) {
-	if json.Unmarshal(sn.Meta(MetaDelivery+name), &d) != nil {
+	if json.Unmarshal(sn.Meta(metakey.DeliveryPrefix+name), &d) != nil {
 		return deliveryState{}
 	}
 	return d
@@ -76,7 +71,7 @@ func swapDelivery(sn *state.Snapshot, name string, change func(*deliveryState)) 
 	d := readDelivery(sn, name)
 	change(&d)
 	text, err := json.Marshal(d)
-	return state.MetaSwap{Key: MetaDelivery + name, Old: sn.Meta(MetaDelivery + name), New: text}, err
+	return state.MetaSwap{Key: metakey.DeliveryPrefix + name, Old: sn.Meta(metakey.DeliveryPrefix + name), New: text}, err
 }
 
 // open decrypts the channel's credentials.
@@ -118,7 +113,7 @@ func Put(sn *state.Snapshot, sealer Sealer, name string, c api.ChannelRequest, r
 	if err := normalize(&c); err != nil {
 		return fail(cluster.CodeInvalid, err)
 	}
-	old := sn.Meta(MetaChannel + name)
+	old := sn.Meta(metakey.ChannelPrefix + name)
 	switch {
 	case old != nil && !replace:
 		return fail(cluster.CodeRejected, errors.New("it exists: use another name, or -replace"))
@@ -135,7 +130,7 @@ func Put(sn *state.Snapshot, sealer Sealer, name string, c api.ChannelRequest, r
 		}
 		d.clearError()
 	})
-	return []state.MetaSwap{{Key: MetaChannel + name, Old: old, New: text}, delivery}, err
+	return []state.MetaSwap{{Key: metakey.ChannelPrefix + name, Old: old, New: text}, delivery}, err
 }
 
 // encodeChannel returns the stored form of a valid channel.
@@ -157,11 +152,11 @@ func encodeChannel(sealer Sealer, name string, c api.ChannelRequest) ([]byte, er
 
 // Delete returns the swaps that delete a channel.
 func Delete(sn *state.Snapshot, name string) ([]state.MetaSwap, error) {
-	old := sn.Meta(MetaChannel + name)
+	old := sn.Meta(metakey.ChannelPrefix + name)
 	if old == nil {
 		return nil, errNoChannel(name)
 	}
-	return []state.MetaSwap{{Key: MetaChannel + name, Old: old}, {Key: MetaDelivery + name, Old: sn.Meta(MetaDelivery + name)}}, nil
+	return []state.MetaSwap{{Key: metakey.ChannelPrefix + name, Old: old}, {Key: metakey.DeliveryPrefix + name, Old: sn.Meta(metakey.DeliveryPrefix + name)}}, nil
 }
 
 func errNoChannel(name string) error {
@@ -172,7 +167,7 @@ func errNoChannel(name string) error {
 // false if the error is not that of a delivery.
 func RecordFailedTest(sn *state.Snapshot, name string, testErr error, now time.Time) (swap state.MetaSwap, ok bool) {
 	failure, ok := errors.AsType[*sendError](testErr)
-	if !ok || sn.Meta(MetaChannel+name) == nil {
+	if !ok || sn.Meta(metakey.ChannelPrefix+name) == nil {
 		return swap, false
 	}
 	swap, err := swapDelivery(sn, name, func(d *deliveryState) { d.recordFailure(failure, now, d.NextAttempt) })
@@ -181,7 +176,7 @@ func RecordFailedTest(sn *state.Snapshot, name string, testErr error, now time.T
 
 // RecordTest returns the swap that records a successful test. Queued messages are then retried at once.
 func RecordTest(sn *state.Snapshot, name string, now time.Time) (state.MetaSwap, error) {
-	if sn.Meta(MetaChannel+name) == nil {
+	if sn.Meta(metakey.ChannelPrefix+name) == nil {
 		return state.MetaSwap{}, errNoChannel(name)
 	}
 	return swapDelivery(sn, name, func(d *deliveryState) { d.recordSuccess(now) })

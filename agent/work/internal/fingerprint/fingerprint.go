@@ -74,7 +74,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 
 			cluster.AttributeTaskOptions: "1",
 			cluster.AttributeHostAccess:  "1",
-			cluster.AttributeJobFeatures: "1",
+			cluster.AttributeJobFeatures: strconv.Itoa(cluster.NewestFeatureLevel()),
 		},
 		Drivers: map[string]cluster.DriverState{},
 	}

@@ -21,6 +21,9 @@ type Encoder struct {
 	Base int64  // times are written relative to it
 	Err  error  // the first error
 
+	Typed        bool // typed fields are written; see TypedField
+	OmittedTyped bool // a typed field with a value was not written
+
 	strings map[string]uint64
 	ids     map[cluster.ID]uint64
 }
@@ -28,6 +31,13 @@ type Encoder struct {
 // NewEncoder returns an empty Encoder that writes times relative to base.
 func NewEncoder(base int64) *Encoder {
 	return &Encoder{Base: base, strings: map[string]uint64{}, ids: map[cluster.ID]uint64{}}
+}
+
+// TypedField reports whether to write a field that only the typed encoding has. isSet specifies
+// whether the field has a value.
+func (e *Encoder) TypedField(isSet bool) bool {
+	e.OmittedTyped = e.OmittedTyped || isSet && !e.Typed
+	return e.Typed
 }
 
 // Byte writes one byte.
@@ -122,6 +132,7 @@ type Decoder struct {
 	Buf      []byte    // the unread input
 	Base     int64     // times are read relative to it
 	Version  byte      // format version of the input, for use by callers
+	Typed    bool      // the input has typed fields, for use by callers
 	Interner *Interner // may be nil
 	Err      error     // the first error
 

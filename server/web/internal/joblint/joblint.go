@@ -104,9 +104,9 @@ func MissingVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 				if known[source] {
 					break
 				}
-				advice := cluster.VolumeAdvice(cluster.NoVolume(source), job.Namespace)
+				advice := cluster.PlacementReason{Code: cluster.PlacementVolumeMissing, Volume: source}.Advice(job.Namespace)
 				if slices.ContainsFunc(slices.Collect(sn.Nodes()), func(n *cluster.Node) bool { return n.HasVolumeCopy(job.Namespace, source) }) {
-					advice = cluster.VolumeAdvice(cluster.DeletedVolume(source), job.Namespace)
+					advice = cluster.PlacementReason{Code: cluster.PlacementVolumeDeleted, Volume: source}.Advice(job.Namespace)
 				} else if near := cluster.Nearest(source, slices.Sorted(maps.Keys(known))); near != "" {
 					advice = fmt.Sprintf("did you mean %q? Otherwise %s", near, advice)
 				}

@@ -31,7 +31,8 @@ func MissingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 		at := cluster.Path("").Label("group", g.Name)
 		if g.OwnNetwork() && !ok {
 			absent = append(absent, cluster.Problem{Path: at.Index("network", 0).Field("mode"),
-				Text: "no node supports bridge networking, so the group will wait for one that does; " + cluster.NetworkAdvice(cluster.NoNetworks)})
+				Text: "no node supports bridge networking, so the group will wait for one that does; " +
+					cluster.PlacementReason{Code: cluster.PlacementNoBridge}.Advice("")})
 		}
 		for _, port := range g.PortRequests() {
 			if port.HostNetwork == "" || port.HostNetwork == cluster.DefaultHostNetwork || known[port.HostNetwork] || strings.Contains(port.HostNetwork, "${") {
@@ -51,7 +52,7 @@ func MissingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 
 // hostNetworkAdvice suggests alternatives to an unknown host network name.
 func hostNetworkAdvice(name string, known []string) string {
-	advice := cluster.NetworkAdvice(cluster.NoHostNetwork(name))
+	advice := cluster.PlacementReason{Code: cluster.PlacementNoHostNetwork, Network: name}.Advice("")
 	if near := cluster.Nearest(name, known); near != "" {
 		return fmt.Sprintf("did you mean %q? Otherwise %s", near, advice)
 	}
