@@ -10,7 +10,6 @@ import (
 
 // Fallbacks for the system calls in system_linux.go. Copies preserve only file content and modes.
 
-// nonBlocking is not needed on this platform.
 const nonBlocking = 0
 
 // SetStat fills in the link count and ctime.
