@@ -56,7 +56,7 @@ func TestDecode(t *testing.T) {
 		t.Errorf("decoded\n%+v, want\n%+v", got, want)
 	}
 	if !reflect.DeepEqual(unsupported, []string{"gc.image_delay"}) {
-		t.Errorf("unsupported %q", unsupported)
+		t.Errorf("unsupported %q, want gc.image_delay", unsupported)
 	}
 }
 
@@ -108,7 +108,7 @@ func FuzzDecode(f *testing.F) {
 		if err := driver.DecodeTask(driver.Task{Config: config}, &into); err == nil && into.Command == "" {
 			t.Error("accepted without the command")
 		} else if err != nil && strings.Contains(err.Error(), "%!") {
-			t.Errorf("message %q", err)
+			t.Errorf("malformed message %q", err)
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestInvalidf(t *testing.T) {
 	cause := errors.New("cause")
 	err := driver.Invalidf("read file: %w", cause)
 	if !errors.Is(err, driver.ErrInvalid) || !errors.Is(err, cause) || err.Error() != "read file: cause" {
-		t.Errorf("%q is not both", err)
+		t.Errorf("error = %q, want it to wrap both ErrInvalid and its cause", err)
 	}
 }
 
@@ -130,11 +130,11 @@ func TestCheckConfig(t *testing.T) {
 	}{
 		{"right", map[string]any{"command": "run", "count": "3", "init": "true"}, nil},
 		{"with references", map[string]any{"command": "${meta.c}", "count": "${meta.n}", "init": "${meta.b}0", "labels": map[string]any{"a": "${meta.a}"}}, nil},
-		{"wrong all the same", map[string]any{"command": "run", "args": "${meta.list}", "count": "many"}, []driver.ConfigError{
+		{"invalid despite a reference", map[string]any{"command": "run", "args": "${meta.list}", "count": "many"}, []driver.ConfigError{
 			{Option: "args", Text: `option "args" must be a list of strings, not the string "${meta.list}"`}, {Option: "count", Text: `option "count" must be an integer, not the string "many"`}}},
 		{"missing and unknown", map[string]any{"comand": "run", "mount": []any{map[string]any{}}}, []driver.ConfigError{
 			{Option: "", Text: `option "command" is required`}, {Option: "comand", Text: `unknown option "comand" (did you mean "command"?)`}, {Option: "mount", Text: `option "mount.target" is required`}}},
-		{"not there yet", map[string]any{"command": "run", "gc": map[string]any{"image_delay": "3m"}}, []driver.ConfigError{
+		{"not supported yet", map[string]any{"command": "run", "gc": map[string]any{"image_delay": "3m"}}, []driver.ConfigError{
 			{Option: "gc", Text: `option "gc.image_delay" is not supported yet: remove it`, Weight: driver.SeverityUnsupported}}},
 	} {
 		if got := driver.CheckConfig(c.config, &options{}, "gc.image_delay"); !reflect.DeepEqual(got, c.want) {
@@ -143,6 +143,6 @@ func TestCheckConfig(t *testing.T) {
 	}
 	task := driver.Task{Name: "t", Config: map[string]any{"command": "run", "count": "${meta.n}"}}
 	if err := driver.DecodeTask(task, &options{}); !errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("a reference that was not resolved: %v", err)
+		t.Errorf("unresolved reference: error = %v, want ErrInvalid", err)
 	}
 }

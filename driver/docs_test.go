@@ -26,7 +26,7 @@ func TestManualListsDriverOptions(t *testing.T) {
 	} {
 		_, row, found := strings.Cut(string(page), "\n| `"+driver+"` | ")
 		if !found {
-			t.Errorf("the manual has no options of %s", driver)
+			t.Errorf("the manual lists no options for %s", driver)
 			continue
 		}
 		row, _, _ = strings.Cut(row, "\n")
@@ -44,7 +44,7 @@ func TestManualListsDriverOptions(t *testing.T) {
 		slices.Sort(written)
 		slices.Sort(known)
 		if !found || !slices.Equal(written, known) {
-			t.Errorf("%s: the manual has\n%v\nthe code\n%v", driver, written, known)
+			t.Errorf("%s: the manual lists\n%v\nwant\n%v", driver, written, known)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func TestManualListsBuiltInRuntimeSupport(t *testing.T) {
 	}
 	slices.Sort(known)
 	if !slices.Equal(written, known) {
-		t.Errorf("the manual has\n%v\nthe code\n%v", written, known)
+		t.Errorf("the manual lists\n%v\nwant\n%v", written, known)
 	}
 	_, body, _ = strings.Cut(string(code), "var unsupportedTaskOptions = []string{")
 	body, _, _ = strings.Cut(body, "\n}")
@@ -88,6 +88,6 @@ func TestManualListsBuiltInRuntimeSupport(t *testing.T) {
 	}
 	slices.Sort(refused)
 	if written := listed("| option | alternative |"); !slices.Equal(written, refused) {
-		t.Errorf("the manual says what to write in place of\n%v\nthe code refuses\n%v", written, refused)
+		t.Errorf("the manual has alternatives for\n%v\nwant the refused options\n%v", written, refused)
 	}
 }

@@ -88,7 +88,7 @@ func TestLogRewinds(t *testing.T) {
 	write(t, again, "d")
 	content, err := os.ReadFile(filepath.Join(dir, "web.stdout.0"))
 	if err != nil || !bytes.Equal(content, append(bytes.Repeat([]byte("a"), 1000<<10), 'd')) {
-		t.Errorf("%d bytes, %v", len(content), err)
+		t.Errorf("got %d bytes, %v; want the log rewound to 1000 KiB and one new byte", len(content), err)
 	}
 	if got, want := files(t, dir), []string{"web.stdout.0 1024001"}; !slices.Equal(got, want) {
 		t.Errorf("files %q, want %q", got, want)
@@ -97,7 +97,7 @@ func TestLogRewinds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := (driver.Position{File: 7}); again.Position() != want {
-		t.Errorf("goes on at %v, want %v", again.Position(), want)
+		t.Errorf("position = %v, want %v", again.Position(), want)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestLogDisabled(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
-		t.Errorf("the directory was made: %v", err)
+		t.Errorf("the log directory was created: %v", err)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestLogRefusesLinks(t *testing.T) {
 		t.Error("a link was followed")
 	}
 	if _, err := os.Stat(target); !os.IsNotExist(err) {
-		t.Errorf("the target was made: %v", err)
+		t.Errorf("the link's target was created: %v", err)
 	}
 }
 
@@ -145,6 +145,6 @@ func TestLogIndexRotatesAndRewindsWithItsFile(t *testing.T) {
 	index, _ := os.ReadFile(want[1])
 	got := logindex.NewReader(bytes.NewReader(index), int64(len(index))).Range(0, 1<<20)
 	if !slices.Equal(got, []logindex.Record{{Offset: 0, Time: 5e9}, {Offset: size, Time: 99e9}}) {
-		t.Errorf("times %v", got)
+		t.Errorf("times %v, want records at 5s and 99s", got)
 	}
 }

@@ -66,7 +66,7 @@ func TestPluginDecodeOptions(t *testing.T) {
 	p := driver.Plugin{Name: "a", Options: defaults, Open: open}
 	got, err := p.DecodeOptions(map[string]any{"every": "1h30m", "auth": map[string]any{"username": "you"}})
 	if want := (options{"sh", 90 * time.Minute, &authOptions{"you"}}); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 	if defaults.Auth.Username != "me" {
 		t.Error("the defaults have changed")
@@ -80,12 +80,12 @@ func TestPluginDecodeOptions(t *testing.T) {
 		{map[string]any{"every": "soon"}, `option "every" must be a duration such as "30s", not the string "soon"`},
 	} {
 		if _, err := p.DecodeOptions(c.from); err == nil || err.Error() != c.want {
-			t.Errorf("%v: %v", c.from, err)
+			t.Errorf("%v: %v, want %s", c.from, err, c.want)
 		}
 	}
 	none := driver.Plugin{Name: "b", Open: open}
 	if got, err := none.DecodeOptions(nil); got != nil || err != nil {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("got %v, %v; want nil", got, err)
 	}
 	if _, err := none.DecodeOptions(map[string]any{"x": 1}); err == nil || err.Error() != "the driver has no options: remove its config block" {
 		t.Error(err)
@@ -96,10 +96,10 @@ func TestPluginCheckTask(t *testing.T) {
 	p := driver.Plugin{Name: "a", Config: options{}, Open: open}
 	task := cluster.Task{Config: map[string]any{"command": "x", "count": "${meta.n}", "comand": "y"}}
 	if got := p.CheckTask(nil, &task); len(got) != 1 || got[0].Option != "comand" || got[0].Weight != driver.SeverityError {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want one error for \"comand\"", got)
 	}
 	p.Config = nil
 	if got := p.CheckTask(nil, &task); got != nil {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want no errors", got)
 	}
 }

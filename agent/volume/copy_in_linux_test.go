@@ -107,7 +107,7 @@ func TestCopyInMergesOrChangesNothing(t *testing.T) {
 		t.Error("an archive wrote through its own outward link")
 	}
 	if got := listTree(t, outside); got != "" {
-		t.Errorf("outside the volume: %s", got)
+		t.Errorf("outside the volume: %s, want no files", got)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestCopyInRewritesFilesInPlace(t *testing.T) {
 	before, _ := mounted.Stat()
 	after, _ := os.Stat(at("mounted"))
 	if !os.SameFile(before, after) || after.Mode() != 0o640 || after.ModTime().Unix() != 1e9 {
-		t.Errorf("same file: %v, %v, %v", os.SameFile(before, after), after.Mode(), after.ModTime())
+		t.Errorf("same file: %v, %v, %v; want the same file with the new mode and time", os.SameFile(before, after), after.Mode(), after.ModTime())
 	}
 	if got := listTree(t, v.HostPath); got != "linked=new mounted=new other=old pipe=new" {
 		t.Error(got)
@@ -154,7 +154,7 @@ func TestCopyInSetsTopDirectory(t *testing.T) {
 		m, v := newFilledVolume(t, entry)
 		info, _ := os.Stat(v.HostPath)
 		if unclaimed := openManager(t, m.dir).Unclaimed(v.ID.String()); unclaimed || info.Mode().Perm() != want {
-			t.Errorf("%s: unclaimed %v, mode %v", entry, unclaimed, info.Mode())
+			t.Errorf("%s: unclaimed %v, mode %v; want false and %v", entry, unclaimed, info.Mode(), want)
 		}
 	}
 }
@@ -175,6 +175,6 @@ func TestExtractDirDropsTopName(t *testing.T) {
 	err := ExtractDir(t.Context(), bytes.NewReader(plainTar(t, "app/", "app/app/", "app/app/a=1", "app/l->/etc")), dir)
 	info, _ := os.Stat(dir)
 	if got := listTree(t, dir); err != nil || got != "app/ app/a=1 l->/etc" || info.Mode().Perm() != 0o750 {
-		t.Errorf("%s, %v, %v", got, info.Mode(), err)
+		t.Errorf("got %s, %v, %v; want the archive's content and mode 0750", got, info.Mode(), err)
 	}
 }

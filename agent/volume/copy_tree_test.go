@@ -25,7 +25,7 @@ func writeSpecialFiles(t *testing.T, dir string) {
 	writeSampleTree(t, dir)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	if err := unix.Mknod(at("null"), unix.S_IFCHR|0o600, int(unix.Mkdev(1, 3))); err != nil {
-		t.Skip("no files of devices can be made here: ", err)
+		t.Skip("cannot create device files: ", err)
 	}
 	long := time.Unix(77, 88)
 	for _, err := range []error{

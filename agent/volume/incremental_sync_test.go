@@ -45,7 +45,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 		must(err)
 		copied, read, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()), into, baseID)
 		if err != nil || read.SHA256 != wrote.SHA256 || read.Files != wrote.Files {
-			t.Fatalf("%s: wrote %+v, read %+v: %v", activity, wrote, read, err)
+			t.Fatalf("%s: wrote %+v, read %+v: %v; want equal summaries", activity, wrote, read, err)
 		}
 		if want, have := describeTree(t, from), describeTree(t, into); have != want {
 			t.Fatalf("%s: copied\n%s\nwant\n%s", activity, have, want)
@@ -65,7 +65,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	}
 	backdate()
 	if size := send("nothing new"); size > 4<<10 {
-		t.Errorf("%d bytes say that nothing changed, %d said all", size, whole)
+		t.Errorf("a sync without changes sent %d bytes (full sync: %d), want at most 4 KiB", size, whole)
 	}
 	backdate()
 	must(os.WriteFile(at("deep/er/rows"), []byte("three\n"), 0o600)) // the file is hard-linked
@@ -77,12 +77,12 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	must(os.WriteFile(at("new"), []byte("new"), 0o600))
 	must(os.Chtimes(at("new"), past, past))
 	if size := send("some changed"); size > whole/4 {
-		t.Errorf("%d bytes say what changed, %d said all", size, whole)
+		t.Errorf("an incremental sync sent %d bytes, want at most a quarter of %d", size, whole)
 	}
 	backdate()
 	must(os.Rename(at("deep"), at("moved")))
 	must(os.Symlink("moved", at("deep")))
-	send("a link where a folder was")
+	send("a symlink replaces a directory")
 	must(os.RemoveAll(at("deep")))
 	must(os.WriteFile(at("deep"), []byte("a file now"), 0o600))
 	// The next stream repairs an interrupted one.
@@ -90,9 +90,9 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	_, err := source.Write(t.Context(), &stream, from, baseID)
 	must(err)
 	if _, _, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()[:stream.Len()-600]), into, baseID); err == nil || !strings.Contains(err.Error(), "truncated") {
-		t.Errorf("half a stream: %v", err)
+		t.Errorf("truncated stream: error = %v, want \"truncated\"", err)
 	}
-	send("after one that was cut off")
+	send("after a truncated sync")
 	// That also holds if the source has changed back, wherever the stream was interrupted.
 	must(os.Mkdir(at("kept"), 0o700))
 	must(os.WriteFile(at("kept/rows"), []byte("four"), 0o600))
@@ -105,21 +105,21 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 		must(os.WriteFile(at("zeroes"), make([]byte, 1<<20), 0o600))
 		stream.Reset()
 		if _, err := source.Write(t.Context(), &limitedWriter{&stream, most}, from, baseID); (err == nil) != (most > 1<<20) {
-			t.Errorf("written up to %d bytes: %v", most, err)
+			t.Errorf("written up to %d bytes: %v, want an error only if the limit is too small", most, err)
 		}
 		if _, _, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()[:stream.Len()-600]), into, baseID); err == nil {
-			t.Error("half a stream was taken")
+			t.Error("a truncated stream was accepted")
 		}
 		must(errors.Join(os.Remove(at("journal")), os.Remove(at("kept")), os.Remove(at("zeroes")), os.Rename(at("away"), at("kept"))))
-		send("what was there for a moment alone")
+		send("files that existed only briefly")
 	}
 	baseID = "something else"
-	send("to one who has another copy")
+	send("to a receiver with another copy")
 	if _, _, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()), into, ""); err != nil {
-		t.Errorf("a stream of all needs no copy: %v", err)
+		t.Errorf("apply a full sync without a base: %v", err)
 	}
 	if _, err := Verify(t.Context(), bytes.NewReader(stream.Bytes())); err == nil {
-		t.Error("what another node follows by was taken for a backup")
+		t.Error("a sync stream was accepted as a backup")
 	}
 }
 
@@ -139,7 +139,7 @@ func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 	beside := func(activity string) {
 		t.Helper()
 		if text, err := os.ReadFile(filepath.Join(dir, "beside")); string(text) != "mine" {
-			t.Fatalf("%s: what is beside the folder is %q, %v", activity, text, err)
+			t.Fatalf("%s: file outside the directory = %q, %v; want it unchanged", activity, text, err)
 		}
 	}
 	for _, gone := range []string{"../beside", "/beside", ".", "", "a/..", "a/../../beside"} {
@@ -155,7 +155,7 @@ func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, err := ApplySync(t.Context(), &stream, into, "it"); err == nil {
-			t.Errorf("%q was removed", gone)
+			t.Errorf("the removal of %q was accepted", gone)
 		}
 		beside(gone)
 	}
@@ -170,7 +170,7 @@ func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 			text[rng.IntN(16<<10)] ^= byte(1 + rng.IntN(255))
 		}
 		if _, _, err := ApplySync(t.Context(), bytes.NewReader(text), into, ""); err == nil {
-			t.Error("a damaged stream was taken")
+			t.Error("a corrupt stream was accepted")
 		}
 		beside("damage")
 	}

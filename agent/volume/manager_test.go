@@ -41,26 +41,26 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(made.HostPath); err != nil || info.Mode().Perm() != 0o750 || made.State != cluster.VolumeReady {
-		t.Errorf("made %+v: %v, %v", made, info, err)
+		t.Errorf("created %+v: %v, %v; want a ready volume with mode 0750", made, info, err)
 	}
 	if err := os.WriteFile(filepath.Join(made.HostPath, "rows"), []byte("1"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	m = openManager(t, dir)
 	if again, err := m.Create(request); err != nil || again.HostPath != made.HostPath {
-		t.Errorf("asked again: %+v, %v", again, err)
+		t.Errorf("second Create = %+v, %v; want the same volume", again, err)
 	}
 	found, ok, err := m.Find("default", "data")
 	if err != nil || !ok || found.ID != request.ID {
-		t.Errorf("found %+v, %v, %v", found, ok, err)
+		t.Errorf("found %+v, %v, %v; want the created volume", found, ok, err)
 	}
 	if _, ok, _ := m.Find("other", "data"); ok {
-		t.Error("another namespace has it too")
+		t.Error("the volume is visible in another namespace")
 	}
 	_, err = m.Create(volumeRequest(2, "data"))
 	wantError(t, err, cluster.CodeConflict, `a volume with that name already exists on this node in namespace "default"`)
 	if text, err := os.ReadFile(filepath.Join(made.HostPath, "rows")); string(text) != "1" {
-		t.Errorf("the data is %q, %v", text, err)
+		t.Errorf("the data is %q, %v; want \"1\"", text, err)
 	}
 	if err := m.BeginMoveOut(request.ID); err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 		t.Errorf("while another node has the first: %v", err)
 	}
 	if found, ok, err := m.Find("default", "data"); err != nil || !ok || found.ID != twin.ID {
-		t.Errorf("of two it is %+v, %v, %v", found, ok, err)
+		t.Errorf("Find with two volumes = %+v, %v, %v; want the newer one", found, ok, err)
 	}
 	if err := errors.Join(m.Remove(twin.ID), m.AbortMoveOut(request.ID)); err != nil {
 		t.Fatal(err)
@@ -79,10 +79,10 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := m.Remove(request.ID); err != nil {
-		t.Errorf("removed again: %v", err)
+		t.Errorf("second Remove: %v", err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("there is left %v", left)
+		t.Errorf("remaining files = %v, want none", left)
 	}
 }
 
@@ -108,7 +108,7 @@ func TestMissingVolumeIsNotRecreated(t *testing.T) {
 	_, err = m.Create(made) // the servers know it as ready
 	wantError(t, err, cluster.CodeNotFound, "it no longer exists on this node")
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("there is %v", left)
+		t.Errorf("files = %v, want none", left)
 	}
 }
 
@@ -196,10 +196,10 @@ func TestOpenRemovesLeftovers(t *testing.T) {
 		t.Fatal(err, problems)
 	}
 	if left, _ := os.ReadDir(dir); len(left) != 1 {
-		t.Errorf("there is left %v", left)
+		t.Errorf("remaining files = %v, want 1", left)
 	}
 	if _, err := m.Create(volumeRequest(2, "data")); err == nil {
-		t.Error("a folder that nobody understands was taken for a new volume's")
+		t.Error("an unknown directory was reused for a new volume")
 	}
 }
 
@@ -224,6 +224,6 @@ func TestInvalidVolumeRequestsAreRejected(t *testing.T) {
 		}
 	}
 	if left, _ := os.ReadDir(m.dir); len(left) > 0 {
-		t.Errorf("there is left %v", left)
+		t.Errorf("remaining files = %v, want none", left)
 	}
 }

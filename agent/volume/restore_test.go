@@ -47,7 +47,7 @@ func TestSnapshotUpdateMatchesVolume(t *testing.T) {
 		t.Error(err)
 	}
 	if left, _ := os.ReadDir(m.dir); len(left) != 1 {
-		t.Errorf("there is left %v", left)
+		t.Errorf("remaining files = %v, want 1", left)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestRestoreIsAtomic(t *testing.T) {
 		}
 		wantError(t, fill(stream.Len()-1, false), cluster.CodeInvalid, "it is truncated")
 		if left, _ := os.ReadDir(v.HostPath); len(left) > 0 {
-			t.Errorf("half a stream left %v", left)
+			t.Errorf("a truncated stream left %v, want no files", left)
 		}
 		if err := fill(stream.Len(), false); err != nil {
 			t.Fatal(err)
@@ -120,7 +120,7 @@ func TestInterruptedRestoreIsCleanedUp(t *testing.T) {
 				}
 				openManager(t, m.dir)
 				if _, err := os.Stat(staging); (err == nil) != incomplete {
-					t.Errorf("in %q, half there %v: %v", registered, incomplete, err)
+					t.Errorf("path %q, incomplete %v: stat of the staging directory = %v, want it kept only if incomplete", registered, incomplete, err)
 				}
 			}
 		}), false)

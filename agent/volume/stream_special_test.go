@@ -55,7 +55,7 @@ func TestRestoreNamesDevicesInsteadOfCreatingThem(t *testing.T) {
 	sum, err := Read(t.Context(), streamOf(t, &treecopy.Entry{Path: "disk", Kind: tar.TypeBlock}, &treecopy.Entry{Path: "null", Kind: tar.TypeChar, Major: 1, Minor: 3},
 		&treecopy.Entry{Path: "void", Kind: tar.TypeLink, Target: "null"}), to)
 	if left, _ := os.ReadDir(to); err != nil || len(left) > 0 || !strings.Contains(sum.Warning, `"disk" "null" "void"`) {
-		t.Errorf("restored %v with the warning %q: %v", left, sum.Warning, err)
+		t.Errorf("restored %v with the warning %q: %v, want no files and a warning that names the devices", left, sum.Warning, err)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestBackupHasDevicesAndMoveNamesThem(t *testing.T) {
 	}
 
 	if _, err := new(SyncSender).Write(t.Context(), io.Discard, from, ""); err == nil || !strings.Contains(err.Error(), "disk is a device file") {
-		t.Errorf("move a device: %v", err)
+		t.Errorf("move a device: %v, want an error that names it", err)
 	}
 	var moving bytes.Buffer
 	moved := tempDir(t)
@@ -117,7 +117,7 @@ func TestRestoreKeepsTimesAfter2262(t *testing.T) {
 	}
 	for _, f := range entries {
 		if info, err := os.Lstat(filepath.Join(to, f.Path)); err != nil || !info.ModTime().Equal(late) {
-			t.Errorf("%s: %v, %v", f.Path, info, err)
+			t.Errorf("%s: %v, %v; want the time %v", f.Path, info, err, late)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func TestRestoreKeepsAttributesOfSymlinksAndPipes(t *testing.T) {
 	for _, name := range []string{"out", "pipe"} {
 		value := make([]byte, 10)
 		if n, err := unix.Lgetxattr(filepath.Join(to, name), "trusted.note", value); err != nil || string(value[:n]) != name {
-			t.Errorf("%s: %q, %v", name, value, err)
+			t.Errorf("%s: %q, %v; want the attribute kept", name, value, err)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestRestoreSkipsHoles(t *testing.T) {
 	data := make([]byte, 7)
 	_, err = restored.ReadAt(data, size/2)
 	if info, _ := restored.Stat(); err != nil || string(data) != "middle\x00" || info.Size() != size {
-		t.Errorf("%q in %d bytes: %v", data, info.Size(), err)
+		t.Errorf("%q in %d bytes: %v, want \"middle\" and the original size", data, info.Size(), err)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestBackupRecordsSizeAndAccessModes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info := ParseInfo(stream.Bytes()[:InfoSize]); info.Size == 0 || !slices.Equal(info.Capabilities, modes) {
-		t.Errorf("%+v", info)
+		t.Errorf("got %+v, want a size and the access modes", info)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestSenderErrorReachesReceiver(t *testing.T) {
 		}
 		aborted := io.MultiReader(stream, iotest.ErrReader(io.ErrUnexpectedEOF))
 		if _, err := Verify(t.Context(), WatchFailure(aborted)); err == nil || !strings.HasPrefix(err.Error(), errPrefix+"the volume's node reported: read ") || !strings.HasSuffix(err.Error(), "rows: the disk fails") {
-			t.Fatalf("after %d bytes: %v", sent, err)
+			t.Fatalf("after %d bytes: %v, want the sender's error", sent, err)
 		}
 	}
 	if err := iotest.TestReader(WatchFailure(iotest.HalfReader(bytes.NewReader(whole))), whole); err != nil {

@@ -46,7 +46,7 @@ func writeSampleTree(t testing.TB, dir string) {
 	must(syscall.Mkfifo(at("pipe"), 0o620))
 	must(os.Chmod(at("empty"), 0o4755))
 	if err := unix.Setxattr(at("empty"), "user.note", []byte("a\x00b"), 0); err != nil {
-		t.Logf("no attributes here: %v", err)
+		t.Logf("no extended attributes: %v", err)
 	}
 	holes, err := os.Create(at("holes"))
 	must(err)
@@ -121,7 +121,7 @@ func TestStreamRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if stream.Len() > 4<<20 || wrote.Bytes != int64(stream.Len()) {
-		t.Errorf("the stream has %d bytes, and says %d: are the holes in it?", stream.Len(), wrote.Bytes)
+		t.Errorf("the stream has %d bytes and reports %d, want them equal and at most 4 MiB", stream.Len(), wrote.Bytes)
 	}
 	if sum, err := Verify(t.Context(), bytes.NewReader(stream.Bytes())); err != nil || sum != wrote {
 		t.Errorf("verified %+v, %v; want %+v", sum, err, wrote)
@@ -135,7 +135,7 @@ func TestStreamRoundTrip(t *testing.T) {
 	}
 	info, err := os.Stat(filepath.Join(to, "holes"))
 	if err != nil || info.Sys().(*syscall.Stat_t).Blocks > 100 {
-		t.Errorf("the holes are filled: %v, %v", info, err)
+		t.Errorf("the restored file is not sparse: %v, %v", info, err)
 	}
 }
 
@@ -191,14 +191,14 @@ func TestSparseMapIsLimited(t *testing.T) {
 		t.Fatal(err, endErr)
 	}
 	if stream.Len() > 10<<20 {
-		t.Errorf("%d bytes say what 100 pieces have: long holes are to stay", stream.Len())
+		t.Errorf("the stream has %d bytes, want at most 10 MiB", stream.Len())
 	}
 	if _, err := Read(t.Context(), bytes.NewReader(stream.Bytes()), to); err != nil {
 		t.Fatal(err)
 	}
 	want, _ := os.ReadFile(filepath.Join(from, "disk"))
 	if got, err := os.ReadFile(filepath.Join(to, "disk")); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%d bytes are others than the %d that were written: %v", len(got), len(want), err)
+		t.Errorf("the %d restored bytes differ from the %d original ones: %v", len(got), len(want), err)
 	}
 	var extents []treecopy.Extent
 	for at := int64(1 << 40); len(extents) < 100_000; at += 8 << 10 {
@@ -211,7 +211,7 @@ func TestSparseMapIsLimited(t *testing.T) {
 		t.Fatal(err)
 	}
 	if h, err := tar.NewReader(&stream).Next(); err != nil || h.Size != f.Size {
-		t.Errorf("another program reads %+v, %v", h, err)
+		t.Errorf("archive/tar reads %+v, %v; want the size %d", h, err, f.Size)
 	}
 }
 
@@ -228,14 +228,14 @@ func TestTruncatedOrModifiedStreamIsRejected(t *testing.T) {
 	whole := stream.Bytes()
 	for n := range whole {
 		if _, err := Verify(t.Context(), bytes.NewReader(whole[:n])); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Fatalf("cut off after %d of %d bytes: %v", n, len(whole), err)
+			t.Fatalf("truncated to %d of %d bytes: error = %v, want CodeInvalid", n, len(whole), err)
 		}
 	}
 	for n := range whole {
 		other := bytes.Clone(whole)
 		other[n] ^= 0x10
 		if _, err := Verify(t.Context(), bytes.NewReader(other)); err == nil {
-			t.Fatalf("another byte %d of %d: %v", n, len(whole), err)
+			t.Fatalf("changed byte %d of %d: error = %v, want one", n, len(whole), err)
 		}
 	}
 }
@@ -265,11 +265,11 @@ func TestExtractionStaysInsideDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := Read(t.Context(), &stream, t.TempDir()); err == nil {
-			t.Errorf("%s: it was taken", name)
+			t.Errorf("%s: accepted, want an error", name)
 		}
 	}
 	if left, _ := os.ReadDir(outside); len(left) > 0 {
-		t.Errorf("outside there is %v", left)
+		t.Errorf("files outside the directory = %v, want none", left)
 	}
 }
 
@@ -313,7 +313,7 @@ func TestCorruptStreamsAreRejected(t *testing.T) {
 		r := newStreamReader(bytes.NewReader(text))
 		r.maxSize, r.skipSync = 1<<20, true
 		if sum, err := r.extractTo(t.Context(), dir); err == nil && !bytes.HasPrefix(text, stream.Bytes()) {
-			t.Errorf("%d: it was taken as %+v", i, sum)
+			t.Errorf("corrupt stream %d was accepted as %+v", i, sum)
 		}
 	}
 }

@@ -25,16 +25,16 @@ func TestUnclaimed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := m.Unclaimed(v.ID.String()); got != (v.Name == "new") {
-			t.Errorf("%s: %v", v.Name, got)
+			t.Errorf("%s: Unclaimed = %v, want %v", v.Name, got, !got)
 		}
 		if err := os.WriteFile(filepath.Join(made.HostPath, "data"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if m.Unclaimed(v.ID.String()) {
-			t.Errorf("%s has data", v.Name)
+			t.Errorf("volume %s has data, but is unclaimed", v.Name)
 		}
 	}
 	if m.Unclaimed("") || m.Unclaimed(cluster.ID{9}.String()) {
-		t.Error("what is not there is somebody's")
+		t.Error("an unknown volume is reported as unclaimed")
 	}
 }

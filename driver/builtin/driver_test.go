@@ -114,21 +114,21 @@ func TestOptions(t *testing.T) {
 	}
 	if p.ID != task.ID || p.Command != "/run" || !slices.Equal(p.Args, []string{"it"}) || p.Dir != "/srv" || p.User != "app" || p.CPUShares != 500 || p.MemoryLimit != 128<<20 ||
 		!slices.Contains(p.Env, "FROM=image") || !slices.Contains(p.Env, "BOTH=task") || !slices.Contains(p.Env, "PATH="+defaultPath) {
-		t.Errorf("without options it runs %+v", p)
+		t.Errorf("process without options = %+v, want the image's defaults and the task's limits", p)
 	}
 	if len(p.Box.Layers) != 1 || slices.Contains(p.Box.Capabilities, "NET_ADMIN") || !slices.Contains(p.Box.Capabilities, "CHOWN") || p.Network.Hostname == "" {
-		t.Errorf("container spec: %+v", p.Box)
+		t.Errorf("container spec: %+v, want one layer, the default capabilities and a host name", p.Box)
 	}
 	if found, ok := d.images.Held(task.ID); !ok || found.Config.StopSignal != "SIGINT" {
-		t.Error("its image is not held")
+		t.Error("the task's image is not held")
 	}
 	check, grace := d.HealthCheck(task.ID, "docker", task.Config)
 	if grace != time.Minute || check == nil || check.Command != "/bin/sh" || !slices.Equal(check.Args, []string{"-c", "ask it"}) || check.FailuresBeforeCritical != 2 || check.Interval != 30*time.Second {
-		t.Errorf("its health check is %+v", check)
+		t.Errorf("health check = %+v, want the image's", check)
 	}
 	task.Config["healthchecks"] = map[string]any{"disable": true}
 	if check, _ := d.HealthCheck(task.ID, "docker", task.Config); check != nil {
-		t.Errorf("a task that wants none has the health check %+v", check)
+		t.Errorf("health check = %+v, want none when disabled", check)
 	}
 	for _, c := range []struct {
 		option string
@@ -190,7 +190,7 @@ func TestOptions(t *testing.T) {
 			if err != nil {
 				text = []byte(err.Error())
 				if !errors.Is(err, driver.ErrInvalid) {
-					t.Errorf("starting again would not help, but: %v", err)
+					t.Errorf("error = %v, want ErrInvalid", err)
 				}
 			}
 			if !strings.Contains(string(text), c.want) {
@@ -202,10 +202,10 @@ func TestOptions(t *testing.T) {
 		t.Errorf("a directory is mounted on an image volume that is a file: %v, %v", p.Mounts, err)
 	}
 	if p, _, err := run(t, map[string]any{"cap_drop": []any{"all"}}, nil); err != nil || len(p.Box.Capabilities) > 0 {
-		t.Errorf("with all dropped it has %v, %v", p.Box, err)
+		t.Errorf("with cap_drop all: %v, %v; want no capabilities", p.Box, err)
 	}
 	if _, _, err := run(t, map[string]any{"volume_driver": "nfs", "volumes": []any{"data:/data"}}, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "declare it as a host_volume") {
-		t.Errorf("a volume of an engine's driver: %v", err)
+		t.Errorf("volume driver: error = %v, want ErrInvalid with a remedy", err)
 	}
 	p, task, err = run(t, nil, func(task *driver.Task) {
 		hosts := filepath.Join(t.TempDir(), "hosts")
@@ -215,7 +215,7 @@ func TestOptions(t *testing.T) {
 		task.Network = driver.Network{Namespace: "/run/x", Hostname: "shared", Hosts: hosts, Resolv: hosts}
 	})
 	if err != nil || p.Network != (driver.Network{Namespace: "/run/x", Hostname: "shared"}) {
-		t.Errorf("in a network of its allocation: %+v, %v", p.Network, err)
+		t.Errorf("network = %+v, %v; want the allocation's", p.Network, err)
 	}
 	if err := d.images.Release(task.ID); err != nil {
 		t.Error(err)
@@ -262,6 +262,6 @@ func TestCanceledStartKeepsImageHeld(t *testing.T) {
 		}
 	}
 	if len(processes.started) != 1 {
-		t.Errorf("it was started %d times", len(processes.started))
+		t.Errorf("the task started %d times, want once", len(processes.started))
 	}
 }

@@ -66,7 +66,7 @@ func TestSchedulerAgreesWithDriver(t *testing.T) {
 						reason += r.Unmet(node)
 					}
 					if (reason != "") != errors.Is(err, driver.ErrInvalid) {
-						t.Errorf("%s with plugin config %v, SELinux %v:\nscheduler: %s\ndriver: %v", config, plugin, selinux, reason, err)
+						t.Errorf("%s with plugin config %v, SELinux %v:\nscheduler: %s\ndriver: %v\nwant both to agree", config, plugin, selinux, reason, err)
 					}
 				}
 			}

@@ -101,7 +101,7 @@ func testChrootConfinement(t *testing.T, root string) {
 	waitProcess(pid)
 	const want = "list /: bin dev proc sys\ntop: bin dev proc sys\n"
 	if err := errors.Join(err, err2); err != nil || text != want+"ready\n" || string(inside) != want {
-		t.Errorf("%v: the container printed\n%s\nand a command in it\n%s", err, text, inside)
+		t.Errorf("%v: the container printed\n%s\nand a command in it\n%s\nwant both to print\n%s", err, text, inside, want)
 	}
 }
 
@@ -141,7 +141,7 @@ func testChrootConfinementWithVolumes(t *testing.T, root string) {
 			t.Error(err)
 		}
 		if command := list(); task != own || command != own || !strings.Contains(own, " dev proc sys") {
-			t.Errorf("in the root are%s, for a task%s, for a command in it%s", own, task, command)
+			t.Errorf("root directory of the chroot:%s; of a task:%s; of an exec command:%s; want all equal", own, task, command)
 		}
 	})
 }

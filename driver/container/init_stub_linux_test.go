@@ -46,7 +46,7 @@ func TestInitStub(t *testing.T) {
 	p.call("end", unix.SYS_EXIT_GROUP, 0)
 	out, status, err := runStub(t, &p)
 	if out != "hello\n" || status.ExitStatus() != 0x12|0x40 || err != nil {
-		t.Errorf("%q, %v, %v", out, status, err)
+		t.Errorf("got %q, %v, %v; want \"hello\" and status 0x52", out, status, err)
 	}
 
 	p = stubProgram{}
@@ -54,6 +54,6 @@ func TestInitStub(t *testing.T) {
 	p.call("close what is not open", unix.SYS_CLOSE, 99)
 	out, status, err = runStub(t, &p)
 	if out != "x" || status.ExitStatus() != 127 || !errors.Is(err, unix.EBADF) || err.Error() != "close what is not open: bad file descriptor" {
-		t.Errorf("%q, %v, %v", out, status, err)
+		t.Errorf("got %q, %v, %v; want status 127 and EBADF with the step's name", out, status, err)
 	}
 }

@@ -38,7 +38,7 @@ func TestNoExecMountRefusesPrograms(t *testing.T) {
 		v := newContainer(t, nil)
 		v.Mounts = []Mount{{Source: newLayer(t, nil), Target: "/data", NoExec: noExec, NoSuid: true, NoDev: true}}
 		if _, _, err := runContainer(t, "", v, Program{Command: "/data/bin/testprobe", Args: []string{"where"}}); (err != nil) != noExec {
-			t.Errorf("with NoExec %v: %v", noExec, err)
+			t.Errorf("with NoExec %v: %v, want an error only with NoExec", noExec, err)
 		}
 	}
 }

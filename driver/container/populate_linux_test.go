@@ -86,7 +86,7 @@ func TestConcurrentStartsSeeWholeVolume(t *testing.T) {
 	for range 4 {
 		starts.Go(func() {
 			if _, err := r.populateVolume(volume, "/data"); err != nil || len(entryNames(volume)) != len(files) {
-				t.Errorf("%d entries, %v", len(entryNames(volume)), err)
+				t.Errorf("got %d entries, %v; want %d", len(entryNames(volume)), err, len(files))
 			}
 		})
 	}
@@ -121,7 +121,7 @@ func TestPopulateVolumeStaysInsideVolume(t *testing.T) {
 		}
 		_, err := r.populateVolume(volume, "/data")
 		if got := strings.Join(entryNames(outside), " "); err != nil || got != "own" {
-			t.Errorf("with a link at %s, the other directory has %q: %v", name, got, err)
+			t.Errorf("with a link at %s, the other directory has %q: %v; want it unchanged", name, got, err)
 		}
 	}
 }

@@ -129,7 +129,7 @@ func runProbe(t *testing.T, root string, v Isolation, words string) map[string]s
 	t.Helper()
 	out, status, err := runContainer(t, root, v, Program{Command: "testprobe", Args: strings.Fields(words)})
 	if err != nil || status != 0 {
-		t.Fatalf("%v, %v: %s", err, status, out)
+		t.Fatalf("%v, %v: %s; want exit status 0", err, status, out)
 	}
 	results := map[string]string{}
 	for line := range strings.Lines(out) {
@@ -185,19 +185,19 @@ func testIsolation(t *testing.T, root string) {
 		"read /new":                      "x",
 	} {
 		if results[did] != want {
-			t.Errorf("%s: %q, not %q", did, results[did], want)
+			t.Errorf("%s: got %q, want %q", did, results[did], want)
 		}
 	}
 	// These files may not exist on the host.
 	for _, file := range []string{"/proc/sysrq-trigger", "/proc/kcore", "/proc/keys"} {
 		if _, err := os.Stat(file); err == nil {
 			if got := runProbe(t, root, v, "read "+file)["read "+file]; got != "" && !strings.Contains(got, "denied") && !strings.Contains(got, "error") {
-				t.Errorf("%s says %q", file, got)
+				t.Errorf("reading %s gave %q, want it masked", file, got)
 			}
 		}
 	}
 	if entries, _ := os.ReadDir(v.Box.Layers[0]); len(entries) != 1 {
-		t.Errorf("the layer was written to: %v", entries)
+		t.Errorf("the image layer was modified: %v", entries)
 	}
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	if strings.Contains(string(mounts), v.Box.Scratch) {
@@ -226,7 +226,7 @@ func TestContainerSettings(t *testing.T) {
 		`self , env HOME , env A , where , host , read /etc/hostname , read /proc/sys/net/core/somaxconn , read /proc/sys/kernel/msgmax , limit , see , orphan , write /new x ,
 		read /vol/there , write /vol/new x , list /data , read /data/image , write /elsewhere/inner/new x , read /etc/resolv.conf , fill /tmp/big 4 , fill /dev/shm/big 4 , exit 9`)})
 	if err != nil || status.ExitStatus() != 9 {
-		t.Errorf("%v, %v", err, status)
+		t.Errorf("got %v, %v; want exit status 9", err, status)
 	}
 	for want := range strings.Lines(`self: Uid=1000,1000,1000,1000 Gid=1001,1001,1001,1001 Groups=44,50,1001 CapInh=0000000000000000 CapPrm=0000000000000000 CapEff=0000000000000000 CapBnd=0000000000000400 CapAmb=0000000000000000 NoNewPrivs=1 Seccomp=2
 env HOME: /home/app
@@ -250,11 +250,11 @@ fill /tmp/big 4: 2 MB, then write /tmp/big: no space left on device
 fill /dev/shm/big 4: 1 MB, then write /dev/shm/big: no space left on device
 `) {
 		if !strings.Contains(out, want) {
-			t.Errorf("%q is not in what it says:\n%s", want, out)
+			t.Errorf("want %q in:\n%s", want, out)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(kept, "new")); err != nil {
-		t.Errorf("the volume has nothing of it: %v", err)
+		t.Errorf("the file was not written to the volume: %v", err)
 	}
 
 	open := func() int {
@@ -265,7 +265,7 @@ fill /dev/shm/big 4: 1 MB, then write /dev/shm/big: no space left on device
 	for words, want := range map[string]int{"exit 3": 3, "signal 2 TERM , sleep": 128 + 15} {
 		v.Box.Scratch = filepath.Join(t.TempDir(), "box")
 		if out, status, err := runContainer(t, "", v, Program{Command: "/bin/testprobe", Args: strings.Fields(words)}); err != nil || status.ExitStatus() != want {
-			t.Errorf("%s below an init: %v, %v: %s", words, err, status, out)
+			t.Errorf("%s with an init: %v, %v: %s; want status %d", words, err, status, out, want)
 		}
 	}
 	if now := open(); now > before {
@@ -333,7 +333,7 @@ func TestPrivilegedContainer(t *testing.T) {
 	comm, _ := os.ReadFile("/proc/self/comm")
 	for did, want := range map[string]string{"mount tmpfs /mnt": "done", "list /mnt": "", "write /dev/null x": "done", self: strings.TrimSpace(string(comm)), "list /": "bin dev mnt proc sys"} {
 		if results[did] != want {
-			t.Errorf("%s: %q, not %q", did, results[did], want)
+			t.Errorf("%s: got %q, want %q", did, results[did], want)
 		}
 	}
 	if strings.Contains(results["connect"], "permitted") {
@@ -346,11 +346,11 @@ func TestPrivilegedContainer(t *testing.T) {
 	results = runProbe(t, "", v, "write /dev/own x , device /sda 8 0 , write /stays x , see")
 	for did, want := range map[string]string{"write /dev/own x": "done", "device /sda 8 0": "permission denied", "write /stays x": "done", "see": "1"} {
 		if results[did] != want {
-			t.Errorf("%s: %q, not %q", did, results[did], want)
+			t.Errorf("%s: got %q, want %q", did, results[did], want)
 		}
 	}
 	if text, err := os.ReadFile(filepath.Join(dir, "stays")); string(text) != "x" {
-		t.Errorf("what it wrote does not stay: %q, %v", text, err)
+		t.Errorf("written file = %q, %v; want it kept", text, err)
 	}
 }
 
@@ -366,7 +366,7 @@ func TestOverlaySupportCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("the trial leaves %v, %v", left, err)
+		t.Errorf("the check left %v, %v; want no files", left, err)
 	}
 	for _, name := range []string{"lower", "upper", "work", "at"} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
@@ -379,7 +379,7 @@ func TestOverlaySupportCheck(t *testing.T) {
 	}
 	t.Cleanup(func() { unix.Unmount(at, unix.MNT_DETACH) })
 	if err := CheckOverlay(filepath.Join(at, "trial")); err == nil || !strings.Contains(err.Error(), "use ext4") {
-		t.Errorf("upon an overlay: %v", err)
+		t.Errorf("on an overlay: error = %v, want advice to use ext4", err)
 	}
 }
 
@@ -388,7 +388,7 @@ func TestNonRootUserHasAmbientCapabilitiesAndOwnsInit(t *testing.T) {
 	v.Box.Ambient, v.Box.Init = []string{"NET_BIND_SERVICE", "SYS_ADMIN"}, true // the second is not in the bounding set
 	out, status, err := runContainer(t, "", v, Program{Command: "testprobe", User: "1000", Args: strings.Fields("self , write /proc/1/fd/1 logged")})
 	if err != nil || status != 0 || !strings.Contains(out, "CapEff=0000000000000400 CapBnd=00000000a80425fb CapAmb=0000000000000400") || !strings.Contains(out, "logged: done") {
-		t.Errorf("%v, %v: %s", err, status, out)
+		t.Errorf("%v, %v: %s; want the ambient capability and status 0", err, status, out)
 	}
 }
 
@@ -400,7 +400,7 @@ func TestHealthCheckStartsContainer(t *testing.T) {
 	root := t.TempDir()
 	err := tryStart(Spec{Root: root, Ulimits: map[string]Ulimit{"core": {Soft: 2, Hard: 1}}}, func() error { return nil })
 	if err == nil || !strings.Contains(err.Error(), "set ulimit core") {
-		t.Errorf("with a step that fails in the new process: %v", err)
+		t.Errorf("with a step that fails in the new process: %v, want an error that names the step", err)
 	}
 }
 

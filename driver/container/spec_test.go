@@ -19,11 +19,11 @@ func TestCapabilities(t *testing.T) {
 		want := strings.Fields(c.want)
 		slices.Sort(want)
 		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("add %q, drop %q: %v, %v, not %v", c.add, c.drop, got, err, want)
+			t.Errorf("add %q, drop %q: got %v, %v; want %v", c.add, c.drop, got, err, want)
 		}
 	}
 	if _, err := Capabilities([]string{"fly"}, nil); err == nil || !strings.Contains(err.Error(), `"FLY"`) {
-		t.Errorf("an unknown one: %v", err)
+		t.Errorf("unknown capability: error = %v, want one that names it", err)
 	}
 }
 

@@ -16,12 +16,12 @@ func TestMountsBelowProcAreVisibleOrRefused(t *testing.T) {
 	file := filepath.Join(dir, "own")
 	v.Mounts = []Mount{{Source: file, Target: "/proc/meminfo", ReadOnly: true}}
 	if got := runProbe(t, "", v, "read /proc/meminfo , see"); got["read /proc/meminfo"] != "own" || got["see"] != "1" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want the mounted /proc/meminfo", got)
 	}
 	for _, m := range []Mount{{Source: dir, Target: "/proc"}, {Source: file, Target: "/proc/sys/kernel/hostname"}, {Source: dir, Target: "/link"}, {Target: "/proc/x", Tmpfs: &Tmpfs{}}} {
 		v.Mounts = []Mount{m}
 		if _, _, err := runContainer(t, "", v, Program{Command: "testprobe"}); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "procfs cannot be replaced") {
-			t.Errorf("%+v: %v", m, err)
+			t.Errorf("%+v: %v, want ErrUnrunnable", m, err)
 		}
 	}
 }
@@ -33,7 +33,7 @@ func TestAnonymousVolumesAreOutsideOverlay(t *testing.T) {
 	v.Mounts = []Mount{{Source: own, Target: "/app"}}
 	got := runProbe(t, "", v, "read /data/old , write /data/new x , list /app/cache , link /etc/mtab")
 	if got["read /data/old"] != "image" || got["list /app/cache"] != "mine" || got["link /etc/mtab"] != "/proc/mounts" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want the content of the image and of the mount", got)
 	}
 	if _, err := os.Stat(filepath.Join(v.Box.Scratch, scratchVolumes, "1/new")); err != nil {
 		t.Error(err)
@@ -52,7 +52,7 @@ func TestStartOpensNoDeviceOfImage(t *testing.T) {
 	}
 	v.Network.Hostname = "web"
 	if out, status, err := runContainer(t, "", v, Program{Command: "testprobe", DeviceFilter: true}); err != nil || status != 0 {
-		t.Errorf("%v, %v: %s", err, status, out)
+		t.Errorf("%v, %v: %s; want exit status 0", err, status, out)
 	}
 
 	pts := t.TempDir()
@@ -61,6 +61,6 @@ func TestStartOpensNoDeviceOfImage(t *testing.T) {
 	}
 	v.Mounts, v.Box.Terminal = []Mount{{Source: pts, Target: "/dev/pts"}}, true
 	if _, _, err := runContainer(t, "", v, Program{Command: "testprobe", DeviceFilter: true}); err == nil || !strings.Contains(err.Error(), "not a devpts") {
-		t.Errorf("with another device as ptmx: %v", err)
+		t.Errorf("with another device as ptmx: %v, want \"not a devpts\"", err)
 	}
 }

@@ -24,14 +24,14 @@ func installCredentialHelper(t *testing.T, address, resp string) {
 
 func TestLogin(t *testing.T) {
 	for _, c := range []struct{ name, file, domain, keeps, answer, want string }{
-		{"the store of all", `{"auths": {"reg.example:5000": {}}, "credsStore": "keeper"}`, "reg.example:5000", "reg.example:5000", `{"Username": "me", "Secret": "s"}`, "me s"},
-		{"under the name of the login", `{"auths": {"https://reg.example/v2/": {}}, "credsStore": "keeper"}`, "reg.example", "https://reg.example/v2/", `{"Username": "me", "Secret": "s"}`, "me s"},
+		{"default credential store", `{"auths": {"reg.example:5000": {}}, "credsStore": "keeper"}`, "reg.example:5000", "reg.example:5000", `{"Username": "me", "Secret": "s"}`, "me s"},
+		{"under the login's server name", `{"auths": {"https://reg.example/v2/": {}}, "credsStore": "keeper"}`, "reg.example", "https://reg.example/v2/", `{"Username": "me", "Secret": "s"}`, "me s"},
 		{"Docker Hub", `{"credsStore": "keeper"}`, "docker.io", "https://index.docker.io/v1/", `{"Username": "<token>", "Secret": "t"}`, "token t"},
-		{"a helper of one registry", `{"credHelpers": {"reg.example": "keeper"}, "credsStore": "none"}`, "reg.example", "reg.example", `{"Username": "me", "Secret": "s"}`, "me s"},
-		{"what the file has itself", `{"auths": {"reg.example": {"auth": "bWU6cA=="}}, "credsStore": "none"}`, "reg.example", "", "", "me p"},
+		{"per-registry helper", `{"credHelpers": {"reg.example": "keeper"}, "credsStore": "none"}`, "reg.example", "reg.example", `{"Username": "me", "Secret": "s"}`, "me s"},
+		{"credentials in the file", `{"auths": {"reg.example": {"auth": "bWU6cA=="}}, "credsStore": "none"}`, "reg.example", "", "", "me p"},
 		{"nobody knows", `{"credsStore": "keeper"}`, "reg.example", "other", "", ""},
 		{"no such helper", `{"credsStore": "none"}`, "reg.example", "", "", "docker-credential-none to get the credentials for reg.example: not found in the PATH"},
-		{"a helper that breaks", `{"credsStore": "keeper"}`, "reg.example", "reg.example", `s3cret`, "its output is not JSON"},
+		{"failing helper", `{"credsStore": "keeper"}`, "reg.example", "reg.example", `s3cret`, "its output is not JSON"},
 		{"a path", `{"credsStore": "../x"}`, "reg.example", "", "", "invalid executable name"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -77,6 +77,6 @@ func TestPullAfterDockerLogin(t *testing.T) {
 	write(`{"credsStore": "gone"}`)
 	msg := ""
 	if err := d.Start(t.Context(), pulledTask(t, d, r, "2"), func(text string) { msg += text + "\n" }); err == nil || !strings.Contains(msg, "pulling without credentials: run docker-credential-gone") {
-		t.Errorf("without the helper: %v, it was told %q", err, msg)
+		t.Errorf("without the helper: error %v, notices %q; want an error and a notice about the helper", err, msg)
 	}
 }

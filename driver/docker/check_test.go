@@ -32,7 +32,7 @@ func TestCheckTask(t *testing.T) {
 		{"wrong", ``, `"imge": "web", "ports": ["htpp"], "dns_servers": ["x"], "ulimit": {"nofile": "many"}, "image_pull_timeout": "soon", "memory_hard_limit": 64, "volumes": ["data"], "mount": {"type": "volum", "target": "/x"}`,
 			[]string{wrong + "imge|did you mean", wrong + "dns_servers|not an IP address", wrong + "ulimit|soft:hard", wrong + "image_pull_timeout|5m", wrong + "memory_hard_limit|less than the task's memory (300 MB)",
 				wrong + `ports|no port "htpp" (defined ports: http)`, wrong + "volumes|source:/target", wrong + "mount|unknown type"}},
-		{"not there yet", ``, `"isolation": "hyperv"`, []string{later + "isolation|not supported yet"}},
+		{"not supported yet", ``, `"isolation": "hyperv"`, []string{later + "isolation|not supported yet"}},
 		{"default log driver", ``, `"logging": {"type": "json-file"}`, nil},
 		{"external log driver", ``, `"logging": {"type": "syslog", "config": {"tag": "web", "cache-disabled": "true"}}`,
 			[]string{warning + `logging|only nodes whose Docker Engine has the log driver "syslog"`, warning + "logging|cache-disabled has no effect"}},
@@ -55,16 +55,16 @@ func TestCheckTask(t *testing.T) {
 		{"unknown port in a bridge group", ownNetwork, `"ports": ["web"]`, []string{warning + `ports|no port "web"`}},
 		{"unknown port in another task's network", ``, `"ports": ["web"], "network_mode": "task:other"`, []string{warning + `ports|no port "web"`}},
 
-		{"a volume of Compose", ``, `"volumes": ["redis-data:/data"]`, []string{warning + `volumes|deleted with the allocation` + "|" + keep + `"redis-data" and target = "/data"`}},
-		{"a path of Compose", ``, `"volumes": ["./conf/app.ini:/etc/app.ini:ro"]`, []string{warning + "volumes|use a template or an artifact"}},
-		{"as a bind", ``, `"mount": {"type": "bind", "source": "data", "target": "/data"}`, []string{warning + "mount|" + keep + `"data"`}},
-		{"the machine's, the instance's by name, the secrets, the shared one", ``, `"volumes": ["/srv:/srv", "${NOMAD_TASK_DIR}:/data", "secrets/token:/token", "../alloc/data:/data2"]`, nil},
-		{"of a volume's driver", ``, `"volume_driver": "local", "volumes": ["redis-data:/data"]`, nil},
+		{"Compose-style volume name", ``, `"volumes": ["redis-data:/data"]`, []string{warning + `volumes|deleted with the allocation` + "|" + keep + `"redis-data" and target = "/data"`}},
+		{"Compose-style relative path", ``, `"volumes": ["./conf/app.ini:/etc/app.ini:ro"]`, []string{warning + "volumes|use a template or an artifact"}},
+		{"bind mount", ``, `"mount": {"type": "bind", "source": "data", "target": "/data"}`, []string{warning + "mount|" + keep + `"data"`}},
+		{"host, allocation, secrets and shared directories", ``, `"volumes": ["/srv:/srv", "${NOMAD_TASK_DIR}:/data", "secrets/token:/token", "../alloc/data:/data2"]`, nil},
+		{"volume driver", ``, `"volume_driver": "local", "volumes": ["redis-data:/data"]`, nil},
 		{"filled by a template in it", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "local/conf.d/site.conf"}],`, `"volumes": ["local:/a", "local/conf.d:/b", "./local/conf.d/site.conf:/c", ".:/d"]`, nil},
 		{"filled by name", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "${NOMAD_TASK_DIR}/site.conf"}],`, `"volumes": ["local/site.conf:/a"]`, nil},
 		{"filled elsewhere", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "local/site.conf"}],`, `"volumes": ["local/data:/a"]`, []string{warning + `volumes|source = "local-data"`}},
 		{"filled by an artifact around it", `"Artifacts": [{"GetterSource": "https://example.org/a.tgz"}],`, `"volumes": ["local/a/conf:/a"]`, nil},
-		{"in a network of the group's own", ownNetwork, `"hostname": "other", "extra_hosts": ["db"], "port_map": {"http": "80"}`,
+		{"in the group's network", ownNetwork, `"hostname": "other", "extra_hosts": ["db"], "port_map": {"http": "80"}`,
 			[]string{warning + `hostname|set hostname = "other" in the network block`, wrong + "extra_hosts|name:address", wrong + `port_map|use port "http" { to = 80 }`}},
 		{"right there", ownNetwork, `"hostname": "web", "extra_hosts": ["db:10.0.0.1", "${meta.x}"], "port_map": {"http": "8080"}`, nil},
 		{"beside it", ownNetwork, `"network_mode": "bridge", "hostname": "other"`, nil},
@@ -112,12 +112,12 @@ func TestFileMode(t *testing.T) {
 	}
 	for text, want := range map[string]os.FileMode{"511": 0o777, "1023": 0o1777, "493": 0o755, "448": 0o700, "420": 0o644, "4": 0o4, "100": 0o100} {
 		if mode, warning, err := parseFileMode(text); mode != want || !strings.Contains(warning, "octal") || err != nil {
-			t.Errorf("%q is %o (%s, %v), want %o and a word about it", text, mode, warning, err, want)
+			t.Errorf("%q is %o (%s, %v), want %o and a warning", text, mode, warning, err, want)
 		}
 	}
 	for _, text := range []string{"rwx", "-1", "1.5", "99999", "0888"} {
 		if _, _, err := parseFileMode(text); err == nil || !strings.Contains(err.Error(), `such as "1777"`) {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("%q: %v, want an error with an example", text, err)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func TestContainer(t *testing.T) {
 		"init": true, "readonly_rootfs": true, "extra_hosts": ["a:1.2.3.4"], "dns_servers": ["1.1.1.1"], "shm_size": 1000,
 		"sysctl": {"net.core.somaxconn": 9}, "devices": [{"host_path": "/dev/fuse"}], "group_add": ["video"], "healthchecks": {"disable": true}`
 	if _, err := translate(t, o, task, config); err == nil || !strings.Contains(err.Error(), `option "cap_add": net_raw is not allowed on this node`) {
-		t.Errorf("a capability that the node keeps: %v", err)
+		t.Errorf("capability that the node denies: error = %v, want a refusal", err)
 	}
 	o.AllowCaps = append(o.AllowCaps, "net_raw")
 	got, err := translate(t, o, task, config)
@@ -60,7 +60,7 @@ func TestContainer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Name != "web-"+task.AllocID.String() {
-		t.Errorf("name %q", got.Name)
+		t.Errorf("name %q, want web-ALLOC_ID", got.Name)
 	}
 	c, h := got.Config, got.HostConfig
 	check := func(what string, got, want any) {
@@ -116,7 +116,7 @@ func TestHostVolumes(t *testing.T) {
 	want := []mount.Mount{{Type: "bind", Source: "/srv/a", Target: "/a", BindOptions: &mount.BindOptions{Propagation: "rprivate"}},
 		{Type: "bind", Source: "/srv/b", Target: "/b", ReadOnly: true, BindOptions: &mount.BindOptions{Propagation: "rslave"}}}
 	if mounts := got.HostConfig.Mounts[4:]; !reflect.DeepEqual(mounts, want) || len(got.HostConfig.Binds) > 0 {
-		t.Errorf("%+v and %v", mounts, got.HostConfig.Binds)
+		t.Errorf("got %+v and %v, want %+v and no binds", mounts, got.HostConfig.Binds, want)
 	}
 }
 
@@ -128,10 +128,10 @@ func TestDefaults(t *testing.T) {
 	}
 	h := got.HostConfig
 	if !slices.Equal(got.Config.Cmd, []string{"only"}) || got.Config.Entrypoint != nil {
-		t.Errorf("cmd %q, entrypoint %q", got.Config.Cmd, got.Config.Entrypoint)
+		t.Errorf("cmd %q, entrypoint %q; want only the command", got.Config.Cmd, got.Config.Entrypoint)
 	}
 	if h.Memory != 128<<20 || h.MemorySwap != h.Memory || h.CPUQuota != 0 || h.PidsLimit != nil || !slices.Equal(h.CapDrop, []string{"NET_RAW"}) {
-		t.Errorf("%+v", h)
+		t.Errorf("got %+v, want the default limits and NET_RAW dropped", h)
 	}
 	for limit, want := range map[int][3]int64{512: {512, 512, 128}, -1: {0, 0, 128}} { // the effect of memory_max
 		task.Resources.MemoryMaxMB = limit
@@ -140,12 +140,12 @@ func TestDefaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		if h := got.HostConfig; [3]int64{h.Memory >> 20, h.MemorySwap >> 20, h.MemoryReservation >> 20} != want {
-			t.Errorf("memory_max = %d: %+v", limit, h.Resources)
+			t.Errorf("memory_max = %d: %+v, want %v MB", limit, h.Resources, want)
 		}
 	}
 	task.LogConfig.Disabled = true
 	if got, err = translate(t, DefaultOptions(), task, `"image": "web", "network_mode": "host"`); err != nil || got.HostConfig.LogConfig.Type != "none" {
-		t.Errorf("%+v, %v", got.HostConfig, err)
+		t.Errorf("got %+v, %v; want the log driver none", got.HostConfig, err)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	for _, option := range unsupportedTaskOptions {
 		_, err := translate(t, limited, task, `"image": "web", "`+option+`": "x"`)
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), `option "`+option+`" is not supported yet`) {
-			t.Errorf("%s: %v", option, err)
+			t.Errorf("%s: %v, want \"not supported yet\"", option, err)
 		}
 	}
 }
@@ -216,7 +216,7 @@ func TestVolumes(t *testing.T) {
 		t.Fatalf("%+v, %v, want %q", got.HostConfig, err, want)
 	}
 	if info, err := os.Stat(filepath.Join(taskDir, "new/dir")); err != nil || !info.IsDir() {
-		t.Errorf("the missing directory was not made: %v", err)
+		t.Errorf("the missing directory was not created: %v", err)
 	}
 	got, err = translate(t, enabled, task, `"image": "web", "volumes": ["/srv:/srv:ro,z"], "mount": [
 		{"type": "bind", "source": "/etc", "target": "/x", "readonly": true, "bind_options": {"propagation": "rshared"}},
@@ -229,7 +229,7 @@ func TestVolumes(t *testing.T) {
 	if got.HostConfig.Binds[0] != "/srv:/srv:ro,z" || mounts[0].Source != "/etc" || !mounts[0].ReadOnly || mounts[0].BindOptions.Propagation != "rshared" ||
 		mounts[1].TmpfsOptions.Mode != 0o777 || mounts[1].TmpfsOptions.SizeBytes != 1000 ||
 		mounts[2].Type != mount.TypeVolume || mounts[2].Source != "data" || !mounts[2].VolumeOptions.NoCopy {
-		t.Errorf("%+v", mounts)
+		t.Errorf("got %+v, want the configured tmpfs and volume mounts", mounts)
 	}
 }
 
@@ -239,10 +239,10 @@ func TestDecodeOptions(t *testing.T) {
 		"allow_caps": []any{"ALL"}, "extra_labels": []any{"job*"}, "pull_activity_timeout": "5m",
 	})
 	if err != nil || o.Endpoint != "unix:///x" || !o.Volumes.Enabled || !o.allowsCap("sys_admin") || o.ContainerExistsAttempts != 5 {
-		t.Errorf("%+v, %v", o, err)
+		t.Errorf("got %+v, %v; want the configured options", o, err)
 	}
 	if !slices.Equal(unsupported, []string{"volumes.selinuxlabel"}) {
-		t.Errorf("unsupported %q", unsupported)
+		t.Errorf("unsupported %q, want volumes.selinuxlabel", unsupported)
 	}
 	for option, want := range map[string]string{
 		"endpiont":              `unknown option "endpiont" (did you mean "endpoint"?)`,
@@ -250,7 +250,7 @@ func TestDecodeOptions(t *testing.T) {
 		"pull_activity_timeout": `option "pull_activity_timeout" must be a duration such as "2m", not "x"`,
 	} {
 		if _, _, err := DecodeOptions(map[string]any{option: "x"}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", option, err)
+			t.Errorf("%s: %v, want an error with %q", option, err, want)
 		}
 	}
 	if _, _, err := DecodeOptions(map[string]any{"extra_labels": []any{"x"}}); err == nil || !strings.Contains(err.Error(), "job_name, job_id") {
@@ -283,11 +283,11 @@ func FuzzConfig(f *testing.F) {
 		root := filepath.Dir(task.AllocDir)
 		for _, bind := range got.HostConfig.Binds {
 			if !strings.HasPrefix(bind, root) {
-				t.Errorf("%s shows what is outside the allocation", bind)
+				t.Errorf("bind mount %s is outside the allocation directory", bind)
 			}
 		}
 		if got.HostConfig.Privileged {
-			t.Error("it is privileged")
+			t.Error("the container is privileged")
 		}
 	})
 }
@@ -299,7 +299,7 @@ func TestUnsupportedOptionsAreRejected(t *testing.T) {
 		_, err := DefaultOptions().decodeTask(task)
 		want := `config of task "web": option "` + option + `" is not supported yet: remove it`
 		if !errors.Is(err, driver.ErrInvalid) || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%s: %v", option, err)
+			t.Errorf("%s: %v, want %s", option, err, want)
 		}
 	}
 }
@@ -321,7 +321,7 @@ func TestTaskDirectoriesAsMountSources(t *testing.T) {
 			t.Errorf("%q, want %q", got.HostConfig.Binds, want)
 		}
 		if last := got.HostConfig.Mounts[4]; last.Source != task.SecretsDir || last.Target != "/keys" {
-			t.Errorf("%+v", last)
+			t.Errorf("got %+v, want the secrets directory at /keys", last)
 		}
 	}
 }
@@ -335,11 +335,11 @@ func TestVolumeDriver(t *testing.T) {
 	first, second := got.HostConfig.Mounts[4], got.HostConfig.Mounts[5]
 	if first.Type != mount.TypeVolume || first.Source != "db" || first.Target != "/data" || !first.ReadOnly || !first.VolumeOptions.NoCopy || first.VolumeOptions.DriverConfig.Name != "local" ||
 		second.Source != "db2" || second.ReadOnly || len(got.HostConfig.Binds) != 0 {
-		t.Errorf("%+v, %+v, %q", first, second, got.HostConfig.Binds)
+		t.Errorf("got %+v, %+v, %q; want two volumes of the driver local and no binds", first, second, got.HostConfig.Binds)
 	}
 	for _, volume := range []string{"./db:/data", "db/x:/data", "/etc:/data"} {
 		if _, err := translate(t, DefaultOptions(), task, `"image": "web", "volume_driver": "local", "volumes": ["`+volume+`"]`); !errors.Is(err, driver.ErrInvalid) {
-			t.Errorf("%s: %v", volume, err)
+			t.Errorf("%s: %v, want ErrInvalid", volume, err)
 		}
 	}
 }
@@ -406,14 +406,14 @@ func TestResourcePortsAndDevices(t *testing.T) {
 		published[port.String()] = bindings[0].HostPort
 	}
 	if want := map[string]string{"8080/tcp": "20001", "8080/udp": "20001", "9000/tcp": "20002", "9000/udp": "20002"}; !reflect.DeepEqual(published, want) {
-		t.Errorf("published %v", published)
+		t.Errorf("published %v, want %v", published, want)
 	}
 	if h := got.HostConfig; h.CpusetCpus != "0-1,4" || len(h.Devices) != 1 || h.Devices[0].PathInContainer != "/dev/ttyUSB0" {
-		t.Errorf("cores %q, devices %+v", h.CpusetCpus, h.Devices)
+		t.Errorf("cores %q, devices %+v; want 0-1,4 and /dev/ttyUSB0", h.CpusetCpus, h.Devices)
 	}
 	for config, want := range map[string]string{`"port_map": {"htpp": 80}`: `option "port_map": the group's network has no port "htpp"`, `"port_map": {"http": "x"}`: `http = "x" is not a valid port`} {
 		if _, err := translate(t, DefaultOptions(), task, `"image": "web", `+config); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", config, err)
+			t.Errorf("%s: %v, want an error with %q", config, err, want)
 		}
 	}
 }

@@ -93,11 +93,11 @@ func TestContainersUseNodeDNS(t *testing.T) {
 		t.Errorf("it resolves %q, want %q", got, want)
 	}
 	if got := resolve("", "127.0.0.9"); !strings.Contains(got, "127.0.0.9:53") {
-		t.Errorf("with a resolver of its own it says %q", got)
+		t.Errorf("with its own DNS server: got %q, want 127.0.0.9:53", got)
 	}
 	state := d.Fingerprint(t.Context())
 	if state.Attributes["driver.docker.dns.enabled"] != "true" || state.Attributes["unique.driver.docker.dns"] != gateways[0].String() || state.HealthDescription != "Healthy" {
-		t.Errorf("%+v", state)
+		t.Errorf("got %+v, want DNS enabled at the gateway", state)
 	}
 }
 
@@ -118,7 +118,7 @@ func TestUsesNodeDNS(t *testing.T) {
 			c.DNSServers = append(c.DNSServers, server.String())
 		}
 		if got := c.usesNodeDNS(); got != want {
-			t.Errorf("%s: %v", config, got)
+			t.Errorf("%s: %v, want %v", config, got, want)
 		}
 	}
 	for host, want := range map[string]bool{
@@ -126,7 +126,7 @@ func TestUsesNodeDNS(t *testing.T) {
 		"tcp://10.0.0.1:2375": false, "ssh://me@far": false, "": false,
 	} {
 		if isLocalEngine(host) != want {
-			t.Errorf("%s is here: %v", host, !want)
+			t.Errorf("isLocalEngine(%s) = %v, want %v", host, !want, want)
 		}
 	}
 }
@@ -171,7 +171,7 @@ func TestGateways(t *testing.T) {
 	} {
 		got, err := newNetworkOnlyDriver(t, network).gateways(t.Context())
 		if err != nil || fmt.Sprint(got) != want {
-			t.Errorf("%s: %v, %v", network, got, err)
+			t.Errorf("%s: %v, %v; want %s", network, got, err, want)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func TestDNSFailureIsReportedInFingerprint(t *testing.T) {
 	state := d.Fingerprint(t.Context())
 	if !state.Healthy || !strings.HasSuffix(state.HealthDescription, "cannot resolve cluster DNS names: port 53 is another's") ||
 		state.Attributes["driver.docker.dns.enabled"] != "false" {
-		t.Errorf("%+v", state)
+		t.Errorf("got %+v, want a healthy driver that reports the DNS failure", state)
 	}
 	create, err := d.createOptions(drivertest.Task(t, "web"), taskConfig{Image: "web"}, "web", func(string) {})
 	if err != nil {
@@ -191,6 +191,6 @@ func TestDNSFailureIsReportedInFingerprint(t *testing.T) {
 	}
 	d.setResolvers(t.Context(), taskConfig{Image: "web"}, &create)
 	if create.HostConfig.DNS != nil {
-		t.Errorf("it asks %v", create.HostConfig.DNS)
+		t.Errorf("DNS servers = %v, want none", create.HostConfig.DNS)
 	}
 }

@@ -74,7 +74,7 @@ func TestPorts(t *testing.T) {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(testTimeout))
 	if text, err := bufio.NewReader(conn).ReadString('\n'); text != "hello\n" {
-		t.Errorf("it answers %q, %v", text, err)
+		t.Errorf("response = %q, %v; want \"hello\"", text, err)
 	}
 	if conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", task.Ports[1].Value)); err == nil {
 		conn.Close()
@@ -84,14 +84,14 @@ func TestPorts(t *testing.T) {
 	rival := probeTask(t, d, "serve")
 	rival.Ports, rival.Config["ports"] = task.Ports, []any{"http"}
 	if err := d.Start(t.Context(), rival, nil); err == nil || errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("the same port again: %v", err)
+		t.Errorf("the same port again: %v, want a retryable error", err)
 	}
 	if _, err := d.Wait(t.Context(), rival.ID); !errors.Is(err, driver.ErrUnknown) {
-		t.Errorf("a start that failed left something: %v", err)
+		t.Errorf("Wait after a failed start: error = %v, want ErrUnknown", err)
 	}
 	left, err := d.engine.api().ContainerList(t.Context(), client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", labelTask+"="+rival.ID)})
 	if err != nil || len(left.Items) != 0 {
-		t.Errorf("it left %v, %v", left.Items, err)
+		t.Errorf("remaining containers = %v, %v; want none", left.Items, err)
 	}
 }
 
@@ -102,10 +102,10 @@ func TestLimits(t *testing.T) {
 	mustStart(t, d, task)
 	exit, err := d.Wait(t.Context(), task.ID)
 	if !exit.OOMKilled {
-		t.Logf("the engine did not notice that memory ran out: %+v", exit) // engines miss it on some kernels
+		t.Logf("the engine reported no OOM kill: %+v", exit) // engines miss it on some kernels
 	}
 	if err != nil || exit.Code != 137 || strings.Contains(drivertest.Output(t, task, "stdout"), "ate") {
-		t.Errorf("it ended with %+v, %v", exit, err)
+		t.Errorf("exit = %+v, %v; want code 137", exit, err)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestHardLimit(t *testing.T) {
 		return stats.ThrottledPeriods >= 10 && stats.ThrottledTime > 0
 	})
 	if lived := time.Since(start); stats.CPUTime > lived/5+200*time.Millisecond {
-		t.Errorf("with a tenth of a core it used %v in %v", stats.CPUTime, lived)
+		t.Errorf("used %v of CPU in %v, want at most a fifth with a limit of 0.1 cores", stats.CPUTime, lived)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 		streamErr.Env["DB_PASSWORD"], streamErr.Config = secret, config
 		err := d.Start(t.Context(), streamErr, func(text string) { clean("a notice", text) })
 		if err == nil {
-			t.Errorf("%v works", config)
+			t.Errorf("config %v was accepted, want an error", config)
 			continue
 		}
 		clean("an error", err.Error())
@@ -171,7 +171,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 	nameless := probeTask(t, d, "serve")
 	nameless.Env[""] = secret
 	if err := d.Start(t.Context(), nameless, nil); !errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("a variable without a name: %v", err)
+		t.Errorf("a variable without a name: %v, want ErrInvalid", err)
 	} else {
 		clean("an error", err.Error())
 	}
@@ -202,7 +202,7 @@ func TestDirectories(t *testing.T) {
 			"/data/file": filepath.Join(filepath.Dir(task.LocalDir), "kept/file"),
 		}[containerPath]
 		if content, err := os.ReadFile(on); string(content) != "x" {
-			t.Errorf("%s of the node holds %q, %v", containerPath, content, err)
+			t.Errorf("%s on the host has %q, %v; want \"x\"", containerPath, content, err)
 		}
 	}
 }
@@ -236,13 +236,13 @@ func TestUnrunnableTaskFailsToStart(t *testing.T) {
 		}
 		err := d.Start(t.Context(), task, nil)
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), `start task "web"`) {
-			t.Errorf("%s: %v", config, err)
+			t.Errorf("%s: %v, want an error with %q", config, err, want)
 		}
 		if want == "/none" && !errors.Is(err, driver.ErrInvalid) {
-			t.Errorf("%s: %v may be tried again", config, err)
+			t.Errorf("%s: error = %v, want ErrInvalid", config, err)
 		}
 		if _, err := d.Wait(t.Context(), task.ID); !errors.Is(err, driver.ErrUnknown) {
-			t.Errorf("%s: it left something: %v", config, err)
+			t.Errorf("%s: Wait after the failed start: error = %v, want ErrUnknown", config, err)
 		}
 	}
 	if left, _ := filepath.Glob(filepath.Join(d.config.Dir, "*")); len(left) != 0 {
@@ -260,7 +260,7 @@ func TestContainerNameConflict(t *testing.T) {
 	mustStart(t, d, next)
 	t.Cleanup(func() { d.Destroy(t.Context(), next.ID) })
 	if _, err := d.Wait(t.Context(), task.ID); !errors.Is(err, driver.ErrUnknown) {
-		t.Errorf("the earlier attempt is still there: %v", err)
+		t.Errorf("the earlier attempt still exists: %v", err)
 	}
 	if err := d.Destroy(t.Context(), next.ID); err != nil {
 		t.Fatal(err)
@@ -272,10 +272,10 @@ func TestContainerNameConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.Start(t.Context(), next, nil); err == nil || !strings.Contains(err.Error(), "does not belong to this allocation: remove it with docker rm") {
-		t.Errorf("a foreign container of that name: %v", err)
+		t.Errorf("a foreign container of that name: %v, want advice to remove it", err)
 	}
 	if _, err := d.engine.api().ContainerRemove(t.Context(), foreign.ID, client.ContainerRemoveOptions{}); err != nil {
-		t.Errorf("it was touched: %v", err)
+		t.Errorf("the foreign container was removed: %v", err)
 	}
 }
 
@@ -295,11 +295,11 @@ func TestInterruptedStartIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := d.Wait(t.Context(), task.ID); !errors.Is(err, driver.ErrUnknown) {
-		t.Errorf("what never started: %v", err)
+		t.Errorf("Wait for a task that never started: error = %v, want ErrUnknown", err)
 	}
 	mustStart(t, d, task)
 	if exit, err := d.Wait(t.Context(), task.ID); err != nil || exit.Code != 3 {
-		t.Errorf("%+v, %v", exit, err)
+		t.Errorf("got %+v, %v; want exit code 3", exit, err)
 	}
 }
 
@@ -321,7 +321,7 @@ func TestConcurrentDestroyKeepsOutput(t *testing.T) {
 		}
 	}
 	if log.Len() > 0 {
-		t.Errorf("the driver says\n%s", &log)
+		t.Errorf("unexpected driver log:\n%s", &log)
 	}
 }
 
@@ -337,9 +337,9 @@ func TestContainerRemovedExternally(t *testing.T) {
 	select {
 	case o := <-done:
 		if o.err == nil && o.exit.Successful() || o.err != nil && !errors.Is(o.err, driver.ErrUnknown) {
-			t.Errorf("%+v", o)
+			t.Errorf("got %+v, want a failure or ErrUnknown", o)
 		}
 	case <-time.After(time.Minute):
-		t.Error("the wait goes on")
+		t.Error("Wait did not return")
 	}
 }

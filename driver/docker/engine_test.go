@@ -171,7 +171,7 @@ func (d *dockerd) start(t *testing.T) {
 		select {
 		case <-exited:
 			content, _ := os.ReadFile(d.path("log"))
-			t.Fatalf("dockerd ended:\n%s", content[max(0, len(content)-4000):])
+			t.Fatalf("dockerd exited:\n%s", content[max(0, len(content)-4000):])
 		default:
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // it accepts connections before it responds

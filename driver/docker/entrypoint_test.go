@@ -82,7 +82,7 @@ func TestCommandCandidates(t *testing.T) {
 	} {
 		got, _ := commandCandidates(test.command, &container.Config{WorkingDir: test.dir, Env: []string{"HOME=/", test.path}})
 		if want := strings.Fields(test.want); !slices.Equal(got, want) {
-			t.Errorf("%+v: %q", test, got)
+			t.Errorf("%+v: %q, want %q", test, got, want)
 		}
 	}
 }

@@ -165,12 +165,12 @@ func TestNoEngine(t *testing.T) {
 	state := d.Fingerprint(t.Context())
 	if state.Detected || state.Healthy || !strings.Contains(state.HealthDescription, "not found at unix://"+path+"; is Docker installed") ||
 		!strings.Contains(state.HealthDescription, `engine = "built-in"`) {
-		t.Errorf("%+v", state)
+		t.Errorf("got %+v, want an undetected driver with a remedy", state)
 	}
 	task := drivertest.Task(t, "web")
 	setProbeCommand(&task, "serve")
 	if err := d.Start(t.Context(), task, nil); !errors.Is(err, errUnavailable) || errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("start: %v", err)
+		t.Errorf("start: %v, want errUnavailable", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestEngineHangs(t *testing.T) {
 		f.hangs.Store(false)
 		d := f.driver(t, 300*time.Millisecond)
 		if before == "later" {
-			drivertest.Await(t, "the engine was there", func() bool { return d.Fingerprint(t.Context()).Healthy })
+			drivertest.Await(t, "the engine is detected", func() bool { return d.Fingerprint(t.Context()).Healthy })
 		}
 		f.hangs.Store(true)
 		waiting, cancel := context.WithCancel(t.Context())
@@ -189,7 +189,7 @@ func TestEngineHangs(t *testing.T) {
 		for range 5 {
 			waits.Go(func() {
 				if _, err := d.Wait(waiting, f.task.ID); !errors.Is(err, context.Canceled) {
-					t.Errorf("%s: the wait returned %v", before, err)
+					t.Errorf("%s: the wait returned %v, want context.Canceled", before, err)
 				}
 			})
 		}
@@ -205,13 +205,13 @@ func TestEngineHangs(t *testing.T) {
 			calls.Go(func() {
 				err := call()
 				if !errors.Is(err, errUnavailable) || !strings.Contains(err.Error(), "did not respond within 300ms; check whether dockerd is hung") {
-					t.Errorf("%s: %s: %v", before, name, err)
+					t.Errorf("%s: %s: %v, want a timeout error", before, name, err)
 				}
 			})
 		}
 		calls.Wait()
 		if state := d.Fingerprint(t.Context()); !state.Detected || state.Healthy || !strings.Contains(state.HealthDescription, "is hung") {
-			t.Errorf("%s: %+v", before, state)
+			t.Errorf("%s: %+v, want an unhealthy driver", before, state)
 		}
 		cancel()
 		waits.Wait()
@@ -229,13 +229,13 @@ func TestEngineDisconnectsWithConcurrentWaiters(t *testing.T) {
 		callers.Go(func() {
 			for ctx.Err() == nil {
 				if err := d.waitForExit(ctx, "c1"); err == nil {
-					t.Error("the container has ended")
+					t.Error("waitForExit succeeded, want an error")
 				}
 			}
 		})
 	}
 	for range 5 {
-		drivertest.Await(t, "all are there", func() bool { return f.stalledCalls.Load() >= many })
+		drivertest.Await(t, "all waiters have connected", func() bool { return f.stalledCalls.Load() >= many })
 		f.shutdown()
 		f.stalledCalls.Store(0)
 		f.serve(t)
@@ -257,10 +257,10 @@ func TestExitIsDetectedByPolling(t *testing.T) {
 		f.exitContainer(func(w http.ResponseWriter) { w.Write(frame(1, "2026-01-02T03:04:05.1Z last words\n")) })
 		o := <-done
 		if o.err != nil || o.exit.Code != 4 {
-			t.Errorf("it ended with %+v", o)
+			t.Errorf("result = %+v, want exit code 4", o)
 		}
 		if got := drivertest.Output(t, f.task, "stdout"); !disabled && got != "last words\n" {
-			t.Errorf("output %q", got)
+			t.Errorf("output %q, want \"last words\"", got)
 		}
 	}
 }
@@ -270,26 +270,26 @@ func TestWaitSurvivesEngineOutage(t *testing.T) {
 	f := newFakeEngine(t)
 	d := f.driver(t, testTimeout)
 	if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.docker.version"] != "fake" {
-		t.Fatalf("%+v", state)
+		t.Fatalf("got %+v, want a healthy driver", state)
 	}
 	done := waitFor(t, d, f.task.ID)
 	f.shutdown()
 	if state := d.Fingerprint(t.Context()); !state.Detected || state.Healthy {
-		t.Errorf("without its engine it is %+v", state)
+		t.Errorf("state without the engine = %+v, want detected but unhealthy", state)
 	}
 	f.failing.Store(true)
 	f.serve(t)
 	if state := d.Fingerprint(t.Context()); !state.Detected || state.Healthy || !strings.Contains(state.HealthDescription, "graph driver") {
-		t.Errorf("with a sick engine it is %+v", state)
+		t.Errorf("state with a failing engine = %+v, want its error", state)
 	}
 	f.exitContainer(func(w http.ResponseWriter) { w.Write(frame(1, "2026-01-02T03:04:05.1Z last words\n")) })
 	f.failing.Store(false)
 	o := <-done
 	if o.err != nil || o.exit.Code != 4 || o.exit.At.Year() != 2026 {
-		t.Errorf("it ended with %+v", o)
+		t.Errorf("result = %+v, want exit code 4 with the engine's time", o)
 	}
 	if got := drivertest.Output(t, f.task, "stdout"); got != "last words\n" {
-		t.Errorf("output %q", got)
+		t.Errorf("output %q, want \"last words\"", got)
 	}
 }
 
@@ -304,10 +304,10 @@ func TestCorruptEngineLogIsReported(t *testing.T) {
 		})
 		o := <-done
 		if o.err != nil || o.exit.Code != 4 || !strings.Contains(o.exit.Message, "the last output was lost") {
-			t.Errorf("it ended with %+v", o)
+			t.Errorf("result = %+v, want exit code 4 and a message about lost output", o)
 		}
 		if got := drivertest.Output(t, f.task, "stdout"); got != "fine\n" {
-			t.Errorf("output %q", got)
+			t.Errorf("output %q, want \"fine\"", got)
 		}
 	}
 }

@@ -66,16 +66,16 @@ func TestDanglingContainersAreRemoved(t *testing.T) {
 	dry.config.Options.GC.Dangling.DryRun = true
 	dry.config.Options.GC.Dangling.CreationGrace = "1ns"
 	if err := dry.removeDangling(t.Context(), known); err != nil || !exists("lost") {
-		t.Errorf("with dry_run the lost container is there: %v, %v", exists("lost"), err)
+		t.Errorf("with dry_run: container exists = %v, %v; want true", exists("lost"), err)
 	}
 	d.config.Options.GC.Dangling.CreationGrace = "1h"
 	if err := d.removeDangling(t.Context(), known); err != nil || !exists("lost") {
-		t.Errorf("a young container is there: %v, %v", exists("lost"), err)
+		t.Errorf("recent container exists = %v, %v; want true", exists("lost"), err)
 	}
 	d.config.Options.GC.Dangling.CreationGrace = "1s"
 	runGCUntil(t, d, known, "the lost container is gone", func() bool { return !exists("lost") })
 	if !exists("known") || !exists("foreign") {
-		t.Errorf("left are the known one: %v, that of another node: %v", exists("known"), exists("foreign"))
+		t.Errorf("known container exists = %v, another node's = %v; want both", exists("known"), exists("foreign"))
 	}
 }
 
@@ -92,7 +92,7 @@ func TestCorruptPulledImagesFileIsIgnored(t *testing.T) {
 	}
 	again := newTestDriver(t, Config{Options: DefaultOptions(), Dir: dir})
 	if got := again.pulled.unused(time.Now()); len(got) != 1 || got["sha256:1"] != "web" {
-		t.Errorf("it knows %v", got)
+		t.Errorf("pulled images = %v, want only web", got)
 	}
 }
 
@@ -116,13 +116,13 @@ func TestUnusedImagesAreRemoved(t *testing.T) {
 	}
 	runTask(t, d, task, nil)
 	if err := d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute); err != nil || !exists(image) {
-		t.Fatalf("the image of a container is there: %v, %v", exists(image), err)
+		t.Fatalf("image in use exists = %v, %v; want true", exists(image), err)
 	}
 	if err := d.Destroy(t.Context(), task.ID); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.removeImages(t.Context(), time.Now(), time.Hour); err != nil || !exists(image) {
-		t.Fatalf("before the delay the image is there: %v, %v", exists(image), err)
+		t.Fatalf("before the delay: image exists = %v, %v; want true", exists(image), err)
 	}
 	again := newTestDriver(t, Config{Options: o, Dir: dir}) // simulate an agent restart
 	again.Fingerprint(t.Context())
@@ -130,7 +130,7 @@ func TestUnusedImagesAreRemoved(t *testing.T) {
 		return !exists(image) && len(again.pulled.unused(time.Now().Add(time.Hour))) == 0
 	})
 	if !exists(probeImage) {
-		t.Error("an image is gone that the driver did not pull")
+		t.Error("an image that the driver did not pull was removed")
 	}
 
 	// An image that the driver did not pull is kept.
@@ -149,6 +149,6 @@ func TestUnusedImagesAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute); err != nil || !exists(given.host()+"/team/app:1") {
-		t.Errorf("an image that was there before is there: %v, %v", exists(given.host()+"/team/app:1"), err)
+		t.Errorf("preexisting image exists = %v, %v; want true", exists(given.host()+"/team/app:1"), err)
 	}
 }

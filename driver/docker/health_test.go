@@ -21,7 +21,7 @@ func TestConvertHealth(t *testing.T) {
 	}{
 		"no health check": {nil, driver.Health{}},
 		"disabled":        {&container.Health{Status: container.NoHealthcheck}, driver.Health{}},
-		"not asked yet":   {&container.Health{Status: container.Starting}, driver.Health{Status: "pending"}},
+		"not checked yet": {&container.Health{Status: container.Starting}, driver.Health{Status: "pending"}},
 		"well":            {&container.Health{Status: container.Healthy, Log: log("fine\n", 0)}, driver.Health{Status: "success", Output: "fine"}},
 		"silent":          {&container.Health{Status: container.Unhealthy, Log: log("", 7)}, driver.Health{Status: "failure", Output: "exited with status 7"}},
 	} {

@@ -75,7 +75,7 @@ func TestImagesFromArchives(t *testing.T) {
 			t.Fatalf("%s: %v", file, err)
 		}
 		if exit, err := d.Wait(t.Context(), task.ID); err != nil || exit.Code != 7 {
-			t.Errorf("%s: it ended with %+v, %v", file, exit, err)
+			t.Errorf("%s: exit = %+v, %v; want code 7", file, exit, err)
 		}
 		if err := d.Destroy(t.Context(), task.ID); err != nil {
 			t.Error(err)
@@ -83,7 +83,7 @@ func TestImagesFromArchives(t *testing.T) {
 		if err := errors.Join(d.pulled.releaseUnknown(func(cluster.ID) bool { return false }), d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute)); err != nil {
 			t.Error(err)
 		}
-		drivertest.Await(t, "the image has gone", func() bool {
+		drivertest.Await(t, "the image is removed", func() bool {
 			_, err := api.ImageInspect(t.Context(), image)
 			return isNotFound(err)
 		})

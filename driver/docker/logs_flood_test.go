@@ -20,7 +20,7 @@ func TestLogFloodLosesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if exit, err := d.Wait(t.Context(), task.ID); err != nil || !exit.Successful() {
-		t.Fatalf("%+v, %v", exit, err)
+		t.Fatalf("got %+v, %v; want success", exit, err)
 	}
 	for stream, word := range map[string]string{"stdout": "out", "stderr": "err"} {
 		var want strings.Builder

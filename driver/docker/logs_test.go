@@ -28,18 +28,18 @@ func TestFrames(t *testing.T) {
 		frame(2, "2026-01-02T03:04:05.7Z ")...))}
 	m, err := in.next()
 	if err != nil || m.stream != 1 || string(m.text) != "hello\n" || m.time.Nanosecond() != 6 {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("got %+v, %v; want \"hello\" on stdout", m, err)
 	}
 	if m, err = in.next(); err != nil || m.stream != 2 || len(m.text) != 0 {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("got %+v, %v; want an empty frame on stderr", m, err)
 	}
 	if _, err = in.next(); err != io.EOF {
-		t.Errorf("at the end: %v", err)
+		t.Errorf("at the end: %v, want EOF", err)
 	}
 	for _, torn := range []string{"\x01", "\x01\x00\x00\x00\x00\x00\x00\x05abc", "\x01\x00\x00\x00\xff\xff\xff\xff", "\x01\x01\x00\x00\x00\x00\x00\x00", "\x00\x00\x00\x00\x00\x00\x00\x00"} {
 		in := frameReader{from: strings.NewReader(torn)}
 		if _, err := in.next(); err == nil || err == io.EOF {
-			t.Errorf("%q: %v", torn, err)
+			t.Errorf("%q: %v, want a truncation error", torn, err)
 		}
 	}
 }
@@ -142,13 +142,13 @@ func TestCopyDetectsRepeats(t *testing.T) {
 	log := []logLine{{1, 100, "a\n"}, {1, 200, "b\n"}, {1, 300, "c\n"}}
 	o := mustOpen(t, filepath.Join(dir, "cursor"), outputLabel{Dir: dir, Name: "web"})
 	if err := o.copy(engineLog(logCursor{}, append(log[:3:3], log...)), true); !errors.Is(err, errBehind) {
-		t.Errorf("the repetition: %v", err)
+		t.Errorf("repeated output: error = %v, want errBehind", err)
 	}
 	if err := o.copy(engineLog(o.cursor, log), false); err != nil {
 		t.Error(err)
 	}
 	if got, _ := os.ReadFile(filepath.Join(dir, "logs/web.stdout.0")); string(got) != "a\nb\nc\n" {
-		t.Errorf("output %q", got)
+		t.Errorf("output %q, want each line once", got)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestLogRate(t *testing.T) {
 		from, to float64
 	}{{0, 0, 0}, {time.Second, 90e3, 110e3}, {10 * time.Second, 900e3, 1100e3}} {
 		if got := p.backlog(last.Add(test.after)); got < test.from || got > test.to {
-			t.Errorf("after %v %v bytes are expected to wait, want %v to %v", test.after, got, test.from, test.to)
+			t.Errorf("after %v: estimated backlog = %v bytes, want %v to %v", test.after, got, test.from, test.to)
 		}
 	}
 }
@@ -174,6 +174,6 @@ func TestCorruptCursorFails(t *testing.T) {
 	path := filepath.Join(dir, "cursor")
 	os.WriteFile(path, []byte("{"), 0o600)
 	if _, err := newLogCopier(path, outputLabel{Dir: dir, Name: "web"}, 1); err == nil || !strings.Contains(fmt.Sprint(err), path) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error with the file's path", err)
 	}
 }

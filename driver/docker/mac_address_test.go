@@ -21,7 +21,7 @@ func TestMACAddressIsSentWhereTheEngineReadsIt(t *testing.T) {
 				return
 			}
 			if body, _ := io.ReadAll(r.Body); !strings.Contains(string(body), want) || !strings.Contains(string(body), "02:00:00:00:00:01") {
-				t.Errorf("API %s received %s", version, body)
+				t.Errorf("API %s received %s, want the MAC address in %s", version, body, want)
 			}
 			w.Header().Set("Content-Type", "application/json")
 			w.WriteHeader(http.StatusConflict)

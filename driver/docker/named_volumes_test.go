@@ -35,7 +35,7 @@ func TestNamedVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if busy, err := d.Busy(t.Context()); err != nil || !slices.Equal(busy, []string{task.ID}) {
-		t.Errorf("what runs is %q, %v", busy, err)
+		t.Errorf("running tasks = %q, %v; want the started one", busy, err)
 	}
 	if err := d.Signal(t.Context(), task.ID, "SIGTERM"); err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestNamedVolumes(t *testing.T) {
 	}
 	d = newTestDriver(t, Config{Options: o, Dir: dir, NodeID: node})
 	if busy, err := d.Busy(t.Context()); err != nil || len(busy) > 0 {
-		t.Errorf("what runs in the end is %q, %v", busy, err)
+		t.Errorf("running tasks at the end = %q, %v; want none", busy, err)
 	}
 	if _, err := api.VolumeCreate(t.Context(), client.VolumeCreateOptions{Name: "named-by-others"}); err != nil {
 		t.Fatal(err)
@@ -59,20 +59,20 @@ func TestNamedVolumes(t *testing.T) {
 	}
 	found, err := volumes()
 	if len(found) != 3 || found[2].Name != "named-by-others" || found[2].Stays == "" {
-		t.Errorf("with one that no task has had they are %+v, %v", found, err)
+		t.Errorf("volumes = %+v, %v; want the unused one listed but not migrated", found, err)
 	}
 	if _, err := api.VolumeRemove(t.Context(), "named-by-others", client.VolumeRemoveOptions{}); err != nil {
 		t.Error(err)
 	}
 	found, err = volumes()
 	if err != nil || len(found) != 2 || found[0].Name != "named-other" || found[0].Stays == "" || found[1].Name != "named-plain" || found[1].Stays != "" || found[1].Shared != "" {
-		t.Fatalf("its volumes are %+v, %v", found, err)
+		t.Fatalf("volumes = %+v, %v; want named-other and named-plain", found, err)
 	}
 	if err := os.WriteFile(filepath.Join(found[1].Folder, "file"), nil, 0o600); err != nil {
 		t.Error(err)
 	}
 	if _, err := d.MakeVolume(t.Context(), "named-plain"); err == nil || !strings.Contains(err.Error(), "docker volume rm named-plain") {
-		t.Errorf("creating a volume that is not empty: %v", err)
+		t.Errorf("creating a volume that is not empty: %v, want advice to remove it", err)
 	}
 
 	other, err := api.ContainerCreate(t.Context(), client.ContainerCreateOptions{Name: "somebody", Config: &container.Config{Image: probeImage, Cmd: []string{"/probe", "serve"}},
@@ -81,13 +81,13 @@ func TestNamedVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found, err := volumes(); err != nil || found[1].Shared != "somebody" {
-		t.Errorf("with a foreign container, the volumes are %+v, %v", found, err)
+		t.Errorf("with a foreign container, the volumes are %+v, %v; want one marked as shared", found, err)
 	}
 	if _, err := api.ContainerStart(t.Context(), other.ID, client.ContainerStartOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := d.NamedVolumes(t.Context()); err == nil || !strings.Contains(err.Error(), `"somebody"`) {
-		t.Errorf("while that runs: %v", err)
+		t.Errorf("while a foreign container runs: error = %v, want one that names it", err)
 	}
 	if _, err := api.ContainerRemove(t.Context(), other.ID, client.ContainerRemoveOptions{Force: true}); err != nil {
 		t.Fatal(err)
@@ -96,6 +96,6 @@ func TestNamedVolumes(t *testing.T) {
 		t.Error(err)
 	}
 	if found, err := volumes(); err != nil || len(found) > 0 {
-		t.Errorf("in the end there are %+v, %v", found, err)
+		t.Errorf("volumes at the end = %+v, %v; want none", found, err)
 	}
 }

@@ -38,7 +38,7 @@ func TestHostsAndResolvConf(t *testing.T) {
 		{taskConfig{DNSSearch: []string{"a", "b"}, DNSOptions: []string{"rotate", "ndots:1"}}, "nameserver 169.254.1.1\nsearch a b\noptions rotate ndots:1\n"},
 	} {
 		if got := test.c.dns().Rewrite(base); got != test.want {
-			t.Errorf("%+v\n%s", test.c, got)
+			t.Errorf("got %+v\n%s\nwant \n%s", test.c, got, test.want)
 		}
 	}
 }
@@ -79,22 +79,22 @@ func TestOptionsInAllocNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	if exit, err := d.Wait(t.Context(), task.ID); err != nil || !exit.Successful() {
-		t.Errorf("%+v, %v", exit, err)
+		t.Errorf("got %+v, %v; want success", exit, err)
 	}
 	for _, want := range []string{`"Hostname":"web-1"`, `"Hosts":"127.0.0.1 localhost\n10.0.0.8\tdb\n"`, `"Resolv":"nameserver 10.0.0.9\n"`} {
 		if got := drivertest.Output(t, task, "stdout"); !strings.Contains(got, want) {
-			t.Errorf("it sees %s, not %s", got, want)
+			t.Errorf("output = %s, want %s", got, want)
 		}
 	}
 	if len(notices) != 1 || !strings.Contains(notices[0], `set hostname = "other" in the network block`) {
-		t.Errorf("it was told %q", notices)
+		t.Errorf("notices = %q, want one about the host name", notices)
 	}
 	for option, value := range map[string]any{"port_map": []any{map[string]any{"admin": "81"}}, "extra_hosts": []any{"db"}} {
 		wrong := task
 		setProbeCommand(&wrong, "network")
 		wrong.ID, wrong.Config[option] = task.ID+"1", value
 		if err := d.Start(t.Context(), wrong, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), option) {
-			t.Errorf("%s = %v: %v", option, value, err)
+			t.Errorf("%s = %v: %v, want ErrInvalid", option, value, err)
 		}
 	}
 	// The task's network_mode takes precedence over the allocation's network.
@@ -103,7 +103,7 @@ func TestOptionsInAllocNetwork(t *testing.T) {
 	own.ID, own.Config["network_mode"], own.Config["hostname"] = task.ID+"2", "none", "own"
 	mustStart(t, d, own)
 	if _, err := d.Wait(t.Context(), own.ID); err != nil || !strings.Contains(drivertest.Output(t, own, "stdout"), `"Hostname":"own"`) {
-		t.Errorf("%v: %s", err, drivertest.Output(t, own, "stdout"))
+		t.Errorf("%v: %s, want the task's own host name", err, drivertest.Output(t, own, "stdout"))
 	}
 	if err := d.Destroy(t.Context(), own.ID); err != nil {
 		t.Error(err)
@@ -124,7 +124,7 @@ func TestPauseContainerIsRecreated(t *testing.T) {
 			stop := 30
 			_, err := d.engine.api().ContainerStop(t.Context(), id, client.ContainerStopOptions{Timeout: &stop})
 			if left, err := d.inspect(t.Context(), id); err != nil || left.State.ExitCode != 0 {
-				t.Errorf("after the stop signal, the task exited with %+v, %v", left.State, err)
+				t.Errorf("after the stop signal, the task exited with %+v, %v; want code 0", left.State, err)
 			}
 			return err
 		},
@@ -136,11 +136,11 @@ func TestPauseContainerIsRecreated(t *testing.T) {
 		task.ID = fmt.Sprintf("%s/web/%d", task.AllocID, attempt)
 		mustStart(t, d, task)
 		if exit, err := d.Wait(t.Context(), task.ID); err != nil || !exit.Successful() {
-			t.Errorf("%+v, %v", exit, err)
+			t.Errorf("got %+v, %v; want success", exit, err)
 		}
 		lines := strings.Split(strings.TrimSpace(drivertest.Output(t, task, "stdout")), "\n")
 		if now := lines[len(lines)-1]; len(lines) != attempt+1 || before != "" && now != before {
-			t.Errorf("at the start %d it sees %s, before %s", attempt, now, before)
+			t.Errorf("start %d: network = %s, want the same as before, %s", attempt, now, before)
 		} else {
 			before = now
 		}
@@ -148,7 +148,7 @@ func TestPauseContainerIsRecreated(t *testing.T) {
 	gone := task
 	gone.ID, gone.Network.Namespace = task.ID+"1", task.Network.Hosts
 	if err := d.Start(t.Context(), gone, nil); err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "mount --make-rshared") {
-		t.Errorf("into what is no network: %v", err)
+		t.Errorf("invalid network namespace: error = %v, want a retryable one with a remedy", err)
 	}
 }
 
@@ -168,10 +168,10 @@ func TestDanglingPauseContainersAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := d.inspect(t.Context(), pauseContainerName(lost.AllocID)); !isNotFound(err) {
-		t.Errorf("pause container of the unknown allocation: %v", err)
+		t.Errorf("pause container of the unknown allocation: %v, want not found", err)
 	}
 	if found, err := d.inspect(t.Context(), pauseContainerName(kept.AllocID)); err != nil || !found.State.Running {
-		t.Errorf("pause container of the known allocation: %v", err)
+		t.Errorf("pause container of the known allocation: %v, want it running", err)
 	}
 }
 
@@ -186,7 +186,7 @@ func FuzzHostLines(f *testing.F) {
 			return
 		}
 		if fields := strings.Fields(lines); len(fields) != 2 || strings.Count(lines, "\n") != 1 || !strings.HasSuffix(lines, "\n") {
-			t.Errorf("%q becomes %q", text, lines)
+			t.Errorf("got %q becomes %q, want one line with two fields", text, lines)
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestLineBreakInNameOptionIsRefused(t *testing.T) {
 	} {
 		_, err := Options{}.decodeTask(driver.Task{Name: "web", Config: map[string]any{"image": "app", option: value}})
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: got %v", option, err)
+			t.Errorf("%s: got %v, want a one-line ErrInvalid", option, err)
 		}
 	}
 }

@@ -34,14 +34,14 @@ func TestOutputSurvivesAnExitWhileItsReaderIsStalled(t *testing.T) {
 			go engine.Write(make([]byte, size))
 			<-time.After(time.Minute + time.Millisecond)
 			if output.size() > 2*minDrainBuffer {
-				t.Errorf("%s: %d bytes of a running process are buffered", name, output.size())
+				t.Errorf("%s: %d bytes of a running process are buffered, want at most %d", name, output.size(), 2*minDrainBuffer)
 			}
 			exited.Store(true)
 			<-time.After(engineOutputGrace)
 			engine.Close()
 			<-time.After(time.Minute)
 			if n, err := io.Copy(io.Discard, output); !errors.Is(err, c.want) || err == nil && n != size {
-				t.Errorf("%s: %d of %d bytes, %v", name, n, size, err)
+				t.Errorf("%s: %d of %d bytes, %v; want the error %v", name, n, size, err, c.want)
 			}
 		})
 	}

@@ -24,7 +24,7 @@ func TestPauseBinary(t *testing.T) {
 	network := drivertest.Namespace(t)
 	root := filepath.Dir(network)
 	if filepath.Base(network) != filepath.Base(pauseNetnsPath) {
-		t.Fatalf("%s is no place for it", network)
+		t.Fatalf("namespace file %s has the wrong base name", network)
 	}
 	for arch := range pauseCode {
 		program, err := pauseBinary(arch)
@@ -33,7 +33,7 @@ func TestPauseBinary(t *testing.T) {
 		}
 		info, err := elf.NewFile(bytes.NewReader(program))
 		if err != nil || len(info.Progs) != 1 || info.Progs[0].Filesz != uint64(len(program)) || len(program) > 300 {
-			t.Errorf("%s: %+v, %v, %d bytes", arch, info, err, len(program))
+			t.Errorf("%s: %+v, %v, %d bytes; want one segment and at most 300 bytes", arch, info, err, len(program))
 		}
 		if err := os.WriteFile(filepath.Join(root, arch), program, 0o755); err != nil {
 			t.Fatal(err)
@@ -45,8 +45,8 @@ func TestPauseBinary(t *testing.T) {
 		t.Fatal(err)
 	}
 	process := filepath.Join("/proc", strconv.Itoa(cmd.Process.Pid))
-	drivertest.Await(t, "the program is in the network", func() bool { return sameFile(filepath.Join(process, "ns/net"), network) })
-	drivertest.Await(t, "the program waits", func() bool {
+	drivertest.Await(t, "the pause process has joined the network", func() bool { return sameFile(filepath.Join(process, "ns/net"), network) })
+	drivertest.Await(t, "the pause process waits", func() bool {
 		content, _ := os.ReadFile(filepath.Join(process, "status"))
 		return strings.Contains(string(content), "State:\tS")
 	})
@@ -56,13 +56,13 @@ func TestPauseBinary(t *testing.T) {
 		}
 	}
 	if err := cmd.Wait(); err != nil {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the pause process exited with %v, want status 0", err)
 	}
 	lost := exec.Command(filepath.Join(root, runtime.GOARCH)) // run without /network
 	if lost.Run(); 256-lost.ProcessState.ExitCode() != int(syscall.EBADF) {
-		t.Errorf("without a network it ended with %v", lost.ProcessState)
+		t.Errorf("without a network: exit = %v, want EBADF", lost.ProcessState)
 	}
 	if _, err := pauseBinary("mips"); err == nil {
-		t.Error("there is a program for mips")
+		t.Error("pauseBinary succeeded for mips, want an error")
 	}
 }

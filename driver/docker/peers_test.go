@@ -125,13 +125,13 @@ func TestPullUsesPeerLayers(t *testing.T) {
 		task := pulledTask(t, d, r, "1")
 		runTask(t, d, task, nil)
 		if pulls, given := r.pulls.Load(), c.fakePeer.served.Load(); pulls != c.pulls || given != c.given {
-			t.Errorf("%s: the registry gave %d layers, and the peer %d", what, pulls, given)
+			t.Errorf("%s: %d layers from the registry and %d from the peer, want %d and %d", what, pulls, given, c.pulls, c.given)
 		}
 		if now, _ := d.engine.api().ImageInspect(t.Context(), r.host()+"/team/app:1"); now.ID != id {
-			t.Errorf("%s: the image is %s, not %s", what, now.ID, id)
+			t.Errorf("%s: image ID = %s, want %s", what, now.ID, id)
 		}
 		if left, err := os.ReadDir(d.config.Dir + "/carried"); err != nil && !errors.Is(err, fs.ErrNotExist) || len(left) > 0 {
-			t.Errorf("%s: left %v, %v", what, left, err)
+			t.Errorf("%s: left %v, %v; want no files", what, left, err)
 		}
 		if err := d.Destroy(t.Context(), task.ID); err != nil {
 			t.Error(err)
@@ -161,7 +161,7 @@ func TestPullFetchesOnlyMissingLayers(t *testing.T) {
 		task.Config["image"] = r.host() + c.image
 		runTask(t, d, task, nil)
 		if given, pulls := from.served.Load(), r.pulls.Load(); given != c.given || pulls != c.pulls {
-			t.Errorf("%s: %d layers came from the peer, and %d from the registry", c.image, given, pulls)
+			t.Errorf("%s: %d layers came from the peer, and %d from the registry; want %d and %d", c.image, given, pulls, c.given, c.pulls)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func TestPeerImageIsLoadedOnce(t *testing.T) {
 		}
 	}
 	if loaded != [2]bool{true, false} {
-		t.Errorf("the engine took an archive: %v", loaded)
+		t.Errorf("archive loaded = %v, want only the first time", loaded)
 	}
 	forceRemoveImage(t, d, digest(r.config))
 }
@@ -226,7 +226,7 @@ func TestCanceledPullFails(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &cancelingPeer{cancel: end}})
 	steps := 0
 	if err := d.fetchImage(ctx, ref, "", false, func(string) { steps++ }); !errors.Is(err, errStopped) || steps < 2 {
-		t.Errorf("it ended with %v after %d steps", err, steps)
+		t.Errorf("error = %v after %d steps, want errStopped", err, steps)
 	}
 }
 
@@ -252,7 +252,7 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 		task := pulledTask(t, d, r, "1")
 		task.Config[option] = value
 		if err := d.Start(t.Context(), task, nil); err == nil || errors.Is(err, driver.ErrInvalid) {
-			t.Errorf("with %s: %v", option, err)
+			t.Errorf("with %s: %v, want a retryable error", option, err)
 		}
 	}
 	for _, name := range []string{name + ":1", byDigest} { // the second start already has all layers
@@ -275,7 +275,7 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 	d.config.Neighbours, d.peerPuller = nil, nil
 	again := pulledTask(t, d, r, "1")
 	again.Config["image"] = byDigest
-	runTask(t, d, again, func(text string) { t.Errorf("the image is there, but: %s", text) })
+	runTask(t, d, again, func(text string) { t.Errorf("unexpected notice for a cached image: %s", text) })
 	for _, id := range []string{task.ID, again.ID} {
 		if err := d.Destroy(t.Context(), id); err != nil {
 			t.Error(err)
@@ -311,17 +311,17 @@ func TestRegistryIsUnreachableAfterTwoMisses(t *testing.T) {
 		t.Helper()
 		found, outage := d.resolveImage(t.Context(), image.Registries{}, ref)
 		if noResponse := !image.IsRegistryResponse(outage) && !errors.Is(outage, errRegistrySkipped); found != nil || outage == nil || noResponse != want {
-			t.Errorf("%s: got %v, %v", what, found, outage)
+			t.Errorf("%s: got %v, %v; want unreachable = %v", what, found, outage, want)
 		}
 	}
 	start := time.Now()
 	d.recordMiss(domain, start)
-	ask("a registry that is sick", false)
+	ask("a failing registry", false)
 	sick.Close()
 	for range 2 { // two concurrent pulls
 		d.recordMiss(domain, start)
 	}
-	ask("a registry that is away", true)
+	ask("an unreachable registry", true)
 	d.recordMiss(domain, time.Now())
 	ask("a registry that the engine reaches again", false)
 }
@@ -351,7 +351,7 @@ func TestPulledImagesAreSharedWithPeers(t *testing.T) {
 
 	d := newTestDriver(t, config)
 	if found, _ := d.Exports().Shares(r.host()+"/team/secret:1", nil); found != nil {
-		t.Error("an image that needs credentials is given to others")
+		t.Error("an image that needs credentials is shared with peers")
 	}
 	other, err := image.Open(t.TempDir(), image.Settings{Neighbours: &fakePeer{layerProvider: d.Exports(), maxLayers: 9}})
 	if err != nil {
@@ -363,16 +363,16 @@ func TestPulledImagesAreSharedWithPeers(t *testing.T) {
 	}
 	got, err := other.Pull(t.Context(), image.Request{Ref: ref}, nil)
 	if err != nil || got.ID != digest(r.config) || len(got.Layers) != 3 {
-		t.Errorf("it has %+v, %v", got, err)
+		t.Errorf("image = %+v, %v; want the registry's, with 3 layers", got, err)
 	}
 
 	forceRemoveImage(t, d, digest(r.config))
 	layer := oci.Digest(r.contents[0])
 	if err := d.Exports().WriteLayer(t.Context(), layer, io.Discard); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a layer that the engine has lost: %v", err)
+		t.Errorf("a layer that the engine has lost: %v, want ErrNotExist", err)
 	}
 	if _, has := d.Exports().Shares("", []oci.Digest{layer}); has[0] {
-		t.Error("it is still offered")
+		t.Error("the lost layer is still offered")
 	}
 }
 
@@ -383,7 +383,7 @@ func TestRegistriesForEngineConfig(t *testing.T) {
 	for domain, insecure := range map[string]bool{"docker.io": false, "registry.lan:5000": true, "10.1.2.3:5000": true, "11.1.2.3:5000": false, "ghcr.io": false} {
 		got := registriesFor(domain, c)
 		if (len(got.Insecure) > 0) != insecure || strings.Join(got.Mirrors[domain], " ") != map[string]string{"docker.io": "https://mirror.example/"}[domain] {
-			t.Errorf("%s: %+v", domain, got)
+			t.Errorf("%s: %+v, want insecure = %v, and a mirror only for docker.io", domain, got, insecure)
 		}
 	}
 }
@@ -416,7 +416,7 @@ func TestEngineNodeSavesRegistryPulls(t *testing.T) {
 	defer forceRemoveImage(t, d, digest(r.config))
 	limited.Store(true)
 	if err := d.pull(t.Context(), ref, "", true, nil); err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "rate limited") {
-		t.Errorf("with force_pull: %v", err)
+		t.Errorf("with force_pull: %v, want a retryable rate limit error", err)
 	}
 	if err := d.pull(t.Context(), ref, "", false, nil); err != nil {
 		t.Fatal(err)
@@ -427,6 +427,6 @@ func TestEngineNodeSavesRegistryPulls(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.pull(t.Context(), ref, "", true, nil); err != nil || gets.Load() != 0 {
-		t.Errorf("an unchanged image took %d GET requests: %v", gets.Load(), err)
+		t.Errorf("an unchanged image took %d GET requests: %v, want none", gets.Load(), err)
 	}
 }

@@ -36,7 +36,7 @@ func TestTranslatePodmanAndContainerdConfig(t *testing.T) {
 		}
 		got, ignored := translateConfig(c.driver, config)
 		if !slices.Equal(ignored, c.idle) {
-			t.Errorf("%s: without effect are %q, want %q", c.config, ignored, c.idle)
+			t.Errorf("%s: ignored options = %q, want %q", c.config, ignored, c.idle)
 		}
 		if c.driver == "docker" {
 			continue
@@ -69,7 +69,7 @@ func TestCheckTaskReportsPodmanOptions(t *testing.T) {
 		texts = append(texts, peerErr.Text)
 	}
 	if all := strings.Join(texts, "\n"); len(texts) != 2 || !strings.Contains(all, `option "socket" of driver podman has no effect`) || !strings.Contains(all, `unknown option "wrking_dir"`) {
-		t.Errorf("%s", all)
+		t.Errorf("got %s, want one ignored and one unknown option", all)
 	}
 }
 

@@ -63,28 +63,28 @@ func TestPreparedImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.Contains(msg, "pulling image "+image) {
-		t.Errorf("it was told %q", msg)
+		t.Errorf("notices = %q, want one about the pull", msg)
 	}
 	if left := allocContainers(t, d, task); len(left) != 0 {
-		t.Errorf("it left %q", left)
+		t.Errorf("remaining containers = %q, want none", left)
 	}
 	clean(true)
 	d = newTestDriver(t, Config{Options: o, Dir: dir}) // simulate an agent restart
 	clean(true)
 	if !exists() {
-		t.Fatal("the image of a task that is ready is gone")
+		t.Fatal("the image of a prepared task was removed")
 	}
 	r.Close()
 	runTask(t, d, task, nil)
 	if err := d.Start(t.Context(), pulledTask(t, d, r, "2"), nil); err == nil {
-		t.Error("the registry still answers")
+		t.Error("the registry still responds")
 	}
 	if err := d.Destroy(t.Context(), task.ID); err != nil {
 		t.Fatal(err)
 	}
 	clean(true)
 	if exists() {
-		t.Error("the image is still there after the task")
+		t.Error("the image was not removed after the task")
 	}
 
 	r = newImageServer(t)
@@ -98,7 +98,7 @@ func TestPreparedImage(t *testing.T) {
 	}
 	missing := pulledTask(t, d, r, "none")
 	if before, err := d.Prepare(t.Context(), missing, nil), d.Start(t.Context(), missing, nil); !errors.Is(before, driver.ErrInvalid) || before.Error() != err.Error() {
-		t.Errorf("an image that is not there: %v, and at the start %v", before, err)
+		t.Errorf("missing image: Prepare = %v, Start = %v; want the same ErrInvalid", before, err)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestPrepareChecksUser(t *testing.T) {
 			t.Errorf("user %q: %v, want %q", user, err, want)
 		}
 		if err := d.Start(t.Context(), task, nil); (err == nil) != (want == "") {
-			t.Errorf("user %q: the engine starts it with %v", user, err)
+			t.Errorf("user %q: Start = %v, want it to agree with Prepare", user, err)
 		}
 	}
 }
@@ -141,10 +141,10 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := d.engine.api().VolumeInspect(t.Context(), volume, client.VolumeInspectOptions{}); !isNotFound(err) {
-		t.Errorf("it made the volume: %v", err)
+		t.Errorf("Prepare created the volume: %v", err)
 	}
 	if _, err := os.Stat(missing); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it made the directory: %v", err)
+		t.Errorf("Prepare created the directory: %v", err)
 	}
 	for name, value := range map[string]any{
 		"mount":        []any{map[string]any{"type": "bind", "source": missing, "target": "/data"}},
@@ -156,14 +156,14 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 		streamErr.Config[name] = value
 		before, err := d.Prepare(t.Context(), streamErr, nil), d.Start(t.Context(), streamErr, nil)
 		if before == nil || err == nil || before.Error() != err.Error() || errors.Is(before, driver.ErrInvalid) != errors.Is(err, driver.ErrInvalid) {
-			t.Errorf("%s = %v: %v, and at the start %v", name, value, before, err)
+			t.Errorf("%s = %v: Prepare = %v, Start = %v; want the same error", name, value, before, err)
 		}
 	}
 	unset := probeTask(t, d, "serve")
 	unset.Config = maps.Clone(unset.Config)
 	unset.Config["sysctl"] = map[string]any{"net.ipv4.none": "1"}
 	if before, err := d.Prepare(t.Context(), unset, nil), d.Start(t.Context(), unset, nil); err == nil || before == nil || !strings.Contains(before.Error(), `has no sysctl "net.ipv4.none"`) {
-		t.Errorf("a setting that no kernel has: %v, and at the start %v", before, err)
+		t.Errorf("unknown sysctl: Prepare = %v, Start = %v; want both to fail", before, err)
 	}
 
 	// A dry-run container left by a killed agent is replaced by the next one, or garbage collected.
@@ -189,7 +189,7 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 		t.Error(err)
 	}
 	if left := allocContainers(t, d, task); len(left) != 0 {
-		t.Errorf("it left %q", left)
+		t.Errorf("remaining containers = %q, want none", left)
 	}
 	cancel()
 	d.config.Options.GC.Dangling.CreationGrace = "1ns"
@@ -197,10 +197,10 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 		t.Error(err)
 	}
 	if left := allocContainers(t, d, task); len(left) != 0 {
-		t.Errorf("cleaning leaves %q", left)
+		t.Errorf("containers after cleanup = %q, want none", left)
 	}
 	if names := allocContainers(t, d, older); len(names) != 1 {
-		t.Errorf("of the older one there are %q", names)
+		t.Errorf("containers of the older allocation = %q, want 1", names)
 	}
 }
 
@@ -275,10 +275,10 @@ func TestPrepareChecksCommand(t *testing.T) {
 		before := d.Prepare(t.Context(), task, nil)
 		err := d.Start(t.Context(), task, nil)
 		if (err == nil) != test.good {
-			t.Errorf("%+v: the engine says %v", test, err)
+			t.Errorf("%+v: Start = %v, want success = %v", test, err, test.good)
 		}
 		if (before == nil) != test.good || before != nil && (!errors.Is(before, driver.ErrInvalid) || !strings.Contains(before.Error(), `"`+test.command+`"`)) {
-			t.Errorf("%+v: %v", test, before)
+			t.Errorf("%+v: Prepare = %v, want success = %v", test, before, test.good)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func TestPushedImageIsLoaded(t *testing.T) {
 	task.Config["image"] = "nowhere.test/app:1"
 	mustStart(t, d, task)
 	if exit, err := d.Wait(t.Context(), task.ID); err != nil || exit.Code != 7 {
-		t.Errorf("it ended with %+v, %v", exit, err)
+		t.Errorf("exit = %+v, %v; want code 7", exit, err)
 	}
 	ref, err := image.Parse("nowhere.test/app:1")
 	if err != nil {
@@ -64,7 +64,7 @@ func TestPushedImageIsLoaded(t *testing.T) {
 	}
 	name := d.pulled.newestWithPrefix(pushedNamePrefix(task.Namespace, ref))
 	if found, err := d.engine.api().ImageInspect(t.Context(), name); err != nil || found.ID != from.Image.ID {
-		t.Errorf("%q is %s, %v", name, found.ID, err)
+		t.Errorf("got %q is %s, %v; want %s", name, found.ID, err, from.Image.ID)
 	}
 	if err := d.Destroy(t.Context(), task.ID); err != nil {
 		t.Error(err)

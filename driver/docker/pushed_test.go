@@ -19,17 +19,17 @@ func TestPushedNamesAreDistinct(t *testing.T) {
 		}
 		name := pushedNamePrefix(one[0], ref)
 		if whole, err := image.Parse(name + id); err != nil || whole.String() != name+id {
-			t.Errorf("%v: %v, %v", one, whole, err)
+			t.Errorf("%v: %v, %v; want a valid, canonical name", one, whole, err)
 		}
 		names[name] = strings.Join(one[:], " ")
 	}
 	if len(names) != 7 {
-		t.Errorf("of 7 names there are %d", len(names))
+		t.Errorf("%d distinct names, want 7", len(names))
 	}
 	for name, one := range names {
 		for prefix, other := range names {
 			if one != other && strings.HasPrefix(name+id, prefix) {
-				t.Errorf("%s is taken for %s", one, other)
+				t.Errorf("the name of %s has the prefix of %s", one, other)
 			}
 		}
 	}

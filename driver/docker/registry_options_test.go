@@ -15,7 +15,7 @@ func TestRegistryOptions(t *testing.T) {
 	r := o.Registries()
 	want := "map[docker.io:[https://m.example/v2/hub] ghcr.io:[m.example]] map[r.lan:5000:[/etc/ca.pem]] map[r.lan:5000:[https://10.0.0.6]]"
 	if got := fmt.Sprint(r.Mirrors, r.CAFiles, r.TokenServers); err != nil || got != want {
-		t.Errorf("got %s, %v", got, err)
+		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 	for _, c := range []struct{ option, entry, want string }{
 		{"registry_mirrors", "ftp://m.example", "invalid registry mirror"},
@@ -25,7 +25,7 @@ func TestRegistryOptions(t *testing.T) {
 		{"registry_token_servers", "r.lan=https://", "invalid token server"},
 	} {
 		if _, _, err := DecodeOptions(map[string]any{c.option: []any{c.entry}}); err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "s3cr3t") {
-			t.Errorf("%s = %q: %v", c.option, c.entry, err)
+			t.Errorf("%s = %q: %v, want an error with %q and no secret", c.option, c.entry, err, c.want)
 		}
 	}
 }

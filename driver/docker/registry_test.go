@@ -173,7 +173,7 @@ func runTask(t *testing.T, d *Driver, task driver.Task, notice func(string)) {
 		return
 	}
 	if exit, err := d.Wait(t.Context(), task.ID); err != nil || exit.Code != 3 {
-		t.Errorf("it ended with %+v, %v", exit, err)
+		t.Errorf("exit = %+v, %v; want code 3", exit, err)
 	}
 }
 
@@ -212,14 +212,14 @@ func TestConcurrentStartsSharePull(t *testing.T) {
 	}
 	cancel()
 	if err := <-canceled; !errors.Is(err, context.Canceled) {
-		t.Errorf("who gave up got %v", err)
+		t.Errorf("canceled start: error = %v, want context.Canceled", err)
 	}
 	close(r.slow)
 	<-ran
 	if n := r.pulls.Load(); n != 1 {
-		t.Errorf("the layer was pulled %d times", n)
+		t.Errorf("the layer was pulled %d times, want once", n)
 	}
-	runTask(t, d, pulledTask(t, d, r, "1"), func(text string) { t.Errorf("the image is there, but: %s", text) })
+	runTask(t, d, pulledTask(t, d, r, "1"), func(text string) { t.Errorf("unexpected notice for a cached image: %s", text) })
 }
 
 func TestPullStalls(t *testing.T) {
@@ -231,7 +231,7 @@ func TestPullStalls(t *testing.T) {
 	task := pulledTask(t, d, r, "1")
 	err := d.Start(t.Context(), task, nil)
 	if err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "no progress for 1.5s") {
-		t.Errorf("a pull in which nothing moves: %v", err)
+		t.Errorf("stalled pull: error = %v, want a retryable \"no progress\" error", err)
 	}
 	close(r.slow)
 	d.pulls.Idle = time.Minute // a busy engine may report no progress for longer
@@ -245,16 +245,16 @@ func TestPullErrors(t *testing.T) {
 
 	err := start(pulledTask(t, d, r, "none"))
 	if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), `/team/app:none": registry `+r.host()+" has no such image or tag") {
-		t.Errorf("an image that is not there: %v", err)
+		t.Errorf("missing image: error = %v, want ErrInvalid", err)
 	}
 	r.password = "s3cr3t-77"
 	task := pulledTask(t, d, r, "1")
 	if err := start(task); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "denied access") {
-		t.Errorf("no credentials: %v", err)
+		t.Errorf("no credentials: %v, want \"denied access\"", err)
 	}
 	task.Config["auth"] = map[string]any{"username": "me", "password": "wr0ng-42"}
 	if err := start(task); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "denied access") || strings.Contains(err.Error(), "wr0ng-42") {
-		t.Errorf("wrong credentials: %v", err)
+		t.Errorf("wrong credentials: %v, want \"denied access\" without the password", err)
 	}
 	task.Config["auth"] = []any{map[string]any{"username": "me", "password": r.password}}
 	runTask(t, d, task, func(text string) {
@@ -265,11 +265,11 @@ func TestPullErrors(t *testing.T) {
 	r.Close()
 	gone := pulledTask(t, d, r, "2")
 	if err := start(gone); err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), r.host()) {
-		t.Errorf("a registry that is away: %v", err)
+		t.Errorf("unreachable registry: error = %v, want a retryable one that names it", err)
 	}
 	gone.Config["image"] = "Not//Good"
 	if err := start(gone); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), `invalid image name "Not//Good"`) {
-		t.Errorf("a bad name: %v", err)
+		t.Errorf("a bad name: %v, want \"invalid image name\"", err)
 	}
 }
 
@@ -289,7 +289,7 @@ func TestNodeCredentials(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.Start(t.Context(), pulledTask(t, d, r, "3"), nil); err == nil || !strings.Contains(err.Error(), file) {
-		t.Errorf("a broken file: %v", err)
+		t.Errorf("a broken file: %v, want an error with its path", err)
 	}
 }
 
@@ -315,6 +315,6 @@ func TestForcePull(t *testing.T) {
 	latest.Config["image"] = name
 	runTask(t, d, latest, func(text string) { msg = append(msg, text) })
 	if all := strings.Join(msg, "\n"); !strings.Contains(all, "using the cached image") {
-		t.Errorf("it was told %q", all)
+		t.Errorf("notices = %q, want \"using the cached image\"", all)
 	}
 }

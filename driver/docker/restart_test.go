@@ -71,10 +71,10 @@ func TestEngineRestartLive(t *testing.T) {
 	engine.mustStop(t)
 	state := d.Fingerprint(t.Context())
 	if state.Healthy || !strings.Contains(state.HealthDescription, engine.endpoint()) {
-		t.Errorf("without its engine the driver is %+v", state)
+		t.Errorf("state without the engine = %+v, want unhealthy", state)
 	}
 	if _, err := d.Stats(t.Context(), task.ID); err == nil {
-		t.Error("statistics without an engine")
+		t.Error("Stats succeeded without an engine")
 	}
 	select {
 	case o := <-done:
@@ -85,10 +85,10 @@ func TestEngineRestartLive(t *testing.T) {
 	tick(40)
 	tick(60)
 	if o := <-done; o.err != nil || o.exit.Code != 9 {
-		t.Errorf("it ended with %+v", o)
+		t.Errorf("result = %+v, want exit code 9", o)
 	}
 	if state := d.Fingerprint(t.Context()); !state.Healthy {
-		t.Errorf("with its engine back the driver is %+v", state)
+		t.Errorf("state after the engine returned = %+v, want healthy", state)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestEngineRestartDead(t *testing.T) {
 		exit := waitFor(t, d, task.ID)
 		select {
 		case o := <-exit:
-			t.Fatalf("it ended with %+v", o)
+			t.Fatalf("Wait returned early with %+v", o)
 		case <-time.After(50 * time.Millisecond):
 		}
 		return drivertest.Output(t, task, "stdout") == "ready\n"
@@ -120,7 +120,7 @@ func TestEngineRestartDead(t *testing.T) {
 	engine.mustStop(t)
 	engine.start(t)
 	if o := <-done; o.err != nil || o.exit.Code != 7 || !o.exit.Interrupted {
-		t.Errorf("it ended with %+v", o)
+		t.Errorf("result = %+v, want exit code 7 and Interrupted", o)
 	}
 	if got, want := drivertest.Output(t, task, "stdout"), "ready\ngot terminated\n"; got != want {
 		t.Errorf("output %q, want %q", got, want)
@@ -163,19 +163,19 @@ func TestEngineRestartInNetwork(t *testing.T) {
 			})
 			mustStart(t, d, later)
 			if exit, err := d.Wait(t.Context(), later.ID); err != nil || !exit.Successful() {
-				t.Errorf("%+v, %v", exit, err)
+				t.Errorf("got %+v, %v; want success", exit, err)
 			}
 			info, err := os.Stat(first.Network.Namespace)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if want := fmt.Sprintf("net:[%d]", info.Sys().(*syscall.Stat_t).Ino); !strings.Contains(drivertest.Output(t, later, "stdout"), want) {
-				t.Errorf("it sees %s, not %s", drivertest.Output(t, later, "stdout"), want)
+				t.Errorf("output = %s, want %s", drivertest.Output(t, later, "stdout"), want)
 			}
 			select {
 			case o := <-done:
 				if live {
-					t.Errorf("it ended with %+v", o)
+					t.Errorf("the task exited with %+v despite live restore", o)
 				}
 			default:
 			}

@@ -48,7 +48,7 @@ func TestEngineVersionChangeRenegotiates(t *testing.T) {
 	for _, apiVersion := range []string{"1.44", "1.46", "1.43"} {
 		version.Store(&apiVersion)
 		if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.docker.version"] != "speaks "+apiVersion {
-			t.Errorf("an engine that speaks %s: %+v", apiVersion, state)
+			t.Errorf("engine with API %s: state = %+v, want healthy", apiVersion, state)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func TestLoad(t *testing.T) {
 		id, _ := i.ConfigName()
 		content, err := os.ReadFile(filepath.Join(got.Layers[1], "b"))
 		if got.ID != id.String() || string(content) != "b" {
-			t.Errorf("%s: %+v, %v", file, got, err)
+			t.Errorf("%s: %+v, %v; want image %s", file, got, err, id)
 		}
 	}
 	other := filepath.Join(dirPath, "notes.txt")
@@ -62,7 +62,7 @@ func TestLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := openStore(t, t.TempDir(), Settings{}).Load(t.Context(), other, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "not a `docker save` archive") {
-		t.Errorf("a file that is none: %v", err)
+		t.Errorf("invalid archive: error = %v, want ErrInvalid", err)
 	}
 }
 

@@ -45,7 +45,7 @@ func BenchmarkPull(b *testing.B) {
 		err = exec.Command(docker, "info").Run()
 	}
 	if err != nil {
-		b.Log("there is no engine to compare with: ", err)
+		b.Log("Docker is not installed: ", err)
 	}
 	var ours, theirs time.Duration
 	for b.Loop() {

@@ -64,10 +64,10 @@ func TestChunkedBlobUpload(t *testing.T) {
 	add(0, 40_000, 40_000)
 	add(0, 40_000, 40_000) // the response was lost
 	if have, err := d.Add(ctx, "default", part, 50_000, compress(t, content[50_000:])); have != 40_000 || cluster.CodeOf(err) != cluster.CodeConflict {
-		t.Errorf("with a gap: %d, %v", have, err)
+		t.Errorf("with a gap: %d, %v; want 40,000 and a conflict", have, err)
 	}
 	if have, err := d.Add(ctx, "default", part, 40_000, []byte("\x50\x2a\x4d\x18\x04\x00\x00\x00pass")); have != 40_000 || cluster.CodeOf(err) != cluster.CodeInvalid {
-		t.Errorf("a frame that says nothing: %d, %v", have, err)
+		t.Errorf("empty frame: %d, %v; want 40,000 and CodeInvalid", have, err)
 	}
 	path, _ := d.path("default", part.Digest)
 	file, err := os.OpenFile(path+".part", os.O_WRONLY|os.O_APPEND, 0)
@@ -78,13 +78,13 @@ func TestChunkedBlobUpload(t *testing.T) {
 	file.Close()
 	d = newBlobStore(t, dir)
 	if have := d.Has("default", part); have != 40_000 {
-		t.Errorf("after a restart: %d", have)
+		t.Errorf("after a restart: %d, want 40,000", have)
 	}
 	add(40_000, 70_000, 70_000)
 	add(70_000, 100_000, 100_000)
 	add(70_000, 100_000, 100_000)
 	if d.Has("default", part) != part.Size || d.Has("other", part) != 0 {
-		t.Error("it is not whole, or another namespace has it")
+		t.Error("the blob is incomplete, or visible in another namespace")
 	}
 	from, err := d.Open("default", part.Digest)
 	if err != nil {
@@ -96,7 +96,7 @@ func TestChunkedBlobUpload(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := io.ReadAll(plain); err != nil || !bytes.Equal(got, content) {
-		t.Errorf("%d bytes, %v", len(got), err)
+		t.Errorf("got %d bytes, %v; want the uploaded content", len(got), err)
 	}
 	// Another node takes the compressed blob, and detects corruption.
 	from.Seek(0, io.SeekStart)
@@ -107,7 +107,7 @@ func TestChunkedBlobUpload(t *testing.T) {
 	for what, wrong := range map[string][]byte{"another": compress(t, content[1:]), "longer": compress(t, append(content, 1)), "cut": compress(t, content)[:100], "nothing": nil} {
 		third := newBlobStore(t, t.TempDir())
 		if err := third.Take(ctx, "default", part, bytes.NewReader(wrong)); err == nil || third.Has("default", part) != 0 {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v, want an error and no stored blob", what, err)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestInvalidBlobIsRejected(t *testing.T) {
 		}
 	}
 	if have, err := d.Add(ctx, "default", part, 0, compress(t, content)); err != nil || have != part.Size {
-		t.Errorf("after all that: %d, %v", have, err)
+		t.Errorf("valid blob: %d bytes, %v; want %d", have, err, part.Size)
 	}
 }
 
@@ -154,10 +154,10 @@ func TestUnreferencedBlobsExpire(t *testing.T) {
 	}
 	wanted := func(namespace, digest string) bool { return namespace == "default" && digest == parts[0].Digest }
 	if err := d.Clean(time.Now().Add(time.Hour), wanted); err != nil || d.Has("default", parts[1]) == 0 || d.Has("default", parts[2]) != 2 {
-		t.Errorf("after an hour something has gone: %v", err)
+		t.Errorf("a blob was removed after only an hour: %v", err)
 	}
 	if err := d.Clean(time.Now().Add(25*time.Hour), wanted); err != nil || d.Has("default", parts[0]) == 0 || d.Has("default", parts[1]) != 0 || d.Has("default", parts[2]) != 0 {
-		t.Errorf("after a day: %v", err)
+		t.Errorf("after a day: %v, want only the referenced blob kept", err)
 	}
 }
 
@@ -176,7 +176,7 @@ func FuzzBlobChunk(f *testing.F) {
 		}
 		have, _ := d.Add(context.Background(), "default", part, from, chunk)
 		if have > part.Size {
-			t.Fatalf("%d bytes of %d", have, part.Size)
+			t.Fatalf("stored %d bytes, want at most %d", have, part.Size)
 		}
 		if have < part.Size {
 			return

@@ -26,7 +26,7 @@ func TestDecompressZstdWithSkippableFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(r); err != nil || string(got) != "first second" {
-			t.Errorf("magic %#x: got %q and error %v", magic, got, err)
+			t.Errorf("magic %#x: got %q and error %v, want \"first second\"", magic, got, err)
 		}
 		r.Close()
 	}

@@ -206,7 +206,7 @@ func TestDistributionRegistry(t *testing.T) {
 				}
 			}
 			if shared, _ := s.Shares(request.Ref.String(), nil); (shared != nil) != (c.want == "" && c.host == plain) {
-				t.Errorf("shared with peers: %v", shared != nil)
+				t.Errorf("shared with peers: %v, want %v", shared != nil, shared == nil)
 			}
 		})
 	}

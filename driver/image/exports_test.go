@@ -102,7 +102,7 @@ func TestConcurrentLayerRequestsShareOneExport(t *testing.T) {
 				return
 			}
 			if got, err := io.ReadAll(plain); err != nil || string(got) != want {
-				t.Errorf("%d bytes came, %v", len(got), err)
+				t.Errorf("received %d bytes, %v; want the layer", len(got), err)
 			}
 		})
 	}
@@ -112,10 +112,10 @@ func TestConcurrentLayerRequestsShareOneExport(t *testing.T) {
 	close(e.ready)
 	all.Wait()
 	if n := e.saves.Load(); n != 1 {
-		t.Errorf("the engine wrote the image %d times", n)
+		t.Errorf("the engine exported the image %d times, want once", n)
 	}
 	if left, err := os.ReadDir(dir + "/" + savedDir); err != nil || len(left) > 0 {
-		t.Errorf("left: %v, %v", left, err)
+		t.Errorf("left: %v, %v; want no files", left, err)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestQueuedExportRechecksDiskSpace(t *testing.T) {
 		close(e.ready)
 		all.Wait()
 		if came[0] != nil || !errors.Is(came[1], errDiskFull) || e.saves.Load() != 1 {
-			t.Errorf("%v; the engine wrote %d images", came, e.saves.Load())
+			t.Errorf("errors = %v after %d exports, want one export and then errDiskFull", came, e.saves.Load())
 		}
 	})
 }
@@ -177,36 +177,36 @@ func TestExportNameMapsToOneImage(t *testing.T) {
 	for _, x := range []*Exports{x, openExports(t, dir, e)} {
 		for _, name := range []string{"app:1", "app:2"} {
 			if found, has := x.Shares(name, layers); found == nil || found.Layers()[1] != layers[2] || fmt.Sprint(has) != "[true true true false]" {
-				t.Errorf("%s: %+v, %v", name, found, has)
+				t.Errorf("%s: %+v, %v; want the newer image", name, found, has)
 			}
 		}
 	}
 	if x = openExports(t, dir, e); len(x.images) != 2 {
-		t.Errorf("there are %d images", len(x.images))
+		t.Errorf("there are %d images, want 2", len(x.images))
 	}
 	delete(e.images, old)
 	var to bytes.Buffer
 	if err := x.WriteLayer(t.Context(), layers[1], &to); !errors.Is(err, fs.ErrNotExist) || to.Len() > 0 {
-		t.Errorf("%v after %d bytes", err, to.Len())
+		t.Errorf("got %v after %d bytes, want ErrNotExist and no data", err, to.Len())
 	}
 	if _, has := x.Shares("", layers); fmt.Sprint(has) != "[true false true false]" {
-		t.Errorf("%v", has)
+		t.Errorf("shared layers = %v, want the first and third", has)
 	}
 	if err := x.WriteLayer(t.Context(), layers[0], &to); err != nil {
 		t.Error(err)
 	}
 	blob, loaded := digest.FromString("what the engine made up").String(), &RemoteImage{Shared: e.describe([2]string{a, d})}
 	if x.Is(blob, loaded) || x.Is("", loaded) || !x.Is(digest.FromBytes(loaded.Config).String(), loaded) {
-		t.Error("an ID means another image")
+		t.Error("an ID matches the wrong image")
 	}
 	if err := x.Add(blob, "loaded", loaded.Shared); err != nil || !x.Is(blob, loaded) {
-		t.Errorf("what the engine has loaded is not known again: %v", err)
+		t.Errorf("the loaded image is not recognized: %v", err)
 	}
 	if err := x.Add("sha256:"+strings.Repeat("a", 64), "large", Shared{Config: make([]byte, maxSharedSize+1)}); err != nil {
 		t.Error(err)
 	}
 	if found, _ := x.Shares("large", nil); found != nil {
-		t.Error("a text that is too long for others is told them")
+		t.Error("oversized metadata is shared with peers")
 	}
 }
 
@@ -225,7 +225,7 @@ func TestExportPrefersRequestedImage(t *testing.T) {
 	x.Shares("", []digest.Digest{digest.FromString(base), digest.FromString("upon it: 5")})
 	x.Shares("", []digest.Digest{digest.FromString("nobody has it")})
 	if err := x.WriteLayer(t.Context(), digest.FromString(base), io.Discard); err != nil || x.saved[wanted] == nil {
-		t.Errorf("it wrote another image: %v", err)
+		t.Errorf("the wrong image was exported: %v", err)
 	}
 }
 
@@ -246,10 +246,10 @@ func TestLayerServerLimitsConcurrency(t *testing.T) {
 		synctest.Wait()
 		to := &flushRecorder{flushed: make(chan struct{}, 100)}
 		if err := o.send(t.Context(), to, func() error { return nil }, func(io.Writer) error { return nil }); err == nil {
-			t.Error("more layers are sent at a time than may be")
+			t.Error("a transfer over the concurrency limit was accepted")
 		}
 		if beats := len(to.flushed); beats < int(defaultQueueTimeout/defaultKeepaliveInterval) {
-			t.Errorf("who waited heard %d times of it", beats)
+			t.Errorf("the queued request received %d keepalives, want one per interval", beats)
 		}
 		close(done)
 		all.Wait()

@@ -45,7 +45,7 @@ func TestForeignAndOverlayXattrsAreDropped(t *testing.T) {
 	names := make([]byte, 1000)
 	n, err := unix.Listxattr(filepath.Join(img.Layers[0], "d"), names)
 	if got := strings.Replace(string(names[:max(n, 0)]), "security.selinux\x00", "", 1); err != nil || got != "user.kept\x00" {
-		t.Errorf("the attributes are %q, %v", got, err)
+		t.Errorf("the attributes are %q, %v; want only user.kept", got, err)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestCompressedArchivesAndLayers(t *testing.T) {
 	}
 	layer := layerArchive(t, fileEntry("BZh9", "a"))
 	if format := compressionOf(layer); format != "" {
-		t.Errorf("a plain layer is taken for %s", format)
+		t.Errorf("an uncompressed layer was detected as %s", format)
 	}
 	for _, program := range []string{"gzip", "xz", "bzip2"} {
 		t.Run(program, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestCompressedArchivesAndLayers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if names, err := s.Load(t.Context(), file, nil); err != nil || len(names) != 1 || len(listEntries(t, s.dir, workDir)) > 0 {
-				t.Errorf("load: %v, %v; left %q", names, err, listEntries(t, s.dir, workDir))
+				t.Errorf("load: %v, %v; left %q; want one image and no files", names, err, listEntries(t, s.dir, workDir))
 			}
 			source, err := OpenSource(file, "", "")
 			if err != nil {
@@ -127,7 +127,7 @@ func TestCompressedArchivesAndLayers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := s.Load(t.Context(), file, nil); !errors.Is(err, driver.ErrInvalid) {
-				t.Errorf("load a truncated archive: %v", err)
+				t.Errorf("load a truncated archive: %v, want ErrInvalid", err)
 			}
 		})
 	}

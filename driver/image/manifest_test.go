@@ -55,10 +55,10 @@ func TestChoosePlatform(t *testing.T) {
 func TestPlatformWarningNamesArchitecture(t *testing.T) {
 	for _, p := range []oci.Platform{{}, hostPlatform()} {
 		if got := (Image{platform: p}).PlatformWarning(); got != "" {
-			t.Errorf("%v: %s", p, got)
+			t.Errorf("%v: %s, want no warning", p, got)
 		}
 	}
 	if got := (Image{platform: platformOf("linux/s390x")}).PlatformWarning(); !strings.HasPrefix(got, "the image is for linux/s390x, but this node is linux/") {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want a warning with both platforms", got)
 	}
 }

@@ -30,7 +30,7 @@ func TestEngineLayersAreUsedOnlyForMostOfImage(t *testing.T) {
 		ready   bool
 		want    string // the layers taken from the peer
 	}{
-		"all of it":                   {sizes(90, 10), layers, layers, false, "low high"},
+		"the whole image":             {sizes(90, 10), layers, layers, false, "low high"},
 		"a small part":                {sizes(90, 10), layers[1:], layers[1:], false, ""},
 		"the large part":              {sizes(10, 90), layers[1:], layers[1:], false, "high"},
 		"a small part without engine": {sizes(90, 10), layers[1:], nil, true, "high"},
@@ -48,7 +48,7 @@ func TestEngineLayersAreUsedOnlyForMostOfImage(t *testing.T) {
 			}
 		}
 		if strings.Join(got, " ") != c.want || c.want == "" && from.Open != nil {
-			t.Errorf("%s: took %q, not %q", what, got, c.want)
+			t.Errorf("%s: layers from peers = %q, want %q", what, got, c.want)
 		}
 	}
 }
@@ -60,14 +60,14 @@ func TestSlowPeerLayerTimesOut(t *testing.T) {
 	}
 	late := time.Now().Add(-time.Second)
 	if err := read(string(emptyFrame), late); err == nil {
-		t.Error("signs of life were taken for a layer")
+		t.Error("keepalives alone prevented the timeout")
 	}
 	if err := read(string(emptyFrame), time.Now().Add(time.Hour)); err != nil {
 		t.Error(err)
 	}
 	p := &idleTimeoutReader{ReadCloser: io.NopCloser(strings.NewReader(randomString(5000))), deadline: late}
 	if _, err := io.Copy(io.Discard, p); err != nil {
-		t.Errorf("a layer that comes: %v", err)
+		t.Errorf("read a layer that makes progress: %v", err)
 	}
 }
 
@@ -92,10 +92,10 @@ func TestSlowEngineTimesOutOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := io.Copy(io.Discard, first); err == nil {
-			t.Error("it came")
+			t.Error("reading from the slow engine succeeded, want a timeout")
 		}
 		if _, err := from.open(t.Context(), layers[1]); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("the next layer: %v", err)
+			t.Errorf("the next layer: %v, want ErrNotExist", err)
 		}
 	})
 }

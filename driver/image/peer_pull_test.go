@@ -39,7 +39,7 @@ func TestUnconsumedLayersAreClosed(t *testing.T) {
 	room := limitedWriter(1024) // for the configuration
 	err = c.Pull(t.Context(), found, "app:1", 0, func(write func(context.Context, io.Writer) error) error { return write(t.Context(), &room) }, func(string) {})
 	if err == nil || room >= 0 {
-		t.Errorf("%v with room for %d bytes", err, room)
+		t.Errorf("error = %v with %d bytes left, want a write error", err, room)
 	}
 	files, err := filepath.Glob("/proc/self/fd/*")
 	if err != nil {
@@ -47,7 +47,7 @@ func TestUnconsumedLayersAreClosed(t *testing.T) {
 	}
 	for _, file := range files {
 		if of, _ := os.Readlink(file); strings.HasPrefix(of, dir) {
-			t.Errorf("%s is open", of)
+			t.Errorf("%s is still open", of)
 		}
 	}
 }

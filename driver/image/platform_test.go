@@ -64,7 +64,7 @@ func TestBaseImagesOfTwoPlatformsAreKeptApart(t *testing.T) {
 		for platform, want := range map[string]v1.Hash{"": ids[runtime.GOARCH], "linux/s390x": ids["s390x"]} {
 			base, err := s.Base(t.Context(), "default", Request{Ref: mustParse(t, text), Platform: platform}, "", nil)
 			if err != nil || base.ID != want.String() || base.PlatformWarning() != "" {
-				t.Fatalf("platform %q: got %+v, %v", platform, base, err)
+				t.Fatalf("platform %q: got %+v, %v; want image %s", platform, base, err, want)
 			}
 		}
 	}

@@ -72,7 +72,7 @@ func TestPruneRemovesOnlyUnneededBlobs(t *testing.T) {
 				return tc.listed, tc.listErr
 			})
 			if left, _ := d.Usage(); err != tc.listErr || (freed == 0) != tc.kept || (left > 0) != tc.kept {
-				t.Errorf("%s: freed %d bytes and left %d: %v", name, freed, left, err)
+				t.Errorf("%s: freed %d bytes and left %d: %v, want kept = %v", name, freed, left, err, tc.kept)
 			}
 		})
 	}
@@ -94,7 +94,7 @@ func TestPruneKeepsHeldAndRecentImages(t *testing.T) {
 		before := s.Usage()
 		freed, err := s.Prune(i == 1)
 		if _, kept := s.lookup(id); err != nil || kept || len(s.images) != 3-i || freed == 0 || s.Usage() != before-freed {
-			t.Errorf("prune %d left %d images, and freed %d of %d bytes: %v", i, len(s.images), freed, before, err)
+			t.Errorf("prune %d left %d images, and freed %d of %d bytes: %v; want %d images", i, len(s.images), freed, before, err, 3-i)
 		}
 	}
 }

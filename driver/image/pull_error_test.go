@@ -50,7 +50,7 @@ func TestErrorDetailIsOneShortLine(t *testing.T) {
 		strings.Repeat("x", 1000):                                               strings.Repeat("x", 300),
 	} {
 		if got := errorDetail([]byte(body)); got != want {
-			t.Errorf("%.40q: got %q", body, got)
+			t.Errorf("%.40q: got %q, want %q", body, got, want)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func FuzzParseChallenges(f *testing.F) {
 		parseChallenges(text)
 		quoted := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(text)
 		if got := parseChallenges(`Bearer realm="` + quoted + `", service=s`); len(got) != 1 || got[0].params["realm"] != text || got[0].params["service"] != "s" {
-			t.Errorf("%q became %q", text, got)
+			t.Errorf("round trip changed %q to %q", text, got)
 		}
 	})
 }

@@ -95,7 +95,7 @@ func TestPushUploadsMissingBlobs(t *testing.T) {
 	var lines []string
 	second, err := Registries{}.Push(t.Context(), ref, auth, img, sources, func(text string) { lines = append(lines, text) })
 	if err != nil || second != first || uploads.Load() != 4 || strings.Count(strings.Join(lines, "\n"), "already exists") != 3 {
-		t.Errorf("second push: %s after %s, %d uploads, %q, %v", second, first, uploads.Load(), lines, err)
+		t.Errorf("second push: %s after %s, %d uploads, %q, %v; want the same digest and no new upload", second, first, uploads.Load(), lines, err)
 	}
 	direct, _ := name.ParseReference(objectStore.Listener.Addr().String() + "/team/app@" + first.String())
 	pulled, err := remote.Image(direct)
@@ -115,7 +115,7 @@ func TestPushExplainsUnreachableRegistry(t *testing.T) {
 	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer broken.Close()
 	if _, err := (Registries{}).Push(t.Context(), mustParse(t, broken.Listener.Addr().String()+"/app"), nil, img, sources, nil); err == nil || !strings.Contains(err.Error(), "is unreachable") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want \"is unreachable\"", err)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestPushOutlastsAnOutage(t *testing.T) {
 				return nil
 			})
 			if (err == nil) != tc.succeeds {
-				t.Errorf("%v for %v: got %v", tc.err, tc.outage, err)
+				t.Errorf("%v for %v: got %v, want success = %v", tc.err, tc.outage, err, tc.succeeds)
 			}
 		})
 	}

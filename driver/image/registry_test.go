@@ -140,7 +140,7 @@ func TestRateLimitedPullUsesPeer(t *testing.T) {
 	registry.takeRequests()
 	_, err := openStore(t, t.TempDir(), Settings{}).Pull(t.Context(), Request{Ref: ref}, nil)
 	if got := registry.takeManifestMethods(); err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "wait 1h0m0s") || got != "HEAD" {
-		t.Errorf("without a peer: requests %q, error %v", got, err)
+		t.Errorf("without a peer: requests %q, error %v; want one HEAD and a retryable rate limit error", got, err)
 	}
 }
 
@@ -209,7 +209,7 @@ func TestMirrorIsAskedBelowItsPath(t *testing.T) {
 		found.Close()
 		for _, req := range mirror.takeRequests()[1:] { // after the ping
 			if got := req.URL.Query().Get("ns"); got != upstream.host() {
-				t.Errorf("%s has ns=%q", req.URL, got)
+				t.Errorf("got %s has ns=%q, want %q", req.URL, got, upstream.host())
 			}
 		}
 	}
@@ -261,7 +261,7 @@ func TestPrivateTokenServerNeedsSameHostOrSetting(t *testing.T) {
 	}
 	for _, realm := range []string{otherHost.URL, strings.Replace(otherHost.URL, "127.0.0.1", "localhost", 1), sameHost.URL + "/redirect"} {
 		if err := resolve(realm, Registries{}); err == nil || !strings.Contains(err.Error(), "registry_token_servers") || len(otherHost.takeRequests()) > 0 {
-			t.Errorf("%s: %v", realm, err)
+			t.Errorf("%s: %v, want a refusal without a request", realm, err)
 		}
 	}
 	if err := resolve(otherHost.URL, Registries{TokenServers: map[string][]string{registry.host(): {otherHost.URL}}}); err != nil {

@@ -59,15 +59,15 @@ func TestSave(t *testing.T) {
 	}
 	defer again.Close()
 	if !slices.Equal(again.Image.Parts, pushed.Image.Parts) {
-		t.Errorf("saved %v, pushed %v", again.Image.Parts, pushed.Image.Parts)
+		t.Errorf("saved %v, pushed %v; want the same parts", again.Image.Parts, pushed.Image.Parts)
 	}
 	if layout, err := again.from.ociImages(); err != nil || len(layout) != 1 || len(layout[0].layers) != 3 || layout[0].names[0] != imageName {
-		t.Errorf("OCI layout: %+v, %v", layout, err)
+		t.Errorf("OCI layout: %+v, %v; want one named image with 3 layers", layout, err)
 	}
 	if other, err := tarball.ImageFromPath(saved, &tag); err != nil {
 		t.Errorf("another implementation cannot read it: %v", err)
 	} else if id, _ := other.ConfigName(); id.String() != pushed.Image.ID {
-		t.Errorf("another implementation reads image %s", id)
+		t.Errorf("another implementation reads image %s, want %s", id, pushed.Image.ID)
 	}
 
 	for want, sources := range map[string][]PartSource{

@@ -84,17 +84,17 @@ func TestPullUsesPeerLayers(t *testing.T) {
 		got := mustPull(t, s, ref)
 		content, err := os.ReadFile(filepath.Join(got.Layers[0], "large"))
 		if err != nil || string(content) != large {
-			t.Errorf("%s: %d bytes, %v", what, len(content), err)
+			t.Errorf("%s: %d bytes, %v; want the original content", what, len(content), err)
 		}
 	}
 	asked.Store(0)
 	others := &fakePeers{Store: first}
 	check("with the registry", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
 	if parts, layers := asked.Load(), others.served.Load(); parts != 0 || layers != 2 {
-		t.Errorf("the registry was asked for %d parts, the peer for %d layers", parts, layers)
+		t.Errorf("%d blobs from the registry and %d layers from the peer, want 0 and 2", parts, layers)
 	}
 	others = &fakePeers{Store: first, corrupt: func(compressed []byte) []byte { return compressed[:len(compressed)/2] }}
-	check("from a neighbour that breaks off", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
+	check("from a peer that disconnects", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
 
 	named, _ := reference.WithDigest(reference.TrimNamed(ref), digest.FromBytes(first.images[mustPull(t, first, ref).ID].Shared.Manifests[0]))
 	mustPull(t, first, named)
@@ -105,7 +105,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	check("without a registry", last, ref)
 	check("without a registry, by digest", last, named)
 	if _, err := last.Pull(t.Context(), Request{Ref: other}, nil); err == nil {
-		t.Error("an image was taken for a digest that means another")
+		t.Error("an image with another digest was accepted")
 	}
 	if _, err := openStore(t, t.TempDir(), Settings{Neighbours: &fakePeers{Store: first}}).Pull(t.Context(), Request{Ref: ref, Registry: true}, nil); err == nil {
 		t.Error("a peer was used although the registry was required")
@@ -122,10 +122,10 @@ func TestPeerImageMustMatchPlatform(t *testing.T) {
 		manifest := fmt.Appendf(nil, `{"schemaVersion":2,"config":{"digest":%q},"layers":[]}`, digest.FromBytes(config))
 		s := Shared{Config: config, Manifests: [][]byte{manifest}}
 		if got := s.Matches("registry.example/app:1"); got != want {
-			t.Errorf("%s: %v", text, got)
+			t.Errorf("%s: %v, want %v", text, got, want)
 		}
 		if !s.Matches("registry.example/app@"+digest.FromBytes(manifest).String()) || s.Matches("registry.example/app:1@"+digest.FromString("another").String()) {
-			t.Errorf("%s: a digest means another image", text)
+			t.Errorf("%s: the image must match only its own digest", text)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestPrivateImagesAreNotShared(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found, _ := s.Shares(ref.String(), nil); found != nil {
-		t.Errorf("%+v", found)
+		t.Errorf("a private image is shared: %+v", found)
 	}
 }
 
@@ -166,7 +166,7 @@ func FuzzRebuildTar(f *testing.F) {
 		var got bytes.Buffer
 		rebuildTar(bytes.NewReader(compress(t, records)), layer, &got)
 		if bytes.Contains(got.Bytes(), secret) && !bytes.Contains(records, secret) {
-			t.Errorf("%q leads outside", records)
+			t.Errorf("records %q read a file outside the layer", records)
 		}
 	})
 }
@@ -191,13 +191,13 @@ func TestCachedImageIsUsedWithoutServers(t *testing.T) {
 	here := mustPull(t, s, ref)
 	s.config.Neighbours = &offlinePeers{}
 	if _, ok, err := s.Pushed(t.Context(), "default", ref, "", Use{}, nil); ok || err != nil {
-		t.Errorf("a registry's image: %v, %v", ok, err)
+		t.Errorf("a registry's image: %v, %v; want false", ok, err)
 	}
 	if err := s.rememberPushed("default/"+ref.String(), here.ID); err != nil {
 		t.Fatal(err)
 	}
 	if got, ok, err := s.Pushed(t.Context(), "default", ref, "", Use{}, nil); !ok || err != nil || got.ID != here.ID {
-		t.Errorf("a pushed image: %v, %v", ok, err)
+		t.Errorf("a pushed image: %v, %v; want the cached one", ok, err)
 	}
 }
 

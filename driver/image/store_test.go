@@ -208,7 +208,7 @@ func TestPull(t *testing.T) {
 	i := mustPull(t, s, ref)
 	if len(i.Layers) != 2 || i.Config.User != "app" || i.Config.Entrypoint[0] != "/run" || i.Config.Cmd[0] != "it" || i.Config.WorkingDir != "/srv" ||
 		i.Config.StopSignal != "SIGINT" || i.Config.Healthcheck.Interval != time.Second || len(i.Config.Volumes) != 1 {
-		t.Errorf("the image is %+v", i)
+		t.Errorf("the image is %+v, want the configuration that was pushed", i)
 	}
 	top := i.Layers[1]
 	stat := func(path string) (s unix.Stat_t) {
@@ -219,40 +219,40 @@ func TestPull(t *testing.T) {
 		return s
 	}
 	if got := stat("tmp"); got.Mode&0o7777 != 0o1777 {
-		t.Errorf("an implied directory has the mode %o", got.Mode)
+		t.Errorf("an implied directory has the mode %o, want 1777", got.Mode)
 	}
 	if got := stat("home/app"); got.Mode&0o7777 != 0o700 || got.Uid != 1000 || got.Mtim.Sec != 1e9 {
-		t.Errorf("a user's directory is %o of %d from %d", got.Mode, got.Uid, got.Mtim.Sec)
+		t.Errorf("user directory: mode %o, owner %d, mtime %d; want 700, 1000, 1e9", got.Mode, got.Uid, got.Mtim.Sec)
 	}
 	if got := stat("bin/su"); got.Mode&0o7777 != 0o4755 || got.Gid != 42 || got.Nlink != 2 {
-		t.Errorf("a program is %o of group %d with %d names", got.Mode, got.Gid, got.Nlink)
+		t.Errorf("setuid binary: mode %o, group %d, %d links; want 4755, 42, 2", got.Mode, got.Gid, got.Nlink)
 	}
 	color := make([]byte, 10)
 	if n, err := unix.Getxattr(filepath.Join(top, "bin/su"), "user.color", color); err != nil || string(color[:n]) != "red" {
-		t.Errorf("its attribute is %q, %v", color, err)
+		t.Errorf("xattr = %q, %v; want \"red\"", color, err)
 	}
 	if got := stat("dev/null"); got.Mode&unix.S_IFMT != unix.S_IFCHR || got.Rdev != unix.Mkdev(1, 3) {
-		t.Errorf("a device is %o %d", got.Mode, got.Rdev)
+		t.Errorf("device: mode %o, number %d; want character device 1:3", got.Mode, got.Rdev)
 	}
 	if got := stat("etc/old"); got.Mode&unix.S_IFMT != unix.S_IFCHR || got.Rdev != 0 {
-		t.Errorf("a file that is gone is %o %d", got.Mode, got.Rdev)
+		t.Errorf("deleted file: mode %o, device %d; want a whiteout", got.Mode, got.Rdev)
 	}
 	if n, err := unix.Getxattr(filepath.Join(top, "opt/a"), "trusted.overlay.opaque", color); err != nil || string(color[:n]) != "y" {
-		t.Errorf("opaque directory: %q, %v", color[:max(n, 0)], err)
+		t.Errorf("opaque directory: %q, %v; want \"y\"", color[:max(n, 0)], err)
 	}
 
 	// Another image reuses the base layer, and a reopened store has everything.
 	asked := r.blobs.Load()
 	other := r.push(t, "team/other:1", imageOf(t, base, layerOf(t, fileEntry("b", "b"))))
 	if got := mustPull(t, s, other); got.Layers[0] != i.Layers[0] || r.blobs.Load() != asked+2 {
-		t.Errorf("it took %d requests for %v", r.blobs.Load()-asked, got.Layers)
+		t.Errorf("%d requests for the layers %v, want 2 and a shared base layer", r.blobs.Load()-asked, got.Layers)
 	}
 	r.Close()
 	if again := mustPull(t, openStore(t, dirPath, Settings{}), ref); again.ID != i.ID || again.Layers[1] != top || again.Config.User != "app" {
-		t.Errorf("later it is %+v", again)
+		t.Errorf("image after reopening the store = %+v, want the same", again)
 	}
 	if rest := listEntries(t, dirPath, blobsDir, workDir); len(rest) > 0 {
-		t.Errorf("left: %q", rest)
+		t.Errorf("left: %q, want no files", rest)
 	}
 }
 
@@ -262,17 +262,17 @@ func TestHostileLayers(t *testing.T) {
 	outside := filepath.Join(t.TempDir(), "outside")
 	up := strings.Repeat("../", 30) + strings.TrimPrefix(outside, "/")
 	for what, files := range map[string][]tarEntry{
-		"a way up":                                {fileEntry(up+"/new", "x")},
+		"parent directory":                        {fileEntry(up+"/new", "x")},
 		"through an absolute link (inside)":       {linkEntry("l", outside), fileEntry("l/new", "x")},
 		"through a relative link":                 {linkEntry("l", up), fileEntry("l/new", "x")},
 		"through two links":                       {linkEntry("a", up), linkEntry("b", "a"), fileEntry("b/new", "x")},
 		"a file behind a link (inside)":           {linkEntry("l", outside+"/old"), tarEntry{tar.Header{Name: "l", Mode: 0o666}, "x"}},
-		"another name for a file":                 {tarEntry{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: up + "/old"}, ""}, fileEntry("l", "x")},
-		"another name through a link":             {linkEntry("d", outside), tarEntry{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: "d/old"}, ""}},
+		"hard link":                               {tarEntry{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: up + "/old"}, ""}, fileEntry("l", "x")},
+		"hard link through a symlink":             {linkEntry("d", outside), tarEntry{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: "d/old"}, ""}},
 		"a removal":                               {fileEntry(up+"/.wh.old", "")},
 		"a removal through a link (inside)":       {linkEntry("l", outside), fileEntry("l/.wh.old", "")},
-		"a removal of the folder above":           {fileEntry("a/.wh...", "")},
-		"a removal of the folder":                 {fileEntry("a/.wh..", "")},
+		"whiteout of the parent directory":        {fileEntry("a/.wh...", "")},
+		"whiteout of the directory itself":        {fileEntry("a/.wh..", "")},
 		"hiding a folder through a link (inside)": {linkEntry("l", outside), fileEntry("l/.wh..wh..opq", "")},
 		"a mode through a link (inside)":          {linkEntry("l", outside), tarEntry{tar.Header{Name: "l/", Typeflag: tar.TypeDir, Mode: 0o777}, ""}},
 		"a device through a link (inside)":        {linkEntry("l", outside), tarEntry{tar.Header{Name: "l/dev", Typeflag: tar.TypeBlock, Devmajor: 8}, ""}},
@@ -293,16 +293,16 @@ func TestHostileLayers(t *testing.T) {
 			unix.Stat(outside+"/old", &links)
 			opaque, _ := unix.Getxattr(outside, "trusted.overlay.opaque", make([]byte, 1))
 			if len(entries) != 1 || string(content) != "safe" || info.Mode().Perm() != 0o700 || links.Nlink != 1 || opaque > 0 {
-				t.Errorf("outside there are %v, %q, %v", entries, content, info.Mode())
+				t.Errorf("files outside the layer changed: %v, %q, %v", entries, content, info.Mode())
 			}
 			if inside := strings.HasSuffix(what, " (inside)"); (err == nil) != inside {
-				t.Errorf("it was unpacked to %v: %v", i.Layers, err)
+				t.Errorf("unpacked to %v: %v; want success = %v", i.Layers, err, inside)
 			}
 			if err == nil {
 				return
 			}
 			if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir); len(rest) > 0 {
-				t.Errorf("left: %q", rest)
+				t.Errorf("left: %q, want no files", rest)
 			}
 		})
 	}
@@ -358,7 +358,7 @@ func TestPullResumesAfterRegistryStall(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 	if !hung || !slices.IsSorted(starts) || starts[len(starts)-1] <= starts[1] {
-		t.Errorf("it asked for the layer from %d on", starts)
+		t.Errorf("requested offsets = %d, want the download to resume", starts)
 	}
 }
 
@@ -390,10 +390,10 @@ func TestPullResumes(t *testing.T) {
 		}
 	})
 	if !errors.Is(err, context.Canceled) {
-		t.Fatalf("given up: %v", err)
+		t.Fatalf("canceled pull: error = %v, want context.Canceled", err)
 	}
 	if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir); len(rest) > 0 {
-		t.Errorf("half a layer is taken for a whole one: %q", rest)
+		t.Errorf("a partial layer was stored: %q", rest)
 	}
 	came, err := os.Stat(filepath.Join(dirPath, listEntries(t, dirPath, blobsDir)[0]))
 	if err != nil || came.Size() < 1<<20 {
@@ -407,7 +407,7 @@ func TestPullResumes(t *testing.T) {
 	})
 	mustPull(t, openStore(t, dirPath, Settings{}), ref)
 	if from := <-asked; !strings.HasPrefix(from, fmt.Sprintf("bytes=%d-", came.Size())) {
-		t.Errorf("it asked for %q", from)
+		t.Errorf("Range = %q, want it to start at %d", from, came.Size())
 	}
 }
 
@@ -441,7 +441,7 @@ func TestPullResumeKeepsUpperLayerBlob(t *testing.T) {
 		}
 	})
 	if _, err := openStore(t, dirPath, Settings{}).Pull(ctx, Request{Ref: ref}, nil); !errors.Is(err, context.Canceled) {
-		t.Fatalf("given up: %v", err)
+		t.Fatalf("canceled pull: error = %v, want context.Canceled", err)
 	}
 	var again atomic.Bool
 	r.setOverride(func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
@@ -450,10 +450,10 @@ func TestPullResumeKeepsUpperLayerBlob(t *testing.T) {
 	})
 	mustPull(t, openStore(t, dirPath, Settings{}), ref)
 	if again.Load() {
-		t.Error("a layer that had come was fetched again")
+		t.Error("a downloaded layer was fetched again")
 	}
 	if rest := listEntries(t, dirPath, blobsDir, workDir); len(rest) > 0 {
-		t.Errorf("left: %q", rest)
+		t.Errorf("left: %q, want no files", rest)
 	}
 }
 
@@ -465,7 +465,7 @@ func TestBadRegistries(t *testing.T) {
 		invalid    bool
 		odd        func(http.ResponseWriter, *http.Request, http.Handler)
 	}{
-		{"a layer that is not what its digest says", "layer digest mismatch", false, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+		{"layer with a wrong digest", "layer digest mismatch", false, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
 			kept := httptest.NewRecorder()
 			inner.ServeHTTP(kept, req)
 			b := kept.Body.Bytes()
@@ -486,7 +486,7 @@ func TestBadRegistries(t *testing.T) {
 				}
 			}
 		}},
-		{"a manifest that is none", "is not valid JSON", true, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+		{"invalid manifest", "is not valid JSON", true, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
 			if !strings.Contains(req.URL.Path, "/manifests/") {
 				inner.ServeHTTP(w, req)
 				return
@@ -510,14 +510,14 @@ func TestBadRegistries(t *testing.T) {
 				t.Errorf("%v; want %q", err, c.want)
 			}
 			if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir); len(rest) > 0 {
-				t.Errorf("left: %q", rest)
+				t.Errorf("left: %q, want no files", rest)
 			}
 			r.setOverride(nil)
 			mustPull(t, s, ref)
 		})
 	}
 	if _, err := openStore(t, t.TempDir(), Settings{}).Pull(t.Context(), Request{Ref: mustParse(t, r.host()+"/app:none")}, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "has no such image or tag") {
-		t.Errorf("no such tag: %v", err)
+		t.Errorf("no such tag: %v, want ErrInvalid", err)
 	}
 }
 
@@ -534,13 +534,13 @@ func TestDiskFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := newTestRegistry(t)
-	for what, l := range map[string]v1.Layer{"as it comes": layerOf(t, fileEntry("a", randomString(10<<20))), "as it is unpacked": layerOf(t, fileEntry("a", strings.Repeat("0", 10<<20)))} {
+	for what, l := range map[string]v1.Layer{"during the download": layerOf(t, fileEntry("a", randomString(10<<20))), "during unpacking": layerOf(t, fileEntry("a", strings.Repeat("0", 10<<20)))} {
 		_, err = s.Pull(t.Context(), Request{Ref: r.push(t, "big:1", imageOf(t, l))}, nil)
 		if err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "the node's disk is full") {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v, want a retryable full disk error", what, err)
 		}
 		if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir, blobsDir); len(rest) > 0 {
-			t.Errorf("%s, left: %q", what, rest)
+			t.Errorf("%s, left: %q; want no files", what, rest)
 		}
 	}
 	mustPull(t, s, r.push(t, "small:1", imageOf(t, layerOf(t, fileEntry("a", "a")))))
@@ -595,10 +595,10 @@ func TestPowerLoss(t *testing.T) {
 	s = openStore(t, dirPath, Settings{})
 	asked := r.blobs.Load()
 	if mustPull(t, s, first); r.blobs.Load() != asked {
-		t.Error("what was on the disk was pulled again")
+		t.Error("a synced image was pulled again")
 	}
 	if mustPull(t, s, second); r.blobs.Load() == asked {
-		t.Error("what may be half was taken for whole")
+		t.Error("an unsynced image was reused after a power loss")
 	}
 }
 
@@ -643,19 +643,19 @@ func TestImageGC(t *testing.T) {
 		return here()
 	}
 	if got := clean(30*time.Second, everybody); got != "0123" {
-		t.Errorf("after a minute %s are here", got)
+		t.Errorf("images after a minute = %s, want 0123", got)
 	}
 	if got := clean(time.Hour, everybody); got != "12" {
-		t.Errorf("after an hour %s are here: want what runs and the one before", got)
+		t.Errorf("images after an hour = %s, want the running and the previous one", got)
 	}
 	if clean(time.Hour, func(cluster.ID) bool { return false }); here() != "12" {
-		t.Errorf("just released, %s are here", here())
+		t.Errorf("images right after their release = %s, want 12", here())
 	}
 	if got := clean(3*time.Hour, everybody); got != "" {
-		t.Errorf("without holders, %s remain", got)
+		t.Errorf("without holders, %s remain; want none", got)
 	}
 	if rest := listEntries(t, s.dir, layersDir, imagesDir, workDir); len(rest) > 0 {
-		t.Errorf("left: %q", rest)
+		t.Errorf("left: %q, want no files", rest)
 	}
 }
 
@@ -695,7 +695,7 @@ func TestUnusedSlotsExpire(t *testing.T) {
 	}
 	use(second, "default/web")
 	if got := s.refs.Slots["default/web"]; got.Before == "" || got.Before == got.Now {
-		t.Errorf("the version before is %+v", got)
+		t.Errorf("slot = %+v, want a distinct previous version", got)
 	}
 }
 
@@ -708,12 +708,12 @@ func TestGCAfterUsageFileIsLost(t *testing.T) {
 	s := openStore(t, dirPath, Settings{})
 	everybody := func(cluster.ID) bool { return true }
 	if err := s.gc(time.Now().Add(30*time.Second), 3*time.Minute, everybody); err != nil || len(listEntries(t, dirPath, imagesDir)) != 1 {
-		t.Errorf("a minute later it is gone, or %v", err)
+		t.Errorf("the image was removed before its delay: %v", err)
 	}
 	if err := s.gc(time.Now().Add(time.Hour), 3*time.Minute, everybody); err != nil {
 		t.Fatal(err)
 	}
 	if rest := listEntries(t, dirPath, imagesDir, layersDir); len(rest) > 0 {
-		t.Errorf("an hour later there are %q", rest)
+		t.Errorf("files after an hour = %q, want none", rest)
 	}
 }

@@ -39,13 +39,13 @@ func TestQemuArgs(t *testing.T) {
 			t.Errorf("unexpected mounts %+v", p.Mounts)
 		}
 		if err == nil && p.MemoryLimit != 64<<20+emulatorOverhead {
-			t.Errorf("it may use %d bytes", p.MemoryLimit)
+			t.Errorf("memory limit = %d, want 64 MiB and the emulator's overhead", p.MemoryLimit)
 		}
 		return strings.Join(p.Args, " "), err
 	}
 	const usual = "-name vm -machine type=pc,accel=tcg -m 64M -drive file=/local/a,,b.img,if=ide -nographic -monitor none"
 	if got, err := buildArgs(nil); err != nil || got != usual {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("got %s, %v; want %s", got, err, usual)
 	}
 	ssh := map[string]string{"ssh": "22"}
 	for _, c := range []struct {
@@ -65,7 +65,7 @@ func TestQemuArgs(t *testing.T) {
 			got = err.Error()
 		}
 		if !strings.Contains(got, c.want) {
-			t.Errorf("%s\nhas no %s", got, c.want)
+			t.Errorf("got %s\nwant it to contain %s", got, c.want)
 		}
 	}
 }
@@ -83,11 +83,11 @@ func TestQemuAllowlists(t *testing.T) {
 		{Options{EmulatorsAllowlist: []string{"qemu-system-arm"}}, `"qemu-system-x86_64" is not allowed`},
 	} {
 		if err := c.options.checkQemuAllowlists(&requested); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: %v", c.options, err)
+			t.Errorf("%+v: %v, want %q", c.options, err, c.want)
 		}
 	}
 	if got := parseQemuVersion("QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7)\nCopyright"); got.version != "7.2.22" || !slices.Contains(Names, Qemu) {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want version 7.2.22", got)
 	}
 }
 
@@ -113,19 +113,19 @@ func TestAllowedEmulatorRunsHostBinary(t *testing.T) {
 	}
 	d := New(Config{Name: Qemu, Processes: fakeContainerRunner{}})
 	if p, err := d.buildProcess(t.Context(), task); err != nil || p.Command != "/local/"+emulator {
-		t.Errorf("where all are allowed: %s, %v", p.Command, err)
+		t.Errorf("without an allow list: %s, %v; want the task's own binary", p.Command, err)
 	}
 	d.config.Options.EmulatorsAllowlist = []string{emulator, "no-such-program"}
 	p, err := d.buildProcess(t.Context(), task)
 	if err != nil || !strings.HasSuffix(p.Command, "/bin/"+emulator) || !slices.Equal(p.Env, []string{"PATH=" + defaultPath}) {
-		t.Errorf("%s with %q, %v", p.Command, p.Env, err)
+		t.Errorf("got %s with %q, %v; want the host's binary and only PATH", p.Command, p.Env, err)
 	}
 	task.Volumes = []driver.Volume{{Target: "/usr/bin"}}
 	if _, err := d.buildProcess(t.Context(), task); err == nil || !strings.Contains(err.Error(), "mount it elsewhere") {
-		t.Errorf("a volume over the host's binaries: %v", err)
+		t.Errorf("a volume over the host's binaries: %v, want \"mount it elsewhere\"", err)
 	}
 	task.Volumes, task.Config["emulator"] = nil, "no-such-program"
 	if _, err := d.buildProcess(t.Context(), task); err == nil || !strings.Contains(err.Error(), "install it there") {
-		t.Errorf("an emulator that the host lacks: %v", err)
+		t.Errorf("an emulator that the host lacks: %v, want \"install it there\"", err)
 	}
 }

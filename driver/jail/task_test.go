@@ -56,11 +56,11 @@ func TestJavaArgsAndVersion(t *testing.T) {
 		return driver.DecodeTask(driver.Task{Config: map[string]any{"class": "Hello", "class_path": "/local", "jvm_options": []any{"-Xmx64m"}, "args": []any{"x"}}}, into)
 	})
 	if got := strings.Join(p.Args, " "); err != nil || got != "-Xmx64m -cp /local Hello x" {
-		t.Errorf("%q %v", got, err)
+		t.Errorf("got %q %v, want -Xmx64m -cp /local Hello x", got, err)
 	}
 	got := parseJavaVersion("Picked up _JAVA_OPTIONS: -Xmx1g\nopenjdk version \"17.0.13\" 2024-10-15\nOpenJDK Runtime Environment (build 17.0.13+11)\nOpenJDK 64-Bit Server VM (build 17.0.13+11, mixed mode)\n")
 	if got.version != "17.0.13" || !strings.HasPrefix(got.runtime, "OpenJDK Runtime") || !strings.HasPrefix(got.vm, "OpenJDK 64-Bit") {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want OpenJDK 17.0.13", got)
 	}
 }
 
@@ -91,13 +91,13 @@ func TestUnveilMounts(t *testing.T) {
 	got, err := o.hostMounts(Exec2, []string{"rwxc:" + dir, "r:/proc", "rx:/local"})
 	want := []container.Mount{{Source: dir, Target: dir, ReadOnly: true}, {Source: dir, Target: dir}}
 	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("%+v %v", got, err)
+		t.Errorf("got %+v %v, want %+v", got, err, want)
 	}
 	if _, err := o.hostMounts(Exec2, []string{"r:" + dir + "/missing"}); err == nil || !strings.Contains(err.Error(), "does not exist on this node") {
 		t.Error(err)
 	}
 	if all, err := o.hostMounts(Exec, nil); err != nil || !slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == "/usr" && m.ReadOnly }) {
-		t.Errorf("%+v %v", all, err)
+		t.Errorf("got %+v %v, want /usr read-only", all, err)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestInvisibleCommandIsRejected(t *testing.T) {
 	} {
 		p := rawexec.Process{Command: command, Mounts: []container.Mount{{Source: "/usr", Target: "/usr"}}, Box: &container.Spec{Root: t.TempDir()}}
 		if err := checkCommandVisible(task, p); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", command, err)
+			t.Errorf("%s: %v, want %q", command, err, want)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (h *containerHost) Start(_ context.Context, p rawexec.Process) error {
 func TestDriverIsUnhealthyIfContainersDoNotStart(t *testing.T) {
 	d := New(Config{Name: Exec, Processes: &containerHost{trialErr: errors.New("mount /proc")}})
 	if state := d.Fingerprint(t.Context()); !state.Detected || state.Healthy || state.HealthDescription != "mount /proc" {
-		t.Errorf("got %+v", state)
+		t.Errorf("got %+v, want an unhealthy driver with the cause", state)
 	}
 }
 

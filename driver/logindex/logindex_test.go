@@ -32,7 +32,7 @@ func readIndex(t *testing.T, logFile string) []byte {
 func TestIndexNameMatchesNoLogPattern(t *testing.T) {
 	got := Path("logs/my.web.stdout.12")
 	if got != "logs/.my.web-stdout-12.idx" || !IsIndex(filepath.Base(got)) || IsIndex(".web.stdout.0") {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want logs/.my.web-stdout-12.idx", got)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestBefore(t *testing.T) {
 		}
 	}
 	if got := (Reader{}).Before(99, 60); got != 0 {
-		t.Errorf("without an index: got %d bytes", got)
+		t.Errorf("without an index: got %d bytes, want 0", got)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestWriterMergesCloseWrites(t *testing.T) {
 		w.Mark(r.Offset, time.Unix(0, r.Time))
 	}
 	if got := readIndex(t, logFile); !bytes.Equal(got, encodeAll(Record{0, second}, Record{9, 3 * second}, Record{12, second})) {
-		t.Errorf("got %v", readerOf(got).Range(0, 99))
+		t.Errorf("got %v, want 3 records", readerOf(got).Range(0, 99))
 	}
 }
 
@@ -118,7 +118,7 @@ func TestIndexSizeIsLimited(t *testing.T) {
 		index := readIndex(t, logFile)
 		last := readerOf(index).Range(writes-1, writes)[0].Time
 		if len(index) > limit/2 || timed != (last != 0) || timed && at.Sub(time.Unix(0, last)) > time.Minute {
-			t.Errorf("a write every %v: %d bytes, the last time is %d", pause, len(index), last)
+			t.Errorf("a write every %v: %d bytes, the last time is %d; want at most %d bytes", pause, len(index), last, limit/2)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestWriterDoesNotFollowLinks(t *testing.T) {
 		t.Errorf("the link was followed: %v", err)
 	}
 	if got := readerOf(readIndex(t, logFile)).Range(0, 9); !slices.Equal(got, []Record{{0, 0}, {5, 2 * second}}) {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want an untimed part and one record", got)
 	}
 }
 
@@ -148,11 +148,11 @@ func FuzzReader(f *testing.F) {
 		found := readerOf(index).Range(begin, end)
 		for i, r := range found {
 			if r.Time < 0 || r.Offset >= end || i == 0 && r.Offset != begin || i > 0 && r.Offset <= found[i-1].Offset {
-				t.Fatalf("range %d to %d: %v", begin, end, found)
+				t.Fatalf("range %d to %d: %v, want ordered records within it", begin, end, found)
 			}
 		}
 		if n := readerOf(index).Before(begin, end); n < 0 || n > end {
-			t.Fatalf("%d of %d bytes", n, end)
+			t.Fatalf("Before = %d, want 0 to %d", n, end)
 		}
 	})
 }

@@ -38,7 +38,7 @@ func TestDeniedUsers(t *testing.T) {
 		d := rawexec.New(rawexec.Config{Processes: &r, Options: rawexec.Options{Enabled: true, DeniedUIDs: test.uids, DeniedGIDs: test.gids}})
 		err := d.Start(t.Context(), task, nil)
 		if started := r.started.ID != ""; started != (test.want == "") {
-			t.Errorf("%+v: started %v", test, started)
+			t.Errorf("%+v: started %v, want %v", test, started, !started)
 		}
 		if test.want != "" && (!errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%+v: %v", test, err)
@@ -55,12 +55,12 @@ func TestInvalidDeniedIDsAreRejected(t *testing.T) {
 		"1-2-3": `"1-2-3" is invalid`,
 	} {
 		if _, _, err := rawexec.DecodeOptions(map[string]any{"denied_host_uids": value}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v", value, err)
+			t.Errorf("%q: %v, want an error with %q", value, err, want)
 		}
 	}
 	o, ignored, err := rawexec.DecodeOptions(map[string]any{"enabled": true, "denied_host_gids": " 0 , 10 - 20 "})
 	if err != nil || len(ignored) != 0 || !o.Enabled {
-		t.Errorf("%+v, %q, %v", o, ignored, err)
+		t.Errorf("got %+v, %q, %v; want an enabled driver and no ignored options", o, ignored, err)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 		d := rawexec.New(rawexec.Config{Processes: &recorder{}, Environ: []string{"TOKEN=" + secret},
 			Options: rawexec.Options{Enabled: true, DeniedUIDs: "0"}})
 		if err := d.Start(t.Context(), task, nil); err == nil || strings.Contains(err.Error(), secret) {
-			t.Errorf("%v: %v", config, err)
+			t.Errorf("%v: %v, want an error without the secret", config, err)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestProcess(t *testing.T) {
 		Stderr: rawexec.Output{Dir: logs, Name: "web.stderr", MaxBytes: 2 << 20, MaxFiles: 3},
 	}
 	if got := r.started; !slices.Equal(got.Env, want.Env) || !slices.Equal(got.Args, want.Args) {
-		t.Errorf("args %q, env %q", got.Args, got.Env)
+		t.Errorf("args %q, env %q; want %q and %q", got.Args, got.Env, want.Args, want.Env)
 	} else if got.Env, got.Args, want.Env, want.Args = nil, nil, nil, nil; !equal(got, want) {
 		t.Errorf("\n%+v, want\n%+v", got, want)
 	}
@@ -87,7 +87,7 @@ func TestMemoryMax(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := [2]int64{r.started.MemoryLimit >> 20, r.started.MemoryLow >> 20}; got != want {
-			t.Errorf("memory_max = %d: a limit of %d MB and %d MB kept, want %d", maxMB, got[0], got[1], want)
+			t.Errorf("memory_max = %d: limit %d MB, reservation %d MB; want a limit of %d", maxMB, got[0], got[1], want)
 		}
 	}
 }
@@ -174,7 +174,7 @@ func TestCommandInVolume(t *testing.T) {
 	for _, command := range []string{"local/app/bin/server", "app/bin/server", at + "/bin/server", "server"} {
 		task.Config = map[string]any{"command": command, "work_dir": at + "/data"}
 		if err := errors.Join(d.Prepare(t.Context(), task, nil), d.Start(t.Context(), task, nil)); err != nil || r.started.Command != at+"/bin/server" || r.started.Dir != at+"/data" {
-			t.Errorf("%s: it runs %q in %q, %v", command, r.started.Command, r.started.Dir, err)
+			t.Errorf("%s: runs %q in %q, %v; want paths in the volume", command, r.started.Command, r.started.Dir, err)
 		}
 	}
 	running := task
@@ -182,12 +182,12 @@ func TestCommandInVolume(t *testing.T) {
 	for _, command := range []string{"local/app/bin/server", at + "/bin/server"} {
 		r.started = rawexec.Process{}
 		if _, err := d.Exec(t.Context(), running, driver.ExecRequest{Command: []string{command}}); err != nil || r.started.Command != at+"/bin/server" || r.started.Dir != at+"/data" {
-			t.Errorf("%s in the task: it runs %q in %q, %v", command, r.started.Command, r.started.Dir, err)
+			t.Errorf("exec %s: runs %q in %q, %v; want paths in the volume", command, r.started.Command, r.started.Dir, err)
 		}
 	}
 	task.Config = map[string]any{"command": "local/app/none"}
 	if err := d.Start(t.Context(), task, nil); !errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("what is not in the volume: %v", err)
+		t.Errorf("command missing from the volume: error = %v, want ErrInvalid", err)
 	}
 }
 
@@ -213,14 +213,14 @@ func TestPrepare(t *testing.T) {
 	c := &checker{}
 	d := rawexec.New(rawexec.Config{Processes: c, Options: rawexec.Options{Enabled: true, DeniedUIDs: deniedUID}})
 	if err := d.Prepare(t.Context(), task, nil); err != nil || c.started.ID != "" {
-		t.Errorf("it started %q, %v", c.started.ID, err)
+		t.Errorf("Prepare started %q, %v; want no process", c.started.ID, err)
 	}
 	if err := d.Start(t.Context(), task, nil); err != nil || !equal(c.started, c.checked) || !slices.Equal(c.started.Env, c.checked.Env) {
-		t.Errorf("%v: started\n%+v, checked\n%+v", err, c.started, c.checked)
+		t.Errorf("%v: started\n%+v, checked\n%+v\nwant both equal", err, c.started, c.checked)
 	}
 	c.err = errors.New("no interpreter")
 	if err := d.Prepare(t.Context(), task, nil); !errors.Is(err, c.err) || err.Error() != `start task "web": no interpreter` {
-		t.Errorf("what the supervisor would fail at is %v", err)
+		t.Errorf("Prepare = %v, want the supervisor's error", err)
 	}
 	denied, missing := task, task
 	denied.User = deniedUID
@@ -229,7 +229,7 @@ func TestPrepare(t *testing.T) {
 		for _, task := range []driver.Task{denied, missing} {
 			before, err := d.Prepare(t.Context(), task, nil), d.Start(t.Context(), task, nil)
 			if !errors.Is(before, driver.ErrInvalid) || before.Error() != err.Error() {
-				t.Errorf("%s: prepare %v, start %v", name, before, err)
+				t.Errorf("%s: prepare %v, start %v; want the same ErrInvalid", name, before, err)
 			}
 		}
 	}
@@ -247,19 +247,19 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	} {
 		task.Config = map[string]any{"command": "/bin/sh", option: "x"}
 		if err := d.Start(t.Context(), task, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", option, err)
+			t.Errorf("%s: %v, want ErrInvalid with %q", option, err, want)
 		}
 	}
 	task.Config = map[string]any{"command": "/bin/sh", "oom_score_adj": 2000.0}
 	if err := d.Start(t.Context(), task, nil); !errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("oom_score_adj 2000: %v", err)
+		t.Errorf("oom_score_adj 2000: %v, want ErrInvalid", err)
 	}
 }
 
 func TestDisabled(t *testing.T) {
 	d := rawexec.New(rawexec.Config{Processes: &recorder{}})
 	if state := d.Fingerprint(t.Context()); state.Detected || state.Healthy || state.HealthDescription == "" {
-		t.Errorf("%+v", state)
+		t.Errorf("got %+v, want an undetected driver with a reason", state)
 	}
 	err := d.Start(t.Context(), drivertest.Task(t, "web"), nil)
 	if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "enabled = true") {
@@ -271,7 +271,7 @@ func TestDefaultSignal(t *testing.T) {
 	var r recorder
 	d := rawexec.New(rawexec.Config{Processes: &r})
 	if err := d.Signal(t.Context(), "x", ""); err != nil || r.signal != syscall.SIGINT {
-		t.Errorf("%v, %v", r.signal, err)
+		t.Errorf("got %v, %v; want SIGINT", r.signal, err)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestSignalNameFormats(t *testing.T) {
 	d := rawexec.New(rawexec.Config{Processes: &r})
 	for name, want := range map[string]syscall.Signal{"15": 15, "SIGTERM ": 15, "SIGRTMIN+3": 37, "hup": 1} {
 		if err := d.Signal(t.Context(), "x", name); err != nil || r.signal != want {
-			t.Errorf("%q: %v, %v", name, r.signal, err)
+			t.Errorf("%q: %v, %v; want %v", name, r.signal, err, want)
 		}
 	}
 	if err := d.Signal(t.Context(), "x", "SIGFOO"); !errors.Is(err, driver.ErrInvalid) {
@@ -291,7 +291,7 @@ func TestSignalNameFormats(t *testing.T) {
 func TestDecodeOptions(t *testing.T) {
 	o, unsupported, err := rawexec.DecodeOptions(map[string]any{"enabled": true, "denied_host_uids": "0"})
 	if err != nil || !o.Enabled || o.DeniedUIDs != "0" || len(unsupported) != 0 {
-		t.Errorf("%+v, %q, %v", o, unsupported, err)
+		t.Errorf("got %+v, %q, %v; want the configured options", o, unsupported, err)
 	}
 	if _, _, err := rawexec.DecodeOptions(map[string]any{"enable": true}); err == nil || !strings.Contains(err.Error(), `did you mean "enabled"?`) {
 		t.Error(err)
@@ -310,13 +310,13 @@ func TestCustomCommandFunc(t *testing.T) {
 	}
 	d := open("/bin/sh")
 	if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.other"] != "1" {
-		t.Errorf("%+v", state)
+		t.Errorf("got %+v, want a healthy driver named other", state)
 	}
 	if err := d.Start(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
 	}
 	if p := r.started; p.Command != given.Program || !slices.Equal(p.Args, given.Args) || !slices.Equal(p.Env, []string{"A=task", "B=driver"}) || task.Env["B"] != "task" {
-		t.Errorf("%+v", p)
+		t.Errorf("got %+v, want the custom command and environment", p)
 	}
 	for _, c := range []struct {
 		command driver.Command
@@ -331,6 +331,6 @@ func TestCustomCommandFunc(t *testing.T) {
 		}
 	}
 	if state := open("/bin/sh", "no-such-program").Fingerprint(t.Context()); state.Detected || state.HealthDescription != "this node has no no-such-program: install it" {
-		t.Errorf("%+v", state)
+		t.Errorf("got %+v, want an undetected driver that names the program", state)
 	}
 }

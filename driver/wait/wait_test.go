@@ -65,7 +65,7 @@ func TestStartWaitsForServices(t *testing.T) {
 		time.Sleep(time.Minute)
 		select {
 		case err := <-done:
-			t.Fatalf("it began without its cache: %v", err)
+			t.Fatalf("Start returned before the service cache was ready: %v", err)
 		default:
 		}
 		n.setEndpoint(cluster.Endpoint{Namespace: "shop", Service: "cache", Passing: true})
@@ -76,10 +76,10 @@ func TestStartWaitsForServices(t *testing.T) {
 			`waiting for service "DB", which has no healthy allocation, and service "cache", which has no running allocation`,
 			`waiting for service "cache", which has no running allocation`}
 		if !slices.Equal(lastNotice, want) {
-			t.Errorf("it said:\n%s", strings.Join(lastNotice, "\n"))
+			t.Errorf("notices:\n%s\nwant %q", strings.Join(lastNotice, "\n"), want)
 		}
 		if exit, err := d.Wait(t.Context(), "a/await/1"); err != nil || !exit.Successful() {
-			t.Errorf("it ended with %+v, %v", exit, err)
+			t.Errorf("exit = %+v, %v; want success", exit, err)
 		}
 	})
 }
@@ -89,10 +89,10 @@ func TestWaitIsCanceled(t *testing.T) {
 	cancel()
 	d := New(&fakeNames{changed: make(chan struct{})})
 	if err := d.Prepare(ctx, newTask("db"), nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("it came to %v", err)
+		t.Errorf("error = %v, want context.Canceled", err)
 	}
 	if err := d.Start(t.Context(), driver.Task{Name: "await", Config: map[string]any{"service": "db"}}, nil); !errors.Is(err, driver.ErrInvalid) {
-		t.Errorf("with an option that there is not: %v", err)
+		t.Errorf("unknown option: error = %v, want ErrInvalid", err)
 	}
 }
 

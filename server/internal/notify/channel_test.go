@@ -69,7 +69,7 @@ func FuzzChannel(f *testing.F) {
 		}
 		opened, err := stored.open(reversingSealer{})
 		if err != nil || opened.URL != c.URL || opened.Secret != c.Secret || normalize(&opened) != nil {
-			t.Errorf("stored %+v, and read %+v, %v", c, opened, err)
+			t.Errorf("stored %+v, and read %+v, %v; want the same channel", c, opened, err)
 		}
 	})
 }

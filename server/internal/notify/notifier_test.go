@@ -153,13 +153,13 @@ func TestIdleNotifierDoesNothing(t *testing.T) {
 		l := newTestLeader(t)
 		l.pass(time.Hour, "a")
 		if l.polls+int(l.index) > 0 {
-			t.Errorf("without channels: %d polls and %d writes", l.polls, l.index)
+			t.Errorf("without channels: %d polls and %d writes, want none", l.polls, l.index)
 		}
 		l.put("hook", api.ChannelWebhook)
 		l.pass(time.Hour, "a")
 		before := l.store.Snapshot().Index()
 		if l.pass(time.Hour, "a"); l.store.Snapshot().Index() != before {
-			t.Error("it writes while nothing changes")
+			t.Error("the notifier writes although nothing changes")
 		}
 	})
 }
@@ -193,14 +193,14 @@ func TestFailedDeliveriesAreRetriedInOrder(t *testing.T) {
 		l.pass(10*time.Minute, "a "+problems.ChannelProblemID("hook"))
 		l.pass(50*time.Minute, problems.ChannelProblemID("hook"))
 		if s := l.status(); s.Queued != 2 || s.Error != "refused" || time.Since(s.FailingSince) < 58*time.Minute || !s.NextAttempt.After(time.Now()) || l.attempts > 20 {
-			t.Errorf("after %d attempts: %+v", l.attempts, s)
+			t.Errorf("after %d attempts: %+v, want 2 queued messages and a backoff", l.attempts, s)
 		}
 		l.with(func() { l.failure = nil })
 		swap, err := RecordTest(l.store.Snapshot(), "hook", time.Now())
 		l.swap([]state.MetaSwap{swap}, err)
 		l.expect("Warning: a", "Resolved: a")
 		if s := l.status(); s.Queued+s.Dropped > 0 || s.Error != "" {
-			t.Errorf("after delivery: %+v", s)
+			t.Errorf("after delivery: %+v, want an empty queue and no error", s)
 		}
 	})
 }
@@ -212,19 +212,19 @@ func TestUndeliverableMessagesAreDropped(t *testing.T) {
 		l.with(func() { l.failure = &sendError{text: "too large", permanent: true} })
 		l.pass(2*time.Minute, "a")
 		if s := l.status(); s.Queued != 0 || s.Dropped != 1 || s.Error != "too large" || l.attempts != 1 {
-			t.Errorf("after %d attempts: %+v", l.attempts, s)
+			t.Errorf("after %d attempts: %+v, want the message dropped after 1", l.attempts, s)
 		}
 		l.with(func() { l.failure, l.attempts = &sendError{text: "slow down", retryAfter: 100 * time.Hour}, 0 })
 		l.pass(maxMessageAge+2*time.Hour, "")
 		if s := l.status(); s.Queued != 0 || s.Dropped != 2 || l.attempts != 25 {
-			t.Errorf("after %d attempts: %+v", l.attempts, s)
+			t.Errorf("after %d attempts: %+v, want the message dropped after 25", l.attempts, s)
 		}
 		for range maxQueued {
 			l.pass(2*time.Minute, "a")
 			l.pass(2*time.Minute, "")
 		}
 		if s := l.status(); s.Queued != maxQueued || s.Dropped != 2+maxQueued {
-			t.Errorf("with a full queue: %+v", s)
+			t.Errorf("with a full queue: %+v, want the excess dropped", s)
 		}
 	})
 }
@@ -235,15 +235,15 @@ func TestHeartbeats(t *testing.T) {
 		l.put("watchdog", api.ChannelHeartbeat)
 		before := l.store.Snapshot().Index()
 		if l.pass(10*time.Minute+time.Second, "a"); l.attempts != 11 || l.polls != 0 || l.store.Snapshot().Index() != before {
-			t.Errorf("%d heartbeats, %d polls, index %d", l.attempts, l.polls, l.store.Snapshot().Index())
+			t.Errorf("got %d heartbeats, %d polls, index %d; want 11, no poll and no write", l.attempts, l.polls, l.store.Snapshot().Index())
 		}
 		l.with(func() { l.failure = &sendError{text: "refused"} })
 		if l.pass(time.Minute, ""); l.status().Error != "refused" {
-			t.Errorf("while it fails: %+v", l.status())
+			t.Errorf("while it fails: %+v, want the error \"refused\"", l.status())
 		}
 		l.with(func() { l.failure = nil })
 		if l.pass(5*time.Second, ""); l.status().Error != "" {
-			t.Errorf("after a retry: %+v", l.status())
+			t.Errorf("after a retry: %+v, want no error", l.status())
 		}
 		l.with(func() { l.deposed, l.attempts = true, 0 })
 		if l.pass(time.Hour, ""); l.attempts > 0 {
@@ -264,10 +264,10 @@ func TestRemovedChannelLeavesNothing(t *testing.T) {
 		l.pass(time.Hour, "")
 		l.expect()
 		for key := range l.store.Snapshot().Metas("notify/") {
-			t.Errorf("%s is left", key)
+			t.Errorf("key %s was not deleted", key)
 		}
 		if _, err := Delete(l.store.Snapshot(), "deleted"); cluster.CodeOf(err) != cluster.CodeNotFound || !strings.Contains(err.Error(), "notify list") {
-			t.Errorf("deleting it again: %v", err)
+			t.Errorf("deleting it again: %v, want CodeNotFound", err)
 		}
 	})
 }

@@ -57,7 +57,7 @@ func TestLongMessagesFitTheReceiver(t *testing.T) {
 	for kind, limit := range map[api.ChannelType]int{api.ChannelDiscord: 2000, api.ChannelSlack: 4000, api.ChannelNtfy: 4096} {
 		body, err := encode(kind, api.Notification{Text: strings.Repeat("ü", 9000)}, http.Header{})
 		if n := strings.Count(string(body), "ü") * len("ü"); err != nil || n > limit || n < limit/2 || !utf8.Valid(body) {
-			t.Errorf("%s gets %d bytes: %v", kind, n, err)
+			t.Errorf("%s gets %d bytes: %v, want valid UTF-8 of at most %d", kind, n, err, limit)
 		}
 	}
 }
@@ -91,11 +91,11 @@ func TestFailedRequests(t *testing.T) {
 	} {
 		c := newChannel(api.ChannelWebhook, "https://user:hunter2@"+host+"/hook/long-token?do="+do)
 		if got := send(t.Context(), c, api.Notification{}); got == nil || !strings.HasSuffix(got.text, "set it with -receiver-ca") {
-			t.Errorf("without the CA: %+v", got)
+			t.Errorf("without the CA: %+v, want advice to use -receiver-ca", got)
 		}
 		c.CA = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw}))
 		if got := send(t.Context(), c, api.Notification{}); got == nil || *got != want {
-			t.Errorf("%s: got %+v", do, got)
+			t.Errorf("%s: got %+v, want %+v", do, got, want)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestHeartbeatToUnknownCheckFails(t *testing.T) {
 		receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }))
 		defer receiver.Close()
 		if got := send(t.Context(), newChannel(api.ChannelHeartbeat, receiver.URL), api.Notification{}); (got != nil) != fails {
-			t.Errorf("%s: got %+v", body, got)
+			t.Errorf("%s: got %+v, want failure = %v", body, got, fails)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func TestHelloName(t *testing.T) {
 		{"", "2001:db8::1", "[IPv6:2001:db8::1]"},
 	} {
 		if got := helloName(c.hostname, &net.TCPAddr{IP: net.ParseIP(c.local)}); got != c.want {
-			t.Errorf("%+v: got %s", c, got)
+			t.Errorf("%+v: got %s, want %s", c, got, c.want)
 		}
 	}
 }
@@ -138,10 +138,10 @@ func FuzzEmail(f *testing.F) {
 		}
 		subject, err := new(mime.WordDecoder).DecodeHeader(parsed.Header.Get("Subject"))
 		if err != nil || strings.TrimSuffix(subject, "\u200b") != m.Title || len(parsed.Header) != 9 {
-			t.Errorf("subject %q, %v, in\n%s", subject, err, raw)
+			t.Errorf("subject %q, %v, in\n%s\nwant the title and 9 headers", subject, err, raw)
 		}
 		if body, err := io.ReadAll(quotedprintable.NewReader(parsed.Body)); err != nil || string(body) != m.Title+"\r\n\r\n"+m.Text+"\r\n" {
-			t.Errorf("body %q, %v", body, err)
+			t.Errorf("body %q, %v; want the title and text", body, err)
 		}
 	})
 }

@@ -100,6 +100,6 @@ func TestTrackerRemembersLimitedProblems(t *testing.T) {
 	tr.step(nil, all, startTime)
 	found := tr.step(nil, all, startTime.Add(time.Minute))
 	if again := tr.step(found.open, all, startTime.Add(time.Hour)); len(found.open) != maxOpenProblems || len(again.started) > 0 {
-		t.Errorf("%d are open, and %d start later", len(found.open), len(again.started))
+		t.Errorf("got %d are open, and %d start later; want %d and none", len(found.open), len(again.started), maxOpenProblems)
 	}
 }

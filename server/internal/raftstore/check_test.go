@@ -50,17 +50,17 @@ func writeLog(t *testing.T, path string) []byte {
 func TestCheckLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	if err := checkLog(path); err != nil {
-		t.Errorf("a log that is not there: %v", err)
+		t.Errorf("missing log: %v", err)
 	}
 	if err := os.Mkdir(filepath.Join(filepath.Dir(path), "snapshots"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := checkLog(path); err == nil {
-		t.Error("a log that was lost may be begun again")
+		t.Error("a lost log was accepted as a new one")
 	}
 	whole := writeLog(t, path)
 	if err := checkLog(path); err != nil {
-		t.Errorf("a whole log: %v", err)
+		t.Errorf("intact log: %v", err)
 	}
 	page := os.Getpagesize()
 	for name, damage := range map[string]struct {

@@ -22,7 +22,7 @@ func TestUnwritableLogKeepsTermInMemory(t *testing.T) {
 	want := func(what string, err error, fails bool, turned int) {
 		t.Helper()
 		if (err != nil) != fails || turns() != turned {
-			t.Errorf("%s: %v, failing: %v", what, err, log.WriteError())
+			t.Errorf("%s: %v, failing: %v; want failure = %v", what, err, log.WriteError(), fails)
 		}
 	}
 	want("a write that succeeds", log.StoreLog(&raft.Log{Index: 1}), false, 0)
@@ -31,7 +31,7 @@ func TestUnwritableLogKeepsTermInMemory(t *testing.T) {
 	}
 	want("a new term", log.SetUint64([]byte(currentTermKey), 7), false, 1)
 	if term, err := log.GetUint64([]byte(currentTermKey)); err != nil || term != 7 {
-		t.Errorf("the term is %d, %v", term, err)
+		t.Errorf("the term is %d, %v; want 7", term, err)
 	}
 	want("a vote", log.Set([]byte("LastVoteCand"), []byte("somebody")), true, 0)
 	want("the term of a vote", log.SetUint64([]byte("LastVoteTerm"), 7), true, 0)
@@ -48,6 +48,6 @@ func TestUnwritableLogKeepsTermInMemory(t *testing.T) {
 	}
 	defer log.Close()
 	if term, err := log.GetUint64([]byte(currentTermKey)); err != nil || term != 7 {
-		t.Errorf("on disk the term is %d, %v", term, err)
+		t.Errorf("on disk the term is %d, %v; want 7", term, err)
 	}
 }

@@ -20,7 +20,7 @@ func TestDeadlineConnTimesOutWithoutReader(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := conn.Write(make([]byte, minBandwidth)); err == nil || time.Since(start) != 3*time.Second {
-			t.Errorf("%v after %v", err, time.Since(start))
+			t.Errorf("got %v after %v, want a timeout after 3s", err, time.Since(start))
 		}
 	})
 }

@@ -17,26 +17,26 @@ func TestLeaderAcksIgnoreStaleResponses(t *testing.T) {
 	_, changed := c.HasQuorum("a", servers, question, 7)
 	c.recordAck("b", before, 7)
 	if most(7) {
-		t.Error("an answer from before the question is taken for one to it")
+		t.Error("a response from before the round counts toward the quorum")
 	}
 	<-changed
 	c.recordAck("d", c.currentRound(), 7)
 	if most(7) {
-		t.Error("a server without a vote counts")
+		t.Error("a non-voter counts toward the quorum")
 	}
 	c.recordAck("c", c.currentRound(), 6)
 	if most(7) {
-		t.Error("an answer in an older term counts")
+		t.Error("a response from an older term counts toward the quorum")
 	}
 	c.recordAck("b", c.currentRound(), 7)
 	if !most(7) {
-		t.Error("two of three are not enough")
+		t.Error("two of three voters are not a quorum")
 	}
 	c.recordAck("b", before, 7) // a late response on another connection
 	if !most(7) {
-		t.Error("an older answer takes a newer one's place")
+		t.Error("an older response replaced a newer one")
 	}
 	if enough, _ := c.HasQuorum("a", servers[:1], c.StartRound(), 7); !enough {
-		t.Error("a server that is alone asks others")
+		t.Error("a single server has no quorum")
 	}
 }
