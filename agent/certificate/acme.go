@@ -172,7 +172,7 @@ func (s *certState) setStatus(w certRequest, problem string, next time.Time) {
 
 // clearOrder resets the lease, challenge and backoff state after a certificate is issued.
 func (s *certState) clearOrder() {
-	s.Claim, s.Asked, s.Answers, s.Vain, s.Next, s.Barred, s.Absent = "", false, nil, 0, time.Time{}, time.Time{}, time.Time{}
+	s.Claim, s.Asked, s.Answers, s.Failures, s.Next, s.Barred, s.Absent = "", false, nil, 0, time.Time{}, time.Time{}, time.Time{}
 	s.Outages = 0
 }
 
@@ -188,8 +188,8 @@ func (s *certState) recordFailure(failure orderFailure, counted bool, now time.T
 			s.Orders = s.Orders[:len(s.Orders)-1]
 		}
 	} else {
-		s.Vain, s.Outages = s.Vain+1, 0
-		wait = orderBackoff(s.Vain, false, jitter)
+		s.Failures, s.Outages = s.Failures+1, 0
+		wait = orderBackoff(s.Failures, false, jitter)
 	}
 	if failure.retryAfter > 0 {
 		s.Barred = now.Add(failure.retryAfter + time.Second).UTC().Truncate(time.Second)

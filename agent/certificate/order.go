@@ -228,7 +228,7 @@ func (m *Manager) chooseChallenge(offered []*acme.Challenge, w certRequest) *acm
 		kinds = []string{challengeDNS}
 	case m.ACME.Challenge != "":
 		kinds = []string{m.ACME.Challenge}
-	case w.observed != nil && w.observed.Vain%2 == 1:
+	case w.observed != nil && w.observed.Failures%2 == 1:
 		slices.Reverse(kinds)
 	}
 	for _, kind := range kinds {

@@ -24,16 +24,16 @@ const (
 // secret is the certificate's private key.
 type certState struct {
 	cluster.CertificateFact
-	Chain   string              `json:",omitempty"` // PEM; "" if no certificate has been issued
-	Answers []challengeResponse `json:",omitempty"` // challenge responses of the order in progress
-	Orders  []int64             `json:",omitempty"` // order times of the last week in Unix seconds, oldest first
-	Vain    int                 `json:",omitempty"` // number of orders that failed since the last certificate, without outages
-	Outages int                 `json:",omitempty"` // number of consecutive orders that failed because of an outage
-	RenewAt time.Time           `json:",omitzero"`  // renewal time from the CA's ARI window; zero if there is none
-	Next    time.Time           `json:",omitzero"`  // no order starts earlier, unless a user requests one
-	Barred  time.Time           `json:",omitzero"`  // the CA's Retry-After: no order starts earlier, even on request
-	By      string              `json:",omitempty"` // ID of the node that wrote this state
-	Absent  time.Time           `json:",omitzero"`  // since when the name has not resolved; zero if it resolves
+	Chain    string              `json:",omitempty"`     // PEM; "" if no certificate has been issued
+	Answers  []challengeResponse `json:",omitempty"`     // challenge responses of the order in progress
+	Orders   []int64             `json:",omitempty"`     // order times of the last week in Unix seconds, oldest first
+	Failures int                 `json:"Vain,omitempty"` // number of orders that failed since the last certificate, without outages
+	Outages  int                 `json:",omitempty"`     // number of consecutive orders that failed because of an outage
+	RenewAt  time.Time           `json:",omitzero"`      // renewal time from the CA's ARI window; zero if there is none
+	Next     time.Time           `json:",omitzero"`      // no order starts earlier, unless a user requests one
+	Barred   time.Time           `json:",omitzero"`      // the CA's Retry-After: no order starts earlier, even on request
+	By       string              `json:",omitempty"`     // ID of the node that wrote this state
+	Absent   time.Time           `json:",omitzero"`      // since when the name has not resolved; zero if it resolves
 }
 
 // challengeResponse is the response to an ACME challenge.

@@ -57,7 +57,7 @@ func (s *supervisor) ensureHolder() {
 	}
 	if err != nil && !s.holder.warned {
 		s.holder.warned = true
-		s.log.Warn("cannot start the log keeper; if the supervisor is killed, tasks that exit before it restarts may lose their last output", "err", err)
+		s.log.Warn("cannot start the descriptor holder; if the supervisor is killed, tasks that exit before it restarts may lose their last output", "err", err)
 	}
 }
 
@@ -67,7 +67,7 @@ func (s *supervisor) holderPIDFile() string { return filepath.Join(s.config.Dir,
 func (s *supervisor) onHolderExit(e Exit) {
 	s.goTracked(func() {
 		if s.ctx.Err() == nil {
-			s.log.Warn("log keeper exited, restarting it", "status", e.Code, "signal", e.Signal)
+			s.log.Warn("descriptor holder exited, restarting it", "status", e.Code, "signal", e.Signal)
 		}
 		s.holder.mu.Lock()
 		s.holder.pid = 0
