@@ -41,9 +41,6 @@ const (
 	metadataVersion = 1
 	// defaultMode is the mode of a new volume's directory.
 	defaultMode = 0o700
-	// A volume with this parameter waits for a restore. No task can use it until the restore
-	// completes.
-	contentParameter, contentBackup = "content", "backup"
 )
 
 // Manager manages the dynamic volumes of this node. It is safe for concurrent use.
@@ -206,7 +203,7 @@ func (m *Manager) create(v cluster.Volume) (r volumeMeta, err error) {
 		return r, err
 	}
 	v.State, v.CapacityBytes = cluster.VolumeReady, 0
-	r = volumeMeta{Volume: v, Mount: mountPoint(data), Coming: v.Move != nil, Half: v.Move == nil && v.Parameters[contentParameter] == contentBackup}
+	r = volumeMeta{Volume: v, Mount: mountPoint(data), Coming: v.Move != nil, Half: v.Move == nil && v.IsRestoreTarget()}
 	r.Volume.Move, r.Volume.Backup = nil, nil
 	if err := r.write(staging); err != nil {
 		return r, err
@@ -268,9 +265,9 @@ func parseOwner(parameters map[string]string) (dirOwner, error) {
 			if mode != int(o.mode) {
 				err = errors.New("too large")
 			}
-		case contentParameter:
-			if text != contentBackup {
-				return o, cluster.Errorf(cluster.CodeInvalid, "parameter content is %.100q: expected %q, for a volume that waits for a backup to be restored into it", text, contentBackup)
+		case cluster.RestoreParameter:
+			if text != cluster.RestoreParameterValue {
+				return o, cluster.Errorf(cluster.CodeInvalid, "parameter content is %.100q: expected %q, for a volume that waits for a backup to be restored into it", text, cluster.RestoreParameterValue)
 			}
 		default:
 			return o, cluster.Errorf(cluster.CodeInvalid, "unknown parameter %.100q: expected uid, gid, mode or content", name)

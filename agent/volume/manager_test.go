@@ -160,7 +160,7 @@ func TestUnmountedDiskIsRejected(t *testing.T) {
 func TestReadableRequiresCompleteContent(t *testing.T) {
 	m := openManager(t, t.TempDir())
 	request := volumeRequest(1, "data")
-	request.Parameters = map[string]string{contentParameter: contentBackup}
+	request.RestoreTarget = true
 	made, err := m.Create(request)
 	if err != nil {
 		t.Fatal(err)

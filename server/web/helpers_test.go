@@ -32,6 +32,7 @@ type testAPI struct {
 	store       *state.Store
 	mu          sync.Mutex // guards index and the order of commands
 	index       uint64
+	plainState  atomic.Bool // typed fields are not stored, as with an older server
 	leader      atomic.Pointer[server.Leadership]
 	node        http.Handler // what Reach forwards to; nil means unreachable
 	forward     ForwardFunc  // overrides node if not nil
@@ -153,12 +154,14 @@ func (a *testAPI) Moves(sn *state.Snapshot, jobs []*cluster.Job) (moves []cluste
 	return moves, nil
 }
 
+func (a *testAPI) StoresTypedFields() bool { return !a.plainState.Load() }
+
 func (a *testAPI) Apply(ctx context.Context, command state.Command) (state.Result, error) {
 	commands, err := a.auditLog.WithEntry(ctx, a.Snapshot(), a.Snapshot().WrapForAdmission(command), time.Now().UnixNano())
 	if err != nil {
 		return state.Result{}, err
 	}
-	text, err := state.Encode(commands...)
+	text, err := state.EncodeTyped(a.StoresTypedFields, commands...)
 	if err != nil {
 		return state.Result{}, err
 	}

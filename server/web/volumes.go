@@ -118,6 +118,12 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 		return nil, err
 	}
 	v.State, v.CapacityBytes = cluster.VolumePending, 0
+	if v.IsRestoreTarget() { // a request can have either form
+		v.MarkRestoreTarget()
+	}
+	if v.Backup != nil {
+		v.Backup.Host = nil
+	}
 	return v, nil
 }
 

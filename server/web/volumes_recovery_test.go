@@ -10,6 +10,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
+	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -118,6 +120,7 @@ func wantRefusal(t *testing.T, err error, text string) {
 
 func TestOnlyNewestBackupHostIsKept(t *testing.T) {
 	f := newVolumeFleet(t)
+	f.plainState.Store(true)
 	v, _ := f.database("")
 	for i, host := range []string{"old", "new"} {
 		if err := f.client.NoteVolumeBackupOn(t.Context(), v.ID, cluster.VolumeBackup{At: int64(i + 1), Place: "/backup/data.tar"}, host); err != nil {
@@ -130,6 +133,36 @@ func TestOnlyNewestBackupHostIsKept(t *testing.T) {
 	}
 	if len(records) != 1 || !strings.Contains(records[0], `"new"`) {
 		t.Errorf("records: %q", records)
+	}
+}
+
+func TestBackupHostMovesIntoVolume(t *testing.T) {
+	f := newVolumeFleet(t)
+	v, _ := f.database("")
+	for i, step := range []struct {
+		plain      bool
+		at         int64
+		host, want string
+		keys       int
+	}{
+		{plain: true, at: 1, host: "old", want: "old", keys: 1},
+		{at: 1, want: "old", keys: 1},
+		{at: 2, host: "new", want: "new"},
+		{at: 2, want: "new"},
+		{at: 3},
+	} {
+		f.plainState.Store(step.plain)
+		backup := cluster.VolumeBackup{At: step.at, Place: "/backup/data.tar", Host: &cluster.BackupHost{Hostname: "ignored"}}
+		if err := f.client.NoteVolumeBackupOn(t.Context(), v.ID, backup, step.host); err != nil {
+			t.Fatal(err)
+		}
+		sn := f.Snapshot()
+		if got := volumes.BackupHosts(sn, []*cluster.Volume{sn.Volume(v.ID)})[v.ID].Hostname; got != step.want {
+			t.Errorf("step %d: host = %q, want %q", i, got, step.want)
+		}
+		if got := len(maps.Collect(sn.Metas(metakey.BackupHostPrefix))); got != step.keys {
+			t.Errorf("step %d: %d metadata keys, want %d", i, got, step.keys)
+		}
 	}
 }
 

@@ -316,7 +316,7 @@ func retryRestoreHint(v *cluster.Volume) string {
 // resumeVolume returns the existing volume to restore into. It finishes creating one that an
 // interrupted restore left pending.
 func resumeVolume(c *cli.Context, client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
-	if err := checkSameNode(c, client, v); err != nil || v.State != cluster.VolumePending || !createdForRestore(v) {
+	if err := checkSameNode(c, client, v); err != nil || v.State != cluster.VolumePending || !v.IsRestoreTarget() {
 		return v, err
 	}
 	resp, err := client.CreateVolume(c.Ctx(), &cluster.Volume{ID: v.ID, Namespace: v.Namespace, Name: v.Name})
@@ -338,8 +338,9 @@ func checkSameNode(c *cli.Context, client *api.Client, v *cluster.Volume) error 
 // createRestoreVolume creates a volume that no task can use until a backup is restored into it.
 // It gets the access modes that the backup records.
 func createRestoreVolume(c *cli.Context, client *api.Client, name string, original volume.Info) (*cluster.Volume, error) {
-	wanted := &cluster.Volume{Name: name, Parameters: map[string]string{"content": "backup"}, Namespace: c.Namespace(cluster.DefaultNamespace),
+	wanted := &cluster.Volume{Name: name, Namespace: c.Namespace(cluster.DefaultNamespace),
 		RequestedCapabilities: original.Capabilities}
+	wanted.MarkRestoreTarget()
 	if node := c.String("node"); node != "" {
 		id, err := resolve.NodeID(c, client, node)
 		if err != nil {

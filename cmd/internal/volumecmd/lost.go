@@ -68,15 +68,12 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 	case v.NodeLost && !lost:
 		return nil, fmt.Errorf("restore volume %q: its node %s is down or was removed: wait for the node, or abandon its data with `%s`",
 			v.Name, resolve.NodeName(c, client, v.Holder()), lostVolumeCommand(v.Volume, input, c.Args().Get(1)))
-	case !v.NodeLost && lost && !createdForRestore(v.Volume): // otherwise this may repeat an interrupted restore
+	case !v.NodeLost && lost && !v.IsRestoreTarget(): // otherwise this may repeat an interrupted restore
 		return nil, fmt.Errorf("restore volume %q: the volume is not lost, so nothing was changed: its node %s is up, or the leader is too old for -lost",
 			v.Name, resolve.NodeName(c, client, v.Holder()))
 	}
 	return v, nil
 }
-
-// createdForRestore reports whether the volume started as the target of a restore.
-func createdForRestore(v *cluster.Volume) bool { return v.Parameters["content"] == "backup" }
 
 // replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the
 // volume with one that waits for the backup. The node may only be partitioned, so a backup that

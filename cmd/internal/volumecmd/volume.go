@@ -416,7 +416,7 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	switch {
 	case v.NodeLost:
 		showLostVolume(c, client, v)
-	case v.State == cluster.VolumePending && createdForRestore(v.Volume):
+	case v.State == cluster.VolumePending && v.IsRestoreTarget():
 		c.Out.Line("\nThe volume was being created for a restore: run `cluster volume restore` again.")
 	case v.State == cluster.VolumePending:
 		c.Out.Line("\nThe node has not confirmed the volume yet: run `cluster volume create` with the same name to finish.")

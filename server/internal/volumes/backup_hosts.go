@@ -11,12 +11,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
-
-// metaBackupHostPrefix prefixes the keys that record which machine holds a volume's newest backup. They
-// are metadata, and not a field of the volume, so that servers of every release can store them.
-const metaBackupHostPrefix = "volume-backup-hosts/"
 
 // maxRecipients limits the recorded age public keys of a backup.
 const maxRecipients = 20
@@ -26,13 +23,14 @@ func isRecipient(key string) bool {
 	return len(key) == 62 && strings.HasPrefix(key, "age1") && strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
-// backupHostKey identifies the volume's newest backup, or is "" if it has none. The key omits the
-// volume's ID, because the replacement of a lost volume inherits the backup.
+// backupHostKey is the metadata key that holds the host of the volume's newest backup in a state without
+// typed fields, or "" if there is no backup. The key omits the volume's ID, because the replacement of a
+// lost volume inherits the backup.
 func backupHostKey(v *cluster.Volume) string {
 	if v.Backup == nil || v.Backup.At == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s%s/%s/%d", metaBackupHostPrefix, v.Namespace, v.Name, v.Backup.At)
+	return fmt.Sprintf("%s%s/%s/%d", metakey.BackupHostPrefix, v.Namespace, v.Name, v.Backup.At)
 }
 
 // BackupHosts are the known hosts of the volumes' newest backups, by volume ID.
@@ -40,7 +38,9 @@ func BackupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]c
 	hosts := map[cluster.ID]cluster.BackupHost{}
 	for _, v := range volumes {
 		var host cluster.BackupHost
-		if json.Unmarshal(sn.Meta(backupHostKey(v)), &host) == nil {
+		if v.Backup != nil && v.Backup.Host != nil {
+			hosts[v.ID] = *v.Backup.Host
+		} else if json.Unmarshal(sn.Meta(backupHostKey(v)), &host) == nil {
 			hosts[v.ID] = host
 		}
 	}
@@ -61,30 +61,39 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 	}
 	next := *v
 	next.Backup = mergeBackupStatus(v.Backup, reported)
+	if reported.At == 0 || host.NodeID.IsZero() && host.Hostname == "" && len(host.Recipients) == 0 {
+		return m.storeVolume(ctx, v, &next)
+	}
+	if core, ok := m.core.(interface{ StoresTypedFields() bool }); ok && core.StoresTypedFields() {
+		next.Backup.Host = &host
+	}
 	done, err := m.storeVolume(ctx, v, &next)
-	if err != nil || reported.At == 0 || host.NodeID.IsZero() && host.Hostname == "" && len(host.Recipients) == 0 {
+	if err != nil {
 		return done, err
 	}
-	if err := m.storeBackupHost(ctx, &next, host); err != nil {
+	if err := m.updateBackupHostKeys(ctx, &next, host); err != nil {
 		m.log.Warn("cannot record which host holds a volume backup; job why shows only its path", "volume", v.Name, "err", err)
 	}
 	return done, nil
 }
 
-// storeBackupHost also deletes the records of superseded backups and of deleted volumes.
-func (m *Manager) storeBackupHost(ctx context.Context, v *cluster.Volume, host cluster.BackupHost) error {
-	value, err := json.Marshal(host)
-	if err != nil {
-		return err
-	}
-	if _, err := m.core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: backupHostKey(v), Value: value}); err != nil {
-		return err
+// updateBackupHostKeys stores the host as metadata unless the volume has it. It deletes the keys of
+// superseded backups and of deleted volumes.
+func (m *Manager) updateBackupHostKeys(ctx context.Context, v *cluster.Volume, host cluster.BackupHost) error {
+	if v.Backup.Host == nil {
+		value, err := json.Marshal(host)
+		if err != nil {
+			return err
+		}
+		if _, err := m.core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: backupHostKey(v), Value: value}); err != nil {
+			return err
+		}
 	}
 	sn, current := m.core.Snapshot(), map[string]bool{}
 	for other := range sn.Volumes(cluster.AllNamespaces) {
 		current[backupHostKey(other)] = true
 	}
-	for key := range sn.Metas(metaBackupHostPrefix) {
+	for key := range sn.Metas(metakey.BackupHostPrefix) {
 		if current[key] {
 			continue
 		}
@@ -99,8 +108,12 @@ func (m *Manager) storeBackupHost(ctx context.Context, v *cluster.Volume, host c
 // successful backup.
 func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
 	next := *reported
+	next.Host = nil // only RecordBackup sets it, after validation
 	if next.At == 0 && before != nil {
 		next.At, next.Place, next.Bytes = before.At, before.Place, before.Bytes
+	}
+	if before != nil && next.At == before.At {
+		next.Host = before.Host
 	}
 	return &next
 }

@@ -106,7 +106,7 @@ func (m *Manager) Adopt(ctx context.Context, old *cluster.Volume, name, requestI
 func (m *Manager) DropSuperseded(ctx context.Context, before *state.Snapshot) {
 	for v := range m.core.Snapshot().Volumes(cluster.AllNamespaces) {
 		if before.Volume(v.ID) != nil || !slices.ContainsFunc(slices.Collect(before.Volumes(v.Namespace)), func(newer *cluster.Volume) bool {
-			return newer.Name == v.Name && newer.Parameters[contentParameter] == contentBackup && newer.CreateTime > v.CreateTime
+			return newer.Name == v.Name && newer.IsRestoreTarget() && newer.CreateTime > v.CreateTime
 		}) {
 			continue
 		}

@@ -4,7 +4,6 @@ package volumes
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
@@ -88,15 +87,14 @@ func planReplacement(sn *state.Snapshot, lost *cluster.Volume, node, id cluster.
 	}
 	for v := range sn.Volumes(lost.Namespace) {
 		n := sn.Node(v.NodeID)
-		if v.Name == lost.Name && v.State == cluster.VolumePending && v.Parameters[contentParameter] == contentBackup &&
+		if v.Name == lost.Name && v.State == cluster.VolumePending && v.IsRestoreTarget() &&
 			n != nil && n.Alive() && (node.IsZero() || node == n.ID) {
 			return v, true, nil
 		}
 	}
 	v := *lost
 	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = id, node, cluster.VolumePending, cluster.VolumeFolder, ""
-	v.Parameters = map[string]string{contentParameter: contentBackup}
-	maps.Copy(v.Parameters, lost.Parameters)
+	v.MarkRestoreTarget()
 	if !node.IsZero() { // the operator's choice overrides rules that may only fit the lost node
 		v.Constraints, v.NodePool = nil, ""
 	}

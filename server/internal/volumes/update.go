@@ -13,14 +13,11 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// contentParameter set to contentBackup marks a volume created for a restore. Updates keep it.
-const contentParameter, contentBackup = "content", "backup"
-
 // updatedVolume is v with the settings that a create or register request asks for. A request that
 // has the volume's ID and any setting replaces them all; any other changes only those that it has.
 func updatedVolume(v, want *cluster.Volume) *cluster.Volume {
 	parameters := maps.Clone(want.Parameters)
-	delete(parameters, contentParameter)
+	delete(parameters, cluster.RestoreParameter) // an update cannot change it
 	all := !want.ID.IsZero() && !sameSettings(want, &cluster.Volume{})
 	next := *v
 	if all || len(want.RequestedCapabilities) > 0 {
@@ -37,7 +34,7 @@ func updatedVolume(v, want *cluster.Volume) *cluster.Volume {
 	}
 	next.Parameters = map[string]string{}
 	for name, value := range v.Parameters {
-		if !all || name == contentParameter {
+		if !all || name == cluster.RestoreParameter {
 			next.Parameters[name] = value
 		}
 	}
