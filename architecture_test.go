@@ -6,10 +6,13 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -670,4 +673,83 @@ func TestModuleZipIsValid(t *testing.T) {
 	if len(files.Valid) == 0 {
 		t.Error("no file of the module was checked")
 	}
+}
+
+// textMatchers lists the functions that may match a message, with the reason. cluster/legacy.go, which
+// decodes older data and peers, is exempt too.
+var textMatchers = map[string]string{
+	"artifact.fetch":           "git's errors",
+	"artifact.runUploadPack":   "the SSH library's errors",
+	"composefile.Fire":         "compose-go's warnings",
+	"composefile.explain":      "compose-go's errors",
+	"docker.startError":        "Docker Engine's errors",
+	"docker.isVersionMismatch": "Docker Engine's errors",
+	"docker.loadImage":         "Docker Engine's errors",
+	"volume.streamError":       "display only: it avoids repeating a prefix",
+	"cluster.explainWait":      "display only: it repeats the command that a notice suggests",
+}
+
+var (
+	// messageExpr matches the expressions whose values are text for people.
+	messageExpr = regexp.MustCompile(`\.(Error\(\)|DisplayMessage(\(\))?|Message|(Status|Desired|Client)Description)$`)
+	matchFunc   = regexp.MustCompile(`^strings\.(Contains|Has|Cut|Index|LastIndex)|^fmt\.Sscan|\.(MatchString|FindString)`)
+	// keyDecoder matches the released functions that parse a placement key.
+	keyDecoder = regexp.MustCompile(`^(cluster\.)?(DisplayReason|VolumeCause|VolumeAdvice|NetworkAdvice)$`)
+)
+
+// TestDecisionsDoNotMatchMessages keeps errors and descriptions free to be reworded. It follows a message
+// into local variables, but not into other functions.
+func TestDecisionsDoNotMatchMessages(t *testing.T) {
+	unused := maps.Clone(textMatchers)
+	for _, s := range sources(t) {
+		isTestSupport := strings.HasPrefix(s.dir, "e2e") || strings.HasSuffix(s.dir, "test")
+		if s.isTest() || isTestSupport || s.path == "cluster/legacy.go" {
+			continue
+		}
+		for _, d := range s.file.Decls {
+			name := s.file.Name.Name + "." + funcName(d)
+			for _, at := range messageMatches(d) {
+				delete(unused, name)
+				if textMatchers[name] == "" {
+					t.Errorf("%s: %s matches a message: use a field, errors.Is or cluster.ReasonOf", fset.Position(at), name)
+				}
+			}
+		}
+	}
+	for name := range unused {
+		t.Errorf("%s matches no message: remove it from textMatchers", name)
+	}
+}
+
+// messageMatches returns where a declaration searches a message, or compares one with a literal.
+func messageMatches(d ast.Decl) (found []token.Pos) {
+	variables := map[string]bool{}
+	isMessage := func(e ast.Expr) bool {
+		text := types.ExprString(e)
+		return variables[text] || messageExpr.MatchString(text)
+	}
+	ast.Inspect(d, func(n ast.Node) bool {
+		matches := false
+		switch n := n.(type) {
+		case *ast.AssignStmt:
+			for i, value := range n.Rhs {
+				if name, ok := n.Lhs[i].(*ast.Ident); ok && isMessage(value) {
+					variables[name.Name] = true
+				}
+			}
+		case *ast.CallExpr:
+			name := types.ExprString(n.Fun)
+			matches = len(n.Args) > 0 && (isMessage(n.Args[0]) && matchFunc.MatchString(name) || keyDecoder.MatchString(name))
+		case *ast.BinaryExpr:
+			literal, ok := n.Y.(*ast.BasicLit)
+			matches = ok && (n.Op == token.EQL || n.Op == token.NEQ) && literal.Value != `""` && isMessage(n.X)
+		case *ast.SwitchStmt:
+			matches = n.Tag != nil && isMessage(n.Tag)
+		}
+		if matches {
+			found = append(found, n.Pos())
+		}
+		return true
+	})
+	return found
 }

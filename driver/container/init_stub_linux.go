@@ -51,6 +51,7 @@ const (
 type stubProgram struct {
 	ops          []stubOp
 	descriptions []string // one per op, for error messages
+	execOp       int      // the index of the op that executes the command
 	data         []byte
 }
 
@@ -235,5 +236,14 @@ func (p *stubProgram) decodeError(report []byte) error {
 	if at >= uintptr(len(p.descriptions)) {
 		return fmt.Errorf("start: %w", errno)
 	}
-	return fmt.Errorf("%s: %w", p.descriptions[at], errno)
+	err := fmt.Errorf("%s: %w", p.descriptions[at], errno)
+	if int(at) == p.execOp {
+		return execError{err}
+	}
+	return err
 }
+
+// execError is a failure to execute the command, after the container was set up.
+type execError struct{ error }
+
+func (e execError) Unwrap() error { return e.error }

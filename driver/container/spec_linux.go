@@ -581,6 +581,7 @@ func (b *Spec) newLauncher(s *stubProgram, r rootFS, p Program, creds credential
 		s.call("exit", unix.SYS_EXIT_GROUP, 0)
 	}
 	s.call("run "+strconv.Quote(p.Command), unix.SYS_EXECVE, run, arguments, env)
+	s.execOp = len(s.ops) - 1
 	e := &Launcher{stub: s, command: p.Command, execHeader: r.execHeader(p.resolvedPath), errPipe: [2]int{-1, -1}, ptyMaster: -1, ptySlave: -1}
 	var err error
 	if e.stubFile, err = s.createMemfd(); err != nil {
@@ -831,12 +832,13 @@ func (e *Launcher) WaitStarted() error {
 		return fmt.Errorf("start: %w", err)
 	}
 	err = e.stub.decodeError(report)
+	_, inExec := errors.AsType[execError](err)
 	switch {
-	case errors.Is(err, unix.ENOENT) && strings.HasPrefix(err.Error(), "run "):
+	case errors.Is(err, unix.ENOENT) && inExec:
 		err = fmt.Errorf("run %q: its script interpreter or dynamic loader does not exist in the container", e.command)
 	case errors.Is(err, unix.ENOEXEC):
 		err = fmt.Errorf("run %q: %s", e.command, explainExecFormat(e.execHeader))
-	case errors.Is(err, unix.EACCES) && strings.HasPrefix(err.Error(), "run "):
+	case errors.Is(err, unix.EACCES) && inExec:
 		err = fmt.Errorf("run %q: the task's user may not execute it", e.command)
 	default:
 		return err

@@ -268,7 +268,6 @@ func resolveCommand(t driver.Task, command, path string) (found, reason string) 
 			}
 		}
 	}
-	reason = "no such file"
 	for _, path := range candidates {
 		info, err := os.Stat(hostPath(t, path))
 		switch {
@@ -281,10 +280,10 @@ func resolveCommand(t driver.Task, command, path string) (found, reason string) 
 			return path, ""
 		}
 	}
-	if !filepath.IsAbs(command) && reason == "no such file" {
+	if !filepath.IsAbs(command) && reason == "" {
 		reason = fmt.Sprintf("not found in the task's local directory or in PATH (%s)", path)
 	}
-	return "", reason
+	return "", cmp.Or(reason, "no such file")
 }
 
 // matchesAny reports whether name matches one of the patterns, in which "*" matches any characters.

@@ -17,9 +17,15 @@ import (
 // EventFormatter formats events as sentences. It remembers its last text per object, and skips
 // events that would repeat it. The zero value is ready to use. It is not safe for concurrent use.
 type EventFormatter struct {
-	Namespace     string               // objects in other namespaces get their namespace as a prefix
-	lastText      map[string]string    // by topic and key
-	lastTaskEvent map[cluster.ID]int64 // time of the last reported task event, by allocation
+	Namespace string            // objects in other namespaces get their namespace as a prefix
+	lastText  map[string]string // by topic and key
+	lastAlloc map[cluster.ID]reportedAlloc
+}
+
+// reportedAlloc is what an [EventFormatter] last reported about an allocation.
+type reportedAlloc struct {
+	state, health string
+	eventTime     int64 // of the newest task event
 }
 
 // maxRemembered limits the objects that a [EventFormatter] remembers, because a stream may run for
@@ -61,8 +67,8 @@ type eventPayload struct {
 
 // Format formats an event.
 func (t *EventFormatter) Format(e *Event) FormattedEvent {
-	if t.lastText == nil || len(t.lastText) > maxRemembered {
-		t.lastText, t.lastTaskEvent = map[string]string{}, map[cluster.ID]int64{}
+	if t.lastText == nil || len(t.lastText)+len(t.lastAlloc) > maxRemembered {
+		t.lastText, t.lastAlloc = map[string]string{}, map[cluster.ID]reportedAlloc{}
 	}
 	var p eventPayload
 	if err := json.Unmarshal(e.Payload, &p); err != nil {
@@ -143,7 +149,6 @@ func formatEval(e *cluster.Evaluation) FormattedEvent {
 // formatAlloc describes what changed since the allocation's last event.
 func (t *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
 	subject := fmt.Sprintf("%s on %s", a.Name, cmp.Or(a.NodeName, a.NodeID.Short()))
-	key := "alloc" + a.ID.String()
 	state := a.ClientStatus.String()
 	if a.DesiredStatus != cluster.DesiredRun && !a.ClientStatus.Terminal() {
 		state = "to stop"
@@ -152,27 +157,21 @@ func (t *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
 	if h := a.DeploymentStatus; h != nil && h.Healthy != nil {
 		health = map[bool]string{true: "healthy", false: "unhealthy"}[*h.Healthy]
 	}
-	was, known := t.lastText[key]
-	t.lastText[key] = state + " " + health
-	oldState, oldHealth, _ := strings.Cut(was, " ")
-	if strings.HasPrefix(was, "to stop") {
-		oldState, oldHealth = "to stop", strings.TrimPrefix(was, "to stop ")
-	}
 	last, task := newestTaskEvent(a)
-	formatted := t.lastTaskEvent[a.ID]
-	t.lastTaskEvent[a.ID] = max(formatted, last.Time)
+	was, known := t.lastAlloc[a.ID]
+	t.lastAlloc[a.ID] = reportedAlloc{state, health, max(was.eventTime, last.Time)}
 	switch {
 	case !known && a.CreateIndex == a.ModifyIndex:
 		return describe(subject, fmt.Sprintf(" (%s) was placed", a.ID.Short()))
-	case oldState != state:
+	case was.state != state:
 		formatted := describe(subject, " "+allocState(a, state, last))
 		if state == "failed" {
 			formatted = formatted.notable(cluster.ConditionUnhealthy)
 		}
 		return formatted
-	case health != "" && oldHealth != health:
+	case health != "" && was.health != health:
 		return describe(subject, " is "+health)
-	case known && last.Time > formatted && last.DisplayMessage != "":
+	case known && last.Time > was.eventTime && last.DisplayMessage != "":
 		return describe(subject, fmt.Sprintf(": task %s: %s", task, last.DisplayMessage))
 	}
 	return FormattedEvent{}

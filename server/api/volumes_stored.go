@@ -3,6 +3,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -49,6 +50,16 @@ type VolumeOperation struct {
 	Bytes    int64     // of the volume's content, so far
 	Error    string    `json:",omitempty"`
 	Warning  string    `json:",omitempty"` // about files that were not restored
+
+	ErrorReason cluster.ErrorReason `json:",omitempty"` // read it with Err
+}
+
+// Err returns the error of an operation on a node of any release, or nil.
+func (o *VolumeOperation) Err() error {
+	if o.Error == "" {
+		return nil
+	}
+	return cmp.Or(o.ErrorReason, cluster.ResponseReason(nil, o.Error)).Errorf(cluster.CodeInternal, "%s", o.Error)
 }
 
 // Running reports whether the operation is in progress. o may be nil.

@@ -195,3 +195,14 @@ func TestPlanIsPostponedForOlderServers(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestRetryIgnoresTypedReasonsThatWereNotStored(t *testing.T) {
+	metric := cluster.AllocMetric{DimensionExhausted: map[string]int{"cpu": 1}}
+	stored := cluster.Evaluation{Status: cluster.EvalBlocked, FailedTGAllocs: map[string]cluster.AllocMetric{"web": metric}}
+	metric.PlacementReasons = map[string]cluster.PlacementReason{"cpu": {Code: cluster.PlacementExhausted, Detail: "cpu"}}
+	plan := cluster.Plan{Eval: stored}
+	plan.Eval.FailedTGAllocs = map[string]cluster.AllocMetric{"web": metric}
+	if !isNoopRetry(&plan, &stored) {
+		t.Error("isNoopRetry = false, want true")
+	}
+}

@@ -163,7 +163,7 @@ func (o *Operations) start(v cluster.Volume, state api.VolumeOperation, do func(
 		defer o.mu.Unlock()
 		delete(o.busy, v.ID)
 		if op.state.Finished, op.state.Warning, op.err = time.Now(), warning, err; err != nil {
-			op.state.Error = err.Error()
+			op.state.Error, op.state.ErrorReason = err.Error(), cluster.ReasonOf(err)
 		}
 		if !state.Restore {
 			o.written = append(o.written, writtenBackup{v.ID, state.Backup, err != nil})

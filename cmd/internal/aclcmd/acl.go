@@ -44,7 +44,7 @@ func aclBootstrap(app *cli.App) *cli.Command {
 			if secret == "" && cluster.CodeOf(err) == cluster.CodeInvalid { // already bootstrapped
 				return fmt.Errorf("%w: to create another token, run `cluster acl token create -type management` as root on a server", err)
 			}
-			if cluster.CodeOf(err) == cluster.CodeInvalid && err.Error() == "invalid acl token" {
+			if cluster.ReasonOf(err) == cluster.ErrorMalformedToken {
 				return fmt.Errorf("%w: expected a UUID, such as the output of `uuidgen`", err)
 			}
 			if err != nil {

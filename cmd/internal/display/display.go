@@ -23,11 +23,11 @@ func Reach(r cluster.Exposure) string {
 }
 
 // EvalDescription rewords the status description of an evaluation.
-func EvalDescription(description string) string {
-	if description == "somebody steered the deployment" {
+func EvalDescription(e *cluster.Evaluation) string {
+	if e.Reason() == cluster.StatusManualStep {
 		return "triggered by a manual change to the deployment"
 	}
-	return description
+	return e.StatusDescription
 }
 
 // CertificateSource names the origin of an ingress certificate.

@@ -10,8 +10,8 @@ import (
 func TestStoredValuesAreRewordedForDisplay(t *testing.T) {
 	eval := scheduler.Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{})
 	for _, c := range [][2]string{
-		{EvalDescription(eval.StatusDescription), "triggered by a manual change to the deployment"},
-		{EvalDescription("other"), "other"},
+		{EvalDescription(eval), "triggered by a manual change to the deployment"},
+		{EvalDescription(&cluster.Evaluation{StatusDescription: "other"}), "other"},
 		{Reach(cluster.ExposureHost), "this host"},
 		{Reach(cluster.ExposureLAN), "the LAN"},
 		{NetworkCheckName("packet rules"), "nftables"},

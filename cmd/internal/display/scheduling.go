@@ -4,7 +4,6 @@ package display
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -33,7 +32,7 @@ func GroupsWithoutNodes(job *cluster.Job, updates map[string]cluster.DesiredUpda
 
 // ExplainIndexMismatch adds to a modify index conflict the command that shows the current job.
 func ExplainIndexMismatch(err error, command string) error {
-	if err != nil && strings.Contains(err.Error(), "Enforcing job modify index") {
+	if cluster.ReasonOf(err) == cluster.ErrorJobModified {
 		return fmt.Errorf("%w; run `%s` to compare with the current job", err, command)
 	}
 	return err

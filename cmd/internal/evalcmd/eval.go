@@ -79,7 +79,7 @@ func Show(c *cli.Context, client *api.Client, id cluster.ID) error {
 	verbose := c.Bool("verbose")
 	c.Out.Pairs([]cli.Pair{
 		{Key: "ID", Value: termfmt.ID(e.ID, verbose)}, {Key: "Create Time", Value: c.Out.Timestamp(e.CreateTime)}, {Key: "Modify Time", Value: c.Out.Timestamp(e.ModifyTime)},
-		{Key: "Status", Value: e.Status}, {Key: "Status Description", Value: display.EvalDescription(e.StatusDescription)}, {Key: "Type", Value: e.Type}, {Key: "TriggeredBy", Value: e.TriggeredBy},
+		{Key: "Status", Value: e.Status}, {Key: "Status Description", Value: display.EvalDescription(e)}, {Key: "Type", Value: e.Type}, {Key: "TriggeredBy", Value: e.TriggeredBy},
 		{Key: "Job ID", Value: e.JobID}, {Key: "Namespace", Value: e.Namespace}, {Key: "Priority", Value: strconv.Itoa(e.Priority)},
 		{Key: "Placement Failures", Value: strconv.FormatBool(len(e.FailedTGAllocs) > 0)},
 		{Key: "Previous Eval", Value: termfmt.ID(e.PreviousEval, verbose)}, {Key: "Next Eval", Value: termfmt.ID(e.NextEval, verbose)},

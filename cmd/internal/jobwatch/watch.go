@@ -141,7 +141,7 @@ func reportResult(c *cli.Context, ctx context.Context, client *api.Client, s *mo
 	if v.Status == exitcode.OK {
 		return nil
 	}
-	back := s.Deployment != nil && s.Deployment.Status == cluster.DeploymentFailed && strings.Contains(s.Deployment.StatusDescription, cluster.RollingBack)
+	back := s.Deployment != nil && s.Deployment.Status == cluster.DeploymentFailed && s.Deployment.RollbackVersion() != nil
 	if !back && printDiagnosis(c, ctx, client, s) {
 		return &cli.ExitStatus{Status: v.Status}
 	}

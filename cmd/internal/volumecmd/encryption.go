@@ -73,10 +73,9 @@ func identities(c *cli.Context, backup string) (ids archive.Identities, err erro
 	return ids, nil
 }
 
-// withIdentityHint adds the remedy to an error that a missing or wrong identity causes. A node
-// returns only the text of an [archive.IdentityError].
+// withIdentityHint adds the remedy to an error that a missing or wrong identity causes.
 func withIdentityHint(err error) error {
-	if strings.Contains(err.Error(), "needs the age identity") {
+	if cluster.ReasonOf(err) == cluster.ErrorIdentityRequired {
 		return fmt.Errorf("%w: pass its file with -identity FILE", err)
 	}
 	return err

@@ -156,8 +156,8 @@ func awaitVolumeOperation(c *cli.Context, client *api.Client, v *cluster.Volume,
 		}
 		op = now
 	}
-	if op.Error != "" {
-		return nil, errors.New(op.Error)
+	if err := op.Err(); err != nil {
+		return nil, err
 	}
 	return op, nil
 }
