@@ -26,23 +26,23 @@ func TestAllocRunsAndStops(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), nil)
 		sleep(time.Second)
 		if got := w.running(); len(got) != 2 {
-			t.Fatalf("running: %v", got)
+			t.Fatalf("running: %v, want 2 tasks", got)
 		}
 		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientRunning {
-			t.Fatalf("status: %v", got.ClientStatus)
+			t.Fatalf("status: %v, want running", got.ClientStatus)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Second)
 		if got := w.known(); len(got) != 0 {
-			t.Errorf("left at the driver: %v", got)
+			t.Errorf("driver tasks = %v, want none", got)
 		}
 		got := w.alloc(a.ID)
 		if got.ClientStatus != cluster.ClientComplete {
-			t.Errorf("status: %v", got.ClientStatus)
+			t.Errorf("status: %v, want complete", got.ClientStatus)
 		}
 		want := "Received, Task Setup, Started, Killing, Terminated, Killed"
 		if s := taskState(t, got, "web"); eventTypes(s) != want || s.State != cluster.TaskDead || s.Failed || s.FinishedAt == 0 {
-			t.Errorf("web: %s, %+v", eventTypes(s), s)
+			t.Errorf("web: %s, %+v; want finished without failure after %s", eventTypes(s), s, want)
 		}
 	})
 }
@@ -56,8 +56,8 @@ func TestKillTimeoutAppliesWhenSignalFails(t *testing.T) {
 		asked        string
 	}{
 		{"an unknown signal", "SIGFOO", 0, 0, ""},
-		{"an engine that is away for a moment", "", 3, 3 * time.Second, ""},
-		{"an engine that stays away", "", 1000, 10 * time.Second, "none"},
+		{"engine briefly unreachable", "", 3, 3 * time.Second, ""},
+		{"engine stays unreachable", "", 1000, 10 * time.Second, "none"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTestEnv(t)
@@ -72,7 +72,7 @@ func TestKillTimeoutAppliesWhenSignalFails(t *testing.T) {
 			if c.ends > 0 {
 				sleep(c.ends - time.Second/2)
 				if len(w.running()) != 1 {
-					t.Errorf("%s: it has ended too early", c.name)
+					t.Errorf("%s: the task stopped too early", c.name)
 				}
 			}
 			sleep(2 * time.Second)
@@ -109,7 +109,7 @@ func TestNextAgentResendsStopSignal(t *testing.T) {
 		sleep(time.Second)
 		n.stop()
 		if strings.Contains(lastMessage.String(), "WARN") {
-			t.Errorf("the agent that ends says\n%s", &lastMessage)
+			t.Errorf("the stopping agent logged a warning:\n%s", &lastMessage)
 		}
 		n = w.start(0)
 		defer n.stop()
@@ -127,12 +127,12 @@ func TestServicesDeregisterBeforeStop(t *testing.T) {
 		edit   func(*cluster.Job)
 		before time.Duration // it is still running after this time
 	}{
-		{"others take over", func(j *cluster.Job) { j.TaskGroups[0].Count = 2 }, deregisterDelay - time.Millisecond},
-		{"the job gives more time", func(j *cluster.Job) {
+		{"other allocations take over", func(j *cluster.Job) { j.TaskGroups[0].Count = 2 }, deregisterDelay - time.Millisecond},
+		{"longer shutdown delay", func(j *cluster.Job) {
 			j.TaskGroups[0].Count, j.TaskGroups[0].ShutdownDelay = 2, 2*time.Second
 		}, 2*time.Second - time.Millisecond},
-		{"nobody takes over", func(*cluster.Job) {}, 0},
-		{"it has no service", func(j *cluster.Job) { j.TaskGroups[0].Count, j.TaskGroups[0].Services = 2, nil }, 0},
+		{"no allocation takes over", func(*cluster.Job) {}, 0},
+		{"no service", func(j *cluster.Job) { j.TaskGroups[0].Count, j.TaskGroups[0].Services = 2, nil }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTestEnv(t)
@@ -147,7 +147,7 @@ func TestServicesDeregisterBeforeStop(t *testing.T) {
 			if c.before > 0 {
 				sleep(c.before)
 				if passing := w.alloc(a.ID).Passing; passing != 0 || len(w.running()) != 2 || len(w.sentSignals()) != 0 {
-					t.Errorf("%s: passing %b, running %v, signals %v", c.name, passing, w.running(), w.sentSignals())
+					t.Errorf("%s: passing %b, running %v, signals %v; want 0, 2 tasks, no signals", c.name, passing, w.running(), w.sentSignals())
 				}
 			}
 			sleep(20 * time.Millisecond)
@@ -172,16 +172,16 @@ func TestTaskIsKilledAfterKillTimeout(t *testing.T) {
 		}, "web"), nil)
 		sleep(time.Second)
 		if got := w.alloc(a.ID).Passing; got != 1 {
-			t.Fatalf("passing: %b", got)
+			t.Fatalf("passing: %b, want 1", got)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(2 * time.Second)
 		if got := w.alloc(a.ID); got.Passing != 0 || got.ClientStatus != cluster.ClientRunning || len(w.sentSignals()) != 0 {
-			t.Fatalf("during the shutdown delay: passing %b, status %v, signals %v", got.Passing, got.ClientStatus, w.sentSignals())
+			t.Fatalf("during the shutdown delay: passing %b, status %v, signals %v; want 0, running, none", got.Passing, got.ClientStatus, w.sentSignals())
 		}
 		sleep(2 * time.Second)
 		if want := []string{a.ID.String() + "/web/1 SIGUSR1"}; !slices.Equal(w.sentSignals(), want) {
-			t.Fatalf("signals: %v", w.sentSignals())
+			t.Fatalf("signals: %v, want %v", w.sentSignals(), want)
 		}
 		sleep(28 * time.Second)
 		if len(w.running()) != 1 {
@@ -189,7 +189,7 @@ func TestTaskIsKilledAfterKillTimeout(t *testing.T) {
 		}
 		sleep(2 * time.Second)
 		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 {
-			t.Errorf("status %v, left %v", got.ClientStatus, w.known())
+			t.Errorf("status %v, left %v; want complete, none", got.ClientStatus, w.known())
 		}
 	})
 }
@@ -205,19 +205,19 @@ func TestRestartAttemptsAreExhausted(t *testing.T) {
 		got := w.alloc(a.ID)
 		web, side := taskState(t, got, "web"), taskState(t, got, "side")
 		if got.ClientStatus != cluster.ClientFailed || !web.Failed || web.Restarts != 3 || side.Failed || side.State != cluster.TaskDead {
-			t.Errorf("status %v, web %+v, side %+v", got.ClientStatus, web, side)
+			t.Errorf("status %v, web %+v, side %+v; want failed, web failed after 3 restarts, side stopped", got.ClientStatus, web, side)
 		}
 		if !strings.HasSuffix(eventTypes(web), "Restarting, Started, Terminated, Not Restarting") {
-			t.Errorf("web: %s", eventTypes(web))
+			t.Errorf("web: %s, want a restart followed by Not Restarting", eventTypes(web))
 		}
 		if want := "Received, Task Setup, Started, Sibling Task Failed, Killing, Terminated, Killed"; eventTypes(side) != want {
-			t.Errorf("side: %s", eventTypes(side))
+			t.Errorf("side: %s, want %s", eventTypes(side), want)
 		}
 		if text := side.Events[3].DisplayMessage(); text != `Task's sibling "web" failed` {
-			t.Errorf("side: %s", text)
+			t.Errorf("side: %s, want a message that sibling web failed", text)
 		}
 		if len(w.known()) != 0 {
-			t.Errorf("left: %v", w.known())
+			t.Errorf("driver tasks = %v, want none", w.known())
 		}
 	})
 }
@@ -243,7 +243,7 @@ func TestStartFailures(t *testing.T) {
 				got := w.alloc(a.ID)
 				web := taskState(t, got, "web")
 				if got.ClientStatus != cluster.ClientFailed || web.Restarts != c.restarts || !strings.HasSuffix(eventTypes(web), c.diary) {
-					t.Errorf("status %v, restarts %d, %s", got.ClientStatus, web.Restarts, eventTypes(web))
+					t.Errorf("status %v, restarts %d, %s; want failed, %d, suffix %q", got.ClientStatus, web.Restarts, eventTypes(web), c.restarts, c.diary)
 				}
 			})
 		})
@@ -259,7 +259,7 @@ func TestMissingDriverFailsTask(t *testing.T) {
 		sleep(time.Second)
 		web := taskState(t, w.alloc(a.ID), "web")
 		if !web.Failed || web.Events[2].DisplayMessage() != `start task: this node has no driver "warp"` {
-			t.Errorf("%+v", web.Events)
+			t.Errorf("events = %+v, want a failure about the missing driver", web.Events)
 		}
 	})
 }
@@ -274,13 +274,13 @@ func TestStopAbortsSlowStart(t *testing.T) {
 		sleep(time.Minute)
 		got := w.alloc(a.ID)
 		if web := taskState(t, got, "web"); got.ClientStatus != cluster.ClientPending || eventTypes(web) != "Received, Task Setup, Driver" {
-			t.Fatalf("status %v, %s", got.ClientStatus, eventTypes(web))
+			t.Fatalf("status %v, %s; want pending, with a Driver event last", got.ClientStatus, eventTypes(web))
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Second)
 		got = w.alloc(a.ID)
 		if web := taskState(t, got, "web"); got.ClientStatus != cluster.ClientComplete || web.Failed || len(w.known()) != 0 {
-			t.Errorf("status %v, %+v, left %v", got.ClientStatus, web, w.known())
+			t.Errorf("status %v, %+v, left %v; want complete, not failed, none left", got.ClientStatus, web, w.known())
 		}
 	})
 }
@@ -296,24 +296,24 @@ func TestUserRestartIsImmediateAndNotCounted(t *testing.T) {
 		sleep(time.Second)
 		for range 3 {
 			if !n.restart(a.ID) {
-				t.Fatal("the wish was refused")
+				t.Fatal("the restart request was rejected")
 			}
 			sleep(time.Second)
 		}
 		got := w.alloc(a.ID)
 		web := taskState(t, got, "web")
 		if got.ClientStatus != cluster.ClientRunning || web.Restarts != 3 || web.State != cluster.TaskRunning || len(w.running()) != 2 {
-			t.Errorf("status %v, web %+v, running %v", got.ClientStatus, web, w.running())
+			t.Errorf("status %v, web %+v, running %v; want running, 3 restarts, 2 tasks", got.ClientStatus, web, w.running())
 		}
 		if !strings.HasSuffix(eventTypes(web), "Restart Signaled, Killing, Terminated, Restarting, Started") {
-			t.Errorf("web: %s", eventTypes(web))
+			t.Errorf("web: %s, want the events of a signaled restart last", eventTypes(web))
 		}
 		n.stop()
 		next := w.start(0) // the next agent does not repeat the restart
 		defer next.stop()
 		sleep(time.Second)
 		if web := taskState(t, w.alloc(a.ID), "web"); web.Restarts != 3 || len(w.started()) != 8 {
-			t.Errorf("restarts %d, starts %v", web.Restarts, w.started())
+			t.Errorf("restarts %d, starts %v; want 3 restarts and 8 starts", web.Restarts, w.started())
 		}
 	})
 }
@@ -330,7 +330,7 @@ func TestBatchTaskCompletesOnSuccess(t *testing.T) {
 		sleep(time.Minute)
 		got := w.alloc(a.ID)
 		if work := taskState(t, got, "work"); got.ClientStatus != cluster.ClientComplete || work.Restarts != 1 || work.Failed {
-			t.Errorf("status %v, %+v", got.ClientStatus, work)
+			t.Errorf("status %v, %+v; want complete after 1 restart", got.ClientStatus, work)
 		}
 	})
 }
@@ -349,11 +349,11 @@ func TestReplacementWaitsForPreviousAlloc(t *testing.T) {
 		w.putAlloc(next, nil)
 		sleep(4 * time.Second)
 		if len(w.started()) != 1 {
-			t.Fatalf("starts: %v", w.started())
+			t.Fatalf("starts: %v, want 1", w.started())
 		}
 		sleep(2 * time.Second)
 		if got := w.running(); len(got) != 1 || !strings.HasPrefix(got[0], next.ID.String()) {
-			t.Errorf("running: %v", got)
+			t.Errorf("running: %v, want only the replacement", got)
 		}
 	})
 }
@@ -371,11 +371,11 @@ func TestTasksOutliveAgentUnlessStopTasks(t *testing.T) {
 		n = w.start(0, func(c *Config) { c.StopTasks = true })
 		sleep(time.Second)
 		if got := w.running(); len(got) != 1 || len(w.started()) != 1 {
-			t.Fatalf("running %v, starts %v", got, w.started())
+			t.Fatalf("running %v, starts %v; want 1 of each", got, w.started())
 		}
 		n.stop()
 		if len(w.known()) != 0 || w.alloc(a.ID).ClientStatus != cluster.ClientComplete {
-			t.Errorf("left %v, status %v", w.known(), w.alloc(a.ID).ClientStatus)
+			t.Errorf("left %v, status %v; want none, complete", w.known(), w.alloc(a.ID).ClientStatus)
 		}
 	})
 }
@@ -401,10 +401,10 @@ func TestOrphanedAllocIsStoppedAndRemoved(t *testing.T) {
 		defer n.stop()
 		sleep(time.Second)
 		if _, err := os.Stat(dir); !os.IsNotExist(err) {
-			t.Error("the directory is still there")
+			t.Error("the allocation directory was not removed")
 		}
 		if c := n.node.Counters(); c != (Counters{}) || len(w.known()) != 0 {
-			t.Errorf("%+v, left %v", c, w.known())
+			t.Errorf("counters %+v, driver tasks %v; want zero and none", c, w.known())
 		}
 	})
 }
@@ -425,20 +425,20 @@ func TestSlowGCBlocksNothing(t *testing.T) {
 		next := w.putAlloc(testAlloc(2, cluster.JobTypeService, nil, "web"), nil)
 		sleep(time.Second)
 		if len(w.running()) != 1 {
-			t.Errorf("while one is removed there run %v", w.running())
+			t.Errorf("running during GC = %v, want 1 task", w.running())
 		}
 		w.putAlloc(next, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(10 * time.Second)
 		if got := w.alloc(next.ID).ClientStatus; got != cluster.ClientComplete {
-			t.Errorf("while one is removed another that is to stop is %v", got)
+			t.Errorf("status of an allocation stopped during GC = %v, want complete", got)
 		}
 		if n.node.runner(large.ID) == nil {
-			t.Error("it was not being removed")
+			t.Error("the large allocation was removed too early")
 		}
 		close(removed)
 		sleep(time.Second)
 		if n.node.runner(large.ID) != nil {
-			t.Error("it is still there")
+			t.Error("the large allocation was not removed")
 		}
 	})
 }
@@ -459,14 +459,14 @@ func TestGCMaxAllocs(t *testing.T) {
 		}
 		sleep(time.Minute)
 		if c := n.node.Counters(); c != (Counters{Allocations: living + 3, Living: living}) {
-			t.Errorf("%+v", c)
+			t.Errorf("counters = %+v, want %d allocations, %d live", c, living+3, living)
 		}
 		if n.node.runner(cluster.ID{6, 15: 6}) == nil {
-			t.Error("the newest was removed")
+			t.Error("the newest allocation was removed")
 		}
 		sleep(time.Minute)
 		if len(w.started()) != living+6 {
-			t.Errorf("what was removed was started again: %v", w.started())
+			t.Errorf("a collected allocation was restarted: %v", w.started())
 		}
 	})
 }
@@ -480,7 +480,7 @@ func TestGCSparesRecentAllocs(t *testing.T) {
 		{79, time.Hour, false}, {80, time.Hour, true}, {94, gcMinAge - 1, false}, {94, gcMinAge, true}, {95, 0, true},
 	} {
 		if got := diskRequiresGC(c.use, 80, c.age); got != c.goes {
-			t.Errorf("%g %% used, ended %v ago: it goes: %v", c.use, c.age, got)
+			t.Errorf("%g %% used, stopped %v ago: diskRequiresGC = %v, want %v", c.use, c.age, got, c.goes)
 		}
 	}
 }
@@ -496,7 +496,7 @@ func TestGCSkipsAllocWithReaders(t *testing.T) {
 		read := n.node.withAlloc(func(*allocRunner, http.ResponseWriter, *http.Request) error {
 			sleep(2 * gcMinAge)
 			if n.node.runner(a.ID) == nil {
-				t.Error("it was removed while somebody read it")
+				t.Error("the allocation was removed while it had a reader")
 			}
 			return nil
 		})
@@ -507,7 +507,7 @@ func TestGCSkipsAllocWithReaders(t *testing.T) {
 		}
 		sleep(2 * time.Minute)
 		if n.node.runner(a.ID) != nil {
-			t.Error("it is still there")
+			t.Error("the allocation was not removed")
 		}
 	})
 }
@@ -531,7 +531,7 @@ func TestStatusSurvivesServerOutage(t *testing.T) {
 		sleep(10 * time.Second)
 		got := w.alloc(a.ID)
 		if work := taskState(t, got, "work"); got.ClientStatus != cluster.ClientFailed || len(work.Events) != 5 || work.Events[3].Details.ExitCode != 7 {
-			t.Errorf("status %v, %s", got.ClientStatus, eventTypes(work))
+			t.Errorf("status %v, %s; want failed, with 5 events and exit code 7", got.ClientStatus, eventTypes(work))
 		}
 	})
 }
@@ -556,10 +556,10 @@ func TestIdleNodeOnlySendsHeartbeats(t *testing.T) {
 		sleep(10 * time.Minute)
 		pointsLater, beatsLater := count()
 		if len(pointsLater) != len(points) { // no write, no report, no registration
-			t.Errorf("it did %v", pointsLater[len(points):])
+			t.Errorf("operations while idle = %v, want none", pointsLater[len(points):])
 		}
 		if beatsLater-beats != 600 {
-			t.Errorf("%d beats in 10 minutes", beatsLater-beats)
+			t.Errorf("%d heartbeats in 10 minutes, want 600", beatsLater-beats)
 		}
 	})
 }
@@ -580,11 +580,11 @@ func TestReportsAreBatchedAndPrompt(t *testing.T) {
 		defer w.mu.Unlock()
 		for _, a := range w.allocs {
 			if a.ClientStatus != cluster.ClientRunning {
-				t.Fatalf("%v after %v", a.ClientStatus, time.Since(start))
+				t.Fatalf("status = %v after %v, want running", a.ClientStatus, time.Since(start))
 			}
 		}
 		if w.reports > 3 {
-			t.Errorf("%d reports", w.reports)
+			t.Errorf("got %d reports, want at most 3", w.reports)
 		}
 	})
 }
@@ -607,7 +607,7 @@ func TestNodeRegistersFingerprint(t *testing.T) {
 			}
 		}
 		if self.Address() != "127.0.0.1" || self.NodeResources.Cpu.CpuShares < 100 || self.Schedulable().MemoryMB != 900 || self.ID.IsZero() {
-			t.Errorf("%+v", self)
+			t.Errorf("node = %+v, want an ID, 127.0.0.1, at least 100 MHz and 900 MB", self)
 		}
 		w.mu.Lock()
 		w.driver.Healthy, w.driver.HealthDescription = false, "engine away"
@@ -617,13 +617,13 @@ func TestNodeRegistersFingerprint(t *testing.T) {
 		all := w.registrations()
 		last := all[len(all)-1]
 		if last.Drivers["fake"].Healthy || last.Attributes["driver.fake"] != "" || last.ComputedClass == self.ComputedClass {
-			t.Errorf("%+v", last.Drivers)
+			t.Errorf("drivers = %+v, want fake unhealthy, without its attribute, and a new class", last.Drivers)
 		}
 		if len(all) != 3 { // at the start, after being marked down, and when the driver became unhealthy
-			t.Errorf("registered %d times", len(all))
+			t.Errorf("registered %d times, want 3", len(all))
 		}
 		if last.ID != self.ID {
-			t.Error("another ID")
+			t.Error("the node ID changed")
 		}
 	})
 }
@@ -641,10 +641,10 @@ func TestFailedDriverCallsAreRetried(t *testing.T) {
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
 		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 || len(w.started()) != 1 {
-			t.Errorf("status %v, left %v, starts %v", got.ClientStatus, w.known(), w.started())
+			t.Errorf("status %v, left %v, starts %v; want complete, none, 1 start", got.ClientStatus, w.known(), w.started())
 		}
 		if c := n.node.Counters(); c.DriverFailures != 9 {
-			t.Errorf("%+v", c)
+			t.Errorf("got %+v, want 9 driver failures", c)
 		}
 	})
 }
@@ -669,10 +669,10 @@ func TestNodeResyncsAfterServerRestore(t *testing.T) {
 		w.mu.Unlock()
 		sleep(10 * time.Second)
 		if a, b := w.alloc(a.ID), w.alloc(b.ID); a.ClientStatus != cluster.ClientRunning || b.ClientStatus != cluster.ClientComplete {
-			t.Errorf("%v, %v", a.ClientStatus, b.ClientStatus)
+			t.Errorf("got %v, %v; want running, complete", a.ClientStatus, b.ClientStatus)
 		}
 		if len(w.started()) != 3 || len(w.running()) != 1 {
-			t.Errorf("starts %v, running %v", w.started(), w.running())
+			t.Errorf("starts %v, running %v; want 3 starts and 1 running", w.started(), w.running())
 		}
 	})
 }
@@ -686,11 +686,11 @@ func TestInPlaceUpdateDoesNotRestart(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} })
 		sleep(9 * time.Second)
 		if got := w.alloc(a.ID).Health; got != cluster.HealthUnknown {
-			t.Fatalf("after 9 s: %v", got)
+			t.Fatalf("health after 9 s = %v, want unknown", got)
 		}
 		sleep(2 * time.Second)
 		if got := w.alloc(a.ID).Health; got != cluster.HealthHealthy {
-			t.Fatalf("after 11 s: %v", got)
+			t.Fatalf("health after 11 s = %v, want healthy", got)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) {
 			job := *a.Job
@@ -701,11 +701,11 @@ func TestInPlaceUpdateDoesNotRestart(t *testing.T) {
 		})
 		sleep(time.Second)
 		if got := w.alloc(a.ID); got.Passing != 1 || got.Health != cluster.HealthUnknown || len(w.started()) != 1 {
-			t.Fatalf("passing %b, health %v, starts %v", got.Passing, got.Health, w.started())
+			t.Fatalf("passing %b, health %v, starts %v; want 1, unknown, 1 start", got.Passing, got.Health, w.started())
 		}
 		sleep(10 * time.Second)
 		if got := w.alloc(a.ID).Health; got != cluster.HealthHealthy {
-			t.Errorf("after the update: %v", got)
+			t.Errorf("health after the update = %v, want healthy", got)
 		}
 	})
 }

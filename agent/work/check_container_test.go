@@ -24,7 +24,7 @@ func TestExtraHealthCheckRunsAreNotRetries(t *testing.T) {
 		t.Errorf("unhealthy after %v and %d runs, want after the regular runs at 30s, 40s and 50s", got, runs)
 	}
 	if until(cluster.CheckSuccess, cluster.CheckSuccess); h.wait(at) != h.interval {
-		t.Errorf("a healthy container is checked again after %v", h.wait(at))
+		t.Errorf("a healthy container is checked again after %v, want %v", h.wait(at), h.interval)
 	}
 	if got := until(cluster.CheckFailure, cluster.CheckFailure); got != 70*time.Second {
 		t.Errorf("unhealthy again at %v, want at the third failure", got)
@@ -59,11 +59,11 @@ func TestConfiguredHealthCheckGatesServiceAndDeployment(t *testing.T) {
 			}
 			sleep(10 * time.Second)
 			if a := w.alloc(id); a.Passing != c.passing || a.Health != c.health {
-				t.Errorf("%+v: passing %b, health %v", c, a.Passing, a.Health)
+				t.Errorf("%+v: passing %b, health %v; want %b, %v", c, a.Passing, a.Health, c.passing, c.health)
 			}
 			for _, s := range n.node.runner(id).checkStatuses() {
 				if !s.IsContainerHealth() || s.Status != c.status {
-					t.Errorf("%+v: reported as %+v", c, s)
+					t.Errorf("%+v: reported as %+v, want container health %v", c, s, c.status)
 				}
 			}
 		}

@@ -27,8 +27,8 @@ func TestCheckStatusThresholds(t *testing.T) {
 		{"at once", cluster.Check{}, "", "sfswf", "sfswf"},
 		{"passing after three", cluster.Check{SuccessBeforePassing: 3}, "", "ssfsssf", "ppfffsf"},
 		{"critical after three", cluster.Check{FailuresBeforeCritical: 3}, "passing", "ffsfffs", "sssssfs"},
-		{"a warning on the way", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 2}, "passing", "fffffs", "swfffs"},
-		{"a failure makes nothing better", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 1}, "critical", "fff", "ppf"},
+		{"warning before critical", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 2}, "passing", "fffffs", "swfffs"},
+		{"a failure never improves the status", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 1}, "critical", "fff", "ppf"},
 		{"a warning is a success", cluster.Check{SuccessBeforePassing: 2}, "", "sww", "pww"},
 		{"from a warning", cluster.Check{SuccessBeforePassing: 2, FailuresBeforeCritical: 2}, "warning", "sfsffss", "wwwwffs"},
 	} {
@@ -52,12 +52,12 @@ func TestCheckRestartAfterGrace(t *testing.T) {
 		restarts string // "!" marks a restart
 	}{
 		{"never", cluster.CheckRestart{}, "ffffff", "......"},
-		{"at the first", cluster.CheckRestart{Limit: 1}, "sfsff", ".!.!!"},
-		{"at the third in a row", cluster.CheckRestart{Limit: 3}, "ffsffffff", ".....!..!"},
-		{"after the grace", cluster.CheckRestart{Limit: 2, Grace: 35 * time.Second}, "ffffff", "....!."},
+		{"first failure", cluster.CheckRestart{Limit: 1}, "sfsff", ".!.!!"},
+		{"third consecutive failure", cluster.CheckRestart{Limit: 3}, "ffsffffff", ".....!..!"},
+		{"after the grace period", cluster.CheckRestart{Limit: 2, Grace: 35 * time.Second}, "ffffff", "....!."},
 		{"a warning", cluster.CheckRestart{Limit: 2}, "wfw", ".!."},
-		{"a warning that is ignored", cluster.CheckRestart{Limit: 2, IgnoreWarnings: true}, "wfwff", "....!"},
-		{"before there is an answer", cluster.CheckRestart{Limit: 1}, "ppf", "..!"},
+		{"ignored warning", cluster.CheckRestart{Limit: 2, IgnoreWarnings: true}, "wfwff", "....!"},
+		{"before the first result", cluster.CheckRestart{Limit: 1}, "ppf", "..!"},
 	} {
 		var state checkHistory
 		var restarts strings.Builder
@@ -80,7 +80,7 @@ func TestCheckIntervalsAreAligned(t *testing.T) {
 		for i := range 5 {
 			at += int64(alignInterval(at, time.Second))
 			if want := int64(i+1) * second; at != want {
-				t.Errorf("begun at %v it is asked at %v, want %v", start, time.Duration(at), time.Duration(want))
+				t.Errorf("started at %v: check runs at %v, want %v", start, time.Duration(at), time.Duration(want))
 			}
 			at += int64(20 * time.Millisecond) // response time
 		}
@@ -126,7 +126,7 @@ func TestCheckThresholdsControlPassing(t *testing.T) {
 		} {
 			sleep(step.after)
 			if got := w.alloc(a.ID).Passing; got != step.passing {
-				t.Fatalf("%+v: passing %b", step, got)
+				t.Fatalf("%+v: passing %b, want %b", step, got, step.passing)
 			}
 			if step.says != "" {
 				setResult(step.says)
@@ -155,10 +155,10 @@ func TestFailingCheckRestartsTask(t *testing.T) {
 		sleep(15 * time.Second)
 		got := taskState(t, w.alloc(a.ID), "web")
 		if want := "Received, Task Setup, Started, Restart Signaled, Killing, Terminated, Restarting, Started"; eventTypes(got) != want || got.Restarts != 1 {
-			t.Fatalf("web: %s, %d restarts", eventTypes(got), got.Restarts)
+			t.Fatalf("web: %s, %d restarts; want %s and 1 restart", eventTypes(got), got.Restarts, want)
 		}
 		if text := got.Events[3].DisplayMessage(); text != `Check "alive" of service "web" is failing: as it is told` {
-			t.Errorf("it is restarted for %q", text)
+			t.Errorf("restart reason = %q, want the failing check and its output", text)
 		}
 		if got := taskState(t, w.alloc(a.ID), "side"); got.Restarts != 0 {
 			t.Errorf("the other task is restarted: %s", eventTypes(got))

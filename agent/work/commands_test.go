@@ -56,26 +56,26 @@ func TestCommandsAreIdempotent(t *testing.T) {
 		for range 3 {
 			query("one")
 		}
-		done("asked three times", 1)
+		done("same request three times", 1)
 		n.stop()
 		n = w.start(0)
 		sleep(time.Second)
 		query("one")
-		done("asked another agent", 1)
+		done("repeated after an agent restart", 1)
 		query("two")
-		done("asked for another", 2)
+		done("different request ID", 2)
 		query("")
 		query("")
-		done("asked without a name", 4)
+		done("no request ID", 4)
 		sleep(time.Duration(commandRetention) + time.Second)
 		query("one")
-		done("asked when it is long forgotten", 5)
+		done("repeated after the ID expired", 5)
 		for i := range 2 * maxCommands {
 			n.sendCommand(t.Context(), strings.Repeat("x", i+1), a.ID.String()+"/signal", `{"Signal": "SIGUSR1"}`)
 		}
 		synctest.Wait()
 		if got := len(n.node.runner(a.ID).record().Commands); got != maxCommands {
-			t.Errorf("%d orders are remembered", got)
+			t.Errorf("%d commands are recorded, want %d", got, maxCommands)
 		}
 	})
 }
@@ -106,11 +106,11 @@ func TestCommandOutlivesRequest(t *testing.T) {
 			cut()
 		}()
 		if err := run.runCommandOnce(ctx, "one", work); err != context.Canceled {
-			t.Errorf("cut off: %v", err)
+			t.Errorf("canceled request: error = %v, want context.Canceled", err)
 		}
 		for range 2 { // during the command, and after it
 			if err := run.runCommandOnce(t.Context(), "one", work); cluster.CodeOf(err) != cluster.CodeInvalid || err.Error() != "no such signal" || times != 1 {
-				t.Errorf("again: %v, done %d times", err, times)
+				t.Errorf("retry: error %v, ran %d times; want \"no such signal\", once", err, times)
 			}
 			sleep(time.Second)
 		}
@@ -130,7 +130,7 @@ func TestCommandResultIsUnknownAfterCrash(t *testing.T) {
 		n.sendCommand(t.Context(), "one", a.ID.String()+"/signal", `{"Signal": "SIGHUP"}`)
 		<-n.done
 		if last := n.points[len(n.points)-1]; last != "after signal" {
-			t.Fatalf("it died at %q", last)
+			t.Fatalf("crashed at %q, want \"after signal\"", last)
 		}
 		n = w.start(0)
 		defer n.stop()
@@ -138,7 +138,7 @@ func TestCommandResultIsUnknownAfterCrash(t *testing.T) {
 		for range 2 {
 			code, text := n.sendCommand(t.Context(), "one", a.ID.String()+"/signal", `{"Signal": "SIGHUP"}`)
 			if code != http.StatusInternalServerError || !strings.Contains(text, "may or may not") || len(w.sentSignals()) != 1 {
-				t.Errorf("%d %s, sent %q", code, text, w.sentSignals())
+				t.Errorf("got %d %s, sent %q; want 500 \"may or may not\" and 1 signal", code, text, w.sentSignals())
 			}
 		}
 	})
@@ -158,25 +158,25 @@ func TestCommandIsRejectedIfJournalFails(t *testing.T) {
 			for path, body := range orders {
 				code, text := n.sendCommand(t.Context(), "one"+path, a.ID.String()+path, body)
 				if code != cluster.CodeRejected.Status() || !strings.Contains(text, "no space left on device") || !strings.Contains(text, "nothing was changed") {
-					t.Errorf("%s: %d %s", path, code, text)
+					t.Errorf("%s: %d %s, want a rejection about the full disk", path, code, text)
 				}
 			}
 			if code, text := n.sendCommand(t.Context(), "", a.ID.String()+"/restart", ""); code == http.StatusOK {
-				t.Errorf("without a name: %s", text)
+				t.Errorf("a request without an ID succeeded: %s", text)
 			}
 			sleep(10 * time.Second)
 		}
 		if len(w.running()) != 1 || len(w.started()) != 1 || len(w.sentSignals()) != 0 {
-			t.Errorf("running %v, begun %v, sent %v", w.running(), w.started(), w.sentSignals())
+			t.Errorf("running %v, starts %v, signals %v; want 1, 1, none", w.running(), w.started(), w.sentSignals())
 		}
 		if web := taskState(t, w.alloc(a.ID), "web"); web.State != cluster.TaskRunning || strings.Contains(eventTypes(web), "Restart") {
-			t.Errorf("the servers have %s", eventTypes(web))
+			t.Errorf("reported events = %s, want a running task with no restart", eventTypes(web))
 		}
 		w.diskFull.Store(false)
 		sleep(5 * time.Second)
 		for path, body := range orders {
 			if code, text := n.sendCommand(t.Context(), "one"+path, a.ID.String()+path, body); code != http.StatusOK {
-				t.Errorf("with room again, %s: %d %s", path, code, text)
+				t.Errorf("with free space, %s: got %d %s, want 200", path, code, text)
 			}
 			sleep(5 * time.Second)
 		}
@@ -185,12 +185,12 @@ func TestCommandIsRejectedIfJournalFails(t *testing.T) {
 		sleep(time.Second)
 		for path, body := range orders {
 			if code, text := n.sendCommand(t.Context(), "one"+path, a.ID.String()+path, body); code != http.StatusOK {
-				t.Errorf("again, %s: %d %s", path, code, text)
+				t.Errorf("repeated %s: got %d %s, want 200", path, code, text)
 			}
 		}
 		sleep(5 * time.Second)
 		if web := taskState(t, w.alloc(a.ID), "web"); web.Restarts != 1 || len(w.started()) != 2 {
-			t.Errorf("%d restarts, begun %v, sent %v", web.Restarts, w.started(), w.sentSignals())
+			t.Errorf("%d restarts, starts %v, signals %v; want 1 restart and 2 starts", web.Restarts, w.started(), w.sentSignals())
 		}
 	})
 }

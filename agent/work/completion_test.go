@@ -25,15 +25,15 @@ func TestOnlyOnFailureCompletesTheAllocation(t *testing.T) {
 	}
 	one := exit(newAllocRecord(a, false, "", 1).withStarted(0, 1).withStarted(1, 1), 0, 0, desiredState{})
 	if one.Tasks[0].State != cluster.TaskDead || one.Status != cluster.ClientRunning || one.Passing != 1 || one.Health != cluster.HealthUnknown || one.GoodSince == 0 {
-		t.Errorf("after one task exited: %+v", one)
+		t.Errorf("after one task exited: %+v, want running and passing, health undecided", one)
 	}
 	if r := exit(one, 1, 0, desiredState{}); !completed(r) || r.Health != cluster.HealthHealthy || r.Passing != 0 {
-		t.Errorf("after both exited: %+v", r)
+		t.Errorf("after both exited: %+v, want completed, healthy and not passing", r)
 	}
 	if r := exit(one, 1, 1, desiredState{}); r.Tasks[1].State != cluster.TaskPending {
-		t.Errorf("a task that failed is %v", r.Tasks[1].State)
+		t.Errorf("a task that failed is %v, want pending", r.Tasks[1].State)
 	}
 	if r := exit(one, 1, 0, desiredState{Stop: true}); r.Status != cluster.ClientComplete || completed(r) {
-		t.Errorf("after the node stopped a task: %+v", r)
+		t.Errorf("after the node stopped a task: %+v, want status complete but not completed()", r)
 	}
 }

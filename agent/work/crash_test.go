@@ -150,7 +150,7 @@ func TestRecoveryFromCrashAtAnyPoint(t *testing.T) {
 	t.Parallel()
 	points := runCrashScenario(t, 0, 0)
 	if len(points) < 60 {
-		t.Fatalf("only %d points: %v", len(points), points)
+		t.Fatalf("got %d crash points, want at least 60: %v", len(points), points)
 	}
 	for i := range points {
 		runCrashScenario(t, i+1, time.Duration(i%3)*2500*time.Millisecond)
@@ -178,7 +178,7 @@ func TestAllocStoppedDuringAgentDowntimeIsCleanedUp(t *testing.T) {
 			defer n.stop()
 			sleep(10 * time.Second)
 			if got := w.alloc(a.ID).ClientStatus; got != cluster.ClientComplete || len(w.known()) != 0 {
-				t.Errorf("killed at %d (%s): %v, left %v", dieAt, points[max(dieAt, 1)-1], got, w.known())
+				t.Errorf("killed at %d (%s): %v, left %v; want complete, none", dieAt, points[max(dieAt, 1)-1], got, w.known())
 			}
 		})
 	}
@@ -208,7 +208,7 @@ func TestTasksRestartAfterReboot(t *testing.T) {
 			got := w.alloc(a.ID)
 			web := taskState(t, got, "web")
 			if len(w.running()) != 1 || len(w.known()) != 1 || web.Restarts != 0 || got.ClientStatus != cluster.ClientRunning {
-				t.Errorf("killed at %d: runs %v, known %v, %d restarts, %v, %s", dieAt, w.running(), w.known(), web.Restarts, got.ClientStatus, eventTypes(web))
+				t.Errorf("killed at %d: running %v, known %v, %d restarts, %v, %s; want 1 running task, no restarts", dieAt, w.running(), w.known(), web.Restarts, got.ClientStatus, eventTypes(web))
 			}
 		})
 	}
@@ -239,10 +239,10 @@ func TestUnjournaledAttemptIsNotReused(t *testing.T) {
 		defer n.stop()
 		sleep(5 * time.Second)
 		if got := w.running(); len(got) != 1 || got[0] != a.ID.String()+"/web/3" || !slices.Equal(w.known(), got) {
-			t.Errorf("running %v, known %v", got, w.known())
+			t.Errorf("running %v, known %v; want only attempt 3", got, w.known())
 		}
 		if web := taskState(t, w.alloc(a.ID), "web"); web.Restarts != 1 || web.Failed {
-			t.Errorf("%+v", web)
+			t.Errorf("got %+v, want 1 restart and no failure", web)
 		}
 	})
 }
@@ -263,7 +263,7 @@ func TestExitDuringAgentDowntimeKeepsTimeAndCode(t *testing.T) {
 		work := taskState(t, w.alloc(a.ID), "work")
 		end := work.Events[len(work.Events)-2]
 		if end.Type != cluster.EventTerminated || end.Details.ExitCode != 42 || time.Unix(0, end.Time).Sub(start).Round(time.Second) != 10*time.Second {
-			t.Errorf("%s: %+v, %v", eventTypes(work), end, time.Unix(0, end.Time).Sub(start))
+			t.Errorf("%s: %+v, %v; want exit code 42 after 10s", eventTypes(work), end, time.Unix(0, end.Time).Sub(start))
 		}
 	})
 }
@@ -284,7 +284,7 @@ func TestUnobservedExitCountsAsFailure(t *testing.T) {
 		sleep(5 * time.Second)
 		work := taskState(t, w.alloc(a.ID), "work")
 		if work.Restarts != 1 || len(w.running()) != 1 {
-			t.Errorf("%s, running %v", eventTypes(work), w.running())
+			t.Errorf("got %s, running %v; want 1 restart and 1 running task", eventTypes(work), w.running())
 		}
 	})
 }

@@ -72,7 +72,7 @@ func TestStickyDiskIsReused(t *testing.T) {
 		wantFile(t, dir(first)+"/alloc/data/db", "data")             // it is still stopping
 		sleep(time.Minute)
 		if got := w.alloc(second.ID); got.ClientStatus != cluster.ClientRunning {
-			t.Fatalf("the second is %v: %s", got.ClientStatus, eventTypes(taskState(t, got, "web")))
+			t.Fatalf("second allocation is %v, want running: %s", got.ClientStatus, eventTypes(taskState(t, got, "web")))
 		}
 		wantFile(t, dir(second)+"/alloc/data/db", "data")
 		wantFile(t, dir(second)+"/web/local/app/state", "state")
@@ -130,7 +130,7 @@ func TestDiskMigratesFromOtherNode(t *testing.T) {
 		events := taskState(t, w.alloc(next.ID), "web").Events
 		if last := events[len(events)-1]; len(w.started()) != 0 || last.Details == nil || !strings.HasPrefix(last.Details.Message, "waiting for allocation") ||
 			last.Details.Cause != cluster.CauseWaitsForOther {
-			t.Fatalf("beside the old one: begun %v, %s", w.started(), eventMessages(events))
+			t.Fatalf("while the old allocation runs: starts %v, events %s; want no start and a waiting event", w.started(), eventMessages(events))
 		}
 		w.mu.Lock()
 		ended := *elsewhere
@@ -140,16 +140,16 @@ func TestDiskMigratesFromOtherNode(t *testing.T) {
 		w.putAlloc(testAlloc(7, cluster.JobTypeBatch, nil, "news"), nil)
 		sleep(time.Minute)
 		if got := w.alloc(next.ID); got.ClientStatus != cluster.ClientRunning || req != 2 {
-			t.Fatalf("it is %v after %d questions: %+v", got.ClientStatus, req, taskState(t, got, "web").Events)
+			t.Fatalf("status = %v after %d requests, want running after 2: %+v", got.ClientStatus, req, taskState(t, got, "web").Events)
 		}
 		dir := string(n.node.allocDir(next.ID))
 		wantFile(t, dir+"/alloc/data/db", strings.Repeat("data", 10000))
 		wantFile(t, dir+"/web/local/state", "state")
 		if target, err := os.Readlink(dir + "/web/local/etc"); err != nil || target != "/etc" {
-			t.Errorf("the link leads to %q: %v", target, err)
+			t.Errorf("link target = %q, %v; want /etc", target, err)
 		}
 		if _, err := os.Stat(dir + "/.arriving"); err == nil {
-			t.Error("what came is there twice")
+			t.Error("the staging directory was not removed")
 		}
 	})
 }
@@ -204,13 +204,13 @@ func TestAllocSnapshot(t *testing.T) {
 			return resp
 		}
 		if resp := query(); resp.Code == 200 || !strings.Contains(resp.Body.String(), "its tasks are still running") {
-			t.Errorf("while it runs: %d %s", resp.Code, resp.Body)
+			t.Errorf("running allocation: got %d %s, want a \"still running\" error", resp.Code, resp.Body)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
 		resp := query()
 		if resp.Code != 200 || bytes.Contains(resp.Body.Bytes(), []byte("secret")) {
-			t.Errorf("it has ended: %d, %d bytes", resp.Code, resp.Body.Len())
+			t.Errorf("stopped allocation: got %d, %d bytes; want 200 and no secrets", resp.Code, resp.Body.Len())
 		}
 		into := t.TempDir()
 		if err := allocfs.Unpack(resp.Body, into); err != nil {

@@ -29,7 +29,7 @@ func (f *fakeFence) Guard(_ context.Context, sent time.Duration, allocs map[clus
 		f.registered[id] = spec
 	}
 	if sent <= 0 {
-		panic("a lease without a time")
+		panic("lease without a duration")
 	}
 	return slices.Clone(f.expired), nil
 }
@@ -82,19 +82,19 @@ func TestHeartbeatsAreRelaxedOnlyWithoutFencedAllocs(t *testing.T) {
 		}
 		sleep(90 * time.Second)
 		if got := during(10 * time.Minute); got != 10 {
-			t.Errorf("%d heartbeats in 10 minutes without allocations", got)
+			t.Errorf("got %d heartbeats in 10 minutes without allocations, want 10", got)
 		}
 		w.putAlloc(testAlloc(1, cluster.JobTypeBatch, fencedJob, "web"), nil)
 		if got := during(10 * time.Second); got < 9 || len(w.running()) != 1 {
-			t.Errorf("%d heartbeats in 10 s with a fenced allocation, and %v run", got, w.running())
+			t.Errorf("%d heartbeats in 10 s with a fenced allocation, running %v; want at least 9, and 1 task", got, w.running())
 		}
 		if _, timeout := n.node.heartbeatTimes(); timeout != heartbeatTimeout {
-			t.Errorf("a heartbeat may take %v with a fenced allocation", timeout)
+			t.Errorf("heartbeat timeout with a fenced allocation = %v, want %v", timeout, heartbeatTimeout)
 		}
 		n.stop()
 		n = w.start(0, relaxed)
 		if got := during(10 * time.Second); got < 8 {
-			t.Errorf("%d heartbeats in the 10 s after a restart", got)
+			t.Errorf("got %d heartbeats in the 10 s after a restart, want at least 8", got)
 		}
 	})
 }
@@ -110,14 +110,14 @@ func TestFencedAllocIsKilledPermanently(t *testing.T) {
 			sleep(3 * time.Second)
 			spec, reported, before := f.lookup(a.ID)
 			if !reported || spec.After != time.Minute || !spec.Containers || len(w.running()) != 2 {
-				t.Fatalf("guarded %v as %+v, running %v", reported, spec, w.running())
+				t.Fatalf("fenced = %v with %+v, running %v; want a 1m container fence and 2 tasks", reported, spec, w.running())
 			}
 			if _, reported, _ := f.lookup(free.ID); reported {
-				t.Error("what needs no guard has one")
+				t.Error("an allocation that needs no fence has one")
 			}
 			sleep(3 * time.Second)
 			if _, _, calls := f.lookup(a.ID); calls < before+2 {
-				t.Errorf("%d renewals in 3 s", calls-before)
+				t.Errorf("got %d renewals in 3 s, want at least 2", calls-before)
 			}
 			w.setDown(!serversReachable)
 			sleep(2 * time.Second)
@@ -128,16 +128,16 @@ func TestFencedAllocIsKilledPermanently(t *testing.T) {
 			sleep(10 * time.Second)
 			got := w.alloc(a.ID)
 			if got.ClientStatus != cluster.ClientFailed || !strings.HasPrefix(got.Details().ClientDescription, "Killed: ") {
-				t.Errorf("status %v: %q; %s", got.ClientStatus, got.Details().ClientDescription, eventTypes(taskState(t, got, "web")))
+				t.Errorf("status %v: %q, want failed with \"Killed: \"; events: %s", got.ClientStatus, got.Details().ClientDescription, eventTypes(taskState(t, got, "web")))
 			}
 			if running := w.running(); len(running) != 1 {
-				t.Errorf("running: %v", running)
+				t.Errorf("running: %v, want 1 task", running)
 			}
 			if start := w.started(); slices.Contains(start, taskID(a.ID, "web", 2)) {
-				t.Errorf("it was begun again: %v", start)
+				t.Errorf("the fenced task was restarted: %v", start)
 			}
 			if _, reported, _ := f.lookup(a.ID); reported {
-				t.Error("what is over is guarded")
+				t.Error("a terminal allocation is still fenced")
 			}
 		})
 	}
@@ -151,7 +151,7 @@ func TestFencedAllocFailsWithoutFence(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, fencedJob, "web"), nil)
 		sleep(time.Minute)
 		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientFailed || len(w.started()) != 0 {
-			t.Errorf("status %v, begun %v", got.ClientStatus, w.started())
+			t.Errorf("status %v, starts %v; want failed, none", got.ClientStatus, w.started())
 		}
 	})
 }
@@ -188,7 +188,7 @@ func TestFencedAllocWaitsForAssignments(t *testing.T) {
 			defer n.stop()
 			sleep(5 * time.Second)
 			if start := w.started(); len(start) != 1 {
-				t.Errorf("started before the servers said what they want: %v", start)
+				t.Errorf("started before the assignments arrived: %v", start)
 			}
 			if lost {
 				w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
@@ -196,7 +196,7 @@ func TestFencedAllocWaitsForAssignments(t *testing.T) {
 			close(release)
 			sleep(5 * time.Second)
 			if start := w.started(); (len(start) == 1) != lost {
-				t.Errorf("lost %v, started: %v", lost, start)
+				t.Errorf("lost %v, started: %v; want 1 start only if lost", lost, start)
 			}
 		})
 	}
@@ -218,10 +218,10 @@ func TestFenceIsReconciledAfterRestart(t *testing.T) {
 		defer n.stop()
 		sleep(3 * time.Second)
 		if _, reported, _ := f.lookup(a.ID); !reported || len(w.running()) != 1 {
-			t.Errorf("guarded %v, running %v", reported, w.running())
+			t.Errorf("fenced = %v, running %v; want true, 1 task", reported, w.running())
 		}
 		if f.mu.Lock(); len(f.expired) != 0 {
-			t.Errorf("still fallen: %v", f.expired)
+			t.Errorf("expired fences = %v, want none", f.expired)
 		}
 		f.mu.Unlock()
 	})

@@ -758,7 +758,7 @@ func taskState(t *testing.T, a *cluster.Allocation, name string) cluster.TaskSta
 	if s := a.Task(name); s != nil {
 		return *s
 	}
-	t.Fatalf("allocation %s: nothing is known of task %q", a.ID, name)
+	t.Fatalf("allocation %s has no state for task %q", a.ID, name)
 	return cluster.TaskState{}
 }
 

@@ -35,7 +35,7 @@ func TestInterruptedServiceStartsAgain(t *testing.T) {
 		for _, code := range []int{0, 143} {
 			got := running.withExit(0, driver.Exit{Code: code, Interrupted: true}, stepInput{desiredState: desiredState{Stop: c.stop}, Now: 2}).Tasks[0]
 			if (got.State == cluster.TaskPending) != c.want || got.Restarts != 0 {
-				t.Errorf("%s, exit code %d: %v with %d restarts", name, code, got.State, got.Restarts)
+				t.Errorf("%s, exit code %d: %v with %d restarts; want pending = %v and no restarts", name, code, got.State, got.Restarts, c.want)
 			}
 		}
 	}

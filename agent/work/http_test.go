@@ -117,23 +117,23 @@ func TestRoutes(t *testing.T) {
 		response.Body.Close()
 		got = regexp.MustCompile(`,"Time":\d+`).ReplaceAll(got, nil)
 		if response.StatusCode != c.code || !strings.Contains(string(got), c.want) {
-			t.Errorf("%s %s: %d %s", c.method, c.path, response.StatusCode, got)
+			t.Errorf("%s %s: %d %s, want %d %q", c.method, c.path, response.StatusCode, got, c.code, c.want)
 		}
 		if kind := response.Header.Get("Content-Type"); c.code != 200 && kind != "text/plain; charset=utf-8" || strings.Contains(kind, "html") {
-			t.Errorf("%s %s: %s", c.method, c.path, kind)
+			t.Errorf("%s %s: content type = %s, want no HTML, and plain text for errors", c.method, c.path, kind)
 		}
 	}
 	if self := n.node.Self(); self.Meta["rack"] != "7" || self.ComputedClass != self.ComputeClass() {
-		t.Errorf("the node says %v of itself", self.Meta)
+		t.Errorf("node meta = %v, want rack 7 and an updated class", self.Meta)
 	}
 	if retry, err := readMeta(Config{Dir: n.node.config.Dir, Meta: map[string]string{"rack": "1", "disk": "ssd"}}); err != nil || fmt.Sprint(retry.Meta) != "map[disk:ssd rack:7]" {
-		t.Errorf("after a restart it has %v, %v", retry.Meta, err)
+		t.Errorf("meta after a restart = %v, %v; want disk:ssd rack:7", retry.Meta, err)
 	}
 	waitFor(t, "the task is restarted", func() bool { return len(n.running()) == 1 && strings.HasSuffix(n.running()[0], "/2") })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if want := id + "/web/1 SIGHUP"; w.signals[0] != want {
-		t.Errorf("signals %v", w.signals)
+		t.Errorf("signals %v, want %s first", w.signals, want)
 	}
 }
 
@@ -141,7 +141,7 @@ func waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(90 * time.Second); !holds(); timeutil.Sleep(t.Context(), time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("in vain: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
@@ -156,13 +156,13 @@ func TestLogFollowEndsWithTask(t *testing.T) {
 	defer response.Body.Close()
 	first := make([]byte, 12)
 	if _, err := io.ReadFull(response.Body, first); err != nil || string(first) != "hello\nworld\n" {
-		t.Fatalf("%q, %v", first, err)
+		t.Fatalf("got %q, %v; want the lines hello and world", first, err)
 	}
 	writeFileIn(t, string(n.node.allocDir(a.ID)), "alloc/logs/web.stdout.2", "late\n")
 	w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 	errTimeout, err := io.ReadAll(response.Body)
 	if err != nil || string(errTimeout) != "late\n" {
-		t.Errorf("%q, %v", errTimeout, err)
+		t.Errorf("got %q, %v; want the line \"late\"", errTimeout, err)
 	}
 }
 

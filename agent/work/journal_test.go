@@ -40,13 +40,13 @@ func TestJournalRoundTrip(t *testing.T) {
 		}
 	}
 	if info, err := os.Stat(j.path(a.ID)); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("mode %v, %v; want 0600", info.Mode(), err)
 	}
 	if err := errors.Join(j.remove(a.ID), j.remove(a.ID)); err != nil {
 		t.Error(err)
 	}
 	if got, _, _ := j.load(); len(got) != 0 {
-		t.Errorf("removed, but %v", got)
+		t.Errorf("records after removal = %v, want none", got)
 	}
 }
 
@@ -72,20 +72,20 @@ func TestCorruptJournalIsRenamed(t *testing.T) {
 	}
 	got, problems, err := j.load()
 	if err != nil || len(got) != 1 || len(problems) != 4 {
-		t.Fatalf("%d records, problems %v, %v", len(got), problems, err)
+		t.Fatalf("got %d records, problems %v, %v; want 1 record and 4 problems", len(got), problems, err)
 	}
 	if _, err := os.Stat(j.path(other) + ".bad"); err != nil {
 		t.Error(err)
 	}
 	if got, problems, err := j.load(); err != nil || len(got) != 1 || len(problems) != 0 {
-		t.Errorf("again: %d records, %v, %v", len(got), problems, err)
+		t.Errorf("second load: %d records, %v, %v; want 1 record and no problems", len(got), problems, err)
 	}
 	newer := bytes.Replace(text, []byte(`"Version":1`), []byte(`"Version":2`), 1)
 	if err := os.WriteFile(j.path(good.Alloc.ID), newer, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := j.load(); err == nil || !strings.Contains(err.Error(), "newer version") {
-		t.Errorf("a newer version: %v", err)
+		t.Errorf("load = %v, want a \"newer version\" error", err)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestNodeIDPersists(t *testing.T) {
 	}
 	second, err := open()
 	if err != nil || first.ID() != second.ID() || first.ID().IsZero() {
-		t.Errorf("%v, %v, %v", first.ID(), second.ID(), err)
+		t.Errorf("got %v, %v, %v; want the same non-zero ID twice", first.ID(), second.ID(), err)
 	}
 	if info, err := os.Stat(nodeIDFile(w.dir + "/client")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Error(info, err)
@@ -110,7 +110,7 @@ func TestNodeIDPersists(t *testing.T) {
 	}
 	os.WriteFile(nodeIDFile(w.dir+"/client"), []byte("nonsense"), 0o600)
 	if _, err := open(); err == nil || !strings.Contains(err.Error(), "restore the file") {
-		t.Errorf("a spoiled ID: %v", err)
+		t.Errorf("corrupt ID: error = %v, want \"restore the file\"", err)
 	}
 }
 
@@ -128,21 +128,21 @@ func TestFullDiskBlocksStarts(t *testing.T) {
 		const impediment = "journal cannot be written: no space left on device"
 		web := taskState(t, w.alloc(a.ID), "web")
 		if len(w.started()) != 0 || eventTypes(web) != "Received, Setup Failure" || web.Failed {
-			t.Fatalf("starts %v, %s", w.started(), eventTypes(web))
+			t.Fatalf("starts %v, %s; want no start and a non-fatal Setup Failure", w.started(), eventTypes(web))
 		}
 		if message := web.Events[1].DisplayMessage(); message != impediment+": the task starts once the journal is writable" {
-			t.Errorf("the task's diary says %q", message)
+			t.Errorf("event = %q, want one about the unwritable journal", message)
 		}
 		if all := w.registrations(); all[len(all)-1].Impediment != impediment {
-			t.Errorf("the node says %q", all[len(all)-1].Impediment)
+			t.Errorf("impediment = %q, want %q", all[len(all)-1].Impediment, impediment)
 		}
 		w.diskFull.Store(false)
 		sleep(5 * time.Second)
 		if web := taskState(t, w.alloc(a.ID), "web"); len(w.running()) != 1 || web.Restarts != 0 {
-			t.Errorf("running %v, %s", w.running(), eventTypes(web))
+			t.Errorf("running %v, %s; want 1 task and no restarts", w.running(), eventTypes(web))
 		}
 		if all := w.registrations(); len(all) != 3 || all[2].Impediment != "" {
-			t.Errorf("the node registered %d times, and says at last %q", len(all), all[len(all)-1].Impediment)
+			t.Errorf("%d registrations, last impediment %q; want 3, none", len(all), all[len(all)-1].Impediment)
 		}
 	})
 }
@@ -165,13 +165,13 @@ func TestHeartbeatContinuesWhileRegistrationFails(t *testing.T) {
 		before := beats()
 		sleep(time.Minute)
 		if later := beats(); later-before < 30 || len(w.registrations()) != 1 {
-			t.Errorf("%d beats in a minute, %d registrations", later-before, len(w.registrations()))
+			t.Errorf("%d heartbeats in a minute, %d registrations; want at least 30, and 1", later-before, len(w.registrations()))
 		}
 		w.diskFull.Store(false)
 		w.fail("register", 0)
 		sleep(10 * time.Second)
 		if all := w.registrations(); all[len(all)-1].Impediment != "" {
-			t.Errorf("the servers are left with %q", all[len(all)-1].Impediment)
+			t.Errorf("last registered impediment = %q, want none", all[len(all)-1].Impediment)
 		}
 	})
 }
@@ -195,7 +195,7 @@ func FuzzJournal(f *testing.F) {
 		state := allocState{allocRecord: r, Ops: make([]pendingOp, len(r.Tasks)), Now: 11}
 		for _, w := range []desiredState{{}, {Stop: true}} {
 			if s := nextStep(w, state); s.Task < 0 || s.Task >= max(len(r.Tasks), 1) {
-				t.Errorf("step for task %d of %d", s.Task, len(r.Tasks))
+				t.Errorf("task index %d is out of range for %d tasks", s.Task, len(r.Tasks))
 			}
 		}
 		r.allocUpdate()

@@ -36,34 +36,34 @@ func TestLifecycleStartAndStopOrder(t *testing.T) {
 		steps string // the next step of each task that has one
 	}{
 		{"the beginning", desiredState{}, "web=idle setup=idle proxy=idle notify=idle agent=idle clean=idle", "setup begins, proxy begins"},
-		{"the preparation runs", desiredState{}, "web=idle setup=runs proxy=runs notify=idle clean=idle", ""},
+		{"prestart task is running", desiredState{}, "web=idle setup=runs proxy=runs notify=idle clean=idle", ""},
 		{"the sidecar does not run yet", desiredState{}, "web=idle setup=gone proxy=starts", "proxy starts"},
-		{"all is prepared", desiredState{}, "web=idle db=idle setup=gone proxy=runs notify=idle agent=idle clean=idle", "web begins, db begins"},
-		{"the preparation failed", desiredState{}, "web=idle setup=failed proxy=runs notify=idle clean=idle", "web finishes, proxy ends, notify finishes"},
+		{"prestart tasks are done", desiredState{}, "web=idle db=idle setup=gone proxy=runs notify=idle agent=idle clean=idle", "web begins, db begins"},
+		{"prestart task failed", desiredState{}, "web=idle setup=failed proxy=runs notify=idle clean=idle", "web finishes, proxy ends, notify finishes"},
 		{"one main task runs", desiredState{}, "web=runs db=idle setup=gone notify=idle agent=idle", "db begins"},
 		{"the main tasks run", desiredState{}, "web=runs db=runs setup=gone notify=idle agent=idle clean=idle", "notify begins, agent begins"},
 		{"a main task is done, the other runs", desiredState{}, "web=gone db=runs notify=idle proxy=runs", "notify begins"},
 		{"the main tasks are done", desiredState{}, "web=gone proxy=runs notify=gone agent=runs clean=idle", "proxy ends, agent ends"},
-		{"the main tasks are done, and something is still to be told", desiredState{}, "web=gone proxy=runs notify=runs clean=idle", ""},
+		{"main tasks done, poststart task pending", desiredState{}, "web=gone proxy=runs notify=runs clean=idle", ""},
 		{"the main task is done, a sidecar waits for its restart", desiredState{}, "web=gone proxy=idle", "proxy finishes"},
 		{"a sidecar is gone while the main task waits for its restart", desiredState{}, "web=idle proxy=idle", "proxy begins"},
-		{"everything has ended", desiredState{}, "web=gone proxy=gone clean=idle", "clean begins"},
-		{"everything has ended, a task failed", desiredState{}, "web=failed proxy=gone clean=idle", "clean begins"},
-		{"everything has ended, and the allocation is to stop", desiredState{Stop: true}, "web=gone proxy=gone clean=idle", "clean begins"},
-		{"the same while another one goes", desiredState{Stop: true, Blocked: true}, "web=gone clean=idle", "clean begins"},
-		{"the same in a hurry", desiredState{Stop: true, Immediate: true}, "web=gone proxy=gone clean=idle", "clean finishes"},
-		{"it cleans up, and is to stop", desiredState{Stop: true}, "web=gone clean=runs", ""},
-		{"it cleans up, in a hurry", desiredState{Stop: true, Immediate: true}, "web=gone clean=runs", "clean ends"},
-		{"a task of two failed to clean up", desiredState{}, "web=gone clean=failed", ""},
-		{"it is to stop before anything ran", desiredState{Stop: true}, "web=idle setup=idle clean=idle", "web finishes, setup finishes"},
+		{"all tasks exited", desiredState{}, "web=gone proxy=gone clean=idle", "clean begins"},
+		{"all tasks exited, one failed", desiredState{}, "web=failed proxy=gone clean=idle", "clean begins"},
+		{"all tasks exited, stop requested", desiredState{Stop: true}, "web=gone proxy=gone clean=idle", "clean begins"},
+		{"all tasks exited, another allocation is stopping", desiredState{Stop: true, Blocked: true}, "web=gone clean=idle", "clean begins"},
+		{"all tasks exited, urgent stop", desiredState{Stop: true, Immediate: true}, "web=gone proxy=gone clean=idle", "clean finishes"},
+		{"poststop running, stop requested", desiredState{Stop: true}, "web=gone clean=runs", ""},
+		{"poststop running, urgent stop", desiredState{Stop: true, Immediate: true}, "web=gone clean=runs", "clean ends"},
+		{"one of two poststop tasks failed", desiredState{}, "web=gone clean=failed", ""},
+		{"stop requested before any task ran", desiredState{Stop: true}, "web=idle setup=idle clean=idle", "web finishes, setup finishes"},
 		{"nothing ever ran", desiredState{Stop: true}, "web=never setup=never clean=idle", "clean finishes"},
-		{"it is to stop", desiredState{Stop: true}, "web=runs proxy=runs notify=runs clean=idle", "web ends, proxy ends, notify ends"},
-		{"the main tasks end before their sidecars", desiredState{Stop: true}, "web=ends db=ends proxy=ends agent=ends clean=idle", "web signaled, db signaled"},
-		{"the sidecars end then", desiredState{Stop: true}, "web=gone db=gone proxy=ends agent=ends clean=idle", "proxy signaled, agent signaled"},
-		{"all at once in a hurry", desiredState{Stop: true, Immediate: true}, "lead=ends db=ends proxy=ends clean=idle", "lead signaled, db signaled, proxy signaled, clean finishes"},
-		{"the leader ends before all others", desiredState{Stop: true}, "lead=ends db=ends proxy=ends", "lead signaled"},
+		{"stop requested", desiredState{Stop: true}, "web=runs proxy=runs notify=runs clean=idle", "web ends, proxy ends, notify ends"},
+		{"main tasks stop before sidecars", desiredState{Stop: true}, "web=ends db=ends proxy=ends agent=ends clean=idle", "web signaled, db signaled"},
+		{"sidecars stop after main tasks", desiredState{Stop: true}, "web=gone db=gone proxy=ends agent=ends clean=idle", "proxy signaled, agent signaled"},
+		{"urgent stop of all tasks at once", desiredState{Stop: true, Immediate: true}, "lead=ends db=ends proxy=ends clean=idle", "lead signaled, db signaled, proxy signaled, clean finishes"},
+		{"the leader stops first", desiredState{Stop: true}, "lead=ends db=ends proxy=ends", "lead signaled"},
 		{"the leader is done", desiredState{}, "lead=gone db=runs proxy=runs notify=idle clean=idle", "db ends, proxy ends, notify finishes"},
-		{"another than the leader is done", desiredState{}, "lead=runs db=gone proxy=runs", ""},
+		{"a non-leader task is done", desiredState{}, "lead=runs db=gone proxy=runs", ""},
 		{"it makes ready: all at once, for nothing is started", desiredState{Standby: true}, "web=idle setup=idle clean=idle", "web begins, setup begins, clean begins"},
 	} {
 		var names []string
@@ -129,18 +129,18 @@ func TestLifecycleScenarios(t *testing.T) {
 		{"a leader", "side lead proxy", map[string]func(int) taskScript{"lead": brief}, true, 0,
 			"+proxy +side +lead -lead -side -proxy", cluster.ClientComplete, "All tasks have completed",
 			map[string]string{"side": "Started, Leader Task Dead, Killing, Terminated, Killed"}},
-		{"a preparation that fails", "web setup proxy clean", map[string]func(int) taskScript{"setup": fails, "clean": brief}, false, 0,
+		{"prestart task fails", "web setup proxy clean", map[string]func(int) taskScript{"setup": fails, "clean": brief}, false, 0,
 			"+proxy +setup -setup +setup -setup +setup -setup +setup -setup -proxy +clean -clean", cluster.ClientFailed, `Failed tasks: the prestart task "setup": Exit Code: 7`,
 			map[string]string{"web": "Received", "proxy": "Started, Sibling Task Failed, Killing, Terminated, Killed"}},
-		{"a cleaning that fails at first", "work clean", map[string]func(int) taskScript{"work": brief, "clean": func(attempt int) taskScript {
+		{"poststop task fails at first", "work clean", map[string]func(int) taskScript{"work": brief, "clean": func(attempt int) taskScript {
 			return taskScript{runFor: time.Second, exit: driver.Exit{Code: 2 - min(attempt, 2)}}
 		}}, true, 0, "+work -work +clean -clean +clean -clean", cluster.ClientComplete, "All tasks have completed", nil},
-		{"a sidecar that ends well is started again", "work proxy", map[string]func(int) taskScript{"work": func(int) taskScript { return taskScript{runFor: 5 * time.Second} },
+		{"sidecar restarts after a successful exit", "work proxy", map[string]func(int) taskScript{"work": func(int) taskScript { return taskScript{runFor: 5 * time.Second} },
 			"proxy": func(attempt int) taskScript {
 				return taskScript{runFor: 2 * time.Second * time.Duration(attempt*attempt)}
 			}}, true, 0,
 			"+proxy +work -proxy +proxy -work -proxy", cluster.ClientComplete, "All tasks have completed", nil},
-		{"one that is stopped while it prepares", "web setup clean", map[string]func(int) taskScript{"clean": brief}, false, time.Second,
+		{"stopped during prestart", "web setup clean", map[string]func(int) taskScript{"clean": brief}, false, time.Second,
 			"+setup -setup +clean -clean", cluster.ClientComplete, "All tasks have completed", map[string]string{"web": "Received"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -163,11 +163,11 @@ func TestLifecycleScenarios(t *testing.T) {
 				t.Errorf("%s:\n got %s\nwant %s", c.name, course, c.course)
 			}
 			if got.ClientStatus != c.status || got.Details().ClientDescription != c.says || len(w.known()) != 0 {
-				t.Errorf("%s: %v, %q, left %v", c.name, got.ClientStatus, got.Details().ClientDescription, w.known())
+				t.Errorf("%s: %v, %q, left %v; want %v, %q, none", c.name, got.ClientStatus, got.Details().ClientDescription, w.known(), c.status, c.says)
 			}
 			for task, end := range c.diaries {
 				if s := eventTypes(taskState(t, got, task)); !strings.HasSuffix(s, end) {
-					t.Errorf("%s: %s: %s", c.name, task, s)
+					t.Errorf("%s: %s: %s, want suffix %q", c.name, task, s, end)
 				}
 			}
 		})
@@ -196,7 +196,7 @@ func TestRestartAllKeepsLifecycleOrder(t *testing.T) {
 				want = "-proxy +proxy -web +setup -setup +web +notify -notify"
 			}
 			if got := strings.Join(w.timeline, " "); got != want || w.alloc(a.ID).ClientStatus != cluster.ClientRunning {
-				t.Errorf("all %v: %s", all, got)
+				t.Errorf("all %v: %s, want %s and a running allocation", all, got, want)
 			}
 		}
 	})
@@ -217,11 +217,11 @@ func TestHealthWithLifecycleHooks(t *testing.T) {
 		}, "web", "setup", "proxy", "notify", "agent", "clean"), func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} })
 		sleep(29 * time.Second)
 		if got := w.alloc(a.ID); got.Health != cluster.HealthUnknown || got.Passing != 1 {
-			t.Errorf("before its time: %v, passing %b", got.Health, got.Passing)
+			t.Errorf("before min_healthy_time: %v, passing %b; want unknown, 1", got.Health, got.Passing)
 		}
 		sleep(3 * time.Second)
 		if got := w.alloc(a.ID); got.Health != cluster.HealthHealthy {
-			t.Errorf("%v", got.Health)
+			t.Errorf("health = %v, want healthy", got.Health)
 		}
 	})
 }
@@ -245,12 +245,12 @@ func TestStandbyPreparesAllTasks(t *testing.T) {
 		w.putAlloc(next, nil)
 		sleep(5 * time.Second)
 		if got := w.alloc(next.ID); !got.Ready() || len(w.started()) != 1 {
-			t.Errorf("ready %v, begun %v: %s", got.Ready(), w.started(), eventTypes(taskState(t, got, "web")))
+			t.Errorf("ready %v, starts %v; want true, 1 start; events: %s", got.Ready(), w.started(), eventTypes(taskState(t, got, "web")))
 		}
 		w.putAlloc(next, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(5 * time.Second)
 		if got := w.alloc(next.ID); got.ClientStatus != cluster.ClientComplete || len(w.started()) != 1 {
-			t.Errorf("%v, begun %v", got.ClientStatus, w.started())
+			t.Errorf("status %v, starts %v; want complete, 1 start", got.ClientStatus, w.started())
 		}
 	})
 }
@@ -285,7 +285,7 @@ func TestLifecycleOrderSurvivesCrashes(t *testing.T) {
 			}
 			name := fmt.Sprintf("killed at %d (%s), away %v", dieAt, points[max(dieAt, 1)-1], away)
 			if got := w.alloc(a.ID).ClientStatus; got != cluster.ClientComplete || len(w.known()) != 0 {
-				t.Errorf("%s: %v, left %v", name, got, w.known())
+				t.Errorf("%s: %v, left %v; want complete, none", name, got, w.known())
 			}
 			at := func(what string) int { return slices.Index(w.timeline, what) }
 			for _, order := range []string{"+setup -setup +lead", "-setup +side", "+proxy +lead", "+proxy +side", "+lead +notify", "+side +notify", "-lead -side", "-side -proxy", "-proxy +clean", "-notify +clean", "+clean -clean"} {
@@ -297,7 +297,7 @@ func TestLifecycleOrderSurvivesCrashes(t *testing.T) {
 				}
 			}
 			if len(w.timeline) != 12 {
-				t.Errorf("%s: something ran twice: %v", name, w.timeline)
+				t.Errorf("%s: timeline = %v, want 12 entries", name, w.timeline)
 			}
 		})
 	}

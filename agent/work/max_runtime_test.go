@@ -21,12 +21,12 @@ func TestMaxRunDuration(t *testing.T) {
 		defer n.stop()
 		sleep(29 * time.Minute)
 		if len(w.running()) != 1 {
-			t.Fatalf("it ended too early: %s", eventTypes(taskState(t, w.alloc(a.ID), "long")))
+			t.Fatalf("the task stopped too early: %s", eventTypes(taskState(t, w.alloc(a.ID), "long")))
 		}
 		sleep(2 * time.Minute)
 		got := w.alloc(a.ID)
 		if len(w.known()) != 0 || got.ClientStatus != cluster.ClientComplete || got.Details().ClientDescription != "allocation exceeded max_run_duration" {
-			t.Errorf("%v, %q, %s", got.ClientStatus, got.Details().ClientDescription, eventTypes(taskState(t, got, "long")))
+			t.Errorf("got %v, %q, %s; want complete because of max_run_duration", got.ClientStatus, got.Details().ClientDescription, eventTypes(taskState(t, got, "long")))
 		}
 	})
 }
@@ -58,7 +58,7 @@ func TestTaskPausesOutsideSchedule(t *testing.T) {
 		at(17, 29, "log shop")
 		at(17, 31, "log")
 		if got := taskState(t, w.alloc(a.ID), "shop"); got.State != cluster.TaskPending || got.Failed {
-			t.Errorf("at rest: %+v", got)
+			t.Errorf("paused task = %+v, want pending and not failed", got)
 		}
 		at(24+9, 1, "log shop")
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
@@ -73,10 +73,10 @@ func TestPausedAllocIsHealthy(t *testing.T) {
 	a.DeploymentID = cluster.ID{5}
 	r, next := newAllocRecord(a, false, "boot", second).applyTimeLimits(second)
 	if want := int64(9 * time.Hour); next != want || !r.Tasks[0].Paused || r.Tasks[0].Due != want {
-		t.Errorf("looked at again at %s, %+v", time.Duration(next), r.Tasks[0])
+		t.Errorf("next evaluation at %s, task %+v; want paused until 9h", time.Duration(next), r.Tasks[0])
 	}
 	if got, _ := r.withDerivedState(second).decideHealth(true, int64(time.Minute)); got.Health != cluster.HealthHealthy {
-		t.Errorf("health %v", got.Health)
+		t.Errorf("health %v, want healthy", got.Health)
 	}
 }
 
@@ -90,11 +90,11 @@ func TestPoststopTimeout(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, withLifecycleHooks, "work", "clean"), nil)
 		sleep(59 * time.Minute)
 		if len(w.running()) != 1 {
-			t.Fatalf("it ended too early: %s", eventTypes(taskState(t, w.alloc(a.ID), "clean")))
+			t.Fatalf("the task stopped too early: %s", eventTypes(taskState(t, w.alloc(a.ID), "clean")))
 		}
 		sleep(2 * time.Minute)
 		if got := taskState(t, w.alloc(a.ID), "clean"); len(w.known()) != 0 || !got.Failed || got.Restarts != 0 {
-			t.Errorf("%v left, %s", w.known(), eventTypes(got))
+			t.Errorf("driver tasks %v, events %s; want none, and a failure without restarts", w.known(), eventTypes(got))
 		}
 	})
 }
@@ -111,10 +111,10 @@ func TestReorderedTasksUpdateInPlace(t *testing.T) {
 		a = w.putAlloc(a, func(a *cluster.Allocation) { a.Job = next })
 		sleep(5 * time.Second)
 		if rec := n.node.runner(a.ID).record(); rec.Alloc.Job.Version != 1 || len(w.started()) != 2 {
-			t.Errorf("version %d, begun %v", rec.Alloc.Job.Version, w.started())
+			t.Errorf("version %d, starts %v; want version 1 and 2 starts", rec.Alloc.Job.Version, w.started())
 		}
 		if got := w.alloc(a.ID).TaskStates; len(got) != 2 {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want 2 task states", got)
 		}
 		n.stop()
 		n = w.start(0)
@@ -122,7 +122,7 @@ func TestReorderedTasksUpdateInPlace(t *testing.T) {
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(10 * time.Second)
 		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 || len(w.started()) != 2 {
-			t.Errorf("%v, left %v, begun %v", got.ClientStatus, w.known(), w.started())
+			t.Errorf("status %v, left %v, starts %v; want complete, none, 2 starts", got.ClientStatus, w.known(), w.started())
 		}
 	})
 }

@@ -125,31 +125,31 @@ func TestAllocNetworkLifecycle(t *testing.T) {
 		sleep(3 * time.Second)
 		spec := n.specs[a.ID]
 		if want := []network.Port{{Port: 20001, To: 8080}, {Port: 20002, To: 20002}}; spec.Closed || !slices.Equal(spec.Ports, want) {
-			t.Errorf("the network asked for is %+v", spec)
+			t.Errorf("network spec = %+v, want it open with ports %v", spec, want)
 		}
 		for _, task := range []string{"a", "b"} {
 			got := n.taskNetworks[task]
 			if got.Namespace != "/net/"+a.ID.Short() || got.Hostname != "web-0" {
-				t.Errorf("task %s was given %+v", task, got)
+				t.Errorf("network of task %s = %+v, want the allocation's namespace and hostname web-0", task, got)
 			}
 			if hosts := n.hostsFiles[task]; !strings.Contains(hosts, "\n10.200.0.7 web-0\nfd00::7 web-0\n") || !strings.HasPrefix(hosts, "127.0.0.1 localhost\n") {
-				t.Errorf("the hosts file of task %s is %q", task, hosts)
+				t.Errorf("the hosts file of task %s is %q, want localhost and both addresses of web-0", task, hosts)
 			}
 			if text, err := os.ReadFile(got.Resolv); err != nil || string(text) != "nameserver 169.254.1.1\nsearch example.test\n" {
-				t.Errorf("the file resolv.conf of task %s is %q, %v", task, text, err)
+				t.Errorf("resolv.conf of task %s = %q, %v; want 169.254.1.1 and example.test", task, text, err)
 			}
 		}
 		status := w.alloc(a.ID).NetworkStatus
 		if status == nil || status.Address != "10.200.0.7" || status.AddressIPv6 != "fd00::7" || status.InterfaceName != "eth0" {
-			t.Errorf("the servers were told %+v", status)
+			t.Errorf("reported network = %+v, want 10.200.0.7 and fd00::7 on eth0", status)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(10 * time.Second)
 		if len(n.joined()) != 0 || len(n.driverNetworks) != 0 {
-			t.Errorf("the network is still there: %v, %v", n.specs, n.driverNetworks)
+			t.Errorf("the network was not removed: %v, %v", n.specs, n.driverNetworks)
 		}
 		if _, err := os.Stat(n.taskNetworks["a"].Hosts); !os.IsNotExist(err) {
-			t.Errorf("the hosts file is still there: %v", err)
+			t.Errorf("the hosts file was not removed: %v", err)
 		}
 	})
 }
@@ -171,7 +171,7 @@ func TestNetworkSetupIsRetried(t *testing.T) {
 		n.mu.Unlock()
 		sleep(time.Minute)
 		if spec := n.specs[a.ID]; len(w.running()) != 1 || !spec.Closed {
-			t.Errorf("there run %v in the network %+v", w.running(), spec)
+			t.Errorf("running %v in network %+v, want 1 task in a closed network", w.running(), spec)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 		served := n.specs[a.ID].Exposed
 		n.mu.Unlock()
 		if len(served) != 1 || served[0].Path != "/new" || len(w.started()) != 1 {
-			t.Errorf("paths are %v after the starts %v", served, w.started())
+			t.Errorf("paths are %v after the starts %v, want only /new and 1 start", served, w.started())
 		}
 		other := testAlloc(2, "service", withNetworkMode(cluster.NetworkBridge), "a")
 		other.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20003, To: 8080}, {Label: "same", Value: 20004}}
@@ -216,7 +216,7 @@ func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 		served = n.specs[other.ID].Exposed
 		n.mu.Unlock()
 		if len(served) != 1 || served[0].Path != "/new" {
-			t.Errorf("what changed during the first start is served at %v", served)
+			t.Errorf("paths after an update during the first start = %v, want only /new", served)
 		}
 		w.putAlloc(other, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		a = w.putAlloc(a, settings("/newest"))
@@ -224,7 +224,7 @@ func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(5 * time.Minute)
 		if all := n.joined(); len(all) != 0 {
-			t.Errorf("there are networks of %v", all)
+			t.Errorf("remaining networks = %v, want none", all)
 		}
 	})
 }
@@ -249,7 +249,7 @@ func TestLineBreakInMetaFailsTask(t *testing.T) {
 				}, "web"), nil)
 				sleep(3 * time.Second)
 				if state := taskState(t, w.alloc(a.ID), "web"); len(w.started()) != 0 || !state.Failed {
-					t.Errorf("%v started; events: %s", w.started(), eventTypes(state))
+					t.Errorf("starts = %v, want none and a failed task; events: %s", w.started(), eventTypes(state))
 				}
 			})
 		})
@@ -279,7 +279,7 @@ func TestTasksWaitForNamesAndInheritHostDNS(t *testing.T) {
 				j.TaskGroups[0].Networks = []cluster.Network{{Mode: cluster.NetworkBridge, DNS: dns}}
 			}, "a"), func(*cluster.Allocation) {})
 			if sleep(3 * time.Second); len(w.started()) != 0 {
-				t.Error("the task started before the names were known")
+				t.Error("the task started before the service names were known")
 			}
 			sleep(5 * time.Second)
 			if text, err := os.ReadFile(n.taskNetworks["a"].Resolv); string(text) != want {

@@ -151,18 +151,18 @@ trap 'echo bye; exit 0' TERM; while :; do sleep 0.01; done`}
 	}
 	logs := func() string { return fetch("logs/" + a.ID.String() + "?task=web&type=stdout&plain=true") }
 	hello := fmt.Sprintf("from job on n1, %d\n", port)
-	waitFor(t, "it says hello", func() bool { return logs() == hello })
-	waitFor(t, "it makes a file", func() bool { return fetch("cat/"+a.ID.String()+"?path=alloc/data/made") == "x\n" })
-	waitFor(t, "it makes another", func() bool { return fetch("cat/"+a.ID.String()+"?path=web/local/own") == "y\n" })
+	waitFor(t, "the task prints hello", func() bool { return logs() == hello })
+	waitFor(t, "the task creates a file", func() bool { return fetch("cat/"+a.ID.String()+"?path=alloc/data/made") == "x\n" })
+	waitFor(t, "the task creates a second file", func() bool { return fetch("cat/"+a.ID.String()+"?path=web/local/own") == "y\n" })
 	response, err := http.Post(server.URL+"/v1/client/allocation/"+a.ID.String()+"/restart", "", nil)
 	if err != nil || response.StatusCode != http.StatusOK {
 		t.Fatal(response, err)
 	}
 	response.Body.Close()
-	waitFor(t, "it was restarted", func() bool { return logs() == hello+"bye\n"+hello })
+	waitFor(t, "the task has restarted", func() bool { return logs() == hello+"bye\n"+hello })
 	w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-	waitFor(t, "it has stopped", func() bool { return w.alloc(a.ID).ClientStatus == cluster.ClientComplete })
+	waitFor(t, "the task has stopped", func() bool { return w.alloc(a.ID).ClientStatus == cluster.ClientComplete })
 	if got := logs(); !strings.HasSuffix(got, "bye\n") {
-		t.Errorf("%q", got)
+		t.Errorf("logs = %q, want \"bye\" last", got)
 	}
 }

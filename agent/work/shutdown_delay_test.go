@@ -30,7 +30,7 @@ func TestStopWithoutShutdownDelayStillRunsPoststopTasks(t *testing.T) {
 				sleep(time.Minute)
 			}
 			if len(w.sentSignals()) != 0 {
-				t.Fatalf("signals before the request: %v", w.sentSignals())
+				t.Fatalf("signals before the request: %v, want none", w.sentSignals())
 			}
 			w.putAlloc(a, func(a *cluster.Allocation) {
 				a.DesiredStatus = cluster.DesiredStop
@@ -38,7 +38,7 @@ func TestStopWithoutShutdownDelayStillRunsPoststopTasks(t *testing.T) {
 			})
 			sleep(time.Second)
 			if want := []string{a.ID.String() + "/cleanup/1"}; !slices.Equal(w.running(), want) || len(w.sentSignals()) != 1 {
-				t.Errorf("already waiting %v: running %v, signals %v", alreadyWaiting, w.running(), w.sentSignals())
+				t.Errorf("already waiting %v: running %v, signals %v; want %v and 1 signal", alreadyWaiting, w.running(), w.sentSignals(), want)
 			}
 		})
 	}
@@ -54,11 +54,11 @@ func TestEvictionLimitsShutdownDelay(t *testing.T) {
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredEvict })
 		sleep(cluster.MaxEvictionDelay - time.Second)
 		if len(w.sentSignals()) != 0 {
-			t.Fatalf("signals during the delay: %v", w.sentSignals())
+			t.Fatalf("signals during the delay: %v, want none", w.sentSignals())
 		}
 		sleep(2 * time.Second)
 		if len(w.sentSignals()) != 1 {
-			t.Errorf("signals after the delay: %v", w.sentSignals())
+			t.Errorf("signals after the delay: %v, want 1", w.sentSignals())
 		}
 	})
 }

@@ -32,7 +32,7 @@ func TestReplacementWaitsInStandby(t *testing.T) {
 			sleep(time.Minute)
 			got := w.alloc(next.ID)
 			if len(w.started()) != 2 || len(w.known()) != 2 || got.ClientStatus != cluster.ClientPending || !got.Ready() {
-				t.Fatalf("%s: starts %v, known %v, status %v, %s", moment, w.started(), w.known(), got.ClientStatus, eventTypes(taskState(t, got, "web")))
+				t.Fatalf("%s: starts %v, known %v, status %v, %s; want 2 tasks and a pending, ready replacement", moment, w.started(), w.known(), got.ClientStatus, eventTypes(taskState(t, got, "web")))
 			}
 			n.stop()
 			n = w.start(0)
@@ -45,7 +45,7 @@ func TestReplacementWaitsInStandby(t *testing.T) {
 		w.putAlloc(next, nil)
 		sleep(4 * time.Second)
 		if len(w.started()) != 2 {
-			t.Fatalf("started beside what ends: %v", w.started())
+			t.Fatalf("the replacement started while the old allocation was stopping: %v", w.started())
 		}
 		sleep(2 * time.Second)
 		got := w.alloc(next.ID)
@@ -53,7 +53,7 @@ func TestReplacementWaitsInStandby(t *testing.T) {
 			t.Errorf("status %v, %s, want %s", got.ClientStatus, eventTypes(taskState(t, got, "web")), want)
 		}
 		if running := w.running(); len(running) != 2 || !strings.HasPrefix(running[0], next.ID.String()) {
-			t.Errorf("running: %v", running)
+			t.Errorf("running: %v, want the replacement's 2 tasks", running)
 		}
 	})
 }
@@ -73,10 +73,10 @@ func TestFailedStandbyLeavesOldAllocRunning(t *testing.T) {
 			got := w.alloc(next.ID)
 			web := taskState(t, got, "web")
 			if got.ClientStatus != cluster.ClientFailed || got.Ready() || !strings.HasSuffix(eventTypes(web), "Driver Failure, Not Restarting") {
-				t.Errorf("%v: status %v, %s", err, got.ClientStatus, eventTypes(web))
+				t.Errorf("%v: status %v, %s; want a driver failure without a restart", err, got.ClientStatus, eventTypes(web))
 			}
 			if running := w.running(); len(running) != 1 || len(w.started()) != 1 || len(w.sentSignals()) != 0 {
-				t.Errorf("%v: running %v, starts %v, signals %v", err, running, w.started(), w.sentSignals())
+				t.Errorf("%v: running %v, starts %v, signals %v; want 1, 1, none", err, running, w.started(), w.sentSignals())
 			}
 		})
 	}
@@ -97,7 +97,7 @@ func TestStandbyAllocCanBeStopped(t *testing.T) {
 			w.putAlloc(next, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 			sleep(time.Second)
 			if got := w.alloc(next.ID); got.ClientStatus != cluster.ClientComplete || len(w.started()) != 1 || len(w.running()) != 1 {
-				t.Errorf("%v: status %v, starts %v, running %v", takes, got.ClientStatus, w.started(), w.running())
+				t.Errorf("%v: status %v, starts %v, running %v; want complete, 1, 1", takes, got.ClientStatus, w.started(), w.running())
 			}
 		})
 	}

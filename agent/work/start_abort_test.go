@@ -44,7 +44,7 @@ func TestAbortedStartIsDestroyedByNextAgent(t *testing.T) {
 		defer second.stop()
 		sleep(time.Minute)
 		if got := w.alloc(a.ID).ClientStatus; got != cluster.ClientComplete {
-			t.Errorf("it is %v", got)
+			t.Errorf("status = %v, want complete", got)
 		}
 	})
 }

@@ -53,7 +53,7 @@ func (l *replacementChain) replace(here bool) {
 		case <-l.n.done: // the agent is down
 		default:
 			if l.rand.IntN(4) == 0 {
-				l.logf("the agent is started anew")
+				l.logf("agent restarts")
 				l.n.stop()
 				l.n = l.start(0)
 			}
@@ -89,7 +89,7 @@ func (l *replacementChain) randomStep() {
 		sleep(away)
 		l.n = l.start(0)
 	case what < 10:
-		l.logf("the servers come or go")
+		l.logf("server availability changes")
 		l.setDown(l.rand.IntN(2) == 0)
 	case what < 11 && l.alloc(l.newest) != nil:
 		l.logf("%s takes another version in place", l.newest)
@@ -129,7 +129,7 @@ func (l *replacementChain) restoreSnapshot() {
 // checkExclusive fails if two allocations of the chain run at once.
 func (l *replacementChain) checkExclusive() {
 	if running := l.running(); len(running) > 1 {
-		l.t.Errorf("two instances on one directory: %v\n%s", running, strings.Join(l.history, "\n"))
+		l.t.Errorf("two allocations use one directory: %v\n%s", running, strings.Join(l.history, "\n"))
 	}
 }
 
@@ -155,12 +155,12 @@ func TestReplacementChainRunsOneAtOnce(t *testing.T) {
 			l.replace(true)
 			sleep(2 * time.Minute)
 			if got := l.running(); len(got) != 1 || !strings.HasPrefix(got[0], l.newest.String()) {
-				t.Errorf("seed %d: in the end %v run, wanted is %s\n%s", seed, got, l.newest, strings.Join(l.history, "\n"))
+				t.Errorf("seed %d: running at the end = %v, want %s\n%s", seed, got, l.newest, strings.Join(l.history, "\n"))
 			}
 			l.saveSnapshot()
 			for id, a := range l.snapshots[len(l.snapshots)-1].allocs {
 				if id != l.newest && !a.ClientStatus.Terminal() {
-					t.Errorf("seed %d: in the end the servers take %s for %s\n%s", seed, id, a.ClientStatus, strings.Join(l.history, "\n"))
+					t.Errorf("seed %d: final status of %s = %s, want terminal\n%s", seed, id, a.ClientStatus, strings.Join(l.history, "\n"))
 				}
 			}
 			l.n.stop()
@@ -185,7 +185,7 @@ func TestStatusIsResentInNewEpoch(t *testing.T) {
 		w.putAlloc(testAlloc(2, cluster.JobTypeService, nil, "other"), nil)
 		sleep(time.Second)
 		if got := w.alloc(a.ID).ClientStatus; got != cluster.ClientRunning {
-			t.Errorf("the servers take for %s what runs", got)
+			t.Errorf("reported status = %s, want running", got)
 		}
 	})
 }
@@ -219,10 +219,10 @@ func TestMustWaitFor(t *testing.T) {
 		edit func(*cluster.Allocation)
 		want bool
 	}{
-		{"the same instance", func(a *cluster.Allocation) { a.Ports = nil }, true},
+		{"same allocation index", func(a *cluster.Allocation) { a.Ports = nil }, true},
 		{"another instance", func(a *cluster.Allocation) { a.Index, a.Ports = 2, nil }, false},
-		{"another instance with its port", func(a *cluster.Allocation) { a.Index = 2 }, true},
-		{"the group has another name now", func(a *cluster.Allocation) {
+		{"another index with the same port", func(a *cluster.Allocation) { a.Index = 2 }, true},
+		{"renamed group", func(a *cluster.Allocation) {
 			a.Ports, a.TaskGroup, a.Index = nil, "h", 0
 			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Name = "h" }, "db").Job
 		}, true},
@@ -250,7 +250,7 @@ func TestMustWaitFor(t *testing.T) {
 		a.Index, a.Ports = 1, slices.Clone(before.Ports)
 		c.edit(a)
 		if got := mustWaitFor(a, before); got != c.want {
-			t.Errorf("%s: %v", c.name, got)
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
@@ -267,16 +267,16 @@ func TestIsStopping(t *testing.T) {
 		want  bool
 	}{
 		{"runs", []taskRecord{task(reasonNone)}, false},
-		{"is started anew", []taskRecord{task(reasonRestart)}, false},
-		{"was asked to end", []taskRecord{dead, task(reasonStop)}, true},
-		{"has a task that goes on", []taskRecord{task(reasonStop), task(reasonNone)}, false},
-		{"has not begun", []taskRecord{idle}, false},
+		{"is restarting", []taskRecord{task(reasonRestart)}, false},
+		{"was signaled to stop", []taskRecord{dead, task(reasonStop)}, true},
+		{"has a running task", []taskRecord{task(reasonStop), task(reasonNone)}, false},
+		{"has not started", []taskRecord{idle}, false},
 	} {
 		for i := range c.tasks {
 			c.tasks[i].Name = []string{"db", "side"}[i]
 		}
 		if got := (allocRecord{Alloc: testAlloc(1, cluster.JobTypeService, nil, "db", "side"), Tasks: c.tasks}).isStopping(); got != c.want {
-			t.Errorf("one that %s goes: %v", c.name, got)
+			t.Errorf("allocation that %s: isStopping = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
@@ -296,6 +296,6 @@ func TestStoppingAllocsAreAppliedFirst(t *testing.T) {
 		got += fmt.Sprint(slices.Index(all, a) + 1)
 	}
 	if got != "4213" {
-		t.Errorf("they are taken in the order %s", got)
+		t.Errorf("order = %s, want 4213", got)
 	}
 }

@@ -28,8 +28,8 @@ func TestDecideRestart(t *testing.T) {
 		{"first failure", fail, restartWindow{Start: 100}, attemptOutcome{}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 1}}},
 		{"jitter", fail, restartWindow{Start: 100}, attemptOutcome{}, 200, 1, restartDecision{Action: restartAgain, Delay: 5 * time.Second, Window: restartWindow{100, 1}}},
 		{"second failure", fail, restartWindow{100, 1}, attemptOutcome{}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 2}}},
-		{"one too many", fail, restartWindow{100, 2}, attemptOutcome{}, 200, 0, restartDecision{Action: restartFail, Window: restartWindow{100, 3}}},
-		{"one too many, a new window", fail, restartWindow{100, 2}, attemptOutcome{}, 100 + 10*second, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100 + 10*second, 1}}},
+		{"attempts exhausted", fail, restartWindow{100, 2}, attemptOutcome{}, 200, 0, restartDecision{Action: restartFail, Window: restartWindow{100, 3}}},
+		{"attempts exhausted, new interval", fail, restartWindow{100, 2}, attemptOutcome{}, 100 + 10*second, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100 + 10*second, 1}}},
 		{"never started", fail, restartWindow{}, attemptOutcome{}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{200, 1}}},
 		{"delay mode", slow, restartWindow{second, 2}, attemptOutcome{}, 3 * second, 1, restartDecision{Action: restartAgain, Delay: 8 * time.Second, Window: restartWindow{second, 3}}},
 		{"a service that succeeds", fail, restartWindow{100, 0}, attemptOutcome{Success: true}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 1}}},
@@ -42,7 +42,7 @@ func TestDecideRestart(t *testing.T) {
 	} {
 		got := decideRestart(c.policy, c.window, c.o, c.now, c.jitter)
 		if (got.Reason == "") != (got.Action == restartNone) {
-			t.Errorf("%s: reason %q", c.name, got.Reason)
+			t.Errorf("%s: reason %q, want a reason unless the action is restartNone", c.name, got.Reason)
 		}
 		got.Reason = ""
 		if got != c.want {
@@ -76,38 +76,38 @@ func TestNextStep(t *testing.T) {
 	}{
 		{"new", desiredState{}, []taskRecord{{}}, nil, false, step{Action: actNewAttempt}},
 		{"new, unwanted", desiredState{Stop: true}, []taskRecord{{}}, nil, false, step{Action: actFinish}},
-		{"new, held back", desiredState{Blocked: true}, []taskRecord{{}}, nil, false, step{}},
-		{"new, but nothing can be written", desiredState{}, []taskRecord{{}}, nil, true, step{}},
+		{"new, blocked", desiredState{Blocked: true}, []taskRecord{{}}, nil, false, step{}},
+		{"new, journal unwritable", desiredState{}, []taskRecord{{}}, nil, true, step{}},
 		{"waits for its restart", desiredState{}, []taskRecord{{Due: ms(5)}}, nil, false, step{Until: ms(5)}},
 		{"the restart is due", desiredState{}, []taskRecord{{Due: ms(0)}}, nil, false, step{Action: actNewAttempt}},
-		{"on record as begun", desiredState{}, []taskRecord{starting}, nil, false, step{Action: actStart}},
+		{"start journaled", desiredState{}, []taskRecord{starting}, nil, false, step{Action: actStart}},
 		{"being started", desiredState{}, []taskRecord{starting}, []pendingOp{acting}, false, step{}},
-		{"being started, unwanted", desiredState{Stop: true}, []taskRecord{starting}, []pendingOp{acting}, false, step{Action: actAbort}},
-		{"being started, told to give up", desiredState{Stop: true}, []taskRecord{starting}, []pendingOp{{Acting: true, Aborting: true}}, false, step{}},
-		{"on record as begun, unwanted", desiredState{Stop: true}, []taskRecord{starting}, nil, false, step{Action: actDestroy}},
-		{"runs, nobody looks", desiredState{}, []taskRecord{running}, nil, false, step{Action: actWatch}},
-		{"runs, looking failed", desiredState{}, []taskRecord{running}, []pendingOp{{WatchAt: ms(9)}}, false, step{Until: ms(9)}},
+		{"starting, stop requested", desiredState{Stop: true}, []taskRecord{starting}, []pendingOp{acting}, false, step{Action: actAbort}},
+		{"starting, abort requested", desiredState{Stop: true}, []taskRecord{starting}, []pendingOp{{Acting: true, Aborting: true}}, false, step{}},
+		{"start journaled, stop requested", desiredState{Stop: true}, []taskRecord{starting}, nil, false, step{Action: actDestroy}},
+		{"running, not watched", desiredState{}, []taskRecord{running}, nil, false, step{Action: actWatch}},
+		{"running, watch failed", desiredState{}, []taskRecord{running}, []pendingOp{{WatchAt: ms(9)}}, false, step{Until: ms(9)}},
 		{"runs", desiredState{}, []taskRecord{running}, []pendingOp{watching}, false, step{}},
 		{"runs, unwanted", desiredState{Stop: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
-		{"runs, unwanted and in a hurry", desiredState{Stop: true, Immediate: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: now}},
-		{"leaves the service list", desiredState{Stop: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Until: ms(5)}},
-		{"leaves the service list, in a hurry", desiredState{Stop: true, Immediate: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
-		{"has left it", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
-		{"is being asked to end", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, 0)}, []pendingOp{both}, false, step{}},
-		{"was asked to end", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, ms(7))}, []pendingOp{watching}, false, step{Until: ms(7)}},
-		{"does not end", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, now)}, []pendingOp{watching}, false, step{Action: actDestroy}},
-		{"a user restarts it", desiredState{}, []taskRecord{ending(reasonRestart, now, 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
-		{"a user restarts it, then it is unwanted", desiredState{Stop: true}, []taskRecord{ending(reasonRestart, now, ms(7))}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
+		{"running, urgent stop", desiredState{Stop: true, Immediate: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: now}},
+		{"deregistering", desiredState{Stop: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Until: ms(5)}},
+		{"deregistering, urgent stop", desiredState{Stop: true, Immediate: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
+		{"deregistered", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
+		{"stop signal in flight", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, 0)}, []pendingOp{both}, false, step{}},
+		{"stop signal sent", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, ms(7))}, []pendingOp{watching}, false, step{Until: ms(7)}},
+		{"ignores the stop signal", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, now)}, []pendingOp{watching}, false, step{Action: actDestroy}},
+		{"user restart", desiredState{}, []taskRecord{ending(reasonRestart, now, 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
+		{"user restart, then stop requested", desiredState{Stop: true}, []taskRecord{ending(reasonRestart, now, ms(7))}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
 		{"its sibling failed", desiredState{}, []taskRecord{dead(true), running}, []pendingOp{{}, watching}, false, step{Action: actBeginStop, Task: 1, Reason: reasonSibling, SignalAt: ms(1000)}},
 		{"its sibling is done", desiredState{}, []taskRecord{dead(false), running}, []pendingOp{{}, watching}, false, step{}},
-		{"its sibling failed before it began", desiredState{}, []taskRecord{dead(true), {}}, nil, false, step{Action: actFinish, Task: 1}},
+		{"sibling failed before the start", desiredState{}, []taskRecord{dead(true), {}}, nil, false, step{Action: actFinish, Task: 1}},
 		{"ended", desiredState{}, []taskRecord{ended}, nil, false, step{Action: actDestroy}},
-		{"ended, not on disk", desiredState{}, []taskRecord{ended}, nil, true, step{}},
-		{"ended, being destroyed", desiredState{}, []taskRecord{ended}, []pendingOp{acting}, false, step{}},
-		{"ended, destroying failed", desiredState{}, []taskRecord{ended}, []pendingOp{{RetryAt: ms(3)}}, false, step{Until: ms(3)}},
+		{"exited, not journaled", desiredState{}, []taskRecord{ended}, nil, true, step{}},
+		{"exited, being destroyed", desiredState{}, []taskRecord{ended}, []pendingOp{acting}, false, step{}},
+		{"exited, destroy failed", desiredState{}, []taskRecord{ended}, []pendingOp{{RetryAt: ms(3)}}, false, step{Until: ms(3)}},
 		{"all over", desiredState{}, []taskRecord{dead(false), dead(false)}, nil, false, step{}},
-		{"the earliest counts", desiredState{}, []taskRecord{{Due: ms(9)}, {Due: ms(2)}, {Due: ms(5)}}, nil, false, step{Until: ms(2)}},
-		{"one waits, another acts", desiredState{}, []taskRecord{{Due: ms(9)}, ended}, nil, false, step{Action: actDestroy, Task: 1}},
+		{"earliest deadline wins", desiredState{}, []taskRecord{{Due: ms(9)}, {Due: ms(2)}, {Due: ms(5)}}, nil, false, step{Until: ms(2)}},
+		{"one task waits, another proceeds", desiredState{}, []taskRecord{{Due: ms(9)}, ended}, nil, false, step{Action: actDestroy, Task: 1}},
 	} {
 		a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 			j.TaskGroups[0].ShutdownDelay = 2 * time.Second
@@ -158,29 +158,29 @@ func TestHealth(t *testing.T) {
 		{"long enough", nil, 20, cluster.HealthHealthy, 0},
 		{"a check fails", fails, 30, cluster.HealthUnknown, 70},
 		{"a check fails for too long", fails, 70, cluster.HealthUnhealthy, 0},
-		{"a check that does not count fails", func(r *allocRecord) { *r = r.withCheckResult(r.checks()[1].id, cluster.CheckFailure) }, 20, cluster.HealthHealthy, 0},
-		{"only the tasks count", func(r *allocRecord) {
+		{"an ignored check fails", func(r *allocRecord) { *r = r.withCheckResult(r.checks()[1].id, cluster.CheckFailure) }, 20, cluster.HealthHealthy, 0},
+		{"task states only", func(r *allocRecord) {
 			fails(r)
 			r.Alloc = testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Update.HealthCheck = cluster.HealthCheckTaskStates }, "a", "b")
 			r.Alloc.DeploymentID = cluster.ID{5}
 		}, 20, cluster.HealthHealthy, 0},
-		{"a task ended", func(r *allocRecord) { *r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 12 * second}) }, 20, cluster.HealthUnknown, 70},
-		{"a task failed for good", func(r *allocRecord) {
+		{"a task exited", func(r *allocRecord) { *r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 12 * second}) }, 20, cluster.HealthUnknown, 70},
+		{"a task failed permanently", func(r *allocRecord) {
 			*r = r.withStartFailure(0, cluster.EventDriverFailure, cluster.EventDetails{Message: "no"}, true, stepInput{Now: 12 * second})
 		}, 13, cluster.HealthUnhealthy, 0},
-		{"a task runs again", func(r *allocRecord) {
+		{"a task restarted", func(r *allocRecord) {
 			*r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 12 * second}).withDerivedState(12*second).withDestroyed(0).withNewAttempt(0, 13*second).withStarted(0, 13*second)
 			*r = r.withCheckResult(r.checks()[0].id, cluster.CheckSuccess).withDerivedState(13 * second)
 		}, 20, cluster.HealthUnknown, 23},
-		{"an image takes its time", func(r *allocRecord) { r.Tasks[1].Tried, r.Tasks[1].Stage = 0, stageStarting }, 1000, cluster.HealthUnknown, 0},
+		{"slow image pull", func(r *allocRecord) { r.Tasks[1].Tried, r.Tasks[1].Stage = 0, stageStarting }, 1000, cluster.HealthUnknown, 0},
 		{"no deployment", func(r *allocRecord) {
 			r.Alloc = testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Migrate.MinHealthyTime = 15 * time.Second }, "a", "b")
 		}, 20, cluster.HealthUnknown, 25},
-		{"no deployment, and only the tasks count", func(r *allocRecord) {
+		{"no deployment, task states only", func(r *allocRecord) {
 			fails(r)
 			r.Alloc = testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Migrate.HealthCheck = cluster.HealthCheckTaskStates }, "a", "b")
 		}, 20, cluster.HealthHealthy, 0},
-		{"no deployment, and nothing that migrates", func(r *allocRecord) { r.Alloc = testAlloc(1, cluster.JobTypeSystem, nil, "a", "b") }, 20, cluster.HealthUnknown, 0},
+		{"no deployment or migration", func(r *allocRecord) { r.Alloc = testAlloc(1, cluster.JobTypeSystem, nil, "a", "b") }, 20, cluster.HealthUnknown, 0},
 		{"decided before", func(r *allocRecord) { r.Health = cluster.HealthHealthy; fails(r) }, 100, cluster.HealthHealthy, 0},
 		{"another deployment takes it over", func(r *allocRecord) {
 			a := *r.Alloc
@@ -195,11 +195,11 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%s: %v, again at %d s, want %v at %d s", c.name, got.Health, next/second, c.want, c.next)
 		}
 		if (got.HealthTime == c.now*second) != (c.want != r.Health) {
-			t.Errorf("%s: decided at %d s", c.name, got.HealthTime/second)
+			t.Errorf("%s: health time = %d s, want it updated only when health changes", c.name, got.HealthTime/second)
 		}
 	}
 	if got, _ := healthyRecord(nil).decideHealth(false, 20*second); got.Health != cluster.HealthUnknown {
-		t.Error("decided by what nobody has seen")
+		t.Error("health was decided before the tasks were observed")
 	}
 }
 
@@ -213,26 +213,26 @@ func TestPassing(t *testing.T) {
 	r := newAllocRecord(a, false, "boot", 1)
 	bits := func(r allocRecord) uint64 { return r.withDerivedState(2).Passing }
 	if got := bits(r); got != 0 {
-		t.Errorf("before the start: %b", got)
+		t.Errorf("before the start: %b, want 0", got)
 	}
 	r = r.withNewAttempt(1, 1).withStarted(1, 1)
 	if got := bits(r); got != 0b100 {
-		t.Errorf("only the second runs: %b", got)
+		t.Errorf("only the second runs: %b, want 100", got)
 	}
 	r = r.withNewAttempt(0, 1).withStarted(0, 1)
 	if got := bits(r); got != 0b110 {
-		t.Errorf("both run: %b", got)
+		t.Errorf("both run: %b, want 110", got)
 	}
 	r = r.withCheckResult(r.checks()[0].id, cluster.CheckSuccess)
 	if got := bits(r); got != 0b111 {
-		t.Errorf("the check passes: %b", got)
+		t.Errorf("the check passes: %b, want 111", got)
 	}
 	if got := bits(r.withShutdown(0, reasonRestart, 5, 2)); got != 0b100 {
-		t.Errorf("the first is to end: %b", got)
+		t.Errorf("first task stopping: %b, want 100", got)
 	}
 	r = r.withExit(0, driver.Exit{}, stepInput{Now: 3}).withDerivedState(3)
 	if r.Passing != 0b100 || len(r.Checks) != 0 {
-		t.Errorf("the first ended: %b, %v", r.Passing, r.Checks)
+		t.Errorf("first task exited: %b, %v; want 100 and no checks", r.Passing, r.Checks)
 	}
 }
 
@@ -240,26 +240,26 @@ func TestStatusMovesForward(t *testing.T) {
 	a := testAlloc(1, cluster.JobTypeService, nil, "a", "b")
 	r := newAllocRecord(a, false, "boot", 1).withDerivedState(1)
 	if r.Status != cluster.ClientPending {
-		t.Errorf("new: %v", r.Status)
+		t.Errorf("new: %v, want pending", r.Status)
 	}
 	r = r.withNewAttempt(0, 1).withStarted(0, 1).withDerivedState(1)
 	if r.Status != cluster.ClientRunning {
-		t.Errorf("one runs: %v", r.Status)
+		t.Errorf("one task running: %v, want running", r.Status)
 	}
 	r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 2}).withDerivedState(2)
 	if r.Status != cluster.ClientRunning {
-		t.Errorf("one waits to run again: %v", r.Status)
+		t.Errorf("one task awaiting restart: %v, want running", r.Status)
 	}
 	r = r.withStartFailure(1, cluster.EventDriverFailure, cluster.EventDetails{Message: "no"}, true, stepInput{Now: 2}).withDerivedState(2)
 	if r.Status != cluster.ClientRunning || !r.hasFailed() {
-		t.Errorf("one failed, another has not ended: %v", r.Status)
+		t.Errorf("one task failed, another still live: %v, want running with hasFailed", r.Status)
 	}
 	r = r.withFinished(0, 3).withDerivedState(3)
 	if r.Status != cluster.ClientFailed || r.isDone() {
-		t.Errorf("all ended: %v, over %v", r.Status, r.isDone())
+		t.Errorf("all tasks exited: %v, isDone %v; want failed, false", r.Status, r.isDone())
 	}
 	if r = r.withDestroyed(0).withDestroyed(1); !r.isDone() {
-		t.Error("not over")
+		t.Error("isDone = false after all tasks were destroyed")
 	}
 }
 
@@ -269,7 +269,7 @@ func TestExitTimeIsNotBeforeStart(t *testing.T) {
 	r := newAllocRecord(testAlloc(1, cluster.JobTypeBatch, nil, "a"), false, "boot", 1).withNewAttempt(0, 2).withStarted(0, 9)
 	got := r.withExit(0, driver.Exit{At: time.Unix(0, 7)}, stepInput{Now: 12}).Tasks[0]
 	if got.FinishedAt < got.StartedAt || got.FinishedAt > 12 {
-		t.Errorf("started at %d, ended at %d", got.StartedAt, got.FinishedAt)
+		t.Errorf("started at %d, finished at %d; want a finish between the start and 12", got.StartedAt, got.FinishedAt)
 	}
 	for i, e := range got.Events[1:] {
 		if e.Time < got.Events[i].Time {
@@ -287,14 +287,14 @@ func TestExitBeforeSignalIsRecorded(t *testing.T) {
 		r    allocRecord
 		want string
 	}{
-		{"asked, on record", r.withShutdown(0, reasonStop, 2, 2).withStopSignal(0, "", time.Second, 3), "Killing, Terminated, Killed"},
-		{"asked, not yet on record", r.withShutdown(0, reasonStop, 2, 2), "Killing, Terminated, Killed"},
+		{"signaled and journaled", r.withShutdown(0, reasonStop, 2, 2).withStopSignal(0, "", time.Second, 3), "Killing, Terminated, Killed"},
+		{"signaled, not yet journaled", r.withShutdown(0, reasonStop, 2, 2), "Killing, Terminated, Killed"},
 		{"not asked", r.withShutdown(0, reasonStop, 9, 2), "Waiting for shutdown delay, Terminated, Killed"},
-		{"not wanted to end", r, "Terminated, Killed"},
+		{"no stop requested", r, "Terminated, Killed"},
 	} {
 		got := c.r.withExit(0, driver.Exit{Signal: 2}, at)
 		if want := "Received, Task Setup, Started, " + c.want; eventTypes(got.Tasks[0].TaskState) != want {
-			t.Errorf("%s: %s", c.name, eventTypes(got.Tasks[0].TaskState))
+			t.Errorf("%s: %s, want %s", c.name, eventTypes(got.Tasks[0].TaskState), want)
 		}
 	}
 }

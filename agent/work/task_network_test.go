@@ -83,12 +83,12 @@ func TestTaskFollowsTheOwnerOfItsEngineNetwork(t *testing.T) {
 		a := w.putAlloc(podAlloc(map[string]any{}), nil)
 		sleep(20 * time.Second)
 		if mode := given("app").Config["network_mode"]; mode != "container:pod-"+a.ID.String() {
-			t.Errorf("the network mode is %v", mode)
+			t.Errorf("the network mode is %v, want the pod's container", mode)
 		}
 		w.exitProcess(given("pod").ID, driver.Exit{Code: 1})
 		sleep(time.Minute)
 		if got := w.startedNames(); !slices.Equal(got, []string{"pod", "app", "pod", "app"}) {
-			t.Errorf("tasks started in the order %v", got)
+			t.Errorf("tasks started in the order %v, want pod, app, pod, app", got)
 		}
 	})
 }
@@ -101,15 +101,15 @@ func TestJoinedAllocNetworkOutlivesItsOwner(t *testing.T) {
 		a := w.putAlloc(podAlloc(map[string]any{"hostname": "pod", "static_mac": "02:00:00:00:00:01"}), nil)
 		sleep(20 * time.Second)
 		if app := given("app"); app.Config["network_mode"] != nil || app.Config["hostname"] != "pod" || app.Network.Namespace == "" || app.Network != given("pod").Network {
-			t.Errorf("the task has the config %v and the network %+v", app.Config, app.Network)
+			t.Errorf("the task has the config %v and the network %+v, want the pod's hostname and namespace", app.Config, app.Network)
 		}
 		if mac := n.specs[a.ID].MAC; mac != "02:00:00:00:00:01" {
-			t.Errorf("the network has the MAC address %q", mac)
+			t.Errorf("the network has the MAC address %q, want 02:00:00:00:00:01", mac)
 		}
 		w.exitProcess(given("pod").ID, driver.Exit{Code: 1})
 		sleep(time.Minute)
 		if got := w.startedNames(); !slices.Equal(got, []string{"app", "pod", "pod"}) {
-			t.Errorf("tasks started in the order %v", got)
+			t.Errorf("tasks started in the order %v, want app, pod, pod", got)
 		}
 	})
 }
@@ -126,11 +126,11 @@ func TestDNSBlockAppliesOnTheHostNetwork(t *testing.T) {
 		}, "container", "process"), nil)
 		sleep(5 * time.Second)
 		if dns := given("container").DNS; dns == nil || !slices.Equal(dns.Servers, []string{"192.0.2.50"}) {
-			t.Errorf("the container has the DNS settings %+v", dns)
+			t.Errorf("the container has the DNS settings %+v, want server 192.0.2.50", dns)
 		}
 		file := given("process").Network.Resolv
 		if text, err := os.ReadFile(file); !strings.HasSuffix(string(text), "nameserver 192.0.2.50\n") {
-			t.Errorf("the resolv.conf of the process is %q, %v", text, err)
+			t.Errorf("the resolv.conf of the process is %q, %v; want nameserver 192.0.2.50", text, err)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
@@ -148,7 +148,7 @@ func TestDriverAliasPublishesVolumeSupport(t *testing.T) {
 		sleep(5 * time.Second)
 		all := w.registrations()
 		if node := all[len(all)-1]; !node.MountsVolumes("podman") || node.Attributes["driver.podman.host_volumes"] == "" {
-			t.Errorf("the node has the attributes %v", node.Attributes)
+			t.Errorf("the node has the attributes %v, want volume support for podman", node.Attributes)
 		}
 	})
 }

@@ -35,14 +35,14 @@ func TestTaskSetup(t *testing.T) {
 			}
 			task := ready.task
 			if got, err := os.ReadFile(filepath.Join(task.LocalDir, "in.txt")); string(got) != "hello" {
-				t.Errorf("the payload is %q: %v", got, err)
+				t.Errorf("the payload is %q: %v, want \"hello\"", got, err)
 			}
 			inside, onNode := task.LocalDir, any(nil)
 			if d != nil {
 				inside, onNode = "/local", task.LocalDir+"/run"
 			}
 			if task.Config["command"] != inside+"/run" || task.Env["NOMAD_TASK_DIR"] != inside || task.NodeConfig["command"] != onNode {
-				t.Errorf("the driver is told %+v", task)
+				t.Errorf("driver task = %+v, want task directory %v and node command %v", task, inside, onNode)
 			}
 		})
 	}

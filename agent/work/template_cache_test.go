@@ -29,7 +29,7 @@ func TestArtifactStepKeepsLookupCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		if after := len(render.CachedLookups(n.node.allocDir(a.ID), "web")); after != before {
-			t.Errorf("known before %d, after the step for artifacts %d", before, after)
+			t.Errorf("the artifact step changed the number of cached lookups from %d to %d", before, after)
 		}
 		w.setDown(false)
 		w.finish(n, a)
@@ -49,7 +49,7 @@ func TestLargeSecretsDoNotBlockStart(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{EmbeddedTmpl: text, DestPath: "local/db"}), "web"), nil)
 		sleep(5 * time.Second)
 		if len(w.started()) != 1 {
-			t.Errorf("it did not begin: %s", eventTypes(w.alloc(a.ID).TaskStates[0]))
+			t.Errorf("the task did not start: %s", eventTypes(w.alloc(a.ID).TaskStates[0]))
 		}
 		w.finish(n, a)
 	})

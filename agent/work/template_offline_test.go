@@ -42,16 +42,16 @@ func TestTaskWithoutSecretsRestartsWithoutServers(t *testing.T) {
 		n = w.start(0)
 		sleep(time.Minute)
 		if got := w.file(a, "web/secrets/db.conf"); len(w.running()) != 1 || got != "10.0.0.1:5432" {
-			t.Errorf("running: %v, with the file %q", w.running(), got)
+			t.Errorf("running: %v, with the file %q; want 1 task and 10.0.0.1:5432", w.running(), got)
 		}
 		if waiting := n.node.WaitingForServers(); len(waiting) != 0 {
-			t.Errorf("waiting: %q", waiting)
+			t.Errorf("waiting: %q, want none", waiting)
 		}
 		w.store(serviceAt("10.0.0.2"))
 		w.setDown(false)
 		sleep(2 * time.Minute)
 		if got := w.file(a, "web/secrets/db.conf"); got != "10.0.0.2:5432" {
-			t.Errorf("after the servers returned the file is %q", got)
+			t.Errorf("after the servers returned the file is %q, want 10.0.0.2:5432", got)
 		}
 		w.finish(n, a)
 	})
@@ -70,7 +70,7 @@ func TestRebootPrefersCurrentLookups(t *testing.T) {
 		n = w.start(0)
 		sleep(time.Minute)
 		if got := w.file(a, "web/local/db.conf"); len(w.started()) != 2 || got != "10.0.0.2:5432" {
-			t.Errorf("%v started, the last with %q", w.started(), got)
+			t.Errorf("starts %v, file %q; want 2 starts and 10.0.0.2:5432", w.started(), got)
 		}
 		w.finish(n, a)
 	})
@@ -104,12 +104,12 @@ func TestTaskWithSecretsWaitsForServers(t *testing.T) {
 		sleep(time.Minute)
 		waiting := n.node.WaitingForServers()
 		if len(w.running()) != 0 || len(waiting) != 1 || !strings.Contains(waiting[0], `variable "shop/db"`) || !strings.Contains(waiting[0], `Task "web"`) {
-			t.Errorf("running: %v; waiting: %q", w.running(), waiting)
+			t.Errorf("running: %v; waiting: %q, want none running and web waiting for shop/db", w.running(), waiting)
 		}
 		w.setDown(false)
 		sleep(2 * time.Minute)
 		if waiting := n.node.WaitingForServers(); len(w.running()) != 1 || len(waiting) != 0 {
-			t.Errorf("after the servers returned, running: %v; waiting: %q", w.running(), waiting)
+			t.Errorf("after the servers returned, running: %v; waiting: %q; want 1 running, none waiting", w.running(), waiting)
 		}
 		w.finish(n, a)
 	})

@@ -48,7 +48,7 @@ func (e *testEnv) finish(n *testAgent, a *cluster.Allocation) {
 	n.stop()
 	left, err := os.ReadDir(filepath.Join(e.dir, "alloc", a.ID.String(), "web", "secrets"))
 	if err != nil || len(left) != 0 {
-		e.t.Errorf("after its end a task's secrets have %v: %v", left, err)
+		e.t.Errorf("secrets directory of a stopped task = %v, %v; want it empty", left, err)
 	}
 }
 
@@ -61,28 +61,28 @@ func TestTaskWaitsForSecret(t *testing.T) {
 			EmbeddedTmpl: `{{ with nomadVar "shop/db" }}PASSWORD={{ .password }}{{ end }}`, DestPath: "secrets/db.env", Envvars: true, Perms: "0600", ChangeMode: "restart"}), "web"), nil)
 		sleep(3 * time.Second)
 		if start := w.started(); len(start) != 0 {
-			t.Errorf("%v began without its secret", start)
+			t.Errorf("%v started without its secret", start)
 		}
 		if events := w.alloc(a.ID).TaskStates[0].Events; !strings.Contains(events[len(events)-1].Details.Message, "cluster var put shop/db") {
-			t.Errorf("the last event is %+v", events[len(events)-1].Details)
+			t.Errorf("the last event is %+v, want a hint to run cluster var put", events[len(events)-1].Details)
 		}
 		w.store(variableLookup("shop/db", map[string]string{"password": "first"}))
 		sleep(time.Second)
 		if got := w.file(a, "web/secrets/db.env"); len(w.started()) != 1 || got != "PASSWORD=first" {
-			t.Errorf("%v began with %q", w.started(), got)
+			t.Errorf("starts %v, file %q; want 1 start and PASSWORD=first", w.started(), got)
 		}
 		w.store(variableLookup("shop/other", map[string]string{"password": "x"}))
 		sleep(10 * time.Second)
 		if len(w.started()) != 1 {
-			t.Errorf("after a change of another variable: %v", w.started())
+			t.Errorf("starts after an unrelated variable changed = %v, want 1", w.started())
 		}
 		w.store(variableLookup("shop/db", map[string]string{"password": "second"}))
 		sleep(10 * time.Second)
 		if got := w.file(a, "web/secrets/db.env"); len(w.started()) != 2 || got != "PASSWORD=second" {
-			t.Errorf("%v began with %q", w.started(), got)
+			t.Errorf("starts %v, file %q; want 2 starts and PASSWORD=second", w.started(), got)
 		}
 		if state := w.alloc(a.ID).TaskStates[0]; state.Failed || state.State != cluster.TaskRunning {
-			t.Errorf("it is %+v", state)
+			t.Errorf("task state = %+v, want running", state)
 		}
 		w.finish(n, a)
 	})
@@ -109,18 +109,18 @@ func TestTaskWaitsForReferencedItem(t *testing.T) {
 		}
 		sleep(3 * time.Second)
 		if len(w.started()) != 0 {
-			t.Errorf("%v began without its password", w.started())
+			t.Errorf("%v started without its password", w.started())
 		}
 		wantLastMessage(`variable "shop/db" has no item "password": cluster var put -merge shop/db password=VALUE`)
 		w.store(variableLookup("shop/db", map[string]string{"user": "ann", "password": "x"}))
 		sleep(time.Second)
 		if len(w.started()) != 1 {
-			t.Errorf("with its password there are %v", w.started())
+			t.Errorf("starts with the password set = %v, want 1", w.started())
 		}
 		w.store(variableLookup("shop/db", map[string]string{"user": "ann"}))
 		sleep(10 * time.Second)
 		if len(w.started()) != 1 {
-			t.Errorf("after the password was taken away there are %v", w.started())
+			t.Errorf("starts after the password was removed = %v, want 1", w.started())
 		}
 		wantLastMessage("the task keeps its current files")
 		w.finish(n, a)
@@ -140,24 +140,24 @@ func TestSecretSurvivesAgentRestartAndServerOutage(t *testing.T) {
 		n = w.start(0)
 		sleep(30 * time.Second)
 		if len(w.started()) != 1 {
-			t.Errorf("a new agent started %v", w.started())
+			t.Errorf("starts after an agent restart = %v, want 1", w.started())
 		}
 		n.stop()
 		w.setDown(true)
 		n = w.start(0)
 		sleep(time.Second)
 		if !n.restart(a.ID) {
-			t.Fatal("the agent does not listen")
+			t.Fatal("the restart request was rejected")
 		}
 		sleep(10 * time.Second)
 		if len(w.started()) != 2 || w.file(a, "web/local/db") != "first" {
-			t.Errorf("without servers there are %v, with %q", w.started(), w.file(a, "web/local/db"))
+			t.Errorf("without servers: starts %v, file %q; want 2 starts and \"first\"", w.started(), w.file(a, "web/local/db"))
 		}
 		w.store(variableLookup("shop/db", map[string]string{"password": "second"}))
 		w.setDown(false)
 		sleep(20 * time.Second)
 		if len(w.started()) != 3 || w.file(a, "web/local/db") != "second" {
-			t.Errorf("with servers there are %v, with %q", w.started(), w.file(a, "web/local/db"))
+			t.Errorf("with servers: starts %v, file %q; want 3 starts and \"second\"", w.started(), w.file(a, "web/local/db"))
 		}
 		w.finish(n, a)
 	})
@@ -181,7 +181,7 @@ func TestTimestampDoesNotTriggerRerender(t *testing.T) {
 		w.store(variableLookup("b", map[string]string{"k": "2"}))
 		sleep(20 * time.Second)
 		if after := w.file(a, "web/local/a"); after != before || w.file(a, "web/local/b") != "2" || len(w.started()) != 1 {
-			t.Errorf("from %q to %q, begun %v", before, after, w.started())
+			t.Errorf("file a went from %q to %q, starts %v; want a unchanged, b updated, 1 start", before, after, w.started())
 		}
 		w.finish(n, a)
 	})
@@ -220,7 +220,7 @@ func TestChangeModeScript(t *testing.T) {
 		w.store(variableLookup("a", map[string]string{"k": "2"}))
 		expect(local + "/reload 2 $K: K=2")
 		if got := last(); got != "The change_script ${NOMAD_TASK_DIR}/reload ran" {
-			t.Errorf("the diary says %q", got)
+			t.Errorf("last event = %q, want one that the change_script ran", got)
 		}
 		n.stop()
 		n = w.start(0) // it knows the previous agent's files
@@ -230,7 +230,7 @@ func TestChangeModeScript(t *testing.T) {
 		w.store(variableLookup("a", map[string]string{"k": "3"}))
 		expect(local + "/reload 3 $K: K=3")
 		if got := last(); !strings.HasSuffix(got, "failed: exited with status 3") || len(w.running()) != 1 {
-			t.Errorf("the diary says %q, and there run %v", got, w.running())
+			t.Errorf("last event %q, running %v; want exit status 3 and 1 task", got, w.running())
 		}
 		w.onExec = func(ctx context.Context, _ driver.ExecRequest) (driver.Exit, error) {
 			<-ctx.Done()
@@ -243,7 +243,7 @@ func TestChangeModeScript(t *testing.T) {
 		if !state.Failed || state.State != cluster.TaskDead || len(w.running()) != 0 || !slices.ContainsFunc(state.Events, func(e cluster.TaskEvent) bool {
 			return e.Type == cluster.EventNotRestarting && strings.Contains(e.Details.Message, "check failed: timed out after 5s")
 		}) {
-			t.Errorf("it is %+v", state)
+			t.Errorf("task state = %+v, want a failure from the script timeout", state)
 		}
 		w.finish(n, a)
 	})
@@ -263,12 +263,12 @@ func TestChangeModeSignalAndNoop(t *testing.T) {
 		w.store(variableLookup("b", map[string]string{"k": "2"}))
 		sleep(10 * time.Second)
 		if w.file(a, "web/local/b") != "2" || len(w.signals) != 0 {
-			t.Errorf("%q, signals %v", w.file(a, "web/local/b"), w.signals)
+			t.Errorf("got %q, signals %v; want \"2\" and no signals", w.file(a, "web/local/b"), w.signals)
 		}
 		w.store(variableLookup("a", map[string]string{"k": "2"}))
 		sleep(10 * time.Second)
 		if w.file(a, "web/local/a") != "2" || len(w.signals) != 1 || !strings.HasSuffix(w.signals[0], " SIGHUP") || len(w.started()) != 1 {
-			t.Errorf("%q, signals %v, begun %v", w.file(a, "web/local/a"), w.signals, w.started())
+			t.Errorf("file %q, signals %v, starts %v; want \"2\", one SIGHUP, 1 start", w.file(a, "web/local/a"), w.signals, w.started())
 		}
 		w.finish(n, a)
 	})
@@ -296,14 +296,14 @@ func TestFailedTemplateWriteIsRetried(t *testing.T) {
 			}
 		}
 		if matches != 1 || len(w.sentSignals()) != 0 {
-			t.Errorf("while it cannot be written its task is told of it by %v, and the diary %d times", w.sentSignals(), matches)
+			t.Errorf("while unwritable: signals %v, %d events; want none and 1", w.sentSignals(), matches)
 		}
 		if err := errors.Join(os.Remove(dir), os.Rename(dir+".away", dir)); err != nil {
 			t.Fatal(err)
 		}
 		sleep(time.Minute)
 		if got := w.file(a, "web/local/tls/cert"); got != "new" || len(w.sentSignals()) != 1 {
-			t.Errorf("when it can be written it is %q, signals %v", got, w.sentSignals())
+			t.Errorf("once writable: file %q, signals %v; want \"new\" and 1 signal", got, w.sentSignals())
 		}
 		w.finish(n, a)
 	})
@@ -324,7 +324,7 @@ func TestChangeDuringSplayIsApplied(t *testing.T) {
 		}
 		sleep(3 * time.Hour)
 		if got := w.file(a, "web/local/a"); got != "3" || len(w.sentSignals()) != 2 {
-			t.Errorf("the file is %q, signals %v", got, w.sentSignals())
+			t.Errorf("the file is %q, signals %v; want \"3\" and 2 signals", got, w.sentSignals())
 		}
 		w.finish(n, a)
 	})
@@ -346,15 +346,15 @@ func TestTaskKeepsFilesWhenItemIsRenamed(t *testing.T) {
 		w.store(variableLookup("shop/db", map[string]string{"passwort": "second"}))
 		sleep(10 * time.Second)
 		if len(w.started()) != 1 || w.file(a, "web/local/db") != "first" {
-			t.Errorf("after the item was renamed: %v, with %q", w.started(), w.file(a, "web/local/db"))
+			t.Errorf("after the item was renamed: %v, with %q; want 1 start and \"first\"", w.started(), w.file(a, "web/local/db"))
 		}
 		if !strings.Contains(message(), "no value for .password any more") {
-			t.Errorf("it says %q", message())
+			t.Errorf("event = %q, want one about the missing .password", message())
 		}
 		w.store(variableLookup("shop/db", map[string]string{"password": "third"}))
 		sleep(10 * time.Second)
 		if len(w.started()) != 2 || w.file(a, "web/local/db") != "third" {
-			t.Errorf("after it was back: %v, with %q", w.started(), w.file(a, "web/local/db"))
+			t.Errorf("after the item was restored: %v, with %q; want 2 starts and \"third\"", w.started(), w.file(a, "web/local/db"))
 		}
 		w.finish(n, a)
 	})
@@ -376,7 +376,7 @@ func TestPendingRestartKeepsRemovedValue(t *testing.T) {
 				t.Helper()
 				sleep(10 * time.Second)
 				if got := w.file(a, "web/secrets/env"); len(w.started()) != starts || len(w.running()) != 1 || got != file {
-					t.Errorf("%s: %v began and %v run, with %q; want %d starts, and %q", name, w.started(), w.running(), got, starts, file)
+					t.Errorf("%s: starts %v, running %v, file %q; want %d starts and %q", name, w.started(), w.running(), got, starts, file)
 				}
 			}
 			expect(1, "V=one")
@@ -388,7 +388,7 @@ func TestPendingRestartKeepsRemovedValue(t *testing.T) {
 			expect(2, "V=two")
 			events := w.alloc(a.ID).TaskStates[0].Events
 			if got := events[len(events)-1].DisplayMessage(); !strings.Contains(got, "keeps its current files") {
-				t.Errorf("%s: it says %q", name, got)
+				t.Errorf("%s: last event = %q, want \"keeps its current files\"", name, got)
 			}
 			w.store(variableLookup("many", map[string]string{"v": "three"}))
 			expect(3, "V=three")
@@ -412,7 +412,7 @@ func TestDelayedRestartUsesNewestValue(t *testing.T) {
 		close(w.restartSlots)
 		sleep(10 * time.Second)
 		if got := w.file(a, "web/local/db"); len(w.started()) != 2 || got != "mended" {
-			t.Errorf("%v began, with %q", w.started(), got)
+			t.Errorf("starts %v, file %q; want 2 starts and the newest value", w.started(), got)
 		}
 		w.finish(n, a)
 	})
@@ -435,7 +435,7 @@ func TestPendingRestartSurvivesAgentRestart(t *testing.T) {
 		n = w.start(0)
 		sleep(10 * time.Second)
 		if got := w.file(a, "web/local/db"); len(w.started()) != 2 || got != "second" {
-			t.Errorf("%v began, with %q", w.started(), got)
+			t.Errorf("starts %v, file %q; want 2 starts and \"second\"", w.started(), got)
 		}
 		w.finish(n, a)
 	})
@@ -455,13 +455,13 @@ func TestTaskWaitsForRenderableValue(t *testing.T) {
 			sleep(5 * time.Second)
 			events := w.alloc(a.ID).TaskStates[0].Events
 			if got := events[len(events)-1].DisplayMessage(); len(w.started()) != 0 || !strings.Contains(got, row.want) || strings.Contains(got, "geheim") {
-				t.Errorf("%v began, and it says %q, want %q", w.started(), got, row.want)
+				t.Errorf("starts %v, event %q; want %q", w.started(), got, row.want)
 			}
 			w.store(variableLookup("shop/db", map[string]string{row.key: row.value}))
 		}
 		sleep(5 * time.Second)
 		if len(w.started()) != 1 || w.file(a, "web/local/db") != "hi" {
-			t.Errorf("%v began with %q", w.started(), w.file(a, "web/local/db"))
+			t.Errorf("starts %v, file %q; want 1 start and \"hi\"", w.started(), w.file(a, "web/local/db"))
 		}
 		w.finish(n, a)
 	})
@@ -483,10 +483,10 @@ func TestHostTemplateRequiresPermission(t *testing.T) {
 			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{SourcePath: source, DestPath: "local/site"}), "web"), nil)
 			sleep(3 * time.Second)
 			if got := w.file(a, "web/local/site"); !strings.Contains(got, c.file) {
-				t.Errorf("permitted: %v: the file is %q", c.permitted, got)
+				t.Errorf("permitted: %v: the file is %q, want %q", c.permitted, got, c.file)
 			}
 			if got := eventTypes(w.alloc(a.ID).TaskStates[0]); !strings.Contains(got, c.event) {
-				t.Errorf("permitted: %v: the task's events are %s", c.permitted, got)
+				t.Errorf("permitted: %v: the task's events are %s, want %q", c.permitted, got, c.event)
 			}
 			w.finish(n, a)
 		})
@@ -514,7 +514,7 @@ func TestInvalidTemplateSourceFails(t *testing.T) {
 			sleep(3 * time.Second)
 			state := w.alloc(a.ID).TaskStates[0]
 			if !slices.ContainsFunc(state.Events, func(e cluster.TaskEvent) bool { return strings.Contains(e.DisplayMessage(), c.want) }) || !state.Failed {
-				t.Errorf("%s: it is %+v, want it to end with %q", name, state, c.want)
+				t.Errorf("%s: got %+v, want a failure with %q", name, state, c.want)
 			}
 			w.finish(n, a)
 		})
@@ -548,7 +548,7 @@ func TestManyTemplatesShareOneQuery(t *testing.T) {
 			req := w.lookupCalls - before
 			w.mu.Unlock()
 			if req != 0 || len(w.started()) != tasks {
-				t.Errorf("%d tasks began, and ask %d times an hour where nothing changes", len(w.started()), req)
+				t.Errorf("%d tasks started, %d queries in an idle hour; want %d and 0", len(w.started()), req, tasks)
 			}
 			debug.FreeOSMemory()
 			var m runtime.MemStats
@@ -561,6 +561,6 @@ func TestManyTemplatesShareOneQuery(t *testing.T) {
 		})
 	}
 	if heap[each] > heap[0]+limit {
-		t.Errorf("%d templates take %d KB", tasks*each, (heap[each]-heap[0])>>10)
+		t.Errorf("got %d templates take %d KB, want at most %d KB", tasks*each, (heap[each]-heap[0])>>10, limit>>10)
 	}
 }

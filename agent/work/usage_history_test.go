@@ -19,7 +19,7 @@ func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster
 	n.Handler().ServeHTTP(rw, httptest.NewRequest("GET", path, nil))
 	var h cluster.History
 	if err := json.Unmarshal(rw.Body.Bytes(), &h); err != nil || rw.Code != 200 {
-		t.Fatalf("GET %s: %d %s", path, rw.Code, rw.Body)
+		t.Fatalf("GET %s: %d %s, want 200 and JSON", path, rw.Code, rw.Body)
 	}
 	figures := map[cluster.Metric][]float64{}
 	for _, s := range h.Series {
@@ -45,7 +45,7 @@ func TestUsageHistoryRetention(t *testing.T) {
 		sleep(time.Second)
 		at := "/v1/client/allocation/" + a.ID.String() + "/history"
 		if h, _ := historyAt(t, n.node, at); h.End != 0 || len(h.Series) != 0 {
-			t.Errorf("at the start there is %+v", h)
+			t.Errorf("initial history = %+v, want it empty", h)
 		}
 		sleep(2 * sampleInterval)
 		resp := func(status string) {
@@ -57,35 +57,35 @@ func TestUsageHistoryRetention(t *testing.T) {
 		sleep(sampleInterval)
 		h, got := historyAt(t, n.node, at)
 		if end := time.Unix(0, h.End); h.Interval != int64(sampleInterval) || end.Sub(start).Round(time.Second) != 3*sampleInterval {
-			t.Errorf("the newest values are of %v, each %v", end.Sub(start), time.Duration(h.Interval))
+			t.Errorf("history ends at %v with interval %v, want 3 intervals of %v", end.Sub(start), time.Duration(h.Interval), sampleInterval)
 		}
 		if cpu := got[cluster.MetricCPU]; len(cpu) != 3 || cpu[1] != 50 || cpu[2] != 50 {
-			t.Errorf("processor: %v", cpu)
+			t.Errorf("CPU = %v, want 3 samples ending in 50, 50", cpu)
 		}
 		if in := got[cluster.MetricReceived]; len(in) != 3 || in[2] != 1024 {
-			t.Errorf("received: %v", in)
+			t.Errorf("received: %v, want 3 samples ending in 1024", in)
 		}
 		if passed := got[cluster.MetricPassed]; len(passed) != 3 || passed[0] != 100 || passed[1] != 100 || passed[2] > 50 { // one check may have run just before
-			t.Errorf("answers that were good: %v", passed)
+			t.Errorf("check pass rates = %v, want 100, 100 and at most 50", passed)
 		}
 		if _, known := got[cluster.MetricRead]; known || got[cluster.MetricMemory][0] != 1<<20 {
-			t.Errorf("what nobody knows is there, or what is known is not: %v", got)
+			t.Errorf("series = %v, want 1 MiB of memory and no read metric", got)
 		}
 		if now := n.node.TaskSamples(); len(now) != 1 || now[0].Task.Name != "web" || now[0].CPU != 50 {
-			t.Errorf("measured last: %+v", now)
+			t.Errorf("latest samples = %+v, want only web with CPU 50", now)
 		}
 		if _, addHost := historyAt(t, n.node, "/v1/client/history"); len(addHost[cluster.MetricMemory]) != 3 || addHost[cluster.MetricMemory][0] <= 0 {
-			t.Errorf("the machine: %v", addHost)
+			t.Errorf("host series = %v, want 3 memory samples", addHost)
 		}
 
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Hour)
 		if _, got := historyAt(t, n.node, at); got[cluster.MetricCPU][2] != 50 || len(got[cluster.MetricCPU]) != 123 {
-			t.Errorf("an hour after its end: %v", got)
+			t.Errorf("an hour after the stop: %v, want 123 CPU samples, the third 50", got)
 		}
 		sleep(5*time.Hour + sampleInterval) // it exited shortly after the signal
 		if _, got := historyAt(t, n.node, at); len(got) != 0 {
-			t.Errorf("six hours after its end: %v", got)
+			t.Errorf("six hours after the stop: %v, want no series", got)
 		}
 	})
 }
@@ -105,7 +105,7 @@ func TestSlowDriverDoesNotBlockSampling(t *testing.T) {
 		}
 		sleep(sampleInterval + statsTimeout + time.Second)
 		if got := n.node.TaskSamples(); len(got) != 1 || got[0].Alloc.ID[0] != 1 {
-			t.Errorf("measured: %+v", got)
+			t.Errorf("samples = %+v, want only allocation 1", got)
 		}
 	})
 }
@@ -126,10 +126,10 @@ func TestHostTrafficCountsPhysicalInterfaces(t *testing.T) {
  veth1:   200       1    0    0    0     0          0         0        2       1    0    0    0     0       0          0
 `
 	if in, out := parseNetDev(table, func(name string) bool { return name == "eth0" }); in != 1000 || out != 10 {
-		t.Errorf("with hardware: %g, %g", in, out)
+		t.Errorf("with a physical interface: %g, %g; want 1000, 10", in, out)
 	}
 	if in, out := parseNetDev(table, func(string) bool { return false }); in != 1200 || out != 12 {
-		t.Errorf("without: %g, %g", in, out)
+		t.Errorf("without a physical interface: %g, %g; want 1200, 12", in, out)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestOOMKillsAreReported(t *testing.T) {
 			}
 		}
 		if len(reported) != 1 || time.Since(time.Unix(0, reported[0].Time)) > oomEventInterval+2*sampleInterval || len(events) < 3 {
-			t.Errorf("events: %+v", events)
+			t.Errorf("events: %+v, want one recent OOM event among at least 3", events)
 		}
 	})
 }

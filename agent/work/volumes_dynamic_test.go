@@ -47,13 +47,13 @@ func TestDynamicVolumeLifecycle(t *testing.T) {
 		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
 		defer n.stop()
 		if n.node.Self().Attributes[cluster.AttributeDynamicVolumes] != "1" {
-			t.Error("the node does not say that it makes volumes")
+			t.Error("the node does not advertise dynamic volumes")
 		}
 		id := cluster.ID{7}
 		path := "/v1/client/volume/" + id.String()
 		made := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"})
 		if repeated := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"}); repeated.HostPath != made.HostPath {
-			t.Errorf("made again: %+v", repeated)
+			t.Errorf("repeated create = %+v, want path %s", repeated, made.HostPath)
 		}
 		n.makeVolume(cluster.Volume{ID: cluster.ID{8}, Namespace: "other", Name: "data"})
 		own := w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})
@@ -62,20 +62,20 @@ func TestDynamicVolumeLifecycle(t *testing.T) {
 		w.putAlloc(theirs, func(*cluster.Allocation) {})
 		sleep(3 * time.Second)
 		if got := w.running(); len(got) != 2 {
-			t.Fatalf("there run %v: volumes of two namespaces are two", got)
+			t.Fatalf("running = %v, want 2 tasks, as the volumes are in different namespaces", got)
 		}
 		if got := doRequest(n, "DELETE", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `volume "data" is in use by allocation `+own.ID.Short()) {
-			t.Errorf("deleted while a task has it: %d %s", got.Code, got.Body)
+			t.Errorf("delete while mounted = %d %s, want an \"in use\" error", got.Code, got.Body)
 		}
 		w.putAlloc(own, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
 		for range 2 {
 			if got := doRequest(n, "DELETE", path, nil); got.Code != http.StatusOK {
-				t.Errorf("deleted: %d %s", got.Code, got.Body)
+				t.Errorf("delete = %d %s, want 200", got.Code, got.Body)
 			}
 		}
 		if _, err := os.Stat(made.HostPath); err == nil {
-			t.Error("it is still there")
+			t.Error("the volume's directory was not removed")
 		}
 	})
 }
@@ -130,17 +130,17 @@ func TestVolumeBackupAndRestore(t *testing.T) {
 		}
 		status = 3
 		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `action "before-backup" of task "a": exited with status 3`) {
-			t.Errorf("with an action that fails: %d %s", got.Code, got.Body)
+			t.Errorf("with an action that fails: %d %s, want an error with exit status 3", got.Code, got.Body)
 		}
 		w.onExec = func(ctx context.Context, _ driver.ExecRequest) (driver.Exit, error) {
 			<-ctx.Done()
 			return driver.Exit{}, ctx.Err()
 		}
 		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `action "before-backup" of task "a": timed out after 5m0s`) {
-			t.Errorf("with an action that hangs: %d %s", got.Code, got.Body)
+			t.Errorf("with an action that hangs: %d %s, want a timeout error", got.Code, got.Body)
 		}
 		if got := doRequest(n, "PUT", path+"?replace=true", bytes.NewReader(stream)); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "is in use by allocation") {
-			t.Errorf("restored while a task writes: %d %s", got.Code, got.Body)
+			t.Errorf("restore while mounted = %d %s, want an \"in use\" error", got.Code, got.Body)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
@@ -148,13 +148,13 @@ func TestVolumeBackupAndRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := doRequest(n, "PUT", path, bytes.NewReader(stream)); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "it is not empty") {
-			t.Errorf("restored over data: %d %s", got.Code, got.Body)
+			t.Errorf("restore over data = %d %s, want a \"not empty\" error", got.Code, got.Body)
 		}
 		if got := doRequest(n, "PUT", path+"?replace=true", bytes.NewReader(stream)); got.Code != http.StatusOK {
-			t.Errorf("restored: %d %s", got.Code, got.Body)
+			t.Errorf("restore = %d %s, want 200", got.Code, got.Body)
 		}
 		if text, err := os.ReadFile(made.HostPath + "/rows"); string(text) != "two" {
-			t.Errorf("there is %q, %v", text, err)
+			t.Errorf("restored file = %q, %v; want \"two\"", text, err)
 		}
 	})
 }
@@ -171,14 +171,14 @@ func TestBackupIsRefusedWhileTaskStarts(t *testing.T) {
 		sleep(3 * time.Second)
 		path := "/v1/client/volume/" + made.ID.String() + "/data"
 		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `task "a" of allocation`) {
-			t.Errorf("while it starts: %d %.200q", got.Code, got.Body)
+			t.Errorf("backup while the task starts = %d %.200q, want an error that names the task", got.Code, got.Body)
 		}
 		if err := n.node.SaveVolume(t.Context(), made, io.Discard); !errors.Is(err, ErrTaskStarting) {
-			t.Errorf("a scheduled backup while it starts: %v", err)
+			t.Errorf("scheduled backup = %v, want ErrTaskStarting", err)
 		}
 		sleep(time.Minute)
 		if got := doRequest(n, "GET", path, nil); got.Code != http.StatusOK {
-			t.Errorf("when it runs: %d %.200q", got.Code, got.Body)
+			t.Errorf("backup while the task runs = %d %.200q, want 200", got.Code, got.Body)
 		}
 	})
 }
@@ -195,7 +195,7 @@ func TestVolumeStreamEndsWithItsError(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if data, err := io.ReadAll(volume.WatchFailure(resp.Body)); string(data) != "some data" || err == nil || !strings.HasSuffix(err.Error(), "the disk fails") {
-		t.Errorf("%q, %v", data, err)
+		t.Errorf("got %q, %v; want \"some data\" and the disk error", data, err)
 	}
 }
 
@@ -222,7 +222,7 @@ func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
 		defer n.stop()
 		for _, path := range []string{"/v1/client/volume/" + made.ID.String() + "/data", "/v1/client/follow/x?last=true&volume=" + made.ID.String()} {
 			if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "its disk is no longer mounted at "+made.HostPath) {
-				t.Errorf("%s: %d %.200q", path, got.Code, got.Body)
+				t.Errorf("%s: %d %.200q, want a \"no longer mounted\" error", path, got.Code, got.Body)
 			}
 		}
 		if len(n.node.Volumes()) == 0 {
@@ -274,7 +274,7 @@ func TestThawIsRetried(t *testing.T) {
 			w.fail("thaw", 1<<40)
 			for i := range want {
 				if got := doRequest(n, "GET", "/v1/client/volume/"+cluster.ID{byte(i + 1)}.String()+"/data", nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "engine away") {
-					t.Errorf("while its task stands still: %d %.200q", got.Code, got.Body)
+					t.Errorf("backup with a failing thaw = %d %.200q, want the engine's error", got.Code, got.Body)
 				}
 			}
 			sleep(time.Minute)
@@ -289,7 +289,7 @@ func TestThawIsRetried(t *testing.T) {
 				t.Errorf("there was %v, want %v", w.signals, want)
 			}
 			if _, err := os.Stat(w.dir + "/client/frozen.json"); err == nil {
-				t.Error("there are still tasks noted that stand still")
+				t.Error("frozen.json was not removed")
 			}
 		})
 	}

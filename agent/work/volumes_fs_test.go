@@ -24,7 +24,7 @@ func TestVolumePathErrorNamesLocation(t *testing.T) {
 			resp := httptest.NewRecorder()
 			n.node.Handler().ServeHTTP(resp, httptest.NewRequest("GET", "/v1/client/fs/ls/"+a.ID.String()+"?path="+path, nil))
 			if resp.Code != code || code == 400 && !strings.Contains(resp.Body.String(), `the files of volume "v" are in `+dir+" on the node, and visible inside the task: run `cluster alloc exec -task web 01000000 ls local/data`") {
-				t.Errorf("%s: %d %s", path, resp.Code, resp.Body)
+				t.Errorf("%s: %d %s, want the volume's location and an exec hint", path, resp.Code, resp.Body)
 			}
 		}
 	})

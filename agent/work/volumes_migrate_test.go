@@ -149,10 +149,10 @@ func TestVolumeMigration(t *testing.T) {
 		set()
 		sleep(time.Minute)
 		if len(from.running()) != 0 || len(to.running()) != 1 {
-			t.Errorf("there run %v, and %v", from.running(), to.running())
+			t.Errorf("running on source %v, on target %v; want none and 1", from.running(), to.running())
 		}
 		if here, exists := contentAt(j.node(1)), contentAt(j.node(2)); here != "nothing" || exists != "one and two" {
-			t.Errorf("there is %s where it was, and %s where it is", here, exists)
+			t.Errorf("source has %s, target has %s; want the data only on the target", here, exists)
 		}
 	})
 }
@@ -195,7 +195,7 @@ func TestVolumeMigrationSurvivesCrashes(t *testing.T) {
 						sleep(500 * time.Millisecond)
 						here, exists := contentAt(j.node(1)), contentAt(j.node(2))
 						if state := here + ", " + exists; strings.Contains(state, "empty") || here == "one" && exists == "one" {
-							t.Fatalf("node %d died at call %d: there are %s", dying+1, at, state)
+							t.Fatalf("node %d crashed at call %d: copies = %s, want no empty or duplicate copy", dying+1, at, state)
 						}
 					}
 					deaths.Wait()
@@ -205,7 +205,7 @@ func TestVolumeMigrationSurvivesCrashes(t *testing.T) {
 						want = "one, nothing"
 					}
 					if state := here + ", " + exists; state != want || !back && j.current().NodeID != (cluster.ID{2}) {
-						t.Errorf("node %d died at call %d, taken back %v: there are %s, want %s", dying+1, at, back, state, want)
+						t.Errorf("node %d crashed at call %d, rolled back %v: copies = %s, want %s", dying+1, at, back, state, want)
 					}
 					j.node(1).stop()
 					j.node(2).stop()

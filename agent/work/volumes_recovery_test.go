@@ -32,27 +32,27 @@ func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), nil)
 		sleep(3 * time.Second)
 		if got := doRequest(n, "PUT", path, bytes.NewReader(backup.Bytes()[:100])); got.Code == http.StatusOK || strings.Contains(got.Body.String(), "in use") {
-			t.Errorf("a truncated backup: %d %s", got.Code, got.Body)
+			t.Errorf("a truncated backup: %d %s, want an error other than \"in use\"", got.Code, got.Body)
 		}
 		sleep(3 * time.Second)
 		events := taskState(t, w.alloc(a.ID), "a").Events
 		if last := events[len(events)-1].DisplayMessage(); len(w.started()) > 0 || !strings.Contains(last, cluster.VolumeAwaitsRestore) {
-			t.Errorf("before the restore: started %v, last event %q", w.started(), last)
+			t.Errorf("before the restore: started %v, last event %q; want the task to wait for the restore", w.started(), last)
 		} else if code := events[len(events)-1].Details.Cause; code != cluster.CauseVolumeMissing {
-			t.Errorf("the event has the code %q", code)
+			t.Errorf("the event has the code %q, want %q", code, cluster.CauseVolumeMissing)
 		}
 		if len(n.node.Volumes()) > 0 {
 			t.Error("the empty volume is offered for scheduled backups")
 		}
 		if got := doRequest(n, "PUT", path, bytes.NewReader(backup.Bytes())); got.Code != http.StatusOK {
-			t.Fatalf("the second restore: %d %s", got.Code, got.Body)
+			t.Fatalf("the second restore: %d %s, want 200", got.Code, got.Body)
 		}
 		sleep(3 * time.Second)
 		if len(w.running()) != 1 {
-			t.Errorf("running after the restore: %v", w.running())
+			t.Errorf("running after the restore: %v, want 1 task", w.running())
 		}
 		if got := doRequest(n, "PUT", path+"?replace=true", bytes.NewReader(backup.Bytes())); !strings.Contains(got.Body.String(), "is in use") {
-			t.Errorf("a restore after the task has opened the volume: %d %s", got.Code, got.Body)
+			t.Errorf("a restore after the task has opened the volume: %d %s, want an \"in use\" error", got.Code, got.Body)
 		}
 	})
 }
@@ -122,7 +122,7 @@ func TestNodeReportsAndUpdatesVolumes(t *testing.T) {
 		}
 		status := update("old", map[string]string{"mode": "0750"})
 		if info, err := os.Stat(made.HostPath); status != http.StatusOK || err != nil || info.Mode().Perm() != 0o750 {
-			t.Errorf("update: %d, %v, %v", status, info, err)
+			t.Errorf("update: %d, %v, %v; want 200 and mode 0750", status, info, err)
 		}
 		n.stop()
 		n = w.startWithVolumes()

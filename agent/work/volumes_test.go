@@ -26,14 +26,14 @@ func TestHostVolumesAreReported(t *testing.T) {
 	}
 	reported := n.Self().HostVolumes()
 	if len(reported) != 2 || reported["data"] != volumes[0] || reported["media"] != volumes[1] {
-		t.Errorf("the node tells %v", reported)
+		t.Errorf("reported volumes = %v, want data and media", reported)
 	}
 	config.Volumes = append(config.Volumes, cluster.HostVolume{Name: "disk", Path: filepath.Join(dir, "unmounted")})
 	if _, err = Open(config); err == nil || !strings.Contains(err.Error(), `open host volume "disk": `) || !strings.Contains(err.Error(), "does not exist on this host") {
-		t.Errorf("without the folder: %v", err)
+		t.Errorf("missing directory: Open = %v, want \"does not exist on this host\"", err)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
-		t.Errorf("it was made: %v %v", entries, err)
+		t.Errorf("the missing directory was created: %v %v", entries, err)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestSingleWriterAccessIsExclusive(t *testing.T) {
 		start(id(0))
 		events := taskState(t, w.alloc(all[1].ID), "b").Events
 		if last := events[len(events)-1]; last.Details == nil || !strings.HasPrefix(last.Details.Message, `volume "data" is in use by allocation `) {
-			t.Errorf("what waits says %+v", events)
+			t.Errorf("events of the waiting task = %+v, want \"in use\" last", events)
 		}
 		w.putAlloc(all[0], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		start(id(0)) // it is slow to stop
@@ -110,7 +110,7 @@ func TestSingleWriterVolumeOverridesJob(t *testing.T) {
 		}
 		sleep(3 * time.Second)
 		if got := w.running(); len(got) != 3 {
-			t.Errorf("there run %v, want one and two", got)
+			t.Errorf("running = %v, want one and two", got)
 		}
 	})
 }

@@ -24,7 +24,7 @@ func TestShouldSwitchAddress(t *testing.T) {
 			local = append(local, netip.MustParseAddr(text))
 		}
 		if got := shouldSwitch(netip.MustParseAddr(c.advertised), netip.MustParseAddr(c.defaultSource), local); got != c.want {
-			t.Errorf("told %s, route %s, own %s: %t", c.advertised, c.defaultSource, c.local, got)
+			t.Errorf("advertised %s, default source %s, local %s: shouldSwitch = %t, want %t", c.advertised, c.defaultSource, c.local, got, c.want)
 		}
 	}
 }

@@ -35,10 +35,10 @@ func TestPolicyAppliesWhenCacheWriteFails(t *testing.T) {
 		}
 		enforcer.setRules(rules(c.action))
 		if enforcer.rules.Deny() != (c.action == cluster.CallsDenied) {
-			t.Errorf("%+v holds after %q was told", enforcer.rules, c.action)
+			t.Errorf("rules = %+v, want the default action %q", enforcer.rules, c.action)
 		}
 	}
 	if later := open(); !slices.Equal(later.rules.Rules, rules(cluster.CallsDenied).Rules) {
-		t.Errorf("a later agent begins with %+v", later.rules)
+		t.Errorf("rules after a restart = %+v, want the deny rules", later.rules)
 	}
 }

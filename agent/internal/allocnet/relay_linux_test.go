@@ -67,7 +67,7 @@ func untilJoined(t *testing.T, m *Manager, f func(context.Context)) {
 		select {
 		case <-m.joined:
 		case <-ctx.Done():
-			t.Error("no allocation gets a network")
+			t.Error("timed out waiting for an allocation network")
 		}
 	})
 	f(ctx)
@@ -91,7 +91,7 @@ func TestIngressRejoinsOverlayAfterRestart(t *testing.T) {
 					return true
 				})
 				if left == dev {
-					t.Errorf("its network is there afterwards: %t", left)
+					t.Errorf("network exists after shutdown = %t, want %t", left, !dev)
 				}
 			})
 		})
@@ -105,12 +105,12 @@ func TestRestartKeepsServicesUntilPeersAreKnown(t *testing.T) {
 			{LocalService: cluster.LocalService{ServiceName: cluster.ServiceName{Namespace: "default", Service: "db"}, At: netip.MustParseAddrPort("127.0.0.1:5432")}}}}
 		untilJoined(t, m, func(ctx context.Context) {
 			if _, err := m.Join(ctx, caller); !errors.Is(err, context.Canceled) || m.virtual.Load() != nil {
-				t.Errorf("it starts with %v, and the kernel was told of %v", err, m.virtual.Load())
+				t.Errorf("Join = %v with virtual IPs %v; want context.Canceled and none", err, m.virtual.Load())
 			}
 		})
 		m.syncServices()
 		if _, err := m.Join(t.Context(), caller); err != nil || len(*m.virtual.Load()) != 1 {
-			t.Errorf("then it starts with %v, and the kernel was told of %v", err, m.virtual.Load())
+			t.Errorf("second Join = %v with virtual IPs %v; want nil and 1 entry", err, m.virtual.Load())
 		}
 	})
 }
@@ -137,9 +137,9 @@ func TestRelayElection(t *testing.T) {
 		{"nobody hidden", free, time.Hour, nil},
 		{"one hidden", append(free, natted[0]), time.Hour, nil},
 		{"two hidden", append(free, natted...), 0, []byte{1, 2}},
-		{"two hidden, and the first ones cannot", append(free, natted...), relayTurnTimeout, []byte{1, 2, 3}},
-		{"two hidden, and one relay", append([]cluster.Member{member(4, true, false)}, append(free, natted...)...), 0, []byte{1}},
-		{"two hidden, and two relays", append([]cluster.Member{member(4, true, false), member(5, true, false)}, append(free, natted...)...), time.Hour, nil},
+		{"two behind NAT, first candidates cannot relay", append(free, natted...), relayTurnTimeout, []byte{1, 2, 3}},
+		{"two behind NAT, one relay", append([]cluster.Member{member(4, true, false)}, append(free, natted...)...), 0, []byte{1}},
+		{"two behind NAT, two relays", append([]cluster.Member{member(4, true, false), member(5, true, false)}, append(free, natted...)...), time.Hour, nil},
 	} {
 		var got []byte
 		for _, m := range free {
@@ -151,7 +151,7 @@ func TestRelayElection(t *testing.T) {
 			t.Errorf("%s: %v become relays, want %v", c.what, got, c.want)
 		}
 		if shouldRelay(natted[0].Node, c.members, time.Hour) {
-			t.Errorf("%s: a hidden node becomes a relay", c.what)
+			t.Errorf("%s: a node behind NAT became a relay", c.what)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestServiceIPsAreStable(t *testing.T) {
 	seen := map[netip.Addr]bool{}
 	for _, address := range first {
 		if !serviceRange.Contains(address) || seen[address] {
-			t.Fatalf("%s is given twice, or is not of %s", address, serviceRange)
+			t.Fatalf("%s is assigned twice or is outside %s", address, serviceRange)
 		}
 		seen[address] = true
 	}
@@ -37,7 +37,7 @@ func TestServiceIPsAreStable(t *testing.T) {
 	later := s.assign(servicesNamed(50, 200))
 	for name, address := range first {
 		if later[name] != address {
-			t.Errorf("%v had %s and has %s", name, address, later[name])
+			t.Errorf("address of %v changed from %s to %s", name, address, later[name])
 		}
 	}
 	capacity := 1<<(32-serviceRange.Bits()) - 2
@@ -46,9 +46,9 @@ func TestServiceIPsAreStable(t *testing.T) {
 		t.Errorf("%d of %d services have an address", len(full), capacity)
 	}
 	if again, changed := assignServiceIPs(full, servicesNamed(1000, 1000+capacity)); changed || !maps.Equal(again, full) {
-		t.Error("the same services have other addresses")
+		t.Error("unchanged services got different addresses")
 	}
 	if over, _ := assignServiceIPs(full, servicesNamed(1000, 1010+capacity)); len(over) != capacity {
-		t.Errorf("%d services have one of %d addresses", len(over), capacity)
+		t.Errorf("%d services have an address, want %d", len(over), capacity)
 	}
 }

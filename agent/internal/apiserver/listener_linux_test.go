@@ -97,14 +97,14 @@ func TestRequestsAreRoutedByOriginAndTLS(t *testing.T) {
 		{"127.0.0.1", "https://127.0.0.1:", "", 403, "Permission denied: no token was sent"},
 	} {
 		if status, text := httpGet(t, test.from, test.url+port+"/v1/jobs", test.token, config); status != test.status || !strings.HasPrefix(text, test.text) {
-			t.Errorf("%s asks %s with token %q: %d %s", test.from, test.url, test.token, status, text)
+			t.Errorf("from %s, GET %s with token %q = %d %s, want %d %q", test.from, test.url, test.token, status, text, test.status, test.text)
 		}
 	}
 	if status, text := httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", config); status != 200 || !strings.Contains(text, "This is a cluster API") {
-		t.Errorf("%d %s", status, text)
+		t.Errorf("got %d %s, want 200 and the API notice", status, text)
 	}
 	if status, text := httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/v1/agent/health", "", config); status != 200 || text != "outside TLS=true" {
-		t.Errorf("%d %s", status, text)
+		t.Errorf("got %d %s, want 200 and \"outside TLS=true\"", status, text)
 	}
 }
 
@@ -125,14 +125,14 @@ func TestConnectionLimitSparesLocalCallers(t *testing.T) {
 		idle = append(idle, open())
 	}
 	if _, err := bufio.NewReader(open()).ReadByte(); err == nil {
-		t.Error("a fourth connection is kept")
+		t.Error("a fourth connection was not closed")
 	}
 	if status, text := httpGet(t, "127.0.0.1", "http://127.0.0.1:"+port+"/", "", nil); status != 200 {
 		t.Errorf("a local caller was rejected: %d %s", status, text)
 	}
 	fmt.Fprint(idle[0], "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 	if text, err := io.ReadAll(idle[0]); err != nil || !strings.Contains(string(text), "https://x") {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("got %q, %v; want a response that contains https://x", text, err)
 	}
 	for status := 0; status != 200 && t.Context().Err() == nil; { // the slot is freed shortly after the connection closes
 		status, _ = httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", pki.APIClientTLS(pki.Fingerprint(authority.Certificate)))

@@ -155,10 +155,10 @@ func TestLocalCallersAreIdentified(t *testing.T) {
 			}()
 			conn, err := listener.Accept()
 			if err != nil {
-				t.Fatalf("%+v by %s: %v %s", tc, network, err, output)
+				t.Fatalf("%+v over %s: %v %s", tc, network, err, output)
 			}
 			if got := s.identify(conn); got != tc.want {
-				t.Errorf("%+v by %s is %+v", tc, network, got)
+				t.Errorf("%+v over %s: identity = %+v, want %+v", tc, network, got, tc.want)
 			}
 			conn.Close()
 		}

@@ -56,10 +56,10 @@ func TestRecentCallersDoNotDecideIdentity(t *testing.T) {
 	peerInode(t, task)
 	for range 2 { // the second time, both are recent callers
 		if got := s.identify(operator); got.Standing != web.Operator {
-			t.Errorf("the agent's user is %+v", got)
+			t.Errorf("the agent's user is %+v, want an operator", got)
 		}
 		if got := s.identify(task); got.Standing != web.User {
-			t.Errorf("the agent's user in a task is %+v", got)
+			t.Errorf("the agent's user in a task is %+v, want an ordinary user", got)
 		}
 	}
 }
@@ -115,7 +115,7 @@ func TestCallerThatExitedIsNoOperator(t *testing.T) {
 	cmd, conn := startCaller(t)
 	holder, ok := s.holders.find(peerInode(t, conn))
 	if !ok || !holder.isCurrent() {
-		t.Fatalf("the running caller is %+v, %v", holder, ok)
+		t.Fatalf("the running caller is %+v, %v; want a current socket holder", holder, ok)
 	}
 	cmd.Process.Kill()
 	cmd.Wait()
@@ -123,6 +123,6 @@ func TestCallerThatExitedIsNoOperator(t *testing.T) {
 		t.Error("a process that has exited still holds its socket")
 	}
 	if got := s.identify(conn); got.Standing != web.User {
-		t.Errorf("a recent caller that has exited is %+v", got)
+		t.Errorf("a recent caller that has exited is %+v, want an ordinary user", got)
 	}
 }

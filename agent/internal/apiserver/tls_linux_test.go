@@ -73,17 +73,17 @@ func TestCertificateSelection(t *testing.T) {
 	}
 	s.issue, s.names = clusterCA.NewAPICert, certDNSNames(&c, "api.example.com:4646", "192.0.2.7:4647")
 	if !handshake("", "192.0.2.7").Equal(configured.Leaf) || !handshake("api.example.com", "192.0.2.7").Equal(configured.Leaf) {
-		t.Error("the operator's certificate is not shown")
+		t.Error("the operator's certificate was not served")
 	}
 	first := handshake(pki.ServerName, "192.0.2.7")
 	if !slices.Contains(first.DNSNames, "one") || !slices.Contains(first.DNSNames, "api.example.com") || slices.Contains(first.DNSNames, "192.0.2.7") {
-		t.Errorf("it is for %v", first.DNSNames)
+		t.Errorf("DNS names = %v, want one and api.example.com, and no IP address", first.DNSNames)
 	}
 	if !handshake(pki.ServerName, "192.0.2.7").Equal(first) {
-		t.Error("each caller gets another one")
+		t.Error("the certificate was not reused")
 	}
 	if next := handshake(pki.ServerName, "192.0.2.8"); next.Equal(first) || next.VerifyHostname("192.0.2.8") != nil {
-		t.Errorf("at a new address it is for %v", next.IPAddresses)
+		t.Errorf("IP addresses after an address change = %v, want a new certificate for 192.0.2.8", next.IPAddresses)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestUnreadableClientCARejectsAllCallers(t *testing.T) {
 	}
 	_, https := newCertSource(&c, slog.New(slog.DiscardHandler))
 	if _, err := https.GetConfigForClient(nil); err == nil {
-		t.Error("callers are let in without a certificate")
+		t.Error("GetConfigForClient succeeded with an unreadable client CA")
 	}
 }
 
@@ -128,14 +128,14 @@ func TestCertificateIsRenewedWhenDue(t *testing.T) {
 	defer client.Close()
 	s, identity := &Server{certs: &certSource{}}, w.Add(id, pki.RoleClient, nil).Identity
 	if _, err := s.certs.getCertificate(&tls.ClientHelloInfo{}); err == nil {
-		t.Error("it shows a certificate that it does not have")
+		t.Error("getCertificate succeeded before a certificate was issued")
 	}
 	for _, want := range []int{1, 2, 2} {
 		if err := s.renewIfDue(t.Context(), client, identity); err != nil || requests != want {
 			t.Fatalf("asked %d times, want %d: %v", requests, want, err)
 		}
 		if cert, err := s.certs.getCertificate(&tls.ClientHelloInfo{}); err != nil || cert.Leaf.VerifyHostname("localhost") != nil || len(cert.Certificate) != 2 {
-			t.Errorf("it shows %v, %v", cert, err)
+			t.Errorf("getCertificate = %v, %v; want a chain of 2 for localhost", cert, err)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestLateSocketServesUI(t *testing.T) {
 	}
 	resp.Body.Close()
 	if kind := resp.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/html") {
-		t.Errorf("the UI's content type is %q", kind)
+		t.Errorf("the UI's content type is %q, want text/html", kind)
 	}
 	cancel()
 	if err := <-done; err != nil {

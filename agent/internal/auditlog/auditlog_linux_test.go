@@ -41,11 +41,11 @@ func TestEntriesAreWrittenOnce(t *testing.T) {
 		t.Helper()
 		text, err := os.ReadFile(log.path)
 		if err != nil || strings.Count(string(text), "\n") != len(who) {
-			t.Errorf("%q, %v", text, err)
+			t.Errorf("log = %q, %v; want %d lines", text, err, len(who))
 		}
 		for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
 			if i < len(who) && !strings.Contains(line, `"Who":"`+who[i]+`"`) {
-				t.Errorf("line %d is %s", i+1, line)
+				t.Errorf("line %d is %s, want an entry by %q", i+1, line, who[i])
 			}
 		}
 	}
@@ -71,11 +71,11 @@ func TestEntriesAreWrittenOnce(t *testing.T) {
 			return err
 		}
 		if log.write(store.Snapshot()) == nil {
-			t.Error("more was written than there is room for")
+			t.Error("write succeeded without enough space")
 		}
 		info, err := os.Stat(log.path)
 		if err == nil && info.Size() != 4001 {
-			t.Errorf("a part of a line is left: the file has %d bytes", info.Size())
+			t.Errorf("the file has %d bytes, want 4001 (no partial line)", info.Size())
 		}
 		return err
 	})

@@ -39,6 +39,6 @@ func TestListBackupsIgnoresOtherFiles(t *testing.T) {
 	}
 	times, err := listBackups(dir)
 	if err != nil || len(times) != 2 || times[0].Day() != 9 {
-		t.Errorf("%v, %v", times, err)
+		t.Errorf("got %v, %v; want 2 backups, the first from day 9", times, err)
 	}
 }

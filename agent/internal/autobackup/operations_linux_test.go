@@ -83,7 +83,7 @@ func TestRequestedRestoreReadsOnlyTheVolumesBackups(t *testing.T) {
 		s := newFakeVolumeStore(t, config.VolumeBackup{To: t.TempDir(), Interval: time.Hour, Keep: 1, Recipients: []string{key.Recipient().String()}})
 		op, err := s.CreateStoredBackup(t.Context(), s.volume.ID)
 		if err != nil || op.Running() || op.Bytes == 0 || len(s.reports) != 1 {
-			t.Fatalf("%+v, %v, reports %+v", op, err, s.reports)
+			t.Fatalf("got %+v, %v, reports %+v; want a finished, non-empty backup and 1 report", op, err, s.reports)
 		}
 		restore := func(name, identity string) error {
 			_, err := s.RestoreStoredBackup(t.Context(), s.volume.ID, name, api.StoredBackupRestoreRequest{Identity: identity, Replace: true})
@@ -100,7 +100,7 @@ func TestRequestedRestoreReadsOnlyTheVolumesBackups(t *testing.T) {
 		wantError(t, restore(op.Backup, key.String()), "has no stored backup")
 		s.volume.ID = cluster.ID{7}
 		if err := restore(op.Backup, key.String()); err != nil || s.restores != 1 {
-			t.Errorf("%d restores, %v", s.restores, err)
+			t.Errorf("got %d restores, %v; want 1 restore", s.restores, err)
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestBackupWithoutNamespaceMustBeNewerThanItsVolume(t *testing.T) {
 	v := cluster.Volume{Namespace: "shop", CreateTime: created.UnixNano()}
 	for age, allowed := range map[time.Duration]bool{time.Hour: true, -time.Second: true, -time.Hour: false} {
 		if err := checkOrigin(v, archive.Backup{At: created.Add(age)}, volume.Info{}); (err == nil) != allowed {
-			t.Errorf("%s after the volume: %v", age, err)
+			t.Errorf("backup %s after volume creation: error = %v, want allowed = %v", age, err, allowed)
 		}
 	}
 }
@@ -130,7 +130,7 @@ func TestSlowBackupContinuesAndSatisfiesTheSchedule(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		op, err := s.CreateStoredBackup(ctx, s.volume.ID)
 		if cancel(); err != nil || !op.Running() {
-			t.Fatalf("%+v, %v", op, err)
+			t.Fatalf("got %+v, %v; want a running operation", op, err)
 		}
 		_, err = s.CreateStoredBackup(t.Context(), s.volume.ID)
 		wantError(t, err, `a backup of volume "data" is in progress`)
@@ -139,11 +139,11 @@ func TestSlowBackupContinuesAndSatisfiesTheSchedule(t *testing.T) {
 		poll()
 		stored, err := s.StoredBackups(t.Context(), s.volume.ID)
 		if err != nil || len(stored.Backups) != 2 || stored.Backups[0].Name != op.Backup || stored.Operation.Running() || !stored.Due.Equal(op.Started.Add(time.Hour)) || stored.Schedule != "every 1h" {
-			t.Errorf("%+v, %v", stored, err)
+			t.Errorf("got %+v, %v; want 2 backups, the requested one first and the next due in 1h", stored, err)
 		}
 		os.RemoveAll(dir)
 		if stored, err := s.StoredBackups(t.Context(), s.volume.ID); err != nil || !strings.Contains(stored.ListError, "does not exist") {
-			t.Errorf("without the directory: %+v, %v", stored, err)
+			t.Errorf("without the directory: %+v, %v; want a \"does not exist\" list error", stored, err)
 		}
 	})
 }
@@ -151,7 +151,7 @@ func TestSlowBackupContinuesAndSatisfiesTheSchedule(t *testing.T) {
 func TestNodeWithoutDestinationOrRoutesSaysSo(t *testing.T) {
 	s := newFakeVolumeStore(t, config.VolumeBackup{})
 	if stored, err := s.StoredBackups(t.Context(), s.volume.ID); err != nil || stored.Destination != "" {
-		t.Errorf("%+v, %v", stored, err)
+		t.Errorf("got %+v, %v; want no destination", stored, err)
 	}
 	_, err := s.CreateStoredBackup(t.Context(), s.volume.ID)
 	wantError(t, err, "has no backup destination")

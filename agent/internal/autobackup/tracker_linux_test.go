@@ -40,11 +40,11 @@ func TestTrackerFollowsVolumeBackups(t *testing.T) {
 		_ = runner.run(t.Context(), func() time.Time { return minute(at) })
 		got := runner.tracker.Statuses()
 		if len(got) != 1 || len(reports) != reported {
-			t.Fatalf("minute %d: statuses %+v, reports %+v", at, got, reports)
+			t.Fatalf("minute %d: statuses %+v, reports %+v; want 1 status and %d reports", at, got, reports, reported)
 		}
 		s, failed := got[0], failedAt >= 0
 		if s.Volume != node.volume.ID || !s.Due.Equal(minute(due)) || s.Period != time.Hour || (s.Err != "") != failed || s.FailedAt.Equal(minute(failedAt)) != failed || reports[reported-1].Fault != s.Err {
-			t.Errorf("minute %d: %+v, last report %+v", at, s, reports[reported-1])
+			t.Errorf("minute %d: status %+v, last report %+v; want due at minute %v, failed = %v", at, s, reports[reported-1], due, failed)
 		}
 	}
 	writeSettings := func() {

@@ -61,6 +61,6 @@ func TestFailureFromBeforeARestartIsCleared(t *testing.T) {
 	now = now.Add(time.Minute)
 	status.Failed, status.Fault = now.UnixNano(), "the settings file is missing"
 	if startAgent(); status != (cluster.VolumeBackup{}) {
-		t.Errorf("the last report is %+v", status)
+		t.Errorf("the last report is %+v, want an empty one", status)
 	}
 }

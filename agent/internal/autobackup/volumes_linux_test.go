@@ -70,23 +70,23 @@ func TestVolumeBackupsFollowSchedule(t *testing.T) {
 			advance(time.Minute)
 		}
 		if reports != 5 || count(to) != 3 || last.At != now.Add(-time.Minute).UnixNano() || !strings.HasPrefix(last.Place, to+"/data-07000000-") {
-			t.Errorf("%s: %d backups were written, %d are kept, the last is %+v", to, reports, count(to), last)
+			t.Errorf("%s: %d backups written, %d kept, last %+v; want 5, 3 and one from a minute ago", to, reports, count(to), last)
 		}
 		runner.next = map[cluster.ID]time.Time{} // as after a restart
 		advance(time.Minute)
 		if reports != 5 {
-			t.Errorf("%s: the agent's start made another backup", to)
+			t.Errorf("%s: an agent restart triggered another backup", to)
 		}
 		node.err = errors.New("the disk fails")
 		advance(time.Hour)
 		if reports != 6 || !strings.Contains(last.Fault, "the disk fails") || count(to) != 3 {
-			t.Errorf("%s: after a failure %d are left, noted is %+v", to, count(to), last)
+			t.Errorf("%s: after a failure: %d backups, last report %+v; want 3 and the disk error", to, count(to), last)
 		}
 		advance(time.Minute)
 		node.err = nil
 		advance(volumeRetryDelay)
 		if reports != 7 || last.Fault != "" {
-			t.Errorf("%s: it was not tried again in time: %+v", to, last)
+			t.Errorf("%s: last report = %+v, want a successful retry", to, last)
 		}
 		runner.isOldCopy = func(context.Context, cluster.Volume) bool { return true }
 		if advance(2 * time.Hour); reports != 7 {
@@ -129,11 +129,11 @@ func TestBackupWaitsForStartingTask(t *testing.T) {
 	}
 	poll(taskStartTimeout)
 	if reports := poll(volumePollInterval); len(reports) != 1 || !strings.Contains(reports[0].Fault, "is starting") {
-		t.Errorf("after a long wait: %+v", reports)
+		t.Errorf("after a long wait: %+v, want one \"is starting\" fault", reports)
 	}
 	node.err = nil
 	if reports := poll(volumePollInterval); len(reports) != 2 || reports[1].At == 0 {
-		t.Errorf("once the task runs: %+v", reports)
+		t.Errorf("once the task runs: %+v, want a second report with a backup", reports)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestUnverifiedBackupIsVerifiedOnRetry(t *testing.T) {
 		node, poll := pollBackups(t, "s3://"+buckettest.Bucket)
 		poll(0)
 		if reports := poll(volumeRetryDelay); len(reports) != 2 || reports[1].Fault == "" || len(store.Objects()) != 1 {
-			t.Errorf("while reading fails: %d objects, %+v", len(store.Objects()), reports)
+			t.Errorf("while reading fails: %d objects, %+v; want 1 object and a second report with a fault", len(store.Objects()), reports)
 		}
 		store.Refuse(nil)
 		first := ""
@@ -176,7 +176,7 @@ func TestUnverifiedBackupIsVerifiedOnRetry(t *testing.T) {
 		node.restarted = c.restarted
 		reports := poll(volumeRetryDelay)
 		if _, kept := store.Objects()[first]; len(reports) != 3 || reports[2].At == 0 || len(store.Objects()) != 1 || kept == c.damaged {
-			t.Errorf("%+v: %d objects, the first is kept: %v, %+v", c, len(store.Objects()), kept, reports)
+			t.Errorf("%+v: %d objects, first kept = %v, reports %+v; want 1 object, replaced only if damaged", c, len(store.Objects()), kept, reports)
 		}
 	}
 }
@@ -194,11 +194,11 @@ func TestUnverifiedBackupsDoNotDisplaceGoodOnes(t *testing.T) {
 	store.Refuse(nil)
 	poll(volumeRetryDelay) // verifies the newest
 	if now := store.Objects(); len(now) != 6 || now[good[0]] == nil || now[good[1]] == nil {
-		t.Errorf("after the fault: %q", slices.Sorted(maps.Keys(now)))
+		t.Errorf("after the fault: %q, want 6 objects, including both good backups", slices.Sorted(maps.Keys(now)))
 	}
 	poll(time.Hour)
 	if poll(time.Hour); len(store.Objects()) != 3 {
-		t.Errorf("with three newer good backups: %q", slices.Sorted(maps.Keys(store.Objects())))
+		t.Errorf("with three newer good backups: %q, want 3 objects", slices.Sorted(maps.Keys(store.Objects())))
 	}
 }
 
@@ -223,7 +223,7 @@ func TestFailedDeletionIsNotRetriedEarly(t *testing.T) {
 	node.restarted = true
 	reports := poll(volumeRetryDelay)
 	if len(reports) != 5 || reports[3].At == 0 || !strings.Contains(reports[4].Fault, "expired ones cannot be deleted") || downloads.Load() != 4 {
-		t.Errorf("%d downloads, reports %+v", downloads.Load(), reports)
+		t.Errorf("got %d downloads, reports %+v; want 4 downloads and a fifth report about the deletion", downloads.Load(), reports)
 	}
 }
 
@@ -287,7 +287,7 @@ func TestScheduleIgnoresOtherVolumesWithTheSameShortID(t *testing.T) {
 			poll(time.Hour)
 		}
 		if _, err := os.Stat(filepath.Join(dir, c.other)); (err == nil) != c.stays {
-			t.Errorf("%s: after expiry: %v", c.name, err)
+			t.Errorf("%s: Stat after expiry = %v, want kept = %v", c.name, err, c.stays)
 		}
 	}
 }

@@ -173,7 +173,7 @@ func TestSourceOfABindMountIsNeverALink(t *testing.T) {
 	newTestNode(t)
 	set := fileSet{files: []buildcontext.File{{Path: ".", Mode: fs.ModeNamedPipe}, {Path: ".", Mode: fs.ModeSymlink, Link: hostDir(t)}}}
 	if _, err := materialize(t.Context(), set, t.TempDir()); err == nil || !strings.Contains(err.Error(), "neither a directory nor a regular file") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error about the file type", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestFailureNamesItsLineAndStep(t *testing.T) {
 	o := newTestNode(t).build("FROM scratch\n\nWORKDIR /app\nCOPY missing .\n", testBuild{})
 	failure, ok := errors.AsType[*buildsession.Failure](o.err)
 	if !ok || failure.Line != 4 || failure.Step != "[2/2] COPY missing ." || failure.Message != `"missing" does not exist in the build context` {
-		t.Errorf("got %#v", o.err)
+		t.Errorf("got %#v, want a missing source at line 4, step 2/2", o.err)
 	}
 }
 
@@ -219,11 +219,11 @@ func TestDownloadsAreVerifiedAndCached(t *testing.T) {
 	text := "FROM scratch\nADD " + server.URL + "/dir/tool?archive=zip /bin/\n"
 	n.mustBuild(text, testBuild{})
 	if wantSteps(t, "same ETag", n.mustBuild(text, testBuild{}), "c", 0); transfers.Load() != 1 {
-		t.Errorf("the file was transferred %d times", transfers.Load())
+		t.Errorf("the file was transferred %d times, want 1", transfers.Load())
 	}
 	content.Store("v2")
 	if got := n.files(n.mustBuild(text, testBuild{}).image); got != "map[/bin/tool:v2]" {
-		t.Errorf("after a change on the server, the image has %s", got)
+		t.Errorf("after a change on the server, the image has %s; want v2", got)
 	}
 
 	withChecksum := func(of string) string {

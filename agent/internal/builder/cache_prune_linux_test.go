@@ -33,7 +33,7 @@ func TestPruneKeepsTheCacheOfStoredImages(t *testing.T) {
 	current := n.register(build("new"))
 	before := n.driver.CacheUsage(t.Context())
 	if freed := n.prune(false, current); freed == 0 || n.driver.CacheUsage(t.Context()) != before-freed {
-		t.Errorf("freed %d of %d bytes", freed, before)
+		t.Errorf("freed %d of %d bytes, want more than 0 and the usage to drop by as much", freed, before)
 	}
 	wantSteps(t, "the current image", build("new"), "cc", 0)
 	wantSteps(t, "the replaced image", build("old"), "cr", 0)

@@ -51,7 +51,7 @@ func TestCopyOfNothingIsReported(t *testing.T) {
 	for sources, want := range map[string]bool{"*.jar": true, "--parents target/*.jar": true, "--from=0 *.jar": true, "file *.jar": false} {
 		for range 2 { // also from the cache
 			if o := n.mustBuild("FROM scratch\nFROM scratch\nCOPY "+sources+" /", testBuild{}); strings.Contains(o.warnings, "no file matches") != want {
-				t.Errorf("%s: the warnings are %q", sources, o.warnings)
+				t.Errorf("%s: the warnings are %q, want \"no file matches\" present = %v", sources, o.warnings, want)
 			}
 		}
 	}
@@ -66,12 +66,12 @@ func TestCopyKeepsFractionsOfSeconds(t *testing.T) {
 	n.mustBuild("FROM scratch\nADD file a.tgz /\nFROM scratch\nCOPY --from=0 / /", testBuild{})
 	copies, _ := filepath.Glob(filepath.Join(n.driver.config.Dir, "cache/*", layersDir, "*", contentName, "*"))
 	if len(copies) != 4 {
-		t.Fatalf("the layers have %q", copies)
+		t.Fatalf("the layers have %q, want 4 copies", copies)
 	}
 	for _, name := range copies {
 		info, err := os.Stat(name)
 		if n.check(err); !info.ModTime().Equal(want) {
-			t.Errorf("%s has the time %v", name, info.ModTime())
+			t.Errorf("got %s has the time %v, want %v", name, info.ModTime(), want)
 		}
 	}
 }

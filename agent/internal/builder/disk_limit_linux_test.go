@@ -46,7 +46,7 @@ func TestDiskBudgetCountsWhatTheBuildWrites(t *testing.T) {
 				}
 				cancel()
 				if err := <-result; (err != nil) != tc.exceeded {
-					t.Errorf("watch returned %v", err)
+					t.Errorf("watch returned %v, want limit exceeded = %v", err, tc.exceeded)
 				}
 			})
 		})

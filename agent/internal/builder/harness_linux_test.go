@@ -180,7 +180,7 @@ func (n *testNode) build(text string, b testBuild) (o outcome) {
 	served.Wait()
 	n.check(n.driver.Destroy(ctx, task.ID))
 	if _, err := os.Stat(n.driver.workDir(alloc)); err == nil {
-		n.t.Error("the build has left its work directory")
+		n.t.Error("the work directory was not removed after the build")
 	}
 	if o.err == nil {
 		o.steps = strings.TrimSuffix(o.steps, "r") // storing the image

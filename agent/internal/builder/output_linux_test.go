@@ -18,14 +18,14 @@ func TestSecretsAreMaskedHoweverTheOutputIsSplit(t *testing.T) {
 			got = append(got, lines.add([]byte(rest[:min(size, len(rest))]))...)
 		}
 		if got = append(got, lines.rest()...); string(got) != want {
-			t.Errorf("in pieces of %d bytes: got %q", size, strings.ReplaceAll(string(got), long, "…"))
+			t.Errorf("in pieces of %d bytes: got %q, want the secrets masked", size, strings.ReplaceAll(string(got), long, "…"))
 		}
 	}
 }
 
 func TestTailKeepsTheLastLines(t *testing.T) {
 	if got := string(tail([]byte("first\n" + strings.Repeat("line\n", tailLines)))); got != strings.Repeat("line\n", tailLines) {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want the last %d lines", got, tailLines)
 	}
 }
 
@@ -47,6 +47,6 @@ func TestLogReaderFollowsRotationAndReportsGaps(t *testing.T) {
 		t.Error("the output of the first two files is incomplete")
 	}
 	if got := readAfter("stdout.12", "newest"); got != droppedNotice+"newest" {
-		t.Errorf("after a gap: got %q", got)
+		t.Errorf("after a gap: got %q, want the gap notice and \"newest\"", got)
 	}
 }

@@ -63,31 +63,31 @@ func TestClaimForOtherNodeIDIsIgnored(t *testing.T) {
 		recorder := httptest.NewRecorder()
 		checker.ServeHTTP(recorder, request)
 		if err := json.Unmarshal(recorder.Body.Bytes(), &resp); recorder.Code != http.StatusOK || err != nil {
-			t.Fatalf("answered %d %q: %v", recorder.Code, recorder.Body, err)
+			t.Fatalf("response = %d %q, %v; want 200 and JSON", recorder.Code, recorder.Body, err)
 		}
 		return resp
 	}
 	one, two := cluster.ID{1}, cluster.ID{2}
 	first, second := Instance{At: "10.0.0.1:4647", Nonce: 1}, Instance{At: "10.0.0.3:4647", Nonce: 2}
 	if resp := query(one, one, first); resp.At != "10.0.0.1:4647" || len(resp.Claimants) > 0 {
-		t.Errorf("the first instance got %+v", resp)
+		t.Errorf("the first instance got %+v, want 10.0.0.1:4647 and no claimants", resp)
 	}
 	if resp := query(two, one, Instance{At: "10.0.0.2:4647", Nonce: 3}); len(resp.Claimants) > 0 {
 		t.Errorf("another node got the starting instances: %+v", resp)
 	}
 	query(one, one, Instance{At: strings.Repeat("x", maxAddressLen+1), Nonce: 4})
 	if resp := query(one, one, second); !slices.Equal(resp.Claimants, []Instance{first}) {
-		t.Errorf("the second instance got %+v", resp)
+		t.Errorf("the second instance got %+v, want the first as the only claimant", resp)
 	}
 	if resp := query(two, two, Instance{At: "10.0.0.2:4647", Nonce: 3}); resp.At != "" || len(resp.Claimants) > 0 {
-		t.Errorf("an unknown node got %+v", resp)
+		t.Errorf("an unknown node got %+v, want an empty response", resp)
 	}
 
 	recorder := httptest.NewRecorder()
 	checker.ServeHTTP(recorder, httptest.NewRequest(http.MethodGet, Path, nil))
 	var self Instance
 	if err := json.Unmarshal(recorder.Body.Bytes(), &self); err != nil || self != checker.self {
-		t.Errorf("a node says that it is %q: %v", recorder.Body, err)
+		t.Errorf("identity = %q, %v; want %+v", recorder.Body, err, checker.self)
 	}
 }
 
@@ -105,12 +105,12 @@ func FuzzClaim(f *testing.F) {
 		recorder := httptest.NewRecorder()
 		checker.ServeHTTP(recorder, request)
 		if recorder.Code != http.StatusOK && recorder.Code != http.StatusBadRequest {
-			t.Errorf("answered %d", recorder.Code)
+			t.Errorf("status = %d, want 200 or 400", recorder.Code)
 		}
 		checker.starts.mu.Lock()
 		defer checker.starts.mu.Unlock()
 		if len(checker.starts.all) > 1 || len(checker.starts.all[cluster.ID{1}]) > maxInstances {
-			t.Errorf("%d IDs are remembered", len(checker.starts.all))
+			t.Errorf("%d IDs are tracked, want at most 1 with at most maxInstances entries", len(checker.starts.all))
 		}
 	})
 }

@@ -17,11 +17,11 @@ func TestExactlyOneInstanceYields(t *testing.T) {
 		{"a copy that started first", Instance{Moved: 50, Started: 50}},
 		{"a copy that started later", Instance{Moved: 150, Started: 150}},
 		{"a copy on a machine whose clock is years behind", Instance{Moved: 1, Started: 1}},
-		{"a copy that nothing tells from the original, started later", Instance{Started: 101}},
-		{"a copy that nothing tells from the original, started at the same instant", Instance{Started: 100, Nonce: 2}},
+		{"identical copy, started later", Instance{Started: 101}},
+		{"identical copy, started at the same instant", Instance{Started: 100, Nonce: 2}},
 	} {
 		if !c.copy.yieldsTo(original) || original.yieldsTo(c.copy) {
-			t.Errorf("%s: it yields %v, the original %v", c.name, c.copy.yieldsTo(original), original.yieldsTo(c.copy))
+			t.Errorf("%s: copy yields = %v, original yields = %v; want true, false", c.name, c.copy.yieldsTo(original), original.yieldsTo(c.copy))
 		}
 	}
 	if original.yieldsTo(original) {
@@ -35,17 +35,17 @@ func TestSearchDuration(t *testing.T) {
 		state searchState
 		want  searchStep
 	}{
-		{"nobody has answered yet", searchState{peers: 3}, stepRetry},
-		{"all have answered", searchState{peers: 3, roundDone: true}, stepClaim},
+		{"no response yet", searchState{peers: 3}, stepRetry},
+		{"all responded", searchState{peers: 3, roundDone: true}, stepClaim},
 		{"nobody answers", searchState{peers: 3, elapsed: searchTimeout}, stepClaim},
 		{"another answers", searchState{peers: 3, found: "10.0.0.1:4647"}, stepYield},
-		{"moved, all have answered", searchState{moved: true, peers: 3, roundDone: true, elapsed: searchTimeout}, stepRetry},
-		{"moved, nobody came", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout}, stepClaim},
-		{"moved, the original came at last", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout, found: "10.0.0.1:4647"}, stepYield},
-		{"moved, nobody else is known", searchState{moved: true, roundDone: true}, stepClaim},
-		{"another starts too", searchState{peers: 3, roundDone: true, rival: true, elapsed: searchTimeout}, stepRetry},
-		{"another started too and did not come", searchState{peers: 3, roundDone: true, rival: true, rivalAt: time.Second, elapsed: time.Second + movedSearchTimeout}, stepClaim},
-		{"moved, and another starts too", searchState{moved: true, peers: 3, roundDone: true, rival: true, rivalAt: time.Second, elapsed: movedSearchTimeout}, stepRetry},
+		{"moved, all responded", searchState{moved: true, peers: 3, roundDone: true, elapsed: searchTimeout}, stepRetry},
+		{"moved, original not found", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout}, stepClaim},
+		{"moved, original found late", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout, found: "10.0.0.1:4647"}, stepYield},
+		{"moved, no known peers", searchState{moved: true, roundDone: true}, stepClaim},
+		{"concurrent start", searchState{peers: 3, roundDone: true, rival: true, elapsed: searchTimeout}, stepRetry},
+		{"concurrent start, other instance not found", searchState{peers: 3, roundDone: true, rival: true, rivalAt: time.Second, elapsed: time.Second + movedSearchTimeout}, stepClaim},
+		{"moved, concurrent start", searchState{moved: true, peers: 3, roundDone: true, rival: true, rivalAt: time.Second, elapsed: movedSearchTimeout}, stepRetry},
 	} {
 		if got := c.state.next(); got != c.want {
 			t.Errorf("%s: step %d, want %d", c.name, got, c.want)
@@ -78,29 +78,29 @@ func TestRecentStartsExpire(t *testing.T) {
 	id, other := cluster.ID{1}, cluster.ID{2}
 	a, b := Instance{At: "a:1", Nonce: 1}, Instance{At: "b:1", Nonce: 2}
 	if others := s.add(id, a, now); len(others) > 0 {
-		t.Errorf("the first sees %v", others)
+		t.Errorf("first instance: others = %v, want none", others)
 	}
 	if others := s.add(id, b, now.Add(time.Second)); !slices.Equal(others, []Instance{a}) {
-		t.Errorf("the second sees %v", others)
+		t.Errorf("second instance: others = %v, want only a", others)
 	}
 	if others := s.add(other, b, now); len(others) > 0 {
-		t.Errorf("another ID sees %v", others)
+		t.Errorf("different ID: others = %v, want none", others)
 	}
 	restarted := Instance{At: "a:1", Nonce: 3}
 	if others := s.add(id, restarted, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
-		t.Errorf("a restart sees %v", others)
+		t.Errorf("after a restart: others = %v, want only b", others)
 	}
 	moved := Instance{At: "c:1", Nonce: 3}
 	if others := s.add(id, moved, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
-		t.Errorf("one that goes on at another address sees %v", others)
+		t.Errorf("after an address change: others = %v, want only b", others)
 	}
 	if others := s.add(id, a, now.Add(time.Minute)); len(others) > 0 {
-		t.Errorf("a minute later it sees %v", others)
+		t.Errorf("after a minute: others = %v, want none", others)
 	}
 	for i := range 3 * maxInstances {
 		s.add(id, Instance{Nonce: uint64(10 + i), At: string(rune('k' + i))}, now.Add(time.Minute))
 	}
 	if len(s.all[id]) > maxInstances || len(s.all) != 1 {
-		t.Errorf("%d are remembered, of %d IDs", len(s.all[id]), len(s.all))
+		t.Errorf("%d instances and %d IDs are tracked, want at most %d and 1", len(s.all[id]), len(s.all), maxInstances)
 	}
 }

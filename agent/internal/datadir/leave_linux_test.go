@@ -27,7 +27,7 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 		id, err := dir.NodeID()
 		must(err)
 		if previous := dir.Origin(); previous != (Origin{}) {
-			t.Errorf("a new node is taken for one that was moved from %+v", previous)
+			t.Errorf("origin of a new node = %+v, want none", previous)
 		}
 		must(dir.SaveOrigin(Origin{Place: content}))
 		if _, err := os.Stat(dir.AuditMark()); err == nil {
@@ -45,10 +45,10 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 	must(dir.FinishLeaving())
 	must(dir.FinishLeaving())
 	if err := dir.leftError(); err == nil || !strings.Contains(err.Error(), "left its cluster") || !strings.Contains(err.Error(), "2026-03-01 12:00:00") {
-		t.Errorf("words: %v", err)
+		t.Errorf("error = %v, want \"left its cluster\" and the time", err)
 	}
 	if _, err := os.Stat(dir.Identity()); err == nil {
-		t.Error("the key is kept")
+		t.Error("the identity key was not removed")
 	}
 	second := populate("two")
 	if first == second {
@@ -59,7 +59,7 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 	for _, dirPath := range []string{"server", "client"} {
 		text, err := os.ReadFile(filepath.Join(dir.archiveDir(), dirPath, "file"))
 		if err != nil || string(text) != "two" {
-			t.Errorf("kept of %s: %q, %v", dirPath, text, err)
+			t.Errorf("archive of %s = %q, %v; want \"two\"", dirPath, text, err)
 		}
 	}
 	must(os.Remove(dir.leftFile())) // an earlier version was interrupted while removing the archive
@@ -67,6 +67,6 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 	must(dir.BeginLeaving(cluster.ID{9}, time.Now()))
 	must(dir.FinishLeaving())
 	if text, err := os.ReadFile(filepath.Join(dir.archiveDir(), "server", "file")); err != nil || string(text) != "three" {
-		t.Errorf("kept over what was left: %q, %v", text, err)
+		t.Errorf("overwritten archive = %q, %v; want \"three\"", text, err)
 	}
 }

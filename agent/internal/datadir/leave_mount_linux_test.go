@@ -56,7 +56,7 @@ func TestLeaveArchivesMountPointInPlace(t *testing.T) {
 				return err
 			}
 			if !slices.Equal(remaining, []string{inPlaceArchive(dir.Allocs())}) || !slices.Equal(entries, []string{filepath.Join(inPlaceArchive(dir.Allocs()), content)}) {
-				t.Errorf("after departure %s there are %q and %q", content, remaining, entries)
+				t.Errorf("after leave %s: directory has %q, archive has %q; want only the archive, with the latest content", content, remaining, entries)
 			}
 		}
 		return nil

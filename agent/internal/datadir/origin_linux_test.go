@@ -31,7 +31,7 @@ func TestCopyHasDifferentFingerprint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if fingerprint(original+".old") != first {
-		t.Error("the name of the file matters")
+		t.Error("renaming the file changed its fingerprint")
 	}
 	if _, err := Fingerprint(original); err == nil {
 		t.Error("a missing file has a fingerprint")
@@ -44,20 +44,20 @@ func TestOriginIsPersisted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if previous := dir.Origin(); previous != (Origin{}) {
-		t.Errorf("a new directory remembers %+v", previous)
+		t.Errorf("origin of a new directory = %+v, want none", previous)
 	}
 	here := Origin{Place: "here", Moved: 7}
 	if err := dir.SaveOrigin(here); err != nil {
 		t.Fatal(err)
 	}
 	if previous := dir.Origin(); previous != here {
-		t.Errorf("it remembers %+v", previous)
+		t.Errorf("origin = %+v, want %+v", previous, here)
 	}
 	if err := os.WriteFile(dir.originFile(), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if previous := dir.Origin(); previous != (Origin{}) {
-		t.Errorf("of a damaged file it remembers %+v", previous)
+		t.Errorf("origin from a corrupt file = %+v, want none", previous)
 	}
 	if err := os.Remove(dir.originFile()); err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestOriginIsPersisted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if previous := dir.Origin(); previous != (Origin{}) {
-		t.Errorf("of a directory in place of the file it remembers %+v", previous)
+		t.Errorf("origin with a directory in place of the file = %+v, want none", previous)
 	}
 }
 
@@ -74,17 +74,17 @@ func TestOriginDetectsMove(t *testing.T) {
 	now := time.Unix(1000, 0)
 	first, moved := Origin{}.Update("here", now)
 	if moved || first != (Origin{Place: "here"}) {
-		t.Errorf("a new directory: %+v, moved %v", first, moved)
+		t.Errorf("a new directory: %+v, moved %v; want place \"here\", not moved", first, moved)
 	}
 	if again, moved := first.Update("here", now.Add(time.Hour)); moved || again != first {
-		t.Errorf("a restart: %+v, moved %v", again, moved)
+		t.Errorf("a restart: %+v, moved %v; want no change", again, moved)
 	}
 	second, moved := first.Update("there", now)
 	if !moved || second != (Origin{"there", now.UnixNano()}) {
-		t.Errorf("a copy: %+v, moved %v", second, moved)
+		t.Errorf("a copy: %+v, moved %v; want a move to \"there\"", second, moved)
 	}
 	third, moved := second.Update("elsewhere", now.Add(-time.Hour))
 	if !moved || third.Moved <= second.Moved {
-		t.Errorf("the copy of a copy, on a machine whose clock is behind: %+v, moved %v", third, moved)
+		t.Errorf("copy of a copy with a slow clock: %+v, moved %v; want a later move", third, moved)
 	}
 }

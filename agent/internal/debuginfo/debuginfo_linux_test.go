@@ -21,7 +21,7 @@ func TestHostDataHidesEnvironmentValues(t *testing.T) {
 	t.Setenv("TZ", "Europe/Oslo")
 	body := get("/v1/client/host").Body.String()
 	if strings.Contains(body, "hunter2") || !strings.Contains(body, `"HTTPS_PROXY"`) || !strings.Contains(body, `"TZ":"Europe/Oslo"`) {
-		t.Errorf("got %s", body)
+		t.Errorf("got %s, want HTTPS_PROXY without its value, and TZ with its value", body)
 	}
 }
 
@@ -36,7 +36,7 @@ func TestProfileRequests(t *testing.T) {
 		"trace?seconds=soon":   {400, "from 1 to 600"},
 	} {
 		if got := get("/v1/client/pprof/" + path); got.Code != want.status || !strings.Contains(got.Body.String(), want.text) {
-			t.Errorf("%s: got %d: %.200s", path, got.Code, got.Body)
+			t.Errorf("%s: got %d: %.200s, want %d %q", path, got.Code, got.Body, want.status, want.text)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func TestMigrationSurvivesCrashAtEveryStep(t *testing.T) {
 	testhost.NeedsRoot(t)
 	shared, err := os.MkdirTemp("/dev/shm", "volumes-")
 	if err != nil {
-		t.Skip("there is no other disk: ", err)
+		t.Skip("needs a second file system: ", err)
 	}
 	t.Cleanup(func() { os.RemoveAll(shared) })
 	for where, disk := range map[string]string{"one disk": "", "two disks": shared} {
@@ -179,14 +179,14 @@ func migrateWithCrashAt(t *testing.T, kill int, disk, next string) (killed bool)
 		next = docker.EngineDocker
 	}
 	if engineName != next {
-		t.Errorf("killed at step %d, %q: containers are run by %q, want %q", kill, last, engineName, next)
+		t.Errorf("killed at step %d, %q: engine = %q, want %q", kill, last, engineName, next)
 	}
 	if got := describeTree(t, stores[engineName].dir); got != want {
 		t.Errorf("killed at step %d, %q: the volumes are\n%s\nwant\n%s", kill, last, got, want)
 	}
 	for name, s := range stores {
 		if left, _ := os.ReadDir(s.dir); name != engineName && len(left) > 0 {
-			t.Errorf("killed at step %d, %q: %q has %v left", kill, last, name, left)
+			t.Errorf("killed at step %d, %q: %q has %v left; want nothing", kill, last, name, left)
 		}
 	}
 	return killed
@@ -209,11 +209,11 @@ func TestRollbackWorksWithoutTargetEngine(t *testing.T) {
 	for _, target.unreachable = range []bool{true, false} {
 		engineName, err := mg.resume(t.Context())
 		if engineName != "built-in" || (err != nil) != target.unreachable {
-			t.Errorf("the engine is away: %v; containers are run by %q, %v", target.unreachable, engineName, err)
+			t.Errorf("target unreachable = %v: engine = %q, %v; want built-in, with an error only if unreachable", target.unreachable, engineName, err)
 		}
 		for _, name := range names {
 			if text, err := os.ReadFile(filepath.Join(old.dir, name, "file")); string(text) != name {
-				t.Errorf("the engine is away: %v; volume %q has %q, %v", target.unreachable, name, text, err)
+				t.Errorf("target unreachable = %v: volume %q contains %q, %v; want its name", target.unreachable, name, text, err)
 			}
 		}
 	}

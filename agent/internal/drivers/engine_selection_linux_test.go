@@ -61,7 +61,7 @@ func TestEngineDetectionLogsNoWarning(t *testing.T) {
 	})
 	state, log := openContainerDriver(t, t.TempDir(), socket, "")
 	if !state.Healthy || state.Attributes["driver.docker.version"] != "28.0.0" || log != "" {
-		t.Errorf("%+v\n%s", state, log)
+		t.Errorf("state = %+v, want healthy with version 28.0.0 and an empty log; log:\n%s", state, log)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestStoppedEngineWithVolumesBlocksSwitch(t *testing.T) {
 		want := fmt.Sprintf("the Docker Engine at unix://%s is not responding, and holds volumes of this node's tasks (shop-db): start it, restart the agent, and stop it once the agent logs that the volumes were migrated", socket)
 		state, log := openContainerDriver(t, dir, socket, "built-in")
 		if state.Healthy || !strings.HasSuffix(state.HealthDescription, want) || !strings.Contains(log, want) || strings.Contains(log, "using the built-in container runtime") {
-			t.Errorf("%+v\n%s", state, log)
+			t.Errorf("state = %+v, want unhealthy with %q and no fallback; log:\n%s", state, want, log)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func TestUnavailableRuntimeIsReported(t *testing.T) {
 	dir := t.TempDir()
 	state, log := openContainerDriver(t, dir, filepath.Join(dir, "none.sock"), "built-in")
 	if state.Detected || !strings.Contains(log, "this node cannot run containers") || strings.Contains(log, "using the built-in container runtime") {
-		t.Errorf("%+v\n%s", state, log)
+		t.Errorf("state = %+v, want undetected with a warning and no fallback; log:\n%s", state, log)
 	}
 }
 
@@ -110,12 +110,12 @@ func TestEngineSelection(t *testing.T) {
 		busy             error
 		want             string
 	}{
-		{"nothing that runs any", "", detected("docker", false), nil, "docker"},
-		{"the agent may make them by now", "", detected("built-in", true), nil, "built-in"},
-		{"an engine comes", "", detected("docker", true), nil, "built-in"},
-		{"the configuration says so, and tasks run", "docker", detected("built-in", true), errEngineUnchanged, "built-in"},
-		{"the configuration says so", "docker", detected("built-in", true), nil, "docker"},
-		{"the engine is away, and the configuration silent", "", detected("built-in", true), nil, "docker"},
+		{"no container runtime", "", detected("docker", false), nil, "docker"},
+		{"built-in runtime becomes available", "", detected("built-in", true), nil, "built-in"},
+		{"engine becomes available", "", detected("docker", true), nil, "built-in"},
+		{"set in the configuration, with running tasks", "docker", detected("built-in", true), errEngineUnchanged, "built-in"},
+		{"set in the configuration", "docker", detected("built-in", true), nil, "docker"},
+		{"engine unreachable and not configured", "", detected("built-in", true), nil, "docker"},
 	} {
 		got, err := selectEngine(file, c.configured, c.detect, func(from, to string) (string, error) {
 			if c.busy != nil || to == "" {

@@ -19,17 +19,17 @@ func TestDiskShortage(t *testing.T) {
 		active, critical bool
 		want             string
 	}{
-		"half full":               {usage: diskUsage{free: 50 * gib, total: 100 * gib}},
-		"small share of a large":  {usage: diskUsage{free: 50 * gib, total: 4000 * gib}},
-		"no limit":                {},
-		"low":                     {usage: diskUsage{dir: "/d", free: 3 * gib, total: 32 * gib}, want: "less than 10 % of the 32 GiB for /d is free"},
-		"full":                    {usage: diskUsage{dir: "/d", total: 24 << 20}, want: "less than 1 % of the 24 MiB for /d is free", critical: true},
-		"just above":              {usage: diskUsage{free: 11, total: 100}},
-		"just above, but was low": {usage: diskUsage{dir: "/d", free: 11 << 20, total: 100 << 20}, active: true, want: "less than 12 % of the 100 MiB for /d is free"},
-		"no inodes":               {usage: diskUsage{dir: "/d", free: gib, total: gib, totalInodes: 500}, want: "less than 1 % of the inodes for /d are free", critical: true},
+		"half full":                   {usage: diskUsage{free: 50 * gib, total: 100 * gib}},
+		"small share of a large disk": {usage: diskUsage{free: 50 * gib, total: 4000 * gib}},
+		"no limit":                    {},
+		"low":                         {usage: diskUsage{dir: "/d", free: 3 * gib, total: 32 * gib}, want: "less than 10 % of the 32 GiB for /d is free"},
+		"full":                        {usage: diskUsage{dir: "/d", total: 24 << 20}, want: "less than 1 % of the 24 MiB for /d is free", critical: true},
+		"just above":                  {usage: diskUsage{free: 11, total: 100}},
+		"just above, but was low":     {usage: diskUsage{dir: "/d", free: 11 << 20, total: 100 << 20}, active: true, want: "less than 12 % of the 100 MiB for /d is free"},
+		"no inodes":                   {usage: diskUsage{dir: "/d", free: gib, total: gib, totalInodes: 500}, want: "less than 1 % of the inodes for /d are free", critical: true},
 	} {
 		if text, critical := c.usage.shortage(c.active); text != c.want || critical != c.critical {
-			t.Errorf("%s: got %q, critical %v", name, text, critical)
+			t.Errorf("%s: got %q, critical %v; want %q, %v", name, text, critical, c.want, c.critical)
 		}
 	}
 }
@@ -54,7 +54,7 @@ func TestEvaluate(t *testing.T) {
 	}
 	first := evaluate(o, nil, now)
 	if !slices.Equal(first, want) {
-		t.Errorf("got %+v", first)
+		t.Errorf("got %+v, want %+v", first, want)
 	}
 	if again := evaluate(o, first, now.Add(checkInterval)); !slices.Equal(again, first) {
 		t.Errorf("an unchanged host would be gossiped again: %+v", again)
@@ -73,6 +73,6 @@ func TestMonitorSignalsChanges(t *testing.T) {
 	cancel()
 	running.Wait()
 	if got := m.Faults(); len(got) != 1 || got[0].Kind != cluster.FaultRaftLog {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v, want one Raft log fault", got)
 	}
 }

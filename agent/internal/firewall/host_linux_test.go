@@ -68,7 +68,7 @@ func TestIptablesRules(t *testing.T) {
 	}
 	h.run("iptables-nft -P INPUT DROP; iptables-nft -N ufw-user-input", "")
 	if _, command := h.access(); command != "ufw allow 80/tcp" {
-		t.Errorf("the command for ufw is %q", command)
+		t.Errorf("the command for ufw is %q, want \"ufw allow 80/tcp\"", command)
 	}
 }
 

@@ -27,7 +27,7 @@ func TestEveryNodeIsProbedByFewPeers(t *testing.T) {
 		for _, self := range members {
 			chosen := choosePeers(self.Node, append(members[:size:size], dead))
 			if len(chosen) > maxRingPeers+maxServerPeers {
-				t.Errorf("%d nodes: one probes %d", size, len(chosen))
+				t.Errorf("%d nodes: a node probes %d peers, want at most %d", size, len(chosen), maxRingPeers+maxServerPeers)
 			}
 			for _, peer := range chosen {
 				if probers[peer.Node]++; peer.Node == self.Node || peer.Node == dead.Node {
@@ -57,10 +57,10 @@ func TestEchoAcknowledgesOnlyCurrentTokens(t *testing.T) {
 	releaseFirst()
 	at := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), first.Port)
 	if size, err := largestEcho(t.Context(), at, second.Token); size != tunnel.MTU || err != nil {
-		t.Errorf("a current token: %d bytes, %v", size, err)
+		t.Errorf("a current token: %d bytes, %v; want %d bytes", size, err, tunnel.MTU)
 	}
 	if size, err := largestEcho(t.Context(), at, first.Token); err != errNoResponse {
-		t.Errorf("a released token: %d bytes, %v", size, err)
+		t.Errorf("a released token: %d bytes, %v; want errNoResponse", size, err)
 	}
 	if releaseSecond(); server.conn != nil {
 		t.Error("the port is still open")
@@ -113,7 +113,7 @@ func TestEmptyAnswerIsAnErrorOnlyFromResolved(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := checkRootResponse(test.address, 7, response); (err == nil) != test.works {
-			t.Errorf("%s with %d answers: %v", test.address, len(test.answers), err)
+			t.Errorf("%s with %d answers: %v, want success = %v", test.address, len(test.answers), err, test.works)
 		}
 	}
 }
@@ -121,15 +121,15 @@ func TestEmptyAnswerIsAnErrorOnlyFromResolved(t *testing.T) {
 func TestDiskProbesLeaveNoFile(t *testing.T) {
 	dir := t.TempDir()
 	if disks := statDisks(dir, dir, filepath.Join(dir, "missing")); len(disks) != 1 || disks[0].TotalBytes < disks[0].FreeBytes || disks[0].TotalBytes == 0 {
-		t.Errorf("disks: %+v", disks)
+		t.Errorf("disks: %+v, want one disk with plausible sizes", disks)
 	}
 	if took, err := medianFsync(dir); took <= 0 || err != nil {
-		t.Errorf("fsync: %v, %v", took, err)
+		t.Errorf("fsync: %v, %v; want a positive duration", took, err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("files are left: %v", left)
 	}
 	if _, err := New(Config{Dir: datadir.Dir(filepath.Join(dir, "missing"))}).timeFsync(t.Context()); err == nil {
-		t.Error("a missing directory is no error")
+		t.Error("timeFsync succeeded in a missing directory")
 	}
 }

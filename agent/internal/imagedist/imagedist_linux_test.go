@@ -52,7 +52,7 @@ func TestSlowReaderDoesNotTriggerIdleTimeout(t *testing.T) {
 			}
 		}
 		if got.String() != "layer" {
-			t.Errorf("%q", got.String())
+			t.Errorf("got %q, want \"layer\"", got.String())
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestLookSelectsImageForHostArchitecture(t *testing.T) {
 		p := &Distributor{http: &http.Client{Transport: mixedArchTransport{own.Host}}, members: func() []cluster.Member { return all }}
 		p.depot.Store(&image.BlobStore{})
 		if found := p.Look(t.Context(), "registry.example/app:1", nil).Image; found == nil || !strings.Contains(string(found.Config), runtime.GOARCH) {
-			t.Errorf("%+v", found)
+			t.Errorf("got %+v, want an image for %s", found, runtime.GOARCH)
 		}
 	})
 }

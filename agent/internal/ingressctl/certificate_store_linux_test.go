@@ -44,7 +44,7 @@ func TestCertificateCacheWorksWithoutServers(t *testing.T) {
 		{Key: "name/a", Index: 10}, {Key: "name/b", Index: 30, Text: json.RawMessage(`{"b":1}`), Secret: []byte("key b")}}}
 	all, _, err := store.Read(t.Context(), 20)
 	if err != nil || len(all) != 2 || string(all[0].Secret) != "key a" || string(all[1].Secret) != "key b" || servers.lastQuery.Params.Get("epoch") != "3" {
-		t.Errorf("%+v, %v, asked %+v", all, err, servers.lastQuery)
+		t.Errorf("Read = %+v, %v with query %+v; want both keys and epoch 3", all, err, servers.lastQuery)
 	}
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Error(info, err)
@@ -54,7 +54,7 @@ func TestCertificateCacheWorksWithoutServers(t *testing.T) {
 	store = &certificateStore{client: servers, file: file, log: slog.New(slog.DiscardHandler)}
 	all, index, err := store.Read(t.Context(), 0)
 	if err != nil || index != 0 || len(all) != 2 || string(all[0].Secret) != "key a" || string(all[0].Text) != `{"a":1}` {
-		t.Errorf("without servers: %+v, %d, %v", all, index, err)
+		t.Errorf("without servers: %+v, %d, %v; want both cached entries at index 0", all, index, err)
 	}
 	if _, _, err := store.Read(t.Context(), index); err == nil {
 		t.Error("the cache was returned by a second Read")

@@ -19,7 +19,7 @@ func TestHostAddressIsRejectedAsVirtualIP(t *testing.T) {
 		var output bytes.Buffer
 		c := Config{Agent: &config.Agent{Ingress: config.Ingress{Address: own}}, Logger: slog.New(slog.NewTextHandler(&output, nil))}
 		if err := (&Controller{cfg: c}).runVirtualIP(t.Context()); err != nil || !strings.Contains(output.String(), own) {
-			t.Errorf("it ends with %v and says %q", err, &output)
+			t.Errorf("runVirtualIP = %v with log %q; want nil and a message about %s", err, &output, own)
 		}
 		return
 	}

@@ -55,12 +55,12 @@ func TestTasksWaitForDeclaredServices(t *testing.T) {
 			d.Await(t.Context(), uint64(i+1))
 			timer.Stop()
 			if time.Since(start) != step.want || applied != 1 || len(d.Names()) != 1 {
-				t.Errorf("step %d: waited %v, applied %d times, names %v", i, time.Since(start), applied, d.Names())
+				t.Errorf("step %d: waited %v, applied %d times, names %v; want %v, once, 1 name", i, time.Since(start), applied, d.Names(), step.want)
 			}
 		}
 	})
 	if got := New(Config{File: file}).Names(); fmt.Sprint(got) != "[{default app }]" {
-		t.Errorf("a later agent starts with %v", got)
+		t.Errorf("names after a restart = %v, want only app", got)
 	}
 }
 

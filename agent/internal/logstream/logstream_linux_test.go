@@ -19,19 +19,19 @@ func TestSubscribersReceiveLogAtOwnLevel(t *testing.T) {
 	logger.Debug("detail", "free", 3)
 	logger.Warn("full")
 	if got := string(<-all.lines); !strings.Contains(got, "level=DEBUG msg=detail node=n1 disk.free=3\n") {
-		t.Errorf("the debug subscriber got %s", got)
+		t.Errorf("the debug subscriber got %s, want the debug line", got)
 	}
 	if got := string(<-warnings.lines); !strings.Contains(got, `"msg":"full","node":"n1"}`) {
-		t.Errorf("the warning subscriber got %s", got)
+		t.Errorf("the warning subscriber got %s, want the warning as JSON", got)
 	}
 	if got := written.String(); strings.Contains(got, "DEBUG") || !strings.Contains(got, "msg=full node=n1") {
-		t.Errorf("the log has %s", got)
+		t.Errorf("the log has %s, want the warning and no debug lines", got)
 	}
 	for range bufferLines + 7 {
 		logger.Debug("much")
 	}
 	if got := all.dropped.Load(); got != 8 { // includes the unread warning
-		t.Errorf("the stalled subscriber dropped %d lines", got)
+		t.Errorf("the stalled subscriber dropped %d lines, want 8", got)
 	}
 	unsubscribeAll()
 	if logger.Enabled(t.Context(), slog.LevelDebug) {

@@ -42,7 +42,7 @@ func TestUnallocatedExcludesReservedCapacity(t *testing.T) {
 		values[sample.Name] = sample.Value
 	}
 	if values["nomad_client_allocated_memory"] != 300 || values["nomad_client_unallocated_memory"] != 600 {
-		t.Errorf("got %v", values)
+		t.Errorf("got %v, want 300 allocated and 600 unallocated", values)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestLibraryQuantilesCoverRecentValues(t *testing.T) {
 			`nomad_raft_commitTime_count{host="a"} 769`, `nomad_raft_commitTime_sum{host="a"} 6152`,
 			`nomad_raft_apply{host="a"} 1536`, `nomad_raft_leader_dispatchNumLogs{host="a"} 7`)
 		if onClient := sink.samples("a", false, time.Now()); len(onClient) != 1 || onClient[0].Name != "nomad_memberlist_gossip" {
-			t.Errorf("a client reports %v", onClient)
+			t.Errorf("a client reports %v, want only nomad_memberlist_gossip", onClient)
 		}
 	})
 }

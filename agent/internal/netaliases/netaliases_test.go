@@ -50,7 +50,7 @@ func TestResolve(t *testing.T) {
 		name, want string
 	}{
 		{"the first network wins", 5, "db", "[169.254.64.1]"},
-		{"another network has its own", 6, "db", "[169.254.64.2]"},
+		{"same alias in another network", 6, "db", "[169.254.64.2]"},
 		{"qualified", 5, "db.proxy", "[169.254.64.3]"},
 		{"not a member", 6, "db.shop", "unknown"},
 		{"not a member", 6, "web", "unknown"},

@@ -32,7 +32,7 @@ func TestPortConflictsAreDetected(t *testing.T) {
 			}
 			defer other.Close()
 			if err := free(); err == nil || !strings.Contains(err.Error(), "another process") {
-				t.Errorf("%s is taken: %v", port, err)
+				t.Errorf("%s is in use: error = %v, want \"another process\"", port, err)
 			}
 			return nil
 		})
@@ -54,15 +54,15 @@ func TestDryRunLeavesNothingBehind(t *testing.T) {
 				return errors.Join(err, errStop)
 			})
 			if !errors.Is(err, errStop) || strings.Contains(err.Error(), "\n") {
-				t.Errorf("it ends with %v", err)
+				t.Errorf("error = %v, want only errStop", err)
 			}
 			if _, err := os.Stat(dir); !os.IsNotExist(err) {
-				t.Errorf("the folder is there: %v", err)
+				t.Errorf("the directory was not removed: %v", err)
 			}
 		}
 		all, err := net.Interfaces()
 		if len(all) != 1 {
-			t.Errorf("the machine has %v", all)
+			t.Errorf("the host has %v, want 1 entry", all)
 		}
 		return err
 	})

@@ -56,14 +56,14 @@ func TestAllocationDNSSharesPortWithWildcardListener(t *testing.T) {
 	}
 	if other, err := net.Listen("tcp", at("0.0.0.0")); err == nil {
 		other.Close()
-		t.Error("another program can take the port of the node's name server")
+		t.Error("another process can bind the port of the node's DNS server")
 	}
 	for _, c := range []struct {
 		listens, address string
 		want             bool
 	}{{"0.0.0.0:53", "10.0.0.5:53", true}, {"[::]:53", "10.0.0.5:53", true}, {"10.0.0.5:53", "10.0.0.5:53", true}, {"10.0.0.5:53", "172.17.0.1:53", false}, {"0.0.0.0:8600", "10.0.0.5:53", false}} {
 		if got := Covers(c.listens, c.address); got != c.want {
-			t.Errorf("%s covers %s: %t", c.listens, c.address, got)
+			t.Errorf("%s covers %s: %t, want %t", c.listens, c.address, got, c.want)
 		}
 	}
 }
@@ -92,6 +92,6 @@ func TestOpenReplacesInheritedSocketWithWildcard(t *testing.T) {
 	}
 	defer node.Close()
 	if at := node.Addresses()[0].String(); !strings.HasSuffix(at, fmt.Sprint(":", port)) {
-		t.Errorf("DNS listens on %s", at)
+		t.Errorf("DNS listens on %s, want port %v", at, port)
 	}
 }

@@ -34,19 +34,19 @@ func TestOnlyServerCertificatesMayClaimServerRole(t *testing.T) {
 		agenttest.Member(3, cluster.Record{Server: true, Epoch: 9, Down: []cluster.ID{{1}}}, cluster.MemberAlive),
 	}})
 	if servers := d.Servers(); !slices.Equal(servers, []cluster.ID{{2}}) || d.NewestEpoch() != 5 {
-		t.Errorf("servers %v, epoch %d", servers, d.NewestEpoch())
+		t.Errorf("servers %v, epoch %d; want only server 2 and epoch 5", servers, d.NewestEpoch())
 	}
 	if m := d.Members()[2]; m.Server || m.Epoch != 0 || m.Down != nil {
-		t.Errorf("a client is believed: %+v", m)
+		t.Errorf("a client's server claims were accepted: %+v", m)
 	}
 	if d = open(); d.NewestEpoch() != 5 || len(d.Servers()) != 2 {
-		t.Errorf("after a restart: servers %v, epoch %d", d.Servers(), d.NewestEpoch())
+		t.Errorf("after a restart: servers %v, epoch %d; want 2 servers and epoch 5", d.Servers(), d.NewestEpoch())
 	}
 	gossiped := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // reported by other nodes, without its record
 	gossiped.Parts, gossiped.Hint = nil, "127.0.0.1:1"
 	d.Update(&gossip.View{Version: 1, Members: []gossip.Member{gossiped}})
 	if commands, version := d.Understands(cluster.ID{2}); commands != 7 || version != "1.2.3" || d.NewestEpoch() != 5 {
-		t.Errorf("after a restart it understands %d as version %q, in epoch %d", commands, version, d.NewestEpoch())
+		t.Errorf("after a restart: command version %d, version %q, epoch %d; want 7, 1.2.3, 5", commands, version, d.NewestEpoch())
 	}
 }
 
@@ -63,7 +63,7 @@ func TestCachedAddressSurvivesIndirectGossip(t *testing.T) {
 		}
 		d.Update(&gossip.View{Version: 1, Members: members})
 		if peers := d.Peers(); !slices.Equal(peers, []string{"10.0.0.1:4648"}) {
-			t.Errorf("round %d: peers %q", round, peers)
+			t.Errorf("round %d: peers %q, want only 10.0.0.1:4648", round, peers)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func TestLeavingServerIsReachableUntilItLeavesGossip(t *testing.T) {
 	for _, state := range []cluster.MemberState{cluster.MemberAlive, cluster.MemberLeft} {
 		d.Update(&gossip.View{Version: 1, Members: []gossip.Member{agenttest.Member(1, cluster.Record{Server: true, Left: true}, state)}})
 		if _, known := d.Address(cluster.ID{1}); known != (state == cluster.MemberAlive) || len(d.Servers()) != 0 {
-			t.Errorf("%v: address known: %v, servers %v", state, known, d.Servers())
+			t.Errorf("%v: address known: %v, servers %v; want an address only while alive, and no servers", state, known, d.Servers())
 		}
 	}
 }

@@ -18,11 +18,11 @@ func TestDuplicateNameWarnings(t *testing.T) {
 		members []cluster.Member
 		want    string
 	}{
-		{"each has its own", []cluster.Member{member(1, "a", alive, false), member(2, "b", alive, false), member(3, "", alive, false), member(4, "", alive, false)}, ""},
-		{"two are alike", []cluster.Member{member(2, "Web", alive, false), member(1, "web", alive, false), member(3, "b", alive, false)},
+		{"unique names", []cluster.Member{member(1, "a", alive, false), member(2, "b", alive, false), member(3, "", alive, false), member(4, "", alive, false)}, ""},
+		{"duplicate names", []cluster.Member{member(2, "Web", alive, false), member(1, "web", alive, false), member(3, "b", alive, false)},
 			"2 nodes have the same name web: 01000000 (10.0.0.1:4647), 02000000 (10.0.0.2:4647). web.node.cluster.internal resolves to all of them: give each a unique -name."},
-		{"the other is dead", []cluster.Member{member(1, "a", alive, false), member(2, "a", cluster.MemberDead, false)}, ""},
-		{"the other leaves", []cluster.Member{member(1, "a", alive, false), member(2, "a", alive, true)}, ""},
+		{"duplicate is dead", []cluster.Member{member(1, "a", alive, false), member(2, "a", cluster.MemberDead, false)}, ""},
+		{"duplicate is leaving", []cluster.Member{member(1, "a", alive, false), member(2, "a", alive, true)}, ""},
 	} {
 		if got := strings.Join(duplicateMemberNames(c.members), "\n"); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
@@ -30,12 +30,12 @@ func TestDuplicateNameWarnings(t *testing.T) {
 	}
 	list := []api.NodeListStub{{ID: cluster.ID{1}, Name: "a", Status: cluster.NodeStatusReady}, {ID: cluster.ID{2}, Name: "a", Status: cluster.NodeStatusDown}}
 	if lines := FormatDuplicateNames(list); len(lines) > 0 {
-		t.Errorf("a node and one that is down: %q", lines)
+		t.Errorf("warnings with a duplicate that is down = %q, want none", lines)
 	}
 	for i := range 30 {
 		list = append(list, api.NodeListStub{ID: cluster.ID{byte(10 + i)}, Name: "A", Status: cluster.NodeStatusReady})
 	}
 	if lines := FormatDuplicateNames(list); len(lines) != 1 || !strings.HasPrefix(lines[0], "31 nodes have the same name a: 01000000") || !strings.Contains(lines[0], ", 11 more.") {
-		t.Errorf("many: %q", lines)
+		t.Errorf("warnings for 31 duplicates = %q, want one truncated line", lines)
 	}
 }

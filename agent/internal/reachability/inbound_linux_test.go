@@ -19,7 +19,7 @@ func TestUnreachedAfterConsecutiveMisses(t *testing.T) {
 			r = r.update(int(round[0]-'0'), int(round[1]-'0'), false)
 		}
 		if r.unreached != c.want {
-			t.Errorf("%s: unreached %t", c.rounds, r.unreached)
+			t.Errorf("%s: unreached %t, want %t", c.rounds, r.unreached, c.want)
 		}
 	}
 }
@@ -36,6 +36,6 @@ func TestWarningsNameBlockedPorts(t *testing.T) {
 		"Node four can neither send nor receive gossip packets, so it learns of changes later than other nodes: allow UDP port 5648 in both directions.\n" +
 		"Node two advertises 10.0.0.2:4647, but no other node can reach it there: allow TCP ports 4647 and 5648 and UDP ports 5648 and 4649 to it, or start its agent with -advertise and an address that other nodes can reach."
 	if got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

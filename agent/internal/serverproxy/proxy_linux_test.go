@@ -87,9 +87,9 @@ func TestFailoverKeepsRequestIDAndDropsForgedHeaders(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 	if got.Code != http.StatusOK || len(requestIDs) != 2 || requestIDs[0] == "" || requestIDs[0] != requestIDs[1] {
-		t.Errorf("%d %q, the node was asked as %q", got.Code, got.Body, requestIDs)
+		t.Errorf("got %d %q with request IDs %q, want 200 and the same ID twice", got.Code, got.Body, requestIDs)
 	}
 	if slices.Sort(headers); !slices.Equal(headers, []string{"X-Cluster-Person", "X-Cluster-Person"}) {
-		t.Errorf("the servers got %q", headers)
+		t.Errorf("the servers got %q, want only X-Cluster-Person, twice", headers)
 	}
 }

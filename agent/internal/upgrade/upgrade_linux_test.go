@@ -35,7 +35,7 @@ func TestUnwatchedUpgradeIsResolvedByRunningBinary(t *testing.T) {
 	} {
 		state := upgradeState{Timeout: time.Minute, BinaryUpgrade: api.BinaryUpgrade{SHA256: "new", At: start, State: c.state}}
 		if got := state.resolve(c.runningDigest, start.Add(c.later)); got.State != c.want || got.State == api.UpgradeRolledBack && c.state != c.want && got.Why == "" {
-			t.Errorf("%s, with the %s program after %v: %+v", c.state, c.runningDigest, c.later, got.BinaryUpgrade)
+			t.Errorf("%s, running the %s binary after %v: got %+v, want %v (a rollback with a reason)", c.state, c.runningDigest, c.later, got.BinaryUpgrade, c.want)
 		}
 	}
 }
@@ -50,15 +50,15 @@ func TestRepeatedChunkKeepsLaterChunks(t *testing.T) {
 		parts []part
 		want  string
 	}{
-		"again at once":        {[]part{{0, "ab"}, {2, "cd"}, {2, "cd"}, {4, "e"}}, "abcde"},
+		"repeated immediately": {[]part{{0, "ab"}, {2, "cd"}, {2, "cd"}, {4, "e"}}, "abcde"},
 		"late":                 {[]part{{0, "ab"}, {2, "cd"}, {4, "ef"}, {2, "cd"}, {0, "ab"}, {6, "g"}}, "abcdefg"},
-		"of a shorter program": {[]part{{0, "ab"}, {2, "cd"}, {4, "ef"}, {0, "ab"}, {2, "x"}}, "abx"},
+		"shorter binary":       {[]part{{0, "ab"}, {2, "cd"}, {4, "ef"}, {0, "ab"}, {2, "x"}}, "abx"},
 	} {
 		u := &Upgrader{path: filepath.Join(t.TempDir(), "cluster")}
 		for _, p := range c.parts {
 			got, err := u.writeChunk(httptest.NewRequest(http.MethodPut, "/?offset="+strconv.Itoa(p.offset), strings.NewReader(p.text)))
 			if want := (api.ProgramPart{Size: int64(p.offset + len(p.text))}); err != nil || got != want {
-				t.Errorf("%s: part %v is answered with %v, %v", name, p, got, err)
+				t.Errorf("%s: chunk %v: got %v, %v; want %v", name, p, got, err, want)
 			}
 		}
 		if got, err := os.ReadFile(u.uploadPath()); string(got) != c.want {
@@ -76,7 +76,7 @@ func TestStalledChunkDoesNotBlockNext(t *testing.T) {
 	stopped.Go(func() { u.writeChunk(httptest.NewRequest(http.MethodPut, "/?offset=0", body)) })
 	io.WriteString(sender, "a") // returns once the byte was read
 	if !u.mu.TryLock() {
-		t.Fatal("the next part would wait")
+		t.Fatal("the lock is held, so the next chunk would block")
 	}
 	u.mu.Unlock()
 }
@@ -89,7 +89,7 @@ func TestChecksumMismatchDeletesUpload(t *testing.T) {
 	}
 	_, err := u.install(httptest.NewRequest(http.MethodPut, "/", strings.NewReader(`{"SHA256": "00"}`)))
 	if _, left := os.Stat(u.uploadPath()); cluster.CodeOf(err) != cluster.CodeInvalid || left == nil {
-		t.Errorf("it is answered with %v, and is still there: %t", err, left == nil)
+		t.Errorf("error = %v, upload exists = %t; want CodeInvalid, false", err, left == nil)
 	}
 }
 
@@ -104,6 +104,6 @@ func TestBinaryCheckIgnoresCanceledRequest(t *testing.T) {
 	cancel()
 	body := fmt.Sprintf(`{"SHA256": "%x"}`, sha256.Sum256([]byte(binary)))
 	if _, err := u.install(httptest.NewRequestWithContext(canceled, http.MethodPut, "/", strings.NewReader(body))); err == nil || errors.Is(err, context.Canceled) {
-		t.Errorf("it is answered with %v", err)
+		t.Errorf("install = %v, want an error other than context.Canceled", err)
 	}
 }

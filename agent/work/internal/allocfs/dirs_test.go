@@ -32,7 +32,7 @@ func TestWritePayload(t *testing.T) {
 		}
 	}
 	if left, err := os.ReadDir(outside); len(left) > 0 || err != nil {
-		t.Errorf("outside of the task there are %v: %v", left, err)
+		t.Errorf("files outside the task directory = %v, %v; want none", left, err)
 	}
 	// A link that the task left in the payload's place is replaced, not followed.
 	target := filepath.Join(outside, "target")

@@ -77,14 +77,14 @@ func TestPathsCannotEscapeOrReachSecrets(t *testing.T) {
 	} {
 		file, _, err := files.Open(c.path)
 		if code := cluster.CodeOf(err); code != c.code || (err != nil) != (c.code != "") {
-			t.Errorf("%s: %v", c.path, err)
+			t.Errorf("%s: %v, want code %q", c.path, err, c.code)
 			continue
 		}
 		if err == nil {
 			got, _ := io.ReadAll(file)
 			file.Close()
 			if string(got) != c.want {
-				t.Errorf("%s: %q", c.path, got)
+				t.Errorf("%s: %q, want %q", c.path, got, c.want)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func FuzzPaths(f *testing.F) {
 		}
 		defer file.Close()
 		if got, _ := io.ReadAll(file); string(got) == "secret" || string(got) == "outside" {
-			t.Errorf("%q shows %q", name, got)
+			t.Errorf("path %q exposes %q", name, got)
 		}
 	})
 }

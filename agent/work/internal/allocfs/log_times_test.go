@@ -93,7 +93,7 @@ func TestLogWithoutIndexIsComplete(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := timedFrames(t, tree, StreamOptions{Since: time.Now().Add(time.Hour).UnixNano()}); got != "" {
-		t.Errorf("files that were last modified before the range have %q", got)
+		t.Errorf("files that were last modified before the range have %q, want no output", got)
 	}
 	if err := logindex.Remove(logs + "web.stdout.0"); err != nil {
 		t.Fatal(err)
@@ -111,6 +111,6 @@ func TestIndexesAreKeptButNotListed(t *testing.T) {
 	listed, err := tree.List("alloc/logs")
 	stored, _ := os.ReadDir(string(tree) + "/alloc/logs")
 	if err != nil || len(listed) != 3 || len(stored) != 6 {
-		t.Errorf("%d of %d files are listed: %v", len(listed), len(stored), err)
+		t.Errorf("%d of %d files are listed: %v, want 3 of 6", len(listed), len(stored), err)
 	}
 }

@@ -23,7 +23,7 @@ func FuzzLogNames(f *testing.F) {
 	f.Add("web.stdout.-1", "web.stdout.")
 	f.Fuzz(func(t *testing.T, name, prefix string) {
 		if n, ok := logNumber(name, prefix); ok && fmt.Sprint(prefix, n) != name {
-			t.Errorf("%q with %q is %d", name, prefix, n)
+			t.Errorf("logNumber(%q, %q) = %d, which does not round-trip", name, prefix, n)
 		}
 	})
 }
@@ -81,17 +81,17 @@ func TestTruncatedLogIsReread(t *testing.T) {
 	}
 	defer s.Close()
 	if got := readAll(t, s); got != "before" {
-		t.Fatalf("%q", got)
+		t.Fatalf("got %q, want \"before\"", got)
 	}
 	if err := os.Truncate(dir+"/alloc/logs/web.stdout.0", 0); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := s.next(make([]byte, 9)); err != nil || got.event != cluster.FileTruncated {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want FileTruncated", got, err)
 	}
 	writeFileIn(t, dir, "alloc/logs/web.stdout.0", "new")
 	if got := readAll(t, s); got != "new" {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want \"new\"", got)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestLogFollowerMissesNothing(t *testing.T) {
 				break
 			}
 			if !strings.HasPrefix(line, fmt.Sprintf("line %08d ", n)) {
-				t.Fatalf("line %d: %q", n, line)
+				t.Fatalf("line %d: %q, want it to start with its number", n, line)
 			}
 			n++
 			ahead.Add(-1)
@@ -162,7 +162,7 @@ func TestLogFollowerMissesNothing(t *testing.T) {
 		}
 	}
 	if err := <-failed; err != nil || n != lines {
-		t.Errorf("%d lines, %v", n, err)
+		t.Errorf("got %d lines, %v; want %d lines", n, err, lines)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestFileStreamFrames(t *testing.T) {
 		return f
 	}
 	if f := next(); string(f.Data) != "lo" || f.Offset != 5 || f.File != "alloc/data/plain" {
-		t.Errorf("%+v", f)
+		t.Errorf("got %+v, want \"lo\" at offset 5 of alloc/data/plain", f)
 	}
 	file, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
@@ -198,19 +198,19 @@ func TestFileStreamFrames(t *testing.T) {
 	}
 	fmt.Fprint(file, " world")
 	if f := next(); string(f.Data) != " world" || f.Offset != 11 || f.File != "" {
-		t.Errorf("%+v", f)
+		t.Errorf("got %+v, want \" world\" at offset 11 without a file name", f)
 	}
 	file.Truncate(0)
 	file.Close()
 	if f := next(); f.FileEvent != cluster.FileTruncated || f.Offset != 0 {
-		t.Errorf("%+v", f)
+		t.Errorf("got %+v, want FileTruncated at offset 0", f)
 	}
 	os.Remove(path)
 	if f := next(); f.FileEvent != cluster.FileDeleted {
-		t.Errorf("%+v", f)
+		t.Errorf("got %+v, want FileDeleted", f)
 	}
 	if err := frames.Decode(new(cluster.FileFrame)); !errors.Is(err, io.EOF) {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("after the end: %v, want io.EOF", err)
 	}
 }
 
@@ -230,6 +230,6 @@ func TestStreamSendsHeartbeats(t *testing.T) {
 	got := make([]byte, 10)
 	n, err := pr.Read(got)
 	if err != nil || string(got[:n]) != "{}" || time.Since(start) < streamHeartbeatInterval {
-		t.Errorf("%q after %v, %v", got[:n], time.Since(start), err)
+		t.Errorf("got %q after %v, %v; want {} after at least %v", got[:n], time.Since(start), err, streamHeartbeatInterval)
 	}
 }

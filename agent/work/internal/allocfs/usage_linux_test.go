@@ -23,9 +23,9 @@ func TestBytesUsedOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := BytesUsedOn(t.Context(), own, []string{own, "", filepath.Join(own, "gone")}); got < mb || got >= 2*mb {
-		t.Errorf("one file of a MB occupies %d bytes", got)
+		t.Errorf("usage of a 1 MB file = %d bytes, want 1 to 2 MB", got)
 	}
 	if got := BytesUsedOn(t.Context(), "/proc", []string{own}); got != 0 {
-		t.Errorf("it occupies %d bytes of another disk", got)
+		t.Errorf("usage on another file system = %d bytes, want 0", got)
 	}
 }

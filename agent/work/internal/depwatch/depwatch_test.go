@@ -32,7 +32,7 @@ func TestRefreshDoesNotCancelPendingQuery(t *testing.T) {
 			sub.Refresh()
 		}
 		if firstRound == 0 {
-			t.Errorf("no question was answered in a minute")
+			t.Errorf("no query completed in a minute")
 		}
 		cancel()
 		synctest.Wait()
@@ -70,7 +70,7 @@ func TestUnwantedLookupsAreDropped(t *testing.T) {
 		synctest.Wait()
 		value = "new"
 		if found, known := sub.Snapshot()[a]; known {
-			t.Errorf("what is wanted no more is known as %q", found.Refused)
+			t.Errorf("an unused lookup is still cached as %q", found.Refused)
 		}
 		cancel()
 		synctest.Wait()

@@ -95,13 +95,13 @@ func TestDevices(t *testing.T) {
 	}
 	n, changed := WithDevices(&cluster.Node{Attributes: map[string]string{"a": "b"}}, got)
 	if !changed || !reflect.DeepEqual(n.Devices(), want) {
-		t.Errorf("news %v, told as %+v", changed, n.Devices())
+		t.Errorf("changed = %v, devices = %+v; want true, %+v", changed, n.Devices(), want)
 	}
 	if _, changed = WithDevices(n, FindDevices(root)); changed {
-		t.Error("what is as before is news")
+		t.Error("identical devices were reported as a change")
 	}
 	if n, changed = WithDevices(n, nil); !changed || len(n.Devices()) != 0 || n.Attributes["a"] != "b" {
-		t.Errorf("unplugged: news %v, %v", changed, n.Attributes)
+		t.Errorf("unplugged: changed = %v, attributes %v; want true, with only the devices removed", changed, n.Attributes)
 	}
 }
 

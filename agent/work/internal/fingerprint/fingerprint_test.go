@@ -21,11 +21,11 @@ func TestReservedCores(t *testing.T) {
 	} {
 		got := reservedCPU(Config{Reserved: cluster.Capacity{CPU: c.cpu}, ReservedCores: c.cores}, addrs)
 		if !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%d MHz and cores %v: kept are %+v, want %+v", c.cpu, c.cores, got, c.want)
+			t.Errorf("%d MHz and cores %v: reserved = %+v, want %+v", c.cpu, c.cores, got, c.want)
 		}
 		n := cluster.Node{NodeResources: cluster.NodeResources{Cpu: addrs}, ReservedResources: cluster.NodeReserved{Cpu: got}}
 		if free := n.FreeCores(nil); len(free) != 4-len(got.ReservableCpuCores) {
-			t.Errorf("cores %v: tasks may be bound to %v", c.cores, free)
+			t.Errorf("cores %v: free cores = %v, want all unreserved cores", c.cores, free)
 		}
 	}
 }

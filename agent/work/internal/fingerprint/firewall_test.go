@@ -10,12 +10,12 @@ func TestFirewallWarningIsSetAndCleared(t *testing.T) {
 	clean := &cluster.Node{Attributes: map[string]string{}}
 	warned, changed := WithFirewallWarning(clean, "blocked")
 	if !changed || warned.Attributes[cluster.AttributeFirewallWarning] != "blocked" || len(clean.Attributes) != 0 {
-		t.Errorf("set: %v, %v; the original has %v", warned.Attributes, changed, clean.Attributes)
+		t.Errorf("set: %v, %v; the original has %v; want the warning only on the copy", warned.Attributes, changed, clean.Attributes)
 	}
 	if _, changed := WithFirewallWarning(warned, "blocked"); changed {
 		t.Error("the same warning is a change")
 	}
 	if cleared, changed := WithFirewallWarning(warned, ""); !changed || len(cleared.Attributes) != 0 {
-		t.Errorf("cleared: %v, %v", cleared.Attributes, changed)
+		t.Errorf("cleared: %v, %v; want no attributes, true", cleared.Attributes, changed)
 	}
 }

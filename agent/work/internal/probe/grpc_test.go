@@ -85,19 +85,19 @@ func TestGRPCProbe(t *testing.T) {
 	}{
 		{"the server", cluster.Check{}, plain, cluster.CheckSuccess, "nomad: grpc ok"},
 		{"a service", cluster.Check{GRPCService: "shop"}, plain, cluster.CheckSuccess, "nomad: grpc ok"},
-		{"one that does not serve", cluster.Check{GRPCService: "sick"}, plain, cluster.CheckFailure, "nomad: the service reports NOT_SERVING"},
-		{"one that does not say", cluster.Check{GRPCService: "mute"}, plain, cluster.CheckFailure, "nomad: the service reports an unknown status"},
+		{"service not serving", cluster.Check{GRPCService: "sick"}, plain, cluster.CheckFailure, "nomad: the service reports NOT_SERVING"},
+		{"unknown status", cluster.Check{GRPCService: "mute"}, plain, cluster.CheckFailure, "nomad: the service reports an unknown status"},
 		{"an error", cluster.Check{GRPCService: "busy"}, plain, cluster.CheckFailure, "nomad: gRPC status 14: try later"},
-		{"one that is not there", cluster.Check{GRPCService: "x"}, plain, cluster.CheckFailure, `nomad: unknown gRPC service "x"`},
+		{"unknown service", cluster.Check{GRPCService: "x"}, plain, cluster.CheckFailure, `nomad: unknown gRPC service "x"`},
 		{"a web server", cluster.Check{}, web.Listener.Addr().String(), cluster.CheckFailure, "nomad: "},
 		{"in secret", cluster.Check{GRPCUseTLS: true, TLSSkipVerify: true}, secure, cluster.CheckSuccess, "nomad: grpc ok"},
 		{"with an unknown certificate", cluster.Check{GRPCUseTLS: true}, secure, cluster.CheckFailure, "nomad: cannot verify the certificate: x509: "},
-		{"a secret that nobody has", cluster.Check{GRPCUseTLS: true, TLSSkipVerify: true}, plain, cluster.CheckFailure, "nomad: "},
+		{"TLS to a plaintext server", cluster.Check{GRPCUseTLS: true, TLSSkipVerify: true}, plain, cluster.CheckFailure, "nomad: "},
 	} {
 		c.check.Type = cluster.CheckGRPC
 		status, code, output := Run(t.Context(), c.check, c.address)
 		if status != c.status || code != 0 || !strings.HasPrefix(output, c.output) {
-			t.Errorf("%s: %s, %d, %q", c.name, status, code, output)
+			t.Errorf("%s: %s, %d, %q; want %s, 0, %q", c.name, status, code, output, c.status, c.output)
 		}
 	}
 	for open.Load() > 0 { // no connection is kept for the next check
@@ -111,13 +111,13 @@ func TestProbeUsesTLSServerName(t *testing.T) {
 	defer s.Close()
 	check := cluster.Check{Type: cluster.CheckHTTP, Protocol: "https", Path: "/", TLSServerName: "shop.example"}
 	if config := transportFor(check).TLSClientConfig; config.ServerName != "shop.example" || config.InsecureSkipVerify {
-		t.Errorf("the name is %q, and skipped is %v", config.ServerName, config.InsecureSkipVerify)
+		t.Errorf("ServerName = %q, InsecureSkipVerify = %v; want shop.example, false", config.ServerName, config.InsecureSkipVerify)
 	}
 	if status, _, output := Run(t.Context(), check, s.Listener.Addr().String()); status != cluster.CheckFailure {
-		t.Errorf("with a certificate of nobody: %s, %s", status, output)
+		t.Errorf("untrusted certificate: %s, %s; want failure", status, output)
 	}
 	check.TLSSkipVerify = true
 	if status, _, output := Run(t.Context(), check, s.Listener.Addr().String()); status != cluster.CheckSuccess {
-		t.Errorf("with any certificate: %s, %s", status, output)
+		t.Errorf("without verification: %s, %s; want success", status, output)
 	}
 }

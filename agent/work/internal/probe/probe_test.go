@@ -55,9 +55,9 @@ func TestProbes(t *testing.T) {
 		{"http", cluster.Check{Type: "http", Path: "/health"}, address, cluster.CheckSuccess, 200, "nomad: http ok"},
 		{"relative path", cluster.Check{Type: "http", Path: "health"}, address, cluster.CheckSuccess, 200, "nomad: http ok"},
 		{"unwell", cluster.Check{Type: "http", Path: "/other"}, address, cluster.CheckFailure, 503, "not well"},
-		{"a word on the way", cluster.Check{Type: "http", Path: "/health?early"}, address, cluster.CheckSuccess, 202, "early"},
+		{"informational response", cluster.Check{Type: "http", Path: "/health?early"}, address, cluster.CheckSuccess, 202, "early"},
 		{"elsewhere", cluster.Check{Type: "http", Path: "/health?elsewhere"}, address, cluster.CheckFailure, 503, "not well"},
-		{"a long answer", cluster.Check{Type: "http", Path: "/health?long"}, address, cluster.CheckSuccess, 202, strings.Repeat("x", MaxOutput)},
+		{"long response", cluster.Check{Type: "http", Path: "/health?long"}, address, cluster.CheckSuccess, 202, strings.Repeat("x", MaxOutput)},
 		{"body", cluster.Check{Type: "http", Path: "/health", Method: "POST", Body: "text"}, address, cluster.CheckSuccess, 202, "text"},
 		{"header", cluster.Check{Type: "http", Path: "/health", Header: map[string][]string{"x-key": {"wrong"}}}, address, cluster.CheckFailure, 503, "not well"},
 		{"host", cluster.Check{Type: "http", Path: "/health", Header: map[string][]string{"Host": {"wrong"}}}, address, cluster.CheckFailure, 503, "not well"},
@@ -65,12 +65,12 @@ func TestProbes(t *testing.T) {
 		{"tls unknown", cluster.Check{Type: "http", Protocol: "https"}, secure.Listener.Addr().String(), cluster.CheckFailure, 0, "nomad: "},
 		{"tls not verified", cluster.Check{Type: "http", Protocol: "https", TLSSkipVerify: true}, secure.Listener.Addr().String(), cluster.CheckFailure, 404, "404"},
 		{"tcp", cluster.Check{Type: "tcp"}, address, cluster.CheckSuccess, 0, "nomad: tcp ok"},
-		{"tcp, nobody there", cluster.Check{Type: "tcp"}, closed.Listener.Addr().String(), cluster.CheckFailure, 0, "nomad: "},
+		{"tcp, connection refused", cluster.Check{Type: "tcp"}, closed.Listener.Addr().String(), cluster.CheckFailure, 0, "nomad: "},
 		{"unknown", cluster.Check{Type: "script"}, address, cluster.CheckFailure, 0, "nomad: unsupported check type"},
 	} {
 		status, code, output := Run(t.Context(), c.check, c.address)
 		if status != c.status || code != c.code || !strings.HasPrefix(output, c.output) {
-			t.Errorf("%s: %s, %d, %q", c.name, status, code, output)
+			t.Errorf("%s: %s, %d, %q; want %s, %d, %q", c.name, status, code, output, c.status, c.code, c.output)
 		}
 	}
 }
@@ -83,6 +83,6 @@ func TestProbeTimeout(t *testing.T) {
 	defer cancel()
 	status, _, output := Run(ctx, cluster.Check{Type: "http", Path: "/"}, web.Listener.Addr().String())
 	if status != cluster.CheckFailure || !strings.HasSuffix(output, context.DeadlineExceeded.Error()) {
-		t.Errorf("%s, %s", status, output)
+		t.Errorf("got %s, %s; want a timeout failure", status, output)
 	}
 }

@@ -20,7 +20,7 @@ func TestEnvTemplateAcceptsLongValues(t *testing.T) {
 			text := "A=1\nexport K=" + c.quote + padding + strings.Repeat(c.source, 9000) + c.quote + " # it's long\nB=2\n"
 			got, err := parseEnvTemplate([]byte(text))
 			if err != nil || !maps.Equal(got, map[string]string{"A": "1", "B": "2", "K": padding + strings.Repeat(c.value, 9000)}) {
-				t.Fatalf("%s, shifted by %d: %d bytes, %v", c.source, shift, len(got["K"]), err)
+				t.Fatalf("%s, shifted by %d: %d bytes, %v; want all values intact", c.source, shift, len(got["K"]), err)
 			}
 		}
 	}

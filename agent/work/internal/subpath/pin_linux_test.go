@@ -25,7 +25,7 @@ func TestSubpathStaysInsideVolume(t *testing.T) {
 	must(t, os.Symlink(t.TempDir(), filepath.Join(volume, "absolute")), os.Symlink("..", filepath.Join(volume, "up")))
 	for _, name := range []string{"..", "absolute", "absolute/missing", "up", "up/" + filepath.Base(volume)} {
 		if _, err := Pin(pins, volume, name); err == nil || !strings.Contains(err.Error(), "leaves the volume") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want a \"leaves the volume\" error", name, err)
 		}
 	}
 	if _, err := Pin(pins, volume, "missing"); !errors.Is(err, fs.ErrNotExist) {
@@ -48,7 +48,7 @@ func TestPinOutlastsReplacedPath(t *testing.T) {
 	check := func(name string) {
 		t.Helper()
 		if content, err := os.ReadFile(name); string(content) != "inside" {
-			t.Errorf("%s: %q, %v", name, content, err)
+			t.Errorf("%s: %q, %v; want \"inside\"", name, content, err)
 		}
 	}
 	check(filepath.Join(dir, "disk/file"))
