@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -55,21 +54,6 @@ func AuthUnsupportedReason(m cluster.Member) string {
 		return ""
 	}
 	return fmt.Sprintf("runs version %s, which does not authenticate local callers: this cluster requires authentication, and admits the server once it is upgraded", m.Version)
-}
-
-// warnServersWithoutAuth logs one warning for each server that is not admitted, and reports whether
-// there are any.
-func (ap *autopilot) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bool) {
-	if !acl.IsEnforced(ap.state.snapshot()) {
-		return false
-	}
-	for id, m := range ap.serversWithoutAuth() {
-		if some = true; !warned[id] {
-			ap.logger.Warn("server "+m.Name+" is not admitted: it "+AuthUnsupportedReason(m), "node", id)
-		}
-		warned[id] = true
-	}
-	return some
 }
 
 // Established reports whether this server's state contains the cluster record, and therefore the

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -242,7 +241,7 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 			next = min(next, lagCheckInterval)
 		}
 		next = backoffs.mark(peers, time.Since(start), next)
-		if ap.warnServersWithoutAuth(warned) { // poll, because the cluster may stop requiring authentication
+		if ap.warnRefusedServers(warned) { // poll, because the cluster may stop requiring authentication
 			next = min(next, maxChangeBackoff)
 		}
 		if change := nextMembershipChange(peers, ap.nodes.self, config); change.op != opNone {
@@ -299,14 +298,14 @@ func (ap *autopilot) listPeers(ctx context.Context, maxLag uint64) ([]raftPeer, 
 	if err := future.Error(); err != nil {
 		return nil, 0, translateRaftError(err)
 	}
-	peers, members, closed := ap.configuredPeers(future.Configuration()), ap.nodes.membersByID(), acl.IsEnforced(ap.state.snapshot())
-	for i := range peers { // drop non-voters that were down when the cluster began to require authentication
+	peers, members, sn := ap.configuredPeers(future.Configuration()), ap.nodes.membersByID(), ap.state.snapshot()
+	for i := range peers { // drop non-voters that were down when the cluster began to require a newer version
 		p := &peers[i]
-		p.left = p.left || closed && !p.voter && AuthUnsupportedReason(members[p.id]) != ""
+		p.left = p.left || !p.voter && AdmissionRefusal(sn, members[p.id]) != ""
 	}
 	for id, m := range members {
 		inConfig := slices.ContainsFunc(peers, func(p raftPeer) bool { return p.id == id })
-		if !inConfig && !(closed && AuthUnsupportedReason(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == ap.epochs.epoch() && !ap.state.isRemoved(id) {
+		if !inConfig && AdmissionRefusal(sn, m) == "" && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == ap.epochs.epoch() && !ap.state.isRemoved(id) {
 			peers = append(peers, raftPeer{id: id, alive: true})
 		}
 	}

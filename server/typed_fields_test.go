@@ -1,6 +1,7 @@
 package server
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,4 +53,22 @@ func TestOlderServerPreventsTypedFields(t *testing.T) {
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	r.waitForVoters(3, a, r.start(2), r.start(3))
 	checkStoredReason(t, a.Server, "")
+}
+
+func TestOlderServerIsNotAdmittedToTypedState(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	r.version = map[byte]string{2: "0.3.0"}
+	r.commands = map[byte]int{1: state.NewestKind, 2: int(state.KindCommitPreemptions), 3: state.NewestKind}
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	checkStoredReason(t, a.Server, cluster.StatusManualStep)
+	old, c := r.start(2), r.start(3)
+	r.eventually("Raft membership of the new server", func() bool { return a.hasPeer(c) })
+	if a.hasPeer(old) {
+		t.Fatal("the server on 0.3.0 is a Raft peer, want it refused")
+	}
+	r.eventually("a warning", func() bool { return strings.Contains(a.log.String(), "not admitted: it runs version 0.3.0") })
+	r.setVersion(2, "0.4.0", state.NewestKind)
+	r.waitForVoters(3, a, old, c)
 }

@@ -1,11 +1,14 @@
-// This file gates new commands during a rolling upgrade, until all servers support them.
+// This file gates new commands during a rolling upgrade, until all servers support them, and
+// keeps servers that are too old out of Raft.
 
 package server
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -66,4 +69,34 @@ func checkPeerSupports(server raftPeer, m cluster.Member, needs state.Kind) erro
 		return cluster.Errorf(cluster.CodeUnavailable, "server %s has not yet reported whether it supports this feature: start it, or remove it with \"operator raft remove-peer\"", server.id)
 	}
 	return cluster.NeedsUpgrade("server %s runs version %s, which does not support this feature: upgrade it first", cmp.Or(m.Name, server.id.String()), m.Version)
+}
+
+// AdmissionRefusal returns the reason why a server's version keeps it from becoming a Raft peer, or ""
+// if it does not.
+func AdmissionRefusal(sn *state.Snapshot, m cluster.Member) string {
+	if reason := AuthUnsupportedReason(m); reason != "" && acl.IsEnforced(sn) {
+		return reason
+	}
+	// Such a server would stop at the first entry that it cannot decode, perhaps as a voter.
+	if m.Server && m.Version != "" && m.Commands < int(state.KindTypedFields) && sn.HasTypedFormat() {
+		return fmt.Sprintf("runs version %s, which cannot read this cluster's state: the server is admitted once it is upgraded", m.Version)
+	}
+	return ""
+}
+
+// warnRefusedServers logs one warning for each live server that is not admitted, and reports whether
+// there are any.
+func (ap *autopilot) warnRefusedServers(warned map[cluster.ID]bool) (some bool) {
+	sn := ap.state.snapshot()
+	for id, m := range ap.nodes.membersByID() {
+		reason := AdmissionRefusal(sn, m)
+		if reason == "" || m.State != cluster.MemberAlive || m.Left || ap.state.isRemoved(id) {
+			continue
+		}
+		if !warned[id] {
+			ap.logger.Warn("server "+m.Name+" is not admitted: it "+reason, "node", id)
+		}
+		warned[id], some = true, true
+	}
+	return some
 }

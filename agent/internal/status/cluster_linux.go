@@ -40,7 +40,7 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 		if m.Server {
 			ids = append(ids, m.Node)
 		}
-		if why := server.AuthUnsupportedReason(m); why != "" && m.State == cluster.MemberAlive && r.cfg.Trust.AuthRequired() {
+		if why := r.admissionRefusal(m); why != "" && m.State == cluster.MemberAlive {
 			view.Unfit = append(view.Unfit, "Server "+m.Name+" "+why+".")
 		}
 	}
@@ -110,4 +110,16 @@ func (r *Reporter) serverView(id cluster.ID, members map[cluster.ID]cluster.Memb
 		v.Err = err.Error()
 	}
 	return v
+}
+
+// admissionRefusal returns why the leader does not admit a server, or "". A client has no state, so it
+// knows only of refusals for a lack of authentication.
+func (r *Reporter) admissionRefusal(m cluster.Member) string {
+	switch {
+	case r.cfg.Server != nil:
+		return server.AdmissionRefusal(r.cfg.Server.Snapshot(), m)
+	case r.cfg.Trust.AuthRequired():
+		return server.AuthUnsupportedReason(m)
+	}
+	return ""
 }
