@@ -388,7 +388,7 @@ func TestLibrariesHaveKnownUsers(t *testing.T) {
 			if library == "" {
 				t.Errorf("%s imports %s: the library is not listed", s.path, path)
 			} else if !slices.Contains(libraryUsers[library], s.dir) && !slices.Contains(libraryUsers[library], owner(s.dir)) {
-				t.Errorf("%s imports %s: only %q may", s.path, path, libraryUsers[library])
+				t.Errorf("%s imports %s: only %q may import it", s.path, path, libraryUsers[library])
 			}
 		}
 	}

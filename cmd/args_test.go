@@ -29,7 +29,7 @@ func TestParseCommandLine(t *testing.T) {
 		{"an ID of digits after -tail", "alloc logs -tail 12345678", "alloc logs -tail -- 12345678"},
 		{"-n and -f", "logs -f -n 5 8d3c1f7a web", "logs -f -n=5 -- 8d3c1f7a web"},
 		{"a flag after -job", "alloc logs -job -f web", "alloc logs -job=- -f -- web"},
-		{"a flag after -job of others", "acl policy apply -job -group api reader reader.hcl", "acl policy apply -job=-group -- api reader reader.hcl"},
+		{"a flag after -job of another command", "acl policy apply -job -group api reader reader.hcl", "acl policy apply -job=-group -- api reader reader.hcl"},
 		{"flags of another command", "var lock -ttl 20s a/b key=x ./run -verbose -x", "var lock -ttl=20s -- a/b key=x ./run -verbose -x"},
 		{"flags before another command", "var lock a/b -ttl 20s ./run -ttl", "var lock -ttl=20s -- a/b ./run -ttl"},
 		{"a word that is a command elsewhere", "job status help", "job status -- help"},
@@ -80,7 +80,7 @@ func TestFlagOrder(t *testing.T) {
 					t.Errorf("%v %v: %v %v %v", path, flag, err1, err2, err3)
 				}
 				if !slices.Equal(before.Argv, after.Argv) || !slices.Equal(before.Argv, double.Argv) {
-					t.Errorf("%v %v: %v, %v, %v", path, flag, before.Argv, after.Argv, double.Argv)
+					t.Errorf("%v %v: %v, %v, %v; want identical arguments", path, flag, before.Argv, after.Argv, double.Argv)
 				}
 			}
 		}
@@ -99,7 +99,7 @@ func TestHelp(t *testing.T) {
 			}
 			out, status := s.Run(append(slices.Clone(path), words...)...)
 			if status != 0 || !strings.Contains(out, "Usage: cluster "+strings.Join(path, " ")) {
-				t.Errorf("%v %s: status %d\n%s", path, flag, status, out)
+				t.Errorf("%v %s: status %d, want 0 and the usage:\n%s", path, flag, status, out)
 			}
 			_, examples, found := strings.Cut(out, "Example:\n\n")
 			if !found {
@@ -111,7 +111,7 @@ func TestHelp(t *testing.T) {
 				example = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(example), "source <("), ")")
 				words := splitScriptLine(example)
 				if words[0] != "cluster" {
-					t.Errorf("%v: %q is no cluster command", path, example)
+					t.Errorf("%v: %q is not a cluster command", path, example)
 					continue
 				}
 				if line, err := cli.ParseCommandLine(commands, words[1:]); err != nil || line.Help || !slices.Contains(c.Names(), line.Path[len(line.Path)-1].Name) && !c.Hidden {
@@ -122,7 +122,7 @@ func TestHelp(t *testing.T) {
 	})
 	for _, group := range [][]string{nil, {"help"}, {"job"}, {"job", "-h"}, {"help", "alloc"}, {"-h"}} {
 		if out, status := s.Run(group...); status != 0 || !strings.Contains(out, "Commands\n") {
-			t.Errorf("%v: status %d\n%s", group, status, out)
+			t.Errorf("%v: status %d, want 0 and a command list:\n%s", group, status, out)
 		}
 	}
 }
@@ -139,7 +139,7 @@ func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 			want = exitcode.PlanError
 		}
 		if out, status := s.Run(append(slices.Clone(path), "a", "b", "c", "d")...); status != want || !strings.Contains(out, "too many") {
-			t.Errorf("%v a b c d: status %d\n%s", path, status, out)
+			t.Errorf("%v a b c d: status %d\n%s\nwant status %d and \"too many\"", path, status, out, want)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestComposeFlagsAreReadAsComposeDoes(t *testing.T) {
 		"compose exec web ls -l":            "compose exec -- web ls -l",
 	} {
 		if line, err := cli.ParseCommandLine(commands, strings.Fields(args)); err != nil || strings.Join(line.Argv, " ") != want {
-			t.Errorf("%s: got %q, %v", args, line.Argv, err)
+			t.Errorf("%s: got %q, %v; want %q", args, line.Argv, err, want)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func TestCompletion(t *testing.T) {
 	defer broken.Close()
 	s.Env["CLUSTER_ADDR"] = broken.URL
 	if out, status := s.Run("__complete", "--", "job", "status", ""); status != exitcode.OK || out != "" {
-		t.Errorf("without an agent: status %d, %q", status, out)
+		t.Errorf("without an agent: status %d, %q; want 0 and no output", status, out)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestCompletionScripts(t *testing.T) {
 		t.Run(shell, func(t *testing.T) {
 			script, status := s.Run("completion", shell)
 			if status != exitcode.OK {
-				t.Errorf("%s: status %d", shell, status)
+				t.Errorf("%s: status %d, want 0", shell, status)
 			}
 			if _, err := exec.LookPath(shell); err != nil {
 				t.Skip("needs", shell)
@@ -89,7 +89,7 @@ func TestCompletionScripts(t *testing.T) {
 			cmd := exec.Command(shell, check)
 			cmd.Stdin = strings.NewReader(script)
 			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%s refuses its script: %v\n%s", shell, err, out)
+				t.Errorf("%s rejects its script: %v\n%s", shell, err, out)
 			}
 			if shell != "bash" {
 				return
@@ -98,7 +98,7 @@ func TestCompletionScripts(t *testing.T) {
 COMP_WORDS=(cluster job "st"); COMP_CWORD=2; _cluster; printf '%s|' "${COMPREPLY[@]}"`
 			out, err := exec.Command(shell, "-c", use).CombinedOutput()
 			if err != nil || string(out) != "__complete|--|job|st|" {
-				t.Errorf("bash asked for %s, %v", out, err)
+				t.Errorf("bash passed %s, %v; want __complete|--|job|st|", out, err)
 			}
 		})
 	}

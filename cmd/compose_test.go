@@ -41,7 +41,7 @@ secrets: {key: {file: key}}
 	out, status := s.Run("compose", "-f", file, "convert", "-o", dir)
 	text, err := os.ReadFile(job)
 	if status != 0 || err != nil || strings.Contains(out+string(text), "hunter2") {
-		t.Fatalf("status %d, %v:\n%s\n%s", status, err, out, text)
+		t.Fatalf("status %d, %v; want 0 and no secret:\n%s\n%s", status, err, out, text)
 	}
 	rest := out
 	for _, want := range []string{"node meta apply", "volume create", "volume copy", "image push -file", "PASSWORD=@-", "secrets.key=@", "shop-z.nomad.hcl", "shop-web.nomad.hcl"} {
@@ -65,7 +65,7 @@ secrets: {key: {file: key}}
 	}
 	out, status = s.Run("compose", "-f", file, "convert", "-o", dir)
 	if text, _ := os.ReadFile(job); status == 0 || string(text) != "edited" || !strings.Contains(out, "--force") {
-		t.Errorf("status %d, and the file is now %q:\n%s", status, text, out)
+		t.Errorf("status %d, file %q; want a failure that mentions --force and keeps the file:\n%s", status, text, out)
 	}
 }
 

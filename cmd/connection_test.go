@@ -55,7 +55,7 @@ func TestNomadTLSSettings(t *testing.T) {
 		}
 		text, status := s.Run(append([]string{"node", "status"}, strings.Fields(test.args)...)...)
 		if ok := status == 0; ok != test.ok || !ok && !strings.Contains(text, "certificate") {
-			t.Errorf("%v %s: %d\n%s", test.env, test.args, status, text)
+			t.Errorf("%v %s: %d\n%s\nwant success = %v, or else a certificate error", test.env, test.args, status, text, test.ok)
 		}
 	}
 }
@@ -82,13 +82,13 @@ func TestCertificateAndTokenErrorsIncludeHints(t *testing.T) {
 			args = append(args, "-token", "secret")
 		}
 		if text, status := s.Run(args...); status != exitcode.Error || !strings.Contains(text, test.want) || strings.Contains(text, "secret") || strings.Contains(text, "is it running") {
-			t.Errorf("%v: %s", test, text)
+			t.Errorf("%v: %s, want an error with only the hint %q", test, text, test.want)
 		}
 	}
 	s.Fake.Handlers[api.ACLTokenRead] = func(string, url.Values, []byte) (any, error) { return cluster.ACLToken{}, nil }
 	s.Env = map[string]string{"CLUSTER_ADDR": s.Fake.Server.URL, "CLUSTER_TOKEN": "secret"}
 	if text, _ := s.Run("node", "status"); strings.Contains(text, "unset") {
-		t.Errorf("a token that is refused something counts all the same: %s", text)
+		t.Errorf("the error suggests unsetting a valid token: %s", text)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestMissingClientCertificateHint(t *testing.T) {
 	defer secure.Close()
 	s.Env = map[string]string{"CLUSTER_ADDR": secure.URL}
 	if text, status := s.Run("node", "status", "-insecure"); status != exitcode.Error || !strings.Contains(text, "-client-cert") {
-		t.Errorf("%d %s", status, text)
+		t.Errorf("got %d %s, want an error that mentions -client-cert", status, text)
 	}
 }
 
@@ -174,7 +174,7 @@ func TestSavedLoginSetsDefaultNamespace(t *testing.T) {
 		flags.String("namespace", test.flag, "")
 		c := &cli.Context{Context: urfave.NewContext(nil, flags, nil), App: p}
 		if got := c.Namespace(cluster.DefaultNamespace); got != test.want {
-			t.Errorf("%+v: it is %q", test, got)
+			t.Errorf("%+v: namespace = %q, want %q", test, got, test.want)
 		}
 	}
 }

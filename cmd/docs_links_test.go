@@ -104,7 +104,7 @@ func TestLinksFromCode(t *testing.T) {
 		return nil
 	})
 	if err != nil || count == 0 {
-		t.Errorf("found %d links: %v", count, err)
+		t.Errorf("found %d links: %v, want at least 1", count, err)
 	}
 }
 

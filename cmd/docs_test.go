@@ -93,11 +93,11 @@ func TestDocs(t *testing.T) {
 		}
 	}
 	if count["hcl"] < 2 || count["sh"] < 3 {
-		t.Errorf("the pages have %v blocks", count)
+		t.Errorf("the pages have %v blocks, want at least 2 hcl and 3 sh", count)
 	}
 	examples, err := filepath.Glob(filepath.Join(root, "examples", "*"))
 	if err != nil || len(examples) == 0 {
-		t.Fatalf("%d examples, %v", len(examples), err)
+		t.Fatalf("got %d examples, %v; want at least 1", len(examples), err)
 	}
 	for _, file := range examples {
 		name, _ := filepath.Rel(root, file)
@@ -137,7 +137,7 @@ func TestComposePage(t *testing.T) {
 	s, dir := newSession(t), t.TempDir()
 	s.Stdin = project
 	if out, status := s.Run("compose", "-f", "-", "convert", "-o", dir); status != 0 || strings.Contains(out, "arning") {
-		t.Fatalf("convert ends with %d:\n%s", status, out)
+		t.Fatalf("convert: status %d, want 0 and no warning:\n%s", status, out)
 	}
 	if got, err := os.ReadFile(filepath.Join(dir, "shop-db.nomad.hcl")); err != nil || strings.TrimSpace(string(got)) != strings.TrimSpace(job) {
 		t.Errorf("the page's job differs from this one (%v):\n%s", err, got)
@@ -210,7 +210,7 @@ func checkShell(t *testing.T, at, text string) {
 			if err != nil {
 				t.Errorf("%s: %s: %v", at, strings.TrimSpace(line), err)
 			} else if parsed.Help && !slices.Contains(words, "-h") {
-				t.Errorf("%s: %s: names no command that does something", at, strings.TrimSpace(line))
+				t.Errorf("%s: %s: only prints help", at, strings.TrimSpace(line))
 			}
 		case "make":
 			for _, arg := range words[1:] {

@@ -45,10 +45,10 @@ func TestInputFilesAcceptForeignEncodings(t *testing.T) {
 			out, status := s.Run(c.args...)
 			if name == "ANSI" {
 				if status != exitcode.Error || !strings.Contains(out, "save it as UTF-8") || !strings.Contains(out, dir) {
-					t.Errorf("%s, %v: status %d\n%s", name, c.args, status, out)
+					t.Errorf("%s, %v: status %d\n%s\nwant an error that names the file and UTF-8", name, c.args, status, out)
 				}
 			} else if status != exitcode.OK || !strings.Contains(out, c.want) {
-				t.Errorf("%s, %v: status %d\n%s", name, c.args, status, out)
+				t.Errorf("%s, %v: status %d\n%s\nwant status 0 and %q", name, c.args, status, out, c.want)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func TestVariableValuesArePassedVerbatim(t *testing.T) {
 	const value, want = " a, \"b\" = c\t", `"x": "< a, \"b\" = c\t>"`
 	check := func(how string, out string, status int) {
 		if status != exitcode.OK || !strings.Contains(strings.NewReplacer(`\u003c`, "<", `\u003e`, ">").Replace(out), want) {
-			t.Errorf("%s: status %d\n%s", how, status, out)
+			t.Errorf("%s: status %d\n%s\nwant status 0 and %q", how, status, out, want)
 		}
 	}
 	s := newSession(t)

@@ -13,21 +13,21 @@ func TestInitOverwritesNothing(t *testing.T) {
 	t.Chdir(t.TempDir())
 	s := newSession(t)
 	if out, status := s.Run("job", "init"); status != exitcode.OK || !strings.Contains(out, "cluster job run example.nomad.hcl") {
-		t.Fatalf("%d %s", status, out)
+		t.Fatalf("got %d %s, want 0 and a hint to run the job", status, out)
 	}
 	if text, err := os.ReadFile(specfile.ExampleFile); err != nil || string(text) != specfile.ExampleJob {
-		t.Errorf("the file has %d bytes, %v", len(text), err)
+		t.Errorf("the file has %d bytes, %v; want the example job", len(text), err)
 	}
 	if out, status := s.Run("job", "init", "-short"); status != exitcode.Error || !strings.Contains(out, "example.nomad.hcl already exists") {
-		t.Errorf("once more: %d %s", status, out)
+		t.Errorf("second init: got %d %s, want \"already exists\"", status, out)
 	}
 	if out, status := s.Run("init", "-short", "other.hcl"); status != exitcode.OK {
-		t.Errorf("under another name: %d %s", status, out)
+		t.Errorf("under another name: %d %s, want status 0", status, out)
 	}
 	if out, status := s.Run("job", "init", "-docker", "-short", "web.hcl"); status != exitcode.OK || strings.Contains(out, "raw_exec") {
-		t.Errorf("a container: %d %s", status, out)
+		t.Errorf("a container: %d %s, want status 0 and no raw_exec", status, out)
 	}
 	if out, status := s.Run("job", "init", "no/such/place.hcl"); status != exitcode.Error || !strings.Contains(out, "no such") {
-		t.Errorf("nowhere: %d %s", status, out)
+		t.Errorf("missing directory: got %d %s, want a \"no such\" error", status, out)
 	}
 }

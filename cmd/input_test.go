@@ -23,10 +23,10 @@ func TestStdinReadIsInterruptible(t *testing.T) {
 		select {
 		case status := <-ended:
 			if status != exitcode.Interrupted {
-				t.Errorf("%v: status %d", args, status)
+				t.Errorf("%v: status %d, want %d", args, status, exitcode.Interrupted)
 			}
 		case <-time.After(time.Minute):
-			t.Errorf("%v: it goes on", args)
+			t.Errorf("%v: still running after the interrupt", args)
 		}
 		writer.Close()
 		stop()

@@ -24,7 +24,7 @@ func TestLiveViewOfCanaries(t *testing.T) {
 	s.Size = cli.TerminalSize{Width: 130, Height: 30}
 	var shot clitest.Terminal
 	if status := s.App(&shot, io.Discard).Run(t.Context(), []string{"run", "-var", "release=2", "testdata/jobs/tried.hcl"}); status != exitcode.OK {
-		t.Fatalf("status %d\n%s", status, &shot)
+		t.Fatalf("status %d, want 0:\n%s", status, &shot)
 	}
 	for _, want := range []string{
 		"Task Group  Promoted  Canaries  Desired",
@@ -45,7 +45,7 @@ func TestLiveView(t *testing.T) {
 	s.Size = cli.TerminalSize{Width: 100, Height: 30}
 	var shot clitest.Terminal
 	if status := s.App(&shot, io.Discard).Run(t.Context(), []string{"run", "testdata/jobs/web.hcl"}); status != exitcode.OK {
-		t.Fatalf("status %d\n%s", status, &shot)
+		t.Fatalf("status %d, want 0:\n%s", status, &shot)
 	}
 	const want = `Job "web", version 0
 Evaluation 500003cd  complete
@@ -59,7 +59,7 @@ Allocation  Node  Group  Version  Status   Health   Last Event
 800006cd    n2    web    0        running  healthy  Started: Task started by client (10s ago)
 Deployment "600004cd" successful`
 	if shot.String() != want {
-		t.Errorf("the screen shows\n%s", &shot)
+		t.Errorf("the screen shows\n%s\nwant\n%s", &shot, want)
 	}
 
 	s.Size = cli.TerminalSize{Width: 30, Height: 8}
@@ -72,7 +72,7 @@ Deployment "600004cd" successful`
 		}
 	}
 	if len(lines) != 8 {
-		t.Errorf("a screen of 8 lines shows\n%s", &shot)
+		t.Errorf("the screen shows\n%s\nwant 8 lines", &shot)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestMonitorInterruptLeavesJobRunning(t *testing.T) {
 	seen := &clitest.OutputWatcher{Until: "Monitoring", OnMatch: stop}
 	status := s.App(io.MultiWriter(&out, seen), &out).Run(ctx, []string{"run", "testdata/jobs/web.hcl"})
 	if status != exitcode.Interrupted || !strings.Contains(out.String(), "the operation continues: see `cluster job status web`") {
-		t.Errorf("status %d\n%s", status, &out)
+		t.Errorf("status %d\n%s\nwant an interrupt and \"the operation continues\"", status, &out)
 	}
 	s.Context = t.Context()
 	if out, status := s.Run("job", "status", "-short", "web"); status != exitcode.OK {
@@ -100,7 +100,7 @@ func TestMonitorSurvivesAgentOutage(t *testing.T) {
 	seen := &clitest.OutputWatcher{Until: "finished with status", OnMatch: func() { s.Fake.Server.CloseClientConnections() }}
 	status := s.App(io.MultiWriter(&out, seen), &out).Run(t.Context(), []string{"run", "testdata/jobs/web.hcl"})
 	if status != exitcode.OK || !strings.Contains(out.String(), "successful") {
-		t.Errorf("status %d\n%s", status, &out)
+		t.Errorf("status %d\n%s\nwant status 0 and \"successful\"", status, &out)
 	}
 }
 
@@ -120,10 +120,10 @@ func TestMonitorWithoutPermission(t *testing.T) {
 	}
 	out, status := s.Run("run", "-var", "count=3", "testdata/jobs/web.hcl")
 	if status != exitcode.Unmonitored || !strings.Contains(out, "Monitoring stopped: ACL token not found") || !strings.Contains(out, "The operation continues: check it with `cluster job status web`") {
-		t.Errorf("a token ends: status %d\n%s", status, out)
+		t.Errorf("expired token: status %d, want Unmonitored and a hint:\n%s", status, out)
 	}
 	if out, status := s.Run("alloc", "stop", id); status != exitcode.OK || !strings.Contains(out, "is stopping. Cannot monitor its job: ACL token") {
-		t.Errorf("an allocation is stopped: status %d\n%s", status, out)
+		t.Errorf("alloc stop: status %d, want 0 and \"Cannot monitor its job\":\n%s", status, out)
 	}
 }
 
@@ -134,9 +134,9 @@ func TestRunWithoutReadPermission(t *testing.T) {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied")
 	}
 	if out, status := s.Run("run", "testdata/jobs/web.hcl"); status != exitcode.Unmonitored || !strings.Contains(out, "The operation continues") {
-		t.Errorf("status %d\n%s", status, out)
+		t.Errorf("status %d\n%s\nwant Unmonitored and \"The operation continues\"", status, out)
 	}
 	if out, status := s.Run("run", "-detach", "testdata/jobs/web.hcl"); status != exitcode.OK || strings.Contains(out, "denied") {
-		t.Errorf("not followed: status %d\n%s", status, out)
+		t.Errorf("-detach: status %d, want 0 and no denial:\n%s", status, out)
 	}
 }

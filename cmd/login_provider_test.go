@@ -53,12 +53,12 @@ func TestOIDCCallback(t *testing.T) {
 			}
 			got.Body.Close()
 			if got.StatusCode != c.status {
-				t.Errorf("state %q: %s", c.state, got.Status)
+				t.Errorf("state %q: %s, want %d", c.state, got.Status, c.status)
 			}
 		}
 		<-done
 		if text := out.String() + <-rest; !strings.Contains(text, want) {
-			t.Errorf("%s: %s", resp, text)
+			t.Errorf("%s: %s, want %q", resp, text, want)
 		}
 	}
 }
@@ -75,10 +75,10 @@ func TestLoginRequestsGitHubIDToken(t *testing.T) {
 	s.Run("acl", "auth-method", "create", "-name", "github", "-type", "JWT")
 	s.Env["ACTIONS_ID_TOKEN_REQUEST_URL"], s.Env["ACTIONS_ID_TOKEN_REQUEST_TOKEN"] = actions.URL+"/?job=1", "secret"
 	if out, status := s.Run("login", "-t", "{{.Name}}"); out != "github of the job, for cluster\n" || status != exitcode.OK {
-		t.Errorf("%d %s", status, out)
+		t.Errorf("got %d %s, want 0 and the GitHub token's name", status, out)
 	}
 	s.Env["ACTIONS_ID_TOKEN_REQUEST_TOKEN"] = "another"
 	if out, status := s.Run("login"); status != exitcode.Error || !strings.Contains(out, "and no token") {
-		t.Errorf("%d %s", status, out)
+		t.Errorf("got %d %s, want an error about the missing token", status, out)
 	}
 }

@@ -73,7 +73,7 @@ func TestTimedLogsFollowAfterBacklog(t *testing.T) {
 			stop()
 			got := strings.ReplaceAll(out.Text.String(), "web[0] | ", "")
 			if want := "-9m first\n-7m second\n-5m third\n-4m unfinished\n-1m end\n"; status != exitcode.OK || got != want {
-				t.Errorf("%s, may list %t: status %d, printed\n%s", command, mayList, status, got)
+				t.Errorf("%s, may list %t: status %d, printed\n%s\nwant status 0 and\n%s", command, mayList, status, got, want)
 			}
 		}
 	}

@@ -79,7 +79,7 @@ func runScript(s *clitest.Session, t *testing.T, text string) string {
 			fmt.Fprintf(&b, "%s\n", line)
 			words := splitScriptLine(line[2:])
 			if words[0] != "cluster" {
-				t.Fatalf("%q is no cluster command", line)
+				t.Fatalf("%q is not a cluster command", line)
 			}
 			out, status := s.Run(words[1:]...)
 			b.WriteString(out)

@@ -29,7 +29,7 @@ func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {
 		args := strings.Fields(c.command)
 		args[len(args)-1] = strings.Replace(args[len(args)-1], "FILE", file, 1)
 		if out, status := newSession(t).Run(args...); status != exitcode.Error || !strings.Contains(out, c.want) {
-			t.Errorf("%s of %s: status %d: %s", c.command, c.file, status, out)
+			t.Errorf("%s of %s: status %d: %s, want an error with %q", c.command, c.file, status, out, c.want)
 		}
 	}
 }
@@ -41,7 +41,7 @@ func TestAuthMethodsAcceptTheirJSONOutput(t *testing.T) {
 		t.Helper()
 		out, status := s.Run(strings.Fields("acl auth-method " + command)...)
 		if status != exitcode.OK {
-			t.Fatalf("%s: status %d: %s", command, status, out)
+			t.Fatalf("%s: status %d: %s, want status 0", command, status, out)
 		}
 		return out
 	}

@@ -27,7 +27,7 @@ func TestStatusMentionsDrain(t *testing.T) {
 	want := "Nodes\n2 of 3 ready, 1 of them draining, 1 of them ineligible\n" +
 		"Node n1 is draining until 2026-03-01 13:00:00: follow it with `cluster node drain -monitor " + draining.ID.Short() + "`\n\n"
 	if out, status := s.Run("status"); status != exitcode.OK || !strings.Contains(out, want) {
-		t.Errorf("status %d:\n%s", status, out)
+		t.Errorf("status %d:\n%s\nwant status 0 and %q", status, out, want)
 	}
 }
 
@@ -36,6 +36,6 @@ func TestStatusOmitsForbiddenSections(t *testing.T) {
 	s := newSession(t)
 	s.Fake.Handlers[api.NodesList], s.Fake.Handlers[api.JobsList] = clitest.Forbidden, clitest.Forbidden
 	if out, status := s.Run("status"); status != exitcode.OK || !strings.Contains(out, "Servers") || strings.Contains(out, "Nodes") || strings.Contains(out, "Jobs") {
-		t.Errorf("status %d:\n%s", status, out)
+		t.Errorf("status %d:\n%s\nwant status 0 and only the Servers section", status, out)
 	}
 }

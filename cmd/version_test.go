@@ -15,7 +15,7 @@ import (
 
 func TestVersionFromBuildInfo(t *testing.T) {
 	if !strings.HasPrefix(readRepoFile(t, "go.mod"), "module "+binaries.ModulePath+"\n") {
-		t.Errorf("go.mod is not that of %s", binaries.ModulePath)
+		t.Errorf("go.mod does not declare module %s", binaries.ModulePath)
 	}
 	other := debug.Module{Path: "example.com/other", Version: "v9.9.9"}
 	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: "abc1234def56"}, {Key: "vcs.modified", Value: "false"}}
@@ -42,7 +42,7 @@ func TestVersionFromBuildInfo(t *testing.T) {
 		{"part of another program, from a working tree", debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: binaries.ModulePath, Version: "v0.0.0", Replace: &debug.Module{Path: ".."}}}}, devVersion},
 	} {
 		if have := versionIn(&c.built); have != c.want {
-			t.Errorf("%s: %q instead of %q", c.name, have, c.want)
+			t.Errorf("%s: version = %q, want %q", c.name, have, c.want)
 		}
 	}
 }
@@ -124,6 +124,6 @@ func TestVersionScript(t *testing.T) {
 		}
 	}
 	if got := shell("! bash .ci/version 'not/valid'"); !strings.Contains(got, "expected a semantic version") {
-		t.Errorf("an invalid VERSION: got %q", got)
+		t.Errorf("an invalid VERSION: got %q, want \"expected a semantic version\"", got)
 	}
 }

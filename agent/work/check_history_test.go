@@ -166,7 +166,7 @@ func TestFailingCheckRestartsTask(t *testing.T) {
 		sleep(time.Minute)
 		got = taskState(t, w.alloc(a.ID), "web")
 		if !got.Failed || !strings.HasSuffix(eventTypes(got), "Restart Signaled, Killing, Terminated, Not Restarting") || w.alloc(a.ID).ClientStatus != cluster.ClientFailed {
-			t.Errorf("web after the second time: %s", eventTypes(got))
+			t.Errorf("web after the second failure: %s, want a failed task and allocation", eventTypes(got))
 		}
 	})
 }
@@ -195,11 +195,11 @@ func TestFailingGroupCheckRestartsAllTasks(t *testing.T) {
 		sleep(time.Minute)
 		for _, name := range []string{"web", "side"} {
 			if got := taskState(t, w.alloc(a.ID), name); got.Restarts != 1 || got.State != cluster.TaskRunning {
-				t.Errorf("%s: %s", name, eventTypes(got))
+				t.Errorf("%s: %s, want running after 1 restart", name, eventTypes(got))
 			}
 		}
 		if w.alloc(a.ID).Passing != 1 {
-			t.Error("the service is not found after the restart")
+			t.Error("the service is not passing after the restart")
 		}
 	})
 }
@@ -253,7 +253,7 @@ func TestScriptCheck(t *testing.T) {
 			sleep(20 * time.Second)
 			for _, state := range n.node.runner(a.ID).checkStatuses() {
 				if state.Status != c.status || state.Output != c.output || w.alloc(a.ID).Passing != c.passing {
-					t.Errorf("%+v: %s, %.100q, passing %b", c.exit, state.Status, state.Output, w.alloc(a.ID).Passing)
+					t.Errorf("%+v: %s, %.100q, passing %b; want %s, %.100q, %b", c.exit, state.Status, state.Output, w.alloc(a.ID).Passing, c.status, c.output, c.passing)
 				}
 			}
 			weight := uint16(10)
@@ -267,7 +267,7 @@ func TestScriptCheck(t *testing.T) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if ended == 0 || w.execs[0] != "test v $K: K=v" {
-			t.Errorf("%d were ended, the first was %q", ended, w.execs[0])
+			t.Errorf("%d execs were ended, the first was %q; want at least 1 and \"test v $K: K=v\"", ended, w.execs[0])
 		}
 	})
 }
@@ -295,16 +295,16 @@ func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 		silent := contained("silent")
 		sleep(20 * time.Second)
 		if a := w.alloc(silent); a.Health != cluster.HealthHealthy || len(n.node.runner(silent).checkStatuses()) != 0 {
-			t.Errorf("one that never says is %v, with %v", a.Health, n.node.runner(silent).checkStatuses())
+			t.Errorf("task without driver health: %v with checks %v, want healthy and none", a.Health, n.node.runner(silent).checkStatuses())
 		}
 		setResult(cluster.CheckPending, nil)
 		req, own := contained("asked", cluster.Check{Type: "tcp", Interval: time.Second, Timeout: time.Second}), contained("own")
 		sleep(40 * time.Second)
 		if a := w.alloc(req); a.Health != cluster.HealthHealthy {
-			t.Errorf("one with a check is %v", a.Health)
+			t.Errorf("task with a check: %v, want healthy", a.Health)
 		}
 		if a := w.alloc(own); a.Health != cluster.HealthUnknown || a.Passing != 1 {
-			t.Errorf("one that does not know yet is %v, passing %b", a.Health, a.Passing)
+			t.Errorf("driver health pending: %v, passing %b; want unknown, 1", a.Health, a.Passing)
 		}
 		n.stop()
 		n = w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
@@ -313,13 +313,13 @@ func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 		setResult("", driver.ErrUnknown) // the engine lost the container, or is down
 		sleep(8 * time.Second)
 		if a := w.alloc(own); a.Health != cluster.HealthHealthy {
-			t.Errorf("after it said that it is well, and an agent's restart, it is %v", a.Health)
+			t.Errorf("after a healthy report and an agent restart: %v, want healthy", a.Health)
 		}
 		setResult(cluster.CheckFailure, nil)
 		sleep(10 * time.Second)
 		for _, state := range n.node.runner(own).checkStatuses() {
 			if state.Status != cluster.CheckFailure || state.Task != "own" || state.Output != "by itself" || w.alloc(own).Passing != 1 {
-				t.Errorf("one that is not well any more: %+v, passing %b", state, w.alloc(own).Passing)
+				t.Errorf("after an unhealthy report: %+v, passing %b; want the driver's failure and 1", state, w.alloc(own).Passing)
 			}
 		}
 		reported := func(message string, code cluster.CauseCode, displayed string) {
@@ -373,17 +373,17 @@ func TestImageHealthCheck(t *testing.T) {
 			all := n.node.runner(id).checkStatuses()
 			for _, state := range all {
 				if state.Status != c.status {
-					t.Errorf("%+v: it is %+v", c, state)
+					t.Errorf("%+v: check = %+v, want status %v", c, state, c.status)
 				}
 			}
 			if a := w.alloc(id); len(all) != 1 || a.Health != c.health {
-				t.Errorf("%+v: %d checks, the instance is %v", c, len(all), a.Health)
+				t.Errorf("%+v: %d checks, health %v; want 1, %v", c, len(all), a.Health, c.health)
 			}
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if !strings.HasPrefix(w.execs[0], "ask ${node.unique.name}:") {
-			t.Errorf("the image's words are changed: %q", w.execs[0])
+			t.Errorf("the image's command was interpolated: %q", w.execs[0])
 		}
 	})
 }
@@ -401,7 +401,7 @@ func TestBrokenConnectionHintsAtPortMapping(t *testing.T) {
 			job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "app", Tasks: []cluster.Task{{Name: "app", Driver: driver}}}}}
 			a := &cluster.Allocation{Job: job, TaskGroup: "app", Ports: ports}
 			if got := portHint(a, c.label, c.output); strings.Contains(got, "container port 80") != reported || !reported && got != "" {
-				t.Errorf("%s of %s, %s: %q", c.label, driver, c.output, got)
+				t.Errorf("%s of %s, %s: %q; want a port hint = %v", c.label, driver, c.output, got, reported)
 			}
 		}
 	}

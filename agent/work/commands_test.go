@@ -36,7 +36,7 @@ func TestCommandsAreIdempotent(t *testing.T) {
 			t.Helper()
 			for path, body := range map[string]string{"/restart": "", "/signal": `{"Signal": "SIGHUP"}`} {
 				if code, text := n.sendCommand(t.Context(), id, a.ID.String()+path, body); code != http.StatusOK {
-					t.Errorf("%s %s: %d %s", id, path, code, text)
+					t.Errorf("%s %s: %d %s, want 200", id, path, code, text)
 				}
 				sleep(3 * time.Second)
 			}

@@ -44,7 +44,7 @@ func TestLifecycleStartAndStopOrder(t *testing.T) {
 		{"the main tasks run", desiredState{}, "web=runs db=runs setup=gone notify=idle agent=idle clean=idle", "notify begins, agent begins"},
 		{"a main task is done, the other runs", desiredState{}, "web=gone db=runs notify=idle proxy=runs", "notify begins"},
 		{"the main tasks are done", desiredState{}, "web=gone proxy=runs notify=gone agent=runs clean=idle", "proxy ends, agent ends"},
-		{"main tasks done, poststart task pending", desiredState{}, "web=gone proxy=runs notify=runs clean=idle", ""},
+		{"main tasks done, poststart task running", desiredState{}, "web=gone proxy=runs notify=runs clean=idle", ""},
 		{"the main task is done, a sidecar waits for its restart", desiredState{}, "web=gone proxy=idle", "proxy finishes"},
 		{"a sidecar is gone while the main task waits for its restart", desiredState{}, "web=idle proxy=idle", "proxy begins"},
 		{"all tasks exited", desiredState{}, "web=gone proxy=gone clean=idle", "clean begins"},

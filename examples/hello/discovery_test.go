@@ -93,10 +93,10 @@ func TestServiceDiscovery(t *testing.T) {
 		t.Error(out.String(), err)
 	}
 	if err := printEndpoints(&out, dns, "nothing.test"); err == nil {
-		t.Error("a name that is not there is found")
+		t.Error("looking up an unknown name succeeded")
 	}
 	if err := fetch(&out, &client, "http://nothing.test/"); err == nil {
-		t.Error("a service that is not there answers")
+		t.Error("fetching from an unknown service succeeded")
 	}
 }
 

@@ -149,7 +149,7 @@ func TestFileThatBecameALinkIsNotRead(t *testing.T) {
 
 func TestInvalidIgnorePatternIsNamed(t *testing.T) {
 	if _, err := OpenContext(t.TempDir(), strings.NewReader("ok\n[unclosed\n"), nil); err == nil || !strings.Contains(err.Error(), `pattern "[unclosed"`) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that names the pattern", err)
 	}
 }
 

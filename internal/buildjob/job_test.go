@@ -50,11 +50,11 @@ func TestRequestCheck(t *testing.T) {
 
 func TestJobID(t *testing.T) {
 	if id := JobID(testImage, [4]byte{0x0a, 0x1b, 0x2c, 0x3d}); id != "shop/build-0a1b2c3d" {
-		t.Errorf("JobID = %q", id)
+		t.Errorf("JobID = %q, want shop/build-0a1b2c3d", id)
 	}
 	long := "docker.io/library/" + strings.Repeat("a", 200) + ":1"
 	if id := JobID(long, [4]byte{}); len(id) != cluster.MaxNameLength || !IsJobID(id, long) {
-		t.Errorf("JobID of a long name = %q", id)
+		t.Errorf("JobID of a long name = %q, want a valid ID of the maximum length", id)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestBuildsMatchesOnlyTheRepository(t *testing.T) {
 	for image, want := range map[string]bool{testImage: true, "registry.example/team/shop:3": true,
 		"docker.io/library/shop:2": false, "registry.example/team/shop2:2": false} {
 		if Builds(job, image) != want {
-			t.Errorf("Builds(%s) = %v", image, !want)
+			t.Errorf("Builds(%s) = %v, want %v", image, !want, want)
 		}
 	}
 	if job.TaskGroups[0].Tasks[0].Driver = "docker"; Builds(job, testImage) {

@@ -84,7 +84,7 @@ func TestMemoryLimitAvoidsOlderNodes(t *testing.T) {
 	for memoryLeftMB, want := range map[int]bool{-1: true, 5000: false} {
 		_, job := testJob(t, Request{MemoryMaxMB: 700}, nil, memoryLeftMB)
 		if got := job.Constraints[len(job.Constraints)-1].LTarget == "${attr.driver.build.memory_limit}"; got != want {
-			t.Errorf("with %d MB of quota left, the constraints are %v", memoryLeftMB, job.Constraints)
+			t.Errorf("with %d MB of quota left, the constraints are %v; want a memory_limit constraint = %v", memoryLeftMB, job.Constraints, want)
 		}
 	}
 }

@@ -65,13 +65,13 @@ func TestOnlyFetchedFilesAreSent(t *testing.T) {
 		})
 	}))
 	if err != nil || result.ID != "built" {
-		t.Fatalf("got %v, %v", result, err)
+		t.Fatalf("got %v, %v; want the result \"built\"", result, err)
 	}
 	if len(received) != 2 || received[0] != "" || received[1] != large || sent != len(large) {
-		t.Errorf("%d files were received, and %d bytes sent", len(received), sent)
+		t.Errorf("got %d files were received, and %d bytes sent; want 2 files and %d bytes", len(received), sent, len(large))
 	}
 	if len(events) != 1 || string(events[0].Output) != "\xff" {
-		t.Errorf("got the events %v", events)
+		t.Errorf("got the events %v, want one with the byte 0xff", events)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestNodeCannotFetchAnIgnoredFile(t *testing.T) {
 		})
 	}))
 	if err == nil || !strings.HasPrefix(err.Error(), "no selected file has the digest") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want \"no selected file has the digest\"", err)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestFailureDuringAnUploadReachesTheCLI(t *testing.T) {
 		return nil, s.Fetch(ctx, files, func(buildcontext.File, io.Reader) error { return &Failure{Message: "disk full", Line: 3} })
 	}))
 	if failure, ok := errors.AsType[*Failure](err); !ok || failure.Message != "disk full" || failure.Line != 3 {
-		t.Errorf("got %#v", err)
+		t.Errorf("got %#v, want the failure \"disk full\" at line 3", err)
 	}
 }
 
@@ -116,10 +116,10 @@ func TestDisconnectCancelsTheBuild(t *testing.T) {
 	client := newClient(t, nil)
 	client.OnEvent = func(Event) { stream.Close() }
 	if _, err := client.Run(t.Context(), stream); !errors.Is(err, ErrDisconnected) {
-		t.Errorf("the CLI got %v", err)
+		t.Errorf("the CLI got %v, want ErrDisconnected", err)
 	}
 	if err := <-cause; !errors.Is(err, ErrDisconnected) {
-		t.Errorf("the node got %v", err)
+		t.Errorf("the node got %v, want ErrDisconnected", err)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestOversizedSecretIsRefused(t *testing.T) {
 	client := newClient(t, nil)
 	client.Request.Secrets = map[string][]byte{"key": make([]byte, MaxSecret+1)}
 	if _, err := client.Run(t.Context(), connect(t, nil)); err == nil || err.Error() != `secret "key" exceeds the limit of 500 KB` {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error about the 500 KB limit", err)
 	}
 }
 

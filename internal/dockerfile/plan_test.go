@@ -192,7 +192,7 @@ func TestLimitsStopExpansionBombs(t *testing.T) {
 func TestCheckNeedsNoImages(t *testing.T) {
 	o := Options{Dockerfile: []byte("FROM unknown AS unused\nEXPOSE x\nFROM --platform=linux/s390x unknown\nVOLUME $DATA\nRUN --mount=type=cache,target=$GOCACHE make\n"), Platform: arm}
 	if plan, err := Check(o, false); err != nil || !slices.Equal(plan.Images, []string{"docker.io/library/unknown:latest"}) {
-		t.Errorf("the target: got %+v, %v", plan, err)
+		t.Errorf("the target: got %+v, %v; want only the image unknown:latest", plan, err)
 	}
 	if _, err := Check(o, true); err == nil || !strings.HasPrefix(err.Error(), "Dockerfile:2: ") {
 		t.Errorf("all stages: got %v, want an error in line 2", err)

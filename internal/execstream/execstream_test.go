@@ -97,7 +97,7 @@ func TestStalledReadersLoseNothing(t *testing.T) {
 			return got.Write(p)
 		})})
 		if status != 3 || err != nil || !bytes.Equal(got.Bytes(), data) {
-			t.Errorf("status %d, %v, %d of %d bytes", status, err, got.Len(), len(data))
+			t.Errorf("status %d, %v, %d of %d bytes; want status 3 and all data", status, err, got.Len(), len(data))
 		}
 	})
 }
@@ -123,7 +123,7 @@ func TestFailedStreamCancelsTheCommandWithoutEndingItsInput(t *testing.T) {
 		} {
 			canceled := make(chan struct{})
 			if _, err := Run(t.Context(), start(awaitCancel(t, canceled)), s); !errors.Is(err, broken) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want %v", err, broken)
 			}
 			<-canceled
 		}

@@ -99,7 +99,7 @@ func TestOnlyLinksThatRootControlsAreFollowed(t *testing.T) {
 			return target, nil
 		})
 		if got != (link == "/dev/zigbee") || (err != nil) != (target == "") {
-			t.Errorf("%s: got %v, %v", link, got, err)
+			t.Errorf("%s: got %v, %v; want true only for /dev/zigbee, and an error only without a target", link, got, err)
 		}
 	}
 }

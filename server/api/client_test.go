@@ -44,7 +44,7 @@ func TestErrorsKeepCodeAndText(t *testing.T) {
 		})
 		_, err := client.Get(context.Background(), "/v1/jobs", Query{}, nil)
 		if cluster.CodeOf(err) != code || err.Error() != text {
-			t.Errorf("raised %q, came back as %q: %v", code, cluster.CodeOf(err), err)
+			t.Errorf("sent code %q, received %q: %v; want the same code and %q", code, cluster.CodeOf(err), err, text)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func TestErrorCodeFallsBackToStatus(t *testing.T) {
 		client := newTestClient(t, Config{}, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 		_, _, err := client.Jobs(context.Background(), Query{})
 		if cluster.CodeOf(err) != want || !strings.Contains(err.Error(), http.StatusText(status)) {
-			t.Errorf("status %d: code %q, text %v", status, cluster.CodeOf(err), err)
+			t.Errorf("status %d: code %q, text %v; want %q and the status text", status, cluster.CodeOf(err), err, want)
 		}
 	}
 }
@@ -75,13 +75,13 @@ func TestQueryIsEncoded(t *testing.T) {
 	}
 	want := "filter=x+%3D%3D+%22y%22&index=5&namespace=team&next_token=t&per_page=3&prefix=a&region=global&reverse=true&stale=true&wait=1s"
 	if seen.URL.RawQuery != want || seen.Header.Get(HeaderToken) != "secret" {
-		t.Errorf("sent %s with token %q", seen.URL.RawQuery, seen.Header.Get(HeaderToken))
+		t.Errorf("sent %s with token %q, want %s with \"secret\"", seen.URL.RawQuery, seen.Header.Get(HeaderToken), want)
 	}
 	if meta != (Meta{Index: 7, LastContact: 3 * time.Millisecond, KnownLeader: true, NextToken: "next"}) {
-		t.Errorf("meta is %+v", meta)
+		t.Errorf("meta is %+v, want index 7, 3ms, a known leader and token \"next\"", meta)
 	}
 	if _, _, err = client.Job(context.Background(), "a/b c", Query{Namespace: "other"}); err == nil || seen.RequestURI != "/v1/job/a%2Fb%20c?namespace=other&region=global" {
-		t.Errorf("asked for %s, %v", seen.RequestURI, err)
+		t.Errorf("requested %s, %v; want an escaped ID, namespace other and an error", seen.RequestURI, err)
 	}
 }
 
@@ -100,14 +100,14 @@ func TestUnixSockets(t *testing.T) {
 	}
 	t.Cleanup(client.Close)
 	if leader, err := client.Leader(context.Background()); err != nil || leader != "10.0.0.1:4647" {
-		t.Errorf("leader %q, %v", leader, err)
+		t.Errorf("leader %q, %v; want 10.0.0.1:4647", leader, err)
 	}
 }
 
 func TestInvalidAddressesAreRejected(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:4646", "ftp://x", "http://", "unix://", "http://[::1", "://"} {
 		if _, err := New(Config{Address: address}); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("address %q: %v", address, err)
+			t.Errorf("address %q: %v, want CodeInvalid", address, err)
 		}
 	}
 }
@@ -124,13 +124,13 @@ func TestUnreachableAgentError(t *testing.T) {
 	}
 	_, err = client.Leader(context.Background())
 	if cluster.CodeOf(err) != cluster.CodeUnavailable || !strings.Contains(err.Error(), "is it running?") {
-		t.Errorf("error is %v", err)
+		t.Errorf("error is %v, want CodeUnavailable with a hint", err)
 	}
 	stopped, stop := context.WithCancelCause(context.Background())
 	cause := errors.New("the user had enough")
 	stop(cause)
 	if _, err = client.Leader(stopped); err != cause {
-		t.Errorf("error is %v", err)
+		t.Errorf("error is %v, want %v", err, cause)
 	}
 }
 
@@ -138,11 +138,11 @@ func TestFramesReadAsBytes(t *testing.T) {
 	stream := `{}{"Offset":3,"Data":"YWJj","File":"alloc/logs/web.stdout.0"}{}{"Data":"ZGVm"}{"FileEvent":"file truncated"}{"Data":"Z2g="}`
 	text, err := io.ReadAll(NewFrames(io.NopCloser(strings.NewReader(stream))))
 	if string(text) != "abcdefgh" || err != nil {
-		t.Errorf("read %q, %v", text, err)
+		t.Errorf("read %q, %v; want \"abcdefgh\"", text, err)
 	}
 	frames := NewFrames(io.NopCloser(strings.NewReader(stream[:len(stream)-3])))
 	if _, err := io.ReadAll(frames); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("a broken stream reads as %v", err)
+		t.Errorf("broken stream: error = %v, want CodeUnavailable", err)
 	}
 }
 
@@ -162,38 +162,38 @@ func TestRoutesMatchTheirOwnPaths(t *testing.T) {
 	seen := map[string]bool{}
 	for _, route := range Routes() {
 		if seen[route.Method+route.Path] {
-			t.Errorf("%s %s is there twice", route.Method, route.Path)
+			t.Errorf("duplicate route %s %s", route.Method, route.Path)
 		}
 		seen[route.Method+route.Path] = true
 		if got := route.URL("a/b c", "d e"); strings.ContainsAny(got, "{} ") || strings.Contains(got, "a/b") {
-			t.Errorf("%s becomes %s", route.Path, got)
+			t.Errorf("got %s becomes %s, want escaped arguments", route.Path, got)
 		}
 		path := strings.NewReplacer("{", "", "}", "").Replace(route.Path)
 		if _, ok := route.Match(path); !ok {
 			t.Errorf("%s does not match %s", route.Path, path)
 		}
 		if arg, ok := route.MatchSent(route.URL("a/b c", "d/e")); !ok || arg != "" && !strings.HasPrefix(arg, "a/b c") {
-			t.Errorf("%s sent as %s reads as %q", route.Path, route.URL("a/b c", "d/e"), arg)
+			t.Errorf("got %s sent as %s reads as %q, want the original argument", route.Path, route.URL("a/b c", "d/e"), arg)
 		}
 	}
 	if arg, ok := JobAllocsList.Match("/v1/job/team/web/allocations"); !ok || arg != "team/web" {
-		t.Errorf("a job ID with a slash reads as %q", arg)
+		t.Errorf("a job ID with a slash reads as %q, want team/web", arg)
 	}
 	for path, want := range map[string]string{"/v1/job/team%2Fplan": "team/plan", "/v1/job/%25": "%", "/v1/job/team/plan": "", "/v1/job/team/%2F": "", "/v1/job/%": "", "/v1/job/": ""} {
 		if arg, ok := JobRead.MatchSent(path); arg != want || ok != (want != "") {
-			t.Errorf("%s as it was sent reads as %q, %v", path, arg, ok)
+			t.Errorf("MatchSent(%s) = %q, %v; want %q", path, arg, ok, want)
 		}
 	}
 	if _, ok := JobAllocsList.Match("/v1/job/allocations"); ok {
-		t.Error("no job ID matched")
+		t.Error("a path without a job ID matched")
 	}
 	arg, ok := JobTag.Match("/v1/job/team/versions/web/versions/v1/tag")
 	if job, tag := JobTag.Split(arg); !ok || job != "team/versions/web" || tag != "v1" {
-		t.Errorf("a path with two names reads as %q and %q", job, tag)
+		t.Errorf("a path with two names reads as %q and %q, want team/versions/web and v1", job, tag)
 	}
 	for _, path := range []string{"/v1/job/web/tag", "/v1/job/web/versions/tag", "/v1/job/web/versions//tag", "/v1/job//versions/v1/tag"} {
 		if arg, ok := JobTag.Match(path); ok {
-			t.Errorf("%s matched as %q", path, arg)
+			t.Errorf("got %s matched as %q, want no match", path, arg)
 		}
 	}
 }
@@ -222,6 +222,6 @@ func TestNodeVersionFromOlderServer(t *testing.T) {
 	}
 	defer client.Close()
 	if list, _, err := client.Nodes(t.Context(), Query{}); err != nil || list[0].Version != "0.2.0" || list[0].NomadVersion != "" {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("got %+v, %v; want version 0.2.0 and no NomadVersion", list, err)
 	}
 }

@@ -72,7 +72,7 @@ func TestDiagnosis(t *testing.T) {
 		lines, healthy := parseServers(c.servers, c.epoch, c.leader).Diagnose()
 		text := strings.Join(lines, "\n")
 		if healthy != c.healthy || !strings.Contains(text, c.want) || c.want == "" && text != "" {
-			t.Errorf("%s, led by %q: healthy %t\n%s\nwant %q", c.servers, c.leader, healthy, text, c.want)
+			t.Errorf("%s, leader %q: healthy %t\n%s\nwant %q", c.servers, c.leader, healthy, text, c.want)
 		}
 	}
 }

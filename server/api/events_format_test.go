@@ -54,6 +54,6 @@ func TestEventFormatterMemoryIsBounded(t *testing.T) {
 		formatter.Format(&Event{Topic: "Job", Type: "JobRegistered", Key: strconv.Itoa(i), Payload: json.RawMessage(`{"Job":{"ID":"web"}}`)})
 	}
 	if n := len(formatter.lastText); n > 10 {
-		t.Errorf("it remembers %d things", n)
+		t.Errorf("the formatter holds %d entries, want at most 10", n)
 	}
 }

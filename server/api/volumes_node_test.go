@@ -29,6 +29,6 @@ func TestRejectedUploadStopsReadingBody(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text, err := io.ReadAll(transport.unsent); len(text) > 0 || err == nil {
-		t.Errorf("%q is read afterwards, %v", text, err)
+		t.Errorf("read after the rejection = %q, %v; want no data and an error", text, err)
 	}
 }

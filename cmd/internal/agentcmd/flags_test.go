@@ -50,7 +50,7 @@ func TestAgentFlags(t *testing.T) {
 		s.runAgent = func(_ context.Context, a agent.Start) error { got = a; return nil }
 		out, status := s.Run(append([]string{"agent"}, args...)...)
 		if status == exitcode.OK && !slices.Equal(got.Args, append([]string{"agent"}, args...)) {
-			t.Errorf("started again with %v", got.Args)
+			t.Errorf("restart arguments = %v, want agent and %v", got.Args, args)
 		}
 		return got.Config, out, status
 	}
@@ -62,10 +62,10 @@ func TestAgentFlags(t *testing.T) {
 	absolute, _ := filepath.Abs("relative")
 	if c.Datacenter != "twenty" || c.Name != "n" || c.DataDir != absolute || !c.Bootstrap || !c.Server.Enabled.On() || c.Client.Enabled.On() ||
 		!maps.Equal(c.Client.Meta, map[string]string{"a": "0", "b": "2=3"}) || c.Advertise.RPC != "10.0.0.9" || c.Advertise.Serf != "10.0.0.9" || c.Advertise.HTTP != "" || !c.LogJSON || c.Level().String() != "WARN" {
-		t.Errorf("%+v", c)
+		t.Errorf("config = %+v, want the values of the flags", c)
 	}
 	if c, out, _ := start("-dev", "-dc", "x"); !c.Dev || c.DataDir != "" || c.Bind != "127.0.0.1" || c.Datacenter != "x" || !c.Bootstrap {
-		t.Errorf("%+v\n%s", c, out)
+		t.Errorf("config = %+v, want the -dev defaults in datacenter x:\n%s", c, out)
 	}
 	for args, want := range map[string]string{
 		"-config /nonexistent":   "Error: read configuration: stat /nonexistent: no such file or directory\n",
@@ -76,19 +76,19 @@ func TestAgentFlags(t *testing.T) {
 		"-address http://x -dev": "Error: unknown flag -address for `cluster agent`: see `cluster agent -h`\n",
 	} {
 		if _, out, status := start(strings.Fields(args)...); status != exitcode.Error || out != want {
-			t.Errorf("agent %s: status %d\n%s", args, status, out)
+			t.Errorf("agent %s: status %d\n%s\nwant an error with %q", args, status, out, want)
 		}
 	}
 	s.runAgent = func(context.Context, agent.Start) error { return errors.New("run agent: no luck") }
 	if out, status := s.Run("agent", "-dev"); status != exitcode.Error || out != "Error: run agent: no luck\n" {
-		t.Errorf("status %d\n%s", status, out)
+		t.Errorf("status %d\n%s\nwant the agent's error", status, out)
 	}
 	s.runAgent = func(context.Context, agent.Start) error { return &agent.ExitStatus{Status: 3} }
 	if out, status := s.Run("agent", "-dev"); status != 3 || out != "" {
-		t.Errorf("status %d\n%s", status, out)
+		t.Errorf("status %d\n%s\nwant status 3 and no output", status, out)
 	}
 	if out, status := s.Run("config", "validate", dir); status != exitcode.OK || out != "Configuration is valid\n" {
-		t.Errorf("status %d\n%s", status, out)
+		t.Errorf("status %d\n%s\nwant status 0 and \"Configuration is valid\"", status, out)
 	}
 }
 
@@ -112,13 +112,13 @@ func TestJoinTokenSources(t *testing.T) {
 		out, status := s.Run(append([]string{"agent", "-data-dir", t.TempDir()}, test.args...)...)
 		input, err := io.ReadAll(got.Join.Stdin)
 		if status != exitcode.OK || err != nil || got.Join.Spec != test.want || string(input) != "typed" {
-			t.Errorf("%q with %q: %q, %q, %v, status %d:\n%s", test.args, test.env, got.Join.Spec, input, err, status, out)
+			t.Errorf("%q with %q: %q, %q, %v, status %d:\n%s\nwant token %q and stdin unread", test.args, test.env, got.Join.Spec, input, err, status, out, test.want)
 		}
 	}
 	for _, args := range [][]string{{"-dev", "-join", "x"}, {"-bootstrap", "-join", "x"}, {"-join", ""}} {
 		s := newSession(t)
 		if out, status := s.Run(append([]string{"agent", "-data-dir", t.TempDir()}, args...)...); status != exitcode.Error || !strings.Contains(out, "read flag -join") || strings.Contains(out, " x") {
-			t.Errorf("%q: status %d, %s", args, status, out)
+			t.Errorf("%q: status %d, %s; want a -join error without the value", args, status, out)
 		}
 	}
 }

@@ -34,14 +34,14 @@ func TestReadBuildInfo(t *testing.T) {
 			t.Fatal(path, err)
 		}
 		if have.Path != want.Path || !reflect.DeepEqual(have.Main, want.Main) || !reflect.DeepEqual(have.Deps, want.Deps) || !reflect.DeepEqual(have.Settings, want.Settings) {
-			t.Errorf("%s is %+v, not %+v", path, have, want)
+			t.Errorf("build info of %s = %+v, want %+v", path, have, want)
 		}
 		if about, err := readBuildInfo(append([]byte("an archive"), text...)); err == nil {
-			t.Errorf("a file that has %s in it is taken for %s", path, about.Path)
+			t.Errorf("an archive that contains %s was accepted as %s", path, about.Path)
 		}
 		for _, part := range [][]byte{nil, text[:100], []byte("MZ"), append([]byte("\x7fELF............"), "\xff Go buildinf:\x08\x02................\xff\xff"...)} {
 			if _, err := readBuildInfo(part); err == nil {
-				t.Errorf("%.60q is taken for a program", part)
+				t.Errorf("%.60q was accepted as a binary", part)
 			}
 		}
 	}

@@ -47,7 +47,7 @@ func TestJobCommandIncludesNamespace(t *testing.T) {
 	} {
 		command := testContext(t, "", map[string]string{"NOMAD_NAMESPACE": c.nomadEnv, "CLUSTER_NAMESPACE": c.clusterEnv})
 		if got := command.JobCommand("status", cluster.JobKey{Namespace: c.namespace, ID: c.id}); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("%+v: %s, want %s", c, got, c.want)
 		}
 	}
 }

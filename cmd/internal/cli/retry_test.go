@@ -18,7 +18,7 @@ func TestIsTransient(t *testing.T) {
 		fmt.Errorf("read: %w", io.ErrUnexpectedEOF):          true,
 	} {
 		if IsTransient(err) != want {
-			t.Errorf("isTransient(%v) is %t", err, !want)
+			t.Errorf("IsTransient(%v) = %t, want %t", err, !want, want)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestJobStatusDetail(t *testing.T) {
 	} {
 		j := api.JobListStub{Type: c.job, Status: c.status, Stop: c.stopped, JobSummary: &cluster.JobSummary{Summary: map[string]cluster.GroupSummary{"g": c.counts}}}
 		if got := WithDetail(j.Status, JobStatusDetail(j, func() []api.AllocListStub { return c.allocs })); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("%+v: got %q, want %q", c, got, c.want)
 		}
 	}
 }

@@ -96,17 +96,17 @@ func TestJudge(t *testing.T) {
 			in.Nodes[c].Facts.Resolvers, in.Nodes[d].Facts.Resolvers = []api.ResolverFacts{}, nil
 		}, "critical resolver b(r2: refused) | warning resolver a(r2: refused) | warning resolver c"},
 
-		"one firewall is one subject":      {probes(gossip, [2]int{a, c}, [2]int{b, c}, [2]int{c, a}, [2]int{c, b}, [2]int{c, d}), "warning ports c(no response from a, b; to a, b, d)"},
-		"a single path blames its target":  {probes(gossip, [2]int{a, b}), "warning ports b(no response from a)"},
-		"an outbound filter is the sender": {probes(gossip, [2]int{d, a}, [2]int{d, b}), "warning ports d(no response to a, b)"},
-		"the port of a node that is down":  {func(in *Input) { probes(gossip, [2]int{a, d})(in); in.Nodes[d].Facts, in.Nodes[d].Down = nil, true }, "not-checked node d"},
-		"a low MTU":                        {probes(api.PortFacts{MTU: 1196, WantedMTU: 1340}, [2]int{a, b}), "warning mtu b(about 1196 bytes from a)"},
-		"an MTU below the tunnel's least":  {probes(api.PortFacts{MTU: 400, WantedMTU: 1340}, [2]int{a, b}), "critical mtu b(about 400 bytes from a)"},
+		"one firewall is one subject":       {probes(gossip, [2]int{a, c}, [2]int{b, c}, [2]int{c, a}, [2]int{c, b}, [2]int{c, d}), "warning ports c(no response from a, b; to a, b, d)"},
+		"a single path blames its target":   {probes(gossip, [2]int{a, b}), "warning ports b(no response from a)"},
+		"an outbound filter is the sender":  {probes(gossip, [2]int{d, a}, [2]int{d, b}), "warning ports d(no response to a, b)"},
+		"the port of a node that is down":   {func(in *Input) { probes(gossip, [2]int{a, d})(in); in.Nodes[d].Facts, in.Nodes[d].Down = nil, true }, "not-checked node d"},
+		"a low MTU":                         {probes(api.PortFacts{MTU: 1196, WantedMTU: 1340}, [2]int{a, b}), "warning mtu b(about 1196 bytes from a)"},
+		"an MTU below the tunnel's minimum": {probes(api.PortFacts{MTU: 400, WantedMTU: 1340}, [2]int{a, b}), "critical mtu b(about 400 bytes from a)"},
 
 		"an old node is not healthy": {func(in *Input) {
 			in.Nodes[d].Facts, in.Nodes[d].Version, in.Nodes[d].Err = nil, "0.2.0", cluster.Errorf(cluster.CodeNotFound, "no route")
 		}, "warning versions d(0.2.0) | not-checked node d(0.2.0)"},
-		"a silent node": {func(in *Input) { in.Nodes[d].Facts, in.Nodes[d].Err = nil, errors.New("timeout") }, "not-checked node d(timeout)"},
+		"an unresponsive node": {func(in *Input) { in.Nodes[d].Facts, in.Nodes[d].Err = nil, errors.New("timeout") }, "not-checked node d(timeout)"},
 
 		"node certificates": {func(in *Input) {
 			in.Nodes[a].Facts.NodeCertificateExpires, in.Nodes[b].Facts.APICertificateExpires = now.Add(5*day), now.Add(-2*day)

@@ -48,31 +48,31 @@ func TestDoctorOutputAndExitStatus(t *testing.T) {
 	out, status := s.Run("doctor")
 	if status != exitcode.Failed || strings.Count(out, "[warning] fsync:") != 1 || strings.Contains(out, "\x1b") ||
 		!strings.Contains(out, "5: fsync takes 1s\n  and 2 more\n  Fix: ") || !strings.HasSuffix(out, "Checked 7 of 7 nodes: 0 critical, 1 warning\n") {
-		t.Errorf("status %d:\n%s", status, out)
+		t.Errorf("status %d:\n%s\nwant one merged fsync warning without color", status, out)
 	}
 	if out, status := s.Run("doctor", "-skip", "fsync"); status != exitcode.OK || out != "Checked 7 of 7 nodes: no problems found (skipped: fsync)\n" {
-		t.Errorf("-skip: status %d:\n%s", status, out)
+		t.Errorf("-skip: status %d:\n%s\nwant status 0 and no problems", status, out)
 	}
 	var report doctorReport
 	out, status = s.Run("-json", "doctor", "-node", "a001")
 	if err := json.Unmarshal([]byte(out), &report); err != nil || status != exitcode.Failed || report.Healthy || len(report.Nodes) != 1 || report.Findings[0].Check != "fsync" {
-		t.Errorf("-json: status %d, %v:\n%s", status, err, out)
+		t.Errorf("-json: status %d, %v:\n%s\nwant a failed report with an fsync finding for 1 node", status, err, out)
 	}
 	s.Fake.Handlers[api.NodeFactsRead] = func(string, url.Values, []byte) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "no route")
 	}
 	if out, status := s.Run("doctor"); status != exitcode.Failed || !strings.HasSuffix(out, "Checked 0 of 7 nodes: 0 critical, 0 warnings, but the results are incomplete\n") {
-		t.Errorf("no facts: status %d:\n%s", status, out)
+		t.Errorf("no facts: status %d:\n%s\nwant a failure with incomplete results", status, out)
 	}
 	for line, want := range map[string]string{
 		"doctor -skip disk": `there is no check "disk"`, "doctor -node nope": "no node has that name", "doctor netwrok": "did you mean `cluster doctor network`",
 		"doctor network -skip ports": "unknown flag -skip", "doctor -timeout 0s": "expected a duration",
 	} {
 		if out, status := s.Run(strings.Fields(line)...); status != exitcode.Error || !strings.Contains(out, want) {
-			t.Errorf("%s: status %d:\n%s", line, status, out)
+			t.Errorf("%s: status %d:\n%s\nwant an error with %q", line, status, out, want)
 		}
 	}
 	if out, _ := s.Run("doctor", "-h"); !strings.Contains(out, "-skip CHECKS") || !strings.Contains(out, "Commands\n  network") {
-		t.Errorf("help:\n%s", out)
+		t.Errorf("help:\n%s\nwant -skip and the network subcommand", out)
 	}
 }

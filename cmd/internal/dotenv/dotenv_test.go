@@ -84,7 +84,7 @@ func TestLimits(t *testing.T) {
 		"size":     strings.Repeat("#", maxSize+1),
 	} {
 		if _, err := Parse(text, nil); err == nil || !strings.Contains(err.Error(), "the limit of") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want a limit error", name, err)
 		}
 	}
 }

@@ -31,18 +31,18 @@ func TestFmtKeepsFileWhenDiskIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, status := s.Run("fmt", path); status != exitcode.Error || !strings.Contains(out, "no space left on device") {
-		t.Errorf("status %d, %s", status, out)
+		t.Errorf("status %d, %s; want \"no space left on device\"", status, out)
 	}
 	if text, err := os.ReadFile(path); err != nil || string(text) != full {
-		t.Errorf("there are %d bytes left, %v", len(text), err)
+		t.Errorf("the file has %d bytes, %v; want it unchanged", len(text), err)
 	}
 	if err := os.WriteFile(path, []byte("a=1\nb   =     2\n"), 0o640); err != nil {
 		t.Fatal(err)
 	}
 	if out, status := s.Run("fmt", path); status != exitcode.OK {
-		t.Errorf("status %d, %s", status, out)
+		t.Errorf("status %d, %s; want status 0", status, out)
 	}
 	if text, err := os.ReadFile(other); err != nil || string(text) != "a = 1\nb = 2\n" {
-		t.Errorf("by its other name it is %q, %v", text, err)
+		t.Errorf("content under the other name = %q, %v; want it formatted", text, err)
 	}
 }

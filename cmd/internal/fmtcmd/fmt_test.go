@@ -34,19 +34,19 @@ func TestFmt(t *testing.T) {
 		rewritten         string // the files that were formatted
 	}{
 		{"the working directory", "fmt", "", 0, "crooked.hcl\n", "crooked.hcl"},
-		{"with its directories", "fmt -recursive .", "", 0, "crooked.hcl\nsub/deep.nomad\n", "crooked.hcl sub/deep.nomad"},
+		{"recursive", "fmt -recursive .", "", 0, "crooked.hcl\nsub/deep.nomad\n", "crooked.hcl sub/deep.nomad"},
 		{"named files", "fmt straight.hcl crooked.txt crooked.hcl crooked.hcl", "", 0, "crooked.hcl\ncrooked.txt\n", "crooked.hcl crooked.txt"},
 		{"a check", "fmt -check", "", 1, "crooked.hcl\n", ""},
-		{"a check without list", "fmt -check -list=false", "", 1, "", ""},
-		{"a check of what is straight", "fmt -check straight.hcl", "", 0, "", ""},
+		{"check without list", "fmt -check -list=false", "", 1, "", ""},
+		{"check of a formatted file", "fmt -check straight.hcl", "", 0, "", ""},
 		{"only a list", "fmt -write=false", "", 0, "crooked.hcl\n", ""},
 		{"only the text", "fmt -write=false -list=false crooked.hcl", "", 0, formattedHCL, ""},
 		{"standard input", "fmt -", unformattedHCL, 0, formattedHCL, ""},
 		{"a check of standard input", "fmt -check -", unformattedHCL, 1, "", ""},
-		{"a check of straight input", "fmt -check -", formattedHCL, 0, "", ""},
-		{"input that is wrong", "fmt -", "job {", 1, "Error: <stdin>:1", ""},
-		{"a wrong file among others", "fmt wrong.txt crooked.hcl", "", 1, "crooked.hcl\nError: wrong.txt:1", "crooked.hcl"},
-		{"what is not there", "fmt none.hcl", "", 1, "Error: format files: stat none.hcl", ""},
+		{"check of formatted input", "fmt -check -", formattedHCL, 0, "", ""},
+		{"invalid input", "fmt -", "job {", 1, "Error: <stdin>:1", ""},
+		{"an invalid file among others", "fmt wrong.txt crooked.hcl", "", 1, "crooked.hcl\nError: wrong.txt:1", "crooked.hcl"},
+		{"missing file", "fmt none.hcl", "", 1, "Error: format files: stat none.hcl", ""},
 		{"input and files", "fmt - a.hcl", "", 1, "Error: format files: - cannot be combined with other files", ""},
 	} {
 		write("crooked.hcl", unformattedHCL)
@@ -64,11 +64,11 @@ func TestFmt(t *testing.T) {
 		for _, name := range []string{"crooked.hcl", "crooked.txt", "sub/deep.nomad", "sub/.hidden/x.hcl"} {
 			text, err := os.ReadFile(name)
 			if rewritten := string(text) == formattedHCL; err != nil || rewritten != slices.Contains(strings.Fields(c.rewritten), name) {
-				t.Errorf("%s: %s has become %q, %v", c.name, name, text, err)
+				t.Errorf("%s: %s has become %q, %v; want only %q rewritten", c.name, name, text, err, c.rewritten)
 			}
 		}
 		if entry, err := os.Stat("crooked.hcl"); err != nil || entry.Mode().Perm() != 0o600 {
-			t.Errorf("%s: the file's permissions are %v", c.name, entry.Mode())
+			t.Errorf("%s: the file's permissions are %v, want 0600", c.name, entry.Mode())
 		}
 	}
 }

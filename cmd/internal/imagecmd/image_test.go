@@ -58,7 +58,7 @@ func TestFailedImageSaveKeepsOldFile(t *testing.T) {
 		content, _ := os.ReadFile(file)
 		entries, _ := os.ReadDir(dir)
 		if !errors.Is(err, c.err) || string(content) != "complete" || len(entries) != 1 {
-			t.Errorf("after the %s write: %v, content %q, files %v", c.text, err, content, entries)
+			t.Errorf("after the %s write: %v, content %q, files %v; want %v and only the complete file", c.text, err, content, entries, c.err)
 		}
 	}
 }

@@ -36,6 +36,6 @@ api@shop  one      10.0.0.1:20000  7         0       0       <none>
 web@shop  two      10.0.0.1:20000  2         0       0       <none>
 `
 	if out.String() != want {
-		t.Errorf("it prints%s", out.String())
+		t.Errorf("output:%s\nwant:%s", out.String(), want)
 	}
 }

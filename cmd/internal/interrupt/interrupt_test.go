@@ -29,11 +29,11 @@ func TestInterruptEndsOnlyBlockedWrites(t *testing.T) {
 		unread, blocked := io.Pipe()
 		defer unread.Close()
 		if _, err := io.WriteString(Writer(ctx, blocked), "data"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("blocked write: got %v", err)
+			t.Errorf("blocked write: got %v, want context.DeadlineExceeded", err)
 		}
 		var got strings.Builder
 		if n, err := io.WriteString(Writer(ctx, &got), "bye"); n != 3 || err != nil || got.String() != "bye" {
-			t.Errorf("write after the interrupt: got %q, %d, %v", &got, n, err)
+			t.Errorf("write after the interrupt: got %q, %d, %v; want \"bye\", 3, nil", &got, n, err)
 		}
 	})
 }

@@ -15,12 +15,12 @@ func TestFindVersionByNumberOrTag(t *testing.T) {
 	}
 	for text, want := range map[string]uint64{"7": 7, "3": 3, "golden": 3, "9": 1} {
 		if got := findVersion(versions, text); got == nil || got.Version != want {
-			t.Errorf("%s: %+v", text, got)
+			t.Errorf("%s: %+v, want version %d", text, got, want)
 		}
 	}
 	for _, text := range []string{"", "4", "gold", "-1"} {
 		if got := findVersion(versions, text); got != nil {
-			t.Errorf("%s: %+v", text, got)
+			t.Errorf("%s: %+v, want nil", text, got)
 		}
 	}
 }

@@ -46,6 +46,6 @@ func TestPlanSubmitCommandIsShellQuoted(t *testing.T) {
 	s := newSession(t)
 	out, status := s.Run("plan", "-var", "count=3", "../../testdata/jobs/web.hcl")
 	if status != exitcode.PlanChanges || !strings.Contains(out, "\ncluster job run -check-index 0 -var=count=3 ../../testdata/jobs/web.hcl\n") {
-		t.Errorf("status %d:\n%s", status, out)
+		t.Errorf("status %d:\n%s\nwant PlanChanges and the submit command", status, out)
 	}
 }

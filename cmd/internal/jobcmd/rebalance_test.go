@@ -15,7 +15,7 @@ func TestRebalanceCountsUnmovedGroups(t *testing.T) {
 		var out strings.Builder
 		printMoves((&cli.Output{Printer: termfmt.Printer{Out: &out}}), &api.Rebalancing{Stays: make([]cluster.RebalanceSkip, n)}, false)
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("%d groups: got\n%s", n, &out)
+			t.Errorf("%d groups: got\n%s\nwant %q", n, &out, want)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestRestartStopsOnPermissionDenied(t *testing.T) {
 	}
 	out, status := s.Run("job", "restart", "-batch-size", "100%", "web")
 	if status != exitcode.Error || strings.Count(out, "Permission denied") != 1 || !strings.HasSuffix(out, ": Permission denied\n") {
-		t.Errorf("%d\n%s", status, out)
+		t.Errorf("got %d\n%s\nwant an error with one \"Permission denied\"", status, out)
 	}
 }
 
@@ -41,7 +41,7 @@ func TestBatchSizes(t *testing.T) {
 	} {
 		size, err := parseBatchSize(c.text)
 		if (err != nil) != (c.want == 0) || err == nil && size(c.total) != c.want {
-			t.Errorf("%q of %d: %v", c.text, c.total, err)
+			t.Errorf("%q of %d: %v, want size %d (0 means an error)", c.text, c.total, err, c.want)
 		}
 	}
 }
@@ -117,6 +117,6 @@ func TestInterruptedRestartReportsProgress(t *testing.T) {
 	}
 	err = restartBatches(c, client, restartOptions{batchWait: time.Hour}, batches)
 	if exit, ok := errors.AsType[*cli.ExitStatus](err); !ok || exit.Status != exitcode.Interrupted || !strings.Contains(out.String(), "Restart interrupted after batch 1 of 2; the remaining allocations were not restarted") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("got %v\n%s\nwant an interrupt after batch 1 of 2", err, out)
 	}
 }

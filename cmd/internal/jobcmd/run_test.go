@@ -27,16 +27,16 @@ func TestJobFileFromURL(t *testing.T) {
 	t.Cleanup(web.Close)
 	s := newSession(t)
 	if out, status := s.Run("job", "run", "-output", web.URL+"/example.hcl"); status != exitcode.OK || !strings.Contains(out, `"ID": "example"`) {
-		t.Errorf("status %d, %s", status, out)
+		t.Errorf("status %d, %s; want 0 and the example job", status, out)
 	}
 	secret := strings.Replace(web.URL, "http://", "http://me:hush@", 1)
 	for _, name := range []string{"/none.hcl", "/wrong.hcl"} {
 		if out, status := s.Run("job", "run", "-output", secret+name); status != exitcode.Error || strings.Contains(out, "hush") || !strings.Contains(out, "http://me:xxxxx@") {
-			t.Errorf("%s with a password: status %d, %s", name, status, out)
+			t.Errorf("%s with a password: status %d, %s; want an error with the password masked", name, status, out)
 		}
 	}
 	if out, status := s.Run("job", "run", "-output", web.URL+"/none.hcl"); status != exitcode.Error || !strings.Contains(out, `unexpected response "404 Not Found"`) {
-		t.Errorf("status %d, %s", status, out)
+		t.Errorf("status %d, %s; want a 404 error", status, out)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestUnknownJSONKeysProduceWarning(t *testing.T) {
 	const want = `group "app" > task "main" > resources: unknown key "Memory" has no effect; did you mean "MemoryMB"?`
 	for _, verb := range []string{"validate", "plan", "run"} {
 		if out, _ := s.Run("job", verb, "-json", file); strings.Count(out, want) != 1 {
-			t.Errorf("%s: %s", verb, out)
+			t.Errorf("%s: %s, want %q once", verb, out, want)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestStopByPrefixPrompts(t *testing.T) {
 	}{{"n\n", "nothing was stopped", exitcode.Error}, {"", "nothing was stopped", exitcode.Error}, {"y\n", "Evaluation ID", exitcode.OK}} {
 		s.Stdin = c.answer
 		if out, status := s.Run("job", "stop", "-detach", "we"); status != c.status || !strings.Contains(out, `Stop job "web"? [y/n]`) || !strings.Contains(out, c.want) {
-			t.Errorf("%q: status %d, %s", c.answer, status, out)
+			t.Errorf("%q: status %d, %s; want %d, the prompt and %q", c.answer, status, out, c.status, c.want)
 		}
 	}
 }

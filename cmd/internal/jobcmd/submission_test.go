@@ -15,6 +15,6 @@ func TestSubmissionRecordsEnvironmentVariables(t *testing.T) {
 	}
 	got := usedVariables(c)
 	if len(got) != 2 || got["a"] != "ours" || got["c"] != "flag" {
-		t.Errorf("kept are %v", got)
+		t.Errorf("recorded variables = %v, want a=ours and c=flag", got)
 	}
 }

@@ -27,7 +27,7 @@ func TestWatchQueryWakesOnUnreachableAgent(t *testing.T) {
 			select {
 			case <-wake:
 			case <-time.After(time.Hour):
-				t.Error("no wakeup")
+				t.Error("the watch did not wake up")
 			}
 		}
 		stop()

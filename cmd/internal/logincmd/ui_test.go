@@ -27,7 +27,7 @@ func TestUIResolvesPage(t *testing.T) {
 	s.Env["CLUSTER_ADDR"] = server.URL
 	for input, want := range map[string]string{"c": "/ui/clients/" + c, "box-2": "/ui/clients/" + box, "ct": "/ui/jobs/ctr@default", "ctr": "/ui/jobs/ctr@default"} {
 		if got, status := s.Run("ui", "-no-open", input); got != server.URL+want+"\n" || status != 0 {
-			t.Errorf("%s: %d %s", input, status, got)
+			t.Errorf("%s: %d %s, want 0 and %s", input, status, got, server.URL+want)
 		}
 	}
 }

@@ -18,10 +18,10 @@ func TestNewEvents(t *testing.T) {
 		name           string
 		old, now, want []cluster.TaskEventView
 	}{
-		{"the first look", nil, []cluster.TaskEventView{received, started, ended}, []cluster.TaskEventView{ended}},
-		{"it ended before its start was on record", []cluster.TaskEventView{received, started}, []cluster.TaskEventView{received, started, ended, again}, []cluster.TaskEventView{ended, again}},
+		{"first poll", nil, []cluster.TaskEventView{received, started, ended}, []cluster.TaskEventView{ended}},
+		{"exit before the start was recorded", []cluster.TaskEventView{received, started}, []cluster.TaskEventView{received, started, ended, again}, []cluster.TaskEventView{ended, again}},
 		{"nothing new", []cluster.TaskEventView{started, ended}, []cluster.TaskEventView{started, ended}, nil},
-		{"the last one known is forgotten", []cluster.TaskEventView{event(8, cluster.EventDriver)}, []cluster.TaskEventView{ended, again}, []cluster.TaskEventView{again}},
+		{"last known event was dropped", []cluster.TaskEventView{event(8, cluster.EventDriver)}, []cluster.TaskEventView{ended, again}, []cluster.TaskEventView{again}},
 	} {
 		got := newEvents(c.old, c.now)
 		if !slices.EqualFunc(got, c.want, func(a, b cluster.TaskEventView) bool { return a.Time == b.Time && a.Type == b.Type }) {

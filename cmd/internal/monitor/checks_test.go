@@ -44,11 +44,11 @@ func TestFailingChecksAreReportedOnce(t *testing.T) {
 	want := []string{`check "path" of service "web" is failing: HTTP 404 Not Found`, `check "port" of service "web" is failing: connection refused`, `check "so so" of service "web" reports a warning: half full`,
 		`check "text" of service "web" is failing: HTTP 503 Service Unavailable: no database`}
 	if !slices.Equal(got, want) {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want %q", got, want)
 	}
 	now := &State{Target: Target{Job: &cluster.Job{ID: "j"}}, allocs: []api.AllocListStub{a}, FailingChecks: map[cluster.ID][]string{a.ID: got}}
 	if lines := now.CheckChanges(nil); len(lines) != 4 || !strings.HasPrefix(lines[0], `Allocation "01010000": check "path"`) {
-		t.Errorf("%q", lines)
+		t.Errorf("got %q, want 4 lines, starting with check \"path\"", lines)
 	}
 	if lines := now.CheckChanges(now); len(lines) != 0 {
 		t.Errorf("reported twice: %q", lines)

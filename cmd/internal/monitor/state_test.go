@@ -44,13 +44,13 @@ func TestResult(t *testing.T) {
 		status int
 	}{
 		{"pending", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: []*cluster.Evaluation{{ID: eval, Status: "pending"}}}, "", 0},
-		{"not planned at all", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: []*cluster.Evaluation{{ID: eval, Status: "failed", StatusDescription: "too hard"}}}, `Evaluation "01000000" failed: too hard`, 2},
+		{"evaluation failed", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: []*cluster.Evaluation{{ID: eval, Status: "failed", StatusDescription: "too hard"}}}, `Evaluation "01000000" failed: too hard`, 2},
 		{"no room", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: noRoom("blocked")}, "Job \"j\" could not be fully placed\nTask Group \"g\" (failed to place 1 allocation):\n  * Resources exhausted on 1 node\nEvaluation \"02000000\" waiting for additional capacity to place remainder", 2},
-		{"room may have appeared", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: noRoom("pending")}, "", 0},
+		{"capacity may have appeared", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: noRoom("pending")}, "", 0},
 		{"room appeared", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: noRoom("complete")}, `Job "j": 0 of 0 allocations running`, 0},
-		{"room used by the next step", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: stepped}, `Job "j": 0 of 0 allocations running`, 0},
-		{"room to come from an old instance", State{Target: Target{Job: job("service", 2), EvalID: eval}, Evals: noRoom("blocked"), allocs: standsBy}, "", 0},
-		{"a deployment under way", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: done, Deployment: &cluster.Deployment{Status: "running"}}, "", 0},
+		{"capacity used by the next step", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: stepped}, `Job "j": 0 of 0 allocations running`, 0},
+		{"capacity to be freed by an old allocation", State{Target: Target{Job: job("service", 2), EvalID: eval}, Evals: noRoom("blocked"), allocs: standsBy}, "", 0},
+		{"deployment in progress", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: done, Deployment: &cluster.Deployment{Status: "running"}}, "", 0},
 		{"a deployment cancelled", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: done, Deployment: &cluster.Deployment{ID: eval, Status: "cancelled", StatusDescription: "newer"}}, `Deployment "01000000" cancelled: newer`, 2},
 		{"nothing wanted", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: done}, `Job "j": 0 of 0 allocations running`, 0},
 		{"running without deployment", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning)}}, `Job "j": 1 of 1 allocations running`, 0},
@@ -59,7 +59,7 @@ func TestResult(t *testing.T) {
 		{"batch running", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning)}}, "", 0},
 		{"batch complete", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete)}}, `Job "j": 1 of 1 allocations complete`, 0},
 		{"batch failed once", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, next), allocStub("g", cluster.ClientComplete)}}, `Job "j": 1 of 1 allocations complete`, 0},
-		{"batch to be tried again", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, follow)}}, "", 0},
+		{"batch to be retried", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, follow)}}, "", 0},
 		{"batch failed", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed)}}, `Job "j" failed: 1 of 1 allocations failed`, 2},
 		{"batch complete before", State{Target: Target{Job: job("batch", 1), EvalID: eval, RestartCommand: "cluster job start j"}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete)}},
 			"Nothing was started: job \"j\" has already completed and is unchanged: `cluster job start j` runs it again", 0},
@@ -67,9 +67,9 @@ func TestResult(t *testing.T) {
 			"Nothing was started: job \"j\" has already completed and is unchanged: `again` runs it again", 0},
 		{"batch failed before", State{Target: Target{Job: job("batch", 1), EvalID: eval, RestartCommand: "again"}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed)}},
 			"Nothing was started: job \"j\" has already failed and is unchanged: `again` runs it again", 2},
-		{"batch failed before, to be tried again", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, follow)}}, "", 0},
+		{"batch failed before, to be retried", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, follow)}}, "", 0},
 		{"batch running before", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning)}}, "", 0},
-		{"batch ended meanwhile", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete, meanwhile)}}, `Job "j": 1 of 1 allocations complete`, 0},
+		{"batch finished meanwhile", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete, meanwhile)}}, `Job "j": 1 of 1 allocations complete`, 0},
 		{"system", State{Target: Target{Job: job("system", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning), allocStub("g", cluster.ClientPending)}}, "", 0},
 		{"purged meanwhile", State{Target: Target{Job: job("service", 1), EvalID: eval}}, `Job "j" no longer exists: it was purged, or this address now belongs to another cluster`, exitcode.Error},
 		{"stopping", State{Target: Target{Job: job("service", 1), Until: UntilStopped}, allocs: []api.AllocListStub{allocStub("g", cluster.ClientRunning)}}, "", 0},
@@ -94,6 +94,6 @@ func TestFailedAllocsIgnoreRestartsBeforeUpdate(t *testing.T) {
 	s := &State{allocs: []api.AllocListStub{restarted("before", submitted.Add(-time.Minute)), restarted("after", submitted.Add(time.Minute))}}
 	s.Job = &cluster.Job{SubmitTime: submitted.UnixNano()}
 	if got := s.FailedAllocs(); len(got) != 1 || got[0].Name != "after" {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v, want only \"after\"", got)
 	}
 }

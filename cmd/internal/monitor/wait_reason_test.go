@@ -32,26 +32,26 @@ func TestAllocWaitReason(t *testing.T) {
 		alloc      api.AllocListStub
 		failing    bool
 	}{
-		{"nobody has heard of it", "node", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now), false},
-		{"its image is fetched", "image", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventDriver)), false},
-		{"it is about to start", "start", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived)), false},
-		{"the older one has its place", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventReady)), false},
-		{"it has just started", "health", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), false},
+		{"no status reported", "node", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now), false},
+		{"pulling its image", "image", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventDriver)), false},
+		{"about to start", "start", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived)), false},
+		{"waiting for the old allocation", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventReady)), false},
+		{"just started", "health", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), false},
 		{"a check fails", "check", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), true},
-		{"it is there", "", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now, found(true, false)), false},
-		{"an old one", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
-		{"an old one while all rests", "resume", "paused", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
-		{"an old one beside a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning), false},
+		{"healthy", "", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now, found(true, false)), false},
+		{"old allocation", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
+		{"old allocation, deployment paused", "resume", "paused", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
+		{"old allocation with a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning), false},
 		{"a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning, now, found(true, true)), false},
 		{"a canary that is not healthy", "health", "running", tries, allocStub("g", cluster.ClientRunning, now, found(false, true)), false},
-		{"after the end", "", "failed", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
+		{"after the deployment", "", "failed", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
 	} {
 		s := State{Target: Target{Job: job}, Deployment: &cluster.Deployment{Status: c.status, TaskGroups: map[string]cluster.DeploymentGroup{"g": c.group}}}
 		if c.failing {
 			s.FailingChecks = map[cluster.ID][]string{c.alloc.ID: {"no"}}
 		}
 		if got := s.WaitReason(c.alloc); got != c.want {
-			t.Errorf("%s: it waits for %q, want %q", c.name, got, c.want)
+			t.Errorf("%s: wait reason = %q, want %q", c.name, got, c.want)
 		}
 	}
 }

@@ -30,14 +30,14 @@ func TestDrainMessagesAreReportedOnce(t *testing.T) {
 	want := []string{`Node "01000000" is draining immediately; allocations remaining: 1`,
 		`Job "web" is waiting for capacity; group "app": Resources exhausted on 1 node`}
 	if got := v.newMessages(); !slices.Equal(got, want) {
-		t.Errorf("at first %q", got)
+		t.Errorf("first messages = %q, want %q", got, want)
 	}
 	if got := v.newMessages(); len(got) != 0 {
-		t.Errorf("twice %q", got)
+		t.Errorf("repeated messages = %q, want none", got)
 	}
 	v.node = &cluster.Node{LastDrain: &cluster.LastDrain{Status: cluster.DrainStatusComplete}}
 	if lines, err := v.result(); err != nil || !strings.Contains(lines[1], "except those of system jobs (1)") {
-		t.Errorf("in the end %q, %v", lines, err)
+		t.Errorf("result = %q, %v; want a note about 1 system allocation", lines, err)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestDrainReportsLateBlockedEvaluation(t *testing.T) {
 		c := p.NewContext(ctx)
 		_ = monitorDrain(c, client, node.ID) // runs until the timeout
 		if !strings.Contains(out.String(), `Job "web" is waiting for capacity`) {
-			t.Errorf("got %s", &out)
+			t.Errorf("got %s, want a note that web is waiting for capacity", &out)
 		}
 	})
 }
@@ -105,7 +105,7 @@ func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	go func() {
 		out, status := s.Run("node", "drain", "-enable", "-no-deadline", "n1")
 		if status != exitcode.Interrupted {
-			t.Errorf("status %d", status)
+			t.Errorf("status %d, want %d", status, exitcode.Interrupted)
 		}
 		done <- out
 	}()
@@ -116,10 +116,10 @@ func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	s.Fake.Mu.Unlock()
 	cancel()
 	if out := <-done; !strings.Contains(out, "Monitoring stopped; the drain continues") {
-		t.Errorf("got %s", out)
+		t.Errorf("got %s, want \"the drain continues\"", out)
 	}
 	if s.Fake.Nodes[0].DrainStrategy == nil {
-		t.Error("the drain has ended")
+		t.Error("the interrupt canceled the drain")
 	}
 }
 
@@ -144,6 +144,6 @@ func TestDrainIsMonitoredWithoutReadingJobs(t *testing.T) {
 	s.Fake.Handlers[api.NodeRead] = func(string, url.Values, []byte) (any, error) { return node, nil }
 	s.Fake.Handlers[api.EvalsList] = clitest.Forbidden
 	if out, status := s.Run("node", "drain", "-monitor", node.ID.String()); status != exitcode.OK || !strings.Contains(out, "drain complete") {
-		t.Errorf("status %d:\n%s", status, out)
+		t.Errorf("status %d:\n%s\nwant status 0 and \"drain complete\"", status, out)
 	}
 }

@@ -28,13 +28,13 @@ func TestNodeStatusReportsDuplicateNames(t *testing.T) {
 	const want = "2 nodes have the same name n1: 400001cd (192.0.2.7), 400003cd (192.0.2.7)."
 	for _, args := range [][]string{{"node", "status"}, {"node", "status", "400003"}} {
 		if out, status := s.Run(args...); status != exitcode.OK || !strings.Contains(out, "\n\n"+want) {
-			t.Errorf("%q ends with %d:\n%s", args, status, out)
+			t.Errorf("%q: status %d:\n%s\nwant status 0 and %q", args, status, out, want)
 		}
 	}
 	if out, status := s.Run("node", "status", "400002"); status != exitcode.OK || strings.Contains(out, "same name") {
-		t.Errorf("node with a unique name:\n%s", out)
+		t.Errorf("node with a unique name:\n%s\nwant no duplicate name warning", out)
 	}
 	if out, status := s.Run("node", "drain", "-enable", "-yes", "n1"); status != exitcode.Error || !strings.Contains(out, `find node "n1": the name has 2 matches; use an ID instead`) {
-		t.Errorf("a name of two nodes is taken for one of them, status %d:\n%s", status, out)
+		t.Errorf("ambiguous name: status %d, want an error about 2 matches:\n%s", status, out)
 	}
 }

@@ -20,7 +20,7 @@ func TestMemberRemoveFindsRegisteredNonMember(t *testing.T) {
 	for _, input := range []string{id.Short(), s.Fake.Nodes[1].Name} {
 		removed = ""
 		if out, status := s.Run("operator", "member", "remove", input); status != exitcode.OK || removed != id.String() || !strings.Contains(out, "no longer trusted") {
-			t.Errorf("%s: status %d, removed %q\n%s", input, status, removed, out)
+			t.Errorf("%s: status %d, removed %q\n%s\nwant status 0 and %s removed", input, status, removed, out, id)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestSnapshotInspectVerifiesPassphrase(t *testing.T) {
 		s := clitest.NewSession(t, Command)
 		s.Env[cli.EnvPassphrase] = c.given
 		if out, status := s.Run("operator", "snapshot", "inspect", "testdata/backups/"+c.file); status != c.status || !strings.Contains(out, c.want) {
-			t.Errorf("%s, inspected with %q: status %d, %s", c.file, c.given, status, out)
+			t.Errorf("%s, inspected with %q: status %d, %s; want %d, %q", c.file, c.given, status, out, c.status, c.want)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestSnapshotSaveWarnsOfWhiteSpaceInPassphrase(t *testing.T) {
 		s := clitest.NewSession(t, Command)
 		s.Env[cli.EnvPassphrase] = passphrase
 		if out, _ := s.Run("operator", "snapshot", "save", t.TempDir()+"/a.snap"); strings.Contains(out, "white space") != warned {
-			t.Errorf("%q: %s", passphrase, out)
+			t.Errorf("%q: %s, want warning = %v", passphrase, out, warned)
 		}
 	}
 }

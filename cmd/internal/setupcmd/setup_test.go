@@ -44,7 +44,7 @@ func TestInitWithoutHostWritesJobFile(t *testing.T) {
 		file := filepath.Join(dir, args[len(args)-1])
 		out, status := s.Run(append(append([]string{"init"}, args[:len(args)-1]...), file)...)
 		if text, err := os.ReadFile(file); status != exitcode.OK || err != nil || !strings.Contains(string(text), "job \"") {
-			t.Errorf("cluster init %v: status %d, %v:\n%s", args, status, err, out)
+			t.Errorf("cluster init %v: status %d, %v:\n%s\nwant status 0 and a job file", args, status, err, out)
 		}
 	}
 }
@@ -52,9 +52,9 @@ func TestInitWithoutHostWritesJobFile(t *testing.T) {
 func TestPickBinaryNeedsLinuxAndTheArchitecture(t *testing.T) {
 	all := []binaries.File{{Path: "mac", OS: "darwin", Arch: "arm64"}, {Path: "pc", OS: "linux", Arch: "amd64"}}
 	if b, err := pickBinary(all, "amd64"); b.Path != "pc" || err != nil {
-		t.Errorf("amd64: %v, %v", b, err)
+		t.Errorf("amd64: %v, %v; want the binary \"pc\"", b, err)
 	}
 	if _, err := pickBinary(all, "arm64"); err == nil || !strings.Contains(err.Error(), "`make bin/cluster-linux-arm64`") {
-		t.Errorf("arm64: %v", err)
+		t.Errorf("arm64: %v, want a hint to build the binary", err)
 	}
 }

@@ -13,13 +13,13 @@ func TestInitExamplesAreValidJobs(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if len(result.Refused)+len(result.Warnings) > 0 {
-			t.Errorf("%s asks for what there is not: %v %v", name, result.Refused, result.Warnings)
+			t.Errorf("%s uses unsupported features: %v %v", name, result.Refused, result.Warnings)
 		}
 		if problems := result.Job.Validate(); len(problems) > 0 || result.Job.ID != "example" {
-			t.Errorf("%s: %v", name, problems)
+			t.Errorf("%s: %v, want a valid job named example", name, problems)
 		}
 		if formatted, err := jobspec.Format(jobspec.File{Name: name, Text: []byte(text)}); err != nil || string(formatted) != text {
-			t.Errorf("%s is not laid out as is usual: %v", name, err)
+			t.Errorf("%s is not formatted: %v", name, err)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestJobFilesAreNotDestinations(t *testing.T) {
 		"": false, "host": false, "web@2.nomad.hcl": false, "web@2.nomad": false, "./web@2": false, `jobs@work\web`: false,
 	} {
 		if got := LooksLikeDestination(text); got != want {
-			t.Errorf("%q: %t", text, got)
+			t.Errorf("%q: %t, want %t", text, got, want)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestDirectHost(t *testing.T) {
 		"user me\r\nhostname a.example\r\n": "a.example", "hostname a\nproxyjump b\n": "", "proxycommand nc %h %p\nhostname a\n": "",
 	} {
 		if got := directHost(settings); got != want {
-			t.Errorf("%q: %q", settings, got)
+			t.Errorf("%q: %q, want %q", settings, got, want)
 		}
 	}
 }

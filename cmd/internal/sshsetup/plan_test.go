@@ -41,16 +41,16 @@ func TestMakePlan(t *testing.T) {
 		change func(*facts, *Request)
 		want   string // the plan, or a part of the error
 	}{
-		"a client":               {func(*facts, *Request) {}, fresh + "{ false  }"},
-		"a server":               {func(_ *facts, r *Request) { r.Server = true }, fresh + "{ true  }"},
-		"a taken host name":      {func(_ *facts, r *Request) { r.Reserved = []string{"Debian"} }, fresh + "{web false  }"},
-		"both names taken":       {func(_ *facts, r *Request) { r.Reserved = []string{"debian", "web", "debian-2"} }, fresh + "{debian-3 false  }"},
-		"localhost":              {func(f *facts, _ *Request) { f.hostname = "localhost.localdomain" }, fresh + "{web false  }"},
-		"its own name":           {func(f *facts, r *Request) { f.nodeID, r.Members[self] = self, "debian" }, fresh + "{ false  }"},
-		"a taken -name":          {func(_ *facts, r *Request) { r.Name = "kept" }, "another node is named kept"},
-		"SSH over eth0":          {func(f *facts, r *Request) { bootstrap(r); f.sshAddress = at("10.0.2.15") }, fresh + "{ true  }"},
-		"SSH over eth1":          {func(f *facts, r *Request) { bootstrap(r); f.sshAddress = at("192.168.56.4") }, fresh + "{ true eth1 }"},
-		"a joiner picks its own": {func(f *facts, _ *Request) { f.sshAddress = at("192.168.56.4") }, fresh + "{ false  }"},
+		"a client":                             {func(*facts, *Request) {}, fresh + "{ false  }"},
+		"a server":                             {func(_ *facts, r *Request) { r.Server = true }, fresh + "{ true  }"},
+		"a taken host name":                    {func(_ *facts, r *Request) { r.Reserved = []string{"Debian"} }, fresh + "{web false  }"},
+		"both names taken":                     {func(_ *facts, r *Request) { r.Reserved = []string{"debian", "web", "debian-2"} }, fresh + "{debian-3 false  }"},
+		"localhost":                            {func(f *facts, _ *Request) { f.hostname = "localhost.localdomain" }, fresh + "{web false  }"},
+		"its own name":                         {func(f *facts, r *Request) { f.nodeID, r.Members[self] = self, "debian" }, fresh + "{ false  }"},
+		"a taken -name":                        {func(_ *facts, r *Request) { r.Name = "kept" }, "another node is named kept"},
+		"SSH over eth0":                        {func(f *facts, r *Request) { bootstrap(r); f.sshAddress = at("10.0.2.15") }, fresh + "{ true  }"},
+		"SSH over eth1":                        {func(f *facts, r *Request) { bootstrap(r); f.sshAddress = at("192.168.56.4") }, fresh + "{ true eth1 }"},
+		"a joining node picks its own address": {func(f *facts, _ *Request) { f.sshAddress = at("192.168.56.4") }, fresh + "{ false  }"},
 		"a cloud VM": {func(f *facts, r *Request) {
 			bootstrap(r)
 			f.sshAddress, f.directAddresses = at("10.0.2.15"), []netip.Addr{at("203.0.113.7")}
@@ -102,13 +102,13 @@ func TestSettingsAreValidConfiguration(t *testing.T) {
 		t.Fatal(warnings, err)
 	}
 	if got := (settings{c.Name, c.Remote(), c.Advertise.Serf, c.Advertise.HTTP}); got != want || parseSettings(want.file()) != want {
-		t.Errorf("the agent reads %v, and parseSettings %v", got, parseSettings(want.file()))
+		t.Errorf("the agent reads %v, and parseSettings %v; want %v", got, parseSettings(want.file()), want)
 	}
 }
 
 func TestOtherEnvironmentIsKept(t *testing.T) {
 	if got := withoutFirstStart("A=1\n" + bootstrapLine + "\n" + joinPrefix + "secret\nB=2"); got != "A=1\nB=2\n" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want only A=1 and B=2", got)
 	}
 }
 
@@ -124,7 +124,7 @@ func FuzzParseFacts(f *testing.F) {
 func TestWarnsWithoutBuiltInRuntime(t *testing.T) {
 	for machine, want := range map[string]bool{"x86_64": false, "armv7l": false, "riscv64": true, "i686": true} {
 		if got := platformWarning(facts{machine: machine}); (got != "") != want {
-			t.Errorf("%s: got %q", machine, got)
+			t.Errorf("%s: got %q, want warning = %v", machine, got, want)
 		}
 	}
 }

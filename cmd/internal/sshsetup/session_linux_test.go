@@ -24,14 +24,14 @@ func localSession(t *testing.T, loginScript string) *session {
 func TestSessionIgnoresLoginOutput(t *testing.T) {
 	s := localSession(t, `printf 'Welcome; no newline'; export SSH_CONNECTION="192.0.2.1 5 192.0.2.2 22"`)
 	if address, root, err := s.greet(); address != "192.0.2.2" || root != (os.Getuid() == 0) || err != nil {
-		t.Errorf("greet: %q, %t, %v", address, root, err)
+		t.Errorf("greet: %q, %t, %v; want 192.0.2.2, %t", address, root, err, os.Getuid() == 0)
 	}
 	const text = `it's "$HOME"; \n`
 	if output, err := s.run("cat; printf %s " + quote(text)); output != text || err != nil {
-		t.Errorf("run: %q, %v", output, err)
+		t.Errorf("run: %q, %v; want %q", output, err, text)
 	}
 	if _, err := s.run("echo Error: cause >&2; false; echo later"); err == nil || err.Error() != "cause" {
-		t.Errorf("a failed script: %v", err)
+		t.Errorf("a failed script: %v, want the error \"cause\"", err)
 	}
 }
 
@@ -52,11 +52,11 @@ func TestUploadIsPrivateAndNeverExecuted(t *testing.T) {
 		}
 		got, _ := os.ReadFile(file)
 		if about, err := os.Stat(file); err != nil || about.Mode().Perm() != 0o600 || !bytes.Equal(got, content[:size]) {
-			t.Errorf("%d of %d bytes arrived: %v, %v", len(got), size, about, err)
+			t.Errorf("%d of %d bytes arrived: %v, %v; want identical content and mode 0600", len(got), size, about, err)
 		}
 	}
 	if err := s.upload(filepath.Join(dir, "missing", "file"), bytes.NewReader(content), int64(len(content))); err == nil || !strings.Contains(err.Error(), "missing") {
-		t.Errorf("an upload that cannot be written: %v", err)
+		t.Errorf("an upload that cannot be written: %v, want an error that names the path", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "executed")); err == nil {
 		t.Error("the shell ran the content")

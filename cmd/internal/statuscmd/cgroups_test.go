@@ -20,6 +20,6 @@ func TestCgroupWarningsGroupReadyNodes(t *testing.T) {
 	lines := cgroupWarnings(nodes)
 	if len(lines) != 2 || !strings.HasPrefix(lines[0], "On guest, pi1, pi2, pi3, pi4 and 2 more, the memory cgroup") ||
 		!strings.Contains(lines[0], "cgroup_enable=memory") || !strings.HasPrefix(lines[1], "On guest, the pids cgroup") {
-		t.Errorf("got %q", lines)
+		t.Errorf("got %q, want a grouped memory warning and a pids warning", lines)
 	}
 }

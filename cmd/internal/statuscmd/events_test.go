@@ -35,10 +35,10 @@ func TestEventsResumeAfterDisconnect(t *testing.T) {
 	want := "12:00:00  node pool p10 was written\n12:00:00  node pool p11 was written\n12:00:00  node pool p20 was written\n12:00:00  node pool p21 was written\n" +
 		"Error: read events: the stream ends: ACL token not found\n"
 	if got != want || status != 1 {
-		t.Errorf("%d\n%s", status, got)
+		t.Errorf("got %d\n%s\nwant status 1 and\n%s", status, got, want)
 	}
 	if strings.Join(asked, " ") != "1h0m0s 12 22" {
-		t.Errorf("asked for %q", asked)
+		t.Errorf("requested positions = %q, want 1h0m0s 12 22", asked)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestMonitorReconnectsAfterAgentRestart(t *testing.T) {
 	const warning = "Warning: the agent stopped or is restarting: until it is reachable again, its messages appear only in the host's log\n"
 	got, status := s.Run("monitor")
 	if want := "msg=\"from agent 1\"\n" + warning + "msg=\"from agent 3\"\n" + warning + "Error: Permission denied\n"; got != want || status != 1 {
-		t.Errorf("%d\n%s", status, got)
+		t.Errorf("got %d\n%s\nwant status 1 and\n%s", status, got, want)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestEventsOfOneJob(t *testing.T) {
 	s.Env["CLUSTER_ADDR"] = server.URL
 	for line, want := range map[string]string{"events job web": "asked for *:web", "events -job web": "asked for *:web", "events web": "`cluster events job web`"} {
 		if got, _ := s.Run(strings.Fields(line)...); !strings.Contains(got, want) {
-			t.Errorf("%s: %s", line, got)
+			t.Errorf("%s: %s, want %q", line, got, want)
 		}
 	}
 }

@@ -28,7 +28,7 @@ web.app[10]  server  a     12.3 %   300 MiB   1.5 kB/s  0 B/s    -         -`
 	}
 	for order, first := range map[string]string{"memory": "web.app[9]", "disk": "web.app[10]", "network": "web.app[9]", "name": "web.app[9]"} {
 		if slices.SortFunc(used, topOrders[order]); used[0].Name != first {
-			t.Errorf("by %s the first is %s", order, used[0].Name)
+			t.Errorf("sorted by %s: first = %s, want %s", order, used[0].Name, first)
 		}
 	}
 }

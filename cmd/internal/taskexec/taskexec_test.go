@@ -26,7 +26,7 @@ func TestEscapeSequenceDisconnects(t *testing.T) {
 			left := false
 			got, err := io.ReadAll(&escapeReader{from: from, escape: '~', disconnect: func() { left = true }, atLineStart: true})
 			if err != nil || string(got) != c.passed || left != c.left {
-				t.Errorf("%q %s: passed %q, left %v, %v", c.typed, name, got, left, err)
+				t.Errorf("%q %s: passed %q, disconnected %v, %v; want %q, %v", c.typed, name, got, left, err, c.passed, c.left)
 			}
 		}
 	}

@@ -18,6 +18,6 @@ func TestPrefixWriterEmitsWholeLines(t *testing.T) {
 		}
 	}
 	if err := l.Flush(); err != nil || out.String() != "a | one\na | two\na | three\na | four\n" {
-		t.Errorf("%q, %v", out.String(), err)
+		t.Errorf("got %q, %v; want four prefixed lines", out.String(), err)
 	}
 }

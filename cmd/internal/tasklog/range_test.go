@@ -32,7 +32,7 @@ func FuzzParseLogTime(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if at, _ := parseLogTime(text, clitest.Now); at < 0 {
-			t.Errorf("%q is %d", text, at)
+			t.Errorf("parseLogTime(%q) = %d, want at least 0", text, at)
 		}
 	})
 }

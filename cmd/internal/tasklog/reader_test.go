@@ -71,17 +71,17 @@ func TestLogFrameContiguity(t *testing.T) {
 		want  bool
 	}{
 		{"the same file", files, "alloc/logs/web.stdout.3", 70, true},
-		{"the same file, other place", files, "alloc/logs/web.stdout.3", 60, false},
-		{"the next, this one read", read, "alloc/logs/web.stdout.4", 0, true},
-		{"the next, this one not read", files, "alloc/logs/web.stdout.4", 0, false},
-		{"the next, not from its start", read, "alloc/logs/web.stdout.4", 1, false},
-		{"one left out", read, "alloc/logs/web.stdout.5", 0, false},
-		{"this one and the next have gone", files[2:], "alloc/logs/web.stdout.5", 0, true},
-		{"an earlier one", files, "alloc/logs/web.stdout.2", 0, false},
+		{"same file, other offset", files, "alloc/logs/web.stdout.3", 60, false},
+		{"next file, current one fully read", read, "alloc/logs/web.stdout.4", 0, true},
+		{"next file, current one partly read", files, "alloc/logs/web.stdout.4", 0, false},
+		{"next file, not from its start", read, "alloc/logs/web.stdout.4", 1, false},
+		{"one file skipped", read, "alloc/logs/web.stdout.5", 0, false},
+		{"current and next file deleted", files[2:], "alloc/logs/web.stdout.5", 0, true},
+		{"an earlier file", files, "alloc/logs/web.stdout.2", 0, false},
 	} {
 		first := cluster.FileFrame{File: c.file, Offset: c.begin + 3, Data: []byte("abc")}
 		if got := l.isContiguous(c.files, first); got != c.want {
-			t.Errorf("%s: %t", c.name, got)
+			t.Errorf("%s: %t, want %t", c.name, got, c.want)
 		}
 	}
 }
@@ -105,6 +105,6 @@ func TestLogsFollowEndsForLostNode(t *testing.T) {
 	var notes bytes.Buffer
 	l := &Reader{Client: client, Alloc: a, Task: "server", Stream: "stdout", To: io.Discard, Notes: &notes, Tail: -1, Bytes: -1, lostNodeTimeout: time.Millisecond}
 	if err := l.follow(t.Context()); err != nil || !strings.Contains(notes.String(), "its node is unreachable") {
-		t.Errorf("%v, printed %q", err, notes.String())
+		t.Errorf("got %v, printed %q; want nil and \"its node is unreachable\"", err, notes.String())
 	}
 }

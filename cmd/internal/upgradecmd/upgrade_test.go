@@ -32,10 +32,10 @@ func TestUpgradeOrdersServersFirstLeaderLast(t *testing.T) {
 		order = append(order, n.Name+" "+n.role())
 	}
 	if have, want := strings.Join(order, ", "), "b server, a leader, e client, f client"; have != want {
-		t.Errorf("%s instead of %s", have, want)
+		t.Errorf("order = %s, want %s", have, want)
 	}
 	if have := strings.Join(lost, " "); have != "c g" {
-		t.Errorf("lost are %q", have)
+		t.Errorf("lost nodes = %q, want \"c g\"", have)
 	}
 }
 
@@ -49,9 +49,9 @@ func TestUpgradeChecksAllNodesFirst(t *testing.T) {
 		todo     int
 		problem  string
 	}{
-		{"those that have it are left out", []*api.Binary{pc, current}, 1, ""},
-		{"another kind of machine", []*api.Binary{pc, pi}, 1, "needs a binary for linux/arm64"},
-		{"a node that cannot", []*api.Binary{readOnly, pc}, 1, "its disk is read-only"},
+		{"upgraded nodes are skipped", []*api.Binary{pc, current}, 1, ""},
+		{"another architecture", []*api.Binary{pc, pi}, 1, "needs a binary for linux/arm64"},
+		{"a node that cannot be upgraded", []*api.Binary{readOnly, pc}, 1, "its disk is read-only"},
 	} {
 		var nodes []upgradeTarget
 		for _, p := range c.programs {
@@ -59,7 +59,7 @@ func TestUpgradeChecksAllNodesFirst(t *testing.T) {
 		}
 		todo, err := assignBinaries(nodes, builds)
 		if len(todo) != c.todo || (err == nil) != (c.problem == "") || err != nil && !strings.Contains(err.Error(), c.problem) {
-			t.Errorf("%s: %d nodes, %v", c.name, len(todo), err)
+			t.Errorf("%s: %d nodes, %v; want %d nodes and error %q", c.name, len(todo), err, c.todo, c.problem)
 		}
 	}
 }
@@ -115,12 +115,12 @@ func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 	program := bytes.Repeat([]byte("seven b"), api.MaxBody/3) // three parts
 	failed := &api.BinaryUpgrade{SHA256: "new", At: clitest.Now.Add(-time.Hour), State: api.UpgradeRolledBack}
 	for name, node := range map[string]*flakyNode{
-		"a part":                              {lost: 2},
-		"the answer to a part":                {lost: 2, back: true},
-		"the order":                           {lost: 4},
-		"the order, after an earlier attempt": {lost: 4, last: failed},
-		"the order, for a while":              {lost: 4, late: true},
-		"the answer to the order":             {lost: 4, back: true, last: failed},
+		"a part":         {lost: 2},
+		"chunk response": {lost: 2, back: true},
+		"the order":      {lost: 4},
+		"install request, after an earlier attempt": {lost: 4, last: failed},
+		"install request, repeatedly":               {lost: 4, late: true},
+		"install response":                          {lost: 4, back: true, last: failed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -132,7 +132,7 @@ func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 			}
 			server.Close()
 			if err != nil || !bytes.Equal(node.app, program) || node.installs != 1 {
-				t.Errorf("%d of %d bytes came and were installed %d times: %v", len(node.app), len(program), node.installs, err)
+				t.Errorf("%d of %d bytes arrived, installed %d times, %v; want all bytes, installed once", len(node.app), len(program), node.installs, err)
 			}
 		})
 	}
@@ -142,7 +142,7 @@ func TestHasCaughtUp(t *testing.T) {
 	id := cluster.ID{15: 1}
 	view := &api.ClusterView{Leader: id, Servers: []api.ServerView{{ID: id, Copy: &api.Copy{LastIndex: 7}}, {ID: cluster.ID{15: 2}}}}
 	if newestIndex(view) != 7 || !hasCaughtUp(view, id, 7) || hasCaughtUp(view, id, 8) || hasCaughtUp(view, cluster.ID{15: 2}, 7) {
-		t.Error("wrong result")
+		t.Errorf("view %+v: want newest index 7, reached only by %s", view, id)
 	}
 	view.Leader = cluster.ID{}
 	if hasCaughtUp(view, id, 7) {

@@ -20,8 +20,8 @@ import (
 func TestParseImportFile(t *testing.T) {
 	large := strings.Repeat("eHh4", 15<<10) // 45 KB
 	for _, c := range []struct{ name, text, path, want string }{
-		{"Vault's second store", `{"request_id": "1", "data": {"data": {"password": "a b", "port": 5432, "none": null}, "metadata": {"version": 3}}}`, "secret/db", `secret/db none="" password="a b" port="5432"`},
-		{"Vault's first store", `{"data": {"data": "x", "password": "a"}}`, "secret/db", `secret/db data="x" password="a"`},
+		{"Vault KV v2", `{"request_id": "1", "data": {"data": {"password": "a b", "port": 5432, "none": null}, "metadata": {"version": 3}}}`, "secret/db", `secret/db none="" password="a b" port="5432"`},
+		{"Vault KV v1", `{"data": {"data": "x", "password": "a"}}`, "secret/db", `secret/db data="x" password="a"`},
 		{"Vault, nested", `{"data": {"a": {"b": [1, 2]}}}`, "x", `x a="{\"b\":[1,2]}" note: "a" is not a string, so it is stored as JSON`},
 		{"Vault, deleted", `{"data": {"data": null, "metadata": {"deletion_time": "x"}}}`, "x", `error: the latest version of the secret was deleted: export an older one with -version`},
 		{"Vault, no path", `{"data": {"a": "b"}}`, "", `error: the file does not specify a variable path: add PATH after the file name; for a Vault secret at secret/db, use secret/db`},
@@ -36,13 +36,13 @@ func TestParseImportFile(t *testing.T) {
 		{"Consul, a large folder with a folder", `[{"key": "a/b", "value": "` + large + `"}, {"key": "a/b/x", "value": "eA=="}, {"key": "a/c", "value": "` + large + `"}]`, "",
 			`a/c value 46080; a/b x="x"fault: "a" is too large for one variable, and "a/b" is already a directory`},
 		{"Consul, too large", `[{"key": "a/b", "value": "` + large + large + `"}]`, "", `fault: variable "a": its items total 92161 bytes, which exceeds the limit of 65536: store large files elsewhere, or split them across variables`},
-		{"Consul, no text", `[{"key": "a/b", "value": "/w=="}]`, "", `fault: "a/b" is not valid UTF-8: store it as base64`},
+		{"Consul, binary value", `[{"key": "a/b", "value": "/w=="}]`, "", `fault: "a/b" is not valid UTF-8: store it as base64`},
 		{"Consul, no base64", `[{"key": "a/b", "value": "hunter2!"}]`, "", "error: the value of \"a/b\" is not base64, which `consul kv export` uses"},
 		{"env file", "# of the shop\nUSER=app\nexport PASSWORD='a # $b'\nURL=\"db://$USER:${PASSWORD}@${HOST:-db}\" # the whole\nEMPTY=\nCOST=5$ or $$6 # comment\nKEY=\"a\nb\\n\"\nYAML: x", "x",
 			`x COST="5$ or $6" EMPTY="" KEY="a\nb\n" PASSWORD="a # $b" URL="db://app:a # $b@db" USER="app" YAML="x" note: line 9: YAML is written like YAML, but the file is parsed as an env file`},
-		{"env file, twice", "A=1\nA=2", "x", `x A="2" note: line 2: A overrides the value on line 1`},
-		{"env file, of the environment", "A=1\nHOME", "x", "error: line 2: the key has no value: write KEY=VALUE"},
-		{"env file, of the environment", "\nA=hunter2$HOME", "x", "error: line 2: the value of A refers to an unset variable: set it on an earlier line, or put the value in single quotes to keep a $"},
+		{"env file, duplicate key", "A=1\nA=2", "x", `x A="2" note: line 2: A overrides the value on line 1`},
+		{"env file, value from the environment", "A=1\nHOME", "x", "error: line 2: the key has no value: write KEY=VALUE"},
+		{"env file, value from the environment", "\nA=hunter2$HOME", "x", "error: line 2: the value of A refers to an unset variable: set it on an earlier line, or put the value in single quotes to keep a $"},
 		{"env file, leading #", "A=#alerts", "x", `x A="#alerts"`},
 		{"env file, CR line endings", "A=1\rB=2\r", "x", `x A="1" B="2"`},
 		{"YAML, nested", "db:\n  password: one\n", "x", "error: line 1: nested and multi-line YAML is not supported: convert the file to KEY=VALUE lines"},
@@ -93,8 +93,8 @@ func TestVariableFilesAcceptForeignEncodings(t *testing.T) {
 	}
 	for name, form := range map[string]func(string) string{
 		"plain": func(text string) string { return text }, "PowerShell": clitest.AsPowerShell,
-		"Notepad":     func(text string) string { return "\xef\xbb\xbf" + strings.ReplaceAll(text, "\n", "\r\n") },
-		"no last end": func(text string) string { return strings.TrimSuffix(text, "\n") },
+		"Notepad":          func(text string) string { return "\xef\xbb\xbf" + strings.ReplaceAll(text, "\n", "\r\n") },
+		"no final newline": func(text string) string { return strings.TrimSuffix(text, "\n") },
 	} {
 		dir := t.TempDir()
 		for file, text := range files {
@@ -105,11 +105,11 @@ func TestVariableFilesAcceptForeignEncodings(t *testing.T) {
 		for _, args := range [][]string{{"put", filepath.Join(dir, "spec.hcl")}, {"put", "@" + filepath.Join(dir, "spec.json")}, {"import", filepath.Join(dir, "env"), "a"}, {"put", "a", "n=5", "key=@" + filepath.Join(dir, "value")}} {
 			s := clitest.NewSession(t, Command)
 			if out, status := s.Run(append([]string{"var"}, args...)...); status != 0 {
-				t.Errorf("%s, %s: %d %s", name, args, status, out)
+				t.Errorf("%s, %s: %d %s; want status 0", name, args, status, out)
 			}
 			out, _ := s.Run("var", "get", "-t", "{{.Items}}", "a")
 			if out != "map[key:café n:5]\n" {
-				t.Errorf("%s, %s: %q", name, args, out)
+				t.Errorf("%s, %s: %q; want key:café and n:5", name, args, out)
 			}
 		}
 	}
@@ -147,13 +147,13 @@ func TestVariablesKeepTheirBytes(t *testing.T) {
 		s := clitest.NewSession(t, Command)
 		out, status := s.Run(args...)
 		if (status != 0) != (c.refusal != "") || !strings.Contains(out, c.refusal) || strings.Contains(out, "Secret") {
-			t.Errorf("%s of %.40q: status %d: %s", c.args, c.file, status, out)
+			t.Errorf("%s of %.40q: status %d: %s, want error %q and no secret", c.args, c.file, status, out, c.refusal)
 		}
 		if status != 0 {
 			continue
 		}
 		if got, _ := s.Run("var", "get", "-t", `{{printf "%q" .Items.k}}`, "a"); got != strconv.Quote(c.want)+"\n" {
-			t.Errorf("%s of %.40q: stored %s", c.args, c.file, got)
+			t.Errorf("%s of %.40q: stored %s, want %q", c.args, c.file, got, c.want)
 		}
 	}
 }
@@ -180,7 +180,7 @@ func FuzzVariableFile(f *testing.F) {
 		}
 		got, err := parseVariable([]byte(text), "v."+format, format)
 		if err != nil || got.Path != v.Path || got.ModifyIndex != 7 || !maps.Equal(got.Items, v.Items) {
-			t.Errorf("%q = %q comes back as %+v, %v:\n%s", key, value, got, err, text)
+			t.Errorf("%q = %q round-trips to %+v, %v:\n%s", key, value, got, err, text)
 		}
 		_, _ = parseVariable([]byte(value), "v", "")
 	})
@@ -220,7 +220,7 @@ func TestLostLockTerminatesCommand(t *testing.T) {
 	// Both the shell and its child print "on" if they survive.
 	out, status := s.Run("var", "lock", "-ttl", "10s", "a", "(sleep 60; echo on) & wait; echo on")
 	if status != 1 || !strings.Contains(out, "the command was terminated") || strings.Contains(out, "on\n") {
-		t.Errorf("%d: %s", status, out)
+		t.Errorf("%d: %s, want status 1 and a terminated command", status, out)
 	}
 }
 
@@ -244,6 +244,6 @@ func TestLockWaiterRetriesOnlyOnChange(t *testing.T) {
 		return write(path, q, body)
 	}
 	if out, status := s.Run("var", "lock", "a", "true"); status != 0 || held || asked > 4 {
-		t.Errorf("asked %d times, ended with %d: %s", asked, status, out)
+		t.Errorf("%d requests, status %d; want at most 4, status 0 and the lock released: %s", asked, status, out)
 	}
 }

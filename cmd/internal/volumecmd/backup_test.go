@@ -82,7 +82,7 @@ func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (c *volumeFixture) want(status int, words string, args ...string) {
 	c.t.Helper()
 	if out, got := c.session.Run(args...); got != status || !strings.Contains(out, words) {
-		c.t.Errorf("cluster %s ended with status %d, want %d and %q:\n%s", strings.Join(args, " "), got, status, words, out)
+		c.t.Errorf("cluster %s: status %d, want %d and %q:\n%s", strings.Join(args, " "), got, status, words, out)
 	}
 }
 
@@ -109,10 +109,10 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	c.want(exitcode.OK, `"Place": "`+dir+`/x.tar"`, "volume", "backup", "-json", "db", dir+"/x.tar")
 	c.want(exitcode.OK, "Saved and verified s3://shop/nightly/"+name, "volume", "backup", "db", "s3://shop/nightly/")
 	if c.notes != 3 {
-		t.Errorf("%d backups were noted", c.notes)
+		t.Errorf("%d backups were recorded, want 3", c.notes)
 	}
 	if out, _ := c.session.Run("volume", "backup", "db", "-"); out != stream.String() {
-		t.Error("to standard output went something else")
+		t.Error("standard output differs from the backup")
 	}
 	c.cut = true
 	c.want(exitcode.Error, "node n1 aborted the transfer", "volume", "backup", "db", dir+"/half.tar")
@@ -122,13 +122,13 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	c.want(exitcode.Error, "upgrade the node", "volume", "restore", "-replace", "db", dir)
 	c.failure = nil
 	if entries, _ := os.ReadDir(dir); len(entries) != 2 {
-		t.Errorf("there are %v", entries)
+		t.Errorf("files = %v, want 2", entries)
 	}
 	c.want(exitcode.Error, "directory /nowhere does not exist: create it, or mount its disk", "volume", "backup", "db", "/nowhere/x.tar")
 
 	c.want(exitcode.Error, "directory "+dir+"/gone does not exist: create or mount it, or use a file name that ends in .tar or .tar.zst", "volume", "backup", "db", dir+"/gone")
 	if _, err := os.Stat(dir + "/gone"); err == nil {
-		t.Error("a file stands where a folder was meant")
+		t.Error("a file was created in place of the missing directory")
 	}
 	if err := os.WriteFile(dir+"/notes", nil, 0o600); err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ func TestVolumeCopyDestination(t *testing.T) {
 		{"missing", "", ""},
 	} {
 		if source, err := volumeCopySource(c.local, c.subpath); source.Name != c.want || (err != nil) != (c.want == "") {
-			t.Errorf("%+v: %q, %v", c, source.Name, err)
+			t.Errorf("%+v: %q, %v; want %q", c, source.Name, err, c.want)
 		}
 	}
 }

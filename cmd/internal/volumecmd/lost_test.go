@@ -57,7 +57,7 @@ func TestLostVolumeRestoreNeedsConfirmationAndValidBackup(t *testing.T) {
 	c.session.Size, c.session.Stdin = cli.TerminalSize{Width: 80, Height: 24}, "n\n"
 	c.want(exitcode.Error, "canceled", "volume", "restore", "-lost", "db", good)
 	if replaced > 0 {
-		t.Fatal("the volume was given up")
+		t.Fatal("the volume was abandoned")
 	}
 	c.session.Stdin = "y\n"
 	c.want(exitcode.OK, `Restored volume "db" on node n2 from`, "volume", "restore", "-lost", "db", good)
@@ -105,13 +105,13 @@ func TestRestoreFromStandardInput(t *testing.T) {
 		}
 	}
 	if *replaced > 0 {
-		t.Fatal("the volume was given up")
+		t.Fatal("the volume was abandoned")
 	}
 	for _, c.session.Stdin = range []string{compressed, string(plain)} {
 		c.want(exitcode.OK, "on node n2 from standard input", restore...)
 	}
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
-		t.Errorf("temporary files: %v, %v", left, err)
+		t.Errorf("temporary files: %v, %v; want none", left, err)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestLostVolumeRestoreWarnsOfOldAgent(t *testing.T) {
 	c.session.Size, c.session.Stdin = cli.TerminalSize{Width: 80, Height: 24}, "n\n"
 	out, _ := c.session.Run("volume", "restore", "-lost", "db", good)
 	if before, _, asked := strings.Cut(out, "Abandon volume"); !asked || !strings.Contains(before, warning) {
-		t.Errorf("no warning before the question:\n%s", out)
+		t.Errorf("no warning before the prompt:\n%s", out)
 	}
 	node := c.session.Fake.Nodes[0]
 	*node = *node.WithVolumeCopies([]cluster.Volume{*v})
@@ -172,7 +172,7 @@ func TestRestoreFinishesPendingVolume(t *testing.T) {
 	}
 	c.want(exitcode.OK, "Restored volume", "volume", "restore", "db", good)
 	if v.State != cluster.VolumeReady {
-		t.Errorf("the volume is %s", v.State)
+		t.Errorf("the volume is %s, want ready", v.State)
 	}
 }
 

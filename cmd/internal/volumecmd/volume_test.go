@@ -24,7 +24,7 @@ func TestParseSize(t *testing.T) {
 func TestExampleVolumeIsValid(t *testing.T) {
 	text, err := jobspec.Object(jobspec.File{Name: "volume.hcl", Text: []byte(exampleVolume)}, reflect.TypeFor[volumeFile](), "volume")
 	if err != nil || !strings.Contains(string(text), `"Name":"data"`) {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("got %s, %v; want a volume named data", text, err)
 	}
 }
 
@@ -34,7 +34,7 @@ func FuzzSize(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if n, err := parseSize(text); n < 0 || err != nil && n != 0 {
-			t.Errorf("%q is %d, %v", text, n, err)
+			t.Errorf("parseSize(%q) = %d, %v; want at least 0, and 0 on error", text, n, err)
 		}
 	})
 }

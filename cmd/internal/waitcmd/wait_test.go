@@ -29,7 +29,7 @@ func TestProvisionalResultsSettle(t *testing.T) {
 		{monitor.Result{Done: true, Text: "no room"}, time.Minute, true, 0},
 	} {
 		if settled := a.isSettled(c.v, begin.Add(c.after)); settled != c.settled || a.recheckAfter != c.again {
-			t.Errorf("%+v after %v: settled %v, look again in %v; want %v, %v", c.v, c.after, settled, a.recheckAfter, c.settled, c.again)
+			t.Errorf("%+v after %v: settled %v, recheck in %v; want %v, %v", c.v, c.after, settled, a.recheckAfter, c.settled, c.again)
 		}
 	}
 }

@@ -35,6 +35,6 @@ func TestCertificateProblems(t *testing.T) {
 		"certificate-missing warning: /a.pem has no TLS certificate",
 	}
 	if got := describe(certificateProblems(all, now)); !slices.Equal(got, want) {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -165,13 +165,13 @@ func TestLostNodeExplainsItsJobsVolumesAndQuorum(t *testing.T) {
 		"job-blocked critical: Job huge is down")
 
 	if reason := Removal(c.Input, found[3]); reason != "" {
-		t.Errorf("a job that exists: %q", reason)
+		t.Errorf("removal reason of an existing job = %q, want none", reason)
 	}
 	c.apply(&state.DeregisterJob{At: c.at(), Namespace: "default", ID: "db"})
 	c.apply(&state.DeleteNode{At: c.at(), ID: nodeB})
 	delete(c.Members, nodeB)
 	if job, node := Removal(c.Input, found[3]), Removal(c.Input, found[0]); job != "the job was stopped" || node != "the node was removed from the cluster" {
-		t.Errorf("got %q and %q", job, node)
+		t.Errorf("got %q and %q, want a stopped job and a removed node", job, node)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestVolumeDeletionIsNotDataLoss(t *testing.T) {
 	c.expect()
 	c.Now = c.Now.Add(deletionTolerance)
 	if p := c.expect("volume-unavailable warning")[0]; p.Command != "cluster volume delete 01000000" {
-		t.Errorf("command: %q", p.Command)
+		t.Errorf("command: %q, want \"cluster volume delete 01000000\"", p.Command)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestHostFaults(t *testing.T) {
 	}
 	fixed := Removal(c.Input, found[6])
 	if removed := Removal(Input{Snapshot: c.Snapshot}, found[6]); fixed != "" || removed != "the channel was removed" {
-		t.Errorf("got %q and %q", fixed, removed)
+		t.Errorf("got %q and %q, want \"\" and \"the channel was removed\"", fixed, removed)
 	}
 }
 
@@ -333,7 +333,7 @@ func TestMissedLaunches(t *testing.T) {
 	c.Now = c.Now.Add(3*time.Hour + 30*time.Minute)
 	c.report(c.launch("dump", false), cluster.ClientComplete)
 	if p := c.expect("periodic-missed warning")[0]; p.Detail != "no leader was available at 2030-01-10 13:00 UTC" {
-		t.Errorf("detail: %q", p.Detail)
+		t.Errorf("detail: %q, want no leader at 13:00", p.Detail)
 	}
 
 	c.Now = c.Now.Add(30 * time.Minute)
@@ -342,7 +342,7 @@ func TestMissedLaunches(t *testing.T) {
 	c.Now = c.Now.Add(time.Hour + time.Second)
 	c.launch("dump", true)
 	if p := c.expect("periodic-missed warning")[0]; !strings.HasPrefix(p.Detail, "prohibit_overlap") || p.Command != "cluster job why "+hanging.JobID() {
-		t.Errorf("detail %q, command %q", p.Detail, p.Command)
+		t.Errorf("detail %q, command %q; want prohibit_overlap and job why for the hanging launch", p.Detail, p.Command)
 	}
 	c.report(hanging, cluster.ClientComplete)
 	c.expect()

@@ -56,7 +56,7 @@ func TestStreamClosesWithAFullWindow(t *testing.T) {
 	go func() { _, err := writer.Write([]byte{1}); blocked <- err }()
 	writer.Close()
 	if err := <-blocked; !errors.Is(err, net.ErrClosed) {
-		t.Errorf("a write beyond the window returned %v", err)
+		t.Errorf("a write beyond the window returned %v, want net.ErrClosed", err)
 	}
 	if got, err := io.ReadAll(reader); err != nil || len(got) != streamWindow {
 		t.Errorf("read %d of %d bytes: %v", len(got), streamWindow, err)

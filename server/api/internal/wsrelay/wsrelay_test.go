@@ -69,7 +69,7 @@ func TestHalfCloseKeepsTheOtherDirectionOpen(t *testing.T) {
 		must(client.Write(request))
 		client.CloseWrite()
 		if got, err := io.ReadAll(client); err != nil || !bytes.Equal(got, request) {
-			t.Errorf("%d bytes: got %d back, %v", size, len(got), err)
+			t.Errorf("%d bytes: got %d back, %v; want the same data", size, len(got), err)
 		}
 		if err := errors.Join(<-results, <-results); err != nil {
 			t.Errorf("%d bytes: %v", size, err)
@@ -96,7 +96,7 @@ func TestWritesFailAfterTheServerHasClosed(t *testing.T) {
 	must(server.Write([]byte("bye")))
 	server.Close()
 	if got, err := io.ReadAll(client); err != nil || string(got) != "bye" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("got %q, %v; want \"bye\"", got, err)
 	}
 	for chunk := make([]byte, 1<<16); ; {
 		if _, err := client.Write(chunk); err != nil {
@@ -120,7 +120,7 @@ func TestPeerCannotExceedTheWindow(t *testing.T) {
 	for data := make([]byte, 1+maxData); ws.Write(t.Context(), websocket.MessageBinary, data) == nil; {
 	}
 	if err := <-results; err == nil || err.Error() != "the other end has exceeded the window" {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error about the exceeded window", err)
 	}
 }
 
