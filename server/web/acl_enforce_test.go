@@ -49,10 +49,10 @@ func TestToggleACLEnforcement(t *testing.T) {
 	} {
 		got := w.doAs(step.who, "", "PUT", path, step.body)
 		if got.Code != step.status || acl.IsEnforced(w.Snapshot()) != step.closed {
-			t.Errorf("%s of %s: %d %s, closed %v", step.body, step.who, got.Code, got.Body, acl.IsEnforced(w.Snapshot()))
+			t.Errorf("%s by %s: %d %s, enforced %v; want %d, %v", step.body, step.who, got.Code, got.Body, acl.IsEnforced(w.Snapshot()), step.status, step.closed)
 		}
 		if got := w.doAs(bob, "", "GET", "/v1/jobs", ""); (got.Code == http.StatusForbidden) != step.closed {
-			t.Errorf("bob reads jobs while closed is %v: %d %s", step.closed, got.Code, got.Body)
+			t.Errorf("enforced = %v: bob's job list = %d %s, want 403 only if enforced", step.closed, got.Code, got.Body)
 		}
 	}
 	c := w.handler.(*apiHandler).Config
@@ -60,12 +60,12 @@ func TestToggleACLEnforcement(t *testing.T) {
 	w.handler = NewHandler(c)
 	got := w.doAs(root, "", "PUT", path, closing)
 	if want := "require authentication: server b runs version 0.1.0, which does not support this feature: upgrade it first"; got.Body.String() != want || acl.IsEnforced(w.Snapshot()) {
-		t.Errorf("closing beside an older server: %d %s", got.Code, got.Body)
+		t.Errorf("enforcing with an older server: %d %s, want %q", got.Code, got.Body, want)
 	}
 	got = w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db", "Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data"}},
 		"Tasks": [{"Name": "db", "Driver": "raw_exec", "Config": {"command": "true"}, "VolumeMounts": [{"Volume": "v", "Destination": "/data"}]}]}]}}`)
 	if got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "its tasks use volumes, which all servers must support: server b runs version 0.1.0") {
-		t.Errorf("a job with a volume beside an older server: %d %s", got.Code, got.Body)
+		t.Errorf("job with a volume and an older server: %d %s, want an upgrade error", got.Code, got.Body)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestUnsyncedServerFailsClosed(t *testing.T) {
 		{bob, "/v1/jobs?stale", true},
 	} {
 		if got := w.doAs(ask.who, "", "GET", ask.path, ""); (got.Code == http.StatusForbidden) != ask.refuse {
-			t.Errorf("%s of %q: %d %s", ask.path, ask.who, got.Code, got.Body)
+			t.Errorf("%s as %q: %d %s, want forbidden = %v", ask.path, ask.who, got.Code, got.Body, ask.refuse)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestPermissionCheckViaNode(t *testing.T) {
 			path := api.AccessMay.URL(string(capability))
 			got := w.doVia(nodeID, c.who, c.token, path)
 			if got.Code != http.StatusOK || strings.Contains(got.Body.String(), "Permission denied: ") != refused {
-				t.Errorf("closed %v, %s with token %q for %s: %d %s", c.closed, c.who, c.token, capability, got.Code, got.Body)
+				t.Errorf("enforced %v, %s with token %q for %s: %d %s; want 200, denied = %v", c.closed, c.who, c.token, capability, got.Code, got.Body, refused)
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func TestPermissionCheckForVariables(t *testing.T) {
 	} {
 		got := w.doAs(HostIdentity{Standing: Remote}, "shop", "GET", api.AccessMay.URL(string(c.needs))+"?namespace="+c.namespace+"&variable="+c.path, "")
 		if may := got.Code == http.StatusOK && !strings.Contains(got.Body.String(), "Permission denied"); may != c.may {
-			t.Errorf("%s of %q in %s: %d %s", c.needs, c.path, c.namespace, got.Code, got.Body)
+			t.Errorf("%s of %q in %s: %d %s, want allowed = %v", c.needs, c.path, c.namespace, got.Code, got.Body, c.may)
 		}
 	}
 }

@@ -82,14 +82,14 @@ func TestFirstTokenPreservesJobVariableAccess(t *testing.T) {
 				}
 				for _, path := range append(job.paths, "other", "shop/future") {
 					if got := w.taskMayRead(job.id, path); got != slices.Contains(job.paths, path) {
-						t.Errorf("job %s may read %s: %v", job.id, path, got)
+						t.Errorf("job %s may read %s: %v, want %v", job.id, path, got, !got)
 					}
 				}
 			}
 			w.registerWithTemplate("later", "", `{{ nomadVar "shop/db" }}`)
 			second := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
 			if second.VariableGrants != nil || w.taskMayRead("later", "shop/db") {
-				t.Errorf("the second token granted %+v", second.VariableGrants)
+				t.Errorf("the second token granted %+v, want nothing", second.VariableGrants)
 			}
 		})
 	}

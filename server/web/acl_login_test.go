@@ -26,7 +26,7 @@ func (a *testAPI) putAsRoot(path string, value any) *httptest.ResponseRecorder {
 	}
 	got := a.doAs(root, "", "PUT", path, string(text))
 	if got.Code != http.StatusOK {
-		a.t.Fatalf("%s: %d %s", path, got.Code, got.Body)
+		a.t.Fatalf("%s: %d %s, want 200", path, got.Code, got.Body)
 	}
 	return got
 }
@@ -51,16 +51,16 @@ func TestJWTLoginGrantsJobAccess(t *testing.T) {
 	w, from := newJWTLoginTest(t)
 	got := decodeOK[cluster.ACLToken](t, w.login(from.Token(map[string]any{"project_path": "shop/web"})))
 	if got.Name != "ci of shop/web" || got.ExpirationTime == nil || got.ExpirationTime.Sub(got.CreateTime) != 15*time.Minute {
-		t.Errorf("the token is %+v", got)
+		t.Errorf("the token is %+v, want \"ci of shop/web\", valid for 15m", got)
 	}
 	for job, want := range map[string]int{"web": http.StatusOK, "other": http.StatusForbidden} {
 		if response := w.doAs(remoteCaller, got.SecretID, "PUT", "/v1/jobs", `{"Job": `+jobText(job)+`}`); response.Code != want {
-			t.Errorf("register %s: %d %s", job, response.Code, response.Body)
+			t.Errorf("register %s: %d %s, want %d", job, response.Code, response.Body, want)
 		}
 	}
 	log := w.doAs(root, "", "GET", "/v1/access/log", "").Body.String()
 	if !strings.Contains(log, `"Action":"sign in"`) || !strings.Contains(log, got.AccessorID) || strings.Contains(log, got.SecretID) {
-		t.Errorf("the log of who did what: %s", log)
+		t.Errorf("audit log = %s, want the login with its accessor and no secret", log)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestFirstLoginPinsProjectID(t *testing.T) {
 		{"shop/old", "1", http.StatusOK}, {"shop/old", "2", http.StatusOK},
 	} {
 		if got := w.login(from.Token(map[string]any{"project_path": c.project, "project_id": c.id})); got.Code != c.want {
-			t.Errorf("%+v: %d %s", c, got.Code, got.Body)
+			t.Errorf("%+v: %d %s, want %d", c, got.Code, got.Body, c.want)
 		} else if c.id != nil && c.want != http.StatusOK && !strings.Contains(got.Body.String(), "renamed or recreated") {
 			t.Errorf("%+v: no remedy in %s", c, got.Body)
 		}
@@ -123,18 +123,18 @@ func TestJWTLoginRejections(t *testing.T) {
 		}
 	}
 	if after := w.Snapshot().Index(); after != before {
-		t.Errorf("something was written: index %d, then %d", before, after)
+		t.Errorf("rejected logins changed the index from %d to %d", before, after)
 	}
 	w.doAs(root, "", "DELETE", "/v1/acl/policy/deploy-web", "")
 	if got := w.login(project(nil)); got.Code != 403 || !strings.Contains(got.Body.String(), `policy "deploy-web" not found`) {
-		t.Errorf("without the policy: %d %s", got.Code, got.Body)
+		t.Errorf("without the policy: %d %s, want 403 and \"not found\"", got.Code, got.Body)
 	}
 	w.doAs(root, "", "DELETE", "/v1/acl/auth-method/ci", "")
 	if got := w.login(project(nil)); got.Code != 404 {
-		t.Errorf("without the method: %d %s", got.Code, got.Body)
+		t.Errorf("without the method: %d %s, want 404", got.Code, got.Body)
 	}
 	if got := w.doAs(root, "", "GET", "/v1/acl/binding-rules", "").Body.String(); got != "[]" {
-		t.Errorf("its rules live on: %s", got)
+		t.Errorf("binding rules of the deleted method = %s, want none", got)
 	}
 }
 
@@ -146,16 +146,16 @@ func TestHungProviderLimitsPendingLogins(t *testing.T) {
 		go func() { answers <- w.login(token) }()
 	}
 	if got := <-answers; got.Code != http.StatusTooManyRequests || !strings.Contains(got.Body.String(), "check the provider") {
-		t.Errorf("one too many: %d %s", got.Code, got.Body)
+		t.Errorf("login over the limit: %d %s, want 429 with a hint", got.Code, got.Body)
 	}
 	close(from.Hang)
 	for range maxPendingLogins {
 		if got := <-answers; got.Code != http.StatusForbidden {
-			t.Errorf("one who waited: %d %s", got.Code, got.Body)
+			t.Errorf("pending login: %d %s, want 403", got.Code, got.Body)
 		}
 	}
 	if got := w.login(token); got.Code != http.StatusForbidden {
-		t.Errorf("later: %d %s", got.Code, got.Body)
+		t.Errorf("later login: %d %s, want 403", got.Code, got.Body)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestOIDCLoginCompletesOnce(t *testing.T) {
 	done := begin()
 	got := decodeOK[cluster.ACLToken](t, ask("/v1/acl/oidc/complete-auth", done))
 	if got.Name != "OIDC-sso" || len(got.Roles) != 1 || got.Roles[0].Name != "readers" || got.SecretID == "" {
-		t.Errorf("the token is %+v", got)
+		t.Errorf("the token is %+v, want OIDC-sso with the role readers and a secret", got)
 	}
 	other := begin()
 	for name, c := range map[string]struct {
@@ -214,12 +214,12 @@ func TestOIDCLoginCompletesOnce(t *testing.T) {
 		"another address":     {api.CompleteAuthRequest{ClientNonce: done.ClientNonce, State: other.State, Code: other.Code, Iss: done.Iss, RedirectURI: callback}, "start again"},
 	} {
 		if got := ask("/v1/acl/oidc/complete-auth", c.request); got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), c.want) {
-			t.Errorf("%s: %d %s", name, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want 403 %q", name, got.Code, got.Body, c.want)
 		}
 	}
 	for _, redirect := range []string{"https://another.example/", "http://localhost:4649/other", "http://localhost.example:4649/oidc/callback", "http://me@another.example/oidc/callback"} {
 		if got := ask("/v1/acl/oidc/auth-url", api.AuthURLRequest{RedirectURI: redirect, ClientNonce: "some"}); got.Code != http.StatusForbidden {
-			t.Errorf("sent to %s: %d %s", redirect, got.Code, got.Body)
+			t.Errorf("redirect to %s: %d %s, want 403", redirect, got.Code, got.Body)
 		}
 	}
 }
@@ -234,16 +234,16 @@ func TestAuthMethodSecretIsRedacted(t *testing.T) {
 	again := w.putAsRoot("/v1/acl/auth-method/sso", changed)
 	for _, got := range []*httptest.ResponseRecorder{made, shown, again, w.doAs(root, "", "GET", "/v1/access/log", "")} {
 		if strings.Contains(got.Body.String(), signintest.ClientSecret) || strings.Contains(got.Body.String(), "Sealed") {
-			t.Errorf("%s", got.Body)
+			t.Errorf("the response contains the client secret: %s", got.Body)
 		}
 	}
 	for key, value := range w.Snapshot().Metas("") {
 		if strings.Contains(string(value), signintest.ClientSecret) {
-			t.Errorf("%s: %s", key, value)
+			t.Errorf("state key %s contains the client secret: %s", key, value)
 		}
 	}
 	if list := w.doAs(remoteCaller, "", "GET", "/v1/acl/auth-methods", "").Body.String(); !strings.HasPrefix(list, `[{"Name":"sso","Type":"OIDC","Default":true,`) || strings.Contains(list, "Config") {
-		t.Errorf("everybody sees %s", list)
+		t.Errorf("anonymous list = %s, want sso without its Config", list)
 	}
 	// The provider still accepts the secret, so it was kept.
 	address := decodeOK[api.AuthURLResponse](t, w.doAs(remoteCaller, "", "PUT", "/v1/acl/oidc/auth-url", `{"RedirectURI": "`+callback+`", "ClientNonce": "some"}`)).AuthURL
@@ -258,12 +258,12 @@ func TestAuthMethodSecretIsRedacted(t *testing.T) {
 	}
 	text, _ := json.Marshal(api.CompleteAuthRequest{AuthMethodName: "sso", ClientNonce: "some", State: back.Query().Get("state"), Code: back.Query().Get("code"), Iss: back.Query().Get("iss"), RedirectURI: callback})
 	if got := w.doAs(remoteCaller, "", "PUT", "/v1/acl/oidc/complete-auth", string(text)); !strings.Contains(got.Body.String(), "no role or policy bindings matched") {
-		t.Errorf("%d %s", got.Code, got.Body)
+		t.Errorf("got %d %s, want \"no role or policy bindings matched\"", got.Code, got.Body)
 	}
 	changed.Config.OIDCDiscoveryURL = "https://another.example"
 	text, _ = json.Marshal(changed)
 	if got := w.doAs(root, "", "PUT", "/v1/acl/auth-method/sso", string(text)); got.Code != 400 || !strings.Contains(got.Body.String(), "specify its secrets") {
-		t.Errorf("another provider gets the secret: %d %s", got.Code, got.Body)
+		t.Errorf("changing the provider without a new secret: %d %s, want 400", got.Code, got.Body)
 	}
 }
 
@@ -299,6 +299,6 @@ func TestInvalidAuthMethodsAreRejected(t *testing.T) {
 		}
 	}
 	if after := w.Snapshot().Index(); after != before {
-		t.Errorf("something was written: index %d, then %d", before, after)
+		t.Errorf("rejected requests changed the index from %d to %d", before, after)
 	}
 }

@@ -22,7 +22,7 @@ func decodeOK[T any](t *testing.T, got *httptest.ResponseRecorder) T {
 	t.Helper()
 	var value T
 	if got.Code != http.StatusOK {
-		t.Fatalf("%d %s", got.Code, got.Body)
+		t.Fatalf("got %d %s, want 200", got.Code, got.Body)
 	}
 	if err := json.Unmarshal(got.Body.Bytes(), &value); err != nil {
 		t.Fatalf("%s: %v", got.Body, err)
@@ -74,7 +74,7 @@ func TestInvalidACLObjectsAreRejected(t *testing.T) {
 		}
 	}
 	if after := w.Snapshot().Index(); after != before {
-		t.Errorf("something was written: index %d, then %d", before, after)
+		t.Errorf("rejected requests changed the index from %d to %d", before, after)
 	}
 }
 
@@ -82,18 +82,18 @@ func TestBootstrapHappensOnce(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	secret := "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b"
 	if got := w.doAs(HostIdentity{Standing: User, Name: "bob"}, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != http.StatusForbidden {
-		t.Errorf("a user makes himself an operator: %d %s", got.Code, got.Body)
+		t.Errorf("bootstrap by an ordinary user: %d %s, want 403", got.Code, got.Body)
 	}
 	first := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/bootstrap", `{"BootstrapSecret": "`+secret+`"}`))
 	if first.SecretID != secret || first.Type != cluster.ACLTokenManagement || first.Name != "Bootstrap Token" || !first.Global || first.CreateIndex == 0 {
-		t.Errorf("the token is %+v", first)
+		t.Errorf("the token is %+v, want a global management token with the given secret", first)
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, secret, "GET", "/v1/acl/tokens", ""); len(decodeOK[[]cluster.ACLToken](t, got)) != 1 || strings.Contains(got.Body.String(), "SecretID") {
-		t.Errorf("by its token: %s", got.Body)
+		t.Errorf("token list = %s, want 1 token without SecretID", got.Body)
 	}
 	w.doAs(root, "", "DELETE", "/v1/acl/token/"+first.AccessorID, "")
 	if got := w.doAs(root, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != 400 || got.Body.String() != "ACL bootstrap already done (reset index: 12)" {
-		t.Errorf("again: %d %s", got.Code, got.Body)
+		t.Errorf("second bootstrap: %d %s, want 400 \"already done\"", got.Code, got.Body)
 	}
 }
 
@@ -103,16 +103,16 @@ func TestTokenSecretIsNotStoredInPlaintext(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	made := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "Name": "laptop"}`))
 	if made.SecretID == "" || made.SecretID == made.AccessorID {
-		t.Fatalf("the token is %+v", made)
+		t.Fatalf("the token is %+v, want a secret that differs from the accessor", made)
 	}
 	for key, value := range w.Snapshot().Metas("") {
 		if strings.Contains(key+string(value), made.SecretID) {
-			t.Errorf("%s: %s", key, value)
+			t.Errorf("state key %s contains the secret: %s", key, value)
 		}
 	}
 	for _, path := range []string{"/v1/acl/token/" + made.AccessorID, "/v1/acl/token/self"} {
 		if seen := decodeOK[cluster.ACLToken](t, w.doAs(HostIdentity{Standing: Remote}, made.SecretID, "GET", path, "")); seen.SecretID != made.SecretID || seen.AccessorID != made.AccessorID {
-			t.Errorf("%s shows %+v", path, seen)
+			t.Errorf("got %s shows %+v, want the token's secret and accessor", path, seen)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestTokenLifecycle(t *testing.T) {
 	role := decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`))
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Name": "eve", "Roles": [{"Name": "ops"}, {"ID": "`+role.ID+`"}], "ExpirationTTL": 3600000000000}`))
 	if len(token.Roles) != 1 || token.Roles[0].ID != role.ID || time.Duration(token.ExpirationTTL) != time.Hour || token.ExpirationTime.Sub(token.CreateTime) != time.Hour {
-		t.Errorf("the token is %+v", token)
+		t.Errorf("the token is %+v, want 1 role and a TTL of 1h", token)
 	}
 	eve := func(method, path, body string) *httptest.ResponseRecorder {
 		return w.doAs(HostIdentity{Standing: Remote}, token.SecretID, method, path, body)
@@ -137,10 +137,10 @@ func TestTokenLifecycle(t *testing.T) {
 		return strings.Join(names, " ")
 	}
 	if got := eve("GET", "/v1/nodes", ""); got.Code != http.StatusOK {
-		t.Errorf("she may not what her role gives: %d %s", got.Code, got.Body)
+		t.Errorf("request that the role allows: %d %s, want 200", got.Code, got.Body)
 	}
 	if policies, own, roles := names("/v1/acl/policies"), names("/v1/acl/policy/self"), names("/v1/acl/roles"); policies != "reader" || own != "reader" || roles != "ops" {
-		t.Errorf("she sees policies %q, her own %q, roles %q", policies, own, roles)
+		t.Errorf("policies %q, own policies %q, roles %q; want reader, reader, ops", policies, own, roles)
 	}
 	for path, want := range map[string]int{"/v1/acl/policy/reader": 200, "/v1/acl/policy/other": 404, "/v1/acl/role/" + role.ID: 200, "/v1/acl/role/name/ops": 200, "/v1/acl/tokens": 403, "/v1/acl/token/of-other": 403} {
 		if got := eve("GET", path, ""); got.Code != want {
@@ -149,21 +149,21 @@ func TestTokenLifecycle(t *testing.T) {
 	}
 	decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role/"+role.ID, `{"Name": "seers", "Policies": [{"Name": "other"}]}`))
 	if self := decodeOK[cluster.ACLToken](t, eve("GET", "/v1/acl/token/self", "")); self.Roles[0].Name != "seers" || !strings.Contains(eve("GET", "/v1/acl/token/self", "").Body.String(), `"ExpirationTTL":"1h0m0s"`) {
-		t.Errorf("her token is %+v", self)
+		t.Errorf("own token = %+v, want the role seers and a TTL of 1h", self)
 	}
 	if nodes, members := eve("GET", "/v1/nodes", ""), eve("GET", "/v1/agent/members", ""); nodes.Code != http.StatusForbidden || members.Code != http.StatusOK {
-		t.Errorf("once the role has another policy: nodes %d, members %d", nodes.Code, members.Code)
+		t.Errorf("once the role has another policy: nodes %d, members %d; want 403, 200", nodes.Code, members.Code)
 	}
 	if got := w.doAs(root, "", "GET", "/v1/acl/role/name/ops", ""); got.Code != http.StatusNotFound {
-		t.Errorf("the role is there under its old name too: %d", got.Code)
+		t.Errorf("role by its old name: status %d, want 404", got.Code)
 	}
 	changed := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token/"+token.AccessorID, `{"Type": "client", "Name": "eva", "Policies": ["reader"]}`))
 	if changed.SecretID != token.SecretID || changed.Name != "eva" || len(changed.Roles) != 0 || changed.ExpirationTime == nil || changed.CreateIndex != token.CreateIndex || changed.ModifyIndex <= token.ModifyIndex {
-		t.Errorf("it became %+v", changed)
+		t.Errorf("updated token = %+v, want eva without roles, still expiring", changed)
 	}
 	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if got := eve("GET", "/v1/nodes", ""); got.Code != http.StatusForbidden || !strings.HasPrefix(got.Body.String(), "ACL token not found: it was deleted") {
-		t.Errorf("after it was deleted: %d %s", got.Code, got.Body)
+		t.Errorf("deleted token: %d %s, want 403 \"not found\"", got.Code, got.Body)
 	}
 }
 
@@ -191,7 +191,7 @@ func TestACLListsArePagedAndFiltered(t *testing.T) {
 			t.Errorf("%s: %q, want %q", query, names, want)
 		}
 		if paged := strings.Contains(query, "per_page") && !strings.Contains(query, "next_token=a2"); paged != (got.Header().Get(api.HeaderNextToken) != "") && !strings.Contains(query, "next_token") {
-			t.Errorf("%s: next is %q", query, got.Header().Get(api.HeaderNextToken))
+			t.Errorf("%s: next token = %q, want present = %v", query, got.Header().Get(api.HeaderNextToken), paged)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func TestRetriedACLWriteReturnsSameResult(t *testing.T) {
 			answers = append(answers, got.Body.String())
 		}
 		if len(slices.Compact(answers)) != 1 || !strings.Contains(answers[0], "ID") {
-			t.Errorf("%s: %q", path, answers)
+			t.Errorf("%s: %q, want identical responses with an ID", path, answers)
 		}
 	}
 }
@@ -223,7 +223,7 @@ func TestConcurrentACLWriteIsRevalidated(t *testing.T) {
 		decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Description": "first", "Policies": [{"Name": "reader"}]}`))
 	}
 	if got := w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Description": "second", "Policies": [{"Name": "reader"}]}`); got.Code != 400 {
-		t.Errorf("two roles have one name: %d %s", got.Code, got.Body)
+		t.Errorf("duplicate role name: %d %s, want 400", got.Code, got.Body)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestTokenExpiresByClusterTime(t *testing.T) {
 	for later, want := range map[time.Duration]int{-2 * 365 * 24 * time.Hour: 200, 59 * time.Minute: 200, time.Hour: 403, 2 * 365 * 24 * time.Hour: 403} {
 		w.clockOffset = later
 		if got := w.doAs(HostIdentity{Standing: Remote}, token.SecretID, "GET", "/v1/jobs", ""); got.Code != want {
-			t.Errorf("%v later: %d %s", later, got.Code, got.Body)
+			t.Errorf("%v later: %d %s, want %d", later, got.Code, got.Body, want)
 		}
 	}
 }
@@ -241,13 +241,13 @@ func TestTokenExpiresByClusterTime(t *testing.T) {
 func TestOneTimeTokenWorksOnce(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": ""})
 	if got := w.doAs(root, "", "PUT", "/v1/acl/token/onetime", ""); got.Code != 400 || !strings.Contains(got.Body.String(), "has no ACL token") {
-		t.Errorf("without a token: %d %s", got.Code, got.Body)
+		t.Errorf("without a token: %d %s, want 400", got.Code, got.Body)
 	}
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Policies": ["reader"]}`))
 	once := func() string {
 		made := decodeOK[api.OneTimeAnswer](t, w.doAs(HostIdentity{Standing: Remote}, token.SecretID, "PUT", "/v1/acl/token/onetime", "")).OneTimeToken
 		if made.AccessorID != token.AccessorID || made.OneTimeSecretID == token.SecretID || time.Until(made.ExpiresAt) > 10*time.Minute {
-			t.Errorf("it is %+v", made)
+			t.Errorf("one-time token = %+v, want the same accessor, a new secret and at most 10m", made)
 		}
 		return made.OneTimeSecretID
 	}
@@ -262,22 +262,22 @@ func TestOneTimeTokenWorksOnce(t *testing.T) {
 	first, late, orphan := once(), once(), once()
 	for range 2 { // the first response may have been lost
 		if got := decodeOK[api.TradeAnswer](t, trade(first, "a")).Token; got.SecretID != token.SecretID {
-			t.Errorf("it stands for %+v", got)
+			t.Errorf("exchanged token = %+v, want the original", got)
 		}
 	}
 	for _, secret := range []string{first, token.SecretID, ""} {
 		if got := trade(secret, "b"); got.Code != http.StatusForbidden {
-			t.Errorf("%q: %d %s", secret, got.Code, got.Body)
+			t.Errorf("%q: %d %s, want 403", secret, got.Code, got.Body)
 		}
 	}
 	w.clockOffset = 10 * time.Minute
 	if got := trade(late, "c"); got.Code != http.StatusForbidden {
-		t.Errorf("after its end: %d %s", got.Code, got.Body)
+		t.Errorf("expired one-time token: %d %s, want 403", got.Code, got.Body)
 	}
 	w.clockOffset = 0
 	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if got := trade(orphan, "d"); got.Code != http.StatusForbidden {
-		t.Errorf("without what it stood for: %d %s", got.Code, got.Body)
+		t.Errorf("one-time token of a deleted token: %d %s, want 403", got.Code, got.Body)
 	}
 }
 
@@ -292,15 +292,15 @@ func TestExpiredTokensAreCollected(t *testing.T) {
 	}
 	over, err := acl.CollectExpired(w.Snapshot(), time.Now().Add(2*time.Hour))
 	if err != nil || len(over) != 5 {
-		t.Fatalf("%d facts go, %v", len(over), err)
+		t.Fatalf("CollectExpired = %d keys, %v; want 5", len(over), err)
 	}
 	w.apply(&state.SwapMeta{At: 1, Swaps: over})
 	left := decodeOK[[]cluster.ACLToken](t, w.doAs(root, "", "GET", "/v1/acl/tokens", ""))
 	if len(left) != 2 || left[0].AccessorID != made[1].AccessorID || left[1].AccessorID != made[2].AccessorID {
-		t.Errorf("left are %+v", left)
+		t.Errorf("remaining tokens = %+v, want the second and third", left)
 	}
 	if over, err = acl.CollectExpired(w.Snapshot(), time.Now().Add(2*time.Hour)); err != nil || len(over) != 0 {
-		t.Errorf("%d more go, %v", len(over), err)
+		t.Errorf("second CollectExpired = %d keys, %v; want 0", len(over), err)
 	}
 }
 
@@ -310,14 +310,14 @@ func TestDeletedTokenGrantsNothing(t *testing.T) {
 	w := newTestAPI(t)
 	ask := func(token string) int { return w.doAs(HostIdentity{Standing: User}, token, "GET", "/v1/jobs", "").Code }
 	if code := ask("of-another-cluster"); code != http.StatusOK {
-		t.Errorf("before there was any token, one keeps somebody out: %d", code)
+		t.Errorf("unknown token before any token exists: status %d, want 200", code)
 	}
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
 	if code := ask(token.SecretID); code != http.StatusOK {
-		t.Errorf("the token is refused: %d", code)
+		t.Errorf("valid token: status %d, want 200", code)
 	}
 	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if gone, none := ask(token.SecretID), ask(""); gone != http.StatusForbidden || none != http.StatusOK {
-		t.Errorf("once it was deleted: %d with it, %d without", gone, none)
+		t.Errorf("status %d with the deleted token, %d without; want 403, 200", gone, none)
 	}
 }

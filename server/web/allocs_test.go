@@ -37,10 +37,10 @@ func TestStopOptionsReachTheNode(t *testing.T) {
 		}
 		got := w.Snapshot().Alloc(allocs[0].ID)
 		if !got.ServerTerminal() || got.Details().DesiredDescription != c.description || got.AllocModifyIndex <= allocs[0].AllocModifyIndex {
-			t.Errorf("%v: %s, %q", c.requests, got.DesiredStatus, got.Details().DesiredDescription)
+			t.Errorf("%v: %s, %q; want stopped with %q", c.requests, got.DesiredStatus, got.Details().DesiredDescription, c.description)
 		}
 		if shown := api.StubOf(got).DesiredTransition; (shown.Reschedule != nil) != strings.Contains(c.description, "resched") || (shown.NoShutdownDelay != nil) != strings.Contains(c.description, "delay") {
-			t.Errorf("%v: transition %+v", c.requests, shown)
+			t.Errorf("%v: transition %+v, want it to match %q", c.requests, shown, c.description)
 		}
 		if w.Snapshot().Alloc(allocs[1].ID).ServerTerminal() {
 			t.Errorf("%v stopped another job", c.requests)
@@ -53,11 +53,11 @@ func TestNoShutdownDelayIsRefusedForOlderNode(t *testing.T) {
 	id := w.populate("web")[0].ID
 	for path, method := range map[string]string{api.AllocStop.URL(id.String()): "PUT", api.AllocRestart.URL(id.String()): "PUT", "/v1/job/web": "DELETE"} {
 		if got := w.do(method, path+"?no_shutdown_delay=true", ""); got.status != 501 || !strings.Contains(got.body, "node one runs an older version") {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("%s: %d %s, want 501 about the older node", path, got.status, got.body)
 		}
 	}
 	if w.Snapshot().Alloc(id).ServerTerminal() || w.Snapshot().Job("default", "web").Stop {
-		t.Error("a refused request stopped something")
+		t.Error("a rejected request stopped the job or its allocation")
 	}
 }
 
@@ -66,6 +66,6 @@ func TestRefusedJobStopLeavesAllocationsRunning(t *testing.T) {
 	id := w.populate("web")[0].ID
 	_, err := w.Apply(t.Context(), &state.SkipShutdownDelay{Stop: &state.DeregisterJob{Namespace: "default", ID: "web", JobModifyIndex: 1}})
 	if cluster.CodeOf(err) != cluster.CodeConflict || w.Snapshot().Alloc(id).ServerTerminal() {
-		t.Errorf("%v, allocation %s", err, w.Snapshot().Alloc(id).DesiredStatus)
+		t.Errorf("got %v, allocation %s; want CodeConflict and run", err, w.Snapshot().Alloc(id).DesiredStatus)
 	}
 }

@@ -48,7 +48,7 @@ func TestWritesAreAudited(t *testing.T) {
 	for entry := range acl.AuditEntries(w.Snapshot()) {
 		fmt.Fprintf(&got, "%s (%s) by %s: %s %s/%s: %.29s\n", entry.Who, entry.Accessor, entry.Through, entry.Action, entry.Namespace, entry.Object, entry.Result)
 		if entry.Index == 0 || entry.Time == 0 {
-			t.Errorf("%+v", entry)
+			t.Errorf("got %+v, want an index and a time", entry)
 		}
 	}
 	const want = `user root () by : register job default/web: 
@@ -64,7 +64,7 @@ user root () by : delete token /deputy (of-deployer):
 		t.Error(text)
 	}
 	if refused := remote("GET", "/v1/access/log", ""); refused.Code != http.StatusForbidden {
-		t.Errorf("%d %s", refused.Code, refused.Body)
+		t.Errorf("got %d %s, want 403", refused.Code, refused.Body)
 	}
 }
 
@@ -123,6 +123,6 @@ func TestAuditLogIsBounded(t *testing.T) {
 		}
 	}
 	if count != acl.MaxAuditEntries || first != 11 {
-		t.Errorf("there are %d, the first is number %d", count, first)
+		t.Errorf("%d entries starting at %d, want %d starting at 11", count, first, acl.MaxAuditEntries)
 	}
 }

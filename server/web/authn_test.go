@@ -74,21 +74,21 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 		may  privileges
 	}{
 		{"a person", nil, forwardHeaders{}, Caller{}, privileges{userRoutes: true, membership: true}},
-		{"a person with forged headers", nil, everything, Caller{}, privileges{userRoutes: true, membership: true}},
-		{"a person who claims to be a server", nil, forwardHeaders{"1", server.String(), ""}, Caller{}, privileges{userRoutes: true, membership: true}},
+		{"a user with forged headers", nil, everything, Caller{}, privileges{userRoutes: true, membership: true}},
+		{"a user who claims to be a server", nil, forwardHeaders{"1", server.String(), ""}, Caller{}, privileges{userRoutes: true, membership: true}},
 		{"a client", clients, forwardHeaders{}, Caller{Node: client}, privileges{self: client}},
-		{"a client for a person", clients, forwardHeaders{user: "1"}, Caller{Via: client}, privileges{userRoutes: true}},
+		{"a client for a user", clients, forwardHeaders{user: "1"}, Caller{Via: client}, privileges{userRoutes: true}},
 		{"a client that claims to forward", clients, forwardHeaders{forwarded: "1"}, Caller{Node: client}, privileges{self: client}},
 		{"a client that claims to forward for another", clients, forwardHeaders{"1", other.String(), ""}, Caller{Node: client}, privileges{self: client}},
 		{"a client that claims to forward for a server", clients, forwardHeaders{"1", server.String(), ""}, Caller{Node: client}, privileges{self: client}},
-		{"a client for a person with forged headers", clients, everything, Caller{Via: client}, privileges{userRoutes: true}},
+		{"a client for a user with forged headers", clients, everything, Caller{Via: client}, privileges{userRoutes: true}},
 		{"a server", servers, forwardHeaders{}, Caller{Node: server, Server: true}, privileges{self: server, server: true}},
 		{"a server that names another without forwarding", servers, forwardHeaders{caller: other.String()}, Caller{Node: server, Server: true}, privileges{self: server, server: true}},
-		{"a server for itself by way of another", servers, forwardHeaders{"1", server.String(), ""}, Caller{Node: server, Server: true, By: server}, privileges{self: server, server: true}},
+		{"a server for itself via another", servers, forwardHeaders{"1", server.String(), ""}, Caller{Node: server, Server: true, By: server}, privileges{self: server, server: true}},
 		{"a server for a client", servers, forwardHeaders{"1", client.String(), ""}, Caller{Node: client, By: server}, privileges{self: client}},
-		{"a server for a person", servers, forwardHeaders{"1", "", "1"}, Caller{By: server}, privileges{userRoutes: true, membership: true}},
-		{"an older server for a person", servers, forwardHeaders{"1", "", ""}, Caller{By: server}, privileges{userRoutes: true, membership: true}},
-		{"a server for a person at a client", servers, forwardHeaders{"1", client.String(), "1"}, Caller{Via: client, By: server}, privileges{userRoutes: true}},
+		{"a server for a user", servers, forwardHeaders{"1", "", "1"}, Caller{By: server}, privileges{userRoutes: true, membership: true}},
+		{"an older server for a user", servers, forwardHeaders{"1", "", ""}, Caller{By: server}, privileges{userRoutes: true, membership: true}},
+		{"a server for a user at a client", servers, forwardHeaders{"1", client.String(), "1"}, Caller{Via: client, By: server}, privileges{userRoutes: true}},
 	} {
 		for _, route := range api.Routes() {
 			for _, arg := range []cluster.ID{client, server, other} {
@@ -114,7 +114,7 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 				}
 				err := authorizeCallerKind(got, route, arg.String())
 				if want != (err == nil) || err != nil && (cluster.CodeOf(err) != cluster.CodeForbidden || !strings.HasPrefix(err.Error(), "Permission denied: ")) {
-					t.Errorf("%s, %s %s of %s: %v", c.name, route.Method, route.Path, arg, err)
+					t.Errorf("%s, %s %s of %s: %v; want allowed = %v", c.name, route.Method, route.Path, arg, err, want)
 				}
 			}
 		}
@@ -139,7 +139,7 @@ func TestForwardingPreservesCaller(t *testing.T) {
 		want := c
 		want.By = server
 		if got := callerOf(r); got != want || r.Header.Get("X-Cluster-Later") != "" {
-			t.Errorf("%+v is forwarded as %+v, with %v", c, got, r.Header)
+			t.Errorf("got %+v is forwarded as %+v, with %v; want %+v and no unknown header", c, got, r.Header, want)
 		}
 	}
 }
@@ -157,26 +157,26 @@ func TestForgedInternalHeadersAreStripped(t *testing.T) {
 		t.Fatal(err)
 	}
 	if own := internalHeaders(out.Header); !slices.Equal(own, []string{headerUser + ": 1"}) || out.Header.Get(api.HeaderRequestID) == "" {
-		t.Errorf("a person's request has %v", out.Header)
+		t.Errorf("user request headers = %v, want only the user header and a request ID", out.Header)
 	}
 	out, err = ask(AsNode(t.Context(), nodeID), "GET", api.SelfKeyring.URL(nodeID.String()))
 	if err != nil || len(internalHeaders(out.Header)) != 0 {
-		t.Errorf("the agent's own request has %v, %v", out.Header, err)
+		t.Errorf("the agent's own request has %v, %v; want no internal headers", out.Header, err)
 	}
 	// The prefix also covers node-to-node paths that are not in the route table.
 	if _, err = ask(t.Context(), "GET", api.SelfKeyring.URL(nodeID.String())); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("somebody on the machine gets the gossip keys: %v", err)
+		t.Errorf("keyring read by a local user: %v, want CodeForbidden", err)
 	}
 	for _, route := range api.Routes() {
 		own := route.Needs == api.ActAsNode || route.Needs == api.ActAsServer
 		if own && route.Kind == api.OnNode { // only servers send these to nodes, and servers deny them if an agent forwards them
 			if err := authorizeCallerKind(Caller{Via: nodeID}, route, ""); cluster.CodeOf(err) != cluster.CodeForbidden {
-				t.Errorf("%s %s: people may: %v", route.Method, route.Path, err)
+				t.Errorf("%s %s as a user: %v, want CodeForbidden", route.Method, route.Path, err)
 			}
 			continue
 		}
 		if own != strings.HasPrefix(route.Path, internalPathPrefix) {
-			t.Errorf("%s needs %s", route.Path, route.Needs)
+			t.Errorf("got %s needs %s, want the internal path prefix = %v", route.Path, route.Needs, own)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestPassphraseIsForwardedToLeader(t *testing.T) {
 	}
 	Caller{Via: nodeID}.setForwardHeaders(out.Header)
 	if got := out.Header.Get(api.HeaderPassphrase); got != "d29yZHM=" {
-		t.Errorf("it is %q", got)
+		t.Errorf("forwarded passphrase = %q, want it unchanged", got)
 	}
 }
 
@@ -208,11 +208,11 @@ func TestTokenIsAcceptedInEitherHeader(t *testing.T) {
 	r := httptest.NewRequest("GET", "/v1/jobs", nil)
 	r.Header.Set("Authorization", "Bearer one")
 	if got := callerOf(r).Token; got != "one" {
-		t.Errorf("token %q", got)
+		t.Errorf("token %q, want \"one\"", got)
 	}
 	r.Header.Set(api.HeaderToken, "two")
 	if got := callerOf(r).Token; got != "two" {
-		t.Errorf("token %q", got)
+		t.Errorf("token %q, want \"two\"", got)
 	}
 }
 
@@ -271,10 +271,10 @@ func TestNodeCertificateGrantsNoUserRoutes(t *testing.T) {
 		{"GET", api.SelfKeyring.URL(first.identity.ID().String()), "", forwardHeaders{"1", first.identity.ID().String(), ""}, 403},
 	} {
 		if status, text := ask(c.method, c.path, c.body, c.says); status != c.status || status == 403 && !strings.HasPrefix(text, "Permission denied: ") {
-			t.Errorf("%s %s, %+v: %d %s", c.method, c.path, c.says, status, text)
+			t.Errorf("%s %s, %+v: %d %s; want %d", c.method, c.path, c.says, status, text, c.status)
 		}
 	}
 	if log := first.log.String(); strings.Count(log, "denied a request from a node") != 1 || !strings.Contains(log, "node="+who.ID().String()) {
-		t.Errorf("an operator is told of it %d times", strings.Count(log, "denied a request from a node"))
+		t.Errorf("the denial was logged %d times, want once with the node ID", strings.Count(log, "denied a request from a node"))
 	}
 }

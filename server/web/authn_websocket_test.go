@@ -75,7 +75,7 @@ func TestWebSocketHandshakeCarriesToken(t *testing.T) {
 	} {
 		heard := make([]byte, len(want))
 		if _, err := io.ReadFull(dialWebSocket(t, address, text), heard); err != nil || string(heard) != want {
-			t.Errorf("after %s: %q, %v", text, heard, err)
+			t.Errorf("after %s: %q, %v; want %q", text, heard, err, want)
 		}
 	}
 }

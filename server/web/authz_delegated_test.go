@@ -66,7 +66,7 @@ func TestClientAgentDelegatesAuthorization(t *testing.T) {
 		got := httptest.NewRecorder()
 		DelegatedAuth(NewHandler(local), c.ask).ServeHTTP(got, r)
 		if got.Code != c.status {
-			t.Errorf("%s servers, %s %s as %s with token %q: %d %s", c.what, c.method, c.route.Path, c.who, c.token, got.Code, got.Body)
+			t.Errorf("%s servers, %s %s as %s with token %q: %d %s; want %d", c.what, c.method, c.route.Path, c.who, c.token, got.Code, got.Body, c.status)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func TestEveryRouteRequiresItsCapability(t *testing.T) {
 	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	for _, route := range api.Routes() {
 		if route.Needs == "" {
-			t.Errorf("%s %s does not say what it needs", route.Method, route.Path)
+			t.Errorf("%s %s declares no required capability", route.Method, route.Path)
 		}
 		if route.Needs == api.ActAsNode || route.Needs == api.ActAsServer {
 			continue // see TestEveryRouteChecksCallerKind
@@ -104,7 +104,7 @@ func TestEveryRouteRequiresItsCapability(t *testing.T) {
 			cancel()
 			may := c.may || route.Needs == api.NeedsNothing && (c.token != "wrong" || route.SignsIn())
 			if refused := got.Code == http.StatusForbidden; refused == may {
-				t.Errorf("%s %s (%s) as %+v with token %q: %d %s", method, route.Path, route.Needs, c.who, c.token, got.Code, got.Body)
+				t.Errorf("%s %s (%s) as %+v with token %q: %d %s, want allowed = %v", method, route.Path, route.Needs, c.who, c.token, got.Code, got.Body, may)
 			}
 		}
 	}
@@ -131,7 +131,7 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 		var response api.JobRegisterResponse
 		got := w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": `+jobText(id)+`}`)
 		if err := json.Unmarshal(got.Body.Bytes(), &response); err != nil {
-			t.Fatalf("%d %s", got.Code, got.Body)
+			t.Fatalf("decode response %d %s: %v", got.Code, got.Body, err)
 		}
 		return response
 	}
@@ -163,17 +163,17 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 					}
 					got := w.doAs(HostIdentity{Standing: Remote}, token, method, route.URL(arg, "1")+query, `{"Prefix": "", "Context": "all"}`)
 					if text := got.Body.Bytes(); got.Code == http.StatusOK && (bytes.Contains(text, []byte("hidden")) || bytes.Contains(text, []byte(allocs["hidden"].String()))) {
-						t.Errorf("%s %s%s with token %q: %s", method, route.URL(arg, "1"), query, token, text)
+						t.Errorf("%s %s%s with token %q leaks the hidden job: %s", method, route.URL(arg, "1"), query, token, text)
 					}
 				}
 			}
 		}
 		if got := w.doAs(root, "", "GET", "/v1/job/hidden", ""); got.Code != http.StatusOK || strings.Contains(got.Body.String(), `"Stop":true`) {
-			t.Fatalf("the job is not what it was: %d %s", got.Code, got.Body)
+			t.Fatalf("hidden job = %d %s, want 200 and not stopped", got.Code, got.Body)
 		}
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, "one", "GET", "/v1/jobs", ""); !strings.Contains(got.Body.String(), `"web"`) {
-		t.Errorf("his own job is not in the list: %d %s", got.Code, got.Body)
+		t.Errorf("job list = %d %s, want the token's own job", got.Code, got.Body)
 	}
 	for path, want := range map[string]string{
 		"/v1/job/hidden": `Permission denied: token "of-one" lacks the capability "read-job" for job "hidden" in namespace "default"`,
@@ -181,11 +181,11 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 		"/v1/jobs":       "",
 	} {
 		if got := w.doAs(HostIdentity{Standing: Remote}, "one", "GET", path, ""); want != "" && !strings.HasPrefix(got.Body.String(), want) {
-			t.Errorf("%s: %s", path, got.Body)
+			t.Errorf("%s: %s, want prefix %q", path, got.Body, want)
 		}
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, "one", "PUT", "/v1/jobs", `{"Job": `+jobText("hidden")+`}`); got.Code != http.StatusForbidden {
-		t.Errorf("he registers another job: %d %s", got.Code, got.Body)
+		t.Errorf("registering another job: %d %s, want 403", got.Code, got.Body)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestACLChangesApplyToNextRequest(t *testing.T) {
 		t.Helper()
 		for range 2 {
 			if got := w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", "/v1/jobs", ""); (got.Code == http.StatusOK) != want {
-				t.Errorf("%d %s", got.Code, got.Body)
+				t.Errorf("got %d %s, want allowed = %v", got.Code, got.Body, want)
 			}
 		}
 	}
@@ -227,7 +227,7 @@ func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
 	var registered api.JobRegisterResponse
 	got := w.doAs(HostIdentity{Standing: Operator}, "", "PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
 	if err := json.Unmarshal(got.Body.Bytes(), &registered); err != nil {
-		t.Fatalf("%d %s", got.Code, got.Body)
+		t.Fatalf("decode response %d %s: %v", got.Code, got.Body, err)
 	}
 	alloc := w.placeAlloc("web", registered.EvalID)
 	start := make(chan struct{})
@@ -242,7 +242,7 @@ func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
 	}()
 	defer func() {
 		if fault := recover(); fault != nil && fault != http.ErrAbortHandler { // aborts the connection
-			t.Errorf("the log ended with %v", fault)
+			t.Errorf("the log stream panicked with %v", fault)
 		}
 	}()
 	w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", api.FSLogs.URL(alloc.ID.String())+"?task=main&type=stdout&follow=true", "")
@@ -253,10 +253,10 @@ func TestOtherNamespacesAreHidden(t *testing.T) {
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
 	for _, route := range []api.Route{api.NamespaceRead, api.NamespaceUse} {
 		if got := w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", route.URL("shop"), ""); got.Code != http.StatusForbidden {
-			t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want 403", route.Path, got.Code, got.Body)
 		}
 		if got := w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", route.URL("default"), ""); got.Code != http.StatusOK {
-			t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want 200", route.Path, got.Code, got.Body)
 		}
 	}
 }
@@ -283,7 +283,7 @@ func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
 		return got
 	}
 	if got := ask("PUT", api.NodeGC.Path+"?node_id="+nodeID.String()); got.Code != http.StatusForbidden {
-		t.Errorf("another node: %d %s", got.Code, got.Body)
+		t.Errorf("another node: %d %s, want 403", got.Code, got.Body)
 	}
 	for _, route := range api.Routes() {
 		if route.Later != "" || route.Needs == api.ActAsNode || route.Needs == api.ActAsServer || slices.Contains(sees, route.Needs) {
@@ -294,7 +294,7 @@ func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
 			own := route == api.NodeGC || route == api.ImagePrune || route == api.NodeMetaApply                      // on the named node
 			listed := route.Needs == api.ReadJob && (!strings.Contains(route.Path, "{") || route == api.ServiceRead) // lists what runs on the caller's node
 			if got.Code != http.StatusForbidden && !own && !listed {
-				t.Errorf("%s %s of %s (%s): %d %s", route.Method, route.Path, arg, route.Needs, got.Code, got.Body)
+				t.Errorf("%s %s of %s (%s): %d %s, want 403", route.Method, route.Path, arg, route.Needs, got.Code, got.Body)
 			}
 		}
 	}

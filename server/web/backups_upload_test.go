@@ -23,6 +23,6 @@ func TestLargeInvalidBackupIsRejectedEarly(t *testing.T) {
 	zeros, got := new(countedZeros), httptest.NewRecorder()
 	w.handler.ServeHTTP(got, httptest.NewRequestWithContext(t.Context(), "PUT", api.SnapshotRestore.Path, io.LimitReader(zeros, 100<<20)))
 	if got.Code != 400 || !strings.HasPrefix(got.Body.String(), "read backup: ") || zeros.read > 40<<20 {
-		t.Errorf("read %d MB: %d %s", zeros.read>>20, got.Code, got.Body)
+		t.Errorf("read %d MB: %d %s, want 400 within 40 MB", zeros.read>>20, got.Code, got.Body)
 	}
 }

@@ -50,10 +50,10 @@ func TestStreamingUploadReceivesError(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := client.FillVolume(t.Context(), id, endlessReader{}, true); cluster.CodeOf(err) != cluster.CodeRejected || err.Error() != why {
-				t.Errorf("after %d bytes, by %s: %v", taken, way, err)
+				t.Errorf("after %d bytes, via %s: %v; want the rejection %q", taken, way, err, why)
 			}
 			if got, err := sendAllFirst(at.Host, api.VolumeDataWrite.URL(id.String())); got != why {
-				t.Errorf("after %d bytes, by %s, to one who listens last: %q, %v", taken, way, got, err)
+				t.Errorf("after %d bytes, via %s, reading only after sending: %q, %v; want %q", taken, way, got, err, why)
 			}
 		}
 	}

@@ -48,7 +48,7 @@ func TestFollowerReadsYourWrites(t *testing.T) {
 				return slow
 			}}
 			if got := follower.serve(request.method, request.path, request.body); got.Code != http.StatusOK || !strings.Contains(got.Body.String(), request.want) {
-				t.Errorf("%s, slow follower %v: %d %s", request.path, slow, got.Code, got.Body)
+				t.Errorf("%s, slow follower %v: %d %s; want 200 %q", request.path, slow, got.Code, got.Body, request.want)
 			}
 		}
 	}

@@ -32,21 +32,21 @@ func TestIngressesShareCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := in.ShareCertificate(t.Context(), nodeID, record); cluster.CodeOf(err) != cluster.CodeConflict {
-		t.Errorf("a second one that wants to be the first: %v", err)
+		t.Errorf("second create of the same record: %v, want a conflict", err)
 	}
 	got, err := in.SharedCertificates(t.Context(), nodeID, api.Query{})
 	if err != nil || len(got.Records) != 1 || got.Records[0].Index != index || string(got.Records[0].Secret) != "the private key" || !bytes.Equal(got.Records[0].Text, record.Text) {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("got %+v, %v; want the stored record with its key", got, err)
 	}
 	if _, err := out.SharedCertificates(t.Context(), otherID, api.Query{}); cluster.CodeOf(err) != cluster.CodeForbidden || !strings.Contains(err.Error(), "ingress") {
-		t.Errorf("a node that is no ingress reads: %v", err)
+		t.Errorf("read by a non-ingress node: %v, want CodeForbidden", err)
 	}
 	if _, err := out.ShareCertificate(t.Context(), otherID, cluster.CertificateRecord{Key: "x", Text: fact(1)}); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("a node that is no ingress writes: %v", err)
+		t.Errorf("write by a non-ingress node: %v, want CodeForbidden", err)
 	}
 	for key, value := range w.Snapshot().Metas("") {
 		if bytes.Contains(value, []byte("private key")) {
-			t.Errorf("the state shows the key in %q", key)
+			t.Errorf("state key %q contains the private key", key)
 		}
 	}
 
@@ -63,18 +63,18 @@ func TestIngressesShareCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	if next := <-changed; next == nil || len(next.Records) != 2 || next.Records[0].Text != nil || next.Records[0].Secret != nil || next.Records[1].Text == nil {
-		t.Errorf("after a change of the second: %+v", next)
+		t.Errorf("after a change of the second: %+v, want content only for the second record", next)
 	}
 
 	all, _, err := w.client.Certificates(t.Context(), api.Query{})
 	if err != nil || len(all) != 2 || all[0].Ends.Unix() != 100 {
-		t.Errorf("people see %+v, %v", all, err)
+		t.Errorf("Certificates = %+v, %v; want 2, the first expiring at 100", all, err)
 	}
 	if _, err := w.client.RenewCertificate(t.Context(), "A.example.org."); err != nil {
 		t.Error(err)
 	}
 	if got, err = in.SharedCertificates(t.Context(), nodeID, api.Query{}); err != nil || !strings.Contains(string(got.Records[0].Text), `"Asked":true`) || string(got.Records[0].Secret) != "the private key" {
-		t.Errorf("after somebody wants another one: %+v, %v", got, err)
+		t.Errorf("after a renewal request: %+v, %v; want the request recorded", got, err)
 	}
 	if _, err := w.client.RenewCertificate(t.Context(), "c.example.org"); cluster.CodeOf(err) != cluster.CodeNotFound {
 		t.Error(err)
@@ -85,7 +85,7 @@ func TestIngressesShareCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all, _, err := w.client.Certificates(t.Context(), api.Query{}); err != nil || len(all) != 1 {
-		t.Errorf("after one went people see %+v, %v", all, err)
+		t.Errorf("Certificates after a deletion = %+v, %v; want 1", all, err)
 	}
 }
 
@@ -107,13 +107,13 @@ func TestInvalidCertificateRecordsAreRejected(t *testing.T) {
 		}
 	}
 	if _, err := w.client.CertificateAuthority(t.Context(), api.Query{}); cluster.CodeOf(err) != cluster.CodeNotFound || !strings.Contains(err.Error(), "ingress") {
-		t.Errorf("an authority that nobody has made: %v", err)
+		t.Errorf("missing CA: %v, want CodeNotFound with a hint at ingress", err)
 	}
 	if _, err := in.ShareCertificate(t.Context(), nodeID, cluster.CertificateRecord{Key: cluster.CertificateAuthorityKey, Text: json.RawMessage(`{"Authority": "pem", "Domains": ["cluster.internal"]}`)}); err != nil {
 		t.Fatal(err)
 	}
 	if authority, err := w.client.CertificateAuthority(t.Context(), api.Query{}); err != nil || authority.Certificate != "pem" {
-		t.Errorf("%+v, %v", authority, err)
+		t.Errorf("got %+v, %v; want the certificate \"pem\"", authority, err)
 	}
 }
 
@@ -144,7 +144,7 @@ func TestCertificateEvents(t *testing.T) {
 		kinds = append(kinds, strings.Fields(line)[2])
 	}
 	if strings.Join(kinds, " ") != "CertificateFailed CertificateIssued CertificateRenewed" {
-		t.Errorf("told is\n%s", got)
+		t.Errorf("events:\n%s\nwant failed, issued, renewed", got)
 	}
 }
 
@@ -168,6 +168,6 @@ func TestIdenticalCertificateStatusesAreMerged(t *testing.T) {
 	}
 	both := slices.Sorted(slices.Values([]string{nodeID.String(), otherID.String()}))
 	if err != nil || !slices.Equal(nodes["alike.lan"], []string{""}) || !slices.Equal(nodes["differs.lan"], both) || !slices.Equal(nodes["file.lan"], both) {
-		t.Errorf("people see %+v, %v", all, err)
+		t.Errorf("Certificates = %+v, %v; want only alike.lan merged", all, err)
 	}
 }

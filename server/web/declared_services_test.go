@@ -28,15 +28,15 @@ func TestDeclaredServicesFollowJobs(t *testing.T) {
 	}
 	first := list("")
 	if fmt.Sprint(first.Names) != "[{default shop }]" || first.Index < w.store.Snapshot().Job("default", "shop").JobModifyIndex {
-		t.Errorf("after the registration: %+v", first)
+		t.Errorf("after the registration: %+v, want only shop, at the job's index or later", first)
 	}
 	if same := list(first.Digest); same.Names != nil || same.Digest != first.Digest || len(list("").Names) != 1 {
-		t.Errorf("an unchanged list: %+v", same)
+		t.Errorf("an unchanged list: %+v, want the same digest and no names", same)
 	}
 	if got := w.do("DELETE", "/v1/job/shop", ""); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	if stopped := list(first.Digest); stopped.Names != nil || stopped.Digest == first.Digest {
-		t.Errorf("after the job was stopped: %+v", stopped)
+		t.Errorf("after the job was stopped: %+v, want a new digest and no names", stopped)
 	}
 }

@@ -26,11 +26,11 @@ func TestDeploymentUpdates(t *testing.T) {
 	read := func() *cluster.Deployment { return w.Snapshot().Deployment(id) }
 	response, err := w.client.PauseDeployment(t.Context(), id, true, q)
 	if err != nil || read().Status != cluster.DeploymentPaused || !response.EvalID.IsZero() || response.DeploymentModifyIndex != read().ModifyIndex {
-		t.Fatalf("pause: %+v, %v", response, err)
+		t.Fatalf("pause: %+v, %v; want paused without an evaluation", response, err)
 	}
 	response, err = w.client.PauseDeployment(t.Context(), id, false, q)
 	if err != nil || read().Status != cluster.DeploymentRunning || w.Snapshot().Eval(response.EvalID).DeploymentID != id {
-		t.Fatalf("resume: %+v, %v", response, err)
+		t.Fatalf("resume: %+v, %v; want running with an evaluation", response, err)
 	}
 	path := "/v1/deployment/promote/" + id.String()
 	w.expectError("PUT", path, `{"All": true}`, 400, `Task group "app" has 0/1 healthy allocations`)
@@ -41,12 +41,12 @@ func TestDeploymentUpdates(t *testing.T) {
 	w.expectError("PUT", "/v1/deployment/unblock/"+id.String(), `{}`, 400, "there is only one region")
 	w.expectError("PUT", "/v1/deployment/allocation-health/"+id.String(), `{}`, 400, "must specify at least one healthy/unhealthy allocation ID")
 	if _, err = w.client.SetDeploymentHealth(t.Context(), id, []cluster.ID{a.ID}, nil, q); err != nil || w.Snapshot().Alloc(a.ID).Health != cluster.HealthHealthy {
-		t.Fatalf("health: %v", err)
+		t.Fatalf("health: %v, want a healthy allocation", err)
 	}
 	response, err = w.client.FailDeployment(t.Context(), id, q)
 	if err != nil || read().Status != cluster.DeploymentFailed || response.RevertedJobVersion == nil || *response.RevertedJobVersion != 0 ||
 		read().StatusDescription != "Deployment marked as failed - rolling back to job version 0" || response.EvalID.IsZero() {
-		t.Errorf("fail: %+v, %v: %+v", response, err, read())
+		t.Errorf("fail: %+v, %v: %+v; want a rollback to version 0", response, err, read())
 	}
 	w.expectError("PUT", "/v1/deployment/fail/"+id.String(), "", 400, "can't fail terminal deployment")
 }
@@ -63,6 +63,6 @@ func TestDeploymentUpdateRetriesOnConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := w.Snapshot().Deployment(a.DeploymentID); d.Status != cluster.DeploymentPaused || d.TaskGroups["app"].HealthyAllocs != 1 {
-		t.Errorf("%+v", d)
+		t.Errorf("got %+v, want paused with 1 healthy allocation", d)
 	}
 }

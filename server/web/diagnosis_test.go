@@ -20,14 +20,14 @@ func TestJobDiagnosis(t *testing.T) {
 		return d, err
 	}
 	if d, err := ask("web"); err != nil || d.Condition != cluster.ConditionChanging || d.Wanted != 2 || d.Running != 1 { // the other is not placed yet
-		t.Errorf("while it runs: %+v, %v", d, err)
+		t.Errorf("running job: %+v, %v; want changing, 1 of 2 running", d, err)
 	}
 	w.apply(reportComplete(alloc))
 	if d, err := ask("web"); err != nil || d.Condition == cluster.ConditionHealthy || d.Running != 0 || len(d.Causes) == 0 {
-		t.Errorf("after its end: %+v, %v", d, err)
+		t.Errorf("after the allocation stopped: %+v, %v; want not healthy, with a cause", d, err)
 	}
 	if _, err := ask("nothing"); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("of no job: %v", err)
+		t.Errorf("unknown job: %v, want CodeNotFound", err)
 	}
 }
 
@@ -40,7 +40,7 @@ func TestJobConditionsMatchDiagnosis(t *testing.T) {
 	}
 	all, _, err := w.client.JobConditions(t.Context(), api.Query{Filter: `ParentID == ""`})
 	if err != nil || len(all) != 1 || all[0].ID != "web" || all[0].Text != one.Text || all[0].Condition != one.Condition || all[0].Running != 1 || all[0].Wanted != 2 {
-		t.Errorf("%+v, %v, want what is said of the one: %+v", all, err, one)
+		t.Errorf("got %+v, %v; want it to match the job's diagnosis %+v", all, err, one)
 	}
 }
 
@@ -54,15 +54,15 @@ func TestJobConditionsAreCachedPerSnapshot(t *testing.T) {
 		first.conditionOf(job)
 	}
 	if again := all.forSnapshot(sn); again != first || len(again.byJob) != 2 {
-		t.Errorf("the same state is looked at anew: %v", again.byJob)
+		t.Errorf("conditions of the same snapshot = %v, want the 2 cached ones", again.byJob)
 	}
 	w.apply(&state.DeregisterJob{At: 9, Namespace: "default", ID: "web"})
 	if after := all.forSnapshot(w.store.Snapshot()); after == first {
-		t.Error("another state is not looked at")
+		t.Error("a new snapshot reused the cached conditions")
 	}
 	runtime.KeepAlive(first)
 	jobs, _, err := w.client.JobConditions(t.Context(), api.Query{})
 	if err != nil || len(jobs) != 2 || !jobs[1].Stop || jobs[1].Code != cluster.CauseStopped {
-		t.Errorf("%+v, %v", jobs, err)
+		t.Errorf("got %+v, %v; want 2 jobs, the second stopped", jobs, err)
 	}
 }

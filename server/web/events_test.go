@@ -40,7 +40,7 @@ func (a *testAPI) eventLines(q api.EventsQuery) string {
 		}
 		for _, e := range events.Events {
 			if e.Index != events.Index {
-				a.t.Errorf("an event of %d stands under %d", e.Index, events.Index)
+				a.t.Errorf("event index = %d, want the batch's index %d", e.Index, events.Index)
 			}
 			fmt.Fprintf(&b, "%d %s %s\n", e.Index, e.Topic, e.Type)
 		}
@@ -68,7 +68,7 @@ func TestEventStreamReportsChanges(t *testing.T) {
 17 Job JobDeregistered
 `
 	if got := w.eventLines(api.EventsQuery{Index: 1}); got != want {
-		t.Errorf("told is\n%s", got)
+		t.Errorf("events:\n%s\nwant:\n%s", got, want)
 	}
 	id := alloc.ID.String()
 	for _, c := range []struct {
@@ -84,14 +84,14 @@ func TestEventStreamReportsChanges(t *testing.T) {
 		{[]string{"Jobs"}, `Invalid topic "Jobs": did you mean Job?`},
 	} {
 		if got := w.eventLines(api.EventsQuery{Topics: c.topics}); got != c.want {
-			t.Errorf("%q: told is\n%s", c.topics, got)
+			t.Errorf("topics %q: events:\n%s\nwant:\n%s", c.topics, got, c.want)
 		}
 	}
 	if got := w.eventLines(api.EventsQuery{Topics: []string{"Job"}, Index: 15}); got != "16 Job JobUpdated\n17 Job JobDeregistered\n" {
-		t.Errorf("from 15 on:\n%s", got)
+		t.Errorf("from 15 on:\n%s\nwant the job events 16 and 17", got)
 	}
 	if got := w.eventLines(api.EventsQuery{Topics: []string{"Evaluation", "Node"}, Last: 3}); got != "12 Node NodeStreamEvent\n13 Evaluation EvaluationUpdated\n14 Evaluation EvaluationUpdated\n" {
-		t.Errorf("the last 3:\n%s", got)
+		t.Errorf("the last 3:\n%s\nwant the events 12 to 14", got)
 	}
 }
 
@@ -103,12 +103,12 @@ func TestBriefEventsOmitPayload(t *testing.T) {
 	for line := range strings.Lines(got.body) {
 		var events api.Events
 		if err := json.Unmarshal([]byte(line), &events); err != nil || len(events.Events) != 0 || events.Time.IsZero() {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: %v, want a time and no events", line, err)
 		}
 		indexes = append(indexes, events.Index)
 	}
 	if !slices.Equal(indexes, []uint64{13, 14}) {
-		t.Errorf("jobs have changed at %v", indexes)
+		t.Errorf("job event indexes = %v, want 13 and 14", indexes)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestEventStreamIsACLFiltered(t *testing.T) {
 		return client.EventStream(t.Context(), api.EventsQuery{Index: w.Snapshot().Index() + 1})
 	}
 	if _, err := read("none"); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("who may read nothing there is told: %v", err)
+		t.Errorf("token without read access: %v, want CodeForbidden", err)
 	}
 	dev, err := read("dev")
 	if err != nil {
@@ -154,7 +154,7 @@ func TestEventStreamIsACLFiltered(t *testing.T) {
 	w.apply(&state.SwapMeta{At: 1, Swaps: acl.DropToken(w.Snapshot(), "of-dev")})
 	w.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: "web"})
 	if got, err := dev.Next(); err == nil || !strings.Contains(err.Error(), "ACL token not found") {
-		t.Errorf("whose token is gone reads %+v, %v", got, err)
+		t.Errorf("deleted token: got %+v, %v; want \"ACL token not found\"", got, err)
 	}
 }
 
@@ -166,10 +166,10 @@ func TestEventsOmitSecrets(t *testing.T) {
 	got := w.doAs(HostIdentity{Standing: Operator, Name: "root"}, "", "GET", "/v1/event/stream?follow=false&index=1&namespace=*", "")
 	body := got.Body.String()
 	if strings.Contains(body, "hidden-value") || strings.Contains(body, acl.Digest("hidden-secret")) || strings.Contains(body, "SecretID") {
-		t.Errorf("told is %s", body)
+		t.Errorf("the events contain a secret: %s", body)
 	}
 	if !strings.Contains(body, `"Key":"db"`) || !strings.Contains(body, `"AccessorID":"of-hidden-secret"`) {
-		t.Errorf("missing in %s", body)
+		t.Errorf("events = %s, want the variable's key and the token's accessor", body)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestSubscriberAheadOfServerWaits(t *testing.T) {
 		w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: fmt.Sprint("n", i)}})
 	}
 	if got, err := stream.Next(); err != nil || got.Events[0].Key != "n2" {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("got %+v, %v; want the event of n2", got, err)
 	}
 }
 
@@ -285,11 +285,11 @@ func TestEventStreamFailsOver(t *testing.T) {
 	for i := range all {
 		got, err := stream.Next()
 		if err != nil || got.Index != first+uint64(i) || got.Events[0].Key != fmt.Sprint("n", i) {
-			t.Fatalf("event %d is %+v, %v", i, got, err)
+			t.Fatalf("event %d is %+v, %v; want n%d at index %d", i, got, err, i, first+uint64(i))
 		}
 	}
 	if servers < 5 {
-		t.Errorf("only %d servers were asked", servers)
+		t.Errorf("%d servers were queried, want at least 5", servers)
 	}
 }
 
@@ -304,7 +304,7 @@ func TestEventStreamEndsWithoutFollow(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		err := StreamEventsWithFailover(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/v1/event/stream?follow="+word, nil), ask)
 		if err != nil || requested != 1 || ctx.Err() != nil {
-			t.Errorf("follow=%s: the servers were asked %d times, %v", word, requested, err)
+			t.Errorf("follow=%s: %d requests, %v; want 1", word, requested, err)
 		}
 		cancel()
 	}

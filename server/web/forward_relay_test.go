@@ -73,13 +73,13 @@ func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
 		start := time.Now()
 		got := cut.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
 		if want := "between 2, leader 1"; got.Code != 200 || strings.Join(hops(), ", ") != want || time.Since(start) > time.Second {
-			t.Errorf("a write: %d %q after %v", got.Code, got.Body, time.Since(start))
+			t.Errorf("a write: %d %q after %v, want 200 within 1s via %q", got.Code, got.Body, time.Since(start), want)
 		}
 		if leader.Snapshot().Job("default", "web") == nil {
 			t.Error("the leader has no job")
 		}
 		if got := cut.serve("GET", "/v1/job/web", ""); got.Code != 200 || !strings.Contains(got.Body.String(), "team-web") {
-			t.Errorf("a read: %d %q", got.Code, got.Body)
+			t.Errorf("a read: %d %q, want 200 and the job", got.Code, got.Body)
 		}
 		hops()
 
@@ -88,17 +88,17 @@ func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
 		start = time.Now()
 		got = cut.serve("GET", "/v1/job/web", "")
 		if got.Code != 500 || got.Body.String() != "No cluster leader" || time.Since(start) > leaderTimeout+time.Second {
-			t.Errorf("without a leader: %d %q after %v", got.Code, got.Body, time.Since(start))
+			t.Errorf("without a leader: %d %q after %v, want 500 \"No cluster leader\" within the timeout", got.Code, got.Body, time.Since(start))
 		}
 		if tried := hops(); len(tried) < 2 || len(tried) > int(leaderTimeout/relayInterval)+1 || strings.Contains(strings.Join(tried, ""), "leader") {
-			t.Errorf("ways tried: %q", tried)
+			t.Errorf("hops = %q, want rate-limited retries that never reach the leader", tried)
 		}
 
 		// During an election a server waits instead of relaying.
 		cut.leader.Store(leaderlessFor(0))
 		time.AfterFunc(time.Second, func() { cut.leader.Store(leader.leader.Load()) })
 		if got := cut.serve("GET", "/v1/jobs", ""); got.Code != 200 || len(hops()) != 0 {
-			t.Errorf("in an election: %d %q", got.Code, got.Body)
+			t.Errorf("in an election: %d %q, want 200 without a relay", got.Code, got.Body)
 		}
 	})
 }
@@ -121,7 +121,7 @@ func TestBlockingQuerySwitchesToRelay(t *testing.T) {
 		time.AfterFunc(time.Minute+time.Second, func() { cut.leader.Store(leaderlessFor(2 * time.Second)) })
 		start := time.Now()
 		if got := cut.serve("GET", "/v1/jobs?index=5&wait=5m", ""); got.Code != 200 || time.Since(start) > time.Minute+2*time.Second {
-			t.Errorf("%d %q after %v", got.Code, got.Body, time.Since(start))
+			t.Errorf("got %d %q after %v, want 200 within 62s", got.Code, got.Body, time.Since(start))
 		}
 	})
 }
@@ -142,7 +142,7 @@ func TestRelayedQueryReturnsToLeader(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { cut.leader.Store(&server.Leadership{ID: otherID}) })
 		start := time.Now()
 		if got := cut.serve("GET", "/v1/jobs?index=5&wait=5m", ""); got.Code != 200 || time.Since(start) > time.Minute+time.Second {
-			t.Errorf("%d %q after %v", got.Code, got.Body, time.Since(start))
+			t.Errorf("got %d %q after %v, want 200 within 61s", got.Code, got.Body, time.Since(start))
 		}
 	})
 }
@@ -154,7 +154,7 @@ func TestServerRequestsAreNotRelayed(t *testing.T) {
 		got := httptest.NewRecorder()
 		cut.handler.ServeHTTP(got, own)
 		if got.Code != 500 || got.Body.String() != "No cluster leader" || len(hops()) != 0 {
-			t.Errorf("%d %q", got.Code, got.Body)
+			t.Errorf("got %d %q, want 500 \"No cluster leader\" without a relay", got.Code, got.Body)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestRetriedRelayedWriteAppliesOnce(t *testing.T) {
 		}
 		got := cut.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
 		if job := leader.Snapshot().Job("default", "web"); got.Code != 200 || job == nil || job.Version != 0 {
-			t.Errorf("%d %q, %+v", got.Code, got.Body, job)
+			t.Errorf("got %d %q, %+v; want 200 and version 0", got.Code, got.Body, job)
 		}
 	})
 }
@@ -194,7 +194,7 @@ func TestRetriesToBusyLeaderAreLimited(t *testing.T) {
 		r := httptest.NewRequestWithContext(ctx, "PUT", "/v1/jobs", strings.NewReader(`{"Job": `+jobText("web")+`}`))
 		follower.handler.ServeHTTP(got, r)
 		if got.Code != 500 || !strings.Contains(got.Body.String(), "too busy") || time.Since(start) > maxRetryDuration+busy || requested > 4 {
-			t.Errorf("%d %q after %v, asked %d times", got.Code, got.Body, time.Since(start), requested)
+			t.Errorf("got %d %q after %v and %d requests, want 500 \"too busy\" in time after at most 4", got.Code, got.Body, time.Since(start), requested)
 		}
 	})
 }

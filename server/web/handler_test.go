@@ -49,11 +49,11 @@ func TestEveryRouteHasHandler(t *testing.T) {
 		}
 		kinds := map[api.Kind]bool{api.Read: e.read != nil, api.Write: e.write != nil, api.OnNode: e.node != nil, api.Local: e.local != nil || e.raw != nil}
 		if want == 1 && !kinds[route.Kind] {
-			t.Errorf("%s %s has a function of another kind than its route", route.Method, route.Path)
+			t.Errorf("%s %s: the handler's kind differs from the route's", route.Method, route.Path)
 		}
 	}
 	if len(endpoints) > len(api.Routes()) {
-		t.Error("some functions have no route in the table")
+		t.Error("some handlers have no route in the table")
 	}
 }
 
@@ -135,7 +135,7 @@ func TestErrorsMatchNomadStatusAndText(t *testing.T) {
 			t.Errorf("%s %.80s: %d %q, want %d %q", c.method, c.path, got.status, got.body, c.status, c.text)
 		}
 		if kind := got.header.Get("Content-Type"); kind != "text/plain; charset=utf-8" {
-			t.Errorf("%s %.80s: an error comes as %s", c.method, c.path, kind)
+			t.Errorf("%s %.80s: error content type = %s, want text/plain", c.method, c.path, kind)
 		}
 	}
 }
@@ -145,15 +145,15 @@ func TestOversizedJobsAreRejected(t *testing.T) {
 	big := `{"ID": "big", "Meta": {"x": "` + strings.Repeat("x", 1<<20) + `"}}`
 	got := w.do("PUT", "/v1/jobs", `{"Job": `+big+`}`)
 	if got.status != 413 || !strings.HasPrefix(got.body, "read job: 1.0 MB exceeds the limit of 1 MB") {
-		t.Errorf("job over 1 MB: %d %q", got.status, got.body)
+		t.Errorf("job over 1 MB: %d %q, want 413 with the limit", got.status, got.body)
 	}
 	got = w.do("PUT", "/v1/jobs", strings.Repeat("x", maxRegistration+1))
 	if got.status != 413 || got.body != "read job: 4.0 MB exceeds the limit of 4 MB" {
-		t.Errorf("body over 4 MB: %d %q", got.status, got.body)
+		t.Errorf("body over 4 MB: %d %q, want 413 with the limit", got.status, got.body)
 	}
 	got = w.do("PUT", "/v1/namespace", strings.Repeat("x", 1<<20+1), func(r *http.Request) { r.ContentLength = -1 })
 	if got.status != 413 || got.body != "read namespace: it exceeds the limit of 1 MB" {
-		t.Errorf("body of unknown length: %d %q", got.status, got.body)
+		t.Errorf("body of unknown length: %d %q, want 413 with the limit", got.status, got.body)
 	}
 }
 
@@ -161,10 +161,10 @@ func TestInvalidJobErrorListsAllProblems(t *testing.T) {
 	w := newTestAPI(t)
 	got := w.do("PUT", "/v1/jobs", `{"Job": {"ID": "a b", "Priority": 1000}}`)
 	if got.status != 400 || !strings.Contains(got.body, "Job ID contains a space") || !strings.Contains(got.body, "Job priority must be between [1, 100]") {
-		t.Errorf("%d %q", got.status, got.body)
+		t.Errorf("got %d %q, want 400 with both problems", got.status, got.body)
 	}
 	if got.header.Get(cluster.HeaderError) != string(cluster.CodeRejected) {
-		t.Errorf("code is %q", got.header.Get(cluster.HeaderError))
+		t.Errorf("code is %q, want %q", got.header.Get(cluster.HeaderError), cluster.CodeRejected)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestGzipAndPrettyResponses(t *testing.T) {
 	plain := w.do("GET", "/v1/allocations", "")
 	zipped := w.do("GET", "/v1/allocations", "", func(r *http.Request) { r.Header.Set("Accept-Encoding", "deflate, gzip;q=0.5") })
 	if zipped.header.Get("Content-Encoding") != "gzip" {
-		t.Fatal("not compressed")
+		t.Fatal("the response is not compressed")
 	}
 	z, err := gzip.NewReader(strings.NewReader(zipped.body))
 	if err != nil {
@@ -218,10 +218,10 @@ func TestGzipAndPrettyResponses(t *testing.T) {
 	}
 	text, err := io.ReadAll(z)
 	if err != nil || string(text) != plain.body {
-		t.Errorf("compressed answer differs: %v", err)
+		t.Errorf("the decompressed response differs: %v", err)
 	}
 	if refused := w.do("GET", "/v1/allocations", "", func(r *http.Request) { r.Header.Set("Accept-Encoding", "gzip;q=0") }); refused.body != plain.body {
-		t.Error("compressed although refused")
+		t.Error("the response is compressed despite gzip;q=0")
 	}
 	var indented bytes.Buffer
 	if err := json.Indent(&indented, []byte(plain.body), "", "    "); err != nil {
@@ -241,13 +241,13 @@ func TestReadsSetQueryMetaHeaders(t *testing.T) {
 	got := w.do("GET", "/v1/job/web", "")
 	if got.header.Get(api.HeaderIndex) != formatIndex(w.Snapshot().KeyIndex(state.JobKey("default", "web"))) ||
 		got.header.Get(api.HeaderKnownLeader) != "true" || got.header.Get(api.HeaderLastContact) != "0" || got.header.Get("Content-Type") != "application/json" {
-		t.Errorf("headers are %v", got.header)
+		t.Errorf("headers are %v, want the job's index, a known leader, last contact 0 and JSON", got.header)
 	}
 	if got := w.do("GET", "/v1/status/leader", ""); got.header.Get(api.HeaderIndex) != "" || got.body != `"127.0.0.1:4647"` {
-		t.Errorf("leader is %s with headers %v", got.body, got.header)
+		t.Errorf("leader is %s with headers %v, want 127.0.0.1:4647 and no index", got.body, got.header)
 	}
 	if got := newTestAPI(t).do("GET", "/v1/evaluations", ""); got.header.Get(api.HeaderIndex) != "1" || got.body != "[]" {
-		t.Errorf("an empty list is %s with index %s", got.body, got.header.Get(api.HeaderIndex))
+		t.Errorf("an empty list is %s with index %s, want [] with index 1", got.body, got.header.Get(api.HeaderIndex))
 	}
 }
 
@@ -277,7 +277,7 @@ func TestBlockingQueryWakesOnChange(t *testing.T) {
 	}
 	got := <-done
 	if got.err != nil || !got.job.Stop || got.meta.Index <= meta.Index {
-		t.Errorf("woken with %+v at %d, %v", got.job, got.meta.Index, got.err)
+		t.Errorf("woken with %+v at %d, %v; want a stopped job at a newer index", got.job, got.meta.Index, got.err)
 	}
 }
 
@@ -296,7 +296,7 @@ func (a *testAPI) awaitBlockedReads(n float64) {
 			}
 		}
 	}
-	a.t.Fatalf("never saw %v blocked reads", n)
+	a.t.Fatalf("timed out waiting for %v blocked reads", n)
 }
 
 func TestBlockingQueryOnMissingObject(t *testing.T) {
@@ -312,7 +312,7 @@ func TestBlockingQueryOnMissingObject(t *testing.T) {
 	w.awaitBlockedReads(1)
 	w.register("late")
 	if job := <-done; job == nil || job.ID != "late" {
-		t.Errorf("woken with %v", job)
+		t.Errorf("woken with %v, want the job \"late\"", job)
 	}
 }
 
@@ -325,7 +325,7 @@ func TestBlockingQueryTimesOut(t *testing.T) {
 	}
 	jobs, after, err := w.client.Jobs(context.Background(), api.Query{Index: meta.Index, Wait: time.Millisecond})
 	if err != nil || len(jobs) != 1 || after.Index != meta.Index {
-		t.Errorf("%d jobs at %d, %v", len(jobs), after.Index, err)
+		t.Errorf("got %d jobs at %d, %v; want 1 job at %d", len(jobs), after.Index, err, meta.Index)
 	}
 	if jobs, _, err = w.client.Jobs(context.Background(), api.Query{Index: meta.Index - 1, Wait: time.Minute}); err != nil || len(jobs) != 1 {
 		t.Errorf("an old index blocked: %v", err)
@@ -351,7 +351,7 @@ func TestBlockingQueryEndsOnShutdown(t *testing.T) {
 	w.awaitBlockedReads(1)
 	stop()
 	if err := <-done; cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("ended with %v", err)
+		t.Errorf("error = %v, want CodeUnavailable", err)
 	}
 	server.Close()
 }
@@ -382,12 +382,12 @@ func TestListPagination(t *testing.T) {
 			paged, next, pages = append(paged, page...), got.header.Get(api.HeaderNextToken), pages+1
 		}
 		if pages != 3 || len(paged) != 5 {
-			t.Errorf("%s: %d pages with %d objects", path, pages, len(paged))
+			t.Errorf("%s: %d pages with %d objects, want 3 with 5", path, pages, len(paged))
 			continue
 		}
 		for i := range full {
 			if paged[i]["ID"] != full[i]["ID"] {
-				t.Errorf("%s: object %d is %v in pages and %v in the whole", path, i, paged[i]["ID"], full[i]["ID"])
+				t.Errorf("%s: object %d is %v when paged and %v in the full list", path, i, paged[i]["ID"], full[i]["ID"])
 			}
 		}
 	}
@@ -423,7 +423,7 @@ func TestFiltersUseStoredObject(t *testing.T) {
 		}
 	}
 	if _, _, err := w.client.Jobs(context.Background(), api.Query{Filter: `Priority == "x"`}); cluster.CodeOf(err) != cluster.CodeInvalid {
-		t.Errorf("a mismatch of types is %v", err)
+		t.Errorf("type mismatch: %v, want CodeInvalid", err)
 	}
 }
 
@@ -442,7 +442,7 @@ func TestFollowerForwardsToLeader(t *testing.T) {
 		t.Errorf("a consistent read was not forwarded: %d %q", got.status, got.body)
 	}
 	if _, _, err := follower.client.Job(context.Background(), "web", api.Query{Stale: true}); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("a stale read is answered with %v", err)
+		t.Errorf("stale read: %v, want CodeNotFound", err)
 	}
 	again, got := httptest.NewRequest("GET", "/v1/jobs", nil), httptest.NewRecorder()
 	again.TLS = newTestCA(t).connState(nodeID, pki.RoleServer)
@@ -453,7 +453,7 @@ func TestFollowerForwardsToLeader(t *testing.T) {
 	follower.leader.Store(&server.Leadership{})
 	for _, method := range []string{"GET", "PUT"} {
 		if got := follower.do(method, "/v1/jobs", `{}`); got.status != 500 || got.body != "No cluster leader" || got.header.Get(cluster.HeaderError) != "unavailable" {
-			t.Errorf("without a leader %s is answered with %d %q", method, got.status, got.body)
+			t.Errorf("%s without a leader = %d %q, want 500 \"No cluster leader\"", method, got.status, got.body)
 		}
 	}
 }
@@ -467,14 +467,14 @@ func TestLaggingServerForwardsNodeRequestsToLeader(t *testing.T) {
 	follower.leader.Store(&server.Leadership{ID: otherID, Address: "127.0.0.1:1"})
 	logs := "/v1/client/fs/logs/" + alloc.ID.String()
 	if got := follower.do("GET", logs, ""); got.status != 200 || got.body != "lines" {
-		t.Errorf("asked for logs, it answers %d %q", got.status, got.body)
+		t.Errorf("logs = %d %q, want 200 \"lines\"", got.status, got.body)
 	}
 	if got := follower.do("GET", "/v1/client/fs/logs/"+otherID.String(), ""); got.status != 404 || !strings.HasPrefix(got.body, "Unknown allocation") {
-		t.Errorf("asked for logs that nobody knows, it answers %d %q", got.status, got.body)
+		t.Errorf("logs of an unknown allocation = %d %q, want 404", got.status, got.body)
 	}
 	follower.leader.Store(&server.Leadership{})
 	if got := follower.do("GET", logs, ""); got.status != 500 || got.body != "No cluster leader" {
-		t.Errorf("without a leader it answers %d %q", got.status, got.body)
+		t.Errorf("logs without a leader = %d %q, want 500 \"No cluster leader\"", got.status, got.body)
 	}
 }
 
@@ -499,7 +499,7 @@ func TestNodeServesAllocUnknownToLocalServer(t *testing.T) {
 		{"GET", "/v1/client/stats", ""},
 	} {
 		if got := leader.do(c.method, c.path, ""); got.status != 200 || got.body != c.method+" "+cmp.Or(c.want, c.path) {
-			t.Errorf("%s %s: %d %q", c.method, c.path, got.status, got.body)
+			t.Errorf("%s %s: %d %q, want 200 from the node", c.method, c.path, got.status, got.body)
 		}
 	}
 	behind.leader.Store(&server.Leadership{})
@@ -510,7 +510,7 @@ func TestNodeServesAllocUnknownToLocalServer(t *testing.T) {
 		forged.Header.Set(headerUser, "1")
 		got := httptest.NewRecorder()
 		if behind.handler.ServeHTTP(got, forged); got.Code == 200 {
-			t.Errorf("%s says which node answers: %q", name, got.Body)
+			t.Errorf("%s was allowed to choose the target node: %q", name, got.Body)
 		}
 	}
 }
@@ -537,7 +537,7 @@ func TestBlockingQueryFollowsLeaderChange(t *testing.T) {
 		start, got := time.Now(), httptest.NewRecorder()
 		follower.handler.ServeHTTP(got, httptest.NewRequest("GET", "/v1/jobs?index=5&wait=10m", nil))
 		if took := time.Since(start); got.Body.String() != "answer" || <-requested != old || <-requested != next || took > 10*time.Minute+3*time.Second {
-			t.Errorf("%d %q after %v", got.Code, got.Body, took)
+			t.Errorf("got %d %q after %v, want a timely response from the new leader", got.Code, got.Body, took)
 		}
 	})
 }
@@ -558,7 +558,7 @@ func TestBlockingQueryIsForwardedAfterLostLeadership(t *testing.T) {
 		start, got := time.Now(), httptest.NewRecorder()
 		w.handler.ServeHTTP(got, httptest.NewRequest("GET", "/v1/jobs?index=5&wait=10m", nil))
 		if took := time.Since(start); got.Body.String() != "answer" || took > time.Minute+time.Second {
-			t.Errorf("%d %q after %v", got.Code, got.Body, took)
+			t.Errorf("got %d %q after %v, want the leader's response within 61s", got.Code, got.Body, took)
 		}
 	})
 }
@@ -587,7 +587,7 @@ func TestRequestsWaitForLeader(t *testing.T) {
 			w.handler.ServeHTTP(got, request)
 			waited := time.Since(start)
 			if got.Code != c.status || waited < c.after || waited > c.after+leaderTimeout {
-				t.Errorf("leader after %v, forwarded %v: %d %q after %v", c.after, c.forwarded, got.Code, got.Body, waited)
+				t.Errorf("leader after %v, forwarded %v: %d %q after %v; want %d within the leader timeout", c.after, c.forwarded, got.Code, got.Body, waited, c.status)
 			}
 		})
 	}
@@ -628,10 +628,10 @@ func TestNodeActionsAreRetriedWithSameID(t *testing.T) {
 			}
 			got := w.serve(c.method, c.path, `{"AllTasks":true}`)
 			if got.Code != c.status || got.Header().Get(cluster.HeaderError) != string(c.code) || c.repeated != (len(names) > 1) {
-				t.Errorf("%s %s, %v, then %v: %d %q %q, asked %d times", c.method, c.path, c.first, c.then, got.Code, got.Header().Get(cluster.HeaderError), got.Body, len(names))
+				t.Errorf("%s %s, %v, then %v: %d %q %q after %d requests; want %d %q, retried = %v", c.method, c.path, c.first, c.then, got.Code, got.Header().Get(cluster.HeaderError), got.Body, len(names), c.status, c.code, c.repeated)
 			}
 			if len(slices.Compact(names)) != 1 || len(slices.Compact(bodies)) != 1 || c.method != "GET" && names[0] == "" {
-				t.Errorf("%s %s: asked as %q with %q", c.method, c.path, names, bodies)
+				t.Errorf("%s %s: request IDs %q, bodies %q; want the same on every attempt", c.method, c.path, names, bodies)
 			}
 		}
 	})
@@ -641,7 +641,7 @@ func TestNodeResponsesAreStreamed(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	if got := w.do("GET", "/v1/client/fs/logs/"+alloc.ID.String(), ""); got.status != 404 || !strings.HasPrefix(got.body, "No path to node "+nodeID.String()) {
-		t.Errorf("without a path: %d %q", got.status, got.body)
+		t.Errorf("without a path: %d %q, want 404 \"No path to node\"", got.status, got.body)
 	}
 	sent := make(chan struct{})
 	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -656,20 +656,20 @@ func TestNodeResponsesAreStreamed(t *testing.T) {
 	}
 	defer frames.Close()
 	if first, err := frames.Next(); err != nil || string(first.Data) != "abc" {
-		t.Fatalf("%+v, %v", first, err)
+		t.Fatalf("got %+v, %v; want \"abc\"", first, err)
 	}
 	close(sent)
 	second, err := frames.Next()
 	want := "/v1/client/fs/logs/" + alloc.ID.String() + "?follow=true&offset=0&origin=start&task=main&type=stdout"
 	if err != nil || string(second.Data) != "def" || second.File != want {
-		t.Errorf("%+v, %v", second, err)
+		t.Errorf("got %+v, %v; want \"def\" from %s", second, err, want)
 	}
 	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { io.WriteString(rw, r.URL.Path) })
 	if got := w.do("GET", "/v1/allocation/"+alloc.ID.String()+"/checks", ""); got.body != "/v1/client/allocation/"+alloc.ID.String()+"/checks" {
-		t.Errorf("checks are asked for at %q", got.body)
+		t.Errorf("checks were requested at %q, want the client route", got.body)
 	}
 	if got := w.do("GET", "/v1/client/stats", ""); got.body != "/v1/client/stats" {
-		t.Errorf("stats of the only node: %d %q", got.status, got.body)
+		t.Errorf("stats of the only node: %d %q, want the node's response", got.status, got.body)
 	}
 	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { io.Copy(rw, r.Body) })
 	for id, want := range map[string]string{nodeID.String(): nodeID.String(), otherID.String(): "Unknown node", "x": "Unknown node"} {
@@ -686,7 +686,7 @@ func TestPanicIsLoggedAndReturns500(t *testing.T) {
 	recorder := httptest.NewRecorder()
 	h.ServeHTTP(recorder, httptest.NewRequest("GET", "/v1/agent/self", nil))
 	if recorder.Code != 500 || !strings.Contains(recorder.Body.String(), "bug") || !strings.Contains(log.String(), "stack=") {
-		t.Errorf("%d %q, log %q", recorder.Code, recorder.Body, log.String())
+		t.Errorf("got %d %q, log %q; want 500 and a logged stack", recorder.Code, recorder.Body, log.String())
 	}
 }
 
@@ -704,7 +704,7 @@ func TestPanicAbortsPartialResponse(t *testing.T) {
 	}
 	defer body.Close()
 	if text, err := io.ReadAll(body); err == nil || string(text) != "half" {
-		t.Errorf("read %q, %v", text, err)
+		t.Errorf("read %q, %v; want \"half\" and an error", text, err)
 	}
 }
 
@@ -720,12 +720,12 @@ func TestStatusRoutes(t *testing.T) {
 	} {
 		got := w.do("GET", path, "")
 		if got.status != 200 || want != "" && got.body != want {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("%s: %d %s, want 200 %s", path, got.status, got.body, want)
 		}
 	}
 	for _, path := range []string{"/v1/system/gc", "/v1/system/reconcile/summaries"} {
 		if got := w.do("PUT", path, ""); got.status != 200 || got.body != "null" {
-			t.Errorf("%s: %d %q", path, got.status, got.body)
+			t.Errorf("%s: %d %q, want 200 null", path, got.status, got.body)
 		}
 	}
 	metrics := "\n" + w.do("GET", "/v1/metrics?format=prometheus", "").body
@@ -735,14 +735,14 @@ func TestStatusRoutes(t *testing.T) {
 		}
 	}
 	if got := w.do("GET", "/", ""); got.status != 307 || got.header.Get("Location") != "/ui/" {
-		t.Errorf("/ is answered with %d to %q", got.status, got.header.Get("Location"))
+		t.Errorf("GET / = %d to %q, want 307 to /ui/", got.status, got.header.Get("Location"))
 	}
 	self, err := w.client.AgentSelf(context.Background())
 	if err != nil || self.Stats["nomad"]["leader"] != "true" {
-		t.Errorf("self is %+v, %v", self, err)
+		t.Errorf("self is %+v, %v; want the leader", self, err)
 	}
 	members, err := w.client.Members(context.Background())
 	if err != nil || members.ServerName != "one" {
-		t.Errorf("members are %+v, %v", members, err)
+		t.Errorf("members are %+v, %v; want server name \"one\"", members, err)
 	}
 }

@@ -63,7 +63,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(start); took > 30*time.Second {
-			t.Errorf("half a header kept a connection for %s", took)
+			t.Errorf("a partial header held the connection for %s, want at most 30s", took)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
@@ -76,10 +76,10 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 		}
 		text, _ := io.ReadAll(resp.Body)
 		if resp.StatusCode != 400 || !strings.HasPrefix(string(text), "read request: ") {
-			t.Errorf("%d %s", resp.StatusCode, text)
+			t.Errorf("got %d %s, want 400 \"read request\"", resp.StatusCode, text)
 		}
 		if took := time.Since(start); took != bodyReadTimeout {
-			t.Errorf("half a body was waited for %s", took)
+			t.Errorf("a partial body timed out after %s, want %s", took, bodyReadTimeout)
 		}
 	})
 	for _, path := range []string{"/v1/jobs", "/v1/nothing", "/v1/vars", "/"} {
@@ -91,7 +91,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 				t.Fatal(err)
 			}
 			if took := time.Since(start); took > 2*bodyReadTimeout {
-				t.Errorf("%s: half a body kept a connection for %s", path, took)
+				t.Errorf("%s: a partial body held the connection for %s, want at most %s", path, took, 2*bodyReadTimeout)
 			}
 		})
 	}
@@ -100,7 +100,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 		io.WriteString(conn, "GET /v1/metrics HTTP/1.1\r\nHost: x\r\n\r\n")
 		time.Sleep(2 * writeTimeout)
 		if text, _ := io.ReadAll(conn); strings.Contains(string(text), "Samples") {
-			t.Error("an answer nobody took was kept for ever")
+			t.Error("an unread response did not time out")
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestVolumeTransfersMayPause(t *testing.T) {
 			<-time.After(10 * writeTimeout)
 			go io.WriteString(conn, sent[1])
 			if text, _ := io.ReadAll(conn); !strings.Contains(string(text), "complete") {
-				t.Errorf("%s: %q", method, text)
+				t.Errorf("%s: %q, want \"complete\"", method, text)
 			}
 		})
 	}

@@ -278,7 +278,7 @@ func (a *testAPI) placeAlloc(jobID string, evalID cluster.ID) *cluster.Allocatio
 		Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: "app", DeploymentID: deployment.ID,
 			Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000 + int32(a.index), To: 8080}}}}}})
 	if !result.Plan.IsComplete() {
-		a.t.Fatalf("plan carried out in part: %+v", result.Plan)
+		a.t.Fatalf("the plan was only partly committed: %+v", result.Plan)
 	}
 	for alloc := range a.Snapshot().AllocsByEval(evalID) {
 		a.reportRunning(alloc, 1)

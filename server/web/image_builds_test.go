@@ -42,7 +42,7 @@ func (a *testAPI) placeBuild() (build *api.ImageBuild, query string) {
 	a.apply(&state.CommitPlan{At: 5, Seed: eval.ID, Plan: cluster.Plan{Eval: eval, Namespace: "default", JobID: job.ID, CreateIndex: job.CreateIndex,
 		SnapshotIndex: sn.Index(), Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: buildjob.TaskName}}}})
 	if build, _, err = a.client.ImageBuild(a.t.Context(), builtImage, job.ID, api.Query{}); err != nil || build.NodeName != "one" || build.Ended != "" {
-		a.t.Fatalf("the placed build is %+v: %v", build, err)
+		a.t.Fatalf("the placed build is %+v: %v, want it active on node one", build, err)
 	}
 	return build, "?job=" + job.ID + "&alloc=" + build.AllocID.String()
 }
@@ -75,7 +75,7 @@ func TestImageBuildAdmission(t *testing.T) {
 				t.Errorf("got the error %v (CannotBuild %v), want %q", err, api.CannotBuild(err), tc.want)
 			}
 			if jobs := w.mustDo("GET", "/v1/jobs?namespace=team", ""); (jobs == "[]") != (err != nil) {
-				t.Errorf("the jobs are %s", jobs)
+				t.Errorf("the jobs are %s, want a job only if the build was admitted", jobs)
 			}
 		})
 	}
@@ -100,7 +100,7 @@ func TestImageBuildNeedsTheRightToPush(t *testing.T) {
 		}
 		for token, want := range map[string]int{"": 403, "reader": 403, "neighbour": 403, "other-job": 403, "own-job": 200} {
 			if got := w.doAs(bob, token, route.Method, path, body); got.Code != want {
-				t.Errorf("%s %s with token %q: %d %s", route.Method, path, token, got.Code, got.Body)
+				t.Errorf("%s %s with token %q: %d %s, want %d", route.Method, path, token, got.Code, got.Body, want)
 			}
 		}
 	}
@@ -122,10 +122,10 @@ func TestImageBuildRoutesIgnoreOtherJobs(t *testing.T) {
 		{"ordinary job with the ID of a build", builtImage, "?job=shop/build-00000000&alloc=" + build.AllocID.String(), 404},
 	} {
 		if got := w.do("GET", api.ImageBuildAttach.URL(tc.image)+tc.query, ""); got.status != tc.attach {
-			t.Errorf("%s: attach: %d %s", tc.name, got.status, got.body)
+			t.Errorf("%s: attach: %d %s, want %d", tc.name, got.status, got.body, tc.attach)
 		}
 		if got := w.do("GET", api.ImageBuildRead.URL(tc.image)+tc.query, ""); got.status != 400 && !strings.Contains(got.body, buildJobGone) {
-			t.Errorf("%s: read: %d %s", tc.name, got.status, got.body)
+			t.Errorf("%s: read: %d %s, want 400 or %q", tc.name, got.status, got.body, buildJobGone)
 		}
 		w.do("DELETE", api.ImageBuildDelete.URL(tc.image)+tc.query, "")
 		if sn := w.Snapshot(); sn.Job("default", build.JobID) == nil || sn.Job("default", "shop/build-00000000") == nil {
@@ -142,7 +142,7 @@ func TestImageBuildAttachChecksCurrentRules(t *testing.T) {
 	w.mustDo("GET", attach, "")
 	w.mustDo("PUT", "/v1/namespace/default", `{"Capabilities": {"DisabledTaskDrivers": ["docker"]}}`)
 	if got := w.do("GET", attach, ""); got.status == 200 || !strings.Contains(got.body, "does not allow builds") {
-		t.Errorf("attach after a driver ban: %d %s", got.status, got.body)
+		t.Errorf("attach after a driver ban: %d %s, want \"does not allow builds\"", got.status, got.body)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestImageBuildRequestsCanBeRetried(t *testing.T) {
 	for i := range builds {
 		got := w.do("PUT", api.ImageBuildCreate.URL(builtImage), "{}", func(r *http.Request) { r.Header.Set(api.HeaderRequestID, nodeID.String()) })
 		if err := json.Unmarshal([]byte(got.body), &builds[i]); err != nil || builds[i].JobID != builds[0].JobID || builds[i].Architecture != "amd64" {
-			t.Fatalf("attempt %d: %d %s", i+1, got.status, got.body)
+			t.Fatalf("attempt %d: %d %s, want the same amd64 build", i+1, got.status, got.body)
 		}
 	}
 	for range 2 {
@@ -161,6 +161,6 @@ func TestImageBuildRequestsCanBeRetried(t *testing.T) {
 		}
 	}
 	if jobs := w.mustDo("GET", "/v1/jobs", ""); jobs != "[]" {
-		t.Errorf("the jobs are %s", jobs)
+		t.Errorf("the jobs are %s, want none", jobs)
 	}
 }

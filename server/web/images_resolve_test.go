@@ -22,7 +22,7 @@ func TestPushedImageIsResolvedByItsHolder(t *testing.T) {
 	}
 	w.node = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(`{"Pushed":true}`)) })
 	if found, err := w.client.ResolveImage(ctx, unknown, "default", "app:1"); err != nil || !found.Pushed {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("got %+v, %v; want a pushed image", found, err)
 	}
 	if _, err := w.client.ResolveImage(ctx, unknown, "default", "app:2"); cluster.CodeOf(err) != cluster.CodeRejected {
 		t.Errorf("an unknown node must not look like a missing image: %v", err)
@@ -31,6 +31,6 @@ func TestPushedImageIsResolvedByItsHolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.client.ResolveImage(ctx, nodeID, "default", "app:1"); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("without a live holder: %v", err)
+		t.Errorf("without a live holder: %v, want CodeUnavailable", err)
 	}
 }

@@ -22,7 +22,7 @@ type fakeImageNode struct {
 func (k *fakeImageNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var requested cluster.PushedImage
 	if caller := callerOf(r); r.URL.Path != api.NodeImageParts.Path || !caller.Server || json.NewDecoder(r.Body).Decode(&requested) != nil {
-		k.t.Errorf("%s %s by %+v", r.Method, r.URL, caller)
+		k.t.Errorf("unexpected request %s %s by %+v", r.Method, r.URL, caller)
 	}
 	have := []int64{}
 	for i, p := range requested.Parts {
@@ -51,7 +51,7 @@ func TestImagePush(t *testing.T) {
 		return w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: image})
 	}
 	if _, err := push(testImage("docker.io/library/app:1", 1)); err == nil || !strings.Contains(err.Error(), "no node can store it") {
-		t.Errorf("without a node: %v", err)
+		t.Errorf("without a node: %v, want \"no node can store it\"", err)
 	}
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeImages] = "1"
@@ -59,35 +59,35 @@ func TestImagePush(t *testing.T) {
 		t.Fatal(err)
 	}
 	if response, err := push(testImage("docker.io/library/app:1", 1)); err != nil || response.Image != nil || response.NodeID != nodeID || fmt.Sprint(response.Have) != "[100 10]" {
-		t.Fatalf("%+v, %v", response, err)
+		t.Fatalf("got %+v, %v; want an upload to the node, which has [100 10]", response, err)
 	}
 	full = true
 	response, err := push(testImage("docker.io/library/app:1", 1))
 	if err != nil || response.Image == nil || len(response.Image.Holders) != 1 || response.Image.Holders[0] != (cluster.ImageHolder{NodeID: nodeID, Whole: true}) {
-		t.Fatalf("%+v, %v", response, err)
+		t.Fatalf("got %+v, %v; want an image with 1 complete holder", response, err)
 	}
 	full = false
 	if response, err := push(testImage("docker.io/library/app:latest", 1)); err != nil || response.Image == nil {
-		t.Errorf("another name for the same: %+v, %v", response, err)
+		t.Errorf("same image under another name: %+v, %v; want it registered", response, err)
 	}
 	warnings := testImage("docker.io/library/odd:1", 1)
 	warnings.Parts[1].Digest = digestNumber(8)
 	if response, err := push(warnings); err != nil || response.Image != nil {
-		t.Errorf("the same configuration with a layer that nobody has: %+v, %v", response, err)
+		t.Errorf("same config with a missing layer: %+v, %v; want an upload", response, err)
 	}
 	if response, err := push(testImage("docker.io/library/app:1", 2)); err != nil || response.Image != nil {
-		t.Errorf("another image under the tag: %+v, %v", response, err)
+		t.Errorf("another image under the tag: %+v, %v; want an upload", response, err)
 	}
 	if list, _, err := w.client.Images(ctx, api.Query{}); err != nil || len(list) != 2 || list[0].ID != digestNumber(1) {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("got %+v, %v; want 2 images, the first with digest 1", list, err)
 	}
 	for _, wrong := range []cluster.PushedImage{testImage("app:1", 1), testImage("docker.io/library/APP:1", 1), {Name: "docker.io/library/app:1"}} {
 		if _, err := push(wrong); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("%+v: %v", wrong, err)
+			t.Errorf("%+v: %v, want CodeInvalid", wrong, err)
 		}
 	}
 	if _, err := w.client.PushImage(ctx, "*", api.ImagePushRequest{Image: testImage("docker.io/library/app:1", 1)}); err == nil {
-		t.Error("pushed for all namespaces")
+		t.Error("a push to the wildcard namespace succeeded")
 	}
 	if err := w.client.DeleteImage(ctx, "default", "docker.io/library/app:1", false); err != nil {
 		t.Error(err)
@@ -118,7 +118,7 @@ func TestImagePushPrefersNodeWithBaseLayer(t *testing.T) {
 		receivers[response.NodeName] = true
 	}
 	if len(receivers) != 1 {
-		t.Errorf("the shared layer was sent to %v", receivers)
+		t.Errorf("the shared layer was sent to %v, want 1 node", receivers)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestImagePushListsJobsOnOldImage(t *testing.T) {
 	}{{1, "app:1", "[web]"}, {1, "app:1", "[]"}, {2, "app:1", "[web]"}, {3, "app:2", "[]"}} {
 		response, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: testImage("docker.io/library/"+c.name, c.id)})
 		if err != nil || response.Image == nil || fmt.Sprint(response.Older) != c.want {
-			t.Errorf("image %d as %s: %+v, %v", c.id, c.name, response, err)
+			t.Errorf("image %d as %s: %+v, %v; want older jobs %s", c.id, c.name, response, err, c.want)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func TestFinishedBatchJobDoesNotBlockImageDelete(t *testing.T) {
 	alloc := w.placeAlloc("sum", response.EvalID)
 	remove := func() error { return w.client.DeleteImage(ctx, "default", "docker.io/library/app:1", false) }
 	if err := remove(); err == nil || !strings.Contains(err.Error(), `job "sum" uses it`) {
-		t.Errorf("while it runs: %v", err)
+		t.Errorf("delete while the job runs: %v, want an error that names the job", err)
 	}
 	w.apply(&state.ReportAllocs{At: 9, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete}}})
 	if err := remove(); err != nil {
@@ -201,7 +201,7 @@ func TestNodeAccessToPushedImages(t *testing.T) {
 	w.apply(&state.SwapMeta{At: 1, Swaps: []state.MetaSwap{swap}})
 	sn := w.Snapshot()
 	if !canReadImages(sn, nodeID, "default") || canReadImages(sn, otherID, "default") || canReadImages(sn, nodeID, "shop") {
-		t.Error("before anything runs those may have it that keep it, and nobody else")
+		t.Error("without allocations, want only the holder to have access, in the image's namespace only")
 	}
 	for _, c := range []struct {
 		node      cluster.ID
@@ -209,7 +209,7 @@ func TestNodeAccessToPushedImages(t *testing.T) {
 		want      int
 	}{{nodeID, "default", 1}, {nodeID, "shop", 0}, {nodeID, "*", 0}, {otherID, "default", 0}} {
 		if names, err := w.asNode(c.node).ImagesLike(t.Context(), c.node, c.namespace, "docker.io/library/app:2"); err != nil || len(names) != c.want {
-			t.Errorf("%+v: %q, %v", c, names, err)
+			t.Errorf("%+v: %q, %v; want %d names", c, names, err, c.want)
 		}
 	}
 }
@@ -228,14 +228,14 @@ func TestImagesRequireNamespaceCapabilities(t *testing.T) {
 	} {
 		got := w.doAs(HostIdentity{Standing: Remote}, c.token, c.method, api.ImagePush.URL("docker.io/library/app:1")+"?namespace="+c.namespace, string(text))
 		if got.Code != c.want {
-			t.Errorf("%+v: %d %s", c, got.Code, got.Body)
+			t.Errorf("%+v: %d %s, want %d", c, got.Code, got.Body, c.want)
 		}
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, "web", "DELETE", api.ImagePush.URL("registry.example:5000/team/web:1")+"?namespace=shop", ""); got.Code != 404 {
-		t.Errorf("an image called like the job: %d %s", got.Code, got.Body)
+		t.Errorf("image named like the job: %d %s, want 404", got.Code, got.Body)
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, "looks", "GET", "/v1/images?namespace=shop", ""); got.Code != 200 || strings.TrimSpace(got.Body.String()) != "[]" {
-		t.Errorf("%d %s", got.Code, got.Body)
+		t.Errorf("got %d %s, want 200 []", got.Code, got.Body)
 	}
 }
 
@@ -258,7 +258,7 @@ func TestImageContentAndAvailability(t *testing.T) {
 	}
 	body.Close()
 	if _, err := w.client.ReadImagePart(ctx, pushed.Image, nodeID, cluster.ImagePart{Digest: digestNumber(9)}); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("a part of another image: %v", err)
+		t.Errorf("a part of another image: %v, want CodeNotFound", err)
 	}
 	for _, status := range []string{cluster.NodeStatusDown, cluster.NodeStatusReady} {
 		if _, err := w.Apply(ctx, &state.NodeStatus{At: 1, ID: nodeID, Status: status}); err != nil {
@@ -266,7 +266,7 @@ func TestImageContentAndAvailability(t *testing.T) {
 		}
 		list, _, err := w.client.ImageList(ctx, api.Query{})
 		if err != nil || len(list) != 1 || list[0].Available() != (status == cluster.NodeStatusReady) {
-			t.Errorf("with its node %s: %+v, %v", status, list, err)
+			t.Errorf("with its node %s: %+v, %v; want 1 image, available only on a ready node", status, list, err)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func TestUnstartableTasksAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := w.do("PUT", "/v1/jobs", with(`"wrong": 1`)); got.status != 200 || !strings.Contains(got.body, "it is wrong, unless node two, which runs version 0.0.2, supports it") {
-		t.Errorf("beside a newer node: %d %s", got.status, got.body)
+		t.Errorf("with a newer node: %d %s, want 200 and a warning", got.status, got.body)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestUnrunnableOptionsWarn(t *testing.T) {
 		for _, path := range []string{"/v1/job/web/plan", "/v1/jobs"} {
 			got := w.do("PUT", path, job)
 			if got.status != 200 || strings.Contains(strings.ReplaceAll(got.body, `\u003e`, ">"), warning) == hasEngine {
-				t.Errorf("%s, with an engine %v: %d %s", path, hasEngine, got.status, got.body)
+				t.Errorf("%s, with an engine %v: %d %s; want 200 and a warning only without an engine", path, hasEngine, got.status, got.body)
 			}
 		}
 	}
@@ -128,12 +128,12 @@ func TestNewFeaturesRequireUpgradedServers(t *testing.T) {
 		w.handler = NewHandler(c)
 		want := `register job "new": its tasks use ` + named + `, which all servers must support: server b runs version 0.1.0`
 		if got := w.doAs(root, "", "PUT", "/v1/jobs", job); got.Code == 200 || !strings.HasPrefix(got.Body.String(), want) {
-			t.Errorf("%s: %d %s", named, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want the error %q", named, got.Code, got.Body, want)
 		}
 		c.Core = newest
 		w.handler = NewHandler(c)
 		if got := w.doAs(root, "", "PUT", "/v1/jobs", job); got.Code != 200 {
-			t.Errorf("%s, later: %d %s", named, got.Code, got.Body)
+			t.Errorf("%s, after the upgrade: %d %s, want 200", named, got.Code, got.Body)
 		}
 	}
 }
@@ -151,10 +151,10 @@ func TestUpdateSettingsWithOlderServer(t *testing.T) {
 	}
 	for id, warned := range map[string]bool{"web": true, "new": false} {
 		if got := w.doAs(root, "", "PUT", "/v1/validate/job", with(id, `"Canary": 1`)); got.Code != 200 || strings.Contains(got.Body.String(), "canaries are disabled") != warned {
-			t.Errorf("%s: %d %s", id, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want 200, warning = %v", id, got.Code, got.Body, warned)
 		}
 	}
 	if got := w.doAs(root, "", "PUT", "/v1/jobs", with("web", `"HealthCheck": "manual"`)); got.Code == 200 || !strings.Contains(got.Body.String(), `use health_check = "manual"`) {
-		t.Errorf("%d %s", got.Code, got.Body)
+		t.Errorf("got %d %s, want an error about manual health checks", got.Code, got.Body)
 	}
 }

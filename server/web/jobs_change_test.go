@@ -21,7 +21,7 @@ func (a *testAPI) registerVersions(id string, n int) *cluster.Job {
 		body := fmt.Sprintf(`{"Job": %s, "Submission": {"Source": "source %d", "Format": "hcl2", "VariableFlags": {"a": "%d"}, "Variables": "b = 1"}}`,
 			strings.Replace(jobText(id), `"team": `, fmt.Sprintf(`"release": "%d", "team": `, i), 1), i, i)
 		if got := a.do("PUT", "/v1/jobs", body); got.status != 200 {
-			a.t.Fatalf("register: %d %s", got.status, got.body)
+			a.t.Fatalf("register: %d %s, want 200", got.status, got.body)
 		}
 	}
 	return a.Snapshot().Job("default", id)
@@ -46,20 +46,20 @@ func TestRevertRegistersOldVersion(t *testing.T) {
 		Stable: new(true), Tag: &cluster.JobVersionTag{Name: "first"}})
 	got := w.do("PUT", "/v1/job/web/revert", `{"JobID": "web", "JobVersion": 0, "EnforcePriorVersion": 2}`)
 	if got.status != 200 {
-		t.Fatalf("revert: %d %s", got.status, got.body)
+		t.Fatalf("revert: %d %s, want 200", got.status, got.body)
 	}
 	assertFields(t, "revert", got.body, "EvalID EvalCreateIndex JobModifyIndex Warnings Index LastContact KnownLeader NextToken")
 	job := w.Snapshot().Job("default", "web")
 	if job.Version != 3 || job.Meta["release"] != "0" || job.Stable || job.VersionTag != nil {
-		t.Errorf("reverted job: %+v", job)
+		t.Errorf("reverted job: %+v, want version 3 with release 0, not stable or tagged", job)
 	}
 	source, _, err := w.client.JobSubmission(context.Background(), "web", 3, api.Query{})
 	if err != nil || source.Source != "source 0" || source.VariableFlags["a"] != "0" || source.Variables != "b = 1" || source.Version != 3 {
-		t.Errorf("its text: %+v, %v", source, err)
+		t.Errorf("submission = %+v, %v; want version 0's source as version 3", source, err)
 	}
 	var response api.JobRegisterResponse
 	if err := json.Unmarshal([]byte(got.body), &response); err != nil || w.Snapshot().Eval(response.EvalID).TriggeredBy != cluster.TriggerJobRegister {
-		t.Errorf("answer: %+v, %v", response, err)
+		t.Errorf("response = %+v, %v; want a job-register evaluation", response, err)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestVersionDiffs(t *testing.T) {
 		var response api.JobVersions
 		got := w.do("GET", "/v1/job/web/versions?diffs=true&"+c.against, "")
 		if err := json.Unmarshal([]byte(got.body), &response); err != nil || len(response.Versions) != 3 {
-			t.Fatalf("%s: %d %s, %v", c.against, got.status, got.body, err)
+			t.Fatalf("%s: %d %s, %v; want 3 versions", c.against, got.status, got.body, err)
 		}
 		var told []string
 		for _, d := range response.Diffs {
@@ -118,7 +118,7 @@ func TestVersionDiffs(t *testing.T) {
 		}
 	}
 	if got := w.do("GET", "/v1/job/web/versions", ""); !strings.Contains(got.body, `"Diffs":null`) {
-		t.Errorf("unasked: %s", got.body)
+		t.Errorf("without diffs requested: %s, want null Diffs", got.body)
 	}
 	w.expectError("GET", "/v1/job/web/versions?diffs=true&diff_version=9", "", 404, "version \"9\" not found")
 	w.expectError("GET", "/v1/job/web/versions?diffs=true&diff_tag=none", "", 404, "version \"none\" not found")
@@ -131,28 +131,28 @@ func TestVersionTags(t *testing.T) {
 	ctx, q := context.Background(), api.Query{}
 	tag, err := w.client.TagJob(ctx, "team/web", "golden", api.JobTagRequest{Version: 0, Description: "as it was"}, q)
 	if err != nil || tag.Name != "golden" || tag.Description != "as it was" || tag.TaggedTime == 0 || tag.Index == 0 {
-		t.Fatalf("tag: %+v, %v", tag, err)
+		t.Fatalf("tag: %+v, %v; want golden with its description, time and index", tag, err)
 	}
 	if v := w.Snapshot().JobVersion("default", "team/web", 0); v.VersionTag == nil || v.VersionTag.Name != "golden" {
-		t.Errorf("tagged version: %+v", v)
+		t.Errorf("tagged version: %+v, want the tag golden", v)
 	}
 	if _, err := w.client.TagJob(ctx, "team/web", "golden", api.JobTagRequest{Latest: true}, q); cluster.CodeOf(err) != cluster.CodeRejected {
-		t.Errorf("a second version of the name: %v", err)
+		t.Errorf("duplicate tag name: %v, want CodeRejected", err)
 	}
 	if _, err := w.client.TagJob(ctx, "team/web", "now", api.JobTagRequest{Latest: true}, q); err != nil || w.Snapshot().Job("default", "team/web").VersionTag == nil {
 		t.Errorf("tag the newest: %v", err)
 	}
 	if _, err := w.client.TagJob(ctx, "team/web", strings.Repeat("x", maxTag+1), api.JobTagRequest{}, q); cluster.CodeOf(err) != cluster.CodeInvalid {
-		t.Errorf("a name without end: %v", err)
+		t.Errorf("overlong tag name: %v, want CodeInvalid", err)
 	}
 	if err := w.client.UntagJob(ctx, "team/web", "golden", q); err != nil || w.Snapshot().JobVersion("default", "team/web", 0).VersionTag != nil {
 		t.Errorf("unset: %v", err)
 	}
 	if err := w.client.UntagJob(ctx, "team/web", "golden", q); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("unset what is not there: %v", err)
+		t.Errorf("unset a missing tag: %v, want CodeNotFound", err)
 	}
 	if _, err := w.client.TagJob(ctx, "none", "x", api.JobTagRequest{}, q); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("tag a job that is not there: %v", err)
+		t.Errorf("tag a missing job: %v, want CodeNotFound", err)
 	}
 	if err := w.client.MarkStable(ctx, api.JobStableRequest{JobID: "team/web", JobVersion: 0, Stable: true}, q); err != nil || !w.Snapshot().JobVersion("default", "team/web", 0).Stable {
 		t.Errorf("mark stable: %v", err)
@@ -163,21 +163,21 @@ func TestScaleJob(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	if d := w.Snapshot().Deployment(alloc.DeploymentID); !d.Active() { // an active deployment does not block scaling
-		t.Fatalf("the deployment is %+v", d)
+		t.Fatalf("the deployment is %+v, want it active", d)
 	}
 	w.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 2}}})
 
 	response, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Count: new(int64(3)), Message: "busy",
 		Target: map[string]string{"Group": "app", "Job": "web"}, Meta: map[string]any{"by": "hand"}}, api.Query{})
 	if err != nil || w.Snapshot().Eval(response.EvalID).TriggeredBy != cluster.TriggerJobScaling {
-		t.Fatalf("scale: %+v, %v", response, err)
+		t.Fatalf("scale: %+v, %v; want a scaling evaluation", response, err)
 	}
 	if job := w.Snapshot().Job("default", "web"); job.TaskGroups[0].Count != 3 || job.Version != 1 || job.JobModifyIndex != response.JobModifyIndex {
-		t.Errorf("scaled job: %+v", job)
+		t.Errorf("scaled job: %+v, want count 3 at version 1", job)
 	}
 	entry, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Message: "cannot tell", Error: true, Target: map[string]string{"Group": "app"}}, api.Query{})
 	if err != nil || !entry.EvalID.IsZero() || w.Snapshot().Job("default", "web").Version != 1 {
-		t.Errorf("note: %+v, %v", entry, err)
+		t.Errorf("event without a count: %+v, %v; want no evaluation or new version", entry, err)
 	}
 	scaling, meta, err := w.client.JobScaling(context.Background(), "web", api.Query{})
 	if err != nil || meta.Index == 0 {
@@ -186,7 +186,7 @@ func TestScaleJob(t *testing.T) {
 	g := scaling.TaskGroups["app"]
 	if scaling.JobID != "web" || g.Desired != 3 || g.Placed != 1 || g.Running != 1 || g.Healthy != 1 || g.Unhealthy != 0 || len(g.Events) != 2 ||
 		!g.Events[0].Error || g.Events[1].PreviousCount != 2 || *g.Events[1].Count != 3 || *g.Events[1].EvalID != response.EvalID || g.Events[1].Meta["by"] != "hand" {
-		t.Errorf("scaling: %+v", scaling)
+		t.Errorf("scaling: %+v, want an error event and a change from 2 to 3", scaling)
 	}
 	assertFields(t, "scaling", w.do("GET", "/v1/job/web/scale", "").body, "JobID Namespace JobCreateIndex JobModifyIndex JobStopped TaskGroups")
 }
@@ -232,10 +232,10 @@ func TestRetriedJobChangesApplyOnce(t *testing.T) {
 		again := w.do("PUT", "/v1/job/web/"+c.path, c.body, named)
 		var a, b api.JobRegisterResponse
 		if json.Unmarshal([]byte(first.body), &a) != nil || json.Unmarshal([]byte(again.body), &b) != nil || a.EvalID.IsZero() || a.EvalID != b.EvalID {
-			t.Errorf("%s: %s, then %s", c.path, first.body, again.body)
+			t.Errorf("%s: %s, then %s; want the same evaluation", c.path, first.body, again.body)
 		}
 		if got := w.Snapshot().Job("default", "web").Version; got != version {
-			t.Errorf("%s: it was done twice", c.path)
+			t.Errorf("%s: the request was applied twice", c.path)
 		}
 	}
 }
@@ -256,12 +256,12 @@ func TestDifferentRequestsWithSameIDAllApply(t *testing.T) {
 		{"DELETE", "/v1/job/web?purge=true", ``, func() bool { return w.Snapshot().Job("default", "web") == nil }},
 	} {
 		if got := w.do(c.method, c.path, c.body, named); got.status != 200 || !c.done() {
-			t.Errorf("%s %s %s: %d %s, and it was not done", c.method, c.path, c.body, got.status, got.body)
+			t.Errorf("%s %s %s: %d %s, want 200 and the change applied", c.method, c.path, c.body, got.status, got.body)
 		}
 	}
 	before := w.Snapshot().Job("default", "other").Version
 	if got := w.do("POST", "/v1/job/other/scale", `{"Count": 4, "Target": {"Group": "app"}}`, named); got.status != 200 || w.Snapshot().Job("default", "other").Version != before {
-		t.Errorf("the same again: %d %s", got.status, got.body)
+		t.Errorf("repeated request: %d %s, want 200 and no new version", got.status, got.body)
 	}
 }
 
@@ -321,7 +321,7 @@ func TestRetriedRequestsReturnOriginalResult(t *testing.T) {
 		before := w.Snapshot().Index()
 		again := w.do(c.method, c.path, c.body, named)
 		if first.status != 200 || again.status != 200 {
-			t.Errorf("%s: %d %s, then %d %s", name, first.status, first.body, again.status, again.body)
+			t.Errorf("%s: %d %s, then %d %s; want 200 twice", name, first.status, first.body, again.status, again.body)
 			continue
 		}
 		var a, b struct {
@@ -330,10 +330,10 @@ func TestRetriedRequestsReturnOriginalResult(t *testing.T) {
 			Updated                 bool
 		}
 		if json.Unmarshal([]byte(first.body), &a) != nil || json.Unmarshal([]byte(again.body), &b) != nil || a != b {
-			t.Errorf("%s: %s, then %s", name, first.body, again.body)
+			t.Errorf("%s: %s, then %s; want the same result", name, first.body, again.body)
 		}
 		if changed := w.Snapshot(); changed.Job("default", "web") != nil && changed.Job("default", "web").ModifyIndex > before {
-			t.Errorf("%s: it was done twice", name)
+			t.Errorf("%s: the request was applied twice", name)
 		}
 	}
 }
@@ -343,14 +343,14 @@ func TestForceRescheduleReplacesFailedAllocs(t *testing.T) {
 	alloc := w.populate("web")[0]
 	w.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientFailed}}})
 	if _, err := w.client.EvaluateJob(context.Background(), "web", false, api.Query{}); err != nil || w.Snapshot().Alloc(alloc.ID).DesiredStatus != cluster.DesiredRun {
-		t.Fatalf("without force: %v", err)
+		t.Fatalf("without force: %v, want the allocation left alone", err)
 	}
 	response, err := w.client.EvaluateJob(context.Background(), "web", true, api.Query{})
 	if err != nil || w.Snapshot().Eval(response.EvalID) == nil {
-		t.Fatalf("by force: %+v, %v", response, err)
+		t.Fatalf("with force: %+v, %v; want an evaluation", response, err)
 	}
 	if a := w.Snapshot().Alloc(alloc.ID); a.DesiredStatus != cluster.DesiredStop || a.Details().DesiredDescription != "rescheduled by a user" {
-		t.Errorf("the failed instance: %+v", a)
+		t.Errorf("failed allocation = %+v, want it stopped as rescheduled by a user", a)
 	}
 	w.expectError("PUT", "/v1/job/none/evaluate", "", 404, "not found")
 }
@@ -371,11 +371,11 @@ func TestOversizedJobSourceIsDiscarded(t *testing.T) {
 	} {
 		kept, warning := h.submission(c.submission)
 		if (kept != nil) != c.kept || warning != c.warning {
-			t.Errorf("%+v: %+v, %q", c.submission, kept, warning)
+			t.Errorf("%+v: %+v, %q; want kept = %v, %q", c.submission, kept, warning, c.kept, c.warning)
 		}
 	}
 	h.MaxSource = -1
 	if kept, warning := h.submission(&api.JobSubmission{Source: "x"}); kept != nil || warning == "" {
-		t.Errorf("none is to be kept: %+v, %q", kept, warning)
+		t.Errorf("with storage disabled: %+v, %q; want nil and a warning", kept, warning)
 	}
 }

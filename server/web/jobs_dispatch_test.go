@@ -30,7 +30,7 @@ func (a *testAPI) submit(text string) api.JobRegisterResponse {
 	got := a.do("PUT", "/v1/jobs", text)
 	var response api.JobRegisterResponse
 	if err := json.Unmarshal([]byte(got.body), &response); err != nil || got.status != 200 {
-		a.t.Fatalf("register: %d %s", got.status, got.body)
+		a.t.Fatalf("register: %d %s, want 200", got.status, got.body)
 	}
 	return response
 }
@@ -38,7 +38,7 @@ func (a *testAPI) submit(text string) api.JobRegisterResponse {
 func TestDispatchParameterizedJob(t *testing.T) {
 	w := newTestAPI(t)
 	if response := w.submit(batchText("encode", parameterized)); !response.EvalID.IsZero() || response.EvalCreateIndex != 0 {
-		t.Errorf("its registration made an evaluation: %+v", response)
+		t.Errorf("registering the parent created an evaluation: %+v", response)
 	}
 	ctx := context.Background()
 	response, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Payload: []byte("a\x00b"), Meta: map[string]string{"input": "x", "size": "2"},
@@ -48,46 +48,46 @@ func TestDispatchParameterizedJob(t *testing.T) {
 	}
 	if !regexp.MustCompile(`^encode/dispatch-night-\d{10}-[0-9a-f]{8}$`).MatchString(response.DispatchedJobID) || response.EvalID.IsZero() ||
 		response.EvalCreateIndex != response.Index || response.JobCreateIndex != response.Index {
-		t.Errorf("answer: %+v", response)
+		t.Errorf("response = %+v, want a child ID and an evaluation at one index", response)
 	}
 	launch := w.Snapshot().Job("default", response.DispatchedJobID)
 	if !launch.Dispatched || launch.ParentID != "encode" || launch.Name != launch.ID || string(launch.Payload) != "a\x00b" || launch.Priority != 70 ||
 		launch.DispatchIdempotencyToken != "once" || launch.ParameterizedJob == nil ||
 		!maps.Equal(launch.Meta, map[string]string{"team": "blue", "size": "2", "input": "x"}) {
-		t.Errorf("launch: %+v", launch)
+		t.Errorf("launch: %+v, want a child with the token and merged meta", launch)
 	}
 	if eval := w.Snapshot().Eval(response.EvalID); eval.JobID != launch.ID || eval.Priority != 70 || eval.TriggeredBy != cluster.TriggerJobRegister {
-		t.Errorf("evaluation: %+v", eval)
+		t.Errorf("evaluation: %+v, want job-register for the child at priority 70", eval)
 	}
 	if meta := w.Snapshot().Job("default", "encode").Meta; len(meta) != 2 || meta["size"] != "1" {
-		t.Errorf("the parent's meta: %v", meta)
+		t.Errorf("the parent's meta: %v, want it unchanged", meta)
 	}
 	again, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Meta: map[string]string{"input": "y"}}, "once", api.Query{})
 	if err != nil || again.DispatchedJobID != response.DispatchedJobID || !again.EvalID.IsZero() || again.JobCreateIndex != response.JobCreateIndex {
-		t.Errorf("the same token: %+v, %v", again, err)
+		t.Errorf("the same token: %+v, %v; want the same child and no evaluation", again, err)
 	}
 	other, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Meta: map[string]string{"input": "y"}}, "", api.Query{})
 	if err != nil || other.DispatchedJobID == response.DispatchedJobID {
-		t.Errorf("without a token: %+v, %v", other, err)
+		t.Errorf("without a token: %+v, %v; want a new child", other, err)
 	}
 	raw := w.do("PUT", "/v1/job/encode/dispatch", `{"Meta": {"input": "z"}}`, func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "r") })
 	if repeated := w.do("POST", "/v1/job/encode/dispatch", `{"Meta": {"input": "z"}}`, func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "r") }); repeated.body != raw.body || raw.status != 200 {
-		t.Errorf("a repeated request made a difference: %s, then %s", raw.body, repeated.body)
+		t.Errorf("a repeated request got a different response: %s, then %s", raw.body, repeated.body)
 	}
 
 	// The parent's summary counts its children.
 	list, _, err := w.client.Jobs(ctx, api.Query{})
 	if err != nil || len(list) != 4 || !list[0].ParameterizedJob || list[0].Periodic || list[0].JobSummary.Children != (cluster.ChildrenSummary{Pending: 3}) ||
 		list[0].Status != "running" || list[1].ParameterizedJob || list[1].ParentID != "encode" {
-		t.Errorf("list: %+v, %v", list, err)
+		t.Errorf("list: %+v, %v; want a running parent with 3 pending children", list, err)
 	}
 	if summary, _, err := w.client.JobSummary(ctx, "encode", api.Query{}); err != nil || summary.Children.Pending != 3 || summary.Launches != nil {
-		t.Errorf("summary: %+v, %v", summary, err)
+		t.Errorf("summary: %+v, %v; want 3 pending children", summary, err)
 	}
 	// Stopping the parent creates no evaluation and leaves its children running.
 	stopped, err := w.client.DeregisterJob(ctx, "encode", false, api.Query{})
 	if err != nil || !stopped.EvalID.IsZero() || w.Snapshot().Job("default", "encode").Status != "dead" || w.Snapshot().Job("default", launch.ID).Stop {
-		t.Errorf("stopped: %+v, %v", stopped, err)
+		t.Errorf("stopped: %+v, %v; want a dead parent, no evaluation and the child not stopped", stopped, err)
 	}
 }
 
@@ -139,7 +139,7 @@ func TestDispatchRejections(t *testing.T) {
 		}
 	}
 	if got := w.do("PUT", "/v1/job/needy/dispatch/payload", "text"); got.status != 200 {
-		t.Errorf("a payload as it is: %d %s", got.status, got.body)
+		t.Errorf("raw payload: %d %s, want 200", got.status, got.body)
 	}
 }
 
@@ -150,16 +150,16 @@ func TestForcePeriodicJob(t *testing.T) {
 	for range 3 { // launches within one second get distinct names
 		response, err := w.client.ForceJob(context.Background(), "nightly", api.Query{})
 		if err != nil || response.EvalID.IsZero() || response.EvalCreateIndex != response.Index || !strings.HasPrefix(response.LaunchedJobID, "nightly/periodic-") {
-			t.Fatalf("%+v, %v", response, err)
+			t.Fatalf("got %+v, %v; want a periodic child with an evaluation", response, err)
 		}
 		ids[response.LaunchedJobID] = true
 		launch := w.Snapshot().Job("default", response.LaunchedJobID)
 		if launch.Periodic != nil || launch.ParentID != "nightly" || w.Snapshot().Eval(response.EvalID).TriggeredBy != cluster.TriggerPeriodicJob {
-			t.Errorf("%+v", launch)
+			t.Errorf("got %+v, want a non-periodic child of nightly", launch)
 		}
 	}
 	if l := w.Snapshot().Launches("default", "nightly"); len(ids) != 3 || l.Last != 0 || len(l.Ran) != 0 {
-		t.Errorf("%v: %+v", ids, l)
+		t.Errorf("%v: %+v, want 3 children and no scheduled launch recorded", ids, l)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestSubmittedJobCannotClaimParent(t *testing.T) {
 	w := newTestAPI(t)
 	w.submit(batchText("fake", `"ParentID": "encode", "Dispatched": true, "Payload": "YQ==", "DispatchIdempotencyToken": "x"`))
 	if job := w.Snapshot().Job("default", "fake"); job.ParentID != "" || job.Dispatched || job.Payload != nil || job.DispatchIdempotencyToken != "" {
-		t.Errorf("%+v", job)
+		t.Errorf("got %+v, want no parent, payload or dispatch fields", job)
 	}
 	w.submit(batchText("encode", parameterized))
 	response, err := w.client.DispatchJob(context.Background(), "encode", api.JobDispatchRequest{Payload: []byte("a"), Meta: map[string]string{"input": "x"}}, "once", api.Query{})
@@ -176,7 +176,7 @@ func TestSubmittedJobCannotClaimParent(t *testing.T) {
 	}
 	w.submit(batchText(response.DispatchedJobID, `"Priority": 51`))
 	if job := w.Snapshot().Job("default", response.DispatchedJobID); job.Version != 1 || job.ParentID != "encode" || !job.Dispatched || string(job.Payload) != "a" {
-		t.Errorf("changed: %+v", job)
+		t.Errorf("changed: %+v, want version 1 with its parent and payload", job)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestChildJobWithLongIDCanBeUpdated(t *testing.T) {
 		t.Error(err)
 	}
 	if job := w.Snapshot().Job("default", launch); job.Version != 3 || job.Priority != 50 || job.TaskGroups[0].Count != 1 {
-		t.Errorf("version %d has priority %d", job.Version, job.Priority)
+		t.Errorf("version %d has priority %d, want version 3, priority 50 and count 1", job.Version, job.Priority)
 	}
 	w.expectError("PUT", "/v1/jobs", batchText(launch+"x", `"ParentID": "`+id+`"`), 400, "the limit is 128")
 }
@@ -218,13 +218,13 @@ func TestForcedLaunchPreemptsScheduledLaunch(t *testing.T) {
 		}
 	}
 	if response, err := w.client.ForceJob(context.Background(), "nightly", api.Query{}); err != nil || response.LaunchedJobID == "" {
-		t.Errorf("two by hand at once: %+v, %v", response, err)
+		t.Errorf("two concurrent forced launches: %+v, %v; want a child job", response, err)
 	}
 	if _, err := w.Apply(context.Background(), slot); cluster.CodeOf(err) != cluster.CodeConflict {
-		t.Errorf("the slot: %v", err)
+		t.Errorf("scheduled launch: %v, want CodeConflict", err)
 	}
 	if launches := slices.Collect(w.Snapshot().Launched("default", "nightly")); len(launches) != 2 {
-		t.Errorf("there are %d launches", len(launches))
+		t.Errorf("there are %d launches, want 2", len(launches))
 	}
 }
 
@@ -264,7 +264,7 @@ func TestLaunchPermissionForcesOnlyItsPeriodicJob(t *testing.T) {
 		{"reader", "/v1/job/nightly/periodic/force", "", http.StatusForbidden},
 	} {
 		if got := w.doAs(remoteCaller, c.secret, "PUT", c.path, c.body); got.Code != c.want {
-			t.Errorf("%s at %s: %d %s", c.secret, c.path, got.Code, got.Body)
+			t.Errorf("%s at %s: %d %s, want %d", c.secret, c.path, got.Code, got.Body, c.want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestMemoryQuotaRefusesUnlimitedTasks(t *testing.T) {
 	w.mustDo("PUT", "/v1/quota/q", `{"Limits": [{"RegionLimit": {"MemoryMB": 4096}}]}`)
 	for path, body := range map[string]string{"/v1/jobs": job, "/v1/job/web/plan": job, "/v1/validate/job": job, "/v1/job/web/revert": `{"JobID": "web", "JobVersion": 0}`} {
 		if got := w.do("PUT", path+"?namespace=shop", body); !strings.Contains(got.body, "give the task a memory limit") {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("%s: %d %s, want \"give the task a memory limit\"", path, got.status, got.body)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestJobStatusesAreSelectedAndPaged(t *testing.T) {
 		}
 	}
 	if got := w.do("POST", api.JobStatusesList.Path, `{}`); got.status != 400 {
-		t.Errorf("no jobs: %d %s", got.status, got.body)
+		t.Errorf("no jobs: %d %s, want 400", got.status, got.body)
 	}
 	first, meta, err := w.client.JobStatuses(t.Context(), api.Query{PerPage: 2})
 	if err != nil || len(first) != 2 {
@@ -57,7 +57,7 @@ func TestJobStatusesAreSelectedAndPaged(t *testing.T) {
 	}
 	if s := last[0]; s.ID != "a" || s.GroupCountSum != 2 || s.ChildStatuses != nil || len(s.Allocs) != 1 || s.Allocs[0].ID != allocs[0].ID ||
 		s.Allocs[0].ClientStatus != cluster.ClientRunning || s.LatestDeployment.ID != allocs[0].DeploymentID || !s.LatestDeployment.IsActive {
-		t.Errorf("%+v", s)
+		t.Errorf("got %+v, want the running allocation and its active deployment", s)
 	}
 }
 
@@ -116,12 +116,12 @@ func TestJobStatusesShowOnlyReadableJobs(t *testing.T) {
 	remote := HostIdentity{Standing: Remote}
 	for query, body := range map[string]string{"?namespace=*": "", "": `{"Jobs": [{"ID": "web"}, {"ID": "db", "Namespace": "prod"}]}`} {
 		if got := statusIDs(t, w.doAs(remote, "prod", "POST", api.JobStatusesList.Path+query, body).Body.String()); got != "db" {
-			t.Errorf("%s %s: %q", query, body, got)
+			t.Errorf("%s %s: %q, want \"db\"", query, body, got)
 		}
 	}
 	for _, body := range []string{"", `{"Jobs": [{"ID": "web"}]}`} {
 		if got := w.doAs(remote, "prod", "POST", api.JobStatusesList.Path, body); got.Code != 403 {
-			t.Errorf("%q: %d %s", body, got.Code, got.Body)
+			t.Errorf("%q: %d %s, want 403", body, got.Code, got.Body)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func firstOf(t *testing.T, list string) string {
 	t.Helper()
 	var objects []json.RawMessage
 	if err := json.Unmarshal([]byte(list), &objects); err != nil || len(objects) == 0 {
-		t.Fatalf("list is %.200s: %v", list, err)
+		t.Fatalf("list is %.200s: %v, want a non-empty list", list, err)
 	}
 	return string(objects[0])
 }
@@ -118,20 +118,20 @@ func TestWriteResponsesHaveNomadFields(t *testing.T) {
 		before := w.Snapshot().Index()
 		got := w.do(c.method, c.path, c.body)
 		if got.status != 200 {
-			t.Errorf("%s %s: %d %s", c.method, c.path, got.status, got.body)
+			t.Errorf("%s %s: %d %s, want 200", c.method, c.path, got.status, got.body)
 			continue
 		}
 		assertFields(t, c.method+" "+c.path, got.body, c.fields)
 		var index struct{ Index uint64 }
 		if err := json.Unmarshal([]byte(got.body), &index); err != nil || index.Index < before || got.header.Get(api.HeaderIndex) != formatIndex(index.Index) {
-			t.Errorf("%s %s: index %d, header %q, %v", c.method, c.path, index.Index, got.header.Get(api.HeaderIndex), err)
+			t.Errorf("%s %s: index %d, header %q, %v; want equal indexes of at least %d", c.method, c.path, index.Index, got.header.Get(api.HeaderIndex), err, before)
 		}
 	}
 	if a := w.Snapshot().Alloc(alloc.ID); a.DesiredStatus != cluster.DesiredStop {
-		t.Errorf("the stopped allocation should %s", a.DesiredStatus)
+		t.Errorf("desired status = %s, want stop", a.DesiredStatus)
 	}
 	if n := w.Snapshot().Node(nodeID); n.SchedulingEligibility != cluster.NodeIneligible {
-		t.Errorf("the node is %s", n.SchedulingEligibility)
+		t.Errorf("the node is %s, want ineligible", n.SchedulingEligibility)
 	}
 }
 
@@ -140,13 +140,13 @@ func TestUnchangedJobStillCreatesEval(t *testing.T) {
 	before := w.register("web")
 	after := w.register("web")
 	if after.EvalID.IsZero() || after.EvalID == before.EvalID {
-		t.Errorf("evaluations %s and %s", before.EvalID, after.EvalID)
+		t.Errorf("evaluations %s and %s, want a new one", before.EvalID, after.EvalID)
 	}
 	if after.JobModifyIndex != before.JobModifyIndex || w.Snapshot().Job("default", "web").Version != 0 {
 		t.Errorf("an unchanged job became version %d", w.Snapshot().Job("default", "web").Version)
 	}
 	if eval := w.Snapshot().Eval(after.EvalID); eval.TriggeredBy != cluster.TriggerJobRegister || eval.Status != cluster.EvalPending || eval.Priority != 50 {
-		t.Errorf("evaluation is %+v", eval)
+		t.Errorf("evaluation is %+v, want a pending job-register at priority 50", eval)
 	}
 }
 
@@ -167,11 +167,11 @@ func TestRelatedEvals(t *testing.T) {
 		var eval struct{ RelatedEvals []*cluster.Evaluation }
 		got := w.do("GET", "/v1/evaluation/"+line[i].ID.String()+"?related=true", "")
 		if err := json.Unmarshal([]byte(got.body), &eval); err != nil || len(eval.RelatedEvals) != 2 || strings.Contains(got.body, stranger.String()) {
-			t.Errorf("evaluation %d: %s, %v", i, got.body, err)
+			t.Errorf("evaluation %d: %s, %v; want only the 2 related evaluations", i, got.body, err)
 		}
 	}
 	if got := w.do("GET", "/v1/evaluation/"+stranger.String()+"?related=true", ""); strings.Contains(got.body, "RelatedEvals") {
-		t.Errorf("one without relatives has some: %s", got.body)
+		t.Errorf("an unrelated evaluation has RelatedEvals: %s", got.body)
 	}
 }
 
@@ -191,7 +191,7 @@ func TestJobNamespacePrecedence(t *testing.T) {
 		}
 		got := w.do("PUT", "/v1/jobs?namespace="+c.query, `{"Namespace": "`+c.body+`", "Job": {"Namespace": "`+c.job+`", `+jobText("web")[1:]+`}`)
 		if got.status != 200 || w.Snapshot().Job(c.want, "web") == nil {
-			t.Errorf("%+v: %d %s", c, got.status, got.body)
+			t.Errorf("%+v: %d %s, want 200 and the job in %s", c, got.status, got.body, c.want)
 		}
 	}
 }
@@ -210,16 +210,16 @@ func TestJobNamespaceIsUsedForAuthorization(t *testing.T) {
 				want = 200 // validation reveals nothing about a namespace
 			}
 			if got := w.doAs(HostIdentity{}, "secret", "PUT", path, `{"Job": {"Namespace": "`+namespace+`", `+jobText("web")[1:]+`}`); got.Code != want {
-				t.Errorf("%s in %s: %d %s", path, namespace, got.Code, got.Body)
+				t.Errorf("%s in %s: %d %s, want %d", path, namespace, got.Code, got.Body, want)
 			}
 		}
 		if got := w.doAs(HostIdentity{}, "blind", "PUT", path, `{"Job": {"Namespace": "shop", `+jobText("web")[1:]+`}`); got.Code != 403 {
-			t.Errorf("%s without the right: %d %s", path, got.Code, got.Body)
+			t.Errorf("%s without the capability: %d %s, want 403", path, got.Code, got.Body)
 		}
 	}
 	for token, want := range map[string]int{"secret": 200, "blind": 403} {
 		if got := w.doAs(HostIdentity{}, token, "PUT", "/v1/jobs/parse", `{"JobHCL": "job \"web\" {}"}`); got.Code != want {
-			t.Errorf("parse with %s: %d %s", token, got.Code, got.Body)
+			t.Errorf("parse with %s: %d %s, want %d", token, got.Code, got.Body, want)
 		}
 	}
 }
@@ -228,14 +228,14 @@ func TestJobRegionPrecedence(t *testing.T) {
 	w := newTestAPI(t)
 	for region, want := range map[string]int{"global": 200, "": 200, "mars": 400} {
 		if got := w.do("PUT", "/v1/jobs", `{"Region": "`+region+`", "Job": `+jobText("web")+`}`); got.status != want {
-			t.Errorf("body's region %q: %d %s", region, got.status, got.body)
+			t.Errorf("body's region %q: %d %s, want %d", region, got.status, got.body, want)
 		}
 		if got := w.do("PUT", "/v1/jobs", `{"Job": {"Region": "`+region+`", `+jobText("web")[1:]+`}`); got.status != want {
-			t.Errorf("job's region %q: %d %s", region, got.status, got.body)
+			t.Errorf("job's region %q: %d %s, want %d", region, got.status, got.body, want)
 		}
 	}
 	if got := w.do("PUT", "/v1/jobs", `{"Region": "global", "Job": {"Region": "mars", `+jobText("web")[1:]+`}`); got.status != 200 {
-		t.Errorf("the body's region goes before the job's: %d %s", got.status, got.body)
+		t.Errorf("got %d %s, want 200: the body's region overrides the job's", got.status, got.body)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestJobIDsMayHaveSlashes(t *testing.T) {
 		func() error {
 			evals, _, err := w.client.JobEvaluations(context.Background(), "team/web", api.Query{})
 			if len(evals) != 1 {
-				t.Errorf("%d evaluations", len(evals))
+				t.Errorf("got %d evaluations, want 1", len(evals))
 			}
 			return err
 		},
@@ -317,7 +317,7 @@ func TestJobIDsMayEndLikeRoutes(t *testing.T) {
 		}
 	}
 	if got := w.do("GET", "/v1/job/team/web/plan/summary", ""); got.status != 200 {
-		t.Errorf("without escapes: %d %s", got.status, got.body)
+		t.Errorf("without escapes: %d %s, want 200", got.status, got.body)
 	}
 }
 
@@ -331,18 +331,18 @@ func TestPurgeChecksModifyIndex(t *testing.T) {
 	}
 	_, err := w.client.PurgeJob(ctx, "web", seen, api.Query{})
 	if cluster.CodeOf(err) != cluster.CodeConflict || !strings.Contains(err.Error(), "review it and try again") || w.Snapshot().Job("default", "web") == nil {
-		t.Errorf("purged as it was before its stop: %v", err)
+		t.Errorf("purge with a stale index: %v, want CodeConflict and the job kept", err)
 	}
 	// A change between the server's check and the commit also conflicts.
 	now := w.Snapshot().Job("default", "web").JobModifyIndex
 	if _, err := w.Apply(ctx, &state.DeregisterJob{At: 1, Namespace: "default", ID: "web", Purge: true, JobModifyIndex: seen}); cluster.CodeOf(err) != cluster.CodeConflict {
-		t.Errorf("applied as it was before its stop: %v", err)
+		t.Errorf("apply with a stale index: %v, want CodeConflict", err)
 	}
 	if _, err := w.client.PurgeJob(ctx, "web", now, api.Query{}); err != nil || w.Snapshot().Job("default", "web") != nil {
-		t.Errorf("purged as it is: %v", err)
+		t.Errorf("purge with the current index: %v, want the job removed", err)
 	}
 	if got := w.do("DELETE", "/v1/job/web?job_modify_index=new", ""); got.status != 400 {
-		t.Errorf("an index that is none: %d %s", got.status, got.body)
+		t.Errorf("invalid index: %d %s, want 400", got.status, got.body)
 	}
 }
 
@@ -352,7 +352,7 @@ func TestRetriedRegistrationIsIdempotent(t *testing.T) {
 	one := w.do("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`, name)
 	two := w.do("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`, name)
 	if one.status != 200 || one.body != two.body {
-		t.Errorf("a repeated request made a difference: %s, then %s", one.body, two.body)
+		t.Errorf("a repeated request got a different response: %s, then %s", one.body, two.body)
 	}
 }
 
@@ -364,7 +364,7 @@ func TestPreserveCounts(t *testing.T) {
 		t.Fatal(got.body)
 	}
 	if count := w.Snapshot().Job("default", "web").TaskGroups[0].Count; count != 2 {
-		t.Errorf("count is %d", count)
+		t.Errorf("count is %d, want 2", count)
 	}
 }
 
@@ -378,7 +378,7 @@ func TestPreservedCountsAreValidAndCurrent(t *testing.T) {
 		w.apply(&state.ScaleJob{At: 1, Namespace: "default", ID: "web", Group: "app", JobModifyIndex: job.JobModifyIndex, Event: cluster.ScalingEvent{Count: &count}})
 	}
 	if got := w.do("PUT", "/v1/jobs", bounded("9")); got.status != 200 || w.Snapshot().Job("default", "web").TaskGroups[0].Count != 1 {
-		t.Fatalf("a new job: %s", got.body)
+		t.Fatalf("a new job: %s, want 200 and count 1", got.body)
 	}
 	scale(7)
 	w.expectError("PUT", "/v1/jobs", bounded("5"), 400, "preserve counts or resources of version 1: invalid job: 1 problem:")
@@ -393,13 +393,13 @@ func TestPreservedCountsAreValidAndCurrent(t *testing.T) {
 		t.Fatal(got.body)
 	}
 	if job := w.Snapshot().Job("default", "web"); job.TaskGroups[0].Count != 8 || *job.TaskGroups[0].Scaling.Max != 10 || job.Version != 3 {
-		t.Errorf("version %d has the count %d", job.Version, job.TaskGroups[0].Count)
+		t.Errorf("version %d has the count %d, want version 3 with count 8 and max 10", job.Version, job.TaskGroups[0].Count)
 	}
 	meanwhile = 9
 	job := w.Snapshot().Job("default", "web")
 	enforced := strings.Replace(bounded("11"), `{`, fmt.Sprintf(`{"EnforceIndex": true, "JobModifyIndex": %d, `, job.JobModifyIndex), 1)
 	if got := w.do("PUT", "/v1/jobs", enforced); got.status != 400 || !strings.Contains(got.body, "job exists with conflicting job modify index") {
-		t.Errorf("overtaken: %+v", got)
+		t.Errorf("concurrent change: %+v, want 400 about the modify index", got)
 	}
 }
 
@@ -414,7 +414,7 @@ func TestPreserveResources(t *testing.T) {
 		}
 	}
 	if g := w.Snapshot().Job("default", "web").TaskGroups[0]; g.Count != 7 || g.Tasks[0].Resources.CPU != 300 {
-		t.Errorf("count is %d, cpu %d", g.Count, g.Tasks[0].Resources.CPU)
+		t.Errorf("count is %d, cpu %d; want 7, 300", g.Count, g.Tasks[0].Resources.CPU)
 	}
 }
 
@@ -426,7 +426,7 @@ func TestJobSourceIsStored(t *testing.T) {
 	}
 	source, _, err := w.client.JobSubmission(context.Background(), "web", 0, api.Query{})
 	if err != nil || source.Source != `job "web" {}` || source.VariableFlags["a"] != "b" || source.JobID != "web" || source.JobModifyIndex == 0 {
-		t.Errorf("%+v, %v", source, err)
+		t.Errorf("got %+v, %v; want web's source and variable flags", source, err)
 	}
 }
 
@@ -444,13 +444,13 @@ func TestValidateListsProblems(t *testing.T) {
 		got := w.do("PUT", "/v1/validate/job", `{"Job": `+c.body+`}`)
 		var response api.JobValidateResponse
 		if err := json.Unmarshal([]byte(got.body), &response); err != nil || got.status != 200 {
-			t.Errorf("%s: %d %s", c.body, got.status, got.body)
+			t.Errorf("%s: %d %s, want 200", c.body, got.status, got.body)
 			continue
 		}
 		assertFields(t, "validation", got.body, "DriverConfigValidated ValidationErrors Error Warnings")
 		all := strings.Join(response.ValidationErrors, "\n")
 		if c.want == "" && (all != "" || response.Error != "") || !strings.Contains(all, c.want) {
-			t.Errorf("%s: %s", c.body, got.body)
+			t.Errorf("%s: %s, want errors %q", c.body, got.body, c.want)
 		}
 	}
 }
@@ -474,7 +474,7 @@ func TestUnsupportedSettingsWarnOrFail(t *testing.T) {
 		{"/v1/jobs", `{"Job": ` + with(`"AllAtOnce": true`) + `}`, `"Warnings":"` + warned, 200},
 	} {
 		if got := w.do("PUT", c.verb, c.body); got.status != c.status || !strings.Contains(got.body, c.want) {
-			t.Errorf("%s %s: %d %s", c.verb, c.body, got.status, got.body)
+			t.Errorf("%s %s: %d %s, want %d %q", c.verb, c.body, got.status, got.body, c.status, c.want)
 		}
 	}
 }
@@ -485,7 +485,7 @@ func TestUnknownJobKeysWarn(t *testing.T) {
 	const want = `"Warnings":"unknown key \"Prioriti\" has no effect; did you mean \"Priority\"?`
 	for _, path := range []string{"/v1/validate/job", "/v1/job/web/plan", "/v1/jobs"} {
 		if got := w.do("PUT", path, body); got.status != 200 || !strings.Contains(got.body, want) {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("%s: %d %s, want 200 %q", path, got.status, got.body, want)
 		}
 	}
 }
@@ -504,17 +504,17 @@ job "web" {
   }
 }`, Variables: "count = 3"})
 	if err != nil || job.ID != "web" || job.TaskGroups[0].Count != 3 {
-		t.Errorf("%+v, %v", job, err)
+		t.Errorf("got %+v, %v; want web with count 3", job, err)
 	}
 	for want, canonicalize := range map[string]bool{`{"ID":"x","Name":"x"}`: false, `"Priority":50`: true} {
 		body := fmt.Sprintf(`{"JobHCL": "job \"x\" {}", "Canonicalize": %v}`, canonicalize)
 		if got := w.do("PUT", "/v1/jobs/parse", body); got.status != 200 || !strings.Contains(got.body, want) {
-			t.Errorf("complete %v: %d %s", canonicalize, got.status, got.body)
+			t.Errorf("canonicalize %v: %d %s, want 200 %q", canonicalize, got.status, got.body, want)
 		}
 	}
 	_, err = w.client.ParseJob(context.Background(), api.JobParseRequest{JobHCL: `job "web" { meta { x = file("/etc/passwd") } }`})
 	if cluster.CodeOf(err) != cluster.CodeInvalid || strings.Contains(err.Error(), "root:") {
-		t.Errorf("a file of the server: %v", err)
+		t.Errorf("reading a server file: %v, want CodeInvalid without its content", err)
 	}
 }
 
@@ -523,13 +523,13 @@ func TestSearchFindsByPrefix(t *testing.T) {
 	alloc := w.populate("web", "api")[0]
 	found, err := w.client.Search(context.Background(), api.SearchRequest{Prefix: alloc.ID.Short()}, api.Query{})
 	if err != nil || len(found.Matches["allocs"]) != 1 || found.Matches["allocs"][0] != alloc.ID.String() || len(found.Matches["jobs"]) != 0 {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("got %+v, %v; want only the allocation", found, err)
 	}
 	for range 21 {
 		w.register("many-" + strings.Repeat("x", int(w.Snapshot().Index())%100))
 	}
 	found, err = w.client.Search(context.Background(), api.SearchRequest{Prefix: "many", Context: "jobs"}, api.Query{})
 	if err != nil || len(found.Matches["jobs"]) != 20 || !found.Truncations["jobs"] {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("got %+v, %v; want 20 jobs, truncated", found, err)
 	}
 }

@@ -36,6 +36,6 @@ func TestJobHasTheIdentityOfItsScalingPolicies(t *testing.T) {
 	}
 	again := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`)
 	if again.status != 200 || strings.Contains(again.body, "unknown key") || w.Snapshot().Job("default", "web").Version != 0 {
-		t.Errorf("submitting it again: %d %s", again.status, again.body)
+		t.Errorf("submitting it again: %d %s, want 200, no unknown key and no new version", again.status, again.body)
 	}
 }

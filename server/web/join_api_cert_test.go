@@ -54,7 +54,7 @@ func TestAPICertificateCoversOnlyVerifiedAddress(t *testing.T) {
 		text, err := ask.IssueAPICert(t.Context(), who.ID(), key)
 		if headers.refusal != "" {
 			if err == nil || !strings.Contains(err.Error(), headers.refusal) {
-				t.Errorf("at %s: %v", headers.rpc, err)
+				t.Errorf("at %s: %v, want %q", headers.rpc, err, headers.refusal)
 			}
 			continue
 		}
@@ -67,15 +67,15 @@ func TestAPICertificateCoversOnlyVerifiedAddress(t *testing.T) {
 		}
 		for name, valid := range map[string]bool{"127.0.0.2": true, "localhost": true, "192.0.2.1": false, pki.ServerName: false, "new": false} {
 			if err := leaf.VerifyHostname(name); (err == nil) != valid {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: %v, want valid = %v", name, err, valid)
 			}
 		}
 		if _, _, node := pki.Identity(leaf); node || leaf.CheckSignatureFrom(first.identity.Authority()) != nil {
-			t.Error("it is a node's, or another authority's")
+			t.Error("the certificate has a node identity or is not signed by the cluster CA")
 		}
 	}
 	c.add(cluster.Member{Record: cluster.Record{Node: newID(t), Name: "b", Server: true, RPC: "127.0.0.2:" + port}, State: cluster.MemberDead})
 	if _, err := ask.IssueAPICert(t.Context(), who.ID(), key); err == nil || !strings.Contains(err.Error(), "server b also uses address") {
-		t.Errorf("at a server's address: %v", err)
+		t.Errorf("at a server's address: %v, want an error that server b uses it", err)
 	}
 }

@@ -55,7 +55,7 @@ func (c *testCluster) growToThree(first *testServer) []*testServer {
 		servers = append(servers, c.startServer(dir, who, false))
 	}
 	for _, h := range servers {
-		h.eventually("three voters and the authority's key", func() bool { return h.canIssue() && voters(h) == 3 })
+		h.eventually("three voters and the CA key", func() bool { return h.canIssue() && voters(h) == 3 })
 	}
 	return servers
 }
@@ -85,27 +85,27 @@ func TestRetriedMembershipChangesApplyOnce(t *testing.T) {
 	}
 	before := ask(first)
 	if before.status != [3]int{200, 200, 200} || before.token.Rotated != 1 || !before.ring.Rotating {
-		t.Fatalf("at first: %+v", before)
+		t.Fatalf("first attempt: %+v, want three 200s and both rotations", before)
 	}
 	same := func(when string, got answers) {
 		t.Helper()
 		if got.status != before.status || got.token.Token != before.token.Token || got.token.Rotated != 1 || got.token.Uses != 1 || got.ring.Version != before.ring.Version {
-			t.Errorf("%s: %+v, at first %+v", when, got, before)
+			t.Errorf("%s: %+v, want the first result %+v", when, got, before)
 		}
 	}
 	same("again", ask(first))
-	same("by way of another", ask(second))
+	same("via another server", ask(second))
 	if _, err := first.client.TransferLeadership(t.Context(), second.identity.ID().String()); err != nil {
 		t.Fatal(err)
 	}
 	second.eventually("another leader", func() bool { return second.Leadership().Self })
 	same("at the next leader", ask(second))
-	same("at the one before", ask(first))
+	same("at the previous leader", ask(first))
 	if status, text := first.doWithID("another", "PUT", api.KeyringRotate.Path, "", nil); status == 200 {
-		t.Errorf("another rotation meanwhile: %d %s", status, text)
+		t.Errorf("concurrent rotation: %d %s, want an error", status, text)
 	}
 	if status, text := first.doWithID("rotation", "PUT", api.JoinTokenMake.Path, `{"Role": "client"}`, nil); status != 200 {
-		t.Errorf("a token under the ID of a rotation: %d %s", status, text)
+		t.Errorf("a token under the ID of a rotation: %d %s, want 200", status, text)
 	}
 	assertSecretNotStored(t, second, before.token.Token)
 	token, err := link.ParseToken(before.token.Token)
@@ -113,10 +113,10 @@ func TestRetriedMembershipChangesApplyOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if who, err := join(t, token, nil); err != nil || who.Role() != pki.RoleClient {
-		t.Errorf("nobody joins by it: %v", err)
+		t.Errorf("join with the token: %v, want a client", err)
 	}
 	if _, err := join(t, token, nil); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("two join by its one use: %v", err)
+		t.Errorf("second join with a single-use token: %v, want CodeForbidden", err)
 	}
 }
 
@@ -132,11 +132,11 @@ func assertSecretNotStored(t *testing.T, h *testServer, text string) {
 		found = found || key == joinTokenKeyPrefix+token.Name()
 		for _, secret := range []string{string(token.Secret[:]), hex.EncodeToString(token.Secret[:]), base64.StdEncoding.EncodeToString(token.Secret[:])} {
 			if bytes.Contains(value, []byte(secret)) {
-				t.Errorf("the secret stands in the state under %s", key)
+				t.Errorf("state key %s contains the secret", key)
 			}
 		}
 	}
 	if !found {
-		t.Errorf("the state does not know token %s", token.Name())
+		t.Errorf("token %s is not in the state", token.Name())
 	}
 }

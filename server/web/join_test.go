@@ -239,7 +239,7 @@ func (s *testServer) eventually(what string, want func() bool) {
 	defer cancel()
 	for !want() {
 		if ctx.Err() != nil {
-			s.t.Fatalf("waited in vain for %s", what)
+			s.t.Fatalf("timed out waiting for %s", what)
 		}
 		waitCtx, cancelWait := context.WithTimeout(ctx, 20*time.Millisecond)
 		s.Store().Wait(waitCtx, s.Snapshot().Index(), state.TableKey(state.Meta))
@@ -285,19 +285,19 @@ func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 			t.Fatal(err)
 		}
 		if who.Cluster() != first.identity.Cluster() || who.Role() != pki.RoleServer {
-			t.Errorf("joined cluster %v as %s", who.Cluster(), who.Role())
+			t.Errorf("joined cluster %v as %s, want %v as a server", who.Cluster(), who.Role(), first.identity.Cluster())
 		}
 		testServers = append(testServers, c.startServer(dir, who, false))
 	}
 	for _, h := range testServers {
-		h.eventually("the authority's key", h.canIssue)
+		h.eventually("the CA key", h.canIssue)
 	}
 	for _, h := range testServers {
 		h.eventually("three voters", func() bool { return len(h.Leadership().Peers) == 3 && voters(h) == 3 })
 	}
 	servers, err := link.ReadServers(testServers[2].identity.Dir())
 	if err != nil || len(servers) != 2 && len(servers) != 1 || servers[0].Address == "" {
-		t.Errorf("the joined server remembers %+v, %v", servers, err)
+		t.Errorf("cached servers = %+v, %v; want 1 or 2 with an address", servers, err)
 	}
 	last := testServers[1].token(api.JoinTokenRequest{Role: "client"}) // forwarded to the leader
 	m := c.Members()[0]
@@ -311,7 +311,7 @@ func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 		t.Fatal(err)
 	}
 	if who.Role() != pki.RoleClient {
-		t.Errorf("joined as %s", who.Role())
+		t.Errorf("joined as %s, want client", who.Role())
 	}
 }
 
@@ -349,7 +349,7 @@ func TestInvalidJoinTokensAreRejected(t *testing.T) {
 	first.expireToken(expired)
 	rotated := first.token(api.JoinTokenRequest{Role: "client"})
 	if made, err := first.client.MakeJoinToken(ctx, api.JoinTokenRequest{Role: "client", Rotate: true}); err != nil || made.Rotated != 3 {
-		t.Errorf("rotated %+v, %v", made, err)
+		t.Errorf("rotated %+v, %v; want 3 rotated tokens", made, err)
 	}
 	client := first.token(api.JoinTokenRequest{Role: "client"})
 	forged := client
@@ -372,9 +372,9 @@ func TestInvalidJoinTokensAreRejected(t *testing.T) {
 		{"rotated", rotated, nil, cluster.CodeForbidden, "join cluster: the token was revoked at TIME" + again},
 		{"foreign", moved, nil, cluster.CodeRejected, "join cluster: " + foreign.address + ": that server belongs to a different cluster: the token's cluster is no longer " +
 			"at that address, or was replaced by another: create a new token on the current cluster"},
-		{"client's for a server", client, func(c *link.JoinConfig) { c.Role = pki.RoleServer }, cluster.CodeInvalid,
+		{"client token for a server", client, func(c *link.JoinConfig) { c.Role = pki.RoleServer }, cluster.CodeInvalid,
 			"join cluster: the token is for a client, but this node is configured as a server: use one from `cluster join-token server`, or disable the server with `server { enabled = false }`"},
-		{"server's for a client", server, func(c *link.JoinConfig) { c.Role = pki.RoleClient }, cluster.CodeInvalid,
+		{"server token for a client", server, func(c *link.JoinConfig) { c.Role = pki.RoleClient }, cluster.CodeInvalid,
 			"join cluster: the token is for a server, but this node is configured as a client: use one from `cluster join-token client`"},
 		{"role altered", lying, nil, cluster.CodeForbidden, "join cluster: the token is for role client, but this node is joining as a server: create a new one on a server with `cluster join-token server`"},
 		{"ID claimed twice", client, func(c *link.JoinConfig) { c.Node = copied.ID() }, cluster.CodeConflict, "join cluster: node ID " + copied.ID().String() +
@@ -385,7 +385,7 @@ func TestInvalidJoinTokensAreRejected(t *testing.T) {
 	} {
 		_, err := join(t, test.token, test.edit)
 		if err == nil {
-			t.Errorf("%s: joined", test.name)
+			t.Errorf("%s: the join succeeded", test.name)
 			continue
 		}
 		if got := withoutTimes(err.Error()); got != test.want || cluster.CodeOf(err) != test.code {
@@ -394,7 +394,7 @@ func TestInvalidJoinTokensAreRejected(t *testing.T) {
 		first.port.server.Limiter.RecordSuccess(ratelimit.HostKey(netip.MustParseAddrPort(first.address).Addr()))
 	}
 	if n := first.rejectedJoins(); n < 6 || strings.Count(first.log.String(), "rejected a join") != 1 {
-		t.Errorf("%d refused, the log:\n%s", n, first.log)
+		t.Errorf("%d rejected joins, want at least 6, logged once:\n%s", n, first.log)
 	}
 	if strings.Contains(first.log.String(), fmt.Sprintf("%x", client.Secret)) {
 		t.Error("the log has a secret")
@@ -409,16 +409,16 @@ func TestExpiredAndExhaustedJoinTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := join(t, once, nil); err == nil || err.Error() != "join cluster: the token has reached its use limit: create a new one on a server with `cluster join-token client`" {
-		t.Errorf("used up: %v", err)
+		t.Errorf("exhausted token: %v, want the use limit error", err)
 	}
 	old := first.token(api.JoinTokenRequest{Role: "server"})
 	first.expireToken(old)
 	if _, err := join(t, old, nil); err == nil || withoutTimes(err.Error()) != "join cluster: the token expired at TIME: create a new one on a server with `cluster join-token server`" {
-		t.Errorf("expired: %v", err)
+		t.Errorf("expired token: %v, want the expiry error", err)
 	}
 	for _, r := range []api.JoinTokenRequest{{Role: "king"}, {Role: "all"}, {Role: "client", TTL: time.Millisecond}, {Role: "client", Uses: -1}} {
 		if _, err := first.client.MakeJoinToken(context.Background(), r); cluster.CodeOf(err) != cluster.CodeInvalid {
-			t.Errorf("%+v: %v", r, err)
+			t.Errorf("%+v: %v, want CodeInvalid", r, err)
 		}
 	}
 }
@@ -429,7 +429,7 @@ func (s *testServer) expireToken(token link.Token) {
 	key := joinTokenKeyPrefix + token.Name()
 	text, record := s.Snapshot().Meta(key), map[string]json.RawMessage{}
 	if err := json.Unmarshal(text, &record); err != nil || record["Expires"] == nil {
-		s.t.Fatalf("token %s in the state: %s, %v", token.Name(), text, err)
+		s.t.Fatalf("token %s in the state: %s, %v; want an expiry", token.Name(), text, err)
 	}
 	record["Expires"] = json.RawMessage(strconv.FormatInt(time.Now().UnixNano(), 10))
 	next, _ := json.Marshal(record)
@@ -461,7 +461,7 @@ func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 		}
 	}
 	if in != 1 {
-		t.Errorf("%d joined", in)
+		t.Errorf("%d nodes joined, want 1", in)
 	}
 }
 
@@ -483,11 +483,11 @@ func TestJoinRetriesAfterLostResponse(t *testing.T) {
 	}
 	who, err := join(t, once, edit)
 	if err != nil || who.ID() != id || cuts < 2 {
-		t.Fatalf("after %d dials joined as %v, %v", cuts, who, err)
+		t.Fatalf("after %d dials joined as %v, %v; want %v after at least 2", cuts, who, err, id)
 	}
 	ring, err := link.ReadKeyring(dir)
 	if err != nil || !ring.Valid() {
-		t.Errorf("its keyring is %+v, %v", ring, err)
+		t.Errorf("keyring = %+v, %v; want it valid", ring, err)
 	}
 }
 
@@ -517,21 +517,21 @@ func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
 	token.Addresses = []string{b.address, a.address} // the first address used to be a's
 	who, err := join(t, token, nil)
 	if err != nil || who.Cluster() != a.identity.Cluster() {
-		t.Fatalf("joined %v, %v", who, err)
+		t.Fatalf("joined %v, %v; want cluster a", who, err)
 	}
 	members, _, err := b.client.TrustedNodes(context.Background(), api.Query{})
 	if err != nil || len(members) != 1 {
-		t.Errorf("the other cluster has the members %+v, %v", members, err)
+		t.Errorf("the other cluster has the members %+v, %v; want 1", members, err)
 	}
 	// A member of a dials an address that now belongs to b.
 	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: func(cluster.ID) (string, bool) { return b.address, true }})
 	if conn, err := dialer.DialAddress(t.Context(), b.address, link.ProtocolHTTP1); err == nil {
 		conn.Close()
-		t.Error("a node of one cluster talks to the other")
+		t.Error("a node connected to the other cluster")
 	}
 	renewal := link.Renewal{Identity: who, Addresses: func() []string { return []string{b.address} }, Logger: slog.New(slog.DiscardHandler)}
 	if err := renewal.RenewIfDue(t.Context(), time.Now().Add(pki.LeafLifetime)); err == nil || !strings.Contains(err.Error(), "that server belongs to a different cluster") {
-		t.Errorf("renewed by another cluster: %v", err)
+		t.Errorf("renewal at another cluster: %v, want a \"different cluster\" error", err)
 	}
 }
 
@@ -555,7 +555,7 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	renewal := link.Renewal{Identity: who, Addresses: func() []string { return []string{unreachable, first.address} }, Logger: slog.New(slog.DiscardHandler),
 		Ask: func(context.Context, []byte) ([]byte, error) { return nil, errors.New("certificate expired") }}
 	if err := renewal.RenewIfDue(t.Context(), time.Now()); err != nil || time.Until(who.Leaf().NotAfter) < pki.LeafLifetime-time.Hour {
-		t.Fatalf("valid until %v: %v", who.Leaf().NotAfter, err)
+		t.Fatalf("valid until %v: %v, want a full lifetime", who.Leaf().NotAfter, err)
 	}
 	// Renew through the node's own route, over a member connection.
 	self, requested := first.asNode(who)
@@ -564,10 +564,10 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	if certificate, err := self.RenewSelf(t.Context(), who.ID(), key); err != nil || who.Install(certificate) != nil {
-		t.Errorf("renewed over the node's own route: %v", err)
+		t.Errorf("renew over the node's own route: %v", err)
 	}
 	if _, err := self.RenewSelf(t.Context(), first.identity.ID(), key); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("renewed another node's certificate: %v", err)
+		t.Errorf("renewing another node's certificate: %v, want CodeForbidden", err)
 	}
 	_, other, _ := pki.NewKey()
 	strange, err := authority.Issue(who.ID(), pki.RoleClient, other, time.Now())
@@ -576,17 +576,17 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	}
 	leaf, _ := pki.ParseCertificate(strange)
 	if _, err := self.RenewSelf(t.Context(), who.ID(), leaf.RawSubjectPublicKeyInfo); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("renewed with another key: %v", err)
+		t.Errorf("renewing with another key: %v, want CodeForbidden", err)
 	}
 	for what, err := range map[string]error{
-		"made a token":        errorOf(self.MakeJoinToken(t.Context(), api.JoinTokenRequest{Role: "server"})),
+		"created a token":     errorOf(self.MakeJoinToken(t.Context(), api.JoinTokenRequest{Role: "server"})),
 		"removed a member":    self.RemoveTrusted(t.Context(), first.identity.ID()),
 		"rotated the keyring": errorOf(self.RotateKeyring(t.Context())),
-		"got the authority":   self.SealFor(t.Context(), who.ID(), make([]byte, 32)),
+		"read the CA key":     self.SealFor(t.Context(), who.ID(), make([]byte, 32)),
 		"admitted a node":     errorOf(self.Put(t.Context(), api.NodeAdmit.Path, api.Query{}, server.Admission{}, nil)),
 	} {
 		if cluster.CodeOf(err) != cluster.CodeForbidden {
-			t.Errorf("a client %s: %v", what, err)
+			t.Errorf("a client %s: %v, want CodeForbidden", what, err)
 		}
 	}
 	if err := first.client.RemoveTrusted(t.Context(), who.ID()); err != nil {
@@ -595,22 +595,22 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	_, _, reads := self.OwnKeyring(t.Context(), who.ID(), 0, api.Query{})
 	_, beats := first.Heartbeat(t.Context(), who.ID())
 	if cluster.CodeOf(reads) != cluster.CodeForbidden || cluster.CodeOf(beats) != cluster.CodeForbidden {
-		t.Errorf("over connections of before a removed node reads the gossip keys (%v) or renews its lease (%v)", reads, beats)
+		t.Errorf("removed node on an old connection: keyring %v, heartbeat %v; want CodeForbidden", reads, beats)
 	}
 	want := "node " + who.ID().String() + " was removed from the cluster: to rejoin, start it with a join token and an empty data directory"
 	if err := renewal.RenewIfDue(t.Context(), time.Now().Add(pki.LeafLifetime)); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("a removed node renews: %v", err)
+		t.Errorf("renewal by a removed node: %v, want %q", err, want)
 	}
 	conn, err := requested.DialAddress(t.Context(), first.address, link.ProtocolHTTP1)
 	if err == nil { // the server closes after the handshake
 		conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if _, err = conn.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a removed node is connected: %v", err)
+			t.Errorf("read by a removed node: %v, want a closed connection", err)
 		}
 		conn.Close()
 	}
 	if again, err := join(t, client, func(c *link.JoinConfig) { c.Node = who.ID() }); err != nil || first.Removed(again.ID()) {
-		t.Errorf("a removed node does not come back by a token: %v", err)
+		t.Errorf("a removed node cannot rejoin with a token: %v", err)
 	}
 }
 
@@ -641,7 +641,7 @@ func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := first.RemoveMember(t.Context(), "", who.ID()); !c.wentOn && cluster.CodeOf(err) != cluster.CodeNotFound {
-			t.Errorf("a stranger is removed: %v", err)
+			t.Errorf("removing an unknown node: %v, want CodeNotFound", err)
 		} else if c.wentOn && !c.removed {
 			if _, err := first.Apply(t.Context(), &state.SetMeta{At: 1, Key: server.MetaRemoved}); err != nil {
 				t.Fatal(err)
@@ -657,7 +657,7 @@ func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 			Ask: func(ctx context.Context, key []byte) ([]byte, error) { return self.RenewSelf(ctx, who.ID(), key) }}
 		err = renewal.RenewIfDue(t.Context(), time.Now().Add(pki.LeafLifetime))
 		if (err == nil) != registers {
-			t.Errorf("%+v: it renews: %v", c, err)
+			t.Errorf("%+v: renewal = %v, want success = %v", c, err, registers)
 		}
 		trusted, _, err := first.client.TrustedNodes(t.Context(), api.Query{})
 		if err != nil {
@@ -665,7 +665,7 @@ func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 		}
 		i := slices.IndexFunc(trusted, func(m api.Trusted) bool { return m.ID == who.ID() })
 		if (i >= 0) != registers || i >= 0 && (trusted[i].Role != "client" || trusted[i].Name != "late") {
-			t.Errorf("%+v: it is at %d among %+v", c, i, trusted)
+			t.Errorf("%+v: index %d in %+v, want the client listed = %v", c, i, trusted, registers)
 		}
 	}
 }
@@ -684,7 +684,7 @@ func TestServerMissingFromBackupGetsCAKey(t *testing.T) {
 		}
 	}
 	second := c.startServer(dir, who, false)
-	second.eventually("the authority's key", second.canIssue)
+	second.eventually("the CA key", second.canIssue)
 }
 
 // authority loads the CA from the directory of the server that bootstrapped the cluster.
@@ -743,7 +743,7 @@ func TestForgedCertificatesAreNotRenewed(t *testing.T) {
 	request.Write(conn)
 	response, _ := io.ReadAll(conn)
 	if !bytes.Contains(response, []byte("403")) || !bytes.Contains(response, []byte("not issued by this cluster")) {
-		t.Errorf("answered %s", response)
+		t.Errorf("response = %s, want 403 \"not issued by this cluster\"", response)
 	}
 }
 
@@ -789,16 +789,16 @@ func TestGossipKeyRotationHasNoGap(t *testing.T) {
 	c.add(dead)
 	before, err := first.client.Keyring(t.Context())
 	if err != nil || len(before.Keys) != 1 || before.Rotating {
-		t.Fatalf("keyring %+v, %v", before, err)
+		t.Fatalf("keyring %+v, %v; want 1 key, not rotating", before, err)
 	}
 	if _, err := first.client.RotateKeyring(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	// The first server has not confirmed the new keyring, so the rotation waits.
 	if _, err := first.client.RotateKeyring(t.Context()); cluster.CodeOf(err) != cluster.CodeRejected {
-		t.Errorf("a second rotation: %v", err)
+		t.Errorf("a second rotation: %v, want CodeRejected", err)
 	}
-	first.eventually("a rotation that waits for the founder alone", func() bool {
+	first.eventually("a rotation that waits only for the first server", func() bool {
 		view, err := first.client.Keyring(t.Context())
 		return err == nil && slices.Equal(view.Waiting, []cluster.ID{first.identity.ID()})
 	})
@@ -808,7 +808,7 @@ func TestGossipKeyRotationHasNoGap(t *testing.T) {
 		view, err := first.client.Keyring(t.Context())
 		return err == nil && !view.Rotating && view.Version == before.Version+3 && view.Keys[0] != before.Keys[0]
 	})
-	first.eventually("the last keyring everywhere", func() bool {
+	first.eventually("the final keyring on all nodes", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, rings := range seen {
@@ -867,7 +867,7 @@ func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
 		t.Errorf("%d connections were refused, want the one over the limit per host", refused)
 	}
 	if !answered(dial("127.0.0.2")) {
-		t.Error("one host shuts out another")
+		t.Error("one host's connections blocked another host")
 	}
 	for _, conn := range kept {
 		conn.Close()
@@ -904,7 +904,7 @@ func FuzzJoinPort(f *testing.F) {
 		conn.SetReadDeadline(time.Now().Add(joinport.WriteTimeout))
 		response, _ := io.ReadAll(conn)
 		if bytes.HasPrefix(response, []byte("HTTP/1.1 200")) {
-			t.Errorf("%q is answered %q", text, response)
+			t.Errorf("request %q succeeded: %q", text, response)
 		}
 	})
 }

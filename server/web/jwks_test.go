@@ -12,17 +12,17 @@ import (
 func TestJWKSIsEmptyBeforeBootstrap(t *testing.T) {
 	w := newTestAPI(t)
 	if got := w.do("GET", "/.well-known/jwks.json", ""); got.status != 200 || string(got.body) != `{"keys":[]}` || got.header.Get("Cache-Control") != "" {
-		t.Errorf("%d %s %v", got.status, got.body, got.header)
+		t.Errorf("got %d %s %v, want 200 with no keys and no Cache-Control", got.status, got.body, got.header)
 	}
 	if got := w.do("GET", "/.well-known/openid-configuration", ""); got.status != 404 {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("got %d %s, want 404", got.status, got.body)
 	}
 }
 
 func TestJWKSPublishesSigningKey(t *testing.T) {
 	t.Parallel()
 	h := newTestCluster(t).bootstrap()
-	h.eventually("a key for tokens", func() bool {
+	h.eventually("a token signing key", func() bool {
 		response := httptest.NewRecorder()
 		newAPIHandler(Config{Core: h.Server, Logger: slog.New(slog.DiscardHandler)}).ServeHTTP(response, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/jwks.json", nil))
 		var set api.PublicKeys
@@ -40,6 +40,6 @@ func TestOIDCDiscovery(t *testing.T) {
 	h.ServeHTTP(response, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/openid-configuration", nil))
 	var said map[string]any
 	if err := json.Unmarshal(response.Body.Bytes(), &said); err != nil || said["issuer"] != "https://cluster.example" || said["jwks_uri"] != "https://cluster.example/.well-known/jwks.json" {
-		t.Errorf("%d %s: %v", response.Code, response.Body, err)
+		t.Errorf("%d %s: %v, want the issuer and its jwks_uri", response.Code, response.Body, err)
 	}
 }

@@ -33,7 +33,7 @@ func TestLeadershipIsConfirmedUnlessANodeResumes(t *testing.T) {
 		confirmed.Store(false)
 		got, err := self.OwnAllocations(t.Context(), nodeID, api.Query{Index: c.index, Wait: time.Minute, Params: url.Values{"epoch": {c.epoch}}})
 		if err != nil || len(got.Changed) != 1 {
-			t.Fatalf("%s: %+v, %v", c.name, got, err)
+			t.Fatalf("%s: %+v, %v; want 1 changed allocation", c.name, got, err)
 		}
 		if confirmed.Load() != c.want {
 			t.Errorf("%s: leadership confirmed: %v, want %v", c.name, confirmed.Load(), c.want)

@@ -37,7 +37,7 @@ func TestUnknownNodesHaveNoAllocations(t *testing.T) {
 	w := newTestAPI(t)
 	for _, id := range []string{otherID.String(), "nope"} {
 		if got := w.do("GET", "/v1/node/"+id+"/allocations", ""); got.status != 200 || got.body != "[]" {
-			t.Errorf("%s: %d %s", id, got.status, got.body)
+			t.Errorf("%s: %d %s, want 200 []", id, got.status, got.body)
 		}
 	}
 }
@@ -49,11 +49,11 @@ func TestNodeLifecycle(t *testing.T) {
 	defer cancel()
 	role, err := self.RegisterSelf(ctx, newNode(nodeID, "one"))
 	if err != nil || role.Status != cluster.NodeStatusReady {
-		t.Fatalf("%+v, %v", role, err)
+		t.Fatalf("got %+v, %v; want ready", role, err)
 	}
 	want, err := self.OwnAllocations(ctx, nodeID, api.Query{})
 	if err != nil || len(want.IDs) != 0 || want.Index == 0 {
-		t.Fatalf("%+v, %v", want, err)
+		t.Fatalf("got %+v, %v; want an index and no allocations", want, err)
 	}
 	woken := make(chan *api.SelfAllocsResponse, 1)
 	await := func(index uint64) {
@@ -68,7 +68,7 @@ func TestNodeLifecycle(t *testing.T) {
 	alloc := w.placeAlloc("web", w.register("web").EvalID) // reports it as running, too
 	first := <-woken
 	if len(first.IDs) != 1 || len(first.Changed) != 1 || first.Changed[0].ID != alloc.ID || first.Changed[0].Job.ID != "web" {
-		t.Fatalf("woken with %+v", first)
+		t.Fatalf("woken with %+v, want only web's allocation", first)
 	}
 	go await(first.Index)
 	w.awaitBlockedReads(1)
@@ -85,11 +85,11 @@ func TestNodeLifecycle(t *testing.T) {
 	}
 	second := <-woken
 	if len(second.Changed) != 1 || second.Changed[0].DesiredStatus != cluster.DesiredStop || second.Index <= first.Index {
-		t.Errorf("woken with %+v", second)
+		t.Errorf("woken with %+v, want the stopped allocation at a newer index", second)
 	}
 	quiet, err := self.OwnAllocations(ctx, nodeID, api.Query{Index: second.Index, Wait: time.Millisecond})
 	if err != nil || len(quiet.Changed) != 0 || len(quiet.IDs) != 1 {
-		t.Errorf("without a change: %+v, %v", quiet, err)
+		t.Errorf("without a change: %+v, %v; want 1 ID and no changes", quiet, err)
 	}
 }
 
@@ -111,25 +111,25 @@ func TestNodeReceivesPrestagedAllocs(t *testing.T) {
 		SnapshotIndex: w.Snapshot().Index(), Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: "app", Previous: old.ID}}}
 	plan.Eval.Status = cluster.EvalComplete
 	if result := w.apply(&state.CommitPlan{At: 8, Seed: cluster.ID{8}, Plan: plan}); !result.Plan.IsComplete() {
-		t.Fatalf("%+v", result.Plan)
+		t.Fatalf("got %+v, want a fully committed plan", result.Plan)
 	}
 	ask := func() *api.SelfAllocsResponse {
 		t.Helper()
 		got, err := self.OwnAllocations(t.Context(), nodeID, api.Query{})
 		if err != nil || len(got.Changed) != 2 {
-			t.Fatalf("%+v, %v", got, err)
+			t.Fatalf("got %+v, %v; want 2 changed allocations", got, err)
 		}
 		return got
 	}
 	if got := ask(); len(got.Standby) != 1 || got.Standby[0] == old.ID {
-		t.Errorf("%v stand by, the old one is %s", got.Standby, old.ID)
+		t.Errorf("standby = %v, want only the replacement of %s", got.Standby, old.ID)
 	}
 	if got := w.Snapshot().Alloc(old.ID); got.DesiredStatus != cluster.DesiredRun {
-		t.Errorf("the old one is to %s", got.DesiredStatus)
+		t.Errorf("desired status of the old allocation = %s, want run", got.DesiredStatus)
 	}
 	w.apply(&state.ReportAllocs{At: 9, Updates: []cluster.AllocUpdate{{ID: old.ID, ClientStatus: cluster.ClientLost}}})
 	if got := ask(); len(got.Standby) != 0 {
-		t.Errorf("%v stand by for one that is lost", got.Standby)
+		t.Errorf("standby for a lost allocation = %v, want none", got.Standby)
 	}
 }
 
@@ -152,15 +152,15 @@ func TestIndexFromOtherEpochIsIgnored(t *testing.T) {
 		t.Helper()
 		got, err := self.OwnAllocations(t.Context(), nodeID, api.Query{Index: 1000, Wait: time.Millisecond, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		if err != nil || got.Epoch != now.Epoch {
-			t.Fatalf("%+v, %v", got, err)
+			t.Fatalf("got %+v, %v; want epoch %d", got, err, now.Epoch)
 		}
 		return got
 	}
 	if got := ask(0); len(got.Changed) != 1 || got.Changed[0].DesiredStatus != cluster.DesiredStop {
-		t.Errorf("with an index of the epoch before: %+v", got)
+		t.Errorf("index of the previous epoch: %+v, want the stopped allocation", got)
 	}
 	if got := ask(now.Epoch); len(got.Changed) != 0 {
-		t.Errorf("with an index of this epoch: %+v", got)
+		t.Errorf("with an index of this epoch: %+v, want no changes", got)
 	}
 }
 
@@ -169,18 +169,18 @@ func TestNodeCannotActForOtherNodes(t *testing.T) {
 	other := w.asNode(otherID)
 	ctx := context.Background()
 	if _, err := other.RegisterSelf(ctx, newNode(nodeID, "one")); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("registered another: %v", err)
+		t.Errorf("registering another node: %v, want CodeForbidden", err)
 	}
 	if err := other.Report(ctx, nodeID, nil); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("reported for another: %v", err)
+		t.Errorf("reporting for another node: %v, want CodeForbidden", err)
 	}
 	if _, err := other.OwnAllocations(ctx, nodeID, api.Query{}); cluster.CodeOf(err) != cluster.CodeForbidden {
-		t.Errorf("read another's: %v", err)
+		t.Errorf("reading another node's allocations: %v, want CodeForbidden", err)
 	}
 	var out any
 	_, err := other.Put(ctx, api.SelfRegister.URL(otherID.String()), api.Query{}, api.SelfRegisterRequest{Node: newNode(nodeID, "one")}, &out)
 	if cluster.CodeOf(err) != cluster.CodeInvalid {
-		t.Errorf("registered another in the body: %v", err)
+		t.Errorf("another node in the body: %v, want CodeInvalid", err)
 	}
 }
 
@@ -209,10 +209,10 @@ func FuzzAPI(f *testing.F) {
 		w.handler.ServeHTTP(recorder, r)
 		code := cluster.Code(recorder.Header().Get(cluster.HeaderError))
 		if recorder.Code >= 500 && recorder.Code != http.StatusNotImplemented && code != cluster.CodeUnavailable {
-			t.Errorf("%s %s: %d %s", method, target, recorder.Code, recorder.Body)
+			t.Errorf("%s %s: %d %s, want no internal error", method, target, recorder.Code, recorder.Body)
 		}
 		if recorder.Code == 200 && r.URL.Path != api.EventsStream.Path && recorder.Header().Get("Content-Type") == "application/json" && !json.Valid(recorder.Body.Bytes()) {
-			t.Errorf("%s %s: %s is no JSON", method, target, recorder.Body)
+			t.Errorf("%s %s: %s is not valid JSON", method, target, recorder.Body)
 		}
 	})
 }
@@ -231,7 +231,7 @@ func TestNodeAllocationsCanOmitOldStoppedOnes(t *testing.T) {
 			jobs = append(jobs, a.JobID())
 		}
 		if slices.Sort(jobs); err != nil || strings.Join(jobs, " ") != want {
-			t.Errorf("max_stopped=%s: %q, %v", limit, jobs, err)
+			t.Errorf("max_stopped=%s: %q, %v; want %q", limit, jobs, err, want)
 		}
 	}
 }
@@ -249,6 +249,6 @@ func TestNodeHasNomadsVersionAndNetworks(t *testing.T) {
 		t.Error(got)
 	}
 	if list, _, err := w.client.Nodes(t.Context(), api.Query{}); err != nil || list[0].Version != "0.3.0" {
-		t.Errorf("the Go client: %+v, %v", list, err)
+		t.Errorf("the Go client: %+v, %v; want version 0.3.0", list, err)
 	}
 }

@@ -19,7 +19,7 @@ func TestInvalidIngressTagsWarn(t *testing.T) {
 	w.populate()
 	wrong := taggedJob("shop", "default", "public", "traefik.http.routers.shop.rule=Hots(`shop.example.org`)", "traefik.http.routers.shop.entrypoints=anywhere")
 	if got := w.plan(wrong).Warnings; strings.Contains(got, "tags") {
-		t.Errorf("without an ingress: %s", got)
+		t.Errorf("without an ingress: %s, want no tag warning", got)
 	}
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeIngress] = "1"
@@ -28,20 +28,20 @@ func TestInvalidIngressTagsWarn(t *testing.T) {
 	}
 	const told = "group \"web\" > service[0] > tags[1]: traefik.http.routers.shop.rule: the route is not served: at character 1: unknown matcher Hots: did you mean Host(`shop.example.org`)?"
 	if got := w.plan(wrong).Warnings; !strings.Contains(got, told) || strings.Contains(got, "anywhere") {
-		t.Errorf("warnings are %s", got)
+		t.Errorf("warnings are %s, want %q without \"anywhere\"", got, told)
 	}
 	if got := w.do("PUT", "/v1/jobs", `{"Job": `+wrong+`}`); got.status != 200 || !strings.Contains(string(got.body), "unknown matcher Hots") {
-		t.Errorf("a wrong rule keeps the job from running, or nobody is told: %d %s", got.status, got.body)
+		t.Errorf("invalid rule: %d %s, want 200 with a warning", got.status, got.body)
 	}
 	for _, test := range []struct{ why, tag, told string }{
-		{"a variable that only a node knows", "traefik.http.routers.a.rule=Host(`${attr.unique.hostname}`)", ""},
+		{"a node variable", "traefik.http.routers.a.rule=Host(`${attr.unique.hostname}`)", ""},
 		{"a variable that is known", "traefik.http.routers.a.rule=Host(`${NOMAD_JOB_NAME}.example.org`)", ""},
-		{"a service that does not ask to be served", "v2", ""},
-		{"a middleware that is nowhere", "traefik.http.routers.a.rule=Host(`a.example.org`)\", \"traefik.http.routers.a.middlewares=vpn@file", `middleware "vpn" is not defined`},
+		{"a service without ingress enabled", "v2", ""},
+		{"an undefined middleware", "traefik.http.routers.a.rule=Host(`a.example.org`)\", \"traefik.http.routers.a.middlewares=vpn@file", `middleware "vpn" is not defined`},
 	} {
 		got := w.plan(taggedJob("a", "default", test.tag)).Warnings
 		if test.told == "" && strings.Contains(got, "tags") || !strings.Contains(got, test.told) {
-			t.Errorf("%s: %s", test.why, got)
+			t.Errorf("%s: %s, want %q", test.why, got, test.told)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 	}
 	const nobody = "tags[0]: ingress.host: external clients cannot reach the service, because ingress is not enabled on any node: add `ingress { }`"
 	if got := w.plan(job("bridge", `ingress.host=a.example.org", "ingress.strip=true`)).Warnings; strings.Count(got, "ingress is not enabled on any node") != 1 || !strings.Contains(got, nobody) {
-		t.Errorf("without an ingress: %s", got)
+		t.Errorf("without an ingress: %s, want one \"not enabled\" warning with %q", got, nobody)
 	}
 	node := newNode(nodeID, "one")
 	for _, test := range []struct{ entries, tags, told string }{
@@ -82,7 +82,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 			}
 			got := w.plan(job(mode, test.tags)).Warnings
 			if test.told == "" && (strings.Contains(got, "entry point") || strings.Contains(got, "registers port")) || !strings.Contains(got, test.told) {
-				t.Errorf("%s, a network of mode %s, entries %s: %s", test.tags, mode, test.entries, got)
+				t.Errorf("%s, network mode %s, entry points %s: %s; want %q", test.tags, mode, test.entries, got, test.told)
 			}
 		}
 	}
@@ -106,19 +106,19 @@ func TestConflictingIngressHostsWarn(t *testing.T) {
 		return string(got.body)
 	}
 	if got := run("shop"); strings.Contains(got, "served") {
-		t.Errorf("alone: %s", got)
+		t.Errorf("single job: %s, want no conflict warning", got)
 	}
 	if got := run("copy"); !strings.Contains(got, `is already served by service \"shop\" of job \"shop\", which takes precedence`) {
-		t.Errorf("the newer one is told %s", got)
+		t.Errorf("newer job: %s, want a warning that shop takes precedence", got)
 	}
 	if got := run("shop"); !strings.Contains(got, `service \"copy\" of job \"copy\" also claims Host(`+"`shop.example.org`"+`): this route takes precedence`) {
-		t.Errorf("the older one is told %s", got)
+		t.Errorf("older job: %s, want a warning that copy also claims the host", got)
 	}
 	if got := w.do("PUT", "/v1/namespace/other", `{"Name": "other"}`); got.status != 200 {
-		t.Fatalf("make namespace: %s", got.body)
+		t.Fatalf("create namespace: %s", got.body)
 	}
 	got := w.plan(taggedJob("theirs", "other", rule)).Warnings
 	if !strings.Contains(got, "is already served by a service in another namespace") || strings.Contains(got, `"shop"`) {
-		t.Errorf("people of another namespace are told %s", got)
+		t.Errorf("other namespace: %s, want a warning that does not name shop", got)
 	}
 }

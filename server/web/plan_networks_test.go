@@ -39,7 +39,7 @@ func TestMissingNetworksWarn(t *testing.T) {
 	}
 	bridge := `{"Job": ` + withNetwork("web", `"Mode": "bridge", `, "") + `}`
 	if got := w.do("PUT", "/v1/validate/job", bridge); !strings.Contains(got.body, "no node supports bridge networking") {
-		t.Errorf("no node is able: %s", got.body)
+		t.Errorf("without a bridge node: %s, want a warning", got.body)
 	}
 	ok := *other
 	ok.Attributes = map[string]string{cluster.AttributeNetworks: "1"}
@@ -47,7 +47,7 @@ func TestMissingNetworksWarn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := w.do("PUT", "/v1/validate/job", bridge); got.status != 200 || strings.Contains(got.body, "no node supports") {
-		t.Errorf("a node is able: %s", got.body)
+		t.Errorf("with a bridge node: %s, want no warning", got.body)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestHostProcessPortExposureIsUpperBound(t *testing.T) {
 		node.NodeResources.NodeNetworks = []cluster.NodeNetwork{{Addresses: []cluster.NodeAddress{{Alias: "default", Address: c.address}}}}
 		port := withAddresses(api.PlanPort{TaskGroup: "app"}, job, map[cluster.ID]*cluster.Node{nodeID: node})
 		if port.Reach != cluster.ExposureOf(c.address) || port.AtMost != c.want {
-			t.Errorf("%+v: %+v", c, port)
+			t.Errorf("%+v: %+v, want the address's exposure and AtMost = %v", c, port, c.want)
 		}
 	}
 }
@@ -98,15 +98,15 @@ func TestJobPorts(t *testing.T) {
 	}
 	want := []api.PlanPort{{Type: cluster.DiffNone, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ExposureHost}}
 	if response.ID != "web" || !reflect.DeepEqual(response.Ports, want) {
-		t.Errorf("%+v", response)
+		t.Errorf("got %+v, want web with ports %+v", response, want)
 	}
 	if plain := w.do("GET", "/v1/job/web", "").body; strings.Contains(plain, `"Reach"`) {
-		t.Errorf("nobody asked for ports: %s", plain)
+		t.Errorf("the response has ports that were not requested: %s", plain)
 	}
 	// A port that a service names by number has no host port.
 	inner := strings.Replace(withNetwork("new", `"Mode": "bridge", `, ""), `"PortLabel": "http"`, `"PortLabel": "9090"`, 1)
 	ports := w.plan(inner).Ports
 	if len(ports) != 2 || ports[1].Reach != cluster.ExposureCluster || ports[1].To != 9090 || ports[1].Label != "9090" {
-		t.Errorf("%+v", ports)
+		t.Errorf("got %+v, want 2 ports, the second 9090 inside the cluster", ports)
 	}
 }

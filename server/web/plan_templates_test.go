@@ -39,11 +39,11 @@ func TestPlanListsVariableUses(t *testing.T) {
 		}
 	}
 	if !strings.Contains(plan.Warnings, "cluster var put shop/replica") || strings.Contains(plan.Warnings, "geheim") {
-		t.Errorf("the warnings are\n%s", plan.Warnings)
+		t.Errorf("the warnings are\n%s\nwant a hint at shop/replica and no secret", plan.Warnings)
 	}
 	var registered api.JobRegisterResponse
 	if _, err := w.client.Put(t.Context(), "/v1/jobs", api.Query{}, map[string]any{"Job": templateJob(text)}, &registered); err != nil || !strings.Contains(registered.Warnings, "shop/replica") {
-		t.Errorf("%v, the warnings are\n%s", err, registered.Warnings)
+		t.Errorf("got %v, the warnings are\n%s\nwant one about shop/replica", err, registered.Warnings)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestInvalidTemplateIsRejected(t *testing.T) {
 	for _, text := range []string{"a\n{{ if }}", `{{ nonsense "x" }}`, `{{ executeTemplate "x" }}`} {
 		got := w.do("PUT", "/v1/jobs", `{"Job": `+string(templateJob(text))+`}`)
 		if got.status < 400 || !strings.Contains(got.body, `task "main" > template[0]`) {
-			t.Errorf("%q: %d %s", text, got.status, got.body)
+			t.Errorf("%q: %d %s, want an error that names the template", text, got.status, got.body)
 		}
 	}
 }

@@ -25,12 +25,12 @@ func addPreemption(in *scheduler.Input, sn *state.Snapshot) {
 func TestNomadsDefaultSchedulerConfigurationIsAccepted(t *testing.T) {
 	w := newTestAPI(t)
 	if settings, err := w.client.SchedulerSettings(t.Context()); err != nil || settings.PreemptionConfig != (api.PreemptionSettings{}) {
-		t.Errorf("at first: %+v, %v", settings, err)
+		t.Errorf("initial settings = %+v, %v; want no preemption", settings, err)
 	}
 	w.mustDo("PUT", api.SchedulerWrite.Path, `{"SchedulerAlgorithm": "binpack", "MemoryOversubscriptionEnabled": false, "RejectJobRegistration": false, "PauseEvalBroker": false,
 		"PreemptionConfig": {"SystemSchedulerEnabled": true, "SysBatchSchedulerEnabled": false, "BatchSchedulerEnabled": false, "ServiceSchedulerEnabled": false}}`)
 	if settings, err := w.client.SchedulerSettings(t.Context()); err != nil || settings.PreemptionConfig != (api.PreemptionSettings{SystemSchedulerEnabled: true}) {
-		t.Errorf("changed: %+v, %v", settings, err)
+		t.Errorf("changed: %+v, %v; want only system preemption", settings, err)
 	}
 }
 

@@ -39,11 +39,11 @@ func TestProblemsAreFilteredByACL(t *testing.T) {
 		got := w.doAs(HostIdentity{Standing: Remote}, token, "GET", api.ProblemsList.Path, "")
 		if err := json.Unmarshal(got.Body.Bytes(), &list); err != nil || list.Hidden != want.hidden ||
 			!slices.EqualFunc(list.Problems, want.objects, func(p api.Problem, object string) bool { return p.Object == object && p.CausedBy == "" }) {
-			t.Errorf("%s: %s", token, got.Body)
+			t.Errorf("%s: %s, want %+v", token, got.Body, want)
 		}
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, "quota", "GET", api.ProblemsList.Path, ""); got.Code != http.StatusForbidden {
-		t.Errorf("with an unrelated token: %d %s", got.Code, got.Body)
+		t.Errorf("with an unrelated token: %d %s, want 403", got.Code, got.Body)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestOnlyOperatorsManageChannelsAndNobodyReadsCredentials(t *testing.T) {
 		t.Helper()
 		got := w.doAs(who, "", route.Method, route.URL("hook")+query, body)
 		if got.Code != status || strings.Contains(got.Body.String(), "hunter2") {
-			t.Errorf("%s %s as %s: %d %s", route.Method, route.Path, who.Name, got.Code, got.Body)
+			t.Errorf("%s %s as %s: %d %s, want %d and no credentials", route.Method, route.Path, who.Name, got.Code, got.Body, status)
 		}
 		return got.Body.String()
 	}
@@ -71,7 +71,7 @@ func TestOnlyOperatorsManageChannelsAndNobodyReadsCredentials(t *testing.T) {
 		t.Error("the test message did not arrive")
 	}
 	if got := expect(root, api.ChannelsList, "", http.StatusOK); !strings.Contains(got, `"Receiver":"`+receiver.URL+`"`) || !strings.Contains(got, "LastDelivery") {
-		t.Errorf("list: %s", got)
+		t.Errorf("list: %s, want the receiver and its last delivery", got)
 	}
 	for key, value := range w.Snapshot().Metas("") {
 		if bytes.Contains(value, []byte("hunter2")) {
@@ -93,7 +93,7 @@ func TestFailedTestMarksTheChannelAsFailing(t *testing.T) {
 		test := w.doAs(root, "", "PUT", api.ChannelTest.URL("hook"), "")
 		list := w.doAs(root, "", "GET", api.ChannelsList.Path, "").Body.String()
 		if fails := code == http.StatusGone; (test.Code != http.StatusNoContent) != fails || strings.Contains(list, "status 410") != fails {
-			t.Errorf("receiver status %d: test %d, list %s", code, test.Code, list)
+			t.Errorf("receiver status %d: test %d, list %s; want failing = %v", code, test.Code, list, fails)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestQuotaHoldsUnderConcurrency(t *testing.T) {
 	}
 	instances := usage.Resources[3]
 	if instances.Used != 10 || int(passed.Load()) != 8 || *instances.Limit != 10 || *instances.Left != 0 || len(usage.Broken) > 0 {
-		t.Errorf("%d passed, %+v", passed.Load(), usage)
+		t.Errorf("%d admitted, usage %+v; want 8, and 10 of 10 used", passed.Load(), usage)
 	}
 }
 
@@ -59,14 +59,14 @@ func TestLaunchBlockedByQuotaIsReported(t *testing.T) {
 	w.submit(batchText("nightly", `"Periodic": {"Specs": ["@daily"]}`))
 	job, tomorrow := w.Snapshot().Job("default", "nightly"), time.Now().Add(24*time.Hour)
 	if got := diagnosis.BlockedLaunch(w.Snapshot(), job, tomorrow); got != "" {
-		t.Errorf("with room: %s", got)
+		t.Errorf("within the quota: %s, want no reason", got)
 	}
 	w.submit(batchText("other", `"Priority": 50`))
 	if got := diagnosis.BlockedLaunch(w.Snapshot(), job, tomorrow); !strings.Contains(got, `job "nightly/periodic-`) || !strings.Contains(got, `exceeds quota "one": it requests 1 more allocation`) {
-		t.Errorf("without room: %s", got)
+		t.Errorf("over the quota: %s, want the launch and quota named", got)
 	}
 	if got := diagnosis.BlockedLaunch(w.Snapshot(), job, time.Unix(0, job.SubmitTime)); got != "" {
-		t.Errorf("before its time: %s", got)
+		t.Errorf("before the launch time: %s, want no reason", got)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestNamespaceViolationsWarn(t *testing.T) {
 		}
 	}
 	if got := w.mustDo("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 2}}]}`); got != "null" {
-		t.Errorf("nothing is over, but: %s", got)
+		t.Errorf("within the quota: got %s, want null", got)
 	}
 	for _, c := range []struct{ method, path, body, want string }{
 		{"PUT", "/v1/job/web/plan?namespace=shop", `{"Job": ` + strings.Replace(jobText("web"), "team-web", "other", 1) + `}`, `does not allow driver "raw_exec"`},
@@ -93,14 +93,14 @@ func TestNamespaceViolationsWarn(t *testing.T) {
 		{"DELETE", "/v1/quota/one", "", `delete quota "one": namespace "shop" uses it`},
 	} {
 		if got := w.do(c.method, c.path, c.body); got.status != 400 || !strings.Contains(got.body, c.want) {
-			t.Errorf("%s %s: %d %s", c.method, c.path, got.status, got.body)
+			t.Errorf("%s %s: %d %s, want 400 %q", c.method, c.path, got.status, got.body, c.want)
 		}
 	}
 	w.mustDo("PUT", "/v1/job/web/scale?namespace=shop", `{"Count": 1, "Target": {"Group": "app"}}`)
 	w.mustDo("PUT", "/v1/namespace/shop", `{"NodePoolConfiguration": {"Default": "gpu", "Allowed": []}}`)
 	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("other")+`}`)
 	if job := w.Snapshot().Job("shop", "other"); job.NodePool != "gpu" {
-		t.Errorf("a job that names no pool is in %q", job.NodePool)
+		t.Errorf("a job that names no pool is in %q, want gpu", job.NodePool)
 	}
 	w.mustDo("DELETE", "/v1/quota/one", "")
 }
@@ -110,7 +110,7 @@ func (a *testAPI) mustDo(method, path, body string) string {
 	a.t.Helper()
 	got := a.do(method, path, body)
 	if got.status != 200 {
-		a.t.Fatalf("%s %s: %d %s", method, path, got.status, got.body)
+		a.t.Fatalf("%s %s: %d %s, want 200", method, path, got.status, got.body)
 	}
 	return strings.TrimSpace(got.body)
 }

@@ -18,7 +18,7 @@ func TestRebalance(t *testing.T) {
 		want int
 	}{{nil, 2}, {[]string{"web"}, 1}, {[]string{"web", "api"}, 2}, {[]string{"nothing"}, 0}} {
 		if found, err := w.client.Moves(ctx, c.jobs, api.Query{}); err != nil || len(found.Moves) != c.want || found.Stays == nil {
-			t.Errorf("of %v: %+v, %v", c.jobs, found, err)
+			t.Errorf("jobs %v: %+v, %v; want %d moves", c.jobs, found, err, c.want)
 		}
 	}
 	before := w.Snapshot().Index()
@@ -28,9 +28,9 @@ func TestRebalance(t *testing.T) {
 	}
 	eval := w.Snapshot().Eval(response.EvalID)
 	if eval == nil || eval.TriggeredBy != cluster.TriggerRebalance || eval.NodeModifyIndex != before || eval.JobID != "web" {
-		t.Errorf("it begins with %+v", eval)
+		t.Errorf("evaluation = %+v, want a rebalance of web at index %d", eval, before)
 	}
 	if _, err := w.client.RebalanceJob(ctx, "nothing", api.Query{}); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("of no job: %v", err)
+		t.Errorf("unknown job: %v, want CodeNotFound", err)
 	}
 }

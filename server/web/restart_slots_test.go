@@ -16,7 +16,7 @@ func TestRestartSlotsLimitParallelRestarts(t *testing.T) {
 	second.ID = cluster.ID{9}
 	group := first.Group()
 	if group.Update == nil || group.Update.MaxParallel != 1 || group.Update.MinHealthyTime != 10*time.Second {
-		t.Fatalf("the group is updated by %+v", group.Update)
+		t.Fatalf("update strategy = %+v, want max_parallel 1 and min_healthy_time 10s", group.Update)
 	}
 	var all restartSlots
 	now := time.Unix(1000, 0)
@@ -30,26 +30,26 @@ func TestRestartSlotsLimitParallelRestarts(t *testing.T) {
 		after time.Duration
 		waits bool
 	}{
-		{"it was not started anew yet", func() {}, time.Minute, true},
-		{"it is starting", func() { report(1, cluster.TaskPending, 0) }, time.Second, true},
-		{"its checks do not pass", func() { report(1, cluster.TaskRunning, 0) }, time.Minute, true},
-		{"it is well for a moment", func() { report(1, cluster.TaskRunning, 1) }, time.Second, true},
+		{"not restarted yet", func() {}, time.Minute, true},
+		{"starting", func() { report(1, cluster.TaskPending, 0) }, time.Second, true},
+		{"checks failing", func() { report(1, cluster.TaskRunning, 0) }, time.Minute, true},
+		{"briefly healthy", func() { report(1, cluster.TaskRunning, 1) }, time.Second, true},
 		{"it is well for 9 s", func() {}, 9 * time.Second, true},
 		{"it is well for 10 s", func() {}, time.Second, false},
 	} {
-		if step.what == "it was not started anew yet" {
+		if step.what == "not restarted yet" {
 			if waits := all.acquire(w.Snapshot(), first, now); waits != "" {
-				t.Fatalf("the first one waits for %s", waits)
+				t.Fatalf("the first allocation waits for %s, want no wait", waits)
 			}
 		}
 		step.do()
 		now = now.Add(step.after)
 		if waits := all.acquire(w.Snapshot(), &second, now); (waits != "") != step.waits {
-			t.Errorf("%s: the second one waits for %q", step.what, waits)
+			t.Errorf("%s: the second allocation waits for %q, want waiting = %v", step.what, waits, step.waits)
 		}
 	}
 	w.apply(reportComplete(first))
 	if waits := all.acquire(w.Snapshot(), w.placeAlloc("api", w.register("api").EvalID), now); waits != "" || len(all.active) != 1 {
-		t.Errorf("another job's waits for %q, and %d groups are remembered", waits, len(all.active))
+		t.Errorf("another job waits for %q with %d groups tracked, want no wait and 1", waits, len(all.active))
 	}
 }

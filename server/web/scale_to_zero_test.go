@@ -28,10 +28,10 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 		t.Helper()
 		response, err := w.asNode(nodeID).IdleServices(t.Context(), nodeID, api.Query{})
 		if err != nil || len(response.Services) != 2 {
-			t.Fatalf("%+v: %v", response, err)
+			t.Fatalf("%+v: %v, want 2 services", response, err)
 		}
 		if other := response.Services[0]; other.Wakes || other.Service != "other" || other.Age != lowestPriorityAge {
-			t.Errorf("a service that nobody wakes: %+v", other)
+			t.Errorf("service without scale from zero = %+v, want Wakes unset and the lowest priority", other)
 		}
 		return response.Services[1]
 	}
@@ -41,29 +41,29 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 	count := func() int { return w.store.Snapshot().Job("default", "shop").TaskGroups[0].Count }
 
 	if s := told(); s.Wakes || s.Service != "shop" || s.Tags[0] != "ingress.host=shop.example.org" {
-		t.Errorf("while autoscaling is disabled: %+v", s)
+		t.Errorf("while autoscaling is disabled: %+v, want shop with Wakes unset", s)
 	}
 	if err := wake(nodeID, "shop"); cluster.CodeOf(err) != cluster.CodeRejected || count() != 0 {
-		t.Errorf("while autoscaling is disabled: %v", err)
+		t.Errorf("while autoscaling is disabled: %v, want CodeRejected and count 0", err)
 	}
 	if got := w.do("PUT", "/v1/operator/autoscaling", `{"Enabled": true}`); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	if !told().Wakes {
-		t.Error("it does not wake")
+		t.Error("Wakes = false, want true")
 	}
 	if err := wake(otherID, "shop"); cluster.CodeOf(err) != cluster.CodeForbidden || count() != 0 {
-		t.Errorf("a node that is no ingress: %v", err)
+		t.Errorf("non-ingress node: %v, want CodeForbidden and count 0", err)
 	}
 	if err := wake(nodeID, "other"); cluster.CodeOf(err) != cluster.CodeRejected {
-		t.Errorf("a group whose policy knows nothing of requests: %v", err)
+		t.Errorf("group without a request policy: %v, want CodeRejected", err)
 	}
 	for range 2 {
 		if err := wake(nodeID, "shop"); err != nil || count() != 1 {
-			t.Errorf("%d instances: %v", count(), err)
+			t.Errorf("count = %d, %v; want 1", count(), err)
 		}
 	}
 	if events := w.store.Snapshot().ScalingEvents("default", "shop")["web"]; len(events) != 1 || !strings.Contains(events[0].Message, "a request arrived at the ingress on node in") {
-		t.Errorf("%+v", events)
+		t.Errorf("got %+v, want one event about the ingress request", events)
 	}
 }

@@ -20,22 +20,22 @@ func TestSchedulerConfiguration(t *testing.T) {
 		return settings
 	}
 	if now := read(); now.SchedulerAlgorithm != "binpack" || now.MemoryOversubscriptionEnabled || now.ModifyIndex != 0 {
-		t.Errorf("at first: %+v", now)
+		t.Errorf("initial settings = %+v, want binpack without oversubscription at index 0", now)
 	}
 	w.mustDo("PUT", path+"?cas=0", `{"SchedulerAlgorithm": "spread", "MemoryOversubscriptionEnabled": true, "PreemptionConfig": {"SystemSchedulerEnabled": false}}`)
 	now := read()
 	if now.SchedulerAlgorithm != "spread" || !now.MemoryOversubscriptionEnabled || now.ModifyIndex == 0 || now.CreateIndex != now.ModifyIndex {
-		t.Errorf("changed: %+v", now)
+		t.Errorf("changed: %+v, want spread with oversubscription", now)
 	}
 	old := now.ModifyIndex
 	if updated, err := w.client.PutSchedulerSettings(t.Context(), api.SchedulerSettings{}, new(old-1)); updated || err != nil {
-		t.Errorf("with an older index: updated %v, %v", updated, err)
+		t.Errorf("with an older index: updated %v, %v; want false", updated, err)
 	}
 	if updated, err := w.client.PutSchedulerSettings(t.Context(), api.SchedulerSettings{}, &old); !updated || err != nil {
-		t.Errorf("with its index: updated %v, %v", updated, err)
+		t.Errorf("with the current index: updated %v, %v; want true", updated, err)
 	}
 	if now = read(); now.SchedulerAlgorithm != "binpack" || now.CreateIndex != old || now.ModifyIndex <= old {
-		t.Errorf("changed back: %+v", now)
+		t.Errorf("changed back: %+v, want binpack at a newer index", now)
 	}
 	for body, want := range map[string]string{
 		`{"SchedulerAlgorithm": "random"}`:         `expected "binpack"`,
@@ -44,11 +44,11 @@ func TestSchedulerConfiguration(t *testing.T) {
 		`{"MemoryOversubscriptionEnabled": "yes"}`: "MemoryOversubscriptionEnabled",
 	} {
 		if got := w.do("PUT", path, body); got.status < 400 || !strings.Contains(got.body, want) {
-			t.Errorf("%s: %d %s", body, got.status, got.body)
+			t.Errorf("%s: %d %s, want the error %q", body, got.status, got.body, want)
 		}
 	}
 	if got := w.do("PUT", path+"?cas=x", `{}`); got.status != 400 {
-		t.Errorf("cas=x: %d %s", got.status, got.body)
+		t.Errorf("cas=x: %d %s, want 400", got.status, got.body)
 	}
 }
 
@@ -61,21 +61,21 @@ func TestIneffectiveMemoryMaxWarnsOnce(t *testing.T) {
 	}
 	const warning = "memory_max has no effect"
 	if got := w.do("PUT", "/v1/jobs", job("default")); strings.Count(got.body, warning) != 1 || !strings.Contains(got.body, "set-config -memory-oversubscription=true") {
-		t.Errorf("switched off: %s", got.body)
+		t.Errorf("disabled: %s, want one warning with a remedy", got.body)
 	}
 	w.mustDo("PUT", "/v1/node/pool/big", `{"SchedulerConfiguration": {"MemoryOversubscriptionEnabled": true}}`)
 	if got := w.do("PUT", "/v1/jobs", job("big")); strings.Contains(got.body, warning) {
-		t.Errorf("switched on for the pool: %s", got.body)
+		t.Errorf("enabled for the pool: %s, want no warning", got.body)
 	}
 	w.mustDo("PUT", "/v1/operator/scheduler/configuration", `{"MemoryOversubscriptionEnabled": true}`)
 	w.mustDo("PUT", "/v1/node/pool/big", `{"SchedulerConfiguration": {"MemoryOversubscriptionEnabled": false, "SchedulerAlgorithm": "spread"}}`)
 	if got := w.do("PUT", "/v1/jobs", job("big")); !strings.Contains(got.body, warning) {
-		t.Errorf("switched off for the pool alone: %s", got.body)
+		t.Errorf("disabled only for the pool: %s, want a warning", got.body)
 	}
 	if got := w.do("GET", "/v1/node/pool/big", ""); !strings.Contains(got.body, `"SchedulerAlgorithm":"spread"`) {
-		t.Errorf("the pool: %s", got.body)
+		t.Errorf("the pool: %s, want spread", got.body)
 	}
 	if got := w.do("PUT", "/v1/node/pool/big", `{"SchedulerConfiguration": {"SchedulerAlgorithm": "x"}}`); got.status != 400 {
-		t.Errorf("an algorithm that there is not: %d %s", got.status, got.body)
+		t.Errorf("unknown algorithm: %d %s, want 400", got.status, got.body)
 	}
 }

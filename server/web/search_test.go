@@ -29,24 +29,24 @@ func TestFuzzySearchMatchesSubstrings(t *testing.T) {
 		return strings.Join(all, " ")
 	}
 	if got := find("WEB"); !strings.HasPrefix(got, "jobs:web jobs:my-web-shop allocs:web.") {
-		t.Errorf("web: %s", got)
+		t.Errorf("web: %s, want both jobs, then web's allocations", got)
 	}
 	found, err := w.client.SearchFuzzy(context.Background(), alloc.Name(), api.Query{})
 	if err != nil || len(found.Matches["allocs"]) == 0 || found.Matches["allocs"][0].Status != alloc.ClientStatus.String() {
-		t.Errorf("nobody says whether it runs: %+v, %v", found, err)
+		t.Errorf("got %+v, %v; want an allocation with its status", found, err)
 	}
 	if got := find(alloc.ID.Short()); got != "allocs:"+alloc.Name() {
-		t.Errorf("by its ID: %s", got)
+		t.Errorf("by its ID: %s, want only the allocation", got)
 	}
 	for i := range 30 {
 		w.register("many-" + strconv.Itoa(i))
 	}
 	found, err = w.client.SearchFuzzy(context.Background(), "ny-", api.Query{})
 	if err != nil || len(found.Matches["jobs"]) != maxMatches || !found.Truncations["jobs"] || found.Matches["jobs"][0].ID != "many-0" || found.Matches["jobs"][19].ID != "many-19" {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("got %+v, %v; want many-0 to many-19, truncated", found, err)
 	}
 	if _, err := w.client.SearchFuzzy(context.Background(), "", api.Query{}); cluster.CodeOf(err) != cluster.CodeInvalid {
-		t.Errorf("nothing to search for: %v", err)
+		t.Errorf("empty search: %v, want CodeInvalid", err)
 	}
 }
 
@@ -59,10 +59,10 @@ func TestFuzzySearchIsACLFiltered(t *testing.T) {
 	}
 	got := w.doAs(HostIdentity{Standing: Remote}, "one", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`)
 	if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), `"web-1"`) || strings.Contains(got.Body.String(), "web-2") {
-		t.Errorf("%d %s", got.Code, got.Body)
+		t.Errorf("got %d %s, want 200 with web-1 but not web-2", got.Code, got.Body)
 	}
 	if got := w.doAs(HostIdentity{Standing: Remote}, "", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`); got.Code != http.StatusForbidden {
-		t.Errorf("without a token: %d %s", got.Code, got.Body)
+		t.Errorf("without a token: %d %s, want 403", got.Code, got.Body)
 	}
 }
 

@@ -28,19 +28,19 @@ func TestDeletedServiceReturnsWithTheNextJobVersion(t *testing.T) {
 		t.Helper()
 		list, _, err := w.client.Service(t.Context(), "web", api.Query{})
 		if err != nil || (len(list) == 1) != registered {
-			t.Errorf("%s: the API has %+v, %v", when, list, err)
+			t.Errorf("%s: the API has %+v, %v; want registered = %v", when, list, err, registered)
 		}
 		var sent cluster.Allocation // as the node receives it
 		if text, err := json.Marshal(w.Snapshot().Alloc(alloc.ID)); err != nil || json.Unmarshal(text, &sent) != nil {
-			t.Fatalf("%s, %v", text, err)
+			t.Fatalf("JSON round trip of %s: %v", text, err)
 		}
 		if got := cluster.Endpoints(&sent, w.Snapshot().Node(nodeID), 1); len(got) != 1 || got[0].Passing != registered {
-			t.Errorf("%s: the node gossips %+v", when, got)
+			t.Errorf("%s: the node gossips %+v, want 1 endpoint with Passing = %v", when, got, registered)
 		}
 	}
 	for _, path := range []string{"unknown", id + "x", id + "?namespace=other"} {
 		if got := w.do("DELETE", "/v1/service/web/"+path, ""); got.status != http.StatusNotFound {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("%s: %d %s, want 404", path, got.status, got.body)
 		}
 	}
 	want("before", true)
@@ -54,10 +54,10 @@ func TestDeletedServiceReturnsWithTheNextJobVersion(t *testing.T) {
 	w.reportRunning(alloc, 1)
 	want("after the deletion", false)
 	if all, _, err := w.client.ServiceInstances(t.Context(), "web", api.Query{}); err != nil || len(all) != 1 || all[0].Reason != cluster.AbsentDeleted {
-		t.Errorf("the instances are %+v, %v", all, err)
+		t.Errorf("the instances are %+v, %v; want 1, marked deleted", all, err)
 	}
 	if err := w.client.DeleteService(t.Context(), "web", id, api.Query{}); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("a second deletion: %v", err)
+		t.Errorf("a second deletion: %v, want CodeNotFound", err)
 	}
 
 	var updated api.JobRegisterResponse
@@ -91,7 +91,7 @@ func TestDeleteServiceNeedsACapability(t *testing.T) {
 		}
 		w.apply(&state.SwapMeta{At: 8, Swaps: append(swaps, policy)})
 		if got := w.doAs(bob, "secret", "DELETE", "/v1/service/web/"+id, ""); got.Code != want {
-			t.Errorf("%s: %d %s", rules, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want %d", rules, got.Code, got.Body, want)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestDeleteServiceWaitsForUpgrades(t *testing.T) {
 	w := newTestAPI(t)
 	id := cluster.Registrations(w.populate("web")[0], newNode(nodeID, "one"))[0].ID
 	if got := w.do("DELETE", "/v1/service/web/"+id, ""); got.status != http.StatusBadRequest || !strings.Contains(got.body, "upgrade the node") {
-		t.Errorf("on an older node: %d %s", got.status, got.body)
+		t.Errorf("on an older node: %d %s, want 400 \"upgrade the node\"", got.status, got.body)
 	}
 	if got := state.Needs(&state.DeregisterService{}); got <= state.KindEventCauses {
 		t.Errorf("older servers would be sent the command: it needs %v", got)
@@ -110,6 +110,6 @@ func TestDeleteServiceWaitsForUpgrades(t *testing.T) {
 	w.handler = NewHandler(c)
 	got := w.doAs(root, "", "PUT", "/v1/acl/policy/p", `{"Rules": "namespace \"default\" { capabilities = [\"delete-service-registration\"] }"}`)
 	if !strings.Contains(got.Body.String(), "all servers must know the capability") {
-		t.Errorf("a policy beside an older server: %d %s", got.Code, got.Body)
+		t.Errorf("policy with an older server: %d %s, want an upgrade error", got.Code, got.Body)
 	}
 }

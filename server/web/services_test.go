@@ -22,19 +22,19 @@ func TestUnhealthyServiceInstancesAreListed(t *testing.T) {
 		w.reportRunning(alloc, c.passing)
 		list, _, err := w.client.Service(context.Background(), "web", api.Query{})
 		if err != nil || len(list) != 1 || list[0].AllocID != alloc.ID || list[0].Passing != c.want {
-			t.Errorf("passing %v: %+v, %v", c.want, list, err)
+			t.Errorf("passing %v: %+v, %v; want the allocation in that state", c.want, list, err)
 		}
 		stubs, _, err := w.client.Services(context.Background(), api.Query{})
 		if err != nil || len(stubs) != 1 || stubs[0].Services[0].Endpoints != 1 || (stubs[0].Services[0].Passing == 1) != c.want {
-			t.Errorf("passing %v: the list of services is %+v, %v", c.want, stubs, err)
+			t.Errorf("passing %v: the list of services is %+v, %v; want 1 endpoint in that state", c.want, stubs, err)
 		}
 		if own, _, err := w.client.JobServices(context.Background(), "web", api.Query{}); err != nil || len(own) != 1 {
-			t.Errorf("passing %v: of the job there are %+v, %v", c.want, own, err)
+			t.Errorf("passing %v: job services = %+v, %v; want 1", c.want, own, err)
 		}
 	}
 	w.apply(reportComplete(alloc))
 	if list, _, err := w.client.Service(context.Background(), "web", api.Query{}); err != nil || len(list) != 0 {
-		t.Errorf("after its end there are %+v, %v", list, err)
+		t.Errorf("services of a stopped allocation = %+v, %v; want none", list, err)
 	}
 }
 
@@ -58,14 +58,14 @@ func TestServiceNamesAreInterpolated(t *testing.T) {
 	}
 	alloc := w.placeAlloc("log", registered.EvalID)
 	if got := <-woken; got.err != nil || len(got.list) != 1 || got.list[0].ServiceName != "kafka-0" || got.list[0].AllocID != alloc.ID {
-		t.Errorf("who waited for it read %+v, %v", got.list, got.err)
+		t.Errorf("blocking query = %+v, %v; want kafka-0", got.list, got.err)
 	}
 	lists, _, err := w.client.Services(context.Background(), api.Query{})
 	if err != nil || len(lists) != 1 || len(lists[0].Services) != 1 || lists[0].Services[0].ServiceName != "kafka-0" || strings.Join(lists[0].Services[0].Tags, " ") != "dc1 v1" {
-		t.Errorf("the list is %+v, %v", lists, err)
+		t.Errorf("the list is %+v, %v; want kafka-0 with tags dc1 v1", lists, err)
 	}
 	if raw, _, err := w.client.Service(context.Background(), "kafka-${NOMAD_ALLOC_INDEX}", api.Query{}); err != nil || len(raw) != 0 {
-		t.Errorf("by its name in the job there are %+v, %v", raw, err)
+		t.Errorf("lookup by the uninterpolated name = %+v, %v; want none", raw, err)
 	}
 }
 
@@ -90,11 +90,11 @@ func TestPromotionReplacesCanaryMeta(t *testing.T) {
 	w.reportRunning(alloc, 1)
 	list, before, err := w.client.Service(t.Context(), "web", api.Query{})
 	if err != nil || len(list) != 1 || list[0].Meta["track"] != "canary" || *list[0].Weights != (cluster.ServiceWeights{Passing: 5, Warning: 1}) {
-		t.Fatalf("the canary is %+v, %v", list, err)
+		t.Fatalf("the canary is %+v, %v; want track canary and weights 5 and 1", list, err)
 	}
 	commit(cluster.Plan{Updates: []cluster.Update{{ID: alloc.ID, Settled: true}}})
 	list, after, err := w.client.Service(t.Context(), "web", api.Query{})
 	if err != nil || len(list) != 1 || list[0].Meta["track"] != "stable-dc1" || after.Index <= before.Index {
-		t.Errorf("after the promotion: %+v, %v, at index %d after %d", list, err, after.Index, before.Index)
+		t.Errorf("after the promotion: %+v, %v, at index %d after %d; want stable-dc1 at a newer index", list, err, after.Index, before.Index)
 	}
 }

@@ -25,7 +25,7 @@ func TestUnknownNamespaceIsEmptyOnEveryRoute(t *testing.T) {
 		case got.Code == http.StatusNotFound, got.Code == http.StatusNoContent:
 		case got.Code == http.StatusBadRequest && route.Method != "PUT" && !strings.Contains(got.Body.String(), "nonexistent"): // it needs more parameters
 		case got.Code != http.StatusOK, route.Method == "PUT", strings.Contains(got.Body.String(), "team-web"):
-			t.Errorf("%s %s: %d %s", route.Method, route.Path, got.Code, got.Body.String())
+			t.Errorf("%s %s: unexpected response %d %s", route.Method, route.Path, got.Code, got.Body.String())
 		}
 	}
 	for _, c := range []struct {
@@ -42,11 +42,11 @@ func TestUnknownNamespaceIsEmptyOnEveryRoute(t *testing.T) {
 		{"DELETE", "/v1/var/x", 204, ""},
 	} {
 		if got := w.doAs(root, "", c.method, c.path+"?namespace=gone", ""); got.Code != c.status || !strings.Contains(got.Body.String(), c.body) {
-			t.Errorf("%s %s: %d %s", c.method, c.path, got.Code, got.Body.String())
+			t.Errorf("%s %s: %d %s, want %d %q", c.method, c.path, got.Code, got.Body.String(), c.status, c.body)
 		}
 	}
 	if got := w.doAs(root, "", "PUT", "/v1/search?namespace=gone", `{"Prefix": "w", "Context": "jobs"}`); got.Code != 200 || !strings.Contains(got.Body.String(), `"jobs":[]`) {
-		t.Errorf("search: %d %s", got.Code, got.Body.String())
+		t.Errorf("search: %d %s, want 200 and no jobs", got.Code, got.Body.String())
 	}
 }
 
@@ -54,7 +54,7 @@ func TestGoClientReportsUnknownNamespace(t *testing.T) {
 	w := newTestAPI(t)
 	_, _, err := w.client.Jobs(t.Context(), api.Query{Namespace: "gone"})
 	if cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), `nonexistent namespace "gone"`) {
-		t.Errorf("code %q: %v", cluster.CodeOf(err), err)
+		t.Errorf("code %q: %v, want a rejection of the nonexistent namespace", cluster.CodeOf(err), err)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestNoRouteAnswersBadRequestWith500(t *testing.T) {
 			for _, body := range []string{"", "{}", "[", `{"Name": "*", "JobVersion": 9, "Job": {}}`} {
 				method := strings.Replace(route.Method, api.Any, "GET", 1)
 				if got := w.doAs(root, "", method, route.URL(arg, "v1"), body); got.Code == http.StatusInternalServerError {
-					t.Errorf("%s %s with %q: %s", method, route.URL(arg, "v1"), body, got.Body)
+					t.Errorf("%s %s with %q returned 500: %s", method, route.URL(arg, "v1"), body, got.Body)
 				}
 			}
 		}
@@ -88,12 +88,12 @@ func TestRefusedSettingsHaveStatus400(t *testing.T) {
 		api.QuotaCreate.Path:    `{"Name": "q", "Limits": [{"Region": "global", "RegionLimit": {"Devices": [{"Name": "gpu"}]}}]}`,
 	} {
 		if got := w.do("PUT", path, body); got.status != 400 || got.header.Get(cluster.HeaderError) != "rejected" || !strings.Contains(got.body, "would not be enforced") {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("%s: %d %s, want 400 \"would not be enforced\"", path, got.status, got.body)
 		}
 	}
 	for _, ttl := range []string{`"24h"`, `86400000000000`} {
 		if got := w.do("PUT", api.NodePoolCreate.Path, `{"Name": "p", "NodeIdentityTTL": `+ttl+`}`); got.status != 200 || !strings.Contains(got.body, "ignored NodeIdentityTTL") {
-			t.Errorf("Nomad's default TTL %s: %d %s", ttl, got.status, got.body)
+			t.Errorf("Nomad's default TTL %s: %d %s, want 200 with a warning", ttl, got.status, got.body)
 		}
 	}
 }

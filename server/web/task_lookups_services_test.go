@@ -75,11 +75,11 @@ func TestServiceLookupFallsBackToOneOtherNamespace(t *testing.T) {
 		}
 		declared, err := self.DeclaredServices(t.Context(), nodeID, api.Query{})
 		if err != nil || fmt.Sprint(declared.Scope.Readers) != step.readers {
-			t.Fatalf("%s: DNS gets %+v, %v", step.name, declared.Scope, err)
+			t.Fatalf("%s: DNS gets %+v, %v; want readers %s", step.name, declared.Scope, err, step.readers)
 		}
 		client := cluster.DNSClient{Callers: []cluster.ServiceCaller{alloc.ServiceCaller()}, Identified: true}
 		if namespace := declared.Scope.NamespaceFor(client, "db", nil); (namespace == "infra") != (step.fallback > 0) {
-			t.Errorf("%s: DNS uses namespace %q", step.name, namespace)
+			t.Errorf("%s: DNS uses namespace %q, want infra only with a fallback", step.name, namespace)
 		}
 	}
 }

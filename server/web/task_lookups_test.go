@@ -62,7 +62,7 @@ func lookUp(t *testing.T, self *api.Client, alloc cluster.ID, since uint64, look
 	got, err := self.Lookups(t.Context(), nodeID, api.Query{Index: since, Wait: time.Minute},
 		[]cluster.TaskLookups{{Alloc: alloc, Task: "main", Since: since, Lookups: lookups}})
 	if err != nil || len(got.Tasks) != 1 {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("got %+v, %v; want 1 task", got, err)
 	}
 	return got, got.Tasks[0].Found
 }
@@ -81,17 +81,17 @@ func TestTaskLookups(t *testing.T) {
 		cluster.Lookup{Kind: cluster.LookupService, Name: "web"}, cluster.Lookup{Kind: cluster.LookupServices}, cluster.Lookup{Kind: cluster.LookupNodes})
 	switch {
 	case len(found[0].Variables) != 1 || found[0].Variables[0].Items["password"] != "first":
-		t.Errorf("the variable is %+v", found[0])
+		t.Errorf("variable = %+v, want the password \"first\"", found[0])
 	case len(found[1].Variables) != 0:
-		t.Errorf("what is not there is %+v", found[1])
+		t.Errorf("missing variable = %+v, want no result", found[1])
 	case len(found[2].Variables) != 1 || found[2].Variables[0].Items["password"] != "first":
-		t.Errorf("the folder has %+v", found[2])
+		t.Errorf("prefix lookup = %+v, want 1 variable with its items", found[2])
 	case len(found[3].Variables) != 1 || found[3].Variables[0].Items != nil:
-		t.Errorf("the paths are %+v", found[3])
+		t.Errorf("path list = %+v, want 1 variable without items", found[3])
 	case len(found[4].Services) != 1 || !found[4].Services[0].Passing || len(found[5].Services) != 1:
-		t.Errorf("the service is %+v, all are %+v", found[4], found[5])
+		t.Errorf("service = %+v, service list = %+v; want 1 passing service", found[4], found[5])
 	case len(found[6].Nodes) != 1 || found[6].Nodes[0].Address != "127.0.0.1":
-		t.Errorf("the nodes are %+v", found[6])
+		t.Errorf("nodes = %+v, want only 127.0.0.1", found[6])
 	}
 
 	w.putVariable("else/where", map[string]string{"a": "b"})
@@ -102,7 +102,7 @@ func TestTaskLookups(t *testing.T) {
 	}()
 	w.putVariable("shop/later", map[string]string{"k": "v"})
 	if found := <-changed; found[0] != nil || found[1] == nil || found[1].Variables[0].Items["k"] != "v" {
-		t.Errorf("after the change there are %+v", found)
+		t.Errorf("after the change: %+v, want the first omitted and the second with k=v", found)
 	}
 }
 
@@ -121,16 +121,16 @@ func TestTaskLookupsEnforceACL(t *testing.T) {
 		return found[0]
 	}
 	if own := ask("nomad/jobs/web/app"); len(own.Variables) != 1 {
-		t.Errorf("its own: %+v", own)
+		t.Errorf("own path: %+v, want 1 variable", own)
 	}
 	for _, path := range []string{"nomad/jobs/webs", "shop/db"} {
 		if other := ask(path); len(other.Variables) != 0 || !strings.Contains(other.Refused, path) {
-			t.Errorf("%s: %+v", path, other)
+			t.Errorf("%s: %+v, want a denial that names the path", path, other)
 		}
 	}
 	w.bindCapability("web", "read")
 	if db := ask("shop/db"); len(db.Variables) != 1 {
-		t.Errorf("with a policy: %+v", db)
+		t.Errorf("with a policy: %+v, want 1 variable", db)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestJobVariablePathEscapesJobID(t *testing.T) {
 	w.createFirstToken("somebody")
 	_, found := lookUp(t, w.asNode(nodeID), alloc.ID, 0, cluster.Lookup{Kind: cluster.LookupVariable, Name: "nomad/jobs/my~2Eapp/app"}, cluster.Lookup{Kind: cluster.LookupVariable, Name: "shop/db"})
 	if len(found[0].Variables) != 1 || !strings.Contains(found[1].Refused, `"nomad/jobs/my~2Eapp"`) {
-		t.Errorf("%+v, %+v", found[0], found[1])
+		t.Errorf("got %+v, %+v; want 1 variable and a denial with the escaped path", found[0], found[1])
 	}
 }
 
@@ -154,7 +154,7 @@ func TestPolicyChangeWakesTaskLookups(t *testing.T) {
 	both := []cluster.Lookup{{Kind: cluster.LookupVariable, Name: "shop/db"}, {Kind: cluster.LookupVariables, Name: "shop"}}
 	got, found := lookUp(t, self, alloc.ID, 0, both...)
 	if found[0].Refused == "" || found[1].Refused == "" {
-		t.Fatalf("before there are %+v, %+v", found[0], found[1])
+		t.Fatalf("without a policy: %+v, %+v; want both denied", found[0], found[1])
 	}
 	heard := make(chan []*cluster.LookupResult)
 	go func() {
@@ -165,7 +165,7 @@ func TestPolicyChangeWakesTaskLookups(t *testing.T) {
 	_, late := lookUp(t, self, alloc.ID, got.Index, both...) // a query that starts after the change
 	for _, found := range [][]*cluster.LookupResult{<-heard, late} {
 		if found[0] == nil || len(found[0].Variables) != 1 || found[1] == nil || len(found[1].Variables) != 1 {
-			t.Errorf("with a policy there are %+v", found)
+			t.Errorf("with a policy: %+v, want both variables", found)
 		}
 	}
 }
@@ -190,11 +190,11 @@ func TestUnparsablePolicyAffectsOnlyItsJob(t *testing.T) {
 	}
 	got := ask(0)
 	if web, other := got.Tasks[0].Found[0], got.Tasks[1].Found[0]; !strings.Contains(web.Refused, "of tomorrow") || len(other.Variables) != 1 {
-		t.Errorf("%+v, %+v", web, other)
+		t.Errorf("got %+v, %+v; want a denial for web and 1 variable for the other job", web, other)
 	}
 	w.bindCapability("web", "read")
 	if web := ask(got.Index).Tasks[0].Found[0]; web == nil || len(web.Variables) != 1 {
-		t.Errorf("when it is mended: %+v", web)
+		t.Errorf("after the policy was fixed: %+v, want 1 variable", web)
 	}
 }
 
@@ -209,7 +209,7 @@ func TestNodeCannotLookUpForOtherNodes(t *testing.T) {
 	got, err := other.Lookups(t.Context(), otherID, api.Query{}, []cluster.TaskLookups{{Alloc: alloc.ID, Task: "main",
 		Lookups: []cluster.Lookup{{Kind: cluster.LookupVariable, Name: "shop/db"}}}})
 	if err != nil || got.Tasks[0].Refused == "" || len(got.Tasks[0].Found) != 0 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want a denial and no results", got, err)
 	}
 }
 
@@ -225,14 +225,14 @@ func TestWorkloadIdentityTokens(t *testing.T) {
 	_, found := lookUp(t, w.asNode(nodeID), alloc.ID, 0, cluster.Lookup{Kind: cluster.LookupIdentity, Name: cluster.DefaultIdentity})
 	token := found[0].Token
 	if token == nil || !server.IsTaskToken(token.Text) || token.Expires != 0 {
-		t.Fatalf("%+v", found[0])
+		t.Fatalf("got %+v, want a task token without expiry", found[0])
 	}
 	claims, err := server.VerifyTask(w.Snapshot(), token.Text, w.Time())
 	if err != nil || claims.Subject != "global:default:web:app:main:default" || claims.Alloc != alloc.ID.String() {
-		t.Errorf("%+v, %v", claims, err)
+		t.Errorf("got %+v, %v; want the task's subject and allocation", claims, err)
 	}
 	if _, err := server.VerifyTask(w.Snapshot(), token.Text[:len(token.Text)-8]+"AAAAAAAA", w.Time()); err == nil {
-		t.Error("a forged token counts")
+		t.Error("a forged token was accepted")
 	}
 	somebody, err := acl.PutToken(w.Snapshot(), acl.TokenRecord{ACLToken: cluster.ACLToken{AccessorID: "a", Name: "somebody"}}, "secret")
 	if err != nil {
@@ -245,24 +245,24 @@ func TestWorkloadIdentityTokens(t *testing.T) {
 	w.apply(&state.SwapMeta{At: 8, Swaps: append(somebody, policy)})
 	show := func(r *http.Request) { r.Header.Set("X-Nomad-Token", token.Text) }
 	if got := w.do("GET", "/v1/job/web", "", show); got.status != 200 {
-		t.Errorf("what its policy gives: %d %s", got.status, got.body)
+		t.Errorf("request that the policy allows: %d %s, want 200", got.status, got.body)
 	}
 	if got := w.do("DELETE", "/v1/job/web", "", show); got.status != 403 || !strings.Contains(got.body, `task "main" of job "web"`) {
-		t.Errorf("what nobody gave it: %d %s", got.status, got.body)
+		t.Errorf("request outside the policy: %d %s, want 403 that names the task", got.status, got.body)
 	}
 	w.apply(reportComplete(alloc))
 	if got := w.do("GET", "/v1/job/web", "", show); got.status != 403 {
-		t.Errorf("after its end: %d %s", got.status, got.body)
+		t.Errorf("after the allocation stopped: %d %s, want 403", got.status, got.body)
 	}
 	hourly := &cluster.WorkloadIdentity{Name: "aws", Audience: []string{"sts"}, TTL: time.Hour}
 	now := time.Unix(0, alloc.CreateTime).Add(100 * time.Minute)
 	one, renew := server.ClaimsOf(alloc, "main", hourly, "", now)
 	if left := one.Expiry.Time().Sub(now); left < 30*time.Minute || left > time.Hour || renew <= now.UnixNano() || renew >= one.Expiry.Time().UnixNano() {
-		t.Errorf("it ends in %s, the next one is due at %s", left, time.Unix(0, renew))
+		t.Errorf("expires in %s, renews at %s; want 30m to 1h, and renewal before expiry", left, time.Unix(0, renew))
 	}
 	hourly.TTL = 1 // jobs may set such a TTL
 	if one, _ := server.ClaimsOf(alloc, "main", hourly, "", now); one.Expiry.Time().After(now) {
-		t.Errorf("after a nanosecond it holds until %s", one.Expiry.Time())
+		t.Errorf("a token with a 1ns TTL is valid until %s", one.Expiry.Time())
 	}
 }
 
@@ -270,12 +270,12 @@ func TestLaterDuplicateIdentityWins(t *testing.T) {
 	own := cluster.WorkloadIdentity{Env: true}
 	task := &cluster.Task{Name: "main", Identity: &own, Identities: []cluster.WorkloadIdentity{{Name: "aws", TTL: 1}, {Name: "gcp"}, {Name: "aws", TTL: 2}}}
 	if got, err := findIdentity(task, "aws"); err != nil || got.TTL != 2 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want TTL 2", got, err)
 	}
 	if got, err := findIdentity(task, cluster.DefaultIdentity); err != nil || got != &own {
-		t.Errorf("its own: %+v, %v", got, err)
+		t.Errorf("default identity = %+v, %v; want the task's own", got, err)
 	}
 	if _, err := findIdentity(task, "none"); cluster.CodeOf(err) != cluster.CodeInvalid {
-		t.Errorf("one that it does not have: %v", err)
+		t.Errorf("unknown identity: %v, want CodeInvalid", err)
 	}
 }

@@ -14,11 +14,11 @@ func TestUnknownKeysWarn(t *testing.T) {
 	} {
 		got := w.do("PUT", c.path, c.body)
 		if got.status != 200 || !strings.HasPrefix(got.body, `{"Warnings":"ignored unknown key \"`+c.key) || !strings.Contains(got.header.Get(headerWarning), c.key) {
-			t.Errorf("%s: %d %s, header %q", c.path, got.status, got.body, got.header.Get(headerWarning))
+			t.Errorf("%s: %d %s, header %q; want 200 and a warning about %s", c.path, got.status, got.body, got.header.Get(headerWarning), c.key)
 		}
 	}
 	got := w.do("PUT", "/v1/namespace/quiet", `{"Region": "global", "Future": "", "Meta": {"any": "key"}}`)
 	if got.status != 200 || got.body != "null" || got.header.Get(headerWarning) != "" {
-		t.Errorf("keys that ask for nothing: %d %s", got.status, got.body)
+		t.Errorf("keys without effect: %d %s, want 200 and no warning", got.status, got.body)
 	}
 }

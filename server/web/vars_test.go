@@ -50,11 +50,11 @@ func TestInvalidVariablesAreRejected(t *testing.T) {
 	} {
 		got := w.doAs(root, "", c.method, c.path, c.body)
 		if got.Code != c.status || !strings.Contains(got.Body.String(), c.want) || strings.Contains(got.Body.String(), "hunter2") {
-			t.Errorf("%s %.60s %.60s: %d %s", c.method, c.path, c.body, got.Code, got.Body)
+			t.Errorf("%s %.60s %.60s: %d %s, want %d %q and no secret", c.method, c.path, c.body, got.Code, got.Body, c.status, c.want)
 		}
 	}
 	if after := w.Snapshot().Index(); after != before {
-		t.Errorf("something was written: %d, before %d", after, before)
+		t.Errorf("index after rejected requests = %d, want %d", after, before)
 	}
 }
 
@@ -78,7 +78,7 @@ func conflict(t *testing.T, err error) *cluster.Variable {
 	t.Helper()
 	c, ok := errors.AsType[*api.VariableConflict](err)
 	if !ok {
-		t.Fatalf("no conflict: %v", err)
+		t.Fatalf("error = %v, want a conflict", err)
 	}
 	return &c.Variable
 }
@@ -95,7 +95,7 @@ func TestVariableCheckAndSet(t *testing.T) {
 	}
 	_, err = w.client.PutVariable(ctx, &cluster.Variable{Path: "app/db", Items: map[string]string{"password": "three"}}, &first.ModifyIndex)
 	if now := conflict(t, err); now.ModifyIndex != second.ModifyIndex || now.Items["password"] != "two" {
-		t.Errorf("the conflict shows %+v", now)
+		t.Errorf("the conflict shows %+v, want the second version", now)
 	}
 	if err := w.client.DeleteVariable(ctx, "", "app/db", &first.ModifyIndex); conflict(t, err).ModifyIndex != second.ModifyIndex {
 		t.Error(err)
@@ -124,7 +124,7 @@ func TestVariableLockIsExclusive(t *testing.T) {
 	}
 	_, err = w.client.LockVariable(ctx, &cluster.Variable{Path: "leader"})
 	if now := conflict(t, err); now.Lock == nil || now.Lock.ID != "" {
-		t.Errorf("others are told %+v", now.Lock)
+		t.Errorf("lock shown to others = %+v, want it without its ID", now.Lock)
 	}
 	_, err = w.client.PutVariable(ctx, &cluster.Variable{Path: "leader", Items: map[string]string{"a": "2"}}, nil)
 	conflict(t, err)
@@ -160,11 +160,11 @@ func TestExpiredLockHonorsDelay(t *testing.T) {
 	lapse := func(after time.Duration) {
 		t.Helper()
 		if due, next := w.renewals.Due(vars.Held(w.Snapshot()), time.Now()); len(due) > 0 || next.IsZero() {
-			t.Fatalf("%d locks are over at once, the next at %s", len(due), next)
+			t.Fatalf("%d locks expired immediately, next at %s; want none and a deadline", len(due), next)
 		}
 		due, _ := w.renewals.Due(vars.Held(w.Snapshot()), time.Now().Add(after))
 		if len(due) != 1 {
-			t.Fatalf("%d locks are over", len(due))
+			t.Fatalf("%d locks expired, want 1", len(due))
 		}
 		swap, err := vars.Put(w.Snapshot(), due[0])
 		if err != nil {
@@ -199,7 +199,7 @@ func TestRetriedVariableWriteAppliesOnce(t *testing.T) {
 	for _, path := range []string{"/v1/var/a?cas=0", "/v1/var/b?lock-acquire"} {
 		first, second := twice("PUT", path, `{"Items": {"a": "b"}}`)
 		if first.Code != 200 || second.Code != 200 || first.Body.String() != second.Body.String() {
-			t.Errorf("%s: %d %s, then %d %s", path, first.Code, first.Body, second.Code, second.Body)
+			t.Errorf("%s: %d %s, then %d %s; want the same 200 twice", path, first.Code, first.Body, second.Code, second.Body)
 		}
 	}
 }
@@ -242,7 +242,7 @@ func TestListVariables(t *testing.T) {
 		}
 		for _, v := range found {
 			if v.Items != nil || v.ModifyIndex == 0 || v.ModifyTime == 0 {
-				t.Errorf("listed as %+v", v)
+				t.Errorf("listed as %+v, want metadata without items", v)
 			}
 			paths += " " + v.Namespace + ":" + v.Path
 		}
@@ -258,16 +258,16 @@ func TestListVariables(t *testing.T) {
 		{api.Query{Namespace: "*"}, " a:x a-b:x default:app/db default:app/web default:other"},
 	} {
 		if got, _ := list(c.query); got != c.want {
-			t.Errorf("%+v: %s", c.query, got)
+			t.Errorf("%+v: %s, want %s", c.query, got, c.want)
 		}
 	}
 	first, meta := list(api.Query{Namespace: "*", PerPage: 3})
 	rest, _ := list(api.Query{Namespace: "*", PerPage: 3, NextToken: meta.NextToken})
 	if first+rest != " a:x a-b:x default:app/db default:app/web default:other" {
-		t.Errorf("in pages: %s, then %s", first, rest)
+		t.Errorf("in pages: %s, then %s; want all 5 variables in order", first, rest)
 	}
 	if err := w.client.DeleteNamespace(ctx, "a"); err == nil || !strings.Contains(err.Error(), `it has variables, "x" and 0 more: purge them first`) {
-		t.Errorf("its namespace is deleted: %v", err)
+		t.Errorf("deleting the namespace: %v, want \"it has variables\"", err)
 	}
 	if err := w.client.DeleteVariable(ctx, "a", "x", nil); err != nil {
 		t.Error(err)
@@ -277,7 +277,7 @@ func TestListVariables(t *testing.T) {
 	}
 	for key, text := range w.Snapshot().Metas("") { // including the audit log
 		if bytes.Contains(text, []byte("hunter2")) {
-			t.Errorf("%s: %s", key, text)
+			t.Errorf("state key %s contains the secret: %s", key, text)
 		}
 	}
 }
@@ -329,16 +329,16 @@ func TestVariablesEnforceACL(t *testing.T) {
 		}
 		got := w.doAs(HostIdentity{Standing: Remote}, c.token, method, path, body)
 		if got.Code != c.status || strings.Contains(got.Body.String(), "hunter2") != c.shows {
-			t.Errorf("%s as %s: %d %s", c.ask, c.token, got.Code, got.Body)
+			t.Errorf("%s as %s: %d %s, want %d, value shown = %v", c.ask, c.token, got.Code, got.Body, c.status, c.shows)
 		}
 	}
 	listed := decodeOK[[]cluster.Variable](t, w.doAs(HostIdentity{Standing: Remote}, "app", "GET", "/v1/vars", ""))
 	if len(listed) != 1 || listed[0].Path != "app/db" {
-		t.Errorf("he sees %+v", listed)
+		t.Errorf("list = %+v, want only app/db", listed)
 	}
 	found := decodeOK[api.SearchResponse](t, w.doAs(HostIdentity{Standing: Remote}, "app", "PUT", "/v1/search", `{"Context": "vars"}`))
 	if !maps.EqualFunc(found.Matches, map[string][]string{"vars": {"app/db"}}, func(a, b []string) bool { return strings.Join(a, " ") == strings.Join(b, " ") }) {
-		t.Errorf("he finds %v", found.Matches)
+		t.Errorf("search = %v, want only app/db", found.Matches)
 	}
 }
 
@@ -352,10 +352,10 @@ func TestVariablesAreProtectedWithoutEnforcement(t *testing.T) {
 	bob := HostIdentity{Standing: User, Name: "bob"}
 	for _, path := range []string{"/v1/vars", "/v1/var/a"} {
 		if got := w.doAs(bob, "", "GET", path, ""); got.Code != http.StatusForbidden {
-			t.Errorf("%s: %d %s", path, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want 403", path, got.Code, got.Body)
 		}
 	}
 	if got := w.doAs(bob, "", "GET", "/v1/jobs", ""); got.Code != http.StatusOK {
-		t.Errorf("jobs: %d %s", got.Code, got.Body)
+		t.Errorf("jobs: %d %s, want 200", got.Code, got.Body)
 	}
 }

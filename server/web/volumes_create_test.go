@@ -24,7 +24,7 @@ func (n *fakeVolumeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	n.requests++
 	id, err := cluster.ParseID(strings.TrimPrefix(r.URL.Path, "/v1/client/volume/"))
 	if caller := callerOf(r); err != nil || !caller.Server || r.URL.Query().Get("node_id") != nodeID.String() {
-		n.t.Errorf("%s %s by %+v: %v", r.Method, r.URL, caller, err)
+		n.t.Errorf("unexpected request %s %s by %+v: %v", r.Method, r.URL, caller, err)
 	}
 	if n.err != nil {
 		WriteError(w, n.err)
@@ -36,7 +36,7 @@ func (n *fakeVolumeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	var v cluster.Volume
 	if err := json.NewDecoder(r.Body).Decode(&v); err != nil || v.ID != id {
-		n.t.Errorf("%+v: %v", v, err)
+		n.t.Errorf("%+v: %v, want volume %s", v, err, id)
 	}
 	if old, available := n.volumes[id]; available {
 		v = old
@@ -45,7 +45,7 @@ func (n *fakeVolumeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		v.HostPath = "/volumes/" + id.String()
 	}
 	if v.RequestedCapacityMaxBytes != 0 {
-		n.t.Errorf("a node cannot hold a folder to a size: %+v", v)
+		n.t.Errorf("the node was sent a size limit for a directory: %+v", v)
 	}
 	v.CapacityBytes = 7
 	n.volumes[id] = v
@@ -76,34 +76,34 @@ func TestVolumeCreateIsIdempotentAndDeletable(t *testing.T) {
 	ctx := context.Background()
 	first, err := w.client.CreateVolume(ctx, &cluster.Volume{Name: "data", Parameters: map[string]string{"mode": "0700"}})
 	if err != nil || first.Volume.State != cluster.VolumeReady || first.Volume.NodeID != nodeID || first.Volume.CapacityBytes != 7 || first.Volume.HostPath != "/volumes/"+first.Volume.ID.String() {
-		t.Fatalf("%+v: %v", first.Volume, err)
+		t.Fatalf("%+v: %v, want a ready volume with the node's capacity and path", first.Volume, err)
 	}
 	again, err := w.client.CreateVolume(ctx, &cluster.Volume{Name: "data", NodeID: nodeID})
 	if err != nil || again.Volume.ID != first.Volume.ID || node.requests != 1 {
-		t.Fatalf("again: %+v: %v, %d orders", again, err, node.requests)
+		t.Fatalf("repeated create: %+v, %v, %d node requests; want the same volume and 1", again, err, node.requests)
 	}
 	list, _, err := w.client.Volumes(ctx, api.Query{})
 	if err != nil || len(list) != 1 || list[0].ID != first.Volume.ID {
-		t.Errorf("%+v: %v", list, err)
+		t.Errorf("%+v: %v, want only the created volume", list, err)
 	}
 	if got := w.do("GET", "/v1/volumes", ""); got.body != "[]" {
-		t.Errorf("without a type there are CSI volumes and plugins alone: %s", got.body)
+		t.Errorf("list without a type = %s, want [] (CSI volumes only)", got.body)
 	}
 	if got := w.do("GET", "/v1/volumes?type=tape", ""); got.status != http.StatusNotFound {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want 404", got)
 	}
 	if found, err := w.client.Search(ctx, api.SearchRequest{Prefix: first.Volume.ID.Short()}, api.Query{}); err != nil || len(found.Matches["host_volumes"]) != 1 {
-		t.Errorf("%+v: %v", found, err)
+		t.Errorf("%+v: %v, want 1 host volume", found, err)
 	}
 	view, _, err := w.client.Volume(ctx, first.Volume.ID, api.Query{})
 	if err != nil || view.Name != "data" || view.Allocations == nil {
-		t.Errorf("%+v: %v", view, err)
+		t.Errorf("%+v: %v, want data with an allocation list", view, err)
 	}
 	if err := w.client.DeleteVolume(ctx, first.Volume.ID, false); err != nil || w.volumeStates() != "" || len(node.volumes) != 0 {
-		t.Errorf("%v, left are %s and %v", err, w.volumeStates(), node.volumes)
+		t.Errorf("delete = %v, leaving %s and %v; want no volumes", err, w.volumeStates(), node.volumes)
 	}
 	if err := w.client.DeleteVolume(ctx, first.Volume.ID, false); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("deleted twice: %v", err)
+		t.Errorf("second delete: %v, want CodeNotFound", err)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestForceDeleteOnLostNodeReleasesAllocs(t *testing.T) {
 	alloc, other := run("db"), run("other")
 	forget := func() error { return w.client.DeleteVolume(ctx, made.Volume.ID, true) }
 	if err := forget(); err == nil || !strings.Contains(err.Error(), "stop the job first") {
-		t.Errorf("while it is used: %v", err)
+		t.Errorf("delete while in use: %v, want \"stop the job first\"", err)
 	}
 	w.apply(&state.NodeStatus{At: 8, ID: nodeID, Status: cluster.NodeStatusDown})
 	doubt := func(a *cluster.Allocation) {
@@ -133,19 +133,19 @@ func TestForceDeleteOnLostNodeReleasesAllocs(t *testing.T) {
 		w.apply(&state.CommitPlan{At: 9, Plan: cluster.Plan{Namespace: "default", JobID: job.ID, CreateIndex: job.CreateIndex, Version: job.Version,
 			SnapshotIndex: w.Snapshot().Index(), Unknown: []cluster.ID{a.ID}}})
 		if now := w.Snapshot().Alloc(a.ID); !now.WaitsForVolume() {
-			t.Fatalf("it is %v", now.ClientStatus)
+			t.Fatalf("allocation is %v, want it waiting for the volume", now.ClientStatus)
 		}
 	}
 	doubt(alloc)
 	if err := forget(); err == nil || !strings.Contains(err.Error(), "stop the job first") || !w.Snapshot().Alloc(alloc.ID).WaitsForVolume() {
-		t.Errorf("while another job may use it: %v, and what waits for it is %v", err, w.Snapshot().Alloc(alloc.ID).ClientStatus)
+		t.Errorf("delete with another job's claim: %v, allocation %v; want an error and no change", err, w.Snapshot().Alloc(alloc.ID).ClientStatus)
 	}
 	doubt(other)
 	if err := forget(); err != nil {
 		t.Error(err)
 	}
 	if now := w.Snapshot().Alloc(alloc.ID); now.ClientStatus != cluster.ClientLost || now.DesiredStatus != cluster.DesiredStop || w.volumeStates() != "" {
-		t.Errorf("it is %v, and there are %q", now.ClientStatus, w.volumeStates())
+		t.Errorf("allocation %v, volumes %q; want lost and none", now.ClientStatus, w.volumeStates())
 	}
 }
 
@@ -160,11 +160,11 @@ func TestInterruptedVolumeCreateResumes(t *testing.T) {
 	}
 	w.node = nil
 	if err := create(); cluster.CodeOf(err) != cluster.CodeUnavailable || !strings.Contains(err.Error(), "waiting for its node one: retry to continue") || w.volumeStates() != "default/data pending\n" {
-		t.Fatalf("%v\n%s", err, w.volumeStates())
+		t.Fatalf("got %v\n%s\nwant CodeUnavailable and a pending volume", err, w.volumeStates())
 	}
 	w.node = node
 	if err := create(); err != nil || w.volumeStates() != "default/data ready\n" {
-		t.Fatalf("%v\n%s", err, w.volumeStates())
+		t.Fatalf("got %v\n%s\nwant a ready volume", err, w.volumeStates())
 	}
 	var id cluster.ID
 	for v := range w.Snapshot().Volumes("default") {
@@ -172,25 +172,25 @@ func TestInterruptedVolumeCreateResumes(t *testing.T) {
 	}
 	w.node = nil
 	if err := w.client.DeleteVolume(ctx, id, false); cluster.CodeOf(err) != cluster.CodeUnavailable || w.volumeStates() != "default/data unavailable\n" {
-		t.Fatalf("%v\n%s", err, w.volumeStates())
+		t.Fatalf("got %v\n%s\nwant CodeUnavailable and an unavailable volume", err, w.volumeStates())
 	}
 	if err := create(); err == nil || !strings.Contains(err.Error(), "is pending deletion") {
 		t.Fatal(err)
 	}
 	if err := w.client.DeleteVolume(ctx, id, true); err != nil || w.volumeStates() != "" {
-		t.Fatalf("%v\n%s", err, w.volumeStates())
+		t.Fatalf("got %v\n%s\nwant no volumes", err, w.volumeStates())
 	}
 	w.node, node.err = node, cluster.Errorf(cluster.CodeRejected, "the disk is full")
 	if err := create(); err == nil || !strings.Contains(err.Error(), "the disk is full") || w.volumeStates() != "" {
-		t.Fatalf("%v\n%s", err, w.volumeStates())
+		t.Fatalf("got %v\n%s\nwant \"the disk is full\" and no volumes", err, w.volumeStates())
 	}
 	node.err = nil
 	if _, err := w.client.CreateVolume(ctx, &cluster.Volume{Name: "data", ID: id}); err != nil || w.Snapshot().Volume(id) == nil {
-		t.Fatalf("what the node kept is not taken back: %v", err)
+		t.Fatalf("the volume that the node kept was not adopted: %v", err)
 	}
 	node.err = cluster.Errorf(cluster.CodeRejected, "a task has it")
 	if err := w.client.DeleteVolume(ctx, id, false); err == nil || w.volumeStates() != "default/data ready\n" {
-		t.Fatalf("%v\n%s", err, w.volumeStates())
+		t.Fatalf("got %v\n%s\nwant an error and a ready volume", err, w.volumeStates())
 	}
 }
 
@@ -214,16 +214,16 @@ func TestInvalidVolumesAreRejected(t *testing.T) {
 		}
 	}
 	if w.volumeStates() != "" {
-		t.Errorf("left are %s", w.volumeStates())
+		t.Errorf("remaining volumes = %s, want none", w.volumeStates())
 	}
 	if got := w.do("PUT", "/v1/volume/host", `{"Volume": {"Name": "data[3]"}}`); got.status != http.StatusOK {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("got %d %s, want 200", got.status, got.body)
 	}
 	if got := w.do("PUT", "/v1/volume/host", `{"Volume": {"Name": "bound", "RequestedCapacityMaxBytes": 7}}`); got.status != http.StatusOK || !strings.Contains(got.body, "capacity_max is not enforced on a directory") {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("got %d %s, want 200 with a capacity_max warning", got.status, got.body)
 	}
 	if got := w.do("PUT", "/v1/volume/host/register", `{"Volume": {"Name": "srv", "NodeID": "`+nodeID.String()+`", "HostPath": "/srv"}}`); got.status != http.StatusOK || !strings.Contains(got.body, `"HostPath":"/srv"`) {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("got %d %s, want 200 with the path /srv", got.status, got.body)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestDuplicateVolumeNameWarns(t *testing.T) {
 	}
 	made, err := w.client.CreateVolume(t.Context(), &cluster.Volume{Name: "data"})
 	if err != nil || !strings.Contains(made.Warnings, "another volume with that name and different data exists on two") {
-		t.Errorf("%+v, %v", made, err)
+		t.Errorf("got %+v, %v; want a warning about the volume on node two", made, err)
 	}
 }
 
@@ -253,7 +253,7 @@ func TestVolumesRequireNamespaceCapabilities(t *testing.T) {
 		return w.doAs(HostIdentity{Standing: Remote}, token, "PUT", "/v1/volume/host/create", `{"Volume": {"Name": "data", "Namespace": "`+namespace+`"}}`).Code
 	}
 	if looks, makes, elsewhere := create("looks", "shop"), create("makes", "shop"), create("makes", "default"); looks != 403 || makes != 200 || elsewhere != 403 {
-		t.Errorf("%d %d %d", looks, makes, elsewhere)
+		t.Errorf("got %d %d %d, want 403 200 403", looks, makes, elsewhere)
 	}
 	list := w.doAs(HostIdentity{Standing: Remote}, "looks", "GET", "/v1/volumes?type=host&namespace=*", "").Body.String()
 	var stubs []api.VolumeStub
@@ -265,11 +265,11 @@ func TestVolumesRequireNamespaceCapabilities(t *testing.T) {
 		want  int
 	}{{"looks", 403}, {"makes", 200}} {
 		if got := w.doAs(HostIdentity{Standing: Remote}, row.token, "DELETE", "/v1/volume/host/"+stubs[0].ID.String(), ""); got.Code != row.want {
-			t.Errorf("%s: %d %s", row.token, got.Code, got.Body)
+			t.Errorf("%s: %d %s, want %d", row.token, got.Code, got.Body, row.want)
 		}
 	}
 	if w.volumeStates() != "" {
-		t.Errorf("left are %s", w.volumeStates())
+		t.Errorf("remaining volumes = %s, want none", w.volumeStates())
 	}
 }
 
@@ -290,7 +290,7 @@ func TestRegisterVolumeRequiresNodeWrite(t *testing.T) {
 	}{{"runs", 403, "node:write"}, {"nodes", 403, "host-volume-register"}, {"keeps", 200, `"HostPath":"/etc"`}} {
 		got := w.doAs(HostIdentity{Standing: Remote}, row.token, "PUT", "/v1/volume/host/register", `{"Volume": {"Name": "all", "NodeID": "`+nodeID.String()+`", "HostPath": "/etc"}}`)
 		if got.Code != row.want || !strings.Contains(got.Body.String(), row.says) || (w.volumeStates() != "") != (row.want == 200) {
-			t.Errorf("%s: %d %s, there are %q", row.token, got.Code, got.Body, w.volumeStates())
+			t.Errorf("%s: %d %s, volumes %q; want %d %q", row.token, got.Code, got.Body, w.volumeStates(), row.want, row.says)
 		}
 	}
 }
@@ -315,6 +315,6 @@ func TestDynamicVolumesNeedNoVolumePolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if configured := run(); before != 403 || made != 200 || configured != 403 {
-		t.Errorf("%d %d %d", before, made, configured)
+		t.Errorf("got %d %d %d, want 403 200 403", before, made, configured)
 	}
 }

@@ -54,7 +54,7 @@ func TestVolumeMoveSteps(t *testing.T) {
 	req(target, cluster.VolumeTake) // from the wrong node
 	at("at " + from + ", from " + from + " to " + to)
 	if err := w.client.DeleteVolume(ctx, v.ID, false); err == nil || !strings.Contains(err.Error(), "it is being moved to node one") {
-		t.Errorf("deleted on its way: %v", err)
+		t.Errorf("delete during a move: %v, want \"it is being moved\"", err)
 	}
 	move(target)
 	at("at " + from)
@@ -70,6 +70,6 @@ func TestVolumeMoveSteps(t *testing.T) {
 	req(nodeID, cluster.VolumeHave)
 	at("at " + to)
 	if now := w.Snapshot().Volume(v.ID); now.HostPath != "/new" {
-		t.Errorf("it is in %s", now.HostPath)
+		t.Errorf("host path = %s, want /new", now.HostPath)
 	}
 }

@@ -93,11 +93,11 @@ func (f *volumeFleet) replaced() (old cluster.VolumeCopy, replacement *cluster.V
 	f.setDown(nodeID)
 	response, err := f.client.ReplaceVolume(f.t.Context(), v.ID, cluster.ID{})
 	if err != nil || len(f.copies()) > 0 {
-		f.t.Fatalf("%v; old copies while the node is down: %v", err, f.copies())
+		f.t.Fatalf("%v; old copies while the node is down: %v, want none", err, f.copies())
 	}
 	f.report(nodeID)
 	if copies := f.copies(); len(copies) != 1 || copies[0].ID != v.ID || copies[0].NodeID != nodeID || copies[0].HostPath != v.HostPath {
-		f.t.Fatalf("old copies: %+v", copies)
+		f.t.Fatalf("old copies: %+v, want only the replaced volume", copies)
 	}
 	return f.copies()[0], response.Volume
 }
@@ -132,7 +132,7 @@ func TestOnlyNewestBackupHostIsKept(t *testing.T) {
 		records = append(records, string(value))
 	}
 	if len(records) != 1 || !strings.Contains(records[0], `"new"`) {
-		t.Errorf("records: %q", records)
+		t.Errorf("records: %q, want only \"new\"", records)
 	}
 }
 
@@ -183,10 +183,10 @@ func TestVolumeIsUnavailableWhileNodeIsLost(t *testing.T) {
 			t.Errorf("read: %+v, %v, want %s", view, err, want)
 		}
 		if why := f.do("GET", "/v1/job/db/why", "").body; strings.Contains(why, "/backup/data.tar on host nas") != lost {
-			t.Errorf("the backup's host in job why: %s", why)
+			t.Errorf("the backup's host in job why: %s, want present = %v", why, lost)
 		}
 		if why := f.do("GET", "/v1/job/db/why", "").body; strings.Contains(why, "cluster volume restore -lost data /backup/data.tar") != lost {
-			t.Errorf("while it is %s: %s", want, why)
+			t.Errorf("volume %s: %s, want a restore hint = %v", want, why, lost)
 		}
 	}
 	f.setDown(nodeID)
@@ -216,10 +216,10 @@ func TestReplaceLostVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	if now := response.Volume; now.ID == v.ID || now.NodeID != otherID || !slices.Equal(now.RequestedCapabilities, v.RequestedCapabilities) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumeStates() != "default/data ready\n" {
-		t.Errorf("the replacement is %+v, of\n%s", now, f.volumeStates())
+		t.Errorf("replacement = %+v, want it ready with the old settings; volumes:\n%s", now, f.volumeStates())
 	}
 	if status := f.Snapshot().Alloc(alloc.ID).ClientStatus; status != cluster.ClientLost || !strings.Contains(response.Warnings, "replace = false") {
-		t.Errorf("the allocation is %v, and the warnings are %q", status, response.Warnings)
+		t.Errorf("the allocation is %v, and the warnings are %q; want lost and \"replace = false\"", status, response.Warnings)
 	}
 }
 
@@ -243,7 +243,7 @@ func TestOldCopyBlocksNodeUntilDeleted(t *testing.T) {
 	f.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
 	wantRefusal(t, f.client.DeleteVolumeCopy(t.Context(), cluster.VolumeCopy{ID: old.ID, Namespace: "shop"}), "old copy not found")
 	if err := f.client.DeleteVolumeCopy(t.Context(), old); err != nil || len(f.copies()) > 0 || len(f.disks[nodeID]) > 0 {
-		t.Fatalf("%v; left: %v", err, f.disks[nodeID])
+		t.Fatalf("%v; left: %v, want no copies", err, f.disks[nodeID])
 	}
 	if _, err := f.client.MoveVolume(t.Context(), replacement.ID, nodeID); err != nil {
 		t.Error(err)
@@ -271,7 +271,7 @@ func TestAdoptOldCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := response.Volume; v.ID != old.ID || v.State != cluster.VolumeReady || v.HostPath != old.HostPath || !v.Exclusive() || f.disks[nodeID][old.ID].Name != "salvage" || len(f.copies()) > 0 {
-		t.Errorf("adopted %+v; the node has %+v", v, f.disks[nodeID])
+		t.Errorf("adopted %+v; the node has %+v, want the old copy ready as salvage", v, f.disks[nodeID])
 	}
 }
 
@@ -307,7 +307,7 @@ func TestSnapshotRestoreDoesNotReviveReplacedVolume(t *testing.T) {
 	}
 	f.handler.(*apiHandler).volumes.DropSuperseded(t.Context(), before)
 	if sn := f.Snapshot(); sn.Volume(old.ID) != nil || sn.Volume(replacement.ID) == nil || sn.Volume(cluster.ID{9}) == nil {
-		t.Errorf("there are\n%s", f.volumeStates())
+		t.Errorf("volumes:\n%s\nwant the replacement and volume 9, but not the old one", f.volumeStates())
 	}
 }
 
@@ -339,11 +339,11 @@ func TestVolumeUpdateIsAppliedOrRejected(t *testing.T) {
 	got := update(shared)
 	now, onNode := f.Snapshot().Volume(v.ID), f.disks[nodeID][v.ID]
 	if got.status != http.StatusOK || now.Exclusive() || onNode.Exclusive() || now.RequestedCapacityMaxBytes != 2048 || len(now.Parameters) > 0 {
-		t.Errorf("by ID: %d %s", got.status, got.body)
+		t.Errorf("by ID: %d %s, want 200 and the update applied", got.status, got.body)
 	}
 	byName, err := f.client.CreateVolume(t.Context(), &cluster.Volume{Name: "data", RequestedCapacityMinBytes: 1024})
 	if err != nil || byName.Volume.RequestedCapacityMinBytes != 1024 || byName.Volume.RequestedCapacityMaxBytes != 2048 || !slices.Equal(byName.Volume.RequestedCapabilities, now.RequestedCapabilities) {
-		t.Errorf("by name: %+v, %v", byName.Volume, err)
+		t.Errorf("by name: %+v, %v; want capacity 1024 to 2048 and the same capabilities", byName.Volume, err)
 	}
 	if node := f.do("GET", "/v1/node/"+nodeID.String(), "").body; !strings.Contains(node, `"HostVolumes":{"data":{"Name":"data"`) {
 		t.Errorf("the node does not list the volume: %s", node)
@@ -361,7 +361,7 @@ func TestRecipientsOfNewestBackupAreRecorded(t *testing.T) {
 		}
 		view, _, err := f.client.Volume(t.Context(), v.ID, api.Query{})
 		if err != nil || (strings.Join(view.BackupRecipients, " ") == key) != (i == 0) {
-			t.Errorf("%s: %+v, %v", place, view, err)
+			t.Errorf("%s: %+v, %v; want the recipient listed = %v", place, view, err, i == 0)
 		}
 	}
 }

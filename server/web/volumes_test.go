@@ -17,7 +17,7 @@ func TestHostVolumesRequirePolicy(t *testing.T) {
 			"Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data", "ReadOnly": `+row.readOnly+`}},
 			"Tasks": [{"Name": "db", "Driver": "raw_exec", "Config": {"command": "true"}, "VolumeMounts": [{"Volume": "v", "Destination": "/data"}]}]}]}}`)
 		if want := `which requires a policy with host_volume "data"`; (got.Code == http.StatusOK) != row.allowed || !row.allowed && (got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), want)) {
-			t.Errorf("%s, read-only %s: %d %s", row.token, row.readOnly, got.Code, got.Body)
+			t.Errorf("%s, read-only %s: %d %s; want allowed = %v", row.token, row.readOnly, got.Code, got.Body, row.allowed)
 		}
 	}
 }
