@@ -41,7 +41,7 @@ func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 	b := r.start(2)
 	r.eventually("Raft membership without required authentication", func() bool { return a.hasPeer(b) })
 	if err := a.CheckAuthSupported(); err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") {
-		t.Errorf("may it be closed? %v", err)
+		t.Errorf("CheckAuthSupported = %v, want an error about server b's version", err)
 	}
 	b.stop()
 	r.eventually("its removal from Raft", func() bool { return a.RemovePeer(context.Background(), b.id) == nil || !a.hasPeer(b) })
@@ -78,7 +78,7 @@ func TestUnfitDetectsServersWithoutAuth(t *testing.T) {
 		{cluster.Record{Server: true}, false},     // has announced nothing yet
 	} {
 		if why := AuthUnsupportedReason(cluster.Member{Record: c.record}); (why != "") != c.rejected {
-			t.Errorf("%+v: %q", c.record, why)
+			t.Errorf("%+v: %q, want rejected = %v", c.record, why, c.rejected)
 		}
 	}
 }

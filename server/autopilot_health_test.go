@@ -40,7 +40,7 @@ func TestAutopilotHealthNamesTheReason(t *testing.T) {
 		}
 		if got.Healthy != healthy || got.FailureTolerance != tolerance || got.Servers[2].Healthy != healthy || !strings.Contains(got.Servers[2].Reason, reason) ||
 			!got.Servers[0].Healthy || !got.Servers[1].Healthy || got.Leader != leader || len(got.Voters) != 3 {
-			t.Errorf("%q: got %+v", reason, got)
+			t.Errorf("%q: got %+v, want 3 voters, the first two healthy and the third with that reason", reason, got)
 		}
 	}
 }

@@ -104,7 +104,7 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 			t.Errorf("%s after %v: %q, want %q", step.servers, step.now, got, step.want)
 		}
 		if rests := peers[1].backoffOp != opNone; rests != (next <= maxChangeBackoff) {
-			t.Errorf("%s after %v: the next look is in %v", step.servers, step.now, next)
+			t.Errorf("%s after %v: next check in %v, want it within maxChangeBackoff = %v", step.servers, step.now, next, rests)
 		}
 		if step.refuse {
 			refusals.recordFailure(change, step.now)
@@ -147,7 +147,7 @@ func TestServerAddressCanBeReused(t *testing.T) {
 	writeMeta(r, "after", a, b, d, e)
 	r.eventually("copies", func() bool { return b.has("after") && d.has("after") && e.has("after") })
 	if strings.Contains(a.log.String(), "failed, restarting") {
-		t.Error("the leader's work failed")
+		t.Error("a leader loop failed and was restarted")
 	}
 }
 
@@ -157,7 +157,7 @@ func TestReturningServerFollowsUnknownLeader(t *testing.T) {
 	r, a, b, c := startThreeServers(t)
 	c.stop()
 	d := r.start(4, 1, 2)
-	r.eventually("the new server in place of the one that is away", func() bool {
+	r.eventually("the new server to replace the offline one", func() bool {
 		voters := a.Progress().Voters
 		return len(voters) == 3 && slices.Contains(voters, d.id) && !slices.Contains(voters, c.id)
 	})
@@ -171,7 +171,7 @@ func TestReturningServerFollowsUnknownLeader(t *testing.T) {
 	}
 	r.eventually("the new server to lead", lead)
 	c = r.start(3, 1, 2)
-	r.eventually("what the new server writes", func() bool {
+	r.eventually("the new server's write", func() bool {
 		if lead() {
 			_, _ = d.Apply(context.Background(), &state.SetMeta{At: 1, Key: "after", Value: []byte("here")})
 		}
@@ -193,7 +193,7 @@ func TestRejectedPeerDoesNotBlockOthers(t *testing.T) {
 	c := r.start(3, 1)
 	r.eventually("Raft membership", func() bool { return slices.Contains(a.Progress().Voters, c.id) })
 	if !a.Leadership().Self || strings.Contains(a.log.String(), "failed, restarting it") {
-		t.Error("the leader's work failed")
+		t.Error("the server lost leadership, or a leader loop failed")
 	}
 	r.must(a.raftNode.raft.RemoveServer("somebody", 0, 0).Error())
 	r.waitForVoters(3, a, b, c)
@@ -231,10 +231,10 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 	}
 	gone = deadSince{} // a new leader
 	if got := nextChange("VVo", 3*day); got != "" {
-		t.Errorf("a new leader: %q", got)
+		t.Errorf("a new leader: %q, want no change", got)
 	}
 	if nextChange("VV", 3*day); len(gone) > 0 {
-		t.Errorf("servers outside Raft are remembered: %v", gone)
+		t.Errorf("servers outside Raft are still tracked: %v", gone)
 	}
 }
 
@@ -259,11 +259,11 @@ func TestMembershipChangesConverge(t *testing.T) {
 				break
 			}
 			if step > 40 {
-				t.Fatalf("%s never comes to rest: %+v", text, change)
+				t.Fatalf("%s does not converge: %+v", text, change)
 			}
 			peers = withChange(peers, change)
 			if !hasQuorum(peers) {
-				t.Fatalf("%s: after %s the living are no majority", text, change.op)
+				t.Fatalf("%s: no quorum after %s", text, change.op)
 			}
 		}
 		voters, dead := 0, 0
@@ -276,7 +276,7 @@ func TestMembershipChangesConverge(t *testing.T) {
 			}
 		}
 		if voters > maxVoters || voters > 2 && voters%2 == 0 {
-			t.Errorf("%s comes to rest with %d voters, %d of them dead", text, voters, dead)
+			t.Errorf("%s converges to %d voters (%d dead), want at most %d, and an odd number above 2", text, voters, dead, maxVoters)
 		}
 	}
 }
@@ -335,7 +335,7 @@ func TestAutopilotConfigLimitsCleanup(t *testing.T) {
 		config := defaultAutopilotConfig
 		config.CleanupDeadServers, config.MinQuorum = c.cleanup, c.minQuorum
 		if got := nextMembershipChange(parsePeers(c.servers), cluster.ID{1}, config).op; got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("%+v: got %q, want %q", c, got, c.want)
 		}
 	}
 }

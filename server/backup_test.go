@@ -47,7 +47,7 @@ func TestBackupContainsStateAndCAKey(t *testing.T) {
 	archive, err := backup.Read(file)
 	s.must(err)
 	if a := archive.About; a.Index != sn.Index() || a.Jobs != 1 || a.Nodes != 1 || a.Variables != 1 || a.Version != "9.8.7" || a.Cluster != s.config.Identity.Cluster() {
-		t.Errorf("it says %+v", a)
+		t.Errorf("backup metadata = %+v, want this cluster, version 9.8.7 and 1 job, node and variable", a)
 	}
 	found, err := archive.Open("correct horse")
 	s.must(err)
@@ -56,7 +56,7 @@ func TestBackupContainsStateAndCAKey(t *testing.T) {
 	keys := vars.Keys{Safe: found.Authority}
 	v, err := vars.Get(elsewhere.Snapshot(), keys.Open, cluster.DefaultNamespace, "shop/db")
 	if err != nil || v.Items["value"] != "hunter2" {
-		t.Errorf("the variable: %+v, %v", v, err)
+		t.Errorf("the variable: %+v, %v; want the value hunter2", v, err)
 	}
 	if bytes.Contains(found.State, []byte("hunter2")) {
 		t.Error("the state has the secret in plain text")
@@ -92,14 +92,14 @@ func TestRestoreRevertsClusterState(t *testing.T) {
 			}
 		}
 		if s.Snapshot().Job(cluster.DefaultNamespace, "later") == nil {
-			t.Error("a refused backup has changed something")
+			t.Error("a rejected backup changed the state")
 		}
 		before := s.Leadership().Epoch
 		s.must(s.Restore(ctx, "once", file, ""))
 		index := s.Snapshot().Index()
 		s.must(s.Restore(ctx, "once", file, ""))
 		if again := lastRestoreIndex(s.Snapshot()); again > index {
-			t.Error("the same request does it twice")
+			t.Error("a repeated request restored the backup again")
 		}
 		sn := s.eventually("the state of the backup, evaluated again", func(sn *state.Snapshot) bool {
 			return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) && s.Leadership().Self
@@ -110,13 +110,13 @@ func TestRestoreRevertsClusterState(t *testing.T) {
 		newer, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/new")
 		s.must(err)
 		if old.Items["value"] != "old" || newer != nil || sn.Job(cluster.DefaultNamespace, "later") != nil {
-			t.Errorf("variables %v, %v; jobs: later is there: %v", old, newer, sn.Job(cluster.DefaultNamespace, "later") != nil)
+			t.Errorf("variables %v, %v, later job exists = %v; want only the old variable", old, newer, sn.Job(cluster.DefaultNamespace, "later") != nil)
 		}
 		if s.Leadership().Epoch == before {
-			t.Error("nodes would take the older state for a part of the newer one")
+			t.Error("the restore did not change the epoch")
 		}
 		s.register(newJob("next", 1, 100))
-		s.eventually("what comes after", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "next")) == 1 })
+		s.eventually("a write after the restore", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "next")) == 1 })
 	})
 }
 
@@ -132,16 +132,16 @@ func TestNewServerRestoresLostCluster(t *testing.T) {
 	dir := t.TempDir()
 	s := startServer(t, dir)
 	if err := s.Restore(t.Context(), "", file, ""); err == nil || !strings.Contains(err.Error(), "requires the passphrase") {
-		t.Errorf("without the passphrase: %v", err)
+		t.Errorf("without the passphrase: %v, want \"requires the passphrase\"", err)
 	}
 	s.must(s.Restore(t.Context(), "", file, "correct horse"))
 	if err := s.stop(); !errors.Is(err, ErrRestart) {
-		t.Fatalf("the server ended with %v", err)
+		t.Fatalf("the server stopped with %v, want ErrRestart", err)
 	}
 	s.stop = func() error { return nil }
 	for _, want := range []bool{true, false} {
 		if taken, err := FinishRestore(dir, filepath.Join(dir, "identity")); err != nil || taken != want {
-			t.Fatalf("taken %v, %v", taken, err)
+			t.Fatalf("FinishRestore = %v, %v; want %v", taken, err, want)
 		}
 	}
 
@@ -152,14 +152,14 @@ func TestNewServerRestoresLostCluster(t *testing.T) {
 	keys := vars.Keys{Safe: s}
 	v, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/db")
 	if err != nil || v.Items["value"] != "hunter2" {
-		t.Errorf("the variable: %+v, %v", v, err)
+		t.Errorf("the variable: %+v, %v; want the value hunter2", v, err)
 	}
 	if s.config.Identity.Cluster() != id || sn.Index() <= index || cluster.EpochNumber(s.Epoch()) == 0 {
-		t.Errorf("cluster %s at index %d in epoch %d, after cluster %s at index %d", s.config.Identity.Cluster(), sn.Index(), s.Epoch(), id, index)
+		t.Errorf("cluster %s at index %d in epoch %d, want cluster %s above index %d in a new epoch", s.config.Identity.Cluster(), sn.Index(), s.Epoch(), id, index)
 	}
 	s.putVariable("shop/db", "new")
 	if _, err := s.MakeToken(t.Context(), "", api.JoinTokenRequest{Role: "server"}); err != nil {
-		t.Errorf("let others join: %v", err)
+		t.Errorf("create a join token: %v", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestNewerBackupRestoresOverOlder(t *testing.T) {
 	s := startServer(t, dir)
 	s.must(s.Restore(t.Context(), "", older, "correct horse"))
 	if err := s.stop(); !errors.Is(err, ErrRestart) {
-		t.Fatalf("the server ended with %v", err)
+		t.Fatalf("the server stopped with %v, want ErrRestart", err)
 	}
 	s.stop = func() error { return nil }
 	_, err = FinishRestore(dir, filepath.Join(dir, "identity"))
@@ -190,7 +190,7 @@ func TestNewerBackupRestoresOverOlder(t *testing.T) {
 	s.must(s.Restore(t.Context(), "", newer, ""))
 	keys := vars.Keys{Safe: s}
 	if v, err := vars.Get(s.Snapshot(), keys.Open, cluster.DefaultNamespace, "shop/db"); err != nil || v == nil || v.Items["value"] != "hunter2" {
-		t.Errorf("the variable: %+v, %v", v, err)
+		t.Errorf("the variable: %+v, %v; want the value hunter2", v, err)
 	}
 }
 
@@ -201,7 +201,7 @@ func TestForeignBackupRejectedByNonEmptyCluster(t *testing.T) {
 	s.register(newJob("web", 1, 100))
 	err = s.Restore(t.Context(), "", file, "correct horse")
 	if err == nil || !strings.Contains(err.Error(), "it belongs to cluster "+other.config.Identity.Cluster().String()) || !strings.Contains(err.Error(), `which already has the job "web"`) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that names the other cluster and the job web", err)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	r.eventually("the part", func() bool { return len(b.Snapshot().Parts()) == 1 && len(c.Snapshot().Parts()) == 1 })
 	a.stop()
 	var next *clusterServer
-	r.eventually("another leader that has forgotten the half", func() bool {
+	r.eventually("a new leader that has discarded the partial upload", func() bool {
 		for _, s := range []*clusterServer{b, c} {
 			if s.Leadership().Self && len(s.Snapshot().Parts()) == 0 {
 				next = s
@@ -246,7 +246,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 		return false
 	})
 	if !next.has("node_pool/new") {
-		t.Fatal("half a backup has changed something")
+		t.Fatal("a partial backup changed the state")
 	}
 	r.must(next.Restore(t.Context(), "again", file, ""))
 	a = r.start(1, 2, 3)
@@ -289,19 +289,19 @@ func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 		s.must(s.stop())
 		s.must(os.Remove(filepath.Join(dir, sealKeyFile)))
 		s = startServer(t, dir)
-		s.eventually("what is lost to be said", func(*state.Snapshot) bool { return strings.Contains(s.log.String(), "variables cannot be read") })
+		s.eventually("the lost key to be reported", func(*state.Snapshot) bool { return strings.Contains(s.log.String(), "variables cannot be read") })
 		if lost := s.CAKeyProblem(); !strings.Contains(lost, "has lost the cluster's CA key") {
-			t.Errorf("it says that it has lost %q", lost)
+			t.Errorf("CAKeyProblem = %q, want the lost CA key", lost)
 		}
 		if _, err := s.SealSecret("x", nil); err == nil || !strings.Contains(err.Error(), "operator snapshot restore -only-key") {
-			t.Errorf("without the seal key: %v", err)
+			t.Errorf("without the seal key: %v, want a hint at restore -only-key", err)
 		}
 		if err := s.Restore(ctx, "", file, ""); err == nil || !strings.Contains(err.Error(), "pass -passphrase-file") {
-			t.Errorf("without the passphrase: %v", err)
+			t.Errorf("without the passphrase: %v, want a hint at -passphrase-file", err)
 		}
 		s.must(try.restore())
 		if lost := s.CAKeyProblem(); lost != "" {
-			t.Errorf("it still says %q", lost)
+			t.Errorf("CAKeyProblem = %q, want none", lost)
 		}
 		if got := value(); got != try.want {
 			t.Errorf("the variable is %q, want %q", got, try.want)

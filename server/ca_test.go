@@ -43,12 +43,12 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 				t.Fatal(err)
 			}
 			if now.Leaf == before || now.Leaf.NotAfter.Before(time.Now().Add(pki.LeafLifetime-time.Hour)) {
-				t.Fatalf("after half its life the certificate is valid until %v", now.Leaf.NotAfter)
+				t.Fatalf("after half its life the certificate is valid until %v, want it renewed for a full lifetime", now.Leaf.NotAfter)
 			}
 		}
 		cancel()
 		if err := <-done; err != nil || log.String() != "" {
-			t.Errorf("runCertRenewal returned %v and logged %q", err, log)
+			t.Errorf("runCertRenewal returned %v and logged %q, want nil and no log", err, log)
 		}
 		again, err := ensureIdentity(dir, nodeID)
 		if err != nil {
@@ -63,7 +63,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 			t.Fatal(err)
 		}
 		if leaf := again.Leaf(); leaf.NotBefore.After(time.Now().AddDate(-2, 0, 0)) {
-			t.Errorf("the certificate is valid from %v", leaf.NotBefore)
+			t.Errorf("the certificate is valid from %v, want at least 2 years ago", leaf.NotBefore)
 		}
 	})
 }
@@ -86,13 +86,13 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		<-time.After(2 * 365 * 24 * time.Hour) // simulates a clock jump
 		synctest.Wait()
 		if identity.Leaf() != first {
-			t.Error("led by another server it issued a certificate to itself")
+			t.Error("a follower issued a certificate to itself")
 		}
 		led.Store(false)
 		<-time.After(certRenewalInterval)
 		synctest.Wait()
 		if identity.Leaf() == first {
-			t.Error("without another leader it did not renew its certificate")
+			t.Error("the certificate was not renewed without another leader")
 		}
 		cancel()
 		if err := <-done; err != nil {
@@ -112,7 +112,7 @@ func TestDamagedSealKeyIsRegenerated(t *testing.T) {
 		}
 		generated, err := v.ensureSealKey()
 		if err != nil || len(generated) != sealKeySize {
-			t.Errorf("instead of %d bytes it has %d: %v", len(before), len(generated), err)
+			t.Errorf("a key of %d bytes was replaced by one of %d, %v; want %d", len(before), len(generated), err, sealKeySize)
 		}
 		if again, err := v.ensureSealKey(); err != nil || !bytes.Equal(again, generated) {
 			t.Errorf("a valid seal key was replaced: %v", err)

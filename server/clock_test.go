@@ -38,7 +38,7 @@ func TestClusterTimeIsMedianOfClocks(t *testing.T) {
 			others = append(others, remote)
 		}
 		if at, known := medianTime(now.Add(c.off[0]), others); !at.Equal(now.Add(c.want)) || known != c.known {
-			t.Errorf("%v: %v, %v", c.off, at.Sub(now), known)
+			t.Errorf("%v: %v, %v; want %v, %v", c.off, at.Sub(now), known, c.want, c.known)
 		}
 	}
 }
@@ -56,11 +56,11 @@ func TestSkewedClockDoesNotAffectClusterTime(t *testing.T) {
 			return func() bool { return s.clock.Load() != nil && time.Until(s.Time()).Abs() < time.Minute }
 		}
 		c, b := r.start(3), r.start(2)
-		r.eventually("the right time where the clock is wrong", right(b))
-		r.eventually("the right time elsewhere", right(c))
+		r.eventually("the correct time on the skewed server", right(b))
+		r.eventually("the correct time on the other servers", right(c))
 		if !time.Now().Before(a.Time().Add(time.Minute)) {
-			t.Errorf("the leader says that it is %v", a.Time())
+			t.Errorf("the leader's time = %v, want less than a minute behind", a.Time())
 		}
-		r.eventually("a word of the wrong clock", func() bool { return strings.Contains(b.log.String(), "synchronize it (NTP)") })
+		r.eventually("a report of the clock skew", func() bool { return strings.Contains(b.log.String(), "synchronize it (NTP)") })
 	}
 }

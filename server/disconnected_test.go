@@ -33,7 +33,7 @@ func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, 
 	// so use its current version.
 	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(a.NodeID), "test"))
 	if status := l.Snapshot().Node(a.NodeID).Status; status != cluster.NodeStatusDisconnected {
-		t.Errorf("the node that was marked down is %s", status)
+		t.Errorf("the node that was marked down is %s, want disconnected", status)
 	}
 	l.eventually("the allocation to be unknown, or lost", func(sn *state.Snapshot) bool { return sn.Alloc(a.ID).ClientStatus != cluster.ClientRunning })
 	return l, a.ID, lastHeard
@@ -57,7 +57,7 @@ func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
 	news := []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}
 	l.must(l.Report(t.Context(), node, news)) // before the leader marks the node ready
 	if status := l.Snapshot().Alloc(original).ClientStatus; status != cluster.ClientUnknown {
-		t.Errorf("a node that is not marked alive made its allocation %v", status)
+		t.Errorf("allocation on a disconnected node = %v, want unknown", status)
 	}
 	_, err := l.Heartbeat(t.Context(), node)
 	l.must(err)
@@ -66,7 +66,7 @@ func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
 		return sn.Alloc(replacement.ID).ClientStatus == cluster.ClientComplete && noPendingEvals(sn)
 	})
 	if a := l.Snapshot().Alloc(original); a.Terminal() || a.ClientStatus != cluster.ClientRunning {
-		t.Errorf("the original is %v, wanted %v", a.ClientStatus, a.DesiredStatus)
+		t.Errorf("original = %v, desired %v; want running, run", a.ClientStatus, a.DesiredStatus)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestReconnectingNodeKeepsAllocWithHostVolume(t *testing.T) {
 	_, err = l.Heartbeat(t.Context(), nodeID)
 	l.must(err)
 	l.must(l.Report(t.Context(), nodeID, []cluster.AllocUpdate{{ID: id, ClientStatus: cluster.ClientRunning}}))
-	l.eventually("the allocation to go on", func(sn *state.Snapshot) bool {
+	l.eventually("the allocation to resume", func(sn *state.Snapshot) bool {
 		all := activeAllocs(sn, "db")
 		return len(all) == 1 && all[0].ID == id && all[0].ClientStatus == cluster.ClientRunning && noPendingEvals(sn)
 	})
@@ -117,7 +117,7 @@ func TestNodeDisconnectedTooLongIsDown(t *testing.T) {
 		l.must(err)
 		l.must(l.Report(t.Context(), node, []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}))
 		if a := l.Snapshot().Alloc(original); a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
-			t.Errorf("what was lost is %v, wanted %v", a.ClientStatus, a.DesiredStatus)
+			t.Errorf("lost allocation = %v, desired %v; want lost, stop", a.ClientStatus, a.DesiredStatus)
 		}
 	})
 }
@@ -128,14 +128,14 @@ func TestFencedAllocIsReplacedAfterDeadline(t *testing.T) {
 		const after = time.Second
 		l, original, lastHeard := disconnectNode(t, cluster.DisconnectStrategy{StopOnClientAfter: after, Replace: true, Reconcile: cluster.ReconcileBestScore})
 		if n := len(activeAllocs(l.Snapshot(), "web")); n != 1 {
-			t.Errorf("%d allocations before the deadline", n)
+			t.Errorf("got %d allocations before the deadline, want 1", n)
 		}
 		sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return replacementAlloc(sn, original) != nil })
 		if took := time.Since(lastHeard); took < after+2*time.Second {
-			t.Errorf("replaced %v after the last renewal", took)
+			t.Errorf("replaced %v after the last renewal, want at least %v", took, after+2*time.Second)
 		}
 		if status := sn.Alloc(original).ClientStatus; status != cluster.ClientLost {
-			t.Errorf("the original is %v", status)
+			t.Errorf("the original is %v, want lost", status)
 		}
 	})
 }
@@ -148,10 +148,10 @@ func TestNewLeaderRestartsLeaseClock(t *testing.T) {
 	l.renew(nodeID, started.Add(-time.Minute))
 	l.startTerm(started)
 	if got := l.lastAcknowledged(nodeID); !got.Equal(started) {
-		t.Errorf("the lease counts from %v before the term", started.Sub(got))
+		t.Errorf("the lease counts from %v before the term, want 0", started.Sub(got))
 	}
 	l.renew(nodeID, started.Add(time.Second))
 	if got := l.lastAcknowledged(nodeID); !got.Equal(started.Add(time.Second)) {
-		t.Errorf("the lease counts from %v", got)
+		t.Errorf("the lease counts from %v, want %v", got, started.Add(time.Second))
 	}
 }

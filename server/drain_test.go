@@ -69,25 +69,25 @@ func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 	})
 	l.registerNode(otherID, 2000)
 	l.startClients(otherID)
-	l.eventually("the second node's share", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "agent")) == 2 && noPendingEvals(sn) })
+	l.eventually("allocations on the second node", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "agent")) == 2 && noPendingEvals(sn) })
 	from := l.Snapshot().Index()
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
 	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool {
 		if n := 3 - len(healthyAllocs(sn, "web")); n > 1 {
-			t.Fatalf("%d allocations are down at a time", n)
+			t.Fatalf("got %d allocations are down at a time, want at most 1", n)
 		}
 		if len(allocsOnNode(sn, "web", nodeID)) > 0 && len(allocsOnNode(sn, "agent", nodeID)) == 0 {
-			t.Fatal("the system job's allocation has left first")
+			t.Fatal("the system job was drained before the service")
 		}
 		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete)
 	})
 	node := sn.Node(nodeID)
 	if node.SchedulingEligibility != cluster.NodeIneligible || len(healthyAllocs(sn, "web")) != 3 || len(allocsOnNode(sn, "agent", otherID)) != 1 {
-		t.Errorf("after the drain: %+v", node)
+		t.Errorf("after the drain: %+v, want it ineligible and all allocations running elsewhere", node)
 	}
 	last := node.Events[len(node.Events)-1]
 	if last.Message != "Node drain complete" || last.Subsystem != "Drain" || last.Details != nil || last.CreateIndex <= from {
-		t.Errorf("the node events end with %+v", last)
+		t.Errorf("the node events end with %+v, want \"Node drain complete\"", last)
 	}
 	var moved []cluster.Evaluation
 	for eval := range sn.Evals() {
@@ -96,10 +96,10 @@ func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 		}
 	}
 	if len(moved) < 4 || moved[0].NodeID != nodeID || moved[0].CreateTime == 0 {
-		t.Errorf("the moves were planned by %+v", moved)
+		t.Errorf("drain evaluations = %+v, want at least 4, starting with this node", moved)
 	}
 	l.drain(nodeID, nil)
-	l.eventually("the node's share", func(sn *state.Snapshot) bool { return sn.Node(nodeID).Ready() && len(healthyAllocs(sn, "agent")) == 2 })
+	l.eventually("allocations on the node", func(sn *state.Snapshot) bool { return sn.Node(nodeID).Ready() && len(healthyAllocs(sn, "agent")) == 2 })
 }
 
 func healthyAllocs(sn *state.Snapshot, job string) []*cluster.Allocation {
@@ -118,18 +118,18 @@ func TestDrainSurvivesLeaderRestart(t *testing.T) {
 	stop()
 	l.registerNode(otherID, 2000)
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
-	l.eventually("the first to leave", func(sn *state.Snapshot) bool {
+	l.eventually("the first allocation to migrate", func(sn *state.Snapshot) bool {
 		return len(activeAllocs(sn, "web")) == 2 && len(allocsOnNode(sn, "web", otherID)) == 1 && noPendingEvals(sn)
 	})
 	l.must(l.stop())
 	l = startServer(t, dir)
 	if l.Snapshot().Node(nodeID).DrainStrategy == nil {
-		t.Fatal("the drain is forgotten")
+		t.Fatal("the drain was lost in the restart")
 	}
 	l.startClients(nodeID, otherID)
 	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool { return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) })
 	if len(allocsOnNode(sn, "web", otherID)) != 2 {
-		t.Error("not all is on the other node")
+		t.Error("the other node does not have both allocations")
 	}
 }
 
@@ -155,11 +155,11 @@ func TestDrainEndsAtDeadline(t *testing.T) {
 		return false
 	})
 	if len(allocsOnNode(sn, "web", nodeID)) != 2 || len(allocsOnNode(sn, "work", nodeID)) != 1 {
-		t.Error("something has left without a place to go to")
+		t.Error("an allocation was stopped without capacity for its replacement")
 	}
 	for eval := range sn.BlockedEvals() {
 		if eval.JobID != "web" || eval.QueuedAllocations["app"] != 1 || eval.FailedTGAllocs["app"].NodesExhausted != 1 {
-			t.Errorf("blocked is %+v", eval)
+			t.Errorf("blocked evaluation = %+v, want web with 1 queued and 1 node exhausted", eval)
 		}
 	}
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: 500 * time.Millisecond})
@@ -167,10 +167,10 @@ func TestDrainEndsAtDeadline(t *testing.T) {
 		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) && len(allocsOnNode(sn, "work", otherID)) == 1
 	})
 	if events := sn.Node(nodeID).Events; events[len(events)-1].Details["deadline_reached"] != "true" {
-		t.Errorf("the node events end with %+v", events[len(events)-1])
+		t.Errorf("the node events end with %+v, want deadline_reached", events[len(events)-1])
 	}
 	if len(activeAllocs(sn, "web")) != 0 {
-		t.Errorf("%d allocations were placed", len(activeAllocs(sn, "web")))
+		t.Errorf("got %d allocations were placed, want 0", len(activeAllocs(sn, "web")))
 	}
 	l.drain(nodeID, nil)
 	l.eventually("all to run again", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "web")) == 2 })
@@ -195,7 +195,7 @@ func TestForcedDrainCanIgnoreSystemJobs(t *testing.T) {
 		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) && noPendingEvals(sn)
 	})
 	if len(allocsOnNode(sn, "web", nodeID)) != 0 || len(allocsOnNode(sn, "agent", nodeID)) != 1 || len(activeAllocs(sn, "web")) != 3 {
-		t.Error("it took too little or too much")
+		t.Errorf("drained node has %d web and %d agent allocations, %d web in total; want 0, 1, 3", len(allocsOnNode(sn, "web", nodeID)), len(allocsOnNode(sn, "agent", nodeID)), len(activeAllocs(sn, "web")))
 	}
 	plans := 0
 	for eval := range sn.EvalsByJob("default", "web") {
@@ -204,6 +204,6 @@ func TestForcedDrainCanIgnoreSystemJobs(t *testing.T) {
 		}
 	}
 	if plans != 1 {
-		t.Errorf("%d plans for what leaves at once", plans)
+		t.Errorf("the forced drain took %d plans, want 1", plans)
 	}
 }

@@ -310,7 +310,7 @@ func (s *clusterServer) waitForRestart() {
 			s.t.Fatalf("server ended with %v, want a restart", err)
 		}
 	case <-time.After(time.Minute):
-		s.t.Fatal("the server goes on")
+		s.t.Fatal("the server did not stop for a restart")
 	}
 	s.stop()
 }
@@ -322,7 +322,7 @@ func startThreeServers(t testing.TB) (r *testCluster, a, b, c *clusterServer) {
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	b, c = r.start(2), r.start(3)
 	r.waitForVoters(3, a, b, c)
-	r.eventually("the first to lead", func() bool { // on a slow host another server may have become the leader meanwhile
+	r.eventually("the first server to become leader", func() bool { // on a slow host another server may have become the leader meanwhile
 		for _, s := range []*clusterServer{b, c} {
 			if s.Leadership().Self {
 				_, _ = s.Transfer(a.id)
@@ -345,16 +345,16 @@ func TestQuorumIsRecovered(t *testing.T) {
 	c.stop()
 	response := r.recoverFrom(a, false)
 	if response.Epoch != 1 {
-		t.Fatalf("recovered as epoch %d", response.Epoch)
+		t.Fatalf("recovered as epoch %d, want 1", response.Epoch)
 	}
 	a.waitForRestart()
 	a = r.start(1, 2, 3)
 	writeMeta(r, "after", a)
 	if !a.has("before") || a.Snapshot().Meta(metakey.Epoch) == nil {
-		t.Fatal("the state before is gone, or the epoch is not in it")
+		t.Fatal("the recovered state lacks the earlier write or the epoch")
 	}
 	if !a.Snapshot().Numbered(1) {
-		t.Error("short IDs that the other servers gave may come back")
+		t.Error("allocations are not numbered for epoch 1, so short IDs could be reused")
 	}
 	// They know no address in the new epoch, and gossip has not reached them.
 	r.updateGossip(func() { r.moved[a.id], r.noGossip[b.id], r.noGossip[c.id] = true, true, true })
@@ -362,12 +362,12 @@ func TestQuorumIsRecovered(t *testing.T) {
 	b.waitForRestart()
 	c.waitForRestart()
 	if strings.Contains(b.log.String()+c.log.String(), "entering leader state") {
-		t.Error("an old copy was led")
+		t.Error("a superseded server became leader")
 	}
 	b, c = r.start(2, 1, 3), r.start(3, 1, 2)
 	for _, s := range []*clusterServer{b, c} {
 		if l := s.Leadership(); l.Self || !strings.Contains(l.Refusal, "cluster recover") {
-			t.Errorf("an old copy answers: %+v", l)
+			t.Errorf("superseded server's leadership = %+v, want a refusal that mentions cluster recover", l)
 		}
 	}
 	r.updateGossip(func() { clear(r.noGossip); clear(r.moved) })
@@ -379,7 +379,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 	for _, n := range []byte{2, 3} {
 		old, _ := filepath.Glob(filepath.Join(r.serverDir(n), oldEpochPrefix+"*", logFileName))
 		if len(old) != 1 {
-			t.Errorf("old copies of server %d: %q", n, old)
+			t.Errorf("old copies of server %d: %q, want 1", n, old)
 		}
 	}
 }
@@ -403,7 +403,7 @@ func TestConcurrentRecoveriesConverge(t *testing.T) {
 	a = r.start(1)
 	writeMeta(r, "a", a)
 	if a.Epoch() == b.Epoch() || cluster.EpochNumber(a.Epoch()) != 1 || cluster.EpochNumber(b.Epoch()) != 1 {
-		t.Fatalf("epochs %x and %x", a.Epoch(), b.Epoch())
+		t.Fatalf("epochs %x and %x, want two different ones with number 1", a.Epoch(), b.Epoch())
 	}
 	winner, loser, n := a, b, byte(2)
 	if b.Epoch() > a.Epoch() {
@@ -429,7 +429,7 @@ func TestSupersededServerRejectsRequests(t *testing.T) {
 	c.waitForRestart()
 	c = r.start(3, 1, 2)
 	if !strings.Contains(c.Leadership().Refusal, "epoch 1") {
-		t.Errorf("an old copy answers: %+v", c.Leadership())
+		t.Errorf("superseded server's leadership = %+v, want a refusal that mentions epoch 1", c.Leadership())
 	}
 	response, err := c.Recover(t.Context(), false) // recovery is the way out
 	r.must(err)
@@ -454,7 +454,7 @@ func TestCheckRecovery(t *testing.T) {
 		{"not there", []Progress{{Node: b, Last: 10, LogTerm: 2}}, false, "is unreachable"},
 		{"empty", []Progress{{Node: a}}, false, "has no copy"},
 		{"led", []Progress{{Node: a, Last: 10, LogTerm: 2}, {Node: b, Last: 10, LogTerm: 2, Leader: c}}, false, "is the leader"},
-		{"led by what is old", []Progress{{Node: a, Last: 10, LogTerm: 2, Epoch: one, Known: one}, {Node: b, Last: 99, LogTerm: 9, Leader: c}}, false, ""},
+		{"leader of an old epoch", []Progress{{Node: a, Last: 10, LogTerm: 2, Epoch: one, Known: one}, {Node: b, Last: 99, LogTerm: 9, Leader: c}}, false, ""},
 		{"same", []Progress{{Node: a, Last: 10, LogTerm: 2}, {Node: b, Last: 10, LogTerm: 2}}, false, ""},
 		{"longer there", []Progress{{Node: a, Last: 10, LogTerm: 2}, {Node: b, Last: 11, LogTerm: 2}}, false, "newer copy"},
 		{"older on purpose", []Progress{{Node: a, Last: 10, LogTerm: 2}, {Node: b, Last: 11, LogTerm: 2}}, true, ""},
@@ -531,7 +531,7 @@ func TestMayLeaveRejectsLastServer(t *testing.T) {
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	if err := a.MayLeave(); cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), "last server") {
-		t.Errorf("the only server: %v", err)
+		t.Errorf("the only server: %v, want a \"last server\" rejection", err)
 	}
 	b := r.start(2)
 	r.waitForVoters(2, a, b)
@@ -544,11 +544,11 @@ func TestMayLeaveRejectsLastServer(t *testing.T) {
 	}
 	setState(cluster.MemberDead)
 	if err := a.MayLeave(); cluster.CodeOf(err) != cluster.CodeUnavailable || strings.Contains(err.Error(), "last server") {
-		t.Errorf("with a silent one: %v", err)
+		t.Errorf("with an unresponsive peer: %v, want CodeUnavailable", err)
 	}
 	setState(cluster.MemberAlive)
 	if err := a.MayLeave(); err != nil {
-		t.Errorf("with another: %v", err)
+		t.Errorf("with a live peer: %v, want nil", err)
 	}
 }
 
@@ -573,7 +573,7 @@ func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 		return sn.Node(gone) == nil && sn.Meta(metakey.MemberPrefix+gone.String()) == nil
 	})
 	if sn := a.Snapshot(); sn.Node(remaining) == nil || sn.Meta(metakey.MemberPrefix+remaining.String()) == nil {
-		t.Error("another is forgotten")
+		t.Error("the remaining node was collected too")
 	}
 }
 
@@ -620,7 +620,7 @@ func TestMoveStateAsideIsResumable(t *testing.T) {
 	left, _ := filepath.Glob(filepath.Join(dir, "*"))
 	kept, _ := filepath.Glob(filepath.Join(dir, purpose.Aside, "*"))
 	if len(left) != 1 || len(kept) != 2 {
-		t.Errorf("left %q, kept %q", left, kept)
+		t.Errorf("left %q, kept %q; want 1 and 2 entries", left, kept)
 	}
 }
 
@@ -635,7 +635,7 @@ func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 		// A pipe has no buffer, so two simultaneous writers would deadlock.
 		err := one.handshake(bufferedConn{localConn})
 		if other := <-answers; (err == nil) != (c.local == c.remote) || (other == nil) != (err == nil) {
-			t.Errorf("%x meets %x: %v, %v", c.local, c.remote, err, other)
+			t.Errorf("handshake of %x with %x: %v, %v; want success only for equal epochs", c.local, c.remote, err, other)
 		}
 		if older := min(c.local, c.remote); older != max(c.local, c.remote) {
 			loser := one
@@ -643,7 +643,7 @@ func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 				loser = two
 			}
 			if !loser.current().isSuperseded() {
-				t.Errorf("%x meets %x: the older does not know", c.local, c.remote)
+				t.Errorf("handshake of %x with %x: the older epoch is not marked superseded", c.local, c.remote)
 			}
 		}
 		localConn.Close()

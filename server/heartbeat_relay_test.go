@@ -38,7 +38,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 
 	// A server relays only on request.
 	if got, err := b.liveness.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.HeartbeatReply{Status: cluster.NodeStatusDown}) {
-		t.Errorf("result: %+v, %v", got, err)
+		t.Errorf("result: %+v, %v; want only the status down", got, err)
 	}
 	before := time.Now()
 	if a.liveness.leases.lastRenewal(nodeID).After(before) {
@@ -52,7 +52,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 			for range 20 {
 				beats.Go(func() {
 					if got, err := s.heartbeatUntilRelayed(ctx, id); err != nil || got != ready {
-						t.Errorf("passed on: %+v, %v", got, err)
+						t.Errorf("relayed heartbeat = %+v, %v; want %+v", got, err, ready)
 					}
 				})
 			}
@@ -60,18 +60,18 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 	}
 	beats.Wait()
 	if !a.liveness.leases.lastRenewal(nodeID).After(before) || !a.Snapshot().Node(nodeID).Ready() {
-		t.Errorf("the node is %s", a.Snapshot().Node(nodeID).Status)
+		t.Errorf("the node is %s, want ready with a renewed lease", a.Snapshot().Node(nodeID).Status)
 	}
 	if got, err := b.heartbeatUntilRelayed(ctx, cluster.ID{1}); err != nil || got != (link.HeartbeatReply{Leader: true, Unknown: true, Passed: true}) {
-		t.Errorf("an unknown node: %+v, %v", got, err)
+		t.Errorf("an unknown node: %+v, %v; want Leader, Unknown and Passed", got, err)
 	}
 	if got, err := a.liveness.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}) {
-		t.Errorf("the leader itself: %+v, %v", got, err)
+		t.Errorf("the leader itself: %+v, %v; want ready and Leader", got, err)
 	}
 
 	// A follower does not accept relayed heartbeats.
 	if got, err := c.liveness.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.HeartbeatReply{}) {
-		t.Errorf("a server that does not lead: %+v, %v", got, err)
+		t.Errorf("relay to a follower: %+v, %v; want an empty reply", got, err)
 	}
 
 	// A server waits no longer for an unresponsive leader than the node waits for the server. The
@@ -81,7 +81,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 			relayQueue: make(chan relayedHeartbeat, 1)}
 		start := time.Now()
 		if got, err := stub.handleHeartbeat(t.Context(), nodeID, true); err != nil || got.Leader || time.Since(start) > relayTimeout {
-			t.Errorf("with a leader that does not respond: %+v, %v, after %v", got, err, time.Since(start))
+			t.Errorf("with a leader that does not respond: %+v, %v, after %v; want a non-leader reply within %v", got, err, time.Since(start), relayTimeout)
 		}
 	})
 	r.updateGossip(func() { r.moved[a.id] = true })
@@ -100,14 +100,14 @@ func TestLeasesTrackRelayedRenewals(t *testing.T) {
 	l.renew(nodeID, at(0))
 	l.renewRelayed(nodeID, at(1))
 	if l.isRelayedOnly(nodeID, leaseTTL) || !l.lastRenewal(nodeID).Equal(at(1)) {
-		t.Error("a node that was here a second ago is taken for one that comes through others alone")
+		t.Error("1s after a direct heartbeat: the node is relayed-only or its lease was not renewed")
 	}
 	l.renewRelayed(nodeID, at(2))
 	if !l.isRelayedOnly(nodeID, leaseTTL) || !l.lastRenewal(nodeID).Equal(at(2)) {
-		t.Error("a node that comes through others alone is not noticed")
+		t.Error("with only relayed heartbeats: the node is not relayed-only or its lease was not renewed")
 	}
 	l.renew(nodeID, at(3))
 	if l.isRelayedOnly(nodeID, leaseTTL) || l.isRelayedOnly(otherID, leaseTTL) {
-		t.Error("a node that is here again, or never was, is taken for one that comes through others")
+		t.Error("a directly connected or unknown node is relayed-only")
 	}
 }

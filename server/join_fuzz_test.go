@@ -20,7 +20,7 @@ func FuzzAdmission(f *testing.F) {
 			return
 		}
 		if swaps, err := decideJoin(joinState{}, &a, time.Unix(0, 0)); err == nil || swaps != nil {
-			t.Errorf("%q is let in without a token", text)
+			t.Errorf("%q was admitted without a token", text)
 		}
 	})
 }

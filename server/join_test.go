@@ -29,12 +29,12 @@ func TestRevokedJoinTokensDoNotCountTowardLimit(t *testing.T) {
 	s.must(err)
 	client := api.JoinTokenRequest{Role: "client"}
 	if _, err := s.MakeToken(t.Context(), "", client); err == nil || !strings.Contains(err.Error(), "-rotate") {
-		t.Errorf("beside %d tokens: %v", maxTokens, err)
+		t.Errorf("with %d tokens: %v, want a hint at -rotate", maxTokens, err)
 	}
 	if created, err := s.MakeToken(t.Context(), "", api.JoinTokenRequest{Role: "client", Rotate: true}); err != nil || created.Rotated != maxTokens {
-		t.Errorf("made invalid: %+v, %v", created, err)
+		t.Errorf("rotation = %+v, %v; want %d revoked", created, err, maxTokens)
 	}
 	if _, err := s.MakeToken(t.Context(), "", client); err != nil {
-		t.Errorf("beside one that is valid: %v", err)
+		t.Errorf("with one valid token: %v", err)
 	}
 }

@@ -23,14 +23,14 @@ func TestSingleWitnessGraceExpires(t *testing.T) {
 		name   string
 		rounds []round
 	}{
-		{"nobody reaches it", []round{{0, false, none, false}}},
-		{"the leader does", []round{{0, true, none, true}, {time.Hour, true, none, true}}},
+		{"no witness", []round{{0, false, none, false}}},
+		{"the leader reaches it", []round{{0, true, none, true}, {time.Hour, true, none, true}}},
 		{"one does", []round{{0, false, one, true}, {singleWitnessGrace - 1, false, one, true}, {1, false, one, false}}},
 		{"two do", []round{{0, false, two, true}, {time.Hour, false, two, true}}},
-		{"now one does, now the other", []round{{0, false, one, true}, {20 * time.Second, false, []cluster.ID{b}, true}, {20 * time.Second, false, one, true}}},
-		{"two did, one goes on", []round{{0, false, two, true}, {singleWitnessGrace, false, one, true}, {singleWitnessGrace, false, one, false}}},
-		{"one does, and the leader once", []round{{0, false, one, true}, {singleWitnessGrace - 1, true, none, true}, {1, false, one, true}, {singleWitnessGrace, false, one, false}}},
-		{"one did, and then nobody", []round{{0, false, one, true}, {time.Second, false, none, false}}},
+		{"alternating witnesses", []round{{0, false, one, true}, {20 * time.Second, false, []cluster.ID{b}, true}, {20 * time.Second, false, one, true}}},
+		{"two witnesses, then one", []round{{0, false, two, true}, {singleWitnessGrace, false, one, true}, {singleWitnessGrace, false, one, false}}},
+		{"one witness, and the leader once", []round{{0, false, one, true}, {singleWitnessGrace - 1, true, none, true}, {1, false, one, true}, {singleWitnessGrace, false, one, false}}},
+		{"one witness, then none", []round{{0, false, one, true}, {time.Second, false, none, false}}},
 	} {
 		var d probeState
 		now := time.Unix(1000, 0)
@@ -38,7 +38,7 @@ func TestSingleWitnessGraceExpires(t *testing.T) {
 			now = now.Add(r.after)
 			next, reachable := d.update(r.self, r.witnesses, now)
 			if reachable != r.want || reachable && !now.Before(next.until) {
-				t.Errorf("%s: in round %d it is spared: %v, until %v", c.name, i, reachable, next.until.Sub(now))
+				t.Errorf("%s: round %d: reachable = %v for %v, want %v", c.name, i, reachable, next.until.Sub(now), r.want)
 			}
 			d = next
 		}
@@ -58,7 +58,7 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 		t.Fatal("a silent node cannot be marked down")
 	}
 	if _, again := l.beginMarkDown(nodeID, start.Add(3*time.Second)); again {
-		t.Error("it can be marked down twice at once")
+		t.Error("two concurrent mark-downs were allowed")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -68,7 +68,7 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 	go func() { defer close(renewed); l.awaitMarkDown(t.Context(), nodeID) }()
 	select {
 	case <-renewed:
-		t.Error("its heartbeat is answered before the verdict")
+		t.Error("the renewal returned before the mark-down finished")
 	default:
 	}
 	decided()
@@ -87,14 +87,14 @@ func TestNodeIsSuspectWithoutGossipAndLease(t *testing.T) {
 		want  livenessVerdict
 		next  time.Duration
 	}{
-		{"heard of, and in gossip", livenessState{time.Second, cluster.MemberAlive, time.Hour, false}, verdictAlive, time.Second},
-		{"heard of, though gossip has it dead", livenessState{time.Second, cluster.MemberDead, time.Hour, false}, verdictAlive, time.Second},
-		{"silent, though gossip has it", livenessState{time.Hour, cluster.MemberAlive, time.Hour, false}, verdictNoHeartbeat, livenessInterval},
+		{"heartbeating, alive in gossip", livenessState{time.Second, cluster.MemberAlive, time.Hour, false}, verdictAlive, time.Second},
+		{"heartbeating, dead in gossip", livenessState{time.Second, cluster.MemberDead, time.Hour, false}, verdictAlive, time.Second},
+		{"silent, alive in gossip", livenessState{time.Hour, cluster.MemberAlive, time.Hour, false}, verdictNoHeartbeat, livenessInterval},
 		{"silent and dead", livenessState{lease, cluster.MemberDead, 0, false}, verdictSuspect, 0},
 		{"silent and dead, restarting", livenessState{lease, cluster.MemberDead, 10 * time.Second, true}, verdictAlive, restartGrace - 10*time.Second},
 		{"silent and dead, restarting for too long", livenessState{time.Hour, cluster.MemberDead, restartGrace, true}, verdictSuspect, 0},
-		{"silent and never met", livenessState{lease, 0, 0, false}, verdictAlive, restartGrace - lease},
-		{"silent for long and never met", livenessState{restartGrace, 0, 0, false}, verdictSuspect, 0},
+		{"silent, unknown to gossip", livenessState{lease, 0, 0, false}, verdictAlive, restartGrace - lease},
+		{"long silent, unknown to gossip", livenessState{restartGrace, 0, 0, false}, verdictSuspect, 0},
 		{"said goodbye", livenessState{0, cluster.MemberLeft, 0, false}, verdictLeft, 0},
 	} {
 		if got, next := c.state.evaluate(lease); got != c.want || next != c.next {
@@ -118,11 +118,11 @@ func TestLeaseOfRegisteringNodeIsNotPruned(t *testing.T) {
 	nobody := func(cluster.ID) bool { return false }
 	l.prune(nobody, lastHeard.Add(time.Second))
 	if last := l.lastRenewal(nodeID); !last.Equal(lastHeard) {
-		t.Errorf("renewed at %v, which became %v", lastHeard, last)
+		t.Errorf("the last renewal changed from %v to %v", lastHeard, last)
 	}
 	l.prune(nobody, lastHeard.Add(time.Hour))
 	if last := l.lastRenewal(nodeID); !last.Equal(begin) {
-		t.Errorf("it never came, and its lease is of %v", last)
+		t.Errorf("last renewal of a node that never registered = %v, want %v", last, begin)
 	}
 }
 
@@ -148,16 +148,16 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	l.eventually("work", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
 	joins(remaining)
 	r.must(a.RemoveMember(t.Context(), "", removed))
-	l.eventually("the work to move", func(sn *state.Snapshot) bool {
+	l.eventually("the allocations to be rescheduled", func(sn *state.Snapshot) bool {
 		allocs := activeAllocs(sn, "web")
 		return len(allocs) == 1 && allocs[0].NodeID == remaining
 	})
 	if asked := a.liveness.chooseWitnesses(remaining); len(asked) > 0 {
-		t.Errorf("%v are asked whether another node lives", asked)
+		t.Errorf("witnesses = %v, want none", asked)
 	}
 	ring, err := a.RotateKeyring(t.Context(), "")
 	r.must(err)
-	r.eventually("another key of the gossip", func() bool {
+	r.eventually("a new gossip key", func() bool {
 		now, err := a.KeyringView()
 		r.must(err)
 		for _, id := range []cluster.ID{a.id, remaining} { // as nodes report when they query the keyring

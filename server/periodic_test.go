@@ -54,7 +54,7 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 		sn := l.eventually("more launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= before+3 })
 		all, launches := launchSlots(sn), sn.Launches("default", "tick")
 		if missed := int(launches.Last-all[0]) + 1 - len(all); missed < 2 || int(launches.Missed) != missed {
-			t.Errorf("%d launches, %d reported as missed: %v, %+v", len(all), launches.Missed, all, launches)
+			t.Errorf("%d launches, %d reported as missed: %v, %+v; want %d missed, at least 2", len(all), launches.Missed, all, launches, missed)
 		}
 		after := before
 		for i := before + 1; i < len(all); i++ {
@@ -63,16 +63,16 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 			}
 		}
 		if launches.LastMissed.To+1 != all[after] {
-			t.Errorf("after %v the launches are %v, missed were %+v", last, all, launches.LastMissed)
+			t.Errorf("after %v: launches %v, missed %+v; want the next launch right after the missed range", last, all, launches.LastMissed)
 		}
 		for _, slot := range all {
 			evals := slices.Collect(sn.EvalsByJob("default", fmt.Sprintf("tick/periodic-%d", slot)))
 			if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return e.TriggeredBy == cluster.TriggerPeriodicJob }) {
-				t.Errorf("slot %d has evaluations %+v", slot, evals)
+				t.Errorf("slot %d has evaluations %+v, want a periodic-job evaluation", slot, evals)
 			}
 		}
 		if !strings.Contains(l.log.String(), "launches missed") {
-			t.Error("the log says nothing of missed launches")
+			t.Error("the missed launches were not logged")
 		}
 	})
 }
@@ -90,7 +90,7 @@ func TestLaunchesDoNotOverlap(t *testing.T) {
 		sn := l.eventually("two skipped", func(sn *state.Snapshot) bool { return sn.Launches("default", "tick").Skipped >= 2 })
 		first := launchSlots(sn)
 		if len(first) != 1 {
-			t.Fatalf("launches: %v", first)
+			t.Fatalf("launches: %v, want 1", first)
 		}
 		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", first[0])}); err != nil {
 			t.Fatal(err)

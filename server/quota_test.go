@@ -50,7 +50,7 @@ func TestConcurrentJobsCannotExceedQuota(t *testing.T) {
 	}
 	group.Wait()
 	if passed.Load() != 7 || l.quotaUsed() != 7 {
-		t.Errorf("%d passed, %d are counted", passed.Load(), l.quotaUsed())
+		t.Errorf("%d admitted, %d counted; want 7, 7", passed.Load(), l.quotaUsed())
 	}
 }
 
@@ -69,14 +69,14 @@ func TestPeriodicLaunchWaitsForQuota(t *testing.T) {
 			return strings.Contains(l.log.String(), "launch is blocked until its namespace allows it")
 		})
 		if all := launchSlots(l.Snapshot()); len(all) != 2 {
-			t.Fatalf("launches: %v", all)
+			t.Fatalf("launches: %v, want 2", all)
 		}
 		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", launchSlots(l.Snapshot())[0])}); err != nil {
 			t.Fatal(err)
 		}
 		l.eventually("a third launch", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) == 3 })
 		if l.quotaUsed() != 2 {
-			t.Errorf("%d allocations are counted", l.quotaUsed())
+			t.Errorf("got %d allocations are counted, want 2", l.quotaUsed())
 		}
 	})
 }

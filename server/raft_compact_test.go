@@ -31,7 +31,7 @@ func TestLogIsTrimmedBySize(t *testing.T) {
 	info, err := os.Stat(filepath.Join(r.serverDir(1), logFileName))
 	r.must(err)
 	if info.Size() >= size*writes {
-		t.Errorf("the file has %d bytes, as much as was ever written", info.Size())
+		t.Errorf("the file has %d bytes, want less than the total written", info.Size())
 	}
 	a = r.start(1)
 	r.eventually("the last value", func() bool { return bytes.Equal(a.Snapshot().Meta("large"), value) })
@@ -40,7 +40,7 @@ func TestLogIsTrimmedBySize(t *testing.T) {
 func TestLogLimitsGrowWithState(t *testing.T) {
 	for _, snapshot := range []int64{0, 1 << 20, 100 << 20} {
 		if limit, keep := logLimits(snapshot); keep <= 0 || limit-keep < snapshot || limit < raftstore.MinLogLimit {
-			t.Errorf("snapshot of %d bytes: limit %d, keep %d", snapshot, limit, keep)
+			t.Errorf("snapshot of %d bytes: limit %d, keep %d; want keep > 0, limit-keep >= snapshot and limit >= MinLogLimit", snapshot, limit, keep)
 		}
 	}
 }

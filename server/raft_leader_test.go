@@ -38,13 +38,13 @@ func TestCandidateKnowsNoLeader(t *testing.T) {
 		}
 		heartbeat()
 		if got := successor.leader(); got != oldID {
-			t.Fatalf("the follower's leader is %s", got)
+			t.Fatalf("the follower's leader is %s, want %s", got, oldID)
 		}
 		must(old.TimeoutNow(settings.LocalID, address, &raft.TimeoutNowRequest{RPCHeader: header}, new(raft.TimeoutNowResponse)))
 		synctest.Wait()
 		heartbeat()
 		if got := successor.leader(); !got.IsZero() {
-			t.Errorf("the candidate's leader is %s", got)
+			t.Errorf("the candidate's leader is %s, want none", got)
 		}
 	})
 }

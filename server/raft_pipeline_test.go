@@ -35,7 +35,7 @@ func TestPipelineRecoversAfterRejectedEntries(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if decided, all := leader.CommitIndex(), leader.LastIndex(); decided != all || all < 1000 {
-			t.Errorf("%d of %d entries are decided", decided, all)
+			t.Errorf("%d of %d entries are committed, want all, at least 1000", decided, all)
 		}
 	})
 }

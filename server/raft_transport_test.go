@@ -101,7 +101,7 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 					remaining = remaining[len(request.Entries):]
 				}
 				if received != c.entries {
-					t.Errorf("%d of %d entries came", received, c.entries)
+					t.Errorf("received %d entries, want %d", received, c.entries)
 				}
 				pipeline.Close()
 				if err := transport.Close(); err != nil {
@@ -155,7 +155,7 @@ func startRaftPair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 	}
 	time.Sleep(10 * time.Second)
 	if leader.State() != raft.Leader {
-		t.Fatalf("the first server is a %s", leader.State())
+		t.Fatalf("the first server is a %s, want the leader", leader.State())
 	}
 	return leader
 }
@@ -176,7 +176,7 @@ func TestManyLargeEntriesCommitQuickly(t *testing.T) {
 			}
 		}
 		if took := time.Since(start); took > time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("the commits took %v, want at most 1s", took)
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestServerStartsOnReadOnlyDisk(t *testing.T) {
 	}
 	dir := t.TempDir()
 	if err := syscall.Mount("cluster", dir, "tmpfs", 0, "size=16m"); err != nil {
-		t.Skipf("this user may not mount a file system here: %v", err)
+		t.Skipf("cannot mount a tmpfs: %v", err)
 	}
 	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
 	l := startServer(t, dir)
@@ -34,7 +34,7 @@ func TestServerStartsOnReadOnlyDisk(t *testing.T) {
 		return now.ID.IsZero() && strings.Contains(now.Leaderless().Error(), "make it writable") && sn.Job("default", "web") != nil
 	})
 	if _, err := l.Apply(context.Background(), &state.SetMeta{At: 1, Key: "k"}); err == nil {
-		t.Error("a write is accepted")
+		t.Error("a write succeeded on a read-only disk")
 	}
 	remount(0)
 	l.eventually("a leader", func(*state.Snapshot) bool { return l.Leadership().Self })
@@ -54,6 +54,6 @@ func TestUnwritableServerDelaysElection(t *testing.T) {
 		}
 	}
 	if raftDegradedTimeout < 4*raftTimeout {
-		t.Error("one that cannot write may stand before the others have tried twice")
+		t.Error("raftDegradedTimeout is below 4*raftTimeout, too short for two elections among healthy servers")
 	}
 }

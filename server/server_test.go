@@ -302,7 +302,7 @@ func TestStateSurvivesRestart(t *testing.T) {
 			l.registerNode(nodeID, 1000)
 			l.register(newJob("web", 2, 100))
 			l.eventually("two allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
-			l.eventually("all that a leader begins with", func(sn *state.Snapshot) bool { return sn.Meta(metakey.SigningKeys) != nil }) // otherwise the next leader writes it
+			l.eventually("the leader's initial writes", func(sn *state.Snapshot) bool { return sn.Meta(metakey.SigningKeys) != nil }) // otherwise the next leader writes it
 			if c.snapshot {
 				l.must(l.raftNode.raft.Snapshot().Error())
 			}
@@ -315,7 +315,7 @@ func TestStateSurvivesRestart(t *testing.T) {
 			again := openServer(t, dir)
 			before := again.Snapshot().Index()
 			if c.snapshot != (before > 0) {
-				t.Errorf("after opening the state has index %d", before)
+				t.Errorf("after opening the state has index %d, want above 0 only with a snapshot", before)
 			}
 			// The first index after the old entries is the new leader's own entry, which holds no
 			// command.
@@ -325,7 +325,7 @@ func TestStateSurvivesRestart(t *testing.T) {
 				t.Errorf("the state has changed: index %d, before %d", again.Snapshot().Index(), index)
 			}
 			again.register(newJob("more", 1, 100))
-			again.eventually("work goes on", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "more")) == 1 })
+			again.eventually("scheduling to resume", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "more")) == 1 })
 		})
 	}
 }
@@ -361,7 +361,7 @@ func TestDeploymentContinuesAfterRestart(t *testing.T) {
 	sn := again.eventually("the second deployment", deployed(1))
 	for _, a := range activeAllocs(sn, "web") {
 		if a.Job.Version != 1 {
-			t.Errorf("%s still runs version %d", a.Name(), a.Job.Version)
+			t.Errorf("got %s still runs version %d, want 1", a.Name(), a.Job.Version)
 		}
 	}
 	if n := len(activeAllocs(sn, "web")); n != 4 {
@@ -389,12 +389,12 @@ func TestConcurrentJobsNeverOvercommit(t *testing.T) {
 	placed := 0
 	for node, used := range sn.Usages() {
 		if used.Capacity.CPU > 1000 || used.Capacity.MemoryMB > 1000 {
-			t.Errorf("node %s has %+v placed on it", node.Name, used.Capacity)
+			t.Errorf("node %s has %+v placed on it, want at most 1000 MHz and 1000 MB", node.Name, used.Capacity)
 		}
 		placed += used.Capacity.CPU / share
 	}
 	if placed != 30 {
-		t.Errorf("%d allocations run, 30 fit", placed)
+		t.Errorf("%d allocations were placed, want 30", placed)
 	}
 	// Freed capacity is used, and the evaluations that still do not fit stay blocked under the same
 	// ID.
@@ -438,14 +438,14 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 	// Only the other node sends heartbeats, and the first has been silent for long enough.
 	l.liveness.leases.renew(otherID, time.Now().Add(time.Hour))
 	l.liveness.leases.renew(nodeID, time.Now().Add(-restartGrace))
-	sn := l.eventually("the work to move", func(sn *state.Snapshot) bool {
+	sn := l.eventually("the allocations to be rescheduled", func(sn *state.Snapshot) bool {
 		allocs := activeAllocs(sn, "web")
 		return sn.Node(nodeID).Status == cluster.NodeStatusDown && len(allocs) == 2 && allocs[0].NodeID == otherID && allocs[1].NodeID == otherID &&
 			allocs[0].ClientStatus == cluster.ClientRunning
 	})
 	for a := range sn.AllocsByNode(nodeID) {
 		if a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
-			t.Errorf("%s on the lost node is %v, desired %v", a.Name(), a.ClientStatus, a.DesiredStatus)
+			t.Errorf("got %s on the lost node is %v, desired %v; want lost, stop", a.Name(), a.ClientStatus, a.DesiredStatus)
 		}
 	}
 	_, err := l.Heartbeat(context.Background(), nodeID)
@@ -455,7 +455,7 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 		t.Errorf("%d allocations after the node came back, want 2", n)
 	}
 	if reply, err := l.Heartbeat(context.Background(), cluster.ID{1}); err != nil || !reply.Unknown {
-		t.Errorf("an unknown node's heartbeat: %+v, %v", reply, err)
+		t.Errorf("an unknown node's heartbeat: %+v, %v; want Unknown", reply, err)
 	}
 }
 
@@ -485,13 +485,13 @@ func TestReturningNodeIsEvaluatedOnce(t *testing.T) {
 					reply, err = l.liveness.handleRelayedHeartbeat(t.Context(), nodeID)
 				}
 				if err != nil || reply.Status != cluster.NodeStatusReady {
-					t.Errorf("round %d: %+v, %v", round, reply, err)
+					t.Errorf("round %d: %+v, %v; want ready", round, reply, err)
 				}
 			})
 		}
 		ways.Wait()
 		if more, lines := planned()-before, len(l.Snapshot().Node(nodeID).Events)-events; more > 1 || lines != 1 || !l.Snapshot().Node(nodeID).Ready() {
-			t.Errorf("round %d: planned %d times, %d node events", round, more, lines)
+			t.Errorf("round %d: planned %d times, %d node events; want at most 1 plan, 1 event and a ready node", round, more, lines)
 		}
 	}
 }
@@ -507,7 +507,7 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	l.must(err)
 	l.must(l.liveness.markDown(t.Context(), before, "test"))
 	if now := l.Snapshot().Node(nodeID); now.Status != cluster.NodeStatusReady {
-		t.Errorf("a node that changed meanwhile is %s", now.Status)
+		t.Errorf("a node that changed meanwhile is %s, want ready", now.Status)
 	}
 
 	decided, silent := l.liveness.leases.beginMarkDown(nodeID, time.Now())
@@ -525,20 +525,20 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	limited, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if reply, err := l.liveness.handleRelayedHeartbeat(limited, nodeID); err == nil {
-		t.Errorf("a heartbeat that another server passes on is answered %+v before that", reply)
+		t.Errorf("a relayed heartbeat returned %+v before the mark-down finished", reply)
 	}
 	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
 	if status := l.Snapshot().Node(nodeID).Status; status != cluster.NodeStatusDown {
-		t.Errorf("a node that was marked down is %s", status)
+		t.Errorf("a node that was marked down is %s, want down", status)
 	}
 	select {
 	case reply := <-answered:
-		t.Errorf("a heartbeat is answered %+v before it is known what becomes of the node", reply)
+		t.Errorf("a heartbeat returned %+v before the mark-down finished", reply)
 	default:
 	}
 	decided()
 	if reply := <-answered; reply.Status != cluster.NodeStatusReady || l.Snapshot().Node(nodeID).Status != cluster.NodeStatusReady {
-		t.Errorf("after its heartbeat the node is %s, and hears %+v", l.Snapshot().Node(nodeID).Status, reply)
+		t.Errorf("after a heartbeat: node %s, reply %+v; want both ready", l.Snapshot().Node(nodeID).Status, reply)
 	}
 }
 
@@ -585,20 +585,20 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 		stop()
 		<-time.After(restartGrace - time.Second)
 		if status() != cluster.NodeStatusReady {
-			t.Errorf("down too early")
+			t.Errorf("the node was marked down too early")
 		}
 		<-time.After(2*livenessInterval + time.Second)
 		if status() != cluster.NodeStatusDown {
-			t.Errorf("%s after %v of silence", status(), restartGrace+2*livenessInterval)
+			t.Errorf("got %s after %v of silence, want down", status(), restartGrace+2*livenessInterval)
 		}
 		sn := l.eventually("all planned", noPendingEvals)
 		for a := range sn.AllocsByNode(nodeID) {
 			if a.ClientStatus != cluster.ClientLost {
-				t.Errorf("%s on the lost node is %v", a.Name(), a.ClientStatus)
+				t.Errorf("got %s on the lost node is %v, want lost", a.Name(), a.ClientStatus)
 			}
 		}
 		if len(activeAllocs(sn, "web")) != 2 || len(activeAllocs(sn, "old")) != 0 {
-			t.Errorf("%d of web and %d of the purged job are wanted", len(activeAllocs(sn, "web")), len(activeAllocs(sn, "old")))
+			t.Errorf("%d active allocations of web and %d of the purged job, want 2 and 0", len(activeAllocs(sn, "web")), len(activeAllocs(sn, "old")))
 		}
 		stopOther()
 		l.must(l.stop())
@@ -610,11 +610,11 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 		l.run()
 		<-time.After(restartGrace - time.Second)
 		if got := l.Snapshot().Node(otherID).Status; got != cluster.NodeStatusReady {
-			t.Errorf("a new leader takes a node for %s too early", got)
+			t.Errorf("status before the new leader's grace period ends = %s, want ready", got)
 		}
 		<-time.After(2*livenessInterval + time.Second)
 		if got := l.Snapshot().Node(otherID).Status; got != cluster.NodeStatusDown {
-			t.Errorf("a node without a heartbeat to the new leader is %s", got)
+			t.Errorf("a node without a heartbeat to the new leader is %s, want down", got)
 		}
 		l.must(l.stop())
 	})
@@ -623,10 +623,10 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 func TestRegistrationIsOneEntry(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
-	before := l.eventually("all that a new cluster is given", func(sn *state.Snapshot) bool { return sn.Meta(metakey.SigningKeys) != nil }).Index()
+	before := l.eventually("the new cluster's initial writes", func(sn *state.Snapshot) bool { return sn.Meta(metakey.SigningKeys) != nil }).Index()
 	l.registerNode(nodeID, 1000)
 	if sn := l.Snapshot(); sn.Index() != before+1 || !sn.Node(nodeID).Ready() {
-		t.Errorf("registration took entries %d to %d, the node is %s", before+1, sn.Index(), sn.Node(nodeID).Status)
+		t.Errorf("registration took entries %d to %d, the node is %s; want 1 entry and ready", before+1, sn.Index(), sn.Node(nodeID).Status)
 	}
 	index := l.Snapshot().TableIndex(state.Nodes)
 	l.registerNode(nodeID, 1000)
@@ -641,7 +641,7 @@ func TestAllocReportsAreBatched(t *testing.T) {
 	foreign := cluster.IDFrom([16]byte{1}, 1)
 	command := mergeReports(sn, []allocReport{{node: nodeID, updates: []cluster.AllocUpdate{{ID: foreign}}}}, [16]byte{}, time.Unix(1, 0))
 	if len(command.Updates) != 0 {
-		t.Error("what is not known is passed on")
+		t.Error("updates of unknown allocations were forwarded")
 	}
 	l := startServer(t, t.TempDir())
 	l.registerNode(nodeID, 1000)
@@ -692,13 +692,13 @@ func TestApplyHandlesCanceledAndLateCallers(t *testing.T) {
 	l.must(l.Barrier(context.Background()))
 	l.must(l.stop())
 	if _, err := l.Apply(context.Background(), &state.SetMeta{At: 1, Key: "k"}); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("a write after the end: %v", err)
+		t.Errorf("write after shutdown: %v, want CodeUnavailable", err)
 	}
 	if err := l.Barrier(context.Background()); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("a read after the end: %v", err)
+		t.Errorf("read after shutdown: %v, want CodeUnavailable", err)
 	}
 	if err := l.Report(context.Background(), nodeID, nil); cluster.CodeOf(err) != cluster.CodeUnavailable {
-		t.Errorf("a report after the end: %v", err)
+		t.Errorf("report after shutdown: %v, want CodeUnavailable", err)
 	}
 }
 
@@ -723,7 +723,7 @@ func TestEntryFromNewerVersionStopsServer(t *testing.T) {
 	}
 	err = <-done
 	if !errors.Is(err, state.ErrNewer) || !strings.Contains(err.Error(), "upgrade this server") {
-		t.Errorf("Run returned %v", err)
+		t.Errorf("Run returned %v, want ErrNewer with an upgrade hint", err)
 	}
 }
 
@@ -740,7 +740,7 @@ func TestNoSnapshotAfterUnreadableEntry(t *testing.T) {
 	}
 	m.ApplyBatch([]*raft.Log{{Index: 2, Data: text}, {Index: 3, Data: []byte{250, 1, 0}}, {Index: 4, Data: text}})
 	if _, err := m.Snapshot(); !errors.Is(err, state.ErrNewer) {
-		t.Errorf("with the state at %d a snapshot is made: %v", m.store.Snapshot().Index(), err)
+		t.Errorf("Snapshot at index %d = %v, want ErrNewer", m.store.Snapshot().Index(), err)
 	}
 }
 
@@ -754,10 +754,10 @@ func TestSnapshotFromNewerVersionIsRejected(t *testing.T) {
 	at := slices.IndexFunc(text, func(c byte) bool { return c < ' ' }) // the version follows the magic string
 	text[at] = 200
 	if err := m.Restore(io.NopCloser(strings.NewReader(string(text)))); !errors.Is(err, state.ErrNewer) {
-		t.Fatalf("restored a newer snapshot: %v", err)
+		t.Fatalf("Restore = %v, want ErrNewer", err)
 	}
 	if err := (&raftNode{fsm: m, logs: new(raftstore.LogStore)}).watch(context.Background(), slog.New(slog.DiscardHandler)); !errors.Is(err, state.ErrNewer) {
-		t.Errorf("the server goes on: %v", err)
+		t.Errorf("watch = %v, want ErrNewer", err)
 	}
 }
 
@@ -766,7 +766,7 @@ func TestSecondAgentOnSameDirectoryIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	startServer(t, dir)
 	if _, err := raftstore.OpenLog(filepath.Join(dir, "raft.db"), time.Millisecond); err == nil || !strings.Contains(err.Error(), "another agent") {
-		t.Errorf("opened twice: %v", err)
+		t.Errorf("second OpenLog = %v, want \"another agent\"", err)
 	}
 }
 
@@ -776,10 +776,10 @@ func TestSchedulingContinuesAfterFailedLeadershipTransfer(t *testing.T) {
 	l.registerNode(nodeID, 1000)
 	future := l.raftNode.raft.LeadershipTransfer() // there is no server to take over
 	if err := future.Error(); err == nil || errors.Is(err, raft.ErrRaftShutdown) {
-		t.Fatalf("transferred leadership to without requests: %v", err)
+		t.Fatalf("leadership transfer = %v, want it to fail without a shutdown", err)
 	}
 	l.register(newJob("web", 1, 100))
-	l.eventually("work goes on", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 })
+	l.eventually("scheduling to resume", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 })
 }
 
 // The node is purged while an evaluation is blocked. That evaluation is retried whenever a node is
@@ -789,13 +789,13 @@ func TestPurgedLiveNodeKeepsAllocs(t *testing.T) {
 	l := startServer(t, t.TempDir())
 	l.registerNode(nodeID, 1000)
 	l.register(newJob("web", 3, 400))
-	before := activeAllocs(l.eventually("two that run and one that waits", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) }), "web")
+	before := activeAllocs(l.eventually("two running allocations and one queued", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) }), "web")
 	for range 20 {
 		_, err := l.Renew(t.Context(), &state.DeleteNode{At: time.Now().UnixNano(), ID: nodeID}, nodeWithCapacity(nodeID, 1000))
 		l.must(err)
 		after := activeAllocs(l.eventually("all to be planned", noPendingEvals), "web")
 		if len(after) != 2 || after[0].ID != before[0].ID || after[1].ID != before[1].ID {
-			t.Fatalf("it ran %v, and runs %v", before, after)
+			t.Fatalf("allocations changed from %v to %v, want the same 2", before, after)
 		}
 	}
 }

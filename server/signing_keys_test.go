@@ -17,7 +17,7 @@ import (
 func (s *testServer) signingKeys(n int) []signingKey {
 	s.t.Helper()
 	var keys *[]signingKey
-	s.eventually("a key for tokens", func(sn *state.Snapshot) (found bool) {
+	s.eventually("a token signing key", func(sn *state.Snapshot) (found bool) {
 		var err error
 		keys, _, err = readMeta[[]signingKey](sn, metakey.SigningKeys)
 		return err == nil && keys != nil && len(*keys) == n
@@ -44,12 +44,12 @@ func TestSigningKeySurvivesRestart(t *testing.T) {
 	l.must(err)
 	published := l.publicKeys()
 	if len(published) != 1 || published[0].ID != first.ID || published[0].Algorithm != "RS256" || published[0].Type != "RSA" || published[0].Use != "sig" {
-		t.Fatalf("published: %+v", published)
+		t.Fatalf("published: %+v, want only the RS256 signing key", published)
 	}
 	n, err := base64.RawURLEncoding.DecodeString(published[0].Modulus)
 	l.must(err)
 	if public := (&rsa.PublicKey{N: new(big.Int).SetBytes(n), E: 65537}); published[0].Exponent != "AQAB" || !private.PublicKey.Equal(public) {
-		t.Error("another key is published than the one that signs")
+		t.Error("the published key differs from the signing key")
 	}
 	l.must(l.stop())
 
@@ -77,11 +77,11 @@ func TestUnusableSigningKeyIsReplaced(t *testing.T) {
 	authority, err := l.ca.keys.open()
 	l.must(err)
 	if _, err := keys[0].decrypt(authority); err != nil || keys[1].ID != corrupt[0].ID {
-		t.Errorf("%+v, %v", keys, err)
+		t.Errorf("got %+v, %v; want a usable key before the corrupt one", keys, err)
 	}
 	published := l.publicKeys()
 	if !slices.ContainsFunc(published, func(k api.PublicKey) bool { return k.ID == corrupt[0].ID }) || len(published) != 2 {
-		t.Errorf("published: %+v", published)
+		t.Errorf("published: %+v, want 2 keys, including the corrupt one", published)
 	}
 }
 
@@ -90,6 +90,6 @@ func TestNewClusterEnablesAllocNumbering(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
 	if !l.Snapshot().Numbered(0) {
-		t.Error("this server leads, and short IDs would come back")
+		t.Error("the leader did not enable allocation numbering")
 	}
 }

@@ -36,7 +36,7 @@ func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 		job.TaskGroups[0].Tasks[0].Config = map[string]any{"command": command}
 		l.register(job)
 		var next *cluster.Allocation
-		l.eventually("an allocation beside the old one", func(sn *state.Snapshot) bool {
+		l.eventually("a standby allocation", func(sn *state.Snapshot) bool {
 			for _, a := range activeAllocs(sn, "web") {
 				if a.Job.Version == version {
 					next = a
@@ -45,20 +45,20 @@ func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 			return next != nil
 		})
 		if now := l.Snapshot().Alloc(old.ID); now.Terminal() || !next.IsPrestaged(now) {
-			t.Fatalf("the old one is to %s, the new one stands by: %v", now.DesiredStatus, next.IsPrestaged(now))
+			t.Fatalf("old allocation's desired status = %s, new one prestaged = %v; want run, true", now.DesiredStatus, next.IsPrestaged(now))
 		}
 		return next
 	}
 	next := placed(1, "/bin/missing")
 	l.must(l.Report(t.Context(), nodeID, []cluster.AllocUpdate{{ID: next.ID, ClientStatus: cluster.ClientFailed, Health: cluster.HealthUnhealthy, HealthTime: time.Now().UnixNano()}}))
-	l.eventually("the end of the second version", ended(1, cluster.DeploymentFailed))
+	l.eventually("the second version to fail", ended(1, cluster.DeploymentFailed))
 
 	next = placed(2, "/bin/false")
 	l.must(l.Report(t.Context(), nodeID, []cluster.AllocUpdate{{ID: next.ID, ClientStatus: cluster.ClientPending,
 		TaskStates: []cluster.TaskState{{Name: "main", Events: []cluster.TaskEvent{{Type: cluster.EventReady}}}}}}))
-	sn := l.eventually("the turn of the third version", func(sn *state.Snapshot) bool { return sn.Alloc(old.ID).ServerTerminal() })
+	sn := l.eventually("the third version to leave standby", func(sn *state.Snapshot) bool { return sn.Alloc(old.ID).ServerTerminal() })
 	if next = sn.Alloc(next.ID); next.Terminal() || next.IsPrestaged(sn.Alloc(old.ID)) {
-		t.Errorf("it is to %s, and stands by: %v", next.DesiredStatus, next.IsPrestaged(sn.Alloc(old.ID)))
+		t.Errorf("desired status = %s, prestaged = %v; want run, false", next.DesiredStatus, next.IsPrestaged(sn.Alloc(old.ID)))
 	}
 	l.startClients(nodeID)
 	l.eventually("the third version", ended(2, cluster.DeploymentSuccessful))

@@ -36,7 +36,7 @@ func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 	for i := range given {
 		for j := range i {
 			if given[i].Overlaps(given[j].AddressRange) {
-				t.Errorf("two nodes have %s and %s", given[i], given[j])
+				t.Errorf("subnets %s and %s overlap", given[i], given[j])
 			}
 		}
 	}
@@ -47,21 +47,21 @@ func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 	written := func() uint64 { return l.Snapshot().KeyIndex(state.MetasKey("network/nodes/")) } // a starting server writes other keys too
 	index := written()
 	if ask(0); given[0] != first {
-		t.Errorf("after a restart it has %v, not %v", given[0], first)
+		t.Errorf("subnet after a restart = %v, want %v", given[0], first)
 	}
 	if written() != index {
-		t.Error("the same question wrote something")
+		t.Error("a repeated request changed the state")
 	}
 
 	_, err := l.Apply(context.Background(), &state.DeleteNode{At: time.Now().UnixNano(), ID: ids[0]})
 	l.must(err)
 	if _, err := l.AssignSubnet(context.Background(), ids[0], cluster.SubnetRequest{}); cluster.CodeOf(err) != cluster.CodeNotFound {
-		t.Errorf("a purged node: %v", err)
+		t.Errorf("a purged node: %v, want CodeNotFound", err)
 	}
 	ids[0] = cluster.IDFrom([16]byte{8}, 0)
 	l.registerNode(ids[0], 100)
 	if ask(0); given[0].AddressRange != first.AddressRange {
-		t.Errorf("the next node has %v, not those of the purged one, %v", given[0], first)
+		t.Errorf("the next node has %v, want the purged node's %v", given[0], first)
 	}
 	l.must(l.stop())
 }
@@ -78,6 +78,6 @@ func TestSubnetsRequireUpgradedServers(t *testing.T) {
 	r.eventually("Raft membership", func() bool { return a.hasPeer(b) })
 	_, err := a.AssignSubnet(context.Background(), nodeID, cluster.SubnetRequest{})
 	if err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") || !strings.Contains(err.Error(), "upgrade it first") {
-		t.Errorf("with an older server: %v", err)
+		t.Errorf("with an older server: %v, want a hint to upgrade server b", err)
 	}
 }

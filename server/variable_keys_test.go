@@ -45,16 +45,16 @@ func TestKeyRotationReencryptsVariables(t *testing.T) {
 	keys = vars.Keys{Safe: l}
 	for _, path := range []string{"a", "b"} {
 		if v, err := vars.Get(sn, keys.Open, "default", path); err != nil || v.Items["is"] != path {
-			t.Errorf("%s: %+v, %v", path, v, err)
+			t.Errorf("%s: %+v, %v; want its path as the value", path, v, err)
 		}
 	}
 	if after, err := vars.Find(sn, "default", "a"); err != nil || after.Key == before.Key || after.ModifyIndex != before.ModifyIndex || after.CreateIndex != before.CreateIndex {
-		t.Errorf("it was %+v and is %+v, %v", before, after, err)
+		t.Errorf("before %+v, after %+v, %v; want a new key and the same indexes", before, after, err)
 	}
 	put, err := vars.Put(sn, stale)
 	l.must(err)
 	if _, err := l.Apply(context.Background(), &state.SwapMeta{At: 1, Swaps: append(late, put)}); cluster.CodeOf(err) != cluster.CodeConflict {
-		t.Errorf("a variable is stored by a key that has gone: %v", err)
+		t.Errorf("write with a removed key: %v, want CodeConflict", err)
 	}
 }
 
@@ -62,6 +62,6 @@ func TestNewClusterHasOneDataKey(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
 	if keys, _, err := vars.DataKeys(l.Snapshot()); err != nil || len(keys) != 1 {
-		t.Errorf("%d keys, %v", len(keys), err)
+		t.Errorf("got %d keys, %v; want 1", len(keys), err)
 	}
 }

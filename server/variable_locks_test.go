@@ -21,8 +21,8 @@ func TestUnrenewedVariableLockExpires(t *testing.T) {
 	l.must(err)
 	_, err = l.Apply(context.Background(), &state.SwapMeta{At: 1, Swaps: append(swaps, swap)})
 	l.must(err)
-	sn := l.eventually("a free variable", func(sn *state.Snapshot) bool { return len(vars.Held(sn)) == 0 })
+	sn := l.eventually("the lock to be released", func(sn *state.Snapshot) bool { return len(vars.Held(sn)) == 0 })
 	if v, err := vars.Get(sn, keys.Open, "default", "leader"); err != nil || v.Lock != nil || v.Items["a"] != "b" {
-		t.Errorf("%+v, %v", v, err)
+		t.Errorf("got %+v, %v; want it unlocked with a=b", v, err)
 	}
 }

@@ -29,7 +29,7 @@ func TestNewCommandsRejectedWithOlderServers(t *testing.T) {
 		if err := checkPeerSupports(c.server, cluster.Member{Record: c.member}, state.KindLaunchJob); err != nil {
 			got = err.Error()
 			if status := cluster.StatusOf(err); cluster.CodeOf(err) != cluster.CodeUnavailable || (status == 501) != (c.member.Version != "") {
-				t.Errorf("%v: code %q, status %d", err, cluster.CodeOf(err), status)
+				t.Errorf("%v: code %q, status %d; want CodeUnavailable, with 501 only for a known version", err, cluster.CodeOf(err), status)
 			}
 		}
 		if got != c.want {
@@ -75,7 +75,7 @@ func TestPeerVersionsSurviveFullRestart(t *testing.T) {
 	r.eventually("a leader", func() bool { return a.Leadership().Self || b.Leadership().Self })
 	for _, s := range []*clusterServer{a, b} {
 		if err := s.CheckSupported(state.KindLaunchJob); err != nil {
-			t.Errorf("of a server that was up to date: %v", err)
+			t.Errorf("with an up-to-date peer: %v", err)
 		}
 	}
 	a.stop()
@@ -84,6 +84,6 @@ func TestPeerVersionsSurviveFullRestart(t *testing.T) {
 	r.remembered.Commands = int(state.KindLaunchJob) - 1
 	a = r.start(1, 2, 3)
 	if err := a.CheckSupported(state.KindLaunchJob); err == nil || !strings.Contains(err.Error(), "runs version 1.2.3") {
-		t.Errorf("of an old server: %v", err)
+		t.Errorf("with an old peer: %v, want \"runs version 1.2.3\"", err)
 	}
 }

@@ -29,7 +29,7 @@ func TestNextLeaderCompletesAutoRevert(t *testing.T) {
 	}
 	now := l.Snapshot().Job("default", "web")
 	if now.Version != 2 || now.TaskGroups[0].Tasks[0].Config["command"] != "good" || now.Stable {
-		t.Errorf("the job is %+v", now)
+		t.Errorf("the job is %+v, want version 2 with the good command, not stable", now)
 	}
 	pending := 0
 	for eval := range l.Snapshot().EvalsByJob("default", "web") {
@@ -38,7 +38,7 @@ func TestNextLeaderCompletesAutoRevert(t *testing.T) {
 		}
 	}
 	if pending != 1 {
-		t.Errorf("%d evaluations are to plan it", pending)
+		t.Errorf("%d pending evaluations, want 1", pending)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestManuallyFailedDeploymentAutoReverts(t *testing.T) {
 	}
 	sn := l.Snapshot()
 	if now := sn.Job("default", "web"); now.Version != 2 || now.TaskGroups[0].Tasks[0].Resources.CPU != 100 || !sn.Eval(eval.ID).Done() {
-		t.Errorf("the job is %+v, the evaluation %+v", now, sn.Eval(eval.ID))
+		t.Errorf("the job is %+v, the evaluation %+v; want version 2 with 100 MHz and a finished evaluation", now, sn.Eval(eval.ID))
 	}
 }
 
@@ -102,7 +102,7 @@ func TestAutoRevertNeedsNoPromotion(t *testing.T) {
 	p, _ := l.planner()
 	p.autoRevertAll(t.Context())
 	if d := plan(); d.JobVersion != 2 || !d.Active() || d.AwaitsPromotion() {
-		t.Errorf("the way back is %+v", d)
+		t.Errorf("rollback deployment = %+v, want version 2, active and not awaiting promotion", d)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestConcurrentlyFailedDeploymentIsNotStable(t *testing.T) {
 			t.Fatal(err)
 		}
 		if sn := l.Snapshot(); sn.Deployment(seen.ID).Status != cluster.DeploymentFailed || sn.Job("default", "web").Stable != before {
-			t.Errorf("stable before: %v, now %v, with a deployment that is %s", before, sn.Job("default", "web").Stable, sn.Deployment(seen.ID).Status)
+			t.Errorf("stable before: %v, now %v, with a deployment that is %s; want no change and failed", before, sn.Job("default", "web").Stable, sn.Deployment(seen.ID).Status)
 		}
 	}
 }

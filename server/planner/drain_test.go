@@ -21,7 +21,7 @@ func TestDrainWaitsForVirtualIP(t *testing.T) {
 		handsOver, want time.Duration
 	}{
 		"until it is handed over":  {peer, 2 * time.Second, 2 * time.Second},
-		"not for ever":             {peer, time.Hour, handoverTimeout},
+		"until the timeout":        {peer, time.Hour, handoverTimeout},
 		"not without another node": {cluster.Member{}, time.Hour, 0},
 		"not for a drained node":   {drainedPeer, time.Hour, 0},
 	} {

@@ -19,32 +19,32 @@ var gcCases = []struct {
 	all   bool
 	want  gcCounts
 }{
-	{"a job that runs stays", func(w *testState) { w.addJob("service", cluster.ClientRunning, false) }, 1000 * time.Hour, true, gcCounts{}},
-	{"how the last of a job's place ended stays, with its rollout", func(w *testState) { w.addJob("service", cluster.ClientFailed, false) }, 1000 * time.Hour, true, gcCounts{}},
-	{"so does one that was lost", func(w *testState) {
+	{"a running job is kept", func(w *testState) { w.addJob("service", cluster.ClientRunning, false) }, 1000 * time.Hour, true, gcCounts{}},
+	{"the last allocation of an index is kept with its deployment", func(w *testState) { w.addJob("service", cluster.ClientFailed, false) }, 1000 * time.Hour, true, gcCounts{}},
+	{"a lost last allocation is kept", func(w *testState) {
 		w.addJob("service", cluster.ClientRunning, false)
 		for a := range w.Snapshot().Allocs() {
 			w.apply(&state.StopAllocs{At: garbageTime, Stops: []cluster.Stop{{ID: a.ID, Lost: true}}})
 		}
 	}, 1000 * time.Hour, true, gcCounts{}},
-	{"a stopped job, young", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 59 * time.Minute, false, gcCounts{}},
-	{"a stopped job's work after an hour", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 61 * time.Minute, false,
+	{"a recently stopped job", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 59 * time.Minute, false, gcCounts{}},
+	{"a stopped job's allocations after an hour", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 61 * time.Minute, false,
 		gcCounts{allocs: 1, evals: 1, deployments: 1}},
-	{"a stopped job itself after four", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 241 * time.Minute, false,
+	{"a stopped job after four hours", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 241 * time.Minute, false,
 		gcCounts{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
-	{"a stopped job, asked for", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, time.Second, true,
+	{"a stopped job, forced GC", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, time.Second, true,
 		gcCounts{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
-	{"a stopped job whose work has not ended", func(w *testState) { w.addJob("service", cluster.ClientRunning, true) }, 1000 * time.Hour, true, gcCounts{}},
-	{"a batch job that is done, young", func(w *testState) { w.addJob("batch", cluster.ClientComplete, false) }, 239 * time.Minute, false, gcCounts{}},
+	{"a stopped job with live allocations", func(w *testState) { w.addJob("service", cluster.ClientRunning, true) }, 1000 * time.Hour, true, gcCounts{}},
+	{"a recently finished batch job", func(w *testState) { w.addJob("batch", cluster.ClientComplete, false) }, 239 * time.Minute, false, gcCounts{}},
 	{"a batch job that is done after four hours", func(w *testState) { w.addJob("batch", cluster.ClientComplete, false) }, 241 * time.Minute, false,
 		gcCounts{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
-	{"a batch job that stands keeps the proof", func(w *testState) {
+	{"a live batch job keeps its completed allocations", func(w *testState) {
 		w.addJob("batch", cluster.ClientComplete, false)
 		more := w.Snapshot().Job("default", "web").NewEval(cluster.ID{3}, cluster.TriggerQueuedAllocs, time.Unix(0, garbageTime))
 		more.Status = cluster.EvalBlocked
 		w.apply(&state.UpsertEvals{At: garbageTime, Evals: []cluster.Evaluation{more}})
 	}, 1000 * time.Hour, true, gcCounts{}},
-	{"a purged job's work", func(w *testState) {
+	{"a purged job's allocations", func(w *testState) {
 		w.addJob("batch", cluster.ClientComplete, false)
 		w.apply(&state.DeregisterJob{At: garbageTime, Namespace: "default", ID: "web", Purge: true})
 	}, 25 * time.Hour, false, gcCounts{allocs: 1, evals: 1, deployments: 1}},
@@ -54,7 +54,7 @@ var gcCases = []struct {
 		w.apply(&state.DeleteEvals{At: garbageTime, IDs: []cluster.ID{{1}}})
 	}, 61 * time.Minute, false, gcCounts{allocs: 1, deployments: 1}},
 	{"a node that is down, for less than a day", func(w *testState) { w.downNode() }, 23 * time.Hour, false, gcCounts{}},
-	{"a node that is down, for more", func(w *testState) { w.downNode() }, 25 * time.Hour, false, gcCounts{nodes: 1}},
+	{"a node that is down, for more than a day", func(w *testState) { w.downNode() }, 25 * time.Hour, false, gcCounts{nodes: 1}},
 	{"a node that is ready stays", func(w *testState) { w.readyNode() }, 1000 * time.Hour, true, gcCounts{}},
 }
 
@@ -110,7 +110,7 @@ func TestGCCollectsOldTerminalObjects(t *testing.T) {
 				t.Errorf("after %v goes %+v, want %+v", c.age, got, c.want)
 			}
 			if result := w.apply(reap); result.Reaped != got.jobs+got.evals+got.allocs+got.deployments+got.nodes {
-				t.Errorf("the state took %d of %+v", result.Reaped, got)
+				t.Errorf("GC deleted %d objects, want all of %+v", result.Reaped, got)
 			}
 			again := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
 			if len(again.Jobs)+len(again.Evals)+len(again.Allocs)+len(again.Deployments)+len(again.Nodes) > 0 {
@@ -164,15 +164,15 @@ func TestGCCollectsLaunchesBeforeParent(t *testing.T) {
 	}
 	w.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: "nightly"})
 	if got := collected(); len(got) != 0 {
-		t.Errorf("while a launch is pending: %v", got)
+		t.Errorf("while a launch is pending: %v, want nothing collected", got)
 	}
 	eval.Status = cluster.EvalComplete
 	w.apply(&state.UpsertEvals{At: 1, Evals: []cluster.Evaluation{eval}})
 	if got := collected(); !slices.Equal(got, []string{eval.JobID}) {
-		t.Errorf("with a launch that is over: %v", got)
+		t.Errorf("with a finished launch: %v, want only the launch", got)
 	}
 	if got := collected(); !slices.Equal(got, []string{"nightly"}) {
-		t.Errorf("without launches: %v", got)
+		t.Errorf("without launches: %v, want nightly", got)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestGCKeepsRecentlyStoppedAllocs(t *testing.T) {
 	}
 	for after, want := range map[time.Duration]int{59 * time.Minute: 0, 61 * time.Minute: 1} {
 		if reap := findGarbage(w.Snapshot(), ended.Add(after), false); len(reap.Allocs) != want {
-			t.Errorf("%v after its end %d allocations go, want %d", after, len(reap.Allocs), want)
+			t.Errorf("%v after stopping: %d allocations collected, want %d", after, len(reap.Allocs), want)
 		}
 	}
 }
@@ -251,6 +251,6 @@ func TestGCKeepsCompletedSurgeAlloc(t *testing.T) {
 			TaskStates: []cluster.TaskState{{Name: task.Name, State: cluster.TaskDead, Events: []cluster.TaskEvent{{Type: cluster.EventTerminated}}}}}}})
 	}
 	if got := findGarbage(w.Snapshot(), time.Unix(0, garbageTime), true); len(got.Allocs)+len(got.Jobs) > 0 || w.Snapshot().AllocCount() != 1 {
-		t.Errorf("collected %+v", got)
+		t.Errorf("collected %+v, want nothing", got)
 	}
 }

@@ -170,7 +170,7 @@ func breakNetwork(t *testing.T, w *partitionedCluster) {
 	w.register(w.service("good"))
 	w.advance(3*time.Minute, false)
 	if job := w.Snapshot().Job("default", "web"); !job.Stable {
-		t.Fatalf("the first version did not run well: %+v", w.Snapshot().LatestDeployment("default", "web"))
+		t.Fatalf("the first version is not stable: %+v", w.Snapshot().LatestDeployment("default", "web"))
 	}
 	w.register(w.service("bad"))
 	w.advance(20*time.Minute, true)
@@ -178,10 +178,10 @@ func breakNetwork(t *testing.T, w *partitionedCluster) {
 
 	sn := w.Snapshot()
 	if job := sn.Job("default", "web"); job.Version != 2 || job.TaskGroups[0].Tasks[0].Config["command"] != "good" {
-		t.Errorf("the job has version %d, which runs %v", job.Version, job.TaskGroups[0].Tasks[0].Config)
+		t.Errorf("the job has version %d, which runs %v; want version 2 with the good command", job.Version, job.TaskGroups[0].Tasks[0].Config)
 	}
 	if u := w.service("").TaskGroups[0].Update; w.maxRunning > partitionedJobCount+u.MaxParallel+u.Canary {
-		t.Errorf("%d allocations were to run at a time, %d may", w.maxRunning, partitionedJobCount+u.MaxParallel+u.Canary)
+		t.Errorf("%d allocations were desired at once, want at most %d", w.maxRunning, partitionedJobCount+u.MaxParallel+u.Canary)
 	}
 	var reasons []string
 	for d := range sn.DeploymentsByJob("default", "web") {
@@ -190,7 +190,7 @@ func breakNetwork(t *testing.T, w *partitionedCluster) {
 		}
 	}
 	if len(reasons) != 1 || !strings.HasSuffix(reasons[0], cluster.RollingBack+"0") {
-		t.Errorf("the reasons are %q", reasons)
+		t.Errorf("the reasons are %q, want one rollback to version 0", reasons)
 	}
 	good := 0
 	for a := range sn.AllocsByJob("default", "web") {
@@ -199,11 +199,11 @@ func breakNetwork(t *testing.T, w *partitionedCluster) {
 		}
 	}
 	if good != partitionedJobCount {
-		t.Errorf("%d allocations of the version that runs well are there, want %d", good, partitionedJobCount)
+		t.Errorf("%d allocations of the stable version, want %d", good, partitionedJobCount)
 	}
 	evals := 0
 	for range sn.EvalsByJob("default", "web") {
 		evals++
 	}
-	t.Logf("at most %d instances, %d evaluations: %s", w.maxRunning, evals, reasons)
+	t.Logf("at most %d allocations, %d evaluations: %s", w.maxRunning, evals, reasons)
 }

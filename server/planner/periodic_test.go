@@ -34,7 +34,7 @@ func TestDisabledScheduleIsNotParsed(t *testing.T) {
 	l.registerPeriodic("wrong", cluster.PeriodicConfig{Specs: []string{"30-10 * * * *"}, TimeZone: "Nowhere"})
 	l.registerPeriodic("always", cluster.PeriodicConfig{Specs: []string{"* * * * * * *"}})
 	if due, _ := (scheduleCache{}).due(l.Snapshot(), time.Now(), slog.New(slog.DiscardHandler)); len(due) != 0 {
-		t.Errorf("due are %+v", due)
+		t.Errorf("due = %+v, want none", due)
 	}
 }
 
@@ -44,18 +44,18 @@ func TestStoppedLaunchOverlapsUntilTasksExit(t *testing.T) {
 	l.readyNode()
 	job := l.registerPeriodic("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}, ProhibitOverlap: true})
 	if hasActiveLaunch(l.Snapshot(), job) {
-		t.Error("without a launch")
+		t.Error("hasActiveLaunch = true without a launch")
 	}
 	eval := l.launch(job, 86400)
 	alloc := l.place(eval.JobID, eval)
 	l.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: eval.JobID})
 	l.apply(&state.StopAllocs{At: 1, Stops: []cluster.Stop{{ID: alloc.ID}}})
 	if launch := l.Snapshot().Job("default", eval.JobID); launch.Status != cluster.JobStatusDead || !hasActiveLaunch(l.Snapshot(), job) {
-		t.Errorf("its tasks are ending, the launch is %s", launch.Status)
+		t.Errorf("launch with stopping tasks is %s, want dead but still active", launch.Status)
 	}
 	l.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete}}})
 	if hasActiveLaunch(l.Snapshot(), job) {
-		t.Error("its tasks have ended")
+		t.Error("hasActiveLaunch = true after the tasks exited")
 	}
 }
 
@@ -75,21 +75,21 @@ func TestOnlyEnabledPeriodicJobsAreDue(t *testing.T) {
 	next := now.Truncate(time.Hour).Add(time.Hour)
 	due, wake := known.due(l.Snapshot(), now, log)
 	if len(due) != 0 || !wake.Equal(next) || len(known) != 2 {
-		t.Fatalf("now: %+v, %v", due, wake)
+		t.Fatalf("before the slot: due %+v, wake %v; want none, %v", due, wake, next)
 	}
 	due, _ = known.due(l.Snapshot(), next, log)
 	if len(due) != 2 || due[0].job.ID != "broken" || due[1].Slot != next.Unix() {
-		t.Fatalf("at the slot: %+v", due)
+		t.Fatalf("at the slot: %+v, want 2 due jobs", due)
 	}
 	if due, _ = known.due(l.Snapshot(), next, log); len(due) != 2 {
-		t.Fatalf("what was not done is not due any more: %+v", due)
+		t.Fatalf("due before any launch = %+v, want 2", due)
 	}
 	l.apply(&state.LaunchJob{At: 1, Namespace: "default", ParentID: "hourly", CreateIndex: due[1].job.CreateIndex, Launches: due[1].After})
 	if due, _ = known.due(l.Snapshot(), next, log); len(due) != 1 {
-		t.Fatalf("what was done is still due: %+v", due)
+		t.Fatalf("due after a launch = %+v, want 1", due)
 	}
 	l.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: "broken"})
 	if due, wake = known.due(l.Snapshot(), next, log); len(due) != 0 || len(known) != 1 || !wake.Equal(next.Add(time.Hour)) {
-		t.Fatalf("in the end: %+v, %v", due, wake)
+		t.Fatalf("finally: due %+v, wake %v; want none and the next hour", due, wake)
 	}
 }

@@ -77,20 +77,20 @@ func TestFailedBlockedRetryWritesNothing(t *testing.T) {
 		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete}}})
 	}
 	if _, all := p.overlay.capacityIndexes(l.Snapshot()); all != l.Snapshot().Index() {
-		t.Fatalf("small has ended at index %d, and freed capacity at %d", l.Snapshot().Index(), all)
+		t.Fatalf("small stopped at index %d, but freed capacity at %d", l.Snapshot().Index(), all)
 	}
 	blocked := blockedEvals{}
 	due, _ := p.dueEvals(l.Snapshot(), &blocked, time.Now())
 	if len(due) != 1 || due[0].JobID != "huge" {
-		t.Fatalf("due after capacity appeared: %v", due)
+		t.Fatalf("due after capacity appeared: %v, want only huge", due)
 	}
 	index := l.Snapshot().Index()
 	plan(&blocked)
 	if after := l.Snapshot().Index(); after != index {
-		t.Errorf("a try in vain wrote entries %d to %d", index+1, after)
+		t.Errorf("a failed retry wrote entries %d to %d", index+1, after)
 	}
 	if due, _ := p.dueEvals(l.Snapshot(), &blocked, time.Now().Add(time.Hour)); len(due) != 0 {
-		t.Errorf("it is tried again although nothing changed")
+		t.Errorf("the evaluation is retried although nothing changed")
 	}
 }
 
@@ -125,11 +125,11 @@ func TestSchedulerPanicFailsOnlyOneEval(t *testing.T) {
 	}
 	for eval := range l.Snapshot().EvalsByJob("default", "poison") {
 		if eval.Status != cluster.EvalFailed || !strings.Contains(eval.StatusDescription, "bug") {
-			t.Errorf("the evaluation is %s: %s", eval.Status, eval.StatusDescription)
+			t.Errorf("the evaluation is %s: %s, want failed with \"bug\"", eval.Status, eval.StatusDescription)
 		}
 	}
 	if !strings.Contains(log.String(), "level=ERROR") {
-		t.Error("nothing is logged")
+		t.Error("no error was logged")
 	}
 }
 
@@ -151,7 +151,7 @@ func TestStandbyAllocSharesCapacity(t *testing.T) {
 			}
 		}
 		if got := len(slices.Collect(l.Snapshot().AllocsByNode(nodeID))); got != want {
-			t.Fatalf("%d allocations are there, want %d", got, want)
+			t.Fatalf("got %d allocations, want %d", got, want)
 		}
 	}
 	l.register(newJob("a", 1, 2000))
@@ -192,7 +192,7 @@ func TestPlanIsPostponedForOlderServers(t *testing.T) {
 		t.Error(err)
 	}
 	if got := w.Snapshot().Eval(eval.ID); got.Status != cluster.EvalPending || got.WaitUntil <= now.UnixNano() || got.StatusDescription != older.Error() {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want it pending and postponed because of the older server", got)
 	}
 }
 

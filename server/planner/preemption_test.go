@@ -187,7 +187,7 @@ func checkPreemptions(t *rapid.T, sn *state.Snapshot) {
 			if a.DesiredStatus == cluster.DesiredEvict && a.AllocModifyIndex == sn.Index() {
 				by := sn.Alloc(a.Details().PreemptedBy)
 				if by == nil || by.NodeID != a.NodeID || by.CreateIndex != sn.Index() || sn.PriorityOf(by) < sn.PriorityOf(a)+10 {
-					t.Fatalf("%s was evicted for %+v", a.Name(), by)
+					t.Fatalf("got %s was evicted for %+v, want a new allocation on its node with at least 10 more priority", a.Name(), by)
 				}
 			}
 			waits := slices.ContainsFunc(allocs, func(b *cluster.Allocation) bool {
@@ -201,7 +201,7 @@ func checkPreemptions(t *rapid.T, sn *state.Snapshot) {
 			}
 		}
 		if max(now.cpu, later.cpu) > 4000 || max(now.ports, later.ports) > 1 {
-			t.Fatalf("node %s has %+v now, and %+v later", node.Name, now, later)
+			t.Fatalf("node %s has %+v now, and %+v later; want at most 4000 MHz and 1 port", node.Name, now, later)
 		}
 	}
 }
@@ -232,11 +232,11 @@ func testGCKeepsEvictedAlloc(t *testing.T, jobType string) {
 		l.submit("high", 80, 1, 4000)
 		synctest.Wait()
 		if !l.exitStopping() || isGarbage() {
-			t.Error("it was not evicted, or is collected before it is replaced")
+			t.Error("the allocation was not evicted, or is collected before it is replaced")
 		}
 		l.complete("high")
 		if !isGarbage() {
-			t.Error("it is kept after it was replaced")
+			t.Error("the allocation is kept after it was replaced")
 		}
 	})
 }

@@ -138,7 +138,7 @@ func TestPausedBrokerSchedulesNothingUntilResumed(t *testing.T) {
 		l.pauseBroker(false)
 		synctest.Wait()
 		if got := l.occupants(); !slices.Equal(got, []string{"web"}) {
-			t.Errorf("placed after resuming: %v", got)
+			t.Errorf("placed after resuming: %v, want web", got)
 		}
 	})
 }

@@ -84,7 +84,7 @@ func TestPrometheusHeadersAndCAApplyToTheirAddress(t *testing.T) {
 		}
 	}
 	if _, err := newPrometheusClient(PrometheusAccess{}).query(t.Context(), secure.URL, "up"); err == nil || !strings.Contains(err.Error(), "set server.prometheus.ca_file") {
-		t.Errorf("without the CA: %v", err)
+		t.Errorf("without the CA: %v, want a hint at ca_file", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func FuzzHeaderLines(f *testing.F) {
 		header, _ := parseHeaderLines(text)
 		for name, values := range header {
 			if name == "" || strings.ContainsAny(name, " :\n") || strings.Contains(strings.Join(values, ""), "\n") {
-				t.Errorf("%q: %q", name, values)
+				t.Errorf("accepted an invalid header %q: %q", name, values)
 			}
 		}
 	})

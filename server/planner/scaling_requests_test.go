@@ -54,28 +54,28 @@ func TestGroupScalesWithIngressRequests(t *testing.T) {
 			return l.Snapshot().Job("default", "web").TaskGroups[0].Count
 		}
 		if n := count(15 * time.Second); n != 2 {
-			t.Errorf("20 requests a second have %d allocations", n)
+			t.Errorf("count at 20 requests a second = %d, want 2", n)
 		}
 		later.Store(int64(16 * time.Second))
 		if n := count(10 * time.Minute); n != 2 {
-			t.Errorf("an ingress that restarts makes it %d", n)
+			t.Errorf("count after an ingress restart = %d, want 2", n)
 		}
 		away.Store(true)
 		rate.Store(0)
 		if n := count(10 * time.Minute); n != 2 {
-			t.Errorf("while one does not answer there are %d allocations", n)
+			t.Errorf("count with an unreachable ingress = %d, want 2", n)
 		}
 		if event := l.Snapshot().ScalingEvents("default", "web")["app"][0]; !event.Error || !strings.Contains(event.Message, "query ingress "+two.Short()+": no path to node") {
-			t.Errorf("the message is %q", event.Message)
+			t.Errorf("the message is %q, want an error about the unreachable ingress", event.Message)
 		}
 		away.Store(false)
 		open.Store(1)
 		if n := count(10 * time.Minute); n != 1 {
-			t.Errorf("an open request keeps %d allocations", n)
+			t.Errorf("count with an open request = %d, want 1", n)
 		}
 		open.Store(0)
 		if n := count(2 * time.Minute); n != 0 {
-			t.Errorf("without requests: %d allocations", n)
+			t.Errorf("without requests: %d allocations, want 0", n)
 		}
 		end()
 		if err := <-done; err != nil {

@@ -70,32 +70,32 @@ func TestGroupScalesWithResourceUsage(t *testing.T) {
 		events := func() []cluster.ScalingEvent { return l.Snapshot().ScalingEvents("default", "web")["app"] }
 
 		if n := count(time.Hour); n != 1 || asked.Load() != 0 {
-			t.Errorf("switched off: %d allocations, nodes were asked %d times", n, asked.Load())
+			t.Errorf("disabled: %d allocations, %d node queries; want 1, 0", n, asked.Load())
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true, DryRun: true})
 		if n := count(time.Minute); n != 1 || len(events()) != 1 || !strings.Contains(events()[0].Message, "dry run: the count would become 2") {
-			t.Errorf("dry run: %d allocations, %+v", n, events())
+			t.Errorf("dry run: %d allocations, %+v; want 1 and one dry-run event", n, events())
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
 		if n := count(11 * time.Second); n != 2 {
-			t.Errorf("busy: %d allocations", n)
+			t.Errorf("busy: %d allocations, want 2", n)
 		}
 		if n := count(time.Hour); n != 2 || len(events()) != 2 || fmt.Sprint(events()[0].Meta["cpu"]) != "140" || !strings.Contains(events()[0].Message, `check "cpu": 140, with a target of 70`) {
-			t.Errorf("after an hour: %d allocations, %+v", n, events())
+			t.Errorf("after an hour: %d allocations, %+v; want 2 and a second event about cpu 140", n, events())
 		}
 		if looks := p.AutoscalerStatuses(); len(looks) != 1 || looks[0].Count != 2 || looks[0].Figures["cpu"] != 140 {
-			t.Errorf("it sees %+v", looks)
+			t.Errorf("statuses = %+v, want count 2 and cpu 140", looks)
 		}
 		busy.Store(-1)
 		if n := count(30 * time.Minute); n != 2 || len(events()) != 3 || !events()[0].Error || !strings.Contains(events()[0].Message, "no path to node") {
-			t.Errorf("without a metric: %d allocations, %+v", n, events())
+			t.Errorf("without a metric: %d allocations, %+v; want 2 and a third event with the error", n, events())
 		}
 		busy.Store(1)
 		if n := count(30 * time.Second); n != 2 {
-			t.Errorf("idle for a moment: %d allocations", n)
+			t.Errorf("idle for a moment: %d allocations, want 2", n)
 		}
 		if n := count(time.Minute); n != 1 {
-			t.Errorf("idle for longer: %d allocations", n)
+			t.Errorf("idle for longer: %d allocations, want 1", n)
 		}
 		end()
 		if err := <-done; err != nil {
@@ -139,18 +139,18 @@ func TestScalingProblemsAreRecordedWithLimit(t *testing.T) {
 		}
 		for i, what := range []string{"refused", "reset", "", "reset"} {
 			if events := after(2*time.Minute, what); len(events) != i+1 || events[0].Error != (what != "") || !strings.Contains(events[0].Message, what) {
-				t.Errorf("after %q there are %+v", what, events)
+				t.Errorf("events after %q = %+v, want %d, the newest about it", what, events, i+1)
 			}
 		}
 		for range 20 {
 			after(time.Minute, "")
 			if events := after(time.Minute, "reset"); len(events) > maxProblemEvents || !events[0].Error {
-				t.Errorf("while it comes and goes there are %+v", events)
+				t.Errorf("events while flapping = %+v, want at most %d, the newest an error", events, maxProblemEvents)
 				break
 			}
 		}
 		if events := after(time.Hour, ""); events[0].Error {
-			t.Errorf("an hour after the last trouble there are %+v", events)
+			t.Errorf("events an hour after the last failure = %+v, want a recovery", events)
 		}
 		end()
 		if err := <-done; err != nil {
@@ -184,10 +184,10 @@ func TestRejectedScalingIsRecordedOnce(t *testing.T) {
 		}
 		events := l.Snapshot().ScalingEvents("default", "web")["app"]
 		if len(events) != 2 || !events[0].Error || !strings.Contains(events[0].Message, "cannot scale to 3: too large for quota") {
-			t.Errorf("in 90 minutes there are %+v", events)
+			t.Errorf("events after 90 minutes = %+v, want 2, the newest about the quota", events)
 		}
 		if n := strings.Count(log.String(), "cannot scale group"); n != 2 {
-			t.Errorf("the log has it %d times", n)
+			t.Errorf("the failure was logged %d times, want 2", n)
 		}
 	})
 }
@@ -272,15 +272,15 @@ func TestQueryExternalMetric(t *testing.T) {
 			metric, err = (&prometheusClient{plain: client}).query(t.Context(), server.URL+"/prom/", query)
 		}
 		if got := fmt.Sprint(metric.Value); err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s %s: %v, %v", c.source, c.query, metric.Value, err)
+			t.Errorf("%s %s: %v, %v; want %s", c.source, c.query, metric.Value, err, c.want)
 		}
 	}
 	if n := asked.Load(); n != 22 {
-		t.Errorf("%d questions were asked", n)
+		t.Errorf("got %d queries, want 22", n)
 	}
 	for _, query := range []string{strings.Replace(server.URL, "//", "//ann:secret@", 1) + "/cut?token=secret", "http://a/\x7f?token=secret"} {
 		if _, err := queryURL(t.Context(), client, query); err == nil || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: %v", query, err)
+			t.Errorf("%q: %v, want an error without the secret", query, err)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestScalingNeverPlacesFailedVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := settle(); !slices.Equal(got, slices.Repeat([]any{"/bin/true"}, count)) {
-			t.Fatalf("scaling %d to count %d runs %v", i, count, got)
+			t.Fatalf("scaling %d to count %d runs %v, want only /bin/true", i, count, got)
 		}
 	}
 }

@@ -52,18 +52,18 @@ func TestSizingRecommendsTaskResources(t *testing.T) {
 			return all
 		}
 		if got := messagesAfter(time.Hour); len(got) != 0 {
-			t.Errorf("switched off: %q", got)
+			t.Errorf("disabled: %q, want no messages", got)
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
 		if got := messagesAfter(2 * time.Hour); len(got) != 1 || !strings.Contains(got[0], "reserves 1000 MB, and it uses 200 at peak") || !strings.Contains(got[0], "memory = 221 is recommended") {
-			t.Errorf("after two hours: %q", got)
+			t.Errorf("after two hours: %q, want one recommendation of 221 MB", got)
 		}
 		mb.Store(400)
 		if got := messagesAfter(2 * time.Hour); len(got) != 1 {
-			t.Errorf("twice within a day: %q", got)
+			t.Errorf("within the same day: %q, want still 1 message", got)
 		}
 		if got := messagesAfter(24 * time.Hour); len(got) != 2 || !strings.Contains(got[0], "memory = 441 is recommended") || !strings.Contains(got[0], "; task \"other\" reserves 1000 MB") {
-			t.Errorf("after it has grown: %q", got)
+			t.Errorf("after usage grew: %q, want a second recommendation of 441 MB", got)
 		}
 		end()
 		if err := <-done; err != nil {

@@ -27,11 +27,11 @@ func TestPlanWithSurplusPlacementsIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := l.Snapshot().Eval(eval.ID); got.Status != cluster.EvalFailed || !strings.Contains(got.StatusDescription, "plan rejected, which is a bug: it places allocation web.app[0], which is a duplicate") {
-			t.Errorf("the evaluation is %s: %s", got.Status, got.StatusDescription)
+			t.Errorf("the evaluation is %s: %s, want failed because of the duplicate", got.Status, got.StatusDescription)
 		}
 	}
 	if n := l.Snapshot().AllocCount(); n != 0 || !strings.Contains(log.String(), "level=ERROR") {
-		t.Errorf("%d allocations were placed; the log has %s", n, log)
+		t.Errorf("got %d allocations were placed; the log has %s, want none and an error", n, log)
 	}
 }
 
@@ -56,10 +56,10 @@ func TestFrequentEvalsAreThrottled(t *testing.T) {
 		due, next := p.dueEvals(sn, &blockedEvals{}, now)
 		due, next, err := p.throttleEvals(t.Context(), sn, due, next, now)
 		if err != nil || len(due) != 1 || due[0].ID != persons || next.Before(now.Add(20*time.Second)) {
-			t.Fatalf("planned now are %v, the next at %s, %v", slices.Collect(slices.Values(due)), next, err)
+			t.Fatalf("due = %v, next at %s, %v; want only the user's evaluation, and a delay of at least 20s", slices.Collect(slices.Values(due)), next, err)
 		}
 	}
 	if got := l.Snapshot().Eval(own); got.Status != cluster.EvalPending || !strings.Contains(got.StatusDescription, "evaluated automatically 100 times within an hour") {
-		t.Errorf("it is %s: %s", got.Status, got.StatusDescription)
+		t.Errorf("evaluation is %s: %s, want pending and throttled", got.Status, got.StatusDescription)
 	}
 }

@@ -80,10 +80,10 @@ func TestConcurrentPlansDoNotShareSingleWriterVolume(t *testing.T) {
 	}{{"first", true}, {"second", false}, {"reader", true}} {
 		plan := plans[row.job]
 		if got := p.overlay.admit(l.Snapshot(), &plan); got != row.want {
-			t.Errorf("%s: %v", row.job, got)
+			t.Errorf("%s: %v, want %v", row.job, got, row.want)
 		}
 	}
 	if who := p.overlay.volumeHolder(l.Snapshot(), cluster.JobKey{Namespace: "default", ID: "second"})(nodeID, "data", true); who != "first.app[0]" {
-		t.Errorf("%q has it", who)
+		t.Errorf("volume holder = %q, want first.app[0]", who)
 	}
 }

@@ -32,7 +32,7 @@ func (s *testStore) propose(c Command) string {
 	s.t.Helper()
 	if err := s.tryApply(s.Snapshot().WrapForAdmission(c))[0].Err; err != nil {
 		if cluster.CodeOf(err) != cluster.CodeRejected {
-			s.t.Errorf("%v has the code %q", err, cluster.CodeOf(err))
+			s.t.Errorf("got %v has the code %q, want CodeRejected", err, cluster.CodeOf(err))
 		}
 		return err.Error()
 	}
@@ -99,7 +99,7 @@ func TestCompletedBatchAllocsUseNoQuota(t *testing.T) {
 	result := s.mustApply(&CommitPlan{At: s.now, Seed: [16]byte{15: 1}, Plan: cluster.Plan{Namespace: "shop", JobID: "sum", CreateIndex: s.Snapshot().Job("shop", "sum").CreateIndex,
 		SnapshotIndex: s.index, Eval: eval, Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web"}, {NodeID: id(2), TaskGroup: "web", Index: 1}}}})[0]
 	if len(result.Plan.Dropped) > 0 || result.Plan.Stale != "" {
-		t.Fatalf("%+v", result.Plan)
+		t.Fatalf("got %+v, want a fully committed plan", result.Plan)
 	}
 	for i, left := range []int{1, 0} {
 		for a := range s.Snapshot().AllocsByJob("shop", "sum") {
@@ -128,7 +128,7 @@ func TestRerunNeedsQuota(t *testing.T) {
 	s.wantUsed(0)
 	s.propose(&RegisterJob{At: s.now, Job: shopJob("web", "service", 2)})
 	if got := s.propose(again); !strings.Contains(got, "it requests 1 more allocation (limit 2, 2 used, 0 left)") {
-		t.Errorf("without capacity: %q", got)
+		t.Errorf("without capacity: %q, want a quota rejection", got)
 	}
 	s.propose(&DeregisterJob{At: s.now, Namespace: "shop", ID: "web"})
 	if got := s.propose(again); got != "" {

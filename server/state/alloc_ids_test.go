@@ -23,7 +23,7 @@ func TestMonotonicSlotRoundTripsThroughID(t *testing.T) {
 			t.Fatalf("slot %d came back as %d", slot, got)
 		}
 		if n.isMonotonic() && id.Slot() < firstMonotonicSlot {
-			t.Fatalf("slot %d has the short ID %s of one that does not grow", slot, id.Short())
+			t.Fatalf("monotonic slot %d has the non-monotonic short ID %s", slot, id.Short())
 		}
 	})
 }
@@ -36,7 +36,7 @@ func TestShortIDsDifferBetweenClusters(t *testing.T) {
 		for i := range uint32(100) {
 			short := n.embedSlot(id(1), firstMonotonicSlot+i).Short()
 			if seen[short] {
-				t.Errorf("%s comes twice", short)
+				t.Errorf("duplicate short ID %s", short)
 			}
 			seen[short] = true
 			beginnings[short[:2]]++
@@ -44,7 +44,7 @@ func TestShortIDsDifferBetweenClusters(t *testing.T) {
 	}
 	for beginning, n := range beginnings {
 		if n > 2000/256*4 {
-			t.Errorf("%d of 2000 begin with %s", n, beginning)
+			t.Errorf("got %d of 2000 begin with %s, want at most %d", n, beginning, 2000/256*4)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func (s *testStore) placeMany(job string, n int) []cluster.ID {
 		plan.Places = append(plan.Places, cluster.Placement{NodeID: id(1), TaskGroup: "web", Index: int32(i)})
 	}
 	if r := s.plan(job, plan); !r.IsComplete() {
-		s.t.Fatalf("plan: %+v", r)
+		s.t.Fatalf("plan: %+v, want it complete", r)
 	}
 	var ids []cluster.ID
 	for a := range s.Snapshot().AllocsByJob("default", job) {
@@ -104,11 +104,11 @@ func TestShortIDsAreNotReused(t *testing.T) {
 		}
 		ids := s.placeMany("web", 900)
 		if got := copied.placeMany("web", 900); !slices.Equal(got, ids) {
-			t.Fatalf("round %d: the copy numbers otherwise", round)
+			t.Fatalf("round %d: the restored store assigned different IDs", round)
 		}
 		for _, id := range ids {
 			if remembered[id.Short()] {
-				t.Fatalf("round %d: short ID %s comes back", round, id.Short())
+				t.Fatalf("round %d: short ID %s was reused", round, id.Short())
 			}
 			remembered[id.Short()] = true
 		}
@@ -118,15 +118,15 @@ func TestShortIDsAreNotReused(t *testing.T) {
 	}
 	sn := s.Snapshot()
 	if sn.AllocCount() != len(live) || sn.allocs.mask+1 != 8192 {
-		t.Fatalf("%d allocations of %d in a table of %d", sn.AllocCount(), len(live), sn.allocs.mask+1)
+		t.Fatalf("got %d allocations of %d in a table of %d, want all in a table of 8192", sn.AllocCount(), len(live), sn.allocs.mask+1)
 	}
 	for _, id := range live {
 		if a, found := sn.Alloc(id), sn.AllocsByPrefix(id.Short()); a == nil || len(found) != 1 || found[0] != a {
-			t.Fatalf("%s is not found, but %v", id, found)
+			t.Fatalf("lookup of %s by prefix = %v, want only that allocation", id, found)
 		}
 	}
 	if dump(t, copied.Snapshot()) != dump(t, sn) {
-		t.Error("the copy differs")
+		t.Error("the restored store differs")
 	}
 }
 
@@ -137,11 +137,11 @@ func TestSlotsWrapAround(t *testing.T) {
 	s.w.allocs.next = 1<<32 - 2
 	ids = append(ids, s.placeMany("web", 3)...)
 	if next := s.Snapshot().allocs.next; next != firstMonotonicSlot+4 {
-		t.Errorf("three are in use, two were left: the next slot is %d", next-firstMonotonicSlot)
+		t.Errorf("next slot after wrapping = %d, want 4", next-firstMonotonicSlot)
 	}
 	slices.SortFunc(ids, cluster.ID.Compare)
 	if len(slices.Compact(ids)) != 6 {
-		t.Error("an ID came twice")
+		t.Error("an ID was assigned twice")
 	}
 }
 
@@ -149,7 +149,7 @@ func TestRecoveredClusterSkipsSlots(t *testing.T) {
 	s := newTestStore(t)
 	s.mustApply(&NumberAllocs{At: s.now, Key: testKey, Epoch: 1})
 	if sn := s.Snapshot(); !sn.Numbered(1) || sn.Numbered(2) {
-		t.Error("numbered for another epoch")
+		t.Errorf("Numbered(1), Numbered(2) = %v, %v; want true, false", sn.Numbered(1), sn.Numbered(2))
 	}
 	for _, again := range []uint64{0, 1} {
 		s.mustApply(&NumberAllocs{At: s.now, Key: [16]byte{1}, Epoch: again})
@@ -159,26 +159,26 @@ func TestRecoveredClusterSkipsSlots(t *testing.T) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 	if r := s.tryApply(&NumberAllocs{At: s.now})[0]; cluster.CodeOf(r.Err) != cluster.CodeInvalid {
-		t.Errorf("no key: %+v", r)
+		t.Errorf("no key: %+v, want CodeInvalid", r)
 	}
 }
 
 func TestCorruptNumberingIsRejected(t *testing.T) {
 	for name, n := range map[string]slotNumbering{
-		"no key":            {next: firstMonotonicSlot, mask: 1},
-		"a slot too low":    {key: testKey, next: 7, mask: 1},
-		"no power of two":   {key: testKey, next: firstMonotonicSlot, mask: 2},
-		"too many places":   {key: testKey, next: firstMonotonicSlot, mask: 1<<28 - 1},
-		"all ones":          {key: testKey, next: firstMonotonicSlot, mask: 1<<32 - 1},
-		"nothing at all":    {},
-		"this one is right": {key: testKey, next: firstMonotonicSlot, mask: 1},
+		"no key":             {next: firstMonotonicSlot, mask: 1},
+		"a slot too low":     {key: testKey, next: 7, mask: 1},
+		"not a power of two": {key: testKey, next: firstMonotonicSlot, mask: 2},
+		"table too large":    {key: testKey, next: firstMonotonicSlot, mask: 1<<28 - 1},
+		"all ones":           {key: testKey, next: firstMonotonicSlot, mask: 1<<32 - 1},
+		"nothing at all":     {},
+		"valid":              {key: testKey, next: firstMonotonicSlot, mask: 1},
 	} {
 		e := codec.NewEncoder(0)
 		n.encode(e)
 		d := &codec.Decoder{Buf: bytes.Clone(e.Buf)}
 		var got slotNumbering
-		if got.decode(d); (d.Err == nil) != (name == "this one is right") {
-			t.Errorf("%s: %v", name, d.Err)
+		if got.decode(d); (d.Err == nil) != (name == "valid") {
+			t.Errorf("%s: %v, want an error unless the input is valid", name, d.Err)
 		}
 	}
 }

@@ -41,17 +41,17 @@ func TestTerminalAllocOnlyUpdatesTaskStates(t *testing.T) {
 	s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Lost: true, Description: "node lost"}}})
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "server"}}, Passing: 1})
 	if a := s.Snapshot().Alloc(ids[0]); a.ClientStatus != cluster.ClientLost || a.TaskStates != nil || a.Passing != 0 {
-		t.Fatalf("after a late report: %+v", a)
+		t.Fatalf("after a late report: %+v, want lost, without task states or passing services", a)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)})
 	a := s.Snapshot().Alloc(ids[0])
 	if a.ClientStatus != cluster.ClientLost || a.Task("server").Events[0].Details.ExitCode != 143 {
-		t.Fatalf("after its final report: %+v", a)
+		t.Fatalf("after its final report: %+v, want lost with exit code 143", a)
 	}
 	index := a.ModifyIndex
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)})
 	if s.Snapshot().Alloc(ids[0]).ModifyIndex != index {
-		t.Fatal("an identical report must change nothing")
+		t.Fatal("an identical report changed the allocation")
 	}
 }
 
@@ -61,15 +61,15 @@ func TestClientReportKeepsAllocModifyIndex(t *testing.T) {
 	r := s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, ClientDescription: "fine"},
 		cluster.AllocUpdate{ID: id(77), ClientStatus: cluster.ClientRunning})
 	if !slices.Equal(r.Unknown, []cluster.ID{id(77)}) {
-		t.Fatalf("result: %+v", r)
+		t.Fatalf("result: %+v, want only allocation 77 unknown", r)
 	}
 	sn := s.Snapshot()
 	a := sn.Alloc(ids[0])
 	if a.AllocModifyIndex != placed || a.ModifyIndex != s.index || a.Details().ClientDescription != "fine" {
-		t.Fatalf("allocation: %+v", a)
+		t.Fatalf("allocation: %+v, want the report applied and AllocModifyIndex unchanged", a)
 	}
 	if sn.KeyIndex(NodeAllocsKey(id(1))) != placed || sn.KeyIndex(JobAllocsKey("default", "web")) != s.index || sn.KeyIndex(AllocKey(ids[0])) != s.index {
-		t.Fatal("indexes of a report")
+		t.Fatal("a report must advance the job and allocation watch indexes, but not the node's")
 	}
 }
 
@@ -78,15 +78,15 @@ func TestStopAllocs(t *testing.T) {
 	r := s.mustApply(&StopAllocs{At: s.now, Stops: []cluster.Stop{{ID: ids[0], Description: "asked"}, {ID: id(77)}},
 		Evals: []cluster.Evaluation{*testEval(5, testJob("web"))}})[0]
 	if !slices.Equal(r.Unknown, []cluster.ID{id(77)}) {
-		t.Fatalf("result: %+v", r)
+		t.Fatalf("result: %+v, want only allocation 77 unknown", r)
 	}
 	sn := s.Snapshot()
 	a, b := sn.Alloc(ids[0]), sn.Alloc(ids[1])
 	if a.DesiredStatus != cluster.DesiredStop || a.ClientStatus != cluster.ClientPending || !a.Occupies() || a.AllocModifyIndex != s.index {
-		t.Fatalf("stopped: %+v", a)
+		t.Fatalf("stopped: %+v, want desired stop, still pending and using resources", a)
 	}
 	if b.DesiredStatus != cluster.DesiredRun || sn.Eval(id(5)) == nil {
-		t.Fatalf("not stopped: %+v", b)
+		t.Fatalf("other allocation = %+v, want desired run and the evaluation stored", b)
 	}
 }
 
@@ -97,21 +97,21 @@ func TestUsageAndSummaryTrackAllocs(t *testing.T) {
 	s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0]}}, Places: []cluster.Placement{
 		{NodeID: id(1), TaskGroup: "web", Previous: ids[0], Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000}}}}})
 	if u := s.Snapshot().Usage(id(1)); u.Capacity.CPU != 200 || u.Ports.String() != "20000" {
-		t.Fatalf("both: %+v", u)
+		t.Fatalf("both: %+v, want 200 MHz and port 20000", u)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete}, cluster.AllocUpdate{ID: ids[1], ClientStatus: cluster.ClientFailed})
 	if u := s.Snapshot().Usage(id(1)); u.Capacity.CPU != 100 || u.Ports.String() != "20000" {
-		t.Fatalf("the follower: %+v", u)
+		t.Fatalf("the replacement: %+v, want 100 MHz and port 20000", u)
 	}
 	if u := s.Snapshot().Usage(id(2)); u.Capacity != (cluster.Capacity{}) || len(u.Ports) != 0 {
-		t.Fatalf("without requests: %+v", u)
+		t.Fatalf("usage of node 2 = %+v, want none", u)
 	}
 	blocked := *testEval(6, testJob("web"))
 	blocked.Status, blocked.QueuedAllocations = cluster.EvalBlocked, map[string]int{"web": 4, "gone": 1}
 	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{blocked}})
 	summary := s.Snapshot().JobSummary("default", "web")
 	if got := summary.Summary["web"]; got != (cluster.GroupSummary{Queued: 4, Complete: 1, Failed: 1, Starting: 1}) || len(summary.Summary) != 1 {
-		t.Fatalf("summary: %+v", summary)
+		t.Fatalf("summary: %+v, want 4 queued, 1 complete, 1 failed, 1 starting", summary)
 	}
 }
 
@@ -144,11 +144,11 @@ func TestServicesListOnlyRunningAllocs(t *testing.T) {
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientPending, Passing: 1})
 	if got := endpoints(); got != "" {
-		t.Fatalf("pending: %s", got)
+		t.Fatalf("pending: %s, want no endpoints", got)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Passing: 1}, cluster.AllocUpdate{ID: ids[1], ClientStatus: cluster.ClientRunning, Passing: 1})
 	if got := endpoints(); got != "default/site:site@node default/site:site@node" {
-		t.Fatalf("running: %s", got)
+		t.Fatalf("running: %s, want 2 endpoints", got)
 	}
 	task := func(phase cluster.TaskPhase) []cluster.TaskState {
 		return []cluster.TaskState{{Name: "server", State: phase}}
@@ -156,15 +156,15 @@ func TestServicesListOnlyRunningAllocs(t *testing.T) {
 	old := s.Snapshot().Service("default", "site")
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: task(cluster.TaskRunning)})
 	if got := s.Snapshot().Service("default", "site"); got.Index != s.index || got.endpoints.Len() != 2 {
-		t.Fatalf("the checks of one fail: %+v", got)
+		t.Fatalf("with failing checks: %+v, want 2 endpoints at the new index", got)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: task(cluster.TaskDead)})
 	if got := s.Snapshot().Service("default", "site"); got.Index != s.index || got.endpoints.Len() != 1 || old.endpoints.Len() != 2 {
-		t.Fatalf("the task of one ends: %+v, before: %+v", got, old)
+		t.Fatalf("after a task exit: %+v, before: %+v; want 1 and 2 endpoints", got, old)
 	}
 	s.mustApply(&StopAllocs{Stops: []cluster.Stop{{ID: ids[1]}}})
 	if got := s.Snapshot().Service("default", "site"); endpoints() != "" || got.Index != s.index {
-		t.Fatalf("none: %+v", got)
+		t.Fatalf("service = %+v, want no endpoints at the new index", got)
 	}
 }
 
@@ -183,17 +183,17 @@ func TestLookupByIDPrefix(t *testing.T) {
 		}
 	}
 	if n := sn.NodesByPrefix(id(1).String()[:10]); len(n) != 1 || n[0].ID != id(1) {
-		t.Errorf("nodes: %v", n)
+		t.Errorf("nodes: %v, want only node 1", n)
 	}
 	if n := sn.NodesByPrefix(""); len(n) != 2 {
-		t.Errorf("all nodes: %v", n)
+		t.Errorf("all nodes: %v, want 2", n)
 	}
 	eval := slices.Collect(sn.Evals())[0]
 	if e := sn.EvalsByPrefix(eval.ID.Short()[:3]); len(e) != 1 || e[0] != eval {
-		t.Errorf("evaluations: %v", e)
+		t.Errorf("evaluations: %v, want only %s", e, eval.ID)
 	}
 	if d := sn.DeploymentsByPrefix("0"); len(d) != 0 {
-		t.Errorf("deployments: %v", d)
+		t.Errorf("deployments: %v, want none", d)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestNodeReregistrationKeepsServerFields(t *testing.T) {
 	s.mustApply(&RegisterNode{At: 5e9, Node: fresh, Event: &cluster.NodeEvent{Message: "registered"}})
 	n := s.Snapshot().Node(id(1))
 	if n.Status != cluster.NodeStatusInitializing || n.SchedulingEligibility != cluster.NodeEligible || n.StatusUpdatedAt != 5 || n.Events[0].CreateIndex != s.index {
-		t.Fatalf("node: %+v", n)
+		t.Fatalf("node: %+v, want initializing and eligible, updated at 5", n)
 	}
 	s.mustApply(&NodeStatus{At: 6e9, ID: id(1), Status: cluster.NodeStatusReady})
 	s.mustApply(&NodeEligibility{ID: id(1), Eligibility: cluster.NodeIneligible})
@@ -214,24 +214,24 @@ func TestNodeReregistrationKeepsServerFields(t *testing.T) {
 	n = s.Snapshot().Node(id(1))
 	if n.Name != "renamed" || n.Status != cluster.NodeStatusReady || n.SchedulingEligibility != cluster.NodeIneligible ||
 		n.CreateIndex != 10 || n.ModifyIndex != s.index || n.StatusUpdatedAt != 6 || len(n.Events) != 1 {
-		t.Fatalf("node: %+v", n)
+		t.Fatalf("node: %+v, want ready and ineligible, updated at 6", n)
 	}
 	changed := n.ModifyIndex
 	s.mustApply(&RegisterNode{At: 10e9, Node: again}, &NodeStatus{ID: id(1), Status: cluster.NodeStatusReady}, &NodeEligibility{ID: id(1), Eligibility: cluster.NodeIneligible})
 	if n = s.Snapshot().Node(id(1)); n.ModifyIndex != changed {
-		t.Fatal("nothing new, but the node has changed")
+		t.Fatal("an update without changes modified the node")
 	}
 	s.wantError(cluster.CodeConflict, "update status of node "+id(1).String()+": it was modified concurrently", &NodeStatus{ID: id(1), ModifyIndex: changed - 1, Status: cluster.NodeStatusDown})
 	if n = s.Snapshot().Node(id(1)); n.ModifyIndex != changed {
-		t.Fatal("a decision about another state of the node was carried out")
+		t.Fatal("an update with a stale index was applied")
 	}
 	s.mustApply(&NodeStatus{ID: id(1), ModifyIndex: changed, Status: cluster.NodeStatusDown})
 	if n = s.Snapshot().Node(id(1)); n.Status != cluster.NodeStatusDown {
-		t.Fatal("a decision about the node as it is was not carried out")
+		t.Fatal("an update with the current index was not applied")
 	}
 	s.mustApply(&DeleteNode{ID: id(1)})
 	if s.Snapshot().Node(id(1)) != nil {
-		t.Fatal("a deleted node is there")
+		t.Fatal("the deleted node still exists")
 	}
 	s.wantError(cluster.CodeNotFound, "delete node "+id(1).String()+": node not found", &DeleteNode{ID: id(1)})
 	s.wantError(cluster.CodeNotFound, "update status of node "+id(1).String()+": node not found", &NodeStatus{ID: id(1)})
@@ -245,18 +245,18 @@ func TestGCDeletesOnlyTerminalUnreferencedObjects(t *testing.T) {
 	all := &GC{Allocs: ids, Evals: []cluster.ID{eval, id(99)}, Jobs: []cluster.JobKey{{Namespace: "default", ID: "web"}, {ID: "none"}},
 		Nodes: []cluster.ID{id(1), id(99)}, Deployments: []cluster.ID{id(98)}}
 	if r := s.mustApply(all)[0]; r.Reaped != 0 {
-		t.Fatalf("%d reaped of what lives", r.Reaped)
+		t.Fatalf("GC deleted %d live objects, want 0", r.Reaped)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete})
 	if r := s.mustApply(all)[0]; r.Reaped != 1 || s.Snapshot().Alloc(ids[0]) != nil || s.Snapshot().Eval(eval) == nil {
-		t.Fatalf("%d reaped", r.Reaped)
+		t.Fatalf("GC deleted %d objects, want only the first allocation", r.Reaped)
 	}
 	if sn := s.Snapshot(); sn.KeyIndex(AllocKey(ids[0])) != s.index || sn.KeyIndex(NodeAllocsKey(id(1))) != s.index || sn.AllocCount() != 1 {
-		t.Fatal("indexes of a deletion")
+		t.Fatal("a deletion must advance the allocation and node watch indexes and leave 1 allocation")
 	}
 	reused := s.place("web", 2)
 	if reused[0].Slot() != ids[0].Slot() || reused[0] == ids[0] || s.Snapshot().Alloc(ids[0]) != nil {
-		t.Fatalf("slot %d is to be used again by another ID", ids[0].Slot())
+		t.Fatalf("slot %d was not reused under a new ID", ids[0].Slot())
 	}
 	s.report(cluster.AllocUpdate{ID: ids[1], ClientStatus: cluster.ClientComplete}, cluster.AllocUpdate{ID: reused[0], ClientStatus: cluster.ClientComplete})
 	s.mustApply(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown})
@@ -265,11 +265,11 @@ func TestGCDeletesOnlyTerminalUnreferencedObjects(t *testing.T) {
 		all.Evals = append(all.Evals, eval.ID)
 	}
 	if r := s.mustApply(all)[0]; r.Reaped != 2+2+1+1 {
-		t.Fatalf("%d reaped", r.Reaped)
+		t.Fatalf("GC deleted %d objects, want 6", r.Reaped)
 	}
 	sn = s.Snapshot()
 	if sn.AllocCount() != 0 || sn.Eval(eval) != nil || sn.Job("default", "web") != nil || sn.Node(id(1)) != nil || sn.Node(id(2)) == nil || sn.job("default", "web") != nil {
-		t.Fatal("something is left")
+		t.Fatal("GC did not delete everything except node 2")
 	}
 }
 
@@ -288,7 +288,7 @@ func TestServicesWithoutPassingEndpointAreNotSaved(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, want := again.Snapshot().Service("default", "site"), s.Snapshot().Service("default", "site"); got.Index != want.Index || got.endpoints.Len() != want.endpoints.Len() {
-			t.Errorf("read again it is %+v, before %+v", got, want)
+			t.Errorf("restored service = %+v, want %+v", got, want)
 		}
 		r, frame := bufio.NewReader(&b), new(bytes.Buffer)
 		r.Discard(len(snapshotMagic) + 1)
@@ -318,10 +318,10 @@ func TestSummaryExcludesPurgedJobAllocs(t *testing.T) {
 	s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
 	s.register(testJob("web"))
 	if got := s.Snapshot().JobSummary("default", "web").Summary["web"]; got != (cluster.GroupSummary{}) {
-		t.Errorf("a new job begins with %+v", got)
+		t.Errorf("summary of a new job = %+v, want zero", got)
 	}
 	s.place("web", 1)
 	if got := s.Snapshot().JobSummary("default", "web").Summary["web"]; got != (cluster.GroupSummary{Starting: 1}) {
-		t.Errorf("with one allocation there are %+v", got)
+		t.Errorf("summary with one allocation = %+v, want 1 starting", got)
 	}
 }

@@ -16,10 +16,10 @@ func storeWithUnknownAlloc(t *testing.T) (*testStore, cluster.ID) {
 	a := s.Snapshot().Alloc(ids[0])
 	if a.ClientStatus != cluster.ClientUnknown || a.DesiredStatus != cluster.DesiredRun || a.Passing != 0 || a.AllocModifyIndex != s.index ||
 		a.Details().FollowupEvalID != id(900) || a.Details().ClientDescription != nodeUnreachableDescription || a.Health != cluster.HealthHealthy {
-		t.Fatalf("unknown allocation: %+v, %+v", a, a.Details())
+		t.Fatalf("unknown allocation: %+v, %+v; want it healthy, with a follow-up evaluation", a, a.Details())
 	}
 	if g := s.Snapshot().JobSummary("default", "web").Summary["web"]; g.Unknown != 1 || g.Running != 0 {
-		t.Fatalf("summary: %+v", g)
+		t.Fatalf("summary: %+v, want 1 unknown and none running", g)
 	}
 	return s, ids[0]
 }
@@ -31,20 +31,20 @@ func TestUnknownAllocRecoversWithNode(t *testing.T) {
 	report := cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientRunning, Passing: 1, ClientDescription: "fine"}
 	s.report(report)
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientUnknown || a.Passing != 0 || a.Details().ClientDescription != nodeUnreachableDescription {
-		t.Fatalf("the node is not marked alive, but the allocation is %+v", a)
+		t.Fatalf("allocation on a disconnected node = %+v, want unknown and not passing", a)
 	}
 	s.mustApply(&NodeStatus{ID: node, Status: cluster.NodeStatusReady})
 	a := s.Snapshot().Alloc(id)
 	if a.ClientStatus != cluster.ClientUnknown || a.AllocModifyIndex != s.index {
-		t.Fatalf("the node was not asked again: %+v", a)
+		t.Fatalf("allocation = %+v, want unknown with a new AllocModifyIndex", a)
 	}
 	s.report(report)
 	a = s.Snapshot().Alloc(id)
 	if a.ClientStatus != cluster.ClientRunning || a.Passing != 1 || !a.Details().FollowupEvalID.IsZero() || a.Details().ClientDescription != "fine" {
-		t.Fatalf("back: %+v %+v", a, a.Details())
+		t.Fatalf("after reconnecting: %+v %+v, want running without a follow-up evaluation", a, a.Details())
 	}
 	if got := s.Snapshot().Usage(node).Capacity; got != used {
-		t.Errorf("it takes %v of its node, before %v", got, used)
+		t.Errorf("node usage = %v, want %v", got, used)
 	}
 }
 
@@ -52,11 +52,11 @@ func TestUnknownAllocCanCompleteOrBeLost(t *testing.T) {
 	s, id := storeWithUnknownAlloc(t)
 	s.report(cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(0)})
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientComplete {
-		t.Errorf("ended on a node that is not marked alive: %v", a.ClientStatus)
+		t.Errorf("completed on a disconnected node: %v, want complete", a.ClientStatus)
 	}
 	s.plan("web", cluster.Plan{Unknown: []cluster.ID{id}})
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientComplete {
-		t.Errorf("what has ended became %v", a.ClientStatus)
+		t.Errorf("a complete allocation became %v", a.ClientStatus)
 	}
 
 	s, id = storeWithUnknownAlloc(t)
@@ -64,7 +64,7 @@ func TestUnknownAllocCanCompleteOrBeLost(t *testing.T) {
 	s.mustApply(&NodeStatus{ID: s.Snapshot().Alloc(id).NodeID, Status: cluster.NodeStatusReady})
 	s.report(cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientRunning, Passing: 1})
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop || a.Passing != 0 {
-		t.Errorf("a lost allocation became %v, wanted %v", a.ClientStatus, a.DesiredStatus)
+		t.Errorf("lost allocation = %v, desired %v; want lost, stop", a.ClientStatus, a.DesiredStatus)
 	}
 }
 

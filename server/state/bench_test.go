@@ -101,7 +101,7 @@ func benchFill(b *testing.B, s *Store, index uint64) uint64 {
 		}
 	}
 	if reports != benchJobs*benchInstances {
-		b.Fatalf("%d reports", reports)
+		b.Fatalf("got %d reports, want %d", reports, benchJobs*benchInstances)
 	}
 	b.ReportMetric(float64(reports)/reporting.Seconds(), "reports/s")
 	b.ReportMetric(float64(longest.Microseconds())/1e3, "longest-report-ms")

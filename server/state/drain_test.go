@@ -24,10 +24,10 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 	n := node()
 	want := &cluster.DrainStrategy{DrainSpec: cluster.DrainSpec{Deadline: time.Hour}, ForceDeadline: start.Add(time.Hour), StartedAt: start}
 	if !reflect.DeepEqual(n.DrainStrategy, want) || n.Ready() || n.LastDrain.Status != cluster.DrainStatusDraining || n.LastDrain.Meta["why"] != "disk" {
-		t.Fatalf("after the beginning: %+v, %+v", n, n.LastDrain)
+		t.Fatalf("after the start: %+v, %+v; want draining with %+v", n, n.LastDrain, want)
 	}
 	if e := n.Events[len(n.Events)-1]; e.Message != event.Message || e.CreateIndex != s.index {
-		t.Errorf("the node events end with %+v", e)
+		t.Errorf("the node events end with %+v, want %q", e, event.Message)
 	}
 
 	// A node that registers again without drain information keeps draining.
@@ -35,10 +35,10 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 	again.NodeClass, again.SchedulingEligibility = "big", cluster.NodeEligible
 	s.mustApply(&RegisterNode{At: s.now, Node: again})
 	if n = node(); n.NodeClass != "big" || n.Ready() || !reflect.DeepEqual(n.DrainStrategy, want) {
-		t.Errorf("after registering again: %+v", n)
+		t.Errorf("after registering again: %+v, want class big and the same drain", n)
 	}
 	if r := s.tryApply(&NodeEligibility{At: s.now, ID: id(1), Eligibility: cluster.NodeEligible}); cluster.CodeOf(r[0].Err) != cluster.CodeRejected {
-		t.Errorf("made eligible while it is drained: %v", r[0].Err)
+		t.Errorf("marking a draining node eligible: %v, want CodeRejected", r[0].Err)
 	}
 	s.mustApply(&NodeEligibility{At: s.now, ID: id(1), Eligibility: cluster.NodeIneligible})
 
@@ -47,26 +47,26 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 	n = node()
 	if d := n.DrainStrategy; !d.StartedAt.Equal(start) || !d.ForceDeadline.Equal(start.Add(time.Minute)) || !d.IgnoreSystemJobs ||
 		!d.Forced(time.Time{}) || !reflect.DeepEqual(n.LastDrain.Meta, map[string]string{"why": "disk", "who": "me"}) {
-		t.Errorf("after the change: %+v, %+v", d, n.LastDrain)
+		t.Errorf("after the change: %+v, %+v; want a forced drain with merged meta", d, n.LastDrain)
 	}
 
 	// An EndDrain based on the state before the change is ignored.
 	s.mustApply(&EndDrain{At: s.now, ID: id(1), ModifyIndex: n.ModifyIndex - 1})
 	if node().DrainStrategy == nil {
-		t.Fatal("ended by a decision about an older drain")
+		t.Fatal("a stale EndDrain ended the drain")
 	}
 	s.mustApply(&EndDrain{At: start.Add(2 * time.Minute).UnixNano(), ID: id(1), ModifyIndex: n.ModifyIndex, Event: &cluster.NodeEvent{Message: "Node drain complete"}})
 	n = node()
 	if last := n.LastDrain; n.DrainStrategy != nil || n.SchedulingEligibility != cluster.NodeIneligible || last.Status != cluster.DrainStatusComplete ||
 		!last.UpdatedAt.Equal(start.Add(2*time.Minute)) || !last.StartedAt.Equal(start) || len(last.Meta) != 2 {
-		t.Errorf("after the end: %+v, %+v", n, last)
+		t.Errorf("after the end: %+v, %+v; want ineligible and complete", n, last)
 	}
 	s.mustApply(&DrainNode{At: s.now, ID: id(1), MarkEligible: true})
 	if n = node(); !n.Ready() || n.LastDrain.Status != cluster.DrainStatusComplete {
-		t.Errorf("opened again: %+v, %+v", n, n.LastDrain)
+		t.Errorf("marked eligible: %+v, %+v; want ready and complete", n, n.LastDrain)
 	}
 	if index := node().ModifyIndex; s.mustApply(&DrainNode{At: s.now, ID: id(1), MarkEligible: true}) == nil || node().ModifyIndex != index {
-		t.Error("ending no drain changed the node")
+		t.Error("canceling a nonexistent drain changed the node")
 	}
 }
 
@@ -75,19 +75,19 @@ func TestDrainCanBeCanceled(t *testing.T) {
 		s, node := storeWithNode(t)
 		s.mustApply(&DrainNode{At: s.now, ID: id(1), Spec: &cluster.DrainSpec{}})
 		if d := node().DrainStrategy; !d.ForceDeadline.IsZero() || d.Forced(time.Unix(1<<40, 0)) {
-			t.Errorf("a drain without a deadline ends by force: %+v", d)
+			t.Errorf("a drain without a deadline is forced: %+v", d)
 		}
 		s.mustApply(&DrainNode{At: s.now, ID: id(1), MarkEligible: open})
 		if n := node(); n.DrainStrategy != nil || n.Ready() != open || n.LastDrain.Status != cluster.DrainStatusCanceled {
-			t.Errorf("ended by hand, to be opened %v: %+v, %+v", open, n, n.LastDrain)
+			t.Errorf("canceled, eligible %v: %+v, %+v; want no drain and that eligibility", open, n, n.LastDrain)
 		}
 	}
 	s, _ := storeWithNode(t)
 	if r := s.tryApply(&DrainNode{ID: id(9), Spec: &cluster.DrainSpec{}}); cluster.CodeOf(r[0].Err) != cluster.CodeNotFound {
-		t.Errorf("a node that is not there: %v", r[0].Err)
+		t.Errorf("draining a missing node: %v, want CodeNotFound", r[0].Err)
 	}
 	if r := s.tryApply(&EndDrain{ID: id(9)}); r[0].Err != nil {
-		t.Errorf("the end for a node that is gone: %v", r[0].Err)
+		t.Errorf("EndDrain of a missing node: %v, want nil", r[0].Err)
 	}
 }
 
@@ -122,12 +122,12 @@ func TestCanceledEvaluationsQueueNothing(t *testing.T) {
 		canceled.Status, canceled.QueuedAllocations = cluster.EvalBlocked, map[string]int{"web": 1}
 		s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{done, canceled}})
 		if got := s.Snapshot().JobSummary("default", "web").Summary["web"].Queued; got != 1 {
-			t.Errorf("%d are queued while one waits", got)
+			t.Errorf("queued with a blocked evaluation = %d, want 1", got)
 		}
 		done.Status, done.QueuedAllocations, canceled.Status = cluster.EvalComplete, map[string]int{"web": 0}, cluster.EvalCanceled
 		s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{done, canceled}})
 		if got := s.Snapshot().JobSummary("default", "web").Summary["web"].Queued; got != 0 {
-			t.Errorf("%d are queued after the plan", got)
+			t.Errorf("got %d are queued after the plan, want 0", got)
 		}
 	}
 }

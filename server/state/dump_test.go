@@ -65,7 +65,7 @@ func (s *testStore) place(job string, nodes ...uint32) []cluster.ID {
 	}
 	r := s.plan(job, cluster.Plan{Places: places})
 	if !r.IsComplete() {
-		s.t.Fatalf("plan: %+v", r)
+		s.t.Fatalf("plan: %+v, want it complete", r)
 	}
 	var ids []cluster.ID
 	for a := range s.Snapshot().AllocsByJob("default", job) {

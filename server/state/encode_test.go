@@ -164,7 +164,7 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 	}
 	combined, err := EncodeTyped(always, commands...)
 	if err != nil || !bytes.Equal(joined, combined) {
-		t.Fatalf("entries joined differ from an entry of all: %v", err)
+		t.Fatalf("joined entries differ from the combined entry: %v", err)
 	}
 	decoded, err := decodeEntry(joined, nil)
 	if err != nil || len(decoded) != len(commands) {
@@ -224,17 +224,17 @@ func TestStoreHaltsAtEntryFromNewerRelease(t *testing.T) {
 	saved := save(t, s.Store)
 	good, _ := Encode(&SetMeta{Key: "k", Value: []byte{1}})
 	if _, err := s.Apply(s.index+1, good[:2]); err == nil || errors.Is(err, ErrNewer) {
-		t.Fatalf("garbage: %v", err)
+		t.Fatalf("garbage: %v, want an error other than ErrNewer", err)
 	}
 	if s.Snapshot().Index() != s.index+1 {
-		t.Fatal("garbage is to be skipped")
+		t.Fatal("the corrupt entry was not skipped")
 	}
 	_, err := s.Apply(s.index+2, []byte{99, 1, 0})
 	if !errors.Is(err, ErrNewer) || !strings.HasPrefix(err.Error(), "apply entry ") {
-		t.Fatalf("newer: %v", err)
+		t.Fatalf("newer: %v, want ErrNewer", err)
 	}
 	if _, again := s.Apply(s.index+3, good); !errors.Is(again, ErrNewer) || s.Snapshot().Index() != s.index+1 {
-		t.Fatalf("after a newer entry: %v", again)
+		t.Fatalf("after a newer entry: %v, want ErrNewer and no progress", again)
 	}
 	if err := s.Restore(saved); err != nil {
 		t.Fatal(err)

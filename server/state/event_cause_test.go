@@ -25,7 +25,7 @@ func TestEventCausesUseReleasedEncoding(t *testing.T) {
 			t.Errorf("%s is stored as %x, want %x", code, stored, released)
 		}
 		if got := decodeEvents(&codec.Decoder{Buf: stored, Interner: new(codec.Interner)}); len(got) != 1 || *got[0].Details != details {
-			t.Errorf("%s is read as %+v", code, got)
+			t.Errorf("got %s is read as %+v, want %+v", code, got, details)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestEventCausesLeaveSignalsAlone(t *testing.T) {
 	} {
 		got := decodeEvents(&codec.Decoder{Buf: encodedEvent(c.kind, c.sent), Interner: new(codec.Interner)})
 		if len(got) != 1 || *got[0].Details != c.want {
-			t.Errorf("%s event with %+v is read as %+v", c.kind, c.sent, got)
+			t.Errorf("got %s event with %+v is read as %+v, want %+v", c.kind, c.sent, got, c.want)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestEventCausesNeedUpgradedServers(t *testing.T) {
 		events := []cluster.TaskEvent{{Type: cluster.EventReceived}, {Type: cluster.EventDriverFailure, Details: &cluster.EventDetails{Cause: cause}}}
 		report := &ReportAllocs{Updates: []cluster.AllocUpdate{{TaskStates: []cluster.TaskState{{Events: events}}}}}
 		if got := Needs(report); got != want || report.kind() != KindReportAllocs {
-			t.Errorf("a report with cause %q needs %s and has kind %s", cause, got, report.kind())
+			t.Errorf("a report with cause %q needs %s and has kind %s, want %s and ReportAllocs", cause, got, report.kind(), want)
 		}
 	}
 	if _, err := decodeEntry([]byte{byte(KindEventCauses), 1, 0}, nil); err == nil {

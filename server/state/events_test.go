@@ -94,7 +94,7 @@ func TestEventsAreIdenticalOnAllServers(t *testing.T) {
 		}
 		want = formatEvents(one.Subscribe(started + 1).Ready())
 		if got := formatEvents(later.Subscribe(started + 1).Ready()); got != want {
-			rt.Fatalf("after a restore:\n%s\nelse:\n%s", got, want)
+			rt.Fatalf("after a restore:\n%s\nwant:\n%s", got, want)
 		}
 	})
 }
@@ -135,11 +135,11 @@ func TestEventsReproduceState(t *testing.T) {
 			want := objectsOf(s.Snapshot())
 			for key := range want {
 				if replica[key] != want[key] {
-					rt.Fatalf("%s is not what the news said: %v, %v", key, replica[key], want[key])
+					rt.Fatalf("%s from events = %v, want %v", key, replica[key], want[key])
 				}
 			}
 			if len(replica) != len(want) {
-				rt.Fatalf("%d objects by the news, %d are there", len(replica), len(want))
+				rt.Fatalf("%d objects from events, want %d", len(replica), len(want))
 			}
 		}
 	})
@@ -205,28 +205,28 @@ func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 		t.Errorf("the fast subscriber got %d of 400", received)
 	}
 	if s.events.size > maxEventBufferBytes {
-		t.Errorf("%d bytes are kept", s.events.size)
+		t.Errorf("got %d bytes are kept, want at most %d", s.events.size, maxEventBufferBytes)
 	}
 	batches := slow.Ready()
 	if batches[0].Missed != MissedSlow || batches[1].Index != batches[0].Index+1 {
-		t.Errorf("the slow subscriber got: %s", formatEvents(batches[:2]))
+		t.Errorf("the slow subscriber got: %s, want MissedSlow, then the next index", formatEvents(batches[:2]))
 	}
 	slow.Close()
 	s.mustApply(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
 	if s.events.size > eventBufferBytes {
-		t.Errorf("%d bytes are kept without a subscriber", s.events.size)
+		t.Errorf("got %d bytes are kept without a subscriber, want at most %d", s.events.size, eventBufferBytes)
 	}
 	if late := s.Subscribe(11).Ready(); late[0].Missed != MissedEarlier {
-		t.Errorf("subscription from an evicted index: %s", formatEvents(late[:1]))
+		t.Errorf("subscription from an evicted index: %s, want MissedEarlier", formatEvents(late[:1]))
 	}
 	if late := s.SubscribeSince(1, 1<<30).Ready(); late[0].Missed != MissedEarlier {
-		t.Errorf("subscription from an evicted time: %s", formatEvents(late[:1]))
+		t.Errorf("subscription from an evicted time: %s, want MissedEarlier", formatEvents(late[:1]))
 	}
 	if newest := s.SubscribeSince(0, 1).Ready(); len(newest) != 1 || newest[0].Missed != "" {
-		t.Errorf("subscription to the newest events: %s", formatEvents(newest))
+		t.Errorf("subscription to the newest events: %s, want 1 batch and nothing missed", formatEvents(newest))
 	}
 	if now := s.Subscribe(s.index + 1).Ready(); len(now) != 0 {
-		t.Errorf("subscription to future events: %s", formatEvents(now))
+		t.Errorf("subscription to future events: %s, want none", formatEvents(now))
 	}
 }
 
@@ -242,12 +242,12 @@ func TestNextBlocksUntilEvent(t *testing.T) {
 		synctest.Wait()
 		s.mustApply(&SetMeta{At: s.now, Key: "a", Value: []byte("1")})
 		if batches := <-got; len(batches) != 1 || batches[0].Index != s.index {
-			t.Errorf("got %s", formatEvents(batches))
+			t.Errorf("got %s, want 1 batch at index %d", formatEvents(batches), s.index)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := l.Next(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("after the end: %v", err)
+			t.Errorf("after cancellation: %v, want context.Canceled", err)
 		}
 	})
 }

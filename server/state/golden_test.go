@@ -355,7 +355,7 @@ func testGoldenLog(t *testing.T, name string, log []byte) (applied, next *Store)
 		log = log[n+m+int(length):]
 		results, err := applied.Apply(index, entry)
 		if err != nil || results[0].Err != nil || results[0].Plan.Stale != "" || len(results[0].Plan.Dropped) > 0 {
-			t.Fatalf("entry %d: %v %+v", index, err, results)
+			t.Fatalf("entry %d: %v %+v, want it applied in full", index, err, results)
 		}
 	}
 	description := golden(t, name+".txt", []byte(describe(applied.Snapshot())))

@@ -61,7 +61,7 @@ func TestTrackedVersionsLimit(t *testing.T) {
 	s.registerNextVersion("web")
 	s.wantKept(10, 9, 8)
 	if s.Snapshot().Submission("default", "web", 7) != nil || s.Snapshot().Submission("default", "web", 8) == nil {
-		t.Error("a version's text is kept as long as the version, no longer")
+		t.Error("want the submission of version 7 deleted and that of version 8 kept")
 	}
 	moved := &testStore{Store: restored(t, s.Store), t: t, index: s.index, now: s.now}
 	moved.registerNextVersion("web")
@@ -71,7 +71,7 @@ func TestTrackedVersionsLimit(t *testing.T) {
 	s.wantKept(11)
 	for _, nonsense := range []string{"", "-1", "0", "many"} {
 		if n := parseTrackedVersions([]byte(nonsense)); n != DefaultTrackedVersions {
-			t.Errorf("%q is read as %d", nonsense, n)
+			t.Errorf("got %q is read as %d, want the default", nonsense, n)
 		}
 	}
 }
@@ -104,30 +104,30 @@ func TestVersionTagsAreUnique(t *testing.T) {
 	s.registerNextVersion("web")
 	s.registerNextVersion("web")
 	if r := s.tag(7, "good"); cluster.CodeOf(r.Err) != cluster.CodeNotFound {
-		t.Errorf("a version that is not there: %v", r.Err)
+		t.Errorf("missing version: %v, want CodeNotFound", r.Err)
 	}
 	if r := s.tag(0, "good"); r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	if r := s.tag(1, "good"); cluster.CodeOf(r.Err) != cluster.CodeRejected {
-		t.Errorf("a name that another version has: %v", r.Err)
+		t.Errorf("duplicate tag: %v, want CodeRejected", r.Err)
 	}
 	s.tag(0, "better")
 	v := s.Snapshot().JobVersion("default", "web", 0)
 	if v.VersionTag == nil || v.VersionTag.Name != "better" || v.VersionTag.Description != "why" || v.VersionTag.TaggedTime == 0 || v.ModifyIndex != s.index {
-		t.Errorf("tagged version: %+v, tag %+v", v, v.VersionTag)
+		t.Errorf("tagged version: %+v, tag %+v; want \"better\" with a description and time", v, v.VersionTag)
 	}
 	s.tag(1, "now")
 	if tag := s.registerNextVersion("web").VersionTag; tag != nil {
-		t.Errorf("the next version has the tag %+v", tag)
+		t.Errorf("the next version has the tag %+v, want none", tag)
 	}
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web"})
 	if job := s.Snapshot().Job("default", "web"); job.Version != 3 || job.VersionTag != nil {
-		t.Errorf("the stopped version: %+v", job)
+		t.Errorf("the stopped version: %+v, want version 3 without a tag", job)
 	}
 	again := restored(t, s.Store).Snapshot()
 	if tag := again.JobVersion("default", "web", 1).VersionTag; tag == nil || tag.Name != "now" {
-		t.Errorf("after a restart the tag is %+v", tag)
+		t.Errorf("after a restart the tag is %+v, want \"now\"", tag)
 	}
 	if dump(t, again) != dump(t, s.Snapshot()) {
 		t.Error("a restart changes the state")
@@ -140,41 +140,41 @@ func TestScalingChangesCountAndRecordsEvent(t *testing.T) {
 	eval := testEval(300, job)
 	r := s.scale("web", cluster.ScalingEvent{Count: new(int64(5)), Message: "busy"}, eval)
 	if r.Err != nil || !r.NewVersion || r.EvalID != id(300) {
-		t.Fatalf("scale: %+v", r)
+		t.Fatalf("scale: %+v, want a new version and an evaluation", r)
 	}
 	now := s.Snapshot().Job("default", "web")
 	if now.Version != 1 || now.TaskGroups[0].Count != 5 || now.JobModifyIndex != s.index || job.TaskGroups[0].Count != 1 {
-		t.Fatalf("scaled job: %+v", now)
+		t.Fatalf("scaled job: %+v, want version 1 with count 5", now)
 	}
 	if source := s.Snapshot().Submission("default", "web", 1); source == nil || source != s.Snapshot().Submission("default", "web", 0) {
-		t.Errorf("its text: %+v", source)
+		t.Errorf("submission = %+v, want that of version 0", source)
 	}
 	if got := s.Snapshot().Eval(id(300)).JobModifyIndex; got != s.index {
-		t.Errorf("the evaluation is for index %d", got)
+		t.Errorf("the evaluation is for index %d, want %d", got, s.index)
 	}
 	r = s.scale("web", cluster.ScalingEvent{Message: "nothing to do", Error: true}, nil)
 	if r.Err != nil || r.NewVersion || !r.EvalID.IsZero() {
-		t.Fatalf("note: %+v", r)
+		t.Fatalf("event without a count: %+v, want no version or evaluation", r)
 	}
 	events := s.Snapshot().ScalingEvents("default", "web")["web"]
 	if len(events) != 2 || events[0].Message != "nothing to do" || events[0].PreviousCount != 5 || events[0].EvalID != nil ||
 		events[1].Message != "busy" || events[1].PreviousCount != 1 || *events[1].EvalID != id(300) || events[1].CreateIndex == 0 || events[1].Time == 0 {
-		t.Errorf("events: %+v", events)
+		t.Errorf("events: %+v, want one without an evaluation, then \"busy\" from count 1", events)
 	}
 	if got := restored(t, s.Store).Snapshot().ScalingEvents("default", "web"); !reflect.DeepEqual(got["web"], events) {
-		t.Errorf("after a restart: %+v", got)
+		t.Errorf("after a restart: %+v, want %+v", got, events)
 	}
 	for range cluster.KeptScalingEvents {
 		s.scale("web", cluster.ScalingEvent{Count: new(int64(5))}, nil)
 	}
 	if events := s.Snapshot().ScalingEvents("default", "web")["web"]; len(events) != cluster.KeptScalingEvents || events[19].Message != "" {
-		t.Errorf("%d events are kept", len(events))
+		t.Errorf("got %d events are kept, want the newest %d", len(events), cluster.KeptScalingEvents)
 	}
 	s.wantKept(1, 0)
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
 	s.registerNextVersion("web")
 	if events := s.Snapshot().ScalingEvents("default", "web"); len(events) > 0 {
-		t.Errorf("after a purge there are %v", events)
+		t.Errorf("events after a purge = %v, want none", events)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestScalingRejectsChangedJob(t *testing.T) {
 	} {
 		c.command.Namespace, c.command.Event.Count = "default", new(int64(3))
 		if r := s.tryApply(&c.command)[0]; cluster.CodeOf(r.Err) != c.want {
-			t.Errorf("%+v: %v", c.command, r.Err)
+			t.Errorf("%+v: %v, want code %q", c.command, r.Err, c.want)
 		}
 	}
 	if after := dump(t, s.Snapshot()); after[10:] != before[10:] {
@@ -206,11 +206,11 @@ func TestSnapshotUsesOldestSufficientFormat(t *testing.T) {
 	s.registerNextVersion("web")
 	s.tag(0, "good")
 	if saved := save(t, s.Store).Bytes(); saved[len(snapshotMagic)] != 1 {
-		t.Errorf("it is written in format %d", saved[len(snapshotMagic)])
+		t.Errorf("format = %d, want 1", saved[len(snapshotMagic)])
 	}
 	s.scale("web", cluster.ScalingEvent{Count: new(int64(2))}, nil)
 	if saved := save(t, s.Store).Bytes(); saved[len(snapshotMagic)] != 3 {
-		t.Errorf("with scaling events it is written in format %d", saved[len(snapshotMagic)])
+		t.Errorf("format with scaling events = %d, want 3", saved[len(snapshotMagic)])
 	}
 }
 

@@ -37,24 +37,24 @@ func TestRegisterCreatesVersionOnlyOnChange(t *testing.T) {
 	s := newTestStore(t)
 	first := s.register(testJob("web"))
 	if first.Version != 0 || first.CreateIndex != s.index || first.JobModifyIndex != s.index || first.SubmitTime == 0 {
-		t.Fatalf("first: %+v", first)
+		t.Fatalf("first: %+v, want version 0 at the current index", first)
 	}
 	again := s.mustApply(&RegisterJob{At: s.now, Job: testJob("web"), Eval: testEval(1, first)})[0]
 	if again.NewVersion || again.JobModifyIndex != first.JobModifyIndex || again.EvalID != id(1) {
-		t.Fatalf("again: %+v", again)
+		t.Fatalf("again: %+v, want an evaluation but no new version", again)
 	}
 	if eval := s.Snapshot().Eval(id(1)); eval == nil || eval.JobModifyIndex != first.JobModifyIndex {
-		t.Fatalf("evaluation of an unchanged job: %+v", eval)
+		t.Fatalf("evaluation of an unchanged job: %+v, want the original JobModifyIndex", eval)
 	}
 	changed := testJob("web")
 	changed.TaskGroups[0].Count = 3
 	second := s.register(changed)
 	if second.Version != 1 || second.CreateIndex != first.CreateIndex || second.JobModifyIndex != s.index {
-		t.Fatalf("second: %+v", second)
+		t.Fatalf("second: %+v, want version 1 with the same CreateIndex", second)
 	}
 	versions := s.Snapshot().JobVersions("default", "web")
 	if len(versions) != 2 || versions[0] != second || versions[1].TaskGroups[0].Count != 1 {
-		t.Fatalf("versions: %+v", versions)
+		t.Fatalf("versions: %+v, want 2, newest first", versions)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestNewestAndRunningVersionsAreKept(t *testing.T) {
 	}
 	sn := s.Snapshot()
 	if sn.Submission("default", "web", 9).Source != "job" || sn.Submission("default", "web", 0) != nil || sn.Submission("default", "web", 1) != nil {
-		t.Fatal("a submission belongs to its version")
+		t.Fatal("want a submission for version 9 and none for versions 0 and 1")
 	}
 }
 
@@ -115,13 +115,13 @@ func TestJobStopRestartAndPurge(t *testing.T) {
 	r := s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Eval: testEval(2, job)})[0]
 	stopped := s.Snapshot().Job("default", "web")
 	if !stopped.Stop || stopped.Version != 1 || r.EvalID != id(2) || stopped.Status != cluster.JobStatusDead {
-		t.Fatalf("stopped: %+v, %+v", stopped, r)
+		t.Fatalf("stopped: %+v, %+v; want a dead version 1 and an evaluation", stopped, r)
 	}
 	if s.Snapshot().Submission("default", "web", 1).Source != "text" {
-		t.Fatal("the stopped version has lost its text")
+		t.Fatal("the stopped version lost its submission")
 	}
 	if started := s.register(job); started.Stop || started.Version != 2 || started.Status != cluster.JobStatusPending {
-		t.Fatalf("started again: %+v", started)
+		t.Fatalf("started again: %+v, want a pending version 2", started)
 	}
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true, Eval: testEval(3, job)})
 	sn := s.Snapshot()
@@ -129,13 +129,13 @@ func TestJobStopRestartAndPurge(t *testing.T) {
 		t.Fatal("a purged job is still there")
 	}
 	if n := len(slices.Collect(sn.EvalsByJob("default", "web"))); n != 3 {
-		t.Fatalf("%d evaluations of the purged job", n)
+		t.Fatalf("got %d evaluations of the purged job, want 3", n)
 	}
 	if reborn := s.register(job); reborn.Version != 0 || reborn.CreateIndex != s.index {
-		t.Fatalf("registered after the purge: %+v", reborn)
+		t.Fatalf("registered after the purge: %+v, want version 0 at the current index", reborn)
 	}
 	if r := s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "none", Eval: testEval(4, job)})[0]; !r.EvalID.IsZero() {
-		t.Fatalf("an unknown job: %+v", r)
+		t.Fatalf("an unknown job: %+v, want no evaluation", r)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestRepeatedRequestIsIdempotent(t *testing.T) {
 	before := dump(t, s.Snapshot())
 	again := s.mustApply(command)[0]
 	if !again.Repeated || again.Index != first.Index || again.EvalID != first.EvalID || again.JobModifyIndex != first.JobModifyIndex || !again.NewVersion {
-		t.Fatalf("first %+v, again %+v", first, again)
+		t.Fatalf("first %+v, again %+v; want the same result, marked Repeated", first, again)
 	}
 	if !equalIgnoringIndex(before, dump(t, s.Snapshot())) {
 		t.Fatal("the repeated request changed the state")
@@ -156,7 +156,7 @@ func TestRepeatedRequestIsIdempotent(t *testing.T) {
 	later.At += RequestWindow
 	later.Eval = testEval(2, job)
 	if r := s.mustApply(&later)[0]; r.Repeated || r.EvalID != id(2) {
-		t.Fatalf("after the window: %+v", r)
+		t.Fatalf("after the window: %+v, want it applied again", r)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestNamespaces(t *testing.T) {
 	created := s.index
 	s.mustApply(&UpsertNamespace{Namespace: &cluster.Namespace{Name: "prod", Description: "very real"}})
 	if ns := s.Snapshot().Namespace("prod"); ns.CreateIndex != created || ns.ModifyIndex != s.index || ns.Description != "very real" {
-		t.Fatalf("namespace: %+v", ns)
+		t.Fatalf("namespace: %+v, want the new description and the same CreateIndex", ns)
 	}
 	job := testJob("web")
 	job.Namespace = "prod"
@@ -178,7 +178,7 @@ func TestNamespaces(t *testing.T) {
 	s.mustApply(&DeregisterJob{Namespace: "prod", ID: "web"})
 	s.mustApply(&DeleteNamespace{Name: "prod"})
 	if sn := s.Snapshot(); sn.Namespace("prod") != nil || sn.Job("prod", "web") != nil || sn.Job("default", "web") == nil {
-		t.Fatal("deleting a namespace removes it and its jobs alone")
+		t.Fatal("want only the namespace prod and its job deleted")
 	}
 }
 
@@ -215,7 +215,7 @@ func TestMeta(t *testing.T) {
 	s.mustApply(&SetMeta{Key: "empty", Value: []byte{}})
 	sn := s.Snapshot()
 	if string(sn.Meta("cluster_id")) != "\x01" || sn.Meta("empty") == nil || sn.Meta("none") != nil {
-		t.Fatal("meta is not what was set")
+		t.Fatal("the stored metadata differs from the values set")
 	}
 	s.mustApply(&SetMeta{Key: "cluster_id"})
 	if s.Snapshot().Meta("cluster_id") != nil {

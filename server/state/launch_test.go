@@ -36,40 +36,40 @@ func TestLaunchStoresChildJobAndHistory(t *testing.T) {
 	r := s.mustApply(&RegisterJob{At: s.now, Job: templateJob("p")})[0]
 	parent := s.Snapshot().Job("default", "p")
 	if parent.Status != cluster.JobStatusRunning || !r.EvalID.IsZero() {
-		t.Fatalf("parent: %+v", parent)
+		t.Fatalf("parent: %+v, want running without an evaluation", parent)
 	}
 	started := s.Snapshot().Launches("default", "p")
 	if started.Since != parent.SubmitTime || started.Index != s.index {
-		t.Fatalf("begun: %+v", started)
+		t.Fatalf("launch history = %+v, want it to start at the submit time", started)
 	}
 	before := s.Snapshot().KeyIndex(JobKey("default", "p"))
 	first := s.launch("p", 100)
 	r = s.mustApply(first)[0]
 	launch := s.Snapshot().Job("default", "p/periodic-100")
 	if launch == nil || launch.ParentID != "p" || launch.Periodic != nil || launch.Status != cluster.JobStatusPending || launch.SubmitTime == 0 {
-		t.Fatalf("launch: %+v", launch)
+		t.Fatalf("launch: %+v, want a pending, non-periodic child of p", launch)
 	}
 	if r.LaunchID != launch.ID || !r.NewVersion || r.EvalID != id(5100) || r.JobModifyIndex != s.index || s.Snapshot().Eval(id(5100)) == nil {
-		t.Fatalf("result: %+v", r)
+		t.Fatalf("result: %+v, want the new child and its evaluation", r)
 	}
 	if l := s.Snapshot().Launches("default", "p"); l.Last != 100 || l.Index != s.index || s.Snapshot().KeyIndex(JobKey("default", "p")) <= before {
-		t.Fatalf("remembered: %+v", l)
+		t.Fatalf("launch history = %+v, want slot 100 at the current index", l)
 	}
 	// Repeating the command, as a leader does that missed the result, changes nothing.
 	s.wantError(cluster.CodeConflict, `launch job "p": it was launched concurrently`, first)
 	if children := slices.Collect(s.Snapshot().Launched("default", "p")); len(children) != 1 {
-		t.Fatalf("launches: %v", children)
+		t.Fatalf("launches: %v, want 1", children)
 	}
 	// A skipped slot is recorded too.
 	skipped := s.launch("p", 200)
 	skipped.Job, skipped.Eval = nil, nil
 	if r := s.mustApply(skipped)[0]; r.LaunchID != "" || s.Snapshot().Launches("default", "p").Last != 200 {
-		t.Fatalf("skipped: %+v", r)
+		t.Fatalf("skipped: %+v, want no child and slot 200 recorded", r)
 	}
 	// An existing job for the slot counts as its launch.
 	again := s.launch("p", 100)
 	if r := s.mustApply(again)[0]; r.LaunchID != "p/periodic-100" || r.NewVersion || !r.EvalID.IsZero() || r.JobModifyIndex != launch.JobModifyIndex {
-		t.Fatalf("there already: %+v", r)
+		t.Fatalf("existing child: %+v, want it unchanged without an evaluation", r)
 	}
 }
 
@@ -110,33 +110,33 @@ func TestDispatchTokenIsIdempotent(t *testing.T) {
 	}
 	first := dispatch("a", "once", "r")
 	if again := dispatch("bb", "once", ""); again.LaunchID != "p/a" || !again.EvalID.IsZero() || again.NewVersion || again.JobModifyIndex != first.JobModifyIndex {
-		t.Errorf("the token again: %+v", again)
+		t.Errorf("repeated token: %+v, want p/a unchanged", again)
 	}
 	if again := dispatch("ccc", "twice", "r"); again.LaunchID != "p/a" || !again.Repeated {
-		t.Errorf("the request again: %+v", again)
+		t.Errorf("repeated request: %+v, want p/a, marked Repeated", again)
 	}
 	if other := dispatch("dddd", "twice", ""); other.LaunchID != "p/dddd" {
-		t.Errorf("another token: %+v", other)
+		t.Errorf("another token: %+v, want p/dddd", other)
 	}
 	if launch := s.Snapshot().Job("default", "p/a"); string(launch.Payload) != "\x00\x01" || launch.IsTemplate() || s.Snapshot().Launches("default", "p/a") != nil {
-		t.Errorf("launch: %+v", launch)
+		t.Errorf("launch: %+v, want an ordinary job with the payload", launch)
 	}
 	s.Store = restored(t, s.Store)
 	if again := dispatch("eeeee", "twice", ""); again.LaunchID != "p/dddd" {
-		t.Errorf("the token after a restart: %+v", again)
+		t.Errorf("the token after a restart: %+v, want p/dddd", again)
 	}
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p/dddd", Purge: true})
 	if other := dispatch("ffffff", "twice", ""); other.LaunchID != "p/ffffff" {
-		t.Errorf("the token of a launch that is forgotten: %+v", other)
+		t.Errorf("token of a purged child: %+v, want p/ffffff", other)
 	}
 	changed := *s.Snapshot().Job("default", "p/a")
 	changed.DispatchIdempotencyToken = ""
 	s.register(&changed)
 	if other := dispatch("ggggggg", "once", ""); other.LaunchID != "p/ggggggg" {
-		t.Errorf("the token of a launch that has it no more: %+v", other)
+		t.Errorf("token removed from its child: %+v, want p/ggggggg", other)
 	}
 	if moved := restored(t, s.Store).w.launchOf; !maps.Equal(moved, s.w.launchOf) {
-		t.Errorf("after a restart the tokens are %v, before %v", moved, s.w.launchOf)
+		t.Errorf("tokens after a restart = %v, want %v", moved, s.w.launchOf)
 	}
 }
 
@@ -154,32 +154,32 @@ func TestScheduleRestartsOnlyWhenChanged(t *testing.T) {
 	changed = templateJob("p")
 	changed.Periodic.Specs = []string{"@daily"}
 	if s.register(changed); since() <= first || s.Snapshot().Launches("default", "p").Last != 100 {
-		t.Error("a changed schedule goes on as before, or forgets what was launched")
+		t.Error("a changed schedule did not restart, or lost its last launch")
 	}
 	resting := templateJob("p")
 	resting.Periodic.Specs, resting.Periodic.Enabled = []string{"@daily"}, false
 	s.register(resting)
 	second := since()
 	for range s.Snapshot().PeriodicJobs() {
-		t.Error("a job that rests is launched")
+		t.Error("a disabled job is scheduled")
 	}
 	if s.register(changed); since() <= second {
-		t.Error("a schedule that rested goes on as before")
+		t.Error("a re-enabled schedule did not restart")
 	}
 	third := since()
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p"})
 	if job := s.Snapshot().Job("default", "p"); job.Status != cluster.JobStatusDead {
-		t.Errorf("stopped: %s", job.Status)
+		t.Errorf("stopped: %s, want dead", job.Status)
 	}
 	for range s.Snapshot().PeriodicJobs() {
-		t.Error("a job that is stopped is launched")
+		t.Error("a stopped job is scheduled")
 	}
 	if s.register(changed); since() <= third {
-		t.Error("a job that was stopped goes on as before")
+		t.Error("the schedule of a restarted job did not restart")
 	}
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p", Purge: true})
 	if s.Snapshot().Launches("default", "p") != nil || s.Snapshot().Job("default", "p/periodic-100") == nil {
-		t.Error("a purge forgets the launches, or leaves what is remembered of them")
+		t.Error("a purge deleted the child job or kept the launch history")
 	}
 }
 
@@ -207,26 +207,26 @@ func TestLaunchesUpdateParentSummary(t *testing.T) {
 	s.mustApply(s.launch("p", 200))
 	children := func() cluster.ChildrenSummary { return s.Snapshot().JobSummary("default", "p").Children }
 	if got := children(); got != (cluster.ChildrenSummary{Pending: 2}) {
-		t.Fatalf("launched: %+v", got)
+		t.Fatalf("launched: %+v, want 2 pending", got)
 	}
 	index := s.Snapshot().KeyIndex(JobKey("default", "p"))
 	done := *testEval(5100, s.Snapshot().Job("default", "p/periodic-100"))
 	done.Status = cluster.EvalComplete
 	s.mustApply(&UpsertEvals{Evals: []cluster.Evaluation{done}})
 	if got := children(); got != (cluster.ChildrenSummary{Pending: 1, Dead: 1}) {
-		t.Fatalf("one done: %+v", got)
+		t.Fatalf("one done: %+v, want 1 pending and 1 dead", got)
 	}
 	if next := s.Snapshot().KeyIndex(JobKey("default", "p")); next <= index {
-		t.Error("a launch's end does not wake a waiter for its parent")
+		t.Error("a finished child did not advance its parent's watch index")
 	} else {
 		index = next
 	}
 	s.mustApply(&DeregisterJob{Namespace: "default", ID: "p/periodic-100", Purge: true})
 	if s.Snapshot().KeyIndex(JobKey("default", "p")) <= index || children() != (cluster.ChildrenSummary{Pending: 1}) {
-		t.Errorf("one purged: %+v", children())
+		t.Errorf("one purged: %+v, want 1 pending at a newer index", children())
 	}
 	if summary := s.Snapshot().JobSummary("default", "p"); summary.Launches.Last != 200 {
-		t.Errorf("summary: %+v", summary)
+		t.Errorf("summary: %+v, want last launch 200", summary)
 	}
 	restored(t, s.Store)
 }
@@ -288,6 +288,6 @@ func TestLaunchesStayReadable(t *testing.T) {
 		t.Errorf("the snapshot holds\n%s\nthe log led to\n%s", got, want)
 	}
 	if r := s.mustApply(&LaunchJob{At: at + 3, RequestID: "r"})[0]; !r.Repeated || r.LaunchID != "p/periodic-1000000000" {
-		t.Errorf("the request again: %+v", r)
+		t.Errorf("repeated request: %+v, want the same child, marked Repeated", r)
 	}
 }

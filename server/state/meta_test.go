@@ -19,7 +19,7 @@ func TestSwapMetaIsAtomic(t *testing.T) {
 	s.wantError(cluster.CodeConflict, `update "member/3": it was modified concurrently`, &SwapMeta{Swaps: []MetaSwap{{Key: "member/3", Old: []byte{}, New: []byte("c")}}})
 	s.mustApply(&SwapMeta{Swaps: []MetaSwap{{Key: "token/1", Old: []byte("none")}}})
 	if got := maps.Collect(s.Snapshot().Metas("")); len(got) != 1 || string(got["member/1"]) != "a" {
-		t.Errorf("facts are %q", got)
+		t.Errorf("metadata = %q, want only member/1=a", got)
 	}
 }
 
@@ -33,7 +33,7 @@ func TestMetasListsByPrefix(t *testing.T) {
 		keys = append(keys, key)
 	}
 	if !slices.Equal(keys, []string{"b/1", "b/2"}) {
-		t.Errorf("listed %q", keys)
+		t.Errorf("listed %q, want b/1 and b/2", keys)
 	}
 }
 
@@ -44,6 +44,6 @@ func TestSwapMetaEncodingIsStable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, want := hex.EncodeToString(text), "12010c0201720100016b0101010100"; got != want {
-		t.Errorf("written as %s, was %s", got, want)
+		t.Errorf("encoding = %s, want %s", got, want)
 	}
 }

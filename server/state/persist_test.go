@@ -41,10 +41,10 @@ func TestRestoredStoreIsEqualAndSharesJobs(t *testing.T) {
 	sn := next.Snapshot()
 	a, b := sn.Alloc(ids[0]), sn.Alloc(ids[1])
 	if a.Job != b.Job || a.Job != sn.job("default", "web").versions[0].spec || b.NodeName != "node" || sn.Node(id(2)) != nil {
-		t.Fatal("what was shared is not")
+		t.Fatal("restored allocations do not share their job, or their node data is wrong")
 	}
 	if a.Task("server").Events[0].Details.ExitCode != 3 {
-		t.Fatalf("task: %+v", a.TaskStates)
+		t.Fatalf("task: %+v, want exit code 3", a.TaskStates)
 	}
 }
 
@@ -54,14 +54,14 @@ func TestCorruptSnapshotIsRejected(t *testing.T) {
 	before := dump(t, s.Snapshot())
 	for cut := range len(saved) {
 		if err := s.Restore(bytes.NewReader(saved[:cut])); err == nil {
-			t.Fatalf("the first %d bytes of %d are taken for the whole", cut, len(saved))
+			t.Fatalf("a snapshot truncated to %d of %d bytes was accepted", cut, len(saved))
 		}
 	}
 	for i := range saved {
 		damaged := bytes.Clone(saved)
 		damaged[i] ^= 0x10
 		if err := s.Restore(bytes.NewReader(damaged)); err == nil {
-			t.Fatalf("damage in byte %d of %d goes unnoticed", i, len(saved))
+			t.Fatalf("corruption in byte %d of %d was not detected", i, len(saved))
 		}
 	}
 	if dump(t, s.Snapshot()) != before {
@@ -75,11 +75,11 @@ func TestNewerSnapshotFormatIsRejected(t *testing.T) {
 	err := New().Restore(bytes.NewReader(saved))
 	want := fmt.Sprintf("restore state: its format is version %d, but this release supports up to %d: written by a newer release: upgrade this server", formatVersion+1, formatVersion)
 	if !errors.Is(err, ErrNewer) || err.Error() != want {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want %q", err, want)
 	}
 	err = New().Restore(strings.NewReader("PK garbage"))
 	if err == nil || err.Error() != "restore state: not a state snapshot" {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want \"not a state snapshot\"", err)
 	}
 }
 
@@ -120,7 +120,7 @@ func FuzzRestore(f *testing.F) {
 		}
 		again := restored(t, next)
 		if a, b := dump(t, next.Snapshot()), dump(t, again.Snapshot()); a != b {
-			t.Fatalf("saved again it is another state:\n%s\n%s", a, b)
+			t.Fatalf("the state differs after another round trip:\n%s\n%s", a, b)
 		}
 	})
 }

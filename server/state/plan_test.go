@@ -28,21 +28,21 @@ func TestPlanIsAppliedInFull(t *testing.T) {
 	a := sn.Alloc(ids[1])
 	if a.NodeID != id(2) || a.NodeName != "node" || a.TaskGroup != "web" || a.Index != 1 || a.Name() != "web.web[1]" ||
 		a.CreateIndex != s.index || a.ModifyIndex != s.index || a.AllocModifyIndex != s.index || a.CreateTime == 0 {
-		t.Fatalf("allocation: %+v", a)
+		t.Fatalf("allocation: %+v, want web.web[1] at the current index", a)
 	}
 	if a.ID.Slot() != 1 || a.Job.Version != 0 || a.Job.Status != "" {
-		t.Fatalf("slot %d, job %+v", a.ID.Slot(), a.Job)
+		t.Fatalf("slot %d, job %+v; want slot 1 and version 0 without a status", a.ID.Slot(), a.Job)
 	}
 	eval := sn.Eval(a.EvalID)
 	if eval.Status != cluster.EvalComplete || eval.ModifyIndex != s.index || eval.CreateIndex != s.index-1 {
-		t.Fatalf("evaluation: %+v", eval)
+		t.Fatalf("evaluation: %+v, want complete at the current index", eval)
 	}
 	if byEval := slices.Collect(sn.AllocsByEval(eval.ID)); len(byEval) != 2 {
-		t.Fatalf("%d allocations by evaluation", len(byEval))
+		t.Fatalf("got %d allocations by evaluation, want 2", len(byEval))
 	}
 	usage := sn.Usage(id(1))
 	if usage.Capacity != (cluster.Capacity{CPU: 100, MemoryMB: 300, DiskMB: 300}) || usage.Ports.String() != "20000" {
-		t.Fatalf("usage: %+v", usage)
+		t.Fatalf("usage: %+v, want 100 MHz, 300 MB of memory and disk, and port 20000", usage)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestPlacementsOnChangedNodesAreDropped(t *testing.T) {
 	}{
 		{"nothing changed", func(*testStore) {}, []uint32{1, 2}, nil},
 		{"a node is down", func(s *testStore) { s.mustApply(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown}) }, []uint32{1, 2, 1}, []int{0, 2}},
-		{"a node is closed", func(s *testStore) { s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible}) }, []uint32{1, 2}, []int{1}},
+		{"a node is ineligible", func(s *testStore) { s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible}) }, []uint32{1, 2}, []int{1}},
 		{"a node is gone", func(s *testStore) { s.mustApply(&DeleteNode{ID: id(2)}) }, []uint32{1, 2}, []int{1}},
 		{"a node is not known", func(*testStore) {}, []uint32{1, 9}, []int{1}},
 		{"a node has other attributes", func(s *testStore) {
@@ -63,7 +63,7 @@ func TestPlacementsOnChangedNodesAreDropped(t *testing.T) {
 			n.Attributes = map[string]string{"a": "b"}
 			s.mustApply(&RegisterNode{Node: n})
 		}, []uint32{1, 2}, []int{0}},
-		{"a node says the same again", func(s *testStore) { s.mustApply(&RegisterNode{Node: testNode(1)}) }, []uint32{1, 2}, nil},
+		{"a node re-registers unchanged", func(s *testStore) { s.mustApply(&RegisterNode{Node: testNode(1)}) }, []uint32{1, 2}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, _ := storeWithAllocs(t)
@@ -81,15 +81,15 @@ func TestPlacementsOnChangedNodesAreDropped(t *testing.T) {
 			}
 			r := s.mustApply(&CommitPlan{Seed: [16]byte{9: 3}, Plan: p})[0].Plan
 			if !slices.Equal(r.Dropped, c.dropped) || r.Placed != len(c.places)-len(c.dropped) || r.Stale != "" {
-				t.Fatalf("result: %+v", r)
+				t.Fatalf("result: %+v, want only %v dropped", r, c.dropped)
 			}
 			sn := s.Snapshot()
 			if sn.AllocCount() != 2+r.Placed {
-				t.Fatalf("%d allocations", sn.AllocCount())
+				t.Fatalf("got %d allocations, want %d", sn.AllocCount(), 2+r.Placed)
 			}
 			whole := len(c.dropped) == 0
 			if (sn.Eval(id(500)).Status == cluster.EvalComplete) != whole || (sn.Eval(id(501)) != nil) != whole || sn.Eval(id(502)) == nil {
-				t.Fatal("evaluations: the plan's and its blocked ones are stored only with all placements")
+				t.Fatal("want the plan's and the blocked evaluation stored only if no placement is dropped, and 502 always")
 			}
 		})
 	}
@@ -134,11 +134,11 @@ func TestPurgedJobAllocsCanBeStopped(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
 	if r := s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Description: "purged"}}}); !r.IsComplete() {
-		t.Fatalf("plan: %+v", r)
+		t.Fatalf("plan: %+v, want it complete", r)
 	}
 	a := s.Snapshot().Alloc(ids[0])
 	if a.DesiredStatus != cluster.DesiredStop || a.Details().DesiredDescription != "purged" || a.JobID() != "web" {
-		t.Fatalf("allocation: %+v", a)
+		t.Fatalf("allocation: %+v, want it stopped as \"purged\"", a)
 	}
 }
 
@@ -150,25 +150,25 @@ func TestDroppedReplacementKeepsPreviousAlloc(t *testing.T) {
 	s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible})
 	replace.SnapshotIndex = planned
 	if r := s.plan("web", replace); len(r.Dropped) != 1 {
-		t.Fatalf("plan: %+v", r)
+		t.Fatalf("plan: %+v, want 1 dropped", r)
 	}
 	if s.Snapshot().Alloc(ids[0]).ServerTerminal() {
-		t.Fatal("stopped, though its replacement was dropped")
+		t.Fatal("the allocation was stopped although its replacement was dropped")
 	}
 	replace.Stops[0].Lost = true
 	s.plan("web", replace)
 	if a := s.Snapshot().Alloc(ids[0]); a.ClientStatus != cluster.ClientLost || a.Details().ClientDescription != "update" {
-		t.Fatalf("what is lost is lost: %+v", a)
+		t.Fatalf("allocation = %+v, want lost with the description \"update\"", a)
 	}
 	s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeEligible})
 	replace.SnapshotIndex = 0
 	if r := s.plan("web", replace); !r.IsComplete() {
-		t.Fatalf("plan: %+v", r)
+		t.Fatalf("plan: %+v, want it complete", r)
 	}
 	sn := s.Snapshot()
 	next := sn.Alloc(sn.Alloc(ids[0]).Details().NextAllocation)
 	if next == nil || next.Details().PreviousAllocation != ids[0] {
-		t.Fatal("the two are not linked")
+		t.Fatal("the replacement is not linked to the previous allocation")
 	}
 }
 
@@ -183,34 +183,34 @@ func TestInPlaceUpdateTakesVersionAndDeployment(t *testing.T) {
 	r := s.plan("web", cluster.Plan{Deployments: []cluster.Deployment{d},
 		Updates: []cluster.Update{{ID: ids[0], DeploymentID: d.ID}, {ID: ids[1]}}})
 	if !r.IsComplete() {
-		t.Fatalf("plan: %+v", r)
+		t.Fatalf("plan: %+v, want it complete", r)
 	}
 	sn := s.Snapshot()
 	a := sn.Alloc(ids[0])
 	if a.Job.Version != 1 || a.DeploymentID != d.ID || a.Health != cluster.HealthUnknown || a.HealthTime != 0 || a.Passing != 1 || a.AllocModifyIndex != s.index {
-		t.Fatalf("allocation: %+v", a)
+		t.Fatalf("allocation: %+v, want version 1 in the deployment with its health reset", a)
 	}
 	if b := sn.Alloc(ids[1]); b.Job.Version != 1 || !b.DeploymentID.IsZero() {
-		t.Fatalf("allocation: %+v", b)
+		t.Fatalf("allocation: %+v, want version 1 without a deployment", b)
 	}
 	if cpu := sn.Usage(id(1)).Capacity.CPU; cpu != 700 {
-		t.Fatalf("usage %d MHz", cpu)
+		t.Fatalf("usage %d MHz, want 700", cpu)
 	}
 	if g := sn.Deployment(d.ID).TaskGroups["web"]; g.PlacedAllocs != 1 || g.HealthyAllocs != 0 || g.DesiredTotal != 2 {
-		t.Fatalf("deployment: %+v", g)
+		t.Fatalf("deployment: %+v, want 1 of 2 placed and none healthy", g)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthUnhealthy, HealthTime: 6, DeploymentID: id(49)})
 	if a := s.Snapshot().Alloc(ids[0]); a.Health != cluster.HealthUnknown {
-		t.Fatalf("it has the health %d that it had in an earlier deployment", a.Health)
+		t.Fatalf("health = %d after a report for an earlier deployment, want unknown", a.Health)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 6, DeploymentID: d.ID})
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthUnhealthy, HealthTime: 7})
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 8})
 	if g := s.Snapshot().Deployment(d.ID).TaskGroups["web"]; g.HealthyAllocs != 0 || g.UnhealthyAllocs != 1 {
-		t.Fatalf("deployment: %+v", g)
+		t.Fatalf("deployment: %+v, want 0 healthy and 1 unhealthy", g)
 	}
 	if len(slices.Collect(s.Snapshot().AllocsByDeployment(d.ID))) != 1 {
-		t.Fatal("allocations by deployment")
+		t.Fatal("the deployment does not list exactly 1 allocation")
 	}
 }
 
@@ -223,10 +223,10 @@ func TestPlanWaitSetsFollowupEval(t *testing.T) {
 	sn := s.Snapshot()
 	a := sn.Alloc(ids[0])
 	if a.Details().FollowupEvalID != later.ID || a.AllocModifyIndex != before.AllocModifyIndex || a.ServerTerminal() {
-		t.Fatalf("allocation: %+v", a)
+		t.Fatalf("allocation: %+v, want only its follow-up evaluation set", a)
 	}
 	if sn.Eval(later.ID).WaitUntil != later.WaitUntil {
-		t.Fatal("the evaluation has forgotten its time")
+		t.Fatal("the evaluation lost its WaitUntil")
 	}
 	if before.Rare != nil {
 		t.Fatal("a stored allocation was modified")
@@ -267,17 +267,17 @@ func TestSuccessfulDeploymentIsFinalAndMarksVersionStable(t *testing.T) {
 	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}})
 	sn := s.Snapshot()
 	if got := sn.Deployment(d.ID); got.Status != cluster.DeploymentSuccessful || len(slices.Collect(sn.ActiveDeployments())) != 0 {
-		t.Fatalf("deployment: %+v", got)
+		t.Fatalf("deployment: %+v, want successful and not active", got)
 	}
 	if got := sn.Job("default", "web"); !got.Stable || got.Version != 0 || got.JobModifyIndex != job.JobModifyIndex {
-		t.Fatalf("job: %+v", got)
+		t.Fatalf("job: %+v, want a stable version 0 with the same index", got)
 	}
 	job2 := testJob("web")
 	job2.Priority = 70
 	s.register(job2)
 	s.mustApply(&UpsertDeployments{StableJob: &JobVersion{"default", "web", job.CreateIndex, 0}})
 	if versions := s.Snapshot().JobVersions("default", "web"); versions[0].Stable || !versions[1].Stable {
-		t.Fatal("stability belongs to a version")
+		t.Fatal("want only the older version marked stable")
 	}
 }
 
@@ -296,19 +296,19 @@ func TestPendingAndBlockedEvaluations(t *testing.T) {
 		return strings.TrimSpace(pending), strings.TrimSpace(blocked)
 	}
 	if pending, _ := list(); len(strings.Fields(pending)) != 2 {
-		t.Fatalf("pending %q", pending)
+		t.Fatalf("pending %q, want 2", pending)
 	}
 	a.Status = cluster.EvalBlocked
 	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
 	if pending, blocked := list(); pending != b.ID.Short() || blocked != a.ID.Short() {
-		t.Fatalf("pending %q, blocked %q", pending, blocked)
+		t.Fatalf("pending %q, blocked %q; want b and a", pending, blocked)
 	}
 	a.Status = cluster.EvalCanceled
 	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
 	a.Status = cluster.EvalPending
 	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
 	if pending, blocked := list(); pending != b.ID.Short() || blocked != "" {
-		t.Fatalf("what is done stays done: pending %q, blocked %q", pending, blocked)
+		t.Fatalf("after updating a finished evaluation: pending %q, blocked %q; want b and none", pending, blocked)
 	}
 }
 
@@ -319,10 +319,10 @@ func TestReregisteredJobCountsAdoptedAllocs(t *testing.T) {
 	s.register(testJob("web"))
 	s.plan("web", cluster.Plan{Updates: []cluster.Update{{ID: ids[0]}}})
 	if g := s.Snapshot().JobSummary("default", "web").Summary["web"]; g.Starting != 1 {
-		t.Errorf("taken over: %+v", g)
+		t.Errorf("after adoption: %+v, want 1 starting", g)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning})
 	if g := s.Snapshot().JobSummary("default", "web").Summary["web"]; g.Starting != 0 || g.Running != 1 {
-		t.Errorf("running: %+v", g)
+		t.Errorf("running: %+v, want 1 running and none starting", g)
 	}
 }

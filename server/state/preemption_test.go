@@ -33,21 +33,21 @@ func (s *testStore) preemptionEvals() (n int) {
 func TestPreemptionEvictsAndLinksBothSides(t *testing.T) {
 	s, victims := storeWithPreemptor(t)
 	if format := s.Snapshot().format(); format >= preemptionFormat {
-		t.Errorf("format %d before any preemption", format)
+		t.Errorf("format %d before any preemption, want less than %d", format, preemptionFormat)
 	}
 	plan := cluster.Plan{Places: []cluster.Placement{preempting(1, victims[0]), preempting(2, victims[1])}}
 	if needs := Needs(&CommitPlan{Plan: plan}); needs != KindCommitPreemptions {
-		t.Errorf("the plan needs %s", needs)
+		t.Errorf("the plan needs %s, want %s", needs, KindCommitPreemptions)
 	}
 	if r := s.plan("db", plan); !r.IsComplete() {
-		t.Fatalf("plan: %+v", r)
+		t.Fatalf("plan: %+v, want it complete", r)
 	}
 	sn, loaded := s.Snapshot(), restored(t, s.Store).Snapshot()
 	for _, victim := range victims {
 		a := sn.Alloc(victim)
 		by := sn.Alloc(a.Details().PreemptedBy)
 		if a.DesiredStatus != cluster.DesiredEvict || a.AllocModifyIndex != s.index || by == nil || !slices.Equal(by.PreemptedAllocations(), []cluster.ID{victim}) {
-			t.Fatalf("%+v was preempted by %+v", a, by)
+			t.Fatalf("got %+v was preempted by %+v, want an eviction linked both ways", a, by)
 		}
 		for _, one := range []*cluster.Allocation{a, by} {
 			if got := loaded.Alloc(one.ID); got.DesiredStatus != one.DesiredStatus || !reflect.DeepEqual(got.Rare, one.Rare) {
@@ -59,7 +59,7 @@ func TestPreemptionEvictsAndLinksBothSides(t *testing.T) {
 		t.Errorf("the victims' job has %d evaluations, want 1", n)
 	}
 	if sn.format() != preemptionFormat || sn.RestoreNeeds() != KindCommitPreemptions {
-		t.Errorf("format %d needs %s", sn.format(), sn.RestoreNeeds())
+		t.Errorf("format %d needs %s, want %d and %s", sn.format(), sn.RestoreNeeds(), preemptionFormat, KindCommitPreemptions)
 	}
 }
 
@@ -104,11 +104,11 @@ func TestDroppedPlacementEvictsNothing(t *testing.T) {
 			}
 			for i, victim := range victims {
 				if a := s.Snapshot().Alloc(victim); a.DesiredStatus == cluster.DesiredEvict != c.evicted[i] {
-					t.Errorf("victim %d has the desired status %s", i, a.DesiredStatus)
+					t.Errorf("victim %d has the desired status %s, want evicted = %v", i, a.DesiredStatus, c.evicted[i])
 				}
 			}
 			if n := s.preemptionEvals(); n > 0 != slices.Contains(c.evicted, true) {
-				t.Errorf("the victims' job has %d evaluations", n)
+				t.Errorf("the victims' job has %d evaluations, want some only after an eviction", n)
 			}
 		})
 	}

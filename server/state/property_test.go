@@ -405,7 +405,7 @@ func checkInvariants(t *rapid.T, sn *Snapshot) {
 			t.Fatalf("allocation %s has lost its job", a.ID)
 		}
 		if a.ClientStatus.Terminal() && a.Passing != 0 {
-			t.Fatalf("allocation %s has ended but passes", a.ID)
+			t.Fatalf("terminal allocation %s has passing services", a.ID)
 		}
 	}
 	for n := range sn.Nodes() {
@@ -415,7 +415,7 @@ func checkInvariants(t *rapid.T, sn *Snapshot) {
 	}
 	for job, launches := range sn.PeriodicJobs() {
 		if launches == nil || !job.IsPeriodicActive() || sn.Job(job.Namespace, job.ID) != job {
-			t.Fatalf("the clock launches %s, of which %+v is remembered", job.ID, launches)
+			t.Fatalf("%s is scheduled with history %+v, want a current, active periodic job with a history", job.ID, launches)
 		}
 	}
 	for key := range sn.services.All() {

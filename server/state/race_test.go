@@ -43,7 +43,7 @@ func checkConsistent(t *testing.T, sn *Snapshot) {
 		}
 		slots := sn.node(n.ID).slots
 		if !slices.IsSorted(slots) {
-			t.Errorf("slots %v", slots)
+			t.Errorf("slots %v are not sorted", slots)
 		}
 		for a := range sn.AllocsByNode(n.ID) {
 			if a.NodeID != n.ID {

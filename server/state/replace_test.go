@@ -53,26 +53,26 @@ func TestReplaceStateRestoresSavedState(t *testing.T) {
 
 	sn := s.Snapshot()
 	if sn.Job("default", "later") != nil || sn.Job("default", "web") == nil || sn.Alloc(ids[0]).Terminal() || !sn.Alloc(ids[1]).Terminal() {
-		t.Error("the jobs are not those of before")
+		t.Error("the jobs and allocations differ from the saved state")
 	}
 	if got := string(sn.Meta("secret/a")) + string(sn.Meta("secret/b")) + " " + string(sn.Meta("members/a")); got != "old new" {
-		t.Errorf("the facts are %q", got)
+		t.Errorf("metadata = %q, want \"old new\"", got)
 	}
 	if len(sn.Parts()) > 0 {
-		t.Errorf("left over: %v", sn.Parts())
+		t.Errorf("leftover parts: %v", sn.Parts())
 	}
 	if sn.Index() != index+1 || sn.KeyIndex(JobKey("default", "web")) != sn.Index() || sn.KeyIndex(JobKey("default", "later")) != sn.Index() {
-		t.Error("not everything counts as changed")
+		t.Error("the watch indexes did not all advance")
 	}
 	if _, exists := sn.CachedResult("asked before", s.now); !exists {
-		t.Error("a request of before may be done twice")
+		t.Error("the cached result of an earlier request was lost")
 	}
 	if before.Job("default", "web") == nil || string(before.Meta("members/a")) != "old" {
-		t.Error("what readers hold has changed")
+		t.Error("an earlier snapshot was modified")
 	}
 	s.mustApply(&RegisterJob{At: s.now, Job: job})
 	if next := restored(t, s.Store); dump(t, next.Snapshot()) != dump(t, s.Snapshot()) || next.Snapshot().KeyIndex(JobKey("default", "web")) != index+1 {
-		t.Error("saved and restored it is another state")
+		t.Error("the state differs after a save and restore")
 	}
 }
 
@@ -87,7 +87,7 @@ func TestReplaceStateRejectsCorruptSnapshot(t *testing.T) {
 	s.wantError(cluster.CodeConflict, fmt.Sprintf("replace state: part %d of %d no longer exists", parts+1, parts+1), &ReplaceState{At: s.now, Name: "damaged", Parts: parts + 1})
 	s.wantError(cluster.CodeRejected, "replace state: not a state snapshot", &ReplaceState{At: s.now, Name: "damaged"})
 	if after := dump(t, s.Snapshot()); after[strings.Index(after, "\n"):] != before[strings.Index(before, "\n"):] {
-		t.Error("it has changed the state")
+		t.Error("a corrupt snapshot changed the state")
 	}
 }
 
@@ -102,7 +102,7 @@ func TestReplaceStateHaltsOnNewerFormat(t *testing.T) {
 	}
 	for range 2 {
 		if _, err := s.Apply(s.Snapshot().Index()+1, entry); !errors.Is(err, ErrNewer) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrNewer", err)
 		}
 	}
 }
@@ -127,12 +127,12 @@ func TestReplaceStateKeepsLaunchHistory(t *testing.T) {
 	}
 	s.mustApply(&ReplaceState{At: s.now, Name: "one", Parts: s.putParts("one", saved, 1000)})
 	if l := s.Snapshot().Launches("default", "nightly"); l == nil || l.Last != slot {
-		t.Errorf("what ran since is forgotten: %+v", l)
+		t.Errorf("launch history = %+v, want the latest slot kept", l)
 	}
 	if l := s.Snapshot().Launches("default", "changed"); l == nil || l.Last == slot {
-		t.Errorf("that was another schedule: %+v", l)
+		t.Errorf("history of a changed schedule = %+v, want it without the latest slot", l)
 	}
 	if next := restored(t, s.Store); dump(t, next.Snapshot()) != dump(t, s.Snapshot()) {
-		t.Error("saved and restored it is another state")
+		t.Error("the state differs after a save and restore")
 	}
 }

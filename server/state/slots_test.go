@@ -23,6 +23,6 @@ func TestSlotSetReturnsLowestFree(t *testing.T) {
 		s.take(next)
 	}
 	if s.n != 201 {
-		t.Fatalf("%d in use", s.n)
+		t.Fatalf("got %d in use, want 201", s.n)
 	}
 }

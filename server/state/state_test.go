@@ -76,12 +76,12 @@ func TestJobLifecycle(t *testing.T) {
 	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)})
 	r := s.mustApply(&RegisterJob{At: s.now, Job: job, Eval: testEval(100, job)})[0]
 	if !r.NewVersion || r.EvalID != id(100) || r.JobModifyIndex != s.index {
-		t.Fatalf("register: %+v", r)
+		t.Fatalf("register: %+v, want a new version and an evaluation", r)
 	}
 	sn := s.Snapshot()
 	stored := sn.Job("default", "web")
 	if stored.Status != cluster.JobStatusPending || stored.CreateIndex != s.index {
-		t.Fatalf("job: %+v", stored)
+		t.Fatalf("job: %+v, want pending at the current index", stored)
 	}
 	eval := *testEval(100, job)
 	eval.Status = cluster.EvalComplete
@@ -90,10 +90,10 @@ func TestJobLifecycle(t *testing.T) {
 		Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000}}}},
 	}})[0]
 	if !r.Plan.IsComplete() || r.Plan.Placed != 1 {
-		t.Fatalf("plan: %+v", r.Plan)
+		t.Fatalf("plan: %+v, want 1 placement", r.Plan)
 	}
 	sn = s.Snapshot()
 	if sn.AllocCount() != 1 || sn.Job("default", "web").Status != cluster.JobStatusRunning {
-		t.Fatalf("after plan: %+v", sn.Job("default", "web"))
+		t.Fatalf("after plan: %+v, want running with 1 allocation", sn.Job("default", "web"))
 	}
 }

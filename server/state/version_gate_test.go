@@ -17,17 +17,17 @@ func TestGatedJobIsUnreadableForOlderServers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if (entry[1] == 2) != gated || (Needs(c) == KindJobFeatures) != gated {
-				t.Errorf("%s, gated %v: has version %d and needs %s", c.kind(), gated, entry[1], Needs(c))
+				t.Errorf("%s, gated %v: has version %d and needs %s; want 2 and JobFeatures only if gated", c.kind(), gated, entry[1], Needs(c))
 			}
 			if decoded, err := decodeEntry(entry, nil); err != nil || (storedJob(decoded[0]).GatedFeature() != "") != gated {
-				t.Errorf("%s, gated %v: decoded as %+v, %v", c.kind(), gated, decoded, err)
+				t.Errorf("%s, gated %v: decoded as %+v, %v; want the same gating", c.kind(), gated, decoded, err)
 			}
 		}
 		s := newTestStore(t)
 		s.mustApply(&RegisterJob{At: s.now, Job: job})
 		s.mustApply(&RegisterJob{At: s.now, Job: testJob("web")}) // an older version counts too
 		if sn := s.Snapshot(); (sn.format() == 11) != gated || (sn.RestoreNeeds() == KindJobFeatures) != gated {
-			t.Errorf("gated %v: the snapshot has format %d and needs %s", gated, sn.format(), sn.RestoreNeeds())
+			t.Errorf("gated %v: the snapshot has format %d and needs %s, want 11 and JobFeatures only if gated", gated, sn.format(), sn.RestoreNeeds())
 		}
 		restored(t, s.Store)
 	}
@@ -40,16 +40,16 @@ func TestHostAccessIsUnreadableForOlderServers(t *testing.T) {
 	for _, c := range []Command{&RegisterJob{Job: job}, &LaunchJob{Job: job}, &WithAdmission{&RegisterJob{Job: job}}} {
 		entry, err := Encode(c)
 		if err != nil || entry[1] != 3 || Needs(c) != KindHostAccess {
-			t.Fatalf("%s: has version %d and needs %s: %v", c.kind(), versionOf(c), Needs(c), err)
+			t.Fatalf("%s: has version %d and needs %s: %v, want 3 and HostAccess", c.kind(), versionOf(c), Needs(c), err)
 		}
 		if decoded, err := decodeEntry(entry, nil); err != nil || storedJob(decoded[0]).HostAccess != job.HostAccess {
-			t.Errorf("%s: decoded as %+v, %v", c.kind(), decoded, err)
+			t.Errorf("%s: decoded as %+v, %v; want the same HostAccess", c.kind(), decoded, err)
 		}
 	}
 	s := newTestStore(t)
 	s.mustApply(&RegisterJob{At: s.now, Job: job})
 	if sn := s.Snapshot(); sn.format() != 13 || sn.RestoreNeeds() != KindTypedFields {
-		t.Errorf("the snapshot has format %d and needs %s", sn.format(), sn.RestoreNeeds())
+		t.Errorf("the snapshot has format %d and needs %s, want 13 and TypedFields", sn.format(), sn.RestoreNeeds())
 	}
 	restored(t, s.Store)
 }

@@ -54,7 +54,7 @@ func TestVolumeInUseCannotBeDeleted(t *testing.T) {
 	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
 	s.mustApply(&DeleteVolume{At: s.now, ID: data.ID})
 	if claims := slices.Collect(s.Snapshot().VolumeClaims()); len(claims) > 0 {
-		t.Errorf("the claims are left: %+v", claims)
+		t.Errorf("remaining claims = %+v, want none", claims)
 	}
 	s.wantErrorContaining(&DeleteVolume{At: s.now, ID: data.ID}, cluster.CodeNotFound, "volume not found")
 }
@@ -72,28 +72,28 @@ func TestClaimsStayUntilJobIsPurged(t *testing.T) {
 	alloc := s.placeWithClaim("db", 1, cluster.ID{})
 	first := claim()
 	if first == nil || first.NodeID != id(1) || !first.VolumeID.IsZero() || first.VolumeName != "data" {
-		t.Fatalf("%+v", first)
+		t.Fatalf("got %+v, want a claim of data on node 1", first)
 	}
 	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "db"})
 	s.mustApply(&GC{At: s.now, Allocs: []cluster.ID{alloc}, Evals: evalsOf(s), Jobs: []cluster.JobKey{{Namespace: "default", ID: "db"}}})
 	if s.Snapshot().Job("default", "db") != nil || claim() != first {
-		t.Fatalf("after the job was reaped: %+v", claim())
+		t.Fatalf("claim after the job was collected = %+v, want it kept", claim())
 	}
 	s.mustApply(&DeleteVolumeClaim{At: s.now, ID: first.ID})
 	s.wantErrorContaining(&DeleteVolumeClaim{At: s.now, ID: first.ID}, cluster.CodeNotFound, "claim not found")
 	s.mustApply(&RegisterJob{At: s.now, Job: dataJob("db")})
 	alloc = s.placeWithClaim("db", 2, cluster.ID{})
 	if c := claim(); c.NodeID != id(2) {
-		t.Fatalf("%+v", c)
+		t.Fatalf("got %+v, want a claim on node 2", c)
 	}
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "db", Purge: true})
 	if claim() == nil {
-		t.Error("the job was purged, and while its allocation runs another may begin elsewhere")
+		t.Error("the claim of a purged job was released while its allocation runs")
 	}
 	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
 	if claim() != nil {
-		t.Error("the job was purged and nothing of it is left but the claim")
+		t.Error("the claim outlived the purged job and its allocations")
 	}
 }
 

@@ -57,21 +57,21 @@ var wakeCases = []struct {
 		}, false},
 	{"unknown node's allocations, registered", func([]cluster.ID) Key { return NodeAllocsKey(id(3)) },
 		func(s *testStore, _ []cluster.ID) { s.mustApply(&RegisterNode{Node: testNode(3)}) }, true},
-	{"room, an allocation runs", func([]cluster.ID) Key { return TableKey(Room) },
+	{"capacity, an allocation runs", func([]cluster.ID) Key { return TableKey(Room) },
 		func(s *testStore, ids []cluster.ID) {
 			s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning})
 		}, false},
-	{"room, an allocation is to stop", func([]cluster.ID) Key { return TableKey(Room) },
+	{"capacity, an allocation is stopping", func([]cluster.ID) Key { return TableKey(Room) },
 		func(s *testStore, ids []cluster.ID) { s.mustApply(&StopAllocs{Stops: []cluster.Stop{{ID: ids[0]}}}) }, false},
-	{"room, an allocation has ended", func([]cluster.ID) Key { return TableKey(Room) },
+	{"capacity, an allocation has stopped", func([]cluster.ID) Key { return TableKey(Room) },
 		func(s *testStore, ids []cluster.ID) {
 			s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete})
 		}, true},
-	{"room, an allocation is lost", func([]cluster.ID) Key { return TableKey(Room) },
+	{"capacity, an allocation is lost", func([]cluster.ID) Key { return TableKey(Room) },
 		func(s *testStore, ids []cluster.ID) {
 			s.mustApply(&StopAllocs{Stops: []cluster.Stop{{ID: ids[0], Lost: true}}})
 		}, true},
-	{"room, an allocation is placed", func([]cluster.ID) Key { return TableKey(Room) }, func(s *testStore, _ []cluster.ID) { s.place("web", 1) }, false},
+	{"capacity, an allocation is placed", func([]cluster.ID) Key { return TableKey(Room) }, func(s *testStore, _ []cluster.ID) { s.place("web", 1) }, false},
 	{"node", func([]cluster.ID) Key { return NodeKey(id(1)) },
 		func(s *testStore, _ []cluster.ID) {
 			s.mustApply(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown})
@@ -136,11 +136,11 @@ var wakeCases = []struct {
 		}, true},
 	{"meta", func([]cluster.ID) Key { return MetaKey("config") },
 		func(s *testStore, _ []cluster.ID) { s.mustApply(&SetMeta{Key: "config", Value: []byte{1}}) }, true},
-	{"folder of meta", func([]cluster.ID) Key { return MetasKey("a/b/") },
+	{"meta prefix", func([]cluster.ID) Key { return MetasKey("a/b/") },
 		func(s *testStore, _ []cluster.ID) { s.mustApply(&SetMeta{Key: "a/b/c/d", Value: []byte{1}}) }, true},
-	{"folder of meta, another", func([]cluster.ID) Key { return MetasKey("a/b/") },
+	{"meta prefix, another prefix", func([]cluster.ID) Key { return MetasKey("a/b/") },
 		func(s *testStore, _ []cluster.ID) { s.mustApply(&SetMeta{Key: "a/bc/d", Value: []byte{1}}) }, false},
-	{"folder of meta, what was in it goes", func([]cluster.ID) Key { return MetasKey("a/b/") },
+	{"meta prefix, key deleted", func([]cluster.ID) Key { return MetasKey("a/b/") },
 		func(s *testStore, _ []cluster.ID) {
 			s.mustApply(&SetMeta{Key: "a/b/c", Value: []byte{1}})
 			s.mustApply(&SetMeta{Key: "a/b/c"})
@@ -183,7 +183,7 @@ func TestWaitReturnsOnContextCancel(t *testing.T) {
 		t.Fatal(sn, err)
 	}
 	if s.waiterCount() != 0 || len(s.watches.waiters) != 0 {
-		t.Fatal("the wait is still known")
+		t.Fatal("the waiter is still registered")
 	}
 }
 

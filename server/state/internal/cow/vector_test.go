@@ -41,7 +41,7 @@ func TestFrozenVectorNeverChanges(t *testing.T) {
 			for _, i := range slices.Sorted(maps.Keys(c.want)) {
 				want = append(want, c.want[i])
 				if at := c.vector.At(i); at == nil || *at != c.want[i] {
-					t.Fatalf("at %d", i)
+					t.Fatalf("element %d is missing or changed, want %v", i, c.want[i])
 				}
 			}
 			if !slices.Equal(got, want) || c.vector.At(9_000_000) != nil {
