@@ -33,6 +33,6 @@ func TestAllocationJSONRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(&got, want) {
-		t.Errorf("came back different:\n%+v\n%+v", got, *want)
+		t.Errorf("round trip = %+v\nwant %+v", got, *want)
 	}
 }

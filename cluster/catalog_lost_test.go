@@ -20,6 +20,6 @@ func TestLostPrefixes(t *testing.T) {
 		t.Errorf("got %v, want %s", got, want)
 	}
 	if got := LostPrefixes([]Member{member(1, MemberDead)}); got != nil {
-		t.Errorf("nobody has decided it: %v", got)
+		t.Errorf("prefixes of a node that is not marked down = %v, want none", got)
 	}
 }

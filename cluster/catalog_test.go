@@ -64,17 +64,17 @@ func TestCatalogReturnsReachableEndpoints(t *testing.T) {
 		{"all well", []cluster.Member{node(2), node(1)}, "known node1 node2"},
 		{"a check fails", []cluster.Member{node(1), with(node(2), failing)}, "known node1"},
 		{"all checks fail", []cluster.Member{with(node(1), failing)}, "known"},
-		{"a node is missed", []cluster.Member{node(1), with(node(2), dead)}, "known node1"},
-		{"all are missed", []cluster.Member{with(node(1), dead), with(node(2), dead)}, "known node1 node2"},
-		{"what lives fails", []cluster.Member{with(node(1), failing), with(node(2), dead)}, "known node2"},
+		{"a node is unreachable", []cluster.Member{node(1), with(node(2), dead)}, "known node1"},
+		{"all nodes are unreachable", []cluster.Member{with(node(1), dead), with(node(2), dead)}, "known node1 node2"},
+		{"checks fail on the live nodes", []cluster.Member{with(node(1), failing), with(node(2), dead)}, "known node2"},
 		{"all have left", []cluster.Member{with(node(1), left)}, "known"},
-		{"it said that it leaves", []cluster.Member{with(node(1), func(m *cluster.Member) { m.Left = true; m.State = cluster.MemberDead })}, "known"},
+		{"a node is leaving", []cluster.Member{with(node(1), func(m *cluster.Member) { m.Left = true; m.State = cluster.MemberDead })}, "known"},
 		{"decided down", []cluster.Member{with(node(1), decided(5, 0, 2)), node(2)}, "known node1"},
-		{"decided down and missed, nothing else", []cluster.Member{with(node(1), func(m *cluster.Member) { failing(m); decided(5, 0, 2)(m) }), with(node(2), dead)}, "known"},
+		{"marked down and unreachable, no alternative", []cluster.Member{with(node(1), func(m *cluster.Member) { failing(m); decided(5, 0, 2)(m) }), with(node(2), dead)}, "known"},
 		{"an older state does not count", []cluster.Member{with(node(1), decided(5, 0, 2)), with(node(3), decided(6, 0)), node(2)}, "known node1 node2 node3"},
-		{"the newest state counts, though its server is missed", []cluster.Member{node(1), with(node(3), func(m *cluster.Member) { dead(m); decided(6, 0, 2)(m) }), node(2)}, "known node1"},
-		{"a cluster formed anew counts from its beginning", []cluster.Member{with(node(1), decided(900, 0, 2)), with(node(3), decided(6, 1)), node(2)}, "known node1 node2 node3"},
-		{"a client decides nothing", []cluster.Member{with(node(1), func(m *cluster.Member) { m.Server = false; decided(5, 0, 2)(m) }), node(2)}, "known node1 node2"},
+		{"the newest state counts, though its server is unreachable", []cluster.Member{node(1), with(node(3), func(m *cluster.Member) { dead(m); decided(6, 0, 2)(m) }), node(2)}, "known node1"},
+		{"a new epoch overrides higher indexes", []cluster.Member{with(node(1), decided(900, 0, 2)), with(node(3), decided(6, 1)), node(2)}, "known node1 node2 node3"},
+		{"a client cannot mark nodes down", []cluster.Member{with(node(1), func(m *cluster.Member) { m.Server = false; decided(5, 0, 2)(m) }), node(2)}, "known node1 node2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := cluster.NewCatalog(test.members)
@@ -84,7 +84,7 @@ func TestCatalogReturnsReachableEndpoints(t *testing.T) {
 				}
 			}
 			if got := resolvedNodes(c, cluster.ServiceName{Namespace: "other", Service: "web"}); got != "unknown" {
-				t.Errorf("the other namespace: %s", got)
+				t.Errorf("the other namespace: %s, want unknown", got)
 			}
 		})
 	}
@@ -112,7 +112,7 @@ func TestCatalogKnowsNodesAndAddresses(t *testing.T) {
 		}
 	}
 	if !c.Namespace("default") || c.Namespace("other") {
-		t.Error("the namespaces are wrong")
+		t.Errorf("namespaces default, other = %v, %v; want true, false", c.Namespace("default"), c.Namespace("other"))
 	}
 }
 
@@ -154,7 +154,7 @@ func TestCatalogIgnoresMemberOrder(t *testing.T) {
 		members := drawMembers(t)
 		shuffled := rapid.Permutation(members).Draw(t, "shuffled")
 		if !reflect.DeepEqual(cluster.NewCatalog(members), cluster.NewCatalog(shuffled)) {
-			t.Fatal("another order gives another catalog")
+			t.Fatal("the catalog depends on the member order")
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestCatalogLookupsDoNotAllocate(t *testing.T) {
 		c.Address(address)
 		c.Namespace("default")
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 

@@ -27,11 +27,11 @@ func TestVIPServices(t *testing.T) {
 	})
 	all := c.VIPServices(ID{1})
 	if len(all) != 1 {
-		t.Fatalf("there are %v", all)
+		t.Fatalf("services = %v, want 1", all)
 	}
 	s := all[0]
 	if s.Service != "web" || !slices.Equal(s.Ports, []uint16{80, 8080, 9000}) || !slices.Equal(s.Endpoints, []netip.AddrPort{at("10.9.1.2:8080"), at("192.0.2.2:9000")}) {
-		t.Errorf("the service is %+v", s)
+		t.Errorf("the service is %+v, want web with 3 ports and 2 endpoints", s)
 	}
 	seen := c.WithVIPs(func(ServiceName) netip.AddrPort { return at("169.254.64.1:80") })
 	for name, want := range map[ServiceName]string{{"default", "web", ""}: "169.254.64.1:80", {"default", "web", "blue"}: "10.9.1.2:8080"} {
@@ -41,7 +41,7 @@ func TestVIPServices(t *testing.T) {
 		}
 	}
 	if endpoints, _ := c.Service(ServiceName{"default", "web", ""}); len(endpoints) != 2 || endpoints[0].Port != 9000 {
-		t.Errorf("others see %v", endpoints)
+		t.Errorf("catalog endpoints = %v, want 2, the first on port 9000", endpoints)
 	}
 }
 
@@ -64,11 +64,11 @@ func TestVIPPrefersLocalEndpoints(t *testing.T) {
 		got := map[string]string{}
 		for _, s := range c.VIPServices(ID{from}) {
 			if got[s.Service] = fmt.Sprint(s.Endpoints); !slices.Equal(s.Ports, []uint16{80, 8081, 8082}) {
-				t.Errorf("node %d has %s at ports %v", from, s.Service, s.Ports)
+				t.Errorf("node %d has %s at ports %v, want 80, 8081, 8082", from, s.Service, s.Ports)
 			}
 		}
 		if got["cache"] != cache || got["web"] != all {
-			t.Errorf("node %d calls %v", from, got)
+			t.Errorf("node %d calls %v, want cache %s and web %s", from, got, cache, all)
 		}
 	}
 }
@@ -83,7 +83,7 @@ func TestIPv6OnlyServiceHasNoVIP(t *testing.T) {
 		endpoint("six", "[2001:db8::1]:80"), endpoint("both", "[2001:db8::1]:81"), endpoint("both", "192.0.2.1:82")}}}})
 	all := c.VIPServices(ID{1})
 	if len(all) != 1 || all[0].Service != "both" || !slices.Equal(all[0].Endpoints, []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:82")}) {
-		t.Errorf("there are %+v", all)
+		t.Errorf("services = %+v, want only \"both\" at 192.0.2.1:82", all)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestEndpointsIncludeBridgeAddress(t *testing.T) {
 		a.Job.TaskGroups[0].Services[0].Tags = []string{"traefik.enable=true"}
 		published := map[string]uint16{"host": 8080}[mode]
 		if to := Endpoints(a, n, 1)[0].Outside; to == nil || to.To != published || to.Group != a.Group().Name {
-			t.Errorf("%s: an ingress is told %+v, want port %d", mode, to, published)
+			t.Errorf("%s: ingress endpoints = %+v, want port %d", mode, to, published)
 		}
 	}
 }
@@ -162,14 +162,14 @@ func TestDeclaredServicesGetVirtualIPs(t *testing.T) {
 		Tasks:    []Task{{Name: "t", Services: []Service{{Name: "${NOMAD_JOB_NAME}-db", PortLabel: "5432"}}}}}}}
 	names := job.DeclaredServices()
 	if got := fmt.Sprint(names); got != "[{prod app } {prod shop-db }]" {
-		t.Fatalf("declared %s", got)
+		t.Fatalf("declared %s, want app and shop-db in prod", got)
 	}
 	empty := NewCatalog(nil)
 	c := empty.WithDeclared(names)
 	vip := netip.MustParseAddrPort("169.254.64.1:80")
 	found, _ := c.WithVIPs(func(ServiceName) netip.AddrPort { return vip }).Service(names[0])
 	if len(c.VIPServices(ID{})) != 2 || len(found) != 1 || found[0].Address != vip.Addr() || !c.Namespace("prod") {
-		t.Errorf("virtual IPs %+v, endpoints %+v", c.VIPServices(ID{}), found)
+		t.Errorf("virtual IPs %+v, endpoints %+v; want 2 services and the virtual IP as the only endpoint", c.VIPServices(ID{}), found)
 	}
 	if _, known := empty.Service(names[0]); known || empty.Namespace("prod") {
 		t.Error("the original catalog was modified")

@@ -49,13 +49,13 @@ func TestAllocationUpstreams(t *testing.T) {
 		{ServiceName: name("data", "db"), At: netip.MustParseAddrPort("127.0.0.2:5432")},
 		{ServiceName: name("default", "shop-cache"), At: netip.MustParseAddrPort("0.0.0.0:6379")},
 	}; !slices.Equal(got, want) {
-		t.Errorf("upstreams: %v", got)
+		t.Errorf("upstreams: %v, want %v", got, want)
 	}
 	if got, want := a.Proxied(nil), []cluster.Proxied{{Port: 8080, To: netip.MustParseAddrPort("127.0.0.1:9000")}, {Port: 9002, To: netip.MustParseAddrPort("127.0.0.1:9002")}}; !slices.Equal(got, want) {
-		t.Errorf("services at loopback: %v", got)
+		t.Errorf("services at loopback: %v, want %v", got, want)
 	}
 	if got, want := a.ExposedPaths(nil), []cluster.ExposedPath{{Port: 20002, Path: "/metrics", To: 9001}, {Port: 20003, Path: "/healthy", To: 9000}}; !slices.Equal(got, want) {
-		t.Errorf("exposed paths: %v", got)
+		t.Errorf("exposed paths: %v, want %v", got, want)
 	}
 	env := a.TaskScope(nil, "t", cluster.TaskDirs{}).Env()
 	for name, want := range map[string]string{
@@ -68,7 +68,7 @@ func TestAllocationUpstreams(t *testing.T) {
 	}
 	a.Job.TaskGroups[0].Networks[0].Mode = "none"
 	if got := fmt.Sprint(a.LocalServices(nil), a.Proxied(nil), a.ExposedPaths(nil)); got != "[] [] []" {
-		t.Errorf("a closed network leads to %s", got)
+		t.Errorf("forwarding of a closed network = %s, want none", got)
 	}
 }
 
@@ -84,18 +84,18 @@ func TestGatewayBecomesTask(t *testing.T) {
 	}
 	group := &job.TaskGroups[0]
 	if len(group.Tasks) != 1 || group.Tasks[0].Name != "connect-ingress-gate" {
-		t.Fatalf("tasks: %+v", group.Tasks)
+		t.Fatalf("tasks: %+v, want only connect-ingress-gate", group.Tasks)
 	}
 	args, listeners := group.Tasks[0].Config["args"].([]any), group.Tasks[0].Env[cluster.GatewayListeners]
 	if got := fmt.Sprint(args[1:]); got != "[web=127.1.0.1:80 api=127.1.0.2:80]" {
-		t.Errorf("the gateway finds services: %s", got)
+		t.Errorf("gateway services = %s, want web=127.1.0.1:80 api=127.1.0.2:80", got)
 	}
 	if !strings.Contains(listeners, `"Port":9000`) {
-		t.Errorf("the gateway is told %s", listeners)
+		t.Errorf("gateway listeners = %s, want port 9000", listeners)
 	}
 	a := &cluster.Allocation{TaskGroup: "in", Job: job}
 	if got := a.LocalServices(nil); len(got) != 2 || got[1].At.String() != "127.1.0.2:80" || got[1].Service != "api" {
-		t.Errorf("the network leads to services: %v", got)
+		t.Errorf("local services = %v, want 2, with api at 127.1.0.2:80", got)
 	}
 	stored, err := json.Marshal(job)
 	if err != nil {
@@ -103,10 +103,10 @@ func TestGatewayBecomesTask(t *testing.T) {
 	}
 	again, err := cluster.DecodeJob(stored)
 	if err != nil || !reflect.DeepEqual(again, job) {
-		t.Errorf("decoded again: %v\n%+v", err, again.TaskGroups[0].Tasks)
+		t.Errorf("the job differs after decoding again: %v\n%+v", err, again.TaskGroups[0].Tasks)
 	}
 	draft, err := cluster.DecodeDraft([]byte(text))
 	if err != nil || len(draft.TaskGroups[0].Tasks) != 0 {
-		t.Errorf("a draft has tasks that nobody wrote: %v", err)
+		t.Errorf("the draft has generated tasks or failed to decode: %v", err)
 	}
 }

@@ -96,12 +96,12 @@ func TestComputeClass(t *testing.T) {
 		n := placementNode()
 		row.edit(n)
 		if (n.ComputeClass() == class) != row.same {
-			t.Errorf("changing %s: same class is %t", name, !row.same)
+			t.Errorf("changing %s: same class is %t, want %t", name, !row.same, row.same)
 		}
 	}
 	if !(Constraint{LTarget: "${node.unique.id}"}).Unique() || !(Constraint{RTarget: "${attr.unique.hostname}"}).Unique() ||
 		(Constraint{LTarget: "${attr.kernel.name}", RTarget: "linux"}).Unique() {
-		t.Error("Unique is wrong")
+		t.Error("Unique must be true exactly for constraints on unique attributes")
 	}
 }
 
@@ -117,7 +117,7 @@ func TestNewerNodes(t *testing.T) {
 	} {
 		n := &Node{Attributes: map[string]string{"cluster.version": c.node}}
 		if got := n.MayBeNewer(c.than); got != c.want {
-			t.Errorf("%q may be newer than %q: %v", c.node, c.than, got)
+			t.Errorf("%q may be newer than %q: %v, want %v", c.node, c.than, got, c.want)
 		}
 	}
 }

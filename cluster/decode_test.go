@@ -54,14 +54,14 @@ func TestDecodeJobInherits(t *testing.T) {
 		{"namespace", j.Namespace, "default"},
 		{"region", j.Region, "global"},
 		{"weight of a spread", j.Spreads[0].Weight, 50},
-		{"job update, written", j.Update.MaxParallel, 2},
+		{"job update, explicit", j.Update.MaxParallel, 2},
 		{"job update, default", j.Update.HealthyDeadline, 5 * time.Minute},
 		{"group update from job", g.Update.MaxParallel, 2},
-		{"group update, written", g.Update.HealthyDeadline, time.Minute},
-		{"group restart, written", g.RestartPolicy.Attempts, 5},
+		{"group update, explicit", g.Update.HealthyDeadline, time.Minute},
+		{"group restart, explicit", g.RestartPolicy.Attempts, 5},
 		{"group restart, default", g.RestartPolicy.Interval, 30 * time.Minute},
 		{"task restart from group", task.RestartPolicy.Attempts, 5},
-		{"task restart, written", task.RestartPolicy.Delay, time.Second},
+		{"task restart, explicit", task.RestartPolicy.Delay, time.Second},
 		{"static port", g.Networks[0].ReservedPorts, []Port{{Label: "ssh", Value: 22}}},
 		{"dynamic port", g.Networks[0].DynamicPorts, []Port{{Label: "http", To: 80}}},
 		{"group service's name", g.Services[0].Name, "web-app"},
@@ -86,11 +86,11 @@ func TestDecodeJobByType(t *testing.T) {
 	const body = `, "ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec"}]}]}`
 	batch := decoded(t, `{"type": "batch"`+body).TaskGroups[0]
 	if batch.Update != nil || batch.RestartPolicy.Attempts != 3 || batch.ReschedulePolicy.Attempts != 1 || batch.Migrate != nil {
-		t.Errorf("batch: %+v", batch)
+		t.Errorf("batch: %+v, want 3 restarts, 1 reschedule and no update or migrate", batch)
 	}
 	system := decoded(t, `{"Type": "system", "type": "batch"`+body).TaskGroups[0]
 	if system.Update == nil || system.ReschedulePolicy != nil {
-		t.Errorf("system: %+v", system)
+		t.Errorf("system: %+v, want an update strategy and no reschedule policy", system)
 	}
 	if quiet := decoded(t, `{"Type": "system", "ID": "x", "TaskGroups": [{"Name": "g", "ReschedulePolicy": {"Attempts": 0, "Unlimited": false}}]}`).TaskGroups[0]; quiet.ReschedulePolicy != nil {
 		t.Errorf("an empty reschedule policy became %+v", quiet.ReschedulePolicy)
@@ -120,7 +120,7 @@ func TestDecodeJobKeepsLargeIntegers(t *testing.T) {
 		t.Errorf("have %v\nwant %v", have, want)
 	}
 	if again := redecode(t, job); !reflect.DeepEqual(job, again) {
-		t.Errorf("once  %+v\ntwice %+v", job, again)
+		t.Errorf("decoded once: %+v\ntwice: %+v\nwant them equal", job, again)
 	}
 }
 
@@ -131,10 +131,10 @@ func TestDecodeJobNamesVolumesByKey(t *testing.T) {
 	}
 	a, b := volumes("a"), volumes("b")
 	if name := a.TaskGroups[0].Volumes["a"].Name; name != "a" {
-		t.Errorf("the volume a is called %s", name)
+		t.Errorf("the volume a is called %s, want a", name)
 	}
 	if diff := Diff(a, b, false); diff.Type == DiffNone {
-		t.Error("another key is no difference")
+		t.Error("a different volume key produced no diff")
 	}
 }
 
@@ -149,13 +149,13 @@ func TestChecksInheritCheckRestart(t *testing.T) {
 		}
 	}
 	if have := *services[1].Checks[0].CheckRestart; have != (CheckRestart{Limit: 1, Grace: time.Second}) {
-		t.Errorf("a check of a service without has %+v", have)
+		t.Errorf("check_restart without one on the service = %+v, want limit 1 and grace 1s", have)
 	}
 	if services[0].Checks[0].CheckRestart == services[0].CheckRestart {
-		t.Error("a check shares its service's")
+		t.Error("a check shares its service's CheckRestart pointer")
 	}
 	if again := redecode(t, job); !reflect.DeepEqual(job, again) {
-		t.Errorf("once  %+v\ntwice %+v", job, again)
+		t.Errorf("decoded once: %+v\ntwice: %+v\nwant them equal", job, again)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestDecodeJobIsIdempotent(t *testing.T) {
 	for _, kind := range []string{"service", "batch", "system", "sysbatch"} {
 		once := decoded(t, strings.Replace(fullJob, `"Type": "service"`, `"Type": "`+kind+`"`, 1))
 		if twice := redecode(t, once); !reflect.DeepEqual(once, twice) {
-			t.Errorf("%s:\nonce  %+v\ntwice %+v", kind, once, twice)
+			t.Errorf("%s:\nonce  %+v\ntwice %+v\nwant them equal", kind, once, twice)
 		}
 	}
 }
@@ -277,7 +277,7 @@ func TestDecodeJobProperties(t *testing.T) {
 		}
 		var stored Job
 		if err := json.Unmarshal(raw, &stored); err != nil || !reflect.DeepEqual(*once, stored) {
-			t.Fatalf("stored otherwise (%v):\n%+v\n%+v", err, *once, stored)
+			t.Fatalf("the job differs after a JSON round trip (%v):\n%+v\n%+v", err, *once, stored)
 		}
 	})
 }
@@ -303,7 +303,7 @@ func TestNullMeansAbsent(t *testing.T) {
 			object[f.Name] = nil
 			null, errNull := DecodeJob(mustJSON(t, tree))
 			if errNull != nil || errWithout != nil || !reflect.DeepEqual(null, without) {
-				t.Errorf("%s: null is %+v (%v), absent is %+v (%v)", at.Field(f.Name), null, errNull, without, errWithout)
+				t.Errorf("%s: null is %+v (%v), absent is %+v (%v); want them equal", at.Field(f.Name), null, errNull, without, errWithout)
 			}
 			object[f.Name] = value
 			inner := f.Type
@@ -320,7 +320,7 @@ func TestNullMeansAbsent(t *testing.T) {
 	}
 	walk(tree, reflect.TypeFor[Job](), "")
 	if fields < 100 {
-		t.Errorf("walked over %d fields only", fields)
+		t.Errorf("visited %d fields, want at least 100", fields)
 	}
 }
 
@@ -363,7 +363,7 @@ func TestDecodeJobErrors(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			job, err := DecodeJob([]byte(c.raw))
 			if err == nil {
-				t.Fatalf("accepted: %+v", job)
+				t.Fatalf("accepted: %+v, want an error", job)
 			}
 			if err.Error() != c.text || CodeOf(err) != c.code {
 				t.Errorf("have %q %s\nwant %q %s", CodeOf(err), err, c.code, c.text)
@@ -409,7 +409,7 @@ func FuzzDecodeJob(f *testing.F) {
 		job, err := DecodeJob(raw)
 		if err != nil {
 			if CodeOf(err) == CodeInternal {
-				t.Errorf("no code: %v", err)
+				t.Errorf("the error has no code: %v", err)
 			}
 			return
 		}
@@ -417,7 +417,7 @@ func FuzzDecodeJob(f *testing.F) {
 			return
 		}
 		if again := redecode(t, job); !reflect.DeepEqual(job, again) {
-			t.Errorf("once  %+v\ntwice %+v", job, again)
+			t.Errorf("decoded once: %+v\ntwice: %+v\nwant them equal", job, again)
 		}
 	})
 }

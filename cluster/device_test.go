@@ -34,7 +34,7 @@ func TestDeviceRequestMatching(t *testing.T) {
 			r.Affinities = []Affinity{{c.left, c.right, c.operand, -50}, {"${device.type}", "gpu", "=", 50}}
 		}
 		if got := r.Matches(&d); got != c.want {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("%+v: %v, want %v", c, got, c.want)
 		}
 		if suits, want := r.AffinityScore(&d), map[bool]float64{true: 0, false: 0.5}[c.want]; c.left != "" && suits != want {
 			t.Errorf("%+v suits %v, want %v", c, suits, want)
@@ -46,10 +46,10 @@ func TestUnits(t *testing.T) {
 	held := UnitsOf([]Grant{{Cores: []int{1, 3}}, {Devices: []AllocatedDevice{{"v", "usb", "n", []string{"a"}}}}})
 	twice := held.Plus(UnitsOf([]Grant{{Cores: []int{3}}}))
 	if got := twice.Cores(); got != 2 || !twice.Has("device/v/usb/n/a") || twice.Has("core/2") {
-		t.Errorf("%d cores in %v", got, twice)
+		t.Errorf("got %d cores in %v, want 2 cores and the device, without core/2", got, twice)
 	}
 	if rest := twice.Minus(held); !slices.Equal(rest, Units{"core/3"}) || len(twice) != 4 {
-		t.Errorf("left %v of %v", rest, twice)
+		t.Errorf("left %v of %v, want core/3 and the original unchanged", rest, twice)
 	}
 }
 
@@ -62,7 +62,7 @@ func FuzzCoreList(f *testing.F) {
 		slices.Sort(cores)
 		cores = slices.Compact(cores)
 		if again := ParseCoreList(CoreList(cores)); len(cores) > 0 && !slices.Equal(again, cores) {
-			t.Errorf("%q is %v and then %v", text, cores, again)
+			t.Errorf("%q parses to %v but round-trips to %v", text, cores, again)
 		}
 	})
 }
@@ -101,9 +101,9 @@ func TestTaskLevelPorts(t *testing.T) {
 		labels = append(labels, port.Label)
 	}
 	if want := []string{"admin", "http", "metrics"}; !reflect.DeepEqual(labels, want) {
-		t.Errorf("api knows %q", labels)
+		t.Errorf("port labels of api = %q, want %q", labels, want)
 	}
 	if got := a.resources().Tasks["web"].Networks; len(got) != 1 || got[0].DynamicPorts[0].Value != 20002 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want 1 network with port 20002", got)
 	}
 }

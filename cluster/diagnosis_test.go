@@ -62,7 +62,7 @@ func TestCausesAreDocumented(t *testing.T) {
 	}
 	for _, c := range causeSummaries {
 		if !strings.Contains(string(page), "`"+string(c.code)+"`") {
-			t.Errorf("docs/operations/troubleshooting.md does not say what %s is", c.code)
+			t.Errorf("docs/operations/troubleshooting.md does not document %s", c.code)
 		}
 	}
 }

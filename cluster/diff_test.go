@@ -92,7 +92,7 @@ var diffScenarios = []struct{ title, was, is, want string }{
       task main (forces create/destroy update)
       task own
 `},
-	{"lists of nouns, by name or by what is in them", `{"ID": "web", "Constraints": [{"LTarget": "${attr.kernel.name}", "RTarget": "linux"}, {"LTarget": "${meta.rack}", "RTarget": "1"}],
+	{"lists of blocks, by name or content", `{"ID": "web", "Constraints": [{"LTarget": "${attr.kernel.name}", "RTarget": "linux"}, {"LTarget": "${meta.rack}", "RTarget": "1"}],
  "TaskGroups": [{"Name": "app", "Networks": [{"DynamicPorts": [{"Label": "http"}, {"Label": "ssh", "Value": 22}]}],
   "Services": [{"Name": "web", "PortLabel": "http", "Tags": ["a"]}, {"Name": "old"}], "Tasks": [{"Name": "main"}]}]}`, `{"ID": "web", "Constraints": [{"LTarget": "${attr.kernel.name}", "RTarget": "linux"}, {"LTarget": "${meta.rack}", "RTarget": "2"}],
  "TaskGroups": [{"Name": "app", "Networks": [{"DynamicPorts": [{"Label": "http", "To": 80}]}],
@@ -129,7 +129,7 @@ var diffScenarios = []struct{ title, was, is, want string }{
       - Cluster: default
       task main
 `},
-	{"the same with all fields of what changed", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Resources": {"MemoryMB": 100}}], "EphemeralDisk": {"SizeMB": 100}}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Resources": {"MemoryMB": 200}}], "EphemeralDisk": {"SizeMB": 100}}]}`, `
+	{"lists of blocks, with all fields of changed blocks", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Resources": {"MemoryMB": 100}}], "EphemeralDisk": {"SizeMB": 100}}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Resources": {"MemoryMB": 200}}], "EphemeralDisk": {"SizeMB": 100}}]}`, `
 ~ job web
   ~ group app
     ~ task main
@@ -142,7 +142,7 @@ var diffScenarios = []struct{ title, was, is, want string }{
           DiskMB: 0
           IOPS: 0
 `},
-	{"what stands in another order, in a plan", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "a"}, {"Name": "b"}], "Networks": [{"DynamicPorts": [{"Label": "x"}, {"Label": "y"}]}]}], "Constraints": [{"LTarget": "a", "RTarget": "1"}, {"LTarget": "b", "RTarget": "2"}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "b"}, {"Name": "a"}], "Networks": [{"DynamicPorts": [{"Label": "y"}, {"Label": "x"}]}]}], "Constraints": [{"LTarget": "b", "RTarget": "2"}, {"LTarget": "a", "RTarget": "1"}]}`, `
+	{"reordered entries, in a plan", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "a"}, {"Name": "b"}], "Networks": [{"DynamicPorts": [{"Label": "x"}, {"Label": "y"}]}]}], "Constraints": [{"LTarget": "a", "RTarget": "1"}, {"LTarget": "b", "RTarget": "2"}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "b"}, {"Name": "a"}], "Networks": [{"DynamicPorts": [{"Label": "y"}, {"Label": "x"}]}]}], "Constraints": [{"LTarget": "b", "RTarget": "2"}, {"LTarget": "a", "RTarget": "1"}]}`, `
 ~ job web
   ~ Constraints: 0, 1 => 1, 0
   ~ group app (1 create/destroy update) (2 create) (3 in-place update) (4 ignore) (5 destroy) (6 migrate) (7 canary)
@@ -152,7 +152,7 @@ var diffScenarios = []struct{ title, was, is, want string }{
       task b
       task a
 `},
-	{"groups and tasks that come and go, in a plan, names alone", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main"}, {"Name": "gone"}]}, {"Name": "past", "Tasks": [{"Name": "main"}]}]}`, `{"ID": "web", "TaskGroups": [{"Name": "next", "Tasks": [{"Name": "main"}]}, {"Name": "app", "Tasks": [{"Name": "main"}, {"Name": "new"}]}]}`, `
+	{"added and deleted groups and tasks, in a plan, names only", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main"}, {"Name": "gone"}]}, {"Name": "past", "Tasks": [{"Name": "main"}]}]}`, `{"ID": "web", "TaskGroups": [{"Name": "next", "Tasks": [{"Name": "main"}]}, {"Name": "app", "Tasks": [{"Name": "main"}, {"Name": "new"}]}]}`, `
 ~ job web
   + group next
     + task main (forces create)
@@ -163,7 +163,7 @@ var diffScenarios = []struct{ title, was, is, want string }{
   - group past
     - task main (forces destroy)
 `},
-	{"a number that becomes a text, and lists within lists", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Config": {"a": 1, "b": [[1, 2], {"c": true}], "d": [], "e": {"f": 1}}}]}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Config": {"a": "1", "b": [[1, 3], {"c": false}], "e": [1]}}]}]}`, `
+	{"a number that becomes a string, and nested lists", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Config": {"a": 1, "b": [[1, 2], {"c": true}], "d": [], "e": {"f": 1}}}]}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Config": {"a": "1", "b": [[1, 3], {"c": false}], "e": [1]}}]}]}`, `
 ~ job web
   ~ group app
     ~ task main
@@ -183,7 +183,7 @@ func TestDiffScenarios(t *testing.T) {
 			diff.Annotate(map[string]DesiredUpdates{"app": {Place: 2, DestructiveUpdate: 1, InPlaceUpdate: 3, Ignore: 4, Stop: 5, Migrate: 6, Canary: 7}})
 		}
 		got := formatDiff(diff)
-		if strings.Contains(s.title, "names alone") {
+		if strings.Contains(s.title, "names only") {
 			got = ""
 			for line := range strings.Lines(formatDiff(diff)) {
 				if parts := strings.Fields(strings.TrimLeft(line, " +-~")); parts[0] == "group" || parts[0] == "task" || parts[0] == "job" {
@@ -358,18 +358,18 @@ func TestEveryFieldIsCompared(t *testing.T) {
 		switch {
 		case f.State || path == "Job.ID":
 			if len(fields)+len(sides) > 0 {
-				t.Errorf("%s: %v, %v", path, fields, sides)
+				t.Errorf("%s: %v, %v; want no difference", path, fields, sides)
 			}
 		case len(sides) > 0: // the change replaced a whole object
 			if key := Label(block); len(sides) != 2 || len(fields) > 0 || f.Name != "Name" && (key == nil || key.Name != f.Name) {
-				t.Errorf("%s: %v, %v", path, fields, sides)
+				t.Errorf("%s: %v, %v; want one block added and one deleted, only for a changed label", path, fields, sides)
 			}
 		case len(fields) != 1 || !strings.HasPrefix(fields[0].Name, f.Name):
-			t.Errorf("%s: %v", path, fields)
+			t.Errorf("%s: unexpected changed fields %v", path, fields)
 		}
 	})
 	if count < 400 {
-		t.Errorf("the language has %d fields", count)
+		t.Errorf("visited %d fields, want at least 400", count)
 	}
 }
 
@@ -402,15 +402,15 @@ func TestDiffAgreesWithSpec(t *testing.T) {
 		}
 		there, back := Diff(a, b, false), Diff(b, a, false)
 		if same := string(left) == string(right); same != (there.Type == DiffNone) || same != (back.Type == DiffNone) {
-			t.Fatalf("same: %v\n%s\n%s", same, formatDiff(there), formatDiff(back))
+			t.Fatalf("specs equal = %v, but the diffs disagree:\n%s\n%s", same, formatDiff(there), formatDiff(back))
 		}
 		forth, sides := changes(there)
 		again, others := changes(back)
 		if len(forth) != len(again) || len(sides) != len(others) {
-			t.Fatalf("there and back differ:\n%s\n%s", formatDiff(there), formatDiff(back))
+			t.Fatalf("the forward and reverse diffs differ:\n%s\n%s", formatDiff(there), formatDiff(back))
 		}
 		if d := Diff(nil, b, false); d.Type != DiffAdded || d.TaskGroups[0].Tasks[0].Type != DiffAdded {
-			t.Fatalf("a new job:\n%s", formatDiff(d))
+			t.Fatalf("a new job:\n%s\nwant everything added", formatDiff(d))
 		}
 	})
 }
@@ -437,10 +437,10 @@ func TestDiffOfLongListsIsLinear(t *testing.T) {
 	var d *JobDiff
 	// Comparing each entry with every other would take thousands of allocations per entry.
 	if n := allocations(func() { d = Diff(was, is, true) }) / 40000; n > 200 {
-		t.Errorf("%d allocations per entry", n)
+		t.Errorf("got %d allocations per entry, want at most 200", n)
 	}
 	if len(d.Objects) != 40000 {
-		t.Errorf("%d objects differ", len(d.Objects))
+		t.Errorf("got %d objects differ, want 40000", len(d.Objects))
 	}
 }
 
@@ -462,7 +462,7 @@ func FuzzDiff(f *testing.F) {
 			t.Errorf("%d allocations, want at most %d", n, limit)
 		}
 		if again := Diff(a, b, true); !reflect.DeepEqual(there, again) {
-			t.Errorf("at first\n%s\nthen\n%s", formatDiff(there), formatDiff(again))
+			t.Errorf("the diff is not deterministic:\n%s\nthen\n%s", formatDiff(there), formatDiff(again))
 		}
 		for _, job := range []*Job{a, b} {
 			state := *job
@@ -471,15 +471,15 @@ func FuzzDiff(f *testing.F) {
 				t.Errorf("a job differs from itself:\n%s", formatDiff(d))
 			}
 			if d := Diff(nil, job, true); d.Type != DiffAdded {
-				t.Errorf("a new job is %s", d.Type)
+				t.Errorf("a new job is %s, want Added", d.Type)
 			}
 			if d := Diff(job, nil, true); d.Type != DiffDeleted {
-				t.Errorf("a job that goes is %s", d.Type)
+				t.Errorf("a deleted job is %s, want Deleted", d.Type)
 			}
 		}
 		left, right := specJSON(t, a), specJSON(t, b)
 		if same := left == right; same && (there.Type != DiffNone || back.Type != DiffNone) || !same && (there.Type == DiffNone || back.Type == DiffNone) {
-			t.Errorf("same: %t\n%s\n%s\n%s\n%s", same, left, right, formatDiff(there), formatDiff(back))
+			t.Errorf("specs equal = %t, but the diffs disagree:\n%s\n%s\n%s\n%s", same, left, right, formatDiff(there), formatDiff(back))
 		}
 		updates := map[string]DesiredUpdates{}
 		for _, g := range b.TaskGroups {
@@ -487,7 +487,7 @@ func FuzzDiff(f *testing.F) {
 		}
 		there.Annotate(updates)
 		if _, err := json.Marshal(there); err != nil {
-			t.Errorf("the difference is no JSON: %v", err)
+			t.Errorf("encode the diff as JSON: %v", err)
 		}
 	})
 }

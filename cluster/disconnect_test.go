@@ -59,22 +59,22 @@ func TestLegacyDisconnectSettings(t *testing.T) {
 	raw := []byte(`{"ID": "j", "Type": "system", "TaskGroups": [{"Name": "g", "StopAfterClientDisconnect": 60000000000, "MaxClientDisconnect": 5}]}`)
 	draft, err := DecodeDraft(raw)
 	if err != nil || draft.TaskGroups[0].Disconnect != nil {
-		t.Errorf("%+v, %v", draft.TaskGroups[0].Disconnect, err)
+		t.Errorf("got %+v, %v; want no disconnect block in the draft", draft.TaskGroups[0].Disconnect, err)
 	}
 	if d := decoded(t, string(raw)).TaskGroups[0].Disconnect; d == nil || d.StopOnClientAfter != 0 || d.LostAfter != 5 {
-		t.Errorf("%+v", d)
+		t.Errorf("got %+v, want LostAfter 5 and no StopOnClientAfter", d)
 	}
 }
 
 func TestUnknownStatusIsNotTerminal(t *testing.T) {
 	a := &Allocation{Job: &Job{}, ClientStatus: ClientUnknown}
 	if a.Terminal() || !a.Occupies() || !ClientLost.Terminal() || ClientRunning.Terminal() {
-		t.Error("an unknown allocation may still run")
+		t.Error("want lost to be terminal, running and unknown not, and unknown to use resources")
 	}
 	text, err := ClientUnknown.MarshalText()
 	var back ClientStatus
 	if err != nil || string(text) != "unknown" || back.UnmarshalText(text) != nil || back != ClientUnknown {
-		t.Errorf("unknown is written %q and read as %v", text, back)
+		t.Errorf("unknown is written %q and read as %v, want \"unknown\" both ways", text, back)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestAbsentStatus(t *testing.T) {
 		{"runs", alloc(waiting, DesiredRun, ClientRunning), NodeStatusDisconnected},
 		{"is unknown", alloc(waiting, DesiredRun, ClientUnknown), NodeStatusDisconnected},
 		{"is lost", alloc(waiting, DesiredStop, ClientLost), NodeStatusDown},
-		{"is to stop", alloc(waiting, DesiredStop, ClientRunning), NodeStatusDown},
+		{"is stopping", alloc(waiting, DesiredStop, ClientRunning), NodeStatusDown},
 		{"has ended", alloc(waiting, DesiredRun, ClientComplete), NodeStatusDown},
 		{"is not waited for", alloc(immediate, DesiredRun, ClientRunning), NodeStatusDown},
 	} {

@@ -17,14 +17,14 @@ func TestGrants(t *testing.T) {
 	}
 	var back Allocation
 	if err := json.Unmarshal(text, &back); err != nil || !reflect.DeepEqual(back.Grants(), a.Grants()) {
-		t.Errorf("%v, %+v came back", err, back.Grants())
+		t.Errorf("round trip: %v, grants %+v; want %+v", err, back.Grants(), a.Grants())
 	}
 	for name, want := range map[string]string{"a": "200", "b": ""} {
 		if got := back.TaskScope(nil, name, TaskDirs{}).Env()["NOMAD_MEMORY_MAX_LIMIT"]; got != want {
-			t.Errorf("task %s is told %q, want %q", name, got, want)
+			t.Errorf("task %s gets %q, want %q", name, got, want)
 		}
 	}
 	if got := back.Granted(job.TaskGroups[0].Task("b")).MemoryMaxMB; got != 0 {
-		t.Errorf("a task without a grant may use %d MB", got)
+		t.Errorf("a task without a grant may use %d MB, want 0", got)
 	}
 }

@@ -11,7 +11,7 @@ func TestIDSlotRoundTrip(t *testing.T) {
 		}
 		parsed, err := ParseID(id.String())
 		if err != nil || parsed != id {
-			t.Errorf("ParseID(%s) = %v, %v", id, parsed, err)
+			t.Errorf("ParseID(%s) = %v, %v; want the same ID", id, parsed, err)
 		}
 	}
 }
@@ -21,7 +21,7 @@ func TestFirstSlotsHaveDistinctShortIDs(t *testing.T) {
 	for slot := range uint32(1000) {
 		short := ID{15: 1}.WithSlot(slot).Short()
 		if short[:4] == "0000" || seen[short[:4]] && slot < 16 {
-			t.Errorf("slot %d is written %s", slot, short)
+			t.Errorf("slot %d has the short ID %s, want a distinct, non-zero prefix", slot, short)
 		}
 		seen[short[:4]] = true
 	}
@@ -32,7 +32,7 @@ func TestIDsFromOneSeedDiffer(t *testing.T) {
 	for i := range uint32(10_000) {
 		id := IDFrom([16]byte{7}, i)
 		if other, ok := seen[id]; ok {
-			t.Fatalf("indices %d and %d give %s", other, i, id)
+			t.Fatalf("indexes %d and %d both give %s", other, i, id)
 		}
 		seen[id] = i
 	}
@@ -41,7 +41,7 @@ func TestIDsFromOneSeedDiffer(t *testing.T) {
 func TestParseIDErrors(t *testing.T) {
 	for _, text := range []string{"x", "8d3c1f7a52be4e0f9a550c1d2e3f4a5b", "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5z"} {
 		if id, err := ParseID(text); err == nil {
-			t.Errorf("ParseID(%q) = %s", text, id)
+			t.Errorf("ParseID(%q) = %s, want an error", text, id)
 		}
 	}
 }

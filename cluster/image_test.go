@@ -39,7 +39,7 @@ func TestPushedImageValidation(t *testing.T) {
 	}
 	i := whole()
 	if i.Repository() != "docker.io/library/app" || i.Size() != 100+1<<20 {
-		t.Errorf("%s, %d", i.Repository(), i.Size())
+		t.Errorf("got %s, %d; want docker.io/library/app and 1 MiB + 100", i.Repository(), i.Size())
 	}
 }
 
@@ -69,7 +69,7 @@ func TestImageSuggestions(t *testing.T) {
 		pushed = append(pushed, pushed[0])
 	}
 	if got := ImagesLike("docker.io/library/app:3", slices.Values(pushed)); len(got) != maxImageSuggestions {
-		t.Errorf("%d are told", len(got))
+		t.Errorf("got %d suggestions, want %d", len(got), maxImageSuggestions)
 	}
 }
 
@@ -81,11 +81,11 @@ func TestImageUsedByJob(t *testing.T) {
 	} {
 		job := &Job{Namespace: "default", TaskGroups: []TaskGroup{{Tasks: []Task{{}, {Config: map[string]any{"image": text}}}}}}
 		if image.UsedBy(job) != want {
-			t.Errorf("%q: %v", text, !want)
+			t.Errorf("%q: UsedBy = %v, want %v", text, !want, want)
 		}
 		files := &Job{Namespace: "default", TaskGroups: []TaskGroup{{Tasks: []Task{{Artifacts: []Artifact{{GetterSource: "image://" + text}}}}}}}
 		if image.UsedBy(files) != want || image.RunBy(files) {
-			t.Errorf("artifact %q: %v", text, !want)
+			t.Errorf("artifact %q: UsedBy = %v, RunBy = %v; want %v, false", text, image.UsedBy(files), image.RunBy(files), want)
 		}
 		job.Stop = true
 		if image.UsedBy(job) {

@@ -40,16 +40,16 @@ func TestPortsFollowNodeAddressChange(t *testing.T) {
 	a, n := sampleAlloc()
 	n.NodeResources.NodeNetworks[0].Addresses = n.NodeResources.NodeNetworks[0].Addresses[:1] // 10.0.0.4 is gone
 	if address, port := a.PortAddress("http", n); address != "10.0.0.9" || port != 20001 {
-		t.Errorf("the port is reached at %s:%d", address, port)
+		t.Errorf("the port is reached at %s:%d, want 10.0.0.9:20001", address, port)
 	}
 	if ports := a.PortsOn(n); ports[0].HostIP != "10.0.0.9" || ports[1].HostIP != "10.0.0.9" || a.Ports[0].HostIP != "10.0.0.4" {
-		t.Errorf("its ports are %v, those of the allocation %v", ports, a.Ports)
+		t.Errorf("PortsOn = %v, stored ports = %v; want 10.0.0.9 and 10.0.0.4", ports, a.Ports)
 	}
 	if got := a.TaskScope(n, "server", TaskDirs{}).Interpolate("${NOMAD_ADDR_http}"); got != "10.0.0.9:20001" {
-		t.Errorf("the task's address is %s", got)
+		t.Errorf("the task's address is %s, want 10.0.0.9:20001", got)
 	}
 	if ports := a.PortsOn(&Node{}); ports[0].HostIP != "10.0.0.4" {
-		t.Errorf("on a node without addresses its ports are %v", ports)
+		t.Errorf("on a node without addresses its ports are %v, want 10.0.0.4", ports)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestInterpolateValueReachesEveryString(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if given["command"] != "${NOMAD_JOB_ID}" {
-		t.Error("the value given was modified")
+		t.Error("the input was modified")
 	}
 }
 
@@ -117,12 +117,12 @@ func TestDispatchedEnvironment(t *testing.T) {
 		}
 	}
 	if got, known := a.GroupScope(n).env["CLUSTER_META_LEFT_OUT"]; !known || got != "" {
-		t.Errorf("to services it is %q, %v", got, known)
+		t.Errorf("omitted meta in the group scope = %q, %v; want empty and set", got, known)
 	}
 	a.Job.Dispatched, a.Job.ParentID = false, ""
 	env = a.TaskScope(n, "server", TaskDirs{}).Env()
 	if _, known := env["NOMAD_META_LEFT_OUT"]; known || env["NOMAD_JOB_PARENT_ID"] != "" {
-		t.Error("a job that was not dispatched is told of what it could be given")
+		t.Error("a job that was not dispatched has dispatch variables")
 	}
 }
 
@@ -159,7 +159,7 @@ func TestTaskEnvironment(t *testing.T) {
 func TestRegistrations(t *testing.T) {
 	a, n := sampleAlloc()
 	if got := Registrations(a, n); got != nil {
-		t.Errorf("nothing runs, got %v", got)
+		t.Errorf("registrations before the start = %v, want none", got)
 	}
 	a.ClientStatus, a.Passing = ClientRunning, 3
 	got := Registrations(a, n)
@@ -174,17 +174,17 @@ func TestRegistrations(t *testing.T) {
 	}
 	a.Passing = 0
 	if got := Registrations(a, n); len(got) != 1 || got[0].ServiceName != "shop-front" || got[0].Passing {
-		t.Errorf("the task does not run yet and no check passes, got %+v", got)
+		t.Errorf("the task does not run yet and no check passes, got %+v; want only shop-front, not passing", got)
 	}
 	a.TaskStates = []TaskState{{Name: "server", State: TaskRunning}}
 	if got := Registrations(a, n); len(got) != 2 || got[1].ServiceName != "metrics" || got[1].Passing {
-		t.Errorf("the task runs and no check passes, got %+v", got)
+		t.Errorf("the task runs and no check passes, got %+v; want 2, with metrics not passing", got)
 	}
 	if second, ok := a.Registration(n, 1); !ok || second.ServiceName != "metrics" {
-		t.Errorf("the second alone is %+v, %v", second, ok)
+		t.Errorf("Registration(1) = %+v, %v; want metrics", second, ok)
 	}
 	if third, ok := a.Registration(n, 2); ok {
-		t.Errorf("there is a third: %+v", third)
+		t.Errorf("Registration(2) = %+v, want none", third)
 	}
 	a.Passing = 3
 	numbered := *a
@@ -195,14 +195,14 @@ func TestRegistrations(t *testing.T) {
 		}
 	}
 	if got := Registrations(&numbered, nil); len(got) != 1 || got[0].Port != 53 {
-		t.Errorf("a port by its number, without the node: %+v", got)
+		t.Errorf("a port by its number, without the node: %+v; want port 53", got)
 	}
 	if got := Registrations(a, nil); len(got) != 2 || got[0].Address != "10.0.0.4" {
-		t.Errorf("without its node: %+v", got)
+		t.Errorf("without its node: %+v, want 2, the first at 10.0.0.4", got)
 	}
 	a.DesiredStatus = DesiredStop
 	if got := Registrations(a, n); got != nil {
-		t.Errorf("an allocation that should stop offers nothing, got %v", got)
+		t.Errorf("registrations of a stopping allocation = %v, want none", got)
 	}
 }
 
@@ -214,7 +214,7 @@ func FuzzInterpolate(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if got := scope.Interpolate(text); !strings.Contains(text, "${") && got != text {
-			t.Errorf("%q became %q", text, got)
+			t.Errorf("got %q became %q, want it unchanged", text, got)
 		}
 	})
 }
@@ -240,10 +240,10 @@ func TestEnvCrossReferences(t *testing.T) {
 		}
 	}
 	if got := scope.Interpolate("${A_LOG}"); got != "/srv/my-shop/data/log" {
-		t.Errorf("in a config it is %q", got)
+		t.Errorf("in a task config: got %q, want /srv/my-shop/data/log", got)
 	}
 	if got := a.GroupScope(n).Interpolate("${NOMAD_META_dir}"); got != "/srv/shop" {
-		t.Errorf("to a service of the group it is %q", got)
+		t.Errorf("in a group service: got %q, want /srv/shop", got)
 	}
 }
 
@@ -260,7 +260,7 @@ func TestEnvExpansionIsLimited(t *testing.T) {
 		size += len(value)
 	}
 	if size > 2*maxEnvSize {
-		t.Errorf("the environment is %d bytes long", size)
+		t.Errorf("the environment is %d bytes long, want at most %d", size, 2*maxEnvSize)
 	}
 }
 

@@ -19,7 +19,7 @@ func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
 	} {
 		j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", `+c.group+` "Tasks": [{"Name": "t", "Driver": "docker", `+c.task+` "Config": {"image": "web"`+c.config+`}}]}]}`)
 		if got := j.GatedFeature(); got != c.want {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("%+v: %q, want %q", c, got, c.want)
 		}
 	}
 }
@@ -33,10 +33,10 @@ func TestContainerHealthGatesServicesWithoutChecks(t *testing.T) {
 		},
 	}
 	if a, b := g.GatedServices(&g.Tasks[0]), g.GatedServices(&g.Tasks[1]); a != 0b01001 || b != 0 {
-		t.Errorf("a gates %05b, b gates %05b", a, b)
+		t.Errorf("a gates %05b, b gates %05b; want 01001, 00000", a, b)
 	}
 	g.Networks = []Network{{Attachments: []NetworkAttachment{{Name: "back"}}}}
 	if b := g.GatedServices(&g.Tasks[1]); b != 0b10101 {
-		t.Errorf("in a named network, b gates %05b", b)
+		t.Errorf("in a named network, b gates %05b; want 10101", b)
 	}
 }

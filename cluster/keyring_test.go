@@ -11,11 +11,11 @@ func TestKeyringRotatesInThreeStages(t *testing.T) {
 	a, b := bytes.Repeat([]byte{1}, KeyringKeySize), bytes.Repeat([]byte{2}, KeyringKeySize)
 	ring := Keyring{Version: 7, Keys: [][]byte{a}}
 	if _, ok := ring.Next(); ok {
-		t.Error("a keyring at rest goes on")
+		t.Error("Next advanced a keyring that is not rotating")
 	}
 	ring, ok := ring.Rotate(b)
 	if _, again := ring.Rotate(a); !ok || again {
-		t.Errorf("rotated %v, again %v", ok, again)
+		t.Errorf("rotated %v, again %v; want true, false", ok, again)
 	}
 	var prefixes string
 	for ; ok; ring, ok = ring.Next() {
@@ -28,11 +28,11 @@ func TestKeyringRotatesInThreeStages(t *testing.T) {
 		prefixes += " "
 	}
 	if prefixes != "ab ba b " || ring.Version != 10 {
-		t.Errorf("the rotation went %q to version %d", prefixes, ring.Version)
+		t.Errorf("rotation stages %q, version %d; want \"ab ba b \" and 10", prefixes, ring.Version)
 	}
 	for _, bad := range []Keyring{{}, {Version: 1}, {Keys: [][]byte{a}}, {Version: 1, Keys: [][]byte{a[:31]}}, {Version: 1, Keys: [][]byte{a, b, a}}} {
 		if bad.Valid() {
-			t.Errorf("%+v is valid", bad)
+			t.Errorf("invalid keyring %+v was accepted", bad)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestKeyringChangesByHand(t *testing.T) {
 			t.Fatalf("key %c: got %q and %v, want %q and %q", step.key, got, err, step.want, step.refusal)
 		}
 		if changed := !reflect.DeepEqual(next.Keys, ring.Keys); changed != (next.Version > ring.Version) || !next.Valid() {
-			t.Errorf("%q has version %d after %d", got, next.Version, ring.Version)
+			t.Errorf("got %q has version %d after %d, want a valid keyring, newer only if its keys changed", got, next.Version, ring.Version)
 		}
 		if _, advances := next.Next(); advances {
 			t.Errorf("%q would advance without the operator", got)
@@ -74,7 +74,7 @@ func TestKeyringChangesByHand(t *testing.T) {
 	rotating, _ := ring.Rotate(key('c'))
 	for _, edit := range []func(Keyring, []byte) (Keyring, error){Keyring.Use, Keyring.Remove} {
 		if _, err := edit(rotating, key('c')); err != errKeyringRotating {
-			t.Errorf("during a rotation: %v", err)
+			t.Errorf("during a rotation: %v, want errKeyringRotating", err)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func TestEventCauseInJSON(t *testing.T) {
 		task := TaskState{Events: []TaskEvent{{Type: EventDriverFailure, Details: &EventDetails{Cause: code}}}}
 		text, err := json.Marshal(task.View())
 		if err != nil || strings.Count(string(text), `"Cause":"`+string(code)+`"`) != want {
-			t.Errorf("cause %q: %s, %v", code, text, err)
+			t.Errorf("cause %q: %s, %v; want the cause %d times", code, text, err, want)
 		}
 	}
 }

@@ -61,7 +61,7 @@ func TestLargestMembershipFitsInGossipParts(t *testing.T) {
 	parts := new(RecordParts).Update(record)
 	for i, part := range parts {
 		if len(part) > MaxRecordPart {
-			t.Errorf("part %d has %d bytes", i, len(part))
+			t.Errorf("part %d has %d bytes, want at most %d", i, len(part), MaxRecordPart)
 		}
 	}
 	if got, err := DecodeRecord(record.Node, parts); err != nil || !reflect.DeepEqual(got, record) {

@@ -33,7 +33,7 @@ func FuzzNameChecks(f *testing.F) {
 			{"hostname", isHostname(text), len(text) <= 253 && hostnameRule.MatchString(text) && !strings.ContainsAny(text, "\u212a\u017f")},
 		} {
 			if rule.got != rule.want {
-				t.Errorf("%s %q: %v, by the rule %v", rule.name, text, rule.got, rule.want)
+				t.Errorf("%s %q: got %v, want %v", rule.name, text, rule.got, rule.want)
 			}
 		}
 	})

@@ -54,7 +54,7 @@ func TestNamespaceWarnsOfMisspellings(t *testing.T) {
 	want := []string{`namespace "shop": unknown driver "raw_exe": did you mean "raw_exec"?`, `namespace "shop": unknown network mode "brige": did you mean "bridge"?`,
 		`namespace "shop": unknown node pool "defualt": did you mean "default"?`}
 	if got := n.Warnings([]string{"all", "default"}); !slices.Equal(got, want) {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -97,6 +97,6 @@ func TestQuotaAllows(t *testing.T) {
 		}
 	}
 	if over := quota.Exceeded(claim(1001, 5, 1)); len(over) != 2 || over[0].String() != "1001 MHz of cpu" || over[1].Limit != 0 {
-		t.Errorf("exceeded: %+v", over)
+		t.Errorf("exceeded: %+v, want 1001 MHz of cpu and a limit of 0", over)
 	}
 }

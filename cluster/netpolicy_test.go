@@ -59,7 +59,7 @@ func TestMostSpecificRuleWins(t *testing.T) {
 					caller = ServiceName{Namespace: namespace, Service: name}
 				}
 				if got := rules.MayCall(caller, ServiceName{Namespace: DefaultNamespace, Service: to}); got != (i == 0) {
-					t.Errorf("with %q: may %s call %s? %t", c.rules, from, to, got)
+					t.Errorf("with %q: MayCall(%s, %s) = %t, want %t", c.rules, from, to, got, i == 0)
 				}
 			}
 		}
@@ -153,7 +153,7 @@ func TestCompiledPolicyMatchesRules(t *testing.T) {
 				may := rules.MayCall(from.Offers[0].ServiceName, to.Offers[0].ServiceName)
 				for _, port := range []uint16{80, 81} {
 					if calls.Denies(from.Addresses[0], netip.AddrPortFrom(to.Addresses[0], port)) == may {
-						t.Fatalf("with %q: %s calls %s at port %d: refused %t", text, from.Offers[0].Service, to.Offers[0].Service, port, may)
+						t.Fatalf("with %q: %s calls %s at port %d: refused %t, want %t", text, from.Offers[0].Service, to.Offers[0].Service, port, may, !may)
 					}
 				}
 			}
@@ -185,6 +185,6 @@ func TestInstancesOfMembers(t *testing.T) {
 		t.Errorf("%s, want %s", got, want)
 	}
 	if got := fmt.Sprint(nodeAddrs); got != "[10.180.3.17 fd12:3456:789a:3::1]" {
-		t.Errorf("nodes: %s", got)
+		t.Errorf("nodes: %s, want 10.180.3.17 and fd12:3456:789a:3::1", got)
 	}
 }

@@ -41,17 +41,17 @@ func TestAddressModes(t *testing.T) {
 		a, n := allocWithNetwork(t, row.mode)
 		address, port := a.AddressOf(row.asked, "", row.label, n)
 		if have := fmt.Sprintf("%s:%d", address, port); have != row.service {
-			t.Errorf("%+v: the service is at %s", row, have)
+			t.Errorf("%+v: the service is at %s, want %s", row, have, row.service)
 		}
 		address, port = a.CheckedAt(&Check{AddressMode: row.asked}, "", row.label, n)
 		if have := fmt.Sprintf("%s:%d", address, port); row.check != "" && have != row.check {
-			t.Errorf("%+v: the check asks %s", row, have)
+			t.Errorf("%+v: check address = %s, want %s", row, have, row.check)
 		}
 	}
 	a, n := allocWithNetwork(t, "bridge")
 	a.NetworkStatus = nil // not reported yet
 	if address, _ := a.AddressOf("alloc", "", "http", n); address != "" {
-		t.Errorf("without a network it is told to be at %s", address)
+		t.Errorf("address without a network = %s, want none", address)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestEnvironmentInBridgeNetwork(t *testing.T) {
 	}
 	a, _ = allocWithNetwork(t, "host")
 	if _, known := a.TaskScope(n, "t", TaskDirs{}).Env()["NOMAD_ALLOC_IP_http"]; known {
-		t.Error("an instance in its node's network has no address of its own")
+		t.Error("NOMAD_ALLOC_IP_http is set in host network mode")
 	}
 }
 
@@ -79,21 +79,21 @@ func TestHostNetworkPortKeepsLostAddress(t *testing.T) {
 	a, n := allocWithNetwork(t, "bridge")
 	n.NodeResources.NodeNetworks = n.NodeResources.NodeNetworks[:1]
 	if ports := a.PortsOn(n); ports[1].HostIP != "192.168.1.4" {
-		t.Errorf("the port is at %s", ports[1].HostIP)
+		t.Errorf("the port is at %s, want 192.168.1.4", ports[1].HostIP)
 	}
 }
 
 func TestNetworkView(t *testing.T) {
 	a, n := allocWithNetwork(t, "bridge")
 	if have := a.View(n).NetworkStatus; have.Address != "100.64.1.2" || have.InterfaceName != "eth0" || have.DNS == nil {
-		t.Errorf("%+v", have)
+		t.Errorf("got %+v, want 100.64.1.2 on eth0 with DNS", have)
 	}
 	a.NetworkStatus = nil
 	if have := a.View(n).NetworkStatus; have.Address != "" {
-		t.Errorf("before its node reported: %+v", have)
+		t.Errorf("before its node reported: %+v, want no address", have)
 	}
 	if have := n.HostNetworks(); len(have) != 1 || have["lan"] != (HostNetwork{Name: "lan", CIDR: "192.168.1.0/24", Interface: "eth1", Address: "192.168.1.4"}) {
-		t.Errorf("%+v", have)
+		t.Errorf("got %+v, want only lan at 192.168.1.4 on eth1", have)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestPortExposure(t *testing.T) {
 	for address, want := range map[string]Exposure{"127.0.0.1": ExposureHost, "::1": ExposureHost, "10.1.2.3": ExposureLAN, "100.100.1.1": ExposureLAN, "fd00::1": ExposureLAN,
 		"::ffff:192.168.1.1": ExposureLAN, "198.51.100.7": ExposurePublic, "2001:db8::1": ExposurePublic, "": "", "x": ""} {
 		if have := ExposureOf(address); have != want {
-			t.Errorf("%s: %q", address, have)
+			t.Errorf("%s: %q, want %q", address, have, want)
 		}
 	}
 	for _, row := range []struct {
@@ -132,7 +132,7 @@ func TestPortExposure(t *testing.T) {
 		g := *a.Group()
 		g.Tasks = []Task{{Driver: row.driver}}
 		if _, have := g.PortOn(&Port{HostNetwork: row.network}, n); have != row.want {
-			t.Errorf("%+v: %q", row, have)
+			t.Errorf("%+v: %q, want %q", row, have, row.want)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func TestPortMappingWarnsForProcessDrivers(t *testing.T) {
 	} {
 		j := &Job{TaskGroups: []TaskGroup{{Name: "g", Networks: []Network{{Mode: c.mode, DynamicPorts: []Port{c.port}}}, Tasks: []Task{{Name: "t", Driver: c.driver}}}}}
 		if text := j.Warnings().Lines(); strings.Contains(text, "to = 8080 has no effect") != c.warns {
-			t.Errorf("%+v: %s", c, text)
+			t.Errorf("%+v: %s, want warning = %v", c, text, c.warns)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestUpstreamPortConflictWarns(t *testing.T) {
 		j := &Job{TaskGroups: []TaskGroup{{Name: "g", Networks: []Network{{Mode: "bridge", DynamicPorts: []Port{{Label: "http", To: 8080}}}},
 			Services: []Service{{Name: "web", PortLabel: "9002", Connect: &Connect{SidecarService: &SidecarService{Proxy: &proxy}}}}, Tasks: []Task{{Name: "t"}}}}}
 		if text := j.Warnings().Lines(); strings.Contains(text, "choose another local_bind_port") != warns {
-			t.Errorf("port %d: %s", port, text)
+			t.Errorf("port %d: %s, want warning = %v", port, text, warns)
 		}
 	}
 }

@@ -25,6 +25,6 @@ func TestFaultsAreLimited(t *testing.T) {
 	}
 	got, err := DecodeRecord(ID{1}, encoded)
 	if err != nil || len(got.Faults) != maxNodeFaults || !strings.HasPrefix(got.Faults[0].Text, "start<ü") {
-		t.Errorf("got %+v, %v", got.Faults, err)
+		t.Errorf("got %+v, %v; want %d faults with the start of their text", got.Faults, err, maxNodeFaults)
 	}
 }

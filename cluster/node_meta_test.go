@@ -27,10 +27,10 @@ func TestDynamicNodeMetaOverridesStatic(t *testing.T) {
 	}
 	for _, key := range []string{"", "a=b", " a", "a}"} {
 		if after, err := m.With(map[string]*string{key: text("x")}); CodeOf(err) != CodeInvalid || !reflect.DeepEqual(after, m) {
-			t.Errorf("key %q: %v", key, err)
+			t.Errorf("key %q: %v, want CodeInvalid and no change", key, err)
 		}
 	}
 	if _, err := m.With(map[string]*string{"big": text(strings.Repeat("x", maxNodeMeta))}); CodeOf(err) != CodeTooLarge {
-		t.Errorf("too much: %v", err)
+		t.Errorf("oversized meta: %v, want CodeTooLarge", err)
 	}
 }

@@ -64,7 +64,7 @@ func TestRecordPartsRoundTrip(t *testing.T) {
 	parts := p.Update(want)
 	for i, part := range parts {
 		if len(part) > cluster.MaxRecordPart {
-			t.Errorf("part %d has %d bytes: %s", i, len(part), part)
+			t.Errorf("part %d has %d bytes, want at most %d: %s", i, len(part), cluster.MaxRecordPart, part)
 		}
 	}
 	got, err := cluster.DecodeRecord(want.Node, parts)
@@ -76,7 +76,7 @@ func TestRecordPartsRoundTrip(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 	if p.Omitted() != 0 {
-		t.Errorf("%d tags are omitted", p.Omitted())
+		t.Errorf("got %d tags are omitted, want 0", p.Omitted())
 	}
 	want.Endpoints[0].Tags = []string{strings.Repeat("x", 2000), "v1"}
 	if p.Update(want); p.Omitted() != 1 {
@@ -89,7 +89,7 @@ func TestRecordPartsAreSmall(t *testing.T) {
 	parts := p.Update(fullRecord(1))
 	t.Logf("head %d bytes, allocation of two services %d bytes: %s %s", len(parts[0]), len(parts[1]), parts[0], parts[1])
 	if len(parts[0]) > 300 || len(parts[1]) > 300 {
-		t.Errorf("head %d bytes, allocation %d", len(parts[0]), len(parts[1]))
+		t.Errorf("head %d bytes, allocation %d; want at most 300 each", len(parts[0]), len(parts[1]))
 	}
 }
 
@@ -110,10 +110,10 @@ func TestOneChangeChangesOnePart(t *testing.T) {
 	r.Endpoints[7].Passing = false
 	step("a check fails", 1)
 	r.Index++
-	step("the state goes on", 1)
+	step("the state index advances", 1)
 	gone := r.Endpoints[:2]
 	r.Endpoints = r.Endpoints[2:]
-	step("an allocation ends", 1)
+	step("an allocation stops", 1)
 	fresh := slices.Clone(gone)
 	for i := range fresh {
 		fresh[i].Alloc = nodeID(999)
@@ -121,14 +121,14 @@ func TestOneChangeChangesOnePart(t *testing.T) {
 	r.Endpoints = append(slices.Clone(r.Endpoints), fresh...)
 	step("another starts", 1)
 	if len(before) != 21 {
-		t.Errorf("there are %d parts: the free one was not used again", len(before))
+		t.Errorf("got %d parts, want 21 with the free one reused", len(before))
 	}
 	slices.Reverse(r.Endpoints)
 	step("the order", 0)
 	r.Endpoints = nil
 	step("all end", 20)
 	if len(before) != 21 {
-		t.Errorf("the list got shorter: %d", len(before))
+		t.Errorf("got %d parts, want still 21", len(before))
 	}
 }
 
@@ -136,7 +136,7 @@ func TestDecodeRecordIgnoresOnlyUnknownFields(t *testing.T) {
 	head := []byte(`{"n":"a","future":{"x":[1]},"a":"::ffff:10.0.0.1"}`)
 	r, err := cluster.DecodeRecord(nodeID(1), [][]byte{head, nil, []byte(`{"kind":"later","z":1}`), []byte(`{"i":"","e":[{"s":"web","p":1,"later":true},{"p":5}]}`)})
 	if err != nil || r.Name != "a" || r.Address != netip.MustParseAddr("10.0.0.1") || len(r.Endpoints) != 1 {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("got %+v, %v; want node a at 10.0.0.1 with 1 endpoint", r, err)
 	}
 	for name, parts := range map[string][][]byte{
 		"nothing":        nil,
@@ -149,7 +149,7 @@ func TestDecodeRecordIgnoresOnlyUnknownFields(t *testing.T) {
 		"many endpoints": append([][]byte{head}, slices.Repeat([][]byte{[]byte(`{"e":[` + strings.Repeat(`{"s":"a"},`, 300) + `{}]}`)}, 120)...),
 	} {
 		if r, err := cluster.DecodeRecord(nodeID(1), parts); err == nil {
-			t.Errorf("%s: %+v", name, r)
+			t.Errorf("%s: %+v, want an error", name, r)
 		}
 	}
 }
@@ -215,7 +215,7 @@ func FuzzDecodeRecord(f *testing.F) {
 			return
 		}
 		if x, y := text(r), text(again); x != y {
-			t.Fatalf("%s\n%s", x, y)
+			t.Fatalf("the record differs after a round trip:\n%s\n%s", x, y)
 		}
 		cluster.NewCatalog([]cluster.Member{{Record: r, State: cluster.MemberAlive}})
 	})

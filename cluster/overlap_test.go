@@ -14,35 +14,35 @@ func TestOverlap(t *testing.T) {
 		change    func(*TaskGroup, map[string]any)
 	}{
 		{"a container with a service", "", func(*TaskGroup, map[string]any) {}},
-		{"nobody calls it", "it has no service", func(g *TaskGroup, _ map[string]any) { g.Services = nil }},
+		{"no service", "it has no service", func(g *TaskGroup, _ map[string]any) { g.Services = nil }},
 		{"stop first", "its update block sets stop_first", func(g *TaskGroup, _ map[string]any) { g.Update = &UpdateStrategy{StopFirst: true} }},
 		{"a process", `task "web" is a host process, which can write anywhere`, func(g *TaskGroup, _ map[string]any) { g.Tasks[0].Driver = "raw_exec" }},
-		{"its data goes on", "the new allocation inherits the previous one's ephemeral disk", func(g *TaskGroup, _ map[string]any) { g.EphemeralDisk.Sticky = true }},
+		{"sticky disk", "the new allocation inherits the previous one's ephemeral disk", func(g *TaskGroup, _ map[string]any) { g.EphemeralDisk.Sticky = true }},
 		{"a volume", `task "web" writes to volume "data"`, func(g *TaskGroup, _ map[string]any) { g.Tasks[0].VolumeMounts = []VolumeMount{{Volume: "data"}} }},
-		{"a volume that it reads", "", func(g *TaskGroup, _ map[string]any) {
+		{"a read-only volume", "", func(g *TaskGroup, _ map[string]any) {
 			g.Volumes = map[string]*VolumeRequest{"data": {ReadOnly: true}}
 			g.Tasks[0].VolumeMounts = []VolumeMount{{Volume: "data"}}
 		}},
-		{"files of its own", "", func(_ *TaskGroup, c map[string]any) {
+		{"a bind mount of task files", "", func(_ *TaskGroup, c map[string]any) {
 			c["volumes"] = []any{"local/nginx.conf:/etc/nginx.conf", "../alloc/data:/data", "${NOMAD_ALLOC_DIR}/x:/x"}
 		}},
-		{"a folder of the node", `task "web" writes to host path /srv/data`, func(_ *TaskGroup, c map[string]any) { c["volumes"] = []any{"/srv/data:/data"} }},
-		{"the same, read", "", func(_ *TaskGroup, c map[string]any) { c["volumes"] = []any{"/srv/data:/data:z,ro"} }},
-		{"out of its folder", `task "web" writes to host path ../../other`, func(_ *TaskGroup, c map[string]any) { c["volumes"] = "../../other:/data" }},
-		{"a place that the node names", `task "web" writes to host path ${meta.data}`, func(_ *TaskGroup, c map[string]any) { c["volumes"] = "${meta.data}:/data" }},
-		{"a volume of the engine", `task "web" writes to host path data`, func(_ *TaskGroup, c map[string]any) {
+		{"a host directory", `task "web" writes to host path /srv/data`, func(_ *TaskGroup, c map[string]any) { c["volumes"] = []any{"/srv/data:/data"} }},
+		{"a read-only host directory", "", func(_ *TaskGroup, c map[string]any) { c["volumes"] = []any{"/srv/data:/data:z,ro"} }},
+		{"a path outside the task directory", `task "web" writes to host path ../../other`, func(_ *TaskGroup, c map[string]any) { c["volumes"] = "../../other:/data" }},
+		{"a path from a node variable", `task "web" writes to host path ${meta.data}`, func(_ *TaskGroup, c map[string]any) { c["volumes"] = "${meta.data}:/data" }},
+		{"an engine volume", `task "web" writes to host path data`, func(_ *TaskGroup, c map[string]any) {
 			c["mount"] = []map[string]any{{"type": "tmpfs"}, {"type": "volume", "source": "data"}}
 		}},
-		{"the same, without its type", `task "web" writes to host path data`, func(_ *TaskGroup, c map[string]any) {
+		{"an engine volume without a type", `task "web" writes to host path data`, func(_ *TaskGroup, c map[string]any) {
 			c["mount"] = []map[string]any{{"target": "/data", "source": "data"}}
 		}},
 		{"privileged", `task "web" is privileged`, func(_ *TaskGroup, c map[string]any) { c["privileged"] = "true" }},
-		{"the node's network", `task "web" uses the host network`, func(_ *TaskGroup, c map[string]any) { c["network_mode"] = "host" }},
+		{"host network", `task "web" uses the host network`, func(_ *TaskGroup, c map[string]any) { c["network_mode"] = "host" }},
 		{"a stick", `task "web" uses host devices`, func(_ *TaskGroup, c map[string]any) {
 			c["devices"] = []any{map[string]any{"host_path": "/dev/ttyUSB0"}}
 		}},
-		{"a stick as podman has it", `task "web" uses host devices`, func(_ *TaskGroup, c map[string]any) { c["devices"] = []any{"/dev/ttyUSB0"} }},
-		{"the node's network as containerd has it", `task "web" uses the host network`, func(_ *TaskGroup, c map[string]any) { c["host_network"] = true }},
+		{"a device in podman syntax", `task "web" uses host devices`, func(_ *TaskGroup, c map[string]any) { c["devices"] = []any{"/dev/ttyUSB0"} }},
+		{"host network in containerd syntax", `task "web" uses the host network`, func(_ *TaskGroup, c map[string]any) { c["host_network"] = true }},
 	} {
 		if got := group(c.change); got != c.why {
 			t.Errorf("%s: %q, want %q", c.name, got, c.why)

@@ -77,14 +77,14 @@ func TestFutureScheduleRestartsNow(t *testing.T) {
 	l := &Launches{Since: noon.AddDate(2, 0, 0).UnixNano()}
 	turn := l.NextAction(s, noon.Add(time.Minute))
 	if !turn.Restated || turn.Slot != 0 || turn.After.Since != noon.Add(time.Minute).UnixNano() || !turn.Next.Equal(noon.Add(time.Hour)) {
-		t.Fatalf("%+v", turn)
+		t.Fatalf("got %+v, want the schedule restarted without a launch", turn)
 	}
 	if turn = turn.After.NextAction(s, noon.Add(time.Hour)); turn.Slot != noon.Add(time.Hour).Unix() || turn.Missed != 0 {
-		t.Fatalf("%+v", turn)
+		t.Fatalf("got %+v, want the 13:00 slot and none missed", turn)
 	}
 	l = &Launches{Since: noon.Add(5 * time.Minute).UnixNano()}
 	if turn = l.NextAction(s, noon); turn.Restated || turn.Slot != 0 {
-		t.Fatalf("a little ahead: %+v", turn)
+		t.Fatalf("slightly ahead: %+v, want no restart or launch", turn)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestSkippedSlotIsNotRetried(t *testing.T) {
 	turn := l.NextAction(s, noon)
 	l = turn.Skip()
 	if l.Skipped != 1 || l.LastSkipped != noon.Unix() || l.NextAction(s, noon.Add(time.Second)).Slot != 0 || turn.After.Skipped != 0 {
-		t.Fatalf("%+v", l)
+		t.Fatalf("got %+v, want the noon slot skipped once and not retried", l)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestMissedSlotCountIsLimited(t *testing.T) {
 	turn := l.NextAction(s, noon.AddDate(20, 0, 0))
 	end := noon.AddDate(20, 0, 0).Unix()
 	if turn.Slot != end || turn.Missed != maxMissed || turn.Range != (SlotRange{noon.Unix() + 1, end - 1}) {
-		t.Fatalf("%+v", turn)
+		t.Fatalf("got %+v, want the last slot and %d missed", turn, maxMissed)
 	}
 }
 
@@ -132,13 +132,13 @@ func (s *periodicSim) evaluate(lost bool) {
 	}
 	turn := l.NextAction(s.schedule, s.clock)
 	if !turn.Next.IsZero() && !turn.Next.After(s.clock) {
-		s.t.Fatalf("at %v the next slot is %v", s.clock, turn.Next)
+		s.t.Fatalf("at %v the next slot is %v, want a later time", s.clock, turn.Next)
 	}
 	if turn.After == nil || lost {
 		return
 	}
 	if again, _ := json.Marshal(&l); string(again) != string(text) {
-		s.t.Fatal("the decision changed what it was made from")
+		s.t.Fatal("NextAction modified its input")
 	}
 	s.record = turn.After
 	if turn.Slot == 0 {
@@ -148,7 +148,7 @@ func (s *periodicSim) evaluate(lost bool) {
 		s.t.Fatalf("at %v slot %v runs again", s.clock, time.Unix(turn.Slot, 0).UTC())
 	}
 	if time.Unix(turn.Slot, 0).After(s.clock) || !s.schedule.Next(time.Unix(turn.Slot-1, 0)).Equal(time.Unix(turn.Slot, 0)) {
-		s.t.Fatalf("at %v slot %v is launched", s.clock, time.Unix(turn.Slot, 0).UTC())
+		s.t.Fatalf("at %v slot %v is launched, want a due slot of the schedule", s.clock, time.Unix(turn.Slot, 0).UTC())
 	}
 	s.launched[turn.Slot] = true
 	s.missed += turn.Missed
@@ -157,7 +157,7 @@ func (s *periodicSim) evaluate(lost bool) {
 	}
 	ran := s.record.Ran
 	if len(ran) > maxSlotRanges || !slices.IsSortedFunc(ran, func(a, b SlotRange) int { return int(a.To - b.From) }) {
-		s.t.Fatalf("ranges %v", ran)
+		s.t.Fatalf("ranges %v, want at most %d, sorted", ran, maxSlotRanges)
 	}
 }
 
@@ -213,14 +213,14 @@ func TestEverySlotRunsOrIsReported(t *testing.T) {
 		}
 		for i, slot := range all {
 			if s.launched[slot] == reported(slot) {
-				t.Fatalf("slot %v: launched %v, reported %v", time.Unix(slot, 0).UTC(), s.launched[slot], reported(slot))
+				t.Fatalf("slot %v: launched %v, reported %v; want exactly one of them", time.Unix(slot, 0).UTC(), s.launched[slot], reported(slot))
 			}
 			if i == len(all)-1 && !s.launched[slot] {
 				t.Fatalf("the newest slot, %v, has not run at %v", time.Unix(slot, 0).UTC(), s.clock)
 			}
 		}
 		if len(s.launched)+int(s.missed) != len(all) || s.record.Missed != s.missed {
-			t.Fatalf("%d launched and %d missed of %d", len(s.launched), s.missed, len(all))
+			t.Fatalf("got %d launched and %d missed of %d, want every slot accounted for", len(s.launched), s.missed, len(all))
 		}
 	})
 }

@@ -16,7 +16,7 @@ func TestStaggerIsCappedByProgressDeadline(t *testing.T) {
 		u := DefaultUpdate()
 		u.Stagger, u.ProgressDeadline = c.stagger, c.progress
 		if least, deadline := u.HealthTimings(); least != c.least || deadline != c.deadline {
-			t.Errorf("stagger %s, progress_deadline %s: %s, %s", c.stagger, c.progress, least, deadline)
+			t.Errorf("stagger %s, progress_deadline %s: %s, %s; want %s, %s", c.stagger, c.progress, least, deadline, c.least, c.deadline)
 		}
 	}
 }

@@ -43,10 +43,10 @@ func TestPortOnLoopbackIsNotAdvertised(t *testing.T) {
 	a := &Allocation{Job: job, TaskGroup: "web", NetworkStatus: &AllocNetwork{Address: "10.200.0.2"},
 		Ports: []AllocatedPort{{Label: "http", HostIP: "127.0.0.1", Value: 8080, To: 80, Named: true}}}
 	if address, number := a.AddressOf(AddressAuto, "", "http", nil); address != "10.200.0.2" || number != 80 {
-		t.Errorf("the service is at %s:%d, which other nodes cannot reach", address, number)
+		t.Errorf("the service is at %s:%d, want 10.200.0.2:80", address, number)
 	}
 	n := &Node{Attributes: map[string]string{AttributeWidest: "203.0.113.1"}}
 	if address, reach := a.Group().PortOn(&port, n); address != "127.0.0.1" || reach != ExposureHost {
-		t.Errorf("the port is on %s for %s", address, reach)
+		t.Errorf("the port is on %s for %s, want 127.0.0.1 for the host", address, reach)
 	}
 }

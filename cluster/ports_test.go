@@ -43,17 +43,17 @@ func FuzzParsePorts(f *testing.F) {
 		set, err := ParsePorts(text)
 		if err != nil {
 			if CodeOf(err) != CodeInvalid {
-				t.Fatalf("ParsePorts(%q): code of %v is not invalid", text, err)
+				t.Fatalf("ParsePorts(%q) = %v, want CodeInvalid", text, err)
 			}
 			return
 		}
 		again, err := ParsePorts(set.String())
 		if err != nil || again.String() != set.String() {
-			t.Fatalf("%q became %q, and that %q (%v)", text, set, again, err)
+			t.Fatalf("%q parses to %q but round-trips to %q (%v)", text, set, again, err)
 		}
 		for i, r := range set {
 			if r.First > r.Last || i > 0 && int(set[i-1].Last)+1 >= int(r.First) {
-				t.Fatalf("%q has touching runs", set)
+				t.Fatalf("%q has inverted, adjacent or overlapping ranges", set)
 			}
 		}
 		if strings.TrimSpace(text) != "" && len(set) == 0 {
@@ -95,7 +95,7 @@ func TestPortSetMatchesModel(t *testing.T) {
 				free = port
 			}
 			if set.Has(port) != model[port] {
-				t.Fatalf("%s.Has(%d) is %t", set, port, set.Has(port))
+				t.Fatalf("got %s.Has(%d) is %t, want %t", set, port, set.Has(port), model[port])
 			}
 		}
 		if got := set.Count(first, last); got != count {

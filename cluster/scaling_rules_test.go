@@ -90,14 +90,14 @@ func TestAutoscalingURLAllowList(t *testing.T) {
 		"https://other.example.org/": false, "file:///etc/passwd": false, "stats": false,
 	} {
 		if err := config.May(&cluster.ScalingCheck{Source: cluster.ScalingSourceURL, Query: url}); (err == nil) != allowed {
-			t.Errorf("%s: %v", url, err)
+			t.Errorf("%s: %v, want allowed = %v", url, err, allowed)
 		}
 	}
 	if err := config.May(&cluster.ScalingCheck{Source: cluster.ScalingSourcePrometheus}); err == nil || !strings.Contains(err.Error(), "-prometheus http://") {
-		t.Errorf("without Prometheus: %v", err)
+		t.Errorf("without Prometheus: %v, want a hint at -prometheus", err)
 	}
 	if err := (&cluster.AutoscalingConfig{URLs: []string{"queue.example"}}).Check(); err == nil {
-		t.Error("an address without a scheme is taken")
+		t.Error("an address without a scheme was accepted")
 	}
 }
 
@@ -114,11 +114,11 @@ func FuzzScalingPolicy(f *testing.F) {
 			return
 		}
 		if rules.Interval < time.Second || rules.Cooldown < 0 || len(rules.Checks) == 0 {
-			t.Errorf("%+v", rules)
+			t.Errorf("accepted invalid rules %+v", rules)
 		}
 		for _, c := range rules.Checks {
 			if c.Fault != "" && len(problems) == 0 {
-				t.Errorf("nobody is told of %q", c.Fault)
+				t.Errorf("fault %q is not reported as a problem", c.Fault)
 			}
 			c.Hours.Open(time.Unix(1e9, 0))
 		}

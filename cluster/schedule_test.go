@@ -20,8 +20,8 @@ func TestScheduleSlots(t *testing.T) {
 		want  string // slots, as local time and offset
 	}{
 		{"every quarter of an hour", "UTC", "*/15 * * * *", "2026-05-01T10:07:00Z", "10:15:00+0000 10:30:00+0000 10:45:00+0000"},
-		{"the slot itself is not after it", "UTC", "0 * * * *", "2026-05-01T10:00:00Z", "11:00:00+0000"},
-		{"a moment before it", "UTC", "0 * * * *", "2026-05-01T09:59:59.999Z", "10:00:00+0000"},
+		{"exactly at a slot", "UTC", "0 * * * *", "2026-05-01T10:00:00Z", "11:00:00+0000"},
+		{"just before a slot", "UTC", "0 * * * *", "2026-05-01T09:59:59.999Z", "10:00:00+0000"},
 		{"seconds", "UTC", "*/20 * * * * * *", "2026-05-01T10:07:00Z", "10:07:20+0000 10:07:40+0000 10:08:00+0000"},
 		{"the earliest of several", "UTC", "0 12 * * *|30 10 * * *|@hourly", "2026-05-01T10:07:00Z", "10:30:00+0000 11:00:00+0000 12:00:00+0000 13:00:00+0000"},
 		{"in another zone", "Europe/Berlin", "0 12 * * *", "2026-05-01T00:00:00Z", "12:00:00+0200"},
@@ -31,8 +31,8 @@ func TestScheduleSlots(t *testing.T) {
 			"02:00:00+0200 02:30:00+0200 03:00:00+0100 03:30:00+0100"},
 		{"spring: a local time that does not come is the moment after the change", "Europe/Berlin", "30 2 * * *", "2026-03-28T12:00:00Z", "03:00:00+0200 02:30:00+0200"},
 		{"spring: several are one", "Europe/Berlin", "0,15,30,45 1-3 * * *", "2026-03-29T00:30:00Z", "01:45:00+0100 03:00:00+0200 03:15:00+0200"},
-		{"midnight that does not come", "America/Sao_Paulo", "0 0 * * *", "2018-11-03T12:00:00Z", "01:00:00-0200 00:00:00-0200"},
-		{"a day that does not come", "Pacific/Apia", "0 12 * * *", "2011-12-29T23:00:00Z", "00:00:00+1400 12:00:00+1400"},
+		{"a skipped midnight", "America/Sao_Paulo", "0 0 * * *", "2018-11-03T12:00:00Z", "01:00:00-0200 00:00:00-0200"},
+		{"a day that does not exist", "Pacific/Apia", "0 12 * * *", "2011-12-29T23:00:00Z", "00:00:00+1400 12:00:00+1400"},
 		{"Sunday is a day of a range", "UTC", "0 0 * * 5-7", "2026-11-19T12:00:00Z", "Fri Sat Sun Fri"},
 		{"… and by its name", "UTC", "0 0 * * fri-sun", "2026-11-19T12:00:00Z", "Fri Sat Sun Fri"},
 		{"… of one day", "UTC", "0 0 * * sun-sun", "2026-11-19T12:00:00Z", "Sun Sun"},
@@ -193,10 +193,10 @@ func FuzzSchedule(f *testing.F) {
 				break
 			}
 			if !next.After(moment) {
-				t.Fatalf("%q in %q: after %v comes %v", cron, zone, moment, next)
+				t.Fatalf("%q in %q: Next(%v) = %v, want a later time", cron, zone, moment, next)
 			}
 			if again := s.Last(moment, next); !again.Equal(next) {
-				t.Fatalf("%q in %q: the last slot up to %v is %v", cron, zone, next, again)
+				t.Fatalf("%q in %q: the last slot up to %v is %v, want them equal", cron, zone, next, again)
 			}
 			moment = next
 		}
@@ -232,7 +232,7 @@ func TestTaskSchedule(t *testing.T) {
 		}
 		open, until := s.Open(now)
 		if got := fmt.Sprintf("%s until %s", map[bool]string{true: "open", false: "closed"}[open], until.UTC().Format(time.RFC3339)); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("%+v: %s, want %s", c, got, c.want)
 		}
 	}
 }

@@ -42,10 +42,10 @@ func TestServiceNotReadyReasons(t *testing.T) {
 	for _, text := range []string{HealthcheckPasses, HealthcheckFails} {
 		a.TaskStates = []TaskState{{Name: "main", State: TaskRunning, Events: []TaskEvent{{Type: EventHookMessage, Details: &EventDetails{Message: text}}}}}
 		if all := a.ServiceStatuses(ready(), "web-3"); len(all) != 1 || !all[0].Behind || all[0].Ailing != (text == HealthcheckFails) {
-			t.Errorf("%s: %+v", text, all)
+			t.Errorf("%s: %+v, want 1 status with Behind set, and Ailing only for a failing health check", text, all)
 		}
 	}
 	if all := (&Allocation{Job: job, TaskGroup: "web"}).ServiceStatuses(nil, "web"); len(all) != 0 || !job.Offers("web-3") {
-		t.Errorf("it offers %+v", all)
+		t.Errorf("statuses = %+v, want none, and the job to offer web-3", all)
 	}
 }

@@ -24,7 +24,7 @@ func TestSignalNumber(t *testing.T) {
 	}
 	for _, name := range strings.Split(Signals, ",") {
 		if _, err := SignalNumber(name); err != nil {
-			t.Errorf("nodes offer %s: %v", name, err)
+			t.Errorf("advertised signal %s: %v", name, err)
 		}
 	}
 }

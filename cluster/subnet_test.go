@@ -31,9 +31,9 @@ func TestChooseRangeAvoidsRoutes(t *testing.T) {
 		want   string
 	}{
 		{"nothing but a default route", 2, prefixes("0.0.0.0/0"), "10.130.0.0/16"},
-		{"a VPN that takes everything in halves", 2, prefixes("0.0.0.0/1", "128.0.0.0/1"), "10.130.0.0/16"},
+		{"a VPN with two half-default routes", 2, prefixes("0.0.0.0/1", "128.0.0.0/1"), "10.130.0.0/16"},
 		{"a LAN and Docker", 0, prefixes("192.168.1.0/24", "172.17.0.0/16"), "10.128.0.0/16"},
-		{"another site has it", 0, prefixes("10.128.7.0/24", "10.129.0.0/16"), "10.130.0.0/16"},
+		{"another site uses the range", 0, prefixes("10.128.7.0/24", "10.129.0.0/16"), "10.130.0.0/16"},
 		{"the last one has a route", 111, prefixes("10.239.0.0/20"), "10.128.0.0/16"},
 		{"the LAN is 10.0.0.0/8", 5, prefixes("10.0.0.0/8"), "172.16.0.0/16"},
 		{"the LAN is all of 10 and 172.16", 5, prefixes("10.0.0.0/8", "172.16.0.0/12"), "198.18.0.0/16"},
@@ -42,16 +42,16 @@ func TestChooseRangeAvoidsRoutes(t *testing.T) {
 		got, err := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, c.routes)
 		prefixes := Node{Attributes: map[string]string{AttributeRoutes: RoutesAttribute(c.routes)}}
 		if again, _ := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, prefixes.Routes()); again != got {
-			t.Errorf("%s: by what its node tells, %q, it is %v, not %v", c.name, RoutesAttribute(c.routes), again, got)
+			t.Errorf("%s: range from the attribute %q = %v, want %v", c.name, RoutesAttribute(c.routes), again, got)
 		}
 		if c.want == "" {
 			if err == nil || !strings.Contains(err.Error(), "operator network set") {
-				t.Errorf("%s: %v, %v", c.name, got, err)
+				t.Errorf("%s: %v, %v; want a hint at operator network set", c.name, got, err)
 			}
 			continue
 		}
 		if err != nil || got != rangeOf(c.want, "fd01:203:405::/48") || got.Check() != nil {
-			t.Errorf("%s: %v, %v, %v", c.name, got, err, got.Check())
+			t.Errorf("%s: %v, %v, %v; want %s", c.name, got, err, got.Check(), c.want)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestInvalidAddressRanges(t *testing.T) {
 		{rangeOf("100.64.0.0/10", ""), ""},
 	} {
 		if err := c.r.Check(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", c.r, err)
+			t.Errorf("%s: %v, want %q", c.r, err, c.want)
 		}
 	}
 }
@@ -88,12 +88,12 @@ func TestNodeGetsLowestFreeSubnet(t *testing.T) {
 	}{
 		{"the first", rangeOf("10.130.0.0/16", "fd01::/48"), 3, nil, rangeOf("10.130.0.0/24", "fd01::/64")},
 		{"a gap", rangeOf("10.130.0.0/16", "fd01::/48"), 3, []string{"10.130.2.0/24", "10.130.0.0/24", "fd01::/64", "fd01:0:0:2::/64"}, rangeOf("10.130.1.0/24", "fd01:0:0:1::/64")},
-		{"smaller ones are in the way", rangeOf("10.130.0.0/16", ""), 3, []string{"10.130.0.16/28", "10.130.1.64/26"}, rangeOf("10.130.2.0/24", "")},
+		{"smaller subnets are in the way", rangeOf("10.130.0.0/16", ""), 3, []string{"10.130.0.16/28", "10.130.1.64/26"}, rangeOf("10.130.2.0/24", "")},
 		{"many nodes", rangeOf("10.130.0.0/16", ""), 400, []string{"10.130.0.0/24"}, rangeOf("10.130.1.0/26", "")},
 		{"a small range", rangeOf("10.9.9.0/24", ""), 3, []string{"10.9.9.0/27"}, rangeOf("10.9.9.32/27", "")},
-		{"no room for a large part", rangeOf("10.9.8.0/23", ""), 1, []string{"10.9.8.0/28", "10.9.9.0/28"}, rangeOf("10.9.8.128/25", "")},
+		{"no space for a large subnet", rangeOf("10.9.8.0/23", ""), 1, []string{"10.9.8.0/28", "10.9.9.0/28"}, rangeOf("10.9.8.128/25", "")},
 		{"nothing", rangeOf("10.9.9.0/27", ""), 3, []string{"10.9.9.0/28", "10.9.9.16/28"}, AddressRange{}},
-		{"up to the end of all addresses", rangeOf("", "fdff:ffff:ffff:ffff::/63"), 3, []string{"fdff:ffff:ffff:fffe::/64", "fdff:ffff:ffff:ffff::/64"}, AddressRange{}},
+		{"end of the address space", rangeOf("", "fdff:ffff:ffff:ffff::/63"), 3, []string{"fdff:ffff:ffff:fffe::/64", "fdff:ffff:ffff:ffff::/64"}, AddressRange{}},
 		{"IPv6 alone", rangeOf("", "fd01::/48"), 3, []string{"fd01::/64"}, rangeOf("", "fd01:0:0:1::/64")},
 	} {
 		known := map[ID]Subnet{}
@@ -111,7 +111,7 @@ func TestNodeGetsLowestFreeSubnet(t *testing.T) {
 			t.Errorf("%s: %s, %v; want %s", c.name, got, err, c.want)
 		}
 		if err == nil && (got.Given != 7 || !got.Valid() || len(changed) != 1 || changed[ID{1}] != got) {
-			t.Errorf("%s: %+v, changed %+v", c.name, got, changed)
+			t.Errorf("%s: %+v, changed %+v; want one valid subnet, assigned at 7", c.name, got, changed)
 		}
 	}
 }
@@ -131,17 +131,17 @@ func TestSubnetConflict(t *testing.T) {
 		want        Subnet
 		changed     map[ID]Subnet
 	}{
-		{"it keeps what the cluster forgot", part("7", 3), none, none, part("7", 3), map[ID]Subnet{first: part("7", 3)}},
-		{"what the cluster knows stays", part("7", 3), map[ID]Subnet{first: part("1", 9)}, none, part("1", 9), none},
-		{"the older keeps it", part("7", 3), map[ID]Subnet{second: part("7", 4)}, none, part("7", 3), map[ID]Subnet{first: part("7", 3), second: {}}},
-		{"the younger gets another", part("7", 4), map[ID]Subnet{second: part("7", 3)}, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
-		{"a part that another uses, as it says, is not given", Subnet{}, none, map[ID]Subnet{second: part("0", 3)}, part("1", 9), map[ID]Subnet{first: part("1", 9)}},
-		{"a part of another range is nothing", Subnet{rangeOf("10.9.1.0/24", ""), rangeOf("10.9.0.0/16", ""), 1}, none, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
-		{"nor is one as large as the range", Subnet{r, r, 1}, none, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
+		{"a node keeps an unrecorded subnet", part("7", 3), none, none, part("7", 3), map[ID]Subnet{first: part("7", 3)}},
+		{"the recorded subnet is kept", part("7", 3), map[ID]Subnet{first: part("1", 9)}, none, part("1", 9), none},
+		{"the older claim wins", part("7", 3), map[ID]Subnet{second: part("7", 4)}, none, part("7", 3), map[ID]Subnet{first: part("7", 3), second: {}}},
+		{"the newer claim is reassigned", part("7", 4), map[ID]Subnet{second: part("7", 3)}, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
+		{"a subnet that another node reports is not assigned", Subnet{}, none, map[ID]Subnet{second: part("0", 3)}, part("1", 9), map[ID]Subnet{first: part("1", 9)}},
+		{"a subnet of another range is ignored", Subnet{rangeOf("10.9.1.0/24", ""), rangeOf("10.9.0.0/16", ""), 1}, none, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
+		{"a subnet as large as the range is ignored", Subnet{r, r, 1}, none, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
 	} {
 		got, changed, err := r.Assign(first, c.have, c.known, c.used, 2, 9)
 		if err != nil || got != c.want || len(changed) != len(c.changed) {
-			t.Errorf("%s: %v, changed %v, %v", c.name, got, changed, err)
+			t.Errorf("%s: %v, changed %v, %v; want %v, changed %v", c.name, got, changed, err, c.want, c.changed)
 		}
 		for id, want := range c.changed {
 			if changed[id] != want {

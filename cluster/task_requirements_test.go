@@ -94,7 +94,7 @@ func TestAliasesMountVolumesLikeDocker(t *testing.T) {
 		{"driver.docker.host_volumes": "1", AttributeTaskOptions: "1", "driver.podman.alias_of": "docker"},
 	} {
 		if n := (&Node{Attributes: attributes}); !n.MountsVolumes("podman") || n.MountsVolumes("raw_exec") {
-			t.Errorf("on a node with %v, podman: %v, raw_exec: %v", attributes, n.MountsVolumes("podman"), n.MountsVolumes("raw_exec"))
+			t.Errorf("on a node with %v, podman: %v, raw_exec: %v; want true, false", attributes, n.MountsVolumes("podman"), n.MountsVolumes("raw_exec"))
 		}
 	}
 }

@@ -22,21 +22,21 @@ func TestText(t *testing.T) {
 	const plain = "a = \"é 🎨\"\n\nb = \"\\r\\n\"\n"
 	windows := strings.ReplaceAll(plain, "\n", "\r\n")
 	for name, raw := range map[string][]byte{
-		"as it is":                    []byte(plain),
-		"a byte-order mark":           []byte("\xef\xbb\xbf" + plain),
-		"UTF-16, little end first":    encodeUTF16(plain, binary.LittleEndian),
-		"UTF-16, big end first":       encodeUTF16(windows, binary.BigEndian),
-		"line ends of Windows":        []byte(windows),
-		"line ends of old Macs":       []byte(strings.ReplaceAll(plain, "\n", "\r")),
-		"line ends of several kinds":  []byte(strings.Replace(plain, "\n", "\r\n", 1)),
-		"a mark and others' line end": []byte("\xef\xbb\xbf" + windows),
+		"plain text":                               []byte(plain),
+		"a byte-order mark":                        []byte("\xef\xbb\xbf" + plain),
+		"UTF-16, little end first":                 encodeUTF16(plain, binary.LittleEndian),
+		"UTF-16, big end first":                    encodeUTF16(windows, binary.BigEndian),
+		"CRLF line endings":                        []byte(windows),
+		"CR line endings":                          []byte(strings.ReplaceAll(plain, "\n", "\r")),
+		"mixed line endings":                       []byte(strings.Replace(plain, "\n", "\r\n", 1)),
+		"a byte-order mark and other line endings": []byte("\xef\xbb\xbf" + windows),
 	} {
 		if text, err := Text(raw); err != nil || string(text) != plain {
-			t.Errorf("%s: have %q, %v", name, text, err)
+			t.Errorf("%s: have %q, %v; want %q", name, text, err, plain)
 		}
 	}
 	if text, err := DecodeText([]byte("\xef\xbb\xbfa\r\n")); err != nil || string(text) != "a\r\n" {
-		t.Errorf("with its own line ends: have %q, %v", text, err)
+		t.Errorf("DecodeText = %q, %v; want the CRLF kept", text, err)
 	}
 }
 
@@ -62,12 +62,12 @@ func FuzzText(f *testing.F) {
 		text, err := Text(raw)
 		if err != nil {
 			if broken, ok := errors.AsType[*TextError](err); !ok || broken.Line < 1 || broken.Column < 1 {
-				t.Errorf("%q: %v", raw, err)
+				t.Errorf("%q: %v, want a TextError with a position", raw, err)
 			}
 			return
 		}
 		if !utf8.Valid(text) || strings.Contains(string(text), "\r") {
-			t.Errorf("%q becomes %q", raw, text)
+			t.Errorf("got %q becomes %q, want valid UTF-8 without CR", raw, text)
 		}
 		if again, err := Text(encodeUTF16(string(text), binary.BigEndian)); err != nil || string(again) != string(text) {
 			t.Errorf("%q in UTF-16 is read as %q, %v", text, again, err)

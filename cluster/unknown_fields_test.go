@@ -10,14 +10,14 @@ import (
 
 func TestUnknownFields(t *testing.T) {
 	for _, row := range []struct{ name, raw, want string }{
-		{"all is read", fullJob, ""},
-		{"what says nothing", `{"ID": "x", "New": null, "Newer": 0, "Newest": {"A": [], "B": ""}, "Nothing": false}`, ""},
+		{"no unknown fields", fullJob, ""},
+		{"empty values", `{"ID": "x", "New": null, "Newer": 0, "Newest": {"A": [], "B": ""}, "Nothing": false}`, ""},
 		{"no job", `{"ID": `, ""},
-		{"the words of job files", `{"id": "x", "datacenter": ["a"], "group": [{"name": "g", "tasks": [{"name": "t", "KillTimeout": 1, "kill_timeout": 2,
+		{"HCL key names", `{"id": "x", "datacenter": ["a"], "group": [{"name": "g", "tasks": [{"name": "t", "KillTimeout": 1, "kill_timeout": 2,
 			"resources": {"Memory": 512, "cpu": 50}}]}]}`,
 			`unknown key "datacenter" has no effect; did you mean "Datacenters"?
 unknown key "group" has no effect; did you mean "TaskGroups"?`},
-		{"in the nouns", `{"ID": "x", "Update": {"Staggr": 5}, "TaskGroups": [{"NAME": "g", "Volumes": {"v": {"Size": 5}}, "Networks": [{"Ports": [1]}],
+		{"in nested blocks", `{"ID": "x", "Update": {"Staggr": 5}, "TaskGroups": [{"NAME": "g", "Volumes": {"v": {"Size": 5}}, "Networks": [{"Ports": [1]}],
 			"Tasks": [{"Name": "t", "kill_timeout": 5, "Config": {"anything": 1}, "Env": {"x": "1"}, "Resources": {"Memory": 512}}]}]}`,
 			`group "g" > network[0]: unknown key "Ports" has no effect; did you mean "DynamicPorts"?
 group "g" > task "t" > resources: unknown key "Memory" has no effect; did you mean "MemoryMB"?

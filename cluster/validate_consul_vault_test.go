@@ -64,7 +64,7 @@ func TestAPIClientsAreWarnedOf(t *testing.T) {
 		}
 	}
 	if got := apiWarnings(env("SELF", "localhost:8500"), Network{DynamicPorts: []Port{{Label: "grpc", To: 8500}}}); got != "" {
-		t.Errorf("the job's own port: %s", got)
+		t.Errorf("the job's own port: %s, want no warning", got)
 	}
 }
 

@@ -22,7 +22,7 @@ func TestSetgidTemplateWarnsWithoutImage(t *testing.T) {
 		var at Path
 		v.templates(at, []Template{{EmbeddedTmpl: "x", DestPath: "local/x", Perms: "2755", ChangeMode: "restart"}}, hasImage)
 		if len(v.warnings) != want || len(v.problems) > 0 {
-			t.Errorf("with an image: %v: warnings %v, problems %v", hasImage, v.warnings, v.problems)
+			t.Errorf("with an image: %v: warnings %v, problems %v; want %d warnings and no problems", hasImage, v.warnings, v.problems, want)
 		}
 	}
 }

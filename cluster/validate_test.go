@@ -116,7 +116,7 @@ var validations = []struct {
 		`group "g" > reschedule > max_delay: Max Delay cannot be less than 5s (got 1s)`,
 		`group "g" > reschedule > max_delay: Max Delay cannot be less than Delay 30s (got 1s)`}},
 	{"no tasks", func(j *Job, g *TaskGroup, t *Task) { g.Tasks = nil }, []string{`group "g": Missing tasks for task group "g"; add at least one "task" block`}},
-	{"task outside its folder", func(j *Job, g *TaskGroup, t *Task) { t.Name = ".." },
+	{"task outside its directory", func(j *Job, g *TaskGroup, t *Task) { t.Name = ".." },
 		[]string{`group "g" > task "..": Task name cannot include slashes or be a dot: ".."; it is used as a directory name`}},
 	{"no driver", func(j *Job, g *TaskGroup, t *Task) { t.Driver = "" }, []string{`group "g" > task "t": Missing task driver, such as driver = "docker"`}},
 	{"kill timeout", func(j *Job, g *TaskGroup, t *Task) { t.KillTimeout = time.Hour },
@@ -216,7 +216,7 @@ func TestValidateLargestJob(t *testing.T) {
 	b.WriteString("]}")
 	problems := decoded(t, b.String()).Validate()
 	if len(problems) == 0 {
-		t.Error("no problems")
+		t.Error("got no problems, want some")
 	}
 }
 
@@ -224,7 +224,7 @@ func TestWarnings(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "Update": {"MaxParallel": 3}, "TaskGroups": [{"Name": "a", "Count": 2}, {"Name": "b", "Count": 3}, {"Name": "c", "Count": 0}]}`)
 	want := `update > max_parallel: max_parallel (3) is greater than the count of group "a" (2): a destructive update replaces all allocations at once`
 	if have := j.Warnings().Lines(); have != want {
-		t.Errorf("have %q", have)
+		t.Errorf("warnings = %q, want %q", have, want)
 	}
 }
 
@@ -237,7 +237,7 @@ func TestUnknownPortReferencesWarn(t *testing.T) {
 	want := `group "g" > task "t" > env > B: ${NOMAD_IP_db} is not interpolated: the group has no port with that label
 group "g" > task "t" > config > args: ${NOMAD_PORT_htp} is not interpolated: did you mean ${NOMAD_PORT_http}?`
 	if have := j.Warnings().Lines(); have != want {
-		t.Errorf("have\n%s", have)
+		t.Errorf("warnings:\n%s\nwant:\n%s", have, want)
 	}
 }
 
@@ -271,7 +271,7 @@ func TestExtraCronFieldsWarn(t *testing.T) {
 		j := decoded(t, `{"ID": "j", "Type": "batch", "Periodic": {"Specs": ["`+spec+`"]}, "TaskGroups": [{"Name": "g"}]}`)
 		have := j.Warnings().Lines()
 		if want := "periodic > crons: cron spec \"" + spec + "\" has more than 7 fields"; strings.HasPrefix(have, want) != unexpected || !unexpected && have != "" {
-			t.Errorf("%q: have %q", spec, have)
+			t.Errorf("%q: have %q, want warning = %v", spec, have, unexpected)
 		}
 	}
 }
@@ -295,11 +295,11 @@ group "a" > volume "y" > type: type = "csi" is not supported yet: there are no C
       cluster volume create -name d
 multiregion: the "multiregion" block is not supported yet: there is only one region; remove the block`
 	if refused.Lines() != want {
-		t.Errorf("refused\n%s", refused.Lines())
+		t.Errorf("refused\n%s\nwant %s", refused.Lines(), want)
 	}
 	want = `group "a" > task "t" > vault: the "vault" block is not supported yet: templates and secret blocks read cluster variables instead of Vault, and the task gets no Vault token (and in 1 other place)`
 	if warned.Lines() != want {
-		t.Errorf("warned\n%s", warned.Lines())
+		t.Errorf("warned\n%s\nwant %s", warned.Lines(), want)
 	}
 }
 
@@ -334,7 +334,7 @@ func TestInheritedCheckRestartIsReportedAtSource(t *testing.T) {
 func TestUnsupportedSettingsNameRealFields(t *testing.T) {
 	for _, l := range UnsupportedSettings() {
 		if _, ok := l.Noun.FieldByName(l.Field); !ok || l.Text == "" || strings.HasSuffix(l.Text, ".") {
-			t.Errorf("%s.%s: %q", l.Noun.Name(), l.Field, l.Text)
+			t.Errorf("%s.%s: %q, want an existing field and a text without a final period", l.Noun.Name(), l.Field, l.Text)
 		}
 	}
 }
@@ -345,7 +345,7 @@ func TestRescheduleFitsWithHugeAttempts(t *testing.T) {
 		policy := ReschedulePolicy{Attempts: math.MaxInt, Interval: math.MaxInt64, Delay: minRescheduleDelay, DelayFunction: function, MaxDelay: minRescheduleDelay}
 		for range 1000 {
 			if policy.fits() {
-				t.Fatalf("%s: %d attempts fit", function, policy.Attempts)
+				t.Fatalf("%s: %d attempts fit, want them not to", function, policy.Attempts)
 			}
 		}
 		policy.MaxDelay = math.MaxInt64
@@ -369,7 +369,7 @@ func TestTaskHasOneDefaultIdentity(t *testing.T) {
 			t.Errorf("%s: have %q, want %q", row.identities, have, row.want)
 		}
 		if again := redecode(t, job); !reflect.DeepEqual(job, again) {
-			t.Errorf("%s: once  %+v\ntwice %+v", row.identities, job, again)
+			t.Errorf("%s: once  %+v\ntwice %+v\nwant them equal", row.identities, job, again)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func TestVariablePathEscaping(t *testing.T) {
 		"":                          "",
 	} {
 		if got := VariablePath(text); got != path {
-			t.Errorf("%q is kept at %q, want %q", text, got, path)
+			t.Errorf("VariablePath(%q) = %q, want %q", text, got, path)
 		}
 		if got := VariableText(path); got != text {
 			t.Errorf("%q was %q, want %q", path, got, text)
@@ -34,10 +34,10 @@ func FuzzVariablePath(f *testing.F) {
 	allowed := regexp.MustCompile(`^[a-zA-Z0-9-_~/]*$`)
 	f.Fuzz(func(t *testing.T, a, b string) {
 		if path := VariablePath(a); VariableText(path) != a || !allowed.MatchString(path) {
-			t.Errorf("%q is kept at %q, which gives back %q", a, path, VariableText(path))
+			t.Errorf("VariablePath(%q) = %q, which decodes to %q; want a valid path that round-trips", a, path, VariableText(path))
 		}
 		if a != b && VariablePath(a) == VariablePath(b) {
-			t.Errorf("%q and %q are both kept at %q", a, b, VariablePath(a))
+			t.Errorf("%q and %q have the same path %q", a, b, VariablePath(a))
 		}
 	})
 }

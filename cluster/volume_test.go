@@ -9,7 +9,7 @@ func TestVolumeNames(t *testing.T) {
 	for name, want := range map[string]bool{"data": true, "data-1.old_x": true, "data[0]": true, "data[10]": true,
 		"": false, "a b": false, "data[]": false, "data[01]": false, "data[x]": false, "data[1": false, "data1]": false, "[0]": false, "../x": false, strings.Repeat("x", 1000): false} {
 		if err := (&Volume{Name: name}).Validate(); (err == nil) != want {
-			t.Errorf("%.20q: %v", name, err)
+			t.Errorf("%.20q: %v, want valid = %v", name, err, want)
 		}
 	}
 }

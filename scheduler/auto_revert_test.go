@@ -17,16 +17,16 @@ func TestAutoRevert(t *testing.T) {
 		want     int // the version, or -1 for none
 		remark   string
 	}{
-		{"the version before", "bA", cluster.DeploymentFailed, true, 0, " - rolling back to job version 0"},
-		{"over others that failed", "cbBA", cluster.DeploymentFailed, true, 1, " - rolling back to job version 1"},
-		{"the bad one is run once more", "bAbA", cluster.DeploymentFailed, true, 2, " - rolling back to job version 2"},
+		{"the previous version", "bA", cluster.DeploymentFailed, true, 0, " - rolling back to job version 0"},
+		{"skips failed versions", "cbBA", cluster.DeploymentFailed, true, 1, " - rolling back to job version 1"},
+		{"the bad version is resubmitted", "bAbA", cluster.DeploymentFailed, true, 2, " - rolling back to job version 2"},
 		{"nobody asked", "bA", cluster.DeploymentFailed, false, -1, ""},
-		{"it went well", "bA", cluster.DeploymentSuccessful, true, -1, ""},
-		{"it was overtaken", "bA", cluster.DeploymentCancelled, true, -1, ""},
+		{"successful deployment", "bA", cluster.DeploymentSuccessful, true, -1, ""},
+		{"superseded deployment", "bA", cluster.DeploymentCancelled, true, -1, ""},
 		{"the first", "a", cluster.DeploymentFailed, true, -1, " - not rolling back: there is no earlier stable job version"},
-		{"nothing ran well", "cba", cluster.DeploymentFailed, true, -1, " - not rolling back: there is no earlier stable job version"},
-		{"it went back before", "abA", cluster.DeploymentFailed, true, -1, " - not rolling back: the specification is the same as stable job version 0"},
-		{"it went back before, and another one ran well since", "abBA", cluster.DeploymentFailed, true, -1, " - not rolling back: the specification is the same as stable job version 0"},
+		{"no stable version", "cba", cluster.DeploymentFailed, true, -1, " - not rolling back: there is no earlier stable job version"},
+		{"already rolled back", "abA", cluster.DeploymentFailed, true, -1, " - not rolling back: the specification is the same as stable job version 0"},
+		{"already rolled back, with a newer stable version", "abBA", cluster.DeploymentFailed, true, -1, " - not rolling back: the specification is the same as stable job version 0"},
 	} {
 		var versions []*cluster.Job
 		for i, says := range c.versions {
@@ -42,15 +42,15 @@ func TestAutoRevert(t *testing.T) {
 			got = int(to.Version)
 		}
 		if got != c.want || remark != c.remark {
-			t.Errorf("%s: to version %d%s", c.name, got, remark)
+			t.Errorf("%s: to version %d%s, want %d%s", c.name, got, remark, c.want, c.remark)
 		}
 		d.StatusDescription = "why" + remark
 		if carried := PendingRevertVersion(d, versions); carried != to {
-			t.Errorf("%s: decided is version %d, and carried out %+v", c.name, got, carried)
+			t.Errorf("%s: chose version %d, but PendingRevertVersion = %+v", c.name, got, carried)
 		}
 	}
 	if to, _ := AutoRevertVersion(&cluster.Deployment{Status: cluster.DeploymentFailed, TaskGroups: map[string]cluster.DeploymentGroup{"a": {AutoRevert: true}}}, nil, nil, nil, time.Time{}); to != nil {
-		t.Error("a job that was purged goes back")
+		t.Error("a purged job is rolled back")
 	}
 }
 
@@ -68,14 +68,14 @@ func TestAutoRevertIsRateLimited(t *testing.T) {
 	different := func(*cluster.Job, *cluster.Job) bool { return false }
 	to, remark := AutoRevertVersion(d, versions, before, different, now)
 	if to != nil || remark != " - not rolling back: the job was already rolled back automatically 5 times within an hour" {
-		t.Errorf("to %+v%s", to, remark)
+		t.Errorf("rollback to %+v%s, want none because of the rate limit", to, remark)
 	}
 	d.StatusDescription = "why" + remark
 	if to := PendingRevertVersion(d, versions); to != nil {
-		t.Errorf("it goes back all the same: %+v", to)
+		t.Errorf("PendingRevertVersion = %+v, want nil", to)
 	}
 	if to, _ := AutoRevertVersion(d, versions, before, different, now.Add(time.Hour-maxAutoReverts*time.Minute+time.Minute)); to == nil {
-		t.Error("it never goes back again")
+		t.Error("the rate limit does not expire")
 	}
 }
 
@@ -88,6 +88,6 @@ func TestAutoRevertIgnoresScaling(t *testing.T) {
 	same := func(a, b *cluster.Job) bool { return a.Group("a").Count == b.Group("a").Count }
 	to, remark := AutoRevertVersion(d, []*cluster.Job{version(1, false, 5), version(0, true, 2)}, nil, same, time.Time{})
 	if to != nil || remark != " - not rolling back: the specification is the same as stable job version 0" {
-		t.Errorf("to %+v%s", to, remark)
+		t.Errorf("rollback to %+v%s, want none for the same specification", to, remark)
 	}
 }

@@ -21,7 +21,7 @@ func TestScriptAndGRPCChecksNeedCapableNode(t *testing.T) {
 		w.setJob("service / web count=1")
 		w.job.TaskGroups[0].Services = []cluster.Service{{Name: "web", Checks: []cluster.Check{{Type: c.kind}}}}
 		if plan := Schedule(w.input(w.newEval())); len(plan.Places) != c.places {
-			t.Errorf("%s on a node that knows it (%v): %d places", c.kind, c.knows, len(plan.Places))
+			t.Errorf("%s, node supports it = %v: %d placements, want %d", c.kind, c.knows, len(plan.Places), c.places)
 		}
 	}
 }

@@ -40,25 +40,25 @@ func TestPromote(t *testing.T) {
 		{"one is not healthy", cluster.DeploymentRunning, 1, nil, `promote deployment 0d000000: Task group "a" has 1/2 healthy allocations: wait until its canaries are healthy, or stop it with ` + "`cluster deployment fail 0d000000`"},
 		{"a group without canaries", cluster.DeploymentRunning, 2, []string{"b"}, "promote deployment 0d000000: no canaries to promote: the deployment uses none"},
 		{"no such group", cluster.DeploymentRunning, 2, []string{"c"}, `promote deployment 0d000000: group "c" not found; its groups are "a", "b"`},
-		{"it has ended", cluster.DeploymentFailed, 2, nil, "can't promote terminal deployment: 0d000000 is failed (why)"},
+		{"terminal deployment", cluster.DeploymentFailed, 2, nil, "can't promote terminal deployment: 0d000000 is failed (why)"},
 	} {
 		d, allocs := canaries(c.status, c.healthy)
 		next, err := Promote(d, allocs, c.groups, now)
 		if c.fault != "" {
 			if err == nil || !strings.HasPrefix(err.Error(), c.fault) {
-				t.Errorf("%s: %v", c.name, err)
+				t.Errorf("%s: %v, want %q", c.name, err, c.fault)
 			}
 			continue
 		}
 		if err != nil || !next.TaskGroups["a"].Promoted || next.TaskGroups["b"].Promoted || next.Status != c.status || d.TaskGroups["a"].Promoted {
-			t.Errorf("%s: %+v, %v", c.name, next, err)
+			t.Errorf("%s: %+v, %v; want only group a promoted, in a copy", c.name, next, err)
 			continue
 		}
 		if by := next.TaskGroups["a"].RequireProgressBy; !by.Equal(now.Add(time.Minute)) {
-			t.Errorf("%s: the rest has until %s", c.name, by)
+			t.Errorf("%s: progress deadline = %s, want %s", c.name, by, now.Add(time.Minute))
 		}
 		if _, err := Promote(next, allocs, nil, now); err == nil || !strings.HasSuffix(err.Error(), "no canaries to promote: they have already been promoted") {
-			t.Errorf("%s, twice: %v", c.name, err)
+			t.Errorf("%s, twice: %v; want \"already been promoted\"", c.name, err)
 		}
 	}
 }
@@ -68,23 +68,23 @@ func TestPauseAndResume(t *testing.T) {
 	d, _ := canaries(cluster.DeploymentRunning, 0)
 	paused, err := Pause(d)
 	if err != nil || paused.Status != cluster.DeploymentPaused || !paused.Active() {
-		t.Fatalf("paused: %+v, %v", paused, err)
+		t.Fatalf("paused: %+v, %v; want paused and active", paused, err)
 	}
 	if again, err := Pause(paused); err != nil || again.Status != cluster.DeploymentPaused {
-		t.Errorf("paused twice: %+v, %v", again, err)
+		t.Errorf("paused twice: %+v, %v; want paused", again, err)
 	}
 	tomorrow := time.Unix(0, 0).Add(20 * time.Hour)
 	next, err := Resume(paused, tomorrow)
 	if err != nil || next.Status != cluster.DeploymentRunning || !next.TaskGroups["a"].RequireProgressBy.Equal(tomorrow.Add(time.Minute)) || !next.TaskGroups["b"].RequireProgressBy.IsZero() {
-		t.Errorf("resumed: %+v, %v", next, err)
+		t.Errorf("resumed: %+v, %v; want running, with a new deadline only for a", next, err)
 	}
 	if next, err := Resume(d, tomorrow); err != nil || !next.TaskGroups["a"].RequireProgressBy.Equal(time.Unix(10, 0)) {
-		t.Errorf("resuming what is not paused buys time: %+v, %v", next, err)
+		t.Errorf("resuming a running deployment: %+v, %v; want the deadline unchanged", next, err)
 	}
 	ended, _ := Fail(paused)
 	for _, steer := range []func(*cluster.Deployment) (*cluster.Deployment, error){Pause, Fail, func(d *cluster.Deployment) (*cluster.Deployment, error) { return Resume(d, tomorrow) }} {
 		if next, err := steer(ended); cluster.CodeOf(err) != cluster.CodeRejected {
-			t.Errorf("after its end: %+v, %v", next, err)
+			t.Errorf("terminal deployment: %+v, %v; want CodeRejected", next, err)
 		}
 	}
 }
@@ -96,18 +96,18 @@ func TestManualHealthValidation(t *testing.T) {
 		t.Error(err)
 	}
 	for name, err := range map[string]error{
-		"nothing is said":            ValidateHealthUpdate(d, allocs, nil, nil),
+		"no allocations":             ValidateHealthUpdate(d, allocs, nil, nil),
 		"of another deployment":      ValidateHealthUpdate(d, allocs, []cluster.ID{other}, nil),
-		"both at once":               ValidateHealthUpdate(d, allocs, []cluster.ID{first}, []cluster.ID{first}),
-		"after the deployment's end": ValidateHealthUpdate(&cluster.Deployment{Status: cluster.DeploymentFailed}, allocs, []cluster.ID{first}, nil),
+		"both healthy and unhealthy": ValidateHealthUpdate(d, allocs, []cluster.ID{first}, []cluster.ID{first}),
+		"terminal deployment":        ValidateHealthUpdate(&cluster.Deployment{Status: cluster.DeploymentFailed}, allocs, []cluster.ID{first}, nil),
 	} {
 		if err == nil {
-			t.Errorf("%s: it is taken", name)
+			t.Errorf("%s: got no error", name)
 		}
 	}
 	allocs[1].Health = cluster.HealthUnhealthy
 	if err := ValidateHealthUpdate(d, allocs, []cluster.ID{first}, nil); err == nil || !strings.Contains(err.Error(), "cluster alloc stop 01000000") {
-		t.Errorf("the ill are healed by a word: %v", err)
+		t.Errorf("marking an unhealthy allocation healthy: %v, want a hint at alloc stop", err)
 	}
 }
 

@@ -27,7 +27,7 @@ func TestDeadlineMovesWithHealth(t *testing.T) {
 		t.Helper()
 		progress := Watch(w.input(nil))
 		if got := progress.Wake.Sub(w.now); got != wake {
-			t.Errorf("the next look is in %s, want %s", got, wake)
+			t.Errorf("next check in %s, want %s", got, wake)
 		}
 		if (progress.Deployment != nil) != stored {
 			t.Errorf("a deployment to store: %t, want %t", progress.Deployment != nil, stored)
@@ -54,7 +54,7 @@ func TestDeadlineMovesWithHealth(t *testing.T) {
 	expect(9*time.Minute, false)
 	w.now = w.now.Add(9 * time.Minute)
 	if progress := Watch(w.input(nil)); progress.Deployment == nil || progress.Deployment.Status != cluster.DeploymentFailed {
-		t.Errorf("the deployment goes on past its deadline: %+v", progress)
+		t.Errorf("progress after the deadline = %+v, want a failed deployment", progress)
 	}
 }
 
@@ -87,15 +87,15 @@ func TestWatchRequestsEachStepOnce(t *testing.T) {
 	w.runAgents()
 	progress := Watch(w.input(nil))
 	if progress.Eval == nil || progress.Eval.TriggeredBy != cluster.TriggerDeploymentWatcher {
-		t.Fatalf("the next step is not asked for: %+v", progress)
+		t.Fatalf("progress = %+v, want an evaluation for the next step", progress)
 	}
 	w.evals = append(w.evals, progress.Eval)
 	if again := Watch(w.input(nil)); again.Eval != nil {
-		t.Errorf("the step is asked for twice: %+v", again.Eval)
+		t.Errorf("the step was requested twice: %+v", again.Eval)
 	}
 	w.plan(progress.Eval)
 	if again := Watch(w.input(nil)); again.Eval != nil {
-		t.Errorf("a step is asked for while one is under way: %+v", again.Eval)
+		t.Errorf("a step was requested while another is in progress: %+v", again.Eval)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestPurgedJobStartsFresh(t *testing.T) {
 	w.setJob("service / web count=2 command=v1")
 	plan := w.schedule()
 	if len(plan.Stops) != 2 || len(plan.Places) != 1 || len(plan.Deployments) != 1 {
-		t.Errorf("one instance is surplus and one may be replaced at a time, but the plan is\n%s", w.describe(&plan))
+		t.Errorf("want 2 stops, 1 placement and 1 deployment, got\n%s", w.describe(&plan))
 	}
 	batch := newClusterSim()
 	batch.addNode([]string{"n1"})
@@ -119,7 +119,7 @@ func TestPurgedJobStartsFresh(t *testing.T) {
 	batch.job = nil
 	batch.setJob("batch / work")
 	if plan := batch.schedule(); len(plan.Places) != 1 {
-		t.Errorf("work of the purged job counts as done:\n%s", batch.describe(&plan))
+		t.Errorf("want 1 placement despite the purged job's completed allocation, got\n%s", batch.describe(&plan))
 	}
 }
 
@@ -140,17 +140,17 @@ func TestCertainFailureEndsDeployment(t *testing.T) {
 	}{
 		{"nothing begun", nil, false},
 		{"starting", []*cluster.Allocation{instance(cluster.ClientPending, unknown)}, false},
-		{"runs and is ill", []*cluster.Allocation{instance(cluster.ClientRunning, ill), instance(cluster.ClientRunning, healthy)}, true},
+		{"running and unhealthy", []*cluster.Allocation{instance(cluster.ClientRunning, ill), instance(cluster.ClientRunning, healthy)}, true},
 		{"the only one has failed", []*cluster.Allocation{instance(cluster.ClientFailed, ill)}, true},
-		{"one has failed, another may be well", []*cluster.Allocation{instance(cluster.ClientFailed, ill), instance(cluster.ClientPending, unknown)}, false},
-		{"one has failed beside a healthy one", []*cluster.Allocation{instance(cluster.ClientFailed, ill), instance(cluster.ClientRunning, healthy)}, false},
-		{"failed where it was tried again", []*cluster.Allocation{instance(cluster.ClientFailed, ill, retried...), instance(cluster.ClientRunning, healthy)}, true},
-		{"a task has failed, the others are being ended", []*cluster.Allocation{ending}, false},
+		{"one has failed, another may become healthy", []*cluster.Allocation{instance(cluster.ClientFailed, ill), instance(cluster.ClientPending, unknown)}, false},
+		{"one has failed, another is healthy", []*cluster.Allocation{instance(cluster.ClientFailed, ill), instance(cluster.ClientRunning, healthy)}, false},
+		{"failed after rescheduling", []*cluster.Allocation{instance(cluster.ClientFailed, ill, retried...), instance(cluster.ClientRunning, healthy)}, true},
+		{"a task has failed, the others are stopping", []*cluster.Allocation{ending}, false},
 		{"its node was lost", []*cluster.Allocation{instance(cluster.ClientLost, unknown)}, false},
 	} {
 		d := &cluster.Deployment{ID: cluster.ID{1}, CreateTime: 10}
 		if got := countProgress(c.allocs, d, "web").certainToFail(); got != c.want {
-			t.Errorf("%s: %v", c.name, got)
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }

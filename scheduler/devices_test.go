@@ -26,7 +26,7 @@ func TestMemoryMaxNeedsOversubscription(t *testing.T) {
 			want = []cluster.Grant{{Task: task.Name, MemoryMaxMB: 1024}}
 		}
 		if len(plan.Places) != 1 || !reflect.DeepEqual(plan.Places[0].Grants, want) {
-			t.Errorf("on %v: %+v", on, plan.Places)
+			t.Errorf("oversubscription %v: placements = %+v, want 1 with grants %+v", on, plan.Places, want)
 		}
 	}
 }
@@ -43,11 +43,11 @@ func TestAlgorithm(t *testing.T) {
 		in.Nodes[1].Used = cluster.Capacity{CPU: 2000, MemoryMB: 2000}
 		plan := Schedule(in)
 		if len(plan.Places) != 3 {
-			t.Fatalf("%q: %+v", algorithm, plan.Places)
+			t.Fatalf("%q: %+v, want 3 placements", algorithm, plan.Places)
 		}
 		first := plan.Places[0].NodeID
 		if full := first == in.Nodes[1].ID; full != (want == 1) {
-			t.Errorf("%q: the first is placed on the fuller node: %v", algorithm, full)
+			t.Errorf("%q: the first is placed on the fuller node: %v, want %v", algorithm, full, want == 1)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestLostAllocationPastMaxRunDurationIsNotRerun(t *testing.T) {
 		in.Allocs = []*cluster.Allocation{{ID: cluster.ID{1}, NodeID: cluster.ID{9}, Job: w.job, TaskGroup: "web", ClientStatus: cluster.ClientRunning, CreateTime: in.Now.Add(-10 * time.Minute).UnixNano()}}
 		plan := Schedule(in)
 		if len(plan.Places) != c.places || len(plan.Stops) != 1 || !plan.Stops[0].Lost {
-			t.Errorf("max_run_duration = %s: %+v, %+v", c.limit, plan.Places, plan.Stops)
+			t.Errorf("max_run_duration = %s: %+v, %+v; want %d placements and 1 lost", c.limit, plan.Places, plan.Stops, c.places)
 		}
 	}
 }
@@ -101,11 +101,11 @@ func TestCoresAndDevicesAreCounted(t *testing.T) {
 		{"cores", cluster.Resources{Cores: 2, MemoryMB: 10}, "3", []string{"[0 1]", "[2 3]"}, "cpu"},
 		{"more cores than any node has", cluster.Resources{Cores: 5, MemoryMB: 10}, "1", nil, "missing cores"},
 		{"devices", cluster.Resources{CPU: 100, MemoryMB: 10, Devices: gpu(1)}, "3", []string{"[]nvidia/gpu/T4[a]", "[]nvidia/gpu/T4[b]"}, "devices: 1 nvidia/gpu"},
-		{"a device that nobody has", cluster.Resources{CPU: 100, MemoryMB: 10, Devices: []cluster.RequestedDevice{{Name: "usb", Count: 1}}}, "1", nil, "missing devices: 1 usb"},
+		{"a device that no node has", cluster.Resources{CPU: 100, MemoryMB: 10, Devices: []cluster.RequestedDevice{{Name: "usb", Count: 1}}}, "1", nil, "missing devices: 1 usb"},
 		{"cores near their device", cluster.Resources{Cores: 1, MemoryMB: 10, Devices: gpu(1), NUMA: &cluster.NUMA{Affinity: "require", Devices: []string{"nvidia/gpu"}}}, "1",
 			[]string{"[2]nvidia/gpu/T4[a]"}, ""},
 		{"more cores than a NUMA node has", cluster.Resources{Cores: 3, MemoryMB: 10, NUMA: &cluster.NUMA{Affinity: "require"}}, "1", nil, "missing cores of one NUMA node"},
-		{"the same, if it can be", cluster.Resources{Cores: 3, MemoryMB: 10, NUMA: &cluster.NUMA{Affinity: "prefer"}}, "1", []string{"[0 1 2]"}, ""},
+		{"more cores than a NUMA node has, affinity preferred", cluster.Resources{Cores: 3, MemoryMB: 10, NUMA: &cluster.NUMA{Affinity: "prefer"}}, "1", []string{"[0 1 2]"}, ""},
 	} {
 		w := newDeviceSim("n1")
 		w.setJob("batch / web count=" + c.count)
@@ -138,7 +138,7 @@ func TestReservedCoresReduceFreeCPU(t *testing.T) {
 	w.schedule()
 	n := w.input(w.newEval()).Nodes[0]
 	if got := n.Units.Cores(); got != 3 || n.free().CPU != 1000 {
-		t.Errorf("%d cores are held, %d MHz free", got, n.free().CPU)
+		t.Errorf("got %d cores are held, %d MHz free; want 3, 1000", got, n.free().CPU)
 	}
 	next := *w.job
 	next.Version++
@@ -148,6 +148,6 @@ func TestReservedCoresReduceFreeCPU(t *testing.T) {
 	w.job = &next
 	plan := Schedule(w.input(w.newEval()))
 	if len(plan.Places) != 1 || !slices.Equal(plan.Places[0].Grants[0].Cores, []int{0, 1, 2}) {
-		t.Errorf("%+v, %+v", plan.Places, plan.Eval.FailedTGAllocs)
+		t.Errorf("got %+v, %+v; want 1 placement on cores 0 to 2", plan.Places, plan.Eval.FailedTGAllocs)
 	}
 }

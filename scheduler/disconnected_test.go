@@ -130,7 +130,7 @@ func (f *partitionSim) check(t *rapid.T, alone, planned bool) {
 	}
 	for name, n := range runs {
 		if alone && n > 1 {
-			t.Fatalf("%d of %s run:\n%s", n, name, f.show())
+			t.Fatalf("%d allocations of %s run, want at most 1:\n%s", n, name, f.show())
 		}
 	}
 	for name, n := range wanted {
@@ -198,7 +198,7 @@ func TestPartitionsNeverCauseSurplusAllocations(t *testing.T) {
 				}
 			}
 			if runs != 1 && kind == "service" {
-				t.Fatalf("%d of %s run in the end:\n%s", runs, name, f.show())
+				t.Fatalf("%d allocations of %s run in the end, want 1:\n%s", runs, name, f.show())
 			}
 		}
 	})

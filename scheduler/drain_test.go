@@ -77,7 +77,7 @@ func TestDrainRespectsMaxParallel(t *testing.T) {
 			for i := range w.job.TaskGroups {
 				g := &w.job.TaskGroups[i]
 				if n := w.unhealthyCount(g); kind == "service" && n > max(missing[g.Name], g.Migrate.MaxParallel) {
-					t.Fatalf("%d of group %s are down at a time, %d may be:\n%s", n, g.Name, g.Migrate.MaxParallel, w.show())
+					t.Fatalf("%d of group %s are down at once, want at most %d:\n%s", n, g.Name, g.Migrate.MaxParallel, w.show())
 				}
 			}
 		})
@@ -87,7 +87,7 @@ func TestDrainRespectsMaxParallel(t *testing.T) {
 				case kind == "service" && ample && len(leaving) < len(w.nodes) && a.Group().Migrate.MaxParallel > 0:
 					t.Fatalf("%s has not left %s:\n%s", a.Name(), a.NodeName, w.show())
 				case !healthy(a):
-					t.Fatalf("%s stayed on %s in vain:\n%s", a.Name(), a.NodeName, w.show())
+					t.Fatalf("%s stayed on %s needlessly:\n%s", a.Name(), a.NodeName, w.show())
 				}
 			}
 		}
@@ -115,7 +115,7 @@ func TestDrainRequestsNoUselessEvaluation(t *testing.T) {
 			disturb(t, w, kind)
 			checkedPlan(t, w, w.newEval())
 			if eval := Drain(w.input(nil)); eval != nil {
-				t.Fatalf("after a plan a drain still asks for one:\n%s", w.show())
+				t.Fatalf("the drain requests another evaluation after a plan:\n%s", w.show())
 			}
 		}
 	})
@@ -131,15 +131,15 @@ func TestSystemJobsDrainLast(t *testing.T) {
 	in := w.input(nil)
 	in.Nodes[0].Emptied = false // another job runs there
 	if Drain(in) != nil {
-		t.Error("it leaves first")
+		t.Error("the system job is drained first")
 	}
 	in.Nodes[0].Emptied = true
 	if Drain(in) == nil {
-		t.Error("it does not leave when it is the last")
+		t.Error("the system job is not drained when it is the last")
 	}
 	in.Nodes[0].Emptied, in.Now = false, w.now.Add(time.Hour)
 	if Drain(in) == nil {
-		t.Error("it does not leave when the deadline has come")
+		t.Error("the system job is not drained at the deadline")
 	}
 }
 
@@ -154,11 +154,11 @@ func TestDrainWaitsForPendingEvaluations(t *testing.T) {
 	w.changeNode("n1", func(n *cluster.Node) { setNode(n, "drain-all=1h", w.now) })
 	in := w.input(nil)
 	if eval := Drain(in); eval == nil || eval.TriggeredBy != cluster.TriggerNodeDrain || eval.NodeID != w.nodes[0].ID {
-		t.Fatalf("asked for %+v", eval)
+		t.Fatalf("evaluation = %+v, want a drain of the first node", eval)
 	}
 	in.Evals = append(in.Evals, w.newEval())
 	if Drain(in) != nil {
-		t.Error("asked for one more")
+		t.Error("a second evaluation was requested")
 	}
 	stopped := *w.job
 	stopped.Stop = true
@@ -166,7 +166,7 @@ func TestDrainWaitsForPendingEvaluations(t *testing.T) {
 		in := w.input(nil)
 		in.Job = job
 		if Drain(in) != nil {
-			t.Errorf("asked to plan job %+v", job)
+			t.Errorf("an evaluation was requested for job %+v", job)
 		}
 	}
 }

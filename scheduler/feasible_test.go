@@ -18,11 +18,11 @@ func TestTaskIsPlacedOnlyWhereItsOptionsRun(t *testing.T) {
 	plan := w.schedule()
 	reasons := plan.Eval.FailedTGAllocs["web"].Reasons("default")
 	if len(plan.Places) != 0 || !slices.Contains(reasons, `set allow_caps in a node's plugin "exec" config`) || !strings.Contains(strings.Join(reasons, ""), "option cap_add of task") {
-		t.Fatalf("placed %d allocations, with the reasons %q", len(plan.Places), reasons)
+		t.Fatalf("placed %d allocations, with the reasons %q; want none because of cap_add", len(plan.Places), reasons)
 	}
 	w.nodes[0].Attributes["driver.exec.allow_caps"] = "chown,net_admin"
 	if plan = w.schedule(); len(plan.Places) != 1 {
-		t.Errorf("placed %d allocations after the node allowed the option", len(plan.Places))
+		t.Errorf("placed %d allocations after the node allowed the option, want 1", len(plan.Places))
 	}
 }
 
@@ -47,7 +47,7 @@ func TestRestrictedJobNeedsNodeThatAllowsOrChecksHostAccess(t *testing.T) {
 		task := &w.job.TaskGroups[0].Tasks[0]
 		w.job.HostAccess, task.Driver, task.Config = c.access, "exec", map[string]any{"pid_mode": c.mode}
 		if got := len(w.schedule().Places); got != c.places {
-			t.Errorf("%+v: placed %d allocations", c, got)
+			t.Errorf("%+v: placed %d allocations, want %d", c, got, c.places)
 		}
 	}
 }

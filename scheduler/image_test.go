@@ -67,7 +67,7 @@ func TestImageHolders(t *testing.T) {
 		}
 		image.Holders = next
 		if again := ImageHolders(image, world(c.nodes), now); fmt.Sprint(again) != fmt.Sprint(next) {
-			t.Errorf("nodes %s, holders %s: %v, and then %v", c.nodes, c.holders, next, again)
+			t.Errorf("nodes %s, holders %s: %v, and then %v; want a stable result", c.nodes, c.holders, next, again)
 		}
 	}
 }
@@ -82,11 +82,11 @@ func TestRepositoryImagesShareHolders(t *testing.T) {
 		one := ImageCandidates(&cluster.PushedImage{Name: fmt.Sprintf("docker.io/team/app%d:1", i)}, nodes)
 		two := ImageCandidates(&cluster.PushedImage{Name: fmt.Sprintf("docker.io/team/app%d:2", i)}, nodes[1:])
 		if one[0].ID != nodes[0].ID && one[0].ID != two[0].ID {
-			t.Errorf("app%d: its versions are at %s and %s", i, one[0].ID, two[0].ID)
+			t.Errorf("app%d: its versions are at %s and %s, want the same node", i, one[0].ID, two[0].ID)
 		}
 		first[one[0].ID] = true
 	}
 	if len(first) < 10 {
-		t.Errorf("50 images are at %d of 20 nodes", len(first))
+		t.Errorf("50 images are at %d of 20 nodes, want at least 10", len(first))
 	}
 }

@@ -62,9 +62,9 @@ func TestHostNetworkPortsAreReleased(t *testing.T) {
 	place, empty := &plan.Places[0], Node{Node: w.nodes[0]}
 	full := empty.With(place)
 	if lack := full.Lacks(place); lack != "network: reserved port collision a=80" || !full.Elsewhere["192.168.1.1"].Has(80) || full.Ports.Has(80) {
-		t.Errorf("lacks %q of %v, %v", lack, full.Ports, full.Elsewhere)
+		t.Errorf("lacks %q of %v, %v; want a collision on port 80 of 192.168.1.1 only", lack, full.Ports, full.Elsewhere)
 	}
 	if again := full.Minus(w.allocs[0]); again.Elsewhere != nil || len(again.Ports) != 0 || again.Lacks(place) != "" {
-		t.Errorf("left are %v and %v", again.Ports, again.Elsewhere)
+		t.Errorf("remaining ports = %v and %v, want none", again.Ports, again.Elsewhere)
 	}
 }

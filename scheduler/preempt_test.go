@@ -196,7 +196,7 @@ func TestPreemptionDoesTheLeastHarm(t *testing.T) {
 		place, highest := plan.Places[0], 0
 		node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == place.NodeID })]
 		if !w.fitsWithout(node, func(o Occupant) bool { return place.Preemption.Includes(o.ID) }) {
-			t.Fatalf("it does not fit on %s%s", node.Name, w.describePreemption(place.Preemption))
+			t.Fatalf("the placement does not fit on %s%s", node.Name, w.describePreemption(place.Preemption))
 		}
 		for _, victim := range w.others {
 			if place.Preemption == nil || !slices.Contains(place.Preemption.Victims, victim.ID) {
@@ -341,7 +341,7 @@ func BenchmarkPreemption(b *testing.B) {
 	in.Occupants = func(node cluster.ID) Occupants { return Occupants{Allocs: occupants[node]} }
 	for b.Loop() {
 		if plan := Schedule(in); len(plan.Places) != 1000 {
-			b.Fatalf("%d placements", len(plan.Places))
+			b.Fatalf("got %d placements, want 1000", len(plan.Places))
 		}
 	}
 }

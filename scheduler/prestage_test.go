@@ -26,7 +26,7 @@ func TestNoPrestagingWithOlderServerOrNode(t *testing.T) {
 		in := w.input(w.newEval())
 		in.Standby = c.servers
 		if plan := Schedule(in); len(plan.Stops) != c.stops || len(plan.Places) != 1 {
-			t.Errorf("%s is older: %d stops and %d places, want %d and 1", c.name, len(plan.Stops), len(plan.Places), c.stops)
+			t.Errorf("%s is older: %d stops and %d placements, want %d and 1", c.name, len(plan.Stops), len(plan.Places), c.stops)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func describeDesired(desired map[string]cluster.DesiredUpdates) string {
 func checkPreview(t *rapid.T, in Input, plan *Plan) {
 	look := DryRun(in)
 	if !reflect.DeepEqual(look.Plan, *plan) || len(look.Scores) != len(plan.Places) {
-		t.Fatalf("planned\n%+v\nlooked\n%+v", *plan, look)
+		t.Fatalf("plan\n%+v\ndiffers from preview\n%+v", *plan, look)
 	}
 	have, counted, gone, disturbs := map[string]int{}, map[string]int{}, map[cluster.ID]bool{}, false
 	for _, a := range in.Allocs {
@@ -56,11 +56,11 @@ func checkPreview(t *rapid.T, in Input, plan *Plan) {
 		}
 	}
 	if !maps.Equal(have, counted) {
-		t.Fatalf("there are %v instances, counted are %v:\n%s", have, counted, describeDesired(look.Desired))
+		t.Fatalf("allocations = %v, but the preview counts %v:\n%s", have, counted, describeDesired(look.Desired))
 	}
 	stops := slices.ContainsFunc(plan.Stops, func(s Stop) bool { return !gone[s.ID] })
 	if (stops || len(plan.Places) > 0) && !disturbs {
-		t.Fatalf("nobody notices\n%+v\n%s", *plan, describeDesired(look.Desired))
+		t.Fatalf("the preview shows no disruption for\n%+v\n%s", *plan, describeDesired(look.Desired))
 	}
 }
 
@@ -91,7 +91,7 @@ func TestDiffAgreesOnDestructiveUpdates(t *testing.T) {
 			t.Fatal(err)
 		}
 		if want := destructive(was, is, "app"); want != strings.Contains(string(text), cluster.ForcesDestructiveUpdate) {
-			t.Fatalf("destructive: %v, but the difference is %s", want, text)
+			t.Fatalf("destructive = %v, but the diff is %s", want, text)
 		}
 	})
 }

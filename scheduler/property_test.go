@@ -90,7 +90,7 @@ func disturb(t *rapid.T, w *clusterSim, kind string) {
 			if w.autoRevert() {
 				checkedPlan(t, w, w.newEval())
 				if d := w.deployment(); d.AwaitsPromotion() {
-					t.Fatalf("the way back waits for somebody: %s", describeDeployment(w, d))
+					t.Fatalf("the rollback awaits promotion: %s", describeDeployment(w, d))
 				}
 			}
 		}
@@ -190,7 +190,7 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 		t.Fatalf("equal inputs gave\n%+v\nand\n%+v", plan, again)
 	}
 	if surplus := Surplus(in, &plan); surplus != "" {
-		t.Fatalf("placed is %s by\n%sof\n%s", surplus, w.describe(&plan), w.show())
+		t.Fatalf("surplus placement %s in plan\n%sfor state\n%s", surplus, w.describe(&plan), w.show())
 	}
 	if !in.Roles && (slices.ContainsFunc(plan.Places, func(p Placement) bool { return p.Role != cluster.RoleOrdinary || !p.Like.IsZero() }) ||
 		slices.ContainsFunc(plan.Updates, func(u Update) bool { return u.Settled })) {
@@ -214,7 +214,7 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 		again = Schedule(w.input(w.newEval()))
 	}
 	if !isNoop(w, again) {
-		t.Fatalf("the plan\n%swas followed by\n%sof\n%s", w.describe(&plan), w.describe(&again), w.show())
+		t.Fatalf("the plan\n%swas followed by the non-empty plan\n%sfor state\n%s", w.describe(&plan), w.describe(&again), w.show())
 	}
 }
 
@@ -291,7 +291,7 @@ func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 			}
 		}
 		if down[g.Name] > s.MaxParallel {
-			t.Fatalf("%d of group %s are down at a time, %d may be:\n%s", down[g.Name], g.Name, s.MaxParallel, w.show())
+			t.Fatalf("%d of group %s are down at once, want at most %d:\n%s", down[g.Name], g.Name, s.MaxParallel, w.show())
 		}
 	}
 }
@@ -303,7 +303,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	once := func(format string, args ...any) {
 		key := fmt.Sprintf(format, args...)
 		if seen[key] {
-			t.Fatalf("twice %s:\n%s", key, w.show())
+			t.Fatalf("duplicate %s:\n%s", key, w.show())
 		}
 		seen[key] = true
 	}
@@ -341,7 +341,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 		if f := newNodeFilter(a.Job, a.Group()); f.distinctJob && a.Job == w.job && placedNow(w, a) {
 			for _, b := range w.allocs {
 				if b != a && !b.Terminal() && b.NodeID == a.NodeID && b.Job == a.Job {
-					t.Fatalf("%s is with %s on %s after\n%s%s", a.Name(), b.Name(), a.NodeName, w.describe(plan), w.show())
+					t.Fatalf("%s and %s share node %s after\n%s%s", a.Name(), b.Name(), a.NodeName, w.describe(plan), w.show())
 				}
 			}
 		}
@@ -351,7 +351,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	}
 	for _, n := range w.nodes {
 		if lack := n.Schedulable().Lacking(used[n.ID]); lack != "" {
-			t.Fatalf("too much %s is given away on %s:\n%s", lack, n.Name, w.show())
+			t.Fatalf("%s is overcommitted on %s:\n%s", lack, n.Name, w.show())
 		}
 	}
 	frozen := w.deployment() != nil && w.deployment().Status == cluster.DeploymentFailed
@@ -360,7 +360,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 			continue
 		}
 		if have := present[g.Name] + plan.Eval.QueuedAllocations[g.Name]; have < g.Count {
-			t.Fatalf("group %s has and queues %d of %d:\n%s", g.Name, have, g.Count, w.show())
+			t.Fatalf("group %s has %d placed or queued, want at least %d:\n%s", g.Name, have, g.Count, w.show())
 		}
 	}
 }
@@ -434,7 +434,7 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 	if !isNoop(w, plan) {
 		before := w.show()
 		w.apply(&plan)
-		t.Fatalf("nobody asks for\n%sof\n%s", w.describe(&plan), before)
+		t.Fatalf("no evaluation was requested for plan\n%sin state\n%s", w.describe(&plan), before)
 	}
 	if w.job.IsBatch() || len(plan.Eval.FailedTGAllocs) > 0 {
 		return
@@ -464,7 +464,7 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 			}
 		}
 		if current != wanted {
-			t.Fatalf("group %s has %d current instances, not %d:\n%s", g.Name, current, wanted, w.show())
+			t.Fatalf("group %s has %d current allocations, want %d:\n%s", g.Name, current, wanted, w.show())
 		}
 	}
 }
@@ -489,7 +489,7 @@ func TestHeapAndScanAgree(t *testing.T) {
 		for i := range 40 {
 			want, got := scan.best(nil), heap.best(nil)
 			if want != got {
-				t.Fatalf("instance %d goes to node %d, and alone to %d", i, got, want)
+				t.Fatalf("allocation %d: the heap chose node %d, the scan %d", i, got, want)
 			}
 			if want < 0 {
 				break
@@ -525,11 +525,11 @@ func TestDistinctPropertyHolds(t *testing.T) {
 		}
 		for rack, n := range racks {
 			if n > limit || rack == "" {
-				t.Fatalf("%d instances have the rack %q, where %d may", n, rack, limit)
+				t.Fatalf("%d allocations on rack %q, want at most %d on a named rack", n, rack, limit)
 			}
 		}
 		if total, limit := len(w.allocs), min(count, limit*len(racks)); total != limit {
-			t.Fatalf("%d are placed of %d that could be: %v", total, limit, racks)
+			t.Fatalf("%d placed, want %d: %v", total, limit, racks)
 		}
 	})
 }
@@ -564,14 +564,14 @@ func TestSpreadTargetsAreMet(t *testing.T) {
 		for name, n := range racks {
 			percent, share := named[name]
 			if share && (n < percent*count/100 || n > (percent*count+99)/100) || name == "" {
-				t.Fatalf("%d instances with %s make %v: %q is wrong", count, spread, racks, name)
+				t.Fatalf("%d allocations with %s give %v: %q misses its target", count, spread, racks, name)
 			}
 			if !share {
 				least, limit = min(least, n), max(limit, n)
 			}
 		}
 		if limit-least > 1 {
-			t.Fatalf("%d instances with %s make %v", count, spread, racks)
+			t.Fatalf("%d allocations with %s give %v, want a difference of at most 1", count, spread, racks)
 		}
 	})
 }
@@ -589,7 +589,7 @@ func TestSpreadIsEven(t *testing.T) {
 		w.setJob(fmt.Sprintf("batch / web count=%d cpu=100 memory=100 spread=meta.rack", rapid.IntRange(1, 30).Draw(t, "count")))
 		plan := w.schedule()
 		if len(plan.Eval.FailedTGAllocs) > 0 {
-			t.Skip("no room")
+			t.Skip("a placement failed")
 		}
 		for _, a := range w.allocs {
 			node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
@@ -600,7 +600,7 @@ func TestSpreadIsEven(t *testing.T) {
 			least, limit = min(least, n), max(limit, n)
 		}
 		if limit-least > 1 {
-			t.Fatalf("spread is %v", racks)
+			t.Fatalf("spread is %v, want a difference of at most 1", racks)
 		}
 	})
 }

@@ -20,7 +20,7 @@ func TestBinPackScore(t *testing.T) {
 		}
 	}
 	if got := binPackScore(cluster.Capacity{}, cluster.Capacity{}); got != 1 {
-		t.Errorf("a node without cpu and memory is packed to %v", got)
+		t.Errorf("score of a node without CPU and memory = %v, want 1", got)
 	}
 }
 
@@ -37,11 +37,11 @@ func TestBestNode(t *testing.T) {
 	}{
 		{"equal nodes: the first", "batch / web count=2", []int{0, 0, 0}, -1, nil, 0},
 		{"the fullest", "batch / web count=2", []int{0, 2000, 1000}, -1, nil, 1},
-		{"the fullest that has room", "batch / web count=2 cpu=500", []int{0, 3900, 1000}, -1, nil, 2},
-		{"not beside another instance", "batch / web count=2", []int{0, 2000, 1000}, 1, nil, 2},
-		{"beside one of many, if that is much fuller", "batch / web count=100", []int{0, 3600, 0}, 1, nil, 1},
+		{"the fullest with capacity", "batch / web count=2 cpu=500", []int{0, 3900, 1000}, -1, nil, 2},
+		{"not with another allocation of the job", "batch / web count=2", []int{0, 2000, 1000}, 1, nil, 2},
+		{"with one of many, if that node is much fuller", "batch / web count=100", []int{0, 3600, 0}, 1, nil, 1},
 		{"not where it failed", "batch / web count=2", []int{0, 2000, 1000}, -1, []int{1}, 2},
-		{"where it failed, if nothing else has room", "batch / web count=2 cpu=500", []int{3900, 2000, 3900}, -1, []int{1}, 1},
+		{"where it failed, if no other node has capacity", "batch / web count=2 cpu=500", []int{3900, 2000, 3900}, -1, []int{1}, 1},
 		{"nowhere", "batch / web cpu=500", []int{3900, 3900, 3900}, -1, nil, -1},
 	} {
 		w := newClusterSim()

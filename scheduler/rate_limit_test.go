@@ -30,18 +30,18 @@ func TestAutomaticEvaluationsAreThrottled(t *testing.T) {
 		wait      time.Duration
 	}{
 		{"a quiet job", next, planned(evalBurst-1, cluster.TriggerNodeUpdate), 0, now, 0},
-		{"one that never rests", next, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, throttledEvalInterval},
+		{"a constantly evaluated job", next, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, throttledEvalInterval},
 		{"after the pause", next, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now.Add(throttledEvalInterval), 0},
-		{"a large one", next, planned(evalBurst, cluster.TriggerDeploymentWatcher), 1, now, 0},
-		{"somebody changes it all the time", next, planned(2*evalBurst, cluster.TriggerJobRegister), 0, now, 0},
+		{"a large job", next, planned(evalBurst, cluster.TriggerDeploymentWatcher), 1, now, 0},
+		{"frequent user changes", next, planned(2*evalBurst, cluster.TriggerJobRegister), 0, now, 0},
 		{"an hour later", next, planned(evalBurst, cluster.TriggerAllocFailure), 0, now.Add(time.Hour), 0},
-		{"somebody has just changed it", &cluster.Evaluation{TriggeredBy: cluster.TriggerDeploymentWatcher, JobModifyIndex: 9}, planned(2*evalBurst, cluster.TriggerDeploymentWatcher), 0, now, 0},
+		{"a recent user change", &cluster.Evaluation{TriggeredBy: cluster.TriggerDeploymentWatcher, JobModifyIndex: 9}, planned(2*evalBurst, cluster.TriggerDeploymentWatcher), 0, now, 0},
 		{"somebody asks", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 		{"somebody promotes", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 	} {
 		at, why := Throttle(c.eval, slices.Values(c.evals), func() int { return c.instances }, c.now)
 		if wait := max(at.Sub(c.now), 0); wait != c.wait || (why != "") != (c.wait > 0) {
-			t.Errorf("%s: it waits for %s (%s), want %s", c.name, wait, why, c.wait)
+			t.Errorf("%s: delay = %s (%s), want %s", c.name, wait, why, c.wait)
 		}
 	}
 }
@@ -60,12 +60,12 @@ func TestSurplus(t *testing.T) {
 		plan   Plan
 		want   string
 	}{
-		{"what is missing", []*cluster.Allocation{old(1, 0)}, Plan{Places: []Placement{place(1, 0)}}, ""},
-		{"one that takes another's place", []*cluster.Allocation{old(1, 0)}, Plan{Places: []Placement{place(0, 0)}}, ""},
-		{"a third of one place", []*cluster.Allocation{old(1, 0), old(2, 0)}, Plan{Places: []Placement{place(0, 0)}}, "allocation web.a[0], which is a duplicate"},
-		{"the same, and one of them goes", []*cluster.Allocation{old(1, 0), old(2, 0)}, Plan{Stops: []Stop{{ID: cluster.ID{1}}}, Places: []Placement{place(0, 0)}}, ""},
+		{"a missing allocation", []*cluster.Allocation{old(1, 0)}, Plan{Places: []Placement{place(1, 0)}}, ""},
+		{"a replacement", []*cluster.Allocation{old(1, 0)}, Plan{Places: []Placement{place(0, 0)}}, ""},
+		{"a third allocation of one index", []*cluster.Allocation{old(1, 0), old(2, 0)}, Plan{Places: []Placement{place(0, 0)}}, "allocation web.a[0], which is a duplicate"},
+		{"a third allocation of one index, one stopping", []*cluster.Allocation{old(1, 0), old(2, 0)}, Plan{Stops: []Stop{{ID: cluster.ID{1}}}, Places: []Placement{place(0, 0)}}, ""},
 		{"more than count", nil, Plan{Places: []Placement{place(2, 0)}}, "allocation web.a[2], which the job does not need"},
-		{"beside more than may be", []*cluster.Allocation{old(1, 0), old(2, 1)}, Plan{Places: []Placement{place(0, cluster.RoleSurge), place(1, cluster.RoleSurge)}}, "2 allocations of group \"a\" alongside the old ones, where the limit is 1"},
+		{"surge above the limit", []*cluster.Allocation{old(1, 0), old(2, 1)}, Plan{Places: []Placement{place(0, cluster.RoleSurge), place(1, cluster.RoleSurge)}}, "2 allocations of group \"a\" alongside the old ones, where the limit is 1"},
 	} {
 		if got := Surplus(Input{Job: job, Allocs: c.allocs}, &c.plan); !strings.HasPrefix(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
@@ -92,23 +92,23 @@ func TestLostReplacementsAreThrottled(t *testing.T) {
 	}
 	for i := range lostReplacementBurst {
 		if plan := lose(cluster.TriggerNodeUpdate); len(plan.Places) != 1 {
-			t.Fatalf("loss %d: it is not replaced at once:\n%s", i+1, w.describe(&plan))
+			t.Fatalf("loss %d: want an immediate replacement, got\n%s", i+1, w.describe(&plan))
 		}
 	}
 	plan := lose(cluster.TriggerNodeUpdate)
 	if len(plan.Places) != 0 || len(plan.Evals) != 1 || plan.Evals[0].WaitUntil != w.now.Add(lostReplacementDelay).UnixNano() || plan.Eval.QueuedAllocations["web"] != 1 {
-		t.Fatalf("it does not rest:\n%s", w.describe(&plan))
+		t.Fatalf("want a delayed replacement, got\n%s", w.describe(&plan))
 	}
 	again := w.newEval()
 	again.TriggeredBy = cluster.TriggerNodeUpdate
 	if next := w.plan(again); !next.Empty() {
-		t.Errorf("it is planned while it rests:\n%s", w.describe(&next))
+		t.Errorf("want an empty plan during the delay, got\n%s", w.describe(&next))
 	}
 	w.now = w.now.Add(lostReplacementDelay)
 	if next := w.plan(&plan.Evals[0]); len(next.Places) != 1 {
-		t.Errorf("it rests for ever:\n%s", w.describe(&next))
+		t.Errorf("want a replacement after the delay, got\n%s", w.describe(&next))
 	}
 	if plan := lose(cluster.TriggerJobRegister); len(plan.Places) != 1 {
-		t.Errorf("somebody asks in vain:\n%s", w.describe(&plan))
+		t.Errorf("want a registration to bypass the delay, got\n%s", w.describe(&plan))
 	}
 }

@@ -133,7 +133,7 @@ func TestDestructive(t *testing.T) {
 		"user":            {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.User = "x" }, true},
 		"cpu":             {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.CPU++ }, true},
 		"memory":          {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMB++ }, true},
-		"memory at most":  {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMaxMB++ }, true},
+		"memory_max":      {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMaxMB++ }, true},
 		"secrets' folder": {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.SecretsMB++ }, true},
 		"cores":           {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.Cores++ }, true},
 		"device": {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) {
@@ -143,16 +143,16 @@ func TestDestructive(t *testing.T) {
 		"task's network": {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) {
 			t.Resources.Networks = make([]cluster.Network, 1)
 		}, true},
-		"iops":             {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.IOPS = 9 }, false},
-		"environment":      {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Env["K"] = "w" }, true},
-		"config":           {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Config["image"] = "b" }, true},
-		"number type":      {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Config["size"] = json.Number("1") }, false},
-		"nested config":    {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Config["args"] = []any{"y"} }, true},
-		"static port":      {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Networks[0].ReservedPorts[0].Value = 81 }, true},
-		"dynamic port":     {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Networks[0].DynamicPorts[0].To = 81 }, true},
-		"no network":       {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Networks = nil }, true},
-		"job meta":         {func(j *cluster.Job, _ *cluster.TaskGroup, _ *cluster.Task) { j.Meta = map[string]string{"a": "b"} }, true},
-		"meta further out": {func(j *cluster.Job, _ *cluster.TaskGroup, _ *cluster.Task) { j.Meta = map[string]string{"K": "over"} }, false},
+		"iops":                   {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.IOPS = 9 }, false},
+		"environment":            {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Env["K"] = "w" }, true},
+		"config":                 {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Config["image"] = "b" }, true},
+		"number type":            {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Config["size"] = json.Number("1") }, false},
+		"nested config":          {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Config["args"] = []any{"y"} }, true},
+		"static port":            {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Networks[0].ReservedPorts[0].Value = 81 }, true},
+		"dynamic port":           {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Networks[0].DynamicPorts[0].To = 81 }, true},
+		"no network":             {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Networks = nil }, true},
+		"job meta":               {func(j *cluster.Job, _ *cluster.TaskGroup, _ *cluster.Task) { j.Meta = map[string]string{"a": "b"} }, true},
+		"meta at an outer level": {func(j *cluster.Job, _ *cluster.TaskGroup, _ *cluster.Task) { j.Meta = map[string]string{"K": "over"} }, false},
 	} {
 		base := func() *cluster.Job {
 			j := fullJob()
@@ -164,7 +164,7 @@ func TestDestructive(t *testing.T) {
 		changed := base()
 		row.edit(changed, &changed.TaskGroups[0], &changed.TaskGroups[0].Tasks[0])
 		if got := destructive(base(), changed, "web"); got != row.want {
-			t.Errorf("%s: destructive is %t", name, got)
+			t.Errorf("%s: destructive is %t, want %t", name, got, row.want)
 		}
 	}
 }
@@ -190,17 +190,17 @@ func TestNodeUsage(t *testing.T) {
 	budget := full
 	budget.Used = cluster.Capacity{}
 	if lack, want := budget.Lacks(place), "network: reserved port collision http=80"; lack != want {
-		t.Errorf("a node with room lacks %q, want %q", lack, want)
+		t.Errorf("a node with capacity lacks %q, want %q", lack, want)
 	}
 	if with := empty.With(place); with.Used != full.Used || with.Ports.String() != full.Ports.String() {
 		t.Errorf("With gives %v %s, the stored allocation %v %s", with.Used, with.Ports, full.Used, full.Ports)
 	}
 	if again := full.Minus(w.allocs[0]); again.Used != (cluster.Capacity{}) || len(again.Ports) != 0 {
-		t.Errorf("Minus leaves %v %s", again.Used, again.Ports)
+		t.Errorf("Minus leaves %v %s, want nothing", again.Used, again.Ports)
 	}
 	w.report(w.allocs[0], cluster.ClientComplete, cluster.HealthUnknown)
 	if ended := w.input(nil).Nodes[0]; ended.Used != (cluster.Capacity{}) || len(ended.Ports) != 0 {
-		t.Errorf("an ended allocation takes %v %s", ended.Used, ended.Ports)
+		t.Errorf("a terminal allocation uses %v %s, want nothing", ended.Used, ended.Ports)
 	}
 }
 
@@ -276,7 +276,7 @@ func TestBlockedEvalWaitsForCapacity(t *testing.T) {
 		w.setJob(row.job)
 		plan := w.schedule()
 		if len(plan.Evals) != 1 || WaitsForCapacity(&plan.Evals[0]) != row.want {
-			t.Errorf("%s on %s: %t is wrong\n%s", row.job, row.node, !row.want, w.describe(&plan))
+			t.Errorf("%s on %s: want 1 evaluation with WaitsForCapacity = %t, got\n%s", row.job, row.node, row.want, w.describe(&plan))
 		}
 	}
 }
@@ -294,12 +294,12 @@ func TestNewFeaturesNeedCapableNodes(t *testing.T) {
 		group := cluster.TaskGroup{Tasks: make([]cluster.Task, 2)}
 		old, new := &cluster.Node{}, &cluster.Node{Attributes: map[string]string{row.attribute: "1"}}
 		if reason := newNodeFilter(&cluster.Job{}, &group).failedConstraint(old).Key(); reason != "" {
-			t.Errorf("plain tasks: %s", reason)
+			t.Errorf("plain tasks: %s, want no failed constraint", reason)
 		}
 		row.edit(&group.Tasks[1])
 		f := newNodeFilter(&cluster.Job{}, &group)
 		if f.failedConstraint(old) == nil || f.failedConstraint(new) != nil {
-			t.Errorf("%s: an old node lacks %q, a new one %q", name, f.failedConstraint(old).Key(), f.failedConstraint(new).Key())
+			t.Errorf("%s: an old node lacks %q, a new one %q; want only the old node filtered", name, f.failedConstraint(old).Key(), f.failedConstraint(new).Key())
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestPrometheusParsesText(t *testing.T) {
 	for _, name := range []string{"c_seconds", "d_seconds"} {
 		c := all[name].Metric[0].GetHistogram()
 		if c.GetSampleCount() != 4 || c.GetSampleSum() != 7.65 || len(c.Bucket) != 3 || c.Bucket[0].GetCumulativeCount() != 2 || c.Bucket[1].GetCumulativeCount() != 3 || c.Bucket[1].GetUpperBound() != 1 || c.Bucket[2].GetCumulativeCount() != 4 {
-			t.Errorf("got %s is %v, want cumulative counts of 2, 3 and 4", name, c)
+			t.Errorf("%s = %v, want cumulative counts of 2, 3 and 4", name, c)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func FuzzTags(f *testing.F) {
 		table, more := BuildTable([]ServiceRoutes{part, rival}, []string{"x", "pg:5432"})
 		for _, p := range append(problems, more...) {
 			if p.Text == "" || p.Tag < 0 || p.Tag > len(o.Tags) || !strings.HasPrefix(p.Place, "service ") {
-				t.Fatalf("got %q has the problem %+v, want a text, a tag and a place", text, p)
+				t.Fatalf("%q has the problem %+v, want a text, a tag and a location", text, p)
 			}
 		}
 		m, fault := Compile(table)

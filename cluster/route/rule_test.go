@@ -179,7 +179,7 @@ func FuzzRule(f *testing.F) {
 		r.URL.Path, r.Host = path, path
 		one, two := matchInput{host: normalizeHost(path), path: cleanPath(path), request: r}, matchInput{host: normalizeHost(path), path: cleanPath(path), request: r}
 		if fault == nil && (again.String() != e.String() || again.matches(&one) != e.matches(&two)) {
-			t.Fatalf("got %q is written as %q, and that as %q (%v); want a stable round trip", rule, e, again, notes)
+			t.Fatalf("%q formats as %q, then as %q (%v); want a stable round trip", rule, e, again, notes)
 		}
 		m, problems := Compile(Table{Routers: []Router{{Protocol: HTTP, Rule: rule, Name: "r"}}})
 		want := e.matches(&one)

@@ -26,7 +26,7 @@ func TestIdleServicesAreRouted(t *testing.T) {
 	for _, r := range table.Routers {
 		group := table.Services[r.Service].Wakes
 		if wakes, there := want[r.Rule]; !there || wakes != (group != nil) || wakes && *group != (Group{"default", r.Job, "web"}) {
-			t.Errorf("got %s wakes %+v, want wakes = %v", r.Rule, group, wakes)
+			t.Errorf("%s wakes %+v, want wakes = %v", r.Rule, group, wakes)
 		}
 	}
 }

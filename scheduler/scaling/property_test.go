@@ -45,18 +45,18 @@ func TestDecideInvariants(t *testing.T) {
 			}
 			d := scaling.Decide(in)
 			if again := scaling.Decide(in); again.Count != d.Count || again.Why != d.Why {
-				t.Fatalf("%+v and %+v", d, again)
+				t.Fatalf("equal inputs gave %+v and %+v", d, again)
 			}
 			within := in.Count >= in.Min && in.Count <= in.Max
 			switch {
 			case d.Count < in.Min || d.Count > in.Max:
-				t.Fatalf("%d instances, with min %d and max %d", d.Count, in.Min, in.Max)
+				t.Fatalf("count = %d, want %d to %d", d.Count, in.Min, in.Max)
 			case within && missing && d.Count < in.Count:
-				t.Fatalf("%d → %d without a figure: %s", in.Count, d.Count, d.Why)
+				t.Fatalf("%d → %d without a metric: %s", in.Count, d.Count, d.Why)
 			case within && d.Count < in.Count && in.Now.Sub(in.Changed) < rules.Cooldown:
 				t.Fatalf("%d → %d within the cooldown", in.Count, d.Count)
 			case d.Count != in.Count && d.Why == "":
-				t.Fatalf("%d → %d, and nobody knows why", in.Count, d.Count)
+				t.Fatalf("%d → %d without a reason", in.Count, d.Count)
 			}
 			if d.Count != in.Count {
 				in.Count, in.Changed = d.Count, in.Now
@@ -93,7 +93,7 @@ func TestSimulatedDay(t *testing.T) {
 		work *= 1 + 0.02*rng.NormFloat64()
 		need := max(int(math.Ceil(work/0.7/1.01)), w.in.Min) // within the tolerance
 		if have := w.in.Count; have < min(need, before) {
-			t.Fatalf("%.2f h: %d instances, %d are needed and %d were at the look before", hour, have, need, before)
+			t.Fatalf("%.2f h: count = %d, want at least the lower of %d (needed now) and %d (needed before)", hour, have, need, before)
 		}
 		before = need
 
@@ -118,8 +118,8 @@ func TestSimulatedDay(t *testing.T) {
 		needed += float64(need)
 		had += float64(w.in.Count)
 	}
-	t.Logf("%.0f instance-hours, %.1f %% more than the oracle's %.0f, in %d changes", had/360, 100*(had/needed-1), needed/360, changes)
+	t.Logf("%.0f allocation-hours, %.1f %% more than the oracle's %.0f, in %d changes", had/360, 100*(had/needed-1), needed/360, changes)
 	if had > 1.1*needed {
-		t.Errorf("%.0f instance-hours, %.0f are needed", had/360, needed/360)
+		t.Errorf("%.0f allocation-hours, want at most 1.1 times %.0f", had/360, needed/360)
 	}
 }

@@ -55,7 +55,7 @@ func play(t *testing.T, text string) string {
 			answered = false
 			out.WriteString(line)
 		case !answered:
-			t.Fatalf("what is this: %s", line)
+			t.Fatalf("unrecognized line: %s", line)
 		}
 	}
 	return out.String()
