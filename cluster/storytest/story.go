@@ -17,7 +17,7 @@ var rewrite = flag.Bool("rewrite", false, "update the story files with the actua
 func Play(t *testing.T, dir string, run func(t *testing.T, text string) string) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.txt"))
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no stories: %v", err)
+		t.Fatalf("no scenario files: %v", err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {

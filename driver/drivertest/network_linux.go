@@ -111,7 +111,7 @@ func testNetwork(h *harness) {
 		defer cancel()
 		for range 2 {
 			if err := n.Disband(ctx, task.AllocID); err != nil {
-				h.Errorf("disband: %v", err)
+				h.Errorf("remove the network: %v", err)
 			}
 		}
 	})
@@ -138,7 +138,7 @@ func testNetwork(h *harness) {
 		}
 	}
 	if exit := h.start(task).exit(); !exit.Successful() {
-		h.Errorf("task exited with %+v: %s", exit, Output(h, task, "stderr"))
+		h.Errorf("task exited with %+v, want success: %s", exit, Output(h, task, "stderr"))
 	}
 	check("a task", Output(h, task, "stdout"))
 
@@ -157,7 +157,7 @@ func testNetwork(h *harness) {
 		e := probe("network")
 		e.Stdout = &out
 		if exit, err := x.Exec(h.ctx, serving, e); err != nil || !exit.Successful() {
-			h.Errorf("%s: %+v, %v", subject, exit, err)
+			h.Errorf("%s: %+v, %v; want success", subject, exit, err)
 		}
 		check(subject, out.String())
 		h.driver = h.config.Open(h.T)

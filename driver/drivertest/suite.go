@@ -99,7 +99,7 @@ func Test(t *testing.T, c Config) {
 func testFingerprint(h *harness) {
 	state := h.driver.Fingerprint(h.ctx)
 	if !state.Detected || !state.Healthy {
-		h.Errorf("unexpected fingerprint %+v", state)
+		h.Errorf("fingerprint = %+v, want detected and healthy", state)
 	}
 	for name := range state.Attributes {
 		if !strings.HasPrefix(name, "driver.") {
@@ -116,13 +116,13 @@ func testExitCodes(h *harness) {
 			h.Errorf("exit code %d was reported as %+v", code, exit)
 		}
 		if exit.At.Before(before) || exit.At.After(time.Now().Add(time.Second)) {
-			h.Errorf("unexpected exit time %v", exit.At)
+			h.Errorf("exit time = %v, want between %v and now", exit.At, before)
 		}
 		if out := Output(h, task, "stdout"); out != "bye\n" {
-			h.Errorf("unexpected stdout %q", out)
+			h.Errorf("stdout = %q, want the line \"bye\"", out)
 		}
 		if out := Output(h, task, "stderr"); out != "err:bye\n" {
-			h.Errorf("unexpected stderr %q", out)
+			h.Errorf("stderr = %q, want the line \"err:bye\"", out)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func testArgsAndEnv(h *harness) {
 	}
 	maps.Copy(task.Env, want)
 	if exit := h.start(task).exit(); !exit.Successful() {
-		h.Fatalf("task exited with %+v: %s", exit, Output(h, task, "stderr"))
+		h.Fatalf("task exited with %+v, want success: %s", exit, Output(h, task, "stderr"))
 	}
 	var got struct {
 		Args []string
@@ -176,7 +176,7 @@ func testOutput(h *harness) {
 	const n = 20000
 	task, exit := h.run("lines", fmt.Sprint(n))
 	if !exit.Successful() {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want success", exit)
 	}
 	for stream, word := range map[string]string{"stdout": "out", "stderr": "err"} {
 		if got, want := Output(h, task, stream), numberedLines(word, 0, n); got != want {
@@ -189,10 +189,10 @@ func testNoOutput(h *harness) {
 	task := h.newTask("exit", "4", "unheard")
 	task.LogConfig.Disabled = true
 	if exit := h.start(task).exit(); exit.Code != 4 {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want code 4", exit)
 	}
 	if files := logFiles(h, task, "stdout"); len(files) != 0 {
-		h.Errorf("unexpected log files %q", files)
+		h.Errorf("log files = %q, want none", files)
 	}
 }
 
@@ -201,7 +201,7 @@ func testRotation(h *harness) {
 	task := h.newTask("lines", fmt.Sprint(n))
 	task.LogConfig = cluster.LogConfig{MaxFiles: 2, MaxFileSizeMB: 1}
 	if exit := h.start(task).exit(); !exit.Successful() {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want success", exit)
 	}
 	for stream, word := range map[string]string{"stdout": "out", "stderr": "err"} {
 		files := logFiles(h, task, stream)
@@ -210,7 +210,7 @@ func testRotation(h *harness) {
 		}
 		for _, path := range files {
 			if info, err := os.Stat(path); err != nil || info.Size() > size {
-				h.Errorf("%s: %v, %d bytes", path, err, info.Size())
+				h.Errorf("%s: %v, %d bytes; want at most %d", path, err, info.Size(), size)
 			}
 		}
 		got, want := Output(h, task, stream), numberedLines(word, 0, n)
@@ -244,7 +244,7 @@ func testStartTwice(h *harness) {
 		}
 	}
 	if starts, err := os.ReadFile(filepath.Join(task.AllocDir, "data/starts")); string(starts) != "x" {
-		h.Errorf("task was started %d times: %v", len(starts), err)
+		h.Errorf("task was started %d times: %v, want once", len(starts), err)
 	}
 }
 
@@ -258,7 +258,7 @@ func testWaitAgain(h *harness) {
 	cancel()
 	<-third.done
 	if !errors.Is(third.err, context.Canceled) {
-		h.Errorf("a canceled wait returned %+v, %v", third.result, third.err)
+		h.Errorf("a canceled wait returned %+v, %v; want context.Canceled", third.result, third.err)
 	}
 	if first.isDone() || second.isDone() {
 		h.Error("wait returned while the task is running")
@@ -268,7 +268,7 @@ func testWaitAgain(h *harness) {
 	}
 	for _, p := range []*pendingWait{first, second, h.wait(h.ctx, h.driver, task.ID)} {
 		if exit := p.exit(); exit.Code != 7 {
-			h.Errorf("task exited with %+v", exit)
+			h.Errorf("task exited with %+v, want code 7", exit)
 		}
 	}
 }
@@ -304,7 +304,7 @@ func testRestart(h *harness) {
 		}
 	}
 	if exit := waiting.exit(); exit.Code != 9 {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want code 9", exit)
 	}
 	if got, want := Output(h, task, "stdout"), numberedLines("tick", 0, n); got != want {
 		h.Errorf("%d bytes of output, want %d: lines are missing or duplicated\n%s", len(got), len(want), got)
@@ -320,7 +320,7 @@ func testRestartAfterEnd(h *harness) {
 	h.driver = h.config.Open(h.T)
 	exit, err := h.driver.Wait(h.ctx, task.ID)
 	if err != nil || exit.Code != 7 {
-		h.Errorf("after the restart, the task exited with %+v, %v", exit, err)
+		h.Errorf("after the restart, the task exited with %+v, %v; want code 7", exit, err)
 	}
 	if got, want := Output(h, task, "stdout"), "bye\n"; got != want {
 		h.Errorf("output %q, want %q", got, want)
@@ -338,13 +338,13 @@ func testSignal(h *harness) {
 		h.awaitLine(task, "got "+signal.text)
 	}
 	if err := h.driver.Signal(h.ctx, task.ID, "SIGNOTHING"); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "SIGNOTHING") {
-		h.Errorf("unknown signal: %v", err)
+		h.Errorf("unknown signal: %v, want ErrInvalid with its name", err)
 	}
 	if err := h.driver.Signal(h.ctx, task.ID, ""); err != nil {
 		h.Fatal(err)
 	}
 	if exit := waiting.exit(); exit.Code != 7 || exit.Signal != 0 {
-		h.Errorf("after the stop signal, the task exited with %+v", exit)
+		h.Errorf("after the stop signal, the task exited with %+v; want code 7", exit)
 	}
 	for _, name := range []string{"", "SIGTERM"} {
 		if err := h.driver.Signal(h.ctx, task.ID, name); err != nil {
@@ -363,7 +363,7 @@ func testFreeze(h *harness) {
 	if err := f.Freeze(h.ctx, task.ID, true); errors.Is(err, driver.ErrInvalid) {
 		h.Skip(err)
 	} else if !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("freeze a task that never started: %v", err)
+		h.Errorf("freeze a task that never started: %v, want ErrUnknown", err)
 	}
 	waiting := h.start(task)
 	h.awaitLine(task, "ready")
@@ -422,13 +422,13 @@ func testDestroy(h *harness) {
 	h.checkUnlocked(file, true)
 	<-waiting.done
 	if waiting.err == nil && waiting.result.Successful() || waiting.err != nil && !errors.Is(waiting.err, driver.ErrUnknown) {
-		h.Errorf("wait returned %+v, %v", waiting.result, waiting.err)
+		h.Errorf("wait returned %+v, %v; want a failed exit or ErrUnknown", waiting.result, waiting.err)
 	}
 	if _, err := h.driver.Wait(h.ctx, task.ID); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("wait for a destroyed task: %v", err)
+		h.Errorf("wait for a destroyed task: %v, want ErrUnknown", err)
 	}
 	if got := Output(h, task, "stdout"); got != "ready\n" {
-		h.Errorf("unexpected output %q", got)
+		h.Errorf("output = %q, want the line \"ready\"", got)
 	}
 }
 
@@ -440,10 +440,10 @@ func testDestroyEnded(h *harness) {
 		}
 	}
 	if _, err := h.driver.Wait(h.ctx, task.ID); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("wait for a destroyed task: %v", err)
+		h.Errorf("wait for a destroyed task: %v, want ErrUnknown", err)
 	}
 	if got := Output(h, task, "stdout"); got != "left\n" {
-		h.Errorf("unexpected output %q", got)
+		h.Errorf("output = %q, want the line \"left\"", got)
 	}
 }
 
@@ -451,7 +451,7 @@ func testDescendants(h *harness) {
 	task := h.newTask("serve")
 	h.config.Command(&task, "orphan", h.taskPath(task, "data/lock"))
 	if exit := h.start(task).exit(); exit.Code != 5 {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want code 5", exit)
 	}
 	h.checkUnlocked(filepath.Join(task.AllocDir, "data/lock"), true)
 }
@@ -463,7 +463,7 @@ func testAttempts(h *harness) {
 	for attempt := range 3 {
 		task.ID = fmt.Sprint(base, attempt)
 		if exit := h.start(task).exit(); exit.Code != 1 {
-			h.Errorf("attempt %d exited with %+v", attempt, exit)
+			h.Errorf("attempt %d exited with %+v, want code 1", attempt, exit)
 		}
 		if err := h.driver.Destroy(h.ctx, task.ID); err != nil {
 			h.Fatal(err)
@@ -477,16 +477,16 @@ func testAttempts(h *harness) {
 func testUnknown(h *harness) {
 	const id = "0b5f1e0e-0000-4000-8000-000000000000/web/0"
 	if _, err := h.driver.Wait(h.ctx, id); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("wait: %v", err)
+		h.Errorf("wait: %v, want ErrUnknown", err)
 	}
 	if err := h.driver.Signal(h.ctx, id, "SIGHUP"); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("signal: %v", err)
+		h.Errorf("signal: %v, want ErrUnknown", err)
 	}
 	if err := h.driver.Signal(h.ctx, id, ""); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("stop: %v", err)
+		h.Errorf("stop: %v, want ErrUnknown", err)
 	}
 	if _, err := h.driver.Stats(h.ctx, id); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("stats: %v", err)
+		h.Errorf("stats: %v, want ErrUnknown", err)
 	}
 	if err := h.driver.Destroy(h.ctx, id); err != nil {
 		h.Errorf("destroy: %v", err)
@@ -500,16 +500,16 @@ func testInvalid(h *harness) {
 		task.Config[name] = value
 		err := h.driver.Start(h.ctx, task, nil)
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), `"`+name+`"`) || !strings.Contains(err.Error(), `"web"`) {
-			h.Errorf("option %q = %v: %v", name, value, err)
+			h.Errorf("option %q = %v: %v, want ErrInvalid that names the option and task", name, value, err)
 		}
 		if _, err := h.driver.Wait(h.ctx, task.ID); !errors.Is(err, driver.ErrUnknown) {
-			h.Errorf("wait after a failed start returned %v", err)
+			h.Errorf("wait after a failed start returned %v, want ErrUnknown", err)
 		}
 	}
 	task := h.newTask("exit", "0")
 	task.Config = nil
 	if err := h.driver.Start(h.ctx, task, nil); !errors.Is(err, driver.ErrInvalid) {
-		h.Errorf("no config: %v", err)
+		h.Errorf("no config: %v, want ErrInvalid", err)
 	}
 }
 
@@ -532,7 +532,7 @@ func testPrepare(h *harness) {
 		}
 	}
 	if _, err := h.driver.Wait(h.ctx, task.ID); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("wait for a task that was only prepared: %v", err)
+		h.Errorf("wait for a task that was only prepared: %v, want ErrUnknown", err)
 	}
 	if err := h.driver.Destroy(h.ctx, task.ID); err != nil {
 		h.Errorf("destroy a task that was only prepared: %v", err)
@@ -554,7 +554,7 @@ func testPrepare(h *harness) {
 		}
 		for verb, begin := range map[string]func(context.Context, driver.Task, func(string)) error{"prepare": p.Prepare, "start": h.driver.Start} {
 			if err := begin(h.ctx, broken, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), names) || !strings.Contains(err.Error(), `"web"`) {
-				h.Errorf("%s with %s = %v: %v", verb, change.option, change.value, err)
+				h.Errorf("%s with %s = %v: %v, want ErrInvalid that names %s and the task", verb, change.option, change.value, err, names)
 			}
 		}
 	}
@@ -564,19 +564,19 @@ func testPrepare(h *harness) {
 	}
 	h.awaitLine(older, "got hangup")
 	if _, err := os.Stat(starts); !errors.Is(err, os.ErrNotExist) || running.isDone() {
-		h.Errorf("the prepared task ran: %v; the old task exited: %v", err, running.isDone())
+		h.Errorf("Stat of the start marker = %v, old task exited = %v; want ErrNotExist, false", err, running.isDone())
 	}
 	if err := h.driver.Signal(h.ctx, older.ID, "SIGTERM"); err != nil {
 		h.Fatal(err)
 	}
 	if exit := running.exit(); exit.Code != 7 {
-		h.Errorf("the old task exited with %+v", exit)
+		h.Errorf("the old task exited with %+v, want code 7", exit)
 	}
 	task.ID = strings.TrimSuffix(task.ID, "0") + "1"
 	h.start(task)
 	h.awaitLine(task, "ready")
 	if got, err := os.ReadFile(starts); string(got) != "x" {
-		h.Errorf("task was started %d times: %v", len(got), err)
+		h.Errorf("task was started %d times: %v, want once", len(got), err)
 	}
 }
 
@@ -603,7 +603,7 @@ func testExec(h *harness) {
 		return
 	}
 	if exit, err := x.Exec(h.ctx, task, probe("exit", "0")); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("exec in a task that never started: %+v, %v", exit, err)
+		h.Errorf("exec in a task that never started: %+v, %v; want ErrUnknown", exit, err)
 	}
 	running := h.start(task)
 	h.awaitLine(task, "ready")
@@ -612,10 +612,10 @@ func testExec(h *harness) {
 	e := probe("exit", "3", "bye")
 	e.Stdout, e.Stderr = &out, &errs
 	if exit, err := x.Exec(h.ctx, task, e); err != nil || exit.Code != 3 || out.String() != "bye\n" || errs.String() != "err:bye\n" {
-		h.Errorf("exit 3: %+v, %v, %q, %q", exit, err, &out, &errs)
+		h.Errorf("exit 3: %+v, %v, %q, %q; want code 3, \"bye\" and \"err:bye\"", exit, err, &out, &errs)
 	}
 	if exit, err := x.Exec(h.ctx, task, probe("exit", "0", "unheard")); err != nil || !exit.Successful() {
-		h.Errorf("without streams: %+v, %v", exit, err)
+		h.Errorf("without streams: %+v, %v; want success", exit, err)
 	}
 
 	var shown struct{ Args, Env []string }
@@ -624,7 +624,7 @@ func testExec(h *harness) {
 	e.Stdout = &out
 	if _, err := x.Exec(h.ctx, task, e); err != nil || json.Unmarshal([]byte(out.String()), &shown) != nil ||
 		!slices.Equal(shown.Args, []string{"a b", "", "$HOME"}) || !slices.Contains(shown.Env, "GREETING= a=b ") {
-		h.Errorf("the command received %+v, %v", shown, err)
+		h.Errorf("the command received %+v, %v; want its arguments and environment unchanged", shown, err)
 	}
 
 	text := numberedLines("word", 0, 100000)
@@ -632,7 +632,7 @@ func testExec(h *harness) {
 	e = probe("echo")
 	e.Stdin, e.Stdout = io.NopCloser(strings.NewReader(text)), &out
 	if exit, err := x.Exec(h.ctx, task, e); err != nil || !exit.Successful() || out.String() != text {
-		h.Errorf("echo: %+v, %v, %d bytes of %d", exit, err, out.Len(), len(text))
+		h.Errorf("echo: %+v, %v, %d bytes of %d; want success and the input", exit, err, out.Len(), len(text))
 	}
 	// An open stdin must not keep Exec from returning.
 	typing, keys := io.Pipe()
@@ -640,16 +640,16 @@ func testExec(h *harness) {
 	e = probe("exit", "0")
 	e.Stdin = typing
 	if exit, err := x.Exec(h.ctx, task, e); err != nil || !exit.Successful() {
-		h.Errorf("with stdin left open: %+v, %v", exit, err)
+		h.Errorf("with stdin left open: %+v, %v; want success", exit, err)
 	}
 
 	out.Reset()
 	if exit, err := x.Exec(h.ctx, task, driver.ExecRequest{Command: []string{"no-such-program"}, Stdout: &out}); !errors.Is(err, driver.ErrInvalid) ||
 		!strings.Contains(err.Error(), "no-such-program") || !strings.Contains(err.Error(), `"web"`) || out.Len() > 0 {
-		h.Errorf("exec of a missing command: %+v, %v, %q", exit, err, &out)
+		h.Errorf("exec of a missing command: %+v, %v, %q; want ErrInvalid that names the command and task", exit, err, &out)
 	}
 	if got := Output(h, task, "stdout"); got != "ready\n" || running.isDone() {
-		h.Errorf("the task itself wrote %q; exited: %v", got, running.isDone())
+		h.Errorf("task output = %q, exited = %v; want only \"ready\", false", got, running.isDone())
 	}
 }
 
@@ -669,7 +669,7 @@ func testExecCleanup(h *harness) {
 
 	hostPath, taskPath := file("orphan")
 	if exit, err := x.Exec(h.ctx, task, probe("orphan", taskPath)); err != nil || exit.Code != 5 {
-		h.Errorf("command exited with %+v, %v", exit, err)
+		h.Errorf("command exited with %+v, %v; want code 5", exit, err)
 	}
 	h.checkUnlocked(hostPath, true)
 
@@ -685,7 +685,7 @@ func testExecCleanup(h *harness) {
 			done <- err
 		}()
 		if line, err := bufio.NewReader(outReader).ReadString('\n'); line != "ready\n" {
-			h.Fatalf("command printed %q: %v, %v", line, err, <-done)
+			h.Fatalf("command printed %q: %v, %v; want \"ready\"", line, err, <-done)
 		}
 		go io.Copy(io.Discard, outReader)
 		h.checkUnlocked(hostPath, false)
@@ -696,7 +696,7 @@ func testExecCleanup(h *harness) {
 	other, otherHostPath := begin(h.ctx, "stays")
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
-		h.Errorf("after its context was canceled, exec returned %v", err)
+		h.Errorf("after its context was canceled, exec returned %v; want context.Canceled", err)
 	}
 	h.checkUnlocked(hostPath, true)
 	h.checkUnlocked(otherHostPath, false)
@@ -709,12 +709,12 @@ func testExecCleanup(h *harness) {
 		h.Fatal(err)
 	}
 	if exit := running.exit(); exit.Code != 7 {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want code 7", exit)
 	}
 	<-other
 	h.checkUnlocked(otherHostPath, true)
 	if exit, err := x.Exec(h.ctx, task, probe("exit", "0")); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("exec in a task that has exited: %+v, %v", exit, err)
+		h.Errorf("exec in a task that has exited: %+v, %v; want ErrUnknown", exit, err)
 	}
 }
 
@@ -767,7 +767,7 @@ func testTerminal(h *harness) {
 	for lines.Scan() {
 	}
 	if err := <-done; err != nil || exit.Code != 4 {
-		h.Errorf("command exited with %+v, %v", exit, err)
+		h.Errorf("command exited with %+v, %v; want code 4", exit, err)
 	}
 }
 
@@ -780,10 +780,10 @@ func testTaskTerminal(h *harness) {
 	short := h.newTask("exit", "7", "bye")
 	h.config.Terminal(&short)
 	if exit := h.start(short).exit(); exit.Code != 7 {
-		h.Errorf("task exited with %+v", exit)
+		h.Errorf("task exited with %+v, want code 7", exit)
 	}
 	if out, errs := Output(h, short, "stdout"), Output(h, short, "stderr"); out != "bye\r\nerr:bye\r\n" || errs != "" {
-		h.Errorf("unexpected stdout %q and stderr %q", out, errs)
+		h.Errorf("stdout = %q, stderr = %q; want both lines on stdout with CRLF", out, errs)
 	}
 	task := h.newTask("terminal")
 	h.config.Terminal(&task)
@@ -810,7 +810,7 @@ func testTaskTerminal(h *harness) {
 	}
 	waiting.exit()
 	if out := Output(h, task, "stdout"); out != "0x0 xterm\r\ngot interrupt\r\n" {
-		h.Errorf("unexpected output %q", out)
+		h.Errorf("output = %q, want \"0x0 xterm\" and \"got interrupt\"", out)
 	}
 }
 
@@ -847,7 +847,7 @@ func testStats(h *harness) {
 	}
 	waiting.exit()
 	if stats, err := h.driver.Stats(h.ctx, task.ID); !errors.Is(err, driver.ErrUnknown) {
-		h.Errorf("stats after exit: %+v, %v", stats, err)
+		h.Errorf("stats after exit: %+v, %v; want ErrUnknown", stats, err)
 	}
 }
 
@@ -863,7 +863,7 @@ func testConcurrent(h *harness) {
 				}
 				exit, err := h.driver.Wait(h.ctx, task.ID)
 				if err != nil || !exit.Successful() {
-					h.Errorf("task %d: %+v, %v", i, exit, err)
+					h.Errorf("task %d: %+v, %v; want success", i, exit, err)
 				}
 				if got, want := Output(h, task, "stdout"), numberedLines("out", 0, 100+i); got != want {
 					h.Errorf("task %d: %d bytes of output, want %d", i, len(got), len(want))

@@ -64,7 +64,7 @@ func New(t T, c Config) *LAN {
 		t.Skipf("needs root")
 	}
 	if err := Missing(); err != nil {
-		t.Skipf("machines cannot be made: %v", err)
+		t.Skipf("cannot create test hosts: %v", err)
 	}
 	l, err := Open(c)
 	if err != nil {

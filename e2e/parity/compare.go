@@ -13,12 +13,12 @@ import (
 func (c testCase) compare(t *testing.T, engine, builtin outcome) {
 	wanted := cmp.Or(c.wantEnd, "exit 0")
 	if starved := "exit 137 out of memory"; wanted == starved && engine.ended == "exit 137" {
-		t.Log("the engine did not notice that memory ran out") // the engine's OOM event is separate from the exit, and can be missed
+		t.Log("the engine did not report the OOM kill") // the engine's OOM event is separate from the exit, and can be missed
 		engine.ended = starved
 	}
 	c.check(t, "built-in", builtin, cmp.Or(c.wantEndBuiltin, wanted))
 	if c.engineMayFail != "" && engine.ended == notStarted {
-		t.Log("the engine did not start it: ", c.engineMayFail)
+		t.Log("the engine did not start the container: ", c.engineMayFail)
 		return
 	}
 	c.check(t, "engine", engine, wanted)
@@ -32,14 +32,14 @@ func (c testCase) compare(t *testing.T, engine, builtin outcome) {
 
 func (c testCase) check(t *testing.T, runtimeName string, o outcome, ends string) {
 	if o.ended != ends {
-		t.Errorf("%s: it ended with %q, not %q: %s %.2000s", runtimeName, o.ended, ends, o.startError, o.stderr)
+		t.Errorf("%s: result = %q, want %q: %s %.2000s", runtimeName, o.ended, ends, o.startError, o.stderr)
 	}
 	if (o.startError == "") != (ends != notStarted) {
-		t.Errorf("%s: its owner is told %q", runtimeName, o.startError)
+		t.Errorf("%s: start error = %q, want one only if the container does not start", runtimeName, o.startError)
 	}
 	for _, text := range c.wantOutput {
 		if !strings.Contains(o.stdout, text) {
-			t.Errorf("%s: it did not write %q, but %.3000s", runtimeName, text, o.stdout)
+			t.Errorf("%s: stdout lacks %q: %.3000s", runtimeName, text, o.stdout)
 		}
 	}
 }

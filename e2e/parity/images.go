@@ -128,7 +128,7 @@ func publish(t testing.TB, all map[string]image) string {
 	host := strings.TrimPrefix(server.URL, "http://")
 	for _, called := range slices.Sorted(maps.Keys(all)) {
 		if err := all[called].push(host + "/" + called + ":1"); err != nil {
-			t.Fatalf("make image %s: %v", called, err)
+			t.Fatalf("push image %s: %v", called, err)
 		}
 	}
 	return host
@@ -190,7 +190,7 @@ func programs(t testing.TB) (probe, shell string) {
 	}
 	busybox, err := exec.LookPath("busybox")
 	if err != nil || isDynamicallyLinked(busybox) {
-		t.Skip("this machine has no busybox without libraries, which is the images' shell; on Debian `apt-get install busybox-static` brings it")
+		t.Skip("needs a static busybox as the images' shell: on Debian, run `apt-get install busybox-static`")
 	}
 	var texts [2]string
 	for i, file := range []string{path, busybox} {
