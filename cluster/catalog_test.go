@@ -61,7 +61,7 @@ func TestCatalogReturnsReachableEndpoints(t *testing.T) {
 		want    string
 	}{
 		{"nobody", nil, "unknown"},
-		{"all well", []cluster.Member{node(2), node(1)}, "known node1 node2"},
+		{"all healthy", []cluster.Member{node(2), node(1)}, "known node1 node2"},
 		{"a check fails", []cluster.Member{node(1), with(node(2), failing)}, "known node1"},
 		{"all checks fail", []cluster.Member{with(node(1), failing)}, "known"},
 		{"a node is unreachable", []cluster.Member{node(1), with(node(2), dead)}, "known node1"},
@@ -69,7 +69,7 @@ func TestCatalogReturnsReachableEndpoints(t *testing.T) {
 		{"checks fail on the live nodes", []cluster.Member{with(node(1), failing), with(node(2), dead)}, "known node2"},
 		{"all have left", []cluster.Member{with(node(1), left)}, "known"},
 		{"a node is leaving", []cluster.Member{with(node(1), func(m *cluster.Member) { m.Left = true; m.State = cluster.MemberDead })}, "known"},
-		{"decided down", []cluster.Member{with(node(1), decided(5, 0, 2)), node(2)}, "known node1"},
+		{"marked down", []cluster.Member{with(node(1), decided(5, 0, 2)), node(2)}, "known node1"},
 		{"marked down and unreachable, no alternative", []cluster.Member{with(node(1), func(m *cluster.Member) { failing(m); decided(5, 0, 2)(m) }), with(node(2), dead)}, "known"},
 		{"an older state does not count", []cluster.Member{with(node(1), decided(5, 0, 2)), with(node(3), decided(6, 0)), node(2)}, "known node1 node2 node3"},
 		{"the newest state counts, though its server is unreachable", []cluster.Member{node(1), with(node(3), func(m *cluster.Member) { dead(m); decided(6, 0, 2)(m) }), node(2)}, "known node1"},

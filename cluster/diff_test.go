@@ -440,7 +440,7 @@ func TestDiffOfLongListsIsLinear(t *testing.T) {
 		t.Errorf("got %d allocations per entry, want at most 200", n)
 	}
 	if len(d.Objects) != 40000 {
-		t.Errorf("got %d objects differ, want 40000", len(d.Objects))
+		t.Errorf("%d objects differ, want 40000", len(d.Objects))
 	}
 }
 

@@ -214,7 +214,7 @@ func FuzzInterpolate(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if got := scope.Interpolate(text); !strings.Contains(text, "${") && got != text {
-			t.Errorf("got %q became %q, want it unchanged", text, got)
+			t.Errorf("%q became %q, want it unchanged", text, got)
 		}
 	})
 }

@@ -64,7 +64,7 @@ func TestKeyringChangesByHand(t *testing.T) {
 			t.Fatalf("key %c: got %q and %v, want %q and %q", step.key, got, err, step.want, step.refusal)
 		}
 		if changed := !reflect.DeepEqual(next.Keys, ring.Keys); changed != (next.Version > ring.Version) || !next.Valid() {
-			t.Errorf("got %q has version %d after %d, want a valid keyring, newer only if its keys changed", got, next.Version, ring.Version)
+			t.Errorf("%q has version %d after %d, want a valid keyring, newer only if its keys changed", got, next.Version, ring.Version)
 		}
 		if _, advances := next.Next(); advances {
 			t.Errorf("%q would advance without the operator", got)

@@ -76,7 +76,7 @@ func TestRecordPartsRoundTrip(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 	if p.Omitted() != 0 {
-		t.Errorf("got %d tags are omitted, want 0", p.Omitted())
+		t.Errorf("%d tags are omitted, want 0", p.Omitted())
 	}
 	want.Endpoints[0].Tags = []string{strings.Repeat("x", 2000), "v1"}
 	if p.Update(want); p.Omitted() != 1 {

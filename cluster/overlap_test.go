@@ -38,7 +38,7 @@ func TestOverlap(t *testing.T) {
 		}},
 		{"privileged", `task "web" is privileged`, func(_ *TaskGroup, c map[string]any) { c["privileged"] = "true" }},
 		{"host network", `task "web" uses the host network`, func(_ *TaskGroup, c map[string]any) { c["network_mode"] = "host" }},
-		{"a stick", `task "web" uses host devices`, func(_ *TaskGroup, c map[string]any) {
+		{"a device", `task "web" uses host devices`, func(_ *TaskGroup, c map[string]any) {
 			c["devices"] = []any{map[string]any{"host_path": "/dev/ttyUSB0"}}
 		}},
 		{"a device in podman syntax", `task "web" uses host devices`, func(_ *TaskGroup, c map[string]any) { c["devices"] = []any{"/dev/ttyUSB0"} }},

@@ -42,7 +42,7 @@ func TestPeriodicLaunchTimes(t *testing.T) {
 		{"… by hours: what has run does not run again", [][4]any{{time.Duration(0), time.Duration(0), 0, time.Hour}, {time.Hour, time.Hour, 0, 2 * time.Hour},
 			{2 * time.Hour, 2 * time.Hour, 0, 3 * time.Hour}, {30 * time.Minute, never, 0, 3 * time.Hour}, {time.Hour, never, 0, 3 * time.Hour},
 			{2*time.Hour + time.Minute, never, 0, 3 * time.Hour}, {3 * time.Hour, 3 * time.Hour, 0, 4 * time.Hour}}},
-		{"the clock is days ahead, and right again: what comes runs, what ran does not", [][4]any{{time.Duration(0), time.Duration(0), 0, time.Hour},
+		{"the clock jumps days ahead and back: no slot runs twice", [][4]any{{time.Duration(0), time.Duration(0), 0, time.Hour},
 			{48 * time.Hour, 48 * time.Hour, 47, 49 * time.Hour}, {49 * time.Hour, 49 * time.Hour, 0, 50 * time.Hour},
 			{30 * time.Minute, never, 0, time.Hour}, {time.Hour, time.Hour, 0, 2 * time.Hour}, {2 * time.Hour, 2 * time.Hour, 0, 3 * time.Hour},
 			{47*time.Hour + time.Minute, 47 * time.Hour, 44, 50 * time.Hour}, {48 * time.Hour, never, 0, 50 * time.Hour},

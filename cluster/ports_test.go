@@ -95,7 +95,7 @@ func TestPortSetMatchesModel(t *testing.T) {
 				free = port
 			}
 			if set.Has(port) != model[port] {
-				t.Fatalf("got %s.Has(%d) is %t, want %t", set, port, set.Has(port), model[port])
+				t.Fatalf("%s.Has(%d) is %t, want %t", set, port, set.Has(port), model[port])
 			}
 		}
 		if got := set.Count(first, last); got != count {

@@ -67,7 +67,7 @@ func FuzzText(f *testing.F) {
 			return
 		}
 		if !utf8.Valid(text) || strings.Contains(string(text), "\r") {
-			t.Errorf("got %q becomes %q, want valid UTF-8 without CR", raw, text)
+			t.Errorf("%q becomes %q, want valid UTF-8 without CR", raw, text)
 		}
 		if again, err := Text(encodeUTF16(string(text), binary.BigEndian)); err != nil || string(again) != string(text) {
 			t.Errorf("%q in UTF-16 is read as %q, %v", text, again, err)

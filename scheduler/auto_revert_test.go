@@ -20,7 +20,7 @@ func TestAutoRevert(t *testing.T) {
 		{"the previous version", "bA", cluster.DeploymentFailed, true, 0, " - rolling back to job version 0"},
 		{"skips failed versions", "cbBA", cluster.DeploymentFailed, true, 1, " - rolling back to job version 1"},
 		{"the bad version is resubmitted", "bAbA", cluster.DeploymentFailed, true, 2, " - rolling back to job version 2"},
-		{"nobody asked", "bA", cluster.DeploymentFailed, false, -1, ""},
+		{"auto_revert disabled", "bA", cluster.DeploymentFailed, false, -1, ""},
 		{"successful deployment", "bA", cluster.DeploymentSuccessful, true, -1, ""},
 		{"superseded deployment", "bA", cluster.DeploymentCancelled, true, -1, ""},
 		{"the first", "a", cluster.DeploymentFailed, true, -1, " - not rolling back: there is no earlier stable job version"},

@@ -138,7 +138,7 @@ func TestCertainFailureEndsDeployment(t *testing.T) {
 		allocs []*cluster.Allocation
 		want   bool
 	}{
-		{"nothing begun", nil, false},
+		{"nothing started", nil, false},
 		{"starting", []*cluster.Allocation{instance(cluster.ClientPending, unknown)}, false},
 		{"running and unhealthy", []*cluster.Allocation{instance(cluster.ClientRunning, ill), instance(cluster.ClientRunning, healthy)}, true},
 		{"the only one has failed", []*cluster.Allocation{instance(cluster.ClientFailed, ill)}, true},

@@ -138,7 +138,7 @@ func TestReservedCoresReduceFreeCPU(t *testing.T) {
 	w.schedule()
 	n := w.input(w.newEval()).Nodes[0]
 	if got := n.Units.Cores(); got != 3 || n.free().CPU != 1000 {
-		t.Errorf("got %d cores are held, %d MHz free; want 3, 1000", got, n.free().CPU)
+		t.Errorf("%d cores are held, %d MHz free; want 3, 1000", got, n.free().CPU)
 	}
 	next := *w.job
 	next.Version++

@@ -36,8 +36,8 @@ func TestAutomaticEvaluationsAreThrottled(t *testing.T) {
 		{"frequent user changes", next, planned(2*evalBurst, cluster.TriggerJobRegister), 0, now, 0},
 		{"an hour later", next, planned(evalBurst, cluster.TriggerAllocFailure), 0, now.Add(time.Hour), 0},
 		{"a recent user change", &cluster.Evaluation{TriggeredBy: cluster.TriggerDeploymentWatcher, JobModifyIndex: 9}, planned(2*evalBurst, cluster.TriggerDeploymentWatcher), 0, now, 0},
-		{"somebody asks", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
-		{"somebody promotes", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
+		{"user request", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
+		{"user promotion", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 	} {
 		at, why := Throttle(c.eval, slices.Values(c.evals), func() int { return c.instances }, c.now)
 		if wait := max(at.Sub(c.now), 0); wait != c.wait || (why != "") != (c.wait > 0) {

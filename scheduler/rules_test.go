@@ -126,16 +126,16 @@ func TestDestructive(t *testing.T) {
 		"task order": {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) {
 			g.Tasks[0], g.Tasks[1] = g.Tasks[1], g.Tasks[0]
 		}, false},
-		"one task less":   {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Tasks = g.Tasks[:1] }, true},
-		"another task":    {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Tasks[1].Name = "x" }, true},
-		"disk":            {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.EphemeralDisk.SizeMB = 1 }, true},
-		"driver":          {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Driver = "x" }, true},
-		"user":            {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.User = "x" }, true},
-		"cpu":             {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.CPU++ }, true},
-		"memory":          {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMB++ }, true},
-		"memory_max":      {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMaxMB++ }, true},
-		"secrets' folder": {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.SecretsMB++ }, true},
-		"cores":           {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.Cores++ }, true},
+		"one task less":     {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Tasks = g.Tasks[:1] }, true},
+		"another task":      {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.Tasks[1].Name = "x" }, true},
+		"disk":              {func(_ *cluster.Job, g *cluster.TaskGroup, _ *cluster.Task) { g.EphemeralDisk.SizeMB = 1 }, true},
+		"driver":            {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Driver = "x" }, true},
+		"user":              {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.User = "x" }, true},
+		"cpu":               {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.CPU++ }, true},
+		"memory":            {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMB++ }, true},
+		"memory_max":        {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.MemoryMaxMB++ }, true},
+		"secrets directory": {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.SecretsMB++ }, true},
+		"cores":             {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) { t.Resources.Cores++ }, true},
 		"device": {func(_ *cluster.Job, _ *cluster.TaskGroup, t *cluster.Task) {
 			t.Resources.Devices = make([]cluster.RequestedDevice, 1)
 		}, true},
@@ -251,7 +251,7 @@ func TestShortageIsReported(t *testing.T) {
 	plan := w.schedule()
 	metric := plan.Eval.FailedTGAllocs["web"]
 	if want := (cluster.Capacity{CPU: 200, MemoryMB: 4000, DiskMB: 10}); metric.Asked != want {
-		t.Errorf("asked %v, want %v", metric.Asked, want)
+		t.Errorf("got %v, want %v", metric.Asked, want)
 	}
 	if want := (cluster.Capacity{CPU: 100, MemoryMB: 1200}); metric.Free != want {
 		t.Errorf("free %v, want %v", metric.Free, want)

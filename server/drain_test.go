@@ -74,7 +74,7 @@ func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
 	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool {
 		if n := 3 - len(healthyAllocs(sn, "web")); n > 1 {
-			t.Fatalf("got %d allocations are down at a time, want at most 1", n)
+			t.Fatalf("%d allocations are down at a time, want at most 1", n)
 		}
 		if len(allocsOnNode(sn, "web", nodeID)) > 0 && len(allocsOnNode(sn, "agent", nodeID)) == 0 {
 			t.Fatal("the system job was drained before the service")
@@ -170,7 +170,7 @@ func TestDrainEndsAtDeadline(t *testing.T) {
 		t.Errorf("the node events end with %+v, want deadline_reached", events[len(events)-1])
 	}
 	if len(activeAllocs(sn, "web")) != 0 {
-		t.Errorf("got %d allocations were placed, want 0", len(activeAllocs(sn, "web")))
+		t.Errorf("%d allocations were placed, want 0", len(activeAllocs(sn, "web")))
 	}
 	l.drain(nodeID, nil)
 	l.eventually("all to run again", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "web")) == 2 })

@@ -451,7 +451,7 @@ func TestCheckRecovery(t *testing.T) {
 		want   string // substring of the error
 	}{
 		{"alone", []Progress{{Node: a, Last: 10, LogTerm: 2}}, false, ""},
-		{"not there", []Progress{{Node: b, Last: 10, LogTerm: 2}}, false, "is unreachable"},
+		{"unreachable", []Progress{{Node: b, Last: 10, LogTerm: 2}}, false, "is unreachable"},
 		{"empty", []Progress{{Node: a}}, false, "has no copy"},
 		{"led", []Progress{{Node: a, Last: 10, LogTerm: 2}, {Node: b, Last: 10, LogTerm: 2, Leader: c}}, false, "is the leader"},
 		{"leader of an old epoch", []Progress{{Node: a, Last: 10, LogTerm: 2, Epoch: one, Known: one}, {Node: b, Last: 99, LogTerm: 9, Leader: c}}, false, ""},

@@ -25,8 +25,8 @@ func TestSingleWitnessGraceExpires(t *testing.T) {
 	}{
 		{"no witness", []round{{0, false, none, false}}},
 		{"the leader reaches it", []round{{0, true, none, true}, {time.Hour, true, none, true}}},
-		{"one does", []round{{0, false, one, true}, {singleWitnessGrace - 1, false, one, true}, {1, false, one, false}}},
-		{"two do", []round{{0, false, two, true}, {time.Hour, false, two, true}}},
+		{"one witness", []round{{0, false, one, true}, {singleWitnessGrace - 1, false, one, true}, {1, false, one, false}}},
+		{"two witnesses", []round{{0, false, two, true}, {time.Hour, false, two, true}}},
 		{"alternating witnesses", []round{{0, false, one, true}, {20 * time.Second, false, []cluster.ID{b}, true}, {20 * time.Second, false, one, true}}},
 		{"two witnesses, then one", []round{{0, false, two, true}, {singleWitnessGrace, false, one, true}, {singleWitnessGrace, false, one, false}}},
 		{"one witness, and the leader once", []round{{0, false, one, true}, {singleWitnessGrace - 1, true, none, true}, {1, false, one, true}, {singleWitnessGrace, false, one, false}}},
@@ -95,7 +95,7 @@ func TestNodeIsSuspectWithoutGossipAndLease(t *testing.T) {
 		{"silent and dead, restarting for too long", livenessState{time.Hour, cluster.MemberDead, restartGrace, true}, verdictSuspect, 0},
 		{"silent, unknown to gossip", livenessState{lease, 0, 0, false}, verdictAlive, restartGrace - lease},
 		{"long silent, unknown to gossip", livenessState{restartGrace, 0, 0, false}, verdictSuspect, 0},
-		{"said goodbye", livenessState{0, cluster.MemberLeft, 0, false}, verdictLeft, 0},
+		{"left gracefully", livenessState{0, cluster.MemberLeft, 0, false}, verdictLeft, 0},
 	} {
 		if got, next := c.state.evaluate(lease); got != c.want || next != c.next {
 			t.Errorf("%s: verdict %d, again after %v; want %d, %v", c.name, got, next, c.want, c.next)

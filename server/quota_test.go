@@ -76,7 +76,7 @@ func TestPeriodicLaunchWaitsForQuota(t *testing.T) {
 		}
 		l.eventually("a third launch", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) == 3 })
 		if l.quotaUsed() != 2 {
-			t.Errorf("got %d allocations are counted, want 2", l.quotaUsed())
+			t.Errorf("%d allocations are counted, want 2", l.quotaUsed())
 		}
 	})
 }

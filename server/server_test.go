@@ -361,7 +361,7 @@ func TestDeploymentContinuesAfterRestart(t *testing.T) {
 	sn := again.eventually("the second deployment", deployed(1))
 	for _, a := range activeAllocs(sn, "web") {
 		if a.Job.Version != 1 {
-			t.Errorf("got %s still runs version %d, want 1", a.Name(), a.Job.Version)
+			t.Errorf("%s still runs version %d, want 1", a.Name(), a.Job.Version)
 		}
 	}
 	if n := len(activeAllocs(sn, "web")); n != 4 {
@@ -445,7 +445,7 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 	})
 	for a := range sn.AllocsByNode(nodeID) {
 		if a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
-			t.Errorf("got %s on the lost node is %v, desired %v; want lost, stop", a.Name(), a.ClientStatus, a.DesiredStatus)
+			t.Errorf("%s on the lost node is %v, desired %v; want lost, stop", a.Name(), a.ClientStatus, a.DesiredStatus)
 		}
 	}
 	_, err := l.Heartbeat(context.Background(), nodeID)
@@ -594,7 +594,7 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 		sn := l.eventually("all planned", noPendingEvals)
 		for a := range sn.AllocsByNode(nodeID) {
 			if a.ClientStatus != cluster.ClientLost {
-				t.Errorf("got %s on the lost node is %v, want lost", a.Name(), a.ClientStatus)
+				t.Errorf("%s on the lost node is %v, want lost", a.Name(), a.ClientStatus)
 			}
 		}
 		if len(activeAllocs(sn, "web")) != 2 || len(activeAllocs(sn, "old")) != 0 {

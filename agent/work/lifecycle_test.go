@@ -64,7 +64,7 @@ func TestLifecycleStartAndStopOrder(t *testing.T) {
 		{"the leader stops first", desiredState{Stop: true}, "lead=ends db=ends proxy=ends", "lead signaled"},
 		{"the leader is done", desiredState{}, "lead=gone db=runs proxy=runs notify=idle clean=idle", "db ends, proxy ends, notify finishes"},
 		{"a non-leader task is done", desiredState{}, "lead=runs db=gone proxy=runs", ""},
-		{"it makes ready: all at once, for nothing is started", desiredState{Standby: true}, "web=idle setup=idle clean=idle", "web begins, setup begins, clean begins"},
+		{"standby prepares all tasks at once", desiredState{Standby: true}, "web=idle setup=idle clean=idle", "web begins, setup begins, clean begins"},
 	} {
 		var names []string
 		var tasks []taskRecord

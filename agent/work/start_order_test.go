@@ -220,7 +220,7 @@ func TestMustWaitFor(t *testing.T) {
 		want bool
 	}{
 		{"same allocation index", func(a *cluster.Allocation) { a.Ports = nil }, true},
-		{"another instance", func(a *cluster.Allocation) { a.Index, a.Ports = 2, nil }, false},
+		{"another index", func(a *cluster.Allocation) { a.Index, a.Ports = 2, nil }, false},
 		{"another index with the same port", func(a *cluster.Allocation) { a.Index = 2 }, true},
 		{"renamed group", func(a *cluster.Allocation) {
 			a.Ports, a.TaskGroup, a.Index = nil, "h", 0

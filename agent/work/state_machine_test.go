@@ -75,7 +75,7 @@ func TestNextStep(t *testing.T) {
 		step    step
 	}{
 		{"new", desiredState{}, []taskRecord{{}}, nil, false, step{Action: actNewAttempt}},
-		{"new, unwanted", desiredState{Stop: true}, []taskRecord{{}}, nil, false, step{Action: actFinish}},
+		{"new, stop requested", desiredState{Stop: true}, []taskRecord{{}}, nil, false, step{Action: actFinish}},
 		{"new, blocked", desiredState{Blocked: true}, []taskRecord{{}}, nil, false, step{}},
 		{"new, journal unwritable", desiredState{}, []taskRecord{{}}, nil, true, step{}},
 		{"waits for its restart", desiredState{}, []taskRecord{{Due: ms(5)}}, nil, false, step{Until: ms(5)}},
@@ -88,7 +88,7 @@ func TestNextStep(t *testing.T) {
 		{"running, not watched", desiredState{}, []taskRecord{running}, nil, false, step{Action: actWatch}},
 		{"running, watch failed", desiredState{}, []taskRecord{running}, []pendingOp{{WatchAt: ms(9)}}, false, step{Until: ms(9)}},
 		{"runs", desiredState{}, []taskRecord{running}, []pendingOp{watching}, false, step{}},
-		{"runs, unwanted", desiredState{Stop: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
+		{"running, stop requested", desiredState{Stop: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
 		{"running, urgent stop", desiredState{Stop: true, Immediate: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: now}},
 		{"deregistering", desiredState{Stop: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Until: ms(5)}},
 		{"deregistering, urgent stop", desiredState{Stop: true, Immediate: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
@@ -105,7 +105,7 @@ func TestNextStep(t *testing.T) {
 		{"exited, not journaled", desiredState{}, []taskRecord{ended}, nil, true, step{}},
 		{"exited, being destroyed", desiredState{}, []taskRecord{ended}, []pendingOp{acting}, false, step{}},
 		{"exited, destroy failed", desiredState{}, []taskRecord{ended}, []pendingOp{{RetryAt: ms(3)}}, false, step{Until: ms(3)}},
-		{"all over", desiredState{}, []taskRecord{dead(false), dead(false)}, nil, false, step{}},
+		{"all done", desiredState{}, []taskRecord{dead(false), dead(false)}, nil, false, step{}},
 		{"earliest deadline wins", desiredState{}, []taskRecord{{Due: ms(9)}, {Due: ms(2)}, {Due: ms(5)}}, nil, false, step{Until: ms(2)}},
 		{"one task waits, another proceeds", desiredState{}, []taskRecord{{Due: ms(9)}, ended}, nil, false, step{Action: actDestroy, Task: 1}},
 	} {
@@ -289,7 +289,7 @@ func TestExitBeforeSignalIsRecorded(t *testing.T) {
 	}{
 		{"signaled and journaled", r.withShutdown(0, reasonStop, 2, 2).withStopSignal(0, "", time.Second, 3), "Killing, Terminated, Killed"},
 		{"signaled, not yet journaled", r.withShutdown(0, reasonStop, 2, 2), "Killing, Terminated, Killed"},
-		{"not asked", r.withShutdown(0, reasonStop, 9, 2), "Waiting for shutdown delay, Terminated, Killed"},
+		{"not signaled", r.withShutdown(0, reasonStop, 9, 2), "Waiting for shutdown delay, Terminated, Killed"},
 		{"no stop requested", r, "Terminated, Killed"},
 	} {
 		got := c.r.withExit(0, driver.Exit{Signal: 2}, at)

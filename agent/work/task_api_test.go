@@ -65,7 +65,7 @@ func TestTaskStartsWithoutItsAPISocket(t *testing.T) {
 			events = append(events, e.DisplayMessage())
 		}
 		if len(w.running()) != 1 || !strings.Contains(strings.Join(events, "\n"), "The task API is unavailable: no space") {
-			t.Errorf("got %d tasks run, with the events %q; want 1 task and an event about the task API", len(w.running()), events)
+			t.Errorf("%d tasks run, with the events %q; want 1 task and an event about the task API", len(w.running()), events)
 		}
 	})
 }

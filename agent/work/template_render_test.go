@@ -561,6 +561,6 @@ func TestManyTemplatesShareOneQuery(t *testing.T) {
 		})
 	}
 	if heap[each] > heap[0]+limit {
-		t.Errorf("got %d templates take %d KB, want at most %d KB", tasks*each, (heap[each]-heap[0])>>10, limit>>10)
+		t.Errorf("%d templates take %d KB, want at most %d KB", tasks*each, (heap[each]-heap[0])>>10, limit>>10)
 	}
 }

@@ -38,7 +38,7 @@ type question struct{ network, name, kind string }
 func (n *Node) QueryAt(ctx context.Context, server netip.AddrPort, q question) (Answer, error) {
 	kind, known := dns.StringToType[strings.ToUpper(q.kind)]
 	if !known {
-		return Answer{}, fmt.Errorf("ask for %s: there is no type %s", q.name, q.kind)
+		return Answer{}, fmt.Errorf("query %s: unknown type %s", q.name, q.kind)
 	}
 	conn, err := n.DialContext(ctx, q.network, server.String())
 	if err != nil {
@@ -49,7 +49,7 @@ func (n *Node) QueryAt(ctx context.Context, server netip.AddrPort, q question) (
 	message.SetEdns0(1232, false)
 	reply, _, err := new(dns.Client).ExchangeWithConnContext(ctx, message, &dns.Conn{Conn: conn, UDPSize: 1232})
 	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s for %s: %w", n.Name, q.name, err)
+		return Answer{}, fmt.Errorf("query %s for %s: %w", n.Name, q.name, err)
 	}
 	return answerOf(reply), nil
 }
@@ -82,7 +82,7 @@ func recordData(record dns.RR) string {
 func (n *Node) Upstream(ctx context.Context, name string, address netip.Addr) error {
 	conn, err := n.ListenPacket(ctx, "udp", netip.AddrPortFrom(n.Address(), 53).String())
 	if err != nil {
-		return fmt.Errorf("answer names on %s: %w", n.Name, err)
+		return fmt.Errorf("serve DNS on %s: %w", n.Name, err)
 	}
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		reply := new(dns.Msg).SetReply(question)

@@ -83,7 +83,7 @@ func (n *Node) Image(ctx context.Context, name string, programs ...string) error
 	script := `tar -ch $(ldd /bin/sh /bin/cat /bin/sleep | grep -o '/[^ :]*' | sort -u) "$@" 2>/dev/null | docker import - "$0"`
 	cmd := n.Any(ctx, "sh", slices.Concat([]string{"-c", script, name}, programs)...)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("make image: %w: %s", err, out)
+		return fmt.Errorf("build image: %w: %s", err, out)
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (n *Node) Image(ctx context.Context, name string, programs ...string) error
 func MissingEngine() error {
 	for _, program := range []string{"dockerd", "docker", "containerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("there is no program %s", program)
+			return fmt.Errorf("binary %s not found", program)
 		}
 	}
 	return nil

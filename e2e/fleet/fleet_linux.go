@@ -170,7 +170,7 @@ func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 			return n, nil
 		}
 	}
-	return nil, errors.New("no node leads")
+	return nil, errors.New("no node is the leader")
 }
 
 // AwaitLeader waits until there is a leader.
@@ -209,7 +209,7 @@ func (f *Fleet) LogTails(lines int) string {
 }
 
 // errNotRunning makes Wait return at once, because waiting cannot help.
-var errNotRunning = errors.New("it does not run")
+var errNotRunning = errors.New("not running")
 
 // Wait polls done with backoff until it succeeds. After the timeout it returns the last error.
 func Wait(ctx context.Context, timeout time.Duration, what string, done func(context.Context) error) error {
@@ -225,7 +225,7 @@ func Wait(ctx context.Context, timeout time.Duration, what string, done func(con
 			return fmt.Errorf("wait for %s: %w", what, err)
 		}
 		if !timeutil.Sleep(ctx, pause) {
-			return fmt.Errorf("gave up waiting for %s: %w", what, err)
+			return fmt.Errorf("timed out waiting for %s: %w", what, err)
 		}
 		pause = min(pause*5/4, 200*time.Millisecond)
 	}

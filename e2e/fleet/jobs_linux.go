@@ -13,7 +13,7 @@ import (
 // TryNodes sends a request to each running node until one responds, with a timeout of one second
 // each.
 func (f *Fleet) TryNodes(ctx context.Context, request func(context.Context, *api.Client) error) error {
-	err := errors.New("no agent runs")
+	err := errors.New("no agent is running")
 	for _, n := range f.Nodes() {
 		if !n.Running() {
 			continue
@@ -58,7 +58,7 @@ func (f *Fleet) AwaitPlaced(ctx context.Context, job string, count int, timeout 
 	return Wait(ctx, timeout, fmt.Sprintf("%d instances of %s", count, job), func(ctx context.Context) error {
 		placed, err := f.Placed(ctx, job)
 		if err == nil && len(placed) != count {
-			err = fmt.Errorf("there are %v", placed)
+			err = fmt.Errorf("placements are %v", placed)
 		}
 		return err
 	})

@@ -53,7 +53,7 @@ func refuseNetfilter() error {
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	if err := unix.Prctl(unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program)), 0, 0); err != nil {
-		return fmt.Errorf("take nftables away: %w", err)
+		return fmt.Errorf("disable nftables: %w", err)
 	}
 	return nil
 }

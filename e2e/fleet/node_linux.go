@@ -81,7 +81,7 @@ func (n *Node) Join(role Role, token string) error {
 
 func (n *Node) start(role Role, env, flags []string) error {
 	if n.Running() {
-		return fmt.Errorf("start agent on %s: there is one", n.Name)
+		return fmt.Errorf("start agent on %s: already running", n.Name)
 	}
 	if err := n.Boot(); err != nil {
 		return err
@@ -174,7 +174,7 @@ func (n *Node) Run(ctx context.Context, cmd *exec.Cmd) (stdout, stderr string, e
 	defer watchdog()
 	err = cmd.Wait()
 	if ctx.Err() != nil {
-		err = fmt.Errorf("did not end in time: %w", ctx.Err())
+		err = fmt.Errorf("did not exit in time: %w", ctx.Err())
 	}
 	return out.String(), errs.String(), err
 }
@@ -291,12 +291,12 @@ const crashTimeout = 10 * time.Second
 func (n *Node) Crash(what string) error {
 	supervisor, end, ok := n.current()
 	if !ok {
-		return fmt.Errorf("crash %s of %s: it does not run", what, n.Name)
+		return fmt.Errorf("crash %s of %s: not running", what, n.Name)
 	}
 	agent := n.agent(supervisor)
 	for since := time.Now(); agent == 0 && what != "supervisor"; agent = n.agent(supervisor) { // it is starting
 		if time.Since(since) > crashTimeout {
-			return fmt.Errorf("crash agent of %s: there is none at the moment", n.Name)
+			return fmt.Errorf("crash agent of %s: no agent process", n.Name)
 		}
 		<-time.After(10 * time.Millisecond)
 	}
@@ -364,7 +364,7 @@ func (n *Node) Tasks(text string) int { return len(n.TaskIDs(text)) }
 func (n *Node) Signal(signal syscall.Signal) error {
 	supervisor, _, ok := n.current()
 	if !ok {
-		return fmt.Errorf("send %v to %s: it does not run", signal, n.Name)
+		return fmt.Errorf("send %v to %s: not running", signal, n.Name)
 	}
 	return syscall.Kill(supervisor, signal)
 }
@@ -373,7 +373,7 @@ func (n *Node) Signal(signal syscall.Signal) error {
 func (n *Node) Terminate(ctx context.Context) error {
 	pid, end, ok := n.current()
 	if !ok {
-		return fmt.Errorf("end agent of %s: it does not run", n.Name)
+		return fmt.Errorf("stop agent of %s: not running", n.Name)
 	}
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		return err
@@ -382,7 +382,7 @@ func (n *Node) Terminate(ctx context.Context) error {
 	case <-end:
 	case <-ctx.Done():
 		_ = syscall.Kill(pid, syscall.SIGQUIT)
-		return fmt.Errorf("end agent of %s: %w", n.Name, ctx.Err())
+		return fmt.Errorf("stop agent of %s: %w", n.Name, ctx.Err())
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

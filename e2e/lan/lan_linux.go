@@ -81,18 +81,18 @@ func New(t T, c Config) *LAN {
 // Missing returns why hosts cannot be created here, or nil.
 func Missing() error {
 	if os.Geteuid() != 0 {
-		return errors.New("only root may make network namespaces")
+		return errors.New("creating network namespaces needs root")
 	}
 	for _, program := range []string{"ip", "nsenter"} {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("there is no program %s", program)
+			return fmt.Errorf("binary %s not found", program)
 		}
 	}
 	const tun = "/dev/net/tun"
 	if _, err := os.Stat(tun); errors.Is(err, os.ErrNotExist) { // containers lack it
 		err := errors.Join(os.MkdirAll(filepath.Dir(tun), 0o755), unix.Mknod(tun, unix.S_IFCHR|0o600, int(unix.Mkdev(10, 200))))
 		if err != nil {
-			return fmt.Errorf("make %s: %w", tun, err)
+			return fmt.Errorf("create %s: %w", tun, err)
 		}
 	}
 	file, err := os.OpenFile(tun, os.O_RDWR, 0)
@@ -118,7 +118,7 @@ func Open(c Config) (*LAN, error) {
 		return nil, fmt.Errorf("open LAN: %w", err)
 	}
 	if err := removeAbandoned(); err != nil {
-		return nil, fmt.Errorf("remove what is left of earlier LANs: %w", err)
+		return nil, fmt.Errorf("clean up earlier LANs: %w", err)
 	}
 	l := &LAN{networks: c.Networks, seed: c.Seed, delays: newDelayQueue()}
 	l.conditions.Store(&conditions{})

@@ -45,7 +45,7 @@ type Machine struct {
 func (l *LAN) Machine(name string) (*Machine, error) {
 	number, own, err := l.allocateAddresses()
 	if err != nil {
-		return nil, fmt.Errorf("make machine %s: %w", name, err)
+		return nil, fmt.Errorf("create machine %s: %w", name, err)
 	}
 	m := &Machine{Name: name, lan: l, number: number, mac: macAddress(number), path: filepath.Join(l.dir, name), addrs: own}
 	if err := m.Boot(); err != nil {
@@ -260,7 +260,7 @@ func (m *Machine) Suspend() error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("suspend machine %s: processes %v go on", m.Name, moving)
+			return fmt.Errorf("suspend machine %s: processes %v are still running", m.Name, moving)
 		}
 		for _, pid := range moving {
 			_ = syscall.Kill(pid, syscall.SIGSTOP)

@@ -63,7 +63,7 @@ func createNamespace(path string, f func() error) error {
 	file.Close()
 	err = onLockedThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("make network namespace: %w", err)
+			return fmt.Errorf("create network namespace: %w", err)
 		}
 		if err := unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, ""); err != nil {
 			return fmt.Errorf("mount network namespace: %w", err)
@@ -151,7 +151,7 @@ func killAll(inode uint64) error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("kill all of a machine: processes %v do not end", left)
+			return fmt.Errorf("kill a machine's processes: %v did not exit", left)
 		}
 		for _, pid := range left {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited meanwhile

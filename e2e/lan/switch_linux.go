@@ -37,7 +37,7 @@ func openTAP() (*os.File, error) {
 	copy(request.name[:], device)
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.TUNSETIFF, uintptr(unsafe.Pointer(&request))); errno != 0 {
 		unix.Close(fd)
-		return nil, fmt.Errorf("make interface %s: %w", device, errno)
+		return nil, fmt.Errorf("create interface %s: %w", device, errno)
 	}
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }

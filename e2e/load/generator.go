@@ -173,7 +173,7 @@ func (c *client) dial(until time.Time) (*httpConn, error) {
 }
 
 // errClosed means that the server closed the connection before it responded.
-var errClosed = errors.New("closed without an answer")
+var errClosed = errors.New("closed without a response")
 
 func (l *httpConn) fetch(host string, keep bool) error {
 	header := "\r\n\r\n"
@@ -195,7 +195,7 @@ func (l *httpConn) fetch(host string, keep bool) error {
 	}
 	defer response.Body.Close()
 	if _, err := io.Copy(io.Discard, response.Body); err != nil {
-		return fmt.Errorf("in the middle of the answer: %w", err)
+		return fmt.Errorf("read response body: %w", err)
 	}
 	if response.StatusCode != http.StatusOK {
 		return errors.New(response.Status)

@@ -201,7 +201,7 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 			return fleet.Wait(ctx, time.Minute, "answers and the download", func(context.Context) error {
 				r, err := Read(report)
 				if err == nil && (r.Answered < t.Rate || r.Download.Bytes == 0) {
-					err = fmt.Errorf("%d answers, %d bytes", r.Answered, r.Download.Bytes)
+					err = fmt.Errorf("%d responses, %d bytes", r.Answered, r.Download.Bytes)
 				}
 				return err
 			})
@@ -220,7 +220,7 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 		named("canary", run("job", "run", "-var", "release=canary", "-var", "canary=1", web)), named("promotion", run("deployment", "promote", "web")),
 		named("bad version", func() error {
 			if err := run("job", "run", "-var", "release=bad", "-var", "port=8081", "-var", "deadline=6s", web)(); err == nil {
-				return errors.New("a version that does not answer has come through")
+				return errors.New("an unresponsive version was deployed successfully")
 			}
 			return nil
 		}),
@@ -234,7 +234,7 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 		func() error {
 			return fleet.Wait(ctx, time.Minute, "the end of the requests", func(context.Context) error {
 				if a.Tasks(report) > 0 {
-					return errors.New("some are open")
+					return errors.New("the load generator is still running")
 				}
 				return nil
 			})
@@ -267,7 +267,7 @@ func upgradeAgents(ctx context.Context, f *fleet.Fleet) error {
 		}
 		if err := fleet.Wait(ctx, time.Minute, "a new agent on "+n.Name, func(context.Context) error {
 			if now := n.Agent(); now == 0 || now == before {
-				return errors.New("the old one is there")
+				return errors.New("no new agent process yet")
 			}
 			return nil
 		}); err != nil {
@@ -301,11 +301,11 @@ func awaitRescheduled(ctx context.Context, f *fleet.Fleet) error {
 		placed, err := f.Placed(ctx, "web")
 		for _, node := range placed {
 			if node == "c" {
-				return fmt.Errorf("there are %v", placed)
+				return fmt.Errorf("placements are %v", placed)
 			}
 		}
 		if err == nil && len(placed) != 4 {
-			err = fmt.Errorf("there are %v", placed)
+			err = fmt.Errorf("placements are %v", placed)
 		}
 		return err
 	})

@@ -68,7 +68,7 @@ func TestOnlyFetchedFilesAreSent(t *testing.T) {
 		t.Fatalf("got %v, %v; want the result \"built\"", result, err)
 	}
 	if len(received) != 2 || received[0] != "" || received[1] != large || sent != len(large) {
-		t.Errorf("got %d files were received, and %d bytes sent; want 2 files and %d bytes", len(received), sent, len(large))
+		t.Errorf("%d files were received, and %d bytes sent; want 2 files and %d bytes", len(received), sent, len(large))
 	}
 	if len(events) != 1 || string(events[0].Output) != "\xff" {
 		t.Errorf("got the events %v, want one with the byte 0xff", events)

@@ -166,14 +166,14 @@ func TestRoutesMatchTheirOwnPaths(t *testing.T) {
 		}
 		seen[route.Method+route.Path] = true
 		if got := route.URL("a/b c", "d e"); strings.ContainsAny(got, "{} ") || strings.Contains(got, "a/b") {
-			t.Errorf("got %s becomes %s, want escaped arguments", route.Path, got)
+			t.Errorf("%s becomes %s, want escaped arguments", route.Path, got)
 		}
 		path := strings.NewReplacer("{", "", "}", "").Replace(route.Path)
 		if _, ok := route.Match(path); !ok {
 			t.Errorf("%s does not match %s", route.Path, path)
 		}
 		if arg, ok := route.MatchSent(route.URL("a/b c", "d/e")); !ok || arg != "" && !strings.HasPrefix(arg, "a/b c") {
-			t.Errorf("got %s sent as %s reads as %q, want the original argument", route.Path, route.URL("a/b c", "d/e"), arg)
+			t.Errorf("%s sent as %s reads as %q, want the original argument", route.Path, route.URL("a/b c", "d/e"), arg)
 		}
 	}
 	if arg, ok := JobAllocsList.Match("/v1/job/team/web/allocations"); !ok || arg != "team/web" {
@@ -193,7 +193,7 @@ func TestRoutesMatchTheirOwnPaths(t *testing.T) {
 	}
 	for _, path := range []string{"/v1/job/web/tag", "/v1/job/web/versions/tag", "/v1/job/web/versions//tag", "/v1/job//versions/v1/tag"} {
 		if arg, ok := JobTag.Match(path); ok {
-			t.Errorf("got %s matched as %q, want no match", path, arg)
+			t.Errorf("%s matched as %q, want no match", path, arg)
 		}
 	}
 }

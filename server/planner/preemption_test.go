@@ -187,7 +187,7 @@ func checkPreemptions(t *rapid.T, sn *state.Snapshot) {
 			if a.DesiredStatus == cluster.DesiredEvict && a.AllocModifyIndex == sn.Index() {
 				by := sn.Alloc(a.Details().PreemptedBy)
 				if by == nil || by.NodeID != a.NodeID || by.CreateIndex != sn.Index() || sn.PriorityOf(by) < sn.PriorityOf(a)+10 {
-					t.Fatalf("got %s was evicted for %+v, want a new allocation on its node with at least 10 more priority", a.Name(), by)
+					t.Fatalf("%s was evicted for %+v, want a new allocation on its node with at least 10 more priority", a.Name(), by)
 				}
 			}
 			waits := slices.ContainsFunc(allocs, func(b *cluster.Allocation) bool {

@@ -32,7 +32,7 @@ func (s *testStore) propose(c Command) string {
 	s.t.Helper()
 	if err := s.tryApply(s.Snapshot().WrapForAdmission(c))[0].Err; err != nil {
 		if cluster.CodeOf(err) != cluster.CodeRejected {
-			s.t.Errorf("got %v has the code %q, want CodeRejected", err, cluster.CodeOf(err))
+			s.t.Errorf("%v has the code %q, want CodeRejected", err, cluster.CodeOf(err))
 		}
 		return err.Error()
 	}

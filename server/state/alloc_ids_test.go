@@ -44,7 +44,7 @@ func TestShortIDsDifferBetweenClusters(t *testing.T) {
 	}
 	for beginning, n := range beginnings {
 		if n > 2000/256*4 {
-			t.Errorf("got %d of 2000 begin with %s, want at most %d", n, beginning, 2000/256*4)
+			t.Errorf("%d of 2000 begin with %s, want at most %d", n, beginning, 2000/256*4)
 		}
 	}
 }

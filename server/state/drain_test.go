@@ -127,7 +127,7 @@ func TestCanceledEvaluationsQueueNothing(t *testing.T) {
 		done.Status, done.QueuedAllocations, canceled.Status = cluster.EvalComplete, map[string]int{"web": 0}, cluster.EvalCanceled
 		s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{done, canceled}})
 		if got := s.Snapshot().JobSummary("default", "web").Summary["web"].Queued; got != 0 {
-			t.Errorf("got %d are queued after the plan, want 0", got)
+			t.Errorf("%d are queued after the plan, want 0", got)
 		}
 	}
 }

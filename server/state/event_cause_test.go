@@ -25,7 +25,7 @@ func TestEventCausesUseReleasedEncoding(t *testing.T) {
 			t.Errorf("%s is stored as %x, want %x", code, stored, released)
 		}
 		if got := decodeEvents(&codec.Decoder{Buf: stored, Interner: new(codec.Interner)}); len(got) != 1 || *got[0].Details != details {
-			t.Errorf("got %s is read as %+v, want %+v", code, got, details)
+			t.Errorf("%s is read as %+v, want %+v", code, got, details)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestEventCausesLeaveSignalsAlone(t *testing.T) {
 	} {
 		got := decodeEvents(&codec.Decoder{Buf: encodedEvent(c.kind, c.sent), Interner: new(codec.Interner)})
 		if len(got) != 1 || *got[0].Details != c.want {
-			t.Errorf("got %s event with %+v is read as %+v, want %+v", c.kind, c.sent, got, c.want)
+			t.Errorf("%s event with %+v is read as %+v, want %+v", c.kind, c.sent, got, c.want)
 		}
 	}
 }

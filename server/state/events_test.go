@@ -205,7 +205,7 @@ func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 		t.Errorf("the fast subscriber got %d of 400", received)
 	}
 	if s.events.size > maxEventBufferBytes {
-		t.Errorf("got %d bytes are kept, want at most %d", s.events.size, maxEventBufferBytes)
+		t.Errorf("%d bytes are kept, want at most %d", s.events.size, maxEventBufferBytes)
 	}
 	batches := slow.Ready()
 	if batches[0].Missed != MissedSlow || batches[1].Index != batches[0].Index+1 {
@@ -214,7 +214,7 @@ func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 	slow.Close()
 	s.mustApply(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
 	if s.events.size > eventBufferBytes {
-		t.Errorf("got %d bytes are kept without a subscriber, want at most %d", s.events.size, eventBufferBytes)
+		t.Errorf("%d bytes are kept without a subscriber, want at most %d", s.events.size, eventBufferBytes)
 	}
 	if late := s.Subscribe(11).Ready(); late[0].Missed != MissedEarlier {
 		t.Errorf("subscription from an evicted index: %s, want MissedEarlier", formatEvents(late[:1]))

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew instead of comparing with them")
+var rewrite = flag.Bool("rewrite", false, "rewrite the golden files instead of comparing with them")
 
 // baseLog returns a log that uses every command. Later releases must read what any release has
 // written.

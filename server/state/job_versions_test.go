@@ -71,7 +71,7 @@ func TestTrackedVersionsLimit(t *testing.T) {
 	s.wantKept(11)
 	for _, nonsense := range []string{"", "-1", "0", "many"} {
 		if n := parseTrackedVersions([]byte(nonsense)); n != DefaultTrackedVersions {
-			t.Errorf("got %q is read as %d, want the default", nonsense, n)
+			t.Errorf("%q is read as %d, want the default", nonsense, n)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func TestScalingChangesCountAndRecordsEvent(t *testing.T) {
 		s.scale("web", cluster.ScalingEvent{Count: new(int64(5))}, nil)
 	}
 	if events := s.Snapshot().ScalingEvents("default", "web")["web"]; len(events) != cluster.KeptScalingEvents || events[19].Message != "" {
-		t.Errorf("got %d events are kept, want the newest %d", len(events), cluster.KeptScalingEvents)
+		t.Errorf("%d events are kept, want the newest %d", len(events), cluster.KeptScalingEvents)
 	}
 	s.wantKept(1, 0)
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})

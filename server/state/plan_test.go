@@ -102,7 +102,7 @@ func TestPlanForChangedJobOrDoneEvalIsStale(t *testing.T) {
 		want   string
 	}{
 		{"other version", func(_ *testStore, p *cluster.Plan) { p.Version = 7 }, `job "web" is now at version 0 (create index 11)`},
-		{"other life", func(_ *testStore, p *cluster.Plan) { p.CreateIndex = 3 }, `job "web" is now at version 0 (create index 11)`},
+		{"job recreated", func(_ *testStore, p *cluster.Plan) { p.CreateIndex = 3 }, `job "web" is now at version 0 (create index 11)`},
 		{"purged", func(s *testStore, p *cluster.Plan) {
 			s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
 		}, `job "web" was purged`},

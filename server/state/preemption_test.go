@@ -47,7 +47,7 @@ func TestPreemptionEvictsAndLinksBothSides(t *testing.T) {
 		a := sn.Alloc(victim)
 		by := sn.Alloc(a.Details().PreemptedBy)
 		if a.DesiredStatus != cluster.DesiredEvict || a.AllocModifyIndex != s.index || by == nil || !slices.Equal(by.PreemptedAllocations(), []cluster.ID{victim}) {
-			t.Fatalf("got %+v was preempted by %+v, want an eviction linked both ways", a, by)
+			t.Fatalf("%+v was preempted by %+v, want an eviction linked both ways", a, by)
 		}
 		for _, one := range []*cluster.Allocation{a, by} {
 			if got := loaded.Alloc(one.ID); got.DesiredStatus != one.DesiredStatus || !reflect.DeepEqual(got.Rare, one.Rare) {

@@ -112,7 +112,7 @@ func TestTokenSecretIsNotStoredInPlaintext(t *testing.T) {
 	}
 	for _, path := range []string{"/v1/acl/token/" + made.AccessorID, "/v1/acl/token/self"} {
 		if seen := decodeOK[cluster.ACLToken](t, w.doAs(HostIdentity{Standing: Remote}, made.SecretID, "GET", path, "")); seen.SecretID != made.SecretID || seen.AccessorID != made.AccessorID {
-			t.Errorf("got %s shows %+v, want the token's secret and accessor", path, seen)
+			t.Errorf("%s shows %+v, want the token's secret and accessor", path, seen)
 		}
 	}
 }

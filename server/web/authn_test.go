@@ -73,7 +73,7 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 		want Caller
 		may  privileges
 	}{
-		{"a person", nil, forwardHeaders{}, Caller{}, privileges{userRoutes: true, membership: true}},
+		{"a user", nil, forwardHeaders{}, Caller{}, privileges{userRoutes: true, membership: true}},
 		{"a user with forged headers", nil, everything, Caller{}, privileges{userRoutes: true, membership: true}},
 		{"a user who claims to be a server", nil, forwardHeaders{"1", server.String(), ""}, Caller{}, privileges{userRoutes: true, membership: true}},
 		{"a client", clients, forwardHeaders{}, Caller{Node: client}, privileges{self: client}},
@@ -139,7 +139,7 @@ func TestForwardingPreservesCaller(t *testing.T) {
 		want := c
 		want.By = server
 		if got := callerOf(r); got != want || r.Header.Get("X-Cluster-Later") != "" {
-			t.Errorf("got %+v is forwarded as %+v, with %v; want %+v and no unknown header", c, got, r.Header, want)
+			t.Errorf("%+v is forwarded as %+v, with %v; want %+v and no unknown header", c, got, r.Header, want)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func TestForgedInternalHeadersAreStripped(t *testing.T) {
 			continue
 		}
 		if own != strings.HasPrefix(route.Path, internalPathPrefix) {
-			t.Errorf("got %s needs %s, want the internal path prefix = %v", route.Path, route.Needs, own)
+			t.Errorf("%s needs %s, want the internal path prefix = %v", route.Path, route.Needs, own)
 		}
 	}
 }

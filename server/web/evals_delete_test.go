@@ -54,7 +54,7 @@ func TestDeleteEvals(t *testing.T) {
 		t.Errorf("by filter: %d, %v; want 1", count, err)
 	}
 	if left, _, err := w.client.Evaluations(t.Context(), api.Query{}); err != nil || len(left) != 3 || w.Snapshot().Eval(allocs[0].EvalID) == nil {
-		t.Errorf("got %d evaluations are left, %v; want 3, including the allocation's", len(left), err)
+		t.Errorf("%d evaluations are left, %v; want 3, including the allocation's", len(left), err)
 	}
 }
 

@@ -505,7 +505,7 @@ func TestNodeServesAllocUnknownToLocalServer(t *testing.T) {
 	behind.leader.Store(&server.Leadership{})
 	forged := httptest.NewRequest("GET", "/v1/client/fs/logs/"+alloc.ID.String(), nil)
 	forged.Header.Set(headerNode, nodeID.String())
-	for name, state := range map[string]*tls.ConnectionState{"a person": nil, "a client's agent": ca.connState(cluster.ID{7}, pki.RoleClient)} {
+	for name, state := range map[string]*tls.ConnectionState{"a user": nil, "a client's agent": ca.connState(cluster.ID{7}, pki.RoleClient)} {
 		forged.TLS = state
 		forged.Header.Set(headerUser, "1")
 		got := httptest.NewRecorder()

@@ -34,8 +34,8 @@ func TestRestartSlotsLimitParallelRestarts(t *testing.T) {
 		{"starting", func() { report(1, cluster.TaskPending, 0) }, time.Second, true},
 		{"checks failing", func() { report(1, cluster.TaskRunning, 0) }, time.Minute, true},
 		{"briefly healthy", func() { report(1, cluster.TaskRunning, 1) }, time.Second, true},
-		{"it is well for 9 s", func() {}, 9 * time.Second, true},
-		{"it is well for 10 s", func() {}, time.Second, false},
+		{"healthy for 9 s", func() {}, 9 * time.Second, true},
+		{"healthy for 10 s", func() {}, time.Second, false},
 	} {
 		if step.what == "not restarted yet" {
 			if waits := all.acquire(w.Snapshot(), first, now); waits != "" {

@@ -134,9 +134,9 @@ func TestRelayElection(t *testing.T) {
 		waited  time.Duration
 		want    []byte
 	}{
-		{"nobody hidden", free, time.Hour, nil},
-		{"one hidden", append(free, natted[0]), time.Hour, nil},
-		{"two hidden", append(free, natted...), 0, []byte{1, 2}},
+		{"none behind NAT", free, time.Hour, nil},
+		{"one behind NAT", append(free, natted[0]), time.Hour, nil},
+		{"two behind NAT", append(free, natted...), 0, []byte{1, 2}},
 		{"two behind NAT, first candidates cannot relay", append(free, natted...), relayTurnTimeout, []byte{1, 2, 3}},
 		{"two behind NAT, one relay", append([]cluster.Member{member(4, true, false)}, append(free, natted...)...), 0, []byte{1}},
 		{"two behind NAT, two relays", append([]cluster.Member{member(4, true, false), member(5, true, false)}, append(free, natted...)...), time.Hour, nil},

@@ -132,7 +132,7 @@ func TestCertificateIsRenewedWhenDue(t *testing.T) {
 	}
 	for _, want := range []int{1, 2, 2} {
 		if err := s.renewIfDue(t.Context(), client, identity); err != nil || requests != want {
-			t.Fatalf("asked %d times, want %d: %v", requests, want, err)
+			t.Fatalf("got %d requests, want %d: %v", requests, want, err)
 		}
 		if cert, err := s.certs.getCertificate(&tls.ClientHelloInfo{}); err != nil || cert.Leaf.VerifyHostname("localhost") != nil || len(cert.Certificate) != 2 {
 			t.Errorf("getCertificate = %v, %v; want a chain of 2 for localhost", cert, err)

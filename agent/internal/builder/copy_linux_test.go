@@ -71,7 +71,7 @@ func TestCopyKeepsFractionsOfSeconds(t *testing.T) {
 	for _, name := range copies {
 		info, err := os.Stat(name)
 		if n.check(err); !info.ModTime().Equal(want) {
-			t.Errorf("got %s has the time %v, want %v", name, info.ModTime(), want)
+			t.Errorf("%s has the time %v, want %v", name, info.ModTime(), want)
 		}
 	}
 }

@@ -37,8 +37,8 @@ func TestSearchDuration(t *testing.T) {
 	}{
 		{"no response yet", searchState{peers: 3}, stepRetry},
 		{"all responded", searchState{peers: 3, roundDone: true}, stepClaim},
-		{"nobody answers", searchState{peers: 3, elapsed: searchTimeout}, stepClaim},
-		{"another answers", searchState{peers: 3, found: "10.0.0.1:4647"}, stepYield},
+		{"no response", searchState{peers: 3, elapsed: searchTimeout}, stepClaim},
+		{"another instance responds", searchState{peers: 3, found: "10.0.0.1:4647"}, stepYield},
 		{"moved, all responded", searchState{moved: true, peers: 3, roundDone: true, elapsed: searchTimeout}, stepRetry},
 		{"moved, original not found", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout}, stepClaim},
 		{"moved, original found late", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout, found: "10.0.0.1:4647"}, stepYield},

@@ -31,7 +31,7 @@ func FuzzParseSettings(f *testing.F) {
 		got := parseSettings(text)
 		for _, value := range slices.Concat(got.Searches, got.Options) {
 			if value == "" || strings.ContainsAny(value, " \r\n#;") {
-				t.Errorf("got %q has the value %q, want a non-empty word", text, value)
+				t.Errorf("%q has the value %q, want a non-empty word", text, value)
 			}
 		}
 	})

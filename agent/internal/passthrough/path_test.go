@@ -22,7 +22,7 @@ func FuzzRawPath(f *testing.F) {
 			path, _, _ := strings.Cut(target, "?")
 			sent, _, _ := strings.Cut(text, "?")
 			if got, err := url.PathUnescape(path); err != nil || got != u.Path || strings.ContainsAny(path, " #\\") || strings.Count(path, "/") != strings.Count(sent, "/") {
-				t.Errorf("got %q is sent as %q, want the same path, escaped", text, target)
+				t.Errorf("%q is sent as %q, want the same path, escaped", text, target)
 			}
 		}
 	})

@@ -391,7 +391,7 @@ func (f *Cluster) Apply(what string) {
 	case "cut":
 		f.cutAfter, _ = strconv.Atoi(rest)
 	default:
-		f.t.Errorf("the world does not know %q", what)
+		f.t.Errorf("unknown fake cluster command %q", what)
 	}
 	f.Changed.Broadcast()
 }

@@ -42,7 +42,7 @@ func TestServerWarningsIncludeLineNumbers(t *testing.T) {
 		`of the whole job: it has no place`:                                                            "",
 	} {
 		if got := f.mergeWarnings(warning); len(got) != 1 || got[0] != where+warning {
-			t.Errorf("got %s is reported as %q, want %q", warning, got, where+warning)
+			t.Errorf("%s is reported as %q, want %q", warning, got, where+warning)
 		}
 	}
 }

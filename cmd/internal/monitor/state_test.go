@@ -45,9 +45,9 @@ func TestResult(t *testing.T) {
 	}{
 		{"pending", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: []*cluster.Evaluation{{ID: eval, Status: "pending"}}}, "", 0},
 		{"evaluation failed", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: []*cluster.Evaluation{{ID: eval, Status: "failed", StatusDescription: "too hard"}}}, `Evaluation "01000000" failed: too hard`, 2},
-		{"no room", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: noRoom("blocked")}, "Job \"j\" could not be fully placed\nTask Group \"g\" (failed to place 1 allocation):\n  * Resources exhausted on 1 node\nEvaluation \"02000000\" waiting for additional capacity to place remainder", 2},
+		{"no capacity", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: noRoom("blocked")}, "Job \"j\" could not be fully placed\nTask Group \"g\" (failed to place 1 allocation):\n  * Resources exhausted on 1 node\nEvaluation \"02000000\" waiting for additional capacity to place remainder", 2},
 		{"capacity may have appeared", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: noRoom("pending")}, "", 0},
-		{"room appeared", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: noRoom("complete")}, `Job "j": 0 of 0 allocations running`, 0},
+		{"capacity appeared", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: noRoom("complete")}, `Job "j": 0 of 0 allocations running`, 0},
 		{"capacity used by the next step", State{Target: Target{Job: job("service", 0), EvalID: eval}, Evals: stepped}, `Job "j": 0 of 0 allocations running`, 0},
 		{"capacity to be freed by an old allocation", State{Target: Target{Job: job("service", 2), EvalID: eval}, Evals: noRoom("blocked"), allocs: standsBy}, "", 0},
 		{"deployment in progress", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: done, Deployment: &cluster.Deployment{Status: "running"}}, "", 0},

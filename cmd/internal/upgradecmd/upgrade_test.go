@@ -115,9 +115,9 @@ func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 	program := bytes.Repeat([]byte("seven b"), api.MaxBody/3) // three parts
 	failed := &api.BinaryUpgrade{SHA256: "new", At: clitest.Now.Add(-time.Hour), State: api.UpgradeRolledBack}
 	for name, node := range map[string]*flakyNode{
-		"a part":         {lost: 2},
-		"chunk response": {lost: 2, back: true},
-		"the order":      {lost: 4},
+		"chunk request":   {lost: 2},
+		"chunk response":  {lost: 2, back: true},
+		"install request": {lost: 4},
 		"install request, after an earlier attempt": {lost: 4, last: failed},
 		"install request, repeatedly":               {lost: 4, late: true},
 		"install response":                          {lost: 4, back: true, last: failed},

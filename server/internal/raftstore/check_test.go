@@ -82,7 +82,7 @@ func TestCheckLog(t *testing.T) {
 			}
 			err := checkLog(path)
 			if got := fmt.Sprint(err); damage.want == "" && err != nil || damage.want != "" && !strings.Contains(got, damage.want) {
-				t.Errorf("it says %q, want %q", got, damage.want)
+				t.Errorf("got %q, want %q", got, damage.want)
 			}
 		})
 	}

@@ -167,10 +167,10 @@ func (p *Provider) serveToken(w http.ResponseWriter, r *http.Request) {
 func (p *Provider) checkTokenRequest(r *http.Request, params url.Values) error {
 	digest := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
 	if base64.RawURLEncoding.EncodeToString(digest[:]) != params.Get("code_challenge") {
-		return fmt.Errorf("the verifier is another")
+		return fmt.Errorf("the verifier does not match")
 	}
 	if r.PostFormValue("redirect_uri") != params.Get("redirect_uri") {
-		return fmt.Errorf("the redirect URI is another")
+		return fmt.Errorf("the redirect URI does not match")
 	}
 	if p.Assertion != nil {
 		return p.Assertion(r.PostFormValue("client_assertion"))
@@ -183,7 +183,7 @@ func (p *Provider) checkTokenRequest(r *http.Request, params url.Values) error {
 		secret = text
 	}
 	if id != ClientID || secret != ClientSecret {
-		return fmt.Errorf("the client is another")
+		return fmt.Errorf("the client does not match")
 	}
 	return nil
 }

@@ -90,7 +90,7 @@ func TestGRPCProbe(t *testing.T) {
 		{"an error", cluster.Check{GRPCService: "busy"}, plain, cluster.CheckFailure, "nomad: gRPC status 14: try later"},
 		{"unknown service", cluster.Check{GRPCService: "x"}, plain, cluster.CheckFailure, `nomad: unknown gRPC service "x"`},
 		{"a web server", cluster.Check{}, web.Listener.Addr().String(), cluster.CheckFailure, "nomad: "},
-		{"in secret", cluster.Check{GRPCUseTLS: true, TLSSkipVerify: true}, secure, cluster.CheckSuccess, "nomad: grpc ok"},
+		{"over TLS", cluster.Check{GRPCUseTLS: true, TLSSkipVerify: true}, secure, cluster.CheckSuccess, "nomad: grpc ok"},
 		{"with an unknown certificate", cluster.Check{GRPCUseTLS: true}, secure, cluster.CheckFailure, "nomad: cannot verify the certificate: x509: "},
 		{"TLS to a plaintext server", cluster.Check{GRPCUseTLS: true, TLSSkipVerify: true}, plain, cluster.CheckFailure, "nomad: "},
 	} {

@@ -61,7 +61,7 @@ func TestProbes(t *testing.T) {
 		{"body", cluster.Check{Type: "http", Path: "/health", Method: "POST", Body: "text"}, address, cluster.CheckSuccess, 202, "text"},
 		{"header", cluster.Check{Type: "http", Path: "/health", Header: map[string][]string{"x-key": {"wrong"}}}, address, cluster.CheckFailure, 503, "not well"},
 		{"host", cluster.Check{Type: "http", Path: "/health", Header: map[string][]string{"Host": {"wrong"}}}, address, cluster.CheckFailure, 503, "not well"},
-		{"nobody there", cluster.Check{Type: "http", Path: "/health"}, closed.Listener.Addr().String(), cluster.CheckFailure, 0, "nomad: "},
+		{"connection refused", cluster.Check{Type: "http", Path: "/health"}, closed.Listener.Addr().String(), cluster.CheckFailure, 0, "nomad: "},
 		{"tls unknown", cluster.Check{Type: "http", Protocol: "https"}, secure.Listener.Addr().String(), cluster.CheckFailure, 0, "nomad: "},
 		{"tls not verified", cluster.Check{Type: "http", Protocol: "https", TLSSkipVerify: true}, secure.Listener.Addr().String(), cluster.CheckFailure, 404, "404"},
 		{"tcp", cluster.Check{Type: "tcp"}, address, cluster.CheckSuccess, 0, "nomad: tcp ok"},
