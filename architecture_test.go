@@ -89,12 +89,14 @@ var allowedImports = map[string][]string{
 	"server/internal/problems":    {"internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
-	"server/internal/volumes": {"scheduler", "server/state"},
+	"server/internal/volumes": {"internal/colocate", "server/api", "scheduler", "server/state"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
 	"internal/attach":         {"driver"},
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
+
+	"internal/colocate": {"server/api"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},

@@ -113,12 +113,44 @@ func decodeErrorReason(message string) ErrorReason {
 		return ErrorJobModified
 	case strings.Contains(message, "needs the age identity"):
 		return ErrorIdentityRequired
+	case strings.Contains(message, "has no memory limit (memory_hard_limit = -1)"):
+		return ErrorUnlimitedMemory
 	case message == "invalid acl token":
 		return ErrorMalformedToken
 	case message == "404 page not found", message == "server returned 404 Not Found":
 		return ErrorUnknownRoute
 	}
 	return ""
+}
+
+// DecodeWarnings decodes the Warnings of a job plan that has no Problems. It leaves out RefusalNote.
+func DecodeWarnings(warnings string) (all Problems) {
+	for line := range strings.SplitSeq(warnings, "\n") {
+		if strings.HasPrefix(line, "  ") && len(all) > 0 { // a snippet
+			all[len(all)-1].Text += "\n" + line
+		} else if line != "" && line != RefusalNote {
+			all = append(all, decodeWarning(line))
+		}
+	}
+	return all
+}
+
+func decodeWarning(line string) Problem {
+	p := Problem{Path: PathOf(line)}
+	p.Text = strings.TrimPrefix(line, string(p.Path)+": ")
+	for _, prefix := range []string{"the task will wait for variable ", "the task will wait until it may read variable "} {
+		if path, _, ok := cutQuoted(p.Text, prefix); ok {
+			p.Code, p.Subject = ProblemVariable, path
+		}
+	}
+	if key, ok := strings.CutPrefix(p.Text, "no node can run this, so the group will wait for one that can: "); ok {
+		_, p.Subject, _ = strings.Cut(key, ": ")
+		p.Code = ProblemUnrunnable
+	}
+	if tag, _, ok := strings.Cut(p.Text, ": "); ok && strings.HasPrefix(p.Path.Last(), "tags[") && !strings.Contains(tag, " ") {
+		p.Code, p.Subject = ProblemIngressTag, tag
+	}
+	return p
 }
 
 // decodeDimensionKey decodes a key of AllocMetric.DimensionExhausted and its entry in PortHolders.

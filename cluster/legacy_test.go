@@ -124,6 +124,7 @@ func TestErrorReasonCrossesHTTP(t *testing.T) {
 		"Enforcing job modify index 0: job already exists":         ErrorJobModified,
 		"read x: it is encrypted, and needs the age identity of y": ErrorIdentityRequired,
 		`resolve image "x": not found`:                             ErrorImageUnresolved,
+		`task "t" has no memory limit (memory_hard_limit = -1)`:    ErrorUnlimitedMemory,
 		"invalid acl token":                                        ErrorMalformedToken,
 		"404 page not found":                                       ErrorUnknownRoute,
 		"node not found":                                           "",

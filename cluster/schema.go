@@ -87,7 +87,20 @@ type Problem struct {
 	Path Path
 	// Text can end with indented lines that contain a snippet to copy.
 	Text string
+	// Code and Subject are set only for problems that callers react to.
+	Code    ProblemCode `json:",omitempty"`
+	Subject string      `json:",omitempty"`
 }
+
+// ProblemCode classifies a [Problem].
+type ProblemCode string
+
+// Problem codes, each with the meaning of Problem.Subject. The values are part of the HTTP API.
+const (
+	ProblemVariable   ProblemCode = "variable"    // the path of a variable that a task will wait for
+	ProblemUnrunnable ProblemCode = "unrunnable"  // what all nodes lack for an option, and the remedy
+	ProblemIngressTag ProblemCode = "ingress_tag" // the name of the tag
+)
 
 // String formats the problem for display.
 func (p Problem) String() string {
@@ -152,7 +165,7 @@ func (p Problems) Err() error {
 }
 
 func (p *Problems) add(at Path, format string, args ...any) {
-	*p = append(*p, Problem{at, fmt.Sprintf(format, args...)})
+	*p = append(*p, Problem{Path: at, Text: fmt.Sprintf(format, args...)})
 }
 
 // Values of Field.Kind.

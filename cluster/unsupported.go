@@ -145,7 +145,7 @@ func (l *Unsupported) problem(at Path, f Field, value reflect.Value) Problem {
 	case value.Kind() == reflect.String:
 		what = f.DisplayName() + " = " + quote(value.String()).String()
 	}
-	return Problem{firstPath(at, f, value), what + " is not supported yet: " + l.Text}
+	return Problem{Path: firstPath(at, f, value), Text: what + " is not supported yet: " + l.Text}
 }
 
 // firstPath returns the path of a field of the block at a path. For repeated blocks, it is that of

@@ -17,6 +17,8 @@ type JobPlanRequest struct {
 	PolicyOverride bool   `json:",omitempty"` // accepted and ignored
 	Namespace      string `json:",omitempty"`
 	Region         string `json:",omitempty"`
+	// asks for JobPlanResponse.ColocatedOn instead of a plan
+	Colocate *ColocationRequest `json:",omitempty"`
 }
 
 // JobPlanResponse describes what registering the job would do now.
@@ -36,7 +38,23 @@ type JobPlanResponse struct {
 	Ports      []PlanPort      // the ports that the job's groups use
 	// the variables that tasks read, as far as they can be predicted
 	Variables []VariableUse `json:",omitempty"`
+	// Warnings as values, at most MaxPlanProblems; read them with AllProblems
+	Problems cluster.Problems `json:",omitempty"`
+	// the response to JobPlanRequest.Colocate; zero if no node fits
+	ColocatedOn *cluster.ID `json:",omitempty"`
 	Meta
+}
+
+// MaxPlanProblems is how many problems a JobPlanResponse lists.
+const MaxPlanProblems = 100
+
+// AllProblems returns the problems in a response from a server of any release. The first Refused of
+// them would fail a registration.
+func (r *JobPlanResponse) AllProblems() cluster.Problems {
+	if len(r.Problems) > 0 {
+		return r.Problems
+	}
+	return cluster.DecodeWarnings(r.Warnings)
 }
 
 // VariableUse is a variable that a task reads.

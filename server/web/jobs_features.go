@@ -40,7 +40,7 @@ func checkUnlimitedMemory(sn *state.Snapshot, job *cluster.Job) error {
 		g := &job.TaskGroups[i]
 		for k := range g.Tasks {
 			if t := &g.Tasks[k]; t.HasUnlimitedMemory() {
-				return cluster.Errorf(cluster.CodeRejected, "task %q of job %q has no memory limit (memory_hard_limit = -1), but quota %q limits the memory of namespace %q: "+
+				return cluster.ErrorUnlimitedMemory.Errorf(cluster.CodeRejected, "task %q of job %q has no memory limit (memory_hard_limit = -1), but quota %q limits the memory of namespace %q: "+
 					"give the task a memory limit, or use a namespace without a memory quota", t.Name, job.ID, ns.Quota, ns.Name)
 			}
 		}

@@ -4,6 +4,7 @@ package web
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strconv"
@@ -25,39 +26,23 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
 		return writeResult{}, err
 	}
-	job, err := decodeJob(req.Job)
+	job, err := h.decodePlannedJob(r, req.Job, req.Namespace, req.Region)
 	if err != nil {
-		return writeResult{}, err
-	}
-	if err := r.resolveJobScope(job, req.Namespace, req.Region); err != nil {
-		return writeResult{}, err
-	}
-	if err := h.requireCapability(r, api.SubmitJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}); err != nil {
 		return writeResult{}, err
 	}
 	if err := h.Core.Barrier(r.Context()); err != nil {
 		return writeResult{}, err
 	}
 	snapshot := h.Core.Snapshot()
-	applyDefaultPool(snapshot, job, req.Job)
-	job.KeepLaunch(snapshot.Job(job.Namespace, job.ID))
-	kept, _ := preserveAutoscaledCounts(snapshot, job, snapshot.Job(job.Namespace, job.ID))
-	if err := checkJob(job); err != nil {
+	kept, err := h.admitPlannedJob(r, snapshot, job, req.Job, r.arg)
+	if err != nil {
 		return writeResult{}, err
 	}
-	if r.arg != job.ID {
-		return writeResult{}, jobIDMismatch(r.arg, job)
+	if req.Colocate != nil {
+		return h.planColocation(r, snapshot, job, req.Colocate)
 	}
-	if err := snapshot.Admits(job); err != nil {
-		return writeResult{}, admissionError(snapshot, job, err)
-	}
-	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(snapshot, job), h.admitHostAccess(r, snapshot, job)); err != nil {
-		return writeResult{}, err
-	}
-	p := newJobPlan(snapshot, job)
 	now := time.Now()
-	eval := p.job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
-	p.preview = h.Keeper.Preview(snapshot, p.job, &eval)
+	p := h.previewJob(snapshot, job, now)
 	response := p.response(now)
 	response.Annotations.PreemptedAllocs = preemptedAllocs(r, snapshot, &p.preview.Plan)
 	if req.Diff {
@@ -69,8 +54,49 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	response.Refused = len(refused)
 	uses, variableWarnings := h.planVariables(r, snapshot, job)
 	response.Variables = uses
-	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), pausedBrokerWarning(snapshot), cluster.UnknownFields(req.Job)).Lines()
+	problems := distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), pausedBrokerWarning(snapshot), cluster.UnknownFields(req.Job))
+	response.Warnings = problems.Lines()
+	problems = slices.DeleteFunc(problems, func(p cluster.Problem) bool { return p == cluster.Problem{Text: cluster.RefusalNote} })
+	response.Problems = problems[:min(len(problems), api.MaxPlanProblems)]
 	return writeResult{response, snapshot.Index()}, nil
+}
+
+// decodePlannedJob returns a job of a plan request, if the caller may submit it.
+func (h *apiHandler) decodePlannedJob(r *request, text json.RawMessage, namespace, region string) (*cluster.Job, error) {
+	job, err := decodeJob(text)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.resolveJobScope(job, namespace, region); err != nil {
+		return nil, err
+	}
+	return job, h.requireCapability(r, api.SubmitJob, acl.Resource{Namespace: job.Namespace, Job: job.ID})
+}
+
+// admitPlannedJob completes and checks a job as a registration under the ID would. It returns warnings
+// about the autoscaled counts that it keeps.
+func (h *apiHandler) admitPlannedJob(r *request, sn *state.Snapshot, job *cluster.Job, text json.RawMessage, id string) (cluster.Problems, error) {
+	applyDefaultPool(sn, job, text)
+	job.KeepLaunch(sn.Job(job.Namespace, job.ID))
+	kept, _ := preserveAutoscaledCounts(sn, job, sn.Job(job.Namespace, job.ID))
+	if err := checkJob(job); err != nil {
+		return nil, err
+	}
+	if id != job.ID {
+		return nil, jobIDMismatch(id, job)
+	}
+	if err := sn.Admits(job); err != nil {
+		return nil, admissionError(sn, job, err)
+	}
+	return kept, cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job), h.admitHostAccess(r, sn, job))
+}
+
+// previewJob runs the scheduler for the job.
+func (h *apiHandler) previewJob(sn *state.Snapshot, job *cluster.Job, now time.Time) jobPlan {
+	p := newJobPlan(sn, job)
+	eval := p.job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
+	p.preview = h.Keeper.Preview(sn, p.job, &eval)
+	return p
 }
 
 // jobPlan is the dry run of a job that is not registered.

@@ -7,9 +7,43 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/colocate"
 	"github.com/cluster/cluster/scheduler"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
+
+// chooseNode returns the best node for a volume, from the first set of candidates that has an eligible
+// one. The error explains the last set.
+func chooseNode(sn *state.Snapshot, v *cluster.Volume, candidates ...[]*cluster.Node) (target *cluster.Node, err error) {
+	all := slices.Collect(sn.Volumes(cluster.AllNamespaces))
+	for _, nodes := range candidates {
+		if target, err = scheduler.PlaceVolume(v, nodes, all); err == nil {
+			break
+		}
+	}
+	return target, err
+}
+
+// NodeForJobs returns a node that can run each of the jobs and hold their new volume. It returns zero if
+// no node can run them, and an error if only the volume is the obstacle.
+func NodeForJobs(sn *state.Snapshot, jobs []*cluster.Job, c api.Colocation, dryRun colocate.DryRun) (_ cluster.ID, refusal error) {
+	for id, err := range colocate.Candidates(jobs, c, dryRun) {
+		node := sn.Node(id)
+		switch {
+		case err != nil:
+			return cluster.ID{}, err
+		case node == nil: // the preferred node is unknown
+			continue
+		case c.Volume != "":
+			_, refusal = chooseNode(sn, &cluster.Volume{Namespace: jobs[0].Namespace, Name: c.Volume}, []*cluster.Node{node})
+		}
+		if refusal == nil {
+			return id, nil
+		}
+	}
+	return cluster.ID{}, refusal
+}
 
 // planPlacement returns the requested volume if it exists, even as pending. Otherwise it returns a
 // new one on the best node, with the ID id unless the request has one.
@@ -28,10 +62,8 @@ func planPlacement(sn *state.Snapshot, want *cluster.Volume, id cluster.ID) (_ *
 			"another volume has that name and an ID that starts with %s, so their backups would replace each other: "+
 			"omit the ID, or change its first eight digits", want.Name, want.ID.Short())
 	}
-	target, err := scheduler.PlaceVolume(want, nodesWithoutCopy(sn, want), all)
-	if err != nil { // the node decides whether its old copy is an obstacle
-		target, err = scheduler.PlaceVolume(want, slices.Collect(sn.Nodes()), all)
-	}
+	// As a last resort, a node decides whether its old copy is an obstacle.
+	target, err := chooseNode(sn, want, nodesWithoutCopy(sn, want), slices.Collect(sn.Nodes()))
 	if err != nil {
 		return nil, false, err
 	}
@@ -111,7 +143,7 @@ func planReplacement(sn *state.Snapshot, lost *cluster.Volume, node, id cluster.
 func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
 	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
 	if !v.NodeID.IsZero() {
-		return scheduler.PlaceVolume(v, slices.Collect(sn.Nodes()), volumes)
+		return chooseNode(sn, v, slices.Collect(sn.Nodes()))
 	}
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
 	for _, a := range lastUsers(sn, lost) {
@@ -125,10 +157,7 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 			return other.NodeID == n.ID && other.Namespace == v.Namespace && companions[other.Name]
 		})
 	})
-	if target, err := scheduler.PlaceVolume(v, preferred, volumes); err == nil {
-		return target, nil
-	}
-	target, err := scheduler.PlaceVolume(v, nodes, volumes)
+	target, err := chooseNode(sn, v, preferred, nodes)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was "+
 			"changed: add a node, or choose one with -node (%v)", err)

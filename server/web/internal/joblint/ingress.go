@@ -150,7 +150,9 @@ func (s *taggedService) appendProblem(warnings cluster.Problems, p route.Problem
 	}
 	name, _, _ := strings.Cut(tag, "=")
 	name, _, _ = strings.Cut(strings.TrimSpace(name), " ")
-	return append(warnings, cluster.Problem{Path: s.at.Index("tags", p.Tag-1), Text: fmt.Sprintf("%.100s: %s", name, p.Text)})
+	name = fmt.Sprintf("%.100s", name)
+	return append(warnings, cluster.Problem{Path: s.at.Index("tags", p.Tag-1), Text: name + ": " + p.Text,
+		Code: cluster.ProblemIngressTag, Subject: name})
 }
 
 // competingRoutes returns other jobs' routes that may conflict with parts. Job and service names of

@@ -34,11 +34,11 @@ func UnrunnableOptions(sn *state.Snapshot, job *cluster.Job) (all cluster.Proble
 // unmetRequirements returns nothing if one of the nodes meets all requirements. Otherwise it returns
 // those that no node meets or, if there are none, those that exclude each other.
 func unmetRequirements(g *cluster.TaskGroup, requirements []cluster.Requirement, nodes []*cluster.Node) cluster.Problems {
-	reasons, excluded := make([]string, len(requirements)), make([]int, len(requirements))
+	reasons, excluded := make([]*cluster.PlacementReason, len(requirements)), make([]int, len(requirements))
 	for _, n := range nodes {
 		feasible := true
 		for i := range requirements {
-			if reason := requirements[i].Unmet(n); reason != "" {
+			if reason := requirements[i].Check(n); reason != nil {
 				reasons[i], feasible = reason, false
 				excluded[i]++
 			}
@@ -53,12 +53,19 @@ func unmetRequirements(g *cluster.TaskGroup, requirements []cluster.Requirement,
 	}
 	var unmet cluster.Problems
 	for i, r := range requirements {
+		if excluded[i] < least {
+			continue
+		}
 		group := cluster.Path("").Label("group", g.Name)
 		at := group.Label("task", r.Task).Field("config").Field(r.Option)
 		if r.Option == "network" || r.Option == "dns" {
 			at = group.Index("network", 0)
 		}
-		if problem := (cluster.Problem{Path: at, Text: text + reasons[i]}); excluded[i] >= least && !slices.Contains(unmet, problem) {
+		problem := cluster.Problem{Path: at, Text: text + reasons[i].Key()}
+		if excluded[i] == len(nodes) {
+			problem.Code, problem.Subject = cluster.ProblemUnrunnable, reasons[i].Detail+"; "+reasons[i].Remedy
+		}
+		if !slices.Contains(unmet, problem) {
 			unmet = append(unmet, problem)
 		}
 	}

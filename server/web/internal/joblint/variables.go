@@ -295,10 +295,12 @@ func (r *VariableReport) Warnings() (all cluster.Problems) {
 	for _, use := range r.Uses {
 		at := cluster.Path("").Label("group", use.Group).Label("task", use.Task)
 		if use.Refused && !use.Optional {
-			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait until it may read variable %q: bind a policy to the job with `cluster acl policy apply -job JOB NAME FILE`", use.Path)})
+			all = append(all, cluster.Problem{Path: at, Code: cluster.ProblemVariable, Subject: use.Path,
+				Text: fmt.Sprintf("the task will wait until it may read variable %q: bind a policy to the job with `cluster acl policy apply -job JOB NAME FILE`", use.Path)})
 		}
 		if use.Missing {
-			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait for variable %q: `%s`", use.Path, template.PutCommand(use.Namespace, use.Path, use.Items...))})
+			all = append(all, cluster.Problem{Path: at, Code: cluster.ProblemVariable, Subject: use.Path,
+				Text: fmt.Sprintf("the task will wait for variable %q: `%s`", use.Path, template.PutCommand(use.Namespace, use.Path, use.Items...))})
 		}
 	}
 	return append(all, r.missingFields...)

@@ -1,0 +1,36 @@
+// This file chooses a node for the data that several jobs share.
+
+package web
+
+import (
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/state"
+)
+
+// planColocation responds to a plan request that has Colocate. first is the request's admitted job.
+func (h *apiHandler) planColocation(r *request, sn *state.Snapshot, first *cluster.Job, c *api.ColocationRequest) (writeResult, error) {
+	if len(c.OtherJobs) >= api.MaxColocatedJobs {
+		return writeResult{}, cluster.Errorf(cluster.CodeTooLarge, "colocate jobs: the limit is %d jobs", api.MaxColocatedJobs)
+	}
+	jobs := []*cluster.Job{first}
+	for _, text := range c.OtherJobs {
+		job, err := h.decodePlannedJob(r, text, first.Namespace, "")
+		if err == nil {
+			_, err = h.admitPlannedJob(r, sn, job, text, job.ID)
+		}
+		if err != nil {
+			return writeResult{}, err
+		}
+		jobs = append(jobs, job)
+	}
+	node, err := volumes.NodeForJobs(sn, jobs, c.Colocation, func(job *cluster.Job) (*api.JobPlanResponse, error) {
+		p := h.previewJob(sn, job, time.Now())
+		return &api.JobPlanResponse{Placements: p.placements(), FailedTGAllocs: p.preview.Plan.Eval.FailedTGAllocs}, r.Context().Err()
+	})
+	response := api.JobPlanResponse{ColocatedOn: &node, Meta: api.Meta{Index: sn.Index(), KnownLeader: true}}
+	return writeResult{response, sn.Index()}, err
+}
