@@ -44,7 +44,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":     {"e2e/lan"},                            // tests only
 	"agent/tunnel":       {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"internal/composefile", "internal/deploy", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
 	"driver/container":   {"internal/apparmor", "internal/treecopy"},
@@ -62,7 +62,6 @@ var allowedImports = map[string][]string{
 	"cluster":            {"cluster/storytest"},                        // tests only
 	"cluster/route":      {"jobspec", "cluster/storytest"},             // tests only
 	"scheduler":          {"internal/hostaccess", "cluster/storytest"}, // tests only
-	"jobspec/compose":    {"jobspec"},                                  // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"},             // tests only
 	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
 	"server/api":         {"internal/execstream"},
@@ -92,11 +91,18 @@ var allowedImports = map[string][]string{
 	"server/internal/volumes": {"internal/colocate", "server/api", "scheduler", "server/state"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
-	"cmd/internal/imagebuild": {"cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
+	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
 	"internal/attach":         {"driver"},
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
-	"internal/colocate": {"server/api"},
+	// The deployment engine and its Compose translator. See also TestEngineDependsOnNoFrontEnd.
+	"internal/colocate":    {"server/api"},
+	"internal/filetree":    {"driver/image"}, // tests only
+	"internal/projectdir":  {"internal/filetree", "internal/project"},
+	"jobspec/compose":      {"internal/project", "jobspec"},                                                     // the last in tests only
+	"internal/composefile": {"internal/project", "internal/projectdir", "jobspec/compose", "cluster/storytest"}, // likewise
+	"internal/deploy": {"internal/bytesize", "internal/colocate", "internal/filetree", "internal/project", "internal/projectdir",
+		"internal/timeutil", "jobspec", "server/api", "internal/composefile", "jobspec/compose"}, // the last two in tests only
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
@@ -149,7 +155,7 @@ var libraryUsers = map[string][]string{
 	"github.com/containerd/errdefs":        {"driver/docker"},
 	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder"},
 	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
-	"github.com/rogpeppe/go-internal":      {"e2e", "e2e/hosts"},
+	"github.com/rogpeppe/go-internal":      {"internal/composefile", "e2e", "e2e/hosts"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work"},
 	"github.com/tidwall/btree":             {"server/state"},
 	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
@@ -165,16 +171,16 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {"", "e2e"},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
+	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
 	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/internal/builder", "cmd/internal/dotenv"},
 
 	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
-	"github.com/compose-spec/compose-go/v2": {"cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
-	"github.com/sirupsen/logrus":            {"cmd", "cmd/internal/dotenv"},
-	"go.yaml.in/yaml/v4":                    {"cmd"},
+	"github.com/compose-spec/compose-go/v2": {"internal/composefile", "cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
+	"github.com/sirupsen/logrus":            {"internal/composefile", "cmd/internal/dotenv"},
+	"go.yaml.in/yaml/v4":                    {"internal/composefile", "cmd"}, // the last in tests only
 
 	// Dockerfiles: BuildKit's parser, and the libraries that it uses for .dockerignore and --chmod.
 	"github.com/moby/buildkit":           {"internal/dockerfile"},
@@ -199,7 +205,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.
@@ -344,6 +350,32 @@ func TestOnlyCmdImportsCommandGroups(t *testing.T) {
 				t.Errorf("%s imports %s: move the code to a shared package, or pass it in from cmd/commands.go", s.path, path)
 			}
 		}
+	}
+}
+
+// TestEngineDependsOnNoFrontEnd checks that no chain of imports leads from the deployment engine to
+// flags, a terminal, Compose or the agent.
+func TestEngineDependsOnNoFrontEnd(t *testing.T) {
+	forbidden := []string{module + "/cmd", module + "/agent", module + "/jobspec/compose",
+		"github.com/compose-spec", "github.com/urfave", "golang.org/x/term", "flag"}
+	imported := map[string][]string{}
+	for _, s := range sources(t) {
+		if pkg := module + "/" + s.dir; !s.isTest() {
+			imported[pkg] = append(imported[pkg], imports(s)...)
+		}
+	}
+	reached := []string{module + "/internal/deploy"}
+	for i := 0; i < len(reached); i++ {
+		for _, path := range imported[reached[i]] {
+			if slices.ContainsFunc(forbidden, func(prefix string) bool { return strings.HasPrefix(path+"/", prefix+"/") }) {
+				t.Errorf("%s imports %s, on which the engine must not depend", reached[i], path)
+			} else if !slices.Contains(reached, path) {
+				reached = append(reached, path)
+			}
+		}
+	}
+	if !slices.Contains(reached, module+"/internal/project") {
+		t.Errorf("checked %v, want internal/project among them", reached)
 	}
 }
 

@@ -18,6 +18,8 @@ var allowedAPIChanges = []apiException{
 	// new package. Before you allow another move, check that the type keeps its members.
 	{"0.1.0", `^(\./agent\.|\./server\.)?\w+: changed from \w+ to ` + modulePath + `/(cluster|agent/work)\b`},
 	{"0.2.0", `^\./agent/(ingress|template)\.\w+: changed from \w+ to ` + modulePath + `/(cluster/route|jobspec/template)\.`},
+	{"0.3.0", `^\./jobspec/compose\.(Dependency|FileKind|Image|Item|Path|Record|ShippedFile|Storage|Volume): changed from \w+ to ` +
+		modulePath + `/internal/project\.`},
 	// A generic alias, which apidiff does not follow.
 	{"0.2.0", `^\./agent/history\.Book: changed from .* to Store\[Owner, Name\]$`},
 	// Messages for people were reworded.

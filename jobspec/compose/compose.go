@@ -16,13 +16,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
-)
 
-// The keys in a job's meta block.
-const (
-	MetaProject  = "compose_project"
-	MetaRevision = "compose_revision" // changes when only a variable or a volume's content has changed
-	MetaOneOff   = "compose_one_off"  // set in the jobs of `cluster compose run`
+	"github.com/cluster/cluster/internal/project"
 )
 
 // Input is a project and everything else that its translation depends on.
@@ -55,16 +50,6 @@ type Files interface {
 	Hash(files []ShippedFile) (string, error)
 }
 
-// FileKind is what a local path refers to.
-type FileKind string
-
-// The kinds of files.
-const (
-	Missing   FileKind = ""
-	File      FileKind = "file"
-	Directory FileKind = "directory"
-)
-
 // OneOff describes a container of `cluster compose run`.
 type OneOff struct {
 	Suffix       string              // makes the job ID unique
@@ -82,55 +67,9 @@ type Result struct {
 	Problems []Problem
 }
 
-// Job is the job of one service, and of the services that share its network.
-type Job struct {
-	ID       string
-	Services []string // the task names; the first is also the group name
-	HCL      []byte
-	// DependsOn lists services of other jobs.
-	DependsOn []Dependency
-
-	// Variable is the path of the job's secrets, and Items are its content.
-	Variable string
-	Items    map[string]Item
-
-	// FilesImage is the name of the pushed image that must hold Files, or "" if there are none.
-	FilesImage string
-	Files      []ShippedFile
-
-	Volumes      []string // names
-	HostPaths    []string // those that tie the job to Record.Node
-	DockerSocket string   // the service that mounts it, or ""
-	Hosts        []string // the host names of its ingress routes
-}
-
-// Dependency is an entry of depends_on.
-type Dependency struct {
-	Service   string
-	Condition string // one of the types.ServiceCondition constants
-	Restart   bool   // an update of the dependency restarts the dependent
-	Optional  bool
-}
-
-// Item is a secret value.
-type Item struct {
-	Value    string
-	File     string // the local file that Value is a copy of, or ""
-	Literal  bool   // the Compose files contain Value, so it is not a secret
-	Base64   bool   // Value is encoded, because it is not text
-	External bool   // the user stores it; Value is empty
-}
-
-// ShippedFile is a local file or directory, and its name in Job.FilesImage.
-type ShippedFile struct{ Path, Name string }
-
-// Volume is a cluster volume that the project uses.
-type Volume struct {
-	Name     string
-	External bool
-	Path     string   // the bind mount that it replaces, a key of Record.Paths; or ""
-	Subpaths []string // the parts of Path that services mount on their own
-}
+// Job is the job of one service, and of the services that share its network. The first service also
+// names its only group.
+type Job project.Job
 
 // Job returns the job that runs the service, or nil.
 func (r *Result) Job(service string) *Job {

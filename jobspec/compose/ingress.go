@@ -72,7 +72,7 @@ func (b *jobBuilder) routes(s types.ServiceConfig) (tags []string, ports []int) 
 	if x.port != 0 {
 		ports = []int{x.port}
 	}
-	labels := cloneMap(s.Labels)
+	labels := maps.Collect(maps.All(s.Labels))
 	if s.Deploy != nil {
 		maps.Copy(labels, s.Deploy.Labels)
 	}

@@ -35,9 +35,6 @@ type jobBuilder struct {
 // defaultDiskMB is the default size of a group's ephemeral disk, which must hold its logs.
 const defaultDiskMB = 300
 
-// JobID returns the ID of the job that a service names.
-func JobID(project, service string) string { return project + "-" + service }
-
 func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff) *Job {
 	owner := services[0]
 	b := &jobBuilder{translator: t, owner: owner, oneOff: oneOff, count: owner.GetScale(), groupVolumes: map[string]groupVolume{},

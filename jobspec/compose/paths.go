@@ -11,9 +11,6 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// SeedFile is the name, inside its volume, of a single file that a service mounts writable.
-const SeedFile = "file"
-
 // isRelative reports whether a source is relative to the project directory.
 func isRelative(source string) bool { return !path.IsAbs(source) && !isInHome(source) }
 

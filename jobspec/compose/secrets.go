@@ -15,8 +15,6 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"golang.org/x/text/unicode/norm"
-
-	"github.com/cluster/cluster/cluster"
 )
 
 // secretBlock is the name of the secret block that reads the job's variable.
@@ -24,9 +22,6 @@ const secretBlock = "compose"
 
 // itemKey matches the keys that ${secret.NAME.KEY} can refer to.
 var itemKey = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
-
-// VariablePath returns the path of a job's variable, which its tasks may read without a policy.
-func VariablePath(jobID string) string { return "nomad/jobs/" + cluster.VariablePath(jobID) }
 
 // addItem stores a value in the job's variable, and returns its key.
 func (t *taskBuilder) addItem(key string, item Item) string {

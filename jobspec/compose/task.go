@@ -70,6 +70,14 @@ func (b *jobBuilder) task(s types.ServiceConfig) *block {
 
 func (t *taskBuilder) key(key ...string) []string { return serviceKey(t.service.Name, key...) }
 
+// ImageName returns the service's image, or else the name that Compose gives to its build.
+func ImageName(project string, s types.ServiceConfig) string {
+	if s.Image != "" {
+		return s.Image
+	}
+	return dnsLabel(project + "-" + s.Name)
+}
+
 func (t *taskBuilder) image() {
 	name := ImageName(t.Project.Name, t.service)
 	resolved := t.Record.Images[name]
@@ -115,7 +123,7 @@ func (t *taskBuilder) isolation() {
 			t.config.set(namespace[1], mode)
 		}
 	}
-	sysctls := cloneMap(s.Sysctls)
+	sysctls := maps.Collect(maps.All(s.Sysctls))
 	if s.DomainName != "" {
 		sysctls["kernel.domainname"] = s.DomainName
 	}

@@ -1,9 +1,9 @@
-// Package composecmd implements `cluster compose`.
+// Package composecmd implements `cluster compose`: its flags, prompts and tables. Package deploy
+// decides and makes the changes.
 package composecmd
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -12,8 +12,10 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composefile"
-	"github.com/cluster/cluster/jobspec/compose"
+	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/projectdir"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -54,14 +56,13 @@ type composeProject struct {
 	name      string
 	namespace string
 	source    *composefile.Project // nil if the project was selected only by its name
-	files     *composefile.Files
+	files     *projectdir.Files
 
-	client      *api.Client // nil until connect
-	record      compose.Record
-	recordText  string                     // as stored; "" if there is none
-	recordIndex uint64                     // of its variable
-	deployed    map[string]api.JobListStub // all jobs of the namespace, by ID
-	reported    map[string]bool            // the warnings that were printed
+	client    *api.Client         // nil until connect
+	engine    *deploy.Engine      // likewise
+	onPlanned func(*project.Plan) // prints the plan that the engine applies
+	confirmed []project.Confirmation
+	reported  map[string]bool // the warnings that were printed
 }
 
 // loadProject reads a project's files.
@@ -71,8 +72,7 @@ func loadProject(c *cli.Context, o composefile.Options) (*composeProject, error)
 		return nil, err
 	}
 	home, _ := os.UserHomeDir()
-	p := &composeProject{Context: c, name: source.Name, source: source, files: &composefile.Files{Dir: source.WorkingDir, Home: home}, reported: map[string]bool{}}
-	p.record = p.record.Clone()
+	p := &composeProject{Context: c, name: source.Name, source: source, files: &projectdir.Files{Dir: source.WorkingDir, Home: home}, reported: map[string]bool{}}
 	return p, nil
 }
 
@@ -117,116 +117,23 @@ func (p *composeProject) connect(withRecord bool) (err error) {
 	if p.namespace = p.Context.Namespace(cluster.DefaultNamespace); p.namespace == cluster.AllNamespaces {
 		return errors.New("select project: a project belongs to one namespace: specify it with -namespace")
 	}
-	jobs, _, err := p.client.Jobs(p.Ctx(), api.Query{Namespace: p.namespace, Params: map[string][]string{"meta": {"true"}}})
-	if err != nil {
-		return err
+	if p.engine = p.newEngine(p.client); withRecord {
+		return p.engine.Load(p.Ctx())
 	}
-	p.deployed = map[string]api.JobListStub{}
-	for _, job := range jobs {
-		p.deployed[job.ID] = job
-	}
-	if withRecord {
-		return p.readRecord()
-	}
-	return nil
+	return p.engine.LoadJobs(p.Ctx())
 }
 
 func (p *composeProject) query() api.Query { return api.Query{Namespace: p.namespace} }
 
-// recordItem is the item of the record's variable.
-const recordItem = "record"
-
-func (p *composeProject) readRecord() error {
-	p.record = compose.Record{}.Clone()
-	v, _, err := p.client.Variable(p.Ctx(), compose.RecordPath(p.name), p.query())
-	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		return nil
-	}
-	if err == nil {
-		p.recordText, p.recordIndex = v.Items[recordItem], v.ModifyIndex
-		p.record, err = compose.DecodeRecord(p.recordText)
-	}
-	if err != nil {
-		return fmt.Errorf("read the record of project %q from variable %s: %w", p.name, compose.RecordPath(p.name), err)
-	}
-	return nil
-}
-
-// saveRecord stores the record if it has changed. It fails if another command has changed it meanwhile.
-func (p *composeProject) saveRecord() error {
-	text, err := json.Marshal(p.record)
-	if err != nil || string(text) == p.recordText {
-		return err
-	}
-	v := &cluster.Variable{Namespace: p.namespace, Path: compose.RecordPath(p.name), Items: map[string]string{recordItem: string(text)}}
-	v, err = p.client.PutVariable(p.Ctx(), v, &p.recordIndex)
-	if errors.As(err, new(*api.VariableConflict)) {
-		return fmt.Errorf("update project %q: another command has changed it meanwhile: wait for that one, and run this one again", p.name)
-	}
-	if err != nil {
-		return fmt.Errorf("store the record of project %q: %w", p.name, err)
-	}
-	p.recordText, p.recordIndex = string(text), v.ModifyIndex
-	return nil
-}
-
-// ownJobIDs returns the IDs of the project's jobs in the cluster, sorted.
-func (p *composeProject) ownJobIDs() (ids []string) {
-	for id, job := range p.deployed {
-		if job.Meta[compose.MetaProject] == p.name {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// deployedService is a service and the job that runs it.
-type deployedService struct {
-	name string
-	job  *cluster.Job
-}
-
 // deployedServices returns the named services in the cluster, or all of them. Jobs of `compose run`
 // are included only with oneOffs.
-func (p *composeProject) deployedServices(names []string, oneOffs bool) (all []deployedService, err error) {
-	for _, id := range p.ownJobIDs() {
-		if p.deployed[id].Meta[compose.MetaOneOff] != "" && !oneOffs {
-			continue
-		}
-		job, _, err := p.client.Job(p.Ctx(), id, p.query())
-		if cluster.CodeOf(err) == cluster.CodeNotFound {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		for _, task := range job.TaskGroups[0].Tasks {
-			if len(names) == 0 || slices.Contains(names, task.Name) {
-				all = append(all, deployedService{task.Name, job})
-			}
-		}
+func (p *composeProject) deployedServices(names []string, oneOffs bool) ([]deploy.Service, error) {
+	services, err := p.engine.Services(p.Ctx(), names, oneOffs)
+	if missing, ok := errors.AsType[*deploy.NotDeployedError](err); ok {
+		missing.Service = cli.TruncateInput(missing.Service)
+		return nil, cluster.Errorf(cluster.CodeNotFound, "%w: see `cluster compose ps -a`, or start it with `cluster compose up`", missing)
 	}
-	for _, name := range names {
-		if !slices.ContainsFunc(all, func(s deployedService) bool { return s.name == name }) {
-			return nil, cluster.Errorf(cluster.CodeNotFound, "service %q of project %q is not deployed: see `cluster compose ps -a`, or start it with `cluster compose up`", cli.TruncateInput(name), p.name)
-		}
-	}
-	return all, nil
-}
-
-// orphans returns the project's jobs whose services are no longer in its files.
-func (p *composeProject) orphans() []string {
-	wanted := map[string]bool{}
-	for name, s := range p.source.AllServices() {
-		wanted[compose.JobID(p.name, name)] = !strings.HasPrefix(s.NetworkMode, "service:") && !(p.record.UseIngress && compose.IsDockerTraefik(s))
-	}
-	return slices.DeleteFunc(p.ownJobIDs(), func(id string) bool { return wanted[id] || p.deployed[id].Meta[compose.MetaOneOff] != "" })
-}
-
-// serviceName returns the service that a job of the project is named after.
-func (p *composeProject) serviceName(jobID string) string {
-	return strings.TrimPrefix(jobID, compose.JobID(p.name, ""))
+	return services, err
 }
 
 // isEnabled reports whether a flag, or else one of Compose's variables, is true.
@@ -252,21 +159,30 @@ func (p *composeProject) ask(question string) error {
 	return nil
 }
 
-// checkDirectory asks before a command changes a project that was deployed from another directory.
-func (p *composeProject) checkDirectory(verb string) error {
-	if !p.warnOfDirectory() {
-		return nil
+// confirm asks the questions that the user has not agreed to yet.
+func (p *composeProject) confirm(needed []project.Confirmation) error {
+	for _, c := range needed {
+		if slices.Contains(p.confirmed, c) {
+			continue
+		}
+		if err := p.ask(c.Question); err != nil {
+			return err
+		}
+		p.confirmed = append(p.confirmed, c)
 	}
-	return p.ask(fmt.Sprintf("%s project %q?", verb, p.name))
+	return nil
 }
 
-// warnOfDirectory warns, and returns true, if the project was deployed from another directory.
-func (p *composeProject) warnOfDirectory() bool {
-	if p.source == nil || p.record.Dir == "" || p.record.Dir == p.source.WorkingDir || len(p.ownJobIDs())+len(p.record.Volumes) == 0 {
-		return false
+// checkDirectory asks before a command changes a project that was deployed from another directory.
+func (p *composeProject) checkDirectory(verb string) error {
+	return p.confirm(p.engine.CheckOrigin(p.origin(), verb))
+}
+
+func (p *composeProject) origin() project.Origin {
+	if p.source == nil {
+		return project.Origin{}
 	}
-	p.Out.Warn("project %q was deployed from another directory, %s. If this is a different project, give it another name with -p or the key name", p.name, p.record.Dir)
-	return true
+	return project.Origin{Kind: project.FromDirectory, Location: p.source.WorkingDir}
 }
 
 func (p *composeProject) warnOnce(text string) {

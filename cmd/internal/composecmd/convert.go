@@ -16,14 +16,12 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composefile"
-	"github.com/cluster/cluster/cmd/internal/composeplan"
-	"github.com/cluster/cluster/cmd/internal/filetree"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
+	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/jobspec/compose"
 )
-
-const composeJobSuffix = ".nomad.hcl"
 
 func composeConvert(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
@@ -33,7 +31,7 @@ func composeConvert(app *cli.App) *cli.Command {
 			"Without --output, it prints the jobs, and those commands go to standard error.",
 		Example: "cluster compose convert -o jobs/\ncluster compose convert web",
 		Flags: composeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write NAME" + composeJobSuffix + " files into `DIR`"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write NAME" + project.JobFileSuffix + " files into `DIR`"},
 			&cli.BoolFlag{Name: "force", Usage: "overwrite job files that differ"},
 		}, translationFlags()...)...),
 		Run: convertProject,
@@ -41,7 +39,7 @@ func composeConvert(app *cli.App) *cli.Command {
 }
 
 // translateOffline reads and translates a project without a cluster.
-func translateOffline(c *cli.Context, o composefile.Options) (*composeProject, *compose.Result, []*compose.Job, error) {
+func translateOffline(c *cli.Context, o composefile.Options) (*composeProject, *project.Bundle, []*project.Job, error) {
 	p, err := loadProject(c, o)
 	if err != nil {
 		return nil, nil, nil, err
@@ -49,44 +47,35 @@ func translateOffline(c *cli.Context, o composefile.Options) (*composeProject, *
 	for _, text := range p.source.Warnings {
 		p.warnOnce(text)
 	}
-	result := compose.Translate(p.input())
-	jobs := composeplan.Select(result, o.Services, false)
-	if len(jobs) == 0 {
-		return nil, nil, nil, errNoServices(p.name)
-	}
-	_, err = p.checkTranslation(result, jobs)
-	return p, result, jobs, err
-}
-
-func errNoServices(project string) error {
-	return fmt.Errorf("project %q has no enabled service: add one, or activate a profile with --profile", project)
+	bundle, err := p.newEngine(nil).Check(p.input(p.translator()), o.Services)
+	return p, bundle, bundle.Select(o.Services, false), p.explain(err)
 }
 
 func convertProject(c *cli.Context) error {
-	p, result, jobs, err := translateOffline(c, composeOptions(c, c.Args().Slice()...))
+	p, bundle, jobs, err := translateOffline(c, composeOptions(c, c.Args().Slice()...))
 	if err != nil {
 		return err
 	}
 	dir := c.String("output")
 	if dir == "" {
 		for _, j := range jobs {
-			fmt.Fprintf(c.App.Stdout, "# %s\n%s\n", j.ID+composeJobSuffix, j.HCL)
+			fmt.Fprintf(c.App.Stdout, "# %s\n%s\n", j.ID+project.JobFileSuffix, j.HCL)
 		}
 		c.Out.Out = c.App.Stderr
 	} else if err := p.writeJobs(dir, jobs); err != nil {
 		return fmt.Errorf("write job files: %w", err)
 	}
 	c.Out.Line("# To deploy the jobs, run these commands:")
-	for _, line := range p.setupCommands(result, jobs, dir) {
+	for _, line := range p.setupCommands(bundle, jobs, dir) {
 		c.Out.Line("%s", line)
 	}
 	return nil
 }
 
 // writeJobs writes the job files, and the archives of their read-only files.
-func (p *composeProject) writeJobs(dir string, jobs []*compose.Job) error {
+func (p *composeProject) writeJobs(dir string, jobs []*project.Job) error {
 	for _, j := range jobs {
-		file := filepath.Join(dir, j.ID+composeJobSuffix)
+		file := filepath.Join(dir, j.ID+project.JobFileSuffix)
 		if old, err := os.ReadFile(file); err == nil && !bytes.Equal(old, j.HCL) && !p.Bool("force") {
 			return fmt.Errorf("%s exists and differs, so nothing was written: pass --force to overwrite it", file)
 		}
@@ -95,10 +84,10 @@ func (p *composeProject) writeJobs(dir string, jobs []*compose.Job) error {
 		return err
 	}
 	for _, j := range jobs {
-		if err := os.WriteFile(filepath.Join(dir, j.ID+composeJobSuffix), j.HCL, 0o666); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, j.ID+project.JobFileSuffix), j.HCL, 0o666); err != nil {
 			return err
 		}
-		p.Out.Line("# Wrote %s", filepath.Join(dir, j.ID+composeJobSuffix))
+		p.Out.Line("# Wrote %s", filepath.Join(dir, j.ID+project.JobFileSuffix))
 		if j.FilesImage == "" {
 			continue
 		}
@@ -114,7 +103,7 @@ func (p *composeProject) writeJobs(dir string, jobs []*compose.Job) error {
 	return nil
 }
 
-func filesArchive(dir string, j *compose.Job) string { return filepath.Join(dir, j.ID+".files.tar") }
+func filesArchive(dir string, j *project.Job) string { return filepath.Join(dir, j.ID+".files.tar") }
 
 // askedValue ends a command that reads a value which must not be printed.
 const askedValue = "# asks for the value, which `cluster compose config` shows"
@@ -139,7 +128,7 @@ func (p *composeProject) buildCommands(s types.ServiceConfig, built map[string]b
 	if onNode {
 		program, section.CacheFrom = "cluster image", nil
 	}
-	args, env := composeplan.BuildArguments(p.source.Project, s, s.Platform)
+	args, env := imagebuild.BuildArguments(p.source.Project, s, s.Platform)
 	for _, setting := range env {
 		if key, _, _ := strings.Cut(setting, "="); p.source.Literals[setting] {
 			lines = append(lines, "export "+cli.ShellQuote(setting))
@@ -168,7 +157,7 @@ func shellJoin(words []string) string {
 }
 
 // setupCommands returns the shell commands that do what `up` does.
-func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.Job, dir string) (lines []string) {
+func (p *composeProject) setupCommands(bundle *project.Bundle, jobs []*project.Job, dir string) (lines []string) {
 	add := func(words ...string) {
 		for i, word := range words {
 			if word != `"$NODE"` {
@@ -177,7 +166,7 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 		}
 		lines = append(lines, strings.Join(words, " "))
 	}
-	for _, group := range composeplan.NodeGroups(jobs) {
+	for _, group := range project.NodeGroups(jobs) {
 		var services []string
 		for _, j := range group.Jobs {
 			services = append(services, j.Services...)
@@ -187,17 +176,17 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 			add("cluster", "node", "meta", "apply", "-node-id", `"$NODE"`, compose.NodeMetaKey(p.name)+"=true")
 		}
 		for _, name := range group.Volumes {
-			v := result.Volumes[name]
+			v := bundle.Volumes[name]
 			if v.External {
 				continue
 			}
 			lines = append(lines, "if ! cluster volume status "+cli.ShellQuote(name)+" >/dev/null 2>&1; then")
 			create := []string{"cluster", "volume", "create", "-name", name, "-node", `"$NODE"`}
 			if v.Path != "" {
-				create = append(create, "-mode", pathVolumeMode)
+				create = append(create, "-mode", project.PathVolumeMode)
 			}
 			add(create...)
-			switch result.Record.Paths[v.Path].Kind {
+			switch bundle.Record.Paths[v.Path].Kind {
 			case compose.File:
 				add("cluster", "volume", "copy", p.localPath(v.Path), name+":"+compose.SeedFile)
 			case compose.Directory:
@@ -230,7 +219,7 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 		}
 	}
 	for _, j := range jobs {
-		add("cluster", "job", "run", filepath.Join(dir, j.ID+composeJobSuffix))
+		add("cluster", "job", "run", filepath.Join(dir, j.ID+project.JobFileSuffix))
 	}
 	return lines
 }

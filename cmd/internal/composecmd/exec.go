@@ -7,8 +7,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composeplan"
 	"github.com/cluster/cluster/cmd/internal/taskexec"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -38,17 +38,16 @@ func composeExec(app *cli.App) *cli.Command {
 				return err
 			}
 			s := services[0]
-			allocs, _, err := p.client.JobAllocations(c.Ctx(), s.job.ID, false, p.query())
+			allocs, err := p.engine.Replicas(c.Ctx(), s)
 			if err != nil {
 				return err
 			}
-			allocs = composeplan.Latest(s.job, allocs)
 			i := slices.IndexFunc(allocs, func(a api.AllocListStub) bool {
-				return a.ClientStatus == cluster.ClientRunning && a.DesiredStatus == cluster.DesiredRun && a.TaskStates[s.name].State == cluster.TaskRunning &&
-					(!c.IsSet("index") || composeplan.Number(a) == c.Int("index"))
+				return a.ClientStatus == cluster.ClientRunning && a.DesiredStatus == cluster.DesiredRun && a.TaskStates[s.Name].State == cluster.TaskRunning &&
+					(!c.IsSet("index") || deploy.Number(a) == c.Int("index"))
 			})
 			if i < 0 {
-				return cluster.Errorf(cluster.CodeNotFound, "service %q has no such running container: see `cluster compose ps -a`", s.name)
+				return cluster.Errorf(cluster.CodeNotFound, "service %q has no such running container: see `cluster compose ps -a`", s.Name)
 			}
 			command := c.Args().Tail()
 			if env := c.StringSlice("env"); len(env) > 0 {
@@ -57,7 +56,7 @@ func composeExec(app *cli.App) *cli.Command {
 			if dir := c.String("workdir"); dir != "" {
 				command = slices.Concat([]string{"sh", "-c", `cd -- "$0" && exec "$@"`, dir}, command)
 			}
-			return p.attach(api.Exec{Alloc: allocs[i].ID, Task: s.name, Command: command})
+			return p.attach(api.Exec{Alloc: allocs[i].ID, Task: s.Name, Command: command})
 		},
 	})
 }

@@ -4,8 +4,8 @@ package composecmd
 
 import (
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composefile"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/internal/composefile"
 )
 
 // RunFile is `job run` for a Compose file.

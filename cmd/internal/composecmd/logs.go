@@ -8,9 +8,9 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composeplan"
 	"github.com/cluster/cluster/cmd/internal/tasklog"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -53,17 +53,17 @@ func printProjectLogs(c *cli.Context) (err error) {
 	}
 	width := 0
 	for _, s := range services {
-		width = max(width, len(s.name)+len("-1"))
+		width = max(width, len(s.Name)+len("-1"))
 	}
 	var streamers []*tasklog.JobStreamer
 	for i, s := range services {
-		l := &tasklog.JobStreamer{Client: p.client, Key: s.job.Key(), Task: s.name, Tail: tail, Out: c.Out, Notes: c.App.Stderr,
+		l := &tasklog.JobStreamer{Client: p.client, Key: s.Job.Key(), Task: s.Name, Tail: tail, Out: c.Out, Notes: c.App.Stderr,
 			Streams: []tasklog.Stream{{Name: "stdout", To: c.App.Stdout}, {Name: "stderr", To: c.App.Stderr}}}
 		l.Prefix = func(a api.AllocListStub) string {
 			if c.Bool("no-log-prefix") {
 				return ""
 			}
-			return c.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.name, composeplan.Number(a)), width)) + " | "
+			return c.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.Name, deploy.Number(a)), width)) + " | "
 		}
 		streamers = append(streamers, l)
 	}

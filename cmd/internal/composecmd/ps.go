@@ -4,38 +4,17 @@ package composecmd
 
 import (
 	"fmt"
-	"maps"
 	"net"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composeplan"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/jobspec/compose"
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
-
-// composeContainer is a row of `compose ps`. Its JSON has the field names of Docker Compose.
-type composeContainer struct {
-	composeplan.Container
-	Project    string
-	Image      string
-	Job        string
-	Publishers []composePublisher
-	movable    bool // it can fail over to another node
-}
-
-// composePublisher is a published port.
-type composePublisher struct {
-	URL           string // the address of the node, or the one that the port is restricted to
-	TargetPort    int
-	PublishedPort int
-	Protocol      string // "" for both
-}
 
 func composePS(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
@@ -71,10 +50,10 @@ func listContainers(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	shown := slices.DeleteFunc(slices.Clone(all), func(one composeContainer) bool { return one.State == composeplan.Exited && !c.Bool("all") })
+	shown := slices.DeleteFunc(slices.Clone(all), func(one deploy.ContainerStatus) bool { return one.State == deploy.Exited && !c.Bool("all") })
 	switch {
 	case structured:
-		return c.PrintStructured(append([]composeContainer{}, shown...))
+		return c.PrintStructured(append([]deploy.ContainerStatus{}, shown...))
 	case c.Bool("quiet") || c.Bool("services"):
 		var lines []string
 		for _, one := range shown {
@@ -94,88 +73,19 @@ func listContainers(c *cli.Context) error {
 	return nil
 }
 
-// imagesByAlloc returns the service's image in each allocation. They differ during an update.
-func (p *composeProject) imagesByAlloc(s deployedService, allocs []api.AllocListStub) (images map[cluster.ID]string, err error) {
-	var versions []*cluster.Job
-	if slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.JobVersion != s.job.Version }) {
-		if versions, _, err = p.client.JobVersions(p.Ctx(), s.job.ID, p.query()); err != nil {
-			return nil, err
-		}
-	}
-	images = map[cluster.ID]string{}
-	for _, a := range allocs {
-		task := s.job.TaskGroups[0].Task(s.name)
-		for _, v := range versions {
-			if v.Version == a.JobVersion && v.TaskGroups[0].Task(s.name) != nil {
-				task = v.TaskGroups[0].Task(s.name)
-			}
-		}
-		images[a.ID], _ = task.Config["image"].(string)
-	}
-	return images, nil
-}
-
 // listContainers returns the containers of the named services, or of all.
-func (p *composeProject) listContainers(names []string) (all []composeContainer, err error) {
+func (p *composeProject) listContainers(names []string) (all []deploy.ContainerStatus, err error) {
 	services, err := p.deployedServices(names, true)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range services {
-		allocs, _, err := p.client.JobAllocations(p.Ctx(), s.job.ID, false, p.query())
-		if err != nil {
-			return nil, err
-		}
-		allocs = composeplan.Latest(s.job, allocs)
-		g := &s.job.TaskGroups[0]
-		images, err := p.imagesByAlloc(s, allocs)
-		if err != nil {
-			return nil, err
-		}
-		containers, _ := p.containers(allocs, s.name)
-		for _, c := range containers {
-			row := composeContainer{Container: c, Project: p.name, Image: images[c.AllocID], Job: s.job.ID, Publishers: []composePublisher{}, movable: g.PinnedReason() == "" && len(g.Volumes) == 0 && !s.job.IsSystem()}
-			if s.job.Meta[compose.MetaOneOff] != "" {
-				row.Name = s.job.ID
-			}
-			if s.name == g.Name && len(g.PortRequests()) > 0 && c.State != composeplan.Exited {
-				if row.Publishers, err = p.publishers(c.AllocID); err != nil {
-					return nil, err
-				}
-			}
-			all = append(all, row)
-		}
-	}
-	return all, nil
-}
-
-func (p *composeProject) publishers(id cluster.ID) (all []composePublisher, err error) {
-	a, _, err := p.client.Allocation(p.Ctx(), id, p.query())
-	if err != nil {
-		return nil, err
-	}
-	requests := a.Group().PortRequests()
-	for _, port := range a.Ports {
-		address := port.HostIP
-		if ip, err := netip.ParseAddr(address); err != nil || ip.IsUnspecified() {
-			address = a.NodeName
-			if node, _, err := p.client.Node(p.Ctx(), a.NodeID, api.Query{}); err == nil {
-				address = node.Address()
-			}
-		}
-		publisher := composePublisher{URL: address, TargetPort: int(port.To), PublishedPort: int(port.Value)}
-		if i := slices.IndexFunc(requests, func(r cluster.PortRequest) bool { return r.Label == port.Label }); i >= 0 {
-			publisher.Protocol = requests[i].Protocol
-		}
-		all = append(all, publisher)
-	}
-	return all, nil
+	return p.engine.Status(p.Ctx(), services)
 }
 
 // maxPortsShown limits the ports in a row of the table.
 const maxPortsShown = 6
 
-func (p *composeProject) printContainers(containers []composeContainer) {
+func (p *composeProject) printContainers(containers []deploy.ContainerStatus) {
 	rows := [][]string{{"Name", "Service", "Image", "Node", "Status", "Ports"}}
 	var moving []string
 	for _, c := range containers {
@@ -186,7 +96,7 @@ func (p *composeProject) printContainers(containers []composeContainer) {
 		if more := len(c.Publishers) - maxPortsShown; more > 0 {
 			ports = append(ports, fmt.Sprintf("and %d more", more))
 		}
-		if len(ports) > 0 && c.movable {
+		if len(ports) > 0 && c.Movable {
 			moving = appendUnique(moving, c.Service)
 		}
 		image, _, _ := strings.Cut(c.Image, "@")
@@ -199,30 +109,24 @@ func (p *composeProject) printContainers(containers []composeContainer) {
 }
 
 // printSummary prints the containers and the ingress routes of the project after `up`.
-func (d *composeDeployer) printSummary() error {
-	if err := d.connect(false); err != nil {
+func (p *composeProject) printSummary(plan *project.Plan) error {
+	if err := p.engine.LoadJobs(p.Ctx()); err != nil {
 		return err
 	}
-	containers, err := d.listContainers(nil)
+	containers, err := p.listContainers(nil)
 	if err != nil {
 		return err
 	}
-	if d.hasChanges() {
-		d.Out.Line("")
+	if plan.HasChanges() {
+		p.Out.Line("")
 	}
-	d.printContainers(containers)
-	for _, j := range d.jobs {
+	p.printContainers(containers)
+	for _, j := range plan.Jobs {
 		if len(j.Hosts) > 0 {
-			d.Out.Line("The ingress routes %s to %s", strings.Join(j.Hosts, ", "), strings.Join(j.Services, ", "))
+			p.Out.Line("The ingress routes %s to %s", strings.Join(j.Hosts, ", "), strings.Join(j.Services, ", "))
 		}
 	}
 	return nil
-}
-
-// composeProjectRow is a row of `compose ls`.
-type composeProjectRow struct {
-	Name, Namespace  string
-	Running, Stopped int // jobs
 }
 
 func composeList(app *cli.App) *cli.Command {
@@ -242,7 +146,7 @@ func composeList(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			projects := countProjects(jobs)
+			projects := deploy.Summarize(jobs)
 			if structured {
 				return c.PrintStructured(projects)
 			}
@@ -258,26 +162,4 @@ func composeList(app *cli.App) *cli.Command {
 			return nil
 		},
 	})
-}
-
-func countProjects(jobs []api.JobListStub) []composeProjectRow {
-	byKey := map[string]composeProjectRow{}
-	for _, job := range jobs {
-		name := job.Meta[compose.MetaProject]
-		if name == "" {
-			continue
-		}
-		row := byKey[job.Namespace+"/"+name]
-		if row.Name, row.Namespace = name, job.Namespace; job.Stop || job.Status == cluster.JobStatusDead {
-			row.Stopped++
-		} else {
-			row.Running++
-		}
-		byKey[job.Namespace+"/"+name] = row
-	}
-	rows := []composeProjectRow{}
-	for _, key := range slices.Sorted(maps.Keys(byKey)) {
-		rows = append(rows, byKey[key])
-	}
-	return rows
 }

@@ -5,17 +5,16 @@ package composecmd
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )
@@ -95,92 +94,55 @@ func runOneOff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	d := &composeDeployer{composeProject: p, oneOff: &compose.OneOff{Service: s, Suffix: newOneOffSuffix(), ServicePorts: c.Bool("service-ports")}}
-	if !c.Bool("no-deps") {
-		d.services = slices.Sorted(maps.Keys(s.DependsOn))
-	}
-	if err := d.plan(); err != nil {
+	source := p.translator()
+	source.OneOff = &compose.OneOff{Service: s, Suffix: newOneOffSuffix(), ServicePorts: c.Bool("service-ports")}
+	r := &oneOffRunner{composeProject: p, oneOff: source.OneOff, in: p.input(source)}
+	request := project.Request{Origin: p.origin(), NoDependencies: c.Bool("no-deps"), Rebuild: c.Bool("build")}
+	if r.plan, err = p.planAndApply(r.in, request, p.printVolumePlan); err != nil {
 		return err
 	}
-	d.printVolumePlan()
-	if err := d.apply(); err != nil {
+	if !c.Bool("detach") {
+		return r.runInForeground()
+	}
+	if err := r.translate(); err != nil {
 		return err
 	}
-	if err := d.startDependencies(); err != nil {
+	if err := r.run.Submit(c.Ctx()); err != nil {
 		return err
 	}
-	if c.Bool("detach") {
-		job := d.jobs[len(d.jobs)-1]
-		if err := d.submit(job); err != nil {
-			return err
-		}
-		fmt.Fprintln(c.App.Stdout, job.ID)
-		return nil
-	}
-	return d.runInForeground()
+	fmt.Fprintln(c.App.Stdout, r.run.Job.ID)
+	return nil
 }
 
-// startDependencies starts the jobs that the one-off container depends on, and waits for its conditions.
-func (d *composeDeployer) startDependencies() error {
-	var jobs []*startingJob
-	for _, j := range d.jobs[:len(d.jobs)-1] {
-		s := &startingJob{id: j.ID, services: j.Services, dependsOn: j.DependsOn}
-		if j.action != actionNone {
-			s.submit = func() error { return d.submit(j) }
-		}
-		jobs = append(jobs, s)
-	}
-	last := &startingJob{services: []string{d.oneOff.Service.Name + " (run)"}, placeholder: true}
-	for _, name := range d.services {
-		on := d.oneOff.Service.DependsOn[name]
-		last.dependsOn = append(last.dependsOn, compose.Dependency{Service: name, Condition: on.Condition, Optional: !on.Required})
-	}
-	return d.startInOrder(append(jobs, last), false)
+// oneOffRunner runs the container of `compose run`, once its volumes and dependencies are ready.
+type oneOffRunner struct {
+	*composeProject
+	oneOff *compose.OneOff // shared with in.Source
+	in     deploy.Input
+	plan   *project.Plan
+	run    *deploy.OneOff // set by translate
+}
+
+// translate makes the job for the current value of oneOff.
+func (r *oneOffRunner) translate() (err error) {
+	r.run, err = r.engine.OneOff(r.Ctx(), r.in)
+	return err
 }
 
 // withOneOff submits the one-off job, and calls use once ready is true of its allocation. The
 // job is stopped afterwards, also after an interrupt.
-func (d *composeDeployer) withOneOff(remove bool, ready func(api.AllocListStub) bool, use func(api.AllocListStub) error) (err error) {
-	j := d.jobs[len(d.jobs)-1]
-	if err := d.readSecrets(j); err != nil {
-		return err
-	}
+func (r *oneOffRunner) withOneOff(remove bool, ready func(api.AllocListStub) bool, use func(api.AllocListStub) error) error {
 	defer func() {
-		interrupted := d.Ctx()
-		d.SetCtx(context.WithoutCancel(interrupted))
-		_, failure := d.client.DeregisterJob(d.Ctx(), j.ID, false, d.query())
-		if failure == nil {
-			failure = d.awaitStopped(j.ID)
-		}
-		if failure == nil && remove {
-			failure = d.removeJob(j.ID)
-		} else {
-			failure = errors.Join(failure, d.removeSecrets(j.ID))
-		}
-		if d.SetCtx(interrupted); failure != nil && cluster.CodeOf(failure) != cluster.CodeNotFound {
-			d.Out.Warn("cannot clean up job %q: %v; `cluster compose down` removes it", j.ID, failure)
+		if err := r.run.Finish(context.WithoutCancel(r.Ctx()), remove); err != nil {
+			r.Out.Warn("cannot clean up job %q: %v; `cluster compose down` removes it", r.run.Job.ID, err)
 		}
 	}()
-	if err := d.submit(j); err != nil {
+	if err := r.run.Submit(r.Ctx()); err != nil {
 		return err
 	}
-	a, err := d.awaitOneOff(j.ID, ready)
+	a, err := r.run.Await(r.Ctx(), ready)
 	if err != nil {
 		return err
 	}
 	return use(a)
-}
-
-// awaitOneOff returns the job's allocation once done is true of it.
-func (d *composeDeployer) awaitOneOff(id string, done func(api.AllocListStub) bool) (api.AllocListStub, error) {
-	for q := d.query(); ; {
-		allocs, meta, err := d.client.JobAllocations(d.Ctx(), id, false, q)
-		if err != nil {
-			return api.AllocListStub{}, err
-		}
-		if i := slices.IndexFunc(allocs, done); i >= 0 {
-			return allocs[i], nil
-		}
-		q.Index = meta.Index
-	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/filetree"
+	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/filetree"
 	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/internal/filetree"
 )
 
 func volumeCopy(app *cli.App) *cli.Command {

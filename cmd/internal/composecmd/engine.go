@@ -1,0 +1,152 @@
+// This file connects the deployment engine to the command line: its input, events and errors.
+
+package composecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/jobwatch"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/project"
+)
+
+// newEngine returns the project's engine. client is nil for a command that needs no agent.
+func (p *composeProject) newEngine(client deploy.Client) *deploy.Engine {
+	terms := deploy.Terms{Name: "-p", NameKey: "the key name", Node: "--node NAME", Reseed: "--reseed",
+		PurgeJob: func(key cluster.JobKey) string { return p.JobCommand("stop -purge", key) }}
+	return deploy.New(deploy.Config{Name: p.name, Namespace: p.namespace, Client: client, Holder: p.lockHolder(),
+		Terms: terms, OnEvent: p.printEvent})
+}
+
+// lockHolder describes this process, without its arguments, which can be secrets.
+func (p *composeProject) lockHolder() string {
+	host, _ := os.Hostname()
+	name := cmp.Or(p.App.Getenv("SUDO_USER"), p.App.Getenv("USER"), p.App.Getenv("USERNAME"))
+	return fmt.Sprintf("%s (`%s`, process %d)", strings.TrimPrefix(name+"@"+host, "@"), p.Command.Name, os.Getpid())
+}
+
+func (p *composeProject) translator() *composefile.Translator {
+	t := &composefile.Translator{Project: p.source, Files: p.files, Namespace: p.namespace, Offline: p.client == nil,
+		PathsAsVolumes: p.Bool("paths-as-volumes")}
+	if p.IsSet("use-ingress") {
+		t.UseIngress = new(p.Bool("use-ingress"))
+	}
+	return t
+}
+
+func (p *composeProject) input(source project.Source) deploy.Input {
+	return deploy.Input{Source: source, Files: p.files, Uploader: p, Builder: p.newBuilder(),
+		CheckTasks: func(job *cluster.Job) (invalid, warnings cluster.Problems) {
+			found := agent.CheckTasks(job, p.App.Drivers)
+			return slices.Concat(found.Wrong, found.Later), found.Odd
+		}}
+}
+
+// CopyToVolume implements deploy.Uploader.
+func (p *composeProject) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source) error {
+	defer p.SetCtx(p.Ctx())
+	p.SetCtx(ctx)
+	return transfer.CopyToVolume(p.Context, p.client, v, files)
+}
+
+// PushFiles implements deploy.Uploader.
+func (p *composeProject) PushFiles(ctx context.Context, image string, files []filetree.Source) error {
+	return p.pushArchive(ctx, image, func(w io.Writer) error { return filetree.WriteImage(w, image, files) })
+}
+
+// pushArchive pushes the image archive that write produces, through a temporary file.
+func (p *composeProject) pushArchive(ctx context.Context, image string, write func(io.Writer) error) error {
+	file, err := os.CreateTemp("", "cluster-compose-*.tar")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if err := write(file); err != nil {
+		return err
+	}
+	defer p.SetCtx(p.Ctx())
+	p.SetCtx(ctx)
+	return transfer.PushImageArchive(p.Context, p.client, p.namespace, image, file.Name())
+}
+
+func (p *composeProject) printEvent(event deploy.Event) {
+	switch e := event.(type) {
+	case deploy.Warning:
+		p.warnOnce(e.String())
+	case deploy.LockHeld:
+		p.Out.Line("Project %q is locked by %s: waiting for it to finish", p.name, termfmt.OneLine(cmp.Or(e.Holder, "another command")))
+	case deploy.Planned:
+		p.onPlanned(e.Plan)
+	case deploy.ServiceChanged:
+		p.Out.Line("%s: %s %s", p.Out.Clock(), e.Service, e.Status)
+	case deploy.StepDone:
+		switch e.Step {
+		case deploy.VolumeDeleted:
+			p.Out.Line("Deleted volume %s", e.Name)
+		case deploy.ContainerRestarted:
+			p.Out.Line("%s: %s restarted", p.Out.Clock(), e.Name)
+		}
+	}
+}
+
+// maxPlans limits how often a command plans again, because others keep changing the project.
+const maxPlans = 20
+
+// retryStale calls planAndApply until its plan is not stale.
+func retryStale(planAndApply func() error) (err error) {
+	for range maxPlans {
+		if err = planAndApply(); !errors.As(err, new(*deploy.StaleError)) {
+			break
+		}
+	}
+	return err
+}
+
+// explain adds the remedy and the exit status to an error of the engine.
+func (p *composeProject) explain(err error) error {
+	switch failed, ok := errors.AsType[*deploy.StartError](err); {
+	case ok:
+		return p.explainFailures(failed)
+	case errors.Is(err, deploy.ErrNoServices):
+		return fmt.Errorf("project %q has no enabled service: add one, or activate a profile with --profile", p.name)
+	case errors.Is(err, deploy.ErrStoppedWaiting):
+		p.Out.Line("Stopped waiting. Services that have started keep running: see `cluster compose ps`")
+		return &cli.ExitStatus{Status: exitcode.Interrupted}
+	}
+	return display.ExplainIndexMismatch(err, "cluster compose up --dry-run")
+}
+
+// explainFailures prints the diagnosis of each job that has failed.
+func (p *composeProject) explainFailures(failed *deploy.StartError) error {
+	for i, f := range failed.Failures {
+		if f.TimedOut {
+			failed.Failures[i].Reason = "it is not healthy after --wait-timeout"
+		}
+		if f.JobID == "" {
+			continue
+		}
+		key := cluster.JobKey{Namespace: p.namespace, ID: f.JobID}
+		if d, err := jobwatch.Diagnose(p.Context, p.Ctx(), p.client, key); err == nil && len(d.Causes) > 0 {
+			p.Out.Line("")
+			jobwatch.PrintDiagnosis(p.Out, d, false)
+		}
+	}
+	return &cli.ExitStatus{Status: exitcode.Failed, Cause: fmt.Errorf("%w\nSee `cluster compose ps -a` and `cluster compose logs`", failed)}
+}

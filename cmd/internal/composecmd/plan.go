@@ -1,0 +1,150 @@
+// This file prints the plan of a deployment.
+
+package composecmd
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/project"
+)
+
+// printPlan prints a plan, and with diffs the changes to each job.
+func (p *composeProject) printPlan(plan *project.Plan, diffs bool) {
+	if len(plan.KeptOrphans) > 0 && !p.isEnabled("", "COMPOSE_IGNORE_ORPHANS") {
+		p.warnOfOrphans(plan.KeptOrphans)
+	}
+	if !plan.HasChanges() {
+		p.Out.Line("Project %q is up to date", p.name)
+		return
+	}
+	p.Out.Line("%s", p.Out.Bold(fmt.Sprintf("Plan for project %q:", p.name)))
+	rows := [][]string{{"Service", "Action", "Replicas", "Node", "Note"}}
+	for _, j := range plan.Jobs {
+		nodes := strings.Join(j.Nodes, ", ")
+		if len(j.Nodes) > 3 {
+			nodes = termfmt.Plural(len(j.Nodes), "node")
+		}
+		rows = append(rows, []string{strings.Join(j.Services, ", "), string(j.Action), formatReplicas(j), nodes, formatNote(j)})
+	}
+	for _, id := range plan.Remove {
+		rows = append(rows, []string{project.ServiceName(p.name, id), "remove", "", "", "its volumes are kept"})
+	}
+	p.Out.Table(rows)
+	p.printVolumePlan(plan)
+	p.printHostPaths(plan)
+	for _, j := range plan.Jobs {
+		if diffs && j.Diff != nil {
+			p.Out.Line("")
+			display.DiffPrinter{Output: p.Out, Verbose: false}.Job(j.Diff)
+		}
+	}
+	p.Out.Line("")
+}
+
+func formatReplicas(j project.JobStep) string {
+	if j.Type == cluster.JobTypeSystem || j.Type == cluster.JobTypeSysBatch {
+		return "global"
+	}
+	count := 0
+	for _, g := range j.Groups {
+		count += g.Count
+	}
+	return strconv.Itoa(count)
+}
+
+// formatNote says why and how a job's containers are replaced.
+func formatNote(j project.JobStep) string {
+	var notes []string
+	if j.Restart.Cause != "" {
+		notes = append(notes, formatRestart(j.Restart))
+	}
+	for _, g := range j.Groups {
+		switch {
+		case j.Type == cluster.JobTypeBatch || j.Type == cluster.JobTypeSysBatch:
+			notes = appendUnique(notes, "runs once")
+		case !g.Replaced:
+		case !g.StopFirst:
+			notes = appendUnique(notes, "rolling update: a new container is healthy before an old one stops")
+		case g.Count == 1:
+			notes = appendUnique(notes, "stops before it is replaced, so it is briefly unavailable")
+		default:
+			notes = appendUnique(notes, "rolling update: each container stops before it is replaced")
+		}
+	}
+	return strings.Join(notes, "; ")
+}
+
+func formatRestart(r project.Restart) string {
+	switch r.Cause {
+	case project.RestartRequested:
+		return "--force-recreate is set"
+	case project.RestartSecrets:
+		return "its secret values have changed: " + strings.Join(r.Names, ", ")
+	case project.RestartReseed:
+		return project.DisplayPath(r.Names[0]) + " is copied again"
+	case project.RestartDependency:
+		return "it depends on " + r.Names[0] + " with restart: true"
+	case project.RestartFailed:
+		return "it has failed"
+	case project.RestartUpdateFailed:
+		return "its last update has failed"
+	}
+	return string(r.Cause)
+}
+
+func (p *composeProject) printVolumePlan(plan *project.Plan) {
+	for _, v := range plan.Volumes {
+		switch isNew, copied := !v.CreateOn.IsZero(), v.Seed != nil && len(v.Seed.Files) > 0; {
+		case isNew && copied:
+			p.Out.Line("New volume %s on node %s, filled once from %s", v.Name, v.NodeName, project.DisplayPath(v.Path))
+		case isNew && v.Path != "":
+			p.Out.Line("New volume %s on node %s, in place of %s", v.Name, v.NodeName, project.DisplayPath(v.Path))
+		case isNew:
+			p.Out.Line("New volume %s on node %s", v.Name, v.NodeName)
+		case copied:
+			p.Out.Line("Copy from %s into volume %s: %s", project.DisplayPath(v.Path), v.Name, v.Seed)
+		}
+	}
+}
+
+// printHostPaths says which services are tied to the node with the host paths.
+func (p *composeProject) printHostPaths(plan *project.Plan) {
+	var services, paths []string
+	for _, j := range plan.Jobs {
+		if len(j.HostPaths) > 0 {
+			services = append(services, j.Services...)
+		}
+		for _, source := range j.HostPaths {
+			paths = appendUnique(paths, source)
+		}
+	}
+	if len(paths) == 0 {
+		return
+	}
+	p.Out.Line("Host paths on node %s: %s", plan.Record.NodeName, strings.Join(paths, ", "))
+	p.Out.Line("  No failover for %s: they always run on that node.", strings.Join(services, ", "))
+	if plan.NewNode {
+		p.Out.Line("  --node NAME chooses another node. --paths-as-volumes makes the paths volumes, which can be backed up and moved.")
+	}
+}
+
+func (p *composeProject) warnOfOrphans(ids []string) {
+	var names []string
+	for _, id := range ids {
+		names = append(names, project.ServiceName(p.name, id))
+	}
+	p.Out.Warn("project %q still has services that are no longer in its files: %s. Remove them with --remove-orphans", p.name, strings.Join(names, ", "))
+}
+
+func appendUnique(list []string, item string) []string {
+	if slices.Contains(list, item) {
+		return list
+	}
+	return append(list, item)
+}

@@ -1,0 +1,77 @@
+// This file declares what the engine needs from a cluster.
+
+package deploy
+
+import (
+	"context"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Client is the part of [api.Client] that the engine uses, with the same contracts. It must be safe
+// for concurrent use.
+type Client interface {
+	Reader
+	Writer
+	LockVariable(ctx context.Context, v *cluster.Variable) (*cluster.Variable, error)
+	RenewVariableLock(ctx context.Context, v *cluster.Variable) error
+	UnlockVariable(ctx context.Context, v *cluster.Variable) error
+}
+
+// Reader has the requests that change nothing.
+type Reader interface {
+	Jobs(ctx context.Context, q api.Query) ([]api.JobListStub, api.Meta, error)
+	Job(ctx context.Context, id string, q api.Query) (*cluster.Job, api.Meta, error)
+	JobVersions(ctx context.Context, id string, q api.Query) ([]*cluster.Job, api.Meta, error)
+	JobSubmission(ctx context.Context, id string, version uint64, q api.Query) (*api.JobSubmission, api.Meta, error)
+	JobAllocations(ctx context.Context, id string, all bool, q api.Query) ([]api.AllocListStub, api.Meta, error)
+	JobEvaluations(ctx context.Context, id string, q api.Query) ([]*cluster.Evaluation, api.Meta, error)
+	JobDeployments(ctx context.Context, id string, q api.Query) ([]*cluster.Deployment, api.Meta, error)
+	JobDeployment(ctx context.Context, id string, q api.Query) (*cluster.Deployment, api.Meta, error)
+	PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*api.JobPlanResponse, error)
+	ColocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (cluster.ID, error)
+
+	Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error)
+	AllocationChecks(ctx context.Context, id cluster.ID, q api.Query) (map[string]cluster.CheckStatus, error)
+
+	AgentSelf(ctx context.Context) (*api.Agent, error)
+	Nodes(ctx context.Context, q api.Query) ([]api.NodeListStub, api.Meta, error)
+	Node(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Node, api.Meta, error)
+
+	Variable(ctx context.Context, path string, q api.Query) (*cluster.Variable, api.Meta, error)
+	Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub, api.Meta, error)
+	Volume(ctx context.Context, id cluster.ID, q api.Query) (*api.VolumeView, api.Meta, error)
+	ImageList(ctx context.Context, q api.Query) ([]api.ImageListStub, api.Meta, error)
+	ResolveImage(ctx context.Context, node cluster.ID, namespace, name string) (*api.ResolvedImage, error)
+}
+
+// Writer has the requests that change a project. One that is made under the lock also needs a method
+// in fencedClient.
+type Writer interface {
+	RegisterJob(ctx context.Context, job *cluster.Job, o api.RegisterOptions) (*api.JobRegisterResponse, error)
+	DeregisterJob(ctx context.Context, id string, purge bool, q api.Query) (*api.JobDeregisterResponse, error)
+	StopAllocation(ctx context.Context, id cluster.ID, q api.Query) (*api.AllocStopResponse, error)
+	Restart(ctx context.Context, r api.Restart, a api.AllocListStub) error
+	PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error)
+	DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error
+	CreateVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error)
+	DeleteVolume(ctx context.Context, id cluster.ID, force bool) error
+	DeleteImage(ctx context.Context, namespace, name string, force bool) error
+}
+
+// Uploader sends local files to the cluster. An upload that is interrupted must have no effect.
+type Uploader interface {
+	CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source) error
+	// PushFiles stores the files as an image in the project's namespace.
+	PushFiles(ctx context.Context, image string, files []filetree.Source) error
+}
+
+// Builder builds images.
+type Builder interface {
+	// Build builds the image of a service and those that it is based on, by default for the node's
+	// architecture. It pushes each under a tag that names its content. It returns those references by
+	// ImageSource.Name, also for the images that it completed before an error.
+	Build(ctx context.Context, service string, node cluster.ID) (map[string]string, error)
+}

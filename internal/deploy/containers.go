@@ -1,0 +1,207 @@
+// This file decides whether a service has started, is healthy, has completed or has failed.
+
+package deploy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Container is one task of one allocation, in Docker's terms.
+type Container struct {
+	Name     string // PROJECT-SERVICE-NUMBER
+	Service  string
+	State    string // created, running, restarting, exited or lost
+	Health   string // starting, healthy, unhealthy, or "" without a health check
+	ExitCode int    // of the last exit; 0 while it runs
+	Restarts int
+	Node     string
+	AllocID  cluster.ID
+}
+
+// The values of Container.State and Container.Health.
+const (
+	Created    = "created"
+	Running    = "running"
+	Restarting = "restarting"
+	Exited     = "exited"
+	Lost       = "lost"
+
+	Starting  = "starting"
+	Healthy   = "healthy"
+	Unhealthy = "unhealthy"
+)
+
+// exitNotStarted is Docker's exit code for a container that could not start.
+const exitNotStarted = 125
+
+// Number returns the number of an allocation's replica, from 1.
+func Number(a api.AllocListStub) int {
+	index, _ := strconv.Atoi(strings.TrimSuffix(a.Name[strings.LastIndexByte(a.Name, '[')+1:], "]"))
+	return index + 1
+}
+
+// NewContainer describes a task of an allocation. checks are the allocation's, and may be nil.
+func NewContainer(project string, a api.AllocListStub, service string, checks map[string]cluster.CheckStatus) Container {
+	t := a.TaskStates[service]
+	c := Container{Name: fmt.Sprintf("%s-%s-%d", project, service, Number(a)), Service: service, State: Created,
+		Restarts: int(t.Restarts), Node: a.NodeName, AllocID: a.ID}
+	exited := false
+	for _, e := range t.Events {
+		if e.Type == cluster.EventTerminated.String() && e.Facts != nil {
+			if exited, c.ExitCode = true, e.Facts.ExitCode; e.Facts.Signal != 0 {
+				c.ExitCode = 128 + e.Facts.Signal
+			}
+		}
+	}
+	switch {
+	case a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
+		c.State = Lost
+	case t.State == cluster.TaskRunning:
+		c.State, c.ExitCode = Running, 0
+	case t.State == cluster.TaskDead || a.ClientStatus.Terminal():
+		if c.State = Exited; !exited && a.ClientStatus == cluster.ClientFailed {
+			c.ExitCode = exitNotStarted
+		}
+	case t.Restarts > 0:
+		if c.State = Restarting; !exited {
+			c.ExitCode = exitNotStarted
+		}
+	}
+	for _, check := range checks {
+		if check.Task == service && check.IsContainerHealth() && c.State == Running {
+			c.Health = cmp.Or(map[string]string{cluster.CheckSuccess: Healthy, cluster.CheckFailure: Unhealthy}[check.Status], Starting)
+		}
+	}
+	return c
+}
+
+// Status returns the container's state as `docker ps` words it.
+func (c Container) Status() string {
+	switch {
+	case c.State == Exited || c.State == Restarting:
+		return fmt.Sprintf("%s (%d)", c.State, c.ExitCode)
+	case c.Health == Starting:
+		return "running (health: starting)"
+	case c.Health != "":
+		return "running (" + c.Health + ")"
+	}
+	return c.State
+}
+
+// Latest returns the allocations that stand for a job's replicas: those that run or should, and for
+// other replicas the newest one. They are sorted by replica.
+func Latest(job *cluster.Job, allocs []api.AllocListStub) (latest []api.AllocListStub) {
+	newest, running := map[string]api.AllocListStub{}, map[string]bool{}
+	slot := func(a api.AllocListStub) string {
+		if job.IsSystem() {
+			return a.TaskGroup + "/" + a.NodeID.String()
+		}
+		return a.Name
+	}
+	for _, a := range allocs {
+		running[slot(a)] = running[slot(a)] || !a.ClientStatus.Terminal()
+		if a.CreateIndex >= newest[slot(a)].CreateIndex {
+			newest[slot(a)] = a
+		}
+	}
+	for _, a := range allocs {
+		g := job.Group(a.TaskGroup)
+		if !a.ClientStatus.Terminal() || !running[slot(a)] && newest[slot(a)].ID == a.ID && g != nil && Number(a) <= g.Count {
+			latest = append(latest, a)
+		}
+	}
+	slices.SortFunc(latest, func(a, b api.AllocListStub) int {
+		return cmp.Or(Number(a)-Number(b), cmp.Compare(a.CreateIndex, b.CreateIndex))
+	})
+	return latest
+}
+
+// Current returns the allocations of the job's version that have not been stopped or replaced.
+func Current(job *cluster.Job, allocs []api.AllocListStub) []api.AllocListStub {
+	return Latest(job, slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool {
+		return a.JobVersion != job.Version || a.DesiredStatus != cluster.DesiredRun ||
+			!a.NextAllocation.IsZero() && a.ClientStatus.Terminal() || a.ClientStatus == cluster.ClientLost
+	}))
+}
+
+// withService returns the allocations of the groups that have the service's task.
+func withService(job *cluster.Job, service string, allocs []api.AllocListStub) []api.AllocListStub {
+	return slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool {
+		g := job.Group(a.TaskGroup)
+		return g == nil || g.Task(service) == nil
+	})
+}
+
+// replicaCount returns the total count of the groups that have the service's task.
+func replicaCount(job *cluster.Job, service string) (count int) {
+	for i := range job.TaskGroups {
+		if g := &job.TaskGroups[i]; g.Task(service) != nil {
+			count += g.Count
+		}
+	}
+	return count
+}
+
+// Progress is how far a service has come.
+type Progress struct {
+	Started   bool   // all replicas have started
+	Healthy   bool   // they run and pass their health checks, or have completed
+	Completed bool   // they have exited with code 0
+	Failure   string // why it will not become healthy without help, or ""
+}
+
+// Meets reports whether the condition of a dependency holds.
+func (p Progress) Meets(condition string) bool {
+	switch condition {
+	case project.ConditionHealthy:
+		return p.Healthy
+	case project.ConditionCompleted:
+		return p.Completed
+	}
+	return p.Started
+}
+
+// CrashLoopRestarts is the number of restarts after which a container counts as failed. It is high
+// enough for one that exits until its database is ready.
+const CrashLoopRestarts = 10
+
+// Assess returns the progress of a service with the wanted number of replicas. deployment is nil
+// unless the caller's change has started one. restartsBefore has the restarts that the containers had
+// when the caller first saw them.
+func Assess(containers []Container, wanted int, deployment *cluster.Deployment, restartsBefore map[cluster.ID]int) Progress {
+	all := len(containers) >= wanted
+	p := Progress{Started: all, Healthy: all, Completed: all}
+	for _, c := range containers {
+		done, looping := c.State == Exited && c.ExitCode == 0, c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
+		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
+		p.Healthy = p.Healthy && (done || c.State == Running && (c.Health == "" || c.Health == Healthy))
+		p.Completed = p.Completed && done
+		switch {
+		case c.ExitCode == exitNotStarted && (c.State == Exited || c.State == Restarting && looping):
+			p.Failure = c.Name + " could not start"
+		case c.State == Exited && !done:
+			p.Failure = fmt.Sprintf("%s exited with code %d", c.Name, c.ExitCode)
+		case c.Health == Unhealthy:
+			p.Failure = c.Name + " is unhealthy"
+		case c.State == Lost:
+			p.Failure = fmt.Sprintf("node %s, which has %s, is unreachable", c.Node, c.Name)
+		case looping:
+			p.Failure = fmt.Sprintf("%s keeps exiting with code %d", c.Name, c.ExitCode)
+		}
+	}
+	if deployment != nil && deployment.Status != cluster.DeploymentSuccessful && !p.Completed {
+		p.Healthy = false
+		if deployment.Status == cluster.DeploymentFailed || deployment.Status == cluster.DeploymentCancelled {
+			p.Failure = cmp.Or(p.Failure, fmt.Sprintf("the deployment %s: %s", deployment.Status, deployment.StatusDescription))
+		}
+	}
+	return p
+}

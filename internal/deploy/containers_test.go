@@ -1,0 +1,74 @@
+package deploy
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestAssess(t *testing.T) {
+	running := Container{Name: "c", State: Running}
+	with := func(state, health string, code, restarts int) Container {
+		return Container{Name: "c", State: state, Health: health, ExitCode: code, Restarts: restarts}
+	}
+	for _, c := range []struct {
+		second     Container // beside one that runs
+		deployment string
+		want       Progress
+	}{
+		{running, "", Progress{Started: true, Healthy: true}},
+		{running, cluster.DeploymentRunning, Progress{Started: true}},
+		{running, cluster.DeploymentFailed, Progress{Started: true, Failure: "the deployment failed: "}},
+		{with(Created, "", 0, 0), "", Progress{}},
+		{with(Running, Starting, 0, 0), "", Progress{Started: true}},
+		{with(Running, Unhealthy, 0, 0), "", Progress{Started: true, Failure: "c is unhealthy"}},
+		{with(Exited, "", 0, 0), "", Progress{Started: true, Healthy: true}},
+		{with(Exited, "", 3, 0), "", Progress{Started: true, Failure: "c exited with code 3"}},
+		{with(Exited, "", exitNotStarted, 0), "", Progress{Failure: "c could not start"}},
+		{with(Restarting, "", 1, CrashLoopRestarts-1), "", Progress{Started: true}},
+		{with(Restarting, "", 1, CrashLoopRestarts), "", Progress{Started: true, Failure: "c keeps exiting with code 1"}},
+	} {
+		var d *cluster.Deployment
+		if c.deployment != "" {
+			d = &cluster.Deployment{Status: c.deployment}
+		}
+		if got := Assess([]Container{running, c.second}, 2, d, nil); got != c.want {
+			t.Errorf("%+v: got %+v, want %+v", c.second, got, c.want)
+		}
+	}
+	if got := Assess([]Container{running}, 2, nil, nil); got != (Progress{}) {
+		t.Errorf("with a missing replica: %+v", got)
+	}
+	if got := Assess([]Container{with(Exited, "", 0, 0)}, 1, nil, nil); !got.Meets(project.ConditionCompleted) {
+		t.Errorf("after exit code 0: %+v", got)
+	}
+	if got := Assess([]Container{with(Running, "", 0, 50)}, 1, nil, map[cluster.ID]int{{}: 50}); got.Failure != "" {
+		t.Errorf("earlier restarts count: %+v", got)
+	}
+}
+
+func TestLatestHidesReplacedAndSurplusAllocations(t *testing.T) {
+	job := &cluster.Job{Version: 2, TaskGroups: []cluster.TaskGroup{{Count: 2}}}
+	var allocs []api.AllocListStub
+	add := func(index int, version uint64, status cluster.ClientStatus) {
+		allocs = append(allocs, api.AllocListStub{AllocFields: api.AllocFields{ID: cluster.ID{byte(len(allocs) + 1)}, CreateIndex: uint64(len(allocs) + 1),
+			Name: fmt.Sprintf("j.g[%d]", index), JobVersion: version, DesiredStatus: cluster.DesiredRun, ClientStatus: status}})
+	}
+	add(0, 1, cluster.ClientComplete)
+	add(1, 1, cluster.ClientRunning)
+	add(2, 1, cluster.ClientComplete)
+	add(0, 2, cluster.ClientFailed)
+	add(1, 2, cluster.ClientFailed) // beside the old one, which keeps running
+	indexes := func(list []api.AllocListStub) (all []uint64) {
+		for _, a := range list {
+			all = append(all, a.CreateIndex)
+		}
+		return all
+	}
+	if got := fmt.Sprint(indexes(Latest(job, allocs)), indexes(Current(job, allocs))); got != "[4 2] [4 5]" {
+		t.Error(got)
+	}
+}

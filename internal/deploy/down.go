@@ -1,0 +1,163 @@
+// This file plans and applies the removal of a project.
+
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+)
+
+// DownRequest selects what to remove.
+type DownRequest struct {
+	Origin   project.Origin // zero if the project's files are not at hand
+	Jobs     []string       // IDs; none means the whole project
+	KeepJobs []string
+	// Volumes also deletes the volumes that the project created, except for KeepVolumes and those that a
+	// remaining job uses.
+	Volumes     bool
+	KeepVolumes []string
+}
+
+// PlanDown plans a removal, and writes nothing.
+func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal, error) {
+	if err := e.Load(ctx); err != nil {
+		return nil, err
+	}
+	plan := &project.Removal{Basis: e.newBasis()}
+	plan.Confirmations = e.CheckOrigin(r.Origin, "Remove")
+	for _, id := range e.JobIDs() {
+		if (len(r.Jobs) == 0 || slices.Contains(r.Jobs, id)) && !slices.Contains(r.KeepJobs, id) {
+			plan.Jobs, plan.JobIndexes[id] = append(plan.Jobs, id), e.jobs[id].JobModifyIndex
+		}
+	}
+	for _, id := range e.record.WithSecrets {
+		if _, exists := e.jobs[id]; !exists && len(r.Jobs) == 0 {
+			plan.Collected, plan.JobIndexes[id] = append(plan.Collected, id), 0
+		}
+	}
+	if !r.Volumes {
+		return plan, nil
+	}
+	return plan, e.planVolumeDeletion(ctx, plan, slices.Concat(r.KeepVolumes, e.volumesInUse(ctx, plan.Jobs)))
+}
+
+func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, kept []string) error {
+	existing, err := e.listVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range e.record.Volumes {
+		switch v, exists := existing[name]; {
+		case slices.Contains(kept, name):
+		case exists:
+			plan.Volumes, plan.VolumeIDs[name] = append(plan.Volumes, name), v.ID
+		default:
+			plan.Deleted, plan.VolumeIDs[name] = append(plan.Deleted, name), cluster.ID{}
+		}
+	}
+	noun := "volumes"
+	switch len(plan.Volumes) {
+	case 0:
+		return nil
+	case 1:
+		noun = "volume"
+	}
+	plan.Confirmations = append(plan.Confirmations, project.Confirmation{Kind: project.ConfirmDeleteVolumes,
+		Question: fmt.Sprintf("Delete %d %s with all data (%s)?", len(plan.Volumes), noun, strings.Join(plan.Volumes, ", "))})
+	return nil
+}
+
+// volumesInUse returns the project's volumes that jobs other than the removed ones use, and warns of them.
+func (e *Engine) volumesInUse(ctx context.Context, removed []string) (names []string) {
+	for _, id := range slices.Sorted(maps.Keys(e.jobs)) {
+		if stub := e.jobs[id]; slices.Contains(removed, id) ||
+			stub.Meta[project.MetaProject] == "" && stub.Status == cluster.JobStatusDead {
+			continue
+		}
+		job, _, err := e.client.Job(ctx, id, e.query())
+		if err != nil {
+			continue // DeleteVolume refuses a volume that is in use
+		}
+		for _, name := range volumeNames(job) {
+			if slices.Contains(e.record.Volumes, name) {
+				e.warn(warning("volume %q is kept, because job %q uses it", name, id))
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// volumeNames returns the volumes of all of a job's replicas, sorted.
+func volumeNames(job *cluster.Job) (names []string) {
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		for _, v := range g.Volumes {
+			for index := range max(g.Count, 1) {
+				names = append(names, v.SourceFor(index))
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Down carries out a removal under the project's lock, and removes the images that no remaining job
+// needs. It refuses a plan as Apply does. After any error, a new plan completes the removal.
+func (e *Engine) Down(ctx context.Context, plan *project.Removal, confirmed []project.Confirmation) error {
+	if err := e.admit(plan.Basis, confirmed); err != nil {
+		return err
+	}
+	if err := e.loadRecord(ctx); err != nil {
+		return err
+	}
+	remove := func(ctx context.Context) error { return e.remove(ctx, plan) }
+	if e.variable.ModifyIndex == 0 { // there is no record to lock, as for jobs that were submitted by hand
+		return e.withoutLock(ctx, remove)
+	}
+	return e.withLock(ctx, remove)
+}
+
+func (e *Engine) remove(ctx context.Context, plan *project.Removal) (err error) {
+	if err := e.checkBasis(ctx, plan.Basis); err != nil {
+		return err
+	}
+	if err := e.stopInOrder(ctx, plan.Jobs, true); err != nil || e.variable.ModifyIndex == 0 {
+		return err
+	}
+	for _, id := range plan.Collected {
+		err = errors.Join(err, e.forgetJob(ctx, id))
+	}
+	for _, name := range plan.Deleted {
+		err = errors.Join(err, e.forgetVolume(ctx, name))
+	}
+	for _, name := range plan.Volumes {
+		if failure := e.client.DeleteVolume(ctx, plan.VolumeIDs[name], false); failure != nil {
+			err = errors.Join(err, fmt.Errorf("delete volume %q: %w", name, failure))
+			continue
+		}
+		e.emit(StepDone{VolumeDeleted, name})
+		err = errors.Join(err, e.forgetVolume(ctx, name))
+	}
+	return errors.Join(err, e.pruneLocked(ctx, 0))
+}
+
+// forgetVolume removes the manifest of a deleted volume, and its entries in the record.
+func (e *Engine) forgetVolume(ctx context.Context, name string) (err error) {
+	for _, decided := range e.record.Paths {
+		if decided.Volume == name {
+			err = e.storeManifest(ctx, name, "")
+		}
+	}
+	if err == nil || cluster.CodeOf(err) == cluster.CodeForbidden { // a retry would not help
+		e.record.ForgetVolume(name)
+	}
+	return err
+}

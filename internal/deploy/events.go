@@ -1,0 +1,86 @@
+// This file defines the events through which the engine reports progress.
+
+package deploy
+
+import (
+	"fmt"
+
+	"github.com/cluster/cluster/internal/project"
+)
+
+// Event is one of the types in this file. None has secret values.
+type Event interface{ event() }
+
+// Warning is a problem that is not fatal. An engine reports each one once.
+type Warning struct{ project.Problem }
+
+// LockHeld means that the engine waits for another run to release the project's lock.
+type LockHeld struct {
+	Holder string // its Config.Holder; "" if that is unknown
+}
+
+// Planned has the final plan. Apply emits it after the builds, and before any other step.
+type Planned struct{ Plan *project.Plan }
+
+// StepDone reports a change to an image, a volume or a container.
+type StepDone struct {
+	Step Step
+	Name string
+}
+
+// Step is the kind of a StepDone.
+type Step string
+
+// The kinds of steps.
+const (
+	ImageBuilt         Step = "image-built"
+	FilesPushed        Step = "files-pushed"
+	ImageRemoved       Step = "image-removed"
+	VolumeCreated      Step = "volume-created"
+	VolumeSeeded       Step = "volume-seeded"
+	VolumeDeleted      Step = "volume-deleted"
+	ContainerRestarted Step = "container-restarted"
+)
+
+// ServiceChanged reports the new status of a service.
+type ServiceChanged struct {
+	Service string
+	Status  ServiceStatus
+}
+
+// ServiceStatus is how far a service has come.
+type ServiceStatus string
+
+// The statuses of services.
+const (
+	ServiceStarting  ServiceStatus = "starting"
+	ServiceStarted   ServiceStatus = "started"
+	ServiceHealthy   ServiceStatus = "healthy"
+	ServiceCompleted ServiceStatus = "completed"
+	ServiceFailed    ServiceStatus = "failed"
+	ServiceStopped   ServiceStatus = "stopped"
+	ServiceRemoved   ServiceStatus = "removed"
+)
+
+func (Warning) event()        {}
+func (LockHeld) event()       {}
+func (Planned) event()        {}
+func (StepDone) event()       {}
+func (ServiceChanged) event() {}
+
+func (e *Engine) emit(event Event) {
+	if e.config.OnEvent != nil {
+		e.config.OnEvent(event)
+	}
+}
+
+func (e *Engine) warn(p project.Problem) {
+	if !e.warned[p.String()] {
+		e.warned[p.String()] = true
+		e.emit(Warning{p})
+	}
+}
+
+func warning(format string, args ...any) project.Problem {
+	return project.Problem{Text: fmt.Sprintf(format, args...)}
+}

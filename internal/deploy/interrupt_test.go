@@ -1,0 +1,158 @@
+package deploy
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+)
+
+// interruptScenario is a change that is interrupted at each of its writes.
+type interruptScenario struct {
+	prepare func(*fixture)
+	change  func(*testRun) error
+	want    []string // of the result; see fixture.expect
+}
+
+func upWith(request project.Request) func(*testRun) error {
+	return func(r *testRun) error { return r.upWith(request) }
+}
+
+func downWith(request DownRequest) func(*testRun) error {
+	return func(r *testRun) error { return r.down(request) }
+}
+
+// edited deploys the shop, and then changes its files.
+func edited(files ...string) func(*fixture) {
+	return func(f *fixture) {
+		f.deployShop()
+		f.write(files...)
+	}
+}
+
+var interruptScenarios = map[string]interruptScenario{
+	"first deployment": {(*fixture).writeShop, (*testRun).up,
+		[]string{`shop-db.*running.*hunter1`, `shop-web.*running.*hunter2`, `rows:seed\+row settings:old\]`}},
+	"changed secret and file": {edited(".env", "DB=hunter3\nWEB=hunter2", "site.conf", "two"), (*testRun).up,
+		[]string{`shop-db.*running.*hunter3`, `!hunter1`, `shop-web.*starts=2`, `rows:seed\+row\+row `}},
+	"restarted dependent": {edited(".env", "DB=hunter3\nWEB=hunter2"), (*testRun).up,
+		[]string{`shop-web.*starts=2`}},
+	"reseed": {edited("state/settings", "changed"), upWith(project.Request{Reseed: true}),
+		[]string{`rows:seed\+row\+row settings:changed\]`, `shop-db.*running`, `shop-web.*starts=2`}},
+	"rebuild and prune": {buildOften, upWith(project.Request{Rebuild: true}),
+		[]string{`shop-db.*starts=1`, `shop-web.*starts=2`, `image .*build-last`, `image .*build-1`, `!image .*build-2`}},
+	"orphan": {edited("compose.yaml", dbOnly), upWith(project.Request{RemoveOrphans: true}),
+		[]string{`!job shop-web`, `!hunter2`, `!DependsOn`, `shop-db.*starts=1`}},
+	"down": {edited(), downWith(DownRequest{}),
+		[]string{`!job |image |hunter`, `rows:seed\+row `, `volume shop_data`}},
+	"down with volumes": {edited(), downWith(DownRequest{Volumes: true}),
+		[]string{`!job |image |hunter|shop_|compose/shop/`}},
+}
+
+// canceledScenarios are also ended as by Ctrl-C, which differs from a kill only in releasing the lock.
+var canceledScenarios = []string{"changed secret and file", "down with volumes"}
+
+// buildOften leaves as many builds as are kept, and a source for one more.
+func buildOften(f *fixture) {
+	f.deployShop()
+	for i := range KeptImageTags {
+		f.write("web/source", strconv.Itoa(i+2))
+		r := f.newRun()
+		f.must(r.Build(r.ctx, r.connection, "web"))
+	}
+	f.write("web/source", "last")
+}
+
+// forEachInterruption runs the scenario once for each point before and after a write, and ends it there.
+func (s interruptScenario) forEachInterruption(t *testing.T, end func(*testRun), check func(f *fixture, point string)) {
+	prepared := &fixture{dir: t.TempDir()}
+	synctest.Test(t, func(t *testing.T) {
+		prepared.fakeCluster = newFakeCluster(t)
+		s.prepare(prepared)
+	})
+	for at, more := 1, true; more && !t.Failed(); at++ {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fixture{prepared.clone(t), prepared.dir}
+			r, passed, reached := f.newRun(), 0, ""
+			r.connection.onWrite = func(point string) {
+				if passed++; passed == at {
+					reached = point
+					end(r)
+				}
+			}
+			_ = s.change(r) // it succeeds if only cleaning up is left
+			if more = reached != ""; more {
+				check(f, fmt.Sprintf("%s (point %d)", reached, at))
+			} else if at == 1 {
+				t.Error("the change makes no write, want some")
+			}
+		})
+	}
+}
+
+func TestNextRunCompletesInterruptedChange(t *testing.T) {
+	for name, s := range interruptScenarios {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var want string
+			simulate(t, func(t *testing.T, f *fixture) {
+				s.prepare(f)
+				f.must(s.change(f.newRun()))
+				f.expect(append(s.want, "!locked=true|holder|current=false")...)
+				want = f.describe()
+			})
+			resume := func(f *fixture, point string) {
+				if err := s.change(f.newRun()); err != nil {
+					f.t.Fatalf("%s: the next run returns %v, want nil", point, err)
+				}
+				if got := f.describe(); got != want {
+					f.t.Errorf("%s: the next run leaves:\n%s\nwant:\n%s", point, got, want)
+				}
+			}
+			s.forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) { resume(f, "killed "+point) })
+			if !slices.Contains(canceledScenarios, name) {
+				return
+			}
+			s.forEachInterruption(t, func(r *testRun) { r.interrupt() }, func(f *fixture, point string) {
+				f.expect("!locked=true|holder")
+				resume(f, "canceled "+point)
+			})
+		})
+	}
+}
+
+func TestUpAfterInterruptedDownKeepsData(t *testing.T) {
+	t.Parallel()
+	interruptScenarios["down"].forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) {
+		if err := f.newRun().up(); err != nil {
+			f.t.Fatalf("killed %s: up returns %v, want nil", point, err)
+		}
+		f.expect(`shop-db.*running.*current=true.*hunter1`, `shop-web.*running.*current=true.*hunter2`, `rows:seed\+row`)
+	})
+}
+
+func TestDownAfterInterruptedUpLeavesNoJobSecretOrVolume(t *testing.T) {
+	t.Parallel()
+	interruptScenarios["first deployment"].forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) {
+		if err := f.newRun().down(DownRequest{Volumes: true}); err != nil {
+			f.t.Fatalf("killed %s: down returns %v, want nil", point, err)
+		}
+		f.expect(`!job |hunter|shop_|compose/shop/|compose-files|holder`)
+	})
+}
+
+func TestInterruptedRestoreIsNotCompletedAsEmptyVolume(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		f.commit(func() {
+			f.volumes["shop_data"].State = cluster.VolumePending
+			f.volumes["shop_data"].MarkRestoreTarget()
+		})
+		wantError[*project.InvalidError](t, f.newRun().up())
+		f.expect("shop_data: pending")
+	})
+}

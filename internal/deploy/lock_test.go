@@ -1,0 +1,108 @@
+package deploy
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// inBackground starts a change, and returns once it blocks.
+func inBackground(change func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- change() }()
+	synctest.Wait()
+	return result
+}
+
+func TestSecondRunNamesHolderAndWaits(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		edited(".env", "DB=hunter3\nWEB=hunter4")(f) // the update takes several TTLs
+		first, second := f.newRun(), f.newRun()
+		first.config.Holder = "grace"
+		result := inBackground(first.up)
+		second.forbidWrites()
+		f.must(second.up())
+		f.must(<-result)
+		if got, want := second.events[0], (LockHeld{"grace"}); got != want {
+			t.Errorf("first event = %+v, want %+v", got, want)
+		}
+	})
+}
+
+func TestRunThatLosesRaceForLockFindsItsPlanStale(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		loser, winner := f.newRun(), f.newRun()
+		var result <-chan error
+		loser.connection.onWrite = func(point string) {
+			if point == "before lock compose/shop" && result == nil {
+				result = inBackground(winner.up)
+			}
+		}
+		wantError[*StaleError](t, loser.up())
+		f.must(<-result)
+		f.expect("!locked=true|holder|starts=2")
+	})
+}
+
+func TestRunThatHasLostLockWritesNothing(t *testing.T) {
+	for _, last := range []string{"put nomad/jobs/shop-db", "register shop-db", "create volume shop_data", "create volume shop_state"} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			f.writeShop()
+			r := f.newRun()
+			r.connection.onWrite = func(point string) {
+				if strings.HasPrefix(point, "after "+last) {
+					f.commit(func() { f.unlockLocked(r.recordPath()) })
+					r.forbidWrites()
+				}
+			}
+			if err := r.up(); !errors.Is(err, ErrLockLost) {
+				t.Errorf("after %s: error = %v, want ErrLockLost", last, err)
+			}
+		})
+	}
+}
+
+func TestOnlyLongOutageLosesLock(t *testing.T) {
+	for outage, want := range map[time.Duration]error{lockTTL / 2: nil, lockTTL + time.Second: ErrLockLost} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			edited("site.conf", "two")(f)
+			r := f.newRun()
+			result := inBackground(r.up)
+			r.connection.offline.Store(true)
+			time.Sleep(outage)
+			r.connection.offline.Store(false)
+			if err := <-result; !errors.Is(err, want) {
+				t.Errorf("after an outage of %s: error = %v, want %v", outage, err, want)
+			}
+		})
+	}
+}
+
+func TestLockNeedsNoFurtherPermission(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		for i, forbidden := range []string{`^destroy| compose/shop.`, ` compose/`} { // the update leaves the record as it is
+			f.write("compose.yaml", fmt.Sprintf("services: {web: {image: app, command: [v%d]}}", i))
+			r := f.newRun()
+			r.connection.forbidden = regexp.MustCompile(forbidden).MatchString
+			f.must(r.up())
+			f.expect(fmt.Sprintf("starts=%d", i+1), "!locked=true|holder")
+		}
+	})
+}
+
+func TestLockOfProjectThatWasNeverDeployedLeavesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", "services: {web: {build: missing}}")
+		wantError[*fs.PathError](t, f.newRun().up())
+		f.expect("!.")
+		r := f.newRun()
+		r.forbidWrites()
+		f.must(r.down(DownRequest{Volumes: true}))
+	})
+}

@@ -1,0 +1,157 @@
+// This file chooses the nodes for a project's data.
+
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/colocate"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// chooseNodes chooses one node for each group of services that share data, if the group needs new
+// volumes or is the first to use host paths.
+func (p *planner) chooseNodes(ctx context.Context) error {
+	all := slices.Clone(p.bundle.Jobs)
+	if p.bundle.OneOff != nil {
+		all = append(all, p.bundle.OneOff)
+	}
+	for _, group := range project.NodeGroups(all) {
+		jobs := slices.DeleteFunc(slices.Clone(p.selected), func(j *selectedJob) bool { return !slices.Contains(group.Jobs, j.Job) })
+		if len(jobs) == 0 {
+			continue
+		}
+		if err := p.chooseNode(ctx, group, jobs, p.request.Node); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, jobs []*selectedJob, requested cluster.ID) error {
+	if group.HostPaths {
+		if err := p.checkPinnedNode(ctx, requested); err != nil {
+			return err
+		}
+	}
+	node, err := p.nodeWithData(ctx, group)
+	if err != nil {
+		return err
+	}
+	var missing []string
+	for _, j := range jobs {
+		for _, name := range j.Volumes {
+			if p.isMissing(name) {
+				missing = append(missing, name)
+			}
+		}
+	}
+	if node = cmp.Or(node, requested); node.IsZero() && (len(missing) > 0 || group.HostPaths) {
+		if node, err = p.findNode(ctx, jobs, cmp.Or(missing...), group.HostPaths); err != nil {
+			return err
+		}
+	}
+	for _, name := range missing {
+		p.newVolumes[name] = node
+	}
+	if group.HostPaths && p.plan.Record.Node.IsZero() {
+		p.plan.Record.Node, p.plan.Record.NodeName, p.plan.NewNode = node, p.nodeName(ctx, node), true
+	}
+	return nil
+}
+
+// checkPinnedNode fails if the node with the project's host paths is unavailable. If the user requests
+// another node, it forgets the recorded one.
+func (p *planner) checkPinnedNode(ctx context.Context, requested cluster.ID) error {
+	switch {
+	case p.plan.Record.Node.IsZero():
+		return nil
+	case !requested.IsZero() && requested != p.plan.Record.Node:
+		p.plan.Record.Node = cluster.ID{}
+		p.confirm(project.ConfirmNode, "The data in the project's host paths stays on node %s unless you have copied it. "+
+			"Use node %s from now on?", p.record.NodeName, p.nodeName(ctx, requested))
+		return nil
+	}
+	node, _, err := p.client.Node(ctx, p.plan.Record.Node, api.Query{})
+	if isNotFound(err) || err == nil && !node.Alive() {
+		return cluster.Errorf(cluster.CodeUnavailable, "node %s has the data in the host paths of project %q "+
+			"and is down, so nothing was changed: "+
+			"start it, or restore the data on another node and pass %s", p.record.NodeName, p.config.Name, p.config.Terms.Node)
+	}
+	return nil // without permission to read the node, the plan fails instead
+}
+
+// nodeWithData returns the node that has the group's existing volumes and host paths, or zero.
+func (p *planner) nodeWithData(ctx context.Context, group project.NodeGroup) (node cluster.ID, err error) {
+	holder := ""
+	if group.HostPaths {
+		node, holder = p.plan.Record.Node, "the host paths"
+	}
+	for _, name := range group.Volumes {
+		v, exists := p.volumes[name]
+		switch {
+		case !exists || v.NodeID == node:
+		case node.IsZero():
+			node, holder = v.NodeID, fmt.Sprintf("volume %q", name)
+		default:
+			there := p.nodeName(ctx, node)
+			return node, fmt.Errorf("place project %q: volume %q is on node %s, but its services also need %s on node %s: "+
+				"run `cluster volume move %s -to %s`",
+				p.config.Name, name, p.nodeName(ctx, v.NodeID), holder, there, cluster.ShellWord(name), cluster.ShellWord(there))
+		}
+	}
+	return node, nil
+}
+
+// findNode returns a node that can run all of the jobs, and hold the new volume unless that is "". For
+// host paths it prefers the node of the client's agent, where the user is most likely to have them.
+func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volume string, hostPaths bool) (cluster.ID, error) {
+	c := api.Colocation{Groups: map[string][]string{}, Volume: volume, KeptPorts: p.keptPorts()}
+	if hostPaths {
+		c.Prefer = p.agentNode(ctx)
+	}
+	var specs []*cluster.Job
+	var services []string
+	for _, j := range jobs {
+		specs, services, c.Groups[j.ID] = append(specs, p.trialSpec(j)), append(services, j.Services...), j.dataGroups()
+	}
+	node, err := p.colocateJobs(ctx, specs, c)
+	if err == nil && !node.IsZero() || err != nil && !isRefusal(err) {
+		return node, err
+	}
+	if err := cmp.Or(p.checkPlacements(ctx), err); err != nil { // the former has positions and remedies
+		return node, err
+	}
+	return node, fmt.Errorf("place project %q: %s must run on the node that has their data, but no single node can run "+
+		"all their containers: check their ports, replicas and placement, or see why a node does not fit with %s",
+		p.config.Name, strings.Join(services, ", "), p.config.Terms.Node)
+}
+
+// colocateJobs leaves the choice to the servers. If they are too old, or the request too large, it
+// makes the same search with a request for each dry run.
+func (e *Engine) colocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (cluster.ID, error) {
+	node, err := e.client.ColocateJobs(ctx, jobs, c)
+	if !errors.Is(err, errors.ErrUnsupported) && cluster.CodeOf(err) != cluster.CodeTooLarge {
+		return node, err
+	}
+	dryRun := func(job *cluster.Job) (*api.JobPlanResponse, error) { return e.client.PlanJob(ctx, job, false) }
+	for node, err := range colocate.Candidates(jobs, c, dryRun) {
+		return node, err
+	}
+	return cluster.ID{}, nil
+}
+
+// agentNode returns the node of the agent that the client talks to, or zero.
+func (e *Engine) agentNode(ctx context.Context) (id cluster.ID) {
+	if self, err := e.client.AgentSelf(ctx); err == nil {
+		id, _ = cluster.ParseID(self.Stats["client"]["node_id"])
+	}
+	return id
+}

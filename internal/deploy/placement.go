@@ -1,0 +1,158 @@
+// This file checks, before anything starts, that each job can run.
+
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/colocate"
+	"github.com/cluster/cluster/internal/project"
+)
+
+// checkPlacements reports what keeps any of the jobs from running.
+func (p *planner) checkPlacements(ctx context.Context) error {
+	var problems []project.Problem
+	keptPorts := p.keptPorts()
+	for _, j := range p.selected {
+		if err := p.planPlacement(ctx, j); err != nil {
+			return err
+		}
+		problems = append(problems, placementProblems(j, keptPorts)...)
+	}
+	return p.report(problems...)
+}
+
+// planPlacement updates the job's dry run.
+func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error) {
+	var constraints []cluster.Constraint
+	if i := slices.IndexFunc(j.Volumes, func(name string) bool { return !p.newVolumes[name].IsZero() }); i >= 0 {
+		constraints = append(constraints, colocate.NodeConstraint("=", p.newVolumes[j.Volumes[i]]))
+	}
+	if j.dryRun, err = p.client.PlanJob(ctx, p.trialSpec(j, constraints...), true); isRefusal(err) {
+		problem := j.Fatal("%v", err)
+		if cluster.ReasonOf(err) == cluster.ErrorUnlimitedMemory {
+			problem.Code = project.ProblemUnlimitedMemory
+		}
+		return p.report(problem)
+	}
+	if err != nil {
+		return err
+	}
+	if p.plan.ImageNode.IsZero() && len(j.dryRun.Placements) > 0 {
+		p.plan.ImageNode = j.dryRun.Placements[0].NodeID
+	}
+	return nil
+}
+
+// trialSpec returns the job for a dry run, without the volumes that do not exist yet. The constraints
+// apply to its groups with data.
+func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *cluster.Job {
+	job := *j.spec
+	job.TaskGroups = slices.Clone(job.TaskGroups)
+	for _, name := range j.dataGroups() {
+		g := job.Group(name)
+		g.Volumes, g.Tasks, g.Constraints = maps.Clone(g.Volumes), slices.Clone(g.Tasks), slices.Concat(g.Constraints, constraints)
+		maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool { return p.isMissing(v.SourceFor(max(g.Count-1, 0))) })
+		for k := range g.Tasks {
+			t := &g.Tasks[k]
+			t.VolumeMounts = slices.DeleteFunc(slices.Clone(t.VolumeMounts),
+				func(m cluster.VolumeMount) bool { return g.Volumes[m.Volume] == nil })
+		}
+	}
+	return &job
+}
+
+// dataGroups returns the groups that must run on the node with the job's volumes and host paths.
+func (j *selectedJob) dataGroups() (names []string) {
+	for i := range j.spec.TaskGroups {
+		if g := &j.spec.TaskGroups[i]; len(j.HostPaths)+len(g.Volumes) > 0 {
+			names = append(names, g.Name)
+		}
+	}
+	return names
+}
+
+// keptPorts returns api.Colocation.KeptPorts for this plan.
+func (p *planner) keptPorts() map[string][]int {
+	kept := map[string][]int{}
+	for _, id := range p.plan.Remove {
+		kept[id] = nil
+	}
+	for _, j := range p.selected {
+		var ports []int
+		for i := range j.spec.TaskGroups {
+			for _, port := range j.spec.TaskGroups[i].PortRequests() {
+				ports = append(ports, int(port.Value))
+			}
+		}
+		kept[j.ID] = ports
+	}
+	return kept
+}
+
+func isRefusal(err error) bool {
+	return cluster.CodeOf(err) == cluster.CodeRejected || cluster.CodeOf(err) == cluster.CodeInvalid
+}
+
+// placementProblems converts the problems and failures of a job's dry run to problems of the project.
+func placementProblems(j *selectedJob, keptPorts map[string][]int) (problems []project.Problem) {
+	unplaceable := colocate.Unplaceable(j.dryRun, keptPorts)
+	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
+		g := &j.spec.TaskGroups[i]
+		if j.spec.IsSystem() && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
+			unplaceable = appendUnique(unplaceable, g.Name)
+		}
+	}
+	explained := false
+	for i, found := range j.dryRun.AllProblems() {
+		problem := project.Problem{Service: j.Services[0], Path: found.Path, Text: found.Text, Fatal: i < j.dryRun.Refused}
+		switch {
+		case found.Code == cluster.ProblemVariable && found.Subject == j.Variable: // Apply stores it
+			continue
+		case found.Code == cluster.ProblemUnrunnable:
+			problem.Text, problem.Fatal, explained = "no node can run this: "+found.Subject, len(unplaceable) > 0, true
+		case found.Code == cluster.ProblemIngressTag && strings.HasPrefix(found.Subject, "ingress."):
+			problem.Code = project.ProblemIngressTag
+		}
+		problems = append(problems, problem)
+	}
+	for _, group := range unplaceable {
+		failure := j.dryRun.FailedTGAllocs[group]
+		if j.DockerSocket != "" && slices.ContainsFunc(failure.Filtered(), lacksDockerEngine) {
+			problems = append(problems, project.Problem{Code: project.ProblemNoDockerEngine, Service: j.DockerSocket, Fatal: true,
+				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
+					"install Docker on one, or remove the mount"})
+		} else if !explained {
+			problems = append(problems, failureProblems(j.spec, group, failure)...)
+		}
+	}
+	return problems
+}
+
+func lacksDockerEngine(r cluster.Rejection) bool {
+	return r.Attribute == "${attr.driver.docker.version}"
+}
+
+// failureProblems explains why no node can run a group.
+func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric) (problems []project.Problem) {
+	service, at := job.Group(group).Tasks[0].Name, cluster.Path("").Label("group", group)
+	for _, r := range failure.Exhausted() {
+		if r.Code == cluster.PlacementPortInUse && r.Holder != "" {
+			problems = append(problems, project.Problem{Code: project.ProblemPortInUse, Service: service,
+				Path: at.Field("port"), Fatal: true,
+				Text: fmt.Sprintf("port %d is in use by %s, and no other node can run the service: "+
+					"publish another port", r.Port, r.Holder)})
+		}
+	}
+	if len(problems) > 0 {
+		return problems
+	}
+	reasons := cmp.Or(strings.Join(failure.Reasons(job.Namespace), "; "), "none meets its requirements")
+	return []project.Problem{{Service: service, Path: at, Text: "no node can run it: " + reasons, Fatal: true}}
+}

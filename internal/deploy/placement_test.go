@@ -1,0 +1,77 @@
+package deploy
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestPlacementProblemsAreLocated(t *testing.T) {
+	task := cluster.Path("").Label("group", "web").Label("task", "web")
+	failed := func(m cluster.AllocMetric) map[string]cluster.AllocMetric {
+		return map[string]cluster.AllocMetric{"web": m}
+	}
+	portOf := func(job string) map[string]cluster.AllocMetric {
+		return failed(cluster.AllocMetric{DimensionExhausted: map[string]int{"key": 1}, PlacementReasons: map[string]cluster.PlacementReason{
+			"key": {Code: cluster.PlacementPortInUse, Port: 80, Holder: "HOLDER", HolderJob: job}}})
+	}
+	one := func(code cluster.ProblemCode, at cluster.Path, subject string) cluster.Problems {
+		return cluster.Problems{{Code: code, Path: at, Subject: subject, Text: "TEXT"}}
+	}
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", "services: {web: {image: app}}")
+		r := f.newRun()
+		translated := &translation{Engine: r.Engine, in: r.in}
+		f.must(translated.translate(r.record))
+		j := translated.selected[0]
+		for name, c := range map[string]struct {
+			dryRun api.JobPlanResponse
+			want   string
+		}{
+			"own variable":   {api.JobPlanResponse{Problems: one(cluster.ProblemVariable, task, j.Variable)}, "^$"},
+			"other variable": {api.JobPlanResponse{Problems: one(cluster.ProblemVariable, task, "other")}, "^false services.web: TEXT$"},
+			"refused":        {api.JobPlanResponse{Problems: one("", task.Field("user"), ""), Refused: 1}, "^true services.web.user: TEXT$"},
+			"route":          {api.JobPlanResponse{Problems: one(cluster.ProblemIngressTag, task.Field("tags"), "ingress.host")}, "web.x-cluster: "},
+			"label":          {api.JobPlanResponse{Problems: one(cluster.ProblemIngressTag, task.Field("tags"), "traefik.x")}, "web.labels: "},
+			"kept port":      {api.JobPlanResponse{FailedTGAllocs: portOf("keeps")}, "^true services.web.ports: port 80 is in use by HOLDER.*x-cluster"},
+			"foreign port":   {api.JobPlanResponse{FailedTGAllocs: portOf("foreign")}, "^true services.web.ports"},
+			"released port":  {api.JobPlanResponse{FailedTGAllocs: portOf("releases")}, "^$"},
+			"no node":        {api.JobPlanResponse{FailedTGAllocs: failed(cluster.AllocMetric{})}, "^true services.web: no node can run it"},
+			"option": {api.JobPlanResponse{FailedTGAllocs: failed(cluster.AllocMetric{}),
+				Problems: one(cluster.ProblemUnrunnable, task.Field("config").Field("privileged"), "LACK")},
+				"^true services.web.privileged: no node can run this: LACK$"},
+		} {
+			got := ""
+			j.dryRun = &c.dryRun
+			for _, p := range placementProblems(j, map[string][]int{"keeps": {80}, "releases": {81}}) {
+				p = r.in.Source.Explain(p)
+				got += fmt.Sprintf("%t %s: %s", p.Fatal, p.Key, p.Text)
+			}
+			if !regexp.MustCompile(c.want).MatchString(got) {
+				t.Errorf("%s: problems = %q, want %s", name, got, c.want)
+			}
+		}
+	})
+}
+
+func TestSharedVolumeGoesToNodeThatRunsAllItsServices(t *testing.T) {
+	const text = `
+volumes: {data: {}}
+services:
+  first: {image: app, volumes: ["data:/data"]}
+  second: {image: app, volumes: ["data:/data"], x-cluster: {node: b}}
+`
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", text+`  third: {image: app, volumes: ["data:/data"], x-cluster: {node: a}}`)
+		if err := f.newRun().up(); !strings.Contains(fmt.Sprint(err), "no single node") {
+			t.Errorf("error = %v, want one that says that no single node fits", err)
+		}
+		f.write("compose.yaml", text)
+		f.must(f.newRun().up())
+		f.expect("shop_data: ready on b")
+	})
+}

@@ -1,0 +1,117 @@
+// This file plans a deployment.
+
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// planner makes one plan. Its decisions go into plan.Record; Engine.record stays as it is stored.
+type planner struct {
+	*translation
+	plan       *project.Plan
+	translated string                    // the record from which the bundle was made
+	volumes    map[string]api.VolumeStub // those that exist, by name
+	unfinished map[string]bool           // those whose creation was interrupted
+	newVolumes map[string]cluster.ID     // the node for each volume to create
+}
+
+// Plan compares a project with the cluster, and writes nothing. It fails, usually with a
+// *project.InvalidError, if a selected service could not run.
+func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*project.Plan, error) {
+	if err := e.Load(ctx); err != nil {
+		return nil, err
+	}
+	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
+	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
+	err := runSteps(ctx, p.readVolumes, p.retranslate, p.checkOwnership, p.planOrphans, p.adoptPaths, p.chooseNodes,
+		p.retranslate, p.checkPlacements, p.planImages, p.planVolumes, p.planJobs)
+	if err != nil {
+		return nil, err
+	}
+	return p.plan, nil
+}
+
+func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {
+	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings)}
+	return &planner{translation: t, plan: plan, unfinished: map[string]bool{}, newVolumes: map[string]cluster.ID{}}
+}
+
+// replanJobs decides the job steps of a plan again, after builds have changed its record's images.
+func (e *Engine) replanJobs(ctx context.Context, in Input, plan *project.Plan) (err error) {
+	p := e.newPlanner(in, plan)
+	if p.volumes, err = e.listVolumes(ctx); err != nil {
+		return err
+	}
+	for _, v := range plan.Volumes {
+		p.newVolumes[v.Name], p.unfinished[v.Name] = v.CreateOn, !v.CreateOn.IsZero()
+	}
+	plan.Record.Revisions, plan.Record.SecretVersions = maps.Clone(e.record.Revisions), maps.Clone(e.record.SecretVersions)
+	return p.planJobs(ctx)
+}
+
+func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// retranslate makes the jobs reflect the decisions so far.
+func (p *planner) retranslate(context.Context) error {
+	if p.translated == p.plan.Record.Encode() {
+		return nil
+	}
+	p.translated = p.plan.Record.Encode()
+	return p.translate(p.plan.Record)
+}
+
+func (p *planner) confirm(kind project.ConfirmationKind, format string, args ...any) {
+	p.plan.Confirmations = append(p.plan.Confirmations, project.Confirmation{Kind: kind, Question: fmt.Sprintf(format, args...)})
+}
+
+// checkOwnership refuses to replace a job that does not belong to the project.
+func (p *planner) checkOwnership(context.Context) error {
+	var problems []project.Problem
+	for _, j := range p.selected {
+		old, exists := p.jobs[j.ID]
+		if p.plan.JobIndexes[j.ID] = old.JobModifyIndex; !exists || p.owns(j.ID) {
+			continue
+		}
+		purge := "cluster job stop -purge" + p.namespaceArgument() + " " + cluster.ShellWord(j.ID)
+		if command := p.config.Terms.PurgeJob; command != nil {
+			purge = command(cluster.JobKey{Namespace: p.config.Namespace, ID: j.ID})
+		}
+		problems = append(problems, j.Fatal("job %q exists and does not belong to this project: "+
+			"use another project name (%s), or remove that job with `%s`", j.ID, p.config.Terms.Name, purge))
+	}
+	return p.report(problems...)
+}
+
+// namespaceArgument returns what selects the project's namespace in a suggested command, if anything.
+func (e *Engine) namespaceArgument() string {
+	if e.config.Namespace == cluster.DefaultNamespace {
+		return ""
+	}
+	return " -namespace " + cluster.ShellWord(e.config.Namespace)
+}
+
+func (p *planner) planOrphans(context.Context) error {
+	for _, id := range p.Orphans(p.bundle.Declared) {
+		if p.request.RemoveOrphans && p.bundle.OneOff == nil {
+			p.plan.Remove, p.plan.JobIndexes[id] = append(p.plan.Remove, id), p.jobs[id].JobModifyIndex
+		} else {
+			p.plan.KeptOrphans = append(p.plan.KeptOrphans, id)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+// This file plans the steps for a project's jobs.
+
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+func (p *planner) planJobs(ctx context.Context) error {
+	err := runSteps(ctx, p.retranslate, p.chooseActions, p.retranslate, p.completeJobSteps, p.planPrune)
+	p.plan.Warnings = p.warnings
+	return err
+}
+
+// chooseActions compares each job with the cluster. A job whose text is unchanged, but which must
+// restart, gets a new revision.
+func (p *planner) chooseActions(ctx context.Context) error {
+	p.plan.Jobs = nil
+	replaced := map[string]bool{} // by service
+	for _, j := range p.selected {
+		if err := p.readSecrets(ctx, j); err != nil {
+			return err
+		}
+		step, err := p.chooseAction(ctx, j, replaced)
+		if err != nil {
+			return err
+		}
+		if step.Restart.Cause != "" {
+			p.plan.Record.Revisions[j.ID]++
+		}
+		if step.Action != project.ActionNone && step.Action != project.ActionCreate && len(j.ChangedItems(j.stored.Items)) > 0 {
+			p.plan.Record.SecretVersions[j.ID]++
+		}
+		for i, change := range step.Groups {
+			for _, task := range j.spec.TaskGroups[i].Tasks {
+				replaced[task.Name] = replaced[task.Name] || change.Replaced || step.Restart.Cause != ""
+			}
+		}
+		p.plan.Jobs = append(p.plan.Jobs, step)
+	}
+	return nil
+}
+
+func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced map[string]bool) (step project.JobStep, err error) {
+	old, exists := p.jobs[j.ID]
+	if exists || j.dryRun == nil {
+		if err := p.planPlacement(ctx, j); err != nil {
+			return step, err
+		}
+	}
+	if !exists {
+		return describeStep(j, project.ActionCreate, project.Restart{}, nil), nil
+	}
+	allocs, _, err := p.client.JobAllocations(ctx, j.ID, false, p.query())
+	if err != nil {
+		return step, err
+	}
+	last, _, err := p.client.JobDeployment(ctx, j.ID, p.query())
+	if err != nil && !isNotFound(err) {
+		return step, err
+	}
+	allocs, last = Latest(j.spec, allocs), cmp.Or(last, new(cluster.Deployment))
+	outdated := slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
+		return !a.ClientStatus.Terminal() && a.JobVersion < last.JobVersion
+	})
+	facts := p.requestedChanges(j, replaced)
+	facts.Stopped, facts.Edited = old.Stop, j.dryRun.Diff.Type != cluster.DiffNone
+	facts.Failed = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed })
+	facts.UpdateFailed = outdated && last.Status == cluster.DeploymentFailed
+	action, restart := project.ChooseAction(facts)
+	step = describeStep(j, action, restart, allocs)
+	if action == project.ActionNone && !facts.StartOnly { // an earlier run may have submitted it without waiting
+		step.AwaitRollout = last.Status == cluster.DeploymentRunning
+		step.PruneSecrets = step.AwaitRollout || j.spec.IsBatch() || last.Status == cluster.DeploymentSuccessful && !outdated
+	}
+	return step, nil
+}
+
+// requestedChanges returns the facts about a job that follow from the request and the other steps.
+func (p *planner) requestedChanges(j *selectedJob, replaced map[string]bool) project.JobFacts {
+	named := len(p.request.Services) == 0 ||
+		slices.ContainsFunc(j.Services, func(name string) bool { return slices.Contains(p.request.Services, name) })
+	facts := project.JobFacts{StartOnly: p.bundle.OneOff != nil, Recreate: p.request.Recreate && named,
+		ChangedSecrets: j.ChangedItems(j.stored.Items)}
+	for _, v := range p.plan.Volumes {
+		if v.Seed != nil && slices.Contains(j.Volumes, v.Name) {
+			facts.ReseededPaths = append(facts.ReseededPaths, v.Path)
+		}
+	}
+	for _, d := range j.DependsOn {
+		if d.Restart && replaced[d.Service] {
+			facts.ReplacedDependencies = append(facts.ReplacedDependencies, d.Service)
+		}
+	}
+	return facts
+}
+
+// describeStep returns the step for an action. allocs are the job's replicas before it.
+func describeStep(j *selectedJob, action project.Action, restart project.Restart, allocs []api.AllocListStub) project.JobStep {
+	changed := action != project.ActionNone
+	step := project.JobStep{ID: j.ID, Services: j.Services, Action: action, Restart: restart, OneOff: j.oneOff,
+		VariableIndex: j.stored.ModifyIndex, AwaitRollout: changed, PruneSecrets: changed,
+		Type: j.spec.Type, HostPaths: j.HostPaths, Hosts: j.Hosts}
+	if action == project.ActionUpdate {
+		step.Diff = j.dryRun.Diff
+	}
+	for i := range j.spec.TaskGroups {
+		g := &j.spec.TaskGroups[i]
+		destructive := restart.Cause != "" || j.dryRun.Annotations.DesiredTGUpdates[g.Name].DestructiveUpdate > 0
+		step.Groups = append(step.Groups, project.GroupChange{Name: g.Name, Count: g.Count, StopFirst: g.NoOverlapReason() != "",
+			Replaced: destructive && (action == project.ActionRestart || action == project.ActionUpdate)})
+	}
+	for _, placement := range j.dryRun.Placements {
+		step.Nodes = appendUnique(step.Nodes, placement.NodeName)
+	}
+	if !changed || action == project.ActionRestart || len(step.Nodes) == 0 {
+		for _, a := range allocs {
+			step.Nodes = appendUnique(step.Nodes, a.NodeName)
+		}
+	}
+	return step
+}
+
+// completeJobSteps adds what depends on the final text of the jobs, and notes them in the record.
+func (p *planner) completeJobSteps(ctx context.Context) error {
+	record, startOnly := &p.plan.Record, p.bundle.OneOff != nil
+	if origin := p.request.Origin; origin.Location != "" && (!startOnly || record.Dir == "") {
+		record.OriginKind, record.Dir = origin.Kind, origin.Location
+	}
+	var images []api.ImageListStub
+	if slices.ContainsFunc(p.selected, func(j *selectedJob) bool { return j.FilesImage != "" }) {
+		images, _, _ = p.client.ImageList(ctx, p.query()) // after an error, the files are pushed again
+	}
+	for i, j := range p.selected {
+		step := &p.plan.Jobs[i]
+		step.Digest = project.Digest(j.HCL)
+		step.StoreSecrets = (step.Action != project.ActionNone || !startOnly) && !maps.Equal(j.items(false), j.stored.Items)
+		step.PruneSecrets = step.PruneSecrets && !startOnly && !maps.Equal(j.items(true), j.items(false))
+		if j.FilesImage != "" {
+			image := findImage(images, j.FilesImage)
+			step.PushFiles = image == nil || len(image.Holders) <= len(image.DownHolders)
+			if step.Action != project.ActionNone {
+				record.NotePushed(j.FilesImage)
+			}
+		}
+		if j.oneOff {
+			continue
+		}
+		delete(record.DependsOn, j.ID)
+		for _, d := range j.DependsOn {
+			record.DependsOn[j.ID] = append(record.DependsOn[j.ID], p.bundle.Job(d.Service).ID)
+		}
+		if len(j.Items) > 0 {
+			record.WithSecrets = appendUnique(record.WithSecrets, j.ID)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,119 @@
+// This file starts and restarts deployed jobs, without their source. That leaves the record as it is,
+// and takes no lock.
+
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// ConditionFunc returns what a service waits for in a dependency. "" means project.ConditionStarted.
+type ConditionFunc func(service, dependency string) string
+
+// Start starts those of the jobs in which a container is not running, and waits until all are healthy.
+// The error may be a *StartError.
+func (e *Engine) Start(ctx context.Context, ids []string, condition ConditionFunc) error {
+	var jobs []*startingJob
+	for _, wave := range slices.Backward(project.StopOrder(ids, e.record.DependsOn)) {
+		for _, id := range slices.DeleteFunc(wave, e.isOneOff) {
+			j, err := e.restartableJob(ctx, id)
+			if err != nil {
+				return err
+			}
+			for _, other := range e.record.DependsOn[id] {
+				name := e.serviceName(other)
+				j.dependsOn = append(j.dependsOn, project.Dependency{Service: name, Condition: condition(j.services[0], name)})
+			}
+			jobs = append(jobs, j)
+		}
+	}
+	return e.startInOrder(ctx, jobs, true, 0)
+}
+
+func (e *Engine) restartableJob(ctx context.Context, id string) (*startingJob, error) {
+	job, _, err := e.client.Job(ctx, id, e.query())
+	if err != nil {
+		return nil, err
+	}
+	allocs, _, err := e.client.JobAllocations(ctx, id, false, e.query())
+	if err != nil {
+		return nil, err
+	}
+	j := &startingJob{id: id, services: taskNames(job)}
+	replicas := Latest(job, allocs)
+	exited := slices.DeleteFunc(slices.Clone(replicas), func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() })
+	switch {
+	case job.Stop, len(exited) > 0 && len(exited) == len(replicas):
+		j.submit = func(ctx context.Context) error { return e.resubmit(ctx, job) }
+	case len(exited) > 0:
+		j.submit = func(ctx context.Context) error { return e.replaceExited(ctx, job, exited) }
+	}
+	j.rollout = j.submit != nil
+	return j, nil
+}
+
+// resubmit starts all replicas of a job again.
+func (e *Engine) resubmit(ctx context.Context, job *cluster.Job) error {
+	if !job.Stop { // an unchanged job would not run again
+		if err := e.Stop(ctx, []string{job.ID}); err != nil {
+			return err
+		}
+	}
+	source, _, _ := e.client.JobSubmission(ctx, job.ID, job.Version, e.query()) // nil if it is not kept
+	job.Stop = false
+	_, err := e.client.RegisterJob(ctx, job, api.RegisterOptions{Submission: source})
+	return err
+}
+
+// replaceExited replaces the replicas that have exited, and leaves the others running.
+func (e *Engine) replaceExited(ctx context.Context, job *cluster.Job, exited []api.AllocListStub) error {
+	last, _, err := e.client.JobDeployment(ctx, job.ID, e.query())
+	if err != nil && !isNotFound(err) {
+		return err
+	}
+	if err == nil && last != nil && last.JobVersion == job.Version && last.Status == cluster.DeploymentFailed {
+		return e.resubmit(ctx, job) // nothing is placed for a version whose deployment has failed
+	}
+	for _, a := range exited {
+		if _, err := e.client.StopAllocation(ctx, a.ID, e.query()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Restart restarts the running containers of the services one at a time, and then starts the others.
+func (e *Engine) Restart(ctx context.Context, services []Service, condition ConditionFunc) error {
+	var ids []string
+	for _, s := range services {
+		if err := e.restartService(ctx, s); err != nil {
+			return fmt.Errorf("restart service %q: %w", s.Name, err)
+		}
+		ids = appendUnique(ids, s.Job.ID)
+	}
+	return e.Start(ctx, ids, condition)
+}
+
+// restartService restarts the service's running containers in place.
+func (e *Engine) restartService(ctx context.Context, s Service) error {
+	allocs, err := e.Replicas(ctx, s)
+	if err != nil {
+		return err
+	}
+	for _, a := range allocs {
+		if a.ClientStatus != cluster.ClientRunning || a.TaskStates[s.Name].State == cluster.TaskDead {
+			continue
+		}
+		if err := e.client.Restart(ctx, api.Restart{Tasks: []string{s.Name}}, a); err != nil {
+			return err
+		}
+		e.emit(StepDone{ContainerRestarted, NewContainer(e.config.Name, a, s.Name, nil).Name})
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+// This file stops and removes jobs.
+
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Stop stops jobs before those that they depend on, and waits for that. It takes no lock, so that it
+// also works during a deployment that hangs.
+func (e *Engine) Stop(ctx context.Context, ids []string) error { return e.stopInOrder(ctx, ids, false) }
+
+func (e *Engine) stopInOrder(ctx context.Context, ids []string, remove bool) error {
+	for _, wave := range project.StopOrder(ids, e.record.DependsOn) {
+		for _, id := range wave {
+			if err := e.deregister(ctx, id, false); err != nil {
+				return fmt.Errorf("stop service %q: %w", e.serviceName(id), err)
+			}
+		}
+		for _, id := range wave {
+			status, err := ServiceStopped, e.awaitStopped(ctx, id)
+			if err == nil && remove {
+				status, err = ServiceRemoved, e.removeJob(ctx, id)
+			}
+			if err != nil {
+				return fmt.Errorf("stop service %q: %w", e.serviceName(id), err)
+			}
+			e.emit(ServiceChanged{e.serviceName(id), status})
+		}
+	}
+	return nil
+}
+
+func (e *Engine) deregister(ctx context.Context, id string, purge bool) error {
+	if _, err := e.client.DeregisterJob(ctx, id, purge, e.query()); !isNotFound(err) {
+		return err
+	}
+	return nil
+}
+
+// awaitStopped returns when no allocation of the job runs on a reachable node.
+func (e *Engine) awaitStopped(ctx context.Context, id string) error {
+	_, err := e.awaitAllocs(ctx, id, func(allocs []api.AllocListStub) bool {
+		return !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
+			return !a.ClientStatus.Terminal() && a.ClientStatus != cluster.ClientUnknown
+		})
+	})
+	return err
+}
+
+// awaitAllocs returns the job's allocations once done is true of them.
+func (e *Engine) awaitAllocs(ctx context.Context, id string, done func([]api.AllocListStub) bool) ([]api.AllocListStub, error) {
+	for q := e.query(); ; {
+		allocs, meta, err := e.client.JobAllocations(ctx, id, false, q)
+		if err != nil || done(allocs) {
+			return allocs, err
+		}
+		q.Index = meta.Index
+	}
+}
+
+// removeJob removes a stopped job with its secrets. The job goes last, because it is how the run after
+// an interruption finds the rest.
+func (e *Engine) removeJob(ctx context.Context, id string) error {
+	err := e.forgetJob(ctx, id)
+	if err == nil && e.lock != nil {
+		err = e.saveRecord(ctx)
+	}
+	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // that would keep the job forever
+		return err
+	}
+	return cmp.Or(e.deregister(ctx, id, true), err)
+}
+
+// forgetJob removes the secrets of a job, and its entries in the record.
+func (e *Engine) forgetJob(ctx context.Context, id string) error {
+	err := e.removeSecrets(ctx, id)
+	if err == nil || cluster.CodeOf(err) == cluster.CodeForbidden { // a retry would not help
+		e.record.ForgetJob(id)
+	}
+	return err
+}

@@ -1,0 +1,145 @@
+// Package project describes an application of several jobs, whatever format it is written in.
+//
+// A [Source] translates files into a [Bundle]. Package deploy compares that with a cluster, which
+// gives a [Plan], and applies it. Decisions that outlive one run are kept in a [Record]. This package
+// has those values and the pure decisions about them.
+//
+// Package jobspec/compose exports some of these types, so their released members must stay.
+package project
+
+import (
+	"slices"
+	"strings"
+)
+
+// The keys in a job's meta block. Projects of all formats use them.
+const (
+	MetaProject  = "compose_project"
+	MetaRevision = "compose_revision" // changes when only a variable or a volume's content has changed
+	MetaOneOff   = "compose_one_off"  // set in the job of Bundle.OneOff
+)
+
+// JobFileSuffix follows the job ID in the name of a job file.
+const JobFileSuffix = ".nomad.hcl"
+
+// SeedFile is the name, inside its volume, of a single file that a service mounts writable.
+const SeedFile = "file"
+
+// PathVolumeMode is the mode of a volume that replaces a path. Docker creates the missing source of a
+// bind mount with it.
+const PathVolumeMode = "0755"
+
+// Source is a project in some format.
+type Source interface {
+	// Translate returns equal bundles for equal records, and does not modify the record. Jobs must
+	// carry MetaProject, and reflect the record's Node, Images, Revisions and SecretVersions. Those
+	// four must not change which jobs there are.
+	Translate(Record) *Bundle
+	// Explain takes a problem that was found in a translated job. It adds the position in the files,
+	// and advice in the terms of the format.
+	Explain(Problem) Problem
+}
+
+// Bundle is a translated project. It has secret values.
+type Bundle struct {
+	Jobs []*Job // dependencies first
+	// OneOff is a batch job that runs once, or nil. With one, a deployment only prepares for it: it
+	// starts the dependencies that do not run, and updates nothing.
+	OneOff *Job
+	// Declared has the IDs of all jobs that the files define, including inactive ones.
+	Declared []string
+	Volumes  map[string]*Volume     // by name
+	Images   map[string]ImageSource // by service; the images of other services are not pinned
+	Record   Record                 // the one that was translated, with the new decisions
+	Problems []Problem
+}
+
+// Job returns the job that runs the service, or nil.
+func (b *Bundle) Job(service string) *Job {
+	if i := slices.IndexFunc(b.Jobs, func(j *Job) bool { return slices.Contains(j.Services, service) }); i >= 0 {
+		return b.Jobs[i]
+	}
+	return nil
+}
+
+// JobID returns the ID of the job that a service names.
+func JobID(project, service string) string { return project + "-" + service }
+
+// ServiceName is the inverse of JobID. It returns other IDs unchanged.
+func ServiceName(project, jobID string) string { return strings.TrimPrefix(jobID, JobID(project, "")) }
+
+// The values of Dependency.Condition.
+const (
+	ConditionStarted   = "service_started"
+	ConditionHealthy   = "service_healthy"
+	ConditionCompleted = "service_completed_successfully"
+)
+
+// Job is a job of a project, with everything that must exist before it is submitted.
+type Job struct {
+	ID       string
+	Services []string // the names of its tasks, in any group; messages name the job after the first
+	HCL      []byte
+	// DependsOn lists services of other jobs.
+	DependsOn []Dependency
+
+	// Variable is the path of the job's secrets, and Items are its content.
+	Variable string
+	Items    map[string]Item
+
+	// FilesImage is the name of the pushed image that must hold Files, or "" if there are none.
+	FilesImage string
+	Files      []ShippedFile
+
+	Volumes      []string // names
+	HostPaths    []string // those that tie the job to Record.Node
+	DockerSocket string   // the service that mounts it, or ""
+	Hosts        []string // the host names of its ingress routes
+}
+
+// Dependency is a service that must meet a condition before a job is submitted.
+type Dependency struct {
+	Service   string
+	Condition string // one of the Condition constants
+	Restart   bool   // an update of the dependency restarts the dependent
+	Optional  bool
+}
+
+// Item is a secret value.
+type Item struct {
+	Value    string
+	File     string // the local file that Value is a copy of, or ""
+	Literal  bool   // the project's files contain Value, so it is not a secret
+	Base64   bool   // Value is encoded, because it is not text
+	External bool   // the user stores it; Value is empty
+}
+
+// ShippedFile is a local file or directory, and its name in Job.FilesImage.
+type ShippedFile struct{ Path, Name string }
+
+// Volume is a cluster volume that the project uses.
+type Volume struct {
+	Name     string
+	External bool
+	Path     string   // the bind mount that it replaces, a key of Record.Paths; or ""
+	Subpaths []string // the parts of Path that services mount on their own
+}
+
+// FileKind is what a local path refers to.
+type FileKind string
+
+// The kinds of files.
+const (
+	Missing   FileKind = ""
+	File      FileKind = "file"
+	Directory FileKind = "directory"
+)
+
+// DisplayPath returns the source of a bind mount as users write it.
+func DisplayPath(source string) string {
+	if strings.HasPrefix(source, "/") || strings.HasPrefix(source, "~") ||
+		source == "." || source == ".." || strings.HasPrefix(source, "../") {
+		return source
+	}
+	return "./" + source
+}

@@ -1,0 +1,88 @@
+// This file decides which jobs are deployed, which share a node, and in which order they stop.
+
+package project
+
+import "slices"
+
+// NodeGroup is a set of jobs that must run on one node, because they share volumes or use host paths.
+type NodeGroup struct {
+	Jobs      []*Job
+	Volumes   []string
+	HostPaths bool
+}
+
+// NodeGroups returns the groups of the jobs that have data. All jobs with host paths form one.
+func NodeGroups(jobs []*Job) (groups []NodeGroup) {
+	for _, j := range jobs {
+		if len(j.Volumes)+len(j.HostPaths) == 0 {
+			continue
+		}
+		var merged NodeGroup
+		groups = slices.DeleteFunc(groups, func(g NodeGroup) bool {
+			shares := g.HostPaths && len(j.HostPaths) > 0 ||
+				slices.ContainsFunc(j.Volumes, func(name string) bool { return slices.Contains(g.Volumes, name) })
+			if shares {
+				merged.add(g)
+			}
+			return shares
+		})
+		merged.add(NodeGroup{Jobs: []*Job{j}, Volumes: j.Volumes, HostPaths: len(j.HostPaths) > 0})
+		groups = append(groups, merged)
+	}
+	return groups
+}
+
+func (g *NodeGroup) add(other NodeGroup) {
+	g.Jobs, g.HostPaths = append(g.Jobs, other.Jobs...), g.HostPaths || other.HostPaths
+	g.Volumes = slices.Compact(slices.Sorted(slices.Values(append(g.Volumes, other.Volumes...))))
+}
+
+// Select returns the jobs of the named services, in the order of b.Jobs. With dependencies, it
+// adds the jobs that they depend on. No names select all jobs.
+func (b *Bundle) Select(services []string, dependencies bool) []*Job {
+	if len(services) == 0 {
+		return b.Jobs
+	}
+	selected := map[*Job]bool{}
+	var add func(service string)
+	add = func(service string) {
+		j := b.Job(service)
+		if j == nil || selected[j] {
+			return
+		}
+		selected[j] = true
+		for _, d := range j.DependsOn {
+			if dependencies {
+				add(d.Service)
+			}
+		}
+	}
+	for _, service := range services {
+		add(service)
+	}
+	return slices.DeleteFunc(slices.Clone(b.Jobs), func(j *Job) bool { return !selected[j] })
+}
+
+// StopOrder sorts job IDs into waves, so that each job stops before those that it depends on.
+func StopOrder(ids []string, dependsOn map[string][]string) (waves [][]string) {
+	for rest := slices.Clone(ids); len(rest) > 0; {
+		needed := map[string]bool{}
+		for _, id := range rest {
+			for _, dependency := range dependsOn[id] {
+				needed[dependency] = true
+			}
+		}
+		wave := slices.DeleteFunc(slices.Clone(rest), func(id string) bool { return needed[id] })
+		if len(wave) == 0 { // records of different runs can form a cycle
+			wave = rest
+		}
+		waves = append(waves, wave)
+		rest = slices.DeleteFunc(slices.Clone(rest), func(id string) bool { return slices.Contains(wave, id) })
+	}
+	return waves
+}
+
+// Orphans returns the deployed jobs that the files no longer declare.
+func Orphans(deployed, declared []string) []string {
+	return slices.DeleteFunc(slices.Clone(deployed), func(id string) bool { return slices.Contains(declared, id) })
+}

@@ -1,0 +1,171 @@
+// This file defines the plans for deploying and for removing a project.
+
+package project
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Request selects what to deploy, and how.
+type Request struct {
+	Origin         Origin
+	Services       []string   `json:",omitempty"` // none means all
+	NoDependencies bool       `json:",omitempty"`
+	RemoveOrphans  bool       `json:",omitempty"`
+	Recreate       bool       `json:",omitempty"` // restart Services even if they are unchanged
+	Reseed         bool       `json:",omitempty"` // copy changed local files into their volumes again
+	Rebuild        bool       `json:",omitempty"` // build images even if the cluster has them
+	Pull           bool       `json:",omitempty"` // look up the tags that are pinned, too
+	Node           cluster.ID `json:",omitzero"`  // for host paths and new volumes; zero means any
+}
+
+// Basis is what all plans depend on.
+type Basis struct {
+	Project, Namespace string
+	// RecordDigest identifies the stored record. The index of its variable would not do, because taking
+	// the project's lock changes it.
+	RecordDigest string
+	// JobIndexes has the JobModifyIndex of each job in the plan, or 0 if the job must not exist.
+	JobIndexes map[string]uint64
+	// VolumeIDs has the ID of each volume in the plan by name, or zero if the volume must not exist.
+	VolumeIDs     map[string]cluster.ID
+	Confirmations []Confirmation `json:",omitempty"`
+}
+
+// Confirmation is a question to which a person must agree before a plan is applied.
+type Confirmation struct {
+	Kind     ConfirmationKind
+	Question string
+}
+
+// ConfirmationKind is the risk that a Confirmation is about.
+type ConfirmationKind string
+
+// The kinds of confirmations.
+const (
+	ConfirmOrigin        ConfirmationKind = "origin"         // it may be another project of the same name
+	ConfirmNode          ConfirmationKind = "node"           // host paths move without their data
+	ConfirmPathToVolume  ConfirmationKind = "path-to-volume" // a volume replaces a host path without its data
+	ConfirmOverwrite     ConfirmationKind = "overwrite"      // local files replace what containers wrote
+	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"
+)
+
+// Plan has the steps of a deployment. It can be stored as JSON, and has no secret values or file
+// contents, so applying it also needs its Source.
+type Plan struct {
+	Basis
+	Request  Request
+	Warnings []Problem `json:",omitempty"`
+
+	// Builds come first. Only a build shows whether its image has changed, so the actions in Jobs are
+	// decided again afterwards.
+	Builds []ImageSource `json:",omitempty"`
+	// Record is stored before the remaining steps, so that a later run keeps its decisions.
+	Record  Record
+	Volumes []VolumeStep `json:",omitempty"` // all that Jobs use, sorted by name
+	Remove  []string     `json:",omitempty"` // the IDs of orphans
+	Jobs    []JobStep    // dependencies first
+	Prune   bool         `json:",omitempty"` // finally, remove the pushed images that no job needs
+
+	KeptOrphans []string   `json:",omitempty"` // job IDs
+	NewNode     bool       `json:",omitempty"` // this plan has chosen Record.Node
+	ImageNode   cluster.ID `json:",omitzero"`  // a node that will run a job, to ask about images
+}
+
+// VolumeStep creates a volume, copies files into it, or does neither.
+type VolumeStep struct {
+	Name     string
+	Path     string     `json:",omitempty"` // see Volume.Path
+	CreateOn cluster.ID `json:",omitzero"`  // the node; zero if the volume exists or is external
+	NodeName string     `json:",omitempty"` // of CreateOn
+	Seed     *Seed      `json:",omitempty"`
+}
+
+// Seed is a copy of local files into a volume.
+type Seed struct {
+	Files []string `json:",omitempty"` // their names in the volume; none if the local path is missing
+	Again bool     `json:",omitempty"` // the volume has been in use, so its jobs stop first
+}
+
+// maxFilesShown limits the names in a message about changed files.
+const maxFilesShown = 8
+
+// String lists the first files.
+func (s Seed) String() string {
+	if len(s.Files) == 1 && (s.Files[0] == "." || s.Files[0] == SeedFile) {
+		return "all of it"
+	}
+	if more := len(s.Files) - maxFilesShown; more > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(s.Files[:maxFilesShown], ", "), more)
+	}
+	return strings.Join(s.Files, ", ")
+}
+
+// JobStep is what a deployment does with a job.
+type JobStep struct {
+	ID       string
+	Services []string
+	Action   Action
+	Restart  Restart `json:",omitzero"`
+	OneOff   bool    `json:",omitempty"` // the caller submits it afterwards
+
+	Digest        string // of Job.HCL
+	VariableIndex uint64 `json:",omitempty"` // the expected ModifyIndex of Job.Variable
+
+	// These also apply to an unchanged job, for which they complete an interrupted run.
+	PushFiles    bool `json:",omitempty"` // the cluster lacks Job.FilesImage
+	StoreSecrets bool `json:",omitempty"`
+	AwaitRollout bool `json:",omitempty"` // only allocations of the newest version count as healthy
+	PruneSecrets bool `json:",omitempty"` // once it is healthy, remove the items of earlier versions
+
+	// These describe the step.
+	Type      string // of the job
+	Groups    []GroupChange
+	Nodes     []string         `json:",omitempty"` // names
+	HostPaths []string         `json:",omitempty"`
+	Hosts     []string         `json:",omitempty"`
+	Diff      *cluster.JobDiff `json:",omitempty"` // with ActionUpdate
+}
+
+// GroupChange describes what happens to the allocations of a group.
+type GroupChange struct {
+	Name      string
+	Count     int
+	Replaced  bool `json:",omitempty"`
+	StopFirst bool `json:",omitempty"` // an allocation stops before its replacement starts
+}
+
+// HasChanges reports whether the plan changes a job or the content of a volume. Builds do not count.
+func (p *Plan) HasChanges() bool {
+	return len(p.Remove) > 0 ||
+		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil }) ||
+		slices.ContainsFunc(p.Jobs, func(j JobStep) bool { return j.Action != ActionNone })
+}
+
+// Writes reports whether applying the plan writes anything to the cluster.
+func (p *Plan) Writes() bool {
+	return len(p.Builds)+len(p.Remove) > 0 || p.Prune || p.Record.Digest() != p.RecordDigest ||
+		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil || !v.CreateOn.IsZero() }) ||
+		slices.ContainsFunc(p.Jobs, func(j JobStep) bool {
+			return j.PushFiles || !j.OneOff && (j.Action != ActionNone || j.StoreSecrets || j.PruneSecrets)
+		})
+}
+
+// Removal is the plan for removing a project or some of its jobs. It can be stored as JSON.
+type Removal struct {
+	Basis
+	Jobs []string `json:",omitempty"` // IDs
+	// Collected lists the jobs that were garbage collected, and whose secrets remain.
+	Collected []string `json:",omitempty"`
+	Volumes   []string `json:",omitempty"` // to delete, with their data
+	// Deleted lists the volumes that are gone, but still in the record.
+	Deleted []string `json:",omitempty"`
+}
+
+// Digest identifies a text that has no secrets.
+func Digest(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }

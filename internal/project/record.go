@@ -1,0 +1,160 @@
+// This file defines what is remembered about a project between runs.
+
+package project
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// recordFormat is the newest format of a Record that this version understands.
+const recordFormat = 1
+
+// Record holds the decisions about a project that later runs must keep, also after `down` and from
+// another checkout. It has no secrets.
+type Record struct {
+	Format int
+	// Dir and OriginKind are the Origin of the last deployment.
+	Dir        string     `json:",omitempty"`
+	OriginKind OriginKind `json:",omitempty"`
+
+	Home string `json:",omitempty"` // what ~ stands for in host paths
+
+	// Node has the project's host paths. It is zero until a service uses one.
+	Node     cluster.ID `json:",omitzero"`
+	NodeName string     `json:",omitempty"`
+
+	Paths   map[string]Path `json:",omitempty"` // by the source of a bind mount
+	Volumes []string        `json:",omitempty"` // those that the project created, and may delete
+
+	Images map[string]Image `json:",omitempty"` // by ImageSource.Name
+	Pushed []string         `json:",omitempty"` // the images that the project pushed
+
+	// WithSecrets lists the jobs that have a variable, which outlives a job that is garbage collected.
+	WithSecrets []string `json:",omitempty"`
+	// SecretVersions counts the changes to each job's secret values. It is part of the items' keys, so
+	// that a job that is rolled back gets its own values.
+	SecretVersions map[string]int `json:",omitempty"`
+
+	UseIngress bool                `json:",omitempty"` // the ingress replaces the project's own proxy
+	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
+	DependsOn  map[string][]string `json:",omitempty"` // job IDs, by job ID
+}
+
+// Origin is where a project's files come from. It tells apart projects that have the same name.
+type Origin struct {
+	Kind     OriginKind
+	Location string // a path, a URL or a user's name; "" if the origin is unknown
+}
+
+// OriginKind is the kind of an Origin.
+type OriginKind string
+
+// The kinds of origins.
+const (
+	FromDirectory  OriginKind = ""
+	FromRepository OriginKind = "repository"
+	FromUpload     OriginKind = "upload"
+)
+
+func (k OriginKind) String() string { return cmp.Or(string(k), "directory") }
+
+// Origin returns where the project was last deployed from.
+func (r Record) Origin() Origin { return Origin{r.OriginKind, r.Dir} }
+
+// Path is what a bind mount became.
+type Path struct {
+	Storage Storage
+	Kind    FileKind `json:",omitempty"` // of the local path, at the time of the decision
+	Volume  string   `json:",omitempty"`
+
+	// Seeded is set once the volume has its initial content. Hash and Stamp identify that content,
+	// exactly and by file sizes and times.
+	Seeded bool   `json:",omitempty"`
+	Hash   string `json:",omitempty"`
+	Stamp  string `json:",omitempty"`
+	// Mounted is the volume's Subpaths at the last deployment.
+	Mounted []string `json:",omitempty"`
+}
+
+// Storage is where the files of a bind mount are.
+type Storage string
+
+// The kinds of storage.
+const (
+	InVolume Storage = "volume"
+	Shipped  Storage = "shipped" // in a pushed image
+	OnHost   Storage = "host"
+)
+
+// Image is an image name, resolved at some time.
+type Image struct {
+	Reference string   // what the job uses
+	Content   string   `json:",omitempty"` // identifies a pushed image, which Reference names by its tag
+	Volumes   []string `json:",omitempty"` // the image's VOLUME paths
+	Ports     []string `json:",omitempty"` // its EXPOSE ports, such as 80/tcp
+}
+
+// RecordPath returns the path of the variable that stores a project's record.
+func RecordPath(project string) string { return "compose/" + cluster.VariablePath(project) }
+
+// DecodeRecord parses the JSON of a record.
+func DecodeRecord(text string) (Record, error) {
+	var r Record
+	if err := json.Unmarshal([]byte(text), &r); err != nil {
+		return r, err
+	}
+	if r.Format > recordFormat {
+		return r, fmt.Errorf("a newer version wrote it (format %d): upgrade this CLI", r.Format)
+	}
+	return r.Clone(), nil
+}
+
+// Encode returns the JSON of the record.
+func (r Record) Encode() string {
+	text, _ := json.Marshal(r) // none of its types can fail
+	return string(text)
+}
+
+// Digest identifies the content of the record.
+func (r Record) Digest() string { return Digest([]byte(r.Encode())) }
+
+// NotePushed records an image as the project's newest.
+func (r *Record) NotePushed(name string) { r.Pushed = append(without(r.Pushed, name), name) }
+
+// ForgetJob removes the entries of a job.
+func (r *Record) ForgetJob(id string) {
+	delete(r.DependsOn, id)
+	delete(r.Revisions, id)
+	delete(r.SecretVersions, id)
+	r.WithSecrets = without(r.WithSecrets, id)
+}
+
+// ForgetVolume removes a volume, and the path that it replaces.
+func (r *Record) ForgetVolume(name string) {
+	r.Volumes = without(r.Volumes, name)
+	maps.DeleteFunc(r.Paths, func(_ string, p Path) bool { return p.Volume == name })
+}
+
+func without(list []string, item string) []string {
+	return slices.DeleteFunc(list, func(other string) bool { return other == item })
+}
+
+// Clone returns a copy that can be modified, and has no nil map.
+func (r Record) Clone() Record {
+	r.Format, r.SecretVersions = recordFormat, cloneMap(r.SecretVersions)
+	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
+	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
+	return r
+}
+
+func cloneMap[V any](m map[string]V) map[string]V {
+	clone := make(map[string]V, len(m))
+	maps.Copy(clone, m)
+	return clone
+}
