@@ -173,6 +173,9 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 	a.upgrader = upgrade.New(upgrade.Config{
 		Version: opts.version, StateFile: opts.dir.Upgrade(), Address: a.apiServer.LocalURL(),
 		SupervisorPID: opts.supervisorPID, Drivers: opts.cfg.Drivers, Dev: opts.cfg.Dev,
+		UsesTypedState: func() bool {
+			return a.server != nil && (a.server.StoresTypedFields() || a.server.Snapshot().HasTypedFormat())
+		},
 	})
 	openPort := func() error { return a.openRPC(&opts.cfg, hasTemplates) }
 	claim := func() error { return a.claimID(ctx) }

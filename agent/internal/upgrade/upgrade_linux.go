@@ -40,6 +40,10 @@ type Config struct {
 	SupervisorPID int             // 0 if there is no supervisor, which rules out upgrades
 	Drivers       []driver.Plugin // custom drivers, which a new binary must also have
 	Dev           bool            // the agent runs with -dev, which rules out upgrades
+
+	// UsesTypedState reports whether the node is a server whose state has, or may get at any time, a
+	// format that releases up to 0.3.0 cannot read. It can be nil.
+	UsesTypedState func() bool
 }
 
 // Upgrader replaces the node's binary with one that is uploaded through the API.
@@ -56,6 +60,7 @@ type Upgrader struct {
 	supervisorPID  int      // re-executes path on SIGHUP
 	drivers        []string // names of the binary's custom drivers
 	disabledReason string   // why this node cannot be upgraded; empty if it can
+	usesTypedState func() bool
 
 	mu            sync.Mutex
 	runningDigest string // SHA-256 of the running binary, computed on demand
@@ -103,7 +108,8 @@ func (state upgradeState) resolve(runningDigest string, now time.Time) upgradeSt
 
 // New returns an upgrader for the running binary.
 func New(c Config) *Upgrader {
-	u := &Upgrader{version: c.Version, stateFile: c.StateFile, address: c.Address, supervisorPID: c.SupervisorPID}
+	u := &Upgrader{version: c.Version, stateFile: c.StateFile, address: c.Address, supervisorPID: c.SupervisorPID,
+		usesTypedState: c.UsesTypedState}
 	for _, d := range c.Drivers {
 		u.drivers = append(u.drivers, d.Name)
 	}
@@ -239,6 +245,9 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "install binary: the upload does not match the SHA-256 checksum %.64s: upload it again", req.SHA256)
 	}
 	to, err := checkBinary(context.WithoutCancel(r.Context()), u.uploadPath(), u.drivers) // a disconnected caller must not fail the check
+	if err == nil {
+		err = u.checkDowngrade(to)
+	}
 	if err != nil {
 		os.Remove(u.uploadPath())
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %w", err)
