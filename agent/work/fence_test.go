@@ -195,8 +195,12 @@ func TestFencedAllocWaitsForAssignments(t *testing.T) {
 			}
 			close(release)
 			sleep(5 * time.Second)
-			if start := w.started(); (len(start) == 1) != lost {
-				t.Errorf("lost %v, started: %v; want 1 start only if lost", lost, start)
+			want := 2
+			if lost {
+				want = 1
+			}
+			if start := w.started(); len(start) != want {
+				t.Errorf("lost %v, started: %v; want %d starts", lost, start, want)
 			}
 		})
 	}

@@ -39,8 +39,10 @@ func TestJournalRoundTrip(t *testing.T) {
 			t.Errorf("got  %+v\nwant %+v", got[0], r)
 		}
 	}
-	if info, err := os.Stat(j.path(a.ID)); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v, %v; want 0600", info.Mode(), err)
+	if info, err := os.Stat(j.path(a.ID)); err != nil {
+		t.Error(err)
+	} else if info.Mode().Perm() != 0o600 {
+		t.Errorf("%s has mode %v, want 0600", info.Name(), info.Mode())
 	}
 	if err := errors.Join(j.remove(a.ID), j.remove(a.ID)); err != nil {
 		t.Error(err)
@@ -102,11 +104,15 @@ func TestNodeIDPersists(t *testing.T) {
 	if err != nil || first.ID() != second.ID() || first.ID().IsZero() {
 		t.Errorf("got %v, %v, %v; want the same non-zero ID twice", first.ID(), second.ID(), err)
 	}
-	if info, err := os.Stat(nodeIDFile(w.dir + "/client")); err != nil || info.Mode().Perm() != 0o600 {
-		t.Error(info, err)
+	if info, err := os.Stat(nodeIDFile(w.dir + "/client")); err != nil {
+		t.Error(err)
+	} else if info.Mode().Perm() != 0o600 {
+		t.Errorf("%s has mode %v, want 0600", info.Name(), info.Mode())
 	}
-	if info, err := os.Stat(w.dir + "/client"); err != nil || info.Mode().Perm() != 0o700 {
-		t.Error(info, err)
+	if info, err := os.Stat(w.dir + "/client"); err != nil {
+		t.Error(err)
+	} else if info.Mode().Perm() != 0o700 {
+		t.Errorf("%s has mode %v, want 0700", info.Name(), info.Mode())
 	}
 	os.WriteFile(nodeIDFile(w.dir+"/client"), []byte("nonsense"), 0o600)
 	if _, err := open(); err == nil || !strings.Contains(err.Error(), "restore the file") {

@@ -209,8 +209,10 @@ func testRotation(h *harness) {
 			h.Errorf("%d files of %s are kept, want 2: %q", len(files), stream, files)
 		}
 		for _, path := range files {
-			if info, err := os.Stat(path); err != nil || info.Size() > size {
-				h.Errorf("%s: %v, %d bytes; want at most %d", path, err, info.Size(), size)
+			if info, err := os.Stat(path); err != nil {
+				h.Errorf("stat log file: %v", err)
+			} else if info.Size() > size {
+				h.Errorf("%s has %d bytes, want at most %d", path, info.Size(), size)
 			}
 		}
 		got, want := Output(h, task, stream), numberedLines(word, 0, n)

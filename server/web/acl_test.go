@@ -190,7 +190,7 @@ func TestACLListsArePagedAndFiltered(t *testing.T) {
 		if strings.Join(names, " ") != want {
 			t.Errorf("%s: %q, want %q", query, names, want)
 		}
-		if paged := strings.Contains(query, "per_page") && !strings.Contains(query, "next_token=a2"); paged != (got.Header().Get(api.HeaderNextToken) != "") && !strings.Contains(query, "next_token") {
+		if paged := strings.Contains(query, "per_page"); paged != (got.Header().Get(api.HeaderNextToken) != "") {
 			t.Errorf("%s: next token = %q, want present = %v", query, got.Header().Get(api.HeaderNextToken), paged)
 		}
 	}

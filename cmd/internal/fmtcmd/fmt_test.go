@@ -67,7 +67,9 @@ func TestFmt(t *testing.T) {
 				t.Errorf("%s: %s has become %q, %v; want only %q rewritten", c.name, name, text, err, c.rewritten)
 			}
 		}
-		if entry, err := os.Stat("crooked.hcl"); err != nil || entry.Mode().Perm() != 0o600 {
+		if entry, err := os.Stat("crooked.hcl"); err != nil {
+			t.Error(err)
+		} else if entry.Mode().Perm() != 0o600 {
 			t.Errorf("%s: the file's permissions are %v, want 0600", c.name, entry.Mode())
 		}
 	}
