@@ -27,8 +27,8 @@ import (
 // soloCore is the API core of a single server that is always the leader.
 type soloCore struct{ store *state.Store }
 
-func (l soloCore) Snapshot() *state.Snapshot   { return l.store.Snapshot() }
-func (l soloCore) Store() *state.Store         { return l.store }
+func (c soloCore) Snapshot() *state.Snapshot   { return c.store.Snapshot() }
+func (c soloCore) Store() *state.Store         { return c.store }
 func (soloCore) Time() time.Time               { return time.Now() }
 func (soloCore) Barrier(context.Context) error { return nil }
 func (soloCore) Leadership() server.Leadership { return server.Leadership{Self: true} }

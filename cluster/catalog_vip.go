@@ -39,10 +39,10 @@ func (c *Catalog) VIPServices(node ID) []VIPService {
 	return all
 }
 
-func (o *serviceEntry) vipService(name ServiceName, node ID) (VIPService, bool) {
-	all := o.visible
+func (se *serviceEntry) vipService(name ServiceName, node ID) (VIPService, bool) {
+	all := se.visible
 	if len(all) == 0 {
-		all = o.hidden
+		all = se.hidden
 	}
 	usable := filterEndpoints(all, func(e *CatalogEndpoint) bool { // an endpoint without a port is reached at its own address
 		return e.bridgeAddr().Addr().Is4() && e.bridgeAddr().Port() != 0

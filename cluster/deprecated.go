@@ -31,8 +31,8 @@ func (r *ServiceRules) Calls(instances []ServiceInstance, nodeAddrs []netip.Addr
 // Refuses is the former name of [NetworkPolicy.Denies].
 //
 // Deprecated: Use [NetworkPolicy.Denies].
-func (c *NetworkPolicy) Refuses(from netip.Addr, to netip.AddrPort) bool {
-	return c.Denies(from, to)
+func (p *NetworkPolicy) Refuses(from netip.Addr, to netip.AddrPort) bool {
+	return p.Denies(from, to)
 }
 
 // ServiceWithin is the former name of [VIPService].

@@ -153,24 +153,24 @@ func (d *Device) attrs() deviceAttrs {
 
 // meets reports whether the device meets a constraint. Quantities of the same kind are compared
 // across units.
-func (t deviceAttrs) meets(c Constraint) bool {
-	left, right := t.resolve(c.LTarget), t.resolve(c.RTarget)
-	if value, ok := t.node.Resolve(left); ok {
-		if wanted, ok := t.node.Resolve(right); ok {
+func (d deviceAttrs) meets(c Constraint) bool {
+	left, right := d.resolve(c.LTarget), d.resolve(c.RTarget)
+	if value, ok := d.node.Resolve(left); ok {
+		if wanted, ok := d.node.Resolve(right); ok {
 			if a, kind, ok := parseQuantity(value); ok {
 				if b, other, ok := parseQuantity(wanted); ok && kind == other {
 					c.LTarget, c.RTarget = strconv.FormatFloat(a, 'f', -1, 64), strconv.FormatFloat(b, 'f', -1, 64)
-					return c.Matches(&t.node)
+					return c.Matches(&d.node)
 				}
 			}
 		}
 	}
 	c.LTarget, c.RTarget = left, right
-	return c.Matches(&t.node)
+	return c.Matches(&d.node)
 }
 
 // resolve rewrites ${device.…} to the corresponding ${attr.…}.
-func (t deviceAttrs) resolve(target string) string {
+func (d deviceAttrs) resolve(target string) string {
 	if rest, found := strings.CutPrefix(target, deviceReference); found {
 		return "${attr." + rest
 	}

@@ -174,27 +174,27 @@ type DiagnosisInput struct {
 }
 
 // Diagnose returns the job's diagnosis.
-func (e *DiagnosisInput) Diagnose() *Diagnosis {
-	d := &Diagnosis{JobID: e.Job.ID, Namespace: e.Job.Namespace, Version: e.Job.Version, Condition: ConditionHealthy, Code: CauseNone, Causes: []Cause{}}
+func (di *DiagnosisInput) Diagnose() *Diagnosis {
+	d := &Diagnosis{JobID: di.Job.ID, Namespace: di.Job.Namespace, Version: di.Job.Version, Condition: ConditionHealthy, Code: CauseNone, Causes: []Cause{}}
 	switch {
-	case e.Job.Stop:
-		e.diagnoseStopped(d)
-	case e.Job.IsTemplate():
-		e.diagnoseParent(d)
+	case di.Job.Stop:
+		di.diagnoseStopped(d)
+	case di.Job.IsTemplate():
+		di.diagnoseParent(d)
 	default:
-		e.diagnoseAllocs(d)
-		e.addHistoryNotes(d)
+		di.diagnoseAllocs(d)
+		di.addHistoryNotes(d)
 	}
 	return d
 }
 
 // command returns a `cluster job` command line for the job.
-func (e *DiagnosisInput) command(verb string, args ...string) string {
+func (di *DiagnosisInput) command(verb string, args ...string) string {
 	line := "cluster job " + verb
-	if e.Job.Namespace != DefaultNamespace {
-		line += " -namespace=" + ShellWord(e.Job.Namespace)
+	if di.Job.Namespace != DefaultNamespace {
+		line += " -namespace=" + ShellWord(di.Job.Namespace)
 	}
-	for _, word := range append([]string{e.Job.ID}, args...) {
+	for _, word := range append([]string{di.Job.ID}, args...) {
 		line += " " + ShellWord(word)
 	}
 	return line
@@ -209,20 +209,20 @@ func ShellWord(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-func (e *DiagnosisInput) diagnoseStopped(d *Diagnosis) {
-	d.Code, d.Since = CauseStopped, e.Job.SubmitTime
-	for _, eval := range e.Evals {
+func (di *DiagnosisInput) diagnoseStopped(d *Diagnosis) {
+	d.Code, d.Since = CauseStopped, di.Job.SubmitTime
+	for _, eval := range di.Evals {
 		if eval.TriggeredBy == TriggerJobDeregister {
 			d.Since = max(d.Since, eval.CreateTime)
 		}
 	}
 	running := 0
-	for _, a := range e.Allocs {
+	for _, a := range di.Allocs {
 		if !a.ClientStatus.Terminal() {
 			running++
 		}
 	}
-	cause := Cause{Code: CauseStopped, Text: "the job was stopped by a user", Since: d.Since, Remedies: []Remedy{{e.command("start"), "starts it again, unchanged"}}}
+	cause := Cause{Code: CauseStopped, Text: "the job was stopped by a user", Since: d.Since, Remedies: []Remedy{{di.command("start"), "starts it again, unchanged"}}}
 	if running > 0 {
 		d.Condition = ConditionChanging
 		d.Text = fmt.Sprintf("%s is stopping: %s still running", d.JobID, pluralize(running, "allocation is", "allocations are"))
@@ -234,27 +234,27 @@ func (e *DiagnosisInput) diagnoseStopped(d *Diagnosis) {
 }
 
 // diagnoseParent diagnoses a periodic or parameterized job.
-func (e *DiagnosisInput) diagnoseParent(d *Diagnosis) {
+func (di *DiagnosisInput) diagnoseParent(d *Diagnosis) {
 	d.Code, d.Condition = CauseScheduled, ConditionHealthy
-	d.Text = d.JobID + " is a parameterized job: launch it with `" + e.command("dispatch") + "`"
-	if e.Job.IsPeriodic() {
+	d.Text = d.JobID + " is a parameterized job: launch it with `" + di.command("dispatch") + "`"
+	if di.Job.IsPeriodic() {
 		d.Text = d.JobID + " is a periodic job: it is launched on a schedule"
-		if !e.Job.Periodic.Enabled {
+		if !di.Job.Periodic.Enabled {
 			d.Text = d.JobID + " is not launched: its schedule is disabled (periodic { enabled = false })"
-		} else if slots, err := e.Job.Periodic.Schedule(); err == nil && e.Job.IsPeriodicActive() {
-			if next := slots.Next(e.Now); !next.IsZero() {
+		} else if slots, err := di.Job.Periodic.Schedule(); err == nil && di.Job.IsPeriodicActive() {
+			if next := slots.Next(di.Now); !next.IsZero() {
 				d.Text += ", next at " + next.UTC().Format(time.RFC3339)
 			}
 		}
 	}
-	if e.Summary != nil && e.Summary.HeldUp != "" {
-		d.Causes = append(d.Causes, Cause{Code: CauseHeldUp, Text: "a scheduled launch is blocked: " + e.Summary.HeldUp,
-			Remedies: []Remedy{{"cluster namespace status " + ShellWord(e.Job.Namespace), "shows the namespace's limits and usage"}}})
+	if di.Summary != nil && di.Summary.HeldUp != "" {
+		d.Causes = append(d.Causes, Cause{Code: CauseHeldUp, Text: "a scheduled launch is blocked: " + di.Summary.HeldUp,
+			Remedies: []Remedy{{"cluster namespace status " + ShellWord(di.Job.Namespace), "shows the namespace's limits and usage"}}})
 	}
-	if e.Summary != nil && e.Summary.Launches != nil && e.Summary.Launches.Missed > 0 {
-		d.Notes = append(d.Notes, fmt.Sprintf("%s missed while no server was available", pluralize(int(e.Summary.Launches.Missed), "scheduled launch was", "scheduled launches were")))
+	if di.Summary != nil && di.Summary.Launches != nil && di.Summary.Launches.Missed > 0 {
+		d.Notes = append(d.Notes, fmt.Sprintf("%s missed while no server was available", pluralize(int(di.Summary.Launches.Missed), "scheduled launch was", "scheduled launches were")))
 	}
-	if last := e.Launch; last != nil {
+	if last := di.Launch; last != nil {
 		if last.Condition == ConditionUnhealthy {
 			for _, c := range last.Causes {
 				c.Text = "latest launch: " + c.Text
@@ -264,14 +264,14 @@ func (e *DiagnosisInput) diagnoseParent(d *Diagnosis) {
 				d.Causes = append(d.Causes, Cause{Code: CauseLaunchFailed, Text: last.Text, Since: last.Since})
 			}
 			if at := len(d.Causes) - max(len(last.Causes), 1); d.Causes[at].Code != CauseHeldUp {
-				line := Remedy{strings.Replace(e.command("why"), ShellWord(e.Job.ID), ShellWord(last.JobID), 1), "diagnoses that launch"}
+				line := Remedy{strings.Replace(di.command("why"), ShellWord(di.Job.ID), ShellWord(last.JobID), 1), "diagnoses that launch"}
 				d.Causes[at].Remedies = append(slices.Clip(d.Causes[at].Remedies), line)
 			}
 		} else {
 			d.Notes = append(d.Notes, "latest launch: "+last.Text)
 		}
 	}
-	e.conclude(d)
+	di.conclude(d)
 }
 
 // sort orders the causes, with errors before those that are only waiting.
@@ -282,7 +282,7 @@ func (d *Diagnosis) sort() {
 }
 
 // conclude derives the condition and the summary from the causes.
-func (e *DiagnosisInput) conclude(d *Diagnosis) {
+func (di *DiagnosisInput) conclude(d *Diagnosis) {
 	d.sort()
 	if len(d.Causes) == 0 {
 		return
@@ -293,7 +293,7 @@ func (e *DiagnosisInput) conclude(d *Diagnosis) {
 		d.Condition = ConditionChanging
 	}
 	seen := first.Code
-	if e.Job.IsTemplate() && seen != CauseHeldUp {
+	if di.Job.IsTemplate() && seen != CauseHeldUp {
 		seen = CauseLaunchFailed
 	}
 	if text := causeSummaries[min(seen.rank(), len(causeSummaries)-1)].text; text != "" {
@@ -302,13 +302,13 @@ func (e *DiagnosisInput) conclude(d *Diagnosis) {
 }
 
 // diagnoseAllocs finds the causes for each desired allocation.
-func (e *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
-	slots := e.allocSlots()
+func (di *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
+	slots := di.allocSlots()
 	all := map[string]*Cause{}
 	var newest int64
 	complete, old, gone := 0, 0, 0
-	for i := range e.Job.TaskGroups {
-		g := &e.Job.TaskGroups[i]
+	for i := range di.Job.TaskGroups {
+		g := &di.Job.TaskGroups[i]
 		for _, w := range slots[g.Name] {
 			d.Wanted++
 			if w.up != nil {
@@ -317,11 +317,11 @@ func (e *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 				if w.up.ClientStatus == ClientComplete {
 					complete++
 				}
-				if w.up.Job.Version != e.Job.Version {
+				if w.up.Job.Version != di.Job.Version {
 					old++
 				}
 			}
-			c := e.slotCause(g, w)
+			c := di.slotCause(g, w)
 			if c == nil {
 				continue
 			}
@@ -339,45 +339,45 @@ func (e *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 			c.Instances = 1
 			all[key] = c
 		}
-		if c := e.blockedUpdate(g, slots[g.Name]); c != nil {
+		if c := di.blockedUpdate(g, slots[g.Name]); c != nil {
 			all["newest\x00"+g.Name] = c
 		}
-		if c := e.unplacedOnNodes(g, len(slots[g.Name])); c != nil {
+		if c := di.unplacedOnNodes(g, len(slots[g.Name])); c != nil {
 			d.Wanted += c.Instances
 			all["nodes\x00"+g.Name] = c
 		}
 	}
-	for i := range e.Job.TaskGroups {
-		if c := e.scaledToZero(&e.Job.TaskGroups[i]); c != nil && d.Wanted == 0 {
+	for i := range di.Job.TaskGroups {
+		if c := di.scaledToZero(&di.Job.TaskGroups[i]); c != nil && d.Wanted == 0 {
 			d.Causes = append(d.Causes, *c)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		c := *all[key]
-		c.Text = e.causeText(&c)
-		e.explainVolumes(&c, slots[c.TaskGroup])
+		c.Text = di.causeText(&c)
+		di.explainVolumes(&c, slots[c.TaskGroup])
 		d.Causes = append(d.Causes, c)
 	}
 	d.Since = newest
-	d.Notes = append(d.Notes, e.serviceNotes(slots)...)
-	d.Notes = append(d.Notes, e.drainNotes()...)
-	e.explainPreemptions(d)
-	e.explainImages(d)
-	e.addDeploymentCause(d, old)
+	d.Notes = append(d.Notes, di.serviceNotes(slots)...)
+	d.Notes = append(d.Notes, di.drainNotes()...)
+	di.explainPreemptions(d)
+	di.explainImages(d)
+	di.addDeploymentCause(d, old)
 	d.sort()
-	e.summarize(d, complete, old)
+	di.summarize(d, complete, old)
 	if d.Wanted == 0 && len(d.Causes) > 0 && d.Causes[0].Code == CauseScaled {
 		d.Code, d.Since = CauseScaled, d.Causes[0].Since
 		return
 	}
-	e.conclude(d)
+	di.conclude(d)
 	if len(d.Causes) == 0 && complete == d.Wanted && complete > 0 {
 		d.Code = CauseComplete
 	}
 }
 
 // summarize describes how much of the job is running.
-func (e *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
+func (di *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
 	worst := ConditionHealthy
 	for _, c := range d.Causes {
 		switch {
@@ -392,13 +392,13 @@ func (e *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
 		is = "is down"
 	}
 	switch {
-	case d.Wanted == 0 && e.Job.IsSystem():
+	case d.Wanted == 0 && di.Job.IsSystem():
 		d.Text = d.JobID + " is not running: no node matches its requirements"
 	case d.Wanted == 0:
 		d.Text = d.JobID + " has no allocations"
-	case complete == d.Wanted && (e.Job.IsBatch() || worst == ConditionHealthy):
+	case complete == d.Wanted && (di.Job.IsBatch() || worst == ConditionHealthy):
 		d.Text = fmt.Sprintf("%s is complete: %s", d.JobID, map[bool]string{true: "its allocation finished successfully", false: fmt.Sprintf("all %d allocations finished successfully", complete)}[complete == 1])
-	case e.Job.IsBatch():
+	case di.Job.IsBatch():
 		is = "is in progress"
 		if worst == ConditionUnhealthy {
 			is = "is not progressing"
@@ -452,13 +452,13 @@ func boolToInt(b bool) int {
 }
 
 // serviceNotes reports the number of allocations that each service routes to.
-func (e *DiagnosisInput) serviceNotes(slots map[string][]*allocSlot) (notes []string) {
-	for i := range e.Job.TaskGroups {
-		g := &e.Job.TaskGroups[i]
+func (di *DiagnosisInput) serviceNotes(slots map[string][]*allocSlot) (notes []string) {
+	for i := range di.Job.TaskGroups {
+		g := &di.Job.TaskGroups[i]
 		for _, s := range g.AllServices() {
 			behind := 0
-			for _, a := range e.Allocs {
-				if a.TaskGroup == g.Name && e.receivesTraffic(a, s.Name) {
+			for _, a := range di.Allocs {
+				if a.TaskGroup == g.Name && di.receivesTraffic(a, s.Name) {
 					behind++
 				}
 			}
@@ -472,8 +472,8 @@ func (e *DiagnosisInput) serviceNotes(slots map[string][]*allocSlot) (notes []st
 
 // receivesTraffic reports whether the service routes to the allocation, whatever its version or
 // role.
-func (e *DiagnosisInput) receivesTraffic(a *Allocation, service string) bool {
-	if n := e.node(a.NodeID); a.ServerTerminal() || a.ClientStatus != ClientRunning || n == nil || n.Status == NodeStatusDown {
+func (di *DiagnosisInput) receivesTraffic(a *Allocation, service string) bool {
+	if n := di.node(a.NodeID); a.ServerTerminal() || a.ClientStatus != ClientRunning || n == nil || n.Status == NodeStatusDown {
 		return false
 	}
 	for number, s := range a.Group().AllServices() {
@@ -485,13 +485,13 @@ func (e *DiagnosisInput) receivesTraffic(a *Allocation, service string) bool {
 }
 
 // scaledToZero returns the cause for a group with count 0, and nil for other groups.
-func (e *DiagnosisInput) scaledToZero(g *TaskGroup) *Cause {
-	if g.Count > 0 || e.Job.IsSystem() {
+func (di *DiagnosisInput) scaledToZero(g *TaskGroup) *Cause {
+	if g.Count > 0 || di.Job.IsSystem() {
 		return nil
 	}
-	c := &Cause{Code: CauseScaled, Waits: true, TaskGroup: g.Name, Text: fmt.Sprintf("group %q has count = 0", g.Name), Since: e.Job.SubmitTime,
-		Remedies: []Remedy{{e.command("scale", g.Name, "1"), "scales it to one allocation"}}}
-	for _, event := range e.Scaling[g.Name] {
+	c := &Cause{Code: CauseScaled, Waits: true, TaskGroup: g.Name, Text: fmt.Sprintf("group %q has count = 0", g.Name), Since: di.Job.SubmitTime,
+		Remedies: []Remedy{{di.command("scale", g.Name, "1"), "scales it to one allocation"}}}
+	for _, event := range di.Scaling[g.Name] {
 		if event.Count != nil && *event.Count == 0 {
 			c.Since, c.Text = event.Time, fmt.Sprintf("group %q was scaled from %d to 0%s", g.Name, event.PreviousCount, colonSuffix(event.Message))
 			break
@@ -511,22 +511,22 @@ func colonSuffix(text string) string {
 const noteRetention = 24 * time.Hour
 
 // addHistoryNotes adds the recent rollbacks and scaling events that explain the job's state.
-func (e *DiagnosisInput) addHistoryNotes(d *Diagnosis) {
-	since := e.Now.Add(-noteRetention).UnixNano()
-	for _, one := range e.Deployments {
-		if one.Status == DeploymentFailed && one.JobCreateIndex == e.Job.CreateIndex && one.JobVersion < e.Job.Version && one.ModifyTime > since {
+func (di *DiagnosisInput) addHistoryNotes(d *Diagnosis) {
+	since := di.Now.Add(-noteRetention).UnixNano()
+	for _, one := range di.Deployments {
+		if one.Status == DeploymentFailed && one.JobCreateIndex == di.Job.CreateIndex && one.JobVersion < di.Job.Version && one.ModifyTime > since {
 			if to := one.RollbackVersion(); to != nil {
 				d.Notes = append(d.Notes, fmt.Sprintf("version %d failed at %s, and the job was rolled back to version %d", one.JobVersion, formatClock(one.ModifyTime), *to))
 			}
 		}
 	}
-	d.Notes = append(d.Notes, e.Job.ScalingFaults()...)
-	for _, name := range slices.Sorted(maps.Keys(e.Scaling)) {
-		if problem := scalingProblem(e.Scaling[name], e.Now); problem != "" && e.Job.Group(name) != nil {
+	d.Notes = append(d.Notes, di.Job.ScalingFaults()...)
+	for _, name := range slices.Sorted(maps.Keys(di.Scaling)) {
+		if problem := scalingProblem(di.Scaling[name], di.Now); problem != "" && di.Job.Group(name) != nil {
 			d.Notes = append(d.Notes, fmt.Sprintf("group %q may have fewer allocations than it needs: %s", name, problem))
 		}
-		for _, event := range e.Scaling[name] {
-			if event.Count != nil && *event.Count != event.PreviousCount && event.Time > since && e.Job.Group(name) != nil {
+		for _, event := range di.Scaling[name] {
+			if event.Count != nil && *event.Count != event.PreviousCount && event.Time > since && di.Job.Group(name) != nil {
 				d.Notes = append(d.Notes, fmt.Sprintf("group %q was scaled from %d to %d at %s%s", name, event.PreviousCount, *event.Count, formatClock(event.Time), colonSuffix(event.Message)))
 				break
 			}

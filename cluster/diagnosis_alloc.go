@@ -19,31 +19,31 @@ type allocSlot struct {
 }
 
 // allocSlots returns the slots of each group, in order.
-func (e *DiagnosisInput) allocSlots() map[string][]*allocSlot {
+func (di *DiagnosisInput) allocSlots() map[string][]*allocSlot {
 	all := map[string][]*allocSlot{}
 	byNode := map[string]map[ID]*allocSlot{}
-	for i := range e.Job.TaskGroups {
-		g := &e.Job.TaskGroups[i]
+	for i := range di.Job.TaskGroups {
+		g := &di.Job.TaskGroups[i]
 		byNode[g.Name] = map[ID]*allocSlot{}
-		if !e.Job.IsSystem() {
+		if !di.Job.IsSystem() {
 			all[g.Name] = make([]*allocSlot, g.Count)
 			for index := range all[g.Name] {
 				all[g.Name][index] = &allocSlot{index: index}
 			}
 		}
 	}
-	for _, a := range e.Allocs {
-		if a.Job.CreateIndex != e.Job.CreateIndex || byNode[a.TaskGroup] == nil {
+	for _, a := range di.Allocs {
+		if a.Job.CreateIndex != di.Job.CreateIndex || byNode[a.TaskGroup] == nil {
 			continue
 		}
 		wanted := !a.ServerTerminal()
 		left := !wanted && (a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed) && a.Details().NextAllocation.IsZero() // and not replaced
-		if !wanted && (!left || e.Job.IsSystem()) {
+		if !wanted && (!left || di.Job.IsSystem()) {
 			continue
 		}
 		var w *allocSlot
 		switch {
-		case e.Job.IsSystem():
+		case di.Job.IsSystem():
 			if w = byNode[a.TaskGroup][a.NodeID]; w == nil {
 				w = &allocSlot{index: int(a.Index)}
 				byNode[a.TaskGroup][a.NodeID] = w
@@ -54,7 +54,7 @@ func (e *DiagnosisInput) allocSlots() map[string][]*allocSlot {
 		default:
 			continue // beyond the desired count
 		}
-		if e.isWorking(a) && (w.up == nil || a.CreateIndex > w.up.CreateIndex) {
+		if di.isWorking(a) && (w.up == nil || a.CreateIndex > w.up.CreateIndex) {
 			w.up = a
 		}
 		if w.newest == nil || a.supersedes(w.newest) {
@@ -71,23 +71,23 @@ func (a *Allocation) supersedes(other *Allocation) bool {
 }
 
 // isWorking reports whether the allocation is running and healthy, or has completed its work.
-func (e *DiagnosisInput) isWorking(a *Allocation) bool {
+func (di *DiagnosisInput) isWorking(a *Allocation) bool {
 	if a.ServerTerminal() {
 		return false
 	}
 	if a.ClientStatus == ClientComplete {
 		return a.Job.IsBatch() || a.RanToCompletion()
 	}
-	n := e.node(a.NodeID)
-	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || e.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
+	n := di.node(a.NodeID)
+	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || di.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
 		!slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.Failed || t.State == TaskPending && t.Restarts > 0 })
 }
 
 // hasRecovered reports whether the allocation has restarted or a container has become healthy since
 // it was marked unhealthy, and it now passes its checks.
-func (e *DiagnosisInput) hasRecovered(a *Allocation) bool {
+func (di *DiagnosisInput) hasRecovered(a *Allocation) bool {
 	start := a.lastTransition()
-	restarted := start > a.HealthTime && e.Now.UnixNano()-start > int64(startGrace)
+	restarted := start > a.HealthTime && di.Now.UnixNano()-start > int64(startGrace)
 	return a.ClientStatus == ClientRunning && (restarted || a.healthcheckPassedSince(a.HealthTime)) && len(a.failingServices()) == 0
 }
 
@@ -139,30 +139,30 @@ func (a *Allocation) lastTransition() int64 {
 	return cmp.Or(at, a.CreateTime)
 }
 
-func (e *DiagnosisInput) node(id ID) *Node {
-	if e.Node != nil {
-		return e.Node(id)
+func (di *DiagnosisInput) node(id ID) *Node {
+	if di.Node != nil {
+		return di.Node(id)
 	}
-	if e.nodes == nil {
-		e.nodes = map[ID]*Node{}
-		for _, n := range e.Nodes {
-			e.nodes[n.ID] = n
+	if di.nodes == nil {
+		di.nodes = map[ID]*Node{}
+		for _, n := range di.Nodes {
+			di.nodes[n.ID] = n
 		}
 	}
-	return e.nodes[id]
+	return di.nodes[id]
 }
 
-func (e *DiagnosisInput) alloc(id ID) *Allocation {
+func (di *DiagnosisInput) alloc(id ID) *Allocation {
 	if id.IsZero() {
 		return nil
 	}
-	if e.allocs == nil {
-		e.allocs = map[ID]*Allocation{}
-		for _, a := range e.Allocs {
-			e.allocs[a.ID] = a
+	if di.allocs == nil {
+		di.allocs = map[ID]*Allocation{}
+		for _, a := range di.Allocs {
+			di.allocs[a.ID] = a
 		}
 	}
-	return e.allocs[id]
+	return di.allocs[id]
 }
 
 const (
@@ -174,39 +174,39 @@ const (
 )
 
 // slotCause returns the problem with a slot, or nil.
-func (e *DiagnosisInput) slotCause(g *TaskGroup, w *allocSlot) *Cause {
+func (di *DiagnosisInput) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 	a := w.newest
 	if a == nil {
-		return e.unplaced(g, 0)
+		return di.unplaced(g, 0)
 	}
-	c := e.allocCause(a)
-	if before := e.alloc(a.Details().PreviousAllocation); before != nil && (c == nil || c.Waits) && before.ClientStatus == ClientFailed && e.Now.UnixNano()-before.ModifyTime < int64(recentFailureWindow) &&
+	c := di.allocCause(a)
+	if before := di.alloc(a.Details().PreviousAllocation); before != nil && (c == nil || c.Waits) && before.ClientStatus == ClientFailed && di.Now.UnixNano()-before.ModifyTime < int64(recentFailureWindow) &&
 		before.Job.CreateIndex == a.Job.CreateIndex && before.Job.Version == a.Job.Version {
 		// It replaced a failed allocation, and has not yet proved healthy.
-		if old := e.allocCause(before); old != nil && a.Health != HealthHealthy && !(old.Code.isStartFailure() && e.hasRecovered(a)) {
+		if old := di.allocCause(before); old != nil && a.Health != HealthHealthy && !(old.Code.isStartFailure() && di.hasRecovered(a)) {
 			c = old
 			c.Details = append(c.Details, fmt.Sprintf("allocation %s recently replaced it on node %s", a.ID.Short(), a.NodeName))
 		}
 	}
 	if c == nil && w.up == nil && a.ClientStatus.Terminal() {
-		return e.unplaced(g, a.ModifyTime)
+		return di.unplaced(g, a.ModifyTime)
 	}
 	if c == nil {
 		return nil
 	}
 	c.TaskGroup = g.Name
 	if a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed {
-		e.explainReschedule(g, w, c)
+		di.explainReschedule(g, w, c)
 	}
 	return c
 }
 
 // explainReschedule adds when a terminal allocation will be rescheduled, or why it will not.
-func (e *DiagnosisInput) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
-	a, again := w.newest, Remedy{e.command("eval -force-reschedule"), "forces a reschedule"}
-	for _, eval := range e.Evals {
-		if eval.ID == a.Details().FollowupEvalID && eval.Status == EvalPending && eval.WaitUntil > e.Now.UnixNano() {
-			if e.rescheduleAbandoned(w, eval.WaitUntil) {
+func (di *DiagnosisInput) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
+	a, again := w.newest, Remedy{di.command("eval -force-reschedule"), "forces a reschedule"}
+	for _, eval := range di.Evals {
+		if eval.ID == a.Details().FollowupEvalID && eval.Status == EvalPending && eval.WaitUntil > di.Now.UnixNano() {
+			if di.rescheduleAbandoned(w, eval.WaitUntil) {
 				c.Details = append(c.Details, "it will not be rescheduled automatically, because the deployment of its version failed")
 				c.Remedies = append(c.Remedies, again)
 				return
@@ -215,13 +215,13 @@ func (e *DiagnosisInput) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause)
 			return
 		}
 	}
-	if failure := e.unplaced(g, 0); failure != nil && !failure.Waits {
+	if failure := di.unplaced(g, 0); failure != nil && !failure.Waits {
 		c.Details = append(c.Details, "a replacement cannot be placed: "+failure.Text)
 		c.Details = append(c.Details, failure.Details...)
 		c.Remedies = append(c.Remedies, failure.Remedies...)
 		return
 	}
-	if a.ClientStatus == ClientFailed && !a.ServerTerminal() && !slices.ContainsFunc(e.Evals, func(eval *Evaluation) bool { return !eval.Done() }) {
+	if a.ClientStatus == ClientFailed && !a.ServerTerminal() && !slices.ContainsFunc(di.Evals, func(eval *Evaluation) bool { return !eval.Done() }) {
 		c.Details = append(c.Details, "it will not be rescheduled automatically")
 		c.Remedies = append(c.Remedies, again)
 	}
@@ -230,12 +230,12 @@ func (e *DiagnosisInput) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause)
 // rescheduleAbandoned reports whether the scheduler will skip rescheduling the failed allocation at
 // that time, despite its policy. It does so if the deployment of that version failed, and either an
 // older allocation still runs or the progress deadline has passed.
-func (e *DiagnosisInput) rescheduleAbandoned(w *allocSlot, at int64) bool {
+func (di *DiagnosisInput) rescheduleAbandoned(w *allocSlot, at int64) bool {
 	a := w.newest
 	if a.Health == HealthHealthy {
 		return false
 	}
-	for _, d := range e.Deployments {
+	for _, d := range di.Deployments {
 		part, member := d.TaskGroups[a.TaskGroup]
 		if !member || d.Status != DeploymentFailed || d.JobCreateIndex != a.Job.CreateIndex || d.JobVersion != a.Job.Version || d.ID != a.DeploymentID {
 			continue
@@ -243,15 +243,15 @@ func (e *DiagnosisInput) rescheduleAbandoned(w *allocSlot, at int64) bool {
 		older := func(b *Allocation) bool {
 			return b.TaskGroup == a.TaskGroup && b.Job.CreateIndex == a.Job.CreateIndex && b.Job.Version < a.Job.Version
 		}
-		return w.up != nil && older(w.up) || !time.Unix(0, at).Before(part.RequireProgressBy) && slices.ContainsFunc(e.Allocs, older)
+		return w.up != nil && older(w.up) || !time.Unix(0, at).Before(part.RequireProgressBy) && slices.ContainsFunc(di.Allocs, older)
 	}
 	return false
 }
 
 // allocCause returns the problem with an allocation, or nil.
-func (e *DiagnosisInput) allocCause(a *Allocation) *Cause {
+func (di *DiagnosisInput) allocCause(a *Allocation) *Cause {
 	c := &Cause{AllocID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Since: a.ModifyTime}
-	n := e.node(a.NodeID)
+	n := di.node(a.NodeID)
 	if a.ClientStatus == ClientLost || !a.ClientStatus.Terminal() && (a.ClientStatus == ClientUnknown || n == nil || n.Status == NodeStatusDown || n.Status == NodeStatusDisconnected) {
 		c.Code = CauseNodeLost
 		if n != nil && n.StatusUpdatedAt > 0 && n.Status != NodeStatusReady {
@@ -259,17 +259,17 @@ func (e *DiagnosisInput) allocCause(a *Allocation) *Cause {
 		}
 		return c
 	}
-	if worst := a.worstTask(e.Now); worst != nil {
+	if worst := a.worstTask(di.Now); worst != nil {
 		worst.AllocID, worst.NodeID, worst.NodeName = c.AllocID, c.NodeID, c.NodeName
-		e.addRemedies(a, worst)
+		di.addRemedies(a, worst)
 		return worst
 	}
-	start := e.Now.Sub(time.Unix(0, a.lastTransition()))
-	settled := a.Health != HealthUnknown || a.DeploymentID.IsZero() || !e.deploying(a.DeploymentID)
+	start := di.Now.Sub(time.Unix(0, a.lastTransition()))
+	settled := a.Health != HealthUnknown || a.DeploymentID.IsZero() || !di.deploying(a.DeploymentID)
 	switch names := a.failingServices(); {
 	case a.ClientStatus == ClientFailed:
 		c.Code, c.Text, c.Logged = CauseTaskFailed, cmp.Or(a.Details().ClientDescription, "the allocation failed"), true
-		e.addRemedies(a, c)
+		di.addRemedies(a, c)
 	case a.ClientStatus == ClientPending && a.Ready():
 		c.Code, c.Waits, c.Text = CauseStarting, true, "the allocation is ready, and starts once the previous version's allocation has stopped"
 	case a.ClientStatus == ClientPending:
@@ -281,12 +281,12 @@ func (e *DiagnosisInput) allocCause(a *Allocation) *Cause {
 		c.Code, c.Since, c.Logged, c.Waits = CauseCheckFailing, a.lastTransition(), true, !settled
 		c.Text = fmt.Sprintf("the allocation is running, but the health checks of service %s are failing, so it receives no traffic", inQuotes(names))
 		c.Details = a.Group().portMappingHints(names)
-		e.addRemedies(a, c)
+		di.addRemedies(a, c)
 	case a.ClientStatus == ClientRunning && len(names) > 0:
 		c.Code, c.Waits, c.Text, c.Since = CauseStarting, true, "the allocation has just started, and its health checks have not passed yet", a.lastTransition()
-	case a.ClientStatus == ClientRunning && a.Health == HealthUnhealthy && !e.hasRecovered(a):
+	case a.ClientStatus == ClientRunning && a.Health == HealthUnhealthy && !di.hasRecovered(a):
 		c.Code, c.Since, c.Text, c.Logged = CauseUnhealthy, a.HealthTime, "the allocation is running, but did not stay healthy long enough before its healthy_deadline", true
-		e.addRemedies(a, c)
+		di.addRemedies(a, c)
 	default:
 		return nil
 	}
@@ -294,8 +294,8 @@ func (e *DiagnosisInput) allocCause(a *Allocation) *Cause {
 }
 
 // deploying reports whether the deployment is active.
-func (e *DiagnosisInput) deploying(id ID) bool {
-	return slices.ContainsFunc(e.Deployments, func(d *Deployment) bool { return d.ID == id && d.Active() })
+func (di *DiagnosisInput) deploying(id ID) bool {
+	return slices.ContainsFunc(di.Deployments, func(d *Deployment) bool { return d.ID == id && d.Active() })
 }
 
 func inQuotes(names []string) string {
@@ -327,7 +327,7 @@ type eventSummary struct {
 
 // failedToStart reports whether the last failure was a failed start, from which a running task has
 // recovered.
-func (d *eventSummary) failedToStart() bool { return d.failure.Type != EventTerminated && !d.checks }
+func (s *eventSummary) failedToStart() bool { return s.failure.Type != EventTerminated && !s.checks }
 
 func (t *TaskState) summarizeEvents() (d eventSummary) {
 	requested := false

@@ -12,15 +12,15 @@ import (
 const maxDrainNotes = 3
 
 // drainNotes says what happens to the job's allocations on draining nodes.
-func (e *DiagnosisInput) drainNotes() (notes []string) {
+func (di *DiagnosisInput) drainNotes() (notes []string) {
 	affected := map[*Node][]*Allocation{}
 	var nodes []*Node
-	for _, a := range e.Allocs {
+	for _, a := range di.Allocs {
 		if a.Terminal() {
 			continue
 		}
-		n := e.node(a.NodeID)
-		if n == nil || !n.Alive() || n.DrainStrategy == nil || e.Job.Type == JobTypeSystem && n.DrainStrategy.IgnoreSystemJobs {
+		n := di.node(a.NodeID)
+		if n == nil || !n.Alive() || n.DrainStrategy == nil || di.Job.Type == JobTypeSystem && n.DrainStrategy.IgnoreSystemJobs {
 			continue
 		}
 		if affected[n] == nil {
@@ -30,7 +30,7 @@ func (e *DiagnosisInput) drainNotes() (notes []string) {
 	}
 	slices.SortFunc(nodes, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 	for _, n := range nodes[:min(len(nodes), maxDrainNotes)] {
-		notes = append(notes, e.drainNote(n, affected[n]))
+		notes = append(notes, di.drainNote(n, affected[n]))
 	}
 	if more := len(nodes) - maxDrainNotes; more > 0 {
 		notes = append(notes, pluralize(more, "more node with its allocations is draining", "more nodes with its allocations are draining"))
@@ -39,9 +39,9 @@ func (e *DiagnosisInput) drainNotes() (notes []string) {
 }
 
 // drainNote describes one node's drain. Allocations that use a volume there cannot migrate.
-func (e *DiagnosisInput) drainNote(n *Node, allocs []*Allocation) string {
+func (di *DiagnosisInput) drainNote(n *Node, allocs []*Allocation) string {
 	deadline := n.DrainStrategy.ForceDeadline
-	for _, v := range e.Volumes {
+	for _, v := range di.Volumes {
 		if v.NodeID != n.ID || v.Move != nil || !slices.ContainsFunc(allocs, func(a *Allocation) bool { return a.Uses(v) }) {
 			continue
 		}
@@ -53,9 +53,9 @@ func (e *DiagnosisInput) drainNote(n *Node, allocs []*Allocation) string {
 	}
 	fate := "will migrate to other nodes"
 	switch {
-	case e.Job.IsBatch():
+	case di.Job.IsBatch():
 		fate = "can finish there"
-	case e.Job.Type == JobTypeSystem:
+	case di.Job.Type == JobTypeSystem:
 		fate = "will be stopped last"
 	}
 	note := fmt.Sprintf("node %s is draining: %s %s", n.Name, pluralize(len(allocs), "allocation", "allocations"), fate)

@@ -8,10 +8,10 @@ import (
 
 // explainImages reports the job's pushed images that no live node has. An image that keeps a task
 // from starting is added to that cause. Any other becomes a note: nodes may still have it cached.
-func (e *DiagnosisInput) explainImages(d *Diagnosis) {
-	for _, image := range e.Images {
+func (di *DiagnosisInput) explainImages(d *Diagnosis) {
+	for _, image := range di.Images {
 		if slices.ContainsFunc(image.Holders, func(h ImageHolder) bool {
-			n := e.node(h.NodeID)
+			n := di.node(h.NodeID)
 			return h.Whole && n != nil && n.Alive()
 		}) {
 			continue
@@ -24,22 +24,22 @@ func (e *DiagnosisInput) explainImages(d *Diagnosis) {
 		}
 		explained := false
 		for i := range d.Causes {
-			if c := &d.Causes[i]; c.Code == CauseImageMissing && e.failsOn(c, image) {
+			if c := &d.Causes[i]; c.Code == CauseImageMissing && di.failsOn(c, image) {
 				c.Details, c.Remedies, explained = append([]string{problem}, c.Details...), append([]Remedy{push}, withCommand(c.Remedies)...), true
 			}
 		}
-		if !explained && image.UsedBy(e.Job) {
+		if !explained && image.UsedBy(di.Job) {
 			d.Notes = append(d.Notes, fmt.Sprintf("%s, so tasks cannot start on a node that has not cached it: push it again with `%s`", problem, push.Command))
 		}
 	}
 }
 
 // failsOn reports whether the cause is about the image. The text has the name after interpolation.
-func (e *DiagnosisInput) failsOn(c *Cause, image *PushedImage) bool {
+func (di *DiagnosisInput) failsOn(c *Cause, image *PushedImage) bool {
 	if strings.Contains(c.Text, fmt.Sprintf("image %q", image.ShortName())) {
 		return true
 	}
-	g := e.Job.Group(c.TaskGroup)
+	g := di.Job.Group(c.TaskGroup)
 	if g == nil || g.Task(c.Task) == nil {
 		return false
 	}

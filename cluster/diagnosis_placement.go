@@ -13,9 +13,9 @@ import (
 
 // lastPlan returns the evaluation that explains the group's placement failure, or nil. planning
 // reports whether an evaluation is still pending.
-func (e *DiagnosisInput) lastPlan(group string) (found *Evaluation, planning bool) {
-	for _, eval := range e.Evals {
-		if eval.Status == EvalPending && eval.WaitUntil <= e.Now.UnixNano() {
+func (di *DiagnosisInput) lastPlan(group string) (found *Evaluation, planning bool) {
+	for _, eval := range di.Evals {
+		if eval.Status == EvalPending && eval.WaitUntil <= di.Now.UnixNano() {
 			planning = true
 		}
 		_, lacks := eval.FailedTGAllocs[group]
@@ -32,14 +32,14 @@ func (e *DiagnosisInput) lastPlan(group string) (found *Evaluation, planning boo
 
 // unplaced explains why a slot of the group has no allocation. since is when it last had one. The
 // result is cached, because a group can have thousands of slots.
-func (e *DiagnosisInput) unplaced(g *TaskGroup, since int64) *Cause {
-	known := e.unplacedCauses[g.Name]
+func (di *DiagnosisInput) unplaced(g *TaskGroup, since int64) *Cause {
+	known := di.unplacedCauses[g.Name]
 	if known == nil {
-		known = e.whyUnplaced(g)
-		if e.unplacedCauses == nil {
-			e.unplacedCauses = map[string]*Cause{}
+		known = di.whyUnplaced(g)
+		if di.unplacedCauses == nil {
+			di.unplacedCauses = map[string]*Cause{}
 		}
-		e.unplacedCauses[g.Name] = known
+		di.unplacedCauses[g.Name] = known
 	}
 	c := *known
 	c.Since, c.Details, c.Remedies = max(since, c.Since), slices.Clip(c.Details), slices.Clip(c.Remedies)
@@ -48,35 +48,35 @@ func (e *DiagnosisInput) unplaced(g *TaskGroup, since int64) *Cause {
 
 // blockedUpdate explains why healthy allocations of an older version are not replaced. It returns
 // nil unless the reason is a placement failure.
-func (e *DiagnosisInput) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
+func (di *DiagnosisInput) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
 	old := 0
 	for _, w := range slots {
 		if w.up == nil { // reported separately
 			return nil
 		}
-		if w.up.Job.Version < e.Job.Version {
+		if w.up.Job.Version < di.Job.Version {
 			old++
 		}
 	}
-	if eval, _ := e.lastPlan(g.Name); old == 0 || eval == nil || eval.Status != EvalBlocked || eval.CreateTime < e.Job.SubmitTime {
+	if eval, _ := di.lastPlan(g.Name); old == 0 || eval == nil || eval.Status != EvalBlocked || eval.CreateTime < di.Job.SubmitTime {
 		return nil
 	}
-	c := e.unplaced(g, 0)
+	c := di.unplaced(g, 0)
 	c.Instances = old
 	return c
 }
 
-func (e *DiagnosisInput) whyUnplaced(g *TaskGroup) *Cause {
-	eval, planning := e.lastPlan(g.Name)
-	c := &Cause{TaskGroup: g.Name, Since: e.Job.SubmitTime}
+func (di *DiagnosisInput) whyUnplaced(g *TaskGroup) *Cause {
+	eval, planning := di.lastPlan(g.Name)
+	c := &Cause{TaskGroup: g.Name, Since: di.Job.SubmitTime}
 	if eval == nil {
 		c.Code, c.Waits, c.Text = CausePlanning, true, "the allocation is about to be scheduled"
-		if planning && e.BrokerPaused {
+		if planning && di.BrokerPaused {
 			c.Text = "the allocation is not scheduled: " + BrokerPausedAdvice
 		}
 		if !planning {
 			c.Text = "the allocation will be placed once the previous ones are healthy"
-			for _, waiting := range e.Evals {
+			for _, waiting := range di.Evals {
 				if waiting.Status == EvalPending && waiting.TriggeredBy != TriggerRebalance {
 					c.Text = fmt.Sprintf("the allocation will be placed at %s: %s", formatClock(waiting.WaitUntil), cmp.Or(waiting.StatusDescription, "it is delayed until then"))
 				}
@@ -87,16 +87,16 @@ func (e *DiagnosisInput) whyUnplaced(g *TaskGroup) *Cause {
 	c.Since = max(c.Since, eval.CreateTime)
 	if eval.Status == EvalFailed {
 		c.Code, c.Text = CausePlanningFailed, "scheduling failed: "+eval.StatusDescription
-		c.Remedies = []Remedy{{e.command("eval"), "retries scheduling"}}
+		c.Remedies = []Remedy{{di.command("eval"), "retries scheduling"}}
 		return c
 	}
 	m := eval.FailedTGAllocs[g.Name]
-	e.explainPlacementFailure(g, m, c)
+	di.explainPlacementFailure(g, m, c)
 	return c
 }
 
 // explainPlacementFailure fills in the cause and its remedies from the placement metrics.
-func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause) {
+func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause) {
 	add := func(command, text string) {
 		if text != "" {
 			c.Remedies = append(c.Remedies, Remedy{command, text})
@@ -122,7 +122,7 @@ func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c 
 		if c.Code == CauseVolumeMissing {
 			c.Text = "no eligible node has the volume: " + c.Text
 		}
-		add("", volume.Advice(e.Job.Namespace))
+		add("", volume.Advice(di.Job.Namespace))
 	case port != "" && m.NodesExhausted > 0:
 		c.Code, c.Text = CausePortTaken, fmt.Sprintf("port %s of group %q is in use on every eligible node", port, g.Name)
 		if portHolder != "" {
@@ -140,10 +140,10 @@ func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c 
 		add("cluster top", "shows resource usage; reduce the job's resources, stop other jobs, or add a node")
 	default:
 		c.Code, c.Text = CauseNoNode, fmt.Sprintf("no node is eligible for group %q", g.Name)
-		for _, text := range e.suggestNodeValues(g, m) {
+		for _, text := range di.suggestNodeValues(g, m) {
 			add("", text)
 		}
-		if reasons := m.Reasons(e.Job.Namespace); len(reasons) == 1 || m.NodesEvaluated == 0 {
+		if reasons := m.Reasons(di.Job.Namespace); len(reasons) == 1 || m.NodesEvaluated == 0 {
 			c.Text += ": " + strings.Join(reasons, ", ")
 			m.ConstraintFiltered, m.NodesAvailable = nil, nil
 		}
@@ -154,16 +154,16 @@ func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c 
 	m.ConstraintFiltered = maps.Clone(m.ConstraintFiltered)
 	delete(m.ConstraintFiltered, volume.Key())
 	if m.NodesEvaluated > 0 || c.Code != CauseNoNode {
-		c.Details = m.Reasons(e.Job.Namespace)
+		c.Details = m.Reasons(di.Job.Namespace)
 	}
-	e.addIneligibleNodes(c)
+	di.addIneligibleNodes(c)
 }
 
 // suggestNodeValues lists the values that the nodes have where the job requires others, as often
 // happens with a job file from another cluster.
-func (e *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []string) {
+func (di *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []string) {
 	having := func(among func(*Node) bool, target string) (values []string) {
-		for _, n := range e.Nodes {
+		for _, n := range di.Nodes {
 			if value, there := n.Resolve(target); there && among(n) {
 				values = append(values, strconv.Quote(value))
 			}
@@ -174,16 +174,16 @@ func (e *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice 
 		}
 		return values
 	}
-	inPool := func(n *Node) bool { return e.Job.NodePool == AllNodePool || n.NodePool == e.Job.NodePool }
-	requested := func(n *Node) bool { return inPool(n) && e.Job.AllowsDatacenter(n.Datacenter) }
-	if !slices.ContainsFunc(e.Nodes, inPool) {
+	inPool := func(n *Node) bool { return di.Job.NodePool == AllNodePool || n.NodePool == di.Job.NodePool }
+	requested := func(n *Node) bool { return inPool(n) && di.Job.AllowsDatacenter(n.Datacenter) }
+	if !slices.ContainsFunc(di.Nodes, inPool) {
 		if pools := having(func(*Node) bool { return true }, "${node.pool}"); len(pools) > 0 {
 			advice = append(advice, fmt.Sprintf("the nodes are in node pool %s: set node_pool to that, or to %q", strings.Join(pools, ", "), AllNodePool))
 		}
-	} else if !slices.ContainsFunc(e.Nodes, requested) {
+	} else if !slices.ContainsFunc(di.Nodes, requested) {
 		advice = append(advice, fmt.Sprintf(`the nodes are in datacenter %s: set datacenters = ["*"], or omit it`, strings.Join(having(inPool, "${node.datacenter}"), ", ")))
 	}
-	constraints := slices.Concat(e.Job.Constraints, g.Constraints)
+	constraints := slices.Concat(di.Job.Constraints, g.Constraints)
 	for i := range g.Tasks {
 		constraints = append(constraints, g.Tasks[i].Constraints...)
 	}
@@ -206,10 +206,10 @@ func (e *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice 
 }
 
 // addIneligibleNodes lists the nodes that would be considered if they were ready and eligible.
-func (e *DiagnosisInput) addIneligibleNodes(c *Cause) {
+func (di *DiagnosisInput) addIneligibleNodes(c *Cause) {
 	var closed []string
-	for _, n := range e.Nodes {
-		if n.Ready() || e.Job.NodePool != AllNodePool && n.NodePool != e.Job.NodePool || !e.Job.AllowsDatacenter(n.Datacenter) {
+	for _, n := range di.Nodes {
+		if n.Ready() || di.Job.NodePool != AllNodePool && n.NodePool != di.Job.NodePool || !di.Job.AllowsDatacenter(n.Datacenter) {
 			continue
 		}
 		if len(closed) < 5 {
@@ -229,18 +229,18 @@ func (e *DiagnosisInput) addIneligibleNodes(c *Cause) {
 }
 
 // unplacedOnNodes explains the missing allocations of a system or sysbatch group.
-func (e *DiagnosisInput) unplacedOnNodes(g *TaskGroup, placed int) *Cause {
-	if !e.Job.IsSystem() {
+func (di *DiagnosisInput) unplacedOnNodes(g *TaskGroup, placed int) *Cause {
+	if !di.Job.IsSystem() {
 		return nil
 	}
-	eval, planning := e.lastPlan(g.Name)
+	eval, planning := di.lastPlan(g.Name)
 	if eval == nil && planning && placed == 0 {
-		return e.unplaced(g, 0)
+		return di.unplaced(g, 0)
 	}
 	if eval == nil || eval.Status != EvalBlocked && eval.Status != EvalFailed {
 		return nil
 	}
-	c := e.unplaced(g, 0)
+	c := di.unplaced(g, 0)
 	c.Instances = eval.FailedTGAllocs[g.Name].CoalescedFailures + 1
 	return c
 }

@@ -13,18 +13,18 @@ const maxPreemptionDetails = 5
 
 // explainPreemptions names preemption as the cause where evicted allocations wait for capacity, and
 // adds notes about recent preemptions that have no effect anymore.
-func (e *DiagnosisInput) explainPreemptions(d *Diagnosis) {
+func (di *DiagnosisInput) explainPreemptions(d *Diagnosis) {
 	waiting := map[string][]*Allocation{}
 	var replaced []*Allocation
-	victims, since := 0, e.Now.Add(-noteRetention).UnixNano()
-	for _, a := range e.Allocs {
-		if a.Rare == nil || a.Job.CreateIndex != e.Job.CreateIndex {
+	victims, since := 0, di.Now.Add(-noteRetention).UnixNano()
+	for _, a := range di.Allocs {
+		if a.Rare == nil || a.Job.CreateIndex != di.Job.CreateIndex {
 			continue
 		}
 		if a.CreateTime > since {
 			victims += len(a.PreemptedAllocations())
 		}
-		switch g := e.Job.Group(a.TaskGroup); {
+		switch g := di.Job.Group(a.TaskGroup); {
 		case a.DesiredStatus != DesiredEvict || g == nil:
 		case a.Rare.NextAllocation.IsZero() && int(a.Index) < g.Count:
 			waiting[g.Name] = append(waiting[g.Name], a)
@@ -34,12 +34,12 @@ func (e *DiagnosisInput) explainPreemptions(d *Diagnosis) {
 	}
 	for i := range d.Causes {
 		if c := &d.Causes[i]; (c.Code == CauseNoRoom || c.Code == CausePortTaken) && c.AllocID.IsZero() && len(waiting[c.TaskGroup]) > 0 {
-			e.blamePreemption(c, waiting[c.TaskGroup])
+			di.blamePreemption(c, waiting[c.TaskGroup])
 		}
 	}
 	if len(replaced) > 0 {
 		last := slices.MaxFunc(replaced, compareEvictions)
-		d.Notes = append(d.Notes, fmt.Sprintf("%s preempted, most recently by %s", pluralize(len(replaced), "earlier allocation was", "earlier allocations were"), e.describePreemptor(last)))
+		d.Notes = append(d.Notes, fmt.Sprintf("%s preempted, most recently by %s", pluralize(len(replaced), "earlier allocation was", "earlier allocations were"), di.describePreemptor(last)))
 	}
 	if victims > 0 {
 		d.Notes = append(d.Notes, fmt.Sprintf("it preempted %s of lower priority in the last 24 hours", pluralize(victims, "allocation", "allocations")))
@@ -52,28 +52,28 @@ func compareEvictions(a, b *Allocation) int {
 }
 
 // blamePreemption rewrites a placement failure to start with the allocations that were evicted.
-func (e *DiagnosisInput) blamePreemption(c *Cause, evicted []*Allocation) {
+func (di *DiagnosisInput) blamePreemption(c *Cause, evicted []*Allocation) {
 	slices.SortFunc(evicted, func(a, b *Allocation) int { return compareEvictions(b, a) })
 	var details []string
 	for _, a := range evicted[:min(len(evicted), maxPreemptionDetails)] {
-		details = append(details, fmt.Sprintf("allocation %s on node %s was preempted by %s", a.Name(), a.NodeName, e.describePreemptor(a)))
+		details = append(details, fmt.Sprintf("allocation %s on node %s was preempted by %s", a.Name(), a.NodeName, di.describePreemptor(a)))
 	}
 	if more := len(evicted) - len(details); more > 0 {
 		details = append(details, fmt.Sprintf("and %d more", more))
 	}
 	c.Code, c.Details = CausePreempted, slices.Concat(details, []string{"a replacement cannot be placed yet: " + c.Text}, c.Details)
 	c.Text = fmt.Sprintf("group %q lost %s to preemption by a job with a higher priority", c.TaskGroup, pluralize(len(evicted), "allocation", "allocations"))
-	c.Remedies = append(slices.Clip(c.Remedies), Remedy{Text: fmt.Sprintf("it is rescheduled automatically once there is capacity; to protect it, raise its priority (now %d) to within %d of the other job's", e.Job.Priority, PreemptionPriorityGap-1)})
+	c.Remedies = append(slices.Clip(c.Remedies), Remedy{Text: fmt.Sprintf("it is rescheduled automatically once there is capacity; to protect it, raise its priority (now %d) to within %d of the other job's", di.Job.Priority, PreemptionPriorityGap-1)})
 }
 
 // describePreemptor names the allocation that took the evicted one's place, with its job if the
 // caller may know that.
-func (e *DiagnosisInput) describePreemptor(evicted *Allocation) string {
+func (di *DiagnosisInput) describePreemptor(evicted *Allocation) string {
 	id := evicted.Details().PreemptedBy
-	if e.Preemptor != nil {
-		if by := e.Preemptor(id); by != nil {
+	if di.Preemptor != nil {
+		if by := di.Preemptor(id); by != nil {
 			where := ""
-			if by.Namespace() != e.Job.Namespace {
+			if by.Namespace() != di.Job.Namespace {
 				where = fmt.Sprintf(" in namespace %q", by.Namespace())
 			}
 			return fmt.Sprintf("allocation %s of job %q%s (priority %d)", id.Short(), by.JobID(), where, by.Job.Priority)

@@ -19,10 +19,10 @@ type BackupHost struct {
 
 // backupHost names the host with the volume's newest backup, or is "" if that is not known. lost
 // reports whether the host is a node that is down or was removed.
-func (e *DiagnosisInput) backupHost(v *Volume) (name string, lost bool) {
-	host := e.BackupHosts[v.ID]
+func (di *DiagnosisInput) backupHost(v *Volume) (name string, lost bool) {
+	host := di.BackupHosts[v.ID]
 	if !host.NodeID.IsZero() {
-		if n := e.node(host.NodeID); n != nil {
+		if n := di.node(host.NodeID); n != nil {
 			return "node " + n.Name, !n.Alive()
 		}
 		return "node " + host.NodeID.Short(), true
@@ -30,7 +30,7 @@ func (e *DiagnosisInput) backupHost(v *Volume) (name string, lost bool) {
 	if host.Hostname == "" {
 		return "", false
 	}
-	nodes := slices.DeleteFunc(slices.Clone(e.Nodes), func(n *Node) bool { return n.Attributes["unique.hostname"] != host.Hostname })
+	nodes := slices.DeleteFunc(slices.Clone(di.Nodes), func(n *Node) bool { return n.Attributes["unique.hostname"] != host.Hostname })
 	if len(nodes) == 1 {
 		return "node " + nodes[0].Name, !nodes[0].Alive()
 	}
@@ -39,18 +39,18 @@ func (e *DiagnosisInput) backupHost(v *Volume) (name string, lost bool) {
 
 // explainUnreplaced explains allocations that disconnect { replace = false } ties to a lost node,
 // and reports whether there are any.
-func (e *DiagnosisInput) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
+func (di *DiagnosisInput) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
 	var nodes []*Node
 	for _, w := range slots {
 		a := w.newest
-		if w.up != nil || a == nil || !a.Group().Unique() || a.Job.Version != e.Job.Version {
+		if w.up != nil || a == nil || !a.Group().Unique() || a.Job.Version != di.Job.Version {
 			continue
 		}
-		if n := e.node(a.NodeID); n != nil && !n.Alive() && !slices.Contains(nodes, n) {
+		if n := di.node(a.NodeID); n != nil && !n.Alive() && !slices.Contains(nodes, n) {
 			nodes = append(nodes, n)
 		}
 	}
-	if c.Code != CauseNodeLost || len(nodes) == 0 || e.Job.IsSystem() {
+	if c.Code != CauseNodeLost || len(nodes) == 0 || di.Job.IsSystem() {
 		return false
 	}
 	c.Details = append(c.Details, fmt.Sprintf("group %q has disconnect { replace = false }, so its allocation is replaced only after the node returns or is removed", c.TaskGroup))
@@ -63,8 +63,8 @@ func (e *DiagnosisInput) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
 
 // explainSplitVolumes rewrites the cause if an allocation cannot be placed because its volumes are
 // on different nodes, as when a lost node returns between two restores.
-func (e *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlot) {
-	if failure := e.unplaced(g, 0); failure.Code != CauseNoNode && failure.Code != CauseWaitsForNode {
+func (di *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlot) {
+	if failure := di.unplaced(g, 0); failure.Code != CauseNoNode && failure.Code != CauseWaitsForNode {
 		return
 	}
 	var details []string
@@ -73,23 +73,23 @@ func (e *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*al
 		if w.up != nil {
 			continue
 		}
-		volumes := e.requiredVolumes(g, w.index)
+		volumes := di.requiredVolumes(g, w.index)
 		if !slices.ContainsFunc(volumes, func(v *Volume) bool { return v.NodeID != volumes[0].NodeID }) {
 			continue
 		}
 		// The newest volume is the restored one. Its former node has an old copy, and cannot take it.
-		target := e.node(slices.MaxFunc(volumes, func(a, b *Volume) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) }).NodeID)
+		target := di.node(slices.MaxFunc(volumes, func(a, b *Volume) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) }).NodeID)
 		for _, v := range volumes {
-			detail := fmt.Sprintf("volume %q is on node %s", v.Name, e.node(v.NodeID).Name)
+			detail := fmt.Sprintf("volume %q is on node %s", v.Name, di.node(v.NodeID).Name)
 			if slices.Contains(details, detail) {
 				continue
 			}
 			details = append(details, detail)
 			switch {
 			case v.Move != nil:
-				remedies = append(remedies, Remedy{e.volumeCommand("status", v, nil), "shows the progress of its move"})
+				remedies = append(remedies, Remedy{di.volumeCommand("status", v, nil), "shows the progress of its move"})
 			case v.NodeID != target.ID:
-				remedies = append(remedies, Remedy{e.volumeCommand("move", v, nil, "-to", target.Name),
+				remedies = append(remedies, Remedy{di.volumeCommand("move", v, nil, "-to", target.Name),
 					"moves the volume with its current data, which may be newer than that of a restored volume"})
 			}
 		}
@@ -102,13 +102,13 @@ func (e *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*al
 
 // requiredVolumes returns the volumes on live nodes for which the allocation with that index has no
 // alternative.
-func (e *DiagnosisInput) requiredVolumes(g *TaskGroup, index int) (required []*Volume) {
+func (di *DiagnosisInput) requiredVolumes(g *TaskGroup, index int) (required []*Volume) {
 	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {
-		for _, v := range e.Volumes {
+		for _, v := range di.Volumes {
 			if v.Name != g.Volumes[key].SourceFor(index) || v.State != VolumeReady {
 				continue
 			}
-			if n := e.node(v.NodeID); n != nil && n.Alive() && e.dependsOn(g, index, v) {
+			if n := di.node(v.NodeID); n != nil && n.Alive() && di.dependsOn(g, index, v) {
 				required = append(required, v)
 			}
 		}
@@ -117,8 +117,8 @@ func (e *DiagnosisInput) requiredVolumes(g *TaskGroup, index int) (required []*V
 }
 
 // locateBackup adds the host that holds the newest backup to its description and to the remedy.
-func (e *DiagnosisInput) locateBackup(v *Volume, detail string, restore *Remedy) []string {
-	host, lost := e.backupHost(v)
+func (di *DiagnosisInput) locateBackup(v *Volume, detail string, restore *Remedy) []string {
+	host, lost := di.backupHost(v)
 	switch {
 	case strings.HasPrefix(v.Backup.Place, "s3://") || host == "":
 		return []string{detail}

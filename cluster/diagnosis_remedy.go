@@ -7,13 +7,13 @@ import (
 )
 
 // causeText returns the text of a cause that can cover several allocations.
-func (e *DiagnosisInput) causeText(c *Cause) string {
+func (di *DiagnosisInput) causeText(c *Cause) string {
 	if c.Code != CauseNodeLost {
 		return c.Text
 	}
 	var names []string
-	for _, n := range e.Nodes {
-		if n.Status != NodeStatusReady && slices.ContainsFunc(e.Allocs, func(a *Allocation) bool {
+	for _, n := range di.Nodes {
+		if n.Status != NodeStatusReady && slices.ContainsFunc(di.Allocs, func(a *Allocation) bool {
 			return a.NodeID == n.ID && a.TaskGroup == c.TaskGroup && (a.ClientStatus == ClientLost && a.Details().NextAllocation.IsZero() || !a.ClientStatus.Terminal())
 		}) {
 			names = append(names, n.Name)
@@ -31,7 +31,7 @@ func (e *DiagnosisInput) causeText(c *Cause) string {
 }
 
 // addRemedies adds the remedies for a failing allocation.
-func (e *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
+func (di *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 	add := func(command, text string) { c.Remedies = append(c.Remedies, Remedy{command, text}) }
 	id := a.ID.Short()
 	spec := a.Group().Task(c.Task)
@@ -55,8 +55,8 @@ func (e *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 		add("cluster alloc checks "+id, "shows the result of each health check")
 		add(commandLine("cluster", "alloc", "logs", "-stderr", id, c.Task), "shows the task's stderr; omit -stderr for stdout")
 	}
-	if !c.Waits && c.Code != CauseWaitsForVariable && c.Code != CauseWaitsForOther && a.Job.Version == e.Job.Version {
-		e.suggestRevert(c)
+	if !c.Waits && c.Code != CauseWaitsForVariable && c.Code != CauseWaitsForOther && a.Job.Version == di.Job.Version {
+		di.suggestRevert(c)
 	}
 }
 
@@ -70,29 +70,29 @@ func commandLine(parts ...string) string {
 }
 
 // suggestRevert suggests reverting to the newest older stable version, if there is one.
-func (e *DiagnosisInput) suggestRevert(c *Cause) {
-	if e.isStable() {
+func (di *DiagnosisInput) suggestRevert(c *Cause) {
+	if di.isStable() {
 		return // this version has run well before, so the job file is not the cause
 	}
-	for _, v := range e.Versions {
-		if v.Stable && v.Version < e.Job.Version {
-			c.Remedies = append(c.Remedies, Remedy{e.command("revert", fmt.Sprint(v.Version)), fmt.Sprintf("rolls back to stable version %d", v.Version)})
+	for _, v := range di.Versions {
+		if v.Stable && v.Version < di.Job.Version {
+			c.Remedies = append(c.Remedies, Remedy{di.command("revert", fmt.Sprint(v.Version)), fmt.Sprintf("rolls back to stable version %d", v.Version)})
 			return
 		}
 	}
 }
 
 // isStable reports whether the newest version is marked stable.
-func (e *DiagnosisInput) isStable() bool {
-	return slices.ContainsFunc(e.Versions, func(v *Job) bool { return v.Stable && v.Version == e.Job.Version })
+func (di *DiagnosisInput) isStable() bool {
+	return slices.ContainsFunc(di.Versions, func(v *Job) bool { return v.Stable && v.Version == di.Job.Version })
 }
 
 // addDeploymentCause adds what the newest deployment is waiting for, or why it failed. old is the
 // number of allocations on an older version.
-func (e *DiagnosisInput) addDeploymentCause(d *Diagnosis, old int) {
+func (di *DiagnosisInput) addDeploymentCause(d *Diagnosis, old int) {
 	var newest *Deployment
-	for _, one := range e.Deployments {
-		if one.JobCreateIndex == e.Job.CreateIndex && one.JobVersion == e.Job.Version && (newest == nil || one.CreateIndex > newest.CreateIndex) {
+	for _, one := range di.Deployments {
+		if one.JobCreateIndex == di.Job.CreateIndex && one.JobVersion == di.Job.Version && (newest == nil || one.CreateIndex > newest.CreateIndex) {
 			newest = one
 		}
 	}
@@ -103,7 +103,7 @@ func (e *DiagnosisInput) addDeploymentCause(d *Diagnosis, old int) {
 	switch {
 	case newest.Status == DeploymentFailed && (old > 0 || d.Running < d.Wanted || len(d.Causes) > 0):
 		c.Code, c.Text = CauseRolloutFailed, fmt.Sprintf("the deployment of version %d failed: %s", newest.JobVersion, newest.StatusDescription)
-		e.suggestRevert(&c)
+		di.suggestRevert(&c)
 	case !newest.Active():
 		return
 	case newest.Status == DeploymentPaused:
@@ -111,7 +111,7 @@ func (e *DiagnosisInput) addDeploymentCause(d *Diagnosis, old int) {
 		c.Remedies = []Remedy{{"cluster deployment resume " + newest.ID.Short(), "resumes it"}}
 	case newest.canariesReady():
 		c.Code, c.Waits, c.Text = CauseNotPromoted, true, fmt.Sprintf("canaries of version %d are running alongside the previous version and require manual promotion", newest.JobVersion)
-		c.Remedies = []Remedy{{e.command("promote"), "promotes the new version"}, {"cluster deployment fail " + newest.ID.Short(), "stops the canaries and keeps the previous version"}}
+		c.Remedies = []Remedy{{di.command("promote"), "promotes the new version"}, {"cluster deployment fail " + newest.ID.Short(), "stops the canaries and keeps the previous version"}}
 	case len(d.Causes) == 0:
 		healthy, wanted := 0, 0
 		for _, g := range newest.TaskGroups {

@@ -59,9 +59,9 @@ func (d differ) diffStruct(name string, was, is reflect.Value, replaces bool) st
 	return n
 }
 
-func (n *structDiff) changed() bool {
-	return len(n.Objects) > 0 || slices.ContainsFunc(n.Fields, func(f FieldDiff) bool { return f.Type != DiffNone }) ||
-		slices.ContainsFunc(n.parts, func(part structDiff) bool { return part.Type != DiffNone })
+func (s *structDiff) changed() bool {
+	return len(s.Objects) > 0 || slices.ContainsFunc(s.Fields, func(f FieldDiff) bool { return f.Type != DiffNone }) ||
+		slices.ContainsFunc(s.parts, func(part structDiff) bool { return part.Type != DiffNone })
 }
 
 // fieldOf returns a field of a struct, dereferenced if it is a pointer.
@@ -76,40 +76,40 @@ func fieldOf(block reflect.Value, f Field) reflect.Value {
 }
 
 // field compares one field of a struct.
-func (n *structDiff) field(d differ, f Field, was, is reflect.Value, replaces bool) {
+func (s *structDiff) field(d differ, f Field, was, is reflect.Value, replaces bool) {
 	inner := f.Type
 	for inner.Kind() == reflect.Pointer || inner.Kind() == reflect.Slice || inner.Kind() == reflect.Map {
 		inner = inner.Elem()
 	}
 	switch {
 	case inner.Kind() != reflect.Struct:
-		n.add(diffValues(f, was, is), replaces)
+		s.add(diffValues(f, was, is), replaces)
 	case f.Type.Kind() == reflect.Slice || f.Type.Kind() == reflect.Map:
-		n.diffStructs(d, f, was, is, replaces)
+		s.diffStructs(d, f, was, is, replaces)
 	default:
-		n.object(d.diffStruct(f.Name, was, is, replaces), replaces)
+		s.object(d.diffStruct(f.Name, was, is, replaces), replaces)
 	}
 }
 
 // add records the diffs of a field.
-func (n *structDiff) add(found []FieldDiff, replaces bool) {
+func (s *structDiff) add(found []FieldDiff, replaces bool) {
 	for _, f := range found {
 		f.replaces = replaces && f.Type != DiffNone
-		n.replaces = n.replaces || f.replaces
-		n.Fields = append(n.Fields, f)
+		s.replaces = s.replaces || f.replaces
+		s.Fields = append(s.Fields, f)
 	}
 }
 
 // object records the diff of a nested struct.
-func (n *structDiff) object(part structDiff, replaces bool) {
+func (s *structDiff) object(part structDiff, replaces bool) {
 	if part.Type != DiffNone {
-		n.Objects = append(n.Objects, part.ObjectDiff)
-		n.replaces = n.replaces || replaces || part.replaces
+		s.Objects = append(s.Objects, part.ObjectDiff)
+		s.replaces = s.replaces || replaces || part.replaces
 	}
 }
 
 // diffStructs compares two slices or maps of structs.
-func (n *structDiff) diffStructs(d differ, f Field, was, is reflect.Value, replaces bool) {
+func (s *structDiff) diffStructs(d differ, f Field, was, is reflect.Value, replaces bool) {
 	before, after := listElements(was), listElements(is)
 	pairs := matchElements(before, after)
 	for _, p := range pairs {
@@ -125,29 +125,29 @@ func (n *structDiff) diffStructs(d differ, f Field, was, is reflect.Value, repla
 			if p.is < 0 {
 				key = a.key
 			}
-			n.parts = append(n.parts, d.diffStruct(key, a.value, b.value, replaces))
+			s.parts = append(s.parts, d.diffStruct(key, a.value, b.value, replaces))
 			continue
 		}
 		part := d.diffStruct(singular(f.Name), a.value, b.value, replaces)
 		if part.Type == DiffEdited && b.keyed != "" {
 			part.name(b.keyed, b.key)
 		}
-		n.object(part, replaces)
+		s.object(part, replaces)
 	}
 	if f.Type.Kind() == reflect.Slice {
-		n.order(f, before, pairs, replaces)
+		s.order(f, before, pairs, replaces)
 	}
 }
 
 // name adds the key field as context, to identify the list element.
-func (n *structDiff) name(field, key string) {
-	if !slices.ContainsFunc(n.Fields, func(f FieldDiff) bool { return f.Name == field }) {
-		n.Fields = slices.Insert(n.Fields, 0, FieldDiff{Type: DiffNone, Name: field, Old: key, New: key})
+func (s *structDiff) name(field, key string) {
+	if !slices.ContainsFunc(s.Fields, func(f FieldDiff) bool { return f.Name == field }) {
+		s.Fields = slices.Insert(s.Fields, 0, FieldDiff{Type: DiffNone, Name: field, Old: key, New: key})
 	}
 }
 
 // order records a diff if the elements common to both lists were reordered.
-func (n *structDiff) order(f Field, before []listElement, pairs []indexPair, replaces bool) {
+func (s *structDiff) order(f Field, before []listElement, pairs []indexPair, replaces bool) {
 	var now []int
 	for _, p := range pairs {
 		if p.was >= 0 && p.is >= 0 {
@@ -166,7 +166,7 @@ func (n *structDiff) order(f Field, before []listElement, pairs []indexPair, rep
 		}
 		return strings.Join(names, ", ")
 	}
-	n.add([]FieldDiff{{Type: DiffEdited, Name: f.Name, Old: text(slices.Sorted(slices.Values(now))), New: text(now)}}, replaces)
+	s.add([]FieldDiff{{Type: DiffEdited, Name: f.Name, Old: text(slices.Sorted(slices.Values(now))), New: text(now)}}, replaces)
 }
 
 // singular returns the name of one element of a list: "Constraint" for Constraints.

@@ -21,8 +21,8 @@ const (
 var exposureOrder = []Exposure{"", ExposureNone, ExposureHost, ExposureCluster, ExposureLAN, ExposurePublic}
 
 // Wider returns the greater of the two exposures.
-func (r Exposure) Wider(other Exposure) Exposure {
-	return slices.MaxFunc([]Exposure{r, other}, func(a, b Exposure) int {
+func (e Exposure) Wider(other Exposure) Exposure {
+	return slices.MaxFunc([]Exposure{e, other}, func(a, b Exposure) int {
 		return cmp.Compare(slices.Index(exposureOrder, a), slices.Index(exposureOrder, b))
 	})
 }

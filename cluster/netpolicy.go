@@ -86,7 +86,7 @@ func (r *ServiceRules) Compile(instances []ServiceInstance, nodeAddrs []netip.Ad
 
 // assignGroups numbers, from 1, each distinct set of source services that an allocation has and the
 // rules name. It appends the number to named for each service in the set.
-func (c *NetworkPolicy) assignGroups(named map[ServiceName][]uint32, instances []ServiceInstance) (groups [][]ServiceName) {
+func (p *NetworkPolicy) assignGroups(named map[ServiceName][]uint32, instances []ServiceInstance) (groups [][]ServiceName) {
 	sets, members := map[string][]ServiceName{}, map[string][]netip.Addr{}
 	for _, i := range instances {
 		var set []ServiceName
@@ -106,7 +106,7 @@ func (c *NetworkPolicy) assignGroups(named map[ServiceName][]uint32, instances [
 			named[name] = append(named[name], uint32(len(groups)))
 		}
 		for _, a := range members[key] {
-			c.Callers[a] = uint32(len(groups))
+			p.Callers[a] = uint32(len(groups))
 		}
 	}
 	return groups
@@ -177,33 +177,33 @@ func (c *policyCache) decide(to []ServiceName, each bool) denySet {
 }
 
 // apply records the decision for a destination, and reports whether it denies anything.
-func (c *NetworkPolicy) apply(to netip.AddrPort, s denySet) bool {
+func (p *NetworkPolicy) apply(to netip.AddrPort, s denySet) bool {
 	if !s.denyByDefault && len(s.exceptions) == 0 {
 		return false
 	}
-	exceptions := c.Refused
+	exceptions := p.Refused
 	if s.denyByDefault {
-		c.Closed[to], exceptions = true, c.Opened
+		p.Closed[to], exceptions = true, p.Opened
 	}
 	for _, group := range s.exceptions {
 		exceptions[GroupCall{group, to}] = true
 	}
 	if to.Port() != 0 {
-		c.Served[to] = true
+		p.Served[to] = true
 	}
 	return true
 }
 
 // Denies reports whether the policy denies traffic from one address to another.
-func (c *NetworkPolicy) Denies(from netip.Addr, to netip.AddrPort) bool {
-	if c == nil || slices.Contains(c.Machines, from) {
+func (p *NetworkPolicy) Denies(from netip.Addr, to netip.AddrPort) bool {
+	if p == nil || slices.Contains(p.Machines, from) {
 		return false
 	}
-	if !c.Served[to] {
+	if !p.Served[to] {
 		to = netip.AddrPortFrom(to.Addr(), 0)
 	}
-	call := GroupCall{c.Callers[from], to}
-	return c.Refused[call] || c.Closed[to] && !c.Opened[call]
+	call := GroupCall{p.Callers[from], to}
+	return p.Refused[call] || p.Closed[to] && !p.Opened[call]
 }
 
 // InstancesOf returns the allocations of all members, and the nodes' addresses in the allocation

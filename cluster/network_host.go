@@ -88,8 +88,8 @@ func NoHostNetwork(name string) string { return reasonMissingNetwork + strconv.Q
 type AddressPorts map[string]PortSet
 
 // With returns a copy with the port added.
-func (s AddressPorts) With(address string, port int) AddressPorts {
-	next := maps.Clone(s)
+func (p AddressPorts) With(address string, port int) AddressPorts {
+	next := maps.Clone(p)
 	if next == nil {
 		next = AddressPorts{}
 	}
@@ -97,12 +97,12 @@ func (s AddressPorts) With(address string, port int) AddressPorts {
 	return next
 }
 
-// Without returns the value with the port removed. It does not modify s.
-func (s AddressPorts) Without(address string, port int) AddressPorts {
-	if !s[address].Has(port) {
-		return s
+// Without returns the value with the port removed. It does not modify p.
+func (p AddressPorts) Without(address string, port int) AddressPorts {
+	if !p[address].Has(port) {
+		return p
 	}
-	next := maps.Clone(s)
+	next := maps.Clone(p)
 	if next[address] = next[address].Without(port); len(next[address]) == 0 {
 		delete(next, address)
 	}

@@ -74,10 +74,10 @@ func (l *Launches) NextAction(s *Schedule, now time.Time) PeriodicAction {
 }
 
 // Skip returns the history to store if the slot is skipped.
-func (t PeriodicAction) Skip() *Launches {
-	after := *t.After
+func (a PeriodicAction) Skip() *Launches {
+	after := *a.After
 	after.Skipped++
-	after.LastSkipped = t.Slot
+	after.LastSkipped = a.Slot
 	return &after
 }
 

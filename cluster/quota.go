@@ -38,13 +38,13 @@ type QuotaUsage struct {
 }
 
 // Plus returns the sum.
-func (c QuotaUsage) Plus(d QuotaUsage) QuotaUsage {
-	return QuotaUsage{c.Capacity.Plus(d.Capacity), c.Instances + d.Instances}
+func (u QuotaUsage) Plus(d QuotaUsage) QuotaUsage {
+	return QuotaUsage{u.Capacity.Plus(d.Capacity), u.Instances + d.Instances}
 }
 
 // Minus returns the difference, which can be negative.
-func (c QuotaUsage) Minus(d QuotaUsage) QuotaUsage {
-	return QuotaUsage{c.Capacity.Minus(d.Capacity), c.Instances - d.Instances}
+func (u QuotaUsage) Minus(d QuotaUsage) QuotaUsage {
+	return QuotaUsage{u.Capacity.Minus(d.Capacity), u.Instances - d.Instances}
 }
 
 // QuotaUsage returns the quota usage of that many allocations of the group.
@@ -54,8 +54,8 @@ func (g *TaskGroup) QuotaUsage(instances int) QuotaUsage {
 }
 
 // Amounts converts the usage to the API form.
-func (c QuotaUsage) Amounts() *QuotaResources {
-	return &QuotaResources{CPU: &c.CPU, MemoryMB: &c.MemoryMB, DiskMB: &c.DiskMB, Instances: &c.Instances}
+func (u QuotaUsage) Amounts() *QuotaResources {
+	return &QuotaResources{CPU: &u.CPU, MemoryMB: &u.MemoryMB, DiskMB: &u.DiskMB, Instances: &u.Instances}
 }
 
 // Usage converts the amounts to a [QuotaUsage]. nil counts as 0.
@@ -97,16 +97,16 @@ func (a Amount) more(n int) string {
 }
 
 // Against pairs the usage with the quota's limits, in a fixed order. A nil quota has no limits.
-func (c QuotaUsage) Against(q *QuotaSpec) []Amount {
+func (u QuotaUsage) Against(q *QuotaSpec) []Amount {
 	limit := QuotaResources{}
 	if q != nil && len(q.Limits) > 0 && q.Limits[0].RegionLimit != nil {
 		limit = *q.Limits[0].RegionLimit
 	}
 	return []Amount{
-		{"cpu", "MHz", c.CPU, effectiveLimit(limit.CPU)},
-		{"memory", "MB", c.MemoryMB, effectiveLimit(limit.MemoryMB)},
-		{"disk", "MB", c.DiskMB, effectiveLimit(limit.DiskMB)},
-		{"instances", "", c.Instances, effectiveLimit(limit.Instances)},
+		{"cpu", "MHz", u.CPU, effectiveLimit(limit.CPU)},
+		{"memory", "MB", u.MemoryMB, effectiveLimit(limit.MemoryMB)},
+		{"disk", "MB", u.DiskMB, effectiveLimit(limit.DiskMB)},
+		{"instances", "", u.Instances, effectiveLimit(limit.Instances)},
 	}
 }
 

@@ -95,13 +95,13 @@ func (s *TaskSchedule) Open(now time.Time) (open bool, until time.Time) {
 }
 
 // endOf returns the end of the window that opened at start.
-func (h *taskWindow) endOf(start time.Time) time.Time {
-	wall := wallOf(start.In(h.starts.zone))
-	end := wall.Truncate(24 * time.Hour).Add(h.end)
+func (w *taskWindow) endOf(start time.Time) time.Time {
+	wall := wallOf(start.In(w.starts.zone))
+	end := wall.Truncate(24 * time.Hour).Add(w.end)
 	if !end.After(wall) {
 		end = end.Add(24 * time.Hour)
 	}
-	return h.starts.moment(end)
+	return w.starts.moment(end)
 }
 
 // loadZone loads a time zone by name.

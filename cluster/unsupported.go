@@ -33,9 +33,9 @@ func refuse[T any](field, text string, works ...string) Unsupported {
 }
 
 // withAdvice adds advice to a row.
-func (l Unsupported) withAdvice(instead func(j *Job, at Path) string) Unsupported {
-	l.instead = instead
-	return l
+func (u Unsupported) withAdvice(instead func(j *Job, at Path) string) Unsupported {
+	u.instead = instead
+	return u
 }
 
 // unsupportedSettings lists all settings that are recognized but not implemented. Delete a row when
@@ -126,16 +126,16 @@ func (j *Job) CheckSupported() (refused, warned Problems) {
 }
 
 // isUsed reports whether the field's value requires the unsupported feature.
-func (l *Unsupported) isUsed(value reflect.Value) bool {
+func (u *Unsupported) isUsed(value reflect.Value) bool {
 	switch value.Kind() {
 	case reflect.Map, reflect.Slice:
 		return value.Len() > 0
 	}
-	return !value.IsZero() && !slices.Contains(l.Works, fmt.Sprint(value.Interface()))
+	return !value.IsZero() && !slices.Contains(u.Works, fmt.Sprint(value.Interface()))
 }
 
 // problem describes one use of the unsupported setting.
-func (l *Unsupported) problem(at Path, f Field, value reflect.Value) Problem {
+func (u *Unsupported) problem(at Path, f Field, value reflect.Value) Problem {
 	what := fmt.Sprintf("%q", f.DisplayName())
 	switch {
 	case f.BlockType() != nil:
@@ -145,7 +145,7 @@ func (l *Unsupported) problem(at Path, f Field, value reflect.Value) Problem {
 	case value.Kind() == reflect.String:
 		what = f.DisplayName() + " = " + quote(value.String()).String()
 	}
-	return Problem{Path: firstPath(at, f, value), Text: what + " is not supported yet: " + l.Text}
+	return Problem{Path: firstPath(at, f, value), Text: what + " is not supported yet: " + u.Text}
 }
 
 // firstPath returns the path of a field of the block at a path. For repeated blocks, it is that of

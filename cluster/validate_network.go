@@ -83,21 +83,21 @@ type hostPort struct {
 	port    int
 }
 
-func (c *portValidator) network(at Path, n *Network) {
+func (v *portValidator) network(at Path, n *Network) {
 	for _, port := range slices.Concat(n.ReservedPorts, n.DynamicPorts) {
 		where := at.Label("port", port.Label)
-		c.port(where, port)
-		c.check(!c.labels[port.Label], where, "Port label %s already in use by the group's network; give each port a unique label", quote(port.Label))
-		c.labels[port.Label] = true
+		v.port(where, port)
+		v.check(!v.labels[port.Label], where, "Port label %s already in use by the group's network; give each port a unique label", quote(port.Label))
+		v.labels[port.Label] = true
 		if port.Value > 0 && !port.IgnoreCollision {
 			key := hostPort{cmp.Or(port.HostNetwork, "default"), port.Value}
-			for _, other := range slices.Backward(c.static[key]) {
+			for _, other := range slices.Backward(v.static[key]) {
 				if port.conflictsWith(&other) {
-					c.check(false, where.Field("static"), "Static port %d already reserved by port %s; choose another", port.Value, quote(other.Label))
+					v.check(false, where.Field("static"), "Static port %d already reserved by port %s; choose another", port.Value, quote(other.Label))
 					break
 				}
 			}
-			c.static[key] = append(c.static[key], port)
+			v.static[key] = append(v.static[key], port)
 		}
 	}
 }

@@ -614,10 +614,10 @@ func TestMissingImage(t *testing.T) {
 	})
 	w.writeFile(t, "one.hcl", e.agentConfig())
 	w.startAgent(t)
-	says := `Driver Failure: start task "t": pull image "nope.example/nope:1": registry nope.example has no such image or tag for this platform: correct option "image" or push it: Error response from daemon: manifest for nope.example/nope:1 not found<any>`
+	message := `Driver Failure: start task "t": pull image "nope.example/nope:1": registry nope.example has no such image or tag for this platform: correct option "image" or push it: Error response from daemon: manifest for nope.example/nope:1 not found<any>`
 	out, stderr, status := w.runWithStdin(strings.Replace(dockerJob, "    task", "    reschedule {\n      attempts  = 0\n      unlimited = false\n    }\n    restart {\n      attempts = 0\n      mode     = \"fail\"\n    }\n    task", 1), "job", "run", "-")
-	if status != 2 || !w.matches(out, "<any>"+says) {
-		t.Errorf("exit status %d with the output\n%s%s\nwant\n%s", status, out, stderr, says)
+	if status != 2 || !w.matches(out, "<any>"+message) {
+		t.Errorf("exit status %d with the output\n%s%s\nwant\n%s", status, out, stderr, message)
 	}
 	e.server.Close()
 	os.Remove(e.path)

@@ -71,18 +71,18 @@ type syntaxExplainer struct {
 }
 
 // textAt returns up to 200 bytes from an offset.
-func (m *syntaxExplainer) textAt(offset int) string {
-	if offset < 0 || offset > len(m.text) {
+func (e *syntaxExplainer) textAt(offset int) string {
+	if offset < 0 || offset > len(e.text) {
 		return ""
 	}
-	return string(m.text[offset:min(len(m.text), offset+200)])
+	return string(e.text[offset:min(len(e.text), offset+200)])
 }
 
-func (m *syntaxExplainer) lex() hclsyntax.Tokens {
-	if m.tokens == nil {
-		m.tokens, _ = hclsyntax.LexConfig(m.text, m.name, hcl.InitialPos)
+func (e *syntaxExplainer) lex() hclsyntax.Tokens {
+	if e.tokens == nil {
+		e.tokens, _ = hclsyntax.LexConfig(e.text, e.name, hcl.InitialPos)
 	}
-	return m.tokens
+	return e.tokens
 }
 
 // shellReference matches a shell expansion that looks like an HCL interpolation: ${x:-y}, ${x%.*},
@@ -96,81 +96,81 @@ var shellLengthReference = regexp.MustCompile(`(?:^|[^$])\$\{#\w`)
 // heredocTrailingSpace matches a heredoc's opening marker followed by whitespace.
 var heredocTrailingSpace = regexp.MustCompile(`(?m)(<<-?\w+)[ \t]+$`)
 
-func (m *syntaxExplainer) line(at int) int { return 1 + bytes.Count(m.text[:at], []byte("\n")) }
+func (e *syntaxExplainer) line(at int) int { return 1 + bytes.Count(e.text[:at], []byte("\n")) }
 
 // rangeAt returns the empty range at a byte offset.
-func (m *syntaxExplainer) rangeAt(at int) *hcl.Range {
-	before := m.text[:at]
-	here := hcl.Pos{Line: m.line(at), Column: 1 + utf8.RuneCount(before[1+bytes.LastIndexByte(before, '\n'):]), Byte: at}
-	return &hcl.Range{Filename: m.name, Start: here, End: here}
+func (e *syntaxExplainer) rangeAt(at int) *hcl.Range {
+	before := e.text[:at]
+	here := hcl.Pos{Line: e.line(at), Column: 1 + utf8.RuneCount(before[1+bytes.LastIndexByte(before, '\n'):]), Byte: at}
+	return &hcl.Range{Filename: e.name, Start: here, End: here}
 }
 
 // explain adds a fix to one syntax error.
-func (m *syntaxExplainer) explain(diag *hcl.Diagnostic) *hcl.Diagnostic {
+func (e *syntaxExplainer) explain(diag *hcl.Diagnostic) *hcl.Diagnostic {
 	d := *diag
 	start := d.Subject.Start.Byte
 	switch d.Summary {
 	case "Invalid argument name":
 		d.Detail = "Argument names must not be quoted in this block."
-		if block := m.enclosingBlock(start); block != "" && isMapBlock(block) {
+		if block := e.enclosingBlock(start); block != "" && isMapBlock(block) {
 			d.Detail = fmt.Sprintf("Quoted names require a map, not a block: use %.40s = { … }, with an equals sign.", block)
 		}
 	case "Invalid template control keyword", "Invalid template directive":
 		d.Detail = "%{ starts an HCL template directive; escape it as %%{ for a literal %{."
 	case "Extra characters after interpolation expression", "Invalid expression", "Unclosed template interpolation sequence", "Missing expression", "Invalid character":
 		before := max(0, start-100)
-		if begin := bytes.LastIndex(m.text[before:min(start+2, len(m.text))], []byte("${")); begin >= 0 && shellReference.MatchString(m.textAt(before+begin)) {
+		if begin := bytes.LastIndex(e.text[before:min(start+2, len(e.text))], []byte("${")); begin >= 0 && shellReference.MatchString(e.textAt(before+begin)) {
 			d.Detail = shellEscapeHint
 		}
 	case "Invalid escape sequence":
 		d.Detail += ` Use \\ for a literal backslash.`
 	case "Missing item separator":
-		if start > 0 && start < len(m.text) && m.text[start-1] == '"' {
+		if start > 0 && start < len(e.text) && e.text[start-1] == '"' {
 			d.Detail = `Either a comma is missing here, or the previous string contains a quote: escape it as \".`
-		} else if line := m.text[1+bytes.LastIndexByte(m.text[:start], '\n') : start]; len(bytes.TrimSpace(line)) == 0 {
+		} else if line := e.text[1+bytes.LastIndexByte(e.text[:start], '\n') : start]; len(bytes.TrimSpace(line)) == 0 {
 			d.Detail = "The previous line is missing a comma, or the ] that closes the list."
 		}
 	case "Missing newline after argument":
-		if strings.HasPrefix(m.textAt(start), "{") {
+		if strings.HasPrefix(e.textAt(start), "{") {
 			d.Summary, d.Detail = "Equals sign before a block", `A block takes no equals sign: group "NAME" { … }.`
 		}
 	case "Invalid single-argument block definition":
 		d.Detail = "A single-line block can have only one argument; put each argument and the closing brace on its own line."
 	case "Unclosed configuration block":
-		if block := m.findMisaligned(-1); block != nil {
+		if block := e.findMisaligned(-1); block != nil {
 			d.Subject = &block.at
 		}
 		d.Detail = "The block that starts here has no closing brace."
 	case "Argument or block definition required":
-		if strings.HasPrefix(m.textAt(start), "}") {
-			if block := m.findMisaligned(+1); block != nil {
+		if strings.HasPrefix(e.textAt(start), "}") {
+			if block := e.findMisaligned(+1); block != nil {
 				d.Subject = &block.closer
 			}
 			d.Summary, d.Detail = "Closing brace without a block", "There is an extra closing brace here or earlier."
-		} else if block := m.enclosingBlock(start); strings.HasPrefix(m.textAt(d.Subject.End.Byte), ".") && isMapBlock(block) {
+		} else if block := e.enclosingBlock(start); strings.HasPrefix(e.textAt(d.Subject.End.Byte), ".") && isMapBlock(block) {
 			d.Detail = fmt.Sprintf("Names with dots must be quoted, in a map: use %.40s = { … }, with an equals sign.", block)
-		} else if strings.HasPrefix(m.textAt(d.Subject.End.Byte), ":") {
-			d.Summary, d.Detail = "Colon after a name", fmt.Sprintf("An argument takes an equals sign: %.40s = …", m.text[start:d.Subject.End.Byte])
+		} else if strings.HasPrefix(e.textAt(d.Subject.End.Byte), ":") {
+			d.Summary, d.Detail = "Colon after a name", fmt.Sprintf("An argument takes an equals sign: %.40s = …", e.text[start:d.Subject.End.Byte])
 		}
 	}
 	return &d
 }
 
 // explainUnterminated describes an unterminated string or heredoc.
-func (m *syntaxExplainer) explainUnterminated(diag *hcl.Diagnostic) *hcl.Diagnostic {
+func (e *syntaxExplainer) explainUnterminated(diag *hcl.Diagnostic) *hcl.Diagnostic {
 	d := *diag
 	d.Summary = "Unterminated string"
 	d.Detail = "A closing quote is missing on this line. For a multi-line string, use a heredoc: <<EOT, the text, and EOT on its own line."
-	if at := shellLengthReference.FindAllIndex(m.text[:min(diag.Subject.Start.Byte, len(m.text))], -1); at != nil { // the rest of the line was parsed as a comment
+	if at := shellLengthReference.FindAllIndex(e.text[:min(diag.Subject.Start.Byte, len(e.text))], -1); at != nil { // the rest of the line was parsed as a comment
 		offset := at[len(at)-1][1] - len("${#x")
-		d.Subject, d.Summary, d.Detail = m.rangeAt(offset), "Unescaped shell variable", shellEscapeHint
+		d.Subject, d.Summary, d.Detail = e.rangeAt(offset), "Unescaped shell variable", shellEscapeHint
 		return &d
 	}
 	var open *hclsyntax.Token
-	for i, token := range m.lex() {
+	for i, token := range e.lex() {
 		switch token.Type {
 		case hclsyntax.TokenOHeredoc:
-			open = &m.tokens[i]
+			open = &e.tokens[i]
 		case hclsyntax.TokenCHeredoc:
 			open = nil
 		}
@@ -194,15 +194,15 @@ type bracePair struct {
 }
 
 // bracePairs returns the file's brace pairs, ordered by their opening brace.
-func (m *syntaxExplainer) bracePairs() []bracePair {
-	if m.braces != nil {
-		return m.braces
+func (e *syntaxExplainer) bracePairs() []bracePair {
+	if e.braces != nil {
+		return e.braces
 	}
 	all := []bracePair{}
 	var open []int
 	var line hclsyntax.Token // the first token of the current line
 	atStart := true
-	for _, token := range m.lex() {
+	for _, token := range e.lex() {
 		if token.Type == hclsyntax.TokenNewline || token.Type == hclsyntax.TokenComment {
 			atStart = true
 			continue
@@ -222,14 +222,14 @@ func (m *syntaxExplainer) bracePairs() []bracePair {
 			}
 		}
 	}
-	m.braces = all
+	e.braces = all
 	return all
 }
 
 // enclosingBlock returns the name of the innermost block around an offset.
-func (m *syntaxExplainer) enclosingBlock(offset int) string {
+func (e *syntaxExplainer) enclosingBlock(offset int) string {
 	name := ""
-	for _, b := range m.bracePairs() {
+	for _, b := range e.bracePairs() {
 		if b.open < offset && (b.closer.Empty() || offset < b.closer.Start.Byte) {
 			name = b.name
 		}
@@ -239,9 +239,9 @@ func (m *syntaxExplainer) enclosingBlock(offset int) string {
 
 // findMisaligned returns the first pair whose closing brace is indented less (-1) or more (+1) than
 // its first line. Indentation shows the structure that the author intended.
-func (m *syntaxExplainer) findMisaligned(side int) *bracePair {
+func (e *syntaxExplainer) findMisaligned(side int) *bracePair {
 	var found *bracePair
-	all := m.bracePairs()
+	all := e.bracePairs()
 	for i := range all {
 		b := &all[i]
 		if b.closerStartsLine && cmp.Compare(b.closer.Start.Column, b.at.Start.Column) == side && (found == nil || b.closer.Start.Byte < found.closer.Start.Byte) {

@@ -29,9 +29,9 @@ func TestAutoRevert(t *testing.T) {
 		{"already rolled back, with a newer stable version", "abBA", cluster.DeploymentFailed, true, -1, " - not rolling back: the specification is the same as stable job version 0"},
 	} {
 		var versions []*cluster.Job
-		for i, says := range c.versions {
-			text := string(says | 0x20)
-			versions = append(versions, &cluster.Job{ID: "web", Name: text, CreateIndex: 7, Version: uint64(len(c.versions) - 1 - i), Stable: string(says) != text})
+		for i, message := range c.versions {
+			text := string(message | 0x20)
+			versions = append(versions, &cluster.Job{ID: "web", Name: text, CreateIndex: 7, Version: uint64(len(c.versions) - 1 - i), Stable: string(message) != text})
 		}
 		d := &cluster.Deployment{JobVersion: versions[0].Version, JobCreateIndex: 7, Status: c.status,
 			TaskGroups: map[string]cluster.DeploymentGroup{"a": {}, "b": {AutoRevert: c.asked}}}

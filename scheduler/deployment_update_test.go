@@ -112,17 +112,17 @@ func TestManualHealthValidation(t *testing.T) {
 }
 
 // steer applies a user operation to the deployment, or returns the error.
-func (w *clusterSim) steer(verb string, groups []string) string {
-	d := w.deployment()
+func (c *clusterSim) steer(verb string, groups []string) string {
+	d := c.deployment()
 	next, err := map[string]func() (*cluster.Deployment, error){
-		"promote": func() (*cluster.Deployment, error) { return Promote(d, w.allocs, groups, w.now) },
+		"promote": func() (*cluster.Deployment, error) { return Promote(d, c.allocs, groups, c.now) },
 		"pause":   func() (*cluster.Deployment, error) { return Pause(d) },
-		"resume":  func() (*cluster.Deployment, error) { return Resume(d, w.now) },
+		"resume":  func() (*cluster.Deployment, error) { return Resume(d, c.now) },
 		"fail":    func() (*cluster.Deployment, error) { return Fail(d) },
 	}[verb]()
 	if err != nil {
 		return "refused: " + strings.ReplaceAll(err.Error(), d.ID.Short(), "ID") + "\n"
 	}
-	w.storeDeployment(next)
+	c.storeDeployment(next)
 	return ""
 }

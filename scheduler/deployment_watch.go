@@ -179,15 +179,15 @@ func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group st
 }
 
 // addCompleted counts an allocation that ran to completion, which is as good as a healthy one.
-func (c *groupProgress) addCompleted(a *cluster.Allocation, sharesSlot bool) {
-	c.lastHealthy = max(c.lastHealthy, a.ModifyTime)
+func (p *groupProgress) addCompleted(a *cluster.Allocation, sharesSlot bool) {
+	p.lastHealthy = max(p.lastHealthy, a.ModifyTime)
 	if a.Canary() {
-		c.canaries++
+		p.canaries++
 	}
 	if sharesSlot {
-		c.surge++
+		p.surge++
 	} else {
-		c.healthy++
+		p.healthy++
 	}
 }
 
@@ -195,8 +195,8 @@ func (c *groupProgress) addCompleted(a *cluster.Allocation, sharesSlot bool) {
 // running but unhealthy, one failed again after being rescheduled, or all started allocations have
 // failed. A single failure beside healthy allocations can be due to a bad node, and is retried
 // elsewhere.
-func (c groupProgress) certainToFail() bool {
-	return c.stuck > 0 || c.failedAgain > 0 || c.failed > 0 && c.healthy+c.surge+c.undecided == 0
+func (p groupProgress) certainToFail() bool {
+	return p.stuck > 0 || p.failedAgain > 0 || p.failed > 0 && p.healthy+p.surge+p.undecided == 0
 }
 
 // countsAsRunning reports whether the allocation is live. An unknown one counts only if it may not
@@ -208,13 +208,13 @@ func countsAsRunning(a *cluster.Allocation) bool {
 // deadline returns when the next allocation must be healthy: the progress deadline after the latest
 // one became healthy, or after the first placement. It never moves backward, and is zero until
 // something is placed.
-func (c groupProgress) deadline(d *cluster.Deployment, part cluster.DeploymentGroup) time.Time {
+func (p groupProgress) deadline(d *cluster.Deployment, part cluster.DeploymentGroup) time.Time {
 	deadline := part.RequireProgressBy
-	if deadline.IsZero() && c.firstPlaced > 0 {
-		deadline = time.Unix(0, max(d.CreateTime, c.firstPlaced)).Add(part.ProgressDeadline)
+	if deadline.IsZero() && p.firstPlaced > 0 {
+		deadline = time.Unix(0, max(d.CreateTime, p.firstPlaced)).Add(part.ProgressDeadline)
 	}
-	if c.lastHealthy > 0 {
-		if extended := time.Unix(0, c.lastHealthy).Add(part.ProgressDeadline); extended.After(deadline) {
+	if p.lastHealthy > 0 {
+		if extended := time.Unix(0, p.lastHealthy).Add(part.ProgressDeadline); extended.After(deadline) {
 			deadline = extended
 		}
 	}

@@ -125,13 +125,13 @@ func TestPurgedJobStartsFresh(t *testing.T) {
 
 // A deployment fails as soon as it cannot succeed, without waiting for its deadline.
 func TestCertainFailureEndsDeployment(t *testing.T) {
-	const healthy, ill, unknown = cluster.HealthHealthy, cluster.HealthUnhealthy, cluster.HealthUnknown
+	const healthy, unhealthy, unknown = cluster.HealthHealthy, cluster.HealthUnhealthy, cluster.HealthUnknown
 	retried := []cluster.RescheduleEvent{{RescheduleTime: 20}}
 	instance := func(status cluster.ClientStatus, health cluster.HealthStatus, events ...cluster.RescheduleEvent) *cluster.Allocation {
 		return &cluster.Allocation{DeploymentID: cluster.ID{1}, Job: &cluster.Job{}, TaskGroup: "web", ClientStatus: status, Health: health,
 			Rare: &cluster.AllocationExtra{Reschedules: events}}
 	}
-	ending := instance(cluster.ClientRunning, ill)
+	ending := instance(cluster.ClientRunning, unhealthy)
 	ending.TaskStates = []cluster.TaskState{{State: cluster.TaskDead, Failed: true}, {State: cluster.TaskRunning}}
 	for _, c := range []struct {
 		name   string
@@ -140,11 +140,11 @@ func TestCertainFailureEndsDeployment(t *testing.T) {
 	}{
 		{"nothing started", nil, false},
 		{"starting", []*cluster.Allocation{instance(cluster.ClientPending, unknown)}, false},
-		{"running and unhealthy", []*cluster.Allocation{instance(cluster.ClientRunning, ill), instance(cluster.ClientRunning, healthy)}, true},
-		{"the only one has failed", []*cluster.Allocation{instance(cluster.ClientFailed, ill)}, true},
-		{"one has failed, another may become healthy", []*cluster.Allocation{instance(cluster.ClientFailed, ill), instance(cluster.ClientPending, unknown)}, false},
-		{"one has failed, another is healthy", []*cluster.Allocation{instance(cluster.ClientFailed, ill), instance(cluster.ClientRunning, healthy)}, false},
-		{"failed after rescheduling", []*cluster.Allocation{instance(cluster.ClientFailed, ill, retried...), instance(cluster.ClientRunning, healthy)}, true},
+		{"running and unhealthy", []*cluster.Allocation{instance(cluster.ClientRunning, unhealthy), instance(cluster.ClientRunning, healthy)}, true},
+		{"the only one has failed", []*cluster.Allocation{instance(cluster.ClientFailed, unhealthy)}, true},
+		{"one has failed, another may become healthy", []*cluster.Allocation{instance(cluster.ClientFailed, unhealthy), instance(cluster.ClientPending, unknown)}, false},
+		{"one has failed, another is healthy", []*cluster.Allocation{instance(cluster.ClientFailed, unhealthy), instance(cluster.ClientRunning, healthy)}, false},
+		{"failed after rescheduling", []*cluster.Allocation{instance(cluster.ClientFailed, unhealthy, retried...), instance(cluster.ClientRunning, healthy)}, true},
 		{"a task has failed, the others are stopping", []*cluster.Allocation{ending}, false},
 		{"its node was lost", []*cluster.Allocation{instance(cluster.ClientLost, unknown)}, false},
 	} {

@@ -34,60 +34,60 @@ func newGrantAssigner(g *cluster.TaskGroup, config cluster.SchedulerConfig) gran
 }
 
 // totalNeed adds the group's reserved cores, in the node's MHz, to its other needs.
-func (p *grantAssigner) totalNeed(need cluster.Capacity, n *Node) cluster.Capacity {
-	if p.cores > 0 {
-		need.CPU += p.cores * n.CoreMHz()
+func (a *grantAssigner) totalNeed(need cluster.Capacity, n *Node) cluster.Capacity {
+	if a.cores > 0 {
+		need.CPU += a.cores * n.CoreMHz()
 	}
 	return need
 }
 
 // missing returns what even the empty node lacks, or nil.
-func (p *grantAssigner) missing(n *cluster.Node) *rejection {
-	if !p.exclusive {
+func (a *grantAssigner) missing(n *cluster.Node) *rejection {
+	if !a.exclusive {
 		return nil
 	}
-	if lack := p.lacks(&Node{Node: n}); lack != "" {
+	if lack := a.lacks(&Node{Node: n}); lack != "" {
 		return otherRejection("missing " + lack)
 	}
 	return nil
 }
 
 // lacks returns the resource that is exhausted on the node, or "".
-func (p *grantAssigner) lacks(n *Node) string {
-	if !p.exclusive {
+func (a *grantAssigner) lacks(n *Node) string {
+	if !a.exclusive {
 		return ""
 	}
-	_, _, lack := p.pick(n)
+	_, _, lack := a.pick(n)
 	return lack
 }
 
 // deviceScore returns the affinity score of the devices that an allocation would get on the node,
 // and whether the group has device affinities.
-func (p *grantAssigner) deviceScore(n *Node) (float64, bool) {
-	if !p.hasAffinities {
+func (a *grantAssigner) deviceScore(n *Node) (float64, bool) {
+	if !a.hasAffinities {
 		return 0, false
 	}
-	_, score, _ := p.pick(n)
+	_, score, _ := a.pick(n)
 	return score, true
 }
 
 // grants returns the tasks' grants on a node that lacks nothing, or nil if there are none.
-func (p *grantAssigner) grants(n *Node) []cluster.Grant {
-	grants, _, _ := p.pick(n)
+func (a *grantAssigner) grants(n *Node) []cluster.Grant {
+	grants, _, _ := a.pick(n)
 	return grants
 }
 
 // pick chooses cores and devices for each task in turn.
-func (p *grantAssigner) pick(n *Node) (grants []cluster.Grant, score float64, lack string) {
+func (a *grantAssigner) pick(n *Node) (grants []cluster.Grant, score float64, lack string) {
 	held := n.Units
 	var devices []cluster.Device
-	if p.exclusive {
+	if a.exclusive {
 		devices = n.Devices()
 	}
-	for i := range p.tasks {
-		t := &p.tasks[i]
+	for i := range a.tasks {
+		t := &a.tasks[i]
 		grant := cluster.Grant{Task: t.Name}
-		if p.oversubscribe {
+		if a.oversubscribe {
 			grant.MemoryMaxMB = t.Resources.MemoryMaxMB
 		}
 		taskScore := 0.0
@@ -95,7 +95,7 @@ func (p *grantAssigner) pick(n *Node) (grants []cluster.Grant, score float64, la
 			return nil, 0, lack
 		}
 		held = held.Plus(cluster.UnitsOf([]cluster.Grant{grant}))
-		score += taskScore / float64(len(p.tasks))
+		score += taskScore / float64(len(a.tasks))
 		grants = append(grants, grant)
 	}
 	return grants, score, ""

@@ -30,49 +30,49 @@ func newPartitionSim(nodes int) *partitionSim {
 }
 
 // sync lets each connected node act and report: first all stops, then all starts.
-func (f *partitionSim) sync() {
+func (s *partitionSim) sync() {
 	for _, begins := range []bool{false, true} {
-		for _, a := range slices.Clone(f.allocs) {
-			if f.cut[a.NodeID] || a.ServerTerminal() == begins {
+		for _, a := range slices.Clone(s.allocs) {
+			if s.cut[a.NodeID] || a.ServerTerminal() == begins {
 				continue
 			}
 			switch {
-			case f.dead[a.ID]:
-				f.reportStatus(a, cluster.ClientFailed)
+			case s.dead[a.ID]:
+				s.reportStatus(a, cluster.ClientFailed)
 			case !begins:
-				delete(f.running, a.ID)
-				f.reportStatus(a, cluster.ClientComplete)
-			case f.leaseExpired(a): // the fence refuses the start
-				f.dead[a.ID] = true
-				f.reportStatus(a, cluster.ClientFailed)
+				delete(s.running, a.ID)
+				s.reportStatus(a, cluster.ClientComplete)
+			case s.leaseExpired(a): // the fence refuses the start
+				s.dead[a.ID] = true
+				s.reportStatus(a, cluster.ClientFailed)
 			case !a.ClientStatus.Terminal():
-				f.running[a.ID] = true
-				f.reportStatus(a, cluster.ClientRunning)
+				s.running[a.ID] = true
+				s.reportStatus(a, cluster.ClientRunning)
 			}
 		}
 	}
 }
 
 // reportStatus applies a node's report as the state store does.
-func (f *partitionSim) reportStatus(a *cluster.Allocation, status cluster.ClientStatus) {
-	node := f.nodes[slices.IndexFunc(f.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
+func (s *partitionSim) reportStatus(a *cluster.Allocation, status cluster.ClientStatus) {
+	node := s.nodes[slices.IndexFunc(s.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 	if !a.ClientStatus.Terminal() && a.ClientStatus != status && (node.Alive() || a.ClientStatus != cluster.ClientUnknown || status.Terminal()) {
-		f.report(a, status, cluster.HealthUnknown)
+		s.report(a, status, cluster.HealthUnknown)
 	}
 }
 
 // advance lets time pass: connected nodes renew their leases, and partitioned ones kill fenced
 // allocations.
-func (f *partitionSim) advance(span time.Duration) {
-	f.now = f.now.Add(span)
-	for _, n := range f.nodes {
-		if !f.cut[n.ID] && n.Alive() {
-			f.renewed[n.ID] = f.now
+func (s *partitionSim) advance(span time.Duration) {
+	s.now = s.now.Add(span)
+	for _, n := range s.nodes {
+		if !s.cut[n.ID] && n.Alive() {
+			s.renewed[n.ID] = s.now
 		}
-		for _, a := range f.allocs {
-			if a.NodeID == n.ID && f.leaseExpired(a) && f.running[a.ID] {
-				delete(f.running, a.ID)
-				f.dead[a.ID] = true
+		for _, a := range s.allocs {
+			if a.NodeID == n.ID && s.leaseExpired(a) && s.running[a.ID] {
+				delete(s.running, a.ID)
+				s.dead[a.ID] = true
 			}
 		}
 	}
@@ -80,48 +80,48 @@ func (f *partitionSim) advance(span time.Duration) {
 
 // leaseExpired reports whether the node's lease is older than the allocation's
 // stop_on_client_after.
-func (f *partitionSim) leaseExpired(a *cluster.Allocation) bool {
+func (s *partitionSim) leaseExpired(a *cluster.Allocation) bool {
 	d := a.Group().Disconnect
-	return d != nil && d.StopOnClientAfter > 0 && f.now.Sub(f.renewed[a.NodeID]) >= d.StopOnClientAfter
+	return d != nil && d.StopOnClientAfter > 0 && s.now.Sub(s.renewed[a.NodeID]) >= d.StopOnClientAfter
 }
 
 // updateNodeStatus lets the leader notice a node's state. Its timer starts at or after the last
 // lease renewal.
-func (f *partitionSim) updateNodeStatus(n *cluster.Node, late bool) {
-	switch cut := f.cut[n.ID]; {
+func (s *partitionSim) updateNodeStatus(n *cluster.Node, late bool) {
+	switch cut := s.cut[n.ID]; {
 	case cut && n.Alive():
-		f.changeNode(n.Name, func(n *cluster.Node) { n.Status = cluster.AbsentStatus(slices.Values(f.on(n))) })
-		if f.lastHeard[n.ID] = f.renewed[n.ID]; late {
-			f.lastHeard[n.ID] = f.now
+		s.changeNode(n.Name, func(n *cluster.Node) { n.Status = cluster.AbsentStatus(slices.Values(s.on(n))) })
+		if s.lastHeard[n.ID] = s.renewed[n.ID]; late {
+			s.lastHeard[n.ID] = s.now
 		}
 	case !cut && !n.Alive():
-		f.renewed[n.ID] = f.now
-		f.changeNode(n.Name, func(n *cluster.Node) { n.Status = cluster.NodeStatusReady })
+		s.renewed[n.ID] = s.now
+		s.changeNode(n.Name, func(n *cluster.Node) { n.Status = cluster.NodeStatusReady })
 	}
 }
 
-func (f *partitionSim) on(n *cluster.Node) []*cluster.Allocation {
-	return slices.DeleteFunc(slices.Clone(f.allocs), func(a *cluster.Allocation) bool { return a.NodeID != n.ID })
+func (s *partitionSim) on(n *cluster.Node) []*cluster.Allocation {
+	return slices.DeleteFunc(slices.Clone(s.allocs), func(a *cluster.Allocation) bool { return a.NodeID != n.ID })
 }
 
 // runEvals schedules the evaluations that are due.
-func (f *partitionSim) runEvals(t *rapid.T) {
-	for _, e := range slices.Clone(f.evals) {
-		if e.Status == cluster.EvalPending && e.WaitUntil <= f.now.UnixNano() || e.Status == cluster.EvalBlocked {
-			checkedPlan(t, f.clusterSim, e)
+func (s *partitionSim) runEvals(t *rapid.T) {
+	for _, e := range slices.Clone(s.evals) {
+		if e.Status == cluster.EvalPending && e.WaitUntil <= s.now.UnixNano() || e.Status == cluster.EvalBlocked {
+			checkedPlan(t, s.clusterSim, e)
 		}
 	}
-	eval := f.newEval()
+	eval := s.newEval()
 	eval.TriggeredBy = cluster.TriggerNodeUpdate // unlike a user's request, it is rate limited
-	checkedPlan(t, f.clusterSim, eval)
+	checkedPlan(t, s.clusterSim, eval)
 }
 
 // check counts the copies of each allocation that really run, and those that the servers want on
 // reachable nodes.
-func (f *partitionSim) check(t *rapid.T, alone, planned bool) {
+func (s *partitionSim) check(t *rapid.T, alone, planned bool) {
 	runs, wanted := map[string]int{}, map[string]int{}
-	for _, a := range f.allocs {
-		if f.running[a.ID] {
+	for _, a := range s.allocs {
+		if s.running[a.ID] {
 			runs[a.Name()]++
 		}
 		if !a.Terminal() && a.ClientStatus != cluster.ClientUnknown {
@@ -130,12 +130,12 @@ func (f *partitionSim) check(t *rapid.T, alone, planned bool) {
 	}
 	for name, n := range runs {
 		if alone && n > 1 {
-			t.Fatalf("%d allocations of %s run, want at most 1:\n%s", n, name, f.show())
+			t.Fatalf("%d allocations of %s run, want at most 1:\n%s", n, name, s.show())
 		}
 	}
 	for name, n := range wanted {
 		if planned && n > 1 {
-			t.Fatalf("%d of %s are wanted:\n%s", n, name, f.show())
+			t.Fatalf("%d of %s are wanted:\n%s", n, name, s.show())
 		}
 	}
 }

@@ -12,34 +12,34 @@ import (
 )
 
 // unhealthyCount returns how many of the group's desired allocations are not healthy.
-func (w *clusterSim) unhealthyCount(g *cluster.TaskGroup) int {
-	well := map[int32]bool{}
-	for _, a := range w.allocs {
+func (c *clusterSim) unhealthyCount(g *cluster.TaskGroup) int {
+	succeeded := map[int32]bool{}
+	for _, a := range c.allocs {
 		if a.TaskGroup == g.Name && !a.Terminal() && healthy(a) {
-			well[a.Index] = true
+			succeeded[a.Index] = true
 		}
 	}
-	return g.Count - len(well)
+	return g.Count - len(succeeded)
 }
 
 // on returns the live allocations on the node.
-func (w *clusterSim) on(node *cluster.Node) []*cluster.Allocation {
-	return slices.DeleteFunc(slices.Clone(w.allocs), func(a *cluster.Allocation) bool { return a.Terminal() || a.NodeID != node.ID })
+func (c *clusterSim) on(node *cluster.Node) []*cluster.Allocation {
+	return slices.DeleteFunc(slices.Clone(c.allocs), func(a *cluster.Allocation) bool { return a.Terminal() || a.NodeID != node.ID })
 }
 
 // runDrains applies drain evaluations until there are no more, for at most the given number of
 // steps.
-func (w *clusterSim) runDrains(t *rapid.T, steps int, look func()) {
+func (c *clusterSim) runDrains(t *rapid.T, steps int, look func()) {
 	for range steps {
-		eval := Drain(w.input(nil))
+		eval := Drain(c.input(nil))
 		if eval == nil {
 			return
 		}
-		checkedPlan(t, w, eval)
+		checkedPlan(t, c, eval)
 		look()
-		w.runAgents()
+		c.runAgents()
 	}
-	t.Fatalf("the drain never ends:\n%s", w.show())
+	t.Fatalf("the drain never ends:\n%s", c.show())
 }
 
 // A drain never takes down more of a service's allocations than its group allows. Before the

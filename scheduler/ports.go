@@ -23,13 +23,13 @@ type portFailure struct {
 	any   bool
 }
 
-func (l portFailure) none() bool { return l == portFailure{} }
+func (f portFailure) none() bool { return f == portFailure{} }
 
-func (l portFailure) reason() *rejection {
-	if l.any {
+func (f portFailure) reason() *rejection {
+	if f.any {
 		return &rejection{Code: cluster.PlacementNoDynamicPort}
 	}
-	return &rejection{Code: cluster.PlacementPortInUse, Port: l.port, PortLabel: l.label}
+	return &rejection{Code: cluster.PlacementPortInUse, Port: f.port, PortLabel: f.label}
 }
 
 // The default range of dynamic ports.

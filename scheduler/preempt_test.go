@@ -15,14 +15,14 @@ import (
 
 // addOther adds a running allocation of another job: "JOB NODE PRIORITY word…". A word is a job
 // type, "deploying", "stopping", "slow" for a long shutdown delay, or a key=value of its group.
-func (w *clusterSim) addOther(words []string) {
+func (c *clusterSim) addOther(words []string) {
 	j := cluster.DefaultJob(cluster.JobTypeService)
 	j.ID = words[0]
 	j.Priority, _ = strconv.Atoi(words[2])
-	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })]
-	w.index++
-	o := Occupant{Priority: j.Priority, Allocation: &cluster.Allocation{ID: w.id('o'), Job: &j, TaskGroup: "app", NodeID: node.ID, NodeName: node.Name,
-		ClientStatus: cluster.ClientRunning, CreateIndex: w.index}}
+	node := c.nodes[slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })]
+	c.index++
+	o := Occupant{Priority: j.Priority, Allocation: &cluster.Allocation{ID: c.id('o'), Job: &j, TaskGroup: "app", NodeID: node.ID, NodeName: node.Name,
+		ClientStatus: cluster.ClientRunning, CreateIndex: c.index}}
 	group := []string{"app"}
 	for _, word := range words[3:] {
 		switch {
@@ -44,20 +44,20 @@ func (w *clusterSim) addOther(words []string) {
 	for _, port := range o.Group().PortRequests() {
 		o.Ports = append(o.Ports, cluster.AllocatedPort{Label: port.Label, Value: int32(port.Value)})
 	}
-	w.others = append(w.others, o)
+	c.others = append(c.others, o)
 }
 
 // allowPreemption enables preemption for exactly these job types.
-func (w *clusterSim) allowPreemption(types ...string) {
-	w.config.PreemptionConfig = cluster.PreemptionConfig{
+func (c *clusterSim) allowPreemption(types ...string) {
+	c.config.PreemptionConfig = cluster.PreemptionConfig{
 		ServiceSchedulerEnabled: slices.Contains(types, "service"), BatchSchedulerEnabled: slices.Contains(types, "batch"),
 		SystemSchedulerEnabled: slices.Contains(types, "system"), SysBatchSchedulerEnabled: slices.Contains(types, "sysbatch"),
 	}
 }
 
 // addOthers adds the allocations of other jobs to the input.
-func (w *clusterSim) addOthers(in *Input) {
-	others, own := slices.Clone(w.others), in.Allocs
+func (c *clusterSim) addOthers(in *Input) {
+	others, own := slices.Clone(c.others), in.Allocs
 	for i := range in.Nodes {
 		for _, o := range others {
 			if o.NodeID == in.Nodes[i].ID {
@@ -65,7 +65,7 @@ func (w *clusterSim) addOthers(in *Input) {
 			}
 		}
 	}
-	in.Config = w.config
+	in.Config = c.config
 	in.Occupants = func(node cluster.ID) (all Occupants) {
 		for _, a := range own {
 			all.Allocs = append(all.Allocs, Occupant{Allocation: a, Priority: a.Job.Priority})
@@ -76,20 +76,20 @@ func (w *clusterSim) addOthers(in *Input) {
 }
 
 // evictOthers applies a placement's evictions.
-func (w *clusterSim) evictOthers(p *cluster.Preemption) {
-	for i, o := range w.others {
+func (c *clusterSim) evictOthers(p *cluster.Preemption) {
+	for i, o := range c.others {
 		if p != nil && slices.Contains(p.Victims, o.ID) {
 			next := *o.Allocation
 			next.DesiredStatus = cluster.DesiredEvict
-			w.others[i].Allocation = &next
+			c.others[i].Allocation = &next
 		}
 	}
 }
 
 // awaitsOthers reports whether the allocation's node would not start it yet: it waits for
 // the allocations that it preempted, and for stopping ones that hold one of its ports.
-func (w *clusterSim) awaitsOthers(a *cluster.Allocation) bool {
-	return slices.ContainsFunc(w.others, func(o Occupant) bool {
+func (c *clusterSim) awaitsOthers(a *cluster.Allocation) bool {
+	return slices.ContainsFunc(c.others, func(o Occupant) bool {
 		return a.Details().Preemption.Includes(o.ID) || o.ServerTerminal() && sharePort(a, o.Allocation)
 	})
 }
@@ -101,22 +101,22 @@ func sharePort(a, b *cluster.Allocation) bool {
 }
 
 // exitOthers removes the stopping allocations of other jobs.
-func (w *clusterSim) exitOthers() {
-	w.others = slices.DeleteFunc(w.others, func(o Occupant) bool { return o.ServerTerminal() })
+func (c *clusterSim) exitOthers() {
+	c.others = slices.DeleteFunc(c.others, func(o Occupant) bool { return o.ServerTerminal() })
 }
 
-func (w *clusterSim) describePreemption(p *cluster.Preemption) (text string) {
+func (c *clusterSim) describePreemption(p *cluster.Preemption) (text string) {
 	if p == nil {
 		return ""
 	}
 	names := func(ids []cluster.ID) string {
 		var all []string
-		for _, o := range w.others {
+		for _, o := range c.others {
 			if slices.Contains(ids, o.ID) {
 				all = append(all, o.JobID())
 			}
 		}
-		for _, a := range w.allocs {
+		for _, a := range c.allocs {
 			if slices.Contains(ids, a.ID) {
 				all = append(all, fmt.Sprintf("%s[%d]", a.TaskGroup, a.Index))
 			}
@@ -161,9 +161,9 @@ func drawSize(t *rapid.T) string {
 
 // fitsWithout reports whether the group's first allocation fits on the node without the other
 // jobs' allocations that match.
-func (w *clusterSim) fitsWithout(n *cluster.Node, gone func(Occupant) bool) bool {
-	node, g := Node{Node: n}, &w.job.TaskGroups[0]
-	for _, o := range w.others {
+func (c *clusterSim) fitsWithout(n *cluster.Node, gone func(Occupant) bool) bool {
+	node, g := Node{Node: n}, &c.job.TaskGroups[0]
+	for _, o := range c.others {
 		if o.NodeID == n.ID && !gone(o) {
 			node = node.Plus(o.Allocation)
 		}

@@ -367,10 +367,10 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 
 // keepsSlotWhileLost reports whether a lost allocation keeps its slot. A new version of the job
 // ends that, unless it only scales a held deployment.
-func (w *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
-	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
-	d := w.deployment()
-	current := a.Job == w.job || d != nil && ofVersion(d, w.job) && a.Job.JobModifyIndex >= d.JobSpecModifyIndex
+func (c *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
+	node := c.nodes[slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
+	d := c.deployment()
+	current := a.Job == c.job || d != nil && ofVersion(d, c.job) && a.Job.JobModifyIndex >= d.JobSpecModifyIndex
 	return a.ClientStatus == cluster.ClientLost && a.Group().Unique() && current && a.Details().NextAllocation.IsZero() && !node.Alive()
 }
 
@@ -399,10 +399,10 @@ func runLeader(t *rapid.T, w *clusterSim) {
 }
 
 // hasPendingWork reports whether a deployment is active or an evaluation is pending.
-func (w *clusterSim) hasPendingWork() bool {
-	d := w.deployment()
+func (c *clusterSim) hasPendingWork() bool {
+	d := c.deployment()
 	return d != nil && d.Active() ||
-		slices.ContainsFunc(w.evals, func(e *cluster.Evaluation) bool { return e.Status == cluster.EvalPending })
+		slices.ContainsFunc(c.evals, func(e *cluster.Evaluation) bool { return e.Status == cluster.EvalPending })
 }
 
 // converge lets time pass without faults until nothing changes, and checks the final state.

@@ -182,7 +182,7 @@ func (r *ranker) rate(node int) {
 	if r.emptiest {
 		sum = 1 - sum
 	}
-	if score, says := r.grants.deviceScore(n); says {
+	if score, message := r.grants.deviceScore(n); message {
 		sum, parts = sum+score, parts+1
 	}
 	if r.affinity != nil { // 0 counts too, or a low affinity would lower the mean more than none

@@ -500,9 +500,9 @@ func (p *planner) interrupted(w *groupState, a *cluster.Allocation) bool {
 }
 
 // withPreviousVersion returns the request changed to run the previous allocation's version.
-func (a placementRequest) withPreviousVersion() placementRequest {
-	a.job, a.keepVersion, a.reschedules = a.previous.Job, true, a.previous.Details().Reschedules
-	return a
+func (r placementRequest) withPreviousVersion() placementRequest {
+	r.job, r.keepVersion, r.reschedules = r.previous.Job, true, r.previous.Details().Reschedules
+	return r
 }
 
 // withVersionOf returns the request changed to run the model's older version, unless the next plan

@@ -72,120 +72,120 @@ func play(t *testing.T, text string) string {
 	return out.String()
 }
 
-func (w *clusterSim) command(t *testing.T, text string) string {
+func (c *clusterSim) command(t *testing.T, text string) string {
 	verb, rest, _ := strings.Cut(text, " ")
 	words := strings.Fields(rest)
 	switch verb {
 	case "node":
-		w.addNode(words)
+		c.addNode(words)
 	case "set":
 		for _, word := range words[1:] {
-			w.changeNode(words[0], func(n *cluster.Node) { setNode(n, word, w.now) })
+			c.changeNode(words[0], func(n *cluster.Node) { setNode(n, word, c.now) })
 		}
 	case "job":
-		w.setJob(rest)
+		c.setJob(rest)
 	case "stop-job":
-		next := *w.job
+		next := *c.job
 		next.Stop = true
-		w.job = &next
+		c.job = &next
 	case "purge-job":
-		w.job, w.claims = nil, nil
+		c.job, c.claims = nil, nil
 	case "run-job":
-		next := *w.job
+		next := *c.job
 		next.Stop = false
-		w.job = &next
+		c.job = &next
 	case "make":
-		w.createVolume(words)
+		c.createVolume(words)
 	case "hold": // VOLUME NODE HOLDER, or without HOLDER to release it
-		w.hold(words)
+		c.hold(words)
 	case "free":
-		w.claims = nil
+		c.claims = nil
 	case "again":
-		eval := w.newEval()
-		eval.CreateIndex = w.index + 1
-		plan := w.plan(eval)
-		return w.describe(&plan)
+		eval := c.newEval()
+		eval.CreateIndex = c.index + 1
+		plan := c.plan(eval)
+		return c.describe(&plan)
 	case "scale":
 		count, err := strconv.Atoi(words[1])
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.scale(words[0], count)
-		return w.planCommand(t, "")
+		c.scale(words[0], count)
+		return c.planCommand(t, "")
 	case "look":
-		return describeDesired(DryRun(w.input(w.newEval())).Desired)
+		return describeDesired(DryRun(c.input(c.newEval())).Desired)
 	case "plan":
-		return w.planCommand(t, rest)
+		return c.planCommand(t, rest)
 	case "agents":
-		w.runAgents()
+		c.runAgents()
 	case "report":
 		status := map[string]cluster.ClientStatus{"running": cluster.ClientRunning, "complete": cluster.ClientComplete,
 			"failed": cluster.ClientFailed, "lost": cluster.ClientLost}[words[1]]
 		if words[1] == "ready" {
-			w.ready(w.find(words[0]))
+			c.ready(c.find(words[0]))
 			return ""
 		}
 		health := map[string]cluster.HealthStatus{"healthy": cluster.HealthHealthy, "unhealthy": cluster.HealthUnhealthy}[strings.Join(words[2:], "")]
-		w.report(w.find(words[0]), status, health)
+		c.report(c.find(words[0]), status, health)
 	case "exit":
-		a := w.find(words[0])
-		w.report(a, cluster.ClientComplete, cluster.HealthUnknown)
-		w.edit(a.ID, func(a *cluster.Allocation) {
+		a := c.find(words[0])
+		c.report(a, cluster.ClientComplete, cluster.HealthUnknown)
+		c.edit(a.ID, func(a *cluster.Allocation) {
 			a.TaskStates = []cluster.TaskState{{Name: "main", State: cluster.TaskDead, StartedAt: 1, Events: []cluster.TaskEvent{{Type: cluster.EventTerminated}}}}
 		})
 	case "user-stop":
-		w.index++
-		w.edit(w.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredStop, w.index })
+		c.index++
+		c.edit(c.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredStop, c.index })
 	case "evict":
-		w.index++
-		w.edit(w.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredEvict, w.index })
+		c.index++
+		c.edit(c.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredEvict, c.index })
 	case "preempt":
-		w.allowPreemption(words...)
+		c.allowPreemption(words...)
 	case "other":
-		w.addOther(words)
+		c.addOther(words)
 	case "others-exit":
-		w.exitOthers()
+		c.exitOthers()
 	case "moves":
-		return w.movesCommand()
+		return c.movesCommand()
 	case "rebalance":
-		eval := w.newEval()
-		eval.TriggeredBy, eval.NodeModifyIndex = cluster.TriggerRebalance, w.index
-		plan := w.plan(eval)
-		return w.describe(&plan)
+		eval := c.newEval()
+		eval.TriggeredBy, eval.NodeModifyIndex = cluster.TriggerRebalance, c.index
+		plan := c.plan(eval)
+		return c.describe(&plan)
 	case "watch":
-		return w.watchCommand()
+		return c.watchCommand()
 	case "promote", "pause", "resume", "fail":
-		return w.steer(verb, words)
+		return c.steer(verb, words)
 	case "go-back":
-		w.autoRevert()
-		return describeDeployment(w, w.deployment())
+		c.autoRevert()
+		return describeDeployment(c, c.deployment())
 	case "drain":
-		eval := Drain(w.input(nil))
+		eval := Drain(c.input(nil))
 		if eval == nil {
 			return "nothing\n"
 		}
-		plan := w.plan(eval)
-		return w.describe(&plan)
+		plan := c.plan(eval)
+		return c.describe(&plan)
 	case "new-leader":
-		for id := range w.lastHeard {
-			w.lastHeard[id] = w.now
+		for id := range c.lastHeard {
+			c.lastHeard[id] = c.now
 		}
 	case "advance":
 		span, err := time.ParseDuration(rest)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.now = w.now.Add(span)
+		c.now = c.now.Add(span)
 	case "show":
-		return w.show()
+		return c.show()
 	default:
 		t.Fatalf("unknown command %q", verb)
 	}
 	return ""
 }
 
-func (w *clusterSim) movesCommand() string {
-	moves, stays := Moves(w.input(nil))
+func (c *clusterSim) movesCommand() string {
+	moves, stays := Moves(c.input(nil))
 	text := ""
 	for _, m := range moves {
 		text += fmt.Sprintf("%s from %s to %s: %s\n", m.Name, m.From, m.To, m.Why)
@@ -223,10 +223,10 @@ func setNode(n *cluster.Node, word string, now time.Time) {
 	}
 }
 
-func (w *clusterSim) planCommand(t *testing.T, which string) string {
-	eval := w.newEval()
-	for _, e := range w.evals {
-		due := e.Status == cluster.EvalPending && e.WaitUntil <= w.now.UnixNano()
+func (c *clusterSim) planCommand(t *testing.T, which string) string {
+	eval := c.newEval()
+	for _, e := range c.evals {
+		due := e.Status == cluster.EvalPending && e.WaitUntil <= c.now.UnixNano()
 		if which == "blocked" && e.Status == cluster.EvalBlocked || which == "due" && due {
 			eval = e
 		}
@@ -236,31 +236,31 @@ func (w *clusterSim) planCommand(t *testing.T, which string) string {
 			eval = &woken
 		}
 	}
-	plan := w.plan(eval)
-	text := w.describe(&plan)
+	plan := c.plan(eval)
+	text := c.describe(&plan)
 	if which == "blocked" || which == "woken" {
 		text += "       and is " + plan.Eval.Status + "\n"
 	}
-	if again := Schedule(w.input(w.newEval())); !again.Empty() {
-		t.Errorf("planned twice: the second plan is not empty:\n%sthe first was:\n%s", w.describe(&again), text)
+	if again := Schedule(c.input(c.newEval())); !again.Empty() {
+		t.Errorf("planned twice: the second plan is not empty:\n%sthe first was:\n%s", c.describe(&again), text)
 	}
 	return text
 }
 
-func (w *clusterSim) watchCommand() string {
-	progress, plan := w.watch()
+func (c *clusterSim) watchCommand() string {
+	progress, plan := c.watch()
 	text := ""
 	if progress.Deployment != nil {
-		text = describeDeployment(w, progress.Deployment)
+		text = describeDeployment(c, progress.Deployment)
 		if progress.Stable {
 			text += "stable\n"
 		}
 	}
 	if progress.Eval != nil {
-		text += w.describe(&plan)
+		text += c.describe(&plan)
 	}
 	if !progress.Wake.IsZero() {
-		text += "wake   in " + progress.Wake.Sub(w.now).String() + "\n"
+		text += "wake   in " + progress.Wake.Sub(c.now).String() + "\n"
 	}
 	if text == "" {
 		return "nothing\n"

@@ -31,62 +31,62 @@ func newScoreHeap(r *ranker) *scoreHeap {
 }
 
 // heap returns the index of the heap for a node on which the placement fits.
-func (o *scoreHeap) heap(r *ranker, node int) int {
+func (s *scoreHeap) heap(r *ranker, node int) int {
 	return maxScorers*int(r.bucket(node)) + int(r.scorers[node]) - 1
 }
 
 // changed records the node's new score. onlyBucket reports that the boosts of other buckets are
 // unchanged.
-func (o *scoreHeap) changed(r *ranker, node int, onlyBucket bool) {
-	o.stamp[node]++
+func (s *scoreHeap) changed(r *ranker, node int, onlyBucket bool) {
+	s.stamp[node]++
 	if r.scorers[node] > 0 {
-		o.heaps[o.heap(r, node)].push(scoredNode{r.score[node], int32(node), o.stamp[node]})
+		s.heaps[s.heap(r, node)].push(scoredNode{r.score[node], int32(node), s.stamp[node]})
 	}
 	if !onlyBucket {
-		o.rebuildTops(r)
+		s.rebuildTops(r)
 		return
 	}
 	// The node may have moved to another heap of its bucket.
 	for heap := maxScorers * int(r.bucket(node)); heap < maxScorers*(int(r.bucket(node))+1); heap++ {
-		o.fresh[heap]++
-		if top, ok := o.top(r, heap); ok {
-			o.tops.push(top)
+		s.fresh[heap]++
+		if top, ok := s.top(r, heap); ok {
+			s.tops.push(top)
 		}
 	}
 }
 
 // rebuildTops recomputes the final scores of all tops.
-func (o *scoreHeap) rebuildTops(r *ranker) {
-	o.tops = o.tops[:0]
-	for heap := range o.heaps {
-		if top, ok := o.top(r, heap); ok {
-			o.tops = append(o.tops, top)
+func (s *scoreHeap) rebuildTops(r *ranker) {
+	s.tops = s.tops[:0]
+	for heap := range s.heaps {
+		if top, ok := s.top(r, heap); ok {
+			s.tops = append(s.tops, top)
 		}
 	}
-	o.tops.heapify()
+	s.tops.heapify()
 }
 
 // top returns the best node of a heap with its final score, as an entry for tops.
-func (o *scoreHeap) top(r *ranker, heap int) (scoredNode, bool) {
-	h := &o.heaps[heap]
-	for len(*h) > 0 && (*h)[0].stamp != o.stamp[(*h)[0].node] {
+func (s *scoreHeap) top(r *ranker, heap int) (scoredNode, bool) {
+	h := &s.heaps[heap]
+	for len(*h) > 0 && (*h)[0].stamp != s.stamp[(*h)[0].node] {
 		h.pop()
 	}
 	if len(*h) == 0 {
 		return scoredNode{}, false
 	}
 	best := (*h)[0]
-	return scoredNode{finalScore(best.score, uint8(heap%maxScorers+1), r.boost(int(best.node))), best.node, o.fresh[heap]}, true
+	return scoredNode{finalScore(best.score, uint8(heap%maxScorers+1), r.boost(int(best.node))), best.node, s.fresh[heap]}, true
 }
 
 // best returns the node with the highest final score, or -1 if none fits.
-func (o *scoreHeap) best(r *ranker) int {
-	for len(o.tops) > 0 {
-		top := o.tops[0]
-		if node := int(top.node); r.scorers[node] > 0 && top.stamp == o.fresh[o.heap(r, node)] {
+func (s *scoreHeap) best(r *ranker) int {
+	for len(s.tops) > 0 {
+		top := s.tops[0]
+		if node := int(top.node); r.scorers[node] > 0 && top.stamp == s.fresh[s.heap(r, node)] {
 			return node
 		}
-		o.tops.pop()
+		s.tops.pop()
 	}
 	return -1
 }
@@ -98,8 +98,8 @@ type scoredNode struct {
 	stamp uint32
 }
 
-func (a scoredNode) before(b scoredNode) bool {
-	return a.score > b.score || a.score == b.score && a.node < b.node
+func (n scoredNode) before(b scoredNode) bool {
+	return n.score > b.score || n.score == b.score && n.node < b.node
 }
 
 // nodeHeap is a max-heap by score. Ties go to the lower node index.

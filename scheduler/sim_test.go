@@ -40,15 +40,15 @@ func newClusterSim() *clusterSim {
 	return &clusterSim{now: time.Unix(1_700_000_000, 0), index: 10, lastHeard: map[cluster.ID]time.Time{}}
 }
 
-func (w *clusterSim) id(kind byte) cluster.ID {
-	w.seed++
-	return cluster.ID{0: kind, 14: byte(w.seed >> 8), 15: byte(w.seed)}
+func (c *clusterSim) id(kind byte) cluster.ID {
+	c.seed++
+	return cluster.ID{0: kind, 14: byte(c.seed >> 8), 15: byte(c.seed)}
 }
 
 // addNode adds a node "name dc key=value…".
-func (w *clusterSim) addNode(words []string) {
+func (c *clusterSim) addNode(words []string) {
 	n := &cluster.Node{
-		ID: w.id('n'), Name: words[0], Datacenter: cluster.DefaultDatacenter, NodePool: cluster.DefaultNodePool,
+		ID: c.id('n'), Name: words[0], Datacenter: cluster.DefaultDatacenter, NodePool: cluster.DefaultNodePool,
 		Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
 		Attributes: map[string]string{cluster.AttributeJobFeatures: "1", cluster.AttributePreemption: "1"}, Meta: map[string]string{},
 		Drivers: map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true}, "docker": {Detected: true, Healthy: true}},
@@ -91,11 +91,11 @@ func (w *clusterSim) addNode(words []string) {
 		}
 	}
 	n.ComputedClass = n.ComputeClass()
-	w.nodes = append(w.nodes, n)
+	c.nodes = append(c.nodes, n)
 }
 
 // setJob registers a version of the job: "type key=value… / group key=value… / …".
-func (w *clusterSim) setJob(text string) {
+func (c *clusterSim) setJob(text string) {
 	parts := strings.Split(text, " / ")
 	words := strings.Fields(parts[0])
 	j := cluster.DefaultJob(words[0])
@@ -122,42 +122,42 @@ func (w *clusterSim) setJob(text string) {
 	for _, part := range parts[1:] {
 		j.TaskGroups = append(j.TaskGroups, parseGroup(&j, strings.Fields(part)))
 	}
-	w.register(j)
+	c.register(j)
 }
 
 // register makes the job the newest version.
-func (w *clusterSim) register(j cluster.Job) {
-	w.index++
-	j.CreateIndex, j.Version = w.index, 0
-	if w.past = w.versions(); w.job != nil {
-		j.CreateIndex, j.Version = w.job.CreateIndex, w.job.Version+1
+func (c *clusterSim) register(j cluster.Job) {
+	c.index++
+	j.CreateIndex, j.Version = c.index, 0
+	if c.past = c.versions(); c.job != nil {
+		j.CreateIndex, j.Version = c.job.CreateIndex, c.job.Version+1
 	}
-	j.ModifyIndex, j.JobModifyIndex, j.Stable = w.index, w.index, false
-	w.job = &j
+	j.ModifyIndex, j.JobModifyIndex, j.Stable = c.index, c.index, false
+	c.job = &j
 }
 
 // scale registers the job with another count, and records the scaling event.
-func (w *clusterSim) scale(group string, count int) {
-	next := *w.job
+func (c *clusterSim) scale(group string, count int) {
+	next := *c.job
 	next.TaskGroups = slices.Clone(next.TaskGroups)
 	before := next.Group(group).Count
 	next.Group(group).Count = count
-	w.register(next)
-	if w.scalings == nil {
-		w.scalings = map[string][]cluster.ScalingEvent{}
+	c.register(next)
+	if c.scalings == nil {
+		c.scalings = map[string][]cluster.ScalingEvent{}
 	}
-	event := cluster.ScalingEvent{Count: new(int64(count)), PreviousCount: int64(before), CreateIndex: w.index}
-	w.scalings[group] = append(w.scalings[group], event)
+	event := cluster.ScalingEvent{Count: new(int64(count)), PreviousCount: int64(before), CreateIndex: c.index}
+	c.scalings[group] = append(c.scalings[group], event)
 }
 
 // versions returns the job's versions, newest first. Those with a successful deployment are stable.
-func (w *clusterSim) versions() (all []*cluster.Job) {
-	if w.job == nil {
+func (c *clusterSim) versions() (all []*cluster.Job) {
+	if c.job == nil {
 		return nil
 	}
-	for _, j := range append([]*cluster.Job{w.job}, w.past...) {
+	for _, j := range append([]*cluster.Job{c.job}, c.past...) {
 		v := *j
-		v.Stable = slices.ContainsFunc(w.deployments, func(d *cluster.Deployment) bool { return ofVersion(d, j) && d.Status == cluster.DeploymentSuccessful })
+		v.Stable = slices.ContainsFunc(c.deployments, func(d *cluster.Deployment) bool { return ofVersion(d, j) && d.Status == cluster.DeploymentSuccessful })
 		all = append(all, &v)
 	}
 	return all
@@ -165,16 +165,16 @@ func (w *clusterSim) versions() (all []*cluster.Job) {
 
 // autoRevert handles a failed deployment as the leader does, and reports whether the job was rolled
 // back.
-func (w *clusterSim) autoRevert() bool {
-	d := w.deployment()
+func (c *clusterSim) autoRevert() bool {
+	d := c.deployment()
 	if d == nil {
 		return false
 	}
-	d = WithAutoRevert(d, w.versions(), w.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, w.now)
-	w.storeDeployment(d)
-	to := PendingRevertVersion(d, w.versions())
+	d = WithAutoRevert(d, c.versions(), c.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, c.now)
+	c.storeDeployment(d)
+	to := PendingRevertVersion(d, c.versions())
 	if to != nil {
-		w.register(*to)
+		c.register(*to)
 	}
 	return to != nil
 }
@@ -315,76 +315,76 @@ func parseSpread(text string) cluster.Spread {
 	return s
 }
 
-func (w *clusterSim) deployment() *cluster.Deployment {
-	if len(w.deployments) == 0 {
+func (c *clusterSim) deployment() *cluster.Deployment {
+	if len(c.deployments) == 0 {
 		return nil
 	}
-	return w.deployments[len(w.deployments)-1]
+	return c.deployments[len(c.deployments)-1]
 }
 
 // input returns the scheduler's view of the cluster.
-func (w *clusterSim) input(eval *cluster.Evaluation) Input {
-	in := Input{Now: w.now, Seed: w.id('s'), Eval: eval, Job: w.job, Deployment: w.deployment(), SnapshotIndex: w.index, Standby: true, Roles: !w.older}
-	in.Allocs, in.Returning = slices.Clone(w.allocs), RollbackVersion(w.versions(), w.deployments)
-	in.Volumes, in.Claims, in.ScalingEvents = w.volumes, w.claims, w.scalings
-	in.VolumeHolder = func(node cluster.ID, volume string, _ bool) string { return w.holders[volume+node.String()] }
-	for _, e := range w.evals {
+func (c *clusterSim) input(eval *cluster.Evaluation) Input {
+	in := Input{Now: c.now, Seed: c.id('s'), Eval: eval, Job: c.job, Deployment: c.deployment(), SnapshotIndex: c.index, Standby: true, Roles: !c.older}
+	in.Allocs, in.Returning = slices.Clone(c.allocs), RollbackVersion(c.versions(), c.deployments)
+	in.Volumes, in.Claims, in.ScalingEvents = c.volumes, c.claims, c.scalings
+	in.VolumeHolder = func(node cluster.ID, volume string, _ bool) string { return c.holders[volume+node.String()] }
+	for _, e := range c.evals {
 		if !e.Done() && (eval == nil || e.ID != eval.ID) {
 			in.Evals = append(in.Evals, e)
 		}
 	}
-	for _, n := range w.nodes {
+	for _, n := range c.nodes {
 		node, busy := Node{Node: n}, false
-		for _, a := range w.allocs {
+		for _, a := range c.allocs {
 			if a.NodeID == n.ID {
 				node = node.Plus(a)
-				if a.ClientStatus == cluster.ClientPending && w.previous(a) != nil {
-					node.Used = node.Used.Minus(a.Shared(w.previous(a)))
+				if a.ClientStatus == cluster.ClientPending && c.previous(a) != nil {
+					node.Used = node.Used.Minus(a.Shared(c.previous(a)))
 				}
 				busy = busy || a.Occupies() && a.Job.Type != cluster.JobTypeSystem
 			}
 		}
 		node.Emptied = n.DrainStrategy != nil && !busy
-		if at, ok := w.lastHeard[n.ID]; ok {
-			node.Silent = w.now.Sub(at)
+		if at, ok := c.lastHeard[n.ID]; ok {
+			node.Silent = c.now.Sub(at)
 		}
 		in.Nodes = append(in.Nodes, node)
 	}
-	w.addOthers(&in)
+	c.addOthers(&in)
 	return in
 }
 
-func (w *clusterSim) newEval() *cluster.Evaluation {
-	return &cluster.Evaluation{ID: w.id('e'), Namespace: "default", JobID: "job", Priority: 50, Status: cluster.EvalPending,
+func (c *clusterSim) newEval() *cluster.Evaluation {
+	return &cluster.Evaluation{ID: c.id('e'), Namespace: "default", JobID: "job", Priority: 50, Status: cluster.EvalPending,
 		TriggeredBy: cluster.TriggerJobRegister}
 }
 
 // plan schedules the evaluation and applies the plan.
-func (w *clusterSim) plan(eval *cluster.Evaluation) Plan {
-	plan := Schedule(w.input(eval))
+func (c *clusterSim) plan(eval *cluster.Evaluation) Plan {
+	plan := Schedule(c.input(eval))
 	if err := checkTextMatchesTypedFields(&plan); err != nil {
 		panic(err)
 	}
-	w.apply(&plan)
+	c.apply(&plan)
 	return plan
 }
 
 // schedule schedules a new evaluation and applies the plan.
-func (w *clusterSim) schedule() Plan { return w.plan(w.newEval()) }
+func (c *clusterSim) schedule() Plan { return c.plan(c.newEval()) }
 
-func (w *clusterSim) edit(id cluster.ID, change func(a *cluster.Allocation)) {
-	i := slices.IndexFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ID == id })
-	next := w.allocs[i].WithDetails(func(*cluster.AllocationExtra) {})
+func (c *clusterSim) edit(id cluster.ID, change func(a *cluster.Allocation)) {
+	i := slices.IndexFunc(c.allocs, func(a *cluster.Allocation) bool { return a.ID == id })
+	next := c.allocs[i].WithDetails(func(*cluster.AllocationExtra) {})
 	change(next)
-	next.ModifyIndex, next.ModifyTime = w.index, w.now.UnixNano()
-	w.allocs[i] = next
+	next.ModifyIndex, next.ModifyTime = c.index, c.now.UnixNano()
+	c.allocs[i] = next
 }
 
-func (w *clusterSim) apply(plan *Plan) {
-	w.index++
+func (c *clusterSim) apply(plan *Plan) {
+	c.index++
 	for _, s := range plan.Stops {
-		w.edit(s.ID, func(a *cluster.Allocation) {
-			a.DesiredStatus, a.Rare.DesiredDescription, a.AllocModifyIndex = cluster.DesiredStop, s.Description, w.index
+		c.edit(s.ID, func(a *cluster.Allocation) {
+			a.DesiredStatus, a.Rare.DesiredDescription, a.AllocModifyIndex = cluster.DesiredStop, s.Description, c.index
 			a.Rare.DesiredTransition = s.Transition
 			if s.Lost {
 				a.ClientStatus = cluster.ClientLost
@@ -392,11 +392,11 @@ func (w *clusterSim) apply(plan *Plan) {
 		})
 	}
 	for _, place := range plan.Places {
-		w.place(plan, place)
+		c.place(plan, place)
 	}
 	for _, u := range plan.Updates {
-		w.edit(u.ID, func(a *cluster.Allocation) {
-			a.Job, a.AllocModifyIndex = w.job, w.index
+		c.edit(u.ID, func(a *cluster.Allocation) {
+			a.Job, a.AllocModifyIndex = c.job, c.index
 			if u.Settled {
 				a.Role = cluster.RoleOrdinary
 			}
@@ -406,38 +406,38 @@ func (w *clusterSim) apply(plan *Plan) {
 		})
 	}
 	for _, id := range plan.Unknown {
-		w.edit(id, func(a *cluster.Allocation) {
+		c.edit(id, func(a *cluster.Allocation) {
 			if !a.ClientStatus.Terminal() {
 				a.ClientStatus, a.Rare.FollowupEvalID = cluster.ClientUnknown, cluster.ID{}
 			}
 		})
 	}
 	for _, wait := range plan.Waits {
-		w.edit(wait.ID, func(a *cluster.Allocation) { a.Rare.FollowupEvalID = wait.FollowupEvalID })
+		c.edit(wait.ID, func(a *cluster.Allocation) { a.Rare.FollowupEvalID = wait.FollowupEvalID })
 	}
 	for _, d := range plan.Deployments {
-		w.storeDeployment(&d)
+		c.storeDeployment(&d)
 	}
 	for _, e := range append(plan.Evals, plan.Eval) {
-		if i := slices.IndexFunc(w.evals, func(old *cluster.Evaluation) bool { return old.ID == e.ID }); i >= 0 {
-			w.evals[i] = &e
+		if i := slices.IndexFunc(c.evals, func(old *cluster.Evaluation) bool { return old.ID == e.ID }); i >= 0 {
+			c.evals[i] = &e
 		} else {
-			w.evals = append(w.evals, &e)
+			c.evals = append(c.evals, &e)
 		}
 	}
 }
 
-func (w *clusterSim) place(plan *Plan, p Placement) {
-	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == p.NodeID })]
+func (c *clusterSim) place(plan *Plan, p Placement) {
+	node := c.nodes[slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.ID == p.NodeID })]
 	a := &cluster.Allocation{
-		ID: w.id('a'), EvalID: plan.Eval.ID, NodeID: p.NodeID, NodeName: node.Name, Job: w.job, TaskGroup: p.TaskGroup,
-		Index: p.Index, Role: p.Role, Ports: p.Ports, DeploymentID: p.DeploymentID, CreateIndex: w.index, ModifyIndex: w.index, AllocModifyIndex: w.index,
-		CreateTime: w.now.UnixNano(), ModifyTime: w.now.UnixNano(),
+		ID: c.id('a'), EvalID: plan.Eval.ID, NodeID: p.NodeID, NodeName: node.Name, Job: c.job, TaskGroup: p.TaskGroup,
+		Index: p.Index, Role: p.Role, Ports: p.Ports, DeploymentID: p.DeploymentID, CreateIndex: c.index, ModifyIndex: c.index, AllocModifyIndex: c.index,
+		CreateTime: c.now.UnixNano(), ModifyTime: c.now.UnixNano(),
 		Rare: &cluster.AllocationExtra{PreviousAllocation: p.Previous, Reschedules: p.Reschedules, Grants: p.Grants, Preemption: p.Preemption},
 	}
-	w.evictOthers(p.Preemption)
+	c.evictOthers(p.Preemption)
 	if !p.Previous.IsZero() {
-		w.edit(p.Previous, func(old *cluster.Allocation) {
+		c.edit(p.Previous, func(old *cluster.Allocation) {
 			old.Rare.NextAllocation = a.ID
 			if p.KeepVersion {
 				a.Job = old.Job
@@ -445,23 +445,23 @@ func (w *clusterSim) place(plan *Plan, p Placement) {
 		})
 	}
 	if !p.Like.IsZero() {
-		a.Job = w.allocs[slices.IndexFunc(w.allocs, func(b *cluster.Allocation) bool { return b.ID == p.Like })].Job
+		a.Job = c.allocs[slices.IndexFunc(c.allocs, func(b *cluster.Allocation) bool { return b.ID == p.Like })].Job
 	}
-	w.allocs = append(w.allocs, a)
+	c.allocs = append(c.allocs, a)
 	for name, id := range p.Claims {
 		claim := &cluster.VolumeClaim{JobID: a.JobID(), TaskGroupName: p.TaskGroup, Index: p.Index, VolumeName: name, VolumeID: id}
 		if id.IsZero() {
 			claim.NodeID = p.NodeID
 		}
-		w.claims = append(w.claims, claim)
+		c.claims = append(c.claims, claim)
 	}
 }
 
 // createVolume creates the volume "NAME NODE", or changes an existing one's node, state or access
 // modes.
-func (w *clusterSim) createVolume(words []string) {
-	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })
-	v := &cluster.Volume{ID: w.id('v'), Name: words[0], NodeID: w.nodes[i].ID, State: cluster.VolumeReady}
+func (c *clusterSim) createVolume(words []string) {
+	i := slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })
+	v := &cluster.Volume{ID: c.id('v'), Name: words[0], NodeID: c.nodes[i].ID, State: cluster.VolumeReady}
 	for _, word := range words[2:] {
 		if mode, access := strings.CutPrefix(word, "access="); access {
 			v.RequestedCapabilities = append(v.RequestedCapabilities, cluster.VolumeCapability{AccessMode: mode})
@@ -469,49 +469,49 @@ func (w *clusterSim) createVolume(words []string) {
 		}
 		v.State = cluster.VolumeState(word)
 	}
-	if at := slices.IndexFunc(w.volumes, func(old *cluster.Volume) bool { return old.Name == v.Name && old.NodeID == v.NodeID }); at >= 0 {
-		v.ID = w.volumes[at].ID
-		w.volumes = slices.Delete(slices.Clone(w.volumes), at, at+1)
+	if at := slices.IndexFunc(c.volumes, func(old *cluster.Volume) bool { return old.Name == v.Name && old.NodeID == v.NodeID }); at >= 0 {
+		v.ID = c.volumes[at].ID
+		c.volumes = slices.Delete(slices.Clone(c.volumes), at, at+1)
 	}
-	w.volumes = append(slices.Clip(w.volumes), v)
+	c.volumes = append(slices.Clip(c.volumes), v)
 }
 
-func (w *clusterSim) hold(words []string) {
-	if w.holders == nil {
-		w.holders = map[string]string{}
+func (c *clusterSim) hold(words []string) {
+	if c.holders == nil {
+		c.holders = map[string]string{}
 	}
-	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })
-	w.holders[words[0]+w.nodes[i].ID.String()] = strings.Join(words[2:], " ")
+	i := slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })
+	c.holders[words[0]+c.nodes[i].ID.String()] = strings.Join(words[2:], " ")
 }
 
-func (w *clusterSim) storeDeployment(d *cluster.Deployment) {
+func (c *clusterSim) storeDeployment(d *cluster.Deployment) {
 	if d.CreateIndex == 0 {
-		d.CreateIndex = w.index
+		d.CreateIndex = c.index
 	}
-	if i := slices.IndexFunc(w.deployments, func(old *cluster.Deployment) bool { return old.ID == d.ID }); i >= 0 {
-		w.deployments[i] = d
+	if i := slices.IndexFunc(c.deployments, func(old *cluster.Deployment) bool { return old.ID == d.ID }); i >= 0 {
+		c.deployments[i] = d
 		return
 	}
-	d.CreateTime = w.now.UnixNano()
-	w.deployments = append(w.deployments, d)
+	d.CreateTime = c.now.UnixNano()
+	c.deployments = append(c.deployments, d)
 }
 
 // watch runs Watch, stores its result, and schedules the evaluation that it requests.
-func (w *clusterSim) watch() (Progress, Plan) {
-	progress := Watch(w.input(nil))
-	w.index++
+func (c *clusterSim) watch() (Progress, Plan) {
+	progress := Watch(c.input(nil))
+	c.index++
 	if progress.Deployment != nil {
-		w.storeDeployment(progress.Deployment)
+		c.storeDeployment(progress.Deployment)
 	}
 	if progress.Eval == nil {
 		return progress, Plan{}
 	}
-	return progress, w.plan(progress.Eval)
+	return progress, c.plan(progress.Eval)
 }
 
 // find returns the newest allocation with a name such as "web[0]" or, for system jobs, "web@n1".
-func (w *clusterSim) find(name string) *cluster.Allocation {
-	for _, a := range slices.Backward(w.allocs) {
+func (c *clusterSim) find(name string) *cluster.Allocation {
+	for _, a := range slices.Backward(c.allocs) {
 		if fmt.Sprintf("%s[%d]", a.TaskGroup, a.Index) == name || a.TaskGroup+"@"+a.NodeName == name {
 			return a
 		}
@@ -520,94 +520,94 @@ func (w *clusterSim) find(name string) *cluster.Allocation {
 }
 
 // report applies an agent's report about an allocation.
-func (w *clusterSim) report(a *cluster.Allocation, status cluster.ClientStatus, health cluster.HealthStatus) {
-	w.index++
-	w.edit(a.ID, func(a *cluster.Allocation) {
+func (c *clusterSim) report(a *cluster.Allocation, status cluster.ClientStatus, health cluster.HealthStatus) {
+	c.index++
+	c.edit(a.ID, func(a *cluster.Allocation) {
 		if a.ClientStatus == cluster.ClientUnknown {
 			a.Rare.FollowupEvalID = cluster.ID{}
 		}
 		if status == cluster.ClientRunning && len(a.TaskStates) == 0 {
-			a.TaskStates = []cluster.TaskState{{Name: "main", State: cluster.TaskRunning, StartedAt: w.now.UnixNano()}}
+			a.TaskStates = []cluster.TaskState{{Name: "main", State: cluster.TaskRunning, StartedAt: c.now.UnixNano()}}
 		}
 		a.ClientStatus = status
 		if health != cluster.HealthUnknown && a.Health != health {
-			a.Health, a.HealthTime = health, w.now.UnixNano()
+			a.Health, a.HealthTime = health, c.now.UnixNano()
 		}
 	})
 }
 
 // previous returns the allocation that a replaces, or nil.
-func (w *clusterSim) previous(a *cluster.Allocation) *cluster.Allocation {
-	i := slices.IndexFunc(w.allocs, func(b *cluster.Allocation) bool { return b.ID == a.Details().PreviousAllocation })
+func (c *clusterSim) previous(a *cluster.Allocation) *cluster.Allocation {
+	i := slices.IndexFunc(c.allocs, func(b *cluster.Allocation) bool { return b.ID == a.Details().PreviousAllocation })
 	if i < 0 {
 		return nil
 	}
-	return w.allocs[i]
+	return c.allocs[i]
 }
 
 // isPrestaged reports whether the allocation's node should not start it yet.
-func (w *clusterSim) isPrestaged(a *cluster.Allocation) bool { return a.IsPrestaged(w.previous(a)) }
+func (c *clusterSim) isPrestaged(a *cluster.Allocation) bool { return a.IsPrestaged(c.previous(a)) }
 
 // ready reports a prestaged allocation as ready to start.
-func (w *clusterSim) ready(a *cluster.Allocation) {
-	w.index++
-	w.edit(a.ID, func(a *cluster.Allocation) {
+func (c *clusterSim) ready(a *cluster.Allocation) {
+	c.index++
+	c.edit(a.ID, func(a *cluster.Allocation) {
 		a.TaskStates = []cluster.TaskState{{Name: "main", Events: []cluster.TaskEvent{{Type: cluster.EventReady}}}}
 	})
 }
 
 // runAgents lets every node act: desired allocations become running and healthy, and the others
 // stop.
-func (w *clusterSim) runAgents() {
-	for _, a := range slices.Clone(w.allocs) {
-		node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
+func (c *clusterSim) runAgents() {
+	for _, a := range slices.Clone(c.allocs) {
+		node := c.nodes[slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 		switch {
 		case !a.Occupies() || !node.Alive():
 		case a.ServerTerminal():
-			w.report(a, cluster.ClientComplete, cluster.HealthUnknown)
-		case w.awaitsOthers(a):
-		case w.isPrestaged(a):
-			if !w.slow {
-				w.ready(a)
+			c.report(a, cluster.ClientComplete, cluster.HealthUnknown)
+		case c.awaitsOthers(a):
+		case c.isPrestaged(a):
+			if !c.slow {
+				c.ready(a)
 			}
 		case a.ClientStatus != cluster.ClientRunning || a.Health != cluster.HealthHealthy:
-			w.report(a, cluster.ClientRunning, cluster.HealthHealthy)
+			c.report(a, cluster.ClientRunning, cluster.HealthHealthy)
 		}
 	}
 }
 
 // changeNode replaces a node by a changed copy.
-func (w *clusterSim) changeNode(name string, change func(*cluster.Node)) {
-	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == name })
-	next := *w.nodes[i]
+func (c *clusterSim) changeNode(name string, change func(*cluster.Node)) {
+	i := slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.Name == name })
+	next := *c.nodes[i]
 	next.Meta, next.Attributes = maps.Clone(next.Meta), maps.Clone(next.Attributes)
 	change(&next)
 	next.ComputedClass = next.ComputeClass()
 	if next.Alive() {
-		delete(w.lastHeard, next.ID)
-	} else if w.nodes[i].Alive() {
-		w.lastHeard[next.ID] = w.now
+		delete(c.lastHeard, next.ID)
+	} else if c.nodes[i].Alive() {
+		c.lastHeard[next.ID] = c.now
 	}
-	w.nodes[i] = &next
+	c.nodes[i] = &next
 }
 
 // describe formats a plan.
-func (w *clusterSim) describe(plan *Plan) string {
+func (c *clusterSim) describe(plan *Plan) string {
 	var b strings.Builder
 	name := func(id cluster.ID) string {
-		a := w.allocs[slices.IndexFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ID == id })]
+		a := c.allocs[slices.IndexFunc(c.allocs, func(a *cluster.Allocation) bool { return a.ID == id })]
 		return fmt.Sprintf("%s[%d] v%d on %s", a.TaskGroup, a.Index, a.Job.Version, a.NodeName)
 	}
 	for _, s := range plan.Stops {
 		fmt.Fprintf(&b, "stop   %s: %s\n", name(s.ID), s.Description)
 	}
-	for _, a := range w.allocs {
-		if a.CreateIndex == w.index {
+	for _, a := range c.allocs {
+		if a.CreateIndex == c.index {
 			fmt.Fprintf(&b, "place  %s", name(a.ID))
 			for _, port := range a.Ports {
 				fmt.Fprintf(&b, " %s=%d", port.Label, port.Value)
 			}
-			b.WriteString(describeRole(a) + w.describePreemption(a.Details().Preemption))
+			b.WriteString(describeRole(a) + c.describePreemption(a.Details().Preemption))
 			b.WriteByte('\n')
 		}
 	}
@@ -621,12 +621,12 @@ func (w *clusterSim) describe(plan *Plan) string {
 		fmt.Fprintf(&b, "wait   %s\n", name(wait.ID))
 	}
 	for _, d := range plan.Deployments {
-		b.WriteString(describeDeployment(w, &d))
+		b.WriteString(describeDeployment(c, &d))
 	}
 	for _, e := range plan.Evals {
 		fmt.Fprintf(&b, "eval   %s %s", e.TriggeredBy, e.Status)
 		if e.WaitUntil > 0 {
-			fmt.Fprintf(&b, " for %s", time.Unix(0, e.WaitUntil).Sub(w.now))
+			fmt.Fprintf(&b, " for %s", time.Unix(0, e.WaitUntil).Sub(c.now))
 		}
 		b.WriteByte('\n')
 	}
@@ -684,9 +684,9 @@ func describeMetric(m cluster.AllocMetric, queued int) string {
 }
 
 // show lists the allocations.
-func (w *clusterSim) show() string {
+func (c *clusterSim) show() string {
 	var b strings.Builder
-	shown := slices.Clone(w.allocs)
+	shown := slices.Clone(c.allocs)
 	slices.SortStableFunc(shown, func(a, b *cluster.Allocation) int {
 		return cmp.Or(cmp.Compare(a.TaskGroup, b.TaskGroup), cmp.Compare(a.Index, b.Index))
 	})

@@ -37,26 +37,26 @@ func newVolumeIndex(in Input) volumeIndex {
 
 // exclusive reports whether an allocation needs exclusive access to the volume, by its request or
 // by the volume's access modes.
-func (s *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
+func (i *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
 	if r.ReadOnly || r.Exclusive() {
 		return r.Exclusive()
 	}
-	return slices.ContainsFunc(s.byName[r.SourceFor(int(index))], (*cluster.Volume).Exclusive)
+	return slices.ContainsFunc(i.byName[r.SourceFor(int(index))], (*cluster.Volume).Exclusive)
 }
 
 // sticky reports whether an allocation index stays bound to the first volume that it used, rather
 // than any with that name.
-func (s *volumeIndex) sticky(r *cluster.VolumeRequest, index int32) bool {
-	return r.Sticky || s.exclusive(r, index)
+func (i *volumeIndex) sticky(r *cluster.VolumeRequest, index int32) bool {
+	return r.Sticky || i.exclusive(r, index)
 }
 
 // onNode returns the volume with that name that an allocation would get on the node. A volume from
 // the agent configuration takes precedence, and has a zero ID.
-func (s *volumeIndex) onNode(n *cluster.Node, name string) (id cluster.ID, readOnly, exists bool) {
+func (i *volumeIndex) onNode(n *cluster.Node, name string) (id cluster.ID, readOnly, exists bool) {
 	if v, exists := n.HostVolume(name); exists {
 		return cluster.ID{}, v.ReadOnly, true
 	}
-	for _, v := range s.byName[name] {
+	for _, v := range i.byName[name] {
 		if v.NodeID == n.ID && v.State == cluster.VolumeReady {
 			return v.ID, false, true
 		}

@@ -24,53 +24,53 @@ type promotionRaceSink struct {
 	held  chan struct{} // nil before the entry; closed when the late server's responses count
 }
 
-func (h *promotionRaceSink) SetGaugeWithLabels(key []string, _ float32, _ []metrics.Label) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (s *promotionRaceSink) SetGaugeWithLabels(key []string, _ float32, _ []metrics.Label) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	switch strings.Join(key, " ") {
 	case "raft leader dispatchNumLogs":
-		if h.added && h.held == nil {
-			h.held = make(chan struct{})
+		if s.added && s.held == nil {
+			s.held = make(chan struct{})
 		}
 	case "raft peers":
-		if h.held != nil {
+		if s.held != nil {
 			select {
-			case <-h.held:
+			case <-s.held:
 			default:
-				close(h.held)
+				close(s.held)
 			}
 		}
 	}
 }
 
-func (h *promotionRaceSink) AddSampleWithLabels(key []string, _ float32, labels []metrics.Label) {
+func (s *promotionRaceSink) AddSampleWithLabels(key []string, _ float32, labels []metrics.Label) {
 	of := func(server string) bool {
 		return slices.Contains(labels, metrics.Label{Name: "peer_id", Value: server})
 	}
-	h.mu.Lock()
-	if name := strings.Join(key, " "); name == "raft replication appendEntries rpc" && of(h.early) {
-		h.added = true
-		h.mu.Unlock()
+	s.mu.Lock()
+	if name := strings.Join(key, " "); name == "raft replication appendEntries rpc" && of(s.early) {
+		s.added = true
+		s.mu.Unlock()
 		select {
-		case h.answers <- struct{}{}:
+		case s.answers <- struct{}{}:
 		default:
 		}
 		return
-	} else if h.held == nil || name != "raft leader dispatchLog" && !(name == "raft replication appendEntries rpc" && of(h.late)) {
-		h.mu.Unlock()
+	} else if s.held == nil || name != "raft leader dispatchLog" && !(name == "raft replication appendEntries rpc" && of(s.late)) {
+		s.mu.Unlock()
 		return
-	} else if held := h.held; name != "raft leader dispatchLog" {
-		h.mu.Unlock()
+	} else if held := s.held; name != "raft leader dispatchLog" {
+		s.mu.Unlock()
 		<-held
 		return
 	}
-	held := h.held
-	h.mu.Unlock()
+	held := s.held
+	s.mu.Unlock()
 	for range 5 { // older responses, the one for the entry, and one more that shows it was processed
 		select {
 		case <-held: // a later entry
 			return
-		case <-h.answers:
+		case <-s.answers:
 		case <-time.After(5 * time.Second):
 			return
 		}

@@ -54,14 +54,14 @@ func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
 	l, original, _ := disconnectNode(t, cluster.DisconnectStrategy{LostAfter: time.Hour, Replace: true, Reconcile: cluster.ReconcileKeepOriginal})
 	sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return replacementAlloc(sn, original) != nil })
 	replacement, node := replacementAlloc(sn, original), sn.Alloc(original).NodeID
-	news := []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}
-	l.must(l.Report(t.Context(), node, news)) // before the leader marks the node ready
+	updates := []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}
+	l.must(l.Report(t.Context(), node, updates)) // before the leader marks the node ready
 	if status := l.Snapshot().Alloc(original).ClientStatus; status != cluster.ClientUnknown {
 		t.Errorf("allocation on a disconnected node = %v, want unknown", status)
 	}
 	_, err := l.Heartbeat(t.Context(), node)
 	l.must(err)
-	l.must(l.Report(t.Context(), node, news))
+	l.must(l.Report(t.Context(), node, updates))
 	l.eventually("one of the two to stop", func(sn *state.Snapshot) bool {
 		return sn.Alloc(replacement.ID).ClientStatus == cluster.ClientComplete && noPendingEvals(sn)
 	})

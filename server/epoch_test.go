@@ -111,31 +111,31 @@ type fakeMembers struct {
 	self cluster.ID
 }
 
-func (e fakeMembers) Members() []cluster.Member {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (f fakeMembers) Members() []cluster.Member {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	var all []cluster.Member
-	for id, m := range e.members {
-		if !e.noGossip[e.self] && (!e.noGossip[id] || id == e.self) {
+	for id, m := range f.members {
+		if !f.noGossip[f.self] && (!f.noGossip[id] || id == f.self) {
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-func (e fakeMembers) Understands(id cluster.ID) (commands int, version string) {
-	for _, m := range e.Members() {
+func (f fakeMembers) Understands(id cluster.ID) (commands int, version string) {
+	for _, m := range f.Members() {
 		if m.Node == id && m.Version != "" {
 			return m.Commands, m.Version
 		}
 	}
-	return e.remembered.Commands, e.remembered.Version
+	return f.remembered.Commands, f.remembered.Version
 }
 
-func (e fakeMembers) Changed() <-chan struct{} {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.changed
+func (f fakeMembers) Changed() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.changed
 }
 
 // identity returns the server's identity, which it creates on first use. The first server

@@ -547,9 +547,9 @@ type idleListener struct{ closed chan struct{} }
 
 func newIdleListener() idleListener { return idleListener{make(chan struct{})} }
 
-func (s idleListener) Accept() (net.Conn, error) { <-s.closed; return nil, net.ErrClosed }
-func (s idleListener) Close() error              { close(s.closed); return nil }
-func (s idleListener) Addr() net.Addr            { return &net.TCPAddr{} }
+func (l idleListener) Accept() (net.Conn, error) { <-l.closed; return nil, net.ErrClosed }
+func (l idleListener) Close() error              { close(l.closed); return nil }
+func (l idleListener) Addr() net.Addr            { return &net.TCPAddr{} }
 
 // startHeartbeats renews a node's lease twice a second until the returned function is called.
 func (s *testServer) startHeartbeats(id cluster.ID) (stop func()) {

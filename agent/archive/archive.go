@@ -220,13 +220,13 @@ type sizeAnnouncer struct {
 	start []byte
 }
 
-func (w *sizeAnnouncer) Write(p []byte) (int, error) {
-	if missing := volume.InfoSize - len(w.start); missing > 0 {
-		if w.start = append(w.start, p[:min(len(p), missing)]...); len(w.start) == volume.InfoSize {
-			w.file.expect(volume.ParseInfo(w.start).Size)
+func (a *sizeAnnouncer) Write(p []byte) (int, error) {
+	if missing := volume.InfoSize - len(a.start); missing > 0 {
+		if a.start = append(a.start, p[:min(len(p), missing)]...); len(a.start) == volume.InfoSize {
+			a.file.expect(volume.ParseInfo(a.start).Size)
 		}
 	}
-	return w.to.Write(p)
+	return a.to.Write(p)
 }
 
 type countingWriter struct {

@@ -28,7 +28,7 @@ func testArchives(t *testing.T) map[string]struct {
 	have    func() map[string][]byte
 } {
 	s, dir := buckettest.New(t), t.TempDir()
-	folder, err := Open(dir, nil)
+	directory, err := Open(dir, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func testArchives(t *testing.T) map[string]struct {
 		put     func(name string, text []byte)
 		have    func() map[string][]byte
 	}{
-		"folder": {folder, func(name string, text []byte) {
+		"folder": {directory, func(name string, text []byte) {
 			if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
 				t.Error(err)
 			}

@@ -73,32 +73,32 @@ func (f *Fetcher) newProxyRouter(s source) *proxyRouter {
 }
 
 // CloseIdleConnections is called by http.Client.
-func (t *proxyRouter) CloseIdleConnections() {
-	for _, transport := range []*http.Transport{t.direct, t.forward, t.tunnel} {
+func (p *proxyRouter) CloseIdleConnections() {
+	for _, transport := range []*http.Transport{p.direct, p.forward, p.tunnel} {
 		transport.CloseIdleConnections()
 	}
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t *proxyRouter) RoundTrip(r *http.Request) (*http.Response, error) {
-	config := t.fetcher.config
+func (p *proxyRouter) RoundTrip(r *http.Request) (*http.Response, error) {
+	config := p.fetcher.config
 	proxy, err := config.Proxy(r.URL)
 	if err != nil {
 		return nil, proxyError{err}
 	}
 	if proxy == nil {
-		return t.direct.RoundTrip(r)
+		return p.direct.RoundTrip(r)
 	}
 	r = r.WithContext(context.WithValue(r.Context(), proxyKey{}, proxy))
 	_, notAddress := netip.ParseAddr(r.URL.Hostname())
 	customHost := r.Host != "" && r.Host != r.URL.Host // the proxy would take it for the destination
 	if r.URL.Scheme != "http" || customHost || notAddress != nil && !config.ProxyResolvesNames {
-		return t.tunnel.RoundTrip(r)
+		return p.tunnel.RoundTrip(r)
 	}
-	if _, err := t.fetcher.proxyTargets(r.Context(), hostPort(r.URL)); err != nil {
+	if _, err := p.fetcher.proxyTargets(r.Context(), hostPort(r.URL)); err != nil {
 		return nil, err
 	}
-	resp, err := t.forward.RoundTrip(r)
+	resp, err := p.forward.RoundTrip(r)
 	if err != nil {
 		return nil, proxyError{fmt.Errorf("request through proxy %s: %w", proxy.Host, err)}
 	}

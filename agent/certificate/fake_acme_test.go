@@ -96,8 +96,8 @@ type responseBuffer struct {
 	status int
 }
 
-func (p *responseBuffer) Header() http.Header    { return p.header }
-func (p *responseBuffer) WriteHeader(status int) { p.status = status }
+func (b *responseBuffer) Header() http.Header    { return b.header }
+func (b *responseBuffer) WriteHeader(status int) { b.status = status }
 
 func writeProblem(w http.ResponseWriter, status int, kind, detail string) {
 	w.WriteHeader(status)

@@ -108,29 +108,29 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 
 // heldRequest returns a status update if a user has requested a renewal that must wait, and the
 // status does not explain that yet.
-func (v *planInput) heldRequest(w certRequest) (certRequest, bool) {
-	rec := v.records[w.name]
-	if w.source != route.SourceACME || rec == nil || !rec.Asked || rec.Claim != "" || v.now.Before(v.deferredUntil[w.name]) {
+func (i *planInput) heldRequest(w certRequest) (certRequest, bool) {
+	rec := i.records[w.name]
+	if w.source != route.SourceACME || rec == nil || !rec.Asked || rec.Claim != "" || i.now.Before(i.deferredUntil[w.name]) {
 		return w, false
 	}
-	w.observed, w.heldUntil, w.reason = rec, latest(rec.Barred, v.caBackoffUntil), "the CA has asked for a delay"
+	w.observed, w.heldUntil, w.reason = rec, latest(rec.Barred, i.caBackoffUntil), "the CA has asked for a delay"
 	if limit := rateLimitEnd(rec.Orders, maxOrdersPerNameHour, time.Hour); limit.After(w.heldUntil) {
 		w.heldUntil, w.reason = limit.UTC(), fmt.Sprintf("the name has reached its limit of %d orders per hour", maxOrdersPerNameHour)
 	}
 	w.reason += ": the order starts at " + w.heldUntil.UTC().Format("2006-01-02 15:04 UTC")
-	return w, w.heldUntil.After(v.now) && rec.currentStatus().Next.Before(w.heldUntil)
+	return w, w.heldUntil.After(i.now) && rec.currentStatus().Next.Before(w.heldUntil)
 }
 
 // validatingNames returns the names that a CA may validate with http-01, for this node or another.
 // It includes those whose renewal is not due, because the CA's request can arrive before the news
 // that an order has started.
-func (v *planInput) validatingNames(s *Settings) (names []string) {
-	for name, rec := range v.records {
+func (i *planInput) validatingNames(s *Settings) (names []string) {
+	for name, rec := range i.records {
 		if rec.currentStatus().Source == route.SourceACME && !rec.isRetracted() && !s.usesDNS01(name) {
 			names = append(names, name)
 		}
 	}
-	for _, w := range v.requests {
+	for _, w := range i.requests {
 		if w.source == route.SourceACME && !s.usesDNS01(w.name) {
 			names = append(names, w.name)
 		}
@@ -142,20 +142,20 @@ func (v *planInput) validatingNames(s *Settings) (names []string) {
 // hasStaleStatus reports whether the stored status must be updated for a name that this node cannot
 // get a certificate for, for example because it still announces a renewal. reason explains why the
 // name has no issuer.
-func (v *planInput) hasStaleStatus(rec *cachedRecord, reason string) bool {
-	return !rec.isRetracted() || rec.By == v.node && (rec.Idle != rec.shouldHide(reason, v.now) || !rec.Idle && rec.currentStatus().Trouble != reason)
+func (i *planInput) hasStaleStatus(rec *cachedRecord, reason string) bool {
+	return !rec.isRetracted() || rec.By == i.node && (rec.Idle != rec.shouldHide(reason, i.now) || !rec.Idle && rec.currentStatus().Trouble != reason)
 }
 
 // pendingNames returns the names that have no certificate and are being ordered by any node,
 // including those in due.
-func (v *planInput) pendingNames(due []certRequest) (names []string) {
-	for _, w := range v.requests {
-		rec := v.records[w.name]
-		if w.source == "" || v.now.Before(v.expiry(w)) || rec != nil && !rec.Absent.IsZero() && !rec.Asked { // only waiting for DNS
+func (i *planInput) pendingNames(due []certRequest) (names []string) {
+	for _, w := range i.requests {
+		rec := i.records[w.name]
+		if w.source == "" || i.now.Before(i.expiry(w)) || rec != nil && !rec.Absent.IsZero() && !rec.Asked { // only waiting for DNS
 			continue
 		}
-		claimedElsewhere := rec != nil && rec.Claim != "" && rec.Claim != v.node && v.now.Before(rec.seenAt.Add(leaseTimeout))
-		if claimedElsewhere || v.busy[w.name] || slices.ContainsFunc(due, func(b certRequest) bool { return b.name == w.name && b.heldUntil.IsZero() }) {
+		claimedElsewhere := rec != nil && rec.Claim != "" && rec.Claim != i.node && i.now.Before(rec.seenAt.Add(leaseTimeout))
+		if claimedElsewhere || i.busy[w.name] || slices.ContainsFunc(due, func(b certRequest) bool { return b.name == w.name && b.heldUntil.IsZero() }) {
 			names = append(names, w.name)
 		}
 	}
@@ -163,27 +163,27 @@ func (v *planInput) pendingNames(due []certRequest) (names []string) {
 }
 
 // dueAt returns the time of the next action for the name.
-func (v *planInput) dueAt(w certRequest) time.Time {
-	at := v.deferredUntil[w.name]
-	rec := v.records[w.name]
+func (i *planInput) dueAt(w certRequest) time.Time {
+	at := i.deferredUntil[w.name]
+	rec := i.records[w.name]
 	if rec == nil {
 		if w.source == route.SourceACME {
-			at = latest(at, v.caBackoffUntil)
+			at = latest(at, i.caBackoffUntil)
 		}
 		return at
 	}
-	if rec.Claim != "" && rec.Claim != v.node { // a lease of this node is left over from a previous process
+	if rec.Claim != "" && rec.Claim != i.node { // a lease of this node is left over from a previous process
 		return latest(at, rec.seenAt.Add(leaseTimeout))
 	}
 	if rec.isRetracted() {
 		return at
 	}
-	if _, ok := rec.certificate(); ok && !v.hasWrongIssuer(w, rec) && !rec.Asked {
+	if _, ok := rec.certificate(); ok && !i.hasWrongIssuer(w, rec) && !rec.Asked {
 		at = latest(at, renewalTime(w.name, rec))
 	}
 	if w.source == route.SourceACME {
-		at = latest(at, v.caBackoffUntil)
-		if rec.By == v.node && rec.Chain == "" && rec.currentStatus().From != w.issuer { // the failed order was for a different CA
+		at = latest(at, i.caBackoffUntil)
+		if rec.By == i.node && rec.Chain == "" && rec.currentStatus().From != w.issuer { // the failed order was for a different CA
 			return at
 		}
 		at = latest(at, rateLimitEnd(rec.Orders, maxOrdersPerNameHour, time.Hour), rec.Barred)
@@ -196,9 +196,9 @@ func (v *planInput) dueAt(w certRequest) time.Time {
 
 // hasWrongIssuer reports whether the certificate's issuer differs from the settings, and
 // maxIssuerChangesPerWeek allows replacing it.
-func (v *planInput) hasWrongIssuer(w certRequest, rec *cachedRecord) bool {
+func (i *planInput) hasWrongIssuer(w certRequest, rec *cachedRecord) bool {
 	s := rec.Status[0]
-	return (s.Source != w.source || s.From != w.issuer) && !rateLimitEnd(rec.Orders, maxIssuerChangesPerWeek, week).After(v.now)
+	return (s.Source != w.source || s.From != w.issuer) && !rateLimitEnd(rec.Orders, maxIssuerChangesPerWeek, week).After(i.now)
 }
 
 // renewalTime returns when to renew a certificate: as the CA suggests, or else by default.
@@ -231,8 +231,8 @@ func rateLimitEnd(orders []int64, limit int, window time.Duration) time.Time {
 }
 
 // expiry returns when the name's certificate expires, or the zero time if it has none.
-func (v *planInput) expiry(w certRequest) time.Time {
-	if rec := v.records[w.name]; rec != nil && len(rec.Status) > 0 && rec.Chain != "" {
+func (i *planInput) expiry(w certRequest) time.Time {
+	if rec := i.records[w.name]; rec != nil && len(rec.Status) > 0 && rec.Chain != "" {
 		return rec.Status[0].Ends
 	}
 	return time.Time{}
@@ -240,20 +240,20 @@ func (v *planInput) expiry(w certRequest) time.Time {
 
 // orderBudget returns how many more orders may start: across all nodes in this hour, and
 // concurrently on this node.
-func (v *planInput) orderBudget() (hour, slots int) {
-	hour, slots = maxOrdersPerHour-len(v.ordersInLastHour()), maxConcurrentOrders
-	for _, w := range v.requests {
-		if w.source == route.SourceACME && v.busy[w.name] {
+func (i *planInput) orderBudget() (hour, slots int) {
+	hour, slots = maxOrdersPerHour-len(i.ordersInLastHour()), maxConcurrentOrders
+	for _, w := range i.requests {
+		if w.source == route.SourceACME && i.busy[w.name] {
 			slots--
 		}
 	}
 	return max(0, hour), max(0, slots)
 }
 
-func (v *planInput) ordersInLastHour() (orders []int64) {
-	for _, rec := range v.records {
+func (i *planInput) ordersInLastHour() (orders []int64) {
+	for _, rec := range i.records {
 		for _, at := range rec.Orders {
-			if len(rec.Status) > 0 && rec.Status[0].Source == route.SourceACME && v.now.Sub(time.Unix(at, 0)) < time.Hour {
+			if len(rec.Status) > 0 && rec.Status[0].Source == route.SourceACME && i.now.Sub(time.Unix(at, 0)) < time.Hour {
 				orders = append(orders, at)
 			}
 		}
@@ -262,8 +262,8 @@ func (v *planInput) ordersInLastHour() (orders []int64) {
 	return orders
 }
 
-func (v *planInput) nextBudgetAt() time.Time {
-	return rateLimitEnd(v.ordersInLastHour(), maxOrdersPerHour, time.Hour)
+func (i *planInput) nextBudgetAt() time.Time {
+	return rateLimitEnd(i.ordersInLastHour(), maxOrdersPerHour, time.Hour)
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

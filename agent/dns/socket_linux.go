@@ -58,12 +58,12 @@ type batchUDP struct {
 	}
 }
 
-func (c batchUDP) read(ms []message) (int, error)  { return c.batch.ReadBatch(ms, 0) }
-func (c batchUDP) write(ms []message) (int, error) { return c.batch.WriteBatch(ms, 0) }
-func (c batchUDP) close() error                    { return c.conn.Close() }
+func (b batchUDP) read(ms []message) (int, error)  { return b.batch.ReadBatch(ms, 0) }
+func (b batchUDP) write(ms []message) (int, error) { return b.batch.WriteBatch(ms, 0) }
+func (b batchUDP) close() error                    { return b.conn.Close() }
 
-func (c batchUDP) writeOne(m message) error {
-	_, _, err := c.conn.WriteMsgUDP(m.Buffers[0], m.OOB, m.Addr.(*net.UDPAddr))
+func (b batchUDP) writeOne(m message) error {
+	_, _, err := b.conn.WriteMsgUDP(m.Buffers[0], m.OOB, m.Addr.(*net.UDPAddr))
 	return err
 }
 

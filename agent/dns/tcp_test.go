@@ -42,10 +42,10 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	}
 	whole := append([]byte{0, byte(len(packet))}, packet...)
 	for _, test := range []struct {
-		name  string
-		says  []byte
-		reads bool
-		after time.Duration
+		name    string
+		message []byte
+		reads   bool
+		after   time.Duration
 	}{
 		{"nothing", nil, true, 10 * time.Second},
 		{"half a length", whole[:1], true, 10 * time.Second},
@@ -66,7 +66,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 			addrs, theirs := net.Pipe()
 			listener.conns <- theirs
 			start := time.Now()
-			addrs.Write(test.says)
+			addrs.Write(test.message)
 			if !test.reads {
 				time.Sleep(6 * time.Second)
 				start = start.Add(time.Second)

@@ -63,22 +63,22 @@ type memberAddr struct {
 	since time.Time
 }
 
-func (e *memberState) address() netip.AddrPort {
-	if len(e.addrs) == 0 {
+func (s *memberState) address() netip.AddrPort {
+	if len(s.addrs) == 0 {
 		return netip.AddrPort{}
 	}
-	return e.addrs[0].at
+	return s.addrs[0].at
 }
 
-func (e *memberState) isAlive() bool { return len(e.addrs) > 0 && e.addrs[0].alive }
+func (s *memberState) isAlive() bool { return len(s.addrs) > 0 && s.addrs[0].alive }
 
 // updateAddr records memberlist's report about an address. Addresses are sorted by liveness, then
 // newest run, then most recent change. A dead address is kept only if none is alive, and then only
 // one.
-func (e *memberState) updateAddr(p memberAddr) {
-	e.addrs = slices.DeleteFunc(e.addrs, func(old memberAddr) bool { return old.at == p.at })
-	e.addrs = append(e.addrs, p)
-	slices.SortStableFunc(e.addrs, func(a, b memberAddr) int {
+func (s *memberState) updateAddr(p memberAddr) {
+	s.addrs = slices.DeleteFunc(s.addrs, func(old memberAddr) bool { return old.at == p.at })
+	s.addrs = append(s.addrs, p)
+	slices.SortStableFunc(s.addrs, func(a, b memberAddr) int {
 		if order := compareBool(b.alive, a.alive); order != 0 {
 			return order
 		}
@@ -88,10 +88,10 @@ func (e *memberState) updateAddr(p memberAddr) {
 		return b.since.Compare(a.since)
 	})
 	keep := 1
-	for keep < len(e.addrs) && e.addrs[keep].alive {
+	for keep < len(s.addrs) && s.addrs[keep].alive {
 		keep++
 	}
-	e.addrs = e.addrs[:keep]
+	s.addrs = s.addrs[:keep]
 }
 
 // nameOf returns the memberlist name of a node at an address: its ID, IP address and port in

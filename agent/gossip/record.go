@@ -103,21 +103,21 @@ func (r nodeRecord) conflictsWith(p recordPart) bool {
 // merge returns the record with the parts added. Their order and repetition do not matter.
 func (r nodeRecord) merge(parts ...recordPart) nodeRecord {
 	head, complete := r.head()
-	news := maps.Clone(r.partial)
+	updates := maps.Clone(r.partial)
 	for _, p := range parts {
 		if complete && p.key().compare(head.key()) <= 0 {
 			continue
 		}
-		old, ok := news[p.index]
+		old, ok := updates[p.index]
 		if order := p.compare(old); ok && (order < 0 || order == 0 && old.body != nil) {
 			continue
 		}
-		if news == nil {
-			news = map[uint16]recordPart{}
+		if updates == nil {
+			updates = map[uint16]recordPart{}
 		}
-		news[p.index] = p
+		updates[p.index] = p
 	}
-	return nodeRecord{r.base, news}
+	return nodeRecord{r.base, updates}
 }
 
 // promote returns the record with the newest known publication as its base, if that is complete.

@@ -118,11 +118,11 @@ type ownerSeries[Name comparable] struct {
 }
 
 // Next starts a new interval. It removes owners that have had no value for [MaxPoints] intervals.
-func (b *Store[Owner, Name]) Next() {
-	b.interval++
-	for owner, o := range b.owners {
-		if b.interval-o.last >= MaxPoints {
-			b.Forget(owner)
+func (s *Store[Owner, Name]) Next() {
+	s.interval++
+	for owner, o := range s.owners {
+		if s.interval-o.last >= MaxPoints {
+			s.Forget(owner)
 		}
 	}
 }
@@ -130,8 +130,8 @@ func (b *Store[Owner, Name]) Next() {
 // Add records a value for the current interval. A negative value means Unknown. If the store is
 // full, Add evicts the owner that has been inactive longest. It reports false if no owner can be
 // evicted.
-func (b *Store[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
-	o := b.owners[owner]
+func (s *Store[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
+	o := s.owners[owner]
 	at := -1
 	if o != nil {
 		at = slices.Index(o.names, name)
@@ -140,54 +140,54 @@ func (b *Store[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 		if value < 0 { // do not create a series for an unknown value
 			return true
 		}
-		if b.count >= MaxSeries && !b.evictOldest() {
+		if s.count >= MaxSeries && !s.evictOldest() {
 			return false
 		}
-		if b.owners == nil {
-			b.owners = map[Owner]*ownerSeries[Name]{}
+		if s.owners == nil {
+			s.owners = map[Owner]*ownerSeries[Name]{}
 		}
 		if o == nil {
 			o = &ownerSeries[Name]{}
-			b.owners[owner] = o
+			s.owners[owner] = o
 		}
 		at = len(o.names)
 		o.names, o.series = append(o.names, name), append(o.series, series{})
-		b.count++
+		s.count++
 	}
-	o.last = b.interval
-	o.series[at].add(b.interval, value)
+	o.last = s.interval
+	o.series[at].add(s.interval, value)
 	return true
 }
 
 // evictOldest removes the owner that has been inactive longest, and reports whether there was one.
 // An owner is inactive if it has no value in the current or the previous interval.
-func (b *Store[Owner, Name]) evictOldest() bool {
+func (s *Store[Owner, Name]) evictOldest() bool {
 	var first Owner
-	since := b.interval
-	for owner, o := range b.owners {
-		if o.last+1 < b.interval && o.last < since {
+	since := s.interval
+	for owner, o := range s.owners {
+		if o.last+1 < s.interval && o.last < since {
 			first, since = owner, o.last
 		}
 	}
-	if since == b.interval {
+	if since == s.interval {
 		return false
 	}
-	b.Forget(first)
+	s.Forget(first)
 	return true
 }
 
 // Forget removes all series of an owner.
-func (b *Store[Owner, Name]) Forget(owner Owner) {
-	if o := b.owners[owner]; o != nil {
-		b.count -= len(o.series)
-		delete(b.owners, owner)
+func (s *Store[Owner, Name]) Forget(owner Owner) {
+	if o := s.owners[owner]; o != nil {
+		s.count -= len(o.series)
+		delete(s.owners, owner)
 	}
 }
 
 // Owners returns all owners that have series, in no particular order.
-func (b *Store[Owner, Name]) Owners() []Owner {
-	all := make([]Owner, 0, len(b.owners))
-	for owner := range b.owners {
+func (s *Store[Owner, Name]) Owners() []Owner {
+	all := make([]Owner, 0, len(s.owners))
+	for owner := range s.owners {
 		all = append(all, owner)
 	}
 	return all
@@ -195,10 +195,10 @@ func (b *Store[Owner, Name]) Owners() []Owner {
 
 // Read calls each for every series of the owner, in insertion order. The values run from the oldest
 // to the current interval.
-func (b *Store[Owner, Name]) Read(owner Owner, each func(Name, []float64)) {
-	if o := b.owners[owner]; o != nil {
+func (s *Store[Owner, Name]) Read(owner Owner, each func(Name, []float64)) {
+	if o := s.owners[owner]; o != nil {
 		for i, name := range o.names {
-			each(name, o.series[i].values(b.interval))
+			each(name, o.series[i].values(s.interval))
 		}
 	}
 }

@@ -95,7 +95,7 @@ func TestAccessLogRecoversFromWriteErrors(t *testing.T) {
 			if got, _ := os.ReadFile(j.path); string(got) != want {
 				t.Errorf("after %q the file has %q, want %q", text, got, want)
 			}
-			if well := strings.HasSuffix(want, text); well != (j.lastError() == nil) {
+			if healthy := strings.HasSuffix(want, text); healthy != (j.lastError() == nil) {
 				t.Errorf("after %q: error = %v, want one only if the write failed", text, j.lastError())
 			}
 		}

@@ -83,13 +83,13 @@ type benchProxy struct {
 }
 
 // run sends requests for the duration d. Each client sends one request at a time.
-func (r *benchProxy) run(b *testing.B, clients int, d time.Duration) {
-	before, start := cpuTime(b, r.pid), time.Now()
+func (p *benchProxy) run(b *testing.B, clients int, d time.Duration) {
+	before, start := cpuTime(b, p.pid), time.Now()
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	for range clients {
 		all.Go(func() {
-			c, err := net.Dial("tcp", r.addr)
+			c, err := net.Dial("tcp", p.addr)
 			if err != nil {
 				b.Error(err)
 				return
@@ -99,13 +99,13 @@ func (r *benchProxy) run(b *testing.B, clients int, d time.Duration) {
 			var times []time.Duration
 			for now := time.Now(); now.Sub(start) < d; {
 				if _, err := io.WriteString(c, "GET /a/path?with=query HTTP/1.1\r\nHost: shop.example.org\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n"); err != nil {
-					b.Error(r.name, err)
+					b.Error(p.name, err)
 					return
 				}
 				for first := true; ; first = false {
 					line, err := in.ReadSlice('\n')
 					if err != nil || first && !bytes.Contains(line, []byte(" 200 ")) {
-						b.Error(r.name, string(line), err)
+						b.Error(p.name, string(line), err)
 						return
 					}
 					if len(line) == 2 {
@@ -113,7 +113,7 @@ func (r *benchProxy) run(b *testing.B, clients int, d time.Duration) {
 					}
 				}
 				if _, err := in.Discard(60); err != nil {
-					b.Error(r.name, err)
+					b.Error(p.name, err)
 					return
 				}
 				next := time.Now()
@@ -121,12 +121,12 @@ func (r *benchProxy) run(b *testing.B, clients int, d time.Duration) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			r.latencies = append(r.latencies, times...)
+			p.latencies = append(p.latencies, times...)
 		})
 	}
 	all.Wait()
-	r.elapsed += time.Since(start)
-	r.cpuTime += cpuTime(b, r.pid) - before
+	p.elapsed += time.Since(start)
+	p.cpuTime += cpuTime(b, p.pid) - before
 }
 
 // cpuTime returns the CPU time of a process and its threads.
@@ -167,8 +167,8 @@ func BenchmarkCompareProxies(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	_, said := start(roleEnv+"=service", self)
-	service, err := said.ReadString('\n')
+	_, output := start(roleEnv+"=service", self)
+	service, err := output.ReadString('\n')
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -76,8 +76,8 @@ func FuzzClientHello(f *testing.F) {
 		f.Fatal(err)
 	}
 	e := &portListener{process: p, Listener: Listener{Protocol: route.TCP}}
-	f.Fuzz(func(t *testing.T, said []byte) {
-		if len(said) == 0 || len(said) > 16<<10 {
+	f.Fuzz(func(t *testing.T, output []byte) {
+		if len(output) == 0 || len(output) > 16<<10 {
 			return
 		}
 		out, err := net.Dial("tcp", l.Addr().String())
@@ -91,22 +91,22 @@ func FuzzClientHello(f *testing.F) {
 		}
 		c := newClientConn(in, e)
 		defer in.Close()
-		out.Write(said)
+		out.Write(output)
 		out.(*net.TCPConn).CloseWrite()
 		h, err := c.peekClientHello()
 		if err != nil || h != nil && h.postgres {
 			return
 		}
 		c.SetReadDeadline(time.Now().Add(time.Minute))
-		got := make([]byte, 0, len(said))
-		for len(got) < len(said) {
+		got := make([]byte, 0, len(output))
+		for len(got) < len(output) {
 			n, err := c.Read(got[len(got):cap(got)])
 			if got = got[:len(got)+n]; err != nil {
 				break
 			}
 		}
-		if string(got) != string(said) {
-			t.Errorf("sent %q, but %q was passed on", said, got)
+		if string(got) != string(output) {
+			t.Errorf("sent %q, but %q was passed on", output, got)
 		}
 	})
 }

@@ -50,7 +50,7 @@ func TestMalformedOrOversizedHeadersAreRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		request string
 		status  int
-		says    string
+		message string
 	}{
 		"1 MB":                       {"GET / HTTP/1.1\r\n" + host + "X-Long: " + strings.Repeat("x", 1<<20) + "\r\n\r\n", 431, ""},
 		"two lengths":                {"POST / HTTP/1.1\r\n" + host + "Content-Length: 3\r\nContent-Length: 4\r\n\r\nabcd", 400, ""},
@@ -72,8 +72,8 @@ func TestMalformedOrOversizedHeadersAreRejected(t *testing.T) {
 			continue
 		}
 		text, _ := io.ReadAll(resp.Body)
-		if resp.StatusCode != c.status || c.says != "" && string(text) != c.says {
-			t.Errorf("%s: %s %q, want %d %q", name, resp.Status, text, c.status, c.says)
+		if resp.StatusCode != c.status || c.message != "" && string(text) != c.message {
+			t.Errorf("%s: %s %q, want %d %q", name, resp.Status, text, c.status, c.message)
 		}
 		conn.Close()
 		<-sent
@@ -169,7 +169,7 @@ func (w *recycledWriter) SetReadDeadline(time.Time) error {
 // blockingBody is a body whose Read blocks until more is closed.
 type blockingBody struct{ more chan struct{} }
 
-func (e blockingBody) Read([]byte) (int, error) { <-e.more; return 0, io.EOF }
+func (b blockingBody) Read([]byte) (int, error) { <-b.more; return 0, io.EOF }
 func (blockingBody) Close() error               { return nil }
 
 // A timer that fires after its request would crash the process.

@@ -115,16 +115,16 @@ func TestRequestWaitsForRestartingBackend(t *testing.T) {
 		t.Fatalf("got %q, want \"first\"", text)
 	}
 	s.Close()
-	c, said := w.client("http", "h1"), make(chan string)
+	c, output := w.client("http", "h1"), make(chan string)
 	go func() {
 		resp, err := c.Post("http://shop.example.org", "text/plain", strings.NewReader("body"))
 		if err != nil {
-			said <- err.Error()
+			output <- err.Error()
 			return
 		}
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(resp.Body)
-		said <- string(text)
+		output <- string(text)
 	}()
 	for w.state().Routes[0].Endpoints[0].Errors == 0 { // until the request has been refused
 	}
@@ -137,7 +137,7 @@ func TestRequestWaitsForRestartingBackend(t *testing.T) {
 	s.Listener = l
 	s.Start()
 	defer s.Close()
-	if text := <-said; text != "second" {
+	if text := <-output; text != "second" {
 		t.Errorf("got %q, want \"second\"", text)
 	}
 }
@@ -228,23 +228,23 @@ func TestFirstRequestWakesScaledToZeroGroup(t *testing.T) {
 	if resp, _ := w.get("http://none.example.org"); resp.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("service without backends or autoscaling: got %s, want 503", resp.Status)
 	}
-	c, said := w.client("http", "h1"), make(chan string)
+	c, output := w.client("http", "h1"), make(chan string)
 	go func() {
 		resp, err := c.Get("http://shop.example.org")
 		if err != nil {
-			said <- err.Error()
+			output <- err.Error()
 			return
 		}
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(resp.Body)
-		said <- string(text)
+		output <- string(text)
 	}()
 	if n, err := w.Pending(t.Context()); err != nil || len(n.Groups) != 1 || n.Groups[0] != group {
 		t.Fatalf("pending = %+v (%v), want the group", n, err)
 	}
 	w.config.Table.Services["shop"] = route.Service{Wakes: &group, Endpoints: []route.Endpoint{startBackend(t, respondWith("awake"))}}
 	w.apply()
-	if got := <-said; got != "awake" {
+	if got := <-output; got != "awake" {
 		t.Errorf("got %q, want \"awake\"", got)
 	}
 }

@@ -47,7 +47,7 @@ func TestMiddlewares(t *testing.T) {
 	type asked struct {
 		method, path, headers, body string
 		status                      int
-		says                        string   // "" is not checked
+		message                     string   // "" is not checked
 		has                         []string // response headers; "!Name" must be absent
 	}
 	for _, c := range []struct {
@@ -65,25 +65,25 @@ func TestMiddlewares(t *testing.T) {
 		{"the scheme is right", route.Middleware{RedirectScheme: &route.RedirectScheme{Scheme: "http"}}, []asked{{path: "/", status: 200}}},
 		{"redirect by expression", route.Middleware{RedirectRegex: &route.Replacement{Regex: `^http://shop\.(.*)/old/(.*)$`, With: "https://www.$1/new/${2}"}}, []asked{
 			{path: "/old/thing", status: 302, has: []string{"Location: https://www.example.org/new/thing"}},
-			{path: "/other", status: 200, says: "GET /other"},
+			{path: "/other", status: 200, message: "GET /other"},
 		}},
 		{"strip a prefix", route.Middleware{StripPrefix: &route.Prefixes{All: []string{"/api", "/v 1"}}}, []asked{
-			{path: "/api/x%2Fy?z", status: 200, says: "GET /x%2Fy?z X-Forwarded-Prefix=/api", headers: "Show: X-Forwarded-Prefix"},
-			{path: "/api", status: 200, says: "GET /"},
-			{path: "/v%201/x", status: 200, says: "GET /x"},
-			{path: "/other/api", status: 200, says: "GET /other/api"},
+			{path: "/api/x%2Fy?z", status: 200, message: "GET /x%2Fy?z X-Forwarded-Prefix=/api", headers: "Show: X-Forwarded-Prefix"},
+			{path: "/api", status: 200, message: "GET /"},
+			{path: "/v%201/x", status: 200, message: "GET /x"},
+			{path: "/other/api", status: 200, message: "GET /other/api"},
 		}},
 		{"strip by expression", route.Middleware{StripRegex: &route.Prefixes{All: []string{`/v[0-9]+`}}}, []asked{
-			{path: "/v12/x", status: 200, says: "GET /x"}, {path: "/x/v12", status: 200, says: "GET /x/v12"},
+			{path: "/v12/x", status: 200, message: "GET /x"}, {path: "/x/v12", status: 200, message: "GET /x/v12"},
 		}},
-		{"add a prefix", route.Middleware{AddPrefix: &route.Prefixes{All: []string{"/app"}}}, []asked{{path: "/x%2Fy?z", status: 200, says: "GET /app/x%2Fy?z"}}},
-		{"replace the path", route.Middleware{ReplacePath: &route.Replacement{With: "/all$1"}}, []asked{{path: "/x/y?z", status: 200, says: "GET /all$1?z"}}},
+		{"add a prefix", route.Middleware{AddPrefix: &route.Prefixes{All: []string{"/app"}}}, []asked{{path: "/x%2Fy?z", status: 200, message: "GET /app/x%2Fy?z"}}},
+		{"replace the path", route.Middleware{ReplacePath: &route.Replacement{With: "/all$1"}}, []asked{{path: "/x/y?z", status: 200, message: "GET /all$1?z"}}},
 		{"replace in the path", route.Middleware{ReplacePath: &route.Replacement{Regex: "^/api/(.*)", With: "/$1"}}, []asked{
-			{path: "/api/x", headers: "Show: X-Replaced-Path", status: 200, says: "GET /x X-Replaced-Path=/api/x"}, {path: "/x", status: 200, says: "GET /x"},
+			{path: "/api/x", headers: "Show: X-Replaced-Path", status: 200, message: "GET /x X-Replaced-Path=/api/x"}, {path: "/x", status: 200, message: "GET /x"},
 		}},
 		{"basic authentication", route.Middleware{BasicAuth: &route.BasicAuth{Users: []string{md5, sha, bcrypt}, Realm: "the shop", HeaderField: "X-User", RemoveHeader: true}}, []asked{
 			{path: "/", status: 401, has: []string{`Www-Authenticate: Basic realm="the shop"`}},
-			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:myPassword") + "\nShow: X-User\nShow: Authorization", status: 200, says: "GET / X-User=ann Authorization="},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:myPassword") + "\nShow: X-User\nShow: Authorization", status: 200, message: "GET / X-User=ann Authorization="},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("bob:myPassword"), status: 200},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("cid:myPassword"), status: 200},
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("cid:myPassword"), status: 200},
@@ -91,20 +91,20 @@ func TestMiddlewares(t *testing.T) {
 			{path: "/", headers: "Authorization: Basic " + basicCredentials("dan:myPassword"), status: 401},
 		}},
 		{"forward authentication", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: authServer.URL, AuthResponseHeaders: []string{"X-User", "X-Group"}}}, []asked{
-			{method: "POST", path: "/in?a=b", body: "text", headers: "Cookie: good\nX-Group: admins\nShow: X-User\nShow: X-Group", status: 200, says: "POST /in?a=b X-User=ann X-Group= text"},
-			{path: "/in?a=b", status: 302, says: "who are you?", has: []string{"Location: " + authServer.URL + "/login"}},
+			{method: "POST", path: "/in?a=b", body: "text", headers: "Cookie: good\nX-Group: admins\nShow: X-User\nShow: X-Group", status: 200, message: "POST /in?a=b X-User=ann X-Group= text"},
+			{path: "/in?a=b", status: 302, message: "who are you?", has: []string{"Location: " + authServer.URL + "/login"}},
 		}},
 		{"nobody judges", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: "http://127.0.0.1:0"}}, []asked{{path: "/", status: 503}}},
 		{"headers", route.Middleware{Headers: &route.Headers{Request: map[string]string{"X-Forwarded-Proto": "https", "X-Gone": ""}, Response: map[string]string{"X-Frame-Options": "DENY", "Content-Type": ""}}}, []asked{
-			{path: "/", headers: "X-Gone: x\nShow: X-Forwarded-Proto\nShow: X-Gone", status: 200, says: "GET / X-Forwarded-Proto=https X-Gone=", has: []string{"X-Frame-Options: DENY", "!Content-Type"}},
+			{path: "/", headers: "X-Gone: x\nShow: X-Forwarded-Proto\nShow: X-Gone", status: 200, message: "GET / X-Forwarded-Proto=https X-Gone=", has: []string{"X-Frame-Options: DENY", "!Content-Type"}},
 		}},
 		{"foreign pages", route.Middleware{Headers: &route.Headers{CORS: &route.CORS{Origins: []string{"https://a.test"}, OriginRegex: []string{`^https://b\d\.test$`}, Methods: []string{"GET", "PUT"},
 			Headers: []string{"X-A"}, Expose: []string{"X-B"}, MaxAge: 60, Credentials: true, Vary: true}}}, []asked{
-			{method: "OPTIONS", path: "/", headers: "Origin: https://a.test\nAccess-Control-Request-Method: PUT", status: 200, says: " ",
+			{method: "OPTIONS", path: "/", headers: "Origin: https://a.test\nAccess-Control-Request-Method: PUT", status: 200, message: " ",
 				has: []string{"Access-Control-Allow-Origin: https://a.test", "Access-Control-Allow-Methods: GET,PUT", "Access-Control-Allow-Headers: X-A", "Access-Control-Max-Age: 60"}},
-			{path: "/", headers: "Origin: https://b1.test", status: 200, says: "GET /", has: []string{"Access-Control-Allow-Origin: https://b1.test", "Access-Control-Expose-Headers: X-B", "Access-Control-Allow-Credentials: true", "Vary: Origin"}},
+			{path: "/", headers: "Origin: https://b1.test", status: 200, message: "GET /", has: []string{"Access-Control-Allow-Origin: https://b1.test", "Access-Control-Expose-Headers: X-B", "Access-Control-Allow-Credentials: true", "Vary: Origin"}},
 			{path: "/", headers: "Origin: https://c.test", status: 200, has: []string{"!Access-Control-Allow-Origin"}},
-			{method: "OPTIONS", path: "/", status: 200, says: "OPTIONS /"},
+			{method: "OPTIONS", path: "/", status: 200, message: "OPTIONS /"},
 		}},
 		{"from a network", route.Middleware{AllowFrom: &route.AllowFrom{Ranges: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}}, []asked{{path: "/", status: 200}}},
 		{"from another network", route.Middleware{AllowFrom: &route.AllowFrom{Ranges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Status: 404}}, []asked{{path: "/", headers: "X-Forwarded-For: 10.0.0.1", status: 404}}},
@@ -113,14 +113,14 @@ func TestMiddlewares(t *testing.T) {
 		{"a rate", route.Middleware{RateLimit: &route.RateLimit{Average: 1, Period: time.Hour, Burst: 2}}, []asked{{path: "/", status: 200}, {path: "/", status: 200}, {path: "/", status: 429, has: []string{"Retry-After: 3600"}}}},
 		{"compressed", route.Middleware{Compress: &route.Compress{MinBytes: 10}}, []asked{
 			{path: "/" + strings.Repeat("long", 300), headers: "Accept-Encoding: gzip", status: 200, has: []string{"Content-Encoding: gzip"}},
-			{path: "/" + strings.Repeat("long", 300), status: 200, says: "GET /" + strings.Repeat("long", 300), has: []string{"!Content-Encoding"}},
+			{path: "/" + strings.Repeat("long", 300), status: 200, message: "GET /" + strings.Repeat("long", 300), has: []string{"!Content-Encoding"}},
 			{path: "/", headers: "Accept-Encoding: gzip", status: 200, has: []string{"!Content-Encoding"}},
 		}},
 		{"not compressed", route.Middleware{Compress: &route.Compress{Excluded: []string{"text/plain"}}}, []asked{
 			{path: "/" + strings.Repeat("long", 300), headers: "Accept-Encoding: gzip", status: 200, has: []string{"!Content-Encoding"}},
 		}},
 		{"whole requests", route.Middleware{Buffering: &route.Buffering{MaxRequest: 10, MemRequest: 4, MaxResponse: 20, MemResponse: 2}}, []asked{
-			{method: "POST", path: "/", body: "0123456789", status: 200, says: "POST / 0123456789"},
+			{method: "POST", path: "/", body: "0123456789", status: 200, message: "POST / 0123456789"},
 			{method: "POST", path: "/", body: "0123456789+", status: 413},
 			{method: "POST", path: "/long", body: "0123456789", status: 500},
 		}},
@@ -142,8 +142,8 @@ func TestMiddlewares(t *testing.T) {
 					}
 				}
 				resp, text := w.do(r)
-				if resp.StatusCode != ask.status || ask.says != "" && text != strings.TrimSpace(ask.says) {
-					t.Errorf("%d: %s %.100q, want %d %q", i, resp.Status, text, ask.status, ask.says)
+				if resp.StatusCode != ask.status || ask.message != "" && text != strings.TrimSpace(ask.message) {
+					t.Errorf("%d: %s %.100q, want %d %q", i, resp.Status, text, ask.status, ask.message)
 				}
 				for _, want := range ask.has {
 					name, value, _ := strings.Cut(strings.TrimPrefix(want, "!"), ": ")

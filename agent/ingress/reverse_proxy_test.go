@@ -313,7 +313,7 @@ func TestForwardedHeadersIdentifyClient(t *testing.T) {
 		}
 	})))
 	w.apply()
-	said := func(r *http.Request) {
+	output := func(r *http.Request) {
 		r.Header.Set(forwardedFor, "1.2.3.4, 10.0.0.9")
 		r.Header.Set(forwardedProto, "https")
 		r.Header.Set(forwardedHost, "front.example.org")
@@ -323,12 +323,12 @@ func TestForwardedHeadersIdentifyClient(t *testing.T) {
 	if _, text := w.get("http://shop.example.org"); text != strange {
 		t.Errorf("headers for a direct client = %s, want %s", text, strange)
 	}
-	if _, text := w.get("http://shop.example.org", said); text != strange {
+	if _, text := w.get("http://shop.example.org", output); text != strange {
 		t.Errorf("headers for a client that forges them = %s, want %s", text, strange)
 	}
 	w.config.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("10.0.0.0/8")}
 	w.apply()
-	if _, text := w.get("http://shop.example.org", said); text != "host=shop.example.org Forwarded-For=1.2.3.4, 10.0.0.9, 127.0.0.1 Forwarded-Host=front.example.org Forwarded-Proto=https Forwarded-Port=443 Real-Ip=1.2.3.4 Forwarded=for=1.2.3.4" {
+	if _, text := w.get("http://shop.example.org", output); text != "host=shop.example.org Forwarded-For=1.2.3.4, 10.0.0.9, 127.0.0.1 Forwarded-Host=front.example.org Forwarded-Proto=https Forwarded-Port=443 Real-Ip=1.2.3.4 Forwarded=for=1.2.3.4" {
 		t.Errorf("headers from a trusted proxy = %s, want its values kept", text)
 	}
 }

@@ -218,7 +218,7 @@ type bufferedConn struct {
 	in io.Reader
 }
 
-func (r bufferedConn) Read(b []byte) (int, error) { return r.in.Read(b) }
+func (c bufferedConn) Read(b []byte) (int, error) { return c.in.Read(b) }
 
 // The slow-client timeout must not apply to TCP routes, even if the ingress terminates TLS.
 func TestTCPClientsMayPause(t *testing.T) {

@@ -55,18 +55,18 @@ type crashPlan struct {
 }
 
 // hook returns the supervisor's testHook.
-func (d crashPlan) hook(dir string) func(startPoint, string) {
+func (c crashPlan) hook(dir string) func(startPoint, string) {
 	return func(p startPoint, task string) {
-		if p != d.At || task != "victim" {
+		if p != c.At || task != "victim" {
 			return
 		}
-		for ended := !d.AfterExit; !ended; {
+		for ended := !c.AfterExit; !ended; {
 			all, _ := listProcesses()
 			for _, s := range all {
 				ended = ended || s.ppid == os.Getpid() && !s.isAlive()
 			}
 		}
-		if holder := (&harness{rc: roleConfig{Dir: dir}}).holderPID(); d.KillHolder {
+		if holder := (&harness{rc: roleConfig{Dir: dir}}).holderPID(); c.KillHolder {
 			syscall.Kill(holder, syscall.SIGKILL)
 			for isAlive(holder) {
 			}

@@ -106,24 +106,24 @@ func (t *Tunnel) ensureProcess(ctx context.Context) (*userspaceDevice, error) {
 	}
 }
 
-func (p *userspaceDevice) read() (deviceState, error) {
-	return p.roundTrip(func() error { _, err := p.conn.Write([]byte("get=1\n\n")); return err })
+func (u *userspaceDevice) read() (deviceState, error) {
+	return u.roundTrip(func() error { _, err := u.conn.Write([]byte("get=1\n\n")); return err })
 }
 
-func (p *userspaceDevice) apply(c deviceChange) error {
-	_, err := p.roundTrip(func() error { return writeChange(p.conn, c) })
+func (u *userspaceDevice) apply(c deviceChange) error {
+	_, err := u.roundTrip(func() error { return writeChange(u.conn, c) })
 	return err
 }
 
-func (p *userspaceDevice) roundTrip(write func() error) (d deviceState, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	err = p.conn.SetDeadline(time.Now().Add(processTimeout))
+func (u *userspaceDevice) roundTrip(write func() error) (d deviceState, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	err = u.conn.SetDeadline(time.Now().Add(processTimeout))
 	if err == nil {
 		err = write()
 	}
 	if err == nil {
-		d, err = readDevice(p.in)
+		d, err = readDevice(u.in)
 	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -134,4 +134,4 @@ func (p *userspaceDevice) roundTrip(write func() error) (d deviceState, err erro
 	return d, nil
 }
 
-func (p *userspaceDevice) close() { p.disconnect() }
+func (u *userspaceDevice) close() { u.disconnect() }

@@ -227,7 +227,7 @@ func TestStartFailures(t *testing.T) {
 		name     string
 		err      error
 		restarts uint32
-		diary    string
+		history  string
 	}{
 		{"hopeless", driver.Invalidf("no such image"), 0, "Received, Task Setup, Driver Failure, Not Restarting"},
 		{"passing", fmt.Errorf("engine away"), 3, "Restarting, Driver Failure, Not Restarting"},
@@ -242,8 +242,8 @@ func TestStartFailures(t *testing.T) {
 				sleep(time.Minute)
 				got := w.alloc(a.ID)
 				web := taskState(t, got, "web")
-				if got.ClientStatus != cluster.ClientFailed || web.Restarts != c.restarts || !strings.HasSuffix(eventTypes(web), c.diary) {
-					t.Errorf("status %v, restarts %d, %s; want failed, %d, suffix %q", got.ClientStatus, web.Restarts, eventTypes(web), c.restarts, c.diary)
+				if got.ClientStatus != cluster.ClientFailed || web.Restarts != c.restarts || !strings.HasSuffix(eventTypes(web), c.history) {
+					t.Errorf("status %v, restarts %d, %s; want failed, %d, suffix %q", got.ClientStatus, web.Restarts, eventTypes(web), c.restarts, c.history)
 				}
 			})
 		})

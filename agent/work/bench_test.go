@@ -53,12 +53,12 @@ type benchDriver struct {
 	started chan time.Time
 }
 
-func (s *benchDriver) Start(context.Context, driver.Task, func(string)) error {
-	s.started <- time.Now()
+func (d *benchDriver) Start(context.Context, driver.Task, func(string)) error {
+	d.started <- time.Now()
 	return nil
 }
 
-func (s *benchDriver) Wait(ctx context.Context, _ string) (driver.Exit, error) {
+func (d *benchDriver) Wait(ctx context.Context, _ string) (driver.Exit, error) {
 	<-ctx.Done()
 	return driver.Exit{}, ctx.Err()
 }

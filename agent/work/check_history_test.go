@@ -111,16 +111,16 @@ func TestCheckThresholdsControlPassing(t *testing.T) {
 		defer func() { n.stop() }()
 		a := w.putAlloc(allocWithCheck(cluster.Check{InitialStatus: "passing", FailuresBeforeCritical: 2, SuccessBeforePassing: 2}, nil), nil)
 		for _, step := range []struct {
-			after   time.Duration
-			passing uint64
-			says    string // the check's result from then on
-			restart bool   // restart the agent afterwards
+			after    time.Duration
+			passing  uint64
+			wantText string // the check's result from then on
+			restart  bool   // restart the agent afterwards
 		}{
-			{after: 5 * time.Second, passing: 1},                              // not run yet
-			{after: 10 * time.Second, passing: 1},                             // failed once
-			{after: 10 * time.Second, passing: 0, says: cluster.CheckSuccess}, // twice
+			{after: 5 * time.Second, passing: 1},                                  // not run yet
+			{after: 10 * time.Second, passing: 1},                                 // failed once
+			{after: 10 * time.Second, passing: 0, wantText: cluster.CheckSuccess}, // twice
 			{after: 10 * time.Second, passing: 0},
-			{after: 10 * time.Second, passing: 1, says: cluster.CheckFailure, restart: true},
+			{after: 10 * time.Second, passing: 1, wantText: cluster.CheckFailure, restart: true},
 			{after: 5 * time.Second, passing: 1}, // the next agent runs it immediately
 			{after: 10 * time.Second, passing: 0},
 		} {
@@ -128,8 +128,8 @@ func TestCheckThresholdsControlPassing(t *testing.T) {
 			if got := w.alloc(a.ID).Passing; got != step.passing {
 				t.Fatalf("%+v: passing %b, want %b", step, got, step.passing)
 			}
-			if step.says != "" {
-				setResult(step.says)
+			if step.wantText != "" {
+				setResult(step.wantText)
 			}
 			if step.restart {
 				n.stop()
@@ -233,12 +233,12 @@ func TestScriptCheck(t *testing.T) {
 				Address: "10.0.0.1", Weights: &cluster.ServiceWeights{Passing: 10, Warning: 2}}}
 		}, "web", "side"), nil)
 		for _, c := range []struct {
-			exit    driver.Exit
-			says    string
-			hangs   bool
-			passing uint64
-			status  string
-			output  string
+			exit     driver.Exit
+			wantText string
+			hangs    bool
+			passing  uint64
+			status   string
+			output   string
 		}{
 			{driver.Exit{}, "", false, 1, cluster.CheckSuccess, "nomad: script ok"},
 			{driver.Exit{Code: 1}, "so so\n", false, 1, cluster.CheckWarning, "so so"},
@@ -248,7 +248,7 @@ func TestScriptCheck(t *testing.T) {
 			{driver.Exit{}, "", true, 0, cluster.CheckFailure, "nomad: test timed out after 5s"},
 		} {
 			w.mu.Lock()
-			exit, lastMessage, hangs = c.exit, c.says, c.hangs
+			exit, lastMessage, hangs = c.exit, c.wantText, c.hangs
 			w.mu.Unlock()
 			sleep(20 * time.Second)
 			for _, state := range n.node.runner(a.ID).checkStatuses() {
@@ -392,12 +392,12 @@ func TestBrokenConnectionHintsAtPortMapping(t *testing.T) {
 	ports := []cluster.AllocatedPort{{Label: "admin", Value: 20001}, {Label: "http", Value: 20000, To: 80}}
 	for _, c := range []struct {
 		label, output string
-		told          bool
+		described     bool
 	}{
 		{"http", "nomad: read: connection reset by peer", true}, {"http", "nomad: Get: EOF", true}, {"http", "nomad: dial: connection refused", true},
 		{"http", "nomad: http ok", false}, {"http", "the page says EOF", false}, {"admin", "nomad: dial: connection refused", false},
 	} {
-		for driver, reported := range map[string]bool{"docker": c.told, "raw_exec": false} { // a process listens on the host port
+		for driver, reported := range map[string]bool{"docker": c.described, "raw_exec": false} { // a process listens on the host port
 			job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "app", Tasks: []cluster.Task{{Name: "app", Driver: driver}}}}}
 			a := &cluster.Allocation{Job: job, TaskGroup: "app", Ports: ports}
 			if got := portHint(a, c.label, c.output); strings.Contains(got, "container port 80") != reported || !reported && got != "" {

@@ -13,13 +13,13 @@ import (
 )
 
 // sendCommand sends a restart or signal request with a request ID.
-func (n *testAgent) sendCommand(ctx context.Context, id, path, body string) (int, string) {
+func (ta *testAgent) sendCommand(ctx context.Context, id, path, body string) (int, string) {
 	r := httptest.NewRequestWithContext(ctx, "PUT", "/v1/client/allocation/"+path, strings.NewReader(body))
 	if id != "" {
 		r.Header.Set(cluster.HeaderRequestID, id)
 	}
 	w := httptest.NewRecorder()
-	n.node.Handler().ServeHTTP(w, r)
+	ta.node.Handler().ServeHTTP(w, r)
 	return w.Code, w.Body.String()
 }
 

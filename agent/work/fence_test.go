@@ -162,10 +162,10 @@ type stalledServers struct {
 	release <-chan struct{}
 }
 
-func (d stalledServers) Allocations(ctx context.Context, node cluster.ID, epoch, index uint64) (Assignments, error) {
+func (s stalledServers) Allocations(ctx context.Context, node cluster.ID, epoch, index uint64) (Assignments, error) {
 	select {
-	case <-d.release:
-		return d.ServerClient.Allocations(ctx, node, epoch, index)
+	case <-s.release:
+		return s.ServerClient.Allocations(ctx, node, epoch, index)
 	case <-ctx.Done():
 		return Assignments{}, ctx.Err()
 	}

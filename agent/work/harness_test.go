@@ -130,16 +130,16 @@ type testAgent struct {
 
 // crashPoint marks a point at which the agent can be killed. It reports whether the agent is still
 // alive.
-func (n *testAgent) crashPoint(name string) bool {
-	n.pmu.Lock()
-	defer n.pmu.Unlock()
-	if n.dead {
+func (ta *testAgent) crashPoint(name string) bool {
+	ta.pmu.Lock()
+	defer ta.pmu.Unlock()
+	if ta.dead {
 		return false
 	}
-	n.points = append(n.points, name)
-	if len(n.points) == n.dieAt {
-		n.dead = true
-		n.cancel()
+	ta.points = append(ta.points, name)
+	if len(ta.points) == ta.dieAt {
+		ta.dead = true
+		ta.cancel()
 		return false
 	}
 	return true
@@ -194,23 +194,23 @@ func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 }
 
 // restart requests a restart of the allocation's tasks, and reports whether the agent accepted it.
-func (n *testAgent) restart(id cluster.ID) bool {
-	run := n.node.runner(id)
+func (ta *testAgent) restart(id cluster.ID) bool {
+	run := ta.node.runner(id)
 	return run != nil && run.call(context.Background(), func() error { return run.restartTasks("", "", false, false) }) == nil
 }
 
 // stop stops the agent and waits for it.
-func (n *testAgent) stop() {
-	n.cancel()
-	<-n.done
+func (ta *testAgent) stop() {
+	ta.cancel()
+	<-ta.done
 }
 
 // The following methods implement the driver.
 
-func (n *testAgent) Fingerprint(context.Context) cluster.DriverState {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.driver
+func (ta *testAgent) Fingerprint(context.Context) cluster.DriverState {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	return ta.driver
 }
 
 // blockUntilKilled is the result of a call during which the agent was killed.
@@ -219,14 +219,14 @@ func blockUntilKilled(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (n *testAgent) Start(ctx context.Context, t driver.Task, notice func(string)) error {
-	if !n.crashPoint("before start " + t.Name) {
+func (ta *testAgent) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+	if !ta.crashPoint("before start " + t.Name) {
 		return blockUntilKilled(ctx)
 	}
 	parts := strings.Split(t.ID, "/")
 	var attempt int
 	fmt.Sscan(parts[2], &attempt)
-	script := n.script(t.Name, attempt)
+	script := ta.script(t.Name, attempt)
 	if script.startDelay > 0 {
 		notice("pulling")
 		if !timeutil.Sleep(ctx, script.startDelay) {
@@ -236,22 +236,22 @@ func (n *testAgent) Start(ctx context.Context, t driver.Task, notice func(string
 	if script.startErr != nil {
 		return script.startErr
 	}
-	n.startProcess(t.ID, script)
-	if !n.crashPoint("after start " + t.Name) {
+	ta.startProcess(t.ID, script)
+	if !ta.crashPoint("after start " + t.Name) {
 		return blockUntilKilled(ctx)
 	}
 	return nil
 }
 
 // Prepare fails like Start, but starts nothing.
-func (n *testAgent) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
-	if !n.crashPoint("before prepare " + t.Name) {
+func (ta *testAgent) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
+	if !ta.crashPoint("before prepare " + t.Name) {
 		return blockUntilKilled(ctx)
 	}
-	n.mu.Lock()
-	n.prepared = append(n.prepared, t.ID)
-	n.mu.Unlock()
-	script := n.script(t.Name, 0)
+	ta.mu.Lock()
+	ta.prepared = append(ta.prepared, t.ID)
+	ta.mu.Unlock()
+	script := ta.script(t.Name, 0)
 	if script.startDelay > 0 && !timeutil.Sleep(ctx, script.startDelay) {
 		return ctx.Err()
 	}
@@ -293,13 +293,13 @@ func (e *testEnv) exitProcess(id string, exit driver.Exit) {
 	}
 }
 
-func (n *testAgent) Wait(ctx context.Context, id string) (driver.Exit, error) {
-	if err := n.fault("wait"); err != nil {
+func (ta *testAgent) Wait(ctx context.Context, id string) (driver.Exit, error) {
+	if err := ta.fault("wait"); err != nil {
 		return driver.Exit{}, err
 	}
-	n.mu.Lock()
-	p := n.tasks[id]
-	n.mu.Unlock()
+	ta.mu.Lock()
+	p := ta.tasks[id]
+	ta.mu.Unlock()
 	if p == nil {
 		return driver.Exit{}, driver.ErrUnknown
 	}
@@ -308,65 +308,65 @@ func (n *testAgent) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	case <-ctx.Done():
 		return driver.Exit{}, ctx.Err()
 	}
-	if !n.crashPoint("after wait") {
+	if !ta.crashPoint("after wait") {
 		return driver.Exit{}, blockUntilKilled(ctx)
 	}
 	return p.exit, nil
 }
 
-func (n *testAgent) Signal(ctx context.Context, id, signal string) error {
-	if err := n.fault("signal"); err != nil {
+func (ta *testAgent) Signal(ctx context.Context, id, signal string) error {
+	if err := ta.fault("signal"); err != nil {
 		return err
 	}
 	if _, err := cluster.SignalNumber(signal); err != nil && signal != "" {
 		return driver.Invalidf("signal task: %w", err)
 	}
-	if !n.crashPoint("before signal") {
+	if !ta.crashPoint("before signal") {
 		return blockUntilKilled(ctx)
 	}
-	n.mu.Lock()
-	p := n.tasks[id]
-	n.signals = append(n.signals, id+" "+signal)
-	n.mu.Unlock()
+	ta.mu.Lock()
+	p := ta.tasks[id]
+	ta.signals = append(ta.signals, id+" "+signal)
+	ta.mu.Unlock()
 	if p == nil {
 		return driver.ErrUnknown
 	}
 	if signal == "" && !p.script.ignoresSignals {
-		n.exitProcess(id, driver.Exit{Signal: 2})
+		ta.exitProcess(id, driver.Exit{Signal: 2})
 	}
-	if !n.crashPoint("after signal") {
+	if !ta.crashPoint("after signal") {
 		return blockUntilKilled(ctx)
 	}
 	return nil
 }
 
-func (n *testAgent) Destroy(ctx context.Context, id string) error {
-	if err := n.fault("destroy"); err != nil {
+func (ta *testAgent) Destroy(ctx context.Context, id string) error {
+	if err := ta.fault("destroy"); err != nil {
 		return err
 	}
-	if !n.crashPoint("before destroy") {
+	if !ta.crashPoint("before destroy") {
 		return blockUntilKilled(ctx)
 	}
-	n.exitProcess(id, driver.Exit{Signal: 9})
-	n.mu.Lock()
-	delete(n.tasks, id)
-	n.mu.Unlock()
-	if !n.crashPoint("after destroy") {
+	ta.exitProcess(id, driver.Exit{Signal: 9})
+	ta.mu.Lock()
+	delete(ta.tasks, id)
+	ta.mu.Unlock()
+	if !ta.crashPoint("after destroy") {
 		return blockUntilKilled(ctx)
 	}
 	return nil
 }
 
 // Exec runs a command in a task.
-func (n *testAgent) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
-	n.mu.Lock()
-	p, errand := n.tasks[t.ID], n.onExec
+func (ta *testAgent) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
+	ta.mu.Lock()
+	p, errand := ta.tasks[t.ID], ta.onExec
 	if p == nil || p.ended {
-		n.mu.Unlock()
+		ta.mu.Unlock()
 		return driver.Exit{}, driver.ErrUnknown
 	}
-	n.execs = append(n.execs, strings.Join(e.Command, " ")+": K="+t.Env["K"])
-	n.mu.Unlock()
+	ta.execs = append(ta.execs, strings.Join(e.Command, " ")+": K="+t.Env["K"])
+	ta.mu.Unlock()
 	if errand == nil {
 		return driver.Exit{}, nil
 	}
@@ -374,34 +374,34 @@ func (n *testAgent) Exec(ctx context.Context, t driver.Task, e driver.ExecReques
 }
 
 // Examine returns a task's own health.
-func (n *testAgent) Examine(_ context.Context, id string) (driver.Health, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.driverHealth == nil {
+func (ta *testAgent) Examine(_ context.Context, id string) (driver.Health, error) {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	if ta.driverHealth == nil {
 		return driver.Health{}, nil
 	}
-	return n.driverHealth(id[strings.LastIndexByte(id, '/')+1:])
+	return ta.driverHealth(id[strings.LastIndexByte(id, '/')+1:])
 }
 
 // HealthCheck returns the image's health check.
-func (n *testAgent) HealthCheck(string, string, map[string]any) (*cluster.Check, time.Duration) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.imageCheck == nil {
+func (ta *testAgent) HealthCheck(string, string, map[string]any) (*cluster.Check, time.Duration) {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	if ta.imageCheck == nil {
 		return nil, 0
 	}
-	check := *n.imageCheck
-	return &check, n.imageCheckGrace
+	check := *ta.imageCheck
+	return &check, ta.imageCheckGrace
 }
 
-func (n *testAgent) Stats(_ context.Context, id string) (driver.Stats, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.tasks[id] == nil {
+func (ta *testAgent) Stats(_ context.Context, id string) (driver.Stats, error) {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	if ta.tasks[id] == nil {
 		return driver.Stats{}, driver.ErrUnknown
 	}
-	if n.stats != nil {
-		return n.stats(), nil
+	if ta.stats != nil {
+		return ta.stats(), nil
 	}
 	return driver.Stats{CPUTime: time.Second, MemoryBytes: 1 << 20, Pids: 1}, nil
 }
@@ -479,61 +479,61 @@ func (e *testEnv) reboot(boot string) {
 
 var errDown = errors.New("no answer")
 
-func (n *testAgent) reach(ctx context.Context, name string) error {
-	if !n.crashPoint(name) {
+func (ta *testAgent) reach(ctx context.Context, name string) error {
+	if !ta.crashPoint(name) {
 		return blockUntilKilled(ctx)
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.testEnv.down {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	if ta.testEnv.down {
 		return errDown
 	}
 	return nil
 }
 
-func (n *testAgent) Register(ctx context.Context, node *cluster.Node) error {
-	if err := n.reach(ctx, "register"); err != nil {
+func (ta *testAgent) Register(ctx context.Context, node *cluster.Node) error {
+	if err := ta.reach(ctx, "register"); err != nil {
 		return err
 	}
-	if err := n.fault("register"); err != nil {
+	if err := ta.fault("register"); err != nil {
 		return err
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.nodes = append(n.nodes, node)
-	n.status = cluster.NodeStatusReady
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	ta.nodes = append(ta.nodes, node)
+	ta.status = cluster.NodeStatusReady
 	return nil
 }
 
-func (n *testAgent) Heartbeat(context.Context, cluster.ID) (NodeStatus, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.testEnv.down {
+func (ta *testAgent) Heartbeat(context.Context, cluster.ID) (NodeStatus, error) {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	if ta.testEnv.down {
 		return NodeStatus{}, errDown
 	}
-	n.heartbeats++
-	return NodeStatus{Status: n.status, Leader: true}, nil
+	ta.heartbeats++
+	return NodeStatus{Status: ta.status, Leader: true}, nil
 }
 
-func (n *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index uint64) (Assignments, error) {
+func (ta *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index uint64) (Assignments, error) {
 	for {
-		n.mu.Lock()
-		isDown, changed, a := n.testEnv.down, n.updated, Assignments{Epoch: n.epoch, Index: n.index}
-		if epoch != n.epoch {
+		ta.mu.Lock()
+		isDown, changed, a := ta.testEnv.down, ta.updated, Assignments{Epoch: ta.epoch, Index: ta.index}
+		if epoch != ta.epoch {
 			index = 0
 		}
-		if index == 0 || n.index != index {
-			for id, alloc := range n.allocs {
+		if index == 0 || ta.index != index {
+			for id, alloc := range ta.allocs {
 				a.IDs = append(a.IDs, id)
-				if index == 0 || n.changed[id] > index {
+				if index == 0 || ta.changed[id] > index {
 					a.Changed = append(a.Changed, alloc)
-					if alloc.IsPrestaged(n.allocs[alloc.Details().PreviousAllocation]) {
+					if alloc.IsPrestaged(ta.allocs[alloc.Details().PreviousAllocation]) {
 						a.Standby = append(a.Standby, id)
 					}
 				}
 			}
 		}
-		n.mu.Unlock()
+		ta.mu.Unlock()
 		if isDown {
 			return Assignments{}, errDown
 		}
@@ -549,23 +549,23 @@ func (n *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index 
 }
 
 // Lookups responds from the stored results, ignoring the namespace.
-func (n *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (LookupResults, error) {
-	if err := n.reach(ctx, "before lookups"); err != nil {
+func (ta *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (LookupResults, error) {
+	if err := ta.reach(ctx, "before lookups"); err != nil {
 		return LookupResults{}, err
 	}
 	for {
-		n.mu.Lock()
-		changed, f, fresh := n.updated, LookupResults{Epoch: n.epoch, Index: n.index}, epoch != n.epoch || index != n.index
+		ta.mu.Lock()
+		changed, f, fresh := ta.updated, LookupResults{Epoch: ta.epoch, Index: ta.index}, epoch != ta.epoch || index != ta.index
 		for _, t := range tasks {
 			fresh = fresh || t.Since == 0
 			found := cluster.TaskLookupResults{Found: make([]*cluster.LookupResult, len(t.Lookups))}
 			for i, q := range t.Lookups {
-				found.Found[i] = jsonRoundTrip(n.stored[q])
+				found.Found[i] = jsonRoundTrip(ta.stored[q])
 			}
 			f.Tasks = append(f.Tasks, found)
 		}
-		n.lookupCalls++
-		n.mu.Unlock()
+		ta.lookupCalls++
+		ta.mu.Unlock()
 		if fresh {
 			return f, nil
 		}
@@ -591,26 +591,26 @@ func jsonRoundTrip(sent *cluster.LookupResult) *cluster.LookupResult {
 }
 
 // Turn grants every restart immediately, unless restartSlots blocks it.
-func (n *testAgent) Turn(ctx context.Context, _, _ cluster.ID, _ func(string)) error {
-	if n.restartSlots != nil {
+func (ta *testAgent) Turn(ctx context.Context, _, _ cluster.ID, _ func(string)) error {
+	if ta.restartSlots != nil {
 		select {
-		case <-n.restartSlots:
+		case <-ta.restartSlots:
 		case <-ctx.Done():
 		}
 	}
-	return n.reach(ctx, "before turn")
+	return ta.reach(ctx, "before turn")
 }
 
 // Forebears follows the chain in the environment's allocations.
-func (n *testAgent) Forebears(ctx context.Context, _, alloc cluster.ID, index uint64) ([]cluster.PreviousAlloc, uint64, error) {
+func (ta *testAgent) Forebears(ctx context.Context, _, alloc cluster.ID, index uint64) ([]cluster.PreviousAlloc, uint64, error) {
 	for {
-		if err := n.reach(ctx, "before forebears"); err != nil {
+		if err := ta.reach(ctx, "before forebears"); err != nil {
 			return nil, 0, err
 		}
-		n.mu.Lock()
-		line := cluster.PreviousAllocs(n.allocs[alloc], func(id cluster.ID) *cluster.Allocation { return n.allocs[id] }, n.serverNode)
-		at, changed := n.index, n.updated
-		n.mu.Unlock()
+		ta.mu.Lock()
+		line := cluster.PreviousAllocs(ta.allocs[alloc], func(id cluster.ID) *cluster.Allocation { return ta.allocs[id] }, ta.serverNode)
+		at, changed := ta.index, ta.updated
+		ta.mu.Unlock()
 		if at > index {
 			return line, at, nil
 		}
@@ -634,16 +634,16 @@ func (e *testEnv) serverNode(id cluster.ID) *cluster.Node {
 var lostNode = cluster.ID{66}
 
 // Heritage returns the result of remoteDisk.
-func (n *testAgent) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error) {
-	if err := n.reach(ctx, "before heritage"); err != nil {
+func (ta *testAgent) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error) {
+	if err := ta.reach(ctx, "before heritage"); err != nil {
 		return nil, err
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.remoteDisk == nil {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
+	if ta.remoteDisk == nil {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "there is nothing")
 	}
-	return n.remoteDisk(alloc)
+	return ta.remoteDisk(alloc)
 }
 
 // store sets the servers' result for a lookup.
@@ -659,24 +659,24 @@ func (e *testEnv) store(q cluster.Lookup, found *cluster.LookupResult) {
 	e.updated = make(chan struct{})
 }
 
-func (n *testAgent) Report(ctx context.Context, _ cluster.ID, updates []cluster.AllocUpdate) error {
-	if err := n.reach(ctx, "before report"); err != nil {
+func (ta *testAgent) Report(ctx context.Context, _ cluster.ID, updates []cluster.AllocUpdate) error {
+	if err := ta.reach(ctx, "before report"); err != nil {
 		return err
 	}
-	n.mu.Lock()
-	n.reports++
+	ta.mu.Lock()
+	ta.reports++
 	for _, u := range updates {
-		n.reported = append(n.reported, u)
-		if a := n.allocs[u.ID]; a != nil {
+		ta.reported = append(ta.reported, u)
+		if a := ta.allocs[u.ID]; a != nil {
 			next := *a
 			next.ClientStatus, next.TaskStates, next.Passing = u.ClientStatus, u.TaskStates, u.Passing
 			next.Health, next.HealthTime = u.Health, u.HealthTime
 			next.NetworkStatus = cmp.Or(u.NetworkStatus, next.NetworkStatus)
-			n.allocs[u.ID] = next.WithDetails(func(r *cluster.AllocationExtra) { r.ClientDescription = u.ClientDescription })
+			ta.allocs[u.ID] = next.WithDetails(func(r *cluster.AllocationExtra) { r.ClientDescription = u.ClientDescription })
 		}
 	}
-	n.mu.Unlock()
-	if !n.crashPoint("after report") {
+	ta.mu.Unlock()
+	if !ta.crashPoint("after report") {
 		return blockUntilKilled(ctx)
 	}
 	return nil

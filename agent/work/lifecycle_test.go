@@ -110,15 +110,15 @@ func TestLifecycleScenarios(t *testing.T) {
 		return taskScript{startDelay: time.Second / 8, runFor: time.Second, exit: driver.Exit{Code: 7}}
 	}
 	for _, c := range []struct {
-		name    string
-		tasks   string
-		scripts map[string]func(int) taskScript
-		batch   bool
-		stopAt  time.Duration // 0: never
-		course  string
-		status  cluster.ClientStatus
-		says    string
-		diaries map[string]string // the expected last events
+		name     string
+		tasks    string
+		scripts  map[string]func(int) taskScript
+		batch    bool
+		stopAt   time.Duration // 0: never
+		course   string
+		status   cluster.ClientStatus
+		wantText string
+		diaries  map[string]string // the expected last events
 	}{
 		{"a service that is stopped", "clean web proxy setup notify", map[string]func(int) taskScript{"setup": brief, "notify": brief, "clean": brief}, false, 10 * time.Second,
 			"+proxy +setup -setup +web +notify -notify -web -proxy +clean -clean", cluster.ClientComplete, "All tasks have completed",
@@ -162,8 +162,8 @@ func TestLifecycleScenarios(t *testing.T) {
 			if course := strings.Join(w.timeline, " "); course != c.course {
 				t.Errorf("%s:\n got %s\nwant %s", c.name, course, c.course)
 			}
-			if got.ClientStatus != c.status || got.Details().ClientDescription != c.says || len(w.known()) != 0 {
-				t.Errorf("%s: %v, %q, left %v; want %v, %q, none", c.name, got.ClientStatus, got.Details().ClientDescription, w.known(), c.status, c.says)
+			if got.ClientStatus != c.status || got.Details().ClientDescription != c.wantText || len(w.known()) != 0 {
+				t.Errorf("%s: %v, %q, left %v; want %v, %q, none", c.name, got.ClientStatus, got.Details().ClientDescription, w.known(), c.status, c.wantText)
 			}
 			for task, end := range c.diaries {
 				if s := eventTypes(taskState(t, got, task)); !strings.HasSuffix(s, end) {

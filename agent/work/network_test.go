@@ -29,14 +29,14 @@ type fakeNetworks struct {
 	joinDelay      time.Duration // how long Join takes
 }
 
-func (w *fakeNetworks) Join(_ context.Context, s network.Spec) (network.Network, error) {
-	sleep(w.joinDelay)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.joinErr != nil {
-		return network.Network{}, w.joinErr
+func (n *fakeNetworks) Join(_ context.Context, s network.Spec) (network.Network, error) {
+	sleep(n.joinDelay)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.joinErr != nil {
+		return network.Network{}, n.joinErr
 	}
-	w.specs[s.Alloc] = s
+	n.specs[s.Alloc] = s
 	made := network.Network{Namespace: "/net/" + s.Alloc.Short()}
 	if !s.Closed {
 		made.Addresses = []netip.Addr{netip.MustParseAddr("10.200.0.7"), netip.MustParseAddr("fd00::7")}
@@ -44,52 +44,52 @@ func (w *fakeNetworks) Join(_ context.Context, s network.Spec) (network.Network,
 	return made, nil
 }
 
-func (w *fakeNetworks) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.offers = append(w.offers, endpoints...)
+func (n *fakeNetworks) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.offers = append(n.offers, endpoints...)
 }
 
-func (w *fakeNetworks) Leave(_ context.Context, alloc cluster.ID) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.specs, alloc)
+func (n *fakeNetworks) Leave(_ context.Context, alloc cluster.ID) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.specs, alloc)
 	return nil
 }
 
-func (w *fakeNetworks) Known(known func(cluster.ID) bool) {
-	for _, id := range w.joined() {
+func (n *fakeNetworks) Known(known func(cluster.ID) bool) {
+	for _, id := range n.joined() {
 		if !known(id) {
-			_ = w.Leave(context.Background(), id)
+			_ = n.Leave(context.Background(), id)
 		}
 	}
 }
 
-func (w *fakeNetworks) joined() (all []cluster.ID) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for id := range w.specs {
+func (n *fakeNetworks) joined() (all []cluster.ID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for id := range n.specs {
 		all = append(all, id)
 	}
 	return all
 }
 
-func (w *fakeNetworks) Networks() error { return nil }
+func (n *fakeNetworks) Networks() error { return nil }
 
-func (w *fakeNetworks) Disband(_ context.Context, alloc cluster.ID) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.driverNetworks, alloc)
+func (n *fakeNetworks) Disband(_ context.Context, alloc cluster.ID) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.driverNetworks, alloc)
 	return nil
 }
 
-func (w *fakeNetworks) Start(ctx context.Context, t driver.Task, notice func(string)) error {
-	w.mu.Lock()
-	w.taskNetworks[t.Name], w.driverNetworks[t.AllocID] = t.Network, t.Network
+func (n *fakeNetworks) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+	n.mu.Lock()
+	n.taskNetworks[t.Name], n.driverNetworks[t.AllocID] = t.Network, t.Network
 	text, _ := os.ReadFile(t.Network.Hosts)
-	w.hostsFiles[t.Name] = string(text)
-	w.mu.Unlock()
-	return w.testAgent.Start(ctx, t, notice)
+	n.hostsFiles[t.Name] = string(text)
+	n.mu.Unlock()
+	return n.testAgent.Start(ctx, t, notice)
 }
 
 // startWithNetworks starts an agent that supports bridge networking.

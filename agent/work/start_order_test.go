@@ -26,76 +26,76 @@ type replacementChain struct {
 	snapshots []serverSnapshot
 }
 
-func (l *replacementChain) logf(format string, args ...any) {
-	l.history = append(l.history, fmt.Sprintf("%v ", time.Now().UTC().Format("04:05.000"))+fmt.Sprintf(format, args...))
+func (r *replacementChain) logf(format string, args ...any) {
+	r.history = append(r.history, fmt.Sprintf("%v ", time.Now().UTC().Format("04:05.000"))+fmt.Sprintf(format, args...))
 }
 
 // replace stops the newest allocation and replaces it, here or on another node. A local replacement
 // may first be in standby.
-func (l *replacementChain) replace(here bool) {
-	number := byte(len(l.history) + 2)
-	previous := l.newest
+func (r *replacementChain) replace(here bool) {
+	number := byte(len(r.history) + 2)
+	previous := r.newest
 	next := testAlloc(number, cluster.JobTypeService, func(j *cluster.Job) {
-		j.TaskGroups[0].ShutdownDelay = time.Duration(l.rand.IntN(3)) * time.Second
-		j.Version = uint64(len(l.history))
+		j.TaskGroups[0].ShutdownDelay = time.Duration(r.rand.IntN(3)) * time.Second
+		j.Version = uint64(len(r.history))
 	}, "db")
 	next.Ports = nil
 	next.Rare = &cluster.AllocationExtra{PreviousAllocation: previous}
-	old := l.alloc(previous)
-	if old != nil && here && l.rand.IntN(2) == 0 {
-		l.logf("%s stands by for %s", next.ID, previous)
-		next = l.putAlloc(next, nil)
-		for range l.rand.IntN(4) {
-			sleep(time.Duration(l.rand.IntN(500)) * time.Millisecond)
-			l.checkExclusive()
+	old := r.alloc(previous)
+	if old != nil && here && r.rand.IntN(2) == 0 {
+		r.logf("%s stands by for %s", next.ID, previous)
+		next = r.putAlloc(next, nil)
+		for range r.rand.IntN(4) {
+			sleep(time.Duration(r.rand.IntN(500)) * time.Millisecond)
+			r.checkExclusive()
 		}
 		select {
-		case <-l.n.done: // the agent is down
+		case <-r.n.done: // the agent is down
 		default:
-			if l.rand.IntN(4) == 0 {
-				l.logf("agent restarts")
-				l.n.stop()
-				l.n = l.start(0)
+			if r.rand.IntN(4) == 0 {
+				r.logf("agent restarts")
+				r.n.stop()
+				r.n = r.start(0)
 			}
 		}
 	}
 	if old != nil {
-		l.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		r.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 	}
-	l.logf("%s replaces %s, here: %v", next.ID, previous, here)
-	l.newest = next.ID
+	r.logf("%s replaces %s, here: %v", next.ID, previous, here)
+	r.newest = next.ID
 	if here {
-		l.all = append(l.all, l.putAlloc(next, nil))
+		r.all = append(r.all, r.putAlloc(next, nil))
 	}
 }
 
-func (l *replacementChain) randomStep() {
-	l.saveSnapshot()
-	switch what := l.rand.IntN(13); {
+func (r *replacementChain) randomStep() {
+	r.saveSnapshot()
+	switch what := r.rand.IntN(13); {
 	case what < 5:
-		l.replace(l.rand.IntN(4) > 0)
-	case what < 7 && len(l.all) > 0:
-		if a := l.all[l.rand.IntN(len(l.all))]; a.ID != l.newest {
-			l.logf("the servers forget %s", a.ID)
-			l.forget(a.ID)
+		r.replace(r.rand.IntN(4) > 0)
+	case what < 7 && len(r.all) > 0:
+		if a := r.all[r.rand.IntN(len(r.all))]; a.ID != r.newest {
+			r.logf("the servers forget %s", a.ID)
+			r.forget(a.ID)
 		}
 	case what < 9:
-		away := time.Duration(l.rand.IntN(4000)) * time.Millisecond
-		l.logf("the agent is away for %v", away)
-		l.n.stop()
-		if l.rand.IntN(2) == 0 {
-			l.replace(true)
+		away := time.Duration(r.rand.IntN(4000)) * time.Millisecond
+		r.logf("the agent is away for %v", away)
+		r.n.stop()
+		if r.rand.IntN(2) == 0 {
+			r.replace(true)
 		}
 		sleep(away)
-		l.n = l.start(0)
+		r.n = r.start(0)
 	case what < 10:
-		l.logf("server availability changes")
-		l.setDown(l.rand.IntN(2) == 0)
-	case what < 11 && l.alloc(l.newest) != nil:
-		l.logf("%s takes another version in place", l.newest)
-		l.putAlloc(l.alloc(l.newest), nil)
+		r.logf("server availability changes")
+		r.setDown(r.rand.IntN(2) == 0)
+	case what < 11 && r.alloc(r.newest) != nil:
+		r.logf("%s takes another version in place", r.newest)
+		r.putAlloc(r.alloc(r.newest), nil)
 	case what < 13:
-		l.restoreSnapshot()
+		r.restoreSnapshot()
 	}
 }
 
@@ -108,28 +108,28 @@ type serverSnapshot struct {
 }
 
 // saveSnapshot copies the servers' state, like a server that then stops receiving updates.
-func (l *replacementChain) saveSnapshot() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.snapshots = append(l.snapshots, serverSnapshot{l.index, maps.Clone(l.allocs), maps.Clone(l.changed), l.newest})
+func (r *replacementChain) saveSnapshot() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.snapshots = append(r.snapshots, serverSnapshot{r.index, maps.Clone(r.allocs), maps.Clone(r.changed), r.newest})
 }
 
 // restoreSnapshot restores the servers from a slightly older copy.
-func (l *replacementChain) restoreSnapshot() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	c := l.snapshots[max(0, len(l.snapshots)-1-l.rand.IntN(4))]
-	l.logf("the cluster is re-formed from index %d, where %s was to run", c.index, c.newest)
-	l.epoch++
-	l.index, l.allocs, l.changed, l.newest = c.index, maps.Clone(c.allocs), maps.Clone(c.changed), c.newest
-	close(l.updated)
-	l.updated = make(chan struct{})
+func (r *replacementChain) restoreSnapshot() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := r.snapshots[max(0, len(r.snapshots)-1-r.rand.IntN(4))]
+	r.logf("the cluster is re-formed from index %d, where %s was to run", c.index, c.newest)
+	r.epoch++
+	r.index, r.allocs, r.changed, r.newest = c.index, maps.Clone(c.allocs), maps.Clone(c.changed), c.newest
+	close(r.updated)
+	r.updated = make(chan struct{})
 }
 
 // checkExclusive fails if two allocations of the chain run at once.
-func (l *replacementChain) checkExclusive() {
-	if running := l.running(); len(running) > 1 {
-		l.t.Errorf("two allocations use one directory: %v\n%s", running, strings.Join(l.history, "\n"))
+func (r *replacementChain) checkExclusive() {
+	if running := r.running(); len(running) > 1 {
+		r.t.Errorf("two allocations use one directory: %v\n%s", running, strings.Join(r.history, "\n"))
 	}
 }
 

@@ -27,15 +27,15 @@ func doRequest(n *testAgent, method, path string, body io.Reader) *httptest.Resp
 	return w
 }
 
-func (n *testAgent) makeVolume(v cluster.Volume) (made cluster.Volume) {
-	n.t.Helper()
+func (ta *testAgent) makeVolume(v cluster.Volume) (made cluster.Volume) {
+	ta.t.Helper()
 	text, _ := json.Marshal(v)
-	got := doRequest(n, "PUT", "/v1/client/volume/"+v.ID.String(), strings.NewReader(string(text)))
+	got := doRequest(ta, "PUT", "/v1/client/volume/"+v.ID.String(), strings.NewReader(string(text)))
 	if got.Code != http.StatusOK {
-		n.t.Fatal(got.Body)
+		ta.t.Fatal(got.Body)
 	}
 	if err := json.Unmarshal(got.Body.Bytes(), &made); err != nil {
-		n.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 	return made
 }
@@ -81,11 +81,11 @@ func TestDynamicVolumeLifecycle(t *testing.T) {
 }
 
 // Freeze records freezes and thaws.
-func (n *testAgent) Freeze(_ context.Context, id string, frozen bool) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (ta *testAgent) Freeze(_ context.Context, id string, frozen bool) error {
+	ta.mu.Lock()
+	defer ta.mu.Unlock()
 	if !frozen {
-		if err := n.fault("thaw"); err != nil {
+		if err := ta.fault("thaw"); err != nil {
 			return err
 		}
 	}
@@ -93,7 +93,7 @@ func (n *testAgent) Freeze(_ context.Context, id string, frozen bool) error {
 	if frozen {
 		sign = "freeze "
 	}
-	n.signals = append(n.signals, sign+id)
+	ta.signals = append(ta.signals, sign+id)
 	return nil
 }
 

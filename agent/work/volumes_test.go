@@ -37,7 +37,7 @@ func TestHostVolumesAreReported(t *testing.T) {
 	}
 }
 
-func (n *testAgent) Attaches() error { return nil }
+func (ta *testAgent) Attaches() error { return nil }
 
 // dataJob makes the job the single writer of the volume "data".
 func dataJob(j *cluster.Job) {

@@ -109,13 +109,13 @@ func Text(all []Sample) []byte {
 	return b.Bytes()
 }
 
-func (f *Sample) kind() string {
+func (s *Sample) kind() string {
 	switch {
-	case f.Histogram != nil:
+	case s.Histogram != nil:
 		return "histogram"
-	case f.Summary != nil:
+	case s.Summary != nil:
 		return "summary"
-	case f.Total:
+	case s.Total:
 		return "counter"
 	}
 	return "gauge"

@@ -26,7 +26,7 @@ type binding struct {
 }
 
 // backend returns the service as one part defines it, and its preferred key.
-func (j *tableBuilder) backend(p *ServiceRoutes, s *serviceDef) (Service, string) {
+func (t *tableBuilder) backend(p *ServiceRoutes, s *serviceDef) (Service, string) {
 	name := strings.ToLower(p.offer.From)
 	made := Service{}
 	if s != nil {
@@ -35,7 +35,7 @@ func (j *tableBuilder) backend(p *ServiceRoutes, s *serviceDef) (Service, string
 	if made.Origin, made.Group = p.offer.Origin, p.offer.Group; p.offer.Wakes {
 		made.Wakes = &Group{p.offer.Namespace, p.offer.Job, p.offer.Group}
 	}
-	made.Endpoints = j.endpoints(p, s)
+	made.Endpoints = t.endpoints(p, s)
 	if p.canary {
 		name += "-canary" // a canary gets requests only through its own rule
 	}
@@ -51,13 +51,13 @@ func (j *tableBuilder) backend(p *ServiceRoutes, s *serviceDef) (Service, string
 
 // namedBackend returns the service that a router of another service refers to by name: the
 // endpoints of all parts that define it alike, one port per allocation.
-func (j *tableBuilder) namedBackend(namespace, protocol, name string) (made Service, key string, found bool) {
-	for _, p := range j.serviceParts[namespace+" "+name] {
+func (t *tableBuilder) namedBackend(namespace, protocol, name string) (made Service, key string, found bool) {
+	for _, p := range t.serviceParts[namespace+" "+name] {
 		s, defined := p.findService(protocol, name, "")
 		if !defined {
 			continue
 		}
-		next, nextKey := j.backend(p, s)
+		next, nextKey := t.backend(p, s)
 		if !found {
 			made, key, found = next, nextKey, true
 			continue
@@ -75,14 +75,14 @@ func (j *tableBuilder) namedBackend(namespace, protocol, name string) (made Serv
 }
 
 // poolBackends assigns each router in the table its service.
-func (j *tableBuilder) poolBackends() {
-	byOrigin := make(map[Origin][]*binding, len(j.bindings))
-	for i := range j.bindings {
-		b := &j.bindings[i]
+func (t *tableBuilder) poolBackends() {
+	byOrigin := make(map[Origin][]*binding, len(t.bindings))
+	for i := range t.bindings {
+		b := &t.bindings[i]
 		byOrigin[b.router.Origin] = append(byOrigin[b.router.Origin], b)
 	}
-	for i := range j.bindings {
-		b := &j.bindings[i]
+	for i := range t.bindings {
+		b := &t.bindings[i]
 		if b.index < 0 {
 			continue
 		}
@@ -96,13 +96,13 @@ func (j *tableBuilder) poolBackends() {
 				partial = append(partial, other)
 			}
 		}
-		r := &j.table.Routers[b.index]
-		r.Service = j.addService(b, whole)
-		if b.part.offer.starting && len(j.table.Services[r.Service].Endpoints) == 0 {
+		r := &t.table.Routers[b.index]
+		r.Service = t.addService(b, whole)
+		if b.part.offer.starting && len(t.table.Services[r.Service].Endpoints) == 0 {
 			r.Priority, r.Specific = 1, false // the version that serves keeps the requests for now
 			continue
 		}
-		j.shareCases(b, whole, partial)
+		t.shareCases(b, whole, partial)
 	}
 }
 
@@ -119,7 +119,7 @@ func containsAll(list, wanted []string) bool {
 
 // shareCases adds routers for those cases of b's rule that more parts ask for than the whole rule,
 // such as the old host name during an update that adds a second one.
-func (j *tableBuilder) shareCases(b *binding, whole, partial []*binding) {
+func (t *tableBuilder) shareCases(b *binding, whole, partial []*binding) {
 	if len(partial) == 0 {
 		return
 	}
@@ -140,24 +140,24 @@ func (j *tableBuilder) shareCases(b *binding, whole, partial []*binding) {
 		shares[i].cases = append(shares[i].cases, when)
 	}
 	for _, s := range shares {
-		r := j.table.Routers[b.index]
+		r := t.table.Routers[b.index]
 		r.Rule = strings.Join(s.cases, " || ")
 		if _, _, fault := parse(r.Protocol, r.Rule); fault != nil {
 			continue // too long when written out
 		}
 		// "+" sorts before "@", so the new router wins the tie with the one that it is made from.
 		r.Name = uniqueKey(strings.Replace(r.Name, "@", "+shared@", 1), func(name string) bool {
-			_, taken := j.names[name]
+			_, taken := t.names[name]
 			return !taken
 		})
-		r.Service = j.addService(b, slices.Concat(whole, s.parts))
-		j.names[r.Name] = len(j.table.Routers)
-		j.table.Routers = append(j.table.Routers, r)
+		r.Service = t.addService(b, slices.Concat(whole, s.parts))
+		t.names[r.Name] = len(t.table.Routers)
+		t.table.Routers = append(t.table.Routers, r)
 	}
 }
 
 // addService puts b's backend into the table, with the endpoints of the others, and returns its key.
-func (j *tableBuilder) addService(b *binding, others []*binding) string {
+func (t *tableBuilder) addService(b *binding, others []*binding) string {
 	made := b.backend
 	made.Endpoints = slices.Clone(made.Endpoints)
 	for _, other := range others {
@@ -166,10 +166,10 @@ func (j *tableBuilder) addService(b *binding, others []*binding) string {
 	slices.SortFunc(made.Endpoints, func(a, b Endpoint) int { return cmp.Or(cmp.Compare(a.ID, b.ID), a.Address.Compare(b.Address)) })
 	made.Endpoints = slices.Compact(made.Endpoints)
 	key := uniqueKey(b.name, func(key string) bool {
-		before, taken := j.table.Services[key]
+		before, taken := t.table.Services[key]
 		return !taken || slices.Equal(before.Endpoints, made.Endpoints) && equalExceptEndpoints(before, made)
 	})
-	j.table.Services[key] = made
+	t.table.Services[key] = made
 	return key
 }
 

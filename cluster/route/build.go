@@ -56,17 +56,17 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 
 // checkPostgresPort warns about a plain route that shares PostgreSQL's port with TLS routes. The
 // ingress must accept a client's SSLRequest before it learns the server name, and so the route.
-func (j *tableBuilder) checkPostgresPort() {
-	entry := j.entries["5432"]
+func (t *tableBuilder) checkPostgresPort() {
+	entry := t.entries["5432"]
 	usesEntry := func(r Router) bool {
 		return r.Protocol == TCP && slices.Contains(r.Entries, entry)
 	}
-	if entry == "" || !slices.ContainsFunc(j.table.Routers, func(r Router) bool { return usesEntry(r) && r.TLS != nil }) {
+	if entry == "" || !slices.ContainsFunc(t.table.Routers, func(r Router) bool { return usesEntry(r) && r.TLS != nil }) {
 		return
 	}
-	for _, b := range j.bindings {
+	for _, b := range t.bindings {
 		if b.index >= 0 && usesEntry(b.router) && b.router.TLS == nil {
-			j.addProblem(b.part, -1, false, "the route shares the entry point %q with a TLS route, so PostgreSQL clients are offered TLS: "+
+			t.addProblem(b.part, -1, false, "the route shares the entry point %q with a TLS route, so PostgreSQL clients are offered TLS: "+
 				"if this server has no TLS, connect with sslmode=disable, or give it an entry point of its own", entry)
 		}
 	}
@@ -117,19 +117,19 @@ func containsFold(word, text string) bool {
 }
 
 // indexPart indexes the definitions that other services can refer to.
-func (j *tableBuilder) indexPart(p *ServiceRoutes) {
+func (t *tableBuilder) indexPart(p *ServiceRoutes) {
 	for _, m := range p.middlewares {
 		key := m.protocol + " " + m.name
-		j.middlewares[key] = append(j.middlewares[key], p)
+		t.middlewares[key] = append(t.middlewares[key], p)
 	}
 	if !p.Served() {
 		return
 	}
 	key := p.offer.Namespace + " " + strings.ToLower(p.offer.From)
-	j.serviceParts[key] = append(j.serviceParts[key], p)
+	t.serviceParts[key] = append(t.serviceParts[key], p)
 	for _, s := range p.services {
 		if key := p.offer.Namespace + " " + s.name; !s.private {
-			j.serviceParts[key] = append(j.serviceParts[key], p)
+			t.serviceParts[key] = append(t.serviceParts[key], p)
 		}
 	}
 }
@@ -163,73 +163,73 @@ type innerPort struct {
 type claim struct{ protocol, entry, when string }
 
 // addProblem adds a problem about the service's tag at that index, or about no tag for -1.
-func (j *tableBuilder) addProblem(p *ServiceRoutes, at int, severe bool, text string, values ...any) {
-	j.problems = append(j.problems, Problem{Place: describeTag(&p.offer, at), Text: fmt.Sprintf(text, values...), Severe: severe, Tag: at + 1, Origin: p.offer.Origin})
+func (t *tableBuilder) addProblem(p *ServiceRoutes, at int, severe bool, text string, values ...any) {
+	t.problems = append(t.problems, Problem{Place: describeTag(&p.offer, at), Text: fmt.Sprintf(text, values...), Severe: severe, Tag: at + 1, Origin: p.offer.Origin})
 }
 
 // addRouter adds the router to the table.
-func (j *tableBuilder) addRouter(p *ServiceRoutes, a *routerDef) {
+func (t *tableBuilder) addRouter(p *ServiceRoutes, a *routerDef) {
 	r := a.Router
-	if !j.resolveEntryPoints(p, a, &r) {
+	if !t.resolveEntryPoints(p, a, &r) {
 		return
 	}
 	var found bool
 	b := binding{part: p, cases: claimKeys(a.rule), index: -1}
-	if b.backend, b.name, found = j.service(p, a); !found {
+	if b.backend, b.name, found = t.service(p, a); !found {
 		return
 	}
 	r.Middlewares = nil
 	if a.denyAll {
-		r.Middlewares = []string{j.denyAll()}
+		r.Middlewares = []string{t.denyAll()}
 	}
 	for i, name := range a.Middlewares {
 		if slices.Contains(a.Middlewares[:i], name) {
 			continue
 		}
-		if key := j.middleware(p, a.Protocol, name, a.tagIndex("middlewares")); key != "" && !slices.Contains(r.Middlewares, key) {
+		if key := t.middleware(p, a.Protocol, name, a.tagIndex("middlewares")); key != "" && !slices.Contains(r.Middlewares, key) {
 			r.Middlewares = append(r.Middlewares, key)
 		}
 	}
 	same := false // another part of the service has added an identical router, which this one joins
 	r.Name = uniqueKey(qualified(a.Name, r.Origin), func(name string) bool {
-		i, taken := j.names[name]
-		same = taken && j.table.Routers[i].Protocol == r.Protocol && j.table.Routers[i].Rule == r.Rule && j.table.Routers[i].Origin == r.Origin &&
-			slices.Equal(j.table.Routers[i].Entries, r.Entries)
+		i, taken := t.names[name]
+		same = taken && t.table.Routers[i].Protocol == r.Protocol && t.table.Routers[i].Rule == r.Rule && t.table.Routers[i].Origin == r.Origin &&
+			slices.Equal(t.table.Routers[i].Entries, r.Entries)
 		return !taken || same
 	})
 	if !same {
-		if !j.claim(p, a, &r, b.cases) {
+		if !t.claim(p, a, &r, b.cases) {
 			return
 		}
-		b.index, j.names[r.Name] = len(j.table.Routers), len(j.table.Routers)
-		j.table.Routers = append(j.table.Routers, r)
+		b.index, t.names[r.Name] = len(t.table.Routers), len(t.table.Routers)
+		t.table.Routers = append(t.table.Routers, r)
 	}
 	b.router = r
-	j.bindings = append(j.bindings, b)
+	t.bindings = append(t.bindings, b)
 }
 
 // tagIndex returns the index of the tag that set the option, or else that of the rule.
-func (a *routerDef) tagIndex(option string) int {
-	if at := a.tags.at(option); at >= 0 {
+func (d *routerDef) tagIndex(option string) int {
+	if at := d.tags.at(option); at >= 0 {
 		return at
 	}
-	return a.tags.at("rule")
+	return d.tags.at("rule")
 }
 
 // resolveEntryPoints sets the router's entry points, and reports whether it can be served.
-func (j *tableBuilder) resolveEntryPoints(p *ServiceRoutes, a *routerDef, r *Router) bool {
+func (t *tableBuilder) resolveEntryPoints(p *ServiceRoutes, a *routerDef, r *Router) bool {
 	var known, unknown []string
 	shared := false
 	for _, name := range a.Entries {
-		entry := j.entries[name]
-		if entry == "" && j.entries[AnyEntry] != "" {
+		entry := t.entries[name]
+		if entry == "" && t.entries[AnyEntry] != "" {
 			entry = name
 		}
 		if entry == "" {
 			unknown = append(unknown, name)
 		} else if a.noRule && (entry == EntryHTTP || entry == EntryHTTPS) { // it would take all their traffic, perhaps only because its rule tag is misspelled
 			shared = true
-			j.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served at %q, which all services share: add a rule, such as \"traefik.tcp.routers.%s.rule=HostSNI(`%s.example.org`)\"", name, a.Name, strings.ToLower(p.offer.From))
+			t.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served at %q, which all services share: add a rule, such as \"traefik.tcp.routers.%s.rule=HostSNI(`%s.example.org`)\"", name, a.Name, strings.ToLower(p.offer.From))
 		} else if !slices.Contains(known, entry) {
 			known = append(known, entry)
 		}
@@ -241,17 +241,17 @@ func (j *tableBuilder) resolveEntryPoints(p *ServiceRoutes, a *routerDef, r *Rou
 		if _, err := strconv.ParseUint(name, 10, 16); err == nil {
 			name, port = strings.ToLower(p.offer.From), name
 		}
-		j.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served: the ingress has no entry point %q; add `entry %q { port = %s }` to its configuration", unknown[0], name, port)
+		t.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served: the ingress has no entry point %q; add `entry %q { port = %s }` to its configuration", unknown[0], name, port)
 		return false
 	}
 	for _, name := range unknown {
-		j.addProblem(p, a.tagIndex("entrypoints"), false, "the route is not served at %q: the ingress has no such entry point", name)
+		t.addProblem(p, a.tagIndex("entrypoints"), false, "the route is not served at %q: the ingress has no such entry point", name)
 	}
 	switch {
 	case shared && len(known) == 0:
 		return false
 	case a.Protocol == UDP && len(known) == 0, a.Protocol == TCP && len(known) == 0 && !needsTLS(a.rule):
-		j.addProblem(p, a.tags.at("rule"), true, "the route is not served, because it specifies no port: add \"traefik.%s.routers.%s.entrypoints=NAME\", and add `entry \"NAME\" { port = … }` to the ingress configuration", a.Protocol, a.Name)
+		t.addProblem(p, a.tags.at("rule"), true, "the route is not served, because it specifies no port: add \"traefik.%s.routers.%s.entrypoints=NAME\", and add `entry \"NAME\" { port = … }` to the ingress configuration", a.Protocol, a.Name)
 		return false
 	case a.Protocol == HTTP && r.TLS != nil && slices.Equal(known, []string{EntryHTTP}):
 		r.Entries = append(r.Entries, EntryHTTPS)
@@ -261,10 +261,10 @@ func (j *tableBuilder) resolveEntryPoints(p *ServiceRoutes, a *routerDef, r *Rou
 
 // claim gives the router the cases that no older router owns, and reports whether it got any.
 // Earlier routers keep theirs.
-func (j *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []string) (some bool) {
+func (t *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []string) (some bool) {
 	if len(all) == 0 {
 		r.Priority, r.Specific = min(r.Priority, 1), false
-		j.addProblem(p, a.tags.at("rule"), false, "the rule is too complex to check for conflicts, so other rules take precedence: split it into several routers")
+		t.addProblem(p, a.tags.at("rule"), false, "the rule is too complex to check for conflicts, so other rules take precedence: split it into several routers")
 		return true
 	}
 	lost := map[*routerDef][]string{} // by owner
@@ -272,11 +272,11 @@ func (j *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []st
 	for _, when := range all {
 		for _, entry := range r.entryPoints() {
 			at := claim{r.Protocol, entry, when}
-			owner := j.owners[at]
+			owner := t.owners[at]
 			meant := owner != nil && a.explicitPriority && r.Priority > owner.Priority && r.Namespace == owner.Namespace
 			if owner == nil || owner.Origin == r.Origin || meant {
 				if some = true; owner == nil {
-					j.owners[at] = a
+					t.owners[at] = a
 				}
 				continue
 			}
@@ -291,8 +291,8 @@ func (j *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []st
 	}
 	for _, owner := range owners {
 		what := strings.Join(lost[owner][:min(len(lost[owner]), maxCasesInProblem)], ", ")
-		j.addProblem(p, a.tags.at("rule"), true, "%s is already served by %s, which takes precedence", what, owner.describeFor(r.Origin))
-		j.addProblem(j.partOf(owner), owner.tags.at("rule"), false, "%s also claims %s: this route takes precedence", r.describeFor(owner.Origin), what)
+		t.addProblem(p, a.tags.at("rule"), true, "%s is already served by %s, which takes precedence", what, owner.describeFor(r.Origin))
+		t.addProblem(t.partOf(owner), owner.tags.at("rule"), false, "%s also claims %s: this route takes precedence", r.describeFor(owner.Origin), what)
 	}
 	return some
 }
@@ -314,9 +314,9 @@ func (o Origin) describeFor(other Origin) string {
 	return fmt.Sprintf("service %q of the same job", o.From)
 }
 
-func (j *tableBuilder) partOf(a *routerDef) *ServiceRoutes {
-	for i := range j.parts {
-		if p := &j.parts[i]; p.offer.Origin == a.Origin {
+func (t *tableBuilder) partOf(a *routerDef) *ServiceRoutes {
+	for i := range t.parts {
+		if p := &t.parts[i]; p.offer.Origin == a.Origin {
 			return p
 		}
 	}
@@ -340,30 +340,30 @@ func claimKeys(rule expr) []string {
 }
 
 // service returns the backend that gets the router's requests, and its preferred key.
-func (j *tableBuilder) service(p *ServiceRoutes, a *routerDef) (backend Service, key string, found bool) {
+func (t *tableBuilder) service(p *ServiceRoutes, a *routerDef) (backend Service, key string, found bool) {
 	name, from, _ := strings.Cut(a.Service, "@")
 	if from == "internal" {
-		j.addProblem(p, a.tagIndex("service"), true, "the route is not served: %q is a Traefik internal service; `cluster ingress status` shows the state of the ingress", a.Service)
+		t.addProblem(p, a.tagIndex("service"), true, "the route is not served: %q is a Traefik internal service; `cluster ingress status` shows the state of the ingress", a.Service)
 		return Service{}, "", false
 	}
 	s, own := p.findService(a.Protocol, name, a.Name)
 	if !own {
-		if backend, key, found = j.namedBackend(p.offer.Namespace, a.Protocol, name); found {
+		if backend, key, found = t.namedBackend(p.offer.Namespace, a.Protocol, name); found {
 			return backend, key, true
 		}
-		j.addProblem(p, a.tagIndex("service"), false, "service %q does not exist: requests go to the service with this tag", name)
+		t.addProblem(p, a.tagIndex("service"), false, "service %q does not exist: requests go to the service with this tag", name)
 		s, _ = p.findService(a.Protocol, "", a.Name)
 	}
-	backend, key = j.backend(p, s)
+	backend, key = t.backend(p, s)
 	return backend, key, true
 }
 
 // findService returns the tags' definition of the named service, or nil if they define nothing for
 // it. The name "" is for a router that names no service.
-func (p *ServiceRoutes) findService(protocol, name, router string) (s *serviceDef, found bool) {
+func (r *ServiceRoutes) findService(protocol, name, router string) (s *serviceDef, found bool) {
 	var public []*serviceDef
-	for i := range p.services {
-		if s := &p.services[i]; s.protocol == protocol {
+	for i := range r.services {
+		if s := &r.services[i]; s.protocol == protocol {
 			if s.name == name {
 				return s, true
 			}
@@ -372,10 +372,10 @@ func (p *ServiceRoutes) findService(protocol, name, router string) (s *serviceDe
 			}
 		}
 	}
-	if name != "" && name != strings.ToLower(p.offer.From) {
+	if name != "" && name != strings.ToLower(r.offer.From) {
 		return nil, false
 	}
-	for _, like := range []string{router, strings.ToLower(p.offer.From)} {
+	for _, like := range []string{router, strings.ToLower(r.offer.From)} {
 		for _, s := range public {
 			if s.name == like {
 				return s, true
@@ -389,23 +389,23 @@ func (p *ServiceRoutes) findService(protocol, name, router string) (s *serviceDe
 }
 
 // innerEndpoint returns the endpoint for a port in an allocation's network.
-func (j *tableBuilder) innerEndpoint(at innerPort) (e Endpoint, found bool) {
-	if j.inner == nil {
-		j.inner = map[innerPort]Endpoint{}
-		for i := range j.parts {
-			for _, e := range j.parts[i].offer.Endpoints {
+func (t *tableBuilder) innerEndpoint(at innerPort) (e Endpoint, found bool) {
+	if t.inner == nil {
+		t.inner = map[innerPort]Endpoint{}
+		for i := range t.parts {
+			for _, e := range t.parts[i].offer.Endpoints {
 				if e.Inner != 0 {
-					j.inner[innerPort{e.ID, e.Inner}] = e
+					t.inner[innerPort{e.ID, e.Inner}] = e
 				}
 			}
 		}
 	}
-	e, found = j.inner[at]
+	e, found = t.inner[at]
 	return e, found
 }
 
 // endpoints returns the backends for the service definition.
-func (j *tableBuilder) endpoints(p *ServiceRoutes, s *serviceDef) []Endpoint {
+func (t *tableBuilder) endpoints(p *ServiceRoutes, s *serviceDef) []Endpoint {
 	all := slices.Clone(p.offer.Endpoints)
 	if s == nil {
 		return all
@@ -420,7 +420,7 @@ func (j *tableBuilder) endpoints(p *ServiceRoutes, s *serviceDef) []Endpoint {
 		if s.port == 0 || s.port == e.Address.Port() || s.port == e.Inner {
 			continue
 		}
-		if other, found := j.innerEndpoint(innerPort{e.ID, s.port}); found {
+		if other, found := t.innerEndpoint(innerPort{e.ID, s.port}); found {
 			e.Address, e.Inner = other.Address, other.Inner
 		} else if e.Inner == 0 {
 			e.Address = netip.AddrPortFrom(e.Address.Addr(), s.port)
@@ -429,46 +429,46 @@ func (j *tableBuilder) endpoints(p *ServiceRoutes, s *serviceDef) []Endpoint {
 		}
 	}
 	if lost {
-		j.addProblem(p, s.tags.at("loadbalancer.server.port"), false, "no service in the group registers port %d: requests go to the port of service %q", s.port, p.offer.From)
+		t.addProblem(p, s.tags.at("loadbalancer.server.port"), false, "no service in the group registers port %d: requests go to the port of service %q", s.port, p.offer.From)
 	}
 	return all
 }
 
 // denyAll returns the key of the middleware that denies all requests.
-func (j *tableBuilder) denyAll() string {
-	j.table.Middlewares["closed"] = Middleware{AllowFrom: &AllowFrom{Status: 503}}
+func (t *tableBuilder) denyAll() string {
+	t.table.Middlewares["closed"] = Middleware{AllowFrom: &AllowFrom{Status: 503}}
 	return "closed"
 }
 
 // middleware resolves a middleware name for a service, adds it to the table and returns its key, or
 // "" if it has no effect. An undefined middleware denies all requests.
-func (j *tableBuilder) middleware(p *ServiceRoutes, protocol, name string, at int) string {
+func (t *tableBuilder) middleware(p *ServiceRoutes, protocol, name string, at int) string {
 	name, _, _ = strings.Cut(name, "@")
-	of, m := j.findMiddleware(p, protocol, name)
+	of, m := t.findMiddleware(p, protocol, name)
 	if m == nil {
-		j.addProblem(p, at, true, "middleware %q is not defined, so all requests are denied: add \"traefik.%s.middlewares.%s.…\" to the tags of this or another service", name, protocol, name)
-		return j.denyAll()
+		t.addProblem(p, at, true, "middleware %q is not defined, so all requests are denied: add \"traefik.%s.middlewares.%s.…\" to the tags of this or another service", name, protocol, name)
+		return t.denyAll()
 	}
 	key := qualified(name, of.offer.Origin)
 	if protocol != HTTP {
 		key += "/" + protocol
 	}
-	if slices.Contains(j.chain, key) || len(j.chain) > maxDepth {
-		j.addProblem(p, at, true, "middleware %q refers to itself, so all requests are denied", name)
-		return j.denyAll()
+	if slices.Contains(t.chain, key) || len(t.chain) > maxDepth {
+		t.addProblem(p, at, true, "middleware %q refers to itself, so all requests are denied", name)
+		return t.denyAll()
 	}
-	j.chain = append(j.chain, key)
-	defer func() { j.chain = j.chain[:len(j.chain)-1] }()
+	t.chain = append(t.chain, key)
+	defer func() { t.chain = t.chain[:len(t.chain)-1] }()
 	var made []string
 	for _, piece := range m.parts {
 		one := piece.Middleware
 		switch {
 		case piece.denyAll:
-			made = append(made, j.denyAll())
+			made = append(made, t.denyAll())
 			continue
 		case one.Chain != nil:
 			for _, inner := range one.Chain {
-				if key := j.middleware(of, protocol, inner, piece.first.index); key != "" {
+				if key := t.middleware(of, protocol, inner, piece.first.index); key != "" {
 					made = append(made, key)
 				}
 			}
@@ -480,7 +480,7 @@ func (j *tableBuilder) middleware(p *ServiceRoutes, protocol, name string, at in
 		if len(m.parts) > 1 {
 			own += "/" + piece.kind
 		}
-		made = append(made, j.addMiddleware(own, one))
+		made = append(made, t.addMiddleware(own, one))
 	}
 	switch len(made) {
 	case 0:
@@ -488,29 +488,29 @@ func (j *tableBuilder) middleware(p *ServiceRoutes, protocol, name string, at in
 	case 1:
 		return made[0]
 	}
-	return j.addMiddleware(key, Middleware{Chain: made})
+	return t.addMiddleware(key, Middleware{Chain: made})
 }
 
 // addMiddleware adds the middleware to the table under the key, or a variant if that is taken.
-func (j *tableBuilder) addMiddleware(key string, m Middleware) string {
+func (t *tableBuilder) addMiddleware(key string, m Middleware) string {
 	key = uniqueKey(key, func(key string) bool {
-		before, taken := j.table.Middlewares[key]
+		before, taken := t.table.Middlewares[key]
 		return !taken || reflect.DeepEqual(before, m)
 	})
-	j.table.Middlewares[key] = m
+	t.table.Middlewares[key] = m
 	return key
 }
 
 // findMiddleware returns the nearest middleware with the name: the service's own, then one of its
 // job, of its namespace, or any other.
-func (j *tableBuilder) findMiddleware(p *ServiceRoutes, protocol, name string) (*ServiceRoutes, *middlewareDef) {
+func (t *tableBuilder) findMiddleware(p *ServiceRoutes, protocol, name string) (*ServiceRoutes, *middlewareDef) {
 	for _, near := range []func(Origin) bool{
 		func(Origin) bool { return false },
 		func(o Origin) bool { return o.Namespace == p.offer.Namespace && o.Job == p.offer.Job },
 		func(o Origin) bool { return o.Namespace == p.offer.Namespace },
 		func(Origin) bool { return true },
 	} {
-		for _, of := range j.middlewares[protocol+" "+name] {
+		for _, of := range t.middlewares[protocol+" "+name] {
 			if of != p && !near(of.offer.Origin) {
 				continue
 			}

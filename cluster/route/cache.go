@@ -20,11 +20,11 @@ type cachedRead struct {
 }
 
 // Read parses the tags of all services in order, and drops the cache entries of other services.
-func (r *TagCache) Read(offers []TaggedService) (parts []ServiceRoutes, problems []Problem) {
+func (c *TagCache) Read(offers []TaggedService) (parts []ServiceRoutes, problems []Problem) {
 	parts, next := make([]ServiceRoutes, len(offers)), make(map[serviceKey][]cachedRead, len(offers))
 	for i, o := range offers {
 		key := serviceKey{o.Origin, o.Group}
-		before := r.cache[key]
+		before := c.cache[key]
 		at := slices.IndexFunc(before, func(k cachedRead) bool { return slices.Equal(k.tags, o.Tags) && slices.Equal(k.domains, o.Domains) })
 		var k cachedRead
 		if at >= 0 {
@@ -39,6 +39,6 @@ func (r *TagCache) Read(offers []TaggedService) (parts []ServiceRoutes, problems
 			parts[i].offer = o
 		}
 	}
-	r.cache = next
+	c.cache = next
 	return parts, problems
 }

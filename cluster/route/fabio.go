@@ -26,7 +26,7 @@ var fabioOptions = []struct{ name, doc string }{
 }
 
 // fabio parses a tag such as urlprefix-shop.example.org/api strip=/api.
-func (r *tagParser) fabio(t tag) error {
+func (tp *tagParser) fabio(t tag) error {
 	fields := strings.Fields(t.value)
 	if len(fields) == 0 {
 		return errors.New("has no host or path: use \"urlprefix-shop.example.org/\"")
@@ -37,7 +37,7 @@ func (r *tagParser) fabio(t tag) error {
 			proto = strings.ToLower(value)
 		}
 	}
-	name := fmt.Sprintf("%s-urlprefix%d", r.name(), t.index+1)
+	name := fmt.Sprintf("%s-urlprefix%d", tp.name(), t.index+1)
 	host, path, slash := strings.Cut(fields[0], "/")
 	protocol := HTTP
 	if proto == "tcp" || proto == "tcp+sni" {
@@ -45,9 +45,9 @@ func (r *tagParser) fabio(t tag) error {
 	} else if !slash {
 		return fmt.Errorf("has no path: use \"urlprefix-%s/\"", host)
 	}
-	service := r.service(protocol, name)
+	service := tp.service(protocol, name)
 	service.private = true
-	a := r.router(protocol, name)
+	a := tp.router(protocol, name)
 	a.Service, a.legacy, a.Specific = name, true, protocol == HTTP
 	a.tags.add("rule", t.index)
 	switch {
@@ -63,19 +63,19 @@ func (r *tagParser) fabio(t tag) error {
 	}
 	for _, field := range fields[1:] { // continue after an error, because a later option can restrict access
 		key, value, _ := strings.Cut(field, "=")
-		if err := r.fabioOption(protocol, a, service, strings.ToLower(key), value, t); err != nil {
-			r.fail(t, err)
+		if err := tp.fabioOption(protocol, a, service, strings.ToLower(key), value, t); err != nil {
+			tp.fail(t, err)
 		}
 	}
 	return nil
 }
 
-func (r *tagParser) fabioOption(protocol string, a *routerDef, s *serviceDef, key, value string, t tag) error {
+func (tp *tagParser) fabioOption(protocol string, a *routerDef, s *serviceDef, key, value string, t tag) error {
 	change := func(kind string) *middlewarePart {
 		if len(a.Middlewares) == 0 {
 			a.Middlewares = []string{a.Name}
 		}
-		return r.middleware(protocol, a.Name).part(kind, t)
+		return tp.middleware(protocol, a.Name).part(kind, t)
 	}
 	switch key {
 	case "strip":
@@ -121,14 +121,14 @@ func (r *tagParser) fabioOption(protocol string, a *routerDef, s *serviceDef, ke
 		a.denyAll = true
 		return errors.New("named auth schemes are not supported, so all requests are denied: add \"traefik.http.middlewares.NAME.basicauth.users=…\" and a router that uses it")
 	case "weight":
-		r.warn(t, "weight has no effect: all backends have the same weight")
+		tp.warn(t, "weight has no effect: all backends have the same weight")
 	case "tlsskipverify", "grpcservername", "register", "":
 	default:
 		if meant := cluster.Nearest(key, []string{"allow", "deny", "auth"}); meant != "" {
 			a.denyAll = true
 			return fmt.Errorf("unknown option %q, so all requests are denied: did you mean %q?", key, meant)
 		}
-		r.warn(t, fmt.Sprintf("unknown option %.40q has no effect", key))
+		tp.warn(t, fmt.Sprintf("unknown option %.40q has no effect", key))
 	}
 	return nil
 }

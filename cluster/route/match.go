@@ -115,29 +115,29 @@ func (m *Matcher) index(at entryPoint) *routerIndex {
 	return x
 }
 
-func (x *routerIndex) add(c *candidate, keys []indexKey) {
+func (r *routerIndex) add(c *candidate, keys []indexKey) {
 	for _, at := range keys {
-		if list := x.lists[at]; len(list) == 0 || list[len(list)-1] != c {
-			x.lists[at] = append(list, c)
+		if list := r.lists[at]; len(list) == 0 || list[len(list)-1] != c {
+			r.lists[at] = append(list, c)
 		}
 		length := len(at.path)
 		at.path = ""
-		if i, found := slices.BinarySearch(x.lengths[at], length); !found {
-			x.lengths[at] = slices.Insert(x.lengths[at], i, length)
+		if i, found := slices.BinarySearch(r.lengths[at], length); !found {
+			r.lengths[at] = slices.Insert(r.lengths[at], i, length)
 		}
 	}
 }
 
 // highestRanked returns the router of highest priority whose rule matches, or nil.
-func (x *routerIndex) highestRanked(c *matchInput) *Router {
+func (r *routerIndex) highestRanked(c *matchInput) *Router {
 	var best *candidate
 	_, above, _ := strings.Cut(c.host, ".")
 	for _, at := range [...]indexKey{{host: c.host}, {host: above, wildcard: true}, {}} {
-		for _, length := range x.lengths[at] {
+		for _, length := range r.lengths[at] {
 			if length > len(c.path) {
 				break
 			}
-			for _, one := range x.lists[indexKey{at.host, at.wildcard, c.path[:length]}] {
+			for _, one := range r.lists[indexKey{at.host, at.wildcard, c.path[:length]}] {
 				if best != nil && best.rank <= one.rank {
 					break
 				}

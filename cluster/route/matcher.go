@@ -27,11 +27,11 @@ type matchInput struct {
 	query     url.Values    // parsed on first use
 }
 
-func (c *matchInput) queryValues() url.Values {
-	if c.query == nil {
-		c.query = c.request.URL.Query()
+func (i *matchInput) queryValues() url.Values {
+	if i.query == nil {
+		i.query = i.request.URL.Query()
 	}
-	return c.query
+	return i.query
 }
 
 // matcher defines one matcher of the rule language. Exactly one of single and pair is set.
@@ -258,11 +258,11 @@ func headerRegexp(args []string) (expr, error) {
 }
 
 // header returns the values of a request header. net/http stores Host separately.
-func (c *matchInput) header(name string) []string {
+func (i *matchInput) header(name string) []string {
 	if name == "Host" {
-		return []string{c.request.Host}
+		return []string{i.request.Host}
 	}
-	return c.request.Header[name]
+	return i.request.Header[name]
 }
 
 // exactQuery parses Query(`name`, `value`), Query(`name`), and Traefik 2's Query(`name=value`, …),

@@ -47,8 +47,8 @@ var nativeKeys = []struct{ name, doc string }{
 }
 
 // nativeTag parses one ingress.* tag.
-func (r *tagParser) nativeTag(key string, t tag) error {
-	o := &r.native
+func (tp *tagParser) nativeTag(key string, t tag) error {
+	o := &tp.native
 	if !o.present || key == "host" {
 		o.tag = t.index
 	}
@@ -70,28 +70,28 @@ func (r *tagParser) nativeTag(key string, t tag) error {
 			names[i] = w.name
 		}
 		if near := cluster.Nearest(key, names); near != "" {
-			return r.unknown(t, fmt.Sprintf(": did you mean \"ingress.%s\"?", near))
+			return tp.unknown(t, fmt.Sprintf(": did you mean \"ingress.%s\"?", near))
 		}
-		return r.unknown(t, ": valid tags are ingress."+strings.Join(names, ", ingress."))
+		return tp.unknown(t, ": valid tags are ingress."+strings.Join(names, ", ingress."))
 	}
 	return nil
 }
 
 // newRouter returns a new router named after the service, with a suffix if that name is taken.
-func (r *tagParser) newRouter(protocol string) *routerDef {
+func (tp *tagParser) newRouter(protocol string) *routerDef {
 	free := func(name string) bool {
-		return !slices.ContainsFunc(r.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name && len(a.tags) > 0 })
+		return !slices.ContainsFunc(tp.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name && len(a.tags) > 0 })
 	}
-	name := r.name()
+	name := tp.name()
 	if !free(name) {
 		name = uniqueKey(name+"-ingress", free)
 	}
-	return r.router(protocol, name)
+	return tp.router(protocol, name)
 }
 
 // finishNative creates the routers for the ingress.* tags, one per path.
-func (r *tagParser) finishNative() {
-	o := &r.native
+func (tp *tagParser) finishNative() {
+	o := &tp.native
 	if !o.present {
 		return
 	}
@@ -100,7 +100,7 @@ func (r *tagParser) finishNative() {
 		if protocol != UDP {
 			protocol = TCP
 		}
-		a := r.newRouter(protocol)
+		a := tp.newRouter(protocol)
 		if a.Entries = []string{port}; protocol == TCP {
 			a.Rule = "HostSNI(`*`)"
 		}
@@ -122,18 +122,18 @@ func (r *tagParser) finishNative() {
 	if len(paths) == 0 {
 		paths = []string{o.path}
 	} else if o.path != "" && hosts[o.path] == nil {
-		r.warn(tag{index: o.tag}, "already includes a path, so ingress.path has no effect")
+		tp.warn(tag{index: o.tag}, "already includes a path, so ingress.path has no effect")
 	}
 	for _, path := range paths {
-		r.addPathRouter(hosts[path], path)
+		tp.addPathRouter(hosts[path], path)
 	}
 }
 
 // addPathRouter creates the router for a path on the given hosts, or on all hosts if there are
 // none.
-func (r *tagParser) addPathRouter(names []string, path string) {
-	a := r.newRouter(HTTP)
-	a.tags.add("rule", r.native.tag)
+func (tp *tagParser) addPathRouter(names []string, path string) {
+	a := tp.newRouter(HTTP)
+	a.tags.add("rule", tp.native.tag)
 	var hosts []string
 	shortest := ""
 	for _, host := range names {
@@ -148,7 +148,7 @@ func (r *tagParser) addPathRouter(names []string, path string) {
 	a.Rule = strings.Join(hosts, " || ")
 	switch {
 	case path == "" && a.Rule == "":
-		a.Rule = r.defaultRule(a)
+		a.Rule = tp.defaultRule(a)
 		return
 	case path == "/" && a.Rule == "":
 		a.Rule = "PathPrefix(`/`)"
@@ -165,9 +165,9 @@ func (r *tagParser) addPathRouter(names []string, path string) {
 	default:
 		a.Rule = "(" + a.Rule + ") && (" + below + ")"
 	}
-	if r.native.strip {
+	if tp.native.strip {
 		name := a.Name + "-strip"
-		r.middleware(HTTP, name).part("stripprefix", noTag).StripPrefix.All = []string{path}
+		tp.middleware(HTTP, name).part("stripprefix", noTag).StripPrefix.All = []string{path}
 		a.Middlewares = append(a.Middlewares, name)
 	}
 }

@@ -108,19 +108,19 @@ func isMisspelledTraefik(key string) bool {
 
 // unknown returns the error for an unknown tag. If the tag might restrict access, all of the
 // service's routers deny requests, because another router could serve what it was meant to protect.
-func (r *tagParser) unknown(t tag, advice string) error {
+func (tp *tagParser) unknown(t tag, advice string) error {
 	if !mayRestrictAccess(t.key) {
 		return errors.New("unknown tag" + advice)
 	}
-	r.denyAll = true
+	tp.denyAll = true
 	return errors.New("unknown tag, so all requests are denied" + advice)
 }
 
 // tags returns the service's ingress tags. Of two with the same key, the later one wins.
-func (r *tagParser) tags() []tag {
+func (tp *tagParser) tags() []tag {
 	var all []tag
 	last := map[string]int{} // index in all, by key
-	for i, text := range r.offer.Tags {
+	for i, text := range tp.offer.Tags {
 		text = strings.TrimSpace(text)
 		key, value, _ := strings.Cut(text, "=")
 		t := tag{index: i, key: strings.ToLower(strings.TrimSpace(key)), value: strings.TrimSpace(value)}
@@ -134,7 +134,7 @@ func (r *tagParser) tags() []tag {
 		}
 		if before, found := last[t.key]; found && t.key != "ingress.host" {
 			if all[before].value != t.value {
-				r.warn(all[before], "is overridden by a later tag")
+				tp.warn(all[before], "is overridden by a later tag")
 			}
 			all[before].key = ""
 		}
@@ -144,29 +144,29 @@ func (r *tagParser) tags() []tag {
 	return slices.DeleteFunc(all, func(t tag) bool { return t.key == "" })
 }
 
-func (r *tagParser) read(t tag) {
+func (tp *tagParser) read(t tag) {
 	key, ours := strings.CutPrefix(t.key, prefixTraefik)
 	protocol, rest, _ := strings.Cut(key, ".")
 	var err error
 	switch {
 	case t.key == prefixFabio:
-		err = r.fabio(t)
+		err = tp.fabio(t)
 	case strings.HasPrefix(t.key, prefixNative):
-		err = r.nativeTag(strings.TrimPrefix(t.key, prefixNative), t)
+		err = tp.nativeTag(strings.TrimPrefix(t.key, prefixNative), t)
 	case !ours:
-		err = r.unknown(t, fmt.Sprintf(": did you mean \"traefik.%.100s\"?", rest))
+		err = tp.unknown(t, fmt.Sprintf(": did you mean \"traefik.%.100s\"?", rest))
 	case protocol == HTTP || protocol == TCP || protocol == UDP:
-		err = r.option(protocol, rest, t)
+		err = tp.option(protocol, rest, t)
 	default:
-		err = r.general(key, t)
+		err = tp.general(key, t)
 	}
 	if err != nil {
-		r.fail(t, err)
+		tp.fail(t, err)
 	}
 }
 
 // option parses a tag for a router, service or middleware. Their names can contain dots.
-func (r *tagParser) option(protocol, key string, t tag) error {
+func (tp *tagParser) option(protocol, key string, t tag) error {
 	kind, rest, _ := strings.Cut(key, ".")
 	for at := 0; at < len(rest); at++ {
 		if rest[at] != '.' {
@@ -174,23 +174,23 @@ func (r *tagParser) option(protocol, key string, t tag) error {
 		}
 		if w, own, found := findKey(kind, rest[at+1:]); found {
 			t.name = own
-			return r.apply(protocol, rest[:at], w, t)
+			return tp.apply(protocol, rest[:at], w, t)
 		}
 	}
 	name, option, _ := strings.Cut(rest, ".")
 	switch what, _, _ := strings.Cut(option, "."); {
 	case kind != "middlewares" || what == "":
 	case slices.Contains(accessControlKinds, what):
-		r.middleware(protocol, name).part(what, t).denyAll = true
+		tp.middleware(protocol, name).part(what, t).denyAll = true
 		return errors.New("unknown tag, so routes that use the middleware deny all requests" + suggestKey(option, kind))
 	case middlewareKinds[what] == nil:
-		r.middleware(protocol, name).part(what, t).denyAll = true
+		tp.middleware(protocol, name).part(what, t).denyAll = true
 		return fmt.Errorf("unknown middleware type %.40q, so routes that use it deny all requests%s", what, suggestKey(what, kind))
 	}
 	if meant := cluster.Nearest(kind, []string{"routers", "services", "middlewares"}); meant != "" && meant != kind {
-		return r.unknown(t, fmt.Sprintf(": did you mean \"traefik.%s.%s.%.100s\"?", protocol, meant, rest))
+		return tp.unknown(t, fmt.Sprintf(": did you mean \"traefik.%s.%s.%.100s\"?", protocol, meant, rest))
 	}
-	return r.unknown(t, suggestKey(option, kind))
+	return tp.unknown(t, suggestKey(option, kind))
 }
 
 // suggestKey suggests the key that was probably meant.
@@ -219,20 +219,20 @@ func suggestKey(option, kind string) string {
 }
 
 // apply applies the key's setter to the named router, service or middleware.
-func (r *tagParser) apply(protocol, name string, w tagKey, t tag) error {
+func (tp *tagParser) apply(protocol, name string, w tagKey, t tag) error {
 	kind, option, _ := strings.Cut(w.name, ".")
 	once := protocol + "." + kind + "." + name + "." + w.name
-	s := tagTarget{tagParser: r}
+	s := tagTarget{tagParser: tp}
 	switch kind {
 	case "routers":
-		s.router = r.router(protocol, name)
+		s.router = tp.router(protocol, name)
 		s.router.tags.add(option, t.index)
 	case "services":
-		s.service = r.service(protocol, name)
+		s.service = tp.service(protocol, name)
 		s.service.tags.add(option, t.index)
 	case "middlewares":
 		what, _, _ := strings.Cut(option, ".")
-		s.middleware = r.middleware(protocol, name).part(what, t)
+		s.middleware = tp.middleware(protocol, name).part(what, t)
 	}
 	if w.set != nil && (protocol == HTTP || strings.Contains(w.protocols, protocol)) {
 		err := w.set(&s, t)
@@ -242,36 +242,36 @@ func (r *tagParser) apply(protocol, name string, w tagKey, t tag) error {
 		return err
 	}
 	if wanted, err := parseBool(t.value); wanted || err != nil {
-		if !r.reported[once] {
-			r.warn(t, "has no effect: "+w.doc)
+		if !tp.reported[once] {
+			tp.warn(t, "has no effect: "+w.doc)
 		}
-		r.reported[once] = true
+		tp.reported[once] = true
 	}
 	return nil
 }
 
 // general parses a tag about the whole service, including those of Traefik 1.
-func (r *tagParser) general(key string, t tag) error {
+func (tp *tagParser) general(key string, t tag) error {
 	switch first, rest, _ := strings.Cut(key, "."); first {
 	case "enable", "tags":
 	case "consulcatalog", "nomad", "docker", "swarm":
 		if rest == "canary" {
-			return storeBool(t.value, &r.canary)
+			return storeBool(t.value, &tp.canary)
 		}
 	case "tls":
-		r.warn(t, "has no effect: certificates are set in the ingress configuration")
+		tp.warn(t, "has no effect: certificates are set in the ingress configuration")
 	case "port", "protocol", "weight", "backend", "frontend":
-		return r.traefikV1(key, t)
+		return tp.traefikV1(key, t)
 	case "routers", "services", "middlewares":
-		return r.unknown(t, fmt.Sprintf(": use \"traefik.http.%.100s\"", key))
+		return tp.unknown(t, fmt.Sprintf(": use \"traefik.http.%.100s\"", key))
 	default:
 		if cluster.Nearest(first, []string{"enable"}) != "" {
 			return errors.New("unknown tag: did you mean \"traefik.enable\"?")
 		}
 		if mayRestrictAccess(t.key) {
-			return r.unknown(t, ": router tags start with \"traefik.http.routers.\"")
+			return tp.unknown(t, ": router tags start with \"traefik.http.routers.\"")
 		}
-		r.warn(t, "unknown tag, which has no effect")
+		tp.warn(t, "unknown tag, which has no effect")
 	}
 	return nil
 }
@@ -292,97 +292,97 @@ func describeTag(o *TaggedService, at int) string {
 }
 
 // warn reports a tag that works anyway, or whose lack of effect is harmless.
-func (r *tagParser) warn(t tag, text string) {
-	r.problems = append(r.problems, Problem{Place: describeTag(&r.offer, t.index), Text: text, Tag: t.index + 1, Origin: r.offer.Origin})
+func (tp *tagParser) warn(t tag, text string) {
+	tp.problems = append(tp.problems, Problem{Place: describeTag(&tp.offer, t.index), Text: text, Tag: t.index + 1, Origin: tp.offer.Origin})
 }
 
 // fail reports a tag that keeps a route from being served as requested.
-func (r *tagParser) fail(t tag, err error) {
-	r.problems = append(r.problems, Problem{Place: describeTag(&r.offer, t.index), Text: err.Error(), Severe: true, Tag: t.index + 1, Origin: r.offer.Origin})
+func (tp *tagParser) fail(t tag, err error) {
+	tp.problems = append(tp.problems, Problem{Place: describeTag(&tp.offer, t.index), Text: err.Error(), Severe: true, Tag: t.index + 1, Origin: tp.offer.Origin})
 }
 
 // router returns the named router, creating it if necessary.
-func (r *tagParser) router(protocol, name string) *routerDef {
-	at := slices.IndexFunc(r.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name })
+func (tp *tagParser) router(protocol, name string) *routerDef {
+	at := slices.IndexFunc(tp.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name })
 	if at < 0 {
-		at = len(r.routers)
-		r.routers = append(r.routers, routerDef{Router: Router{Name: name, Protocol: protocol, Origin: r.offer.Origin}})
+		at = len(tp.routers)
+		tp.routers = append(tp.routers, routerDef{Router: Router{Name: name, Protocol: protocol, Origin: tp.offer.Origin}})
 	}
-	return &r.routers[at]
+	return &tp.routers[at]
 }
 
-func (r *tagParser) service(protocol, name string) *serviceDef {
-	at := slices.IndexFunc(r.services, func(s serviceDef) bool { return s.protocol == protocol && s.name == name })
+func (tp *tagParser) service(protocol, name string) *serviceDef {
+	at := slices.IndexFunc(tp.services, func(s serviceDef) bool { return s.protocol == protocol && s.name == name })
 	if at < 0 {
-		at = len(r.services)
-		r.services = append(r.services, serviceDef{protocol: protocol, name: name})
+		at = len(tp.services)
+		tp.services = append(tp.services, serviceDef{protocol: protocol, name: name})
 	}
-	return &r.services[at]
+	return &tp.services[at]
 }
 
-func (r *tagParser) middleware(protocol, name string) *middlewareDef {
-	at := slices.IndexFunc(r.middlewares, func(m middlewareDef) bool { return m.protocol == protocol && m.name == name })
+func (tp *tagParser) middleware(protocol, name string) *middlewareDef {
+	at := slices.IndexFunc(tp.middlewares, func(m middlewareDef) bool { return m.protocol == protocol && m.name == name })
 	if at < 0 {
-		at = len(r.middlewares)
-		r.middlewares = append(r.middlewares, middlewareDef{protocol: protocol, name: name})
+		at = len(tp.middlewares)
+		tp.middlewares = append(tp.middlewares, middlewareDef{protocol: protocol, name: name})
 	}
-	return &r.middlewares[at]
+	return &tp.middlewares[at]
 }
 
 // finish decides whether the service is served, and applies defaults.
-func (r *tagParser) finish() {
-	r.finishNative()
-	r.finishMiddlewares()
-	asks := r.enable != nil || slices.ContainsFunc(r.routers, func(a routerDef) bool {
+func (tp *tagParser) finish() {
+	tp.finishNative()
+	tp.finishMiddlewares()
+	asks := tp.enable != nil || slices.ContainsFunc(tp.routers, func(a routerDef) bool {
 		return a.Rule != "" || a.Protocol == UDP || a.Protocol == TCP && len(a.Entries) > 0 // they only need a port
 	})
 	if !asks {
-		r.problems = slices.DeleteFunc(r.problems, func(p Problem) bool { return !p.Severe })
-		if len(r.middlewares) == 0 {
-			r.warn(noTag, "the service is not served, because no tag enables it: add \"traefik.enable=true\" or a rule")
+		tp.problems = slices.DeleteFunc(tp.problems, func(p Problem) bool { return !p.Severe })
+		if len(tp.middlewares) == 0 {
+			tp.warn(noTag, "the service is not served, because no tag enables it: add \"traefik.enable=true\" or a rule")
 		}
-		r.routers, r.services = nil, nil
+		tp.routers, tp.services = nil, nil
 		return
 	}
-	if len(r.routers) == 0 {
-		r.router(HTTP, r.name())
+	if len(tp.routers) == 0 {
+		tp.router(HTTP, tp.name())
 	}
-	current := slices.ContainsFunc(r.routers, func(a routerDef) bool { return a.Protocol == HTTP && !a.legacy })
-	for i := range r.routers {
-		if a := &r.routers[i]; a.legacy && current && !a.explicitPriority {
+	current := slices.ContainsFunc(tp.routers, func(a routerDef) bool { return a.Protocol == HTTP && !a.legacy })
+	for i := range tp.routers {
+		if a := &tp.routers[i]; a.legacy && current && !a.explicitPriority {
 			a.Priority, a.Specific = 1, false
 		} else if a.explicitPriority {
 			a.Specific = false
 		}
-		r.finishRouter(&r.routers[i])
+		tp.finishRouter(&tp.routers[i])
 	}
-	r.routers = slices.DeleteFunc(r.routers, func(a routerDef) bool {
+	tp.routers = slices.DeleteFunc(tp.routers, func(a routerDef) bool {
 		if a.Protocol == UDP {
 			return a.denyAll // middlewares do not apply to datagrams
 		}
 		return a.Rule == ""
 	})
-	for i := range r.services {
-		if s := &r.services[i]; s.grpcHealth || s.Health != nil && s.Health.Path == "" {
+	for i := range tp.services {
+		if s := &tp.services[i]; s.grpcHealth || s.Health != nil && s.Health.Path == "" {
 			s.Health = nil
 		}
 	}
 }
 
 // name returns the service name in a form that is valid in host names.
-func (r *tagParser) name() string {
+func (tp *tagParser) name() string {
 	return strings.Trim(strings.Map(func(c rune) rune {
 		if c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '.' {
 			return c
 		}
 		return '-'
-	}, strings.ToLower(r.offer.From)), "-.")
+	}, strings.ToLower(tp.offer.From)), "-.")
 }
 
-func (r *tagParser) finishRouter(a *routerDef) {
-	a.denyAll = a.denyAll || r.denyAll
-	if middles := slices.IndexFunc(r.middlewares, func(m middlewareDef) bool {
-		return m.protocol == a.Protocol && m.name == v1MiddlewareName && a.Name == r.name()
+func (tp *tagParser) finishRouter(a *routerDef) {
+	a.denyAll = a.denyAll || tp.denyAll
+	if middles := slices.IndexFunc(tp.middlewares, func(m middlewareDef) bool {
+		return m.protocol == a.Protocol && m.name == v1MiddlewareName && a.Name == tp.name()
 	}); middles >= 0 {
 		a.Middlewares = append(a.Middlewares, v1MiddlewareName)
 	}
@@ -393,18 +393,18 @@ func (r *tagParser) finishRouter(a *routerDef) {
 	case a.Rule == "" && a.Protocol == TCP:
 		a.Rule, a.noRule = "HostSNI(`*`)", true
 	case a.Rule == "":
-		a.Rule = r.defaultRule(a)
-		a.Priority = cmp.Or(a.Priority, len(a.Rule)/(max(1, len(r.offer.Domains))+1))
+		a.Rule = tp.defaultRule(a)
+		a.Priority = cmp.Or(a.Priority, len(a.Rule)/(max(1, len(tp.offer.Domains))+1))
 	}
 	t := tag{index: a.tags.at("rule")}
 	rule, notes, fault := parse(a.Protocol, a.Rule)
 	if fault != nil {
-		r.fail(t, fmt.Errorf("the route is not served: %s", fault.in(a.Rule)))
+		tp.fail(t, fmt.Errorf("the route is not served: %s", fault.in(a.Rule)))
 		a.Rule = ""
 		return
 	}
 	for _, note := range notes {
-		r.warn(t, note.in(a.Rule))
+		tp.warn(t, note.in(a.Rule))
 	}
 	a.rule, a.Priority = rule, cmp.Or(a.Priority, len(a.Rule))
 	if a.Protocol == TCP && needsTLS(rule) {
@@ -418,14 +418,14 @@ func needsTLS(e expr) bool {
 }
 
 // defaultRule returns the rule for a router that has none.
-func (r *tagParser) defaultRule(a *routerDef) string {
-	host, domains := r.name(), r.offer.Domains
-	if r.offer.Namespace != "" && r.offer.Namespace != cluster.DefaultNamespace {
-		host += "." + strings.ToLower(r.offer.Namespace)
+func (tp *tagParser) defaultRule(a *routerDef) string {
+	host, domains := tp.name(), tp.offer.Domains
+	if tp.offer.Namespace != "" && tp.offer.Namespace != cluster.DefaultNamespace {
+		host += "." + strings.ToLower(tp.offer.Namespace)
 	}
 	if len(domains) == 0 {
 		domains = []string{cluster.IngressDomain}
-		r.warn(noTag, fmt.Sprintf("the service has no host, so it is served as %s.%s: to use your own domain, add \"traefik.http.routers.%s.rule=Host(`%s.example.org`)\"", host, domains[0], a.Name, r.name()))
+		tp.warn(noTag, fmt.Sprintf("the service has no host, so it is served as %s.%s: to use your own domain, add \"traefik.http.routers.%s.rule=Host(`%s.example.org`)\"", host, domains[0], a.Name, tp.name()))
 	}
 	rule := "Host(" + quote(host) + ")"
 	for _, domain := range domains {
@@ -435,12 +435,12 @@ func (r *tagParser) defaultRule(a *routerDef) string {
 }
 
 // finishMiddlewares completes the middlewares, and reports their missing settings.
-func (r *tagParser) finishMiddlewares() {
-	for i := range r.middlewares {
-		m := &r.middlewares[i]
+func (tp *tagParser) finishMiddlewares() {
+	for i := range tp.middlewares {
+		m := &tp.middlewares[i]
 		for _, p := range slices.Clone(m.parts) {
 			if err := p.finish(); err != nil && !p.reported {
-				r.fail(p.first, err)
+				tp.fail(p.first, err)
 			}
 			if p.secure.redirect {
 				first := &middlewarePart{kind: "sslredirect", Middleware: Middleware{RedirectScheme: &RedirectScheme{Scheme: "https", Permanent: !p.secure.temporary}}}

@@ -41,11 +41,11 @@ type ruleError struct {
 }
 
 // in formats the error with its position in the rule, counting characters from 1.
-func (f ruleError) in(rule string) string {
-	if f.at >= len(rule) {
-		return "at the end: " + f.text
+func (e ruleError) in(rule string) string {
+	if e.at >= len(rule) {
+		return "at the end: " + e.text
 	}
-	return fmt.Sprintf("at character %d: %s", utf8.RuneCountInString(rule[:f.at])+1, f.text)
+	return fmt.Sprintf("at character %d: %s", utf8.RuneCountInString(rule[:e.at])+1, e.text)
 }
 
 // ruleParser parses the rule of a router.

@@ -30,13 +30,13 @@ type ServiceRoutes struct {
 }
 
 // With returns the part with different endpoints, for reusing parsed tags.
-func (p ServiceRoutes) With(endpoints []Endpoint) ServiceRoutes {
-	p.offer.Endpoints = endpoints
-	return p
+func (r ServiceRoutes) With(endpoints []Endpoint) ServiceRoutes {
+	r.offer.Endpoints = endpoints
+	return r
 }
 
 // Served reports whether the service has any route.
-func (p ServiceRoutes) Served() bool { return len(p.routers) > 0 }
+func (r ServiceRoutes) Served() bool { return len(r.routers) > 0 }
 
 // routerDef is a router as tags define it, with unresolved names.
 type routerDef struct {

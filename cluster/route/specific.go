@@ -25,16 +25,16 @@ func equivalentLength(host, path string) int {
 }
 
 // addSpecific indexes a Specific router. Routers with the same host and path are ordered by age.
-func (x *routerIndex) addSpecific(c *candidate, keys []indexKey) {
-	if x.specific == nil {
-		x.specific = newRouterIndex()
+func (r *routerIndex) addSpecific(c *candidate, keys []indexKey) {
+	if r.specific == nil {
+		r.specific = newRouterIndex()
 	}
 	for i := range keys {
 		if keys[i].path == "/" {
 			keys[i].path = ""
 		}
 	}
-	x.specific.add(c, keys)
+	r.specific.add(c, keys)
 }
 
 // compareAge orders routers by the age of their jobs, and within a job as usual.
@@ -44,18 +44,18 @@ func compareAge(a, b *candidate) int {
 
 // mostSpecific returns the router that matches most specifically and its priority for this call,
 // or nil.
-func (x *routerIndex) mostSpecific(c *matchInput) (*Router, int) {
-	if x == nil {
+func (r *routerIndex) mostSpecific(c *matchInput) (*Router, int) {
+	if r == nil {
 		return nil, 0
 	}
 	_, above, _ := strings.Cut(c.host, ".")
 	for _, at := range [...]indexKey{{host: c.host}, {host: above, wildcard: true}, {}} {
-		for _, length := range slices.Backward(x.lengths[at]) {
+		for _, length := range slices.Backward(r.lengths[at]) {
 			if length > len(c.path) {
 				continue
 			}
 			var best *candidate
-			for _, one := range x.lists[indexKey{at.host, at.wildcard, c.path[:length]}] {
+			for _, one := range r.lists[indexKey{at.host, at.wildcard, c.path[:length]}] {
 				if (best == nil || compareAge(one, best) < 0) && one.rule.matches(c) {
 					best = one
 				}
@@ -69,12 +69,12 @@ func (x *routerIndex) mostSpecific(c *matchInput) (*Router, int) {
 }
 
 // find returns the best router whose rule matches, or nil.
-func (x *routerIndex) find(c *matchInput) *Router {
-	if x == nil {
+func (r *routerIndex) find(c *matchInput) *Router {
+	if r == nil {
 		return nil
 	}
-	ranked := x.highestRanked(c)
-	specific, priority := x.specific.mostSpecific(c)
+	ranked := r.highestRanked(c)
+	specific, priority := r.specific.mostSpecific(c)
 	if specific == nil || ranked == nil {
 		return cmp.Or(specific, ranked)
 	}

@@ -112,11 +112,11 @@ var routerKeys = []tagKey{
 	{"routers.parentrefs.*", "", "put the complete rule in each router", nil},
 }
 
-func (a *routerDef) enableTLS() *TLS {
-	if a.TLS == nil {
-		a.TLS = &TLS{}
+func (d *routerDef) enableTLS() *TLS {
+	if d.TLS == nil {
+		d.TLS = &TLS{}
 	}
-	return a.TLS
+	return d.TLS
 }
 
 func addDomains(s *tagTarget, t tag) error {

@@ -45,42 +45,42 @@ var v1Keys = []struct{ before, since string }{
 }
 
 // traefikV1 parses a Traefik 1 tag.
-func (r *tagParser) traefikV1(key string, t tag) error {
+func (tp *tagParser) traefikV1(key string, t tag) error {
 	switch {
 	case key == "backend" || key == "backend.maxconn.extractorfunc" || key == "frontend.ratelimit.extractorfunc":
 		return nil // there is one backend, and clients are identified by address
 	case key == "frontend.rule":
-		return r.v1Rule(t)
+		return tp.v1Rule(t)
 	case strings.HasPrefix(key, "frontend.ratelimit.rateset."):
 		option := key[strings.LastIndexByte(key, '.')+1:]
-		return r.option(HTTP, "middlewares."+v1MiddlewareName+".ratelimit."+option, t)
+		return tp.option(HTTP, "middlewares."+v1MiddlewareName+".ratelimit."+option, t)
 	}
 	for _, word := range v1Keys {
 		rest, found := strings.CutPrefix(key, word.before)
 		if !found || rest != "" && !strings.HasSuffix(word.before, ".") {
 			continue
 		}
-		since := strings.Replace(word.since, "@", r.name(), 1) + rest
+		since := strings.Replace(word.since, "@", tp.name(), 1) + rest
 		if _, listed := traefikKeys[strings.Replace(since, "."+v1MiddlewareName+".", ".", 1)+".*"]; !listed || !strings.HasSuffix(since, "headers") {
-			return r.option(HTTP, since, t)
+			return tp.option(HTTP, since, t)
 		}
 		for _, header := range strings.Split(t.value, "||") { // name:value||name:value
 			name, value, _ := strings.Cut(header, ":")
 			one := t
 			one.value = strings.TrimSpace(value)
-			if err := r.option(HTTP, since+"."+strings.ToLower(strings.TrimSpace(name)), one); err != nil {
+			if err := tp.option(HTTP, since+"."+strings.ToLower(strings.TrimSpace(name)), one); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	return r.unknown(t, "")
+	return tp.unknown(t, "")
 }
 
 // v1Rule parses a Traefik 1 rule such as Host:shop.example.org;PathPrefixStrip:/api. Some of its
 // parts rewrite the path.
-func (r *tagParser) v1Rule(t tag) error {
-	a := r.router(HTTP, r.name())
+func (tp *tagParser) v1Rule(t tag) error {
+	a := tp.router(HTTP, tp.name())
 	a.Rule, a.legacy = t.value, len(a.tags) == 0
 	a.tags.add("rule", t.index)
 	if colon := strings.IndexByte(t.value, ':'); colon < 0 && strings.Contains(t.value, "(") || strings.ContainsAny(t.value[:max(colon, 0)], "(`") {
@@ -97,7 +97,7 @@ func (r *tagParser) v1Rule(t tag) error {
 			a.Rule = ""
 			return fmt.Errorf("%.60q is not a valid rule: use \"traefik.http.routers.%s.rule=Host(`shop.example.org`)\"", part, a.Name)
 		}
-		change := func(kind string) *Middleware { return &r.middleware(HTTP, v1MiddlewareName).part(kind, t).Middleware }
+		change := func(kind string) *Middleware { return &tp.middleware(HTTP, v1MiddlewareName).part(kind, t).Middleware }
 		match := name
 		switch name {
 		case "pathstrip", "pathprefixstrip":

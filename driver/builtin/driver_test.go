@@ -228,14 +228,14 @@ type cancelingProcesses struct {
 	cancel context.CancelFunc
 }
 
-func (h *cancelingProcesses) Start(ctx context.Context, p rawexec.Process) error {
-	h.started = append(h.started, p)
-	h.cancel()
+func (c *cancelingProcesses) Start(ctx context.Context, p rawexec.Process) error {
+	c.started = append(c.started, p)
+	c.cancel()
 	return ctx.Err()
 }
 
-func (h *cancelingProcesses) List(context.Context) (all []rawexec.Status, err error) {
-	for _, p := range h.started {
+func (c *cancelingProcesses) List(context.Context) (all []rawexec.Status, err error) {
+	for _, p := range c.started {
 		all = append(all, rawexec.Status{ID: p.ID})
 	}
 	return all, nil

@@ -91,11 +91,11 @@ func testChrootConfinement(t *testing.T, root string) {
 			t.Fatalf("the container printed %q, %v", text, err)
 		}
 	}
-	joined, said, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Launcher, error) {
+	joined, output, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Launcher, error) {
 		return v.Enter(pid, Program{Command: "testprobe", Args: strings.Fields("list / , top")}, attr)
 	})
-	defer said.Close()
-	inside, err2 := io.ReadAll(said)
+	defer output.Close()
+	inside, err2 := io.ReadAll(output)
 	waitProcess(joined)
 	syscall.Kill(pid, syscall.SIGTERM)
 	waitProcess(pid)

@@ -19,8 +19,8 @@ func (v Isolation) HasNames() bool {
 // Begun is the former name of [Launcher.WaitStarted].
 //
 // Deprecated: Use [Launcher.WaitStarted].
-func (e *Launcher) Begun() error {
-	return e.WaitStarted()
+func (l *Launcher) Begun() error {
+	return l.WaitStarted()
 }
 
 // Entry is the former name of [Launcher].

@@ -30,10 +30,10 @@ func runStub(t *testing.T, p *stubProgram) (string, syscall.WaitStatus, error) {
 		t.Fatal(err)
 	}
 	out, _ := io.ReadAll(r)
-	told, _ := io.ReadAll(errs)
+	reported, _ := io.ReadAll(errs)
 	var status syscall.WaitStatus
 	syscall.Wait4(pid, &status, 0, nil)
-	return string(out), status, p.decodeError(told)
+	return string(out), status, p.decodeError(reported)
 }
 
 func TestInitStub(t *testing.T) {

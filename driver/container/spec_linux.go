@@ -821,25 +821,25 @@ func (s *stubProgram) addInitLoop() {
 
 // WaitStarted waits until the task's program has been executed. Call it after the fork. If it
 // returns an error, the forked process has exited or is about to.
-func (e *Launcher) WaitStarted() error {
-	unix.Close(e.errPipe[1])
-	e.errPipe[1] = -1
-	f := os.NewFile(uintptr(e.errPipe[0]), "reports")
-	e.errPipe[0] = -1
+func (l *Launcher) WaitStarted() error {
+	unix.Close(l.errPipe[1])
+	l.errPipe[1] = -1
+	f := os.NewFile(uintptr(l.errPipe[0]), "reports")
+	l.errPipe[0] = -1
 	defer f.Close()
 	report, err := io.ReadAll(f)
 	if err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
-	err = e.stub.decodeError(report)
+	err = l.stub.decodeError(report)
 	_, inExec := errors.AsType[execError](err)
 	switch {
 	case errors.Is(err, unix.ENOENT) && inExec:
-		err = fmt.Errorf("run %q: its script interpreter or dynamic loader does not exist in the container", e.command)
+		err = fmt.Errorf("run %q: its script interpreter or dynamic loader does not exist in the container", l.command)
 	case errors.Is(err, unix.ENOEXEC):
-		err = fmt.Errorf("run %q: %s", e.command, explainExecFormat(e.execHeader))
+		err = fmt.Errorf("run %q: %s", l.command, explainExecFormat(l.execHeader))
 	case errors.Is(err, unix.EACCES) && inExec:
-		err = fmt.Errorf("run %q: the task's user may not execute it", e.command)
+		err = fmt.Errorf("run %q: the task's user may not execute it", l.command)
 	default:
 		return err
 	}
@@ -847,13 +847,13 @@ func (e *Launcher) WaitStarted() error {
 }
 
 // Close releases the resources used for the fork.
-func (e *Launcher) Close() {
-	for _, fd := range append(e.errPipe[:], e.ptyMaster, e.ptySlave) {
+func (l *Launcher) Close() {
+	for _, fd := range append(l.errPipe[:], l.ptyMaster, l.ptySlave) {
 		if fd >= 0 {
 			unix.Close(fd)
 		}
 	}
-	closeAll(append(e.namespaces, e.stubFile))
+	closeAll(append(l.namespaces, l.stubFile))
 }
 
 func closeAll(files []*os.File) {

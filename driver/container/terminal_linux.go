@@ -65,8 +65,8 @@ func setControllingTTY(attr *syscall.ProcAttr, terminal int) {
 // Terminal transfers ownership of the TTY's master descriptor to the caller, which reads the task's
 // output from it. Closing it hangs up the TTY. Terminal returns -1 if there is no TTY, and on later
 // calls.
-func (e *Launcher) Terminal() int {
-	fd := e.ptyMaster
-	e.ptyMaster = -1
+func (l *Launcher) Terminal() int {
+	fd := l.ptyMaster
+	l.ptyMaster = -1
 	return fd
 }

@@ -253,28 +253,28 @@ type execErrorFilter struct {
 	passthrough bool // the output did not start with the engine's error
 }
 
-func (w *execErrorFilter) Write(p []byte) (int, error) {
-	if !w.passthrough && w.buffered.Len() < 4096 && strings.HasPrefix(w.buffered.String()+string(p[:min(len(p), len(execFailedPrefix))]), execFailedPrefix) {
-		return w.buffered.Write(p)
+func (f *execErrorFilter) Write(p []byte) (int, error) {
+	if !f.passthrough && f.buffered.Len() < 4096 && strings.HasPrefix(f.buffered.String()+string(p[:min(len(p), len(execFailedPrefix))]), execFailedPrefix) {
+		return f.buffered.Write(p)
 	}
-	if err := w.flush(); err != nil {
+	if err := f.flush(); err != nil {
 		return 0, err
 	}
-	if w.to == nil {
+	if f.to == nil {
 		return len(p), nil
 	}
-	return w.to.Write(p)
+	return f.to.Write(p)
 }
 
 // pending returns the output that was held back.
-func (w *execErrorFilter) pending() string { return strings.TrimSpace(w.buffered.String()) }
+func (f *execErrorFilter) pending() string { return strings.TrimSpace(f.buffered.String()) }
 
 // flush forwards the output that was held back.
-func (w *execErrorFilter) flush() error {
-	w.passthrough = true
-	if w.to == nil || w.buffered.Len() == 0 {
+func (f *execErrorFilter) flush() error {
+	f.passthrough = true
+	if f.to == nil || f.buffered.Len() == 0 {
 		return nil
 	}
-	_, err := w.buffered.WriteTo(w.to)
+	_, err := f.buffered.WriteTo(f.to)
 	return err
 }

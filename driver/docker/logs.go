@@ -98,21 +98,21 @@ func newLogCopier(path string, label outputLabel, logFileSize int) (*logCopier, 
 	return o, nil
 }
 
-func (o *logCopier) resume() error {
-	content, err := os.ReadFile(o.path)
+func (c *logCopier) resume() error {
+	content, err := os.ReadFile(c.path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return o.save()
+		return c.save()
 	case err != nil:
 		return fmt.Errorf("read cursor: %w", err)
 	}
-	if err := json.Unmarshal(content, &o.cursor); err != nil {
-		return fmt.Errorf("read cursor %s: %w", o.path, err)
+	if err := json.Unmarshal(content, &c.cursor); err != nil {
+		return fmt.Errorf("read cursor %s: %w", c.path, err)
 	}
-	if err := o.stdout.Rewind(o.cursor.Stdout.End); err != nil {
+	if err := c.stdout.Rewind(c.cursor.Stdout.End); err != nil {
 		return err
 	}
-	return o.stderr.Rewind(o.cursor.Stderr.End)
+	return c.stderr.Rewind(c.cursor.Stderr.End)
 }
 
 // errBehind aborts following a log when that is unsafe: the engine has recorded much more than it
@@ -121,24 +121,24 @@ var errBehind = errors.New("the Docker log rotates faster than it can be read")
 
 // copy copies the messages after the cursor until the stream ends, which is not an error. If
 // failIfBehind is true, it returns errBehind when continuing could lose messages.
-func (o *logCopier) copy(from io.Reader, failIfBehind bool) error {
-	in := frameReader{from: bufio.NewReaderSize(from, 64<<10), tty: o.terminal}
-	stdout, stderr := o.cursor.Stdout, o.cursor.Stderr
+func (c *logCopier) copy(from io.Reader, failIfBehind bool) error {
+	in := frameReader{from: bufio.NewReaderSize(from, 64<<10), tty: c.terminal}
+	stdout, stderr := c.cursor.Stdout, c.cursor.Stderr
 	before := [...]*streamCursor{streamStdout: &stdout, streamStderr: &stderr} // the messages to skip in each stream
 	for {
 		m, err := in.next()
 		if err == nil && !before[m.stream].consume(m) {
-			if o.rate.add(m); failIfBehind && (o.isRepeat(m) || o.rate.backlog(time.Now()) > float64(o.logFileSize)/4) {
+			if c.rate.add(m); failIfBehind && (c.isRepeat(m) || c.rate.backlog(time.Now()) > float64(c.logFileSize)/4) {
 				err = errBehind
 			} else {
-				err = o.add(m)
+				err = c.add(m)
 			}
 		}
 		if err == io.EOF {
-			return o.save()
+			return c.save()
 		}
 		if err != nil {
-			return errors.Join(err, o.save())
+			return errors.Join(err, c.save())
 		}
 	}
 }
@@ -186,20 +186,20 @@ func (c *streamCursor) consume(m logMessage) bool {
 
 // isRepeat reports whether the message appears to have been copied already. A much older message
 // means that the clock was set back instead.
-func (o *logCopier) isRepeat(m logMessage) bool {
-	_, at := o.stream(m)
+func (c *logCopier) isRepeat(m logMessage) bool {
+	_, at := c.stream(m)
 	return m.time.Before(at.Time) && m.time.After(at.Time.Add(-maxReorder))
 }
 
-func (o *logCopier) stream(m logMessage) (*driver.Log, *streamCursor) {
+func (c *logCopier) stream(m logMessage) (*driver.Log, *streamCursor) {
 	if m.stream == streamStderr {
-		return o.stderr, &o.cursor.Stderr
+		return c.stderr, &c.cursor.Stderr
 	}
-	return o.stdout, &o.cursor.Stdout
+	return c.stdout, &c.cursor.Stdout
 }
 
-func (o *logCopier) add(m logMessage) error {
-	log, at := o.stream(m)
+func (c *logCopier) add(m logMessage) error {
+	log, at := c.stream(m)
 	file := log.Position().File
 	if _, err := log.WriteTimed(m.text, m.time); err != nil {
 		return err
@@ -208,25 +208,25 @@ func (o *logCopier) add(m logMessage) error {
 		at.Time, at.Count = m.time, 0
 	}
 	at.Count++
-	o.unsaved += len(m.text)
-	if o.unsaved >= saveBytes || log.Position().File != file || time.Since(o.savedAt) >= saveInterval {
-		return o.save()
+	c.unsaved += len(m.text)
+	if c.unsaved >= saveBytes || log.Position().File != file || time.Since(c.savedAt) >= saveInterval {
+		return c.save()
 	}
 	return nil
 }
 
 // save persists the cursor with the current file positions.
-func (o *logCopier) save() error {
-	o.cursor.Stdout.End, o.cursor.Stderr.End = o.stdout.Position(), o.stderr.Position()
-	content, err := json.Marshal(o.cursor)
+func (c *logCopier) save() error {
+	c.cursor.Stdout.End, c.cursor.Stderr.End = c.stdout.Position(), c.stderr.Position()
+	content, err := json.Marshal(c.cursor)
 	if err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
-	if err := atomicfile.Write(o.path, content, atomicfile.NoSync); err != nil {
+	if err := atomicfile.Write(c.path, content, atomicfile.NoSync); err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
-	o.unsaved, o.savedAt = 0, time.Now()
+	c.unsaved, c.savedAt = 0, time.Now()
 	return nil
 }
 
-func (o *logCopier) closeLogs() error { return errors.Join(o.stdout.Close(), o.stderr.Close()) }
+func (c *logCopier) closeLogs() error { return errors.Join(c.stdout.Close(), c.stderr.Close()) }

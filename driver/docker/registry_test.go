@@ -64,12 +64,12 @@ func newImageServerOf(t *testing.T, layers int) *imageServer {
 	return r
 }
 
-func (r *imageServer) addRandomLayer(t *testing.T) {
+func (s *imageServer) addRandomLayer(t *testing.T) {
 	t.Helper()
 	noise := make([]byte, 1<<20) // makes the layer unique to this registry
 	rand.Read(noise)
-	files := map[string][]byte{fmt.Sprintf("noise%d", len(r.layers)): noise}
-	if len(r.layers) == 0 {
+	files := map[string][]byte{fmt.Sprintf("noise%d", len(s.layers)): noise}
+	if len(s.layers) == 0 {
 		program, err := os.ReadFile(drivertest.Probe(t))
 		if err != nil {
 			t.Fatal(err)
@@ -83,35 +83,35 @@ func (r *imageServer) addRandomLayer(t *testing.T) {
 		w.Write(content)
 	}
 	w.Close()
-	r.addLayer(plain.Bytes())
+	s.addLayer(plain.Bytes())
 }
 
 // addLayer adds a layer with the given uncompressed content.
-func (r *imageServer) addLayer(plain []byte) {
+func (s *imageServer) addLayer(plain []byte) {
 	part := func(kind string, content []byte) any {
-		r.blobs[digest(content)] = content
+		s.blobs[digest(content)] = content
 		return map[string]any{"mediaType": kind, "size": len(content), "digest": digest(content)}
 	}
 	var packed bytes.Buffer
 	z, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // fails only for an invalid level
 	z.Write(plain)
 	z.Close()
-	r.contents, r.layers = append(r.contents, digest(plain)), append(r.layers, part("application/vnd.docker.image.rootfs.diff.tar.gzip", packed.Bytes()))
-	r.config, _ = json.Marshal(map[string]any{
+	s.contents, s.layers = append(s.contents, digest(plain)), append(s.layers, part("application/vnd.docker.image.rootfs.diff.tar.gzip", packed.Bytes()))
+	s.config, _ = json.Marshal(map[string]any{
 		"architecture": runtime.GOARCH, "os": "linux", "config": map[string]any{"Cmd": []string{"/probe", "exit", "3"}, "StopSignal": "SIGUSR1"},
-		"rootfs": map[string]any{"type": "layers", "diff_ids": r.contents},
+		"rootfs": map[string]any{"type": "layers", "diff_ids": s.contents},
 	})
-	r.manifest, _ = json.Marshal(map[string]any{
-		"schemaVersion": 2, "mediaType": manifestType, "config": part("application/vnd.docker.container.image.v1+json", r.config), "layers": r.layers,
+	s.manifest, _ = json.Marshal(map[string]any{
+		"schemaVersion": 2, "mediaType": manifestType, "config": part("application/vnd.docker.container.image.v1+json", s.config), "layers": s.layers,
 	})
 }
 
 func digest(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(content)) }
 
-func (r *imageServer) host() string { return strings.TrimPrefix(r.URL, "http://") }
+func (s *imageServer) host() string { return strings.TrimPrefix(s.URL, "http://") }
 
-func (r *imageServer) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	if _, password, _ := req.BasicAuth(); password != r.password {
+func (s *imageServer) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if _, password, _ := req.BasicAuth(); password != s.password {
 		w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
 		w.WriteHeader(http.StatusUnauthorized)
 		fmt.Fprint(w, `{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}`)
@@ -121,29 +121,29 @@ func (r *imageServer) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	last := parts[len(parts)-1]
 	switch {
 	case req.URL.Path == "/v2/":
-	case strings.Contains(req.URL.Path, "/manifests/") && (last == "1" || last == digest(r.manifest)):
+	case strings.Contains(req.URL.Path, "/manifests/") && (last == "1" || last == digest(s.manifest)):
 		w.Header().Set("Content-Type", manifestType)
-		w.Header().Set("Docker-Content-Digest", digest(r.manifest))
-		w.Write(r.manifest)
-	case strings.Contains(req.URL.Path, "/blobs/") && r.blobs[last] != nil:
-		r.blob(w, req, r.blobs[last])
+		w.Header().Set("Docker-Content-Digest", digest(s.manifest))
+		w.Write(s.manifest)
+	case strings.Contains(req.URL.Path, "/blobs/") && s.blobs[last] != nil:
+		s.blob(w, req, s.blobs[last])
 	default:
 		w.WriteHeader(http.StatusNotFound)
 		fmt.Fprint(w, `{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}`)
 	}
 }
 
-func (r *imageServer) blob(w http.ResponseWriter, req *http.Request, content []byte) {
+func (s *imageServer) blob(w http.ResponseWriter, req *http.Request, content []byte) {
 	w.Header().Set("Content-Length", fmt.Sprint(len(content)))
 	if len(content) > 100000 {
-		r.pulls.Add(1)
-		if r.slow != nil {
+		s.pulls.Add(1)
+		if s.slow != nil {
 			half := len(content) / 2
 			w.Write(content[:half])
 			content = content[half:]
 			w.(http.Flusher).Flush()
 			select {
-			case <-r.slow:
+			case <-s.slow:
 			case <-req.Context().Done():
 				return
 			}

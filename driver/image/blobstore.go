@@ -60,17 +60,17 @@ func OpenBlobStore(dir string) (*BlobStore, error) {
 }
 
 // path returns the path of a blob. Partial uploads add a suffix to it.
-func (d *BlobStore) path(namespace, name string) (string, error) {
+func (s *BlobStore) path(namespace, name string) (string, error) {
 	if !cluster.IsImageDigest(name) || !filepath.IsLocal(namespace) || strings.ContainsAny(namespace, `/\`) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "find image blob: invalid digest %.80q or namespace %.130q", name, namespace)
 	}
-	return filepath.Join(d.dir, namespace, strings.TrimPrefix(name, "sha256:")), nil
+	return filepath.Join(s.dir, namespace, strings.TrimPrefix(name, "sha256:")), nil
 }
 
 // Has returns how many uncompressed bytes of a blob are stored. It also protects the blob from
 // Clean for a while.
-func (d *BlobStore) Has(namespace string, p cluster.ImagePart) int64 {
-	path, err := d.path(namespace, p.Digest)
+func (s *BlobStore) Has(namespace string, p cluster.ImagePart) int64 {
+	path, err := s.path(namespace, p.Digest)
 	if err != nil {
 		return 0
 	}
@@ -100,25 +100,25 @@ func readUploadState(path string) (n uploadState, err error) {
 // content from offset from, as one or more zstd frames. A chunk that is already stored is ignored.
 // Add returns CodeConflict if earlier data is missing, and CodeInvalid if the completed blob does
 // not match its digest.
-func (d *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePart, from int64, chunk []byte) (int64, error) {
-	path, err := d.path(namespace, p.Digest)
+func (s *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePart, from int64, chunk []byte) (int64, error) {
+	path, err := s.path(namespace, p.Digest)
 	if err != nil {
 		return 0, err
 	}
-	release, err := d.locks.Acquire(ctx, path)
+	release, err := s.locks.Acquire(ctx, path)
 	if err != nil {
 		return 0, err
 	}
 	defer release()
-	d.renewLeases(namespace, p.Digest)
-	have := d.Has(namespace, p)
+	s.renewLeases(namespace, p.Digest)
+	have := s.Has(namespace, p)
 	if from < have || have == p.Size && p.Size > 0 {
 		return have, nil
 	}
 	if from > have {
 		return have, cluster.Errorf(cluster.CodeConflict, "append to blob %s: %d bytes were received, but this chunk starts at %d", p.Digest, have, from)
 	}
-	if err := CheckDiskSpace(d.dir, 0); err != nil {
+	if err := CheckDiskSpace(s.dir, 0); err != nil {
 		return have, cluster.Errorf(cluster.CodeRejected, "append to blob %s: %w", p.Digest, err)
 	}
 	sum, note := sha256.New(), uploadState{}
@@ -127,7 +127,7 @@ func (d *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePa
 			err = sum.(encoding.BinaryUnmarshaler).UnmarshalBinary(note.Sum)
 		}
 		if err != nil {
-			return 0, errors.Join(err, d.removePartial(path))
+			return 0, errors.Join(err, s.removePartial(path))
 		}
 	}
 	added, err := decompressChunk(chunk, p.Size-have, sum)
@@ -145,7 +145,7 @@ func (d *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePa
 	}
 	if have += added; have == p.Size {
 		if got := digestOf(sum); got != p.Digest {
-			return 0, errors.Join(cluster.Errorf(cluster.CodeInvalid, "append to blob %s: digest mismatch, got %s: the archive is corrupt: save the image again and push it", p.Digest, got), d.removePartial(path))
+			return 0, errors.Join(cluster.Errorf(cluster.CodeInvalid, "append to blob %s: digest mismatch, got %s: the archive is corrupt: save the image again and push it", p.Digest, got), s.removePartial(path))
 		}
 		err := os.Rename(path+".part", path)
 		return have, errors.Join(err, ignoreNotExist(os.Remove(path+".note")))
@@ -200,14 +200,14 @@ func ignoreNotExist(err error) error {
 	return err
 }
 
-func (d *BlobStore) removePartial(path string) error {
+func (s *BlobStore) removePartial(path string) error {
 	return errors.Join(ignoreNotExist(os.Remove(path+".part")), ignoreNotExist(os.Remove(path+".note")))
 }
 
 // Open opens a complete blob, compressed as it was received. It returns fs.ErrNotExist if there is
 // none.
-func (d *BlobStore) Open(namespace, name string) (*os.File, error) {
-	path, err := d.path(namespace, name)
+func (s *BlobStore) Open(namespace, name string) (*os.File, error) {
+	path, err := s.path(namespace, name)
 	if err != nil {
 		return nil, err
 	}
@@ -215,22 +215,22 @@ func (d *BlobStore) Open(namespace, name string) (*os.File, error) {
 }
 
 // Take stores a compressed blob from another node, after verifying its size and digest.
-func (d *BlobStore) Take(ctx context.Context, namespace string, p cluster.ImagePart, compressed io.Reader) error {
-	path, err := d.path(namespace, p.Digest)
+func (s *BlobStore) Take(ctx context.Context, namespace string, p cluster.ImagePart, compressed io.Reader) error {
+	path, err := s.path(namespace, p.Digest)
 	if err != nil {
 		return err
 	}
-	release, err := d.locks.Acquire(ctx, path)
+	release, err := s.locks.Acquire(ctx, path)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if d.Has(namespace, p) == p.Size {
+	if s.Has(namespace, p) == p.Size {
 		if file, err := os.Open(path); err == nil {
 			return file.Close()
 		}
 	}
-	if err := CheckDiskSpace(d.dir, 0); err != nil {
+	if err := CheckDiskSpace(s.dir, 0); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -252,10 +252,10 @@ func (d *BlobStore) Take(ctx context.Context, namespace string, p cluster.ImageP
 
 // Clean removes the blobs and partial uploads for which wanted returns false. It keeps those
 // written or queried within the last day, because a push may be in progress.
-func (d *BlobStore) Clean(now time.Time, wanted func(namespace, digest string) bool) error {
-	namespaces, err := os.ReadDir(d.dir)
+func (s *BlobStore) Clean(now time.Time, wanted func(namespace, digest string) bool) error {
+	namespaces, err := os.ReadDir(s.dir)
 	for _, namespace := range namespaces {
-		dirPath := filepath.Join(d.dir, namespace.Name())
+		dirPath := filepath.Join(s.dir, namespace.Name())
 		files, readErr := os.ReadDir(dirPath)
 		err = errors.Join(err, readErr)
 		for _, file := range files {

@@ -38,28 +38,28 @@ type Lease struct {
 
 // Lease returns a lease of the parts, which need not exist yet. The caller must end it with Release
 // or ReleaseOnRegistration.
-func (d *BlobStore) Lease(namespace string, parts ...cluster.ImagePart) *Lease {
-	l := &Lease{store: d, namespace: namespace, digests: map[string]bool{}}
+func (s *BlobStore) Lease(namespace string, parts ...cluster.ImagePart) *Lease {
+	l := &Lease{store: s, namespace: namespace, digests: map[string]bool{}}
 	l.Add(parts...)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.expireLeasesLocked()
-	d.leases = append(d.leases, l)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.expireLeasesLocked()
+	s.leases = append(s.leases, l)
 	return l
 }
 
 // LeaseForReading returns a lease of all images that have a blob, so that a pull can finish although
 // its image is replaced or removed. It lasts a few seconds beyond Release.
-func (d *BlobStore) LeaseForReading(namespace, digest string) *Lease {
-	l := d.Lease(namespace)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, img := range d.registered {
+func (s *BlobStore) LeaseForReading(namespace, digest string) *Lease {
+	l := s.Lease(namespace)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, img := range s.registered {
 		if img.Namespace == namespace && slices.ContainsFunc(img.Parts, func(p cluster.ImagePart) bool { return p.Digest == digest }) {
 			l.addLocked(img.Parts)
 		}
 	}
-	for _, other := range d.leases {
+	for _, other := range s.leases {
 		if other.reading && other.coversLocked(namespace, digest) {
 			maps.Copy(l.digests, other.digests)
 		}
@@ -111,10 +111,10 @@ func (l *Lease) ReleaseOnRegistration(imageID string) {
 }
 
 // renewLeases extends the leases of the pushes that include a blob.
-func (d *BlobStore) renewLeases(namespace, digest string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, l := range d.leases {
+func (s *BlobStore) renewLeases(namespace, digest string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.leases {
 		if l.imageID != "" && l.coversLocked(namespace, digest) {
 			l.expires = time.Now().Add(registrationTimeout)
 		}
@@ -123,19 +123,19 @@ func (d *BlobStore) renewLeases(namespace, digest string) {
 
 // expireLeasesLocked removes the leases that have ended. During Prune they stay, because its list of
 // images can be older than the registration that ended them.
-func (d *BlobStore) expireLeasesLocked() {
-	if now := time.Now(); d.pruning == 0 {
-		d.leases = slices.DeleteFunc(d.leases, func(l *Lease) bool { return !l.expires.IsZero() && !l.expires.After(now) })
+func (s *BlobStore) expireLeasesLocked() {
+	if now := time.Now(); s.pruning == 0 {
+		s.leases = slices.DeleteFunc(s.leases, func(l *Lease) bool { return !l.expires.IsZero() && !l.expires.After(now) })
 	}
 }
 
 // SetRegistered records the images that the servers have assigned to this node. The caller must not
 // modify them afterwards.
-func (d *BlobStore) SetRegistered(images []cluster.PushedImage) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.registered = images
-	for _, l := range d.leases {
+func (s *BlobStore) SetRegistered(images []cluster.PushedImage) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.registered = images
+	for _, l := range s.leases {
 		if l.imageID != "" && slices.ContainsFunc(images, func(img cluster.PushedImage) bool { return img.Namespace == l.namespace && img.ID == l.imageID }) {
 			l.imageID, l.expires = "", time.Now()
 		}
@@ -150,23 +150,23 @@ type blobFile struct {
 }
 
 // listFiles returns all files of the store, given the images that need some of them.
-func (d *BlobStore) listFiles(images []cluster.PushedImage) (all []blobFile) {
+func (s *BlobStore) listFiles(images []cluster.PushedImage) (all []blobFile) {
 	wanted := map[[2]string]bool{}
 	for _, img := range images {
 		for _, p := range img.Parts {
 			wanted[[2]string{img.Namespace, p.Digest}] = true
 		}
 	}
-	namespaces, _ := os.ReadDir(d.dir) // Clean reports unreadable directories
+	namespaces, _ := os.ReadDir(s.dir) // Clean reports unreadable directories
 	for _, namespace := range namespaces {
-		entries, _ := os.ReadDir(filepath.Join(d.dir, namespace.Name()))
+		entries, _ := os.ReadDir(filepath.Join(s.dir, namespace.Name()))
 		for _, entry := range entries {
 			info, err := entry.Info()
 			if err != nil {
 				continue
 			}
 			hex, _, partial := strings.Cut(entry.Name(), ".")
-			f := blobFile{path: filepath.Join(d.dir, namespace.Name(), entry.Name()), namespace: namespace.Name(), digest: "sha256:" + hex, size: info.Size()}
+			f := blobFile{path: filepath.Join(s.dir, namespace.Name(), entry.Name()), namespace: namespace.Name(), digest: "sha256:" + hex, size: info.Size()}
 			f.needed = wanted[[2]string{f.namespace, f.digest}] || partial && time.Since(info.ModTime()) < registrationTimeout
 			all = append(all, f)
 		}
@@ -174,22 +174,22 @@ func (d *BlobStore) listFiles(images []cluster.PushedImage) (all []blobFile) {
 	return all
 }
 
-func (d *BlobStore) isGarbageLocked(f blobFile) bool {
-	return !f.needed && !slices.ContainsFunc(d.leases, func(l *Lease) bool { return l.coversLocked(f.namespace, f.digest) })
+func (s *BlobStore) isGarbageLocked(f blobFile) bool {
+	return !f.needed && !slices.ContainsFunc(s.leases, func(l *Lease) bool { return l.coversLocked(f.namespace, f.digest) })
 }
 
 // Usage returns the bytes of all blobs, and of those that have no lease and belong to no image of the
 // last SetRegistered.
-func (d *BlobStore) Usage() (total, unreferenced int64) {
-	d.mu.Lock()
-	images := d.registered
-	d.mu.Unlock()
-	files := d.listFiles(images)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.expireLeasesLocked()
+func (s *BlobStore) Usage() (total, unreferenced int64) {
+	s.mu.Lock()
+	images := s.registered
+	s.mu.Unlock()
+	files := s.listFiles(images)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.expireLeasesLocked()
 	for _, f := range files {
-		if total += f.size; d.isGarbageLocked(f) {
+		if total += f.size; s.isGarbageLocked(f) {
 			unreferenced += f.size
 		}
 	}
@@ -198,12 +198,12 @@ func (d *BlobStore) Usage() (total, unreferenced int64) {
 
 // Prune removes the blobs that have no lease and belong to no registered image, and returns their
 // bytes. list must query the servers for this node's images; if it fails, nothing is removed.
-func (d *BlobStore) Prune(list func() ([]cluster.PushedImage, error)) (freed int64, err error) {
+func (s *BlobStore) Prune(list func() ([]cluster.PushedImage, error)) (freed int64, err error) {
 	setPruning := func(change int) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.expireLeasesLocked()
-		d.pruning += change
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.expireLeasesLocked()
+		s.pruning += change
 	}
 	setPruning(1)
 	defer setPruning(-1)
@@ -211,15 +211,15 @@ func (d *BlobStore) Prune(list func() ([]cluster.PushedImage, error)) (freed int
 	if err != nil {
 		return 0, err
 	}
-	for _, f := range d.listFiles(images) {
-		d.mu.Lock()
-		if d.isGarbageLocked(f) {
+	for _, f := range s.listFiles(images) {
+		s.mu.Lock()
+		if s.isGarbageLocked(f) {
 			removeErr := os.Remove(f.path)
 			if err = errors.Join(err, ignoreNotExist(removeErr)); removeErr == nil {
 				freed += f.size
 			}
 		}
-		d.mu.Unlock()
+		s.mu.Unlock()
 	}
 	return freed, err
 }

@@ -20,13 +20,13 @@ import (
 
 // Write compresses and stores the content that write produces. It must have the digest want, unless
 // that is "".
-func (d *BlobStore) Write(ctx context.Context, namespace string, want digest.Digest, write func(io.Writer) error) (cluster.ImagePart, error) {
-	return d.write(ctx, namespace, want, nil, write)
+func (s *BlobStore) Write(ctx context.Context, namespace string, want digest.Digest, write func(io.Writer) error) (cluster.ImagePart, error) {
+	return s.write(ctx, namespace, want, nil, write)
 }
 
 // write implements Write. It adds the blob to the lease, which may be nil, before the blob exists.
-func (d *BlobStore) write(ctx context.Context, namespace string, want digest.Digest, lease *Lease, write func(io.Writer) error) (cluster.ImagePart, error) {
-	somePath, err := d.path(namespace, digest.FromString("").String()) // validates the namespace
+func (s *BlobStore) write(ctx context.Context, namespace string, want digest.Digest, lease *Lease, write func(io.Writer) error) (cluster.ImagePart, error) {
+	somePath, err := s.path(namespace, digest.FromString("").String()) // validates the namespace
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(somePath), 0o700)
 	}
@@ -59,7 +59,7 @@ func (d *BlobStore) write(ctx context.Context, namespace string, want digest.Dig
 	case want != "" && part.Digest != want.String():
 		return part, fmt.Errorf("digest mismatch: got %s, expected %s", part.Digest, want)
 	}
-	path, err := d.path(namespace, part.Digest)
+	path, err := s.path(namespace, part.Digest)
 	if err = errors.Join(err, file.Sync()); err != nil {
 		return part, err
 	}
@@ -69,7 +69,7 @@ func (d *BlobStore) write(ctx context.Context, namespace string, want digest.Dig
 	if err := os.Link(file.Name(), path); !errors.Is(err, os.ErrExist) { // another node may be reading an existing blob at an offset
 		return part, err
 	}
-	d.Has(namespace, part) // protects it from Clean
+	s.Has(namespace, part) // protects it from Clean
 	return part, nil
 }
 

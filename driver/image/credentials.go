@@ -33,9 +33,9 @@ type AuthConfig struct {
 }
 
 // For returns the credentials for a registry, or nil if there are none.
-func (k AuthConfig) For(ctx context.Context, domain string) (*Credentials, error) {
-	path := k.File
-	if path == "" && k.Helper == "" {
+func (c AuthConfig) For(ctx context.Context, domain string) (*Credentials, error) {
+	path := c.File
+	if path == "" && c.Helper == "" {
 		path = DockerConfigPath()
 	}
 	if path != "" {
@@ -47,8 +47,8 @@ func (k AuthConfig) For(ctx context.Context, domain string) (*Credentials, error
 			return found, err
 		}
 	}
-	if k.Helper != "" {
-		return runCredentialHelper(ctx, k.Helper, serverAddress(domain))
+	if c.Helper != "" {
+		return runCredentialHelper(ctx, c.Helper, serverAddress(domain))
 	}
 	return nil, nil
 }

@@ -11,36 +11,36 @@ import (
 // Ask is the former name of [PeerPuller.Resolve].
 //
 // Deprecated: Use [PeerPuller.Resolve].
-func (c *PeerPuller) Ask(ctx context.Context, r Registries, ref reference.Named) (found *RemoteImage, unreachable bool, err error) {
-	return c.Resolve(ctx, r, ref)
+func (p *PeerPuller) Ask(ctx context.Context, r Registries, ref reference.Named) (found *RemoteImage, unreachable bool, err error) {
+	return p.Resolve(ctx, r, ref)
 }
 
 // Told is the former name of [PeerPuller.ResolveFromPeers].
 //
 // Deprecated: Use [PeerPuller.ResolveFromPeers].
-func (c *PeerPuller) Told(ctx context.Context, ref reference.Named) *RemoteImage {
-	return c.ResolveFromPeers(ctx, ref)
+func (p *PeerPuller) Told(ctx context.Context, ref reference.Named) *RemoteImage {
+	return p.ResolveFromPeers(ctx, ref)
 }
 
 // Look is the former name of [PeerPuller.FindLayers].
 //
 // Deprecated: Use [PeerPuller.FindLayers].
-func (c *PeerPuller) Look(ctx context.Context, found *RemoteImage, baseLayers int) bool {
-	return c.FindLayers(ctx, found, baseLayers)
+func (p *PeerPuller) Look(ctx context.Context, found *RemoteImage, baseLayers int) bool {
+	return p.FindLayers(ctx, found, baseLayers)
 }
 
 // Carry is the former name of [PeerPuller.Pull].
 //
 // Deprecated: Use [PeerPuller.Pull].
-func (c *PeerPuller) Carry(ctx context.Context, found *RemoteImage, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
-	return c.Pull(ctx, found, name, baseLayers, load, onProgress)
+func (p *PeerPuller) Carry(ctx context.Context, found *RemoteImage, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
+	return p.Pull(ctx, found, name, baseLayers, load, onProgress)
 }
 
 // Begins is the former name of [RemoteImage.CommonBaseLayers].
 //
 // Deprecated: Use [RemoteImage.CommonBaseLayers].
-func (o *RemoteImage) Begins(others []string) (n int) {
-	return o.CommonBaseLayers(others)
+func (r *RemoteImage) Begins(others []string) (n int) {
+	return r.CommonBaseLayers(others)
 }
 
 // Suits is the former name of [Shared.Matches].

@@ -28,11 +28,11 @@ type PeerImages struct {
 	Ready  bool
 }
 
-func (s PeerImages) open(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
-	if s.Open == nil {
+func (p PeerImages) open(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
+	if p.Open == nil {
 		return nil, fmt.Errorf("layer %s: no other node has it: %w", layer, os.ErrNotExist)
 	}
-	return s.Open(ctx, layer)
+	return p.Open(ctx, layer)
 }
 
 const (
@@ -44,29 +44,29 @@ const (
 	peerPrepareTimeout = time.Minute
 )
 
-// preferRegistry restricts s for when the registry is reachable. Costly layers are used only if
+// preferRegistry restricts p for when the registry is reachable. Costly layers are used only if
 // they make up most of the image, and slow layers time out.
-func (s PeerImages) preferRegistry(m oci.Manifest, layers []digest.Digest) PeerImages {
-	if s.Open == nil || len(m.Layers) != len(layers) {
-		return s
+func (p PeerImages) preferRegistry(m oci.Manifest, layers []digest.Digest) PeerImages {
+	if p.Open == nil || len(m.Layers) != len(layers) {
+		return p
 	}
 	var all, costly int64
 	for i, layer := range layers {
 		all += m.Layers[i].Size
-		if slices.Contains(s.Costly, layer) {
+		if slices.Contains(p.Costly, layer) {
 			costly += m.Layers[i].Size
 		}
 	}
 	var skipped []digest.Digest
 	if costly <= all/2 || all > maxExportSize {
-		skipped = s.Costly
+		skipped = p.Costly
 	}
-	if len(skipped) > 0 && !s.Ready {
-		return PeerImages{Image: s.Image}
+	if len(skipped) > 0 && !p.Ready {
+		return PeerImages{Image: p.Image}
 	}
-	open, slow := s.Open, new(atomic.Bool) // an engine timed out, and would for other layers too
-	s.Open = func(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
-		written := slices.Contains(s.Costly, layer)
+	open, slow := p.Open, new(atomic.Bool) // an engine timed out, and would for other layers too
+	p.Open = func(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
+		written := slices.Contains(p.Costly, layer)
 		if slices.Contains(skipped, layer) || written && slow.Load() {
 			return nil, fmt.Errorf("layer %s: it is cheaper to pull it from the registry: %w", layer, os.ErrNotExist)
 		}
@@ -80,7 +80,7 @@ func (s PeerImages) preferRegistry(m oci.Manifest, layers []digest.Digest) PeerI
 			}
 		}}, nil
 	}
-	return s
+	return p
 }
 
 // idleTimeoutReader fails if only keepalives have arrived by the deadline.

@@ -37,19 +37,19 @@ func OpenPeerPuller(dir string, from Peers) (*PeerPuller, error) {
 
 // Resolve resolves an image name at its registry, without credentials. unreachable reports that the
 // registry is unreachable, failing or throttling. The caller must close the result.
-func (c *PeerPuller) Resolve(ctx context.Context, r Registries, ref reference.Named) (found *RemoteImage, unreachable bool, err error) {
-	return c.ResolveCached(ctx, r, ref, nil)
+func (p *PeerPuller) Resolve(ctx context.Context, r Registries, ref reference.Named) (found *RemoteImage, unreachable bool, err error) {
+	return p.ResolveCached(ctx, r, ref, nil)
 }
 
 // ResolveCached is like [PeerPuller.Resolve], but downloads no manifest that local has. local may
 // be nil.
-func (c *PeerPuller) ResolveCached(ctx context.Context, r Registries, ref reference.Named, local *Exports) (found *RemoteImage, unreachable bool, err error) {
+func (p *PeerPuller) ResolveCached(ctx context.Context, r Registries, ref reference.Named, local *Exports) (found *RemoteImage, unreachable bool, err error) {
 	found, err = r.resolve(ctx, ref, nil, func(context.Context) (cached *Shared) {
 		if local != nil {
 			cached, _ = local.Shares(ref.String(), nil)
 		}
 		return cached
-	}, peerCache(c.peers, ref))
+	}, peerCache(p.peers, ref))
 	if err == nil && !found.isPublic() {
 		found.Close()
 		return nil, false, errors.New("a mirror requires credentials, so its images are not shared with other nodes")
@@ -58,8 +58,8 @@ func (c *PeerPuller) ResolveCached(ctx context.Context, r Registries, ref refere
 }
 
 // ResolveFromPeers returns the image that a peer pulled under this name, or nil if there is none.
-func (c *PeerPuller) ResolveFromPeers(ctx context.Context, ref reference.Named) *RemoteImage {
-	found := findOnPeers(ctx, c.peers, ref)
+func (p *PeerPuller) ResolveFromPeers(ctx context.Context, ref reference.Named) *RemoteImage {
+	found := findOnPeers(ctx, p.peers, ref)
 	if found == nil {
 		return nil
 	}
@@ -67,17 +67,17 @@ func (c *PeerPuller) ResolveFromPeers(ctx context.Context, ref reference.Named) 
 }
 
 // Registry reports whether the image's layers can be downloaded from its registry.
-func (o *RemoteImage) Registry() bool { return len(o.endpoints) > 0 }
+func (r *RemoteImage) Registry() bool { return len(r.endpoints) > 0 }
 
 // Is reports whether an engine's image ID refers to this image. The ID is the digest of the
 // configuration, a manifest or an index.
-func (o *RemoteImage) Is(id string) bool {
-	return id != "" && slices.ContainsFunc(slices.Concat(o.Manifests, [][]byte{o.Config}), func(text []byte) bool { return digest.FromBytes(text).String() == id })
+func (r *RemoteImage) Is(id string) bool {
+	return id != "" && slices.ContainsFunc(slices.Concat(r.Manifests, [][]byte{r.Config}), func(text []byte) bool { return digest.FromBytes(text).String() == id })
 }
 
 // CommonBaseLayers returns how many of the image's lowest layers match the start of others.
-func (o *RemoteImage) CommonBaseLayers(others []string) (n int) {
-	for i, layer := range o.Layers() {
+func (r *RemoteImage) CommonBaseLayers(others []string) (n int) {
+	for i, layer := range r.Layers() {
 		if i >= len(others) || others[i] != layer.String() {
 			break
 		}
@@ -88,10 +88,10 @@ func (o *RemoteImage) CommonBaseLayers(others []string) (n int) {
 
 // FindLayers reports whether any of the image's layers are worth fetching from peers. It skips the
 // lowest baseLayers layers, which the engine has.
-func (c *PeerPuller) FindLayers(ctx context.Context, found *RemoteImage, baseLayers int) bool {
+func (p *PeerPuller) FindLayers(ctx context.Context, found *RemoteImage, baseLayers int) bool {
 	missing := found.Layers()[baseLayers:]
 	if len(missing) > 0 {
-		found.peerLayers = c.peers.Look(ctx, "", missing)
+		found.peerLayers = p.peers.Look(ctx, "", missing)
 		if found.Registry() {
 			found.peerLayers = found.peerLayers.preferRegistry(found.manifest, found.Layers())
 		}
@@ -102,7 +102,7 @@ func (c *PeerPuller) FindLayers(ctx context.Context, found *RemoteImage, baseLay
 // Pull passes load a `docker save` archive of the image under name, without its lowest baseLayers
 // layers. Layers come from peers if [PeerPuller.FindLayers] found them there, and otherwise from
 // the registry.
-func (c *PeerPuller) Pull(ctx context.Context, found *RemoteImage, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
+func (p *PeerPuller) Pull(ctx context.Context, found *RemoteImage, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
 	layers := found.Layers()
 	if found.Registry() && len(found.manifest.Layers) != len(layers) {
 		return driver.Invalidf("the image has %d layers, but its configuration lists %d", len(found.manifest.Layers), len(layers))
@@ -110,10 +110,10 @@ func (c *PeerPuller) Pull(ctx context.Context, found *RemoteImage, name string, 
 	if _, err := chainIDs(layers); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(c.dir, 0o700); err != nil {
+	if err := os.MkdirAll(p.dir, 0o700); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp(c.dir, "image-")
+	dir, err := os.MkdirTemp(p.dir, "image-")
 	if err != nil {
 		return err
 	}

@@ -31,13 +31,13 @@ type RemoteImage struct {
 
 // isPublic reports whether the image was resolved without credentials or a client certificate, so
 // that it may be shared.
-func (o *RemoteImage) isPublic() bool {
-	return o.endpoints[0].auth == nil && !o.endpoints[0].hasClientCert.Load()
+func (r *RemoteImage) isPublic() bool {
+	return r.endpoints[0].auth == nil && !r.endpoints[0].hasClientCert.Load()
 }
 
 // Close closes the connections to the registry.
-func (o *RemoteImage) Close() {
-	for _, e := range o.endpoints {
+func (r *RemoteImage) Close() {
+	for _, e := range r.endpoints {
 		e.close()
 	}
 }

@@ -154,9 +154,9 @@ type stackedReadCloser struct {
 	under io.Closer
 }
 
-func (b *stackedReadCloser) Close() error {
-	b.ReadCloser.Close()
-	return b.under.Close()
+func (c *stackedReadCloser) Close() error {
+	c.ReadCloser.Close()
+	return c.under.Close()
 }
 
 // Close closes the file.

@@ -105,12 +105,12 @@ func Open(dir string, c Settings) (*Store, error) {
 
 // ignoreReadOnly ignores EROFS, so that a store opens on a read-only disk. A server in the same
 // agent can then keep running, and containers start once the disk recovers.
-func (c Settings) ignoreReadOnly(err error) error {
+func (s Settings) ignoreReadOnly(err error) error {
 	if !errors.Is(err, syscall.EROFS) {
 		return err
 	}
-	if c.Logger != nil {
-		c.Logger.Warn("cannot remove leftover image data", "err", err)
+	if s.Logger != nil {
+		s.Logger.Warn("cannot remove leftover image data", "err", err)
 	}
 	return nil
 }

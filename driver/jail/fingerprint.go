@@ -118,11 +118,11 @@ func parseJavaVersion(output string) (f binaryInfo) {
 }
 
 // mounts returns a mount for the binary's installation directory, unless that is in systemDirs.
-func (f binaryInfo) mounts() []container.Mount {
-	if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(f.path, dir) }) {
+func (i binaryInfo) mounts() []container.Mount {
+	if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(i.path, dir) }) {
 		return nil
 	}
-	home := filepath.Dir(filepath.Dir(f.path))
+	home := filepath.Dir(filepath.Dir(i.path))
 	return []container.Mount{{Source: home, Target: home, ReadOnly: true}}
 }
 

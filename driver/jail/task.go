@@ -161,34 +161,34 @@ func (c javaConfig) arguments() []string {
 }
 
 // validate returns the spec's invalid options.
-func (p taskSpec) validate() []driver.ConfigError {
+func (s taskSpec) validate() []driver.ConfigError {
 	var all []driver.ConfigError
 	report := func(option, format string, args ...any) {
 		all = append(all, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q "+format, append([]any{option}, args...)...)})
 	}
-	for _, mode := range []struct{ option, value string }{{"pid_mode", p.PidMode}, {"ipc_mode", p.IpcMode}} {
+	for _, mode := range []struct{ option, value string }{{"pid_mode", s.PidMode}, {"ipc_mode", s.IpcMode}} {
 		if mode.value != "" && mode.value != modePrivate && mode.value != modeHost && !strings.Contains(mode.value, "${") {
 			report(mode.option, `must be "private" or "host", not %q`, mode.value)
 		}
 	}
-	if p.WorkDir != "" && !path.IsAbs(p.WorkDir) && !strings.Contains(p.WorkDir, "${") {
-		report("work_dir", "must be an absolute path, not %q", p.WorkDir)
+	if s.WorkDir != "" && !path.IsAbs(s.WorkDir) && !strings.Contains(s.WorkDir, "${") {
+		report("work_dir", "must be an absolute path, not %q", s.WorkDir)
 	}
-	for option, names := range map[string][]string{"cap_add": p.CapAdd, "cap_drop": p.CapDrop} {
+	for option, names := range map[string][]string{"cap_add": s.CapAdd, "cap_drop": s.CapDrop} {
 		if _, err := container.Capabilities(names, nil); err != nil && !strings.Contains(strings.Join(names, ""), "${") {
 			report(option, "is invalid: %v", err)
 		}
 	}
-	for _, text := range p.Unveil {
+	for _, text := range s.Unveil {
 		if _, err := parseUnveil(text); err != nil && !strings.Contains(text, "${") {
 			all = append(all, driver.ConfigError{Option: "unveil", Text: err.Error()})
 		}
 	}
-	if p.Machine != nil {
-		p.Machine.validate(report)
+	if s.Machine != nil {
+		s.Machine.validate(report)
 	}
-	if p.OOMScoreAdj < -1000 || p.OOMScoreAdj > 1000 {
-		report("oom_score_adj", "must be from -1000 to 1000, not %d", p.OOMScoreAdj)
+	if s.OOMScoreAdj < -1000 || s.OOMScoreAdj > 1000 {
+		report("oom_score_adj", "must be from -1000 to 1000, not %d", s.OOMScoreAdj)
 	}
 	slices.SortFunc(all, func(a, b driver.ConfigError) int { return strings.Compare(a.Text, b.Text) })
 	return all

@@ -61,8 +61,8 @@ func (p process) describe() string {
 	return fmt.Sprintf("process %d: %.1f MB PSS, %.1f MB anonymous; %d threads", p, megabytes(pss<<10), megabytes(own<<10), threads)
 }
 
-func (o processGroup) describe() {
-	for _, p := range o {
+func (g processGroup) describe() {
+	for _, p := range g {
 		fmt.Printf("  %s\n", p.describe())
 	}
 }
@@ -78,9 +78,9 @@ type usage struct {
 	written int64         // bytes passed to write, including pipes and sockets
 }
 
-func (o processGroup) usage() (u usage, err error) {
+func (g processGroup) usage() (u usage, err error) {
 	u.at = time.Now()
-	for _, p := range o {
+	for _, p := range g {
 		if err := p.addTo(&u); err != nil {
 			return u, err
 		}

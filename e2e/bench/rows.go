@@ -61,10 +61,10 @@ func (b *bench) settledUsage(a *agent) (procs processGroup, at usage, err error)
 }
 
 // usageOver returns the usage at the start and at the end of a period.
-func (o processGroup) usageOver(rest time.Duration) (from, to usage, err error) {
-	if from, err = o.usage(); err == nil {
+func (g processGroup) usageOver(rest time.Duration) (from, to usage, err error) {
+	if from, err = g.usage(); err == nil {
 		wait(rest)
-		to, err = o.usage()
+		to, err = g.usage()
 	}
 	return from, to, err
 }

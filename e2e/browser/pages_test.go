@@ -143,7 +143,7 @@ func TestPages(t *testing.T) {
 	p.visit("/ui/jobs")
 	p.until("mail to have failed", `document.querySelectorAll("td .unhealthy").length >= 1`)
 
-	pages := []struct{ name, path, says string }{
+	pages := []struct{ name, path, message string }{
 		{"cluster", "/ui/", "Nodes"},
 		{"nodes", "/ui/clients", "reserved"},
 		{"images", "/ui/images", "photos:4.1"},
@@ -189,7 +189,7 @@ func TestPages(t *testing.T) {
 				signIn(p)
 				for _, page := range pages {
 					p.visit(page.path)
-					p.see(page.says)
+					p.see(page.message)
 					if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
 						t.Errorf("%s is %d pixels wider than the window", page.name, wide)
 					}
@@ -270,11 +270,11 @@ func (p *tab) checkKeyboard(name string) {
 	p.do(chromedp.Evaluate[chromedp.Void](begin))
 	for range 500 {
 		p.do(chromedp.KeyEvent("\t"))
-		said := get(p, chromedp.Evaluate[[]string](next))
-		for _, fault := range said[1:] {
+		output := get(p, chromedp.Evaluate[[]string](next))
+		for _, fault := range output[1:] {
 			p.t.Errorf("%s: %s", name, fault)
 		}
-		if said[0] == "end" {
+		if output[0] == "end" {
 			p.do(chromedp.Evaluate[chromedp.Void](`document.body.firstChild.remove(), document.body.lastChild.remove()`))
 			return
 		}

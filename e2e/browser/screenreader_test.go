@@ -19,16 +19,16 @@ type axNode struct {
 	properties map[string]string
 }
 
-func (p axNode) String() string {
-	text := strings.Repeat("  ", p.depth) + p.role
-	if p.name != "" {
-		text += fmt.Sprintf(" %q", p.name)
+func (n axNode) String() string {
+	text := strings.Repeat("  ", n.depth) + n.role
+	if n.name != "" {
+		text += fmt.Sprintf(" %q", n.name)
 	}
-	if p.value != "" {
-		text += fmt.Sprintf(" = %q", p.value)
+	if n.value != "" {
+		text += fmt.Sprintf(" = %q", n.value)
 	}
 	for _, name := range []string{"level", "live", "expanded"} {
-		if value := p.properties[name]; value != "" {
+		if value := n.properties[name]; value != "" {
 			text += " " + name + "=" + value
 		}
 	}

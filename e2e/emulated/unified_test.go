@@ -226,14 +226,14 @@ type prefixWriter struct {
 	rest []byte
 }
 
-func (l *prefixWriter) Write(p []byte) (int, error) {
-	l.rest = append(l.rest, p...)
+func (w *prefixWriter) Write(p []byte) (int, error) {
+	w.rest = append(w.rest, p...)
 	for {
-		line, rest, whole := bytes.Cut(l.rest, []byte("\n"))
+		line, rest, whole := bytes.Cut(w.rest, []byte("\n"))
 		if !whole {
 			return len(p), nil
 		}
-		fmt.Printf("%s: %s\n", l.name, bytes.TrimSuffix(line, []byte("\r")))
-		l.rest = rest
+		fmt.Printf("%s: %s\n", w.name, bytes.TrimSuffix(line, []byte("\r")))
+		w.rest = rest
 	}
 }

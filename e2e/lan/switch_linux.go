@@ -123,18 +123,18 @@ type delayedFrame struct {
 // frameHeap is a min-heap by due time.
 type frameHeap []delayedFrame
 
-func (l frameHeap) Len() int { return len(l) }
-func (l frameHeap) Less(i, j int) bool {
-	if l[i].due.Equal(l[j].due) {
-		return l[i].seq < l[j].seq
+func (h frameHeap) Len() int { return len(h) }
+func (h frameHeap) Less(i, j int) bool {
+	if h[i].due.Equal(h[j].due) {
+		return h[i].seq < h[j].seq
 	}
-	return l[i].due.Before(l[j].due)
+	return h[i].due.Before(h[j].due)
 }
-func (l frameHeap) Swap(i, j int) { l[i], l[j] = l[j], l[i] }
-func (l *frameHeap) Push(x any)   { *l = append(*l, x.(delayedFrame)) }
-func (l *frameHeap) Pop() any {
-	last := (*l)[len(*l)-1]
-	*l = (*l)[:len(*l)-1]
+func (h frameHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *frameHeap) Push(x any)   { *h = append(*h, x.(delayedFrame)) }
+func (h *frameHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
 	return last
 }
 

@@ -175,21 +175,21 @@ func (c *client) dial(until time.Time) (*httpConn, error) {
 // errClosed means that the server closed the connection before it responded.
 var errClosed = errors.New("closed without a response")
 
-func (l *httpConn) fetch(host string, keep bool) error {
+func (c *httpConn) fetch(host string, keep bool) error {
 	header := "\r\n\r\n"
 	if !keep {
 		header = "\r\nConnection: close\r\n\r\n"
 	}
-	if _, err := io.WriteString(l, "GET / HTTP/1.1\r\nHost: "+host+header); err != nil {
+	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: "+host+header); err != nil {
 		return fmt.Errorf("%w: %w", errClosed, err)
 	}
-	if _, err := l.from.Peek(1); err != nil {
+	if _, err := c.from.Peek(1); err != nil {
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
 		return fmt.Errorf("%w: %w", errClosed, err)
 	}
-	response, err := http.ReadResponse(l.from, nil)
+	response, err := http.ReadResponse(c.from, nil)
 	if err != nil {
 		return err
 	}
@@ -265,31 +265,31 @@ type dnsCache struct {
 }
 
 // resolve returns the cached address, and queries again when its TTL has expired.
-func (m *dnsCache) resolve(ctx context.Context) (netip.Addr, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if time.Now().Before(m.until) {
-		return m.at, nil
+func (c *dnsCache) resolve(ctx context.Context) (netip.Addr, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Now().Before(c.until) {
+		return c.at, nil
 	}
 	system, err := dns.ClientConfigFromFile("/etc/resolv.conf")
 	if err != nil {
-		return m.at, err
+		return c.at, err
 	}
 	servers := slices.Repeat(system.Servers, system.Attempts) // a query can be lost with the agent that has read it
 	resolver := dns.Client{Timeout: time.Duration(system.Timeout) * time.Second}
 	for _, server := range servers {
 		var reply *dns.Msg
-		if reply, _, err = resolver.ExchangeContext(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(m.name), dns.TypeA), net.JoinHostPort(server, system.Port)); err != nil {
+		if reply, _, err = resolver.ExchangeContext(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(c.name), dns.TypeA), net.JoinHostPort(server, system.Port)); err != nil {
 			continue
 		}
 		for _, record := range reply.Answer {
 			if a, ok := record.(*dns.A); ok {
-				m.at, _ = netip.AddrFromSlice(a.A.To4())
-				m.until = time.Now().Add(time.Duration(a.Hdr.Ttl) * time.Second)
-				return m.at, nil
+				c.at, _ = netip.AddrFromSlice(a.A.To4())
+				c.until = time.Now().Add(time.Duration(a.Hdr.Ttl) * time.Second)
+				return c.at, nil
 			}
 		}
-		err = fmt.Errorf("%s has no address", m.name)
+		err = fmt.Errorf("%s has no address", c.name)
 	}
-	return m.at, fmt.Errorf("resolve: %w", err)
+	return c.at, fmt.Errorf("resolve: %w", err)
 }

@@ -129,7 +129,7 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 	}
 	t.Cleanup(client.Close)
 
-	news, err := client.EventStream().Stream(t.Context(), map[api.Topic][]string{api.TopicService: {"*"}}, 0, &api.QueryOptions{Namespace: namespace})
+	updates, err := client.EventStream().Stream(t.Context(), map[api.Topic][]string{api.TopicService: {"*"}}, 0, &api.QueryOptions{Namespace: namespace})
 	if err != nil {
 		t.Fatalf("watch: %v", err)
 	}
@@ -143,7 +143,7 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { plain.Jobs().Deregister("shop", true, &api.WriteOptions{Namespace: namespace}) })
-	awaitEvent(t, news, "the service", func(e *api.Event) bool { return e.Type == "ServiceRegistration" })
+	awaitEvent(t, updates, "the service", func(e *api.Event) bool { return e.Type == "ServiceRegistration" })
 
 	for _, stale := range []bool{true, false} {
 		stubs, _, err := client.Services().List(&api.QueryOptions{AllowStale: stale})

@@ -100,16 +100,16 @@ func TestExecWithTokenInWebSocket(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var said string
-	for !strings.Contains(said, "exited") {
+	var output string
+	for !strings.Contains(output, "exited") {
 		_, text, err := conn.ReadMessage()
 		if err != nil {
-			t.Fatalf("after %s: %v", said, err)
+			t.Fatalf("after %s: %v", output, err)
 		}
-		said += string(text) + "\n"
+		output += string(text) + "\n"
 	}
-	if !strings.Contains(said, `{"stdout":{"data":"aGkK"}}`) || !strings.Contains(said, `"exit_code":6`) {
-		t.Errorf("frames = %s, want the output and exit code 6", said)
+	if !strings.Contains(output, `{"stdout":{"data":"aGkK"}}`) || !strings.Contains(output, `"exit_code":6`) {
+		t.Errorf("frames = %s, want the output and exit code 6", output)
 	}
 	_, _, err := open(unable.SecretID).ReadMessage()
 	if !websocket.IsCloseError(err, websocket.ClosePolicyViolation) || !strings.Contains(err.Error(), "Permission denied") {

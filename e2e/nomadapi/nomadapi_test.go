@@ -400,14 +400,14 @@ func drainNode(t *testing.T, client *api.Client, alloc *api.Allocation) *api.All
 	if err != nil || !node.Drain && node.LastDrain.Status != api.DrainStatusComplete || node.SchedulingEligibility != api.NodeSchedulingIneligible || node.LastDrain.Meta["message"] != "disk" {
 		t.Errorf("node during the drain = %+v, %v; want it ineligible, with the drain's message", node, err)
 	}
-	var said []string
+	var output []string
 	for message := range nodes.MonitorDrain(ctx, alloc.NodeID, begun.NodeModifyIndex, false) {
-		said = append(said, message.String())
+		output = append(output, message.String())
 		if message.Level == api.MonitorMsgLevelError {
 			t.Errorf("follow drain: %s", message)
 		}
 	}
-	if text := strings.Join(said, "\n"); !strings.Contains(text, "complete") || !strings.Contains(text, "have stopped") {
+	if text := strings.Join(output, "\n"); !strings.Contains(text, "complete") || !strings.Contains(text, "have stopped") {
 		t.Errorf("drain messages = %s, want the completion and the stopped allocations", text)
 	}
 	waitStopped(t, client, alloc.ID)

@@ -25,16 +25,16 @@ func TestHostVolumes(t *testing.T) {
 		t.Errorf("create again: %+v, %v; want the same volume", again, err)
 	}
 
-	folder, _, err := volumes.Register(&api.HostVolumeRegisterRequest{Volume: &api.HostVolume{Name: uniqueName("media"), NodeID: made.NodeID, HostPath: t.TempDir()}}, nil)
-	wantComplete(t, "register", folder, err)
-	list, _, err := volumes.List(&api.HostVolumeListRequest{NodeID: made.NodeID}, &api.QueryOptions{Prefix: folder.Volume.ID[:8]})
-	if err != nil || len(list) != 1 || list[0].ID != folder.Volume.ID || list[0].State != api.HostVolumeStateReady {
+	directory, _, err := volumes.Register(&api.HostVolumeRegisterRequest{Volume: &api.HostVolume{Name: uniqueName("media"), NodeID: made.NodeID, HostPath: t.TempDir()}}, nil)
+	wantComplete(t, "register", directory, err)
+	list, _, err := volumes.List(&api.HostVolumeListRequest{NodeID: made.NodeID}, &api.QueryOptions{Prefix: directory.Volume.ID[:8]})
+	if err != nil || len(list) != 1 || list[0].ID != directory.Volume.ID || list[0].State != api.HostVolumeStateReady {
 		t.Errorf("list: %+v, %v; want the registered volume", list, err)
 	}
-	if _, _, err := volumes.Delete(&api.HostVolumeDeleteRequest{ID: folder.Volume.ID, Force: true}, nil); err != nil {
+	if _, _, err := volumes.Delete(&api.HostVolumeDeleteRequest{ID: directory.Volume.ID, Force: true}, nil); err != nil {
 		t.Errorf("delete the registered volume: %v", err)
 	}
-	_, _, err = volumes.Get(folder.Volume.ID, nil)
+	_, _, err = volumes.Get(directory.Volume.ID, nil)
 	wantError(t, "read what was deleted", err, 404, "not found")
 
 	job := counterJob(uniqueName("volumes"))

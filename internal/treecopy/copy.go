@@ -52,22 +52,22 @@ func CopyTreeUnsynced(ctx context.Context, from, to string) (skipped []string, e
 
 // Skipped returns the device files that the copy lacks, because this process may not create
 // them.
-func (c *Mirror) Skipped() []string { return slices.Compact(slices.Sorted(slices.Values(c.skipped))) }
+func (m *Mirror) Skipped() []string { return slices.Compact(slices.Sorted(slices.Values(m.skipped))) }
 
 // Update synchronizes the copy with its source. While tasks write, a file in the copy can
 // mix old and new data. Another Update after the writes have stopped corrects that.
-func (c *Mirror) Update(ctx context.Context) error {
-	if len(c.stamps) == 0 { // after a sync, every write updates the file's times, even through mmap
-		if err := SyncFilesystem(c.from); err != nil {
+func (m *Mirror) Update(ctx context.Context) error {
+	if len(m.stamps) == 0 { // after a sync, every write updates the file's times, even through mmap
+		if err := SyncFilesystem(m.from); err != nil {
 			return fmt.Errorf("copy volume: %w", err)
 		}
 	}
-	from, err := os.OpenRoot(c.from)
+	from, err := os.OpenRoot(m.from)
 	if err != nil {
 		return fmt.Errorf("copy volume: %w", err)
 	}
 	defer from.Close()
-	to, err := os.OpenRoot(c.to)
+	to, err := os.OpenRoot(m.to)
 	if err != nil {
 		return fmt.Errorf("copy volume: %w", err)
 	}
@@ -78,7 +78,7 @@ func (c *Mirror) Update(ctx context.Context) error {
 			err = context.Cause(ctx)
 		}
 		if err == nil {
-			err = c.copyFile(from, to, name, next, dirs, linked)
+			err = m.copyFile(from, to, name, next, dirs, linked)
 		}
 		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
 			return nil
@@ -88,7 +88,7 @@ func (c *Mirror) Update(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("copy volume: %w", err)
 	}
-	for name := range c.stamps {
+	for name := range m.stamps {
 		if WasRemoved(name, next) {
 			if err := fstree.RemoveAllIn(to, name); err != nil {
 				return fmt.Errorf("copy volume: %w", err)
@@ -100,7 +100,7 @@ func (c *Mirror) Update(ctx context.Context) error {
 			return fmt.Errorf("copy volume: %w", err)
 		}
 	}
-	c.stamps = next
+	m.stamps = next
 	return nil
 }
 
@@ -121,8 +121,8 @@ func (l hardLinks) add(id Inode, name string, multiLink bool) (first string, see
 }
 
 // copyFile copies one file, unless it is unchanged.
-func (c *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
-	if now, multiLink, isDir, err := StatStamp(from, name); err != nil || !isDir && c.stamps[name].Unchanged(now) && !linked.rewritten[now.ID] {
+func (m *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
+	if now, multiLink, isDir, err := StatStamp(from, name); err != nil || !isDir && m.stamps[name].Unchanged(now) && !linked.rewritten[now.ID] {
 		if err == nil {
 			next[name] = now
 			linked.add(now.ID, name, multiLink)
@@ -175,7 +175,7 @@ func (c *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp,
 		return into.Truncate(f.Size)
 	})
 	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // ErrNotExist is a hard link to a skipped device
-		c.skipped = append(c.skipped, name)
+		m.skipped = append(m.skipped, name)
 		return nil
 	}
 	return err

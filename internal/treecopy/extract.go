@@ -108,54 +108,54 @@ func NewExtractor(root *os.Root) *Extractor {
 }
 
 // HasDir reports whether the archive had an entry for the directory.
-func (x *Extractor) HasDir(name string) bool { return x.dirs[name] != nil }
+func (e *Extractor) HasDir(name string) bool { return e.dirs[name] != nil }
 
 // Extract writes one entry.
-func (x *Extractor) Extract(h *tar.Header, content io.Reader) error {
-	if err := x.makeParent(path.Dir(h.Name)); err != nil {
+func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
+	if err := e.makeParent(path.Dir(h.Name)); err != nil {
 		return err
 	}
 	fill := func(to *os.File) error {
-		_, err := io.CopyBuffer(&WritebackWriter{File: to}, content, x.buffer)
+		_, err := io.CopyBuffer(&WritebackWriter{File: to}, content, e.buffer)
 		return err
 	}
 	if h.Typeflag == tar.TypeReg {
-		if to := openForRewrite(x.root, h.Name); to != nil { // a task that mounts only this file sees no other
-			return errors.Join(fill(to), to.Truncate(h.Size), setMetadata(x.root, to, h), to.Close())
+		if to := openForRewrite(e.root, h.Name); to != nil { // a task that mounts only this file sees no other
+			return errors.Join(fill(to), to.Truncate(h.Size), setMetadata(e.root, to, h), to.Close())
 		}
 	}
-	delete(x.dirs, h.Name)
+	delete(e.dirs, h.Name)
 	if h.Typeflag == tar.TypeDir {
-		x.dirs[h.Name] = h
-		if info, err := x.root.Lstat(h.Name); err == nil && info.IsDir() {
+		e.dirs[h.Name] = h
+		if info, err := e.root.Lstat(h.Name); err == nil && info.IsDir() {
 			return nil
 		}
 	}
-	return fstree.WithAccess(x.root, func() error {
-		if err := x.root.Remove(h.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	return fstree.WithAccess(e.root, func() error {
+		if err := e.root.Remove(h.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if h.Typeflag == tar.TypeDir {
-			return x.root.Mkdir(h.Name, 0o700)
+			return e.root.Mkdir(h.Name, 0o700)
 		}
-		return CreateEntry(x.root, h, fill)
+		return CreateEntry(e.root, h, fill)
 	}, path.Dir(h.Name))
 }
 
 // makeParent creates a directory that has no entry of its own, and those above it.
-func (x *Extractor) makeParent(name string) error {
-	if name == "." || x.dirs[name] != nil {
+func (e *Extractor) makeParent(name string) error {
+	if name == "." || e.dirs[name] != nil {
 		return nil
 	}
-	return MakeDirs(x.root, name)
+	return MakeDirs(e.root, name)
 }
 
 // Finish applies the metadata of the directories.
-func (x *Extractor) Finish() error {
-	for _, name := range slices.Backward(slices.Sorted(maps.Keys(x.dirs))) {
-		dir, err := x.root.OpenFile(name, os.O_RDONLY|OnlyDirectory, 0)
+func (e *Extractor) Finish() error {
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(e.dirs))) {
+		dir, err := e.root.OpenFile(name, os.O_RDONLY|OnlyDirectory, 0)
 		if err == nil {
-			err = errors.Join(setMetadata(x.root, dir, x.dirs[name]), dir.Close())
+			err = errors.Join(setMetadata(e.root, dir, e.dirs[name]), dir.Close())
 		}
 		if err != nil {
 			return fmt.Errorf("%.300s: %w", name, err)

@@ -38,10 +38,10 @@ type Entry struct {
 }
 
 // TarHeader returns the file's metadata as a tar header.
-func (f *Entry) TarHeader() *tar.Header {
-	h := &tar.Header{Typeflag: f.Kind, Name: f.Path, Linkname: f.Target, Mode: f.Mode, Uid: f.UID, Gid: f.GID, Size: f.Size, ModTime: f.ModTime, PAXRecords: map[string]string{},
-		Devmajor: int64(f.Major), Devminor: int64(f.Minor)}
-	for name, value := range f.Xattrs {
+func (e *Entry) TarHeader() *tar.Header {
+	h := &tar.Header{Typeflag: e.Kind, Name: e.Path, Linkname: e.Target, Mode: e.Mode, Uid: e.UID, Gid: e.GID, Size: e.Size, ModTime: e.ModTime, PAXRecords: map[string]string{},
+		Devmajor: int64(e.Major), Devminor: int64(e.Minor)}
+	for name, value := range e.Xattrs {
 		h.PAXRecords[PAXXattrPrefix+name] = value
 	}
 	return h

@@ -19,9 +19,9 @@ type Stamp struct {
 }
 
 // Stamp returns the file's current stamp.
-func (f *Entry) Stamp() Stamp {
-	recent := time.Since(time.Unix(0, f.ctime)) < ctimeGranularity
-	return Stamp{ID: f.ID, size: f.Size, ctime: f.ctime, Recent: recent, IsDir: f.Kind == tar.TypeDir}
+func (e *Entry) Stamp() Stamp {
+	recent := time.Since(time.Unix(0, e.ctime)) < ctimeGranularity
+	return Stamp{ID: e.ID, size: e.Size, ctime: e.ctime, Recent: recent, IsDir: e.Kind == tar.TypeDir}
 }
 
 // WasRemoved reports whether a previously copied file must be removed. It reports false if the

@@ -19,11 +19,11 @@ import (
 const nonBlocking = unix.O_NONBLOCK
 
 // SetStat fills in the owner, inode, link count, ctime and device numbers.
-func (f *Entry) SetStat(info os.FileInfo) {
+func (e *Entry) SetStat(info os.FileInfo) {
 	s := info.Sys().(*syscall.Stat_t)
-	f.UID, f.GID, f.Links = int(s.Uid), int(s.Gid), uint64(s.Nlink)
-	f.ID, f.ctime = Inode{uint64(s.Dev), s.Ino}, syscall.TimespecToNsec(s.Ctim)
-	f.Major, f.Minor = unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))
+	e.UID, e.GID, e.Links = int(s.Uid), int(s.Gid), uint64(s.Nlink)
+	e.ID, e.ctime = Inode{uint64(s.Dev), s.Ino}, syscall.TimespecToNsec(s.Ctim)
+	e.Major, e.Minor = unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))
 }
 
 // readXattrs returns an open file's extended attributes.

@@ -159,8 +159,8 @@ type instrumenter struct {
 
 // step returns a step marker: an empty text node whose capacity encodes its line number, for
 // limitedOutput's errors.
-func (w *instrumenter) step(at parse.Pos) *parse.TextNode {
-	return &parse.TextNode{NodeType: parse.NodeText, Text: w.stepBuffer[:0:w.line(at)]}
+func (i *instrumenter) step(at parse.Pos) *parse.TextNode {
+	return &parse.TextNode{NodeType: parse.NodeText, Text: i.stepBuffer[:0:i.line(at)]}
 }
 
 // formattingFunctions only reformat a value. If their argument is a missing field, their result is
@@ -186,7 +186,7 @@ func isField(n parse.Node) bool {
 
 // instrumentPrint appends the output check to a pipeline that prints. For a printed field, even a
 // reformatted one, it also inserts a check for a missing value.
-func (w *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
+func (i *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
 	cmds := pipe.Cmds
 	if first := cmds[0]; len(first.Args) > 1 && isFormatting(first) && isField(first.Args[len(first.Args)-1]) { // rewrite toJSON .x as .x | toJSON
 		last := len(first.Args) - 1
@@ -195,9 +195,9 @@ func (w *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
 		cmds = slices.Concat([]*parse.CommandNode{&field, &rest}, cmds[1:])
 	}
 	if first := cmds[0]; len(first.Args) == 1 && isField(first.Args[0]) && !slices.ContainsFunc(cmds[1:], func(c *parse.CommandNode) bool { return !isFormatting(c) }) {
-		c, at := callCommand(functionField), len(w.gapMessages)
+		c, at := callCommand(functionField), len(i.gapMessages)
 		c.Args = append(c.Args, &parse.NumberNode{NodeType: parse.NodeNumber, IsInt: true, Int64: int64(at), Text: strconv.Itoa(at)})
-		w.gapMessages = append(w.gapMessages, fmt.Sprintf("line %d: no value for %s", w.line(pipe.Pos), shortExpression(first.Args[0].String())))
+		i.gapMessages = append(i.gapMessages, fmt.Sprintf("line %d: no value for %s", i.line(pipe.Pos), shortExpression(first.Args[0].String())))
 		pipe.Cmds = slices.Concat(cmds[:1], []*parse.CommandNode{c}, cmds[1:])
 		if len(cmds) == 1 {
 			return
@@ -208,7 +208,7 @@ func (w *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
 
 // list instruments a list of nodes. A node that prints already costs a step; every other node gets
 // a step marker before it.
-func (w *instrumenter) list(l *parse.ListNode) {
+func (i *instrumenter) list(l *parse.ListNode) {
 	if l == nil {
 		return
 	}
@@ -219,37 +219,37 @@ func (w *instrumenter) list(l *parse.ListNode) {
 		case *parse.TextNode:
 			prints = true
 		case *parse.ActionNode:
-			w.pipe(n.Pipe, probeDepth)
+			i.pipe(n.Pipe, probeDepth)
 			if prints = len(n.Pipe.Decl) == 0; prints {
-				w.instrumentPrint(n.Pipe)
+				i.instrumentPrint(n.Pipe)
 			}
 		case *parse.IfNode:
-			w.branch(&n.BranchNode)
+			i.branch(&n.BranchNode)
 		case *parse.WithNode:
-			w.collectItems(n.Pipe, n.List)
-			w.branch(&n.BranchNode)
+			i.collectItems(n.Pipe, n.List)
+			i.branch(&n.BranchNode)
 		case *parse.RangeNode:
-			w.branch(&n.BranchNode)
+			i.branch(&n.BranchNode)
 		case *parse.TemplateNode:
 			if n.Pipe != nil {
-				w.pipe(n.Pipe, probeDepth)
+				i.pipe(n.Pipe, probeDepth)
 			}
 		}
 		if !prints {
-			nodes = append(nodes, w.step(n.Position()))
+			nodes = append(nodes, i.step(n.Position()))
 		}
 		nodes = append(nodes, n)
 	}
 	if len(nodes) == 0 { // count the iterations of an empty range
-		nodes = append(nodes, w.step(l.Pos))
+		nodes = append(nodes, i.step(l.Pos))
 	}
 	l.Nodes = nodes
 }
 
-func (w *instrumenter) branch(b *parse.BranchNode) {
-	w.pipe(b.Pipe, probeDepth)
-	w.list(b.List)
-	w.list(b.ElseList)
+func (i *instrumenter) branch(b *parse.BranchNode) {
+	i.pipe(b.Pipe, probeDepth)
+	i.list(b.List)
+	i.list(b.ElseList)
 }
 
 // probeDepth limits how many levels of parentheses are searched for probes.
@@ -257,8 +257,8 @@ const probeDepth = 10
 
 // pipe records a pipeline's calls and lookups. A constant pipeline becomes a probe; otherwise its
 // parts are searched, up to depth levels of parentheses.
-func (w *instrumenter) pipe(p *parse.PipeNode, depth int) {
-	w.computed = w.computed || computesPath(p)
+func (i *instrumenter) pipe(p *parse.PipeNode, depth int) {
+	i.computed = i.computed || computesPath(p)
 	if depth > 0 {
 		constant, reads := classifyNode(p)
 		first := p.Cmds
@@ -268,7 +268,7 @@ func (w *instrumenter) pipe(p *parse.PipeNode, depth int) {
 		}
 		if constant {
 			if reads {
-				w.probes = append(w.probes, &parse.PipeNode{NodeType: parse.NodePipe, Pos: p.Pos, Cmds: slices.Clone(first)})
+				i.probes = append(i.probes, &parse.PipeNode{NodeType: parse.NodePipe, Pos: p.Pos, Cmds: slices.Clone(first)})
 			}
 			if len(first) == len(p.Cmds) {
 				depth = 0
@@ -277,34 +277,34 @@ func (w *instrumenter) pipe(p *parse.PipeNode, depth int) {
 	}
 	for _, cmd := range p.Cmds {
 		for _, arg := range cmd.Args {
-			w.node(arg, depth-1)
+			i.node(arg, depth-1)
 		}
 	}
 }
 
-func (w *instrumenter) node(n parse.Node, depth int) {
+func (i *instrumenter) node(n parse.Node, depth int) {
 	switch n := n.(type) {
 	case *parse.PipeNode:
-		w.pipe(n, depth)
+		i.pipe(n, depth)
 	case *parse.ChainNode:
-		w.addWords(n.Field)
-		w.node(n.Node, depth)
+		i.addWords(n.Field)
+		i.node(n.Node, depth)
 	case *parse.FieldNode:
-		w.addWords(n.Ident)
+		i.addWords(n.Ident)
 	case *parse.VariableNode:
-		w.addWords(n.Ident[1:])
+		i.addWords(n.Ident[1:])
 	case *parse.StringNode:
-		w.words[n.Text] = true
+		i.words[n.Text] = true
 	case *parse.IdentifierNode:
-		if !slices.ContainsFunc(w.calls, func(c callSite) bool { return c.name == n.Ident }) {
-			w.calls = append(w.calls, callSite{n.Ident, w.line(n.Pos)})
+		if !slices.ContainsFunc(i.calls, func(c callSite) bool { return c.name == n.Ident }) {
+			i.calls = append(i.calls, callSite{n.Ident, i.line(n.Pos)})
 		}
 	}
 }
 
-func (w *instrumenter) addWords(names []string) {
+func (i *instrumenter) addWords(names []string) {
 	for _, name := range names {
-		w.words[name] = true
+		i.words[name] = true
 	}
 }
 
@@ -338,11 +338,11 @@ func classifyNode(n parse.Node) (constant, reads bool) {
 
 // collectItems records which items of a secret or variable a with block uses, for the advice on
 // creating it.
-func (w *instrumenter) collectItems(p *parse.PipeNode, in *parse.ListNode) {
+func (i *instrumenter) collectItems(p *parse.PipeNode, in *parse.ListNode) {
 	if len(p.Cmds) != 1 {
 		return
 	}
-	t := itemCollector{read: p.Cmds[0].String(), parsedTemplate: w.parsedTemplate}
+	t := itemCollector{read: p.Cmds[0].String(), parsedTemplate: i.parsedTemplate}
 	if chain, ok := p.Cmds[0].Args[0].(*parse.ChainNode); ok && slices.Equal(chain.Field, []string{"Data", "data"}[:min(len(chain.Field), 2)]) {
 		t.read = chain.Node.String() // as in with (secret "shop/db").Data.data
 	}

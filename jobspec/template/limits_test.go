@@ -12,8 +12,8 @@ type abuseCase struct{ text, want string }
 
 // budget returns a fraction of the real budget, so that cases that exhaust it finish quickly. Cases
 // that depend on the real limits get all of it.
-func (h abuseCase) budget() budget {
-	if h.want == "-" || strings.HasPrefix(h.want, "line 2") || strings.HasPrefix(h.want, "output exceeds") {
+func (c abuseCase) budget() budget {
+	if c.want == "-" || strings.HasPrefix(c.want, "line 2") || strings.HasPrefix(c.want, "output exceeds") {
 		return budget{maxWork, maxValueBytes}
 	}
 	return budget{maxWork / 30, maxValueBytes / 10}

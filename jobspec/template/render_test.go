@@ -22,38 +22,38 @@ type fakeEnvironment struct {
 	unknown   bool              // all lookups are unresolved
 }
 
-func (w *fakeEnvironment) World() Environment {
+func (e *fakeEnvironment) World() Environment {
 	return Environment{
-		Env: func(name string) (string, bool) { value, has := w.env[name]; return value, has },
+		Env: func(name string) (string, bool) { value, has := e.env[name]; return value, has },
 		File: func(path string) ([]byte, error) {
-			if text, has := w.files[path]; has {
+			if text, has := e.files[path]; has {
 				return []byte(text), nil
 			}
 			return nil, errors.New(path + " does not exist")
 		},
-		Find: w.find,
+		Find: e.find,
 		Now:  time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC),
 	}
 }
 
-func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.LookupResult, bool) {
-	if w.unknown {
+func (e *fakeEnvironment) find(l cluster.Lookup) (*cluster.LookupResult, bool) {
+	if e.unknown {
 		return nil, false
 	}
-	found := &cluster.LookupResult{Refused: w.refused[l.Name]}
+	found := &cluster.LookupResult{Refused: e.refused[l.Name]}
 	if found.Refused != "" {
 		return found, true
 	}
 	if l.Namespace == "default" {
 		l.Namespace = "" // the task's own namespace
 	}
-	for _, v := range w.variables {
+	for _, v := range e.variables {
 		if v.Namespace == l.Namespace && (l.Kind == cluster.LookupVariable && v.Path == l.Name ||
 			(l.Kind == cluster.LookupVariables || l.Kind == cluster.LookupPaths) && strings.HasPrefix(v.Path, l.Name)) {
 			found.Variables = append(found.Variables, v)
 		}
 	}
-	for _, s := range w.services {
+	for _, s := range e.services {
 		if l.Kind == cluster.LookupServices || l.Kind == cluster.LookupService && l.Name == s.ServiceName {
 			found.Services = append(found.Services, s)
 		}
@@ -62,7 +62,7 @@ func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.LookupResult, bool) {
 		found.Fallback = []*cluster.ServiceRegistration{{ID: "9", ServiceName: l.Name, Namespace: "infra", Passing: true}}
 	}
 	if l.Kind == cluster.LookupNodes {
-		found.Nodes = w.nodes
+		found.Nodes = e.nodes
 	}
 	return found, true
 }

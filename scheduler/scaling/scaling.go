@@ -191,13 +191,13 @@ type recommendation struct {
 }
 
 // why explains the recommendation.
-func (o recommendation) why(need int) string {
-	name := fmt.Sprintf("check %q", o.check.Name)
-	switch o.strategy.Name {
+func (r recommendation) why(need int) string {
+	name := fmt.Sprintf("check %q", r.check.Name)
+	switch r.strategy.Name {
 	case cluster.ScaleToTarget, cluster.ScalePerInstance:
-		return fmt.Sprintf("%s: %s, with a target of %s, needs %s", name, formatValue(o.value), formatValue(o.strategy.Target), formatCount(need))
+		return fmt.Sprintf("%s: %s, with a target of %s, needs %s", name, formatValue(r.value), formatValue(r.strategy.Target), formatCount(need))
 	case cluster.ScaleByThreshold:
-		return fmt.Sprintf("%s: %s is within its bounds, which calls for %s", name, formatValue(o.value), formatCount(need))
+		return fmt.Sprintf("%s: %s is within its bounds, which calls for %s", name, formatValue(r.value), formatCount(need))
 	}
 	return fmt.Sprintf("%s calls for %s", name, formatCount(need))
 }

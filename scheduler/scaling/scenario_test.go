@@ -92,14 +92,14 @@ func newGroupSim(t testing.TB, block string) *groupSim {
 }
 
 // start adjusts the running allocations to the desired count.
-func (w *groupSim) start() {
-	for len(w.in.Running) < w.in.Count && !w.stuck {
-		w.in.Running = append(w.in.Running, w.in.Now)
+func (s *groupSim) start() {
+	for len(s.in.Running) < s.in.Count && !s.stuck {
+		s.in.Running = append(s.in.Running, s.in.Now)
 	}
-	w.in.Running = w.in.Running[:min(len(w.in.Running), w.in.Count)]
+	s.in.Running = s.in.Running[:min(len(s.in.Running), s.in.Count)]
 }
 
-func (w *groupSim) command(t *testing.T, words []string) string {
+func (s *groupSim) command(t *testing.T, words []string) string {
 	t.Helper()
 	number := func(text string) int {
 		n, err := strconv.Atoi(text)
@@ -114,62 +114,62 @@ func (w *groupSim) command(t *testing.T, words []string) string {
 		if last := words[len(words)-1]; strings.HasPrefix(last, "x") {
 			times, figures = number(last[1:]), figures[:len(figures)-1]
 		}
-		said := ""
+		output := ""
 		for range times {
-			said += w.evaluate(t, figures)
+			output += s.evaluate(t, figures)
 		}
-		if said == "" {
-			return fmt.Sprintf("%s  %d instances\n", w.clock(), w.in.Count)
+		if output == "" {
+			return fmt.Sprintf("%s  %d instances\n", s.clock(), s.in.Count)
 		}
-		return said
+		return output
 	case "stuck", "free":
-		w.stuck = words[0] == "stuck"
-		w.start()
+		s.stuck = words[0] == "stuck"
+		s.start()
 	case "scale":
-		w.in.Count, w.in.Changed = number(words[1]), w.in.Now
-		w.start()
+		s.in.Count, s.in.Changed = number(words[1]), s.in.Now
+		s.start()
 	case "advance":
 		d, err := time.ParseDuration(words[1])
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.in.Now = w.in.Now.Add(d)
+		s.in.Now = s.in.Now.Add(d)
 	case "forget":
-		w.in.Past = scaling.History{}
+		s.in.Past = scaling.History{}
 	default:
 		t.Fatalf("unknown command %q", words)
 	}
 	return ""
 }
 
-func (w *groupSim) clock() string { return w.in.Now.Format("15:04:05") }
+func (s *groupSim) clock() string { return s.in.Now.Format("15:04:05") }
 
-func (w *groupSim) evaluate(t *testing.T, figures []string) (said string) {
+func (s *groupSim) evaluate(t *testing.T, figures []string) (output string) {
 	t.Helper()
-	w.in.Now = w.in.Now.Add(w.in.Rules.Interval)
-	w.in.Figures = nil
+	s.in.Now = s.in.Now.Add(s.in.Rules.Interval)
+	s.in.Figures = nil
 	for _, text := range figures {
-		w.in.Figures = append(w.in.Figures, w.parseMetric(t, text))
+		s.in.Figures = append(s.in.Figures, s.parseMetric(t, text))
 	}
-	d := scaling.Decide(w.in)
-	if d.Count != w.in.Count {
-		said = fmt.Sprintf("%s  %d → %d  %s\n", w.clock(), w.in.Count, d.Count, d.Why)
-		w.in.Count, w.in.Changed = d.Count, w.in.Now
+	d := scaling.Decide(s.in)
+	if d.Count != s.in.Count {
+		output = fmt.Sprintf("%s  %d → %d  %s\n", s.clock(), s.in.Count, d.Count, d.Why)
+		s.in.Count, s.in.Changed = d.Count, s.in.Now
 	}
-	if d.Trouble.Kind != w.trouble && d.Trouble.Kind != "" {
-		said += fmt.Sprintf("%s  trouble: %s\n", w.clock(), d.Trouble.Text)
+	if d.Trouble.Kind != s.trouble && d.Trouble.Kind != "" {
+		output += fmt.Sprintf("%s  trouble: %s\n", s.clock(), d.Trouble.Text)
 	}
-	w.in.Past, w.trouble = d.Past, d.Trouble.Kind
-	w.start()
-	return said
+	s.in.Past, s.trouble = d.Past, d.Trouble.Kind
+	s.start()
+	return output
 }
 
-func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Metric {
+func (s *groupSim) parseMetric(t *testing.T, text string) scaling.Metric {
 	if text == "-" {
 		return scaling.Metric{Missing: "connection refused"}
 	}
 	if text, partial := strings.CutSuffix(text, "?"); partial {
-		metric := w.parseMetric(t, text)
+		metric := s.parseMetric(t, text)
 		metric.Partial = "a store is down"
 		return metric
 	}
@@ -180,10 +180,10 @@ func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Metric {
 		t.Fatal(err)
 	}
 	if shared {
-		if len(w.in.Running) == 0 {
+		if len(s.in.Running) == 0 {
 			return scaling.Metric{Missing: "no instance runs"}
 		}
-		value /= float64(len(w.in.Running))
+		value /= float64(len(s.in.Running))
 	}
 	return scaling.Metric{Value: value, Busy: busy}
 }

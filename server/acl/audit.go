@@ -35,37 +35,37 @@ type AuditLog struct {
 	next uint64     // 0 if unknown
 }
 
-// Forget makes n read the next number from the state, because another server may have been the
+// Forget makes l read the next number from the state, because another server may have been the
 // leader.
-func (n *AuditLog) Forget() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.next = 0
+func (l *AuditLog) Forget() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.next = 0
 }
 
 // WithEntry returns the commands to commit for command: itself, and the context's audit entry if it is
 // not written yet.
-func (n *AuditLog) WithEntry(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
+func (l *AuditLog) WithEntry(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
 	entry, _ := ctx.Value(auditEntryKey{}).(*cluster.AuditEntry)
 	if entry == nil || entry.Number > 0 {
 		return []state.Command{command}, nil
 	}
-	entry.Number, entry.Time = n.nextNumber(sn), now
+	entry.Number, entry.Time = l.nextNumber(sn), now
 	written, err := AuditCommand(*entry)
 	return []state.Command{command, written}, err
 }
 
-func (n *AuditLog) nextNumber(sn *state.Snapshot) uint64 {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.next == 0 {
-		n.next = 1
+func (l *AuditLog) nextNumber(sn *state.Snapshot) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.next == 0 {
+		l.next = 1
 		for entry := range AuditEntries(sn) {
-			n.next = max(n.next, entry.Number+1)
+			l.next = max(l.next, entry.Number+1)
 		}
 	}
-	n.next++
-	return n.next - 1
+	l.next++
+	return l.next - 1
 }
 
 // AuditCommand returns the command that writes an audit entry that already has its number.

@@ -99,12 +99,12 @@ func compile(policies []*Policy) (*Authorizer, error) {
 	return r, nil
 }
 
-func (r *Authorizer) addNamespace(rule NamespaceRule) error {
+func (a *Authorizer) addNamespace(rule NamespaceRule) error {
 	grants, err := namespaceRules.expand(rule.Policy, rule.Capabilities)
 	if err != nil {
 		return err
 	}
-	s, err := findOrAddScope(&r.namespaces, rule.Name)
+	s, err := findOrAddScope(&a.namespaces, rule.Name)
 	if err != nil {
 		return err
 	}
@@ -210,33 +210,33 @@ func parentJobID(id string) string {
 }
 
 // May reports whether the caller has the capability on the resource.
-func (r *Authorizer) May(c api.Capability, resource Resource) bool {
+func (a *Authorizer) May(c api.Capability, resource Resource) bool {
 	switch {
 	case c == api.NeedsNothing:
 		return true
-	case r.all:
-		return !r.except[c]
-	case !r.operatedNode.IsZero() && resource.Node == r.operatedNode && slices.Contains(nodeOperatorCapabilities, c):
+	case a.all:
+		return !a.except[c]
+	case !a.operatedNode.IsZero() && resource.Node == a.operatedNode && slices.Contains(nodeOperatorCapabilities, c):
 		return true
 	}
 	if kind, level, ok := strings.Cut(string(c), ":"); ok {
 		if kind == "variables" {
-			return r.Variable(api.Capability(level), resource.Namespace, resource.Variable)
+			return a.Variable(api.Capability(level), resource.Namespace, resource.Variable)
 		}
 		if kind == "namespace" {
-			return level == "read" && r.Sees(resource.Namespace)
+			return level == "read" && a.Sees(resource.Namespace)
 		}
 		if kind == "node_pool" {
-			s := bestMatch(r.pools, resource.Pool)
-			return s != nil && s.allows(api.Capability(level)) || s == nil && level == "read" && r.May(api.ReadNode, resource) // reading nodes reveals pool names anyway
+			s := bestMatch(a.pools, resource.Pool)
+			return s != nil && s.allows(api.Capability(level)) || s == nil && level == "read" && a.May(api.ReadNode, resource) // reading nodes reveals pool names anyway
 		}
-		has := r.levels[kind]
+		has := a.levels[kind]
 		return has != deny && has != "" && slices.Index(levels, has) >= slices.Index(levels, level)
 	}
 	if resource.Namespace == cluster.AllNamespaces {
-		return r.Some(c, resource.Namespace)
+		return a.Some(c, resource.Namespace)
 	}
-	s := bestMatch(r.namespaces, resource.Namespace)
+	s := bestMatch(a.namespaces, resource.Namespace)
 	if s == nil || s.grants[deny] {
 		return false
 	}
@@ -254,37 +254,37 @@ func (r *Authorizer) May(c api.Capability, resource Resource) bool {
 
 // Some reports whether the caller has the capability on anything in the namespace. Such a caller
 // may request a filtered list.
-func (r *Authorizer) Some(c api.Capability, namespace string) bool {
-	if r.all {
-		return !r.except[c]
+func (a *Authorizer) Some(c api.Capability, namespace string) bool {
+	if a.all {
+		return !a.except[c]
 	}
 	if c == api.ReadNamespace {
-		return len(r.namespaces) > 0
+		return len(a.namespaces) > 0
 	}
 	if kind, level, ok := strings.Cut(string(c), ":"); ok {
 		if kind == "variables" {
-			return r.someVariable(api.Capability(level), namespace)
+			return a.someVariable(api.Capability(level), namespace)
 		}
 		some := func(s scope) bool { return s.allows(api.Capability(level)) }
-		return r.May(c, Resource{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(r.pools, some)
+		return a.May(c, Resource{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(a.pools, some)
 	}
-	if !r.operatedNode.IsZero() && c == api.ReadJob {
+	if !a.operatedNode.IsZero() && c == api.ReadJob {
 		return true // for the node's allocations
 	}
 	grants := func(s *scope) bool {
 		return !s.grants[deny] && (s.grants[c] || slices.ContainsFunc(s.jobs, func(job scope) bool { return job.allows(c) }))
 	}
 	if namespace == cluster.AllNamespaces {
-		return slices.ContainsFunc(r.namespaces, func(s scope) bool { return grants(&s) })
+		return slices.ContainsFunc(a.namespaces, func(s scope) bool { return grants(&s) })
 	}
-	s := bestMatch(r.namespaces, namespace)
+	s := bestMatch(a.namespaces, namespace)
 	return s != nil && grants(s)
 }
 
 // NamespaceWith returns an explicitly named namespace in which the caller has the capability, or "".
-func (r *Authorizer) NamespaceWith(c api.Capability) string {
-	for _, s := range r.namespaces {
-		if !strings.ContainsAny(s.pattern, "*?[") && r.Some(c, s.pattern) {
+func (a *Authorizer) NamespaceWith(c api.Capability) string {
+	for _, s := range a.namespaces {
+		if !strings.ContainsAny(s.pattern, "*?[") && a.Some(c, s.pattern) {
 			return s.pattern
 		}
 	}
@@ -293,27 +293,27 @@ func (r *Authorizer) NamespaceWith(c api.Capability) string {
 
 // Sees reports whether the caller has any permission in the namespace, and so may know that it
 // exists.
-func (r *Authorizer) Sees(namespace string) bool {
-	if r.all {
+func (a *Authorizer) Sees(namespace string) bool {
+	if a.all {
 		return true
 	}
-	s := bestMatch(r.namespaces, namespace)
+	s := bestMatch(a.namespaces, namespace)
 	return s != nil && !s.grants[deny] && (len(s.grants) > 0 || len(s.jobs) > 0 || len(s.paths) > 0)
 }
 
 // All reports whether the caller has full management permissions.
-func (r *Authorizer) All() bool { return r.all && len(r.except) == 0 }
+func (a *Authorizer) All() bool { return a.all && len(a.except) == 0 }
 
 // Variable reports whether the caller may list, read, write or destroy the variable at the path.
 // Read implies list.
-func (r *Authorizer) Variable(c api.Capability, namespace, at string) bool {
-	if r.all {
-		return !r.except["variables:"+c]
+func (a *Authorizer) Variable(c api.Capability, namespace, at string) bool {
+	if a.all {
+		return !a.except["variables:"+c]
 	}
-	if r.task.has(c, namespace, path.Clean(at)) {
+	if a.task.has(c, namespace, path.Clean(at)) {
 		return true
 	}
-	s := bestMatch(r.namespaces, namespace)
+	s := bestMatch(a.namespaces, namespace)
 	if s == nil || s.grants[deny] || at == "" {
 		return false
 	}
@@ -322,25 +322,25 @@ func (r *Authorizer) Variable(c api.Capability, namespace, at string) bool {
 }
 
 // Volume reports whether the caller's jobs may mount the named host volume, read-only or writable.
-func (r *Authorizer) Volume(name string, write bool) bool {
-	if r.all {
+func (a *Authorizer) Volume(name string, write bool) bool {
+	if a.all {
 		return true
 	}
-	s := bestMatch(r.volumes, name)
+	s := bestMatch(a.volumes, name)
 	return s != nil && (s.allows("mount-readwrite") || !write && s.allows("mount-readonly"))
 }
 
 // someVariable reports whether the caller has the capability on any variable of the namespace.
-func (r *Authorizer) someVariable(c api.Capability, namespace string) bool {
-	if own := r.task.namespace; own != "" && (namespace == own || namespace == cluster.AllNamespaces) && (c == ListVariable || c == ReadVariable) {
+func (a *Authorizer) someVariable(c api.Capability, namespace string) bool {
+	if own := a.task.namespace; own != "" && (namespace == own || namespace == cluster.AllNamespaces) && (c == ListVariable || c == ReadVariable) {
 		return true
 	}
 	some := func(s *scope) bool {
 		return !s.grants[deny] && slices.ContainsFunc(s.paths, func(at scope) bool { return at.allows(c) || c == ListVariable && at.allows(ReadVariable) })
 	}
 	if namespace == cluster.AllNamespaces {
-		return slices.ContainsFunc(r.namespaces, func(s scope) bool { return some(&s) })
+		return slices.ContainsFunc(a.namespaces, func(s scope) bool { return some(&s) })
 	}
-	s := bestMatch(r.namespaces, namespace)
+	s := bestMatch(a.namespaces, namespace)
 	return s != nil && some(s)
 }

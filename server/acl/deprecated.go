@@ -18,8 +18,8 @@ type Notes = AuditLog
 // Beside is the former name of [AuditLog.WithEntry].
 //
 // Deprecated: Use [AuditLog.WithEntry].
-func (n *AuditLog) Beside(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
-	return n.WithEntry(ctx, sn, command, now)
+func (l *AuditLog) Beside(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
+	return l.WithEntry(ctx, sn, command, now)
 }
 
 // MaxNotes is the former name of [MaxAuditEntries].
@@ -192,6 +192,6 @@ func Basis(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
 // Elsewhere is the former name of [Authorizer.NamespaceWith].
 //
 // Deprecated: Use [Authorizer.NamespaceWith].
-func (r *Authorizer) Elsewhere(c api.Capability) string {
-	return r.NamespaceWith(c)
+func (a *Authorizer) Elsewhere(c api.Capability) string {
+	return a.NamespaceWith(c)
 }

@@ -76,12 +76,12 @@ func taskPaths(job *cluster.Job, group, task string) []string {
 
 // IsTaskIn reports whether these are the permissions of a task in the namespace, which may be
 // cluster.AllNamespaces.
-func (r *Authorizer) IsTaskIn(namespace string) bool {
-	return r.task.namespace != "" && (namespace == r.task.namespace || namespace == cluster.AllNamespaces)
+func (a *Authorizer) IsTaskIn(namespace string) bool {
+	return a.task.namespace != "" && (namespace == a.task.namespace || namespace == cluster.AllNamespaces)
 }
 
 // Since returns the index at which a task's policies last changed, or 0 if it has none.
-func (r *Authorizer) Since() uint64 { return r.since }
+func (a *Authorizer) Since() uint64 { return a.since }
 
 // PoliciesChanged returns the watch key for changes to any policy.
 func PoliciesChanged() state.Key { return state.MetasKey(metakey.ACLPolicyPrefix) }

@@ -214,7 +214,7 @@ type responseText struct {
 	message string
 }
 
-func (e *responseText) Error() string { return e.message }
+func (t *responseText) Error() string { return t.message }
 
 // read sends a GET request and decodes the response.
 func read[T any](ctx context.Context, c *Client, path string, q Query) (T, Meta, error) {

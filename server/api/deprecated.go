@@ -19,8 +19,8 @@ type Told = FormattedEvent
 // Tell is the former name of [EventFormatter.Format].
 //
 // Deprecated: Use [EventFormatter.Format].
-func (t *EventFormatter) Tell(e *Event) FormattedEvent {
-	return t.Format(e)
+func (f *EventFormatter) Tell(e *Event) FormattedEvent {
+	return f.Format(e)
 }
 
 // Verdict is the former name of [AuthzResult].

@@ -44,10 +44,10 @@ func describe(subject, rest string) FormattedEvent {
 	return FormattedEvent{Text: subject + rest, Subject: subject, Condition: cluster.ConditionHealthy}
 }
 
-// notable returns t marked as notable, with the given condition.
-func (t FormattedEvent) notable(c cluster.Condition) FormattedEvent {
-	t.Condition, t.Notable = c, true
-	return t
+// notable returns e marked as notable, with the given condition.
+func (e FormattedEvent) notable(c cluster.Condition) FormattedEvent {
+	e.Condition, e.Notable = c, true
+	return e
 }
 
 // eventPayload has the payload fields that are needed for formatting.
@@ -66,9 +66,9 @@ type eventPayload struct {
 }
 
 // Format formats an event.
-func (t *EventFormatter) Format(e *Event) FormattedEvent {
-	if t.lastText == nil || len(t.lastText)+len(t.lastAlloc) > maxRemembered {
-		t.lastText, t.lastAlloc = map[string]string{}, map[cluster.ID]reportedAlloc{}
+func (f *EventFormatter) Format(e *Event) FormattedEvent {
+	if f.lastText == nil || len(f.lastText)+len(f.lastAlloc) > maxRemembered {
+		f.lastText, f.lastAlloc = map[string]string{}, map[cluster.ID]reportedAlloc{}
 	}
 	var p eventPayload
 	if err := json.Unmarshal(e.Payload, &p); err != nil {
@@ -83,11 +83,11 @@ func (t *EventFormatter) Format(e *Event) FormattedEvent {
 	case p.Evaluation != nil:
 		formatted = formatEval(p.Evaluation)
 	case p.Allocation != nil:
-		return t.addNamespace(e, t.formatAlloc(p.Allocation))
+		return f.addNamespace(e, f.formatAlloc(p.Allocation))
 	case p.Deployment != nil:
 		formatted = formatDeployment(e, p.Deployment)
 	case p.Node != nil:
-		return t.formatNode(e, p.Node)
+		return f.formatNode(e, p.Node)
 	case p.Service != nil:
 		formatted = formatService(e, p.Service)
 	case p.Volume != nil:
@@ -99,17 +99,17 @@ func (t *EventFormatter) Format(e *Event) FormattedEvent {
 	default:
 		formatted = formatOther(e)
 	}
-	if formatted.Text == "" || t.lastText[e.Topic+e.Key] == formatted.Text {
+	if formatted.Text == "" || f.lastText[e.Topic+e.Key] == formatted.Text {
 		return FormattedEvent{}
 	}
-	t.lastText[e.Topic+e.Key] = formatted.Text
-	return t.addNamespace(e, formatted)
+	f.lastText[e.Topic+e.Key] = formatted.Text
+	return f.addNamespace(e, formatted)
 }
 
 // addNamespace prefixes the text with the event's namespace, unless that is the formatter's or the
 // default.
-func (t *EventFormatter) addNamespace(e *Event, formatted FormattedEvent) FormattedEvent {
-	if formatted.Text == "" || e.Namespace == "" || e.Namespace == t.Namespace || e.Namespace == cluster.DefaultNamespace {
+func (f *EventFormatter) addNamespace(e *Event, formatted FormattedEvent) FormattedEvent {
+	if formatted.Text == "" || e.Namespace == "" || e.Namespace == f.Namespace || e.Namespace == cluster.DefaultNamespace {
 		return formatted
 	}
 	formatted.Text, formatted.Subject = e.Namespace+": "+formatted.Text, e.Namespace+": "+formatted.Subject
@@ -147,7 +147,7 @@ func formatEval(e *cluster.Evaluation) FormattedEvent {
 }
 
 // formatAlloc describes what changed since the allocation's last event.
-func (t *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
+func (f *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
 	subject := fmt.Sprintf("%s on %s", a.Name, cmp.Or(a.NodeName, a.NodeID.Short()))
 	state := a.ClientStatus.String()
 	if a.DesiredStatus != cluster.DesiredRun && !a.ClientStatus.Terminal() {
@@ -158,8 +158,8 @@ func (t *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
 		health = map[bool]string{true: "healthy", false: "unhealthy"}[*h.Healthy]
 	}
 	last, task := newestTaskEvent(a)
-	was, known := t.lastAlloc[a.ID]
-	t.lastAlloc[a.ID] = reportedAlloc{state, health, max(was.eventTime, last.Time)}
+	was, known := f.lastAlloc[a.ID]
+	f.lastAlloc[a.ID] = reportedAlloc{state, health, max(was.eventTime, last.Time)}
 	switch {
 	case !known && a.CreateIndex == a.ModifyIndex:
 		return describe(subject, fmt.Sprintf(" (%s) was placed", a.ID.Short()))
@@ -230,10 +230,10 @@ func formatDeployment(e *Event, d *cluster.Deployment) FormattedEvent {
 }
 
 // formatNode describes a node's new event or changed status.
-func (t *EventFormatter) formatNode(e *Event, n *cluster.Node) FormattedEvent {
+func (f *EventFormatter) formatNode(e *Event, n *cluster.Node) FormattedEvent {
 	key, subject := "node"+n.ID.String(), "node "+cmp.Or(n.Name, n.ID.Short())
-	was := t.lastText[key]
-	t.lastText[key] = n.Status
+	was := f.lastText[key]
+	f.lastText[key] = n.Status
 	condition := cluster.ConditionHealthy
 	switch {
 	case n.Status == cluster.NodeStatusDown, n.Status == cluster.NodeStatusDisconnected:

@@ -96,9 +96,9 @@ type Copy struct {
 	Disk      string `json:",omitempty"` // why it cannot write its Raft log; "" if it can
 }
 
-// Compare orders replicas by recency. It is negative if k is older than o.
-func (k *Copy) Compare(o *Copy) int {
-	return cmp.Or(cmp.Compare(k.Epoch, o.Epoch), cmp.Compare(k.LastTerm, o.LastTerm), cmp.Compare(k.LastIndex, o.LastIndex))
+// Compare orders replicas by recency. It is negative if c is older than o.
+func (c *Copy) Compare(o *Copy) int {
+	return cmp.Or(cmp.Compare(c.Epoch, o.Epoch), cmp.Compare(c.LastTerm, o.LastTerm), cmp.Compare(c.LastIndex, o.LastIndex))
 }
 
 // RecoverRequest recovers the cluster from one server's state.

@@ -60,14 +60,14 @@ type VariableConflict struct {
 	Variable cluster.Variable
 }
 
-func (e *VariableConflict) Error() string {
+func (c *VariableConflict) Error() string {
 	switch {
-	case e.Variable.Lock != nil:
-		return "variable " + strconv.Quote(e.Variable.Path) + " is locked by another holder, or was until just now"
-	case e.Variable.ModifyIndex == 0:
-		return "variable " + strconv.Quote(e.Variable.Path) + " no longer exists"
+	case c.Variable.Lock != nil:
+		return "variable " + strconv.Quote(c.Variable.Path) + " is locked by another holder, or was until just now"
+	case c.Variable.ModifyIndex == 0:
+		return "variable " + strconv.Quote(c.Variable.Path) + " no longer exists"
 	}
-	return "variable " + strconv.Quote(e.Variable.Path) + " was modified concurrently: its index is " + strconv.FormatUint(e.Variable.ModifyIndex, 10)
+	return "variable " + strconv.Quote(c.Variable.Path) + " was modified concurrently: its index is " + strconv.FormatUint(c.Variable.ModifyIndex, 10)
 }
 
 // Variables lists variables, without their items.

@@ -176,13 +176,13 @@ type RenewAnswer = RenewResponse
 // Beats is the former name of [Mux.Heartbeats].
 //
 // Deprecated: Use [Mux.Heartbeats].
-func (p *Mux) Beats() net.Listener {
-	return p.Heartbeats()
+func (m *Mux) Beats() net.Listener {
+	return m.Heartbeats()
 }
 
 // Hidden is the former name of [Mux.ReverseConns].
 //
 // Deprecated: Use [Mux.ReverseConns].
-func (p *Mux) Hidden() net.Listener {
-	return p.ReverseConns()
+func (m *Mux) Hidden() net.Listener {
+	return m.ReverseConns()
 }

@@ -47,20 +47,20 @@ const (
 	statusMask      = 0x1f
 )
 
-func (s HeartbeatReply) encode() byte {
+func (r HeartbeatReply) encode() byte {
 	var b byte
 	for i, status := range wireStatuses {
-		if status == s.Status {
+		if status == r.Status {
 			b = byte(i)
 		}
 	}
-	if s.Leader {
+	if r.Leader {
 		b |= flagLeader
 	}
-	if s.Unknown {
+	if r.Unknown {
 		b |= flagUnknown
 	}
-	if s.Passed {
+	if r.Passed {
 		b |= flagRelayed
 	}
 	return b
@@ -192,49 +192,49 @@ func (d *Dialer) HeartbeatTimes() (interval, timeout time.Duration) {
 
 // Beat renews the lease. If relay is set and another server is the leader, the server relays the
 // heartbeat to it. A connection that timed out is not reused.
-func (b *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.dialer.scaled(heartbeatTimeout))
+func (c *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.dialer.scaled(heartbeatTimeout))
 	defer cancel()
 	op := byte(opRenew)
 	if relay {
 		op = opRenewAndRelay
 	}
-	reply, err := b.roundTrip(ctx, op)
+	reply, err := c.roundTrip(ctx, op)
 	if relay && errors.Is(err, io.EOF) { // probably a server of an older release
-		b.Close()
-		reply, err = b.roundTrip(ctx, opRenew)
+		c.Close()
+		reply, err = c.roundTrip(ctx, opRenew)
 	}
 	if err != nil {
-		b.Close()
-		return HeartbeatReply{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease with server %s: %w", b.server, err)
+		c.Close()
+		return HeartbeatReply{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease with server %s: %w", c.server, err)
 	}
 	return reply, nil
 }
 
-func (b *HeartbeatClient) roundTrip(ctx context.Context, op byte) (HeartbeatReply, error) {
-	if b.conn == nil {
-		conn, err := b.dialer.DialNode(ctx, b.server, ProtocolBeat)
+func (c *HeartbeatClient) roundTrip(ctx context.Context, op byte) (HeartbeatReply, error) {
+	if c.conn == nil {
+		conn, err := c.dialer.DialNode(ctx, c.server, ProtocolBeat)
 		if err != nil {
 			return HeartbeatReply{}, err
 		}
-		b.conn = conn
+		c.conn = conn
 	}
 	deadline, _ := ctx.Deadline()
-	b.conn.SetDeadline(deadline)
+	c.conn.SetDeadline(deadline)
 	buf := []byte{op}
-	if _, err := b.conn.Write(buf); err != nil {
+	if _, err := c.conn.Write(buf); err != nil {
 		return HeartbeatReply{}, err
 	}
-	if _, err := b.conn.Read(buf); err != nil {
+	if _, err := c.conn.Read(buf); err != nil {
 		return HeartbeatReply{}, err
 	}
 	return decodeHeartbeatReply(buf[0]), nil
 }
 
 // Close closes the connection. The next Beat opens a new one.
-func (b *HeartbeatClient) Close() {
-	if b.conn != nil {
-		b.conn.Close()
-		b.conn = nil
+func (c *HeartbeatClient) Close() {
+	if c.conn != nil {
+		c.conn.Close()
+		c.conn = nil
 	}
 }

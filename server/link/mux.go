@@ -66,42 +66,42 @@ func NewMux(c PortConfig) *Mux {
 }
 
 // Raft returns the listener for Raft connections from permitted servers.
-func (p *Mux) Raft() net.Listener { return p.raft }
+func (m *Mux) Raft() net.Listener { return m.raft }
 
 // HTTP returns the listener for HTTP connections from nodes. They are *tls.Conn with verified
 // certificates.
-func (p *Mux) HTTP() net.Listener { return p.http }
+func (m *Mux) HTTP() net.Listener { return m.http }
 
 // Join returns the listener for join and certificate renewal requests, from unauthenticated peers.
 // The connections are *tls.Conn, and any peer certificate is unverified.
-func (p *Mux) Join() net.Listener { return p.join }
+func (m *Mux) Join() net.Listener { return m.join }
 
 // Heartbeats returns the listener for heartbeat connections, on servers; see [ServeHeartbeats].
-func (p *Mux) Heartbeats() net.Listener { return p.heartbeats }
+func (m *Mux) Heartbeats() net.Listener { return m.heartbeats }
 
 // ReverseConns returns the listener for reverse and relayed connections of nodes behind NAT, on
 // servers; see [Dialer.ServeReverseConns].
-func (p *Mux) ReverseConns() net.Listener { return p.reverse }
+func (m *Mux) ReverseConns() net.Listener { return m.reverse }
 
 // Serve handles a reverse connection that this node opened, as if it had been accepted.
-func (p *Mux) Serve(ctx context.Context, conn net.Conn) {
-	p.dispatch(ctx, tls.Server(conn, p.tlsConfig()))
+func (m *Mux) Serve(ctx context.Context, conn net.Conn) {
+	m.dispatch(ctx, tls.Server(conn, m.tlsConfig()))
 }
 
 // Run accepts connections until ctx is done, and returns when all handshakes have finished.
-func (p *Mux) Run(ctx context.Context) error {
-	defer p.raft.Close()
-	defer p.http.Close()
-	defer p.join.Close()
-	defer p.heartbeats.Close()
-	defer p.reverse.Close()
-	stop := context.AfterFunc(ctx, func() { p.Listener.Close() })
+func (m *Mux) Run(ctx context.Context) error {
+	defer m.raft.Close()
+	defer m.http.Close()
+	defer m.join.Close()
+	defer m.heartbeats.Close()
+	defer m.reverse.Close()
+	stop := context.AfterFunc(ctx, func() { m.Listener.Close() })
 	defer stop()
 	group := new(errgroup.Group)
 	defer group.Wait()
-	config := p.tlsConfig()
+	config := m.tlsConfig()
 	for {
-		conn, err := p.Listener.Accept()
+		conn, err := m.Listener.Accept()
 		if ctx.Err() != nil {
 			if err == nil {
 				conn.Close()
@@ -109,22 +109,22 @@ func (p *Mux) Run(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("accept on %s: %w", p.Listener.Addr(), err)
+			return fmt.Errorf("accept on %s: %w", m.Listener.Addr(), err)
 		}
 		if err != nil { // probably out of file descriptors; wait for some to be closed
-			p.Logger.Warn("cannot accept connection", "err", err)
+			m.Logger.Warn("cannot accept connection", "err", err)
 			timeutil.Sleep(ctx, 100*time.Millisecond)
 			continue
 		}
 		host := HostOf(conn.RemoteAddr())
-		if !p.handshakes.Enter(host) {
-			p.Logger.Debug("connection refused: too many unauthenticated connections", "peer", host.String())
+		if !m.handshakes.Enter(host) {
+			m.Logger.Debug("connection refused: too many unauthenticated connections", "peer", host.String())
 			conn.Close()
 			continue
 		}
 		group.Go(func() error {
-			defer p.handshakes.Leave(host)
-			p.dispatch(ctx, tls.Server(conn, config))
+			defer m.handshakes.Leave(host)
+			m.dispatch(ctx, tls.Server(conn, config))
 			return nil
 		})
 	}
@@ -134,52 +134,52 @@ func (p *Mux) Run(ctx context.Context) error {
 // is not accepted in time, because that part of the agent is not running, is closed; otherwise it
 // would count as a handshake forever. Failed handshakes are logged only at debug level, because
 // they are noise to an operator.
-func (p *Mux) dispatch(ctx context.Context, conn *tls.Conn) {
+func (m *Mux) dispatch(ctx context.Context, conn *tls.Conn) {
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(limited); err != nil {
-		p.Logger.Debug("TLS handshake rejected", "peer", conn.RemoteAddr().String(), "err", err)
+		m.Logger.Debug("TLS handshake rejected", "peer", conn.RemoteAddr().String(), "err", err)
 		conn.Close()
 		return
 	}
 	protocol := conn.ConnectionState().NegotiatedProtocol
 	if protocol == ProtocolJoin {
-		p.join.put(limited, conn)
+		m.join.put(limited, conn)
 		return
 	}
 	id, role := Conn{conn}.Peer()
 	switch {
-	case p.Removed != nil && p.Removed(id):
-		p.Logger.Debug("connection refused: the node was removed from the cluster", "node", id, "peer", conn.RemoteAddr().String())
+	case m.Removed != nil && m.Removed(id):
+		m.Logger.Debug("connection refused: the node was removed from the cluster", "node", id, "peer", conn.RemoteAddr().String())
 		conn.Close()
 	case protocol == ProtocolHTTP1:
-		p.http.put(limited, conn)
-	case protocol == ProtocolBeat && p.MayRaft != nil:
-		p.heartbeats.put(limited, conn)
-	case (protocol == ProtocolBack || protocol == ProtocolVia) && p.MayRaft != nil:
-		p.reverse.put(limited, conn)
-	case protocol == ProtocolRaft && role == pki.RoleServer && p.MayRaft != nil && p.MayRaft(id):
-		p.raft.put(limited, conn)
+		m.http.put(limited, conn)
+	case protocol == ProtocolBeat && m.MayRaft != nil:
+		m.heartbeats.put(limited, conn)
+	case (protocol == ProtocolBack || protocol == ProtocolVia) && m.MayRaft != nil:
+		m.reverse.put(limited, conn)
+	case protocol == ProtocolRaft && role == pki.RoleServer && m.MayRaft != nil && m.MayRaft(id):
+		m.raft.put(limited, conn)
 	default:
-		p.Logger.Warn("connection refused: not a server of this cluster", "node", id, "protocol", protocol)
+		m.Logger.Warn("connection refused: not a server of this cluster", "node", id, "protocol", protocol)
 		conn.Close()
 	}
 }
 
 // tlsConfig returns a configuration that requires a cluster certificate, except for the join
 // protocol.
-func (p *Mux) tlsConfig() *tls.Config {
-	members := p.Identity.TLS(ProtocolRaft, ProtocolHTTP1, ProtocolBeat, ProtocolBack, ProtocolVia)
+func (m *Mux) tlsConfig() *tls.Config {
+	members := m.Identity.TLS(ProtocolRaft, ProtocolHTTP1, ProtocolBeat, ProtocolBack, ProtocolVia)
 	joinConfig := &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     []string{ProtocolJoin},
 		ClientAuth:     tls.RequestClientCert,
-		GetCertificate: p.Identity.certWithCA,
+		GetCertificate: m.Identity.certWithCA,
 	}
 	config := members.Clone()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if !slices.Contains(hello.SupportedProtos, ProtocolRaft) {
-			p.pacer.Wait(hello.Context())
+			m.pacer.Wait(hello.Context())
 		}
 		if slices.Equal(hello.SupportedProtos, []string{ProtocolJoin}) {
 			return joinConfig, nil

@@ -124,24 +124,24 @@ type garbageSet struct {
 
 // markJob marks a dead job and all its related objects, if all of them have been terminal for long
 // enough.
-func (c *garbageSet) markJob(job *cluster.Job) {
-	for range c.snapshot.Launched(job.Namespace, job.ID) {
+func (s *garbageSet) markJob(job *cluster.Job) {
+	for range s.snapshot.Launched(job.Namespace, job.ID) {
 		return // its launches still refer to it
 	}
 	last, ids := job.SubmitTime, []cluster.ID{}
-	for eval := range c.snapshot.EvalsByJob(job.Namespace, job.ID) {
+	for eval := range s.snapshot.EvalsByJob(job.Namespace, job.ID) {
 		if !eval.Done() {
 			return
 		}
 		last, ids = max(last, eval.ModifyTime), append(ids, eval.ID)
 	}
-	for alloc := range c.snapshot.AllocsByJob(job.Namespace, job.ID) {
+	for alloc := range s.snapshot.AllocsByJob(job.Namespace, job.ID) {
 		if alloc.Occupies() {
 			return
 		}
 		last, ids = max(last, alloc.ModifyTime), append(ids, alloc.ID)
 	}
-	for deployment := range c.snapshot.DeploymentsByJob(job.Namespace, job.ID) {
+	for deployment := range s.snapshot.DeploymentsByJob(job.Namespace, job.ID) {
 		if deployment.Active() {
 			return
 		}
@@ -151,29 +151,29 @@ func (c *garbageSet) markJob(job *cluster.Job) {
 	if buildjob.IsBuild(job) {
 		age = buildJobGCAge
 	}
-	if !c.isOld(last, age) {
+	if !s.isOld(last, age) {
 		return
 	}
-	c.jobs = append(c.jobs, job.Key())
+	s.jobs = append(s.jobs, job.Key())
 	for _, id := range ids {
-		c.marked[id] = true
+		s.marked[id] = true
 	}
 }
 
 // isDeploymentNeeded reports whether the deployment records the outcome of the job's current
 // version. Without it, a failed version would be deployed again.
-func (c *garbageSet) isDeploymentNeeded(d *cluster.Deployment) bool {
-	job := c.snapshot.Job(d.Namespace, d.JobID)
+func (s *garbageSet) isDeploymentNeeded(d *cluster.Deployment) bool {
+	job := s.snapshot.Job(d.Namespace, d.JobID)
 	if job == nil || job.Stop || job.CreateIndex != d.JobCreateIndex {
 		return false
 	}
 	// After scaling, the newest deployment is needed until a plan has carried it over.
-	return job.Version == d.JobVersion || c.snapshot.LatestDeployment(d.Namespace, d.JobID) == d && c.hasPendingEval(job)
+	return job.Version == d.JobVersion || s.snapshot.LatestDeployment(d.Namespace, d.JobID) == d && s.hasPendingEval(job)
 }
 
 // hasPendingEval reports whether an evaluation of the job is pending.
-func (c *garbageSet) hasPendingEval(job *cluster.Job) bool {
-	for eval := range c.snapshot.EvalsByJob(job.Namespace, job.ID) {
+func (s *garbageSet) hasPendingEval(job *cluster.Job) bool {
+	for eval := range s.snapshot.EvalsByJob(job.Namespace, job.ID) {
 		if eval.Status == cluster.EvalPending {
 			return true
 		}
@@ -183,10 +183,10 @@ func (c *garbageSet) hasPendingEval(job *cluster.Job) bool {
 
 // markEvalAllocs marks those allocations of a terminal evaluation that have been terminal for long
 // enough and are no longer needed.
-func (c *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
-	for alloc := range c.snapshot.AllocsByEval(eval.ID) {
-		if !alloc.Occupies() && c.isOld(alloc.ModifyTime, evalGCAge) && !c.isAllocNeeded(alloc) {
-			c.marked[alloc.ID] = true
+func (s *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
+	for alloc := range s.snapshot.AllocsByEval(eval.ID) {
+		if !alloc.Occupies() && s.isOld(alloc.ModifyTime, evalGCAge) && !s.isAllocNeeded(alloc) {
+			s.marked[alloc.ID] = true
 		}
 	}
 }
@@ -194,8 +194,8 @@ func (c *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
 // isAllocNeeded reports whether the scheduler still needs a terminal allocation. A completed batch
 // allocation keeps its work from running again. The last allocation at an index of a service
 // determines whether, when and how it is replaced: a lost one may still be running on its node.
-func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
-	job := c.snapshot.Job(a.Namespace(), a.JobID())
+func (s *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
+	job := s.snapshot.Job(a.Namespace(), a.JobID())
 	if job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex {
 		return false
 	}
@@ -203,7 +203,7 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	if job.IsBatch() {
 		return !a.ServerTerminal() || evicted && a.Details().NextAllocation.IsZero()
 	}
-	if a.Job.Version == job.Version && a.RanToCompletion() || c.lastServing(job, a.TaskGroup) == a {
+	if a.Job.Version == job.Version && a.RanToCompletion() || s.lastServing(job, a.TaskGroup) == a {
 		return true
 	}
 	group, lost := job.Group(a.TaskGroup), a.ClientStatus == cluster.ClientLost
@@ -218,49 +218,49 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 
 // lastServing returns the allocation whose version a scale-up of the group places while the job's
 // deployment is unfinished or failed, or nil.
-func (c *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Allocation {
-	d := c.snapshot.LatestDeployment(job.Namespace, job.ID)
-	if d == nil || !c.isDeploymentNeeded(d) || !d.Active() && d.Status != cluster.DeploymentFailed {
+func (s *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Allocation {
+	d := s.snapshot.LatestDeployment(job.Namespace, job.ID)
+	if d == nil || !s.isDeploymentNeeded(d) || !d.Active() && d.Status != cluster.DeploymentFailed {
 		return nil
 	}
 	key := groupKey{job.Key(), group}
-	last, known := c.serving[key]
+	last, known := s.serving[key]
 	if !known {
-		last = scheduler.LastServing(d, job, slices.Collect(c.snapshot.AllocsByJob(job.Namespace, job.ID)), group)
-		c.serving[key] = last
+		last = scheduler.LastServing(d, job, slices.Collect(s.snapshot.AllocsByJob(job.Namespace, job.ID)), group)
+		s.serving[key] = last
 	}
 	return last
 }
 
 // command returns the command that deletes the marked objects that no remaining object references.
-func (c *garbageSet) command() *state.GC {
-	reap := &state.GC{Jobs: c.jobs}
+func (s *garbageSet) command() *state.GC {
+	reap := &state.GC{Jobs: s.jobs}
 	held := map[cluster.ID]bool{} // evaluations, deployments and nodes
 	isOldNode := func(node *cluster.Node) bool {
-		return node.Status == cluster.NodeStatusDown && c.isOld(node.StatusUpdatedAt*int64(time.Second), nodeGCAge)
+		return node.Status == cluster.NodeStatusDown && s.isOld(node.StatusUpdatedAt*int64(time.Second), nodeGCAge)
 	}
-	if len(c.marked) == 0 && !slices.ContainsFunc(slices.Collect(c.snapshot.Nodes()), isOldNode) {
+	if len(s.marked) == 0 && !slices.ContainsFunc(slices.Collect(s.snapshot.Nodes()), isOldNode) {
 		return reap // saves a scan of all allocations
 	}
-	for alloc := range c.snapshot.Allocs() {
-		if c.marked[alloc.ID] {
+	for alloc := range s.snapshot.Allocs() {
+		if s.marked[alloc.ID] {
 			reap.Allocs = append(reap.Allocs, alloc.ID)
 			continue
 		}
 		held[alloc.EvalID], held[alloc.DeploymentID], held[alloc.NodeID] = true, true, true
 		held[alloc.Details().FollowupEvalID] = true
 	}
-	for eval := range c.snapshot.Evals() {
-		if c.marked[eval.ID] && !held[eval.ID] {
+	for eval := range s.snapshot.Evals() {
+		if s.marked[eval.ID] && !held[eval.ID] {
 			reap.Evals = append(reap.Evals, eval.ID)
 		}
 	}
-	for deployment := range c.snapshot.Deployments() {
-		if c.marked[deployment.ID] && !held[deployment.ID] {
+	for deployment := range s.snapshot.Deployments() {
+		if s.marked[deployment.ID] && !held[deployment.ID] {
 			reap.Deployments = append(reap.Deployments, deployment.ID)
 		}
 	}
-	for node := range c.snapshot.Nodes() {
+	for node := range s.snapshot.Nodes() {
 		if isOldNode(node) && !held[node.ID] {
 			reap.Nodes = append(reap.Nodes, node.ID)
 		}

@@ -63,62 +63,62 @@ func newPartitionedCluster(t *testing.T, kind string) *partitionedCluster {
 }
 
 // setStatus sets a node's status and creates evaluations for the jobs.
-func (w *partitionedCluster) setStatus(id cluster.ID, status string) {
-	w.t.Helper()
+func (c *partitionedCluster) setStatus(id cluster.ID, status string) {
+	c.t.Helper()
 	now := time.Now()
 	command := &state.NodeStatus{At: now.UnixNano(), ID: id, Status: status}
-	for job := range w.Snapshot().Jobs(cluster.AllNamespaces, "") {
+	for job := range c.Snapshot().Jobs(cluster.AllNamespaces, "") {
 		command.Evals = append(command.Evals, job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerNodeUpdate, now))
 	}
-	w.apply(command)
+	c.apply(command)
 }
 
 // service returns a version of the job, with auto_revert. A process waits for the old allocation to
 // stop, whereas a container or canary runs alongside it.
-func (w *partitionedCluster) service(command string) *cluster.Job {
+func (c *partitionedCluster) service(command string) *cluster.Job {
 	job := newJob("web", partitionedJobCount, 100)
 	group := &job.TaskGroups[0]
 	group.Tasks[0].Config["command"] = command
 	group.Update.AutoRevert = true
-	if w.kind == "process" {
+	if c.kind == "process" {
 		return job
 	}
 	group.Tasks[0].Driver, group.Tasks[0].Config["image"] = "docker", "web"
 	group.Services = []cluster.Service{{Name: "web", Provider: cluster.ProviderNomad}}
-	if w.kind == "canary" {
+	if c.kind == "canary" {
 		group.Update.Canary, group.Update.AutoPromote = 1, true
 	}
 	return job
 }
 
 // advance lets time pass in steps of one second.
-func (w *partitionedCluster) advance(span time.Duration, breaking bool) {
+func (c *partitionedCluster) advance(span time.Duration, breaking bool) {
 	for end := time.Now().Add(span); time.Now().Before(end); {
 		<-time.After(time.Second)
 		synctest.Wait()
-		away := time.Since(w.since)
+		away := time.Since(c.since)
 		switch {
-		case !w.cut.IsZero() && (away >= partitionInterval || !breaking):
-			w.setStatus(w.cut, cluster.NodeStatusReady)
-			w.cut = cluster.ID{}
-		case !w.cut.IsZero() && w.Snapshot().Node(w.cut).Alive() && away >= lostAfter:
-			w.setStatus(w.cut, cluster.NodeStatusDown)
-		case w.cut.IsZero() && breaking:
-			at := slices.Index(w.nodes, w.cut) + 1 + int(time.Now().Unix()/int64(partitionInterval/time.Second))
-			w.cut, w.since = w.nodes[at%len(w.nodes)], time.Now()
-			w.changeLeader()
+		case !c.cut.IsZero() && (away >= partitionInterval || !breaking):
+			c.setStatus(c.cut, cluster.NodeStatusReady)
+			c.cut = cluster.ID{}
+		case !c.cut.IsZero() && c.Snapshot().Node(c.cut).Alive() && away >= lostAfter:
+			c.setStatus(c.cut, cluster.NodeStatusDown)
+		case c.cut.IsZero() && breaking:
+			at := slices.Index(c.nodes, c.cut) + 1 + int(time.Now().Unix()/int64(partitionInterval/time.Second))
+			c.cut, c.since = c.nodes[at%len(c.nodes)], time.Now()
+			c.changeLeader()
 		}
-		w.simulateClients()
-		w.recordRunning()
+		c.simulateClients()
+		c.recordRunning()
 	}
 }
 
 // simulateClients has each reachable node report the next status of each of its allocations.
-func (w *partitionedCluster) simulateClients() {
-	sn, now := w.Snapshot(), time.Now()
+func (c *partitionedCluster) simulateClients() {
+	sn, now := c.Snapshot(), time.Now()
 	report := &state.ReportAllocs{At: now.UnixNano()}
 	for a := range sn.AllocsByJob("default", "web") {
-		if a.NodeID == w.cut || a.ClientStatus.Terminal() {
+		if a.NodeID == c.cut || a.ClientStatus.Terminal() {
 			continue
 		}
 		next := cluster.AllocUpdate{ID: a.ID, ClientStatus: a.ClientStatus, Health: a.Health, HealthTime: a.HealthTime, TaskStates: a.TaskStates}
@@ -141,19 +141,19 @@ func (w *partitionedCluster) simulateClients() {
 		}
 	}
 	if len(report.Updates) > 0 {
-		w.apply(report)
+		c.apply(report)
 	}
 }
 
 // recordRunning updates maxRunning.
-func (w *partitionedCluster) recordRunning() {
-	sn, n := w.Snapshot(), 0
+func (c *partitionedCluster) recordRunning() {
+	sn, n := c.Snapshot(), 0
 	for a := range sn.AllocsByJob("default", "web") {
 		if !a.Terminal() && !a.IsPrestaged(sn.Alloc(a.Details().PreviousAllocation)) {
 			n++
 		}
 	}
-	w.maxRunning = max(w.maxRunning, n)
+	c.maxRunning = max(c.maxRunning, n)
 }
 
 // Every 30 seconds another node is partitioned and the leader changes. The job must be reverted

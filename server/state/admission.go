@@ -18,14 +18,14 @@ import (
 // quota together. Commands from older servers, which have no rules, are never rejected.
 type WithAdmission struct{ Change Command }
 
-func (c *WithAdmission) kind() Kind      { return KindWithAdmission }
-func (c *WithAdmission) at() int64       { return c.Change.at() }
-func (c *WithAdmission) request() string { return c.Change.request() }
+func (a *WithAdmission) kind() Kind      { return KindWithAdmission }
+func (a *WithAdmission) at() int64       { return a.Change.at() }
+func (a *WithAdmission) request() string { return a.Change.request() }
 
-func (c *WithAdmission) apply(w *writer) (Result, error) {
+func (a *WithAdmission) apply(w *writer) (Result, error) {
 	w.enforceRules = true
 	defer func() { w.enforceRules = false }()
-	return c.Change.apply(w)
+	return a.Change.apply(w)
 }
 
 // WrapForAdmission returns the command to commit: c wrapped in [WithAdmission] if it changes a job
@@ -74,19 +74,19 @@ func (w *writer) checkRerunRules(entry *jobEntry) error {
 
 // checkAdmission returns an error if the namespace's rules do not allow the job's next version.
 // entry is nil for a new job.
-func (c *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
-	return c.checkAdmissionOf(entry, next, c.fullUsage(next))
+func (d *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
+	return d.checkAdmissionOf(entry, next, d.fullUsage(next))
 }
 
-func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, requested cluster.QuotaUsage) error {
-	ns, _ := c.namespaces.Get(next.Namespace)
+func (d *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, requested cluster.QuotaUsage) error {
+	ns, _ := d.namespaces.Get(next.Namespace)
 	if ns == nil || !ns.HasRules() || next.Stop {
 		return nil
 	}
 	if err := ns.Allows(next); err != nil || ns.Quota == "" {
 		return err
 	}
-	quota, err := c.quota(ns.Quota)
+	quota, err := d.quota(ns.Quota)
 	if err != nil {
 		return err
 	}
@@ -96,12 +96,12 @@ func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, request
 	if next.IsTemplate() { // each launch is checked separately; reject now a job that could never fit
 		return quota.Allows(next.ID, cluster.QuotaUsage{}, cluster.QuotaUsage{}, requested)
 	}
-	return quota.Allows(next.ID, c.quotaUsage(ns.Quota), c.jobUsage(entry), requested)
+	return quota.Allows(next.ID, d.quotaUsage(ns.Quota), d.jobUsage(entry), requested)
 }
 
 // quota returns a quota, or nil if it does not exist.
-func (c *stateData) quota(name string) (*cluster.QuotaSpec, error) {
-	quota, index, err := readMeta[cluster.QuotaSpec](c, metakey.QuotaPrefix+name)
+func (d *stateData) quota(name string) (*cluster.QuotaSpec, error) {
+	quota, index, err := readMeta[cluster.QuotaSpec](d, metakey.QuotaPrefix+name)
 	if quota != nil {
 		quota.CreateIndex, quota.ModifyIndex = cmp.Or(quota.CreateIndex, index), index
 	}
@@ -166,59 +166,59 @@ func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.QuotaUsa
 func (sn *Snapshot) ClaimedBy(quota string) cluster.QuotaUsage { return sn.quotaUsage(quota) }
 
 // quotaUsage returns the usage of all namespaces that have the quota.
-func (c *stateData) quotaUsage(quota string) cluster.QuotaUsage {
+func (d *stateData) quotaUsage(quota string) cluster.QuotaUsage {
 	var total cluster.QuotaUsage
-	for ns := range c.namespaces.Values() {
+	for ns := range d.namespaces.Values() {
 		if ns.Quota == quota {
-			total = total.Plus(c.namespaceUsage(ns.Name))
+			total = total.Plus(d.namespaceUsage(ns.Name))
 		}
 	}
 	return total
 }
 
 // namespaceUsage returns the quota usage of a namespace's jobs.
-func (c *stateData) namespaceUsage(namespace string) cluster.QuotaUsage {
+func (d *stateData) namespaceUsage(namespace string) cluster.QuotaUsage {
 	var total cluster.QuotaUsage
-	for key, number := range c.jobNumbers.From(cluster.JobKey{Namespace: namespace}) {
+	for key, number := range d.jobNumbers.From(cluster.JobKey{Namespace: namespace}) {
 		if key.Namespace != namespace {
 			break
 		}
-		total = total.Plus(c.jobUsage(c.jobs.At(number)))
+		total = total.Plus(d.jobUsage(d.jobs.At(number)))
 	}
 	return total
 }
 
 // jobUsage returns a job's quota usage: the allocations that it wants to run, wherever they are.
 // Completed batch allocations do not count. During an update only the newer version counts.
-func (c *stateData) jobUsage(entry *jobEntry) cluster.QuotaUsage {
+func (d *stateData) jobUsage(entry *jobEntry) cluster.QuotaUsage {
 	if entry == nil || entry.job == nil || entry.job.Stop || entry.job.IsTemplate() || entry.job.IsBatch() && entry.job.Status == cluster.JobStatusDead {
 		return cluster.QuotaUsage{}
 	}
 	if !entry.job.IsBatch() && !entry.job.IsSystem() {
-		return c.fullUsage(entry.job)
+		return d.fullUsage(entry.job)
 	}
-	return c.remainingUsage(entry)
+	return d.remainingUsage(entry)
 }
 
 // remainingUsage returns the usage of the allocations that have not completed, for a batch or
 // system job.
-func (c *stateData) remainingUsage(entry *jobEntry) cluster.QuotaUsage {
+func (d *stateData) remainingUsage(entry *jobEntry) cluster.QuotaUsage {
 	var total cluster.QuotaUsage
 	for i := range entry.job.TaskGroups {
 		g := &entry.job.TaskGroups[i]
-		total = total.Plus(g.QuotaUsage(c.countUnfinished(entry, g)))
+		total = total.Plus(g.QuotaUsage(d.countUnfinished(entry, g)))
 	}
 	return total
 }
 
 // countUnfinished counts the allocations of a group that are running or still have to run, for a
 // batch or system job.
-func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
+func (d *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 	job := entry.job
 	nodes, done := map[cluster.ID]bool{}, map[cluster.ID]bool{}
 	indexes := map[int32]bool{} // indexes of completed allocations
 	for _, slot := range entry.slots {
-		a := c.allocs.at(slot)
+		a := d.allocs.at(slot)
 		if a.TaskGroup != g.Name || a.Job.CreateIndex != job.CreateIndex {
 			continue
 		}
@@ -232,7 +232,7 @@ func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 		return max(g.Count-len(indexes), 0)
 	}
 	if g.Count > 0 {
-		c.eachFeasibleNode(job, g, func(id cluster.ID) { nodes[id] = true })
+		d.eachFeasibleNode(job, g, func(id cluster.ID) { nodes[id] = true })
 	}
 	for id := range done {
 		delete(nodes, id)
@@ -241,14 +241,14 @@ func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 }
 
 // fullUsage returns the usage of a job of which nothing has run yet.
-func (c *stateData) fullUsage(job *cluster.Job) cluster.QuotaUsage {
+func (d *stateData) fullUsage(job *cluster.Job) cluster.QuotaUsage {
 	var total cluster.QuotaUsage
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		count := g.Count
 		if job.IsSystem() && count > 0 {
 			count = 0
-			c.eachFeasibleNode(job, g, func(cluster.ID) { count++ })
+			d.eachFeasibleNode(job, g, func(cluster.ID) { count++ })
 		}
 		total = total.Plus(g.QuotaUsage(count))
 	}
@@ -256,21 +256,21 @@ func (c *stateData) fullUsage(job *cluster.Job) cluster.QuotaUsage {
 }
 
 // eachFeasibleNode calls f for each node that could run the group.
-func (c *stateData) eachFeasibleNode(job *cluster.Job, g *cluster.TaskGroup, f func(cluster.ID)) {
+func (d *stateData) eachFeasibleNode(job *cluster.Job, g *cluster.TaskGroup, f func(cluster.ID)) {
 	fits := job.MayRun(g)
-	for id, number := range c.nodeNumbers.All() {
-		if node := c.nodes.At(number).node; node != nil && fits(node) {
+	for id, number := range d.nodeNumbers.All() {
+		if node := d.nodes.At(number).node; node != nil && fits(node) {
 			f(id)
 		}
 	}
 }
 
-func (c *WithAdmission) encode(e *codec.Encoder) {
-	e.Byte(byte(c.Change.kind()))
-	e.Byte(versionOf(c.Change))
-	c.Change.encode(e)
+func (a *WithAdmission) encode(e *codec.Encoder) {
+	e.Byte(byte(a.Change.kind()))
+	e.Byte(versionOf(a.Change))
+	a.Change.encode(e)
 }
 
-func (c *WithAdmission) decode(d *codec.Decoder) {
-	c.Change = decodeWrapped(d, "is not subject to namespace rules", KindRegisterJob, KindScaleJob, KindLaunchJob, KindStopAllocs)
+func (a *WithAdmission) decode(d *codec.Decoder) {
+	a.Change = decodeWrapped(d, "is not subject to namespace rules", KindRegisterJob, KindScaleJob, KindLaunchJob, KindStopAllocs)
 }

@@ -161,37 +161,37 @@ type NumberAllocs struct {
 	Epoch uint64   // the cluster's epoch, which changes with each recovery
 }
 
-func (c *NumberAllocs) kind() Kind      { return KindNumberAllocs }
-func (c *NumberAllocs) at() int64       { return c.At }
-func (c *NumberAllocs) request() string { return "" }
+func (n *NumberAllocs) kind() Kind      { return KindNumberAllocs }
+func (n *NumberAllocs) at() int64       { return n.At }
+func (n *NumberAllocs) request() string { return "" }
 
-func (c *NumberAllocs) apply(w *writer) (Result, error) {
+func (n *NumberAllocs) apply(w *writer) (Result, error) {
 	t := &w.allocs
 	switch {
-	case c.Key == [16]byte{}:
+	case n.Key == [16]byte{}:
 		return Result{}, cluster.Errorf(cluster.CodeInvalid, "number allocations: the key is zero")
 	case !t.isMonotonic():
 		highest := uint32(0)
 		for a := range t.all() {
 			highest = max(highest, t.slotOf(a.ID))
 		}
-		t.key, t.epoch, t.next = c.Key, c.Epoch, firstMonotonicSlot
+		t.key, t.epoch, t.next = n.Key, n.Epoch, firstMonotonicSlot
 		w.resizeAllocTable(max(minTableSize, uint32(1)<<bits.Len32(highest)) - 1)
-	case c.Epoch > t.epoch:
-		t.epoch, t.next = c.Epoch, max(t.next+epochSlotGap, firstMonotonicSlot)
+	case n.Epoch > t.epoch:
+		t.epoch, t.next = n.Epoch, max(t.next+epochSlotGap, firstMonotonicSlot)
 	}
 	return Result{}, nil
 }
 
-func (c *NumberAllocs) encode(e *codec.Encoder) {
-	e.RawID(c.Key)
-	e.Uint(c.Epoch)
+func (n *NumberAllocs) encode(e *codec.Encoder) {
+	e.RawID(n.Key)
+	e.Uint(n.Epoch)
 }
 
-func (c *NumberAllocs) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.Key = d.RawID()
-	c.Epoch = d.Uint()
+func (n *NumberAllocs) decode(d *codec.Decoder) {
+	n.At = d.Base
+	n.Key = d.RawID()
+	n.Epoch = d.Uint()
 }
 
 // Numbered reports whether NumberAllocs has already been applied for the epoch.

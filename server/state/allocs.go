@@ -33,21 +33,21 @@ type StopAllocs struct {
 // kind returns the oldest kind that can encode the whole report. KindReportNetworks adds the
 // allocations' network status, and KindReportDeployments also the deployments that their health
 // refers to.
-func (c *ReportAllocs) kind() Kind {
-	if slices.ContainsFunc(c.Updates, func(u cluster.AllocUpdate) bool { return !u.DeploymentID.IsZero() }) {
+func (a *ReportAllocs) kind() Kind {
+	if slices.ContainsFunc(a.Updates, func(u cluster.AllocUpdate) bool { return !u.DeploymentID.IsZero() }) {
 		return KindReportDeployments
 	}
-	if slices.ContainsFunc(c.Updates, func(u cluster.AllocUpdate) bool { return u.NetworkStatus != nil }) {
+	if slices.ContainsFunc(a.Updates, func(u cluster.AllocUpdate) bool { return u.NetworkStatus != nil }) {
 		return KindReportNetworks
 	}
 	return KindReportAllocs
 }
 
-func (c *StopAllocs) kind() Kind        { return KindStopAllocs }
-func (c *ReportAllocs) at() int64       { return c.At }
-func (c *StopAllocs) at() int64         { return c.At }
-func (c *ReportAllocs) request() string { return "" }
-func (c *StopAllocs) request() string   { return c.RequestID }
+func (a *StopAllocs) kind() Kind        { return KindStopAllocs }
+func (a *ReportAllocs) at() int64       { return a.At }
+func (a *StopAllocs) at() int64         { return a.At }
+func (a *ReportAllocs) request() string { return "" }
+func (a *StopAllocs) request() string   { return a.RequestID }
 
 // alloc returns an allocation from the writer's working copy, or nil.
 func (w *writer) alloc(id cluster.ID) *cluster.Allocation {
@@ -216,10 +216,10 @@ func (node *nodeEntry) holdsPort(p heldPort) bool {
 	return node.ports.Has(int(p.port))
 }
 
-func (c *ReportAllocs) apply(w *writer) (Result, error) {
+func (a *ReportAllocs) apply(w *writer) (Result, error) {
 	var result Result
-	for i := range c.Updates {
-		u := &c.Updates[i]
+	for i := range a.Updates {
+		u := &a.Updates[i]
 		old := w.alloc(u.ID)
 		if old == nil {
 			result.Unknown = append(result.Unknown, u.ID)
@@ -230,7 +230,7 @@ func (c *ReportAllocs) apply(w *writer) (Result, error) {
 			w.replaceAlloc(old, next)
 		}
 	}
-	w.putEvals(c.Evals)
+	w.putEvals(a.Evals)
 	return result, nil
 }
 
@@ -298,24 +298,24 @@ func sameEvent(a, b cluster.TaskEvent) bool {
 	return a.Details == nil || *a.Details == *b.Details
 }
 
-func (c *StopAllocs) apply(w *writer) (Result, error) {
-	for i := range c.Evals {
-		if len(c.Stops) == 0 { // without stops, no dead job is rerun
+func (a *StopAllocs) apply(w *writer) (Result, error) {
+	for i := range a.Evals {
+		if len(a.Stops) == 0 { // without stops, no dead job is rerun
 			break
 		}
-		if err := w.checkRerunRules(w.job(c.Evals[i].Namespace, c.Evals[i].JobID)); err != nil {
+		if err := w.checkRerunRules(w.job(a.Evals[i].Namespace, a.Evals[i].JobID)); err != nil {
 			return Result{}, err
 		}
 	}
 	var result Result
-	for i := range c.Stops {
-		if !w.stopAlloc(&c.Stops[i]) {
-			result.Unknown = append(result.Unknown, c.Stops[i].ID)
+	for i := range a.Stops {
+		if !w.stopAlloc(&a.Stops[i]) {
+			result.Unknown = append(result.Unknown, a.Stops[i].ID)
 		}
 	}
-	w.putEvals(c.Evals)
-	if len(c.Evals) > 0 {
-		result.EvalID = c.Evals[0].ID
+	w.putEvals(a.Evals)
+	if len(a.Evals) > 0 {
+		result.EvalID = a.Evals[0].ID
 	}
 	return result, nil
 }
@@ -388,8 +388,8 @@ func (w *writer) replaceAllocAndNotify(old, next *cluster.Allocation) {
 	w.replaceAlloc(old, next)
 }
 
-func (c *ReportAllocs) encode(e *codec.Encoder) {
-	codec.EncodeSlice(e, c.Updates, func(u *cluster.AllocUpdate) {
+func (a *ReportAllocs) encode(e *codec.Encoder) {
+	codec.EncodeSlice(e, a.Updates, func(u *cluster.AllocUpdate) {
 		e.RawID(u.ID)
 		e.Byte(byte(u.ClientStatus))
 		e.String(u.ClientDescription)
@@ -398,10 +398,10 @@ func (c *ReportAllocs) encode(e *codec.Encoder) {
 		e.Time(u.HealthTime)
 		e.Uint(u.Passing)
 	})
-	encodeEvals(e, c.Evals)
-	as := c.kind()
-	for i := range c.Updates {
-		u := &c.Updates[i]
+	encodeEvals(e, a.Evals)
+	as := a.kind()
+	for i := range a.Updates {
+		u := &a.Updates[i]
 		if as >= KindReportNetworks {
 			codec.EncodeOptional(e, u.NetworkStatus, encodeNetwork)
 		}
@@ -411,9 +411,9 @@ func (c *ReportAllocs) encode(e *codec.Encoder) {
 	}
 }
 
-func (c *ReportAllocs) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.Updates = codec.DecodeSlice(d, func(u *cluster.AllocUpdate) {
+func (a *ReportAllocs) decode(d *codec.Decoder) {
+	a.At = d.Base
+	a.Updates = codec.DecodeSlice(d, func(u *cluster.AllocUpdate) {
 		u.ID = d.RawID()
 		u.ClientStatus = cluster.ClientStatus(d.Byte())
 		u.ClientDescription = d.String()
@@ -425,30 +425,30 @@ func (c *ReportAllocs) decode(d *codec.Decoder) {
 			d.Fail("unknown client status %d or health %d", u.ClientStatus, u.Health)
 		}
 	})
-	c.Evals = decodeEvals(d)
-	for i := range c.Updates {
-		u := &c.Updates[i]
-		if c.decodeAs >= KindReportNetworks {
+	a.Evals = decodeEvals(d)
+	for i := range a.Updates {
+		u := &a.Updates[i]
+		if a.decodeAs >= KindReportNetworks {
 			u.NetworkStatus = codec.DecodeOptional(d, decodeNetwork)
 		}
-		if c.decodeAs == KindReportDeployments {
+		if a.decodeAs == KindReportDeployments {
 			u.DeploymentID = d.RawID()
 		}
 	}
-	c.decodeAs = 0
+	a.decodeAs = 0
 }
 
-func (c *StopAllocs) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	encodeStops(e, c.Stops)
-	encodeEvals(e, c.Evals)
+func (a *StopAllocs) encode(e *codec.Encoder) {
+	e.Bytes(a.RequestID)
+	encodeStops(e, a.Stops)
+	encodeEvals(e, a.Evals)
 }
 
-func (c *StopAllocs) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Stops = decodeStops(d)
-	c.Evals = decodeEvals(d)
+func (a *StopAllocs) decode(d *codec.Decoder) {
+	a.At = d.Base
+	a.RequestID = string(d.Bytes())
+	a.Stops = decodeStops(d)
+	a.Evals = decodeEvals(d)
 }
 
 func encodeStops(e *codec.Encoder, stops []cluster.Stop) {

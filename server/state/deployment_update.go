@@ -19,26 +19,26 @@ type UpdateDeployment struct {
 	Eval       *cluster.Evaluation
 }
 
-func (c *UpdateDeployment) kind() Kind      { return KindUpdateDeployment }
-func (c *UpdateDeployment) at() int64       { return c.At }
-func (c *UpdateDeployment) request() string { return c.RequestID }
+func (u *UpdateDeployment) kind() Kind      { return KindUpdateDeployment }
+func (u *UpdateDeployment) at() int64       { return u.At }
+func (u *UpdateDeployment) request() string { return u.RequestID }
 
-func (c *UpdateDeployment) apply(w *writer) (Result, error) {
-	old, ok := w.deployments.Get(c.Deployment.ID)
+func (u *UpdateDeployment) apply(w *writer) (Result, error) {
+	old, ok := w.deployments.Get(u.Deployment.ID)
 	if !ok {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "deployment not found")
 	}
-	if old.ModifyIndex != c.Deployment.ModifyIndex || !old.Active() {
+	if old.ModifyIndex != u.Deployment.ModifyIndex || !old.Active() {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "update deployment %s: it was modified concurrently", old.ID.Short())
 	}
-	w.storeDeployment(w.withStoredCounts(&c.Deployment))
-	for _, id := range c.Healthy {
+	w.storeDeployment(w.withStoredCounts(&u.Deployment))
+	for _, id := range u.Healthy {
 		w.setAllocHealth(id, old.ID, cluster.HealthHealthy)
 	}
-	for _, id := range c.Unhealthy {
+	for _, id := range u.Unhealthy {
 		w.setAllocHealth(id, old.ID, cluster.HealthUnhealthy)
 	}
-	return Result{EvalID: w.evalForJob(c.Eval, nil)}, nil
+	return Result{EvalID: w.evalForJob(u.Eval, nil)}, nil
 }
 
 // setAllocHealth sets the health of an allocation of the deployment.
@@ -66,18 +66,18 @@ func keepOperatorChanges(old, next *cluster.Deployment) {
 	}
 }
 
-func (c *UpdateDeployment) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	encodeDeployment(e, &c.Deployment)
-	codec.EncodeIDs(e, c.Healthy)
-	codec.EncodeIDs(e, c.Unhealthy)
-	codec.EncodeOptional(e, c.Eval, encodeEval)
+func (u *UpdateDeployment) encode(e *codec.Encoder) {
+	e.Bytes(u.RequestID)
+	encodeDeployment(e, &u.Deployment)
+	codec.EncodeIDs(e, u.Healthy)
+	codec.EncodeIDs(e, u.Unhealthy)
+	codec.EncodeOptional(e, u.Eval, encodeEval)
 }
 
-func (c *UpdateDeployment) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	decodeDeployment(d, &c.Deployment)
-	c.Healthy, c.Unhealthy = codec.DecodeIDs(d), codec.DecodeIDs(d)
-	c.Eval = codec.DecodeOptional(d, decodeEval)
+func (u *UpdateDeployment) decode(d *codec.Decoder) {
+	u.At = d.Base
+	u.RequestID = string(d.Bytes())
+	decodeDeployment(d, &u.Deployment)
+	u.Healthy, u.Unhealthy = codec.DecodeIDs(d), codec.DecodeIDs(d)
+	u.Eval = codec.DecodeOptional(d, decodeEval)
 }

@@ -20,15 +20,15 @@ type UpsertDeployments struct {
 	StableJob   *JobVersion // job version to mark stable, or nil
 }
 
-func (c *UpsertDeployments) kind() Kind      { return KindUpsertDeployments }
-func (c *UpsertDeployments) at() int64       { return c.At }
-func (c *UpsertDeployments) request() string { return c.RequestID }
+func (u *UpsertDeployments) kind() Kind      { return KindUpsertDeployments }
+func (u *UpsertDeployments) at() int64       { return u.At }
+func (u *UpsertDeployments) request() string { return u.RequestID }
 
-func (c *UpsertDeployments) apply(w *writer) (Result, error) {
-	w.putDeployments(c.Deployments)
-	w.putEvals(c.Evals)
-	if c.StableJob != nil {
-		w.markStable(*c.StableJob)
+func (u *UpsertDeployments) apply(w *writer) (Result, error) {
+	w.putDeployments(u.Deployments)
+	w.putEvals(u.Evals)
+	if u.StableJob != nil {
+		w.markStable(*u.StableJob)
 	}
 	return Result{}, nil
 }
@@ -127,19 +127,19 @@ func (w *writer) countDeployment(id cluster.ID, group string, add cluster.Deploy
 	w.storeDeployment(&next)
 }
 
-func (c *UpsertDeployments) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	codec.EncodeSlice(e, c.Deployments, func(v *cluster.Deployment) { encodeDeployment(e, v) })
-	encodeEvals(e, c.Evals)
-	codec.EncodeOptional(e, c.StableJob, encodeJobVersion)
+func (u *UpsertDeployments) encode(e *codec.Encoder) {
+	e.Bytes(u.RequestID)
+	codec.EncodeSlice(e, u.Deployments, func(v *cluster.Deployment) { encodeDeployment(e, v) })
+	encodeEvals(e, u.Evals)
+	codec.EncodeOptional(e, u.StableJob, encodeJobVersion)
 }
 
-func (c *UpsertDeployments) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Deployments = codec.DecodeSlice(d, func(v *cluster.Deployment) { decodeDeployment(d, v) })
-	c.Evals = decodeEvals(d)
-	c.StableJob = codec.DecodeOptional(d, decodeJobVersion)
+func (u *UpsertDeployments) decode(d *codec.Decoder) {
+	u.At = d.Base
+	u.RequestID = string(d.Bytes())
+	u.Deployments = codec.DecodeSlice(d, func(v *cluster.Deployment) { decodeDeployment(d, v) })
+	u.Evals = decodeEvals(d)
+	u.StableJob = codec.DecodeOptional(d, decodeJobVersion)
 }
 
 func (sn *Snapshot) saveDeployments(s *saver) {

@@ -33,74 +33,74 @@ type EndDrain struct {
 	Event       *cluster.NodeEvent
 }
 
-func (c *DrainNode) kind() Kind      { return KindDrainNode }
-func (c *EndDrain) kind() Kind       { return KindEndDrain }
-func (c *DrainNode) at() int64       { return c.At }
-func (c *EndDrain) at() int64        { return c.At }
-func (c *DrainNode) request() string { return c.RequestID }
-func (c *EndDrain) request() string  { return "" }
+func (dn *DrainNode) kind() Kind      { return KindDrainNode }
+func (ed *EndDrain) kind() Kind       { return KindEndDrain }
+func (dn *DrainNode) at() int64       { return dn.At }
+func (ed *EndDrain) at() int64        { return ed.At }
+func (dn *DrainNode) request() string { return dn.RequestID }
+func (ed *EndDrain) request() string  { return "" }
 
-func (c *DrainNode) apply(w *writer) (Result, error) {
-	old := w.node(c.ID)
+func (dn *DrainNode) apply(w *writer) (Result, error) {
+	old := w.node(dn.ID)
 	if old == nil {
-		return Result{}, nodeNotFoundError("drain", c.ID)
+		return Result{}, nodeNotFoundError("drain", dn.ID)
 	}
 	next := *old
-	changed := c.startDrain(&next, w.commandTime())
-	if c.Spec == nil {
-		changed = c.cancelDrain(&next, w.commandTime())
+	changed := dn.startDrain(&next, w.commandTime())
+	if dn.Spec == nil {
+		changed = dn.cancelDrain(&next, w.commandTime())
 	}
 	if changed {
-		w.putNode(&next, c.Event)
+		w.putNode(&next, dn.Event)
 	}
-	w.putEvals(c.Evals)
+	w.putEvals(dn.Evals)
 	return Result{}, nil
 }
 
 // startDrain sets the node's drain strategy. A drain in progress continues, with its deadline
 // counted from now.
-func (c *DrainNode) startDrain(n *cluster.Node, now time.Time) bool {
-	if c.Spec == nil {
+func (dn *DrainNode) startDrain(n *cluster.Node, now time.Time) bool {
+	if dn.Spec == nil {
 		return false
 	}
-	strategy := &cluster.DrainStrategy{DrainSpec: *c.Spec, StartedAt: now}
+	strategy := &cluster.DrainStrategy{DrainSpec: *dn.Spec, StartedAt: now}
 	switch {
-	case c.Spec.Deadline > 0:
-		strategy.ForceDeadline = now.Add(c.Spec.Deadline)
-	case c.Spec.Deadline < 0:
+	case dn.Spec.Deadline > 0:
+		strategy.ForceDeadline = now.Add(dn.Spec.Deadline)
+	case dn.Spec.Deadline < 0:
 		strategy.ForceDeadline = now
 	}
-	last := cluster.LastDrain{StartedAt: now, UpdatedAt: now, Status: cluster.DrainStatusDraining, Meta: maps.Clone(c.Meta)}
+	last := cluster.LastDrain{StartedAt: now, UpdatedAt: now, Status: cluster.DrainStatusDraining, Meta: maps.Clone(dn.Meta)}
 	if n.DrainStrategy != nil {
 		strategy.StartedAt, last.StartedAt = n.DrainStrategy.StartedAt, n.DrainStrategy.StartedAt
-		last.Meta = mergedMeta(n.LastDrain.Meta, c.Meta)
+		last.Meta = mergedMeta(n.LastDrain.Meta, dn.Meta)
 	}
 	n.DrainStrategy, n.LastDrain, n.SchedulingEligibility = strategy, &last, cluster.NodeIneligible
 	return true
 }
 
 // cancelDrain cancels the node's drain, if there is one.
-func (c *DrainNode) cancelDrain(n *cluster.Node, now time.Time) (changed bool) {
+func (dn *DrainNode) cancelDrain(n *cluster.Node, now time.Time) (changed bool) {
 	if n.DrainStrategy != nil {
 		n.DrainStrategy, changed = nil, true
 		n.LastDrain = finishedDrain(n.LastDrain, cluster.DrainStatusCanceled, now)
-		n.LastDrain.Meta = mergedMeta(n.LastDrain.Meta, c.Meta)
+		n.LastDrain.Meta = mergedMeta(n.LastDrain.Meta, dn.Meta)
 	}
-	if c.MarkEligible && n.SchedulingEligibility != cluster.NodeEligible {
+	if dn.MarkEligible && n.SchedulingEligibility != cluster.NodeEligible {
 		n.SchedulingEligibility, changed = cluster.NodeEligible, true
 	}
 	return changed
 }
 
-func (c *EndDrain) apply(w *writer) (Result, error) {
-	old := w.node(c.ID)
-	if old == nil || old.DrainStrategy == nil || old.ModifyIndex != c.ModifyIndex {
+func (ed *EndDrain) apply(w *writer) (Result, error) {
+	old := w.node(ed.ID)
+	if old == nil || old.DrainStrategy == nil || old.ModifyIndex != ed.ModifyIndex {
 		return Result{}, nil
 	}
 	next := *old
 	next.DrainStrategy = nil
 	next.LastDrain = finishedDrain(old.LastDrain, cluster.DrainStatusComplete, w.commandTime())
-	w.putNode(&next, c.Event)
+	w.putNode(&next, ed.Event)
 	return Result{}, nil
 }
 
@@ -124,41 +124,41 @@ func mergedMeta(old, more map[string]string) map[string]string {
 // commandTime returns the time of the command being applied.
 func (w *writer) commandTime() time.Time { return time.Unix(0, w.at).UTC() }
 
-func (c *DrainNode) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.RawID(c.ID)
-	codec.EncodeOptional(e, c.Spec, func(e *codec.Encoder, s *cluster.DrainSpec) {
+func (dn *DrainNode) encode(e *codec.Encoder) {
+	e.Bytes(dn.RequestID)
+	e.RawID(dn.ID)
+	codec.EncodeOptional(e, dn.Spec, func(e *codec.Encoder, s *cluster.DrainSpec) {
 		e.Int(int64(s.Deadline))
 		e.Bool(s.IgnoreSystemJobs)
 	})
-	e.Bool(c.MarkEligible)
-	codec.EncodeMap(e, c.Meta, e.Bytes)
-	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
-	encodeEvals(e, c.Evals)
+	e.Bool(dn.MarkEligible)
+	codec.EncodeMap(e, dn.Meta, e.Bytes)
+	codec.EncodeOptional(e, dn.Event, encodeNodeEvent)
+	encodeEvals(e, dn.Evals)
 }
 
-func (c *DrainNode) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.ID = d.RawID()
-	c.Spec = codec.DecodeOptional(d, func(d *codec.Decoder, s *cluster.DrainSpec) {
+func (dn *DrainNode) decode(d *codec.Decoder) {
+	dn.At = d.Base
+	dn.RequestID = string(d.Bytes())
+	dn.ID = d.RawID()
+	dn.Spec = codec.DecodeOptional(d, func(d *codec.Decoder, s *cluster.DrainSpec) {
 		*s = cluster.DrainSpec{Deadline: time.Duration(d.Int()), IgnoreSystemJobs: d.Bool()}
 	})
-	c.MarkEligible = d.Bool()
-	c.Meta = codec.DecodeMap(d, func() string { return string(d.Bytes()) })
-	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
-	c.Evals = decodeEvals(d)
+	dn.MarkEligible = d.Bool()
+	dn.Meta = codec.DecodeMap(d, func() string { return string(d.Bytes()) })
+	dn.Event = codec.DecodeOptional(d, decodeNodeEvent)
+	dn.Evals = decodeEvals(d)
 }
 
-func (c *EndDrain) encode(e *codec.Encoder) {
-	e.RawID(c.ID)
-	e.Uint(c.ModifyIndex)
-	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
+func (ed *EndDrain) encode(e *codec.Encoder) {
+	e.RawID(ed.ID)
+	e.Uint(ed.ModifyIndex)
+	codec.EncodeOptional(e, ed.Event, encodeNodeEvent)
 }
 
-func (c *EndDrain) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.ID = d.RawID()
-	c.ModifyIndex = d.Uint()
-	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
+func (ed *EndDrain) decode(d *codec.Decoder) {
+	ed.At = d.Base
+	ed.ID = d.RawID()
+	ed.ModifyIndex = d.Uint()
+	ed.Event = codec.DecodeOptional(d, decodeNodeEvent)
 }

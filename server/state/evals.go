@@ -15,12 +15,12 @@ type UpsertEvals struct {
 	Evals []cluster.Evaluation
 }
 
-func (c *UpsertEvals) kind() Kind      { return KindUpsertEvals }
-func (c *UpsertEvals) at() int64       { return c.At }
-func (c *UpsertEvals) request() string { return "" }
+func (u *UpsertEvals) kind() Kind      { return KindUpsertEvals }
+func (u *UpsertEvals) at() int64       { return u.At }
+func (u *UpsertEvals) request() string { return "" }
 
-func (c *UpsertEvals) apply(w *writer) (Result, error) {
-	w.putEvals(c.Evals)
+func (u *UpsertEvals) apply(w *writer) (Result, error) {
+	w.putEvals(u.Evals)
 	return Result{}, nil
 }
 
@@ -105,8 +105,8 @@ func removeSorted[T any](list []T, item T, compare func(a, b T) int) []T {
 	return slices.Delete(slices.Clone(list), i, i+1)
 }
 
-func (c *UpsertEvals) encode(e *codec.Encoder) { encodeEvals(e, c.Evals) }
-func (c *UpsertEvals) decode(d *codec.Decoder) { c.At, c.Evals = d.Base, decodeEvals(d) }
+func (u *UpsertEvals) encode(e *codec.Encoder) { encodeEvals(e, u.Evals) }
+func (u *UpsertEvals) decode(d *codec.Decoder) { u.At, u.Evals = d.Base, decodeEvals(d) }
 
 func (sn *Snapshot) saveEvals(s *saver) {
 	for eval := range sn.Evals() {

@@ -20,18 +20,18 @@ type DeleteEvals struct {
 var ErrBrokerEnabled = cluster.Errorf(cluster.CodeRejected,
 	"delete evaluations: the eval broker is enabled: pause it first with `cluster operator scheduler set-config -pause-eval-broker=true`")
 
-func (c *DeleteEvals) kind() Kind      { return KindDeleteEvals }
-func (c *DeleteEvals) at() int64       { return c.At }
-func (c *DeleteEvals) request() string { return c.RequestID }
+func (de *DeleteEvals) kind() Kind      { return KindDeleteEvals }
+func (de *DeleteEvals) at() int64       { return de.At }
+func (de *DeleteEvals) request() string { return de.RequestID }
 
-func (c *DeleteEvals) apply(w *writer) (Result, error) {
+func (de *DeleteEvals) apply(w *writer) (Result, error) {
 	// Only this field is decoded, so that all versions agree whatever else is stored.
 	config, _, _ := readMeta[struct{ PauseEvalBroker bool }](&w.stateData, metakey.Scheduler)
 	if config == nil || !config.PauseEvalBroker {
 		return Result{}, ErrBrokerEnabled
 	}
 	var result Result
-	for _, id := range c.IDs {
+	for _, id := range de.IDs {
 		if eval, ok := w.evals.Get(id); ok {
 			w.deleteEval(eval)
 			result.Reaped++
@@ -40,11 +40,11 @@ func (c *DeleteEvals) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-func (c *DeleteEvals) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	codec.EncodeIDs(e, c.IDs)
+func (de *DeleteEvals) encode(e *codec.Encoder) {
+	e.Bytes(de.RequestID)
+	codec.EncodeIDs(e, de.IDs)
 }
 
-func (c *DeleteEvals) decode(d *codec.Decoder) {
-	c.At, c.RequestID, c.IDs = d.Base, string(d.Bytes()), codec.DecodeIDs(d)
+func (de *DeleteEvals) decode(d *codec.Decoder) {
+	de.At, de.RequestID, de.IDs = d.Base, string(d.Bytes()), codec.DecodeIDs(d)
 }

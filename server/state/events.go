@@ -201,13 +201,13 @@ func (b *eventBroker) listenLocked(at int) *Subscription {
 // Next returns the available batches, at most several hundred, and blocks while there are none. A
 // subscriber that falls too far behind gets a batch with Missed set, and continues with the
 // buffered events. If ctx is done first, Next returns its error.
-func (l *Subscription) Next(ctx context.Context) ([]*EventBatch, error) {
+func (s *Subscription) Next(ctx context.Context) ([]*EventBatch, error) {
 	for {
-		if batches := l.take(); len(batches) > 0 {
+		if batches := s.take(); len(batches) > 0 {
 			return batches, nil
 		}
 		select {
-		case <-l.wake:
+		case <-s.wake:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -215,33 +215,33 @@ func (l *Subscription) Next(ctx context.Context) ([]*EventBatch, error) {
 }
 
 // Ready returns the available batches without blocking.
-func (l *Subscription) Ready() []*EventBatch { return l.take() }
+func (s *Subscription) Ready() []*EventBatch { return s.take() }
 
-func (l *Subscription) take() []*EventBatch {
-	f := l.broker
+func (s *Subscription) take() []*EventBatch {
+	f := s.broker
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var batches []*EventBatch
-	if l.missed != nil {
-		batches, l.missed = append(batches, l.missed), nil
+	if s.missed != nil {
+		batches, s.missed = append(batches, s.missed), nil
 	}
-	if l.next < f.first {
-		batches, l.next = append(batches, &EventBatch{Index: f.evictedIndex, Missed: MissedSlow}), f.first
+	if s.next < f.first {
+		batches, s.next = append(batches, &EventBatch{Index: f.evictedIndex, Missed: MissedSlow}), f.first
 	}
-	from := int(l.next - f.first)
+	from := int(s.next - f.first)
 	to := min(len(f.batches), from+maxBatchesPerRead)
-	l.next += uint64(to - from)
+	s.next += uint64(to - from)
 	return append(batches, f.batches[from:to]...)
 }
 
 // Index returns the index up to which all events have been returned. To resume elsewhere, subscribe
 // from the next index.
-func (l *Subscription) Index() uint64 {
-	f := l.broker
+func (s *Subscription) Index() uint64 {
+	f := s.broker
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	switch at := l.next - f.first; {
-	case l.next < f.first:
+	switch at := s.next - f.first; {
+	case s.next < f.first:
 		return f.evictedIndex
 	case at < uint64(len(f.batches)):
 		return f.batches[at].Index - 1
@@ -250,10 +250,10 @@ func (l *Subscription) Index() uint64 {
 }
 
 // Close ends the subscription, so that the buffer no longer keeps events for it.
-func (l *Subscription) Close() {
-	l.broker.mu.Lock()
-	defer l.broker.mu.Unlock()
-	l.broker.listeners = slices.DeleteFunc(l.broker.listeners, func(other *Subscription) bool { return other == l })
+func (s *Subscription) Close() {
+	s.broker.mu.Lock()
+	defer s.broker.mu.Unlock()
+	s.broker.listeners = slices.DeleteFunc(s.broker.listeners, func(other *Subscription) bool { return other == s })
 }
 
 // isRestorePart reports whether a meta key holds part of an uploaded snapshot. Such keys produce no
@@ -261,6 +261,6 @@ func (l *Subscription) Close() {
 func isRestorePart(key string) bool { return strings.HasPrefix(key, metakey.RestorePartPrefix) }
 
 // NodePool returns the name of the node pool whose definition the key holds, if it holds one.
-func (f ChangedMetaKey) NodePool() (name string, ok bool) {
-	return strings.CutPrefix(string(f), metakey.NodePoolPrefix)
+func (k ChangedMetaKey) NodePool() (name string, ok bool) {
+	return strings.CutPrefix(string(k), metakey.NodePoolPrefix)
 }

@@ -54,46 +54,46 @@ type MarkVersion struct {
 	Untag     bool                   // remove the current tag
 }
 
-func (c *ScaleJob) kind() Kind         { return KindScaleJob }
-func (c *MarkVersion) kind() Kind      { return KindMarkVersion }
-func (c *ScaleJob) at() int64          { return c.At }
-func (c *MarkVersion) at() int64       { return c.At }
-func (c *ScaleJob) request() string    { return c.RequestID }
-func (c *MarkVersion) request() string { return c.RequestID }
+func (j *ScaleJob) kind() Kind         { return KindScaleJob }
+func (m *MarkVersion) kind() Kind      { return KindMarkVersion }
+func (j *ScaleJob) at() int64          { return j.At }
+func (m *MarkVersion) at() int64       { return m.At }
+func (j *ScaleJob) request() string    { return j.RequestID }
+func (m *MarkVersion) request() string { return m.RequestID }
 
-func (c *ScaleJob) apply(w *writer) (Result, error) {
-	entry := w.job(c.Namespace, c.ID)
+func (j *ScaleJob) apply(w *writer) (Result, error) {
+	entry := w.job(j.Namespace, j.ID)
 	if entry == nil || entry.job == nil {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "job not found")
 	}
-	if entry.job.JobModifyIndex != c.JobModifyIndex {
-		return Result{}, cluster.Errorf(cluster.CodeConflict, "scale job %q: it was modified concurrently", c.ID)
+	if entry.job.JobModifyIndex != j.JobModifyIndex {
+		return Result{}, cluster.Errorf(cluster.CodeConflict, "scale job %q: it was modified concurrently", j.ID)
 	}
-	group := entry.job.Group(c.Group)
+	group := entry.job.Group(j.Group)
 	if group == nil {
-		return Result{}, cluster.Errorf(cluster.CodeInvalid, "scale job %q: group %q not found", c.ID, c.Group)
+		return Result{}, cluster.Errorf(cluster.CodeInvalid, "scale job %q: group %q not found", j.ID, j.Group)
 	}
-	event := c.Event
+	event := j.Event
 	event.Time, event.PreviousCount, event.CreateIndex, event.EvalID = w.at, int64(group.Count), w.index, nil
 	result := Result{NewVersion: event.Count != nil && int64(group.Count) != *event.Count}
 	if result.NewVersion {
 		last := entry.newest()
 		next := *last.spec
 		next.TaskGroups = slices.Clone(next.TaskGroups)
-		next.Group(c.Group).Count = int(*event.Count)
-		if next.Group(c.Group).Count > group.Count {
+		next.Group(j.Group).Count = int(*event.Count)
+		if next.Group(j.Group).Count > group.Count {
 			if err := w.checkRules(entry, &next); err != nil {
 				return Result{}, err
 			}
 		}
-		w.addVersion(w.jobForWrite(c.Namespace, c.ID), &next, last.source)
+		w.addVersion(w.jobForWrite(j.Namespace, j.ID), &next, last.source)
 	}
-	entry = w.jobForWrite(c.Namespace, c.ID)
+	entry = w.jobForWrite(j.Namespace, j.ID)
 	result.JobModifyIndex = entry.job.JobModifyIndex
-	if result.EvalID = w.evalForJob(c.Eval, entry.job); c.Eval != nil {
+	if result.EvalID = w.evalForJob(j.Eval, entry.job); j.Eval != nil {
 		event.EvalID = &result.EvalID
 	}
-	w.addScalingEvent(w.jobForWrite(c.Namespace, c.ID), c.Group, event)
+	w.addScalingEvent(w.jobForWrite(j.Namespace, j.ID), j.Group, event)
 	return result, nil
 }
 
@@ -108,30 +108,30 @@ func (w *writer) addScalingEvent(entry *jobEntry, group string, event cluster.Sc
 	w.touchJob(entry, jobItself)
 }
 
-func (c *MarkVersion) apply(w *writer) (Result, error) {
-	entry := w.job(c.Version.Namespace, c.Version.ID)
-	if entry == nil || entry.job == nil || entry.version(c.Version.CreateIndex, c.Version.Version) == nil {
+func (m *MarkVersion) apply(w *writer) (Result, error) {
+	entry := w.job(m.Version.Namespace, m.Version.ID)
+	if entry == nil || entry.job == nil || entry.version(m.Version.CreateIndex, m.Version.Version) == nil {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "job %q in namespace %q at version %d not found",
-			c.Version.ID, c.Version.Namespace, c.Version.Version)
+			m.Version.ID, m.Version.Namespace, m.Version.Version)
 	}
-	if c.Tag != nil {
+	if m.Tag != nil {
 		for i := range entry.versions {
 			other := entry.versions[i].job
-			if tag := other.VersionTag; tag != nil && tag.Name == c.Tag.Name && other.Version != c.Version.Version && other.CreateIndex == c.Version.CreateIndex {
+			if tag := other.VersionTag; tag != nil && tag.Name == m.Tag.Name && other.Version != m.Version.Version && other.CreateIndex == m.Version.CreateIndex {
 				return Result{}, cluster.Errorf(cluster.CodeRejected, "tag version %d of job %q: version %d is already tagged %q: unset that tag, or choose another name",
-					c.Version.Version, c.Version.ID, other.Version, c.Tag.Name)
+					m.Version.Version, m.Version.ID, other.Version, m.Tag.Name)
 			}
 		}
 	}
-	w.changeVersion(w.jobForWrite(c.Version.Namespace, c.Version.ID), c.Version, func(j *cluster.Job) {
-		if c.Stable != nil {
-			j.Stable = *c.Stable
+	w.changeVersion(w.jobForWrite(m.Version.Namespace, m.Version.ID), m.Version, func(j *cluster.Job) {
+		if m.Stable != nil {
+			j.Stable = *m.Stable
 		}
-		if c.Untag {
+		if m.Untag {
 			j.VersionTag = nil
 		}
-		if c.Tag != nil {
-			tag := *c.Tag
+		if m.Tag != nil {
+			tag := *m.Tag
 			tag.TaggedTime = w.at
 			j.VersionTag = &tag
 		}
@@ -266,26 +266,26 @@ func decodeScalingEvents(d *codec.Decoder) []cluster.ScalingEvent {
 	return codec.DecodeSlice(d, func(v *cluster.ScalingEvent) { d.JSON(v) })
 }
 
-func (c *ScaleJob) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.String(c.Namespace)
-	e.String(c.ID)
-	e.String(c.Group)
-	e.Uint(c.JobModifyIndex)
-	e.JSON(&c.Event)
-	codec.EncodeOptional(e, c.Eval, encodeEval)
+func (j *ScaleJob) encode(e *codec.Encoder) {
+	e.Bytes(j.RequestID)
+	e.String(j.Namespace)
+	e.String(j.ID)
+	e.String(j.Group)
+	e.Uint(j.JobModifyIndex)
+	e.JSON(&j.Event)
+	codec.EncodeOptional(e, j.Eval, encodeEval)
 }
 
-func (c *ScaleJob) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Namespace = d.String()
-	c.ID = d.String()
-	c.Group = d.String()
-	c.JobModifyIndex = d.Uint()
-	d.JSON(&c.Event)
-	c.Eval = codec.DecodeOptional(d, decodeEval)
-	if n := c.Event.Count; n != nil && (*n < 0 || *n > maxCount) {
+func (j *ScaleJob) decode(d *codec.Decoder) {
+	j.At = d.Base
+	j.RequestID = string(d.Bytes())
+	j.Namespace = d.String()
+	j.ID = d.String()
+	j.Group = d.String()
+	j.JobModifyIndex = d.Uint()
+	d.JSON(&j.Event)
+	j.Eval = codec.DecodeOptional(d, decodeEval)
+	if n := j.Event.Count; n != nil && (*n < 0 || *n > maxCount) {
 		d.Fail("count %d is out of range", *n)
 	}
 }
@@ -293,26 +293,26 @@ func (c *ScaleJob) decode(d *codec.Decoder) {
 // maxCount bounds the damage from a corrupt count.
 const maxCount = 1 << 31
 
-func (c *MarkVersion) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	encodeJobVersion(e, &c.Version)
-	codec.EncodeOptional(e, c.Stable, func(e *codec.Encoder, v *bool) { e.Bool(*v) })
-	codec.EncodeOptional(e, c.Tag, func(e *codec.Encoder, t *cluster.JobVersionTag) {
+func (m *MarkVersion) encode(e *codec.Encoder) {
+	e.Bytes(m.RequestID)
+	encodeJobVersion(e, &m.Version)
+	codec.EncodeOptional(e, m.Stable, func(e *codec.Encoder, v *bool) { e.Bool(*v) })
+	codec.EncodeOptional(e, m.Tag, func(e *codec.Encoder, t *cluster.JobVersionTag) {
 		e.Bytes(t.Name)
 		e.Bytes(t.Description)
 	})
-	e.Bool(c.Untag)
+	e.Bool(m.Untag)
 }
 
-func (c *MarkVersion) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	decodeJobVersion(d, &c.Version)
-	c.Stable = codec.DecodeOptional(d, func(d *codec.Decoder, v *bool) { *v = d.Bool() })
-	c.Tag = codec.DecodeOptional(d, func(d *codec.Decoder, t *cluster.JobVersionTag) {
+func (m *MarkVersion) decode(d *codec.Decoder) {
+	m.At = d.Base
+	m.RequestID = string(d.Bytes())
+	decodeJobVersion(d, &m.Version)
+	m.Stable = codec.DecodeOptional(d, func(d *codec.Decoder, v *bool) { *v = d.Bool() })
+	m.Tag = codec.DecodeOptional(d, func(d *codec.Decoder, t *cluster.JobVersionTag) {
 		*t = cluster.JobVersionTag{Name: string(d.Bytes()), Description: string(d.Bytes())}
 	})
-	c.Untag = d.Bool()
+	m.Untag = d.Bool()
 }
 
 func encodeJobVersion(e *codec.Encoder, v *JobVersion) {

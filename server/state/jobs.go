@@ -49,23 +49,23 @@ type DeregisterJob struct {
 	hasModifyIndex bool // set during decoding if a JobModifyIndex follows
 }
 
-func (c *RegisterJob) kind() Kind        { return KindRegisterJob }
-func (c *RegisterJob) at() int64         { return c.At }
-func (c *DeregisterJob) at() int64       { return c.At }
-func (c *RegisterJob) request() string   { return c.RequestID }
-func (c *DeregisterJob) request() string { return c.RequestID }
+func (j *RegisterJob) kind() Kind        { return KindRegisterJob }
+func (j *RegisterJob) at() int64         { return j.At }
+func (j *DeregisterJob) at() int64       { return j.At }
+func (j *RegisterJob) request() string   { return j.RequestID }
+func (j *DeregisterJob) request() string { return j.RequestID }
 
 // kind returns KindDeregisterExact if the command has an index check, which older servers would
 // ignore.
-func (c *DeregisterJob) kind() Kind {
-	if c.JobModifyIndex > 0 {
+func (j *DeregisterJob) kind() Kind {
+	if j.JobModifyIndex > 0 {
 		return KindDeregisterExact
 	}
 	return KindDeregisterJob
 }
 
-func (c *RegisterJob) apply(w *writer) (Result, error) {
-	job := c.Job
+func (j *RegisterJob) apply(w *writer) (Result, error) {
+	job := j.Job
 	var old *cluster.Job
 	if entry := w.job(job.Namespace, job.ID); entry != nil {
 		old = entry.job
@@ -74,7 +74,7 @@ func (c *RegisterJob) apply(w *writer) (Result, error) {
 	if err := checkJobUpdate(known, old, job); err != nil {
 		return Result{}, err
 	}
-	if err := c.checkModifyIndex(old); err != nil {
+	if err := j.checkModifyIndex(old); err != nil {
 		return Result{}, err
 	}
 	result := Result{NewVersion: old == nil || !SameSpec(old, job)}
@@ -85,11 +85,11 @@ func (c *RegisterJob) apply(w *writer) (Result, error) {
 	}
 	entry := w.jobForWrite(job.Namespace, job.ID)
 	if result.NewVersion {
-		w.addVersion(entry, job, c.Source)
+		w.addVersion(entry, job, j.Source)
 		w.initSchedule(entry, old)
 	}
 	result.JobModifyIndex = entry.job.JobModifyIndex
-	result.EvalID = w.evalForJob(c.Eval, entry.job)
+	result.EvalID = w.evalForJob(j.Eval, entry.job)
 	return result, nil
 }
 
@@ -119,19 +119,19 @@ func checkJobUpdate(known bool, old, job *cluster.Job) error {
 }
 
 // checkModifyIndex rejects a registration that expects a different version of the job.
-func (c *RegisterJob) checkModifyIndex(old *cluster.Job) error {
+func (j *RegisterJob) checkModifyIndex(old *cluster.Job) error {
 	switch {
-	case !c.EnforceIndex:
+	case !j.EnforceIndex:
 		return nil
-	case old == nil && c.JobModifyIndex == 0:
+	case old == nil && j.JobModifyIndex == 0:
 		return nil
 	case old == nil:
-		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job does not exist", c.JobModifyIndex)
-	case c.JobModifyIndex == 0:
+		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job does not exist", j.JobModifyIndex)
+	case j.JobModifyIndex == 0:
 		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index 0: job already exists")
-	case c.JobModifyIndex != old.JobModifyIndex:
+	case j.JobModifyIndex != old.JobModifyIndex:
 		return cluster.ErrorJobModified.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job exists with conflicting job modify index: %d",
-			c.JobModifyIndex, old.JobModifyIndex)
+			j.JobModifyIndex, old.JobModifyIndex)
 	}
 	return nil
 }
@@ -194,30 +194,30 @@ func ChangedSince(job *cluster.Job, index uint64) error {
 	return cluster.Errorf(cluster.CodeConflict, "Job %q was modified concurrently, so nothing was changed: review it and try again. (Its job modify index is %d, not %d.)", job.ID, job.JobModifyIndex, index)
 }
 
-func (c *DeregisterJob) apply(w *writer) (Result, error) {
-	entry := w.job(c.Namespace, c.ID)
-	if c.JobModifyIndex > 0 && entry != nil && entry.job != nil {
-		if err := ChangedSince(entry.job, c.JobModifyIndex); err != nil {
+func (j *DeregisterJob) apply(w *writer) (Result, error) {
+	entry := w.job(j.Namespace, j.ID)
+	if j.JobModifyIndex > 0 && entry != nil && entry.job != nil {
+		if err := ChangedSince(entry.job, j.JobModifyIndex); err != nil {
 			return Result{}, err
 		}
 	}
-	if c.Purge && (entry == nil || !w.hasActiveAllocs(entry)) { // otherwise the claims are dropped with the last allocation
-		w.dropClaimsOf(c.Namespace, c.ID)
+	if j.Purge && (entry == nil || !w.hasActiveAllocs(entry)) { // otherwise the claims are dropped with the last allocation
+		w.dropClaimsOf(j.Namespace, j.ID)
 	}
 	if entry == nil || entry.job == nil {
 		return Result{}, nil
 	}
-	entry = w.jobForWrite(c.Namespace, c.ID)
-	if c.Purge {
+	entry = w.jobForWrite(j.Namespace, j.ID)
+	if j.Purge {
 		w.purgeJob(entry)
-		return Result{JobModifyIndex: w.index, EvalID: w.evalForJob(c.Eval, nil)}, nil
+		return Result{JobModifyIndex: w.index, EvalID: w.evalForJob(j.Eval, nil)}, nil
 	}
 	if !entry.job.Stop {
 		stopped := *entry.newest().spec
 		stopped.Stop = true
 		w.addVersion(entry, &stopped, entry.newest().source)
 	}
-	return Result{JobModifyIndex: entry.job.JobModifyIndex, EvalID: w.evalForJob(c.Eval, entry.job)}, nil
+	return Result{JobModifyIndex: entry.job.JobModifyIndex, EvalID: w.evalForJob(j.Eval, entry.job)}, nil
 }
 
 // purgeJob deletes a job. Its entry remains while related objects exist.
@@ -230,23 +230,23 @@ func (w *writer) purgeJob(entry *jobEntry) {
 	w.touchJob(entry, jobItself)
 }
 
-func (c *RegisterJob) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	encodeJob(e, c.Job)
-	codec.EncodeOptional(e, c.Eval, encodeEval)
-	e.Bool(c.EnforceIndex)
-	e.Uint(c.JobModifyIndex)
-	codec.EncodeOptional(e, c.Source, encodeSubmission)
+func (j *RegisterJob) encode(e *codec.Encoder) {
+	e.Bytes(j.RequestID)
+	encodeJob(e, j.Job)
+	codec.EncodeOptional(e, j.Eval, encodeEval)
+	e.Bool(j.EnforceIndex)
+	e.Uint(j.JobModifyIndex)
+	codec.EncodeOptional(e, j.Source, encodeSubmission)
 }
 
-func (c *RegisterJob) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Job = decodeJob(d)
-	c.Eval = codec.DecodeOptional(d, decodeEval)
-	c.EnforceIndex = d.Bool()
-	c.JobModifyIndex = d.Uint()
-	c.Source = codec.DecodeOptional(d, decodeSubmission)
+func (j *RegisterJob) decode(d *codec.Decoder) {
+	j.At = d.Base
+	j.RequestID = string(d.Bytes())
+	j.Job = decodeJob(d)
+	j.Eval = codec.DecodeOptional(d, decodeEval)
+	j.EnforceIndex = d.Bool()
+	j.JobModifyIndex = d.Uint()
+	j.Source = codec.DecodeOptional(d, decodeSubmission)
 }
 
 func encodeSubmission(e *codec.Encoder, s *Submission) {
@@ -263,26 +263,26 @@ func decodeSubmission(d *codec.Decoder, s *Submission) {
 	s.Variables = string(d.Bytes())
 }
 
-func (c *DeregisterJob) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.String(c.Namespace)
-	e.String(c.ID)
-	e.Bool(c.Purge)
-	codec.EncodeOptional(e, c.Eval, encodeEval)
-	if c.JobModifyIndex > 0 {
-		e.Uint(c.JobModifyIndex)
+func (j *DeregisterJob) encode(e *codec.Encoder) {
+	e.Bytes(j.RequestID)
+	e.String(j.Namespace)
+	e.String(j.ID)
+	e.Bool(j.Purge)
+	codec.EncodeOptional(e, j.Eval, encodeEval)
+	if j.JobModifyIndex > 0 {
+		e.Uint(j.JobModifyIndex)
 	}
 }
 
-func (c *DeregisterJob) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Namespace = d.String()
-	c.ID = d.String()
-	c.Purge = d.Bool()
-	c.Eval = codec.DecodeOptional(d, decodeEval)
-	if c.hasModifyIndex {
-		c.JobModifyIndex, c.hasModifyIndex = d.Uint(), false
+func (j *DeregisterJob) decode(d *codec.Decoder) {
+	j.At = d.Base
+	j.RequestID = string(d.Bytes())
+	j.Namespace = d.String()
+	j.ID = d.String()
+	j.Purge = d.Bool()
+	j.Eval = codec.DecodeOptional(d, decodeEval)
+	if j.hasModifyIndex {
+		j.JobModifyIndex, j.hasModifyIndex = d.Uint(), false
 	}
 }
 

@@ -27,25 +27,25 @@ type LaunchJob struct {
 	Launches *cluster.Launches
 }
 
-func (c *LaunchJob) kind() Kind      { return KindLaunchJob }
-func (c *LaunchJob) at() int64       { return c.At }
-func (c *LaunchJob) request() string { return c.RequestID }
+func (j *LaunchJob) kind() Kind      { return KindLaunchJob }
+func (j *LaunchJob) at() int64       { return j.At }
+func (j *LaunchJob) request() string { return j.RequestID }
 
-func (c *LaunchJob) apply(w *writer) (Result, error) {
-	parent := w.job(c.Namespace, c.ParentID)
-	if parent == nil || parent.job == nil || parent.job.Stop || parent.job.CreateIndex != c.CreateIndex {
-		return Result{}, cluster.Errorf(cluster.CodeConflict, "launch job %q: it was stopped or replaced concurrently", c.ParentID)
+func (j *LaunchJob) apply(w *writer) (Result, error) {
+	parent := w.job(j.Namespace, j.ParentID)
+	if parent == nil || parent.job == nil || parent.job.Stop || parent.job.CreateIndex != j.CreateIndex {
+		return Result{}, cluster.Errorf(cluster.CodeConflict, "launch job %q: it was stopped or replaced concurrently", j.ParentID)
 	}
-	if c.Launches != nil && (parent.launches == nil || parent.launches.Index != c.Launches.Index) {
-		return Result{}, cluster.Errorf(cluster.CodeConflict, "launch job %q: it was launched concurrently", c.ParentID)
+	if j.Launches != nil && (parent.launches == nil || parent.launches.Index != j.Launches.Index) {
+		return Result{}, cluster.Errorf(cluster.CodeConflict, "launch job %q: it was launched concurrently", j.ParentID)
 	}
-	result, err := w.storeLaunch(c)
-	if err != nil || c.Launches == nil {
+	result, err := w.storeLaunch(j)
+	if err != nil || j.Launches == nil {
 		return result, err
 	}
-	next := *c.Launches
+	next := *j.Launches
 	next.Index = w.index
-	parent = w.jobForWrite(c.Namespace, c.ParentID)
+	parent = w.jobForWrite(j.Namespace, j.ParentID)
 	parent.launches = &next
 	w.markChanged(Jobs)
 	w.touchJob(parent, jobItself)
@@ -195,14 +195,14 @@ func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
 }
 
 // childJobs iterates over the existing launches of a job, by ID.
-func (c *stateData) childJobs(namespace, id string) iter.Seq[*cluster.Job] {
+func (d *stateData) childJobs(namespace, id string) iter.Seq[*cluster.Job] {
 	prefix := id + "/"
 	return func(yield func(*cluster.Job) bool) {
-		for key, number := range c.jobNumbers.From(cluster.JobKey{Namespace: namespace, ID: prefix}) {
+		for key, number := range d.jobNumbers.From(cluster.JobKey{Namespace: namespace, ID: prefix}) {
 			if key.Namespace != namespace || !strings.HasPrefix(key.ID, prefix) {
 				return
 			}
-			if job := c.jobs.At(number).job; job != nil && job.ParentID == id && !yield(job) {
+			if job := d.jobs.At(number).job; job != nil && job.ParentID == id && !yield(job) {
 				return
 			}
 		}
@@ -234,30 +234,30 @@ func (sn *Snapshot) PeriodicJobs() iter.Seq2[*cluster.Job, *cluster.Launches] {
 	}
 }
 
-func (c *LaunchJob) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.String(c.Namespace)
-	e.String(c.ParentID)
-	e.Uint(c.CreateIndex)
-	e.Bool(c.Job != nil)
-	if c.Job != nil {
-		encodeJob(e, c.Job)
+func (j *LaunchJob) encode(e *codec.Encoder) {
+	e.Bytes(j.RequestID)
+	e.String(j.Namespace)
+	e.String(j.ParentID)
+	e.Uint(j.CreateIndex)
+	e.Bool(j.Job != nil)
+	if j.Job != nil {
+		encodeJob(e, j.Job)
 	}
-	codec.EncodeOptional(e, c.Eval, encodeEval)
-	codec.EncodeOptional(e, c.Launches, encodeLaunches)
+	codec.EncodeOptional(e, j.Eval, encodeEval)
+	codec.EncodeOptional(e, j.Launches, encodeLaunches)
 }
 
-func (c *LaunchJob) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Namespace = d.String()
-	c.ParentID = d.String()
-	c.CreateIndex = d.Uint()
+func (j *LaunchJob) decode(d *codec.Decoder) {
+	j.At = d.Base
+	j.RequestID = string(d.Bytes())
+	j.Namespace = d.String()
+	j.ParentID = d.String()
+	j.CreateIndex = d.Uint()
 	if d.Bool() {
-		c.Job = decodeJob(d)
+		j.Job = decodeJob(d)
 	}
-	c.Eval = codec.DecodeOptional(d, decodeEval)
-	c.Launches = codec.DecodeOptional(d, decodeLaunches)
+	j.Eval = codec.DecodeOptional(d, decodeEval)
+	j.Launches = codec.DecodeOptional(d, decodeLaunches)
 }
 
 func encodeLaunches(e *codec.Encoder, l *cluster.Launches) { e.JSON(l) }

@@ -33,29 +33,29 @@ type MetaSwap struct {
 	New []byte // nil removes the key
 }
 
-func (c *SetMeta) kind() Kind       { return KindSetMeta }
-func (c *SwapMeta) kind() Kind      { return KindSwapMeta }
-func (c *SetMeta) at() int64        { return c.At }
-func (c *SwapMeta) at() int64       { return c.At }
-func (c *SetMeta) request() string  { return "" }
-func (c *SwapMeta) request() string { return c.RequestID }
+func (m *SetMeta) kind() Kind       { return KindSetMeta }
+func (m *SwapMeta) kind() Kind      { return KindSwapMeta }
+func (m *SetMeta) at() int64        { return m.At }
+func (m *SwapMeta) at() int64       { return m.At }
+func (m *SetMeta) request() string  { return "" }
+func (m *SwapMeta) request() string { return m.RequestID }
 
-func (c *SetMeta) apply(w *writer) (Result, error) {
-	if _, ok := w.meta.Get(c.Key); ok && c.Create {
-		return Result{}, cluster.Errorf(cluster.CodeConflict, "set %q: it is already set", c.Key)
+func (m *SetMeta) apply(w *writer) (Result, error) {
+	if _, ok := w.meta.Get(m.Key); ok && m.Create {
+		return Result{}, cluster.Errorf(cluster.CodeConflict, "set %q: it is already set", m.Key)
 	}
-	w.setMeta(c.Key, c.Value)
+	w.setMeta(m.Key, m.Value)
 	return Result{}, nil
 }
 
-func (c *SwapMeta) apply(w *writer) (Result, error) {
-	for _, s := range c.Swaps {
+func (m *SwapMeta) apply(w *writer) (Result, error) {
+	for _, s := range m.Swaps {
 		entry, exists := w.meta.Get(s.Key)
 		if exists != (s.Old != nil) || exists && !bytes.Equal(entry.value, s.Old) {
 			return Result{}, cluster.Errorf(cluster.CodeConflict, "update %q: it was modified concurrently", s.Key)
 		}
 	}
-	for _, s := range c.Swaps {
+	for _, s := range m.Swaps {
 		w.setMeta(s.Key, s.New)
 	}
 	return Result{}, nil
@@ -81,32 +81,32 @@ func (w *writer) setMeta(key string, value []byte) {
 	w.markChanged(Meta)
 }
 
-func (c *SetMeta) encode(e *codec.Encoder) {
-	e.String(c.Key)
-	encodeValue(e, c.Value)
-	e.Bool(c.Create)
+func (m *SetMeta) encode(e *codec.Encoder) {
+	e.String(m.Key)
+	encodeValue(e, m.Value)
+	e.Bool(m.Create)
 }
 
-func (c *SetMeta) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.Key = d.String()
-	c.Value = decodeValue(d)
-	c.Create = d.Bool()
+func (m *SetMeta) decode(d *codec.Decoder) {
+	m.At = d.Base
+	m.Key = d.String()
+	m.Value = decodeValue(d)
+	m.Create = d.Bool()
 }
 
-func (c *SwapMeta) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	codec.EncodeSlice(e, c.Swaps, func(s *MetaSwap) {
+func (m *SwapMeta) encode(e *codec.Encoder) {
+	e.Bytes(m.RequestID)
+	codec.EncodeSlice(e, m.Swaps, func(s *MetaSwap) {
 		e.String(s.Key)
 		encodeValue(e, s.Old)
 		encodeValue(e, s.New)
 	})
 }
 
-func (c *SwapMeta) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Swaps = codec.DecodeSlice(d, func(s *MetaSwap) {
+func (m *SwapMeta) decode(d *codec.Decoder) {
+	m.At = d.Base
+	m.RequestID = string(d.Bytes())
+	m.Swaps = codec.DecodeSlice(d, func(s *MetaSwap) {
 		s.Key = d.String()
 		s.Old = decodeValue(d)
 		s.New = decodeValue(d)

@@ -21,15 +21,15 @@ type DeleteNamespace struct {
 	Name      string
 }
 
-func (c *UpsertNamespace) kind() Kind      { return KindUpsertNamespace }
-func (c *DeleteNamespace) kind() Kind      { return KindDeleteNamespace }
-func (c *UpsertNamespace) at() int64       { return c.At }
-func (c *DeleteNamespace) at() int64       { return c.At }
-func (c *UpsertNamespace) request() string { return c.RequestID }
-func (c *DeleteNamespace) request() string { return c.RequestID }
+func (n *UpsertNamespace) kind() Kind      { return KindUpsertNamespace }
+func (n *DeleteNamespace) kind() Kind      { return KindDeleteNamespace }
+func (n *UpsertNamespace) at() int64       { return n.At }
+func (n *DeleteNamespace) at() int64       { return n.At }
+func (n *UpsertNamespace) request() string { return n.RequestID }
+func (n *DeleteNamespace) request() string { return n.RequestID }
 
-func (c *UpsertNamespace) apply(w *writer) (Result, error) {
-	next := *c.Namespace
+func (n *UpsertNamespace) apply(w *writer) (Result, error) {
+	next := *n.Namespace
 	next.CreateIndex, next.ModifyIndex = w.index, w.index
 	if old, ok := w.namespaces.Get(next.Name); ok {
 		next.CreateIndex = old.CreateIndex
@@ -41,69 +41,69 @@ func (c *UpsertNamespace) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-func (c *DeleteNamespace) apply(w *writer) (Result, error) {
-	if c.Name == cluster.DefaultNamespace {
-		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: the default namespace cannot be deleted", c.Name)
+func (n *DeleteNamespace) apply(w *writer) (Result, error) {
+	if n.Name == cluster.DefaultNamespace {
+		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: the default namespace cannot be deleted", n.Name)
 	}
-	old, ok := w.namespaces.Get(c.Name)
+	old, ok := w.namespaces.Get(n.Name)
 	if !ok {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "Namespace not found")
 	}
 	var dead []string
-	for key, number := range w.jobNumbers.From(cluster.JobKey{Namespace: c.Name}) {
-		if key.Namespace != c.Name {
+	for key, number := range w.jobNumbers.From(cluster.JobKey{Namespace: n.Name}) {
+		if key.Namespace != n.Name {
 			break
 		}
 		entry := w.jobs.At(number)
 		if entry.job != nil && entry.job.Status != cluster.JobStatusDead {
-			return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: job %q is %s: stop it first", c.Name, key.ID, entry.job.Status)
+			return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: job %q is %s: stop it first", n.Name, key.ID, entry.job.Status)
 		}
 		dead = append(dead, key.ID)
 	}
-	for v := range w.volumesOf(c.Name) {
-		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has volumes, such as %q: delete them first; `cluster volume list -namespace %s` shows them", c.Name, v.Name, c.Name)
+	for v := range w.volumesOf(n.Name) {
+		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has volumes, such as %q: delete them first; `cluster volume list -namespace %s` shows them", n.Name, v.Name, n.Name)
 	}
 	for _, id := range dead {
-		if entry := w.jobForWrite(c.Name, id); entry.job != nil {
+		if entry := w.jobForWrite(n.Name, id); entry.job != nil {
 			w.purgeJob(entry)
 		}
 	}
-	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.Namespace == c.Name })
-	w.namespaces.Delete(c.Name)
+	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.Namespace == n.Name })
+	w.namespaces.Delete(n.Name)
 	w.markRemoved(Namespaces)
-	w.touched.add(NamespaceKey(c.Name))
+	w.touched.add(NamespaceKey(n.Name))
 	w.recordChange(Change{Object: old, Gone: true})
 	return Result{}, nil
 }
 
 // version returns 2 for a namespace with rules, which older servers would drop.
-func (c *UpsertNamespace) version() byte {
-	if c.Namespace.HasRules() {
+func (n *UpsertNamespace) version() byte {
+	if n.Namespace.HasRules() {
 		return 2
 	}
 	return 1
 }
 
-func (c *UpsertNamespace) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	encodeNamespace(e, c.Namespace)
+func (n *UpsertNamespace) encode(e *codec.Encoder) {
+	e.Bytes(n.RequestID)
+	encodeNamespace(e, n.Namespace)
 }
 
-func (c *UpsertNamespace) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Namespace = decodeNamespace(d)
+func (n *UpsertNamespace) decode(d *codec.Decoder) {
+	n.At = d.Base
+	n.RequestID = string(d.Bytes())
+	n.Namespace = decodeNamespace(d)
 }
 
-func (c *DeleteNamespace) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.String(c.Name)
+func (n *DeleteNamespace) encode(e *codec.Encoder) {
+	e.Bytes(n.RequestID)
+	e.String(n.Name)
 }
 
-func (c *DeleteNamespace) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Name = d.String()
+func (n *DeleteNamespace) decode(d *codec.Decoder) {
+	n.At = d.Base
+	n.RequestID = string(d.Bytes())
+	n.Name = d.String()
 }
 
 func (sn *Snapshot) saveNamespaces(s *saver) {

@@ -49,23 +49,23 @@ type DeleteNode struct {
 	Evals     []cluster.Evaluation
 }
 
-func (c *RegisterNode) kind() Kind         { return KindRegisterNode }
-func (c *NodeStatus) kind() Kind           { return KindNodeStatus }
-func (c *NodeEligibility) kind() Kind      { return KindNodeEligibility }
-func (c *DeleteNode) kind() Kind           { return KindDeleteNode }
-func (c *RegisterNode) at() int64          { return c.At }
-func (c *NodeStatus) at() int64            { return c.At }
-func (c *NodeEligibility) at() int64       { return c.At }
-func (c *DeleteNode) at() int64            { return c.At }
-func (c *RegisterNode) request() string    { return "" }
-func (c *NodeStatus) request() string      { return "" }
-func (c *NodeEligibility) request() string { return c.RequestID }
-func (c *DeleteNode) request() string      { return c.RequestID }
+func (n *RegisterNode) kind() Kind         { return KindRegisterNode }
+func (s *NodeStatus) kind() Kind           { return KindNodeStatus }
+func (n *NodeEligibility) kind() Kind      { return KindNodeEligibility }
+func (n *DeleteNode) kind() Kind           { return KindDeleteNode }
+func (n *RegisterNode) at() int64          { return n.At }
+func (s *NodeStatus) at() int64            { return s.At }
+func (n *NodeEligibility) at() int64       { return n.At }
+func (n *DeleteNode) at() int64            { return n.At }
+func (n *RegisterNode) request() string    { return "" }
+func (s *NodeStatus) request() string      { return "" }
+func (n *NodeEligibility) request() string { return n.RequestID }
+func (n *DeleteNode) request() string      { return n.RequestID }
 
 const maxNodeEvents = 10
 
-func (c *RegisterNode) apply(w *writer) (Result, error) {
-	next := *c.Node
+func (n *RegisterNode) apply(w *writer) (Result, error) {
+	next := *n.Node
 	old := w.node(next.ID)
 	if old != nil {
 		copyServerFields(&next, old)
@@ -82,8 +82,8 @@ func (c *RegisterNode) apply(w *writer) (Result, error) {
 			next.SchedulingEligibility = cluster.NodeEligible
 		}
 	}
-	w.putNode(&next, c.Event)
-	w.putEvals(c.Evals)
+	w.putNode(&next, n.Event)
+	w.putEvals(n.Evals)
 	return Result{}, nil
 }
 
@@ -130,50 +130,50 @@ func nodeNotFoundError(verb string, id cluster.ID) error {
 	return cluster.Errorf(cluster.CodeNotFound, "%s node %s: node not found", verb, id)
 }
 
-func (c *NodeStatus) apply(w *writer) (Result, error) {
-	old := w.node(c.ID)
+func (s *NodeStatus) apply(w *writer) (Result, error) {
+	old := w.node(s.ID)
 	if old == nil {
-		return Result{}, nodeNotFoundError("update status of", c.ID)
+		return Result{}, nodeNotFoundError("update status of", s.ID)
 	}
-	if c.ModifyIndex != 0 && old.ModifyIndex != c.ModifyIndex {
-		return Result{}, cluster.Errorf(cluster.CodeConflict, "update status of node %s: it was modified concurrently", c.ID)
+	if s.ModifyIndex != 0 && old.ModifyIndex != s.ModifyIndex {
+		return Result{}, cluster.Errorf(cluster.CodeConflict, "update status of node %s: it was modified concurrently", s.ID)
 	}
-	if old.Status != c.Status || old.StatusDescription != c.Description {
+	if old.Status != s.Status || old.StatusDescription != s.Description {
 		next := *old
-		next.Status, next.StatusDescription, next.StatusUpdatedAt = c.Status, c.Description, w.at/1e9
-		w.putNode(&next, c.Event)
+		next.Status, next.StatusDescription, next.StatusUpdatedAt = s.Status, s.Description, w.at/1e9
+		w.putNode(&next, s.Event)
 		if next.Alive() && !old.Alive() {
-			w.touchUnknownAllocs(c.ID)
+			w.touchUnknownAllocs(s.ID)
 		}
 	}
-	w.putEvals(c.Evals)
+	w.putEvals(s.Evals)
 	return Result{}, nil
 }
 
-func (c *NodeEligibility) apply(w *writer) (Result, error) {
-	old := w.node(c.ID)
+func (n *NodeEligibility) apply(w *writer) (Result, error) {
+	old := w.node(n.ID)
 	if old == nil {
-		return Result{}, nodeNotFoundError("update eligibility of", c.ID)
+		return Result{}, nodeNotFoundError("update eligibility of", n.ID)
 	}
-	if old.DrainStrategy != nil && c.Eligibility == cluster.NodeEligible {
+	if old.DrainStrategy != nil && n.Eligibility == cluster.NodeEligible {
 		return Result{}, cluster.Errorf(cluster.CodeRejected,
-			"make node %s eligible: it is draining: cancel the drain first (`cluster node drain -disable %s`)", c.ID, c.ID.Short())
+			"make node %s eligible: it is draining: cancel the drain first (`cluster node drain -disable %s`)", n.ID, n.ID.Short())
 	}
-	if old.SchedulingEligibility != c.Eligibility {
+	if old.SchedulingEligibility != n.Eligibility {
 		next := *old
-		next.SchedulingEligibility = c.Eligibility
-		w.putNode(&next, c.Event)
+		next.SchedulingEligibility = n.Eligibility
+		w.putNode(&next, n.Event)
 	}
-	w.putEvals(c.Evals)
+	w.putEvals(n.Evals)
 	return Result{}, nil
 }
 
-func (c *DeleteNode) apply(w *writer) (Result, error) {
-	if w.node(c.ID) == nil {
-		return Result{}, nodeNotFoundError("delete", c.ID)
+func (n *DeleteNode) apply(w *writer) (Result, error) {
+	if w.node(n.ID) == nil {
+		return Result{}, nodeNotFoundError("delete", n.ID)
 	}
-	w.deleteNode(c.ID)
-	w.putEvals(c.Evals)
+	w.deleteNode(n.ID)
+	w.putEvals(n.Evals)
 	return Result{}, nil
 }
 
@@ -186,78 +186,78 @@ func (w *writer) deleteNode(id cluster.ID) {
 	w.dropNode(id)
 }
 
-func (c *RegisterNode) encode(e *codec.Encoder) {
-	encodeNode(e, c.Node)
-	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
-	encodeEvals(e, c.Evals)
+func (n *RegisterNode) encode(e *codec.Encoder) {
+	encodeNode(e, n.Node)
+	codec.EncodeOptional(e, n.Event, encodeNodeEvent)
+	encodeEvals(e, n.Evals)
 }
 
-func (c *RegisterNode) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.Node = decodeNode(d)
-	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
-	c.Evals = decodeEvals(d)
+func (n *RegisterNode) decode(d *codec.Decoder) {
+	n.At = d.Base
+	n.Node = decodeNode(d)
+	n.Event = codec.DecodeOptional(d, decodeNodeEvent)
+	n.Evals = decodeEvals(d)
 }
 
-func (c *NodeStatus) encode(e *codec.Encoder) {
-	e.RawID(c.ID)
-	e.String(c.Status)
-	e.String(c.Description)
-	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
-	encodeEvals(e, c.Evals)
-	if c.version() >= 2 {
-		e.Uint(c.ModifyIndex)
+func (s *NodeStatus) encode(e *codec.Encoder) {
+	e.RawID(s.ID)
+	e.String(s.Status)
+	e.String(s.Description)
+	codec.EncodeOptional(e, s.Event, encodeNodeEvent)
+	encodeEvals(e, s.Evals)
+	if s.version() >= 2 {
+		e.Uint(s.ModifyIndex)
 	}
 }
 
 // version returns 2 if the command checks the node's ModifyIndex.
-func (c *NodeStatus) version() byte {
-	if c.ModifyIndex != 0 {
+func (s *NodeStatus) version() byte {
+	if s.ModifyIndex != 0 {
 		return 2
 	}
 	return 1
 }
 
-func (c *NodeStatus) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.ID = d.RawID()
-	c.Status = d.String()
-	c.Description = d.String()
-	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
-	c.Evals = decodeEvals(d)
+func (s *NodeStatus) decode(d *codec.Decoder) {
+	s.At = d.Base
+	s.ID = d.RawID()
+	s.Status = d.String()
+	s.Description = d.String()
+	s.Event = codec.DecodeOptional(d, decodeNodeEvent)
+	s.Evals = decodeEvals(d)
 	if d.Version >= 2 {
-		c.ModifyIndex = d.Uint()
+		s.ModifyIndex = d.Uint()
 	}
 }
 
-func (c *NodeEligibility) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.RawID(c.ID)
-	e.String(c.Eligibility)
-	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
-	encodeEvals(e, c.Evals)
+func (n *NodeEligibility) encode(e *codec.Encoder) {
+	e.Bytes(n.RequestID)
+	e.RawID(n.ID)
+	e.String(n.Eligibility)
+	codec.EncodeOptional(e, n.Event, encodeNodeEvent)
+	encodeEvals(e, n.Evals)
 }
 
-func (c *NodeEligibility) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.ID = d.RawID()
-	c.Eligibility = d.String()
-	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
-	c.Evals = decodeEvals(d)
+func (n *NodeEligibility) decode(d *codec.Decoder) {
+	n.At = d.Base
+	n.RequestID = string(d.Bytes())
+	n.ID = d.RawID()
+	n.Eligibility = d.String()
+	n.Event = codec.DecodeOptional(d, decodeNodeEvent)
+	n.Evals = decodeEvals(d)
 }
 
-func (c *DeleteNode) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.RawID(c.ID)
-	encodeEvals(e, c.Evals)
+func (n *DeleteNode) encode(e *codec.Encoder) {
+	e.Bytes(n.RequestID)
+	e.RawID(n.ID)
+	encodeEvals(e, n.Evals)
 }
 
-func (c *DeleteNode) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.ID = d.RawID()
-	c.Evals = decodeEvals(d)
+func (n *DeleteNode) decode(d *codec.Decoder) {
+	n.At = d.Base
+	n.RequestID = string(d.Bytes())
+	n.ID = d.RawID()
+	n.Evals = decodeEvals(d)
 }
 
 func encodeNodeEvent(e *codec.Encoder, v *cluster.NodeEvent) { e.JSON(v) }

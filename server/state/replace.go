@@ -52,16 +52,16 @@ func (sn *Snapshot) Parts() (keys []string) {
 	return keys
 }
 
-func (c *ReplaceState) kind() Kind      { return KindReplaceState }
-func (c *ReplaceState) at() int64       { return c.At }
-func (c *ReplaceState) request() string { return c.RequestID }
+func (s *ReplaceState) kind() Kind      { return KindReplaceState }
+func (s *ReplaceState) at() int64       { return s.At }
+func (s *ReplaceState) request() string { return s.RequestID }
 
-func (c *ReplaceState) apply(w *writer) (Result, error) {
-	parts := make([]io.Reader, c.Parts)
+func (s *ReplaceState) apply(w *writer) (Result, error) {
+	parts := make([]io.Reader, s.Parts)
 	for i := range parts {
-		entry, ok := w.meta.Get(partKey(c.Name, i))
+		entry, ok := w.meta.Get(partKey(s.Name, i))
 		if !ok {
-			return Result{}, cluster.Errorf(cluster.CodeConflict, "replace state: part %d of %d no longer exists", i+1, c.Parts)
+			return Result{}, cluster.Errorf(cluster.CodeConflict, "replace state: part %d of %d no longer exists", i+1, s.Parts)
 		}
 		parts[i] = bytes.NewReader(entry.value)
 	}
@@ -76,11 +76,11 @@ func (c *ReplaceState) apply(w *writer) (Result, error) {
 	if next.index > w.index {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "replace state: its index is %d, but the current index is %d", next.index, w.index)
 	}
-	w.switchTo(next, c.Keep)
-	for i := range c.Stops {
-		w.stopAlloc(&c.Stops[i])
+	w.switchTo(next, s.Keep)
+	for i := range s.Stops {
+		w.stopAlloc(&s.Stops[i])
 	}
-	w.putEvals(c.Evals)
+	w.putEvals(s.Evals)
 	w.changes = []Change{{}} // a marker that supersedes all other events
 	return Result{}, nil
 }
@@ -122,23 +122,23 @@ func (w *writer) switchTo(next *writer, keep []string) {
 	*w = *next
 }
 
-func (c *ReplaceState) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.Bytes(c.Name)
-	e.Uint(uint64(c.Parts))
-	codec.EncodeSlice(e, c.Keep, func(k *string) { e.String(*k) })
-	encodeStops(e, c.Stops)
-	encodeEvals(e, c.Evals)
+func (s *ReplaceState) encode(e *codec.Encoder) {
+	e.Bytes(s.RequestID)
+	e.Bytes(s.Name)
+	e.Uint(uint64(s.Parts))
+	codec.EncodeSlice(e, s.Keep, func(k *string) { e.String(*k) })
+	encodeStops(e, s.Stops)
+	encodeEvals(e, s.Evals)
 }
 
-func (c *ReplaceState) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Name = string(d.Bytes())
-	if c.Parts = int(d.Uint()); c.Parts < 0 || c.Parts > maxRestoreParts {
-		d.Fail("%d parts", c.Parts)
+func (s *ReplaceState) decode(d *codec.Decoder) {
+	s.At = d.Base
+	s.RequestID = string(d.Bytes())
+	s.Name = string(d.Bytes())
+	if s.Parts = int(d.Uint()); s.Parts < 0 || s.Parts > maxRestoreParts {
+		d.Fail("%d parts", s.Parts)
 	}
-	c.Keep = codec.DecodeSlice(d, func(k *string) { *k = d.String() })
-	c.Stops = decodeStops(d)
-	c.Evals = decodeEvals(d)
+	s.Keep = codec.DecodeSlice(d, func(k *string) { *k = d.String() })
+	s.Stops = decodeStops(d)
+	s.Evals = decodeEvals(d)
 }

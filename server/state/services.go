@@ -26,21 +26,21 @@ func keyOfService(namespace, name string) serviceKey {
 }
 
 // jobName returns the service's name as written in the job.
-func (a serviceKey) jobName() string { return strings.TrimPrefix(a.name, unresolvedPrefix) }
+func (k serviceKey) jobName() string { return strings.TrimPrefix(k.name, unresolvedPrefix) }
 
 // watchKey returns the watch key for the service.
-func (a serviceKey) watchKey() Key {
-	if strings.HasPrefix(a.name, unresolvedPrefix) {
-		return UnresolvedServicesKey(a.namespace)
+func (k serviceKey) watchKey() Key {
+	if strings.HasPrefix(k.name, unresolvedPrefix) {
+		return UnresolvedServicesKey(k.namespace)
 	}
-	return ServiceKey(a.namespace, a.name)
+	return ServiceKey(k.namespace, k.name)
 }
 
-func (a serviceKey) compare(b serviceKey) int {
-	if c := strings.Compare(a.namespace, b.namespace); c != 0 {
+func (k serviceKey) compare(b serviceKey) int {
+	if c := strings.Compare(k.namespace, b.namespace); c != 0 {
 		return c
 	}
-	return strings.Compare(a.name, b.name)
+	return strings.Compare(k.name, b.name)
 }
 
 // serviceEntry is immutable once published. Its endpoints share memory with later entries.
@@ -59,11 +59,11 @@ type endpoint struct {
 	service uint8
 }
 
-func (a endpoint) compare(b endpoint) int {
-	if a.slot != b.slot {
-		return int(int64(a.slot) - int64(b.slot))
+func (e endpoint) compare(b endpoint) int {
+	if e.slot != b.slot {
+		return int(int64(e.slot) - int64(b.slot))
 	}
-	return int(a.service) - int(b.service)
+	return int(e.service) - int(b.service)
 }
 
 // registerServices adds an allocation's registered services to the catalog. deregisterServices

@@ -17,26 +17,26 @@ type DeregisterService struct {
 	Service    uint8  // the index in the group's AllServices
 }
 
-func (c *DeregisterService) kind() Kind      { return KindDeregisterService }
-func (c *DeregisterService) at() int64       { return c.At }
-func (c *DeregisterService) request() string { return c.RequestID }
+func (s *DeregisterService) kind() Kind      { return KindDeregisterService }
+func (s *DeregisterService) at() int64       { return s.At }
+func (s *DeregisterService) request() string { return s.RequestID }
 
-func (c *DeregisterService) apply(w *writer) (Result, error) {
-	old, bit := w.alloc(c.Alloc), uint64(1)<<c.Service
-	if old == nil || old.Job.Version != c.JobVersion || old.Registered()&bit == 0 {
+func (s *DeregisterService) apply(w *writer) (Result, error) {
+	old, bit := w.alloc(s.Alloc), uint64(1)<<s.Service
+	if old == nil || old.Job.Version != s.JobVersion || old.Registered()&bit == 0 {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "service registration not found")
 	}
 	w.replaceAllocAndNotify(old, old.WithDetails(func(r *cluster.AllocationExtra) { r.Deregistered |= bit }))
 	return Result{}, nil
 }
 
-func (c *DeregisterService) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.RawID(c.Alloc)
-	e.Uint(c.JobVersion)
-	e.Byte(c.Service)
+func (s *DeregisterService) encode(e *codec.Encoder) {
+	e.Bytes(s.RequestID)
+	e.RawID(s.Alloc)
+	e.Uint(s.JobVersion)
+	e.Byte(s.Service)
 }
 
-func (c *DeregisterService) decode(d *codec.Decoder) {
-	*c = DeregisterService{At: d.Base, RequestID: string(d.Bytes()), Alloc: d.RawID(), JobVersion: d.Uint(), Service: d.Byte()}
+func (s *DeregisterService) decode(d *codec.Decoder) {
+	*s = DeregisterService{At: d.Base, RequestID: string(d.Bytes()), Alloc: d.RawID(), JobVersion: d.Uint(), Service: d.Byte()}
 }

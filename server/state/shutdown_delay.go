@@ -15,16 +15,16 @@ type SkipShutdownDelay struct {
 	Stop Command // a DeregisterJob, or a StopAllocs with or without WithAdmission
 }
 
-func (c *SkipShutdownDelay) kind() Kind      { return KindSkipShutdownDelay }
-func (c *SkipShutdownDelay) at() int64       { return c.Stop.at() }
-func (c *SkipShutdownDelay) request() string { return c.Stop.request() }
+func (ssd *SkipShutdownDelay) kind() Kind      { return KindSkipShutdownDelay }
+func (ssd *SkipShutdownDelay) at() int64       { return ssd.Stop.at() }
+func (ssd *SkipShutdownDelay) request() string { return ssd.Stop.request() }
 
-func (c *SkipShutdownDelay) apply(w *writer) (Result, error) {
-	result, err := c.Stop.apply(w)
+func (ssd *SkipShutdownDelay) apply(w *writer) (Result, error) {
+	result, err := ssd.Stop.apply(w)
 	if err != nil {
 		return result, err
 	}
-	stop := c.Stop
+	stop := ssd.Stop
 	if admitted, ok := stop.(*WithAdmission); ok {
 		stop = admitted.Change
 	}
@@ -75,13 +75,13 @@ func (w *writer) stopWithoutDelay(old *cluster.Allocation, description string, t
 	w.replaceAllocAndNotify(old, next)
 }
 
-func (c *SkipShutdownDelay) encode(e *codec.Encoder) {
+func (ssd *SkipShutdownDelay) encode(e *codec.Encoder) {
 	e.TypedField(true) // apply sets DesiredTransition.NoShutdownDelay
-	e.Byte(byte(c.Stop.kind()))
-	e.Byte(versionOf(c.Stop))
-	c.Stop.encode(e)
+	e.Byte(byte(ssd.Stop.kind()))
+	e.Byte(versionOf(ssd.Stop))
+	ssd.Stop.encode(e)
 }
 
-func (c *SkipShutdownDelay) decode(d *codec.Decoder) {
-	c.Stop = decodeWrapped(d, "cannot skip a shutdown delay", KindStopAllocs, KindWithAdmission, KindDeregisterJob, KindDeregisterExact)
+func (ssd *SkipShutdownDelay) decode(d *codec.Decoder) {
+	ssd.Stop = decodeWrapped(d, "cannot skip a shutdown delay", KindStopAllocs, KindWithAdmission, KindDeregisterJob, KindDeregisterExact)
 }

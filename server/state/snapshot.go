@@ -71,27 +71,27 @@ type stateData struct {
 }
 
 // freeze returns an immutable copy. The receiver can still be changed.
-func (c *stateData) freeze() stateData {
+func (d *stateData) freeze() stateData {
 	return stateData{
-		hasTypedFields: c.hasTypedFields,
+		hasTypedFields: d.hasTypedFields,
 
-		allocs:      c.allocs.freeze(),
-		nodes:       c.nodes.Freeze(),
-		jobs:        c.jobs.Freeze(),
-		nodeNumbers: c.nodeNumbers.Freeze(),
-		jobNumbers:  c.jobNumbers.Freeze(),
-		periodic:    c.periodic.Freeze(),
-		evals:       c.evals.Freeze(),
-		pending:     c.pending.Freeze(),
-		blocked:     c.blocked.Freeze(),
-		deployments: c.deployments.Freeze(),
-		active:      c.active.Freeze(),
-		services:    c.services.Freeze(),
-		namespaces:  c.namespaces.Freeze(),
-		meta:        c.meta.Freeze(),
-		requests:    c.requests.Freeze(),
-		volumes:     c.volumes.Freeze(),
-		claims:      c.claims.Freeze(),
+		allocs:      d.allocs.freeze(),
+		nodes:       d.nodes.Freeze(),
+		jobs:        d.jobs.Freeze(),
+		nodeNumbers: d.nodeNumbers.Freeze(),
+		jobNumbers:  d.jobNumbers.Freeze(),
+		periodic:    d.periodic.Freeze(),
+		evals:       d.evals.Freeze(),
+		pending:     d.pending.Freeze(),
+		blocked:     d.blocked.Freeze(),
+		deployments: d.deployments.Freeze(),
+		active:      d.active.Freeze(),
+		services:    d.services.Freeze(),
+		namespaces:  d.namespaces.Freeze(),
+		meta:        d.meta.Freeze(),
+		requests:    d.requests.Freeze(),
+		volumes:     d.volumes.Freeze(),
+		claims:      d.claims.Freeze(),
 	}
 }
 

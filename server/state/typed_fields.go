@@ -30,24 +30,24 @@ func (sn *Snapshot) HasTypedFormat() bool {
 // withTypedFields is a command whose objects are encoded with their typed fields.
 type withTypedFields struct{ Command }
 
-func (c *withTypedFields) kind() Kind { return KindTypedFields }
+func (f *withTypedFields) kind() Kind { return KindTypedFields }
 
-func (c *withTypedFields) apply(w *writer) (Result, error) {
+func (f *withTypedFields) apply(w *writer) (Result, error) {
 	had := w.hasTypedFields
 	w.hasTypedFields = true
-	result, err := c.Command.apply(w)
+	result, err := f.Command.apply(w)
 	w.hasTypedFields = had || err == nil
 	return result, err
 }
 
-func (c *withTypedFields) encode(e *codec.Encoder) {
-	e.Byte(byte(c.Command.kind()))
-	e.Byte(versionOf(c.Command))
+func (f *withTypedFields) encode(e *codec.Encoder) {
+	e.Byte(byte(f.Command.kind()))
+	e.Byte(versionOf(f.Command))
 	e.Typed = true
-	c.Command.encode(e)
+	f.Command.encode(e)
 }
 
-func (c *withTypedFields) decode(d *codec.Decoder) {
+func (f *withTypedFields) decode(d *codec.Decoder) {
 	kind, version := Kind(d.Byte()), d.Byte()
 	if kind == KindTypedFields {
 		d.Fail("%s cannot be nested", kind)
@@ -55,8 +55,8 @@ func (c *withTypedFields) decode(d *codec.Decoder) {
 	if d.Err = cmp.Or(d.Err, checkDecodable(kind, version)); d.Err != nil {
 		return
 	}
-	c.Command, d.Version, d.Typed = kinds[kind].make(), version, true
-	c.Command.decode(d)
+	f.Command, d.Version, d.Typed = kinds[kind].make(), version, true
+	f.Command.decode(d)
 }
 
 // Flags of an encoded desired transition.

@@ -95,9 +95,9 @@ func storedJob(c Command) *cluster.Job {
 	return nil
 }
 
-func (c *RegisterJob) version() byte   { return gateOf(c.Job).commandVersion }
-func (c *LaunchJob) version() byte     { return gateOf(c.Job).commandVersion }
-func (c *WithAdmission) version() byte { return gateOf(storedJob(c)).commandVersion }
+func (j *RegisterJob) version() byte   { return gateOf(j.Job).commandVersion }
+func (j *LaunchJob) version() byte     { return gateOf(j.Job).commandVersion }
+func (a *WithAdmission) version() byte { return gateOf(storedJob(a)).commandVersion }
 
 // jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
 func (sn *Snapshot) jobFormat() (format byte) {

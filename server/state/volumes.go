@@ -38,20 +38,20 @@ type DeleteVolumeClaim struct {
 	ID        cluster.ID
 }
 
-func (c *UpsertVolume) kind() Kind           { return KindUpsertVolume }
-func (c *DeleteVolume) kind() Kind           { return KindDeleteVolume }
+func (v *UpsertVolume) kind() Kind           { return KindUpsertVolume }
+func (dv *DeleteVolume) kind() Kind          { return KindDeleteVolume }
 func (c *DeleteVolumeClaim) kind() Kind      { return KindDeleteVolumeClaim }
-func (c *UpsertVolume) at() int64            { return c.At }
-func (c *DeleteVolume) at() int64            { return c.At }
+func (v *UpsertVolume) at() int64            { return v.At }
+func (dv *DeleteVolume) at() int64           { return dv.At }
 func (c *DeleteVolumeClaim) at() int64       { return c.At }
-func (c *UpsertVolume) request() string      { return c.RequestID }
-func (c *DeleteVolume) request() string      { return c.RequestID }
+func (v *UpsertVolume) request() string      { return v.RequestID }
+func (dv *DeleteVolume) request() string     { return dv.RequestID }
 func (c *DeleteVolumeClaim) request() string { return c.RequestID }
 
-func (c *UpsertVolume) apply(w *writer) (Result, error) {
-	next := *c.Volume
+func (v *UpsertVolume) apply(w *writer) (Result, error) {
+	next := *v.Volume
 	old, exists := w.volumes.Get(next.ID)
-	if exists != (c.Seen != 0) || exists && old.ModifyIndex != c.Seen {
+	if exists != (v.Seen != 0) || exists && old.ModifyIndex != v.Seen {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "write volume %q: it was modified concurrently", next.Name)
 	}
 	if _, known := w.namespaces.Get(next.Namespace); !known {
@@ -72,18 +72,18 @@ func (c *UpsertVolume) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-func (c *DeleteVolume) apply(w *writer) (Result, error) {
-	v, exists := w.volumes.Get(c.ID)
+func (dv *DeleteVolume) apply(w *writer) (Result, error) {
+	v, exists := w.volumes.Get(dv.ID)
 	if !exists {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 	}
 	for a := range w.usersOf(v) {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: stop the job first", v.Name, a.ID.Short(), a.JobID())
 	}
-	w.volumes.Delete(c.ID)
-	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.VolumeID == c.ID })
+	w.volumes.Delete(dv.ID)
+	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.VolumeID == dv.ID })
 	w.markRemoved(Volumes)
-	w.touched.add(VolumeKey(c.ID))
+	w.touched.add(VolumeKey(dv.ID))
 	w.recordChange(Change{Object: v, Gone: true})
 	return Result{}, nil
 }
@@ -198,8 +198,8 @@ func (w *writer) carryOverVolumes(from *writer) {
 }
 
 // conflictingVolume returns another volume with the same namespace, name and node, or nil.
-func (c *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
-	for other := range c.volumesOf(v.Namespace) {
+func (d *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
+	for other := range d.volumesOf(v.Namespace) {
 		if other.ID != v.ID && other.Name == v.Name && other.NodeID == v.NodeID {
 			return other
 		}
@@ -208,9 +208,9 @@ func (c *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
 }
 
 // volumesOf iterates over the volumes of a namespace (or cluster.AllNamespaces).
-func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
+func (d *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 	return func(yield func(*cluster.Volume) bool) {
-		for v := range c.volumes.Values() {
+		for v := range d.volumes.Values() {
 			if (namespace == cluster.AllNamespaces || v.Namespace == namespace) && !yield(v) {
 				return
 			}
@@ -219,20 +219,20 @@ func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 }
 
 // usersOf iterates over the non-terminal allocations that may use the volume.
-func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
+func (d *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
-		number, exists := c.nodeNumbers.Get(v.NodeID)
+		number, exists := d.nodeNumbers.Get(v.NodeID)
 		if !exists {
 			return
 		}
-		entry := c.nodes.At(number)
+		entry := d.nodes.At(number)
 		if entry.node != nil {
 			if _, configured := entry.node.HostVolume(v.Name); configured { // a host volume from the node's configuration takes precedence
 				return
 			}
 		}
 		for _, slot := range entry.slots {
-			if a := c.allocs.at(slot); a.Occupies() && a.Uses(v) && !yield(a) {
+			if a := d.allocs.at(slot); a.Occupies() && a.Uses(v) && !yield(a) {
 				return
 			}
 		}
@@ -271,29 +271,29 @@ func (sn *Snapshot) ClaimsOfJob(job *cluster.Job) iter.Seq[*cluster.VolumeClaim]
 	}
 }
 
-func (c *UpsertVolume) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	encodeVolume(e, c.Volume)
-	e.Uint(c.Seen)
+func (v *UpsertVolume) encode(e *codec.Encoder) {
+	e.Bytes(v.RequestID)
+	encodeVolume(e, v.Volume)
+	e.Uint(v.Seen)
 }
 
-func (c *UpsertVolume) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.Volume = new(cluster.Volume)
-	d.JSON(c.Volume)
-	c.Seen = d.Uint()
+func (v *UpsertVolume) decode(d *codec.Decoder) {
+	v.At = d.Base
+	v.RequestID = string(d.Bytes())
+	v.Volume = new(cluster.Volume)
+	d.JSON(v.Volume)
+	v.Seen = d.Uint()
 }
 
-func (c *DeleteVolume) encode(e *codec.Encoder) {
-	e.Bytes(c.RequestID)
-	e.RawID(c.ID)
+func (dv *DeleteVolume) encode(e *codec.Encoder) {
+	e.Bytes(dv.RequestID)
+	e.RawID(dv.ID)
 }
 
-func (c *DeleteVolume) decode(d *codec.Decoder) {
-	c.At = d.Base
-	c.RequestID = string(d.Bytes())
-	c.ID = d.RawID()
+func (dv *DeleteVolume) decode(d *codec.Decoder) {
+	dv.At = d.Base
+	dv.RequestID = string(d.Bytes())
+	dv.ID = d.RawID()
 }
 
 func (c *DeleteVolumeClaim) encode(e *codec.Encoder) {

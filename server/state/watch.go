@@ -309,6 +309,6 @@ type changeSet struct {
 	allocs []cluster.ID
 }
 
-func (t *changeSet) add(key Key) { t.keys = append(t.keys, key) }
+func (s *changeSet) add(key Key) { s.keys = append(s.keys, key) }
 
-func (t *changeSet) reset() { *t = changeSet{keys: t.keys[:0], allocs: t.allocs[:0]} }
+func (s *changeSet) reset() { *s = changeSet{keys: s.keys[:0], allocs: s.allocs[:0]} }

@@ -128,8 +128,8 @@ func showAccess(v *pageRequest) error {
 }
 
 // addTokens adds the tokens and auth methods, which only ACL managers see.
-func (v *pageRequest) addTokens(ctx context.Context, p *accessPage) error {
-	tokens, _, err := v.Tokens(ctx, api.Query{Stale: true})
+func (pr *pageRequest) addTokens(ctx context.Context, p *accessPage) error {
+	tokens, _, err := pr.Tokens(ctx, api.Query{Stale: true})
 	if err != nil {
 		return err
 	}
@@ -179,17 +179,17 @@ func (v *pageRequest) addTokens(ctx context.Context, p *accessPage) error {
 		a, b := p.Tokens[i], p.Tokens[j]
 		return a.Name < b.Name || a.Name == b.Name && a.ID < b.ID
 	})
-	p.Tokens, p.Prev, p.Next = paginate(p.Tokens, tokensPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
-	p.Methods, err = v.authMethodRows(ctx)
+	p.Tokens, p.Prev, p.Next = paginate(p.Tokens, tokensPerPage, parsePageNumber(pr.URL.Query().Get("page")), pr.URL)
+	p.Methods, err = pr.authMethodRows(ctx)
 	return err
 }
 
-func (v *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, err error) {
-	stubs, _, err := v.AuthMethods(ctx, api.Query{})
+func (pr *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, err error) {
+	stubs, _, err := pr.AuthMethods(ctx, api.Query{})
 	if err != nil {
 		return nil, err
 	}
-	rules, _, err := v.BindingRules(ctx, api.Query{Stale: true})
+	rules, _, err := pr.BindingRules(ctx, api.Query{Stale: true})
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func (v *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, 
 		own := slices.DeleteFunc(slices.Clone(rules), func(one api.BindingRuleStub) bool { return one.AuthMethod != stub.Name })
 		own, line.More = truncate(own, maxBindingRules)
 		for _, one := range own {
-			if rule, _, err := v.BindingRule(ctx, one.ID, api.Query{Stale: true}); err == nil { // otherwise it was just deleted
+			if rule, _, err := pr.BindingRule(ctx, one.ID, api.Query{Stale: true}); err == nil { // otherwise it was just deleted
 				line.Rules = append(line.Rules, rule)
 			}
 		}

@@ -57,8 +57,8 @@ func TestAccessPageRespectsPermissions(t *testing.T) {
 }
 
 // populateAccess adds hostile text to the responses for services, variables and ACLs.
-func (w *testUI) populateAccess() {
-	maps.Copy(w.responses, map[string]any{
+func (test *testUI) populateAccess() {
+	maps.Copy(test.responses, map[string]any{
 		"GET " + api.ServicesList.Path:                       filled[[]api.ServiceList](),
 		"GET " + api.ServiceInstancesRead.URL("x"):           filled[[]cluster.ServiceInstanceStatus](),
 		"GET " + api.ServiceRead.URL("x"):                    filled[[]cluster.ServiceRegistration](),

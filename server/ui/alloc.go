@@ -73,8 +73,8 @@ type logStream struct {
 const logTailBytes = 64 << 10
 
 // allocID parses the allocation ID in the path.
-func (v *pageRequest) allocID() (cluster.ID, error) {
-	id, err := cluster.ParseID(v.PathValue("alloc"))
+func (pr *pageRequest) allocID() (cluster.ID, error) {
+	id, err := cluster.ParseID(pr.PathValue("alloc"))
 	if err != nil {
 		return id, cluster.Errorf(cluster.CodeNotFound, "The URL does not contain a valid allocation ID.")
 	}
@@ -88,12 +88,12 @@ func (allocPage) Signals() []keyOption {
 }
 
 // allocation reads the allocation in the path.
-func (v *pageRequest) allocation(ctx context.Context) (*cluster.Allocation, api.Meta, error) {
-	id, err := v.allocID()
+func (pr *pageRequest) allocation(ctx context.Context) (*cluster.Allocation, api.Meta, error) {
+	id, err := pr.allocID()
 	if err != nil {
 		return nil, api.Meta{}, err
 	}
-	a, meta, err := v.Allocation(ctx, id, api.Query{Stale: true})
+	a, meta, err := pr.Allocation(ctx, id, api.Query{Stale: true})
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		err = cluster.Errorf(cluster.CodeNotFound, "This allocation does not exist. It may have stopped and been garbage collected.")
 	}
@@ -195,10 +195,10 @@ func eventCondition(e cluster.TaskEvent) cluster.Condition {
 
 // logTail returns the end of the selected log. It defaults to a failed task or else the first, and
 // to stdout unless that is empty or the allocation failed and stderr has output.
-func (v *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSection) {
-	ctx, cancel := v.withTimeout()
+func (pr *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSection) {
+	ctx, cancel := pr.withTimeout()
 	defer cancel()
-	query := v.URL.Query()
+	query := pr.URL.Query()
 	task, kind := query.Get("task"), query.Get("type")
 	if len(a.TaskStates) == 0 {
 		return part
@@ -212,7 +212,7 @@ func (v *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSecti
 		}
 	}
 	read := func(kind string) (string, error) {
-		frames, err := v.Logs(ctx, a.ID, api.LogOptions{Task: task, Type: kind, Origin: "end", Offset: logTailBytes}, q)
+		frames, err := pr.Logs(ctx, a.ID, api.LogOptions{Task: task, Type: kind, Origin: "end", Offset: logTailBytes}, q)
 		if err != nil {
 			return "", err
 		}

@@ -237,8 +237,8 @@ func coreSpeedOf(n *cluster.Node) float64 {
 }
 
 // coreSpeed returns the MHz of one core of a node, or 0 if the user may not read the node.
-func (v *pageRequest) coreSpeed(ctx context.Context, id cluster.ID) float64 {
-	node, _, err := v.Node(ctx, id, api.Query{Stale: true})
+func (pr *pageRequest) coreSpeed(ctx context.Context, id cluster.ID) float64 {
+	node, _, err := pr.Node(ctx, id, api.Query{Stale: true})
 	if err != nil {
 		return 0
 	}

@@ -15,11 +15,11 @@ func TestChartPathsAndSummaries(t *testing.T) {
 	h := &cluster.History{Interval: minute, End: 100 * minute}
 	series := func(values ...float64) cluster.Series { return cluster.Series{Values: values} }
 	for _, c := range []struct {
-		name string
-		plot chartSpec
-		told string // the lines' summaries, or "" if nothing is drawn
-		path string // of the first
-		mark int    // the first
+		name     string
+		plot     chartSpec
+		reported string // the lines' summaries, or "" if nothing is drawn
+		path     string // of the first
+		mark     int    // the first
 	}{
 		{"a line", chartSpec{series: []cluster.Series{series(0, 100, 50)}, format: formatPercent, minScale: 1}, "now 50\u00a0%, min 0\u00a0%, max 100\u00a0%", "M0 100L300 0L600 50", 0},
 		{"a gap", chartSpec{series: []cluster.Series{series(1, 1, -1, 1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 0L150 0M450 0L600 0", 0},
@@ -35,8 +35,8 @@ func TestChartPathsAndSummaries(t *testing.T) {
 		for _, line := range got.Lines {
 			format = append(format, line.Summary)
 		}
-		if drawn != (c.told != "") || strings.Join(format, "; ") != c.told || drawn && got.Lines[0].Path != c.path || c.mark > 0 && (len(got.Marks) != 1 || got.Marks[0] != c.mark) {
-			t.Errorf("%s: %+v, want the summary %q and the path %q", c.name, got, c.told, c.path)
+		if drawn != (c.reported != "") || strings.Join(format, "; ") != c.reported || drawn && got.Lines[0].Path != c.path || c.mark > 0 && (len(got.Marks) != 1 || got.Marks[0] != c.mark) {
+			t.Errorf("%s: %+v, want the summary %q and the path %q", c.name, got, c.reported, c.path)
 		}
 	}
 	long := make([]float64, 720)

@@ -64,15 +64,15 @@ func showDrain(v *pageRequest) error {
 }
 
 // drain starts or cancels a node drain.
-func (v *pageRequest) drain(ctx context.Context, id cluster.ID) (done string, err error) {
+func (pr *pageRequest) drain(ctx context.Context, id cluster.ID) (done string, err error) {
 	var req api.NodeDrainRequest
-	if v.PostFormValue("do") == "end" {
-		req.MarkEligible = v.PostFormValue("eligible") == "true"
-		_, err = v.DrainNode(ctx, id, req)
+	if pr.PostFormValue("do") == "end" {
+		req.MarkEligible = pr.PostFormValue("eligible") == "true"
+		_, err = pr.DrainNode(ctx, id, req)
 		return "kept", err
 	}
-	req.DrainSpec = &cluster.DrainSpec{IgnoreSystemJobs: v.PostFormValue("system") == ""}
-	switch text := v.PostFormValue("deadline"); text {
+	req.DrainSpec = &cluster.DrainSpec{IgnoreSystemJobs: pr.PostFormValue("system") == ""}
+	switch text := pr.PostFormValue("deadline"); text {
 	case "none":
 	case "now":
 		req.DrainSpec.Deadline = -1
@@ -81,10 +81,10 @@ func (v *pageRequest) drain(ctx context.Context, id cluster.ID) (done string, er
 			return "", cluster.Errorf(cluster.CodeInvalid, "%q is not a valid deadline. Enter a duration such as 10m or 1h.", text)
 		}
 	}
-	if why := strings.TrimSpace(v.PostFormValue("why")); why != "" {
+	if why := strings.TrimSpace(pr.PostFormValue("why")); why != "" {
 		req.Meta = map[string]string{"message": why}
 	}
-	_, err = v.DrainNode(ctx, id, req)
+	_, err = pr.DrainNode(ctx, id, req)
 	return "drained", err
 }
 
@@ -96,7 +96,7 @@ type migrationRow struct {
 }
 
 // migrations returns the allocations that have left a node since its drain started, newest first.
-func (v *pageRequest) migrations(ctx context.Context, since time.Time, all []api.AllocListStub) []migrationRow {
+func (pr *pageRequest) migrations(ctx context.Context, since time.Time, all []api.AllocListStub) []migrationRow {
 	var left []migrationRow
 	next := map[cluster.ID]cluster.ID{}
 	for i := range all {
@@ -121,7 +121,7 @@ func (v *pageRequest) migrations(ctx context.Context, since time.Time, all []api
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			if a, _, err := v.Allocation(ctx, next[d.ID], api.Query{Stale: true}); err == nil { // otherwise it was garbage collected
+			if a, _, err := pr.Allocation(ctx, next[d.ID], api.Query{Stale: true}); err == nil { // otherwise it was garbage collected
 				d.To, d.ToID = a.NodeName, a.NodeID
 			}
 		})

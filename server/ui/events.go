@@ -31,14 +31,14 @@ var changesPerRow = []int{4, 32}
 
 // recentEvents returns the latest notable events, newest first, of one job or of all jobs and
 // nodes.
-func (v *pageRequest) recentEvents(ctx context.Context, job string, limit int) (rows []eventRow) {
+func (pr *pageRequest) recentEvents(ctx context.Context, job string, limit int) (rows []eventRow) {
 	q := api.EventsQuery{Topics: []string{api.TopicJob, api.TopicDeployment, api.TopicNode}, Namespace: cluster.AllNamespaces, Since: maxEventAge, End: true}
 	if job != "" {
 		q.Topics = []string{api.TopicJob + ":" + job, api.TopicDeployment + ":" + job}
 	}
 	for _, factor := range changesPerRow {
 		q.Last = factor * limit
-		changes := v.readEvents(ctx, q)
+		changes := pr.readEvents(ctx, q)
 		if rows = notableEvents(changes, time.Now()); len(rows) >= limit || len(changes) < q.Last {
 			break
 		}
@@ -47,8 +47,8 @@ func (v *pageRequest) recentEvents(ctx context.Context, job string, limit int) (
 }
 
 // readEvents returns the changes that a query selects, or as many as could be read.
-func (v *pageRequest) readEvents(ctx context.Context, q api.EventsQuery) (changes []*api.Events) {
-	stream, err := v.EventStream(ctx, q)
+func (pr *pageRequest) readEvents(ctx context.Context, q api.EventsQuery) (changes []*api.Events) {
+	stream, err := pr.EventStream(ctx, q)
 	if err != nil {
 		return nil // older servers have no event stream
 	}

@@ -105,15 +105,15 @@ func showFiles(v *pageRequest) error {
 
 // fileError handles a failed file read. If the user may read the allocation's files, a denial means
 // that the file is private to the task, and must not lead to the sign-in page.
-func (v *pageRequest) fileError(ctx context.Context, a *cluster.Allocation, name string, err error) error {
+func (pr *pageRequest) fileError(ctx context.Context, a *cluster.Allocation, name string, err error) error {
 	if cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
 	}
-	if may, _ := v.May(ctx, api.ReadFS, a.Namespace(), a.JobID()); !may {
+	if may, _ := pr.May(ctx, api.ReadFS, a.Namespace(), a.JobID()); !may {
 		return err
 	}
 	const title = "Private to the task"
-	v.renderStatic(http.StatusForbidden, "error", title, errorPage{Title: title, Text: fmt.Sprintf("Only the task can read %s.", name), Back: fileURL(a, "files", path.Dir(name))})
+	pr.renderStatic(http.StatusForbidden, "error", title, errorPage{Title: title, Text: fmt.Sprintf("Only the task can read %s.", name), Back: fileURL(a, "files", path.Dir(name))})
 	return nil
 }
 

@@ -158,13 +158,13 @@ func checkSameOrigin(hr *http.Request) error {
 }
 
 // withTimeout returns the request's context, limited to pageTimeout.
-func (v *pageRequest) withTimeout() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(v.Context(), pageTimeout)
+func (pr *pageRequest) withTimeout() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(pr.Context(), pageTimeout)
 }
 
 // redirect redirects to a path of the UI.
-func (v *pageRequest) redirect(to string) error {
-	http.Redirect(v.w, v.Request, to, http.StatusSeeOther)
+func (pr *pageRequest) redirect(to string) error {
+	http.Redirect(pr.w, pr.Request, to, http.StatusSeeOther)
 	return nil
 }
 

@@ -35,14 +35,14 @@ func newTestUI(t *testing.T) *testUI {
 }
 
 // ServeHTTP implements the fake API.
-func (w *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
+func (test *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	token := hr.Header.Get(api.HeaderToken)
 	body, _ := io.ReadAll(hr.Body)
-	w.mu.Lock()
-	w.sent[hr.Method+" "+hr.URL.Path] = hr.URL.RawQuery + " " + string(body)
-	w.requests = append(w.requests, strings.TrimSpace(hr.Method+" "+hr.URL.Path+" "+token))
-	w.mu.Unlock()
-	response, known := w.responses[hr.Method+" "+hr.URL.Path]
+	test.mu.Lock()
+	test.sent[hr.Method+" "+hr.URL.Path] = hr.URL.RawQuery + " " + string(body)
+	test.requests = append(test.requests, strings.TrimSpace(hr.Method+" "+hr.URL.Path+" "+token))
+	test.mu.Unlock()
+	response, known := test.responses[hr.Method+" "+hr.URL.Path]
 	if !known {
 		response = cluster.Errorf(cluster.CodeNotFound, "nothing here")
 	}
@@ -60,10 +60,10 @@ func (w *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	}
 }
 
-func (w *testUI) wasRequested(what string) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, asked := range w.requests {
+func (test *testUI) wasRequested(what string) bool {
+	test.mu.Lock()
+	defer test.mu.Unlock()
+	for _, asked := range test.requests {
 		if asked == what {
 			return true
 		}
@@ -72,23 +72,23 @@ func (w *testUI) wasRequested(what string) bool {
 }
 
 // get requests a page.
-func (w *testUI) get(path string, headers ...string) *httptest.ResponseRecorder {
-	return w.send(httptest.NewRequest(http.MethodGet, path, nil), headers)
+func (test *testUI) get(path string, headers ...string) *httptest.ResponseRecorder {
+	return test.send(httptest.NewRequest(http.MethodGet, path, nil), headers)
 }
 
 // post submits a form.
-func (w *testUI) post(path string, form url.Values, headers ...string) *httptest.ResponseRecorder {
+func (test *testUI) post(path string, form url.Values, headers ...string) *httptest.ResponseRecorder {
 	hr := httptest.NewRequest(http.MethodPost, path, strings.NewReader(form.Encode()))
 	hr.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	return w.send(hr, headers)
+	return test.send(hr, headers)
 }
 
-func (w *testUI) send(hr *http.Request, headers []string) *httptest.ResponseRecorder {
+func (test *testUI) send(hr *http.Request, headers []string) *httptest.ResponseRecorder {
 	for i := 0; i < len(headers); i += 2 {
 		hr.Header.Set(headers[i], headers[i+1])
 	}
 	rw := httptest.NewRecorder()
-	w.page.ServeHTTP(rw, hr)
+	test.page.ServeHTTP(rw, hr)
 	return rw
 }
 

@@ -100,7 +100,7 @@ func truncate[T any](list []T, limit int) ([]T, int) {
 }
 
 // ingressStates returns each node's ingress state or error.
-func (v *pageRequest) ingressStates(ctx context.Context, nodes []api.NodeListStub) ([]route.IngressState, []error) {
+func (pr *pageRequest) ingressStates(ctx context.Context, nodes []api.NodeListStub) ([]route.IngressState, []error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	states, errs := make([]route.IngressState, len(nodes)), make([]error, len(nodes))
@@ -110,7 +110,7 @@ func (v *pageRequest) ingressStates(ctx context.Context, nodes []api.NodeListStu
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			errs[i] = v.Ingress(ctx, n.ID, &states[i])
+			errs[i] = pr.Ingress(ctx, n.ID, &states[i])
 		})
 	}
 	wg.Wait()

@@ -500,54 +500,54 @@ func changeJob(v *pageRequest) error {
 }
 
 // formNumber parses a form field as a non-negative integer.
-func (v *pageRequest) formNumber(name string) (uint64, error) {
-	n, err := strconv.ParseUint(strings.TrimSpace(v.PostFormValue(name)), 10, 63)
+func (pr *pageRequest) formNumber(name string) (uint64, error) {
+	n, err := strconv.ParseUint(strings.TrimSpace(pr.PostFormValue(name)), 10, 63)
 	if err != nil {
-		return 0, cluster.Errorf(cluster.CodeInvalid, "%q is not a valid number. Enter a whole number such as 3.", v.PostFormValue(name))
+		return 0, cluster.Errorf(cluster.CodeInvalid, "%q is not a valid number. Enter a whole number such as 3.", pr.PostFormValue(name))
 	}
 	return n, nil
 }
 
-func (v *pageRequest) scaleJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
-	n, err := v.formNumber("count")
+func (pr *pageRequest) scaleJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
+	n, err := pr.formNumber("count")
 	if err != nil {
 		return err
 	}
 	count := int64(n)
-	_, err = v.ScaleJob(ctx, key.ID, api.JobScaleRequest{Count: &count, Target: map[string]string{"Group": v.PostFormValue("group")}, Message: "manual change in the web UI"}, q)
+	_, err = pr.ScaleJob(ctx, key.ID, api.JobScaleRequest{Count: &count, Target: map[string]string{"Group": pr.PostFormValue("group")}, Message: "manual change in the web UI"}, q)
 	return err
 }
 
 // purgeJob purges a stopped job. It fails if the job has been started again since the page was
 // rendered.
-func (v *pageRequest) purgeJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
-	job, _, err := v.Job(ctx, key.ID, q)
+func (pr *pageRequest) purgeJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
+	job, _, err := pr.Job(ctx, key.ID, q)
 	if err != nil {
 		return err
 	}
 	if !job.Stop {
 		return cluster.Errorf(cluster.CodeConflict, "Cannot purge job %q because it is not stopped. Another user may have started it again. Stop it first.", key.ID)
 	}
-	_, err = v.PurgeJob(ctx, key.ID, job.JobModifyIndex, q)
+	_, err = pr.PurgeJob(ctx, key.ID, job.JobModifyIndex, q)
 	return err
 }
 
 // startJob starts a stopped job unchanged.
-func (v *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
-	job, _, err := v.Job(ctx, key.ID, q)
+func (pr *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
+	job, _, err := pr.Job(ctx, key.ID, q)
 	if err != nil {
 		return err
 	}
 	if !job.Stop {
 		return cluster.Errorf(cluster.CodeConflict, "Job %q is not stopped.", key.ID)
 	}
-	source, _, err := v.JobSubmission(ctx, key.ID, job.Version, q)
+	source, _, err := pr.JobSubmission(ctx, key.ID, job.Version, q)
 	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return err
 	}
 	next := *job
 	next.Stop = false
-	_, err = v.RegisterJob(ctx, &next, api.RegisterOptions{Submission: source, CheckIndex: &job.JobModifyIndex})
+	_, err = pr.RegisterJob(ctx, &next, api.RegisterOptions{Submission: source, CheckIndex: &job.JobModifyIndex})
 	return err
 }
 

@@ -97,8 +97,8 @@ func showJobLog(v *pageRequest) error {
 }
 
 // readLines reads the end of a stream into its lines.
-func (v *pageRequest) readLines(ctx context.Context, s *mergedStream) error {
-	frames, err := v.Logs(ctx, s.alloc.ID, s.LogOptions, api.Query{Stale: true, Namespace: s.alloc.Namespace})
+func (pr *pageRequest) readLines(ctx context.Context, s *mergedStream) error {
+	frames, err := pr.Logs(ctx, s.alloc.ID, s.LogOptions, api.Query{Stale: true, Namespace: s.alloc.Namespace})
 	if err != nil {
 		return err
 	}

@@ -71,12 +71,12 @@ func newScheduleSection(job *cluster.Job, history *cluster.Launches, now time.Ti
 }
 
 // addSchedule adds the schedule of a periodic job, and whether the user may launch it.
-func (v *pageRequest) addSchedule(ctx context.Context, p *jobPage, q api.Query) {
+func (pr *pageRequest) addSchedule(ctx context.Context, p *jobPage, q api.Query) {
 	var history *cluster.Launches
-	if summary, _, err := v.JobSummary(ctx, p.Job.ID, q); err == nil && summary != nil { // optional
+	if summary, _, err := pr.JobSummary(ctx, p.Job.ID, q); err == nil && summary != nil { // optional
 		history = summary.Launches
 	}
-	p.Schedule = newScheduleSection(p.Job, history, v.now)
+	p.Schedule = newScheduleSection(p.Job, history, pr.now)
 	if p.Job.Stop || p.Job.IsParameterized() {
 		return
 	}
@@ -86,7 +86,7 @@ func (v *pageRequest) addSchedule(ctx context.Context, p *jobPage, q api.Query) 
 		}
 	}
 	if p.May.Launch = p.May.Change; !p.May.Launch { // either capability is enough
-		p.May.Launch, _ = v.May(ctx, api.DispatchJob, q.Namespace, p.Job.ID)
+		p.May.Launch, _ = pr.May(ctx, api.DispatchJob, q.Namespace, p.Job.ID)
 	}
 }
 

@@ -25,7 +25,7 @@ const maxPublicURLs = 20
 
 // publicURLs returns the routes that an ingress node has for the job. For a user who may not read
 // nodes, they are derived from the job's tags, and the default ports are assumed.
-func (v *pageRequest) publicURLs(ctx context.Context, job *cluster.Job) []publicURL {
+func (pr *pageRequest) publicURLs(ctx context.Context, job *cluster.Job) []publicURL {
 	var parts []route.ServiceRoutes
 	for i := range job.TaskGroups {
 		for _, s := range job.TaskGroups[i].AllServices() {
@@ -38,14 +38,14 @@ func (v *pageRequest) publicURLs(ctx context.Context, job *cluster.Job) []public
 	if len(parts) == 0 || job.Stop {
 		return nil
 	}
-	nodes, _, err := v.Nodes(ctx, api.Query{Stale: true, Filter: fmt.Sprintf("%q in Attributes and Status == %q", cluster.AttributeIngress, cluster.NodeStatusReady)})
+	nodes, _, err := pr.Nodes(ctx, api.Query{Stale: true, Filter: fmt.Sprintf("%q in Attributes and Status == %q", cluster.AttributeIngress, cluster.NodeStatusReady)})
 	if err == nil && len(nodes) == 0 {
 		return nil
 	}
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 		defer cancel()
-		states, errs := v.ingressStates(ctx, nodes[:1]) // all have the same routes
+		states, errs := pr.ingressStates(ctx, nodes[:1]) // all have the same routes
 		if errs[0] == nil {
 			routers, _ := route.MergeStates(states)
 			routers = slices.DeleteFunc(routers, func(r route.RouterState) bool { return r.Namespace != job.Namespace || r.Job != job.ID })

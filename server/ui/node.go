@@ -45,8 +45,8 @@ type driverRow struct {
 }
 
 // nodeID parses the node ID in the path.
-func (v *pageRequest) nodeID() (cluster.ID, error) {
-	id, err := cluster.ParseID(v.PathValue("node"))
+func (pr *pageRequest) nodeID() (cluster.ID, error) {
+	id, err := cluster.ParseID(pr.PathValue("node"))
 	if err != nil {
 		return id, cluster.Errorf(cluster.CodeNotFound, "The URL does not contain a valid node ID.")
 	}

@@ -88,21 +88,21 @@ const (
 )
 
 // nodeStats returns a node's current usage, or nil if the node does not respond before ctx is done.
-func (v *pageRequest) nodeStats(ctx context.Context, id cluster.ID, status string) *cluster.HostStats {
+func (pr *pageRequest) nodeStats(ctx context.Context, id cluster.ID, status string) *cluster.HostStats {
 	if status != cluster.NodeStatusReady {
 		return nil
 	}
-	stats, _ := v.NodeStats(ctx, id)
+	stats, _ := pr.NodeStats(ctx, id)
 	return stats
 }
 
 // nodeLoads returns a function that gives a node's reservations, or nil if the user may not read
 // jobs.
-func (v *pageRequest) nodeLoads(ctx context.Context) func(cluster.ID) *api.NodeLoad {
-	loads, _, err := v.NodeLoads(ctx, 1, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
+func (pr *pageRequest) nodeLoads(ctx context.Context) func(cluster.ID) *api.NodeLoad {
+	loads, _, err := pr.NodeLoads(ctx, 1, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
 	known := err == nil
 	if known && len(loads) == 0 {
-		known, _ = v.May(ctx, api.ReadJob, cluster.AllNamespaces, "")
+		known, _ = pr.May(ctx, api.ReadJob, cluster.AllNamespaces, "")
 	}
 	return func(id cluster.ID) *api.NodeLoad {
 		if !known {

@@ -149,8 +149,8 @@ func (p *overviewPage) markJobsHidden() {
 
 // hasJobs reports whether the user can list any job. A node's operator can list jobs but not read
 // them.
-func (v *pageRequest) hasJobs(ctx context.Context) bool {
-	some, _, _ := v.Jobs(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces, PerPage: 1})
+func (pr *pageRequest) hasJobs(ctx context.Context) bool {
+	some, _, _ := pr.Jobs(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces, PerPage: 1})
 	return len(some) > 0
 }
 

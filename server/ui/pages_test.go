@@ -16,21 +16,21 @@ import (
 )
 
 // wantPage checks that a page has the texts in order. A text that starts with ! must be absent.
-func (w *testUI) wantPage(path string, texts ...string) {
-	w.t.Helper()
-	page := strings.ReplaceAll(w.get(path).Body.String(), "\u00a0", " ")
+func (test *testUI) wantPage(path string, texts ...string) {
+	test.t.Helper()
+	page := strings.ReplaceAll(test.get(path).Body.String(), "\u00a0", " ")
 	_, page, _ = strings.Cut(page, "<main")
 	rest := page
 	for _, text := range texts {
 		if absent, ok := strings.CutPrefix(text, "!"); ok {
 			if strings.Contains(page, absent) {
-				w.t.Errorf("%s has %q:\n%s", path, absent, page)
+				test.t.Errorf("%s has %q:\n%s", path, absent, page)
 			}
 			continue
 		}
 		var found bool
 		if _, rest, found = strings.Cut(rest, text); !found {
-			w.t.Fatalf("%s lacks %q, or has it too early:\n%s", path, text, page)
+			test.t.Fatalf("%s lacks %q, or has it too early:\n%s", path, text, page)
 		}
 	}
 }

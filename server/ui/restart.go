@@ -84,14 +84,14 @@ func restartJob(v *pageRequest) error {
 }
 
 // restartBatch restarts allocations concurrently, and reports whether all are running again.
-func (v *pageRequest) restartBatch(how api.Restart, batch []api.AllocListStub, report func(restartStep)) bool {
+func (pr *pageRequest) restartBatch(how api.Restart, batch []api.AllocListStub, report func(restartStep)) bool {
 	problems := make([]error, len(batch))
 	var group sync.WaitGroup
 	for i, a := range batch {
 		report(restartStep{Condition: cluster.ConditionChanging, Name: a.Name, ID: a.ID, Text: "restarting on " + a.NodeName})
 		group.Go(func() {
 			s := restartStep{Condition: cluster.ConditionHealthy, Name: a.Name, ID: a.ID, Text: "is running again"}
-			if problems[i] = v.Restart(v.Context(), how, a); problems[i] != nil {
+			if problems[i] = pr.Restart(pr.Context(), how, a); problems[i] != nil {
 				s.Condition, s.Text = cluster.ConditionUnhealthy, "failed to restart: "+problems[i].Error()
 			}
 			report(s)

@@ -140,20 +140,20 @@ func quoteBareValues(variables string) string {
 }
 
 // parseJobSource parses the job. It uses the page's namespace, unless the source names one.
-func (v *pageRequest) parseJobSource(ctx context.Context, p *runPage) (job *cluster.Job, err error) {
+func (pr *pageRequest) parseJobSource(ctx context.Context, p *runPage) (job *cluster.Job, err error) {
 	if p.JSON {
 		job, err = parseJSON(p.Source)
 	} else {
-		job, err = v.parseHCL(ctx, p)
+		job, err = pr.parseHCL(ctx, p)
 	}
-	if err == nil && p.Namespace != "" && job.Namespace == cluster.DefaultNamespace && !v.namesNamespace(ctx, p) {
+	if err == nil && p.Namespace != "" && job.Namespace == cluster.DefaultNamespace && !pr.namesNamespace(ctx, p) {
 		job.Namespace = p.Namespace
 	}
 	return job, err
 }
 
 // namesNamespace reports whether the source, which must be valid, sets a namespace.
-func (v *pageRequest) namesNamespace(ctx context.Context, p *runPage) bool {
+func (pr *pageRequest) namesNamespace(ctx context.Context, p *runPage) bool {
 	if p.JSON {
 		var written struct {
 			Namespace string
@@ -162,7 +162,7 @@ func (v *pageRequest) namesNamespace(ctx context.Context, p *runPage) bool {
 		_ = json.Unmarshal([]byte(p.Source), &written) // already parsed once
 		return written.Namespace+written.Job.Namespace != ""
 	}
-	written, err := v.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables})
+	written, err := pr.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables})
 	return err == nil && written.Namespace != ""
 }
 
@@ -177,13 +177,13 @@ func parseJSON(text string) (*cluster.Job, error) {
 
 // parseHCL parses the job on the server. As on a command line, variable values may omit their
 // quotes, which are then added.
-func (v *pageRequest) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, error) {
-	job, err := v.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables, Canonicalize: true})
+func (pr *pageRequest) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, error) {
+	job, err := pr.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables, Canonicalize: true})
 	text := quoteBareValues(p.Variables)
 	if err == nil || text == p.Variables {
 		return job, err
 	}
-	again, still := v.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: text, Canonicalize: true})
+	again, still := pr.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: text, Canonicalize: true})
 	if still != nil {
 		return nil, err
 	}
@@ -226,8 +226,8 @@ func planOrRun(v *pageRequest) error {
 }
 
 // runJob registers the job, unless it has changed since it was planned.
-func (v *pageRequest) runJob(ctx context.Context, job *cluster.Job, p *runPage) error {
-	index, err := strconv.ParseUint(v.PostFormValue("index"), 10, 64)
+func (pr *pageRequest) runJob(ctx context.Context, job *cluster.Job, p *runPage) error {
+	index, err := strconv.ParseUint(pr.PostFormValue("index"), 10, 64)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "Plan the job before you run it.")
 	}
@@ -235,7 +235,7 @@ func (v *pageRequest) runJob(ctx context.Context, job *cluster.Job, p *runPage) 
 	if p.JSON {
 		source.Format = formatJSON
 	}
-	_, err = v.RegisterJob(ctx, job, api.RegisterOptions{CheckIndex: &index, Submission: source})
+	_, err = pr.RegisterJob(ctx, job, api.RegisterOptions{CheckIndex: &index, Submission: source})
 	return err
 }
 

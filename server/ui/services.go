@@ -47,7 +47,7 @@ func serviceURL(namespace, name string) string {
 }
 
 // filterText returns the text of a list's filter field.
-func (v *pageRequest) filterText() string { return strings.TrimSpace(v.URL.Query().Get("find")) }
+func (pr *pageRequest) filterText() string { return strings.TrimSpace(pr.URL.Query().Get("find")) }
 
 // hasText reports whether any of the texts contains wanted, ignoring case.
 func hasText(wanted string, texts ...string) bool {
@@ -190,7 +190,7 @@ func showService(v *pageRequest) error {
 
 // serviceInstanceRows returns the instances with the check results that their nodes report within
 // nodeTimeout.
-func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []cluster.ServiceInstanceStatus) []serviceInstanceRow {
+func (pr *pageRequest) serviceInstanceRows(ctx context.Context, instances []cluster.ServiceInstanceStatus) []serviceInstanceRow {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	all := make([]serviceInstanceRow, len(instances))
@@ -203,7 +203,7 @@ func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []clust
 			continue
 		}
 		wg.Go(func() {
-			checks, _ := v.AllocationChecks(ctx, one.AllocID, api.Query{Stale: true, Namespace: one.Namespace}) // optional
+			checks, _ := pr.AllocationChecks(ctx, one.AllocID, api.Query{Stale: true, Namespace: one.Namespace}) // optional
 			for _, check := range checks {
 				if check.Service == one.ServiceName {
 					o.Checks = append(o.Checks, newCheckRow(check))

@@ -98,7 +98,7 @@ func TestServiceInstanceStatus(t *testing.T) {
 	for _, c := range []struct {
 		one       cluster.ServiceInstanceStatus
 		condition cluster.Condition
-		says      string
+		message   string
 	}{
 		{cluster.ServiceInstanceStatus{Behind: true}, cluster.ConditionHealthy, "healthy"},
 		{cluster.ServiceInstanceStatus{Behind: true, Unchecked: true}, cluster.ConditionHealthy, "no health check"},
@@ -106,8 +106,8 @@ func TestServiceInstanceStatus(t *testing.T) {
 		{cluster.ServiceInstanceStatus{Reason: cluster.AbsentStarting, Why: "starts"}, cluster.ConditionChanging, "starts"},
 		{cluster.ServiceInstanceStatus{Reason: cluster.AbsentNode, Why: "its node is away", Ailing: true}, cluster.ConditionUnhealthy, "its node is away"},
 	} {
-		if condition, says := instanceStatus(c.one); condition != c.condition || !strings.Contains(says, c.says) {
-			t.Errorf("%+v is %s: %s, want %s: %s", c.one, condition, says, c.condition, c.says)
+		if condition, message := instanceStatus(c.one); condition != c.condition || !strings.Contains(message, c.message) {
+			t.Errorf("%+v is %s: %s, want %s: %s", c.one, condition, message, c.condition, c.message)
 		}
 	}
 }

@@ -37,29 +37,29 @@ func tokenFromCookie(hr *http.Request) string {
 }
 
 // setCookie stores the token in a session cookie for the UI's paths. "" deletes it.
-func (v *pageRequest) setCookie(token string) {
-	c := &http.Cookie{Name: cookieName(v.Request), Value: token, Path: "/ui/", HttpOnly: true, Secure: v.TLS != nil, SameSite: http.SameSiteStrictMode}
+func (pr *pageRequest) setCookie(token string) {
+	c := &http.Cookie{Name: cookieName(pr.Request), Value: token, Path: "/ui/", HttpOnly: true, Secure: pr.TLS != nil, SameSite: http.SameSiteStrictMode}
 	if token == "" {
 		c.MaxAge = -1
 	}
-	http.SetCookie(v.w, c)
+	http.SetCookie(pr.w, c)
 }
 
 // reloadIfCrossSite makes a browser that followed a link from another site reload the page, because
 // it sends the strict cookie only on same-site navigation. It reports whether it did.
-func (v *pageRequest) reloadIfCrossSite() bool {
-	site := v.Header.Get("Sec-Fetch-Site")
-	if v.token != "" || site != "cross-site" && site != "same-site" || v.Header.Get("Sec-Fetch-Mode") != "navigate" {
+func (pr *pageRequest) reloadIfCrossSite() bool {
+	site := pr.Header.Get("Sec-Fetch-Site")
+	if pr.token != "" || site != "cross-site" && site != "same-site" || pr.Header.Get("Sec-Fetch-Mode") != "navigate" {
 		return false
 	}
-	v.redirectByRefresh(v.URL.RequestURI())
+	pr.redirectByRefresh(pr.URL.RequestURI())
 	return true
 }
 
 // redirectByRefresh redirects from a page of the UI, so that the navigation counts as same-site.
-func (v *pageRequest) redirectByRefresh(to string) {
-	v.w.Header().Set("Refresh", "0;url="+to)
-	v.renderStatic(http.StatusOK, "redirect", "Redirecting", to)
+func (pr *pageRequest) redirectByRefresh(to string) {
+	pr.w.Header().Set("Refresh", "0;url="+to)
+	pr.renderStatic(http.StatusOK, "redirect", "Redirecting", to)
 }
 
 type signInPage struct {
@@ -75,14 +75,14 @@ func showSignIn(v *pageRequest) error {
 }
 
 // showSignInFor renders the sign-in page, which then returns to the given path.
-func (v *pageRequest) showSignInFor(to string, status int, problem string) {
-	ctx, cancel := v.withTimeout()
+func (pr *pageRequest) showSignInFor(to string, status int, problem string) {
+	ctx, cancel := pr.withTimeout()
 	defer cancel()
-	if to = localPath(to, v.Host); to == "" || strings.HasPrefix(to, "/ui/sign-") {
+	if to = localPath(to, pr.Host); to == "" || strings.HasPrefix(to, "/ui/sign-") {
 		to = "/ui/"
 	}
 	e := signInPage{To: to, Error: problem}
-	e.Methods, _, _ = v.AuthMethods(ctx, api.Query{}) // token sign-in works without them
+	e.Methods, _, _ = pr.AuthMethods(ctx, api.Query{}) // token sign-in works without them
 	n := 0
 	for _, m := range e.Methods {
 		if m.Type == cluster.ACLMethodOIDC {
@@ -90,7 +90,7 @@ func (v *pageRequest) showSignInFor(to string, status int, problem string) {
 		}
 	}
 	e.Methods = e.Methods[:n]
-	v.renderStatic(status, "signin", "Sign in", e)
+	pr.renderStatic(status, "signin", "Sign in", e)
 }
 
 // signIn accepts an ACL token, or the login token that `cluster access add` prints.
@@ -164,12 +164,12 @@ type oidcAttempt struct{ Method, Nonce, To string }
 
 func attemptCookieName(hr *http.Request) string { return cookieName(hr) + "-attempt" }
 
-func (v *pageRequest) callbackURL() string {
+func (pr *pageRequest) callbackURL() string {
 	scheme := "http://"
-	if v.TLS != nil {
+	if pr.TLS != nil {
 		scheme = "https://"
 	}
-	return scheme + v.Host + oidcCallbackPath
+	return scheme + pr.Host + oidcCallbackPath
 }
 
 func startOIDCSignIn(v *pageRequest) error {

@@ -118,44 +118,44 @@ type pageInfo struct {
 }
 
 // render renders a page with the user's name and live updates.
-func (v *pageRequest) render(name string, l pageInfo, page any) error {
-	f := layout{Title: l.title, Section: l.section, Here: v.URL.RequestURI(), Index: l.index, Page: page}
+func (pr *pageRequest) render(name string, l pageInfo, page any) error {
+	f := layout{Title: l.title, Section: l.section, Here: pr.URL.RequestURI(), Index: l.index, Page: page}
 	if len(l.topics) > 0 {
 		f.Changes = changesURL(l)
 	}
-	if v.token != "" {
-		ctx, cancel := v.withTimeout()
+	if pr.token != "" {
+		ctx, cancel := pr.withTimeout()
 		defer cancel()
-		if token, _, err := v.Token(ctx, "self", api.Query{Stale: true}); err == nil {
+		if token, _, err := pr.Token(ctx, "self", api.Query{Stale: true}); err == nil {
 			f.User = token.Name
 		}
 		if f.User == "" {
 			f.User = "Signed in"
 		}
 	}
-	v.write(http.StatusOK, name, f)
+	pr.write(http.StatusOK, name, f)
 	return nil
 }
 
 // renderStatic renders a page without any API request.
-func (v *pageRequest) renderStatic(status int, name, title string, page any) {
-	f := layout{Title: title, Here: v.URL.RequestURI(), Page: page}
-	if v.localClient != nil && v.token != "" {
+func (pr *pageRequest) renderStatic(status int, name, title string, page any) {
+	f := layout{Title: title, Here: pr.URL.RequestURI(), Page: page}
+	if pr.localClient != nil && pr.token != "" {
 		f.User = "Signed in"
 	}
-	v.write(status, name, f)
+	pr.write(status, name, f)
 }
 
-func (v *pageRequest) write(status int, name string, f layout) {
-	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	f.IsRefresh = v.Header.Get("Sec-Fetch-Dest") == "empty"
-	err := writeCompressed(v.w, v.Request, status, func() ([]byte, error) {
+func (pr *pageRequest) write(status int, name string, f layout) {
+	pr.w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	f.IsRefresh = pr.Header.Get("Sec-Fetch-Dest") == "empty"
+	err := writeCompressed(pr.w, pr.Request, status, func() ([]byte, error) {
 		var text bytes.Buffer
 		err := templates()[name].Execute(&text, f)
 		return stripControlChars(text.Bytes()), err
 	})
 	if err != nil {
-		http.Error(v.w, "Cannot render this page (this is a bug): "+err.Error(), http.StatusInternalServerError)
+		http.Error(pr.w, "Cannot render this page (this is a bug): "+err.Error(), http.StatusInternalServerError)
 	}
 }
 

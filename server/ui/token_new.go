@@ -43,36 +43,36 @@ type createdTokenPage struct {
 const neverExpires = "never"
 
 // tokenForm returns the form, filled in from the request if that is a POST.
-func (v *pageRequest) tokenForm(ctx context.Context) (newTokenPage, error) {
-	may, err := v.May(ctx, api.ManageAccess, cluster.AllNamespaces, "")
+func (pr *pageRequest) tokenForm(ctx context.Context) (newTokenPage, error) {
+	may, err := pr.May(ctx, api.ManageAccess, cluster.AllNamespaces, "")
 	if err == nil && !may {
 		err = cluster.Errorf(cluster.CodeForbidden, "Creating a token requires a management token.")
 	}
 	if err != nil {
 		return newTokenPage{}, err
 	}
-	policies, _, err := v.Policies(ctx, api.Query{Stale: true})
+	policies, _, err := pr.Policies(ctx, api.Query{Stale: true})
 	if err != nil {
 		return newTokenPage{}, err
 	}
-	roles, _, err := v.Roles(ctx, api.Query{Stale: true})
+	roles, _, err := pr.Roles(ctx, api.Query{Stale: true})
 	if err != nil {
 		return newTokenPage{}, err
 	}
-	p := newTokenPage{Name: strings.TrimSpace(v.PostFormValue("name")), Management: v.PostFormValue("type") == cluster.ACLTokenManagement}
+	p := newTokenPage{Name: strings.TrimSpace(pr.PostFormValue("name")), Management: pr.PostFormValue("type") == cluster.ACLTokenManagement}
 	for _, policy := range policies {
 		if policy.JobACL == nil { // otherwise it is meant for tasks
-			p.Policies = append(p.Policies, formChoice{policy.Name, policy.Name, policy.Description, slices.Contains(v.PostForm["policy"], policy.Name)})
+			p.Policies = append(p.Policies, formChoice{policy.Name, policy.Name, policy.Description, slices.Contains(pr.PostForm["policy"], policy.Name)})
 		}
 	}
 	for _, role := range roles {
-		p.Roles = append(p.Roles, formChoice{role.ID, role.Name, role.Description, slices.Contains(v.PostForm["role"], role.ID)})
+		p.Roles = append(p.Roles, formChoice{role.ID, role.Name, role.Description, slices.Contains(pr.PostForm["role"], role.ID)})
 	}
 	for _, list := range [][]formChoice{p.Policies, p.Roles} {
 		slices.SortFunc(list, func(a, b formChoice) int { return strings.Compare(a.Label, b.Label) })
 	}
 	for _, one := range [][2]string{{"1h", "In 1 hour"}, {"24h", "In 1 day"}, {"168h", "In 7 days"}, {"720h", "In 30 days"}, {"2160h", "In 90 days"}, {"8760h", "In 1 year"}, {neverExpires, "Never"}} {
-		chosen := one[0] == v.PostFormValue("ttl") || v.Method == http.MethodGet && one[0] == "2160h"
+		chosen := one[0] == pr.PostFormValue("ttl") || pr.Method == http.MethodGet && one[0] == "2160h"
 		p.Lifetimes = append(p.Lifetimes, formChoice{Value: one[0], Label: one[1], Chosen: chosen})
 	}
 	return p, nil
@@ -89,12 +89,12 @@ func showNewToken(v *pageRequest) error {
 }
 
 // requestedToken returns the token that the submitted form describes.
-func (v *pageRequest) requestedToken() (*cluster.ACLToken, error) {
-	t := &cluster.ACLToken{Name: strings.TrimSpace(v.PostFormValue("name")), Type: cluster.ACLTokenClient, Policies: v.PostForm["policy"]}
-	for _, id := range v.PostForm["role"] {
+func (pr *pageRequest) requestedToken() (*cluster.ACLToken, error) {
+	t := &cluster.ACLToken{Name: strings.TrimSpace(pr.PostFormValue("name")), Type: cluster.ACLTokenClient, Policies: pr.PostForm["policy"]}
+	for _, id := range pr.PostForm["role"] {
 		t.Roles = append(t.Roles, cluster.ACLRoleLink{ID: id})
 	}
-	if v.PostFormValue("type") == cluster.ACLTokenManagement {
+	if pr.PostFormValue("type") == cluster.ACLTokenManagement {
 		t.Type = cluster.ACLTokenManagement
 	}
 	switch limited := len(t.Policies)+len(t.Roles) > 0; {
@@ -105,7 +105,7 @@ func (v *pageRequest) requestedToken() (*cluster.ACLToken, error) {
 	case t.Type == cluster.ACLTokenManagement && limited:
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Policies and roles do not limit a management token. Clear them, or create a client token.")
 	}
-	if text := v.PostFormValue("ttl"); text != neverExpires {
+	if text := pr.PostFormValue("ttl"); text != neverExpires {
 		ttl, err := time.ParseDuration(text)
 		if err != nil || ttl <= 0 {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "Select when the token expires.")
@@ -140,10 +140,10 @@ func createToken(v *pageRequest) error {
 }
 
 // loginToken returns the token for `cluster login`, or "" if no server accepts remote connections.
-func (v *pageRequest) loginToken(ctx context.Context, secret string) string {
+func (pr *pageRequest) loginToken(ctx context.Context, secret string) string {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	view, err := v.ClusterView(ctx)
+	view, err := pr.ClusterView(ctx)
 	if err != nil || len(view.Authority) != sha256.Size {
 		return ""
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // populate sets responses with hostile text in every user-controlled field.
-func (w *testUI) populate() {
+func (test *testUI) populate() {
 	job := filled[api.JobCondition]()
 	job.Condition, job.ParentID = cluster.ConditionUnhealthy, ""
 	node := filled[api.NodeListStub]()
@@ -40,7 +40,7 @@ func (w *testUI) populate() {
 			history.Series = append(history.Series, cluster.Series{Subject: cluster.Subject{Task: of, Figure: figure}, Values: []float64{1, 2}})
 		}
 	}
-	w.responses = map[string]any{
+	test.responses = map[string]any{
 		of + "/history":             history,
 		"GET /v1/client/history":    history,
 		"GET /v1/job/x":             &whole,
@@ -67,7 +67,7 @@ func (w *testUI) populate() {
 		"GET /v1/acl/token/self":                     filled[cluster.ACLToken](),
 		"GET /v1/node/" + one.ID.String() + "/drain": filled[[]cluster.Move](),
 	}
-	w.populateAccess()
+	test.populateAccess()
 }
 
 // editable matches text that the browser sends back. bidiOverride matches visible text with a

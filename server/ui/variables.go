@@ -79,18 +79,18 @@ var variableNotices = map[string]string{"stored": "The variable was saved. Tasks
 func showVariable(v *pageRequest) error { return v.renderVariable("") }
 
 // renderVariable renders the variable in the path, with the value of the item shown, if any.
-func (v *pageRequest) renderVariable(shown string) error {
-	ctx, cancel := v.withTimeout()
+func (pr *pageRequest) renderVariable(shown string) error {
+	ctx, cancel := pr.withTimeout()
 	defer cancel()
-	key := parseJobKey(v.PathValue("variable"))
+	key := parseJobKey(pr.PathValue("variable"))
 	q := api.Query{Namespace: key.Namespace}
-	p := variablePage{Address: variableURL(key.Namespace, key.ID), Notice: variableNotices[v.URL.Query().Get("done")]}
+	p := variablePage{Address: variableURL(key.Namespace, key.ID), Notice: variableNotices[pr.URL.Query().Get("done")]}
 	var wg sync.WaitGroup
-	wg.Go(func() { p.May.Read, _ = v.MayVariable(ctx, api.ReadVariable, key.Namespace, key.ID) })
-	wg.Go(func() { p.May.Write, _ = v.MayVariable(ctx, api.WriteVariable, key.Namespace, key.ID) })
-	wg.Go(func() { p.May.Delete, _ = v.MayVariable(ctx, api.DestroyVariable, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Read, _ = pr.MayVariable(ctx, api.ReadVariable, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Write, _ = pr.MayVariable(ctx, api.WriteVariable, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Delete, _ = pr.MayVariable(ctx, api.DestroyVariable, key.Namespace, key.ID) })
 	wg.Wait()
-	known, err := v.readVariable(ctx, key, p.May.Read, q)
+	known, err := pr.readVariable(ctx, key, p.May.Read, q)
 	if err != nil {
 		return err
 	}
@@ -107,21 +107,21 @@ func (v *pageRequest) renderVariable(shown string) error {
 		job, _, _ = strings.Cut(job, "/")
 		p.Job = cluster.VariableText(job)
 	}
-	return v.render("variable", pageInfo{title: key.ID, section: "variables"}, p)
+	return pr.render("variable", pageInfo{title: key.ID, section: "variables"}, p)
 }
 
 // readVariable returns the variable, without items if the user may only list it.
-func (v *pageRequest) readVariable(ctx context.Context, key cluster.JobKey, mayRead bool, q api.Query) (*cluster.Variable, error) {
+func (pr *pageRequest) readVariable(ctx context.Context, key cluster.JobKey, mayRead bool, q api.Query) (*cluster.Variable, error) {
 	missing := cluster.Errorf(cluster.CodeNotFound, "Variable %q does not exist in namespace %q, or you do not have permission to see it.", key.ID, key.Namespace)
 	if mayRead {
-		one, _, err := v.Variable(ctx, key.ID, q)
+		one, _, err := pr.Variable(ctx, key.ID, q)
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
 			err = missing
 		}
 		return one, err
 	}
 	q.Prefix = key.ID
-	list, _, err := v.Variables(ctx, q)
+	list, _, err := pr.Variables(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -243,14 +243,14 @@ func showNewVariable(v *pageRequest) error {
 	return v.renderNewVariable(http.StatusOK, newVariablePage{Namespace: cmp.Or(q.Get("namespace"), cluster.DefaultNamespace), Path: q.Get("path")})
 }
 
-func (v *pageRequest) renderNewVariable(status int, p newVariablePage) error {
-	ctx, cancel := v.withTimeout()
+func (pr *pageRequest) renderNewVariable(status int, p newVariablePage) error {
+	ctx, cancel := pr.withTimeout()
 	defer cancel()
-	spaces, _, _ := v.Namespaces(ctx, api.Query{Stale: true}) // without them the user types the name
+	spaces, _, _ := pr.Namespaces(ctx, api.Query{Stale: true}) // without them the user types the name
 	for _, one := range spaces[:min(len(spaces), variablesPerPage)] {
 		p.Namespaces = append(p.Namespaces, one.Name)
 	}
-	v.renderStatic(status, "variable_new", "Create a variable", p)
+	pr.renderStatic(status, "variable_new", "Create a variable", p)
 	return nil
 }
 

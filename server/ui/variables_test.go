@@ -11,9 +11,9 @@ import (
 )
 
 // allow grants the user the capabilities.
-func (w *testUI) allow(needs ...api.Capability) {
+func (test *testUI) allow(needs ...api.Capability) {
 	for _, one := range needs {
-		w.responses["GET "+api.AccessMay.URL(string(one))] = api.AuthzResult{}
+		test.responses["GET "+api.AccessMay.URL(string(one))] = api.AuthzResult{}
 	}
 }
 

@@ -60,8 +60,8 @@ func summarizeVolume(s api.VolumeStub, node string) volumeSummary {
 }
 
 // volumeNodeNames returns the node names by ID, or none if the user may not read nodes.
-func (v *pageRequest) volumeNodeNames(ctx context.Context) map[cluster.ID]string {
-	nodes, _, _ := v.Nodes(ctx, api.Query{Stale: true})
+func (pr *pageRequest) volumeNodeNames(ctx context.Context) map[cluster.ID]string {
+	nodes, _, _ := pr.Nodes(ctx, api.Query{Stale: true})
 	names := map[cluster.ID]string{}
 	for _, n := range nodes {
 		names[n.ID] = n.Name
@@ -168,13 +168,13 @@ func showVolume(v *pageRequest) error {
 }
 
 // addStoredBackups adds what the volume's node knows.
-func (v *pageRequest) addStoredBackups(ctx context.Context, p *volumePage) {
-	stored, err := v.StoredBackups(ctx, p.ID)
+func (pr *pageRequest) addStoredBackups(ctx context.Context, p *volumePage) {
+	stored, err := pr.StoredBackups(ctx, p.ID)
 	if err != nil {
 		p.Error = err.Error()
 		return
 	}
-	p.Stored, p.Error, p.Operation = stored, stored.ListError, describeOperation(stored.Operation, v.now)
+	p.Stored, p.Error, p.Operation = stored, stored.ListError, describeOperation(stored.Operation, pr.now)
 	p.MayChange = p.MayChange && stored.Destination != "" && !p.Moving && !stored.Operation.Running()
 	if !stored.Due.IsZero() {
 		p.Due = stored.Due.UnixNano()
@@ -182,7 +182,7 @@ func (v *pageRequest) addStoredBackups(ctx context.Context, p *volumePage) {
 	for _, b := range stored.Backups {
 		p.Backups = append(p.Backups, backupRow{b.Name, b.At.UnixNano(), b.At.UTC().Format("2 Jan 2006 15:04:05 UTC"), b.Encrypted})
 	}
-	p.Backups, p.Prev, p.Next = paginate(p.Backups, backupsPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	p.Backups, p.Prev, p.Next = paginate(p.Backups, backupsPerPage, parsePageNumber(pr.URL.Query().Get("page")), pr.URL)
 }
 
 // describeOperation returns nil if there is no operation, or if it succeeded some time ago.
@@ -220,15 +220,15 @@ func restoreVolume(v *pageRequest) error {
 }
 
 // startVolumeOperation returns to the volume's page, which shows the operation.
-func (v *pageRequest) startVolumeOperation(start func(context.Context, cluster.ID) (*api.VolumeOperation, error)) error {
-	id, err := cluster.ParseID(v.PathValue("volume"))
+func (pr *pageRequest) startVolumeOperation(start func(context.Context, cluster.ID) (*api.VolumeOperation, error)) error {
+	id, err := cluster.ParseID(pr.PathValue("volume"))
 	if err != nil {
 		return err
 	}
-	ctx, cancel := v.withTimeout()
+	ctx, cancel := pr.withTimeout()
 	defer cancel()
 	if _, err := start(ctx, id); err != nil {
 		return err
 	}
-	return v.redirect(volumeURL(id))
+	return pr.redirect(volumeURL(id))
 }

@@ -9,30 +9,30 @@ import (
 )
 
 // rotate activates a new key, and returns the records that use an old one.
-func (w *testStore) rotate() []*Record {
-	w.t.Helper()
-	_, swap, err := w.keys.Rotate(w.store.Snapshot(), 6)
+func (s *testStore) rotate() []*Record {
+	s.t.Helper()
+	_, swap, err := s.keys.Rotate(s.store.Snapshot(), 6)
 	if err != nil {
-		w.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	w.apply(swap)
-	old, err := Old(w.store.Snapshot())
+	s.apply(swap)
+	old, err := Old(s.store.Snapshot())
 	if err != nil {
-		w.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	return old
 }
 
 // renewAll re-encrypts the records, and returns the number of Raft entries and of lost records.
-func (w *testStore) renewAll(old []*Record) (entries, lost int) {
-	w.t.Helper()
+func (s *testStore) renewAll(old []*Record) (entries, lost int) {
+	s.t.Helper()
 	for len(old) > 0 {
-		batch, err := w.keys.RenewBatch(w.store.Snapshot(), old, 7)
+		batch, err := s.keys.RenewBatch(s.store.Snapshot(), old, 7)
 		if err != nil {
-			w.t.Fatal(err)
+			s.t.Fatal(err)
 		}
 		if old, lost = batch.Rest, lost+batch.Lost; batch.Swaps != nil {
-			w.apply(batch.Swaps...)
+			s.apply(batch.Swaps...)
 			entries++
 		}
 	}

@@ -58,37 +58,37 @@ func newTestStore(t *testing.T) *testStore {
 }
 
 // restart clears the cached keys.
-func (w *testStore) restart() { w.keys = &Keys{Safe: w.sealer} }
+func (s *testStore) restart() { s.keys = &Keys{Safe: s.sealer} }
 
-func (w *testStore) apply(swaps ...state.MetaSwap) {
-	w.t.Helper()
+func (s *testStore) apply(swaps ...state.MetaSwap) {
+	s.t.Helper()
 	text, err := state.Encode(&state.SwapMeta{At: 1, Swaps: swaps})
 	if err != nil {
-		w.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	w.index++
-	if results, err := w.store.Apply(w.index, text); err != nil || results[0].Err != nil {
-		w.t.Fatal(err, results)
+	s.index++
+	if results, err := s.store.Apply(s.index, text); err != nil || results[0].Err != nil {
+		s.t.Fatal(err, results)
 	}
 }
 
-func (w *testStore) put(namespace, path string, items map[string]string) {
-	w.t.Helper()
-	sn := w.store.Snapshot()
+func (s *testStore) put(namespace, path string, items map[string]string) {
+	s.t.Helper()
+	sn := s.store.Snapshot()
 	r := &Record{Namespace: namespace, Path: path}
-	swaps, err := w.keys.Seal(sn, r, items, 5)
+	swaps, err := s.keys.Seal(sn, r, items, 5)
 	if err != nil {
-		w.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	swap, err := Put(sn, r)
 	if err != nil {
-		w.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	w.apply(append(swaps, swap)...)
+	s.apply(append(swaps, swap)...)
 }
 
-func (w *testStore) get(path string) (map[string]string, error) {
-	v, err := Get(w.store.Snapshot(), w.keys.Open, "default", path)
+func (s *testStore) get(path string) (map[string]string, error) {
+	v, err := Get(s.store.Snapshot(), s.keys.Open, "default", path)
 	if v == nil {
 		return nil, err
 	}

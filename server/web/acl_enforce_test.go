@@ -20,7 +20,7 @@ func (mixedVersionBackend) CheckAuthSupported() error {
 	return cluster.Errorf(cluster.CodeUnavailable, "server b runs version 0.1.0, which does not support this feature: upgrade it first")
 }
 
-func (e mixedVersionBackend) CheckSupported(state.Kind) error { return e.CheckAuthSupported() }
+func (b mixedVersionBackend) CheckSupported(state.Kind) error { return b.CheckAuthSupported() }
 
 // unsyncedBackend simulates a server that has not received the state yet.
 type unsyncedBackend struct{ *testAPI }

@@ -53,14 +53,14 @@ func hostIdentityOf(hr *http.Request) HostIdentity {
 }
 
 // String returns the identity in its header format.
-func (v HostIdentity) String() string {
-	return strings.TrimSpace(hostRoleNames[v.Standing] + " " + v.Name)
+func (i HostIdentity) String() string {
+	return strings.TrimSpace(hostRoleNames[i.Standing] + " " + i.Name)
 }
 
 // setHeader records the identity in a forwarded request.
-func (v HostIdentity) setHeader(header http.Header) {
-	if v.Standing != Unidentified {
-		header.Set(headerHostIdentity, v.String())
+func (i HostIdentity) setHeader(header http.Header) {
+	if i.Standing != Unidentified {
+		header.Set(headerHostIdentity, i.String())
 	}
 }
 

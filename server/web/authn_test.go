@@ -33,19 +33,19 @@ func newTestCA(t testing.TB) testCA {
 	return testCA{t, authority}
 }
 
-func (p testCA) connState(id cluster.ID, role pki.Role) *tls.ConnectionState {
-	p.t.Helper()
+func (test testCA) connState(id cluster.ID, role pki.Role) *tls.ConnectionState {
+	test.t.Helper()
 	_, public, err := pki.NewKey()
 	if err != nil {
-		p.t.Fatal(err)
+		test.t.Fatal(err)
 	}
-	text, err := p.authority.Issue(id, role, public, time.Now())
+	text, err := test.authority.Issue(id, role, public, time.Now())
 	if err != nil {
-		p.t.Fatal(err)
+		test.t.Fatal(err)
 	}
 	leaf, err := pki.ParseCertificate(text)
 	if err != nil {
-		p.t.Fatal(err)
+		test.t.Fatal(err)
 	}
 	return &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
 }
@@ -67,11 +67,11 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 	clients, servers := p.connState(client, pki.RoleClient), p.connState(server, pki.RoleServer)
 	everything := forwardHeaders{"1", other.String(), "1"}
 	for _, c := range []struct {
-		name string
-		tls  *tls.ConnectionState
-		says forwardHeaders
-		want Caller
-		may  privileges
+		name    string
+		tls     *tls.ConnectionState
+		message forwardHeaders
+		want    Caller
+		may     privileges
 	}{
 		{"a user", nil, forwardHeaders{}, Caller{}, privileges{userRoutes: true, membership: true}},
 		{"a user with forged headers", nil, everything, Caller{}, privileges{userRoutes: true, membership: true}},
@@ -94,7 +94,7 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 			for _, arg := range []cluster.ID{client, server, other} {
 				w := httptest.NewRequest("GET", route.URL(arg.String()), nil)
 				w.TLS = c.tls
-				for name, value := range map[string]string{headerForwarded: c.says.forwarded, headerCaller: c.says.caller, headerUser: c.says.user} {
+				for name, value := range map[string]string{headerForwarded: c.message.forwarded, headerCaller: c.message.caller, headerUser: c.message.user} {
 					if value != "" {
 						w.Header.Set(name, value)
 					}
@@ -252,7 +252,7 @@ func TestNodeCertificateGrantsNoUserRoutes(t *testing.T) {
 	job := `{"Job": ` + jobText("web") + `}`
 	for _, c := range []struct {
 		method, path, body string
-		says               forwardHeaders
+		message            forwardHeaders
 		status             int
 	}{
 		{"PUT", "/v1/jobs", job, forwardHeaders{}, 403},
@@ -270,8 +270,8 @@ func TestNodeCertificateGrantsNoUserRoutes(t *testing.T) {
 		{"GET", api.SelfKeyring.URL(who.ID().String()), "", forwardHeaders{user: "1"}, 403},
 		{"GET", api.SelfKeyring.URL(first.identity.ID().String()), "", forwardHeaders{"1", first.identity.ID().String(), ""}, 403},
 	} {
-		if status, text := ask(c.method, c.path, c.body, c.says); status != c.status || status == 403 && !strings.HasPrefix(text, "Permission denied: ") {
-			t.Errorf("%s %s, %+v: %d %s; want %d", c.method, c.path, c.says, status, text, c.status)
+		if status, text := ask(c.method, c.path, c.body, c.message); status != c.status || status == 403 && !strings.HasPrefix(text, "Permission denied: ") {
+			t.Errorf("%s %s, %+v: %d %s; want %d", c.method, c.path, c.message, status, text, c.status)
 		}
 	}
 	if log := first.log.String(); strings.Count(log, "denied a request from a node") != 1 || !strings.Contains(log, "node="+who.ID().String()) {

@@ -59,9 +59,9 @@ func TestWebSocketHandshakeCarriesToken(t *testing.T) {
 		if token != "early" {
 			io.WriteString(both, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n")
 		}
-		said := make([]byte, 4)
-		io.ReadFull(both, said)
-		fmt.Fprintf(both, "%s said %s", token, said)
+		output := make([]byte, 4)
+		io.ReadFull(both, output)
+		fmt.Fprintf(both, "%s said %s", token, output)
 		both.Flush()
 	})))
 	defer server.Close()

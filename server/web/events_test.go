@@ -316,13 +316,13 @@ type abortingWriter struct {
 	left int
 }
 
-func (f *abortingWriter) Unwrap() http.ResponseWriter { return f.ResponseWriter }
+func (w *abortingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-func (f *abortingWriter) Write(p []byte) (int, error) {
-	if len(p) > f.left {
-		f.ResponseWriter.Write(p[:f.left])
+func (w *abortingWriter) Write(p []byte) (int, error) {
+	if len(p) > w.left {
+		w.ResponseWriter.Write(p[:w.left])
 		panic(http.ErrAbortHandler)
 	}
-	f.left -= len(p)
-	return f.ResponseWriter.Write(p)
+	w.left -= len(p)
+	return w.ResponseWriter.Write(p)
 }

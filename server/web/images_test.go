@@ -19,14 +19,14 @@ type fakeImageNode struct {
 	have func(i int, p cluster.ImagePart) int64
 }
 
-func (k *fakeImageNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (n *fakeImageNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var requested cluster.PushedImage
 	if caller := callerOf(r); r.URL.Path != api.NodeImageParts.Path || !caller.Server || json.NewDecoder(r.Body).Decode(&requested) != nil {
-		k.t.Errorf("unexpected request %s %s by %+v", r.Method, r.URL, caller)
+		n.t.Errorf("unexpected request %s %s by %+v", r.Method, r.URL, caller)
 	}
 	have := []int64{}
 	for i, p := range requested.Parts {
-		have = append(have, k.have(i, p))
+		have = append(have, n.have(i, p))
 	}
 	json.NewEncoder(w).Encode(have)
 }

@@ -23,7 +23,7 @@ type TaskProblems struct {
 }
 
 // All returns all problems, the most severe first.
-func (f TaskProblems) All() cluster.Problems { return slices.Concat(f.Wrong, f.Later, f.Odd) }
+func (p TaskProblems) All() cluster.Problems { return slices.Concat(p.Wrong, p.Later, p.Odd) }
 
 // distinctProblems concatenates the problems and removes duplicates.
 func distinctProblems(all ...cluster.Problems) cluster.Problems {

@@ -103,7 +103,7 @@ func TestVersionDiffs(t *testing.T) {
 		if err := json.Unmarshal([]byte(got.body), &response); err != nil || len(response.Versions) != 3 {
 			t.Fatalf("%s: %d %s, %v; want 3 versions", c.against, got.status, got.body, err)
 		}
-		var told []string
+		var reported []string
 		for _, d := range response.Diffs {
 			text := ""
 			for _, f := range d.Fields {
@@ -111,10 +111,10 @@ func TestVersionDiffs(t *testing.T) {
 					text = f.Old + " " + f.New
 				}
 			}
-			told = append(told, text)
+			reported = append(reported, text)
 		}
-		if !slices.Equal(told, c.want) {
-			t.Errorf("%s: %q, want %q", c.against, told, c.want)
+		if !slices.Equal(reported, c.want) {
+			t.Errorf("%s: %q, want %q", c.against, reported, c.want)
 		}
 	}
 	if got := w.do("GET", "/v1/job/web/versions", ""); !strings.Contains(got.body, `"Diffs":null`) {

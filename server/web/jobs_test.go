@@ -153,7 +153,7 @@ func TestUnchangedJobStillCreatesEval(t *testing.T) {
 func TestRelatedEvals(t *testing.T) {
 	w := newTestAPI(t)
 	w.register("web")
-	stranger := w.register("web").EvalID
+	outsider := w.register("web").EvalID
 	line := []cluster.Evaluation{
 		{ID: cluster.ID{1}, BlockedEval: cluster.ID{2}},
 		{ID: cluster.ID{2}, PreviousEval: cluster.ID{1}},
@@ -166,11 +166,11 @@ func TestRelatedEvals(t *testing.T) {
 	for i := range line {
 		var eval struct{ RelatedEvals []*cluster.Evaluation }
 		got := w.do("GET", "/v1/evaluation/"+line[i].ID.String()+"?related=true", "")
-		if err := json.Unmarshal([]byte(got.body), &eval); err != nil || len(eval.RelatedEvals) != 2 || strings.Contains(got.body, stranger.String()) {
+		if err := json.Unmarshal([]byte(got.body), &eval); err != nil || len(eval.RelatedEvals) != 2 || strings.Contains(got.body, outsider.String()) {
 			t.Errorf("evaluation %d: %s, %v; want only the 2 related evaluations", i, got.body, err)
 		}
 	}
-	if got := w.do("GET", "/v1/evaluation/"+stranger.String()+"?related=true", ""); strings.Contains(got.body, "RelatedEvals") {
+	if got := w.do("GET", "/v1/evaluation/"+outsider.String()+"?related=true", ""); strings.Contains(got.body, "RelatedEvals") {
 		t.Errorf("an unrelated evaluation has RelatedEvals: %s", got.body)
 	}
 }

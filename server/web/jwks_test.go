@@ -38,8 +38,8 @@ func TestOIDCDiscovery(t *testing.T) {
 	h := newAPIHandler(Config{Core: w, Logger: slog.New(slog.DiscardHandler), Issuer: "https://cluster.example"})
 	response := httptest.NewRecorder()
 	h.ServeHTTP(response, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/openid-configuration", nil))
-	var said map[string]any
-	if err := json.Unmarshal(response.Body.Bytes(), &said); err != nil || said["issuer"] != "https://cluster.example" || said["jwks_uri"] != "https://cluster.example/.well-known/jwks.json" {
+	var output map[string]any
+	if err := json.Unmarshal(response.Body.Bytes(), &output); err != nil || output["issuer"] != "https://cluster.example" || output["jwks_uri"] != "https://cluster.example/.well-known/jwks.json" {
 		t.Errorf("%d %s: %v, want the issuer and its jwks_uri", response.Code, response.Body, err)
 	}
 }

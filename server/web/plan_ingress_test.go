@@ -26,22 +26,22 @@ func TestInvalidIngressTagsWarn(t *testing.T) {
 	if err := w.Register(context.Background(), node); err != nil {
 		t.Fatal(err)
 	}
-	const told = "group \"web\" > service[0] > tags[1]: traefik.http.routers.shop.rule: the route is not served: at character 1: unknown matcher Hots: did you mean Host(`shop.example.org`)?"
-	if got := w.plan(wrong).Warnings; !strings.Contains(got, told) || strings.Contains(got, "anywhere") {
-		t.Errorf("warnings are %s, want %q without \"anywhere\"", got, told)
+	const reported = "group \"web\" > service[0] > tags[1]: traefik.http.routers.shop.rule: the route is not served: at character 1: unknown matcher Hots: did you mean Host(`shop.example.org`)?"
+	if got := w.plan(wrong).Warnings; !strings.Contains(got, reported) || strings.Contains(got, "anywhere") {
+		t.Errorf("warnings are %s, want %q without \"anywhere\"", got, reported)
 	}
 	if got := w.do("PUT", "/v1/jobs", `{"Job": `+wrong+`}`); got.status != 200 || !strings.Contains(string(got.body), "unknown matcher Hots") {
 		t.Errorf("invalid rule: %d %s, want 200 with a warning", got.status, got.body)
 	}
-	for _, test := range []struct{ why, tag, told string }{
+	for _, test := range []struct{ why, tag, reported string }{
 		{"a node variable", "traefik.http.routers.a.rule=Host(`${attr.unique.hostname}`)", ""},
 		{"a variable that is known", "traefik.http.routers.a.rule=Host(`${NOMAD_JOB_NAME}.example.org`)", ""},
 		{"a service without ingress enabled", "v2", ""},
 		{"an undefined middleware", "traefik.http.routers.a.rule=Host(`a.example.org`)\", \"traefik.http.routers.a.middlewares=vpn@file", `middleware "vpn" is not defined`},
 	} {
 		got := w.plan(taggedJob("a", "default", test.tag)).Warnings
-		if test.told == "" && strings.Contains(got, "tags") || !strings.Contains(got, test.told) {
-			t.Errorf("%s: %s, want %q", test.why, got, test.told)
+		if test.reported == "" && strings.Contains(got, "tags") || !strings.Contains(got, test.reported) {
+			t.Errorf("%s: %s, want %q", test.why, got, test.reported)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 		t.Errorf("without an ingress: %s, want one \"not enabled\" warning with %q", got, nobody)
 	}
 	node := newNode(nodeID, "one")
-	for _, test := range []struct{ entries, tags, told string }{
+	for _, test := range []struct{ entries, tags, reported string }{
 		{"http,https,pg:5432", "traefik.tcp.routers.a.rule=HostSNI(`*`)\", \"traefik.tcp.routers.a.entrypoints=pg", ""},
 		{"http,https,pg:5432", "ingress.port=5432", ""},
 		{"http,https", "traefik.tcp.routers.a.rule=HostSNI(`*`)\", \"traefik.tcp.routers.a.entrypoints=pg", `no entry point "pg"`},
@@ -81,8 +81,8 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 				continue // without a tag, the ingress does not know the service's inner port
 			}
 			got := w.plan(job(mode, test.tags)).Warnings
-			if test.told == "" && (strings.Contains(got, "entry point") || strings.Contains(got, "registers port")) || !strings.Contains(got, test.told) {
-				t.Errorf("%s, network mode %s, entry points %s: %s; want %q", test.tags, mode, test.entries, got, test.told)
+			if test.reported == "" && (strings.Contains(got, "entry point") || strings.Contains(got, "registers port")) || !strings.Contains(got, test.reported) {
+				t.Errorf("%s, network mode %s, entry points %s: %s; want %q", test.tags, mode, test.entries, got, test.reported)
 			}
 		}
 	}

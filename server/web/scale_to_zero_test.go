@@ -24,7 +24,7 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 			t.Fatal(got.body)
 		}
 	}
-	told := func() api.IdleService {
+	reported := func() api.IdleService {
 		t.Helper()
 		response, err := w.asNode(nodeID).IdleServices(t.Context(), nodeID, api.Query{})
 		if err != nil || len(response.Services) != 2 {
@@ -40,7 +40,7 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 	}
 	count := func() int { return w.store.Snapshot().Job("default", "shop").TaskGroups[0].Count }
 
-	if s := told(); s.Wakes || s.Service != "shop" || s.Tags[0] != "ingress.host=shop.example.org" {
+	if s := reported(); s.Wakes || s.Service != "shop" || s.Tags[0] != "ingress.host=shop.example.org" {
 		t.Errorf("while autoscaling is disabled: %+v, want shop with Wakes unset", s)
 	}
 	if err := wake(nodeID, "shop"); cluster.CodeOf(err) != cluster.CodeRejected || count() != 0 {
@@ -49,7 +49,7 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 	if got := w.do("PUT", "/v1/operator/autoscaling", `{"Enabled": true}`); got.status != 200 {
 		t.Fatal(got.body)
 	}
-	if !told().Wakes {
+	if !reported().Wakes {
 		t.Error("Wakes = false, want true")
 	}
 	if err := wake(otherID, "shop"); cluster.CodeOf(err) != cluster.CodeForbidden || count() != 0 {

@@ -284,13 +284,13 @@ func TestRegisterVolumeRequiresNodeWrite(t *testing.T) {
 	}
 	w.node = &fakeVolumeNode{t: t, volumes: map[cluster.ID]cluster.Volume{}}
 	for _, row := range []struct {
-		token string
-		want  int
-		says  string
+		token   string
+		want    int
+		message string
 	}{{"runs", 403, "node:write"}, {"nodes", 403, "host-volume-register"}, {"keeps", 200, `"HostPath":"/etc"`}} {
 		got := w.doAs(HostIdentity{Standing: Remote}, row.token, "PUT", "/v1/volume/host/register", `{"Volume": {"Name": "all", "NodeID": "`+nodeID.String()+`", "HostPath": "/etc"}}`)
-		if got.Code != row.want || !strings.Contains(got.Body.String(), row.says) || (w.volumeStates() != "") != (row.want == 200) {
-			t.Errorf("%s: %d %s, volumes %q; want %d %q", row.token, got.Code, got.Body, w.volumeStates(), row.want, row.says)
+		if got.Code != row.want || !strings.Contains(got.Body.String(), row.message) || (w.volumeStates() != "") != (row.want == 200) {
+			t.Errorf("%s: %d %s, volumes %q; want %d %q", row.token, got.Code, got.Body, w.volumeStates(), row.want, row.message)
 		}
 	}
 }

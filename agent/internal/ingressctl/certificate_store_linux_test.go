@@ -19,14 +19,14 @@ type fakeCertificateAPI struct {
 	lastQuery api.Query
 }
 
-func (s *fakeCertificateAPI) SharedCertificates(_ context.Context, _ cluster.ID, q api.Query) (*api.SelfCertificatesResponse, error) {
-	if s.lastQuery = q; s.response == nil {
+func (c *fakeCertificateAPI) SharedCertificates(_ context.Context, _ cluster.ID, q api.Query) (*api.SelfCertificatesResponse, error) {
+	if c.lastQuery = q; c.response == nil {
 		return nil, errors.New("no server answers")
 	}
-	return s.response, nil
+	return c.response, nil
 }
 
-func (s *fakeCertificateAPI) ShareCertificate(context.Context, cluster.ID, cluster.CertificateRecord) (uint64, error) {
+func (c *fakeCertificateAPI) ShareCertificate(context.Context, cluster.ID, cluster.CertificateRecord) (uint64, error) {
 	return 0, errors.New("no server answers")
 }
 

@@ -170,12 +170,12 @@ type roundErrors struct {
 }
 
 // describe lists the servers that were tried, each with its error.
-func (p *roundErrors) describe(d *peers.Directory) string {
-	if len(p.errs) == 0 {
+func (e *roundErrors) describe(d *peers.Directory) string {
+	if len(e.errs) == 0 {
 		return "no known servers"
 	}
 	var texts []string
-	for id, err := range p.errs {
+	for id, err := range e.errs {
 		texts = append(texts, d.Describe(id)+": "+shortReason(err))
 	}
 	slices.Sort(texts)

@@ -121,16 +121,16 @@ func (app *App) NewCommand(v Spec) *Command {
 	}
 }
 
-func (v Spec) checkArgs(c *urfave.Context) error {
+func (s Spec) checkArgs(c *urfave.Context) error {
 	n := c.NArg()
-	if n >= v.MinArgs && (v.MaxArgs < 0 || n <= v.MaxArgs) {
+	if n >= s.MinArgs && (s.MaxArgs < 0 || n <= s.MaxArgs) {
 		return nil
 	}
-	want := strings.TrimSpace(CommandName(c) + " " + v.Args)
-	if n < v.MinArgs {
+	want := strings.TrimSpace(CommandName(c) + " " + s.Args)
+	if n < s.MinArgs {
 		return fmt.Errorf("missing argument for `%s`: usage is `%s`", CommandName(c), want)
 	}
-	return fmt.Errorf("too many arguments for `%s`, starting at %q: usage is `%s`", CommandName(c), TruncateInput(c.Args().Get(v.MaxArgs)), want)
+	return fmt.Errorf("too many arguments for `%s`, starting at %q: usage is `%s`", CommandName(c), TruncateInput(c.Args().Get(s.MaxArgs)), want)
 }
 
 // CommandName returns the full name of the running command, such as "cluster job run".

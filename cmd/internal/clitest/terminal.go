@@ -15,11 +15,11 @@ type OutputWatcher struct {
 }
 
 // Write implements [io.Writer].
-func (c *OutputWatcher) Write(p []byte) (int, error) {
-	c.Text.Write(p)
-	if c.Until != "" && strings.Contains(c.Text.String(), c.Until) {
-		c.Until = ""
-		c.OnMatch()
+func (w *OutputWatcher) Write(p []byte) (int, error) {
+	w.Text.Write(p)
+	if w.Until != "" && strings.Contains(w.Text.String(), w.Until) {
+		w.Until = ""
+		w.OnMatch()
 	}
 	return len(p), nil
 }
@@ -28,9 +28,9 @@ func (c *OutputWatcher) Write(p []byte) (int, error) {
 type Tee struct{ A, B *OutputWatcher }
 
 // Write implements [io.Writer].
-func (w Tee) Write(p []byte) (int, error) {
-	_, _ = w.A.Write(p)
-	return w.B.Write(p)
+func (t Tee) Write(p []byte) (int, error) {
+	_, _ = t.A.Write(p)
+	return t.B.Write(p)
 }
 
 // Terminal interprets the escape sequences of the live view.
@@ -42,8 +42,8 @@ type Terminal struct {
 }
 
 // Write implements [io.Writer].
-func (s *Terminal) Write(p []byte) (int, error) {
-	s.mu.Lock()
+func (t *Terminal) Write(p []byte) (int, error) {
+	t.mu.Lock()
 	text := string(p)
 	for text != "" {
 		switch {
@@ -53,9 +53,9 @@ func (s *Terminal) Write(p []byte) (int, error) {
 			_, _ = fmt.Sscanf(text[2:end], "%d", &n)
 			switch text[end] {
 			case 'A':
-				s.row = max(s.row-n, 0)
+				t.row = max(t.row-n, 0)
 			case 'J':
-				s.lines = s.lines[:min(s.row, len(s.lines))]
+				t.lines = t.lines[:min(t.row, len(t.lines))]
 			}
 			text = text[end+1:]
 		case text[0] == '\r':
@@ -63,18 +63,18 @@ func (s *Terminal) Write(p []byte) (int, error) {
 		default:
 			line, rest, ended := strings.Cut(text, "\n")
 			plain, _, _ := strings.Cut(line, "\x1b[K")
-			for len(s.lines) <= s.row {
-				s.lines = append(s.lines, "")
+			for len(t.lines) <= t.row {
+				t.lines = append(t.lines, "")
 			}
-			s.lines[s.row] = stripColors(plain)
+			t.lines[t.row] = stripColors(plain)
 			if ended {
-				s.row++
+				t.row++
 			}
 			text = rest
 		}
 	}
-	frame := s.frame
-	s.mu.Unlock()
+	frame := t.frame
+	t.mu.Unlock()
 	if frame != nil {
 		frame()
 	}
@@ -93,8 +93,8 @@ func stripColors(line string) string {
 	}
 }
 
-func (s *Terminal) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return strings.Join(s.lines, "\n")
+func (t *Terminal) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return strings.Join(t.lines, "\n")
 }

@@ -23,36 +23,36 @@ type Grantee struct {
 }
 
 // ID returns the ID of the binding rule or the accessor ID of the token.
-func (p *Grantee) ID() string {
-	if p.Rule != nil {
-		return p.Rule.ID
+func (g *Grantee) ID() string {
+	if g.Rule != nil {
+		return g.Rule.ID
 	}
-	return p.Token.AccessorID
+	return g.Token.AccessorID
 }
 
 // PolicyNames returns the names of the grantee's policies.
-func (p *Grantee) PolicyNames() []string {
+func (g *Grantee) PolicyNames() []string {
 	switch {
-	case p.Rule == nil:
-		return p.Token.Policies
-	case p.Rule.BindType == cluster.ACLBindPolicy:
-		return []string{p.Rule.BindName}
+	case g.Rule == nil:
+		return g.Token.Policies
+	case g.Rule.BindType == cluster.ACLBindPolicy:
+		return []string{g.Rule.BindName}
 	}
 	return nil
 }
 
 // IsManagement reports whether the grantee has the rights of a management token.
-func (p *Grantee) IsManagement() bool {
-	return p.Rule != nil && p.Rule.BindType == cluster.ACLBindManagement || p.Token != nil && p.Token.Type == cluster.ACLTokenManagement
+func (g *Grantee) IsManagement() bool {
+	return g.Rule != nil && g.Rule.BindType == cluster.ACLBindManagement || g.Token != nil && g.Token.Type == cluster.ACLTokenManagement
 }
 
 // describePermissions returns the grantee's permissions as text. known lists all policies.
-func (p *Grantee) describePermissions(known []*cluster.ACLPolicy) string {
-	if p.IsManagement() {
+func (g *Grantee) describePermissions(known []*cluster.ACLPolicy) string {
+	if g.IsManagement() {
 		return "everything"
 	}
 	var all []string
-	for _, name := range p.PolicyNames() {
+	for _, name := range g.PolicyNames() {
 		words := "policy " + name
 		for _, policy := range known {
 			if policy.Name == name && policy.Description != "" {
@@ -61,11 +61,11 @@ func (p *Grantee) describePermissions(known []*cluster.ACLPolicy) string {
 		}
 		all = append(all, words)
 	}
-	if p.Rule != nil && p.Rule.BindType == cluster.ACLBindRole {
-		all = append(all, "role "+p.Rule.BindName)
+	if g.Rule != nil && g.Rule.BindType == cluster.ACLBindRole {
+		all = append(all, "role "+g.Rule.BindName)
 	}
-	if p.Token != nil {
-		for _, role := range p.Token.Roles {
+	if g.Token != nil {
+		for _, role := range g.Token.Roles {
 			all = append(all, "role "+cmp.Or(role.Name, role.ID))
 		}
 	}
@@ -73,21 +73,21 @@ func (p *Grantee) describePermissions(known []*cluster.ACLPolicy) string {
 }
 
 // AppliesTo describes the logins that the binding rule matches. It returns "" for a token.
-func (p *Grantee) AppliesTo() string {
-	if p.Rule == nil {
+func (g *Grantee) AppliesTo() string {
+	if g.Rule == nil {
 		return ""
 	}
-	return "anyone who logs in with " + p.Rule.AuthMethod + strings.TrimSuffix(", if "+p.Rule.Selector, ", if ")
+	return "anyone who logs in with " + g.Rule.AuthMethod + strings.TrimSuffix(", if "+g.Rule.Selector, ", if ")
 }
 
-// IssuedTokenOf reports whether other's token was issued by a login that matched p's binding rule,
+// IssuedTokenOf reports whether other's token was issued by a login that matched g's binding rule,
 // as for a CI job.
-func (p *Grantee) IssuedTokenOf(other Grantee) bool {
-	if p.Rule == nil || other.Token == nil {
+func (g *Grantee) IssuedTokenOf(other Grantee) bool {
+	if g.Rule == nil || other.Token == nil {
 		return false
 	}
-	project, ok := strings.CutSuffix(other.Token.Name, " at "+p.Rule.AuthMethod)
-	return ok && other.Token.ExpirationTime != nil && strings.Contains(p.Rule.Selector, strconv.Quote(project))
+	project, ok := strings.CutSuffix(other.Token.Name, " at "+g.Rule.AuthMethod)
+	return ok && other.Token.ExpirationTime != nil && strings.Contains(g.Rule.Selector, strconv.Quote(project))
 }
 
 // ListGrantees returns all token holders, followed by all binding rules.

@@ -89,10 +89,10 @@ type cancelOnText struct {
 	end  func()
 }
 
-func (u *cancelOnText) Write(b []byte) (int, error) {
-	n, err := u.Buffer.Write(b)
-	if strings.Contains(u.Buffer.String(), u.text) {
-		u.end()
+func (c *cancelOnText) Write(b []byte) (int, error) {
+	n, err := c.Buffer.Write(b)
+	if strings.Contains(c.Buffer.String(), c.text) {
+		c.end()
 	}
 	return n, err
 }

@@ -48,15 +48,15 @@ type JobStreamer struct {
 }
 
 // matches reports whether the allocation has started, and has the selected group and task.
-func (l *JobStreamer) matches(a api.AllocListStub) bool {
-	_, has := a.TaskStates[l.Task]
-	return (l.Group == "" || a.TaskGroup == l.Group) && (l.Task == "" || has) && len(a.TaskStates) > 0
+func (s *JobStreamer) matches(a api.AllocListStub) bool {
+	_, has := a.TaskStates[s.Task]
+	return (s.Group == "" || a.TaskGroup == s.Group) && (s.Task == "" || has) && len(a.TaskStates) > 0
 }
 
 // selectAllocs returns the allocations to read: the running ones, or else the newest for each
 // allocation name.
-func (l *JobStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub {
-	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return !l.matches(a) })
+func (s *JobStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub {
+	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return !s.matches(a) })
 	if running := slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() }); len(running) > 0 {
 		list = running
 	}
@@ -72,18 +72,18 @@ func (l *JobStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub
 }
 
 // Print prints the existing logs, one allocation after another.
-func (l *JobStreamer) Print(ctx context.Context) error {
-	list, _, err := l.Client.JobAllocations(ctx, l.Key.ID, false, api.Query{Namespace: l.Key.Namespace})
+func (s *JobStreamer) Print(ctx context.Context) error {
+	list, _, err := s.Client.JobAllocations(ctx, s.Key.ID, false, api.Query{Namespace: s.Key.Namespace})
 	if err != nil {
 		return err
 	}
-	found := l.selectAllocs(list)
+	found := s.selectAllocs(list)
 	if len(found) == 0 {
-		return l.errNoLogs()
+		return s.errNoLogs()
 	}
 	var silent []error // from allocations without logs yet
 	for i, stub := range found {
-		err := l.read(ctx, stub, i, false)
+		err := s.read(ctx, stub, i, false)
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
 			silent = append(silent, err)
 		} else if err != nil {
@@ -96,16 +96,16 @@ func (l *JobStreamer) Print(ctx context.Context) error {
 	return nil
 }
 
-func (l *JobStreamer) errNoLogs() error {
-	return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.Key.ID, l.describeFilter(), l.Key.ID)
+func (s *JobStreamer) errNoLogs() error {
+	return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", s.Key.ID, s.describeFilter(), s.Key.ID)
 }
 
-func (l *JobStreamer) describeFilter() string {
+func (s *JobStreamer) describeFilter() string {
 	switch {
-	case l.Task != "":
-		return " with task " + strconv.Quote(cli.TruncateInput(l.Task))
-	case l.Group != "":
-		return " of group " + strconv.Quote(cli.TruncateInput(l.Group))
+	case s.Task != "":
+		return " with task " + strconv.Quote(cli.TruncateInput(s.Task))
+	case s.Group != "":
+		return " of group " + strconv.Quote(cli.TruncateInput(s.Group))
 	}
 	return ""
 }
@@ -136,17 +136,17 @@ func followMerged(ctx context.Context, logs []*timedLog, jobs []*JobStreamer) er
 
 // feedMerger streams the logs, including those of new allocations, until the job has stopped and all
 // logs are read.
-func (l *JobStreamer) feedMerger(ctx context.Context) error {
+func (s *JobStreamer) feedMerger(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer stop(nil)
 	seen := map[cluster.ID]bool{}
-	maps.Copy(seen, l.seen)
-	q := api.Query{Namespace: l.Key.Namespace}
+	maps.Copy(seen, s.seen)
+	q := api.Query{Namespace: s.Key.Namespace}
 	for pause := cli.MinBackoff; ; {
-		list, meta, err := l.Client.JobAllocations(ctx, l.Key.ID, false, q)
+		list, meta, err := s.Client.JobAllocations(ctx, s.Key.ID, false, q)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -159,19 +159,19 @@ func (l *JobStreamer) feedMerger(ctx context.Context) error {
 			continue
 		}
 		pause, q.Index, q.Wait = cli.MinBackoff, meta.Index, 2*time.Second
-		for _, stub := range l.selectAllocs(list) {
+		for _, stub := range s.selectAllocs(list) {
 			if seen[stub.ID] {
 				continue
 			}
 			number := len(seen)
 			seen[stub.ID] = true
 			readers.Go(func() {
-				if err := l.read(ctx, stub, number, true); err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+				if err := s.read(ctx, stub, number, true); err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 					stop(err)
 				}
 			})
 		}
-		job, _, err := l.Client.Job(ctx, l.Key.ID, api.Query{Namespace: l.Key.Namespace})
+		job, _, err := s.Client.Job(ctx, s.Key.ID, api.Query{Namespace: s.Key.Namespace})
 		if cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && job.Status == cluster.JobStatusDead {
 			readers.Wait()
 			return context.Cause(ctx)
@@ -183,40 +183,40 @@ func (l *JobStreamer) feedMerger(ctx context.Context) error {
 var LabelColors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 
 // tasks returns the allocation's selected tasks.
-func (l *JobStreamer) tasks(a *cluster.Allocation) []string {
-	return slices.DeleteFunc(display.TaskNames(a), func(name string) bool { return l.Task != "" && name != l.Task })
+func (s *JobStreamer) tasks(a *cluster.Allocation) []string {
+	return slices.DeleteFunc(display.TaskNames(a), func(name string) bool { return s.Task != "" && name != s.Task })
 }
 
 // label returns the prefix of a task's lines. number selects its color.
-func (l *JobStreamer) label(stub api.AllocListStub, a *cluster.Allocation, task string, number int) string {
-	if l.Prefix != nil {
-		return l.Prefix(stub)
+func (s *JobStreamer) label(stub api.AllocListStub, a *cluster.Allocation, task string, number int) string {
+	if s.Prefix != nil {
+		return s.Prefix(stub)
 	}
-	label := logmerge.Label(l.Key.ID, stub.Name, task, len(display.TaskNames(a)))
-	return l.Out.Paint(LabelColors[number%len(LabelColors)], label) + " | "
+	label := logmerge.Label(s.Key.ID, stub.Name, task, len(display.TaskNames(a)))
+	return s.Out.Paint(LabelColors[number%len(LabelColors)], label) + " | "
 }
 
 // read prints the selected streams of all selected tasks of one allocation.
-func (l *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
-	if l.times != nil {
-		return l.followTimed(ctx, stub, number)
+func (s *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
+	if s.times != nil {
+		return s.followTimed(ctx, stub, number)
 	}
-	a, _, err := l.Client.Allocation(ctx, stub.ID, api.Query{Namespace: l.Key.Namespace})
+	a, _, err := s.Client.Allocation(ctx, stub.ID, api.Query{Namespace: s.Key.Namespace})
 	if err != nil {
 		return err
 	}
-	tasks := l.tasks(a)
+	tasks := s.tasks(a)
 	if started := slices.DeleteFunc(slices.Clone(tasks), func(name string) bool {
 		return !slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Name == name && t.StartedAt != 0 })
 	}); !follow && len(started) > 0 { // tasks that have not started, such as poststop tasks, have no logs
 		tasks = started
 	}
 	var all sync.WaitGroup
-	errs := make([]error, len(tasks)*len(l.Streams))
+	errs := make([]error, len(tasks)*len(s.Streams))
 	for i, task := range tasks {
-		for k, stream := range l.Streams {
-			to := newPrefixWriter(l.label(stub, a, task, number))
-			reader := &Reader{Client: l.Client, Alloc: a, Task: task, Stream: stream.Name, To: to, Notes: l.Notes, Tail: l.Tail, Bytes: -1}
+		for k, stream := range s.Streams {
+			to := newPrefixWriter(s.label(stub, a, task, number))
+			reader := &Reader{Client: s.Client, Alloc: a, Task: task, Stream: stream.Name, To: to, Notes: s.Notes, Tail: s.Tail, Bytes: -1}
 			to.emit = func(lines []byte) error {
 				_, err := stream.To.Write(lines)
 				return err
@@ -225,14 +225,14 @@ func (l *JobStreamer) read(ctx context.Context, stub api.AllocListStub, number i
 				last := int64(0)
 				to.emit = func(lines []byte) error {
 					last = max(last, cmp.Or(reader.at, time.Now().UnixNano())) // keep a task's lines in order even if its clock jumps
-					return l.merger.Add(logmerge.Chunk{At: last, To: stream.To, Lines: lines})
+					return s.merger.Add(logmerge.Chunk{At: last, To: stream.To, Lines: lines})
 				}
 			}
 			if !follow {
-				errs[i*len(l.Streams)+k] = errors.Join(reader.Run(ctx, false), to.Flush())
+				errs[i*len(s.Streams)+k] = errors.Join(reader.Run(ctx, false), to.Flush())
 				continue
 			}
-			all.Go(func() { errs[i*len(l.Streams)+k] = errors.Join(reader.FollowWhenStarted(ctx), to.Flush()) })
+			all.Go(func() { errs[i*len(s.Streams)+k] = errors.Join(reader.FollowWhenStarted(ctx), to.Flush()) })
 		}
 	}
 	all.Wait()
@@ -270,14 +270,14 @@ const maxStoppedLogs = 50
 
 // selectAllocsInRange adds to selectAllocs the newest stopped allocations that existed between -since
 // and -until, if one of them is set.
-func (l *JobStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api.AllocListStub, omitted int) {
-	found = l.selectAllocs(list)
-	if l.times.since == 0 && l.times.until == noUntil {
+func (s *JobStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api.AllocListStub, omitted int) {
+	found = s.selectAllocs(list)
+	if s.times.since == 0 && s.times.until == noUntil {
 		return found, 0
 	}
 	slack := int64(time.Minute) // between the clocks of servers and clients
 	stopped := slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool {
-		return !l.matches(a) || a.ModifyTime+slack < l.times.since || a.CreateTime-slack > l.times.until ||
+		return !s.matches(a) || a.ModifyTime+slack < s.times.since || a.CreateTime-slack > s.times.until ||
 			slices.ContainsFunc(found, func(b api.AllocListStub) bool { return a.ID == b.ID })
 	})
 	slices.SortFunc(stopped, func(a, b api.AllocListStub) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
@@ -286,30 +286,30 @@ func (l *JobStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api
 }
 
 // timedLogs returns the selected streams of all selected tasks of one allocation.
-func (l *JobStreamer) timedLogs(ctx context.Context, stub api.AllocListStub, number int) (logs []*timedLog, err error) {
-	a, _, err := l.Client.Allocation(ctx, stub.ID, api.Query{Namespace: l.Key.Namespace})
+func (s *JobStreamer) timedLogs(ctx context.Context, stub api.AllocListStub, number int) (logs []*timedLog, err error) {
+	a, _, err := s.Client.Allocation(ctx, stub.ID, api.Query{Namespace: s.Key.Namespace})
 	if err != nil {
 		return nil, err
 	}
-	for _, task := range l.tasks(a) {
+	for _, task := range s.tasks(a) {
 		warned := new(atomic.Bool)
-		for _, stream := range l.Streams {
-			reader := &Reader{Client: l.Client, Alloc: a, Task: task, Stream: stream.Name, To: stream.To, Notes: l.Notes, Tail: l.Tail, Bytes: -1}
-			logs = append(logs, newTimedLog(*l.times, reader, l.label(stub, a, task, number), warned))
+		for _, stream := range s.Streams {
+			reader := &Reader{Client: s.Client, Alloc: a, Task: task, Stream: stream.Name, To: stream.To, Notes: s.Notes, Tail: s.Tail, Bytes: -1}
+			logs = append(logs, newTimedLog(*s.times, reader, s.label(stub, a, task, number), warned))
 		}
 	}
 	return logs, nil
 }
 
 // followTimed follows an allocation that appeared after the existing output was printed.
-func (l *JobStreamer) followTimed(ctx context.Context, stub api.AllocListStub, number int) error {
-	logs, err := l.timedLogs(ctx, stub, number)
+func (s *JobStreamer) followTimed(ctx context.Context, stub api.AllocListStub, number int) error {
+	logs, err := s.timedLogs(ctx, stub, number)
 	if err != nil {
 		return err
 	}
 	var readers errgroup.Group
 	for _, t := range logs {
-		readers.Go(func() error { return t.follow(ctx, l.merger) })
+		readers.Go(func() error { return t.follow(ctx, s.merger) })
 	}
 	return readers.Wait()
 }

@@ -44,39 +44,39 @@ type Reader struct {
 	written int64 // the last frame's Written
 }
 
-func (l *Reader) query() api.Query { return api.Query{Namespace: l.Alloc.Namespace()} }
+func (r *Reader) query() api.Query { return api.Query{Namespace: r.Alloc.Namespace()} }
 
 // open requests a part of the log.
-func (l *Reader) open(ctx context.Context, o api.LogOptions) (*api.Frames, error) {
-	o.Task, o.Type, o.Timestamps = l.Task, l.Stream, l.timestamps
-	if l.file == "" && o.Origin != "end" {
-		o.Since = l.since
+func (r *Reader) open(ctx context.Context, o api.LogOptions) (*api.Frames, error) {
+	o.Task, o.Type, o.Timestamps = r.Task, r.Stream, r.timestamps
+	if r.file == "" && o.Origin != "end" {
+		o.Since = r.since
 	}
-	return l.Client.Logs(ctx, l.Alloc.ID, o, l.query())
+	return r.Client.Logs(ctx, r.Alloc.ID, o, r.query())
 }
 
 // Run prints the existing log. With follow it continues until the allocation is terminal or ctx is
 // done.
-func (l *Reader) Run(ctx context.Context, follow bool) error {
+func (r *Reader) Run(ctx context.Context, follow bool) error {
 	start := api.LogOptions{Follow: follow}
 	switch {
-	case l.Tail >= 0:
-		err := l.copyTail(ctx)
+	case r.Tail >= 0:
+		err := r.copyTail(ctx)
 		for again := 0; again < 3 && err != nil && cli.IsTransient(err); again++ {
-			err = l.copyTail(ctx) // the failed attempt printed nothing
+			err = r.copyTail(ctx) // the failed attempt printed nothing
 		}
 		if err != nil || !follow {
 			return err
 		}
-		return l.follow(ctx)
-	case l.Bytes >= 0:
-		start.Origin, start.Offset = "end", l.Bytes
+		return r.follow(ctx)
+	case r.Bytes >= 0:
+		start.Origin, start.Offset = "end", r.Bytes
 	}
-	err := l.copy(ctx, start)
-	if !follow || ctx.Err() != nil || err != nil && l.file == "" && !cli.IsTransient(err) {
+	err := r.copy(ctx, start)
+	if !follow || ctx.Err() != nil || err != nil && r.file == "" && !cli.IsTransient(err) {
 		return err
 	}
-	return l.follow(ctx)
+	return r.follow(ctx)
 }
 
 // InitialTailBytes is the size of the first read when searching for the last lines. The size grows
@@ -86,18 +86,18 @@ const (
 	MaxTailBytes     = 64 << 20
 )
 
-// copyTail prints the last l.tail lines.
-func (l *Reader) copyTail(ctx context.Context) error {
-	if l.Tail == 0 {
+// copyTail prints the last r.Tail lines.
+func (r *Reader) copyTail(ctx context.Context) error {
+	if r.Tail == 0 {
 		var nothing bytes.Buffer
-		return l.copyTo(ctx, api.LogOptions{Origin: "end", Offset: 1}, &nothing)
+		return r.copyTo(ctx, api.LogOptions{Origin: "end", Offset: 1}, &nothing)
 	}
 	for size := int64(InitialTailBytes); ; size *= 4 {
-		buffer := tailBuffer{reader: l}
-		if err := l.copyTo(ctx, api.LogOptions{Origin: "end", Offset: size}, &buffer); err != nil {
+		buffer := tailBuffer{reader: r}
+		if err := r.copyTo(ctx, api.LogOptions{Origin: "end", Offset: size}, &buffer); err != nil {
 			return err
 		}
-		cut, found := LastLines(buffer.text, l.Tail)
+		cut, found := LastLines(buffer.text, r.Tail)
 		if found || int64(len(buffer.text)) < size || size >= MaxTailBytes {
 			return buffer.replay(len(cut))
 		}
@@ -120,19 +120,19 @@ func LastLines(text []byte, n int) ([]byte, bool) {
 	return text[end+1:], true
 }
 
-func (l *Reader) copy(ctx context.Context, o api.LogOptions) error { return l.copyTo(ctx, o, l.To) }
+func (r *Reader) copy(ctx context.Context, o api.LogOptions) error { return r.copyTo(ctx, o, r.To) }
 
 // copyTo writes frames to w and updates the read position.
-func (l *Reader) copyTo(ctx context.Context, o api.LogOptions, w io.Writer) error {
-	frames, err := l.open(ctx, o)
+func (r *Reader) copyTo(ctx context.Context, o api.LogOptions, w io.Writer) error {
+	frames, err := r.open(ctx, o)
 	if err != nil {
 		return err
 	}
 	defer frames.Close()
-	return l.drain(frames, w)
+	return r.drain(frames, w)
 }
 
-func (l *Reader) drain(frames *api.Frames, w io.Writer) error {
+func (r *Reader) drain(frames *api.Frames, w io.Writer) error {
 	for {
 		f, err := frames.Next()
 		if errors.Is(err, io.EOF) {
@@ -141,46 +141,46 @@ func (l *Reader) drain(frames *api.Frames, w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := l.writeFrame(f, w); err != nil {
+		if err := r.writeFrame(f, w); err != nil {
 			return err
 		}
 	}
 }
 
-func (l *Reader) writeFrame(f cluster.FileFrame, w io.Writer) error {
+func (r *Reader) writeFrame(f cluster.FileFrame, w io.Writer) error {
 	if f.File != "" {
-		prefix := l.Task + "." + l.Stream + "."
-		last, known := logFileIndex(l.file, prefix)
+		prefix := r.Task + "." + r.Stream + "."
+		last, known := logFileIndex(r.file, prefix)
 		if now, ok := logFileIndex(f.File, prefix); ok && known && now > last+1 {
-			l.warnRotated(now - last - 1)
+			r.warnRotated(now - last - 1)
 		}
-		l.file = f.File
+		r.file = f.File
 	}
 	if len(f.Data) == 0 {
 		return nil
 	}
-	l.offset, l.at, l.written = f.Offset, f.Time, f.Written
+	r.offset, r.at, r.written = f.Offset, f.Time, f.Written
 	_, err := w.Write(f.Data)
 	return err
 }
 
 // warnRotated reports that log rotation deleted files before they were read.
-func (l *Reader) warnRotated(files int) {
-	fmt.Fprintf(l.Notes, "%s, task %q: log rotation removed %s of %s before they could be read: the task's `logs` block sets the retention\n",
-		l.Alloc.Name(), l.Task, termfmt.Plural(files, "file"), l.Stream)
+func (r *Reader) warnRotated(files int) {
+	fmt.Fprintf(r.Notes, "%s, task %q: log rotation removed %s of %s before they could be read: the task's `logs` block sets the retention\n",
+		r.Alloc.Name(), r.Task, termfmt.Plural(files, "file"), r.Stream)
 }
 
 // follow resumes at the read position, reconnecting as needed, until the allocation is terminal and
 // the whole log is read.
-func (l *Reader) follow(ctx context.Context) error {
+func (r *Reader) follow(ctx context.Context) error {
 	pause, warned := cli.MinBackoff, false
 	var lost time.Time // since when the allocation is terminal and its node unreachable
 	for {
-		ended, err := l.allocTerminal(ctx)
+		ended, err := r.allocTerminal(ctx)
 		if err == nil {
-			before := l.offset
-			err = l.resume(ctx, !ended)
-			if l.offset != before {
+			before := r.offset
+			err = r.resume(ctx, !ended)
+			if r.offset != before {
 				pause, warned = cli.MinBackoff, false
 			}
 			if ended && err == nil {
@@ -191,7 +191,7 @@ func (l *Reader) follow(ctx context.Context) error {
 			return err
 		}
 		if err != nil && ctx.Err() == nil && !warned && pause == cli.MaxBackoff {
-			fmt.Fprintf(l.Notes, "%v; retrying\n", err)
+			fmt.Fprintf(r.Notes, "%v; retrying\n", err)
 			warned = true
 		}
 		switch now := time.Now(); {
@@ -199,8 +199,8 @@ func (l *Reader) follow(ctx context.Context) error {
 			lost = time.Time{}
 		case lost.IsZero():
 			lost = now
-		case now.Sub(lost) > cmp.Or(l.lostNodeTimeout, cli.ReconnectTimeout):
-			fmt.Fprintf(l.Notes, "%s, task %q: the task has exited and its node is unreachable, so the remaining logs are unavailable\n", l.Alloc.Name(), l.Task)
+		case now.Sub(lost) > cmp.Or(r.lostNodeTimeout, cli.ReconnectTimeout):
+			fmt.Fprintf(r.Notes, "%s, task %q: the task has exited and its node is unreachable, so the remaining logs are unavailable\n", r.Alloc.Name(), r.Task)
 			return nil
 		}
 		if !timeutil.Sleep(ctx, pause) {
@@ -210,30 +210,30 @@ func (l *Reader) follow(ctx context.Context) error {
 	}
 }
 
-func (l *Reader) allocTerminal(ctx context.Context) (bool, error) {
-	a, _, err := l.Client.Allocation(ctx, l.Alloc.ID, l.query())
+func (r *Reader) allocTerminal(ctx context.Context) (bool, error) {
+	a, _, err := r.Client.Allocation(ctx, r.Alloc.ID, r.query())
 	if err != nil {
 		return false, err
 	}
 	return a.ClientStatus.Terminal(), nil
 }
 
-// resume continues reading at l.offset in l.file. API offsets span all remaining rotated files, and
+// resume continues reading at r.offset in r.file. API offsets span all remaining rotated files, and
 // those can change. So resume computes the offset from a file listing, and returns a retryable
 // error if the first frame is not the expected one.
-func (l *Reader) resume(ctx context.Context, follow bool) error {
-	files, err := l.Client.ListFiles(ctx, l.Alloc.ID, "/alloc/logs", l.query())
+func (r *Reader) resume(ctx context.Context, follow bool) error {
+	files, err := r.Client.ListFiles(ctx, r.Alloc.ID, "/alloc/logs", r.query())
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
-		return l.resumeInFile(ctx, follow, err)
+		return r.resumeInFile(ctx, follow, err)
 	}
 	if err != nil {
 		return err
 	}
-	offset, gone := combinedOffset(files, l.Task+"."+l.Stream+".", l.file, l.offset)
+	offset, gone := combinedOffset(files, r.Task+"."+r.Stream+".", r.file, r.offset)
 	if gone {
-		l.file, l.offset = "", 0
+		r.file, r.offset = "", 0
 	}
-	frames, err := l.open(ctx, api.LogOptions{Offset: offset, Follow: follow})
+	frames, err := r.open(ctx, api.LogOptions{Offset: offset, Follow: follow})
 	if err != nil {
 		return err
 	}
@@ -248,24 +248,24 @@ func (l *Reader) resume(ctx context.Context, follow bool) error {
 	case err != nil:
 		return err
 	}
-	if l.file != "" && first.File != "" && len(first.Data) > 0 {
-		if files, err = l.Client.ListFiles(ctx, l.Alloc.ID, "/alloc/logs", l.query()); err != nil {
+	if r.file != "" && first.File != "" && len(first.Data) > 0 {
+		if files, err = r.Client.ListFiles(ctx, r.Alloc.ID, "/alloc/logs", r.query()); err != nil {
 			return err
 		}
-		if !l.isContiguous(files, first) {
+		if !r.isContiguous(files, first) {
 			return cluster.Errorf(cluster.CodeUnavailable, "read logs: the log files were rotated while reading")
 		}
 	}
-	if err := l.writeFrame(first, l.To); err != nil {
+	if err := r.writeFrame(first, r.To); err != nil {
 		return err
 	}
-	return l.drain(frames, l.To)
+	return r.drain(frames, r.To)
 }
 
 // resumeInFile is resume for a user who may read logs but not list files. It returns denied if the
 // node is too old to start in a given file.
-func (l *Reader) resumeInFile(ctx context.Context, follow bool, denied error) error {
-	frames, err := l.open(ctx, api.LogOptions{File: l.file, Offset: l.offset, Follow: follow})
+func (r *Reader) resumeInFile(ctx context.Context, follow bool, denied error) error {
+	frames, err := r.open(ctx, api.LogOptions{File: r.file, Offset: r.offset, Follow: follow})
 	if err != nil {
 		return err
 	}
@@ -277,34 +277,34 @@ func (l *Reader) resumeInFile(ctx context.Context, follow bool, denied error) er
 	if err != nil {
 		return err
 	}
-	prefix := l.Task + "." + l.Stream + "."
-	last, known := logFileIndex(l.file, prefix)
+	prefix := r.Task + "." + r.Stream + "."
+	last, known := logFileIndex(r.file, prefix)
 	now, _ := logFileIndex(first.File, prefix)
-	if begin := first.Offset - int64(len(first.Data)); known && (now < last || now == last && begin < l.offset && first.FileEvent == "" || now > last && begin > 0) {
+	if begin := first.Offset - int64(len(first.Data)); known && (now < last || now == last && begin < r.offset && first.FileEvent == "" || now > last && begin > 0) {
 		return denied
 	}
-	if err := l.writeFrame(first, l.To); err != nil {
+	if err := r.writeFrame(first, r.To); err != nil {
 		return err
 	}
-	return l.drain(frames, l.To)
+	return r.drain(frames, r.To)
 }
 
 // isContiguous reports whether the frame directly follows the read position, ignoring files that
 // were deleted.
-func (l *Reader) isContiguous(files []cluster.FileEntry, first cluster.FileFrame) bool {
+func (r *Reader) isContiguous(files []cluster.FileEntry, first cluster.FileFrame) bool {
 	begin := first.Offset - int64(len(first.Data))
-	if first.File == l.file {
-		return begin == l.offset
+	if first.File == r.file {
+		return begin == r.offset
 	}
-	prefix := l.Task + "." + l.Stream + "."
-	last, lastOK := logFileIndex(l.file, prefix)
+	prefix := r.Task + "." + r.Stream + "."
+	last, lastOK := logFileIndex(r.file, prefix)
 	now, nowOK := logFileIndex(first.File, prefix)
 	if !lastOK || !nowOK || begin != 0 || now < last {
 		return false
 	}
 	return !slices.ContainsFunc(files, func(f cluster.FileEntry) bool {
 		n, ok := logFileIndex(f.Name, prefix)
-		return ok && (n == last && f.Size > l.offset || last < n && n < now && f.Size > 0)
+		return ok && (n == last && f.Size > r.offset || last < n && n < now && f.Size > 0)
 	})
 }
 
@@ -344,14 +344,14 @@ func combinedOffset(files []cluster.FileEntry, prefix, file string, offset int64
 }
 
 // FollowWhenStarted follows the log of a task that may not have started yet.
-func (l *Reader) FollowWhenStarted(ctx context.Context) error {
+func (r *Reader) FollowWhenStarted(ctx context.Context) error {
 	for {
-		ended, err := l.allocTerminal(ctx)
+		ended, err := r.allocTerminal(ctx)
 		if err != nil && !cli.IsTransient(err) {
 			return err
 		}
-		err = l.Run(ctx, true)
-		if cluster.CodeOf(err) != cluster.CodeNotFound || l.file != "" || ended || ctx.Err() != nil {
+		err = r.Run(ctx, true)
+		if cluster.CodeOf(err) != cluster.CodeNotFound || r.file != "" || ended || ctx.Err() != nil {
 			return err
 		}
 		timeutil.Sleep(ctx, cli.MinBackoff)

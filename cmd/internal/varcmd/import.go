@@ -78,16 +78,16 @@ func parseImportFile(file []byte, path string) (importSet, error) {
 }
 
 // add adds the variable, or records why it cannot be stored.
-func (f *importSet) add(v *cluster.Variable) {
+func (s *importSet) add(v *cluster.Variable) {
 	err := cluster.CheckVariablePath(v.Path)
 	if err == nil {
 		err = v.CheckItems()
 	}
 	if err != nil {
-		f.problems = append(f.problems, err.Error())
+		s.problems = append(s.problems, err.Error())
 		return
 	}
-	f.variables = append(f.variables, v)
+	s.variables = append(s.variables, v)
 }
 
 // itemText converts a JSON value to an item's text. plain is false for objects and arrays.

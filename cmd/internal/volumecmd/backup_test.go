@@ -37,18 +37,18 @@ func newVolumeFixture(t *testing.T) *volumeFixture {
 	return c
 }
 
-func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if id, is := api.VolumeDataRead.Match(r.URL.Path); is {
 		if r.Method == http.MethodGet {
-			if c.cut {
-				_, _ = w.Write(c.content[id][:1000])
-				if c.failure != nil {
-					_ = volume.WriteFailure(w, c.failure)
+			if f.cut {
+				_, _ = w.Write(f.content[id][:1000])
+				if f.failure != nil {
+					_ = volume.WriteFailure(w, f.failure)
 				}
 				w.(http.Flusher).Flush()
 				panic(http.ErrAbortHandler)
 			}
-			_, _ = w.Write(c.content[id])
+			_, _ = w.Write(f.content[id])
 			return
 		}
 		var stream bytes.Buffer
@@ -56,10 +56,10 @@ func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err == nil {
 			_, err = volume.Verify(r.Context(), bytes.NewReader(stream.Bytes()))
 		}
-		if c.failure != nil {
-			err = c.failure
+		if f.failure != nil {
+			err = f.failure
 		}
-		if err == nil && c.content[id] != nil && r.URL.Query().Get("replace") != "true" {
+		if err == nil && f.content[id] != nil && r.URL.Query().Get("replace") != "true" {
 			err = cluster.Errorf(cluster.CodeRejected, "it is not empty")
 		}
 		if err != nil {
@@ -67,22 +67,22 @@ func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), cluster.CodeOf(err).Status())
 			return
 		}
-		c.content[id] = stream.Bytes()
-		_ = json.NewEncoder(w).Encode(volume.Sum{Warning: c.warning})
+		f.content[id] = stream.Bytes()
+		_ = json.NewEncoder(w).Encode(volume.Sum{Warning: f.warning})
 		return
 	}
 	if _, is := api.VolumeNote.Match(r.URL.Path); is {
-		c.notes++
+		f.notes++
 		_, _ = w.Write([]byte("{}"))
 		return
 	}
-	c.session.Fake.ServeHTTP(w, r)
+	f.session.Fake.ServeHTTP(w, r)
 }
 
-func (c *volumeFixture) want(status int, words string, args ...string) {
-	c.t.Helper()
-	if out, got := c.session.Run(args...); got != status || !strings.Contains(out, words) {
-		c.t.Errorf("cluster %s: status %d, want %d and %q:\n%s", strings.Join(args, " "), got, status, words, out)
+func (f *volumeFixture) want(status int, words string, args ...string) {
+	f.t.Helper()
+	if out, got := f.session.Run(args...); got != status || !strings.Contains(out, words) {
+		f.t.Errorf("cluster %s: status %d, want %d and %q:\n%s", strings.Join(args, " "), got, status, words, out)
 	}
 }
 

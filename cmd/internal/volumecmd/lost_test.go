@@ -64,8 +64,8 @@ func TestLostVolumeRestoreNeedsConfirmationAndValidBackup(t *testing.T) {
 }
 
 // loseNode reports the volume as lost, and counts the requests to replace it.
-func (c *volumeFixture) loseNode(v *cluster.Volume) (replaced *int) {
-	w, replaced := c.session.Fake, new(int)
+func (f *volumeFixture) loseNode(v *cluster.Volume) (replaced *int) {
+	w, replaced := f.session.Fake, new(int)
 	w.Handlers[api.VolumeRead] = func(string, url.Values, []byte) (any, error) { return api.VolumeView{Volume: v, NodeLost: true}, nil }
 	w.Handlers[api.VolumeReplace] = func(string, url.Values, []byte) (any, error) {
 		*replaced++

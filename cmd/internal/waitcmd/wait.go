@@ -37,27 +37,27 @@ type waitTarget struct {
 	check            func(ctx context.Context, a *waitTarget) error
 }
 
-func (a *waitTarget) label() string { return a.Kind + "/" + a.Name }
+func (t *waitTarget) label() string { return t.Kind + "/" + t.Name }
 
 // setStatus records the result of a check. It always returns nil.
-func (a *waitTarget) setStatus(ready bool, format string, args ...any) error {
-	a.Ready, a.failed, a.Status = ready, false, fmt.Sprintf(format, args...)
+func (t *waitTarget) setStatus(ready bool, format string, args ...any) error {
+	t.Ready, t.failed, t.Status = ready, false, fmt.Sprintf(format, args...)
 	return nil
 }
 
 // isSettled reports whether a result is final. A provisional result becomes final after it has
 // stayed unchanged for jobwatch.SettleDelay.
-func (a *waitTarget) isSettled(v monitor.Result, now time.Time) bool {
-	a.recheckAfter = 0
+func (t *waitTarget) isSettled(v monitor.Result, now time.Time) bool {
+	t.recheckAfter = 0
 	if !v.Done || !v.Provisional {
-		a.provisionalText = ""
+		t.provisionalText = ""
 		return true
 	}
-	if a.provisionalText != v.Text {
-		a.provisionalSince, a.provisionalText = now, v.Text
+	if t.provisionalText != v.Text {
+		t.provisionalSince, t.provisionalText = now, v.Text
 	}
-	a.recheckAfter = max(0, jobwatch.SettleDelay-now.Sub(a.provisionalSince))
-	return a.recheckAfter == 0
+	t.recheckAfter = max(0, jobwatch.SettleDelay-now.Sub(t.provisionalSince))
+	return t.recheckAfter == 0
 }
 
 // Command returns `cluster wait`.

@@ -20,11 +20,11 @@ const endMarker = "alloc/"
 // FIFOs and devices. The directory must not change during the call.
 func Pack(to io.Writer, dir string, dirs []string) error {
 	out := tar.NewWriter(to)
-	for _, folder := range dirs {
-		if info, err := os.Lstat(filepath.Join(dir, folder)); err != nil || !info.IsDir() {
+	for _, directory := range dirs {
+		if info, err := os.Lstat(filepath.Join(dir, directory)); err != nil || !info.IsDir() {
 			continue // a symlink could lead elsewhere
 		}
-		err := filepath.WalkDir(filepath.Join(dir, folder), func(file string, entry fs.DirEntry, err error) error {
+		err := filepath.WalkDir(filepath.Join(dir, directory), func(file string, entry fs.DirEntry, err error) error {
 			if err != nil {
 				return err
 			}

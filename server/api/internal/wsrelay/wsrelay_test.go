@@ -142,8 +142,8 @@ func TestKilledRelayIsNotACleanEnd(t *testing.T) {
 // resetOnWrite is a connection whose reset is reported to a write, so that reads just end.
 type resetOnWrite struct{ *net.TCPConn }
 
-func (c resetOnWrite) Write([]byte) (int, error) {
-	c.CloseRead()
+func (w resetOnWrite) Write([]byte) (int, error) {
+	w.CloseRead()
 	return 0, syscall.ECONNRESET
 }
 

@@ -36,7 +36,7 @@ func UnderPrefix(sn *state.Snapshot, authorizer *acl.Authorizer, keys *vars.Keys
 // PrefixDenied reports whether the lookup reads a directory that has variables, none of which the
 // task may read.
 func PrefixDenied(sn *state.Snapshot, authorizer *acl.Authorizer, q cluster.Lookup) bool {
-	some, folder := false, strings.TrimSuffix(q.Name, "/")+"/"
+	some, directory := false, strings.TrimSuffix(q.Name, "/")+"/"
 	if q.Kind != cluster.LookupVariables {
 		return false
 	}
@@ -44,7 +44,7 @@ func PrefixDenied(sn *state.Snapshot, authorizer *acl.Authorizer, q cluster.Look
 		if err == nil && authorizer.Variable(acl.ReadVariable, q.Namespace, r.Path) {
 			return false
 		}
-		some = some || err == nil && strings.HasPrefix(r.Path+"/", folder)
+		some = some || err == nil && strings.HasPrefix(r.Path+"/", directory)
 	}
 	return some
 }
