@@ -163,7 +163,7 @@ var libraryUsers = map[string][]string{
 	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel"},
 	"github.com/vishvananda/netns":         {"agent/network"},
 	"golang.zx2c4.com/wireguard":           {"agent/tunnel"},
-	"github.com/zclconf/go-cty":            {"internal/hclquote", "jobspec", "jobspec/compose"},
+	"github.com/zclconf/go-cty":            {"internal/hclquote", "jobspec"},
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},

@@ -11,7 +11,8 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
-	"github.com/zclconf/go-cty/cty"
+
+	"github.com/cluster/cluster/internal/hclquote"
 )
 
 // block is an HCL block under construction. Its attributes are written before its nested blocks.
@@ -91,7 +92,7 @@ func (b *block) text() string {
 func (b *block) format() []byte { return hclwrite.Format([]byte(b.text())) }
 
 func quote(text string) expression {
-	return expression(hclwrite.TokensForValue(cty.StringVal(text)).Bytes())
+	return expression(hclquote.String(text))
 }
 
 // maxListWidth is the length above which a list gets a line for each item.

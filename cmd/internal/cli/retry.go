@@ -35,11 +35,6 @@ const (
 	MaxBackoff = 2 * time.Second
 )
 
-// Sleep waits for d, or until ctx is done.
-func Sleep(ctx context.Context, d time.Duration) {
-	timeutil.Sleep(ctx, d)
-}
-
 // IsTransient reports whether a retry might succeed.
 func IsTransient(err error) bool {
 	switch cluster.CodeOf(err) {

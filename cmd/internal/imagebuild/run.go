@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/buildsession"
 	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -106,7 +107,7 @@ func (r *Runner) deleteJob(ctx context.Context, name, jobID string) {
 	defer cancel()
 	err := r.Client.DeleteImageBuild(ctx, r.Namespace, name, jobID)
 	for cluster.CodeOf(err) == cluster.CodeUnavailable && ctx.Err() == nil { // the agent may be restarting
-		pause(ctx, time.Second)
+		timeutil.Sleep(ctx, time.Second)
 		err = r.Client.DeleteImageBuild(ctx, r.Namespace, name, jobID)
 	}
 	if err != nil {
@@ -122,7 +123,7 @@ func (r *Runner) watch(ctx context.Context, name, jobID string, done func(*api.I
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case cluster.CodeOf(err) == cluster.CodeUnavailable:
-			pause(ctx, time.Second)
+			timeutil.Sleep(ctx, time.Second)
 		case err != nil:
 			return nil, err
 		case done(job):
@@ -130,13 +131,6 @@ func (r *Runner) watch(ctx context.Context, name, jobID string, done func(*api.I
 		default:
 			index = meta.Index
 		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
 
@@ -169,7 +163,7 @@ func (r *Runner) attach(ctx context.Context, name string, job *api.ImageBuild, s
 	watcher.Go(func() {
 		// If watching fails, the stream's own timeout still detects a lost node.
 		if ended, err := r.watch(ctx, name, job.JobID, func(job *api.ImageBuild) bool { return job.Ended != "" }); err == nil {
-			pause(ctx, resultTimeout)
+			timeutil.Sleep(ctx, resultTimeout)
 			cancel(fmt.Errorf("the build was interrupted: %s", ended.Ended))
 		}
 	})
