@@ -12,6 +12,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -25,6 +26,8 @@ type Config struct {
 	Client          Client // may be nil if only Check is used
 	Holder          string // describes this run to those that wait for its lock
 	Terms           Terms
+	// LockTimeout limits each wait for the lock of another run; 0 means no limit.
+	LockTimeout time.Duration
 	// OnEvent is called on the goroutine of the method that causes the event. It may be nil.
 	OnEvent func(Event)
 }

@@ -32,6 +32,10 @@ const (
 // ErrLockLost means that the lock has expired, so that another run may be changing the project.
 var ErrLockLost = errors.New("its lock has expired, so the change is incomplete: run the command again")
 
+// ErrLockTimeout means that another run has held the lock for all of Config.LockTimeout.
+var ErrLockTimeout = errors.New("another command still holds its lock, so nothing was changed: " +
+	"wait for that command, or interrupt it")
+
 // projectLock is a lock that is held. Its methods accept nil, for a run without one.
 type projectLock struct {
 	client   Client
@@ -105,25 +109,45 @@ func (e *Engine) withoutLock(ctx context.Context, change func(context.Context) e
 }
 
 // AwaitUnlocked returns when no run holds the project's lock. It only reads. A plan that is made
-// while another run is in progress is likely to be stale.
+// while another run is in progress is likely to be stale. The error may be ErrLockTimeout.
 func (e *Engine) AwaitUnlocked(ctx context.Context) error {
+	if err := e.loadRecord(ctx); err != nil || e.variable.Lock == nil {
+		return err
+	}
+	if e.config.LockTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, e.config.LockTimeout, ErrLockTimeout)
+		defer cancel()
+	}
 	var reported *LockHeld
-	q := e.query()
-	for {
-		if err := e.loadRecord(ctx); err != nil || e.variable.Lock == nil {
-			return err
-		}
+	var index uint64
+	for e.variable.Lock != nil {
 		if held := (LockHeld{e.variable.Items[holderItem]}); reported == nil || held.Holder != "" && held != *reported {
 			reported = &held
 			e.emit(held)
 		}
-		q.Index = max(q.Index, e.variable.ModifyIndex)
-		_, meta, err := e.client.Variable(ctx, e.recordPath(), q)
-		if err != nil && !isNotFound(err) {
-			return err
+		var err error
+		if index, err = e.awaitRecord(ctx, index); err != nil {
+			return fmt.Errorf("wait for project %q: %w", e.config.Name, cmp.Or(context.Cause(ctx), err))
 		}
-		q.Index = meta.Index // a key rotation raises it, but not ModifyIndex
 	}
+	return nil
+}
+
+// awaitRecord loads the record once it may have changed, and returns the index for the next call. It
+// tolerates a restart of the agent and a leader election, as the lock's holder does.
+func (e *Engine) awaitRecord(ctx context.Context, index uint64) (uint64, error) {
+	q := e.query()
+	q.Index = max(index, e.variable.ModifyIndex) // a key rotation raises only the former
+	_, meta, err := e.client.Variable(ctx, e.recordPath(), q)
+	if err == nil || isNotFound(err) {
+		err = e.loadRecord(ctx)
+	}
+	deadline := time.Now().Add(reconnectTimeout)
+	for err != nil && isTransient(err) && time.Now().Before(deadline) && timeutil.Sleep(ctx, retryInterval) {
+		err = e.loadRecord(ctx)
+	}
+	return meta.Index, err
 }
 
 func (e *Engine) acquireLock(ctx context.Context) (*projectLock, error) {

@@ -106,3 +106,66 @@ func TestLockOfProjectThatWasNeverDeployedLeavesNothing(t *testing.T) {
 		f.must(r.down(DownRequest{Volumes: true}))
 	})
 }
+
+func TestWaitForLockTimesOut(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		edited("site.conf", "two")(f)
+		result := inBackground(f.newRun().up)
+		second := f.newRun()
+		second.config.LockTimeout = stopTime / 2
+		second.forbidWrites()
+		if err := second.up(); !errors.Is(err, ErrLockTimeout) {
+			t.Errorf("error = %v, want ErrLockTimeout", err)
+		}
+		f.must(<-result)
+	})
+}
+
+// A batch job has no deployment whose cancellation would end the wait.
+func TestRunReleasesLockIfAwaitedJobIsChanged(t *testing.T) {
+	const id = "shop-migrate"
+	for verb, change := range map[string]func(*testRun) error{
+		"stopped": func(r *testRun) error { return r.deregister(r.ctx, id, false) },
+		"removed": func(r *testRun) error {
+			r.connection.commit(func() { delete(r.connection.jobs, id) })
+			return nil
+		},
+		"updated": func(r *testRun) error {
+			r.connection.commit(func() {
+				job := *r.connection.jobs[id].versions[0]
+				job.Priority++
+				r.connection.storeJobLocked(&job)
+			})
+			return nil
+		},
+	} {
+		t.Run(verb, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.write("compose.yaml", "services: {migrate: {image: app, deploy: {mode: replicated-job}}}")
+				result := inBackground(f.newRun().up)
+				time.Sleep(batchTime / 2)
+				f.must(change(f.newRun()))
+				got := wantError[*StartError](t, <-result).Failures[0].Reason
+				if want := "another command has " + verb + " it"; got != want {
+					t.Errorf("reason = %q, want %q", got, want)
+				}
+				f.expect("!locked=true|holder")
+			})
+		})
+	}
+}
+
+func TestWaitForLockSurvivesAgentRestart(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		edited("site.conf", "two")(f)
+		first, waiter := inBackground(f.newRun().up), f.newRun()
+		second := inBackground(waiter.up)
+		waiter.connection.offline.Store(true)
+		f.must(<-first)
+		synctest.Wait()
+		waiter.connection.offline.Store(false)
+		if err := <-second; err != nil {
+			t.Errorf("error = %v, want nil", err)
+		}
+	})
+}

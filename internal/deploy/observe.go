@@ -108,6 +108,10 @@ func (s *jobState) nextWatch(current []api.AllocListStub) jobWatch {
 // observe reads the state of a submitted job, and reports what has changed.
 func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 	s, err := e.readJobState(ctx, j)
+	if isNotFound(err) {
+		j.done, j.failure = true, failureRemoved
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -142,8 +146,29 @@ func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 	} else if time.Since(j.blockedSince) >= blockedTimeout {
 		j.failure = "no node can run it"
 	}
+	if unplaced && j.failure == "" && (s.deployment == nil || s.deployment.Status == cluster.DeploymentSuccessful) {
+		j.failure, err = e.concurrentChange(ctx, j)
+	}
 	j.done = j.done || j.failure != ""
-	return nil
+	return err
+}
+
+const failureRemoved = "another command has removed it"
+
+// concurrentChange returns why a job's missing replicas will never be placed, or "". Without an active
+// deployment to be canceled, the run would otherwise wait, and hold the project's lock, forever.
+func (e *Engine) concurrentChange(ctx context.Context, j *startingJob) (failure string, err error) {
+	switch job, _, err := e.client.Job(ctx, j.id, e.query()); {
+	case isNotFound(err):
+		return failureRemoved, nil
+	case err != nil:
+		return "", err
+	case job.Stop:
+		return "another command has stopped it", nil
+	case j.rollout && job.Version != j.job.Version:
+		return "another command has updated it", nil
+	}
+	return "", nil
 }
 
 func (e *Engine) assessService(ctx context.Context, j *startingJob, service string, replicas []api.AllocListStub,

@@ -31,7 +31,7 @@ func (p *composeProject) newEngine(client deploy.Client) *deploy.Engine {
 	terms := deploy.Terms{Name: "-p", NameKey: "the key name", Node: "--node NAME", Reseed: "--reseed",
 		PurgeJob: func(key cluster.JobKey) string { return p.JobCommand("stop -purge", key) }}
 	return deploy.New(deploy.Config{Name: p.name, Namespace: p.namespace, Client: client, Holder: p.lockHolder(),
-		Terms: terms, OnEvent: p.printEvent})
+		LockTimeout: p.waitTimeout(), Terms: terms, OnEvent: p.printEvent})
 }
 
 // lockHolder describes this process, without its arguments, which can be secrets.

@@ -133,9 +133,14 @@ func (p *composeProject) planAndApply(in deploy.Input, request project.Request, 
 			return err
 		}
 		return p.engine.Apply(p.Ctx(), in, plan, deploy.ApplyOptions{Confirmed: p.confirmed,
-			Detach: p.Bool("detach") && !p.Bool("wait"), Timeout: time.Duration(p.Int("wait-timeout")) * time.Second})
+			Detach: p.Bool("detach") && !p.Bool("wait"), Timeout: p.waitTimeout()})
 	})
 	return final, p.explain(err)
+}
+
+// waitTimeout returns --wait-timeout, or 0 if it is not set or the command has no such flag.
+func (p *composeProject) waitTimeout() time.Duration {
+	return time.Duration(p.Int("wait-timeout")) * time.Second
 }
 
 func (p *composeProject) applyScale() error {
