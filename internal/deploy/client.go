@@ -63,7 +63,8 @@ type Writer interface {
 
 // Uploader sends local files to the cluster. An upload that is interrupted must have no effect.
 type Uploader interface {
-	CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source) error
+	// CopyToVolume calls beforeCommit once it has sent the files. If that fails, the volume is unchanged.
+	CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source, beforeCommit func() error) error
 	// PushFiles stores the files as an image in the project's namespace.
 	PushFiles(ctx context.Context, image string, files []filetree.Source) error
 }

@@ -369,7 +369,14 @@ func (c *fakeClient) DeleteVolume(ctx context.Context, id cluster.ID, _ bool) er
 	})
 }
 
-func (c *fakeClient) CopyToVolume(ctx context.Context, target *cluster.Volume, files []filetree.Source) error {
+func (c *fakeClient) CopyToVolume(ctx context.Context, target *cluster.Volume, files []filetree.Source,
+	beforeCommit func() error) error {
+	if c.onWrite != nil {
+		c.onWrite("after upload to " + target.Name)
+	}
+	if err := beforeCommit(); err != nil {
+		return err
+	}
 	return c.write(ctx, "copy to "+target.Name, func() error {
 		v := c.volumes[target.Name]
 		if v == nil || v.ID != target.ID || v.State != cluster.VolumeReady {

@@ -51,7 +51,8 @@ func TestRunThatLosesRaceForLockFindsItsPlanStale(t *testing.T) {
 }
 
 func TestRunThatHasLostLockWritesNothing(t *testing.T) {
-	for _, last := range []string{"put nomad/jobs/shop-db", "register shop-db", "create volume shop_data", "create volume shop_state"} {
+	for _, last := range []string{"put nomad/jobs/shop-db", "register shop-db", "create volume shop_data",
+		"create volume shop_state", "upload to shop_state"} {
 		simulate(t, func(t *testing.T, f *fixture) {
 			f.writeShop()
 			r := f.newRun()

@@ -194,11 +194,13 @@ func (a *applier) seedVolume(ctx context.Context, v *project.Volume) (err error)
 		if manifest, err = projectdir.Manifest(a.in.Files.SeedSources(v.Path, decided.Kind)[0]); err != nil {
 			return err
 		}
-		if err := a.lock.renew(ctx); err != nil {
+		// If this run is suspended during the upload, another can fill the volume and start its services.
+		renew := func() error { return a.lock.renew(ctx) }
+		if err := renew(); err != nil {
 			return err
 		}
 		target := &cluster.Volume{Namespace: a.config.Namespace, ID: a.volumeIDs[v.Name], Name: v.Name}
-		if err := a.in.Uploader.CopyToVolume(ctx, target, files); err != nil {
+		if err := a.in.Uploader.CopyToVolume(ctx, target, files, renew); err != nil {
 			return err
 		}
 	}

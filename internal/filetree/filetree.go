@@ -28,7 +28,11 @@ type Source struct {
 
 // Write writes the sources as a tar archive, sorted by name. After an error the archive has no end
 // marker, so that a reader can tell that it is incomplete.
-func Write(w io.Writer, sources []Source) error {
+func Write(w io.Writer, sources []Source) error { return WriteChecked(w, sources, nil) }
+
+// WriteChecked is Write, but calls check, unless it is nil, after the last file. If check fails, the
+// archive gets no end marker.
+func WriteChecked(w io.Writer, sources []Source, check func() error) error {
 	archive := tar.NewWriter(w)
 	err := walk(sources, func(e entry) error {
 		if err := archive.WriteHeader(e.header); err != nil {
@@ -36,6 +40,9 @@ func Write(w io.Writer, sources []Source) error {
 		}
 		return e.copyContent(archive)
 	})
+	if err == nil && check != nil {
+		err = check()
+	}
 	if err != nil {
 		return err
 	}

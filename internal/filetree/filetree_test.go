@@ -111,3 +111,14 @@ func TestWrittenImageCanBePushed(t *testing.T) {
 		t.Errorf("the layer differs: %v", err)
 	}
 }
+
+func TestFailedCheckLeavesArchiveWithoutEndMarker(t *testing.T) {
+	var archive bytes.Buffer
+	refused := errors.New("refused")
+	if err := WriteChecked(&archive, nil, func() error { return refused }); !errors.Is(err, refused) {
+		t.Errorf("error = %v, want %v", err, refused)
+	}
+	if archive.Len() != 0 {
+		t.Errorf("archive has %d bytes, want 0", archive.Len())
+	}
+}

@@ -59,10 +59,11 @@ func (p *composeProject) input(source project.Source) deploy.Input {
 }
 
 // CopyToVolume implements deploy.Uploader.
-func (p *composeProject) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source) error {
+func (p *composeProject) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source,
+	beforeCommit func() error) error {
 	defer p.SetCtx(p.Ctx())
 	p.SetCtx(ctx)
-	return transfer.CopyToVolume(p.Context, p.client, v, files)
+	return transfer.CopyToVolume(p.Context, p.client, v, files, beforeCommit)
 }
 
 // PushFiles implements deploy.Uploader.

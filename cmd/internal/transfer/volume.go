@@ -13,14 +13,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// CopyToVolume streams local files into a volume, with a progress bar on a terminal.
-func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources []filetree.Source) error {
+// CopyToVolume streams local files into a volume, with a progress bar on a terminal. It calls
+// beforeCommit, unless it is nil, after the last file. If that fails, the volume is unchanged.
+func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources []filetree.Source,
+	beforeCommit func() error) error {
 	progress := NewProgressBar(c, "sent")
 	defer progress.Clear()
 	archive, to := io.Pipe()
 	var writer errgroup.Group
 	writer.Go(func() error {
-		err := filetree.Write(to, sources)
+		err := filetree.WriteChecked(to, sources, beforeCommit)
 		to.CloseWithError(err)
 		return err
 	})

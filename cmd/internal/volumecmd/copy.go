@@ -34,7 +34,7 @@ func volumeCopy(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := transfer.CopyToVolume(c, client, v, []filetree.Source{source}); err != nil {
+			if err := transfer.CopyToVolume(c, client, v, []filetree.Source{source}, nil); err != nil {
 				return err
 			}
 			c.Out.Line("Copied %s to volume %q at %s", local, v.Name, path.Join("/", source.Name))
