@@ -21,7 +21,7 @@ install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
 e2e-slow          all       780  -     the end-to-end tests in .ci/slow-tests
 race-slow         all       300  -     the other tests in .ci/slow-tests, with the race detector
-race-pure         all       130  -     the pure packages, with the race detector
+race-pure         all       180  -     the pure packages, with the race detector
 external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
 corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
 benchmarks        all        90  -     each benchmark, once
@@ -89,6 +89,10 @@ stage_e2e_slow() { RUN=$(slow_pattern e2e) make_tests e2e PACKAGES="$(slow_packa
 
 # These packages only compute, so the race detector slows them most and has little to find.
 pure_packages='. ./cluster/... ./jobspec/... ./scheduler/... ./server/backup ./internal/dockerfile'
+# These start no goroutines, and linking each for the race detector takes longer than its tests.
+pure_packages+=$(printf ' ./internal/%s' buildjob bytesize composefile hostaccess project projectdir userdb)
+pure_packages+=$(printf ' ./cmd/internal/%s' binaries doctorchecks dotenv monitor resolve specfile termfmt \
+	{access,agent,operator,setup,upgrade,volume}cmd)
 
 stage_race_build() { make -s race-build EXCLUDE="$pure_packages"; }
 stage_race() { SKIP=$(slow_pattern race) make_tests race EXCLUDE="$pure_packages"; }

@@ -37,9 +37,9 @@ func TestTaskPausesOutsideSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // it is midnight
 		w := newTestEnv(t)
 		n := w.start(0)
-		defer n.stop()
+		defer func() { n.stop() }()
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
-			j.TaskGroups[0].Task("shop").Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "0 9 * * *", End: "30 17"}}
+			j.TaskGroups[0].Task("shop").Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "10 0 * * *", End: "30 0"}}
 		}, "shop", "log"), nil)
 		at := func(hour, minute int, want string) {
 			t.Helper()
@@ -53,16 +53,20 @@ func TestTaskPausesOutsideSchedule(t *testing.T) {
 				t.Errorf("at %d:%02d %q run, want %q; %s", hour, minute, got, want, eventTypes(taskState(t, w.alloc(a.ID), "shop")))
 			}
 		}
-		at(8, 59, "log")
-		at(9, 1, "log shop")
-		at(17, 29, "log shop")
-		at(17, 31, "log")
+		at(0, 9, "log")
+		at(0, 11, "log shop")
+		at(0, 29, "log shop")
+		at(0, 31, "log")
 		if got := taskState(t, w.alloc(a.ID), "shop"); got.State != cluster.TaskPending || got.Failed {
 			t.Errorf("paused task = %+v, want pending and not failed", got)
 		}
-		at(24+9, 1, "log shop")
+		n.stop() // simulating a running agent for a day is slow
+		at(24, 0, "log")
+		n = w.start(0)
+		at(24, 9, "log")
+		at(24, 11, "log shop")
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		at(24+9, 5, "")
+		at(24, 15, "")
 	})
 }
 
