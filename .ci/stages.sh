@@ -26,11 +26,11 @@ external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_
 corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
 benchmarks        all        90  -     each benchmark, once
 fuzz              all       400  -     each fuzz target, for one second
-debian            hosts     630  -     the Debian package on a stock kernel with systemd and AppArmor
+debian            hosts     420  -     the Debian package on a stock kernel with systemd and AppArmor
 arm64             hosts     180  -     a container on an emulated arm64 kernel
-cgroup-v2         hosts      60  -     driver tests on an emulated kernel with only cgroup v2
-systemd           hosts     150  -     the installation guide and the package, on three hosts
-ssh-setup         hosts     140  -     cluster init and cluster node add, on three hosts
+cgroup-v2         hosts     120  -     driver tests on an emulated kernel with only cgroup v2
+systemd           hosts     240  -     the installation guide and the package, on three hosts
+ssh-setup         hosts     180  -     cluster init and cluster node add, on three hosts
 leaks             every      15  -     a search for leftover processes, mounts and containers'
 
 # stage_column NAME N prints column N of the stage's row.
