@@ -95,10 +95,10 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 		}
 	}
 	without := host.dumpRules()
-	const all = "service,instance,instance by IPv6,port of the node,another port,"
+	const all = "service,instance,instance by IPv6,published port,another port,"
 	look([]cluster.ServiceRule{policyRule("deny", "web", "api")}, map[string]string{"web": all})
 	look([]cluster.ServiceRule{policyRule("deny", "*", "api"), policyRule("allow", "job", "api")}, map[string]string{"web": all})
-	look([]cluster.ServiceRule{policyRule("deny", "*", "*"), policyRule("allow", "job", "*"), policyRule("deny", "job", "db")}, map[string]string{"web": all + "program of the machine,", "job": "program of the machine,"})
+	look([]cluster.ServiceRule{policyRule("deny", "*", "*"), policyRule("allow", "job", "*"), policyRule("deny", "job", "db")}, map[string]string{"web": all + "host process,", "job": "host process,"})
 	host.expect(host.client, node4, 20000, "api "+client4.String()) // the LAN is allowed
 	if got := host.query(hostNamespace, "tcp", api.Addresses[0], 80); !strings.HasPrefix(got, "api") {
 		t.Errorf("the host got %q, want a response from api", got)

@@ -45,7 +45,7 @@ func TestReconcileRestoresRemovedState(t *testing.T) {
 	} {
 		do()
 		check(t, conn.Flush())
-		host.eventually("the port answers again after "+damage, web)
+		host.eventually("the port responds again after "+damage, web)
 		host.eventually("rules are whole after "+damage, func() bool {
 			host.mu.Lock()
 			defer host.mu.Unlock()
