@@ -53,8 +53,9 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 			}
 			commits.Go(func() error {
 				err := p.recordProgress(ctx, deployment, progress, now)
-				if err == nil && progress.Deployment != nil {
-					p.autoRevert(ctx, progress.Deployment)
+				// Only the stored deployment has the decision about a rollback.
+				if stored := p.store.Snapshot().Deployment(deployment.ID); err == nil && stored != nil {
+					p.autoRevert(ctx, stored)
 				}
 				return err
 			})

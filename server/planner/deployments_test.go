@@ -1,7 +1,9 @@
 package planner
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -40,6 +42,35 @@ func TestNextLeaderCompletesAutoRevert(t *testing.T) {
 	if pending != 1 {
 		t.Errorf("%d pending evaluations, want 1", pending)
 	}
+}
+
+func TestDeploymentThatMissesItsDeadlineAutoReverts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestState(t)
+		l.apply(&state.RegisterNode{At: 1, Node: newNode(nodeID, "one")})
+		l.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusReady})
+		l.register(newJob("web", 1, 100))
+		created := l.Snapshot().Job("default", "web").CreateIndex
+		l.apply(&state.UpsertDeployments{StableJob: &state.JobVersion{Namespace: "default", ID: "web", CreateIndex: created}})
+		bad := newJob("web", 1, 200)
+		bad.TaskGroups[0].Update.AutoRevert = true
+		l.register(bad)
+		p, _ := l.planner()
+		for eval := range l.Snapshot().EvalsByJob("default", "web") {
+			if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour) // no node reports any health
+		defer cancel()
+		if err := p.watchDeployments(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if got := l.Snapshot().Job("default", "web").Version; got != 2 {
+			t.Errorf("job version = %d, want the rollback as version 2", got)
+		}
+	})
 }
 
 // The job is reverted before the evaluation from the operator's update is planned.
