@@ -294,3 +294,40 @@ func TestThawIsRetried(t *testing.T) {
 		})
 	}
 }
+
+// slowDestroyDriver takes a while to remove a task that has exited.
+type slowDestroyDriver struct {
+	driver.Driver
+	driver.VolumeMounter
+}
+
+func (d slowDestroyDriver) Destroy(ctx context.Context, id string) error {
+	time.Sleep(5 * time.Second)
+	return d.Driver.Destroy(ctx, id)
+}
+
+// `compose down -v` deletes a volume as soon as the servers list its allocation as complete.
+func TestVolumeIsDeletableOnceItsAllocationIsReportedTerminal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) {
+			c.VolumeDir = w.dir + "/volumes"
+			for name, d := range c.Drivers {
+				if mounter, ok := d.(driver.VolumeMounter); ok {
+					c.Drivers[name] = slowDestroyDriver{d, mounter}
+				}
+			}
+		})
+		defer n.stop()
+		v := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
+		a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), nil)
+		sleep(3 * time.Second)
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		for !w.alloc(a.ID).ClientStatus.Terminal() {
+			sleep(100 * time.Millisecond)
+		}
+		if got := doRequest(n, "DELETE", "/v1/client/volume/"+v.ID.String(), nil); got.Code != http.StatusOK {
+			t.Errorf("delete = %d %s, want 200", got.Code, got.Body)
+		}
+	})
+}

@@ -61,7 +61,11 @@ func (h volumeHost) UpdateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
 func (h volumeHost) Allocs() (all []nodevolumes.Alloc) {
 	for _, r := range h.node.allRunners() {
 		if rec := r.record(); !rec.isDone() && rec.group() != nil {
-			all = append(all, nodevolumes.Alloc{Allocation: rec.Alloc, ActiveTasks: r.activeTasks})
+			a := nodevolumes.Alloc{Allocation: rec.Alloc, ActiveTasks: r.activeTasks}
+			if rec.Status.Terminal() {
+				a.CleanedUp = r.done
+			}
+			all = append(all, a)
 		}
 	}
 	return all

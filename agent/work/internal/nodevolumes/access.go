@@ -4,6 +4,7 @@ package nodevolumes
 
 import (
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -33,9 +34,29 @@ func (m *Manager) volumeUsers(v cluster.Volume) (all []Alloc) {
 	return all
 }
 
+// cleanupTimeout limits the wait for drivers to remove the exited tasks of a volume's allocations.
+const cleanupTimeout = 10 * time.Second
+
+// awaitCleanup waits for the volume's allocations whose tasks have all exited. The servers already
+// list those as terminal, so callers expect the volume to be unused.
+func (m *Manager) awaitCleanup(v cluster.Volume) {
+	timeout := time.After(cleanupTimeout)
+	for _, a := range m.volumeUsers(v) {
+		if a.CleanedUp == nil {
+			continue
+		}
+		select {
+		case <-a.CleanedUp:
+		case <-timeout:
+			return
+		}
+	}
+}
+
 // holdUnused keeps tasks from starting with the volume until release is called. It fails if the
 // volume is in use.
 func (m *Manager) holdUnused(v cluster.Volume, what string) (release func(), err error) {
+	m.awaitCleanup(v)
 	release, err = m.store.Hold(v.ID, what)
 	if err != nil {
 		return nil, err

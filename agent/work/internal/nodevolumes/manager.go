@@ -34,6 +34,8 @@ type Alloc struct {
 	*cluster.Allocation
 	// ActiveTasks returns the tasks that are running or starting at the time of the call.
 	ActiveTasks func() []Task
+	// CleanedUp is nil until all tasks have exited. It is closed once their drivers have removed them.
+	CleanedUp <-chan struct{}
 }
 
 // Task is a task that is running or starting.
