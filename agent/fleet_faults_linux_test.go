@@ -218,14 +218,18 @@ var regressionSeeds = []struct {
 	why string
 }{
 	{2, smallFleet, "heartbeats waited with a lock for a confirmation of leadership; Raft's connections outlived it"},
-	{10, largeFleet, "in an hour (-fleet.hours=1), before a decision against a node bore what it had seen"},
+	{10, largeFleet, "with -fleet.hours=1: a node was marked down on the basis of outdated state"},
 }
 
 // TestFleetSurvivesRandomFaults injects partitions, crashes, restarts, packet loss and job changes.
 // Use -fleet.seed to try other seeds.
 func TestFleetSurvivesRandomFaults(t *testing.T) {
 	fleets := append(regressionSeeds, regressionSeeds[:0:0]...)
-	for _, size := range []fleetSize{smallFleet, largeFleet} {
+	sizes := []fleetSize{smallFleet, largeFleet}
+	if testing.Short() && *fleetSeed == 0 { // the regression seeds cover both sizes
+		sizes = nil
+	}
+	for _, size := range sizes {
 		fleets = append(fleets, regressionSeeds[0])
 		last := &fleets[len(fleets)-1]
 		last.seed, last.fleetSize = 7, size
