@@ -78,6 +78,9 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partit
 //	disk NODE MIB               gives the agent its own small disk, before it starts
 //	fill NODE…, free NODE…      fills those disks; frees the space again
 //	freeze NODE…, thaw NODE…    makes them read-only while the host is off; undoes that
+//	ext4 DIR MIB                mounts a new disk, such as NODE/data before its agent starts
+//	faildisk DIR FAULT          makes that disk hung, read-only or dead while it is in use
+//	resumedisk DIR              ends a hang; poweroff cannot end processes before that
 //	flood A NODE…               A sends garbage to the nodes' ports until the script ends
 //	startload NAME A URL NODE…  clients on A request URL and URL + "download" from the nodes
 //	stopload NAME               stops them, and fails if any request failed
@@ -175,6 +178,7 @@ type multiHostEnv struct {
 	bootstrapped bool   // a first agent has been started
 	backgrounds  map[string]*backgroundCmd
 	loads        map[string]*browserLoad
+	loopDisks    []string // mount points
 }
 
 type multiHostKey struct{}
