@@ -28,6 +28,7 @@ type CauseCode string
 // Cause codes, in reporting order: root causes come before their consequences.
 const (
 	CauseNodeLost       CauseCode = "node-lost"       // an allocation's node is unreachable
+	CauseDiskFailed     CauseCode = "disk-failed"     // the disk of an allocation's node or volume has failed
 	CauseWaitsForNode   CauseCode = "waits-for-node"  // an allocation's data is on an unavailable node
 	CauseVolumeMissing  CauseCode = "volume-missing"  // no node has the volume
 	CauseVolumeTaken    CauseCode = "volume-taken"    // another allocation is using the exclusive volume
@@ -70,7 +71,8 @@ var causeSummaries = []struct {
 	code CauseCode
 	text string
 }{
-	{CauseNodeLost, "its node is unreachable"}, {CauseWaitsForNode, "its data is on an unavailable node"}, {CauseVolumeMissing, "its volume is missing"},
+	{CauseNodeLost, "its node is unreachable"}, {CauseDiskFailed, "its storage has failed"},
+	{CauseWaitsForNode, "its data is on an unavailable node"}, {CauseVolumeMissing, "its volume is missing"},
 	{CauseVolumeTaken, "its volume is in use by another allocation"}, {CausePortTaken, "its port is in use"}, {CausePreempted, "it was preempted"},
 	{CauseNoRoom, "no node has enough capacity"}, {CauseNoNode, "no node is eligible"}, {CausePlanningFailed, "scheduling failed"},
 	{CauseImageMissing, "its image is unavailable"}, {CauseFileMissing, "an artifact cannot be downloaded"}, {CauseStartFailed, "it fails to start"},

@@ -80,6 +80,7 @@ func (di *DiagnosisInput) isWorking(a *Allocation) bool {
 	}
 	n := di.node(a.NodeID)
 	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || di.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
+		!n.hasFailedData(a) &&
 		!slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.Failed || t.State == TaskPending && t.Restarts > 0 })
 }
 
@@ -181,7 +182,7 @@ func (di *DiagnosisInput) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 	}
 	c := di.allocCause(a)
 	if before := di.alloc(a.Details().PreviousAllocation); before != nil && (c == nil || c.Waits) && before.ClientStatus == ClientFailed && di.Now.UnixNano()-before.ModifyTime < int64(recentFailureWindow) &&
-		before.Job.CreateIndex == a.Job.CreateIndex && before.Job.Version == a.Job.Version {
+		before.Job.CreateIndex == a.Job.CreateIndex && before.Job.Version == a.Job.Version && !before.FailedByDisk() {
 		// It replaced a failed allocation, and has not yet proved healthy.
 		if old := di.allocCause(before); old != nil && a.Health != HealthHealthy && !(old.Code.isStartFailure() && di.hasRecovered(a)) {
 			c = old
@@ -258,6 +259,9 @@ func (di *DiagnosisInput) allocCause(a *Allocation) *Cause {
 			c.Since = n.StatusUpdatedAt * int64(time.Second)
 		}
 		return c
+	}
+	if disk := di.diskCause(a, n); disk != nil {
+		return disk
 	}
 	if worst := a.worstTask(di.Now); worst != nil {
 		worst.AllocID, worst.NodeID, worst.NodeName = c.AllocID, c.NodeID, c.NodeName

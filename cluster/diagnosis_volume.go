@@ -22,7 +22,7 @@ func (di *DiagnosisInput) explainVolumes(c *Cause, slots []*allocSlot) {
 	switch {
 	case c.awaitsRestore:
 		di.explainUnfinishedRestore(c)
-	case c.Code == CauseNodeLost, c.Code == CauseWaitsForNode, c.Code == CauseVolumeMissing, c.Code == CauseNoNode:
+	case c.Code == CauseNodeLost, c.Code == CauseDiskFailed, c.Code == CauseWaitsForNode, c.Code == CauseVolumeMissing, c.Code == CauseNoNode:
 		lost := di.lostVolumes(g, slots)
 		di.explainLostVolumes(c, lost)
 		if !di.explainUnreplaced(c, slots) && len(lost) == 0 && len(g.Volumes) > 1 {

@@ -51,6 +51,11 @@ type Node struct {
 	LastDrain             *LastDrain     // nil if it was never drained
 	CreateIndex           uint64
 	ModifyIndex           uint64
+
+	// DiskFailure is set, together with Impediment, while a disk of the data directory has failed.
+	DiskFailure *DiskFailure `json:",omitempty"`
+	// VolumeFailures lists the volumes whose own directory or disk has failed.
+	VolumeFailures []VolumeFailure `json:",omitempty"`
 }
 
 // Ready reports whether new allocations may be placed on the node.

@@ -8,7 +8,7 @@ type NodeFault struct {
 	Kind     NodeFaultKind `json:"k"`
 	Critical bool          `json:"c,omitzero"`
 	Since    int64         `json:"s,omitzero"` // unix seconds
-	Volume   ID            `json:"v,omitzero"` // of a backup; zero for the cluster state
+	Volume   ID            `json:"v,omitzero"` // zero for the cluster state or the data directory
 	Text     string        `json:"t,omitzero"`
 }
 

@@ -63,6 +63,7 @@ const (
 	UnavailableIneligible Unavailability = "ineligible"
 	UnavailableRemoved    Unavailability = "removed"
 	UnavailableVolumeGone Unavailability = "volume_gone" // the node no longer offers a claimed volume
+	UnavailableDiskFailed Unavailability = "disk_failed" // the disk of the node, or of the volume, has failed
 )
 
 // Unavailability returns why the node accepts no allocations, or "" if it does.
@@ -70,6 +71,8 @@ func (n *Node) Unavailability() Unavailability {
 	switch {
 	case n.Status != NodeStatusReady:
 		return Unavailability(n.Status)
+	case n.DiskFailure != nil:
+		return UnavailableDiskFailed
 	case n.DrainStrategy != nil:
 		return UnavailableDraining
 	case !n.Ready():

@@ -35,6 +35,7 @@ var keyClauses = map[Unavailability]string{
 	UnavailableIneligible: ", which takes nothing new",
 	UnavailableRemoved:    ", which is gone",
 	UnavailableVolumeGone: ", which no longer offers it",
+	UnavailableDiskFailed: ", where a disk has failed or is missing",
 }
 
 func (u Unavailability) keyClause() string {
@@ -162,6 +163,8 @@ func (r PlacementReason) volumeAdvice(namespace string) string {
 func (r PlacementReason) volumeNodeAdvice() string {
 	const waiting = "it is waiting for that node"
 	switch claimed := r.Code == PlacementVolumeClaimed; {
+	case r.NodeState == UnavailableDiskFailed:
+		return fmt.Sprintf("it is waiting for that disk: `cluster node status %s` shows the failure", r.Node)
 	case r.NodeState == UnavailableIneligible:
 		return fmt.Sprintf(waiting+": make the node eligible with `cluster node eligibility -enable %s`", r.Node)
 	case claimed && r.NodeState == UnavailableDraining:

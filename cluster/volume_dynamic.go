@@ -98,10 +98,10 @@ func (v *Volume) Holder() ID {
 	return v.NodeID
 }
 
-// Lost reports whether the volume was ready and the node with its data is down or was removed.
-// holder is the node that Holder names, nil if the cluster no longer has it.
+// Lost reports whether the volume was ready and the node with its data is down, was removed, or
+// reports a [Volume.Failure]. holder is the node that Holder names, nil if the cluster no longer has it.
 func (v *Volume) Lost(holder *Node) bool {
-	return v.State == VolumeReady && (holder == nil || !holder.Alive())
+	return v.State == VolumeReady && (holder == nil || !holder.Alive() || v.Failure(holder) != nil)
 }
 
 // VolumeBackup is the status of a volume's backups.

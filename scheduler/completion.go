@@ -33,9 +33,12 @@ func sharesSlot(allocs []*cluster.Allocation, a *cluster.Allocation) bool {
 }
 
 // stoppedByNode reports whether the node stopped a service or system allocation before it could
-// complete, as when its host shuts down. Like a lost one, it is replaced whatever the reschedule
-// policy, because its tasks did not exit on their own.
+// complete, as when its host shuts down, or any allocation because its disk failed. Like a lost one,
+// it is replaced whatever the reschedule policy, because its tasks did not exit on their own.
 func stoppedByNode(a *cluster.Allocation) bool {
+	if a.FailedByDisk() {
+		return true
+	}
 	return a.ClientStatus == cluster.ClientComplete && !a.ServerTerminal() && !a.Job.IsBatch() && a.Group().MayComplete() && !a.RanToCompletion()
 }
 
@@ -43,7 +46,8 @@ func stoppedByNode(a *cluster.Allocation) bool {
 // of its node even if its deployment has failed. That applies if it would have kept running there:
 // its restart policy never gives up, or leaves it to the tasks when to stop.
 func survivesNodeLoss(a *cluster.Allocation) bool {
-	if !a.HasStarted() || a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientComplete && !a.ServerTerminal() && !stoppedByNode(a) {
+	if !a.HasStarted() || a.ClientStatus == cluster.ClientFailed && !a.FailedByDisk() ||
+		a.ClientStatus == cluster.ClientComplete && !a.ServerTerminal() && !stoppedByNode(a) {
 		return false
 	}
 	return slices.ContainsFunc(a.Group().Tasks, func(t cluster.Task) bool {

@@ -98,6 +98,8 @@ func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.No
 		switch {
 		case !exists:
 			return p.locateVolume(source).reason
+		case n.FailedVolume(p.in.Job.Namespace, source) != nil:
+			return p.volumeOnNode(cluster.PlacementVolumeElsewhere, source, n.ID)
 		case readOnly && !request.ReadOnly:
 			return otherRejection(fmt.Sprintf("host volume %q is read-only on the node, but the group requests write access", source))
 		}
@@ -132,7 +134,15 @@ func (p *planner) volumeOnNode(code cluster.PlacementCode, volume string, node c
 	if at < 0 {
 		return &rejection{Code: code, Volume: volume, Node: node.Short(), NodeState: cluster.UnavailableRemoved}
 	}
-	return &rejection{Code: code, Volume: volume, Node: p.nodes[at].Name, NodeState: p.nodes[at].Unavailability()}
+	return &rejection{Code: code, Volume: volume, Node: p.nodes[at].Name, NodeState: p.volumeUnavailability(p.nodes[at].Node, volume)}
+}
+
+// volumeUnavailability returns why the node accepts no allocations that need its volume, or "".
+func (p *planner) volumeUnavailability(n *cluster.Node, volume string) cluster.Unavailability {
+	if n.Alive() && n.FailedVolume(p.in.Job.Namespace, volume) != nil {
+		return cluster.UnavailableDiskFailed
+	}
+	return n.Unavailability()
 }
 
 // volumeLocation describes where the volumes with one name are.
@@ -160,7 +170,7 @@ func (p *planner) locateVolume(name string) volumeLocation {
 		if _, _, exists := p.volumes.onNode(n, name); !exists {
 			continue
 		}
-		switch available := n.Unavailability() == ""; {
+		switch available := p.volumeUnavailability(n, name) == ""; {
 		case available && w.open:
 			w.reason = otherRejection(fmt.Sprintf("host volume %q is on other nodes", name))
 		case available || !w.open:

@@ -85,6 +85,8 @@ func volumeNodeRejects(v *cluster.Volume, n *cluster.Node) string {
 	switch {
 	case n.Status != cluster.NodeStatusReady:
 		return n.Status
+	case n.DiskFailure != nil:
+		return "with a failed disk"
 	case !n.Ready():
 		return "ineligible for scheduling"
 	case v.NodePool != "" && v.NodePool != cluster.AllNodePool && n.NodePool != v.NodePool:

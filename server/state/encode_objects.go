@@ -26,7 +26,13 @@ func decodeJob(d *codec.Decoder) *cluster.Job {
 	return j
 }
 
-func encodeNode(e *codec.Encoder, n *cluster.Node) { e.JSON((*plainNode)(n)) }
+func encodeNode(e *codec.Encoder, n *cluster.Node) {
+	stored := plainNode(*n)
+	if !e.TypedField(n.DiskFailure != nil || len(n.VolumeFailures) > 0) {
+		stored.DiskFailure, stored.VolumeFailures = nil, nil
+	}
+	e.JSON(&stored)
+}
 
 func decodeNode(d *codec.Decoder) *cluster.Node {
 	n := new(cluster.Node)

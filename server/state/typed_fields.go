@@ -3,7 +3,8 @@
 // Typed fields hold the facts that those releases keep in text: an allocation's desired transition,
 // status reasons, a deployment's rollback version, placement reasons, the causes of task events, and
 // a volume's restore flag and backup host. The plain encoding omits them, so every server stores the
-// same objects, and the accessors in package cluster decode the text instead.
+// same objects, and the accessors in package cluster decode the text instead. Of a node's disk
+// failures, it keeps only Node.Impediment.
 
 package state
 

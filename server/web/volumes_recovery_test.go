@@ -334,7 +334,7 @@ func TestVolumeUpdateIsAppliedOrRejected(t *testing.T) {
 	refused(shared, "upgrade it first")
 	f.oldAgent = false
 	f.setDown(nodeID)
-	refused(shared, "its node is down")
+	refused(shared, "is down: try again")
 	f.report(nodeID)
 	got := update(shared)
 	now, onNode := f.Snapshot().Volume(v.ID), f.disks[nodeID][v.ID]

@@ -36,7 +36,8 @@ func checkDelete(sn *state.Snapshot, v *cluster.Volume, force bool) error {
 	for a := range sn.VolumeUsers(v) {
 		advice := "stop the job first"
 		if v.Lost(sn.Node(v.Holder())) {
-			advice += "; its node is down, and `cluster volume status " + v.ID.Short() + "` shows how to restore it on another"
+			advice += "; " + v.LostReason(sn.Node(v.Holder())) + ", and `cluster volume status " + v.ID.Short() +
+				"` shows how to restore it on another"
 		}
 		return cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: %s",
 			v.Name, a.ID.Short(), a.JobID(), advice)

@@ -82,7 +82,7 @@ func updateObstacle(sn *state.Snapshot, v, next *cluster.Volume) string {
 	case v.Move != nil:
 		return "it is being moved: try again when the move is done"
 	case v.Lost(node):
-		return "its node is down: try again when the node is back"
+		return v.LostReason(node) + ": try again when the volume is available"
 	case next.RequestedCapacityMaxBytes > 0 && next.RequestedCapacityMinBytes > next.RequestedCapacityMaxBytes:
 		return "capacity_max would be less than capacity_min"
 	}
