@@ -80,12 +80,12 @@ var allowedImports = map[string][]string{
 	"agent/internal/firewall": {"e2e/lan"}, // tests only
 
 	// Pure, unlike the rest of cmd.
-	"cmd/internal/doctorchecks": {"internal/hostaccess", "cmd/internal/termfmt", "server/api"},
+	"cmd/internal/doctorchecks": {"internal/blame", "internal/hostaccess", "cmd/internal/termfmt", "server/api"},
 
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	"server/internal/volumes": {"internal/colocate", "server/api", "scheduler", "server/state"},
@@ -117,7 +117,7 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/hclquote", "internal/timeutil", "internal/userdb",
+	"internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/hclquote", "internal/hostlimits", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.

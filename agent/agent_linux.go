@@ -29,6 +29,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/faults"
+	"github.com/cluster/cluster/agent/internal/faultwatch"
 	"github.com/cluster/cluster/agent/internal/hostfacts"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
@@ -116,6 +117,7 @@ type agent struct {
 	doctor        *netdoctor.Doctor
 	facts         *hostfacts.Collector
 	faults        faults.Monitor
+	hostChecks    faultwatch.Watcher
 	backups       autobackup.Tracker
 
 	// The server. Both are nil on a client-only node.
@@ -324,6 +326,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if !a.simulated {
 		group.Go(func() error { return a.watchFaults(serverCtx) })
+		group.Go(func() error { a.hostChecks.Run(serverCtx, a.facts.Checks(), a.recordChanged); return nil })
 	}
 	group.Go(func() error { return a.clones.Watch(serverCtx, a.gossip, a.yieldID) })
 	if a.images != nil && a.client != nil {

@@ -151,7 +151,7 @@ func (a *agent) publishRestarting(parts *cluster.RecordParts) error {
 func (a *agent) gossipRecord() cluster.Record {
 	record := cluster.Record{
 		Node: a.id, Name: a.cfg.Name, Datacenter: a.cfg.Datacenter, Address: a.nodeAddress(), RPC: a.advertised.RPC,
-		Server: a.server != nil, Client: a.client != nil, Version: a.version, Faults: a.faults.Faults(),
+		Server: a.server != nil, Client: a.client != nil, Version: a.version, Faults: a.currentFaults(),
 	}
 	if a.cfg.Remote() {
 		record.HTTP, record.TLS = a.advertised.HTTP, true

@@ -10,6 +10,8 @@ type NodeFault struct {
 	Since    int64         `json:"s,omitzero"` // unix seconds
 	Volume   ID            `json:"v,omitzero"` // zero for the cluster state or the data directory
 	Text     string        `json:"t,omitzero"`
+	Peer     ID            `json:"p,omitzero"` // the node that cannot be reached
+	Command  string        `json:"x,omitzero"` // fixes the fault when run on the host
 }
 
 // NodeFaultKind is the kind of a NodeFault. Readers ignore kinds that they do not know.
@@ -23,6 +25,24 @@ const (
 	FaultBackupOverdue NodeFaultKind = "backup-overdue"
 )
 
+// The kinds of faults that `cluster doctor` and `cluster ingress status` also find.
+const (
+	FaultIngress         NodeFaultKind = "ingress"          // the proxy is down or cannot listen
+	FaultIngressFirewall NodeFaultKind = "ingress-firewall" // an entry point is blocked
+	FaultVirtualIP       NodeFaultKind = "virtual-ip"       // critical if no node holds it
+	FaultTunnel          NodeFaultKind = "tunnel"           // without a Peer, the tunnel is not set up
+	FaultRPC             NodeFaultKind = "rpc"
+	FaultResolver        NodeFaultKind = "resolver"
+	FaultClock           NodeFaultKind = "clock"
+	FaultNodeCertificate NodeFaultKind = "node-certificate"
+	FaultAPICertificate  NodeFaultKind = "api-certificate"
+	FaultSlowDisk        NodeFaultKind = "slow-disk" // of the Raft log
+)
+
+// maxFaultCommand is the length of the longest Command that always fits in a part, even if JSON
+// escapes all of it.
+const maxFaultCommand = 110
+
 // maxNodeFaults limits the faults in a record.
 const maxNodeFaults = 16
 
@@ -30,6 +50,9 @@ const maxNodeFaults = 16
 // negative numbers, which the down list does not use.
 func encodeFaults(pieces map[pieceKey][]byte, faults []NodeFault) {
 	for i, f := range faults[:min(len(faults), maxNodeFaults)] {
+		if len(f.Command) > maxFaultCommand {
+			f.Command = ""
+		}
 		text, part := []rune(f.Text), encodePart(recordPart{Fault: &f})
 		for len(part) > MaxRecordPart && len(text) > 0 {
 			text = text[:min(len(text)*3/4, MaxRecordPart)]

@@ -66,7 +66,7 @@ func problemURL(p api.Problem, nodes []api.NodeListStub) string {
 	switch {
 	case p.JobID != "":
 		return jobURL(p.Namespace, p.JobID)
-	case p.Code == api.ProblemCertificateExpiring, p.Code == api.ProblemCertificateMissing:
+	case p.Code == api.ProblemCertificateExpiring && p.NodeID.IsZero(), p.Code == api.ProblemCertificateMissing:
 		return "/ui/certificates"
 	case !p.VolumeID.IsZero():
 		return volumeURL(p.VolumeID)

@@ -352,6 +352,14 @@ func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketC
 	return nil
 }
 
+// FailedLookups counts the DNS queries of allocations that have failed. It is 0 if m is nil.
+func (m *Manager) FailedLookups() uint64 {
+	if m == nil || m.dnsServer == nil {
+		return 0
+	}
+	return m.dnsServer.Counters().Failed
+}
+
 func (m *Manager) listenDNS() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -5,6 +5,7 @@ package hostfacts
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"net/http"
 	"os"
@@ -51,6 +52,10 @@ type Config struct {
 	// ProbeTunnel pings a peer through the tunnel, and returns the size of the largest packet that
 	// arrives, up to the peer's MTU.
 	ProbeTunnel func(ctx context.Context, port uint16, peer tunnel.Peer) (int, error)
+	// FailedLookups counts the queries that the node's DNS server could not answer.
+	FailedLookups func() uint64
+	// ServerClocks returns the current time of those servers that respond.
+	ServerClocks func(context.Context, []cluster.ID) []time.Time
 }
 
 // Collector takes the measurements. It is safe for concurrent use.
@@ -109,10 +114,8 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 	probes.Go(func() { facts.BlockedEntryPoints = c.cfg.Ingress().BlockedEntryPoints(ctx) })
 	probes.Wait()
 
-	if files := c.cfg.Agent.TLS; c.cfg.Agent.HTTPS() && files.CertFile != "" {
-		if pair, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile); err == nil { // the API server logs an error
-			facts.APICertificateExpires = pair.Leaf.NotAfter
-		}
+	if leaf := c.apiCertificate(); leaf != nil {
+		facts.APICertificateExpires = leaf.NotAfter
 	}
 	if c.cfg.Client != nil {
 		self := c.cfg.Client.Self()
@@ -127,6 +130,17 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 		facts.Firewalls, _ = n.FirewallProblems() // a kernel without nftables has no such firewall
 	}
 	return facts
+}
+
+// apiCertificate reads tls.cert_file. It returns nil if there is none, or on an error, which the API
+// server logs.
+func (c *Collector) apiCertificate() *x509.Certificate {
+	files := c.cfg.Agent.TLS
+	if !c.cfg.Agent.HTTPS() || files.CertFile == "" {
+		return nil
+	}
+	pair, _ := tls.LoadX509KeyPair(files.CertFile, files.KeyFile)
+	return pair.Leaf
 }
 
 func errorText(err error) string {

@@ -29,12 +29,15 @@ const (
 	attemptTimeout = time.Second
 )
 
+// isLivePeer reports whether a member should respond to this node's probes.
+func isLivePeer(self cluster.ID, m cluster.Member) bool {
+	return m.Node != self && m.State == cluster.MemberAlive && !m.Left && !m.Restarting && m.RPC != ""
+}
+
 // choosePeers returns the live servers, and the live nodes that follow self in the order of IDs.
 // Every node is therefore probed by some others, and in a cluster of five by all.
 func choosePeers(self cluster.ID, members []cluster.Member) (chosen []cluster.Member) {
-	ring := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool {
-		return m.Node == self || m.State != cluster.MemberAlive || m.Left || m.Restarting || m.RPC == ""
-	})
+	ring := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return !isLivePeer(self, m) })
 	slices.SortFunc(ring, func(a, b cluster.Member) int { return a.Node.Compare(b.Node) })
 	next, _ := slices.BinarySearchFunc(ring, self, func(m cluster.Member, id cluster.ID) int { return m.Node.Compare(id) })
 	servers := 0

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/hostlimits"
 )
 
 const (
-	day = 24 * time.Hour
-	// criticalSkew is the skew at which agents log a warning themselves.
-	warningSkew, criticalSkew = 2 * time.Second, time.Minute
+	day         = 24 * time.Hour
+	warningSkew = 2 * time.Second
 )
 
 // clockOffset is how far a node's clock is ahead of the caller's, give or take margin.
@@ -54,7 +54,7 @@ func judgeClocks(r *report, in Input) {
 			direction = "behind"
 		}
 		if certain := skew.Abs() - own.margin - reference.margin; certain > warningSkew {
-			r.add(severityIf(certain > criticalSkew), "The clock is wrong, which affects certificates, schedules and log timestamps",
+			r.add(severityIf(certain > hostlimits.CriticalSkew), "The clock is wrong, which affects certificates, schedules and log timestamps",
 				"Synchronize the clocks with NTP, for example with `timedatectl set-ntp true`.",
 				n.subject(fmt.Sprintf("%s %s %s", termfmt.Duration(skew.Abs().Round(time.Second)), direction, name)))
 		}
@@ -85,23 +85,19 @@ func judgeVersions(r *report, in Input) {
 	}
 }
 
-const (
-	// A node renews its certificate when 15 days are left, so fewer mean that renewals fail.
-	certificateWarning, certificateCritical = 14 * day, 3 * day
-	// abandonedAfter is how long a retry may be overdue before no ingress wants the certificate.
-	abandonedAfter = time.Hour
-)
+// abandonedAfter is how long a retry may be overdue before no ingress wants the certificate.
+const abandonedAfter = time.Hour
 
 func judgeCertificates(r *report, in Input) {
 	expiring := func(expires time.Time, subject Subject, message, remedy string) {
 		left := expires.Sub(in.Now)
-		if expires.IsZero() || left >= certificateWarning {
+		if expires.IsZero() || left >= hostlimits.CertificateWarning {
 			return
 		}
 		if subject.Detail = "expires in " + termfmt.Duration(left.Abs()); left < 0 {
 			subject.Detail = "expired " + termfmt.Duration(left.Abs()) + " ago"
 		}
-		r.add(severityIf(left < certificateCritical), message, remedy, subject)
+		r.add(severityIf(left < hostlimits.CertificateCritical), message, remedy, subject)
 	}
 	for _, n := range in.checked() {
 		expiring(n.Facts.NodeCertificateExpires, n.subject(""), "The node certificate is not being renewed; without it, the node is cut off",

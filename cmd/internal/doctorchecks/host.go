@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/diskcheck"
+	"github.com/cluster/cluster/internal/hostlimits"
 )
 
 func judgeDiskSpace(r *report, in Input) {
@@ -34,7 +35,6 @@ func judgeDiskSpace(r *report, in Input) {
 const (
 	slowServerFsync = 100 * time.Millisecond
 	slowClientFsync = 500 * time.Millisecond
-	criticalFsync   = time.Second
 )
 
 func judgeFsync(r *report, in Input) {
@@ -46,7 +46,7 @@ func judgeFsync(r *report, in Input) {
 		case n.Facts.FsyncError != "":
 			r.add(Critical, "The agent cannot write to its data directory", "Free up space, or repair the disk: see `dmesg`.", n.subject(n.Facts.FsyncError))
 		case n.Facts.Server && took > slowServerFsync:
-			r.add(severityIf(took > criticalFsync), "The server's disk is slow, which delays every write to the cluster and can cause leader elections", remedy, subject)
+			r.add(severityIf(took > hostlimits.CriticalFsync), "The server's disk is slow, which delays every write to the cluster and can cause leader elections", remedy, subject)
 		case took > slowClientFsync:
 			r.add(Warning, "The disk is slow, which delays the start of tasks", remedy, subject)
 		}

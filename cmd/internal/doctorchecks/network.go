@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/blame"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -16,6 +17,8 @@ type path struct {
 	from cluster.ID
 	api.PortFacts
 }
+
+func (p path) ends() (from, to cluster.ID) { return p.from, p.Node }
 
 // paths returns the probes that match, except those to nodes that are down.
 func (in Input) paths(match func(api.PortFacts) bool) (all []path) {
@@ -42,37 +45,6 @@ func (in Input) nameOf(id cluster.ID) string {
 		return name
 	}
 	return id.Short()
-}
-
-// blame calls found for few nodes that together are part of all the paths. One host's firewall
-// breaks all of its paths, often in both directions, and its peers should not be reported for that.
-// In a tie the target is blamed, because firewalls mostly filter inbound packets.
-func blame(paths []path, found func(node cluster.ID, own []path)) {
-	for len(paths) > 0 {
-		score := map[cluster.ID]int{}
-		for _, p := range paths {
-			score[p.from] += 2
-			score[p.Node] += 3
-		}
-		worst := paths[0].Node
-		for _, p := range paths {
-			for _, id := range []cluster.ID{p.Node, p.from} {
-				if score[id] > score[worst] {
-					worst = id
-				}
-			}
-		}
-		var own, rest []path
-		for _, p := range paths {
-			if p.from == worst || p.Node == worst {
-				own = append(own, p)
-			} else {
-				rest = append(rest, p)
-			}
-		}
-		found(worst, own)
-		paths = rest
-	}
 }
 
 // describePaths returns a text such as "from a, b; to a".
@@ -119,13 +91,13 @@ func judgePorts(r *report, in Input) {
 		failed := in.paths(func(p api.PortFacts) bool {
 			return p.Error != "" && p.Purpose == kind.purpose && p.Protocol == kind.protocol
 		})
-		blame(failed, func(id cluster.ID, own []path) {
+		for id, own := range blame.Nodes(failed, path.ends) {
 			first := own[max(0, slices.IndexFunc(own, func(p path) bool { return p.Node == id }))]
 			port := fmt.Sprintf("%s port %d", kind.protocol, first.Port)
 			r.add(kind.severity, fmt.Sprintf("%s (%s) is blocked, so %s", port, kind.purpose, kind.consequence),
 				fmt.Sprintf("Allow %s between all nodes, in the host's firewall and the cloud provider's. Check that the node advertises a reachable address.", port),
 				in.node(id).subject(first.Error+" "+in.describePaths(id, own)))
-		})
+		}
 	}
 }
 
@@ -133,7 +105,7 @@ func judgePorts(r *report, in Input) {
 const minMTU = 572
 
 func judgeMTU(r *report, in Input) {
-	blame(in.paths(func(p api.PortFacts) bool { return p.MTU > 0 }), func(id cluster.ID, own []path) {
+	for id, own := range blame.Nodes(in.paths(func(p api.PortFacts) bool { return p.MTU > 0 }), path.ends) {
 		worst := slices.MinFunc(own, func(a, b path) int { return a.MTU - b.MTU })
 		message := "The network drops large UDP packets, so the tunnel must lower its MTU, and transfers stall until it does"
 		if worst.MTU < minMTU {
@@ -142,5 +114,5 @@ func judgeMTU(r *report, in Input) {
 		r.add(severityIf(worst.MTU < minMTU), message,
 			fmt.Sprintf("Allow packets of %d bytes, or IP fragments, on the routers, VPNs and switches between the nodes.", worst.WantedMTU),
 			in.node(id).subject(fmt.Sprintf("about %d bytes %s", worst.MTU, in.describePaths(id, own))))
-	})
+	}
 }

@@ -8,17 +8,14 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hostlimits"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
 )
 
-const (
-	// abandonedAfter is how long after its time a retry may be outstanding. After that, no ingress
-	// wants the name any more, and its status only awaits garbage collection.
-	abandonedAfter = time.Hour
-	// criticalExpiry is the remaining lifetime below which a certificate is critical.
-	criticalExpiry = 3 * 24 * time.Hour
-)
+// abandonedAfter is how long after its time a retry may be outstanding. After that, no ingress wants
+// the name any more, and its status only awaits garbage collection.
+const abandonedAfter = time.Hour
 
 func (f *finder) findCertificateProblems() {
 	all, _ := certrecords.Statuses(f.Snapshot) // a newer server may use another format
@@ -37,7 +34,7 @@ func certificateProblems(all []cluster.CertificateStatus, now time.Time) (found 
 			continue
 		}
 		seen[name] = true
-		p := api.Problem{Code: api.ProblemCertificateExpiring, Severity: severity(s.Ends.Sub(now) < criticalExpiry), Object: name, Detail: s.Trouble,
+		p := api.Problem{Code: api.ProblemCertificateExpiring, Severity: severity(s.Ends.Sub(now) < hostlimits.CertificateCritical), Object: name, Detail: s.Trouble,
 			Remedy: "Fix the cause, or replace the certificate", Command: "cluster ingress certificate list"}
 		switch day := s.Ends.UTC().Format(time.DateOnly); {
 		case s.Ends.IsZero():

@@ -39,6 +39,7 @@ func Find(in Input) []api.Problem {
 	f.findDownNodes() // first, because other problems refer to these
 	f.findQuorumRisk()
 	f.findHostFaults()
+	f.findFailedHostChecks()
 	f.findVolumeProblems()
 	f.findJobProblems()
 	f.findCertificateProblems()
@@ -103,7 +104,8 @@ func sortByCause(all []api.Problem) []api.Problem {
 }
 
 // codeOrder lists the codes that come first within a severity, because they can explain the others.
-var codeOrder = []api.ProblemCode{api.ProblemNoLeader, api.ProblemQuorumAtRisk, api.ProblemNodeDown, api.ProblemDiskUnwritable, api.ProblemDiskFilling, api.ProblemNetworkBlocked, api.ProblemVolumeUnavailable}
+var codeOrder = []api.ProblemCode{api.ProblemNoLeader, api.ProblemQuorumAtRisk, api.ProblemNodeDown, api.ProblemDiskUnwritable, api.ProblemDiskFilling,
+	api.ProblemNodeUnreachable, api.ProblemNetworkBlocked, api.ProblemTunnelDown, api.ProblemIngressUnavailable, api.ProblemVirtualIP, api.ProblemVolumeUnavailable}
 
 func compare(a, b api.Problem) int {
 	rank := func(p api.Problem) int {

@@ -1,0 +1,94 @@
+// Package faultwatch runs periodic checks, and keeps the faults that they find repeatedly. A lost
+// packet, a failover or a restart therefore raises no problem.
+package faultwatch
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
+)
+
+const (
+	// interval is the time between runs of a check, and retryInterval that while it finds a fault.
+	interval, retryInterval = 20 * time.Second, 5 * time.Second
+	// confirmAfter is how long a fault must last before it is reported.
+	confirmAfter = 15 * time.Second
+)
+
+// A Check returns the current faults, at most one for each kind and peer, without their Since. It gets
+// its previous result, and is not called concurrently with itself.
+type Check func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault
+
+// Watcher holds the confirmed faults. The zero value has none. It is safe for concurrent use.
+type Watcher struct {
+	mu     sync.Mutex
+	faults [][]cluster.NodeFault // by check
+}
+
+// Faults returns the confirmed faults, in the order of the checks.
+func (w *Watcher) Faults() []cluster.NodeFault {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Concat(w.faults...)
+}
+
+// Run runs the checks until ctx is done. changed gets a non-blocking send when Faults changes. A check
+// that hangs, for example on a bad disk, does not delay the others.
+func (w *Watcher) Run(ctx context.Context, checks []Check, changed chan<- struct{}) {
+	w.mu.Lock()
+	w.faults = make([][]cluster.NodeFault, len(checks))
+	w.mu.Unlock()
+	var group sync.WaitGroup
+	for i, check := range checks {
+		group.Go(func() {
+			var found, confirmed []cluster.NodeFault
+			var seen history
+			for delay := retryInterval; timeutil.Sleep(ctx, delay); {
+				if found, delay = check(ctx, found), interval; len(found) > 0 {
+					delay = retryInterval
+				}
+				if seen, confirmed = seen.update(found, time.Now()); ctx.Err() == nil && w.set(i, confirmed) {
+					select {
+					case changed <- struct{}{}:
+					default:
+					}
+				}
+			}
+		})
+	}
+	group.Wait()
+}
+
+func (w *Watcher) set(check int, faults []cluster.NodeFault) (changed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	changed, w.faults[check] = !slices.Equal(w.faults[check], faults), faults
+	return changed
+}
+
+type faultKey struct {
+	kind cluster.NodeFaultKind
+	peer cluster.ID
+}
+
+// history has the time since which a check has found each fault without interruption.
+type history map[faultKey]time.Time
+
+func (h history) update(found []cluster.NodeFault, now time.Time) (next history, confirmed []cluster.NodeFault) {
+	next = history{}
+	for _, fault := range found {
+		key := faultKey{fault.Kind, fault.Peer}
+		since, known := h[key]
+		if !known {
+			since = now
+		}
+		if next[key], fault.Since = since, since.Unix(); now.Sub(since) >= confirmAfter {
+			confirmed = append(confirmed, fault)
+		}
+	}
+	return next, confirmed
+}

@@ -1,0 +1,115 @@
+// This file has the periodic checks of the host. None of them writes to disk.
+
+package hostfacts
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/agent/internal/faultwatch"
+	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hostlimits"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Checks returns the checks for what `cluster doctor` would call critical, the most important first.
+func (c *Collector) Checks() []faultwatch.Check {
+	ingress := func(ctx context.Context, _ []cluster.NodeFault) []cluster.NodeFault { return c.cfg.Ingress().Faults(ctx) }
+	resolvers := resolverCheck(c.cfg.FailedLookups, func(ctx context.Context) []api.ResolverFacts {
+		return probeResolvers(ctx, nodedns.Upstreams()())
+	})
+	return []faultwatch.Check{ingress, resolvers, c.clockCheck(), c.checkCertificates, c.tunnelCheck(), c.rpcCheck()}
+}
+
+// resolverCheck queries the resolvers only after a lookup has failed. So a site without DNS has no
+// problem unless its tasks need it, and an idle node does not fill the resolvers' logs.
+func resolverCheck(failedLookups func() uint64, probe func(context.Context) []api.ResolverFacts) faultwatch.Check {
+	var seen uint64
+	return func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault {
+		before := seen
+		if seen = failedLookups(); seen == before && len(previous) == 0 {
+			return nil
+		}
+		var failures []string
+		for _, r := range probe(ctx) {
+			if r.Error == "" {
+				return nil
+			}
+			failures = append(failures, r.Address+": "+r.Error)
+		}
+		if len(failures) == 0 {
+			return nil
+		}
+		return []cluster.NodeFault{{Kind: cluster.FaultResolver, Critical: true, Text: "no resolver works: " + strings.Join(failures, ", ")}}
+	}
+}
+
+// clockCheck queries the servers rarely, unless this host's clock has been set.
+func (c *Collector) clockCheck() faultwatch.Check {
+	const healthyInterval, faultyInterval = 10 * time.Minute, 30 * time.Second
+	var last time.Time
+	return func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault {
+		interval, elapsed := healthyInterval, time.Since(last)
+		if len(previous) > 0 {
+			interval = faultyInterval
+		}
+		if wasSet := (time.Since(last.Round(0)) - elapsed).Abs() > time.Second; elapsed < interval && !wasSet {
+			return previous
+		}
+		var servers []cluster.ID
+		for _, m := range choosePeers(c.cfg.Self, c.cfg.Directory.Members()) {
+			if m.Server {
+				servers = append(servers, m.Node)
+			}
+		}
+		start, own := time.Now(), c.cfg.Now().Round(0)
+		clocks := c.cfg.ServerClocks(ctx, servers)
+		if len(clocks) == 0 || time.Since(start) > hostlimits.CriticalSkew/2 { // the agent may have been suspended
+			return nil
+		}
+		if last = start; c.cfg.IsServer {
+			clocks = append(clocks, own)
+		}
+		return clockFaults(own, clocks)
+	}
+}
+
+// clockFaults compares a clock with the cluster time: the median of the servers' clocks, or the later
+// of the two in the middle.
+func clockFaults(own time.Time, servers []time.Time) []cluster.NodeFault {
+	median := slices.SortedFunc(slices.Values(servers), time.Time.Compare)[len(servers)/2]
+	skew, direction := own.Sub(median), "ahead"
+	if skew.Abs() <= hostlimits.CriticalSkew {
+		return nil
+	}
+	if skew < 0 {
+		direction = "behind"
+	}
+	text := fmt.Sprintf("it is about %s %s, which affects certificates, schedules and log timestamps",
+		strings.TrimSuffix(skew.Abs().Round(time.Minute).String(), "0s"), direction)
+	return []cluster.NodeFault{{Kind: cluster.FaultClock, Critical: true, Text: text}}
+}
+
+func (c *Collector) checkCertificates(context.Context, []cluster.NodeFault) []cluster.NodeFault {
+	return slices.Concat(certificateFaults(cluster.FaultNodeCertificate, c.cfg.Identity.Leaf(), time.Now()),
+		certificateFaults(cluster.FaultAPICertificate, c.apiCertificate(), time.Now()))
+}
+
+// certificateFaults reports a certificate only in the last quarter of its lifetime, because a
+// short-lived one is always close to its expiry. leaf may be nil.
+func certificateFaults(kind cluster.NodeFaultKind, leaf *x509.Certificate, now time.Time) []cluster.NodeFault {
+	if leaf == nil {
+		return nil
+	}
+	left := leaf.NotAfter.Sub(now)
+	if left >= min(hostlimits.CertificateWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
+		return nil
+	}
+	text := "it is valid until " + leaf.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
+	return []cluster.NodeFault{{Kind: kind, Critical: left < hostlimits.CertificateCritical, Text: text}}
+}

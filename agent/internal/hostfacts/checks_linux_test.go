@@ -1,0 +1,74 @@
+package hostfacts
+
+import (
+	"context"
+	"crypto/x509"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestRotationRepeatsFailedPeers(t *testing.T) {
+	peers, turn := []cluster.ID{{5}, {1}, {4}, {2}}, rotation{cluster.ID{3}}
+	failed := []cluster.NodeFault{{Peer: cluster.ID{5}}, {Peer: cluster.ID{9}}} // the second has left
+	for i, want := range [][]cluster.ID{{{5}, {4}, {1}}, {{5}, {2}, {4}}, {{5}, {1}, {2}}} {
+		if got := turn.next(peers, failed, 2); !slices.Equal(got, want) {
+			t.Errorf("run %d probes %v, want %v", i, got, want)
+		}
+	}
+}
+
+func TestResolversAreQueriedOnlyAfterFailedLookup(t *testing.T) {
+	var lookups uint64
+	var second string
+	var faults []cluster.NodeFault
+	check := resolverCheck(func() uint64 { return lookups }, func(context.Context) []api.ResolverFacts {
+		return []api.ResolverFacts{{Error: "refused"}, {Error: second}}
+	})
+	for _, step := range []struct {
+		name    string
+		lookups uint64
+		second  string
+		want    int
+	}{{"unused", 0, "refused", 0}, {"failed lookup", 1, "refused", 1}, {"still broken", 1, "refused", 1}, {"one works", 2, "", 0}, {"unused again", 2, "refused", 0}} {
+		lookups, second = step.lookups, step.second
+		if faults = check(t.Context(), faults); len(faults) != step.want {
+			t.Errorf("%s: faults = %+v, want %d", step.name, faults, step.want)
+		}
+	}
+}
+
+func TestClockFaults(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	servers := []time.Time{now, now.Add(time.Hour), now}
+	if got := clockFaults(now.Add(50*time.Second), servers); got != nil {
+		t.Errorf("faults with one wrong server = %+v, want none", got)
+	}
+	for skew, want := range map[time.Duration]string{time.Hour: "1h0m ahead", -2 * time.Minute: "2m behind"} {
+		if got := clockFaults(now.Add(skew), servers); len(got) != 1 || !strings.Contains(got[0].Text, want) {
+			t.Errorf("faults = %+v, want one with %q", got, want)
+		}
+	}
+}
+
+func TestCertificateFaults(t *testing.T) {
+	const day = 24 * time.Hour
+	now := time.Unix(1e9, 0)
+	for _, c := range []struct {
+		lifetime, left time.Duration
+		want           []bool // whether each fault is critical
+	}{{90 * day, 20 * day, nil}, {90 * day, 10 * day, []bool{false}}, {90 * day, -day, []bool{true}}, {day, day / 3, nil}, {day, time.Hour, []bool{true}}} {
+		leaf := &x509.Certificate{NotBefore: now.Add(c.left - c.lifetime), NotAfter: now.Add(c.left)}
+		var got []bool
+		for _, fault := range certificateFaults(cluster.FaultAPICertificate, leaf, now) {
+			got = append(got, fault.Critical)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%v of %v left: critical = %v, want %v", c.left, c.lifetime, got, c.want)
+		}
+	}
+}
