@@ -219,11 +219,12 @@ var logKeys = []string{
 // unwaitedGoroutines lists the functions that start a goroutine which another function waits for,
 // or which exits with the process.
 var unwaitedGoroutines = map[string]string{
-	"agent/supervise.newReaper":         "the forking thread exits with the process",
-	"agent/supervise.newClient":         "both exit when the connection closes, which Done reports",
-	"agent/supervise.newSupervisor":     "close waits for the log pump",
-	"server/internal/rafttransport.New": "Close waits for it",
-	"server/state.decodeAhead":          "the loader waits for each frame",
+	"agent/supervise.newReaper":            "the forking thread exits with the process",
+	"agent/supervise.newClient":            "both exit when the connection closes, which Done reports",
+	"agent/supervise.newSupervisor":        "close waits for the log pump",
+	"server/internal/rafttransport.New":    "Close waits for it",
+	"server/internal/raftstore.startWrite": "Close waits for it, unless the disk hangs",
+	"server/state.decodeAhead":             "the loader waits for each frame",
 }
 
 // sourceFile is one parsed Go file of the module.

@@ -32,6 +32,8 @@ type committer struct {
 	raft           *raft.Raft
 	self           raft.ServerID
 	acks           *rafttransport.LeaderAcks
+	logs           *handoverLog
+	heartbeatNow   chan struct{} // has capacity 1; signaled to make Raft send heartbeats
 	commands       chan commitRequest
 	verifyRequests chan chan<- verifyResult // requests to verify leadership
 	stopped        chan struct{}            // closed when run has returned
@@ -62,7 +64,8 @@ type verifyResult struct {
 }
 
 func newCommitter(r *raftNode) *committer {
-	return &committer{raft: r.raft, self: r.self, acks: r.transport.Acks(), commands: make(chan commitRequest), verifyRequests: make(chan chan<- verifyResult), stopped: make(chan struct{})}
+	return &committer{raft: r.raft, self: r.self, acks: r.transport.Acks(), logs: r.logs, heartbeatNow: make(chan struct{}, 1),
+		commands: make(chan commitRequest), verifyRequests: make(chan chan<- verifyResult), stopped: make(chan struct{})}
 }
 
 // run serves callers until ctx is done and Raft has completed all submitted commands. It must be
@@ -74,6 +77,7 @@ func (c *committer) run(ctx context.Context) error {
 	group.Go(func() error { defer close(inflight); c.submit(ctx, inflight); return nil })
 	group.Go(func() error { collectResults(inflight); return nil })
 	group.Go(func() error { c.serveVerifyRequests(ctx); return nil })
+	group.Go(func() error { c.triggerHeartbeats(ctx); return nil })
 	return group.Wait()
 }
 
@@ -125,25 +129,44 @@ func (c *committer) serveVerifyRequests(ctx context.Context) {
 	}
 }
 
-// ackRecheckInterval is how long to wait for a quorum of acknowledgements before asking Raft again
-// whether this server is still the leader.
-const ackRecheckInterval = 50 * time.Millisecond
+const (
+	// ackRecheckInterval is how long to wait for a quorum of acknowledgements before asking Raft
+	// again whether this server is still the leader.
+	ackRecheckInterval = 50 * time.Millisecond
+	// verifyTimeout limits that wait. Without a quorum, Raft steps down sooner unless it waits for
+	// the disk.
+	verifyTimeout = 4 * raftTimeout
+	// blockedCheckInterval is how often a waiting request checks whether the leader's disk is broken.
+	blockedCheckInterval = 250 * time.Millisecond
+)
 
-// verifyLeader waits until a quorum acknowledges this server as the leader. Raft sends the
-// requests, and reports a loss of leadership.
-func (c *committer) verifyLeader() verifyResult {
-	round := c.acks.StartRound()
+// triggerHeartbeats makes Raft send heartbeats on request, until ctx is done.
+func (c *committer) triggerHeartbeats(ctx context.Context) {
 	for {
-		if err := translateRaftError(c.raft.VerifyLeader().Error()); err != nil {
-			return verifyResult{err: err}
+		select {
+		case <-c.heartbeatNow:
+			c.raft.VerifyLeader().Error() // verifyLeader counts the responses itself
+		case <-ctx.Done():
+			return
 		}
-		servers := c.raft.GetConfiguration()
-		if err := servers.Error(); err != nil {
-			return verifyResult{err: translateRaftError(err)}
+	}
+}
+
+// verifyLeader waits until a quorum acknowledges this server as the leader. It does not wait for
+// Raft's main loop: while that is writing, the periodic heartbeats bring the acknowledgements.
+func (c *committer) verifyLeader() verifyResult {
+	round, term := c.acks.StartRound(), c.raft.CurrentTerm()
+	for range verifyTimeout / ackRecheckInterval {
+		if c.raft.State() != raft.Leader || c.raft.CurrentTerm() != term {
+			break
 		}
+		select {
+		case c.heartbeatNow <- struct{}{}:
+		default:
+		}
+		servers := c.raft.GetConfiguration().Configuration().Servers
 		for recheck := time.After(ackRecheckInterval); recheck != nil; {
-			term := c.raft.CurrentTerm()
-			ok, changed := c.acks.HasQuorum(c.self, servers.Configuration().Servers, round, term)
+			ok, changed := c.acks.HasQuorum(c.self, servers, round, term)
 			if ok {
 				return verifyResult{term: term}
 			}
@@ -154,6 +177,7 @@ func (c *committer) verifyLeader() verifyResult {
 			}
 		}
 	}
+	return verifyResult{err: errNoLeader}
 }
 
 var (
@@ -163,6 +187,14 @@ var (
 
 // apply commits one entry. See Server.Apply.
 func (c *committer) apply(ctx context.Context, text []byte) (state.Reply, error) {
+	// Only requests give up on a broken disk. The leader's tasks must learn the outcome.
+	var checkBlocked <-chan time.Time
+	if ctx.Value(committedKey{}) != nil {
+		if err := c.logs.blockedError(); err != nil {
+			return state.Reply{}, err
+		}
+		checkBlocked = time.Tick(blockedCheckInterval)
+	}
 	done := make(chan commitResult, 1)
 	timer := time.NewTimer(applyTimeout)
 	defer timer.Stop()
@@ -175,11 +207,17 @@ func (c *committer) apply(ctx context.Context, text []byte) (state.Reply, error)
 	case <-ctx.Done():
 		return state.Reply{}, context.Cause(ctx)
 	}
-	select {
-	case result := <-done:
-		return result.reply, result.err
-	case <-ctx.Done():
-		return state.Reply{}, context.Cause(ctx)
+	for {
+		select {
+		case result := <-done:
+			return result.reply, result.err
+		case <-checkBlocked:
+			if err := c.logs.blockedError(); err != nil {
+				return state.Reply{}, err
+			}
+		case <-ctx.Done():
+			return state.Reply{}, context.Cause(ctx)
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/notify"
 	"github.com/cluster/cluster/server/internal/problems"
+	"github.com/cluster/cluster/server/state"
 )
 
 // problemsTTL is how long the list is reused while the state is unchanged. Gossip and the time affect
@@ -49,7 +50,12 @@ func (s *Server) problemInput() problems.Input {
 // runNotifications is the leader's task that sends notifications.
 func (s *Server) runNotifications(ctx context.Context) error {
 	return notify.Run(ctx, notify.Config{
-		Store: s.store, Apply: s.Apply, Barrier: s.Barrier, Sealer: s, Problems: s.Problems, Logger: s.logger,
+		Store: s.store, Barrier: s.Barrier, Sealer: s, Problems: s.Problems, Logger: s.logger,
+		Apply: func(ctx context.Context, command state.Command) (state.Result, error) {
+			ctx, _ = WithCommitFlag(ctx) // do not wait for a broken disk
+			return s.Apply(ctx, command)
+		},
+		ReadOnly: func() bool { return s.raftNode.logs.blockedError() != nil },
 		Removal: func(p api.Problem) string {
 			sn := s.Snapshot()
 			return problems.Removal(problems.Input{Snapshot: sn, Members: s.nodes.membersByID(), Channels: notify.Channels(sn)}, p)

@@ -55,10 +55,7 @@ func (s *Server) Progress() Progress {
 	p.StateIndex = s.Snapshot().Index()
 	p.Disk = s.raftNode.logs.DiskProblem()
 	p.LogTerm, _ = strconv.ParseUint(r.Stats()["last_log_term"], 10, 64)
-	var entry raft.Log
-	if s.raftNode.logs.GetLog(p.Last, &entry) == nil && !entry.AppendedAt.IsZero() {
-		p.LastAt = entry.AppendedAt.UnixNano()
-	}
+	p.LastAt = s.raftNode.logs.LastAppendedAt()
 	if at := r.LastContact(); !at.IsZero() {
 		p.Heard = at.UnixNano()
 	}

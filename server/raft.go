@@ -45,7 +45,7 @@ const (
 type raftNode struct {
 	raft      *raft.Raft
 	transport *rafttransport.Transport
-	logs      *raftstore.LogStore
+	logs      *handoverLog
 	snapshots *raftstore.SnapshotStore
 	fsm       *raftFSM
 	self      raft.ServerID
@@ -66,7 +66,8 @@ func openRaftNode(c Config, store *state.Store, epochs *epochStore, electable bo
 		return nil, err
 	}
 	m := &raftFSM{store: store, fatal: make(chan error, 1)}
-	opened := &raftNode{logs: log, fsm: m, self: settings.LocalID}
+	canHandOver := func(servers []raft.Server) bool { return queryHandover(c, epochs.epoch(), servers) }
+	opened := &raftNode{logs: &handoverLog{LogStore: log, canHandOver: canHandOver}, fsm: m, self: settings.LocalID}
 	opened.electable.Store(electable)
 	if err := opened.start(c, settings, epochs); err != nil {
 		if opened.snapshots != nil {
@@ -93,7 +94,7 @@ func (r *raftNode) watch(ctx context.Context, log *slog.Logger) error {
 			return err
 		case <-r.logs.HealthChanged():
 			if writeErr := r.logs.WriteError(); writeErr != nil {
-				log.Error("cannot write the Raft log; this server is leaving decisions to the other servers: "+raftstore.DiskAdvice(writeErr), "err", writeErr)
+				log.Error("cannot write the Raft log; this server cannot commit changes: "+raftstore.DiskAdvice(writeErr), "err", writeErr)
 			} else {
 				log.Info("the Raft log is writable again")
 			}
@@ -158,7 +159,7 @@ func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) er
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: rafttransport.NewStreamLayer(c.Raft, c.Dialer, epochs.handshake), MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: settings.Logger,
 		ServerAddressProvider: idAddressProvider{}})
-	r.transport = rafttransport.New(network)
+	r.transport = rafttransport.New(network, log.Stalled)
 	first := isBootstrapDir(c.Dir) && epochs.current().Epoch == 0 // this server bootstrapped the cluster, which was never recovered
 	self := raft.Server{ID: settings.LocalID, Address: raftAddress(settings.LocalID)}
 	switch {
@@ -176,6 +177,7 @@ func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) er
 		r.transport.Close()
 		return fmt.Errorf("start raft: %w", err)
 	}
+	log.raft.Store(r.raft)
 	if r.electable.Load() && isOnlyVoter(r.raft, r.self) {
 		r.transport.ElectNow()
 	}
@@ -189,6 +191,9 @@ func (r *raftNode) leader() cluster.ID {
 	id, err := cluster.ParseID(string(name))
 	if err != nil || r.raft.State() == raft.Candidate {
 		return cluster.ID{}
+	}
+	if name != r.self && r.logs.Stalled() && time.Since(r.raft.LastContact()) > raftDegradedTimeout {
+		return cluster.ID{} // Raft's main loop waits for the disk, and cannot notice the silence
 	}
 	return id
 }

@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/cluster/cluster/server/internal/raftstore"
 )
 
 // A leader hands over and stops, and its successor has no quorum. If the successor kept naming the
@@ -29,7 +31,7 @@ func TestCandidateKnowsNoLeader(t *testing.T) {
 		node, err := raft.NewRaft(settings, &raftFSM{}, store, store, snapshots, transport)
 		must(err)
 		defer func() { must(node.Shutdown().Error()) }()
-		successor := &raftNode{raft: node}
+		successor := &raftNode{raft: node, logs: &handoverLog{LogStore: new(raftstore.LogStore)}}
 
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(oldID.String()), Addr: []byte(oldAddress)}
 		heartbeat := func() {

@@ -64,7 +64,7 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				line := &slowStreamLayer{c.speed, make(chan net.Conn, 10), make(chan struct{})}
 				transport := rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-					Stream: line, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: raftLogger(slog.New(slog.DiscardHandler))}))
+					Stream: line, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: raftLogger(slog.New(slog.DiscardHandler))}), func() bool { return false })
 				received, done := 0, make(chan struct{})
 				go func() {
 					for {
@@ -137,7 +137,7 @@ func startRaftPair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 	for i, log := range []raft.LogStore{raft.NewInmemStore(), followers} {
 		server := all.Servers[i]
 		transport := rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: meshStreamLayer{lines[server.Address], lines}, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: raftLogger(logger)}))
+			Stream: meshStreamLayer{lines[server.Address], lines}, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: raftLogger(logger)}), func() bool { return false })
 		id, _ := cluster.ParseID(string(server.ID))
 		settings, votes, snapshots := newRaftConfig(id, logger), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 		if err := raft.BootstrapCluster(settings, log, votes, snapshots, transport, all); err != nil {

@@ -217,9 +217,11 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error {
 		select {
 		case <-stopRequested:
+			s.raftNode.logs.stopping.Store(true)
 			s.autopilot.handOverLeadership()
 			cancel()
 		case <-ctx.Done():
+			s.raftNode.logs.stopping.Store(true)
 		}
 		return nil
 	})
@@ -268,7 +270,8 @@ func (s *Server) Store() *state.Store { return s.store }
 type committedKey struct{}
 
 // WithCommitFlag returns a context and a flag that Apply and Report set when they commit a command
-// under that context. Only the leader can commit.
+// under that context. Only the leader can commit. Under that context, Apply does not wait for a
+// broken disk to recover.
 func WithCommitFlag(ctx context.Context) (watched context.Context, committed *atomic.Bool) {
 	committed = new(atomic.Bool)
 	return context.WithValue(ctx, committedKey{}, committed), committed
@@ -421,7 +424,7 @@ type Leadership struct {
 	Epoch       uint64   // differs for each history of the state: it changes after a recovery and after a restore
 	Peers       []string // addresses of all servers
 	Refusal     string   // why this server rejects all requests, or ""
-	Trouble     error    // why this server cannot write its log, and so can neither lead nor follow; nil if it can
+	Trouble     error    // why this server cannot write its log; nil if it can
 }
 
 var errNoLeader = cluster.Errorf(cluster.CodeUnavailable, "No cluster leader")

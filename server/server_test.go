@@ -756,7 +756,7 @@ func TestSnapshotFromNewerVersionIsRejected(t *testing.T) {
 	if err := m.Restore(io.NopCloser(strings.NewReader(string(text)))); !errors.Is(err, state.ErrNewer) {
 		t.Fatalf("Restore = %v, want ErrNewer", err)
 	}
-	if err := (&raftNode{fsm: m, logs: new(raftstore.LogStore)}).watch(context.Background(), slog.New(slog.DiscardHandler)); !errors.Is(err, state.ErrNewer) {
+	if err := (&raftNode{fsm: m, logs: &handoverLog{LogStore: new(raftstore.LogStore)}}).watch(context.Background(), slog.New(slog.DiscardHandler)); !errors.Is(err, state.ErrNewer) {
 		t.Errorf("watch = %v, want ErrNewer", err)
 	}
 }

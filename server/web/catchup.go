@@ -39,3 +39,10 @@ func (h *apiHandler) lagsBehind(r *request) bool {
 	f, ok := h.Core.(follower)
 	return ok && r.usesLocalState() && f.CatchUp(r.Context())
 }
+
+// cannotFollow reports whether the leader must serve even a stale read, because this server cannot
+// write its log and its state no longer advances.
+func (h *apiHandler) cannotFollow(r *request) bool {
+	leader := h.Core.Leadership()
+	return leader.Trouble != nil && !leader.Self && !leader.ID.IsZero() && r.forwardMode() == ""
+}

@@ -197,7 +197,7 @@ func (h *apiHandler) serve(w *responseWriter, hr *http.Request, found routeMatch
 	if err := r.nodeIDFromBody(); err != nil {
 		return err
 	}
-	if e := found.endpoint; e.write != nil || e.read != nil && !r.stale || h.lagsBehind(r) {
+	if e := found.endpoint; e.write != nil || e.read != nil && (!r.stale || h.cannotFollow(r)) || h.lagsBehind(r) {
 		return h.serveViaLeader(w, r, e)
 	}
 	if e := found.endpoint; e.node != nil {

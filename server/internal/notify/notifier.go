@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,6 +33,8 @@ type Config struct {
 	Problems func() []api.Problem
 	Removal  func(api.Problem) string // see problems.Removal
 	Logger   *slog.Logger
+	// ReadOnly reports whether Apply fails because of the leader's disk. It may be nil.
+	ReadOnly func() bool
 }
 
 const (
@@ -52,6 +55,8 @@ const (
 type notifier struct {
 	Config
 	trackers map[string]*tracker // by channel; only queueMessages uses them
+	updateMu sync.Mutex          // held during update
+	unsaved  unsavedStates
 	// send is replaced in tests.
 	send func(context.Context, api.ChannelRequest, api.Notification) *sendError
 }
@@ -117,19 +122,34 @@ func (n *notifier) deleteOrphans(ctx context.Context, sn *state.Snapshot) error 
 }
 
 // update changes a channel's delivery state, unless the channel is gone or change has no effect.
-// change is called again after a conflict.
+// change is called again after a conflict. While the leader is read-only, the result stays in
+// memory, and a later call saves it.
 func (n *notifier) update(ctx context.Context, name string, change func(*deliveryState)) error {
+	n.updateMu.Lock()
+	defer n.updateMu.Unlock()
 	for {
 		sn := n.Store.Snapshot()
-		swap, err := swapDelivery(sn, name, change)
-		if err != nil || sn.Meta(metakey.ChannelPrefix+name) == nil || bytes.Equal(swap.Old, swap.New) {
-			return err
+		swap, err := swapDelivery(sn, name, func(d *deliveryState) {
+			*d, _ = n.unsaved.read(sn, name)
+			change(d)
+		})
+		if err == nil && sn.Meta(metakey.ChannelPrefix+name) != nil && !bytes.Equal(swap.Old, swap.New) {
+			_, err = n.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
 		}
-		if _, err := n.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}}); cluster.CodeOf(err) != cluster.CodeConflict {
+		switch {
+		case err == nil:
+			n.unsaved.forget(name)
+			return nil
+		case n.isReadOnly():
+			n.unsaved.keep(name, swap.New)
+			return nil
+		case cluster.CodeOf(err) != cluster.CodeConflict:
 			return err
 		}
 	}
 }
+
+func (n *notifier) isReadOnly() bool { return n.ReadOnly != nil && n.ReadOnly() }
 
 // queueMessages compares the problems with what each channel was told, until ctx is done.
 func (n *notifier) queueMessages(ctx, term context.Context, channels []storedChannel) error {
@@ -157,7 +177,8 @@ func (n *notifier) queueMessages(ctx, term context.Context, channels []storedCha
 }
 
 func (n *notifier) queueChanges(ctx context.Context, c storedChannel, current []api.Problem, now time.Time) error {
-	found := n.trackers[c.name].step(readDelivery(n.Store.Snapshot(), c.name).Open, current, now)
+	before, _ := n.unsaved.read(n.Store.Snapshot(), c.name)
+	found := n.trackers[c.name].step(before.Open, current, now)
 	var messages []api.Notification
 	if len(found.ended) > 0 {
 		messages = append(messages, resolvedMessage(c.Label, found, n.Removal, now))
@@ -198,12 +219,12 @@ func (n *notifier) deliverMessages(ctx, term context.Context, c storedChannel) e
 	failures, next := 0, time.Time{}
 	for ctx.Err() == nil {
 		sn := n.Store.Snapshot()
-		d := readDelivery(sn, c.name)
+		d, changed := n.unsaved.read(sn, c.name)
 		if d.Error == "" || len(d.Queue) == 0 { // a successful test also ends the wait
 			failures, next = 0, time.Time{}
 		}
 		if len(d.Queue) == 0 || time.Now().Before(next) {
-			planner.Await(ctx, n.Store, sn.Index(), next, nil, state.MetaKey(metakey.DeliveryPrefix+c.name))
+			planner.Await(ctx, n.Store, sn.Index(), next, changed, state.MetaKey(metakey.DeliveryPrefix+c.name))
 			continue
 		}
 		m := d.Queue[0]
@@ -251,6 +272,10 @@ func (n *notifier) logFailure(c storedChannel, failure *sendError, before delive
 func (n *notifier) sendHeartbeats(ctx, term context.Context, c storedChannel) error {
 	for failures := 0; ctx.Err() == nil; {
 		start, delay := time.Now(), max(time.Duration(c.Interval), minDuration)
+		if n.isReadOnly() { // the receiver raises the alarm when the heartbeats stop
+			timeutil.Sleep(ctx, min(delay, maxPollInterval))
+			continue
+		}
 		failure, err := n.attempt(term, c, api.Notification{})
 		if err != nil {
 			return err

@@ -31,6 +31,7 @@ type testLeader struct {
 	polls    int
 	failure  *sendError // of each attempt; nil accepts it
 	deposed  bool
+	readOnly bool
 	attempts int
 	received []string // titles
 }
@@ -63,7 +64,8 @@ func newTestLeader(t *testing.T) *testLeader {
 func (l *testLeader) elect() {
 	l.stop()
 	n := &notifier{send: l.send, Config: Config{Store: l.store, Apply: l.apply, Sealer: reversingSealer{}, Logger: slog.New(slog.DiscardHandler),
-		Removal: func(api.Problem) string { return "" },
+		Removal:  func(api.Problem) string { return "" },
+		ReadOnly: func() (is bool) { l.with(func() { is = l.readOnly }); return is },
 		Barrier: func(context.Context) (err error) {
 			l.with(func() {
 				if l.deposed {
@@ -95,6 +97,9 @@ func (l *testLeader) apply(_ context.Context, command state.Command) (state.Resu
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.readOnly {
+		return state.Result{}, errors.New("the disk hangs")
+	}
 	l.index++
 	results, err := l.store.Apply(l.index, entry)
 	if err != nil {
@@ -269,5 +274,20 @@ func TestRemovedChannelLeavesNothing(t *testing.T) {
 		if _, err := Delete(l.store.Snapshot(), "deleted"); cluster.CodeOf(err) != cluster.CodeNotFound || !strings.Contains(err.Error(), "notify list") {
 			t.Errorf("deleting it again: %v, want CodeNotFound", err)
 		}
+	})
+}
+
+func TestReadOnlyLeaderNotifiesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestLeader(t)
+		l.put("hook", api.ChannelWebhook)
+		l.with(func() { l.readOnly = true })
+		l.pass(10*time.Minute, "disk!")
+		l.expect("Critical: disk")
+		l.with(func() { l.readOnly = false })
+		l.pass(time.Minute, "disk!")
+		l.elect()
+		l.pass(10*time.Minute, "disk!")
+		l.expect()
 	})
 }

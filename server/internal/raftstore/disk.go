@@ -16,12 +16,18 @@ const minFreeSpace = 1 << 20
 // reported even if the last write succeeded: small entries still fit into free pages of the file.
 func (l *LogStore) DiskProblem() string {
 	dir, err := filepath.Dir(l.path), l.WriteError()
-	free, known := freeSpace(dir)
+	if err == nil {
+		if free, known := freeSpace(dir); known && free < minFreeSpace {
+			err = syscall.ENOSPC
+		}
+	}
 	switch {
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), err == nil && known && free < minFreeSpace:
+	case isFull(err):
 		return fmt.Sprintf("the disk of %s is full. Free some space there", dir)
 	case err != nil:
 		return fmt.Sprintf("%v. Repair that disk, or make it writable", err)
 	}
 	return ""
 }
+
+func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }

@@ -1,4 +1,4 @@
-// This file implements a Raft log store that survives a full or read-only disk.
+// This file implements a Raft log store that survives a full, read-only or hung disk.
 
 package raftstore
 
@@ -19,8 +19,8 @@ import (
 )
 
 // LogStore is the Raft log store and stable store, in one bbolt file. If the file cannot be
-// written, because the disk is full or read-only, the server only loses its vote. It keeps reading,
-// and resumes writing as soon as it can.
+// written, because the disk is full, read-only or hung, the server only loses its vote. It keeps
+// reading, and resumes writing as soon as it can.
 //
 // Raft panics if it cannot write its term. A term that cannot be written is therefore kept in
 // memory and written before anything else, so the server never persists a vote or an entry in a
@@ -32,10 +32,14 @@ type LogStore struct {
 	size          atomic.Int64          // upper bound of the bytes in all entries; compaction corrects it
 	oversized     chan struct{}         // has capacity 1; signaled when size exceeds MinLogLimit
 
-	mu          sync.RWMutex // guards the fields below; write-locked while the file is reopened
-	file        *raftboltdb.BoltStore
-	readOnly    bool    // the file could not be opened for writing
-	pendingTerm *uint64 // a term that could not be written, or nil
+	writer      chan struct{}          // has capacity 1; full while a write is in progress
+	pendingTerm atomic.Pointer[uint64] // a term that is not written yet, or nil
+	failedFrom  atomic.Uint64          // first index of a failed append that may be in the file, or 0
+	appendedAt  atomic.Int64           // see LastAppendedAt
+
+	mu       sync.RWMutex // guards the fields below, which only the holder of writer changes
+	file     *raftboltdb.BoltStore
+	readOnly bool // the file could not be opened for writing
 }
 
 var (
@@ -56,7 +60,8 @@ func OpenLog(path string, timeout time.Duration) (*LogStore, error) {
 	if err != nil && !errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, fmt.Errorf("open log %s: %w: restore it from a copy, or move the data directory away to start over", path, err)
 	}
-	l := &LogStore{path: path, healthChanged: make(chan struct{}, 1), oversized: make(chan struct{}, 1)}
+	l := &LogStore{path: path, healthChanged: make(chan struct{}, 1), oversized: make(chan struct{}, 1),
+		writer: make(chan struct{}, 1)}
 	if err == nil {
 		err = l.openLocked(timeout)
 	}
@@ -68,6 +73,10 @@ func OpenLog(path string, timeout time.Duration) (*LogStore, error) {
 	}
 	if info, err := os.Stat(path); err == nil {
 		l.AddSize(info.Size())
+	}
+	var newest raft.Log
+	if last, err := l.LastIndex(); err == nil && l.GetLog(last, &newest) == nil {
+		l.noteAppended(&newest)
 	}
 	return l, nil
 }
@@ -115,7 +124,7 @@ func isInitializedLog(path string, readOnly *bolt.Options) bool {
 // IsUnwritable reports whether the error comes from a disk that cannot be written but may still be
 // readable.
 func IsUnwritable(err error) bool {
-	for _, cause := range []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO} {
+	for _, cause := range []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, ErrStalled} {
 		if errors.Is(err, cause) {
 			return true
 		}
@@ -125,7 +134,7 @@ func IsUnwritable(err error) bool {
 
 // DiskAdvice returns the remedy for a failed disk write, for use in messages.
 func DiskAdvice(err error) string {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if isFull(err) {
 		return "free some disk space and try again; committed data is safe"
 	}
 	return "repair the disk and make it writable; committed data is safe"
@@ -153,69 +162,22 @@ func (l *LogStore) WriteError() error {
 	return nil
 }
 
-// write calls do with the file, after writing any pending term.
-func (l *LogStore) write(do func(*raftboltdb.BoltStore) error) error {
-	err := l.resumeWrites()
-	if err == nil {
-		l.mu.RLock()
-		err = do(l.file)
-		l.mu.RUnlock()
-	}
-	l.recordWrite(err)
-	return err
-}
-
-// resumeWrites reopens a read-only file for writing and writes any pending term.
-func (l *LogStore) resumeWrites() error {
-	l.mu.RLock()
-	healthy := !l.readOnly && l.pendingTerm == nil
-	l.mu.RUnlock()
-	if healthy {
-		return nil
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.readOnly {
-		if probe, err := os.OpenFile(l.path, os.O_RDWR, 0); err != nil { // keep the readable file open
-			return err
-		} else if err := errors.Join(probe.Close(), l.file.Close()); err != nil {
-			return err
-		}
-		if err := l.openLocked(time.Second); err != nil {
-			return err
-		}
-		if l.readOnly {
-			return l.WriteError()
-		}
-	}
-	if l.pendingTerm != nil {
-		if err := l.file.SetUint64([]byte(currentTermKey), *l.pendingTerm); err != nil {
-			return err
-		}
-		l.pendingTerm = nil
-	}
-	return nil
-}
-
 // SetUint64 implements raft.StableStore. Setting the term always succeeds.
 func (l *LogStore) SetUint64(key []byte, value uint64) error {
 	if string(key) != currentTermKey {
 		return l.write(func(f *raftboltdb.BoltStore) error { return f.SetUint64(key, value) })
 	}
-	l.mu.Lock()
-	l.pendingTerm = &value
-	l.mu.Unlock()
-	l.recordWrite(l.resumeWrites())
+	l.setTerm(value)
 	return nil
 }
 
 // GetUint64 implements raft.StableStore.
 func (l *LogStore) GetUint64(key []byte) (uint64, error) {
+	if term := l.pendingTerm.Load(); term != nil && string(key) == currentTermKey {
+		return *term, nil
+	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if string(key) == currentTermKey && l.pendingTerm != nil {
-		return *l.pendingTerm, nil
-	}
 	return l.file.GetUint64(key)
 }
 
@@ -240,13 +202,7 @@ func (l *LogStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Lo
 
 // StoreLogs implements raft.LogStore.
 func (l *LogStore) StoreLogs(logs []*raft.Log) error {
-	if err := l.write(func(f *raftboltdb.BoltStore) error { return f.StoreLogs(logs) }); err != nil {
-		return err
-	}
-	for _, entry := range logs {
-		l.AddSize(int64(len(entry.Data)))
-	}
-	return nil
+	return l.finishAppend(logs, l.write(func(f *raftboltdb.BoltStore) error { return f.StoreLogs(logs) }))
 }
 
 // DeleteRange implements raft.LogStore.
@@ -265,18 +221,29 @@ func (l *LogStore) FirstIndex() (uint64, error) {
 func (l *LogStore) LastIndex() (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.file.LastIndex()
+	last, err := l.file.LastIndex()
+	if from := l.failedFrom.Load(); from != 0 {
+		last = min(last, from-1)
+	}
+	return last, err
 }
 
 // GetLog implements raft.LogStore.
 func (l *LogStore) GetLog(index uint64, log *raft.Log) error {
+	if from := l.failedFrom.Load(); from != 0 && index >= from {
+		return raft.ErrLogNotFound
+	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.file.GetLog(index, log)
 }
 
-// Close closes the file.
+// Close closes the file, unless a write hangs.
 func (l *LogStore) Close() error {
+	if err := l.acquireWriter(); err != nil {
+		return err
+	}
+	defer l.releaseWriter()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file.Close()

@@ -3,22 +3,29 @@
 // replication working on slow links.
 package rafttransport
 
-import "github.com/hashicorp/raft"
+import (
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
 
 // Transport is a Raft transport that can make its own server start an election immediately,
 // instead of waiting for a leader that cannot exist. A single-server cluster is then ready several
 // hundred milliseconds earlier. It also limits batch sizes and records followers' acknowledgements.
 type Transport struct {
 	*raft.NetworkTransport
-	acks  *LeaderAcks
-	inbox chan raft.RPC
-	stop  chan struct{}
-	done  chan struct{}
+	acks    *LeaderAcks
+	stalled func() bool
+	inbox   chan raft.RPC
+	stop    chan struct{}
+	done    chan struct{}
 }
 
-// New wraps the network transport. It starts a goroutine, which Close waits for.
-func New(network *raft.NetworkTransport) *Transport {
-	t := &Transport{network, newLeaderAcks(), make(chan raft.RPC), make(chan struct{}), make(chan struct{})}
+// New wraps the network transport. It starts a goroutine, which Close waits for. stalled reports
+// whether Raft may be waiting for a hung disk.
+func New(network *raft.NetworkTransport, stalled func() bool) *Transport {
+	t := &Transport{network, newLeaderAcks(), stalled, make(chan raft.RPC), make(chan struct{}), make(chan struct{})}
 	go t.forward()
 	return t
 }
@@ -41,12 +48,24 @@ func (t *Transport) forward() {
 	}
 }
 
+// stallCheckInterval is how long a request waits for Raft before the disk is checked.
+const stallCheckInterval = 250 * time.Millisecond
+
+// deliver passes a request to Raft, and reports false if the transport is closed first. It rejects
+// a request that waits for a hung disk, because each one holds a connection.
 func (t *Transport) deliver(rpc raft.RPC) bool {
-	select {
-	case t.inbox <- rpc:
-		return true
-	case <-t.stop:
-		return false
+	for {
+		select {
+		case t.inbox <- rpc:
+			return true
+		case <-t.stop:
+			return false
+		case <-time.After(stallCheckInterval):
+			if t.stalled() {
+				rpc.Respond(nil, errors.New("the server's disk does not respond"))
+				return true
+			}
+		}
 	}
 }
 
