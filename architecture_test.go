@@ -117,7 +117,8 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/hclquote", "internal/hostlimits", "internal/timeutil", "internal/userdb",
+	"internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/diskio", "internal/hclquote",
+	"internal/hostlimits", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
@@ -172,7 +173,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/internal/builder", "cmd/internal/dotenv"},
@@ -225,6 +226,7 @@ var unwaitedGoroutines = map[string]string{
 	"server/internal/rafttransport.New":    "Close waits for it",
 	"server/internal/raftstore.startWrite": "Close waits for it, unless the disk hangs",
 	"server/state.decodeAhead":             "the loader waits for each frame",
+	"agent/work/internal/diskhealth.Tick":  "a system call on a hung disk cannot be canceled",
 }
 
 // sourceFile is one parsed Go file of the module.

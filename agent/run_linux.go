@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/server"
 )
@@ -209,6 +210,7 @@ func stopSupervisor(ctx context.Context, client *supervise.Client) error {
 
 // newLogger returns a logger for w with the configured level and format, and with log streaming.
 func newLogger(w io.Writer, c *config.Agent) *slog.Logger {
+	w = diskio.LogWriter(w) // the log file or journald may be on a hung disk
 	options := &slog.HandlerOptions{Level: c.Level()}
 	if c.LogJSON {
 		return slog.New(logstream.NewHandler(slog.NewJSONHandler(w, options)))

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -42,8 +43,9 @@ type fenceEntry struct {
 // ignored. So neither a hung agent nor a suspended host can keep an allocation that another node
 // may have taken over.
 type fence struct {
-	path string
-	boot string
+	writes diskio.Queue
+	path   string
+	boot   string
 
 	mu      sync.Mutex
 	allocs  map[string]fenceEntry
@@ -177,19 +179,31 @@ func (f *fence) checkTask(task string) error {
 
 // save persists the fence.
 func (f *fence) save() error {
+	defer f.writes.Flush()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.saveLocked()
 }
 
+// fenceSaveTimeout is how long a hung disk can delay a renewal or a kill.
+const fenceSaveTimeout = 500 * time.Millisecond
+
 func (f *fence) saveLocked() error {
-	if len(f.allocs) == 0 {
+	allocs := maps.Clone(f.allocs)
+	if err := f.writes.Replace(fenceSaveTimeout, func() error { return f.write(allocs) }); !errors.Is(err, diskio.ErrStalled) {
+		return err
+	}
+	return nil
+}
+
+func (f *fence) write(allocs map[string]fenceEntry) error {
+	if len(allocs) == 0 {
 		if err := os.Remove(f.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("write fence: %w", err)
 		}
 		return nil
 	}
-	b, err := json.Marshal(fenceFile{Version: recordVersion, Boot: f.boot, Allocs: f.allocs})
+	b, err := json.Marshal(fenceFile{Version: recordVersion, Boot: f.boot, Allocs: allocs})
 	if err == nil {
 		err = atomicfile.Write(f.path, b, atomicfile.NoSync) // a host crash also ends the tasks
 	}

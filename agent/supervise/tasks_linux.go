@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -29,6 +30,11 @@ const (
 	// drainTimeout is how long an exit report waits for output that a full disk cannot take.
 	// Draining continues afterwards.
 	drainTimeout = 10 * time.Second
+
+	// exitDiskTimeout is how long an exit report waits for one step on the disk, and reapDiskTimeout
+	// how long the reaper does. The steps continue afterwards.
+	exitDiskTimeout = 15 * time.Second
+	reapDiskTimeout = 2 * time.Second
 
 	// reapTimeout is how long to wait for another parent to reap a process whose exit status is
 	// needed.
@@ -41,13 +47,14 @@ type task struct {
 	err     error         // why the start failed; read after started
 	done    chan struct{} // closed once rec is final
 
-	forkMu  sync.Mutex // see processTree
-	saveMu  sync.Mutex // serializes writes of its record
-	rec     taskRecord
-	isChild bool // this process reaps it
-	unsaved bool // its exit is not journaled; set before cleanUpTask starts
-	pidfd   int
-	streams [2]*logpump.Stream // nil for a stream without a pipe
+	forkMu    sync.Mutex // see processTree
+	saveMu    sync.Mutex // serializes writes of its record
+	rec       taskRecord
+	isChild   bool         // this process reaps it
+	unsaved   bool         // its exit is not journaled; used only in exitSteps
+	exitSteps diskio.Queue // the disk operations after its exit
+	pidfd     int
+	streams   [2]*logpump.Stream // nil for a stream without a pipe
 }
 
 func newTask(r taskRecord) *task {
@@ -316,8 +323,14 @@ func (s *supervisor) closeOutput(t *task) {
 
 func (s *supervisor) unlinkPipes(t *task) {
 	for i := range t.streams {
-		os.Remove(s.pipePath(t.rec.Spec.ID, i))
+		os.Remove(s.pipePath(s.status(t).ID, i))
 	}
+}
+
+// exitStep runs step after the earlier ones, and waits at most for the timeout, so that the agent
+// learns of the exit even if the disk hangs. step must lock supervisor.mu to read the task's record.
+func (t *task) exitStep(timeout time.Duration, step func()) {
+	_ = t.exitSteps.Do(timeout, func() error { step(); return nil })
 }
 
 // onTaskExit journals the exit of the main process while it is still a zombie, and starts the
@@ -327,18 +340,22 @@ func (s *supervisor) onTaskExit(t *task, e Exit) {
 	e.Interrupted = s.stopping
 	t.rec.Exit = &e
 	s.mu.Unlock()
-	if err := s.save(t); err != nil {
-		t.unsaved = true
-		s.log.Error("cannot record task exit yet", "task", t.rec.Spec.ID, "err", err)
-	}
+	id := s.status(t).ID
+	t.exitStep(reapDiskTimeout, func() {
+		if err := s.save(t); err != nil {
+			t.unsaved = true
+			s.log.Error("cannot record task exit yet", "task", id, "err", err)
+		}
+	})
 	s.goTracked(func() { s.cleanUpTask(t) })
 }
 
 // cleanUpTask kills the remaining processes and drains the pipes. Only then does it finalize and
 // report the exit. The next supervisor can safely repeat each step.
 func (s *supervisor) cleanUpTask(t *task) {
+	defer t.exitSteps.Flush()
 	<-t.started
-	id := t.rec.Spec.ID
+	id, spec := t.rec.Spec.ID, t.rec.Spec
 	tr := s.processTree(t)
 	for s.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
@@ -353,17 +370,18 @@ func (s *supervisor) cleanUpTask(t *task) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.removeWritableLayer(t.rec.Spec) // first: it may have filled the disk that the other steps need
+	// First, because it may have filled the disk that the other steps need.
+	t.exitStep(exitDiskTimeout, func() { s.removeWritableLayer(spec) })
 	drained := s.drainOutput(t)
 	e := *t.rec.Exit // it no longer changes
 	if tr.cgroup != nil {
 		e.OOMKilled = tr.cgroup.OOMKills() > 0
-		s.removeCgroup(t, tr.cgroup)
+		t.exitStep(exitDiskTimeout, func() { s.removeCgroup(t, tr.cgroup) })
 	}
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.unlinkPipes(t) // so that an agent that learns of the start late cannot open them
+	t.exitStep(exitDiskTimeout, func() { s.unlinkPipes(t) }) // so that an agent that learns of the start late cannot open them
 	s.finalizeExit(t, e)
 	for _, ch := range drained {
 		select {
@@ -388,7 +406,7 @@ func (s *supervisor) removeCgroup(t *task, g *cgroup.Group) {
 		err = g.Remove(ctx)
 	}
 	if err != nil && s.ctx.Err() == nil {
-		s.log.Warn("cannot remove cgroup", "task", t.rec.Spec.ID, "err", err)
+		s.log.Warn("cannot remove cgroup", "task", s.status(t).ID, "err", err)
 	}
 }
 
@@ -424,12 +442,14 @@ func (s *supervisor) finalizeExit(t *task, e Exit) {
 	r := t.rec
 	s.mu.Unlock()
 	r.Exit, r.Final = &e, true
-	s.syncSlots <- struct{}{} // each sync blocks a thread, so limit them
-	err := s.journal.write(&r)
-	<-s.syncSlots
-	if err != nil {
-		s.log.Error("task exit was reported, but cannot be recorded", "task", t.rec.Spec.ID, "err", err)
-	}
+	t.exitStep(exitDiskTimeout, func() {
+		s.syncSlots <- struct{}{} // each sync blocks a thread, so limit them
+		err := s.journal.write(&r)
+		<-s.syncSlots
+		if err != nil {
+			s.log.Error("task exit was reported, but cannot be recorded", "task", r.Spec.ID, "err", err)
+		}
+	})
 	s.mu.Lock()
 	t.rec = r // the exit is visible from here on
 	pidfd := t.pidfd
@@ -517,6 +537,7 @@ func (s *supervisor) forget(id string) error {
 	default:
 		return fmt.Errorf("remove record of task %q: it is still running", id)
 	}
+	t.exitSteps.Flush() // the next attempt reuses the task's directories
 	if err := s.journal.remove(id); err != nil {
 		return err
 	}

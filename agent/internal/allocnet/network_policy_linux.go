@@ -17,7 +17,7 @@ import (
 
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -28,6 +28,7 @@ import (
 type policyEnforcer struct {
 	self      cluster.ID
 	client    *api.Client
+	cache     diskio.Cache
 	file      string
 	networks  *network.Networks
 	members   func() []cluster.Member
@@ -117,7 +118,7 @@ func (enforcer *policyEnforcer) setRules(rules cluster.ServiceRules) {
 		return
 	}
 	if err == nil {
-		err = atomicfile.WriteConcurrent(enforcer.file, text, atomicfile.SyncFile)
+		err = enforcer.cache.Write(enforcer.file, text)
 	}
 	enforcer.encoded, enforcer.persisted = text, err == nil
 	if err != nil {

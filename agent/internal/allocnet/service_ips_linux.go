@@ -11,7 +11,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/diskio"
 )
 
 // serviceRange contains the virtual IPs of services. They are local to a node, whose kernel
@@ -23,6 +23,7 @@ var serviceRange = netip.MustParsePrefix("169.254.64.0/18")
 // lasts as long as the range has room, because some clients never resolve a name again.
 type serviceIPAllocator struct {
 	file     string
+	cache    diskio.Cache
 	log      *slog.Logger
 	assigned map[cluster.ServiceName]netip.Addr
 }
@@ -70,7 +71,7 @@ func (a *serviceIPAllocator) assign(all []cluster.VIPService) map[cluster.Servic
 	}
 	text, err := json.Marshal(saved)
 	if err == nil {
-		err = atomicfile.WriteConcurrent(a.file, text, atomicfile.SyncFile)
+		err = a.cache.Write(a.file, text)
 	}
 	if err != nil {
 		a.log.Warn("cannot save the services' virtual IPs; they may change when this node restarts", "err", err)

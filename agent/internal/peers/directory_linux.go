@@ -19,7 +19,7 @@ import (
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -46,11 +46,12 @@ type Directory struct {
 	logger         *slog.Logger
 	current        atomic.Pointer[snapshot]
 	decoded        map[cluster.ID]decodedRecord // used only by Run
-	saved          map[cluster.ID]savedPeer     // what is on disk; used only by Run
-	initial        map[cluster.ID]savedPeer     // what was on disk at the start; immutable after Seed
-	mu             sync.Mutex                   // guards the fields below
-	servers        map[cluster.ID]bool          // whether a node signs with a server certificate
-	gossipHints    map[cluster.ID]string        // see [ServerList.Add]
+	cache          diskio.Cache
+	saved          map[cluster.ID]savedPeer // what is on disk; used only by Run
+	initial        map[cluster.ID]savedPeer // what was on disk at the start; immutable after Seed
+	mu             sync.Mutex               // guards the fields below
+	servers        map[cluster.ID]bool      // whether a node signs with a server certificate
+	gossipHints    map[cluster.ID]string    // see [ServerList.Add]
 }
 
 // snapshot is an immutable state of the directory.
@@ -372,7 +373,7 @@ func (d *Directory) save(addrs map[cluster.ID]savedPeer) {
 	}
 	text, err := json.Marshal(addrs)
 	if err == nil {
-		err = atomicfile.WriteConcurrent(d.file, text, atomicfile.SyncFile)
+		err = d.cache.Write(d.file, text)
 	}
 	if err != nil {
 		d.logger.Warn("cannot cache node addresses", "file", d.file, "err", err)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/diskio"
 )
 
 const (
@@ -44,10 +46,11 @@ type Pump struct {
 // still be draining when the next one starts.
 type sharedLog struct {
 	*rotatingLog
-	streams map[*Stream]bool
-	stalled bool // writes fail, so the pipes are not read
-	retryAt time.Time
-	backoff time.Duration
+	streams    map[*Stream]bool
+	stalled    bool // writes fail, so the pipes are not read
+	discarding bool // see Pump.discard
+	retryAt    time.Time
+	backoff    time.Duration
 }
 
 // Stream is one pipe. To the pump's callers it is an opaque handle.
@@ -260,6 +263,11 @@ func (p *Pump) pumpStream(s *Stream) (moved int64) {
 			break
 		}
 		n, err := s.log.spliceFrom(s.fd, maxChunk)
+		if errors.Is(err, unix.EROFS) || diskio.IsDeviceError(err) {
+			n, err = p.discard(s, err)
+		} else if n > 0 {
+			s.log.discarding = false
+		}
 		moved += n
 		switch {
 		case err == unix.EAGAIN:
@@ -294,6 +302,17 @@ func (p *Pump) signalDrained(s *Stream) {
 		close(s.drained)
 		s.drained = nil
 	}
+}
+
+// discard drops output that a failed disk cannot take. Unlike a full disk, it will not recover while the
+// task runs, and the task would block forever.
+func (p *Pump) discard(s *Stream, cause error) (int64, error) {
+	if !s.log.discarding {
+		s.log.discarding = true
+		p.log.Error("the disk has failed; discarding task output", "file", s.log.prefix, "err", cause)
+	}
+	n, err := unix.Read(s.fd, make([]byte, batchThreshold))
+	return int64(max(n, 0)), err
 }
 
 // stall stops reading for a log that cannot be written, until a retry. The output waits in the
