@@ -45,7 +45,7 @@ func TestOperationsDependOnVolumeStatus(t *testing.T) {
 		deleteErr, updateErr, replaceErr string
 	}{
 		"available":      {replaceErr: "not down"},
-		"lost":           {down: true, updateErr: "node is down"},
+		"lost":           {down: true, updateErr: "is down"},
 		"moving":         {move: move, deleteErr: "moved to node b", updateErr: "being moved", replaceErr: "not down"},
 		"lost in a move": {down: true, move: move, deleteErr: "being moved", updateErr: "being moved", replaceErr: "cancel that"},
 	} {

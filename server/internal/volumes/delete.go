@@ -68,7 +68,13 @@ func usersOnlyWait(sn *state.Snapshot, v *cluster.Volume) bool {
 func (m *Manager) markUsersLost(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
 	now := time.Now()
 	command := &state.StopAllocs{At: now.UnixNano()}
-	for a := range sn.VolumeUsers(v) {
+	users := slices.Collect(sn.VolumeUsers(v))
+	for _, a := range lastUsers(sn, v) {
+		if a.ClientStatus == cluster.ClientFailed { // probably on its failed disk, so it skips its reschedule delay
+			users = append(users, a)
+		}
+	}
+	for _, a := range users {
 		command.Stops = append(command.Stops, cluster.Stop{ID: a.ID, Description: "its volume " + v.Name + " was abandoned", Lost: true})
 		command.Evals = append(command.Evals, a.Job.NewEval(newID(), cluster.TriggerAllocStop, now))
 	}

@@ -35,7 +35,7 @@ func (c *testCluster) Snapshot() *state.Snapshot { return c.store.Snapshot() }
 func (c *testCluster) Store() *state.Store       { return c.store }
 
 func (c *testCluster) Apply(_ context.Context, command state.Command) (state.Result, error) {
-	entry, err := state.Encode(command)
+	entry, err := state.EncodeTyped(func() bool { return true }, command)
 	if err != nil {
 		return state.Result{}, err
 	}

@@ -169,7 +169,8 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 func lastUsers(sn *state.Snapshot, v *cluster.Volume) (users []*cluster.Allocation) {
 	for job := range sn.Jobs(v.Namespace, "") {
 		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
-			if !job.Stop && a.Uses(v) && a.Details().NextAllocation.IsZero() && (a.Occupies() || a.ClientStatus == cluster.ClientLost) {
+			awaitsReplacement := a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientFailed && !a.ServerTerminal()
+			if !job.Stop && a.Uses(v) && a.Details().NextAllocation.IsZero() && (a.Occupies() || awaitsReplacement) {
 				users = append(users, a)
 			}
 		}

@@ -17,19 +17,32 @@ import (
 //
 // The replacement is created first and stays pending until the lost volume is deleted. So nothing is
 // given up unless a node can take over, and a job never finds the name missing. A repeated request
-// continues with the pending volume.
+// continues with the pending volume. Only a replacement on the same node comes second, because a node
+// has one volume of each name.
 func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluster.ID) (Result, error) {
 	warnings := noReplaceWarnings(m.core.Snapshot(), lost)
+	inPlace := replacesInPlace(m.core.Snapshot(), lost, node)
+	if inPlace {
+		if err := m.abandonVolume(ctx, lost); err != nil {
+			return Result{}, err
+		}
+		node = lost.NodeID
+	}
 	v, err := m.createReplacement(ctx, lost, node)
+	if err != nil && inPlace {
+		err = fmt.Errorf("%w; the volume is now an old copy, which `cluster volume adopt %s` brings back", err, lost.ID.Short())
+	}
 	if err != nil {
 		return Result{}, cluster.Errorf(cluster.CodeOf(err), "replace volume %q: %w", lost.Name, err)
 	}
-	if err := checkReplaceable(m.core.Snapshot(), lost); err != nil { // the node has returned meanwhile
-		return Result{}, cluster.Errorf(cluster.CodeRejected, "replace volume %q: "+
-			"%w; `cluster volume delete %s` removes the unused replacement", lost.Name, err, v.ID.Short())
-	}
-	if err := m.abandonVolume(ctx, lost); err != nil {
-		return Result{}, err
+	if !inPlace {
+		if err := checkReplaceable(m.core.Snapshot(), lost); err != nil { // the node has returned meanwhile
+			return Result{}, cluster.Errorf(cluster.CodeRejected, "replace volume %q: "+
+				"%w; `cluster volume delete %s` removes the unused replacement", lost.Name, err, v.ID.Short())
+		}
+		if err := m.abandonVolume(ctx, lost); err != nil {
+			return Result{}, err
+		}
 	}
 	ready := *v
 	ready.State = cluster.VolumeReady
@@ -45,11 +58,13 @@ func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluste
 // checkReplaceable refuses to give up a volume that is available, or whose tasks are being fenced.
 func checkReplaceable(sn *state.Snapshot, v *cluster.Volume) error {
 	if !v.Lost(sn.Node(v.Holder())) {
-		return cluster.Errorf(cluster.CodeRejected, "its node is not down, so nothing was changed: "+
+		return cluster.Errorf(cluster.CodeRejected, "its node is not down and its disk works, so nothing was changed: "+
 			"see `cluster volume status %s`", v.ID.Short())
 	}
+	holder := sn.Node(v.Holder())
+	unreachable := holder == nil || !holder.Alive() // a live node kills the tasks itself
 	for a := range sn.VolumeUsers(v) {
-		if d := a.Group().Disconnect; d != nil && d.StopOnClientAfter > 0 {
+		if d := a.Group().Disconnect; unreachable && d != nil && d.StopOnClientAfter > 0 {
 			return cluster.Errorf(cluster.CodeRejected, "allocation %s of job %q may run until its stop_on_client_after of "+
 				"%s has passed: try again then", a.ID.Short(), a.JobID(), d.StopOnClientAfter)
 		}
@@ -96,7 +111,7 @@ func (m *Manager) placeReplacement(ctx context.Context, lost *cluster.Volume, no
 // noReplaceWarnings name the jobs that the scheduler does not restart while their node is only down.
 func noReplaceWarnings(sn *state.Snapshot, v *cluster.Volume) (warnings []string) {
 	for _, a := range lastUsers(sn, v) {
-		if n := sn.Node(a.NodeID); n != nil && a.Group().Unique() {
+		if n := sn.Node(a.NodeID); n != nil && !n.Alive() && a.Group().Unique() {
 			warnings = append(warnings, fmt.Sprintf("job %q has disconnect { replace = false }, so it starts only when node %s is back or removed: "+
 				"make sure that the node is off, then run `cluster operator member remove %s`", a.JobID(), n.Name, n.ID.Short()))
 		}
