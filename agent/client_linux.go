@@ -67,6 +67,10 @@ func (a *agent) openClient() error {
 	if a.images != nil {
 		artifacts.ImageLayers = a.images.ReadLayers
 	}
+	var dataDirs []string
+	if !a.simulated {
+		dataDirs = []string{string(a.dir), a.dir.Supervisor(), a.dir.Containers(), a.dir.Images()}
+	}
 	reserved := c.Client.Reserved
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
@@ -85,6 +89,7 @@ func (a *agent) openClient() error {
 		Volumes:         hostVolumes(&c),
 		HostNetworks:    hostNetworks(&c),
 		VolumeDir:       a.dir.Volumes(),
+		DataDirs:        dataDirs,
 		Networks:        networks,
 		Routes:          routes,
 		TaskAPI:         taskAPI,

@@ -188,6 +188,9 @@ func (a *agent) watchFaults(ctx context.Context) error {
 	if a.server != nil {
 		c.RaftLog = func() error { return a.server.Leadership().Trouble }
 	}
+	if a.client != nil {
+		c.Volumes = a.client.WritableVolumes
+	}
 	return a.faults.Run(ctx, c)
 }
 

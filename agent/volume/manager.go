@@ -47,7 +47,11 @@ const (
 type Manager struct {
 	dir string
 
-	mu      sync.Mutex                // guards the fields below, and changes to the directories
+	// changeMu serializes changes to the directories. A change of volumes needs both locks, so either
+	// allows reading it.
+	changeMu sync.Mutex
+
+	mu      sync.Mutex                // guards the fields below; never held across disk I/O
 	volumes map[cluster.ID]volumeMeta // by volume ID
 	busy    map[cluster.ID]string     // by volume ID: the operation that keeps tasks from starting
 }
@@ -63,6 +67,24 @@ type volumeMeta struct {
 	Given   bool   `json:",omitempty"` // the volume is migrating away, and the final sync has started
 	Filling bool   `json:",omitempty"` // a staging directory may exist; see [Manager.Restore]
 	Owned   bool   `json:",omitempty"` // [Manager.CopyIn] has set the owner of the top directory
+
+	Writable *bool `json:",omitempty"` // see [Location]
+	OldCopy  bool  `json:",omitempty"` // see [Manager.SetOldCopy]
+	Nameless bool  `json:",omitempty"` // see [Manager.ReleaseName]
+}
+
+// put stores a volume's metadata in memory. The caller holds changeMu.
+func (m *Manager) put(r volumeMeta) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.volumes[r.Volume.ID] = r
+}
+
+// drop forgets a volume. The caller holds changeMu.
+func (m *Manager) drop(id cluster.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.volumes, id)
 }
 
 // Open loads the volumes in dir, and removes the leftovers of interrupted creations, removals and
@@ -135,8 +157,8 @@ func (m volumeMeta) write(dir string) error {
 // has a HostPath, Create registers that existing directory. A volume that was ready earlier and is
 // now missing is not recreated: the error has CodeNotFound.
 func (m *Manager) Create(v cluster.Volume) (cluster.Volume, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.changeMu.Lock()
+	defer m.changeMu.Unlock()
 	if v.ID.IsZero() || v.Name == "" || v.Namespace == "" {
 		return v, cluster.Errorf(cluster.CodeInvalid, "create volume: an ID, a name and a namespace are required")
 	}
@@ -156,7 +178,7 @@ func (m *Manager) Create(v cluster.Volume) (cluster.Volume, error) {
 		return v, cluster.Errorf(cluster.CodeNotFound, "open volume %q: it no longer exists on this node: mount its disk at %s and restart the agent, or restore a backup into a new volume", v.Name, m.dir)
 	}
 	for _, r := range m.volumes {
-		if r.Volume.Name == v.Name && r.Volume.Namespace == v.Namespace && !r.Given { // a volume that migrated away does not reserve its name
+		if r.Volume.Name == v.Name && r.Volume.Namespace == v.Namespace && !r.Given && !r.Nameless { // a volume that migrated away does not reserve its name
 			return v, cluster.Errorf(cluster.CodeConflict, "create volume %q: a volume with that name already exists on this node in namespace %q (%s)", v.Name, v.Namespace, r.Volume.ID)
 		}
 	}
@@ -167,7 +189,7 @@ func (m *Manager) Create(v cluster.Volume) (cluster.Volume, error) {
 	if err != nil {
 		return v, fmt.Errorf("create volume %q: %w", v.Name, err)
 	}
-	m.volumes[v.ID] = r
+	m.put(r)
 	return r.Volume, nil
 }
 
@@ -205,6 +227,9 @@ func (m *Manager) create(v cluster.Volume) (r volumeMeta, err error) {
 	v.State, v.CapacityBytes = cluster.VolumeReady, 0
 	r = volumeMeta{Volume: v, Mount: mountPoint(data), Coming: v.Move != nil, Half: v.Move == nil && v.IsRestoreTarget()}
 	r.Volume.Move, r.Volume.Backup = nil, nil
+	if registered {
+		r.Writable = new(!isReadOnly(data))
+	}
 	if err := r.write(staging); err != nil {
 		return r, err
 	}
@@ -336,21 +361,25 @@ func (m *Manager) Volume(id cluster.ID) (cluster.Volume, error) {
 // but cannot be used now, found is true and err gives the reason. A new volume takes precedence
 // over one with the same name that migrated away and has not been removed yet.
 func (m *Manager) Find(namespace, name string) (v cluster.Volume, found bool, err error) {
+	var best volumeMeta
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	for id, r := range m.volumes {
-		if r.Volume.Name != name || r.Volume.Namespace != namespace || found && r.Given {
-			continue
-		}
-		v, found, err = r.Volume, true, r.checkUsable()
-		if activity := m.busy[id]; activity != "" {
-			err = cluster.Errorf(cluster.CodeUnavailable, "open volume %q: %s: it is available once that finishes", name, activity)
-		}
-		if !r.Given {
-			break
+	for _, r := range m.volumes {
+		if r.Volume.Name == name && r.Volume.Namespace == namespace && (!found || best.Given || best.OldCopy) {
+			best, found = r, true
 		}
 	}
-	return v, found, err
+	activity := m.busy[best.Volume.ID]
+	m.mu.Unlock()
+	switch {
+	case !found:
+	case activity != "":
+		err = cluster.Errorf(cluster.CodeUnavailable, "open volume %q: %s: it is available once that finishes", name, activity)
+	case best.OldCopy:
+		err = cluster.Errorf(cluster.CodeUnavailable, "open volume %q: this node has only an old copy of it: see `cluster volume list`", name)
+	default:
+		err = best.checkUsable()
+	}
+	return best.Volume, found, err
 }
 
 // Readable returns nil if the volume's complete content is available for copying. This guards
@@ -392,18 +421,18 @@ func (m *Manager) Remove(id cluster.ID) error {
 }
 
 func (m *Manager) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
-	m.mu.Lock()
+	m.changeMu.Lock()
 	r, ok := m.volumes[id]
 	ok = ok && match(r)
 	dir, removedDir := filepath.Join(m.dir, id.String()), filepath.Join(m.dir, removedPrefix+id.String())
 	err := error(nil)
 	if ok {
 		if err = os.Rename(dir, removedDir); err == nil || errors.Is(err, fs.ErrNotExist) {
-			delete(m.volumes, id)
+			m.drop(id)
 			err = atomicfile.SyncDir(m.dir)
 		}
 	}
-	m.mu.Unlock()
+	m.changeMu.Unlock()
 	if err == nil && ok {
 		err = fstree.RemoveAll(removedDir) // slow, so done without the lock
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"reflect"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -93,19 +94,19 @@ func (m *Manager) lookup(id cluster.ID) (volumeMeta, error) {
 
 // updateMetadata applies edit to a volume's state flags, on disk first and then in memory.
 func (m *Manager) updateMetadata(id cluster.ID, edit func(*volumeMeta)) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.changeMu.Lock()
+	defer m.changeMu.Unlock()
 	r, ok := m.volumes[id]
 	if !ok {
 		return cluster.Errorf(cluster.CodeNotFound, "volume %s not found on this node", id)
 	}
 	next := r
-	if edit(&next); next.Coming == r.Coming && next.Given == r.Given && next.Copy == r.Copy && next.Half == r.Half && next.Filling == r.Filling && next.Owned == r.Owned {
+	if edit(&next); reflect.DeepEqual(next, r) {
 		return nil
 	}
 	if err := next.write(filepath.Join(m.dir, id.String())); err != nil {
 		return fmt.Errorf("write record of volume %q: %w", r.Volume.Name, err)
 	}
-	m.volumes[id] = next
+	m.put(next)
 	return nil
 }

@@ -151,12 +151,12 @@ func (m *Manager) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry
 
 // setIncomplete persists whether the volume's content is incomplete.
 func (m *Manager) setIncomplete(r volumeMeta, incomplete bool) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.changeMu.Lock()
+	defer m.changeMu.Unlock()
 	r.Half = incomplete
 	if err := r.write(filepath.Join(m.dir, r.Volume.ID.String())); err != nil {
 		return err
 	}
-	m.volumes[r.Volume.ID] = r
+	m.put(r)
 	return nil
 }

@@ -60,3 +60,9 @@ func copyOwnerAndMode(of, to string) error {
 	}
 	return os.Chmod(to, info.Mode())
 }
+
+// isReadOnly reports whether the file system that contains path is mounted read-only.
+func isReadOnly(path string) bool {
+	var disk unix.Statfs_t
+	return unix.Statfs(path, &disk) == nil && disk.Flags&unix.ST_RDONLY != 0
+}

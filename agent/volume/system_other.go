@@ -24,3 +24,5 @@ func swapDirs(one, other string) error {
 }
 
 func copyOwnerAndMode(string, string) error { return nil }
+
+func isReadOnly(string) bool { return false }

@@ -15,18 +15,21 @@ import (
 // returns the result. A changed mode, uid or gid applies to the top directory of a volume that the
 // cluster created, not to its content. The caller holds the volume if the name changes.
 func (m *Manager) Update(wanted cluster.Volume) (cluster.Volume, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.changeMu.Lock()
+	defer m.changeMu.Unlock()
 	r, ok := m.volumes[wanted.ID]
 	if !ok {
 		return wanted, cluster.Errorf(cluster.CodeNotFound, "volume %s not found on this node", wanted.ID)
 	}
 	old := r.Volume
-	if m.busy[old.ID] != "" && wanted.Name == old.Name {
-		return old, cluster.Errorf(cluster.CodeRejected, "%s: try again when that finishes", m.busy[old.ID])
+	m.mu.Lock()
+	activity := m.busy[old.ID]
+	m.mu.Unlock()
+	if activity != "" && wanted.Name == old.Name {
+		return old, cluster.Errorf(cluster.CodeRejected, "%s: try again when that finishes", activity)
 	}
 	for id, other := range m.volumes {
-		if id != old.ID && !other.Given && other.Volume.Namespace == old.Namespace && other.Volume.Name == wanted.Name {
+		if id != old.ID && !other.Given && !other.Nameless && other.Volume.Namespace == old.Namespace && other.Volume.Name == wanted.Name {
 			return old, cluster.Errorf(cluster.CodeRejected, "this node already has a volume named %q (%s)", wanted.Name, id.Short())
 		}
 	}
@@ -38,12 +41,13 @@ func (m *Manager) Update(wanted cluster.Volume) (cluster.Volume, error) {
 	if err := m.applyOwner(old, wanted.Parameters); err != nil {
 		return old, err
 	}
+	r.OldCopy, r.Nameless = false, false // the servers update only a volume that they list or adopt
 	r.Volume.Name, r.Volume.Parameters = wanted.Name, wanted.Parameters
 	r.Volume.RequestedCapabilities, r.Volume.RequestedCapacityMinBytes = wanted.RequestedCapabilities, wanted.RequestedCapacityMinBytes
 	if err := r.write(filepath.Join(m.dir, old.ID.String())); err != nil {
 		return old, fmt.Errorf("write volume record: %w", err)
 	}
-	m.volumes[old.ID] = r
+	m.put(r)
 	return r.Volume, nil
 }
 

@@ -33,6 +33,8 @@ type allocRecord struct {
 	Fenced     bool  `json:",omitempty"` // killed permanently by the fence
 	Received   int64 `json:",omitempty"` // by the node's clock
 	Exceeded   bool  `json:",omitempty"` // max_run_duration has passed, so it must stop
+	// Forced is set once the allocation is stopped without waiting for its tasks. It is immutable.
+	Forced *forcedStop `json:",omitempty"`
 	// Standby means that the tasks should prepare but not start, because the previous allocation is
 	// still running, here or elsewhere.
 	Standby bool `json:",omitempty"`
@@ -212,7 +214,7 @@ func (r allocRecord) clientStatus() cluster.ClientStatus {
 		return cluster.ClientRunning
 	case waiting:
 		return cluster.ClientPending
-	case r.hasFailed() || r.Fenced:
+	case r.hasFailed() || r.Fenced || r.Forced != nil && r.Forced.Reschedule:
 		return cluster.ClientFailed
 	}
 	return cluster.ClientComplete
@@ -387,7 +389,7 @@ func (t *taskRecord) markDead(now int64, failed bool) {
 	t.State, t.Failed, t.FinishedAt, t.Since = cluster.TaskDead, failed, now, 0
 }
 
-// withFinished records that the idle i-th task will not run again.
+// withFinished records that the idle or exited i-th task will not run again.
 func (r allocRecord) withFinished(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) { t.markDead(now, false) })
 }
@@ -581,6 +583,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 
 // allocUpdate returns the status to report to the servers.
 func (r allocRecord) allocUpdate() cluster.AllocUpdate {
+	r = r.asReported()
 	u := cluster.AllocUpdate{ID: r.Alloc.ID, ClientStatus: r.Status, ClientDescription: r.description(),
 		Health: r.Health, HealthTime: r.HealthTime, Passing: r.Passing}
 	if r.Health != cluster.HealthUnknown {
@@ -607,6 +610,9 @@ func (r allocRecord) description() string {
 	case cluster.ClientFailed:
 		if r.Fenced {
 			return "Killed: " + errLeaseExpired.Error()
+		}
+		if r.Forced != nil && r.Forced.Reschedule {
+			return "Cannot run on this node: " + r.Forced.Reason
 		}
 		return r.failureDescription()
 	case cluster.ClientComplete:

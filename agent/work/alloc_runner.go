@@ -26,6 +26,7 @@ type allocRunner struct {
 	id    cluster.ID
 	log   *slog.Logger
 	inbox chan func()                 // results and requests, each run in the loop
+	wake  chan struct{}               // holds a token while the loop should look at the node again
 	done  chan struct{}               // closed when the loop has exited
 	state atomic.Pointer[allocRecord] // the newest record, for other goroutines; never modified
 	acked atomic.Bool                 // the servers know the final state
@@ -46,12 +47,15 @@ type allocRunner struct {
 	failures         []int // consecutive failed actions, per task
 	cancelStart      []context.CancelFunc
 	cancelTaskAPI    []context.CancelFunc
-	shuttingDown     bool  // the node is shutting down and stops its tasks
-	needsResync      bool  // compare the servers' next copy of the allocation with the record
-	restoredAt       int64 // when the record was loaded from the journal; 0 once its state is confirmed
-	serial           int   // of the newest action
-	saveErr          error // why the latest change could not be written
-	saveAt           int64 // when to retry the write
+	shuttingDown     bool       // the node is shutting down and stops its tasks
+	needsResync      bool       // compare the servers' next copy of the allocation with the record
+	restoredAt       int64      // when the record was loaded from the journal; 0 once its state is confirmed
+	serial           int        // of the newest action
+	saveErr          error      // why the latest change could not be written
+	saveAt           int64      // when to retry the write
+	saving           chan error // delivers the result of the write in flight; nil without one
+	saveNext         durability // of the changes since that write began
+	force            forceState
 	healthAt         int64
 	reported         cluster.AllocUpdate
 	checkCancels     map[string]context.CancelFunc
@@ -80,6 +84,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		id:               r.Alloc.ID,
 		log:              n.log.With("alloc", r.Alloc.ID.String(), "job", r.Alloc.JobID()),
 		inbox:            make(chan func()),
+		wake:             make(chan struct{}, 1),
 		migrateLock:      make(chan struct{}, 1),
 		networkLock:      make(chan struct{}, 1),
 		attachQueues:     newAttachQueues(len(r.Tasks)),
@@ -122,6 +127,7 @@ func (r *allocRunner) hasExited() bool {
 func (r *allocRunner) run(ctx context.Context) {
 	defer close(r.done)
 	defer r.goroutines.Wait()
+	defer r.flushSaves()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.loopCtx = ctx
@@ -130,7 +136,7 @@ func (r *allocRunner) run(ctx context.Context) {
 	defer timer.Stop()
 	for {
 		until := r.advance(ctx)
-		if r.rec.isDone() && r.saveErr == nil {
+		if r.rec.isDone() && !r.isUnsaved() {
 			r.tearDownNetwork(ctx)
 			return
 		}
@@ -144,8 +150,19 @@ func (r *allocRunner) run(ctx context.Context) {
 			return
 		case fn := <-r.inbox:
 			fn()
+		case err := <-r.saving:
+			r.finishSave(err)
+		case <-r.wake:
 		case <-timerC:
 		}
+	}
+}
+
+// wakeUp makes the loop advance. It does not block.
+func (r *allocRunner) wakeUp() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
 	}
 }
 
@@ -176,14 +193,15 @@ func (r *allocRunner) call(ctx context.Context, fn func() error) error {
 // event).
 func (r *allocRunner) advance(ctx context.Context) int64 {
 	for ctx.Err() == nil {
-		if r.saveErr != nil && r.saveAt <= now() {
+		forceAt := r.syncForcedStop(ctx)
+		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() {
 			r.save(persistSync)
 		}
 		timed, nextChange := r.rec.applyTimeLimits(now())
 		r.setRecord(timed, persistWrite)
 		r.syncChecks(ctx)
 		r.syncTemplateWatchers(ctx)
-		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.saveErr != nil, MaxKill: r.node.config.MaxKillTimeout,
+		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.isUnsaved(), MaxKill: r.node.config.MaxKillTimeout,
 			NetworkOwners: r.node.networkOwners(r.rec)}
 		r.syncStopPolicies(ctx, state)
 		s := nextStep(r.desiredState(), state)
@@ -200,8 +218,8 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		if r.node.awaitsPreempted(r.rec.Alloc) && r.node.volumeBlocker(r.rec) == "" && !r.desiredState().Stop {
 			r.setRecord(r.rec.withWaitingEvent("starts once the allocations that it preempted have stopped", now()), persistNone)
 		}
-		until := earlier(earlier(s.Until, r.healthAt), nextChange)
-		if r.saveErr != nil {
+		until := earlier(earlier(s.Until, r.healthAt), earlier(nextChange, forceAt))
+		if r.saveErr != nil && r.saving == nil {
 			until = earlier(until, r.saveAt)
 		}
 		return until
@@ -213,8 +231,8 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 func (r *allocRunner) desiredState() desiredState {
 	a := r.rec.Alloc
 	return desiredState{
-		Stop:      a.Terminal() || r.rec.Orphan || r.shuttingDown || r.rec.Fenced || r.rec.Exceeded,
-		Immediate: r.shuttingDown || r.rec.Fenced,
+		Stop:      a.Terminal() || r.rec.Orphan || r.shuttingDown || r.rec.Fenced || r.rec.Exceeded || r.rec.Forced != nil,
+		Immediate: r.shuttingDown || r.rec.Fenced || r.rec.Forced != nil,
 		NoDelay:   a.SkipsShutdownDelay(),
 		Standby:   r.rec.Standby,
 		Blocked:   r.rec.hasPendingTask() && (r.node.mustWaitForPredecessor(a) || r.node.volumeBlocker(r.rec) != ""),
@@ -279,19 +297,6 @@ func (r *allocRunner) isStateConfirmed(rec allocRecord) (int64, bool) {
 	return 0, true
 }
 
-func (r *allocRunner) save(keep durability) {
-	err := r.node.journal.save(r.rec, keep == persistSync)
-	if err != nil {
-		r.node.setJournalError(err)
-		r.node.counters.journal.Add(1)
-		if r.saveErr == nil {
-			r.log.Warn("cannot write the allocation's journal; no task starts until it is writable", "err", err)
-		}
-	}
-	r.saveErr = err
-	r.saveAt = now() + int64(time.Second)
-}
-
 // report queues a status update if it differs from the previous one.
 func (r *allocRunner) report() {
 	update := r.rec.allocUpdate()
@@ -329,6 +334,7 @@ func (r *allocRunner) doStep(ctx context.Context, s step, state allocState) {
 		if r.saveErr != nil { // roll back: the driver has not been called
 			r.setRecord(state.allocRecord, persistNone)
 		}
+		r.ops[i].Unjournaled = r.saving != nil
 	case actBeginStop:
 		r.setRecord(r.rec.withShutdown(i, s.Reason, s.SignalAt, state.Now), persistWrite)
 	case actFinish:

@@ -123,8 +123,15 @@ func (r *allocRunner) runCommandOnce(ctx context.Context, id string, work func(c
 // fails. Otherwise the next agent would repeat the command, and a stopped task could not start
 // again.
 func (r *allocRunner) persistOrRollBack(rec allocRecord) error {
+	if failure := r.node.Self().DiskFailure; failure != nil {
+		return cluster.Errorf(cluster.CodeRejected, "allocation %s: on its node, %s: nothing was changed; %s", r.id, failure, failure.Repair())
+	}
 	before := r.rec
 	r.setRecord(rec, persistWrite)
+	if r.awaitSave(commandTimeout / 2); r.saving != nil {
+		r.setRecord(before, persistWrite)
+		return cluster.Errorf(cluster.CodeRejected, "allocation %s: its node's disk does not respond: nothing was changed; try again", r.id)
+	}
 	if r.saveErr == nil {
 		return nil
 	}

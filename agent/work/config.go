@@ -107,6 +107,7 @@ type Config struct {
 	Volumes         []cluster.HostVolume  // host volumes that jobs may mount; each must exist
 	HostNetworks    []cluster.HostNetwork // host networks that jobs may use; their addresses are detected
 	VolumeDir       string                // for dynamic volumes; "" disables them
+	DataDirs        []string              // other directories that tasks depend on; nil disables all disk checks
 	Movers          VolumeMigrator        // nil disables volume migration
 	Networks        Networks              // nil disables bridge networking
 	FirewallWarning func() string         // why a firewall blocks bridge networks, or ""; nil: never

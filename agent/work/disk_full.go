@@ -30,10 +30,13 @@ func (n *Node) journalCheckLoop(ctx context.Context) {
 // checkJournal tests whether the journal is writable, if the last write failed or the disk is
 // almost full.
 func (n *Node) checkJournal() {
-	if n.self.Load().Impediment == "" && !n.isLowOnSpace() {
+	n.mu.Lock()
+	failed := n.journalError != ""
+	n.mu.Unlock()
+	if !failed && !n.isLowOnSpace() {
 		return
 	}
-	n.setJournalError(n.journal.probeWrite())
+	n.setJournalError(n.disks.Observe(n.config.Dir, n.journal.probeWrite))
 }
 
 // setJournalError sets or clears the node's impediment from the result of a journal write.
@@ -45,13 +48,14 @@ func (n *Node) setJournalError(err error) {
 	changed := false
 	n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
 		next := *self
-		next.Impediment, changed = text, text != self.Impediment
-		return &next, changed
+		n.journalError, changed = text, text != n.journalError
+		next.Impediment = impediment(self.DiskFailure, text)
+		return &next, next.Impediment != self.Impediment
 	})
 	switch {
 	case !changed:
 	case err != nil:
-		n.log.Warn("cannot write the journal; this node accepts no new allocations until disk space is freed", "err", err)
+		n.log.Warn("cannot write the journal; this node accepts no new allocations until it is writable", "err", err)
 	default:
 		n.log.Info("the journal is writable again; this node accepts new allocations")
 	}

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shirou/gopsutil/v4/disk"
-
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/fstree"
 )
@@ -103,7 +101,7 @@ func diskRequiresGC(use, limit float64, age time.Duration) bool {
 
 // diskUsedPercent returns the usage of AllocDir's disk, or 0 if it is unknown.
 func (n *Node) diskUsedPercent() float64 {
-	use, err := disk.Usage(n.config.AllocDir)
+	use, err := n.allocDirUsage()
 	if err != nil {
 		return 0
 	}

@@ -33,6 +33,7 @@ type testEnv struct {
 	boot     string
 	diskFull atomic.Bool
 
+	diskHung     atomic.Pointer[chan struct{}] // if not nil, journal writes wait for it
 	removal      atomic.Pointer[chan struct{}] // if not nil, removing an allocation waits for it
 	restartSlots chan struct{}                 // if not nil, restarts for template changes wait for it
 
@@ -166,6 +167,9 @@ func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 		}
 		if wait := e.removal.Load(); wait != nil && strings.HasPrefix(what, "remove ") {
 			<-*wait
+		}
+		if hung := e.diskHung.Load(); hung != nil {
+			<-*hung
 		}
 		if e.diskFull.Load() {
 			return errors.New("no space left on device")

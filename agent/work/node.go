@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/agent/work/internal/depwatch"
+	"github.com/cluster/cluster/agent/work/internal/diskhealth"
 	"github.com/cluster/cluster/agent/work/internal/fingerprint"
 	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/agent/work/internal/probe"
@@ -34,25 +35,28 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Node is a client node, which runs allocations. Create it with Open and start it with Run. ID,
 // Self and Handler are safe for concurrent use at any time.
 type Node struct {
-	config    Config
-	log       *slog.Logger
-	bootID    string
-	journal   *journal
-	reporter  *statusReporter
-	probe     func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
-	deps      *depwatch.Watcher
-	fetcher   *artifact.Fetcher
-	volumes   *nodevolumes.Manager
-	lastUsage lastUsage // for the stats routes
-	history   usageHistory
-	counters  failureCounters
-	offline   offlineTasks
+	config     Config
+	log        *slog.Logger
+	bootID     string
+	journal    *journal
+	disks      *diskhealth.Monitor
+	usageReads diskio.Queue // see allocDirUsage
+	reporter   *statusReporter
+	probe      func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
+	deps       *depwatch.Watcher
+	fetcher    *artifact.Fetcher
+	volumes    *nodevolumes.Manager
+	lastUsage  lastUsage // for the stats routes
+	history    usageHistory
+	counters   failureCounters
+	offline    offlineTasks
 
 	self             atomic.Pointer[cluster.Node] // the node's registration; replaced, never modified
 	selfChanged      chan struct{}                // holds one token while self needs to be registered again
@@ -69,12 +73,13 @@ type Node struct {
 
 	stopTasks atomic.Bool // set by StopTasksOnExit
 
-	mu        sync.Mutex // guards the fields below
-	runners   map[cluster.ID]*allocRunner
-	collected map[cluster.ID]bool // garbage collected allocations that the servers still list
-	runCtx    context.Context     // context of the runners; nil before Run
-	group     sync.WaitGroup      // waits for the runners
-	streams   sync.RWMutex        // read-locked by each serveStreams
+	mu           sync.Mutex // guards the fields below
+	journalError string     // why the journal cannot be written, or ""
+	runners      map[cluster.ID]*allocRunner
+	collected    map[cluster.ID]bool // garbage collected allocations that the servers still list
+	runCtx       context.Context     // context of the runners; nil before Run
+	group        sync.WaitGroup      // waits for the runners
+	streams      sync.RWMutex        // read-locked by each serveStreams
 }
 
 // Open restores the node's state from its directory and fingerprints the host, which takes a few
@@ -124,6 +129,7 @@ func Open(config Config) (*Node, error) {
 		fence:       fenceState{leased: make(chan struct{}), renewed: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
 	}
+	n.disks = diskhealth.New()
 	n.volumes = nodevolumes.New(nodevolumes.Config{
 		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
 	})
@@ -356,6 +362,10 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	loops.Go(func() error { n.sampleLoop(loopCtx); return nil })
 	loops.Go(func() error { n.volumes.RunMigrations(loopCtx); return nil })
+	if n.config.DataDirs != nil {
+		loops.Go(func() error { n.diskHealthLoop(loopCtx); return nil })
+		loops.Go(func() error { n.volumes.TrackOldCopies(loopCtx); return nil })
+	}
 	for d := range n.drivers() {
 		if c, ok := d.(driver.Cleaner); ok {
 			loops.Go(func() error { c.Run(loopCtx, n.hasAlloc); return nil })

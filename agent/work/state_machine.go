@@ -22,7 +22,7 @@ type allocState struct {
 	allocRecord
 	Ops     []pendingOp // one per task
 	Now     int64
-	Unsaved bool          // the latest change of the record could not be written
+	Unsaved bool          // the latest change of the record is not written
 	MaxKill time.Duration // upper limit for kill_timeout
 	// NetworkOwners maps tasks to the task whose container they need for their network, by index.
 	NetworkOwners map[int]int
@@ -36,6 +36,8 @@ type pendingOp struct {
 	RetryAt  int64 // earliest retry of a failed action
 	WatchAt  int64 // earliest retry of a failed Wait
 	serial   int   // identifies the action in flight
+
+	Unjournaled bool // the newest attempt is not in the journal yet
 
 	published  stopPolicy // see syncStopPolicies
 	publishing bool
@@ -108,6 +110,8 @@ func (a allocState) nextTaskStep(w desiredState, c lifecyclePhase, i int) step {
 			return step{Until: f.RetryAt}
 		case ending: // it may or may not have started
 			return step{Action: actDestroy}
+		case f.Unjournaled:
+			return step{}
 		}
 		return step{Action: actStart}
 	case stageRunning:
@@ -121,6 +125,8 @@ func (a allocState) nextTaskStep(w desiredState, c lifecyclePhase, i int) step {
 		return s
 	}
 	switch {
+	case a.Unsaved && t.State != cluster.TaskDead && c.stopReason(a.spec(i), w) != reasonNone:
+		return step{Action: actFinish} // a stop does not wait for the journal
 	case f.Acting, a.Unsaved: // the exit must be journaled before the driver forgets the task
 		return step{}
 	case f.RetryAt > a.Now:

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/cpu"
-	"github.com/shirou/gopsutil/v4/disk"
 	"github.com/shirou/gopsutil/v4/host"
 	"github.com/shirou/gopsutil/v4/mem"
 
@@ -38,7 +37,7 @@ func (n *Node) HostStats() cluster.HostStats {
 		s.Memory = cluster.HostMemory{Total: m.Total, Available: m.Available, Used: m.Used, Free: m.Free}
 	}
 	s.Uptime, _ = host.Uptime()
-	if d, err := disk.Usage(n.config.AllocDir); err == nil {
+	if d, err := n.allocDirUsage(); err == nil {
 		s.AllocDirStats = &cluster.HostDisk{Mountpoint: d.Path, Size: d.Total, Used: d.Used, Available: d.Free,
 			UsedPercent: d.UsedPercent, InodesUsedPercent: d.InodesUsedPercent}
 		s.DiskStats = append(s.DiskStats, *s.AllocDirStats)

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/cpu"
-	"github.com/shirou/gopsutil/v4/disk"
 	"github.com/shirou/gopsutil/v4/mem"
 
 	"github.com/cluster/cluster/agent/history"
@@ -105,7 +104,7 @@ func (n *Node) sampleUsage(ctx context.Context) {
 	if m, err := mem.VirtualMemory(); err == nil {
 		memory = float64(m.Total - m.Available)
 	}
-	if d, err := disk.Usage(n.config.AllocDir); err == nil {
+	if d, err := n.allocDirUsage(); err == nil {
 		full = float64(d.Used)
 	}
 	if ctx.Err() != nil {

@@ -29,7 +29,7 @@ type NodeFacts struct {
 	// Started and Finished are the node's clock before and after the measurements.
 	Started, Finished time.Time
 
-	Disks      []DiskFacts   // the file systems of the data directory
+	Disks      []DiskFacts   // the file systems of the data directory and of writable volumes
 	Fsync      time.Duration // the median of some small writes; 0 if skipped or failed
 	FsyncError string        `json:",omitempty"`
 
@@ -48,6 +48,10 @@ type NodeFacts struct {
 
 	NodeCertificateExpires time.Time
 	APICertificateExpires  time.Time `json:",omitzero"` // of tls.cert_file; zero without one
+
+	// DiskFailure and VolumeFailures are as in cluster.Node.
+	DiskFailure    *cluster.DiskFailure    `json:",omitempty"`
+	VolumeFailures []cluster.VolumeFailure `json:",omitempty"`
 }
 
 // BlockedEntryPoint is an entry point of the ingress that a host firewall blocks.

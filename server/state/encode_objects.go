@@ -374,7 +374,7 @@ const eventDetailed = 0x80
 var eventCauses = []cluster.CauseCode{
 	cluster.CauseNone, cluster.CauseImageMissing, cluster.CauseFileMissing, cluster.CauseVolumeMissing,
 	cluster.CausePortTaken, cluster.CauseStartFailed, cluster.CauseCheckFailing,
-	cluster.CauseWaitsForVariable, cluster.CauseWaitsForOther,
+	cluster.CauseWaitsForVariable, cluster.CauseWaitsForOther, cluster.CauseDiskFailed,
 }
 
 func hasEventCause(u cluster.AllocUpdate) bool {

@@ -10,16 +10,16 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/diskcheck"
+	"github.com/cluster/cluster/internal/diskio"
 )
 
 // Config lists what a Monitor watches.
 type Config struct {
-	Dirs    []string // those that do not exist are ignored
+	Dirs    []string                // those that do not exist are ignored
+	Volumes func() []cluster.Volume // those whose free space matters; nil on a server-only node
 	Backups *autobackup.Tracker
 	RaftLog func() error    // returns why the log cannot be written; nil on a client-only node
 	Changed chan<- struct{} // buffered; signaled when the result of Faults changes
@@ -38,16 +38,17 @@ func (m *Monitor) Faults() []cluster.NodeFault {
 	return m.faults
 }
 
-// checkInterval is the time between checks, each of which costs one system call per directory.
+// checkInterval is the time between checks, each of which costs two system calls per directory.
 const checkInterval = 5 * time.Second
 
 // Run checks for faults until ctx is done.
 func (m *Monitor) Run(ctx context.Context, c Config) error {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
+	var usage diskio.UsageReader
 	for {
 		before := m.Faults()
-		if next := evaluate(observe(c), before, time.Now()); !slices.Equal(next, before) {
+		if next := evaluate(observe(c, usage.Read), before, time.Now()); !slices.Equal(next, before) {
 			m.mu.Lock()
 			m.faults = next
 			m.mu.Unlock()
@@ -76,14 +77,24 @@ type diskUsage struct {
 	dir                     string
 	free, total             uint64 // bytes
 	freeInodes, totalInodes uint64
+	volume                  cluster.ID // set if the file system has only volumes: the first of them
 }
 
-func observe(c Config) observation {
+func observe(c Config, read func(dir string) (diskio.Usage, error)) observation {
 	o := observation{backups: c.Backups.Statuses()}
+	seen := map[uint64]bool{}
+	add := func(dir string, volume cluster.ID) {
+		if u, err := read(dir); err == nil && !u.ReadOnly && !seen[u.Device] {
+			seen[u.Device] = true
+			o.disks = append(o.disks, diskUsage{dir, u.Free, u.Total, u.FreeInodes, u.TotalInodes, volume})
+		}
+	}
 	for _, dir := range c.Dirs {
-		var fs unix.Statfs_t
-		if unix.Statfs(dir, &fs) == nil {
-			o.disks = append(o.disks, diskUsage{dir, fs.Bavail * uint64(fs.Frsize), fs.Blocks * uint64(fs.Frsize), fs.Ffree, fs.Files})
+		add(dir, cluster.ID{})
+	}
+	if c.Volumes != nil {
+		for _, v := range c.Volumes() {
+			add(v.HostPath, v.ID)
 		}
 	}
 	if c.RaftLog != nil {
@@ -94,16 +105,17 @@ func observe(c Config) observation {
 
 // evaluate returns the faults of an observation. before are those of the previous one.
 func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults []cluster.NodeFault) {
-	previous := func(kind cluster.NodeFaultKind) (cluster.NodeFault, bool) {
-		if i := slices.IndexFunc(before, func(f cluster.NodeFault) bool { return f.Kind == kind }); i >= 0 {
+	previous := func(kind cluster.NodeFaultKind, volume cluster.ID) (cluster.NodeFault, bool) {
+		if i := slices.IndexFunc(before, func(f cluster.NodeFault) bool { return f.Kind == kind && f.Volume == volume }); i >= 0 {
 			return before[i], true
 		}
-		return cluster.NodeFault{Kind: kind, Since: now.Unix()}, false
+		return cluster.NodeFault{Kind: kind, Volume: volume, Since: now.Unix()}, false
 	}
-	disk, active := previous(cluster.FaultDiskSpace)
+	disk, active := previous(cluster.FaultDiskSpace, cluster.ID{})
 	disk.Text, disk.Critical = "", false
 	for _, usage := range o.disks {
-		if text, critical := usage.shortage(active); text != "" && (disk.Text == "" || critical && !disk.Critical) {
+		text, critical := usage.shortage(active)
+		if usage.volume.IsZero() && text != "" && (disk.Text == "" || critical && !disk.Critical) {
 			disk.Text, disk.Critical = text, critical
 		}
 	}
@@ -111,9 +123,15 @@ func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults 
 		faults = append(faults, disk)
 	}
 	if o.raftLog != nil {
-		fault, _ := previous(cluster.FaultRaftLog)
+		fault, _ := previous(cluster.FaultRaftLog, cluster.ID{})
 		fault.Text, fault.Critical = o.raftLog.Error(), true
 		faults = append(faults, fault)
+	}
+	for _, usage := range o.disks {
+		fault, active := previous(cluster.FaultDiskSpace, usage.volume)
+		if fault.Text, fault.Critical = usage.shortage(active); fault.Text != "" && !usage.volume.IsZero() {
+			faults = append(faults, fault)
+		}
 	}
 	for _, b := range o.backups {
 		switch {

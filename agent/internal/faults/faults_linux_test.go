@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/diskio"
 )
 
 func TestDiskShortage(t *testing.T) {
@@ -74,5 +75,23 @@ func TestMonitorSignalsChanges(t *testing.T) {
 	running.Wait()
 	if got := m.Faults(); len(got) != 1 || got[0].Kind != cluster.FaultRaftLog {
 		t.Errorf("got %+v, want one Raft log fault", got)
+	}
+}
+
+func TestFullDisksAreReportedOncePerFileSystem(t *testing.T) {
+	disks := map[string]diskio.Usage{
+		"/data": {Device: 1, Total: 100}, "/data/v": {Device: 1, Total: 100},
+		"/ssd": {Device: 2, Total: 100}, "/dvd": {Device: 3, Total: 100, ReadOnly: true},
+	}
+	c := Config{Dirs: []string{"/data"}, Backups: new(autobackup.Tracker), Volumes: func() []cluster.Volume {
+		return []cluster.Volume{{ID: cluster.ID{1}, HostPath: "/data/v"}, {ID: cluster.ID{2}, HostPath: "/ssd"},
+			{ID: cluster.ID{3}, HostPath: "/dvd"}}
+	}}
+	var got []cluster.ID
+	for _, f := range evaluate(observe(c, func(dir string) (diskio.Usage, error) { return disks[dir], nil }), nil, time.Now()) {
+		got = append(got, f.Volume)
+	}
+	if want := []cluster.ID{{}, {2}}; !slices.Equal(got, want) {
+		t.Errorf("volumes of the faults = %v, want %v", got, want)
 	}
 }

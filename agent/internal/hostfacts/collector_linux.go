@@ -25,6 +25,7 @@ import (
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -61,6 +62,7 @@ type Config struct {
 // Collector takes the measurements. It is safe for concurrent use.
 type Collector struct {
 	cfg      Config
+	usage    diskio.UsageReader
 	requests chan struct{} // holds a token for each request in progress
 	syncing  chan struct{} // holds a token while the fsync probe runs, which may be forever
 	echo     echoServer
@@ -94,7 +96,7 @@ func (c *Collector) Register(mux *http.ServeMux) {
 func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 	facts := api.NodeFacts{
 		Version: c.cfg.Version, Server: c.cfg.IsServer, Client: c.cfg.Client != nil,
-		Disks:                  statDisks(string(c.cfg.Dir), c.cfg.Dir.Server(), c.cfg.Dir.Allocs(), c.cfg.Dir.Volumes(), c.cfg.Dir.Containers()),
+		Disks:                  c.statDisks(c.watchedDirs()...),
 		NodeCertificateExpires: c.cfg.Identity.Leaf().NotAfter,
 	}
 	var probes sync.WaitGroup
@@ -119,6 +121,7 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 	}
 	if c.cfg.Client != nil {
 		self := c.cfg.Client.Self()
+		facts.DiskFailure, facts.VolumeFailures = self.DiskFailure, self.VolumeFailures
 		facts.MissingCgroups = self.MissingCgroups()
 		facts.NeedrestartStopsTasks = supervise.HasStandalone(c.cfg.Dir.Supervisor()) && needrestartStopsTasks(os.DirFS("/"))
 		if driver, enabled := self.Drivers["docker"]; enabled && !driver.Healthy {

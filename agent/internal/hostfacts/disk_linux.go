@@ -10,24 +10,33 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cluster/cluster/server/api"
 )
 
-// statDisks describes the file systems of the directories that exist, each once.
-func statDisks(dirs ...string) (disks []api.DiskFacts) {
+// watchedDirs returns the directories whose free space matters.
+func (c *Collector) watchedDirs() []string {
+	d := c.cfg.Dir
+	dirs := []string{string(d), d.Server(), d.Allocs(), d.Volumes(), d.Containers()}
+	if c.cfg.Client != nil {
+		for _, v := range c.cfg.Client.WritableVolumes() {
+			dirs = append(dirs, v.HostPath)
+		}
+	}
+	return dirs
+}
+
+// statDisks describes the writable file systems of the directories that exist and respond, each once.
+func (c *Collector) statDisks(dirs ...string) (disks []api.DiskFacts) {
 	seen := map[uint64]bool{}
 	for _, dir := range dirs {
-		var file unix.Stat_t
-		var disk unix.Statfs_t
-		if unix.Stat(dir, &file) != nil || seen[uint64(file.Dev)] || unix.Statfs(dir, &disk) != nil {
+		u, err := c.usage.Read(dir)
+		if err != nil || u.ReadOnly || seen[u.Device] {
 			continue
 		}
-		seen[uint64(file.Dev)] = true
+		seen[u.Device] = true
 		disks = append(disks, api.DiskFacts{
-			Path: dir, TotalBytes: int64(disk.Blocks) * int64(disk.Bsize), FreeBytes: int64(disk.Bavail) * int64(disk.Bsize),
-			TotalInodes: int64(disk.Files), FreeInodes: int64(disk.Ffree),
+			Path: dir, TotalBytes: int64(u.Total), FreeBytes: int64(u.Free),
+			TotalInodes: int64(u.TotalInodes), FreeInodes: int64(u.FreeInodes),
 		})
 	}
 	return disks

@@ -120,7 +120,7 @@ func TestEmptyAnswerIsAnErrorOnlyFromResolved(t *testing.T) {
 
 func TestDiskProbesLeaveNoFile(t *testing.T) {
 	dir := t.TempDir()
-	if disks := statDisks(dir, dir, filepath.Join(dir, "missing")); len(disks) != 1 || disks[0].TotalBytes < disks[0].FreeBytes || disks[0].TotalBytes == 0 {
+	if disks := new(Collector).statDisks(dir, dir, filepath.Join(dir, "missing")); len(disks) != 1 || disks[0].TotalBytes < disks[0].FreeBytes || disks[0].TotalBytes == 0 {
 		t.Errorf("disks: %+v, want one disk with plausible sizes", disks)
 	}
 	if took, err := medianFsync(dir); took <= 0 || err != nil {

@@ -15,6 +15,13 @@ import (
 
 func judgeDiskSpace(r *report, in Input) {
 	for _, n := range in.checked() {
+		if f := n.Facts.DiskFailure; f != nil {
+			r.add(Critical, "The disk has failed, so the node starts no tasks", "On the node, "+f.Repair()+".", n.subject(f.String()))
+		}
+		for _, f := range n.Facts.VolumeFailures {
+			r.add(Critical, "A volume is unavailable", "On the node, "+f.Repair()+". `cluster problems` shows how to restore it instead.",
+				n.subject(f.Name+": "+f.String()))
+		}
 		for _, d := range n.Facts.Disks {
 			if level := diskcheck.Space(uint64(d.FreeBytes), uint64(d.TotalBytes), false); level != diskcheck.OK {
 				r.add(severityIf(level == diskcheck.Critical),
@@ -43,6 +50,7 @@ func judgeFsync(r *report, in Input) {
 		took := n.Facts.Fsync
 		subject := n.subject("fsync takes " + took.Round(time.Millisecond).String())
 		switch {
+		case n.Facts.DiskFailure != nil: // judgeDiskSpace reports it
 		case n.Facts.FsyncError != "":
 			r.add(Critical, "The agent cannot write to its data directory", "Free up space, or repair the disk: see `dmesg`.", n.subject(n.Facts.FsyncError))
 		case n.Facts.Server && took > slowServerFsync:

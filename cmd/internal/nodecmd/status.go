@@ -160,6 +160,9 @@ func printNode(o *cli.Output, n *cluster.Node, allocs []*cluster.Allocation, ver
 	if n.Impediment != "" {
 		header = append(header, cli.Pair{Key: "Unschedulable", Value: n.Impediment})
 	}
+	for _, v := range n.VolumeFailures {
+		header = append(header, cli.Pair{Key: "Warning", Value: fmt.Sprintf("volume %q is unavailable: %s", v.Name, v)})
+	}
 	for _, controller := range n.MissingCgroups() {
 		header = append(header, cli.Pair{Key: "Warning", Value: cluster.MissingCgroupWarning(controller)})
 	}

@@ -3,6 +3,7 @@
 package problems
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -59,7 +60,7 @@ func (f *finder) addUnhealthyJob(job *cluster.Job, d *cluster.Diagnosis, deploym
 	if slices.Contains(placementCauses, d.Code) {
 		p.Code = api.ProblemJobBlocked
 	}
-	if p.CausedBy = f.lostNodeOf(job, d); p.CausedBy == "" {
+	if p.CausedBy = cmp.Or(f.lostNodeOf(job, d), f.failedDiskOf(d)); p.CausedBy == "" {
 		p.CausedBy = deployment
 	}
 	f.add("", p)

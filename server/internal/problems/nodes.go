@@ -54,7 +54,9 @@ func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
 }
 
 func (f *finder) hasFault(node cluster.ID, kind cluster.NodeFaultKind) bool {
-	return slices.ContainsFunc(f.Members[node].Faults, func(fault cluster.NodeFault) bool { return fault.Kind == kind })
+	return slices.ContainsFunc(f.Members[node].Faults, func(fault cluster.NodeFault) bool {
+		return fault.Kind == kind && fault.Volume.IsZero()
+	})
 }
 
 // findQuorumRisk reports failed voters if the cluster cannot lose another. A cluster of one or two
@@ -97,7 +99,12 @@ func (f *finder) findHostFaults() {
 		if hasLeft(f.Members[n.ID]) {
 			continue
 		}
-		if n.Impediment != "" && !f.hasFault(n.ID, cluster.FaultRaftLog) {
+		f.findFailedHostVolumes(n)
+		switch {
+		case f.hasFault(n.ID, cluster.FaultRaftLog):
+		case n.DiskFailure != nil:
+			f.addFailedDisk(n)
+		case n.Impediment != "":
 			f.addUnwritableDisk(n.ID, "it accepts no new allocations: "+n.Impediment, time.Time{})
 		}
 		if warning := n.Attributes[cluster.AttributeFirewallWarning]; warning != "" {
@@ -125,6 +132,9 @@ func (f *finder) addFault(node cluster.ID, fault cluster.NodeFault) {
 		return
 	case fault.Kind == cluster.FaultBackupOverdue && !fault.Volume.IsZero():
 		f.addOverdueVolume(node, fault)
+		return
+	case fault.Kind == cluster.FaultDiskSpace && !fault.Volume.IsZero():
+		f.addFillingVolume(node, fault)
 		return
 	case fault.Kind == cluster.FaultDiskSpace:
 		p.Code, p.Title = api.ProblemDiskFilling, "The disk of node "+name+" is filling up"

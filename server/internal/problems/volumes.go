@@ -45,6 +45,10 @@ func (f *finder) findVolumeProblems() {
 			continue
 		case holder == nil:
 			p.Detail, p.Remedy = "its node was removed from the cluster; "+lastBackup(v), "See how to restore it on another node"
+		case holder.Alive():
+			failure := v.Failure(holder)
+			p.Detail, p.Since, p.CausedBy = v.LostReason(holder)+"; "+lastBackup(v), fromSeconds(failure.Since), diskProblem(holder)
+			p.Remedy = repairRemedy(holder, *failure) + ", or see how to restore the volume"
 		default:
 			p.Detail, p.Since, p.CausedBy = "its node "+holder.Name+" is down; "+lastBackup(v), fromSeconds(holder.StatusUpdatedAt), f.downProblem(holder.ID)
 			p.Remedy = "Bring its node back, or see how to restore it"

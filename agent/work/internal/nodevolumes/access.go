@@ -17,7 +17,7 @@ func (m *Manager) isSameVolume(name string, a, b *cluster.Allocation) bool {
 
 // volumeUsers returns the unfinished allocations that use a dynamic volume.
 func (m *Manager) volumeUsers(v cluster.Volume) (all []Alloc) {
-	if _, configured := m.host.Self().HostVolume(v.Name); configured {
+	if _, configured := m.host.Self().HostVolume(v.Name); configured || m.store != nil && !m.store.HasName(v.ID) {
 		return nil
 	}
 	for _, a := range m.host.Allocs() {

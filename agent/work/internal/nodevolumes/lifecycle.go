@@ -12,7 +12,13 @@ func (m *Manager) Create(want cluster.Volume) (cluster.Volume, error) {
 			return cluster.Volume{}, err
 		}
 	}
+	if err := m.releaseName(want); err != nil {
+		return cluster.Volume{}, err
+	}
 	v, err := m.store.Create(want)
+	if err == nil && m.store.HasName(v.ID) { // an old copy is being adopted; a nameless one may be renamed first
+		err = m.store.SetOldCopy(v.ID, false)
+	}
 	if err == nil {
 		m.migrations.notify()
 	}

@@ -67,6 +67,7 @@ type Manager struct {
 	stateDir string
 	log      *slog.Logger
 
+	failed     sync.Map // the IDs of the volumes that have failed since the agent started
 	migrations volumeMigrations
 	freezeMu   sync.Mutex // held while tasks are frozen for a backup
 }
@@ -105,8 +106,8 @@ func (m *Manager) Find(namespace, name string) (v cluster.HostVolume, exists boo
 	return cluster.HostVolume{Name: name, Path: made.HostPath, ID: made.ID.String()}, exists, err
 }
 
-// List returns this node's dynamic volumes, except those that are migrating or awaiting a
-// restore.
+// List returns this node's dynamic volumes, except old copies and those that are migrating or
+// awaiting a restore.
 func (m *Manager) List() (all []cluster.Volume) {
 	if m.store == nil {
 		return nil
@@ -114,7 +115,8 @@ func (m *Manager) List() (all []cluster.Volume) {
 	incoming, outgoing := m.store.Migrating()
 	migrating := slices.Concat(incoming, outgoing)
 	return slices.DeleteFunc(m.store.All(), func(v cluster.Volume) bool {
-		return m.store.AwaitsRestore(v.ID) || slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
+		return m.store.AwaitsRestore(v.ID) || m.store.IsOldCopy(v.ID) ||
+			slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
 	})
 }
 

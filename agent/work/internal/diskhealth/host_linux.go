@@ -1,0 +1,113 @@
+// This file has the system calls of the checks.
+
+package diskhealth
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/diskio"
+)
+
+// hostDisks implements disks.
+type hostDisks struct{}
+
+// absentName is the name of a directory and an attribute that do not exist.
+const absentName = ".cluster-disk-check-7f3a9c1e"
+
+func (hostDisks) inspect(t Target) (device uint64, _ error) {
+	if isUnmounted(t.Mount) {
+		return 0, errUnmounted
+	}
+	usage, err := diskio.ReadUsage(t.Path)
+	if err != nil {
+		return 0, err
+	}
+	// A file system that was shut down serves stat from its cache, but fails this call.
+	if _, err := unix.Getxattr(t.Path, "user"+absentName, nil); errors.Is(err, unix.EIO) {
+		return usage.Device, err
+	}
+	if t.Access == ReadOnly {
+		return usage.Device, nil
+	}
+	if usage.ReadOnly || isEmergencyReadOnly(usage.Device) {
+		return usage.Device, unix.EROFS
+	}
+	// The kernel takes write access before it looks up the name, so this blocks while the file system
+	// is frozen.
+	if err := unix.Rmdir(filepath.Join(t.Path, absentName)); diskio.IsDeviceError(err) {
+		return usage.Device, err
+	}
+	return usage.Device, nil
+}
+
+// isUnmounted reports whether a former mount point is on the file system of its parent.
+func isUnmounted(mount string) bool {
+	var own, parent unix.Stat_t
+	return len(mount) > 1 && unix.Stat(mount, &own) == nil && unix.Stat(filepath.Dir(mount), &parent) == nil &&
+		own.Dev == parent.Dev
+}
+
+func sysfsDir(device uint64) string {
+	return fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(device), unix.Minor(device))
+}
+
+// isEmergencyReadOnly reports whether ext4 refuses writes after an error. Newer kernels do not show
+// that in the mount flags.
+func isEmergencyReadOnly(device uint64) bool {
+	link, err := os.Readlink(sysfsDir(device))
+	if err != nil {
+		return false
+	}
+	options, _ := os.ReadFile("/proc/fs/ext4/" + filepath.Base(link) + "/options") // other file systems have none
+	return bytes.Contains(options, []byte("emergency_ro"))
+}
+
+// probe returns only errors that concern the whole file system.
+func (hostDisks) probe(t Target) error {
+	if err := writeBlock(t); errors.Is(err, unix.EROFS) || diskio.IsDeviceError(err) {
+		return err
+	}
+	return nil
+}
+
+// writeBlock writes to a file without a name, which neither tasks nor backups can see. Where that is
+// not supported, as on NFS, a volume's directory is only synced.
+func writeBlock(t Target) error {
+	file, err := os.OpenFile(t.Path, os.O_WRONLY|unix.O_TMPFILE, 0o600)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		if !t.Owned {
+			return atomicfile.SyncDir(t.Path)
+		}
+		if file, err = os.CreateTemp(t.Path, ".probe-*"); err == nil {
+			os.Remove(file.Name())
+		}
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if _, err := file.Write(make([]byte, 4096)); err != nil {
+		return err
+	}
+	return file.Sync()
+}
+
+func (hostDisks) completedWrites(device uint64) uint64 {
+	const writesField = 4
+	text, _ := os.ReadFile(sysfsDir(device) + "/stat") // only block devices have it
+	fields := strings.Fields(string(text))
+	if len(fields) <= writesField {
+		return 0
+	}
+	count, _ := strconv.ParseUint(fields[writesField], 10, 64)
+	return count
+}
