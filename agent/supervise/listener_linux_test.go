@@ -72,3 +72,17 @@ func TestStandaloneSupervisor(t *testing.T) {
 		}
 	})
 }
+
+func TestFrozenTaskResumesWithoutAgent(t *testing.T) {
+	h := newHarness(t)
+	h.rc.Standing = true
+	h.launch()
+	h.dial()
+	h.start(h.sh("db", h.afterGate("go", "echo resumed")))
+	if err := h.c.Freeze(h.ctx(), "db", true); err != nil {
+		t.Fatal(err)
+	}
+	h.exitAgent()
+	h.openGate("go")
+	h.waitForOutput("db", "resumed")
+}

@@ -34,6 +34,7 @@ type session struct {
 
 	execs  map[uint64]*execProc // by the agent's exec ID; guarded by supervisor.mu
 	inputs map[uint64]inputPipe // guarded by supervisor.mu
+	frozen map[string]bool      // the tasks that this agent has frozen; guarded by supervisor.mu
 	closed bool                 // the agent has disconnected, so no exec may start; guarded by supervisor.mu
 }
 
@@ -61,6 +62,7 @@ func newSession(s *supervisor, conn *net.UnixConn, rest []byte) *session {
 		in:      frameReader{from: conn, rest: rest},
 		pending: map[uint64][]byte{},
 		execs:   map[uint64]*execProc{},
+		frozen:  map[string]bool{},
 		inputs:  map[uint64]inputPipe{},
 	}
 }
@@ -119,6 +121,7 @@ func (sess *session) serve(replay [][]byte) {
 			sess.conn.Close()
 			sess.s.cancelAllExecs(sess)
 			sess.s.abandonInputs(sess)
+			sess.s.thawAll(sess)
 			return
 		}
 	}
@@ -143,7 +146,7 @@ func (sess *session) handle(q request) (r reply) {
 	case verbSignal:
 		err = s.signal(q.Task, q.Signal)
 	case verbFreeze:
-		err = s.freeze(q.Task, q.Frozen)
+		err = s.freezeFor(sess, q.Task, q.Frozen)
 	case verbStopPolicy:
 		err = s.setStopPolicy(q.Task, q.Stop)
 	case verbKill:

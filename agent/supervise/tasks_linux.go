@@ -488,14 +488,6 @@ func (s *supervisor) signal(id string, sig int) error {
 	return nil
 }
 
-func (s *supervisor) freeze(id string, frozen bool) error {
-	t, err := s.findTask(id)
-	if err != nil {
-		return err
-	}
-	return s.processTree(t).setFrozen(frozen)
-}
-
 func (s *supervisor) kill(id string) error {
 	t, err := s.findTask(id)
 	if err != nil {

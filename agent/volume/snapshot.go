@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/fstree"
@@ -22,10 +23,12 @@ type Copy struct {
 	mirror *treecopy.Mirror
 }
 
-// Copy prepares an empty snapshot of the volume. Update fills it, and Close removes it.
+// Copy prepares an empty snapshot of the volume. Update fills it, and Close removes it. The error
+// matches syscall.ENOSPC if the snapshot would not fit.
 func (m *Manager) Copy(v cluster.Volume) (*Copy, error) {
 	if free, used := freeBytes(m.dir), diskUsage(v.HostPath); free >= 0 && free < used+used/10 {
-		return nil, cluster.Errorf(cluster.CodeRejected, "copy volume %q: tasks are writing to it, so a temporary copy of %d MB is needed, but only %d MB are free in %s: free up disk space, or stop the job first", v.Name, used>>20, free>>20, m.dir)
+		return nil, cluster.Errorf(cluster.CodeRejected, "copy volume %q: it needs %d MB, but only %d MB are free in %s: %w",
+			v.Name, used>>20, free>>20, m.dir, syscall.ENOSPC)
 	}
 	to, err := os.MkdirTemp(m.dir, removedPrefix+"copy-*") // Open removes this prefix after a crash
 	if err != nil {

@@ -19,6 +19,9 @@ const paxAccessModes = "CLUSTER.access"
 // paxNamespace is the PAX key of the volume's namespace.
 const paxNamespace = "CLUSTER.namespace"
 
+// paxRepeats marks a backup in which an entry can replace an earlier one of the same name.
+const paxRepeats = "CLUSTER.repeats"
+
 // InfoSize is the number of bytes at the start of a backup that ParseInfo needs.
 const InfoSize = 2 * blockSize
 

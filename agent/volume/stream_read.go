@@ -36,6 +36,7 @@ type streamReader struct {
 	files       int
 	maxSize     int64
 	incremental bool // global PAX headers name removed files
+	repeats     bool // an entry can replace an earlier one
 	skipSync    bool // for tests
 	buffer      []byte
 	readErr     error  // the first error of from, other than its end
@@ -89,11 +90,16 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 			return nil
 		}
 		if h.Typeflag == tar.TypeDir {
-			dirs[h.Name] = h
-			if h.Name == "." {
+			repeated := r.repeats && dirs[h.Name] != nil
+			if dirs[h.Name] = h; h.Name == "." || repeated {
 				return nil
 			}
 			return root.Mkdir(h.Name, 0o700)
+		}
+		if r.repeats {
+			if old, err := root.Lstat(h.Name); err == nil && old.Mode().IsRegular() {
+				_ = root.Remove(h.Name) // if it stays, the extraction fails
+			}
 		}
 		err := r.extractEntry(root, h, content)
 		if treecopy.IsDevice(h.Typeflag) && errors.Is(err, fs.ErrPermission) { // a whiteout needs privileges before Linux 5.8
@@ -151,6 +157,7 @@ func (r *streamReader) readHeader(magic string) (*tar.Header, error) {
 		}
 		return nil, r.streamError(err)
 	}
+	r.repeats = first.PAXRecords[paxRepeats] != ""
 	return first, nil
 }
 

@@ -406,3 +406,34 @@ func TestBrokenConnectionHintsAtPortMapping(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckRestartWaitsForBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.checkResult = func(cluster.Check) string { return cluster.CheckFailure }
+		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+		defer n.stop()
+		v := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
+		a := allocWithCheck(cluster.Check{TaskName: "web", CheckRestart: &cluster.CheckRestart{Limit: 1, Grace: 5 * time.Second}}, nil)
+		dataJob(a.Job)
+		w.putAlloc(a, nil)
+		sleep(3 * time.Second)
+		thaw, err := n.node.volumes.Freeze(t.Context(), v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		events := func() string {
+			sleep(20 * time.Second)
+			return eventTypes(taskState(t, w.alloc(a.ID), "web"))
+		}
+		if got := events(); strings.Contains(got, "Restart") {
+			t.Errorf("events during the pause = %s, want no restart", got)
+		}
+		if err := thaw(); err != nil {
+			t.Fatal(err)
+		}
+		if got := events(); !strings.Contains(got, "Restart") {
+			t.Errorf("events after the pause = %s, want a restart", got)
+		}
+	})
+}

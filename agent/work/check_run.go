@@ -146,6 +146,10 @@ func (r *allocRunner) applyCheckRestart(ctx context.Context, c allocCheck, histo
 	if c.CheckRestart == nil {
 		return history
 	}
+	if r.node.volumes.WasPausedSince(r.id, time.Now().Add(-c.Timeout)) { // a frozen task cannot pass
+		history.failingSince = 0
+		return history
+	}
 	_, since := r.record().tasksOfCheck(c)
 	history, restart := history.shouldRestart(&c.Check, since+int64(c.CheckRestart.Grace), now())
 	if restart {

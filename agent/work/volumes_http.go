@@ -89,17 +89,32 @@ func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.
 
 // serveBackup streams a point-in-time archive of the volume.
 func (n *Node) serveBackup(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	dir, release, err := n.volumes.ConsistentView(r.Context(), v)
-	if err != nil {
+	text := cmp.Or(r.URL.Query().Get("max_pause"), "0")
+	maxPause, err := time.ParseDuration(text)
+	if err != nil || maxPause < 0 {
+		return cluster.Errorf(cluster.CodeInvalid, "parameter max_pause must be a duration such as 5m, not %.40q", text)
+	}
+	response := &archiveResponse{w: w}
+	if err = n.volumes.Save(r.Context(), v, response, maxPause); err == nil || !response.started {
 		return err
 	}
-	defer release()
-	w.Header().Set("Content-Type", "application/x-tar")
-	if _, err := volume.WriteBackup(r.Context(), w, dir, v); err != nil {
-		n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
-		abortVolumeStream(w, err)
-	}
+	n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
+	abortVolumeStream(w, err)
 	return nil
+}
+
+// archiveResponse starts the response with the first write, so an earlier error gets a status code.
+type archiveResponse struct {
+	w       http.ResponseWriter
+	started bool
+}
+
+func (a *archiveResponse) Write(p []byte) (int, error) {
+	if !a.started {
+		a.started = true
+		a.w.Header().Set("Content-Type", "application/x-tar")
+	}
+	return a.w.Write(p)
 }
 
 // serveVolumeFiles extracts the tar archive in the request over a volume's content.

@@ -5,6 +5,7 @@ package work
 import (
 	"context"
 	"io"
+	"time"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
@@ -17,7 +18,13 @@ func (n *Node) Volumes() (all []cluster.Volume) { return n.volumes.List() }
 
 // SaveVolume writes a point-in-time archive of the volume.
 func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
-	return n.volumes.Save(ctx, v, to)
+	return n.BackUpVolume(ctx, v, to, 0)
+}
+
+// BackUpVolume is like SaveVolume, and fails with ErrPauseLimit instead of pausing tasks for longer
+// than maxPause. 0 selects the default.
+func (n *Node) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+	return n.volumes.Save(ctx, v, to, maxPause)
 }
 
 // Volume returns one of this node's dynamic volumes. The error has CodeNotFound if there is none.
@@ -46,6 +53,9 @@ type VolumeMigrator interface {
 
 // ErrTaskStarting matches the error of a backup that has to wait until a task of the volume runs.
 var ErrTaskStarting = nodevolumes.ErrTaskStarting
+
+// ErrPauseLimit matches the error of a backup that would have paused tasks for too long.
+var ErrPauseLimit = nodevolumes.ErrPauseLimit
 
 // volumeHost implements nodevolumes.Host.
 type volumeHost struct{ node *Node }

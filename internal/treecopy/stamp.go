@@ -37,6 +37,9 @@ func (s Stamp) Unchanged(now Stamp) bool {
 	return !s.Recent && s.ID == now.ID && s.size == now.size && s.ctime == now.ctime
 }
 
+// ChangeTime returns when the file or its metadata last changed.
+func (e *Entry) ChangeTime() time.Time { return time.Unix(0, e.ctime) }
+
 // StatStamp returns a file's stamp without opening it, which is enough for most files. Directories
 // get no stamp.
 func StatStamp(root *os.Root, name string) (now Stamp, multiLink, isDir bool, err error) {

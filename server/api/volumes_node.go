@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"sync"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -32,7 +33,17 @@ func (r Route) Streams() bool { return r == VolumeDataWrite || r == VolumeFilesW
 // VolumeData streams a consistent copy of a volume. Tasks that write to it are paused while it is
 // copied. The caller closes the stream.
 func (c *Client) VolumeData(ctx context.Context, id cluster.ID) (io.ReadCloser, error) {
-	return c.Stream(ctx, VolumeDataRead.URL(id.String()), Query{})
+	return c.BackUpVolume(ctx, id, 0)
+}
+
+// BackUpVolume is like VolumeData, and fails instead of pausing tasks for longer than maxPause. 0
+// selects the default. Any other limit needs the permission to write the volume.
+func (c *Client) BackUpVolume(ctx context.Context, id cluster.ID, maxPause time.Duration) (io.ReadCloser, error) {
+	q := Query{}
+	if maxPause != 0 {
+		q = q.with("max_pause", maxPause.String())
+	}
+	return c.Stream(ctx, VolumeDataRead.URL(id.String()), q)
 }
 
 // FillVolume restores a volume from a stream. It fails while a task uses the volume, and without

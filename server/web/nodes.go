@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -188,6 +189,10 @@ func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 	}
 	if v.State != cluster.VolumeReady {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "volume %q is %s: `cluster volume status %s` shows details", v.Name, v.State, v.Name)
+	}
+	if r.query.Has("max_pause") && !r.authorizer.May(api.WriteVolume, acl.Resource{Namespace: v.Namespace}) {
+		return cluster.ID{}, cluster.Errorf(cluster.CodeForbidden, "back up volume %q: "+
+			"changing how long its tasks are paused needs the permission to write the volume", v.Name)
 	}
 	if r.route == api.VolumeDataWrite && v.Move != nil {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is being moved to another node: wait until the move is done", v.Name)

@@ -39,7 +39,7 @@ func volumeBackup(app *cli.App) *cli.Command {
 			"With -recipient, it is encrypted with age, its name ends in .age, and a .sha256 file beside it\n" +
 			"has its checksum. `age -d` and `tar` open it.\n" + bucketHelp,
 		Example: "cluster volume backup postgres\ncluster volume backup postgres /mnt/backup\ncluster volume backup postgres s3://backups/cluster/\ncluster volume backup -recipients-file keys.txt postgres /mnt/backup\ncluster volume backup -stored postgres\ncluster volume backup postgres - | ssh nas 'cat > postgres.tar'",
-		Flags:   append(recipientFlags(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to its configured destination"}, cli.JSONFlag(), cli.TemplateFlag()),
+		Flags:   append(recipientFlags(), maxPauseFlag(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to its configured destination"}, cli.JSONFlag(), cli.TemplateFlag()),
 		Run: func(c *cli.Context) error {
 			if c.Bool("stored") {
 				return backUpOnNode(c)
@@ -90,6 +90,11 @@ func volumeBackup(app *cli.App) *cli.Command {
 	})
 }
 
+func maxPauseFlag() cli.Flag {
+	return &cli.DurationFlag{Name: "max-pause", Usage: "fail instead of pausing tasks for longer than `DURATION`",
+		DefaultText: "30s if the node has no space for a copy"}
+}
+
 // findVolume returns an API client and the volume with the given name or ID prefix.
 func findVolume(c *cli.Context, input string) (*api.Client, *cluster.Volume, error) {
 	client, err := c.Client()
@@ -109,7 +114,7 @@ func findVolume(c *cli.Context, input string) (*api.Client, *cluster.Volume, err
 
 // readVolume writes the volume's content as an archive, with a progress bar on a terminal.
 func readVolume(c *cli.Context, client *api.Client, v *cluster.Volume, to io.Writer) error {
-	from, err := client.VolumeData(c.Ctx(), v.ID)
+	from, err := client.BackUpVolume(c.Ctx(), v.ID, c.Duration("max-pause"))
 	if err != nil {
 		return err
 	}

@@ -3,10 +3,12 @@
 package nodevolumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
@@ -21,52 +23,62 @@ const (
 	afterBackupAction  = "after-backup"
 )
 
-// ConsistentView returns a directory whose content does not change until release is called. If
-// tasks use the volume, it is a copy.
-func (m *Manager) ConsistentView(ctx context.Context, v cluster.Volume) (dir string, release func(), err error) {
+// defaultMaxPause limits the pause of a backup without a local copy, which can depend on the speed of
+// the destination.
+const defaultMaxPause = 30 * time.Second
+
+// ErrPauseLimit matches the error of a backup that would have paused tasks for too long.
+var ErrPauseLimit = errors.New("its tasks would have been paused for too long")
+
+// Save writes a point-in-time archive of the volume. If tasks use the volume, it is copied locally
+// first, unless that does not fit. maxPause limits how long they are paused. 0 means no limit with a
+// local copy, and defaultMaxPause without one.
+func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
 	if err := m.store.Readable(v.ID); err != nil {
-		return "", nil, err
+		return err
 	}
-	release, err = m.holdUnused(v, "it is being copied")
+	release, err := m.holdUnused(v, "it is being copied")
 	if err == nil {
-		return v.HostPath, release, nil
+		defer release()
+		_, err = volume.WriteBackup(ctx, to, v.HostPath, v)
+		return err
 	}
 	if cluster.CodeOf(err) != cluster.CodeRejected { // an error other than "in use"
-		return "", nil, err
+		return err
 	}
-	copied, err := m.copyVolume(ctx, v)
-	if err != nil {
-		return "", nil, err
+	if _, err := m.runningWriters(v); err != nil { // before the copy and the hooks, so that a retry is cheap
+		return err
 	}
-	return copied.Dir(), func() {
+	copied, err := m.copyVolume(ctx, v, maxPause)
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		m.log.Info("backing up volume without a local copy", "volume", v.Name, "err", err)
+		return m.saveLive(ctx, v, to, cmp.Or(maxPause, defaultMaxPause))
+	case errors.Is(err, ErrPauseLimit):
+		return cluster.Errorf(cluster.CodeRejected, "back up volume %q: %w, and were resumed after %v: "+longerPauseAdvice, v.Name, err, maxPause, 2*maxPause)
+	case err != nil:
+		return err
+	}
+	defer func() {
 		if err := copied.Close(); err != nil {
 			m.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
 		}
-	}, nil
-}
-
-// Save writes a point-in-time archive of the volume.
-func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer) error {
-	dir, release, err := m.ConsistentView(ctx, v)
-	if err != nil {
-		return err
-	}
-	defer release()
-	_, err = volume.WriteBackup(ctx, to, dir, v)
+	}()
+	_, err = volume.WriteBackup(ctx, to, copied.Dir(), v)
 	return err
 }
 
 // copyVolume copies a volume in use: first while its tasks run, then the remaining changes while
 // they are frozen.
-func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Copy, error) {
-	if _, err := m.runningWriters(v); err != nil { // before the copy and the hooks, so that a retry is cheap
-		return nil, err
-	}
+func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume, maxPause time.Duration) (*volume.Copy, error) {
 	copied, err := m.store.Copy(v)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.fillCopy(ctx, v, copied); err != nil {
+	if err = copied.Update(ctx); err == nil {
+		err = m.whilePaused(ctx, v, maxPause, copied.Update)
+	}
+	if err != nil {
 		return nil, errors.Join(err, copied.Close())
 	}
 	if skipped := copied.Skipped(); len(skipped) > 0 {
@@ -75,22 +87,32 @@ func (m *Manager) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Cop
 	return copied, nil
 }
 
-func (m *Manager) fillCopy(ctx context.Context, v cluster.Volume, copied *volume.Copy) error {
-	if err := copied.Update(ctx); err != nil {
-		return err
-	}
+// whilePaused calls read while the volume's tasks are frozen, between their backup hooks. The tasks
+// resume as soon as the limit has passed, unless it is 0, or the backup is canceled. That does not
+// wait for read, which may be blocked by a stalled destination.
+func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, limit time.Duration, read func(context.Context) error) error {
+	afterBackup := func() error { return m.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction) }
 	if err := m.runBackupHooks(ctx, v, beforeBackupAction); err != nil {
-		return errors.Join(err, m.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
+		return errors.Join(err, afterBackup())
+	}
+	thaw, err := m.Freeze(ctx, v)
+	if err != nil {
+		return errors.Join(err, thaw(), afterBackup())
 	}
 	start := time.Now()
-	thaw, err := m.Freeze(ctx, v)
-	if err == nil {
-		err = copied.Update(ctx)
+	paused, end := context.WithCancelCause(ctx)
+	defer context.AfterFunc(m.host.Context(), func() { end(errors.New("the agent is stopping")) })()
+	if limit > 0 {
+		defer time.AfterFunc(limit, func() { end(ErrPauseLimit) }).Stop()
 	}
-	if err = errors.Join(err, thaw()); err == nil {
+	resumed := make(chan error, 1)
+	context.AfterFunc(paused, func() { resumed <- errors.Join(thaw(), afterBackup()) })
+	err = read(paused)
+	if err = cmp.Or(context.Cause(paused), err); err == nil { // what was read after the tasks resumed is inconsistent
 		m.log.Info("copied volume while its tasks were paused", "volume", v.Name, "for", time.Since(start).Round(time.Millisecond))
 	}
-	return errors.Join(err, m.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
+	end(nil)
+	return errors.Join(err, <-resumed)
 }
 
 // runBackupHooks runs the named action in each running task of the volume's users that defines it

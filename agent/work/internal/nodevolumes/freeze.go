@@ -37,6 +37,18 @@ var ErrTaskStarting = errors.New("try again once it is running")
 // frozenTask is an entry of frozenFile.
 type frozenTask struct{ Driver, ID string }
 
+// pause is a period in which a backup has frozen the tasks of some allocations.
+type pause struct {
+	allocs []cluster.ID
+	end    time.Time // zero while it lasts
+}
+
+// WasPausedSince reports whether the latest backup had the allocation's tasks frozen after the time.
+func (m *Manager) WasPausedSince(alloc cluster.ID, since time.Time) bool {
+	p := m.paused.Load()
+	return p != nil && slices.Contains(p.allocs, alloc) && (p.end.IsZero() || p.end.After(since))
+}
+
 // runningWriters returns the running tasks that may write to the volume. It fails with
 // ErrTaskStarting while one is starting, which cannot be frozen yet.
 func (m *Manager) runningWriters(v cluster.Volume) (all []frozenTask, err error) {
@@ -70,12 +82,18 @@ func (m *Manager) Freeze(ctx context.Context, v cluster.Volume) (thaw func() err
 	}
 	m.freezeMu.Lock()
 	others := m.loadFrozen()
+	var allocs []cluster.ID
+	for _, a := range m.volumeUsers(v) {
+		allocs = append(allocs, a.ID)
+	}
+	m.paused.Store(&pause{allocs: allocs})
 	thaw = func() error {
 		defer release()
 		left, err := m.thaw(all, others)
 		for until := time.Now().Add(thawTimeout); err != nil && time.Now().Before(until) && timeutil.Sleep(m.host.Context(), minThawDelay); {
 			left, err = m.thaw(left, others)
 		}
+		m.paused.Store(&pause{allocs, time.Now()})
 		m.freezeMu.Unlock()
 		if err != nil {
 			m.ThawAll()

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
@@ -69,7 +70,10 @@ type Manager struct {
 
 	failed     sync.Map // the IDs of the volumes that have failed since the agent started
 	migrations volumeMigrations
-	freezeMu   sync.Mutex // held while tasks are frozen for a backup
+	freezeMu   sync.Mutex            // held while tasks are frozen for a backup
+	paused     atomic.Pointer[pause] // the current or last one
+	// fullPauses has, by volume ID, how long it takes to read a volume whose tasks remove old files.
+	fullPauses sync.Map
 }
 
 // New returns a Manager. When the node starts, it calls Publish, ThawAll and RunMigrations.
