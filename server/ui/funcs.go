@@ -17,26 +17,26 @@ import (
 )
 
 var templateFuncs = template.FuncMap{
-	"asset":         func(name string) string { return assetPrefix + assetVersion() + "/" + name },
-	"style":         func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
-	"ago":           func(at int64) template.HTML { return ago(at, time.Now()) },
-	"statusClass":   statusClass,
-	"clock":         clock,
-	"agoRFC3339":    agoRFC3339,
-	"relativeTimes": func(text string) template.HTML { return relativeTimes(text, time.Now()) },
-	"pluralize":     pluralize,
-	"capitalize":    capitalize,
-	"trimName":      trimName,
-	"jobURL":        jobURL,
-	"jobState":      func(j api.JobCondition) string { return jobStatusText(&j) },
-	"dict":          dict,
-	"thousands":     thousands,
-	"toInt":         func(n uint64) int { return int(min(n, math.MaxInt)) },
-	"variableURL":   variableURL,
-	"serviceURL":    serviceURL,
-	"allocURL":      api.AllocationPage,
-	"nodeURL":       api.NodePage,
-	"signIn":        signInLink,
+	"asset":       func(name string) string { return assetPrefix + assetVersion() + "/" + name },
+	"style":       func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
+	"ago":         func(at int64) template.HTML { return ago(at, time.Now()) },
+	"statusClass": statusClass,
+	"clock":       clock,
+	"agoRFC3339":  agoRFC3339,
+	"message":     func(text string) template.HTML { return formatMessage(text, time.Now()) },
+	"pluralize":   pluralize,
+	"capitalize":  capitalize,
+	"trimName":    trimName,
+	"jobURL":      jobURL,
+	"jobState":    func(j api.JobCondition) string { return jobStatusText(&j) },
+	"dict":        dict,
+	"thousands":   thousands,
+	"toInt":       func(n uint64) int { return int(min(n, math.MaxInt)) },
+	"variableURL": variableURL,
+	"serviceURL":  serviceURL,
+	"allocURL":    api.AllocationPage,
+	"nodeURL":     api.NodePage,
+	"signIn":      signInLink,
 	"isWebURL": func(address string) bool {
 		u, err := url.Parse(address)
 		return err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != ""
@@ -75,6 +75,20 @@ func agoRFC3339(text string) template.HTML {
 
 // timestampPattern matches the timestamps in API messages.
 var timestampPattern = regexp.MustCompile(`(\bat )?\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z`)
+
+var codePattern = regexp.MustCompile("`[^`]+`")
+
+// formatMessage escapes a message of the servers. It shows the parts in backticks as code, and the
+// timestamps outside them as relative times.
+func formatMessage(text string, now time.Time) template.HTML {
+	var all strings.Builder
+	done := 0
+	for _, found := range codePattern.FindAllStringIndex(text, -1) {
+		fmt.Fprintf(&all, "%s<code>%s</code>", relativeTimes(text[done:found[0]], now), template.HTMLEscapeString(text[found[0]+1:found[1]-1]))
+		done = found[1]
+	}
+	return template.HTML(all.String()) + relativeTimes(text[done:], now)
+}
 
 // relativeTimes escapes text and replaces its timestamps with relative times.
 func relativeTimes(text string, now time.Time) template.HTML {

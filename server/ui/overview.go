@@ -55,7 +55,8 @@ type nodeCard struct {
 type jobOnNode struct {
 	Namespace, ID string
 	Running       int
-	Starting      int // pending or unknown
+	Starting      int // pending
+	Unknown       int // on a node that is down
 }
 
 // serverCard is a server on the overview.
@@ -255,7 +256,11 @@ func newNodeCard(n *api.NodeListStub, load *api.NodeLoad) nodeCard {
 	}
 	card.Allocs, card.More = load.Instances, load.MoreJobs
 	for _, j := range load.Jobs {
-		card.Jobs = append(card.Jobs, jobOnNode{Namespace: j.Namespace, ID: j.JobID, Running: j.Running, Starting: j.Instances - j.Running})
+		job := jobOnNode{Namespace: j.Namespace, ID: j.JobID, Running: j.Running, Starting: j.Instances - j.Running}
+		if n.Status == cluster.NodeStatusDown || n.Status == cluster.NodeStatusDisconnected {
+			job.Running, job.Starting, job.Unknown = 0, 0, j.Instances
+		}
+		card.Jobs = append(card.Jobs, job)
 	}
 	if len(card.Jobs) > maxJobsPerNode && card.More > 0 {
 		card.Jobs, card.More = card.Jobs[:maxJobsPerNode], card.More+len(card.Jobs)-maxJobsPerNode
