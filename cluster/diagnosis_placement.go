@@ -128,7 +128,8 @@ func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c
 		if portHolder != "" {
 			c.Text += ", by " + portHolder
 		}
-		add("", "stop whatever uses the port, remove the static port number from the job file to get a dynamic one, or run fewer allocations than there are nodes")
+		add("", di.advice("stop whatever uses the port, remove the static port number from the job file to get a dynamic one, or run fewer allocations than there are nodes",
+			"stop whatever uses the port, change the service's ports in the Compose file, or lower deploy.replicas to the number of nodes"))
 	case m.NodesExhausted > 0:
 		c.Code, c.Text = CauseNoRoom, fmt.Sprintf("no node has enough capacity for an allocation of group %q", g.Name)
 		for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
@@ -137,7 +138,8 @@ func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c
 				break
 			}
 		}
-		add("cluster top", "shows resource usage; reduce the job's resources, stop other jobs, or add a node")
+		add("cluster top", di.advice("shows resource usage; reduce the job's resources, stop other jobs, or add a node",
+			"shows resource usage; lower mem_reservation, mem_limit or deploy.resources in the Compose file, stop other services, or add a node"))
 	default:
 		c.Code, c.Text = CauseNoNode, fmt.Sprintf("no node is eligible for group %q", g.Name)
 		for _, text := range di.suggestNodeValues(g, m) {
@@ -147,7 +149,8 @@ func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c
 			c.Text += ": " + strings.Join(reasons, ", ")
 			m.ConstraintFiltered, m.NodesAvailable = nil, nil
 		}
-		add("cluster node status", "lists the nodes; change the job's requirements or the nodes' configuration")
+		add("cluster node status", di.advice("lists the nodes; change the job's requirements or the nodes' configuration",
+			"lists the nodes; change x-cluster.node or deploy.placement in the Compose file, or the nodes' configuration"))
 	}
 	// The details list the other reasons, without repeating the one in the text.
 	m.NodesExhausted, m.ClassExhausted, m.ClassFiltered, m.DimensionExhausted = 0, nil, nil, nil
@@ -178,7 +181,8 @@ func (di *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice
 	requested := func(n *Node) bool { return inPool(n) && di.Job.AllowsDatacenter(n.Datacenter) }
 	if !slices.ContainsFunc(di.Nodes, inPool) {
 		if pools := having(func(*Node) bool { return true }, "${node.pool}"); len(pools) > 0 {
-			advice = append(advice, fmt.Sprintf("the nodes are in node pool %s: set node_pool to that, or to %q", strings.Join(pools, ", "), AllNodePool))
+			advice = append(advice, fmt.Sprintf("the nodes are in node pool %s: set %s to that, or to %q",
+				strings.Join(pools, ", "), di.advice("node_pool", "x-cluster.pool"), AllNodePool))
 		}
 	} else if !slices.ContainsFunc(di.Nodes, requested) {
 		advice = append(advice, fmt.Sprintf(`the nodes are in datacenter %s: set datacenters = ["*"], or omit it`, strings.Join(having(inPool, "${node.datacenter}"), ", ")))
@@ -186,12 +190,16 @@ func (di *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice
 	constraints := slices.Concat(di.Job.Constraints, g.Constraints)
 	for i := range g.Tasks {
 		constraints = append(constraints, g.Tasks[i].Constraints...)
+		if failure := DriverFailure(slices.Values(di.Nodes), g.Tasks[i].Driver); failure != "" && !slices.Contains(advice, failure) {
+			advice = append(advice, failure)
+		}
 	}
 	for _, c := range constraints {
 		if m.ConstraintFiltered[c.String()] == 0 || !strings.HasPrefix(c.LTarget, "${") {
 			continue
 		}
-		text := fmt.Sprintf("%s is %s on the nodes: change the constraint to match a node, or remove it", c.LTarget, strings.Join(having(requested, c.LTarget), ", "))
+		text := fmt.Sprintf("%s is %s on the nodes: change %s to match a node, or remove it",
+			c.LTarget, strings.Join(having(requested, c.LTarget), ", "), di.advice("the constraint", "x-cluster.node, deploy.placement or platform"))
 		if len(having(requested, c.LTarget)) == 0 {
 			text = fmt.Sprintf("no node has %s: remove the constraint", c.LTarget)
 			if key, meta := strings.CutPrefix(strings.TrimSuffix(c.LTarget, "}"), "${meta."); meta {

@@ -37,16 +37,19 @@ func (di *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 	spec := a.Group().Task(c.Task)
 	switch c.Code {
 	case CauseImageMissing:
-		add("", "fix the task's image name in the job file, or push the image, then run the job again")
+		add("", di.advice("fix the task's image name in the job file, or push the image, then run the job again",
+			"fix the service's image or build in the Compose file, or push the image"+composeUp))
 	case CauseFileMissing:
 		add("", "check that the artifact's URL is correct and reachable from the node, fix the job file, then run the job again")
 	case CauseStartFailed:
-		add("", "fix the error in the job file or on the node, then run the job again")
+		add("", di.advice("fix the error in the job file or on the node, then run the job again",
+			"fix the error in the Compose file or on the node"+composeUp))
 	case CausePortTaken:
-		add("", "stop whatever uses the port on node "+a.NodeName+", or remove the static port number from the job file to get a dynamic one")
+		add("", "stop whatever uses the port on node "+a.NodeName+di.advice(", or remove the static port number from the job file to get a dynamic one",
+			", or change the service's ports in the Compose file"))
 	case CauseOutOfMemory:
 		if spec != nil && spec.Resources.MemoryMB > 0 {
-			add("", fmt.Sprintf("raise the limit in the job file: resources { memory = %d } instead of %d, or look for a memory leak", 2*spec.Resources.MemoryMB, spec.Resources.MemoryMB))
+			add("", di.memoryAdvice(spec))
 		}
 		add(commandLine("cluster", "top", a.JobID()), "shows its resource usage")
 	case CauseCrashLoop, CauseTaskFailed:

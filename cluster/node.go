@@ -3,6 +3,8 @@
 package cluster
 
 import (
+	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -157,6 +159,20 @@ type DriverState struct {
 	Healthy           bool
 	HealthDescription string
 	UpdateTime        string // RFC 3339
+}
+
+// DriverFailure returns a ready node's reason why a driver is unavailable, or "" if the driver works on
+// one of the nodes or none gives a reason.
+func DriverFailure(nodes iter.Seq[*Node], driver string) (failure string) {
+	for n := range nodes {
+		switch state := n.Drivers[driver]; {
+		case state.Healthy:
+			return ""
+		case failure == "" && n.Ready() && state.HealthDescription != "":
+			failure = fmt.Sprintf("driver %q is unavailable on node %s: %s", driver, n.Name, state.HealthDescription)
+		}
+	}
+	return failure
 }
 
 // NodeResources describes a node's total resources, including those in NodeReserved.

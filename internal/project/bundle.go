@@ -10,11 +10,13 @@ package project
 import (
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // The keys in a job's meta block. Projects of all formats use them.
 const (
-	MetaProject  = "compose_project"
+	MetaProject  = cluster.MetaComposeProject
 	MetaRevision = "compose_revision" // changes when only a variable or a volume's content has changed
 	MetaOneOff   = "compose_one_off"  // set in the job of Bundle.OneOff
 )

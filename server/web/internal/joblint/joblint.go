@@ -44,22 +44,25 @@ func MissingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	}
 	available := slices.Sorted(maps.Keys(known))
 	available = slices.DeleteFunc(available, func(name string) bool { return !known[name] })
-	if len(available) == 0 { // no client has joined yet
-		return nil
-	}
 	var absent cluster.Problems
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for k := range g.Tasks {
 			t := &g.Tasks[k]
-			if known[t.Driver] || t.Driver == "" {
+			at := cluster.Path("").Label("group", g.Name).Label("task", t.Name).Field("driver")
+			if failure := cluster.DriverFailure(sn.Nodes(), t.Driver); failure != "" {
+				absent = append(absent, cluster.Problem{Path: at, Code: cluster.ProblemUnrunnable, Subject: failure,
+					Text: "the task will wait, because " + failure})
+				continue
+			}
+			if known[t.Driver] || t.Driver == "" || len(available) == 0 { // in the last case, no client has joined yet
 				continue
 			}
 			hint := "available drivers: " + strings.Join(available, ", ")
 			if near := cluster.Nearest(t.Driver, available); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}
-			absent = append(absent, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Label("task", t.Name).Field("driver"),
+			absent = append(absent, cluster.Problem{Path: at,
 				Text: fmt.Sprintf("no node has driver %.100q, so the task will wait for one that does; %s", t.Driver, hint)})
 		}
 	}
@@ -70,7 +73,7 @@ func MissingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 func hasDrivers(node *cluster.Node, job *cluster.Job) bool {
 	for i := range job.TaskGroups {
 		for k := range job.TaskGroups[i].Tasks {
-			if !node.Drivers[job.TaskGroups[i].Tasks[k].Driver].Detected {
+			if !node.Drivers[job.TaskGroups[i].Tasks[k].Driver].Healthy {
 				return false
 			}
 		}
