@@ -23,7 +23,8 @@ func (a *agent) newFactCollector() *hostfacts.Collector {
 		Agent: &a.cfg, Self: a.id, Version: a.version, IsServer: a.server != nil, Now: now, Dir: a.dir, Identity: a.identity,
 		Directory: a.directory, Gossip: a.gossip, Dialer: a.dialer, Transport: a.transport,
 		Client: a.client, Networks: a.networks, Tunnel: a.overlay.Tunnel(), ProbeTunnel: netdoctor.ProbeTunnel, Ingress: a.ingress.Load,
-		FailedLookups: func() uint64 { return a.dnsServer.Counters().Failed + a.networks.FailedLookups() }, ServerClocks: a.serverClocks,
+		FailedLookups: func() uint64 { return a.dnsServer.Counters().Failed + a.networks.FailedLookups() },
+		ServerClocks:  a.serverClocks, FsyncTime: a.server.FsyncTime,
 	})
 }
 

@@ -74,6 +74,9 @@ func (s *Server) Progress() Progress {
 	return p
 }
 
+// FsyncTime returns how long the fsyncs of the Raft log have taken of late, or 0 if there were too few.
+func (s *Server) FsyncTime() time.Duration { return s.raftNode.logs.FsyncTime() }
+
 // ProgressHandler returns the handler for [QueryProgress]. It must be served only to cluster members.
 func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	return progressPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

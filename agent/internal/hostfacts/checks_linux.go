@@ -23,7 +23,7 @@ func (c *Collector) Checks() []faultwatch.Check {
 	resolvers := resolverCheck(c.cfg.FailedLookups, func(ctx context.Context) []api.ResolverFacts {
 		return probeResolvers(ctx, nodedns.Upstreams()())
 	})
-	return []faultwatch.Check{ingress, resolvers, c.clockCheck(), c.checkCertificates, c.tunnelCheck(), c.rpcCheck()}
+	return []faultwatch.Check{ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync, c.tunnelCheck(), c.rpcCheck()}
 }
 
 // resolverCheck queries the resolvers only after a lookup has failed. So a site without DNS has no
@@ -93,6 +93,14 @@ func clockFaults(own time.Time, servers []time.Time) []cluster.NodeFault {
 	text := fmt.Sprintf("it is about %s %s, which affects certificates, schedules and log timestamps",
 		strings.TrimSuffix(skew.Abs().Round(time.Minute).String(), "0s"), direction)
 	return []cluster.NodeFault{{Kind: cluster.FaultClock, Critical: true, Text: text}}
+}
+
+func (c *Collector) checkFsync(context.Context, []cluster.NodeFault) []cluster.NodeFault {
+	if !c.cfg.IsServer || c.cfg.FsyncTime() <= hostlimits.CriticalFsync {
+		return nil
+	}
+	text := fmt.Sprintf("fsync takes more than %v, which can delay every write to the cluster", hostlimits.CriticalFsync)
+	return []cluster.NodeFault{{Kind: cluster.FaultSlowDisk, Critical: true, Text: text}}
 }
 
 func (c *Collector) checkCertificates(context.Context, []cluster.NodeFault) []cluster.NodeFault {

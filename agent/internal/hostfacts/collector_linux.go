@@ -55,6 +55,8 @@ type Config struct {
 	ProbeTunnel func(ctx context.Context, port uint16, peer tunnel.Peer) (int, error)
 	// FailedLookups counts the queries that the node's DNS server could not answer.
 	FailedLookups func() uint64
+	// FsyncTime returns the recent fsync time of the Raft log. It is called only on a server.
+	FsyncTime func() time.Duration
 	// ServerClocks returns the current time of those servers that respond.
 	ServerClocks func(context.Context, []cluster.ID) []time.Time
 }

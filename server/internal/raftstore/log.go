@@ -36,6 +36,7 @@ type LogStore struct {
 	pendingTerm atomic.Pointer[uint64] // a term that is not written yet, or nil
 	failedFrom  atomic.Uint64          // first index of a failed append that may be in the file, or 0
 	appendedAt  atomic.Int64           // see LastAppendedAt
+	commitTimes commitTimes
 
 	mu       sync.RWMutex // guards the fields below, which only the holder of writer changes
 	file     *raftboltdb.BoltStore

@@ -77,7 +77,9 @@ func (l *LogStore) timed(do transaction) error {
 		l.recordWrite(ErrStalled)
 		close(recorded)
 	})
+	start := time.Now()
 	err := do(l.file)
+	l.commitTimes.add(start, time.Now())
 	if !timer.Stop() {
 		<-recorded
 	}
