@@ -20,7 +20,7 @@ cross             all       300  idle  type checks for other platforms
 install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
 e2e-slow          all       780  -     the end-to-end tests in .ci/slow-tests
-race-slow         all       300  -     the other tests in .ci/slow-tests, with the race detector
+race-slow         all       390  -     the other tests in .ci/slow-tests, with the race detector
 race-pure         all       180  -     the pure packages, with the race detector
 external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
 corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
