@@ -63,12 +63,12 @@ var allowedImports = map[string][]string{
 	"cluster/route":      {"jobspec", "cluster/storytest"},             // tests only
 	"scheduler":          {"internal/hostaccess", "cluster/storytest"}, // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"},             // tests only
-	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
+	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
 	"server/api":         {"internal/execstream"},
 	"server/link":        {"server/internal/throttle", "server/pki"},
 	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"internal/logmerge", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
@@ -85,10 +85,11 @@ var allowedImports = map[string][]string{
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
-	"server/internal/volumes": {"internal/colocate", "server/api", "scheduler", "server/state"},
+	"server/internal/backups": {"server/api", "server/state"},
+	"server/internal/volumes": {"server/internal/backups", "internal/colocate", "server/api", "scheduler", "server/state"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
@@ -220,6 +221,9 @@ var logKeys = []string{
 // unwaitedGoroutines lists the functions that start a goroutine which another function waits for,
 // or which exits with the process.
 var unwaitedGoroutines = map[string]string{
+	"server/internal/volumes.startRecovery": "a restore outlives its request, and ends when it stalls",
+	"server/web.open":                       "it ends when the caller closes the response, unless a local disk hangs",
+
 	"agent/supervise.newReaper":            "the forking thread exits with the process",
 	"agent/supervise.newClient":            "both exit when the connection closes, which Done reports",
 	"agent/supervise.newSupervisor":        "close waits for the log pump",

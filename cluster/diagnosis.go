@@ -163,6 +163,8 @@ type DiagnosisInput struct {
 	Images  []*PushedImage // of the job's namespace
 
 	BackupHosts map[ID]BackupHost // by volume ID; optional
+	// StoredBackups is true for the volumes whose newest backup the cluster can read itself.
+	StoredBackups map[ID]bool
 
 	// Preemptor is optional. It returns an allocation of any job, or nil if the caller may not read
 	// it.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 )
 
 // BackupHost is the host whose file system has a volume's newest backup, with the backup's
@@ -17,10 +16,9 @@ type BackupHost struct {
 	Recipients []string `json:",omitempty"`
 }
 
-// backupHost names the host with the volume's newest backup, or is "" if that is not known. lost
+// backupHost names the host of a backup, or is "" if that is not known. lost
 // reports whether the host is a node that is down or was removed.
-func (di *DiagnosisInput) backupHost(v *Volume) (name string, lost bool) {
-	host := di.BackupHosts[v.ID]
+func (di *DiagnosisInput) backupHost(host BackupHost) (name string, lost bool) {
 	if !host.NodeID.IsZero() {
 		if n := di.node(host.NodeID); n != nil {
 			return "node " + n.Name, !n.Alive()
@@ -114,18 +112,4 @@ func (di *DiagnosisInput) requiredVolumes(g *TaskGroup, index int) (required []*
 		}
 	}
 	return required
-}
-
-// locateBackup adds the host that holds the newest backup to its description and to the remedy.
-func (di *DiagnosisInput) locateBackup(v *Volume, detail string, restore *Remedy) []string {
-	host, lost := di.backupHost(v)
-	switch {
-	case strings.HasPrefix(v.Backup.Place, "s3://") || host == "":
-		return []string{detail}
-	case lost:
-		restore.Text += "; replace the path if the backup is elsewhere now"
-		return []string{detail + " on " + host, "warning: " + host + " is lost, and the backup with it unless that path is shared storage or the file was copied"}
-	}
-	restore.Text += "; run it on " + host + ", or copy the backup from there"
-	return []string{detail + " on " + host}
 }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 )
 
 // VolumeAwaitsRestore ends the error with which a node refuses to open a volume whose restore is
@@ -39,7 +38,12 @@ func (di *DiagnosisInput) explainLostVolumes(c *Cause, lost []*Volume) {
 	c.Details, c.Remedies = nil, nil
 	for _, v := range lost {
 		where := "node " + v.Holder().Short() + ", which was removed from the cluster"
-		if n := di.node(v.Holder()); n != nil {
+		if n := di.node(v.Holder()); n != nil && n.Alive() {
+			where = "node " + n.Name + ", where " + v.Failure(n).String()
+			if repair := (Remedy{Text: "on " + n.Name + ", " + v.Failure(n).Repair()}); !slices.Contains(c.Remedies, repair) {
+				c.Remedies = append(c.Remedies, repair)
+			}
+		} else if n != nil {
 			where = "node " + n.Name + ", which is " + n.Status
 			check := Remedy{"cluster node status " + ShellWord(n.Name), "shows since when; the node may only be partitioned, and no data is lost if it returns"}
 			if !slices.Contains(c.Remedies, check) {
@@ -47,65 +51,18 @@ func (di *DiagnosisInput) explainLostVolumes(c *Cause, lost []*Volume) {
 			}
 		}
 		c.Details = append(c.Details, fmt.Sprintf("volume %q is unavailable: its data is on %s", v.Name, where))
-		restore := Remedy{Command: di.restoreCommand(v, "-lost")}
-		if b := v.Backup; b != nil && b.At > 0 {
-			age := backupAge(di.Now.Sub(time.Unix(0, b.At)))
-			restore.Text = fmt.Sprintf("restores the volume on another node, after confirmation; the backup is %s old, and all later writes are lost", age)
-			c.Details = append(c.Details, di.locateBackup(v, fmt.Sprintf("its newest backup is %s old: %s", age, b.Place), &restore)...)
-			restore.Text += di.identityAdvice(v)
-		} else {
-			c.Details = append(c.Details, "no backup of it is recorded")
-			restore.Text = "restores the volume on another node from a backup file of your own, after confirmation; all later writes are lost"
-		}
-		c.Remedies = append(c.Remedies, restore)
+		restore := di.AdviseRestore(v)
+		c.Details, c.Remedies = append(c.Details, restore.Details...), append(c.Remedies, restore.Remedy)
 	}
-}
-
-// backupAge rounds an age to seconds or minutes.
-func backupAge(age time.Duration) string {
-	if age < time.Minute {
-		return max(age, 0).Truncate(time.Second).String()
-	}
-	return strings.TrimSuffix(age.Truncate(time.Minute).String(), "0s")
 }
 
 // explainUnfinishedRestore names the command that completes the restore that a task waits for.
 func (di *DiagnosisInput) explainUnfinishedRestore(c *Cause) {
 	for _, v := range di.Volumes {
 		if v.NodeID == c.NodeID && strings.Contains(c.Text, fmt.Sprintf("volume %q", v.Name)) {
-			c.Remedies = []Remedy{{di.restoreCommand(v), "runs the restore again; the job need not be stopped, and starts when it is done" + di.identityAdvice(v)}}
+			c.Remedies = []Remedy{di.AdviseRestore(v).Remedy}
 		}
 	}
-}
-
-// restoreCommand restores the volume's newest backup, or the placeholder BACKUP if none is recorded.
-func (di *DiagnosisInput) restoreCommand(v *Volume, flags ...string) string {
-	backup := "BACKUP"
-	if v.Backup != nil && v.Backup.At > 0 {
-		backup = v.Backup.Place
-	}
-	if v.Backup.Encrypted() {
-		flags = append(flags, "-identity", "KEYFILE")
-	}
-	return di.volumeCommand("restore", v, flags, backup)
-}
-
-// identityAdvice returns the explanation to append to the text of restoreCommand, or "".
-func (di *DiagnosisInput) identityAdvice(v *Volume) string {
-	if !v.Backup.Encrypted() {
-		return ""
-	}
-	return "; " + IdentityAdvice(di.BackupHosts[v.ID].Recipients)
-}
-
-// IdentityAdvice explains the placeholder KEYFILE in the command that restores an encrypted backup.
-// recipients is empty if they are not known.
-func IdentityAdvice(recipients []string) string {
-	whose := strings.Join(recipients, " or ")
-	if whose == "" {
-		whose = "one of its recipients"
-	}
-	return "the backup is encrypted, and KEYFILE must have the age identity (private key) of " + whose
 }
 
 // Encrypted reports whether the newest backup is encrypted with age. b may be nil.

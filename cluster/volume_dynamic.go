@@ -40,6 +40,9 @@ type Volume struct {
 	Move *VolumeMove `json:",omitempty"`
 	// Backup is the status of the latest backups, or nil if none was attempted.
 	Backup *VolumeBackup `json:",omitempty"`
+	// BackupPolicy is the volume's own policy, or nil; see EffectiveBackupPolicy. It has its own route.
+	BackupPolicy  *BackupPolicy  `json:",omitempty"`
+	BackupHistory *BackupHistory `json:",omitempty"`
 
 	CreateIndex uint64
 	CreateTime  int64

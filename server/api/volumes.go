@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -34,6 +35,7 @@ type VolumeStub struct {
 	CapacityBytes int64
 	State         cluster.VolumeState
 	Backup        *cluster.VolumeBackup `json:",omitempty"`
+	BackupPolicy  *cluster.BackupPolicy `json:",omitempty"` // the volume's own
 	CreateIndex   uint64
 	CreateTime    int64
 	ModifyIndex   uint64
@@ -48,6 +50,24 @@ type VolumeView struct {
 	NodeLost    bool `json:",omitempty"` // State is unavailable because the node is down or was removed
 	// BackupRecipients are the age public keys of the newest backup, if they are known.
 	BackupRecipients []string `json:",omitempty"`
+	// BackupSchedule describes the policy that applies and its source, for display.
+	BackupSchedule string `json:",omitempty"`
+	// Restore is set with NodeLost, except by servers up to 0.3.0. Read it with RestoreAdvice.
+	Restore *cluster.RestoreAdvice `json:",omitempty"`
+}
+
+// RestoreAdvice returns how to restore a lost volume, with servers of any release. node is the name
+// of its node.
+func (v *VolumeView) RestoreAdvice(node string, now time.Time) cluster.RestoreAdvice {
+	if v.Restore != nil {
+		return *v.Restore
+	}
+	stored := *v.Volume
+	stored.State = cluster.VolumeReady
+	in := cluster.DiagnosisInput{Now: now, BackupHosts: map[cluster.ID]cluster.BackupHost{v.ID: {Recipients: v.BackupRecipients}}}
+	advice := in.AdviseRestore(&stored)
+	advice.Cause = "its node " + node + " is down or was removed"
+	return advice
 }
 
 // VolumeRequest creates or registers a volume.

@@ -5,12 +5,15 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net/http"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes that the volume's node serves with the destination in its client.backup block.
+// The routes that the volume's node serves with the volume's current destination.
 var (
 	// StoredBackupsList returns [StoredBackups]. With ?list=false it does not read the destination.
 	StoredBackupsList   = Route{Method: "GET", Path: "/v1/client/volume-backups/{volume}", Needs: ReadVolume, Kind: OnNode, Global: true}
@@ -19,7 +22,8 @@ var (
 )
 
 func storedBackupRoutes() []Route {
-	return []Route{StoredBackupsList, StoredBackupCreate, StoredBackupRestore}
+	return slices.Concat(backupSettingsRoutes(), backupNodeRoutes(),
+		[]Route{StoredBackupsList, StoredBackupCreate, StoredBackupRestore, VolumeBackupsList, VolumeRecover, VolumeRecoveryRead})
 }
 
 // StoredBackups describes a volume's backups in its node's destination.
@@ -29,7 +33,8 @@ type StoredBackups struct {
 	Due         time.Time `json:",omitzero"`  // of the next scheduled backup
 	Recipients  []string  `json:",omitempty"` // the age public keys of new backups
 	Backups     []StoredBackup
-	ListError   string `json:",omitempty"` // why the destination cannot be listed
+	ListError   string   `json:",omitempty"` // why the destination cannot be listed
+	Warnings    []string `json:",omitempty"` // why Backups can be incomplete
 	// Operation is the latest requested backup or restore since the agent started, or nil.
 	Operation *VolumeOperation `json:",omitempty"`
 }
@@ -39,6 +44,8 @@ type StoredBackup struct {
 	Name      string
 	At        time.Time
 	Encrypted bool
+	// Location is set if the volume's node has not listed the backup. Only RecoverVolume restores it then.
+	Location string `json:",omitempty"`
 }
 
 // VolumeOperation is a backup or restore that a node runs. It continues if the caller disconnects.
@@ -52,6 +59,11 @@ type VolumeOperation struct {
 	Warning  string    `json:",omitempty"` // about files that were not restored
 
 	ErrorReason cluster.ErrorReason `json:",omitempty"` // read it with Err
+
+	// The remaining fields are set for the restores of RecoverVolume.
+	Verifying bool       `json:",omitempty"` // the backup is being checked, and nothing has changed yet
+	VolumeID  cluster.ID `json:",omitzero"`  // the volume, or its replacement once that exists
+	Notes     []string   `json:",omitempty"` // what the user must know about the volume's jobs
 }
 
 // Err returns the error of an operation on a node of any release, or nil.
@@ -86,8 +98,17 @@ func (c *Client) VolumeOperation(ctx context.Context, id cluster.ID) (*VolumeOpe
 // CreateStoredBackup has the volume's node back it up to its destination. It waits a few seconds for
 // the result; if the operation still runs then, poll VolumeOperation.
 func (c *Client) CreateStoredBackup(ctx context.Context, id cluster.ID) (*VolumeOperation, error) {
-	out := new(VolumeOperation)
-	_, err := c.Put(ctx, StoredBackupCreate.URL(id.String()), Query{}, nil, out)
+	return c.StartStoredBackup(ctx, id, 0)
+}
+
+// StartStoredBackup is like CreateStoredBackup. maxPause overrides that of the volume's policy, unless
+// it is 0.
+func (c *Client) StartStoredBackup(ctx context.Context, id cluster.ID, maxPause time.Duration) (*VolumeOperation, error) {
+	q, out := Query{}, new(VolumeOperation)
+	if maxPause != 0 {
+		q = q.with("max_pause", maxPause.String())
+	}
+	_, err := c.Put(ctx, StoredBackupCreate.URL(id.String()), q, nil, out)
 	return out, explainMissingRoute(err, "stored backups")
 }
 
@@ -102,8 +123,16 @@ func (c *Client) RestoreStoredBackup(ctx context.Context, id cluster.ID, backup 
 // explainMissingRoute replaces the bare 404 with which an older server or node responds to a route
 // that it lacks.
 func explainMissingRoute(err error, feature string) error {
-	if cluster.ReasonOf(err) == cluster.ErrorUnknownRoute {
+	if isMissingRoute(err) {
 		return cluster.Errorf(cluster.CodeRejected, "the node or a server runs a version without %s: upgrade it with `cluster upgrade`", feature)
 	}
 	return err
+}
+
+// isMissingRoute reports whether an older agent lacks the route. It takes unknown paths below
+// /v1/volume/ for those of CSI volumes, which it does not implement.
+func isMissingRoute(err error) bool {
+	response, ok := errors.AsType[*responseText](err)
+	return cluster.ReasonOf(err) == cluster.ErrorUnknownRoute ||
+		ok && response.status == http.StatusNotImplemented && cluster.CodeOf(err) == cluster.CodeRejected
 }

@@ -89,7 +89,7 @@ func EncodeTyped(allowed func() bool, commands ...Command) ([]byte, error) {
 	var entry []byte
 	for _, c := range commands {
 		e := encodeBody(c)
-		if hasBackupHost(c) || e.OmittedTyped && allowed() {
+		if hasBackupFields(c) || e.OmittedTyped && allowed() {
 			c = &withTypedFields{c}
 			e = encodeBody(c)
 		}

@@ -102,7 +102,7 @@ func encodeMetrics(e *codec.Encoder, metrics map[string]cluster.AllocMetric) {
 	e.JSON(stored)
 }
 
-// encodeVolume always writes the backup's host, which has no other form in a volume; see Needs.
+// encodeVolume always writes the backup host, policy and history, which have no other form; see Needs.
 func encodeVolume(e *codec.Encoder, v *cluster.Volume) {
 	stored := *v
 	if !e.TypedField(v.RestoreTarget) {

@@ -12,7 +12,7 @@ import (
 // intends. That is c's own kind, except for a periodic or parameterized job (which older servers
 // would schedule like any other), a namespace with rules, a report with cause codes, and a plan
 // with volume claims or ports on host networks, a job with a gated feature, and a volume with a
-// backup host.
+// backup host, policy or history.
 func Needs(c Command) Kind {
 	if gate := gateOf(storedJob(c)); gate != ungated {
 		return gate.kind
@@ -27,7 +27,7 @@ func Needs(c Command) Kind {
 			return KindEventCauses
 		}
 	case *UpsertVolume:
-		if hasBackupHost(c) {
+		if hasBackupFields(c) {
 			return KindTypedFields
 		}
 	case *UpsertNamespace:
@@ -47,9 +47,13 @@ func Needs(c Command) Kind {
 	return c.kind()
 }
 
-func hasBackupHost(c Command) bool {
+func hasBackupFields(c Command) bool {
 	upsert, ok := c.(*UpsertVolume)
-	return ok && upsert.Volume != nil && upsert.Volume.Backup != nil && upsert.Volume.Backup.Host != nil
+	if !ok || upsert.Volume == nil {
+		return false
+	}
+	v := upsert.Volume
+	return v.Backup != nil && v.Backup.Host != nil || v.BackupPolicy != nil || v.BackupHistory != nil
 }
 
 // jobGate keeps a job from the releases that would drop some of its fields. The encodings are the

@@ -59,7 +59,9 @@ var auditActions = map[api.Route]string{
 	api.AccessWrite:     "make cluster", // the object is "closed" or "open"
 	api.VolumeDataWrite: "restore volume", api.VolumeFilesWrite: "copy files to volume", api.VolumeMove: "move volume", api.VolumeNote: "",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
-	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume",
+	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume", api.VolumeRecover: "restore volume",
+	api.DestinationWrite: "write backup destination", api.DestinationDelete: "delete backup destination", api.DestinationTest: "",
+	api.BackupPolicyWrite: "write backup policy", api.SnapshotPolicyWrite: "write snapshot policy", api.VolumePolicyWrite: "write backup policy of volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "", api.ImagePrune: "prune images",
 	api.ImageBuildCreate: "build image", api.ImageBuildDelete: "remove build of image",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",

@@ -32,7 +32,7 @@ func addStorage(r *request, sn *state.Snapshot, e *cluster.DiagnosisInput) {
 	namespace := e.Job.Namespace
 	if r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: namespace}) {
 		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
-		e.BackupHosts = volumes.BackupHosts(sn, e.Volumes)
+		volumes.AddBackups(sn, e)
 	}
 	for image := range sn.Images(namespace) {
 		if image.UsedBy(e.Job) || r.authorizer.May(api.ImagesList.Needs, imageResource(namespace, image.Name)) {

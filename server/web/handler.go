@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"runtime/debug"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -94,22 +95,24 @@ type Config struct {
 // apiHandler is the HTTP API. ServeHTTP and serve implement the steps that all routes share.
 type apiHandler struct {
 	Config
-	tokens          tokenCache
-	events          events.Cache
-	conditions      conditionsCache
-	restarts        restartSlots
-	forwards        recentForwards
-	variables       variableStore
-	volumes         *volumes.Manager
-	upstreams       upstreamCache
-	encodedJobs     encodedJobCache
-	assignmentPacer *throttle.Pacer
-	reportPacer     *throttle.Pacer
-	nodeWork        workSlots
-	routes          routeTable
-	httpMetrics     httpMetrics
-	leaderTimeout   time.Duration        // how long a request waits for a leader
-	denialLog       ratelimit.LogLimiter // limits warnings about denied node requests
+	tokens     tokenCache
+	events     events.Cache
+	conditions conditionsCache
+	restarts   restartSlots
+	forwards   recentForwards
+	variables  variableStore
+	volumes    *volumes.Manager
+	// backupSettingsMu keeps a destination from being deleted while a policy that names it is stored.
+	backupSettingsMu sync.Mutex
+	upstreams        upstreamCache
+	encodedJobs      encodedJobCache
+	assignmentPacer  *throttle.Pacer
+	reportPacer      *throttle.Pacer
+	nodeWork         workSlots
+	routes           routeTable
+	httpMetrics      httpMetrics
+	leaderTimeout    time.Duration        // how long a request waits for a leader
+	denialLog        ratelimit.LogLimiter // limits warnings about denied node requests
 }
 
 // NewHandler returns the HTTP API of a server. Several http.Servers may use it at once; see

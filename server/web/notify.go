@@ -23,12 +23,17 @@ func (h *apiHandler) problemEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// channelSealer returns the encryption for credentials, if the caller may manage channels. Without
-// authentication every local user and task has the routes' capability, but must not be able to
-// silence alerts or to make the leader send requests.
 func (h *apiHandler) channelSealer(r *request) (notify.Sealer, error) {
+	return h.operatorSealer(r, "notification channels")
+}
+
+// operatorSealer returns the encryption for credentials, if the caller may manage the named objects.
+// Without authentication every local user and task has the routes' capability, but must not be able
+// to silence alerts, to redirect backups or to make the leader send requests.
+func (h *apiHandler) operatorSealer(r *request, objects string) (notify.Sealer, error) {
 	if !acl.IsEnforced(h.Core.Snapshot()) && r.token == nil && r.caller.Visitor.Standing != Operator {
-		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage notification channels: run the command as root or a member of the group cluster, or `cluster login` with a token")
+		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage %s: "+
+			"run the command as root or a member of the group cluster, or `cluster login` with a token", objects)
 	}
 	sealer, ok := h.Core.(notify.Sealer)
 	if !ok {
@@ -60,7 +65,7 @@ func (h *apiHandler) writeChannel(r *request) (writeResult, error) {
 	if err := r.decode("notification channel", &channel); err != nil {
 		return writeResult{}, err
 	}
-	return h.swapChannel(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	return h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		return notify.Put(sn, sealer, r.arg, channel, replace)
 	})
 }
@@ -69,7 +74,7 @@ func (h *apiHandler) deleteChannel(r *request) (writeResult, error) {
 	if _, err := h.channelSealer(r); err != nil {
 		return writeResult{}, err
 	}
-	return h.swapChannel(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) { return notify.Delete(sn, r.arg) })
+	return h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) { return notify.Delete(sn, r.arg) })
 }
 
 func (h *apiHandler) testChannel(r *request) (writeResult, error) {
@@ -83,7 +88,7 @@ func (h *apiHandler) testChannel(r *request) (writeResult, error) {
 			return writeResult{}, err
 		}
 	}
-	return h.swapChannel(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	return h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		swap, err := notify.RecordTest(sn, r.arg, time.Now())
 		return []state.MetaSwap{swap}, err
 	})
@@ -98,8 +103,8 @@ func (h *apiHandler) recordFailedTest(r *request, testErr error) {
 	}
 }
 
-// swapChannel commits the swaps that decide returns for the newest state, once per request.
-func (h *apiHandler) swapChannel(r *request, decide func(*state.Snapshot) ([]state.MetaSwap, error)) (writeResult, error) {
+// swapOnce commits the swaps that decide returns for the newest state, once per request.
+func (h *apiHandler) swapOnce(r *request, decide func(*state.Snapshot) ([]state.MetaSwap, error)) (writeResult, error) {
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		if result, repeated := h.cachedResult(r); repeated {
 			return writeResult{noBody{}, result.Index}, nil

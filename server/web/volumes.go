@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 )
@@ -58,7 +59,8 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 		view: func(v *cluster.Volume) api.VolumeStub {
 			v, lost := volumes.Reported(sn, v)
 			return api.VolumeStub{Namespace: v.Namespace, ID: v.ID, Name: v.Name, PluginID: v.PluginID, NodePool: v.NodePool, NodeID: v.NodeID, CapacityBytes: v.CapacityBytes, Backup: v.Backup,
-				State: v.State, CreateIndex: v.CreateIndex, CreateTime: v.CreateTime, ModifyIndex: v.ModifyIndex, ModifyTime: v.ModifyTime, NodeLost: lost}
+				State: v.State, CreateIndex: v.CreateIndex, CreateTime: v.CreateTime, ModifyIndex: v.ModifyIndex, ModifyTime: v.ModifyTime, NodeLost: lost,
+				BackupPolicy: v.BackupPolicy}
 		},
 	}
 	node, pool := r.query.Get("node_id"), r.query.Get("node_pool")
@@ -81,6 +83,9 @@ func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
 		view := api.VolumeView{Allocations: []api.AllocListStub{}}
 		view.Volume, view.NodeLost = volumes.Reported(sn, v)
 		view.BackupRecipients = volumes.BackupHosts(sn, []*cluster.Volume{v})[v.ID].Recipients
+		if view.BackupSchedule = backups.Describe(sn, v); view.NodeLost {
+			view.Restore = new(volumes.AdviseRestore(sn, v, time.Now()))
+		}
 		for a := range sn.VolumeUsers(v) {
 			if r.authorizer.May(api.ReadJob, allocResource(a)) {
 				view.Allocations = append(view.Allocations, api.StubWithoutResourcesOf(a))
@@ -118,7 +123,8 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 		return nil, err
 	}
 	v.State, v.CapacityBytes = cluster.VolumePending, 0
-	if v.IsRestoreTarget() { // a request can have either form
+	v.BackupPolicy, v.BackupHistory = nil, nil // a history gives access to the backups of other volumes
+	if v.IsRestoreTarget() {                   // a request can have either form
 		v.MarkRestoreTarget()
 	}
 	if v.Backup != nil {

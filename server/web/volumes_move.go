@@ -49,7 +49,15 @@ func (h *apiHandler) replaceVolume(r *request) (writeResult, error) {
 			return writeResult{}, err
 		}
 	}
-	return volumeResult(h.volumes.Replace(r.Context(), lost, node))
+	done, err := h.volumes.Replace(r.Context(), lost, node)
+	if err == nil {
+		done.Warnings = append(done.Warnings, h.volumes.Repin(r.Context(), done.Volume, r.maySubmit)...)
+	}
+	return volumeResult(done, err)
+}
+
+func (r *request) maySubmit(job *cluster.Job) bool {
+	return r.authorizer.May(api.SubmitJob, acl.Resource{Namespace: job.Namespace, Job: job.ID})
 }
 
 // handleVolumeReport handles a node's report of a move step or a backup result.

@@ -1,16 +1,27 @@
-// This file routes requests about stored backups to the volume's node.
+// This file implements the routes that list, create and restore stored backups.
 
 package web
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/state"
 )
 
 func (h *apiHandler) storedBackupEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
+		api.VolumeBackupsList:   {read: h.listVolumeBackups},
+		api.VolumeRecover:       {write: h.recoverVolume},
+		api.VolumeRecoveryRead:  {read: h.readVolumeRecovery},
+		api.NodeArchiveTest:     {node: h.nodeOfQuery},
+		api.NodeArchiveList:     {node: h.nodeOfQuery},
+		api.NodeArchiveVerify:   {node: h.nodeOfQuery},
+		api.NodeArchiveRead:     {node: h.nodeOfQuery},
 		api.StoredBackupsList:   {node: h.nodeOfVolume},
 		api.StoredBackupCreate:  {node: h.nodeOfBackupOperation},
 		api.StoredBackupRestore: {node: h.nodeOfBackupOperation},
@@ -30,4 +41,50 @@ func (h *apiHandler) nodeOfBackupOperation(r *request) (cluster.ID, error) {
 		r.subject.object += fmt.Sprintf(" from %.200s", r.query.Get("backup"))
 	}
 	return h.nodeOfVolume(r)
+}
+
+func (h *apiHandler) listVolumeBackups(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("volume")
+	v := sn.Volume(id)
+	if v == nil {
+		return notFoundResult("volume", state.VolumeKey(id)), err
+	}
+	return readResult{[]state.Key{state.VolumeKey(id)}, func(api.Meta) (any, error) {
+		return h.volumes.ListBackups(r.Context(), h.archiveClient(r), v), nil
+	}}, nil
+}
+
+func (h *apiHandler) recoverVolume(r *request) (writeResult, error) {
+	v, err := h.requestedVolume(r)
+	if err != nil {
+		return writeResult{}, err
+	}
+	req := volumes.RecoverRequest{Volume: v, Client: h.archiveClient(r), MaySubmit: r.maySubmit}
+	if r.decode("restore", &req.VolumeRecoverRequest) != nil { // the decoder's error may quote the identity
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, `read request: expected {"Backup": "…", "Lost": true, "Identity": "…"}`)
+	}
+	r.auditObject(v.Namespace, fmt.Sprintf("%s from %.200s", v.Name, req.Backup))
+	if req.Lost {
+		r.auditAction("restore lost volume")
+		for _, needs := range []api.Capability{api.VolumeReplace.Needs, api.CreateVolume} {
+			if err := h.requireCapability(r, needs, acl.Resource{Namespace: v.Namespace}); err != nil {
+				return writeResult{}, err
+			}
+		}
+	}
+	// The restore outlives the request, so an empty entry records the audit note.
+	result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID()})
+	if err != nil {
+		return writeResult{}, err
+	}
+	op := h.volumes.Recovery(v.Namespace, v.ID)
+	if op == nil || !result.Repeated {
+		op, err = h.volumes.Recover(r.Context(), req)
+	}
+	return writeResult{op, result.Index}, err
+}
+
+func (h *apiHandler) readVolumeRecovery(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("volume")
+	return staticResult(h.volumes.Recovery(r.resource(sn).Namespace, id), state.VolumeKey(id)), err
 }

@@ -54,6 +54,9 @@ const (
 	ServiceRules    = "services/rules"       // []cluster.ServiceRule; nodes watch it, and it is never deleted
 	ChannelPrefix   = "notify/channels/"     // + the name of a notification channel
 	TypedFields     = "typed-fields"         // exists once the leader may store typed fields
+
+	DestinationPrefix = "backups/destinations/" // + the name of a backup destination
+	BackupPolicies    = "backups/policies"      // the cluster-wide backup policies
 )
 
 // Records of things outside the state.
@@ -112,6 +115,9 @@ var keptOnRestore = map[string]bool{
 	ServiceRules:    false,
 	ChannelPrefix:   false,
 	TypedFields:     true,
+
+	DestinationPrefix: true, // a restore keeps the volumes, whose policies name them
+	BackupPolicies:    true,
 
 	AddressRange:     true, // running allocations use these addresses
 	SubnetPrefix:     true,

@@ -89,6 +89,9 @@ func firingMessage(label string, started []api.Problem, now time.Time) api.Notif
 	for i, p := range m.Problems {
 		if p.CausedBy != "" {
 			lines = append(lines, "Effect: "+p.Title)
+			if p.Code == api.ProblemVolumeUnavailable && p.Command != "" { // the cause's remedy does not restore it
+				lines = append(lines, "  Remedy: "+p.Remedy, "  Command: "+oneLine(p.Command, maxDetail))
+			}
 			continue
 		}
 		if i > 0 { // the message's title is that of the first

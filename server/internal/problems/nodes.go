@@ -50,7 +50,8 @@ func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
 	f.add(id.String(), api.Problem{Code: api.ProblemNodeDown, Severity: severity(critical), Object: name, NodeID: id, Since: since,
 		Title:  "Node " + name + " is down",
 		Detail: "its host is off, its network is disconnected, or its agent has stopped",
-		Remedy: "Start the host and its agent. If it will never return, remove it with `cluster operator member remove " + id.Short() + "`"})
+		Remedy: "Start the host and its agent. If it will never return, " + f.restoreFirst(id) +
+			"remove it with `cluster operator member remove " + id.Short() + "`"})
 }
 
 func (f *finder) hasFault(node cluster.ID, kind cluster.NodeFaultKind) bool {

@@ -32,9 +32,11 @@ func (f *finder) findVolumeProblems() {
 			p := volumeProblem(api.ProblemBackupFailed, v)
 			// Since is unknown, because the state has only the time of the last attempt.
 			p.Title, p.Detail = "The backup of volume "+name+" failed", v.Backup.Fault+"; "+lastBackup(v)
-			p.Remedy = "Fix the cause, or the node's backup block. The backup is retried every 10 minutes, so check its status then"
+			p.Remedy = "Fix the cause, or the backup destination. The backup is retried within 10 minutes, " +
+				"unless its pause was too long, so check its status then"
 			f.add(v.ID.String(), p)
 		}
+		f.findBackupLapse(v)
 		p := volumeProblem(api.ProblemVolumeUnavailable, v)
 		p.Title = "Volume " + name + " is unavailable"
 		switch {
@@ -44,16 +46,16 @@ func (f *finder) findVolumeProblems() {
 		case !v.Lost(holder):
 			continue
 		case holder == nil:
-			p.Detail, p.Remedy = "its node was removed from the cluster; "+lastBackup(v), "See how to restore it on another node"
+			p.Detail, p.Remedy = "its node was removed from the cluster; "+lastBackup(v), "Restore it"
 		case holder.Alive():
 			failure := v.Failure(holder)
 			p.Detail, p.Since, p.CausedBy = v.LostReason(holder)+"; "+lastBackup(v), fromSeconds(failure.Since), diskProblem(holder)
-			p.Remedy = repairRemedy(holder, *failure) + ", or see how to restore the volume"
+			p.Remedy = repairRemedy(holder, *failure) + ", or restore the volume"
 		default:
 			p.Detail, p.Since, p.CausedBy = "its node "+holder.Name+" is down; "+lastBackup(v), fromSeconds(holder.StatusUpdatedAt), f.downProblem(holder.ID)
-			p.Remedy = "Bring its node back, or see how to restore it"
+			p.Remedy = "Bring its node back, or restore it"
 		}
-		f.add(v.ID.String(), p)
+		f.add(v.ID.String(), f.withRestore(p, v))
 	}
 }
 

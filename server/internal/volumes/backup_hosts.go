@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
@@ -56,15 +57,22 @@ func (m *Manager) RecordBackup(ctx context.Context, v *cluster.Volume, reported 
 		return Result{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: "+
 			"expected at most %d recipients, each an age public key", v.Name, maxRecipients)
 	}
-	if strings.HasPrefix(reported.Place, "s3://") {
+	byNode := !host.NodeID.IsZero()
+	if backups.IsBucket(reported.Place) {
 		host.NodeID, host.Hostname = cluster.ID{}, ""
 	}
 	next := *v
 	next.Backup = mergeBackupStatus(v.Backup, reported)
+	core, ok := m.core.(interface{ StoresTypedFields() bool })
+	typed := ok && core.StoresTypedFields()
+	if typed && byNode && reported.At != 0 {
+		written := &cluster.VolumeBackup{At: reported.At, Place: reported.Place, Bytes: reported.Bytes, Host: &host}
+		next.BackupHistory = backups.HistoryAfterBackup(m.core.Snapshot(), v, written)
+	}
 	if reported.At == 0 || host.NodeID.IsZero() && host.Hostname == "" && len(host.Recipients) == 0 {
 		return m.storeVolume(ctx, v, &next)
 	}
-	if core, ok := m.core.(interface{ StoresTypedFields() bool }); ok && core.StoresTypedFields() {
+	if typed {
 		next.Backup.Host = &host
 	}
 	done, err := m.storeVolume(ctx, v, &next)

@@ -47,6 +47,9 @@ type Manager struct {
 	log   *slog.Logger
 
 	placementMu sync.Mutex // serializes placements, so that each sees the previous ones
+
+	recoveriesMu sync.Mutex
+	recoveries   []*recovery // oldest first
 }
 
 // NewManager returns a Manager. A server must have only one.

@@ -88,7 +88,8 @@ func (m *Manager) Adopt(ctx context.Context, old *cluster.Volume, name, requestI
 	v, err := m.nodes.Create(ctx, old.NodeID, old) // a ready volume is looked up, never created
 	if err == nil {
 		v.ID, v.Namespace, v.Name, v.NodeID, v.NodePool = old.ID, old.Namespace, name, old.NodeID, old.NodePool
-		v.State, v.Move, v.Backup = cluster.VolumeReady, nil, nil
+		v.State, v.Move = cluster.VolumeReady, nil
+		v.Backup, v.BackupPolicy, v.BackupHistory = nil, nil, nil // these have passed to its replacement
 	}
 	if err == nil && name != old.Name {
 		err = m.updateOnNode(ctx, v)

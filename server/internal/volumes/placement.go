@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/internal/colocate"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -139,7 +140,8 @@ func planReplacement(sn *state.Snapshot, lost *cluster.Volume, node, id cluster.
 }
 
 // replacementNode is the node that v names, or else one that can run the allocations of lost. It
-// prefers a node that has their other volumes, which may have been restored a moment ago.
+// prefers a node that has their other volumes, which may have been restored a moment ago, and then
+// one that continues the backups.
 func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
 	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
 	if !v.NodeID.IsZero() {
@@ -147,7 +149,7 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 	}
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
 	for _, a := range lastUsers(sn, lost) {
-		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return scheduler.Infeasible(a, n) != "" })
+		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return !canFollow(a, n) })
 		for _, request := range a.Group().Volumes {
 			companions[request.SourceFor(int(a.Index))] = true
 		}
@@ -157,7 +159,8 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 			return other.NodeID == n.ID && other.Namespace == v.Namespace && companions[other.Name]
 		})
 	})
-	target, err := chooseNode(sn, v, preferred, nodes)
+	backedUp := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return !backups.ContinuesOn(sn, v, n) })
+	target, err := chooseNode(sn, v, preferred, backedUp, nodes)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was "+
 			"changed: add a node, or choose one with -node (%v)", err)

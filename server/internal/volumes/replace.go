@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -52,6 +53,11 @@ func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluste
 	}
 	ready.HostPath = "" // a path would mark it as a registered directory
 	done.Warnings = append(warnings, duplicateNameWarnings(m.core.Snapshot(), &ready)...)
+	done.Warnings = append(done.Warnings, backups.Warnings(m.core.Snapshot(), &ready)...)
+	if lapse, _ := backups.FindLapse(m.core.Snapshot(), &ready, time.Now()); lapse == backups.Ended {
+		done.Warnings = append(done.Warnings, fmt.Sprintf("volume %q is no longer backed up, because no backup block of node %s "+
+			"covers it: give it a policy with `cluster backup policy set`", v.Name, m.nodeName(v.NodeID)))
+	}
 	return done, nil
 }
 
@@ -104,6 +110,9 @@ func (m *Manager) placeReplacement(ctx context.Context, lost *cluster.Volume, no
 	v, exists, err := planReplacement(m.core.Snapshot(), lost, node, newID())
 	if err != nil || exists {
 		return v, err
+	}
+	if gate, ok := m.core.(interface{ CheckSupported(state.Kind) error }); !ok || gate.CheckSupported(state.KindTypedFields) == nil {
+		v.BackupHistory = backups.HistoryOfReplacement(lost, time.Now())
 	}
 	return m.storeNew(ctx, v)
 }

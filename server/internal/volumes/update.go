@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -148,4 +149,20 @@ func (m *Manager) updateOnNode(ctx context.Context, v *cluster.Volume) error {
 			"upgrade it first", m.nodeName(v.NodeID))
 	}
 	return nil
+}
+
+// SetBackupPolicy sets the volume's own policy, or removes it if p is nil. Its node need not be up.
+func (m *Manager) SetBackupPolicy(ctx context.Context, v *cluster.Volume, p *cluster.BackupPolicy) (done Result, err error) {
+	sn, next := m.core.Snapshot(), *v
+	if p != nil {
+		if err := backups.Settings(sn).CheckPolicy(*p); err != nil {
+			return done, fmt.Errorf("set backup policy of volume %q: %w", v.Name, err)
+		}
+	}
+	if !v.BackupPolicy.Equal(p) { // a new ModifyTime would hide an overdue backup
+		next.BackupPolicy = p
+	}
+	done, err = m.storeVolume(ctx, v, &next)
+	done.Warnings = backups.Warnings(sn, &next)
+	return done, err
 }

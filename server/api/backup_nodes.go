@@ -1,0 +1,59 @@
+// This file defines the routes between servers and nodes for backup destinations.
+
+package api
+
+import (
+	"context"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// SelfBackups returns the calling node's [BackupAssignments].
+var SelfBackups = Route{Method: "GET", Path: "/v1/internal/node/{node}/backups", Needs: ActAsNode, Global: true}
+
+// The routes by which the leader has a node access a destination. Their body is an [ArchiveRequest].
+var (
+	NodeArchiveTest = Route{Method: "PUT", Path: "/v1/client/archive/test", Needs: ActAsServer, Kind: OnNode, Global: true}
+	NodeArchiveList = Route{Method: "PUT", Path: "/v1/client/archive/list", Needs: ActAsServer, Kind: OnNode, Global: true}
+	// NodeArchiveVerify streams a VolumeOperation per line. The last one is finished.
+	NodeArchiveVerify = Route{Method: "PUT", Path: "/v1/client/archive/verify", Needs: ActAsServer, Kind: OnNode, Global: true}
+	// NodeArchiveRead streams a backup in the format of VolumeDataWrite.
+	NodeArchiveRead = Route{Method: "PUT", Path: "/v1/client/archive/read", Needs: ActAsServer, Kind: OnNode, Global: true}
+)
+
+func backupNodeRoutes() []Route {
+	return []Route{SelfBackups, NodeArchiveTest, NodeArchiveList, NodeArchiveVerify, NodeArchiveRead}
+}
+
+// ArchiveRequest names a destination and, depending on the route, a volume and one of its backups.
+type ArchiveRequest struct {
+	Destination *DestinationConfig `json:",omitempty"` // nil selects the node's backup block
+	Volume      cluster.Volume
+	Epoch       uint64 `json:",omitempty"` // the cluster's current one
+	Backup      string `json:",omitempty"` // a file name
+	Identity    string `json:",omitempty"` // age private keys
+}
+
+// BackupAssignments has an entry for each volume that a node holds, by volume ID.
+type BackupAssignments map[cluster.ID]BackupAssignment
+
+// BackupAssignment tells a node how to back up one volume.
+type BackupAssignment struct {
+	// Policy is nil if the node's own configuration decides.
+	Policy      *cluster.BackupPolicy `json:",omitempty"`
+	Destination *DestinationConfig    `json:",omitempty"` // of Policy, unless that is off or Error is set
+	Error       string                `json:",omitempty"` // why the destination cannot be used
+	Failed      bool                  `json:",omitempty"` // the servers have recorded a failed backup
+	// Predecessors are those of the volume's history. Epoch is the cluster's current one.
+	Predecessors []cluster.VolumePredecessor `json:",omitempty"`
+	Epoch        uint64                      `json:",omitempty"`
+}
+
+// SelfBackups reads the calling node's assignments. They are nil if the servers are too old to have any.
+func (c *Client) SelfBackups(ctx context.Context, node cluster.ID) (BackupAssignments, error) {
+	out, _, err := read[BackupAssignments](ctx, c, SelfBackups.URL(node.String()), Query{})
+	if isMissingRoute(err) {
+		return nil, nil
+	}
+	return out, err
+}

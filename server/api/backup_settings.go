@@ -1,0 +1,176 @@
+// This file defines the routes of backup destinations and policies.
+
+package api
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// The routes of backup destinations and policies. If authentication is not required, those that need
+// WriteOperator are still limited to operators.
+var (
+	DestinationsList = Route{Method: "GET", Path: "/v1/backup/destinations", Needs: WriteOperator, Global: true}
+	// DestinationWrite tests and creates a destination, or with ?replace=true also replaces one.
+	DestinationWrite  = Route{Method: "PUT", Path: "/v1/backup/destination/{destination}", Needs: WriteOperator, Kind: Write, Global: true}
+	DestinationDelete = Route{Method: "DELETE", Path: "/v1/backup/destination/{destination}", Needs: WriteOperator, Kind: Write, Global: true}
+	DestinationTest   = Route{Method: "PUT", Path: "/v1/backup/destination/{destination}/test", Needs: WriteOperator, Kind: Write, Global: true}
+
+	BackupSettingsRead  = Route{Method: "GET", Path: "/v1/backup/settings", Needs: ReadVolume}
+	BackupPolicyWrite   = Route{Method: "PUT", Path: "/v1/backup/policy/volumes", Needs: WriteOperator, Kind: Write, Global: true}
+	SnapshotPolicyWrite = Route{Method: "PUT", Path: "/v1/backup/policy/snapshots", Needs: WriteOperator, Kind: Write, Global: true}
+	VolumePolicyWrite   = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/backup-policy", Needs: WriteVolume, Kind: Write}
+)
+
+func backupSettingsRoutes() []Route {
+	return []Route{DestinationsList, DestinationWrite, DestinationDelete, DestinationTest,
+		BackupSettingsRead, BackupPolicyWrite, SnapshotPolicyWrite, VolumePolicyWrite}
+}
+
+// DestinationSettings are the settings of a backup destination that are not secret.
+type DestinationSettings struct {
+	Location        string   // s3://BUCKET/PREFIX, or the absolute path of a directory on the nodes
+	Endpoint        string   `json:",omitempty"` // "" selects Amazon S3
+	Region          string   `json:",omitempty"`
+	AddressingStyle string   `json:",omitempty"` // auto, path or virtual
+	Recipients      []string `json:",omitempty"` // the age public keys that volume backups are encrypted to
+}
+
+// DestinationCredentials are encrypted at rest, and no route returns them to a user.
+type DestinationCredentials struct {
+	AccessKeyID     string `json:",omitempty"`
+	SecretAccessKey string `json:",omitempty"`
+	SessionToken    string `json:",omitempty"`
+}
+
+// DestinationConfig has everything that is needed to use a destination. It is the body of
+// DestinationWrite.
+type DestinationConfig struct {
+	DestinationSettings
+	DestinationCredentials
+}
+
+// Setting returns the value for one of the standard S3 environment variables, as archive.Open needs.
+func (d DestinationConfig) Setting(name string) string {
+	return map[string]string{
+		"AWS_ENDPOINT_URL": d.Endpoint, "AWS_REGION": d.Region, "AWS_S3_ADDRESSING_STYLE": d.AddressingStyle,
+		"AWS_ACCESS_KEY_ID": d.AccessKeyID, "AWS_SECRET_ACCESS_KEY": d.SecretAccessKey, "AWS_SESSION_TOKEN": d.SessionToken,
+	}[name]
+}
+
+// Destination is a backup destination in a list.
+type Destination struct {
+	Name string
+	DestinationSettings
+	UsedBy []string // the policies that name it, for display
+}
+
+// DestinationResult is the outcome of testing a destination on one node.
+type DestinationResult struct {
+	Node  string
+	Error string `json:",omitempty"`
+}
+
+// BackupSettings are the cluster-wide policies. Each is nil if it is not set.
+type BackupSettings struct {
+	Volumes      *cluster.BackupPolicy // the default for all volumes
+	Snapshots    *cluster.BackupPolicy // for the cluster state
+	Destinations []string              // the names that a policy can use
+}
+
+// CheckPolicy returns an error if a volume cannot have the policy.
+func (s BackupSettings) CheckPolicy(p cluster.BackupPolicy) error {
+	if err := p.Validate(); err != nil || p.Off || p.Destination == "" && s.Volumes != nil {
+		return err
+	}
+	remedy := "an operator can add one with `cluster backup destination add`"
+	if len(s.Destinations) > 0 {
+		remedy = "use " + strings.Join(s.Destinations, " or ")
+	}
+	switch {
+	case p.Destination == "":
+		return cluster.Errorf(cluster.CodeInvalid, "a destination is required: %s", remedy)
+	case !slices.Contains(s.Destinations, p.Destination):
+		return cluster.Errorf(cluster.CodeInvalid, "backup destination %.64q does not exist: %s", p.Destination, remedy)
+	}
+	return nil
+}
+
+// BackupPolicyRequest is the body of the routes that write a policy.
+type BackupPolicyRequest struct {
+	Policy *cluster.BackupPolicy // nil removes it
+	// Passphrase encrypts snapshots. It is encrypted at rest, and "" keeps the stored one.
+	Passphrase string `json:",omitempty"`
+}
+
+// SnapshotSchedule is the policy for cluster snapshots with its secrets. No route returns it.
+type SnapshotSchedule struct {
+	Policy      cluster.BackupPolicy // with its defaults
+	Passphrase  string
+	Destination DestinationConfig
+}
+
+const featureBackupPolicies = "backup destinations and policies"
+
+// Destinations lists the backup destinations by name.
+func (c *Client) Destinations(ctx context.Context) ([]Destination, error) {
+	out, _, err := read[[]Destination](ctx, c, DestinationsList.Path, Query{})
+	return out, explainMissingRoute(err, featureBackupPolicies)
+}
+
+// PutDestination tests a destination, and stores it unless it fails on all nodes. Without replace, it
+// fails if the name exists.
+func (c *Client) PutDestination(ctx context.Context, name string, d DestinationConfig, replace bool) (out []DestinationResult, err error) {
+	_, err = c.Put(ctx, DestinationWrite.URL(name), Query{}.with("replace", strconv.FormatBool(replace)), d, &out)
+	return out, explainMissingRoute(err, featureBackupPolicies)
+}
+
+// TestDestination writes, lists, reads and deletes a small file in a destination.
+func (c *Client) TestDestination(ctx context.Context, name string) (out []DestinationResult, err error) {
+	_, err = c.Put(ctx, DestinationTest.URL(name), Query{}, nil, &out)
+	return out, explainMissingRoute(err, featureBackupPolicies)
+}
+
+// DeleteDestination deletes a destination, but not its files. It fails while a policy names it and,
+// without force, while it has the newest backup of a volume.
+func (c *Client) DeleteDestination(ctx context.Context, name string, force bool) error {
+	_, err := c.Delete(ctx, DestinationDelete.URL(name), Query{}.with("force", strconv.FormatBool(force)), nil)
+	return explainMissingRoute(err, featureBackupPolicies)
+}
+
+// BackupSettings reads the cluster-wide policies. The query's namespace is used only for authorization.
+func (c *Client) BackupSettings(ctx context.Context, q Query) (BackupSettings, error) {
+	out, _, err := read[BackupSettings](ctx, c, BackupSettingsRead.Path, q)
+	return out, explainMissingRoute(err, featureBackupPolicies)
+}
+
+// SetBackupPolicy sets the default policy for volumes, or removes it if p is nil.
+func (c *Client) SetBackupPolicy(ctx context.Context, p *cluster.BackupPolicy) (warnings []string, err error) {
+	return c.putPolicy(ctx, BackupPolicyWrite.Path, BackupPolicyRequest{Policy: p})
+}
+
+// SetSnapshotPolicy sets the policy for cluster snapshots, or removes it if p is nil.
+func (c *Client) SetSnapshotPolicy(ctx context.Context, p *cluster.BackupPolicy, passphrase string) error {
+	_, err := c.putPolicy(ctx, SnapshotPolicyWrite.Path, BackupPolicyRequest{Policy: p, Passphrase: passphrase})
+	return err
+}
+
+// SetVolumePolicy sets a volume's own backup policy, or removes it if p is nil.
+func (c *Client) SetVolumePolicy(ctx context.Context, id cluster.ID, p *cluster.BackupPolicy) (warnings []string, err error) {
+	return c.putPolicy(ctx, VolumePolicyWrite.URL(id.String()), BackupPolicyRequest{Policy: p})
+}
+
+// BackupPolicyResponse is the response of the routes that write a policy.
+type BackupPolicyResponse struct {
+	Warnings []string `json:",omitempty"` // about volumes that will not follow it
+}
+
+func (c *Client) putPolicy(ctx context.Context, url string, req BackupPolicyRequest) ([]string, error) {
+	var out BackupPolicyResponse
+	_, err := c.Put(ctx, url, Query{}, req, &out)
+	return out.Warnings, explainMissingRoute(err, featureBackupPolicies)
+}

@@ -1,0 +1,88 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// fakeArchives is an ArchiveClient for a destination with the backup "nightly".
+type fakeArchives struct {
+	ArchiveClient
+	verify  func() error
+	fillErr error
+}
+
+func (fakeArchives) List(context.Context, cluster.ID, api.ArchiveRequest) ([]api.StoredBackup, error) {
+	return []api.StoredBackup{{Name: "nightly"}}, nil
+}
+
+func (a fakeArchives) Verify(context.Context, cluster.ID, api.ArchiveRequest, func(int64)) error {
+	return a.verify()
+}
+
+func (fakeArchives) Read(context.Context, cluster.ID, api.ArchiveRequest) (io.ReadCloser, error) {
+	return io.NopCloser(strings.NewReader("rows")), nil
+}
+
+func (a fakeArchives) Fill(context.Context, *cluster.Volume, io.Reader, bool) (string, error) {
+	return "", a.fillErr
+}
+
+func TestLostVolumeIsAbandonedOnlyForAVerifiedBackup(t *testing.T) {
+	for name, test := range map[string]struct {
+		backup             string
+		verifyErr, fillErr error
+		nodeReturns        bool
+		wantErr, want      string
+	}{
+		"intact":       {backup: "nightly", want: "ready on c"},
+		"unknown":      {backup: "other", wantErr: "no stored backup", want: "ready on a"},
+		"damaged":      {backup: "nightly", verifyErr: errors.New("corrupt"), wantErr: "nothing was changed: corrupt", want: "ready on a"},
+		"node returns": {backup: "nightly", nodeReturns: true, wantErr: "not down", want: "ready on a"},
+		"interrupted":  {backup: "nightly", fillErr: errors.New("EOF"), wantErr: "run the restore again", want: "ready on c"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newTestCluster(t)
+				withBlock := c.Snapshot().Node(nodeC).WithVolumeCopies(nil)
+				cluster.BackupBlock{To: "s3://backups"}.SetAttributes(withBlock.Attributes)
+				c.mustApply(&state.RegisterNode{Node: withBlock})
+				req := RecoverRequest{Volume: c.addData(), Client: fakeArchives{fillErr: test.fillErr, verify: func() error {
+					if test.nodeReturns {
+						c.register(nodeA, "a")
+					}
+					return test.verifyErr
+				}}}
+				req.Backup, req.Lost = test.backup, true
+				c.markDown(nodeA)
+				_, err := c.manager.Recover(t.Context(), req)
+				checkError(t, err, test.wantErr)
+				c.checkVolumes(test.want)
+				if op := c.manager.Recovery("other", req.Volume.ID); op != nil {
+					t.Errorf("status in another namespace = %+v, want nil", op)
+				}
+			})
+		})
+	}
+}
+
+func TestOnlyTheNamePinOfAComposeJobMoves(t *testing.T) {
+	for _, c := range []struct{ project, target, operand, want string }{
+		{"shop", nodeNameTarget, "=", "b"}, {"", nodeNameTarget, "=", "a"},
+		{"shop", nodeNameTarget, "!=", "a"}, {"shop", "${node.unique.id}", "=", "a"},
+	} {
+		job := &cluster.Job{Meta: map[string]string{cluster.MetaComposeProject: c.project},
+			TaskGroups: []cluster.TaskGroup{{Constraints: []cluster.Constraint{{LTarget: c.target, Operand: c.operand, RTarget: "a"}}}}}
+		if got := repinned(job, "b").TaskGroups[0].Constraints[0].RTarget; got != c.want {
+			t.Errorf("%+v: node = %s, want %s", c, got, c.want)
+		}
+	}
+}

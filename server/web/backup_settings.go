@@ -1,0 +1,201 @@
+// This file implements the routes of backup destinations and policies.
+
+package web
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/state"
+)
+
+func (h *apiHandler) backupSettingsEndpoints() map[api.Route]endpoint {
+	return map[api.Route]endpoint{
+		api.DestinationsList:    {read: h.listDestinations},
+		api.DestinationWrite:    {write: h.writeDestination},
+		api.DestinationDelete:   {write: h.deleteDestination},
+		api.DestinationTest:     {write: h.testDestination},
+		api.BackupSettingsRead:  {read: readBackupSettings},
+		api.BackupPolicyWrite:   {write: h.writeClusterPolicy},
+		api.SnapshotPolicyWrite: {write: h.writeClusterPolicy},
+		api.VolumePolicyWrite:   {write: h.writeVolumePolicy},
+		api.SelfBackups:         {read: h.readBackupAssignments},
+	}
+}
+
+const backupSettingsNoun = "backup destinations and cluster-wide policies"
+
+// checkBackupPoliciesSupported fails while a server would ignore policies as leader.
+func (h *apiHandler) checkBackupPoliciesSupported() error {
+	if gate, ok := h.Core.(autopilotOperator); ok {
+		return gate.CheckSupported(state.KindTypedFields)
+	}
+	return nil
+}
+
+func (h *apiHandler) listDestinations(r *request, sn *state.Snapshot) (readResult, error) {
+	_, err := h.operatorSealer(r, backupSettingsNoun)
+	return staticResult(backups.Destinations(sn), append(backups.Keys(), state.TableKey(state.Volumes))...), err
+}
+
+func (h *apiHandler) writeDestination(r *request) (_ writeResult, err error) {
+	sealer, err := h.operatorSealer(r, backupSettingsNoun)
+	if err != nil {
+		return writeResult{}, err
+	}
+	if result, repeated := h.cachedResult(r); repeated {
+		return writeResult{[]api.DestinationResult{}, result.Index}, nil
+	}
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("add backup destination %.64q: %w", r.arg, err)
+		}
+	}()
+	var d api.DestinationConfig
+	replace, err := r.boolParam("replace")
+	if err := cmp.Or(err, r.decode("backup destination", &d), h.checkBackupPoliciesSupported()); err != nil {
+		return writeResult{}, err
+	}
+	put := func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		return backups.PutDestination(sn, sealer, r.arg, d, replace)
+	}
+	if _, err := put(h.Core.Snapshot()); err != nil {
+		return writeResult{}, err
+	}
+	results := h.probeDestination(r, &d)
+	works := func(result api.DestinationResult) bool { return result.Error == "" }
+	if leader := results[0]; !slices.ContainsFunc(results, works) || backups.IsBucket(d.Location) && !works(leader) {
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "it was not stored, because its test failed on node %s: %s",
+			leader.Node, leader.Error)
+	}
+	done, err := h.swapOnce(r, put)
+	return writeResult{results, done.index}, err
+}
+
+func (h *apiHandler) testDestination(r *request) (writeResult, error) {
+	sealer, err := h.operatorSealer(r, backupSettingsNoun)
+	if err != nil {
+		return writeResult{}, err
+	}
+	d, err := backups.OpenDestination(h.Core.Snapshot(), sealer, r.arg)
+	if err != nil {
+		return writeResult{}, err
+	}
+	return writeResult{value: h.probeDestination(r, d)}, nil
+}
+
+// probeTimeout limits the test of a destination. It exceeds the nodes' own limit.
+const probeTimeout = 15 * time.Second
+
+// probeDestination tests the requested destination on several nodes. The leader's result is first.
+func (h *apiHandler) probeDestination(r *request, d *api.DestinationConfig) []api.DestinationResult {
+	ctx, cancel := context.WithTimeout(r.Context(), probeTimeout)
+	defer cancel()
+	sn := h.Core.Snapshot()
+	nodes := backups.TestNodes(sn, h.ID, r.arg, d.Location)
+	results := make([]api.DestinationResult, len(nodes))
+	var requests sync.WaitGroup
+	for i, id := range nodes {
+		results[i].Node = id.Short()
+		if n := sn.Node(id); n != nil {
+			results[i].Node = n.Name
+		}
+		requests.Go(func() {
+			if err := h.archiveClient(r).Test(ctx, id, d); err != nil {
+				results[i].Error = err.Error()
+			}
+		})
+	}
+	requests.Wait()
+	return results
+}
+
+func (h *apiHandler) deleteDestination(r *request) (writeResult, error) {
+	if _, err := h.operatorSealer(r, backupSettingsNoun); err != nil {
+		return writeResult{}, err
+	}
+	force, err := r.boolParam("force")
+	if err != nil {
+		return writeResult{}, err
+	}
+	h.backupSettingsMu.Lock()
+	defer h.backupSettingsMu.Unlock()
+	return h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) { return backups.DeleteDestination(sn, r.arg, force) })
+}
+
+func readBackupSettings(_ *request, sn *state.Snapshot) (readResult, error) {
+	return staticResult(backups.Settings(sn), backups.Keys()...), nil
+}
+
+func (h *apiHandler) decodeBackupPolicy(r *request) (req api.BackupPolicyRequest, err error) {
+	if err := r.decode("backup policy", &req); err != nil || req.Policy == nil {
+		return req, err
+	}
+	now := time.Now()
+	req.Policy.ModifyTime = now.UnixNano()
+	if err = cmp.Or(h.checkBackupPoliciesSupported(), req.Policy.Validate()); err == nil && req.Policy.Next(now).IsZero() {
+		err = cluster.Errorf(cluster.CodeInvalid, "the cron expression %.100q matches no future time", req.Policy.Cron)
+	}
+	if err != nil {
+		return req, fmt.Errorf("set backup policy: %w", err)
+	}
+	return req, nil
+}
+
+func (h *apiHandler) writeClusterPolicy(r *request) (writeResult, error) {
+	sealer, err := h.operatorSealer(r, backupSettingsNoun)
+	if err != nil {
+		return writeResult{}, err
+	}
+	req, err := h.decodeBackupPolicy(r)
+	if err != nil {
+		return writeResult{}, err
+	}
+	h.backupSettingsMu.Lock()
+	defer h.backupSettingsMu.Unlock()
+	done, err := h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		if r.route == api.SnapshotPolicyWrite {
+			return backups.SetSnapshotPolicy(sn, sealer, req)
+		}
+		return backups.SetDefaultPolicy(sn, req.Policy)
+	})
+	var response api.BackupPolicyResponse
+	if sn := h.Core.Snapshot(); r.route == api.BackupPolicyWrite {
+		response.Warnings = backups.Warnings(sn, slices.Collect(sn.Volumes(cluster.AllNamespaces))...)
+	}
+	return writeResult{response, done.index}, err
+}
+
+func (h *apiHandler) writeVolumePolicy(r *request) (writeResult, error) {
+	req, err := h.decodeBackupPolicy(r)
+	if err != nil {
+		return writeResult{}, err
+	}
+	h.backupSettingsMu.Lock()
+	defer h.backupSettingsMu.Unlock()
+	return h.retryOnConflict(func(*state.Snapshot) (writeResult, error) {
+		v, err := h.requestedVolume(r)
+		if err != nil {
+			return writeResult{}, err
+		}
+		r.auditObject(v.Namespace, v.Name)
+		done, err := h.volumes.SetBackupPolicy(r.Context(), v, req.Policy)
+		return writeResult{api.BackupPolicyResponse{Warnings: done.Warnings}, done.Index}, err
+	})
+}
+
+func (h *apiHandler) readBackupAssignments(r *request, sn *state.Snapshot) (readResult, error) {
+	sealer, ok := h.Core.(backups.Sealer)
+	if !ok {
+		return readResult{}, errNoServer
+	}
+	keys := append(backups.Keys(), state.TableKey(state.Volumes))
+	return readResult{keys, func(api.Meta) (any, error) { return backups.Assignments(sn, sealer, r.caller.Node) }}, nil
+}
