@@ -313,15 +313,9 @@ func (a *agent) runComponents(ctx context.Context) error {
 	if a.engineMigration != nil {
 		group.Go(func() error { return a.engineMigration.Run(serverCtx) })
 	}
-	if schedule := a.cfg.Client.Backup; schedule.To != "" && a.client != nil {
-		group.Go(func() error {
-			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
-		})
-	}
 	if schedule := a.cfg.Client.Backup; a.client != nil {
 		group.Go(func() error {
-			autobackup.ClearUnscheduledFailures(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Self: a.id, Node: a.client, API: a.serverClient.API()})
-			return nil
+			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Operations: &a.volumeOperations, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
 		})
 	}
 	if !a.simulated {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/serverclient"
@@ -106,6 +107,7 @@ func (a *agent) openClient() error {
 // attributes returns the node attributes that the agent adds to the host's fingerprint.
 func (a *agent) attributes() map[string]string {
 	all := map[string]string{"cluster.version": a.version, "cluster.processes": a.supervisor.Mode().String()}
+	autobackup.BlockOf(a.cfg.Client.Backup).SetAttributes(all)
 	if missing := a.supervisor.Mode().Missing; len(missing) > 0 {
 		all[cluster.AttributeMissingCgroups] = strings.Join(missing, ",")
 	}

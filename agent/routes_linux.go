@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/cluster/cluster/agent/internal/allocnet"
+	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/debuginfo"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
@@ -25,12 +26,13 @@ func (a *agent) nodeHandler() http.Handler {
 	if a.images != nil {
 		a.images.Register(mux)
 	}
+	autobackup.RegisterArchives(mux, a.cfg.Client.Backup)
 	debuginfo.Register(mux, a.id)
 	logstream.Register(mux, a.logger, a.cfg.Name)
 	allocnet.Register(mux, a.id, a.networks)
 	ingressctl.Register(mux, a.id, a.ingress.Load)
 	if a.client != nil {
-		a.volumeOperations.Register(mux, a.cfg.Client.Backup.To != "")
+		a.volumeOperations.Register(mux)
 		if a.builder != nil {
 			a.builder.Register(mux)
 		}

@@ -338,9 +338,9 @@ func (r Recipients) NameFor(v *cluster.Volume, at time.Time) string {
 // List lists the backups that are named by NameFor, encrypted or not, and for which keep returns
 // true, oldest first.
 func (a *Archive) List(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
-	names, err := a.store.list(ctx)
+	names, err := a.Names(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list backups in %s: %w", a.location, err)
+		return nil, err
 	}
 	for _, name := range names {
 		if found := backupNamePattern().FindStringSubmatch(name); found != nil {
@@ -438,6 +438,11 @@ func Settings(file string, fallback func(string) string) (func(string) string, e
 	if err != nil {
 		return nil, fmt.Errorf("read bucket settings: %w", err)
 	}
+	return ParseSettings(text, fallback), nil
+}
+
+// ParseSettings is like [Settings], for the content of a file.
+func ParseSettings(text []byte, fallback func(string) string) func(string) string {
 	all := map[string]string{}
 	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
 		name, value, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "=")
@@ -450,5 +455,5 @@ func Settings(file string, fallback func(string) string) (func(string) string, e
 			return value
 		}
 		return fallback(name)
-	}, nil
+	}
 }

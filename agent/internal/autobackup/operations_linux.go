@@ -3,15 +3,13 @@
 package autobackup
 
 import (
-	"bufio"
+	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
@@ -39,11 +37,18 @@ type Operations struct {
 
 // operationEnv is what operations need from RunVolumes.
 type operationEnv struct {
-	ctx      context.Context // operations outlive their requests
-	schedule config.VolumeBackup
-	node     volumeStore
-	tracker  *Tracker
-	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
+	ctx         context.Context // operations outlive their requests
+	schedule    config.VolumeBackup
+	assignments *assignmentCache
+	node        volumeStore
+	tracker     *Tracker
+	report      func(context.Context, cluster.Volume, cluster.VolumeBackup)
+}
+
+// plan returns the volume's current plan, or its last one while the servers do not respond.
+func (env *operationEnv) plan(ctx context.Context, v cluster.Volume) volumePlan {
+	all, _ := env.assignments.refresh(ctx)
+	return planFor(env.schedule, all, v)
 }
 
 // operation is one requested backup or restore.
@@ -194,82 +199,40 @@ func (o *Operations) latestState(id cluster.ID) *api.VolumeOperation {
 
 // startBackup backs up a volume. It deletes no expired backups, so that a backup before a restore
 // cannot remove the one to restore. The schedule does that later.
-func (o *Operations) startBackup(env *operationEnv, v cluster.Volume) (*operation, error) {
-	now, recipients := time.Now(), archive.Recipients(env.schedule.Recipients)
-	name := recipients.NameFor(&v, now)
+func (o *Operations) startBackup(env *operationEnv, v cluster.Volume, maxPause time.Duration) (*operation, error) {
+	now, plan := time.Now(), env.plan(env.ctx, v)
+	plan.policy.MaxPause = cmp.Or(maxPause, plan.policy.MaxPause)
+	name := plan.fileName(v, now)
 	return o.start(v, api.VolumeOperation{Backup: name, Started: now}, func(op *operation) (string, error) {
-		to, err := openDestination(env.schedule)
+		to, err := plan.open()
 		if err != nil {
 			return "", err
 		}
 		defer to.Close()
-		sum, err := to.SaveEncrypted(env.ctx, name, recipients, func(w io.Writer) error {
-			return env.node.SaveVolume(env.ctx, v, io.MultiWriter(w, op))
-		})
+		sum, err := plan.write(env.ctx, to, name, env.node, v, op)
 		if err == nil {
-			env.report(env.ctx, v, cluster.VolumeBackup{At: now.UnixNano(), Place: to.Location(name), Bytes: sum.Bytes})
+			env.report(env.ctx, v, plan.result(to.Location(name), now, sum.Bytes))
 		}
 		return "", err
 	})
 }
 
-// startRestore restores one of the backups that listVolumeBackups returns.
-func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name string, ids archive.Identities, replace bool) (*operation, error) {
+// startRestore restores one of the backups that serveList returns.
+func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name string, req api.StoredBackupRestoreRequest) (*operation, error) {
 	return o.start(v, api.VolumeOperation{Restore: true, Backup: name, Started: time.Now()}, func(op *operation) (string, error) {
-		at, err := openDestination(env.schedule)
+		at, err := env.plan(env.ctx, v).open()
 		if err != nil {
 			return "", err
 		}
 		defer at.Close()
 		var from io.ReadCloser
-		sum, err := env.node.RestoreVolume(env.ctx, v, replace, func() (io.Reader, error) {
-			backup, err := findBackup(env.ctx, at, v, name)
-			if err != nil {
-				return nil, err
-			}
-			if from, err = at.ReadEncrypted(env.ctx, name, ids); err != nil {
-				return nil, err
-			}
-			content := bufio.NewReader(io.TeeReader(from, op))
-			start, err := content.Peek(volume.InfoSize)
-			if err != nil && err != io.EOF {
-				return nil, fmt.Errorf("read backup %s: %w", at.Location(name), err)
-			}
-			return content, checkOrigin(v, backup, volume.ParseInfo(start))
+		sum, err := env.node.RestoreVolume(env.ctx, v, req.Replace, func() (_ io.Reader, err error) {
+			from, err = openBackup(env.ctx, at, api.ArchiveRequest{Volume: v, Backup: name, Identity: req.Identity})
+			return io.TeeReader(from, op), err
 		})
 		if from != nil {
 			from.Close()
 		}
 		return sum.Warning, err
 	})
-}
-
-// listVolumeBackups returns the backups with the volume's name and ID, oldest first.
-func listVolumeBackups(ctx context.Context, at *archive.Archive, v cluster.Volume) ([]archive.Backup, error) {
-	return at.List(ctx, func(b archive.Backup) bool { return isNamedAfter(b, v) })
-}
-
-// findBackup returns the volume's backup with that file name. The destination also has the backups
-// of other volumes, which the caller may not be allowed to read.
-func findBackup(ctx context.Context, at *archive.Archive, v cluster.Volume, name string) (archive.Backup, error) {
-	backups, err := listVolumeBackups(ctx, at, v)
-	if err != nil {
-		return archive.Backup{}, err
-	}
-	for _, b := range backups {
-		if b.Name == name {
-			return b, nil
-		}
-	}
-	return archive.Backup{}, cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: `cluster volume backups` lists them", v.Name, name)
-}
-
-// checkOrigin refuses a backup from another namespace. Its file name proves nothing, because users
-// can choose the name and ID of a new volume. A backup that does not record its namespace must be
-// newer than the volume.
-func checkOrigin(v cluster.Volume, b archive.Backup, info volume.Info) error {
-	if info.Namespace == v.Namespace || info.Namespace == "" && !predates(b, v) {
-		return nil
-	}
-	return cluster.Errorf(cluster.CodeRejected, "restore volume %q: backup %s was made of another volume: restore it from its file with `cluster volume restore`", v.Name, b.Name)
 }

@@ -36,8 +36,8 @@ func newFakeVolumeStore(t *testing.T, schedule config.VolumeBackup) *fakeVolumeS
 	s := &fakeVolumeStore{mux: http.NewServeMux(), volume: cluster.Volume{Namespace: "shop", Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
 	s.runner = newVolumeBackupRunner(schedule, s)
 	s.runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { s.reports = append(s.reports, b) }
-	t.Cleanup(s.runner.requests.accept(&operationEnv{t.Context(), schedule, s, s.runner.tracker, s.runner.report}))
-	s.runner.requests.Register(s.mux, schedule.To != "")
+	t.Cleanup(s.runner.requests.accept(&operationEnv{t.Context(), schedule, &s.runner.assignments, s, s.runner.tracker, s.runner.report}))
+	s.runner.requests.Register(s.mux)
 	s.Client, _ = api.New(api.Config{HTTP: &http.Client{Transport: s}})
 	return s
 }
@@ -52,7 +52,7 @@ func (s *fakeVolumeStore) Volumes() []cluster.Volume { return []cluster.Volume{s
 
 func (s *fakeVolumeStore) Volume(cluster.ID) (cluster.Volume, error) { return s.volume, nil }
 
-func (s *fakeVolumeStore) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
+func (s *fakeVolumeStore) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ time.Duration) error {
 	<-time.After(s.slow)
 	_, err := volume.WriteBackup(ctx, to, v.HostPath, v)
 	return err
@@ -120,9 +120,7 @@ func TestSlowBackupContinuesAndSatisfiesTheSchedule(t *testing.T) {
 		dir := t.TempDir()
 		s := newFakeVolumeStore(t, config.VolumeBackup{To: dir, Interval: time.Hour, Keep: 1})
 		poll := func() {
-			if err := s.runner.run(t.Context(), time.Now); err != nil {
-				t.Fatal(err)
-			}
+			s.runner.run(t.Context(), time.Now)
 		}
 		poll()
 		<-time.After(2 * time.Hour)
@@ -165,9 +163,7 @@ func TestBackupsExpireAlthoughRequestsKeepPostponingTheSchedule(t *testing.T) {
 		dir := t.TempDir()
 		s := newFakeVolumeStore(t, config.VolumeBackup{To: dir, Interval: time.Hour, Keep: 2})
 		poll := func() (stored int) {
-			if err := s.runner.run(t.Context(), time.Now); err != nil {
-				t.Fatal(err)
-			}
+			s.runner.run(t.Context(), time.Now)
 			entries, _ := os.ReadDir(dir)
 			return len(entries)
 		}

@@ -6,15 +6,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/agent/archive"
-	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
@@ -31,18 +28,10 @@ const (
 	maxRestoreRequest = 64 << 10
 )
 
-// Register adds the routes for stored backups to mux. configured tells whether the node has a
-// destination. The caller is responsible for authorization.
-func (o *Operations) Register(mux *http.ServeMux, configured bool) {
+// Register adds the routes for stored backups to mux. The caller is responsible for authorization.
+func (o *Operations) Register(mux *http.ServeMux) {
 	type serveFunc func(*operationEnv, cluster.Volume, *http.Request) (any, error)
 	respond := func(serve serveFunc, r *http.Request) (any, error) {
-		switch {
-		case configured:
-		case r.Method == http.MethodGet:
-			return api.StoredBackups{Backups: []api.StoredBackup{}}, nil
-		default:
-			return nil, cluster.Errorf(cluster.CodeRejected, "the volume's node has no backup destination: add client { backup { to = … } } to its configuration")
-		}
 		env, err := o.environment()
 		if err != nil {
 			return nil, err
@@ -75,42 +64,38 @@ func (o *Operations) Register(mux *http.ServeMux, configured bool) {
 }
 
 func (o *Operations) serveList(env *operationEnv, v cluster.Volume, r *http.Request) (any, error) {
-	stored := api.StoredBackups{Destination: env.schedule.To, Recipients: env.schedule.Recipients, Backups: []api.StoredBackup{}, Operation: o.latestState(v.ID)}
-	if isSelected(env.schedule, v.Name) {
-		stored.Schedule, stored.Due = describeSchedule(env.schedule), env.tracker.status(v.ID).Due
-	}
-	if r.URL.Query().Get("list") == "false" {
-		return stored, nil
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), listTimeout)
 	defer cancel()
-	var backups []archive.Backup
-	at, err := openDestination(env.schedule)
+	plan := env.plan(ctx, v)
+	stored := api.StoredBackups{Destination: plan.destination.Location, Recipients: plan.destination.Recipients,
+		Backups: []api.StoredBackup{}, ListError: plan.err, Operation: o.latestState(v.ID)}
+	if !plan.policy.Off {
+		stored.Schedule, stored.Due = plan.policy.DescribeSchedule(), env.tracker.status(v.ID).Due
+	}
+	if r.URL.Query().Get("list") == "false" || stored.Destination == "" {
+		return stored, nil
+	}
+	var history []archive.Backup
+	at, err := plan.open()
 	if err == nil {
 		defer at.Close()
-		backups, err = listVolumeBackups(ctx, at, v)
+		history, err = listHistory(ctx, at, v, 0) // only the leader looks for forgotten replacements
 	}
-	if err != nil {
+	if stored.Backups = describeBackups(history); err != nil {
 		stored.ListError = err.Error()
 	}
-	for _, b := range slices.Backward(backups) {
-		stored.Backups = append(stored.Backups, api.StoredBackup{Name: b.Name, At: b.At, Encrypted: strings.HasSuffix(b.Name, archive.EncryptedSuffix)})
-	}
 	return stored, nil
-}
-
-func describeSchedule(s config.VolumeBackup) string {
-	if s.Cron != "" {
-		return fmt.Sprintf("%s (%s)", s.Cron, cmp.Or(s.TimeZone, "UTC"))
-	}
-	return "every " + strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(s.Interval.String())
 }
 
 func (o *Operations) serveBackup(env *operationEnv, v cluster.Volume, r *http.Request) (any, error) {
 	if !slices.ContainsFunc(env.node.Volumes(), func(other cluster.Volume) bool { return other.ID == v.ID }) {
 		return nil, cluster.Errorf(cluster.CodeRejected, "back up volume %q: it is being moved, or waits for a restore: try again when that is done", v.Name)
 	}
-	op, err := o.startBackup(env, v)
+	maxPause, err := time.ParseDuration(cmp.Or(r.URL.Query().Get("max_pause"), "0"))
+	if err != nil || maxPause < 0 {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "back up volume %q: max_pause must be a positive duration, such as 5m", v.Name)
+	}
+	op, err := o.startBackup(env, v, maxPause)
 	if err != nil {
 		return nil, err
 	}
@@ -123,13 +108,7 @@ func (o *Operations) serveRestore(env *operationEnv, v cluster.Volume, r *http.R
 		// The decoder's error may quote the identity.
 		return nil, cluster.Errorf(cluster.CodeInvalid, `read request: expected {"Replace": true, "Identity": "…"}, of at most %d KB`, maxRestoreRequest>>10)
 	}
-	var ids archive.Identities
-	if req.Identity != "" {
-		if err := ids.Add([]byte(req.Identity), nil); err != nil {
-			return nil, fmt.Errorf("read identity: %w", err)
-		}
-	}
-	op, err := o.startRestore(env, v, r.URL.Query().Get("backup"), ids, req.Replace)
+	op, err := o.startRestore(env, v, r.URL.Query().Get("backup"), req)
 	if err != nil {
 		return nil, err
 	}

@@ -37,7 +37,7 @@ func TestTrackerFollowsVolumeBackups(t *testing.T) {
 	// expect polls at a minute. failedAt is -1 if the attempt must succeed.
 	expect := func(at, due, failedAt, reported int) {
 		t.Helper()
-		_ = runner.run(t.Context(), func() time.Time { return minute(at) })
+		runner.run(t.Context(), func() time.Time { return minute(at) })
 		got := runner.tracker.Statuses()
 		if len(got) != 1 || len(reports) != reported {
 			t.Fatalf("minute %d: statuses %+v, reports %+v; want 1 status and %d reports", at, got, reports, reported)
@@ -71,8 +71,8 @@ func TestTrackerFollowsVolumeBackups(t *testing.T) {
 	expect(105, 165, -1, 9)
 
 	node.volume.Name = "other"
-	if err := runner.run(t.Context(), func() time.Time { return minute(106) }); err != nil || len(runner.tracker.Statuses()) != 0 {
-		t.Errorf("a volume that is not selected is tracked: %+v, %v", runner.tracker.Statuses(), err)
+	if runner.run(t.Context(), func() time.Time { return minute(106) }); len(runner.tracker.Statuses()) != 0 {
+		t.Errorf("a volume that is not selected is tracked: %+v", runner.tracker.Statuses())
 	}
 }
 

@@ -3,9 +3,9 @@ package autobackup
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
@@ -14,33 +14,32 @@ import (
 )
 
 func TestFailureIsClearedIfTheBackupIsNotScheduled(t *testing.T) {
-	failed := &cluster.VolumeBackup{Failed: 1, Fault: "no bucket"}
-	volumes := []cluster.Volume{{ID: cluster.ID{0}, Name: "rows", Backup: failed}, {ID: cluster.ID{1}, Name: "cache", Backup: failed}, {ID: cluster.ID{2}, Name: "new"}}
+	missing := filepath.Join(t.TempDir(), "missing")
 	for name, c := range map[string]struct {
 		schedule config.VolumeBackup
 		want     []string
 	}{
 		"no schedule":  {config.VolumeBackup{}, []string{"rows", "cache"}},
-		"one selected": {config.VolumeBackup{To: "/mnt", Volumes: []string{"rows"}}, []string{"cache"}},
-		"all selected": {config.VolumeBackup{To: "/mnt"}, nil},
+		"one selected": {config.VolumeBackup{To: missing, Volumes: []string{"rows"}}, []string{"cache"}},
+		"all selected": {config.VolumeBackup{To: missing}, nil},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			var cleared []string
-			reachable := time.Now().Add(time.Hour)
-			clearUnscheduled(t.Context(), c.schedule, slices.Clone(volumes), func(request api.SelfVolumeRequest) (*cluster.Volume, error) {
-				if time.Now().Before(reachable) {
-					return nil, errors.New("no leader")
-				}
-				v := &volumes[request.ID[0]]
-				if request.Backup != nil {
-					cleared = append(cleared, v.Name)
-				}
-				return v, nil
-			})
-			if !slices.Equal(cleared, c.want) {
-				t.Errorf("%s: cleared %q, want %q", name, cleared, c.want)
+		var cleared []string
+		runner := newVolumeBackupRunner(c.schedule, &fakeVolumeSource{volume: cluster.Volume{Name: "rows"}})
+		runner.recorded = func(context.Context, cluster.Volume) *cluster.VolumeBackup {
+			return &cluster.VolumeBackup{Failed: 1, Fault: "no bucket"}
+		}
+		runner.report = func(_ context.Context, v cluster.Volume, b cluster.VolumeBackup) {
+			if b.Fault == "" {
+				cleared = append(cleared, v.Name)
 			}
-		})
+		}
+		for _, err := range []error{errors.New("no leader"), nil, nil} {
+			runner.assignments.fetch = func(context.Context) (api.BackupAssignments, error) { return nil, err }
+			runner.run(t.Context(), time.Now)
+		}
+		if !slices.Equal(cleared, c.want) {
+			t.Errorf("%s: cleared %q, want %q", name, cleared, c.want)
+		}
 	}
 }
 
@@ -52,10 +51,10 @@ func TestFailureFromBeforeARestartIsCleared(t *testing.T) {
 	startAgent := func() {
 		runner := newVolumeBackupRunner(schedule, node)
 		runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { status = b }
-		runner.recorded = func(context.Context, cluster.Volume) *cluster.VolumeBackup { return &status }
-		if err := runner.run(t.Context(), func() time.Time { return now }); err != nil {
-			t.Fatal(err)
+		runner.recorded = func(_ context.Context, v cluster.Volume) *cluster.VolumeBackup {
+			return map[cluster.ID]*cluster.VolumeBackup{node.volume.ID: &status}[v.ID]
 		}
+		runner.run(t.Context(), func() time.Time { return now })
 	}
 	startAgent()
 	now = now.Add(time.Minute)

@@ -9,8 +9,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"path"
+	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -24,7 +24,7 @@ import (
 
 // VolumeConfig configures [RunVolumes].
 type VolumeConfig struct {
-	Schedule config.VolumeBackup
+	Schedule config.VolumeBackup // the node's backup block; may be zero
 	Self     cluster.ID
 	Node     *work.Node  // holds the volumes
 	API      *api.Client // authenticated as this node
@@ -42,6 +42,9 @@ const (
 	// taskStartTimeout is how long a due backup waits for a starting task before it reports a
 	// failure. It keeps trying at every poll.
 	taskStartTimeout = 10 * time.Minute
+	// assignmentWait is how long a starting agent waits for the servers, whose policies can override its
+	// backup block.
+	assignmentWait = 2 * time.Minute
 	// clockSkew is the tolerated difference between the clocks of a node and the leader.
 	clockSkew = time.Minute
 )
@@ -49,22 +52,22 @@ const (
 // volumeSource lists and exports a node's volumes.
 type volumeSource interface {
 	Volumes() []cluster.Volume
-	SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error
+	BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error
 }
 
 var _ volumeSource = (*work.Node)(nil)
 
 // volumeBackupRunner writes the backups of a node's volumes.
 type volumeBackupRunner struct {
-	schedule config.VolumeBackup
-	times    timetable
-	tracker  *Tracker
-	requests *Operations
-	node     volumeSource
-	openErr  string // why the destination could not be opened at the last poll, or ""
-	archive  *archive.Archive
-	next     map[cluster.ID]time.Time // when each volume's next attempt is due
-	waiting  map[cluster.ID]time.Time // since when a due backup has been waiting for a starting task
+	schedule    config.VolumeBackup
+	assignments assignmentCache
+	waitUntil   time.Time // see assignmentWait; zero once the servers have responded
+	tracker     *Tracker
+	requests    *Operations
+	node        volumeSource
+	last        map[cluster.ID]polledPlan // each volume's plan at the last poll
+	next        map[cluster.ID]time.Time  // when each volume's next attempt is due
+	waiting     map[cluster.ID]time.Time  // since when a due backup has been waiting for a starting task
 	// expiry holds when each volume's expired backups are deleted, even if requested backups keep
 	// postponing the scheduled one.
 	expiry map[cluster.ID]time.Time
@@ -80,6 +83,21 @@ type volumeBackupRunner struct {
 	suspects map[cluster.ID]map[string]suspicion
 }
 
+// polledPlan is everything whose change makes the runner look at a volume at once.
+type polledPlan struct {
+	volumePlan
+	openErr   string // why the destination cannot be opened, or ""
+	confirmed bool   // the servers have just responded, so the retention and the volume are current
+}
+
+// backupRun is the work on one volume during a poll.
+type backupRun struct {
+	*volumeBackupRunner
+	plan    polledPlan
+	times   timetable
+	archive *archive.Archive
+}
+
 // suspicion is why a stored backup is not trusted.
 type suspicion int
 
@@ -89,7 +107,7 @@ const (
 )
 
 func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *volumeBackupRunner {
-	return &volumeBackupRunner{schedule: schedule, times: newTimetable(schedule.Interval, schedule.Cron, schedule.TimeZone), tracker: new(Tracker), requests: new(Operations), node: node,
+	return &volumeBackupRunner{schedule: schedule, last: map[cluster.ID]polledPlan{}, tracker: new(Tracker), requests: new(Operations), node: node,
 		next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{}, expiry: map[cluster.ID]time.Time{},
 		suspects: map[cluster.ID]map[string]suspicion{}}
 }
@@ -97,91 +115,110 @@ func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *vol
 // RunVolumes backs up the node's volumes on schedule until ctx is done. A volume's newest existing
 // backup determines when its next is due.
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
-	schedule := c.Schedule
-	runner := newVolumeBackupRunner(schedule, c.Node)
+	runner := newVolumeBackupRunner(c.Schedule, c.Node)
 	runner.tracker, runner.requests = cmp.Or(c.Tracker, runner.tracker), cmp.Or(c.Operations, runner.requests)
-	runner.report = func(ctx context.Context, v cluster.Volume, b cluster.VolumeBackup) {
-		if b.Fault != "" {
-			c.Logger.Error("cannot write volume backup; retrying", "volume", v.Name, "path", schedule.To, "err", b.Fault)
-		}
-		if _, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Backup: &b, Recipients: schedule.Recipients}); err != nil && ctx.Err() == nil { // not retried: the next backup is recorded anyway
-			c.Logger.Warn("cannot record a volume backup in the cluster state", "volume", v.Name, "err", err)
-		}
+	send := func(ctx context.Context, req api.SelfVolumeRequest) (*cluster.Volume, error) {
+		return c.API.SelfVolume(ctx, c.Self, req)
 	}
+	results := &reporter{send: send, logger: c.Logger, unsent: map[cluster.ID]api.SelfVolumeRequest{}}
+	runner.report, runner.waitUntil = results.report, time.Now().Add(assignmentWait)
+	runner.assignments.fetch = func(ctx context.Context) (api.BackupAssignments, error) { return c.API.SelfBackups(ctx, c.Self) }
 	runner.isOldCopy = func(ctx context.Context, v cluster.Volume) bool {
-		known, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook})
+		known, err := send(ctx, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook})
 		return err == nil && known == nil
 	}
 	runner.recorded = func(ctx context.Context, v cluster.Volume) *cluster.VolumeBackup {
-		if known, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook}); err == nil && known != nil {
+		if known, err := send(ctx, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook}); err == nil && known != nil {
 			return known.Backup
 		}
 		return nil
 	}
-	defer runner.requests.accept(&operationEnv{ctx, schedule, c.Node, runner.tracker, runner.report})()
+	defer runner.requests.accept(&operationEnv{ctx, c.Schedule, &runner.assignments, c.Node, runner.tracker, runner.report})()
 	for {
-		before := runner.openErr
-		if err := runner.run(ctx, time.Now); err != nil && err.Error() != before && ctx.Err() == nil {
-			c.Logger.Error("cannot write volume backups", "path", schedule.To, "err", err)
-		}
+		results.resend(ctx)
+		runner.run(ctx, time.Now)
 		if !timeutil.Sleep(ctx, volumePollInterval) {
 			return nil
 		}
 	}
 }
 
-// openDestination opens the destination with the current content of its settings file.
-func openDestination(schedule config.VolumeBackup) (*archive.Archive, error) {
-	setting, err := archive.Settings(schedule.EnvFile, os.Getenv)
-	if err != nil {
-		return nil, err
+// run writes the due backups one at a time. A node without volumes sends no request.
+func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time) {
+	held := runner.node.Volumes()
+	gone := func(id cluster.ID) bool {
+		return !slices.ContainsFunc(held, func(v cluster.Volume) bool { return v.ID == id })
 	}
-	return archive.Open(schedule.To, setting)
-}
-
-// isSelected reports whether the schedule covers the volume with that name.
-func isSelected(schedule config.VolumeBackup, name string) bool {
-	return len(schedule.Volumes) == 0 || slices.ContainsFunc(schedule.Volumes, func(pattern string) bool {
-		matched, _ := path.Match(pattern, name) // package config has validated the patterns
-		return matched || pattern == name
-	})
-}
-
-// run writes the due backups one at a time. It fails if the destination cannot be opened, which
-// also counts as a failure of each selected volume, due or not.
-func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time) error {
-	volumes := slices.DeleteFunc(runner.node.Volumes(), func(v cluster.Volume) bool { return !isSelected(runner.schedule, v.Name) })
-	runner.tracker.forgetVolumes(func(id cluster.ID) bool {
-		return !slices.ContainsFunc(volumes, func(v cluster.Volume) bool { return v.ID == id })
-	})
-	var err error
-	openErr := ""
-	if runner.archive, err = openDestination(runner.schedule); err != nil {
-		openErr = err.Error()
-	} else {
-		defer runner.archive.Close()
-	}
-	if openErr != runner.openErr {
-		runner.openErr = openErr
-		clear(runner.next) // report the change at once
-	}
+	runner.tracker.forgetVolumes(gone)
+	maps.DeleteFunc(runner.last, func(id cluster.ID, _ polledPlan) bool { return gone(id) })
 	runner.noteRequestedBackups()
-	for _, v := range volumes {
-		switch {
-		case now().Before(runner.next[v.ID]) || ctx.Err() != nil:
-		case runner.isOldCopy != nil && runner.isOldCopy(ctx, v):
-			runner.tracker.forgetVolumes(func(id cluster.ID) bool { return id == v.ID })
-			runner.next[v.ID] = now().Add(volumeRetryDelay) // it may be adopted later
-		case err != nil:
-			runner.next[v.ID] = now().Add(volumeRetryDelay)
-			runner.fail(ctx, v, now(), err)
-		case runner.requests.reserve(v, scheduledBackup) == nil: // otherwise the next poll tries again
-			runner.noteRequestedBackups()
-			runner.attempt(ctx, v, now)
-			runner.requests.release(v)
+	var (
+		all     api.BackupAssignments
+		err     error
+		fetched time.Time
+	)
+	for _, v := range held {
+		if now().Sub(fetched) > volumePollInterval { // also after a long backup of another volume
+			all, err = runner.assignments.refresh(ctx)
+			fetched = now()
+		}
+		if ctx.Err() != nil || err != nil && now().Before(runner.waitUntil) {
+			return
+		}
+		runner.waitUntil = time.Time{}
+		plan := polledPlan{volumePlan: planFor(runner.schedule, all, v), confirmed: err == nil}
+		if plan.policy.Off {
+			runner.unschedule(ctx, v, plan, all[v.ID].Failed)
+		} else {
+			runner.poll(ctx, v, plan, now)
 		}
 	}
-	return err
+}
+
+// adopt makes the plan the volume's current one, and reports whether that is a change.
+func (runner *volumeBackupRunner) adopt(v cluster.Volume, plan polledPlan) bool {
+	if reflect.DeepEqual(runner.last[v.ID], plan) {
+		return false
+	}
+	runner.last[v.ID] = plan
+	delete(runner.next, v.ID)
+	delete(runner.expiry, v.ID)
+	return true
+}
+
+// unschedule clears the recorded failure of a volume without a schedule. No later backup would, so
+// its problem would never end. Servers up to 0.3.0 do not set failed.
+func (runner *volumeBackupRunner) unschedule(ctx context.Context, v cluster.Volume, plan polledPlan, failed bool) {
+	runner.tracker.forgetVolumes(func(id cluster.ID) bool { return id == v.ID })
+	if changed := runner.adopt(v, plan); plan.confirmed && (failed || changed && runner.hasFailed(ctx, v)) {
+		runner.report(ctx, v, cluster.VolumeBackup{}) // keeps the newest backup
+	}
+}
+
+// poll backs up the volume if that is due. A destination that cannot be opened is a failure at once.
+func (runner *volumeBackupRunner) poll(ctx context.Context, v cluster.Volume, plan polledPlan, now func() time.Time) {
+	to, err := plan.open()
+	if err != nil {
+		plan.openErr = err.Error()
+	} else {
+		defer to.Close()
+	}
+	if runner.adopt(v, plan); now().Before(runner.next[v.ID]) {
+		return
+	}
+	run := &backupRun{runner, plan, newTimetable(plan.policy.Interval, plan.policy.Cron, plan.policy.TimeZone), to}
+	switch {
+	case runner.isOldCopy != nil && runner.isOldCopy(ctx, v):
+		runner.tracker.forgetVolumes(func(id cluster.ID) bool { return id == v.ID })
+		runner.next[v.ID] = now().Add(volumeRetryDelay) // it may be adopted later
+	case err != nil:
+		runner.next[v.ID] = now().Add(volumeRetryDelay)
+		run.fail(ctx, v, now(), err)
+	case runner.requests.reserve(v, scheduledBackup) == nil: // otherwise the next poll tries again
+		runner.noteRequestedBackups()
+		run.attempt(ctx, v, now)
+		runner.requests.release(v)
+	}
 }
 
 // noteRequestedBackups makes the schedule consider the backups that users have requested.
@@ -196,32 +233,34 @@ func (runner *volumeBackupRunner) noteRequestedBackups() {
 }
 
 // attempt backs up a volume unless it has a recent backup, and reports the result.
-func (runner *volumeBackupRunner) attempt(ctx context.Context, v cluster.Volume, now func() time.Time) {
+func (run *backupRun) attempt(ctx context.Context, v cluster.Volume, now func() time.Time) {
 	start := now()
-	done, err := runner.save(ctx, v, start)
+	done, err := run.save(ctx, v, start)
 	if done != nil && ctx.Err() == nil {
-		runner.report(ctx, v, *done)
+		run.report(ctx, v, *done)
 	}
 	starting := errors.Is(err, work.ErrTaskStarting)
 	if !starting {
-		delete(runner.waiting, v.ID)
-	} else if runner.waiting[v.ID].IsZero() {
-		runner.waiting[v.ID] = start
+		delete(run.waiting, v.ID)
+	} else if run.waiting[v.ID].IsZero() {
+		run.waiting[v.ID] = start
 	}
 	switch {
-	case ctx.Err() != nil, starting && start.Sub(runner.waiting[v.ID]) < taskStartTimeout:
+	case ctx.Err() != nil, starting && start.Sub(run.waiting[v.ID]) < taskStartTimeout:
 	case err != nil:
 		if starting {
-			runner.waiting[v.ID] = start // the next report is due after another timeout
+			run.waiting[v.ID] = start // the next report is due after another timeout
+		} else if errors.Is(err, work.ErrPauseLimit) { // an early retry would only pause the tasks again
+			run.next[v.ID] = run.times.after(start)
 		} else if done == nil {
-			runner.next[v.ID] = now().Add(volumeRetryDelay)
+			run.next[v.ID] = now().Add(min(volumeRetryDelay, run.times.period(start)))
 		}
-		runner.fail(ctx, v, start, err)
+		run.fail(ctx, v, start, err)
 	default:
-		if done == nil && runner.hasFailed(ctx, v) {
-			runner.report(ctx, v, cluster.VolumeBackup{}) // clears the failure, and keeps the newest backup
+		if done == nil && run.hasFailed(ctx, v) {
+			run.report(ctx, v, cluster.VolumeBackup{}) // clears the failure, and keeps the newest backup
 		}
-		runner.tracker.setResult(v.ID, start, nil)
+		run.tracker.setResult(v.ID, start, nil)
 	}
 }
 
@@ -235,18 +274,18 @@ func (runner *volumeBackupRunner) hasFailed(ctx context.Context, v cluster.Volum
 }
 
 // fail records and reports a failed attempt.
-func (runner *volumeBackupRunner) fail(ctx context.Context, v cluster.Volume, at time.Time, err error) {
-	if runner.tracker.status(v.ID).Due.IsZero() { // the destination has never been listed
+func (run *backupRun) fail(ctx context.Context, v cluster.Volume, at time.Time, err error) {
+	if run.tracker.status(v.ID).Due.IsZero() { // the destination has never been listed
 		var newest time.Time
-		if runner.recorded != nil {
-			if b := runner.recorded(ctx, v); b != nil && b.At != 0 {
+		if run.recorded != nil {
+			if b := run.recorded(ctx, v); b != nil && b.At != 0 {
 				newest = time.Unix(0, b.At)
 			}
 		}
-		runner.tracker.setDue(v.ID, runner.times, newest, at)
+		run.tracker.setDue(v.ID, run.times, newest, at)
 	}
-	runner.tracker.setResult(v.ID, at, err)
-	runner.report(ctx, v, cluster.VolumeBackup{Failed: at.UnixNano(), Fault: err.Error()})
+	run.tracker.setResult(v.ID, at, err)
+	run.report(ctx, v, cluster.VolumeBackup{Failed: at.UnixNano(), Fault: err.Error()})
 }
 
 // belongsToSchedule reports whether a stored backup can satisfy the volume's schedule, and expires
@@ -269,31 +308,31 @@ func predates(b archive.Backup, v cluster.Volume) bool {
 // save backs up a volume and deletes its expired backups. It returns no backup if a recent one
 // exists, and a backup with an error if only the deletion failed. A recent upload that could not be
 // read back is verified instead of being written again.
-func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
-	backups, err := runner.archive.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) })
+func (run *backupRun) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
+	backups, err := run.archive.List(ctx, func(b archive.Backup) bool { return belongsToSchedule(b, v, now) })
 	if err != nil {
 		return nil, err
 	}
-	suspects := runner.loadSuspects(ctx, v, backups)
+	suspects := run.loadSuspects(ctx, v, backups)
 	var trusted time.Time
 	for _, b := range backups {
 		if suspects[b.Name] == 0 && !b.At.After(now) {
 			trusted = b.At
 		}
 	}
-	runner.tracker.setDue(v.ID, runner.times, trusted, now)
+	run.tracker.setDue(v.ID, run.times, trusted, now)
 	if n := len(backups); n > 0 && !backups[n-1].At.After(now) {
 		newest := backups[n-1]
-		recent := now.Before(runner.times.after(newest.At))
+		recent := now.Before(run.times.after(newest.At))
 		if suspects[newest.Name] == unverified {
-			sum, err := runner.archive.Verify(ctx, newest.Name)
+			sum, err := run.archive.Verify(ctx, newest.Name)
 			switch {
 			case err == nil:
 				if delete(suspects, newest.Name); recent {
-					return runner.finish(ctx, v, backups[:n-1], newest, sum.Bytes)
+					return run.finish(ctx, v, backups[:n-1], newest, sum.Bytes)
 				}
 			case cluster.CodeOf(err) == cluster.CodeInvalid:
-				if suspects[newest.Name] = damaged; runner.archive.Remove(ctx, newest.Name) == nil { // otherwise it expires later
+				if suspects[newest.Name] = damaged; run.archive.Remove(ctx, newest.Name) == nil { // otherwise it expires later
 					backups = backups[:n-1]
 				}
 			case errors.Is(err, archive.ErrNoChecksum):
@@ -303,17 +342,16 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 			}
 		}
 		if recent && suspects[newest.Name] == 0 {
-			return nil, runner.postpone(ctx, v, backups, now)
+			return nil, run.postpone(ctx, v, backups, now)
 		}
 	}
-	recipients := archive.Recipients(runner.schedule.Recipients)
-	written := archive.Backup{Name: recipients.NameFor(&v, now), At: now}
-	sum, err := runner.archive.SaveEncrypted(ctx, written.Name, recipients, func(to io.Writer) error { return runner.node.SaveVolume(ctx, v, to) })
+	written := archive.Backup{Name: run.plan.fileName(v, now), At: now}
+	sum, err := run.plan.write(ctx, run.archive, written.Name, run.node, v, io.Discard)
 	if err != nil {
 		suspects[written.Name] = unverified
 		return nil, err
 	}
-	return runner.finish(ctx, v, backups, written, sum.Bytes)
+	return run.finish(ctx, v, backups, written, sum.Bytes)
 }
 
 // loadSuspects returns the volume's entry in suspects, limited to the stored backups. After a start
@@ -338,47 +376,58 @@ func (runner *volumeBackupRunner) loadSuspects(ctx context.Context, v cluster.Vo
 
 // postpone schedules the next attempt for a volume whose newest backup is recent. Expired backups are
 // deleted when the first such backup stops being recent, and so never right after a request.
-func (runner *volumeBackupRunner) postpone(ctx context.Context, v cluster.Volume, backups []archive.Backup, now time.Time) error {
+func (run *backupRun) postpone(ctx context.Context, v cluster.Volume, backups []archive.Backup, now time.Time) error {
 	older, newest := backups[:len(backups)-1], backups[len(backups)-1]
-	if runner.expiry[v.ID].IsZero() {
-		runner.expiry[v.ID] = runner.times.after(newest.At)
+	if run.expiry[v.ID].IsZero() {
+		run.expiry[v.ID] = run.times.after(newest.At)
 	}
-	if runner.next[v.ID] = runner.expiry[v.ID]; now.Before(runner.expiry[v.ID]) {
+	if run.next[v.ID] = run.expiry[v.ID]; now.Before(run.expiry[v.ID]) {
 		return nil
 	}
-	if err := runner.removeExpired(ctx, v, older, newest); err != nil {
+	if err := run.removeExpired(ctx, v, older, newest); err != nil {
 		return err
 	}
-	delete(runner.expiry, v.ID)
-	runner.next[v.ID] = runner.times.after(newest.At)
+	delete(run.expiry, v.ID)
+	run.next[v.ID] = run.times.after(newest.At)
 	return nil
 }
 
 // finish schedules the backup after a verified one, and deletes the older ones that have expired.
-func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
-	delete(runner.expiry, v.ID)
-	runner.next[v.ID] = runner.times.after(verified.At)
-	runner.tracker.setDue(v.ID, runner.times, verified.At, verified.At)
-	done := &cluster.VolumeBackup{At: verified.At.UnixNano(), Place: runner.archive.Location(verified.Name), Bytes: size}
-	return done, runner.removeExpired(ctx, v, older, verified)
+func (run *backupRun) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
+	delete(run.expiry, v.ID)
+	run.next[v.ID] = run.times.after(verified.At)
+	run.tracker.setDue(v.ID, run.times, verified.At, verified.At)
+	done := run.plan.result(run.archive.Location(verified.Name), verified.At, size)
+	return &done, run.removeExpired(ctx, v, older, verified)
 }
 
 // removeExpired deletes the expired ones of the backups before a verified one. A suspect is deleted
-// once it is older than all trusted backups that are kept.
-func (runner *volumeBackupRunner) removeExpired(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup) error {
+// once it is older than all trusted backups that are kept. The first backup after a restore deletes
+// none of the predecessors' backups, because the user may yet choose another of them.
+func (run *backupRun) removeExpired(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup) error {
+	if !run.plan.confirmed {
+		return nil
+	}
+	if len(older) > 0 && len(run.plan.predecessors) > 0 {
+		inherited, err := run.archive.List(ctx, func(b archive.Backup) bool { return run.plan.inherits(b, v) && b.At.Before(older[0].At) })
+		if err != nil {
+			return fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
+		}
+		older = append(inherited, older...)
+	}
 	var trusted []time.Time
 	for _, b := range older {
-		if runner.suspects[v.ID][b.Name] == 0 {
+		if run.suspects[v.ID][b.Name] == 0 {
 			trusted = append(trusted, b.At)
 		}
 	}
 	trusted = append(trusted, verified.At)
-	expired := len(expiredBackups(trusted, verified.At, config.Backup{Keep: runner.schedule.Keep, KeepFor: runner.schedule.KeepFor}))
+	expired := len(expiredBackups(trusted, verified.At, config.Backup{Keep: run.plan.policy.Keep, KeepFor: run.plan.policy.KeepFor}))
 	for _, b := range older {
 		if expired == 0 || !b.At.Before(trusted[expired]) {
 			break
 		}
-		if err := runner.archive.Remove(ctx, b.Name); err != nil {
+		if err := run.archive.Remove(ctx, b.Name); err != nil {
 			return fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
 		}
 	}

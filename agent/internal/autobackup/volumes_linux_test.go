@@ -35,7 +35,7 @@ func (s *fakeVolumeSource) Volumes() []cluster.Volume {
 	return []cluster.Volume{s.volume, {Name: "cache", ID: cluster.ID{9}}}
 }
 
-func (s *fakeVolumeSource) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
+func (s *fakeVolumeSource) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, _ time.Duration) error {
 	if s.err != nil {
 		return s.err
 	}
@@ -61,9 +61,7 @@ func TestVolumeBackupsFollowSchedule(t *testing.T) {
 		advance := func(d time.Duration) {
 			t.Helper()
 			now = now.Add(d)
-			if err := runner.run(t.Context(), func() time.Time { return now }); err != nil {
-				t.Fatal(err)
-			}
+			runner.run(t.Context(), func() time.Time { return now })
 		}
 		for range 5 {
 			advance(time.Hour)
@@ -106,7 +104,10 @@ func pollBackups(t *testing.T, to string) (*fakeVolumeSource, func(time.Duration
 		if now = now.Add(d); runner == nil || node.restarted {
 			runner, node.restarted = newVolumeBackupRunner(config.VolumeBackup{To: to, Volumes: []string{"data"}, Interval: time.Hour, Keep: 3}, node), false
 			runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { reports = append(reports, b) }
-			runner.recorded = func(context.Context, cluster.Volume) *cluster.VolumeBackup {
+			runner.recorded = func(_ context.Context, v cluster.Volume) *cluster.VolumeBackup {
+				if v.ID != node.volume.ID {
+					return nil
+				}
 				var status cluster.VolumeBackup
 				for _, b := range reports {
 					status.At, status.Failed = max(status.At, b.At), b.Failed
@@ -114,9 +115,7 @@ func pollBackups(t *testing.T, to string) (*fakeVolumeSource, func(time.Duration
 				return &status
 			}
 		}
-		if err := runner.run(t.Context(), func() time.Time { return now }); err != nil {
-			t.Fatal(err)
-		}
+		runner.run(t.Context(), func() time.Time { return now })
 		return reports
 	}
 }
@@ -240,9 +239,7 @@ func TestCronBackupsCatchUpOnceAndExpireWithPlainOnes(t *testing.T) {
 		runner := newVolumeBackupRunner(schedule, node)
 		runner.report = func(context.Context, cluster.Volume, cluster.VolumeBackup) {}
 		for minute := range 2 {
-			if err := runner.run(t.Context(), func() time.Time { return time.Date(2026, 3, day, hour, minute, 0, 0, time.UTC) }); err != nil {
-				t.Fatal(err)
-			}
+			runner.run(t.Context(), func() time.Time { return time.Date(2026, 3, day, hour, minute, 0, 0, time.UTC) })
 		}
 		entries, _ := os.ReadDir(schedule.To)
 		var got []string

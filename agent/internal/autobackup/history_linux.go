@@ -1,0 +1,143 @@
+// This file decides which files of a destination belong to a volume's history.
+//
+// The replacement of a lost volume has a new ID, and so its backups have other names. The servers
+// know its predecessors. A marker file in the destination links them too, for a cluster that is
+// restored from a snapshot from before the replacement.
+
+package autobackup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// markerName returns the name of the file which says that one volume replaces another, by short IDs.
+func markerName(name, successor, predecessor string) string {
+	return "." + name + "-" + successor + ".replaces-" + predecessor
+}
+
+// markReplacement writes the volume's missing marker files.
+func markReplacement(ctx context.Context, at *archive.Archive, v cluster.Volume, predecessors []cluster.VolumePredecessor) error {
+	if len(predecessors) == 0 {
+		return nil
+	}
+	names, err := at.Names(ctx)
+	for _, p := range predecessors {
+		if name := markerName(v.Name, v.ID.Short(), p.ID.Short()); err == nil && !slices.Contains(names, name) {
+			err = at.WriteFile(ctx, name, fmt.Appendf(nil, "Volume %s replaces volume %s.\n", v.ID, p.ID))
+		}
+	}
+	return err
+}
+
+// madeOf reports whether a backup with the volume's name was made of the predecessor during its life.
+func madeOf(b archive.Backup, p cluster.VolumePredecessor) bool {
+	return b.ID == p.ID.Short() && !predates(b, cluster.Volume{CreateTime: p.CreateTime}) && b.At.UnixNano() <= p.ReplaceTime
+}
+
+// inherits reports whether the volume's retention covers a backup of one of its predecessors.
+func (p volumePlan) inherits(b archive.Backup, v cluster.Volume) bool {
+	return b.Volume == v.Name && slices.ContainsFunc(p.predecessors, func(from cluster.VolumePredecessor) bool {
+		return from.Epoch == p.epoch && madeOf(b, from)
+	})
+}
+
+// listHistory returns the backups that can be restored into the volume, oldest first.
+func listHistory(ctx context.Context, at *archive.Archive, v cluster.Volume, epoch uint64) ([]archive.Backup, error) {
+	named, err := at.List(ctx, func(b archive.Backup) bool { return b.Volume == v.Name })
+	var names []string
+	if err == nil && epoch != 0 { // otherwise the cluster was never restored, and needs no markers
+		names, err = at.Names(ctx)
+	}
+	return selectHistory(named, names, v, epoch), err
+}
+
+// selectHistory returns those of the backups with the volume's name that were made of the volume, of
+// a predecessor, or of a replacement that the cluster has forgotten. It can only have forgotten one
+// if its epoch has changed since; any other replacement belongs to a copy of the cluster.
+func selectHistory(named []archive.Backup, files []string, v cluster.Volume, epoch uint64) []archive.Backup {
+	first, last := map[string]time.Time{}, map[string]time.Time{} // by short ID
+	for _, b := range named {
+		first[b.ID], last[b.ID] = cmp.Or(first[b.ID], b.At), b.At
+	}
+	h := v.History()
+	known := append(slices.Clone(h.Predecessors), cluster.VolumePredecessor{ID: v.ID, ReplaceTime: 1<<63 - 1, Epoch: h.Epoch})
+	return slices.DeleteFunc(slices.Clone(named), func(b archive.Backup) bool {
+		return !slices.ContainsFunc(known, func(p cluster.VolumePredecessor) bool {
+			id := p.ID.Short()
+			return madeOf(b, p) || p.Epoch != epoch && b.At.UnixNano() <= p.ReplaceTime && first[b.ID].After(last[id]) &&
+				slices.Contains(files, markerName(v.Name, b.ID, id))
+		})
+	})
+}
+
+// checkOrigin refuses a backup from another namespace. Its file name proves nothing, because users
+// can choose the name and ID of a new volume. A backup that does not record its namespace must be
+// from the lifetime of the volume or of a predecessor.
+func checkOrigin(v cluster.Volume, b archive.Backup, info volume.Info) error {
+	inherited := slices.ContainsFunc(v.History().Predecessors, func(p cluster.VolumePredecessor) bool { return madeOf(b, p) })
+	if info.Namespace == v.Namespace || info.Namespace == "" && (inherited || !predates(b, v)) {
+		return nil
+	}
+	return cluster.Errorf(cluster.CodeRejected, "restore volume %q: backup %s was made of another volume: "+
+		"restore it from its file with `cluster volume restore`", v.Name, b.Name)
+}
+
+// openBackup opens the backup of the volume's history with that file name. The destination also has
+// the backups of other volumes, which the caller may not be allowed to read.
+func openBackup(ctx context.Context, at *archive.Archive, req api.ArchiveRequest) (io.ReadCloser, error) {
+	var ids archive.Identities
+	if req.Identity != "" {
+		if err := ids.Add([]byte(req.Identity), nil); err != nil {
+			return nil, fmt.Errorf("read identity: %w", err)
+		}
+	}
+	history, err := listHistory(ctx, at, req.Volume, req.Epoch)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(history, func(b archive.Backup) bool { return b.Name == req.Backup })
+	if i < 0 {
+		return nil, cluster.Errorf(cluster.CodeNotFound, "volume %q has no stored backup %.200q: "+
+			"`cluster volume backups` lists them", req.Volume.Name, req.Backup)
+	}
+	from, err := at.ReadEncrypted(ctx, req.Backup, ids)
+	if err != nil {
+		return nil, err
+	}
+	content := bufio.NewReader(from)
+	start, err := content.Peek(volume.InfoSize)
+	if err != nil && err != io.EOF {
+		err = fmt.Errorf("read backup %s: %w", at.Location(req.Backup), err)
+	} else {
+		err = checkOrigin(req.Volume, history[i], volume.ParseInfo(start))
+	}
+	if err != nil {
+		from.Close()
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{content, from}, nil
+}
+
+// describeBackups converts a list to that of the API, which has the newest first.
+func describeBackups(all []archive.Backup) []api.StoredBackup {
+	stored := []api.StoredBackup{}
+	for _, b := range slices.Backward(all) {
+		stored = append(stored, api.StoredBackup{Name: b.Name, At: b.At, Encrypted: strings.HasSuffix(b.Name, archive.EncryptedSuffix)})
+	}
+	return stored
+}
