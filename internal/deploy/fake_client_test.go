@@ -326,7 +326,7 @@ func (c *fakeClient) UnlockVariable(ctx context.Context, v *cluster.Variable) er
 func (c *fakeClient) Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub, api.Meta, error) {
 	return read(ctx, c, q, func() (all []api.VolumeStub, _ error) {
 		for _, v := range c.volumes {
-			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State})
+			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State, BackupPolicy: v.BackupPolicy})
 		}
 		return all, nil
 	})
@@ -445,4 +445,19 @@ func (c *fakeClient) Build(ctx context.Context, service string, _ cluster.ID) (m
 		return nil, err
 	}
 	return map[string]string{name: reference}, nil
+}
+
+func (c *fakeClient) BackupSettings(context.Context, api.Query) (api.BackupSettings, error) {
+	return api.BackupSettings{Destinations: []string{"offsite"}}, nil
+}
+
+func (c *fakeClient) SetVolumePolicy(ctx context.Context, id cluster.ID, p *cluster.BackupPolicy) ([]string, error) {
+	return nil, c.write(ctx, "set backup policy", func() error {
+		for _, v := range c.volumes {
+			if v.ID == id {
+				v.BackupPolicy = p
+			}
+		}
+		return nil
+	})
 }

@@ -64,3 +64,10 @@ func (c fencedClient) DeleteImage(ctx context.Context, namespace, name string, f
 	}
 	return c.Client.DeleteImage(ctx, namespace, name, force)
 }
+
+func (c fencedClient) SetVolumePolicy(ctx context.Context, id cluster.ID, p *cluster.BackupPolicy) ([]string, error) {
+	if err := c.lock.renew(ctx); err != nil {
+		return nil, err
+	}
+	return c.Client.SetVolumePolicy(ctx, id, p)
+}

@@ -32,7 +32,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
 	err := runSteps(ctx, p.readVolumes, p.retranslate, p.checkOwnership, p.planOrphans, p.adoptPaths, p.chooseNodes,
-		p.retranslate, p.checkPlacements, p.planImages, p.planVolumes, p.planJobs)
+		p.retranslate, p.checkPlacements, p.planImages, p.planVolumes, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err
 	}

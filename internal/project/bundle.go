@@ -125,6 +125,8 @@ type Volume struct {
 	External bool
 	Path     string   // the bind mount that it replaces, a key of Record.Paths; or ""
 	Subpaths []string // the parts of Path that services mount on their own
+
+	Backup *cluster.BackupPolicy `json:",omitempty"` // nil if the files set none
 }
 
 // FileKind is what a local path refers to.

@@ -77,13 +77,19 @@ type Plan struct {
 	ImageNode   cluster.ID `json:",omitzero"`  // a node that will run a job, to ask about images
 }
 
-// VolumeStep creates a volume, copies files into it, or does neither.
+// VolumeStep creates a volume, copies files into it and sets its backup policy, each if needed.
 type VolumeStep struct {
 	Name     string
-	Path     string     `json:",omitempty"` // see Volume.Path
-	CreateOn cluster.ID `json:",omitzero"`  // the node; zero if the volume exists or is external
-	NodeName string     `json:",omitempty"` // of CreateOn
-	Seed     *Seed      `json:",omitempty"`
+	Path     string        `json:",omitempty"` // see Volume.Path
+	CreateOn cluster.ID    `json:",omitzero"`  // the node; zero if the volume exists or is external
+	NodeName string        `json:",omitempty"` // of CreateOn
+	Seed     *Seed         `json:",omitempty"`
+	Backup   *BackupChange `json:",omitempty"`
+}
+
+// BackupChange replaces a volume's own backup policy. nil stands for no policy.
+type BackupChange struct {
+	From, To *cluster.BackupPolicy
 }
 
 // Seed is a copy of local files into a volume.
@@ -140,17 +146,18 @@ type GroupChange struct {
 	StopFirst bool `json:",omitempty"` // an allocation stops before its replacement starts
 }
 
-// HasChanges reports whether the plan changes a job or the content of a volume. Builds do not count.
+// HasChanges reports whether the plan changes a job, or a volume's content or backup policy.
+// Builds do not count.
 func (p *Plan) HasChanges() bool {
 	return len(p.Remove) > 0 ||
-		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil }) ||
+		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil || v.Backup != nil }) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool { return j.Action != ActionNone })
 }
 
 // Writes reports whether applying the plan writes anything to the cluster.
 func (p *Plan) Writes() bool {
 	return len(p.Builds)+len(p.Remove) > 0 || p.Prune || p.Record.Digest() != p.RecordDigest ||
-		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil || !v.CreateOn.IsZero() }) ||
+		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil || v.Backup != nil || !v.CreateOn.IsZero() }) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool {
 			return j.PushFiles || !j.OneOff && (j.Action != ActionNone || j.StoreSecrets || j.PruneSecrets)
 		})

@@ -31,6 +31,8 @@ type Record struct {
 
 	Paths   map[string]Path `json:",omitempty"` // by the source of a bind mount
 	Volumes []string        `json:",omitempty"` // those that the project created, and may delete
+	// BackupPolicies lists the volumes whose backup policy the project has set, and may remove.
+	BackupPolicies []string `json:",omitempty"`
 
 	Images map[string]Image `json:",omitempty"` // by ImageSource.Name
 	Pushed []string         `json:",omitempty"` // the images that the project pushed
@@ -138,8 +140,12 @@ func (r *Record) ForgetJob(id string) {
 // ForgetVolume removes a volume, and the path that it replaces.
 func (r *Record) ForgetVolume(name string) {
 	r.Volumes = without(r.Volumes, name)
+	r.ForgetBackupPolicy(name)
 	maps.DeleteFunc(r.Paths, func(_ string, p Path) bool { return p.Volume == name })
 }
+
+// ForgetBackupPolicy records that the volume's backup policy is not the project's.
+func (r *Record) ForgetBackupPolicy(name string) { r.BackupPolicies = without(r.BackupPolicies, name) }
 
 func without(list []string, item string) []string {
 	return slices.DeleteFunc(list, func(other string) bool { return other == item })
@@ -150,6 +156,7 @@ func (r Record) Clone() Record {
 	r.Format, r.SecretVersions = recordFormat, cloneMap(r.SecretVersions)
 	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
 	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
+	r.BackupPolicies = slices.Clone(r.BackupPolicies)
 	return r
 }
 

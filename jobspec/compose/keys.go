@@ -85,6 +85,9 @@ func (t *translator) checkProjectKeys() {
 	top.Services = nil
 	t.checkKeys(&top, projectKeys, nil)
 	t.readExtension(nil, t.Project.Extensions)
+	for _, name := range sortedKeys(t.Project.Volumes) {
+		t.backupPolicy(name)
+	}
 	for _, name := range sortedKeys(t.Project.Networks) {
 		if driver := t.Project.Networks[name].Driver; driver != "" && driver != "bridge" && driver != "overlay" {
 			t.warn([]string{"networks", name, "driver"}, "%q has no effect, and the network is a private one: to be on the LAN, use ports or network_mode: host", driver)

@@ -132,7 +132,7 @@ func (t *taskBuilder) namedVolume(m types.ServiceVolumeConfig) {
 		t.driverVolume(m, v)
 		return
 	}
-	t.addVolume(&Volume{Name: name, External: bool(v.External)})
+	t.addVolume(&Volume{Name: name, External: bool(v.External), Backup: t.backupPolicy(m.Source)})
 	t.mountVolume(name, m, options.Subpath).set("populate", !options.NoCopy && options.Subpath == "")
 }
 

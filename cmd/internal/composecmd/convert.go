@@ -9,12 +9,14 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/internal/composefile"
@@ -194,6 +196,11 @@ func (p *composeProject) setupCommands(bundle *project.Bundle, jobs []*project.J
 			}
 			lines = append(lines, "fi")
 		}
+		for _, name := range group.Volumes {
+			if policy := bundle.Volumes[name].Backup; policy != nil {
+				add(backupPolicyCommand(name, *policy)...)
+			}
+		}
 	}
 	built := map[string]bool{}
 	for _, j := range jobs {
@@ -233,4 +240,17 @@ func (p *composeProject) localPath(source string) string {
 		}
 	}
 	return file
+}
+
+// backupPolicyCommand returns the words of the command that gives a volume the policy.
+func backupPolicyCommand(name string, p cluster.BackupPolicy) []string {
+	words := []string{"cluster", "backup", "policy", "set", "-volume", name}
+	flags := map[string]any{"off": p.Off, "destination": p.Destination, "interval": p.Interval, "cron": p.Cron,
+		"time-zone": p.TimeZone, "keep": p.Keep, "keep-for": p.KeepFor, "max-pause": p.MaxPause}
+	for _, flag := range slices.Sorted(maps.Keys(flags)) {
+		if !reflect.ValueOf(flags[flag]).IsZero() {
+			words = append(words, fmt.Sprintf("-%s=%v", flag, flags[flag]))
+		}
+	}
+	return words
 }

@@ -110,6 +110,15 @@ func (p *composeProject) printVolumePlan(plan *project.Plan) {
 		case copied:
 			p.Out.Line("Copy from %s into volume %s: %s", project.DisplayPath(v.Path), v.Name, v.Seed)
 		}
+		switch b := v.Backup; {
+		case b == nil:
+		case b.To == nil:
+			p.Out.Line("Remove the backup policy of volume %s; its backups are kept", v.Name)
+		case b.From == nil:
+			p.Out.Line("Backups of volume %s: %s", v.Name, b.To)
+		default:
+			p.Out.Line("Backups of volume %s: %s (was: %s)", v.Name, b.To, b.From)
+		}
 	}
 }
 

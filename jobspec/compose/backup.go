@@ -1,0 +1,73 @@
+// This file reads the backup policy in a volume's x-cluster extension.
+
+package compose
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// backupPolicy returns the policy of a top-level volume, or nil if it has none.
+func (t *translator) backupPolicy(name string) *cluster.BackupPolicy {
+	v, at := t.Project.Volumes[name], []string{"volumes", name, extensionKey}
+	value, set := v.Extensions[extensionKey]
+	if !set {
+		return nil
+	}
+	settings, _ := value.(map[string]any)
+	if value = settings["backup"]; value == nil || len(settings) != 1 {
+		t.fail(at, "the only key on a volume is backup, as in { backup: { destination: offsite, interval: 6h } }")
+		return nil
+	}
+	if value == false || value == "false" || value == "off" {
+		return &cluster.BackupPolicy{Off: true}
+	}
+	at = append(at, "backup")
+	settings, isMapping := value.(map[string]any)
+	if !isMapping && value != true {
+		t.fail(at, "expected a mapping, such as { destination: offsite, interval: 6h }, or false")
+	}
+	if v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 {
+		t.fail(at, "a volume with a driver or driver_opts cannot be backed up: remove those, or the backup")
+	}
+	p := new(cluster.BackupPolicy)
+	for _, key := range sortedKeys(settings) {
+		if err := setBackupKey(p, key, settings[key]); err != nil {
+			t.fail(append(slices.Clone(at), key), "%v", err)
+		}
+	}
+	if err := p.Validate(); err != nil {
+		t.fail(at, "%v", err)
+	}
+	return p
+}
+
+func setBackupKey(p *cluster.BackupPolicy, key string, value any) (err error) {
+	text := map[string]*string{"destination": &p.Destination, "cron": &p.Cron, "time_zone": &p.TimeZone}[key]
+	duration := map[string]*time.Duration{"interval": &p.Interval, "keep_for": &p.KeepFor, "max_pause": &p.MaxPause}[key]
+	switch values, ok := scalars(value); {
+	case text == nil && duration == nil && key != "keep":
+		return errors.New("unknown key: the keys are destination, interval, cron, time_zone, keep, keep_for and max_pause")
+	case !ok || len(values) != 1:
+		return errors.New("expected one value that is not empty")
+	case text != nil:
+		*text = values[0]
+	case duration != nil:
+		var d types.Duration
+		if d.DecodeMapstructure(values[0]) != nil || d == 0 && key == "interval" {
+			return errors.New("expected a duration, such as 30m or 12h")
+		}
+		*duration = time.Duration(d)
+	default:
+		if p.Keep, err = strconv.Atoi(values[0]); err != nil || p.Keep < 1 {
+			return errors.New("expected a number of at least 1")
+		}
+	}
+	return nil
+}
