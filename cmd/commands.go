@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/aclcmd"
 	"github.com/cluster/cluster/cmd/internal/agentcmd"
 	"github.com/cluster/cluster/cmd/internal/alloccmd"
+	"github.com/cluster/cluster/cmd/internal/backupcmd"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/composecmd"
 	"github.com/cluster/cluster/cmd/internal/deploymentcmd"
@@ -45,7 +46,7 @@ var statusViews = statuscmd.Views{
 	Node:       statuscmd.ByID(resolve.NodeID, nodecmd.Show),
 	Evaluation: statuscmd.ByID(resolve.EvalID, evalcmd.Show),
 	Deployment: statuscmd.ByID(resolve.DeploymentID, deploymentcmd.Show),
-	Volume:     statuscmd.ByID(volumecmd.ResolveID, volumecmd.Show),
+	Volume:     statuscmd.ByID(resolve.VolumeID, volumecmd.Show),
 }
 
 // commandTree returns all commands. args is the full command line, which the agent passes on.
@@ -64,6 +65,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		waitcmd.Command(app),
 		varcmd.Command(app),
 		volumecmd.Command(app),
+		backupcmd.Command(app),
 		imagecmd.Command(app),
 		servicecmd.Command(app),
 		ingresscmd.Command(app),
@@ -101,7 +103,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []cli.CommandGroup{
 	{Title: "Workload Commands", Names: []string{"job", "compose", "alloc", "deployment", "eval", "wait"}},
-	{Title: "Data Commands", Names: []string{"var", "volume", "image"}},
+	{Title: "Data Commands", Names: []string{"var", "volume", "backup", "image"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},
 	{Title: "Monitoring Commands", Names: []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},
 	{Title: "Cluster Management Commands", Names: []string{"init", "agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},

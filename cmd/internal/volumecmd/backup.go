@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/agekeys"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
@@ -39,12 +40,12 @@ func volumeBackup(app *cli.App) *cli.Command {
 			"With -recipient, it is encrypted with age, its name ends in .age, and a .sha256 file beside it\n" +
 			"has its checksum. `age -d` and `tar` open it.\n" + bucketHelp,
 		Example: "cluster volume backup postgres\ncluster volume backup postgres /mnt/backup\ncluster volume backup postgres s3://backups/cluster/\ncluster volume backup -recipients-file keys.txt postgres /mnt/backup\ncluster volume backup -stored postgres\ncluster volume backup postgres - | ssh nas 'cat > postgres.tar'",
-		Flags:   append(recipientFlags(), maxPauseFlag(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to its configured destination"}, cli.JSONFlag(), cli.TemplateFlag()),
+		Flags:   append(agekeys.RecipientFlags(), maxPauseFlag(), &cli.BoolFlag{Name: "stored", Usage: "have the volume's node write the backup to the volume's destination"}, cli.JSONFlag(), cli.TemplateFlag()),
 		Run: func(c *cli.Context) error {
 			if c.Bool("stored") {
 				return backUpOnNode(c)
 			}
-			recipients, err := recipients(c)
+			recipients, err := agekeys.Recipients(c)
 			if err != nil {
 				return err
 			}
@@ -101,7 +102,7 @@ func findVolume(c *cli.Context, input string) (*api.Client, *cluster.Volume, err
 	if err != nil {
 		return nil, nil, err
 	}
-	id, err := ResolveID(c, client, input)
+	id, err := resolve.VolumeID(c, client, input)
 	if err != nil {
 		return client, nil, err
 	}
@@ -213,16 +214,16 @@ func volumeRestore(app *cli.App) *cli.Command {
 			"complete. An existing volume must not be in use, and must be empty unless you specify -replace.\n" +
 			"Its content is unchanged until the whole backup has arrived. An interrupted restore can be run\n" +
 			"again while a job waits for the volume.\n\n" +
-			"With -lost, a volume whose node is down is abandoned and restored on another node, after\n" +
-			"confirmation. Writes since the backup are lost.\n\n" +
-			"A backup that is encrypted with age needs -identity, as `age -d -i` does.\n\n" +
-			"With -stored, the volume's node restores the newest backup in its configured destination, or the\n" +
-			"named one from `cluster volume backups`. The identity is sent to the node for that.\n" + bucketHelp,
-		Example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst\ncluster volume restore -identity key.txt postgres postgres.tar.zst.age\ncluster volume restore -stored -replace postgres\ncluster volume restore -lost postgres /mnt/backup",
+			"With -lost, a volume whose node or disk has failed is abandoned and restored on another node,\n" +
+			"after confirmation and once the backup is verified. Writes since the backup are lost.\n\n" +
+			"A backup that is encrypted with age needs -identity, or else a terminal prompts for its key.\n\n" +
+			"With -stored, the cluster reads the newest backup from `cluster volume backups`, or the named one,\n" +
+			"so the command needs no access to the destination. The identity is sent to the cluster for that.\n" + bucketHelp,
+		Example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst\ncluster volume restore -identity key.txt postgres postgres.tar.zst.age\ncluster volume restore -stored -replace postgres\ncluster volume restore -lost -stored postgres\ncluster volume restore -lost postgres /mnt/backup",
 		Flags: []cli.Flag{&cli.StringFlag{Name: "node", Usage: "create the volume on `NODE` if it does not exist"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace the volume's current content"},
-			&cli.BoolFlag{Name: "stored", Usage: "have the volume's node read the backup from its configured destination"},
-			&cli.BoolFlag{Name: "lost", Usage: "abandon the volume on its node, which is down, and restore it on another"},
+			&cli.BoolFlag{Name: "stored", Usage: "have the cluster read the backup from the volume's destination"},
+			&cli.BoolFlag{Name: "lost", Usage: "abandon the volume on its failed node or disk, and restore it on another node"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation of -lost"}, identityFlag(), cli.JSONFlag(), cli.TemplateFlag()},
 		Run: restoreVolume,
 	})
@@ -231,9 +232,9 @@ func volumeRestore(app *cli.App) *cli.Command {
 func restoreVolume(c *cli.Context) error {
 	switch {
 	case c.Bool("stored"):
-		return restoreOnNode(c)
+		return restoreStored(c)
 	case c.NArg() < 2:
-		return errors.New("restore volume: specify a backup file, directory or bucket, or use -stored for the destination of the volume's node")
+		return errors.New("restore volume: specify a backup file, directory or bucket, or use -stored for the volume's destination")
 	}
 	client, err := c.Client()
 	if err != nil {
@@ -252,6 +253,13 @@ func restoreVolume(c *cli.Context) error {
 		v = target.Volume
 	}
 	from, shown, err := openBackup(c, client, c.Args().Get(1), v, ids)
+	if cluster.ReasonOf(err) == cluster.ErrorIdentityRequired && !isStream(c.Args().Get(1)) {
+		if asked, promptErr := promptIdentity(c, &ids); promptErr != nil {
+			return promptErr
+		} else if asked {
+			from, shown, err = openBackup(c, client, shown, v, ids)
+		}
+	}
 	if err != nil {
 		return withIdentityHint(err)
 	}

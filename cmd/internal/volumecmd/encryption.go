@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,35 +19,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func recipientFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "recipient", Aliases: []string{"r"}, Usage: "encrypt to the age public `KEY` (repeatable)"},
-		&cli.StringSliceFlag{Name: "recipients-file", Aliases: []string{"R"}, Usage: "encrypt to the age public keys in `FILE` (repeatable)"},
-	}
-}
-
 func identityFlag() cli.Flag {
 	return &cli.StringSliceFlag{Name: "identity", Aliases: []string{"i"}, Usage: "decrypt with the age identity in `FILE`, or - for standard input (repeatable)"}
-}
-
-// recipients returns the keys that recipientFlags select.
-func recipients(c *cli.Context) (archive.Recipients, error) {
-	all := archive.Recipients(c.StringSlice("recipient"))
-	for _, name := range c.StringSlice("recipients-file") {
-		text, shown, err := cli.ReadFile(c, name)
-		if err != nil {
-			return nil, fmt.Errorf("read recipients: %w", err)
-		}
-		more, err := archive.ParseRecipients(text)
-		if err != nil {
-			return nil, fmt.Errorf("read recipients: %s: %w", shown, err)
-		}
-		all = append(all, more...)
-	}
-	if err := all.Check(); err != nil {
-		return nil, fmt.Errorf("read recipients: %w", err)
-	}
-	return all, nil
 }
 
 // identities returns the keys that identityFlag selects. backup is the argument that they are for.
@@ -71,6 +45,25 @@ func identities(c *cli.Context, backup string) (ids archive.Identities, err erro
 		}
 	}
 	return ids, nil
+}
+
+// promptIdentity asks for the key of an encrypted backup, if there is a terminal and no -identity.
+func promptIdentity(c *cli.Context, ids *archive.Identities) (asked bool, err error) {
+	if c.IsSet("identity") || !c.StdinIsTerminal() {
+		return false, nil
+	}
+	answer, err := c.PromptSecret("The backup is encrypted. Enter its age identity (AGE-SECRET-KEY-1…) or key file (input is hidden): ")
+	if err != nil {
+		return true, fmt.Errorf("read identity: %w", err)
+	}
+	text, err := os.ReadFile(strings.TrimSpace(answer))
+	if err != nil { // the error would quote a key
+		text = []byte(answer)
+	}
+	if err := ids.Add(text, func() (string, error) { return c.PromptPassphrase("Its passphrase (input is hidden): ") }); err != nil {
+		return true, fmt.Errorf("read identity: %w", err)
+	}
+	return true, nil
 }
 
 // withIdentityHint adds the remedy to an error that a missing or wrong identity causes.

@@ -47,6 +47,9 @@ func TestEncryptedVolumeBackupsNeedTheirIdentity(t *testing.T) {
 	c.want(exitcode.OK, `"ChecksumOnly": false`, "volume", "verify", "-json", "-i", keyFile, file)
 
 	c.want(exitcode.Error, "standard input is not supported", "volume", "verify", "-")
+	c.session.Fake.Handlers[api.VolumeBackupsList] = func(string, url.Values, []byte) (any, error) {
+		return api.StoredBackups{Destination: dir, Backups: []api.StoredBackup{{Name: filepath.Base(file), Encrypted: true}}}, nil
+	}
 	c.session.Fake.Handlers[api.StoredBackupRestore] = func(string, url.Values, []byte) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "%v", &archive.IdentityError{Recipients: archive.Recipients{public}})
 	}

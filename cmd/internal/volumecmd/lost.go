@@ -1,4 +1,4 @@
-// This file implements `cluster volume restore -lost`, for volumes whose node is down.
+// This file implements `cluster volume restore -lost`, for volumes whose node or disk has failed.
 
 package volumecmd
 
@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
@@ -20,31 +19,34 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// lostVolumeCommand returns the command line that restores a lost volume on another node.
-func lostVolumeCommand(v *cluster.Volume, input, backup string) string {
-	line := "cluster volume restore -lost "
+// withLostFlag returns the current command line with -lost.
+func withLostFlag(c *cli.Context, v *cluster.Volume) string {
+	line := "cluster volume restore -lost"
+	if c.Bool("stored") {
+		line += " -stored"
+	}
 	if v.Namespace != cluster.DefaultNamespace {
-		line += "-namespace=" + cli.ShellQuote(v.Namespace) + " "
+		line += " -namespace=" + cli.ShellQuote(v.Namespace)
 	}
-	if strings.HasSuffix(backup, archive.EncryptedSuffix) {
-		line += "-identity KEYFILE "
+	for _, arg := range c.Args().Slice() {
+		line += " " + cli.ShellQuote(arg)
 	}
-	return line + cli.ShellQuote(input) + " " + cli.ShellQuote(backup)
+	return line
 }
 
-// showLostVolume explains the state of a volume whose node is lost, and how to restore it.
-func showLostVolume(c *cli.Context, client *api.Client, view *api.VolumeView) {
-	v := view.Volume
-	backup, age := "BACKUP", "No backup is recorded"
-	if v.Backup != nil && v.Backup.At > 0 {
-		backup, age = v.Backup.Place, "The newest backup was made "+c.Out.Ago(v.Backup.At)
+func restoreAdvice(c *cli.Context, client *api.Client, v *api.VolumeView) cluster.RestoreAdvice {
+	return v.RestoreAdvice(resolve.NodeName(c, client, v.Holder()), c.App.Now())
+}
+
+// showLostVolume explains why a volume is lost, and how to restore it.
+func showLostVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
+	advice := restoreAdvice(c, client, v)
+	c.Out.Line("\nThe volume is unavailable: %s. No data is lost if the node returns with its disk.", termfmt.Printable(advice.Cause))
+	for _, detail := range advice.Details {
+		c.Out.Line("  - %s", termfmt.Printable(detail))
 	}
-	c.Out.Line("\nIts node %s is down or was removed. No data is lost if the node returns.", resolve.NodeName(c, client, v.Holder()))
-	c.Out.Line("%s. To restore the volume on another node, and lose all writes since the backup:", age)
-	c.Out.Line("  %s", termfmt.Printable(lostVolumeCommand(v, v.Name, backup)))
-	if v.Backup.Encrypted() {
-		c.Out.Line("Note: %s.", cluster.IdentityAdvice(view.BackupRecipients))
-	}
+	c.Out.Line("This command %s:", termfmt.Printable(advice.Text))
+	c.Out.Line("  %s", termfmt.Printable(advice.Command))
 }
 
 // restoreTarget returns the volume that `volume restore` writes to, or nil if it must be created.
@@ -54,7 +56,7 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 		return nil, errors.New("restore volume: -lost cannot be combined with -replace: -lost never overwrites the data of a node that has returned")
 	}
 	var v *api.VolumeView
-	id, err := ResolveID(c, client, input)
+	id, err := resolve.VolumeID(c, client, input)
 	if err == nil {
 		v, _, err = client.Volume(c.Ctx(), id, api.Query{})
 	}
@@ -66,8 +68,8 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 	case err != nil:
 		return nil, err
 	case v.NodeLost && !lost:
-		return nil, fmt.Errorf("restore volume %q: its node %s is down or was removed: wait for the node, or abandon its data with `%s`",
-			v.Name, resolve.NodeName(c, client, v.Holder()), lostVolumeCommand(v.Volume, input, c.Args().Get(1)))
+		return nil, fmt.Errorf("restore volume %q: %s: wait for the node, or abandon its data with `%s`",
+			v.Name, restoreAdvice(c, client, v).Cause, withLostFlag(c, v.Volume))
 	case !v.NodeLost && lost && !v.IsRestoreTarget(): // otherwise this may repeat an interrupted restore
 		return nil, fmt.Errorf("restore volume %q: the volume is not lost, so nothing was changed: its node %s is up, or the leader is too old for -lost",
 			v.Name, resolve.NodeName(c, client, v.Holder()))
@@ -79,13 +81,8 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 // volume with one that waits for the backup. The node may only be partitioned, so a backup that
 // cannot be read must not cost its data. It consumes from, and returns a new reader of the backup.
 func replaceLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, from io.Reader, backup string, ids archive.Identities) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
-	var node cluster.ID
-	if input := c.String("node"); input != "" {
-		if node, err = resolve.NodeID(c, client, input); err != nil {
-			return nil, nil, err
-		}
-	}
-	if err := confirmLostVolume(c, client, v, backup); err != nil {
+	node, err := confirmReplacement(c, client, v, backup)
+	if err != nil {
 		return nil, nil, err
 	}
 	if isStream(c.Args().Get(1)) {
@@ -146,6 +143,16 @@ func oldAgentWarning(node *cluster.Node, v *cluster.Volume) string {
 	return ""
 }
 
+// confirmReplacement returns the node that the user has chosen for the replacement, or zero.
+func confirmReplacement(c *cli.Context, client *api.Client, v *cluster.Volume, backup string) (node cluster.ID, err error) {
+	if input := c.String("node"); input != "" {
+		if node, err = resolve.NodeID(c, client, input); err != nil {
+			return node, err
+		}
+	}
+	return node, confirmLostVolume(c, client, v, backup)
+}
+
 func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, backup string) error {
 	holder, _, err := client.Node(c.Ctx(), v.Holder(), api.Query{})
 	if err != nil { // the node was removed, or the token cannot read nodes
@@ -163,8 +170,12 @@ func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, ba
 		backup += ", made " + c.Out.Ago(v.Backup.At)
 	}
 	node := resolve.NodeName(c, client, v.Holder())
-	c.Out.Warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost.%s",
-		node, v.Name, termfmt.Printable(backup), onReturn)
+	risk := fmt.Sprintf("node %s may only be partitioned, and its tasks may still write to volume %q", node, v.Name)
+	if failure := v.Failure(holder); failure != nil && holder.Alive() {
+		risk = fmt.Sprintf("on node %s, %s, but the data of volume %q may be intact", node, failure, v.Name)
+		onReturn = " If the disk recovers, the node keeps that data as an old copy."
+	}
+	c.Out.Warn("%s. All writes since the backup (%s) are lost.%s", termfmt.Printable(risk), termfmt.Printable(backup), onReturn)
 	if _, terminal := c.App.Terminal(); !terminal || c.Args().Get(1) == "-" {
 		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
 	}

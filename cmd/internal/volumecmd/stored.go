@@ -1,4 +1,4 @@
-// This file implements `cluster volume backups`, and the -stored flag of `backup` and `restore`.
+// This file implements `cluster volume backups`, and `backup -stored`.
 
 package volumecmd
 
@@ -18,8 +18,8 @@ import (
 
 func volumeBackups(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "backups", Short: "list a volume's backups in its node's destination", Args: "VOLUME", MinArgs: 1, MaxArgs: 1,
-		Long: "The destination is that of the backup block in the configuration of the volume's node.\n" +
+		Name: "backups", Short: "list a volume's stored backups", Args: "VOLUME", MinArgs: 1, MaxArgs: 1,
+		Long: "The list includes the backups from before moves and restores, and does not need the volume's node.\n" +
 			"`cluster volume backup -stored` adds a backup, and `cluster volume restore -stored` restores one.",
 		Example: "cluster volume backups postgres",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
@@ -55,16 +55,20 @@ func volumeBackups(app *cli.App) *cli.Command {
 	})
 }
 
-// storedBackups lists the volume's backups, and fails if its node has no readable destination.
+// storedBackups lists the volume's backups, and fails if it has no readable destination.
 func storedBackups(c *cli.Context, client *api.Client, v *cluster.Volume) (*api.StoredBackups, error) {
-	stored, err := client.StoredBackups(c.Ctx(), v.ID)
+	stored, err := client.VolumeBackups(c.Ctx(), v.ID)
 	switch {
 	case err != nil:
 		return nil, err
-	case stored.Destination == "":
-		return nil, fmt.Errorf("list backups of volume %q: node %s has no backup destination: add client { backup { to = … } } to its configuration", v.Name, resolve.NodeName(c, client, v.Holder()))
 	case stored.ListError != "":
-		return nil, fmt.Errorf("node %s: %s", resolve.NodeName(c, client, v.Holder()), stored.ListError)
+		return nil, fmt.Errorf("list backups of volume %q: %s", v.Name, stored.ListError)
+	case stored.Destination == "":
+		return nil, fmt.Errorf("list backups of volume %q: it has no backup destination: "+
+			"give it a policy with `cluster backup policy set`", v.Name)
+	}
+	for _, warning := range stored.Warnings {
+		c.Out.Warn("some backups may be missing from the list: %s", termfmt.Printable(warning))
 	}
 	return stored, nil
 }
@@ -72,13 +76,13 @@ func storedBackups(c *cli.Context, client *api.Client, v *cluster.Volume) (*api.
 // backUpOnNode implements `volume backup -stored`.
 func backUpOnNode(c *cli.Context) error {
 	if c.NArg() > 1 || c.IsSet("recipient") || c.IsSet("recipients-file") {
-		return errors.New("back up volume: with -stored, the node's configuration sets the destination and the recipients: specify only the volume")
+		return errors.New("back up volume: with -stored, the volume's backup policy sets the destination and the recipients: specify only the volume")
 	}
 	client, v, err := findVolume(c, c.Args().First())
 	if err != nil {
 		return err
 	}
-	op, err := client.CreateStoredBackup(c.Ctx(), v.ID)
+	op, err := client.StartStoredBackup(c.Ctx(), v.ID, c.Duration("max-pause"))
 	if err == nil {
 		op, err = awaitVolumeOperation(c, client, v, op, "copied")
 	}
@@ -92,58 +96,17 @@ func backUpOnNode(c *cli.Context) error {
 	return nil
 }
 
-// restoreOnNode implements `volume restore -stored`.
-func restoreOnNode(c *cli.Context) error {
-	if c.Bool("lost") || c.IsSet("node") {
-		return errors.New("restore volume: -stored restores an existing volume on its own node: omit -lost and -node, or specify the backup's path without -stored")
-	}
-	ids, err := identities(c, "")
-	if err != nil {
-		return err
-	}
-	client, v, err := findVolume(c, c.Args().First())
-	if err != nil {
-		return err
-	}
-	name := c.Args().Get(1)
-	if name == "" {
-		stored, err := storedBackups(c, client, v)
-		if err != nil {
-			return err
-		}
-		if len(stored.Backups) == 0 {
-			return cluster.Errorf(cluster.CodeNotFound, "restore volume %q: %s has no backup of it", v.Name, stored.Destination)
-		}
-		name = stored.Backups[0].Name
-	}
-	op, err := client.RestoreStoredBackup(c.Ctx(), v.ID, name, api.StoredBackupRestoreRequest{Identity: ids.Export(), Replace: c.Bool("replace")})
-	if err == nil {
-		op, err = awaitVolumeOperation(c, client, v, op, "restored")
-	}
-	if err != nil {
-		return withIdentityHint(err)
-	}
-	if op.Warning != "" {
-		c.Out.Warn("%s", termfmt.Printable(op.Warning))
-	}
-	if c.WantsStructured() {
-		return c.PrintStructured(op)
-	}
-	c.Out.Line("Restored volume %q on node %s from %s: %s", v.Name, resolve.NodeName(c, client, v.Holder()), op.Backup, termfmt.Bytes(op.Bytes))
-	return nil
-}
-
 // awaitVolumeOperation polls an operation until it has finished, and returns its error, if any.
 func awaitVolumeOperation(c *cli.Context, client *api.Client, v *cluster.Volume, op *api.VolumeOperation, label string) (*api.VolumeOperation, error) {
 	progress := transfer.NewProgressBar(c, label)
 	defer progress.Clear()
 	for op.Running() {
-		progress.Update(op.Bytes, "")
+		progress.Update(op.Bytes, map[bool]string{true: "verifying"}[op.Verifying])
 		select {
 		case <-time.After(movePollInterval):
 		case <-c.Ctx().Done():
 		}
-		now, err := client.VolumeOperation(c.Ctx(), v.ID)
+		now, err := pollOperation(c, client, v, op)
 		switch {
 		case c.Ctx().Err() != nil:
 			progress.Clear()
@@ -152,7 +115,8 @@ func awaitVolumeOperation(c *cli.Context, client *api.Client, v *cluster.Volume,
 		case err != nil:
 			return nil, fmt.Errorf("wait for the node, which may still finish: %w", err)
 		case now == nil || !now.Started.Equal(op.Started):
-			return nil, errors.New("the result is unknown, because the node's agent has restarted or has begun another operation: run the command again")
+			return nil, errors.New("the result is unknown, because an agent has restarted, the leader has changed, " +
+				"or another operation has begun: run the command again")
 		}
 		op = now
 	}
@@ -160,4 +124,12 @@ func awaitVolumeOperation(c *cli.Context, client *api.Client, v *cluster.Volume,
 		return nil, err
 	}
 	return op, nil
+}
+
+// pollOperation asks the agent that runs the operation: the volume's node, or the leader.
+func pollOperation(c *cli.Context, client *api.Client, v *cluster.Volume, op *api.VolumeOperation) (*api.VolumeOperation, error) {
+	if op.VolumeID.IsZero() {
+		return client.VolumeOperation(c.Ctx(), v.ID)
+	}
+	return client.VolumeRecovery(c.Ctx(), v.Namespace, v.ID)
 }

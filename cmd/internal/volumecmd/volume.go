@@ -327,38 +327,6 @@ func listVolumes(c *cli.Context) error {
 	return nil
 }
 
-// ResolveID resolves a volume name in the current namespace, or an ID prefix.
-func ResolveID(c *cli.Context, client *api.Client, input string) (cluster.ID, error) {
-	if id, err := cluster.ParseID(strings.ToLower(input)); err == nil && !id.IsZero() {
-		return id, nil
-	}
-	list, _, err := client.Volumes(c.Ctx(), api.Query{Namespace: resolve.LookupNamespace(c)})
-	if err != nil {
-		return cluster.ID{}, err
-	}
-	found, names, elsewhere := make([]resolve.PrefixMatch, len(list)), make([]string, len(list)), ""
-	namespace := c.Namespace(cluster.DefaultNamespace)
-	for i, v := range list {
-		found[i] = resolve.PrefixMatch{ID: v.ID.String(), Row: []string{v.ID.String(), v.Name, v.Namespace, v.NodeID.Short(), string(v.State)}}
-		if v.Namespace == namespace || namespace == cluster.AllNamespaces {
-			names[i] = v.Name
-		} else if v.Name == input {
-			elsewhere = v.Namespace
-		}
-	}
-	text, err := resolve.MatchNameOrPrefix(c.Out, "volume", input, []string{"ID", "Name", "Namespace", "Node ID", "State"}, found, names)
-	if cluster.CodeOf(err) == cluster.CodeNotFound && elsewhere != "" {
-		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "find volume %q: not found in namespace %q, but it exists in %q: use -namespace %[3]s", cli.TruncateInput(input), namespace, elsewhere)
-	}
-	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		err = cluster.Errorf(cluster.CodeNotFound, "%w. Volumes named only in a task's config block belong to their node and are not listed", err)
-	}
-	if err != nil {
-		return cluster.ID{}, err
-	}
-	return cluster.ParseID(text)
-}
-
 func volumeStatus(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "status", Short: "list volumes, or show a volume and its allocations", Args: "[VOLUME]", MaxArgs: 1,
@@ -374,7 +342,7 @@ func volumeStatus(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			id, err := ResolveID(c, client, c.Args().First())
+			id, err := resolve.VolumeID(c, client, c.Args().First())
 			if err == nil {
 				err = Show(c, client, id)
 			}
@@ -409,6 +377,9 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 		list = append(list, cli.Pair{Key: "Access", Value: strings.Join(modes, ", ")})
 	}
 	list = append(list, backupPairs(c, client, v.Volume)...)
+	if v.BackupSchedule != "" {
+		list = append(list, cli.Pair{Key: "Backup Policy", Value: v.BackupSchedule})
+	}
 	if len(v.BackupRecipients) > 0 {
 		list = append(list, cli.Pair{Key: "Encrypted To", Value: strings.Join(v.BackupRecipients, ", ")})
 	}
@@ -447,7 +418,7 @@ func volumeDelete(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			id, err := ResolveID(c, client, c.Args().First())
+			id, err := resolve.VolumeID(c, client, c.Args().First())
 			if c.IsSet("node") { // this must never delete a volume
 				err = cluster.Errorf(cluster.CodeNotFound, "find old copy %q: node %s has none with that ID", cli.TruncateInput(c.Args().First()), cli.TruncateInput(c.String("node")))
 			}
