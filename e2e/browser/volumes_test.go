@@ -67,7 +67,7 @@ func TestVolumes(t *testing.T) {
 	signIn(p)
 	p.visit("/ui/volumes")
 	p.press("cache")
-	p.see("Node attic has no backup destination")
+	p.see("This volume has no backup destination")
 	p.checkVolumePage("volume-no-destination")
 	p.visit("/ui/volumes")
 	p.press("ledger")

@@ -5,6 +5,7 @@ package ui
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -45,7 +46,7 @@ func summarizeVolume(s api.VolumeStub, node string) volumeSummary {
 	v := volumeSummary{Address: volumeURL(s.ID), Name: s.Name, Namespace: s.Namespace, NodeID: s.NodeID, Node: cmp.Or(node, s.NodeID.Short())}
 	switch {
 	case s.NodeLost:
-		v.State, v.Condition = "Unavailable: its node is down", cluster.ConditionUnhealthy
+		v.State, v.Condition = "Unavailable: its node or disk has failed", cluster.ConditionUnhealthy
 	case s.State == cluster.VolumeUnavailable:
 		v.State, v.Condition = "Deletion incomplete", cluster.ConditionUnhealthy
 	case s.State == cluster.VolumeReady:
@@ -102,8 +103,8 @@ type volumePage struct {
 	Created    int64
 	NodeLost   bool
 	Moving     bool
-	Encrypted  bool     // the newest backup is encrypted
-	Needs      []string // its recipients, if they are known
+	Restore    cluster.RestoreAdvice // set with NodeLost
+	Policy     string
 	Users      []allocRow
 	UsedBy     *allocRow // an allocation that prevents a restore, or nil
 	MayChange  bool
@@ -120,6 +121,7 @@ type backupRow struct {
 	At        int64
 	Time      string
 	Encrypted bool
+	Remote    bool // the volume's node cannot read it
 }
 
 // operationNotice describes a requested backup or restore.
@@ -141,22 +143,31 @@ func showVolume(v *pageRequest) error {
 	if cluster.CodeOf(err) == cluster.CodeUnavailable { // there is no leader
 		view, meta, err = v.Volume(ctx, id, api.Query{Stale: true})
 	}
+	if cluster.CodeOf(err) == cluster.CodeNotFound || cluster.CodeOf(err) == cluster.CodeForbidden { // a restore may have replaced it
+		if op, _ := v.VolumeRecovery(ctx, v.URL.Query().Get("namespace"), id); op != nil && op.VolumeID != id {
+			return v.redirect(volumeURL(op.VolumeID))
+		}
+	}
 	if err != nil {
 		return err
 	}
 	stub := api.VolumeStub{ID: id, Name: view.Name, Namespace: view.Namespace, NodeID: view.Holder(), State: view.State, NodeLost: view.NodeLost, Backup: view.Backup}
 	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID]), ID: id, Path: view.HostPath, Created: view.CreateTime,
-		NodeLost: view.NodeLost, Moving: view.Move != nil, Encrypted: view.Backup.Encrypted(), Needs: view.BackupRecipients}
+		NodeLost: view.NodeLost, Moving: view.Move != nil, Policy: view.BackupSchedule}
+	if p.NodeLost {
+		p.Restore = view.RestoreAdvice(p.Node, v.now)
+	}
 	if p.Moving && !p.NodeLost {
 		p.State, p.Condition = "Moving to another node", cluster.ConditionChanging
 	}
 	for i, a := range view.Allocations {
 		row := newAllocRow(&view.Allocations[i])
-		if p.Users = append(p.Users, row); !a.ClientStatus.Terminal() {
+		awaitsRestore := a.ClientStatus == cluster.ClientPending && view.IsRestoreTarget()
+		if p.Users = append(p.Users, row); !a.ClientStatus.Terminal() && !p.NodeLost && !awaitsRestore {
 			p.UsedBy = &row
 		}
 	}
-	if view.State == cluster.VolumeReady {
+	if view.State == cluster.VolumeReady || view.Restore != nil {
 		p.MayChange, _ = v.May(ctx, api.WriteVolume, view.Namespace, "")
 		v.addStoredBackups(ctx, &p)
 	}
@@ -167,9 +178,9 @@ func showVolume(v *pageRequest) error {
 	return v.render("volume", pageInfo{title: view.Name, section: "volumes", topics: topics, namespace: view.Namespace, index: meta.Index}, p)
 }
 
-// addStoredBackups adds what the volume's node knows.
+// addStoredBackups adds the volume's backups, and its latest requested backup or restore.
 func (pr *pageRequest) addStoredBackups(ctx context.Context, p *volumePage) {
-	stored, err := pr.StoredBackups(ctx, p.ID)
+	stored, err := pr.VolumeBackups(ctx, p.ID)
 	if err != nil {
 		p.Error = err.Error()
 		return
@@ -180,7 +191,7 @@ func (pr *pageRequest) addStoredBackups(ctx context.Context, p *volumePage) {
 		p.Due = stored.Due.UnixNano()
 	}
 	for _, b := range stored.Backups {
-		p.Backups = append(p.Backups, backupRow{b.Name, b.At.UnixNano(), b.At.UTC().Format("2 Jan 2006 15:04:05 UTC"), b.Encrypted})
+		p.Backups = append(p.Backups, backupRow{b.Name, b.At.UnixNano(), b.At.UTC().Format("2 Jan 2006 15:04:05 UTC"), b.Encrypted, b.Location != ""})
 	}
 	p.Backups, p.Prev, p.Next = paginate(p.Backups, backupsPerPage, parsePageNumber(pr.URL.Query().Get("page")), pr.URL)
 }
@@ -194,14 +205,18 @@ func describeOperation(op *api.VolumeOperation, now time.Time) *operationNotice 
 	if op.Restore {
 		doing, done, failed = "Restoring ", "Restored ", "The restore failed: "
 	}
+	if op.Verifying {
+		doing = "Verifying "
+	}
+	warning := strings.Trim(op.Warning+"; "+strings.Join(op.Notes, "; "), "; ")
 	switch {
 	case op.Running():
 		text := doing + op.Backup + ": " + formatSize(op.Bytes) + " so far. You can close this page."
 		return &operationNotice{text, cluster.ConditionChanging, op.Started.UnixNano(), true}
 	case op.Error != "":
 		return &operationNotice{failed + op.Error, cluster.ConditionUnhealthy, op.Finished.UnixNano(), false}
-	case op.Warning != "":
-		return &operationNotice{done + op.Backup + ", but " + op.Warning, cluster.ConditionChanging, op.Finished.UnixNano(), false}
+	case warning != "":
+		return &operationNotice{done + op.Backup + ", but " + warning, cluster.ConditionChanging, op.Finished.UnixNano(), false}
 	case now.Sub(op.Finished) < operationNoticeTime:
 		return &operationNotice{done + op.Backup + ": " + formatSize(op.Bytes), cluster.ConditionHealthy, op.Finished.UnixNano(), false}
 	}
@@ -212,10 +227,16 @@ func backUpVolume(v *pageRequest) error {
 	return v.startVolumeOperation(v.CreateStoredBackup)
 }
 
-// restoreVolume replaces the volume's content. The identity is only passed on, and no page shows it.
+// restoreVolume replaces the volume's content, or a lost volume itself.
+// The identity is only passed on, and no page shows it.
 func restoreVolume(v *pageRequest) error {
 	return v.startVolumeOperation(func(ctx context.Context, id cluster.ID) (*api.VolumeOperation, error) {
-		return v.RestoreStoredBackup(ctx, id, v.PostFormValue("backup"), api.StoredBackupRestoreRequest{Identity: strings.TrimSpace(v.PostFormValue("identity")), Replace: true})
+		req := api.VolumeRecoverRequest{Backup: v.PostFormValue("backup"), Lost: v.PostFormValue("lost") != ""}
+		req.Identity, req.Replace = strings.TrimSpace(v.PostFormValue("identity")), !req.Lost
+		if req.Lost || v.PostFormValue("remote") != "" {
+			return v.RecoverVolume(ctx, id, req)
+		}
+		return v.RestoreStoredBackup(ctx, id, req.Backup, req.StoredBackupRestoreRequest)
 	})
 }
 
@@ -229,6 +250,9 @@ func (pr *pageRequest) startVolumeOperation(start func(context.Context, cluster.
 	defer cancel()
 	if _, err := start(ctx, id); err != nil {
 		return err
+	}
+	if namespace := pr.PostFormValue("namespace"); namespace != "" { // for finding the replacement
+		return pr.redirect(volumeURL(id) + "?namespace=" + url.QueryEscape(namespace))
 	}
 	return pr.redirect(volumeURL(id))
 }

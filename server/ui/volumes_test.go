@@ -30,16 +30,21 @@ func TestVolumePageOffersOnlyWhatCanSucceed(t *testing.T) {
 		}, "Restoring x", "Back up now"},
 		"old node": {func(w *testUI, _ *api.VolumeView, _ *api.StoredBackups) {
 			w.responses["GET "+api.StoredBackupsList.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")
+			w.responses["GET "+api.VolumeBackupsList.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")
 		}, "upgrade it", "Back up now"},
 		"lost": {func(_ *testUI, v *api.VolumeView, _ *api.StoredBackups) {
 			v.State, v.NodeLost, v.Backup, v.BackupRecipients = cluster.VolumeUnavailable, true, &cluster.VolumeBackup{At: 1, Place: "x.age"}, []string{"age1key"}
-		}, "needs the age identity of <code>age1key", "Back up now"},
+		}, "the age identity (private key) of age1key", "Back up now"},
+		"lost with backups": {func(_ *testUI, v *api.VolumeView, _ *api.StoredBackups) {
+			v.State, v.NodeLost, v.Allocations = cluster.VolumeUnavailable, true, []api.AllocListStub{user}
+			v.Restore = &cluster.RestoreAdvice{Cause: "its node is down", Stored: true}
+		}, `id="identity-newest"`, "cannot be restored"},
 	} {
 		w := newTestUI(t)
 		view := &api.VolumeView{Volume: &cluster.Volume{ID: id, Name: "data", Namespace: "default", State: cluster.VolumeReady}}
 		stored := &api.StoredBackups{Destination: "/mnt/backup", Backups: []api.StoredBackup{{Name: "data.tar.zst.age", At: time.Now(), Encrypted: true}}}
 		w.responses["GET "+api.VolumeRead.URL(id.String())] = view
-		w.responses["GET "+api.StoredBackupsList.URL(id.String())] = stored
+		w.responses["GET "+api.VolumeBackupsList.URL(id.String())] = stored
 		w.responses["GET "+api.AccessMay.URL(string(api.WriteVolume))] = api.AuthzResult{}
 		c.change(w, view, stored)
 		got := w.get(volumeURL(id))
@@ -61,5 +66,20 @@ func TestRestoreSendsTheIdentityOnlyInTheBody(t *testing.T) {
 	page := w.post(volumeURL(id)+"/restore", form, sameOriginHeaders...).Body.String()
 	if want := `backup=data.age {"Identity":"AGE-SECRET-KEY-1X","Replace":true}`; w.sent[route] != want || !strings.Contains(page, "another key") || strings.Contains(page, "AGE-SECRET") {
 		t.Errorf("sent %q, and got:\n%s\nwant the identity in the request body only", w.sent[route], page)
+	}
+}
+
+func TestLostVolumesPageLeadsToItsReplacement(t *testing.T) {
+	w, id, op := newTestUI(t), cluster.ID{7}, api.VolumeOperation{VolumeID: cluster.ID{8}}
+	route := "PUT " + api.VolumeRecover.URL(id.String())
+	w.responses[route], w.responses["GET "+api.VolumeRecoveryRead.URL(id.String())] = op, op
+	w.responses["GET "+api.VolumeRead.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "volume not found")
+	form := url.Values{"backup": {"data.age"}, "identity": {"KEY"}, "lost": {"true"}, "namespace": {"shop"}}
+	next := w.post(volumeURL(id)+"/restore", form, sameOriginHeaders...).Header().Get("Location")
+	if want := `{"Identity":"KEY","Replace":false,"Backup":"data.age","Lost":true}`; strings.TrimSpace(w.sent[route]) != want {
+		t.Errorf("request = %s, want %s", w.sent[route], want)
+	}
+	if got := w.get(next).Header().Get("Location"); got != volumeURL(op.VolumeID) {
+		t.Errorf("redirect = %q, want %q", got, volumeURL(op.VolumeID))
 	}
 }
