@@ -50,7 +50,7 @@ func destinationAdd(app *cli.App) *cli.Command {
 			"cluster backup destination add nas /mnt/backup",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "endpoint", Usage: "the `URL` of an S3-compatible store (default: Amazon S3)"},
-			&cli.StringFlag{Name: "region", Usage: "the bucket's `REGION`"},
+			&cli.StringFlag{Name: "s3-region", Usage: "the bucket's `REGION`"},
 			&cli.StringFlag{Name: "env-file", Usage: "read the S3 settings from NAME=VALUE lines in `FILE`, or - for standard input"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace all settings of an existing destination"},
 		}, agekeys.RecipientFlags()...),
@@ -79,7 +79,7 @@ func destinationAdd(app *cli.App) *cli.Command {
 
 // readDestination returns the destination that the command line describes.
 func readDestination(c *cli.Context) (d api.DestinationConfig, err error) {
-	d.Location, d.Endpoint, d.Region = c.Args().Get(1), c.String("endpoint"), c.String("region")
+	d.Location, d.Endpoint, d.Region = c.Args().Get(1), c.String("endpoint"), c.String("s3-region")
 	if d.Recipients, err = agekeys.Recipients(c); err != nil {
 		return d, err
 	}
