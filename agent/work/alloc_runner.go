@@ -33,6 +33,8 @@ type allocRunner struct {
 	// forgotten is set while the servers do not list the allocation.
 	forgotten atomic.Bool
 	readers   atomic.Int32 // HTTP requests and migrations in progress; they block automatic GC
+	// blockedOnDisk is set while a process of the allocation waits for a hung disk.
+	blockedOnDisk atomic.Bool
 	// migrateLock holds a token while a task migrates the ephemeral disk.
 	migrateLock chan struct{}
 	// networkLock holds a token while the network is being set up.

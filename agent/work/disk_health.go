@@ -4,8 +4,10 @@ package work
 
 import (
 	"context"
+	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shirou/gopsutil/v4/disk"
@@ -69,6 +71,22 @@ func (n *Node) checkDisks() {
 		}
 	}
 	n.setDiskFailures(own, ofVolumes)
+	var blocked []string
+	if own != nil && own.Kind == cluster.DiskHung {
+		blocked = diskhealth.BlockedCgroups(os.DirFS("/proc"))
+	}
+	n.markBlocked(blocked)
+}
+
+// markBlocked marks the allocations with a task in one of the cgroups. The supervisor names a cgroup
+// after its task's ID, which starts with the allocation's.
+func (n *Node) markBlocked(cgroups []string) {
+	for _, r := range n.allRunners() {
+		blocked := slices.ContainsFunc(cgroups, func(c string) bool { return strings.Contains(c, r.id.String()) })
+		if r.blockedOnDisk.Swap(blocked) != blocked {
+			r.wakeUp()
+		}
+	}
 }
 
 // watchedDirs returns the directories without which no task can start.

@@ -27,7 +27,7 @@ type forcedStop struct {
 }
 
 const (
-	// unhealthyGrace is how long running tasks on a failed disk may fail their checks.
+	// unhealthyGrace is how long running tasks on a failed disk may be unhealthy; see isUnhealthy.
 	unhealthyGrace = 20 * time.Second
 	// unkillableGrace is how long a task may outlast SIGKILL while no disk is known to have failed.
 	unkillableGrace = 2 * time.Minute
@@ -39,7 +39,7 @@ const (
 type forceInput struct {
 	Node           *cluster.Node
 	StoppingSince  int64 // 0 unless the allocation should stop
-	UnhealthySince int64 // since when checks do not pass on a failed disk, or 0
+	UnhealthySince int64 // since when it is unhealthy on a failed disk, or 0
 	MaxKill        time.Duration
 	Now            int64
 }
@@ -109,8 +109,18 @@ func (r allocRecord) needsTaskStart() bool {
 	return false
 }
 
-func (r allocRecord) hasFailingCheck() bool {
-	return slices.ContainsFunc(r.activeChecks(), func(c allocCheck) bool { return r.Checks[c.id] == cluster.CheckFailure })
+// isUnhealthy reports whether a check fails or, without checks, whether a process is blocked.
+func (r *allocRunner) isUnhealthy() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	hasCheck := false
+	for _, c := range r.rec.activeChecks() {
+		if r.rec.Checks[c.id] == cluster.CheckFailure {
+			return true
+		}
+		hasCheck = hasCheck || r.checkResults[c.id].Status != "" // "" for an image without a health check
+	}
+	return !hasCheck && r.blockedOnDisk.Load()
 }
 
 // withForcedStop begins a forced stop. The running tasks are due to be killed at once.
@@ -170,7 +180,7 @@ func (r *allocRunner) syncForcedStop(ctx context.Context) int64 {
 	}
 	if r.rec.Forced == nil {
 		f.stoppingSince = sinceWhen(r.rec.isStopping() || r.shuttingDown, f.stoppingSince)
-		f.unhealthySince = sinceWhen(self.DiskFailure != nil && r.rec.hasFailingCheck(), f.unhealthySince)
+		f.unhealthySince = sinceWhen(self.DiskFailure != nil && r.isUnhealthy(), f.unhealthySince)
 		in := forceInput{self, f.stoppingSince, f.unhealthySince, r.node.config.MaxKillTimeout, now()}
 		stop, at := r.rec.decideForcedStop(in)
 		if at == 0 || at > in.Now {

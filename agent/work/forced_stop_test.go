@@ -103,3 +103,18 @@ func TestTaskWaitsForASlowJournalWrite(t *testing.T) {
 		}
 	})
 }
+
+func TestBlockedTaskWithoutChecksMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Second)
+		n.node.setDiskFailures(&cluster.DiskFailure{Kind: cluster.DiskHung, Path: w.dir}, nil)
+		n.node.markBlocked([]string{"0::/cluster/" + a.ID.String() + "_web_1"})
+		if sleep(unhealthyGrace + time.Second); !w.alloc(a.ID).FailedByDisk() {
+			t.Errorf("status = %s, want a failure by the disk", w.alloc(a.ID).ClientStatus)
+		}
+	})
+}
