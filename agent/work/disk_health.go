@@ -169,6 +169,15 @@ func (n *Node) setDiskFailures(own *cluster.DiskFailure, ofVolumes []cluster.Vol
 	}
 }
 
+// noteRegistered is called with each registration that the servers have stored.
+func (n *Node) noteRegistered(self *cluster.Node) {
+	if failed := self.DiskFailure != nil; n.failureRegistered.Swap(failed) != failed {
+		for _, r := range n.allRunners() {
+			r.wakeUp()
+		}
+	}
+}
+
 // impediment returns the value of cluster.Node.Impediment.
 func impediment(failure *cluster.DiskFailure, journalError string) string {
 	if failure != nil {

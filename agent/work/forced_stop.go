@@ -38,6 +38,7 @@ const (
 // forceInput is what decideForcedStop needs besides the record.
 type forceInput struct {
 	Node           *cluster.Node
+	Registered     bool  // the servers know of the node's disk failure
 	StoppingSince  int64 // 0 unless the allocation should stop
 	UnhealthySince int64 // since when it is unhealthy on a failed disk, or 0
 	MaxKill        time.Duration
@@ -63,6 +64,8 @@ func (r allocRecord) decideForcedStop(in forceInput) (stop forcedStop, at int64)
 	case in.StoppingSince != 0:
 		return stop, in.StoppingSince + int64(r.gracefulStopTime(in.MaxKill, in.Node.DiskFailure == nil))
 	case stateful || r.Alloc.Job.IsSystem() || in.Node.DiskFailure == nil: // it waits for the disk
+		return stop, 0
+	case !in.Registered: // the replacement could be placed here again
 		return stop, 0
 	}
 	stop.Reschedule = true
@@ -181,7 +184,8 @@ func (r *allocRunner) syncForcedStop(ctx context.Context) int64 {
 	if r.rec.Forced == nil {
 		f.stoppingSince = sinceWhen(r.rec.isStopping() || r.shuttingDown, f.stoppingSince)
 		f.unhealthySince = sinceWhen(self.DiskFailure != nil && r.isUnhealthy(), f.unhealthySince)
-		in := forceInput{self, f.stoppingSince, f.unhealthySince, r.node.config.MaxKillTimeout, now()}
+		in := forceInput{Node: self, Registered: r.node.failureRegistered.Load(), StoppingSince: f.stoppingSince,
+			UnhealthySince: f.unhealthySince, MaxKill: r.node.config.MaxKillTimeout, Now: now()}
 		stop, at := r.rec.decideForcedStop(in)
 		if at == 0 || at > in.Now {
 			return at

@@ -71,7 +71,8 @@ type Node struct {
 
 	gcMu sync.Mutex // held while finished allocations are removed
 
-	stopTasks atomic.Bool // set by StopTasksOnExit
+	failureRegistered atomic.Bool // the servers have a registration with a disk failure
+	stopTasks         atomic.Bool // set by StopTasksOnExit
 
 	mu           sync.Mutex // guards the fields below
 	journalError string     // why the journal cannot be written, or ""
@@ -501,6 +502,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 		status, err := n.heartbeatAndRegister(ctx, self, known)
 		if err == nil {
 			known = self
+			n.noteRegistered(self)
 		}
 		switch {
 		case err == nil && status.Status == cluster.NodeStatusDown:
