@@ -60,3 +60,12 @@ func (m *Manager) HasName(id cluster.ID) bool {
 	r, _ := m.lookup(id)
 	return !r.Nameless
 }
+
+// precedes reports whether tasks get this volume rather than another one of the same name. Both are
+// unmarked if a vanished directory was put back after its volume had been replaced.
+func (m volumeMeta) precedes(other volumeMeta) bool {
+	if aside := m.Given || m.OldCopy; aside != (other.Given || other.OldCopy) {
+		return !aside
+	}
+	return m.Volume.CreateTime > other.Volume.CreateTime
+}

@@ -20,11 +20,16 @@ func TestOldCopyIsNotMountedAfterARestart(t *testing.T) {
 	_, _, err = m.Find(old.Namespace, "data")
 	wantError(t, err, cluster.CodeUnavailable, "only an old copy")
 
-	replacement, err := m.Create(volumeRequest(2, "data"))
+	request := volumeRequest(2, "data")
+	request.CreateTime = old.CreateTime + 1
+	replacement, err := m.Create(request)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 50 { // the order of a map varies
+	for i := range 100 { // the order of a map varies
+		if err := m.SetOldCopy(old.ID, i < 50); err != nil {
+			t.Fatal(err)
+		}
 		if got, _, _ := m.Find(old.Namespace, "data"); got.ID != replacement.ID {
 			t.Fatalf("found volume %s, want the replacement %s", got.ID, replacement.ID)
 		}

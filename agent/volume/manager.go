@@ -364,7 +364,7 @@ func (m *Manager) Find(namespace, name string) (v cluster.Volume, found bool, er
 	var best volumeMeta
 	m.mu.Lock()
 	for _, r := range m.volumes {
-		if r.Volume.Name == name && r.Volume.Namespace == namespace && (!found || best.Given || best.OldCopy) {
+		if r.Volume.Name == name && r.Volume.Namespace == namespace && (!found || r.precedes(best)) {
 			best, found = r, true
 		}
 	}
