@@ -310,6 +310,12 @@ func (a *agent) runComponents(ctx context.Context) error {
 			return autobackup.RunCluster(serverCtx, autobackup.ClusterConfig{Schedule: schedule, Server: a.server, Version: a.version, Tracker: &a.backups, Logger: a.logger})
 		})
 	}
+	if a.server != nil {
+		group.Go(func() error {
+			return autobackup.RunSnapshotPolicy(serverCtx, autobackup.SnapshotConfig{
+				Server: a.server, Cluster: a.identity.Cluster(), Version: a.version, Tracker: &a.backups, Logger: a.logger})
+		})
+	}
 	if a.engineMigration != nil {
 		group.Go(func() error { return a.engineMigration.Run(serverCtx) })
 	}

@@ -160,7 +160,7 @@ func machineCondition(name string) (bool, error) {
 		missing = fleet.MissingEngine()
 	case "aiosmtpd":
 		missing = exec.Command("/usr/bin/python3", "-c", "import aiosmtpd").Run()
-	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry", "docker-compose", "nomad", "ntfy":
+	case "age", "dnsmasq", "openssl", "busybox", "nginx", "docker-registry", "docker-compose", "nomad", "ntfy", "weed":
 		_, missing = exec.LookPath(name)
 	default:
 		return false, fmt.Errorf("unknown condition %q", name)

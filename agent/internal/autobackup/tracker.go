@@ -28,6 +28,8 @@ type Status struct {
 type Tracker struct {
 	mu       sync.Mutex
 	statuses map[cluster.ID]Status
+	// snapshotPolicy is zero unless this server follows the stored policy for snapshots.
+	snapshotPolicy Status
 }
 
 // Statuses returns the status of the cluster state, if this node backs it up, and then those of the
@@ -38,7 +40,23 @@ func (t *Tracker) Statuses() []Status {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.SortedFunc(maps.Values(t.statuses), func(a, b Status) int { return bytes.Compare(a.Volume[:], b.Volume[:]) })
+	all := map[cluster.ID]Status{}
+	maps.Copy(all, t.statuses)
+	if policy := t.snapshotPolicy; !policy.Due.IsZero() { // with a backup block too, the worse one counts
+		if block, ok := all[cluster.ID{}]; !ok || block.Err == "" && (policy.Err != "" || policy.Due.Before(block.Due)) {
+			all[cluster.ID{}] = policy
+		}
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b Status) int { return bytes.Compare(a.Volume[:], b.Volume[:]) })
+}
+
+func (t *Tracker) setSnapshotPolicy(s Status) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.snapshotPolicy = s
 }
 
 // status returns the status of a volume. Its Due is zero if the volume is not tracked.

@@ -19,7 +19,9 @@ import (
 
 // Checks returns the checks for what `cluster doctor` would call critical, the most important first.
 func (c *Collector) Checks() []faultwatch.Check {
-	ingress := func(ctx context.Context, _ []cluster.NodeFault) []cluster.NodeFault { return c.cfg.Ingress().Faults(ctx) }
+	ingress := func(ctx context.Context, _ []cluster.NodeFault) []cluster.NodeFault {
+		return c.cfg.Ingress().Faults(ctx)
+	}
 	resolvers := resolverCheck(c.cfg.FailedLookups, func(ctx context.Context) []api.ResolverFacts {
 		return probeResolvers(ctx, nodedns.Upstreams()())
 	})

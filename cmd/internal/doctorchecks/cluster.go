@@ -126,7 +126,7 @@ func judgeCertificates(r *report, in Input) {
 const maxBackupAge = 8 * day
 
 func judgeBackups(r *report, in Input) {
-	const clusterRemedy = "Schedule backups with a `server { backup { … } }` block, or run `cluster operator snapshot save FILE`."
+	const clusterRemedy = "Schedule backups with `cluster backup policy set -snapshots`, or run `cluster operator snapshot save FILE`."
 	switch b := in.Backup; {
 	case b == nil:
 	case b.Needed:

@@ -84,14 +84,14 @@ func snapshotSave(app *cli.App) *cli.Command {
 
 func snapshotInspect(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "inspect", Short: "verify a snapshot and show its metadata", Args: "FILE", MinArgs: 1, MaxArgs: 1, NoAgent: true,
+		Name: "inspect", Short: "verify a snapshot and show its metadata", Args: "FILE|DIR|s3://BUCKET/PREFIX", MinArgs: 1, MaxArgs: 1, NoAgent: true,
 		Long: "Reads the whole file and reports any corruption. Given a passphrase, it also checks that the\n" +
-			"passphrase decrypts the snapshot.",
+			"passphrase decrypts the snapshot." + destinationHelp,
 		Example: "cluster operator snapshot inspect cluster.snap\n" +
 			"cluster operator snapshot inspect -passphrase-file /root/backup-passphrase cluster.snap",
 		Flags: []cli.Flag{passphraseFlag(), cli.JSONFlag(), cli.TemplateFlag()},
 		Run: func(c *cli.Context) error {
-			file, archive, err := readBackup(c.Args().First())
+			file, archive, err := readBackup(c, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -120,7 +120,7 @@ func snapshotInspect(app *cli.App) *cli.Command {
 
 func snapshotRestore(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "restore", Short: "restore the cluster state from a snapshot", Args: "FILE", MinArgs: 1, MaxArgs: 1,
+		Name: "restore", Short: "restore the cluster state from a snapshot", Args: "FILE|DIR|s3://BUCKET/PREFIX", MinArgs: 1, MaxArgs: 1,
 		Long: "Jobs, variables, tokens and all other state return to the time of the snapshot. Workloads that\n" +
 			"ran then and still run are not interrupted, those started since are stopped, and those stopped\n" +
 			"since are started again. Cluster membership does not change.\n\n" +
@@ -128,8 +128,8 @@ func snapshotRestore(app *cli.App) *cli.Command {
 			"no passphrase for its own snapshots. With -only-key, the state is unchanged and only the CA key\n" +
 			"is restored, for a server that has lost it.\n\n" +
 			"If all servers are lost, start a new one with `cluster agent -bootstrap` and run this command\n" +
-			"there. It replaces them, and the other nodes reconnect to it.",
-		Example: "cluster operator snapshot restore cluster.snap\ncluster operator snapshot restore -yes -passphrase-file /root/backup-passphrase cluster.snap",
+			"there. It replaces them, and the other nodes reconnect to it." + destinationHelp,
+		Example: "cluster operator snapshot restore cluster.snap\ncluster operator snapshot restore -yes -passphrase-file /root/backup-passphrase s3://backups/cluster",
 		Flags: []cli.Flag{passphraseFlag(), &cli.BoolFlag{Name: "yes", Usage: "do not prompt for confirmation"},
 			&cli.BoolFlag{Name: "only-key", Usage: "restore only the key of the cluster's CA"}},
 		Run: func(c *cli.Context) error {
@@ -138,7 +138,7 @@ func snapshotRestore(app *cli.App) *cli.Command {
 				return err
 			}
 			name := c.Args().First()
-			file, archive, err := readBackup(name)
+			file, archive, err := readBackup(c, name)
 			if err != nil {
 				return err
 			}
@@ -208,20 +208,6 @@ func confirmRestore(c *cli.Context, a *backup.About) error {
 		return errors.New("restore snapshot: the ID does not match; nothing was changed")
 	}
 	return nil
-}
-
-// readBackup opens the file and verifies its checksums. The caller closes it.
-func readBackup(name string) (*backup.Source, *backup.Archive, error) {
-	file, err := backup.OpenSource(name, api.MaxBackup)
-	if err != nil {
-		return nil, nil, err
-	}
-	archive, err := backup.ReadSection(file.Reader())
-	if err != nil {
-		file.Close()
-		return nil, nil, err
-	}
-	return file, archive, nil
 }
 
 func summarizeSnapshot(a *backup.About) string {

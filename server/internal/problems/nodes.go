@@ -142,7 +142,7 @@ func (f *finder) addFault(node cluster.ID, fault cluster.NodeFault) {
 		p.Remedy = "Free disk space on the host, or enlarge the disk. Volumes, task logs and images are the usual causes"
 	case fault.Kind == cluster.FaultBackupFailed:
 		p.Code, p.Title = api.ProblemBackupFailed, "The cluster backup on server "+name+" failed"
-		p.Remedy = "Fix the cause, or the server's backup block. The backup is retried every minute"
+		p.Remedy = "Fix the cause, or the snapshot policy or the server's backup block. The backup is retried every minute"
 	case fault.Kind == cluster.FaultBackupOverdue:
 		p.Code, p.Title, p.Detail = api.ProblemBackupOverdue, "The cluster backup on server "+name+" is overdue", "it was due at "+formatTime(since)
 		p.Remedy, p.Command = "Check that the backup directory responds, and follow the agent's log", "cluster monitor "+cluster.ShellWord(name)
