@@ -177,10 +177,7 @@ func (d *Driver) start(ctx context.Context, t driver.Task, notice func(string), 
 	if slices.ContainsFunc(all, func(s rawexec.Status) bool { return s.ID == t.ID }) {
 		return nil
 	}
-	process, err := d.prepareProcess(ctx, t, t.ID, notice)
-	if err == nil {
-		err = wrapStartError(t, launch(ctx, process))
-	}
+	err = d.withProcess(ctx, t, t.ID, notice, func(process rawexec.Process) error { return launch(ctx, process) })
 	if err != nil && ctx.Err() != nil { // the task may be running and need its image; Destroy releases it
 		return err
 	}
@@ -200,11 +197,31 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
 	defer release()
-	process, err := d.prepareProcess(ctx, t, taskKey(t), notice)
-	if checker, ok := d.processes.(rawexec.Checker); ok && err == nil {
-		err = wrapStartError(t, checker.Check(process))
+	return d.withProcess(ctx, t, taskKey(t), notice, func(process rawexec.Process) error {
+		if checker, ok := d.processes.(rawexec.Checker); ok {
+			return checker.Check(process)
+		}
+		return nil
+	})
+}
+
+// withProcess calls use with the result of prepareProcess. If either fails and the image is damaged,
+// it tries once more, which fetches the image again.
+func (d *Driver) withProcess(ctx context.Context, t driver.Task, holder string, notice func(string), use func(rawexec.Process) error) error {
+	for retried := false; ; retried = true {
+		process, err := d.prepareProcess(ctx, t, holder, notice)
+		if err == nil {
+			err = wrapStartError(t, use(process))
+		}
+		if err == nil || retried || ctx.Err() != nil {
+			return err
+		}
+		held, _ := d.images.Held(holder)
+		if d.images.Suspect(held.ID); !d.images.IsDamaged(held.ID) {
+			return err
+		}
+		driver.Warn(notice, "the image's files on this node are damaged; fetching it again")
 	}
-	return err
 }
 
 // wrapStartError adds the task's name to err. It returns nil for nil.
@@ -338,7 +355,13 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 // signal number.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	exit, err := d.Driver.Wait(ctx, id)
-	return dockerExit(exit), err
+	exit = dockerExit(exit)
+	const terminated, killed = 128 + 15, 128 + 9
+	if err == nil && exit.Code != 0 && exit.Code != terminated && exit.Code != killed {
+		held, _ := d.images.Held(id)
+		d.images.Suspect(held.ID)
+	}
+	return exit, err
 }
 
 func dockerExit(exit driver.Exit) driver.Exit {

@@ -45,6 +45,9 @@ func (r rootFS) readHeader(name string) []byte {
 // explainExecFormat gives the reason for ENOEXEC, from the result of execHeader.
 func explainExecFormat(header []byte) string {
 	const machineOffset = 18
+	if header != nil && len(header) == 0 {
+		return "the file, or its interpreter, is empty"
+	}
 	if !bytes.HasPrefix(header, []byte(elf.ELFMAG)) || len(header) < machineOffset+2 {
 		return "not a valid executable for this host; a script needs a shebang line such as #!/bin/sh"
 	}

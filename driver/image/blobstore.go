@@ -34,8 +34,9 @@ import (
 //
 // It is safe for concurrent use, but needs exclusive use of its directory.
 type BlobStore struct {
-	dir   string
-	locks Locks
+	dir      string
+	locks    Locks
+	verified sync.Map // by path: the file size at which this process has verified a blob
 
 	mu         sync.Mutex
 	registered []cluster.PushedImage
@@ -75,7 +76,7 @@ func (s *BlobStore) Has(namespace string, p cluster.ImagePart) int64 {
 		return 0
 	}
 	now := time.Now()
-	if os.Chtimes(path, now, now) == nil {
+	if info, err := os.Stat(path); err == nil && info.Size() > 0 && os.Chtimes(path, now, now) == nil {
 		return p.Size
 	}
 	note, err := readUploadState(path)
@@ -147,6 +148,7 @@ func (s *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePa
 		if got := digestOf(sum); got != p.Digest {
 			return 0, errors.Join(cluster.Errorf(cluster.CodeInvalid, "append to blob %s: digest mismatch, got %s: the archive is corrupt: save the image again and push it", p.Digest, got), s.removePartial(path))
 		}
+		s.verified.Store(path, note.Packed+int64(len(chunk)))
 		err := os.Rename(path+".part", path)
 		return have, errors.Join(err, ignoreNotExist(os.Remove(path+".note")))
 	}
@@ -247,7 +249,41 @@ func (s *BlobStore) Take(ctx context.Context, namespace string, p cluster.ImageP
 	if err != nil {
 		return fmt.Errorf("fetch image blob %s: %w", p.Digest, err)
 	}
+	if info, err := os.Stat(path); err == nil {
+		s.verified.Store(path, info.Size())
+	}
 	return nil
+}
+
+// OpenVerified is like Open, but first verifies a blob that this process has neither written nor
+// verified. It deletes a damaged blob, so that it is replicated or pushed again.
+func (s *BlobStore) OpenVerified(namespace, name string) (*os.File, error) {
+	file, err := s.Open(namespace, name)
+	if err != nil {
+		return nil, err
+	}
+	info, err := file.Stat()
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	if size, _ := s.verified.Load(file.Name()); size == info.Size() {
+		return file, nil
+	}
+	sum := sha256.New()
+	content, err := decompress(io.NewSectionReader(file, 0, info.Size()))
+	if err == nil {
+		_, err = io.Copy(sum, content)
+		content.Close()
+	}
+	if err == nil && digestOf(sum) == name {
+		s.verified.Store(file.Name(), info.Size())
+		return file, nil
+	}
+	file.Close()
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable { // it may be intact, and the only copy
+		return nil, err
+	}
+	return nil, errors.Join(fmt.Errorf("image blob %s is damaged: %w", name, fs.ErrNotExist), os.Remove(file.Name()))
 }
 
 // Clean removes the blobs and partial uploads for which wanted returns false. It keeps those

@@ -11,6 +11,7 @@
 //	images/HEX        an image's configuration and layer list
 //	blobs/HEX         a partial layer download
 //	work/             layers being unpacked or removed
+//	replaced/         damaged layers, until the next boot
 //	uses              image names, holders and times of last use
 //
 // The docker driver shares the runtime-independent parts: names, credentials and pull progress. A

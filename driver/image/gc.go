@@ -160,6 +160,7 @@ func (s *Store) Run(ctx context.Context, delay time.Duration, known func(alloc c
 		case <-s.syncNeeded:
 			err = s.syncLayers()
 		case <-tick.C:
+			s.checkDeferredLayers()
 			err = s.gc(time.Now(), delay, known)
 		}
 		if err != nil {
@@ -174,10 +175,10 @@ func (s *Store) syncLayers() error {
 	if err != nil {
 		return err
 	}
-	var unsynced []string
+	unsynced := map[string]layerMeta{}
 	for _, entry := range entries {
 		if n, err := s.readLayerMeta(entry.Name()); err == nil && n.Boot != "" {
-			unsynced = append(unsynced, entry.Name())
+			unsynced[entry.Name()] = layerMeta{Files: n.Files}
 		}
 	}
 	if len(unsynced) == 0 {
@@ -186,13 +187,11 @@ func (s *Store) syncLayers() error {
 	if err := syncFS(s.dir); err != nil {
 		return fmt.Errorf("sync layers to disk: %w", err)
 	}
-	content, err := json.Marshal(layerMeta{})
-	if err != nil {
-		return err
-	}
-	for _, chain := range unsynced {
-		path := filepath.Join(s.dir, layersDir, chain, "layer")
-		err := atomicfile.Write(path, content, atomicfile.NoSync)
+	for chain, meta := range unsynced {
+		content, err := json.Marshal(meta)
+		if err == nil {
+			err = atomicfile.Write(filepath.Join(s.dir, layersDir, chain, "layer"), content, atomicfile.NoSync)
+		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) { // a layer may be removed concurrently
 			return err
 		}
@@ -288,6 +287,7 @@ func (s *Store) removeLayer(chain string) (freed int64, err error) {
 		return 0, err
 	}
 	s.layerSizes.Delete(chain)
+	s.layerHealth.Delete(chain)
 	return treeSize(trash), os.RemoveAll(trash)
 }
 

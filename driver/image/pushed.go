@@ -51,6 +51,9 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	last := s.refs.Pushed[key]
 	_, pulled := s.refs.Names[ref.String()]
 	s.mu.Unlock()
+	if s.IsDamaged(last) {
+		last, pulled = "", false
+	}
 	if last != "" && last == reserved {
 		return s.hold(u, last)
 	}
@@ -81,7 +84,7 @@ func (s *Store) fetchPushed(ctx context.Context, r Request, pushed *cluster.Push
 	if err := CheckArchitecture(pushed); err != nil && r.Platform == "" {
 		return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(r.Ref), err))
 	}
-	if s.Hold(Use{}, pushed.ID) == nil { // this counts as a use, so it stays until the caller holds it
+	if !s.IsDamaged(pushed.ID) && s.Hold(Use{}, pushed.ID) == nil { // this counts as a use, so it stays until the caller holds it
 		return nil
 	}
 	err := s.pulls.Do(ctx, r.Ref, "pushed "+pushed.ID, notice, func(ctx context.Context, onProgress func(string)) error {

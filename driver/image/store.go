@@ -49,6 +49,7 @@ type Store struct {
 	layerServer *layerServer
 	syncNeeded  chan struct{} // signals that new layers are not yet synced to disk
 	layerSizes  sync.Map      // bytes by chain ID, for the layers that Usage has measured
+	layerHealth sync.Map      // layerHealth by chain ID
 	removing    sync.Mutex    // held while unused layers are removed
 
 	mu            sync.Mutex
@@ -90,7 +91,7 @@ func Open(dir string, c Settings) (*Store, error) {
 		blobs:  blobDownloader{dir: filepath.Join(dir, blobsDir), stallTimeout: registryTimeout},
 		images: map[string]imageRecord{}, pendingLayers: map[string]int{},
 		pulls: Pulls{Idle: cmp.Or(c.Idle, 2*time.Minute), NoticeEvery: 5 * time.Second}}
-	err := c.ignoreReadOnly(os.RemoveAll(filepath.Join(dir, workDir)))
+	err := c.ignoreReadOnly(errors.Join(os.RemoveAll(filepath.Join(dir, workDir)), s.removeRetiredLayers()))
 	for _, part := range []string{layersDir, imagesDir, blobsDir, workDir} {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, part), 0o700))
 	}
@@ -172,7 +173,8 @@ func (s *Store) load() error {
 
 // layerMeta is the metadata of an unpacked layer.
 type layerMeta struct {
-	Boot string // boot ID at unpack time; cleared once the files are synced
+	Boot  string        // boot ID at unpack time; cleared once the files are synced
+	Files *layerSummary `json:",omitempty"` // nil if unknown
 }
 
 func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
@@ -183,10 +185,11 @@ func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
 	return n, err
 }
 
-// isComplete reports whether a layer exists and cannot have been damaged by a power loss.
+// isComplete reports whether a layer exists, is not known to be damaged, and cannot have been
+// damaged by a power loss.
 func (s *Store) isComplete(chain string) bool {
 	n, err := s.readLayerMeta(chain)
-	return err == nil && (n.Boot == "" || n.Boot == bootID())
+	return err == nil && (n.Boot == "" || n.Boot == bootID()) && s.healthOf(chain) != layerDamaged
 }
 
 // discardLayer removes a layer atomically.
@@ -203,9 +206,14 @@ func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) { return s
 
 func (s *Store) find(name string, u Use) (Image, bool, error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	id := s.idLocked(name)
-	if id == "" {
+	s.mu.Unlock()
+	if s.IsDamaged(id) {
+		return Image{}, false, nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if id = s.idLocked(name); id == "" {
 		return Image{}, false, nil
 	}
 	return s.image(id), true, s.holdLocked(u, id)
@@ -295,6 +303,7 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	}
 	s.addPending(chain, 1)
 	defer s.addPending(chain, -1)
+	s.checkLayers(slices.DeleteFunc(slices.Clone(chain), func(one string) bool { return !s.isComplete(one) }))
 	var all Progress
 	var missing int64
 	for i, one := range chain {
@@ -431,15 +440,22 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 	if err := os.Chmod(files, 0o755); err != nil { // regardless of the agent's umask
 		return err
 	}
-	note, err := json.Marshal(layerMeta{Boot: bootID()})
+	meta := layerMeta{Boot: bootID()}
+	if summary, err := summarizeLayer(files, time.Time{}); err == nil { // without root, some directories are unreadable
+		meta.Files = &summary
+	}
+	note, err := json.Marshal(meta)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(work, "layer"), note, 0o600)
 	}
 	if err == nil {
-		err = s.discardLayer(name) // remove an incomplete copy
+		err = s.retireLayer(name)
 	}
 	if err == nil {
 		err = os.Rename(work, filepath.Join(s.dir, layersDir, name))
+	}
+	if err == nil {
+		s.layerHealth.Store(name, layerIntact)
 	}
 	return err
 }

@@ -21,7 +21,7 @@ func (d *Distributor) exportBlob(w http.ResponseWriter, request *http.Request) {
 	}
 	namespace := cmp.Or(query.Get("namespace"), cluster.DefaultNamespace)
 	defer depot.LeaseForReading(namespace, query.Get("digest")).Release()
-	file, err := depot.Open(namespace, query.Get("digest"))
+	file, err := depot.OpenVerified(namespace, query.Get("digest"))
 	if err != nil {
 		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
 		return

@@ -171,7 +171,7 @@ func (d *Distributor) serveBlob(w http.ResponseWriter, request *http.Request) {
 		return
 	}
 	defer depot.LeaseForReading(namespace, query.Get("digest")).Release()
-	file, err := depot.Open(namespace, query.Get("digest"))
+	file, err := depot.OpenVerified(namespace, query.Get("digest"))
 	if err != nil {
 		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
 		return
@@ -254,7 +254,7 @@ func (d *Distributor) Alike(ctx context.Context, namespace, name string) []strin
 // Part implements image.Peers. It reads from the local store if possible, and otherwise from
 // the nodes that hold the image, resuming on the next one after a failure.
 func (d *Distributor) Part(ctx context.Context, img *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
-	if file, err := d.depot.Load().Open(img.Namespace, part.Digest); err == nil {
+	if file, err := d.depot.Load().OpenVerified(img.Namespace, part.Digest); err == nil {
 		return leasedBlob{file, d.depot.Load().LeaseForReading(img.Namespace, part.Digest)}, nil
 	}
 	r := &blobReader{ctx: ctx, distributor: d, image: img, part: part}
