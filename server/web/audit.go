@@ -109,7 +109,7 @@ func (h *apiHandler) withAudit(r *request, change func(*request) (writeResult, e
 	}
 	r.Request = r.WithContext(acl.WithAuditEntry(r.Context(), r.audit))
 	done, err := change(r)
-	if err != nil && r.audit.Number > 0 { // the entry is in the Raft log
+	if err != nil && r.audit.Number > 0 && h.Core.Leadership().Trouble == nil { // the entry is in a writable Raft log
 		r.audit.Result = firstLine(err.Error())
 		if amended, amendErr := acl.AuditCommand(*r.audit); amendErr == nil {
 			if _, amendErr := h.Core.Apply(acl.WithAuditEntry(r.Context(), nil), amended); amendErr != nil {
