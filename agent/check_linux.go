@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/ports"
+	"github.com/cluster/cluster/agent/internal/repair"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
@@ -67,7 +68,7 @@ func checkConfig(start Start) error {
 		return err
 	}
 	dir := datadir.Dir(c.DataDir)
-	if _, err := os.Stat(dir.JoinToken()); err == nil || start.Join.Spec != "" || link.HasIdentity(dir.Identity()) {
+	if _, err := os.Stat(dir.JoinToken()); err == nil || start.Join.Spec != "" || link.HasIdentity(dir.Identity()) || repair.HasIdentity(dir) {
 		return nil
 	}
 	if err := dir.CheckBootstrap(c.Bootstrap); err != nil {

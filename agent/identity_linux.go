@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/internal/nodecreds"
+	"github.com/cluster/cluster/agent/internal/repair"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -38,6 +39,9 @@ func (a *agent) openIdentity() (err error) {
 	a.identity, err = link.OpenIdentity(a.dir.Identity())
 	if err == nil && a.identity.ID() != a.id {
 		return fmt.Errorf("read identity in %s: it belongs to node %s, but this is node %s: %s", a.dir.Identity(), a.identity.ID(), a.id, link.AdviceLost)
+	}
+	if err := repair.SaveSpare(a.dir); err != nil {
+		a.logger.Warn("cannot save a spare copy of the node's identity; repairing it would need a join token", "err", err)
 	}
 	return err
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/repair"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/server/link"
@@ -31,13 +32,16 @@ func saveJoinToken(dir datadir.Dir, source JoinSource, logger *slog.Logger) (nee
 	if source.Spec == "" {
 		return false, nil
 	}
-	if link.HasIdentity(dir.Identity()) {
+	if repair.HasIdentity(dir) {
 		if isForOtherCluster(dir, source) {
-			logger.Warn("the join token is for another cluster and has no effect: this node already belongs to a cluster; to join the other one, start with an empty -data-dir")
+			logger.Warn("the join token is for another cluster and has no effect: this node already belongs to a cluster; to join the other one, run `cluster leave` first")
 		}
 		return source.isExposed(os.Getenv), nil
 	}
 	text, err := source.read()
+	if err != nil && link.HasIdentity(dir.Identity()) {
+		return false, nil // the token of the first start is gone; the agent reports the damaged identity
+	}
 	if err != nil {
 		return false, err
 	}
@@ -94,6 +98,11 @@ func (o *options) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return o.joinWith(ctx, token)
+}
+
+// joinWith joins the cluster, and removes the saved token unless another attempt can succeed.
+func (o *options) joinWith(ctx context.Context, token link.Token) error {
 	id, err := o.dir.NodeID()
 	if err != nil {
 		return err
@@ -105,7 +114,7 @@ func (o *options) join(ctx context.Context) error {
 	if err != nil && cluster.CodeOf(err) == cluster.CodeUnavailable {
 		return err // keep the token for the next start
 	}
-	if removeErr := os.Remove(o.dir.JoinToken()); removeErr != nil && err == nil {
+	if removeErr := os.RemoveAll(o.dir.JoinToken()); removeErr != nil && err == nil {
 		o.logger.Warn("cannot remove the used join token", "err", removeErr)
 	}
 	if err != nil {

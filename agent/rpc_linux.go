@@ -69,6 +69,7 @@ func (a *agent) peerHandler() http.Handler {
 		path, progress := a.server.ProgressHandler()
 		mux.Handle(path, progress)
 		mux.Handle(a.server.RelayHandler())
+		mux.Handle(a.server.RejoinHandler())
 		mux.Handle("/", a.api)
 	} else {
 		mux.Handle("/v1/client/", nodecreds.ServersOnly(a.nodeHandler()))

@@ -149,6 +149,9 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 		return err
 	}
 	opts := options{cfg: start.Config, version: start.Version, dir: dir, logger: newLogger(start.Stderr, &start.Config), listen: apiserver.Listen, supervisorPID: client.PID()}
+	if err := opts.repairAtStart(ctx); err != nil {
+		return err
+	}
 	opts.dnsSockets = nodedns.InheritSockets(client, opts.logger)
 	if err := opts.openDrivers(client); err != nil {
 		return err

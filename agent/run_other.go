@@ -22,3 +22,8 @@ func WatchUpgrade(context.Context, string, func(string, ...any)) error {
 
 // DelayRestart does nothing, because it is only needed under systemd.
 func DelayRestart(time.Duration) {}
+
+// Repair returns an error, because agents run only on Linux.
+func Repair(context.Context, RepairOptions) (*RepairPlan, error) {
+	return nil, errors.New("repair node: agents run only on Linux: run this command on the node")
+}

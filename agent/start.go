@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/repair"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -48,3 +49,18 @@ const CheckStatus = 78
 // FormatDuplicateNames returns one warning for each name that several of the nodes share, sorted. Nodes
 // that are down are ignored.
 func FormatDuplicateNames(list []api.NodeListStub) []string { return peers.FormatDuplicateNames(list) }
+
+// RepairOptions holds the arguments of [Repair]. At most one of Join, Snapshot and NewNode is set.
+type RepairOptions struct {
+	Config     config.Agent
+	Apply      bool       // otherwise only plan
+	Join       JoinSource // join again under the node's ID
+	Snapshot   []byte     // a cluster snapshot, to replace lost Raft data
+	Passphrase string     // of the snapshot
+	Force      bool       // restore the snapshot although the node knows other servers
+	NewNode    bool       // give up the node's identity
+	Stderr     io.Writer
+}
+
+// RepairPlan lists the repairs that a data directory needs.
+type RepairPlan = repair.Plan

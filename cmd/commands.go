@@ -56,7 +56,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		setupcmd.Init(app),
 		jobcmd.Command(app, composeFiles, deploymentcmd.JobPromote(app)),
 		alloccmd.Command(app),
-		nodecmd.Command(app, setupcmd.NodeAdd(app)),
+		nodecmd.Command(app, setupcmd.NodeAdd(app), operatorcmd.NodeRepair(app)),
 		composecmd.Command(app),
 		alloccmd.PortForward(app),
 		statuscmd.Events(app),

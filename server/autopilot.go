@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -45,6 +46,7 @@ type autopilot struct {
 	epochs       *epochStore
 	leadership   func() Leadership   // see [Server.Leadership]
 	otherServers func() []cluster.ID // returns all other known servers, in Raft or not
+	rejoined     chan struct{}       // has capacity 1; signaled when a server has rejoined as a non-voter
 }
 
 // raftPeer is the leader's view of one server.
@@ -253,9 +255,25 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 			delete(backoffs, change.peer.id)
 			continue
 		}
-		planner.Await(ctx, ap.state.store, snapshot.Index(), time.Now().Add(next), changed, state.MetaKey(MetaAutopilot))
+		ap.awaitChange(ctx, snapshot.Index(), time.Now().Add(next), changed)
 	}
 	return nil
+}
+
+// awaitChange waits for the deadline, a rejoined server, or a change of the members or the settings.
+func (ap *autopilot) awaitChange(ctx context.Context, index uint64, deadline time.Time, members <-chan struct{}) {
+	ctx, cancel := context.WithCancel(ctx)
+	var waiter sync.WaitGroup
+	waiter.Go(func() {
+		defer cancel()
+		planner.Await(ctx, ap.state.store, index, deadline, members, state.MetaKey(MetaAutopilot))
+	})
+	select {
+	case <-ap.rejoined:
+	case <-ctx.Done():
+	}
+	cancel()
+	waiter.Wait()
 }
 
 // raftAddress returns a server's address in the Raft configuration, which must be unique. It is the

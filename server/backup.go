@@ -241,7 +241,7 @@ func (bm *backupManager) advanceLogTo(ctx context.Context, index uint64) error {
 	log := bm.raftNode.raft
 	if now := log.LastIndex(); index > now+maxSkippedEntries {
 		return cluster.Errorf(cluster.CodeRejected, "the backup is %d changes ahead of this cluster, which was restored from a much older one: restore it on a new host, "+
-			"after starting `cluster agent -bootstrap` with an empty data directory", index-now)
+			"after starting `cluster agent -bootstrap` there", index-now)
 	}
 	for log.LastIndex() < index {
 		var last raft.Future

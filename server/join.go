@@ -130,7 +130,8 @@ func decideJoin(f joinState, a *Admission, now time.Time) ([]state.MetaSwap, err
 	key := sha256.Sum256(a.Key)
 	if m := f.member; m != nil && !bytes.Equal(m.Key, key[:]) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "node ID %s is already in use: node %q joined with it at %s, with a different key: if this data directory was copied "+
-			"from that node, move it away to join as a new node; if that node is permanently gone, run `cluster operator member remove %s` on a server first",
+			"from that node, run `cluster node repair -new-node`; if that node is permanently gone, or is this one and has lost its key, "+
+			"run `cluster operator member remove %s` on a server first",
 			a.Node, m.Name, formatTime(m.Joined), a.Node)
 	} else if m != nil && m.Role == a.Role && m.Token == t.ID {
 		return nil, nil // the response to its first request was lost
@@ -313,7 +314,7 @@ func CheckTrusted(sn *state.Snapshot, node cluster.ID) error {
 	if _, found := slices.BinarySearchFunc(removed, node, cluster.ID.Compare); err != nil || !found {
 		return err
 	}
-	return cluster.Errorf(cluster.CodeForbidden, "node %s was removed from the cluster: to rejoin, start it with a join token and an empty data directory", node)
+	return cluster.Errorf(cluster.CodeForbidden, "node %s was removed from the cluster: to rejoin, stop its agent and run `cluster node repair -join TOKEN` on it", node)
 }
 
 // MakeToken creates a join token, revokes others, or both. Repeating a request returns the same

@@ -38,6 +38,8 @@ type Progress struct {
 	// StateIndex is the index of its state snapshot, which skips Raft's own entries. Older servers
 	// report 0.
 	StateIndex uint64
+	// Rejoining means that it has lost its Raft data, and cannot vote until a leader has removed it.
+	Rejoining bool `json:",omitempty"`
 }
 
 // progressPath is the path at which a server reports its Progress to other nodes. A querying server
@@ -53,6 +55,7 @@ func (s *Server) Progress() Progress {
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
 		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID, Clock: s.now().UnixNano()}
 	p.StateIndex = s.Snapshot().Index()
+	p.Rejoining = s.raftNode.rejoining.Load()
 	p.Disk = s.raftNode.logs.DiskProblem()
 	p.LogTerm, _ = strconv.ParseUint(r.Stats()["last_log_term"], 10, 64)
 	p.LastAt = s.raftNode.logs.LastAppendedAt()

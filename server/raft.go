@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -50,6 +51,7 @@ type raftNode struct {
 	fsm       *raftFSM
 	self      raft.ServerID
 	electable atomic.Bool // the server takes part in elections
+	rejoining atomic.Bool // the server refuses Raft connections; see rejoin.go
 	configMu  sync.Mutex  // held while Raft's configuration is reloaded
 
 	snapshotSize atomic.Int64 // size of the last snapshot that compact took
@@ -156,11 +158,19 @@ func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) er
 	if err != nil {
 		return fmt.Errorf("read log: %w", err)
 	}
+	r.rejoining.Store(mustRejoin(c.Dir))
+	handshake := func(conn net.Conn) error {
+		if r.rejoining.Load() {
+			return errRejoining
+		}
+		return epochs.handshake(conn)
+	}
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: rafttransport.NewStreamLayer(c.Raft, c.Dialer, epochs.handshake), MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: settings.Logger,
+		Stream: rafttransport.NewStreamLayer(c.Raft, c.Dialer, handshake), MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: settings.Logger,
 		ServerAddressProvider: idAddressProvider{}})
 	r.transport = rafttransport.New(network, log.Stalled)
-	first := isBootstrapDir(c.Dir) && epochs.current().Epoch == 0 // this server bootstrapped the cluster, which was never recovered
+	// This server bootstrapped the cluster, which was never recovered.
+	first := isBootstrapDir(c.Dir) && epochs.current().Epoch == 0 && !r.rejoining.Load()
 	self := raft.Server{ID: settings.LocalID, Address: raftAddress(settings.LocalID)}
 	switch {
 	case !existing && c.Bootstrap && first:

@@ -62,7 +62,7 @@ func (p Progress) View() *api.Copy {
 		return time.Unix(0, ns).UTC()
 	}
 	return &api.Copy{Epoch: cluster.EpochNumber(p.Epoch), LastIndex: p.Last, LastTerm: p.LogTerm, LastAt: toTime(p.LastAt), Heard: toTime(p.Heard),
-		Leader: p.Leader, Voters: p.Voters, Outdated: p.Known > p.Epoch, Disk: p.Disk}
+		Leader: p.Leader, Voters: p.Voters, Outdated: p.Known > p.Epoch, Disk: p.Disk, Rejoining: p.Rejoining}
 }
 
 // Compare orders copies of the state by how recent they are. The result is negative if p is older

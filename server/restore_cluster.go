@@ -46,12 +46,25 @@ const (
 func (bm *backupManager) restoreForeignBackup(archive *backup.Archive, passphrase string) error {
 	if why := bm.existingData(); why != "" {
 		return cluster.Errorf(cluster.CodeRejected, "restore backup: it belongs to cluster %s, but this is cluster %s, which already has %s: restore it on a new host, "+
-			"after starting `cluster agent -bootstrap` with an empty data directory; join other nodes afterwards", archive.Cluster, bm.identity.Cluster(), why)
+			"after starting `cluster agent -bootstrap` there; join other nodes afterwards", archive.Cluster, bm.identity.Cluster(), why)
 	}
 	found, err := archive.Open(passphrase)
 	if err != nil {
 		return err
 	}
+	if err := bm.stageBackup(archive, found, 0); err != nil {
+		return err
+	}
+	bm.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", archive.Index)
+	select {
+	case bm.restart <- struct{}{}:
+	default: // a restart is already pending
+	}
+	return nil
+}
+
+// stageBackup stages a decrypted backup, in an epoch after the given one.
+func (bm *backupManager) stageBackup(archive *backup.Archive, found *backup.Contents, epoch uint64) error {
 	old := state.New()
 	if err := old.Restore(bytes.NewReader(found.State)); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "restore backup: %w", err)
@@ -59,13 +72,9 @@ func (bm *backupManager) restoreForeignBackup(archive *backup.Archive, passphras
 	if err := bm.deleteOwnRecords(old); err != nil {
 		return fmt.Errorf("restore backup: %w", err)
 	}
-	if err := bm.stageRestore(found, old.Snapshot(), cluster.NextEpoch(archive.Epoch+epochsToSkip(archive.At, time.Now()), rand.Uint32())); err != nil {
+	epoch = max(epoch, archive.Epoch+epochsToSkip(archive.At, time.Now()))
+	if err := bm.stageRestore(found, old.Snapshot(), cluster.NextEpoch(epoch, rand.Uint32())); err != nil {
 		return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), os.RemoveAll(filepath.Join(bm.dir, restoringDir)))
-	}
-	bm.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", old.Snapshot().Index())
-	select {
-	case bm.restart <- struct{}{}:
-	default: // a restart is already pending
 	}
 	return nil
 }
@@ -223,6 +232,9 @@ func FinishRestore(dir, identityDir string) (taken bool, err error) {
 				return false, fmt.Errorf("restore backup: %w", err)
 			}
 		}
+	}
+	if err := os.RemoveAll(filepath.Join(dir, rejoinFile)); err != nil {
+		return false, fmt.Errorf("restore backup: %w", err)
 	}
 	return true, os.RemoveAll(staging)
 }

@@ -151,6 +151,7 @@ func (s *Server) initComponents() {
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
 		leadership:   s.Leadership,
 		otherServers: s.recovery.otherServers,
+		rejoined:     make(chan struct{}, 1),
 	}
 	s.ca = &caManager{
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
@@ -234,6 +235,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return nil
 		}
 	})
+	group.Go(func() error { s.rejoin(ctx); return nil })
 	group.Go(func() error { return s.monitorLeadership(ctx) })
 	group.Go(func() error { return s.commits.run(ctx) })
 	group.Go(func() error { return s.commitReports(ctx) })

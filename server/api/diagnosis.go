@@ -47,6 +47,10 @@ func (s *ServerView) Title() string {
 	return name + " (" + s.Address + ")"
 }
 
+// AddressChangeAdvice is the remedy for nodes that cannot find each other, without a final period.
+const AddressChangeAdvice = "If all addresses have changed, run `cluster node config -update-servers ADDRESS` " +
+	"on each node, with a server's new address"
+
 // Diagnose describes the servers' problems and their remedies, as lines for users. healthy reports
 // whether there is a leader.
 func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
@@ -62,6 +66,11 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		switch {
 		case s.Copy == nil && (voters == nil || voters[s.ID]):
 			missing = append(missing, s.Title())
+		case s.Copy != nil && s.Copy.Rejoining:
+			behind = append(behind, fmt.Sprintf("Server %s has lost its Raft data, and rejoins once the other servers have a leader.", s.Title()))
+			if voters[s.ID] {
+				missing = append(missing, s.Title())
+			}
 		case s.Copy != nil && s.Copy.Outdated:
 			behind = append(behind, fmt.Sprintf("%s has state from epoch %d and rejects all requests", s.Title(), s.Copy.Epoch))
 		case s.Copy != nil && s.Copy.Disk != "":
@@ -79,7 +88,8 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		return []string{"This agent knows no servers: check its log; it may not have reached the cluster yet."}, false
 	case newest == nil:
 		return []string{fmt.Sprintf("None of the %d known servers is reachable: %s.", known, strings.Join(missing, ", ")),
-			"Tasks keep running, and DNS is served from gossip data. Start the server agents, or fix the network connection to them."}, false
+			"Tasks keep running, and DNS is served from gossip data. Start the server agents, or fix the network connection to them.",
+			AddressChangeAdvice + "."}, false
 	case !v.Leader.IsZero() && len(missing) == 0:
 		return behind, true
 	case !v.Leader.IsZero():
@@ -88,12 +98,16 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 			lines = append(lines, "Losing one more means losing quorum: bring one back, or add another server.")
 		}
 		return lines, true
+	case newest.Copy.Rejoining:
+		return append(behind, "No leader: no reachable server has the cluster's state. Bring the other servers back.", AddressChangeAdvice+".",
+			"If all copies are lost, stop one server's agent and run `cluster node repair -force -snapshot FILE` there."), false
 	case newest.Copy.Outdated:
 		return append(behind, fmt.Sprintf("No leader: the cluster was recovered as epoch %d, and no server of that epoch is reachable.", v.Epoch),
 			fmt.Sprintf("Bring one of those back: %s. If all of them are permanently lost: `cluster recover` on %s.", cmp.Or(strings.Join(missing, ", "), "none"), newest.Title())), false
 	case 2*answering <= len(voters):
 		return append(behind, fmt.Sprintf("No leader: %d of %d voters are reachable, which is not a quorum.", answering, len(voters)),
 			fmt.Sprintf("Bring one of these back, and the cluster recovers automatically: %s.", strings.Join(missing, ", ")),
+			AddressChangeAdvice+".",
 			fmt.Sprintf("If they are permanently lost: `cluster recover` on %s.", newest.Title())), false
 	case 2*(answering-unwritable) <= len(voters):
 		return append(behind, fmt.Sprintf("No leader: %d of %d voters can write, which is not a quorum. The cluster recovers when more can.", answering-unwritable, len(voters))), false

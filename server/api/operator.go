@@ -94,6 +94,7 @@ type Copy struct {
 	Voters    []cluster.ID
 	Outdated  bool   // it knows of a newer epoch and rejects all requests
 	Disk      string `json:",omitempty"` // why it cannot write its Raft log; "" if it can
+	Rejoining bool   `json:",omitempty"` // it has lost its Raft data, and needs a leader to rejoin
 }
 
 // Compare orders replicas by recency. It is negative if c is older than o.

@@ -28,8 +28,8 @@ const (
 	nodeKeyFile  = "node.key"
 )
 
-// AdviceLost ends error messages about files that can only be restored from a copy.
-const AdviceLost = "restore the file from a copy, or move the data directory away to start over"
+// AdviceLost ends error messages about damaged files in the data directory.
+const AdviceLost = "stop the agent and run `cluster node repair`, which keeps the volumes"
 
 // ErrNoIdentity means that a directory has no identity yet, because its node has not joined a
 // cluster.

@@ -597,7 +597,7 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	if cluster.CodeOf(reads) != cluster.CodeForbidden || cluster.CodeOf(beats) != cluster.CodeForbidden {
 		t.Errorf("removed node on an old connection: keyring %v, heartbeat %v; want CodeForbidden", reads, beats)
 	}
-	want := "node " + who.ID().String() + " was removed from the cluster: to rejoin, start it with a join token and an empty data directory"
+	want := "node " + who.ID().String() + " was removed from the cluster: to rejoin, stop its agent and run `cluster node repair -join TOKEN` on it"
 	if err := renewal.RenewIfDue(t.Context(), time.Now().Add(pki.LeafLifetime)); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("renewal by a removed node: %v, want %q", err, want)
 	}

@@ -105,6 +105,12 @@ func (d Dir) Socket() string { return filepath.Join(string(d), "api.sock") }
 // Driver returns the directory of a custom driver.
 func (d Dir) Driver(name string) string { return filepath.Join(string(d), "drivers", name) }
 
+// Format returns the file that holds the version of the directory layout.
+func (d Dir) Format() string { return filepath.Join(string(d), "format") }
+
+// NodeIDFile returns the file that holds the node's ID.
+func (d Dir) NodeIDFile() string { return filepath.Join(string(d), "node-id") }
+
 // originFile returns the file that records where the directory was when the node last ran.
 func (d Dir) originFile() string { return filepath.Join(string(d), "place.json") }
 
@@ -120,9 +126,9 @@ func Open(path string) (Dir, error) {
 	if err != nil {
 		return "", fmt.Errorf("open data directory: %w: choose another with -data-dir", err)
 	}
-	file := filepath.Join(path, "format")
+	file := Dir(path).Format()
 	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && strings.Trim(string(text), "\x00") == "" {
 		return Dir(path), WriteFile(file, fmt.Sprintf("%d\n", formatVersion))
 	}
 	if err != nil {
@@ -131,16 +137,30 @@ func Open(path string) (Dir, error) {
 	format, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	switch {
 	case err != nil || format < 1:
-		return "", fmt.Errorf("open data directory: %s contains %.20q, which is not a format version: restore the file, or choose another directory with -data-dir", file, text)
+		return "", fmt.Errorf("open data directory: %s contains %.20q, which is not a format version: run `cluster node repair`, or choose another directory with -data-dir", file, text)
 	case format > formatVersion:
 		return "", fmt.Errorf("open data directory %s: it has format %d and this binary supports format %d: use the newer version that wrote it", path, format, formatVersion)
 	}
 	return Dir(path), nil
 }
 
+// CheckRepairable returns an error unless d is a data directory, and not one of a newer format.
+func (d Dir) CheckRepairable() error {
+	text, _ := os.ReadFile(d.Format()) // it may be damaged too
+	if format, _ := strconv.Atoi(strings.TrimSpace(string(text))); format > formatVersion {
+		return fmt.Errorf("it has format %d: use the newer version that wrote it", format)
+	}
+	for _, path := range []string{d.Format(), d.NodeIDFile(), d.Identity()} {
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	}
+	return errors.New("no agent has used it: pass the agent's -data-dir or -config")
+}
+
 // NodeID returns the node's ID, which is generated at the first call.
 func (d Dir) NodeID() (cluster.ID, error) {
-	file := filepath.Join(string(d), "node-id")
+	file := d.NodeIDFile()
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		var seed [16]byte
@@ -153,7 +173,7 @@ func (d Dir) NodeID() (cluster.ID, error) {
 	}
 	id, err := cluster.ParseID(strings.TrimSpace(string(text)))
 	if err != nil || id.IsZero() {
-		return cluster.ID{}, fmt.Errorf("read node ID: %s is corrupt: restore it, or remove the directory to start as a new node", file)
+		return cluster.ID{}, fmt.Errorf("read node ID: %s is corrupt: stop the agent and run `cluster node repair`", file)
 	}
 	return id, nil
 }

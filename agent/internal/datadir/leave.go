@@ -39,7 +39,7 @@ func (d Dir) BeginLeaving(from cluster.ID, now time.Time) error {
 
 // archivedPaths returns the paths that are archived when the node leaves.
 func (d Dir) archivedPaths() []string {
-	return []string{d.Server(), d.Gossip(), d.Nodes(), d.Client(), d.Allocs(), d.originFile(), d.AuditMark(), filepath.Join(string(d), "node-id")}
+	return []string{d.Server(), d.Gossip(), d.Nodes(), d.Client(), d.Allocs(), d.originFile(), d.AuditMark(), d.NodeIDFile()}
 }
 
 // FinishLeaving resets the directory for a new node if BeginLeaving was called. It deletes the

@@ -3,11 +3,12 @@ package nodecmd
 
 import "github.com/cluster/cluster/cmd/internal/cli"
 
-// Command returns `cluster node`. add is the subcommand of that name.
-func Command(app *cli.App, add *cli.Command) *cli.Command {
+// Command returns `cluster node`. add and repair are the subcommands of those names.
+func Command(app *cli.App, add, repair *cli.Command) *cli.Command {
 	return cli.ParentCommand("node", "inspect, drain and manage nodes",
 		nodeStatus(app, "status"),
 		add,
+		repair,
 		nodeConfig(app),
 		nodeDrain(app, "drain"),
 		nodeEligibility(app),

@@ -8,5 +8,7 @@ import (
 )
 
 func newSession(t *testing.T) *clitest.Session {
-	return clitest.NewSession(t, func(app *cli.App) *cli.Command { return Command(app, &cli.Command{Name: "add"}) })
+	return clitest.NewSession(t, func(app *cli.App) *cli.Command {
+		return Command(app, &cli.Command{Name: "add"}, &cli.Command{Name: "repair"})
+	})
 }

@@ -27,7 +27,8 @@ func Recover(app *cli.App) *cli.Command {
 			"newest copy becomes the only voter and starts a new epoch. Servers that return later set their\n" +
 			"old state aside and rejoin as followers, even if their addresses changed.\n\n" +
 			"Changes that only the lost servers had are lost. Make sure that those servers are not running,\n" +
-			"or the cluster may split into two independent halves (split brain).",
+			"or the cluster may split into two independent halves (split brain).\n\n" +
+			"If an agent does not start because its files are damaged, use `cluster node repair` instead.",
 		Example: "cluster recover\ncluster recover -yes",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "yes", Usage: "perform the recovery; otherwise only show what would happen"},

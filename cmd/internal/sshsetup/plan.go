@@ -147,11 +147,11 @@ var ErrNotListed = errors.New("the host's node was removed from this cluster")
 // checkMembership refuses a host whose data belongs to another cluster.
 func checkMembership(f facts, r Request) error {
 	var none [sha256.Size]byte
-	reuse := fmt.Sprintf("to reuse the host, run `cluster leave` on it, or stop its agent and move %s away", f.dataDir)
+	const reuse = "to reuse the host, run `cluster leave` on it, or stop its agent and run `cluster node repair -new-node`"
 	_, isListed := r.Members[f.nodeID]
 	switch {
 	case f.hasIdentity && f.authority == none, !f.hasIdentity && f.hasRaftData:
-		return fmt.Errorf("%s holds the data of a cluster, but no readable node certificate: restore it, or move the directory away", f.dataDir)
+		return fmt.Errorf("%s holds the data of a cluster, but no readable node certificate: run `cluster node repair` on the host", f.dataDir)
 	case r.Bootstrap && r.Authority != none && r.Authority != f.authority:
 		return errors.New("you are logged in to another cluster: add the host to that one with `cluster node add`, " +
 			"or run `cluster logout` first, which discards the saved login")
@@ -162,7 +162,7 @@ func checkMembership(f facts, r Request) error {
 	case !r.Bootstrap && r.Authority != f.authority:
 		return fmt.Errorf("the host belongs to another cluster: %s", reuse)
 	case !r.Bootstrap && !isListed:
-		return fmt.Errorf("%w: to add it again, stop its agent and move %s away", ErrNotListed, f.dataDir)
+		return fmt.Errorf("%w: to add it again, stop its agent and run `cluster node repair -join TOKEN` on it", ErrNotListed)
 	case (r.Bootstrap || r.Server) && !f.isServer:
 		return errors.New("the host is a client of this cluster, and a node keeps its role: run `cluster leave` on it, then `cluster node add -server`")
 	case f.execStart == "":

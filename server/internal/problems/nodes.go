@@ -67,7 +67,7 @@ func (f *finder) findQuorumRisk() {
 		f.add("", api.Problem{Code: api.ProblemNoLeader, Severity: api.SeverityCritical,
 			Title:  "The cluster has no leader",
 			Detail: "allocations keep running, but nothing can be changed or rescheduled",
-			Remedy: "See which servers are missing, and bring them back", Command: "cluster status"})
+			Remedy: "See which servers are missing, and bring them back. " + api.AddressChangeAdvice, Command: "cluster status"})
 		return
 	}
 	p := api.Problem{Code: api.ProblemQuorumAtRisk, Severity: api.SeverityCritical, Title: "Quorum is at risk",
@@ -89,6 +89,10 @@ func (f *finder) findQuorumRisk() {
 	if healthy := voters - len(failed); len(failed) > 0 && healthy <= voters/2+1 {
 		slices.Sort(failed)
 		p.Detail = fmt.Sprintf("%d of %d voting servers work (failed: %s), so one more failure leaves the cluster without a leader", healthy, voters, strings.Join(failed, ", "))
+		if 2*healthy <= voters { // the leader has a broken disk, and serves only reads
+			p.Detail = fmt.Sprintf("%d of %d voting servers work (failed: %s), so nothing can be changed or rescheduled", healthy, voters, strings.Join(failed, ", "))
+			p.Remedy = "Repair the failed servers"
+		}
 		f.add("", p)
 	}
 }

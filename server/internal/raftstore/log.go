@@ -59,7 +59,7 @@ const currentTermKey = "CurrentTerm"
 func OpenLog(path string, timeout time.Duration) (*LogStore, error) {
 	err := withFileLock(path, timeout, func() error { return checkLog(path) })
 	if err != nil && !errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, fmt.Errorf("open log %s: %w: restore it from a copy, or move the data directory away to start over", path, err)
+		return nil, fmt.Errorf("open log %s: %w: stop the agent and run `cluster node repair`", path, err)
 	}
 	l := &LogStore{path: path, healthChanged: make(chan struct{}, 1), oversized: make(chan struct{}, 1),
 		writer: make(chan struct{}, 1)}

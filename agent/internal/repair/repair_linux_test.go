@@ -1,0 +1,82 @@
+package repair
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/pki"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newServerDir returns the directory of a bootstrapped server that has not opened its log yet.
+func newServerDir(t *testing.T) datadir.Dir {
+	dir := datadir.Dir(t.TempDir())
+	id, err := dir.NodeID()
+	must(t, errors.Join(err, server.Bootstrap(dir.Server(), dir.Identity(), id, time.Now()), SaveSpare(dir)))
+	return dir
+}
+
+func inspect(t *testing.T, dir datadir.Dir, o Options) *Plan {
+	t.Helper()
+	plan, err := Inspect(dir, o)
+	must(t, err)
+	return plan
+}
+
+func TestIdentityIsRestoredAndDamagedFileKept(t *testing.T) {
+	dir := newServerDir(t)
+	for _, name := range []string{"node-id", "identity/ca.crt", "identity/node.key", "identity/node.crt"} {
+		path := filepath.Join(string(dir), name)
+		want, err := os.ReadFile(path)
+		must(t, errors.Join(err, os.Truncate(path, 10)))
+		plan := inspect(t, dir, Options{})
+		must(t, plan.Apply(time.Now()))
+		if got, _ := os.ReadFile(path); string(got) != string(want) {
+			t.Errorf("%s = %q, want %q", name, got, want)
+		}
+		if got, _ := os.ReadFile(filepath.Join(plan.KeptIn, name)); string(got) != string(want[:10]) {
+			t.Errorf("kept %s = %q, want %q", name, got, want[:10])
+		}
+		if steps := inspect(t, dir, Options{}).Steps; len(steps) > 0 {
+			t.Errorf("steps after repairing %s = %v, want none", name, steps)
+		}
+	}
+}
+
+func TestUnsafeRepairsAreBlocked(t *testing.T) {
+	dir := newServerDir(t)
+	identity, err := link.OpenIdentity(dir.Identity())
+	must(t, errors.Join(err, datadir.WriteFile(dir.Nodes(), "{}"))) // it has run, so its log is lost
+	wantBlocked := func(o Options, want string) {
+		t.Helper()
+		if got := inspect(t, dir, o).Blocked; !strings.Contains(got, want) {
+			t.Errorf("blocked = %q, want %q in it", got, want)
+		}
+	}
+	wantBlocked(Options{}, "-snapshot FILE")
+	wantBlocked(Options{Token: &link.Token{Role: pki.RoleServer}}, "another cluster")
+	wantBlocked(Options{Token: &link.Token{Role: pki.RoleClient, Authority: pki.Fingerprint(identity.Authority())}}, "join-token server")
+	snapshot := new(backup.Archive)
+	wantBlocked(Options{Snapshot: snapshot}, "the snapshot belongs to cluster")
+
+	must(t, datadir.WriteFile(dir.Nodes(), `{"`+cluster.ID{1}.String()+`": {"rpc": "other:4647", "server": true}}`))
+	snapshot.Authority = string(pki.PEM(identity.Authority()))
+	wantBlocked(Options{Snapshot: snapshot}, "-force")
+	must(t, os.RemoveAll(dir.Identity()))
+	wantBlocked(Options{}, "member remove "+identity.ID().String())
+}
