@@ -54,6 +54,7 @@ type Manager struct {
 	mu      sync.Mutex                // guards the fields below; never held across disk I/O
 	volumes map[cluster.ID]volumeMeta // by volume ID
 	busy    map[cluster.ID]string     // by volume ID: the operation that keeps tasks from starting
+	damaged map[cluster.ID]error      // by volume ID: why its metadata is not rebuilt yet
 }
 
 // volumeMeta is the content of a volume's metadata file.
@@ -89,9 +90,9 @@ func (m *Manager) drop(id cluster.ID) {
 
 // Open loads the volumes in dir, and removes the leftovers of interrupted creations, removals and
 // restores. It creates dir if necessary, with a mode that lets any user traverse it. Volumes with
-// unreadable metadata are returned as problems; they are left untouched and cannot be used.
+// unreadable metadata are returned as problems; they cannot be used before [Manager.Rebuild].
 func Open(dir string) (m *Manager, problems []error, err error) {
-	m = &Manager{dir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}}
+	m = &Manager{dir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}, damaged: map[cluster.ID]error{}}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, nil, fmt.Errorf("open volumes: %w", err)
 	}
@@ -117,6 +118,9 @@ func Open(dir string) (m *Manager, problems []error, err error) {
 		}
 		if err != nil {
 			problems = append(problems, fmt.Errorf("open volume %s: read %s: %w", id, filepath.Join(path, metadataFile), err))
+			if !errors.Is(err, errNewerMetadata) {
+				m.damaged[id] = errAwaitsRebuild
+			}
 			continue
 		}
 		m.volumes[id] = r
@@ -138,7 +142,7 @@ func readMetadata(dir string) (r volumeMeta, err error) {
 		return r, err
 	}
 	if r.Version > metadataVersion {
-		return r, errors.New("it was written by a newer version: use that version")
+		return r, errNewerMetadata
 	}
 	return r, nil
 }

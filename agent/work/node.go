@@ -361,6 +361,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if !allocfs.SameFilesystem(n.config.Dir, n.config.AllocDir) {
 		loops.Go(func() error { n.evictionLoop(loopCtx, n.config.AllocDir); return nil })
 	}
+	loops.Go(func() error { n.volumes.RebuildDamaged(loopCtx); return nil })
 	loops.Go(func() error { n.sampleLoop(loopCtx); return nil })
 	loops.Go(func() error { n.volumes.RunMigrations(loopCtx); return nil })
 	if n.config.DataDirs != nil {

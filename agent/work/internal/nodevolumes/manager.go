@@ -106,7 +106,11 @@ func (m *Manager) Find(namespace, name string) (v cluster.HostVolume, exists boo
 	if v, exists := m.host.Self().HostVolume(name); exists || m.store == nil {
 		return v, exists, nil
 	}
+	pending := m.store.CheckRebuilt() // first, because a rebuild can finish meanwhile
 	made, exists, err := m.store.Find(namespace, name)
+	if !exists && pending != nil && m.migrator != nil {
+		return v, true, pending
+	}
 	return cluster.HostVolume{Name: name, Path: made.HostPath, ID: made.ID.String()}, exists, err
 }
 
