@@ -139,6 +139,9 @@ func (l *LogStore) startWrite(do transaction) <-chan error {
 // setTerm writes the term. If the disk fails or is busy, the next write does so first.
 func (l *LogStore) setTerm(term uint64) {
 	l.pendingTerm.Store(&term)
+	if l.Stalled() {
+		return
+	}
 	timeout := time.After(termWriteTimeout)
 	select {
 	case l.writer <- struct{}{}:
