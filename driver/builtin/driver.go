@@ -220,7 +220,7 @@ func (d *Driver) withProcess(ctx context.Context, t driver.Task, holder string, 
 		if d.images.Suspect(held.ID); !d.images.IsDamaged(held.ID) {
 			return err
 		}
-		driver.Warn(notice, "the image's files on this node are damaged; fetching it again")
+		driver.Warn(notice, fmt.Sprintf("image %.19s is damaged on this node; fetching it again", held.ID))
 	}
 }
 
