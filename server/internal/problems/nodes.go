@@ -50,8 +50,22 @@ func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
 	f.add(id.String(), api.Problem{Code: api.ProblemNodeDown, Severity: severity(critical), Object: name, NodeID: id, Since: since,
 		Title:  "Node " + name + " is down",
 		Detail: "its host is off, its network is disconnected, or its agent has stopped",
-		Remedy: "Start the host and its agent. If it will never return, " + f.restoreFirst(id) +
+		Remedy: "Start the host and its agent. " + f.addressAdvice() + "If it will never return, " + f.restoreFirst(id) +
 			"remove it with `cluster operator member remove " + id.Short() + "`"})
+}
+
+// addressAdvice returns a sentence about changed addresses if this server sees no other node, and
+// otherwise "".
+func (f *finder) addressAdvice() string {
+	alive := 0
+	for _, m := range f.Members {
+		if m.State == cluster.MemberAlive {
+			if alive++; alive > 1 {
+				return ""
+			}
+		}
+	}
+	return api.AddressChangeAdvice + ". "
 }
 
 func (f *finder) hasFault(node cluster.ID, kind cluster.NodeFaultKind) bool {
@@ -67,7 +81,7 @@ func (f *finder) findQuorumRisk() {
 		f.add("", api.Problem{Code: api.ProblemNoLeader, Severity: api.SeverityCritical,
 			Title:  "The cluster has no leader",
 			Detail: "allocations keep running, but nothing can be changed or rescheduled",
-			Remedy: "See which servers are missing, and bring them back. " + api.AddressChangeAdvice, Command: "cluster status"})
+			Remedy: api.AddressChangeAdvice + ". Otherwise see which servers are missing, and bring them back", Command: "cluster status"})
 		return
 	}
 	p := api.Problem{Code: api.ProblemQuorumAtRisk, Severity: api.SeverityCritical, Title: "Quorum is at risk",
