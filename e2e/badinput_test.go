@@ -223,25 +223,27 @@ func TestAgentStartErrors(t *testing.T) {
 	}
 }
 
-// corruptionCases are applied to the data directory of an agent that has run.
+// corruptionCases are applied to the data directory of an agent that has run. The agent repairs
+// other files by itself: see machines/damaged_files.txt.
 var corruptionCases = []struct {
 	name, file string
 	damage     func(text []byte) []byte // nil removes the file
 	want       string
 }{
 	{"newer format", "format", replaceWith("99\n"), "open data directory <dir>/one: it has format 99 and this binary supports format <n>: use the newer version that wrote it"},
-	{"format damaged", "format", replaceWith("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: restore the file, or choose another directory with -data-dir`},
-	{"node ID damaged", "node-id", replaceWith("garbage"), "read node ID: <dir>/one/node-id is corrupt: restore it, or remove the directory to start as a new node"},
-	{"log overwritten", "server/raft.db", replaceWith("garbage"), "open log <dir>/one/server/raft.db: it has no valid header: restore it from a copy, or move the data directory away to start over"},
+	{"format damaged", "format", replaceWith("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: run <any>cluster node repair<any>, or choose another directory with -data-dir`},
+	{"log overwritten", "server/raft.db", replaceWith("garbage"), soleServerError("it has no valid header")},
 	{"truncated log", "server/raft.db", func(text []byte) []byte { return text[:30000] },
-		"open log <dir>/one/server/raft.db: the file is truncated: it has 30000 of at least <n> bytes: restore it from a copy, or move the data directory away to start over"},
-	{"log empty", "server/raft.db", replaceWith(""), "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
-	{"log missing", "server/raft.db", nil, "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
+		soleServerError("the file is truncated: it has 30000 of at least <n> bytes")},
+	{"log empty", "server/raft.db", replaceWith(""), soleServerError("it is missing or empty, although this node was in a cluster")},
+	{"log missing", "server/raft.db", nil, soleServerError("it is missing or empty, although this node was in a cluster")},
 	{"log zeroed in the middle", "server/raft.db", func(text []byte) []byte { clear(text[2*os.Getpagesize():]); return text },
-		"open log <dir>/one/server/raft.db: page <n> is corrupt: restore it from a copy, or move the data directory away to start over"},
-	{"certificate damaged", "identity/node.crt", replaceWith("garbage"), "read node certificate in <dir>/one/identity: <any>: restore the file from a copy, or move the data directory away to start over"},
-	{"key damaged", "identity/node.key", replaceWith("garbage"), "read node certificate in <dir>/one/identity: <any>: restore the file from a copy, or move the data directory away to start over"},
-	{"authority damaged", "identity/ca.crt", replaceWith("garbage"), "read CA certificate <dir>/one/identity/ca.crt: <any>: restore the file from a copy, or move the data directory away to start over"},
+		soleServerError("page <n> is corrupt")},
+}
+
+func soleServerError(cause string) string {
+	return "repair data directory <dir>/one: the Raft log <dir>/one/server/raft.db is unusable: " + cause +
+		": this node knows no other server: <any>`cluster node repair -data-dir <dir>/one -yes -snapshot FILE`<any>"
 }
 
 func replaceWith(text string) func([]byte) []byte { return func([]byte) []byte { return []byte(text) } }

@@ -68,6 +68,7 @@ var machineActions = map[string]struct {
 	"free":       {1, (*multiHostEnv).free},
 	"freeze":     {1, (*multiHostEnv).freeze},
 	"thaw":       {1, (*multiHostEnv).thaw},
+	"damage":     {4, (*multiHostEnv).damage},
 	"ext4":       {2, (*multiHostEnv).ext4},
 	"faildisk":   {2, (*multiHostEnv).failDisk},
 	"resumedisk": {1, (*multiHostEnv).resumeDisk},

@@ -81,6 +81,8 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partit
 //	ext4 DIR MIB                mounts a new disk, such as NODE/data before its agent starts
 //	faildisk DIR FAULT          makes that disk hung, read-only or dead while it is in use
 //	resumedisk DIR              ends a hang; poweroff cannot end processes before that
+//	damage NODE HOW RE PROBE    for each kind of state file: powers off; applies empty, truncate
+//	                            or delete; starts with -bootstrap; waits for the probe to match
 //	flood A NODE…               A sends garbage to the nodes' ports until the script ends
 //	startload NAME A URL NODE…  clients on A request URL and URL + "download" from the nodes
 //	stopload NAME               stops them, and fails if any request failed

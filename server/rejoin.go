@@ -108,7 +108,7 @@ func (s *Server) RejoinHandler() (pattern string, handler http.Handler) {
 			id, _, _ = pki.Identity(r.TLS.PeerCertificates[0])
 		}
 		if id.IsZero() || id == s.config.Identity.ID() || r.URL.Query().Get("epoch") != strconv.FormatUint(s.Epoch(), 10) {
-			http.Error(w, "only another server of this epoch may rejoin", http.StatusForbidden)
+			w.WriteHeader(http.StatusForbidden)
 			return
 		}
 		for _, op := range []membershipOp{opRemove, opAdd} {

@@ -378,8 +378,8 @@ func TestInvalidJoinTokensAreRejected(t *testing.T) {
 			"join cluster: the token is for a server, but this node is configured as a client: use one from `cluster join-token client`"},
 		{"role altered", lying, nil, cluster.CodeForbidden, "join cluster: the token is for role client, but this node is joining as a server: create a new one on a server with `cluster join-token server`"},
 		{"ID claimed twice", client, func(c *link.JoinConfig) { c.Node = copied.ID() }, cluster.CodeConflict, "join cluster: node ID " + copied.ID().String() +
-			" is already in use: node \"new\" joined with it at TIME, with a different key: if this data directory was copied from that node, move it away to join as a new node; " +
-			"if that node is permanently gone, run `cluster operator member remove " + copied.ID().String() + "` on a server first"},
+			" is already in use: node \"new\" joined with it at TIME, with a different key: if this data directory was copied from that node, run `cluster node repair -new-node`; " +
+			"if that node is permanently gone, or is this one and has lost its key, run `cluster operator member remove " + copied.ID().String() + "` on a server first"},
 		{"no name", client, func(c *link.JoinConfig) { c.Name = "" }, cluster.CodeInvalid,
 			"join cluster: join: a node name must be 1 to 128 bytes without control characters: choose another with -name"},
 	} {
