@@ -23,7 +23,7 @@ var (
 	BackupSettingsRead  = Route{Method: "GET", Path: "/v1/backup/settings", Needs: ReadVolume}
 	BackupPolicyWrite   = Route{Method: "PUT", Path: "/v1/backup/policy/volumes", Needs: WriteOperator, Kind: Write, Global: true}
 	SnapshotPolicyWrite = Route{Method: "PUT", Path: "/v1/backup/policy/snapshots", Needs: WriteOperator, Kind: Write, Global: true}
-	VolumePolicyWrite   = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/backup-policy", Needs: WriteVolume, Kind: Write}
+	VolumePolicyWrite   = Route{Method: "PUT", Path: "/v1/backup/volume/{volume}/policy", Needs: WriteVolume, Kind: Write}
 )
 
 func backupSettingsRoutes() []Route {

@@ -10,9 +10,9 @@ import (
 
 // The leader serves these routes through any node that can read the backups.
 var (
-	VolumeBackupsList  = Route{Method: "GET", Path: "/v1/volume/host/{volume}/backups", Needs: ReadVolume}
-	VolumeRecover      = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/restore", Needs: WriteVolume, Kind: Write}
-	VolumeRecoveryRead = Route{Method: "GET", Path: "/v1/volume/host/{volume}/restore", Needs: ReadVolume}
+	VolumeBackupsList  = Route{Method: "GET", Path: "/v1/backup/volume/{volume}", Needs: ReadVolume}
+	VolumeRecover      = Route{Method: "PUT", Path: "/v1/backup/volume/{volume}/restore", Needs: WriteVolume, Kind: Write}
+	VolumeRecoveryRead = Route{Method: "GET", Path: "/v1/backup/volume/{volume}/restore", Needs: ReadVolume}
 )
 
 // VolumeRecoverRequest is the body of VolumeRecover.

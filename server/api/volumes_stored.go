@@ -5,8 +5,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
-	"net/http"
 	"slices"
 	"time"
 
@@ -129,10 +127,4 @@ func explainMissingRoute(err error, feature string) error {
 	return err
 }
 
-// isMissingRoute reports whether an older agent lacks the route. It takes unknown paths below
-// /v1/volume/ for those of CSI volumes, which it does not implement.
-func isMissingRoute(err error) bool {
-	response, ok := errors.AsType[*responseText](err)
-	return cluster.ReasonOf(err) == cluster.ErrorUnknownRoute ||
-		ok && response.status == http.StatusNotImplemented && cluster.CodeOf(err) == cluster.CodeRejected
-}
+func isMissingRoute(err error) bool { return cluster.ReasonOf(err) == cluster.ErrorUnknownRoute }
