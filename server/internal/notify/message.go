@@ -89,7 +89,7 @@ func firingMessage(label string, started []api.Problem, now time.Time) api.Notif
 	for i, p := range m.Problems {
 		if p.CausedBy != "" {
 			lines = append(lines, "Effect: "+p.Title)
-			if p.Code == api.ProblemVolumeUnavailable && p.Command != "" { // the cause's remedy does not restore it
+			if hasOwnRemedy(p) {
 				lines = append(lines, "  Remedy: "+p.Remedy, "  Command: "+oneLine(p.Command, maxDetail))
 			}
 			continue

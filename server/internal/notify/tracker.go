@@ -125,7 +125,7 @@ func (t *tracker) findStarted(c *changes, current []api.Problem, now time.Time) 
 				p.CausedBy, p.Since = old.CausedBy, old.Since
 			}
 			c.open[p.ID] = t.summary(p)
-		case !known && causeKnown && cause.CausedBy == "": // the message about its cause covers it
+		case !known && causeKnown && cause.CausedBy == "" && !hasOwnRemedy(p): // the message about its cause covers it
 			c.open[p.ID] = t.summary(p)
 		}
 	}
@@ -135,9 +135,11 @@ func (t *tracker) findStarted(c *changes, current []api.Problem, now time.Time) 
 // warning that becomes critical needs one even if it has a cause, which may be days old.
 func (t *tracker) waited(open map[string]api.Problem, p api.Problem, now time.Time) time.Duration {
 	old, known := open[p.ID]
+	_, causeKnown := open[p.CausedBy]
+	covered := p.CausedBy != "" && !(causeKnown && hasOwnRemedy(p))
 	s := t.seen[p.ID]
 	switch {
-	case old.Severity == api.SeverityCritical, !known && (p.CausedBy != "" || len(open) >= maxOpenProblems):
+	case old.Severity == api.SeverityCritical, !known && (covered || len(open) >= maxOpenProblems):
 		return -1
 	case !known && !t.criticalOnly:
 		return now.Sub(s.first)
@@ -145,6 +147,12 @@ func (t *tracker) waited(open map[string]api.Problem, p api.Problem, now time.Ti
 		return -1
 	}
 	return now.Sub(s.critical)
+}
+
+// hasOwnRemedy reports whether an effect needs a command that the message about its cause lacks: the
+// restore of a lost volume.
+func hasOwnRemedy(p api.Problem) bool {
+	return p.Code == api.ProblemVolumeUnavailable && p.Command != ""
 }
 
 // summary returns what is kept of an announced problem.

@@ -20,6 +20,9 @@ func parseProblems(text string) (all []api.Problem) {
 		if p.Title = p.ID; p.ID != id {
 			p.Severity = api.SeverityCritical
 		}
+		if p.ID == "volume" {
+			p.Code, p.Command = api.ProblemVolumeUnavailable, "restore"
+		}
 		all = append(all, p)
 	}
 	return all
@@ -40,6 +43,7 @@ func TestTracker(t *testing.T) {
 		"start and end together":     {timeline: map[int]string{0: "a", 20: "a b", 50: "a b c", 200: "b c", 220: "c"}, want: []string{"60 start a b", "110 start c", "255 end a b"}},
 		"effects share the message":  {timeline: map[int]string{0: "n!", 55: "n! x<n y<n", 200: "x y", 250: ""}, want: []string{"60 start n x y", "255 end n x y"}},
 		"later effects are silent":   {timeline: map[int]string{0: "n!", 100: "n! x!<n", 200: "n!", 300: ""}, want: []string{"60 start n", "355 end n"}},
+		"a later restore is sent":    {timeline: map[int]string{0: "n!", 100: "n! volume!<n"}, want: []string{"60 start n", "160 start volume"}},
 		"effect loses its cause":     {timeline: map[int]string{0: "n! x<n", 100: "n! x"}, want: []string{"60 start n x"}},
 		"effect becomes critical":    {timeline: map[int]string{0: "n! x<n", 100: "n! x!<n", 300: "n!"}, want: []string{"60 start n x", "160 start x", "355 end x"}},
 		"former effect is critical":  {timeline: map[int]string{0: "n! x<n", 100: "n! x!"}, want: []string{"60 start n x", "160 start x"}},
@@ -101,5 +105,11 @@ func TestTrackerRemembersLimitedProblems(t *testing.T) {
 	found := tr.step(nil, all, startTime.Add(time.Minute))
 	if again := tr.step(found.open, all, startTime.Add(time.Hour)); len(found.open) != maxOpenProblems || len(again.started) > 0 {
 		t.Errorf("got %d are open, and %d start later; want %d and none", len(found.open), len(again.started), maxOpenProblems)
+	}
+}
+
+func TestMessageAboutLostNodeHasTheRestore(t *testing.T) {
+	if got := firingMessage("", parseProblems("n! volume!<n"), startTime).Text; !strings.Contains(got, "Command: restore") {
+		t.Errorf("text = %q, want the volume's command", got)
 	}
 }
