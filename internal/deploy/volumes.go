@@ -33,6 +33,9 @@ func (p *planner) readVolumes(ctx context.Context) (err error) {
 		if stub, exists := p.volumes[name]; !exists {
 			p.warn(warning("volume %q of project %q no longer exists, so a service that uses it gets a new one", name, p.config.Name))
 			p.plan.Record.ForgetVolume(name)
+		} else if stub.NodeLost {
+			p.warn(warning("volume %q is unavailable, so its services cannot start or move: "+
+				"`cluster volume status %s` shows how to restore it, and -node chooses the node for that", name, stub.ID.Short()))
 		} else if stub.State == cluster.VolumePending {
 			v, _, err := p.client.Volume(ctx, stub.ID, p.query())
 			if err != nil {

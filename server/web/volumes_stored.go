@@ -33,6 +33,10 @@ func (h *apiHandler) nodeOfBackupOperation(r *request) (cluster.ID, error) {
 	if err != nil {
 		return cluster.ID{}, err
 	}
+	if reason := v.LostReason(h.Core.Snapshot().Node(v.Holder())); reason != "" {
+		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "volume %q is unavailable: %s: "+
+			"`cluster volume status %s` shows how to restore it", v.Name, reason, v.ID.Short())
+	}
 	if v.Move != nil {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "volume %q is being moved to another node: wait until the move is done", v.Name)
 	}

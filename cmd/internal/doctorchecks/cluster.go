@@ -134,7 +134,7 @@ func judgeBackups(r *report, in Input) {
 	case !b.At.IsZero() && in.Now.Sub(b.At) > maxBackupAge:
 		r.add(Warning, "The newest backup of the cluster state is "+termfmt.Duration(in.Now.Sub(b.At))+" old", clusterRemedy)
 	}
-	const volumeRemedy = "Schedule backups with a `client { backup { … } }` block, or run `cluster volume backup VOLUME FILE`."
+	const volumeRemedy = "Schedule backups with `cluster backup policy set`, or run `cluster volume backup VOLUME FILE`."
 	for _, v := range in.Volumes {
 		subject := Subject{Name: qualifiedName(v.Namespace, v.Name)}
 		switch b := v.Backup; {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -157,5 +158,14 @@ func TestChangedSnapshotPolicyKeepsItsPassphrase(t *testing.T) {
 	got, err := SnapshotSchedule(s.Snapshot(), s)
 	if s.must(err); got.Passphrase != "sesame" {
 		t.Errorf("passphrase = %q, want sesame", got.Passphrase)
+	}
+}
+
+func TestRestoredClusterSearchesAllDestinations(t *testing.T) {
+	s, v := newTestState(t, cluster.Volume{}, &cluster.BackupBlock{To: "/mnt"}, nil)
+	s.apply(&state.NodeStatus{ID: nodeA, Status: cluster.NodeStatusDown})
+	s.apply(&state.SetMeta{Key: metakey.Epoch, Value: []byte("9")})
+	if got, want := Locations(s.Snapshot(), v), []string{"/mnt", "s3://backups"}; !slices.Equal(got, want) {
+		t.Errorf("locations = %q, want %q", got, want)
 	}
 }

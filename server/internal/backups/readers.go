@@ -67,10 +67,11 @@ func Locations(sn *state.Snapshot, v *cluster.Volume) []string {
 	if recorded := locationOf(v.Backup); slices.Contains(configured, recorded) {
 		all = append(all, recorded)
 	}
-	if all = distinct(all); len(all) == 0 && (v.Lost(holder) || len(v.History().Predecessors) > 0) {
-		return configured[:min(len(configured), maxDestinations)] // the state can be older than the volume's policy
+	incomplete := len(distinct(all)) == 0 || v.History().Epoch != epoch(sn) // the state can be older than the backups
+	if incomplete && (v.Lost(holder) || len(v.History().Predecessors) > 0) {
+		all = append(all, configured[:min(len(configured), maxDestinations)]...)
 	}
-	return all
+	return distinct(all)
 }
 
 // Readers returns the ways to read one of the volume's locations, best first. The leader reads a

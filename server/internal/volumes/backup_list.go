@@ -96,6 +96,7 @@ func (m *Manager) ListBackups(ctx context.Context, client ArchiveClient, v *clus
 	mergeListings(stored, listings)
 	if p, _ := backups.PolicyOf(sn, v); !p.Off && v.Lost(sn.Node(v.Holder())) {
 		stored.Schedule = p.DescribeSchedule()
+		stored.Recipients = BackupHosts(sn, []*cluster.Volume{v})[v.ID].Recipients
 	}
 	if op := m.Recovery(v.Namespace, v.ID); op != nil && (stored.Operation == nil || op.Started.After(stored.Operation.Started)) {
 		stored.Operation = op

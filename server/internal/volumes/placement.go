@@ -4,6 +4,7 @@ package volumes
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
@@ -147,9 +148,16 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 	if !v.NodeID.IsZero() {
 		return chooseNode(sn, v, slices.Collect(sn.Nodes()))
 	}
+	var rejection error // an example
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
 	for _, a := range lastUsers(sn, lost) {
-		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return !canFollow(a, n) })
+		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool {
+			obstacle := obstacleAfterRepin(a, n)
+			if obstacle != "" && n.Ready() && n.ID != lost.NodeID {
+				rejection = fmt.Errorf("node %s cannot run job %q: %s", n.Name, a.JobID(), obstacle)
+			}
+			return obstacle != ""
+		})
 		for _, request := range a.Group().Volumes {
 			companions[request.SourceFor(int(a.Index))] = true
 		}
@@ -163,7 +171,7 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 	target, err := chooseNode(sn, v, preferred, backedUp, nodes)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was "+
-			"changed: add a node, or choose one with -node (%v)", err)
+			"changed: add a node, or choose one with -node (%v)", cmp.Or(rejection, err))
 	}
 	return target, nil
 }

@@ -43,11 +43,11 @@ func repinned(job *cluster.Job, node string) *cluster.Job {
 	return &next
 }
 
-// canFollow reports whether the node can run the allocation once Repin has run.
-func canFollow(a *cluster.Allocation, n *cluster.Node) bool {
+// obstacleAfterRepin returns why the node cannot run the allocation once Repin has run, or "".
+func obstacleAfterRepin(a *cluster.Allocation, n *cluster.Node) string {
 	moved := *a
 	moved.Job = repinned(a.Job, n.Name)
-	return scheduler.Infeasible(&moved, n) == ""
+	return scheduler.Infeasible(&moved, n)
 }
 
 // requestsVolume reports whether the job's first allocations use a volume with that name.
