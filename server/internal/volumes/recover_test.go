@@ -52,9 +52,7 @@ func TestLostVolumeIsAbandonedOnlyForAVerifiedBackup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newTestCluster(t)
-				withBlock := c.Snapshot().Node(nodeC).WithVolumeCopies(nil)
-				cluster.BackupBlock{To: "s3://backups"}.SetAttributes(withBlock.Attributes)
-				c.mustApply(&state.RegisterNode{Node: withBlock})
+				c.addBackupBlock(nodeC)
 				req := RecoverRequest{Volume: c.addData(), Client: fakeArchives{fillErr: test.fillErr, verify: func() error {
 					if test.nodeReturns {
 						c.register(nodeA, "a")
@@ -85,4 +83,32 @@ func TestOnlyTheNamePinOfAComposeJobMoves(t *testing.T) {
 			t.Errorf("%+v: node = %s, want %s", c, got, c.want)
 		}
 	}
+}
+
+func TestSlowRestoreOutlivesItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, verified := newTestCluster(t), make(chan error)
+		c.addBackupBlock(nodeC)
+		req := RecoverRequest{Volume: c.addData(), Client: fakeArchives{verify: func() error { return <-verified }}}
+		req.Backup, req.Lost = "nightly", true
+		c.markDown(nodeA)
+		for _, wantErr := range []string{"", "in progress"} {
+			ctx, cancel := context.WithCancel(t.Context())
+			_, err := c.manager.Recover(ctx, req)
+			cancel()
+			checkError(t, err, wantErr)
+		}
+		close(verified)
+		synctest.Wait()
+		c.checkVolumes("ready on c")
+		if op := c.manager.Recovery("default", req.Volume.ID); c.Snapshot().Volume(op.VolumeID) == nil {
+			t.Errorf("status = %+v, want the ID of the replacement", op)
+		}
+	})
+}
+
+func (c *testCluster) addBackupBlock(node cluster.ID) {
+	n := c.Snapshot().Node(node).WithVolumeCopies(nil)
+	cluster.BackupBlock{To: "s3://backups"}.SetAttributes(n.Attributes)
+	c.mustApply(&state.RegisterNode{Node: n})
 }
