@@ -103,6 +103,9 @@ func (f *finder) addHostProblem(r reportedFault) {
 	}
 	p.Severity, p.Object, p.NodeID, p.Since = severity(r.Critical), f.nodeName(r.node), r.node, fromSeconds(r.Since)
 	p.Title, p.Detail = fmt.Sprintf(p.Title, p.Object), r.Text
+	if r.Kind == cluster.FaultTunnel || r.Kind == cluster.FaultIngress { // their processes need the data directory
+		p.CausedBy = diskProblem(f.Snapshot.Node(r.node))
+	}
 	f.add(r.node.String()+"/"+string(r.Kind), f.withHostCommand(p, r))
 }
 
@@ -143,9 +146,11 @@ func (f *finder) addPathProblems(template api.Problem, faults []reportedFault) {
 		delete(others, id)
 		p := template
 		p.Severity, p.Object, p.NodeID = api.SeverityCritical, f.nodeName(id), id
+		p.CausedBy = diskProblem(f.Snapshot.Node(id))
 		between := fmt.Sprintf("node %s and %d other nodes", p.Object, len(others))
 		if a, b := f.nodeName(own[0].node), f.nodeName(own[0].Peer); len(others) == 1 {
 			between = "nodes " + min(a, b) + " and " + max(a, b)
+			p.CausedBy = cmp.Or(diskProblem(f.Snapshot.Node(own[0].node)), diskProblem(f.Snapshot.Node(own[0].Peer)))
 		}
 		p.Title = fmt.Sprintf(p.Title, between)
 		p = withReports(p, own, func(r reportedFault) string { return "from " + f.nodeName(r.node) + " to " + f.nodeName(r.Peer) })

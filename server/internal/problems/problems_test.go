@@ -35,7 +35,7 @@ func (c *testCluster) at() int64 { return c.Now.UnixNano() }
 
 func (c *testCluster) apply(command state.Command) state.Result {
 	c.t.Helper()
-	entry, err := state.Encode(command)
+	entry, err := state.EncodeTyped(func() bool { return true }, command)
 	if err != nil {
 		c.t.Fatal(err)
 	}
