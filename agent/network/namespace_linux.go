@@ -19,11 +19,10 @@ func ensureNamespace(path string, spare *os.File) error {
 	if isNamespaceMount(path) {
 		return nil
 	}
-	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDONLY, 0o444)
+	err := ensureMountPoint(path)
 	if err != nil {
-		return err // the error includes the path
+		return err
 	}
-	file.Close()
 	if spare == nil {
 		if spare, err = newNamespace(); err != nil {
 			return err
@@ -34,6 +33,14 @@ func ensureNamespace(path string, spare *os.File) error {
 		return fmt.Errorf("mount network namespace: %w", err)
 	}
 	return nil
+}
+
+// ensureMountPoint creates an empty file. If that exists, it needs no write access to the disk.
+func ensureMountPoint(path string) error {
+	if _, err := os.Lstat(path); err == nil {
+		return nil
+	}
+	return os.WriteFile(path, nil, 0o444)
 }
 
 // newNamespace creates a network namespace that lives until the file is closed.

@@ -41,6 +41,9 @@ type Networks struct {
 	config   Config
 	assigned chan struct{} // closed once prefixes is set
 
+	// recordsMu is held while a network is added, updated or removed. It is locked before mu.
+	recordsMu sync.Mutex
+
 	mu              sync.Mutex // guards the fields below, and is held while the host is modified
 	prefixes        []netip.Prefix
 	clusterRange    cluster.AddressRange // the overlay range of the whole cluster
@@ -180,6 +183,8 @@ func (n *Networks) join(ctx context.Context, s Spec) (Network, error) {
 			return Network{}, fmt.Errorf("no server has assigned a subnet to this node yet: %w", context.Cause(ctx))
 		}
 	}
+	n.recordsMu.Lock()
+	defer n.recordsMu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r, err := n.saveRecordLocked(s)
@@ -229,10 +234,7 @@ func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 			return r, err
 		}
 	}
-	if err := os.MkdirAll(n.config.Dir, 0o700); err != nil {
-		return r, err
-	}
-	if err := saveJSON(n.statePath(s.Alloc.String()+".json"), r); err != nil {
+	if err := n.changeFilesLocked(func() error { return n.writeFiles(r) }); err != nil {
 		return r, err
 	}
 	n.records[s.Alloc] = r
@@ -244,6 +246,25 @@ func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 		notify(n.reconcileCh)
 	}
 	return r, nil
+}
+
+// changeFilesLocked releases mu while change waits for the disk, so that the other networks still get
+// updates if it hangs. The caller also holds recordsMu, which keeps the records as they are.
+func (n *Networks) changeFilesLocked(change func() error) error {
+	n.mu.Unlock()
+	defer n.mu.Lock()
+	return change()
+}
+
+// writeFiles writes a network's record, and creates the mount point of its namespace.
+func (n *Networks) writeFiles(r networkRecord) error {
+	if err := os.MkdirAll(n.config.Dir, 0o700); err != nil {
+		return err
+	}
+	if err := saveJSON(n.statePath(r.Alloc.String()+".json"), r); err != nil {
+		return err
+	}
+	return ensureMountPoint(n.namespacePath(r))
 }
 
 // checkPortsFreeLocked fails if a process listens on a specific node address that the NAT table is
@@ -363,6 +384,8 @@ func (n *Networks) activateLocked(r networkRecord) error {
 
 // Leave removes an allocation's network. A missing network is not an error.
 func (n *Networks) Leave(ctx context.Context, alloc cluster.ID) error {
+	n.recordsMu.Lock()
+	defer n.recordsMu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r, known := n.records[alloc]
@@ -381,7 +404,7 @@ func (n *Networks) leaveLocked(r networkRecord) error {
 	n.records = others
 	err := n.teardownLocked(r)
 	if err == nil {
-		err = os.Remove(n.statePath(r.Alloc.String() + ".json"))
+		err = n.changeFilesLocked(func() error { return os.Remove(n.statePath(r.Alloc.String() + ".json")) })
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.records[r.Alloc] = r // so that Leave can be retried
@@ -402,7 +425,8 @@ func (n *Networks) teardownLocked(r networkRecord) error {
 	if !r.Closed {
 		n.pendingFlush = append(n.pendingFlush, r)
 	}
-	return errors.Join(append(errs, removeNamespace(n.namespacePath(r)))...)
+	errs = append(errs, n.changeFilesLocked(func() error { return removeNamespace(n.namespacePath(r)) }))
+	return errors.Join(errs...)
 }
 
 // Any reports whether any allocation network exists or is being created.
@@ -415,6 +439,8 @@ func (n *Networks) Any() bool {
 // Known removes the networks, complete or partial, of all allocations for which allocs returns
 // false.
 func (n *Networks) Known(allocs func(cluster.ID) bool) {
+	n.recordsMu.Lock()
+	defer n.recordsMu.Unlock()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, r := range n.records {
