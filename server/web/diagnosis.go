@@ -23,7 +23,7 @@ func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResul
 			addStorage(r, sn, e)
 			e.Preemptor = func(id cluster.ID) *cluster.Allocation { return readableAlloc(r, sn, id) }
 		}).Diagnose()
-		return h.flagBlockedRestart(r, sn, j, d)
+		return h.flagOutdated(h.flagBlockedRestart(r, sn, j, d))
 	}, keys...)
 }
 
@@ -45,7 +45,7 @@ func addStorage(r *request, sn *state.Snapshot, e *cluster.DiagnosisInput) {
 func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (readResult, error) {
 	jobs := lister[cluster.Job, api.JobCondition]{
 		cursor: func(j *cluster.Job) cursor { return cursor{namespace: j.Namespace, id: j.ID} },
-		view:   h.conditions.forSnapshot(sn).conditionOf,
+		view:   h.conditionView(sn),
 		sorted: true,
 	}
 	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}

@@ -3,6 +3,7 @@ package web
 import (
 	"context"
 	"runtime"
+	"syscall"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
@@ -64,5 +65,27 @@ func TestJobConditionsAreCachedPerSnapshot(t *testing.T) {
 	jobs, _, err := w.client.JobConditions(t.Context(), api.Query{})
 	if err != nil || len(jobs) != 2 || !jobs[1].Stop || jobs[1].Code != cluster.CauseStopped {
 		t.Errorf("got %+v, %v; want 2 jobs, the second stopped", jobs, err)
+	}
+}
+
+func TestDiagnosisOfLeaderThatCannotWrite(t *testing.T) {
+	w := newTestAPI(t)
+	w.reportRunning(w.populate("web")[0], 1)
+	leader := w.Leadership()
+	leader.Trouble = syscall.EROFS
+	w.leader.Store(&leader)
+	d, _, err := w.client.JobWhy(t.Context(), "web", api.Query{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d.Code != cluster.CauseDiskFailed {
+		t.Errorf("code = %s, want disk-failed", d.Code)
+	}
+	all, _, err := w.client.JobConditions(t.Context(), api.Query{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := all[0].Condition; got != cluster.ConditionUnhealthy {
+		t.Errorf("listed condition = %s, want %s", got, cluster.ConditionUnhealthy)
 	}
 }
