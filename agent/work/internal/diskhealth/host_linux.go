@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -18,18 +19,28 @@ import (
 )
 
 // hostDisks implements disks.
-type hostDisks struct{}
+type hostDisks struct {
+	mounts sync.Map // the paths of targets without Mount that have been mount points
+}
 
 // absentName is the name of a directory and an attribute that do not exist.
 const absentName = ".cluster-disk-check-7f3a9c1e"
 
-func (hostDisks) inspect(t Target) (device uint64, _ error) {
+func (h *hostDisks) inspect(t Target) (device uint64, _ error) {
+	if _, found := h.mounts.Load(t.Path); found && t.Mount == "" {
+		t.Mount = t.Path
+	}
 	if isUnmounted(t.Mount) {
 		return 0, errUnmounted
 	}
 	usage, err := diskio.ReadUsage(t.Path)
 	if err != nil {
 		return 0, err
+	}
+	if t.Mount == "" && !t.Owned {
+		if mounted, _ := isMountPoint(t.Path); mounted {
+			h.mounts.Store(t.Path, true)
+		}
 	}
 	// A file system that was shut down serves stat from its cache, but fails this call.
 	if _, err := unix.Getxattr(t.Path, "user"+absentName, nil); errors.Is(err, unix.EIO) {
@@ -51,9 +62,14 @@ func (hostDisks) inspect(t Target) (device uint64, _ error) {
 
 // isUnmounted reports whether a former mount point is on the file system of its parent.
 func isUnmounted(mount string) bool {
+	mounted, known := isMountPoint(mount)
+	return known && !mounted
+}
+
+func isMountPoint(path string) (mounted, known bool) {
 	var own, parent unix.Stat_t
-	return len(mount) > 1 && unix.Stat(mount, &own) == nil && unix.Stat(filepath.Dir(mount), &parent) == nil &&
-		own.Dev == parent.Dev
+	known = len(path) > 1 && unix.Stat(path, &own) == nil && unix.Stat(filepath.Dir(filepath.Clean(path)), &parent) == nil
+	return known && own.Dev != parent.Dev, known
 }
 
 func sysfsDir(device uint64) string {
@@ -72,7 +88,7 @@ func isEmergencyReadOnly(device uint64) bool {
 }
 
 // probe returns only errors that concern the whole file system.
-func (hostDisks) probe(t Target) error {
+func (*hostDisks) probe(t Target) error {
 	if err := writeBlock(t); errors.Is(err, unix.EROFS) || diskio.IsDeviceError(err) {
 		return err
 	}
@@ -101,7 +117,7 @@ func writeBlock(t Target) error {
 	return file.Sync()
 }
 
-func (hostDisks) completedWrites(device uint64) uint64 {
+func (*hostDisks) completedWrites(device uint64) uint64 {
 	const writesField = 4
 	text, _ := os.ReadFile(sysfsDir(device) + "/stat") // only block devices have it
 	fields := strings.Fields(string(text))

@@ -30,7 +30,7 @@ const (
 // Target is a directory to watch.
 type Target struct {
 	Path   string
-	Mount  string // the mount point that must exist, or ""
+	Mount  string // the mount point that must exist; if "", a volume's Path once it has been one
 	Access Access
 	// Owned marks a directory of the agent. It need not exist, and a probe may create a file in it.
 	Owned bool
@@ -87,7 +87,7 @@ type writeState struct {
 }
 
 // New returns a monitor of the host's disks.
-func New() *Monitor { return newMonitor(hostDisks{}) }
+func New() *Monitor { return newMonitor(&hostDisks{}) }
 
 func newMonitor(d disks) *Monitor {
 	return &Monitor{disks: d, dirs: map[string]*dirState{}, devices: map[uint64]*deviceState{}, writes: map[string]*writeState{}}
