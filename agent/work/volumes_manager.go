@@ -24,6 +24,9 @@ func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) e
 // BackUpVolume is like SaveVolume, and fails with ErrPauseLimit instead of pausing tasks for longer
 // than maxPause. 0 selects the default.
 func (n *Node) BackUpVolume(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+	if err := n.volumes.CheckIntact(v); err != nil {
+		return err
+	}
 	return n.volumes.Save(ctx, v, to, maxPause)
 }
 

@@ -34,8 +34,15 @@ var ErrPauseLimit = errors.New("its tasks would have been paused for too long")
 // first, unless that does not fit. maxPause limits how long they are paused. 0 means no limit with a
 // local copy, and defaultMaxPause without one.
 func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+	failure := m.ownFailure(v)
+	if failure.Kind == cluster.DiskHung {
+		return cluster.Errorf(cluster.CodeRejected, "back up volume %q: %s: %s", v.Name, failure, failure.Repair())
+	}
 	if err := m.store.Readable(v.ID); err != nil {
 		return err
+	}
+	if failure.Kind == cluster.DiskReadOnly {
+		return m.saveReadOnly(ctx, v, to)
 	}
 	release, err := m.holdUnused(v, "it is being copied")
 	if err == nil {
