@@ -38,7 +38,7 @@ func (a *agent) openIdentity() (err error) {
 	}
 	a.identity, err = link.OpenIdentity(a.dir.Identity())
 	if err == nil && a.identity.ID() != a.id {
-		return fmt.Errorf("read identity in %s: it belongs to node %s, but this is node %s: %s", a.dir.Identity(), a.identity.ID(), a.id, link.AdviceLost)
+		return fmt.Errorf("read identity in %s: it belongs to node %s, but this is node %s: %s", a.dir.Identity(), a.identity.ID(), a.id, link.AdviceRepair)
 	}
 	if err := repair.SaveSpare(a.dir); err != nil {
 		a.logger.Warn("cannot save a spare copy of the node's identity; repairing it would need a join token", "err", err)

@@ -23,7 +23,6 @@ var allowedAPIChanges = []apiException{
 	// A generic alias, which apidiff does not follow.
 	{"0.2.0", `^\./agent/history\.Book: changed from .* to Store\[Owner, Name\]$`},
 	// Messages for people were reworded.
-	{"0.3.0", `^\./server/link\.AdviceLost: value changed from "`},
 	{"0.2.0", `\.(RefusalNote|KindAgent|KindUnit|AdviceLost|Missed\w+): value changed from "`},
 
 	// Incompatible changes that were released, and are documented.

@@ -167,7 +167,7 @@ func (k *caKeyStore) sealedKey() ([]byte, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read encrypted CA key: %w: %s", err, link.AdviceLost)
+		return nil, fmt.Errorf("read encrypted CA key: %w: %s", err, link.AdviceRepair)
 	}
 	return sealed, nil
 }

@@ -99,7 +99,7 @@ func openEpochStore(c *Config) (e *epochStore, recovered bool, err error) {
 		err = json.Unmarshal(text, &e.file)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, false, fmt.Errorf("read epoch in %s: %w: %s", c.Dir, err, link.AdviceLost)
+		return nil, false, fmt.Errorf("read epoch in %s: %w: %s", c.Dir, err, link.AdviceRepair)
 	}
 	next := e.file.Next
 	if next == nil {

@@ -28,8 +28,13 @@ const (
 	nodeKeyFile  = "node.key"
 )
 
-// AdviceLost ends error messages about damaged files in the data directory.
-const AdviceLost = "stop the agent and run `cluster node repair`, which keeps the volumes"
+// AdviceRepair ends error messages about damaged files in the data directory.
+const AdviceRepair = "stop the agent and run `cluster node repair`, which keeps the volumes"
+
+// AdviceLost is advice for a damaged file that would discard the node's volumes.
+//
+// Deprecated: Use [AdviceRepair].
+const AdviceLost = "restore the file from a copy, or move the data directory away to start over"
 
 // ErrNoIdentity means that a directory has no identity yet, because its node has not joined a
 // cluster.
@@ -78,10 +83,10 @@ func OpenIdentity(dir string) (*Identity, error) {
 	path := filepath.Join(dir, caCertFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("read CA certificate: %w: %s", err, AdviceLost)
+		return nil, fmt.Errorf("read CA certificate: %w: %s", err, AdviceRepair)
 	}
 	if i.authority, err = pki.ParseCertificate(text); err != nil {
-		return nil, fmt.Errorf("read CA certificate %s: %w: %s", path, err, AdviceLost)
+		return nil, fmt.Errorf("read CA certificate %s: %w: %s", path, err, AdviceRepair)
 	}
 	return i, i.load()
 }
@@ -90,15 +95,15 @@ func OpenIdentity(dir string) (*Identity, error) {
 func (i *Identity) load() error {
 	certificate, err := tls.LoadX509KeyPair(filepath.Join(i.dir, nodeCertFile), filepath.Join(i.dir, nodeKeyFile))
 	if err != nil {
-		return fmt.Errorf("read node certificate in %s: %w: %s", i.dir, err, AdviceLost)
+		return fmt.Errorf("read node certificate in %s: %w: %s", i.dir, err, AdviceRepair)
 	}
 	key, ok := certificate.PrivateKey.(*ecdsa.PrivateKey)
 	if !ok {
-		return fmt.Errorf("read node key in %s: unexpected key type %T: %s", i.dir, certificate.PrivateKey, AdviceLost)
+		return fmt.Errorf("read node key in %s: unexpected key type %T: %s", i.dir, certificate.PrivateKey, AdviceRepair)
 	}
 	id, role, ok := pki.Identity(certificate.Leaf)
 	if !ok {
-		return fmt.Errorf("read node certificate in %s: it has no node ID: %s", i.dir, AdviceLost)
+		return fmt.Errorf("read node certificate in %s: it has no node ID: %s", i.dir, AdviceRepair)
 	}
 	i.id, i.role, i.key = id, role, key
 	i.certificate.Store(&certificate)
