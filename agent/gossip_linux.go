@@ -186,6 +186,7 @@ func (a *agent) gossipRecord() cluster.Record {
 func (a *agent) watchFaults(ctx context.Context) error {
 	c := faults.Config{Dirs: []string{string(a.dir), a.dir.Server(), a.dir.Allocs(), a.dir.Volumes()}, Backups: &a.backups, Changed: a.recordChanged}
 	if a.server != nil {
+		c.Rejoin = a.server.RejoinError
 		c.RaftLog = func() error { return a.server.Leadership().Trouble }
 	}
 	if a.client != nil {

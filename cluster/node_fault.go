@@ -21,6 +21,7 @@ type NodeFaultKind string
 const (
 	FaultDiskSpace     NodeFaultKind = "disk"
 	FaultRaftLog       NodeFaultKind = "raft-log"
+	FaultRaftDataLost  NodeFaultKind = "raft-lost" // the server waits to rejoin
 	FaultBackupFailed  NodeFaultKind = "backup-failed"
 	FaultBackupOverdue NodeFaultKind = "backup-overdue"
 )

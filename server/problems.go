@@ -4,6 +4,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -40,6 +41,9 @@ func (s *Server) Problems() []api.Problem {
 
 func (s *Server) problemInput() problems.Input {
 	in := problems.Input{Now: time.Now(), Snapshot: s.Snapshot(), Leaderless: s.Leadership().ID.IsZero(), Members: s.nodes.membersByID()}
+	if err := s.RejoinError(); err != nil { // its own Raft instance hears from no leader
+		in.Leaderless = errors.Is(err, errNoLeader)
+	}
 	in.Channels = notify.Channels(in.Snapshot)
 	if peers, err := s.RaftServers(); err == nil { // fails only at shutdown
 		in.Peers = slices.DeleteFunc(peers.Servers, func(p api.RaftServer) bool { return s.Removed(p.ID) })

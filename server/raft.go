@@ -54,7 +54,8 @@ type raftNode struct {
 	rejoining atomic.Bool // the server refuses Raft connections; see rejoin.go
 	configMu  sync.Mutex  // held while Raft's configuration is reloaded
 
-	snapshotSize atomic.Int64 // size of the last snapshot that compact took
+	rejoinErr    atomic.Pointer[error] // the result of the last attempt to rejoin
+	snapshotSize atomic.Int64          // size of the last snapshot that compact took
 }
 
 // openRaftNode opens the log in c.Dir, or creates it if c.Bootstrap is set. If electable is set,

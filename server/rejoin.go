@@ -49,6 +49,7 @@ func (s *Server) rejoin(ctx context.Context) {
 		if err == nil {
 			err = finishRejoin(s.config.Dir)
 		}
+		s.raftNode.rejoinErr.Store(&err)
 		if err == nil {
 			s.raftNode.rejoining.Store(false)
 			s.logger.Info("the leader has removed this server from Raft; rejoining as a non-voter")
@@ -59,6 +60,15 @@ func (s *Server) rejoin(ctx context.Context) {
 		}
 		timeutil.Sleep(ctx, rejoinRetryDelay)
 	}
+}
+
+// RejoinError returns why this server, which has lost its Raft data, cannot rejoin. It is nil for
+// any other server, and before the first attempt.
+func (s *Server) RejoinError() error {
+	if err := s.raftNode.rejoinErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // finishRejoin removes the rejoin file. It first removes the file that would let -bootstrap

@@ -56,7 +56,7 @@ const AddressChangeAdvice = "If all addresses have changed, run `cluster node co
 func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 	newest, voters := v.Newest(), v.Voters()
 	var missing, behind []string
-	known, unwritable := 0, 0
+	known, unwritable, rejoining := 0, 0, 0
 	for i := range v.Servers {
 		s := &v.Servers[i]
 		if s.Status == "left" {
@@ -67,8 +67,14 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		case s.Copy == nil && (voters == nil || voters[s.ID]):
 			missing = append(missing, s.Title())
 		case s.Copy != nil && s.Copy.Rejoining:
-			behind = append(behind, fmt.Sprintf("Server %s has lost its Raft data, and rejoins once the other servers have a leader.", s.Title()))
-			if voters[s.ID] {
+			when := "the other servers have a leader"
+			if !v.Leader.IsZero() {
+				when = "the leader has removed it from Raft: upgrade the leader if it runs an older version"
+			}
+			behind = append(behind, fmt.Sprintf("Server %s has lost its Raft data, and rejoins once %s.", s.Title(), when))
+			if voters[s.ID] && v.Leader.IsZero() {
+				rejoining++
+			} else if voters[s.ID] {
 				missing = append(missing, s.Title())
 			}
 		case s.Copy != nil && s.Copy.Outdated:
@@ -82,7 +88,7 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 	}
 	slices.Sort(missing)
 	slices.Sort(behind)
-	answering := len(voters) - len(missing)
+	answering := len(voters) - len(missing) - rejoining
 	switch {
 	case known == 0:
 		return []string{"This agent knows no servers: check its log; it may not have reached the cluster yet."}, false
@@ -100,10 +106,13 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		return lines, true
 	case newest.Copy.Rejoining:
 		return append(behind, "No leader: no reachable server has the cluster's state. Bring the other servers back.", AddressChangeAdvice+".",
-			"If all copies are lost, stop one server's agent and run `cluster node repair -force -snapshot FILE` there."), false
+			"If all copies are lost, stop one server's agent and run `cluster node repair -yes -force -snapshot FILE` there."), false
 	case newest.Copy.Outdated:
 		return append(behind, fmt.Sprintf("No leader: the cluster was recovered as epoch %d, and no server of that epoch is reachable.", v.Epoch),
 			fmt.Sprintf("Bring one of those back: %s. If all of them are permanently lost: `cluster recover` on %s.", cmp.Or(strings.Join(missing, ", "), "none"), newest.Title())), false
+	case rejoining > 0 && 2*rejoining >= len(voters):
+		return append(behind, fmt.Sprintf("No leader: %d of %d voters have lost their Raft data, so the others cannot form a quorum.", rejoining, len(voters)),
+			fmt.Sprintf("Start all servers that still have their data, then run `cluster recover` on %s.", newest.Title())), false
 	case 2*answering <= len(voters):
 		return append(behind, fmt.Sprintf("No leader: %d of %d voters are reachable, which is not a quorum.", answering, len(voters)),
 			fmt.Sprintf("Bring one of these back, and the cluster recovers automatically: %s.", strings.Join(missing, ", ")),

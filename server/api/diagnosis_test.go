@@ -9,8 +9,8 @@ import (
 )
 
 // parseServers builds a view from words such as "a:V b:- c:old". V is a reachable voter, - an
-// unreachable one, old has an outdated epoch, n is a non-voter, and full cannot write. epoch is the
-// newest epoch.
+// unreachable one, old has an outdated epoch, n is a non-voter, full cannot write, and lost has no
+// Raft data. epoch is the newest epoch.
 func parseServers(text string, epoch uint64, leader string) *ClusterView {
 	view := &ClusterView{Epoch: epoch}
 	var voters []cluster.ID
@@ -26,6 +26,8 @@ func parseServers(text string, epoch uint64, leader string) *ClusterView {
 			s.Status = "failed"
 		case "full":
 			s.Copy = &Copy{Epoch: epoch, LastIndex: 20, Disk: "the disk is full"}
+		case "lost":
+			s.Copy = &Copy{Epoch: epoch, Rejoining: true}
 		case "old":
 			s.Copy = &Copy{Epoch: epoch - 1, LastIndex: 10, Outdated: true}
 		default:
@@ -67,6 +69,10 @@ func TestDiagnosis(t *testing.T) {
 		{"a:V b:old", 2, "a", true, "has state from epoch 1"},
 		{"a:V b:V c:full", 0, "a", true, "Server c (10.0.0.3:4647) cannot write its Raft log: the disk is full."},
 		{"a:full", 0, "", false, "No leader: 0 of 1 voters can write"},
+		{"a:V b:lost", 0, "", false, "then run `cluster recover` on a"},
+		{"a:lost b:lost c:V", 0, "", false, "2 of 3 voters have lost their Raft data"},
+		{"a:V b:lost c:-", 0, "", false, "recovers automatically: c (10.0.0.3:4647)."},
+		{"a:V b:V c:lost", 0, "a", true, "upgrade the leader"},
 		{"a:V b:n", 0, "a", true, ""},
 	} {
 		lines, healthy := parseServers(c.servers, c.epoch, c.leader).Diagnose()

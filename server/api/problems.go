@@ -21,6 +21,7 @@ type ProblemCode string
 const (
 	ProblemNoLeader            ProblemCode = "no-leader"
 	ProblemQuorumAtRisk        ProblemCode = "quorum-at-risk"
+	ProblemRaftDataLost        ProblemCode = "raft-data-lost"
 	ProblemNodeDown            ProblemCode = "node-down"
 	ProblemDiskFilling         ProblemCode = "disk-filling"
 	ProblemDiskUnwritable      ProblemCode = "disk-unwritable"

@@ -22,6 +22,7 @@ type Config struct {
 	Volumes func() []cluster.Volume // those whose free space matters; nil on a server-only node
 	Backups *autobackup.Tracker
 	RaftLog func() error    // returns why the log cannot be written; nil on a client-only node
+	Rejoin  func() error    // returns why the server cannot rejoin Raft; nil on a client-only node
 	Changed chan<- struct{} // buffered; signaled when the result of Faults changes
 }
 
@@ -69,6 +70,7 @@ func (m *Monitor) Run(ctx context.Context, c Config) error {
 type observation struct {
 	disks   []diskUsage
 	raftLog error
+	rejoin  error
 	backups []autobackup.Status
 }
 
@@ -97,6 +99,9 @@ func observe(c Config, read func(dir string) (diskio.Usage, error)) observation 
 			add(v.HostPath, v.ID)
 		}
 	}
+	if c.Rejoin != nil {
+		o.rejoin = c.Rejoin()
+	}
 	if c.RaftLog != nil {
 		o.raftLog = c.RaftLog()
 	}
@@ -121,6 +126,11 @@ func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults 
 	}
 	if disk.Text != "" {
 		faults = append(faults, disk)
+	}
+	if o.rejoin != nil {
+		fault, _ := previous(cluster.FaultRaftDataLost, cluster.ID{})
+		fault.Text, fault.Critical = "it cannot rejoin: "+o.rejoin.Error(), true
+		faults = append(faults, fault)
 	}
 	if o.raftLog != nil {
 		fault, _ := previous(cluster.FaultRaftLog, cluster.ID{})

@@ -93,7 +93,7 @@ func (f *finder) findQuorumRisk() {
 		}
 		voters++
 		since, down := f.down[peer.ID]
-		if down || f.hasFault(peer.ID, cluster.FaultRaftLog) {
+		if down || f.hasFault(peer.ID, cluster.FaultRaftLog) || f.hasFault(peer.ID, cluster.FaultRaftDataLost) {
 			failed = append(failed, f.nodeName(peer.ID))
 		}
 		if down && (p.CausedBy == "" || since.After(p.Since)) { // the last failure has caused the risk
@@ -158,6 +158,10 @@ func (f *finder) addFault(node cluster.ID, fault cluster.NodeFault) {
 	case fault.Kind == cluster.FaultDiskSpace:
 		p.Code, p.Title = api.ProblemDiskFilling, "The disk of node "+name+" is filling up"
 		p.Remedy = "Free disk space on the host, or enlarge the disk. Volumes, task logs and images are the usual causes"
+	case fault.Kind == cluster.FaultRaftDataLost:
+		p.Code, p.Title = api.ProblemRaftDataLost, "Server "+name+" has lost its Raft data"
+		p.Remedy = "It rejoins by itself under an upgraded leader. Without a leader, see how to restore the quorum"
+		p.Command = "cluster status"
 	case fault.Kind == cluster.FaultBackupFailed:
 		p.Code, p.Title = api.ProblemBackupFailed, "The cluster backup on server "+name+" failed"
 		p.Remedy = "Fix the cause, or the snapshot policy or the server's backup block. The backup is retried every minute"

@@ -104,7 +104,8 @@ func sortByCause(all []api.Problem) []api.Problem {
 }
 
 // codeOrder lists the codes that come first within a severity, because they can explain the others.
-var codeOrder = []api.ProblemCode{api.ProblemNoLeader, api.ProblemQuorumAtRisk, api.ProblemNodeDown, api.ProblemDiskUnwritable, api.ProblemDiskFilling,
+var codeOrder = []api.ProblemCode{api.ProblemNoLeader, api.ProblemQuorumAtRisk, api.ProblemRaftDataLost,
+	api.ProblemNodeDown, api.ProblemDiskUnwritable, api.ProblemDiskFilling,
 	api.ProblemNodeUnreachable, api.ProblemNetworkBlocked, api.ProblemTunnelDown, api.ProblemIngressUnavailable, api.ProblemVirtualIP, api.ProblemVolumeUnavailable}
 
 func compare(a, b api.Problem) int {

@@ -217,6 +217,8 @@ func TestQuorum(t *testing.T) {
 	c.setStatus(nodeB, cluster.NodeStatusReady)
 	c.Members[serverD] = cluster.Member{Record: cluster.Record{Name: "d"}, State: cluster.MemberAlive}
 	c.setFaults(serverD, cluster.NodeFault{Kind: cluster.FaultRaftLog})
+	c.setFaults(nodeC, cluster.NodeFault{Kind: cluster.FaultRaftDataLost, Critical: true})
+	c.expect("quorum-at-risk critical", "raft-data-lost critical: Server c", "disk-unwritable critical: Node d")
 	c.setFaults(nodeC, cluster.NodeFault{Kind: cluster.FaultRaftLog})
 	c.expect("quorum-at-risk critical", "disk-unwritable critical: Node c", "disk-unwritable critical: Node d")
 
