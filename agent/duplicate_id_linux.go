@@ -27,7 +27,8 @@ func (a *agent) yieldID(at string) error {
 	}
 	a.displaced.Store(true)
 	err := cluster.Errorf(cluster.CodeConflict, "run node %s: another host, at %s, uses this node ID, and %s is a copy of its data directory, or the newer of two copies: "+
-		"this agent exits; run `cluster node repair -new-node` and rejoin with a join token, or stop the other agent first to replace it", a.id, at, a.dir)
+		"this agent exits; run `%s` and rejoin with a join token, or stop the other agent first to replace it",
+		a.id, at, a.dir, a.dir.RepairCommand("-new-node"))
 	a.logger.Error("stopping this agent and its tasks", "err", err)
 	return &ExitStatus{Status: supervise.StopStatus, Cause: err}
 }

@@ -78,7 +78,7 @@ func lockOutAgent(dir datadir.Dir) (*os.File, error) {
 // repairAtStart makes the repairs that need no decision, and fails if others are needed. A node that
 // has lost its identity uses the saved join token.
 func (o *options) repairAtStart(ctx context.Context) error {
-	var choices repair.Options
+	choices := repair.Options{Unattended: true}
 	if text, err := os.ReadFile(o.dir.JoinToken()); err == nil && !repair.HasIdentity(o.dir) {
 		if token, err := link.ParseToken(string(text)); err == nil {
 			choices.Token, choices.Join = &token, func(token link.Token) error { return o.joinWith(ctx, token) }

@@ -231,7 +231,7 @@ var corruptionCases = []struct {
 	want       string
 }{
 	{"newer format", "format", replaceWith("99\n"), "open data directory <dir>/one: it has format 99 and this binary supports format <n>: use the newer version that wrote it"},
-	{"format damaged", "format", replaceWith("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: run <any>cluster node repair<any>, or choose another directory with -data-dir`},
+	{"format damaged", "format", replaceWith("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: run <any>cluster node repair -data-dir <dir>/one -yes<any>, or choose another directory with -data-dir`},
 	{"log overwritten", "server/raft.db", replaceWith("garbage"), soleServerError("it has no valid header")},
 	{"truncated log", "server/raft.db", func(text []byte) []byte { return text[:30000] },
 		soleServerError("the file is truncated: it has 30000 of at least <n> bytes")},
@@ -239,7 +239,13 @@ var corruptionCases = []struct {
 	{"log missing", "server/raft.db", nil, soleServerError("it is missing or empty, although this node was in a cluster")},
 	{"log zeroed in the middle", "server/raft.db", func(text []byte) []byte { clear(text[2*os.Getpagesize():]); return text },
 		soleServerError("page <n> is corrupt")},
+	{"certificate damaged", "identity/node.crt", replaceWith("garbage"), lostIdentityError},
+	{"key damaged", "identity/node.key", replaceWith("garbage"), lostIdentityError},
+	{"authority damaged", "identity/ca.crt", replaceWith("garbage"), lostIdentityError},
 }
+
+const lostIdentityError = "repair data directory <dir>/one: the node's key or certificates are damaged or missing: " +
+	"<any>`cluster node repair -data-dir <dir>/one -yes -snapshot FILE`<any>"
 
 func soleServerError(cause string) string {
 	return "repair data directory <dir>/one: the Raft log <dir>/one/server/raft.db is unusable: " + cause +
@@ -253,6 +259,10 @@ func replaceWith(text string) func([]byte) []byte { return func([]byte) []byte {
 func TestCorruptDataDir(t *testing.T) {
 	endToEnd(t)
 	w := usedDataDir(t)
+	// With the spare copy, the agent would repair its identity.
+	if err := os.Remove(filepath.Join(w.dir, "one", "identity", "spare.json")); err != nil {
+		t.Fatal(err)
+	}
 	for _, row := range corruptionCases {
 		t.Run(row.name, func(t *testing.T) {
 			file := filepath.Join(w.dir, "one", row.file)

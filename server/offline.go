@@ -24,6 +24,7 @@ type OfflineDir string
 // DirCondition is the result of [OfflineDir.Inspect].
 type DirCondition struct {
 	Lost         error    // why the Raft data is unusable, or nil
+	ReadErr      error    // an I/O error that counted as damage, although it can be transient
 	BadSnapshots []string // paths; unless Lost is set, they are not needed
 	BadEpoch     string   // the path of the epoch file, if it is damaged or missing
 	Rejoining    bool     // the Raft data was reset, and the server has not rejoined yet
@@ -61,7 +62,7 @@ func (d OfflineDir) Inspect(hasRun bool, epoch uint64) (DirCondition, error) {
 	if err != nil {
 		return c, fmt.Errorf("check the Raft data in %s: %w", d, err)
 	}
-	c.Lost, c.BadSnapshots = damage.Lost, damage.Snapshots
+	c.Lost, c.BadSnapshots, c.ReadErr = damage.Lost, damage.Snapshots, damage.ReadErr
 	if hasRun && !d.HasHistory() {
 		c.Lost = errors.New("it is missing, although this node was in a cluster")
 	}
@@ -96,6 +97,14 @@ func (d OfflineDir) OpenBackup(archive *backup.Archive, passphrase string) (*bac
 	sealKey, _ := os.ReadFile(d.path(sealKeyFile))
 	if authority, err := pki.Unseal([]byte(archive.Authority), sealed, sealKey); err == nil && (passphrase == "" || archive.Lock == nil) {
 		return archive.OpenOwn(authority)
+	}
+	const keyLost = "open snapshot: this server's CA key is lost"
+	switch {
+	case archive.Lock == nil:
+		return nil, fmt.Errorf("%s, and the snapshot was saved without a passphrase: use another snapshot, "+
+			"or see `cluster node repair -h` for what to do without one", keyLost)
+	case passphrase == "":
+		return nil, fmt.Errorf("%s: add -passphrase-file FILE, with the snapshot's passphrase", keyLost)
 	}
 	return archive.Open(passphrase)
 }

@@ -172,7 +172,8 @@ func (c *Checker) queryString() string {
 // conflictError is the error of a start that found another instance at the given address.
 func (c *Checker) conflictError(at string) error {
 	return cluster.Errorf(cluster.CodeConflict, "start node %s: another host, at %s, uses this node ID: %s and its data directory are copies of each other: "+
-		"to replace that host, stop its agent first; otherwise run `cluster node repair -new-node` and rejoin with a join token", c.cfg.Self, at, c.cfg.Dir)
+		"to replace that host, stop its agent first; otherwise run `%s` and rejoin with a join token",
+		c.cfg.Self, at, c.cfg.Dir, c.cfg.Dir.RepairCommand("-new-node"))
 }
 
 // Identify returns the other instance with this node's ID that runs at the address. An error means

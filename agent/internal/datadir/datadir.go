@@ -137,11 +137,17 @@ func Open(path string) (Dir, error) {
 	format, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	switch {
 	case err != nil || format < 1:
-		return "", fmt.Errorf("open data directory: %s contains %.20q, which is not a format version: run `cluster node repair`, or choose another directory with -data-dir", file, text)
+		return "", fmt.Errorf("open data directory: %s contains %.20q, which is not a format version: "+
+			"run `%s`, or choose another directory with -data-dir", file, text, Dir(path).RepairCommand(""))
 	case format > formatVersion:
 		return "", fmt.Errorf("open data directory %s: it has format %d and this binary supports format %d: use the newer version that wrote it", path, format, formatVersion)
 	}
 	return Dir(path), nil
+}
+
+// RepairCommand returns the command line that repairs this directory, with additional flags.
+func (d Dir) RepairCommand(flags string) string {
+	return strings.TrimSpace("cluster node repair -data-dir " + cluster.ShellWord(string(d)) + " -yes " + flags)
 }
 
 // CheckRepairable returns an error unless d is a data directory, and not one of a newer format.

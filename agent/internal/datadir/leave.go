@@ -25,8 +25,8 @@ type leftMarker struct {
 func (d Dir) leavingFile() string { return filepath.Join(string(d), "leaving") }
 func (d Dir) archiveDir() string  { return filepath.Join(string(d), "left") }
 
-// leftFile returns the path of the leftMarker in the archive of the node's previous state.
-func (d Dir) leftFile() string { return filepath.Join(d.archiveDir(), "left.json") }
+// LeftFile returns the path of the leftMarker in the archive of the node's previous state.
+func (d Dir) LeftFile() string { return filepath.Join(d.archiveDir(), "left.json") }
 
 // BeginLeaving records that the node has left its cluster. [Dir.FinishLeaving] completes the step.
 func (d Dir) BeginLeaving(from cluster.ID, now time.Time) error {
@@ -67,7 +67,7 @@ func (d Dir) FinishLeaving() error {
 			return fmt.Errorf("leave the cluster: %w", err)
 		}
 	}
-	if err := os.Rename(d.leavingFile(), d.leftFile()); err != nil {
+	if err := os.Rename(d.leavingFile(), d.LeftFile()); err != nil {
 		return fmt.Errorf("leave the cluster: %w", err)
 	}
 	return nil
@@ -76,7 +76,7 @@ func (d Dir) FinishLeaving() error {
 // removeArchive deletes the archive of an earlier departure, its marker last. An archive without a
 // marker holds what the current departure has moved so far, and is kept.
 func (d Dir) removeArchive() error {
-	if _, err := os.Stat(d.leftFile()); err != nil {
+	if _, err := os.Stat(d.LeftFile()); err != nil {
 		return nil
 	}
 	entries, err := os.ReadDir(d.archiveDir())
@@ -85,7 +85,7 @@ func (d Dir) removeArchive() error {
 	}
 	var all []string
 	for _, entry := range entries {
-		if path := filepath.Join(d.archiveDir(), entry.Name()); path != d.leftFile() {
+		if path := filepath.Join(d.archiveDir(), entry.Name()); path != d.LeftFile() {
 			all = append(all, path)
 		}
 	}
@@ -99,7 +99,7 @@ func (d Dir) removeArchive() error {
 			return err
 		}
 	}
-	return os.Remove(d.leftFile())
+	return os.Remove(d.LeftFile())
 }
 
 // moveReplacing renames from to to. Anything already at to is from an earlier departure and is
@@ -144,7 +144,7 @@ func (d Dir) CheckBootstrap(bootstrap bool) error {
 // leftError returns an error that explains how to continue if the node has left a cluster, and
 // otherwise nil.
 func (d Dir) leftError() error {
-	text, err := os.ReadFile(d.leftFile())
+	text, err := os.ReadFile(d.LeftFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (d Dir) leftError() error {
 		err = json.Unmarshal(text, &marker)
 	}
 	if err != nil {
-		return fmt.Errorf("read %s: %w", d.leftFile(), err)
+		return fmt.Errorf("read %s: %w", d.LeftFile(), err)
 	}
 	return cluster.Errorf(cluster.CodeInvalid, "open data directory %s: this node left its cluster (%s) on %s: rejoin with a join token (-join, see `cluster join-token -h`), "+
 		"or remove %s to bootstrap a new cluster", d, marker.Cluster, marker.At.Format(time.DateTime), d.archiveDir())

@@ -62,7 +62,7 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 			t.Errorf("archive of %s = %q, %v; want \"two\"", dirPath, text, err)
 		}
 	}
-	must(os.Remove(dir.leftFile())) // an earlier version was interrupted while removing the archive
+	must(os.Remove(dir.LeftFile())) // an earlier version was interrupted while removing the archive
 	populate("three")
 	must(dir.BeginLeaving(cluster.ID{9}, time.Now()))
 	must(dir.FinishLeaving())

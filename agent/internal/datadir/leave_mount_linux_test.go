@@ -20,7 +20,7 @@ func TestInterruptedSecondLeaveResumes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	err := errors.Join(os.WriteFile(dir.leftFile(), []byte("{}"), 0o600), os.WriteFile(filepath.Join(dir.Server(), "new"), nil, 0o600), dir.BeginLeaving(cluster.ID{8}, time.Now()))
+	err := errors.Join(os.WriteFile(dir.LeftFile(), []byte("{}"), 0o600), os.WriteFile(filepath.Join(dir.Server(), "new"), nil, 0o600), dir.BeginLeaving(cluster.ID{8}, time.Now()))
 	if err != nil {
 		t.Fatal(err)
 	}

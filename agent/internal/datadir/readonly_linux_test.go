@@ -24,7 +24,7 @@ func TestLeavingAgainRemovesReadOnlyDirectories(t *testing.T) {
 	leave()
 	leave()
 	// Without the record, the earlier data is removed only when the new data replaces it.
-	if err := os.Remove(dir.leftFile()); err != nil {
+	if err := os.Remove(dir.LeftFile()); err != nil {
 		t.Fatal(err)
 	}
 	leave()

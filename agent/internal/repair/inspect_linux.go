@@ -30,6 +30,8 @@ type Options struct {
 	Force      bool // restore Snapshot although the node knows other servers
 
 	NewNode bool // give up the node's identity
+
+	Unattended bool // no operator has requested the repair
 }
 
 // planner builds a Plan.
@@ -74,6 +76,10 @@ func Inspect(dir datadir.Dir, o Options) (*Plan, error) {
 	err := p.inspectRaft(hasRun)
 	switch {
 	case err != nil:
+	case o.Unattended && p.raft.Lost != nil && p.raft.ReadErr != nil:
+		// A storage outage can hit all servers at once, and none may give up intact data for it.
+		p.Blocked = fmt.Sprintf("the Raft data cannot be read: %v: check the disk and start the agent again; "+
+			"if the error persists, run `%s`", p.raft.ReadErr, p.command(""))
 	case o.NewNode:
 		p.planNewNode()
 	case p.id.IsZero():
@@ -93,7 +99,7 @@ func Inspect(dir datadir.Dir, o Options) (*Plan, error) {
 
 // command returns a command line that repairs this directory.
 func (p *planner) command(flags string) string {
-	return "cluster node repair -data-dir " + cluster.ShellWord(p.DataDir) + " -yes " + flags
+	return datadir.Dir(p.DataDir).RepairCommand(flags)
 }
 
 func (p *planner) identityAdvice() string {
@@ -245,6 +251,7 @@ func (p *planner) planNewNode() {
 	if authority, err := pki.ParseCertificate([]byte(p.identity[caCert])); err == nil {
 		from = pki.ClusterID(authority)
 	}
+	p.BootstrapGuard = p.dir.LeftFile()
 	p.add(p.dir.Identity(), "none", "delete the node's key, and move its state to left/; the volumes stay on the disk", func() error {
 		if err := errors.Join(os.RemoveAll(p.dir.JoinToken()), p.dir.BeginLeaving(from, time.Now())); err != nil {
 			return err

@@ -23,6 +23,8 @@ type Plan struct {
 	Applied bool
 	// KeptIn is the directory that received the damaged files, if there were any.
 	KeptIn string `json:",omitempty"`
+	// BootstrapGuard is the file that keeps a new node from bootstrapping a cluster until it is removed.
+	BootstrapGuard string `json:",omitempty"`
 
 	date string // name of that directory
 }

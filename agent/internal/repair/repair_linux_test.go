@@ -80,3 +80,22 @@ func TestUnsafeRepairsAreBlocked(t *testing.T) {
 	must(t, os.RemoveAll(dir.Identity()))
 	wantBlocked(Options{}, "member remove "+identity.ID().String())
 }
+
+func TestReadErrorNeedsAnOperator(t *testing.T) {
+	dir := newServerDir(t)
+	snapshot := filepath.Join(dir.Server(), "snapshots", "1-5-1")
+	must(t, os.MkdirAll(snapshot, 0o700))
+	must(t, os.Symlink("/proc/self/mem", filepath.Join(snapshot, "meta.json"))) // reading it fails with EIO
+	must(t, datadir.WriteFile(dir.Nodes(), `{"`+cluster.ID{1}.String()+`": {"rpc": "other:4647", "server": true}}`))
+	if got, want := inspect(t, dir, Options{Unattended: true}).Blocked, "check the disk"; !strings.Contains(got, want) {
+		t.Errorf("blocked = %q, want %q in it", got, want)
+	}
+	must(t, inspect(t, dir, Options{}).Apply(time.Now()))
+}
+
+func TestRestoreNamesTheLostCAKey(t *testing.T) {
+	_, err := server.OfflineDir(t.TempDir()).OpenBackup(new(backup.Archive), "")
+	if want := "CA key is lost"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("error = %v, want %q in it", err, want)
+	}
+}

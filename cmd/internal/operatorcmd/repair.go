@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
@@ -109,8 +110,9 @@ func printRepairs(c *cli.Context, plan *agent.RepairPlan, succeeded bool) {
 		c.Out.Line("Nothing to repair in %s. The agent rebuilds caches, images and volume metadata by itself.", plan.DataDir)
 	case !plan.Applied:
 		c.Out.Line("Nothing was changed. To repair %s, repeat the command with -yes", plan.DataDir)
-	case c.Bool("new-node"):
-		c.Out.Line("The node no longer belongs to a cluster. Start its agent with -join or -bootstrap.")
+	case plan.BootstrapGuard != "":
+		c.Out.Line("The node no longer belongs to a cluster. Start its agent with -join.")
+		c.Out.Line("To start it with -bootstrap instead, first run `rm %s`", cluster.ShellWord(plan.BootstrapGuard))
 	default:
 		c.Out.Line("Repaired %s. Start the agent, for example with `systemctl start cluster`", plan.DataDir)
 	}

@@ -3,6 +3,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -80,9 +81,13 @@ func checkMissingLog(path string) error {
 // readMeta picks the meta page that bbolt would use: the newer of the valid ones.
 func (f *boltFile) readMeta() error {
 	var newest uint64
+	var readErr error
 	try := func(at int64) {
 		page := make([]byte, pageHeaderSize+metaSize)
 		if _, err := f.ReadAt(page, at); err != nil {
+			if !errors.Is(err, io.EOF) {
+				readErr = err
+			}
 			return
 		}
 		meta := page[pageHeaderSize:]
@@ -101,7 +106,7 @@ func (f *boltFile) readMeta() error {
 		try(size)
 	}
 	if f.pageSize == 0 {
-		return errors.New("it has no valid header")
+		return cmp.Or(readErr, errors.New("it has no valid header"))
 	}
 	if f.pages > 1<<40 {
 		return fmt.Errorf("its header has an invalid page count of %d", f.pages)

@@ -25,6 +25,7 @@ import (
 type Damage struct {
 	Lost      error    // why the history is incomplete, or nil
 	Snapshots []string // directories of the damaged snapshots
+	ReadErr   error    // an I/O error that counted as damage, although it can be transient
 }
 
 // Inspect checks the log file and the snapshots beside it, and changes nothing. An error means that
@@ -47,12 +48,18 @@ func Inspect(path string) (d Damage, err error) {
 			intact = max(intact, index)
 		case !isDamage(err):
 			return d, err
+		case errors.Is(err, syscall.EIO):
+			d.ReadErr = err
+			fallthrough
 		default:
 			d.Snapshots = append(d.Snapshots, filepath.Join(dir, entry.Name()))
 		}
 	}
 	if err = withFileLock(path, LockTimeout, func() error { return checkLog(path) }); err == nil {
 		err = checkEntries(path, intact, newest)
+	}
+	if errors.Is(err, syscall.EIO) {
+		d.ReadErr = err
 	}
 	if err != nil && isDamage(err) {
 		d.Lost, err = err, nil

@@ -42,3 +42,11 @@ func TestDamagedSnapshotLosesOnlyCompactedEntries(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreadableHeaderIsNotDamage(t *testing.T) {
+	file, err := os.Create(filepath.Join(t.TempDir(), "raft.db"))
+	must(t, errors.Join(err, file.Close()))
+	if err := (&boltFile{ReaderAt: file}).readMeta(); !errors.Is(err, os.ErrClosed) {
+		t.Errorf("error = %v, want the read error %v", err, os.ErrClosed)
+	}
+}
