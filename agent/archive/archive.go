@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -427,33 +426,3 @@ type readCloser struct {
 }
 
 func (r readCloser) Close() error { return r.close() }
-
-// Settings reads a file of NAME=VALUE lines and returns a lookup function for Open. Names that are
-// not in the file are passed to fallback.
-func Settings(file string, fallback func(string) string) (func(string) string, error) {
-	if file == "" {
-		return fallback, nil
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, fmt.Errorf("read bucket settings: %w", err)
-	}
-	return ParseSettings(text, fallback), nil
-}
-
-// ParseSettings is like [Settings], for the content of a file.
-func ParseSettings(text []byte, fallback func(string) string) func(string) string {
-	all := map[string]string{}
-	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
-		name, value, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "=")
-		if ok && !strings.HasPrefix(name, "#") {
-			all[strings.ToUpper(strings.TrimSpace(name))] = strings.Trim(strings.TrimSpace(value), `"'`)
-		}
-	}
-	return func(name string) string {
-		if value, ok := all[name]; ok {
-			return value
-		}
-		return fallback(name)
-	}
-}
