@@ -1,14 +1,20 @@
-// This file stores small files that are not volume backups.
+// This file stores files that are not volume backups.
 
 package archive
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
+
+	"github.com/cluster/cluster/agent/volume"
 )
 
-// WriteFile stores a file, which appears only when it is complete. [Archive.Remove] deletes it.
+// WriteFile stores a file and reads it back. After an error it is removed, so that it cannot pass
+// for a good one. [Archive.Remove] deletes it.
 func (a *Archive) WriteFile(ctx context.Context, name string, content []byte) (err error) {
 	defer func() {
 		if err != nil {
@@ -27,20 +33,23 @@ func (a *Archive) WriteFile(ctx context.Context, name string, content []byte) (e
 	if err := to.flush(); err != nil {
 		return err
 	}
+	compare := func(_ context.Context, back io.ReadCloser) (_ volume.Sum, err error) {
+		defer back.Close()
+		got, want := sha256.New(), sha256.Sum256(content)
+		if _, err = io.Copy(got, back); err == nil && !bytes.Equal(got.Sum(nil), want[:]) {
+			err = errors.New("checksum mismatch")
+		}
+		return volume.Sum{}, err
+	}
+	if _, _, err := verifyWritten(ctx, to, int64(len(content)), compare); err != nil {
+		return fmt.Errorf("verify: %w", err)
+	}
 	return to.commit()
 }
 
-// ReadFile returns a file's content. The error has CodeNotFound if it does not exist.
-func (a *Archive) ReadFile(ctx context.Context, name string) (content []byte, err error) {
-	from, err := a.store.open(ctx, name)
-	if err == nil {
-		defer from.Close()
-		content, err = io.ReadAll(from)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", a.Location(name), err)
-	}
-	return content, nil
+// OpenFile opens a file, which the caller closes. The error has CodeNotFound if it does not exist.
+func (a *Archive) OpenFile(ctx context.Context, name string) (io.ReadCloser, error) {
+	return a.store.open(ctx, name)
 }
 
 // Names returns the names of all files, excluding subdirectories.

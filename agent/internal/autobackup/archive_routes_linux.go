@@ -65,11 +65,7 @@ func serveTest(ctx context.Context, _ http.ResponseWriter, at *archive.Archive, 
 	if err := at.WriteFile(ctx, name, []byte(name)); err != nil {
 		return err
 	}
-	content, err := at.ReadFile(ctx, name)
-	if err == nil && string(content) != name {
-		err = fmt.Errorf("read %s: its content differs from what was written", at.Location(name))
-	}
-	return cmp.Or(err, at.Remove(ctx, name))
+	return at.Remove(ctx, name)
 }
 
 func serveHistory(ctx context.Context, w http.ResponseWriter, at *archive.Archive, req api.ArchiveRequest) error {
@@ -106,7 +102,7 @@ func serveVerify(ctx context.Context, w http.ResponseWriter, at *archive.Archive
 	}
 	result := api.VolumeOperation{Finished: time.Now(), Bytes: progress.total}
 	if err != nil {
-		result.Error = fmt.Sprintf("verify backup %s: %v: `cluster volume backups` lists older ones", at.Location(req.Backup), err)
+		result.Error = fmt.Sprintf("verify backup %s: %v", at.Location(req.Backup), err)
 	}
 	return json.NewEncoder(w).Encode(result)
 }

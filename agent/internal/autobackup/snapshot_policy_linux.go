@@ -129,7 +129,7 @@ func (c SnapshotConfig) save(ctx context.Context, to *archive.Archive, passphras
 	if err != nil {
 		return err
 	}
-	if err := to.SaveSnapshot(ctx, archive.Snapshot{Cluster: c.Cluster.Short(), At: now}, content); err != nil {
+	if err := to.WriteFile(ctx, archive.Snapshot{Cluster: c.Cluster.Short(), At: now}.Name(), content); err != nil {
 		return err
 	}
 	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: parsed.At, Index: parsed.Index}); err != nil {

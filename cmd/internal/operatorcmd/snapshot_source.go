@@ -57,7 +57,7 @@ func openSnapshot(c *cli.Context, input string) (*backup.Source, error) {
 		}
 		fmt.Fprintf(c.Out.ErrOut, "Using %s, the newest of %d\n", from.Location(name), len(all))
 	}
-	content, err := from.OpenSnapshot(c.Ctx(), name)
+	content, err := from.OpenFile(c.Ctx(), name)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot %s: %w", from.Location(name), err)
 	}
