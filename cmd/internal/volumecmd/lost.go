@@ -179,7 +179,7 @@ func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, ba
 	if _, terminal := c.App.Terminal(); !terminal || c.Args().Get(1) == "-" {
 		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
 	}
-	if !c.Confirm(fmt.Sprintf("Abandon volume %q on node %s and restore it on another node?", v.Name, node)) {
+	if !c.Confirm(fmt.Sprintf("Abandon volume %q on node %s and restore it from the backup?", v.Name, node)) {
 		return fmt.Errorf("restore volume %q: canceled, nothing was changed", v.Name)
 	}
 	return nil

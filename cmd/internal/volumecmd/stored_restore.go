@@ -33,6 +33,14 @@ func restoreStored(c *cli.Context) error {
 		return cluster.Errorf(cluster.CodeNotFound, "restore volume %q: it does not exist: "+
 			"specify the backup's location, without -stored", cli.TruncateInput(c.Args().First()))
 	}
+	if !target.NodeLost {
+		if c.Bool("lost") {
+			c.Out.Warn("an earlier restore has replaced volume %q: if it is in use or not empty, that restore is complete", target.Name)
+		}
+		if target.Volume, err = resumeVolume(c, client, target.Volume); err != nil {
+			return err
+		}
+	}
 	b, err := chooseStoredBackup(c, client, target)
 	if err != nil {
 		return err
@@ -40,8 +48,6 @@ func restoreStored(c *cli.Context) error {
 	req := api.VolumeRecoverRequest{Backup: b.Name, Lost: target.NodeLost}
 	if req.Lost {
 		req.NodeID, err = confirmReplacement(c, client, target.Volume, b.Name+", made "+c.Out.Since(b.At))
-	} else {
-		err = checkSameNode(c, client, target.Volume)
 	}
 	if err == nil && b.Encrypted {
 		_, err = promptIdentity(c, &ids)
@@ -58,6 +64,8 @@ func restoreStored(c *cli.Context) error {
 	}
 	if err == nil {
 		op, err = awaitVolumeOperation(c, client, target.Volume, op, "read")
+	} else if c.Ctx().Err() != nil {
+		c.Out.Warn("if the restore has started, it continues in the background")
 	}
 	if err != nil {
 		return withIdentityHint(err)
