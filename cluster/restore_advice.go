@@ -27,19 +27,23 @@ func (di *DiagnosisInput) AdviseRestore(v *Volume) RestoreAdvice {
 		b, host = newest, *cmp.Or(newest.Host, &BackupHost{})
 	}
 	a.Command = di.restoreCommand(v, b, a)
+	where := "on another node"
+	if holder := di.node(v.Holder()); holder != nil && holder.Alive() { // the replacement can be on that node
+		where = "on a working disk"
+	}
 	switch {
 	case a.Cause == "":
 		a.Text = "runs the restore again; the job need not be stopped, and starts when it is done"
 	case b.At > 0:
-		a.Text = fmt.Sprintf("restores the volume on another node, after confirmation; "+
-			"the backup is %s old, and all later writes are lost", di.backupAge(b))
+		a.Text = fmt.Sprintf("restores the volume %s, after confirmation; "+
+			"the backup is %s old, and all later writes are lost", where, di.backupAge(b))
 		di.locateBackup(&a, b, host)
 	case a.Stored:
 		a.Details = []string{"no backup of it is recorded, but a backup destination may have one"}
-		a.Text = "finds the newest backup, and restores it on another node after confirmation; all later writes are lost"
+		a.Text = "finds the newest backup, and restores it " + where + " after confirmation; all later writes are lost"
 	default:
 		a.Details = []string{"no backup of it is recorded"}
-		a.Text = "restores the volume on another node from a backup file of your own, after confirmation; " +
+		a.Text = "restores the volume " + where + " from a backup file of your own, after confirmation; " +
 			"all later writes are lost"
 	}
 	if v.Backup != nil && v.Backup.At > b.At {

@@ -103,7 +103,7 @@ func checkRecover(sn *state.Snapshot, req RecoverRequest) (err error) {
 	case req.Lost:
 		_, _, err = planReplacement(sn, v, req.NodeID, newID())
 	case v.Lost(sn.Node(v.Holder())):
-		err = cluster.Errorf(cluster.CodeRejected, "%s: add -lost to restore it on another node", v.LostReason(sn.Node(v.Holder())))
+		err = cluster.Errorf(cluster.CodeRejected, "%s: add -lost to abandon its data and restore it", v.LostReason(sn.Node(v.Holder())))
 	case v.State != cluster.VolumeReady || v.Move != nil:
 		err = cluster.Errorf(cluster.CodeRejected, "it is being created, moved or deleted: try again when that is done")
 	}
@@ -147,9 +147,12 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 		stall.Reset(recoveryStallTimeout)
 		r.update(func(op *api.VolumeOperation) { op.Bytes = total })
 	}
-	node, source, err := findBackup(ctx, m.core.Snapshot(), req)
+	found, err := findBackup(ctx, m.core.Snapshot(), req)
 	if err == nil && req.Lost {
-		err = req.Client.Verify(ctx, node, source, progress)
+		err = req.Client.Verify(ctx, found.node, found.request, progress)
+		if err != nil && found.previous != "" && cluster.ReasonOf(err) != cluster.ErrorIdentityRequired {
+			err = fmt.Errorf("%w: to restore the previous backup instead, add its name, %s", err, found.previous)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", cmp.Or(context.Cause(ctx), err))
@@ -160,7 +163,7 @@ func (m *Manager) runRecovery(req RecoverRequest, r *recovery) error {
 			return err
 		}
 	}
-	from, err := req.Client.Read(ctx, node, source)
+	from, err := req.Client.Read(ctx, found.node, found.request)
 	if err == nil {
 		defer from.Close()
 		var warning string
@@ -189,16 +192,27 @@ func (m *Manager) replaceForRecovery(ctx context.Context, req RecoverRequest, r 
 	return done.Volume, nil
 }
 
-// findBackup returns a node that has the requested backup, and the request that reads it there.
-func findBackup(ctx context.Context, sn *state.Snapshot, req RecoverRequest) (cluster.ID, api.ArchiveRequest, error) {
+// backupSource is a node that has a backup, and the request that reads it there.
+type backupSource struct {
+	node     cluster.ID
+	request  api.ArchiveRequest
+	previous string // the name of the next older backup in that location, or ""
+}
+
+func findBackup(ctx context.Context, sn *state.Snapshot, req RecoverRequest) (source backupSource, err error) {
 	for _, l := range listLocations(ctx, sn, req.Client, req.Volume, backups.Locations(sn, req.Volume)) {
-		if slices.ContainsFunc(l.found, func(b api.StoredBackup) bool { return b.Name == req.Backup }) {
-			source, err := l.reader.Request(sn, req.Client, req.Volume)
-			source.Backup, source.Identity = req.Backup, req.Identity
-			return l.reader.Node, source, err
+		i := slices.IndexFunc(l.found, func(b api.StoredBackup) bool { return b.Name == req.Backup })
+		if i < 0 {
+			continue
 		}
+		if source.node = l.reader.Node; i+1 < len(l.found) {
+			source.previous = l.found[i+1].Name
+		}
+		source.request, err = l.reader.Request(sn, req.Client, req.Volume)
+		source.request.Backup, source.request.Identity = req.Backup, req.Identity
+		return source, err
 	}
-	return cluster.ID{}, api.ArchiveRequest{}, cluster.Errorf(cluster.CodeNotFound,
+	return source, cluster.Errorf(cluster.CodeNotFound,
 		"it has no stored backup %.200q: `cluster volume backups` lists them", req.Backup)
 }
 

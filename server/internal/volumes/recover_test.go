@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// fakeArchives is an ArchiveClient for a destination with the backup "nightly".
+// fakeArchives is an ArchiveClient for a destination with the backups "nightly" and "weekly".
 type fakeArchives struct {
 	ArchiveClient
 	verify  func() error
@@ -21,7 +21,7 @@ type fakeArchives struct {
 }
 
 func (fakeArchives) List(context.Context, cluster.ID, api.ArchiveRequest) ([]api.StoredBackup, error) {
-	return []api.StoredBackup{{Name: "nightly"}}, nil
+	return []api.StoredBackup{{Name: "nightly"}, {Name: "weekly"}}, nil
 }
 
 func (a fakeArchives) Verify(context.Context, cluster.ID, api.ArchiveRequest, func(int64)) error {
@@ -45,7 +45,8 @@ func TestLostVolumeIsAbandonedOnlyForAVerifiedBackup(t *testing.T) {
 	}{
 		"intact":       {backup: "nightly", want: "ready on c"},
 		"unknown":      {backup: "other", wantErr: "no stored backup", want: "ready on a"},
-		"damaged":      {backup: "nightly", verifyErr: errors.New("corrupt"), wantErr: "nothing was changed: corrupt", want: "ready on a"},
+		"damaged":      {backup: "nightly", verifyErr: errors.New("corrupt"), wantErr: "add its name, weekly", want: "ready on a"},
+		"oldest":       {backup: "weekly", verifyErr: errors.New("corrupt"), wantErr: "nothing was changed: corrupt", want: "ready on a"},
 		"node returns": {backup: "nightly", nodeReturns: true, wantErr: "not down", want: "ready on a"},
 		"interrupted":  {backup: "nightly", fillErr: errors.New("EOF"), wantErr: "run the restore again", want: "ready on c"},
 	} {

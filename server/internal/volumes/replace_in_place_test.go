@@ -1,7 +1,9 @@
 package volumes
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/state"
@@ -26,6 +28,10 @@ func TestNodeOfTheReplacementOfAFailedVolume(t *testing.T) {
 			if test.alone {
 				c.markDown(nodeB)
 				c.markDown(nodeC)
+			}
+			advice := AdviseRestore(c.Snapshot(), lost, time.Now()).Text
+			if test.want == nodeA && strings.Contains(advice, "on another node") {
+				t.Errorf("advice = %q, want no promise of another node", advice)
 			}
 			var got cluster.ID
 			result, err := c.manager.Replace(t.Context(), lost, test.chosen)
