@@ -92,16 +92,22 @@ func TestCommandsWithoutTypedFieldsKeepTheirEncoding(t *testing.T) {
 	}
 }
 
-func TestBackupHostNeedsTypedFields(t *testing.T) {
-	c := &UpsertVolume{Volume: &cluster.Volume{Backup: &cluster.VolumeBackup{Host: &cluster.BackupHost{Hostname: "nas"}}}}
-	if got := Needs(c); got != KindTypedFields {
-		t.Errorf("Needs = %s, want %s", got, KindTypedFields)
-	}
-	entry, err := Encode(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := Kind(entry[0]); got != KindTypedFields {
-		t.Errorf("encoded kind = %s, want %s", got, KindTypedFields)
+func TestBackupFieldsNeedTypedFields(t *testing.T) {
+	for field, v := range map[string]*cluster.Volume{
+		"host":    {Backup: &cluster.VolumeBackup{Host: &cluster.BackupHost{Hostname: "nas"}}},
+		"policy":  {BackupPolicy: &cluster.BackupPolicy{Off: true}},
+		"history": {BackupHistory: &cluster.BackupHistory{}},
+	} {
+		c := &UpsertVolume{Volume: v}
+		if got := Needs(c); got != KindTypedFields {
+			t.Errorf("%s: Needs = %s, want %s", field, got, KindTypedFields)
+		}
+		entry, err := Encode(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := Kind(entry[0]); got != KindTypedFields {
+			t.Errorf("%s: encoded kind = %s, want %s", field, got, KindTypedFields)
+		}
 	}
 }

@@ -84,6 +84,8 @@ func TestRetentionCoversOnlyTheVolumesHistory(t *testing.T) {
 
 func TestHistorySpansReplacements(t *testing.T) {
 	original := cluster.Volume{Name: "data", ID: lostVolume.ID}
+	recovered := original
+	recovered.BackupHistory = &cluster.BackupHistory{Epoch: 9}
 	replacement := cluster.Volume{Name: "data", ID: cluster.ID{2},
 		BackupHistory: &cluster.BackupHistory{Predecessors: []cluster.VolumePredecessor{lostVolume}}}
 	for name, c := range map[string]struct {
@@ -94,6 +96,7 @@ func TestHistorySpansReplacements(t *testing.T) {
 		"replacement":                   {replacement, 0, "1@0 1@2 1@4 2@5 5@6", "1@2 2@5"},
 		"snapshot from before it":       {original, 9, "1@2 2@5 5@6", "1@2 2@5"},
 		"replaced in a cluster's copy":  {original, 0, "1@2 2@5", "1@2"},
+		"backed up since the recovery":  {recovered, 9, "1@2 2@5", "1@2"},
 		"original outlives replacement": {original, 9, "1@2 2@5 1@6 2@7", "1@2 1@6"},
 	} {
 		_, at := storeBackups(t, c.stored)

@@ -54,7 +54,7 @@ func TestSnapshotPolicy(t *testing.T) {
 		}
 		dir, s := t.TempDir(), &snapshotServer{ca: ca}
 		s.schedule.Policy, s.schedule.Destination.Location = cluster.BackupPolicy{Interval: time.Hour, Keep: 2}, dir
-		foreign := filepath.Join(dir, "cluster-bb000000-19990101-000000.snap")
+		foreign := filepath.Join(dir, "cluster-bb000000-20000101-000500.snap") // recent enough to satisfy the schedule
 		if err := os.WriteFile(foreign, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}

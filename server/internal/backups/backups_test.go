@@ -86,6 +86,9 @@ func TestPrecedenceDecidesWhichNodeGetsCredentials(t *testing.T) {
 		if got := Describe(s.Snapshot(), v); got != want {
 			t.Errorf("policy = %s, want %s", got, want)
 		}
+		if got := slices.Contains(TestNodes(s.Snapshot(), nodeB, "offsite", "s3://backups"), nodeA); got != c.credentials {
+			t.Errorf("%s: node a tests the bucket = %v, want %v", want, got, c.credentials)
+		}
 		for node, credentials := range map[cluster.ID]bool{nodeA: c.credentials, nodeB: false} {
 			all, err := Assignments(s.Snapshot(), s, node)
 			s.must(err)
