@@ -14,6 +14,8 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -104,19 +106,25 @@ func isBootstrapDir(dir string) bool {
 type caKeyStore struct {
 	dir           string
 	identity      *link.Identity
-	sealedInState func() []byte // returns the encrypted key from the state, or nil
+	sealedInState func() []byte          // returns the encrypted key from the state, or nil
+	lastSealKey   atomic.Pointer[[]byte] // as last read
 }
 
 // adviceRestoreKey ends messages about a lost seal key. No other server has that key, but a backup
 // has the CA key.
 const adviceRestoreKey = "restore the file from a copy, or the key from a backup: `cluster operator snapshot restore -only-key -passphrase-file FILE BACKUP`"
 
-// readSealKey reads this server's seal key.
+// readSealKey reads this server's seal key. If the disk has failed, it returns the last one, which the
+// notification about that disk needs.
 func (k *caKeyStore) readSealKey() ([]byte, error) {
 	sealKey, err := os.ReadFile(filepath.Join(k.dir, sealKeyFile))
+	if last := k.lastSealKey.Load(); last != nil && errors.Is(err, syscall.EIO) {
+		return *last, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read seal key: %w: %s", err, adviceRestoreKey)
 	}
+	k.lastSealKey.Store(&sealKey)
 	return sealKey, nil
 }
 

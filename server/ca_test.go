@@ -25,7 +25,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 		}
 		log := new(logBuffer)
 		s := &caManager{identity: identity, logger: slog.New(slog.NewTextHandler(log, nil)),
-			keys: caKeyStore{dir, identity, func() []byte { return nil }}}
+			keys: caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}}
 		config := identity.TLS(link.ProtocolHTTP1)
 		first, err := config.GetCertificate(nil)
 		if err != nil {
@@ -76,7 +76,7 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &caManager{identity: identity, logger: slog.New(slog.DiscardHandler), keys: caKeyStore{dir, identity, func() []byte { return nil }}}
+		s := &caManager{identity: identity, logger: slog.New(slog.DiscardHandler), keys: caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}}
 		ctx, cancel := context.WithCancel(t.Context())
 		var led atomic.Bool
 		led.Store(true)

@@ -159,7 +159,7 @@ func (s *Server) initComponents() {
 		leadership:         s.Leadership,
 		hasLiveSuccessor:   s.autopilot.hasLiveSuccessor,
 		handOverLeadership: s.autopilot.handOverLeadership,
-		keys: caKeyStore{c.Dir, c.Identity, func() []byte {
+		keys: caKeyStore{dir: c.Dir, identity: c.Identity, sealedInState: func() []byte {
 			return s.store.Snapshot().Meta(metakey.CAKeyPrefix + c.Identity.ID().String())
 		}},
 	}
