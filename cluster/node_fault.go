@@ -38,6 +38,8 @@ const (
 	FaultNodeCertificate NodeFaultKind = "node-certificate"
 	FaultAPICertificate  NodeFaultKind = "api-certificate"
 	FaultSlowDisk        NodeFaultKind = "slow-disk" // of the Raft log
+	// FaultVolumes repeats Node.VolumeFailures for servers that cannot store them yet.
+	FaultVolumes NodeFaultKind = "volumes"
 )
 
 // maxFaultCommand is the length of the longest Command that always fits in a part, even if JSON

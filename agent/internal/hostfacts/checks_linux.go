@@ -25,7 +25,7 @@ func (c *Collector) Checks() []faultwatch.Check {
 	resolvers := resolverCheck(c.cfg.FailedLookups, func(ctx context.Context) []api.ResolverFacts {
 		return probeResolvers(ctx, nodedns.Upstreams()())
 	})
-	return []faultwatch.Check{ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync, c.tunnelCheck(), c.rpcCheck()}
+	return []faultwatch.Check{c.checkVolumes, ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync, c.tunnelCheck(), c.rpcCheck()}
 }
 
 // resolverCheck queries the resolvers only after a lookup has failed. So a site without DNS has no
@@ -95,6 +95,20 @@ func clockFaults(own time.Time, servers []time.Time) []cluster.NodeFault {
 	text := fmt.Sprintf("it is about %s %s, which affects certificates, schedules and log timestamps",
 		strings.TrimSuffix(skew.Abs().Round(time.Minute).String(), "0s"), direction)
 	return []cluster.NodeFault{{Kind: cluster.FaultClock, Critical: true, Text: text}}
+}
+
+func (c *Collector) checkVolumes(context.Context, []cluster.NodeFault) []cluster.NodeFault {
+	if c.cfg.Client == nil {
+		return nil
+	}
+	var failures []string
+	for _, v := range c.cfg.Client.Self().VolumeFailures {
+		failures = append(failures, fmt.Sprintf("volume %q: %s", v.Name, v.DiskFailure))
+	}
+	if len(failures) == 0 {
+		return nil
+	}
+	return []cluster.NodeFault{{Kind: cluster.FaultVolumes, Critical: true, Text: strings.Join(failures, "; ")}}
 }
 
 func (c *Collector) checkFsync(context.Context, []cluster.NodeFault) []cluster.NodeFault {

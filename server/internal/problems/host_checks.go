@@ -32,6 +32,8 @@ var hostProblems = map[cluster.NodeFaultKind]api.Problem{
 		Remedy: "Correct the clocks, and look for \"cannot renew the node certificate\" in the agent's log"},
 	cluster.FaultAPICertificate: {Code: api.ProblemCertificateExpiring, Title: "The API certificate of node %s is expiring",
 		Remedy: "Replace the file that tls.cert_file names, and run `systemctl reload cluster` on the node"},
+	cluster.FaultVolumes: {Code: api.ProblemVolumeUnavailable, Title: "Node %s cannot use a volume",
+		Remedy: "Repair or mount its disk. A restore is possible 15 minutes after all servers are upgraded"},
 	cluster.FaultSlowDisk: {Code: api.ProblemDiskSlow, Title: "The disk of server %s is slow",
 		Remedy: "Put the data directory on an SSD, or move tasks with heavy I/O to another disk"},
 }
@@ -98,7 +100,7 @@ func (f *finder) addUnreachableNode(id cluster.ID, address string) {
 
 func (f *finder) addHostProblem(r reportedFault) {
 	p, known := hostProblems[r.Kind]
-	if !known {
+	if !known || r.Kind == cluster.FaultVolumes && f.Snapshot.HasTypedFields() { // then the state has the failures
 		return
 	}
 	p.Severity, p.Object, p.NodeID, p.Since = severity(r.Critical), f.nodeName(r.node), r.node, fromSeconds(r.Since)

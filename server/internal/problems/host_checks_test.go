@@ -23,6 +23,7 @@ func TestEachHostFaultIsAProblem(t *testing.T) {
 		cluster.FaultClock:           "clock-skew critical: The clock of node b",
 		cluster.FaultNodeCertificate: "certificate-expiring critical: The node certificate of b",
 		cluster.FaultAPICertificate:  "certificate-expiring critical: The API certificate of node b",
+		cluster.FaultVolumes:         "volume-unavailable critical: Node b cannot use a volume",
 		cluster.FaultSlowDisk:        "disk-slow critical: The disk of server b",
 	} {
 		c := newTestCluster(t)

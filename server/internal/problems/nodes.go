@@ -178,7 +178,7 @@ func (f *finder) addUnwritableDisk(node cluster.ID, detail string, since time.Ti
 	name := f.nodeName(node)
 	p := api.Problem{Code: api.ProblemDiskUnwritable, Severity: api.SeverityCritical, Object: name, NodeID: node, Since: since,
 		Title: "Node " + name + " cannot write to its disk", Detail: detail,
-		Remedy: "Free disk space on the host, or repair its file system. The node then recovers by itself"}
+		Remedy: "If the disk is full, free some space. Otherwise see `dmesg` on the host, and repair the disk. The node then recovers by itself"}
 	if f.hasFault(node, cluster.FaultDiskSpace) {
 		p.CausedBy = problemID(api.ProblemDiskFilling, node.String())
 	}

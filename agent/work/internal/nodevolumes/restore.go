@@ -4,7 +4,10 @@ package nodevolumes
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
@@ -25,6 +28,10 @@ func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, o
 		return volume.Sum{}, err
 	}
 	sum, err := m.store.Restore(ctx, v.ID, from, replace)
+	if replace && errors.Is(err, syscall.ENOSPC) {
+		return sum, fmt.Errorf("%w: the current data is kept until the restore is complete, so both must fit: "+
+			"free up disk space, or back up and delete the volume first", err)
+	}
 	if err != nil {
 		return sum, err
 	}
