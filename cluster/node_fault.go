@@ -38,6 +38,7 @@ const (
 	FaultNodeCertificate NodeFaultKind = "node-certificate"
 	FaultAPICertificate  NodeFaultKind = "api-certificate"
 	FaultSlowDisk        NodeFaultKind = "slow-disk" // of the Raft log
+	FaultRestore         NodeFaultKind = "restore"   // of Volume, was interrupted
 	// FaultVolumes repeats Node.VolumeFailures for servers that cannot store them yet.
 	FaultVolumes NodeFaultKind = "volumes"
 )

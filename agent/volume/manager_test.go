@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -225,5 +226,23 @@ func TestInvalidVolumeRequestsAreRejected(t *testing.T) {
 	}
 	if left, _ := os.ReadDir(m.dir); len(left) > 0 {
 		t.Errorf("remaining files = %v, want none", left)
+	}
+}
+
+func TestRunningRestoreIsNotInterrupted(t *testing.T) {
+	m, target := openManager(t, t.TempDir()), volumeRequest(1, "target")
+	target.MarkRestoreTarget()
+	for _, v := range []cluster.Volume{target, volumeRequest(2, "ordinary")} {
+		if _, err := m.Create(v); err != nil {
+			t.Fatal(err)
+		}
+	}
+	release, err := m.Hold(target.ID, "it is being restored")
+	if got := m.InterruptedRestores(); err != nil || got != nil {
+		t.Fatalf("interrupted during the restore = %v, %v; want none", got, err)
+	}
+	release()
+	if got := m.InterruptedRestores(); !slices.Equal(got, []cluster.ID{target.ID}) {
+		t.Errorf("interrupted afterwards = %v, want %v", got, target.ID)
 	}
 }

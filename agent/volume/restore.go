@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
@@ -91,6 +92,19 @@ func (m *Manager) AwaitsRestore(id cluster.ID) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.volumes[id].Half
+}
+
+// InterruptedRestores returns the volumes that await a restore while none is running, ordered by ID.
+func (m *Manager) InterruptedRestores() (ids []cluster.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, meta := range m.volumes {
+		if meta.Half && m.busy[id] == "" {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, cluster.ID.Compare)
+	return ids
 }
 
 // stagingDir returns the volume's staging directory, and whether the cluster created the volume's

@@ -42,6 +42,9 @@ func (n *Node) RestoreVolume(ctx context.Context, v cluster.Volume, replace bool
 	return n.volumes.Restore(ctx, v, replace, open)
 }
 
+// InterruptedRestores returns the volumes that await a restore while none is running.
+func (n *Node) InterruptedRestores() []cluster.ID { return n.volumes.InterruptedRestores() }
+
 // VolumeMigrator is the node's client interface for volume migration. It reaches the servers and,
 // through them, other nodes. All methods may be called concurrently.
 type VolumeMigrator interface {

@@ -19,8 +19,8 @@ const (
 	confirmAfter = 15 * time.Second
 )
 
-// A Check returns the current faults, at most one for each kind and peer, without their Since. It gets
-// its previous result, and is not called concurrently with itself.
+// A Check returns the current faults, at most one for each kind, peer and volume, without their Since.
+// It gets its previous result, and is not called concurrently with itself.
 type Check func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault
 
 // Watcher holds the confirmed faults. The zero value has none. It is safe for concurrent use.
@@ -71,8 +71,8 @@ func (w *Watcher) set(check int, faults []cluster.NodeFault) (changed bool) {
 }
 
 type faultKey struct {
-	kind cluster.NodeFaultKind
-	peer cluster.ID
+	kind         cluster.NodeFaultKind
+	peer, volume cluster.ID
 }
 
 // history has the time since which a check has found each fault without interruption.
@@ -81,7 +81,7 @@ type history map[faultKey]time.Time
 func (h history) update(found []cluster.NodeFault, now time.Time) (next history, confirmed []cluster.NodeFault) {
 	next = history{}
 	for _, fault := range found {
-		key := faultKey{fault.Kind, fault.Peer}
+		key := faultKey{fault.Kind, fault.Peer, fault.Volume}
 		since, known := h[key]
 		if !known {
 			since = now

@@ -97,7 +97,7 @@ func clockFaults(own time.Time, servers []time.Time) []cluster.NodeFault {
 	return []cluster.NodeFault{{Kind: cluster.FaultClock, Critical: true, Text: text}}
 }
 
-func (c *Collector) checkVolumes(context.Context, []cluster.NodeFault) []cluster.NodeFault {
+func (c *Collector) checkVolumes(context.Context, []cluster.NodeFault) (faults []cluster.NodeFault) {
 	if c.cfg.Client == nil {
 		return nil
 	}
@@ -105,10 +105,13 @@ func (c *Collector) checkVolumes(context.Context, []cluster.NodeFault) []cluster
 	for _, v := range c.cfg.Client.Self().VolumeFailures {
 		failures = append(failures, fmt.Sprintf("volume %q: %s", v.Name, v.DiskFailure))
 	}
-	if len(failures) == 0 {
-		return nil
+	if len(failures) > 0 {
+		faults = append(faults, cluster.NodeFault{Kind: cluster.FaultVolumes, Critical: true, Text: strings.Join(failures, "; ")})
 	}
-	return []cluster.NodeFault{{Kind: cluster.FaultVolumes, Critical: true, Text: strings.Join(failures, "; ")}}
+	for _, id := range c.cfg.Client.InterruptedRestores() {
+		faults = append(faults, cluster.NodeFault{Kind: cluster.FaultRestore, Volume: id})
+	}
+	return faults
 }
 
 func (c *Collector) checkFsync(context.Context, []cluster.NodeFault) []cluster.NodeFault {

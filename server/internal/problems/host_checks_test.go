@@ -83,3 +83,15 @@ func TestVirtualIPWithoutHolder(t *testing.T) {
 	c.setFaults(nodeB, cluster.NodeFault{Kind: cluster.FaultVirtualIP})
 	c.expect("virtual-ip-unavailable warning: Node b cannot take over")
 }
+
+func TestInterruptedRestoreIsAProblem(t *testing.T) {
+	c := newTestCluster(t)
+	c.putVolume(cluster.Volume{ID: cluster.ID{1}, Name: "rows", NodeID: nodeB})
+	fault := cluster.NodeFault{Kind: cluster.FaultRestore, Volume: cluster.ID{1}}
+	c.setFaults(nodeA, fault) // not the volume's node
+	c.expect()
+	c.setFaults(nodeB, fault)
+	if got, want := c.expect("volume-unavailable critical: Volume rows")[0].Command, "cluster volume restore rows BACKUP"; got != want {
+		t.Errorf("command = %q, want %q", got, want)
+	}
+}

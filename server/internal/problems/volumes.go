@@ -3,10 +3,12 @@
 package problems
 
 import (
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/volumes"
 )
 
 // deletionTolerance is how long the deletion of a volume may take before it is a problem.
@@ -43,6 +45,9 @@ func (f *finder) findVolumeProblems() {
 		case v.State == cluster.VolumeUnavailable && f.Now.Sub(fromNanos(v.ModifyTime)) >= deletionTolerance: // only a deletion stores this state
 			p.Severity, p.Detail, p.Since, p.CausedBy = api.SeverityWarning, "its deletion has not finished", fromNanos(v.ModifyTime), f.downProblem(v.Holder())
 			p.Remedy, p.Command = "Delete it again", command("volume delete", v.Namespace, v.ID.Short())
+		case !v.Lost(holder) && f.hasInterruptedRestore(v):
+			p.Detail, p.Remedy = "its restore was interrupted", "Run the restore again, or `cluster compose up` if that was filling the volume"
+			p.Command = volumes.AdviseRestore(f.Snapshot, v, f.Now).Command
 		case !v.Lost(holder):
 			continue
 		case holder == nil:
@@ -57,6 +62,12 @@ func (f *finder) findVolumeProblems() {
 		}
 		f.add(v.ID.String(), f.withRestore(p, v))
 	}
+}
+
+func (f *finder) hasInterruptedRestore(v *cluster.Volume) bool {
+	return v.State == cluster.VolumeReady && slices.ContainsFunc(f.Members[v.Holder()].Faults, func(fault cluster.NodeFault) bool {
+		return fault.Kind == cluster.FaultRestore && fault.Volume == v.ID
+	})
 }
 
 // addOverdueVolume accepts the report only from the volume's own node.

@@ -42,6 +42,14 @@ func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, o
 	return sum, nil
 }
 
+// InterruptedRestores returns the volumes that await a restore while none is running.
+func (m *Manager) InterruptedRestores() []cluster.ID {
+	if m.store == nil {
+		return nil
+	}
+	return m.store.InterruptedRestores()
+}
+
 // restorePollInterval is the time between attempts to hold a volume for a restore.
 const restorePollInterval = 500 * time.Millisecond
 
