@@ -59,9 +59,9 @@ type VolumeOperation struct {
 	ErrorReason cluster.ErrorReason `json:",omitempty"` // read it with Err
 
 	// The remaining fields are set for the restores of RecoverVolume.
-	Verifying bool       `json:",omitempty"` // the backup is being checked, and nothing has changed yet
-	VolumeID  cluster.ID `json:",omitzero"`  // the volume, or its replacement once that exists
-	Notes     []string   `json:",omitempty"` // what the user must know about the volume's jobs
+	Verifying  bool       `json:",omitempty"` // the backup is being checked, and nothing has changed yet
+	VolumeID   cluster.ID `json:",omitzero"`  // the volume, or its replacement once that exists
+	JobWarning string     `json:",omitempty"` // for display: what the user must know about the volume's jobs
 }
 
 // Err returns the error of an operation on a node of any release, or nil.

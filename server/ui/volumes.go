@@ -208,7 +208,7 @@ func describeOperation(op *api.VolumeOperation, now time.Time) *operationNotice 
 	if op.Verifying {
 		doing = "Verifying "
 	}
-	warning := strings.Trim(op.Warning+"; "+strings.Join(op.Notes, "; "), "; ")
+	warning := strings.Trim(op.Warning+"; "+op.JobWarning, "; ")
 	switch {
 	case op.Running():
 		text := doing + op.Backup + ": " + formatSize(op.Bytes) + " so far. You can close this page."

@@ -101,7 +101,7 @@ func chooseStoredBackup(c *cli.Context, client *api.Client, v *api.VolumeView) (
 }
 
 func printRestored(c *cli.Context, client *api.Client, v *cluster.Volume, b api.StoredBackup, op *api.VolumeOperation) error {
-	for _, warning := range append(op.Notes, op.Warning) {
+	for _, warning := range []string{op.JobWarning, op.Warning} {
 		if warning != "" {
 			c.Out.Warn("%s", termfmt.Printable(warning))
 		}

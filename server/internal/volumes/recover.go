@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -187,7 +188,7 @@ func (m *Manager) replaceForRecovery(ctx context.Context, req RecoverRequest, r 
 	}
 	notes := append(done.Warnings, m.Repin(ctx, done.Volume, req.MaySubmit)...)
 	r.update(func(op *api.VolumeOperation) {
-		op.Verifying, op.Bytes, op.VolumeID, op.Notes = false, 0, done.Volume.ID, notes
+		op.Verifying, op.Bytes, op.VolumeID, op.JobWarning = false, 0, done.Volume.ID, strings.Join(notes, "; ")
 	})
 	return done.Volume, nil
 }
