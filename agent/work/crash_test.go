@@ -152,7 +152,7 @@ func TestRecoveryFromCrashAtAnyPoint(t *testing.T) {
 	if len(points) < 60 {
 		t.Fatalf("got %d crash points, want at least 60: %v", len(points), points)
 	}
-	for i := range points {
+	for i := 0; i < len(points); i += sweepStep() {
 		runCrashScenario(t, i+1, time.Duration(i%3)*2500*time.Millisecond)
 		if t.Failed() {
 			return
@@ -287,4 +287,13 @@ func TestUnobservedExitCountsAsFailure(t *testing.T) {
 			t.Errorf("got %s, running %v; want 1 restart and 1 running task", eventTypes(work), w.running())
 		}
 	})
+}
+
+// sweepStep returns the distance between the crash points or seeds that a test tries. `make test-all`
+// tries them all.
+func sweepStep() int {
+	if testing.Short() {
+		return 4
+	}
+	return 1
 }

@@ -302,7 +302,7 @@ func TestLifecycleOrderSurvivesCrashes(t *testing.T) {
 		})
 	}
 	live(t, 0, 0)
-	for i := range points {
+	for i := 0; i < len(points); i += sweepStep() {
 		live(t, i+1, time.Duration(i%3)*2500*time.Millisecond)
 		if t.Failed() {
 			return

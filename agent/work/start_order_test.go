@@ -136,7 +136,7 @@ func (r *replacementChain) checkExclusive() {
 // Random scenarios check the invariant of mustWaitFor.
 func TestReplacementChainRunsOneAtOnce(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(20) {
+	for seed := range uint64(20 / sweepStep()) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTmpfsTestEnv(t)
 			l := &replacementChain{testEnv: w, rand: rand.New(rand.NewPCG(seed, 0))}

@@ -162,7 +162,7 @@ func TestVolumeMigration(t *testing.T) {
 func TestVolumeMigrationSurvivesCrashes(t *testing.T) {
 	t.Parallel()
 	for dying := range 2 { // each of the two nodes
-		for at := 1; at < 12; at++ {
+		for at := 1; at < 12; at += sweepStep() {
 			for _, back := range []bool{false, true} {
 				synctest.Test(t, func(t *testing.T) {
 					j, from, to, begin, set := newFakeMigration(t)
