@@ -139,7 +139,7 @@ func (b *bench) busy(ctx context.Context) error {
 
 // idleNodes measures the traffic and CPU of five idle nodes.
 //
-// Of a client's 1.0 kB/s, 0.6 is memberlist's probes and 0.3 its lease. The leader's CPU goes to
+// Of a client's kB/s, 0.6 is memberlist's probes and 0.3 its lease. The leader's CPU goes to
 // Raft heartbeats, which hashicorp/raft sends to each follower every 70 to 140 ms.
 func (b *bench) idleNodes(ctx context.Context) (err error) {
 	f, err := b.open(ctx, fiveNodes)
