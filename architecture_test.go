@@ -118,7 +118,7 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/diskio", "internal/hclquote",
+	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/diskio", "internal/hclquote",
 	"internal/hostlimits", "internal/timeutil", "internal/userdb",
 }
 
@@ -207,7 +207,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

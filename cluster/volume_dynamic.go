@@ -33,6 +33,10 @@ type Volume struct {
 	// RestoreTarget is set if the volume was created to receive a backup. Use IsRestoreTarget and
 	// MarkRestoreTarget, which also handle the form of older releases.
 	RestoreTarget bool `json:",omitempty"`
+	// ReplicationSpec is nil for a local volume. In a request for an existing volume, nil changes nothing.
+	ReplicationSpec *ReplicationSpec `json:",omitempty"`
+	// Replication is the state of a replicated volume, or nil. Only servers set it.
+	Replication *Replication `json:",omitempty"`
 
 	HostPath string
 	State    VolumeState
