@@ -3,7 +3,10 @@
 
 package cluster
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // Replication is the state of a volume that DRBD mirrors between two nodes.
 type Replication struct {
@@ -31,6 +34,10 @@ type Replication struct {
 	Retired []Replica `json:",omitempty"`
 	// Conversion is the conversion in progress, or "".
 	Conversion VolumeConversion `json:",omitempty"`
+	// MoveTo is the destination of an operator's move, until it is the primary.
+	MoveTo ID `json:",omitzero"`
+	// CompareRequest increases whenever an operator requests a comparison of the replicas.
+	CompareRequest int64 `json:",omitempty"`
 }
 
 // ReplicationSpec is what a user requests of a replicated volume. Its size is the volume's
@@ -43,6 +50,10 @@ type ReplicationSpec struct {
 	// Devices has the block device to use, by node name. If it is set, only these nodes get replicas.
 	// Otherwise replicas are preallocated files.
 	Devices map[string]string `json:",omitempty"`
+	// RebuildAfter is how long a replica may be lost before it is rebuilt. 0 means 10 minutes.
+	RebuildAfter time.Duration `json:",omitempty"`
+	// PreferSecondary, in a request, is the node to choose for the second replica if it is eligible.
+	PreferSecondary ID `json:",omitzero"`
 }
 
 // VolumeConversion is the direction of a conversion. No task uses the volume meanwhile.
@@ -138,6 +149,8 @@ type ReplicaStatus struct {
 	// MismatchBytes is what differed.
 	VerifiedAt    int64 `json:",omitempty"`
 	MismatchBytes int64 `json:",omitempty"`
+	// CompareRequest is the record's CompareRequest at the start of that comparison.
+	CompareRequest int64 `json:",omitempty"`
 	// SplitBrain is set if DRBD refused to connect because both replicas have changed.
 	SplitBrain bool `json:",omitempty"`
 	// Exported is set once ConvertToLocal has made and verified the local directory, MountPath.

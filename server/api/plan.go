@@ -42,6 +42,8 @@ type JobPlanResponse struct {
 	Problems cluster.Problems `json:",omitempty"`
 	// the response to JobPlanRequest.Colocate; zero if no node fits
 	ColocatedOn *cluster.ID `json:",omitempty"`
+	// ColocatedSecondary is the node for the second replica, with Colocation.Replication.
+	ColocatedSecondary cluster.ID `json:",omitzero"`
 	Meta
 }
 

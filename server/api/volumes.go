@@ -41,6 +41,11 @@ type VolumeStub struct {
 	ModifyIndex   uint64
 	ModifyTime    int64
 	NodeLost      bool `json:",omitempty"` // State is unavailable because the node is down or was removed
+
+	// These are set only for a replicated volume.
+	RequestedCapacityMinBytes int64                    `json:",omitempty"`
+	ReplicationSpec           *cluster.ReplicationSpec `json:",omitempty"`
+	Replication               *cluster.Replication     `json:",omitempty"`
 }
 
 // VolumeView is a volume with the allocations that use it.

@@ -31,11 +31,9 @@ type SelfVolumeRequest struct {
 }
 
 // MoveVolume starts moving a volume to the node. The volume's Move field is set until the move is
-// done.
+// done, or for a replicated volume Replication.MoveTo.
 func (c *Client) MoveVolume(ctx context.Context, id, node cluster.ID) (*VolumeResponse, error) {
-	var out VolumeResponse
-	_, err := c.Put(ctx, VolumeMove.URL(id.String()), Query{}.with("node_id", node.String()), nil, &out)
-	return &out, err
+	return c.changeVolume(ctx, VolumeMove, id, node)
 }
 
 // VolumeProgress returns how much of a moving volume has been transferred.
