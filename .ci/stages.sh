@@ -19,6 +19,7 @@ check-peers       all       240  idle  vet and staticcheck on the modules with t
 cross             all       300  idle  type checks for other platforms
 install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
+arbiter           all       600  idle  the exploration of the states of replicated volumes
 e2e-slow          all       780  -     the end-to-end tests in .ci/slow-tests
 race-slow         all       390  -     the other tests in .ci/slow-tests, with the race detector
 race-pure         all       180  -     the pure packages, with the race detector
@@ -90,7 +91,7 @@ stage_e2e_slow() { RUN=$(slow_pattern e2e) make_tests e2e PACKAGES="$(slow_packa
 # These packages only compute, so the race detector slows them most and has little to find.
 pure_packages='. ./cluster/... ./jobspec/... ./scheduler/... ./server/backup ./internal/dockerfile'
 # These start no goroutines, and linking each for the race detector takes longer than its tests.
-pure_packages+=$(printf ' ./internal/%s' buildjob bytesize composefile hostaccess project projectdir userdb)
+pure_packages+=$(printf ' ./internal/%s' arbiter buildjob bytesize composefile hostaccess project projectdir replicastatus userdb)
 pure_packages+=$(printf ' ./cmd/internal/%s' binaries doctorchecks dotenv monitor resolve specfile termfmt \
 	{access,agent,operator,setup,upgrade,volume}cmd)
 
@@ -101,6 +102,7 @@ stage_race_pure() { make -s race PACKAGES="$pure_packages" EVENTS="$events"; }
 
 stage_check() { make -s check; }
 stage_check_peers() { make -s check MODULES='e2e/acmeserver e2e/discovery'; }
+stage_arbiter() { "$run/testreport" -events "$events" go test -vet=off -timeout 1h ./internal/arbiter -faults 3; }
 stage_cross() { make -s cross; }
 stage_install() { .ci/install; }
 stage_fuzz() { make -s fuzz SECONDS=1; }

@@ -1,12 +1,15 @@
 package arbiter
 
 import (
+	"flag"
 	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
 )
+
+var deepFaults = flag.Int("faults", 0, "run the slow explorations with this many faults; 3 needs about 2 GB")
 
 var hostNames = map[int]string{-1: "servers", 0: "A", 1: "B", 2: "C"}
 
@@ -120,4 +123,13 @@ func TestExplore(t *testing.T) {
 	t.Run("creation", func(t *testing.T) { checkModel(t, &model{creation: true}, 1) })
 	t.Run("pair", func(t *testing.T) { checkModel(t, &model{}, 2) })
 	t.Run("rebuilds and restores", func(t *testing.T) { checkModel(t, &model{rebuilds: true, restores: true}, 1) })
+}
+
+func TestExploreDeeply(t *testing.T) {
+	if *deepFaults == 0 {
+		t.Skip("needs -faults")
+	}
+	checkModel(t, &model{creation: true}, *deepFaults)
+	checkModel(t, &model{}, *deepFaults+1)
+	checkModel(t, &model{rebuilds: true, restores: true}, *deepFaults)
 }
