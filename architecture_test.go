@@ -119,7 +119,7 @@ var allowedImports = map[string][]string{
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
 	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/diskio", "internal/hclquote",
-	"internal/hostlimits", "internal/timeutil", "internal/userdb",
+	"internal/hostlimits", "internal/replicastatus", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.

@@ -374,7 +374,7 @@ func volumeMove(app *cli.App) *cli.Command {
 		Long: "Most data is copied while the tasks keep running. The tasks then stop, the remaining changes are\n" +
 			"copied, and the tasks start on the new node. The old node keeps the data until the move is\n" +
 			"complete; to cancel, run the command with -to set to the old node. Interrupting the command does\n" +
-			"not stop the move.",
+			"not stop the move. A replicated volume switches over to its secondary without copying.",
 		Example: "cluster volume move postgres -to db2\ncluster volume move postgres -to db1 -detach",
 		Flags: []cli.Flag{&cli.StringFlag{Name: "to", Usage: "destination `NODE`, a name or ID prefix"},
 			&cli.BoolFlag{Name: "detach", Usage: "do not wait for the move to finish"}, cli.JSONFlag(), cli.TemplateFlag()},
@@ -393,6 +393,9 @@ func volumeMove(app *cli.App) *cli.Command {
 			resp, err := client.MoveVolume(c.Ctx(), v.ID, to)
 			if err != nil {
 				return err
+			}
+			if resp.Volume.Replication != nil {
+				return finishReplicatedMove(c, client, resp.Volume, to)
 			}
 			if v = resp.Volume; v.Move != nil && !c.Bool("detach") {
 				if v, err = monitorMove(c, client, v); err != nil {

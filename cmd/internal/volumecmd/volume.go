@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/bytesize"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -46,18 +47,22 @@ func volumeCreate(app *cli.App) *cli.Command {
 			"  volume \"data\" { type = \"host\", source = \"data\" }\n\n" +
 			"Without -node, it is created on the node with the most free space. An existing volume with that\n" +
 			"name is updated, and an incomplete one is finished. The settings can also be given in a file, in\n" +
-			"HCL or API JSON.",
-		Example: "cluster volume create -name data\ncluster volume create -name postgres -node db1 -capacity 10GB -mode 0750 -owner 999:999 -access single-node-writer\ncluster volume create volume.hcl",
-		Flags: []cli.Flag{
+			"HCL or API JSON.\n\n" +
+			"With -replicas 2, it is a file system of a fixed size that is mirrored to a second node, and fails\n" +
+			"over with its tasks. Run the command again to grow it, or to convert an existing volume; a\n" +
+			"conversion stops the volume's tasks until the copy is verified.",
+		Example: "cluster volume create -name data\ncluster volume create -name postgres -node db1 -capacity 10GB -mode 0750 -owner 999:999 -access single-node-writer\n" +
+			"cluster volume create -name pgdata -replicas 2 -capacity 20GB\ncluster volume create volume.hcl",
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "volume `NAME`; use \"NAME[0]\", \"NAME[1]\" and so on for per_alloc"},
 			&cli.StringFlag{Name: "node", Usage: "create it on `NODE`, a name or ID prefix"},
 			&cli.StringFlag{Name: "pool", Usage: "create it on any node in `POOL`"},
-			&cli.StringFlag{Name: "capacity", Usage: "minimum free space, a `SIZE` such as 10GB"},
+			&cli.StringFlag{Name: "capacity", Usage: "minimum free space, or the `SIZE` of a replicated volume, such as 10GB"},
 			&cli.StringFlag{Name: "mode", Usage: "permission `MODE` of the directory (default: 0700)"},
 			&cli.StringFlag{Name: "owner", Usage: "numeric owner `UID` or UID:GID (default: the agent's user)"},
 			&cli.StringSliceFlag{Name: "access", Usage: "allowed access `MODE`: single-node-writer, single-node-multi-writer or single-node-reader-only (repeatable; default: any)"},
 			&cli.StringFlag{Name: "id", Usage: "recover volume `ID`, which exists on a node but not in the cluster state"},
-			cli.JSONFlag(), cli.TemplateFlag(), volumeTypeFlag(), cli.PolicyOverrideFlag(), &cli.BoolFlag{Name: "detach", Usage: "accepted for compatibility", Hidden: true}},
+			volumeTypeFlag(), cli.PolicyOverrideFlag()}, replicaCommandFlags(replicationFlags()...)...),
 		Run: func(c *cli.Context) error { return submitVolume(c, (*api.Client).CreateVolume, "Created") },
 	})
 }
@@ -125,6 +130,12 @@ func submitVolume(c *cli.Context, submit func(*api.Client, context.Context, *clu
 		return err
 	}
 	specfile.PrintWarnings(c, resp.Warnings)
+	if err := replicastatus.CheckAccepted(v, resp.Volume); err != nil {
+		return err
+	}
+	if v.ReplicationSpec != nil || resp.Volume.Replication != nil {
+		return finishReplicatedCreate(c, client, resp.Volume)
+	}
 	if c.WantsStructured() {
 		return c.PrintStructured(resp.Volume)
 	}
@@ -148,6 +159,7 @@ type volumeFile struct {
 	Constraints           []cluster.Constraint `hcl:"constraint,block"`
 	RequestedCapabilities []volumeCapability   `hcl:"capability,block"`
 	Parameters            map[string]string    `hcl:"parameters"`
+	ReplicationSpec       *replicationBlock    `hcl:"replication,block"`
 }
 
 type volumeCapability struct {
@@ -167,7 +179,8 @@ func volumeFromArgs(c *cli.Context, client *api.Client) (*cluster.Volume, error)
 	}
 	node := c.String("node")
 	if c.NArg() == 1 {
-		if err := c.RejectFlags("set it in the file", "name", "node", "pool", "capacity", "mode", "owner", "access", "id", "path"); err != nil {
+		settings := append([]string{"name", "node", "pool", "capacity", "mode", "owner", "access", "id", "path"}, replicationFlagNames...)
+		if err := c.RejectFlags("set it in the file", settings...); err != nil {
 			return nil, err
 		}
 		if !specfile.IsFile(c.Args().First()) {
@@ -231,10 +244,13 @@ func readVolumeFile(c *cli.Context, name string) (json.RawMessage, error) {
 }
 
 // applyVolumeFlags fills in v and capacity from the flags.
-func applyVolumeFlags(c *cli.Context, v *cluster.Volume, capacity *string) error {
+func applyVolumeFlags(c *cli.Context, v *cluster.Volume, capacity *string) (err error) {
 	v.Name, v.NodePool, v.HostPath, *capacity = c.String("name"), c.String("pool"), c.String("path"), c.String("capacity")
 	if v.Name == "" {
 		return errors.New("create volume: specify -name or a volume file")
+	}
+	if v.ReplicationSpec, err = replicationFromFlags(c); err != nil {
+		return fmt.Errorf("create volume %q: %w", v.Name, err)
 	}
 	if text := c.String("id"); text != "" {
 		id, err := cluster.ParseID(strings.ToLower(text))
@@ -318,7 +334,7 @@ func listVolumes(c *cli.Context) error {
 		if c.Bool("verbose") {
 			id = v.ID.String()
 		}
-		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), string(v.State), backupLabel(c, v.Backup)})
+		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), stateLabel(v), backupLabel(c, v.Backup)})
 	}
 	c.Out.Table(rows)
 	if len(copies) > 0 {
@@ -370,7 +386,9 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	}
 	list := []cli.Pair{{Key: "ID", Value: v.ID.String()}, {Key: "Name", Value: v.Name}, {Key: "Namespace", Value: v.Namespace}, {Key: "State", Value: string(v.State)}, {Key: "Node", Value: resolve.NodeName(c, client, v.NodeID)},
 		{Key: "Path", Value: v.HostPath}, {Key: "Created", Value: c.Out.Timestamp(v.CreateTime)}}
-	if v.RequestedCapacityMinBytes > 0 {
+	if v.Replication != nil {
+		list = append(list, replicationPairs(c, v)...)
+	} else if v.RequestedCapacityMinBytes > 0 {
 		list = append(list, cli.Pair{Key: "Capacity", Value: "at least " + termfmt.Bytes(v.RequestedCapacityMinBytes)})
 	}
 	if len(modes) > 0 {
@@ -384,12 +402,15 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 		list = append(list, cli.Pair{Key: "Encrypted To", Value: strings.Join(v.BackupRecipients, ", ")})
 	}
 	c.Out.Pairs(list)
+	if v.Replication != nil {
+		showReplicas(c, client, v.Replication)
+	}
 	switch {
 	case v.NodeLost:
 		showLostVolume(c, client, v)
 	case v.State == cluster.VolumePending && v.IsRestoreTarget():
 		c.Out.Line("\nThe volume was being created for a restore: run `cluster volume restore` again.")
-	case v.State == cluster.VolumePending:
+	case v.State == cluster.VolumePending && v.Replication == nil:
 		c.Out.Line("\nThe node has not confirmed the volume yet: run `cluster volume create` with the same name to finish.")
 	case v.State == cluster.VolumeUnavailable:
 		c.Out.Line("\nDeletion is incomplete: run `cluster volume delete %s` to finish.", v.ID.Short())
