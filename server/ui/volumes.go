@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -49,6 +50,9 @@ func summarizeVolume(s api.VolumeStub, node string) volumeSummary {
 		v.State, v.Condition = "Unavailable: its node or disk has failed", cluster.ConditionUnhealthy
 	case s.State == cluster.VolumeUnavailable:
 		v.State, v.Condition = "Deletion incomplete", cluster.ConditionUnhealthy
+	case s.Replication != nil:
+		v.State, v.Condition = replicastatus.Summary(s.Replication)
+		v.State = "Replicated: " + v.State
 	case s.State == cluster.VolumeReady:
 		v.State, v.Condition = "Ready", cluster.ConditionHealthy
 	default:
@@ -114,6 +118,7 @@ type volumePage struct {
 	Backups    []backupRow
 	Prev, Next string
 	Operation  *operationNotice
+	Replicas   *replicaSection // nil for a local volume
 }
 
 type backupRow struct {
@@ -151,9 +156,13 @@ func showVolume(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	stub := api.VolumeStub{ID: id, Name: view.Name, Namespace: view.Namespace, NodeID: view.Holder(), State: view.State, NodeLost: view.NodeLost, Backup: view.Backup}
+	stub := api.VolumeStub{ID: id, Name: view.Name, Namespace: view.Namespace, NodeID: view.Holder(), State: view.State, NodeLost: view.NodeLost,
+		Backup: view.Backup, Replication: view.Replication}
 	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID]), ID: id, Path: view.HostPath, Created: view.CreateTime,
 		NodeLost: view.NodeLost, Moving: view.Move != nil, Policy: view.BackupSchedule}
+	if view.Replication != nil {
+		p.Replicas = v.describeReplicas(ctx, view.Volume)
+	}
 	if p.NodeLost {
 		p.Restore = view.RestoreAdvice(p.Node, v.now)
 	}

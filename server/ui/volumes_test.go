@@ -28,6 +28,11 @@ func TestVolumePageOffersOnlyWhatCanSucceed(t *testing.T) {
 		"running": {func(_ *testUI, _ *api.VolumeView, s *api.StoredBackups) {
 			s.Operation = &api.VolumeOperation{Restore: true, Backup: "x", Started: time.Now()}
 		}, "Restoring x", "Back up now"},
+		"replicated": {func(w *testUI, v *api.VolumeView, _ *api.StoredBackups) {
+			w.responses["GET /v1/nodes"] = cluster.Errorf(cluster.CodeForbidden, "no")
+			status := cluster.ReplicaStatus{DRBDState: cluster.DRBDState{Disk: cluster.DiskUpToDate}, Resyncing: true, ResyncPercent: 40, Fault: "<blink>"}
+			v.Replication = &cluster.Replication{Formatted: true, Replicas: []cluster.Replica{{Status: status}}}
+		}, "Sending, 40 %", "<blink>"},
 		"old node": {func(w *testUI, _ *api.VolumeView, _ *api.StoredBackups) {
 			w.responses["GET "+api.StoredBackupsList.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")
 			w.responses["GET "+api.VolumeBackupsList.URL(id.String())] = cluster.Errorf(cluster.CodeNotFound, "404 page not found")
