@@ -46,7 +46,7 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), seedFiles: map[string][]filetree.Source{}}
 	a.plan.Record = plan.Record.Clone()
 	apply := func(ctx context.Context) error {
-		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.stopReseededJobs,
+		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.awaitReplicas, a.stopReseededJobs,
 			a.seedVolumes, a.setBackupPolicies, a.pushFiles, a.removeOrphans, a.startJobs, a.prune)
 	}
 	if !plan.Writes() {

@@ -10,7 +10,7 @@ import (
 )
 
 func shopWithBackup(settings string) string {
-	return strings.Replace(dbAndWeb, "{data: {}}", "{data: {x-cluster: {backup: "+settings+"}}}", 1)
+	return shopWithExtension("backup: " + settings)
 }
 
 func (f *fixture) expectPolicy(when, want string) {

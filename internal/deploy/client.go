@@ -31,7 +31,7 @@ type Reader interface {
 	JobDeployments(ctx context.Context, id string, q api.Query) ([]*cluster.Deployment, api.Meta, error)
 	JobDeployment(ctx context.Context, id string, q api.Query) (*cluster.Deployment, api.Meta, error)
 	PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*api.JobPlanResponse, error)
-	ColocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (cluster.ID, error)
+	ColocateJobsOnPair(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (node, secondary cluster.ID, err error)
 
 	Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error)
 	AllocationChecks(ctx context.Context, id cluster.ID, q api.Query) (map[string]cluster.CheckStatus, error)

@@ -37,6 +37,7 @@ const (
 	FilesPushed        Step = "files-pushed"
 	ImageRemoved       Step = "image-removed"
 	VolumeCreated      Step = "volume-created"
+	VolumeProvisioned  Step = "volume-provisioned" // its replicas are created, or it is converted
 	VolumeSeeded       Step = "volume-seeded"
 	VolumeDeleted      Step = "volume-deleted"
 	ContainerRestarted Step = "container-restarted"

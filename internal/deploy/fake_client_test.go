@@ -171,8 +171,8 @@ func (c *fakeClient) PlanJob(ctx context.Context, job *cluster.Job, _ bool) (*ap
 }
 
 // ColocateJobs responds like a server of release 0.3.0.
-func (c *fakeClient) ColocateJobs(context.Context, []*cluster.Job, api.Colocation) (cluster.ID, error) {
-	return cluster.ID{}, errors.ErrUnsupported
+func (c *fakeClient) ColocateJobsOnPair(context.Context, []*cluster.Job, api.Colocation) (node, secondary cluster.ID, err error) {
+	return node, secondary, errors.ErrUnsupported
 }
 
 func (c *fakeClient) RegisterJob(ctx context.Context, job *cluster.Job, o api.RegisterOptions) (*api.JobRegisterResponse, error) {
@@ -326,7 +326,8 @@ func (c *fakeClient) UnlockVariable(ctx context.Context, v *cluster.Variable) er
 func (c *fakeClient) Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub, api.Meta, error) {
 	return read(ctx, c, q, func() (all []api.VolumeStub, _ error) {
 		for _, v := range c.volumes {
-			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State, BackupPolicy: v.BackupPolicy})
+			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State, BackupPolicy: v.BackupPolicy,
+				ReplicationSpec: v.ReplicationSpec, Replication: v.Replication, RequestedCapacityMinBytes: v.RequestedCapacityMinBytes})
 		}
 		return all, nil
 	})
@@ -355,6 +356,7 @@ func (c *fakeClient) CreateVolume(ctx context.Context, v *cluster.Volume) (resp 
 	if err == nil {
 		err = c.write(ctx, "create volume "+v.Name, func() error {
 			c.volumes[v.Name].State = cluster.VolumeReady
+			c.volumes[v.Name].replicate(v)
 			resp = &api.VolumeResponse{Volume: new(c.volumes[v.Name].Volume)}
 			return nil
 		})

@@ -49,12 +49,12 @@ func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, jobs 
 	for _, j := range jobs {
 		for _, name := range j.Volumes {
 			if p.isMissing(name) {
-				missing = append(missing, name)
+				missing = appendUnique(missing, name)
 			}
 		}
 	}
 	if node = cmp.Or(node, requested); node.IsZero() && (len(missing) > 0 || group.HostPaths) {
-		if node, err = p.findNode(ctx, jobs, cmp.Or(missing...), group.HostPaths); err != nil {
+		if node, err = p.findNode(ctx, jobs, missing, group.HostPaths); err != nil {
 			return err
 		}
 	}
@@ -110,10 +110,11 @@ func (p *planner) nodeWithData(ctx context.Context, group project.NodeGroup) (no
 	return node, nil
 }
 
-// findNode returns a node that can run all of the jobs, and hold the new volume unless that is "". For
-// host paths it prefers the node of the client's agent, where the user is most likely to have them.
-func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volume string, hostPaths bool) (cluster.ID, error) {
-	c := api.Colocation{Groups: map[string][]string{}, Volume: volume, KeptPorts: p.keptPorts()}
+// findNode returns a node that can run all of the jobs, and hold the new volumes. For host paths
+// it prefers the node of the client's agent, where the user is most likely to have them.
+func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []string, hostPaths bool) (cluster.ID, error) {
+	c := api.Colocation{Groups: map[string][]string{}, Volume: cmp.Or(volumes...), KeptPorts: p.keptPorts()}
+	p.addReplication(&c, volumes)
 	if hostPaths {
 		c.Prefer = p.agentNode(ctx)
 	}
@@ -122,7 +123,10 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volume stri
 	for _, j := range jobs {
 		specs, services, c.Groups[j.ID] = append(specs, p.trialSpec(j)), append(services, j.Services...), j.dataGroups()
 	}
-	node, err := p.colocateJobs(ctx, specs, c)
+	node, secondary, err := p.colocateJobs(ctx, specs, c)
+	for _, name := range volumes {
+		p.secondaries[name] = secondary
+	}
 	if err == nil && !node.IsZero() || err != nil && !isRefusal(err) {
 		return node, err
 	}
@@ -136,16 +140,16 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volume stri
 
 // colocateJobs leaves the choice to the servers. If they are too old, or the request too large, it
 // makes the same search with a request for each dry run.
-func (e *Engine) colocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (cluster.ID, error) {
-	node, err := e.client.ColocateJobs(ctx, jobs, c)
+func (e *Engine) colocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (node, secondary cluster.ID, err error) {
+	node, secondary, err = e.client.ColocateJobsOnPair(ctx, jobs, c)
 	if !errors.Is(err, errors.ErrUnsupported) && cluster.CodeOf(err) != cluster.CodeTooLarge {
-		return node, err
+		return node, secondary, err
 	}
 	dryRun := func(job *cluster.Job) (*api.JobPlanResponse, error) { return e.client.PlanJob(ctx, job, false) }
 	for node, err := range colocate.Candidates(jobs, c, dryRun) {
-		return node, err
+		return node, cluster.ID{}, err
 	}
-	return cluster.ID{}, nil
+	return cluster.ID{}, cluster.ID{}, nil
 }
 
 // agentNode returns the node of the agent that the client talks to, or zero.

@@ -50,7 +50,7 @@ func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error)
 	return nil
 }
 
-// trialSpec returns the job for a dry run, without the volumes that do not exist yet. The constraints
+// trialSpec returns the job for a dry run, without the volumes that are not ready yet. The constraints
 // apply to its groups with data.
 func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *cluster.Job {
 	job := *j.spec
@@ -58,7 +58,10 @@ func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *
 	for _, name := range j.dataGroups() {
 		g := job.Group(name)
 		g.Volumes, g.Tasks, g.Constraints = maps.Clone(g.Volumes), slices.Clone(g.Tasks), slices.Concat(g.Constraints, constraints)
-		maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool { return p.isMissing(v.SourceFor(max(g.Count-1, 0))) })
+		maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool {
+			name := v.SourceFor(max(g.Count-1, 0))
+			return p.isMissing(name) || isConverting(p.volumes[name])
+		})
 		for k := range g.Tasks {
 			t := &g.Tasks[k]
 			t.VolumeMounts = slices.DeleteFunc(slices.Clone(t.VolumeMounts),

@@ -16,11 +16,12 @@ import (
 // planner makes one plan. Its decisions go into plan.Record; Engine.record stays as it is stored.
 type planner struct {
 	*translation
-	plan       *project.Plan
-	translated string                    // the record from which the bundle was made
-	volumes    map[string]api.VolumeStub // those that exist, by name
-	unfinished map[string]bool           // those whose creation was interrupted
-	newVolumes map[string]cluster.ID     // the node for each volume to create
+	plan        *project.Plan
+	translated  string                    // the record from which the bundle was made
+	volumes     map[string]api.VolumeStub // those that exist, by name
+	unfinished  map[string]bool           // those whose creation was interrupted
+	newVolumes  map[string]cluster.ID     // the node for each volume to create
+	secondaries map[string]cluster.ID     // and for its second replica, if that is known
 }
 
 // Plan compares a project with the cluster, and writes nothing. It fails, usually with a
@@ -32,7 +33,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
 	err := runSteps(ctx, p.readVolumes, p.retranslate, p.checkOwnership, p.planOrphans, p.adoptPaths, p.chooseNodes,
-		p.retranslate, p.checkPlacements, p.planImages, p.planVolumes, p.planBackups, p.planJobs)
+		p.retranslate, p.checkPlacements, p.planImages, p.planVolumes, p.planReplication, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +42,8 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 
 func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {
 	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings)}
-	return &planner{translation: t, plan: plan, unfinished: map[string]bool{}, newVolumes: map[string]cluster.ID{}}
+	return &planner{translation: t, plan: plan, unfinished: map[string]bool{},
+		newVolumes: map[string]cluster.ID{}, secondaries: map[string]cluster.ID{}}
 }
 
 // replanJobs decides the job steps of a plan again, after builds have changed its record's images.

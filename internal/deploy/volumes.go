@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -36,7 +37,7 @@ func (p *planner) readVolumes(ctx context.Context) (err error) {
 		} else if stub.NodeLost {
 			p.warn(warning("volume %q is unavailable, so its services cannot start or move: "+
 				"`cluster volume status %s` shows how to restore it, and -node chooses the node for that", name, stub.ID.Short()))
-		} else if stub.State == cluster.VolumePending {
+		} else if stub.State == cluster.VolumePending && !isConverting(stub) {
 			v, _, err := p.client.Volume(ctx, stub.ID, p.query())
 			if err != nil {
 				return err
@@ -108,24 +109,32 @@ func (p *planner) planVolumes(ctx context.Context) (err error) {
 	return nil
 }
 
+// createVolumes also requests changes of replication, which awaitReplicas waits for.
 func (a *applier) createVolumes(ctx context.Context) error {
 	for _, step := range a.plan.Volumes {
-		if step.CreateOn.IsZero() {
+		if step.CreateOn.IsZero() && step.Replication == nil {
 			continue
 		}
 		v := &cluster.Volume{Namespace: a.config.Namespace, Name: step.Name, NodeID: step.CreateOn}
 		if step.Path != "" {
 			v.Parameters = map[string]string{"mode": project.PathVolumeMode}
 		}
+		if change := step.Replication; change != nil {
+			v.ReplicationSpec, v.RequestedCapacityMinBytes = &change.To.ReplicationSpec, change.To.Size
+		}
 		resp, err := a.client.CreateVolume(ctx, v)
+		if err == nil {
+			err = replicastatus.CheckAccepted(v, resp.Volume)
+		}
 		if err != nil {
 			return fmt.Errorf("create volume %q: %w", v.Name, err)
 		}
 		for line := range strings.Lines(resp.Warnings) {
 			a.warn(project.Problem{Text: strings.TrimSuffix(line, "\n")})
 		}
-		a.volumeIDs[v.Name] = resp.Volume.ID
-		a.emit(StepDone{VolumeCreated, v.Name})
+		if a.volumeIDs[v.Name] = resp.Volume.ID; !step.CreateOn.IsZero() {
+			a.emit(StepDone{VolumeCreated, v.Name})
+		}
 	}
 	return nil
 }

@@ -126,7 +126,8 @@ type Volume struct {
 	Path     string   // the bind mount that it replaces, a key of Record.Paths; or ""
 	Subpaths []string // the parts of Path that services mount on their own
 
-	Backup *cluster.BackupPolicy `json:",omitempty"` // nil if the files set none
+	Backup      *cluster.BackupPolicy `json:",omitempty"` // nil if the files set none
+	Replication *Replication          `json:",omitempty"` // likewise
 }
 
 // FileKind is what a local path refers to.

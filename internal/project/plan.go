@@ -77,7 +77,7 @@ type Plan struct {
 	ImageNode   cluster.ID `json:",omitzero"`  // a node that will run a job, to ask about images
 }
 
-// VolumeStep creates a volume, copies files into it and sets its backup policy, each if needed.
+// VolumeStep creates a volume, copies files into it and changes its settings, each if needed.
 type VolumeStep struct {
 	Name     string
 	Path     string        `json:",omitempty"` // see Volume.Path
@@ -85,6 +85,12 @@ type VolumeStep struct {
 	NodeName string        `json:",omitempty"` // of CreateOn
 	Seed     *Seed         `json:",omitempty"`
 	Backup   *BackupChange `json:",omitempty"`
+
+	Replication *ReplicationChange `json:",omitempty"`
+}
+
+func (v VolumeStep) hasChanges() bool {
+	return v.Seed != nil || v.Backup != nil || v.Replication != nil
 }
 
 // BackupChange replaces a volume's own backup policy. nil stands for no policy.
@@ -146,18 +152,18 @@ type GroupChange struct {
 	StopFirst bool `json:",omitempty"` // an allocation stops before its replacement starts
 }
 
-// HasChanges reports whether the plan changes a job, or a volume's content or backup policy.
+// HasChanges reports whether the plan changes a job, or a volume's content or settings.
 // Builds do not count.
 func (p *Plan) HasChanges() bool {
 	return len(p.Remove) > 0 ||
-		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil || v.Backup != nil }) ||
+		slices.ContainsFunc(p.Volumes, VolumeStep.hasChanges) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool { return j.Action != ActionNone })
 }
 
 // Writes reports whether applying the plan writes anything to the cluster.
 func (p *Plan) Writes() bool {
 	return len(p.Builds)+len(p.Remove) > 0 || p.Prune || p.Record.Digest() != p.RecordDigest ||
-		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.Seed != nil || v.Backup != nil || !v.CreateOn.IsZero() }) ||
+		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.hasChanges() || !v.CreateOn.IsZero() }) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool {
 			return j.PushFiles || !j.OneOff && (j.Action != ActionNone || j.StoreSecrets || j.PruneSecrets)
 		})

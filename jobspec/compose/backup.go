@@ -13,27 +13,16 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// backupPolicy returns the policy of a top-level volume, or nil if it has none.
-func (t *translator) backupPolicy(name string) *cluster.BackupPolicy {
-	v, at := t.Project.Volumes[name], []string{"volumes", name, extensionKey}
-	value, set := v.Extensions[extensionKey]
-	if !set {
-		return nil
-	}
-	settings, _ := value.(map[string]any)
-	if value = settings["backup"]; value == nil || len(settings) != 1 {
-		t.fail(at, "the only key on a volume is backup, as in { backup: { destination: offsite, interval: 6h } }")
-		return nil
-	}
+// backupPolicy returns the policy of a top-level volume from the value of its key "backup".
+func (t *translator) backupPolicy(v types.VolumeConfig, at []string, value any) *cluster.BackupPolicy {
 	if value == false || value == "false" || value == "off" {
 		return &cluster.BackupPolicy{Off: true}
 	}
-	at = append(at, "backup")
 	settings, isMapping := value.(map[string]any)
 	if !isMapping && value != true {
 		t.fail(at, "expected a mapping, such as { destination: offsite, interval: 6h }, or false")
 	}
-	if v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 {
+	if hasDriver(v) {
 		t.fail(at, "a volume with a driver or driver_opts cannot be backed up: remove those, or the backup")
 	}
 	p := new(cluster.BackupPolicy)

@@ -86,7 +86,7 @@ func (t *translator) checkProjectKeys() {
 	t.checkKeys(&top, projectKeys, nil)
 	t.readExtension(nil, t.Project.Extensions)
 	for _, name := range sortedKeys(t.Project.Volumes) {
-		t.backupPolicy(name)
+		t.volumeExtension(name)
 	}
 	for _, name := range sortedKeys(t.Project.Networks) {
 		if driver := t.Project.Networks[name].Driver; driver != "" && driver != "bridge" && driver != "overlay" {

@@ -128,11 +128,12 @@ func (t *taskBuilder) shortTmpfs(text string) string {
 func (t *taskBuilder) namedVolume(m types.ServiceVolumeConfig) {
 	v, options := t.Project.Volumes[m.Source], cmp.Or(m.Volume, &types.ServiceVolumeVolume{})
 	name := cmp.Or(v.Name, m.Source)
-	if v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 {
+	if hasDriver(v) {
 		t.driverVolume(m, v)
 		return
 	}
-	t.addVolume(&Volume{Name: name, External: bool(v.External), Backup: t.backupPolicy(m.Source)})
+	backup, replication := t.volumeExtension(m.Source)
+	t.addVolume(&Volume{Name: name, External: bool(v.External), Backup: backup, Replication: replication})
 	t.mountVolume(name, m, options.Subpath).set("populate", !options.NoCopy && options.Subpath == "")
 }
 

@@ -187,7 +187,7 @@ func (p *composeProject) setupCommands(bundle *project.Bundle, jobs []*project.J
 			if v.Path != "" {
 				create = append(create, "-mode", project.PathVolumeMode)
 			}
-			add(create...)
+			add(append(create, replicationArgs(v.Replication)...)...)
 			switch bundle.Record.Paths[v.Path].Kind {
 			case compose.File:
 				add("cluster", "volume", "copy", p.localPath(v.Path), name+":"+compose.SeedFile)

@@ -99,6 +99,8 @@ func (p *composeProject) printEvent(event deploy.Event) {
 		p.Out.Line("%s: %s %s", p.Out.Clock(), e.Service, e.Status)
 	case deploy.StepDone:
 		switch e.Step {
+		case deploy.VolumeProvisioned:
+			p.Out.Line("%s: volume %s ready", p.Out.Clock(), e.Name)
 		case deploy.VolumeDeleted:
 			p.Out.Line("Deleted volume %s", e.Name)
 		case deploy.ContainerRestarted:

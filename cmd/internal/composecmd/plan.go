@@ -101,6 +101,8 @@ func formatRestart(r project.Restart) string {
 func (p *composeProject) printVolumePlan(plan *project.Plan) {
 	for _, v := range plan.Volumes {
 		switch isNew, copied := !v.CreateOn.IsZero(), v.Seed != nil && len(v.Seed.Files) > 0; {
+		case v.Replication != nil:
+			p.Out.Line("%s", describeReplication(v))
 		case isNew && copied:
 			p.Out.Line("New volume %s on node %s, filled once from %s", v.Name, v.NodeName, project.DisplayPath(v.Path))
 		case isNew && v.Path != "":

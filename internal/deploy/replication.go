@@ -1,0 +1,127 @@
+// This file plans and applies the replication settings of a project's volumes.
+
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/server/api"
+)
+
+// replicaPollInterval is the time between queries for a volume that is being created or converted.
+const replicaPollInterval = 500 * time.Millisecond
+
+// planReplication changes the settings that differ from the files. Only "replicas: 1" makes a volume
+// local: a forgotten override file must not end its replication.
+func (p *planner) planReplication(ctx context.Context) error {
+	for i := range p.plan.Volumes {
+		step := &p.plan.Volumes[i]
+		v, stub := p.bundle.Volumes[step.Name], p.volumes[step.Name]
+		if v.Replication == nil {
+			if declared := !v.External && v.Path == "" && !strings.HasSuffix(v.Name, "]"); declared && stub.Replication != nil {
+				p.warn(warning("volume %q stays replicated, although the files do not say so: "+
+					"set x-cluster.replicas to 2, or to 1 to make it local", v.Name))
+			}
+			continue
+		}
+		have := currentReplication(stub, v.Replication)
+		if v.Replication.Replicated() && v.Replication.Size < have.Size {
+			p.warn(warning("volume %q is larger than x-cluster.size, and keeps its size: a replicated volume cannot shrink", v.Name))
+		}
+		step.Replication = project.ChangeReplication(have, *v.Replication)
+		if secondary := p.secondaries[step.Name]; step.Replication != nil && !secondary.IsZero() {
+			step.Replication.To.PreferSecondary, step.Replication.SecondaryName = secondary, p.nodeName(ctx, secondary)
+		}
+	}
+	return nil
+}
+
+// currentReplication returns the volume's settings. While its creation or conversion is unfinished, it
+// counts as the opposite of what is wanted, so that the plan completes or cancels that.
+func currentReplication(stub api.VolumeStub, want *project.Replication) project.Replication {
+	r := stub.Replication
+	if r == nil || stub.ReplicationSpec == nil || want.Replicated() && (stub.State == cluster.VolumePending || r.Conversion != "") {
+		return project.Replication{}
+	}
+	have := project.Replication{ReplicationSpec: *stub.ReplicationSpec, Size: stub.RequestedCapacityMinBytes}
+	have.Replicas = 2
+	return have
+}
+
+// isConverting reports whether the volume is pending although it may have data.
+func isConverting(stub api.VolumeStub) bool {
+	r := stub.Replication
+	return stub.State == cluster.VolumePending && r != nil && (r.Conversion != "" || r.Formatted)
+}
+
+// addReplication makes the search for a node consider the replicated ones among the new volumes.
+func (p *planner) addReplication(c *api.Colocation, volumes []string) {
+	for _, name := range volumes {
+		if v := p.bundle.Volumes[name]; v != nil && v.Replication.Replicated() {
+			if c.Replication == nil || len(v.Replication.Devices) > 0 {
+				c.Replication = &v.Replication.ReplicationSpec
+			}
+			c.ReplicatedBytes += v.Replication.Size
+		}
+	}
+}
+
+// awaitReplicas waits for the volumes that are being created or converted.
+func (a *applier) awaitReplicas(ctx context.Context) error {
+	for _, step := range a.plan.Volumes {
+		if step.Replication == nil || !step.Replication.Converts() {
+			continue
+		}
+		if err := a.awaitProvisioned(ctx, step.Name); err != nil {
+			return fmt.Errorf("wait for volume %q: %w", step.Name, err)
+		}
+		a.emit(StepDone{VolumeProvisioned, step.Name})
+	}
+	return nil
+}
+
+func (a *applier) awaitProvisioned(ctx context.Context, name string) error {
+	for {
+		view, _, err := a.client.Volume(ctx, a.volumeIDs[name], a.query())
+		switch {
+		case err != nil && isTransient(err):
+			a.warn(warning("cannot read volume %q, retrying: %v", name, err))
+		case err != nil || replicastatus.Provisioned(view.Volume):
+			return err
+		default:
+			if err := a.checkReplicas(ctx, view.Volume); err != nil {
+				return err
+			}
+		}
+		if !timeutil.Sleep(ctx, replicaPollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// checkReplicas warns of what delays the volume, and returns a fault that waiting cannot fix.
+func (a *applier) checkReplicas(ctx context.Context, v *cluster.Volume) error {
+	r := v.Replication
+	for _, replica := range r.Replicas {
+		if r.Formatted && replica.NodeID != r.Primary {
+			continue
+		}
+		fault := replica.Status.Fault
+		if node, _, err := a.client.Node(ctx, replica.NodeID, api.Query{}); err == nil && !node.Alive() {
+			fault = "it is down"
+		} else if replica.Status.Permanent {
+			return cluster.Errorf(cluster.CodeRejected, "node %s: %s", a.nodeName(ctx, replica.NodeID), fault)
+		}
+		if fault != "" {
+			a.warn(warning("volume %q waits for node %s: %s", v.Name, a.nodeName(ctx, replica.NodeID), fault))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package deploy
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+)
+
+// replicate applies the request's settings. A conversion onto block devices fails, and stays pending.
+func (v *fakeVolume) replicate(request *cluster.Volume) {
+	spec := request.ReplicationSpec
+	if spec == nil {
+		return
+	}
+	v.ReplicationSpec, v.Replication, v.RequestedCapacityMinBytes = nil, nil, request.RequestedCapacityMinBytes
+	if spec.Replicas == 1 {
+		return
+	}
+	r := &cluster.Replication{Formatted: true, Primary: v.NodeID,
+		Replicas: []cluster.Replica{{NodeID: v.NodeID, Status: cluster.ReplicaStatus{MountPath: "/data"}}}}
+	if v.ReplicationSpec, v.Replication = spec, r; len(spec.Devices) > 0 {
+		v.State, r.Formatted, r.Conversion = cluster.VolumePending, false, cluster.ConvertToReplicated
+		r.Replicas[0].Status = cluster.ReplicaStatus{Fault: "the device has data", Permanent: true}
+	}
+}
+
+func shopWithExtension(settings string) string {
+	return strings.Replace(dbAndWeb, "{data: {}}", "{data: {x-cluster: {"+settings+"}}}", 1)
+}
+
+func TestUpChangesReplication(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		for _, step := range []struct {
+			settings string
+			changes  bool
+			size     int64 // 0 for a local volume
+			err      string
+		}{
+			{"replicas: 1, size: 1GB", false, 0, ""},
+			{"replicas: 2, size: 1GB, devices: {a: /dev/sdb}", true, 1e9, "the device has data"},
+			{"replicas: 1", true, 0, ""},
+			{"replicas: 2, size: 1GB", true, 1e9, ""},
+			{`replicas: "2", size: 1000000000`, false, 1e9, ""},
+			{"replicas: 2, size: 2GB", true, 2e9, ""},
+			{"replicas: 2, size: 1GB", false, 2e9, ""},
+			{"replicas: 2, size: 1GB, rebuild_after: 1h, cross_datacenter: false", true, 2e9, ""},
+			{"", false, 2e9, ""},
+			{"replicas: 1", true, 0, ""},
+		} {
+			f.write("compose.yaml", shopWithExtension(step.settings))
+			run := f.newRun()
+			plan, err := run.plan(project.Request{})
+			f.must(err)
+			for _, v := range plan.Volumes {
+				if !v.CreateOn.IsZero() {
+					t.Errorf("%s: the plan treats volume %s as new", step.settings, v.Name)
+				}
+			}
+			if err := run.apply(plan); (err == nil) != (step.err == "") || !strings.Contains(fmt.Sprint(err), step.err) {
+				t.Fatalf("%s: error = %v, want %q", step.settings, err, step.err)
+			}
+			v := f.volumes["shop_data"]
+			if plan.HasChanges() != step.changes || v.RequestedCapacityMinBytes != step.size || (v.Replication != nil) != (step.size > 0) {
+				t.Fatalf("%+v: changes = %v, volume = %+v", step, plan.HasChanges(), v.Volume)
+			}
+		}
+	})
+}
+
+func TestInvalidReplicationFailsThePlan(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		for settings, want := range map[string]string{
+			"replicas: 3, size: 1GB": "expected 2",
+			"replicas: 2":            "has a fixed size",
+			"replicas: 2, size: 20":  "at least 64MiB",
+			"size: 1GB":              "add replicas: 2",
+			"replica: 2":             "unknown key",
+			"devices: [/dev/sdb]":    "a device for each node",
+		} {
+			f.write("compose.yaml", shopWithExtension(settings))
+			if _, err := f.newRun().plan(project.Request{}); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s: error = %v, want one with %q", settings, err, want)
+			}
+		}
+	})
+}
