@@ -39,8 +39,8 @@ func (a *agent) openServer() (err error) {
 		Dir: a.dir.Server(), Identity: a.identity, Name: a.cfg.Name, Bootstrap: a.cfg.Bootstrap, Closed: a.cfg.ACL.Enabled != config.RoleOff, Gossip: a.directory.GossipAddress,
 		Raft: a.rpcPort.Raft(), Beats: a.rpcPort.Heartbeats(), Dialer: a.dialer, Advertise: a.advertised.RPC, Members: a.directory, Logger: a.logger,
 		Remembered: a.directory.Servers(), NewestEpoch: a.directory.NewestEpoch, TrackedVersions: a.cfg.Server.TrackedVersions,
-		Prometheus: planner.PrometheusAccess(a.cfg.Server.Prometheus),
-		Measure:    a.allocUsage, Count: a.ingressCount, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(a.directory.Catalog(), host) },
+		Prometheus: planner.PrometheusAccess(a.cfg.Server.Prometheus), CallNode: a.callNode,
+		Measure: a.allocUsage, Count: a.ingressCount, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(a.directory.Catalog(), host) },
 	})
 	if err != nil {
 		return err
@@ -81,12 +81,16 @@ func (a *agent) openJoinPort() error {
 
 // allocUsage fetches an allocation's resource usage from its node, for the local server.
 func (a *agent) allocUsage(ctx context.Context, alloc *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
-	err = web.CallNode(ctx, a.id, alloc.NodeID, a.routeToNode, http.MethodGet, api.AllocStats.URL(alloc.ID.String()), nil, &use)
+	err = a.callNode(ctx, alloc.NodeID, http.MethodGet, api.AllocStats.URL(alloc.ID.String()), nil, &use)
 	return use, err
 }
 
 // ingressCount fetches the request counts of a node's ingress, for the local server.
 func (a *agent) ingressCount(ctx context.Context, node cluster.ID) (count cluster.IngressCount, err error) {
-	err = web.CallNode(ctx, a.id, node, a.routeToNode, http.MethodGet, api.IngressCount.Path, nil, &count)
+	err = a.callNode(ctx, node, http.MethodGet, api.IngressCount.Path, nil, &count)
 	return count, err
+}
+
+func (a *agent) callNode(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error {
+	return web.CallNode(ctx, a.id, node, a.routeToNode, method, url, body, out)
 }

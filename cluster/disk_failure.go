@@ -18,14 +18,15 @@ type DiskFailure struct {
 // DiskFailureKind is the kind of a DiskFailure. An unknown kind is a failure too.
 type DiskFailureKind string
 
-// The kinds of disk failures. The last three apply only to volumes.
+// The kinds of disk failures. The last four apply only to volumes.
 const (
-	DiskHung          DiskFailureKind = "hung"
-	DiskReadOnly      DiskFailureKind = "read-only"
-	DiskIOError       DiskFailureKind = "io-error"
-	DiskPathMissing   DiskFailureKind = "missing"
-	DiskUnmounted     DiskFailureKind = "unmounted"
-	DiskRecordDamaged DiskFailureKind = "record-damaged" // Path is the volume's metadata file
+	DiskHung            DiskFailureKind = "hung"
+	DiskReadOnly        DiskFailureKind = "read-only"
+	DiskIOError         DiskFailureKind = "io-error"
+	DiskPathMissing     DiskFailureKind = "missing"
+	DiskUnmounted       DiskFailureKind = "unmounted"
+	DiskRecordDamaged   DiskFailureKind = "record-damaged"   // Path is the volume's metadata file
+	DiskReplicaUnusable DiskFailureKind = "replica-unusable" // has no Path
 )
 
 // String returns a clause for messages, such as "the disk of /srv/db does not respond".
@@ -43,6 +44,8 @@ func (f DiskFailure) String() string {
 		return "the disk of " + f.Path + " is not mounted"
 	case DiskRecordDamaged:
 		return "the volume record " + f.Path + " is damaged"
+	case DiskReplicaUnusable:
+		return "the replica cannot be attached"
 	}
 	return "the disk of " + f.Path + " has failed"
 }
@@ -56,6 +59,8 @@ func (f DiskFailure) Repair() string {
 		return "mount the disk again"
 	case DiskRecordDamaged:
 		return "put the file back, and restart the agent"
+	case DiskReplicaUnusable:
+		return "fix the error that `cluster volume status` shows"
 	}
 	return "check the host's kernel log (dmesg), and repair or replace the disk"
 }
@@ -77,6 +82,11 @@ func (v *Volume) Failure(holder *Node) *DiskFailure {
 	}
 	if i := slices.IndexFunc(holder.VolumeFailures, func(f VolumeFailure) bool { return f.ID == v.ID }); i >= 0 {
 		return &holder.VolumeFailures[i].DiskFailure
+	}
+	if r := v.Replication; r != nil && holder.DiskFailure == nil {
+		if own := r.On(holder.ID); own != nil && own.Status.Fault != "" && !own.Status.Disk.Intact() && own.Status.MountPath == "" {
+			return &DiskFailure{Kind: DiskReplicaUnusable}
+		}
 	}
 	return holder.DiskFailure
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -14,11 +15,19 @@ type VolumeCopy struct {
 	Name      string
 	NodeID    ID
 	HostPath  string
+	// Replica is set if the copy is a replica. Minor is then its DRBD device number.
+	Replica bool `json:",omitempty"`
+	Minor   int  `json:",omitempty"`
+	// FormerReplicaOf is set if the volume continues without this replica. ID then identifies only the copy.
+	FormerReplicaOf ID `json:",omitzero"`
 }
 
 // attributeVolumeCopy, followed by a volume ID, is the node attribute "NAMESPACE/NAME:PATH". Servers
 // of every release store attributes, and keep them while the node is down.
 const attributeVolumeCopy = "unique.host_volume_data."
+
+// suffixReplicaMinor, after the key of a copy, is the attribute with the Minor of a replica.
+const suffixReplicaMinor = ".minor"
 
 // WithVolumeCopies returns a copy of the node that reports exactly these volumes on its disk.
 func (n *Node) WithVolumeCopies(volumes []Volume) *Node {
@@ -29,6 +38,9 @@ func (n *Node) WithVolumeCopies(volumes []Volume) *Node {
 	for i := range volumes {
 		v := &volumes[i]
 		next.Attributes[attributeVolumeCopy+v.ID.String()] = v.Namespace + "/" + v.Name + ":" + v.HostPath
+		if v.Replication != nil {
+			next.Attributes[attributeVolumeCopy+v.ID.String()+suffixReplicaMinor] = strconv.Itoa(v.Replication.Minor)
+		}
 	}
 	return &next
 }
@@ -43,7 +55,9 @@ func (n *Node) VolumeCopies() (copies []VolumeCopy) {
 		id, err := ParseID(text)
 		fullName, path, _ := strings.Cut(value, ":")
 		if namespace, name, valid := strings.Cut(fullName, "/"); valid && err == nil {
-			copies = append(copies, VolumeCopy{ID: id, Namespace: namespace, Name: name, NodeID: n.ID, HostPath: path})
+			minor, err := strconv.Atoi(n.Attributes[key+suffixReplicaMinor])
+			copies = append(copies, VolumeCopy{ID: id, Namespace: namespace, Name: name, NodeID: n.ID, HostPath: path,
+				Replica: err == nil, Minor: minor})
 		}
 	}
 	slices.SortFunc(copies, func(a, b VolumeCopy) int { return a.ID.Compare(b.ID) })

@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 )
@@ -52,6 +53,8 @@ type Volume struct {
 	CreateTime  int64
 	ModifyIndex uint64
 	ModifyTime  int64
+	// SettingsIndex, of a replicated volume, is the last ModifyIndex that was not due to its replication.
+	SettingsIndex uint64 `json:",omitempty"`
 }
 
 // The entry of Volume.Parameters by which releases up to 0.3.0 recognize a restore target.
@@ -97,17 +100,37 @@ type VolumeProgress struct {
 	Fault string // the error that blocks it; it is retried
 }
 
-// Holder returns the node that has the volume's data.
+// Holder returns the node that has the volume's data; of a replicated volume, the primary.
 func (v *Volume) Holder() ID {
+	if v.Replication != nil {
+		return v.Replication.Primary
+	}
 	if v.Move != nil {
 		return v.Move.From
 	}
 	return v.NodeID
 }
 
+// AddReservedBytes adds the space that the volume reserves in the data directory of each node.
+func (v *Volume) AddReservedBytes(byNode map[ID]int64) {
+	size := max(v.RequestedCapacityMinBytes, v.CapacityBytes)
+	if v.Replication == nil {
+		byNode[v.NodeID] += size
+	}
+	for _, replica := range v.Replication.Stored() {
+		if replica.Device == "" {
+			byNode[replica.NodeID] += size
+		}
+	}
+}
+
 // Lost reports whether the volume was ready and the node with its data is down, was removed, or
 // reports a [Volume.Failure]. holder is the node that Holder names, nil if the cluster no longer has it.
+// A replicated volume is not lost while its secondary can take over.
 func (v *Volume) Lost(holder *Node) bool {
+	if v.Replication != nil && v.Replication.Secondary().CanTakeOver() {
+		return false
+	}
 	return v.State == VolumeReady && (holder == nil || !holder.Alive() || v.Failure(holder) != nil)
 }
 
@@ -161,11 +184,24 @@ func (v *Volume) Validate() error {
 		check.check(slices.Contains(hostAccessModes, c.AccessMode), at.Field("access_mode"), "access_mode must be %s, got %s%s", oneOf(hostAccessModes), quote(c.AccessMode), didYouMean(c.AccessMode, hostAccessModes))
 		check.check(c.AttachmentMode == "" || c.AttachmentMode == "file-system", at.Field("attachment_mode"), "attachment_mode must be \"file-system\", got %s", quote(c.AttachmentMode))
 	}
+	if spec := v.ReplicationSpec; spec != nil {
+		check.check(spec.Replicas == 1 || spec.Replicas == 2, "replicas", "must be 2, or 1 for a local volume")
+		check.check(spec.RebuildAfter >= 0, "rebuild_after", "must not be negative")
+		check.check(len(spec.Devices) != 1, "devices", "specify a block device for each of at least two nodes")
+		for _, node := range slices.Sorted(maps.Keys(spec.Devices)) {
+			device := spec.Devices[node]
+			check.check(isDevicePath(device), "devices", "%s is not a device path, such as /dev/disk/by-id/NAME", quote(device))
+		}
+	}
 	check.constraints("", v.Constraints, false)
 	if len(check.problems) == 0 {
 		return nil
 	}
 	return Errorf(CodeInvalid, "create volume %s: %s", quote(v.Name), check.problems.Lines())
+}
+
+func isDevicePath(text string) bool {
+	return strings.HasPrefix(text, "/dev/") && path.Clean(text) == text && IsName(text, "/-_.:+@")
 }
 
 func onlyDigits(text string) bool {

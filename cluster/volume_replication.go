@@ -75,6 +75,8 @@ type Replica struct {
 	InSync bool `json:",omitempty"`
 	// Since is when the replica was added, or last became or ceased to be current, in unix nanoseconds.
 	Since int64
+	// NodeDown is set by the leader while the node is down or removed. Status is then out of date.
+	NodeDown bool `json:",omitempty"`
 	// Status is the node's last report. It guides the leader, but data safety does not depend on it.
 	Status ReplicaStatus `json:",omitzero"`
 }
@@ -168,6 +170,8 @@ const (
 	AttributeReplication = "host_volumes.replication"
 	// AttributeReplicationObstacle says why a node cannot, and what to do.
 	AttributeReplicationObstacle = "unique.host_volumes.replication_obstacle"
+	// AttributeReplicaSpace is the free space plus the size of the replica files, in bytes.
+	AttributeReplicaSpace = "unique.host_volumes.replica_space"
 )
 
 // Replicas listen on their node's tunnel address, at ReplicationPortBase + Minor. Minor is less than
@@ -208,6 +212,29 @@ func (r *Replication) find(match func(Replica) bool) *Replica {
 		return &r.Replicas[i]
 	}
 	return nil
+}
+
+// CanTakeOver reports whether the replica, which can be nil, can become the primary without data loss.
+func (r *Replica) CanTakeOver() bool {
+	return r != nil && !r.NodeDown && r.State == ReplicaCurrent && r.Status.Disk == DiskUpToDate
+}
+
+// Stored returns the replicas that take up space, or are about to: also the retired ones and the
+// replacement. r can be nil.
+func (r *Replication) Stored() []Replica {
+	if r == nil {
+		return nil
+	}
+	all := slices.Concat(r.Replicas, r.Retired)
+	if r.Replacement != nil {
+		all = append(all, *r.Replacement)
+	}
+	return all
+}
+
+// StoredOn reports whether one of the Stored replicas is on the node.
+func (r *Replication) StoredOn(node ID) bool {
+	return slices.ContainsFunc(r.Stored(), func(replica Replica) bool { return replica.NodeID == node })
 }
 
 // Clone returns a deep copy.

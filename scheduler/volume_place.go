@@ -18,7 +18,7 @@ func PlaceVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Vo
 	taken, named, alike := map[cluster.ID]int64{}, map[cluster.ID]bool{}, map[cluster.ID]int{}
 	base, numbered := cutIndex(v.Name)
 	for _, other := range volumes {
-		taken[other.NodeID] += max(other.RequestedCapacityMinBytes, other.CapacityBytes)
+		other.AddReservedBytes(taken)
 		named[other.NodeID] = named[other.NodeID] || other.Name == v.Name && other.Namespace == v.Namespace
 		if of, one := cutIndex(other.Name); numbered && one && of == base && other.Namespace == v.Namespace {
 			alike[other.NodeID]++

@@ -101,6 +101,7 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 	}
 	tasks.Go(func() { s.planner.Run(ctx) })
 	tasks.Go(func() { defer cancel(); s.backups.waitForRestore(ctx) })
+	s.runLeaderTask(ctx, "replicated volumes", s.manageReplicas)
 	tasks.Wait()
 	return nil
 }
@@ -170,6 +171,9 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 		return err
 	}
 	if err := s.recovery.storeEpoch(ctx); err != nil {
+		return err
+	}
+	if err := s.distrustRecoveredReplicas(ctx); err != nil {
 		return err
 	}
 	if err := s.backups.deleteRestoreParts(ctx); err != nil {

@@ -23,6 +23,11 @@ func (ap *autopilot) checkCommandSupported(command state.Command) error {
 	if needs < firstGatedKind {
 		return nil
 	}
+	// A failover must not wait for a dead server to announce its version. Each server had to support
+	// replication when the first such volume was created, or when it was admitted.
+	if needs == state.KindSwapVolumes && ap.state.snapshot().HasReplicatedVolumes() {
+		return nil
+	}
 	if err := ap.checkSupported(needs); err != nil {
 		return cluster.Errorf(cluster.CodeOf(err), "commit command: %w", err)
 	}

@@ -21,7 +21,8 @@ var (
 
 func volumeRoutes() []Route {
 	return []Route{VolumesList, VolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
-		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt}
+		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt,
+		VolumePromote, VolumeRebuild, VolumeCompare, SelfReplicas, SelfReplicaChange, SelfReplicaStatus}
 }
 
 // VolumeStub is a volume in a list.

@@ -34,7 +34,7 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 			}
 			left := drainingAllocs(snapshot, node)
 			switch {
-			case len(left) > 0:
+			case len(left) > 0, awaitsSwitchover(snapshot, node, now):
 			case awaitsHandover(node, p.config.Members(), now):
 				next = Earlier(next, now.Add(drainCheckInterval))
 			default:
@@ -47,7 +47,8 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 					jobs[alloc.Job.Key()] = true
 				}
 			}
-			keys = []state.Key{state.TableKey(state.Nodes), state.TableKey(state.Allocs), state.TableKey(state.Evals), state.TableKey(state.Jobs)}
+			keys = []state.Key{state.TableKey(state.Nodes), state.TableKey(state.Allocs), state.TableKey(state.Evals), state.TableKey(state.Jobs),
+				state.TableKey(state.Volumes)}
 		}
 		if err := p.createDrainEvals(ctx, snapshot, jobs, now); err != nil {
 			return err
@@ -59,6 +60,18 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
+}
+
+// awaitsSwitchover reports whether the draining node is the primary of a replicated volume. Until the
+// deadline, the drain waits for a current replica to take over.
+func awaitsSwitchover(snapshot *state.Snapshot, node *cluster.Node, now time.Time) bool {
+	for v := range snapshot.Volumes(cluster.AllNamespaces) {
+		if r := v.Replication; r != nil && r.Primary == node.ID && v.State == cluster.VolumeReady && node.Alive() &&
+			!node.DrainStrategy.Forced(now) {
+			return true
+		}
+	}
+	return false
 }
 
 // handoverTimeout is how long after its start a drain waits for the virtual IP to move.

@@ -260,6 +260,13 @@ func (s *garbageSet) command() *state.GC {
 			reap.Deployments = append(reap.Deployments, deployment.ID)
 		}
 	}
+	for v := range s.snapshot.Volumes(cluster.AllNamespaces) {
+		if v.Replication != nil { // without its node, a replica would be rebuilt before its delay
+			for _, replica := range v.Replication.Replicas {
+				held[replica.NodeID] = true
+			}
+		}
+	}
 	for node := range s.snapshot.Nodes() {
 		if isOldNode(node) && !held[node.ID] {
 			reap.Nodes = append(reap.Nodes, node.ID)

@@ -66,6 +66,7 @@ var kinds = [...]struct {
 	KindCommitPreemptions: {"CommitPreemptions", 5, func() Command { return &CommitPlan{hasGrants: true} }},
 	KindHostAccess:        {"HostAccess", 0, nil},
 	KindTypedFields:       {"TypedFields", 1, func() Command { return new(withTypedFields) }},
+	KindSwapVolumes:       {"SwapVolumes", 1, func() Command { return new(SwapVolumes) }},
 }
 
 // String returns the command's name.

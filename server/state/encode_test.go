@@ -30,6 +30,8 @@ func sampleCommands(t testing.TB) []Command {
 	for _, v := range []any{&node, &event, &deployment, &plan, &update, &launches, &scaled, &volume} {
 		fillNonZero(t, reflect.ValueOf(v).Elem())
 	}
+	local := volume
+	local.ReplicationSpec, local.Replication, local.SettingsIndex = nil, nil, 0
 	update.ClientStatus, update.Health = cluster.ClientFailed, cluster.HealthUnhealthy
 	for i := range update.TaskStates {
 		update.TaskStates[i].State = cluster.TaskDead
@@ -84,7 +86,8 @@ func sampleCommands(t testing.TB) []Command {
 		&MarkVersion{At: 24},
 		&NumberAllocs{At: 25, Key: [16]byte{1, 2}, Epoch: 3},
 		&ReplaceState{At: 27, RequestID: "r", Name: "n", Parts: 1, Keep: []string{"a", "b/"}, Stops: plan.Stops, Evals: evals},
-		&UpsertVolume{At: 28, RequestID: "r", Volume: &volume, Seen: 7},
+		&UpsertVolume{At: 28, RequestID: "r", Volume: &local, Seen: 7},
+		&SwapVolumes{At: 28, RequestID: "r", Volumes: []*cluster.Volume{&volume}, Stops: []cluster.Stop{{ID: id(1), Lost: true}}},
 		&DeleteVolume{At: 29, RequestID: "r", ID: id(1)},
 		&DeleteVolumeClaim{At: 30, RequestID: "r", ID: id(1)},
 		&UpdateDeployment{At: 31, RequestID: "r", Deployment: deployment, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2), id(3)}, Eval: eval},

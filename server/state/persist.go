@@ -159,8 +159,8 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // previous release can read a state without new features. Version 2 added launches, 3 scaling
 // events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
 // networks and ports on host networks, 9 allocation roles and paused deployments, 10 deleted
-// service registrations, 11 gated job features, 12 preemptions, and 13 the host access of jobs and
-// typed fields.
+// service registrations, 11 gated job features, 12 preemptions, and 13 the host access of jobs,
+// typed fields and replicated volumes.
 func (sn *Snapshot) format() byte {
 	if sn.hasTypedFields {
 		return max(typedFieldsFormat, sn.jobFormat())

@@ -117,6 +117,9 @@ func (sn *Snapshot) jobFormat() (format byte) {
 // RestoreNeeds returns the newest command kind that all servers must support before this state can
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {
+	if sn.HasReplicatedVolumes() {
+		return KindSwapVolumes
+	}
 	format := sn.format()
 	for _, gate := range slices.Backward(featureGates) {
 		if gate.format == format {

@@ -15,7 +15,8 @@ import (
 
 // UpsertVolume creates or updates a volume. It fails with CodeConflict if the stored volume has
 // changed since the proposer read it, and with CodeRejected if the node has another volume with
-// that name in the namespace.
+// that name in the namespace. Of a replicated volume, it neither compares nor changes what
+// [SwapVolumes] maintains.
 type UpsertVolume struct {
 	At        int64
 	RequestID string
@@ -49,27 +50,51 @@ func (dv *DeleteVolume) request() string     { return dv.RequestID }
 func (c *DeleteVolumeClaim) request() string { return c.RequestID }
 
 func (v *UpsertVolume) apply(w *writer) (Result, error) {
-	next := *v.Volume
-	old, exists := w.volumes.Get(next.ID)
-	if exists != (v.Seen != 0) || exists && old.ModifyIndex != v.Seen {
-		return Result{}, cluster.Errorf(cluster.CodeConflict, "write volume %q: it was modified concurrently", next.Name)
+	next, seen := *v.Volume, v.Seen
+	if old, exists := w.volumes.Get(next.ID); exists && old.Replication != nil && seen >= old.SettingsIndex {
+		keepReplication(&next, old)
+		next.SettingsIndex, seen = w.index, max(seen, old.ModifyIndex)
 	}
-	if _, known := w.namespaces.Get(next.Namespace); !known {
-		return Result{}, cluster.Errorf(cluster.CodeRejected, "write volume %q: namespace %q does not exist", next.Name, next.Namespace)
+	if err := w.checkVolumeWrite(&next, seen); err != nil {
+		return Result{}, err
 	}
-	if other := w.conflictingVolume(&next); other != nil {
-		return Result{}, cluster.Errorf(cluster.CodeRejected, "write volume %q: its node already has a volume with that name, %s", next.Name, other.ID.Short())
-	}
-	next.CreateIndex, next.CreateTime = w.index, w.at
-	if exists {
-		next.CreateIndex, next.CreateTime = old.CreateIndex, old.CreateTime
-	}
-	next.ModifyIndex, next.ModifyTime = w.index, w.at
-	w.volumes.Set(next.ID, &next)
-	w.markChanged(Volumes)
-	w.touched.add(VolumeKey(next.ID))
+	next.ModifyTime = w.at
+	w.putVolume(&next)
 	w.recordChange(Change{Object: &next})
 	return Result{}, nil
+}
+
+// checkVolumeWrite returns an error unless next can replace the volume whose ModifyIndex is seen.
+func (w *writer) checkVolumeWrite(next *cluster.Volume, seen uint64) error {
+	old, exists := w.volumes.Get(next.ID)
+	if exists != (seen != 0) || exists && old.ModifyIndex != seen {
+		return cluster.Errorf(cluster.CodeConflict, "write volume %q: it was modified concurrently", next.Name)
+	}
+	if _, known := w.namespaces.Get(next.Namespace); !known {
+		return cluster.Errorf(cluster.CodeRejected, "write volume %q: namespace %q does not exist", next.Name, next.Namespace)
+	}
+	switch other := w.conflictingVolume(next); {
+	case other == nil:
+		return nil
+	case shareMinor(next, other):
+		return cluster.Errorf(cluster.CodeRejected, "write volume %q: volume %s has the same DRBD device number", next.Name, other.ID.Short())
+	case other.NodeID != next.NodeID:
+		return cluster.Errorf(cluster.CodeRejected, "write volume %q: volume %s has that name, and the name of a replicated "+
+			"volume must be unique in its namespace: delete one of them, or choose another name", next.Name, other.ID.Short())
+	default:
+		return cluster.Errorf(cluster.CodeRejected, "write volume %q: its node already has a volume with that name, %s", next.Name, other.ID.Short())
+	}
+}
+
+// putVolume stores the volume, and sets its indexes and CreateTime.
+func (w *writer) putVolume(next *cluster.Volume) {
+	next.CreateIndex, next.CreateTime, next.ModifyIndex = w.index, w.at, w.index
+	if old, exists := w.volumes.Get(next.ID); exists {
+		next.CreateIndex, next.CreateTime = old.CreateIndex, old.CreateTime
+	}
+	w.volumes.Set(next.ID, next)
+	w.markChanged(Volumes)
+	w.touched.add(VolumeKey(next.ID))
 }
 
 func (dv *DeleteVolume) apply(w *writer) (Result, error) {
@@ -178,6 +203,7 @@ func (w *writer) dropClaimsOf(namespace, job string) {
 // a restore does not roll back the nodes' disks. Volumes that only the restored state has are kept
 // unless they conflict.
 func (w *writer) carryOverVolumes(from *writer) {
+	w.distrustReplicas()
 	for id, v := range from.volumes.All() {
 		if ns, exists := from.namespaces.Get(v.Namespace); exists {
 			if _, known := w.namespaces.Get(v.Namespace); !known {
@@ -185,7 +211,7 @@ func (w *writer) carryOverVolumes(from *writer) {
 				w.markChanged(Namespaces)
 			}
 		}
-		if other := w.conflictingVolume(v); other != nil {
+		for other := w.conflictingVolume(v); other != nil; other = w.conflictingVolume(v) {
 			w.volumes.Delete(other.ID)
 		}
 		w.volumes.Set(id, v)
@@ -197,10 +223,10 @@ func (w *writer) carryOverVolumes(from *writer) {
 	}
 }
 
-// conflictingVolume returns another volume with the same namespace, name and node, or nil.
+// conflictingVolume returns another volume whose name or DRBD device number clashes, or nil.
 func (d *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
-	for other := range d.volumesOf(v.Namespace) {
-		if other.ID != v.ID && other.Name == v.Name && other.NodeID == v.NodeID {
+	for other := range d.volumes.Values() {
+		if other.ID != v.ID && (namesClash(v, other) || shareMinor(v, other)) {
 			return other
 		}
 	}

@@ -122,7 +122,7 @@ func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer(), nodeWork: newWorkSlots()}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
-	h.volumes = volumes.NewManager(c.Core, volumeNodeClient{&h.Config}, c.Logger)
+	h.volumes = volumes.NewManager(c.Core, volumes.NodeAPI(h.callNodeAsServer), c.Logger)
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: metakey.CertificatePrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h

@@ -27,10 +27,17 @@ func (h *apiHandler) planColocation(r *request, sn *state.Snapshot, first *clust
 		}
 		jobs = append(jobs, job)
 	}
-	node, err := volumes.NodeForJobs(sn, jobs, c.Colocation, func(job *cluster.Job) (*api.JobPlanResponse, error) {
+	dryRun := func(job *cluster.Job) (*api.JobPlanResponse, error) {
 		p := h.previewJob(sn, job, time.Now())
 		return &api.JobPlanResponse{Placements: p.placements(), FailedTGAllocs: p.preview.Plan.Eval.FailedTGAllocs}, r.Context().Err()
-	})
-	response := api.JobPlanResponse{ColocatedOn: &node, Meta: api.Meta{Index: sn.Index(), KnownLeader: true}}
+	}
+	var node, secondary cluster.ID
+	var err error
+	if c.Replication == nil || c.Replication.Replicas < 2 {
+		node, err = volumes.NodeForJobs(sn, jobs, c.Colocation, dryRun)
+	} else if err = h.volumes.CheckReplication(); err == nil {
+		node, secondary, err = volumes.PairForJobs(sn, jobs, c.Colocation, dryRun)
+	}
+	response := api.JobPlanResponse{ColocatedOn: &node, ColocatedSecondary: secondary, Meta: api.Meta{Index: sn.Index(), KnownLeader: true}}
 	return writeResult{response, sn.Index()}, err
 }

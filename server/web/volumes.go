@@ -4,6 +4,7 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"strings"
 	"time"
@@ -58,9 +59,13 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 		cursor: func(v *cluster.Volume) cursor { return cursor{namespace: v.Namespace, id: v.ID.String()} },
 		view: func(v *cluster.Volume) api.VolumeStub {
 			v, lost := volumes.Reported(sn, v)
-			return api.VolumeStub{Namespace: v.Namespace, ID: v.ID, Name: v.Name, PluginID: v.PluginID, NodePool: v.NodePool, NodeID: v.NodeID, CapacityBytes: v.CapacityBytes, Backup: v.Backup,
+			stub := api.VolumeStub{Namespace: v.Namespace, ID: v.ID, Name: v.Name, PluginID: v.PluginID, NodePool: v.NodePool, NodeID: v.NodeID, CapacityBytes: v.CapacityBytes, Backup: v.Backup,
 				State: v.State, CreateIndex: v.CreateIndex, CreateTime: v.CreateTime, ModifyIndex: v.ModifyIndex, ModifyTime: v.ModifyTime, NodeLost: lost,
 				BackupPolicy: v.BackupPolicy}
+			if v.Replication != nil {
+				stub.RequestedCapacityMinBytes, stub.ReplicationSpec, stub.Replication = v.RequestedCapacityMinBytes, v.ReplicationSpec, v.Replication
+			}
+			return stub
 		},
 	}
 	node, pool := r.query.Get("node_id"), r.query.Get("node_pool")
@@ -122,7 +127,7 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 	if err := v.Validate(); err != nil {
 		return nil, err
 	}
-	v.State, v.CapacityBytes = cluster.VolumePending, 0
+	v.State, v.CapacityBytes, v.Replication = cluster.VolumePending, 0, nil
 	v.BackupPolicy, v.BackupHistory = nil, nil // a history gives access to the backups of other volumes
 	if v.IsRestoreTarget() {                   // a request can have either form
 		v.MarkRestoreTarget()
@@ -140,6 +145,11 @@ func (h *apiHandler) createVolume(r *request) (writeResult, error) {
 	}
 	if v.HostPath != "" {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create volume %q: the node chooses the path: omit host_path, or register an existing directory", v.Name)
+	}
+	if v.ReplicationSpec != nil && len(v.ReplicationSpec.Devices) > 0 { // it could claim any blank disk of a node
+		if err := h.requireCapability(r, api.WriteNode, acl.Resource{}); err != nil {
+			return writeResult{}, err
+		}
 	}
 	v.PluginID = cluster.VolumeFolder
 	return h.provisionVolume(r, v)
@@ -229,4 +239,8 @@ func (h *apiHandler) deleteVolumeClaim(r *request) (writeResult, error) {
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteVolumeClaim{At: time.Now().UnixNano(), RequestID: r.requestID(), ID: id})
 	return writeResult{value: struct{}{}, index: result.Index}, err
+}
+
+func (h *apiHandler) callNodeAsServer(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error {
+	return CallNode(ctx, h.ID, node, h.Reach, method, url, body, out)
 }

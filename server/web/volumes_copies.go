@@ -39,7 +39,7 @@ func (h *apiHandler) requestedOldCopy(r *request) (*cluster.Volume, error) {
 		for _, c := range volumes.OldCopies(sn, n) {
 			if c.ID == id && c.Namespace == r.namespace && n.Alive() && (node == "" || node == n.ID.String()) {
 				r.auditObject(c.Namespace, fmt.Sprintf("%s (%s)", c.Name, c.ID))
-				return &cluster.Volume{ID: c.ID, Namespace: c.Namespace, Name: c.Name, NodeID: n.ID, NodePool: n.NodePool, State: cluster.VolumeReady}, nil
+				return &cluster.Volume{ID: cmp.Or(c.FormerReplicaOf, c.ID), Namespace: c.Namespace, Name: c.Name, NodeID: n.ID, NodePool: n.NodePool, State: cluster.VolumeReady}, nil
 			}
 		}
 	}

@@ -43,11 +43,9 @@ func (h *apiHandler) replaceVolume(r *request) (writeResult, error) {
 			return writeResult{}, err
 		}
 	}
-	var node cluster.ID
-	if text := r.query.Get("node_id"); text != "" {
-		if node, err = cluster.ParseID(text); err != nil {
-			return writeResult{}, err
-		}
+	node, err := r.optionalNodeID()
+	if err != nil {
+		return writeResult{}, err
 	}
 	done, err := h.volumes.Replace(r.Context(), lost, node)
 	if err == nil {
@@ -70,8 +68,8 @@ func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 	if v == nil {
 		return writeResult{value: api.VolumeResponse{}}, nil
 	}
-	if req.Backup != nil && v.NodeID == r.caller.Node {
-		host := cluster.BackupHost{NodeID: v.NodeID, Recipients: req.Recipients}
+	if req.Backup != nil && (v.NodeID == r.caller.Node || v.Replication.StoredOn(r.caller.Node)) {
+		host := cluster.BackupHost{NodeID: r.caller.Node, Recipients: req.Recipients}
 		return volumeResult(h.volumes.RecordBackup(r.Context(), v, req.Backup, host))
 	}
 	return volumeResult(h.volumes.AdvanceMove(r.Context(), v, r.caller.Node, req.Step, req.HostPath))

@@ -19,7 +19,8 @@ const (
 	maxPredecessors = 32
 )
 
-func epoch(sn *state.Snapshot) (epoch uint64) {
+// Epoch returns the cluster's epoch. A leader stores it before it serves requests.
+func Epoch(sn *state.Snapshot) (epoch uint64) {
 	_ = json.Unmarshal(sn.Meta(metakey.Epoch), &epoch) // the key is missing until the first recovery
 	return epoch
 }
@@ -36,7 +37,7 @@ func locationOf(b *cluster.VolumeBackup) string {
 // HistoryAfterBackup returns the volume's history with a backup that its node has written.
 func HistoryAfterBackup(sn *state.Snapshot, v *cluster.Volume, b *cluster.VolumeBackup) *cluster.BackupHistory {
 	h, location := v.History(), locationOf(b)
-	h.Newest, h.NodeID, h.Epoch = b, v.Holder(), epoch(sn)
+	h.Newest, h.NodeID, h.Epoch = b, v.Holder(), Epoch(sn)
 	_, h.Source = PolicyOf(sn, v)
 	if n := sn.Node(v.Holder()); n != nil && !n.FollowsBackupPolicies() {
 		h.Source = cluster.PolicyOfNode

@@ -136,7 +136,7 @@ func Assignments(sn *state.Snapshot, sealer Sealer, node cluster.ID) (api.Backup
 		if v.Holder() != node {
 			continue
 		}
-		a := api.BackupAssignment{Predecessors: v.History().Predecessors, Epoch: epoch(sn), Failed: v.Backup != nil && v.Backup.Fault != ""}
+		a := api.BackupAssignment{Predecessors: v.History().Predecessors, Epoch: Epoch(sn), Failed: v.Backup != nil && v.Backup.Fault != ""}
 		if v.Failure(sn.Node(node)) != nil { // backups of damaged data must not replace good ones
 			a.Policy = &cluster.BackupPolicy{Off: true}
 		} else if p, source := PolicyOf(sn, v); source == cluster.PolicyOfVolume || source == cluster.PolicyOfCluster {

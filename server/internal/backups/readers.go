@@ -25,7 +25,7 @@ type Reader struct {
 
 // Request returns the request that makes the reader's node access the volume's backups.
 func (r Reader) Request(sn *state.Snapshot, sealer Sealer, v *cluster.Volume) (req api.ArchiveRequest, err error) {
-	req.Volume, req.Epoch = *v, epoch(sn)
+	req.Volume, req.Epoch = *v, Epoch(sn)
 	if r.Destination != "" {
 		req.Destination, err = OpenDestination(sn, sealer, r.Destination)
 	} else if !IsBucket(r.Location) {
@@ -67,7 +67,7 @@ func Locations(sn *state.Snapshot, v *cluster.Volume) []string {
 	if recorded := locationOf(v.Backup); slices.Contains(configured, recorded) {
 		all = append(all, recorded)
 	}
-	incomplete := len(distinct(all)) == 0 || v.History().Epoch != epoch(sn) // the state can be older than the backups
+	incomplete := len(distinct(all)) == 0 || v.History().Epoch != Epoch(sn) // the state can be older than the backups
 	if incomplete && (v.Lost(holder) || len(v.History().Predecessors) > 0) {
 		all = append(all, configured[:min(len(configured), maxDestinations)]...)
 	}

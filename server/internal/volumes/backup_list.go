@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -64,7 +65,7 @@ func listLocations(ctx context.Context, sn *state.Snapshot, client ArchiveClient
 					l.found, l.err = client.List(ctx, reader.Node, req)
 				}
 				if l.err != nil && !reader.Node.IsZero() {
-					l.err = fmt.Errorf("node %s: %w", nodeName(sn, reader.Node), l.err)
+					l.err = fmt.Errorf("node %s: %w", replicas.NodeName(sn, reader.Node), l.err)
 				}
 			})
 		}
@@ -87,7 +88,7 @@ func (m *Manager) ListBackups(ctx context.Context, client ArchiveClient, v *clus
 				stored.ListError = err.Error()
 			}
 			if stored.ListError != "" {
-				stored.ListError = "node " + nodeName(sn, v.Holder()) + ": " + stored.ListError
+				stored.ListError = "node " + replicas.NodeName(sn, v.Holder()) + ": " + stored.ListError
 			}
 		})
 	}

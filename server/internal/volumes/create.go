@@ -11,12 +11,16 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
 // Provision stores the volume as pending, has its node create it, and marks it ready. If the volume
 // exists with other settings it is updated, and onUpdate is called before that is committed.
 func (m *Manager) Provision(ctx context.Context, want *cluster.Volume, onUpdate func()) (Result, error) {
+	if concernsReplication(m.core.Snapshot(), want) {
+		return m.provisionReplicated(ctx, want, onUpdate)
+	}
 	v, err := m.place(ctx, want)
 	if err != nil {
 		return Result{}, err
@@ -96,7 +100,7 @@ func duplicateNameWarnings(sn *state.Snapshot, v *cluster.Volume) []string {
 	var names []string
 	for n := range sn.Nodes() {
 		if _, configured := n.HostVolume(v.Name); n.ID != v.NodeID && (configured || on[n.ID]) {
-			names = append(names, nodeName(sn, n.ID))
+			names = append(names, replicas.NodeName(sn, n.ID))
 		}
 	}
 	if len(names) == 0 {

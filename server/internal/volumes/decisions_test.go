@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 )
 
 func TestPlanPlacement(t *testing.T) {
@@ -29,7 +30,7 @@ func TestPlanPlacement(t *testing.T) {
 		v, exists, err := planPlacement(c.Snapshot(), &test.request, cluster.ID{9})
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = fmt.Sprintf("on %s, exists %t", nodeName(c.Snapshot(), v.NodeID), exists)
+			got = fmt.Sprintf("on %s, exists %t", replicas.NodeName(c.Snapshot(), v.NodeID), exists)
 		}
 		if !strings.Contains(got, test.want) {
 			t.Errorf("%s: placement = %q, want %q", name, got, test.want)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -44,7 +45,7 @@ func checkDelete(sn *state.Snapshot, v *cluster.Volume, force bool) error {
 	}
 	if v.Move != nil && !force {
 		return cluster.Errorf(cluster.CodeRejected, "delete volume %q: it is being moved to node %s: "+
-			"wait until the move is done", v.Name, nodeName(sn, v.Move.To))
+			"wait until the move is done", v.Name, replicas.NodeName(sn, v.Move.To))
 	}
 	return nil
 }
@@ -95,8 +96,15 @@ func (m *Manager) removeVolumeData(ctx context.Context, v *cluster.Volume) error
 			return err
 		}
 	}
-	err := m.nodes.Delete(ctx, v.NodeID, v)
+	if n := m.core.Snapshot().Node(v.Holder()); v.Replication != nil && (n == nil || !n.Alive()) {
+		if secondary := v.Replication.Secondary(); secondary != nil && !secondary.NodeDown {
+			m.deleteSecondaries(ctx, v)
+			return nil
+		}
+	}
+	err := m.nodes.Delete(ctx, v.Holder(), v) // first, because a primary that loses its peer suspends I/O
 	if err == nil {
+		m.deleteSecondaries(ctx, v)
 		m.awaitRemoval(ctx, v)
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -88,9 +89,9 @@ func (c *testCluster) checkVolumes(want string) {
 	c.t.Helper()
 	var all []string
 	for v := range c.Snapshot().Volumes(cluster.AllNamespaces) {
-		text := fmt.Sprintf("%s on %s", v.State, nodeName(c.Snapshot(), v.NodeID))
+		text := fmt.Sprintf("%s on %s", v.State, replicas.NodeName(c.Snapshot(), v.NodeID))
 		if v.Move != nil {
-			text += " moving to " + nodeName(c.Snapshot(), v.Move.To)
+			text += " moving to " + replicas.NodeName(c.Snapshot(), v.Move.To)
 		}
 		all = append(all, text)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -52,7 +53,7 @@ type Manager struct {
 	recoveries   []*recovery // oldest first
 }
 
-// NewManager returns a Manager. A server must have only one.
+// NewManager returns a Manager. A server must have only one that serves requests.
 func NewManager(core Core, nodes NodeClient, log *slog.Logger) *Manager {
 	return &Manager{core: core, nodes: nodes, log: log}
 }
@@ -74,6 +75,13 @@ func (m *Manager) storeVolume(ctx context.Context, v, next *cluster.Volume) (Res
 }
 
 func (m *Manager) setVolumeState(ctx context.Context, v *cluster.Volume, as cluster.VolumeState) (*cluster.Volume, error) {
+	if v.Replication != nil {
+		done, err := m.Edit(ctx, v.ID, "", func(_ *state.Snapshot, v *cluster.Volume) ([]*cluster.Volume, error) {
+			v.State = as
+			return nil, nil
+		})
+		return done.Volume, err
+	}
 	next := *v
 	next.State = as
 	_, err := m.core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &next, Seen: v.ModifyIndex})
@@ -92,15 +100,7 @@ func (m *Manager) createOnNode(ctx context.Context, node cluster.ID, v cluster.V
 	return m.nodes.Create(ctx, node, &v)
 }
 
-func (m *Manager) nodeName(id cluster.ID) string { return nodeName(m.core.Snapshot(), id) }
-
-// nodeName returns the node's name, or else its short ID.
-func nodeName(sn *state.Snapshot, id cluster.ID) string {
-	if n := sn.Node(id); n != nil && n.Name != "" {
-		return n.Name
-	}
-	return id.Short()
-}
+func (m *Manager) nodeName(id cluster.ID) string { return replicas.NodeName(m.core.Snapshot(), id) }
 
 func newID() cluster.ID {
 	var seed [16]byte

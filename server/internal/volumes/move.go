@@ -9,11 +9,15 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/scheduler"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
 // Move starts moving a volume to another node. Naming the source node cancels a move in progress.
 func (m *Manager) Move(ctx context.Context, v *cluster.Volume, to cluster.ID) (Result, error) {
+	if v.Replication != nil {
+		return m.moveReplicated(ctx, v, to)
+	}
 	if v.Move == nil && v.NodeID == to {
 		return Result{Volume: v, Index: v.ModifyIndex}, nil
 	}
@@ -80,7 +84,7 @@ func checkMove(sn *state.Snapshot, v *cluster.Volume, to cluster.ID) error {
 		n := sn.Node(id)
 		if n == nil || n.Status != cluster.NodeStatusReady {
 			return cluster.Errorf(cluster.CodeRejected, "move volume %q: node %s has the data but is unreachable: "+
-				"wait for it, or restore a backup into a new volume", v.Name, nodeName(sn, id))
+				"wait for it, or restore a backup into a new volume", v.Name, replicas.NodeName(sn, id))
 		}
 		if _, configured := n.HostVolume(v.Name); configured {
 			return cluster.Errorf(cluster.CodeRejected, "move volume %q: "+
@@ -91,7 +95,7 @@ func checkMove(sn *state.Snapshot, v *cluster.Volume, to cluster.ID) error {
 	for a := range sn.VolumeUsers(v) {
 		if lack := scheduler.Infeasible(a, sn.Node(to)); lack != "" && a.DesiredStatus == cluster.DesiredRun {
 			return cluster.Errorf(cluster.CodeRejected, "move volume %q: job %q uses it, and cannot run on node %s: %s",
-				v.Name, a.JobID(), nodeName(sn, to), lack)
+				v.Name, a.JobID(), replicas.NodeName(sn, to), lack)
 		}
 	}
 	return nil

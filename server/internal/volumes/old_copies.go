@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -16,7 +17,13 @@ func OldCopies(sn *state.Snapshot, n *cluster.Node) []cluster.VolumeCopy {
 	if n == nil {
 		return nil
 	}
-	return slices.DeleteFunc(n.VolumeCopies(), func(c cluster.VolumeCopy) bool { return sn.Volume(c.ID) != nil })
+	var copies []cluster.VolumeCopy
+	for _, c := range n.VolumeCopies() {
+		if old, isOld := replicas.OldCopy(sn, c); isOld {
+			copies = append(copies, old)
+		}
+	}
+	return copies
 }
 
 // blockingCopy is the old copy that may keep the node from having v, because it has the same name.
@@ -66,10 +73,14 @@ func checkAdopt(sn *state.Snapshot, old *cluster.Volume, name string) error {
 	if err := (&cluster.Volume{Name: name}).Validate(); err != nil {
 		return err
 	}
+	if sn.Volume(old.ID) != nil {
+		return cluster.Errorf(cluster.CodeRejected, "adopt old copy: it is a former replica of volume %q, which still exists: "+
+			"delete the copy, or back up and delete that volume first", old.Name)
+	}
 	for other := range sn.Volumes(old.Namespace) {
 		if other.Name == name {
 			return cluster.Errorf(cluster.CodeRejected, "adopt old copy %s: volume %q exists on node %s, and jobs could start on either: "+
-				"choose another name with -name, or delete that volume first", old.ID.Short(), name, nodeName(sn, other.NodeID))
+				"choose another name with -name, or delete that volume first", old.ID.Short(), name, replicas.NodeName(sn, other.NodeID))
 		}
 	}
 	if sharesBackupNames(sn, old.ID, name) {
@@ -91,12 +102,18 @@ func (m *Manager) Adopt(ctx context.Context, old *cluster.Volume, name, requestI
 		v.State, v.Move = cluster.VolumeReady, nil
 		v.Backup, v.BackupPolicy, v.BackupHistory = nil, nil, nil // these have passed to its replacement
 	}
-	if err == nil && name != old.Name {
+	if err == nil && v.Replication != nil {
+		err = replicas.Revive(m.core.Snapshot(), v)
+	} else if err == nil && name != old.Name {
 		err = m.updateOnNode(ctx, v)
 	}
 	if err != nil {
 		return Result{}, cluster.Errorf(cluster.CodeOf(err), "adopt old copy %s on node %s: %w",
 			old.ID.Short(), m.nodeName(old.NodeID), err)
+	}
+	if v.Replication != nil {
+		index, err := m.swap(ctx, m.core.Snapshot(), requestID, v)
+		return Result{Volume: m.core.Snapshot().Volume(v.ID), Index: index}, err
 	}
 	result, err := m.core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), RequestID: requestID, Volume: v})
 	return Result{Volume: m.core.Snapshot().Volume(v.ID), Index: result.Index}, err

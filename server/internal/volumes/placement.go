@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -45,6 +46,33 @@ func NodeForJobs(sn *state.Snapshot, jobs []*cluster.Job, c api.Colocation, dryR
 		}
 	}
 	return cluster.ID{}, refusal
+}
+
+// PairForJobs is like NodeForJobs for replicated volumes. The secondary can run the jobs too, unless
+// only one node can.
+func PairForJobs(sn *state.Snapshot, jobs []*cluster.Job, c api.Colocation, dryRun colocate.DryRun) (primary, secondary cluster.ID, refusal error) {
+	v := &cluster.Volume{Namespace: jobs[0].Namespace, Name: c.Volume, ReplicationSpec: c.Replication, RequestedCapacityMinBytes: c.ReplicatedBytes}
+	var feasible []*cluster.Node
+	for id, err := range colocate.Candidates(jobs, c, dryRun) {
+		if err != nil {
+			return primary, secondary, err
+		}
+		if n := sn.Node(id); n != nil {
+			feasible = append(feasible, n)
+		}
+		if a, b, err := replicas.ChoosePair(sn, v, feasible); err == nil {
+			return a.ID, b.ID, nil
+		}
+	}
+	for _, n := range feasible {
+		v.NodeID = n.ID
+		a, b, err := replicas.ChoosePair(sn, v, slices.Collect(sn.Nodes()))
+		if err == nil {
+			return a.ID, b.ID, nil
+		}
+		refusal = cmp.Or(refusal, fmt.Errorf("create volume %q: %w", v.Name, err))
+	}
+	return primary, secondary, refusal
 }
 
 // planPlacement returns the requested volume if it exists, even as pending. Otherwise it returns a
@@ -87,10 +115,11 @@ func sharesBackupNames(sn *state.Snapshot, id cluster.ID, name string) bool {
 }
 
 // findExistingVolume returns the volume with the request's namespace and name, and its ID and node
-// if given. It prefers a ready volume, and returns nil if there is none.
+// if given; a replicated one can be on any node. It prefers a ready volume, and returns nil if there is none.
 func findExistingVolume(want *cluster.Volume, all []*cluster.Volume) (same *cluster.Volume) {
 	for _, v := range all {
-		if !want.ID.IsZero() && v.ID != want.ID || v.Namespace != want.Namespace || v.Name != want.Name || !want.NodeID.IsZero() && v.NodeID != want.NodeID {
+		if !want.ID.IsZero() && v.ID != want.ID || v.Namespace != want.Namespace || v.Name != want.Name ||
+			!want.NodeID.IsZero() && v.NodeID != want.NodeID && v.Replication == nil {
 			continue
 		}
 		if same == nil || same.State != cluster.VolumeReady && v.State == cluster.VolumeReady {
@@ -126,18 +155,25 @@ func planReplacement(sn *state.Snapshot, lost *cluster.Volume, node, id cluster.
 			return v, true, nil
 		}
 	}
-	v := *lost
-	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = id, node, cluster.VolumePending, cluster.VolumeFolder, ""
-	v.MarkRestoreTarget()
-	if !node.IsZero() { // the operator's choice overrides rules that may only fit the lost node
-		v.Constraints, v.NodePool = nil, ""
-	}
+	v := blankReplacement(lost, node, id)
 	target, err := replacementNode(sn, lost, &v)
 	if err != nil {
 		return nil, false, err
 	}
 	v.NodeID, v.NodePool = target.ID, target.NodePool
 	return &v, false, nil
+}
+
+// blankReplacement returns a local restore target with the settings of lost.
+func blankReplacement(lost *cluster.Volume, node, id cluster.ID) cluster.Volume {
+	v := *lost
+	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = id, node, cluster.VolumePending, cluster.VolumeFolder, ""
+	v.Replication, v.ReplicationSpec, v.CapacityBytes, v.ModifyIndex = nil, nil, 0, 0
+	v.MarkRestoreTarget()
+	if !node.IsZero() { // the operator's choice overrides rules that may only fit the lost node
+		v.Constraints, v.NodePool = nil, ""
+	}
+	return v
 }
 
 // replacementNode is the node that v names, or else one that can run the allocations of lost. It
@@ -150,6 +186,7 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 	}
 	var rejection error // an example
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
+	nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return lost.Replication.StoredOn(n.ID) })
 	for _, a := range lastUsers(sn, lost) {
 		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool {
 			obstacle := obstacleAfterRepin(a, n)
@@ -164,7 +201,7 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 	}
 	preferred := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
 		return !slices.ContainsFunc(volumes, func(other *cluster.Volume) bool {
-			return other.NodeID == n.ID && other.Namespace == v.Namespace && companions[other.Name]
+			return (other.NodeID == n.ID || other.Replication.StoredOn(n.ID)) && other.Namespace == v.Namespace && companions[other.Name]
 		})
 	})
 	backedUp := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return !backups.ContinuesOn(sn, v, n) })

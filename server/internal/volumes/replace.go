@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -22,6 +23,18 @@ import (
 // has one volume of each name.
 func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluster.ID) (Result, error) {
 	warnings := noReplaceWarnings(m.core.Snapshot(), lost)
+	if lost.Replication != nil {
+		done, obstacle, err := m.replaceReplicated(ctx, lost, node)
+		if err != nil {
+			return Result{}, fmt.Errorf("replace volume %q: %w", lost.Name, err)
+		}
+		if obstacle == nil {
+			done.Warnings = append(warnings, backups.Warnings(m.core.Snapshot(), done.Volume)...)
+			return done, nil
+		}
+		warnings = append(warnings, fmt.Sprintf("volume %q is no longer replicated (%v): "+
+			"convert it again with `cluster volume create -replicas 2` or `cluster compose up`", lost.Name, obstacle))
+	}
 	inPlace := replacesInPlace(m.core.Snapshot(), lost, node)
 	if inPlace {
 		if err := m.abandonVolume(ctx, lost); err != nil {
@@ -63,6 +76,10 @@ func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluste
 
 // checkReplaceable refuses to give up a volume that is available, or whose tasks are being fenced.
 func checkReplaceable(sn *state.Snapshot, v *cluster.Volume) error {
+	if r := v.Replication; r != nil && r.Secondary().CanTakeOver() {
+		return cluster.Errorf(cluster.CodeRejected, "node %s has a current replica, so nothing was changed: "+
+			"if the volume does not fail over, `cluster status` shows why", replicas.NodeName(sn, r.Secondary().NodeID))
+	}
 	if !v.Lost(sn.Node(v.Holder())) {
 		return cluster.Errorf(cluster.CodeRejected, "its node is not down and its disk works, so nothing was changed: "+
 			"see `cluster volume status %s`", v.ID.Short())

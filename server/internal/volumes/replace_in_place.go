@@ -35,7 +35,7 @@ func replacesInPlace(sn *state.Snapshot, lost *cluster.Volume, node cluster.ID) 
 // not qualify, because the old tasks keep their ports until it responds.
 func canReplaceInPlace(lost *cluster.Volume, holder *cluster.Node) bool {
 	failure := lost.Failure(holder)
-	if failure == nil || !holder.Ready() || holder.Impediment != "" {
+	if failure == nil || lost.Replication != nil || !holder.Ready() || holder.Impediment != "" {
 		return false
 	}
 	switch failure.Kind {

@@ -4,12 +4,16 @@ package volumes
 
 import (
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
 // Reported is the volume as the API reports it: unavailable while its node is lost. That state
 // is never stored, so the volume is ready again as soon as the node is.
 func Reported(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volume, nodeLost bool) {
+	if v.Replication != nil {
+		v = replicas.Load(sn, v)
+	}
 	if !v.Lost(sn.Node(v.Holder())) {
 		return v, false
 	}

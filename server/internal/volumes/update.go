@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -107,7 +108,7 @@ func planUpdate(sn *state.Snapshot, v, want *cluster.Volume) (*cluster.Volume, e
 	if pool := want.NodePool; pool != "" && pool != cluster.AllNodePool && pool != v.NodePool {
 		if node := sn.Node(v.NodeID); node == nil || node.NodePool != pool {
 			return nil, fmt.Errorf("it exists on node %s, which is not in node pool %q: use `cluster volume move`",
-				nodeName(sn, v.NodeID), pool)
+				replicas.NodeName(sn, v.NodeID), pool)
 		}
 		next.NodePool = pool
 	}

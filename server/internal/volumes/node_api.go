@@ -1,6 +1,6 @@
 // This file sends volume requests to nodes.
 
-package web
+package volumes
 
 import (
 	"context"
@@ -15,25 +15,28 @@ import (
 // volumeRequestTimeout is how long a node may take to create or delete a volume.
 const volumeRequestTimeout = 2 * time.Minute
 
-// volumeNodeClient implements volumes.NodeClient with the nodes' HTTP API.
-type volumeNodeClient struct{ config *Config }
+// NodeAPI implements NodeClient with a function that calls a node's HTTP API as a server.
+type NodeAPI func(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error
 
-func (c volumeNodeClient) Create(ctx context.Context, node cluster.ID, v *cluster.Volume) (*cluster.Volume, error) {
+// Create implements NodeClient.
+func (c NodeAPI) Create(ctx context.Context, node cluster.ID, v *cluster.Volume) (*cluster.Volume, error) {
 	created := new(cluster.Volume)
 	return created, c.send(ctx, node, http.MethodPut, "", v, created)
 }
 
-func (c volumeNodeClient) Update(ctx context.Context, node cluster.ID, v *cluster.Volume) (*cluster.Volume, error) {
+// Update implements NodeClient.
+func (c NodeAPI) Update(ctx context.Context, node cluster.ID, v *cluster.Volume) (*cluster.Volume, error) {
 	updated := new(cluster.Volume)
 	return updated, c.send(ctx, node, http.MethodPut, "&update=true", v, updated)
 }
 
-func (c volumeNodeClient) Delete(ctx context.Context, node cluster.ID, v *cluster.Volume) error {
+// Delete implements NodeClient.
+func (c NodeAPI) Delete(ctx context.Context, node cluster.ID, v *cluster.Volume) error {
 	return c.send(ctx, node, http.MethodDelete, "", v, nil)
 }
 
 // send decodes the response into out, unless out is nil.
-func (c volumeNodeClient) send(ctx context.Context, node cluster.ID, method, query string, v *cluster.Volume, out any) error {
+func (c NodeAPI) send(ctx context.Context, node cluster.ID, method, query string, v *cluster.Volume, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)
 	defer cancel()
 	body, err := json.Marshal(v)
@@ -41,5 +44,5 @@ func (c volumeNodeClient) send(ctx context.Context, node cluster.ID, method, que
 		return err
 	}
 	url := api.NodeVolumeMake.URL(v.ID.String()) + "?node_id=" + node.String() + query
-	return CallNode(ctx, c.config.ID, node, c.config.Reach, method, url, body, out)
+	return c(ctx, node, method, url, body, out)
 }

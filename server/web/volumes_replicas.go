@@ -1,0 +1,109 @@
+// This file implements the routes of replicated volumes.
+
+package web
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/replicas"
+	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/state"
+)
+
+func (h *apiHandler) replicaEndpoints() map[api.Route]endpoint {
+	return map[api.Route]endpoint{
+		api.VolumePromote:     h.replicaOperation("promote", h.promoteReplica),
+		api.VolumeRebuild:     h.replicaOperation("rebuild", h.volumes.Rebuild),
+		api.VolumeCompare:     h.replicaOperation("compare", h.compareReplicas),
+		api.SelfReplicas:      {read: listOwnReplicas},
+		api.SelfReplicaChange: {write: h.changeOwnReplica},
+		api.SelfReplicaStatus: {write: h.reportOwnReplica},
+	}
+}
+
+// optionalNodeID returns ?node_id, or zero if it is absent.
+func (r *request) optionalNodeID() (cluster.ID, error) {
+	if text := r.query.Get("node_id"); text != "" {
+		return cluster.ParseID(text)
+	}
+	return cluster.ID{}, nil
+}
+
+// replicaOperation returns the endpoint of an operator's request about the volume in the path.
+func (h *apiHandler) replicaOperation(verb string, run func(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error)) endpoint {
+	return endpoint{write: func(r *request) (writeResult, error) {
+		v, err := h.requestedVolume(r)
+		if err != nil {
+			return writeResult{}, err
+		}
+		node, err := r.optionalNodeID()
+		if err != nil {
+			return writeResult{}, err
+		}
+		if r.auditObject(v.Namespace, v.Name); !node.IsZero() {
+			r.auditObject(v.Namespace, v.Name+" on node "+replicas.NodeName(h.Core.Snapshot(), node))
+		}
+		done, err := run(r.Context(), v.ID, node, r.requestID())
+		if err != nil {
+			err = fmt.Errorf("%s volume %q: %w", verb, v.Name, err)
+		}
+		return volumeResult(done, err)
+	}}
+}
+
+func (h *apiHandler) promoteReplica(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error) {
+	if node.IsZero() {
+		return volumes.Result{}, cluster.Errorf(cluster.CodeInvalid, "specify the replica's node with ?node_id=")
+	}
+	return h.volumes.Edit(ctx, id, requestID, func(sn *state.Snapshot, v *cluster.Volume) ([]*cluster.Volume, error) {
+		return nil, replicas.Promote(sn, v, node, time.Now())
+	})
+}
+
+func (h *apiHandler) compareReplicas(ctx context.Context, id, _ cluster.ID, requestID string) (volumes.Result, error) {
+	return h.volumes.Edit(ctx, id, requestID, func(_ *state.Snapshot, v *cluster.Volume) ([]*cluster.Volume, error) {
+		return nil, replicas.Compare(v, time.Now())
+	})
+}
+
+func listOwnReplicas(r *request, sn *state.Snapshot) (readResult, error) {
+	if r.stale {
+		return readResult{}, cluster.Errorf(cluster.CodeInvalid, "list replicas: a stale record is not safe to act on: omit ?stale")
+	}
+	return readResult{[]state.Key{state.TableKey(state.Volumes)}, func(api.Meta) (any, error) {
+		list, named := []*cluster.Volume{}, r.query.Get("volumes")
+		for v := range sn.Volumes(cluster.AllNamespaces) {
+			if v.Replication.StoredOn(r.caller.Node) || strings.Contains(named, v.ID.String()) {
+				list = append(list, replicas.Load(sn, v))
+			}
+		}
+		return list, nil
+	}}, nil
+}
+
+// changeOwnReplica ignores the request ID: a repeated change must fail, as the record may have moved on.
+func (h *apiHandler) changeOwnReplica(r *request) (writeResult, error) {
+	var req api.ReplicaChangeRequest
+	if err := r.decode("replica change", &req); err != nil {
+		return writeResult{}, err
+	}
+	return volumeResult(h.volumes.Edit(r.Context(), req.VolumeID, "", func(_ *state.Snapshot, v *cluster.Volume) ([]*cluster.Volume, error) {
+		return nil, replicas.Propose(v, r.caller.Node, req.Change, time.Now())
+	}))
+}
+
+func (h *apiHandler) reportOwnReplica(r *request) (writeResult, error) {
+	var req api.ReplicaStatusRequest
+	if err := r.decode("replica status", &req); err != nil {
+		return writeResult{}, err
+	}
+	done, err := h.volumes.Edit(r.Context(), req.VolumeID, "", func(_ *state.Snapshot, v *cluster.Volume) ([]*cluster.Volume, error) {
+		return nil, replicas.Report(v, r.caller.Node, req.ReplicaID, req.Status)
+	})
+	return writeResult{value: struct{}{}, index: done.Index}, err
+}
