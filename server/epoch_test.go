@@ -339,6 +339,14 @@ func startThreeServers(t testing.TB) (r *testCluster, a, b, c *clusterServer) {
 func TestQuorumIsRecovered(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
+	volume := &cluster.Volume{ID: cluster.ID{1}, Namespace: "default", Name: "data", Replication: &cluster.Replication{
+		Primary: a.id, Replicas: []cluster.Replica{{NodeID: a.id, State: cluster.ReplicaCurrent}}}}
+	r.eventually("a replicated volume", func() bool {
+		for _, s := range []*Server{a.Server, b.Server, c.Server} { // only the leader commits it
+			_ = s.backups.commitUnaudited(t.Context(), &state.SwapVolumes{Volumes: []*cluster.Volume{volume}})
+		}
+		return a.Snapshot().HasReplicatedVolumes()
+	})
 	writeMeta(r, "before", a, b, c)
 	r.eventually("copies", func() bool { return a.has("before") && b.has("before") && c.has("before") })
 	b.stop()
@@ -352,6 +360,9 @@ func TestQuorumIsRecovered(t *testing.T) {
 	writeMeta(r, "after", a)
 	if !a.has("before") || a.Snapshot().Meta(metakey.Epoch) == nil {
 		t.Fatal("the recovered state lacks the earlier write or the epoch")
+	}
+	if got := a.Snapshot().Volume(volume.ID).Replication; got.Epoch != a.Epoch() || got.Has(cluster.ReplicaCurrent) {
+		t.Errorf("recovered record = %+v, want an unreported one of the new epoch", got)
 	}
 	if !a.Snapshot().Numbered(1) {
 		t.Error("allocations are not numbered for epoch 1, so short IDs could be reused")
