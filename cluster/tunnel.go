@@ -17,6 +17,9 @@ type Tunnel struct {
 	// are set only for a node behind NAT (Record.Behind).
 	Seen  netip.AddrPort `json:"e,omitzero"`
 	Heard []string       `json:"h,omitempty"`
+	// Replicates is set if the node has volume replicas, and keeps its tasks from the replication
+	// ports of other nodes.
+	Replicates bool `json:"r,omitempty"`
 }
 
 // Hears reports whether the node receives packets directly from the other node.

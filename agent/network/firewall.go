@@ -6,7 +6,12 @@ package network
 import (
 	"cmp"
 	"slices"
+
+	"github.com/cluster/cluster/cluster"
 )
+
+// replicationPorts are the first and the last port of volume replicas.
+var replicationPorts = [2]uint16{cluster.ReplicationPortBase, cluster.ReplicationPortBase + cluster.MaxReplicatedVolumes - 1}
 
 // foreignChain is a firewall chain that this package does not own.
 type foreignChain struct {
@@ -21,9 +26,10 @@ type foreignChain struct {
 // acceptRule is a rule at the top of a foreign chain that lets allocation traffic pass. It uses
 // only matches that iptables can display unchanged.
 type acceptRule struct {
-	In, Out string // interface name prefixes; "" matches any
-	DNS     bool   // only port 53
-	Return  bool   // return to the calling chain instead of accepting
+	In, Out     string // interface name prefixes; "" matches any
+	DNS         bool   // only port 53
+	Replication bool   // only the replication ports
+	Return      bool   // return to the calling chain instead of accepting
 }
 
 // acceptRulesFor returns the rules that this node may add to a chain, or nil if an operator rather
@@ -33,7 +39,11 @@ func acceptRulesFor(c foreignChain, links, tunnel string) []acceptRule {
 	iptables, firewalld := c.Table == "filter" && (c.Family == "ip" || c.Family == "ip6"), c.Table == "firewalld"
 	switch {
 	case iptables && c.Name == "INPUT", firewalld && c.Name == "filter_INPUT":
-		return []acceptRule{{In: links, DNS: true}}
+		pass := []acceptRule{{In: links, DNS: true}}
+		if tunnel != "" {
+			pass = append(pass, acceptRule{In: tunnel, Replication: true})
+		}
+		return pass
 	case iptables && (c.Name == "FORWARD" || c.Name == "DOCKER-USER"), firewalld && c.Name == "filter_FORWARD":
 		pass := []acceptRule{
 			{In: links, Out: "docker", Return: true}, {In: links, Out: "br-", Return: true}, // Docker decides what may reach its containers
@@ -50,7 +60,7 @@ func acceptRulesFor(c foreignChain, links, tunnel string) []acceptRule {
 // planAcceptRules returns the rules needed in foreign chains, which can still drop packets that our
 // own table accepts. The chains in blocked also drop packets, but operators manage them, so they
 // are reported and not changed.
-func planAcceptRules(all []foreignChain, links, tunnel string) (open map[foreignChain][]acceptRule, blocked []foreignChain) {
+func planAcceptRules(all []foreignChain, links, tunnel string, replication bool) (open map[foreignChain][]acceptRule, blocked []foreignChain) {
 	open = map[foreignChain][]acceptRule{}
 	for _, c := range all {
 		rules := acceptRulesFor(c, links, tunnel)
@@ -63,7 +73,7 @@ func planAcceptRules(all []foreignChain, links, tunnel string) (open map[foreign
 			if forDocker := (foreignChain{Family: c.Family, Table: c.Table, Name: "DOCKER-USER"}); c.Hook == "forward" && slices.Contains(all, forDocker) {
 				c = forDocker // survives a restart of Docker
 			}
-			open[c] = rules
+			open[c] = slices.DeleteFunc(rules, func(r acceptRule) bool { return r.Replication && !replication })
 		}
 	}
 	slices.SortFunc(blocked, func(a, b foreignChain) int {

@@ -11,12 +11,21 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/internal/firewall"
 )
+
+// SetReplication sets whether the host's firewalls must accept volume replication from the tunnel.
+// Run applies it while a network exists.
+func (n *Networks) SetReplication(enabled bool) {
+	if n.replication.Swap(enabled) != enabled {
+		notify(n.reconcileCh)
+	}
+}
 
 // syncFirewallLocked adds accept rules to foreign chains that would drop allocation traffic. If
 // remove is set, it removes them instead.
@@ -33,7 +42,7 @@ func (n *Networks) syncFirewallLocked(remove bool) error {
 	if err != nil {
 		return err
 	}
-	open, blocked := planAcceptRules(all, n.config.Prefix, n.config.Tunnel)
+	open, blocked := planAcceptRules(all, n.config.Prefix, n.config.Tunnel, n.replication.Load())
 	owned, problem := false, ""
 	if hasFirewalld(all) {
 		owned, err = isFirewalldOwner(conn)
@@ -104,7 +113,7 @@ func (n *Networks) FirewallProblems() (all []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	_, blocked := planAcceptRules(found, n.config.Prefix, n.config.Tunnel)
+	_, blocked := planAcceptRules(found, n.config.Prefix, n.config.Tunnel, n.replication.Load())
 	for _, c := range blocked {
 		all = append(all, fmt.Sprintf("%s drops packets by default: %s", c.displayName(), n.remedy(c)))
 	}
@@ -125,7 +134,7 @@ func (n *Networks) FirewallProblems() (all []string, err error) {
 func (n *Networks) syncLegacyFirewallLocked(remove bool) {
 	for _, ipv6 := range []bool{false, true} {
 		program, rules, err := firewall.ListLegacy(ipv6)
-		for _, args := range legacyCommands(rules, n.config.Prefix, n.config.Tunnel, remove) {
+		for _, args := range legacyCommands(rules, n.config.Prefix, n.config.Tunnel, n.replication.Load(), remove) {
 			if err == nil {
 				err = exec.Command(program, append([]string{"-w", "5"}, args...)...).Run()
 			}
@@ -152,6 +161,8 @@ func (n *Networks) warnBlockedLocked(c foreignChain, err error) {
 	switch {
 	case c.Table == "firewalld":
 		log.Warn("firewalld may reject traffic from allocations in bridge mode: " + n.remedy(c))
+	case c.Hook == "input" && n.replication.Load():
+		log.Warn("a firewall may drop volume replication, and DNS queries from allocations in bridge mode: " + n.remedy(c))
 	case c.Hook == "input":
 		log.Warn("a firewall may drop DNS queries from allocations in bridge mode to this host: " + n.remedy(c))
 	default:
@@ -170,6 +181,8 @@ func (n *Networks) remedy(c foreignChain) string {
 	switch {
 	case c.Table == "firewalld":
 		return firewalldRemedy(n.firewalldInterfaces())
+	case c.Hook == "input" && n.replication.Load():
+		return fmt.Sprintf("%s iifname '\"%s*\"' accept, and %[1]s iifname %[3]s tcp dport %d-%d accept", rule, n.config.Prefix, n.config.Tunnel, replicationPorts[0], replicationPorts[1])
 	case c.Hook == "input":
 		return fmt.Sprintf("%s iifname '\"%s*\"' accept", rule, n.config.Prefix)
 	}
@@ -196,7 +209,8 @@ func (n *Networks) describeChain(conn *nftables.Conn, c *nftables.Chain) foreign
 	it.DefaultDrop = it.DefaultDrop || !accepts(firewall.Packet{})
 	if link := n.config.Prefix; it.DefaultDrop && acceptRulesFor(it, link, n.config.Tunnel) == nil {
 		if it.Hook == "input" {
-			it.AllowsAllocations = accepts(firewall.Packet{In: link, UDP: true, Port: 53})
+			it.AllowsAllocations = accepts(firewall.Packet{In: link, UDP: true, Port: 53}) &&
+				(!n.replication.Load() || accepts(firewall.Packet{In: n.config.Tunnel, Port: replicationPorts[0]}))
 		} else {
 			it.AllowsAllocations = accepts(firewall.Packet{In: link}) && accepts(firewall.Packet{Out: link})
 		}
@@ -263,6 +277,9 @@ func (a acceptRule) expressions() [][]expr.Any {
 		kind = expr.VerdictReturn
 	}
 	tail := append(exprList(&expr.Counter{}), verdictExpr(kind, "")...)
+	if a.Replication {
+		return [][]expr.Any{slices.Concat(head, matchL4Proto(unix.IPPROTO_TCP), matchDstPorts(replicationPorts), tail)}
+	}
 	if !a.DNS {
 		return [][]expr.Any{slices.Concat(head, tail)}
 	}
@@ -315,8 +332,8 @@ func normalizeExprs(written []expr.Any) (all []expr.Any) {
 				continue
 			}
 		case *expr.Match: // the port, as iptables up to 1.8.7 encodes it
-			if to, only := matchedDstPort(e.Info); only {
-				all = append(all, slices.Concat(loadDstPort(reg1), matchEqual(byte(to>>8), byte(to)))...)
+			if to, only := matchedDstPorts(e.Info); only {
+				all = append(all, matchDstPorts(to)...)
 				continue
 			}
 		}
@@ -325,16 +342,25 @@ func normalizeExprs(written []expr.Any) (all []expr.Any) {
 	return all
 }
 
-// matchedDstPort returns the destination port of a match, and whether that is its only condition.
-func matchedDstPort(info xt.InfoAny) (uint16, bool) {
+// matchDstPorts matches an inclusive range of destination ports.
+func matchDstPorts(ports [2]uint16) []expr.Any {
+	first, last := binaryutil.BigEndian.PutUint16(ports[0]), binaryutil.BigEndian.PutUint16(ports[1])
+	if ports[0] == ports[1] {
+		return slices.Concat(loadDstPort(reg1), matchEqual(first...))
+	}
+	return append(loadDstPort(reg1), &expr.Range{Op: expr.CmpOpEq, Register: reg1, FromData: first, ToData: last})
+}
+
+// matchedDstPorts returns the destination ports of a match, and whether that is its only condition.
+func matchedDstPorts(info xt.InfoAny) ([2]uint16, bool) {
 	any := [2]uint16{0, 65535}
 	switch m := info.(type) {
 	case *xt.Udp:
-		return m.DstPorts[0], m.DstPorts[0] == m.DstPorts[1] && *m == xt.Udp{SrcPorts: any, DstPorts: m.DstPorts}
+		return m.DstPorts, *m == xt.Udp{SrcPorts: any, DstPorts: m.DstPorts}
 	case *xt.Tcp:
-		return m.DstPorts[0], m.DstPorts[0] == m.DstPorts[1] && *m == xt.Tcp{SrcPorts: any, DstPorts: m.DstPorts}
+		return m.DstPorts, *m == xt.Tcp{SrcPorts: any, DstPorts: m.DstPorts}
 	}
-	return 0, false
+	return any, false
 }
 
 // sameRule compares a rule's expressions, ignoring counter values.

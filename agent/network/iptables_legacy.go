@@ -12,7 +12,7 @@ import (
 
 // legacyCommands returns the iptables arguments that put our accept rules into iptables-legacy
 // tables, which netlink cannot reach, or that remove them. rules is the output of iptables -S.
-func legacyCommands(rules, links, tunnel string, remove bool) [][]string {
+func legacyCommands(rules, links, tunnel string, replication, remove bool) [][]string {
 	all := strings.Split(strings.TrimSpace(rules), "\n")
 	var chains []foreignChain
 	for _, line := range all {
@@ -24,7 +24,7 @@ func legacyCommands(rules, links, tunnel string, remove bool) [][]string {
 			chains = append(chains, foreignChain{Family: "ip", Table: "filter", Name: f[1]})
 		}
 	}
-	open, _ := planAcceptRules(chains, links, tunnel)
+	open, _ := planAcceptRules(chains, links, tunnel, replication)
 	var commands [][]string
 	for _, c := range chains {
 		allowed, want, head := iptablesRules(acceptRulesFor(c, links, tunnel)), iptablesRules(open[c]), "-A "+c.Name+" "
@@ -81,6 +81,9 @@ func (a acceptRule) iptablesRules() []string {
 	target := "-j ACCEPT"
 	if a.Return {
 		target = "-j RETURN"
+	}
+	if a.Replication {
+		return []string{fmt.Sprintf("%s-p tcp -m tcp --dport %d:%d %s", s, replicationPorts[0], replicationPorts[1], target)}
 	}
 	if !a.DNS {
 		return []string{s + target}

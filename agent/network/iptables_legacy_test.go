@@ -24,10 +24,12 @@ func TestLegacyCommands(t *testing.T) {
 			"-D INPUT -i cl-+ -p udp -m udp --dport 53 -j ACCEPT\n-D INPUT -i cl-+ -p tcp -m tcp --dport 53 -j ACCEPT\n-I INPUT 1 -i cl-+ -p udp -m udp --dport 53 -j ACCEPT\n-I INPUT 2 -i cl-+ -p tcp -m tcp --dport 53 -j ACCEPT"},
 		{"a jump that is not terminal", "-P INPUT DROP\n-A INPUT -j DROP_INVALID\n-A INPUT -i cl-+ -s 10.0.0.7/32 -j DROP",
 			"-I INPUT 3 -i cl-+ -p udp -m udp --dport 53 -j ACCEPT\n-I INPUT 4 -i cl-+ -p tcp -m tcp --dport 53 -j ACCEPT"},
+		{"replicas", "-P INPUT DROP", "-I INPUT 1 -i cl-+ -p udp -m udp --dport 53 -j ACCEPT\n-I INPUT 2 -i cl-+ -p tcp -m tcp --dport 53 -j ACCEPT\n" +
+			"-I INPUT 3 -i clt0+ -p tcp -m tcp --dport 17700:18699 -j ACCEPT"},
 		{"nothing", "", ""},
 	} {
 		var got []string
-		for _, args := range legacyCommands(c.rules, "cl-", "clt0", false) {
+		for _, args := range legacyCommands(c.rules, "cl-", "clt0", c.name == "replicas", false) {
 			got = append(got, strings.Join(args, " "))
 		}
 		if text := strings.Join(got, "\n"); text != c.want {

@@ -83,6 +83,7 @@ type Networks struct {
 
 	spare         atomic.Pointer[os.File] // a namespace for the next network
 	firewallBlock atomic.Pointer[string]  // see FirewallWarning
+	replication   atomic.Bool             // see SetReplication
 
 	wakeCh      chan struct{} // wakes Run to start proxies or flush conntrack entries
 	reconcileCh chan struct{} // triggers a reconcile

@@ -18,6 +18,9 @@
 // The overlay fails closed: if another program removes the routing, a firewall rule drops the
 // traffic. Run watches both and restores them at once.
 //
+// Replicated volumes connect the nodes' own addresses. A node with replicas has further rules, which
+// reserve the replication ports for the kernel.
+//
 // Peer selection, relay selection, handshake resets and the path MTU search are pure logic without
 // I/O.
 package tunnel

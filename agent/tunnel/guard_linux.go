@@ -4,6 +4,7 @@
 package tunnel
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -64,16 +65,23 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 	return nil
 }
 
-// removeGuard removes the guard, if there is one.
+// removeGuard removes the guard and the port guard, if they exist.
 func (t *Tunnel) removeGuard() error {
-	conn, table := &nftables.Conn{}, t.guardChain().Table
+	if err := errors.Join(removeTable(t.guardChain().Table), removeTable(portGuardTable(t.config.Link))); err != nil {
+		return err
+	}
+	t.guard = guardState{}
+	return nil
+}
+
+func removeTable(table *nftables.Table) error {
+	conn := &nftables.Conn{}
 	if _, err := conn.ListTableOfFamily(table.Name, table.Family); err == nil {
 		conn.DelTable(table)
 		if err := conn.Flush(); err != nil {
 			return fmt.Errorf("remove firewall rules: %w", err)
 		}
 	}
-	t.guard = guardState{}
 	return nil
 }
 

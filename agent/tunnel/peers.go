@@ -34,6 +34,7 @@ type peer struct {
 	subnet       cluster.AddressRange
 	endpoint     netip.AddrPort // zero if it advertises no address
 	alive        bool
+	replicates   bool
 	natAddr      netip.Addr // valid if the node is behind NAT
 	observedAddr netip.AddrPort
 	reachable    []string
@@ -48,7 +49,7 @@ type peer struct {
 // peerOf converts a member that has a tunnel.
 func peerOf(m cluster.Member) peer {
 	return peer{node: m.Node, name: m.Name, key: m.Tunnel.Key, subnet: m.Tunnel.Subnet.AddressRange, endpoint: endpointOf(m.Record),
-		alive: m.State == cluster.MemberAlive, natAddr: m.Behind, observedAddr: m.Tunnel.Seen, reachable: m.Tunnel.Heard}
+		alive: m.State == cluster.MemberAlive, replicates: m.Tunnel.Replicates, natAddr: m.Behind, observedAddr: m.Tunnel.Seen, reachable: m.Tunnel.Heard}
 }
 
 // peersOf returns the other nodes with allocation networks, sorted by name. If two have the same

@@ -42,7 +42,7 @@ type wgDevice interface {
 // subnet and other nodes have allocation networks too. It keeps carrying traffic after Run returns.
 // Errors are logged, reported by State and retried.
 func (t *Tunnel) Run(ctx context.Context) error {
-	r := &runner{Tunnel: t, watchdog: handshakeWatchdog{}, lastSeen: lastSeen{}, paths: pathTable{}}
+	r := &runner{Tunnel: t, watchdog: handshakeWatchdog{}, lastSeen: lastSeen{}, paths: pathTable{}, portGuardInherited: loadTableNumber(t.config.Dir) != 0}
 	defer r.closeDevice()
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
@@ -65,6 +65,7 @@ func (t *Tunnel) Run(ctx context.Context) error {
 			continue
 		}
 		t.setError(err)
+		r.reportReplication(err)
 		repair := hostChanged
 		if err != nil {
 			r.closeDevice() // the connection itself may be broken
@@ -111,6 +112,11 @@ type runner struct {
 	warnedOverlaps []netip.Prefix
 	routedRange    cluster.AddressRange // zero if unknown
 
+	replicating        bool       // the last reconcile was for a node with replicas
+	portGuard          *portGuard // as last written; nil if none
+	portGuardErr       error      // of the last reconcile
+	portGuardInherited bool       // a previous agent may have left one
+
 	watchdog    handshakeWatchdog
 	nextResetAt time.Time // no handshake is reset before this time
 	lastSeen    lastSeen
@@ -129,13 +135,18 @@ const idleInterval = 24 * time.Hour
 func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) {
 	r.mu.Lock()
 	subnet, key := r.subnet, r.key
+	hasReplicas := r.replication.enabled
 	r.mu.Unlock()
+	r.replicating = hasReplicas && subnet != (cluster.Subnet{})
 	link, err := r.findLink()
 	if err != nil {
 		return 0, fmt.Errorf("find interface %s: %w", r.config.Link, err)
 	}
 	if subnet == (cluster.Subnet{}) {
 		r.peers = nil
+		if !hasReplicas {
+			r.portGuardErr = r.syncPortGuard(subnet, nil)
+		}
 		return r.removeIfIdle(link != nil || r.guard.wanted)
 	}
 	r.unusedSince = time.Time{}
@@ -144,12 +155,14 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 		r.closeDevice()
 	}
 	peers := peersOf(r.config.Self, subnet, r.config.Members())
-	if len(peers) > 0 || link != nil || r.guard.wanted { // first, because the other steps can fail
+	r.portGuardErr = r.syncPortGuard(subnet, peers) // a failure must not cut allocations off
+	needed := len(peers) > 0 || link != nil || hasReplicas
+	if needed || r.guard.wanted { // first, because the other steps can fail
 		if err := r.syncGuard(subnet); err != nil {
 			return 0, err
 		}
 	}
-	if len(peers) == 0 && link == nil {
+	if !needed {
 		r.closeDevice()
 		return idleInterval, nil
 	}

@@ -64,10 +64,11 @@ type Tunnel struct {
 	subnet      cluster.Subnet    // zero if no local allocation has a network
 	record      *cluster.Tunnel   // nil if there is no tunnel
 	key         cluster.TunnelKey // private key, loaded on first use
-	changed     chan struct{}     // closed when subnet or record changes
+	changed     chan struct{}     // closed when subnet, record or replication changes
 	lastErr     error             // result of the last reconcile
 	overlaps    []netip.Prefix    // host networks that overlap the cluster's range
 	warnedTable int               // routing table whose failed save was logged; used only by Run
+	replication replicationState
 }
 
 // New returns a tunnel that does nothing until [Tunnel.SetSubnet] and Run are called.
@@ -147,7 +148,7 @@ func (t *Tunnel) updateRecord(change func(*cluster.Tunnel)) {
 	}
 	next := *t.record
 	change(&next)
-	if next.Seen == t.record.Seen && slices.Equal(next.Heard, t.record.Heard) {
+	if next.Seen == t.record.Seen && slices.Equal(next.Heard, t.record.Heard) && next.Replicates == t.record.Replicates {
 		return
 	}
 	t.record = &next

@@ -56,7 +56,8 @@ func (t *Tunnel) affectsGuard(m netlink.Message) bool {
 	const headerSize = 4 // struct nfgenmsg
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_DELTABLE, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_DELRULE: // all name the table in the same attribute
-		return unix.ByteSliceToString(netwatch.Attribute(m, headerSize, unix.NFTA_TABLE_NAME)) == t.config.Link
+		name := unix.ByteSliceToString(netwatch.Attribute(m, headerSize, unix.NFTA_TABLE_NAME))
+		return name == t.config.Link || name == portGuardTable(t.config.Link).Name
 	}
 	return false
 }

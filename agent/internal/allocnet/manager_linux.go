@@ -67,6 +67,7 @@ type Manager struct {
 
 	probes        atomic.Pointer[[2]cluster.ID] // the doctor's test allocations; nil if none
 	relay         atomic.Pointer[cluster.ID]    // the relay's pseudo-allocation; nil unless this node relays
+	hasReplicas   atomic.Bool                   // see Overlay.HoldForReplicas
 	probeRequests chan probeRequest
 	stopped       chan struct{} // closed when syncLoop returns
 
@@ -221,13 +222,14 @@ func (m *Manager) Leave(ctx context.Context, alloc cluster.ID) error {
 	return m.Networks.Leave(ctx, alloc)
 }
 
-// Known implements work.Networks. It also keeps the networks of the doctor and of the relay while
-// they are in use.
+// Known implements work.Networks. It also keeps the networks of the doctor, the relay and volume
+// replicas while they are in use.
 func (m *Manager) Known(allocs func(cluster.ID) bool) {
 	m.policy.forget(func(id cluster.ID) bool { return !allocs(id) })
 	m.Networks.Known(func(id cluster.ID) bool {
 		probes, relay := m.probes.Load(), m.relay.Load()
-		return allocs(id) || probes != nil && slices.Contains(probes[:], id) || relay != nil && *relay == id
+		return allocs(id) || probes != nil && slices.Contains(probes[:], id) || relay != nil && *relay == id ||
+			m.hasReplicas.Load() && id == replicasAllocID(m.self)
 	})
 	m.indexAttached()
 }

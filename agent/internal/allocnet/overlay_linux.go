@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -55,6 +56,9 @@ type Overlay struct {
 	networks  *Manager
 	tunnel    *tunnel.Tunnel
 	wakeRelay chan struct{}
+
+	replicasMu     sync.Mutex // held while the replicas' network is joined or left
+	replicasJoined bool
 }
 
 // NewOverlay prepares the tunnel. It creates nothing on the host until an allocation has a network.
@@ -72,7 +76,9 @@ func NewOverlay(c OverlayConfig) *Overlay {
 			m.log.Warn("traffic for other nodes can leave unencrypted until the tunnel is up", "err", err)
 		}
 	}
-	return &Overlay{cfg: c, networks: m, tunnel: t, wakeRelay: make(chan struct{}, 1)}
+	o := &Overlay{cfg: c, networks: m, tunnel: t, wakeRelay: make(chan struct{}, 1)}
+	o.restoreReplicaHold()
+	return o
 }
 
 // Tunnel returns the WireGuard tunnel, or nil if o is nil.
@@ -87,7 +93,7 @@ func (o *Overlay) Tunnel() *tunnel.Tunnel {
 const tunnelIDPrefix = "tunnel/"
 
 // Run maintains the tunnel while allocations have networks, until ctx is done. The tunnel stays up
-// afterwards, unless RemoveOnExit reports true.
+// afterwards, unless RemoveOnExit reports true and the node has no replicas.
 func (o *Overlay) Run(ctx context.Context) error {
 	select {
 	case <-o.networks.hasSubnet:
@@ -104,7 +110,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 	})
 	group.Go(func() error { o.syncSubnet(ctx); return nil })
 	err := group.Wait()
-	if o.cfg.RemoveOnExit() {
+	if o.cfg.RemoveOnExit() && !o.networks.hasReplicas.Load() { // replicas still need its firewall rules
 		err = errors.Join(err, o.tunnel.Remove())
 	}
 	return err
