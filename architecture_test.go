@@ -108,7 +108,8 @@ var allowedImports = map[string][]string{
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
-	"e2e/hosts":                   {"e2e/internal/vm"},
+	"e2e/hosts":                   {"e2e/internal/vm", "e2e/fleet", "e2e/lan", "server/api"},
+	"e2e/internal/vm":             {"e2e/lan"},
 	"e2e/internal/cmd/testreport": {"e2e/internal/testreport"},
 	"agent/bucket/buckettest":     {"agent/bucket"},
 

@@ -34,15 +34,21 @@ func TestDebianHost(t *testing.T) {
 	})
 }
 
-// buildPackages returns a directory with current.deb and released.deb. CLUSTER_BIN can name the
-// current binary, which is otherwise built.
-func buildPackages(t *testing.T) string {
+// currentBinary returns CLUSTER_BIN, or else builds this tree's binary.
+func currentBinary(t *testing.T) string {
 	t.Helper()
 	current := os.Getenv("CLUSTER_BIN")
 	if current == "" {
 		current = filepath.Join(t.TempDir(), "cluster")
 		vm.Compile(t, "amd64", "cmd/cluster", current, "build")
 	}
+	return current
+}
+
+// buildPackages returns a directory with current.deb and released.deb.
+func buildPackages(t *testing.T) string {
+	t.Helper()
+	current := currentBinary(t)
 	lastRelease, _, _ := strings.Cut(vm.RunTool(t, "grep", "-m1", "^[0-9]", ".ci/releases"), " ")
 	released := vm.RunTool(t, ".ci/released-binary", lastRelease)
 

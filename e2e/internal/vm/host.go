@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -59,14 +60,19 @@ func (h *Host) Boot() error {
 		return err
 	}
 	defer h.limitTime()()
-	// Only this process and QEMU have the socket, so neither side needs authentication.
+	var err error
+	h.client, err = logIn(h.guest.port)
+	return err
+}
+
+// logIn starts SSH on a private connection to a guest, so neither side needs authentication.
+func logIn(port net.Conn) (*ssh.Client, error) {
 	config := &ssh.ClientConfig{User: "root", HostKeyCallback: ssh.InsecureIgnoreHostKey()}
-	conn, channels, requests, err := ssh.NewClientConn(h.guest.port, "guest", config)
+	conn, channels, requests, err := ssh.NewClientConn(port, "guest", config)
 	if err != nil {
-		return fmt.Errorf("log in to the guest: %w", err)
+		return nil, fmt.Errorf("log in to the guest: %w", err)
 	}
-	h.client = ssh.NewClient(conn, channels, requests)
-	return nil
+	return ssh.NewClient(conn, channels, requests), nil
 }
 
 // limitTime breaks the connection unless cancel is called within hostTimeout.
@@ -95,7 +101,11 @@ func (h *Host) Reboot() error {
 // Run runs a command as root, in /root. stdin can be nil.
 func (h *Host) Run(stdin io.Reader, args ...string) (stdout, stderr string, err error) {
 	defer h.limitTime()()
-	session, err := h.client.NewSession()
+	return runSSH(h.client, stdin, args)
+}
+
+func runSSH(client *ssh.Client, stdin io.Reader, args []string) (stdout, stderr string, err error) {
+	session, err := client.NewSession()
 	if err != nil {
 		return "", "", fmt.Errorf("open SSH session: %w", err)
 	}
@@ -106,7 +116,7 @@ func (h *Host) Run(stdin io.Reader, args ...string) (stdout, stderr string, err 
 	if exit, ok := errors.AsType[*ssh.ExitError](err); ok {
 		err = fmt.Errorf("%w with status %d", ErrCommandFailed, exit.ExitStatus())
 	} else if err != nil {
-		err = fmt.Errorf("run %s: the guest stopped or took over %v: %w", args[0], hostTimeout, err)
+		err = fmt.Errorf("run %s: the guest stopped or timed out: %w", args[0], err)
 	}
 	return out.String(), errOut.String(), err
 }

@@ -28,6 +28,9 @@ var platforms = map[string]struct{ emulator, debianPackage, machine, cpu, consol
 	"arm64": {"qemu-system-aarch64", "qemu-system-arm", "virt", "cortex-a72", "ttyAMA0"},
 }
 
+const kernelParameters = "panic=-1 net.ifnames=0 systemd.show_status=error " +
+	"mitigations=off no_timer_check cryptomgr.notests rcupdate.rcu_expedited=1 "
+
 // guest is a virtual machine. Its disk outlives each QEMU process.
 type guest struct {
 	kernel  Kernel
@@ -89,8 +92,7 @@ func (g *guest) commandLine() []string {
 		"-device", "virtio-serial-pci,max_ports=2,ioeventfd=off",
 		"-chardev", "socket,id=port,fd=3", "-device", "virtserialport,chardev=port,nr=1",
 		"-kernel", filepath.Join(g.kernel.dir, "vmlinuz"), "-initrd", "initramfs",
-		"-append", "console=" + p.console + " quiet panic=-1 net.ifnames=0 systemd.show_status=error " +
-			"mitigations=off no_timer_check cryptomgr.notests rcupdate.rcu_expedited=1 " + clock,
+		"-append", "console=" + p.console + " quiet " + kernelParameters + clock,
 	}, cpu, g.devices)
 }
 
