@@ -52,7 +52,7 @@ func (m *Manager) holdForCopy(id cluster.ID) (r volumeMeta, release func(), err 
 }
 
 func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) error {
-	spool, err := os.CreateTemp(m.dir, newPrefix+"upload-*") // Open removes it after a crash
+	spool, err := os.CreateTemp(m.scratchDir, newPrefix+"upload-*") // Open removes it after a crash
 	if err != nil {
 		return err
 	}

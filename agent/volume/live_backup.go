@@ -53,9 +53,9 @@ func (m *Manager) NewLiveBackup(to io.Writer, v cluster.Volume) (*LiveBackup, er
 	b := &LiveBackup{
 		root: root, info: Info{Capabilities: v.RequestedCapabilities, Namespace: v.Namespace},
 		out: out, w: newStreamWriter(out), written: map[string]treecopy.Stamp{}, now: time.Now(),
-		spoolLimit: func() int64 { return max(0, freeBytes(m.dir)/2) }, // the other half stays free for tasks
+		spoolLimit: func() int64 { return max(0, freeBytes(m.scratchDir)/2) }, // the other half stays free for tasks
 	}
-	if out.file, err = os.CreateTemp(m.dir, removedPrefix+"spool-*"); err == nil { // otherwise nothing is spooled
+	if out.file, err = os.CreateTemp(m.scratchDir, removedPrefix+"spool-*"); err == nil { // otherwise nothing is spooled
 		os.Remove(out.file.Name()) // so that a crash frees the space; if this fails, Open removes the file
 	}
 	return b, nil

@@ -45,7 +45,8 @@ const (
 
 // Manager manages the dynamic volumes of this node. It is safe for concurrent use.
 type Manager struct {
-	dir string
+	dir        string
+	scratchDir string // for temporary copies and uploads
 
 	// changeMu serializes changes to the directories. A change of volumes needs both locks, so either
 	// allows reading it.
@@ -92,7 +93,7 @@ func (m *Manager) drop(id cluster.ID) {
 // restores. It creates dir if necessary, with a mode that lets any user traverse it. Volumes with
 // unreadable metadata are returned as problems; they cannot be used before [Manager.Rebuild].
 func Open(dir string) (m *Manager, problems []error, err error) {
-	m = &Manager{dir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}, damaged: map[cluster.ID]error{}}
+	m = &Manager{dir: dir, scratchDir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}, damaged: map[cluster.ID]error{}}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, nil, fmt.Errorf("open volumes: %w", err)
 	}

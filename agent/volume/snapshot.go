@@ -26,11 +26,11 @@ type Copy struct {
 // Copy prepares an empty snapshot of the volume. Update fills it, and Close removes it. The error
 // matches syscall.ENOSPC if the snapshot would not fit.
 func (m *Manager) Copy(v cluster.Volume) (*Copy, error) {
-	if free, used := freeBytes(m.dir), diskUsage(v.HostPath); free >= 0 && free < used+used/10 {
+	if free, used := freeBytes(m.scratchDir), diskUsage(v.HostPath); free >= 0 && free < used+used/10 {
 		return nil, cluster.Errorf(cluster.CodeRejected, "copy volume %q: it needs %d MB, but only %d MB are free in %s: %w",
-			v.Name, used>>20, free>>20, m.dir, syscall.ENOSPC)
+			v.Name, used>>20, free>>20, m.scratchDir, syscall.ENOSPC)
 	}
-	to, err := os.MkdirTemp(m.dir, removedPrefix+"copy-*") // Open removes this prefix after a crash
+	to, err := os.MkdirTemp(m.scratchDir, removedPrefix+"copy-*") // Open removes this prefix after a crash
 	if err != nil {
 		return nil, fmt.Errorf("copy volume %q: %w", v.Name, err)
 	}

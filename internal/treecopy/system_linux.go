@@ -154,3 +154,6 @@ func SyncFilesystem(path string) error {
 func startWriteback(f *os.File, from, length int64) {
 	_ = unix.SyncFileRange(int(f.Fd()), from, length, unix.SYNC_FILE_RANGE_WRITE)
 }
+
+// dropCache evicts the clean pages of a file.
+func dropCache(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }

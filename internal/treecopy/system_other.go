@@ -29,3 +29,5 @@ func startWriteback(*os.File, int64, int64) {}
 
 func readXattrsByName(*os.Root, string) (map[string]string, error) { return nil, nil }
 func setXattrByName(*os.Root, string, string, string) error        { return errors.ErrUnsupported }
+
+func dropCache(*os.File) {}
