@@ -226,6 +226,8 @@ var unwaitedGoroutines = map[string]string{
 	"server/internal/volumes.startRecovery": "a restore outlives its request, and ends when it stalls",
 	"server/web.open":                       "it ends when the caller closes the response, unless a local disk hangs",
 
+	"agent/work/internal/nodevolumes.saveReplicated": "a read of a suspended volume cannot be canceled; the agent waits for its lease",
+
 	"agent/supervise.newReaper":            "the forking thread exits with the process",
 	"agent/supervise.newClient":            "both exit when the connection closes, which Done reports",
 	"agent/supervise.newSupervisor":        "close waits for the log pump",

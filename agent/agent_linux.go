@@ -40,6 +40,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/reachability"
+	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/status"
 	"github.com/cluster/cluster/agent/internal/upgrade"
@@ -128,6 +129,7 @@ type agent struct {
 	client       *work.Node
 	serverClient *serverclient.Client
 
+	replicas         *replica.Manager      // nil without a client, or if simulated
 	volumeOperations autobackup.Operations // requested backups and restores
 
 	// Networking for tasks.

@@ -90,6 +90,7 @@ func (a *agent) openClient() error {
 		Volumes:         hostVolumes(&c),
 		HostNetworks:    hostNetworks(&c),
 		VolumeDir:       a.dir.Volumes(),
+		Replicas:        a.openReplicas(),
 		DataDirs:        dataDirs,
 		Networks:        networks,
 		Routes:          routes,
@@ -168,6 +169,9 @@ func (a *agent) runClient(ctx context.Context) error {
 		if a.client == nil {
 			<-ctx.Done()
 			return nil
+		}
+		if a.replicas != nil {
+			return wrapRunError("client", a.replicas.RunAround(ctx, a.client.Run))
 		}
 		return wrapRunError("client", a.client.Run(ctx))
 	})

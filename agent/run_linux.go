@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
@@ -46,6 +47,9 @@ const firstReleaseDelay = 2 * time.Second
 // The process that the user starts becomes the supervisor, which runs the same command line again
 // as the agent. An error of type *[ExitStatus] carries the status with which the process must exit.
 func Run(ctx context.Context, start Start) error {
+	if replica.RunGuard(ctx) {
+		return nil
+	}
 	if start.Check {
 		if err := checkConfig(start); err != nil {
 			return &ExitStatus{Status: CheckStatus, Cause: err}
@@ -106,6 +110,9 @@ func runSupervisor(ctx context.Context, start Start) error {
 	})
 	if err != nil {
 		return err
+	}
+	if start.Supervisor || start.Config.Dev { // the tasks have been stopped
+		replica.StopAll(ctx, replica.Dir(dir.Volumes()), os.Getpid(), logger)
 	}
 	if status != 0 {
 		return &ExitStatus{Status: status}

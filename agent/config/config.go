@@ -211,6 +211,7 @@ type Client struct {
 	// Host addresses on which jobs may publish ports, by name.
 	HostNetworks map[string]HostNetwork `hcl:"host_network" mild:"yes"`
 	Backup       VolumeBackup           `hcl:"backup"`
+	Replication  Replication            `hcl:"replication"`
 	Artifact     Artifacts              `hcl:"artifact" mild:"yes"`
 	Template     Templates              `hcl:"template" mild:"yes"`
 	_            noEffect               `later:"network_interface gc_inode_usage_threshold gc_parallel_destroys servers server_join state_dir alloc_dir alloc_mounts_dir host_volumes_dir host_volume_plugin_dir preferred_address_family network_speed disk_free_mb reservable_cores gc_volumes_on_node_gc bind_wildcard_default_host_network cni_path cni_config_dir bridge_network_name bridge_network_subnet bridge_network_subnet_ipv6 bridge_network_hairpin_mode nomad_service_discovery disable_remote_exec drain_on_shutdown chroot_env options users node_max_allocs no_host_uuid cgroup_parent default_ineligible fingerprint client_min_port client_max_port"`
@@ -268,6 +269,16 @@ type VolumeBackup struct {
 	// `AWS_SECRET_ACCESS_KEY`, `AWS_REGION` and, for providers other than Amazon,
 	// `AWS_ENDPOINT_URL`.
 	EnvFile string `hcl:"env_file" default:"the agent's environment"`
+}
+
+// Replication configures this node's replicas of replicated volumes.
+type Replication struct {
+	// The most data per second with which one replica is resynchronized or compared. A change applies
+	// to a primary replica after its next switchover.
+	ResyncRate string `hcl:"resync_rate"`
+	// The interval between comparisons of the replicas, for volumes whose primary is on this node. `0`
+	// disables scheduled comparisons.
+	CompareInterval time.Duration `hcl:"compare_interval"`
 }
 
 // Artifacts configures the downloads of `artifact` blocks.
@@ -432,8 +443,9 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 			MinDynamicPort: 20000, MaxDynamicPort: 32000,
 			MaxKillTimeout: 30 * time.Second,
 			GCInterval:     time.Minute, GCDiskUsage: 80, GCMaxAllocs: 50,
-			Backup:   VolumeBackup{Interval: defaultBackupInterval, Keep: 14},
-			Artifact: Artifacts{Timeout: 30 * time.Minute, MaxSize: "100GB", MaxUnpacked: "100GB", MaxFiles: 100_000},
+			Backup:      VolumeBackup{Interval: defaultBackupInterval, Keep: 14},
+			Replication: Replication{ResyncRate: defaultResyncRate, CompareInterval: 7 * 24 * time.Hour},
+			Artifact:    Artifacts{Timeout: 30 * time.Minute, MaxSize: "100GB", MaxUnpacked: "100GB", MaxFiles: 100_000},
 		},
 	}
 	switch {

@@ -3,6 +3,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -359,6 +360,24 @@ func (c *Agent) checkClient() error {
 	}
 	if l.MaxKillTimeout < 0 || l.GCInterval < 0 {
 		return fmt.Errorf("client.max_kill_timeout is %s and client.gc_interval is %s: neither may be negative", l.MaxKillTimeout, l.GCInterval)
+	}
+	return l.Replication.check()
+}
+
+// ResyncBytes returns ResyncRate in bytes per second, or 0 if it is invalid.
+func (r Replication) ResyncBytes() int64 {
+	rate, _ := bytesize.ParseBinary(cmp.Or(r.ResyncRate, defaultResyncRate))
+	return rate
+}
+
+const defaultResyncRate = "50MB"
+
+func (r Replication) check() error {
+	if rate := r.ResyncBytes(); rate < 1<<20 || rate > 4<<30 {
+		return fmt.Errorf("client.replication.resync_rate is %q: expected a size from \"1MB\" to \"4GB\"", r.ResyncRate)
+	}
+	if r.CompareInterval < 0 {
+		return fmt.Errorf("client.replication.compare_interval is %s: it may not be negative", r.CompareInterval)
 	}
 	return nil
 }

@@ -35,6 +35,8 @@ type allocRunner struct {
 	readers   atomic.Int32 // HTTP requests and migrations in progress; they block automatic GC
 	// blockedOnDisk is set while a process of the allocation waits for a hung disk.
 	blockedOnDisk atomic.Bool
+	passedVolumes atomic.Bool            // a driver was asked to start a task with volumes
+	volumeFenced  atomic.Pointer[string] // why the allocation has lost a replicated volume
 	// migrateLock holds a token while a task migrates the ephemeral disk.
 	migrateLock chan struct{}
 	// networkLock holds a token while the network is being set up.
@@ -419,7 +421,10 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			return
 		}
 		if ready, err = r.node.setUpTask(attempt, rec, i, id, d, notices.send); err == nil {
-			defer ready.unpinSubpaths()
+			defer ready.releaseVolumes()
+			if len(ready.volumes) > 0 && !prepareOnly {
+				r.passedVolumes.Store(true)
+			}
 			r.reportGaps(ctx, i, ready, notices)
 			kind = cluster.EventDriverFailure
 			begin := r.attachQueues[i].startFunc(d, ready.spec)

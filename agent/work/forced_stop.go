@@ -38,15 +38,19 @@ const (
 // forceInput is what decideForcedStop needs besides the record.
 type forceInput struct {
 	Node           *cluster.Node
-	Registered     bool  // the servers know of the node's disk failure
-	StoppingSince  int64 // 0 unless the allocation should stop
-	UnhealthySince int64 // since when it is unhealthy on a failed disk, or 0
+	Registered     bool    // the servers know of the node's disk failure
+	StoppingSince  int64   // 0 unless the allocation should stop
+	UnhealthySince int64   // since when it is unhealthy on a failed disk, or 0
+	VolumeFenced   *string // why it has lost a replicated volume, or nil
 	MaxKill        time.Duration
 	Now            int64
 }
 
 // decideForcedStop returns the forced stop that the allocation needs, and when it is due; 0 means never.
 func (r allocRecord) decideForcedStop(in forceInput) (stop forcedStop, at int64) {
+	if in.VolumeFenced != nil {
+		return forcedStop{Reason: *in.VolumeFenced, Reschedule: in.StoppingSince == 0}, in.Now
+	}
 	failure := in.Node.DiskFailure
 	if v := in.Node.FailedVolumeOf(r.Alloc); v != nil && failure == nil {
 		failure = &v.DiskFailure
@@ -185,7 +189,7 @@ func (r *allocRunner) syncForcedStop(ctx context.Context) int64 {
 		f.stoppingSince = sinceWhen(r.rec.isStopping() || r.shuttingDown, f.stoppingSince)
 		f.unhealthySince = sinceWhen(self.DiskFailure != nil && r.isUnhealthy(), f.unhealthySince)
 		in := forceInput{Node: self, Registered: r.node.failureRegistered.Load(), StoppingSince: f.stoppingSince,
-			UnhealthySince: f.unhealthySince, MaxKill: r.node.config.MaxKillTimeout, Now: now()}
+			UnhealthySince: f.unhealthySince, VolumeFenced: r.volumeFenced.Load(), MaxKill: r.node.config.MaxKillTimeout, Now: now()}
 		stop, at := r.rec.decideForcedStop(in)
 		if at == 0 || at > in.Now {
 			return at

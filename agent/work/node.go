@@ -132,12 +132,15 @@ func Open(config Config) (*Node, error) {
 	}
 	n.disks = diskhealth.New()
 	n.volumes = nodevolumes.New(nodevolumes.Config{
-		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
+		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Replicas: config.Replicas, Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
 	})
 	if n.bootID == "" {
 		n.bootID = fingerprint.BootID()
 	}
 	n.self.Store(fingerprint.Host(config.fingerprintConfig(), id))
+	if config.Replicas != nil {
+		config.Replicas.Open(n.volumes, volumes)
+	}
 	n.volumes.Publish()
 	fingerprint.WarnMissingHostNetworks(n.log, config.HostNetworks)
 	n.reporter = newStatusReporter(func(ctx context.Context, updates []cluster.AllocUpdate) error {
@@ -449,6 +452,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 			}
 		})
 	}
+	n.fingerprintReplication(ctx)
 	all := make(chan struct{})
 	drivers.Go(func() { firstRound.Wait(); close(all) })
 	timer := time.NewTimer(grace)
@@ -467,6 +471,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 			warning := n.config.FirewallWarning()
 			n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithFirewallWarning(self, warning) })
 		}
+		n.fingerprintReplication(ctx)
 		found := fingerprint.FindDevices("/")
 		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithDevices(self, found) })
 	}

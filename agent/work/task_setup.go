@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
@@ -37,7 +38,9 @@ type taskSetup struct {
 
 	payload   string             // the dispatch payload's path in local/; "" if there is none
 	artifacts []cluster.Artifact // those that were fetched, interpolated
-	pins      []string           // the sources of subpath mounts
+	volumes   []nodevolumes.TaskVolume
+	assigned  bool     // confirmAssignment has passed
+	pins      []string // the sources of subpath mounts
 }
 
 // setupSteps run in order before every start. Each builds on the previous ones.
@@ -54,13 +57,13 @@ var setupSteps = []func(*taskSetup, context.Context) error{
 }
 
 // setUpTask creates and fills the directories of the i-th task, and builds its driver.Task. Its
-// error and its notices are redacted. The caller calls unpinSubpaths after the driver's Start.
+// error and its notices are redacted. The caller calls releaseVolumes after the driver's Start.
 func (n *Node) setUpTask(ctx context.Context, r allocRecord, i int, id string, d driver.Driver, notice func(string)) (*taskSetup, error) {
 	p := n.newTaskSetup(r, i, id, d, notice)
 	p.notice = func(text string) { notice(p.redactor.Text(text)) }
 	for _, step := range setupSteps {
 		if err := step(p, ctx); err != nil {
-			p.unpinSubpaths()
+			p.releaseVolumes()
 			return nil, p.redactor.Err(err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -36,7 +37,8 @@ func CheckVolumes(all []cluster.HostVolume) error {
 	return nil
 }
 
-// attachVolumes resolves the task's volume mounts.
+// attachVolumes resolves the task's volume mounts. It waits while a volume is not mounted, or an
+// operation such as a backup holds it.
 func (s *taskSetup) attachVolumes(ctx context.Context) error {
 	if len(s.spec.VolumeMounts) == 0 {
 		return nil
@@ -48,34 +50,56 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 	if err := a.Attaches(); err != nil {
 		return driver.Invalidf("mount volumes: %w", err)
 	}
+	for reported := ""; ; {
+		unavailable, err := s.tryAttachVolumes(ctx)
+		if unavailable == nil {
+			return err
+		}
+		s.releaseVolumes() // a waiting task must not keep its other volumes from switching over
+		s.task.Volumes = nil
+		if reported != unavailable.Error() {
+			reported = unavailable.Error()
+			s.notice(reported)
+		}
+		if !timeutil.Sleep(ctx, volumePollInterval) {
+			return fmt.Errorf("mount volumes: %w", context.Cause(ctx))
+		}
+	}
+}
+
+// tryAttachVolumes returns why the task has to wait, or else the result.
+func (s *taskSetup) tryAttachVolumes(ctx context.Context) (unavailable, err error) {
 	for _, m := range s.spec.VolumeMounts {
 		request := s.alloc.Group().Volumes[m.Volume]
 		if request == nil || m.Destination == "" {
 			continue
 		}
 		source := request.SourceFor(int(s.alloc.Index))
-		volume, exists, err := s.awaitVolume(ctx, source)
+		volume, exists, err := s.openVolume(ctx, source)
+		if cluster.CodeOf(err) == cluster.CodeUnavailable {
+			return err, nil
+		}
 		if err != nil {
-			return fmt.Errorf("mount volume %q: %w", m.Volume, err)
+			return nil, fmt.Errorf("mount volume %q: %w", m.Volume, err)
 		}
 		if !exists {
-			return withCause(cluster.CauseVolumeMissing, driver.Invalidf("mount volume %q: this node has no host volume %q", m.Volume, source))
+			return nil, withCause(cluster.CauseVolumeMissing, driver.Invalidf("mount volume %q: this node has no host volume %q", m.Volume, source))
 		}
 		if volume.ReadOnly && !request.ReadOnly {
-			return withCause(cluster.CauseVolumeMissing, driver.Invalidf("mount volume %q: host volume %q is read-only on this node, but the group requests write access", m.Volume, source))
+			return nil, withCause(cluster.CauseVolumeMissing, driver.Invalidf("mount volume %q: host volume %q is read-only on this node, but the group requests write access", m.Volume, source))
 		}
-		if err := CheckVolumes([]cluster.HostVolume{volume}); err != nil {
-			return withCause(cluster.CauseVolumeMissing, err) // not permanent: the disk may come back
+		if err := CheckVolumes([]cluster.HostVolume{volume.HostVolume}); err != nil {
+			return nil, withCause(cluster.CauseVolumeMissing, err) // not permanent: the disk may come back
 		}
 		if err := s.attachVolume(m, volume, !request.ReadOnly); err != nil {
-			return fmt.Errorf("mount volume %q: %w", m.Volume, err)
+			return nil, fmt.Errorf("mount volume %q: %w", m.Volume, err)
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // attachVolume adds one mount to the task. writable tells whether the group may change the volume.
-func (s *taskSetup) attachVolume(m cluster.VolumeMount, v cluster.HostVolume, writable bool) (err error) {
+func (s *taskSetup) attachVolume(m cluster.VolumeMount, v nodevolumes.TaskVolume, writable bool) (err error) {
 	attached := driver.Volume{Source: v.Path, ReadOnly: !writable || m.ReadOnly, Propagation: m.PropagationMode, Populate: m.Populate && writable}
 	name := path.Clean(s.scope.Interpolate(m.Subpath))
 	if !filepath.IsLocal(name) {
@@ -90,11 +114,11 @@ func (s *taskSetup) attachVolume(m cluster.VolumeMount, v cluster.HostVolume, wr
 		return driver.Invalidf("%w", err)
 	}
 	if attached.Populate { // in case the image has no directory there
-		if err := s.client.volumes.ShareIfNew(v); err != nil {
+		if err := v.Files.ShareIfNew(v.HostVolume); err != nil {
 			return err
 		}
 	}
-	attached.Unclaimed = s.client.volumes.UnclaimedAt(v, name)
+	attached.Unclaimed = v.Files.UnclaimedAt(v.HostVolume, name)
 	if !hasOwnFilesystem(s.driver) && attached.Unclaimed && !attached.ReadOnly {
 		if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 			if err := os.Chown(attached.Source, uid, gid); err != nil {
@@ -188,26 +212,19 @@ func compareAge(a, b *cluster.Allocation) int {
 // volumePollInterval is the time between attempts to get a volume that is held.
 const volumePollInterval = 500 * time.Millisecond
 
-// awaitVolume looks up a volume, and waits while an operation such as a backup holds it.
-func (s *taskSetup) awaitVolume(ctx context.Context, name string) (v cluster.HostVolume, exists bool, err error) {
-	if _, configured := s.node.HostVolume(name); !configured {
+// openVolume looks up a volume, which stays in use until releaseVolumes.
+func (s *taskSetup) openVolume(ctx context.Context, name string) (v nodevolumes.TaskVolume, exists bool, err error) {
+	if _, configured := s.node.HostVolume(name); !configured && !s.assigned {
 		if err := s.confirmAssignment(ctx, name); err != nil {
 			return v, false, err
 		}
+		s.assigned = true
 	}
-	for reported := ""; ; {
-		v, exists, err = s.client.volumes.Find(s.alloc.Namespace(), name)
-		if cluster.CodeOf(err) != cluster.CodeUnavailable {
-			return v, exists, err
-		}
-		if reported != err.Error() {
-			reported = err.Error()
-			s.notice(reported)
-		}
-		if !timeutil.Sleep(ctx, volumePollInterval) {
-			return v, exists, context.Cause(ctx)
-		}
+	v, exists, err = s.client.volumes.OpenForTask(s.alloc.Namespace(), name, s.spec.Hook() == cluster.HookPoststop)
+	if exists && err == nil {
+		s.volumes = append(s.volumes, v)
 	}
+	return v, exists, err
 }
 
 // assignmentGrace is how long tasks with a volume wait for the servers, once per agent start.

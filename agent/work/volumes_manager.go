@@ -77,7 +77,7 @@ func (h volumeHost) UpdateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
 func (h volumeHost) Allocs() (all []nodevolumes.Alloc) {
 	for _, r := range h.node.allRunners() {
 		if rec := r.record(); !rec.isDone() && rec.group() != nil {
-			a := nodevolumes.Alloc{Allocation: rec.Alloc, ActiveTasks: r.activeTasks}
+			a := nodevolumes.Alloc{Allocation: rec.Alloc, ActiveTasks: r.activeTasks, MountsVolumes: r.mountsVolumes(), Fail: r.failForVolume}
 			if rec.Status.Terminal() {
 				a.CleanedUp = r.done
 			}

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/agent/work/internal/subpath"
-	"github.com/cluster/cluster/cluster"
 )
 
 // subpathDir, in the node's state directory, holds the pins of starting tasks. It is outside the
@@ -17,7 +17,7 @@ const subpathDir = "subpaths"
 
 // pinSubpath returns a host path for a file or directory in a volume, which is valid until
 // unpinSubpaths. A missing one is created as a directory if the group may write to the volume.
-func (s *taskSetup) pinSubpath(v cluster.HostVolume, name string, writable bool) (string, error) {
+func (s *taskSetup) pinSubpath(v nodevolumes.TaskVolume, name string, writable bool) (string, error) {
 	pins, err := filepath.Abs(filepath.Join(s.client.config.Dir, subpathDir))
 	if err != nil {
 		return "", err
@@ -27,7 +27,7 @@ func (s *taskSetup) pinSubpath(v cluster.HostVolume, name string, writable bool)
 		return "", errors.New("it does not exist, and the volume is read-only: create it first")
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = s.client.volumes.MakeSubpath(v, name); err == nil {
+		if err = v.Files.MakeSubpath(v.HostVolume, name); err == nil {
 			source, err = subpath.Pin(pins, v.Path, name)
 		}
 	}

@@ -34,6 +34,16 @@ var ErrPauseLimit = errors.New("its tasks would have been paused for too long")
 // first, unless that does not fit. maxPause limits how long they are paused. 0 means no limit with a
 // local copy, and defaultMaxPause without one.
 func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+	if !m.isReplicated(v.ID) {
+		return m.using(ctx, v.ID, func(ctx context.Context, own *Manager) error { return own.save(ctx, v, to, maxPause) })
+	}
+	return m.saveReplicated(ctx, v, to, maxPause)
+}
+
+func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+	if stored, err := m.store.Volume(v.ID); err == nil { // it may have been converted since the caller looked it up
+		v.HostPath = stored.HostPath
+	}
 	failure := m.ownFailure(v)
 	if failure.Kind == cluster.DiskHung {
 		return cluster.Errorf(cluster.CodeRejected, "back up volume %q: %s: %s", v.Name, failure, failure.Repair())

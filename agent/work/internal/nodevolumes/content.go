@@ -13,7 +13,8 @@ import (
 
 // CopyIn extracts a tar archive over a volume's content.
 func (m *Manager) CopyIn(ctx context.Context, v cluster.Volume, archive io.Reader) error {
-	if err := m.store.CopyIn(ctx, v.ID, archive); err != nil {
+	err := m.using(ctx, v.ID, func(ctx context.Context, own *Manager) error { return own.store.CopyIn(ctx, v.ID, archive) })
+	if err != nil {
 		return err
 	}
 	m.log.Info("copied files to volume", "volume", v.Name)

@@ -37,6 +37,10 @@ type Alloc struct {
 	ActiveTasks func() []Task
 	// CleanedUp is nil until all tasks have exited. It is closed once their drivers have removed them.
 	CleanedUp <-chan struct{}
+	// MountsVolumes is set once a task may have been started with a volume.
+	MountsVolumes bool
+	// Fail kills the tasks and has the allocation rescheduled. It does not block.
+	Fail func(reason string)
 }
 
 // Task is a task that is running or starting.
@@ -53,6 +57,7 @@ type Config struct {
 	Host     Host
 	Store    *volume.Manager // nil disables dynamic volumes
 	Migrator Migrator        // nil disables moves
+	Replicas Replicas        // nil disables replicated volumes
 	Drivers  map[string]driver.Driver
 	StateDir string // holds the list of frozen tasks
 	Logger   *slog.Logger
@@ -61,8 +66,14 @@ type Config struct {
 // Manager manages a node's volumes. Its methods may be called concurrently. Those that change or
 // copy a dynamic volume require that CheckEnabled succeeds.
 type Manager struct {
+	*sharedState
+	store *volume.Manager // the local volumes, or one replicated volume; see use
+}
+
+// sharedState is the same for all stores.
+type sharedState struct {
 	host     Host
-	store    *volume.Manager
+	replicas Replicas
 	migrator Migrator
 	drivers  map[string]driver.Driver
 	stateDir string
@@ -78,10 +89,10 @@ type Manager struct {
 
 // New returns a Manager. When the node starts, it calls Publish, ThawAll and RunMigrations.
 func New(c Config) *Manager {
-	return &Manager{
-		host: c.Host, store: c.Store, migrator: c.Migrator, drivers: c.Drivers, stateDir: c.StateDir, log: c.Logger,
+	return &Manager{store: c.Store, sharedState: &sharedState{
+		host: c.Host, replicas: c.Replicas, migrator: c.Migrator, drivers: c.Drivers, stateDir: c.StateDir, log: c.Logger,
 		migrations: newVolumeMigrations(),
-	}
+	}}
 }
 
 // CheckEnabled returns an error if dynamic volumes are disabled.
@@ -97,11 +108,14 @@ func (m *Manager) Volume(id cluster.ID) (cluster.Volume, error) {
 	if err := m.CheckEnabled(); err != nil {
 		return cluster.Volume{}, err
 	}
+	if v, found := lastWithID(m.replicated(), id); found {
+		return v, nil
+	}
 	return m.store.Volume(id)
 }
 
 // Find looks up a volume by name: a host volume from the configuration, which all namespaces
-// share, or a dynamic volume. The error says why an existing volume is currently unavailable.
+// share, or a local dynamic volume. The error says why an existing volume is currently unavailable.
 func (m *Manager) Find(namespace, name string) (v cluster.HostVolume, exists bool, err error) {
 	if v, exists := m.host.Self().HostVolume(name); exists || m.store == nil {
 		return v, exists, nil
@@ -115,17 +129,27 @@ func (m *Manager) Find(namespace, name string) (v cluster.HostVolume, exists boo
 }
 
 // List returns this node's dynamic volumes, except old copies and those that are migrating or
-// awaiting a restore.
+// awaiting a restore. A replicated volume is listed while it is usable here.
 func (m *Manager) List() (all []cluster.Volume) {
 	if m.store == nil {
 		return nil
 	}
 	incoming, outgoing := m.store.Migrating()
 	migrating := slices.Concat(incoming, outgoing)
-	return slices.DeleteFunc(m.store.All(), func(v cluster.Volume) bool {
-		return m.store.AwaitsRestore(v.ID) || m.store.IsOldCopy(v.ID) ||
-			slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
-	})
+	replicated := m.replicated()
+	for _, store := range m.stores() {
+		for _, v := range store.All() {
+			_, moving := lastWithID(migrating, v.ID)
+			record, isReplicated := lastWithID(replicated, v.ID)
+			if isReplicated {
+				v = record
+			}
+			if !moving && isReplicated == (store != m.store) && !store.AwaitsRestore(v.ID) && !store.IsOldCopy(v.ID) {
+				all = append(all, v)
+			}
+		}
+	}
+	return all
 }
 
 // Publish reports the volumes on this node's disk in its attributes, if they have changed.
@@ -135,7 +159,7 @@ func (m *Manager) Publish() {
 		return
 	}
 	m.host.UpdateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
-		next := self.WithVolumeCopies(m.store.All())
+		next := self.WithVolumeCopies(slices.Concat(m.replicaCopies(), m.store.All()))
 		return next, !maps.Equal(self.Attributes, next.Attributes)
 	})
 }

@@ -20,12 +20,13 @@ const (
 	oldCopyRefresh = 5 * time.Minute
 )
 
-// Locations returns the directories of the dynamic volumes that are not old copies.
+// Locations returns the directories of the local dynamic volumes that are not old copies. DRBD watches the
+// disks of replicas.
 func (m *Manager) Locations() []volume.Location {
 	if m.store == nil {
 		return nil
 	}
-	return m.store.Locations()
+	return slices.DeleteFunc(m.store.Locations(), func(l volume.Location) bool { return m.isReplicated(l.ID) })
 }
 
 // TrackOldCopies compares the node's volumes with the cluster state until ctx is done. An old copy

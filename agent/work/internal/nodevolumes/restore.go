@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"syscall"
 	"time"
 
@@ -17,7 +18,15 @@ import (
 
 // Restore restores a volume from the backup that open returns. It fails without calling open while
 // the volume is in use. Without replace, the volume must be empty.
-func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error) {
+func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (sum volume.Sum, err error) {
+	err = m.using(ctx, v.ID, func(ctx context.Context, own *Manager) (err error) {
+		sum, err = own.restore(ctx, v, replace, open)
+		return err
+	})
+	return sum, err
+}
+
+func (m *Manager) restore(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (volume.Sum, error) {
 	release, err := m.holdForRestore(ctx, v)
 	if err != nil {
 		return volume.Sum{}, err
@@ -43,11 +52,12 @@ func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, o
 }
 
 // InterruptedRestores returns the volumes that await a restore while none is running.
-func (m *Manager) InterruptedRestores() []cluster.ID {
-	if m.store == nil {
-		return nil
+func (m *Manager) InterruptedRestores() (ids []cluster.ID) {
+	for _, store := range m.stores() {
+		ids = append(ids, store.InterruptedRestores()...)
 	}
-	return m.store.InterruptedRestores()
+	slices.SortFunc(ids, cluster.ID.Compare)
+	return ids
 }
 
 // restorePollInterval is the time between attempts to hold a volume for a restore.
