@@ -328,7 +328,7 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 			if s.isTest() && (inner == "driver/drivertest" || inner == "driver/internal/optiontest") && strings.HasPrefix(s.dir, "driver/") {
 				continue
 			}
-			if s.isTest() && inner == "internal/testhost" || inner == "server/internal/metakey" {
+			if s.isTest() && (inner == "internal/testhost" || inner == "server/internal/replicas/replicastest") || inner == "server/internal/metakey" {
 				continue
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {

@@ -138,6 +138,7 @@ func conditionalMetrics() []figure.Sample {
 		metrics.Tasks([]work.TaskSample{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
 		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Metrics(),
 		metrics.Problems([]api.Problem{{}}),
+		metrics.Replica(&cluster.Volume{}, cluster.Replica{Status: cluster.ReplicaStatus{Resyncing: true, MountPath: "/"}}, ""),
 		certificate.Metrics([]cluster.CertificateStatus{{}}),
 	)
 }

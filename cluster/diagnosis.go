@@ -162,7 +162,8 @@ type DiagnosisInput struct {
 	Claims  []*VolumeClaim // of the job
 	Images  []*PushedImage // of the job's namespace
 
-	BackupHosts map[ID]BackupHost // by volume ID; optional
+	BackupHosts   map[ID]BackupHost // by volume ID; optional
+	ReplicaAdvice []ReplicaAdvice   // optional
 	// StoredBackups is true for the volumes whose newest backup the cluster can read itself.
 	StoredBackups map[ID]bool
 
@@ -365,6 +366,7 @@ func (di *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 	d.Since = newest
 	d.Notes = append(d.Notes, di.serviceNotes(slots)...)
 	d.Notes = append(d.Notes, di.drainNotes()...)
+	di.explainReplicas(d, slots)
 	di.explainPreemptions(d)
 	di.explainImages(d)
 	di.addDeploymentCause(d, old)

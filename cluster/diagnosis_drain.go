@@ -49,6 +49,10 @@ func (di *DiagnosisInput) drainNote(n *Node, allocs []*Allocation) string {
 		if !deadline.IsZero() {
 			fate = "stop at " + formatClock(deadline.UnixNano()) + " at the latest"
 		}
+		if v.Replication != nil {
+			return fmt.Sprintf("node %s is draining, and waits until another replica of volume %q can take over; otherwise its allocations %s",
+				n.Name, v.Name, fate)
+		}
 		return fmt.Sprintf("node %s is draining, and allocations that use its volume %q %s: `cluster volume move %s -to NODE` takes them to another node", n.Name, v.Name, fate, v.ID.Short())
 	}
 	fate := "will migrate to other nodes"

@@ -84,7 +84,7 @@ func (di *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*a
 			}
 			details = append(details, detail)
 			switch {
-			case v.Move != nil:
+			case v.Move != nil, v.Replication != nil: // the leader moves a replicated volume to the others
 				remedies = append(remedies, Remedy{di.volumeCommand("status", v, nil), "shows the progress of its move"})
 			case v.NodeID != target.ID:
 				remedies = append(remedies, Remedy{di.volumeCommand("move", v, nil, "-to", target.Name),

@@ -112,3 +112,35 @@ func (di *DiagnosisInput) dependsOn(g *TaskGroup, index int, v *Volume) bool {
 		return configured && n.Alive()
 	})
 }
+
+// ReplicaAdvice is a problem of one of a job's replicated volumes.
+type ReplicaAdvice struct {
+	Volume string
+	Text   string
+	Remedy Remedy
+	Outage bool // the volume cannot be used
+}
+
+// explainReplicas adds each outage to the causes of the groups that use the volume. Other advice
+// becomes a note.
+func (di *DiagnosisInput) explainReplicas(d *Diagnosis, slots map[string][]*allocSlot) {
+	for _, advice := range di.ReplicaAdvice {
+		explained := false
+		for i := range d.Causes {
+			if c := &d.Causes[i]; advice.Outage && requestsVolume(di.Job.Group(c.TaskGroup), slots[c.TaskGroup], advice.Volume) {
+				c.Details, c.Remedies = append([]string{advice.Text}, c.Details...), append([]Remedy{advice.Remedy}, c.Remedies...)
+				explained = true
+			}
+		}
+		if !explained {
+			d.Notes = append(d.Notes, advice.Text+"; "+advice.Remedy.Text+": `"+advice.Remedy.Command+"`")
+		}
+	}
+}
+
+// requestsVolume reports whether a slot of the group, which can be nil, requests the volume.
+func requestsVolume(g *TaskGroup, slots []*allocSlot, name string) bool {
+	return g != nil && slices.ContainsFunc(slots, func(w *allocSlot) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(g.Volumes)), func(r *VolumeRequest) bool { return r.SourceFor(w.index) == name })
+	})
+}

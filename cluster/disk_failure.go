@@ -84,7 +84,11 @@ func (v *Volume) Failure(holder *Node) *DiskFailure {
 		return &holder.VolumeFailures[i].DiskFailure
 	}
 	if r := v.Replication; r != nil && holder.DiskFailure == nil {
-		if own := r.On(holder.ID); own != nil && own.Status.Fault != "" && !own.Status.Disk.Intact() && own.Status.MountPath == "" {
+		switch own := r.On(holder.ID); {
+		case own == nil:
+		case own.Status.DiskHung:
+			return &DiskFailure{Kind: DiskHung, Path: v.HostPath}
+		case own.Status.Fault != "" && !own.Status.Disk.Intact() && own.Status.MountPath == "":
 			return &DiskFailure{Kind: DiskReplicaUnusable}
 		}
 	}

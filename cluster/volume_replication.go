@@ -153,6 +153,8 @@ type ReplicaStatus struct {
 	MismatchBytes int64 `json:",omitempty"`
 	// CompareRequest is the record's CompareRequest at the start of that comparison.
 	CompareRequest int64 `json:",omitempty"`
+	// DiskHung is set while the local disk completes no I/O.
+	DiskHung bool `json:",omitempty"`
 	// SplitBrain is set if DRBD refused to connect because both replicas have changed.
 	SplitBrain bool `json:",omitempty"`
 	// Exported is set once ConvertToLocal has made and verified the local directory, MountPath.
@@ -216,7 +218,17 @@ func (r *Replication) find(match func(Replica) bool) *Replica {
 
 // CanTakeOver reports whether the replica, which can be nil, can become the primary without data loss.
 func (r *Replica) CanTakeOver() bool {
-	return r != nil && !r.NodeDown && r.State == ReplicaCurrent && r.Status.Disk == DiskUpToDate
+	return r != nil && !r.NodeDown && r.State == ReplicaCurrent && r.Status.Disk == DiskUpToDate && !r.Status.DiskHung
+}
+
+// DependsOn reports whether the node's replica may be the only available one with all writes.
+func (r *Replication) DependsOn(node ID) bool {
+	own := r.On(node)
+	if own == nil || !r.Formatted {
+		return false
+	}
+	_, peer := r.Pair(own.ID)
+	return !peer.CanTakeOver() && (own.State == ReplicaCurrent || !r.Has(ReplicaCurrent))
 }
 
 // Stored returns the replicas that take up space, or are about to: also the retired ones and the

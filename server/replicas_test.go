@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -54,7 +55,11 @@ func (r *replicaTest) awaitRunning(node cluster.ID) *cluster.Allocation {
 
 func TestJobFollowsReplicatedVolume(t *testing.T) {
 	t.Parallel()
-	r, woken := &replicaTest{testServer: openServer(t, t.TempDir())}, sync.Map{}
+	synctest.Test(t, testJobFollowsReplicatedVolume)
+}
+
+func testJobFollowsReplicatedVolume(t *testing.T) {
+	r, woken := &replicaTest{testServer: openServerOn(t, t.TempDir(), newIdleListener())}, sync.Map{}
 	r.config.CallNode = func(_ context.Context, node cluster.ID, _, _ string, _ []byte, _ any) error {
 		woken.Store(node, true)
 		return nil
@@ -74,7 +79,7 @@ func TestJobFollowsReplicatedVolume(t *testing.T) {
 	register(a)
 	register(b)
 	stopHeartbeats := r.startHeartbeats(a)
-	r.startHeartbeats(b)
+	defer r.startHeartbeats(b)()
 	r.startClients(a, b)
 	v := &cluster.Volume{Namespace: "default", Name: "data", NodeID: a, RequestedCapacityMinBytes: 1 << 30,
 		ReplicationSpec: &cluster.ReplicationSpec{Replicas: 2}}
@@ -109,15 +114,21 @@ func TestJobFollowsReplicatedVolume(t *testing.T) {
 	}
 
 	register(a)
-	r.startHeartbeats(a)
+	defer r.startHeartbeats(a)()
 	r.report(b, cluster.ConnectionConnected, "/mnt")
 	apply(&state.DrainNode{At: time.Now().UnixNano(), ID: b, Spec: &cluster.DrainSpec{}})
 	r.propose(a, arbiter.Join, arbiter.MarkInSync)
+	later := time.Now().Add(time.Second)
+	r.eventually("the drain to try", func(*state.Snapshot) bool { return time.Now().After(later) })
 	if r.Snapshot().Alloc(second.ID).Terminal() {
 		t.Error("the drain stopped the allocation before a replica was current")
 	}
 	r.propose(b, arbiter.Readmit)
 	r.awaitRunning(a)
+	later = time.Now().Add(time.Second)
+	if r.eventually("the drain to try", func(*state.Snapshot) bool { return time.Now().After(later) }).Node(b).DrainStrategy == nil {
+		t.Error("the drain ended before the handover")
+	}
 	r.propose(b, arbiter.HandOver)
 	r.eventually("the end of the drain", func(sn *state.Snapshot) bool { return sn.Node(b).DrainStrategy == nil })
 }

@@ -62,12 +62,12 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 	return nil
 }
 
-// awaitsSwitchover reports whether the draining node is the primary of a replicated volume. Until the
-// deadline, the drain waits for a current replica to take over.
+// awaitsSwitchover reports whether the draining node is the primary of a replicated volume, or has its
+// last good replica. Until the deadline, the drain waits for a current replica to take over.
 func awaitsSwitchover(snapshot *state.Snapshot, node *cluster.Node, now time.Time) bool {
 	for v := range snapshot.Volumes(cluster.AllNamespaces) {
-		if r := v.Replication; r != nil && r.Primary == node.ID && v.State == cluster.VolumeReady && node.Alive() &&
-			!node.DrainStrategy.Forced(now) {
+		if r := v.Replication; r != nil && (r.Primary == node.ID || r.DependsOn(node.ID)) &&
+			v.State == cluster.VolumeReady && node.Alive() && !node.DrainStrategy.Forced(now) {
 			return true
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
+	"github.com/cluster/cluster/server/internal/problems"
 	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
 )
@@ -33,6 +34,7 @@ func addStorage(r *request, sn *state.Snapshot, e *cluster.DiagnosisInput) {
 	if r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: namespace}) {
 		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
 		volumes.AddBackups(sn, e)
+		e.ReplicaAdvice = problems.ReplicaAdvice(sn, e.Job)
 	}
 	for image := range sn.Images(namespace) {
 		if image.UsedBy(e.Job) || r.authorizer.May(api.ImagesList.Needs, imageResource(namespace, image.Name)) {

@@ -46,7 +46,8 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskProble
 		found = h.CheckTasks(job)
 	}
 	found.Wrong = slices.Concat(job.UnknownSignals(), found.Wrong, joblint.InvalidTemplates(job))
-	found.Odd = slices.Concat(found.Odd, joblint.MissingDrivers(sn, job), joblint.UnrunnableOptions(sn, job), joblint.MissingVolumes(sn, job), joblint.MissingNetworks(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
+	found.Odd = slices.Concat(found.Odd, joblint.MissingDrivers(sn, job), joblint.UnrunnableOptions(sn, job), joblint.MissingVolumes(sn, job),
+		joblint.NoFailover(sn, job), joblint.MissingNetworks(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
 	if len(found.Wrong)+len(found.Later) == 0 {
 		return found
 	}

@@ -188,6 +188,7 @@ func (r *Reporter) Metrics() []figure.Sample {
 		samples = append(samples, metrics.Problems(r.cfg.Server.Problems())...)
 	}
 	if r.leadership().Self { // so that a sum over all servers counts each job once
+		samples = append(samples, metrics.Replicas(r.cfg.Server.Snapshot())...)
 		samples = append(samples, metrics.Jobs(r.cfg.Server.Snapshot(), time.Now(), host)...)
 		if health, err := r.cfg.Server.AutopilotHealth(context.Background()); err == nil { // fails only at shutdown
 			samples = append(samples, metrics.Autopilot(health, host)...)

@@ -150,9 +150,9 @@ func (t *tracker) waited(open map[string]api.Problem, p api.Problem, now time.Ti
 }
 
 // hasOwnRemedy reports whether an effect needs a command that the message about its cause lacks: the
-// restore of a lost volume.
+// restore of a lost volume, or the promotion of a replica.
 func hasOwnRemedy(p api.Problem) bool {
-	return p.Code == api.ProblemVolumeUnavailable && p.Command != ""
+	return (p.Code == api.ProblemVolumeUnavailable || p.Code == api.ProblemVolumeUnconfirmed) && p.Command != ""
 }
 
 // summary returns what is kept of an announced problem.

@@ -66,7 +66,7 @@ func (f *finder) failedDiskOf(d *cluster.Diagnosis) string {
 // addFillingVolume accepts the report only from the volume's own node.
 func (f *finder) addFillingVolume(node cluster.ID, fault cluster.NodeFault) {
 	v := f.Snapshot.Volume(fault.Volume)
-	if v == nil || v.Holder() != node {
+	if v == nil || v.Holder() != node || v.Replication != nil { // see findFullReplica
 		return
 	}
 	p := volumeProblem(api.ProblemDiskFilling, v)

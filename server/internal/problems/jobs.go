@@ -60,7 +60,7 @@ func (f *finder) addUnhealthyJob(job *cluster.Job, d *cluster.Diagnosis, deploym
 	if slices.Contains(placementCauses, d.Code) {
 		p.Code = api.ProblemJobBlocked
 	}
-	if p.CausedBy = cmp.Or(f.lostNodeOf(job, d), f.failedDiskOf(d)); p.CausedBy == "" {
+	if p.CausedBy = cmp.Or(f.lostNodeOf(job, d), f.failedDiskOf(d), f.replicaOutageOf(job)); p.CausedBy == "" {
 		p.CausedBy = deployment
 	}
 	f.add("", p)

@@ -40,6 +40,7 @@ func Find(in Input) []api.Problem {
 	f.findQuorumRisk()
 	f.findHostFaults()
 	f.findFailedHostChecks()
+	f.findReplicaProblems()
 	f.findVolumeProblems()
 	f.findJobProblems()
 	f.findCertificateProblems()
@@ -106,7 +107,8 @@ func sortByCause(all []api.Problem) []api.Problem {
 // codeOrder lists the codes that come first within a severity, because they can explain the others.
 var codeOrder = []api.ProblemCode{api.ProblemNoLeader, api.ProblemQuorumAtRisk, api.ProblemRaftDataLost,
 	api.ProblemNodeDown, api.ProblemDiskUnwritable, api.ProblemDiskFilling,
-	api.ProblemNodeUnreachable, api.ProblemNetworkBlocked, api.ProblemTunnelDown, api.ProblemIngressUnavailable, api.ProblemVirtualIP, api.ProblemVolumeUnavailable}
+	api.ProblemNodeUnreachable, api.ProblemNetworkBlocked, api.ProblemTunnelDown, api.ProblemIngressUnavailable, api.ProblemVirtualIP, api.ProblemVolumeUnavailable,
+	api.ProblemVolumeUnconfirmed, api.ProblemVolumeSplitBrain, api.ProblemVolumeSuspended, api.ProblemVolumeNoFailover}
 
 func compare(a, b api.Problem) int {
 	rank := func(p api.Problem) int {

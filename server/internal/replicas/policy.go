@@ -111,7 +111,7 @@ func (s *Set) finishConversion() string {
 // diskFailed reports whether the replica's disk, or its node's, has failed.
 func (s *Set) diskFailed(replica *cluster.Replica) bool {
 	n := s.sn.Node(replica.NodeID)
-	return replica.Status.Disk == cluster.DiskDetached || n != nil && n.DiskFailure != nil
+	return replica.Status.Disk == cluster.DiskDetached || replica.Status.DiskHung || n != nil && n.DiskFailure != nil
 }
 
 // failoverCause returns why the volume's secondary should take over without the primary, or "".
@@ -125,6 +125,8 @@ func (p *Round) failoverCause(s *Set, r *cluster.Replication) string {
 	switch {
 	case primary.NodeDown && (!serving || p.lasted(primary.ID, "down", connectedGrace)):
 		return "the primary's node is down"
+	case primary.Status.DiskHung: // it cannot unmount
+		return "the primary's disk does not respond"
 	case !connected && (!primary.CanTakeOver() || s.diskFailed(primary)):
 		return "the primary replica is unusable"
 	case s.diskFailed(primary) && p.lasted(primary.ID, "disk failed", requestTimeout):

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/jobspec/template"
+	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -193,4 +194,15 @@ func IneffectiveScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Probl
 
 func isBuiltinPool(name string) bool {
 	return name == cluster.AllNodePool || name == cluster.DefaultNodePool
+}
+
+// NoFailover warns of groups that use a replicated volume, but could not follow it to another node.
+func NoFailover(sn *state.Snapshot, job *cluster.Job) (found cluster.Problems) {
+	obstacles := replicas.JobObstacles(sn, job)
+	for _, group := range slices.Sorted(maps.Keys(obstacles)) {
+		found = append(found, cluster.Problem{Path: cluster.Path("").Label("group", group),
+			Text: "the group cannot fail over with its replicated volume: " + obstacles[group] +
+				"; let it run on a second node, and replicate all its volumes"})
+	}
+	return found
 }

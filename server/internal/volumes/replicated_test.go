@@ -1,0 +1,183 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/server/internal/replicas/replicastest"
+	"github.com/cluster/cluster/server/state"
+)
+
+// replicatedCluster is a Core and a NodeClient with the volume "data" on a and b.
+type replicatedCluster struct {
+	*replicastest.Cluster
+	NodeClient
+	manager *Manager
+	saved   *cluster.Volume // what a node has beside an old copy
+	deleted []cluster.ID    // the nodes that were told to delete
+}
+
+func (c *replicatedCluster) Store() *state.Store { return c.Cluster.Store }
+
+func (c *replicatedCluster) Apply(_ context.Context, command state.Command) (state.Result, error) {
+	return c.Try(command)
+}
+
+func (c *replicatedCluster) Create(_ context.Context, _ cluster.ID, v *cluster.Volume) (*cluster.Volume, error) {
+	return cmp.Or(c.saved, v), nil
+}
+
+func (c *replicatedCluster) Delete(_ context.Context, node cluster.ID, _ *cluster.Volume) error {
+	c.deleted = append(c.deleted, node)
+	return nil
+}
+
+func (c *replicatedCluster) provision(name string, count int, size int64, wantErr string) {
+	c.T.Helper()
+	want := &cluster.Volume{Namespace: "default", Name: name, RequestedCapacityMinBytes: size}
+	if count > 0 {
+		want.ReplicationSpec = &cluster.ReplicationSpec{Replicas: count}
+	}
+	_, err := c.manager.Provision(c.T.Context(), want, func() {})
+	checkError(c.T, err, wantErr)
+}
+
+func (c *replicatedCluster) format(name string, primary cluster.ID) {
+	c.Propose(name, primary, arbiter.MarkFormatted)
+	c.Edit(name, primary, func(r *cluster.Replica) { r.Status.MountPath = "/mnt" })
+}
+
+func (c *replicatedCluster) expectDeleted(want ...cluster.ID) {
+	c.T.Helper()
+	if !slices.Equal(c.deleted, want) {
+		c.T.Errorf("deleted on %v, want %v", c.deleted, want)
+	}
+}
+
+// oldCopy registers the node with v on its disk, and returns that as an old copy.
+func (c *replicatedCluster) oldCopy(node cluster.ID, v *cluster.Volume) cluster.VolumeCopy {
+	c.Register(node, func(n *cluster.Node) { *n = *n.WithVolumeCopies([]cluster.Volume{*v}) })
+	copies := OldCopies(c.Snapshot(), c.Snapshot().Node(node))
+	if len(copies) != 1 {
+		c.T.Fatalf("old copies = %v, want one", copies)
+	}
+	return copies[0]
+}
+
+func TestReplicatedLifecycle(t *testing.T) {
+	for name, run := range map[string]func(*testing.T, *replicatedCluster){
+		"create": func(t *testing.T, c *replicatedCluster) {
+			c.provision("new", 2, 1<<30, "")
+			c.Expect("data ab, new ca pending")
+			c.Edit("new", nodeA, func(r *cluster.Replica) { r.Status.Fault, r.Status.Permanent = "has data", true })
+			c.provision("new", 2, 1<<30, "node a: has data")
+			c.format("new", nodeC)
+			c.Expect("data ab, new ca")
+		},
+		"grow": func(t *testing.T, c *replicatedCluster) {
+			c.provision("data", 0, 2<<30, "")
+			c.provision("data", 0, 0, "")
+			c.provision("data", 2, 1<<30, "cannot shrink")
+			c.provision("data", 2, 11<<30, "MiB free")
+			c.Expect("data ab")
+		},
+		"to replicated": func(t *testing.T, c *replicatedCluster) {
+			c.AddLocal("logs", nodeB)
+			alloc := c.Start(c.Submit("db", "abc", "logs"), nodeB, cluster.ClientRunning)
+			c.provision("logs", 2, 1<<30, "")
+			c.Expect("data ab, logs bc pending")
+			if !c.Snapshot().Alloc(alloc).ServerTerminal() {
+				t.Error("the conversion did not stop the allocation")
+			}
+			c.provision("logs", 1, 0, "")
+			c.Expect("data ab, logs b local")
+			c.expectDeleted(nodeC)
+			c.provision("logs", 2, 1<<30, "")
+			c.format("logs", nodeB)
+			c.Expect("data ab, logs bc")
+		},
+		"to local": func(t *testing.T, c *replicatedCluster) {
+			c.provision("data", 1, 0, "")
+			c.Expect("data ab pending")
+			c.provision("data", 2, 0, "")
+			c.Expect("data ab")
+			c.provision("data", 1, 0, "")
+			before := c.Volume("data")
+			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.Exported, r.Status.MountPath = true, "/dir" })
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			c.Must(c.manager.RunReplicas(ctx))
+			c.Expect("data a local")
+			c.expectDeleted(nodeB)
+			if old := c.oldCopy(nodeB, before); old.ID == before.ID || old.FormerReplicaOf != before.ID || c.Volume("data").HostPath != "/dir" {
+				t.Errorf("old copy %+v of %+v, want its own ID, and the exported path", old, c.Volume("data"))
+			}
+		},
+		"delete": func(t *testing.T, c *replicatedCluster) {
+			_, err := c.manager.Delete(t.Context(), c.Volume("data"), false, "")
+			c.Must(err)
+			c.Expect("")
+			c.expectDeleted(nodeA, nodeB)
+		},
+		"delete with a node down, and adopt": func(t *testing.T, c *replicatedCluster) {
+			c.Down(nodeA)
+			c.saved = c.Volume("data")
+			_, err := c.manager.Delete(t.Context(), c.saved, false, "")
+			c.Must(err)
+			c.expectDeleted(nodeB)
+			old := &cluster.Volume{ID: c.oldCopy(nodeA, c.saved).ID, Namespace: "default", NodeID: nodeA}
+			done, err := c.manager.Adopt(t.Context(), old, "back", "")
+			c.Must(err)
+			c.Expect("back ab")
+			if done.Volume.Replication.Has(cluster.ReplicaCurrent) {
+				t.Error("an adopted replica is current")
+			}
+		},
+		"replace with one node left": func(t *testing.T, c *replicatedCluster) {
+			c.Down(nodeA)
+			_, err := c.manager.Replace(t.Context(), c.Volume("data"), cluster.ID{})
+			checkError(t, err, "node b has a current replica")
+			c.Down(nodeB)
+			done, err := c.manager.Replace(t.Context(), c.Volume("data"), cluster.ID{})
+			c.Must(err)
+			c.Expect("data c local")
+			if !strings.Contains(fmt.Sprint(done.Warnings), "no longer replicated") {
+				t.Errorf("warnings = %q, want one about replication", done.Warnings)
+			}
+		},
+		"replace with a pair": func(t *testing.T, c *replicatedCluster) {
+			c.Exclude("data")
+			c.Down(nodeA)
+			result := make(chan error)
+			go func() {
+				_, err := c.manager.Replace(t.Context(), c.Volume("data"), cluster.ID{})
+				result <- err
+			}()
+			synctest.Wait()
+			c.format("data", nodeC)
+			c.Must(<-result)
+			c.Expect("data cb")
+			if !c.Volume("data").IsRestoreTarget() {
+				t.Error("tasks can start on the empty replacement")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := &replicatedCluster{Cluster: replicastest.New(t)}
+				c.manager = NewManager(c, c, slog.New(slog.DiscardHandler))
+				c.Add("data", nodeA, nodeB)
+				run(t, c)
+			})
+		})
+	}
+}

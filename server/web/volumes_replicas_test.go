@@ -1,0 +1,85 @@
+package web
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/replicas/replicastest"
+	"github.com/cluster/cluster/server/state"
+)
+
+func TestNodesChangeOnlyTheirOwnReplicas(t *testing.T) {
+	w, _ := newVolumeTest(t)
+	fixture := replicastest.New(t)
+	fixture.Add("data", nodeID, replicastest.B)
+	v, ctx, node := fixture.Volume("data"), t.Context(), w.asNode(nodeID)
+	v.ModifyIndex = 0
+	w.apply(&state.SwapVolumes{Volumes: []*cluster.Volume{v}})
+	own, peer := v.Replication.Pair(v.Replication.Replicas[0].ID)
+
+	forged, err := w.client.CreateVolume(ctx, &cluster.Volume{Name: "forged", Replication: v.Replication})
+	if err != nil || forged.Volume.Replication != nil {
+		t.Fatalf("create with a record: %+v, %v; want a local volume", forged.Volume, err)
+	}
+	for extra, named := range [][]cluster.ID{nil, {forged.Volume.ID, {9}}} {
+		if list, _, err := node.SelfReplicas(ctx, nodeID, named, api.Query{}); err != nil || len(list) != 1+extra {
+			t.Errorf("list with %v: %d volumes, %v; want %d", named, len(list), err, 1+extra)
+		}
+	}
+	if _, _, err := node.SelfReplicas(ctx, nodeID, nil, api.Query{Stale: true}); cluster.CodeOf(err) != cluster.CodeInvalid {
+		t.Errorf("stale list: %v, want a refusal", err)
+	}
+	if err := node.ReportReplicaStatus(ctx, nodeID, v.ID, peer.ID, own.Status); cluster.CodeOf(err) != cluster.CodeNotFound {
+		t.Errorf("report for the peer: %v, want a refusal", err)
+	}
+	if _, err := node.ProposeReplicaChange(ctx, nodeID, v.ID, arbiter.Change{Kind: arbiter.Join, Replica: peer.ID}); err == nil {
+		t.Error("a change for the peer succeeded")
+	}
+	own.Status.UsedBytes = 7
+	fixture.Must(node.ReportReplicaStatus(ctx, nodeID, v.ID, own.ID, own.Status))
+	claim := arbiter.Change{Kind: arbiter.Claim, Replica: own.ID}
+	got, err := node.ProposeReplicaChange(ctx, nodeID, v.ID, claim)
+	if err != nil || !got.Replication.Has(cluster.ReplicaExcluded) || got.Replication.On(nodeID).Status != own.Status {
+		t.Fatalf("claim: %+v, %v; want the report, and the peer excluded", got, err)
+	}
+	if _, err := node.ProposeReplicaChange(ctx, nodeID, v.ID, claim); cluster.CodeOf(err) != cluster.CodeConflict {
+		t.Errorf("repeated claim: %v, want a conflict", err)
+	}
+	for route, want := range map[api.Route]string{api.VolumePromote: "serves it with all writes",
+		api.VolumeRebuild: "only one replica", api.VolumeCompare: "two current replicas"} {
+		if got := w.do("PUT", route.URL(v.ID.String())+"?node_id="+nodeID.String(), ""); !strings.Contains(got.body, want) {
+			t.Errorf("%s: %+v, want %q", route.Path, got, want)
+		}
+	}
+}
+
+func TestReplicaDevicesNeedNodePermission(t *testing.T) {
+	const volumes = `namespace "default" { capabilities = ["host-volume-create"] }`
+	w := newTestAPI(t).requireAuth(map[string]string{"user": volumes, "operator": volumes + "\n" + `node { policy = "write" }`})
+	const body = `{"Volume": {"Name": "data", "ReplicationSpec": {"Replicas": 2, "Devices": {"a": "/dev/x", "b": "/dev/x"}}}}`
+	for token, want := range map[string]string{"user": "Permission denied", "operator": "specify a capacity"} {
+		if got := w.doAs(HostIdentity{}, token, "PUT", api.VolumeCreate.Path, body).Body.String(); !strings.Contains(got, want) {
+			t.Errorf("create as %s: %s, want %q", token, got, want)
+		}
+	}
+}
+
+func TestColocationChoosesPairThatRunsTheJob(t *testing.T) {
+	w, fixture := newTestAPI(t), replicastest.New(t)
+	for listed := range fixture.Snapshot().Nodes() {
+		n := newNode(listed.ID, listed.Name)
+		n.Attributes[cluster.AttributeReplication] = "8.4"
+		fixture.Must(w.Register(t.Context(), n))
+	}
+	c := api.Colocation{Groups: map[string][]string{"db": {"app"}}, Volume: "data", Prefer: replicastest.C,
+		Replication: &cluster.ReplicationSpec{Replicas: 2}}
+	for nodes, want := range map[string]cluster.ID{"bc": replicastest.B, "c": replicastest.A} {
+		primary, secondary, err := w.client.ColocateJobsOnPair(t.Context(), []*cluster.Job{fixture.Submit("db", nodes)}, c)
+		if err != nil || primary != replicastest.C || secondary != want {
+			t.Errorf("job for %s: %s and %s, %v; want c and %s", nodes, primary, secondary, err, want)
+		}
+	}
+}
