@@ -15,8 +15,8 @@ const (
 	// connectedGrace is how long a primary whose node is down keeps its role while the pair is connected.
 	// Its agent is probably restarting.
 	connectedGrace = 60 * time.Second
-	// requestTimeout is how long a failing primary may take to hand over, and how long a failover
-	// request outlives its cause.
+	// requestTimeout is how long a failing primary may take to hand over or report, and how long a
+	// failover request outlives its cause.
 	requestTimeout = 30 * time.Second
 	// settleDelay is how long a primary's node may be unable to start its users before the volumes move.
 	settleDelay = 15 * time.Second
@@ -129,6 +129,8 @@ func (p *Round) failoverCause(s *Set, r *cluster.Replication) string {
 		return "the primary's disk does not respond"
 	case !connected && (!primary.CanTakeOver() || s.diskFailed(primary)):
 		return "the primary replica is unusable"
+	case !connected && primary.Status.Connection == cluster.ConnectionConnected && p.lasted(primary.ID, "silent", requestTimeout):
+		return "the primary has not reported that it lost its peer"
 	case s.diskFailed(primary) && p.lasted(primary.ID, "disk failed", requestTimeout):
 		return "the primary's disk has failed, and it did not hand over"
 	}

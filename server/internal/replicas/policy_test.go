@@ -97,6 +97,11 @@ func TestPolicy(t *testing.T) {
 			l.Edit("data", b, func(r *cluster.Replica) { r.Status.DiskHung = true })
 			l.after(0, "data ab")
 		},
+		"primary stops reporting": func(l *leader) {
+			l.Disconnect("data", b)
+			l.after(29*time.Second, "data ab")
+			l.after(time.Second, "data ab failover b")
+		},
 		"pinned job": func(l *leader) { l.Submit("db", "a", "data"); l.losePrimary(); l.after(long, "data ab") },
 		"one of two jobs is pinned": func(l *leader) {
 			l.Submit("dump", "a", "data")
@@ -121,6 +126,7 @@ func TestPolicy(t *testing.T) {
 			l.losePrimary()
 			l.after(long, "data ab failover b")
 			l.Register(a, func(*cluster.Node) {})
+			l.Disconnect("data", a)
 			l.after(30*time.Second, "data ab")
 		},
 		"failed node disk": func(l *leader) {

@@ -58,6 +58,10 @@ func oldCopyConflict(sn *state.Snapshot, denial error, node cluster.ID, v *clust
 
 // DeleteOldCopy has v's node delete its old copy. requestID is as for Delete.
 func (m *Manager) DeleteOldCopy(ctx context.Context, v *cluster.Volume, requestID string) (index uint64, err error) {
+	if live := m.core.Snapshot().Volume(v.ID); live != nil && live.Replication != nil && live.Replication.Has(cluster.ReplicaUnreported) {
+		return 0, cluster.Errorf(cluster.CodeRejected, "delete the old copy of volume %q: the cluster was restored, so this replica "+
+			"may be current: wait until the volume's nodes have reported", live.Name)
+	}
 	if err := m.nodes.Delete(ctx, v.NodeID, v); err != nil {
 		return 0, cluster.Errorf(cluster.CodeOf(err), "delete the old copy of volume %q on node %s: %w",
 			v.Name, m.nodeName(v.NodeID), err)

@@ -95,9 +95,7 @@ func (l *replicaLoop) wakeNodes(ctx context.Context, sets []*replicas.Set, now t
 	for _, s := range sets {
 		for _, v := range s.Volumes {
 			for _, replica := range v.Replication.Replicas {
-				// An excluded replica's node may have lost its files.
-				silent := replica.State == cluster.ReplicaNew || replica.State == cluster.ReplicaUnreported || replica.State == cluster.ReplicaExcluded
-				if replica.NodeDown || !silent {
+				if !mayBeUnaware(v.Replication, replica) {
 					continue
 				}
 				if l.woken[replica.ID] = before[replica.ID]; now.Sub(before[replica.ID]) >= wakeInterval {
@@ -117,4 +115,11 @@ func (l *replicaLoop) wake(ctx context.Context, node cluster.ID, v cluster.Volum
 	if _, err := l.createOnNode(ctx, node, v); err != nil {
 		l.log.Debug("cannot notify a node of its replica; retrying", "volume", v.Name, "node", node, "err", err)
 	}
+}
+
+// mayBeUnaware reports whether a live node may never have heard of its replica, or have lost its files.
+func mayBeUnaware(r *cluster.Replication, replica cluster.Replica) bool {
+	_, peer := r.Pair(replica.ID)
+	missed := peer != nil && !peer.NodeDown && peer.Status.Connection != cluster.ConnectionConnected
+	return !replica.NodeDown && (missed || replica.State == cluster.ReplicaNew || replica.State == cluster.ReplicaUnreported)
 }

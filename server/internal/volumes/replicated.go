@@ -210,6 +210,10 @@ func (m *Manager) deleteSecondaries(ctx context.Context, v *cluster.Volume) {
 		if n := m.core.Snapshot().Node(replica.NodeID); n == nil || !n.Alive() || n.ID == v.Holder() {
 			continue
 		}
+		if now := m.core.Snapshot().Volume(v.ID); now != nil && now.State != cluster.VolumeUnavailable &&
+			(now.NodeID == replica.NodeID || now.Move != nil || now.Replication != nil) {
+			continue // the node may hold the volume's data again
+		}
 		there := *v
 		there.NodeID = replica.NodeID
 		if err := m.nodes.Delete(ctx, there.NodeID, &there); err != nil {

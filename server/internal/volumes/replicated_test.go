@@ -122,6 +122,13 @@ func TestReplicatedLifecycle(t *testing.T) {
 				t.Errorf("old copy %+v of %+v, want its own ID, and the exported path", old, c.Volume("data"))
 			}
 		},
+		"a restored record may lack the current replica": func(t *testing.T, c *replicatedCluster) {
+			v := c.Volume("data")
+			c.Edit("data", nodeA, func(r *cluster.Replica) { r.State = cluster.ReplicaUnreported })
+			_, err := c.manager.DeleteOldCopy(t.Context(), &cluster.Volume{ID: c.oldCopy(nodeC, v).FormerReplicaOf, NodeID: nodeC}, "")
+			checkError(t, err, "may be current")
+			c.expectDeleted()
+		},
 		"delete": func(t *testing.T, c *replicatedCluster) {
 			_, err := c.manager.Delete(t.Context(), c.Volume("data"), false, "")
 			c.Must(err)
