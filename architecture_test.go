@@ -228,6 +228,7 @@ var unwaitedGoroutines = map[string]string{
 
 	"agent/work/internal/nodevolumes.saveReplicated": "a read of a suspended volume cannot be canceled; the agent waits for its lease",
 
+	"e2e/internal/vm.Boot":                 "PowerCut waits for it",
 	"agent/supervise.newReaper":            "the forking thread exits with the process",
 	"agent/supervise.newClient":            "both exit when the connection closes, which Done reports",
 	"agent/supervise.newSupervisor":        "close waits for the log pump",
