@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
-// releaseTimeout limits the wait for killed processes to close the device.
+// releaseTimeout limits the wait for killed processes to close the device, and for their I/O.
 const releaseTimeout = 5 * time.Second
 
 // FailIO kills the users of a primary, and ends its pending I/O. Pending writes can appear to succeed, so
@@ -19,7 +19,7 @@ func (r Resource) FailIO(ctx context.Context, supervisorPID int) error {
 	for _, step := range []func() error{
 		r.Revoke,
 		kill,
-		func() error { return r.setup(ctx, "detach", r.minor(), "--force=yes") },
+		func() error { return r.detach(ctx) },
 		func() error { return r.Disconnect(ctx) },
 		kill, // a task that was starting; no later write can succeed
 		func() error { return r.setup(ctx, "resume-io", r.minor()) },
@@ -29,6 +29,22 @@ func (r Resource) FailIO(ctx context.Context, supervisorPID int) error {
 		}
 	}
 	return nil
+}
+
+// detach fails while the disk has requests in flight. A forced detach would abort them, and DRBD panics
+// the kernel if the disk then completes one. I/O stays suspended, so that no request is added.
+func (r Resource) detach(ctx context.Context) error {
+	// On a hung disk, suspend-io blocks and so does Status. Wait first if that can succeed without it.
+	if err := r.await(ctx, "idle", releaseTimeout, func(s Status) bool { return !s.DiskBusy || !s.Suspended }); err != nil {
+		return err
+	}
+	if err := r.setup(ctx, "suspend-io", r.minor()); err != nil {
+		return err
+	}
+	if err := r.await(ctx, "idle", releaseTimeout, func(s Status) bool { return !s.DiskBusy }); err != nil {
+		return err
+	}
+	return r.setup(ctx, "detach", r.minor(), "--force=yes")
 }
 
 // Fence is like FailIO, and also takes the resource down. After an error, call it again.

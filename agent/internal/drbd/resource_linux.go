@@ -21,7 +21,7 @@ import (
 
 const (
 	resourcePrefix = "cluster-"
-	// commandTimeout exceeds DRBD's own timeouts for disks and peers.
+	// commandTimeout exceeds DRBD's own timeouts for peers.
 	commandTimeout = time.Minute
 	// settleTimeout limits the wait for a state change that outlasts its command.
 	settleTimeout = 2 * time.Second
@@ -73,12 +73,12 @@ func (r Resource) Status(ctx context.Context) (Status, error) {
 	return all[r.Name], err
 }
 
-func (r Resource) await(ctx context.Context, state string, reached func(Status) bool) error {
-	for deadline := time.Now().Add(settleTimeout); ; {
+func (r Resource) await(ctx context.Context, state string, timeout time.Duration, reached func(Status) bool) error {
+	for deadline, delay := time.Now().Add(timeout), pollInterval; ; delay += delay / 2 {
 		if s, err := r.Status(ctx); err != nil || reached(s) {
 			return err
 		}
-		if time.Now().After(deadline) || !timeutil.Sleep(ctx, pollInterval) {
+		if time.Now().After(deadline) || !timeutil.Sleep(ctx, delay) {
 			return fmt.Errorf("%s is not %s yet: see the kernel log", r.device(), state)
 		}
 	}
@@ -103,9 +103,9 @@ func (r Resource) Attach(ctx context.Context, s Storage, resyncRate int64) error
 	if err := r.noteRate(resyncRate); err != nil {
 		return err
 	}
-	// The disk timeout is in tenths of a second.
+	// There is no --disk-timeout, because it aborts requests; see detach.
 	return r.setup(ctx, append([]string{"attach", r.minor(), disk.Name(), disk.Name(), "internal",
-		"--on-io-error=detach", "--fencing=resource-and-stonith", "--disk-timeout=250"}, rateOptions(resyncRate)...)...)
+		"--on-io-error=detach", "--fencing=resource-and-stonith"}, rateOptions(resyncRate)...)...)
 }
 
 // SetResyncRate changes the rate of an attached resource.
@@ -182,7 +182,7 @@ func (r Resource) Disconnect(ctx context.Context) error {
 		err = r.setup(ctx, "disconnect", link[0], link[1], "--force=yes")
 	}
 	isStandAlone := func(s Status) bool { return s.Disk == "" || s.Connection == cluster.ConnectionStandAlone }
-	if waitErr := r.await(ctx, "disconnected", isStandAlone); waitErr != nil {
+	if waitErr := r.await(ctx, "disconnected", settleTimeout, isStandAlone); waitErr != nil {
 		return errors.Join(err, waitErr)
 	}
 	return nil // the command fails if there was no connection
@@ -198,7 +198,7 @@ func (r Resource) Resume(ctx context.Context) error {
 	if err := r.Disconnect(ctx); err != nil {
 		return err
 	}
-	return r.await(ctx, "resumed", func(s Status) bool { return !s.Suspended })
+	return r.await(ctx, "resumed", settleTimeout, func(s Status) bool { return !s.Suspended })
 }
 
 // HasPermit reports whether the fence-peer handler lets the primary continue alone.

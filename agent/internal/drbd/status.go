@@ -17,6 +17,8 @@ type Status struct {
 	Minor          int
 	SizeBytes      int64
 	OutOfSyncBytes int64
+	DiskBusy       bool  // the local disk has requests in flight
+	DiskProgress   int64 // changes when the local disk completes a read or write
 }
 
 // Activity is what a connection does besides replicating writes.
@@ -73,6 +75,10 @@ func statusOf(fields map[string]string) (s Status) {
 	}
 	s.Minor, s.SizeBytes, s.OutOfSyncBytes = int(number("device.minor")), number("device.size")<<10, number("peer-device.out-of-sync")<<10
 	s.Disk, s.Primary = diskState(fields["device.disk"]), fields["resource.role"] == "Primary"
+	s.DiskBusy, s.DiskProgress = number("device.lower-pending") > 0, number("device.read")+number("device.written")
+	if strings.Contains(fields["resource.suspended"], "user") { // detach has begun, and only a fence resumes I/O
+		s.Disk = cluster.DiskDetached
+	}
 	connection, replication, peerDisk := fields["connection.connection"], fields["peer-device.replication"], fields["peer-device.peer-disk"]
 	switch {
 	case connection == "" || connection == "StandAlone":

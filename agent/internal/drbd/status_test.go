@@ -9,7 +9,7 @@ import (
 
 const healthyPrimary = `exists resource name:r role:Primary suspended:no write-ordering:flush
 exists connection name:r conn-name:peer connection:Connected role:Secondary congested:no
-exists device name:r volume:0 minor:7 disk:UpToDate size:67544 read:0 written:0 blocked:no
+exists device name:r volume:0 minor:7 disk:UpToDate size:67544 read:0 written:0 lower-pending:0 blocked:no
 exists peer-device name:r conn-name:peer volume:0 replication:Established peer-disk:UpToDate resync-suspended:no out-of-sync:8
 exists resource name:other role:Secondary suspended:no
 exists -
@@ -26,6 +26,8 @@ func TestParseStatus(t *testing.T) {
 		{"", "", func(*Status) {}},
 		{"name:r ", "name:r2 ", func(s *Status) { *s = Status{} }},
 		{" suspended:no", " suspended:no-data,fencing", func(s *Status) { s.Suspended = true }},
+		{" suspended:no", " suspended:user,fencing", func(s *Status) { s.Disk, s.Suspended = cluster.DiskDetached, true }},
+		{"read:0 written:0 lower-pending:0", "read:4 written:8 lower-pending:2", func(s *Status) { s.DiskBusy, s.DiskProgress = true, 12 }},
 		{"Connected", "StandAlone", disconnected(cluster.ConnectionStandAlone)},
 		{"Connected", "Disconnecting", disconnected(cluster.ConnectionConnecting)},
 		{"Established", "Off", disconnected(cluster.ConnectionConnecting)},

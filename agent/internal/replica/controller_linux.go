@@ -18,7 +18,7 @@ import (
 const (
 	// idleInterval is the time between passes without an event.
 	idleInterval = 30 * time.Second
-	// busyInterval applies while the replicas are not in sync, or are being compared.
+	// busyInterval applies while the replicas are not in sync or are being compared, or the disk is busy.
 	busyInterval = 3 * time.Second
 	// usersInterval applies while a step waits for tasks to stop.
 	usersInterval = 200 * time.Millisecond
@@ -46,6 +46,7 @@ type controller struct {
 	// Only the loop uses the remaining fields.
 
 	status      drbd.Status
+	stall       diskStall
 	nextPass    time.Time
 	retries     retries
 	fsJob       *job // on the replicated file system
@@ -147,7 +148,7 @@ func (c *controller) observe(ctx context.Context) error {
 		c.suspendedAt = time.Now()
 		c.log.Warn("volume I/O is suspended")
 	}
-	c.status = status
+	c.status, c.stall = status, c.stall.next(status, time.Now())
 	if status.Suspended && time.Since(c.suspendedAt) > suspendedGrace {
 		c.cancelLeases(isSuspended)
 	}
@@ -163,7 +164,7 @@ func (c *controller) observe(ctx context.Context) error {
 	if status.Connection == cluster.ConnectionConnected {
 		c.resource.ClearSplitBrain()
 	}
-	if status.Disk != "" && (!status.InSync() || status.Activity != drbd.Idle) {
+	if status.Disk != "" && (!status.InSync() || status.Activity != drbd.Idle || status.DiskBusy) {
 		c.passWithin(busyInterval)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/drbd"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/arbiter"
 )
@@ -114,5 +115,23 @@ func TestFlappingDiskBacksOffButClaimDoesNot(t *testing.T) {
 	all[attach].err = errors.New("I/O error")
 	if all.fault(all[attach].due) == nil || all.fault(now.Add(time.Hour)) != nil {
 		t.Error("a fault must last exactly while its operation is retried")
+	}
+}
+
+func TestDiskIsHungOnlyWithoutProgress(t *testing.T) {
+	var stall diskStall
+	for _, sample := range []struct {
+		second, progress int64
+		busy, hung       bool
+	}{
+		{0, 0, false, false}, {100, 0, false, false}, // idle
+		{200, 0, true, false}, {229, 0, true, false}, {240, 4, true, false}, {269, 4, true, false}, // slow
+		{270, 4, true, true}, {900, 4, true, true},
+		{901, 8, true, false}, {931, 8, true, true}, {932, 8, false, false},
+	} {
+		stall = stall.next(drbd.Status{DiskBusy: sample.busy, DiskProgress: sample.progress}, time.Unix(sample.second, 0))
+		if stall.hung != sample.hung {
+			t.Errorf("second %d: hung = %t", sample.second, stall.hung)
+		}
 	}
 }

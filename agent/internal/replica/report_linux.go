@@ -14,7 +14,8 @@ import (
 
 // publishStatus passes the current status to sendReports.
 func (c *controller) publishStatus() {
-	if c.status.Primary && c.fsJob != nil && c.mounted.capacity == 0 && c.status.InSync() && c.fsJob.op != opExport && c.retries.fault(time.Now()) == nil {
+	if c.status.Primary && c.fsJob != nil && c.mounted.capacity == 0 && c.status.InSync() && c.fsJob.op != opExport &&
+		!c.stall.hung && c.retries.fault(time.Now()) == nil {
 		return // an agent restart must not make a mounted volume look unavailable
 	}
 	select {
@@ -27,7 +28,7 @@ func (c *controller) publishStatus() {
 func (c *controller) currentStatus() cluster.ReplicaStatus {
 	s := cluster.ReplicaStatus{DRBDState: c.status.DRBDState, CapacityBytes: c.meta.CapacityBytes, OutOfSyncBytes: c.status.OutOfSyncBytes,
 		Resyncing: c.status.Activity == drbd.Resyncing, SplitBrain: c.resource.SplitBrain(), Deleted: c.purged,
-		VerifiedAt: c.meta.Compared.At, CompareRequest: c.meta.Compared.Request}
+		VerifiedAt: c.meta.Compared.At, CompareRequest: c.meta.Compared.Request, DiskHung: c.stall.hung}
 	if saved := c.meta.Volume.Replication; saved != nil && saved.Revision == c.meta.Compared.Revision {
 		s.MismatchBytes = c.meta.Compared.MismatchBytes
 	}
