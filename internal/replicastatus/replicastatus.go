@@ -28,7 +28,7 @@ func Summary(r *cluster.Replication) (string, cluster.Condition) {
 		return "no current replica", cluster.ConditionUnhealthy
 	case primary.Suspended:
 		return "suspended", cluster.ConditionUnhealthy
-	case !r.Redundant() || !inSync(primary) || !inSync(r.Secondary().Status):
+	case !r.Redundant() || !inSync(r.Replicas[0]) || !inSync(r.Replicas[1]):
 		return "degraded", cluster.ConditionUnhealthy
 	case LastComparison(r).MismatchBytes > 0:
 		return "replicas differ", cluster.ConditionUnhealthy
@@ -36,8 +36,8 @@ func Summary(r *cluster.Replication) (string, cluster.Condition) {
 	return "in sync", cluster.ConditionHealthy
 }
 
-func inSync(s cluster.ReplicaStatus) bool {
-	return s.Disk == cluster.DiskUpToDate && s.PeerDisk == cluster.DiskUpToDate
+func inSync(replica cluster.Replica) bool {
+	return replica.CanTakeOver() && replica.Status.PeerDisk == cluster.DiskUpToDate
 }
 
 // PrimaryStatus returns the primary's last report.
@@ -109,6 +109,8 @@ func describe(s cluster.ReplicaStatus) string {
 	switch {
 	case s.Disk == "":
 		return "not attached"
+	case s.DiskHung:
+		return "disk does not respond"
 	case s.Disk == cluster.DiskDetached:
 		return "disk failed"
 	case s.SplitBrain:

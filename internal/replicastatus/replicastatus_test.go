@@ -28,6 +28,8 @@ func TestSummary(t *testing.T) {
 		{"degraded", func(r *cluster.Replication) { r.Replicas[0].Status.PeerDisk = "" }},
 		{"degraded", func(r *cluster.Replication) { r.Replicas[1].Status.Disk = cluster.DiskDetached }},
 		{"degraded", func(r *cluster.Replication) { r.Replicas = r.Replicas[1:] }},
+		{"degraded", func(r *cluster.Replication) { r.Replicas[1].Status.DiskHung = true }},
+		{"degraded", func(r *cluster.Replication) { r.Replicas[0].NodeDown = true }},
 		{"suspended", func(r *cluster.Replication) { r.Replicas[1].Status.Suspended = true }},
 		{"failing over", func(r *cluster.Replication) { r.Target, r.Failover = cluster.ID{1}, true }},
 		{"waiting for both nodes", func(r *cluster.Replication) { r.Replicas[0].State = cluster.ReplicaUnreported }},
