@@ -15,7 +15,7 @@ CASES ?= 20000
 export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -67,6 +67,9 @@ e2e: build bin/hello ## real binaries, processes and containers
 
 emulated: ## task isolation tests on an emulated Debian kernel; slow without FLAGS=-kvm; RUN=/STEP runs one
 	$(GOTEST) -timeout 4h -v ./e2e/emulated -all $(FLAGS)
+
+storage-sandbox: build ## keeps a cluster with DRBD for an hour, for experiments from a shell; needs root
+	$(BINARIES) go test -count=1 -vet=off -timeout 0 -v ./e2e/hosts -run '^TestStorageSandbox$$' -sandbox.time 1h $(FLAGS)
 
 screenshot: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
 	$(BINARIES) $(GOTEST) -v ./e2e -run '^TestWebUI$$/^TestPages$$'

@@ -38,6 +38,8 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t devpts devpts /dev/pts
 mount --make-rshared /
 ln -s /proc/self/fd /dev/fd
+rm -f /etc/resolv.conf
+echo "nameserver 127.0.0.1" >/etc/resolv.conf
 ip address add "$address" dev eth0
 ip link set eth0 up
 ip route add default dev eth0
