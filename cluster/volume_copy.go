@@ -68,3 +68,8 @@ func (n *Node) VolumeCopies() (copies []VolumeCopy) {
 func (n *Node) HasVolumeCopy(namespace, name string) bool {
 	return slices.ContainsFunc(n.VolumeCopies(), func(c VolumeCopy) bool { return c.Namespace == namespace && c.Name == name })
 }
+
+// CountReplicas returns how many of the node's VolumeCopies are replicas.
+func (n *Node) CountReplicas() int {
+	return len(slices.DeleteFunc(n.VolumeCopies(), func(c VolumeCopy) bool { return !c.Replica }))
+}

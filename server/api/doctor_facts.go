@@ -52,6 +52,10 @@ type NodeFacts struct {
 	// DiskFailure and VolumeFailures are as in cluster.Node.
 	DiskFailure    *cluster.DiskFailure    `json:",omitempty"`
 	VolumeFailures []cluster.VolumeFailure `json:",omitempty"`
+
+	// ReplicationObstacle says why the node cannot hold replicas of volumes, and what to do.
+	ReplicationObstacle string `json:",omitempty"`
+	Replicas            int    `json:",omitempty"` // the number of replicas on its disks
 }
 
 // BlockedEntryPoint is an entry point of the ingress that a host firewall blocks.

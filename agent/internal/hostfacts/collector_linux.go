@@ -124,6 +124,7 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 	if c.cfg.Client != nil {
 		self := c.cfg.Client.Self()
 		facts.DiskFailure, facts.VolumeFailures = self.DiskFailure, self.VolumeFailures
+		facts.ReplicationObstacle, facts.Replicas = self.Attributes[cluster.AttributeReplicationObstacle], self.CountReplicas()
 		facts.MissingCgroups = self.MissingCgroups()
 		facts.NeedrestartStopsTasks = supervise.HasStandalone(c.cfg.Dir.Supervisor()) && needrestartStopsTasks(os.DirFS("/"))
 		if driver, enabled := self.Drivers["docker"]; enabled && !driver.Healthy {

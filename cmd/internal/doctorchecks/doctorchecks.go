@@ -26,6 +26,7 @@ const (
 	CheckNeedrestart  = "needrestart"
 	CheckNode         = "node" // a node provided no facts; this cannot be skipped
 	CheckPorts        = "ports"
+	CheckReplication  = "replication"
 	CheckResolver     = "resolver"
 	CheckVersions     = "versions"
 )
@@ -38,7 +39,7 @@ var checks = []struct {
 	{CheckBackups, judgeBackups}, {CheckCertificates, judgeCertificates}, {CheckCgroups, judgeCgroups}, {CheckClock, judgeClocks},
 	{CheckContainers, judgeContainers}, {CheckDiskSpace, judgeDiskSpace}, {CheckFirewall, judgeFirewalls}, {CheckFsync, judgeFsync},
 	{CheckHostAccess, judgeHostAccess}, {CheckMTU, judgeMTU}, {CheckNeedrestart, judgeNeedrestart},
-	{CheckPorts, judgePorts}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
+	{CheckPorts, judgePorts}, {CheckReplication, judgeReplication}, {CheckResolver, judgeResolvers}, {CheckVersions, judgeVersions},
 }
 
 // Names returns the names of the checks that can be skipped.

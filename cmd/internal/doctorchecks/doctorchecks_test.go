@@ -56,6 +56,11 @@ func TestJudge(t *testing.T) {
 	}{
 		"healthy": {func(*Input) {}, ""},
 
+		"only a node with replicas must be able to replicate": {func(in *Input) {
+			in.Nodes[a].Facts.Replicas, in.Nodes[b].Facts.Replicas = 1, 1
+			in.Nodes[b].Facts.ReplicationObstacle, in.Nodes[c].Facts.ReplicationObstacle = "no module: install it", "no tools: install them"
+		}, "critical replication b(No module)"},
+
 		"a large disk with a small share free":  {disk(1000<<30, 10<<30), ""},
 		"a small disk with a large share free":  {disk(5<<30, 1<<29), ""},
 		"under 10% and 10 GiB":                  {disk(100<<30, 9<<30), "warning disk-space a(9.0 GiB of 100.0 GiB free in /data)"},

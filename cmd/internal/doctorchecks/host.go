@@ -108,6 +108,16 @@ func judgeNeedrestart(r *report, in Input) {
 	}
 }
 
+// judgeReplication ignores a node without replicas, because the feature's tools are optional.
+func judgeReplication(r *report, in Input) {
+	for _, n := range in.checked() {
+		if n.Facts.Replicas > 0 && n.Facts.ReplicationObstacle != "" {
+			cause, remedy := splitRemedy(n.Facts.ReplicationObstacle)
+			r.add(Critical, "The node has replicas of volumes but cannot replicate, so these volumes may not fail over", remedy, n.subject(cause))
+		}
+	}
+}
+
 // splitRemedy splits an agent's "problem: remedy" into two sentences.
 func splitRemedy(text string) (problem, remedy string) {
 	problem, remedy, found := strings.Cut(text, ": ")

@@ -34,7 +34,7 @@ func Command(app *cli.App) *cli.Command {
 			&cli.StringSliceFlag{Name: "node", Usage: "check only the node with this `NAME` or ID (repeatable)"},
 			&cli.StringSliceFlag{Name: "skip", Usage: "leave out these comma-separated `CHECKS` (repeatable)"},
 			&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "wait `DURATION` for each node (default: 30s)"},
-			&cli.BoolFlag{Name: "verbose", Usage: "list all nodes of a finding, not only the first five"},
+			&cli.BoolFlag{Name: "verbose", Usage: "list all nodes of a finding, not only the first five, and the nodes that cannot replicate volumes"},
 			cli.JSONFlag(), cli.TemplateFlag()},
 		Run: runDoctor,
 	})
@@ -249,8 +249,12 @@ func showDoctorReport(c *cli.Context, report doctorReport) {
 	}
 	checked := 0
 	for _, n := range report.Nodes {
-		if n.Checked {
-			checked++
+		if !n.Checked {
+			continue
+		}
+		if checked++; c.Bool("verbose") && n.Facts.Replicas == 0 && n.Facts.ReplicationObstacle != "" &&
+			!slices.Contains(report.Skipped, doctorchecks.CheckReplication) {
+			c.Out.Line("Note: %s", termfmt.OneLine("node "+n.Name+" cannot hold replicated volumes: "+n.Facts.ReplicationObstacle))
 		}
 	}
 	summary := "no problems found"

@@ -43,7 +43,7 @@ func TestDoctorOutputAndExitStatus(t *testing.T) {
 	respond(api.SnapshotKept, api.KeptBackup{At: clitest.Now})
 	respond(api.VolumesList, []api.VolumeStub{})
 	respond(api.CertificatesList, []cluster.CertificateStatus{})
-	respond(api.NodeFactsRead, api.NodeFacts{Started: clitest.Now, Finished: clitest.Now, Fsync: time.Second})
+	respond(api.NodeFactsRead, api.NodeFacts{Started: clitest.Now, Finished: clitest.Now, Fsync: time.Second, ReplicationObstacle: "install drbd-utils"})
 
 	out, status := s.Run("doctor")
 	if status != exitcode.Failed || strings.Count(out, "[warning] fsync:") != 1 || strings.Contains(out, "\x1b") ||
@@ -52,6 +52,9 @@ func TestDoctorOutputAndExitStatus(t *testing.T) {
 	}
 	if out, status := s.Run("doctor", "-skip", "fsync"); status != exitcode.OK || out != "Checked 7 of 7 nodes: no problems found (skipped: fsync)\n" {
 		t.Errorf("-skip: status %d:\n%s\nwant status 0 and no problems", status, out)
+	}
+	if out, status := s.Run("doctor", "-skip", "fsync", "-verbose"); status != exitcode.OK || !strings.Contains(out, "replicated volumes: install drbd-utils") {
+		t.Errorf("-verbose: status %d:\n%s\nwant status 0 and a note about replication", status, out)
 	}
 	var report doctorReport
 	out, status = s.Run("-json", "doctor", "-node", "a001")
