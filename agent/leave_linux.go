@@ -35,12 +35,36 @@ func (a *agent) checkLeave(ctx context.Context) error {
 	}
 }
 
+// checkReplicasLeave returns an error if a volume depends on a replica of this node. A node without
+// replicas needs no server for that.
+func checkReplicasLeave(ctx context.Context, servers *api.Client, self *cluster.Node) error {
+	if self.CountReplicas() == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaveCheckTimeout)
+	defer cancel()
+	volumes, _, err := servers.SelfReplicas(ctx, self.ID, nil, api.Query{})
+	if err != nil {
+		return cluster.Errorf(cluster.CodeUnavailable, "leave the cluster: cannot check that other nodes have current replicas of "+
+			"this node's volumes: %v: see `cluster status`, or leave with -force", err)
+	}
+	if err := cluster.CheckRemovable(self.ID, volumes); err != nil {
+		return fmt.Errorf("leave the cluster: %w; to give them up, leave with -force", err)
+	}
+	return nil
+}
+
 // leave removes this node from the cluster permanently. It announces the departure, gives up a
 // server's Raft membership, marks the data directory and makes Run return. It does not wait for
 // Run, and can be called again after an error.
 func (a *agent) leave(ctx context.Context, req api.LeaveRequest) error {
 	if a.server != nil && !req.Force && !a.isLeaving() {
 		if err := a.checkLeave(ctx); err != nil {
+			return err
+		}
+	}
+	if a.client != nil && !req.Force && !a.isLeaving() {
+		if err := checkReplicasLeave(ctx, a.serverClient.API(), a.client.Self()); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,9 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -229,6 +231,26 @@ func (r *Replication) DependsOn(node ID) bool {
 	}
 	_, peer := r.Pair(own.ID)
 	return !peer.CanTakeOver() && (own.State == ReplicaCurrent || !r.Has(ReplicaCurrent))
+}
+
+// CheckRemovable returns a CodeRejected error if one of the volumes depends on the node's replica.
+func CheckRemovable(node ID, volumes []*Volume) error {
+	var names []string
+	for _, v := range volumes {
+		if v.Replication == nil || v.State == VolumeUnavailable || !v.Replication.DependsOn(node) {
+			continue
+		}
+		if v.Namespace == DefaultNamespace {
+			names = append(names, fmt.Sprintf("volume %q", v.Name))
+		} else {
+			names = append(names, fmt.Sprintf("volume %q in namespace %q", v.Name, v.Namespace))
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return Errorf(CodeRejected, "the node may have the only current replica of %s, whose latest writes would be lost: "+
+		"`cluster problems` shows how to get a second one", strings.Join(names, ", "))
 }
 
 // Stored returns the replicas that take up space, or are about to: also the retired ones and the

@@ -120,6 +120,13 @@ func (c *Client) RemoveTrusted(ctx context.Context, node cluster.ID) error {
 	return err
 }
 
+// ForceRemoveTrusted is like RemoveTrusted, but also removes a node that has the only current replica
+// of a volume.
+func (c *Client) ForceRemoveTrusted(ctx context.Context, node cluster.ID) error {
+	_, err := c.Delete(ctx, TrustedRemove.URL(node.String()), Query{}.with("force", "true"), nil)
+	return err
+}
+
 // Keyring returns the gossip keyring without its secrets.
 func (c *Client) Keyring(ctx context.Context) (*KeyringView, error) {
 	out, _, err := read[*KeyringView](ctx, c, KeyringRead.Path, Query{})

@@ -117,7 +117,7 @@ type RecoverResponse struct {
 // LeaveRequest asks an agent to leave the cluster permanently.
 type LeaveRequest struct {
 	Check bool // only check whether it may leave
-	Force bool // even if it is the last server, or no server confirms it
+	Force bool // even if it is the last server, has a volume's only current replica, or no server confirms it
 }
 
 // RaftConfiguration lists the Raft peers.

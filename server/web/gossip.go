@@ -99,6 +99,9 @@ func (h *apiHandler) forceLeave(o membership, r *request) error {
 	if slices.ContainsFunc(h.Members().Members, func(m api.Member) bool { return m.Tags["id"] == id.String() && m.Status == "alive" }) {
 		return cluster.Errorf(cluster.CodeInvalid, "force server %.100q to leave: it is alive: run `cluster leave` on it, or stop its agent first", name)
 	}
+	if err := checkRemovable(h.Core.Snapshot(), id); err != nil && prune {
+		return err
+	}
 	if err := h.raftOperator().RemovePeer(r.Context(), id); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return err
 	}

@@ -86,6 +86,13 @@ func (h *apiHandler) joinEndpoints() map[api.Route]endpoint {
 			if err != nil {
 				return writeResult{}, err
 			}
+			force, err := r.boolParam("force")
+			if err != nil {
+				return writeResult{}, err
+			}
+			if err := checkRemovable(h.Core.Snapshot(), id); err != nil && !force {
+				return writeResult{}, err
+			}
 			return writeResult{}, t.RemoveMember(r.Context(), r.requestID(), id)
 		}},
 		api.TrustedList: {read: func(_ *request, sn *state.Snapshot) (readResult, error) {

@@ -71,6 +71,21 @@ func (h *apiHandler) compareReplicas(ctx context.Context, id, _ cluster.ID, requ
 	})
 }
 
+// checkRemovable refuses to revoke the membership of a node on whose replica a volume depends.
+func checkRemovable(sn *state.Snapshot, node cluster.ID) error {
+	var held []*cluster.Volume
+	for v := range sn.Volumes(cluster.AllNamespaces) {
+		if v.Replication.StoredOn(node) {
+			held = append(held, replicas.Load(sn, v))
+		}
+	}
+	if err := cluster.CheckRemovable(node, held); err != nil {
+		return fmt.Errorf("remove node %s: %w; to give them up, run `cluster operator member remove -force %s`",
+			replicas.NodeName(sn, node), err, node.Short())
+	}
+	return nil
+}
+
 func listOwnReplicas(r *request, sn *state.Snapshot) (readResult, error) {
 	if r.stale {
 		return readResult{}, cluster.Errorf(cluster.CodeInvalid, "list replicas: a stale record is not safe to act on: omit ?stale")

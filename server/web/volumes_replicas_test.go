@@ -1,6 +1,11 @@
 package web
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -81,5 +86,48 @@ func TestColocationChoosesPairThatRunsTheJob(t *testing.T) {
 		if err != nil || primary != replicastest.C || secondary != want {
 			t.Errorf("job for %s: %s and %s, %v; want c and %s", nodes, primary, secondary, err, want)
 		}
+	}
+}
+
+// addReplicated stores the volume "data", with its primary on nodeID and its secondary on replicastest.B.
+func addReplicated(t *testing.T, w *testAPI) *cluster.Volume {
+	fixture := replicastest.New(t)
+	fixture.Add("data", nodeID, replicastest.B)
+	v := fixture.Volume("data")
+	v.ModifyIndex = 0
+	w.apply(&state.SwapVolumes{Volumes: []*cluster.Volume{v}})
+	return v
+}
+
+// memberRemover is a backend that records the members that are removed.
+type memberRemover struct {
+	backend
+	membership
+	removed []cluster.ID
+}
+
+func (m *memberRemover) RemoveMember(_ context.Context, _ string, node cluster.ID) error {
+	m.removed = append(m.removed, node)
+	return nil
+}
+
+func TestRemovingOnlyCurrentReplicaNeedsForce(t *testing.T) {
+	w, _ := newVolumeTest(t)
+	v, core := addReplicated(t, w), &memberRemover{backend: w}
+	endpoint := (&apiHandler{Config: Config{Core: core}}).joinEndpoints()[api.TrustedRemove]
+	remove := func(node cluster.ID, query url.Values) error {
+		_, err := endpoint.write(&request{Request: httptest.NewRequest("DELETE", "/", nil), arg: node.String(), query: query})
+		return err
+	}
+	if err := remove(nodeID, nil); !strings.Contains(fmt.Sprint(err), `only current replica of volume "data"`) || len(core.removed) > 0 {
+		t.Errorf("while the secondary's node is missing: %v, removed %v; want a refusal", err, core.removed)
+	}
+	if err := errors.Join(remove(nodeID, url.Values{"force": {"true"}}), w.Register(t.Context(), newNode(replicastest.B, "b")),
+		remove(nodeID, nil)); err != nil || len(core.removed) != 2 {
+		t.Errorf("with force, and with a current secondary: %v, removed %v; want both to succeed", err, core.removed)
+	}
+	w.apply(&state.NodeStatus{ID: nodeID, Status: cluster.NodeStatusDown})
+	if _, err := w.client.PurgeNode(t.Context(), nodeID); err != nil || w.Snapshot().Volume(v.ID).Replication.On(nodeID) == nil {
+		t.Errorf("purge: %v, want the volume to keep the replica for the node's return", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/backup"
@@ -27,7 +28,7 @@ type Options struct {
 
 	Snapshot   *backup.Archive
 	Passphrase string
-	Force      bool // restore Snapshot although the node knows other servers
+	Force      bool // use Snapshot although the node knows other servers, or NewNode although it has replicas
 
 	NewNode bool // give up the node's identity
 
@@ -81,7 +82,7 @@ func Inspect(dir datadir.Dir, o Options) (*Plan, error) {
 		p.Blocked = fmt.Sprintf("the Raft data cannot be read: %v: check the disk and start the agent again; "+
 			"if the error persists, run `%s`", p.raft.ReadErr, p.command(""))
 	case o.NewNode:
-		p.planNewNode()
+		p.planNewNode(o)
 	case p.id.IsZero():
 		p.Blocked = fmt.Sprintf("the node's ID and certificate are lost: write its ID from `cluster node status -verbose` "+
 			"to %s, and run `%s`", dir.NodeIDFile(), p.command("-join TOKEN"))
@@ -246,7 +247,12 @@ func (p *planner) openOrIssueIdentity(authority *pki.Authority) (*link.Identity,
 
 // planNewNode plans what `cluster leave` does to the directory, which also keeps -bootstrap from
 // taking effect unnoticed.
-func (p *planner) planNewNode() {
+func (p *planner) planNewNode(o Options) {
+	if replicas, _ := os.ReadDir(replica.Dir(p.dir.Volumes())); len(replicas) > 0 && !o.Force {
+		p.Blocked = "the node has replicas of volumes, which it cannot use under a new ID: keep its ID with -join or -snapshot; " +
+			"or check with `cluster volume status` that each volume has a current replica on another node, and add -force"
+		return
+	}
 	var from cluster.ID
 	if authority, err := pki.ParseCertificate([]byte(p.identity[caCert])); err == nil {
 		from = pki.ClusterID(authority)

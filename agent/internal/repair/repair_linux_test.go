@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/backup"
@@ -55,6 +56,17 @@ func TestIdentityIsRestoredAndDamagedFileKept(t *testing.T) {
 		if steps := inspect(t, dir, Options{}).Steps; len(steps) > 0 {
 			t.Errorf("steps after repairing %s = %v, want none", name, steps)
 		}
+	}
+}
+
+func TestNewNodeWithReplicasNeedsForce(t *testing.T) {
+	dir := newServerDir(t)
+	must(t, os.MkdirAll(filepath.Join(replica.Dir(dir.Volumes()), cluster.ID{1}.String()), 0o700))
+	if got := inspect(t, dir, Options{NewNode: true}).Blocked; !strings.Contains(got, "has replicas") {
+		t.Errorf("blocked = %q, want the replicas as the reason", got)
+	}
+	if plan := inspect(t, dir, Options{NewNode: true, Force: true}); plan.Blocked != "" || len(plan.Steps) == 0 {
+		t.Errorf("plan with Force = %+v, want steps", plan)
 	}
 }
 

@@ -17,12 +17,13 @@ func Leave(app *cli.App) *cli.Command {
 		Name: "leave", LocalAgent: true, Short: "permanently remove this node from the cluster",
 		Long: "The node is drained first, as with `cluster node drain`. A server also transfers leadership and\n" +
 			"leaves the Raft configuration. The agent and its supervisor then exit. To return, the node must\n" +
-			"join again with a join token. For temporary maintenance, stop the agent instead.",
+			"join again with a join token. For temporary maintenance, stop the agent instead.\n\n" +
+			"The command refuses while the node has the only current replica of a replicated volume.",
 		Example: "cluster leave\ncluster leave -deadline 10m",
 		Flags: []cli.Flag{
 			&cli.DurationFlag{Name: "deadline", Value: time.Hour, Usage: "stop the remaining allocations after `DURATION` (default: 1h)"},
 			&cli.BoolFlag{Name: "no-drain", Usage: "stop all allocations immediately instead of draining"},
-			&cli.BoolFlag{Name: "force", Usage: "leave even as the last server, or if no other server acknowledges it; stops the node's allocations"}},
+			&cli.BoolFlag{Name: "force", Usage: "leave even as the last server, with a volume's only current replica, or if no other server acknowledges it; stops the node's allocations"}},
 		Run: func(c *cli.Context) error {
 			client, err := c.Client()
 			if err != nil {

@@ -45,6 +45,7 @@ func memberRemove(app *cli.App) *cli.Command {
 		Long: "The node can no longer connect or renew its certificate, and must join again to return. It still\n" +
 			"knows the gossip encryption key, so run `cluster operator gossip keyring rotate` afterwards.",
 		Example: "cluster operator member remove 4d2ba53b",
+		Flags:   []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the node even if it has the only current replica of a volume"}},
 		Run: func(c *cli.Context) error {
 			client, err := c.Client()
 			if err != nil {
@@ -54,7 +55,11 @@ func memberRemove(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := client.RemoveTrusted(c.Ctx(), id); err != nil {
+			remove := client.RemoveTrusted
+			if c.Bool("force") {
+				remove = client.ForceRemoveTrusted
+			}
+			if err := remove(c.Ctx(), id); err != nil {
 				return err
 			}
 			c.Out.Line("Removed node %s; its certificate is no longer trusted", id)

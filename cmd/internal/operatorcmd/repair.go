@@ -37,7 +37,7 @@ func NodeRepair(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "join", Usage: "join again under the same node ID with `TOKEN|@FILE|-`"},
 			&cli.StringFlag{Name: "snapshot", Usage: "replace lost Raft data with the cluster snapshot `FILE`"},
 			passphraseFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "restore the snapshot although the cluster has other servers"},
+			&cli.BoolFlag{Name: "force", Usage: "use -snapshot although the cluster has other servers, or -new-node although the node has replicas"},
 			&cli.BoolFlag{Name: "new-node", Usage: "give up the node's identity, but keep the volumes' data"},
 			cli.JSONFlag(), cli.TemplateFlag(),
 		},
@@ -72,8 +72,10 @@ func repairOptions(c *cli.Context) (o agent.RepairOptions, err error) {
 		return o, errors.New("specify only one of -join, -snapshot and -new-node")
 	case joins && o.Join.Spec == "":
 		return o, errors.New("read flag -join: the value is empty: expected TOKEN, @FILE or -")
-	case !restores && (o.Force || c.IsSet("passphrase-file")):
-		return o, errors.New("-force and -passphrase-file require -snapshot")
+	case !restores && !o.NewNode && o.Force:
+		return o, errors.New("-force requires -snapshot or -new-node")
+	case !restores && c.IsSet("passphrase-file"):
+		return o, errors.New("-passphrase-file requires -snapshot")
 	case restores:
 		if o.Snapshot, err = os.ReadFile(c.String("snapshot")); err != nil {
 			return o, fmt.Errorf("read snapshot: %w", err)
