@@ -5,6 +5,7 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -47,8 +48,8 @@ type Replication struct {
 type ReplicationSpec struct {
 	// Replicas is 2. In a request, 1 converts a replicated volume to a local one.
 	Replicas int
-	// CrossDatacenter puts the replicas in different datacenters. By default they share one.
-	CrossDatacenter bool `json:",omitempty"`
+	// CrossDatacenter puts the replicas in different datacenters if it is true. By default they share one.
+	CrossDatacenter *bool `json:",omitempty"`
 	// Devices has the block device to use, by node name. If it is set, only these nodes get replicas.
 	// Otherwise replicas are preallocated files.
 	Devices map[string]string `json:",omitempty"`
@@ -56,6 +57,27 @@ type ReplicationSpec struct {
 	RebuildAfter time.Duration `json:",omitempty"`
 	// PreferSecondary, in a request, is the node to choose for the second replica if it is eligible.
 	PreferSecondary ID `json:",omitzero"`
+}
+
+// SpansDatacenters reports whether the replicas belong in different datacenters.
+func (s ReplicationSpec) SpansDatacenters() bool {
+	return s.CrossDatacenter != nil && *s.CrossDatacenter
+}
+
+// Updated returns the settings after a request for two replicas, and whether they differ from s. A
+// request changes only the settings that it has.
+func (s ReplicationSpec) Updated(request ReplicationSpec) (next ReplicationSpec, changed bool) {
+	next = s
+	if request.CrossDatacenter != nil && *request.CrossDatacenter != s.SpansDatacenters() {
+		next.CrossDatacenter, changed = request.CrossDatacenter, true
+	}
+	if request.RebuildAfter != 0 && request.RebuildAfter != s.RebuildAfter {
+		next.RebuildAfter, changed = request.RebuildAfter, true
+	}
+	if len(request.Devices) > 0 && !maps.Equal(request.Devices, s.Devices) {
+		next.Devices, changed = request.Devices, true
+	}
+	return next, changed
 }
 
 // VolumeConversion is the direction of a conversion. No task uses the volume meanwhile.

@@ -35,6 +35,10 @@ func (p *planner) planReplication(ctx context.Context) error {
 		if v.Replication.Replicated() && v.Replication.Size < have.Size {
 			p.warn(warning("volume %q is larger than x-cluster.size, and keeps its size: a replicated volume cannot shrink", v.Name))
 		}
+		if v.Replication.Replicated() && v.Replication.CrossDatacenter == nil && have.SpansDatacenters() {
+			p.warn(warning("volume %q stays replicated across datacenters, although the files do not say so: "+
+				"set x-cluster.cross_datacenter to true or false", v.Name))
+		}
 		step.Replication = project.ChangeReplication(have, *v.Replication)
 		if secondary := p.secondaries[step.Name]; step.Replication != nil && !secondary.IsZero() {
 			step.Replication.To.PreferSecondary, step.Replication.SecondaryName = secondary, p.nodeName(ctx, secondary)

@@ -15,6 +15,10 @@ func (v *fakeVolume) replicate(request *cluster.Volume) {
 	if spec == nil {
 		return
 	}
+	if v.ReplicationSpec != nil && spec.Replicas == 2 {
+		next, _ := v.ReplicationSpec.Updated(*spec)
+		spec = &next
+	}
 	v.ReplicationSpec, v.Replication, v.RequestedCapacityMinBytes = nil, nil, request.RequestedCapacityMinBytes
 	if spec.Replicas == 1 {
 		return
@@ -41,13 +45,17 @@ func TestUpChangesReplication(t *testing.T) {
 			err      string
 		}{
 			{"replicas: 1, size: 1GB", false, 0, ""},
-			{"replicas: 2, size: 1GB, devices: {a: /dev/sdb}", true, 1e9, "the device has data"},
+			{"replicas: 2, size: 1GB, devices: {a: /dev/sdb, b: /dev/sdb}", true, 1e9, "the device has data"},
 			{"replicas: 1", true, 0, ""},
 			{"replicas: 2, size: 1GB", true, 1e9, ""},
 			{`replicas: "2", size: 1000000000`, false, 1e9, ""},
 			{"replicas: 2, size: 2GB", true, 2e9, ""},
 			{"replicas: 2, size: 1GB", false, 2e9, ""},
 			{"replicas: 2, size: 1GB, rebuild_after: 1h, cross_datacenter: false", true, 2e9, ""},
+			{"replicas: 2, size: 1GB, cross_datacenter: true", true, 2e9, ""},
+			{"replicas: 2, size: 1GB", false, 2e9, ""},
+			{"replicas: 2, size: 1GB, cross_datacenter: false", true, 2e9, ""},
+			{"replicas: 2, size: 1GB, cross_datacenter: false", false, 2e9, ""},
 			{"", false, 2e9, ""},
 			{"replicas: 1", true, 0, ""},
 		} {
@@ -80,7 +88,7 @@ func TestInvalidReplicationFailsThePlan(t *testing.T) {
 			"replicas: 2, size: 20":  "at least 64MiB",
 			"size: 1GB":              "add replicas: 2",
 			"replica: 2":             "unknown key",
-			"devices: [/dev/sdb]":    "a device for each node",
+			"devices: [/dev/sdb]":    "a device for each",
 		} {
 			f.write("compose.yaml", shopWithExtension(settings))
 			if _, err := f.newRun().plan(project.Request{}); !strings.Contains(fmt.Sprint(err), want) {

@@ -2,11 +2,7 @@
 
 package project
 
-import (
-	"maps"
-
-	"github.com/cluster/cluster/cluster"
-)
+import "github.com/cluster/cluster/cluster"
 
 // Replication has a volume's replication settings. A local volume has one replica, and no size.
 type Replication struct {
@@ -26,13 +22,13 @@ type ReplicationChange struct {
 // Converts reports whether the change makes a local volume replicated, or the reverse.
 func (c *ReplicationChange) Converts() bool { return c.From.Replicated() != c.To.Replicated() }
 
-// ChangeReplication returns the change from have to want, or nil. A volume never shrinks.
+// ChangeReplication returns the change from have to want, or nil. A volume never shrinks, and
+// keeps the settings that want omits.
 func ChangeReplication(have, want Replication) *ReplicationChange {
 	if want.Replicated() {
 		want.Size = max(want.Size, have.Size)
 	}
-	if have.Replicated() == want.Replicated() && have.Size == want.Size && have.CrossDatacenter == want.CrossDatacenter &&
-		have.RebuildAfter == want.RebuildAfter && maps.Equal(have.Devices, want.Devices) {
+	if _, changed := have.Updated(want.ReplicationSpec); !changed && have.Replicated() == want.Replicated() && have.Size == want.Size {
 		return nil
 	}
 	return &ReplicationChange{From: have, To: want}

@@ -57,7 +57,7 @@ func hasDriver(v types.VolumeConfig) bool {
 	return v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0
 }
 
-func setReplicationKey(r *project.Replication, key string, value any) (err error) {
+func setReplicationKey(r *project.Replication, key string, value any) error {
 	text := ""
 	if values, ok := scalars(value); ok && len(values) == 1 {
 		text = values[0]
@@ -73,7 +73,8 @@ func setReplicationKey(r *project.Replication, key string, value any) (err error
 			return errors.New("expected a size of at least 64MiB, such as 20GB")
 		}
 	case "cross_datacenter":
-		if r.CrossDatacenter, err = strconv.ParseBool(text); err != nil {
+		on, err := strconv.ParseBool(text)
+		if r.CrossDatacenter = &on; err != nil {
 			return errors.New("expected true or false")
 		}
 	case "rebuild_after":
@@ -83,8 +84,8 @@ func setReplicationKey(r *project.Replication, key string, value any) (err error
 		}
 		r.RebuildAfter = time.Duration(d)
 	case "devices":
-		if r.Devices = deviceMap(value); len(r.Devices) == 0 {
-			return errors.New("expected a device for each node, as in { db1: /dev/sdb, db2: /dev/sdb }")
+		if r.Devices = deviceMap(value); len(r.Devices) < 2 {
+			return errors.New("expected a device for each of at least two nodes, as in { db1: /dev/sdb, db2: /dev/sdb }")
 		}
 	default:
 		return errors.New("unknown key: the keys are replicas, size, devices, cross_datacenter, rebuild_after and backup")

@@ -35,7 +35,7 @@ func replicationArgs(r *project.Replication) []string {
 		return nil
 	}
 	args := []string{"-replicas", "2", "-capacity", strconv.FormatInt(r.Size, 10)}
-	if r.CrossDatacenter {
+	if r.SpansDatacenters() {
 		args = append(args, "-cross-datacenter")
 	}
 	if r.RebuildAfter > 0 {

@@ -16,7 +16,7 @@ import (
 // replicationBlock is the HCL schema of cluster.ReplicationSpec.
 type replicationBlock struct {
 	Replicas        int               `hcl:"replicas"`
-	CrossDatacenter bool              `hcl:"cross_datacenter"`
+	CrossDatacenter *bool             `hcl:"cross_datacenter"`
 	Devices         map[string]string `hcl:"devices"`
 	RebuildAfter    time.Duration     `hcl:"rebuild_after"`
 }
@@ -27,7 +27,7 @@ func replicationFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "replicas", Usage: "`COUNT` of copies: 2 replicates the volume (preview), 1 makes it local"},
 		&cli.StringSliceFlag{Name: "device", Usage: "keep replicas on empty block devices instead of files, as `NODE=PATH` (repeatable)"},
-		&cli.BoolFlag{Name: "cross-datacenter", Usage: "put the replicas in different datacenters"},
+		&cli.BoolFlag{Name: "cross-datacenter", Usage: "put the replicas in different datacenters; -cross-datacenter=false puts them in one"},
 		&cli.DurationFlag{Name: "rebuild-after", Usage: "rebuild a replica that is lost for this `DURATION`", DefaultText: "10m"},
 	}
 }
@@ -55,7 +55,9 @@ func replicationFromFlags(c *cli.Context) (*cluster.ReplicationSpec, error) {
 		}
 		devices[node] = path
 	}
-	return &cluster.ReplicationSpec{
-		Replicas: 2, Devices: devices, CrossDatacenter: c.Bool("cross-datacenter"), RebuildAfter: c.Duration("rebuild-after"),
-	}, nil
+	spec := &cluster.ReplicationSpec{Replicas: 2, Devices: devices, RebuildAfter: c.Duration("rebuild-after")}
+	if c.IsSet("cross-datacenter") {
+		spec.CrossDatacenter = new(c.Bool("cross-datacenter"))
+	}
+	return spec, nil
 }

@@ -3,6 +3,7 @@
 package volumecmd
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/cluster/cluster/cluster"
@@ -36,7 +37,15 @@ func replicationPairs(c *cli.Context, v *api.VolumeView) []cli.Pair {
 	} else if last.VerifiedAt > 0 {
 		compared = c.Out.Timestamp(last.VerifiedAt) + ": identical"
 	}
-	return []cli.Pair{{Key: "Capacity", Value: capacity}, {Key: "Replication", Value: summary}, {Key: "Last Compared", Value: compared}}
+	pairs := []cli.Pair{{Key: "Capacity", Value: capacity}, {Key: "Replication", Value: summary}, {Key: "Last Compared", Value: compared}}
+	spec := cmp.Or(v.ReplicationSpec, new(cluster.ReplicationSpec))
+	if spec.SpansDatacenters() {
+		pairs = append(pairs, cli.Pair{Key: "Cross Datacenter", Value: "true"})
+	}
+	if spec.RebuildAfter > 0 {
+		pairs = append(pairs, cli.Pair{Key: "Rebuild After", Value: termfmt.Duration(spec.RebuildAfter)})
+	}
+	return pairs
 }
 
 func showReplicas(c *cli.Context, client *api.Client, r *cluster.Replication) {

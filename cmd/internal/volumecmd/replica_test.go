@@ -39,7 +39,7 @@ func (f *volumeFixture) respond(route api.Route, v *cluster.Volume, change func(
 func TestCreateReplicated(t *testing.T) {
 	c, v := newReplicated(t)
 	c.want(exitcode.Error, "is not replicated, because", strings.Fields("volume create -name old -replicas 2 -capacity 1GB")...)
-	want := &cluster.ReplicationSpec{Replicas: 2, CrossDatacenter: true, Devices: map[string]string{"n1": "/dev/sdb"}, RebuildAfter: time.Hour}
+	want := &cluster.ReplicationSpec{Replicas: 2, CrossDatacenter: new(false), Devices: map[string]string{"n1": "/dev/sdb"}, RebuildAfter: time.Hour}
 	c.respond(api.VolumeCreate, v, func(r *cluster.Replication, body []byte) {
 		var request struct{ Volume cluster.Volume }
 		if err := json.Unmarshal(body, &request); err != nil || !reflect.DeepEqual(request.Volume.ReplicationSpec, want) {
@@ -47,9 +47,9 @@ func TestCreateReplicated(t *testing.T) {
 		}
 		r.Formatted = false
 	})
-	create := strings.Fields("volume create -name db -replicas 2 -cross-datacenter -device n1=/dev/sdb -rebuild-after 1h")
+	create := strings.Fields("volume create -name db -replicas 2 -cross-datacenter=false -device n1=/dev/sdb -rebuild-after 1h")
 	c.want(exitcode.OK, "replicated on n1 (primary) and n2", create...)
-	c.session.Stdin = "name = \"db\"\nreplication {\nreplicas = 2\ncross_datacenter = true\n" +
+	c.session.Stdin = "name = \"db\"\nreplication {\nreplicas = 2\ncross_datacenter = false\n" +
 		"devices = { n1 = \"/dev/sdb\" }\nrebuild_after = \"1h\"\n}"
 	c.want(exitcode.OK, "is accepted", "volume", "create", "-detach", "-")
 	v.Replication.Formatted, v.Replication.Replicas[1].Status = false, cluster.ReplicaStatus{Fault: "it has data", Permanent: true}

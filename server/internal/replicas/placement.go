@@ -131,12 +131,24 @@ func pairRejects(spec *cluster.ReplicationSpec, primary, n *cluster.Node) string
 		return "node " + n.Name + " can hold only one replica"
 	case primary.NodePool != n.NodePool:
 		return "node " + n.Name + " is in another node pool than " + primary.Name
-	case same && spec.CrossDatacenter:
+	case same && spec.SpansDatacenters():
 		return "node " + n.Name + " is in the same datacenter as " + primary.Name
-	case !same && !spec.CrossDatacenter:
+	case !same && !spec.SpansDatacenters():
 		return "node " + n.Name + " is in another datacenter than " + primary.Name + ": request cross-datacenter replication"
 	}
 	return ""
+}
+
+// Misplaced returns why the volume's secondary is not where its settings require, or "".
+func Misplaced(sn *state.Snapshot, v *cluster.Volume) string {
+	if v.Replication == nil || v.Replication.Secondary() == nil {
+		return ""
+	}
+	primary, secondary := sn.Node(v.Replication.Primary), sn.Node(v.Replication.Secondary().NodeID)
+	if primary == nil || secondary == nil || (primary.Datacenter != secondary.Datacenter) == v.ReplicationSpec.SpansDatacenters() {
+		return ""
+	}
+	return fmt.Sprintf("its replicas are in the datacenters %s and %s", primary.Datacenter, secondary.Datacenter)
 }
 
 // rankNodes returns all nodes, best first: those that can run the users, then the preferred ones in

@@ -23,7 +23,10 @@ func TestPlace(t *testing.T) {
 		"secondary's space":    {func(_ *leader, v *cluster.Volume) { v.RequestedCapacityMinBytes = 10 << 30 }, "node b has 9216 MiB free"},
 		"one datacenter":       {func(l *leader, _ *cluster.Volume) { l.Register(c, elsewhere) }, "ab"},
 		"no shared datacenter": {func(l *leader, _ *cluster.Volume) { others(l, elsewhere) }, "request cross-datacenter"},
-		"two datacenters":      {func(l *leader, v *cluster.Volume) { l.Register(b, elsewhere); v.ReplicationSpec.CrossDatacenter = true }, "cb"},
+		"two datacenters": {func(l *leader, v *cluster.Volume) {
+			l.Register(b, elsewhere)
+			v.ReplicationSpec.CrossDatacenter = new(true)
+		}, "cb"},
 		"obstacle": {func(l *leader, _ *cluster.Volume) {
 			others(l, func(n *cluster.Node) {
 				n.Attributes = map[string]string{cluster.AttributeReplicationObstacle: "install it"}

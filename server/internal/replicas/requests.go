@@ -172,11 +172,7 @@ func Reconfigure(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, new
 		r.Conversion = ""
 		r.Generation++
 	}
-	next := *v.ReplicationSpec // a request changes only the settings that it has
-	next.CrossDatacenter, next.RebuildAfter = next.CrossDatacenter || spec.CrossDatacenter, cmp.Or(spec.RebuildAfter, next.RebuildAfter)
-	if len(spec.Devices) > 0 {
-		next.Devices = spec.Devices
-	}
+	next, _ := v.ReplicationSpec.Updated(*spec)
 	v.ReplicationSpec = &next
 	return grow(sn, v, want.RequestedCapacityMinBytes)
 }

@@ -111,7 +111,14 @@ func (m *Manager) provisionReplicated(ctx context.Context, want *cluster.Volume,
 	if err == nil && !want.NodeID.IsZero() && want.NodeID != done.Volume.NodeID {
 		done.Warnings = []string{fmt.Sprintf("volume %q stays on node %s: use `cluster volume move`", want.Name, m.nodeName(done.Volume.NodeID))}
 	}
-	return done, err
+	if err != nil {
+		return done, err
+	}
+	if why := replicas.Misplaced(m.core.Snapshot(), done.Volume); why != "" {
+		done.Warnings = append(done.Warnings, fmt.Sprintf("volume %q does not follow cross_datacenter yet: %s: the secondary moves after %s "+
+			"if a node can take it, or now with `cluster volume rebuild`", want.Name, why, replicas.RebuildDelay(done.Volume)))
+	}
+	return done, nil
 }
 
 // requestReplicated stores a new replicated volume, or the changes to an existing volume.

@@ -90,6 +90,23 @@ func TestReplicatedLifecycle(t *testing.T) {
 			c.provision("data", 2, 11<<30, "MiB free")
 			c.Expect("data ab")
 		},
+		"a request changes only its settings": func(t *testing.T, c *replicatedCluster) {
+			for _, step := range []struct {
+				request cluster.ReplicationSpec
+				spans   bool
+			}{
+				{cluster.ReplicationSpec{CrossDatacenter: new(true), RebuildAfter: time.Hour}, true},
+				{cluster.ReplicationSpec{}, true},
+				{cluster.ReplicationSpec{CrossDatacenter: new(false)}, false},
+			} {
+				step.request.Replicas = 2
+				done, err := c.manager.Provision(t.Context(), &cluster.Volume{Namespace: "default", Name: "data", ReplicationSpec: &step.request}, func() {})
+				c.Must(err)
+				if spec := done.Volume.ReplicationSpec; spec.SpansDatacenters() != step.spans || spec.RebuildAfter != time.Hour || (len(done.Warnings) > 0) != step.spans {
+					t.Errorf("after %+v: %+v with warnings %q, want across datacenters and a warning = %v", step.request, spec, done.Warnings, step.spans)
+				}
+			}
+		},
 		"to replicated": func(t *testing.T, c *replicatedCluster) {
 			c.AddLocal("logs", nodeB)
 			alloc := c.Start(c.Submit("db", "abc", "logs"), nodeB, cluster.ClientRunning)
