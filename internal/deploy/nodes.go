@@ -142,6 +142,9 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 // makes the same search with a request for each dry run.
 func (e *Engine) colocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (node, secondary cluster.ID, err error) {
 	node, secondary, err = e.client.ColocateJobsOnPair(ctx, jobs, c)
+	if errors.Is(err, errors.ErrUnsupported) && c.Replication != nil {
+		return node, secondary, api.ErrNoReplication
+	}
 	if !errors.Is(err, errors.ErrUnsupported) && cluster.CodeOf(err) != cluster.CodeTooLarge {
 		return node, secondary, err
 	}

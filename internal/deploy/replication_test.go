@@ -86,6 +86,7 @@ func TestInvalidReplicationFailsThePlan(t *testing.T) {
 			"replicas: 3, size: 1GB": "expected 2",
 			"replicas: 2":            "has a fixed size",
 			"replicas: 2, size: 20":  "at least 64MiB",
+			"replicas: 2, size: 1GB": "without replicated volumes", // the fake servers do not colocate jobs
 			"size: 1GB":              "add replicas: 2",
 			"replica: 2":             "unknown key",
 			"devices: [/dev/sdb]":    "a device for each",

@@ -20,7 +20,7 @@ var (
 )
 
 func volumeRoutes() []Route {
-	return []Route{VolumesList, VolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
+	return []Route{VolumesList, VolumeCreate, ReplicatedVolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
 		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt,
 		VolumePromote, VolumeRebuild, VolumeCompare, SelfReplicas, SelfReplicaChange, SelfReplicaStatus}
 }
@@ -102,7 +102,14 @@ func (c *Client) Volume(ctx context.Context, id cluster.ID, q Query) (*VolumeVie
 // is given, is not an error: an interrupted creation is completed, and changed settings are applied
 // or rejected with CodeInvalid.
 func (c *Client) CreateVolume(ctx context.Context, v *cluster.Volume) (*VolumeResponse, error) {
-	return c.putVolume(ctx, VolumeCreate, v)
+	if v.ReplicationSpec == nil || v.ReplicationSpec.Replicas == 1 {
+		return c.putVolume(ctx, VolumeCreate, v)
+	}
+	out, err := c.putVolume(ctx, ReplicatedVolumeCreate, v)
+	if isMissingRoute(err) {
+		err = ErrNoReplication
+	}
+	return out, err
 }
 
 // RegisterVolume registers the node's existing directory v.HostPath as a volume.

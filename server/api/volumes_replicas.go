@@ -10,6 +10,14 @@ import (
 	"github.com/cluster/cluster/internal/arbiter"
 )
 
+// ReplicatedVolumeCreate is like VolumeCreate. Servers up to 0.3.0 lack it, whereas on that route they
+// ignore the ReplicationSpec and create a local volume.
+var ReplicatedVolumeCreate = Route{Method: "PUT", Path: "/v1/replicated-volumes", Needs: CreateVolume, Kind: Write}
+
+// ErrNoReplication is the error for servers of a release without replicated volumes.
+var ErrNoReplication = cluster.Errorf(cluster.CodeRejected, "a server runs a version without replicated volumes: "+
+	"upgrade the cluster with `cluster upgrade`, and run the command again")
+
 // The routes by which operators manage replicas. They return once the request is stored.
 var (
 	VolumePromote = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/promote", Needs: WriteVolume, Kind: Write}

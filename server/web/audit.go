@@ -43,6 +43,8 @@ var auditActions = map[api.Route]string{
 	api.ServiceRuleWrite: "write rule of services", api.ServiceRuleDelete: "delete rule of services",
 	api.VariableWrite: "write variable", api.VariableDelete: "delete variable",
 	api.RootKeyRotate: "rotate key of variables", api.RootKeyDelete: "delete key of variables",
+	api.ReplicatedVolumeCreate: "create volume",
+
 	api.VolumeCreate: "create volume", api.VolumePut: "create volume", api.VolumeRegister: "register volume", api.VolumeDelete: "delete volume", api.VolumeClaimDelete: "delete claim on volume",
 	api.QuotaCreate: "write quota", api.QuotaWrite: "write quota", api.QuotaDelete: "delete quota",
 	api.SystemRecount: "count summaries anew", api.SystemGC: "collect garbage",

@@ -213,7 +213,7 @@ func (h *apiHandler) serveAsLeader(w *responseWriter, r *request, e endpoint) er
 		r.namespace = r.jobNamespace()
 	case api.VariableWrite:
 		r.namespace = r.variableNamespace()
-	case api.VolumeCreate, api.VolumePut, api.VolumeRegister:
+	case api.VolumeCreate, api.ReplicatedVolumeCreate, api.VolumePut, api.VolumeRegister:
 		r.namespace = r.volumeNamespace()
 	}
 	if err := h.checkNamespace(r); err != nil {

@@ -17,12 +17,13 @@ import (
 
 func (h *apiHandler) replicaEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.VolumePromote:     h.replicaOperation("promote", h.promoteReplica),
-		api.VolumeRebuild:     h.replicaOperation("rebuild", h.volumes.Rebuild),
-		api.VolumeCompare:     h.replicaOperation("compare", h.compareReplicas),
-		api.SelfReplicas:      {read: listOwnReplicas},
-		api.SelfReplicaChange: {write: h.changeOwnReplica},
-		api.SelfReplicaStatus: {write: h.reportOwnReplica},
+		api.ReplicatedVolumeCreate: {write: h.createVolume},
+		api.VolumePromote:          h.replicaOperation("promote", h.promoteReplica),
+		api.VolumeRebuild:          h.replicaOperation("rebuild", h.volumes.Rebuild),
+		api.VolumeCompare:          h.replicaOperation("compare", h.compareReplicas),
+		api.SelfReplicas:           {read: listOwnReplicas},
+		api.SelfReplicaChange:      {write: h.changeOwnReplica},
+		api.SelfReplicaStatus:      {write: h.reportOwnReplica},
 	}
 }
 

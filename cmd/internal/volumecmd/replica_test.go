@@ -38,9 +38,15 @@ func (f *volumeFixture) respond(route api.Route, v *cluster.Volume, change func(
 
 func TestCreateReplicated(t *testing.T) {
 	c, v := newReplicated(t)
-	c.want(exitcode.Error, "is not replicated, because", strings.Fields("volume create -name old -replicas 2 -capacity 1GB")...)
+	c.session.Fake.Handlers[api.ReplicatedVolumeCreate] = func(string, url.Values, []byte) (any, error) {
+		return nil, cluster.Errorf(cluster.CodeNotFound, "404 page not found")
+	}
+	c.want(exitcode.Error, "without replicated volumes", strings.Fields("volume create -name old -replicas 2 -capacity 1GB")...)
+	if len(c.session.Fake.Volumes) != 1 {
+		t.Error("an old server created a local volume")
+	}
 	want := &cluster.ReplicationSpec{Replicas: 2, CrossDatacenter: new(false), Devices: map[string]string{"n1": "/dev/sdb"}, RebuildAfter: time.Hour}
-	c.respond(api.VolumeCreate, v, func(r *cluster.Replication, body []byte) {
+	c.respond(api.ReplicatedVolumeCreate, v, func(r *cluster.Replication, body []byte) {
 		var request struct{ Volume cluster.Volume }
 		if err := json.Unmarshal(body, &request); err != nil || !reflect.DeepEqual(request.Volume.ReplicationSpec, want) {
 			t.Errorf("request = %s, want the settings %+v", body, want)
