@@ -38,6 +38,8 @@ type Volume struct {
 	ReplicationSpec *ReplicationSpec `json:",omitempty"`
 	// Replication is the state of a replicated volume, or nil. Only servers set it.
 	Replication *Replication `json:",omitempty"`
+	// ConversionFailure is why the last conversion was canceled, or "". Only servers set it.
+	ConversionFailure string `json:",omitempty"`
 
 	HostPath string
 	State    VolumeState

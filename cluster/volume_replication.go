@@ -190,6 +190,9 @@ type ReplicaStatus struct {
 	Permanent bool   `json:",omitempty"`
 }
 
+// OperationExport starts the Fault of a replica that cannot make the local copy for ConvertToLocal.
+const OperationExport = "copy to local volume"
+
 // Node attributes about replication.
 const (
 	// AttributeReplication is the DRBD version of a node that can hold replicas.

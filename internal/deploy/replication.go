@@ -51,8 +51,11 @@ func (p *planner) planReplication(ctx context.Context) error {
 // counts as the opposite of what is wanted, so that the plan completes or cancels that.
 func currentReplication(stub api.VolumeStub, want *project.Replication) project.Replication {
 	r := stub.Replication
-	if r == nil || stub.ReplicationSpec == nil || want.Replicated() && (stub.State == cluster.VolumePending || r.Conversion != "") {
+	if r == nil || stub.ReplicationSpec == nil {
 		return project.Replication{}
+	}
+	if want.Replicated() && (stub.State == cluster.VolumePending || r.Conversion != "") {
+		return project.Replication{Size: stub.RequestedCapacityMinBytes}
 	}
 	have := project.Replication{ReplicationSpec: *stub.ReplicationSpec, Size: stub.RequestedCapacityMinBytes}
 	have.Replicas = 2
@@ -83,7 +86,7 @@ func (a *applier) awaitReplicas(ctx context.Context) error {
 		if step.Replication == nil || !step.Replication.Converts() {
 			continue
 		}
-		if err := a.awaitProvisioned(ctx, step.Name); err != nil {
+		if err := a.awaitProvisioned(ctx, step.Name, &step.Replication.To.ReplicationSpec); err != nil {
 			return fmt.Errorf("wait for volume %q: %w", step.Name, err)
 		}
 		a.emit(StepDone{VolumeProvisioned, step.Name})
@@ -91,14 +94,16 @@ func (a *applier) awaitReplicas(ctx context.Context) error {
 	return nil
 }
 
-func (a *applier) awaitProvisioned(ctx context.Context, name string) error {
+func (a *applier) awaitProvisioned(ctx context.Context, name string, request *cluster.ReplicationSpec) error {
 	for {
 		view, _, err := a.client.Volume(ctx, a.volumeIDs[name], a.query())
 		switch {
 		case err != nil && isTransient(err):
 			a.warn(warning("cannot read volume %q, retrying: %v", name, err))
-		case err != nil || replicastatus.Provisioned(view.Volume):
+		case err != nil:
 			return err
+		case replicastatus.Provisioned(view.Volume):
+			return replicastatus.CheckConverted(request, view.Volume)
 		default:
 			if err := a.checkReplicas(ctx, view.Volume); err != nil {
 				return err
@@ -120,7 +125,7 @@ func (a *applier) checkReplicas(ctx context.Context, v *cluster.Volume) error {
 		fault := replica.Status.Fault
 		if node, _, err := a.client.Node(ctx, replica.NodeID, api.Query{}); err == nil && !node.Alive() {
 			fault = "it is down"
-		} else if replica.Status.Permanent {
+		} else if replica.Status.Permanent && r.Conversion == "" { // the leader cancels a conversion
 			return cluster.Errorf(cluster.CodeRejected, "node %s: %s", a.nodeName(ctx, replica.NodeID), fault)
 		}
 		if fault != "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/internal/project"
 )
 
-// replicate applies the request's settings. A conversion onto block devices fails, and stays pending.
+// replicate applies the request's settings. A conversion onto block devices fails, and is canceled.
 func (v *fakeVolume) replicate(request *cluster.Volume) {
 	spec := request.ReplicationSpec
 	if spec == nil {
@@ -26,8 +26,7 @@ func (v *fakeVolume) replicate(request *cluster.Volume) {
 	r := &cluster.Replication{Formatted: true, Primary: v.NodeID,
 		Replicas: []cluster.Replica{{NodeID: v.NodeID, Status: cluster.ReplicaStatus{MountPath: "/data"}}}}
 	if v.ReplicationSpec, v.Replication = spec, r; len(spec.Devices) > 0 {
-		v.State, r.Formatted, r.Conversion = cluster.VolumePending, false, cluster.ConvertToReplicated
-		r.Replicas[0].Status = cluster.ReplicaStatus{Fault: "the device has data", Permanent: true}
+		v.ReplicationSpec, v.Replication, v.RequestedCapacityMinBytes, v.ConversionFailure = nil, nil, 0, "the device has data"
 	}
 }
 
@@ -45,8 +44,8 @@ func TestUpChangesReplication(t *testing.T) {
 			err      string
 		}{
 			{"replicas: 1, size: 1GB", false, 0, ""},
-			{"replicas: 2, size: 1GB, devices: {a: /dev/sdb, b: /dev/sdb}", true, 1e9, "the device has data"},
-			{"replicas: 1", true, 0, ""},
+			{"replicas: 2, size: 1GB, devices: {a: /dev/sdb, b: /dev/sdb}", true, 0, "stays local and its tasks start again: the device has data"},
+			{"replicas: 1", false, 0, ""},
 			{"replicas: 2, size: 1GB", true, 1e9, ""},
 			{`replicas: "2", size: 1000000000`, false, 1e9, ""},
 			{"replicas: 2, size: 2GB", true, 2e9, ""},

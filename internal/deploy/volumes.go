@@ -11,7 +11,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -123,9 +122,6 @@ func (a *applier) createVolumes(ctx context.Context) error {
 			v.ReplicationSpec, v.RequestedCapacityMinBytes = &change.To.ReplicationSpec, change.To.Size
 		}
 		resp, err := a.client.CreateVolume(ctx, v)
-		if err == nil {
-			err = replicastatus.CheckAccepted(v, resp.Volume)
-		}
 		if err != nil {
 			return fmt.Errorf("create volume %q: %w", v.Name, err)
 		}

@@ -2,6 +2,7 @@
 package replicastatus
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/cluster/cluster/cluster"
@@ -135,12 +136,17 @@ func Provisioned(v *cluster.Volume) bool {
 	return r == nil || v.State == cluster.VolumeReady && r.Formatted && r.Conversion == "" && PrimaryStatus(r).MountPath != ""
 }
 
-// CheckAccepted returns an error if the servers have ignored a request for replication, as those of
-// releases up to 0.3.0 do.
-func CheckAccepted(request, stored *cluster.Volume) error {
-	if request.ReplicationSpec == nil || request.ReplicationSpec.Replicas < 2 || stored.Replication != nil {
+// CheckConverted returns an error if the volume is not of the requested kind, and is not being converted
+// to it. request can be nil.
+func CheckConverted(request *cluster.ReplicationSpec, v *cluster.Volume) error {
+	replicated := v.Replication != nil && v.Replication.Conversion != cluster.ConvertToLocal
+	if request == nil || replicated == (request.Replicas > 1) {
 		return nil
 	}
-	return cluster.Errorf(cluster.CodeRejected, "volume %q exists, but is not replicated, because the servers' release cannot do that: "+
-		"upgrade the cluster, and run the command again", stored.Name)
+	kind := "local"
+	if replicated {
+		kind = "replicated"
+	}
+	return cluster.Errorf(cluster.CodeRejected, "the conversion was canceled, so volume %q stays %s and its tasks start again: %s",
+		v.Name, kind, cmp.Or(v.ConversionFailure, "another request has reversed it"))
 }

@@ -76,7 +76,7 @@ func generationOf(v *cluster.Volume) uint64 {
 // keepReplication copies the fields that only SwapVolumes changes.
 func keepReplication(next, old *cluster.Volume) {
 	next.ReplicationSpec, next.Replication, next.State, next.Move = old.ReplicationSpec, old.Replication, old.State, nil
-	next.NodeID, next.HostPath = old.NodeID, old.HostPath
+	next.NodeID, next.HostPath, next.ConversionFailure = old.NodeID, old.HostPath, old.ConversionFailure
 	next.RequestedCapacityMinBytes, next.CapacityBytes = old.RequestedCapacityMinBytes, old.CapacityBytes
 }
 

@@ -127,7 +127,7 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 	if err := v.Validate(); err != nil {
 		return nil, err
 	}
-	v.State, v.CapacityBytes, v.Replication = cluster.VolumePending, 0, nil
+	v.State, v.CapacityBytes, v.Replication, v.ConversionFailure = cluster.VolumePending, 0, nil, ""
 	v.BackupPolicy, v.BackupHistory = nil, nil // a history gives access to the backups of other volumes
 	if v.IsRestoreTarget() {                   // a request can have either form
 		v.MarkRestoreTarget()

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/arbiter"
 )
 
@@ -25,7 +26,7 @@ const (
 	opResize         operation = "grow device"
 	opGrowFilesystem operation = "grow file system"
 	opRefill         operation = "preallocate"
-	opExport         operation = "copy to local volume"
+	opExport         operation = cluster.OperationExport
 	opDropLocalCopy  operation = "remove local copy"
 	opCompare        operation = "compare"
 )

@@ -22,10 +22,14 @@ func replicaCommandFlags(flags ...cli.Flag) []cli.Flag {
 }
 
 // finishReplicatedCreate waits for a creation, growth or conversion.
-func finishReplicatedCreate(c *cli.Context, client *api.Client, v *cluster.Volume) error {
+func finishReplicatedCreate(c *cli.Context, client *api.Client, request *cluster.ReplicationSpec, v *cluster.Volume) error {
 	v, err := followReplicas(c, client, v, func(v *cluster.Volume) bool {
-		return replicastatus.Provisioned(v) && replicastatus.PrimaryStatus(v.Replication).CapacityBytes >= v.RequestedCapacityMinBytes
+		return replicastatus.CheckConverted(request, v) != nil ||
+			replicastatus.Provisioned(v) && replicastatus.PrimaryStatus(v.Replication).CapacityBytes >= v.RequestedCapacityMinBytes
 	})
+	if err == nil {
+		err = replicastatus.CheckConverted(request, v)
+	}
 	if err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ func reportObstacles(c *cli.Context, client *api.Client, v *cluster.Volume, warn
 		fault := replica.Status.Fault
 		if isNodeDown(c, client, replica.NodeID) {
 			fault = "it is down"
-		} else if replica.Status.Permanent {
+		} else if replica.Status.Permanent && v.Replication.Conversion == "" { // the leader cancels a conversion
 			return fmt.Errorf("volume %q cannot proceed on node %s: %s", v.Name, resolve.NodeName(c, client, replica.NodeID), fault)
 		}
 		if key := replica.NodeID.String() + fault; fault != "" && !warned[key] {

@@ -68,6 +68,16 @@ func TestCreateReplicated(t *testing.T) {
 	}
 }
 
+func TestCanceledConversionFails(t *testing.T) {
+	c, v := newReplicated(t)
+	v.ConversionFailure = "node n1: the files do not fit"
+	c.respond(api.VolumeCreate, v, func(r *cluster.Replication, _ []byte) { r.Conversion = cluster.ConvertToLocal })
+	c.want(exitcode.Error, "stays replicated and its tasks start again: node n1", strings.Fields("volume create -name db -replicas 1")...)
+	c.respond(api.ReplicatedVolumeCreate, v, func(r *cluster.Replication, _ []byte) { r.Conversion, v.Replication = cluster.ConvertToReplicated, nil })
+	c.want(exitcode.Error, "stays local and its tasks start again: node n1", strings.Fields("volume create -name db -replicas 2")...)
+	c.want(exitcode.OK, "canceled: node n1", "volume", "status", "db")
+}
+
 func TestPromoteNeedsConfirmation(t *testing.T) {
 	c, v := newReplicated(t)
 	v.Replication.Replicas[1].State = cluster.ReplicaExcluded

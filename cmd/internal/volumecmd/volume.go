@@ -22,7 +22,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/bytesize"
-	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -130,11 +129,8 @@ func submitVolume(c *cli.Context, submit func(*api.Client, context.Context, *clu
 		return err
 	}
 	specfile.PrintWarnings(c, resp.Warnings)
-	if err := replicastatus.CheckAccepted(v, resp.Volume); err != nil {
-		return err
-	}
 	if v.ReplicationSpec != nil || resp.Volume.Replication != nil {
-		return finishReplicatedCreate(c, client, resp.Volume)
+		return finishReplicatedCreate(c, client, v.ReplicationSpec, resp.Volume)
 	}
 	if c.WantsStructured() {
 		return c.PrintStructured(resp.Volume)
@@ -390,6 +386,9 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 		list = append(list, replicationPairs(c, v)...)
 	} else if v.RequestedCapacityMinBytes > 0 {
 		list = append(list, cli.Pair{Key: "Capacity", Value: "at least " + termfmt.Bytes(v.RequestedCapacityMinBytes)})
+	}
+	if v.ConversionFailure != "" {
+		list = append(list, cli.Pair{Key: "Last Conversion", Value: "canceled: " + v.ConversionFailure})
 	}
 	if len(modes) > 0 {
 		list = append(list, cli.Pair{Key: "Access", Value: strings.Join(modes, ", ")})

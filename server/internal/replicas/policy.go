@@ -68,7 +68,7 @@ func (p *Round) Decide(s *Set) string {
 	for _, v := range s.Volumes {
 		s.tidy(v.Replication)
 	}
-	for _, rule := range []func(*Set) string{p.failOver, p.cancelRequests, (*Set).finishConversion} {
+	for _, rule := range []func(*Set) string{p.failOver, p.cancelRequests, (*Set).finishConversion, (*Set).cancelFailedConversion} {
 		if action := rule(s); action != "" {
 			return action
 		}

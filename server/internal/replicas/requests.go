@@ -159,6 +159,9 @@ func Compare(v *cluster.Volume, now time.Time) error {
 // At least one of the two is replicated.
 func Reconfigure(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, newID func() cluster.ID) error {
 	r, spec := v.Replication, want.ReplicationSpec
+	if spec != nil {
+		v.ConversionFailure = ""
+	}
 	switch {
 	case r == nil && (spec == nil || spec.Replicas == 1): // a conversion has just finished
 		return nil
@@ -167,10 +170,9 @@ func Reconfigure(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, new
 	case spec == nil:
 		return grow(sn, v, want.RequestedCapacityMinBytes)
 	case spec.Replicas == 1:
-		return convertToLocal(v)
+		return convertToLocal(sn, v)
 	case r.Conversion == cluster.ConvertToLocal:
-		r.Conversion = ""
-		r.Generation++
+		stayReplicated(r)
 	}
 	next, _ := v.ReplicationSpec.Updated(*spec)
 	v.ReplicationSpec = &next
@@ -198,46 +200,6 @@ func grow(sn *state.Snapshot, v *cluster.Volume, size int64) error {
 	}
 	v.RequestedCapacityMinBytes = size
 	return nil
-}
-
-func convertToReplicated(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, newID func() cluster.ID) error {
-	switch holder := sn.Node(v.Holder()); {
-	case v.State != cluster.VolumeReady || v.Move != nil:
-		return rejected("it is being created or moved: try again when that is done")
-	case v.Lost(holder):
-		return rejected("%s: try again when the volume is available", v.LostReason(holder))
-	case !strings.Contains(v.HostPath, v.ID.String()):
-		return rejected("a registered host_path cannot be replicated: restore a backup of it into a new replicated volume")
-	}
-	v.ReplicationSpec, v.RequestedCapacityMinBytes = want.ReplicationSpec, cmp.Or(want.RequestedCapacityMinBytes, v.RequestedCapacityMinBytes)
-	if err := Place(sn, v, now, newID); err != nil {
-		return err
-	}
-	v.Replication.Conversion = cluster.ConvertToReplicated
-	return nil
-}
-
-func convertToLocal(v *cluster.Volume) error {
-	r := v.Replication
-	switch primary := r.On(r.Primary); {
-	case r.Conversion == cluster.ConvertToLocal:
-	case r.Has(cluster.ReplicaUnreported):
-		return rejected("its nodes have not reported since the cluster was restored: see `cluster status`")
-	case r.Conversion == cluster.ConvertToReplicated:
-		makeLocal(v)
-	case !primary.CanTakeOver() || v.State != cluster.VolumeReady || !r.Target.IsZero() || primary.Status.Exported:
-		return rejected("its primary replica is not ready: see `cluster volume status`, and try again")
-	default:
-		v.Replication, v.State = arbiter.CancelRequest(r), cluster.VolumePending
-		v.Replication.Conversion, v.Replication.MoveTo = cluster.ConvertToLocal, cluster.ID{}
-	}
-	return nil
-}
-
-// makeLocal leaves the volume as the directory HostPath on its primary's node.
-func makeLocal(v *cluster.Volume) {
-	v.NodeID, v.State, v.CapacityBytes, v.RequestedCapacityMinBytes = v.Replication.Primary, cluster.VolumeReady, 0, 0
-	v.Replication, v.ReplicationSpec = nil, nil
 }
 
 // Revive prepares a volume with the record that a node has saved beside an old copy. The record may be

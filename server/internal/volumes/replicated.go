@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/internal/replicas"
@@ -108,11 +109,14 @@ func (m *Manager) provisionReplicated(ctx context.Context, want *cluster.Volume,
 		return Result{}, fmt.Errorf("create volume %q: %w", want.Name, err)
 	}
 	done, err := m.awaitReady(ctx, id, provisionWait)
-	if err == nil && !want.NodeID.IsZero() && want.NodeID != done.Volume.NodeID {
-		done.Warnings = []string{fmt.Sprintf("volume %q stays on node %s: use `cluster volume move`", want.Name, m.nodeName(done.Volume.NodeID))}
+	if err == nil {
+		err = replicastatus.CheckConverted(want.ReplicationSpec, done.Volume)
 	}
 	if err != nil {
-		return done, err
+		return Result{}, err
+	}
+	if !want.NodeID.IsZero() && want.NodeID != done.Volume.NodeID {
+		done.Warnings = []string{fmt.Sprintf("volume %q stays on node %s: use `cluster volume move`", want.Name, m.nodeName(done.Volume.NodeID))}
 	}
 	if why := replicas.Misplaced(m.core.Snapshot(), done.Volume); why != "" {
 		done.Warnings = append(done.Warnings, fmt.Sprintf("volume %q does not follow cross_datacenter yet: %s: the secondary moves after %s "+
@@ -194,13 +198,9 @@ func (m *Manager) awaitReady(ctx context.Context, id cluster.ID, timeout time.Du
 			return Result{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 		}
 		for _, replica := range v.Replication.Stored() {
-			if replica.Status.Permanent && !v.Replication.Formatted {
-				remedy := "delete the volume"
-				if v.Replication.Conversion != "" {
-					remedy = "cancel the conversion by requesting one replica"
-				}
-				return Result{}, cluster.Errorf(cluster.CodeRejected, "create volume %q: node %s: %s; fix that, or %s",
-					v.Name, replicas.NodeName(sn, replica.NodeID), replica.Status.Fault, remedy)
+			if replica.Status.Permanent && !v.Replication.Formatted && v.Replication.Conversion == "" { // the leader cancels a conversion
+				return Result{}, cluster.Errorf(cluster.CodeRejected, "create volume %q: node %s: %s; fix that, or delete the volume",
+					v.Name, replicas.NodeName(sn, replica.NodeID), replica.Status.Fault)
 			}
 		}
 		if v.State != cluster.VolumePending || ctx.Err() != nil {

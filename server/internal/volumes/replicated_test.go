@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/internal/replicas/replicastest"
 	"github.com/cluster/cluster/server/state"
 )
@@ -54,6 +56,17 @@ func (c *replicatedCluster) provision(name string, count int, size int64, wantEr
 func (c *replicatedCluster) format(name string, primary cluster.ID) {
 	c.Propose(name, primary, arbiter.MarkFormatted)
 	c.Edit(name, primary, func(r *cluster.Replica) { r.Status.MountPath = "/mnt" })
+}
+
+// lead runs the leader's loop until it is idle.
+func (c *replicatedCluster) lead() {
+	ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
+	defer cancel()
+	c.Must(c.manager.RunReplicas(ctx))
+}
+
+func (c *replicatedCluster) fail(name string, node cluster.ID, fault string) {
+	c.Edit(name, node, func(r *cluster.Replica) { r.Status.Fault, r.Status.Permanent = fault, true })
 }
 
 func (c *replicatedCluster) expectDeleted(want ...cluster.ID) {
@@ -122,6 +135,37 @@ func TestReplicatedLifecycle(t *testing.T) {
 			c.format("logs", nodeB)
 			c.Expect("data ab, logs bc")
 		},
+		"the files do not fit into the replica": func(t *testing.T, c *replicatedCluster) {
+			c.AddLocal("logs", nodeB)
+			path := c.Volume("logs").HostPath
+			var request sync.WaitGroup
+			request.Go(func() {
+				c.provision("logs", 2, 1<<30, "stays local and its tasks start again: node b: format: too small")
+			})
+			synctest.Wait()
+			c.fail("logs", nodeB, "format: too small")
+			c.lead()
+			request.Wait()
+			c.Expect("data ab, logs b local")
+			c.expectDeleted(nodeC)
+			c.provision("logs", 2, 2<<30, "")
+			if v := c.Volume("logs"); v.HostPath != path || v.ConversionFailure != "" {
+				t.Errorf("second attempt: %+v, want the original path, and no failure", v)
+			}
+		},
+		"the files do not fit on the node": func(t *testing.T, c *replicatedCluster) {
+			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.UsedBytes = 10 << 30 })
+			c.provision("data", 1, 0, "node a has 9216 MiB free")
+			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.UsedBytes = 1 << 30 })
+			c.provision("data", 1, 0, "")
+			c.fail("data", nodeA, "grow storage: the device is too small")
+			c.lead()
+			c.Expect("data ab pending")
+			c.fail("data", nodeA, cluster.OperationExport+": the disk is full")
+			c.lead()
+			c.Expect("data ab")
+			checkError(t, replicastatus.CheckConverted(&cluster.ReplicationSpec{Replicas: 1}, c.Volume("data")), "the disk is full")
+		},
 		"to local": func(t *testing.T, c *replicatedCluster) {
 			c.provision("data", 1, 0, "")
 			c.Expect("data ab pending")
@@ -130,9 +174,7 @@ func TestReplicatedLifecycle(t *testing.T) {
 			c.provision("data", 1, 0, "")
 			before := c.Volume("data")
 			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.Exported, r.Status.MountPath = true, "/dir" })
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			c.Must(c.manager.RunReplicas(ctx))
+			c.lead()
 			c.Expect("data a local")
 			c.expectDeleted(nodeB)
 			if old := c.oldCopy(nodeB, before); old.ID == before.ID || old.FormerReplicaOf != before.ID || c.Volume("data").HostPath != "/dir" {
