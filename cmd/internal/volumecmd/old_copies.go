@@ -80,13 +80,37 @@ func oldCopyAdvice(id string) string {
 	return fmt.Sprintf("No job can use an old copy. `cluster volume delete %s` deletes it, and `cluster volume adopt %[1]s` makes it a volume again.", id)
 }
 
+// formerReplicaAdvice explains the old copy of a volume that still exists, which cannot be adopted.
+func formerReplicaAdvice(c *cli.Context, client *api.Client, old cluster.VolumeCopy) string {
+	return fmt.Sprintf("Node %s keeps a former replica of volume %q as an old copy, which can have writes that the volume lacks.\n"+
+		"The node cannot take a new replica until you delete it with `cluster volume delete %s`.",
+		resolve.NodeName(c, client, old.NodeID), old.Name, old.ID.Short())
+}
+
+// showFormerReplicas prints the advice for each old copy of the volume.
+func showFormerReplicas(c *cli.Context, client *api.Client, v *cluster.Volume) {
+	copies, err := oldCopies(c, client, v.Namespace)
+	if err != nil {
+		c.Out.Warn("cannot list the volume's old copies: %v", err)
+	}
+	for _, old := range copies {
+		if old.FormerReplicaOf == v.ID {
+			c.Out.Line("%s", formerReplicaAdvice(c, client, old))
+		}
+	}
+}
+
 func showOldCopy(c *cli.Context, client *api.Client, old cluster.VolumeCopy) error {
 	if c.WantsStructured() {
 		return c.PrintStructured(cluster.Volume{ID: old.ID, Namespace: old.Namespace, Name: old.Name, NodeID: old.NodeID, HostPath: old.HostPath, State: cluster.VolumeOldCopy})
 	}
 	c.Out.Pairs([]cli.Pair{{Key: "ID", Value: old.ID.String()}, {Key: "Name", Value: old.Name}, {Key: "Namespace", Value: old.Namespace}, {Key: "State", Value: string(cluster.VolumeOldCopy)},
 		{Key: "Node", Value: resolve.NodeName(c, client, old.NodeID)}, {Key: "Path", Value: old.HostPath}})
-	c.Out.Line("\n%s", oldCopyAdvice(old.ID.Short()))
+	if old.FormerReplicaOf.IsZero() {
+		c.Out.Line("\n%s", oldCopyAdvice(old.ID.Short()))
+	} else {
+		c.Out.Line("\n%s", formerReplicaAdvice(c, client, old))
+	}
 	return nil
 }
 

@@ -90,6 +90,13 @@ func TestPromoteNeedsConfirmation(t *testing.T) {
 	}
 }
 
+func TestStatusNamesTheFormerReplica(t *testing.T) {
+	c, v := newReplicated(t)
+	old := cluster.VolumeCopy{ID: cluster.ID{0xdd}, Name: "db", NodeID: c.session.Fake.NodeID(1), Replica: true, FormerReplicaOf: v.ID}
+	c.session.Fake.Handlers[api.VolumeCopiesList] = func(string, url.Values, []byte) (any, error) { return []cluster.VolumeCopy{old}, nil }
+	c.want(exitcode.OK, "until you delete it with `cluster volume delete dd000000`", "volume", "status", "db")
+}
+
 func TestCompareReportsOnlyItsOwnResult(t *testing.T) {
 	c, v := newReplicated(t)
 	status := &v.Replication.Replicas[0].Status

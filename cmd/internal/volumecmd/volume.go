@@ -403,6 +403,7 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	c.Out.Pairs(list)
 	if v.Replication != nil {
 		showReplicas(c, client, v.Replication)
+		showFormerReplicas(c, client, v.Volume)
 	}
 	switch {
 	case v.NodeLost:

@@ -213,11 +213,28 @@ func (f *finder) degradedProblem(set *replicas.Set, v *cluster.Volume) api.Probl
 		p.Remedy = fmt.Sprintf("Bring the replica back. Otherwise it is rebuilt after %s, or now with the command", replicas.RebuildDelay(v))
 		if _, err := set.NodeForLost(v); err != nil {
 			p.Detail, p.Remedy = p.Detail+"; "+err.Error(), "Bring the replica back, or provide a node for a new one"
+			if old, found := f.formerReplica(v); found {
+				p.Remedy = "Node " + f.nodeName(old.NodeID) + " keeps a former replica as an old copy, which can have writes that the volume lacks. " +
+					"Delete it with the command, so that the node can take a new replica; or provide another node"
+				p.Command = command("volume delete", v.Namespace, old.ID.Short())
+			}
 		} else {
 			p.Command = command("volume rebuild", v.Namespace, v.Name)
 		}
 	}
 	return p
+}
+
+// formerReplica returns an old copy of the volume on a live node.
+func (f *finder) formerReplica(v *cluster.Volume) (cluster.VolumeCopy, bool) {
+	for n := range f.Snapshot.Nodes() {
+		for _, c := range n.VolumeCopies() {
+			if old, _ := replicas.OldCopy(f.Snapshot, c); old.FormerReplicaOf == v.ID && n.Alive() {
+				return old, true
+			}
+		}
+	}
+	return cluster.VolumeCopy{}, false
 }
 
 // findMismatch ignores a comparison that predates a replica's last resynchronization.

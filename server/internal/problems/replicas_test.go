@@ -25,6 +25,13 @@ func TestReplicaProblems(t *testing.T) {
 			w.Register(nodeC, func(n *cluster.Node) { n.NodeResources.Disk.DiskMB = 1 })
 			w.Exclude("data")
 		}, "volume-degraded", "node c has 1 MiB free"},
+		"a former replica blocks the rebuild": {func(w world) {
+			w.Register(nodeC, func(n *cluster.Node) { n.NodeResources.Disk.DiskMB = 1 })
+			v := w.Volume("data")
+			w.Register(nodeB, func(n *cluster.Node) { *n = *n.WithVolumeCopies([]cluster.Volume{*v}) })
+			v.Replication.Replicas = v.Replication.Replicas[:1]
+			w.Save(v)
+		}, "volume-degraded", "provide another node cluster volume delete "},
 		"failing over":   {func(w world) { w.Down(nodeA) }, "node-down,  volume-degraded", "node a is down"},
 		"both down":      {func(w world) { w.Down(nodeA); w.Down(nodeB); w.Save(w.Volume("data")) }, "node-down,  volume-unavailable,node-down", ""},
 		"stale survivor": {func(w world) { w.Exclude("data"); w.Down(nodeA) }, "node-down,  volume-unconfirmed critical", "cluster volume promote -node b data"},
