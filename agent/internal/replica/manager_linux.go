@@ -51,7 +51,7 @@ type Manager struct {
 	Config
 	host    work.ReplicaHost
 	local   *volume.Manager // the node's local volumes
-	space   func() int64
+	space   reportedSpace
 	group   sync.WaitGroup
 	exiting atomic.Pointer[time.Time] // since when the agent is exiting
 
@@ -72,9 +72,7 @@ const (
 
 // New returns a Manager, to be passed to [work.Open].
 func New(c Config) *Manager {
-	m := &Manager{Config: c, controllers: map[cluster.ID]*controller{}, leases: map[*lease]bool{}}
-	m.space = sync.OnceValue(m.measureSpace)
-	return m
+	return &Manager{Config: c, controllers: map[cluster.ID]*controller{}, leases: map[*lease]bool{}}
 }
 
 // Open loads the replicas on the disk.

@@ -57,7 +57,7 @@ func (in inventory) lacksSpace(n *cluster.Node, size int64) string {
 	if size <= in.free(n) {
 		return ""
 	}
-	return fmt.Sprintf("node %s has %d MiB free, and needs %d MiB: request less, or free up space and restart its agent",
+	return fmt.Sprintf("node %s has %d MiB free, and needs %d MiB: request less, or free up space and try again in a minute",
 		n.Name, in.free(n)>>20, size>>20)
 }
 
