@@ -75,7 +75,7 @@ func TestNamespaceRejectsContradictoryRules(t *testing.T) {
 func TestQuotaAllows(t *testing.T) {
 	quota := &QuotaSpec{Name: "q", Limits: []QuotaLimit{{RegionLimit: &QuotaResources{CPU: new(1000), MemoryMB: new(0), Instances: new(-1)}}}}
 	claim := func(cpu, memory, instances int) QuotaUsage {
-		return QuotaUsage{Capacity{CPU: cpu, MemoryMB: memory}, instances}
+		return QuotaUsage{Capacity: Capacity{CPU: cpu, MemoryMB: memory}, Instances: instances}
 	}
 	for _, c := range []struct {
 		used, has, wants QuotaUsage

@@ -29,33 +29,69 @@ type QuotaResources struct {
 	MemoryMB  *int `hcl:"memory"`
 	DiskMB    *int `hcl:"disk"` // ephemeral disk
 	Instances *int `hcl:"instances"`
+
+	Storage *QuotaStorage `hcl:"storage,block" json:",omitempty"`
 }
 
-// QuotaUsage is resource usage against a quota: what the scheduler reserves for some allocations.
+// QuotaStorage holds amounts of persistent storage, with limits as in QuotaResources.
+type QuotaStorage struct {
+	HostVolumesMB SizeMB `hcl:"host_volumes"` // see Volume.QuotaMB
+}
+
+// SizeMB is a size in units of 1024² bytes. In HCL it can also be a text such as "100 GiB".
+type SizeMB int
+
+// volumesMB returns the amount for volumes. r can be nil.
+func (r *QuotaResources) volumesMB() int {
+	if r == nil || r.Storage == nil {
+		return 0
+	}
+	return int(r.Storage.HostVolumesMB)
+}
+
+// QuotaUsage is resource usage against a quota: what the scheduler reserves for some allocations,
+// and the capacity of volumes.
 type QuotaUsage struct {
 	Capacity
 	Instances int
+	VolumesMB int // what volumes reserve
 }
 
 // Plus returns the sum.
 func (u QuotaUsage) Plus(d QuotaUsage) QuotaUsage {
-	return QuotaUsage{u.Capacity.Plus(d.Capacity), u.Instances + d.Instances}
+	return QuotaUsage{u.Capacity.Plus(d.Capacity), u.Instances + d.Instances, u.VolumesMB + d.VolumesMB}
 }
 
 // Minus returns the difference, which can be negative.
 func (u QuotaUsage) Minus(d QuotaUsage) QuotaUsage {
-	return QuotaUsage{u.Capacity.Minus(d.Capacity), u.Instances - d.Instances}
+	return QuotaUsage{u.Capacity.Minus(d.Capacity), u.Instances - d.Instances, u.VolumesMB - d.VolumesMB}
 }
 
 // QuotaUsage returns the quota usage of that many allocations of the group.
 func (g *TaskGroup) QuotaUsage(instances int) QuotaUsage {
 	one := g.Resources()
-	return QuotaUsage{Capacity{one.CPU * instances, one.MemoryMB * instances, one.DiskMB * instances}, instances}
+	return QuotaUsage{Capacity{one.CPU * instances, one.MemoryMB * instances, one.DiskMB * instances}, instances, 0}
+}
+
+// QuotaMB returns the volume's quota usage: its requested capacity, once for each replica. v can be nil.
+func (v *Volume) QuotaMB() int {
+	if v == nil || v.RequestedCapacityMinBytes <= 0 {
+		return 0
+	}
+	size := int((v.RequestedCapacityMinBytes-1)>>20) + 1
+	if v.Replication != nil {
+		return 2 * size
+	}
+	return size
 }
 
 // Amounts converts the usage to the API form.
 func (u QuotaUsage) Amounts() *QuotaResources {
-	return &QuotaResources{CPU: &u.CPU, MemoryMB: &u.MemoryMB, DiskMB: &u.DiskMB, Instances: &u.Instances}
+	amounts := &QuotaResources{CPU: &u.CPU, MemoryMB: &u.MemoryMB, DiskMB: &u.DiskMB, Instances: &u.Instances}
+	if u.VolumesMB != 0 {
+		amounts.Storage = &QuotaStorage{SizeMB(u.VolumesMB)}
+	}
+	return amounts
 }
 
 // Usage converts the amounts to a [QuotaUsage]. nil counts as 0.
@@ -69,12 +105,12 @@ func (r *QuotaResources) Usage() QuotaUsage {
 		}
 		return *n
 	}
-	return QuotaUsage{Capacity{of(r.CPU), of(r.MemoryMB), of(r.DiskMB)}, of(r.Instances)}
+	return QuotaUsage{Capacity{of(r.CPU), of(r.MemoryMB), of(r.DiskMB)}, of(r.Instances), r.volumesMB()}
 }
 
 // Amount is the usage and the limit of one resource.
 type Amount struct {
-	Name  string // cpu, memory, disk or instances
+	Name  string // cpu, memory, disk, instances or volumes
 	Unit  string // MHz, MB, or "" for allocations
 	Used  int
 	Limit int // negative: unlimited
@@ -97,17 +133,47 @@ func (a Amount) more(n int) string {
 }
 
 // Against pairs the usage with the quota's limits, in a fixed order. A nil quota has no limits.
+// Volumes come last, and only if the quota limits them.
 func (u QuotaUsage) Against(q *QuotaSpec) []Amount {
 	limit := QuotaResources{}
 	if q != nil && len(q.Limits) > 0 && q.Limits[0].RegionLimit != nil {
 		limit = *q.Limits[0].RegionLimit
 	}
-	return []Amount{
+	amounts := []Amount{
 		{"cpu", "MHz", u.CPU, effectiveLimit(limit.CPU)},
 		{"memory", "MB", u.MemoryMB, effectiveLimit(limit.MemoryMB)},
 		{"disk", "MB", u.DiskMB, effectiveLimit(limit.DiskMB)},
 		{"instances", "", u.Instances, effectiveLimit(limit.Instances)},
 	}
+	if q.LimitsVolumes() {
+		amounts = append(amounts, Amount{"volumes", "MB", u.VolumesMB, q.volumeLimit()})
+	}
+	return amounts
+}
+
+// LimitsVolumes reports whether the quota, which can be nil, limits the capacity of volumes.
+func (q *QuotaSpec) LimitsVolumes() bool { return q.volumeLimit() >= 0 }
+
+func (q *QuotaSpec) volumeLimit() int {
+	if q == nil || len(q.Limits) == 0 {
+		return -1
+	}
+	return effectiveLimit(new(q.Limits[0].RegionLimit.volumesMB()))
+}
+
+// AllowsVolume returns a CodeRejected error if changing a volume from old to next would exceed the
+// quota, which can be nil. old is nil for a new volume, and otherwise included in used.
+func (q *QuotaSpec) AllowsVolume(used QuotaUsage, old, next *Volume) error {
+	more, limit := next.QuotaMB()-old.QuotaMB(), q.volumeLimit()
+	if limit < 0 || more <= 0 || used.VolumesMB+more <= limit {
+		return nil
+	}
+	replicas := ""
+	if next.Replication != nil {
+		replicas = " for its two replicas"
+	}
+	return Errorf(CodeRejected, "it exceeds quota %q: it requests %d MB more%s (limit %d, %d used, %d left): "+
+		"request less capacity, delete other volumes, or raise the quota", q.Name, more, replicas, limit, used.VolumesMB, max(limit-used.VolumesMB, 0))
 }
 
 // effectiveLimit returns the most that a limit allows, or -1 if it is unlimited.

@@ -17,6 +17,7 @@ import (
 	"github.com/zclconf/go-cty/cty/convert"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/bytesize"
 )
 
 var durationType = reflect.TypeFor[time.Duration]()
@@ -33,6 +34,13 @@ func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 	}
 	if value.IsNull() {
 		return nil
+	}
+	if t == reflect.TypeFor[cluster.SizeMB]() && value.Type() == cty.String && strings.ContainsAny(value.AsString(), "bB") {
+		size, ok := bytesize.Parse(value.AsString())
+		if !ok {
+			return unsuitable(`Unsuitable value: a number of MB or a size such as "100 GiB" is required`)
+		}
+		return (size + 1<<20 - 1) >> 20
 	}
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()

@@ -155,17 +155,34 @@ func (sn *Snapshot) DropQuota(name string) MetaSwap {
 // Claimed returns the quota usage of a namespace, and of all namespaces that share its quota. Both
 // are equal if it has no quota.
 func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.QuotaUsage) {
-	own = sn.namespaceUsage(ns.Name)
+	own = sn.namespaceUsage(ns.Name).Plus(sn.volumeUsage(ns.Name))
 	if ns.Quota == "" {
 		return own, own
 	}
-	return own, sn.quotaUsage(ns.Quota)
+	return own, sn.ClaimedBy(ns.Quota)
 }
 
 // ClaimedBy returns the usage of all namespaces that have the quota.
-func (sn *Snapshot) ClaimedBy(quota string) cluster.QuotaUsage { return sn.quotaUsage(quota) }
+func (sn *Snapshot) ClaimedBy(quota string) cluster.QuotaUsage {
+	total := sn.quotaUsage(quota)
+	for ns := range sn.namespaces.Values() {
+		if ns.Quota == quota {
+			total = total.Plus(sn.volumeUsage(ns.Name))
+		}
+	}
+	return total
+}
 
-// quotaUsage returns the usage of all namespaces that have the quota.
+// volumeUsage returns the quota usage of a namespace's volumes. The leader enforces their limit before
+// it proposes a change.
+func (sn *Snapshot) volumeUsage(namespace string) (total cluster.QuotaUsage) {
+	for v := range sn.Volumes(namespace) {
+		total.VolumesMB += v.QuotaMB()
+	}
+	return total
+}
+
+// quotaUsage returns the usage of the jobs of all namespaces that have the quota.
 func (d *stateData) quotaUsage(quota string) cluster.QuotaUsage {
 	var total cluster.QuotaUsage
 	for ns := range d.namespaces.Values() {

@@ -233,7 +233,9 @@ func describe(sn *Snapshot) string {
 	for ns := range sn.Namespaces() {
 		fmt.Fprintf(&b, "namespace %s\n", ns.Name)
 		if ns.HasRules() {
-			fmt.Fprintf(&b, "  quota %q, %+v, %+v, claimed %+v\n", ns.Quota, ns.Capabilities, ns.NodePoolConfiguration, sn.namespaceUsage(ns.Name))
+			used := sn.namespaceUsage(ns.Name)
+			fmt.Fprintf(&b, "  quota %q, %+v, %+v, claimed {Capacity:%+v Instances:%d}\n",
+				ns.Quota, ns.Capabilities, ns.NodePoolConfiguration, used.Capacity, used.Instances)
 		}
 	}
 	for n, usage := range sn.Usages() {

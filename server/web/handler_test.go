@@ -92,7 +92,7 @@ func TestErrorsMatchNomadStatusAndText(t *testing.T) {
 		{"PUT", "/v1/namespace/a", `{"VaultConfiguration": {"Allowed": ["x"]}}`, 400, `write namespace "a": VaultConfiguration.Allowed would not be enforced: remove it; Vault is not supported`},
 		{"PUT", "/v1/namespace", `{"Name": "a", "NodePoolConfiguration": {"Allowed": ["gpu"], "Denied": ["eu"]}}`, 400, `namespace "a": allowed and denied node pools are mutually exclusive: set only one list`},
 		{"PUT", "/v1/quota/a", `{"Limits": [{"Region": "global", "RegionLimit": {"CPU": 5, "Cores": 2, "Devices": []}}]}`, 400,
-			`write quota "a": RegionLimit.Cores would not be enforced: remove it; only CPU, MemoryMB, DiskMB and Instances are supported`},
+			`write quota "a": RegionLimit.Cores would not be enforced: remove it; only CPU, MemoryMB, DiskMB, Instances and Storage.HostVolumesMB are supported`},
 		{"GET", "/v1/quota/nope", "", 404, "Quota not found"},
 		{"DELETE", "/v1/quota/nope", "", 404, "Quota not found"},
 		{"PUT", "/v1/namespace/bad_name", `{}`, 400, `write namespace: invalid name "bad_name". It must be 1 to 128 letters, digits and dashes`},

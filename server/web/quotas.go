@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,7 +34,8 @@ func (h *apiHandler) quotaEndpoints() map[api.Route]endpoint {
 
 // usageKeys returns the watch keys of usage reads.
 func usageKeys() []state.Key {
-	return []state.Key{state.TableKey(state.Namespaces), state.TableKey(state.Meta), state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes)}
+	return []state.Key{state.TableKey(state.Namespaces), state.TableKey(state.Meta), state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes),
+		state.TableKey(state.Volumes)}
 }
 
 func quotaPage[V any](r *request, sn *state.Snapshot, view func(*cluster.QuotaSpec) V) (any, error) {
@@ -116,13 +118,19 @@ func (q *quotaRequest) spec(name string) (*cluster.QuotaSpec, error) {
 		}
 		rules := []unenforcedSetting{{"VariablesLimit", l.VariablesLimit, "variables do not count toward quotas"}}
 		for name, value := range rest {
+			if storage, isObject := value.(map[string]any); isObject && strings.EqualFold(name, "Storage") {
+				maps.DeleteFunc(storage, func(key string, _ any) bool { return strings.EqualFold(key, "HostVolumesMB") })
+			}
 			if !slices.ContainsFunc([]string{"CPU", "MemoryMB", "DiskMB", "Instances"}, func(known string) bool { return strings.EqualFold(known, name) }) {
-				rules = append(rules, unenforcedSetting{"RegionLimit." + name, value, "only CPU, MemoryMB, DiskMB and Instances are supported"})
+				rules = append(rules, unenforcedSetting{"RegionLimit." + name, value, "only CPU, MemoryMB, DiskMB, Instances and Storage.HostVolumesMB are supported"})
 			}
 		}
 		slices.SortFunc(rules, func(a, b unenforcedSetting) int { return strings.Compare(a.name, b.name) })
 		if err := rejectUnenforced(fmt.Sprintf("quota %q", name), rules); err != nil {
 			return nil, err
+		}
+		if storage := limit.RegionLimit.Storage; storage != nil && storage.HostVolumesMB == 0 {
+			limit.RegionLimit.Storage = nil // as older servers store it
 		}
 		text, err := json.Marshal(limit)
 		if err != nil {
@@ -154,6 +162,11 @@ func (h *apiHandler) writeQuota(r *request) (writeResult, error) {
 	spec, err := req.spec(name)
 	if err != nil {
 		return writeResult{}, err
+	}
+	if c, gated := h.Core.(interface{ CheckSupported(state.Kind) error }); gated && spec.LimitsVolumes() {
+		if err := c.CheckSupported(state.KindSwapVolumes); err != nil { // an older leader would not enforce it
+			return writeResult{}, fmt.Errorf("quota %q limits volumes: %w", name, err)
+		}
 	}
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		old, err := sn.Quota(name)
@@ -216,7 +229,11 @@ func resultWithWarnings(warnings []string, result state.Result) writeResult {
 }
 
 func quotaExceededWarning(quota string, a cluster.Amount) string {
-	return fmt.Sprintf("quota %q: usage of %s exceeds the limit of %d: running jobs continue, but cannot grow", quota, a, a.Limit)
+	consequence := "running jobs continue, but cannot grow"
+	if a.Name == "volumes" {
+		consequence = "existing volumes stay, but cannot grow"
+	}
+	return fmt.Sprintf("quota %q: usage of %s exceeds the limit of %d: %s", quota, a, a.Limit, consequence)
 }
 
 // namespaceViolations lists how current usage and jobs violate the namespace's rules. It covers

@@ -114,3 +114,20 @@ func (a *testAPI) mustDo(method, path, body string) string {
 	}
 	return strings.TrimSpace(got.body)
 }
+
+func TestQuotaLimitsVolumes(t *testing.T) {
+	w, _ := newVolumeTest(t)
+	addReplicated(t, w)
+	w.mustDo("PUT", "/v1/quota/q", `{"Limits": [{"RegionLimit": {"Storage": {"HostVolumesMB": 3000, "VariablesMB": 0}}}]}`)
+	w.mustDo("PUT", "/v1/namespace/default", `{"Quota": "q"}`)
+	usage, _, err := w.client.NamespaceUsage(t.Context(), "default", api.Query{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if volumes := usage.Resources[len(usage.Resources)-1]; volumes.Name != "volumes" || volumes.Used != 2048 || *volumes.Left != 952 {
+		t.Errorf("last resource = %+v, want 2048 MB of volumes, and 952 left", volumes)
+	}
+	if got := w.do("PUT", "/v1/quota/q", `{"Limits": [{"RegionLimit": {"Storage": {"VariablesMB": 1}}}]}`); !strings.Contains(got.body, "VariablesMB would not be enforced") {
+		t.Errorf("limit on variables: %+v, want a refusal", got)
+	}
+}

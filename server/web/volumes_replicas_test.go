@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"strings"
@@ -66,8 +67,10 @@ func TestReplicaDevicesNeedNodePermission(t *testing.T) {
 	w := newTestAPI(t).requireAuth(map[string]string{"user": volumes, "operator": volumes + "\n" + `node { policy = "write" }`})
 	const body = `{"Volume": {"Name": "data", "ReplicationSpec": {"Replicas": 2, "Devices": {"a": "/dev/x", "b": "/dev/x"}}}}`
 	for token, want := range map[string]string{"user": "Permission denied", "operator": "specify a capacity"} {
-		if got := w.doAs(HostIdentity{}, token, "PUT", api.VolumeCreate.Path, body).Body.String(); !strings.Contains(got, want) {
-			t.Errorf("create as %s: %s, want %q", token, got, want)
+		for _, route := range []api.Route{api.VolumeCreate, api.VolumePut, api.ReplicatedVolumeCreate} {
+			if got := w.doAs(HostIdentity{}, token, "PUT", route.Path, body).Body.String(); !strings.Contains(got, want) {
+				t.Errorf("%s as %s: %s, want %q", route.Path, token, got, want)
+			}
 		}
 	}
 }
@@ -129,5 +132,32 @@ func TestRemovingOnlyCurrentReplicaNeedsForce(t *testing.T) {
 	w.apply(&state.NodeStatus{ID: nodeID, Status: cluster.NodeStatusDown})
 	if _, err := w.client.PurgeNode(t.Context(), nodeID); err != nil || w.Snapshot().Volume(v.ID).Replication.On(nodeID) == nil {
 		t.Errorf("purge: %v, want the volume to keep the replica for the node's return", err)
+	}
+}
+
+func TestReplicaRoutesNeedTheVolumesNamespace(t *testing.T) {
+	w, _ := newVolumeTest(t)
+	v := addReplicated(t, w)
+	const all = `{ capabilities = ["host-volume-write", "host-volume-create", "host-volume-delete"] }`
+	w.mustDo("PUT", "/v1/namespace/other", `{}`)
+	w.requireAuth(map[string]string{"owner": `namespace "default" ` + all, "stranger": `namespace "other" ` + all,
+		"creator": `namespace "default" { capabilities = ["host-volume-create"] }`})
+	refused := func(token, path, body string) bool {
+		return w.doAs(HostIdentity{}, token, "PUT", path, body).Code == http.StatusForbidden
+	}
+	for _, route := range []api.Route{api.VolumePromote, api.VolumeRebuild, api.VolumeCompare} {
+		path := route.URL(v.ID.String())
+		if refused("owner", path, "") || !refused("creator", path, "") || !refused("stranger", path+"?namespace=other", "") {
+			t.Errorf("%s: want it allowed only with host-volume-write in the volume's namespace", route.Path)
+		}
+	}
+	const create = `{"Volume": {"Namespace": "default", "Name": "new", "ReplicationSpec": {"Replicas": 2}}}`
+	if path := api.ReplicatedVolumeCreate.Path; refused("creator", path, create) || !refused("stranger", path, create) {
+		t.Errorf("%s: want it allowed only in the body's namespace", path)
+	}
+	for _, route := range []api.Route{api.SelfReplicas, api.SelfReplicaChange, api.SelfReplicaStatus} {
+		if got := w.doAs(root, "", route.Method, route.URL(nodeID.String()), "{}"); got.Code != http.StatusForbidden {
+			t.Errorf("%s as an operator: status %d, want 403", route.Path, got.Code)
+		}
 	}
 }

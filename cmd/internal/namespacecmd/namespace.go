@@ -45,7 +45,7 @@ func namespaceApply(app *cli.App) *cli.Command {
 }
 
 func applyNamespaceFile(c *cli.Context, client *api.Client, file string) error {
-	if err := c.RejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "description", "quota", "drivers", "network-modes", "pools"); err != nil {
+	if err := c.RejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "volumes", "description", "quota", "drivers", "network-modes", "pools"); err != nil {
 		return err
 	}
 	spec, name, err := specfile.Read(c, file, reflect.TypeFor[cluster.Namespace](), new(specfile.NamespaceJSON), "namespace")

@@ -25,6 +25,7 @@ func limitFlags(of string) []cli.Flag {
 		&cli.GenericFlag{Name: "memory", Value: &limitValue{unit: " of MB"}, Usage: "limit their total memory to `MB`"},
 		&cli.GenericFlag{Name: "disk", Value: &limitValue{unit: " of MB"}, Usage: "limit their total disk space to `MB`"},
 		&cli.GenericFlag{Name: "instances", Value: &limitValue{}, Usage: "limit their number of allocations to `N`"},
+		&cli.GenericFlag{Name: "volumes", Value: &limitValue{unit: " of MB"}, Usage: "limit the total capacity of volumes to `MB`; a replicated one counts twice"},
 	}
 }
 
@@ -47,7 +48,7 @@ func (v *limitValue) String() string { return strconv.Itoa(v.number) }
 
 // hasLimitFlags reports whether any limit flag is set.
 func hasLimitFlags(c *cli.Context) bool {
-	return c.IsSet("cpu") || c.IsSet("memory") || c.IsSet("disk") || c.IsSet("instances")
+	return c.IsSet("cpu") || c.IsSet("memory") || c.IsSet("disk") || c.IsSet("instances") || c.IsSet("volumes")
 }
 
 // applyQuota applies the limit flags to the named quota, creating it if necessary.
@@ -72,6 +73,9 @@ func applyQuota(c *cli.Context, client *api.Client, name, description string) (w
 			*to = new(c.Int(flag))
 		}
 	}
+	if c.IsSet("volumes") {
+		limit.Storage = &cluster.QuotaStorage{HostVolumesMB: cluster.SizeMB(c.Int("volumes"))}
+	}
 	return client.PutQuota(c.Ctx(), name, quota)
 }
 
@@ -91,7 +95,7 @@ func quotaApply(app *cli.App) *cli.Command {
 			}
 			name, warnings := c.Args().First(), ""
 			if specfile.IsFile(name) {
-				if err := c.RejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "description"); err != nil {
+				if err := c.RejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "volumes", "description"); err != nil {
 					return err
 				}
 				var spec any

@@ -11,5 +11,9 @@ limit {
     memory    = 65536 # MB
     disk      = 0     # MB
     instances = 200
+
+    storage {
+      host_volumes = 0 # MB, or a size such as "500 GiB"; a replicated volume counts twice
+    }
   }
 }

@@ -66,6 +66,9 @@ func (m *Manager) place(ctx context.Context, want *cluster.Volume) (*cluster.Vol
 	if err != nil || exists {
 		return v, err
 	}
+	if err := checkQuota(m.core.Snapshot(), v); err != nil {
+		return nil, fmt.Errorf("create volume %q: %w", v.Name, err)
+	}
 	return m.storeNew(ctx, v)
 }
 

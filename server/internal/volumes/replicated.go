@@ -150,7 +150,7 @@ func (m *Manager) requestReplicated(ctx context.Context, want *cluster.Volume, o
 	}
 	v = new(*want)
 	v.ID, v.ModifyIndex, v.Move = newID(), 0, nil
-	if err := replicas.Place(sn, v, time.Now(), newID); err != nil {
+	if err := cmp.Or(replicas.Place(sn, v, time.Now(), newID), checkQuota(sn, v)); err != nil {
 		return id, err
 	}
 	_, err = m.swap(ctx, sn, "", v)
@@ -175,7 +175,7 @@ func (m *Manager) reconfigure(ctx context.Context, v, want *cluster.Volume, onUp
 		if v.Replication == nil { // the placement must obey the request
 			v.Constraints = updatedVolume(v, want).Constraints
 		}
-		return nil, replicas.Reconfigure(sn, v, want, time.Now(), newID)
+		return nil, cmp.Or(replicas.Reconfigure(sn, v, want, time.Now(), newID), checkQuota(sn, v))
 	})
 	if err == nil && settings != nil {
 		_, err = m.storeVolume(ctx, done.Volume, updatedVolume(done.Volume, want))

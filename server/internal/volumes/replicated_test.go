@@ -120,6 +120,28 @@ func TestReplicatedLifecycle(t *testing.T) {
 				}
 			}
 		},
+		"quota": func(t *testing.T, c *replicatedCluster) {
+			limit := func(mb cluster.SizeMB) {
+				swap, err := c.Snapshot().PutQuota(&cluster.QuotaSpec{Name: "q", Limits: []cluster.QuotaLimit{{
+					RegionLimit: &cluster.QuotaResources{Storage: &cluster.QuotaStorage{HostVolumesMB: mb}}}}})
+				c.Must(err)
+				c.Commit(&state.SwapMeta{Swaps: []state.MetaSwap{swap}})
+			}
+			limit(3 << 10)
+			c.Commit(&state.UpsertNamespace{Namespace: &cluster.Namespace{Name: "default", Quota: "q"}})
+			c.AddLocal("logs", nodeB)
+			const refusal = "requests 2048 MB more for its two replicas (limit 3072, 2048 used, 1024 left)"
+			c.provision("new", 2, 1<<30, refusal)
+			c.provision("logs", 2, 1<<30, refusal)
+			c.provision("data", 0, 2<<30, refusal)
+			c.provision("new", 0, 2<<30, "exceeds quota")
+			c.provision("logs", 0, 2<<30, "exceeds quota")
+			c.Expect("data ab, logs b local")
+			c.provision("data", 0, 3<<29, "")
+			limit(1)
+			c.provision("data", 2, 3<<29, "")
+			c.provision("new", 0, 0, "")
+		},
 		"to replicated": func(t *testing.T, c *replicatedCluster) {
 			c.AddLocal("logs", nodeB)
 			alloc := c.Start(c.Submit("db", "abc", "logs"), nodeB, cluster.ClientRunning)

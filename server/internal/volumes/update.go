@@ -124,7 +124,10 @@ func planUpdate(sn *state.Snapshot, v, want *cluster.Volume) (*cluster.Volume, e
 // updateVolume applies a create or register request to a volume that is ready, or refuses it.
 func (m *Manager) updateVolume(ctx context.Context, v, want *cluster.Volume, onUpdate func()) (Result, error) {
 	next, err := planUpdate(m.core.Snapshot(), v, want)
-	if next != nil && !sameOnNode(v, next) {
+	if next != nil {
+		err = checkQuota(m.core.Snapshot(), next)
+	}
+	if err == nil && next != nil && !sameOnNode(v, next) {
 		err = m.updateOnNode(ctx, next)
 	}
 	if err != nil {
@@ -132,6 +135,11 @@ func (m *Manager) updateVolume(ctx context.Context, v, want *cluster.Volume, onU
 	}
 	if next == nil {
 		return Result{Volume: v, Index: v.ModifyIndex}, nil
+	}
+	m.placementMu.Lock() // not held while the node was asked, which can take long
+	defer m.placementMu.Unlock()
+	if err := checkQuota(m.core.Snapshot(), next); err != nil {
+		return Result{}, fmt.Errorf("update volume %q: %w", v.Name, err)
 	}
 	onUpdate()
 	result, err := m.storeVolume(ctx, v, next)
