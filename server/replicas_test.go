@@ -132,3 +132,40 @@ func testJobFollowsReplicatedVolume(t *testing.T) {
 	r.propose(b, arbiter.HandOver)
 	r.eventually("the end of the drain", func(sn *state.Snapshot) bool { return sn.Node(b).DrainStrategy == nil })
 }
+
+func TestJobReturnsAfterFailedConversion(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, testJobReturnsAfterFailedConversion)
+}
+
+func testJobReturnsAfterFailedConversion(t *testing.T) {
+	r := &replicaTest{testServer: openServerOn(t, t.TempDir(), newIdleListener()), volume: cluster.ID{1}}
+	r.config.CallNode = func(context.Context, cluster.ID, string, string, []byte, any) error { return nil }
+	r.manager = volumes.NewManager(r.Server, volumes.NodeAPI(r.config.CallNode), r.logger)
+	r.run()
+	for _, id := range []cluster.ID{nodeID, otherID} {
+		n := newNode(id, id.Short())
+		n.Attributes[cluster.AttributeReplication] = "8.4"
+		r.must(r.Register(t.Context(), n))
+		defer r.startHeartbeats(id)()
+	}
+	r.startClients(nodeID, otherID)
+	_, err := r.Apply(t.Context(), &state.UpsertVolume{Volume: &cluster.Volume{ID: r.volume, Namespace: "default", Name: "data",
+		NodeID: nodeID, State: cluster.VolumeReady, HostPath: "/volumes/" + r.volume.String()}})
+	r.must(err)
+	job := newJob("db", 1, 100)
+	job.TaskGroups[0].Volumes = map[string]*cluster.VolumeRequest{"data": {Type: "host", Source: "data"}}
+	r.register(job)
+	r.awaitRunning(nodeID)
+
+	r.edit(func(v *cluster.Volume) error {
+		want := &cluster.Volume{RequestedCapacityMinBytes: 1 << 30, ReplicationSpec: &cluster.ReplicationSpec{Replicas: 2}}
+		return replicas.Reconfigure(r.Snapshot(), v, want, time.Now(), func() cluster.ID { return cluster.IDFrom(randomSeed(), 0) })
+	})
+	later := time.Now().Add(time.Second)
+	r.eventually("the job to stay stopped", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "db")) == 0 && time.Now().After(later) })
+	r.edit(func(v *cluster.Volume) error {
+		return replicas.Report(v, nodeID, v.Replication.On(nodeID).ID, cluster.ReplicaStatus{Fault: "the files do not fit", Permanent: true})
+	})
+	r.awaitRunning(nodeID)
+}
