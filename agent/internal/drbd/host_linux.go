@@ -55,15 +55,14 @@ func Probe(ctx context.Context, owner string) (version string, err error) {
 			return "", fmt.Errorf("%s is not installed: install the package %s", tool[0], tool[1])
 		}
 	}
-	version, found := moduleVersion(ctx, "drbd")
-	if !found {
-		return "", errors.New("the kernel has no drbd module: install the distribution's standard kernel (on Ubuntu, linux-modules-extra)")
+	if version, err = moduleVersion(ctx, "drbd"); err != nil {
+		return "", err
 	}
 	if !strings.HasPrefix(version, "8.4.") {
 		return "", fmt.Errorf("the drbd module has version %.20q, but only the kernel's own 8.4 is supported: remove drbd-dkms", version)
 	}
-	if _, found := moduleVersion(ctx, "loop"); !found {
-		return "", errors.New("the kernel has no loop devices: install the distribution's standard kernel")
+	if _, err := moduleVersion(ctx, "loop"); err != nil {
+		return "", err
 	}
 	if unix.Access("/sys/module", unix.W_OK) != nil {
 		return "", errors.New("the agent cannot configure the kernel: run it directly on the host, not in a container")
@@ -74,18 +73,23 @@ func Probe(ctx context.Context, owner string) (version string, err error) {
 // installedModules caches the versions of the modules that modinfo has found, by name.
 var installedModules sync.Map
 
-func moduleVersion(ctx context.Context, name string) (version string, found bool) {
+func moduleVersion(ctx context.Context, name string) (string, error) {
 	if exists("/sys/module/" + name) {
-		return readText("/sys/module/" + name + "/version"), true
+		return readText("/sys/module/" + name + "/version"), nil
 	}
 	if version, found := installedModules.Load(name); found {
-		return version.(string), true
+		return version.(string), nil
 	}
 	version, err := run(ctx, nil, "modinfo", "-F", "version", name)
-	if version = strings.TrimSpace(version); err == nil {
-		installedModules.Store(name, version)
+	if err != nil && ctx.Err() != nil {
+		return "", fmt.Errorf("the search for the %s module has timed out: try again when the host is less busy", name)
 	}
-	return version, err == nil
+	if err != nil {
+		return "", fmt.Errorf("the kernel has no %s module: install the distribution's standard kernel (on Ubuntu, linux-modules-extra)", name)
+	}
+	version = strings.TrimSpace(version)
+	installedModules.Store(name, version)
+	return version, nil
 }
 
 // checkOwner returns an error if something else manages DRBD on the host with that root directory.
