@@ -37,9 +37,8 @@ func (m *Manager) restore(ctx context.Context, v cluster.Volume, replace bool, o
 		return volume.Sum{}, err
 	}
 	sum, err := m.store.Restore(ctx, v.ID, from, replace)
-	if replace && errors.Is(err, syscall.ENOSPC) {
-		return sum, fmt.Errorf("%w: the current data is kept until the restore is complete, so both must fit: "+
-			"free up disk space, or back up and delete the volume first", err)
+	if errors.Is(err, syscall.ENOSPC) {
+		return sum, withSpaceRemedy(err, replace, m.isReplicated(v.ID))
 	}
 	if err != nil {
 		return sum, err
@@ -49,6 +48,20 @@ func (m *Manager) restore(ctx context.Context, v cluster.Volume, replace bool, o
 		m.log.Warn("the restored volume lacks some files", "volume", v.Name, "err", sum.Warning)
 	}
 	return sum, nil
+}
+
+// withSpaceRemedy explains a restore that does not fit. A replicated volume has a fixed size, so free
+// space on its disk does not help.
+func withSpaceRemedy(err error, replace, replicated bool) error {
+	remedy := "free up disk space"
+	if replicated {
+		remedy = "grow the volume with `cluster volume create -capacity`"
+	}
+	if replace {
+		remedy = "the current data is kept until the restore is complete, so both must fit: " + remedy +
+			", or back up and delete the volume first"
+	}
+	return fmt.Errorf("%w: %s", err, remedy)
 }
 
 // InterruptedRestores returns the volumes that await a restore while none is running.
