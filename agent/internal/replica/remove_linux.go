@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/drbd"
@@ -49,6 +50,15 @@ func (c *controller) passUnlisted(ctx context.Context, v *cluster.Volume, retire
 		c.take(ctx, v, local, step)
 	}
 	return nil
+}
+
+// awaitsPredecessor reports whether a new replica needs the disk space or the device of a retired one
+// that its node has yet to delete. Creating it earlier would report a fault that looks permanent.
+func awaitsPredecessor(r *cluster.Replication, id cluster.ID) bool {
+	self, _ := r.Pair(id)
+	return self != nil && slices.ContainsFunc(r.Retired, func(old cluster.Replica) bool {
+		return old.NodeID == self.NodeID && old.Device == self.Device && !old.Status.Deleted
+	})
 }
 
 // stop takes down a resource that no longer has a record.

@@ -73,7 +73,7 @@ func (c *controller) postpone(op operation, err error) {
 func (c *controller) isReady(ctx context.Context, v *cluster.Volume, local arbiter.Local, action arbiter.Action) bool {
 	switch action {
 	case arbiter.Create:
-		return v.State != cluster.VolumeUnavailable // it is being deleted
+		return v.State != cluster.VolumeUnavailable && !awaitsPredecessor(v.Replication, c.id) // unavailable: it is being deleted
 	case arbiter.Connect:
 		link, err := c.link(ctx, v.Replication)
 		if c.retries.of(operation(action)).err = nil; !link.Local.IsValid() { // an absent peer is no fault of this replica
