@@ -13,7 +13,7 @@ import (
 // comparison is the result of a completed comparison.
 type comparison struct {
 	At, MismatchBytes, Request int64
-	Revision                   uint64 // the mismatch ends when a replica is replaced
+	Revision                   uint64 // the result no longer holds once a replica is replaced
 }
 
 // comparisonDue reports whether the primary should start a comparison. own is its last one.

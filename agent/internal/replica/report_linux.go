@@ -28,9 +28,9 @@ func (c *controller) publishStatus() {
 func (c *controller) currentStatus() cluster.ReplicaStatus {
 	s := cluster.ReplicaStatus{DRBDState: c.status.DRBDState, CapacityBytes: c.meta.CapacityBytes, OutOfSyncBytes: c.status.OutOfSyncBytes,
 		Resyncing: c.status.Activity == drbd.Resyncing, SplitBrain: c.resource.SplitBrain(), Deleted: c.purged,
-		VerifiedAt: c.meta.Compared.At, CompareRequest: c.meta.Compared.Request, DiskHung: c.stall.hung}
+		CompareRequest: c.meta.Compared.Request, DiskHung: c.stall.hung}
 	if saved := c.meta.Volume.Replication; saved != nil && saved.Revision == c.meta.Compared.Revision {
-		s.MismatchBytes = c.meta.Compared.MismatchBytes
+		s.VerifiedAt, s.MismatchBytes = c.meta.Compared.At, c.meta.Compared.MismatchBytes
 	}
 	if c.resyncBytes = max(c.resyncBytes, s.OutOfSyncBytes, 1); s.Resyncing {
 		s.ResyncPercent = int(min(99, 100-100*s.OutOfSyncBytes/c.resyncBytes))
