@@ -1,0 +1,3 @@
+volumes:
+  data:
+    x-cluster: { replicas: 2, size: 256MB }
