@@ -84,9 +84,12 @@ func (r Resource) Stop(ctx context.Context, supervisorPID int) error {
 	if err != nil || s.Disk == "" {
 		return err
 	}
-	clean, cancel := context.WithTimeout(ctx, StopTimeout)
+	if s.Primary && (s.Suspended || r.KillUsers(supervisorPID) != nil) {
+		return r.Fence(ctx, supervisorPID)
+	}
+	clean, cancel := context.WithTimeout(ctx, StopTimeout) // the search for users can be slow, and must not use it up
 	defer cancel()
-	if s.Primary && (s.Suspended || r.KillUsers(supervisorPID) != nil || r.Unmount(clean) != nil || r.demoteOnceClosed(clean) != nil) {
+	if s.Primary && (r.Unmount(clean) != nil || r.demoteOnceClosed(clean) != nil) {
 		return r.Fence(ctx, supervisorPID)
 	}
 	if r.leave(clean) != nil {
