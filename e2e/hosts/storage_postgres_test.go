@@ -108,7 +108,7 @@ func (s shopProject) awaitCommit(match func(commit) bool) (first commit) {
 				return nil
 			}
 		}
-		timeutil.Sleep(ctx, 2*time.Second) // polling competes with the failover for CPU time
+		timeutil.Sleep(ctx, pollInterval)
 		return errors.Join(err, fmt.Errorf("the last of %d is %+v", len(all), first))
 	})
 	return first

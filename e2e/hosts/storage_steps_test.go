@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
 	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -111,6 +112,7 @@ func (c volumeSteps) awaitScript(g *guest, format string, args ...any) {
 	c.await("a script to succeed", func(ctx context.Context) error {
 		out, err := g.Run(ctx, fmt.Sprintf(format, args...))
 		if err != nil {
+			timeutil.Sleep(ctx, pollInterval)
 			return fmt.Errorf("%w\n%s", err, out)
 		}
 		return nil
