@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 
 	"github.com/cluster/cluster/cluster"
@@ -26,7 +27,7 @@ func CallNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID)
 	Caller{Node: self, Server: true}.setForwardHeaders(nodeRequest.Header)
 	nodeRequest.Header.Set(headerNode, node.String())
 	got := newRecorder()
-	if err := forward(got, nodeRequest); err != nil {
+	if err := forwardRecovering(forward, got, nodeRequest); err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "reach node: %w", err)
 	}
 	if got.status >= http.StatusBadRequest {
@@ -38,4 +39,17 @@ func CallNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID)
 		return nil
 	}
 	return json.Unmarshal(got.body.Bytes(), out)
+}
+
+// forwardRecovering returns an error if the response is cut short. forward panics then, which only an
+// HTTP server would recover from.
+func forwardRecovering(forward ForwardFunc, w http.ResponseWriter, r *http.Request) (err error) {
+	defer func() {
+		if panicValue := recover(); panicValue == http.ErrAbortHandler {
+			err = errors.New("its response was interrupted")
+		} else if panicValue != nil {
+			panic(panicValue)
+		}
+	}()
+	return forward(w, r)
 }
