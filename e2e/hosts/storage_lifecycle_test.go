@@ -255,7 +255,8 @@ func (l *lifecycle) moveGroup() {
 	l.cli("volume create -name one -replicas 2 -capacity 64MiB -node a")
 	l.cli("volume create -name two -replicas 2 -capacity 64MiB -node b -mode 0777")
 	vm.RunTool(l.t, "cp", "e2e/hosts/testdata/storage/pair.hcl", l.dir)
-	l.cli("job run pair.hcl")
+	l.cli("job run -detach pair.hcl") // it cannot be placed until the volumes are on one node
+	l.check(l.servers.AwaitPlaced(l.context(), "pair", 1, *stepTimeout))
 	one := l.awaitInSync("one")
 	l.awaitVolume("two", "on the nodes of one", func(v *cluster.Volume) bool {
 		return v.Replication.Primary == one.primary.id && v.Replication.On(one.secondary.id).CanTakeOver()
