@@ -25,6 +25,13 @@ const (
 	commandTimeout = time.Minute
 	// settleTimeout limits the wait for a state change that outlasts its command.
 	settleTimeout = 2 * time.Second
+
+	// maxRequests limits a primary's requests in flight, and a secondary's receive buffer in pages.
+	maxRequests = 2048
+	// activityLogExtents has room for all those requests, each of which can span two extents. A request
+	// that waits for an extent counts as disk activity. While I/O is suspended it would wait forever, and
+	// so would detach.
+	activityLogExtents = 2*(maxRequests+1) + 1
 )
 
 // Resource is the DRBD resource of a replica. Its methods require Setup. All replicas of a volume have
@@ -105,7 +112,7 @@ func (r Resource) Attach(ctx context.Context, s Storage, resyncRate int64) error
 	}
 	// There is no --disk-timeout, because it aborts requests; see detach.
 	return r.setup(ctx, append([]string{"attach", r.minor(), disk.Name(), disk.Name(), "internal",
-		"--on-io-error=detach", "--fencing=resource-and-stonith"}, rateOptions(resyncRate)...)...)
+		"--on-io-error=detach", "--fencing=resource-and-stonith", fmt.Sprint("--al-extents=", activityLogExtents)}, rateOptions(resyncRate)...)...)
 }
 
 // SetResyncRate changes the rate of an attached resource.
@@ -170,9 +177,11 @@ func (r Resource) Connect(ctx context.Context, l Link) error {
 	}
 	// Intervals are in seconds, and timeouts in tenths. A silent peer is dropped after ping-int plus
 	// ping-timeout (6 s), and one that completes no write after timeout times ko-count (25 s).
+	// After a primary's crash, checksums keep the unchanged part of its activity log from being sent.
 	return r.setup(ctx, "connect", r.Name, link[0], link[1], "--protocol=C",
 		"--ping-int=3", "--ping-timeout=30", "--timeout=25", "--ko-count=10", "--connect-int=3", "--socket-check-timeout=3",
-		"--max-buffers=8000", "--cram-hmac-alg=sha256", "--shared-secret="+l.Secret, "--verify-alg=sha1")
+		fmt.Sprint("--max-buffers=", maxRequests), "--cram-hmac-alg=sha256", "--shared-secret="+l.Secret, "--verify-alg=sha1",
+		"--csums-alg=sha256", "--csums-after-crash-only=yes")
 }
 
 // Disconnect drops the connection without negotiating with the peer, and waits for StandAlone.
