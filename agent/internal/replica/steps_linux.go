@@ -79,7 +79,9 @@ func (c *controller) isReady(ctx context.Context, v *cluster.Volume, local arbit
 		if c.retries.of(operation(action)).err = nil; !link.Local.IsValid() { // an absent peer is no fault of this replica
 			c.retries.of(operation(action)).err = err
 		}
-		c.passWithin(retryDelay)
+		if _, peer := v.Replication.Pair(c.id); peer != nil && !peer.NodeDown { // gossip will soon bring its address
+			c.passWithin(retryDelay)
+		}
 		return err == nil
 	case arbiter.Format:
 		if local.InUse && c.fsJob == nil {
