@@ -31,15 +31,32 @@ func writeFiles(t *testing.T, files map[string]string) (root string) {
 }
 
 func TestHandlerPassesOnlyWithPermit(t *testing.T) {
-	dir := writeFiles(t, map[string]string{"handler": handlerScript, "a.permit": "", "b.verify": "1"})
+	dir := writeFiles(t, map[string]string{"handler": handlerScript, "a.permit": ""})
 	for call, want := range map[string]int{"fence-peer a": 4, "fence-peer b": 1, "before-resync-target minor-1": 0, "split-brain minor-2": 0} {
 		cmd := exec.Command("/bin/sh", append([]string{dir + "/handler"}, strings.Fields(call)...)...)
 		if err := cmd.Run(); cmd.ProcessState.ExitCode() != want {
 			t.Errorf("%s: %v, want status %d", call, err, want)
 		}
 	}
-	if !exists(dir+"/minor-2.split-brain") || exists(dir+"/minor-1.split-brain") || readText(dir+"/b.verify") != "" {
-		t.Error("want a split-brain marker only for minor 2, and no comparison for b")
+	if !exists(dir+"/minor-2.split-brain") || exists(dir+"/minor-1.split-brain") {
+		t.Error("want a split-brain marker only for minor 2")
+	}
+}
+
+func TestInterruptedComparisonIsDetected(t *testing.T) {
+	for name, test := range map[string]struct {
+		before, after, size int64 // KiB
+		want                bool
+	}{
+		"complete":                    {8, 108, 100, true},
+		"interrupted":                 {8, 104, 100, false},
+		"complete across the wrap":    {1<<31 - 40, 60, 100, true},
+		"interrupted across the wrap": {1<<31 - 40, 56, 100, false},
+		"complete, larger than 2 TiB": {8, 108, 1<<31 + 100, true},
+	} {
+		if got := (Verification{ReadKiB: test.before}).Covers(Status{ReadKiB: test.after, SizeBytes: test.size << 10}); got != test.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }
 

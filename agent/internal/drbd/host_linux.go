@@ -32,7 +32,6 @@ const (
 const handlerScript = `#!/bin/sh
 case $1 in
 fence-peer)
-	true >"${0%/*}/$2.verify"
 	[ -e "${0%/*}/$2.permit" ] && exit 4
 	exit 1 ;;
 split-brain)

@@ -266,21 +266,3 @@ func (r Resource) Forget() {
 	}
 	r.ClearSplitBrain()
 }
-
-// StartVerify starts a comparison of the replicas, which repairs nothing. Verification returns tag.
-func (r Resource) StartVerify(ctx context.Context, tag int64) error {
-	if err := r.setup(ctx, "verify", r.minor(), "--start=0"); err != nil {
-		return err
-	}
-	return os.WriteFile(r.file("verify"), strconv.AppendInt(nil, tag, 10), 0o600)
-}
-
-// Verification returns the tag of the comparison that is running or has completed. There is none after
-// EndVerify or the loss of the connection, even if no agent was running at the time.
-func (r Resource) Verification() (tag int64, ok bool) {
-	tag, err := strconv.ParseInt(readText(r.file("verify")), 10, 64)
-	return tag, err == nil
-}
-
-// EndVerify forgets the last comparison.
-func (r Resource) EndVerify() error { return os.RemoveAll(r.file("verify")) }

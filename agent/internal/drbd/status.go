@@ -19,6 +19,7 @@ type Status struct {
 	OutOfSyncBytes int64
 	DiskBusy       bool  // the local disk has requests in flight
 	DiskProgress   int64 // changes when the local disk completes a read or write
+	ReadKiB        int64 // read from the local disk since it was attached
 }
 
 // Activity is what a connection does besides replicating writes.
@@ -76,6 +77,7 @@ func statusOf(fields map[string]string) (s Status) {
 	s.Minor, s.SizeBytes, s.OutOfSyncBytes = int(number("device.minor")), number("device.size")<<10, number("peer-device.out-of-sync")<<10
 	s.Disk, s.Primary = diskState(fields["device.disk"]), fields["resource.role"] == "Primary"
 	s.DiskBusy, s.DiskProgress = number("device.lower-pending") > 0, number("device.read")+number("device.written")
+	s.ReadKiB = number("device.read")
 	if strings.Contains(fields["resource.suspended"], "user") { // detach has begun, and only a fence resumes I/O
 		s.Disk = cluster.DiskDetached
 	}

@@ -27,7 +27,7 @@ func TestParseStatus(t *testing.T) {
 		{"name:r ", "name:r2 ", func(s *Status) { *s = Status{} }},
 		{" suspended:no", " suspended:no-data,fencing", func(s *Status) { s.Suspended = true }},
 		{" suspended:no", " suspended:user,fencing", func(s *Status) { s.Disk, s.Suspended = cluster.DiskDetached, true }},
-		{"read:0 written:0 lower-pending:0", "read:4 written:8 lower-pending:2", func(s *Status) { s.DiskBusy, s.DiskProgress = true, 12 }},
+		{"read:0 written:0 lower-pending:0", "read:4 written:8 lower-pending:2", func(s *Status) { s.DiskBusy, s.DiskProgress, s.ReadKiB = true, 12, 4 }},
 		{"Connected", "StandAlone", disconnected(cluster.ConnectionStandAlone)},
 		{"Connected", "Disconnecting", disconnected(cluster.ConnectionConnecting)},
 		{"Established", "Off", disconnected(cluster.ConnectionConnecting)},

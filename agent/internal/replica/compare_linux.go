@@ -16,26 +16,30 @@ type comparison struct {
 	Revision                   uint64 // the result no longer holds once a replica is replaced
 }
 
-// comparisonDue reports whether the primary should start a comparison. own is its last one.
+// comparisonDue reports whether the secondary should start a comparison. own is its last one.
 func comparisonDue(v *cluster.Volume, own comparison, interval time.Duration, now time.Time) bool {
 	last, served := max(v.CreateTime, own.At), own.Request
 	if served > v.Replication.CompareRequest { // a snapshot was restored
 		served = 0
 	}
-	if peer := v.Replication.Secondary(); peer != nil {
-		last, served = max(last, peer.Status.VerifiedAt), max(served, peer.Status.CompareRequest)
-	}
+	peer := v.Replication.On(v.Replication.Primary).Status
+	last, served = max(last, peer.VerifiedAt), max(served, peer.CompareRequest)
 	return v.Replication.CompareRequest > served || interval > 0 && now.Sub(time.Unix(0, last)) >= interval
 }
 
+// compare runs on the secondary; see drbd.Resource.StartVerify.
 func (c *controller) compare(ctx context.Context, v *cluster.Volume) {
 	r := v.Replication
-	request, started := c.resource.Verification()
+	verification, started := c.resource.Verification()
+	primary := r.On(r.Primary).Status
+	growing := primary.MountPath == "" || primary.CapacityBytes < c.meta.CapacityBytes // former metadata would differ
 	switch {
 	case !c.status.InSync() || c.status.Activity != drbd.Idle:
+	case started && !verification.Covers(c.status): // the connection was lost while no agent was running
+		c.attempt(opCompare, c.resource.EndVerify)
 	case started:
 		c.attempt(opCompare, func() error {
-			result := comparison{time.Now().UnixNano(), c.status.OutOfSyncBytes, request, r.Revision}
+			result := comparison{time.Now().UnixNano(), c.status.OutOfSyncBytes, verification.Tag, r.Revision}
 			if err := c.save(func(m *metadata) { m.Compared = result }); err != nil {
 				return err
 			}
@@ -44,7 +48,7 @@ func (c *controller) compare(ctx context.Context, v *cluster.Volume) {
 			}
 			return c.resource.EndVerify()
 		})
-	case r.Redundant() && c.fsJob == nil && c.mounted.capacity >= c.meta.CapacityBytes && comparisonDue(v, c.meta.Compared, c.CompareInterval, time.Now()):
-		c.attempt(opCompare, func() error { return c.resource.StartVerify(ctx, r.CompareRequest) })
+	case r.Redundant() && r.Target.IsZero() && !growing && comparisonDue(v, c.meta.Compared, c.CompareInterval, time.Now()):
+		c.attempt(opCompare, func() error { return c.resource.StartVerify(ctx, drbd.Verification{Tag: r.CompareRequest, ReadKiB: c.status.ReadKiB}) })
 	}
 }

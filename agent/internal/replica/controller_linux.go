@@ -152,7 +152,7 @@ func (c *controller) observe(ctx context.Context) error {
 	if status.Suspended && time.Since(c.suspendedAt) > suspendedGrace {
 		c.cancelLeases(isSuspended)
 	}
-	if _, started := c.resource.Verification(); started && (!status.InSync() || !status.Primary) {
+	if _, started := c.resource.Verification(); started && (!status.InSync() || status.Primary) {
 		c.noteResult(opCompare, c.resource.EndVerify())
 	}
 	if status.Disk != cluster.DiskUpToDate {
@@ -284,12 +284,14 @@ func (c *controller) maintain(ctx context.Context, v *cluster.Volume, usable boo
 	}
 	c.growStorage(ctx, v)
 	c.refill(ctx)
+	if r.Primary != c.Self && !c.status.Primary {
+		c.compare(ctx, v)
+	}
 	if !usable {
 		return
 	}
 	if c.open(ctx, v); c.mounted.store != nil {
 		c.export(ctx, r)
 		c.growFilesystem(ctx, r)
-		c.compare(ctx, v)
 	}
 }

@@ -73,7 +73,7 @@ func TestComparisonScheduleSurvivesFailover(t *testing.T) {
 	} {
 		v := healthyVolume()
 		v.Replication.CompareRequest = test.request
-		v.Replication.Secondary().Status = cluster.ReplicaStatus{VerifiedAt: test.peer.At, CompareRequest: test.peer.Request}
+		v.Replication.On(v.Replication.Primary).Status = cluster.ReplicaStatus{VerifiedAt: test.peer.At, CompareRequest: test.peer.Request}
 		if got := comparisonDue(v, test.own, test.interval, time.Unix(0, 100)); got != test.want {
 			t.Errorf("%s: got %t", name, got)
 		}
