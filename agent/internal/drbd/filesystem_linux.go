@@ -6,8 +6,10 @@ package drbd
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -51,11 +53,46 @@ func (r Resource) IsMounted(dir string) bool {
 // HasMountPoint reports whether Unmount has something to do. It never blocks.
 func (r Resource) HasMountPoint() bool { return exists(r.file("mount")) }
 
-// Mount mounts the file system at dir, unless it is mounted there.
+// HasErrors reports whether ext4 has found the mounted file system damaged, and so refuses writes until
+// the next Mount. It never blocks.
+func (r Resource) HasErrors() bool {
+	count, _ := strconv.Atoi(readText("/sys/fs/ext4/drbd" + r.minor() + "/errors_count"))
+	return count > 0
+}
+
+func (r Resource) readSuperblock(run runner) ([]byte, error) {
+	superblock, err := run("dd", "if="+r.device(), "bs=1024", "skip=1", "count=1")
+	return []byte(superblock), err
+}
+
+// repair makes the safe repairs to a file system that is marked as damaged.
+func (r Resource) repair(run runner) error {
+	superblock, err := r.readSuperblock(run)
+	if err != nil || !markedDamaged(superblock) {
+		return err
+	}
+	const corrected = 1
+	_, err = run("e2fsck", "-p", "-f", "-E", "nodiscard", r.device())
+	if exit, failed := errors.AsType[*exec.ExitError](err); err == nil || failed && exit.ExitCode() == corrected {
+		return nil
+	}
+	return fmt.Errorf("the file system is damaged: repair it with `e2fsck -f %s` on the primary's node, or restore a backup: %w", r.device(), err)
+}
+
+// markedDamaged reports whether an ext4 superblock records errors.
+func markedDamaged(superblock []byte) bool {
+	const state, hasErrors, errorCount = 0x3a, 2, 0x194
+	return filesystemBytes(superblock) > 0 && (superblock[state]&hasErrors != 0 || binary.LittleEndian.Uint32(superblock[errorCount:]) > 0)
+}
+
+// Mount mounts the file system at dir, unless it is mounted there. It first repairs recorded errors.
 func (r Resource) Mount(ctx context.Context, dir string) error {
 	return r.withFilesystem(ctx, func(run runner) error {
 		if r.IsMounted(dir) {
 			return nil
+		}
+		if err := r.repair(run); err != nil {
+			return err
 		}
 		if err := os.WriteFile(r.file("mount"), []byte(dir), 0o600); err != nil {
 			return err
@@ -92,11 +129,11 @@ func (r Resource) Unmount(ctx context.Context) error {
 // GrowFilesystem grows the mounted file system to capacity, unless it is larger, and returns its size.
 func (r Resource) GrowFilesystem(ctx context.Context, capacity int64) (size int64, err error) {
 	err = r.withFilesystem(ctx, func(run runner) error {
-		superblock, err := run("dd", "if="+r.device(), "bs=1024", "skip=1", "count=1")
+		superblock, err := r.readSuperblock(run)
 		if err != nil {
 			return err
 		}
-		if size = filesystemBytes([]byte(superblock)); size <= 0 {
+		if size = filesystemBytes(superblock); size <= 0 {
 			return fmt.Errorf("%s has no ext4 superblock", r.device())
 		}
 		if size/blockSize >= capacity/blockSize {

@@ -48,7 +48,7 @@ func Probe(ctx context.Context, owner string) (version string, err error) {
 	}
 	for _, tool := range [][2]string{
 		{"drbdsetup", "drbd-utils"}, {"drbdmeta", "drbd-utils"}, {"mkfs.ext4", "e2fsprogs"}, {"resize2fs", "e2fsprogs"},
-		{"modprobe", "kmod"}, {"mount", "mount"}, {"dd", "coreutils"},
+		{"e2fsck", "e2fsprogs"}, {"modprobe", "kmod"}, {"mount", "mount"}, {"dd", "coreutils"},
 	} {
 		if _, err := findTool(tool[0]); err != nil {
 			return "", fmt.Errorf("%s is not installed: install the package %s", tool[0], tool[1])

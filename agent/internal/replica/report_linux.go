@@ -44,6 +44,9 @@ func (c *controller) currentStatus() cluster.ReplicaStatus {
 	if c.mounted.store == nil {
 		return s
 	}
+	if s.Fault == "" && c.resource.HasErrors() {
+		s.Fault = "the file system has errors, and refuses writes: `cluster volume move` to the secondary's node repairs it"
+	}
 	s.CapacityBytes = c.mounted.capacity
 	if usage, err := diskio.ReadUsage(drbd.MountPoint(c.volumeID)); err == nil { // ext4 answers from memory
 		s.UsedBytes, s.FreeBytes = int64(usage.Total-usage.Free), int64(usage.Free)
