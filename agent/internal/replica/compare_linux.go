@@ -49,6 +49,8 @@ func (c *controller) compare(ctx context.Context, v *cluster.Volume) {
 			return c.resource.EndVerify()
 		})
 	case r.Redundant() && r.Target.IsZero() && !growing && comparisonDue(v, c.meta.Compared, c.CompareInterval, time.Now()):
-		c.attempt(opCompare, func() error { return c.resource.StartVerify(ctx, drbd.Verification{Tag: r.CompareRequest, ReadKiB: c.status.ReadKiB}) })
+		c.attempt(opCompare, func() error {
+			return c.resource.StartVerify(ctx, drbd.Verification{Tag: r.CompareRequest, ReadKiB: c.status.ReadKiB})
+		})
 	}
 }

@@ -51,7 +51,7 @@ func TestOnlyDisconnectingForClaimNeedsQuorum(t *testing.T) {
 	for _, permit := range []bool{false, true} {
 		local := arbiter.Local{Exists: true, Permit: permit, DRBDState: cluster.DRBDState{
 			Disk: cluster.DiskUpToDate, Primary: true, Suspended: true, Connection: cluster.ConnectionConnecting}}
-		if step := arbiter.Decide(r, self, local); step.Action != arbiter.Disconnect || precedesClaim(r, self, local, step) == permit {
+		if step := arbiter.Decide(r, self, local); step.Action != arbiter.Disconnect || (upcomingClaim(r, self, local, step) == arbiter.Claim) == permit {
 			t.Errorf("permit %t: wrong result for %v", permit, step)
 		}
 	}

@@ -90,3 +90,13 @@ func (c *controller) setMetadata(meta metadata) {
 	c.mu.Unlock()
 	c.host.Publish()
 }
+
+// checkWritable returns an error if the disk has no room to save the metadata.
+func (c *controller) checkWritable() error {
+	probe := filepath.Join(c.dir(), "probe")
+	defer os.Remove(probe)
+	if err := atomicfile.Write(probe, make([]byte, 64<<10), atomicfile.SyncAll); err != nil {
+		return fmt.Errorf("%w: free up space on the node's disk", err)
+	}
+	return nil
+}

@@ -19,6 +19,7 @@ type operation string
 const (
 	opPass           operation = "manage replica"
 	opSave           operation = "update settings"
+	opCheckDisk      operation = "prepare rebuild"
 	opSetRate        operation = "set resync rate"
 	opMount          operation = "mount"
 	opUnmount        operation = "unmount"

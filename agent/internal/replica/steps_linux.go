@@ -24,7 +24,13 @@ func (c *controller) take(ctx context.Context, v *cluster.Volume, local arbiter.
 	if !c.isDue(op) || !c.isReady(ctx, v, local, step.Action) {
 		return false
 	}
-	if precedesClaim(v.Replication, c.id, local, step) && time.Since(c.confirmedAt) > quorumFreshness {
+	claim := upcomingClaim(v.Replication, c.id, local, step)
+	if claim == arbiter.Replace { // I/O stays suspended until its revision is saved
+		if c.attempt(opCheckDisk, c.checkWritable); c.retries.of(opCheckDisk).err != nil {
+			return false
+		}
+	}
+	if claim != "" && step.Action == arbiter.Disconnect && time.Since(c.confirmedAt) > quorumFreshness {
 		return c.confirmQuorum(ctx)
 	}
 	if step.Change != "" {
@@ -40,13 +46,20 @@ func (c *controller) take(ctx context.Context, v *cluster.Volume, local arbiter.
 	return true
 }
 
-// precedesClaim reports whether the step only disconnects for a claim. Without quorum that would keep
-// a pair apart which could resume by reconnecting.
-func precedesClaim(r *cluster.Replication, id cluster.ID, local arbiter.Local, step arbiter.Step) bool {
-	local.Connection, local.PeerDisk, local.PeerPrimary = cluster.ConnectionStandAlone, "", false
-	return step.Action == arbiter.Disconnect && arbiter.Decide(r, id, local).Action == arbiter.Grant
+// upcomingClaim returns the claim that the step makes or disconnects for, or "".
+func upcomingClaim(r *cluster.Replication, id cluster.ID, local arbiter.Local, step arbiter.Step) arbiter.Kind {
+	if step.Action == arbiter.Disconnect {
+		local.Connection, local.PeerDisk, local.PeerPrimary = cluster.ConnectionStandAlone, "", false
+		step = arbiter.Decide(r, id, local)
+	}
+	if step.Action != arbiter.Grant {
+		return ""
+	}
+	return step.Change
 }
 
+// confirmQuorum precedes the disconnection for a claim. Without quorum, that would keep a pair apart
+// which could resume by reconnecting.
 func (c *controller) confirmQuorum(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
