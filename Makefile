@@ -10,12 +10,14 @@ LDFLAGS = -s -w -funcalign=16 -X main.version=$(or $(shell .ci/version '$(VERSIO
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SECONDS ?= 5
 CASES ?= 20000
+SEED ?= 1
+FAULTS ?= 200
 # Builds, tests and checks use the same flags, so that they share the build cache. The linker
 # would discard debug information, so the compiler does not write any.
 export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
+.PHONY: build bin/hello demo test test-all test-hosts race-build race e2e emulated storage-sandbox storage-chaos screenshot churn chaos bench bench-compare bench-failover check fuzz properties cross release clean FORCE
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -70,6 +72,9 @@ emulated: ## task isolation tests on an emulated Debian kernel; slow without FLA
 
 storage-sandbox: build ## keeps a cluster with DRBD for an hour, for experiments from a shell; needs root
 	$(BINARIES) go test -count=1 -vet=off -timeout 0 -v ./e2e/hosts -run '^TestStorageSandbox$$' -sandbox.time 1h $(FLAGS)
+
+storage-chaos: build ## injects FAULTS random faults, from SEED, into a replicated volume on DRBD; needs root
+	$(BINARIES) go test -count=1 -vet=off -timeout 0 -v ./e2e/hosts -run '^TestStorageChaos$$' -chaos.seed $(SEED) -chaos.faults $(FAULTS) $(FLAGS)
 
 screenshot: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
 	$(BINARIES) $(GOTEST) -v ./e2e -run '^TestWebUI$$/^TestPages$$'

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -38,6 +39,7 @@ type storageCluster struct {
 	dir     string // the working directory of CLI commands
 	servers *fleet.Fleet
 	guests  []*guest
+	faultAt time.Time // the last inject; zero after heal
 }
 
 type guest struct {
@@ -45,6 +47,34 @@ type guest struct {
 	guestFaults
 	name string
 	id   cluster.ID // zero until its agent has joined
+
+	mu    sync.Mutex
+	conns []net.Conn // to the guest, since its last power cut
+}
+
+// PowerCut also closes the connections to the guest, which would otherwise hang.
+func (g *guest) PowerCut() error {
+	err := g.LANHost.PowerCut()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, conn := range g.conns {
+		conn.Close()
+	}
+	g.conns = nil
+	return err
+}
+
+// dial connects to a port of the guest, over a link that network faults do not cut.
+func (g *guest) dial(ctx context.Context, port uint16) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	conn, err := g.Link.DialContext(ctx, "tcp", netip.AddrPortFrom(netip.MustParseAddr(vm.ControlAddress), port).String())
+	if err == nil {
+		g.conns = append(g.conns, conn)
+	}
+	return conn, err
 }
 
 // bootGuests returns a cluster without agents.
@@ -247,7 +277,7 @@ func (c *storageCluster) keepLogsIfFailed() {
 	}
 	if s := c.server(); s != nil {
 		save("cluster.txt", func(ctx context.Context) (string, error) {
-			const script = `for words in "volume status -json" "node status" "job status recorder" problems; do "$0" $words; done 2>&1`
+			const script = `for words in "volume status -json data" "node status" "job status recorder" problems; do "$0" $words; done 2>&1`
 			out, _, err := s.Run(ctx, s.Any(ctx, "sh", "-c", script, c.binary))
 			return out, err
 		})

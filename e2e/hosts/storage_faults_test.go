@@ -6,6 +6,7 @@ package hosts
 
 import (
 	"context"
+	"time"
 
 	"github.com/cluster/cluster/e2e/lan"
 )
@@ -48,6 +49,7 @@ type guestFaults struct{ frozen, disksHung, disksFailed bool }
 func (c *storageCluster) inject(fault string, g *guest) {
 	c.t.Helper()
 	c.logf("%s %s", fault, g.name)
+	c.faultAt = time.Now()
 	faults[fault](c, g)
 }
 
@@ -61,6 +63,7 @@ func (c *storageCluster) cut(a, b *lan.Machine) {
 func (c *storageCluster) heal() {
 	c.t.Helper()
 	c.logf("heal")
+	c.faultAt = time.Time{}
 	c.servers.LAN.Heal()
 	c.startServers()
 	var off []*guest

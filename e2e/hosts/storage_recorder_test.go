@@ -6,14 +6,17 @@ package hosts
 
 import (
 	"bufio"
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -35,17 +38,19 @@ type workload struct {
 	*storageCluster
 	sent         atomic.Int64 // the number of the last record
 	acknowledged sync.Map     // from the number of a record to its *guest
+	interrupted  atomic.Int64 // the connections to a recorder that have ended
 }
 
-// startWorkload runs the recorder on a new replicated volume, and writes until the test ends.
-func (c *storageCluster) startWorkload() *workload {
+// startWorkload runs the recorder on a new replicated volume, and writes until the test ends. flags
+// replace the capacity in `volume create`.
+func (c *storageCluster) startWorkload(flags ...string) *workload {
 	c.t.Helper()
-	const dockerfile = "FROM scratch\nCOPY recorder /\nENTRYPOINT [\"/recorder\"]\n"
+	const pack = `. e2e/testdata/pack-image.sh; cp e2e/hosts/testdata/storage/recorder.hcl "$0"; cd "$0"
+		mkdir recorder; cp "$1" recorder; GOARCH=amd64 pack recorder '{"Entrypoint":["/recorder"]}'`
 	dir := c.t.TempDir()
-	vm.RunTool(c.t, "cp", filepath.Join(c.dir, "tools/recorder"), "e2e/hosts/testdata/storage/recorder.hcl", dir)
-	c.check(os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(dockerfile), 0o644))
-	c.cli("image build -memory 128m -t recorder:1 %s", dir)
-	c.cli("volume create -name data -replicas 2 -capacity 64MiB")
+	vm.RunTool(c.t, "sh", "-ec", pack, dir, filepath.Join(c.dir, "tools/recorder"))
+	c.cli("image push -file %s/recorder.tar recorder:1", dir)
+	c.cli("volume create -name data -replicas 2 %s", cmp.Or(strings.Join(flags, " "), "-capacity 64MiB"))
 	c.cli("job run %s/recorder.hcl", dir)
 
 	w, ctx := &workload{storageCluster: c}, c.t.Context()
@@ -62,9 +67,7 @@ func (c *storageCluster) startWorkload() *workload {
 }
 
 func withRecorder(ctx context.Context, g *guest, use func(net.Conn) error) error {
-	dialCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	conn, err := g.Link.DialContext(dialCtx, "tcp", netip.AddrPortFrom(netip.MustParseAddr(vm.ControlAddress), recorderPort).String())
+	conn, err := g.dial(ctx, recorderPort)
 	if err != nil {
 		return err
 	}
@@ -78,7 +81,8 @@ func record(number int64) string { return fmt.Sprintf("%d.\n", number) }
 
 // write sends records until the connection fails.
 func (w *workload) write(ctx context.Context, g *guest, conn net.Conn) error {
-	for responses := bufio.NewReader(conn); timeutil.Sleep(ctx, 20*time.Millisecond); {
+	defer w.interrupted.Add(1)
+	for responses := bufio.NewReader(conn); timeutil.Sleep(ctx, 50*time.Millisecond); {
 		number := w.sent.Add(1)
 		if _, err := io.WriteString(conn, record(number)); err != nil {
 			return err
@@ -91,41 +95,85 @@ func (w *workload) write(ctx context.Context, g *guest, conn net.Conn) error {
 	return ctx.Err()
 }
 
+// writerSince returns a guest that has acknowledged a record after the one with that number, or nil.
+func (w *workload) writerSince(before int64) *guest {
+	for number := w.sent.Load(); number > before; number-- {
+		if by, found := w.acknowledged.Load(number); found {
+			return by.(*guest)
+		}
+	}
+	return nil
+}
+
 // awaitWrite waits until the guest acknowledges a record that is sent after the call.
 func (w *workload) awaitWrite(g *guest) {
 	w.t.Helper()
 	before := w.sent.Load()
 	w.await("a write on "+g.name, func(context.Context) error {
-		for number := w.sent.Load(); number > before; number-- {
-			if by, _ := w.acknowledged.Load(number); by == g {
-				return nil
-			}
+		if w.writerSince(before) != g {
+			return errors.New("none was acknowledged")
 		}
-		return errors.New("none was acknowledged")
+		return nil
 	})
-	w.logf("%s acknowledges writes", g.name)
+	if w.faultAt.IsZero() {
+		w.logf("%s acknowledges writes", g.name)
+	} else {
+		w.logf("%s acknowledges writes, %.1f s after the fault", g.name, time.Since(w.faultAt).Seconds())
+	}
+}
+
+// checkNoWriteSince requires that no record after the one with that number was acknowledged.
+func (w *workload) checkNoWriteSince(before int64) {
+	w.t.Helper()
+	if g := w.writerSince(before); g != nil {
+		w.t.Fatalf("%s has acknowledged a write, but the volume must wait", g.name)
+	}
 }
 
 // checkRecords requires that the guest has every record that was acknowledged before the call.
 func (w *workload) checkRecords(g *guest) {
 	w.t.Helper()
-	missing := map[string]bool{"end\n": true}
+	missing := map[string]bool{}
 	for number := range w.acknowledged.Range {
 		missing[record(number.(int64))] = true
 	}
-	total := len(missing) - 1
-	w.check(withRecorder(w.context(), g, func(conn net.Conn) error {
-		_, writeErr := fmt.Fprintln(conn)
-		stored, err := io.ReadAll(conn)
-		for line := range strings.Lines(string(stored)) {
-			delete(missing, line)
-		}
-		return errors.Join(writeErr, err)
-	}))
+	total := len(missing)
+	var stored []byte
+	w.await("the records of "+g.name, func(ctx context.Context) error {
+		return withRecorder(ctx, g, func(conn net.Conn) (err error) {
+			fmt.Fprintln(conn)
+			if stored, err = io.ReadAll(conn); !bytes.HasSuffix(stored, []byte("end\n")) {
+				return errors.Join(err, errors.New("the list is incomplete"))
+			}
+			return nil
+		})
+	})
+	for line := range strings.Lines(string(stored)) {
+		delete(missing, line)
+	}
 	if len(missing) > 0 {
 		w.t.Fatalf("%s lacks %d of %d acknowledged records", g.name, len(missing), total)
 	}
 	w.logf("%s has all %d acknowledged records", g.name, total)
+}
+
+// awaitProblem waits until the cluster has a problem with one of the codes, and returns it.
+func (c *storageCluster) awaitProblem(codes ...api.ProblemCode) (found api.Problem) {
+	c.t.Helper()
+	c.await(fmt.Sprint("the problem ", codes), func(ctx context.Context) error {
+		list, err := c.server().API().Problems(ctx, api.Query{})
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(list.Problems, func(p api.Problem) bool { return slices.Contains(codes, p.Code) })
+		if i < 0 {
+			return fmt.Errorf("the problems are %+v", list.Problems)
+		}
+		found = list.Problems[i]
+		return nil
+	})
+	c.logf("%s: %s", found.Title, found.Detail)
+	return found
 }
 
 // awaitReplication waits until the state of the volume meets a condition, and returns it.
@@ -160,3 +208,22 @@ func (w *workload) awaitPair() (primary, secondary *guest) {
 	w.awaitWrite(primary)
 	return primary, w.find(func(g *guest) bool { return g.id == r.Secondary().NodeID })
 }
+
+// checkRecovery ends all faults. It requires that the volume then recovers without an operator, with
+// every acknowledged record on identical replicas.
+func (w *workload) checkRecovery() {
+	w.t.Helper()
+	w.heal()
+	primary, _ := w.awaitPair()
+	w.checkRecords(primary)
+	w.cli("volume compare data")
+	for _, g := range w.guests {
+		console, err := os.ReadFile(filepath.Join(w.dir, g.name+".console"))
+		w.check(err)
+		if line := kernelError.Find(console); line != nil {
+			w.t.Fatalf("the kernel of %s has logged %q", g.name, line)
+		}
+	}
+}
+
+var kernelError = regexp.MustCompile(`.*(aborted local request|BUG|Kernel panic|Split-Brain).*`)
