@@ -81,14 +81,17 @@ func checkEncryption(w *workload, primary, secondary *guest) {
 
 // checkAgentRestart requires that DRBD and the task do not notice restarts and upgrades of the agents.
 func checkAgentRestart(w *workload, primary, _ *guest) {
-	const history = `pidof recorder; dmesg | grep -cE 'drbd.* (conn|role|susp)\('`
+	const history = `pidof recorder || echo none; dmesg | grep -cE 'drbd.* (pdsk|role|susp)\('`
 	before := w.run(primary, history)
 	for _, command := range []string{"systemctl restart cluster", "dpkg --force-unsafe-io -i /mnt/current.deb"} {
-		w.onEach(w.guests, func(g *guest) error {
-			_, err := g.Run(w.context(), command)
-			return err
-		})
-		w.awaitPair()
+		for _, g := range w.guests {
+			w.run(g, "%s", command)
+			w.await("the new agent on "+g.name, func(ctx context.Context) error {
+				_, err := g.Run(ctx, "pgrep -P $(systemctl show -P MainPID cluster) drbdsetup")
+				return err
+			})
+			w.awaitPair()
+		}
 		if after := w.run(primary, history); after != before {
 			w.t.Fatalf("after `%s`, the task's PID and the number of DRBD's state changes are %q, want %q", command, after, before)
 		}
