@@ -55,6 +55,7 @@ type agentConfig struct {
 	Members   string        // path of a file that lists all members
 	KeyLife   time.Duration // 0 for the default
 	NoPolling bool          // reconcile only after a change
+	Replicas  bool          // the node has volume replicas
 }
 
 // runTestAgent runs a tunnel as an agent would. It prints its record, and then one line of state
@@ -107,6 +108,7 @@ func runTestAgent(text string) error {
 	if o.NoPolling {
 		t.pollInterval = idleInterval
 	}
+	t.SetReplication(o.Replicas)
 	if err := t.SetSubnet(o.Subnet); err != nil {
 		return err
 	}
@@ -134,6 +136,8 @@ func runTestAgent(text string) error {
 				close(changed)
 				changed = make(chan struct{})
 				mu.Unlock()
+			case "replication": // waits for the first reconcile, which reports an error with userspace WireGuard
+				_, _ = t.AwaitReplication(ctx)
 			case "unused":
 				if err := t.SetSubnet(cluster.Subnet{}); err != nil {
 					return err

@@ -74,6 +74,31 @@ func peersOf(self cluster.ID, own cluster.Subnet, members []cluster.Member) []pe
 	return all
 }
 
+// unknownPeers returns the device's active peers whose key no member has, once for each of their prefixes
+// that no other node has now. Only their keys and subnets are set.
+func unknownPeers(have deviceState, self cluster.ID, own cluster.Subnet, members []cluster.Member, now time.Time) (all []peer) {
+	taken := own.Prefixes()
+	for _, p := range peersOf(self, own, members) {
+		taken = append(taken, p.subnet.Prefixes()...)
+	}
+	for key, status := range have.peers {
+		if isSilent(status.lastHandshake, now) || slices.ContainsFunc(members, func(m cluster.Member) bool { return m.Tunnel != nil && m.Tunnel.Key == key }) {
+			continue
+		}
+		for _, prefix := range status.allowed {
+			switch {
+			case slices.ContainsFunc(taken, prefix.Overlaps), !slices.ContainsFunc(own.Range.Prefixes(), prefix.Overlaps):
+			case prefix.Addr().Is4():
+				all = append(all, peer{key: key, subnet: cluster.AddressRange{IPv4: prefix}})
+			default:
+				all = append(all, peer{key: key, subnet: cluster.AddressRange{IPv6: prefix}})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b peer) int { return addressOf(a.subnet).Compare(addressOf(b.subnet)) })
+	return all
+}
+
 // endpointOf returns the node's advertised tunnel endpoint.
 func endpointOf(r cluster.Record) netip.AddrPort {
 	address := r.Address

@@ -57,6 +57,28 @@ func TestPeerSelection(t *testing.T) {
 	}
 }
 
+func TestUnknownPeers(t *testing.T) {
+	self, b := testMember(1, "self", "10.130.0.0/24", 1, nil), testMember(2, "b", "10.130.2.0/24", 2, nil)
+	for _, c := range []struct {
+		what   string
+		other  cluster.Member
+		silent time.Duration
+		kept   bool
+	}{
+		{"gossip has only another node", testMember(3, "c", "10.130.3.0/24", 3, nil), time.Minute, true},
+		{"silent peer", self, time.Hour, false},
+		{"gossip has the node", b, 0, false},
+		{"node that left", testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberLeft }), 0, false},
+		{"new key", testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.Tunnel.Key[1] = 1 }), 0, false},
+		{"reassigned subnet", testMember(3, "c", "10.130.2.0/24", 3, nil), 0, false},
+	} {
+		have := deviceState{peers: map[cluster.TunnelKey]peerStatus{b.Tunnel.Key: {allowed: b.Tunnel.Subnet.Prefixes(), lastHandshake: now.Add(-c.silent)}}}
+		if got := unknownPeers(have, self.Node, self.Tunnel.Subnet, []cluster.Member{self, c.other}, now); (len(got) == 1) != c.kept {
+			t.Errorf("%s: %+v, want kept = %v", c.what, got, c.kept)
+		}
+	}
+}
+
 func TestDiffDevice(t *testing.T) {
 	key := cluster.TunnelKey{9}
 	b := peer{key: cluster.TunnelKey{2}, subnet: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.130.2.0/24")}, endpoint: netip.MustParseAddrPort("192.0.2.2:4649"), keepalive: keepaliveInterval}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"os"
@@ -117,6 +118,9 @@ type runner struct {
 	portGuardErr       error      // of the last reconcile
 	portGuardInherited bool       // a previous agent may have left one
 
+	inherited     []peer // see unknownPeers; they keep their routes and their settings in the device
+	inheritedRead bool
+
 	watchdog    handshakeWatchdog
 	nextResetAt time.Time // no handshake is reset before this time
 	lastSeen    lastSeen
@@ -154,8 +158,13 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 		r.config.Log.Warn("userspace WireGuard exited; restarting it")
 		r.closeDevice()
 	}
-	peers := peersOf(r.config.Self, subnet, r.config.Members())
-	r.portGuardErr = r.syncPortGuard(subnet, peers) // a failure must not cut allocations off
+	members := r.config.Members()
+	if err := r.inheritPeers(link, subnet, members); err != nil {
+		return 0, err
+	}
+	peers := peersOf(r.config.Self, subnet, members)
+	routed := slices.Concat(peers, r.inherited)
+	r.portGuardErr = r.syncPortGuard(subnet, routed) // a failure must not cut allocations off
 	needed := len(peers) > 0 || link != nil || hasReplicas
 	if needed || r.guard.wanted { // first, because the other steps can fail
 		if err := r.syncGuard(subnet); err != nil {
@@ -172,7 +181,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 			return 0, err
 		}
 	}
-	if err := r.syncNetwork(link, subnet, peers); err != nil { // first, or packets would leave unencrypted by the default route
+	if err := r.syncNetwork(link, subnet, routed); err != nil { // first, or packets would leave unencrypted by the default route
 		return 0, err
 	}
 	if r.device == nil {
@@ -192,6 +201,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 		r.updateRecord(func(record *cluster.Tunnel) { record.Heard = self.reachable })
 	}
 	assignNextHops(self, peers, now)
+	maps.DeleteFunc(have.peers, func(key cluster.TunnelKey, _ peerStatus) bool { return r.isInherited(key) })
 	c := diffDevice(have, key, r.config.Port, peers, now)
 	if !now.Before(r.nextResetAt) {
 		if c.peers = append(c.peers, r.watchdog.resets(have, peers, r.sessionLifetime, now)...); len(c.peers) > 0 {
@@ -349,6 +359,19 @@ func (t *Tunnel) setError(err error) {
 	}
 }
 
+// queryDevice reads the device's state, without starting a userspace process.
+func (t *Tunnel) queryDevice(link netlink.Link) (deviceState, error) {
+	if isKernelWireGuard(link) {
+		return kernelDevice{t.config.Link}.read()
+	}
+	d, err := dialProcess(t.config.Dir)
+	if err != nil {
+		return deviceState{}, fmt.Errorf("query userspace WireGuard: %w", err)
+	}
+	defer d.close()
+	return d.read()
+}
+
 // State returns the current state of the tunnel.
 func (t *Tunnel) State() (State, error) {
 	t.mu.Lock()
@@ -362,14 +385,7 @@ func (t *Tunnel) State() (State, error) {
 		return s, err
 	}
 	s.There, s.Kernel = true, isKernelWireGuard(link)
-	var d wgDevice = kernelDevice{t.config.Link}
-	if !s.Kernel {
-		if d, err = dialProcess(t.config.Dir); err != nil {
-			return s, fmt.Errorf("query userspace WireGuard: %w", err)
-		}
-	}
-	defer d.close()
-	have, err := d.read()
+	have, err := t.queryDevice(link)
 	if err != nil {
 		return s, err
 	}

@@ -97,13 +97,17 @@ const (
 
 func newPortGuard(link string, subnet cluster.Subnet, peers []peer) *portGuard {
 	sets := map[string][]netip.Addr{allNodes: nil, replicaNodes: nil}
+	own := addressOf(subnet.AddressRange)
 	for _, p := range peers {
+		if addressOf(p.subnet).Is4() != own.Is4() { // an inherited peer is listed once for each family
+			continue
+		}
 		sets[allNodes] = append(sets[allNodes], addressOf(p.subnet))
 		if p.replicates {
 			sets[replicaNodes] = append(sets[replicaNodes], addressOf(p.subnet))
 		}
 	}
-	return &portGuard{link, addressOf(subnet.AddressRange), sets}
+	return &portGuard{link, own, sets}
 }
 
 func portGuardTable(link string) *nftables.Table {

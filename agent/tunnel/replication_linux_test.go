@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/lan"
@@ -45,6 +46,20 @@ func TestPortGuard(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestReplicasKeepPeersThatGossipLacks(t *testing.T) {
+	t.Parallel()
+	tc := newTestCluster(t, "a", "b")
+	a, b := tc.nodes[0], tc.nodes[1]
+	at := b.addAllocation(5, false)
+	eventually(t, "a response", time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
+	a.kill()
+	b.kill()
+	a.restart(func(c *agentConfig) { c.Replicas, c.Members = true, c.Members+".none" })
+	a.command("replication")
+	_, err := a.reachesWithin(at, "hello", time.Minute)
+	check(t, err)
 }
 
 // dialOutcome connects to a closed port, and waits for the refusal or for a drop rule to count it.
