@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/diskcheck"
@@ -15,6 +16,9 @@ import (
 	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
+
+// connectGrace is how long new replicas may take to connect before that is a problem.
+const connectGrace = time.Minute
 
 // outageCodes are the codes with which a critical problem of a replicated volume can explain a job's.
 var outageCodes = []api.ProblemCode{api.ProblemVolumeUnavailable, api.ProblemVolumeUnconfirmed, api.ProblemVolumeSplitBrain,
@@ -143,6 +147,11 @@ func (f *finder) replicaFault(r *cluster.Replication) string {
 // provisioningProblem returns the problem of a creation or conversion that is stuck, or zero.
 func (f *finder) provisioningProblem(v *cluster.Volume) (p api.Problem) {
 	switch r, fault := v.Replication, f.replicaFault(v.Replication); {
+	case fault == "" && f.failsToConnect(r):
+		p = replicaProblem(api.ProblemVolumeUnavailable, v, "has replicas that do not connect",
+			"node "+f.nodeName(r.Primary)+" has no connection to node "+f.nodeName(r.Secondary().NodeID),
+			"Check the firewalls: "+replicas.ConnectRemedy)
+		p.Command = "cluster doctor network"
 	case fault == "", r.Formatted && r.On(r.Primary).Status.Fault == "":
 	case r.Conversion == "":
 		p = replicaProblem(api.ProblemVolumeUnavailable, v, "cannot be created", fault, "Fix that, or delete the volume and create it again")
@@ -151,6 +160,13 @@ func (f *finder) provisioningProblem(v *cluster.Volume) (p api.Problem) {
 			"Fix that, or cancel the conversion by requesting the previous number of replicas. The data is unchanged")
 	}
 	return p
+}
+
+// failsToConnect reports whether the replicas of a new volume should have connected by now.
+func (f *finder) failsToConnect(r *cluster.Replication) bool {
+	primary := r.On(r.Primary)
+	return !r.Formatted && r.Secondary() != nil && primary.Status.Connection != cluster.ConnectionConnected &&
+		f.Now.Sub(fromNanos(primary.Since)) >= connectGrace
 }
 
 // promotionCandidate returns the replica to offer for a forced promotion, or nil if there is none or

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/internal/diagnosis"
@@ -55,6 +56,27 @@ func TestReplicaProblems(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestNewReplicasDoNotConnect(t *testing.T) {
+	w := replicastest.New(t)
+	w.Add("data", nodeA, nodeB)
+	v := w.Volume("data")
+	v.State, v.Replication.Formatted = cluster.VolumePending, false
+	for i := range v.Replication.Replicas {
+		replica := &v.Replication.Replicas[i]
+		replica.State, replica.Since, replica.Status = cluster.ReplicaJoining, w.Now.UnixNano(), cluster.ReplicaStatus{}
+	}
+	w.Save(v)
+	c := &testCluster{t: t, Input: Input{Snapshot: w.Snapshot(), Now: w.Now.Add(59 * time.Second)}}
+	c.expect()
+	c.Now = w.Now.Add(time.Minute)
+	if p := c.expect("volume-unavailable")[0]; !strings.Contains(p.Remedy, "UDP port") {
+		t.Errorf("remedy = %q, want one about the tunnel's port", p.Remedy)
+	}
+	w.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.Connection = cluster.ConnectionConnected })
+	c.Snapshot = w.Snapshot()
+	c.expect()
 }
 
 func TestDiagnosisOffersPromotion(t *testing.T) {

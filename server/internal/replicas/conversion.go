@@ -12,6 +12,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
+// ConnectRemedy says what to check if the replicas of two live nodes do not connect.
+const ConnectRemedy = "allow the tunnel's UDP port (4649 by default) between the nodes, and test it with `cluster doctor network`"
+
 func convertToReplicated(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, newID func() cluster.ID) error {
 	switch holder := sn.Node(v.Holder()); {
 	case v.State != cluster.VolumeReady || v.Move != nil:
@@ -84,4 +87,36 @@ func (s *Set) cancelFailedConversion() string {
 		}
 	}
 	return ""
+}
+
+// cancelUnconnectedConversion ends a conversion to a replicated volume whose replicas stay disconnected.
+// Only the primary's report counts: the copy also finishes while the secondary's agent is down.
+func (p *Round) cancelUnconnectedConversion(s *Set) string {
+	for _, v := range s.Volumes {
+		r := v.Replication
+		primary := r.On(r.Primary)
+		if r.Conversion != cluster.ConvertToReplicated || primary.Status.Connection == cluster.ConnectionConnected ||
+			!p.lasted(primary.ID, "unconnected", connectTimeout) {
+			continue
+		}
+		v.ConversionFailure = "the replicas were not connected for " + connectTimeout.String() + ": " + s.disconnectCause(r)
+		makeLocal(v)
+		return "canceled the conversion of " + v.Name + ": " + v.ConversionFailure
+	}
+	return ""
+}
+
+// disconnectCause returns why the replicas are not connected, or else what to check.
+func (s *Set) disconnectCause(r *cluster.Replication) string {
+	var names []string
+	for _, replica := range r.Replicas {
+		name := NodeName(s.sn, replica.NodeID)
+		if replica.NodeDown {
+			return "node " + name + " is down: try again when two nodes are available"
+		} else if replica.Status.Fault != "" {
+			return "node " + name + " reports: " + replica.Status.Fault
+		}
+		names = append(names, name)
+	}
+	return "nodes " + strings.Join(names, " and ") + " may not reach each other: " + ConnectRemedy
 }

@@ -22,6 +22,8 @@ const (
 	settleDelay = 15 * time.Second
 	// mountTimeout is how long a primary may fail to mount the volume before the secondary tries.
 	mountTimeout = time.Minute
+	// connectTimeout is how long a conversion, which has stopped the tasks, waits for its replicas to connect.
+	connectTimeout = 2 * time.Minute
 
 	defaultRebuildDelay = 10 * time.Minute
 )
@@ -68,7 +70,8 @@ func (p *Round) Decide(s *Set) string {
 	for _, v := range s.Volumes {
 		s.tidy(v.Replication)
 	}
-	for _, rule := range []func(*Set) string{p.failOver, p.cancelRequests, (*Set).finishConversion, (*Set).cancelFailedConversion} {
+	for _, rule := range []func(*Set) string{p.failOver, p.cancelRequests, (*Set).finishConversion, (*Set).cancelFailedConversion,
+		p.cancelUnconnectedConversion} {
 		if action := rule(s); action != "" {
 			return action
 		}

@@ -2,6 +2,7 @@ package replicas_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -274,5 +275,27 @@ func TestFailoverReplacesAllocations(t *testing.T) {
 	if sn.Alloc(running).ClientStatus != cluster.ClientLost || !sn.Alloc(fenced).ServerTerminal() || sn.Alloc(unrelated).Terminal() ||
 		len(slices.Collect(sn.PendingEvals())) != 2 {
 		t.Error("want exactly the volume's two allocations stopped, and their jobs evaluated")
+	}
+}
+
+func TestUnconnectedConversionIsCanceled(t *testing.T) {
+	for want, interrupt := range map[string]func(*leader){
+		"UDP port":       func(l *leader) { l.Disconnect("data", a) },
+		"node b is down": func(l *leader) { l.Down(b); l.Disconnect("data", a) },
+	} {
+		l := &leader{Cluster: replicastest.New(t)}
+		l.AddLocal("data", a)
+		v, spec := l.Volume("data"), &cluster.ReplicationSpec{Replicas: 2, PreferSecondary: b}
+		l.Must(replicas.Reconfigure(l.Snapshot(), v, &cluster.Volume{ReplicationSpec: spec, RequestedCapacityMinBytes: 1 << 30}, l.Now, l.NewID))
+		l.Save(v)
+		l.after(time.Minute, "data ab pending")
+		l.Edit("data", a, func(r *cluster.Replica) { r.Status.Connection = cluster.ConnectionConnected })
+		l.after(time.Hour, "data ab pending")
+		interrupt(l)
+		l.after(119*time.Second, "data ab pending")
+		l.after(time.Second, "data a local")
+		if got := l.Volume("data").ConversionFailure; !strings.Contains(got, want) {
+			t.Errorf("failure = %q, want %q in it", got, want)
+		}
 	}
 }
