@@ -327,7 +327,8 @@ func (c *fakeClient) Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub
 	return read(ctx, c, q, func() (all []api.VolumeStub, _ error) {
 		for _, v := range c.volumes {
 			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State, BackupPolicy: v.BackupPolicy,
-				ReplicationSpec: v.ReplicationSpec, Replication: v.Replication, RequestedCapacityMinBytes: v.RequestedCapacityMinBytes})
+				ReplicationSpec: v.ReplicationSpec, Replication: v.Replication, RequestedCapacityMinBytes: v.RequestedCapacityMinBytes,
+				CapacityBytes: v.CapacityBytes})
 		}
 		return all, nil
 	})

@@ -32,14 +32,18 @@ func (p *planner) planReplication(ctx context.Context) error {
 			continue
 		}
 		have := currentReplication(stub, v.Replication)
-		if v.Replication.Replicated() && v.Replication.Size < have.Size {
+		minSize := have.Size
+		if have.Replicated() && stub.CapacityBytes > 0 { // a growth that no replica has made can be withdrawn
+			minSize = replicastatus.ReachedCapacity(stub.Replication, stub.CapacityBytes)
+		}
+		if v.Replication.Replicated() && v.Replication.Size < minSize {
 			p.warn(warning("volume %q is larger than x-cluster.size, and keeps its size: a replicated volume cannot shrink", v.Name))
 		}
 		if v.Replication.Replicated() && v.Replication.CrossDatacenter == nil && have.SpansDatacenters() {
 			p.warn(warning("volume %q stays replicated across datacenters, although the files do not say so: "+
 				"set x-cluster.cross_datacenter to true or false", v.Name))
 		}
-		step.Replication = project.ChangeReplication(have, *v.Replication)
+		step.Replication = project.ChangeReplication(have, *v.Replication, minSize)
 		if secondary := p.secondaries[step.Name]; step.Replication != nil && !secondary.IsZero() {
 			step.Replication.To.PreferSecondary, step.Replication.SecondaryName = secondary, p.nodeName(ctx, secondary)
 		}

@@ -78,6 +78,26 @@ func TestUpChangesReplication(t *testing.T) {
 	})
 }
 
+func TestUpWithdrawsAGrowth(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		for _, step := range []struct {
+			size string
+			want int64
+		}{{"2GB", 2e9}, {"200GB", 200e9}, {"20GB", 20e9}, {"1GB", 2e9}} {
+			f.write("compose.yaml", shopWithExtension("replicas: 2, size: "+step.size))
+			run := f.newRun()
+			plan, err := run.plan(project.Request{})
+			f.must(err)
+			f.must(run.apply(plan))
+			v := f.volumes["shop_data"]
+			if v.CapacityBytes = 2e9; v.RequestedCapacityMinBytes != step.want { // no replica grows
+				t.Fatalf("size %s: requested %d bytes, want %d", step.size, v.RequestedCapacityMinBytes, step.want)
+			}
+		}
+	})
+}
+
 func TestInvalidReplicationFailsThePlan(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.writeShop()

@@ -22,11 +22,11 @@ type ReplicationChange struct {
 // Converts reports whether the change makes a local volume replicated, or the reverse.
 func (c *ReplicationChange) Converts() bool { return c.From.Replicated() != c.To.Replicated() }
 
-// ChangeReplication returns the change from have to want, or nil. A volume never shrinks, and
-// keeps the settings that want omits.
-func ChangeReplication(have, want Replication) *ReplicationChange {
+// ChangeReplication returns the change from have to want, or nil. A volume stays at least minSize,
+// and keeps the settings that want omits.
+func ChangeReplication(have, want Replication, minSize int64) *ReplicationChange {
 	if want.Replicated() {
-		want.Size = max(want.Size, have.Size)
+		want.Size = max(want.Size, minSize)
 	}
 	if _, changed := have.Updated(want.ReplicationSpec); !changed && have.Replicated() == want.Replicated() && have.Size == want.Size {
 		return nil

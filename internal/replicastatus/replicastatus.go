@@ -49,6 +49,15 @@ func PrimaryStatus(r *cluster.Replication) cluster.ReplicaStatus {
 	return cluster.ReplicaStatus{}
 }
 
+// ReachedCapacity returns the largest size that a replica has reached, given the volume's CapacityBytes.
+// The part of a growth beyond it can be withdrawn.
+func ReachedCapacity(r *cluster.Replication, capacity int64) int64 {
+	for _, replica := range r.Replicas {
+		capacity = max(capacity, replica.Status.CapacityBytes)
+	}
+	return capacity
+}
+
 // LastComparison returns the report that has the latest comparison, or zero.
 func LastComparison(r *cluster.Replication) (last cluster.ReplicaStatus) {
 	for _, replica := range r.Replicas {

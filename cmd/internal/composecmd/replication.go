@@ -25,6 +25,8 @@ func describeReplication(v project.VolumeStep) string {
 		return fmt.Sprintf("Convert volume %s to a replicated one of %s: %s", v.Name, size, downtime)
 	case change.To.Size > change.From.Size:
 		return fmt.Sprintf("Grow volume %s from %s to %s", v.Name, termfmt.Bytes(change.From.Size), size)
+	case change.To.Size < change.From.Size:
+		return fmt.Sprintf("Cancel the growth of volume %s to %s, and keep it at %s", v.Name, termfmt.Bytes(change.From.Size), size)
 	}
 	return fmt.Sprintf("Update the replication settings of volume %s", v.Name)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/state"
 )
@@ -179,20 +180,22 @@ func Reconfigure(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, new
 	return grow(sn, v, want.RequestedCapacityMinBytes)
 }
 
+// grow requests a larger size, or withdraws a growth that no replica has made. If one reports that it
+// has after all, derive raises the request again.
 func grow(sn *state.Snapshot, v *cluster.Volume, size int64) error {
-	more := size - v.RequestedCapacityMinBytes
+	more, reached := size-v.RequestedCapacityMinBytes, max(minCapacity, replicastatus.ReachedCapacity(v.Replication, v.CapacityBytes))
 	switch {
 	case size == 0 || more == 0:
 		return nil
-	case more < 0:
+	case size < reached:
 		return cluster.Errorf(cluster.CodeInvalid, "it has %d bytes, and cannot shrink: request at least that, or restore a backup "+
-			"into a smaller volume", v.RequestedCapacityMinBytes)
+			"into a smaller volume", reached)
 	case !v.Replication.Formatted || v.Replication.Conversion != "":
-		return rejected("it cannot grow while it is being created or converted: wait until it is ready")
+		return rejected("its size cannot change while it is being created or converted: wait until it is ready")
 	}
 	in := takeInventory(sn)
 	for _, replica := range v.Replication.Replicas {
-		if n := sn.Node(replica.NodeID); n != nil && replica.Device == "" {
+		if n := sn.Node(replica.NodeID); n != nil && replica.Device == "" && more > 0 {
 			if why := in.lacksSpace(n, more); why != "" {
 				return rejected("%s", why)
 			}

@@ -99,9 +99,21 @@ func TestReplicatedLifecycle(t *testing.T) {
 		"grow": func(t *testing.T, c *replicatedCluster) {
 			c.provision("data", 0, 2<<30, "")
 			c.provision("data", 0, 0, "")
+			c.Edit("data", nodeB, func(r *cluster.Replica) { r.Status.CapacityBytes = 2 << 30 })
 			c.provision("data", 2, 1<<30, "cannot shrink")
 			c.provision("data", 2, 11<<30, "MiB free")
 			c.Expect("data ab")
+		},
+		"withdraw a growth": func(t *testing.T, c *replicatedCluster) {
+			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.CapacityBytes = 1 << 30 })
+			c.provision("data", 0, 9<<30, "")
+			c.Register(nodeB, func(n *cluster.Node) { n.NodeResources.Disk.DiskMB = 1 })
+			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.CapacityBytes = 0 })
+			c.provision("data", 0, 1<<29, "it has 1073741824 bytes, and cannot shrink")
+			c.provision("data", 0, 1<<30, "")
+			if size := c.Volume("data").RequestedCapacityMinBytes; size != 1<<30 {
+				t.Errorf("requested size = %d, want 1 GiB again", size)
+			}
 		},
 		"a request changes only its settings": func(t *testing.T, c *replicatedCluster) {
 			for _, step := range []struct {
