@@ -92,6 +92,12 @@ func checkMove(sn *state.Snapshot, v *cluster.Volume, to cluster.ID) error {
 				v.Name, n.Name)
 		}
 	}
+	for _, old := range OldCopies(sn, sn.Node(to)) {
+		if old.FormerReplicaOf == v.ID { // the node would take it for the volume's data
+			return cluster.Errorf(cluster.CodeRejected, "move volume %q: node %s keeps a former replica of it as an old copy: "+
+				"delete that first with `cluster volume delete %s`", v.Name, replicas.NodeName(sn, to), old.ID.Short())
+		}
+	}
 	for a := range sn.VolumeUsers(v) {
 		if lack := scheduler.Infeasible(a, sn.Node(to)); lack != "" && a.DesiredStatus == cluster.DesiredRun {
 			return cluster.Errorf(cluster.CodeRejected, "move volume %q: job %q uses it, and cannot run on node %s: %s",

@@ -4,6 +4,7 @@ package volumes
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -58,7 +59,13 @@ func oldCopyConflict(sn *state.Snapshot, denial error, node cluster.ID, v *clust
 
 // DeleteOldCopy has v's node delete its old copy. requestID is as for Delete.
 func (m *Manager) DeleteOldCopy(ctx context.Context, v *cluster.Volume, requestID string) (index uint64, err error) {
-	if live := m.core.Snapshot().Volume(v.ID); live != nil && live.Replication != nil && live.Replication.Has(cluster.ReplicaUnreported) {
+	sn := m.core.Snapshot()
+	switch live := sn.Volume(v.ID); {
+	case live == nil:
+	case live.Replication == nil && hasOnlyReplica(sn.Node(live.NodeID), live):
+		return 0, cluster.Errorf(cluster.CodeRejected, "delete the old copy of volume %q: the volume is listed as local, but its node has "+
+			"only a replica of it, so this one may be current. %s", live.Name, readoptAdvice(live))
+	case live.Replication != nil && live.Replication.Has(cluster.ReplicaUnreported):
 		return 0, cluster.Errorf(cluster.CodeRejected, "delete the old copy of volume %q: the cluster was restored, so this replica "+
 			"may be current: wait until the volume's nodes have reported", live.Name)
 	}
@@ -72,12 +79,30 @@ func (m *Manager) DeleteOldCopy(ctx context.Context, v *cluster.Volume, requestI
 	return result.Index, err
 }
 
+// hasOnlyReplica reports whether the node, which can be nil, has a replica in place of the local volume's
+// directory. A node that has both reports the directory's path.
+func hasOnlyReplica(n *cluster.Node, v *cluster.Volume) bool {
+	return n != nil && slices.ContainsFunc(n.VolumeCopies(), func(c cluster.VolumeCopy) bool {
+		return c.ID == v.ID && c.Replica && c.HostPath != v.HostPath
+	})
+}
+
+// readoptAdvice explains how to recover a volume that is listed as local, although its data is in replicas.
+// A deletion without force would erase the replica on the volume's node.
+func readoptAdvice(v *cluster.Volume) string {
+	return fmt.Sprintf("If you restored a snapshot from before its conversion, the replicas have the data: stop its jobs, "+
+		"run `cluster volume delete -force %s`, which keeps the data only with -force, and then `cluster volume adopt -node NODE %[1]s`", v.ID)
+}
+
 // checkAdopt returns an error if an old copy cannot become a volume with that name.
 func checkAdopt(sn *state.Snapshot, old *cluster.Volume, name string) error {
 	if err := (&cluster.Volume{Name: name}).Validate(); err != nil {
 		return err
 	}
-	if sn.Volume(old.ID) != nil {
+	if live := sn.Volume(old.ID); live != nil && live.Replication == nil {
+		return cluster.Errorf(cluster.CodeRejected, "adopt old copy: it is a former replica of volume %q, which is listed as local. %s",
+			old.Name, readoptAdvice(live))
+	} else if live != nil {
 		return cluster.Errorf(cluster.CodeRejected, "adopt old copy: it is a former replica of volume %q, which still exists: "+
 			"delete the copy, or back up and delete that volume first", old.Name)
 	}

@@ -215,6 +215,40 @@ func TestReplicatedLifecycle(t *testing.T) {
 				t.Errorf("old copy %+v of %+v, want its own ID, and the exported path", old, c.Volume("data"))
 			}
 		},
+		"a former replica blocks a move": func(t *testing.T, c *replicatedCluster) {
+			c.AddLocal("logs", nodeB)
+			c.provision("logs", 2, 1<<30, "")
+			converting := c.Volume("logs")
+			c.provision("logs", 1, 0, "")
+			old := c.oldCopy(nodeC, converting)
+			_, err := c.manager.Move(t.Context(), c.Volume("logs"), nodeC)
+			checkError(t, err, "`cluster volume delete "+old.ID.Short()+"`")
+			c.Register(nodeB, func(n *cluster.Node) { *n = *n.WithVolumeCopies([]cluster.Volume{*converting, *c.Volume("logs")}) })
+			_, err = c.manager.DeleteOldCopy(t.Context(), &cluster.Volume{ID: old.FormerReplicaOf, NodeID: nodeC}, "")
+			c.Must(err)
+			c.Register(nodeC, func(*cluster.Node) {})
+			_, err = c.manager.Move(t.Context(), c.Volume("logs"), nodeC)
+			c.Must(err)
+		},
+		"a snapshot predates the conversion": func(t *testing.T, c *replicatedCluster) {
+			c.AddLocal("logs", nodeB)
+			c.saved = c.Volume("data")
+			c.saved.ID, c.saved.Name = c.Volume("logs").ID, "logs"
+			c.saved.Replication.Minor++
+			c.Register(nodeB, func(n *cluster.Node) { *n = *n.WithVolumeCopies([]cluster.Volume{*c.saved}) })
+			old := &cluster.Volume{ID: c.oldCopy(nodeA, c.saved).FormerReplicaOf, Namespace: "default", Name: "logs", NodeID: nodeA}
+			advice := "`cluster volume delete -force " + old.ID.String() + "`"
+			_, err := c.manager.Adopt(t.Context(), old, "logs", "")
+			checkError(t, err, advice)
+			_, err = c.manager.DeleteOldCopy(t.Context(), old, "")
+			checkError(t, err, advice)
+			_, err = c.manager.Delete(t.Context(), c.Volume("logs"), true, "")
+			c.Must(err)
+			_, err = c.manager.Adopt(t.Context(), old, "logs", "")
+			c.Must(err)
+			c.Expect("data ab, logs ab")
+			c.expectDeleted()
+		},
 		"a restored record may lack the current replica": func(t *testing.T, c *replicatedCluster) {
 			v := c.Volume("data")
 			c.Edit("data", nodeA, func(r *cluster.Replica) { r.State = cluster.ReplicaUnreported })
