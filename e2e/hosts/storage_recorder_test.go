@@ -82,7 +82,7 @@ func record(number int64) string { return fmt.Sprintf("%d.\n", number) }
 // write sends records until the connection fails.
 func (w *workload) write(ctx context.Context, g *guest, conn net.Conn) error {
 	defer w.interrupted.Add(1)
-	for responses := bufio.NewReader(conn); timeutil.Sleep(ctx, 50*time.Millisecond); {
+	for responses := bufio.NewReader(conn); timeutil.Sleep(ctx, 200*time.Millisecond); {
 		number := w.sent.Add(1)
 		if _, err := io.WriteString(conn, record(number)); err != nil {
 			return err

@@ -245,7 +245,7 @@ func onlyCurrentReplicaIsLost(w *workload, primary, secondary *guest) {
 	primary, secondary = w.awaitPair()
 	w.checkRecords(primary)
 
-	backedUp, backup := w.sent.Load()-1, filepath.Join(w.dir, "backup")
+	backedUp, backup := w.sent.Load()-1, "backup.tar"
 	w.cli("volume backup data %s", backup)
 	w.loseSource(primary, secondary)
 	for number := backedUp; number <= w.sent.Load(); number++ {
