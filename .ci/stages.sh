@@ -32,7 +32,9 @@ arm64             hosts     180  -     a container on an emulated arm64 kernel
 cgroup-v2         hosts     120  -     driver tests on an emulated kernel with only cgroup v2
 systemd           hosts     240  -     the installation guide and the package, on three hosts
 ssh-setup         hosts     180  -     cluster init and cluster node add, on three hosts
-storage           hosts     300  -     faults of a replicated volume, on three hosts with DRBD
+storage           hosts     720  -     faults of a replicated volume, on three hosts with DRBD
+storage-usage     hosts     420  -     operations on replicated volumes, and a failover of PostgreSQL
+storage-stock     hosts     600  -     encryption, isolation and memory pressure of DRBD on a stock kernel
 leaks             every      15  -     a search for leftover processes, mounts and containers'
 
 # stage_column NAME N prints column N of the stage's row.
@@ -170,7 +172,9 @@ boot_test() { "$run/testreport" -events "$events" go test -count=1 -vet=off -tim
 stage_debian() { boot_test ./e2e/hosts TestDebianHost; }
 stage_arm64() { boot_test ./e2e/hosts TestARM64Host; }
 stage_cgroup_v2() { boot_test ./e2e/emulated TestCgroupV2; }
-stage_storage() { boot_test ./e2e/hosts TestStorageFaults; }
+stage_storage() { boot_test ./e2e/hosts 'TestStorage(Faults|Chaos)'; }
+stage_storage_usage() { boot_test ./e2e/hosts 'TestStorage(Lifecycle|PostgreSQL)'; }
+stage_storage_stock() { boot_test ./e2e/hosts TestStorageStockKernel; }
 stage_systemd() { .ci/systemd; }
 stage_ssh_setup() { .ci/ssh-setup; }
 
