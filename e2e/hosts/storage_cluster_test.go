@@ -242,11 +242,25 @@ func (c *storageCluster) await(what string, done func(context.Context) error) {
 // cli runs a command on a server. Spaces separate its arguments.
 func (c *storageCluster) cli(format string, args ...any) string {
 	c.t.Helper()
-	out, err := c.server().CLI(c.context(), strings.Fields(fmt.Sprintf(format, args...))...)
+	out, err := c.tryCLI(format, args...)
 	if err != nil {
 		c.t.Fatalf("%v\n%s", err, out)
 	}
 	return out
+}
+
+// tryCLI repeats a command whose node was reported lost. A busy guest misses gossip probes for a second
+// or two, and servers then end the requests that they forward to it.
+func (c *storageCluster) tryCLI(format string, args ...any) (out string, err error) {
+	c.t.Helper()
+	for range 3 {
+		out, err = c.server().CLI(c.context(), strings.Fields(fmt.Sprintf(format, args...))...)
+		if err == nil || !strings.Contains(err.Error(), "was lost during the request") {
+			break
+		}
+		c.logf("%v", err)
+	}
+	return out, err
 }
 
 func (c *storageCluster) run(g *guest, format string, args ...any) string {

@@ -313,7 +313,7 @@ func (l *lifecycle) useBlockDevice() {
 }
 
 func (l *lifecycle) deleteLastVolume() {
-	l.refused("in use", "volume delete data")
+	l.refused("stop the job first", "volume delete data")
 	l.checkData(l.awaitInSync("data").primary)
 	l.cli("job stop -purge recorder")
 	l.awaitDeleted("data")

@@ -46,7 +46,7 @@ func (c volumeSteps) pushImage(name, tag string) {
 // refused requires that a command fails with a message that contains want.
 func (c volumeSteps) refused(want, format string, args ...any) {
 	c.t.Helper()
-	out, err := c.server().CLI(c.context(), strings.Fields(fmt.Sprintf(format, args...))...)
+	out, err := c.tryCLI(format, args...)
 	if err == nil || !strings.Contains(err.Error(), want) {
 		c.t.Fatalf("got the error %v, want %q\n%s", err, want, out)
 	}

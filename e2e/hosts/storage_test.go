@@ -251,7 +251,8 @@ func onlyCurrentReplicaIsLost(w *workload, primary, secondary *guest) {
 	for number := backedUp; number <= w.sent.Load(); number++ {
 		w.acknowledged.Delete(number)
 	}
-	last := w.sent.Load()
+	steps, last := volumeSteps{w.storageCluster}, w.sent.Load()
+	lost := steps.awaitVolume("data", "listed", func(*cluster.Volume) bool { return true })
 	w.cli("volume restore -lost -yes data %s", backup)
 	w.await("a write after the restore", func(context.Context) error {
 		if w.writerSince(last) == nil {
@@ -261,8 +262,16 @@ func onlyCurrentReplicaIsLost(w *workload, primary, secondary *guest) {
 	})
 	w.checkRecords(w.writerSince(last))
 	w.heal()
-	w.awaitNodes()
-	w.cli("volume create -name data -replicas 2 -capacity 64MiB")
+	for _, g := range []*guest{primary, secondary} {
+		w.await("the deletion of the old copy on "+g.name, func(context.Context) error {
+			_, err := w.tryCLI("volume delete -node %s %s", g.name, lost.ID)
+			return err
+		})
+	}
+	w.await("the conversion of the restored volume", func(context.Context) error { // the nodes must report the deletions
+		_, err := w.tryCLI("volume create -name data -replicas 2 -capacity 64MiB")
+		return err
+	})
 }
 
 // loseSource cuts the primary's power while the secondary catches up.
@@ -276,10 +285,7 @@ func (w *workload) loseSource(primary, secondary *guest) {
 	w.inject("power-cut", primary)
 	last := w.sent.Load()
 	w.awaitProblem(api.ProblemVolumeUnavailable)
-	if out, err := w.server().CLI(w.context(), "volume", "promote", "-yes", "-node", secondary.name, "data"); err == nil ||
-		!strings.Contains(err.Error(), "complete file system") {
-		w.t.Fatalf("the promotion of an incomplete replica returned %q, %v; want a refusal", out, err)
-	}
+	volumeSteps{w.storageCluster}.refused("complete file system", "volume promote -yes -node %s data", secondary.name)
 	w.checkNoWriteSince(last)
 }
 
