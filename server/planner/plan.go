@@ -185,12 +185,18 @@ func stableFailureReasons(failed map[string]cluster.AllocMetric) map[string]clus
 
 // schedulerInput builds the scheduler's input for an evaluation.
 func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluation) scheduler.Input {
-	return p.inputWithNodes(snapshot, eval, p.schedulerNodes(snapshot, jobOf(eval)))
+	return p.inputWithNodes(snapshot, eval, p.schedulerNodes(snapshot, jobOf(eval), snapshot.Job(eval.Namespace, eval.JobID)))
 }
 
-// schedulerNodes returns scheduler.Input.Nodes for the job.
-func (p *Planner) schedulerNodes(snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
-	return p.addSilenceDurations(p.excludeGossipDead(p.overlay.nodes(snapshot, job)), time.Now())
+// schedulerNodes returns scheduler.Input.Nodes for the job, which may be nil. A system job ignores
+// gossip: its allocations cannot run elsewhere, and a node that it skips leaves no blocked evaluation
+// to retry when gossip finds that node alive.
+func (p *Planner) schedulerNodes(snapshot *state.Snapshot, key cluster.JobKey, job *cluster.Job) []scheduler.Node {
+	nodes := p.overlay.nodes(snapshot, key)
+	if job == nil || !job.IsSystem() {
+		nodes = p.excludeGossipDead(nodes)
+	}
+	return p.addSilenceDurations(nodes, time.Now())
 }
 
 // inputWithNodes is like schedulerInput, with the result of schedulerNodes.
@@ -414,7 +420,7 @@ func (p *Planner) watchRevivedNodes(ctx context.Context, f func()) {
 // Preview schedules an evaluation as the leader would now, for a job that is not registered or a
 // drain that has not started. It changes nothing.
 func (p *Planner) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation) scheduler.Preview {
-	in := p.schedulerInput(snapshot, eval)
+	in := p.inputWithNodes(snapshot, eval, p.schedulerNodes(snapshot, jobOf(eval), job))
 	in.Job, in.Config = job, p.schedulerConfig(snapshot, job)
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, job)
 	p.addPreemption(&in, snapshot)

@@ -206,3 +206,29 @@ func TestRetryIgnoresTypedReasonsThatWereNotStored(t *testing.T) {
 		t.Error("isNoopRetry = false, want true")
 	}
 }
+
+// Gossip can be wrong about a node for a second or two, without any change of the node's status.
+func TestNodeThatIsDeadInGossipLosesNoPlacement(t *testing.T) {
+	for jobType, want := range map[string]struct{ allocs, blocked int }{
+		cluster.JobTypeService: {0, 1}, cluster.JobTypeSystem: {1, 0}, cluster.JobTypeSysBatch: {1, 0},
+	} {
+		l := newTestState(t)
+		l.readyNode()
+		job := newJob("web", 1, 100)
+		job.Type = jobType
+		l.register(job)
+		p, _ := l.planner()
+		p.config.Members = func() map[cluster.ID]cluster.Member {
+			return map[cluster.ID]cluster.Member{nodeID: {State: cluster.MemberDead}}
+		}
+		for eval := range l.Snapshot().PendingEvals() {
+			if err := p.planOne(t.Context(), eval.ID, new(blockedEvals)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		allocs, blocked := slices.Collect(l.Snapshot().AllocsByNode(nodeID)), slices.Collect(l.Snapshot().BlockedEvals())
+		if len(allocs) != want.allocs || len(blocked) != want.blocked {
+			t.Errorf("%s job: %d allocations and %d blocked evaluations, want %+v", jobType, len(allocs), len(blocked), want)
+		}
+	}
+}

@@ -17,12 +17,16 @@ type roundNodes struct {
 
 // forJob returns the nodes for a plan of the job. They must not be modified, and are valid until
 // the next call of add.
-func (r *roundNodes) forJob(p *Planner, snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
-	for range standbyPairsOf(snapshot, job) {
-		return p.schedulerNodes(snapshot, job) // the usage differs for this job
+func (r *roundNodes) forJob(p *Planner, snapshot *state.Snapshot, key cluster.JobKey) []scheduler.Node {
+	job := snapshot.Job(key.Namespace, key.ID)
+	for range standbyPairsOf(snapshot, key) {
+		return p.schedulerNodes(snapshot, key, job) // the usage differs for this job
+	}
+	if job != nil && job.IsSystem() {
+		return p.schedulerNodes(snapshot, key, job) // the eligibility does
 	}
 	if r.snapshot != snapshot {
-		*r = roundNodes{snapshot, p.schedulerNodes(snapshot, cluster.JobKey{})}
+		*r = roundNodes{snapshot, p.schedulerNodes(snapshot, cluster.JobKey{}, nil)}
 	}
 	return r.nodes
 }
