@@ -33,6 +33,8 @@ type Replication struct {
 	Failover bool `json:",omitempty"`
 	// Replacement is a new replica that the primary should put in place of its peer, or nil.
 	Replacement *Replica `json:",omitempty"`
+	// ReplacesLost is set if the only reason for the Replacement is that the secondary is lost.
+	ReplacesLost bool `json:",omitempty"`
 	// Retired are replaced replicas that their nodes have yet to delete.
 	Retired []Replica `json:",omitempty"`
 	// Conversion is the conversion in progress, or "".

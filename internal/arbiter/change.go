@@ -53,7 +53,7 @@ func InEpoch(r *cluster.Replication, epoch uint64) *cluster.Replication {
 // unreported returns a copy of r that keeps only what cannot be out of date within a revision.
 func unreported(r *cluster.Replication) *cluster.Replication {
 	next := r.Clone()
-	next.Target, next.Failover, next.Replacement = cluster.ID{}, false, nil
+	next.Target, next.Failover, next.Replacement, next.ReplacesLost = cluster.ID{}, false, nil, false
 	for i := range next.Replicas {
 		replica := &next.Replicas[i]
 		replica.State, replica.InSync, replica.Status = cluster.ReplicaUnreported, false, cluster.ReplicaStatus{}
@@ -87,7 +87,7 @@ func Apply(r *cluster.Replication, c Change, now int64) (*cluster.Replication, e
 		if peer != nil {
 			next.Retired = append(next.Retired, *peer)
 		}
-		next.Replicas, next.Replacement = []cluster.Replica{*self, *next.Replacement}, nil
+		next.Replicas, next.Replacement, next.ReplacesLost = []cluster.Replica{*self, *next.Replacement}, nil, false
 		next.Revision++
 	case Reattach:
 		if isCurrent(self) && !isolated(peer) {

@@ -42,7 +42,7 @@ func RequestRebuild(r *cluster.Replication, id, node cluster.ID, device string) 
 // CancelRequest withdraws a request that the nodes have not carried out.
 func CancelRequest(r *cluster.Replication) *cluster.Replication {
 	next := r.Clone()
-	next.Target, next.Failover, next.Replacement = cluster.ID{}, false, nil
+	next.Target, next.Failover, next.Replacement, next.ReplacesLost = cluster.ID{}, false, nil, false
 	next.Generation++
 	return next
 }

@@ -184,8 +184,13 @@ func (s *Set) request(to cluster.ID, change func(*cluster.Replication) (*cluster
 	return len(next) > 0
 }
 
-// cancelRequests withdraws the set's requests if one of them cannot finish.
+// cancelRequests withdraws the set's requests if one of them cannot finish, or would now discard a
+// working replica.
 func (p *Round) cancelRequests(s *Set) string {
+	if s.some(func(r *cluster.Replication) bool { return r.ReplacesLost && !SecondaryLost(r) }) {
+		s.cancel()
+		return "canceling a rebuild, because the lost replica has returned"
+	}
 	needsFailover := s.some(func(r *cluster.Replication) bool { return p.failoverCause(s, r) != "" })
 	stuck := s.some(func(r *cluster.Replication) bool {
 		switch target := r.On(r.Target); {
@@ -351,6 +356,9 @@ func (p *Round) rebuild(s *Set) string {
 		return ""
 	}
 	s.rebuildOn(n, lost, p.NewID)
+	for _, v := range lost {
+		v.Replication.ReplacesLost = v.Replication.Replacement != nil
+	}
 	for _, v := range s.Volumes {
 		v.Replication.MoveTo = cluster.ID{}
 	}

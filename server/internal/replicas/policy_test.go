@@ -215,6 +215,12 @@ func TestPolicy(t *testing.T) {
 			l.Down(c)
 			l.after(0, "data ab")
 		},
+		"lost replica returns before the primary begins the rebuild": func(l *leader) {
+			l.Exclude("data")
+			l.after(long, "data ab rebuild c")
+			l.readmit("data")
+			l.after(0, "data ab")
+		},
 		"rebuild of a set": func(l *leader) {
 			l.addLogs(a, b)
 			l.Exclude("logs")
