@@ -106,8 +106,11 @@ func addReplicated(t *testing.T, w *testAPI) *cluster.Volume {
 type memberRemover struct {
 	backend
 	membership
+	noRaftOperator
 	removed []cluster.ID
 }
+
+func (m *memberRemover) RemovePeer(context.Context, cluster.ID) error { return nil }
 
 func (m *memberRemover) RemoveMember(_ context.Context, _ string, node cluster.ID) error {
 	m.removed = append(m.removed, node)
@@ -132,6 +135,24 @@ func TestRemovingOnlyCurrentReplicaNeedsForce(t *testing.T) {
 	w.apply(&state.NodeStatus{ID: nodeID, Status: cluster.NodeStatusDown})
 	if _, err := w.client.PurgeNode(t.Context(), nodeID); err != nil || w.Snapshot().Volume(v.ID).Replication.On(nodeID) == nil {
 		t.Errorf("purge: %v, want the volume to keep the replica for the node's return", err)
+	}
+}
+
+func TestPruningOnlyCurrentReplicaIsRefused(t *testing.T) {
+	w, _ := newVolumeTest(t)
+	addReplicated(t, w)
+	core := &memberRemover{backend: w}
+	h := &apiHandler{Config: Config{Core: core, Members: func() api.Members {
+		return api.Members{Members: []api.Member{{Name: "a", Status: "failed", Tags: map[string]string{"id": nodeID.String()}}}}
+	}}}
+	forceLeave := func(prune string) error {
+		return h.forceLeave(core, &request{Request: httptest.NewRequest("PUT", "/", nil), query: url.Values{"node": {"a"}, "prune": {prune}}})
+	}
+	if err := forceLeave("true"); !strings.Contains(fmt.Sprint(err), "only current replica") || len(core.removed) > 0 {
+		t.Errorf("with prune: %v, removed %v; want a refusal", err, core.removed)
+	}
+	if err := forceLeave("false"); err != nil {
+		t.Errorf("without prune, the node can return, but: %v", err)
 	}
 }
 
