@@ -23,7 +23,7 @@ func (r *roundNodes) forJob(p *Planner, snapshot *state.Snapshot, key cluster.Jo
 		return p.schedulerNodes(snapshot, key, job) // the usage differs for this job
 	}
 	if job != nil && job.IsSystem() {
-		return p.schedulerNodes(snapshot, key, job) // the eligibility does
+		return p.schedulerNodes(snapshot, key, job) // it ignores gossip
 	}
 	if r.snapshot != snapshot {
 		*r = roundNodes{snapshot, p.schedulerNodes(snapshot, cluster.JobKey{}, nil)}
