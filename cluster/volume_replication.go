@@ -166,6 +166,8 @@ type ReplicaStatus struct {
 	MountPath string `json:",omitempty"`
 	// CapacityBytes is the requested size that the replica has reached, on the primary with its file system.
 	CapacityBytes int64 `json:",omitempty"`
+	// MirroredBytes is the size of the DRBD device. On block devices, it is all that the smaller one holds.
+	MirroredBytes int64 `json:",omitempty"`
 	// UsedBytes and FreeBytes describe the file system while it is mounted.
 	UsedBytes int64 `json:",omitempty"`
 	FreeBytes int64 `json:",omitempty"`
@@ -296,6 +298,11 @@ func (r *Replication) Stored() []Replica {
 // StoredOn reports whether one of the Stored replicas is on the node.
 func (r *Replication) StoredOn(node ID) bool {
 	return slices.ContainsFunc(r.Stored(), func(replica Replica) bool { return replica.NodeID == node })
+}
+
+// IsRetiredOn reports whether the node has a retired replica, and no other.
+func (r *Replication) IsRetiredOn(node ID) bool {
+	return r.On(node) == nil && slices.ContainsFunc(r.Retired, func(old Replica) bool { return old.NodeID == node && !old.Status.Deleted })
 }
 
 // Clone returns a deep copy.

@@ -300,7 +300,11 @@ func (l *lifecycle) useBlockDevice() {
 	l.cli(create, "64MiB")
 	v := l.awaitInSync("raw")
 	tree := l.run(a, "tree make %[1]s/tree; tree show %[1]s/tree", v.path)
-	l.cli(create, "100MiB")
+	l.refused("enlarge the device", create, "200MiB")
+	l.cli(create+" -device c="+vm.SpareDevice, "100MiB")
+	l.run(l.named("c"), `dmsetup load spare --table "0 %d $(dmsetup table spare | cut -d' ' -f3-)"; dmsetup --noudevsync resume spare`, 110<<11)
+	l.awaitNodesReplicate()
+	l.refused("18 MiB smaller", "volume rebuild -node c raw")
 	l.cli("volume rebuild -node b raw")
 	l.cli("volume move raw -to b")
 	if got := l.run(b, "tree show %s/tree", v.path); got != tree {

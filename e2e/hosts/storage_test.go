@@ -37,6 +37,7 @@ var failures = map[string][]failure{
 		{"secondary-returns", secondaryReturns},
 		{"agents-restart", agentsRestart},
 		{"secondary-is-rebuilt", secondaryIsRebuilt},
+		{"secondary-dies-during-growth", secondaryDiesDuringGrowth},
 	},
 	"disks": {
 		{"primary-disk-fails", primaryFails("disk-error")},
@@ -185,6 +186,20 @@ func secondaryIsRebuilt(w *workload, primary, secondary *guest) {
 	})
 	w.awaitPair()
 	w.continueWithout("power-cut", primary, third)
+}
+
+// secondaryDiesDuringGrowth holds the primary's commands back, so that its turn to grow comes before DRBD
+// has noticed the loss.
+func secondaryDiesDuringGrowth(w *workload, primary, secondary *guest) {
+	const capacity = 96 << 20
+	w.run(primary, `exec 3<$(echo /run/cluster-drbd/cluster-*.lock); flock 3; sleep 1h </dev/null &>/dev/null & echo $! >/run/holder.pid`)
+	w.cli("volume create -detach -name data -capacity %d", capacity)
+	w.awaitReplication("the growth of the secondary", func(r *cluster.Replication) bool { return r.On(secondary.id).Status.CapacityBytes == capacity })
+	w.inject("power-cut", secondary)
+	w.run(primary, "until grep -q 'ap:[1-9]' /proc/drbd; do :; done; kill $(</run/holder.pid)")
+	w.awaitWrite(primary)
+	w.heal()
+	w.awaitReplication("the growth", func(r *cluster.Replication) bool { return r.On(primary.id).Status.CapacityBytes == capacity })
 }
 
 // primaryDiskHangs lets the disk complete its requests after a fence has begun. The kernel panics if

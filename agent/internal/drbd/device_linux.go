@@ -50,11 +50,12 @@ func openUnused(path string) (*os.File, error) {
 }
 
 func tooSmall(path string, size, capacity int64) error {
-	return cluster.Errorf(cluster.CodeRejected, "%s has %d MiB, but the volume and its metadata need %d MiB: enlarge the device", path, size>>20, fileBytes(capacity)>>20)
+	return cluster.Errorf(cluster.CodeRejected, "%s has %d MiB, but the volume and its metadata need %d MiB: "+
+		"enlarge the device, or request a smaller capacity", path, size>>20, fileBytes(capacity)>>20)
 }
 
 // claimDevice marks a blank device as the replica's, and returns its size.
-func (s Storage) claimDevice(capacity int64) (int64, error) {
+func (s Storage) claimDevice(capacity, mirrored int64) (int64, error) {
 	device, err := openUnused(s.Path)
 	if err != nil {
 		return 0, err
@@ -65,6 +66,10 @@ func (s Storage) claimDevice(capacity int64) (int64, error) {
 	}
 	if !s.Holds(capacity) {
 		return 0, tooSmall(s.Path, s.Bytes, capacity)
+	}
+	if missing := mirrored - dataBytes(s.Bytes); missing > 0 {
+		return 0, cluster.Errorf(cluster.CodeRejected, "%s is %d MiB smaller than the storage that the primary mirrors: "+
+			"enlarge the device, or rebuild the replica on another node", s.Path, (missing+1<<20-1)>>20)
 	}
 	if s.hasClaim(device) {
 		return s.Bytes, nil

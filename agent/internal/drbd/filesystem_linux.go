@@ -126,6 +126,15 @@ func (r Resource) Unmount(ctx context.Context) error {
 	})
 }
 
+// AwaitPeer returns once a new write to the file system at dir is complete. By then the peer has
+// acknowledged it, or DRBD has dropped the peer. An empty flush would not wait for the peer.
+func (r Resource) AwaitPeer(ctx context.Context, dir string) error {
+	return r.withFilesystem(ctx, func(run runner) error {
+		_, err := run("sh", "-c", `touch -c "$0" && exec sync "$0"`, dir)
+		return err
+	})
+}
+
 // GrowFilesystem grows the mounted file system to capacity, unless it is larger, and returns its size.
 func (r Resource) GrowFilesystem(ctx context.Context, capacity int64) (size int64, err error) {
 	err = r.withFilesystem(ctx, func(run runner) error {

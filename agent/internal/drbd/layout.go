@@ -30,6 +30,12 @@ func fileBytes(capacity int64) int64 {
 	return (capacity + metadataBytes(capacity) + step - 1) / step * step
 }
 
+// dataBytes returns exactly how much of storage with that size DRBD can mirror.
+func dataBytes(size int64) int64 {
+	const bytesPerBitmapBlock = blockSize * 8 * blockSize // one bit per block
+	return size - (size+bytesPerBitmapBlock-1)/bytesPerBitmapBlock*blockSize - trailerSize
+}
+
 // deviceUUID identifies a replica in the superblock. DRBD keeps it, and never sends it to the peer.
 func deviceUUID(replica cluster.ID) uint64 {
 	sum := sha256.Sum256(replica[:])

@@ -74,3 +74,12 @@ func TestMovedMetadataNeverOverlapsItsPreviousLocation(t *testing.T) {
 		previous = size
 	}
 }
+
+// The kernel logs these sizes when it attaches such storage.
+func TestDataBytesMatchesDRBD(t *testing.T) {
+	for size, sectors := range map[int64]int64{66 << 20: 135088, 128 << 20: 262064, 834 << 20: 1707904} {
+		if got := dataBytes(size) / 512; got != sectors {
+			t.Errorf("%d MiB hold %d sectors, want %d", size>>20, got, sectors)
+		}
+	}
+}

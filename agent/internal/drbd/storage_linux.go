@@ -36,13 +36,14 @@ const (
 )
 
 // Create prepares blank storage, and returns its Bytes. It may be repeated after an interruption.
-func (r Resource) Create(ctx context.Context, s Storage, capacity int64) (size int64, err error) {
+// mirrored is the Status.SizeBytes of a peer that has data, or 0. DRBD refuses to connect with less.
+func (r Resource) Create(ctx context.Context, s Storage, capacity, mirrored int64) (size int64, err error) {
 	if err := r.checkMinorFree(); err != nil {
 		return 0, err
 	}
 	disk := s.Path
 	if s.IsDevice {
-		size, err = s.claimDevice(capacity)
+		size, err = s.claimDevice(capacity, mirrored)
 	} else {
 		size = fileBytes(capacity)
 		err = allocate(s.Path, os.O_CREATE|os.O_TRUNC, size)
@@ -224,6 +225,9 @@ func (r Resource) Extend(s Storage, capacity int64) (int64, error) {
 
 // Resize moves the metadata to the end of the storage, and grows the device to what both replicas hold.
 // They must be InSync and Idle. With clean the new space is not resynchronized, so both stay UpToDate.
+//
+// On a primary, call AwaitPeer just before. The command waits for pending writes, and if the peer is lost
+// meanwhile, it blocks the commands that would resume them.
 func (r Resource) Resize(ctx context.Context, clean bool) error {
 	if clean {
 		return r.setup(ctx, "resize", r.minor(), "--assume-clean=yes")

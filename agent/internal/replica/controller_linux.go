@@ -33,7 +33,7 @@ type controller struct {
 	resource     drbd.Resource
 	log          *slog.Logger
 	wake         chan struct{}
-	reports      chan cluster.ReplicaStatus // holds the newest status that sendReports has not seen
+	reports      chan report // holds the newest status that sendReports has not seen
 
 	// Manager.mu guards these fields. Only the loop changes meta, so it reads that without the lock.
 
@@ -45,28 +45,30 @@ type controller struct {
 
 	// Only the loop uses the remaining fields.
 
-	status      drbd.Status
-	stall       diskStall
-	nextPass    time.Time
-	retries     retries
-	fsJob       *job // on the replicated file system
-	storageJob  *job
-	jobs        sync.WaitGroup
-	mounted     mountState
-	formatted   bool  // see arbiter.Local
-	extended    int64 // the result of drbd.Resource.Extend, until DRBD uses it
-	purged      bool
-	refilledAt  time.Time
-	suspendedAt time.Time
-	confirmedAt time.Time // when the servers last showed that they have quorum
-	resyncBytes int64     // the total of the current resynchronization
+	status        drbd.Status
+	stall         diskStall
+	nextPass      time.Time
+	retries       retries
+	fsJob         *job // on the replicated file system
+	storageJob    *job
+	jobs          sync.WaitGroup
+	mounted       mountState
+	formatted     bool  // see arbiter.Local
+	extended      int64 // the result of drbd.Resource.Extend, until DRBD uses it
+	requested     int64 // the requested size in the last pass
+	peerResponded bool  // drbd.Resource.AwaitPeer has returned just before this pass
+	purged        bool
+	refilledAt    time.Time
+	suspendedAt   time.Time
+	confirmedAt   time.Time // when the servers last showed that they have quorum
+	resyncBytes   int64     // the total of the current resynchronization
 }
 
 // addController requires that the caller holds mu.
 func (m *Manager) addController(id cluster.ID, v *cluster.Volume) *controller {
 	m.controllers[id] = &controller{
 		Manager: m, id: id, volumeID: v.ID, resource: drbd.ResourceOf(id, v.Replication.Minor), log: m.Logger.With("volume", v.Name),
-		wake: make(chan struct{}, 1), reports: make(chan cluster.ReplicaStatus, 1), retries: retries{},
+		wake: make(chan struct{}, 1), reports: make(chan report, 1), retries: retries{},
 		access: access{obstacle: awaitsServers, suspended: true},
 	}
 	return m.controllers[id]
@@ -109,6 +111,8 @@ func (c *controller) pass(ctx context.Context) error {
 	c.mu.Lock()
 	v, heard, deleted := c.record, c.heard, c.deleted
 	c.mu.Unlock()
+	c.peerResponded = false
+	c.noteRequest(v)
 	c.collectJobs()
 	entry, retired := entryOf(v, c.id)
 	if entry != nil && !retired {

@@ -42,6 +42,26 @@ func (c *controller) peerCapacity(r *cluster.Replication) int64 {
 	return 0
 }
 
+// requestedBytes returns the requested size of a volume, which may be nil.
+func requestedBytes(v *cluster.Volume) int64 {
+	if v == nil {
+		return 0
+	}
+	return v.RequestedCapacityMinBytes
+}
+
+// noteRequest forgets a failure to reach an earlier size, which would make the new request fail.
+func (c *controller) noteRequest(v *cluster.Volume) {
+	if requestedBytes(v) == c.requested {
+		return
+	}
+	c.requested = requestedBytes(v)
+	if c.storageJob != nil && c.storageJob.op == opExtend {
+		c.storageJob.abandon()
+	}
+	delete(c.retries, opExtend)
+}
+
 // growStorage waits for a healthy pair, so that the device never outgrows a replica that is away.
 func (c *controller) growStorage(ctx context.Context, v *cluster.Volume) {
 	r, storage, peer := v.Replication, c.storage(), c.peerCapacity(v.Replication)
@@ -52,17 +72,7 @@ func (c *controller) growStorage(ctx context.Context, v *cluster.Volume) {
 		c.attempt(opSave, func() error { return c.save(func(m *metadata) { m.CapacityBytes = capacity }) })
 	case !mayResize:
 	case c.extended != 0, c.status.Primary && c.status.SizeBytes < min(c.meta.CapacityBytes, peer):
-		c.attempt(opResize, func() error {
-			size := max(c.extended, storage.Bytes)
-			c.extended = 0
-			if err := c.resource.Resize(ctx, onlyFiles(r)); err != nil {
-				return err
-			}
-			if moved, err := storage.Check(); err != nil || moved != size {
-				return err
-			}
-			return c.save(func(m *metadata) { m.StorageBytes = size })
-		})
+		c.resize(ctx, r)
 	case !storage.Holds(capacity):
 		var size int64
 		c.startJob(ctx, &c.storageJob, opExtend, func(context.Context) (err error) {
@@ -73,6 +83,33 @@ func (c *controller) growStorage(ctx context.Context, v *cluster.Volume) {
 			return nil
 		})
 	}
+}
+
+// resize makes DRBD use the enlarged storage.
+func (c *controller) resize(ctx context.Context, r *cluster.Replication) {
+	if !c.isDue(opResize) {
+		return
+	}
+	if dir := drbd.MountPoint(c.volumeID); c.resource.IsMounted(dir) && !c.peerResponded && !c.resource.HasErrors() {
+		c.startJob(ctx, &c.fsJob, opAwaitPeer, func(ctx context.Context) error { return c.resource.AwaitPeer(ctx, dir) },
+			func() error {
+				c.peerResponded = true
+				return nil
+			})
+		return
+	}
+	c.attempt(opResize, func() error {
+		storage := c.storage()
+		size := max(c.extended, storage.Bytes)
+		c.extended = 0
+		if err := c.resource.Resize(ctx, onlyFiles(r)); err != nil {
+			return err
+		}
+		if moved, err := storage.Check(); err != nil || moved != size {
+			return err
+		}
+		return c.save(func(m *metadata) { m.StorageBytes = size })
+	})
 }
 
 // growFilesystem also finds the size of a file system that was just opened.

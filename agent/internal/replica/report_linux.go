@@ -12,6 +12,12 @@ import (
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
+// report is a status, with the requested size that its faults refer to.
+type report struct {
+	status    cluster.ReplicaStatus
+	requested int64
+}
+
 // publishStatus passes the current status to sendReports.
 func (c *controller) publishStatus() {
 	if c.status.Primary && c.fsJob != nil && c.mounted.capacity == 0 && c.status.InSync() && c.fsJob.op != opExport &&
@@ -22,13 +28,13 @@ func (c *controller) publishStatus() {
 	case <-c.reports:
 	default:
 	}
-	c.reports <- c.currentStatus()
+	c.reports <- report{c.currentStatus(), c.requested}
 }
 
 func (c *controller) currentStatus() cluster.ReplicaStatus {
 	s := cluster.ReplicaStatus{DRBDState: c.status.DRBDState, CapacityBytes: c.meta.CapacityBytes, OutOfSyncBytes: c.status.OutOfSyncBytes,
 		Resyncing: c.status.Activity == drbd.Resyncing, SplitBrain: c.resource.SplitBrain(), Deleted: c.purged,
-		CompareRequest: c.meta.Compared.Request, DiskHung: c.stall.hung}
+		CompareRequest: c.meta.Compared.Request, DiskHung: c.stall.hung, MirroredBytes: c.status.SizeBytes}
 	if saved := c.meta.Volume.Replication; saved != nil && saved.Revision == c.meta.Compared.Revision {
 		s.VerifiedAt, s.MismatchBytes = c.meta.Compared.At, c.meta.Compared.MismatchBytes
 	}
@@ -73,16 +79,17 @@ func (c *controller) sendReports(ctx context.Context) {
 	var sent cluster.ReplicaStatus
 	var sentAt time.Time
 	for {
-		var s cluster.ReplicaStatus
+		var next report
 		select {
 		case <-ctx.Done():
 			return
-		case s = <-c.reports:
+		case next = <-c.reports:
 		}
 		c.mu.Lock()
 		entry, _ := entryOf(c.record, c.id)
+		s, outdated := next.status, next.requested != requestedBytes(c.record) // the new record starts another pass
 		c.mu.Unlock()
-		if entry == nil || !needsReport(entry.Status, s, time.Since(sentAt)) {
+		if entry == nil || outdated || !needsReport(entry.Status, s, time.Since(sentAt)) {
 			continue
 		}
 		if s == sent && time.Since(sentAt) < retryDelay { // the record that has it is on its way

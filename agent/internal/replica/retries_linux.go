@@ -24,6 +24,7 @@ const (
 	opMount          operation = "mount"
 	opUnmount        operation = "unmount"
 	opExtend         operation = "grow storage"
+	opAwaitPeer      operation = "prepare growth"
 	opResize         operation = "grow device"
 	opGrowFilesystem operation = "grow file system"
 	opRefill         operation = "preallocate"

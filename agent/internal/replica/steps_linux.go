@@ -185,8 +185,11 @@ func (c *controller) act(ctx context.Context, v *cluster.Volume, action arbiter.
 }
 
 func (c *controller) create(ctx context.Context, v *cluster.Volume) error {
-	capacity := wantedCapacity(v)
-	size, err := c.resource.Create(ctx, c.storage(), capacity)
+	capacity, mirrored := wantedCapacity(v), int64(0)
+	if r := v.Replication; r.Formatted {
+		mirrored = r.On(r.Primary).Status.MirroredBytes
+	}
+	size, err := c.resource.Create(ctx, c.storage(), capacity, mirrored)
 	if err != nil {
 		return err
 	}

@@ -236,7 +236,8 @@ func listReasons(reasons []string) string {
 // Place gives a volume its first record, and makes it pending. v.NodeID, unless zero, is the primary.
 func Place(sn *state.Snapshot, v *cluster.Volume, now time.Time, newID func() cluster.ID) error {
 	if v.RequestedCapacityMinBytes < minCapacity {
-		return cluster.Errorf(cluster.CodeInvalid, "a replicated volume has a fixed size: specify a capacity of at least %d MiB", minCapacity>>20)
+		return cluster.Errorf(cluster.CodeInvalid, "a replicated volume has a fixed size: specify a capacity of at least %dMiB, which is %d bytes",
+			minCapacity>>20, minCapacity)
 	}
 	s, spec := setOf(sn, v), *v.ReplicationSpec
 	primary, secondary, err := ChoosePair(sn, v, s.rankNodes(takeInventory(sn), append(s.replicaNodes(), spec.PreferSecondary)...))

@@ -19,7 +19,7 @@ func TestPlace(t *testing.T) {
 		"companion":            {func(l *leader, _ *cluster.Volume) { l.Submit("db", "abc", "data", "new") }, "ab"},
 		"constraints":          {func(l *leader, _ *cluster.Volume) { l.Submit("db", "bc", "new") }, "cb"},
 		"requested":            {func(_ *leader, v *cluster.Volume) { v.NodeID, v.ReplicationSpec.PreferSecondary = b, a }, "ba"},
-		"too small":            {func(_ *leader, v *cluster.Volume) { v.RequestedCapacityMinBytes = 0 }, "at least 64 MiB"},
+		"too small":            {func(_ *leader, v *cluster.Volume) { v.RequestedCapacityMinBytes = 0 }, "at least 64MiB"},
 		"secondary's space":    {func(_ *leader, v *cluster.Volume) { v.RequestedCapacityMinBytes = 10 << 30 }, "node b has 9216 MiB free"},
 		"one datacenter":       {func(l *leader, _ *cluster.Volume) { l.Register(c, elsewhere) }, "ab"},
 		"no shared datacenter": {func(l *leader, _ *cluster.Volume) { others(l, elsewhere) }, "request cross-datacenter"},

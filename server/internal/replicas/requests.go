@@ -126,7 +126,7 @@ func Move(sn *state.Snapshot, v *cluster.Volume, to cluster.ID) ([]*cluster.Volu
 	case r.Conversion != "":
 		why = "it is being converted: wait until that is done"
 	case r.On(r.Primary).NodeDown || r.Has(cluster.ReplicaUnreported):
-		why = "its primary cannot hand over: `cluster status` shows what the volume waits for"
+		why = "its primary cannot hand over: `cluster volume status` shows what the volume waits for"
 	case why == "":
 		why = s.rebuildRejects(takeInventory(sn), sn.Node(to), nil)
 	}
@@ -176,6 +176,11 @@ func Reconfigure(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, new
 		stayReplicated(r)
 	}
 	next, _ := v.ReplicationSpec.Updated(*spec)
+	if !r.Formatted && slices.ContainsFunc(r.Replicas, func(replica cluster.Replica) bool {
+		return replica.Device != next.Devices[NodeName(sn, replica.NodeID)]
+	}) {
+		return rejected("its devices cannot change until it is ready: delete it, or cancel its conversion, and try again")
+	}
 	v.ReplicationSpec = &next
 	return grow(sn, v, want.RequestedCapacityMinBytes)
 }
@@ -202,6 +207,11 @@ func grow(sn *state.Snapshot, v *cluster.Volume, size int64) error {
 		}
 	}
 	v.RequestedCapacityMinBytes = size
+	for i := range v.Replication.Replicas { // a refusal of the previous size must not fail this request
+		if status := &v.Replication.Replicas[i].Status; status.Permanent {
+			status.Fault, status.Permanent = "", false
+		}
+	}
 	return nil
 }
 

@@ -93,6 +93,11 @@ func TestReplicatedLifecycle(t *testing.T) {
 			c.Expect("data ab, new ca pending")
 			c.Edit("new", nodeA, func(r *cluster.Replica) { r.Status.Fault, r.Status.Permanent = "has data", true })
 			c.provision("new", 2, 1<<30, "node a: has data")
+			devices := &cluster.ReplicationSpec{Replicas: 2, Devices: map[string]string{"a": "/dev/sdb", "c": "/dev/sdb"}}
+			_, err := c.manager.Provision(t.Context(), &cluster.Volume{Namespace: "default", Name: "new", ReplicationSpec: devices}, func() {})
+			if err == nil || !strings.Contains(err.Error(), "devices cannot change") {
+				t.Errorf("other devices: error = %v, want a refusal", err)
+			}
 			c.format("new", nodeC)
 			c.Expect("data ab, new ca")
 		},
@@ -108,11 +113,15 @@ func TestReplicatedLifecycle(t *testing.T) {
 			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.CapacityBytes = 1 << 30 })
 			c.provision("data", 0, 9<<30, "")
 			c.Register(nodeB, func(n *cluster.Node) { n.NodeResources.Disk.DiskMB = 1 })
+			c.Edit("data", nodeB, func(r *cluster.Replica) { r.Status.Fault, r.Status.Permanent = "no space", true })
 			c.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.CapacityBytes = 0 })
 			c.provision("data", 0, 1<<29, "it has 1073741824 bytes, and cannot shrink")
 			c.provision("data", 0, 1<<30, "")
 			if size := c.Volume("data").RequestedCapacityMinBytes; size != 1<<30 {
 				t.Errorf("requested size = %d, want 1 GiB again", size)
+			}
+			if status := c.Volume("data").Replication.On(nodeB).Status; status.Permanent {
+				t.Errorf("the refusal %q of the previous size remains", status.Fault)
 			}
 		},
 		"a request changes only its settings": func(t *testing.T, c *replicatedCluster) {
