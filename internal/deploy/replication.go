@@ -5,6 +5,7 @@ package deploy
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,6 +45,9 @@ func (p *planner) planReplication(ctx context.Context) error {
 				"set x-cluster.cross_datacenter to true or false", v.Name))
 		}
 		step.Replication = project.ChangeReplication(have, *v.Replication, minSize)
+		if step.Replication == nil && have.Replicated() && replicastatus.IsGrowing(stub.CapacityBytes, have.Size) {
+			p.warn(notGrownWarning(v.Name))
+		}
 		if secondary := p.secondaries[step.Name]; step.Replication != nil && !secondary.IsZero() {
 			step.Replication.To.PreferSecondary, step.Replication.SecondaryName = secondary, p.nodeName(ctx, secondary)
 		}
@@ -84,18 +88,53 @@ func (p *planner) addReplication(c *api.Colocation, volumes []string) {
 	}
 }
 
-// awaitReplicas waits for the volumes that are being created or converted.
+// awaitReplicas waits for the volumes that are being created, converted or grown.
 func (a *applier) awaitReplicas(ctx context.Context) error {
 	for _, step := range a.plan.Volumes {
-		if step.Replication == nil || !step.Replication.Converts() {
-			continue
+		var err error
+		switch change := step.Replication; {
+		case change == nil:
+		case change.Converts():
+			if err = a.awaitProvisioned(ctx, step.Name, &change.To.ReplicationSpec); err == nil {
+				a.emit(StepDone{VolumeProvisioned, step.Name})
+			}
+		case change.To.Size > change.From.Size:
+			err = a.awaitGrowth(ctx, step.Name)
 		}
-		if err := a.awaitProvisioned(ctx, step.Name, &step.Replication.To.ReplicationSpec); err != nil {
+		if err != nil {
 			return fmt.Errorf("wait for volume %q: %w", step.Name, err)
 		}
-		a.emit(StepDone{VolumeProvisioned, step.Name})
 	}
 	return nil
+}
+
+// awaitGrowth only warns if the growth has to wait for a repair, which must not hold up the services.
+func (a *applier) awaitGrowth(ctx context.Context, name string) error {
+	for {
+		view, _, err := a.client.Volume(ctx, a.volumeIDs[name], a.query())
+		switch {
+		case err != nil && isTransient(err):
+		case err != nil || view.Replication == nil || !replicastatus.IsGrowing(view.CapacityBytes, view.RequestedCapacityMinBytes):
+			return err
+		case !canGrow(view.Replication):
+			a.warn(notGrownWarning(name))
+			return nil
+		}
+		if !timeutil.Sleep(ctx, replicaPollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func canGrow(r *cluster.Replication) bool {
+	_, condition := replicastatus.Summary(r)
+	return condition == cluster.ConditionHealthy &&
+		!slices.ContainsFunc(r.Replicas, func(replica cluster.Replica) bool { return replica.Status.Fault != "" })
+}
+
+func notGrownWarning(volume string) project.Problem {
+	return warning("volume %q has not reached its new size yet: it grows once both replicas work and have the space; "+
+		"see `cluster volume status`", volume)
 }
 
 func (a *applier) awaitProvisioned(ctx context.Context, name string, request *cluster.ReplicationSpec) error {

@@ -98,6 +98,23 @@ func TestUpWithdrawsAGrowth(t *testing.T) {
 	})
 }
 
+func TestUpWarnsOfAGrowthThatWaits(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		for i, size := range []string{"2GB", "3GB", "3GB"} { // the fake volume has no secondary
+			f.write("compose.yaml", shopWithExtension("replicas: 2, size: "+size))
+			run := f.newRun()
+			plan, err := run.plan(project.Request{})
+			f.must(err)
+			f.must(run.apply(plan))
+			if output := fmt.Sprint(*plan, run.events); strings.Contains(output, "has not reached its new size") != (i > 0) {
+				t.Errorf("step %d, size %s: want a warning only after the growth, got %s", i, size, output)
+			}
+			f.volumes["shop_data"].CapacityBytes = 2e9
+		}
+	})
+}
+
 func TestInvalidReplicationFailsThePlan(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.writeShop()

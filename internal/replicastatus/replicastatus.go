@@ -58,6 +58,17 @@ func ReachedCapacity(r *cluster.Replication, capacity int64) int64 {
 	return capacity
 }
 
+// Capacity describes the size of the file system, and a growth that has not finished.
+func Capacity(v *cluster.Volume) string {
+	if IsGrowing(v.CapacityBytes, v.RequestedCapacityMinBytes) {
+		return formatSize(v.CapacityBytes) + ", growing to " + formatSize(v.RequestedCapacityMinBytes)
+	}
+	return formatSize(v.RequestedCapacityMinBytes)
+}
+
+// IsGrowing reports whether a volume with that CapacityBytes has yet to reach its requested size.
+func IsGrowing(capacity, requested int64) bool { return 0 < capacity && capacity < requested }
+
 // LastComparison returns the report that has the latest comparison, or zero.
 func LastComparison(r *cluster.Replication) (last cluster.ReplicaStatus) {
 	for _, replica := range r.Replicas {

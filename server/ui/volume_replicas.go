@@ -30,7 +30,7 @@ func (pr *pageRequest) describeReplicas(ctx context.Context, v *cluster.Volume) 
 		names[n.ID], alive[n.ID] = n.Name, n.Status == cluster.NodeStatusReady
 	}
 	last := replicastatus.LastComparison(v.Replication)
-	s := &replicaSection{Size: formatSize(v.RequestedCapacityMinBytes), Usage: replicastatus.Usage(v.Replication), ComparedAt: last.VerifiedAt}
+	s := &replicaSection{Size: replicastatus.Capacity(v), Usage: replicastatus.Usage(v.Replication), ComparedAt: last.VerifiedAt}
 	if last.MismatchBytes > 0 {
 		s.Mismatch = formatSize(last.MismatchBytes)
 	}

@@ -26,7 +26,7 @@ func stateLabel(v api.VolumeStub) string {
 
 func replicationPairs(c *cli.Context, v *api.VolumeView) []cli.Pair {
 	summary, _ := replicastatus.Summary(v.Replication)
-	capacity, compared := termfmt.Bytes(v.RequestedCapacityMinBytes), "never"
+	capacity, compared := replicastatus.Capacity(v.Volume), "never"
 	if v.NodeLost {
 		summary = "no current replica is available"
 	} else if usage := replicastatus.Usage(v.Replication); usage != "" {
