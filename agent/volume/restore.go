@@ -54,7 +54,7 @@ func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, re
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
 	if len(old) > 0 && !replace && !incomplete {
-		return Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is not empty (it contains %q): use the replace option, or restore into a new volume", v.Name, old[0].Name())
+		return Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is not empty (it contains %q): use -replace, or restore into a new volume", v.Name, old[0].Name())
 	}
 	r.Filling = true
 	if err = m.updateMetadata(id, func(r *volumeMeta) { r.Filling = true }); err == nil {

@@ -141,6 +141,8 @@ func judgeBackups(r *report, in Input) {
 		case b != nil && b.Failed > 0:
 			subject.Detail = b.Fault
 			r.add(Critical, "The latest backup of a volume failed", "Fix the cause; the node then tries again.", subject)
+		case (b == nil || b.At == 0) && v.Replication != nil:
+			r.add(Warning, "A replicated volume has no backup, so deleted or damaged data is lost", volumeRemedy, subject)
 		case b == nil || b.At == 0:
 			r.add(Warning, "A volume has no backup, so its data is lost with its node", volumeRemedy, subject)
 		case in.Now.Sub(time.Unix(0, b.At)) > maxBackupAge:

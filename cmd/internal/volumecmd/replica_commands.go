@@ -85,7 +85,10 @@ func volumePromote(app *cli.App) *cli.Command {
 		Name: "promote", Short: "continue with a replica that may lack the latest writes", Args: "VOLUME", MinArgs: 1, MaxArgs: 1,
 		Long: "Failover needs no command. Use this one only if the cluster cannot tell that a replica is current,\n" +
 			"and the other node will not return. Switch that node off first. Writes that only it has are lost\n" +
-			"to the volume; it keeps its data as an old copy. For a planned switchover, use `cluster volume move`.",
+			"to the volume; it keeps its data as an old copy. For a planned switchover, use `cluster volume move`.\n\n" +
+			"If the primary was lost during a rebuild, only the retired replica may be complete. To promote it,\n" +
+			"stop the volume's jobs, run `cluster volume delete -force VOLUME`, find its ID in `cluster volume list`,\n" +
+			"and run `cluster volume adopt -node NODE ID` first.",
 		Example: "cluster volume promote -node db2 postgres",
 		Flags: replicaCommandFlags(&cli.StringFlag{Name: "node", Usage: "`NODE` with the replica to keep, a name or ID prefix"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation"}),
@@ -102,6 +105,9 @@ func promoteReplica(c *cli.Context) error {
 		return err
 	}
 	name, replica := resolve.NodeName(c, client, node), v.Replication.On(node)
+	if v.Replication.IsRetiredOn(node) {
+		return fmt.Errorf("promote volume %q: the replica on node %s is retired, and must be adopted first: see `cluster volume promote -h`", v.Name, name)
+	}
 	if replica == nil {
 		return fmt.Errorf("promote volume %q: node %s has no replica: they are on %s", v.Name, name, replicaNodes(c, client, v.Replication))
 	}

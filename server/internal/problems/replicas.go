@@ -186,6 +186,16 @@ func promotionCandidate(r *cluster.Replication) *cluster.Replica {
 	return nil
 }
 
+// retiredAdvice returns a sentence to append to the remedy for a lost volume, or "".
+func (f *finder) retiredAdvice(r *cluster.Replication) string {
+	for _, old := range r.Stored() {
+		if n := f.Snapshot.Node(old.NodeID); r.IsRetiredOn(old.NodeID) && n != nil && n.Alive() {
+			return ". Node " + n.Name + " still has the replica that a rebuild was replacing: `cluster volume promote -h` shows how to recover it"
+		}
+	}
+	return ""
+}
+
 func (f *finder) promoteCommand(v *cluster.Volume, replica *cluster.Replica) string {
 	return command("volume promote -node "+cluster.ShellWord(f.nodeName(replica.NodeID)), v.Namespace, v.Name)
 }
@@ -195,7 +205,7 @@ func (f *finder) unconfirmedProblem(v *cluster.Volume, candidate *cluster.Replic
 	node, other := f.nodeName(candidate.NodeID), f.nodeName(peer.NodeID)
 	detail := "the replica on node " + node + " may lack writes that only node " + other + " has"
 	if candidate.State == cluster.ReplicaExcluded || candidate.State == cluster.ReplicaJoining {
-		detail = "the replica on node " + node + " lacks the writes since " + formatTime(fromNanos(candidate.Since))
+		detail = "the replica on node " + node + " may lack the writes since " + formatTime(fromNanos(candidate.Since))
 	}
 	p := replicaProblem(api.ProblemVolumeUnconfirmed, v, "waits for confirmation",
 		detail+"; "+cmp.Or(f.replicaFault(v.Replication), "the nodes are not connected"),

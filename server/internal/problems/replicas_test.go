@@ -33,6 +33,13 @@ func TestReplicaProblems(t *testing.T) {
 			v.Replication.Replicas = v.Replication.Replicas[:1]
 			w.Save(v)
 		}, "volume-degraded", "provide another node cluster volume delete "},
+		"primary lost during a rebuild": {func(w world) {
+			v := w.Volume("data")
+			r := v.Replication
+			r.Retired, r.Replicas[1] = []cluster.Replica{r.Replicas[1]}, cluster.Replica{ID: w.NewID(), NodeID: nodeC, State: cluster.ReplicaNew}
+			w.Down(nodeA)
+			w.Save(v)
+		}, "node-down,  volume-unavailable", "Node b still has the replica"},
 		"failing over":   {func(w world) { w.Down(nodeA) }, "node-down,  volume-degraded", "node a is down"},
 		"both down":      {func(w world) { w.Down(nodeA); w.Down(nodeB); w.Save(w.Volume("data")) }, "node-down,  volume-unavailable,node-down", ""},
 		"stale survivor": {func(w world) { w.Exclude("data"); w.Down(nodeA) }, "node-down,  volume-unconfirmed critical", "cluster volume promote -node b data"},

@@ -62,7 +62,10 @@ func (f *finder) findVolumeProblems() {
 			p.Detail, p.Since, p.CausedBy = "its node "+holder.Name+" is down; "+lastBackup(v), fromSeconds(holder.StatusUpdatedAt), f.downProblem(holder.ID)
 			p.Remedy = "Bring its node back, or restore it"
 		}
-		f.add(v.ID.String(), f.withRestore(p, v))
+		if p = f.withRestore(p, v); v.Lost(holder) {
+			p.Remedy += f.retiredAdvice(v.Replication)
+		}
+		f.add(v.ID.String(), p)
 	}
 }
 
