@@ -85,9 +85,11 @@ func checkAgentRestart(w *workload, primary, _ *guest) {
 	before := w.run(primary, history)
 	for _, command := range []string{"systemctl restart cluster", "dpkg --force-unsafe-io -i /mnt/current.deb"} {
 		for _, g := range w.guests {
+			const watcher = "pgrep -o -P $(systemctl show -P MainPID cluster) drbdsetup" // an upgrade keeps the agent's own PID
+			old := w.run(g, watcher)
 			w.run(g, "%s", command)
 			w.await("the new agent on "+g.name, func(ctx context.Context) error {
-				_, err := g.Run(ctx, "pgrep -P $(systemctl show -P MainPID cluster) drbdsetup")
+				_, err := g.Run(ctx, "new=$("+watcher+"); [ $new != "+old+" ]")
 				return err
 			})
 			w.awaitPair()
