@@ -173,7 +173,7 @@ stage_debian() { boot_test ./e2e/hosts TestDebianHost; }
 stage_arm64() { boot_test ./e2e/hosts TestARM64Host; }
 stage_cgroup_v2() { boot_test ./e2e/emulated TestCgroupV2; }
 stage_storage() { boot_test ./e2e/hosts 'TestStorage(Faults|Chaos)'; }
-stage_storage_usage() { boot_test ./e2e/hosts 'TestStorage(Lifecycle|PostgreSQL)'; }
+stage_storage_usage() { boot_test ./e2e/hosts 'TestStorage(Lifecycle|PostgreSQL|DockerEngine)'; }
 stage_storage_stock() { boot_test ./e2e/hosts TestStorageStockKernel; }
 stage_systemd() { .ci/systemd; }
 stage_ssh_setup() { .ci/ssh-setup; }

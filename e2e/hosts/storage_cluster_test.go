@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -77,8 +78,8 @@ func (g *guest) dial(ctx context.Context, port uint16) (net.Conn, error) {
 	return conn, err
 }
 
-// bootGuests returns a cluster without agents.
-func bootGuests(t *testing.T, system vm.System, count int) *storageCluster {
+// bootGuests returns a cluster without agents. The guests also get the named programs of this host.
+func bootGuests(t *testing.T, system vm.System, count int, programs ...string) *storageCluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("needs root and QEMU")
@@ -101,6 +102,11 @@ func bootGuests(t *testing.T, system vm.System, count int) *storageCluster {
 		vm.RunTool(t, "cp", c.binary, filepath.Join(tools, "cluster"))
 	}
 	vm.RunTool(t, "cp", "-r", "e2e/hosts/testdata/storage/guest/.", tools)
+	for _, name := range programs {
+		path, err := exec.LookPath(name)
+		c.check(err)
+		vm.RunTool(t, "cp", path, tools)
+	}
 	image := vm.NewImage(t, system, tools)
 	for i := range count {
 		name := string(rune('a' + i))
