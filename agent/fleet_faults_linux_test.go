@@ -226,8 +226,8 @@ var regressionSeeds = []struct {
 func TestFleetSurvivesRandomFaults(t *testing.T) {
 	fleets := append(regressionSeeds, regressionSeeds[:0:0]...)
 	sizes := []fleetSize{smallFleet, largeFleet}
-	if testing.Short() && *fleetSeed == 0 { // the regression seeds cover both sizes
-		sizes = nil
+	if testing.Short() && *fleetSeed == 0 { // `make test-all` runs the others
+		fleets, sizes = fleets[:1], nil
 	}
 	for _, size := range sizes {
 		fleets = append(fleets, regressionSeeds[0])
