@@ -32,9 +32,9 @@ arm64             hosts     180  -     a container on an emulated arm64 kernel
 cgroup-v2         hosts     120  -     driver tests on an emulated kernel with only cgroup v2
 systemd           hosts     240  -     the installation guide and the package, on three hosts
 ssh-setup         hosts     180  -     cluster init and cluster node add, on three hosts
-storage           hosts     720  -     faults of a replicated volume, on three hosts with DRBD
-storage-usage     hosts     420  -     operations on replicated volumes, and a failover of PostgreSQL
-storage-stock     hosts     600  -     encryption, isolation and memory pressure of DRBD on a stock kernel
+storage           hosts     780  -     faults of a replicated volume, on three hosts with DRBD
+storage-usage     hosts     600  -     operations on replicated volumes; failovers of PostgreSQL and with Docker Engine
+storage-stock     hosts    1200  -     encryption, isolation and memory pressure of DRBD on a stock kernel
 leaks             every      15  -     a search for leftover processes, mounts and containers'
 
 # stage_column NAME N prints column N of the stage's row.
