@@ -42,7 +42,7 @@ func (di *DiagnosisInput) drainNotes() (notes []string) {
 func (di *DiagnosisInput) drainNote(n *Node, allocs []*Allocation) string {
 	deadline := n.DrainStrategy.ForceDeadline
 	for _, v := range di.Volumes {
-		if v.NodeID != n.ID || v.Move != nil || !slices.ContainsFunc(allocs, func(a *Allocation) bool { return a.Uses(v) }) {
+		if v.NodeID != n.ID || v.Move != nil || v.Share != nil || !slices.ContainsFunc(allocs, func(a *Allocation) bool { return a.Uses(v) }) {
 			continue
 		}
 		fate := "keep the drain from completing"

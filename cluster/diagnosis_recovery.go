@@ -71,7 +71,7 @@ func (di *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*a
 		if w.up != nil {
 			continue
 		}
-		volumes := di.requiredVolumes(g, w.index)
+		volumes := slices.DeleteFunc(di.requiredVolumes(g, w.index), func(v *Volume) bool { return v.Share != nil })
 		if !slices.ContainsFunc(volumes, func(v *Volume) bool { return v.NodeID != volumes[0].NodeID }) {
 			continue
 		}

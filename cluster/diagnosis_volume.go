@@ -40,6 +40,9 @@ func (di *DiagnosisInput) explainLostVolumes(c *Cause, lost []*Volume) {
 		where := "node " + v.Holder().Short() + ", which was removed from the cluster"
 		if n := di.node(v.Holder()); n != nil && n.Alive() {
 			where = "node " + n.Name + ", where " + v.Failure(n).String()
+			if v.Share != nil {
+				where = v.Share.String() + ", which node " + n.Name + " cannot use: " + v.Failure(n).Cause
+			}
 			if repair := (Remedy{Text: "on " + n.Name + ", " + v.Failure(n).Repair()}); !slices.Contains(c.Remedies, repair) {
 				c.Remedies = append(c.Remedies, repair)
 			}
@@ -113,7 +116,7 @@ func (di *DiagnosisInput) dependsOn(g *TaskGroup, index int, v *Volume) bool {
 	})
 }
 
-// ReplicaAdvice is a problem of one of a job's replicated volumes.
+// ReplicaAdvice is a problem of one of a job's replicated or shared volumes.
 type ReplicaAdvice struct {
 	Volume string
 	Text   string

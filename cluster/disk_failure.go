@@ -12,13 +12,14 @@ import (
 type DiskFailure struct {
 	Kind  DiskFailureKind
 	Path  string
-	Since int64 `json:",omitempty"` // unix seconds, by the node's clock
+	Since int64  `json:",omitempty"` // unix seconds, by the node's clock
+	Cause string `json:",omitempty"` // of DiskShareFailed, for display
 }
 
 // DiskFailureKind is the kind of a DiskFailure. An unknown kind is a failure too.
 type DiskFailureKind string
 
-// The kinds of disk failures. The last four apply only to volumes.
+// The kinds of disk failures. The last five apply only to volumes.
 const (
 	DiskHung            DiskFailureKind = "hung"
 	DiskReadOnly        DiskFailureKind = "read-only"
@@ -27,6 +28,7 @@ const (
 	DiskUnmounted       DiskFailureKind = "unmounted"
 	DiskRecordDamaged   DiskFailureKind = "record-damaged"   // Path is the volume's metadata file
 	DiskReplicaUnusable DiskFailureKind = "replica-unusable" // has no Path
+	DiskShareFailed     DiskFailureKind = "share-failed"     // Path is the share
 )
 
 // String returns a clause for messages, such as "the disk of /srv/db does not respond".
@@ -46,6 +48,8 @@ func (f DiskFailure) String() string {
 		return "the volume record " + f.Path + " is damaged"
 	case DiskReplicaUnusable:
 		return "the replica cannot be attached"
+	case DiskShareFailed:
+		return "the share " + f.Path + " is unavailable: " + f.Cause
 	}
 	return "the disk of " + f.Path + " has failed"
 }
@@ -61,6 +65,8 @@ func (f DiskFailure) Repair() string {
 		return "put the file back, and restart the agent"
 	case DiskReplicaUnusable:
 		return "fix the error that `cluster volume status` shows"
+	case DiskShareFailed:
+		return "check the connection to the share, and the file server"
 	}
 	return "check the host's kernel log (dmesg), and repair or replace the disk"
 }

@@ -16,6 +16,7 @@ const AttributeJobFeatures = "cluster.job_features"
 // names a setting of its level that the group uses, or returns "". A released level never changes.
 var featureLevels = []func(*TaskGroup) string{
 	(*TaskGroup).level1Feature, // 0.3.0
+	(*TaskGroup).level2Feature, // 0.4.0
 }
 
 // NewestFeatureLevel returns the highest feature level that this version supports.
@@ -61,6 +62,19 @@ func (j *Job) GatedFeature() string {
 func (g *TaskGroup) GatedFeature() string {
 	_, setting := g.FeatureLevel()
 	return setting
+}
+
+func (g *TaskGroup) level2Feature() string {
+	for _, name := range sortedNames(g.Volumes) {
+		switch r := g.Volumes[name]; {
+		case r == nil:
+		case r.Type == VolumeTypeCSI:
+			return `a volume with type = "csi"`
+		case IsMultiNode(r.AccessMode):
+			return "a multi-node access mode"
+		}
+	}
+	return ""
 }
 
 func (g *TaskGroup) level1Feature() string {

@@ -29,6 +29,8 @@ const (
 	PlacementVolumeInUse      PlacementCode = "volume_in_use"     // Volume; Holder if of another group
 	PlacementVolumeElsewhere  PlacementCode = "volume_elsewhere"  // Volume, Node, NodeState
 	PlacementVolumeClaimed    PlacementCode = "volume_claimed"    // Volume, Node, NodeState
+	PlacementShareInUse       PlacementCode = "share_in_use"      // Detail, Remedy, Volume
+	PlacementShareClaimed     PlacementCode = "share_claimed"     // Detail, Remedy, Volume, Node, NodeState
 	PlacementExhausted        PlacementCode = "exhausted"         // Detail: the resource, such as "cpu"
 	PlacementPortInUse        PlacementCode = "port_in_use"       // Port, PortLabel; Holder, HolderJob if known
 	PlacementNoDynamicPort    PlacementCode = "no_dynamic_port"   // none
@@ -114,8 +116,10 @@ func (m AllocMetric) rejections(counts map[string]int, decode func(key string) P
 // is on another available node, because a different reason then applies to that node.
 func (r PlacementReason) volumeCause() CauseCode {
 	switch r.Code {
-	case PlacementVolumeInUse:
+	case PlacementVolumeInUse, PlacementShareInUse:
 		return CauseVolumeTaken
+	case PlacementShareClaimed:
+		return CauseWaitsForNode
 	case PlacementVolumeMissing, PlacementVolumeDeleted, PlacementVolumePending:
 		return CauseVolumeMissing
 	case PlacementVolumeElsewhere, PlacementVolumeClaimed:

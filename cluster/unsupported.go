@@ -45,8 +45,8 @@ var unsupportedSettings = []Unsupported{
 	warn[Job]("AllAtOnce", "allocations that fit are placed, and the rest wait"),
 	refuse[Job]("Multiregion", "there is only one region; remove the block"),
 	warn[TaskGroup]("Consul", "service discovery is built in"),
-	refuse[VolumeRequest]("Type", "there are no CSI plugins; set type = \"host\" and create the volume with `cluster volume create`", "host").withAdvice(csiVolumeAdvice),
 	refuse[VolumeRequest]("AttachmentMode", "volumes are always mounted as directories", "file-system"),
+	warn[VolumeRequest]("MountOptions", "only operators set mount options, on the volume or its storage class"),
 	refuse[Network]("Mode", "networking is built in and uses no CNI plugins; set mode = \"bridge\" to give each allocation its own network", NetworkHost, NetworkBridge, NetworkNone).withAdvice(suggestNetworkMode),
 	warn[Network]("CNI", "networking is built in and uses no CNI plugins"),
 	warn[Service]("TaggedAddresses", "it is stored but not published"),
@@ -58,7 +58,8 @@ var unsupportedSettings = []Unsupported{
 	warn[VolumeMount]("SELinuxLabel", "the directory keeps its label; on an SELinux host, label it container_file_t"),
 	warn[Task]("Vault", "templates and secret blocks read cluster variables instead of Vault, and the task gets no Vault token"),
 	warn[Task]("Consul", "service discovery is built in"),
-	refuse[Task]("CSIPluginConfig", "nodes create volumes without plugins; remove the task").withAdvice(csiPluginAdvice),
+	refuse[Task]("CSIPluginConfig", "nodes mount NFS and SMB shares without plugins; remove the task, and name the share with `cluster storage class add` "+
+		"or `cluster volume register`, which reads CSI volume specifications. Jobs can keep type = \"csi\"; see the guide \"Shared volumes\""),
 	warn[Task]("Kind", "there is no service mesh"),
 }
 

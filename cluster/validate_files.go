@@ -133,11 +133,8 @@ func taskRelativePath(inherited string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(path.Clean(taskDirReplacer.Replace(inherited)), "../"), "/")
 }
 
-// Volume access modes.
-var (
-	hostAccessModes = []string{"single-node-reader-only", "single-node-writer", "single-node-single-writer", "single-node-multi-writer"}
-	csiAccessModes  = []string{"single-node-reader-only", "single-node-writer", "multi-node-reader-only", "multi-node-single-writer", "multi-node-multi-writer"}
-)
+// csiAccessModes are the access modes of requests with type = "csi".
+var csiAccessModes = []string{"single-node-reader-only", "single-node-writer", "multi-node-reader-only", "multi-node-single-writer", "multi-node-multi-writer"}
 
 func (v *validator) volumes(at Path, g *TaskGroup) {
 	for _, name := range sortedNames(g.Volumes) {
@@ -155,8 +152,8 @@ func (v *validator) volumes(at Path, g *TaskGroup) {
 		switch r.Type {
 		case "host":
 			v.check(r.MountOptions == nil, where.Field("mount_options"), "host volumes cannot have mount options")
-			v.accessMode(where, r, hostAccessModes)
-		case "csi":
+			v.accessMode(where, r, accessModes)
+		case VolumeTypeCSI:
 			v.check(r.AccessMode != "", where, "CSI volumes must have an access mode; set access_mode")
 			v.check(r.AttachmentMode != "", where, `CSI volumes must have an attachment mode; set attachment_mode = "file-system" or "block-device"`)
 			v.check(!r.Sticky, where.Field("sticky"), "CSI volumes cannot be sticky")

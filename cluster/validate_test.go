@@ -286,13 +286,6 @@ func TestUnsupportedSettings(t *testing.T) {
 	refused, warned := j.CheckSupported()
 	want := `region: region = "eu" is not supported yet: the only region is "global"
 group "a" > network[0] > mode: mode = "cni/x" is not supported yet: networking is built in and uses no CNI plugins; set mode = "bridge" to give each allocation its own network
-group "a" > volume "y" > type: type = "csi" is not supported yet: there are no CSI plugins; set type = "host" and create the volume with ` + "`cluster volume create`" + `:
-      volume "y" {
-        type   = "host"
-        source = "d"
-      }
-  and create the volume:
-      cluster volume create -name d
 multiregion: the "multiregion" block is not supported yet: there is only one region; remove the block`
 	if refused.Lines() != want {
 		t.Errorf("refused\n%s\nwant %s", refused.Lines(), want)

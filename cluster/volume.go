@@ -15,7 +15,8 @@ import (
 type VolumeRequest struct {
 	// Name is the name that tasks in the group use for the volume.
 	Name string `hcl:"name,label"`
-	// Type is the volume type. A host volume is a directory on the node.
+	// Type is the volume type. Both types use the cluster volume or static host volume with the
+	// source's name. With csi, the claim on a volume that is local to a node is always sticky.
 	Type string `hcl:"type" enum:"host csi"`
 	// Source is the name of the volume on the node or in the cluster.
 	Source string `hcl:"source"`
@@ -26,9 +27,10 @@ type VolumeRequest struct {
 	// PerAlloc appends the allocation index ([0], [1], …) to the source, so that each allocation
 	// has its own volume.
 	PerAlloc bool `hcl:"per_alloc"`
-	// AccessMode controls concurrent use. With single-node-writer and single-node-single-writer,
-	// one allocation uses the volume at a time, and the next starts only after the previous one has
-	// fully stopped. With single-node-multi-writer or no access mode, allocations share it.
+	// AccessMode controls concurrent use. With single-node-writer, single-node-single-writer and
+	// multi-node-single-writer, one allocation writes to the volume at a time, and the next starts
+	// only after the previous one has fully stopped. With single-node-multi-writer or no access mode,
+	// the writers share one node. With multi-node-multi-writer, those of a shared volume can be on any.
 	AccessMode string `hcl:"access_mode"`
 	// AttachmentMode specifies how the volume is attached.
 	AttachmentMode string `hcl:"attachment_mode" enum:"file-system block-device"`
@@ -36,17 +38,15 @@ type VolumeRequest struct {
 	MountOptions *MountOptions `hcl:"mount_options,block"`
 }
 
+// VolumeTypeCSI is the VolumeRequest.Type of job files that were written for a CSI plugin.
+const VolumeTypeCSI = "csi"
+
 // SourceFor returns the name of the volume that the allocation with that index uses.
 func (r *VolumeRequest) SourceFor(index int) string {
 	if r.PerAlloc {
 		return fmt.Sprintf("%s[%d]", r.Source, index)
 	}
 	return r.Source
-}
-
-// Exclusive reports whether the request needs exclusive write access.
-func (r *VolumeRequest) Exclusive() bool {
-	return !r.ReadOnly && (r.AccessMode == "single-node-writer" || r.AccessMode == "single-node-single-writer")
 }
 
 // WritesTo reports whether the group's allocation with that index can write to the named volume,

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -10,7 +9,7 @@ import (
 
 // Volume is a dynamic host volume: a directory on a node that the cluster created or registered for
 // the jobs of a namespace. The replicated state records its node, and only that node has its
-// content.
+// content, unless the volume is replicated or shared.
 type Volume struct {
 	Namespace string
 	ID        ID
@@ -21,7 +20,7 @@ type Volume struct {
 	PluginID string
 	NodePool string
 	// NodeID is the node that has the volume. If a request omits it, a node is chosen by
-	// constraints, pool and free space.
+	// constraints, pool and free space. Of a shared volume, it is the node that makes backups.
 	NodeID      ID
 	Constraints []Constraint
 
@@ -38,8 +37,20 @@ type Volume struct {
 	ReplicationSpec *ReplicationSpec `json:",omitempty"`
 	// Replication is the state of a replicated volume, or nil. Only servers set it.
 	Replication *Replication `json:",omitempty"`
-	// ConversionFailure is why the last conversion was canceled, or "". Only servers set it.
+	// ConversionFailure is why the last conversion or ClassMove was canceled, or "". Only servers set it.
 	ConversionFailure string `json:",omitempty"`
+
+	// Class is the storage class that a request asks for, or "" for the default. Only a shared volume
+	// stores it; see StorageClass.
+	Class string `json:",omitempty"`
+	// Share is the storage of a shared volume, or nil. A request with it registers the whole share.
+	Share *Share `json:",omitempty"`
+	// Failover applies to a shared volume. In a request, "" keeps it, or selects that of the class.
+	Failover VolumeFailover `json:",omitempty"`
+	// Sharing is the state of a shared volume, or nil. Only servers set it.
+	Sharing *Sharing `json:",omitempty"`
+	// ClassMove is the move to another storage class, or nil. Only servers set it.
+	ClassMove *ClassMove `json:",omitempty"`
 
 	HostPath string
 	State    VolumeState
@@ -55,7 +66,8 @@ type Volume struct {
 	CreateTime  int64
 	ModifyIndex uint64
 	ModifyTime  int64
-	// SettingsIndex, of a replicated volume, is the last ModifyIndex that was not due to its replication.
+	// SettingsIndex is the last ModifyIndex that was not due to replication, sharing or a ClassMove. It is
+	// 0 without those.
 	SettingsIndex uint64 `json:",omitempty"`
 }
 
@@ -116,7 +128,7 @@ func (v *Volume) Holder() ID {
 // AddReservedBytes adds the space that the volume reserves in the data directory of each node.
 func (v *Volume) AddReservedBytes(byNode map[ID]int64) {
 	size := max(v.RequestedCapacityMinBytes, v.CapacityBytes)
-	if v.Replication == nil {
+	if v.Replication == nil && v.Share == nil {
 		byNode[v.NodeID] += size
 	}
 	for _, replica := range v.Replication.Stored() {
@@ -128,8 +140,12 @@ func (v *Volume) AddReservedBytes(byNode map[ID]int64) {
 
 // Lost reports whether the volume was ready and the node with its data is down, was removed, or
 // reports a [Volume.Failure]. holder is the node that Holder names, nil if the cluster no longer has it.
-// A replicated volume is not lost while its secondary can take over.
+// A replicated volume is not lost while its secondary can take over, and a shared one only while its
+// node cannot reach the share.
 func (v *Volume) Lost(holder *Node) bool {
+	if v.Share != nil {
+		return v.State == VolumeReady && v.ShareFailure(holder) != nil && holder.Alive()
+	}
 	if v.Replication != nil && v.Replication.Secondary().CanTakeOver() {
 		return false
 	}
@@ -183,7 +199,7 @@ func (v *Volume) Validate() error {
 	check.check(v.RequestedCapacityMaxBytes == 0 || v.RequestedCapacityMinBytes <= v.RequestedCapacityMaxBytes, "capacity_max", "must not be less than capacity_min")
 	for i, c := range v.RequestedCapabilities {
 		at := Path("").Index("capability", i)
-		check.check(slices.Contains(hostAccessModes, c.AccessMode), at.Field("access_mode"), "access_mode must be %s, got %s%s", oneOf(hostAccessModes), quote(c.AccessMode), didYouMean(c.AccessMode, hostAccessModes))
+		check.check(slices.Contains(accessModes, c.AccessMode), at.Field("access_mode"), "access_mode must be %s, got %s%s", oneOf(accessModes), quote(c.AccessMode), didYouMean(c.AccessMode, accessModes))
 		check.check(c.AttachmentMode == "" || c.AttachmentMode == "file-system", at.Field("attachment_mode"), "attachment_mode must be \"file-system\", got %s", quote(c.AttachmentMode))
 	}
 	if spec := v.ReplicationSpec; spec != nil {
@@ -195,11 +211,26 @@ func (v *Volume) Validate() error {
 			check.check(isDevicePath(device), "devices", "%s is not a device path, such as /dev/disk/by-id/NAME", quote(device))
 		}
 	}
+	check.sharedVolume(v)
 	check.constraints("", v.Constraints, false)
 	if len(check.problems) == 0 {
 		return nil
 	}
 	return Errorf(CodeInvalid, "create volume %s: %s", quote(v.Name), check.problems.Lines())
+}
+
+func (v *validator) sharedVolume(volume *Volume) {
+	v.check(volume.Class == "" || IsName(volume.Class, "-_"), "class", "a class name must be 1 to %d letters, digits, dashes and underscores", MaxNameLength)
+	if err := volume.Failover.Validate(); err != nil {
+		v.check(false, "failover", "%v", err)
+	}
+	if volume.Share == nil {
+		return
+	}
+	if err := volume.Share.Validate(); err != nil {
+		v.check(false, "share", "%v", err)
+	}
+	v.check(volume.Class == "" && volume.HostPath == "" && volume.ReplicationSpec == nil, "share", "cannot be combined with a class, a host_path or replicas")
 }
 
 func isDevicePath(text string) bool {
@@ -240,38 +271,10 @@ func (j *Job) Claimant() string {
 	return j.ID
 }
 
-// Exclusive reports whether every writer of the volume needs exclusive access.
-func (v *Volume) Exclusive() bool {
-	for _, c := range v.RequestedCapabilities {
-		if c.AccessMode == "single-node-multi-writer" {
-			return false
-		}
-	}
-	return len(v.RequestedCapabilities) > 0
-}
-
-// Refuses returns the reason why a request may not use the volume, or "". Read-only requests always
-// may, and a request without an access mode takes the volume's.
-func (v *Volume) Refuses(r *VolumeRequest) string {
-	var modes []string
-	for _, c := range v.RequestedCapabilities {
-		modes = append(modes, c.AccessMode)
-	}
-	writes := slices.ContainsFunc(modes, func(mode string) bool { return mode != "single-node-reader-only" })
-	switch {
-	case len(modes) == 0 || r.ReadOnly || slices.Contains(modes, r.AccessMode) || r.AccessMode == "" && writes:
-		return ""
-	case !writes:
-		return fmt.Sprintf("host volume %q is read-only, but the group requests write access: set read_only = true", v.Name)
-	default:
-		return fmt.Sprintf("host volume %q was created with access_mode %s, but the group requests %s", v.Name, strings.Join(modes, ", "), r.AccessMode)
-	}
-}
-
-// Uses reports whether the allocation is on the volume's node and requests the volume.
+// Uses reports whether the allocation requests the volume and, unless that is shared, is on its node.
 func (a *Allocation) Uses(v *Volume) bool {
 	g := a.Group()
-	if g == nil || a.Namespace() != v.Namespace || a.NodeID != v.NodeID {
+	if g == nil || a.Namespace() != v.Namespace || a.NodeID != v.NodeID && v.Share == nil {
 		return false
 	}
 	for _, request := range g.Volumes {

@@ -56,7 +56,7 @@ var badJobFileCases = []errorCase{
 	{"driver missing", "job run in", strings.Replace(trueJob, `driver = "raw_exec"`, "", 1), "", 1,
 		"in:3,5-13: Missing task driver, such as driver = \"docker\"\n     3 |     task \"t\" {"},
 	{"unsupported block", "job run in", strings.Replace(trueJob, "driver", "csi_plugin {\n        id   = \"x\"\n        type = \"node\"\n      }\n      driver", 1), "", 1,
-		"in:4,7-17: the \"csi_plugin\" block is not supported yet: nodes create volumes without plugins<any>\n     4 |       csi_plugin {<any>"},
+		"in:4,7-17: the \"csi_plugin\" block is not supported yet: nodes mount NFS and SMB shares without plugins<any>\n     4 |       csi_plugin {<any>"},
 	{"unsupported attribute", "job run in", strings.Replace(trueJob, "task", "network {\n        mode = \"cni/lan\"\n    }\n    task", 1), "", 1,
 		"in:4,9-13: mode = \"cni/lan\" is not supported yet: <any>\n     4 |         mode = \"cni/lan\""},
 	{"lists nested deeply", "job run in", "job \"a\" {\n  meta = " + strings.Repeat("[", 1e5) + "\n}\n", "", 1,

@@ -82,7 +82,7 @@ func TestCorpusValid(t *testing.T) {
 	}
 }
 
-// checkSupported checks that real files are refused only for another region or CSI, and have only
+// checkSupported checks that real files are refused only for another region or a CSI plugin, and have only
 // the known warnings about ineffective settings.
 func checkSupported(t *testing.T, result *jobspec.Result) {
 	t.Helper()
@@ -90,7 +90,7 @@ func checkSupported(t *testing.T, result *jobspec.Result) {
 		return slices.ContainsFunc(all, func(words string) bool { return strings.HasPrefix(d.Text, words) })
 	}
 	for _, d := range result.Refused {
-		if !begins(d, "region = ", `type = "csi"`, `the "csi_plugin" block`) {
+		if !begins(d, "region = ", `the "csi_plugin" block`) {
 			t.Errorf("unexpected refusal: %s", d)
 		}
 	}

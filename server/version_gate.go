@@ -24,8 +24,8 @@ func (ap *autopilot) checkCommandSupported(command state.Command) error {
 		return nil
 	}
 	// A failover must not wait for a dead server to announce its version. Each server had to support
-	// replication when the first such volume was created, or when it was admitted.
-	if needs == state.KindSwapVolumes && ap.state.snapshot().HasReplicatedVolumes() {
+	// the command when the first such volume was created, or when it was admitted.
+	if needs == state.KindSwapVolumes && ap.state.snapshot().HasManagedVolumes() {
 		return nil
 	}
 	if err := ap.checkSupported(needs); err != nil {

@@ -1,4 +1,4 @@
-# Each CSI volume is reported with the lines that replace it.
+# CSI volumes are accepted. Their mount options have no effect.
 job "shop" {
   namespace = "ops"
 

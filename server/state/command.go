@@ -68,7 +68,8 @@ const (
 	KindHostAccess
 	// KindTypedFields wraps a command whose objects have typed fields; see EncodeTyped.
 	KindTypedFields
-	// KindSwapVolumes also announces that a server manages replicated volumes as leader.
+	// KindSwapVolumes also announces that a server manages replicated and shared volumes as leader, and
+	// knows job feature level 2.
 	KindSwapVolumes
 	kindEnd // not a kind; add new kinds above
 )

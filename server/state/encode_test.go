@@ -31,7 +31,7 @@ func sampleCommands(t testing.TB) []Command {
 		fillNonZero(t, reflect.ValueOf(v).Elem())
 	}
 	local := volume
-	local.ReplicationSpec, local.Replication, local.SettingsIndex = nil, nil, 0
+	dropManagedFields(&local)
 	update.ClientStatus, update.Health = cluster.ClientFailed, cluster.HealthUnhealthy
 	for i := range update.TaskStates {
 		update.TaskStates[i].State = cluster.TaskDead

@@ -105,7 +105,7 @@ func encodeMetrics(e *codec.Encoder, metrics map[string]cluster.AllocMetric) {
 // encodeVolume always writes the backup host, policy and history, which have no other form; see Needs.
 func encodeVolume(e *codec.Encoder, v *cluster.Volume) {
 	stored := *v
-	stored.ReplicationSpec, stored.Replication, stored.SettingsIndex = nil, nil, 0 // only SwapVolumes stores them
+	dropManagedFields(&stored)
 	if !e.TypedField(v.RestoreTarget) {
 		stored.RestoreTarget = false
 	}

@@ -68,7 +68,7 @@ var (
 	ungated        = jobGate{commandVersion: 1}
 	hostAccessGate = jobGate{KindHostAccess, 3, 13}
 	// featureGates has the gate of each feature level; see cluster.Job.FeatureLevel.
-	featureGates = []jobGate{ungated, {KindJobFeatures, 2, 11}}
+	featureGates = []jobGate{ungated, {KindJobFeatures, 2, 11}, {KindSwapVolumes, 3, 13}}
 )
 
 // FeatureLevelNeeds returns the command kind that servers announce if they support a feature level.
@@ -103,28 +103,32 @@ func (j *RegisterJob) version() byte   { return gateOf(j.Job).commandVersion }
 func (j *LaunchJob) version() byte     { return gateOf(j.Job).commandVersion }
 func (a *WithAdmission) version() byte { return gateOf(storedJob(a)).commandVersion }
 
-// jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
-func (sn *Snapshot) jobFormat() (format byte) {
+// newestJobGate returns the newest gate of the retained job versions.
+func (sn *Snapshot) newestJobGate() jobGate {
+	newest := ungated
 	for _, number := range sn.jobNumbers.All() {
 		versions := sn.jobs.At(number).versions
 		for i := range versions {
-			format = max(format, gateOf(versions[i].spec).format)
+			if gate := gateOf(versions[i].spec); gate.kind > newest.kind {
+				newest = gate
+			}
 		}
 	}
-	return format
+	return newest
 }
+
+// jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
+func (sn *Snapshot) jobFormat() byte { return sn.newestJobGate().format }
 
 // RestoreNeeds returns the newest command kind that all servers must support before this state can
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {
-	if sn.HasReplicatedVolumes() {
+	if sn.HasManagedVolumes() {
 		return KindSwapVolumes
 	}
 	format := sn.format()
-	for _, gate := range slices.Backward(featureGates) {
-		if gate.format == format {
-			return gate.kind
-		}
+	if gate := sn.newestJobGate(); gate.format == format && gate != hostAccessGate {
+		return gate.kind
 	}
 	switch format {
 	case typedFieldsFormat:

@@ -15,7 +15,7 @@ import (
 
 // UpsertVolume creates or updates a volume. It fails with CodeConflict if the stored volume has
 // changed since the proposer read it, and with CodeRejected if the node has another volume with
-// that name in the namespace. Of a replicated volume, it neither compares nor changes what
+// that name in the namespace. Of a replicated or shared volume, it neither compares nor changes what
 // [SwapVolumes] maintains.
 type UpsertVolume struct {
 	At        int64
@@ -51,8 +51,8 @@ func (c *DeleteVolumeClaim) request() string { return c.RequestID }
 
 func (v *UpsertVolume) apply(w *writer) (Result, error) {
 	next, seen := *v.Volume, v.Seen
-	if old, exists := w.volumes.Get(next.ID); exists && old.Replication != nil && seen >= old.SettingsIndex {
-		keepReplication(&next, old)
+	if old, exists := w.volumes.Get(next.ID); exists && isManaged(old) && seen >= old.SettingsIndex {
+		keepManagedFields(&next, old)
 		next.SettingsIndex, seen = w.index, max(seen, old.ModifyIndex)
 	}
 	if err := w.checkVolumeWrite(&next, seen); err != nil {
@@ -78,9 +78,9 @@ func (w *writer) checkVolumeWrite(next *cluster.Volume, seen uint64) error {
 		return nil
 	case shareMinor(next, other):
 		return cluster.Errorf(cluster.CodeRejected, "write volume %q: volume %s has the same DRBD device number", next.Name, other.ID.Short())
-	case other.NodeID != next.NodeID:
+	case other.NodeID != next.NodeID, other.Share != nil, next.Share != nil:
 		return cluster.Errorf(cluster.CodeRejected, "write volume %q: volume %s has that name, and the name of a replicated "+
-			"volume must be unique in its namespace: delete one of them, or choose another name", next.Name, other.ID.Short())
+			"or shared volume must be unique in its namespace: delete one of them, or choose another name", next.Name, other.ID.Short())
 	default:
 		return cluster.Errorf(cluster.CodeRejected, "write volume %q: its node already has a volume with that name, %s", next.Name, other.ID.Short())
 	}
@@ -247,22 +247,34 @@ func (d *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 // usersOf iterates over the non-terminal allocations that may use the volume.
 func (d *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
-		number, exists := d.nodeNumbers.Get(v.NodeID)
-		if !exists {
+		if v.Share == nil {
+			if number, exists := d.nodeNumbers.Get(v.NodeID); exists {
+				d.usersOnNode(number, v, yield)
+			}
 			return
 		}
-		entry := d.nodes.At(number)
-		if entry.node != nil {
-			if _, configured := entry.node.HostVolume(v.Name); configured { // a host volume from the node's configuration takes precedence
-				return
-			}
-		}
-		for _, slot := range entry.slots {
-			if a := d.allocs.at(slot); a.Occupies() && a.Uses(v) && !yield(a) {
+		for _, number := range d.nodeNumbers.All() {
+			if !d.usersOnNode(number, v, yield) {
 				return
 			}
 		}
 	}
+}
+
+// usersOnNode yields the volume's users on one node, and reports whether to continue.
+func (d *stateData) usersOnNode(number uint32, v *cluster.Volume, yield func(*cluster.Allocation) bool) bool {
+	entry := d.nodes.At(number)
+	if entry.node != nil {
+		if _, configured := entry.node.HostVolume(v.Name); configured { // a host volume from the node's configuration takes precedence
+			return true
+		}
+	}
+	for _, slot := range entry.slots {
+		if a := d.allocs.at(slot); a.Occupies() && a.Uses(v) && !yield(a) {
+			return false
+		}
+	}
+	return true
 }
 
 // Volume returns a created or registered volume, or nil.

@@ -10,13 +10,13 @@ import (
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
-// SwapVolumes creates or replaces volumes with their replication state, and stops allocations. It
-// fails like [UpsertVolume], and then changes nothing.
+// SwapVolumes creates or replaces volumes with their replication or sharing state, and stops
+// allocations. It fails like [UpsertVolume], and then changes nothing.
 type SwapVolumes struct {
 	At        int64
 	RequestID string
 	// Volumes have the ModifyIndex of the stored volume, or 0 if it must not exist. At most one may
-	// become replicated.
+	// become replicated. A SettingsIndex of 0 marks a change of settings.
 	Volumes []*cluster.Volume
 	Stops   []cluster.Stop
 	Evals   []cluster.Evaluation
@@ -35,9 +35,9 @@ func (s *SwapVolumes) apply(w *writer) (Result, error) {
 	w.hasTypedFields = true // older releases would load the volumes as local ones
 	for _, v := range s.Volumes {
 		old, exists := w.volumes.Get(v.ID)
-		if v.Replication == nil {
+		if !isManaged(v) {
 			v.SettingsIndex = 0
-		} else if !exists || old.Replication == nil {
+		} else if !exists || !isManaged(old) || v.SettingsIndex == 0 {
 			v.SettingsIndex = w.index
 		}
 		changesState := !exists || old.State != v.State
@@ -45,7 +45,7 @@ func (s *SwapVolumes) apply(w *writer) (Result, error) {
 			v.ModifyTime = w.at
 		}
 		w.putVolume(v)
-		if changesState || old.CapacityBytes != v.CapacityBytes || generationOf(old) != generationOf(v) {
+		if changesState || old.CapacityBytes != v.CapacityBytes || generationOf(old) != generationOf(v) || old.StorageClass() != v.StorageClass() {
 			w.recordChange(Change{Object: v})
 		}
 	}
@@ -56,40 +56,11 @@ func (s *SwapVolumes) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// HasReplicatedVolumes reports whether any volume is replicated.
-func (sn *Snapshot) HasReplicatedVolumes() bool {
-	for v := range sn.volumes.Values() {
-		if v.Replication != nil {
-			return true
-		}
-	}
-	return false
-}
-
 func generationOf(v *cluster.Volume) uint64 {
 	if v.Replication == nil {
 		return 0
 	}
 	return v.Replication.Generation
-}
-
-// keepReplication copies the fields that only SwapVolumes changes.
-func keepReplication(next, old *cluster.Volume) {
-	next.ReplicationSpec, next.Replication, next.State, next.Move = old.ReplicationSpec, old.Replication, old.State, nil
-	next.NodeID, next.HostPath, next.ConversionFailure = old.NodeID, old.HostPath, old.ConversionFailure
-	next.RequestedCapacityMinBytes, next.CapacityBytes = old.RequestedCapacityMinBytes, old.CapacityBytes
-}
-
-// namesClash reports whether two volumes have the same name on one node. A replicated volume can move
-// to any node, so it shares its name only while a replacement is being created.
-func namesClash(a, b *cluster.Volume) bool {
-	if a.Name != b.Name || a.Namespace != b.Namespace {
-		return false
-	}
-	isReplacement := func(v *cluster.Volume) bool {
-		return v.State == cluster.VolumePending && v.IsRestoreTarget() && v.HostPath == ""
-	}
-	return a.NodeID == b.NodeID || (a.Replication != nil || b.Replication != nil) && !isReplacement(a) && !isReplacement(b)
 }
 
 func shareMinor(a, b *cluster.Volume) bool {
