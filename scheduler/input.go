@@ -43,6 +43,8 @@ type Input struct {
 	// that allocation or the caller (alone) needs exclusive access. Otherwise it returns "". nil
 	// means that there are no other jobs.
 	VolumeHolder func(node cluster.ID, volume string, alone bool) string
+	// SharedWriters returns the writers of a shared volume that belong to other jobs. It can be nil.
+	SharedWriters func(*cluster.Volume) []Writer
 	// Occupants returns what makes up a node's usage in Nodes, for preemption. If it is nil, nothing
 	// is preempted.
 	Occupants func(node cluster.ID) Occupants

@@ -61,9 +61,13 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		p.nodes[home] = p.without(home, old)
 		r.changed(home, -1)
 	}
+	r.avoidWriters(a, role.Beside())
 	node := a.node
 	if node < 0 {
 		node = p.stickyNode(r, old)
+	}
+	if node < 0 {
+		node = p.claimHolderNode(r, a, home)
 	}
 	if node < 0 {
 		node = p.stopFirstNode(r, a)
@@ -112,7 +116,8 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 	} else if !a.keepVersion {
 		placement.DeploymentID = p.rollout.id(r.group.Name)
 	}
-	prestage := home >= 0 && p.shouldPrestage(a, node)
+	// On another node, a prestaged allocation could not get the claim of a shared volume.
+	prestage := home >= 0 && p.shouldPrestage(a, node) && (node == home || !p.writesShare(r.group, old))
 	if !prestage && home >= 0 {
 		p.freed++
 	}
@@ -219,6 +224,7 @@ func (p *planner) explain(all []groupState) {
 		}
 		name, j := all[i].group.Name, unplaced[0].job
 		r := newRanker(p, j, j.Group(name), 0, unplaced[0].index)
+		r.avoidWriters(&unplaced[0], unplaced[0].role.Beside())
 		metric := cluster.AllocMetric{
 			NodePool:           j.NodePool,
 			NodesAvailable:     map[string]int{},

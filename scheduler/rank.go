@@ -33,6 +33,7 @@ type ranker struct {
 	score           []float64         // by node: the sum of all scorers except spread
 	scorers         []uint8           // by node: the number of scorers in that sum; 0 if the placement does not fit
 	volumeConflicts []*rejection      // by node: see planner.volumeConflict; nil without volumes
+	writerConflicts []*rejection      // by node: see avoidWriters; nil without volumes
 	peers           []int32           // by node: the group's live allocations
 	jobPeers        []int32           // by node: the job's live allocations; nil unless a constraint needs it
 	affinity        []float64         // by node: its affinity score; nil without affinities
@@ -162,6 +163,9 @@ func (r *ranker) conflict(node int) *rejection {
 	}
 	if r.peers[node] > 0 && r.exclusiveReason != nil {
 		return r.exclusiveReason
+	}
+	if r.writerConflicts != nil && r.writerConflicts[node] != nil {
+		return r.writerConflicts[node]
 	}
 	if r.volumeConflicts == nil {
 		return nil

@@ -96,6 +96,8 @@ func (c *clusterSim) command(t *testing.T, text string) string {
 		c.job = &next
 	case "make":
 		c.createVolume(words)
+	case "share":
+		c.sharedVolume(words)
 	case "hold": // VOLUME NODE HOLDER, or without HOLDER to release it
 		c.hold(words)
 	case "free":

@@ -360,7 +360,7 @@ func WaitsForCapacity(blocked *cluster.Evaluation) bool {
 		}
 		for _, reason := range metric.Filtered() {
 			switch reason.Code {
-			case cluster.PlacementDistinctHosts, cluster.PlacementDistinctProperty, cluster.PlacementVolumeInUse:
+			case cluster.PlacementDistinctHosts, cluster.PlacementDistinctProperty, cluster.PlacementVolumeInUse, cluster.PlacementShareInUse:
 				return true
 			}
 		}

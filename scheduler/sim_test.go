@@ -16,6 +16,8 @@ import (
 // clusterSim is an in-memory cluster with one job. It applies plans as the state store does, and
 // simulates agent reports.
 type clusterSim struct {
+	writers []Writer // of other jobs; see sharedVolume
+
 	now         time.Time
 	index       uint64
 	seed        uint32
@@ -221,7 +223,7 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			g.Affinities = append(g.Affinities, parseAffinity(value))
 		case "spread":
 			g.Spreads = append(g.Spreads, parseSpread(value))
-		case "volume": // NAME, NAME:ro, NAME:alone, NAME:many, NAME:sticky or NAME:each
+		case "volume": // NAME, NAME:ro, NAME:alone, NAME:many, NAME:anywhere, NAME:csi, NAME:sticky or NAME:each
 			name, how, _ := strings.Cut(value, ":")
 			r := &cluster.VolumeRequest{Name: name, Type: "host", Source: name, ReadOnly: how == "ro", PerAlloc: how == "each"}
 			if how == "alone" {
@@ -229,6 +231,12 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			}
 			if how == "many" {
 				r.AccessMode = "single-node-multi-writer"
+			}
+			if how == "anywhere" || how == "csi" {
+				r.AccessMode = "multi-node-multi-writer"
+			}
+			if how == "csi" {
+				r.Type, r.AttachmentMode = cluster.VolumeTypeCSI, "file-system"
 			}
 			r.Sticky = how == "sticky"
 			if g.Volumes == nil {
@@ -327,6 +335,7 @@ func (c *clusterSim) input(eval *cluster.Evaluation) Input {
 	in := Input{Now: c.now, Seed: c.id('s'), Eval: eval, Job: c.job, Deployment: c.deployment(), SnapshotIndex: c.index, Standby: true, Roles: !c.older}
 	in.Allocs, in.Returning = slices.Clone(c.allocs), RollbackVersion(c.versions(), c.deployments)
 	in.Volumes, in.Claims, in.ScalingEvents = c.volumes, c.claims, c.scalings
+	in.SharedWriters = func(*cluster.Volume) []Writer { return c.writers }
 	in.VolumeHolder = func(node cluster.ID, volume string, _ bool) string { return c.holders[volume+node.String()] }
 	for _, e := range c.evals {
 		if !e.Done() && (eval == nil || e.ID != eval.ID) {

@@ -36,8 +36,11 @@ func newVolumeIndex(in Input) volumeIndex {
 }
 
 // exclusive reports whether an allocation needs exclusive access to the volume, by its request or
-// by the volume's access modes.
+// by the volume's access modes. It is false for a shared volume; see avoidWriters.
 func (i *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
+	if i.shared(r.SourceFor(int(index))) != nil {
+		return false
+	}
 	if r.ReadOnly || r.Exclusive() {
 		return r.Exclusive()
 	}
@@ -47,7 +50,7 @@ func (i *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
 // sticky reports whether an allocation index stays bound to the first volume that it used, rather
 // than any with that name.
 func (i *volumeIndex) sticky(r *cluster.VolumeRequest, index int32) bool {
-	return r.Sticky || i.exclusive(r, index)
+	return (r.Sticky || r.Type == cluster.VolumeTypeCSI || i.exclusive(r, index)) && i.shared(r.SourceFor(int(index))) == nil
 }
 
 // onNode returns the volume with that name that an allocation would get on the node. A volume from
@@ -91,6 +94,15 @@ func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.No
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		source := request.SourceFor(int(index))
+		if slices.ContainsFunc(p.volumes.byName[source], func(v *cluster.Volume) bool { return v.ClassMove.IsFinal() }) {
+			return otherRejection(fmt.Sprintf("volume %q is moving to another storage class", source))
+		}
+		if v := p.volumes.shared(source); v != nil {
+			if reason := p.shareRejects(v, request, v.WriteModeOf(g, int(index)), n); reason != nil {
+				return reason
+			}
+			continue
+		}
 		id, readOnly, exists := p.volumes.onNode(n, source)
 		if c := p.claim(g, index, request); c != nil && (!exists || id != c.VolumeID || n.ID != p.claimNode(c)) {
 			return p.claimedElsewhere(c, n)
@@ -206,7 +218,11 @@ func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *clust
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		source := request.SourceFor(int(index))
-		if c := p.claim(g, index, request); c != nil && p.claimNode(c) == n.ID {
+		if v := p.volumes.shared(source); v != nil {
+			if reason := p.waitsForClaimReason(v, v.WriteModeOf(g, int(index)), n); reason != nil {
+				return reason
+			}
+		} else if c := p.claim(g, index, request); c != nil && p.claimNode(c) == n.ID {
 			return p.volumeOnNode(cluster.PlacementVolumeClaimed, source, n.ID)
 		} else if _, _, exists := p.volumes.onNode(n, source); c == nil && exists {
 			if w := p.locateVolume(source); !w.open {
@@ -262,7 +278,7 @@ func (p *planner) exclusiveVolumeReason(g *cluster.TaskGroup) *rejection {
 func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster.ID) *rejection {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
-		if request.ReadOnly {
+		if request.ReadOnly || p.volumes.shared(request.SourceFor(int(index))) != nil {
 			continue
 		}
 		volume, alone := request.SourceFor(int(index)), p.volumes.exclusive(request, index)

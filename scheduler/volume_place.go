@@ -19,7 +19,7 @@ func PlaceVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Vo
 	base, numbered := cutIndex(v.Name)
 	for _, other := range volumes {
 		other.AddReservedBytes(taken)
-		named[other.NodeID] = named[other.NodeID] || other.Name == v.Name && other.Namespace == v.Namespace
+		named[other.NodeID] = named[other.NodeID] || other.Name == v.Name && other.Namespace == v.Namespace && other.Share == nil
 		if of, one := cutIndex(other.Name); numbered && one && of == base && other.Namespace == v.Namespace {
 			alike[other.NodeID]++
 		}

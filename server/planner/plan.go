@@ -220,6 +220,7 @@ func (p *Planner) inputWithNodes(snapshot *state.Snapshot, eval *cluster.Evaluat
 	in.Returning = scheduler.RollbackVersion(snapshot.JobVersions(eval.Namespace, eval.JobID), slices.Collect(snapshot.DeploymentsByJob(eval.Namespace, eval.JobID)))
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, in.Job)
 	in.VolumeHolder = p.overlay.volumeHolder(snapshot, cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID})
+	in.SharedWriters = p.overlay.sharedWriters(snapshot, jobOf(eval))
 	p.addPreemption(&in, snapshot)
 	for other := range snapshot.EvalsByJob(eval.Namespace, eval.JobID) {
 		if other.ID != eval.ID && !other.Done() {

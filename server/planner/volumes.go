@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -68,10 +69,62 @@ func (o *planOverlay) hasVolumeConflict(snapshot *state.Snapshot, job *cluster.J
 	}
 	for _, r := range g.Volumes {
 		volume := r.SourceFor(int(place.Index))
-		exclusive := r.Exclusive() || slices.ContainsFunc(slices.Collect(snapshot.Volumes(job.Namespace)), func(v *cluster.Volume) bool { return v.Name == volume && v.Exclusive() })
+		named := slices.DeleteFunc(slices.Collect(snapshot.Volumes(job.Namespace)), func(v *cluster.Volume) bool { return v.Name != volume })
+		if i := slices.IndexFunc(named, func(v *cluster.Volume) bool { return v.Share != nil }); i >= 0 {
+			if o.hasWriterConflict(snapshot, job.Key(), named[i], named[i].WriteModeOf(g, int(place.Index)), place.NodeID) {
+				return true
+			}
+			continue
+		}
+		exclusive := r.Exclusive() || slices.ContainsFunc(named, (*cluster.Volume).Exclusive)
 		if !r.ReadOnly && o.holderLocked(snapshot, job.Key(), place.NodeID, volume, exclusive) != "" {
 			return true
 		}
 	}
 	return false
+}
+
+// sharedWriters returns scheduler.Input.SharedWriters for the job, taking in-flight plans into account.
+func (o *planOverlay) sharedWriters(snapshot *state.Snapshot, job cluster.JobKey) func(*cluster.Volume) []scheduler.Writer {
+	found := map[cluster.ID][]scheduler.Writer{}
+	return func(v *cluster.Volume) []scheduler.Writer {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		if _, known := found[v.ID]; !known {
+			found[v.ID] = o.writersLocked(snapshot, job, v)
+		}
+		return found[v.ID]
+	}
+}
+
+func (o *planOverlay) writersLocked(snapshot *state.Snapshot, job cluster.JobKey, v *cluster.Volume) (all []scheduler.Writer) {
+	add := func(other cluster.JobKey, g *cluster.TaskGroup, index int32, node cluster.ID) {
+		if g == nil || other == job || other.Namespace != v.Namespace {
+			return
+		}
+		if mode := v.WriteModeOf(g, int(index)); mode != cluster.WritesNothing {
+			all = append(all, scheduler.Writer{Name: cluster.AllocationName(other.ID, g.Name, int(index)), NodeID: node, Mode: mode})
+		}
+	}
+	for a := range snapshot.VolumeUsers(v) {
+		if !a.Terminal() {
+			add(a.Job.Key(), a.Group(), a.Index, a.NodeID)
+		}
+	}
+	for _, plan := range o.plans {
+		if other := snapshot.Job(plan.Namespace, plan.JobID); other != nil && isInFlight(snapshot, plan) {
+			for i := range plan.Places {
+				add(other.Key(), other.Group(plan.Places[i].TaskGroup), plan.Places[i].Index, plan.Places[i].NodeID)
+			}
+		}
+	}
+	return all
+}
+
+// hasWriterConflict is hasVolumeConflict for a shared volume.
+func (o *planOverlay) hasWriterConflict(snapshot *state.Snapshot, job cluster.JobKey, v *cluster.Volume, mode cluster.WriteMode, node cluster.ID) bool {
+	return mode != cluster.WritesNothing && slices.ContainsFunc(o.writersLocked(snapshot, job, v), func(w scheduler.Writer) bool {
+		n := snapshot.Node(w.NodeID)
+		return w.Conflicts(mode, node, n != nil && n.DrainStrategy != nil)
+	})
 }
