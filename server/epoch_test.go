@@ -345,7 +345,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 		for _, s := range []*Server{a.Server, b.Server, c.Server} { // only the leader commits it
 			_ = s.backups.commitUnaudited(t.Context(), &state.SwapVolumes{Volumes: []*cluster.Volume{volume}})
 		}
-		return a.Snapshot().HasReplicatedVolumes()
+		return a.Snapshot().HasManagedVolumes()
 	})
 	writeMeta(r, "before", a, b, c)
 	r.eventually("copies", func() bool { return a.has("before") && b.has("before") && c.has("before") })

@@ -25,7 +25,7 @@ func unsupportedRoutes() []Route {
 		{"pausing a task", "stop the job with DELETE /v1/job/JOB and start it again with PUT /v1/jobs", AllocLifecycle, []string{"/v1/client/allocation/{alloc}/pause"}},
 		{"node introduction tokens", "`cluster join-token client` creates a join token for new nodes", ManageAccess, []string{"/v1/acl/identity/{path}"}},
 		{"this ACL route", "PUT /v1/acl/token creates a token, optionally with an expiration time", NeedsNothing, []string{"/v1/acl/{path}"}},
-		{"CSI volumes and plugins", "`cluster volume create` creates a volume on a node's local disk, for volume { type = \"host\" }", ReadJob, []string{"/v1/volumes/{path}", "/v1/volume/{path}", "/v1/plugins", "/v1/plugin/{path}"}},
+		{"CSI volumes and plugins", "`cluster volume create` and `cluster volume register` provide local and shared volumes, also to jobs with type = \"csi\"", ReadJob, []string{"/v1/volumes/{path}", "/v1/volume/{path}", "/v1/plugins", "/v1/plugin/{path}"}},
 		{"joining through the API", "`cluster join-token` creates a join token for new nodes", WriteOperator, []string{"/v1/agent/join"}},
 		{"exporting past agent logs", "GET /v1/agent/monitor streams new log lines; read older ones on the host, for example with `journalctl -u cluster`", WriteOperator, []string{"/v1/agent/monitor/export"}},
 		{"reloading through the API", "send the agent SIGHUP, or run `systemctl reload cluster`", WriteOperator, []string{"/v1/agent/reload"}},

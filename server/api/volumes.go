@@ -20,9 +20,9 @@ var (
 )
 
 func volumeRoutes() []Route {
-	return []Route{VolumesList, VolumeCreate, ReplicatedVolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
+	return append(sharedVolumeRoutes(), VolumesList, VolumeCreate, ReplicatedVolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
 		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt,
-		VolumePromote, VolumeRebuild, VolumeCompare, SelfReplicas, SelfReplicaChange, SelfReplicaStatus}
+		VolumePromote, VolumeRebuild, VolumeCompare, SelfReplicas, SelfReplicaChange, SelfReplicaStatus)
 }
 
 // VolumeStub is a volume in a list.
@@ -47,6 +47,20 @@ type VolumeStub struct {
 	RequestedCapacityMinBytes int64                    `json:",omitempty"`
 	ReplicationSpec           *cluster.ReplicationSpec `json:",omitempty"`
 	Replication               *cluster.Replication     `json:",omitempty"`
+
+	// These are set only for a shared volume. NodeLost then means that its node cannot reach the share.
+	Class                 string                     `json:",omitempty"`
+	Share                 *cluster.Share             `json:",omitempty"`
+	Failover              cluster.VolumeFailover     `json:",omitempty"`
+	Sharing               *cluster.Sharing           `json:",omitempty"`
+	RequestedCapabilities []cluster.VolumeCapability `json:",omitempty"`
+
+	ClassMove *cluster.ClassMove `json:",omitempty"`
+}
+
+// StorageClass is as for [cluster.Volume].
+func (s VolumeStub) StorageClass() string {
+	return (&cluster.Volume{Class: s.Class, Share: s.Share, Replication: s.Replication}).StorageClass()
 }
 
 // VolumeView is a volume with the allocations that use it.
@@ -98,10 +112,17 @@ func (c *Client) Volume(ctx context.Context, id cluster.ID, q Query) (*VolumeVie
 	return read[*VolumeView](ctx, c, VolumeRead.URL(id.String()), q)
 }
 
-// CreateVolume creates a volume on a node. An existing volume with the same name, and node if one
+// CreateVolume creates a volume in its class, or in the default class. An existing volume with the same name, and node if one
 // is given, is not an error: an interrupted creation is completed, and changed settings are applied
 // or rejected with CodeInvalid.
 func (c *Client) CreateVolume(ctx context.Context, v *cluster.Volume) (*VolumeResponse, error) {
+	if v.Share != nil {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "create volume %q: a share is registered, not created: use RegisterShare", v.Name)
+	}
+	if v.Class != "" && v.Class != cluster.ClassLocal || v.Failover != "" {
+		out, err := c.putVolume(ctx, ClassVolumeCreate, v)
+		return out, needsSharedVolumes(err)
+	}
 	if v.ReplicationSpec == nil || v.ReplicationSpec.Replicas == 1 {
 		return c.putVolume(ctx, VolumeCreate, v)
 	}

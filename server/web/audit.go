@@ -63,6 +63,8 @@ var auditActions = map[api.Route]string{
 	api.VolumePromote: "promote replica of volume", api.VolumeRebuild: "rebuild replica of volume", api.VolumeCompare: "compare replicas of volume",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
 	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume", api.VolumeRecover: "restore volume",
+	api.ClassVolumeCreate: "create volume", api.ShareRegister: "register volume", api.VolumeRelease: "release claim on volume", api.VolumeClassMove: "move volume",
+	api.StorageClassWrite: "write storage class", api.StorageClassDelete: "delete storage class", api.StorageClassTest: "", api.StorageClassDefault: "set default storage class",
 	api.DestinationWrite: "write backup destination", api.DestinationDelete: "delete backup destination", api.DestinationTest: "",
 	api.BackupPolicyWrite: "write backup policy", api.SnapshotPolicyWrite: "write snapshot policy", api.VolumePolicyWrite: "write backup policy of volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "", api.ImagePrune: "prune images",

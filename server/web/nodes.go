@@ -194,6 +194,9 @@ func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeForbidden, "back up volume %q: "+
 			"changing how long its tasks are paused needs the permission to write the volume", v.Name)
 	}
+	if (r.route == api.VolumeDataWrite || r.route == api.VolumeFilesWrite) && v.ClassMove.Active() {
+		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "write to volume %q: it is moving to class %s: wait until the move is done", v.Name, v.ClassMove.Class)
+	}
 	if r.route == api.VolumeDataWrite && v.Move != nil {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is being moved to another node: wait until the move is done", v.Name)
 	}

@@ -39,7 +39,7 @@ func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
 func withCreatedVolumes(r *request, sn *state.Snapshot, view api.NodeView) api.NodeView {
 	for v := range sn.Volumes(cluster.AllNamespaces) {
 		_, taken := view.Volumes[v.Name]
-		if v.NodeID == view.ID && v.State == cluster.VolumeReady && !taken && r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: v.Namespace}) {
+		if v.NodeID == view.ID && v.Share == nil && v.State == cluster.VolumeReady && !taken && r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: v.Namespace}) {
 			view.Volumes[v.Name] = cluster.HostVolume{Name: v.Name, Path: v.HostPath, ID: v.ID.String()}
 		}
 	}
@@ -64,6 +64,9 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 				BackupPolicy: v.BackupPolicy}
 			if v.Replication != nil {
 				stub.RequestedCapacityMinBytes, stub.ReplicationSpec, stub.Replication = v.RequestedCapacityMinBytes, v.ReplicationSpec, v.Replication
+			}
+			if stub.ClassMove = v.ClassMove; v.Share != nil {
+				stub.Class, stub.Share, stub.Failover, stub.Sharing, stub.RequestedCapabilities = v.Class, v.Share, v.Failover, v.Sharing, v.RequestedCapabilities
 			}
 			return stub
 		},
@@ -115,7 +118,17 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 	if err := r.decode("volume", &req); err != nil {
 		return nil, err
 	}
-	v := req.Volume
+	if req.Volume != nil && req.Volume.Share != nil {
+		if req.Volume.Class == "" {
+			return nil, cluster.Errorf(cluster.CodeInvalid, "a Share is registered with %s", api.ShareRegister.Path)
+		}
+		req.Volume.Share = nil // the request is a volume as it was read
+	}
+	return r.checkVolume(req.Volume)
+}
+
+// checkVolume validates a requested volume, and clears the fields that only servers set.
+func (r *request) checkVolume(v *cluster.Volume) (*cluster.Volume, error) {
 	if v == nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Volume must be specified")
 	}
@@ -128,6 +141,7 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 		return nil, err
 	}
 	v.State, v.CapacityBytes, v.Replication, v.ConversionFailure = cluster.VolumePending, 0, nil, ""
+	v.Sharing, v.ClassMove = nil, nil
 	v.BackupPolicy, v.BackupHistory = nil, nil // a history gives access to the backups of other volumes
 	if v.IsRestoreTarget() {                   // a request can have either form
 		v.MarkRestoreTarget()

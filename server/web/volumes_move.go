@@ -6,6 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/shares"
 	"github.com/cluster/cluster/server/internal/volumes"
 )
 
@@ -68,7 +69,7 @@ func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 	if v == nil {
 		return writeResult{value: api.VolumeResponse{}}, nil
 	}
-	if req.Backup != nil && (v.NodeID == r.caller.Node || v.Replication.StoredOn(r.caller.Node)) {
+	if req.Backup != nil && (v.NodeID == r.caller.Node || v.Replication.StoredOn(r.caller.Node) || v.Share != nil && shares.Concerns(h.Core.Snapshot(), v, r.caller.Node)) {
 		host := cluster.BackupHost{NodeID: r.caller.Node, Recipients: req.Recipients}
 		return volumeResult(h.volumes.RecordBackup(r.Context(), v, req.Backup, host))
 	}
@@ -78,6 +79,9 @@ func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 // nodeOfMoveTarget returns the node that the requested volume is moving to.
 func (h *apiHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
 	v, err := h.requestedVolume(r)
+	if err == nil && v.ClassMove.Active() {
+		return v.NodeID, nil
+	}
 	if err == nil && v.Move == nil {
 		err = cluster.Errorf(cluster.CodeNotFound, "volume %q is not being moved", v.Name)
 	}

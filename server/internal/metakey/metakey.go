@@ -57,6 +57,10 @@ const (
 
 	DestinationPrefix = "backups/destinations/" // + the name of a backup destination
 	BackupPolicies    = "backups/policies"      // the cluster-wide backup policies
+
+	ClassPrefix            = "storage/classes/"     // + the name of a storage class
+	DefaultClass           = "storage/default"      // the default storage class
+	ShareCredentialsPrefix = "storage/credentials/" // + the ID of a registered share's volume: encrypted
 )
 
 // Records of things outside the state.
@@ -118,6 +122,10 @@ var keptOnRestore = map[string]bool{
 
 	DestinationPrefix: true, // a restore keeps the volumes, whose policies name them
 	BackupPolicies:    true,
+
+	ClassPrefix:            true, // likewise
+	DefaultClass:           true,
+	ShareCredentialsPrefix: true,
 
 	AddressRange:     true, // running allocations use these addresses
 	SubnetPrefix:     true,

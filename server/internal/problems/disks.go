@@ -56,7 +56,7 @@ func (f *finder) failedDiskOf(d *cluster.Diagnosis) string {
 		if id := diskProblem(n); id != "" {
 			return id
 		}
-		if v := n.FailedVolumeOf(f.Snapshot.Alloc(c.AllocID)); v != nil {
+		if v := n.FailedVolumeOf(f.Snapshot.Alloc(c.AllocID)); v != nil && v.Kind != cluster.DiskShareFailed {
 			return problemID(api.ProblemVolumeUnavailable, volumeFailureKey(n, v))
 		}
 	}

@@ -88,7 +88,7 @@ func (f *finder) lostNodeOf(job *cluster.Job, d *cluster.Diagnosis) string {
 		return ""
 	}
 	for v := range f.Snapshot.Volumes(job.Namespace) {
-		if id := f.downProblem(v.Holder()); id != "" && usesVolume(job, v.Name) {
+		if id := f.downProblem(v.Holder()); id != "" && v.Share == nil && usesVolume(job, v.Name) {
 			return id
 		}
 	}

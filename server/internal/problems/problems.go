@@ -41,6 +41,7 @@ func Find(in Input) []api.Problem {
 	f.findHostFaults()
 	f.findFailedHostChecks()
 	f.findReplicaProblems()
+	f.findShareProblems()
 	f.findVolumeProblems()
 	f.findJobProblems()
 	f.findCertificateProblems()
@@ -107,7 +108,8 @@ func sortByCause(all []api.Problem) []api.Problem {
 // codeOrder lists the codes that come first within a severity, because they can explain the others.
 var codeOrder = []api.ProblemCode{api.ProblemNoLeader, api.ProblemQuorumAtRisk, api.ProblemRaftDataLost,
 	api.ProblemNodeDown, api.ProblemDiskUnwritable, api.ProblemDiskFilling,
-	api.ProblemNodeUnreachable, api.ProblemNetworkBlocked, api.ProblemTunnelDown, api.ProblemIngressUnavailable, api.ProblemVirtualIP, api.ProblemVolumeUnavailable,
+	api.ProblemNodeUnreachable, api.ProblemNetworkBlocked, api.ProblemTunnelDown, api.ProblemIngressUnavailable, api.ProblemVirtualIP,
+	api.ProblemShareUnavailable, api.ProblemVolumeClaimed, api.ProblemVolumeUnavailable,
 	api.ProblemVolumeUnconfirmed, api.ProblemVolumeSplitBrain, api.ProblemVolumeSuspended, api.ProblemVolumeNoFailover}
 
 func compare(a, b api.Problem) int {

@@ -20,23 +20,24 @@ import (
 // connectGrace is how long new replicas may take to connect before that is a problem.
 const connectGrace = time.Minute
 
-// outageCodes are the codes with which a critical problem of a replicated volume can explain a job's.
+// outageCodes are the codes with which a critical problem of a volume can explain a job's.
 var outageCodes = []api.ProblemCode{api.ProblemVolumeUnavailable, api.ProblemVolumeUnconfirmed, api.ProblemVolumeSplitBrain,
-	api.ProblemVolumeSuspended, api.ProblemVolumeNoFailover}
+	api.ProblemVolumeSuspended, api.ProblemVolumeNoFailover, api.ProblemVolumeClaimed, api.ProblemVolumeMoveFailing}
 
 func isOutage(p api.Problem) bool {
 	return p.Severity == api.SeverityCritical && slices.Contains(outageCodes, p.Code)
 }
 
-// ReplicaAdvice returns the problems of the job's replicated volumes, for its diagnosis.
+// ReplicaAdvice returns the problems of the job's replicated and shared volumes, for its diagnosis.
 func ReplicaAdvice(sn *state.Snapshot, job *cluster.Job) (advice []cluster.ReplicaAdvice) {
 	if !slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return len(g.Volumes) > 0 }) {
 		return nil
 	}
 	f := &finder{Input: Input{Snapshot: sn}}
 	f.findReplicaProblems()
+	f.findShareProblems()
 	for _, p := range f.found {
-		if p.Namespace == job.Namespace && usesVolume(job, p.Object) {
+		if !p.VolumeID.IsZero() && p.Namespace == job.Namespace && usesVolume(job, p.Object) {
 			advice = append(advice, cluster.ReplicaAdvice{Volume: p.Object, Text: lowerFirst(p.Title) + ": " + p.Detail,
 				Remedy: cluster.Remedy{Command: p.Command, Text: lowerFirst(p.Remedy)}, Outage: isOutage(p)})
 		}
@@ -54,12 +55,15 @@ func (f *finder) outageOf(v *cluster.Volume) *api.Problem {
 	return nil
 }
 
-// replicaOutageOf returns the ID of the problem for which one of the job's replicated volumes cannot be
-// used, or "".
+// replicaOutageOf returns the ID of the problem for which one of the job's replicated or shared volumes
+// cannot be used, or "".
 func (f *finder) replicaOutageOf(job *cluster.Job) string {
 	for v := range f.Snapshot.Volumes(job.Namespace) {
-		if v.Replication == nil || !usesVolume(job, v.Name) {
+		if v.Replication == nil && v.Share == nil && v.ClassMove == nil || !usesVolume(job, v.Name) {
 			continue
+		}
+		if v.Share != nil && f.shareProblemOf(v) != nil {
+			return f.shareProblemOf(v).ID
 		}
 		if p := f.outageOf(v); p != nil {
 			return cmp.Or(p.CausedBy, p.ID)

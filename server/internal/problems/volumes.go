@@ -45,7 +45,7 @@ func (f *finder) findVolumeProblems() {
 		case v.State == cluster.VolumeUnavailable && f.Now.Sub(fromNanos(v.ModifyTime)) >= deletionTolerance: // only a deletion stores this state
 			p.Severity, p.Detail, p.Since, p.CausedBy = api.SeverityWarning, "its deletion has not finished", fromNanos(v.ModifyTime), f.downProblem(v.Holder())
 			p.Remedy, p.Command = "Delete it again", command("volume delete", v.Namespace, v.ID.Short())
-		case v.Replication != nil && f.outageOf(v) != nil:
+		case v.Replication != nil && f.outageOf(v) != nil, v.Share != nil && v.Lost(holder):
 			continue
 		case !v.Lost(holder) && f.hasInterruptedRestore(v):
 			p.Detail, p.Remedy = "its restore was interrupted", "Run the restore again, or `cluster compose up` if that was filling the volume"

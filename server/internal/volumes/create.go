@@ -12,12 +12,20 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/internal/replicas"
+	"github.com/cluster/cluster/server/internal/shares"
 	"github.com/cluster/cluster/server/state"
 )
 
 // Provision stores the volume as pending, has its node create it, and marks it ready. If the volume
 // exists with other settings it is updated, and onUpdate is called before that is committed.
-func (m *Manager) Provision(ctx context.Context, want *cluster.Volume, onUpdate func()) (Result, error) {
+func (m *Manager) Provision(ctx context.Context, request *cluster.Volume, onUpdate func()) (Result, error) {
+	want, err := shares.ResolveClass(m.core.Snapshot(), request)
+	if err != nil {
+		return Result{}, fmt.Errorf("create volume %q: %w", request.Name, err)
+	}
+	if v := shares.Existing(m.core.Snapshot(), want); want.Class != "" || v != nil && v.Share != nil {
+		return m.ProvisionShared(ctx, want, nil, onUpdate)
+	}
 	if concernsReplication(m.core.Snapshot(), want) {
 		return m.provisionReplicated(ctx, want, onUpdate)
 	}

@@ -23,10 +23,15 @@ func (m *Manager) Delete(ctx context.Context, v *cluster.Volume, force bool, req
 	if err := checkDelete(m.core.Snapshot(), v, force); err != nil {
 		return 0, err
 	}
-	if !force {
-		if err := m.removeVolumeData(ctx, v); err != nil {
-			return 0, err
-		}
+	switch {
+	case force:
+	case v.Share != nil:
+		err = m.removeSharedData(ctx, v)
+	default:
+		err = m.removeVolumeData(ctx, v)
+	}
+	if err != nil {
+		return 0, err
 	}
 	result, err := m.core.Apply(ctx, &state.DeleteVolume{At: time.Now().UnixNano(), RequestID: requestID, ID: v.ID})
 	return result.Index, err
@@ -43,6 +48,13 @@ func checkDelete(sn *state.Snapshot, v *cluster.Volume, force bool) error {
 		return cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: %s",
 			v.Name, a.ID.Short(), a.JobID(), advice)
 	}
+	if move := v.ClassMove; move != nil && !force {
+		if move.Active() {
+			return cluster.Errorf(cluster.CodeRejected, "delete volume %q: it is moving to class %s: wait until the move is done, or cancel it", v.Name, move.Class)
+		}
+		return cluster.Errorf(cluster.CodeRejected, "delete volume %q: the unused copy of its last move is not removed yet: "+
+			"try again, or see `cluster problems`", v.Name)
+	}
 	if v.Move != nil && !force {
 		return cluster.Errorf(cluster.CodeRejected, "delete volume %q: it is being moved to node %s: "+
 			"wait until the move is done", v.Name, replicas.NodeName(sn, v.Move.To))
@@ -53,7 +65,7 @@ func checkDelete(sn *state.Snapshot, v *cluster.Volume, force bool) error {
 // usersOnlyWait reports whether the volume's node is down and all its allocations wait only for the
 // volume. Once marked as lost, they can start on other data.
 func usersOnlyWait(sn *state.Snapshot, v *cluster.Volume) bool {
-	if n := sn.Node(v.NodeID); n != nil && n.Alive() {
+	if n := sn.Node(v.NodeID); n != nil && n.Alive() || v.Share != nil {
 		return false
 	}
 	for a := range sn.VolumeUsers(v) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
@@ -45,6 +46,10 @@ func (c *testCluster) Apply(_ context.Context, command state.Command) (state.Res
 		return state.Result{}, err
 	}
 	return results[0], results[0].Err
+}
+
+func (c *testCluster) Share(context.Context, cluster.ID, api.ShareOperation) (cluster.ShareIdentity, error) {
+	return cluster.ShareIdentity{}, c.nodeErr
 }
 
 func (c *testCluster) Create(_ context.Context, _ cluster.ID, v *cluster.Volume) (*cluster.Volume, error) {

@@ -1,5 +1,5 @@
 // Package volumes is the servers' side of dynamic volumes: placement, creation, updates, deletion,
-// moves between nodes, and the replacement of a volume whose node is lost.
+// moves between nodes and classes, and the replacement of a volume whose node is lost.
 //
 // Decisions are pure functions of a state snapshot. A [Manager] carries them out in steps, each a
 // Raft command or a request to a node. If an operation is interrupted between two steps, repeating
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"
 )
@@ -39,6 +40,8 @@ type NodeClient interface {
 	Update(ctx context.Context, node cluster.ID, v *cluster.Volume) (*cluster.Volume, error)
 	// Delete removes the volume, and its data unless it is a registered directory.
 	Delete(ctx context.Context, node cluster.ID, v *cluster.Volume) error
+	// Share runs an operation on a share.
+	Share(ctx context.Context, node cluster.ID, op api.ShareOperation) (cluster.ShareIdentity, error)
 }
 
 // Manager runs volume operations on the leader. Its methods may be called concurrently.

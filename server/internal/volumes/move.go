@@ -15,6 +15,10 @@ import (
 
 // Move starts moving a volume to another node. Naming the source node cancels a move in progress.
 func (m *Manager) Move(ctx context.Context, v *cluster.Volume, to cluster.ID) (Result, error) {
+	if v.Share != nil || v.ClassMove != nil {
+		return Result{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: it is shared or changing its class, so it is not on one node: "+
+			"drain the node of its tasks, or make it local with -class local", v.Name)
+	}
 	if v.Replication != nil {
 		return m.moveReplicated(ctx, v, to)
 	}

@@ -35,6 +35,17 @@ func (c NodeAPI) Delete(ctx context.Context, node cluster.ID, v *cluster.Volume)
 	return c.send(ctx, node, http.MethodDelete, "", v, nil)
 }
 
+// Share implements NodeClient.
+func (c NodeAPI) Share(ctx context.Context, node cluster.ID, op api.ShareOperation) (identity cluster.ShareIdentity, err error) {
+	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)
+	defer cancel()
+	body, err := json.Marshal(op)
+	if err == nil {
+		err = c(ctx, node, api.NodeShare.Method, api.NodeShare.Path+"?node_id="+node.String(), body, &identity)
+	}
+	return identity, err
+}
+
 // send decodes the response into out, unless out is nil.
 func (c NodeAPI) send(ctx context.Context, node cluster.ID, method, query string, v *cluster.Volume, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)

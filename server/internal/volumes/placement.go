@@ -169,6 +169,7 @@ func blankReplacement(lost *cluster.Volume, node, id cluster.ID) cluster.Volume 
 	v := *lost
 	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = id, node, cluster.VolumePending, cluster.VolumeFolder, ""
 	v.Replication, v.ReplicationSpec, v.CapacityBytes, v.ModifyIndex = nil, nil, 0, 0
+	v.Class, v.Share, v.Failover, v.Sharing, v.ClassMove, v.RequestedCapabilities = "", nil, "", nil, nil, lost.SingleNodeCapabilities()
 	v.MarkRestoreTarget()
 	if !node.IsZero() { // the operator's choice overrides rules that may only fit the lost node
 		v.Constraints, v.NodePool = nil, ""

@@ -35,6 +35,10 @@ func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluste
 		warnings = append(warnings, fmt.Sprintf("volume %q is no longer replicated (%v): "+
 			"convert it again with `cluster volume create -replicas 2` or `cluster compose up`", lost.Name, obstacle))
 	}
+	if lost.Share != nil {
+		warnings = append(warnings, fmt.Sprintf("volume %q is now local, and the files in %s stay there: "+
+			"share it again with `cluster volume move -class`", lost.Name, lost.Share))
+	}
 	inPlace := replacesInPlace(m.core.Snapshot(), lost, node)
 	if inPlace {
 		if err := m.abandonVolume(ctx, lost); err != nil {
@@ -91,6 +95,10 @@ func checkReplaceable(sn *state.Snapshot, v *cluster.Volume) error {
 			return cluster.Errorf(cluster.CodeRejected, "allocation %s of job %q may run until its stop_on_client_after of "+
 				"%s has passed: try again then", a.ID.Short(), a.JobID(), d.StopOnClientAfter)
 		}
+	}
+	if v.ClassMove.Active() {
+		return cluster.Errorf(cluster.CodeRejected, "it was moving to class %s: cancel that with `cluster volume move -cancel %s`, and try again",
+			v.ClassMove.Class, v.ID.Short())
 	}
 	if v.Move != nil {
 		return cluster.Errorf(cluster.CodeRejected, "it was being moved: "+

@@ -162,6 +162,9 @@ func (m *Manager) reconfigure(ctx context.Context, v, want *cluster.Volume, onUp
 	if v.State == cluster.VolumeUnavailable {
 		return cluster.Errorf(cluster.CodeRejected, "volume %s has that name and is pending deletion: delete it again first", v.ID.Short())
 	}
+	if v.ClassMove != nil {
+		return cluster.Errorf(cluster.CodeRejected, "its move to another class is not finished: try again in a moment")
+	}
 	sameSize := *want
 	if want.RequestedCapacityMinBytes > 0 {
 		sameSize.RequestedCapacityMinBytes = v.RequestedCapacityMinBytes

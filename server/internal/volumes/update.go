@@ -81,7 +81,7 @@ func checkIdentity(v, want *cluster.Volume) error {
 func updateObstacle(sn *state.Snapshot, v, next *cluster.Volume) string {
 	node := sn.Node(v.NodeID)
 	switch {
-	case v.Move != nil:
+	case v.Move != nil, v.ClassMove != nil:
 		return "it is being moved: try again when the move is done"
 	case v.Lost(node):
 		return v.LostReason(node) + ": try again when the volume is available"

@@ -69,7 +69,7 @@ func (c *Cluster) Must(err error) {
 // Register registers a ready node, as edit has changed it.
 func (c *Cluster) Register(id cluster.ID, edit func(*cluster.Node)) {
 	n := &cluster.Node{ID: id, Name: fmt.Sprintf("%x", id[0]), Datacenter: "dc1", NodePool: "default", SchedulingEligibility: cluster.NodeEligible,
-		Attributes: map[string]string{cluster.AttributeDynamicVolumes: "1", cluster.AttributeReplication: "8.4"},
+		Attributes: map[string]string{cluster.AttributeDynamicVolumes: "1", cluster.AttributeReplication: "8.4", cluster.AttributeShares: "nfs,smb"},
 		Drivers:    map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true}}}
 	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB, n.NodeResources.Disk.DiskMB = 4000, 8000, 10<<10
 	edit(n)
