@@ -68,7 +68,7 @@ var allowedImports = map[string][]string{
 	"server/link":        {"server/internal/throttle", "server/pki"},
 	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"internal/logmerge", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
@@ -85,12 +85,13 @@ var allowedImports = map[string][]string{
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	"server/internal/backups":  {"server/api", "server/state"},
 	"server/internal/replicas": {"server/internal/backups", "scheduler", "server/state"},
-	"server/internal/volumes":  {"server/internal/replicas", "server/planner", "server/internal/backups", "internal/colocate", "server/api", "scheduler", "server/state"},
+	"server/internal/shares":   {"server/internal/backups", "server/internal/replicas", "scheduler", "server/api", "server/state"},
+	"server/internal/volumes":  {"server/internal/shares", "server/internal/replicas", "server/planner", "server/internal/backups", "internal/colocate", "server/api", "scheduler", "server/state"},
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
@@ -121,7 +122,7 @@ var allowedImports = map[string][]string{
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
 	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/diskio", "internal/hclquote",
-	"internal/hostlimits", "internal/replicastatus", "internal/timeutil", "internal/userdb",
+	"internal/hostlimits", "internal/replicastatus", "internal/sharespec", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
@@ -209,7 +210,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.
@@ -226,7 +227,9 @@ var unwaitedGoroutines = map[string]string{
 	"server/internal/volumes.startRecovery": "a restore outlives its request, and ends when it stalls",
 	"server/web.open":                       "it ends when the caller closes the response, unless a local disk hangs",
 
-	"agent/work/internal/nodevolumes.saveReplicated": "a read of a suspended volume cannot be canceled; the agent waits for its lease",
+	"agent/work/internal/nodevolumes.saveDetached": "a read of a suspended replica or a dead share cannot be canceled",
+	"agent/internal/shares.run":                    "a helper on a dead share may not be killable; its slot stays taken",
+	"agent/supervise.watchdogLoop":                 "a flush to a dead share cannot be canceled; the watchdog then resets the host",
 
 	"e2e/internal/vm.Boot":                 "PowerCut waits for it",
 	"agent/supervise.newReaper":            "the forking thread exits with the process",

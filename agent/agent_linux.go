@@ -42,6 +42,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/agent/internal/serverclient"
+	"github.com/cluster/cluster/agent/internal/shares"
 	"github.com/cluster/cluster/agent/internal/status"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
@@ -130,6 +131,7 @@ type agent struct {
 	serverClient *serverclient.Client
 
 	replicas         *replica.Manager      // nil without a client, or if simulated
+	shares           *shares.Manager       // likewise
 	volumeOperations autobackup.Operations // requested backups and restores
 
 	// Networking for tasks.

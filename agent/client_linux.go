@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/serverclient"
+	"github.com/cluster/cluster/agent/internal/shares"
 	"github.com/cluster/cluster/agent/internal/taskapi"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
@@ -91,6 +92,7 @@ func (a *agent) openClient() error {
 		HostNetworks:    hostNetworks(&c),
 		VolumeDir:       a.dir.Volumes(),
 		Replicas:        a.openReplicas(),
+		Shares:          a.openShares(),
 		DataDirs:        dataDirs,
 		Networks:        networks,
 		Routes:          routes,
@@ -111,6 +113,9 @@ func (a *agent) attributes() map[string]string {
 	autobackup.BlockOf(a.cfg.Client.Backup).SetAttributes(all)
 	if missing := a.supervisor.Mode().Missing; len(missing) > 0 {
 		all[cluster.AttributeMissingCgroups] = strings.Join(missing, ",")
+	}
+	if !a.simulated {
+		all[cluster.AttributeShares] = shares.Types()
 	}
 	if a.images != nil {
 		all[cluster.AttributeImages] = "1"
@@ -170,10 +175,7 @@ func (a *agent) runClient(ctx context.Context) error {
 			<-ctx.Done()
 			return nil
 		}
-		if a.replicas != nil {
-			return wrapRunError("client", a.replicas.RunAround(ctx, a.client.Run))
-		}
-		return wrapRunError("client", a.client.Run(ctx))
+		return wrapRunError("client", a.runTasks(ctx))
 	})
 	return group.Wait()
 }

@@ -33,6 +33,9 @@ func (a *agent) nodeHandler() http.Handler {
 	ingressctl.Register(mux, a.id, a.ingress.Load)
 	if a.client != nil {
 		a.volumeOperations.Register(mux)
+		if a.shares != nil {
+			a.shares.Register(mux)
+		}
 		if a.builder != nil {
 			a.builder.Register(mux)
 		}

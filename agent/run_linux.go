@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/replica"
+	"github.com/cluster/cluster/agent/internal/shares"
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
@@ -47,7 +48,7 @@ const firstReleaseDelay = 2 * time.Second
 // The process that the user starts becomes the supervisor, which runs the same command line again
 // as the agent. An error of type *[ExitStatus] carries the status with which the process must exit.
 func Run(ctx context.Context, start Start) error {
-	if replica.RunGuard(ctx) {
+	if replica.RunGuard(ctx) || shares.RunHelper(ctx) {
 		return nil
 	}
 	if start.Check {
@@ -106,6 +107,7 @@ func runSupervisor(ctx context.Context, start Start) error {
 		Listening:  func() { systemd.Notify("READY=1") },
 		Stopping:   systemd.ExtendTimeout,
 		BootID:     os.Getenv(envBootID),
+		Flush:      shares.Flush,
 		Logger:     logger,
 	})
 	if err != nil {

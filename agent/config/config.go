@@ -212,6 +212,7 @@ type Client struct {
 	HostNetworks map[string]HostNetwork `hcl:"host_network" mild:"yes"`
 	Backup       VolumeBackup           `hcl:"backup"`
 	Replication  Replication            `hcl:"replication"`
+	Watchdog     Watchdog               `hcl:"watchdog"`
 	Artifact     Artifacts              `hcl:"artifact" mild:"yes"`
 	Template     Templates              `hcl:"template" mild:"yes"`
 	_            noEffect               `later:"network_interface gc_inode_usage_threshold gc_parallel_destroys servers server_join state_dir alloc_dir alloc_mounts_dir host_volumes_dir host_volume_plugin_dir preferred_address_family network_speed disk_free_mb reservable_cores gc_volumes_on_node_gc bind_wildcard_default_host_network cni_path cni_config_dir bridge_network_name bridge_network_subnet bridge_network_subnet_ipv6 bridge_network_hairpin_mode nomad_service_discovery disable_remote_exec drain_on_shutdown chroot_env options users node_max_allocs no_host_uuid cgroup_parent default_ineligible fingerprint client_min_port client_max_port"`
@@ -279,6 +280,19 @@ type Replication struct {
 	// The interval between comparisons of the replicas, for volumes whose primary is on this node. `0`
 	// disables scheduled comparisons.
 	CompareInterval time.Duration `hcl:"compare_interval"`
+}
+
+// Watchdog lets the single writers of [shared volumes](../guides/shared-volumes.md) fail over without an
+// operator. After 20 seconds without contact with the servers, the node kills them and flushes their
+// writes. If that fails, **the watchdog resets the host**. It runs only while the node has such a writer.
+type Watchdog struct {
+	// Enables the watchdog. The agent must run as root.
+	Enabled bool `hcl:"enabled"`
+	// The device, which no other program may use. `modprobe softdog` provides one on any host.
+	Device string `hcl:"device"`
+	// The time for which the device waits before it resets the host, from `5s` to `5m`. A failover takes
+	// 27 seconds plus twice this time.
+	Timeout time.Duration `hcl:"timeout"`
 }
 
 // Artifacts configures the downloads of `artifact` blocks.
@@ -445,6 +459,7 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 			GCInterval:     time.Minute, GCDiskUsage: 80, GCMaxAllocs: 50,
 			Backup:      VolumeBackup{Interval: defaultBackupInterval, Keep: 14},
 			Replication: Replication{ResyncRate: defaultResyncRate, CompareInterval: 7 * 24 * time.Hour},
+			Watchdog:    Watchdog{Device: "/dev/watchdog", Timeout: 15 * time.Second},
 			Artifact:    Artifacts{Timeout: 30 * time.Minute, MaxSize: "100GB", MaxUnpacked: "100GB", MaxFiles: 100_000},
 		},
 	}

@@ -361,7 +361,18 @@ func (c *Agent) checkClient() error {
 	if l.MaxKillTimeout < 0 || l.GCInterval < 0 {
 		return fmt.Errorf("client.max_kill_timeout is %s and client.gc_interval is %s: neither may be negative", l.MaxKillTimeout, l.GCInterval)
 	}
-	return l.Replication.check()
+	return cmp.Or(l.Replication.check(), l.Watchdog.check())
+}
+
+func (w Watchdog) check() error {
+	switch {
+	case !w.Enabled:
+	case !strings.HasPrefix(w.Device, "/dev/"):
+		return fmt.Errorf("client.watchdog.device is %q: expected a device such as \"/dev/watchdog\"", w.Device)
+	case w.Timeout < 5*time.Second || w.Timeout > 5*time.Minute:
+		return fmt.Errorf("client.watchdog.timeout is %s: expected a duration from \"5s\" to \"5m\"", w.Timeout)
+	}
+	return nil
 }
 
 // ResyncBytes returns ResyncRate in bytes per second, or 0 if it is invalid.

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"encoding/json"
 	"log/slog"
 	"time"
 )
@@ -51,6 +52,10 @@ type Config struct {
 
 	// Logger may be nil, which discards logs.
 	Logger *slog.Logger
+
+	// Flush returns nil once the host has no cached writes for the volume of a WatchdogSpec. It can block
+	// for ever. Without it, an expired lease always resets the host.
+	Flush func(json.RawMessage) error
 }
 
 // startPoint is a point in a task's start at which testHook is called.

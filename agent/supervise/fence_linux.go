@@ -165,6 +165,25 @@ func (f *fence) expire(now time.Duration) (expired map[string]fenceEntry, next t
 	return expired, next, err
 }
 
+// expireAllocs ends the leases of the allocations now, and adds those that are unknown.
+func (f *fence) expireAllocs(allocs []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range allocs {
+		a, known := f.allocs[id]
+		if a.Expired {
+			continue
+		}
+		a.Expired, a.Containers = true, a.Containers || !known
+		f.allocs[id] = a
+		_ = f.saveLocked() // the caller expires them again
+		select {
+		case f.changed <- struct{}{}:
+		default:
+		}
+	}
+}
+
 // checkTask returns ErrFenced if the lease of the task's allocation has expired.
 func (f *fence) checkTask(task string) error {
 	alloc, _, _ := strings.Cut(task, "/")

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 )
 
 // maxFrame limits one message in either direction. The largest are a task's arguments and
@@ -27,6 +28,7 @@ const (
 	verbForget     verb = "forget"
 	verbStats      verb = "stats"
 	verbFence      verb = "guard"
+	verbWatchdog   verb = "watchdog"
 	verbExec       verb = "run"
 	verbCancelExec verb = "dismiss"
 	verbFreeze     verb = "freeze"
@@ -55,6 +57,8 @@ type request struct {
 	Held     *holdRequest `json:",omitempty"`
 	Stop     StopPolicy   `json:",omitzero"`
 
+	Watchdog *WatchdogUpdate `json:",omitempty"`
+
 	KeepBackground bool `json:",omitempty"` // see Exec
 }
 
@@ -70,6 +74,8 @@ type reply struct {
 	Expired []string   `json:"Fallen,omitempty"` // allocations that the fence has killed
 	ExecID  uint64     `json:"Errand,omitempty"` // an exec command that has exited; see Exit
 	Exit    *Exit      `json:",omitempty"`
+
+	ResetAfter time.Duration `json:",omitempty"` // see Client.Watchdog
 }
 
 // hello is the handshake reply, with the supervisor's capabilities.

@@ -173,6 +173,12 @@ func (sess *session) handle(q request) (r reply) {
 			break
 		}
 		r.Expired, err = s.fence.apply(*q.Guard, boottime())
+	case verbWatchdog:
+		if q.Watchdog == nil {
+			err = errors.New("update watchdog: the request has no update")
+			break
+		}
+		r.ResetAfter, err = s.watchdog.apply(*q.Watchdog, boottime())
 	case verbHold:
 		if q.Held == nil {
 			err = errors.New("hold sockets: the request has no sockets")

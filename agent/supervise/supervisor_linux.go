@@ -59,6 +59,7 @@ type supervisor struct {
 	syncSlots chan struct{}
 	holder    fdHolder
 	fence     *fence
+	watchdog  *watchdog
 	listener  *net.UnixListener // for agents; nil unless standalone
 
 	noDeviceFilter sync.Once // logs that the host has none
@@ -106,6 +107,7 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 		return 1, fmt.Errorf("start supervisor: %w", err)
 	}
 	defer s.close()
+	defer s.stopWatchdog()
 	return s.loop(ctx)
 }
 
@@ -154,6 +156,7 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 	if s.fence, err = openFence(filepath.Join(c.Dir, "fence.json"), s.bootID, s.log); err != nil {
 		return nil, err
 	}
+	s.watchdog = newWatchdog(filepath.Join(c.Dir, "watchdog.json"), s.bootID, s.log)
 	if err := s.setUpProcess(); err != nil {
 		return nil, err
 	}
@@ -162,6 +165,7 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 		return nil, errors.Join(err, s.close())
 	}
 	s.goTracked(s.fenceLoop)
+	s.goTracked(s.watchdogLoop)
 	s.goTracked(s.nameFilesLoop)
 	if err := s.adoptAgent(b); err != nil {
 		return nil, errors.Join(err, s.close())

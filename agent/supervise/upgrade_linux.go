@@ -193,6 +193,7 @@ func (s *supervisor) upgrade(check error) {
 	if sess != nil {
 		sess.writeMu.Lock()
 	}
+	s.watchdog.writes.Flush()
 	err := s.fence.save()
 	if err == nil {
 		err = s.reexec(s.collectReexecState())

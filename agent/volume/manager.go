@@ -47,6 +47,8 @@ const (
 type Manager struct {
 	dir        string
 	scratchDir string // for temporary copies and uploads
+	// saveShared replaces the metadata file; see OpenShared.
+	saveShared func(incomplete, owned bool) error
 
 	// changeMu serializes changes to the directories. A change of volumes needs both locks, so either
 	// allows reading it.
@@ -339,7 +341,7 @@ func (m volumeMeta) checkUsable() error {
 		return fmt.Errorf("open volume %q: %w", v.Name, err)
 	case !info.IsDir():
 		return cluster.Errorf(cluster.CodeRejected, "open volume %q: %s is no longer a directory", v.Name, v.HostPath)
-	case m.Mount != mountPoint(v.HostPath):
+	case v.Share == nil && m.Mount != mountPoint(v.HostPath):
 		return cluster.Errorf(cluster.CodeRejected, "open volume %q: its disk is no longer mounted at %s: mount it; if the data has moved, delete the volume and register its directory again", v.Name, m.Mount)
 	case m.Half:
 		return cluster.Errorf(cluster.CodeUnavailable, "open volume %q: %s", v.Name, cluster.VolumeAwaitsRestore)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"path/filepath"
 	"reflect"
 
 	"github.com/cluster/cluster/cluster"
@@ -104,7 +103,7 @@ func (m *Manager) updateMetadata(id cluster.ID, edit func(*volumeMeta)) error {
 	if edit(&next); reflect.DeepEqual(next, r) {
 		return nil
 	}
-	if err := next.write(filepath.Join(m.dir, id.String())); err != nil {
+	if err := m.save(next); err != nil {
 		return fmt.Errorf("write record of volume %q: %w", r.Volume.Name, err)
 	}
 	m.put(next)

@@ -168,7 +168,7 @@ func (m *Manager) setIncomplete(r volumeMeta, incomplete bool) error {
 	m.changeMu.Lock()
 	defer m.changeMu.Unlock()
 	r.Half = incomplete
-	if err := r.write(filepath.Join(m.dir, r.Volume.ID.String())); err != nil {
+	if err := m.save(r); err != nil {
 		return err
 	}
 	m.put(r)

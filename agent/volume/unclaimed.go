@@ -4,7 +4,6 @@ package volume
 
 import (
 	"os"
-	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/treecopy"
@@ -19,7 +18,7 @@ func (m *Manager) Unclaimed(id string) bool { return m.UnclaimedAt(id, ".") }
 func (m *Manager) UnclaimedAt(id, subpath string) bool {
 	r := m.lookupText(id)
 	v := r.Volume
-	if v.HostPath != filepath.Join(m.dir, id, dataDirName) || r.Owned || v.Parameters["uid"] != "" || v.Parameters["gid"] != "" {
+	if !m.wasCreated(v) || r.Owned || v.Parameters["uid"] != "" || v.Parameters["gid"] != "" {
 		return false
 	}
 	root, err := os.OpenRoot(v.HostPath)

@@ -36,7 +36,7 @@ type allocRunner struct {
 	// blockedOnDisk is set while a process of the allocation waits for a hung disk.
 	blockedOnDisk atomic.Bool
 	passedVolumes atomic.Bool            // a driver was asked to start a task with volumes
-	volumeFenced  atomic.Pointer[string] // why the allocation has lost a replicated volume
+	volumeFenced  atomic.Pointer[string] // why the allocation has lost a replicated or shared volume
 	// migrateLock holds a token while a task migrates the ephemeral disk.
 	migrateLock chan struct{}
 	// networkLock holds a token while the network is being set up.

@@ -110,6 +110,7 @@ type Config struct {
 	DataDirs        []string              // other directories that tasks depend on; nil disables all disk checks
 	Movers          VolumeMigrator        // nil disables volume migration
 	Replicas        Replicas              // nil disables replicated volumes; requires VolumeDir
+	Shares          Shares                // nil disables shared volumes; requires VolumeDir
 	Networks        Networks              // nil disables bridge networking
 	FirewallWarning func() string         // why a firewall blocks bridge networks, or ""; nil: never
 	Resolvers       func() []netip.Addr   // DNS servers for allocations with their own network; nil: none

@@ -70,7 +70,7 @@ func (n *Node) checkDisks() {
 			ofVolumes = append(ofVolumes, v.VolumeFailure)
 		}
 	}
-	n.setDiskFailures(own, ofVolumes)
+	n.setDiskFailures(own, append(ofVolumes, n.shareFailures()...))
 	var blocked []string
 	if own != nil && own.Kind == cluster.DiskHung {
 		blocked = diskhealth.BlockedCgroups(os.DirFS("/proc"))

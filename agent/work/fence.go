@@ -3,6 +3,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -37,7 +38,7 @@ const fenceTimeout = time.Second
 var errNoFence = errors.New("stop_on_client_after requires the supervisor, and this agent runs without one: start it with `cluster agent`")
 
 // errLeaseExpired prevents an allocation that the fence has killed from starting.
-var errLeaseExpired = errors.New("the node was disconnected from the servers for longer than stop_on_client_after")
+var errLeaseExpired = errors.New("the node was disconnected from the servers for longer than stop_on_client_after, or the lease of a shared volume")
 
 // errStopRequested aborts the start of an allocation that the servers have stopped in the meantime.
 var errStopRequested = errors.New("the servers requested that it stop")
@@ -55,13 +56,19 @@ type fenceState struct {
 	graceEnd time.Time // end of assignmentGrace; zero until a task needs a volume
 }
 
-// fenceSpecOf returns the allocation's fencing parameters, and whether it needs a fence.
-func fenceSpecOf(a *cluster.Allocation) (FenceSpec, bool) {
+// fenceSpecOf returns the allocation's fencing parameters, and whether it needs a fence: for
+// stop_on_client_after, or because its claim on a shared volume expires.
+func (n *Node) fenceSpecOf(a *cluster.Allocation) (spec FenceSpec, needed bool) {
 	g := a.Group()
-	if g == nil || g.Disconnect == nil || g.Disconnect.StopOnClientAfter <= 0 {
-		return FenceSpec{}, false
+	if g != nil && g.Disconnect != nil {
+		spec.After = max(0, g.Disconnect.StopOnClientAfter)
 	}
-	spec := FenceSpec{After: g.Disconnect.StopOnClientAfter}
+	if g != nil && len(g.Volumes) > 0 && n.config.Shares != nil && n.config.Shares.IsLeased(a.ID) {
+		spec.After = min(cmp.Or(spec.After, cluster.ShareLease), cluster.ShareLease)
+	}
+	if spec.After == 0 {
+		return spec, false
+	}
 	for i := range g.Tasks {
 		spec.Containers = spec.Containers || !slices.Contains([]string{"raw_exec", "wait"}, g.Tasks[i].Driver)
 	}
@@ -70,6 +77,11 @@ func fenceSpecOf(a *cluster.Allocation) (FenceSpec, bool) {
 
 // renewFence reports to the fence that the leader has renewed the node's lease.
 func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
+	if n.config.Shares != nil {
+		renewal, cancel := context.WithTimeout(ctx, fenceTimeout)
+		n.config.Shares.Renew(renewal, sent)
+		cancel()
+	}
 	wanted, stale := map[cluster.ID]FenceSpec{}, []cluster.ID{}
 	n.fenceMu.Lock()
 	n.fence.sent = max(n.fence.sent, sent)
@@ -81,7 +93,7 @@ func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
 	}
 	for _, r := range n.allRunners() {
 		rec := r.record()
-		spec, ok := fenceSpecOf(rec.Alloc)
+		spec, ok := n.fenceSpecOf(rec.Alloc)
 		switch {
 		case ok && !rec.isDone():
 			wanted[r.id] = spec
@@ -166,8 +178,8 @@ func (n *Node) relaxedHeartbeatTimes() (interval, timeout time.Duration) {
 }
 
 func (n *Node) hasFencedAllocs() bool {
-	return slices.ContainsFunc(n.allRunners(), func(r *allocRunner) bool {
-		_, fenced := fenceSpecOf(r.record().Alloc)
+	return n.config.Shares != nil && n.config.Shares.IsArmed() || slices.ContainsFunc(n.allRunners(), func(r *allocRunner) bool {
+		_, fenced := n.fenceSpecOf(r.record().Alloc)
 		return fenced && !r.record().isDone()
 	})
 }
@@ -195,7 +207,7 @@ func (n *Node) refreshRelaxedLease(ctx context.Context) {
 // for this process's first lease and first assignments: an allocation from the journal may have
 // been rescheduled since, and the fence is empty after a reboot.
 func (n *Node) fenceBeforeStart(ctx context.Context, a *cluster.Allocation) error {
-	spec, ok := fenceSpecOf(a)
+	spec, ok := n.fenceSpecOf(a)
 	if !ok {
 		return nil
 	}

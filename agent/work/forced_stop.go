@@ -223,7 +223,7 @@ func (r *allocRunner) killTasks(ctx context.Context) {
 	}, func() {
 		r.force.killing, r.force.retryAt = false, now()+int64(forcedKillTimeout)
 		self := r.node.Self()
-		_, fenced := fenceSpecOf(rec.Alloc)
+		_, fenced := r.node.fenceSpecOf(rec.Alloc)
 		diskFailed := self.DiskFailure != nil || self.FailedVolumeOf(rec.Alloc) != nil
 		if delivered || diskFailed && !fenced && !rec.group().Unique() {
 			next, stop := r.rec, *r.rec.Forced

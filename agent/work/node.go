@@ -132,7 +132,8 @@ func Open(config Config) (*Node, error) {
 	}
 	n.disks = diskhealth.New()
 	n.volumes = nodevolumes.New(nodevolumes.Config{
-		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Replicas: config.Replicas, Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
+		Host: volumeHost{n}, Store: volumes, Migrator: config.Movers, Replicas: config.Replicas, Shares: config.Shares,
+		Drivers: config.Drivers, StateDir: config.Dir, Logger: n.log,
 	})
 	if n.bootID == "" {
 		n.bootID = fingerprint.BootID()
@@ -140,6 +141,9 @@ func Open(config Config) (*Node, error) {
 	n.self.Store(fingerprint.Host(config.fingerprintConfig(), id))
 	if config.Replicas != nil {
 		config.Replicas.Open(n.volumes, volumes)
+	}
+	if config.Shares != nil {
+		config.Shares.Open(shareHost{n.volumes, n}, volumes, n.bootID)
 	}
 	n.volumes.Publish()
 	fingerprint.WarnMissingHostNetworks(n.log, config.HostNetworks)

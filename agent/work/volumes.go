@@ -91,7 +91,7 @@ func (s *taskSetup) tryAttachVolumes(ctx context.Context) (unavailable, err erro
 		if err := CheckVolumes([]cluster.HostVolume{volume.HostVolume}); err != nil {
 			return nil, withCause(cluster.CauseVolumeMissing, err) // not permanent: the disk may come back
 		}
-		if err := s.attachVolume(m, volume, !request.ReadOnly); err != nil {
+		if err := s.attachVolume(m, volume, !request.ReadOnly && !volume.ReadOnlyShare); err != nil {
 			return nil, fmt.Errorf("mount volume %q: %w", m.Volume, err)
 		}
 	}
@@ -220,7 +220,7 @@ func (s *taskSetup) openVolume(ctx context.Context, name string) (v nodevolumes.
 		}
 		s.assigned = true
 	}
-	v, exists, err = s.client.volumes.OpenForTask(s.alloc.Namespace(), name, s.spec.Hook() == cluster.HookPoststop)
+	v, exists, err = s.client.volumes.OpenForTask(ctx, s.alloc, name, s.spec.Hook() == cluster.HookPoststop)
 	if exists && err == nil {
 		s.volumes = append(s.volumes, v)
 	}

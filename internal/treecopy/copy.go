@@ -18,6 +18,9 @@ import (
 
 // Mirror is a copy of a tree that can be updated. It is not safe for concurrent use.
 type Mirror struct {
+	// Copied, if set, is called with the number of bytes after each part of a file.
+	Copied func(bytes int64)
+
 	from, to string
 	stamps   map[string]Stamp // the files copied so far, by path
 	skipped  []string
@@ -168,8 +171,12 @@ func (m *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp,
 			if _, err := into.Seek(s.Offset, io.SeekStart); err != nil {
 				return err
 			}
-			if _, err := io.Copy(into, io.LimitReader(content, s.Length)); err != nil { // copies inside the kernel
+			copied, err := io.Copy(into, io.LimitReader(content, s.Length)) // copies inside the kernel
+			if err != nil {
 				return err
+			}
+			if m.Copied != nil {
+				m.Copied(copied)
 			}
 		}
 		return into.Truncate(f.Size)

@@ -96,5 +96,5 @@ func (m *Manager) isSingleWriter(namespace, name string) bool {
 	if _, configured := m.host.Self().HostVolume(name); configured || m.store == nil {
 		return false
 	}
-	return slices.ContainsFunc(slices.Concat(m.replicated(), m.store.All()), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Exclusive() })
+	return slices.ContainsFunc(slices.Concat(m.replicated(), m.shared(), m.store.All()), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Exclusive() })
 }

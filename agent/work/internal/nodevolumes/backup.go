@@ -34,10 +34,10 @@ var ErrPauseLimit = errors.New("its tasks would have been paused for too long")
 // first, unless that does not fit. maxPause limits how long they are paused. 0 means no limit with a
 // local copy, and defaultMaxPause without one.
 func (m *Manager) Save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
-	if !m.isReplicated(v.ID) {
-		return m.using(ctx, v.ID, func(ctx context.Context, own *Manager) error { return own.save(ctx, v, to, maxPause) })
+	if !m.isReplicated(v.ID) && !m.isShared(v.ID) {
+		return m.using(ctx, v.ID, cluster.ClaimBackup, func(ctx context.Context, own *Manager) error { return own.save(ctx, v, to, maxPause) })
 	}
-	return m.saveReplicated(ctx, v, to, maxPause)
+	return m.saveDetached(ctx, v, to, maxPause)
 }
 
 func (m *Manager) save(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {

@@ -13,7 +13,7 @@ import (
 
 // CopyIn extracts a tar archive over a volume's content.
 func (m *Manager) CopyIn(ctx context.Context, v cluster.Volume, archive io.Reader) error {
-	err := m.using(ctx, v.ID, func(ctx context.Context, own *Manager) error { return own.store.CopyIn(ctx, v.ID, archive) })
+	err := m.using(ctx, v.ID, cluster.ClaimMultiNode, func(ctx context.Context, own *Manager) error { return own.store.CopyIn(ctx, v.ID, archive) })
 	if err != nil {
 		return err
 	}

@@ -58,6 +58,7 @@ type Config struct {
 	Store    *volume.Manager // nil disables dynamic volumes
 	Migrator Migrator        // nil disables moves
 	Replicas Replicas        // nil disables replicated volumes
+	Shares   Shares          // nil disables shared volumes
 	Drivers  map[string]driver.Driver
 	StateDir string // holds the list of frozen tasks
 	Logger   *slog.Logger
@@ -67,13 +68,14 @@ type Config struct {
 // copy a dynamic volume require that CheckEnabled succeeds.
 type Manager struct {
 	*sharedState
-	store *volume.Manager // the local volumes, or one replicated volume; see use
+	store *volume.Manager // the local volumes, or one replicated or shared volume; see use
 }
 
 // sharedState is the same for all stores.
 type sharedState struct {
 	host     Host
 	replicas Replicas
+	shares   Shares
 	migrator Migrator
 	drivers  map[string]driver.Driver
 	stateDir string
@@ -90,7 +92,7 @@ type sharedState struct {
 // New returns a Manager. When the node starts, it calls Publish, ThawAll and RunMigrations.
 func New(c Config) *Manager {
 	return &Manager{store: c.Store, sharedState: &sharedState{
-		host: c.Host, replicas: c.Replicas, migrator: c.Migrator, drivers: c.Drivers, stateDir: c.StateDir, log: c.Logger,
+		host: c.Host, replicas: c.Replicas, shares: c.Shares, migrator: c.Migrator, drivers: c.Drivers, stateDir: c.StateDir, log: c.Logger,
 		migrations: newVolumeMigrations(),
 	}}
 }
@@ -108,7 +110,7 @@ func (m *Manager) Volume(id cluster.ID) (cluster.Volume, error) {
 	if err := m.CheckEnabled(); err != nil {
 		return cluster.Volume{}, err
 	}
-	if v, found := lastWithID(m.replicated(), id); found {
+	if v, found := lastWithID(slices.Concat(m.replicated(), m.shared()), id); found {
 		return v, nil
 	}
 	return m.store.Volume(id)
@@ -129,7 +131,8 @@ func (m *Manager) Find(namespace, name string) (v cluster.HostVolume, exists boo
 }
 
 // List returns this node's dynamic volumes, except old copies and those that are migrating or
-// awaiting a restore. A replicated volume is listed while it is usable here.
+// awaiting a restore. A replicated volume is listed while it is usable here, and a shared one by the
+// node that backs it up.
 func (m *Manager) List() (all []cluster.Volume) {
 	if m.store == nil {
 		return nil
@@ -149,7 +152,7 @@ func (m *Manager) List() (all []cluster.Volume) {
 			}
 		}
 	}
-	return all
+	return append(all, slices.DeleteFunc(m.heldShares(), func(v cluster.Volume) bool { return v.Sharing.Incomplete || v.ClassMove.IsFinal() })...)
 }
 
 // Publish reports the volumes on this node's disk in its attributes, if they have changed.

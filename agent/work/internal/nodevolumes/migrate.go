@@ -131,15 +131,20 @@ func (m *Manager) RunMigrations(ctx context.Context) {
 // move was canceled.
 func (m *Manager) finishOutgoing(ctx context.Context, v cluster.Volume) {
 	current, err := m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeLook)
-	if err != nil || current == nil || current.Move != nil { // keep the data of an unknown volume: it may be the only copy
+	if err != nil || current == nil || current.Move != nil || current.ClassMove.IsFinal() { // keep the data of an unknown volume: it may be the only copy
 		return
 	}
-	if current.NodeID == m.host.Self().ID {
+	if current.NodeID == m.host.Self().ID && current.Share == nil {
+		release, busy := m.store.Hold(v.ID, "its move is being canceled")
+		if busy != nil { // another final copy can have begun
+			return
+		}
+		defer release()
 		if err = m.store.AbortMoveOut(v.ID); err == nil {
 			m.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
 		}
 	} else if err = m.store.CompleteMoveOut(v.ID); err == nil {
-		m.log.Info("volume moved to another node; removed the local copy", "volume", v.Name)
+		m.log.Info("volume has moved; removed the local copy", "volume", v.Name)
 	}
 	if err != nil {
 		m.log.Warn("volume moved, but cannot remove the local copy yet", "volume", v.Name, "err", err)
@@ -152,6 +157,9 @@ func (m *Manager) finishOutgoing(ctx context.Context, v cluster.Volume) {
 // reports whether the migration is finished.
 func (m *Manager) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
 	current, err := m.migrator.MoveVolume(ctx, m.host.Self().ID, v, cluster.VolumeLook)
+	if err == nil && current != nil && current.ClassMove.Active() { // package shares is filling it
+		return true
+	}
 	for passes := 1; err == nil && current != nil && current.Move != nil && current.Move.To == m.host.Self().ID && current.NodeID != m.host.Self().ID; passes++ {
 		start := time.Now()
 		if err = m.receivePass(ctx, v, false); err != nil {
@@ -173,7 +181,7 @@ func (m *Manager) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
 		}
 	}
 	switch {
-	case err == nil && (current == nil || current.NodeID != m.host.Self().ID):
+	case err == nil && (current == nil || current.NodeID != m.host.Self().ID || current.Share != nil):
 		err = m.store.AbortMoveIn(v.ID) // the move was canceled
 	case err == nil:
 		if err = m.store.CompleteMoveIn(v.ID); err == nil {
@@ -251,6 +259,11 @@ func (m *Manager) BeginPass(v cluster.Volume, last bool) (_ *volume.SyncSender, 
 
 // Progress returns the progress of an incoming volume.
 func (m *Manager) Progress(id cluster.ID) cluster.VolumeProgress {
+	if m.shares != nil {
+		if progress, copying := m.shares.Progress(id); copying {
+			return progress
+		}
+	}
 	m.migrations.mu.Lock()
 	defer m.migrations.mu.Unlock()
 	return m.migrations.progress[id]

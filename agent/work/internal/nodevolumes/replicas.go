@@ -83,16 +83,27 @@ func (m *Manager) use(id cluster.ID, poststop bool, cancel context.CancelCauseFu
 	return &Manager{m.sharedState, store}, release, err
 }
 
-// using runs an operation on a volume. It fails if the volume was fenced meanwhile.
-func (m *Manager) using(ctx context.Context, id cluster.ID, run func(context.Context, *Manager) error) error {
+// using runs an operation on a volume. claim is what it needs of a shared one. It fails if the volume
+// was fenced meanwhile.
+func (m *Manager) using(ctx context.Context, id cluster.ID, claim cluster.ClaimMode, run func(context.Context, *Manager) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	lease, revoke := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer revoke(nil)
-	own, release, err := m.use(id, false, func(cause error) {
+	fail := func(cause error) {
 		revoke(cause)
 		cancel(cause)
-	})
+	}
+	if m.isShared(id) {
+		store, release, err := m.shares.Use(ctx, id, ShareUse{Claim: claim, Cancel: fail})
+		if err != nil {
+			return err
+		}
+		err = run(ctx, &Manager{m.sharedState, store})
+		released := release()
+		return cmp.Or(context.Cause(lease), err, released)
+	}
+	own, release, err := m.use(id, false, fail)
 	if err != nil {
 		return err
 	}
@@ -101,13 +112,13 @@ func (m *Manager) using(ctx context.Context, id cluster.ID, run func(context.Con
 	return cmp.Or(context.Cause(lease), err)
 }
 
-// saveReplicated returns as soon as the backup is canceled, even if a read waits for a suspended volume.
-// Otherwise that volume would delay the scheduled backups of all others.
-func (m *Manager) saveReplicated(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
+// saveDetached returns as soon as the backup is canceled, even if a read waits for a suspended replica
+// or a dead share. Otherwise that volume would delay the scheduled backups of all others.
+func (m *Manager) saveDetached(ctx context.Context, v cluster.Volume, to io.Writer, maxPause time.Duration) error {
 	from, pipe := io.Pipe()
 	defer from.Close()
 	go func() {
-		pipe.CloseWithError(m.using(ctx, v.ID, func(ctx context.Context, own *Manager) error {
+		pipe.CloseWithError(m.using(ctx, v.ID, cluster.ClaimBackup, func(ctx context.Context, own *Manager) error {
 			defer context.AfterFunc(ctx, func() { pipe.CloseWithError(context.Cause(ctx)) })()
 			return own.save(ctx, v, pipe, maxPause)
 		}))
@@ -119,14 +130,16 @@ func (m *Manager) saveReplicated(ctx context.Context, v cluster.Volume, to io.Wr
 // TaskVolume is a volume for a task that is starting.
 type TaskVolume struct {
 	cluster.HostVolume
+	// ReadOnlyShare is set if the volume is mounted read-only, whatever the task requests.
+	ReadOnlyShare bool
 	// Files prepares the volume's content.
 	Files *Manager
 	// Release must be called once the driver has mounted the volume.
 	Release func()
 }
 
-// OpenForTask is like Find, and also finds replicated volumes.
-func (m *Manager) OpenForTask(namespace, name string, poststop bool) (v TaskVolume, exists bool, err error) {
+// openOnNode is like Find, and also finds replicated volumes.
+func (m *Manager) openOnNode(namespace, name string, poststop bool) (v TaskVolume, exists bool, err error) {
 	all := m.replicated()
 	i := slices.IndexFunc(all, func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name })
 	var id cluster.ID

@@ -19,7 +19,7 @@ import (
 // Restore restores a volume from the backup that open returns. It fails without calling open while
 // the volume is in use. Without replace, the volume must be empty.
 func (m *Manager) Restore(ctx context.Context, v cluster.Volume, replace bool, open func() (io.Reader, error)) (sum volume.Sum, err error) {
-	err = m.using(ctx, v.ID, func(ctx context.Context, own *Manager) (err error) {
+	err = m.using(ctx, v.ID, cluster.ClaimMaintenance, func(ctx context.Context, own *Manager) (err error) {
 		sum, err = own.restore(ctx, v, replace, open)
 		return err
 	})
@@ -68,6 +68,11 @@ func withSpaceRemedy(err error, replace, replicated bool) error {
 func (m *Manager) InterruptedRestores() (ids []cluster.ID) {
 	for _, store := range m.stores() {
 		ids = append(ids, store.InterruptedRestores()...)
+	}
+	for _, v := range m.heldShares() {
+		if v.Sharing.Incomplete && v.Sharing.ClaimOf(v.NodeID).Mode != cluster.ClaimMaintenance {
+			ids = append(ids, v.ID)
+		}
 	}
 	slices.SortFunc(ids, cluster.ID.Compare)
 	return ids

@@ -1,0 +1,243 @@
+// This file copies a volume to another storage class; see cluster.ClassMove.
+
+package shares
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/server/api"
+)
+
+const (
+	// cutoverThreshold ends the live passes: after a shorter pass, little is left for the final one.
+	cutoverThreshold = 2 * time.Second
+	maxLivePasses    = 5
+	// maxMoveRetryDelay limits the time between attempts, each of which copies everything again.
+	maxMoveRetryDelay = 5 * time.Minute
+)
+
+// mover runs one move.
+type mover struct {
+	*controller
+	moveID   cluster.ID
+	cancel   context.CancelFunc
+	slot     helperSlot
+	progress cluster.VolumeProgress // guarded by Manager.mu
+}
+
+// syncMover starts or ends the mover, so that one runs while the record has a move for this node.
+func (c *controller) syncMover(ctx context.Context, background func(func())) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	v := c.saved.Record
+	wanted := v != nil && v.ClassMove.Active() && v.NodeID == c.Self
+	switch {
+	case c.mover != nil && (!wanted || c.mover.moveID != v.ClassMove.ID):
+		c.mover.cancel()
+	case c.mover == nil && wanted:
+		ctx, cancel := context.WithCancel(ctx)
+		m := &mover{controller: c, moveID: v.ClassMove.ID, cancel: cancel, slot: c.newSlot()}
+		c.mover = m
+		background(func() {
+			defer cancel()
+			m.run(ctx)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.mover = nil
+			c.signal()
+		})
+	}
+}
+
+func (m *mover) targetMountPoint() string { return m.mountPoint() + "-move" }
+
+func (m *mover) run(ctx context.Context) {
+	for delay := time.Second; ctx.Err() == nil; delay = min(2*delay, maxMoveRetryDelay) {
+		err := m.attempt(ctx)
+		m.slot.run(context.WithoutCancel(ctx), time.Second, request{Action: actionUnmount, MountPoint: m.targetMountPoint()})
+		if m.host.Publish(); err == nil || ctx.Err() != nil {
+			return
+		}
+		m.log.Warn("cannot move a volume to another class; retrying", "err", err)
+		m.setProgress(func(p *cluster.VolumeProgress) { p.Fault = err.Error() })
+		_, _ = m.report(ctx, api.ClassMoveReport{Fault: err.Error()}) // the next attempt reports again
+		timeutil.Sleep(ctx, delay)
+	}
+}
+
+func (m *mover) setProgress(change func(*cluster.VolumeProgress)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.progress)
+}
+
+// report returns the record as the report has left it.
+func (m *mover) report(ctx context.Context, report api.ClassMoveReport) (*cluster.Volume, error) {
+	report.ID = m.moveID
+	response, err := m.ask(ctx, api.SelfShareRequest{Move: &report})
+	return response.Volume, err
+}
+
+// isCurrent reports whether the record, which can be nil, still has this move in progress.
+func (m *mover) isCurrent(v *cluster.Volume) bool {
+	return v != nil && v.ClassMove.Active() && v.ClassMove.ID == m.moveID
+}
+
+// attempt copies the volume from the start. It returns nil once the move has ended, in any way.
+//
+// It removes the target first. That would be the volume's data if an earlier attempt's last report
+// arrived late, so the servers store a report of this attempt before anything else happens.
+func (m *mover) attempt(ctx context.Context) error {
+	response, err := m.ask(ctx, api.SelfShareRequest{Move: &api.ClassMoveReport{ID: m.moveID, Restart: true}, WantsCredentials: true})
+	v := response.Volume
+	if err != nil || !m.isCurrent(v) {
+		return err
+	}
+	source, release, err := m.openSource(ctx, v)
+	if err != nil {
+		return err
+	}
+	defer release()
+	target, done, err := m.createTarget(ctx, v, response.MoveCredentials)
+	if err != nil {
+		return err
+	}
+	done.Attempt = v.ClassMove.Attempt
+	mirror := treecopy.NewMirror(source, target)
+	if err := m.copyLive(ctx, mirror); err != nil {
+		return err
+	}
+	if now, err := m.report(ctx, api.ClassMoveReport{Done: cluster.MoveCopying, Attempt: done.Attempt}); err != nil || !m.isCurrent(now) {
+		return err
+	}
+	unlock, err := m.lockSource(ctx, v)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	m.setProgress(func(p *cluster.VolumeProgress) { p.Doing = "copying the remaining changes" })
+	if err := finishCopy(ctx, mirror, source, target); err != nil {
+		return err
+	}
+	_, err = m.report(ctx, done) // package nodevolumes then completes or removes the local copy
+	return err
+}
+
+// openSource returns the directory that has the volume's data.
+func (m *mover) openSource(ctx context.Context, v *cluster.Volume) (path string, release func() error, err error) {
+	store, release := m.local, func() error { return nil }
+	if v.Share != nil {
+		if store, release, err = m.Use(ctx, v.ID, work.ShareUse{}); err != nil {
+			return "", nil, err
+		}
+	}
+	stored, err := store.Volume(v.ID)
+	if err == nil {
+		err = store.Readable(v.ID)
+	}
+	if err != nil {
+		return "", nil, errors.Join(err, release())
+	}
+	return stored.HostPath, release, nil
+}
+
+// createTarget returns an empty directory in the new class, and the report that makes it the volume's.
+func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, credentials api.ShareCredentials) (string, api.ClassMoveReport, error) {
+	move, done := v.ClassMove, api.ClassMoveReport{Done: cluster.MoveFinal}
+	if move.Share == nil {
+		local := cluster.Volume{ID: v.ID, Namespace: v.Namespace, Name: v.Name, NodeID: m.Self, CreateTime: v.CreateTime, Parameters: v.Parameters,
+			RequestedCapabilities: v.SingleNodeCapabilities(), RequestedCapacityMinBytes: v.RequestedCapacityMinBytes, Move: &cluster.VolumeMove{To: m.Self}}
+		if err := errors.Join(m.local.CompleteMoveOut(v.ID), m.local.AbortMoveIn(v.ID)); err != nil {
+			return "", done, err
+		}
+		created, err := m.local.Create(local)
+		m.host.WatchMoves()
+		done.HostPath = created.HostPath
+		return created.HostPath, done, err
+	}
+	r := request{Share: move.Share, Credentials: &credentials, MountPoint: m.targetMountPoint(), VolumeID: v.ID, Directory: move.Directory}
+	var out result
+	for _, r.Action = range []action{actionTest, actionRemove, actionCreate} {
+		timeout := responseTimeout
+		if r.Action == actionRemove {
+			timeout = removalTimeout
+		}
+		if out = m.slot.run(ctx, timeout, r); out.Failure != "" {
+			return "", done, fmt.Errorf("use %s: %w", move.Share, out.err())
+		}
+	}
+	done.Identity = out.Identity
+	return dataPath(move.Share, r.MountPoint, move.Directory), done, nil
+}
+
+// copyLive copies the volume while its tasks run.
+func (m *mover) copyLive(ctx context.Context, mirror *treecopy.Mirror) error {
+	m.setProgress(func(p *cluster.VolumeProgress) {
+		*p = cluster.VolumeProgress{Doing: "copying while tasks keep running"}
+	})
+	mirror.Copied = func(bytes int64) { m.setProgress(func(p *cluster.VolumeProgress) { p.Bytes += bytes }) }
+	for range maxLivePasses {
+		start := time.Now()
+		if err := mirror.Update(ctx); err != nil {
+			return err
+		}
+		if time.Since(start) < cutoverThreshold {
+			break
+		}
+	}
+	if skipped := mirror.Skipped(); len(skipped) > 0 {
+		return fmt.Errorf("the device files %.200s cannot be created there: remove them", strings.Join(skipped, ", "))
+	}
+	return nil
+}
+
+// lockSource waits until the volume's tasks have stopped and flushed their writes. None starts on the
+// source afterwards, unless the move is canceled.
+func (m *mover) lockSource(ctx context.Context, v *cluster.Volume) (unlock func(), err error) {
+	for {
+		if unlock, err = m.tryLockSource(ctx, v); err == nil {
+			return unlock, nil
+		}
+		m.setProgress(func(p *cluster.VolumeProgress) { p.Doing = "waiting: " + err.Error() })
+		if !timeutil.Sleep(ctx, pollInterval) {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func (m *mover) tryLockSource(ctx context.Context, v *cluster.Volume) (unlock func(), err error) {
+	if v.Share == nil {
+		return m.host.GiveAway(v.ID)
+	}
+	m.forgetFinishedAllocs()
+	m.mu.Lock()
+	running := len(m.saved.Allocs) > 0
+	m.mu.Unlock()
+	if running { // the servers take a killed task for gone, even if it is stuck in a write
+		return nil, errors.New("its tasks on this node have not exited")
+	}
+	_, release, err := m.Use(ctx, v.ID, work.ShareUse{Claim: cluster.ClaimMaintenance})
+	return func() { _ = release() }, err
+}
+
+// finishCopy makes the target equal to a source that no longer changes, and durable.
+func finishCopy(ctx context.Context, mirror *treecopy.Mirror, source, target string) error {
+	if err := treecopy.Revalidate(ctx, source); err != nil {
+		return err
+	}
+	if err := mirror.Update(ctx); err != nil {
+		return err
+	}
+	if err := treecopy.SyncFilesystem(target); err != nil {
+		return err
+	}
+	return treecopy.VerifyNames(ctx, source, target)
+}
