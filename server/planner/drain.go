@@ -34,7 +34,7 @@ func (p *Planner) watchDrains(ctx context.Context) error {
 			}
 			left := drainingAllocs(snapshot, node)
 			switch {
-			case len(left) > 0, awaitsSwitchover(snapshot, node, now):
+			case len(left) > 0, awaitsSwitchover(snapshot, node, now), awaitsFlush(snapshot, node, now):
 			case awaitsHandover(node, p.config.Members(), now):
 				next = Earlier(next, now.Add(drainCheckInterval))
 			default:
@@ -68,6 +68,22 @@ func awaitsSwitchover(snapshot *state.Snapshot, node *cluster.Node, now time.Tim
 	for v := range snapshot.Volumes(cluster.AllNamespaces) {
 		if r := v.Replication; r != nil && (r.Primary == node.ID || r.DependsOn(node.ID)) &&
 			v.State == cluster.VolumeReady && node.Alive() && !node.DrainStrategy.Forced(now) {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitsFlush reports whether the draining node is about to release its claim on a shared volume. If it
+// were shut down before, the claim would stay. A share that it cannot reach does not delay the drain.
+func awaitsFlush(snapshot *state.Snapshot, node *cluster.Node, now time.Time) bool {
+	if !node.Alive() || node.DrainStrategy.Forced(now) {
+		return false
+	}
+	allocs := slices.Collect(snapshot.AllocsByNode(node.ID))
+	for v := range snapshot.Volumes(cluster.AllNamespaces) {
+		if v.Sharing.ClaimOf(node.ID).Mode == cluster.ClaimSingleNode && v.ShareFailure(node) == nil &&
+			!slices.ContainsFunc(allocs, func(a *cluster.Allocation) bool { return a.Occupies() && a.Uses(v) }) {
 			return true
 		}
 	}
