@@ -34,6 +34,8 @@ type ShareUse = nodevolumes.ShareUse
 type ShareHost interface {
 	// IsActive reports whether the allocation has processes, or can start some.
 	IsActive(alloc cluster.ID) bool
+	// RunningUsers returns the allocations that request the volume, and have a running task.
+	RunningUsers(cluster.Volume) []*cluster.Allocation
 	// Fence registers an allocation for which Shares.IsLeased with the node's fence. It waits for the
 	// servers once after the agent has started.
 	Fence(ctx context.Context, a *cluster.Allocation) error

@@ -158,16 +158,11 @@ func (c *controller) admit(ctx context.Context, use work.ShareUse, l *lease) err
 		c.mu.Unlock()
 		return cluster.Errorf(cluster.CodeUnavailable, "its share was unmounted meanwhile")
 	}
-	c.admissions++
-	if !c.saved.Held.Includes(use.Claim) {
-		c.saved.Held = use.Claim
-	}
 	if use.Alloc == nil {
+		c.addUserLocked(cluster.ID{}, use.Claim)
 		l.mode, l.since = use.Claim, c.saved.Record.Sharing.ClaimOf(c.Self).Since
-	} else if c.saved.Allocs == nil {
-		c.saved.Allocs = map[cluster.ID]cluster.ClaimMode{use.Alloc.ID: use.Claim}
 	} else {
-		c.saved.Allocs[use.Alloc.ID] = use.Claim
+		c.addUserLocked(use.Alloc.ID, use.Claim)
 	}
 	v := c.describeLocked()
 	c.mu.Unlock()

@@ -4,6 +4,7 @@ package shares
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -48,6 +49,8 @@ type controller struct {
 
 	saveMu  sync.Mutex // guards written, and is held while the file is written
 	written []byte
+
+	knowsUsers bool // see adoptUsers; guarded by turn
 
 	// The fields below are guarded by Manager.mu.
 	saved       savedState
@@ -274,6 +277,42 @@ func (c *controller) forgetFinishedAllocs() {
 	}
 }
 
+// adoptUsers covers a file that was lost while tasks were using the volume. Their claim would be released
+// otherwise.
+func (c *controller) adoptUsers() {
+	c.mu.Lock()
+	v := c.saved.Record
+	c.mu.Unlock()
+	if c.knowsUsers || v == nil || v.Share == nil {
+		return
+	}
+	c.knowsUsers = true
+	if v.Share.Type != cluster.SharePath && !c.isMounted(c.mountPoint()) {
+		return
+	}
+	users := c.host.RunningUsers(*v)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, a := range users {
+		c.addUserLocked(a.ID, v.WriteModeOf(a.Group(), int(a.Index)).Claim())
+		c.saved.Opened = cmp.Or(c.saved.Opened, locationOf(v))
+	}
+}
+
+// addUserLocked records an allocation, or with a zero ID an operation.
+func (c *controller) addUserLocked(alloc cluster.ID, mode cluster.ClaimMode) {
+	c.admissions++
+	if !c.saved.Held.Includes(mode) {
+		c.saved.Held = mode
+	}
+	if c.saved.Allocs == nil {
+		c.saved.Allocs = map[cluster.ID]cluster.ClaimMode{}
+	}
+	if !alloc.IsZero() {
+		c.saved.Allocs[alloc] = mode
+	}
+}
+
 // step performs the next step, and returns it. A flush is only started, with background.
 func (c *controller) step(ctx context.Context, background func(func())) (step, error) {
 	done, err := c.takeTurn(ctx)
@@ -281,6 +320,7 @@ func (c *controller) step(ctx context.Context, background func(func())) (step, e
 		return stepNone, err
 	}
 	defer done()
+	c.adoptUsers()
 	c.forgetFinishedAllocs()
 	c.mu.Lock()
 	s, record := c.situationLocked(), c.saved.Record

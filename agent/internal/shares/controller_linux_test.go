@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -38,6 +39,7 @@ type world struct {
 	mounted            bool
 	helpers            int // that are running
 	active             map[cluster.ID]bool
+	running            []*cluster.Allocation
 	events             []string
 }
 
@@ -62,6 +64,7 @@ func (w *world) start(boot string) {
 	}
 	w.manager = New(Config{Self: self, Dir: w.dir + "/shares", Servers: w, Supervisor: w, Watchdog: w.watchdog, Logger: slog.New(slog.DiscardHandler)})
 	w.manager.perform, w.manager.mountDir = w.perform, w.dir+"/mounts"
+	w.manager.isMounted = func(string) bool { w.mu.Lock(); defer w.mu.Unlock(); return w.mounted }
 	w.manager.Open(w, local, boot)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -109,6 +112,7 @@ func (w *world) startTask(number byte, request cluster.VolumeRequest) error {
 	}
 	_, release, err := w.manager.Use(w.t.Context(), volumeID, work.ShareUse{Alloc: a})
 	if err == nil {
+		w.change(func() { w.running = append(w.running, a) })
 		err = release()
 	}
 	return err
@@ -136,6 +140,12 @@ func (w *world) IsActive(alloc cluster.ID) (active bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.active[alloc]
+}
+
+func (w *world) RunningUsers(cluster.Volume) []*cluster.Allocation {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.running)
 }
 
 func (w *world) Fail(alloc cluster.ID, _ string) {
@@ -322,6 +332,20 @@ func TestAgentRestartKeepsTheClaimAndRebootEndsIt(t *testing.T) {
 		w.change(func() { w.mounted, w.deadNAS = false, true })
 		w.start("second boot")
 		w.expect(time.Second, `lower to ""`)
+	})
+}
+
+func TestDamagedStateFileDoesNotReleaseTheClaim(t *testing.T) {
+	runWorld(t, WatchdogConfig{}, func(w *world) {
+		w.mustStart(1, writer)
+		w.stop()
+		if err := os.WriteFile(statePath(w.dir+"/shares", volumeID), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		w.start("first boot")
+		w.expect(time.Minute, "mount, claim single-node 0s")
+		w.finish(1)
+		w.expect(time.Second, `flush, lower to "", unmount force=false`)
 	})
 }
 

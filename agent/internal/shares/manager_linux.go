@@ -46,12 +46,13 @@ const mountsRoot = "/run/cluster-shares"
 // Manager implements [work.Shares]. It is safe for concurrent use.
 type Manager struct {
 	Config
-	host     work.ShareHost
-	local    *volume.Manager // the node's local volumes
-	boot     string
-	mountDir string
-	perform  func(context.Context, request) result
-	group    sync.WaitGroup
+	host      work.ShareHost
+	local     *volume.Manager // the node's local volumes
+	boot      string
+	mountDir  string
+	perform   func(context.Context, request) result
+	isMounted func(point string) bool
+	group     sync.WaitGroup
 	// leaseSent is when the last heartbeat that the leader has confirmed was sent; see Renew.
 	leaseSent atomic.Int64
 
@@ -71,7 +72,8 @@ const (
 
 // New returns a Manager, to be passed to [work.Open].
 func New(c Config) *Manager {
-	return &Manager{Config: c, mountDir: filepath.Join(mountsRoot, c.Self.String()), perform: performInChild, controllers: map[cluster.ID]*controller{}}
+	return &Manager{Config: c, mountDir: filepath.Join(mountsRoot, c.Self.String()), perform: performInChild, controllers: map[cluster.ID]*controller{},
+		isMounted: func(point string) bool { mounted, err := isMounted(point); return mounted || err != nil }}
 }
 
 // Types returns the value of the node attribute cluster.AttributeShares.
@@ -95,7 +97,7 @@ func (m *Manager) Open(host work.ShareHost, local *volume.Manager, boot string) 
 		if c.saved, err = readState(statePath(m.Dir, id), boot); err != nil {
 			m.Logger.Warn("cannot read the state of a shared volume; that is normal after a power loss", "volume", id, "err", err)
 		}
-		m.controllers[id] = c
+		c.knowsUsers, m.controllers[id] = err == nil, c
 	}
 }
 

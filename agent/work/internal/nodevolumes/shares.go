@@ -88,6 +88,16 @@ func (m *Manager) openShared(ctx context.Context, a *cluster.Allocation, name st
 	return v, true, nil
 }
 
+// RunningUsers returns the allocations that request the volume, and have a running task.
+func (m *Manager) RunningUsers(v cluster.Volume) (all []*cluster.Allocation) {
+	for _, a := range m.volumeUsers(v) {
+		if slices.ContainsFunc(a.ActiveTasks(), func(t Task) bool { return !t.Starting && len(t.Spec.VolumeMounts) > 0 }) {
+			all = append(all, a.Allocation)
+		}
+	}
+	return all
+}
+
 // WatchMoves has the node complete or remove the local copies of moves that have ended.
 func (m *Manager) WatchMoves() { m.migrations.notify() }
 
