@@ -13,7 +13,7 @@ import (
 // JSON. If the type has a label, the file must contain one block of type block; otherwise it
 // contains that block's body. Variables and file functions are not available. Errors are like those
 // of Parse. For a cluster.Variable, numbers among the items keep their spelling and errors show no
-// values.
+// values. Nor do they for a type with the field Secrets.
 func Object(f File, structType reflect.Type, block string) (json.RawMessage, error) {
 	if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func Object(f File, structType reflect.Type, block string) (json.RawMessage, err
 		}
 		raw = p.decodeObject(body, structType, block)
 	}
-	if secret {
+	if _, hasSecrets := structType.FieldByName("Secrets"); secret || hasSecrets {
 		p.redact()
 	}
 	return raw, p.err()
