@@ -27,55 +27,56 @@ const module = "github.com/cluster/cluster"
 // allowedImports lists the packages of this module that each package may import, besides the domain
 // types in cluster. "*" allows all. An unlisted package may import none.
 var allowedImports = map[string][]string{
-	"agent":              {"*"},
-	"agent/certificate":  {"cluster/figure", "cluster/route"},
-	"agent/config":       {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
-	"agent/artifact":     {"agent/bucket", "internal/fstree", "driver/container"},
-	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
-	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
-	"agent/network":      {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
-	"agent/volume":       {"internal/fstree", "internal/treecopy"},
-	"internal/treecopy":  {"internal/fstree"},
-	"agent/template":     {"jobspec/template"},
-	"agent/work":         {"internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
-	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
-	"agent/gateway":      {"agent/internal/passthrough"},
-	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
-	"agent/floating":     {"e2e/lan"},                            // tests only
-	"agent/tunnel":       {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
-	"cmd/cluster":        {"cmd"},
-	"cmd":                {"internal/composefile", "internal/deploy", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
-	"agent/supervise":    {"internal/apparmor", "driver/container", "driver/logindex"},
-	"driver":             {"driver/logindex"},
-	"driver/container":   {"internal/apparmor", "internal/treecopy"},
-	"driver/docker":      {"internal/attach", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
-	"driver/image":       {"driver", "driver/internal/cause"},
-	"driver/builtin":     {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
-	"driver/drivertest":  {"driver", "driver/container", "driver/rawexec"},
-	"driver/rawexec":     {"driver", "driver/container"},
-	"driver/jail":        {"driver", "driver/container", "driver/rawexec"},
-	"driver/wait":        {"driver"},
-	"server/acl":         {"jobspec", "server/api", "server/state"},
-	"server/vars":        {"server/state"},
-	"server/signin":      {"server/signin/signintest"}, // tests only
-	"server/backup":      {"server/pki"},
-	"cluster":            {"cluster/storytest"},                        // tests only
-	"cluster/route":      {"jobspec", "cluster/storytest"},             // tests only
-	"scheduler":          {"internal/hostaccess", "cluster/storytest"}, // tests only
-	"scheduler/scaling":  {"jobspec", "cluster/storytest"},             // tests only
-	"server":             {"server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
-	"server/api":         {"internal/execstream"},
-	"server/link":        {"server/internal/throttle", "server/pki"},
-	"server/planner":     {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
-	"server/ui":          {"internal/logmerge", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
-	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
-	"e2e/bench":          {"server/api"},
-	"e2e/parity":         {"server/api"},
-	"e2e/bench/failover": {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
-	"e2e/bench/scale":    {"server/api", "server/link", "server/pki", "e2e/fleet"},
-	"e2e/fleet":          {"server/api", "e2e/lan"},
-	"e2e/load":           {"e2e/fleet"},
+	"agent":                {"*"},
+	"agent/certificate":    {"cluster/figure", "cluster/route"},
+	"agent/config":         {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
+	"agent/artifact":       {"agent/bucket", "internal/fstree", "driver/container"},
+	"agent/archive":        {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
+	"agent/bucket":         {"agent/bucket/buckettest"},                                 // tests only
+	"agent/network":        {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
+	"agent/volume":         {"internal/fstree", "internal/treecopy"},
+	"internal/treecopy":    {"internal/fstree"},
+	"agent/template":       {"jobspec/template"},
+	"agent/work":           {"internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
+	"agent/gateway":        {"agent/internal/passthrough"},
+	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
+	"agent/floating":       {"e2e/lan"},                            // tests only
+	"agent/tunnel":         {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
+	"cmd/cluster":          {"cmd"},
+	"cmd":                  {"internal/sharestatus", "internal/composefile", "internal/deploy", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
+	"driver":               {"driver/logindex"},
+	"driver/container":     {"internal/apparmor", "internal/treecopy"},
+	"driver/docker":        {"internal/attach", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/image":         {"driver", "driver/internal/cause"},
+	"driver/builtin":       {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
+	"driver/drivertest":    {"driver", "driver/container", "driver/rawexec"},
+	"driver/rawexec":       {"driver", "driver/container"},
+	"driver/jail":          {"driver", "driver/container", "driver/rawexec"},
+	"driver/wait":          {"driver"},
+	"server/acl":           {"jobspec", "server/api", "server/state"},
+	"server/vars":          {"server/state"},
+	"server/signin":        {"server/signin/signintest"}, // tests only
+	"server/backup":        {"server/pki"},
+	"cluster":              {"cluster/storytest"},                        // tests only
+	"cluster/route":        {"jobspec", "cluster/storytest"},             // tests only
+	"scheduler":            {"internal/hostaccess", "cluster/storytest"}, // tests only
+	"scheduler/scaling":    {"jobspec", "cluster/storytest"},             // tests only
+	"server":               {"server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
+	"server/api":           {"internal/execstream"},
+	"server/link":          {"server/internal/throttle", "server/pki"},
+	"server/planner":       {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
+	"internal/sharestatus": {"server/api"},
+	"server/ui":            {"internal/logmerge", "internal/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
+	"server/web":           {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"e2e":                  {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
+	"e2e/bench":            {"server/api"},
+	"e2e/parity":           {"server/api"},
+	"e2e/bench/failover":   {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
+	"e2e/bench/scale":      {"server/api", "server/link", "server/pki", "e2e/fleet"},
+	"e2e/fleet":            {"server/api", "e2e/lan"},
+	"e2e/load":             {"e2e/fleet"},
 
 	"agent/internal/firewall": {"e2e/lan"}, // tests only
 

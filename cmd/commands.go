@@ -29,6 +29,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/servicecmd"
 	"github.com/cluster/cluster/cmd/internal/setupcmd"
 	"github.com/cluster/cluster/cmd/internal/statuscmd"
+	"github.com/cluster/cluster/cmd/internal/storagecmd"
 	"github.com/cluster/cluster/cmd/internal/upgradecmd"
 	"github.com/cluster/cluster/cmd/internal/varcmd"
 	"github.com/cluster/cluster/cmd/internal/volumecmd"
@@ -65,6 +66,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		waitcmd.Command(app),
 		varcmd.Command(app),
 		volumecmd.Command(app),
+		storagecmd.Command(app),
 		backupcmd.Command(app),
 		imagecmd.Command(app),
 		servicecmd.Command(app),
@@ -103,7 +105,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []cli.CommandGroup{
 	{Title: "Workload Commands", Names: []string{"job", "compose", "alloc", "deployment", "eval", "wait"}},
-	{Title: "Data Commands", Names: []string{"var", "volume", "backup", "image"}},
+	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},
 	{Title: "Monitoring Commands", Names: []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},
 	{Title: "Cluster Management Commands", Names: []string{"init", "agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},

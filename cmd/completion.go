@@ -153,6 +153,9 @@ func flagResourceKind(f cli.Flag) string {
 	if !ok {
 		return ""
 	}
+	if strings.Contains(described.GetUsage(), "storage `CLASS`") {
+		return "storage"
+	}
 	for _, noun := range []string{"node", "job", "namespace"} {
 		if strings.Contains(described.GetUsage(), "`"+strings.ToUpper(noun)+"`") {
 			return noun
@@ -222,6 +225,11 @@ func completeResources(c *cli.Context, kind, prefix string) []string {
 		volumes, _, _ := client.Volumes(ctx, q)
 		for _, v := range volumes {
 			list = append(list, v.ID.Short(), v.Name)
+		}
+	case "storage":
+		classes, _, _ := client.StorageClasses(ctx, q)
+		for _, class := range classes {
+			list = append(list, class.Name)
 		}
 	case "image":
 		images, _, _ := client.Images(ctx, q)

@@ -38,6 +38,8 @@ type Cluster struct {
 	Steps           []func()
 	Nodes           []*cluster.Node
 	Volumes         []*cluster.Volume
+	Classes         []api.StorageClass
+	Credentials     *api.ShareCredentials             // of the last request with a share
 	Jobs            map[cluster.JobKey][]*cluster.Job // versions, oldest first
 	Submissions     map[string]*api.JobSubmission
 	evals           []*cluster.Evaluation // oldest first
@@ -64,6 +66,7 @@ func newCluster(t testing.TB) *Cluster {
 	w.Nodes = []*cluster.Node{w.NewNode("n1", ""), w.NewNode("n2", "big")}
 	cluster.HostVolume{Name: "data", Path: "/srv/data"}.SetAttribute(w.Nodes[1].Attributes)
 	maps.Copy(w.Handlers, w.volumeRoutes())
+	maps.Copy(w.Handlers, w.shareRoutes())
 	maps.Copy(w.Handlers, w.networkRoutes())
 	maps.Copy(w.Handlers, w.serviceRuleRoutes())
 	maps.Copy(w.Handlers, w.certificateRoutes())

@@ -31,6 +31,10 @@ func (f *Cluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) 
 		if err := v.Validate(); err != nil {
 			return nil, err
 		}
+		if class := f.class(v.Class); class.Share != nil && v.HostPath == "" {
+			v.Class, v.Share = class.Name, class.Share
+			return f.addSharedVolume(v, v.Namespace+"-"+v.Name), nil
+		}
 		home, err := scheduler.PlaceVolume(v, f.Nodes, f.Volumes)
 		if err != nil {
 			return nil, err
@@ -51,11 +55,12 @@ func (f *Cluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) 
 		return -1
 	}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
-		api.VolumeCreate: put, api.VolumeRegister: put,
+		api.VolumeCreate: put, api.ClassVolumeCreate: put, api.VolumeRegister: put,
 		api.VolumesList: func(string, url.Values, []byte) (any, error) {
 			list := []api.VolumeStub{}
 			for _, v := range f.Volumes {
-				list = append(list, api.VolumeStub{ID: v.ID, Name: v.Name, Namespace: v.Namespace, NodeID: v.NodeID, State: v.State})
+				list = append(list, api.VolumeStub{ID: v.ID, Name: v.Name, Namespace: v.Namespace, NodeID: v.NodeID, State: v.State,
+					Class: v.Class, Share: v.Share, Sharing: v.Sharing, ClassMove: v.ClassMove})
 			}
 			return list, nil
 		},

@@ -143,6 +143,9 @@ func judgeBackups(r *report, in Input) {
 			r.add(Critical, "The latest backup of a volume failed", "Fix the cause; the node then tries again.", subject)
 		case (b == nil || b.At == 0) && v.Replication != nil:
 			r.add(Warning, "A replicated volume has no backup, so deleted or damaged data is lost", volumeRemedy, subject)
+		case (b == nil || b.At == 0) && v.Share.ReadOnly(): // the cluster is not where its data comes from
+		case (b == nil || b.At == 0) && v.Share != nil:
+			r.add(Warning, "A shared volume has no backup in the cluster, so it depends on those of its file server", volumeRemedy, subject)
 		case b == nil || b.At == 0:
 			r.add(Warning, "A volume has no backup, so its data is lost with its node", volumeRemedy, subject)
 		case in.Now.Sub(time.Unix(0, b.At)) > maxBackupAge:

@@ -19,6 +19,11 @@ func judgeDiskSpace(r *report, in Input) {
 			r.add(Critical, "The disk has failed, so the node starts no tasks", "On the node, "+f.Repair()+".", n.subject(f.String()))
 		}
 		for _, f := range n.Facts.VolumeFailures {
+			if f.Kind == cluster.DiskShareFailed {
+				r.add(Critical, "A node cannot reach a shared volume", "On the node, "+f.Repair()+". Tasks continue or start when it is back.",
+					n.subject(f.Name+": "+f.String()))
+				continue
+			}
 			r.add(Critical, "A volume is unavailable", "On the node, "+f.Repair()+". `cluster problems` shows how to restore it instead.",
 				n.subject(f.Name+": "+f.String()))
 		}

@@ -16,27 +16,44 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// createVolumes creates the job's missing volumes on nodes that can run it. The volumes of one
-// allocation share a node. It lists them first, so that the user can spot a misspelled name.
+// createVolumes creates the job's missing volumes in the default class. Unless that is a share, they
+// are on nodes that can run the job, and the volumes of one allocation share a node. It lists them
+// first, so that the user can spot a misspelled name.
 func createVolumes(c *cli.Context, client *api.Client, job *cluster.Job) error {
 	existing, err := locateVolumes(c, client, job)
 	if err != nil {
 		return err
 	}
 	missing := existing.missing(job)
-	if len(missing) > 0 && job.IsSystem() {
-		return fmt.Errorf("create volume %q: a %s job needs a separate volume on every node: create them with `cluster volume create -name %s -node NODE`", missing[0].volume.Name, job.Type, cli.ShellQuote(missing[0].volume.Name))
+	if len(missing) == 0 {
+		return nil
+	}
+	if existing.sharedByDefault, err = resolve.DefaultClassIsShare(c, client, job.Namespace); err != nil {
+		return err
+	}
+	for _, m := range missing {
+		if name := m.volume.Name; job.IsSystem() && (!existing.willBeShared(name) || !m.runsAnywhere) {
+			return fmt.Errorf("create volume %q: a %s job needs a separate volume on every node: create them with `cluster volume create -name %s -node NODE`", name, job.Type, cli.ShellQuote(name))
+		}
 	}
 	for _, m := range missing {
 		c.Out.Line("Creating volume %q for group %q: no node has it yet", m.volume.Name, m.group)
 	}
 	for _, m := range missing {
-		m.volume.NodeID = existing.pickNode(m.colocated)
+		if existing.willBeShared(m.volume.Name) { // other jobs can use it on other nodes
+			m.volume.Constraints, m.volume.NodePool = nil, ""
+		} else {
+			m.volume.NodeID, m.volume.RequestedCapabilities = existing.pickNode(m.colocated), m.volume.SingleNodeCapabilities()
+		}
 		resp, err := client.CreateVolume(c.Ctx(), m.volume)
 		if err != nil {
 			return err
 		}
 		specfile.PrintWarnings(c, resp.Warnings)
+		if resp.Volume.Share != nil {
+			c.Out.Line("Created volume %q in class %s", m.volume.Name, resp.Volume.Class)
+			continue
+		}
 		c.Out.Line("Created volume %q on node %s", m.volume.Name, resolve.NodeName(c, client, resp.Volume.NodeID))
 		existing.nodes[m.volume.Name] = []cluster.ID{resp.Volume.NodeID}
 		existing.created[resp.Volume.NodeID]++
@@ -49,6 +66,14 @@ type volumeLocations struct {
 	nodes      map[string][]cluster.ID
 	incomplete map[string]bool    // not ready on any of its nodes yet
 	created    map[cluster.ID]int // volumes that this command has created, per node
+	shared     map[string]bool    // usable on every node, so it is not in nodes
+
+	sharedByDefault bool // the default class is a share
+}
+
+// willBeShared reports whether a request without a class yields a shared volume.
+func (l *volumeLocations) willBeShared(name string) bool {
+	return l.shared[name] || l.sharedByDefault && len(l.nodes[name]) == 0
 }
 
 // missingVolume is a volume to create. colocated lists all volumes of the same allocation.
@@ -56,11 +81,13 @@ type missingVolume struct {
 	group     string
 	volume    *cluster.Volume
 	colocated []string
+	// runsAnywhere is set if allocations on several nodes can use it at once, given that it is shared.
+	runsAnywhere bool
 }
 
 // locateVolumes finds the existing volumes that the job could use.
 func locateVolumes(c *cli.Context, client *api.Client, job *cluster.Job) (volumeLocations, error) {
-	existing := volumeLocations{map[string][]cluster.ID{}, map[string]bool{}, map[cluster.ID]int{}}
+	existing := volumeLocations{nodes: map[string][]cluster.ID{}, incomplete: map[string]bool{}, created: map[cluster.ID]int{}, shared: map[string]bool{}}
 	nodes, _, err := client.Nodes(c.Ctx(), api.Query{})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // without permission to list nodes, use only the volumes created through the API
 		return existing, err
@@ -71,7 +98,9 @@ func locateVolumes(c *cli.Context, client *api.Client, job *cluster.Job) (volume
 	}
 	for _, v := range created {
 		existing.incomplete[v.Name] = v.State != cluster.VolumeReady && !v.NodeLost && (existing.incomplete[v.Name] || len(existing.nodes[v.Name]) == 0)
-		existing.nodes[v.Name] = append(existing.nodes[v.Name], v.NodeID)
+		if existing.shared[v.Name] = v.Share != nil; v.Share == nil {
+			existing.nodes[v.Name] = append(existing.nodes[v.Name], v.NodeID)
+		}
 	}
 	for _, n := range nodes {
 		for name := range n.Volumes {
@@ -92,9 +121,10 @@ func (l *volumeLocations) missing(job *cluster.Job) (all []missingVolume) {
 				colocated = append(colocated, request.SourceFor(index))
 			}
 			for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
-				source := g.Volumes[name].SourceFor(index)
-				if !known[source] && (len(l.nodes[source]) == 0 || l.incomplete[source]) {
-					all = append(all, missingVolume{g.Name, volumeFor(job, g, g.Volumes[name], source), colocated})
+				request := g.Volumes[name]
+				source, anywhere := request.SourceFor(index), request.ReadOnly || request.AccessMode == "multi-node-multi-writer"
+				if !known[source] && (len(l.nodes[source]) == 0 && !l.shared[source] || l.incomplete[source]) {
+					all = append(all, missingVolume{g.Name, volumeFor(job, g, request, source), colocated, anywhere})
 				}
 				known[source] = true
 			}

@@ -3,6 +3,8 @@
 package resolve
 
 import (
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -40,4 +42,14 @@ func VolumeID(c *cli.Context, client *api.Client, input string) (cluster.ID, err
 		return cluster.ID{}, err
 	}
 	return cluster.ParseID(text)
+}
+
+// DefaultClassIsShare reports whether new volumes that request no class are shared. It is false for
+// servers without storage classes, and if the caller may not list them.
+func DefaultClassIsShare(c *cli.Context, client *api.Client, namespace string) (bool, error) {
+	classes, _, err := client.StorageClasses(c.Ctx(), api.Query{Namespace: namespace})
+	if errors.Is(err, api.ErrNoSharedVolumes) || cluster.CodeOf(err) == cluster.CodeForbidden {
+		return false, nil
+	}
+	return slices.ContainsFunc(classes, func(class api.StorageClass) bool { return class.Default && class.Share != nil }), err
 }

@@ -1,4 +1,4 @@
-// This file implements `cluster volume backup`, `restore` and `move`.
+// This file implements `cluster volume backup` and `restore`.
 
 package volumecmd
 
@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/agent/volume"
@@ -21,6 +20,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/internal/replicastatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -34,7 +34,8 @@ func volumeBackup(app *cli.App) *cli.Command {
 		Name: "backup", Short: "back up a volume to a file or an S3 bucket", Args: "VOLUME [FILE|DIR|s3://BUCKET/PREFIX|-]", MinArgs: 1, MaxArgs: 2,
 		Long: "Tasks keep running, and are paused only while the last changes are copied. If a task defines the\n" +
 			"actions \"before-backup\" and \"after-backup\", they run before and after the copy, for example to\n" +
-			"flush a database.\n\n" +
+			"flush a database. Of a shared volume with writers on several nodes, only those on the node that\n" +
+			"makes the backup are paused.\n\n" +
 			"The backup is a tar archive, compressed if its name ends in .zst. It appears only after it has\n" +
 			"been verified. - writes it to standard output.\n\n" +
 			"With -recipient, it is encrypted with age, its name ends in .age, and a .sha256 file beside it\n" +
@@ -53,6 +54,7 @@ func volumeBackup(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
+			warnUnpausedWriters(c, v)
 			if c.Args().Get(1) == "-" {
 				return streamVolume(c, client, v, recipients)
 			}
@@ -89,6 +91,22 @@ func volumeBackup(app *cli.App) *cli.Command {
 			return nil
 		},
 	})
+}
+
+// warnUnpausedWriters warns if other nodes write to a shared volume while its node backs it up.
+func warnUnpausedWriters(c *cli.Context, v *cluster.Volume) {
+	if v.Sharing == nil {
+		return
+	}
+	var others []string
+	for _, claim := range v.Sharing.Claims {
+		if claim.Mode == cluster.ClaimMultiNode && claim.NodeID != v.NodeID {
+			others = append(others, claim.NodeName)
+		}
+	}
+	if len(others) > 0 {
+		c.Out.Warn("a backup pauses the writers on only one node, and those on %s keep running: for a consistent backup, stop their jobs", strings.Join(others, ", "))
+	}
 }
 
 func maxPauseFlag() cli.Flag {
@@ -209,8 +227,8 @@ func backupLabel(c *cli.Context, b *cluster.VolumeBackup) string {
 func volumeRestore(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "restore", Short: "restore a volume from a backup", Args: "VOLUME [FILE|DIR|s3://BUCKET/PREFIX|-]", MinArgs: 1, MaxArgs: 2,
-		Long: "Given a directory, the latest backup of the volume is used. A missing volume is created on\n" +
-			"-node, or on the node with the most free space, and no task can use it until the restore is\n" +
+		Long: "Given a directory, the latest backup of the volume is used. A missing volume is created as by\n" +
+			"`cluster volume create`, in -class or on -node, and no task can use it until the restore is\n" +
 			"complete. An existing volume must not be in use, and must be empty unless you specify -replace.\n" +
 			"Its content is unchanged until the whole backup has arrived. An interrupted restore can be run\n" +
 			"again while a job waits for the volume.\n\n" +
@@ -221,6 +239,8 @@ func volumeRestore(app *cli.App) *cli.Command {
 			"so the command needs no access to the destination. The identity is sent to the cluster for that.\n" + bucketHelp,
 		Example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst\ncluster volume restore -identity key.txt postgres postgres.tar.zst.age\ncluster volume restore -stored -replace postgres\ncluster volume restore -lost -stored postgres\ncluster volume restore -lost postgres /mnt/backup",
 		Flags: []cli.Flag{&cli.StringFlag{Name: "node", Usage: "create the volume on `NODE` if it does not exist"},
+			&cli.StringFlag{Name: "class", Usage: "create the volume in the storage `CLASS` if it does not exist"},
+			&cli.StringFlag{Name: "capacity", Usage: "minimum free space for a new volume, or the `SIZE` of a new replicated one"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace the volume's current content"},
 			&cli.BoolFlag{Name: "stored", Usage: "have the cluster read the backup from the volume's destination"},
 			&cli.BoolFlag{Name: "lost", Usage: "abandon the volume on its failed node or disk, and restore it on another node"},
@@ -308,7 +328,7 @@ func restoreVolume(c *cli.Context) error {
 	if c.WantsStructured() {
 		return c.PrintStructured(v)
 	}
-	c.Out.Line("Restored volume %q on node %s from %s: %s", v.Name, resolve.NodeName(c, client, v.NodeID), shown, termfmt.Bytes(progress.Total))
+	c.Out.Line("Restored volume %q %s from %s: %s", v.Name, placeOf(c, client, v), shown, termfmt.Bytes(progress.Total))
 	return nil
 }
 
@@ -341,6 +361,9 @@ func checkSameNode(c *cli.Context, client *api.Client, v *cluster.Volume) error 
 	if c.String("node") == "" {
 		return nil
 	}
+	if v.Share != nil {
+		return fmt.Errorf("restore volume %q: it is shared, so it is not on a node: omit -node", v.Name)
+	}
 	id, err := resolve.NodeID(c, client, c.String("node"))
 	if err != nil || id == v.NodeID {
 		return err
@@ -352,8 +375,11 @@ func checkSameNode(c *cli.Context, client *api.Client, v *cluster.Volume) error 
 // It gets the access modes that the backup records.
 func createRestoreVolume(c *cli.Context, client *api.Client, name string, original volume.Info) (*cluster.Volume, error) {
 	wanted := &cluster.Volume{Name: name, Namespace: c.Namespace(cluster.DefaultNamespace),
-		RequestedCapabilities: original.Capabilities}
+		RequestedCapabilities: original.Capabilities, Class: c.String("class")}
 	wanted.MarkRestoreTarget()
+	if err := setCapacity(wanted, c.String("capacity"), ""); err != nil {
+		return nil, fmt.Errorf("restore volume %q: %w", cli.TruncateInput(name), err)
+	}
 	if node := c.String("node"); node != "" {
 		id, err := resolve.NodeID(c, client, node)
 		if err != nil {
@@ -361,96 +387,9 @@ func createRestoreVolume(c *cli.Context, client *api.Client, name string, origin
 		}
 		wanted.NodeID = id
 	}
-	resp, err := client.CreateVolume(c.Ctx(), wanted)
+	resp, err := createVolume(c, client, api.ShareRequest{Volume: wanted})
 	if err != nil {
 		return nil, err
 	}
-	return resp.Volume, nil
-}
-
-func volumeMove(app *cli.App) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: "move", Short: "move a volume and its tasks to another node", Args: "VOLUME", MinArgs: 1, MaxArgs: 1,
-		Long: "Most data is copied while the tasks keep running. The tasks then stop, the remaining changes are\n" +
-			"copied, and the tasks start on the new node. The old node keeps the data until the move is\n" +
-			"complete; to cancel, run the command with -to set to the old node. Interrupting the command does\n" +
-			"not stop the move. A replicated volume switches over to its secondary without copying.",
-		Example: "cluster volume move postgres -to db2\ncluster volume move postgres -to db1 -detach",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "to", Usage: "destination `NODE`, a name or ID prefix"},
-			&cli.BoolFlag{Name: "detach", Usage: "do not wait for the move to finish"}, cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			if c.String("to") == "" {
-				return errors.New("move volume: -to NODE is required: `cluster node status` lists the nodes")
-			}
-			client, v, err := findVolume(c, c.Args().First())
-			if err != nil {
-				return err
-			}
-			to, err := resolve.NodeID(c, client, c.String("to"))
-			if err != nil {
-				return err
-			}
-			resp, err := client.MoveVolume(c.Ctx(), v.ID, to)
-			if err != nil {
-				return err
-			}
-			if resp.Volume.Replication != nil {
-				return finishReplicatedMove(c, client, resp.Volume, to)
-			}
-			if v = resp.Volume; v.Move != nil && !c.Bool("detach") {
-				if v, err = monitorMove(c, client, v); err != nil {
-					return err
-				}
-			}
-			if c.WantsStructured() {
-				return c.PrintStructured(v)
-			}
-			if v.Move != nil {
-				c.Out.Line("Volume %q is moving to node %s: `cluster volume status %[1]s` shows the progress", v.Name, resolve.NodeName(c, client, to))
-			} else {
-				c.Out.Line("Volume %q is on node %s", v.Name, resolve.NodeName(c, client, to))
-			}
-			return nil
-		},
-	})
-}
-
-// movePollInterval is the time between progress queries during a move.
-const movePollInterval = 500 * time.Millisecond
-
-// monitorMove waits for a move to finish and reports any errors that delay it.
-func monitorMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
-	to, from, lastProblem := v.Move.To, v.Move.From, ""
-	progress := transfer.NewProgressBar(c, "copied")
-	defer progress.Clear()
-	for {
-		now, _, err := client.Volume(c.Ctx(), v.ID, api.Query{})
-		switch {
-		case c.Ctx().Err() != nil:
-			progress.Clear()
-			c.Out.Warn("the move continues in the background; to cancel it, run `cluster volume move %s -to %s`", v.Name, resolve.NodeName(c, client, from))
-			return nil, c.Ctx().Err()
-		case err != nil:
-			return nil, err
-		case now.Move == nil && now.NodeID == to:
-			return now.Volume, nil
-		case now.Move == nil:
-			return nil, fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, resolve.NodeName(c, client, now.NodeID))
-		}
-		p, err := client.VolumeProgress(c.Ctx(), v.ID)
-		problem := p.Fault + oldNodeHint(p.Fault)
-		if err != nil {
-			problem = fmt.Sprintf("node %s is unreachable", resolve.NodeName(c, client, to))
-		}
-		if problem != "" && problem != lastProblem {
-			progress.Clear()
-			c.Out.Warn("%s: retrying; to cancel the move, run `cluster volume move %s -to %s`", problem, v.Name, resolve.NodeName(c, client, from))
-		}
-		lastProblem = problem
-		progress.Update(p.Bytes, p.Doing)
-		select {
-		case <-time.After(movePollInterval):
-		case <-c.Ctx().Done():
-		}
-	}
+	return followReplicas(c, client, resp.Volume, replicastatus.Provisioned)
 }

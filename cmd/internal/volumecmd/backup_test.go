@@ -163,7 +163,7 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	if out, _ := c.session.Run("volume", "list"); strings.Contains(out, "other") {
 		t.Errorf("a backup that could not be restored left a volume:\n%s", out)
 	}
-	c.want(exitcode.Error, "-to NODE is required", "volume", "move", "db")
+	c.want(exitcode.Error, "-to NODE or -class CLASS is required", "volume", "move", "db")
 }
 
 func TestRestoreChoosesAmongVolumesOfOneName(t *testing.T) {

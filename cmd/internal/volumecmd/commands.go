@@ -16,6 +16,7 @@ func Command(app *cli.App) *cli.Command {
 		volumeVerify(app),
 		volumeCopy(app),
 		volumeMove(app),
+		volumeRelease(app),
 		volumePromote(app),
 		volumeRebuild(app),
 		volumeCompare(app),

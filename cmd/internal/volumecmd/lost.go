@@ -41,7 +41,11 @@ func restoreAdvice(c *cli.Context, client *api.Client, v *api.VolumeView) cluste
 // showLostVolume explains why a volume is lost, and how to restore it.
 func showLostVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	advice := restoreAdvice(c, client, v)
-	c.Out.Line("\nThe volume is unavailable: %s. No data is lost if the node returns with its disk.", termfmt.Printable(advice.Cause))
+	returns := "the node returns with its disk"
+	if v.Share != nil {
+		returns = "the share returns: tasks then continue or start"
+	}
+	c.Out.Line("\nThe volume is unavailable: %s. No data is lost if %s.", termfmt.Printable(advice.Cause), returns)
 	for _, detail := range advice.Details {
 		c.Out.Line("  - %s", termfmt.Printable(detail))
 	}
@@ -67,6 +71,17 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 		return nil, nil
 	case err != nil:
 		return nil, err
+	case c.String("class") != "" && lost:
+		return nil, fmt.Errorf("restore volume %q: -lost cannot be combined with -class: move the restored volume with `cluster volume move -class`", v.Name)
+	case c.String("class") != "" && c.String("class") != v.StorageClass():
+		return nil, fmt.Errorf("restore volume %q: it exists in another class: move it with `cluster volume move -class`, or omit -class", v.Name)
+	case c.IsSet("capacity") && !v.IsRestoreTarget():
+		return nil, fmt.Errorf("restore volume %q: it exists: change its capacity with `cluster volume create`, or omit -capacity", v.Name)
+	case v.Share != nil && v.NodeLost && !lost:
+		return nil, fmt.Errorf("restore volume %q: %s: wait for the share, or replace the volume with a local one with `%s`",
+			v.Name, restoreAdvice(c, client, v).Cause, withLostFlag(c, v.Volume))
+	case v.Share != nil && !v.NodeLost && lost:
+		return nil, fmt.Errorf("restore volume %q: its share is reachable, so nothing was changed: `cluster volume status` shows what it waits for", v.Name)
 	case v.NodeLost && !lost:
 		return nil, fmt.Errorf("restore volume %q: %s: wait for the node, or abandon its data with `%s`",
 			v.Name, restoreAdvice(c, client, v).Cause, withLostFlag(c, v.Volume))
@@ -159,7 +174,7 @@ func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, ba
 		holder = nil
 	}
 	onReturn := " If the node returns, it stops those tasks and keeps its data as an old copy."
-	if warning := oldAgentWarning(holder, v); warning != "" {
+	if warning := oldAgentWarning(holder, v); warning != "" && v.Share == nil {
 		c.Out.Warn("%s", warning)
 		onReturn = ""
 	}
@@ -171,7 +186,10 @@ func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, ba
 	}
 	node := resolve.NodeName(c, client, v.Holder())
 	risk := fmt.Sprintf("node %s may only be partitioned, and its tasks may still write to volume %q", node, v.Name)
-	if failure := v.Failure(holder); failure != nil && holder.Alive() {
+	if v.Share != nil {
+		risk = fmt.Sprintf("node %s cannot reach the share of volume %q, but its data may be intact", node, v.Name)
+		onReturn = " The restored volume is local, and the files in the share stay there."
+	} else if failure := v.Failure(holder); failure != nil && holder.Alive() {
 		risk = fmt.Sprintf("on node %s, %s, but the data of volume %q may be intact", node, failure, v.Name)
 		onReturn = " If the disk recovers, the node keeps that data as an old copy."
 	}
@@ -179,7 +197,7 @@ func confirmLostVolume(c *cli.Context, client *api.Client, v *cluster.Volume, ba
 	if _, terminal := c.App.Terminal(); !terminal || c.Args().Get(1) == "-" {
 		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
 	}
-	if !c.Confirm(fmt.Sprintf("Abandon volume %q on node %s and restore it from the backup?", v.Name, node)) {
+	if !c.Confirm(fmt.Sprintf("Abandon volume %q %s and restore it from the backup?", v.Name, placeOf(c, client, v))) {
 		return fmt.Errorf("restore volume %q: canceled, nothing was changed", v.Name)
 	}
 	return nil

@@ -21,8 +21,8 @@ func replicaCommandFlags(flags ...cli.Flag) []cli.Flag {
 	return append(flags, &cli.BoolFlag{Name: "detach", Usage: "do not wait for the replicas"}, cli.JSONFlag(), cli.TemplateFlag())
 }
 
-// finishReplicatedCreate waits for a creation, growth or conversion.
-func finishReplicatedCreate(c *cli.Context, client *api.Client, request *cluster.ReplicationSpec, v *cluster.Volume) error {
+// awaitReplicatedCreate waits for a creation, growth or conversion.
+func awaitReplicatedCreate(c *cli.Context, client *api.Client, request *cluster.ReplicationSpec, v *cluster.Volume) (*cluster.Volume, error) {
 	v, err := followReplicas(c, client, v, func(v *cluster.Volume) bool {
 		return replicastatus.CheckConverted(request, v) != nil ||
 			replicastatus.Provisioned(v) && replicastatus.PrimaryStatus(v.Replication).CapacityBytes >= v.RequestedCapacityMinBytes
@@ -30,14 +30,19 @@ func finishReplicatedCreate(c *cli.Context, client *api.Client, request *cluster
 	if err == nil {
 		err = replicastatus.CheckConverted(request, v)
 	}
+	if err == nil && v.Replication != nil && replicastatus.PrimaryStatus(v.Replication).Resyncing {
+		c.Out.Warn("the volume cannot fail over until it is synchronized: `cluster volume status %s` shows the progress", v.ID.Short())
+	}
+	return v, err
+}
+
+func finishReplicatedCreate(c *cli.Context, client *api.Client, request *cluster.ReplicationSpec, v *cluster.Volume) error {
+	v, err := awaitReplicatedCreate(c, client, request, v)
 	if err != nil {
 		return err
 	}
 	if v.Replication == nil {
 		return printOutcome(c, v, "Volume %q is local: %s on node %s", v.Name, v.HostPath, resolve.NodeName(c, client, v.NodeID))
-	}
-	if replicastatus.PrimaryStatus(v.Replication).Resyncing {
-		c.Out.Warn("the volume cannot fail over until it is synchronized: `cluster volume status %s` shows the progress", v.ID.Short())
 	}
 	return printOutcome(c, v, "Volume %q with ID %s is ready: %s, replicated on %s",
 		v.Name, v.ID, termfmt.Bytes(v.RequestedCapacityMinBytes), replicaNodes(c, client, v.Replication))
@@ -51,19 +56,15 @@ func replicaNodes(c *cli.Context, client *api.Client, r *cluster.Replication) st
 	return strings.Join(names, " and ")
 }
 
-func finishReplicatedMove(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) error {
+func awaitReplicatedMove(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) (*cluster.Volume, error) {
 	v, err := followReplicas(c, client, v, func(v *cluster.Volume) bool {
 		r := v.Replication
 		return r.MoveTo != to && r.Target.IsZero() && (r.Primary != to || replicastatus.Provisioned(v))
 	})
-	if err != nil {
-		return err
+	if err == nil && v.NodeID != to && !c.Bool("detach") {
+		return nil, fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, resolve.NodeName(c, client, v.NodeID))
 	}
-	node := resolve.NodeName(c, client, v.NodeID)
-	if v.NodeID != to && !c.Bool("detach") {
-		return fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, node)
-	}
-	return printOutcome(c, v, "Volume %q is on node %s", v.Name, node)
+	return v, err
 }
 
 // findReplicated returns the volume that the argument names, and the node of -node or zero.
@@ -131,14 +132,7 @@ func confirmPromotion(c *cli.Context, node string, replica *cluster.Replica) err
 		risk = fmt.Sprintf("the replica on node %s has not been current since %s, and later writes are lost", node, c.Out.Timestamp(replica.Since))
 	}
 	c.Out.Warn("%s", risk)
-	switch _, terminal := c.App.Terminal(); {
-	case c.Bool("yes"):
-	case !terminal:
-		return errors.New("cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm")
-	case !c.Confirm("Abandon the other replica, and continue with this one?"):
-		return errors.New("canceled, nothing was changed")
-	}
-	return nil
+	return confirm(c, "Abandon the other replica, and continue with this one?")
 }
 
 func volumeRebuild(app *cli.App) *cli.Command {

@@ -35,6 +35,9 @@ func replicationFlags() []cli.Flag {
 // replicationFromFlags returns nil if no flag is about replication.
 func replicationFromFlags(c *cli.Context) (*cluster.ReplicationSpec, error) {
 	replicas := c.String("replicas")
+	if replicas == "" && c.String("class") == cluster.ClassReplicated && slices.ContainsFunc(replicationFlagNames[1:], c.IsSet) {
+		replicas = "2"
+	}
 	switch {
 	case c.IsSet("replicas") && replicas != "1" && replicas != "2":
 		return nil, fmt.Errorf("-replicas is %q: use 2 for a replicated volume, or 1 for a local one", cli.TruncateInput(replicas))

@@ -89,19 +89,27 @@ func followReplicas(c *cli.Context, client *api.Client, v *cluster.Volume, done 
 			}
 			timeutil.Sleep(c.Ctx(), movePollInterval)
 		}
-		view, err := cli.RetryUnavailable(c.Ctx(), func() (*api.VolumeView, error) {
-			view, _, err := client.Volume(c.Ctx(), v.ID, api.Query{})
-			return view, err
-		})
+		now, err := rereadVolume(c, client, v.ID)
 		if err != nil {
 			if cluster.CodeOf(err) != cluster.CodeNotFound {
 				c.Out.Warn("the operation continues in the background: `cluster volume status %s` shows its progress", v.ID.Short())
 			}
 			return nil, err
 		}
-		v = view.Volume
+		v = now
 	}
 	return v, nil
+}
+
+// rereadVolume reads a volume, and outlasts an election.
+func rereadVolume(c *cli.Context, client *api.Client, id cluster.ID) (*cluster.Volume, error) {
+	return cli.RetryUnavailable(c.Ctx(), func() (*cluster.Volume, error) {
+		view, _, err := client.Volume(c.Ctx(), id, api.Query{})
+		if err != nil {
+			return nil, err
+		}
+		return view.Volume, nil
+	})
 }
 
 func reportObstacles(c *cli.Context, client *api.Client, v *cluster.Volume, warned map[string]bool) error {

@@ -82,6 +82,7 @@ func backUpOnNode(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	warnUnpausedWriters(c, v)
 	op, err := client.StartStoredBackup(c.Ctx(), v.ID, c.Duration("max-pause"))
 	if err == nil {
 		op, err = awaitVolumeOperation(c, client, v, op, "copied")

@@ -11,7 +11,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -109,10 +108,10 @@ func printRestored(c *cli.Context, client *api.Client, v *cluster.Volume, b api.
 	if c.WantsStructured() {
 		return c.PrintStructured(op)
 	}
-	where := "another node"
+	where := "on another node"
 	if now, _, err := client.Volume(c.Ctx(), cmp.Or(op.VolumeID, v.ID), api.Query{}); err == nil {
-		where = "node " + resolve.NodeName(c, client, now.Holder())
+		where = placeOf(c, client, now.Volume)
 	}
-	c.Out.Line("Restored volume %q on %s from %s: %s, backed up %s", v.Name, where, op.Backup, termfmt.Bytes(op.Bytes), c.Out.Since(b.At))
+	c.Out.Line("Restored volume %q %s from %s: %s, backed up %s", v.Name, where, op.Backup, termfmt.Bytes(op.Bytes), c.Out.Since(b.At))
 	return nil
 }

@@ -1,298 +1,48 @@
-// This file implements the `cluster volume` commands that create, list and delete volumes and
-// claims.
+// This file implements the `cluster volume` commands that list and delete volumes and claims.
 
 package volumecmd
 
 import (
 	"cmp"
-	"context"
-	_ "embed"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net/url"
-	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/display"
 	"github.com/cluster/cluster/cmd/internal/resolve"
-	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/bytesize"
-	"github.com/cluster/cluster/jobspec"
+	"github.com/cluster/cluster/internal/sharestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
-// volumeTypeFlag exists for scripts written for Nomad, which also has CSI volumes.
+// volumeTypeFlag exists for scripts written for Nomad, which keeps host and CSI volumes apart.
 func volumeTypeFlag() cli.Flag {
-	return &cli.StringFlag{Name: "type", Usage: "volume `TYPE`; only host is supported, not CSI", Hidden: true}
+	return &cli.StringFlag{Name: "type", Usage: "volume `TYPE`, host or csi; both select all volumes", Hidden: true}
 }
 
-// checkVolumeType rejects all types except host volumes.
-func checkVolumeType(c *cli.Context, kind string) error {
-	if kind == "" || kind == "host" {
+// checkVolumeType accepts the types of Nomad's volumes. Each volume here serves as both.
+func checkVolumeType(kind string) error {
+	if kind == "" || kind == "host" || kind == cluster.VolumeTypeCSI {
 		return nil
 	}
-	return fmt.Errorf("read volume: type %q is not supported: use type = \"host\" for a directory on a node", cli.TruncateInput(kind))
-}
-
-func volumeCreate(app *cli.App) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: "create", Short: "create a persistent volume on a node", Args: "[FILE|-]", MaxArgs: 1,
-		Long: "A volume is a directory on a node. Jobs refer to it by name:\n\n" +
-			"  volume \"data\" { type = \"host\", source = \"data\" }\n\n" +
-			"Without -node, it is created on the node with the most free space. An existing volume with that\n" +
-			"name is updated, and an incomplete one is finished. The settings can also be given in a file, in\n" +
-			"HCL or API JSON.\n\n" +
-			"With -replicas 2, it is a file system of a fixed size that is mirrored to a second node, and fails\n" +
-			"over with its tasks. Run the command again to grow it, or to convert an existing volume; a\n" +
-			"conversion stops the volume's tasks until the copy is verified.",
-		Example: "cluster volume create -name data\ncluster volume create -name postgres -node db1 -capacity 10GB -mode 0750 -owner 999:999 -access single-node-writer\n" +
-			"cluster volume create -name pgdata -replicas 2 -capacity 20GB\ncluster volume create volume.hcl",
-		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "volume `NAME`; use \"NAME[0]\", \"NAME[1]\" and so on for per_alloc"},
-			&cli.StringFlag{Name: "node", Usage: "create it on `NODE`, a name or ID prefix"},
-			&cli.StringFlag{Name: "pool", Usage: "create it on any node in `POOL`"},
-			&cli.StringFlag{Name: "capacity", Usage: "minimum free space, or the `SIZE` of a replicated volume, such as 10GB"},
-			&cli.StringFlag{Name: "mode", Usage: "permission `MODE` of the directory (default: 0700)"},
-			&cli.StringFlag{Name: "owner", Usage: "numeric owner `UID` or UID:GID (default: the agent's user)"},
-			&cli.StringSliceFlag{Name: "access", Usage: "allowed access `MODE`: single-node-writer, single-node-multi-writer or single-node-reader-only (repeatable; default: any)"},
-			&cli.StringFlag{Name: "id", Usage: "recover volume `ID`, which exists on a node but not in the cluster state"},
-			volumeTypeFlag(), cli.PolicyOverrideFlag()}, replicaCommandFlags(replicationFlags()...)...),
-		Run: func(c *cli.Context) error { return submitVolume(c, (*api.Client).CreateVolume, "Created") },
-	})
-}
-
-// exampleVolume is the file that `cluster volume init` writes.
-//
-//go:embed volume.hcl
-var exampleVolume string
-
-func volumeInit(app *cli.App) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: "init", Short: "create an example volume file", Args: "[FILE]", MaxArgs: 1, NoAgent: true,
-		Long:    "Writes a commented example to FILE (default: volume.hcl). An existing file is never overwritten.",
-		Example: "cluster volume init\ncluster volume init postgres.hcl", Flags: []cli.Flag{volumeTypeFlag()},
-		Run: func(c *cli.Context) error {
-			if err := checkVolumeType(c, c.String("type")); err != nil {
-				return err
-			}
-			path := cmp.Or(c.Args().First(), "volume.hcl")
-			err := specfile.WriteNewFile(path, exampleVolume)
-			if errors.Is(err, fs.ErrExist) {
-				return fmt.Errorf("write volume file: %s already exists: specify another name, or move the file", path)
-			}
-			if err != nil {
-				return fmt.Errorf("write volume file: %w", err)
-			}
-			c.Out.Line("Example volume file written to %s: create the volume with `cluster volume create %[1]s`", path)
-			return nil
-		},
-	})
-}
-
-func volumeRegister(app *cli.App) *cli.Command {
-	return app.NewCommand(cli.Spec{
-		Name: "register", Short: "register an existing directory on a node as a volume", Args: "[FILE|-]", MaxArgs: 1,
-		Long:    "The directory's content is not changed, even when the volume is deleted.",
-		Example: "cluster volume register -name media -node nas -path /srv/media\ncluster volume register volume.hcl",
-		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "volume `NAME`"},
-			&cli.StringFlag{Name: "node", Usage: "`NODE` that has the directory, a name or ID prefix"},
-			&cli.StringFlag{Name: "path", Usage: "absolute `PATH` of the directory"},
-			cli.JSONFlag(), cli.TemplateFlag(), volumeTypeFlag(), cli.PolicyOverrideFlag()},
-		Run: func(c *cli.Context) error {
-			if c.NArg() == 0 && (c.String("node") == "" || c.String("path") == "") {
-				return errors.New("register volume: specify the node and the directory, as in -node NODE -path /srv/media")
-			}
-			return submitVolume(c, (*api.Client).RegisterVolume, "Registered")
-		},
-	})
-}
-
-// submitVolume creates or registers the volume that the flags or a file describe.
-func submitVolume(c *cli.Context, submit func(*api.Client, context.Context, *cluster.Volume) (*api.VolumeResponse, error), done string) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
-	v, err := volumeFromArgs(c, client)
-	if err != nil {
-		return err
-	}
-	c.WarnPolicyOverride()
-	resp, err := submit(client, c.Ctx(), v)
-	if err != nil {
-		return err
-	}
-	specfile.PrintWarnings(c, resp.Warnings)
-	if v.ReplicationSpec != nil || resp.Volume.Replication != nil {
-		return finishReplicatedCreate(c, client, v.ReplicationSpec, resp.Volume)
-	}
-	if c.WantsStructured() {
-		return c.PrintStructured(resp.Volume)
-	}
-	c.Out.Line("%s volume %q with ID %s: %s on node %s", done, resp.Volume.Name, resp.Volume.ID, resp.Volume.HostPath, resolve.NodeName(c, client, resp.Volume.NodeID))
-	return nil
-}
-
-// volumeFile is the HCL schema of a volume file. Fields that correspond to those of cluster.Volume
-// have the same names.
-type volumeFile struct {
-	Type                  string               `hcl:"type"`
-	ID                    string               `hcl:"id"`
-	Name                  string               `hcl:"name"`
-	Namespace             string               `hcl:"namespace"`
-	PluginID              string               `hcl:"plugin_id"`
-	NodePool              string               `hcl:"node_pool"`
-	NodeID                string               `hcl:"node_id"`
-	HostPath              string               `hcl:"host_path"`
-	CapacityMin           string               `hcl:"capacity_min"`
-	CapacityMax           string               `hcl:"capacity_max"`
-	Constraints           []cluster.Constraint `hcl:"constraint,block"`
-	RequestedCapabilities []volumeCapability   `hcl:"capability,block"`
-	Parameters            map[string]string    `hcl:"parameters"`
-	ReplicationSpec       *replicationBlock    `hcl:"replication,block"`
-}
-
-type volumeCapability struct {
-	AttachmentMode string `hcl:"attachment_mode"`
-	AccessMode     string `hcl:"access_mode"`
-}
-
-// volumeFromArgs builds the volume from the file argument or the flags.
-func volumeFromArgs(c *cli.Context, client *api.Client) (*cluster.Volume, error) {
-	if err := checkVolumeType(c, c.String("type")); err != nil {
-		return nil, err
-	}
-	var wanted struct {
-		cluster.Volume
-		Type, CapacityMin, CapacityMax string
-		Allocations, NodeLost          any // in the output of `volume status -json`
-	}
-	node := c.String("node")
-	if c.NArg() == 1 {
-		settings := append([]string{"name", "node", "pool", "capacity", "mode", "owner", "access", "id", "path"}, replicationFlagNames...)
-		if err := c.RejectFlags("set it in the file", settings...); err != nil {
-			return nil, err
-		}
-		if !specfile.IsFile(c.Args().First()) {
-			return nil, fmt.Errorf("create volume: file %s does not exist: for a volume with that name, use -name %[1]s", cli.TruncateInput(c.Args().First()))
-		}
-		spec, err := readVolumeFile(c, c.Args().First())
-		if err != nil {
-			return nil, err
-		}
-		if err := specfile.DecodeStrictly(spec, &wanted); err != nil {
-			return nil, fmt.Errorf("read volume from %s: %w", c.Args().First(), err)
-		}
-	} else if err := applyVolumeFlags(c, &wanted.Volume, &wanted.CapacityMin); err != nil {
-		return nil, err
-	}
-	if err := checkVolumeType(c, wanted.Type); err != nil {
-		return nil, err
-	}
-	v := &wanted.Volume
-	if c.Command.Name == "create" && v.CreateIndex > 0 && v.PluginID == cluster.VolumeFolder {
-		v.HostPath = "" // -json output has the path that the node chose, which a request cannot set
-	}
-	for text, bytes := range map[*string]*int64{&wanted.CapacityMin: &v.RequestedCapacityMinBytes, &wanted.CapacityMax: &v.RequestedCapacityMaxBytes} {
-		if *text == "" {
-			continue
-		}
-		var err error
-		if *bytes, err = parseSize(*text); err != nil {
-			return nil, fmt.Errorf("create volume %q: %w", v.Name, err)
-		}
-	}
-	if node != "" {
-		id, err := resolve.NodeID(c, client, node)
-		if err != nil {
-			return nil, err
-		}
-		v.NodeID = id
-	}
-	v.Namespace = c.Setting("namespace", "NAMESPACE", cmp.Or(v.Namespace, c.LoginNamespace()))
-	return v, nil
-}
-
-// readVolumeFile reads a volume file and returns it as API JSON.
-func readVolumeFile(c *cli.Context, name string) (json.RawMessage, error) {
-	text, shown, err := cli.ReadFile(c, name)
-	if err != nil {
-		return nil, fmt.Errorf("read volume: %w", err)
-	}
-	if !specfile.IsJSONObject(text) {
-		return jobspec.Object(jobspec.File{Name: shown, Text: text}, reflect.TypeFor[volumeFile](), "volume")
-	}
-	text, err = cluster.Text(text)
-	var whole struct {
-		Volume         json.RawMessage
-		PolicyOverride any // Nomad's; there are no policies to override
-	}
-	if err == nil && json.Unmarshal(text, &whole) == nil && len(whole.Volume) > 0 { // wrapped as in an API request
-		return whole.Volume, specfile.DecodeStrictly(text, &whole)
-	}
-	return text, err
-}
-
-// applyVolumeFlags fills in v and capacity from the flags.
-func applyVolumeFlags(c *cli.Context, v *cluster.Volume, capacity *string) (err error) {
-	v.Name, v.NodePool, v.HostPath, *capacity = c.String("name"), c.String("pool"), c.String("path"), c.String("capacity")
-	if v.Name == "" {
-		return errors.New("create volume: specify -name or a volume file")
-	}
-	if v.ReplicationSpec, err = replicationFromFlags(c); err != nil {
-		return fmt.Errorf("create volume %q: %w", v.Name, err)
-	}
-	if text := c.String("id"); text != "" {
-		id, err := cluster.ParseID(strings.ToLower(text))
-		if err != nil {
-			return err
-		}
-		v.ID = id
-	}
-	for _, mode := range c.StringSlice("access") {
-		v.RequestedCapabilities = append(v.RequestedCapabilities, cluster.VolumeCapability{AttachmentMode: "file-system", AccessMode: mode})
-	}
-	v.Parameters = map[string]string{}
-	if mode := c.String("mode"); mode != "" {
-		v.Parameters["mode"] = mode
-	}
-	if owner := c.String("owner"); owner != "" {
-		uid, gid, both := strings.Cut(owner, ":")
-		v.Parameters["uid"] = uid
-		if both {
-			v.Parameters["gid"] = gid
-		}
-	}
-	return nil
-}
-
-// parseSize parses a size in bytes. 10GB is 10 × 1000³, and 10GiB is 10 × 1024³.
-func parseSize(text string) (int64, error) {
-	text = strings.ToUpper(strings.TrimSpace(text))
-	n, ok := bytesize.Parse(text)
-	if !ok {
-		return 0, fmt.Errorf("read size %q: expected a number and a unit, such as 10GB or 512MiB", cli.TruncateInput(text))
-	}
-	return n, nil
+	return fmt.Errorf("read volume: the type must be host or csi, got %q", cli.TruncateInput(kind))
 }
 
 func volumeList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list created and registered volumes", Example: "cluster volume list\ncluster volume list -namespace '*'",
-		Long: "Host volumes from a node's agent configuration are not listed: see\n" +
+		Long: "The Node column of a shared volume has the nodes with a claim on it.\n\n" +
+			"Host volumes from a node's agent configuration are not listed: see\n" +
 			"`cluster node status -verbose NODE`.",
 		Flags: []cli.Flag{cli.VerboseFlag(), cli.JSONFlag(), cli.TemplateFlag(), volumeTypeFlag()}, Run: listVolumes,
 	})
 }
 
 func listVolumes(c *cli.Context) error {
-	if err := checkVolumeType(c, c.String("type")); err != nil {
+	if err := checkVolumeType(c.String("type")); err != nil {
 		return err
 	}
 	client, err := c.Client()
@@ -324,13 +74,17 @@ func listVolumes(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"ID", "Name", "Namespace", "Node", "State", "Backup"}}
+	var failing []*cluster.Node
+	if slices.ContainsFunc(list, func(v api.VolumeStub) bool { return v.Share != nil }) {
+		failing = sharestatus.FailingNodes(c.Ctx(), client)
+	}
+	rows := [][]string{{"ID", "Name", "Namespace", "Node", "State", "Backup", "Class"}}
 	for _, v := range list {
 		id := v.ID.Short()
 		if c.Bool("verbose") {
 			id = v.ID.String()
 		}
-		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), stateLabel(v), backupLabel(c, v.Backup)})
+		rows = append(rows, []string{id, v.Name, v.Namespace, listedNodes(v, nodeName), listedState(v, failing), backupLabel(c, v.Backup), listedClass(v)})
 	}
 	c.Out.Table(rows)
 	if len(copies) > 0 {
@@ -347,7 +101,7 @@ func volumeStatus(app *cli.App) *cli.Command {
 			if c.NArg() == 0 {
 				return listVolumes(c)
 			}
-			if err := checkVolumeType(c, c.String("type")); err != nil {
+			if err := checkVolumeType(c.String("type")); err != nil {
 				return err
 			}
 			client, err := c.Client()
@@ -380,12 +134,17 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	for _, capability := range v.RequestedCapabilities {
 		modes = append(modes, capability.AccessMode)
 	}
-	list := []cli.Pair{{Key: "ID", Value: v.ID.String()}, {Key: "Name", Value: v.Name}, {Key: "Namespace", Value: v.Namespace}, {Key: "State", Value: string(v.State)}, {Key: "Node", Value: resolve.NodeName(c, client, v.NodeID)},
-		{Key: "Path", Value: v.HostPath}, {Key: "Created", Value: c.Out.Timestamp(v.CreateTime)}}
+	list := []cli.Pair{{Key: "ID", Value: v.ID.String()}, {Key: "Name", Value: v.Name}, {Key: "Namespace", Value: v.Namespace}, {Key: "State", Value: string(v.State)}}
+	list = append(append(list, storagePairs(c, client, v.Volume)...), cli.Pair{Key: "Created", Value: c.Out.Timestamp(v.CreateTime)})
 	if v.Replication != nil {
 		list = append(list, replicationPairs(c, v)...)
+	} else if v.RequestedCapacityMinBytes > 0 && v.Share != nil {
+		list = append(list, cli.Pair{Key: "Capacity", Value: termfmt.Bytes(v.RequestedCapacityMinBytes) + ", not enforced"})
 	} else if v.RequestedCapacityMinBytes > 0 {
 		list = append(list, cli.Pair{Key: "Capacity", Value: "at least " + termfmt.Bytes(v.RequestedCapacityMinBytes)})
+	}
+	if v.ClassMove != nil {
+		list = append(list, classMovePair(c, client, v.Volume))
 	}
 	if v.ConversionFailure != "" {
 		list = append(list, cli.Pair{Key: "Last Conversion", Value: "canceled: " + v.ConversionFailure})
@@ -404,6 +163,9 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 	if v.Replication != nil {
 		showReplicas(c, client, v.Replication)
 		showFormerReplicas(c, client, v.Volume)
+	}
+	if v.Share != nil {
+		showSharing(c, client, v.Volume)
 	}
 	switch {
 	case v.NodeLost:
@@ -426,13 +188,14 @@ func showVolume(c *cli.Context, client *api.Client, v *api.VolumeView) {
 func volumeDelete(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "delete", Short: "delete a volume and its data", Args: "VOLUME", MinArgs: 1, MaxArgs: 1,
-		Long: "A volume cannot be deleted while an allocation uses it. The directory of a registered volume is\n" +
-			"kept. To delete an old copy, specify its ID, with or without -force.",
+		Long: "A volume cannot be deleted while an allocation uses it. A registered directory or share keeps its\n" +
+			"files. In a storage class, only the volume's own directory is deleted.\n\n" +
+			"To delete an old copy, specify its ID, with or without -force.",
 		Example: "cluster volume delete old-data\ncluster volume delete -force 8d3c1f7a",
-		Flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the volume from the cluster even if its node is unreachable; the data stays on the node"}, volumeTypeFlag(), oldCopyNodeFlag(),
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the volume from the cluster even if its node or share is unreachable; the data stays there"}, volumeTypeFlag(), oldCopyNodeFlag(),
 			&cli.StringFlag{Name: "secret", Usage: "accepted for compatibility", Hidden: true}},
 		Run: func(c *cli.Context) error {
-			if err := checkVolumeType(c, c.String("type")); err != nil {
+			if err := checkVolumeType(c.String("type")); err != nil {
 				return err
 			}
 			client, err := c.Client()
@@ -443,21 +206,37 @@ func volumeDelete(app *cli.App) *cli.Command {
 			if c.IsSet("node") { // this must never delete a volume
 				err = cluster.Errorf(cluster.CodeNotFound, "find old copy %q: node %s has none with that ID", cli.TruncateInput(c.Args().First()), cli.TruncateInput(c.String("node")))
 			}
+			var v *api.VolumeView
 			if err == nil {
+				v, _, _ = client.Volume(c.Ctx(), id, api.Query{}) // only for the message: a token may delete without reading
 				err = client.DeleteVolume(c.Ctx(), id, c.Bool("force"))
 			}
 			if err != nil {
 				return orOldCopy(c, client, c.Args().First(), err, func(old cluster.VolumeCopy) error { return deleteOldCopy(c, client, old) })
 			}
-			c.Out.Line("Deleted volume %s", c.Args().First())
+			c.Out.Line("Deleted volume %s%s", c.Args().First(), sharedDataFate(v, c.Bool("force")))
 			return nil
 		},
 	})
 }
 
+// sharedDataFate returns what follows "Deleted volume NAME" for a shared volume, or "". v may be nil.
+func sharedDataFate(v *api.VolumeView, forced bool) string {
+	switch {
+	case v == nil || v.Volume == nil || v.Share == nil:
+		return ""
+	case v.Sharing.Directory == "":
+		return fmt.Sprintf(". The files in %s were not deleted", v.Share)
+	case forced:
+		return ". Its directory " + sharestatus.Location(v.Volume) + " was not deleted: remove it on the file server"
+	}
+	return " and its directory " + sharestatus.Location(v.Volume)
+}
+
 func claimList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list volume claims", Example: "cluster volume claim list\ncluster volume claim list -job db",
+		Long: "These claims bind allocations to local volumes. `cluster volume status` shows the claims that nodes\nhave on a shared volume.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "job", Usage: "show only claims of `JOB`"},
 			&cli.StringFlag{Name: "group", Usage: "show only claims of `GROUP`"},

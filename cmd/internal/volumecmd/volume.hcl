@@ -1,4 +1,4 @@
-# A persistent volume is a directory on a node. Create it with `cluster volume create volume.hcl`.
+# A persistent volume keeps the data of jobs. Create it with `cluster volume create volume.hcl`.
 # Jobs refer to it by name:
 #
 #   volume "data" {
@@ -9,8 +9,16 @@
 name = "data"
 type = "host"
 
-# The volume is created on the matching node with the most free space. Use node_id to select a
-# node, or node_pool to select a pool.
+# The storage class: local, replicated, or a share from `cluster storage class list`. Without it,
+# the volume gets the default class.
+# class = "nas"
+
+# When a single writer of a shared volume fails over: "fenced" once its node cannot write any more,
+# or "lease" after 20 seconds, which risks the data.
+# failover = "fenced"
+
+# A local volume is created on the matching node with the most free space. Use node_id to select
+# a node, or node_pool to select a pool.
 constraint {
   attribute = "${attr.kernel.name}"
   value     = "linux"
