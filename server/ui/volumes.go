@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/sharestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -27,6 +28,7 @@ func (h *handler) volumeRoutes() {
 	h.pages.Handle("GET /ui/volumes/{volume}", h.pageHandler(showVolume))
 	h.pages.Handle("POST /ui/volumes/{volume}/backup", h.pageHandler(backUpVolume))
 	h.pages.Handle("POST /ui/volumes/{volume}/restore", h.pageHandler(restoreVolume))
+	h.pages.Handle("POST /ui/volumes/{volume}/release", h.pageHandler(releaseVolume))
 }
 
 func volumeURL(id cluster.ID) string { return "/ui/volumes/" + id.String() }
@@ -39,17 +41,30 @@ type volumeSummary struct {
 	Condition       cluster.Condition
 	NodeID          cluster.ID
 	Node            string
+	Class           string // "" for a registered share
+	Share           string // "" unless it is shared
+	Holders         string // the nodes with a claim on a shared volume
 	Backup          cluster.VolumeBackup
 	BackupSize      string
 }
 
-func summarizeVolume(s api.VolumeStub, node string) volumeSummary {
+// summarizeVolume takes the result of sharestatus.FailingNodes as failing.
+func summarizeVolume(s api.VolumeStub, node string, failing []*cluster.Node) volumeSummary {
 	v := volumeSummary{Address: volumeURL(s.ID), Name: s.Name, Namespace: s.Namespace, NodeID: s.NodeID, Node: cmp.Or(node, s.NodeID.Short())}
-	switch {
+	if v.Class = s.StorageClass(); s.Share != nil {
+		v.Share, v.Holders = s.Share.String(), sharestatus.Holders(s.Sharing)
+	}
+	switch unreachable := sharestatus.Unreachable(s.ID, failing); {
+	case s.NodeLost && s.Share != nil:
+		v.State, v.Condition = "Unavailable: its share is unreachable", cluster.ConditionUnhealthy
+	case unreachable != "":
+		v.State, v.Condition = "Unreachable from "+unreachable, cluster.ConditionUnhealthy
 	case s.NodeLost:
 		v.State, v.Condition = "Unavailable: its node or disk has failed", cluster.ConditionUnhealthy
 	case s.State == cluster.VolumeUnavailable:
 		v.State, v.Condition = "Deletion incomplete", cluster.ConditionUnhealthy
+	case s.ClassMove.Active():
+		v.State, v.Condition = "Moving to class "+s.ClassMove.Class, cluster.ConditionChanging
 	case s.Replication != nil:
 		v.State, v.Condition = replicastatus.Summary(s.Replication)
 		v.State = "Replicated: " + v.State
@@ -89,9 +104,17 @@ func showVolumes(v *pageRequest) error {
 		return err
 	}
 	p, names := volumeListPage{All: len(stubs), Find: v.filterText()}, v.volumeNodeNames(ctx)
+	var failing []*cluster.Node
+	if slices.ContainsFunc(stubs, func(s api.VolumeStub) bool { return s.Share != nil }) {
+		failing = sharestatus.FailingNodes(ctx, v.Client)
+	}
 	for _, s := range stubs {
-		if hasText(p.Find, s.Name+"@"+s.Namespace, names[s.NodeID]) {
-			p.Volumes = append(p.Volumes, summarizeVolume(s, names[s.NodeID]))
+		row, nodes := summarizeVolume(s, names[s.NodeID], failing), names[s.NodeID]
+		if s.Share != nil {
+			nodes = row.Holders
+		}
+		if hasText(p.Find, s.Name+"@"+s.Namespace, nodes, row.Class, row.Share) {
+			p.Volumes = append(p.Volumes, row)
 		}
 	}
 	slices.SortStableFunc(p.Volumes, func(a, b volumeSummary) int { return strings.Compare(a.Name, b.Name) })
@@ -102,23 +125,27 @@ func showVolumes(v *pageRequest) error {
 // volumePage is the page of one volume.
 type volumePage struct {
 	volumeSummary
-	ID         cluster.ID
-	Path       string
-	Created    int64
-	NodeLost   bool
-	Moving     bool
-	Restore    cluster.RestoreAdvice // set with NodeLost
-	Policy     string
-	Users      []allocRow
-	UsedBy     *allocRow // an allocation that prevents a restore, or nil
-	MayChange  bool
-	Stored     *api.StoredBackups // nil if the node was not asked or did not respond
-	Error      string             // why it did not respond
-	Due        int64              // of the next scheduled backup; 0 if unknown
-	Backups    []backupRow
-	Prev, Next string
-	Operation  *operationNotice
-	Replicas   *replicaSection // nil for a local volume
+	ID          cluster.ID
+	Path        string
+	Created     int64
+	NodeLost    bool
+	Moving      bool
+	Restore     cluster.RestoreAdvice // set with NodeLost
+	Policy      string
+	Users       []allocRow
+	UsedBy      *allocRow // an allocation that prevents a restore, or nil
+	MayChange   bool
+	Stored      *api.StoredBackups // nil if the node was not asked or did not respond
+	Error       string             // why it did not respond
+	Due         int64              // of the next scheduled backup; 0 if unknown
+	Backups     []backupRow
+	Prev, Next  string
+	Operation   *operationNotice
+	Replicas    *replicaSection // nil unless it is replicated
+	Sharing     *shareSection   // nil unless it is shared
+	ClassMove   *cluster.ClassMove
+	MoveStatus  string // describes ClassMove
+	MoveFailure string // why the last move or conversion was canceled
 }
 
 type backupRow struct {
@@ -157,16 +184,29 @@ func showVolume(v *pageRequest) error {
 		return err
 	}
 	stub := api.VolumeStub{ID: id, Name: view.Name, Namespace: view.Namespace, NodeID: view.Holder(), State: view.State, NodeLost: view.NodeLost,
-		Backup: view.Backup, Replication: view.Replication}
-	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID]), ID: id, Path: view.HostPath, Created: view.CreateTime,
-		NodeLost: view.NodeLost, Moving: view.Move != nil, Policy: view.BackupSchedule}
+		Backup: view.Backup, Replication: view.Replication, Class: view.Class, Share: view.Share, Sharing: view.Sharing, ClassMove: view.ClassMove}
+	var failing []*cluster.Node
+	if view.Share != nil {
+		failing = sharestatus.FailingNodes(ctx, v.Client)
+	}
+	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID], failing), ID: id, Path: view.HostPath, Created: view.CreateTime,
+		NodeLost: view.NodeLost, Moving: view.Move != nil || view.ClassMove.Active(), Policy: view.BackupSchedule,
+		ClassMove: view.ClassMove, MoveFailure: view.ConversionFailure}
+	if view.ClassMove != nil {
+		p.MoveStatus = sharestatus.Move(view.ClassMove)
+	}
+	if view.Share != nil {
+		if p.Sharing = v.describeShare(ctx, view.Volume, failing); p.Sharing.blocksFailover(view.Volume) {
+			p.State, p.Condition = "Cannot fail over: a node that is down has its claim", cluster.ConditionUnhealthy
+		}
+	}
 	if view.Replication != nil {
 		p.Replicas = v.describeReplicas(ctx, view.Volume)
 	}
 	if p.NodeLost {
 		p.Restore = view.RestoreAdvice(p.Node, v.now)
 	}
-	if p.Moving && !p.NodeLost {
+	if view.Move != nil && !p.NodeLost {
 		p.State, p.Condition = "Moving to another node", cluster.ConditionChanging
 	}
 	for i, a := range view.Allocations {

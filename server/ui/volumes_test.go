@@ -88,3 +88,46 @@ func TestLostVolumesPageLeadsToItsReplacement(t *testing.T) {
 		t.Errorf("redirect = %q, want %q", got, volumeURL(op.VolumeID))
 	}
 }
+
+func TestSharedVolumePageOffersReleaseOnlyForANodeThatIsDown(t *testing.T) {
+	id, holder := cluster.ID{7}, cluster.ID{8}
+	for name, c := range map[string]struct {
+		node      any
+		refusal   string
+		want, not string
+	}{
+		"down":    {&cluster.Node{ID: holder, Status: cluster.NodeStatusDown}, "", "Node db1 is powered off", "Ready"},
+		"removed": {cluster.Errorf(cluster.CodeNotFound, "node not found"), "", "Node db1 is powered off", "Ready"},
+		"up":      {&cluster.Node{ID: holder, Status: cluster.NodeStatusReady}, "", "nfs://nas/export", "Release"},
+		"reader":  {&cluster.Node{ID: holder, Status: cluster.NodeStatusDown}, "no", "Cannot fail over", "Release"},
+		"failing": {&cluster.Node{ID: holder, Name: "db1", Status: cluster.NodeStatusReady, VolumeFailures: []cluster.VolumeFailure{
+			{ID: id, DiskFailure: cluster.DiskFailure{Kind: cluster.DiskShareFailed, Cause: "timed out"}}}}, "", "timed out", "Ready"},
+	} {
+		w := newTestUI(t)
+		w.responses["GET "+api.VolumeRead.URL(id.String())] = &api.VolumeView{Volume: &cluster.Volume{ID: id, Name: "data", Namespace: "default",
+			State: cluster.VolumeReady, Class: "nas", Share: &cluster.Share{Type: cluster.ShareNFS, Server: "nas", Path: "/export"},
+			Sharing: &cluster.Sharing{Claims: []cluster.ShareClaim{{NodeID: holder, NodeName: "db1", Mode: cluster.ClaimSingleNode}}}}}
+		w.responses["GET "+api.VolumeBackupsList.URL(id.String())] = &api.StoredBackups{}
+		w.responses["GET "+api.AccessMay.URL(string(api.WriteVolume))] = api.AuthzResult{Refusal: c.refusal}
+		w.responses["GET /v1/nodes"], w.responses["GET /v1/node/"+holder.String()] = []api.NodeListStub{{ID: holder}}, c.node
+		got := w.get(volumeURL(id))
+		if _, page, _ := strings.Cut(got.Body.String(), "<main"); got.Code != http.StatusOK || !strings.Contains(page, c.want) || strings.Contains(page, c.not) {
+			t.Errorf("%s: status %d, want %q and not %q:\n%s", name, got.Code, c.want, c.not, page)
+		}
+	}
+}
+
+func TestReleaseNeedsConfirmationAndIsNeverForced(t *testing.T) {
+	w, id, node := newTestUI(t), cluster.ID{7}, cluster.ID{8}
+	route := "PUT " + api.VolumeRelease.URL(id.String())
+	w.responses[route] = api.VolumeResponse{}
+	form := url.Values{"node": {node.String()}, "force": {"true"}}
+	if w.post(volumeURL(id)+"/release", form, sameOriginHeaders...); w.sent[route] != "" {
+		t.Errorf("sent %q without a confirmation", w.sent[route])
+	}
+	form.Set("off", "true")
+	next := w.post(volumeURL(id)+"/release", form, sameOriginHeaders...).Header().Get("Location")
+	if want := "node_id=" + node.String(); strings.TrimSpace(w.sent[route]) != want || next != volumeURL(id) {
+		t.Errorf("sent %q and redirected to %q, want %q and the volume's page", w.sent[route], next, want)
+	}
+}
