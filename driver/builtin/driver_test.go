@@ -147,6 +147,7 @@ func TestOptions(t *testing.T) {
 		{"extra_hosts", []any{"db:10.0.0.1"}, `"Target":"/etc/hosts"`},
 		{"volumes", []any{"/etc:/host:ro,rslave"}, `{"Source":"/etc","Target":"/host","ReadOnly":true,"Propagation":"host-to-task"}`},
 		{"mount", []any{map[string]any{"type": "tmpfs", "target": "/t", "tmpfs_options": []any{map[string]any{"size": 1000.0}}}}, `"Target":"/t","Tmpfs":{"Size":1000}`},
+		{"mount", []any{map[string]any{"type": "tmpfs", "target": "/t", "tmpfs_options": []any{map[string]any{"uid": 5.0, "gid": 6.0}}}}, `"Tmpfs":{"UID":5,"GID":6}`},
 		{"mount", []any{map[string]any{"type": "volume", "target": "/v", "source": "data"}}, `/volumes/data","Target":"/v","Fill":true`},
 		{"mount", []any{map[string]any{"type": "volume", "target": "/v", "source": "../data"}}, `"../data" is not a valid volume name`},
 		{"devices", []any{map[string]any{"host_path": "/dev/null", "container_path": "/dev/x"}}, `{"Source":"/dev/null","Target":"/dev/x"}`},

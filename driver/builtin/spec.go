@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	engine "github.com/moby/moby/api/types/container"
@@ -280,7 +281,16 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 			mnt.Tmpfs = &container.Tmpfs{}
 			if m.TmpfsOptions != nil {
 				mnt.Tmpfs.Size, mnt.Tmpfs.Mode = m.TmpfsOptions.SizeBytes, m.TmpfsOptions.Mode
-				mnt.Tmpfs.Exec = len(m.TmpfsOptions.Options) > 0 // the only option is exec
+				for _, option := range m.TmpfsOptions.Options {
+					switch option[0] {
+					case "exec":
+						mnt.Tmpfs.Exec = true
+					case "uid":
+						mnt.Tmpfs.UID, _ = strconv.Atoi(option[1])
+					case "gid":
+						mnt.Tmpfs.GID, _ = strconv.Atoi(option[1])
+					}
+				}
 			}
 		case mount.TypeVolume:
 			source, err := d.volumeDir(t, m.Source, m.Target)

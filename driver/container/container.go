@@ -80,6 +80,8 @@ type Tmpfs struct {
 	Size int64       `json:",omitempty"` // in bytes; 0 means half of the host's memory
 	Mode fs.FileMode `json:",omitempty"` // 0 means 1777, like /tmp
 	Exec bool        `json:",omitempty"` // allow executing its files
+
+	UID, GID int `json:",omitempty"` // the owner of its top directory
 }
 
 // Network is the network configuration that a task sees. Empty fields mean that the host's is used.

@@ -167,6 +167,9 @@ func (r rootFS) mountTmpfs(m Mount) error {
 	if m.Tmpfs.Size > 0 {
 		options += fmt.Sprintf(",size=%d", m.Tmpfs.Size)
 	}
+	if m.Tmpfs.UID != 0 || m.Tmpfs.GID != 0 {
+		options += fmt.Sprintf(",uid=%d,gid=%d", m.Tmpfs.UID, m.Tmpfs.GID)
+	}
 	flags := uintptr(noSuidDevExec)
 	if m.Tmpfs.Exec {
 		flags &^= unix.MS_NOEXEC

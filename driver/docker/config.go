@@ -88,6 +88,8 @@ type tmpfsOptions struct {
 	Size int64  `config:"size"` // bytes
 	Mode string `config:"mode"` // see parseFileMode
 	Exec bool   `config:"exec"`
+	UID  int64  `config:"uid"` // the owner of its top directory
+	GID  int64  `config:"gid"`
 }
 
 type volumeOptions struct {

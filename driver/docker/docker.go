@@ -274,7 +274,7 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 		return create, err
 	}
 	create.Config.Image = reference.FamiliarString(localRef)
-	moveExecTmpfs(create.HostConfig)
+	restateTmpfs(create.HostConfig)
 	if !joinsAllocNetwork(t, c) {
 		d.setResolvers(ctx, c, &create)
 		setMACAddress(c, &create)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path"
 	"path/filepath"
@@ -199,6 +200,9 @@ func (m mountConfig) check() error {
 		if m.Source != "" {
 			return errors.New("is a tmpfs and must not have a source")
 		}
+		if owner := m.TmpfsOptions; min(owner.UID, owner.GID) < 0 || max(owner.UID, owner.GID) > math.MaxInt32 {
+			return fmt.Errorf("must have a uid and gid from 0 to %d", math.MaxInt32)
+		}
 		if _, _, err := parseFileMode(m.TmpfsOptions.Mode); err != nil {
 			return err
 		}
@@ -247,19 +251,26 @@ func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice 
 		if m.TmpfsOptions.Exec {
 			out.TmpfsOptions.Options = [][]string{{"exec"}}
 		}
+		if owner := m.TmpfsOptions; owner.UID != 0 || owner.GID != 0 {
+			out.TmpfsOptions.Options = append(out.TmpfsOptions.Options, []string{"uid", fmt.Sprint(owner.UID)}, []string{"gid", fmt.Sprint(owner.GID)})
+		}
 	}
 	return out, nil
 }
 
-// moveExecTmpfs restates tmpfs mounts with the exec option in the form of `docker run --tmpfs`.
-// Engines before version 27 ignore the options of a mount.
-func moveExecTmpfs(host *container.HostConfig) {
+// restateTmpfs restates tmpfs mounts with exec or an owner in the form of `docker run --tmpfs`.
+// Engines before version 27 ignore the options of a mount, and later ones refuse an owner there.
+func restateTmpfs(host *container.HostConfig) {
 	host.Mounts = slices.DeleteFunc(host.Mounts, func(m mount.Mount) bool {
 		o := m.TmpfsOptions
 		if o == nil || len(o.Options) == 0 {
 			return false
 		}
-		options := fmt.Sprintf("exec,mode=%o", uint32(cmp.Or(o.Mode, 0o1777)))
+		var options string
+		for _, option := range o.Options {
+			options += strings.Join(option, "=") + ","
+		}
+		options += fmt.Sprintf("mode=%o", uint32(cmp.Or(o.Mode, 0o1777)))
 		if o.SizeBytes > 0 {
 			options += fmt.Sprintf(",size=%d", o.SizeBytes)
 		}
