@@ -40,7 +40,7 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 	}
 	result := compose.Translate(in)
 	b := &project.Bundle{OneOff: (*project.Job)(result.OneOff), Declared: t.DeclaredJobs(record), Volumes: result.Volumes,
-		Images: t.imageSources(), Record: result.Record}
+		Images: t.imageSources(), Record: result.Record, NativeVolumes: result.NativeVolumes}
 	for _, j := range result.Jobs {
 		b.Jobs = append(b.Jobs, (*project.Job)(j))
 	}

@@ -1,6 +1,7 @@
 package composefile
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -54,7 +55,8 @@ func formatBundle(b *project.Bundle) string {
 	line("declared", b.Declared)
 	line("record", b.Record.Encode())
 	for _, name := range slices.Sorted(maps.Keys(b.Volumes)) {
-		line("volume", *b.Volumes[name])
+		settings, _ := json.Marshal(b.Volumes[name])
+		line("volume", string(settings))
 	}
 	for _, service := range slices.Sorted(maps.Keys(b.Images)) {
 		line("image of "+service, b.Images[service])
@@ -67,6 +69,7 @@ func formatBundle(b *project.Bundle) string {
 		line("\nservices", j.Services)
 		line("depends on", j.DependsOn)
 		line("volumes", j.Volumes)
+		line("unbound", j.Unbound)
 		line("host paths", j.HostPaths)
 		line("hosts", j.Hosts)
 		line("files in "+j.FilesImage, j.Files)

@@ -46,8 +46,8 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), seedFiles: map[string][]filetree.Source{}}
 	a.plan.Record = plan.Record.Clone()
 	apply := func(ctx context.Context) error {
-		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.awaitReplicas, a.stopReseededJobs,
-			a.seedVolumes, a.setBackupPolicies, a.pushFiles, a.removeOrphans, a.startJobs, a.prune)
+		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.noteCredentials, a.awaitReplicas,
+			a.stopReseededJobs, a.seedVolumes, a.setBackupPolicies, a.pushFiles, a.removeOrphans, a.startJobs, a.prune)
 	}
 	if !plan.Writes() {
 		if err := e.Load(ctx); err != nil {
@@ -85,6 +85,9 @@ func (a *applier) checkPlan(ctx context.Context) error {
 		if a.overwritesLiveSecrets(j, step) {
 			return stale("a secret value of service %q", j.Services[0])
 		}
+	}
+	if err := a.checkShares(); err != nil {
+		return err
 	}
 	return a.checkSeeds(ctx)
 }

@@ -42,6 +42,8 @@ type Reader interface {
 
 	Variable(ctx context.Context, path string, q api.Query) (*cluster.Variable, api.Meta, error)
 	Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub, api.Meta, error)
+	StorageClasses(ctx context.Context, q api.Query) ([]api.StorageClass, api.Meta, error)
+	Destinations(ctx context.Context) ([]api.Destination, error)
 	BackupSettings(ctx context.Context, q api.Query) (api.BackupSettings, error)
 	Volume(ctx context.Context, id cluster.ID, q api.Query) (*api.VolumeView, api.Meta, error)
 	ImageList(ctx context.Context, q api.Query) ([]api.ImageListStub, api.Meta, error)
@@ -58,6 +60,7 @@ type Writer interface {
 	PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error)
 	DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error
 	CreateVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error)
+	RegisterShare(ctx context.Context, v *cluster.Volume, credentials *api.ShareCredentials) (*api.VolumeResponse, error)
 	SetVolumePolicy(ctx context.Context, id cluster.ID, p *cluster.BackupPolicy) ([]string, error)
 	DeleteVolume(ctx context.Context, id cluster.ID, force bool) error
 	DeleteImage(ctx context.Context, namespace, name string, force bool) error

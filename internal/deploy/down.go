@@ -58,20 +58,44 @@ func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, 
 		case slices.Contains(kept, name):
 		case exists:
 			plan.Volumes, plan.VolumeIDs[name] = append(plan.Volumes, name), v.ID
+			if v.StorageClass() == "" {
+				plan.Shares = append(plan.Shares, name)
+			}
 		default:
 			plan.Deleted, plan.VolumeIDs[name] = append(plan.Deleted, name), cluster.ID{}
 		}
 	}
-	noun := "volumes"
-	switch len(plan.Volumes) {
-	case 0:
-		return nil
-	case 1:
-		noun = "volume"
+	for _, name := range slices.Sorted(maps.Keys(e.record.Shared)) {
+		if !slices.Contains(e.record.Volumes, name) && len(plan.Jobs) == len(e.JobIDs()) {
+			plan.Deleted = append(plan.Deleted, name)
+		}
 	}
-	plan.Confirmations = append(plan.Confirmations, project.Confirmation{Kind: project.ConfirmDeleteVolumes,
-		Question: fmt.Sprintf("Delete %d %s with all data (%s)?", len(plan.Volumes), noun, strings.Join(plan.Volumes, ", "))})
+	if len(plan.Volumes) > 0 {
+		plan.Confirmations = append(plan.Confirmations, project.Confirmation{Kind: project.ConfirmDeleteVolumes, Question: deletionQuestion(plan)})
+	}
 	return nil
+}
+
+func deletionQuestion(plan *project.Removal) string {
+	describe := func(format string, names []string) string {
+		switch len(names) {
+		case 0:
+			return ""
+		case 1:
+			return fmt.Sprintf(format, "1 volume", names[0])
+		}
+		return fmt.Sprintf(format, fmt.Sprintf("%d volumes", len(names)), strings.Join(names, ", "))
+	}
+	withData := slices.DeleteFunc(slices.Clone(plan.Volumes), func(name string) bool { return slices.Contains(plan.Shares, name) })
+	deleted := describe("Delete %s with all data (%s)", withData)
+	unregistered := describe("%s (%s), whose files stay on the file server", plan.Shares)
+	switch {
+	case unregistered == "":
+		return deleted + "?"
+	case deleted == "":
+		return "Unregister " + unregistered + "?"
+	}
+	return deleted + ", and unregister " + unregistered + "?"
 }
 
 // volumesInUse returns the project's volumes that jobs other than the removed ones use, and warns of them.
@@ -140,21 +164,27 @@ func (e *Engine) remove(ctx context.Context, plan *project.Removal) (err error) 
 	}
 	for _, name := range plan.Volumes {
 		if failure := e.client.DeleteVolume(ctx, plan.VolumeIDs[name], false); failure != nil {
-			err = errors.Join(err, fmt.Errorf("delete volume %q: %w", name, failure))
+			err = errors.Join(err, volumeError("delete", name, failure))
 			continue
 		}
-		e.emit(StepDone{VolumeDeleted, name})
+		if slices.Contains(plan.Shares, name) {
+			e.emit(StepDone{VolumeUnregistered, name})
+		} else {
+			e.emit(StepDone{VolumeDeleted, name})
+		}
 		err = errors.Join(err, e.forgetVolume(ctx, name))
 	}
 	return errors.Join(err, e.pruneLocked(ctx, 0))
 }
 
-// forgetVolume removes the manifest of a deleted volume, and its entries in the record.
+// forgetVolume removes the variable of a deleted volume, and its entries in the record.
 func (e *Engine) forgetVolume(ctx context.Context, name string) (err error) {
+	_, hasVariable := e.record.Shared[name]
 	for _, decided := range e.record.Paths {
-		if decided.Volume == name {
-			err = e.storeManifest(ctx, name, "")
-		}
+		hasVariable = hasVariable || decided.Volume == name
+	}
+	if hasVariable {
+		err = e.storeVolumeItems(ctx, name, nil)
 	}
 	if err == nil || cluster.CodeOf(err) == cluster.CodeForbidden { // a retry would not help
 		e.record.ForgetVolume(name)

@@ -40,6 +40,7 @@ const (
 	VolumeProvisioned  Step = "volume-provisioned" // its replicas are created, or it is converted
 	VolumeSeeded       Step = "volume-seeded"
 	VolumeDeleted      Step = "volume-deleted"
+	VolumeUnregistered Step = "volume-unregistered" // the files of its share stay
 	ContainerRestarted Step = "container-restarted"
 )
 

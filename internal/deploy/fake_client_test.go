@@ -26,11 +26,12 @@ import (
 // fakeClient implements Client, Uploader and Builder.
 type fakeClient struct {
 	*fakeCluster
-	dir       string                  // has a directory with the file "source" for each service that is built
-	onWrite   func(point string)      // called before and after each write; may be nil
-	forbidden func(write string) bool // may be nil
-	offline   atomic.Bool
-	reads     atomic.Int64
+	dir        string                  // has a directory with the file "source" for each service that is built
+	onWrite    func(point string)      // called before and after each write; may be nil
+	forbidden  func(write string) bool // may be nil
+	deployOnly bool                    // the token lacks operator:write
+	offline    atomic.Bool
+	reads      atomic.Int64
 }
 
 var errNotFound = cluster.Errorf(cluster.CodeNotFound, "not found")
@@ -170,8 +171,11 @@ func (c *fakeClient) PlanJob(ctx context.Context, job *cluster.Job, _ bool) (*ap
 	}))
 }
 
-// ColocateJobs responds like a server of release 0.3.0.
-func (c *fakeClient) ColocateJobsOnPair(context.Context, []*cluster.Job, api.Colocation) (node, secondary cluster.ID, err error) {
+// ColocateJobsOnPair responds like a server of release 0.3.0, unless volumes are replicated by default.
+func (c *fakeClient) ColocateJobsOnPair(_ context.Context, _ []*cluster.Job, colocation api.Colocation) (node, secondary cluster.ID, err error) {
+	if c.defaultClass == cluster.ClassReplicated && colocation.ReplicatedBytes > 0 {
+		return nodeA, nodeB, nil
+	}
 	return node, secondary, errors.ErrUnsupported
 }
 
@@ -328,7 +332,8 @@ func (c *fakeClient) Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub
 		for _, v := range c.volumes {
 			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State, BackupPolicy: v.BackupPolicy,
 				ReplicationSpec: v.ReplicationSpec, Replication: v.Replication, RequestedCapacityMinBytes: v.RequestedCapacityMinBytes,
-				CapacityBytes: v.CapacityBytes})
+				CapacityBytes: v.CapacityBytes, Class: v.Class, Share: v.Share, Sharing: v.Sharing, Failover: v.Failover,
+				RequestedCapabilities: v.RequestedCapabilities, NodeLost: c.unreachable})
 		}
 		return all, nil
 	})
@@ -338,18 +343,25 @@ func (c *fakeClient) Volume(ctx context.Context, id cluster.ID, q api.Query) (*a
 	return read(ctx, c, q, func() (*api.VolumeView, error) {
 		for _, v := range c.volumes {
 			if v.ID == id {
-				return &api.VolumeView{Volume: new(v.Volume)}, nil
+				return &api.VolumeView{Volume: new(v.Volume), Allocations: c.usersLocked(v.Name)}, nil
 			}
 		}
 		return nil, errNotFound
 	})
 }
 
-// CreateVolume takes two writes, as on a server: the volume is pending until its node has responded.
-func (c *fakeClient) CreateVolume(ctx context.Context, v *cluster.Volume) (resp *api.VolumeResponse, err error) {
+func (c *fakeClient) CreateVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error) {
+	return c.provision(ctx, v, nil)
+}
+
+// provision takes two writes, as on a server: the volume is pending until its node has responded.
+func (c *fakeClient) provision(ctx context.Context, v *cluster.Volume, credentials *api.ShareCredentials) (resp *api.VolumeResponse, err error) {
 	err = c.write(ctx, "place volume "+v.Name, func() error {
 		if c.volumes[v.Name] == nil {
 			pending := cluster.Volume{ID: c.newIDLocked(), Name: v.Name, NodeID: v.NodeID, State: cluster.VolumePending}
+			if project.IsSharedClass(v.Class) || v.Share != nil {
+				pending.NodeID, pending.Class, pending.Share, pending.Sharing = nodeB, v.Class, cmp.Or(v.Share, nas), new(cluster.Sharing)
+			}
 			c.volumes[v.Name] = &fakeVolume{pending, map[string]string{}}
 		}
 		return nil
@@ -358,6 +370,7 @@ func (c *fakeClient) CreateVolume(ctx context.Context, v *cluster.Volume) (resp 
 		err = c.write(ctx, "create volume "+v.Name, func() error {
 			c.volumes[v.Name].State = cluster.VolumeReady
 			c.volumes[v.Name].replicate(v)
+			c.configureSharedLocked(v, credentials)
 			resp = &api.VolumeResponse{Volume: new(c.volumes[v.Name].Volume)}
 			return nil
 		})

@@ -45,6 +45,10 @@ type fakeCluster struct {
 	images    map[string]bool   // the pushed ones, by qualified name
 	registry  map[string]string // digests by name; the image "crash" exits with an error
 	starts    map[string]int    // the allocations that were started, by job
+
+	defaultClass string // "" means local
+	oldServers   bool   // they have no shared volumes
+	unreachable  bool   // no node reaches a share
 }
 
 type fakeJob struct {
@@ -173,14 +177,19 @@ func (c *fakeCluster) placeLocked(j *fakeJob, g *cluster.TaskGroup, name string)
 
 // feasibleNodeLocked returns the first node that meets the group's constraints and has its volumes.
 func (c *fakeCluster) feasibleNodeLocked(g *cluster.TaskGroup) cluster.ID {
-	for _, id := range []cluster.ID{nodeA, nodeB} {
+	nodes := []cluster.ID{nodeA, nodeB}
+	if len(g.Affinities) > 0 && g.Affinities[0].RTarget == nodeB.String() {
+		slices.Reverse(nodes)
+	}
+	for _, id := range nodes {
 		attributes := map[string]string{"${node.unique.id}": id.String(), "${node.unique.name}": nodeNames[id]}
 		feasible := !slices.ContainsFunc(g.Constraints, func(k cluster.Constraint) bool {
 			return (attributes[k.LTarget] == k.RTarget) != (k.Operand == "=")
 		})
 		for _, request := range g.Volumes {
 			v := c.volumes[request.SourceFor(0)]
-			feasible = feasible && v != nil && v.NodeID == id && v.State == cluster.VolumeReady
+			feasible = feasible && v != nil && v.State == cluster.VolumeReady &&
+				(v.Share == nil && v.NodeID == id || v.Share != nil && !c.writtenElsewhereLocked(v, g, id))
 		}
 		if feasible {
 			return id
@@ -241,7 +250,9 @@ func (c *fakeCluster) exitLocked(a *fakeAlloc, status cluster.ClientStatus) {
 
 func (c *fakeCluster) appendToVolumesLocked(a *fakeAlloc, file, text string) {
 	for _, request := range a.group().Volumes {
-		c.volumes[request.SourceFor(0)].files[file] += text
+		if !request.ReadOnly {
+			c.volumes[request.SourceFor(0)].files[file] += text
+		}
 	}
 }
 
@@ -314,6 +325,9 @@ func (c *fakeCluster) describe() string {
 	}
 	for path, v := range c.variables {
 		items := maps.Clone(v.Items)
+		if items[credentialsItem] != "" { // both depend on IDs and retries
+			items = map[string]string{credentialsItem: "hash"}
+		}
 		if record, err := project.DecodeRecord(items[recordItem]); err == nil {
 			for source, p := range record.Paths {
 				p.Stamp, p.Hash = "", ""

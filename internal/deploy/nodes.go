@@ -17,7 +17,7 @@ import (
 )
 
 // chooseNodes chooses one node for each group of services that share data, if the group needs new
-// volumes or is the first to use host paths.
+// volumes, is the first to use host paths, or starts several writers of a shared volume.
 func (p *planner) chooseNodes(ctx context.Context) error {
 	all := slices.Clone(p.bundle.Jobs)
 	if p.bundle.OneOff != nil {
@@ -47,13 +47,14 @@ func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, jobs 
 	}
 	var missing []string
 	for _, j := range jobs {
-		for _, name := range j.Volumes {
+		for _, name := range j.BoundVolumes() {
 			if p.isMissing(name) {
 				missing = appendUnique(missing, name)
 			}
 		}
 	}
-	if node = cmp.Or(node, requested); node.IsZero() && (len(missing) > 0 || group.HostPaths) {
+	writers := p.startingWriters(group, jobs)
+	if node = cmp.Or(node, requested); node.IsZero() && (len(missing)+len(writers) > 0 || group.HostPaths) {
 		if node, err = p.findNode(ctx, jobs, missing, group.HostPaths); err != nil {
 			return err
 		}
@@ -61,10 +62,35 @@ func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, jobs 
 	for _, name := range missing {
 		p.newVolumes[name] = node
 	}
+	for _, id := range writers {
+		p.plan.Record.WriterNodes[id] = node
+	}
 	if group.HostPaths && p.plan.Record.Node.IsZero() {
 		p.plan.Record.Node, p.plan.Record.NodeName, p.plan.NewNode = node, p.nodeName(ctx, node), true
 	}
 	return nil
+}
+
+// startingWriters returns the group's jobs that write to a shared volume, if the first allocation to
+// start will decide the node for others. While one of them runs, the scheduler keeps them together.
+func (p *planner) startingWriters(group project.NodeGroup, selected []*selectedJob) (ids []string) {
+	several := slices.ContainsFunc(selected, func(j *selectedJob) bool {
+		return slices.ContainsFunc(j.spec.TaskGroups, func(g cluster.TaskGroup) bool { return g.Count > 1 })
+	})
+	services := slices.DeleteFunc(slices.Clone(group.Jobs), func(j *project.Job) bool { return j == p.bundle.OneOff })
+	for _, j := range services {
+		if !slices.ContainsFunc(j.BoundVolumes(), p.isShared) {
+			continue
+		}
+		if deployed, exists := p.jobs[j.ID]; exists && !deployed.Stop {
+			return nil
+		}
+		ids = append(ids, j.ID)
+	}
+	if !several && len(services) < 2 {
+		return nil
+	}
+	return ids
 }
 
 // checkPinnedNode fails if the node with the project's host paths is unavailable. If the user requests
@@ -97,7 +123,7 @@ func (p *planner) nodeWithData(ctx context.Context, group project.NodeGroup) (no
 	for _, name := range group.Volumes {
 		v, exists := p.volumes[name]
 		switch {
-		case !exists || v.NodeID == node:
+		case !exists || v.Share != nil || v.NodeID == node:
 		case node.IsZero():
 			node, holder = v.NodeID, fmt.Sprintf("volume %q", name)
 		default:
@@ -113,9 +139,10 @@ func (p *planner) nodeWithData(ctx context.Context, group project.NodeGroup) (no
 // findNode returns a node that can run all of the jobs, and hold the new volumes. For host paths
 // it prefers the node of the client's agent, where the user is most likely to have them.
 func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []string, hostPaths bool) (cluster.ID, error) {
+	volumes = slices.DeleteFunc(slices.Clone(volumes), p.isShared)
 	c := api.Colocation{Groups: map[string][]string{}, Volume: cmp.Or(volumes...), KeptPorts: p.keptPorts()}
 	p.addReplication(&c, volumes)
-	if hostPaths {
+	if c.Prefer = p.plan.Record.WriterNodes[jobs[0].ID]; hostPaths {
 		c.Prefer = p.agentNode(ctx)
 	}
 	var specs []*cluster.Job
@@ -133,7 +160,7 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 	if err := cmp.Or(p.checkPlacements(ctx), err); err != nil { // the former has positions and remedies
 		return node, err
 	}
-	return node, fmt.Errorf("place project %q: %s must run on the node that has their data, but no single node can run "+
+	return node, fmt.Errorf("place project %q: %s must run on one node, because they share data, but no single node can run "+
 		"all their containers: check their ports, replicas and placement, or see why a node does not fit with %s",
 		p.config.Name, strings.Join(services, ", "), p.config.Terms.Node)
 }

@@ -31,8 +31,9 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 // planPlacement updates the job's dry run.
 func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error) {
 	var constraints []cluster.Constraint
-	if i := slices.IndexFunc(j.Volumes, func(name string) bool { return !p.newVolumes[name].IsZero() }); i >= 0 {
-		constraints = append(constraints, colocate.NodeConstraint("=", p.newVolumes[j.Volumes[i]]))
+	bound := j.BoundVolumes()
+	if i := slices.IndexFunc(bound, func(name string) bool { return !p.newVolumes[name].IsZero() }); i >= 0 {
+		constraints = append(constraints, colocate.NodeConstraint("=", p.newVolumes[bound[i]]))
 	}
 	if j.dryRun, err = p.client.PlanJob(ctx, p.trialSpec(j, constraints...), true); isRefusal(err) {
 		problem := j.Fatal("%v", err)
@@ -60,7 +61,7 @@ func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *
 		g.Volumes, g.Tasks, g.Constraints = maps.Clone(g.Volumes), slices.Clone(g.Tasks), slices.Concat(g.Constraints, constraints)
 		maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool {
 			name := v.SourceFor(max(g.Count-1, 0))
-			return p.isMissing(name) || isConverting(p.volumes[name])
+			return p.isMissing(name) || isConverting(p.volumes[name]) || p.sharing[name] != nil && p.sharing[name].NeedsUnused()
 		})
 		for k := range g.Tasks {
 			t := &g.Tasks[k]
@@ -151,6 +152,13 @@ func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric
 				Path: at.Field("port"), Fatal: true,
 				Text: fmt.Sprintf("port %d is in use by %s, and no other node can run the service: "+
 					"publish another port", r.Port, r.Holder)})
+		}
+	}
+	for _, r := range slices.Concat(failure.Filtered(), failure.Exhausted()) {
+		if r.Code == cluster.PlacementShareInUse && len(problems) == 0 {
+			problems = append(problems, project.Problem{Service: service, Path: at.Field("volume"), Fatal: true,
+				Text: r.Detail + ", and this service cannot run beside it: stop the other writers so that all start on a suitable node, " +
+					"or mount the volume read-only"})
 		}
 	}
 	if len(problems) > 0 {

@@ -22,6 +22,11 @@ type planner struct {
 	unfinished  map[string]bool           // those whose creation was interrupted
 	newVolumes  map[string]cluster.ID     // the node for each volume to create
 	secondaries map[string]cluster.ID     // and for its second replica, if that is known
+
+	classes          []api.StorageClass // see storageClasses
+	classesRead      bool
+	sharing          map[string]*project.SharingChange // by volume
+	staleCredentials map[string]bool                   // the volumes whose variable does not match the files
 }
 
 // Plan compares a project with the cluster, and writes nothing. It fails, usually with a
@@ -32,8 +37,9 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	}
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
-	err := runSteps(ctx, p.readVolumes, p.retranslate, p.checkOwnership, p.planOrphans, p.adoptPaths, p.chooseNodes,
-		p.retranslate, p.checkPlacements, p.planImages, p.planVolumes, p.planReplication, p.planBackups, p.planJobs)
+	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.checkOwnership, p.checkStorage, p.planSharing,
+		p.planOrphans, p.adoptPaths, p.chooseNodes, p.retranslate,
+		p.checkPlacements, p.planImages, p.planVolumes, p.planReplication, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +49,8 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {
 	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings)}
 	return &planner{translation: t, plan: plan, unfinished: map[string]bool{},
-		newVolumes: map[string]cluster.ID{}, secondaries: map[string]cluster.ID{}}
+		newVolumes: map[string]cluster.ID{}, secondaries: map[string]cluster.ID{},
+		sharing: map[string]*project.SharingChange{}, staleCredentials: map[string]bool{}}
 }
 
 // replanJobs decides the job steps of a plan again, after builds have changed its record's images.
@@ -53,7 +60,7 @@ func (e *Engine) replanJobs(ctx context.Context, in Input, plan *project.Plan) (
 		return err
 	}
 	for _, v := range plan.Volumes {
-		p.newVolumes[v.Name], p.unfinished[v.Name] = v.CreateOn, !v.CreateOn.IsZero()
+		p.newVolumes[v.Name], p.unfinished[v.Name], p.sharing[v.Name] = v.CreateOn, v.IsNew(), v.Sharing
 	}
 	plan.Record.Revisions, plan.Record.SecretVersions = maps.Clone(e.record.Revisions), maps.Clone(e.record.SecretVersions)
 	return p.planJobs(ctx)

@@ -24,9 +24,10 @@ const replicaPollInterval = 500 * time.Millisecond
 func (p *planner) planReplication(ctx context.Context) error {
 	for i := range p.plan.Volumes {
 		step := &p.plan.Volumes[i]
-		v, stub := p.bundle.Volumes[step.Name], p.volumes[step.Name]
-		if v.Replication == nil {
-			if declared := !v.External && v.Path == "" && !strings.HasSuffix(v.Name, "]"); declared && stub.Replication != nil {
+		v, stub := *p.bundle.Volumes[step.Name], p.volumes[step.Name]
+		if v.Replication = p.replicationOf(&v); v.Replication == nil {
+			declared := !v.External && v.Path == "" && !strings.HasSuffix(v.Name, "]")
+			if declared && stub.Replication != nil && p.defaultClass().Name != cluster.ClassReplicated {
 				p.warn(warning("volume %q stays replicated, although the files do not say so: "+
 					"set x-cluster.replicas to 2, or to 1 to make it local", v.Name))
 			}
@@ -79,11 +80,11 @@ func isConverting(stub api.VolumeStub) bool {
 // addReplication makes the search for a node consider the replicated ones among the new volumes.
 func (p *planner) addReplication(c *api.Colocation, volumes []string) {
 	for _, name := range volumes {
-		if v := p.bundle.Volumes[name]; v != nil && v.Replication.Replicated() {
-			if c.Replication == nil || len(v.Replication.Devices) > 0 {
-				c.Replication = &v.Replication.ReplicationSpec
+		if r := p.replicationOf(p.bundle.Volumes[name]); r.Replicated() {
+			if c.Replication == nil || len(r.Devices) > 0 {
+				c.Replication = &r.ReplicationSpec
 			}
-			c.ReplicatedBytes += v.Replication.Size
+			c.ReplicatedBytes += r.Size
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (t *translation) filesToSeed(ctx context.Context, v *project.Volume,
 	if stamp, err := t.in.Files.Stamp(v.Path); err != nil || stamp == decided.Stamp {
 		return nil, true, err
 	}
-	manifest, err := t.readVariable(ctx, t.manifestPath(v.Name))
+	manifest, err := t.readVariable(ctx, t.volumeVariablePath(v.Name))
 	if err != nil {
 		return nil, true, err
 	}
@@ -102,19 +102,16 @@ func (t *translation) identifyContent(source string, decided *project.Path) (err
 // manifestItem is the item of the variable that lists what was copied into a volume.
 const manifestItem = "files"
 
-func (e *Engine) manifestPath(volume string) string {
+// volumeVariablePath is the variable with a volume's manifest, or the hash of its credentials.
+func (e *Engine) volumeVariablePath(volume string) string {
 	return e.recordPath() + "/" + cluster.VariablePath(strings.TrimPrefix(volume, e.config.Name+"_"))
 }
 
-// storeManifest stores a volume's manifest, or deletes it if it is "".
-func (e *Engine) storeManifest(ctx context.Context, volume, manifest string) error {
-	v, err := e.readVariable(ctx, e.manifestPath(volume))
+// storeVolumeItems replaces a volume's variable, or deletes it if there are no items.
+func (e *Engine) storeVolumeItems(ctx context.Context, volume string, items map[string]string) error {
+	v, err := e.readVariable(ctx, e.volumeVariablePath(volume))
 	if err != nil {
 		return err
-	}
-	items := map[string]string{}
-	if manifest != "" {
-		items[manifestItem] = manifest
 	}
 	return writeItems(ctx, e.client, v, items, nil)
 }
@@ -206,5 +203,8 @@ func (a *applier) seedVolume(ctx context.Context, v *project.Volume) (err error)
 	}
 	decided.Seeded, decided.Mounted = true, v.Subpaths
 	a.record.Paths[v.Path] = decided
-	return a.storeManifest(ctx, v.Name, manifest)
+	if manifest == "" {
+		return a.storeVolumeItems(ctx, v.Name, nil)
+	}
+	return a.storeVolumeItems(ctx, v.Name, map[string]string{manifestItem: manifest})
 }

@@ -33,6 +33,9 @@ func (p *planner) readVolumes(ctx context.Context) (err error) {
 		if stub, exists := p.volumes[name]; !exists {
 			p.warn(warning("volume %q of project %q no longer exists, so a service that uses it gets a new one", name, p.config.Name))
 			p.plan.Record.ForgetVolume(name)
+		} else if stub.NodeLost && stub.Share != nil {
+			p.warn(warning("volume %q is unavailable, because its share %s is unreachable: its services continue or start "+
+				"when the share is back, and `cluster problems` shows the error", name, stub.Share))
 		} else if stub.NodeLost {
 			p.warn(warning("volume %q is unavailable, so its services cannot start or move: "+
 				"`cluster volume status %s` shows how to restore it, and -node chooses the node for that", name, stub.ID.Short()))
@@ -75,7 +78,9 @@ func (p *planner) adoptPaths(context.Context) error {
 	p.plan.Record = p.bundle.Record.Clone()
 	for _, v := range p.usedVolumes() {
 		if _, exists := p.volumes[v.Name]; exists && !v.External && !slices.Contains(p.record.Volumes, v.Name) {
-			p.warn(warning("volume %q was not created by project %q: it is used as it is, and `down -v` keeps it", v.Name, p.config.Name))
+			if v.Share == nil { // operators register shares for those who may not
+				p.warn(warning("volume %q was not created by project %q: it is used as it is, and `down -v` keeps it", v.Name, p.config.Name))
+			}
 			if decided := p.plan.Record.Paths[v.Path]; v.Path != "" && !decided.Seeded {
 				_ = p.identifyContent(v.Path, &decided) // without it, the path counts as changed
 				decided.Seeded = true
@@ -94,10 +99,14 @@ func (p *planner) adoptPaths(context.Context) error {
 // interruption would neither fill nor ever delete it.
 func (p *planner) planVolumes(ctx context.Context) (err error) {
 	for _, v := range p.usedVolumes() {
-		step := project.VolumeStep{Name: v.Name, Path: v.Path, CreateOn: p.newVolumes[v.Name]}
-		if !step.CreateOn.IsZero() {
-			step.NodeName, p.plan.Record.Volumes = p.nodeName(ctx, step.CreateOn), appendUnique(p.plan.Record.Volumes, v.Name)
+		step := project.VolumeStep{Name: v.Name, Path: v.Path, Sharing: p.sharing[v.Name]}
+		if node := p.newVolumes[v.Name]; !node.IsZero() && step.Sharing == nil {
+			step.CreateOn, step.NodeName = node, p.nodeName(ctx, node)
 		}
+		if step.IsNew() {
+			step.Class, p.plan.Record.Volumes = p.classOf(v), appendUnique(p.plan.Record.Volumes, v.Name)
+		}
+		step.NoteCredentials = p.staleCredentials[v.Name] || isSMB(v) && step.Sharing.Registers()
 		if v.Path != "" {
 			if step.Seed, err = p.planSeed(ctx, v); err != nil {
 				return err
@@ -108,29 +117,46 @@ func (p *planner) planVolumes(ctx context.Context) (err error) {
 	return nil
 }
 
-// createVolumes also requests changes of replication, which awaitReplicas waits for.
+// createVolumes also changes their settings. awaitReplicas waits for changes of replication.
 func (a *applier) createVolumes(ctx context.Context) error {
 	for _, step := range a.plan.Volumes {
-		if step.CreateOn.IsZero() && step.Replication == nil {
+		if !step.IsNew() && step.Replication == nil && step.Sharing == nil {
 			continue
 		}
-		v := &cluster.Volume{Namespace: a.config.Namespace, Name: step.Name, NodeID: step.CreateOn}
+		v := &cluster.Volume{Namespace: a.config.Namespace, Name: step.Name, NodeID: step.CreateOn, Class: step.Class}
 		if step.Path != "" {
 			v.Parameters = map[string]string{"mode": project.PathVolumeMode}
 		}
-		if change := step.Replication; change != nil {
-			v.ReplicationSpec, v.RequestedCapacityMinBytes = &change.To.ReplicationSpec, change.To.Size
+		if change := step.Replication; change != nil { // the replicas select the class
+			v.ReplicationSpec, v.RequestedCapacityMinBytes, v.Class = &change.To.ReplicationSpec, change.To.Size, ""
 		}
-		resp, err := a.client.CreateVolume(ctx, v)
+		var resp *api.VolumeResponse
+		var err error
+		if step.Sharing != nil {
+			resp, err = a.applySharing(ctx, step, v)
+		} else {
+			resp, err = a.client.CreateVolume(ctx, v)
+		}
+		if err != nil && !step.IsNew() {
+			return volumeError("update", v.Name, err)
+		}
 		if err != nil {
-			return fmt.Errorf("create volume %q: %w", v.Name, err)
+			return volumeError("create", v.Name, err)
 		}
 		for line := range strings.Lines(resp.Warnings) {
 			a.warn(project.Problem{Text: strings.TrimSuffix(line, "\n")})
 		}
-		if a.volumeIDs[v.Name] = resp.Volume.ID; !step.CreateOn.IsZero() {
+		if a.volumeIDs[v.Name] = resp.Volume.ID; step.IsNew() {
 			a.emit(StepDone{VolumeCreated, v.Name})
 		}
 	}
 	return nil
+}
+
+// volumeError names the operation in a denial. The servers name it in the errors of the operation itself.
+func volumeError(verb, name string, err error) error {
+	if cluster.CodeOf(err) != cluster.CodeForbidden {
+		return err
+	}
+	return fmt.Errorf("%s volume %q: %w", verb, name, err)
 }

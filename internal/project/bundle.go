@@ -34,8 +34,8 @@ const PathVolumeMode = "0755"
 // Source is a project in some format.
 type Source interface {
 	// Translate returns equal bundles for equal records, and does not modify the record. Jobs must
-	// carry MetaProject, and reflect the record's Node, Images, Revisions and SecretVersions. Those
-	// four must not change which jobs there are.
+	// carry MetaProject, and reflect the record's nodes, images, revisions, secret versions and kinds
+	// of volumes. Those must not change which jobs there are.
 	Translate(Record) *Bundle
 	// Explain takes a problem that was found in a translated job. It adds the position in the files,
 	// and advice in the terms of the format.
@@ -54,6 +54,9 @@ type Bundle struct {
 	Images   map[string]ImageSource // by service; the images of other services are not pinned
 	Record   Record                 // the one that was translated, with the new decisions
 	Problems []Problem
+	// NativeVolumes names the volumes with driver options that need no Docker Engine, including those
+	// that Record.EngineVolumes keeps there.
+	NativeVolumes []string
 }
 
 // Job returns the job that runs the service, or nil.
@@ -94,9 +97,15 @@ type Job struct {
 	Files      []ShippedFile
 
 	Volumes      []string // names
+	Unbound      []string // those of Volumes that it can use from any node, whatever other jobs do
 	HostPaths    []string // those that tie the job to Record.Node
 	DockerSocket string   // the service that mounts it, or ""
 	Hosts        []string // the host names of its ingress routes
+}
+
+// BoundVolumes returns the volumes that tie the job to one node: that of their data, or of their writers.
+func (j *Job) BoundVolumes() []string {
+	return slices.DeleteFunc(slices.Clone(j.Volumes), func(name string) bool { return slices.Contains(j.Unbound, name) })
 }
 
 // Dependency is a service that must meet a condition before a job is submitted.
@@ -128,6 +137,12 @@ type Volume struct {
 
 	Backup      *cluster.BackupPolicy `json:",omitempty"` // nil if the files set none
 	Replication *Replication          `json:",omitempty"` // likewise
+
+	// These are zero unless the files set them. Share and Class exclude each other.
+	Share    *Share                 `json:",omitempty"`
+	Class    string                 `json:",omitempty"`
+	Access   string                 `json:",omitempty"` // an access mode
+	Failover cluster.VolumeFailover `json:",omitempty"`
 }
 
 // FileKind is what a local path refers to.

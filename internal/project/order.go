@@ -4,7 +4,7 @@ package project
 
 import "slices"
 
-// NodeGroup is a set of jobs that must run on one node, because they share volumes or use host paths.
+// NodeGroup is a set of jobs that must run on one node, because of their BoundVolumes or host paths.
 type NodeGroup struct {
 	Jobs      []*Job
 	Volumes   []string
@@ -14,19 +14,20 @@ type NodeGroup struct {
 // NodeGroups returns the groups of the jobs that have data. All jobs with host paths form one.
 func NodeGroups(jobs []*Job) (groups []NodeGroup) {
 	for _, j := range jobs {
-		if len(j.Volumes)+len(j.HostPaths) == 0 {
+		volumes := j.BoundVolumes()
+		if len(volumes)+len(j.HostPaths) == 0 {
 			continue
 		}
 		var merged NodeGroup
 		groups = slices.DeleteFunc(groups, func(g NodeGroup) bool {
 			shares := g.HostPaths && len(j.HostPaths) > 0 ||
-				slices.ContainsFunc(j.Volumes, func(name string) bool { return slices.Contains(g.Volumes, name) })
+				slices.ContainsFunc(volumes, func(name string) bool { return slices.Contains(g.Volumes, name) })
 			if shares {
 				merged.add(g)
 			}
 			return shares
 		})
-		merged.add(NodeGroup{Jobs: []*Job{j}, Volumes: j.Volumes, HostPaths: len(j.HostPaths) > 0})
+		merged.add(NodeGroup{Jobs: []*Job{j}, Volumes: volumes, HostPaths: len(j.HostPaths) > 0})
 		groups = append(groups, merged)
 	}
 	return groups

@@ -52,6 +52,7 @@ const (
 	ConfirmNode          ConfirmationKind = "node"           // host paths move without their data
 	ConfirmPathToVolume  ConfirmationKind = "path-to-volume" // a volume replaces a host path without its data
 	ConfirmOverwrite     ConfirmationKind = "overwrite"      // local files replace what containers wrote
+	ConfirmEngineVolume  ConfirmationKind = "engine-volume"  // a volume leaves Docker Engine
 	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"
 )
 
@@ -81,16 +82,24 @@ type Plan struct {
 type VolumeStep struct {
 	Name     string
 	Path     string        `json:",omitempty"` // see Volume.Path
-	CreateOn cluster.ID    `json:",omitzero"`  // the node; zero if the volume exists or is external
+	CreateOn cluster.ID    `json:",omitzero"`  // the node; zero if the volume exists, is external or is shared
 	NodeName string        `json:",omitempty"` // of CreateOn
 	Seed     *Seed         `json:",omitempty"`
 	Backup   *BackupChange `json:",omitempty"`
 
 	Replication *ReplicationChange `json:",omitempty"`
+
+	Class   string         `json:",omitempty"` // of a new volume
+	Sharing *SharingChange `json:",omitempty"`
+	// NoteCredentials stores what identifies the share's credentials, so that a later run notices a change.
+	NoteCredentials bool `json:",omitempty"`
 }
 
+// IsNew reports whether the step creates or registers the volume.
+func (v VolumeStep) IsNew() bool { return !v.CreateOn.IsZero() || v.Sharing != nil && v.Sharing.New }
+
 func (v VolumeStep) hasChanges() bool {
-	return v.Seed != nil || v.Backup != nil || v.Replication != nil
+	return v.Seed != nil || v.Backup != nil || v.Replication != nil || v.Sharing != nil
 }
 
 // BackupChange replaces a volume's own backup policy. nil stands for no policy.
@@ -163,7 +172,7 @@ func (p *Plan) HasChanges() bool {
 // Writes reports whether applying the plan writes anything to the cluster.
 func (p *Plan) Writes() bool {
 	return len(p.Builds)+len(p.Remove) > 0 || p.Prune || p.Record.Digest() != p.RecordDigest ||
-		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.hasChanges() || !v.CreateOn.IsZero() }) ||
+		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.hasChanges() || v.IsNew() || v.NoteCredentials }) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool {
 			return j.PushFiles || !j.OneOff && (j.Action != ActionNone || j.StoreSecrets || j.PruneSecrets)
 		})
@@ -175,8 +184,9 @@ type Removal struct {
 	Jobs []string `json:",omitempty"` // IDs
 	// Collected lists the jobs that were garbage collected, and whose secrets remain.
 	Collected []string `json:",omitempty"`
-	Volumes   []string `json:",omitempty"` // to delete, with their data
-	// Deleted lists the volumes that are gone, but still in the record.
+	Volumes   []string `json:",omitempty"` // to delete, with their data unless they are Shares
+	Shares    []string `json:",omitempty"` // those of Volumes that are registered shares, whose files stay
+	// Deleted lists the volumes that only leave the record: they are gone, or are another's shares.
 	Deleted []string `json:",omitempty"`
 }
 

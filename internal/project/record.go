@@ -33,6 +33,12 @@ type Record struct {
 	Volumes []string        `json:",omitempty"` // those that the project created, and may delete
 	// BackupPolicies lists the volumes whose backup policy the project has set, and may remove.
 	BackupPolicies []string `json:",omitempty"`
+	// Shared has the access mode of each volume that is or will be shared, or "" if it has none.
+	Shared map[string]string `json:",omitempty"`
+	// WriterNodes has, by job ID, the preferred node of a job that writes to a shared volume beside others.
+	WriterNodes map[string]cluster.ID `json:",omitempty"`
+	// EngineVolumes lists the Bundle.NativeVolumes that deployed jobs have in Docker Engine, and keep there.
+	EngineVolumes []string `json:",omitempty"`
 
 	Images map[string]Image `json:",omitempty"` // by ImageSource.Name
 	Pushed []string         `json:",omitempty"` // the images that the project pushed
@@ -133,6 +139,7 @@ func (r *Record) NotePushed(name string) { r.Pushed = append(without(r.Pushed, n
 func (r *Record) ForgetJob(id string) {
 	delete(r.DependsOn, id)
 	delete(r.Revisions, id)
+	delete(r.WriterNodes, id)
 	delete(r.SecretVersions, id)
 	r.WithSecrets = without(r.WithSecrets, id)
 }
@@ -141,6 +148,7 @@ func (r *Record) ForgetJob(id string) {
 func (r *Record) ForgetVolume(name string) {
 	r.Volumes = without(r.Volumes, name)
 	r.ForgetBackupPolicy(name)
+	delete(r.Shared, name)
 	maps.DeleteFunc(r.Paths, func(_ string, p Path) bool { return p.Volume == name })
 }
 
@@ -156,7 +164,8 @@ func (r Record) Clone() Record {
 	r.Format, r.SecretVersions = recordFormat, cloneMap(r.SecretVersions)
 	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
 	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
-	r.BackupPolicies = slices.Clone(r.BackupPolicies)
+	r.BackupPolicies, r.EngineVolumes = slices.Clone(r.BackupPolicies), slices.Clone(r.EngineVolumes)
+	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
 	return r
 }
 

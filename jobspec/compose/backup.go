@@ -22,8 +22,8 @@ func (t *translator) backupPolicy(v types.VolumeConfig, at []string, value any) 
 	if !isMapping && value != true {
 		t.fail(at, "expected a mapping, such as { destination: offsite, interval: 6h }, or false")
 	}
-	if hasDriver(v) {
-		t.fail(at, "a volume with a driver or driver_opts cannot be backed up: remove those, or the backup")
+	if kind := t.kindOf(v); kind != plainVolume && kind != shareVolume {
+		t.fail(at, "a tmpfs, a bind mount or a volume of Docker Engine cannot be backed up: remove its driver and driver_opts, or the backup")
 	}
 	p := new(cluster.BackupPolicy)
 	for _, key := range sortedKeys(settings) {

@@ -65,6 +65,8 @@ type Result struct {
 	Volumes  map[string]*Volume // by name
 	Record   Record             // Input.Record with the new decisions
 	Problems []Problem
+	// NativeVolumes names the volumes with driver_opts that need no Docker Engine.
+	NativeVolumes []string
 }
 
 // Job is the job of one service, and of the services that share its network. The first service also
@@ -92,11 +94,16 @@ type translator struct {
 	writable   map[string]bool
 	ownTraefik bool
 	reported   map[string]bool
+
+	tmpfsMounts   map[string]string // the first SERVICE:TARGET, by the key of a tmpfs volume
+	singleWriters map[string]int    // the replicas that write to each volume that allows one
+	unfilled      map[string]bool   // the shared volumes that Docker would fill through a read-only mount
 }
 
 // Translate translates the enabled services of a project.
 func Translate(in Input) *Result {
 	t := &translator{Input: in, all: in.Project.AllServices(), oneShots: map[string]bool{}, links: map[string][]string{}, reported: map[string]bool{},
+		tmpfsMounts: map[string]string{}, singleWriters: map[string]int{}, unfilled: map[string]bool{},
 		result: &Result{Volumes: map[string]*Volume{}, Record: in.Record.Clone()}}
 	for _, name := range sortedKeys(t.all) {
 		for target, d := range t.all[name].DependsOn {
@@ -112,14 +119,24 @@ func Translate(in Input) *Result {
 	t.checkProjectKeys()
 	groups := t.groupServices()
 	jobs := map[string]*Job{}
+	var builders []*jobBuilder
 	for _, owner := range sortedKeys(groups) {
-		jobs[owner] = t.translateJob(groups[owner], nil)
+		b := t.translateJob(groups[owner], nil)
+		jobs[owner], builders = b.job, append(builders, b)
 	}
+	colocateWriters(builders, builders)
+	t.warnOfUnfilledVolumes(builders)
 	t.checkPortClashes(groups)
 	t.orderJobs(jobs)
 	if in.OneOff != nil {
-		t.result.OneOff = t.translateJob([]types.ServiceConfig{t.oneOffService()}, in.OneOff)
+		b := t.translateJob([]types.ServiceConfig{t.oneOffService()}, in.OneOff)
+		t.result.OneOff, builders = b.job, append(builders, b)
+		colocateWriters([]*jobBuilder{b}, builders)
 	}
+	for _, b := range builders {
+		b.job.HCL = b.root.format()
+	}
+	t.result.NativeVolumes = t.nativeVolumes()
 	return t.result
 }
 

@@ -26,6 +26,10 @@ type jobBuilder struct {
 	kind   string              // the job type
 	count  int
 
+	root, group *block
+	// nodeConstraints are those that the services' keys ask for, and that select kinds of nodes.
+	nodeConstraints []*block
+
 	groupVolumes map[string]groupVolume // by name
 	shipsTo      []*block               // the tasks that mount shipped files
 	fixedPort    bool
@@ -35,7 +39,8 @@ type jobBuilder struct {
 // defaultDiskMB is the default size of a group's ephemeral disk, which must hold its logs.
 const defaultDiskMB = 300
 
-func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff) *Job {
+// translateJob leaves Job.HCL to the caller, because placement can depend on other jobs.
+func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff) *jobBuilder {
 	owner := services[0]
 	b := &jobBuilder{translator: t, owner: owner, oneOff: oneOff, count: owner.GetScale(), groupVolumes: map[string]groupVolume{},
 		job: &Job{ID: JobID(t.Project.Name, owner.Name), Items: map[string]Item{}}}
@@ -60,6 +65,7 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 		tasks = append(tasks, b.task(s))
 	}
 	b.shipFiles()
+	b.checkVolumeAccess()
 
 	x := t.serviceExtension(owner)
 	job := new(block).block("job", b.job.ID).set("namespace", t.Namespace).set("node_pool", x.pool)
@@ -83,8 +89,8 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 		group.block("reschedule").put("attempts", 0).put("unlimited", false)
 	}
 	group.blocks = append(group.blocks, tasks...)
-	b.job.HCL = job.format()
-	return b.job
+	b.root, b.group = job, group
+	return b
 }
 
 func (b *jobBuilder) jobType() string {
@@ -207,7 +213,7 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 	if !slices.Contains([]string{"", "pause", "rollback"}, c.FailureAction) {
 		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "failure_action"), "%s has no effect, and a failed update pauses: use pause or rollback", c.FailureAction)
 	}
-	exclusive := b.count == 1 && (b.fixedPort || len(b.job.Volumes)+len(b.job.HostPaths) > 0)
+	exclusive := b.count == 1 && (b.fixedPort || b.writesData())
 	update.set("stop_first", exclusive || c.Order == "stop-first")
 	if exclusive && c.Order == "start-first" {
 		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "order"), "start-first has no effect with one replica and a fixed port or a volume: for updates without downtime, use %s: { host: … } instead of ports", extensionKey)
@@ -219,12 +225,15 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 func NodeMetaKey(project string) string { return "compose_" + strings.ReplaceAll(project, "-", "_") }
 
 func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
-	constrain := func(attribute, operator, value string) {
+	constrainOwn := func(attribute, operator, value string) *block {
 		c := group.block("constraint").put("attribute", reference(attribute))
 		if operator != "=" {
 			c.put("operator", operator)
 		}
-		c.set("value", value)
+		return c.set("value", value)
+	}
+	constrain := func(attribute, operator, value string) {
+		b.nodeConstraints = append(b.nodeConstraints, constrainOwn(attribute, operator, value))
 	}
 	var nodes []string
 	for _, s := range services {
@@ -242,12 +251,12 @@ func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
 	switch {
 	case len(b.job.HostPaths) == 0:
 	case !b.Offline && !b.Record.Node.IsZero():
-		constrain("node.unique.id", "=", b.Record.Node.String())
+		constrainOwn("node.unique.id", "=", b.Record.Node.String())
 	case b.Offline && len(nodes) == 0:
 		constrain("meta."+NodeMetaKey(b.Project.Name), "is_set", "")
 	}
 	if b.oneOff != nil && b.oneOff.Attach {
-		constrain("attr.driver.docker.attach", "is_set", "")
+		constrainOwn("attr.driver.docker.attach", "is_set", "")
 	}
 	if b.job.DockerSocket != "" {
 		constrain("attr.driver.docker.version", "is_set", "")
@@ -270,7 +279,7 @@ func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
 		}
 	}
 	if limit := b.deploy.Placement.MaxReplicas; limit > 0 && !b.isGlobal() {
-		constrain("node.unique.id", "distinct_property", strconv.FormatUint(limit, 10))
+		constrainOwn("node.unique.id", "distinct_property", strconv.FormatUint(limit, 10))
 	}
 	for _, p := range b.deploy.Placement.Preferences {
 		if attribute := nodeAttribute(p.Spread); attribute == "" {

@@ -13,7 +13,7 @@ import (
 )
 
 // groupVolume is a volume block.
-type groupVolume struct{ perReplica bool }
+type groupVolume struct{ perReplica, readOnly bool }
 
 // serviceMount is an entry of volumes, and the service that declares it.
 type serviceMount struct {
@@ -44,18 +44,6 @@ func (t *translator) serviceMounts(s types.ServiceConfig, visited map[string]boo
 		}
 	}
 	return all
-}
-
-// asBind returns the mount as a bind mount if it is a named volume that only stands for a directory.
-func (t *translator) asBind(m types.ServiceVolumeConfig) types.ServiceVolumeConfig {
-	v := t.Project.Volumes[m.Source]
-	if m.Type == types.VolumeTypeVolume && v.DriverOpts["device"] != "" && slices.Contains(strings.Split(v.DriverOpts["o"], ","), "bind") {
-		m.Type, m.Source = types.VolumeTypeBind, v.DriverOpts["device"]
-		if m.Volume != nil && m.Volume.Subpath != "" {
-			m.Source = strings.TrimSuffix(m.Source, "/") + path.Join("/", m.Volume.Subpath)
-		}
-	}
-	return m
 }
 
 func (t *taskBuilder) mounts() {
@@ -127,30 +115,19 @@ func (t *taskBuilder) shortTmpfs(text string) string {
 
 func (t *taskBuilder) namedVolume(m types.ServiceVolumeConfig) {
 	v, options := t.Project.Volumes[m.Source], cmp.Or(m.Volume, &types.ServiceVolumeVolume{})
-	name := cmp.Or(v.Name, m.Source)
-	if hasDriver(v) {
+	switch t.kindOf(v) {
+	case engineVolume:
 		t.driverVolume(m, v)
-		return
+	case tmpfsVolume:
+		t.tmpfsVolume(m, v)
+	default:
+		volume := t.volumeExtension(m.Source)
+		volume.Name, volume.External, volume.Share = cmp.Or(v.Name, m.Source), bool(v.External), t.share(m.Source)
+		t.addVolume(volume)
+		readOnly, fills := t.onlyReads(volume, m.ReadOnly), !options.NoCopy && options.Subpath == ""
+		t.unfilled[volume.Name] = t.unfilled[volume.Name] || fills && readOnly
+		t.mountVolume(volume.Name, m, options.Subpath, readOnly).set("populate", fills && !readOnly)
 	}
-	backup, replication := t.volumeExtension(m.Source)
-	t.addVolume(&Volume{Name: name, External: bool(v.External), Backup: backup, Replication: replication})
-	t.mountVolume(name, m, options.Subpath).set("populate", !options.NoCopy && options.Subpath == "")
-}
-
-// driverVolume mounts a volume that Docker Engine provides, such as an NFS share.
-func (t *taskBuilder) driverVolume(m types.ServiceVolumeConfig, v types.VolumeConfig) {
-	at := []string{"volumes", m.Source}
-	t.warn(at, "a volume with a driver or driver options belongs to Docker Engine, so the cluster does not move, back up or delete it")
-	if m.Volume != nil && m.Volume.Subpath != "" {
-		t.fail(at, "subpath is not supported with a volume driver: put the directory into the driver's options")
-	}
-	values := map[string]expression{}
-	for name, value := range v.DriverOpts {
-		values[name] = t.value(t.Literals[name+"="+value], "volumes."+m.Source+"."+name, value)
-	}
-	mount := t.config.block("mount").put("type", "volume").put("source", v.Name).put("target", m.Target).set("readonly", m.ReadOnly)
-	options := mount.block("volume_options").set("no_copy", m.Volume != nil && m.Volume.NoCopy)
-	options.block("driver_config").put("name", cmp.Or(v.Driver, "local")).set("options", values)
 }
 
 // anonymousVolume gives each replica a volume. A service that mounts it with volumes_from gets the
@@ -174,16 +151,14 @@ func (t *taskBuilder) anonymousVolume(m serviceMount) {
 	if replicas > maxReplicaVolumes {
 		t.fail(t.key("volumes", m.Target), "a service with an anonymous volume can have at most %d replicas: remove the volume", maxReplicaVolumes)
 	}
-	t.mountVolume(name, m.ServiceVolumeConfig, "").set("populate", m.Volume == nil || !m.Volume.NoCopy)
-	t.groupVolumes[name] = groupVolume{perReplica: own}
+	readOnly := !own && t.onlyReads(&Volume{Name: name}, m.ReadOnly)
+	t.mountVolume(name, m.ServiceVolumeConfig, "", readOnly).set("populate", !readOnly && (m.Volume == nil || !m.Volume.NoCopy))
+	t.groupVolumes[name] = groupVolume{perReplica: own, readOnly: t.groupVolumes[name].readOnly}
 }
 
 const maxReplicaVolumes = 100
 
 func (t *taskBuilder) addVolume(v *Volume) {
-	if t.isGlobal() {
-		t.fail(t.key("volumes"), "a global service cannot use a volume, which is on one node: use an absolute path, or add :ro")
-	}
 	if t.result.Volumes[v.Name] == nil {
 		t.result.Volumes[v.Name] = v
 	}
@@ -192,16 +167,24 @@ func (t *taskBuilder) addVolume(v *Volume) {
 	}
 }
 
-func (t *taskBuilder) mountVolume(name string, m types.ServiceVolumeConfig, subpath string) *block {
-	t.groupVolumes[name] = groupVolume{}
-	return t.task.block("volume_mount").put("volume", name).set("subpath", subpath).put("destination", m.Target).set("read_only", m.ReadOnly)
+// mountVolume adds a volume_mount block. The group requests write access unless all are readOnly.
+func (t *taskBuilder) mountVolume(name string, m types.ServiceVolumeConfig, subpath string, readOnly bool) *block {
+	before, mounted := t.groupVolumes[name]
+	t.groupVolumes[name] = groupVolume{readOnly: readOnly && (before.readOnly || !mounted)}
+	return t.task.block("volume_mount").put("volume", name).set("subpath", subpath).put("destination", m.Target).set("read_only", m.ReadOnly || readOnly)
 }
 
 // volumes adds the volume blocks. Any number of allocations may write to a volume, as with Docker.
 func (b *jobBuilder) volumes(group *block) {
 	for _, name := range sortedKeys(b.groupVolumes) {
-		group.block("volume", name).put("type", "host").put("source", name).set("per_alloc", b.groupVolumes[name].perReplica)
+		v := b.groupVolumes[name]
+		group.block("volume", name).put("type", "host").put("source", name).set("per_alloc", v.perReplica).set("read_only", v.readOnly)
 	}
+}
+
+// writesData reports whether the job has write access to a volume, or has host paths with data.
+func (b *jobBuilder) writesData() bool {
+	return len(b.job.HostPaths) > 0 || slices.ContainsFunc(b.job.Volumes, func(name string) bool { return !b.groupVolumes[name].readOnly })
 }
 
 // bind adds an entry to the volumes option, or a mount block if the paths do not fit its syntax.

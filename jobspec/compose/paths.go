@@ -118,7 +118,8 @@ func (t *taskBuilder) pathVolume(at []string, m types.ServiceVolumeConfig, root 
 	if v := t.result.Volumes[decided.Volume]; source != root && !slices.Contains(v.Subpaths, subpath) {
 		v.Subpaths = append(v.Subpaths, subpath)
 	}
-	t.mountVolume(decided.Volume, m, subpath)
+	creates := source != root && t.Files.Kind(source) == Missing // a node creates the subpath only with write access
+	t.mountVolume(decided.Volume, m, subpath, !creates && t.onlyReads(t.result.Volumes[decided.Volume], m.ReadOnly))
 }
 
 // warnOfSeparateVolumes warns if a directory contains a path that is stored in another volume than
@@ -181,7 +182,7 @@ func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
 	if isDockerSocket(source) {
 		t.job.DockerSocket = t.service.Name
 	}
-	holdsData := !m.ReadOnly
+	holdsData := !m.ReadOnly || t.Record.Paths[source].Storage == OnHost && t.isInReadOnlyBind(source) // it stays on its node
 	for other := range t.writable {
 		holdsData = holdsData || overlaps(other, source) && !holdsNoData(other) && !belongsToHost(source)
 	}

@@ -158,50 +158,77 @@ func shellJoin(words []string) string {
 	return strings.Join(quoted, " ")
 }
 
-// setupCommands returns the shell commands that do what `up` does.
-func (p *composeProject) setupCommands(bundle *project.Bundle, jobs []*project.Job, dir string) (lines []string) {
-	add := func(words ...string) {
-		for i, word := range words {
-			if word != `"$NODE"` {
-				words[i] = cli.ShellQuote(word)
+// commandLine quotes the words of a command, except for the variable with the node.
+func commandLine(words ...string) string {
+	return strings.ReplaceAll(shellJoin(words), cli.ShellQuote(nodeVariable), nodeVariable)
+}
+
+const nodeVariable = `"$NODE"`
+
+// volumeCommands returns the shell commands that create and fill a volume, and set its backup policy.
+func (p *composeProject) volumeCommands(v *project.Volume, kind project.FileKind) (lines []string) {
+	add := func(words ...string) { lines = append(lines, commandLine(words...)) }
+	if !v.External {
+		lines = append(lines, "if ! cluster volume status "+cli.ShellQuote(v.Name)+" >/dev/null 2>&1; then")
+		create := []string{"cluster", "volume", "create", "-name", v.Name}
+		if v.Share != nil {
+			create[2] = "register"
+		} else if !v.NeedsSharing() {
+			create = append(create, "-node", nodeVariable)
+		}
+		if v.Path != "" {
+			create = append(create, "-mode", project.PathVolumeMode)
+		}
+		if add(slices.Concat(create, v.StorageArgs(), replicationArgs(v.Replication))...); v.Share != nil && v.Share.HasCredentials() {
+			lines[len(lines)-1] += " # needs the user and password, which `cluster compose config` shows"
+		}
+		switch kind {
+		case compose.File:
+			add("cluster", "volume", "copy", p.localPath(v.Path), v.Name+":"+compose.SeedFile)
+		case compose.Directory:
+			add("cluster", "volume", "copy", p.localPath(v.Path), v.Name)
+		}
+		lines = append(lines, "fi")
+	}
+	if v.Backup != nil {
+		add(backupPolicyCommand(v.Name, *v.Backup)...)
+	}
+	return lines
+}
+
+// dataCommands returns the shell commands that prepare the volumes and host paths of the jobs.
+func (p *composeProject) dataCommands(bundle *project.Bundle, jobs []*project.Job) (lines []string) {
+	done := map[string]bool{}
+	addVolumes := func(names []string) {
+		for _, name := range names {
+			if v := bundle.Volumes[name]; !done[name] {
+				lines, done[name] = append(lines, p.volumeCommands(v, bundle.Record.Paths[v.Path].Kind)...), true
 			}
 		}
-		lines = append(lines, strings.Join(words, " "))
 	}
 	for _, group := range project.NodeGroups(jobs) {
 		var services []string
 		for _, j := range group.Jobs {
 			services = append(services, j.Services...)
 		}
-		lines = append(lines, "NODE=NAME # the node for the data of "+strings.Join(services, ", "))
+		if group.HostPaths || slices.ContainsFunc(group.Volumes, func(name string) bool { return !bundle.Volumes[name].NeedsSharing() }) {
+			lines = append(lines, "NODE=NAME # the node for the data of "+strings.Join(services, ", "))
+		}
 		if group.HostPaths {
-			add("cluster", "node", "meta", "apply", "-node-id", `"$NODE"`, compose.NodeMetaKey(p.name)+"=true")
+			lines = append(lines, commandLine("cluster", "node", "meta", "apply", "-node-id", nodeVariable, compose.NodeMetaKey(p.name)+"=true"))
 		}
-		for _, name := range group.Volumes {
-			v := bundle.Volumes[name]
-			if v.External {
-				continue
-			}
-			lines = append(lines, "if ! cluster volume status "+cli.ShellQuote(name)+" >/dev/null 2>&1; then")
-			create := []string{"cluster", "volume", "create", "-name", name, "-node", `"$NODE"`}
-			if v.Path != "" {
-				create = append(create, "-mode", project.PathVolumeMode)
-			}
-			add(append(create, replicationArgs(v.Replication)...)...)
-			switch bundle.Record.Paths[v.Path].Kind {
-			case compose.File:
-				add("cluster", "volume", "copy", p.localPath(v.Path), name+":"+compose.SeedFile)
-			case compose.Directory:
-				add("cluster", "volume", "copy", p.localPath(v.Path), name)
-			}
-			lines = append(lines, "fi")
-		}
-		for _, name := range group.Volumes {
-			if policy := bundle.Volumes[name].Backup; policy != nil {
-				add(backupPolicyCommand(name, *policy)...)
-			}
-		}
+		addVolumes(group.Volumes)
 	}
+	for _, j := range jobs {
+		addVolumes(j.Unbound)
+	}
+	return lines
+}
+
+// setupCommands returns the shell commands that do what `up` does.
+func (p *composeProject) setupCommands(bundle *project.Bundle, jobs []*project.Job, dir string) []string {
+	lines := p.dataCommands(bundle, jobs)
+	add := func(words ...string) { lines = append(lines, shellJoin(words)) }
 	built := map[string]bool{}
 	for _, j := range jobs {
 		for _, name := range j.Services {

@@ -103,6 +103,8 @@ func (p *composeProject) printEvent(event deploy.Event) {
 			p.Out.Line("%s: volume %s ready", p.Out.Clock(), e.Name)
 		case deploy.VolumeDeleted:
 			p.Out.Line("Deleted volume %s", e.Name)
+		case deploy.VolumeUnregistered:
+			p.Out.Line("Unregistered volume %s; its files stay on the file server", e.Name)
 		case deploy.ContainerRestarted:
 			p.Out.Line("%s: %s restarted", p.Out.Clock(), e.Name)
 		}

@@ -100,15 +100,21 @@ func formatRestart(r project.Restart) string {
 
 func (p *composeProject) printVolumePlan(plan *project.Plan) {
 	for _, v := range plan.Volumes {
-		switch isNew, copied := !v.CreateOn.IsZero(), v.Seed != nil && len(v.Seed.Files) > 0; {
+		place := "on node " + v.NodeName
+		if project.IsSharedClass(v.Class) {
+			place = "in class " + v.Class + formatSharing(v.Sharing.To)
+		}
+		switch isNew, copied := v.IsNew(), v.Seed != nil && len(v.Seed.Files) > 0; {
+		case v.Sharing != nil && !project.IsSharedClass(v.Class):
+			p.Out.Line("%s", describeSharing(v.Name, v.Sharing))
 		case v.Replication != nil:
 			p.Out.Line("%s", describeReplication(v))
 		case isNew && copied:
-			p.Out.Line("New volume %s on node %s, filled once from %s", v.Name, v.NodeName, project.DisplayPath(v.Path))
+			p.Out.Line("New volume %s %s, filled once from %s", v.Name, place, project.DisplayPath(v.Path))
 		case isNew && v.Path != "":
-			p.Out.Line("New volume %s on node %s, in place of %s", v.Name, v.NodeName, project.DisplayPath(v.Path))
+			p.Out.Line("New volume %s %s, in place of %s", v.Name, place, project.DisplayPath(v.Path))
 		case isNew:
-			p.Out.Line("New volume %s on node %s", v.Name, v.NodeName)
+			p.Out.Line("New volume %s %s", v.Name, place)
 		case copied:
 			p.Out.Line("Copy from %s into volume %s: %s", project.DisplayPath(v.Path), v.Name, v.Seed)
 		}
