@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -85,17 +86,31 @@ func (m *Manager) inShare(ctx context.Context, op api.ShareOperation, what actio
 	return out.Identity, fmt.Errorf("use %s: %w", op.Share, out.err())
 }
 
-// removeDirectory removes a volume's directory, or the copy that a move has left.
-func (m *Manager) removeDirectory(ctx context.Context, op api.ShareOperation) error {
+// checkMoveEnded returns an error while the node may still need both copies of a volume.
+func (m *Manager) checkMoveEnded(v *cluster.Volume) error {
 	m.mu.Lock()
-	c := m.controllers[op.Volume.ID]
+	c := m.controllers[v.ID]
 	copying := c != nil && c.mover != nil
 	m.mu.Unlock()
 	if copying {
 		return cluster.Errorf(cluster.CodeUnavailable, "the node is still stopping its copy")
 	}
-	if op.Volume.Share == nil { // until the local data is in place, that in the share may be needed
-		if err := m.local.Readable(op.Volume.ID); err != nil {
+	if v.Share == nil { // until the local data is in place, that in the share may be needed
+		return m.local.Readable(v.ID)
+	}
+	return nil
+}
+
+// removeDirectory removes a volume's directory, or the copy that a move has left.
+func (m *Manager) removeDirectory(ctx context.Context, op api.ShareOperation) error {
+	// The leader learns of a move's end first, and would report an error as a problem.
+	const poll = 50 * time.Millisecond
+	for deadline := time.Now().Add(responseTimeout); ; timeutil.Sleep(ctx, poll) {
+		err := m.checkMoveEnded(op.Volume)
+		if err == nil {
+			break
+		}
+		if ctx.Err() != nil || time.Now().After(deadline) {
 			return err
 		}
 	}
