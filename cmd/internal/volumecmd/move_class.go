@@ -160,6 +160,9 @@ func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class st
 	if err != nil {
 		return nil, err
 	}
+	if old := v.ClassMove; old != nil && !old.Active() && old.Fault != "" {
+		c.Out.Warn("the unused directory %s in class %s could not be removed, and stays: remove it on the file server", old.Directory, old.Class)
+	}
 	if specfile.PrintWarnings(c, resp.Warnings); c.Bool("detach") {
 		return resp.Volume, nil
 	}
