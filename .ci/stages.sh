@@ -151,7 +151,7 @@ stage_external_data() {
 # files in .ci/corpus-failures may fail: they need an unsupported feature or a GPU, or fail on Nomad too.
 stage_corpus() {
 	needs_input CLUSTER_CORPUS
-	local least=222 out started unexpected
+	local least=237 out started unexpected
 	out=$("$CLUSTER_CORPUS/really-runs" bin/cluster "$CLUSTER_CORPUS") || : # it fails for messages that it cannot classify
 	started=$(sed -n 's/^\([0-9]*\) of [0-9]* real job files start$/\1/p' <<<"$out")
 	unexpected=$(sed -n 's/^(.) \([^:]*\): .*/\1/p' <<<"$out" | grep -vxFf <(cut -f1 .ci/corpus-failures)) || :
