@@ -23,9 +23,27 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		if err := p.planPlacement(ctx, j); err != nil {
 			return err
 		}
-		problems = append(problems, placementProblems(j, keptPorts)...)
+		problems = append(problems, placementProblems(j, keptPorts, p.colocationNote(j))...)
 	}
 	return p.report(problems...)
+}
+
+// colocationNote explains why a writer of a shared volume has the constraints of other services, or is "".
+func (p *planner) colocationNote(j *selectedJob) string {
+	bound := j.BoundVolumes()
+	i := slices.IndexFunc(bound, p.isShared)
+	for _, group := range project.NodeGroups(p.bundle.Jobs) {
+		if i < 0 || len(group.Jobs) < 2 || !slices.Contains(group.Jobs, j.Job) {
+			continue
+		}
+		var services []string
+		for _, member := range group.Jobs {
+			services = append(services, member.Services...)
+		}
+		return fmt.Sprintf(". Shared volume %q is written from one node at a time, so %s need a common node: "+
+			"change their placement, or mount the volume read-only", bound[i], strings.Join(services, ", "))
+	}
+	return ""
 }
 
 // planPlacement updates the job's dry run.
@@ -105,7 +123,8 @@ func isRefusal(err error) bool {
 }
 
 // placementProblems converts the problems and failures of a job's dry run to problems of the project.
-func placementProblems(j *selectedJob, keptPorts map[string][]int) (problems []project.Problem) {
+// note follows the reasons why no node fits.
+func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) (problems []project.Problem) {
 	unplaceable := colocate.Unplaceable(j.dryRun, keptPorts)
 	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
 		g := &j.spec.TaskGroups[i]
@@ -133,7 +152,7 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int) (problems []p
 				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
 					"install Docker on one, or remove the mount"})
 		} else if !explained {
-			problems = append(problems, failureProblems(j.spec, group, failure)...)
+			problems = append(problems, failureProblems(j.spec, group, failure, note)...)
 		}
 	}
 	return problems
@@ -144,7 +163,7 @@ func lacksDockerEngine(r cluster.Rejection) bool {
 }
 
 // failureProblems explains why no node can run a group.
-func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric) (problems []project.Problem) {
+func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric, note string) (problems []project.Problem) {
 	service, at := job.Group(group).Tasks[0].Name, cluster.Path("").Label("group", group)
 	for _, r := range failure.Exhausted() {
 		if r.Code == cluster.PlacementPortInUse && r.Holder != "" {
@@ -165,5 +184,5 @@ func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric
 		return problems
 	}
 	reasons := cmp.Or(strings.Join(failure.Reasons(job.Namespace), "; "), "none meets its requirements")
-	return []project.Problem{{Service: service, Path: at, Text: "no node can run it: " + reasons, Fatal: true}}
+	return []project.Problem{{Service: service, Path: at, Text: "no node can run it: " + reasons + note, Fatal: true}}
 }

@@ -257,7 +257,7 @@ services:
   db: {image: app, volumes: ["data:/data"], x-cluster: {node: a}}
   web: {image: app, volumes: ["data:/data"], x-cluster: {node: b}}`
 		f.write("compose.yaml", fmt.Sprintf(text, ""))
-		f.refused(f.newRun(), "no node can run it")
+		f.refused(f.newRun(), "so db, web need a common node")
 		f.write("compose.yaml", fmt.Sprintf(text, ", access: multi-node-multi-writer"))
 		f.must(f.newRun().up())
 		f.expect("shop-db.*running on a", "shop-web.*running on b")
@@ -348,7 +348,12 @@ func TestOldServersRefuseOnlySharedVolumes(t *testing.T) {
 			f.write("compose.yaml", withVolume(settings))
 			f.refused(f.newRun(), "cluster upgrade")
 		}
-		deployed([]string{"compose.yaml", withVolume("x-cluster: {class: local}")})(f)
+		f.write("compose.yaml", withVolume("x-cluster: {class: local}"))
+		plan, err := f.newRun().plan(project.Request{})
+		if err != nil || plan.Volumes[0].Class != "" {
+			t.Fatalf("plan = %s, %v; want a request without a class", toJSON(t, plan), err)
+		}
+		f.must(f.newRun().apply(plan))
 		f.expect("shop-db.*running")
 	})
 }

@@ -70,7 +70,7 @@ func (p *planner) resolveStorage(ctx context.Context) error {
 	}
 	for name, v := range bundle.Volumes {
 		stub, exists := p.volumes[name]
-		if !exists && !v.External || stub.Replication != nil || stub.Share != nil {
+		if !exists && !v.External || p.unfinished[name] || stub.Replication != nil || stub.Share != nil {
 			if _, err := p.storageClasses(ctx); err != nil {
 				return err
 			}

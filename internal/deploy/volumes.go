@@ -104,7 +104,10 @@ func (p *planner) planVolumes(ctx context.Context) (err error) {
 			step.CreateOn, step.NodeName = node, p.nodeName(ctx, node)
 		}
 		if step.IsNew() {
-			step.Class, p.plan.Record.Volumes = p.classOf(v), appendUnique(p.plan.Record.Volumes, v.Name)
+			p.plan.Record.Volumes = appendUnique(p.plan.Record.Volumes, v.Name)
+		}
+		if step.IsNew() && p.classes != nil { // older servers warn of the unknown field
+			step.Class = p.classOf(v)
 		}
 		step.NoteCredentials = p.staleCredentials[v.Name] || isSMB(v) && step.Sharing.Registers()
 		if v.Path != "" {
