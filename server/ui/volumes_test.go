@@ -117,6 +117,18 @@ func TestSharedVolumePageOffersReleaseOnlyForANodeThatIsDown(t *testing.T) {
 	}
 }
 
+func TestVolumeListFindsSharedVolumesByClassAndClaim(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["GET "+api.VolumesList.Path] = []api.VolumeStub{{Name: "scratch", State: cluster.VolumeReady},
+		{Name: "uploads", State: cluster.VolumeReady, Class: "office", Share: &cluster.Share{Type: cluster.SharePath, Path: "/mnt/a"},
+			Sharing: &cluster.Sharing{Claims: []cluster.ShareClaim{{NodeName: "db1"}}}}}
+	for _, find := range []string{"office", "db1"} {
+		if page := w.get("/ui/volumes?find=" + find).Body.String(); !strings.Contains(page, "Claimed by</span> db1") || strings.Contains(page, "scratch") {
+			t.Errorf("filter %q: want only the shared volume, with its claim:\n%s", find, page)
+		}
+	}
+}
+
 func TestReleaseNeedsConfirmationAndIsNeverForced(t *testing.T) {
 	w, id, node := newTestUI(t), cluster.ID{7}, cluster.ID{8}
 	route := "PUT " + api.VolumeRelease.URL(id.String())

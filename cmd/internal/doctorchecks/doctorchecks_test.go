@@ -130,6 +130,10 @@ func TestJudge(t *testing.T) {
 				{Namespace: "default", Name: "old", Backup: &cluster.VolumeBackup{At: now.Add(-9 * day).UnixNano()}},
 				{Namespace: "default", Name: "failed", Backup: &cluster.VolumeBackup{Failed: 1, Fault: "full"}}}
 		}, "critical backups failed(full) | warning backups | warning backups shop/never | warning backups old(9d old)"},
+		"a read-only share needs no backup": {func(in *Input) {
+			in.Volumes = []api.VolumeStub{{Namespace: "default", Name: "media", Share: &cluster.Share{Options: []string{"ro"}}},
+				{Namespace: "default", Name: "uploads", Share: &cluster.Share{}}}
+		}, "warning backups uploads"},
 		"a development agent needs no backup": {func(in *Input) { in.Backup = &api.KeptBackup{} }, ""},
 		"unreadable backups":                  {func(in *Input) { in.Unavailable = map[string]error{CheckBackups: errors.New("denied")} }, "not-checked backups"},
 		"a skipped check":                     {func(in *Input) { in.Backup.Needed, in.Skip = true, []string{CheckBackups} }, ""},
