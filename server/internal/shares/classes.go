@@ -168,7 +168,8 @@ func Existing(sn *state.Snapshot, want *cluster.Volume) (found *cluster.Volume) 
 }
 
 // ResolveClass returns a copy of a create request in which Class is set only if it names a share.
-// A new volume without a class, replicas or a path gets the default class.
+// A new volume without a class, replicas or a path gets the default class. If that is a share, a volume
+// for a particular node stays local.
 func ResolveClass(sn *state.Snapshot, request *cluster.Volume) (*cluster.Volume, error) {
 	want, existing := *request, Existing(sn, request)
 	switch d := readDefault(sn); {
@@ -180,6 +181,7 @@ func ResolveClass(sn *state.Snapshot, request *cluster.Volume) (*cluster.Volume,
 		return nil, rejected("it is moving to class %s: try again when that is done", existing.ClassMove.Class)
 	case existing != nil && existing.Share != nil:
 		return &want, nil
+	case !want.NodeID.IsZero() && !isBuiltIn(d.Name):
 	case existing == nil && want.Class == "" && want.ReplicationSpec == nil && want.HostPath == "" && want.ID.IsZero():
 		want.Class, want.RequestedCapacityMinBytes = d.Name, cmp.Or(want.RequestedCapacityMinBytes, d.CapacityBytes)
 	}

@@ -56,6 +56,7 @@ func TestClassOfARequest(t *testing.T) {
 		{"nas", cluster.Volume{Name: "new"}, "class=nas replicas=0"},
 		{"replicated", cluster.Volume{Name: "new"}, "class= replicas=2 size=7"},
 		{"nas", cluster.Volume{Name: "new", Class: "local"}, "class= replicas=0"},
+		{"nas", cluster.Volume{Name: "new", NodeID: nodeB}, "class= replicas=0"},
 		{"nas", cluster.Volume{Name: "new", HostPath: "/srv"}, "class= replicas=0"},
 		{"nas", cluster.Volume{Name: "new", ReplicationSpec: &cluster.ReplicationSpec{Replicas: 2}}, "class= replicas=2"},
 		{"replicated", cluster.Volume{Name: "old"}, "class= replicas=0 size=0"},
