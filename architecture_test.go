@@ -47,7 +47,7 @@ var allowedImports = map[string][]string{
 	"cmd":                  {"internal/sharestatus", "internal/composefile", "internal/deploy", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":               {"driver/logindex"},
-	"driver/container":     {"internal/apparmor", "internal/treecopy"},
+	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
 	"driver/docker":        {"internal/attach", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":         {"driver", "driver/internal/cause"},
 	"driver/builtin":       {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},

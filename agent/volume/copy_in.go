@@ -16,6 +16,7 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -23,15 +24,21 @@ import (
 // The archive is spooled and checked first, so one that is truncated or refused changes nothing.
 // Tasks may be using the volume. None starts while the files are written.
 func (m *Manager) CopyIn(ctx context.Context, id cluster.ID, from io.Reader) error {
+	_, err := m.CopyInWithWarning(ctx, id, from)
+	return err
+}
+
+// CopyInWithWarning is CopyIn, and also describes the metadata that a file server has not stored.
+func (m *Manager) CopyInWithWarning(ctx context.Context, id cluster.ID, from io.Reader) (warning string, err error) {
 	r, release, err := m.holdForCopy(id) // refuse before the upload
 	if err != nil {
-		return err
+		return "", err
 	}
 	release()
-	if err := m.copyIn(ctx, r.Volume, from); err != nil {
-		return fmt.Errorf("copy files to volume %q: %w", r.Volume.Name, err)
+	if warning, err = m.copyIn(ctx, r.Volume, from); err != nil {
+		return "", fmt.Errorf("copy files to volume %q: %w", r.Volume.Name, err)
 	}
-	return nil
+	return warning, nil
 }
 
 func (m *Manager) holdForCopy(id cluster.ID) (r volumeMeta, release func(), err error) {
@@ -51,25 +58,25 @@ func (m *Manager) holdForCopy(id cluster.ID) (r volumeMeta, release func(), err 
 	return r, release, nil
 }
 
-func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) error {
+func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) (warning string, _ error) {
 	spool, err := os.CreateTemp(m.scratchDir, newPrefix+"upload-*") // Open removes it after a crash
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer os.Remove(spool.Name())
 	defer spool.Close()
 	upload := io.TeeReader(bufio.NewReaderSize(from, treecopy.ChunkSize), &spoolWriter{file: spool})
 	if err := treecopy.ReadArchive(ctx, upload, checkCopyEntry); err != nil {
-		return fmt.Errorf("the volume is unchanged: %w", err)
+		return "", fmt.Errorf("the volume is unchanged: %w", err)
 	}
 	_, release, err := m.holdForCopy(v.ID)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer release()
-	root, err := os.OpenRoot(v.HostPath)
+	root, err := fstree.OpenRoot(v.HostPath)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer root.Close()
 	ctx = context.WithoutCancel(ctx) // a caller that disconnects must not leave a file half written
@@ -80,10 +87,10 @@ func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) 
 		return treecopy.ReadArchive(ctx, bufio.NewReader(spool), each)
 	}
 	if err := replay(conflictChecker{root, map[string]bool{}}.check); err != nil {
-		return fmt.Errorf("the volume is unchanged: %w", err)
+		return "", fmt.Errorf("the volume is unchanged: %w", err)
 	}
 	if err := m.ShareIfNew(v.ID.String()); err != nil {
-		return err
+		return "", err
 	}
 	x := treecopy.NewExtractor(root)
 	err = replay(func(h *tar.Header, content io.Reader) error {
@@ -91,14 +98,14 @@ func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) 
 		return x.Extract(h, content)
 	})
 	if err = errors.Join(err, x.Finish()); err != nil {
-		return fmt.Errorf("only some files were copied: %w", err)
+		return "", fmt.Errorf("only some files were copied: %w", err)
 	}
 	if x.HasDir(".") {
 		if err := m.updateMetadata(v.ID, func(r *volumeMeta) { r.Owned = true }); err != nil {
-			return err
+			return "", err
 		}
 	}
-	return treecopy.SyncFilesystem(v.HostPath)
+	return x.Warning(), treecopy.SyncFilesystem(v.HostPath)
 }
 
 // spoolReserve is the disk space that an upload leaves free, in bytes.
@@ -144,7 +151,7 @@ func (c conflictChecker) check(h *tar.Header, _ io.Reader) error {
 		c.replaced[h.Name] = true
 		return nil
 	}
-	info, err := c.root.Lstat(h.Name)
+	info, err := fstree.Lstat(c.root, h.Name)
 	isDir := h.Typeflag == tar.TypeDir
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -161,7 +168,11 @@ func (c conflictChecker) check(h *tar.Header, _ io.Reader) error {
 }
 
 func isEmptyDir(root *os.Root, name string) bool {
-	dir, err := root.OpenFile(name, os.O_RDONLY|treecopy.OnlyDirectory, 0)
+	var dir *os.File
+	err := fstree.AsOwnerIn(root, name, func() (err error) {
+		dir, err = root.OpenFile(name, os.O_RDONLY|treecopy.OnlyDirectory, 0)
+		return err
+	})
 	if err != nil {
 		return false
 	}

@@ -224,7 +224,7 @@ func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied 
 		}
 	}
 	r.buffer = make([]byte, treecopy.ChunkSize)
-	dirs := map[string]*tar.Header{}
+	to, dirs := treecopy.NewDestination(root), map[string]*tar.Header{}
 	sum, err = r.readEntries(ctx, func(h *tar.Header, content io.Reader) error {
 		if removed := h.PAXRecords[paxRemoved]; h.Typeflag == tar.TypeXGlobalHeader {
 			if !filepath.IsLocal(removed) || removed != path.Clean(removed) || removed == "." {
@@ -242,13 +242,13 @@ func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied 
 		if err := fstree.RemoveAllIn(root, h.Name); err != nil {
 			return err
 		}
-		return r.extractEntry(root, h, content)
+		return r.extractEntry(to, h, content)
 	})
 	if err != nil {
 		return "", Sum{}, err
 	}
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := treecopy.SetMetadataByName(root, dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed later in the stream
+		if err := to.SetMetadata(dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed later in the stream
 			return "", Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
 		}
 	}

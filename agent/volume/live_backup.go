@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -45,7 +46,7 @@ type LiveBackup struct {
 
 // NewLiveBackup prepares a backup of the volume. The caller must close it.
 func (m *Manager) NewLiveBackup(to io.Writer, v cluster.Volume) (*LiveBackup, error) {
-	root, err := os.OpenRoot(v.HostPath)
+	root, err := fstree.OpenRoot(v.HostPath)
 	if err != nil {
 		return nil, fmt.Errorf("read volume: %w", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -34,7 +35,7 @@ type scannedFile struct {
 }
 
 func statFile(root *os.Root, name string) (scannedFile, error) {
-	info, err := root.Lstat(name)
+	info, err := fstree.Lstat(root, name)
 	if err != nil {
 		return scannedFile{}, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/atomicfile"
 	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // stagingDirName is the directory that holds restored content until it is complete. It is next to
@@ -41,7 +42,7 @@ func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, re
 		return Sum{}, err
 	}
 	staging, managed := m.stagingDir(v)
-	parent, err := os.OpenRoot(filepath.Dir(staging))
+	parent, err := fstree.OpenRoot(filepath.Dir(staging))
 	if err != nil {
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
@@ -49,7 +50,7 @@ func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, re
 	if err := fstree.RemoveAllIn(parent, stagingDirName); err != nil { // left by an interrupted restore
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
-	old, err := os.ReadDir(v.HostPath)
+	old, err := fstree.ReadDir(v.HostPath)
 	if err != nil {
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
@@ -58,7 +59,7 @@ func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, re
 	}
 	r.Filling = true
 	if err = m.updateMetadata(id, func(r *volumeMeta) { r.Filling = true }); err == nil {
-		err = fstree.WithAccess(parent, func() error { return parent.Mkdir(stagingDirName, 0o700) }, ".")
+		err = treecopy.NewDestination(parent).MakeStaging(stagingDirName)
 	}
 	if err != nil {
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
@@ -120,7 +121,7 @@ func (m *Manager) stagingDir(v cluster.Volume) (dir string, managed bool) {
 // removeStaging removes the staging directory of a restore.
 func (m *Manager) removeStaging(v cluster.Volume) error {
 	staging, _ := m.stagingDir(v)
-	parent, err := os.OpenRoot(filepath.Dir(staging))
+	parent, err := fstree.OpenRoot(filepath.Dir(staging))
 	if err != nil {
 		return err
 	}
@@ -144,20 +145,19 @@ func (m *Manager) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry
 		}
 	}
 	staging := filepath.Join(r.Volume.HostPath, stagingDirName)
-	entries, err := os.ReadDir(staging)
+	entries, err := fstree.ReadDir(staging)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
-		from := filepath.Join(stagingDirName, entry.Name())
-		if err := fstree.WithAccess(root, func() error { return root.Rename(from, entry.Name()) }, from); err != nil {
+		if err := fstree.Rename(root, filepath.Join(stagingDirName, entry.Name()), entry.Name()); err != nil {
 			return err
 		}
 	}
-	if err := copyOwnerAndMode(staging, r.Volume.HostPath); err != nil {
+	if err := treecopy.CopyDirMetadata(staging, r.Volume.HostPath); err != nil {
 		return err
 	}
-	if err := atomicfile.SyncDir(r.Volume.HostPath); err != nil {
+	if err := fstree.AsOwnerIn(root, ".", func() error { return atomicfile.SyncDir(root.Name()) }); err != nil {
 		return err
 	}
 	return m.setIncomplete(r, false)

@@ -4,11 +4,11 @@ package volume
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -43,23 +43,65 @@ func MakeSharedDir(path string, parameters map[string]string) error {
 	if err != nil {
 		return err
 	}
-	err = owner.mkdir(path)
-	if _, statErr := os.Stat(path); errors.Is(err, fs.ErrPermission) && statErr == nil && max(owner.uid, owner.gid) >= 0 {
-		return cluster.Errorf(cluster.CodeInvalid, "the server does not let the agent change owners: "+
-			"omit the owner, or export the share with no_root_squash")
+	parent, err := os.OpenRoot(filepath.Dir(path))
+	if err != nil {
+		return err
 	}
-	if err != nil || parameters["mode"] != "" || max(owner.uid, owner.gid) >= 0 {
+	defer parent.Close()
+	hasOwner := max(owner.uid, owner.gid) >= 0
+	if hasOwner && treecopy.NewDestination(parent).Restricted() {
+		return owner.mkdirAsOwner(path)
+	}
+	if err := owner.mkdir(path); err != nil || hasOwner || parameters["mode"] != "" {
+		return err
+	}
+	info, err := os.Stat(path)
+	if err != nil || fstree.OwnerOf(info).UID == os.Geteuid() {
+		return err
+	}
+	return os.Chmod(path, 0o777)
+}
+
+// mkdirAsOwner is mkdir for a server that does not let root change owners.
+func (o dirOwner) mkdirAsOwner(path string) error {
+	parent := filepath.Dir(path)
+	before, err := os.Stat(parent)
+	if err != nil {
+		return err
+	}
+	if err = os.Chmod(parent, 0o733); err == nil {
+		err = fstree.Owner{UID: max(o.uid, 0), GID: max(o.gid, 0)}.Do(func() error { return dirOwner{uid: -1, gid: -1, mode: o.mode}.mkdir(path) })
+	}
+	if err := errors.Join(err, os.Chmod(parent, before.Mode())); err != nil {
 		return err
 	}
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	var created treecopy.Entry
-	if created.SetStat(info); created.UID == os.Geteuid() {
-		return nil
+	if got := fstree.OwnerOf(info); o.uid >= 0 && got.UID != o.uid || o.gid >= 0 && got.GID != o.gid {
+		return cluster.Errorf(cluster.CodeInvalid, "the file server decides the owners of files: "+
+			"omit the owner, or use an NFS export with no_root_squash")
 	}
-	return os.Chmod(path, 0o777)
+	return nil
+}
+
+// PopulateWarning returns what a task's author must know before a directory of a volume is filled with
+// the image's files, or "".
+func PopulateWarning(dir string) string {
+	if fstree.ProtocolOf(dir) == fstree.NoProtocol {
+		return ""
+	}
+	root, err := fstree.OpenRoot(dir)
+	if err != nil {
+		return ""
+	}
+	defer root.Close()
+	if !isEmptyDir(root, ".") || !treecopy.NewDestination(root).Restricted() {
+		return ""
+	}
+	return "the file server restricts root, so the image's files can get another owner, and are not copied if the share is " +
+		"not writable: if the task needs them unchanged, use an NFS export with no_root_squash"
 }
 
 // wasCreated reports whether the cluster has created the volume's directory, and can change its owner.

@@ -5,7 +5,6 @@ package volume
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -39,13 +38,16 @@ func (m *Manager) Copy(v cluster.Volume) (*Copy, error) {
 
 // diskUsage returns the disk space that the files in dir use, in bytes.
 func diskUsage(dir string) (used int64) {
-	filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.Type().IsRegular() {
-			if info, err := entry.Info(); err == nil {
+	_ = fstree.AsOwner(dir, func() error { // the copy reports unreadable files
+		entries, err := os.ReadDir(dir)
+		for _, entry := range entries {
+			if entry.IsDir() {
+				used += diskUsage(filepath.Join(dir, entry.Name()))
+			} else if info, err := entry.Info(); err == nil && info.Mode().IsRegular() {
 				used += allocatedBytes(info)
 			}
 		}
-		return nil // the copy reports unreadable files
+		return err
 	})
 	return used
 }

@@ -22,6 +22,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -70,17 +71,19 @@ func Verify(ctx context.Context, from io.Reader) (Sum, error) {
 // Read extracts a stream into an empty directory, and also sets that directory's owner, mode and
 // extended attributes. It never follows a link out of the directory. On success the content is
 // complete and synced to disk; after an error it is partial. Without root, all files belong to the
-// agent's user. Device files are skipped, and named in Sum.Warning.
+// agent's user. Sum.Warning names the device files, which are skipped, and what a file server has
+// not stored.
 func Read(ctx context.Context, from io.Reader, dir string) (Sum, error) {
 	return newStreamReader(from).extractTo(ctx, dir)
 }
 
 func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
-	root, err := os.OpenRoot(dir)
+	root, err := fstree.OpenRoot(dir)
 	if err != nil {
 		return Sum{}, fmt.Errorf("write volume: %w", err)
 	}
 	defer root.Close()
+	to := treecopy.NewDestination(root)
 	r.buffer = make([]byte, treecopy.ChunkSize)
 	dirs := map[string]*tar.Header{} // their metadata is applied last, because a mode may forbid writing
 	skipped := map[string]bool{}
@@ -94,14 +97,14 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 			if dirs[h.Name] = h; h.Name == "." || repeated {
 				return nil
 			}
-			return root.Mkdir(h.Name, 0o700)
+			return to.Mkdir(h)
 		}
 		if r.repeats {
-			if old, err := root.Lstat(h.Name); err == nil && old.Mode().IsRegular() {
-				_ = root.Remove(h.Name) // if it stays, the extraction fails
+			if old, err := fstree.Lstat(root, h.Name); err == nil && old.Mode().IsRegular() {
+				_ = fstree.RemoveAllIn(root, h.Name) // if it stays, the extraction fails
 			}
 		}
-		err := r.extractEntry(root, h, content)
+		err := r.extractEntry(to, h, content)
 		if treecopy.IsDevice(h.Typeflag) && errors.Is(err, fs.ErrPermission) { // a whiteout needs privileges before Linux 5.8
 			skipped[h.Name], err = true, nil
 		}
@@ -110,12 +113,13 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 	if err != nil {
 		return Sum{}, err
 	}
-	sum.Warning = skippedWarning(slices.Sorted(maps.Keys(skipped)))
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := treecopy.SetMetadataByName(root, dirs[name]); err != nil {
+		if err := to.SetMetadata(dirs[name]); err != nil {
 			return Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
 		}
 	}
+	warnings := []string{skippedWarning(slices.Sorted(maps.Keys(skipped))), to.Warning()}
+	sum.Warning = strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
 	if r.skipSync {
 		return sum, nil
 	}
@@ -263,8 +267,8 @@ func (r *streamReader) verifyTrailer() (Sum, error) {
 }
 
 // extractEntry creates a non-directory entry from the stream.
-func (r *streamReader) extractEntry(root *os.Root, h *tar.Header, content io.Reader) error {
-	return treecopy.CreateEntry(root, h, func(to *os.File) error {
+func (r *streamReader) extractEntry(destination *treecopy.Destination, h *tar.Header, content io.Reader) error {
+	return destination.Create(h, func(to *os.File) error {
 		if sparse, ok := content.(*sparseContent); ok {
 			return sparse.writeTo(to, h.Size, r.buffer)
 		}

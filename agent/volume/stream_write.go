@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -44,7 +45,7 @@ type Sum struct {
 	SHA256 string // in hex, of everything but the trailer
 	Files  int    // including directories and links
 	Bytes  int64  // size of the whole stream
-	// Warning names the files that were not extracted, or is "".
+	// Warning names the files that were not extracted exactly, or is "".
 	Warning string `json:",omitempty"`
 }
 
@@ -76,7 +77,7 @@ func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
 
 // WriteBackup is like Write, and also records the access modes of the volume; see [Info].
 func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume) (Sum, error) {
-	root, err := os.OpenRoot(dir)
+	root, err := fstree.OpenRoot(dir)
 	if err != nil {
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}

@@ -48,19 +48,6 @@ func swapDirs(one, other string) error {
 	return unix.Renameat2(unix.AT_FDCWD, one, unix.AT_FDCWD, other, unix.RENAME_EXCHANGE)
 }
 
-// copyOwnerAndMode gives one directory the owner and mode of another.
-func copyOwnerAndMode(of, to string) error {
-	info, err := os.Stat(of)
-	if err != nil {
-		return err
-	}
-	s := info.Sys().(*syscall.Stat_t)
-	if err := os.Chown(to, int(s.Uid), int(s.Gid)); err != nil && os.Geteuid() == 0 {
-		return err
-	}
-	return os.Chmod(to, info.Mode())
-}
-
 // isReadOnly reports whether the file system that contains path is mounted read-only.
 func isReadOnly(path string) bool {
 	var disk unix.Statfs_t

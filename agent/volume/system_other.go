@@ -23,6 +23,4 @@ func swapDirs(one, other string) error {
 	return os.Rename(one, other)
 }
 
-func copyOwnerAndMode(string, string) error { return nil }
-
 func isReadOnly(string) bool { return false }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
 	"github.com/cluster/cluster/cluster"
@@ -116,6 +117,9 @@ func (s *taskSetup) attachVolume(m cluster.VolumeMount, v nodevolumes.TaskVolume
 	if attached.Populate { // in case the image has no directory there
 		if err := v.Files.ShareIfNew(v.HostVolume); err != nil {
 			return err
+		}
+		if warning := volume.PopulateWarning(attached.Source); warning != "" {
+			driver.Warn(s.notice, fmt.Sprintf("volume %q: %s", m.Volume, warning))
 		}
 	}
 	attached.Unclaimed = v.Files.UnclaimedAt(v.HostVolume, name)

@@ -120,10 +120,14 @@ func (a *archiveResponse) Write(p []byte) (int, error) {
 // serveVolumeFiles extracts the tar archive in the request over a volume's content.
 func (n *Node) serveVolumeFiles(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
-	if err := n.volumes.CopyIn(r.Context(), v, r.Body); err != nil {
+	warning, err := n.volumes.CopyIn(r.Context(), v, r.Body)
+	if err != nil {
 		return err
 	}
-	return writeJSON(w, r, cluster.IndexResponse{})
+	return writeJSON(w, r, struct {
+		cluster.IndexResponse
+		Warning string `json:",omitempty"`
+	}{Warning: warning})
 }
 
 // serveFollow streams the changes of a volume that another node lacks.

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
@@ -47,60 +48,75 @@ func (r rootFS) populateVolume(dir, from string) (stillEmpty bool, err error) {
 // Populate fills the host directory dir if it is empty, and ignores any other file. stage copies the
 // image's directory, with its owner and mode, into an empty directory and syncs it, or returns false
 // if the image has none. Only in that case is stillEmpty true. Concurrent calls in this process wait
-// for each other, and the next call completes or repeats an interrupted one.
+// for each other, and the next call completes or repeats an interrupted one. A directory that is
+// read-only, or that a file server does not let this process write to, is left as it is.
 func Populate(dir string, stage func(staging string) (found bool, err error)) (stillEmpty bool, err error) {
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return false, err
 	}
-	to, err := os.OpenRoot(dir)
+	to, err := fstree.OpenRoot(dir)
 	if err != nil {
-		return false, err
+		return false, unlessUnwritable(err, dir)
 	}
 	defer to.Close()
 	lock := &populateLocks[st.Ino%uint64(len(populateLocks))]
 	lock.Lock()
 	defer lock.Unlock()
 
-	if info, err := to.Lstat(completeCopyDir); err == nil && info.IsDir() {
+	if info, err := fstree.Lstat(to, completeCopyDir); err == nil && info.IsDir() {
 		return false, publishCopy(to)
 	}
-	if _, err := to.Lstat(partialCopyDir); err == nil {
-		if err := to.RemoveAll(partialCopyDir); err != nil {
+	if _, err := fstree.Lstat(to, partialCopyDir); err == nil {
+		if err := fstree.RemoveAllIn(to, partialCopyDir); err != nil {
 			return false, err
 		}
 	}
 	if empty, err := isEmptyDir(dir); err != nil || !empty {
 		return false, err
 	}
+	if err := treecopy.NewDestination(to).MakeStaging(partialCopyDir); err != nil {
+		return false, unlessUnwritable(err, dir)
+	}
 	if found, err := stageCopy(to, stage); err != nil || !found {
-		return err == nil, errors.Join(err, to.RemoveAll(partialCopyDir))
+		return err == nil, errors.Join(err, fstree.RemoveAllIn(to, partialCopyDir))
 	}
 	return false, publishCopy(to)
 }
 
+func unlessUnwritable(err error, dir string) error {
+	if errors.Is(err, unix.EROFS) || errors.Is(err, fs.ErrPermission) && fstree.ProtocolOf(dir) != fstree.NoProtocol {
+		return nil
+	}
+	return err
+}
+
 func isEmptyDir(name string) (bool, error) {
-	dir, err := os.Open(name)
+	dir, err := fstree.Open(name)
 	if err != nil {
 		return false, err
 	}
 	defer dir.Close()
-	if _, err = dir.Readdirnames(1); err == io.EOF {
-		return true, nil
+	for {
+		names, err := dir.Readdirnames(1)
+		if err == io.EOF {
+			return true, nil
+		}
+		if err != nil || !strings.HasPrefix(names[0], treecopy.ProbePrefix) {
+			return false, err
+		}
 	}
-	return false, err
 }
 
 // openSubdir opens a directory in a volume, where a running container may have put any kind of file.
-func openSubdir(in *os.Root, name string) (*os.File, error) {
-	return in.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+func openSubdir(in *os.Root, name string) (dir *os.File, err error) {
+	err = fstree.AsOwnerIn(in, name, func() error { dir, err = in.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0); return err })
+	return dir, err
 }
 
-// stageCopy has stage fill completeCopyDir, which exists only once all data is on disk.
+// stageCopy has stage fill partialCopyDir, and renames it to completeCopyDir, which therefore
+// exists only once all data is on disk.
 func stageCopy(to *os.Root, stage func(staging string) (bool, error)) (found bool, err error) {
-	if err := to.Mkdir(partialCopyDir, 0o700); err != nil {
-		return false, err
-	}
 	staged, err := openSubdir(to, partialCopyDir)
 	if err != nil {
 		return false, err
@@ -109,7 +125,7 @@ func stageCopy(to *os.Root, stage func(staging string) (bool, error)) (found boo
 	if found, err := stage(fdPath(int(staged.Fd()))); err != nil || !found {
 		return false, err
 	}
-	return true, to.Rename(partialCopyDir, completeCopyDir)
+	return true, fstree.Rename(to, partialCopyDir, completeCopyDir)
 }
 
 // publishCopy moves the entries of completeCopyDir into the volume. It replaces no file.
@@ -128,7 +144,7 @@ func publishCopy(to *os.Root) error {
 	if err != nil {
 		return err
 	}
-	if err := copyDirMetadata(fdPath(int(staged.Fd())), fdPath(int(top.Fd()))); err != nil {
+	if err := treecopy.CopyDirMetadata(fdPath(int(staged.Fd())), fdPath(int(top.Fd()))); err != nil {
 		return err
 	}
 	names, err := staged.Readdirnames(-1)
@@ -136,44 +152,15 @@ func publishCopy(to *os.Root) error {
 		return err
 	}
 	for _, name := range names {
-		if _, err := to.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := fstree.Lstat(to, name); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err := unix.Renameat(int(staged.Fd()), name, int(top.Fd()), name); err != nil {
+		if err := fstree.Rename(to, completeCopyDir+"/"+name, name); err != nil {
 			return fmt.Errorf("move %s into place: %w", name, err)
 		}
 	}
-	if err := to.RemoveAll(completeCopyDir); err != nil {
+	if err := fstree.RemoveAllIn(to, completeCopyDir); err != nil {
 		return err
 	}
-	return to.Chtimes(".", info.ModTime(), info.ModTime())
-}
-
-// copyDirMetadata gives the directory to the owner, mode, ACLs and time of from.
-func copyDirMetadata(from, to string) error {
-	var st unix.Stat_t
-	if err := unix.Stat(from, &st); err != nil {
-		return err
-	}
-	if err := errors.Join(os.Chown(to, int(st.Uid), int(st.Gid)), unix.Chmod(to, st.Mode&0o7777)); err != nil {
-		return err
-	}
-	names, value := make([]byte, 64<<10), make([]byte, 64<<10) // the kernel's maximum
-	length, err := unix.Listxattr(from, names)
-	if err != nil && err != unix.ENOTSUP {
-		return err
-	}
-	for name := range strings.SplitSeq(string(names[:max(length, 0)]), "\x00") {
-		if name == "" || name == "security.selinux" {
-			continue
-		}
-		n, err := unix.Getxattr(from, name, value)
-		if err == nil {
-			err = unix.Setxattr(to, name, value[:n], 0)
-		}
-		if err != nil {
-			return fmt.Errorf("copy attribute %s: %w", name, err)
-		}
-	}
-	return unix.UtimesNano(to, []unix.Timespec{st.Atim, st.Mtim})
+	return unlessUnwritable(fstree.AsOwnerIn(to, ".", func() error { return to.Chtimes(".", info.ModTime(), info.ModTime()) }), to.Name())
 }

@@ -5,6 +5,8 @@
 // an agent that runs as an ordinary user must first grant itself access. The functions here try
 // the plain operation first and change modes only after a permission error. Only directories are
 // changed, never files, which may have hard links elsewhere, and never the target of a symlink.
+//
+// Root is denied too on an NFS export with root_squash; see [AsOwner].
 package fstree
 
 import (
@@ -27,11 +29,14 @@ func RemoveAll(path string) error {
 		return err
 	}
 	path = filepath.Clean(path)
-	parent, openErr := os.OpenRoot(filepath.Dir(path))
+	parent, openErr := OpenRoot(filepath.Dir(path))
 	if openErr != nil {
 		return err
 	}
 	defer parent.Close()
+	if isSquashed(err, parent.Name()) {
+		return removeAsOwners(parent, filepath.Base(path))
+	}
 	unlockTree(parent, filepath.Base(path))
 	return os.RemoveAll(path)
 }
@@ -40,7 +45,10 @@ func RemoveAll(path string) error {
 // too, and keep their modes.
 func RemoveAllIn(root *os.Root, name string) error {
 	return WithAccess(root, func() error {
-		if err := root.RemoveAll(name); !errors.Is(err, fs.ErrPermission) {
+		switch err := root.RemoveAll(name); {
+		case isSquashed(err, root.Name()):
+			return removeAsOwners(root, name)
+		case !errors.Is(err, fs.ErrPermission):
 			return err
 		}
 		unlockTree(root, name)

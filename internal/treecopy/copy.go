@@ -24,6 +24,7 @@ type Mirror struct {
 	from, to string
 	stamps   map[string]Stamp // the files copied so far, by path
 	skipped  []string
+	losses   losses
 }
 
 // NewMirror prepares a copy of the directory from in the empty directory to. Update fills it.
@@ -57,6 +58,9 @@ func CopyTreeUnsynced(ctx context.Context, from, to string) (skipped []string, e
 // them.
 func (m *Mirror) Skipped() []string { return slices.Compact(slices.Sorted(slices.Values(m.skipped))) }
 
+// Warning is [Destination.Warning] for the copy.
+func (m *Mirror) Warning() string { return m.losses.warning() }
+
 // Update synchronizes the copy with its source. While tasks write, a file in the copy can
 // mix old and new data. Another Update after the writes have stopped corrects that.
 func (m *Mirror) Update(ctx context.Context) error {
@@ -65,23 +69,25 @@ func (m *Mirror) Update(ctx context.Context) error {
 			return fmt.Errorf("copy volume: %w", err)
 		}
 	}
-	from, err := os.OpenRoot(m.from)
+	from, err := fstree.OpenRoot(m.from)
 	if err != nil {
 		return fmt.Errorf("copy volume: %w", err)
 	}
 	defer from.Close()
-	to, err := os.OpenRoot(m.to)
+	to, err := fstree.OpenRoot(m.to)
 	if err != nil {
 		return fmt.Errorf("copy volume: %w", err)
 	}
 	defer to.Close()
+	destination := NewDestination(to)
+	destination.losses = &m.losses
 	next, dirs, linked := map[string]Stamp{}, map[string]*tar.Header{}, hardLinks{first: map[Inode]string{}, rewritten: map[Inode]bool{}}
 	err = Walk(from, ".", func(name string, err error) error {
 		if err == nil {
 			err = context.Cause(ctx)
 		}
 		if err == nil {
-			err = m.copyFile(from, to, name, next, dirs, linked)
+			err = m.copyFile(from, destination, name, next, dirs, linked)
 		}
 		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
 			return nil
@@ -99,7 +105,7 @@ func (m *Mirror) Update(ctx context.Context) error {
 		}
 	}
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := SetMetadataByName(to, dirs[name]); err != nil {
+		if err := destination.SetMetadata(dirs[name]); err != nil {
 			return fmt.Errorf("copy volume: %w", err)
 		}
 	}
@@ -124,7 +130,7 @@ func (l hardLinks) add(id Inode, name string, multiLink bool) (first string, see
 }
 
 // copyFile copies one file, unless it is unchanged.
-func (m *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
+func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
 	if now, multiLink, isDir, err := StatStamp(from, name); err != nil || !isDir && m.stamps[name].Unchanged(now) && !linked.rewritten[now.ID] {
 		if err == nil {
 			next[name] = now
@@ -142,16 +148,16 @@ func (m *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp,
 	now := f.Stamp()
 	if f.Kind == tar.TypeDir {
 		next[name], dirs[name] = now, f.TarHeader()
-		if existing, err := to.Lstat(name); err == nil && existing.IsDir() {
-			return to.Chmod(name, existing.Mode()|0o700) // Update sets the final mode after the content
+		if existing, err := fstree.Lstat(to.root, name); err == nil && existing.IsDir() {
+			return to.reopen(name, existing) // Update sets the final mode after the content
 		}
 	}
 	first, multiLink := linked.add(f.ID, name, f.Links > 1)
-	if err := fstree.RemoveAllIn(to, name); err != nil {
+	if err := fstree.RemoveAllIn(to.root, name); err != nil {
 		return err
 	}
 	if f.Kind == tar.TypeDir {
-		return to.Mkdir(name, 0o700)
+		return to.Mkdir(dirs[name])
 	}
 	device := IsDevice(f.Kind)
 	linked.rewritten[f.ID] = f.Links > 1 // its other names must be linked again, even if they look unchanged
@@ -159,10 +165,14 @@ func (m *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp,
 		f.Kind, f.Target = tar.TypeLink, first
 	}
 	next[name] = now
-	err = CreateEntry(to, f.TarHeader(), func(into *os.File) error {
+	err = to.Create(f.TarHeader(), func(into *os.File) error {
 		extents, err := DataExtents(content, f.Size)
 		if err != nil {
 			return err
+		}
+		var writer io.Writer = into           // copies inside the kernel
+		if to.protocol != fstree.NoProtocol { // a server that copies would check the permissions of root
+			writer = struct{ io.Writer }{into}
 		}
 		for _, s := range extents {
 			if _, err := content.Seek(s.Offset, io.SeekStart); err != nil {
@@ -171,7 +181,7 @@ func (m *Mirror) copyFile(from, to *os.Root, name string, next map[string]Stamp,
 			if _, err := into.Seek(s.Offset, io.SeekStart); err != nil {
 				return err
 			}
-			copied, err := io.Copy(into, io.LimitReader(content, s.Length)) // copies inside the kernel
+			copied, err := io.Copy(writer, io.LimitReader(content, s.Length))
 			if err != nil {
 				return err
 			}

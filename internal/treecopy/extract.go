@@ -24,7 +24,7 @@ import (
 // directory dir. The first entry describes dir itself. Device files are skipped. On success the
 // content is synced to disk; after an error it is partial.
 func ExtractDir(ctx context.Context, from io.Reader, dir string) error {
-	root, err := os.OpenRoot(dir)
+	root, err := fstree.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
@@ -97,14 +97,14 @@ func (r noEOFReader) Read(p []byte) (int, error) {
 // Extractor writes archive entries over a directory. It never leaves that directory, whatever
 // symlinks appear in it.
 type Extractor struct {
-	root   *os.Root
+	*Destination
 	dirs   map[string]*tar.Header // Finish applies their metadata, because a mode may forbid writing
 	buffer []byte
 }
 
 // NewExtractor returns an Extractor for root. The caller calls Finish after the last entry.
 func NewExtractor(root *os.Root) *Extractor {
-	return &Extractor{root: root, dirs: map[string]*tar.Header{}, buffer: make([]byte, ChunkSize)}
+	return &Extractor{Destination: NewDestination(root), dirs: map[string]*tar.Header{}, buffer: make([]byte, ChunkSize)}
 }
 
 // HasDir reports whether the archive had an entry for the directory.
@@ -121,24 +121,25 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 	}
 	if h.Typeflag == tar.TypeReg {
 		if to := openForRewrite(e.root, h.Name); to != nil { // a task that mounts only this file sees no other
-			return errors.Join(fill(to), to.Truncate(h.Size), setMetadata(e.root, to, h), to.Close())
+			return errors.Join(fill(to), to.Truncate(h.Size), e.setFileMetadata(to, h), to.Close())
 		}
 	}
 	delete(e.dirs, h.Name)
 	if h.Typeflag == tar.TypeDir {
 		e.dirs[h.Name] = h
-		if info, err := e.root.Lstat(h.Name); err == nil && info.IsDir() {
+		if info, err := fstree.Lstat(e.root, h.Name); err == nil && info.IsDir() {
 			return nil
 		}
 	}
 	return fstree.WithAccess(e.root, func() error {
-		if err := e.root.Remove(h.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		err := fstree.AsOwnerIn(e.root, h.Name, func() error { return e.root.Remove(h.Name) })
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if h.Typeflag == tar.TypeDir {
-			return e.root.Mkdir(h.Name, 0o700)
+			return e.Mkdir(h)
 		}
-		return CreateEntry(e.root, h, fill)
+		return e.Create(h, fill)
 	}, path.Dir(h.Name))
 }
 
@@ -153,11 +154,7 @@ func (e *Extractor) makeParent(name string) error {
 // Finish applies the metadata of the directories.
 func (e *Extractor) Finish() error {
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(e.dirs))) {
-		dir, err := e.root.OpenFile(name, os.O_RDONLY|OnlyDirectory, 0)
-		if err == nil {
-			err = errors.Join(setMetadata(e.root, dir, e.dirs[name]), dir.Close())
-		}
-		if err != nil {
+		if err := e.openAndSetMetadata(e.dirs[name], OnlyDirectory); err != nil {
 			return fmt.Errorf("%.300s: %w", name, err)
 		}
 	}
@@ -165,12 +162,17 @@ func (e *Extractor) Finish() error {
 }
 
 // MakeDirs creates a directory in a volume, and the missing ones above it. Each has mode 0755 and
-// the owner of its parent. A name that exists is left as it is.
+// the owner of its parent. If a file server chooses the owner, whoever may write to the parent may
+// write to it too. A name that exists is left as it is.
 func MakeDirs(root *os.Root, name string) error {
+	return fstree.AsOwnerIn(root, name, func() error { return makeDirs(root, name) })
+}
+
+func makeDirs(root *os.Root, name string) error {
 	if _, err := root.Stat(name); !errors.Is(err, fs.ErrNotExist) || name == "." {
 		return err
 	}
-	if err := MakeDirs(root, path.Dir(name)); err != nil {
+	if err := makeDirs(root, path.Dir(name)); err != nil {
 		return err
 	}
 	parent, err := root.Stat(path.Dir(name))
@@ -187,8 +189,10 @@ func MakeDirs(root *os.Root, name string) error {
 		return err
 	}
 	defer dir.Close()
-	var owner Entry
-	owner.SetStat(parent)
+	mode, owner := fs.FileMode(0o755), fstree.OwnerOf(parent)
+	if created, err := dir.Stat(); err == nil && fstree.OwnerOf(created).UID != os.Geteuid() && fstree.ProtocolOf(root.Name()) == fstree.NFS {
+		mode |= parent.Mode().Perm()
+	}
 	_ = dir.Chown(owner.UID, owner.GID) // fails without root, and on NFS with root_squash
-	return dir.Chmod(0o755)             // override the umask
+	return dir.Chmod(mode)              // override the umask
 }

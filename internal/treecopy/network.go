@@ -6,9 +6,10 @@ import (
 	"archive/tar"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // Revalidate makes a network file system forget what it has cached about the files of a tree, which
@@ -47,7 +48,7 @@ func (f listedFile) compare(other listedFile) int { return strings.Compare(f.nam
 
 // listNames returns the files that a copy includes, by name.
 func listNames(ctx context.Context, dir string) (all []listedFile, err error) {
-	root, err := os.OpenRoot(dir)
+	root, err := fstree.OpenRoot(dir)
 	if err != nil {
 		return nil, err
 	}

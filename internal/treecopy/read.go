@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // PAXXattrPrefix prefixes the PAX records of extended attributes.
@@ -59,7 +60,8 @@ func Walk(root *os.Root, dir string, visit func(name string, err error) error) e
 	if err := visit(dir, nil); err != nil {
 		return err
 	}
-	entries, err := readDirSorted(root, dir)
+	var entries []fs.DirEntry
+	err := fstree.AsOwnerIn(root, dir, func() (err error) { entries, err = readDirSorted(root, dir); return err })
 	if err != nil {
 		return visit(dir, err)
 	}
@@ -95,6 +97,11 @@ func IsDevice(kind byte) bool { return kind == tar.TypeChar || kind == tar.TypeB
 // OpenEntry returns a file's metadata, and opens it if it is a regular file or a directory. The
 // kind is 0 for a file that is skipped.
 func OpenEntry(root *os.Root, name string) (f *Entry, from *os.File, err error) {
+	err = fstree.AsOwnerIn(root, name, func() error { f, from, err = openEntry(root, name); return err })
+	return f, from, err
+}
+
+func openEntry(root *os.Root, name string) (f *Entry, from *os.File, err error) {
 	info, err := root.Lstat(name)
 	if err != nil {
 		return nil, nil, err

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path"
 	"time"
+
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // Stamp detects changes to a file.
@@ -43,7 +45,7 @@ func (e *Entry) ChangeTime() time.Time { return time.Unix(0, e.ctime) }
 // StatStamp returns a file's stamp without opening it, which is enough for most files. Directories
 // get no stamp.
 func StatStamp(root *os.Root, name string) (now Stamp, multiLink, isDir bool, err error) {
-	info, err := root.Lstat(name)
+	info, err := fstree.Lstat(root, name)
 	if err != nil || info.IsDir() {
 		return Stamp{}, false, err == nil, err
 	}

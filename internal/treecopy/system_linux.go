@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // nonBlocking keeps the open of a named pipe from waiting for a peer.
@@ -63,7 +65,7 @@ func withPinnedPath(root *os.Root, file string, use func(pinned string) error) e
 }
 
 // collectXattrs reads all extended attributes except SELinux labels, which each host assigns
-// itself.
+// itself, and the ACLs that an NFSv4 client shows for every file, which no other file system accepts.
 func collectXattrs(list func(names []byte) (int, error), get func(name string, value []byte) (int, error)) (map[string]string, error) {
 	names := make([]byte, 64<<10) // the kernel's maximum
 	n, err := list(names)
@@ -76,7 +78,7 @@ func collectXattrs(list func(names []byte) (int, error), get func(name string, v
 	all := map[string]string{}
 	value := make([]byte, 64<<10)
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(names[:n]), "\x00"), "\x00") {
-		if name == "security.selinux" {
+		if name == "security.selinux" || strings.HasPrefix(name, "system.nfs4_") {
 			continue
 		}
 		if strings.Contains(name, "=") {
@@ -97,6 +99,17 @@ func setXattr(f *os.File, name, value string) error {
 
 // DataExtents returns the ranges of a file that contain data, as opposed to holes.
 func DataExtents(f *os.File, size int64) (extents []Extent, err error) {
+	if extents, err = seekExtents(f, size); !errors.Is(err, unix.EACCES) {
+		return extents, err
+	}
+	info, err := f.Stat() // NFS seeks as the caller, and not as the user who has opened the file
+	if err == nil {
+		err = fstree.OwnerOf(info).Do(func() error { extents, err = seekExtents(f, size); return err })
+	}
+	return extents, err
+}
+
+func seekExtents(f *os.File, size int64) (extents []Extent, err error) {
 	for at := int64(0); at < size; {
 		from, err := unix.Seek(int(f.Fd()), at, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) { // only a hole remains
@@ -142,7 +155,7 @@ func makeDevice(root *os.Root, h *tar.Header) error {
 
 // SyncFilesystem flushes the file system that contains path.
 func SyncFilesystem(path string) error {
-	dir, err := os.Open(path)
+	dir, err := fstree.Open(path)
 	if err != nil {
 		return err
 	}

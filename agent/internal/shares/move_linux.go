@@ -6,11 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/treecopy"
 	"github.com/cluster/cluster/server/api"
@@ -106,7 +109,7 @@ func (m *mover) attempt(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	target, done, err := m.createTarget(ctx, v, response.MoveCredentials)
+	target, done, err := m.createTarget(ctx, v, source, response.MoveCredentials)
 	if err != nil {
 		return err
 	}
@@ -126,6 +129,9 @@ func (m *mover) attempt(ctx context.Context) error {
 	m.setProgress(func(p *cluster.VolumeProgress) { p.Doing = "copying the remaining changes" })
 	if err := finishCopy(ctx, mirror, source, target); err != nil {
 		return err
+	}
+	if warning := mirror.Warning(); warning != "" {
+		m.log.Warn("the moved volume differs from the original", "why", warning)
 	}
 	_, err = m.report(ctx, done) // package nodevolumes then completes or removes the local copy
 	return err
@@ -150,7 +156,7 @@ func (m *mover) openSource(ctx context.Context, v *cluster.Volume) (path string,
 }
 
 // createTarget returns an empty directory in the new class, and the report that makes it the volume's.
-func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, credentials api.ShareCredentials) (string, api.ClassMoveReport, error) {
+func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, source string, credentials api.ShareCredentials) (string, api.ClassMoveReport, error) {
 	move, done := v.ClassMove, api.ClassMoveReport{Done: cluster.MoveFinal}
 	if move.Share == nil {
 		local := cluster.Volume{ID: v.ID, Namespace: v.Namespace, Name: v.Name, NodeID: m.Self, CreateTime: v.CreateTime, Parameters: v.Parameters,
@@ -164,13 +170,21 @@ func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, credentials
 		return created.HostPath, done, err
 	}
 	r := request{Share: move.Share, Credentials: &credentials, MountPoint: m.targetMountPoint(), VolumeID: v.ID, Directory: move.Directory}
+	if info, err := os.Stat(source); err == nil && fstree.OwnerOf(info).UID != 0 { // with root_squash, it cannot be set later
+		owner := fstree.OwnerOf(info)
+		r.Parameters = map[string]string{"uid": strconv.Itoa(owner.UID), "gid": strconv.Itoa(owner.GID)}
+	}
 	var out result
 	for _, r.Action = range []action{actionTest, actionRemove, actionCreate} {
 		timeout := responseTimeout
 		if r.Action == actionRemove {
 			timeout = removalTimeout
 		}
-		if out = m.slot.run(ctx, timeout, r); out.Failure != "" {
+		if out = m.slot.run(ctx, timeout, r); out.Code == cluster.CodeInvalid { // the server decides the owner
+			r.Parameters = nil
+			out = m.slot.run(ctx, timeout, r)
+		}
+		if out.Failure != "" {
 			return "", done, fmt.Errorf("use %s: %w", move.Share, out.err())
 		}
 	}

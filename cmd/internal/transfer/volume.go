@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/server/api"
 )
@@ -26,10 +27,15 @@ func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources
 		to.CloseWithError(err)
 		return err
 	})
-	err := client.CopyToVolume(c.Ctx(), v.Namespace, v.ID, progress.Reader(archive))
+	var response struct{ Warning string }
+	_, err := client.Put(c.Ctx(), api.VolumeFilesWrite.URL(v.ID.String()), api.Query{Namespace: v.Namespace}, progress.Reader(archive), &response)
 	archive.Close()
 	if readErr := writer.Wait(); readErr != nil && !errors.Is(readErr, io.ErrClosedPipe) {
 		return fmt.Errorf("copy to volume %q: %w: the volume is unchanged", v.Name, readErr)
+	}
+	if response.Warning != "" {
+		progress.Clear()
+		c.Out.Warn("volume %q: %s", v.Name, termfmt.Printable(response.Warning))
 	}
 	return err
 }

@@ -155,6 +155,12 @@ func convertVolume(c *cli.Context, client *api.Client, v *cluster.Volume, replic
 	return awaitReplicatedCreate(c, client, spec, resp.Volume)
 }
 
+// moveWarnings say what a move to a type of share can lose.
+var moveWarnings = map[cluster.ShareType]string{
+	cluster.ShareSMB: "SMB does not store the owners and modes of files, so they are lost",
+	cluster.ShareNFS: "if the export squashes users, their files get its anonymous user as their owner: the node logs a warning in that case",
+}
+
 func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class string, node cluster.ID) (*cluster.Volume, error) {
 	resp, err := client.MoveVolumeToClass(c.Ctx(), v.ID, class, node)
 	if err != nil {
@@ -162,6 +168,9 @@ func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class st
 	}
 	if old := v.ClassMove; old != nil && !old.Active() && old.Fault != "" {
 		c.Out.Warn("the unused directory %s in class %s could not be removed, and stays: remove it on the file server", old.Directory, old.Class)
+	}
+	if move := resp.Volume.ClassMove; move.Active() && move.Share != nil && moveWarnings[move.Share.Type] != "" {
+		c.Out.Warn("%s", moveWarnings[move.Share.Type])
 	}
 	if specfile.PrintWarnings(c, resp.Warnings); c.Bool("detach") {
 		return resp.Volume, nil

@@ -5,20 +5,23 @@ package nodevolumes
 import (
 	"context"
 	"io"
-	"os"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
-// CopyIn extracts a tar archive over a volume's content.
-func (m *Manager) CopyIn(ctx context.Context, v cluster.Volume, archive io.Reader) error {
-	err := m.using(ctx, v.ID, cluster.ClaimMultiNode, func(ctx context.Context, own *Manager) error { return own.store.CopyIn(ctx, v.ID, archive) })
-	if err != nil {
+// CopyIn extracts a tar archive over a volume's content. The warning is for the user, and can be "".
+func (m *Manager) CopyIn(ctx context.Context, v cluster.Volume, archive io.Reader) (warning string, err error) {
+	err = m.using(ctx, v.ID, cluster.ClaimMultiNode, func(ctx context.Context, own *Manager) (err error) {
+		warning, err = own.store.CopyInWithWarning(ctx, v.ID, archive)
 		return err
+	})
+	if err != nil {
+		return "", err
 	}
 	m.log.Info("copied files to volume", "volume", v.Name)
-	return nil
+	return warning, nil
 }
 
 // MakeSubpath creates a directory in a volume.
@@ -26,7 +29,7 @@ func (m *Manager) MakeSubpath(v cluster.HostVolume, name string) error {
 	if err := m.ShareIfNew(v); err != nil { // no task can claim the volume once it has content
 		return err
 	}
-	root, err := os.OpenRoot(v.Path)
+	root, err := fstree.OpenRoot(v.Path)
 	if err != nil {
 		return err
 	}

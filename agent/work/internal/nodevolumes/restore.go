@@ -45,7 +45,7 @@ func (m *Manager) restore(ctx context.Context, v cluster.Volume, replace bool, o
 	}
 	m.log.Info("volume restored", "volume", v.Name)
 	if sum.Warning != "" {
-		m.log.Warn("the restored volume lacks some files", "volume", v.Name, "err", sum.Warning)
+		m.log.Warn("the restored volume differs from its backup", "volume", v.Name, "err", sum.Warning)
 	}
 	return sum, nil
 }
