@@ -56,7 +56,7 @@ func (r *request) open(ctx context.Context) (s openShare, err error) {
 		}
 	}
 	s.File, err = os.OpenFile(dataPath(r.Share, r.MountPoint, ""), unix.O_PATH|unix.O_DIRECTORY, 0)
-	if r.Temporary && r.Share.Type != cluster.SharePath { // the mount ends with this process
+	if r.Temporary && r.Share.Type != cluster.SharePath { // the mount ends when s is closed
 		err = errors.Join(err, r.unmount())
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -131,7 +131,7 @@ func identify(s openShare, directory string) (cluster.ShareIdentity, error) {
 
 // isEmpty reports false for a directory that cannot be read.
 func isEmpty(path string) bool {
-	dir, err := os.Open(path)
+	dir, err := fstree.Open(path)
 	if err != nil {
 		return false
 	}
@@ -205,5 +205,5 @@ func (s openShare) test() error {
 	if err != nil {
 		return explainWriteError(err)
 	}
-	return errors.Join(os.WriteFile(filepath.Join(dir, markerFile), []byte("test\n"), 0o644), os.RemoveAll(dir))
+	return errors.Join(explainWriteError(os.WriteFile(filepath.Join(dir, markerFile), []byte("test\n"), 0o644)), os.RemoveAll(dir))
 }

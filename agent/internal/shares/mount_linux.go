@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 var mountFlags = map[string]uintptr{"ro": unix.MS_RDONLY, "nosuid": unix.MS_NOSUID, "nodev": unix.MS_NODEV, "noexec": unix.MS_NOEXEC,
@@ -109,8 +110,10 @@ func explainMountError(kind cluster.ShareType, err error) string {
 		return "the server refuses this node: allow its address in the export"
 	case err == unix.EPERM:
 		return "the server refuses this node, or the agent may not mount file systems, as in an unprivileged container"
+	case (err == unix.ENOENT || err == unix.ENXIO) && smb:
+		return "the server has no such share or directory: `smbclient -L` lists its shares"
 	case err == unix.ENOENT || err == unix.ENXIO:
-		return "the server has no such share, or does not offer it to this node"
+		return "the server has no such export, or does not offer it to this node: check the path, and the clients that the export allows"
 	case err == unix.EINVAL:
 		return "the kernel refuses a mount option: `dmesg` on the node names it"
 	case err == unix.EPROTONOSUPPORT || err == unix.EOPNOTSUPP:
@@ -150,8 +153,9 @@ func (r *request) flush() error {
 			return errors.Join(err, errDetached)
 		}
 	}
-	dir, err := os.Open(path)
-	if errors.Is(err, unix.ESTALE) {
+	dir, err := fstree.Open(path)
+	if errors.Is(err, unix.ESTALE) || errors.Is(err, fs.ErrPermission) {
+		unix.Sync() // needs no open file, but also waits for all other file systems
 		return nil
 	}
 	if err != nil {

@@ -3,6 +3,7 @@
 package shares
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -100,13 +101,13 @@ func mountCalls(share *cluster.Share, credentials api.ShareCredentials, address 
 func smbData(options optionList, credentials api.ShareCredentials, address netip.Addr) string {
 	options = options.withDefault("nosharesock").withDefault("mfsymlinks", "sfu", "unix", "posix", "linux")
 	if _, owned := options.value("uid", "file_mode", "dir_mode", "unix", "posix", "linux"); !owned {
-		options = append(options, "file_mode=0777", "dir_mode=0777")
+		options = append(options, "file_mode=0777", "dir_mode=0777").withDefault("noperm", "perm") // or only root could chmod
 	}
 	options = slices.DeleteFunc(options, func(o string) bool { return o == "guest" })
-	user := credentials.Username
+	user := cmp.Or(credentials.Username, "guest") // Samba lets an anonymous session write only to the top directory
 	if domain, name, found := strings.Cut(strings.ReplaceAll(user, "/", `\`), `\`); found {
 		options, user = options.withDefault("domain="+domain, "dom", "workgroup"), name
 	}
-	// The password is last, because two commas stand for one in it.
-	return strings.Join(append(options, "ip="+address.String(), "username="+user, "password="+strings.ReplaceAll(credentials.Password, ",", ",,")), ",")
+	escape := strings.NewReplacer(",", ",,").Replace
+	return strings.Join(append(options, "ip="+address.String(), "username="+escape(user), "password="+escape(credentials.Password)), ",")
 }
