@@ -3,13 +3,10 @@
 package shares
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
 	"regexp"
 	"time"
 
@@ -72,15 +69,19 @@ func (r result) err() error {
 	return cluster.Errorf(r.Code, "%s", r.Failure)
 }
 
-// RunHelper reports false unless this process is a helper, which performs one request.
+// RunHelper reports false unless this process is a helper, which performs requests until its input ends.
 func RunHelper(ctx context.Context) bool {
 	if os.Getenv(envHelper) == "" {
 		return false
 	}
-	var r request
-	if json.NewDecoder(os.Stdin).Decode(&r) == nil {
-		unix.Umask(0o022)
-		_ = json.NewEncoder(os.Stdout).Encode(perform(ctx, r)) // the agent has given up
+	unix.Umask(0o022)
+	requests, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	for out := (result{}); results.Encode(out) == nil; { // the first result says that the helper is ready
+		var r request
+		if requests.Decode(&r) != nil || ctx.Err() != nil {
+			break
+		}
+		out = perform(ctx, r)
 	}
 	return true
 }
@@ -135,24 +136,6 @@ func (r *request) performInShare(ctx context.Context) (identity cluster.ShareIde
 		return identify(s, r.Directory)
 	}
 	return identity, r.check(s)
-}
-
-// performInChild carries out a request in a helper. It kills the helper when ctx is done, and returns when
-// that has exited, which can take for ever.
-func performInChild(ctx context.Context, r request) (out result) {
-	input, err := json.Marshal(r)
-	if err == nil {
-		cmd := exec.CommandContext(ctx, "/proc/self/exe", "agent", "-dev")
-		cmd.Args[0], cmd.Dir, cmd.Env, cmd.Stdin = "cluster-share-"+string(r.Action), "/", []string{envHelper + "=1"}, bytes.NewReader(input)
-		var output []byte
-		if output, err = cmd.Output(); err == nil {
-			err = json.Unmarshal(output, &out)
-		}
-	}
-	if err != nil {
-		return result{Failure: fmt.Sprintf("its helper process failed: %v", err), Code: cluster.CodeUnavailable}
-	}
-	return out
 }
 
 // helperSlot runs one helper at a time. It is held until the helper has exited, so helpers that cannot

@@ -50,6 +50,7 @@ type Manager struct {
 	local     *volume.Manager // the node's local volumes
 	boot      string
 	mountDir  string
+	helpers   *helperPool
 	perform   func(context.Context, request) result
 	isMounted func(point string) bool
 	group     sync.WaitGroup
@@ -72,7 +73,8 @@ const (
 
 // New returns a Manager, to be passed to [work.Open].
 func New(c Config) *Manager {
-	return &Manager{Config: c, mountDir: filepath.Join(mountsRoot, c.Self.String()), perform: performInChild, controllers: map[cluster.ID]*controller{},
+	helpers := newHelperPool(startHelper)
+	return &Manager{Config: c, mountDir: filepath.Join(mountsRoot, c.Self.String()), helpers: helpers, perform: helpers.perform, controllers: map[cluster.ID]*controller{},
 		isMounted: func(point string) bool { mounted, err := isMounted(point); return mounted || err != nil }}
 }
 
@@ -124,6 +126,7 @@ func (m *Manager) RunAround(ctx context.Context, run func(context.Context) error
 		m.group.Go(func() { c.settle(last) })
 	}
 	m.group.Wait()
+	m.helpers.stop()
 	_ = os.Remove(m.mountDir) // unless a share is still mounted
 	return err
 }
