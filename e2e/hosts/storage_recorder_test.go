@@ -1,6 +1,6 @@
 //go:build linux
 
-// This file writes to a replicated volume, and checks that acknowledged writes survive.
+// This file writes to a volume, and checks that acknowledged writes survive.
 
 package hosts
 
@@ -36,6 +36,7 @@ const recorderPort = 7000
 // therefore also sees what a deposed primary acknowledges.
 type workload struct {
 	*storageCluster
+	port         uint16
 	sent         atomic.Int64 // the number of the last record
 	acknowledged sync.Map     // from the number of a record to its *guest
 	interrupted  atomic.Int64 // the connections to a recorder that have ended
@@ -45,29 +46,39 @@ type workload struct {
 // replace the capacity in `volume create`.
 func (c *storageCluster) startWorkload(flags ...string) *workload {
 	c.t.Helper()
-	const pack = `. e2e/testdata/pack-image.sh; cp e2e/hosts/testdata/storage/recorder.hcl "$0"; cd "$0"
+	c.pushRecorder()
+	vm.RunTool(c.t, "cp", "e2e/hosts/testdata/storage/recorder.hcl", c.dir)
+	c.cli("volume create -name data -replicas 2 %s", cmp.Or(strings.Join(flags, " "), "-capacity 64MiB"))
+	c.cli("job run recorder.hcl")
+	return c.startWriters(recorderPort)
+}
+
+func (c *storageCluster) pushRecorder() {
+	c.t.Helper()
+	const pack = `. e2e/testdata/pack-image.sh; cd "$0"
 		mkdir recorder; cp "$1" recorder; GOARCH=amd64 pack recorder '{"Entrypoint":["/recorder"]}'`
 	dir := c.t.TempDir()
 	vm.RunTool(c.t, "sh", "-ec", pack, dir, filepath.Join(c.dir, "tools/recorder"))
 	c.cli("image push -file %s/recorder.tar recorder:1", dir)
-	c.cli("volume create -name data -replicas 2 %s", cmp.Or(strings.Join(flags, " "), "-capacity 64MiB"))
-	c.cli("job run %s/recorder.hcl", dir)
+}
 
-	w, ctx := &workload{storageCluster: c}, c.t.Context()
+// startWriters writes to the recorder at a port until the test ends.
+func (c *storageCluster) startWriters(port uint16) *workload {
+	w, ctx := &workload{storageCluster: c, port: port}, c.t.Context()
 	var writers sync.WaitGroup
 	c.t.Cleanup(writers.Wait)
 	for _, g := range c.guests {
 		writers.Go(func() {
 			for timeutil.Sleep(ctx, 200*time.Millisecond) {
-				_ = withRecorder(ctx, g, func(conn net.Conn) error { return w.write(ctx, g, conn) })
+				_ = w.withRecorder(ctx, g, func(conn net.Conn) error { return w.write(ctx, g, conn) })
 			}
 		})
 	}
 	return w
 }
 
-func withRecorder(ctx context.Context, g *guest, use func(net.Conn) error) error {
-	conn, err := g.dial(ctx, recorderPort)
+func (w *workload) withRecorder(ctx context.Context, g *guest, use func(net.Conn) error) error {
+	conn, err := g.dial(ctx, w.port)
 	if err != nil {
 		return err
 	}
@@ -140,7 +151,7 @@ func (w *workload) checkRecords(g *guest) {
 	total := len(missing)
 	var stored []byte
 	w.await("the records of "+g.name, func(ctx context.Context) error {
-		return withRecorder(ctx, g, func(conn net.Conn) (err error) {
+		return w.withRecorder(ctx, g, func(conn net.Conn) (err error) {
 			fmt.Fprintln(conn)
 			if stored, err = io.ReadAll(conn); !bytes.HasSuffix(stored, []byte("end\n")) {
 				return errors.Join(err, errors.New("the list is incomplete"))

@@ -49,7 +49,7 @@ func checkEncryption(w *workload, primary, secondary *guest) {
 	const text, lines = "confidential-row", 32
 	line := strings.Repeat(text, 2048)
 	seen := w.startCapture(secondary, text)
-	w.check(withRecorder(w.context(), primary, func(conn net.Conn) (err error) { // not over the LAN
+	w.check(w.withRecorder(w.context(), primary, func(conn net.Conn) (err error) { // not over the LAN
 		responses := bufio.NewReader(conn)
 		for i := 0; i < lines && err == nil; i++ {
 			if _, err = fmt.Fprintln(conn, line); err == nil {
