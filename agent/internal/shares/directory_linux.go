@@ -149,7 +149,7 @@ func (r *request) create(s openShare) error {
 		return explainWriteError(err)
 	}
 	if isEmpty(s.path(r.Directory)) {
-		if err := os.WriteFile(s.path(r.Directory, markerFile), []byte(r.VolumeID.String()+"\n"), 0o644); err != nil {
+		if err := r.writeMarker(s); err != nil {
 			return explainWriteError(err)
 		}
 	}
@@ -159,7 +159,21 @@ func (r *request) create(s openShare) error {
 	if err := volume.MakeSharedDir(s.path(r.Directory, dataDir), r.Parameters); err != nil && !errors.Is(err, fs.ErrExist) {
 		return errors.Join(err, r.remove(s))
 	}
-	return nil
+	return r.writeMarker(s) // SMB cannot sync a directory, but a journal commits it with a later file
+}
+
+func (r *request) writeMarker(s openShare) error {
+	return writeSynced(s.path(r.Directory, markerFile), r.VolumeID.String()+"\n")
+}
+
+// writeSynced writes a marker that survives a power loss of the server. It never truncates the file.
+func writeSynced(path, text string) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(text)
+	return errors.Join(err, file.Sync(), file.Close())
 }
 
 func explainWriteError(err error) error {
