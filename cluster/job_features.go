@@ -74,7 +74,20 @@ func (g *TaskGroup) level2Feature() string {
 			return "a multi-node access mode"
 		}
 	}
+	for i := range g.Tasks {
+		if g.Tasks[i].setsTmpfsOwner() {
+			return "uid or gid in tmpfs_options"
+		}
+	}
 	return ""
+}
+
+func (t *Task) setsTmpfsOwner() bool {
+	hasOwner := func(options map[string]any) bool { return options["uid"] != nil || options["gid"] != nil }
+	return t.HasImage() && slices.ContainsFunc(slices.Concat(configBlocks(t.Config["mount"]), configBlocks(t.Config["mounts"])),
+		func(mount map[string]any) bool {
+			return slices.ContainsFunc(configBlocks(mount["tmpfs_options"]), hasOwner)
+		})
 }
 
 func (g *TaskGroup) level1Feature() string {
