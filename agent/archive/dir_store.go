@@ -56,7 +56,10 @@ func (d dirStore) explainMissing(err error) error {
 func (d dirStore) removeStalePartials() {
 	entries, _ := os.ReadDir(string(d)) // creating the backup reports any error
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && strings.HasPrefix(entry.Name(), ".") && strings.HasSuffix(entry.Name(), partialSuffix) && time.Since(info.ModTime()) > partialFileTTL {
+		if !strings.HasPrefix(entry.Name(), ".") || !strings.HasSuffix(entry.Name(), partialSuffix) {
+			continue // it can be the mount point of a dead share
+		}
+		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > partialFileTTL {
 			_ = os.Remove(filepath.Join(string(d), entry.Name()))
 		}
 	}
