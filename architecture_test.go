@@ -229,6 +229,7 @@ var unwaitedGoroutines = map[string]string{
 	"server/web.open":                       "it ends when the caller closes the response, unless a local disk hangs",
 
 	"agent/work/internal/nodevolumes.saveDetached": "a read of a suspended replica or a dead share cannot be canceled",
+	"agent/internal/shares.guarded":                "a copy on a dead share cannot be canceled; no other starts until it ends",
 	"agent/internal/shares.run":                    "a helper on a dead share may not be killable; its slot stays taken",
 	"agent/supervise.watchdogLoop":                 "a flush to a dead share cannot be canceled; the watchdog then resets the host",
 

@@ -89,7 +89,7 @@ func (s *Share) Validate() error {
 	case s.Type == SharePath && (s.Server != "" || len(s.Options) > 0 && !slices.Equal(s.Options, []string{"ro"})):
 		return Errorf(CodeInvalid, "the hosts mount a path themselves: remove the server, and all mount options but ro")
 	case s.Type != SharePath && !isHostName && (notIP != nil || strings.Contains(s.Server, "%")):
-		return Errorf(CodeInvalid, "the share's server must be a host name or an IP address, without a user or port")
+		return Errorf(CodeInvalid, "the share's server must be a host name or an IP address, without a user or port: set a port with the mount option port")
 	case !path.IsAbs(s.Path) || path.Clean(s.Path) != s.Path || len(s.Path) > maxSharePath || strings.ContainsFunc(s.Path, unicode.IsControl):
 		return Errorf(CodeInvalid, "the share's path must be absolute, without . or .., and at most %d bytes, got %s", maxSharePath, quote(s.Path))
 	case s.Path == "/" && s.Type == ShareSMB:

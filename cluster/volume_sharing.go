@@ -152,7 +152,7 @@ func (v *Volume) ReleaseAfter(c ShareClaim) (after time.Duration, expires bool) 
 	switch {
 	case !c.Mode.Writes():
 		return 0, true
-	case c.Mode == ClaimMaintenance: // the agent itself writes, and no lease stops it
+	case c.Mode != ClaimSingleNode: // no lease stops these writers
 		return 0, false
 	case v.Failover == FailoverLease:
 		return ShareLease, true

@@ -371,6 +371,7 @@ func (s *sharedFaults) nasWithoutDisk() {
 			return nil
 		})
 	}
+	s.refused("cluster-class-", "volume create -class nfs -name new")
 	s.run(s.nas, "! find /srv/nas ! -type d | grep .")
 
 	s.run(s.nas, "nas stop; nas mount; nas start")

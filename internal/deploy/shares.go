@@ -104,7 +104,7 @@ func (e *Engine) isOperator(ctx context.Context) (bool, error) {
 }
 
 func (e *Engine) registrationDenied(v *project.Volume) string {
-	return fmt.Sprintf("registering a share, or changing its options or credentials, needs the capabilities %s and %s: "+
+	return fmt.Sprintf("registering a share, or changing its settings or credentials, needs the capabilities %s and %s: "+
 		"have an operator run %s, and deploy again", api.WriteOperator, api.RegisterVolume, e.registerCommand(v))
 }
 

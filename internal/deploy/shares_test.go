@@ -198,12 +198,13 @@ func TestUpRefusesOtherStorage(t *testing.T) {
 	}
 }
 
-func TestAccessAndFailoverChangeWithoutAnOperator(t *testing.T) {
+func TestAccessAndFailoverOfAShareNeedAnOperator(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		deployed([]string{"compose.yaml", withVolume(nfsOptions)},
 			"compose.yaml", withVolume(nfsOptions+", x-cluster: {access: multi-node-multi-writer, failover: lease}"))(f)
 		f.must(f.newRun().down(DownRequest{}))
-		f.must(f.deployOnlyRun().up())
+		f.refused(f.deployOnlyRun(), "-access multi-node-multi-writer -failover lease")
+		f.must(f.newRun().up())
 		if v := f.volumes["shop_data"]; v.Failover != cluster.FailoverLease || project.WidestAccess(v.RequestedCapabilities) != project.MultiWriter {
 			t.Errorf("volume = %+v, want the new settings", v.Volume)
 		}

@@ -96,7 +96,8 @@ func ChangeSharing(have Sharing, v *Volume, newCredentials bool) *SharingChange 
 
 // Registers reports whether the change needs an operator's rights. c can be nil.
 func (c *SharingChange) Registers() bool {
-	return c != nil && c.To.Share != nil && (c.New || c.Credentials || !c.To.Share.Equal(c.From.Share))
+	return c != nil && c.To.Share != nil && (c.New || c.Credentials || !c.To.Share.Equal(c.From.Share) ||
+		c.To.Access != c.From.Access || c.To.Failover != c.From.Failover)
 }
 
 // Relocates reports whether an existing volume gets another server or path.

@@ -30,6 +30,8 @@ var (
 	ShareRegister = Route{Method: "PUT", Path: "/v1/storage/shares", Needs: RegisterVolume, Kind: Write}
 	// VolumeRelease releases the claim of ?node_id. It needs ?force=true if that node is up.
 	VolumeRelease = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/release", Needs: WriteVolume, Kind: Write}
+	// VolumeCheck has a few nodes try to use a shared volume.
+	VolumeCheck = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/check", Needs: WriteVolume, Kind: Write}
 	// VolumeClassMove moves the data to ?class, or cancels a move with ?cancel=true.
 	VolumeClassMove = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/class", Needs: WriteVolume, Kind: Write}
 )
@@ -43,7 +45,8 @@ var (
 )
 
 func sharedVolumeRoutes() []Route {
-	return append(storageClassRoutes(), ClassVolumeCreate, ShareRegister, VolumeRelease, VolumeClassMove, SelfShares, SelfShare, NodeShare)
+	return append(storageClassRoutes(), ClassVolumeCreate, ShareRegister, VolumeRelease, VolumeCheck, VolumeClassMove,
+		SelfShares, SelfShare, NodeShare)
 }
 
 // ShareRequest is the body of ShareRegister.
@@ -68,6 +71,13 @@ func (c *Client) ReleaseVolume(ctx context.Context, id, node cluster.ID, force b
 		q = q.with("force", "true")
 	}
 	return c.changeSharedVolume(ctx, VolumeRelease, id, q)
+}
+
+// CheckVolume has a few nodes try to use a shared volume, and returns their results. If all have failed,
+// the volume is then reported as lost. Nothing else checks a volume that is not in use.
+func (c *Client) CheckVolume(ctx context.Context, id cluster.ID) (results []ShareTestResult, err error) {
+	_, err = c.Put(ctx, VolumeCheck.URL(id.String()), Query{}, nil, &results)
+	return results, needsSharedVolumes(err)
 }
 
 // MoveVolumeToClass starts moving a local or shared volume to the class local, or to a share. node is
@@ -140,6 +150,7 @@ type SelfShareResponse struct {
 
 	Credentials     ShareCredentials `json:",omitzero"`
 	MoveCredentials ShareCredentials `json:",omitzero"`
+	MoveMarker      string           `json:",omitempty"` // see ShareOperation.Marker
 }
 
 // SelfShare sends the calling node's request about a shared or moving volume.
@@ -175,6 +186,8 @@ type ShareAction string
 
 // The actions. After an error with CodeRejected, the share is unchanged.
 const (
+	ShareMark   ShareAction = "mark"   // creates the Marker
+	ShareProbe  ShareAction = "probe"  // like ShareCheck, and returns the result
 	ShareTest   ShareAction = "test"   // creates and removes a directory
 	ShareCreate ShareAction = "create" // creates Directory if it is set, and identifies the volume's data
 	ShareDelete ShareAction = "delete" // removes Directory, if its marker has the volume's ID
@@ -185,10 +198,13 @@ const (
 // ShareOperation is a server's request to a node. The response is a cluster.ShareIdentity.
 type ShareOperation struct {
 	Action      ShareAction
-	Volume      *cluster.Volume  `json:",omitempty"` // nil for ShareTest
+	Volume      *cluster.Volume  `json:",omitempty"` // nil for ShareMark and ShareTest
 	Share       *cluster.Share   `json:",omitempty"`
 	Directory   string           `json:",omitempty"`
 	Credentials ShareCredentials `json:",omitzero"`
+	// Marker is the file that a class has at the top of its share, or "". Without it, the directory may
+	// be an empty mount point, so nothing is created there.
+	Marker string `json:",omitempty"`
 	// MustExist makes ShareDelete refuse a missing directory, whose disk may not be mounted.
 	MustExist bool `json:",omitempty"`
 }

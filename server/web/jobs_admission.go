@@ -47,7 +47,8 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskProble
 	}
 	found.Wrong = slices.Concat(job.UnknownSignals(), found.Wrong, joblint.InvalidTemplates(job))
 	found.Odd = slices.Concat(found.Odd, joblint.MissingDrivers(sn, job), joblint.UnrunnableOptions(sn, job), joblint.MissingVolumes(sn, job),
-		joblint.LocalMultiNodeVolumes(sn, job), joblint.NoFailover(sn, job), joblint.MissingNetworks(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
+		joblint.LocalMultiNodeVolumes(sn, job), joblint.ReadOnlyShares(sn, job),
+		joblint.NoFailover(sn, job), joblint.MissingNetworks(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
 	if len(found.Wrong)+len(found.Later) == 0 {
 		return found
 	}

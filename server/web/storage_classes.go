@@ -49,8 +49,9 @@ func (h *apiHandler) writeStorageClass(r *request) (_ writeResult, err error) {
 	if err := cmp.Or(err, r.decode("storage class", &config), h.volumes.CheckSharing()); err != nil {
 		return writeResult{}, err
 	}
+	marker, mark := shares.MarkerFor(h.Core.Snapshot(), r.arg, &config.Share, cluster.IDFrom(randomSeed(), 0).Short())
 	put := func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		return shares.PutClass(sn, sealer, r.arg, config, replace)
+		return shares.PutClass(sn, sealer, r.arg, marker, config, replace)
 	}
 	if _, err := put(h.Core.Snapshot()); err != nil {
 		return writeResult{}, err
@@ -58,7 +59,7 @@ func (h *apiHandler) writeStorageClass(r *request) (_ writeResult, err error) {
 	if err := h.requireHostPaths(r, &config.Share); err != nil {
 		return writeResult{}, err
 	}
-	results, err := h.volumes.TestShare(r.Context(), &config.Share, config.Credentials)
+	results, err := h.volumes.TestShare(r.Context(), api.ShareOperation{Share: &config.Share, Credentials: config.Credentials, Marker: marker}, mark)
 	if err != nil {
 		return writeResult{}, err
 	}
@@ -91,7 +92,7 @@ func (h *apiHandler) testStorageClass(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	results, err := h.volumes.TestShare(r.Context(), &class.Share, credentials)
+	results, err := h.volumes.TestShare(r.Context(), api.ShareOperation{Share: &class.Share, Credentials: credentials, Marker: class.Marker}, false)
 	return writeResult{value: results}, err
 }
 

@@ -21,6 +21,7 @@ func (h *apiHandler) sharedVolumeEndpoints() map[api.Route]endpoint {
 		api.ClassVolumeCreate: {write: h.createVolume},
 		api.ShareRegister:     {write: h.registerShare},
 		api.VolumeRelease:     {write: h.releaseVolume},
+		api.VolumeCheck:       {write: h.checkSharedVolume},
 		api.VolumeClassMove:   {write: h.moveVolumeToClass},
 		api.SelfShares:        {read: listOwnShares},
 		api.SelfShare:         {write: h.serveOwnShare},
@@ -67,6 +68,18 @@ func (h *apiHandler) releaseVolume(r *request) (writeResult, error) {
 		err = fmt.Errorf("release volume %q: %w", v.Name, err)
 	}
 	return volumeResult(done, err)
+}
+
+func (h *apiHandler) checkSharedVolume(r *request) (writeResult, error) {
+	v, err := h.requestedVolume(r)
+	if err != nil {
+		return writeResult{}, err
+	}
+	results, err := h.volumes.CheckShared(r.Context(), v)
+	if err != nil {
+		err = fmt.Errorf("check volume %q: %w", v.Name, err)
+	}
+	return writeResult{value: results}, err
 }
 
 func (h *apiHandler) moveVolumeToClass(r *request) (writeResult, error) {

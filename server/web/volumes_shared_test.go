@@ -87,6 +87,7 @@ func TestOnlyOperatorsNameShares(t *testing.T) {
 		t.Fatalf("the node was sent %+v", w.node.operations)
 	}
 	w.expect("admin", "PUT", api.ShareRegister.Path, `{"Volume": {"Name": "a", `+hostPath+`}}`, `"ready"`)
+	w.expect("user", "PUT", api.ClassVolumeCreate.Path, `{"Volume": {"Name": "a", "Failover": "lease"}}`, "an operator changes it")
 	w.expect("operator", "PUT", api.StorageClassWrite.URL("nas"), "{"+smbShare+"}", `"one"`)
 	forged := `{"Volume": {"Name": "b", "Class": "nas", ` + hostPath + `, "Sharing": {"Directory": "theirs"}}}`
 	w.expect("user", "PUT", api.ClassVolumeCreate.Path, forged, `"Directory":"default-b-`)
@@ -130,9 +131,13 @@ func TestShareCredentialsReachOnlyNodes(t *testing.T) {
 func TestDeletionRemovesOnlyCreatedDirectories(t *testing.T) {
 	w := newShareTest(t)
 	w.expect("operator", "PUT", api.StorageClassWrite.URL("nas"), "{"+smbShare+"}", `"one"`)
-	w.expect("operator", "PUT", api.ShareRegister.Path, `{"Volume": {"Name": "media", `+smbShare+`}}`, `"ready"`)
+	w.expect("operator", "PUT", api.ShareRegister.Path, `{"Volume": {"Name": "media", `+smbShare+`}}`, "include those of storage class nas")
 	w.expect("user", "PUT", api.ClassVolumeCreate.Path, `{"Volume": {"Name": "data", "Class": "nas"}}`, `"ready"`)
 	data := w.volume("data")
+	if marked, created := w.node.operations[1], w.node.operations[3]; marked.Action != api.ShareMark || created.Marker != marked.Marker || marked.Marker == "" {
+		t.Errorf("operations = %+v, want the class's marker created, and then required", w.node.operations)
+	}
+	w.expect("user", "PUT", api.VolumeReplace.URL(data.ID.String()), "", "node one reaches its data")
 	w.node.operations, w.node.err = nil, cluster.Errorf(cluster.CodeRejected, "the server does not respond")
 	w.expect("user", "PUT", api.ClassVolumeCreate.Path, `{"Volume": {"Name": "new", "Class": "nas"}}`, "node one: the server does not respond")
 	w.expect("user", "DELETE", api.VolumeDelete.URL(data.ID.String()), "", "leaves the directory "+data.Sharing.Directory)

@@ -24,6 +24,12 @@ func (c *controller) check(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	c.mu.Lock()
+	if at := c.saved.Opened; at != nil && out.Failure == "" { // a flush must reach this file system
+		opened := *at
+		opened.Identity.Filesystem, c.saved.Opened = out.Identity.Filesystem, &opened
+	}
+	c.mu.Unlock()
 	if out.Stale { // only a new mount helps, so its users must restart
 		c.mu.Lock()
 		allocs := slices.Collect(maps.Keys(c.saved.Allocs))

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
@@ -50,7 +51,8 @@ type controller struct {
 	saveMu  sync.Mutex // guards written, and is held while the file is written
 	written []byte
 
-	knowsUsers bool // see adoptUsers; guarded by turn
+	copying    atomic.Bool // a move reads or writes the files; see mover.guarded
+	knowsUsers bool        // see adoptUsers; guarded by turn
 
 	// The fields below are guarded by Manager.mu.
 	saved       savedState
@@ -240,7 +242,8 @@ func (c *controller) retire(last step) (busy, retired bool) {
 
 func (c *controller) needsLocked(last step) (busy, unneeded bool) {
 	s, v := c.situationLocked(), c.saved.Record
-	busy = last != stepNone || decide(s) != stepNone || s.InUse || c.failure != nil || c.checkWanted || c.flushing || time.Since(c.neededAt) < idleTimeout
+	busy = last != stepNone || decide(s) != stepNone || s.InUse || c.failure != nil || c.checkWanted || c.flushing ||
+		c.copying.Load() || time.Since(c.neededAt) < idleTimeout
 	return busy, !busy && c.mover == nil && (v == nil || v.NodeID != c.Self)
 }
 

@@ -82,8 +82,7 @@ func locationOf(v *cluster.Volume) *location {
 	return &location{*v.Share, v.Sharing.Directory, v.Sharing.Identity}
 }
 
-// holds reports whether the volume's data is still there. v can be nil. The share of a class can change
-// its address, and the marker then tells.
+// holds reports whether the volume's data is still there. v can be nil.
 func (l *location) holds(v *cluster.Volume) bool {
-	return v != nil && v.Share != nil && l.Directory == v.Sharing.Directory && (l.Directory != "" || l.Share.String() == v.Share.String())
+	return v != nil && v.Share != nil && l.Directory == v.Sharing.Directory && l.Share.String() == v.Share.String()
 }

@@ -60,7 +60,7 @@ func (r *request) open(ctx context.Context) (s openShare, err error) {
 		err = errors.Join(err, r.unmount())
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return s, errors.New("the directory does not exist on this node: mount its file system")
+		return s, errors.New("the directory does not exist on this node: check the path, or mount its file system")
 	}
 	if err == nil && r.Share.Type == cluster.SharePath {
 		s.filesystem, err = r.checkHostMount(s.File)
@@ -81,8 +81,9 @@ func (r *request) checkHostMount(dir *os.File) (string, error) {
 	case err != nil:
 		return "", err
 	case m.point == "/":
-		return "", errors.New("nothing is mounted there on this node: mount its file system")
-	case r.Identity.Filesystem != "" && filesystemOf(m) != r.Identity.Filesystem:
+		return "", errors.New("nothing is mounted there on this node: mount its file system, " +
+			"or register a directory of one node with -node and -path")
+	case r.Directory == "" && r.Identity.Filesystem != "" && filesystemOf(m) != r.Identity.Filesystem:
 		return "", fmt.Errorf("it is on %s instead of %s on this node: mount its file system", filesystemOf(m), r.Identity.Filesystem)
 	}
 	return filesystemOf(m), nil

@@ -1,6 +1,7 @@
 package shares
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -89,5 +90,15 @@ func TestRegisteredShareMustBeTheSameOrHaveFiles(t *testing.T) {
 		if err := r.check(test.share); (err == nil) != test.usable {
 			t.Errorf("%s: got the error %v", name, err)
 		}
+	}
+}
+
+func TestClassNeedsItsMarker(t *testing.T) {
+	r, s := &request{Marker: "cluster-class-1"}, shareWith(t, "cluster-class-2=")
+	if err := r.checkClass(s); !strings.Contains(fmt.Sprint(err), "mount its disk") {
+		t.Errorf("check a share without the marker: %v", err)
+	}
+	if err := errors.Join(r.markClass(s), r.checkClass(s)); err != nil {
+		t.Errorf("check a marked share: %v", err)
 	}
 }

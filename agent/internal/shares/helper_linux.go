@@ -34,6 +34,7 @@ const (
 	actionCheck   action = "check"
 	actionCreate  action = "create"
 	actionRemove  action = "remove"
+	actionMark    action = "mark"
 	actionTest    action = "test"
 	actionFlush   action = "flush"
 	actionUnmount action = "unmount"
@@ -50,13 +51,14 @@ type request struct {
 
 	VolumeID   cluster.ID
 	Directory  string
+	Marker     string // see api.ShareOperation
 	Identity   cluster.ShareIdentity
 	Parameters map[string]string
 }
 
 // result is the output of a helper.
 type result struct {
-	Identity cluster.ShareIdentity // after actionCreate
+	Identity cluster.ShareIdentity // after actionCreate; only Filesystem after actionCheck
 	Failure  string                // a clause; "" after success
 	Code     cluster.Code          // CodeRejected if the share is unchanged
 	Stale    bool                  // the mount will never work again
@@ -124,6 +126,12 @@ func (r *request) performInShare(ctx context.Context) (identity cluster.ShareIde
 		return identity, err
 	}
 	defer s.Close()
+	if r.Action == actionMark {
+		return identity, r.markClass(s)
+	}
+	if err := r.checkClass(s); err != nil {
+		return identity, err
+	}
 	switch r.Action {
 	case actionTest:
 		return identity, s.test()
@@ -135,7 +143,7 @@ func (r *request) performInShare(ctx context.Context) (identity cluster.ShareIde
 		}
 		return identify(s, r.Directory)
 	}
-	return identity, r.check(s)
+	return cluster.ShareIdentity{Filesystem: s.filesystem}, r.check(s)
 }
 
 // helperSlot runs one helper at a time. It is held until the helper has exited, so helpers that cannot

@@ -54,6 +54,8 @@ type Manager struct {
 	perform   func(context.Context, request) result
 	isMounted func(point string) bool
 	group     sync.WaitGroup
+	// operations has a token for each helper of the leader's operations.
+	operations chan struct{}
 	// leaseSent is when the last heartbeat that the leader has confirmed was sent; see Renew.
 	leaseSent atomic.Int64
 
@@ -75,7 +77,8 @@ const (
 func New(c Config) *Manager {
 	helpers := newHelperPool(startHelper)
 	return &Manager{Config: c, mountDir: filepath.Join(mountsRoot, c.Self.String()), helpers: helpers, perform: helpers.perform, controllers: map[cluster.ID]*controller{},
-		isMounted: func(point string) bool { mounted, err := isMounted(point); return mounted || err != nil }}
+		operations: make(chan struct{}, maxOperations),
+		isMounted:  func(point string) bool { mounted, err := isMounted(point); return mounted || err != nil }}
 }
 
 // Types returns the value of the node attribute cluster.AttributeShares.

@@ -65,7 +65,7 @@ func (m *mover) targetMountPoint() string { return m.mountPoint() + "-move" }
 func (m *mover) run(ctx context.Context) {
 	for delay := time.Second; ctx.Err() == nil; delay = min(2*delay, maxMoveRetryDelay) {
 		err := m.attempt(ctx)
-		m.slot.run(context.WithoutCancel(ctx), time.Second, request{Action: actionUnmount, MountPoint: m.targetMountPoint()})
+		m.slot.run(context.WithoutCancel(ctx), time.Second, request{Action: actionUnmount, MountPoint: m.targetMountPoint(), Force: err != nil})
 		if m.host.Publish(); err == nil || ctx.Err() != nil {
 			return
 		}
@@ -99,6 +99,9 @@ func (m *mover) isCurrent(v *cluster.Volume) bool {
 // It removes the target first. That would be the volume's data if an earlier attempt's last report
 // arrived late, so the servers store a report of this attempt before anything else happens.
 func (m *mover) attempt(ctx context.Context) error {
+	if m.copying.Load() {
+		return errors.New("an earlier copy still waits for a share that does not respond")
+	}
 	response, err := m.ask(ctx, api.SelfShareRequest{Move: &api.ClassMoveReport{ID: m.moveID, Restart: true}, WantsCredentials: true})
 	v := response.Volume
 	if err != nil || !m.isCurrent(v) {
@@ -109,13 +112,13 @@ func (m *mover) attempt(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	target, done, err := m.createTarget(ctx, v, source, response.MoveCredentials)
+	target, done, err := m.createTarget(ctx, v, source, response)
 	if err != nil {
 		return err
 	}
 	done.Attempt = v.ClassMove.Attempt
 	mirror := treecopy.NewMirror(source, target)
-	if err := m.copyLive(ctx, mirror); err != nil {
+	if err := m.guarded(ctx, v, func(ctx context.Context) error { return m.copyLive(ctx, mirror) }); err != nil {
 		return err
 	}
 	if now, err := m.report(ctx, api.ClassMoveReport{Done: cluster.MoveCopying, Attempt: done.Attempt}); err != nil || !m.isCurrent(now) {
@@ -127,7 +130,7 @@ func (m *mover) attempt(ctx context.Context) error {
 	}
 	defer unlock()
 	m.setProgress(func(p *cluster.VolumeProgress) { p.Doing = "copying the remaining changes" })
-	if err := finishCopy(ctx, mirror, source, target); err != nil {
+	if err := m.guarded(ctx, v, func(ctx context.Context) error { return finishCopy(ctx, mirror, source, target) }); err != nil {
 		return err
 	}
 	if warning := mirror.Warning(); warning != "" {
@@ -156,7 +159,7 @@ func (m *mover) openSource(ctx context.Context, v *cluster.Volume) (path string,
 }
 
 // createTarget returns an empty directory in the new class, and the report that makes it the volume's.
-func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, source string, credentials api.ShareCredentials) (string, api.ClassMoveReport, error) {
+func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, source string, response api.SelfShareResponse) (string, api.ClassMoveReport, error) {
 	move, done := v.ClassMove, api.ClassMoveReport{Done: cluster.MoveFinal}
 	if move.Share == nil {
 		local := cluster.Volume{ID: v.ID, Namespace: v.Namespace, Name: v.Name, NodeID: m.Self, CreateTime: v.CreateTime, Parameters: v.Parameters,
@@ -169,7 +172,8 @@ func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, source stri
 		done.HostPath = created.HostPath
 		return created.HostPath, done, err
 	}
-	r := request{Share: move.Share, Credentials: &credentials, MountPoint: m.targetMountPoint(), VolumeID: v.ID, Directory: move.Directory}
+	r := request{Share: move.Share, Credentials: &response.MoveCredentials, Marker: response.MoveMarker, MountPoint: m.targetMountPoint(),
+		VolumeID: v.ID, Directory: move.Directory}
 	if info, err := os.Stat(source); err == nil && fstree.OwnerOf(info).UID != 0 { // with root_squash, it cannot be set later
 		owner := fstree.OwnerOf(info)
 		r.Parameters = map[string]string{"uid": strconv.Itoa(owner.UID), "gid": strconv.Itoa(owner.GID)}

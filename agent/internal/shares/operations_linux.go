@@ -22,6 +22,9 @@ import (
 // removalTimeout limits one attempt to remove a directory. It is below the leader's timeout.
 const removalTimeout = 100 * time.Second
 
+// maxOperations limits the leader's operations that run at once, or are stuck.
+const maxOperations = 32
+
 // Register adds the route api.NodeShare to mux. The caller is responsible for authorization.
 func (m *Manager) Register(mux *http.ServeMux) {
 	mux.HandleFunc(api.NodeShare.Method+" "+api.NodeShare.Path, func(w http.ResponseWriter, r *http.Request) {
@@ -43,7 +46,9 @@ func (m *Manager) Register(mux *http.ServeMux) {
 // Operate performs one of the leader's operations.
 func (m *Manager) Operate(ctx context.Context, op api.ShareOperation) (identity cluster.ShareIdentity, _ error) {
 	switch {
-	case op.Action != api.ShareTest && op.Volume == nil:
+	case op.Action != api.ShareTest && op.Action != api.ShareMark && op.Volume == nil:
+	case op.Action == api.ShareProbe:
+		return identity, m.probe(ctx, op)
 	case op.Action == api.ShareWatch || op.Action == api.ShareCheck:
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -51,7 +56,9 @@ func (m *Manager) Operate(ctx context.Context, op api.ShareOperation) (identity 
 		c.checkWanted = c.checkWanted || op.Action == api.ShareCheck
 		c.signal()
 		return identity, nil
-	case op.Share == nil || op.Share.Validate() != nil || strings.Contains(op.Directory, "/") || strings.Trim(op.Directory, ".") == "" && op.Directory != "":
+	case op.Share == nil || op.Share.Validate() != nil || strings.Contains(op.Directory+op.Marker, "/") || strings.Trim(op.Directory, ".") == "" && op.Directory != "":
+	case op.Action == api.ShareMark:
+		return m.inShare(ctx, op, actionMark, responseTimeout)
 	case op.Action == api.ShareTest:
 		return m.inShare(ctx, op, actionTest, responseTimeout)
 	case op.Action == api.ShareCreate:
@@ -66,17 +73,28 @@ func (m *Manager) Operate(ctx context.Context, op api.ShareOperation) (identity 
 	return identity, cluster.Errorf(cluster.CodeInvalid, "this node does not support that operation on a share: upgrade it")
 }
 
+// probe checks a volume as a task would, and leaves a failure registered.
+func (m *Manager) probe(ctx context.Context, op api.ShareOperation) error {
+	c := m.track(op.Volume)
+	l, err := c.addLease(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer c.removeLease(l)
+	m.mu.Lock()
+	c.credentials = &op.Credentials // the servers give them only to a node that uses the volume
+	m.mu.Unlock()
+	return c.check(ctx)
+}
+
 // inShare runs a helper on a mount of its own.
 func (m *Manager) inShare(ctx context.Context, op api.ShareOperation, what action, timeout time.Duration) (cluster.ShareIdentity, error) {
-	r := request{Action: what, Share: op.Share, Credentials: &op.Credentials, Directory: op.Directory,
+	r := request{Action: what, Share: op.Share, Credentials: &op.Credentials, Directory: op.Directory, Marker: op.Marker,
 		MountPoint: filepath.Join(m.mountDir, "temporary-"+rand.Text()), Temporary: true}
 	if v := op.Volume; v != nil {
 		r.VolumeID, r.Parameters = v.ID, v.Parameters
 	}
-	if v := op.Volume; op.Action == api.ShareDelete && v.Share != nil && v.Sharing.Directory == op.Directory {
-		r.Identity = v.Sharing.Identity
-	}
-	out := m.newSlot().run(ctx, timeout, r)
+	out := helperSlot{m.perform, m.operations}.run(ctx, timeout, r)
 	if out.Failure == "" {
 		return out.Identity, nil
 	}

@@ -64,6 +64,9 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 	if err == nil {
 		v, _, err = client.Volume(c.Ctx(), id, api.Query{})
 	}
+	if err == nil && lost && v.Share != nil {
+		v, err = checkShareLost(c, client, v)
+	}
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound && lost:
 		return nil, fmt.Errorf("restore volume %q: there is no such volume to abandon: run the command with the volume's name and without -lost", cli.TruncateInput(input))
@@ -81,7 +84,7 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 		return nil, fmt.Errorf("restore volume %q: %s: wait for the share, or replace the volume with a local one with `%s`",
 			v.Name, restoreAdvice(c, client, v).Cause, withLostFlag(c, v.Volume))
 	case v.Share != nil && !v.NodeLost && lost:
-		return nil, fmt.Errorf("restore volume %q: its share is reachable, so nothing was changed: `cluster volume status` shows what it waits for", v.Name)
+		return nil, fmt.Errorf("restore volume %q: its nodes have not yet reported that the share is lost: try again", v.Name)
 	case v.NodeLost && !lost:
 		return nil, fmt.Errorf("restore volume %q: %s: wait for the node, or abandon its data with `%s`",
 			v.Name, restoreAdvice(c, client, v).Cause, withLostFlag(c, v.Volume))
@@ -90,6 +93,22 @@ func restoreTarget(c *cli.Context, client *api.Client) (*api.VolumeView, error) 
 			v.Name, resolve.NodeName(c, client, v.Holder()))
 	}
 	return v, nil
+}
+
+// checkShareLost has nodes try the share, and returns the volume as that has left it.
+func checkShareLost(c *cli.Context, client *api.Client, v *api.VolumeView) (*api.VolumeView, error) {
+	results, err := client.CheckVolume(c.Ctx(), v.ID)
+	if err != nil {
+		return nil, err
+	}
+	for _, result := range results {
+		if result.Error == "" {
+			return nil, fmt.Errorf("restore volume %q: node %s reaches its data, so nothing was changed: "+
+				"drain the nodes that do not, and reboot them if they keep a claim", v.Name, result.Node)
+		}
+	}
+	v, _, err = client.Volume(c.Ctx(), v.ID, api.Query{})
+	return v, err
 }
 
 // replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the

@@ -56,7 +56,8 @@ func (f *finder) findUnavailableShare(key string, volumes []*cluster.Volume) {
 	}
 	p.Title, p.Since = "Shared storage "+key+" is unavailable on "+listOf("node", nodes), fromSeconds(first.Since)
 	p.Detail = fmt.Sprintf("%s: %s; this affects %s", first.Path, first.Cause, listOf("volume", names))
-	p.Remedy = "Check the file server, and the nodes' connection to it. Tasks continue or start when it is back"
+	p.Remedy = "Check the file server, and the nodes' connection to it. Tasks continue or start when it is back. " +
+		"If other nodes reach it, drain these"
 	f.add(key, p)
 }
 

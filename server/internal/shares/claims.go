@@ -65,6 +65,11 @@ func (c *Change) refuse(node cluster.ID, mode cluster.ClaimMode) Refusal {
 	case !Concerns(c.sn, c.Volume, node):
 		return Refusal{Reason: "the servers have given up its allocations on this node"}
 	}
+	if mode == cluster.ClaimMaintenance && !c.ClassMove.Active() { // a restore
+		if err := checkCoversNothing(c.sn, c.Volume); err != nil {
+			return Refusal{Reason: err.Error()}
+		}
+	}
 	if mode == cluster.ClaimMaintenance && !c.Sharing.Incomplete { // otherwise the users only wait
 		for a := range c.sn.VolumeUsers(c.Volume) {
 			reason := fmt.Sprintf("it is in use by allocation %s of job %q", a.ID.Short(), a.JobID())
@@ -75,6 +80,9 @@ func (c *Change) refuse(node cluster.ID, mode cluster.ClaimMode) Refusal {
 		}
 	}
 	for _, other := range c.Sharing.Blockers(node, mode) {
+		if !isAlive(c.sn.Node(other.NodeID)) {
+			return Refusal{Reason: other.Describe() + ", and is unreachable: see `cluster volume status`", Wait: true}
+		}
 		return Refusal{Reason: other.Describe(), Wait: true}
 	}
 	return Refusal{}

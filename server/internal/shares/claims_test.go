@@ -147,6 +147,7 @@ func TestWhenTheClaimOfADownNodeExpires(t *testing.T) {
 		"watchdog":    {cluster.ClaimSingleNode, cluster.FailoverFenced, 50 * time.Second, 52100 * time.Millisecond},
 		"lease":       {cluster.ClaimSingleNode, cluster.FailoverLease, 0, 22040 * time.Millisecond},
 		"backup":      {cluster.ClaimBackup, cluster.FailoverFenced, 0, 2 * time.Second},
+		"multi-node":  {cluster.ClaimMultiNode, cluster.FailoverLease, 0, 0},
 		"maintenance": {cluster.ClaimMaintenance, cluster.FailoverLease, time.Minute, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

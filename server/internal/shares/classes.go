@@ -24,6 +24,7 @@ type Class struct {
 	Failover cluster.VolumeFailover `json:",omitempty"`
 	Sealed   []byte                 `json:",omitempty"` // api.ShareCredentials
 	Revision uint64                 // see cluster.Sharing
+	Marker   string                 // see api.ShareOperation
 }
 
 // defaultClass is the value of metakey.DefaultClass.
@@ -94,9 +95,47 @@ func checkClass(name string, c api.StorageClassConfig) error {
 	return cmp.Or(c.Share.Validate(), c.Failover.Validate(), CheckCredentials(&c.Share, c.Credentials))
 }
 
+// MarkerFor returns the marker of a class that is being stored, and whether it may be created. The volumes
+// of a class must have been copied to its new location, and the marker with them.
+func MarkerFor(sn *state.Snapshot, name string, share *cluster.Share, unique string) (marker string, create bool) {
+	old, missing := FindClass(sn, name)
+	if missing != nil {
+		return "cluster-class-" + unique, true
+	}
+	return old.Marker, old.Share.String() == share.String() || len(volumesIn(sn, name)) == 0
+}
+
+// volumesIn returns the volumes that are in the class, or moving to it.
+func volumesIn(sn *state.Snapshot, class string) []*cluster.Volume {
+	return slices.DeleteFunc(Volumes(sn), func(v *cluster.Volume) bool {
+		return (v.Share == nil || v.Class != class) && (!v.ClassMove.Active() || v.ClassMove.Class != class)
+	})
+}
+
+// checkUnused refuses another location for a class while a node may write to the old one.
+func checkUnused(sn *state.Snapshot, class string) error {
+	for _, v := range volumesIn(sn, class) {
+		reason := ""
+		for a := range sn.VolumeUsers(v) {
+			reason = fmt.Sprintf("is in use by job %q", a.JobID())
+		}
+		switch {
+		case v.ClassMove.Active():
+			reason = "is being moved"
+		case reason == "" && len(v.Sharing.Claims) > 0:
+			reason = "is claimed by node " + v.Sharing.Claims[0].NodeName
+		case reason == "":
+			continue
+		}
+		return rejected("its location cannot change while volume %q of namespace %q %s: stop the jobs, copy the files, and try again",
+			v.Name, v.Namespace, reason)
+	}
+	return nil
+}
+
 // PutClass returns the swaps that store a class. They enable typed fields, which keeps out the servers
 // that would ignore classes.
-func PutClass(sn *state.Snapshot, sealer backups.Sealer, name string, config api.StorageClassConfig, replace bool) ([]state.MetaSwap, error) {
+func PutClass(sn *state.Snapshot, sealer backups.Sealer, name, marker string, config api.StorageClassConfig, replace bool) ([]state.MetaSwap, error) {
 	if err := checkClass(name, config); err != nil {
 		return nil, err
 	}
@@ -107,11 +146,16 @@ func PutClass(sn *state.Snapshot, sealer backups.Sealer, name string, config api
 	case missing != nil && len(Classes(sn, cluster.DefaultNamespace, func(*cluster.Volume) bool { return false })) >= maxClasses:
 		return nil, rejected("the limit is %d classes: remove one first", maxClasses)
 	}
+	if missing == nil && old.Share.String() != config.Share.String() {
+		if err := checkUnused(sn, name); err != nil {
+			return nil, err
+		}
+	}
 	sealed, err := seal(sealer, classPurpose(name), config.Credentials)
 	if err != nil {
 		return nil, err
 	}
-	text, err := json.Marshal(Class{config.Share, config.Failover, sealed, old.Revision + 1})
+	text, err := json.Marshal(Class{config.Share, config.Failover, sealed, old.Revision + 1, marker})
 	return []state.MetaSwap{swap(sn, metakey.ClassPrefix+name, text), swap(sn, metakey.TypedFields, []byte("1"))}, err
 }
 
@@ -127,11 +171,9 @@ func DeleteClass(sn *state.Snapshot, name string) ([]state.MetaSwap, error) {
 	if readDefault(sn).Name == name {
 		return nil, rejected("storage class %q is the default: choose another with `cluster storage class default` first", name)
 	}
-	for v := range sn.Volumes(cluster.AllNamespaces) {
-		if v.Share != nil && v.Class == name || v.ClassMove.Active() && v.ClassMove.Class == name {
-			return nil, rejected("storage class %q has volume %q of namespace %q: delete that, or move it with `cluster volume move -class`",
-				name, v.Name, v.Namespace)
-		}
+	for _, v := range volumesIn(sn, name) {
+		return nil, rejected("storage class %q has volume %q of namespace %q: delete that, or move it with `cluster volume move -class`",
+			name, v.Name, v.Namespace)
 	}
 	return []state.MetaSwap{swap(sn, metakey.ClassPrefix+name, nil), swap(sn, metakey.DefaultClass, sn.Meta(metakey.DefaultClass))}, nil
 }

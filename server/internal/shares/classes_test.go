@@ -38,8 +38,12 @@ func (w world) swap(swaps []state.MetaSwap, err error) {
 
 func (w world) putClass(name, server string) {
 	w.T.Helper()
+	w.swap(w.planClass(name, server))
+}
+
+func (w world) planClass(name, server string) ([]state.MetaSwap, error) {
 	config := api.StorageClassConfig{Share: cluster.Share{Type: cluster.ShareSMB, Server: server, Path: "/data"}, Credentials: api.ShareCredentials{Username: "ann", Password: server}}
-	w.swap(PutClass(w.Snapshot(), reversingSealer{}, name, config, true))
+	return PutClass(w.Snapshot(), reversingSealer{}, name, "marker", config, true)
 }
 
 func TestClassOfARequest(t *testing.T) {
@@ -100,4 +104,22 @@ func TestVolumesFollowTheirClass(t *testing.T) {
 	w.swap(SetDefault(w.Snapshot(), "empty", 0))
 	_, err = DeleteClass(w.Snapshot(), "empty")
 	expectError(t, err, "is the default")
+}
+
+func TestClassInUseKeepsItsLocation(t *testing.T) {
+	for want, use := range map[string]func(world){
+		`in use by job "db"`: func(w world) { w.writer("db", nodeB, cluster.ClientPending) },
+		"claimed by node a":  func(w world) { w.grant(nodeA, cluster.ClaimMultiNode, 0) },
+		"is being moved":     func(w world) { w.Must(w.beginMove(cluster.ClassLocal)) },
+	} {
+		w := newWorld(t)
+		w.putClass("nas", "first")
+		use(w)
+		w.putClass("nas", "first")
+		_, err := w.planClass("nas", "second")
+		expectError(t, err, want)
+		if marker, create := MarkerFor(w.Snapshot(), "nas", &cluster.Share{Type: cluster.SharePath, Path: "/empty"}, "new"); marker != "marker" || create {
+			t.Errorf("another location needs the marker %q, which may be created: %v", marker, create)
+		}
+	}
 }

@@ -35,6 +35,9 @@ func (c *Change) BeginMove(class string, node, id cluster.ID, now time.Time) (er
 	case c.ClassMove != nil && c.ClassMove.Fault == "":
 		return rejected("the old copy of its last move is being removed: try again in a moment")
 	}
+	if err := c.checkSource(); err != nil {
+		return err
+	}
 	move := &cluster.ClassMove{ID: id, Phase: cluster.MoveCopying, Class: class, Since: now.UnixNano()}
 	if class == cluster.ClassLocal {
 		c.NodeID, err = c.localDestination(node)
@@ -43,6 +46,22 @@ func (c *Change) BeginMove(class string, node, id cluster.ID, now time.Time) (er
 	}
 	c.ClassMove, c.ConversionFailure = move, ""
 	return err
+}
+
+// checkSource refuses a move that would wait for a node that is down, or remove another volume's files.
+func (c *Change) checkSource() error {
+	if c.Share == nil {
+		return nil
+	}
+	for _, claim := range c.Sharing.Claims {
+		if claim.Mode.Writes() && !isAlive(c.sn.Node(claim.NodeID)) {
+			return rejected("%s, and is unreachable: bring it back, or make sure that it is off and run `%s`", claim.Describe(), c.ReleaseCommand(claim))
+		}
+	}
+	if c.Sharing.Directory == "" {
+		return nil
+	}
+	return checkCoversNothing(c.sn, c.Volume)
 }
 
 // localDestination returns the node that can take a shared volume, and run its allocations.
@@ -151,6 +170,9 @@ func (c *Change) finishMove(report api.ClassMoveReport) error {
 		return nil
 	}
 	class, err := FindClass(c.sn, m.Class)
+	if err == nil && class.Share.String() != m.Share.String() {
+		return rejected("the location of class %s has changed", m.Class)
+	}
 	c.Class, c.Share, c.HostPath, c.Failover = m.Class, m.Share, "", cmp.Or(class.Failover, cluster.FailoverFenced)
 	c.Sharing = &cluster.Sharing{Directory: m.Directory, Identity: report.Identity, Revision: class.Revision}
 	if old.Sharing != nil {

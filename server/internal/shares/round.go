@@ -97,6 +97,10 @@ func (c *Change) followClass() {
 	}
 	if m := c.ClassMove; m != nil && m.Share != nil {
 		if class, err := FindClass(c.sn, m.Class); err == nil {
+			if class.Share.String() != m.Share.String() && m.Active() { // the move began while the class was being replaced
+				c.ConversionFailure = "the location of class " + m.Class + " has changed"
+				c.CancelMove()
+			}
 			m.Share = &class.Share
 		}
 	}

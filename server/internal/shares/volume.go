@@ -120,20 +120,27 @@ func Warnings(sn *state.Snapshot, v *cluster.Volume) (all []string) {
 	if v.Failover == cluster.FailoverLease {
 		warn("it fails over on the lease alone, so a partitioned node that returns can overwrite newer data")
 	}
-	for other := range sn.Volumes(cluster.AllNamespaces) {
-		if other.ID != v.ID && v.StorageClass() == "" && other.StorageClass() == "" && other.Share.String() == v.Share.String() &&
-			!v.Share.ReadOnly() && !other.Share.ReadOnly() {
-			warn("volume %s is the same share, and access modes apply to each volume separately", other.ID.Short())
-			break
-		}
+	if overlap := overlapWarning(sn, v); overlap != "" {
+		warn("%s", overlap)
+	}
+	// A class is recognized by its marker.
+	if kind := v.Sharing.Identity.Filesystem; v.Class == "" && slices.Contains(diskFilesystems, kind) && len(slices.Collect(sn.Nodes())) > 1 {
+		warn("%s is on %s, which hosts usually do not share, and nodes cannot check that they see the same files: "+
+			"if they do not, register it with -node and -path instead", v.Share, kind)
 	}
 	return all
 }
 
-// CheckDelete refuses to forget the write claims on a registered share, which can be registered again.
-func CheckDelete(v *cluster.Volume) error {
+var diskFilesystems = []string{"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay"}
+
+// CheckDelete refuses to forget the write claims on a registered share, which can be registered again,
+// and to remove the files of another volume.
+func CheckDelete(sn *state.Snapshot, v *cluster.Volume) error {
+	if v.Sharing.Directory != "" {
+		return checkCoversNothing(sn, v)
+	}
 	for _, claim := range v.Sharing.Claims {
-		if claim.Mode.Writes() && v.Sharing.Directory == "" {
+		if claim.Mode.Writes() {
 			return rejected("%s: try again when it has released its claim, or make sure that it is off and run `%s`",
 				claim.Describe(), v.ReleaseCommand(claim))
 		}

@@ -36,6 +36,10 @@ func (m *Manager) Replace(ctx context.Context, lost *cluster.Volume, node cluste
 			"convert it again with `cluster volume create -replicas 2` or `cluster compose up`", lost.Name, obstacle))
 	}
 	if lost.Share != nil {
+		if err := m.checkShareLost(ctx, lost); err != nil {
+			return Result{}, fmt.Errorf("replace volume %q: %w", lost.Name, err)
+		}
+		lost = cmp.Or(m.core.Snapshot().Volume(lost.ID), lost) // its node can have changed
 		warnings = append(warnings, fmt.Sprintf("volume %q is now local, and the files in %s stay there: "+
 			"share it again with `cluster volume move -class`", lost.Name, lost.Share))
 	}

@@ -72,13 +72,20 @@ func (m *Manager) sealer() backups.Sealer {
 // ProvisionShared is Provision for a volume in a class that is a share, or for a whole share if
 // want.Share is set. credentials are those of that share; nil keeps them.
 func (m *Manager) ProvisionShared(ctx context.Context, want *cluster.Volume, credentials *api.ShareCredentials, onUpdate func()) (Result, error) {
+	verb := "create"
+	if want.Share != nil {
+		verb = "register"
+	}
 	v, isNew, err := m.placeShared(ctx, want, credentials)
 	if err != nil {
-		return Result{}, fmt.Errorf("create volume %q: %w", want.Name, err)
+		return Result{}, fmt.Errorf("%s volume %q: %w", verb, want.Name, err)
 	}
 	next := updatedVolume(v, want)
 	next.Share, next.Failover, next.NodePool = cmp.Or(want.Share, v.Share), cmp.Or(want.Failover, v.Failover), cmp.Or(want.NodePool, v.NodePool)
-	verb := "create"
+	if want.Share == nil && v.Class == "" && (!sameSettings(v, next) || v.Failover != next.Failover || v.NodePool != next.NodePool) {
+		return Result{}, cluster.Errorf(cluster.CodeRejected, "update volume %q: it is a registered share: "+
+			"an operator changes it with `cluster volume register`", v.Name)
+	}
 	if v.State != cluster.VolumePending {
 		verb = "update"
 		onUpdate()
@@ -138,7 +145,10 @@ func (m *Manager) configureShared(ctx context.Context, v, next *cluster.Volume, 
 	identity, node := v.Sharing.Identity, v.NodeID
 	if v.State == cluster.VolumePending || registers {
 		op := api.ShareOperation{Action: api.ShareCreate, Volume: next, Share: next.Share, Directory: v.Sharing.Directory}
-		var err error
+		class, err := shares.FindClass(sn, v.Class)
+		if op.Marker = class.Marker; err != nil && v.Class != "" {
+			return Result{}, err
+		}
 		if credentials != nil {
 			op.Credentials = *credentials
 		} else if op.Credentials, err = shares.Credentials(sn, m.sealer(), v.Class, v.ID); err != nil {
@@ -214,7 +224,7 @@ func (m *Manager) removeSharedData(ctx context.Context, v *cluster.Volume) error
 			return cluster.Errorf(cluster.CodeRejected, "it has moved to another class meanwhile: try again")
 		}
 		c.State = cluster.VolumeUnavailable
-		return cmp.Or(checkDelete(m.core.Snapshot(), c.Volume, false), shares.CheckDelete(c.Volume))
+		return cmp.Or(checkDelete(m.core.Snapshot(), c.Volume, false), shares.CheckDelete(m.core.Snapshot(), c.Volume))
 	})
 	if err != nil {
 		return fmt.Errorf("delete volume %q: %w", v.Name, err)

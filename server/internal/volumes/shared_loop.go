@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// shareRetryDelay is the time between attempts of a call to a node.
-const shareRetryDelay = 5 * time.Second
+// The time between attempts of a call to a node doubles from minShareRetryDelay to maxShareRetryDelay.
+const minShareRetryDelay, maxShareRetryDelay = time.Second, 30 * time.Second
 
 // shareCall identifies something that the leader has a node do once.
 type shareCall struct {
@@ -139,7 +139,7 @@ func callsFor(round *shares.Round, v *cluster.Volume) (calls []shareCall) {
 
 // retryCall repeats a call until it succeeds or ctx is done.
 func (l *shareLoop) retryCall(ctx context.Context, call shareCall) {
-	for ; ctx.Err() == nil; planner.Pause(ctx, shareRetryDelay) {
+	for delay := minShareRetryDelay; ctx.Err() == nil; delay = min(2*delay, maxShareRetryDelay) {
 		v := l.core.Snapshot().Volume(call.volume)
 		if v == nil {
 			return
@@ -154,6 +154,7 @@ func (l *shareLoop) retryCall(ctx context.Context, call shareCall) {
 			return
 		}
 		l.log.Debug("a node has not completed a request about a shared volume; retrying", "volume", v.Name, "node", call.node, "err", err)
+		planner.Pause(ctx, delay)
 	}
 }
 

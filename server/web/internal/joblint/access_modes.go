@@ -44,3 +44,19 @@ func sharingRemedy(sn *state.Snapshot, namespace, name string) string {
 	}
 	return ""
 }
+
+// ReadOnlyShares warns of a request for write access to a share that is mounted read-only.
+func ReadOnlyShares(sn *state.Snapshot, job *cluster.Job) (found cluster.Problems) {
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
+			for v := range sn.Volumes(job.Namespace) {
+				if r := g.Volumes[name]; !r.ReadOnly && v.Share.ReadOnly() && v.Name == r.SourceFor(0) {
+					found = append(found, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Label("volume", name),
+						Text: fmt.Sprintf("volume %q is mounted read-only, so the tasks cannot write to it; set read_only = true", v.Name)})
+				}
+			}
+		}
+	}
+	return found
+}
