@@ -80,7 +80,9 @@ func (r *request) checkHostMount(dir *os.File) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case m.point == "/":
+	case m.point == "/" && (r.Action != actionCreate || r.Directory != ""):
+		return "", errors.New("nothing is mounted there on this node: mount its file system")
+	case m.point == "/": // it is being registered
 		return "", errors.New("nothing is mounted there on this node: mount its file system, " +
 			"or register a directory of one node with -node and -path")
 	case r.Directory == "" && r.Identity.Filesystem != "" && filesystemOf(m) != r.Identity.Filesystem:

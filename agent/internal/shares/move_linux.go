@@ -69,7 +69,7 @@ func (m *mover) run(ctx context.Context) {
 		if m.host.Publish(); err == nil || ctx.Err() != nil {
 			return
 		}
-		m.log.Warn("cannot move a volume to another class; retrying", "err", err)
+		m.log.Warn("cannot move a volume to another class", "err", err)
 		m.setProgress(func(p *cluster.VolumeProgress) { p.Fault = err.Error() })
 		_, _ = m.report(ctx, api.ClassMoveReport{Fault: err.Error()}) // the next attempt reports again
 		timeutil.Sleep(ctx, delay)
