@@ -24,5 +24,5 @@ func (r *request) checkClass(s openShare) error {
 }
 
 func (r *request) markClass(s openShare) error {
-	return explainWriteError(os.WriteFile(s.path(r.Marker), []byte(classMarkerText), 0o644))
+	return explainWriteError(writeSynced(s.path(r.Marker), classMarkerText))
 }
