@@ -4,6 +4,7 @@ package container
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -18,14 +19,32 @@ import (
 	"github.com/cluster/cluster/internal/treecopy"
 )
 
-// The copy is made in partialCopyDir, which is renamed to completeCopyDir before its entries move up
-// into the volume. After a crash, the first is discarded and the second is finished. They are inside
-// the volume, whose directory cannot be replaced: other containers may have it mounted.
+// A copy is made in a directory whose name starts with partialCopyDir. That is renamed to
+// completeCopyDir before its entries move up into the volume. After a crash, the first is discarded
+// and the second is finished. They are inside the volume, whose directory cannot be replaced: other
+// containers may have it mounted. Nodes that populate a shared volume at the same time each make a
+// partial copy, and the first rename wins.
 const partialCopyDir, completeCopyDir = ".cluster-copy-partial", ".cluster-copy-complete"
 
-// populateLocks serialize the starts that use a volume, by its inode number. One process starts all
-// containers of a node. A file lock would not do, because applications lock their data directory.
-var populateLocks [64]sync.Mutex
+// populateAttempts limits how often Populate starts over because another node changed the volume.
+const populateAttempts = 3
+
+// populating maps each directory that is being populated to a channel that is closed afterwards. One
+// process starts all containers of a node. A file lock would not do, because applications lock their
+// data directory.
+var populating sync.Map
+
+// lockDir waits only for calls for the same directory, so an unreachable share blocks no other volume.
+func lockDir(st *unix.Stat_t) (unlock func()) {
+	key, done := [2]uint64{uint64(st.Dev), st.Ino}, make(chan struct{})
+	for {
+		other, busy := populating.LoadOrStore(key, done)
+		if !busy {
+			return func() { populating.Delete(key); close(done) }
+		}
+		<-other.(chan struct{})
+	}
+}
 
 // populateVolume is Populate from the container directory from.
 func (r rootFS) populateVolume(dir, from string) (stillEmpty bool, err error) {
@@ -36,7 +55,7 @@ func (r rootFS) populateVolume(dir, from string) (stillEmpty bool, err error) {
 		}
 		defer unix.Close(source)
 		copyTree := treecopy.CopyTree
-		if empty, _ := isEmptyDir(fdPath(source)); empty { // it is copied at every start, so do not wait for the disk
+		if _, hasContent, err := scanDir(fdPath(source)); err == nil && !hasContent { // it is copied at every start, so do not wait for the disk
 			copyTree = treecopy.CopyTreeUnsynced
 		}
 		// It skips only device nodes that this process may not create, which no layer here has either.
@@ -60,28 +79,64 @@ func Populate(dir string, stage func(staging string) (found bool, err error)) (s
 		return false, unlessUnwritable(err, dir)
 	}
 	defer to.Close()
-	lock := &populateLocks[st.Ino%uint64(len(populateLocks))]
-	lock.Lock()
-	defer lock.Unlock()
+	defer lockDir(&st)()
 
+	for range populateAttempts {
+		if stillEmpty, err = populateOnce(to, stage); !isConflict(err) {
+			break
+		}
+	}
+	return stillEmpty, errors.Join(err, unlessUnwritable(discardPartialCopies(to), dir))
+}
+
+func populateOnce(to *os.Root, stage func(staging string) (found bool, err error)) (stillEmpty bool, err error) {
+	// List first: content that has no completeCopyDir beside it afterwards is whole.
+	_, hasContent, err := scanDir(to.Name())
+	if err != nil {
+		return false, err
+	}
 	if info, err := fstree.Lstat(to, completeCopyDir); err == nil && info.IsDir() {
 		return false, publishCopy(to)
 	}
-	if _, err := fstree.Lstat(to, partialCopyDir); err == nil {
-		if err := fstree.RemoveAllIn(to, partialCopyDir); err != nil {
-			return false, err
-		}
+	if hasContent {
+		return false, nil
 	}
-	if empty, err := isEmptyDir(dir); err != nil || !empty {
-		return false, err
+	partial := newPartialName()
+	if err := treecopy.NewDestination(to).MakeStaging(partial); err != nil {
+		return false, unlessUnwritable(err, to.Name())
 	}
-	if err := treecopy.NewDestination(to).MakeStaging(partialCopyDir); err != nil {
-		return false, unlessUnwritable(err, dir)
-	}
-	if found, err := stageCopy(to, stage); err != nil || !found {
-		return err == nil, errors.Join(err, fstree.RemoveAllIn(to, partialCopyDir))
+	if found, err := stageCopy(to, partial, stage); err != nil || !found {
+		return err == nil, err
 	}
 	return false, publishCopy(to)
+}
+
+func newPartialName() string { return partialCopyDir + "-" + rand.Text() }
+
+// isConflict reports whether another node that works in the same directory can have caused err.
+// fs.ErrExist includes ENOTEMPTY.
+func isConflict(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) || errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EBUSY)
+}
+
+// discardPartialCopies renames each copy before it removes it. A node that is still writing the copy
+// therefore cannot publish a part of it: that node starts over, and then removes what is left.
+func discardPartialCopies(to *os.Root) error {
+	partials, _, err := scanDir(to.Name())
+	if err != nil {
+		return err
+	}
+	for _, name := range partials {
+		discarded := newPartialName()
+		err := fstree.Rename(to, name, discarded)
+		if err == nil {
+			err = fstree.RemoveAllIn(to, discarded)
+		}
+		if err != nil && !isConflict(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 func unlessUnwritable(err error, dir string) error {
@@ -91,21 +146,31 @@ func unlessUnwritable(err error, dir string) error {
 	return err
 }
 
-func isEmptyDir(name string) (bool, error) {
+// scanDir returns the partial copies in a directory, and whether it holds anything else. It reads only
+// the first entries of a large directory that does.
+func scanDir(name string) (partials []string, hasContent bool, err error) {
 	dir, err := fstree.Open(name)
 	if err != nil {
-		return false, err
+		return nil, false, err
 	}
 	defer dir.Close()
-	for {
-		names, err := dir.Readdirnames(1)
+	for !hasContent {
+		names, err := dir.Readdirnames(256)
 		if err == io.EOF {
-			return true, nil
+			break
 		}
-		if err != nil || !strings.HasPrefix(names[0], treecopy.ProbePrefix) {
-			return false, err
+		if err != nil {
+			return nil, false, err
+		}
+		for _, name := range names {
+			if strings.HasPrefix(name, partialCopyDir) {
+				partials = append(partials, name)
+			} else if !strings.HasPrefix(name, treecopy.ProbePrefix) {
+				hasContent = true
+			}
 		}
 	}
+	return partials, hasContent, nil
 }
 
 // openSubdir opens a directory in a volume, where a running container may have put any kind of file.
@@ -114,10 +179,10 @@ func openSubdir(in *os.Root, name string) (dir *os.File, err error) {
 	return dir, err
 }
 
-// stageCopy has stage fill partialCopyDir, and renames it to completeCopyDir, which therefore
+// stageCopy has stage fill the directory partial, and renames it to completeCopyDir, which therefore
 // exists only once all data is on disk.
-func stageCopy(to *os.Root, stage func(staging string) (bool, error)) (found bool, err error) {
-	staged, err := openSubdir(to, partialCopyDir)
+func stageCopy(to *os.Root, partial string, stage func(staging string) (bool, error)) (found bool, err error) {
+	staged, err := openSubdir(to, partial)
 	if err != nil {
 		return false, err
 	}
@@ -125,10 +190,17 @@ func stageCopy(to *os.Root, stage func(staging string) (bool, error)) (found boo
 	if found, err := stage(fdPath(int(staged.Fd()))); err != nil || !found {
 		return false, err
 	}
-	return true, fstree.Rename(to, partialCopyDir, completeCopyDir)
+	switch _, hasContent, err := scanDir(to.Name()); {
+	case err != nil:
+		return false, err
+	case hasContent:
+		return false, fmt.Errorf("the volume was written to during the copy: %w", fs.ErrExist)
+	}
+	return true, fstree.Rename(to, partial, completeCopyDir)
 }
 
-// publishCopy moves the entries of completeCopyDir into the volume. It replaces no file.
+// publishCopy moves the entries of completeCopyDir into the volume. It replaces no file, and several
+// nodes can run it at the same time.
 func publishCopy(to *os.Root) error {
 	top, err := openSubdir(to, ".")
 	if err != nil {
@@ -155,7 +227,7 @@ func publishCopy(to *os.Root) error {
 		if _, err := fstree.Lstat(to, name); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err := fstree.Rename(to, completeCopyDir+"/"+name, name); err != nil {
+		if err := fstree.Rename(to, completeCopyDir+"/"+name, name); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
 			return fmt.Errorf("move %s into place: %w", name, err)
 		}
 	}

@@ -110,6 +110,70 @@ func TestInterruptedCopyIsCompleted(t *testing.T) {
 	}
 }
 
+// stageFiles returns a stage function that writes before, calls meanwhile on its first call, and
+// writes after.
+func stageFiles(before string, meanwhile func(), after string) func(string) (bool, error) {
+	once := sync.OnceFunc(meanwhile)
+	return func(staging string) (bool, error) {
+		write := func(names string) (err error) {
+			for _, name := range strings.Fields(names) {
+				err = errors.Join(err, os.WriteFile(filepath.Join(staging, name), nil, 0o600))
+			}
+			return err
+		}
+		err := write(before)
+		once()
+		return true, errors.Join(err, write(after))
+	}
+}
+
+func TestNodesPopulateSharedVolumeAtOnce(t *testing.T) {
+	otherNode := func(stage func(string) (bool, error)) func(*testing.T, string) {
+		return func(t *testing.T, volume string) {
+			populating.Clear() // another node does not share this process's locks
+			if _, err := Populate(volume, stage); err != nil {
+				t.Errorf("the other node: %v", err)
+			}
+		}
+	}
+	leaves := func(names ...string) func(*testing.T, string) {
+		return func(t *testing.T, volume string) { writeFiles(t, volume, names...) }
+	}
+	for name, c := range map[string]struct {
+		meanwhile func(t *testing.T, volume string)
+		want      string
+	}{
+		"finishes first":         {otherNode(stageFiles("x", func() {}, "y")), "x y"},
+		"has an empty directory": {otherNode(stageFiles("", func() {}, "")), "a b"},
+		"has no directory":       {otherNode(func(string) (bool, error) { return false, nil }), "a b"},
+		"is still copying":       {leaves(newPartialName() + "/x"), "a b"},
+		"is publishing":          {leaves("x", completeCopyDir+"/y"), "x y"},
+		"runs its task":          {leaves("own"), "own"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			volume := t.TempDir()
+			_, err := Populate(volume, stageFiles("a", func() { c.meanwhile(t, volume) }, "b"))
+			if got := strings.Join(entryNames(volume), " "); err != nil || got != c.want {
+				t.Errorf("got %q, %v; want %q", got, err, c.want)
+			}
+		})
+	}
+}
+
+// A copy to an unreachable share does not return. The test deadlocks if another volume waits for it.
+func TestBlockedCopyBlocksNoOtherVolume(t *testing.T) {
+	populateOthers := func() {
+		for range 256 {
+			if _, err := Populate(t.TempDir(), func(string) (bool, error) { return false, nil }); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	if _, err := Populate(t.TempDir(), stageFiles("", populateOthers, "")); err != nil {
+		t.Error(err)
+	}
+}
+
 // Another user of the volume cannot make the copy move files from or to another directory.
 func TestPopulateVolumeStaysInsideVolume(t *testing.T) {
 	r, _ := newRootFS(t, "data/a")
