@@ -43,13 +43,18 @@ func (r *VolumeRequest) Exclusive() bool {
 	return !r.ReadOnly && writeModeOf(r.AccessMode) == WritesAlone
 }
 
-// widestMode returns the most that the volume's access modes allow. It must have one.
-func (v *Volume) widestMode() (widest WriteMode) {
+// WidestAccessMode returns the access mode of the volume that allows the most, or "" if it has none.
+func (v *Volume) WidestAccessMode() (widest string) {
 	for _, c := range v.RequestedCapabilities {
-		widest = max(widest, writeModeOf(c.AccessMode))
+		if widest == "" || writeModeOf(c.AccessMode) > writeModeOf(widest) {
+			widest = c.AccessMode
+		}
 	}
 	return widest
 }
+
+// widestMode returns the most that the volume's access modes allow. It must have one.
+func (v *Volume) widestMode() WriteMode { return writeModeOf(v.WidestAccessMode()) }
 
 // Exclusive reports whether every writer of the volume needs exclusive access.
 func (v *Volume) Exclusive() bool {

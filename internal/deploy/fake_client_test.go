@@ -333,7 +333,7 @@ func (c *fakeClient) Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub
 			all = append(all, api.VolumeStub{ID: v.ID, Name: v.Name, NodeID: v.NodeID, State: v.State, BackupPolicy: v.BackupPolicy,
 				ReplicationSpec: v.ReplicationSpec, Replication: v.Replication, RequestedCapacityMinBytes: v.RequestedCapacityMinBytes,
 				CapacityBytes: v.CapacityBytes, Class: v.Class, Share: v.Share, Sharing: v.Sharing, Failover: v.Failover,
-				RequestedCapabilities: v.RequestedCapabilities, NodeLost: c.unreachable})
+				AccessMode: v.WidestAccessMode(), NodeLost: c.unreachable})
 		}
 		return all, nil
 	})

@@ -17,7 +17,7 @@ import (
 )
 
 func currentSharing(stub api.VolumeStub) project.Sharing {
-	have := project.Sharing{Access: project.WidestAccess(stub.RequestedCapabilities), Failover: stub.Failover}
+	have := project.Sharing{Access: stub.AccessMode, Failover: stub.Failover}
 	if stub.Class == "" {
 		have.Share = stub.Share
 	}

@@ -205,7 +205,7 @@ func TestAccessAndFailoverOfAShareNeedAnOperator(t *testing.T) {
 		f.must(f.newRun().down(DownRequest{}))
 		f.refused(f.deployOnlyRun(), "-access multi-node-multi-writer -failover lease")
 		f.must(f.newRun().up())
-		if v := f.volumes["shop_data"]; v.Failover != cluster.FailoverLease || project.WidestAccess(v.RequestedCapabilities) != project.MultiWriter {
+		if v := f.volumes["shop_data"]; v.Failover != cluster.FailoverLease || v.WidestAccessMode() != project.MultiWriter {
 			t.Errorf("volume = %+v, want the new settings", v.Volume)
 		}
 		f.upToDate(f.newRun())

@@ -4,7 +4,6 @@ package project
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -43,22 +42,6 @@ type Sharing struct {
 	Share    *cluster.Share         `json:",omitempty"` // nil for a volume in a class
 	Access   string                 `json:",omitempty"` // the widest access mode; "" if it has none
 	Failover cluster.VolumeFailover `json:",omitempty"`
-}
-
-// WidestAccess returns the access mode that allows the most, or "" if there is none.
-func WidestAccess(capabilities []cluster.VolumeCapability) (widest string) {
-	rank := func(access string) int {
-		if IsReaderOnly(access) {
-			return -2
-		}
-		return slices.Index([]string{"single-node-multi-writer", MultiWriter}, access)
-	}
-	for _, c := range capabilities {
-		if widest == "" || rank(c.AccessMode) > rank(widest) {
-			widest = c.AccessMode
-		}
-	}
-	return widest
 }
 
 // Updated returns the settings with those that the files set.

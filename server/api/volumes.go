@@ -49,11 +49,11 @@ type VolumeStub struct {
 	Replication               *cluster.Replication     `json:",omitempty"`
 
 	// These are set only for a shared volume. NodeLost then means that its node cannot reach the share.
-	Class                 string                     `json:",omitempty"`
-	Share                 *cluster.Share             `json:",omitempty"`
-	Failover              cluster.VolumeFailover     `json:",omitempty"`
-	Sharing               *cluster.Sharing           `json:",omitempty"`
-	RequestedCapabilities []cluster.VolumeCapability `json:",omitempty"`
+	Class      string                 `json:",omitempty"`
+	Share      *cluster.Share         `json:",omitempty"`
+	Failover   cluster.VolumeFailover `json:",omitempty"`
+	Sharing    *cluster.Sharing       `json:",omitempty"`
+	AccessMode string                 `json:",omitempty"` // the one that allows the most
 
 	ClassMove *cluster.ClassMove `json:",omitempty"`
 }

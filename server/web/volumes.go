@@ -66,7 +66,7 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 				stub.RequestedCapacityMinBytes, stub.ReplicationSpec, stub.Replication = v.RequestedCapacityMinBytes, v.ReplicationSpec, v.Replication
 			}
 			if stub.ClassMove = v.ClassMove; v.Share != nil {
-				stub.Class, stub.Share, stub.Failover, stub.Sharing, stub.RequestedCapabilities = v.Class, v.Share, v.Failover, v.Sharing, v.RequestedCapabilities
+				stub.Class, stub.Share, stub.Failover, stub.Sharing, stub.AccessMode = v.Class, v.Share, v.Failover, v.Sharing, v.WidestAccessMode()
 			}
 			return stub
 		},

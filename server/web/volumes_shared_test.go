@@ -96,6 +96,13 @@ func TestOnlyOperatorsNameShares(t *testing.T) {
 	}
 }
 
+func TestVolumeListHasWidestAccessMode(t *testing.T) {
+	w := newShareTest(t)
+	const modes = `"RequestedCapabilities": [{"AccessMode": "multi-node-reader-only"}, {"AccessMode": "multi-node-multi-writer"}, {"AccessMode": "single-node-writer"}]`
+	w.expect("operator", "PUT", api.ShareRegister.Path, `{"Volume": {"Name": "media", `+smbShare+`, `+modes+`}}`, `"ready"`)
+	w.expect("user", "GET", api.VolumesList.Path+"?type=host", "", `"AccessMode":"multi-node-multi-writer"`)
+}
+
 func TestShareCredentialsReachOnlyNodes(t *testing.T) {
 	w := newShareTest(t)
 	w.expect("operator", "PUT", api.StorageClassWrite.URL("nas"), "{"+smbShare+","+smbCredentials+"}", `"one"`)
