@@ -79,11 +79,12 @@ func (c *Change) refuse(node cluster.ID, mode cluster.ClaimMode) Refusal {
 			return Refusal{Reason: reason + ": stop the job first"}
 		}
 	}
-	for _, other := range c.Sharing.Blockers(node, mode) {
-		if !isAlive(c.sn.Node(other.NodeID)) {
-			return Refusal{Reason: other.Describe() + ", and is unreachable: see `cluster volume status`", Wait: true}
+	if blockers := c.Sharing.Blockers(node, mode); len(blockers) > 0 {
+		reason := blockers[0].Describe()
+		if !isAlive(c.sn.Node(blockers[0].NodeID)) {
+			reason += ", and is unreachable: see `cluster volume status`"
 		}
-		return Refusal{Reason: other.Describe(), Wait: true}
+		return Refusal{Reason: reason, Wait: true}
 	}
 	return Refusal{}
 }
