@@ -231,6 +231,7 @@ var unwaitedGoroutines = map[string]string{
 	"agent/work/internal/nodevolumes.saveDetached": "a read of a suspended replica or a dead share cannot be canceled",
 	"agent/internal/shares.guarded":                "a copy on a dead share cannot be canceled; no other starts until it ends",
 	"agent/internal/shares.run":                    "a helper on a dead share may not be killable; its slot stays taken",
+	"agent/internal/shares.runCopier":              "it exits with the process, which must not wait for it",
 	"agent/supervise.watchdogLoop":                 "a flush to a dead share cannot be canceled; the watchdog then resets the host",
 
 	"e2e/internal/vm.Boot":                 "PowerCut waits for it",

@@ -80,32 +80,17 @@ func (m *Manager) copyIn(ctx context.Context, v cluster.Volume, from io.Reader) 
 	}
 	defer root.Close()
 	ctx = context.WithoutCancel(ctx) // a caller that disconnects must not leave a file half written
-	replay := func(each func(*tar.Header, io.Reader) error) error {
-		if _, err := spool.Seek(0, io.SeekStart); err != nil {
-			return err
-		}
-		return treecopy.ReadArchive(ctx, bufio.NewReader(spool), each)
-	}
-	if err := replay(conflictChecker{root, map[string]bool{}}.check); err != nil {
+	if err := readSpool(ctx, spool, conflictChecker{root, map[string]bool{}}.check); err != nil {
 		return "", fmt.Errorf("the volume is unchanged: %w", err)
 	}
 	if err := m.ShareIfNew(v.ID.String()); err != nil {
 		return "", err
 	}
-	x := treecopy.NewExtractor(root)
-	err = replay(func(h *tar.Header, content io.Reader) error {
-		h.PAXRecords = nil // the extended attributes of other systems cannot be set
-		return x.Extract(h, content)
-	})
-	if err = errors.Join(err, x.Finish()); err != nil {
-		return "", fmt.Errorf("only some files were copied: %w", err)
+	uploaded, err := m.writer.ExtractUpload(ctx, spool, v.HostPath)
+	if err == nil && uploaded.Owned {
+		err = m.updateMetadata(v.ID, func(r *volumeMeta) { r.Owned = true })
 	}
-	if x.HasDir(".") {
-		if err := m.updateMetadata(v.ID, func(r *volumeMeta) { r.Owned = true }); err != nil {
-			return "", err
-		}
-	}
-	return x.Warning(), treecopy.SyncFilesystem(v.HostPath)
+	return uploaded.Warning, err
 }
 
 // spoolReserve is the disk space that an upload leaves free, in bytes.

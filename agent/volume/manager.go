@@ -47,6 +47,7 @@ const (
 type Manager struct {
 	dir        string
 	scratchDir string // for temporary copies and uploads
+	writer     FileWriter
 	// saveShared replaces the metadata file; see OpenShared.
 	saveShared func(incomplete, owned bool) error
 
@@ -95,7 +96,7 @@ func (m *Manager) drop(id cluster.ID) {
 // restores. It creates dir if necessary, with a mode that lets any user traverse it. Volumes with
 // unreadable metadata are returned as problems; they cannot be used before [Manager.Rebuild].
 func Open(dir string) (m *Manager, problems []error, err error) {
-	m = &Manager{dir: dir, scratchDir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}, damaged: map[cluster.ID]error{}}
+	m = &Manager{writer: LocalWriter{}, dir: dir, scratchDir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}, damaged: map[cluster.ID]error{}}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, nil, fmt.Errorf("open volumes: %w", err)
 	}

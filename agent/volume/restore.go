@@ -64,7 +64,7 @@ func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, re
 	if err != nil {
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
-	sum, err := Read(ctx, from, staging)
+	sum, err := m.writer.ExtractBackup(ctx, from, staging)
 	if err != nil {
 		return Sum{}, errors.Join(fmt.Errorf("restore volume %q: the volume is unchanged: %w", v.Name, err), m.removeStaging(v))
 	}

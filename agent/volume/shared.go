@@ -14,8 +14,8 @@ import (
 
 // OpenShared returns a Manager for one shared volume, which SetShared describes. It calls save to store
 // the flags of the volume's content. It keeps its temporary copies in the directory of m.
-func (m *Manager) OpenShared(save func(incomplete, owned bool) error) *Manager {
-	return &Manager{scratchDir: m.scratchDir, saveShared: save, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}}
+func (m *Manager) OpenShared(save func(incomplete, owned bool) error, writer FileWriter) *Manager {
+	return &Manager{writer: writer, scratchDir: m.scratchDir, saveShared: save, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}}
 }
 
 // SetShared takes a current record of the volume, with its HostPath on this node.

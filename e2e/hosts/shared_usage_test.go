@@ -24,6 +24,7 @@ func TestSharedVolumeUsage(t *testing.T) {
 	c.step("owners", c.owners)
 	c.step("move", c.moveBetweenClasses)
 	c.step("compose", c.composeProject)
+	c.step("outage-during-restore", c.outageDuringRestore)
 	c.step("version-fallback", c.versionFallback)
 	c.step("unmounted", c.awaitUnmounted)
 }

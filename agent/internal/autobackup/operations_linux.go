@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -26,7 +27,7 @@ type volumeStore interface {
 // Operations runs requested backups and restores while [RunVolumes] runs. A volume has at most one
 // at a time, scheduled backups included. It is safe for concurrent use, and the zero value is ready.
 type Operations struct {
-	goroutines sync.WaitGroup
+	backups, restores sync.WaitGroup
 
 	mu      sync.Mutex
 	env     *operationEnv             // nil unless RunVolumes runs
@@ -72,6 +73,10 @@ type writtenBackup struct {
 	failed bool
 }
 
+// restoreStopTimeout limits the wait for a canceled restore, which may be blocked on a dead share.
+// Exiting without it is as safe as a crash.
+const restoreStopTimeout = 10 * time.Second
+
 // accept allows operations until stop is called. stop waits for them, so env.ctx must be done.
 func (o *Operations) accept(env *operationEnv) (stop func()) {
 	o.mu.Lock()
@@ -81,7 +86,8 @@ func (o *Operations) accept(env *operationEnv) (stop func()) {
 		o.mu.Lock()
 		o.env = nil
 		o.mu.Unlock()
-		o.goroutines.Wait()
+		o.backups.Wait()
+		_ = new(diskio.Queue).Do(restoreStopTimeout, func() error { o.restores.Wait(); return nil })
 	}
 }
 
@@ -146,9 +152,9 @@ func (o *Operations) awaitSchedule(v cluster.Volume) {
 
 // start runs do in the background as the volume's operation.
 func (o *Operations) start(v cluster.Volume, state api.VolumeOperation, do func(*operation) (warning string, err error)) (*operation, error) {
-	what := "a backup"
+	what, group := "a backup", &o.backups
 	if state.Restore {
-		what = "a restore"
+		what, group = "a restore", &o.restores
 	}
 	o.awaitSchedule(v)
 	o.mu.Lock()
@@ -161,7 +167,7 @@ func (o *Operations) start(v cluster.Volume, state api.VolumeOperation, do func(
 	}
 	op := &operation{state: state, done: make(chan struct{})}
 	o.latest[v.ID] = op
-	o.goroutines.Go(func() {
+	group.Go(func() {
 		defer close(op.done)
 		warning, err := do(op)
 		o.mu.Lock()

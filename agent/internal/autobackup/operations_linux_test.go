@@ -182,3 +182,19 @@ func TestBackupsExpireAlthoughRequestsKeepPostponingTheSchedule(t *testing.T) {
 		}
 	})
 }
+
+func TestAgentStopsWithoutABlockedRestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var requests Operations
+		stop, deadShare := requests.accept(&operationEnv{}), make(chan struct{})
+		defer close(deadShare)
+		_, err := requests.start(cluster.Volume{}, api.VolumeOperation{Restore: true}, func(*operation) (string, error) {
+			<-deadShare
+			return "", nil
+		})
+		start := time.Now()
+		if stop(); err != nil || time.Since(start) != restoreStopTimeout {
+			t.Errorf("stopped after %v (%v), want %v", time.Since(start), err, restoreStopTimeout)
+		}
+	})
+}

@@ -51,7 +51,7 @@ type controller struct {
 	saveMu  sync.Mutex // guards written, and is held while the file is written
 	written []byte
 
-	copying    atomic.Bool // a move reads or writes the files; see mover.guarded
+	copying    atomic.Bool // a move reads or writes the files; see mover.trackCopy
 	knowsUsers bool        // see adoptUsers; guarded by turn
 
 	// The fields below are guarded by Manager.mu.
@@ -73,7 +73,7 @@ type controller struct {
 func (m *Manager) newController(id cluster.ID) *controller {
 	c := &controller{Manager: m, id: id, log: m.Logger.With("volume", id.String()), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1),
 		checks: m.newSlot(), flushes: m.newSlot(), saved: savedState{Boot: m.boot}, leases: map[*lease]bool{}}
-	c.store = m.local.OpenShared(c.reportContent)
+	c.store = m.local.OpenShared(c.reportContent, copierWriter{})
 	return c
 }
 

@@ -16,8 +16,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// envHelper makes `cluster agent` run RunHelper.
+// envHelper makes `cluster agent` run RunHelper. Its value is the helper's role.
 const envHelper = "CLUSTER_SHARE_HELPER"
+
+const roleHelper, roleCopier = "helper", "copier"
 
 // responseTimeout is how long a share may take to be mounted and checked.
 const responseTimeout = 10 * time.Second
@@ -73,10 +75,15 @@ func (r result) err() error {
 
 // RunHelper reports false unless this process is a helper, which performs requests until its input ends.
 func RunHelper(ctx context.Context) bool {
-	if os.Getenv(envHelper) == "" {
+	role := os.Getenv(envHelper)
+	if role == "" {
 		return false
 	}
 	unix.Umask(0o022)
+	if role == roleCopier {
+		runCopier(ctx)
+		return true
+	}
 	requests, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for out := (result{}); results.Encode(out) == nil; { // the first result says that the helper is ready
 		var r request

@@ -27,28 +27,40 @@ type helperProcess struct {
 	wait func() // returns when it has exited, which can take for ever
 }
 
-// startHelper returns once the helper is ready.
-func startHelper() (helperProcess, error) {
-	cmd := exec.Command("/proc/self/exe", "agent", "-dev")
-	cmd.Args[0], cmd.Dir, cmd.Env = "cluster-share-helper", "/", []string{envHelper + "=1"}
+// helperCommand returns the command for a helper, which the end of ctx kills.
+func helperCommand(ctx context.Context, role string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", "agent", "-dev")
+	cmd.Args[0], cmd.Env = "cluster-share-"+role, []string{envHelper + "=" + role}
+	return cmd
+}
+
+// startWithPipes starts a helper, and returns its standard input and output.
+func startWithPipes(cmd *exec.Cmd) (*json.Encoder, *json.Decoder, error) {
 	input, err := cmd.StdinPipe()
 	if err != nil {
-		return helperProcess{}, err
+		return nil, nil, err
 	}
 	output, err := cmd.StdoutPipe()
 	if err != nil {
 		input.Close()
+		return nil, nil, err
+	}
+	return json.NewEncoder(input), json.NewDecoder(output), cmd.Start()
+}
+
+// startHelper returns once the helper is ready.
+func startHelper() (helperProcess, error) {
+	cmd := helperCommand(context.Background(), roleHelper)
+	cmd.Dir = "/"
+	requests, results, err := startWithPipes(cmd)
+	if err != nil {
 		return helperProcess{}, err
 	}
-	results := json.NewDecoder(output)
 	call := func(r request) (out result, err error) {
-		if err = json.NewEncoder(input).Encode(r); err == nil {
+		if err = requests.Encode(r); err == nil {
 			err = results.Decode(&out)
 		}
 		return out, err
-	}
-	if err := cmd.Start(); err != nil {
-		return helperProcess{}, err
 	}
 	h := helperProcess{call, func() { _ = cmd.Process.Kill() }, func() { _ = cmd.Wait() }}
 	if err = results.Decode(new(result)); err != nil {

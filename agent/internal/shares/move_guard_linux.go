@@ -5,10 +5,28 @@ package shares
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
+
+// copierExitTimeout is how long an attempt waits for its copier after killing it.
+const copierExitTimeout = 2 * time.Second
+
+// trackCopy keeps other attempts from starting until end has returned. stop calls end, and waits for it
+// only briefly.
+func (m *mover) trackCopy(end func()) (stop func()) {
+	m.copying.Store(true)
+	return func() {
+		_ = new(diskio.Queue).Do(copierExitTimeout, func() error { // the next attempt reports a stuck copy
+			end()
+			m.copying.Store(false)
+			return nil
+		})
+	}
+}
 
 // guarded runs a step that reads and writes the volume's files. It returns early when ctx is done or a
 // share fails, because a system call on a dead share cannot be interrupted.
@@ -16,11 +34,8 @@ func (m *mover) guarded(ctx context.Context, v *cluster.Volume, step func(contex
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan error, 1)
-	m.copying.Store(true)
 	go func() { // the agent does not wait for it if it is stuck
-		err := step(ctx)
-		m.copying.Store(false)
-		done <- err
+		done <- step(ctx)
 		cancel(nil)
 	}()
 	for timeutil.Sleep(ctx, recheckInterval) {

@@ -8,24 +8,17 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/fstree"
 	"github.com/cluster/cluster/internal/timeutil"
-	"github.com/cluster/cluster/internal/treecopy"
 	"github.com/cluster/cluster/server/api"
 )
 
-const (
-	// cutoverThreshold ends the live passes: after a shorter pass, little is left for the final one.
-	cutoverThreshold = 2 * time.Second
-	maxLivePasses    = 5
-	// maxMoveRetryDelay limits the time between attempts, each of which copies everything again.
-	maxMoveRetryDelay = 5 * time.Minute
-)
+// maxMoveRetryDelay limits the time between attempts, each of which copies everything again.
+const maxMoveRetryDelay = 5 * time.Minute
 
 // mover runs one move.
 type mover struct {
@@ -117,8 +110,15 @@ func (m *mover) attempt(ctx context.Context) error {
 		return err
 	}
 	done.Attempt = v.ClassMove.Attempt
-	mirror := treecopy.NewMirror(source, target)
-	if err := m.guarded(ctx, v, func(ctx context.Context) error { return m.copyLive(ctx, mirror) }); err != nil {
+	helper, err := startCopier(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer m.trackCopy(helper.close)()
+	m.setProgress(func(p *cluster.VolumeProgress) {
+		*p = cluster.VolumeProgress{Doing: "copying while tasks keep running"}
+	})
+	if err := m.copyWith(ctx, v, helper, copyRequest{copyLive, source, target}); err != nil {
 		return err
 	}
 	if now, err := m.report(ctx, api.ClassMoveReport{Done: cluster.MoveCopying, Attempt: done.Attempt}); err != nil || !m.isCurrent(now) {
@@ -130,11 +130,8 @@ func (m *mover) attempt(ctx context.Context) error {
 	}
 	defer unlock()
 	m.setProgress(func(p *cluster.VolumeProgress) { p.Doing = "copying the remaining changes" })
-	if err := m.guarded(ctx, v, func(ctx context.Context) error { return finishCopy(ctx, mirror, source, target) }); err != nil {
+	if err := m.copyWith(ctx, v, helper, copyRequest{copyFinal, source, target}); err != nil {
 		return err
-	}
-	if warning := mirror.Warning(); warning != "" {
-		m.log.Warn("the moved volume differs from the original", "why", warning)
 	}
 	_, err = m.report(ctx, done) // package nodevolumes then completes or removes the local copy
 	return err
@@ -196,25 +193,16 @@ func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, source stri
 	return dataPath(move.Share, r.MountPoint, move.Directory), done, nil
 }
 
-// copyLive copies the volume while its tasks run.
-func (m *mover) copyLive(ctx context.Context, mirror *treecopy.Mirror) error {
-	m.setProgress(func(p *cluster.VolumeProgress) {
-		*p = cluster.VolumeProgress{Doing: "copying while tasks keep running"}
+// copyWith has the copier perform a step of the move.
+func (m *mover) copyWith(ctx context.Context, v *cluster.Volume, c *copier, r copyRequest) error {
+	return m.guarded(ctx, v, func(ctx context.Context) error {
+		c.send(r)
+		result, err := c.await(ctx, func(bytes int64) { m.setProgress(func(p *cluster.VolumeProgress) { p.Bytes += bytes }) })
+		if err == nil && r.Step == copyFinal && result.Warning != "" {
+			m.log.Warn("the moved volume differs from the original", "why", result.Warning)
+		}
+		return err
 	})
-	mirror.Copied = func(bytes int64) { m.setProgress(func(p *cluster.VolumeProgress) { p.Bytes += bytes }) }
-	for range maxLivePasses {
-		start := time.Now()
-		if err := mirror.Update(ctx); err != nil {
-			return err
-		}
-		if time.Since(start) < cutoverThreshold {
-			break
-		}
-	}
-	if skipped := mirror.Skipped(); len(skipped) > 0 {
-		return fmt.Errorf("the device files %.200s cannot be created there: remove them", strings.Join(skipped, ", "))
-	}
-	return nil
 }
 
 // lockSource waits until the volume's tasks have stopped and flushed their writes. None starts on the
@@ -244,18 +232,4 @@ func (m *mover) tryLockSource(ctx context.Context, v *cluster.Volume) (unlock fu
 	}
 	_, release, err := m.Use(ctx, v.ID, work.ShareUse{Claim: cluster.ClaimMaintenance})
 	return func() { _ = release() }, err
-}
-
-// finishCopy makes the target equal to a source that no longer changes, and durable.
-func finishCopy(ctx context.Context, mirror *treecopy.Mirror, source, target string) error {
-	if err := treecopy.Revalidate(ctx, source); err != nil {
-		return err
-	}
-	if err := mirror.Update(ctx); err != nil {
-		return err
-	}
-	if err := treecopy.SyncFilesystem(target); err != nil {
-		return err
-	}
-	return treecopy.VerifyNames(ctx, source, target)
 }

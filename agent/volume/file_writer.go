@@ -1,0 +1,65 @@
+// This file has the steps of restores and uploads that write files, which another process can perform.
+
+package volume
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
+)
+
+// FileWriter writes files into a volume. On success they are synced to disk. Nothing is written after a
+// method has returned.
+type FileWriter interface {
+	// ExtractBackup is like [Read].
+	ExtractBackup(ctx context.Context, from io.Reader, dir string) (Sum, error)
+	// ExtractUpload extracts the whole of a checked tar archive over the content of dir.
+	ExtractUpload(ctx context.Context, archive *os.File, dir string) (Uploaded, error)
+}
+
+// Uploaded is the result of an upload.
+type Uploaded struct {
+	Owned   bool   // the archive has set the owner of the top directory
+	Warning string // the metadata that a file server has not stored, or ""
+}
+
+// LocalWriter is the FileWriter that works in the calling process.
+type LocalWriter struct{}
+
+// ExtractBackup implements [FileWriter].
+func (LocalWriter) ExtractBackup(ctx context.Context, from io.Reader, dir string) (Sum, error) {
+	return Read(ctx, from, dir)
+}
+
+// ExtractUpload implements [FileWriter].
+func (LocalWriter) ExtractUpload(ctx context.Context, archive *os.File, dir string) (Uploaded, error) {
+	root, err := fstree.OpenRoot(dir)
+	if err != nil {
+		return Uploaded{}, err
+	}
+	defer root.Close()
+	x := treecopy.NewExtractor(root)
+	err = readSpool(ctx, archive, func(h *tar.Header, content io.Reader) error {
+		h.PAXRecords = nil // the extended attributes of other systems cannot be set
+		return x.Extract(h, content)
+	})
+	if err = errors.Join(err, x.Finish()); err != nil {
+		return Uploaded{}, fmt.Errorf("only some files were copied: %w", err)
+	}
+	return Uploaded{Owned: x.HasDir("."), Warning: x.Warning()}, treecopy.SyncFilesystem(dir)
+}
+
+// readSpool calls each for every entry of a stored archive, from its start.
+func readSpool(ctx context.Context, spool *os.File, each func(*tar.Header, io.Reader) error) error {
+	if _, err := spool.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	return treecopy.ReadArchive(ctx, bufio.NewReader(spool), each)
+}
