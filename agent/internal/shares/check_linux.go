@@ -105,6 +105,28 @@ func (c *controller) noteCheck(share *cluster.Share, cause string) *cluster.Disk
 	return c.failure
 }
 
+// noteFlushError records a failed flush. A timeout does not count: the share may only be slow, and the
+// checks find a dead one.
+func (c *controller) noteFlushError(share *cluster.Share, err error) {
+	if cluster.CodeOf(err) == cluster.CodeUnavailable {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.flushErrors++; c.flushErrors == 1 {
+		c.flushFailure = cluster.DiskFailure{Kind: cluster.DiskShareFailed, Path: share.String(), Since: time.Now().Unix()}
+	}
+	c.flushFailure.Cause = "the node cannot flush its writes: " + err.Error()
+}
+
+// reportedFailureLocked returns the failure of the checks, or else that of the flushes, or nil.
+func (c *controller) reportedFailureLocked() *cluster.DiskFailure {
+	if c.failure == nil && c.flushErrors >= maxFlushErrors {
+		return &c.flushFailure
+	}
+	return c.failure
+}
+
 // startCheck starts a check in the background if one is due.
 func (c *controller) startCheck(ctx context.Context, background func(func())) {
 	c.mu.Lock()

@@ -33,6 +33,9 @@ const (
 	idleRecheckInterval, quickRechecks = 30 * time.Second, 5 * time.Minute
 	// flushTimeout limits one attempt. The next one continues, because a flush cannot be interrupted.
 	flushTimeout = time.Minute
+	// maxFlushErrors is how many flushes fail in a row before that is reported. The kernel reports a failed
+	// write once, so the second attempt usually succeeds.
+	maxFlushErrors = 3
 	// idleTimeout is how long a controller outlasts the last request for its volume.
 	idleTimeout = 5 * time.Second
 )
@@ -68,6 +71,9 @@ type controller struct {
 	flushing    bool      // likewise
 	neededAt    time.Time // of the last request for the volume
 	mover       *mover
+	// flushErrors counts the failed attempts of the flush that is due, and flushFailure describes the last.
+	flushErrors  int
+	flushFailure cluster.DiskFailure
 }
 
 func (m *Manager) newController(id cluster.ID) *controller {
@@ -327,8 +333,11 @@ func (c *controller) step(ctx context.Context, background func(func())) (step, e
 	c.forgetFinishedAllocs()
 	c.mu.Lock()
 	s, record := c.situationLocked(), c.saved.Record
-	c.mu.Unlock()
 	next := decide(s)
+	if next != stepFlush {
+		c.flushErrors = 0
+	}
+	c.mu.Unlock()
 	switch next {
 	case stepAbandon:
 		err = c.abandon(ctx, "it was deleted, or has moved")
@@ -404,6 +413,7 @@ func (c *controller) startFlush(ctx context.Context, s situation, background fun
 		err := c.flushes.run(ctx, flushTimeout, c.flushRequest(at)).err()
 		if err != nil && ctx.Err() == nil {
 			c.log.Warn("cannot flush a shared volume, so this node keeps its claim; retrying", "err", err)
+			c.noteFlushError(&at.Share, err)
 			timeutil.Sleep(ctx, checkInterval/3)
 		}
 		c.mu.Lock()

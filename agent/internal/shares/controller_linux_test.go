@@ -36,7 +36,7 @@ type world struct {
 	mu                 sync.Mutex
 	record             cluster.Volume
 	noServers, deadNAS bool
-	mounted            bool
+	mounted, badFlush  bool
 	helpers            int // that are running
 	active             map[cluster.ID]bool
 	running            []*cluster.Allocation
@@ -192,6 +192,8 @@ func (w *world) perform(ctx context.Context, r request) result {
 	case r.Action == actionUnmount && w.mounted:
 		w.mounted = false
 		w.event("unmount force=%v", r.Force)
+	case r.Action == actionFlush && w.badFlush:
+		return result{Failure: "input/output error", Code: cluster.CodeRejected}
 	case r.Action == actionFlush:
 		w.event("flush")
 	}
@@ -305,6 +307,26 @@ func TestClaimIsKeptWhileTheShareIsDead(t *testing.T) {
 		w.pass(time.Minute)
 		if events := strings.Join(w.events, ", "); !strings.Contains(events, `flush, lower to ""`) || w.mounted || len(w.manager.Failures()) > 0 {
 			t.Errorf("after the share is back: %s; failures %v", events, w.manager.Failures())
+		}
+	})
+}
+
+func TestFlushThatKeepsFailingIsReported(t *testing.T) {
+	runWorld(t, WatchdogConfig{}, func(w *world) {
+		w.mustStart(1, writer)
+		w.mustStart(2, reader)
+		w.change(func() { w.badFlush = true })
+		w.finish(1)
+		if w.expect(time.Second, "mount, claim single-node 0s"); len(w.manager.Failures()) > 0 {
+			t.Errorf("after one error, failures = %+v", w.manager.Failures())
+		}
+		w.expect(time.Minute, "")
+		if failures := w.manager.Failures(); len(failures) != 1 || !strings.Contains(failures[0].Cause, "flush its writes: input/output error") {
+			t.Errorf("after repeated errors, failures = %+v", failures)
+		}
+		w.change(func() { w.badFlush = false })
+		if w.expect(time.Minute, `flush, lower to ""`); len(w.manager.Failures()) > 0 {
+			t.Errorf("after the flush, failures = %+v", w.manager.Failures())
 		}
 	})
 }

@@ -256,13 +256,13 @@ func (m *Manager) Lookup(ctx context.Context, namespace, name string) (bool, err
 	return v != nil, nil
 }
 
-// Failures returns the shared volumes that this node cannot reach, by name.
+// Failures returns the shared volumes that this node cannot reach or flush, by ID.
 func (m *Manager) Failures() (all []cluster.VolumeFailure) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range m.controllers {
-		if v := c.saved.Record; c.failure != nil && v != nil && v.Share != nil {
-			all = append(all, cluster.VolumeFailure{ID: v.ID, Namespace: v.Namespace, Name: v.Name, DiskFailure: *c.failure})
+		if v, failure := c.saved.Record, c.reportedFailureLocked(); failure != nil && v != nil && v.Share != nil {
+			all = append(all, cluster.VolumeFailure{ID: v.ID, Namespace: v.Namespace, Name: v.Name, DiskFailure: *failure})
 		}
 	}
 	slices.SortFunc(all, func(a, b cluster.VolumeFailure) int { return a.ID.Compare(b.ID) })
