@@ -80,6 +80,7 @@ type sharedJob struct {
 	name, image, user string
 	args, volumes     []string
 	request           string // further attributes of the volume blocks
+	subpath           string
 	batch, populate   bool
 }
 
@@ -92,7 +93,7 @@ func (c sharedCluster) submit(j sharedJob) {
 	}
 	for _, name := range j.volumes {
 		group += fmt.Sprintf("volume %q {\ntype = \"host\"\nsource = %[1]q\n%s\n}\n", name, j.request)
-		mounts += fmt.Sprintf("volume_mount {\nvolume = %q\ndestination = \"/data/%[1]s\"\npopulate = %t\n}\n", name, j.populate)
+		mounts += fmt.Sprintf("volume_mount {\nvolume = %q\ndestination = \"/data/%[1]s\"\npopulate = %t\nsubpath = %q\n}\n", name, j.populate, j.subpath)
 	}
 	var args []string
 	for _, arg := range j.args {

@@ -22,6 +22,7 @@ func TestSharedVolumeUsage(t *testing.T) {
 	c.step("mount-errors", c.mountErrors)
 	c.step("mount-options", c.mountOptions)
 	c.step("owners", c.owners)
+	c.step("subpath", c.subpathOfPrivateVolume)
 	c.step("move", c.moveBetweenClasses)
 	c.step("compose", c.composeProject)
 	c.step("outage-during-restore", c.outageDuringRestore)
@@ -133,6 +134,16 @@ func (c sharedCluster) owners() {
 		c.cli("volume delete %s", name)
 		c.run(c.nas, "test ! -e $(dirname %s)", path)
 	}
+}
+
+// subpathOfPrivateVolume creates and mounts a directory below one that root cannot enter.
+func (c sharedCluster) subpathOfPrivateVolume() {
+	c.cli("volume create -class root-squash -owner 999:998 -name private")
+	c.run(c.nas, "chmod 700 %s", c.pathOnNAS("private"))
+	job := shellJob("subpath", "999:998", "touch /data/private/file", "private")
+	job.subpath = "app/cache"
+	c.runBatch(job)
+	c.run(c.nas, "test -e %s/app/cache/file", c.pathOnNAS("private"))
 }
 
 // moveBetweenClasses takes a tree through all kinds of share. SMB keeps only its content.

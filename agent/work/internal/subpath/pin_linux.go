@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // mountPointName is the only entry of a pin's directory.
@@ -16,7 +18,11 @@ const mountPointName = "mount"
 // Pin mounts subpath of the directory volume below the directory pins, which it creates, and returns
 // the mount point. Symlinks are followed only while they stay in the volume.
 func Pin(pins, volume, subpath string) (source string, err error) {
-	target, err := openBeneath(volume, subpath)
+	var target *os.File
+	err = fstree.AsOwner(filepath.Join(volume, subpath), func() (err error) {
+		target, err = openBeneath(volume, subpath)
+		return err
+	})
 	if err != nil {
 		return "", err
 	}
