@@ -50,6 +50,10 @@ func (di *DiagnosisInput) AdviseRestore(v *Volume) RestoreAdvice {
 		a.Details = append(a.Details, fmt.Sprintf("a manual backup is only %s old: to restore that one, "+
 			"omit -stored and add its location, %s", di.backupAge(v.Backup), v.Backup.Place))
 	}
+	if v.Share != nil && a.Cause != "" {
+		a.Details = append(a.Details, "a restore is refused while another node reaches the share: in that case, drain node "+
+			di.node(v.Holder()).Name+", and reboot it if it keeps its claim")
+	}
 	if b.Encrypted() {
 		a.Text += "; the backup is encrypted, and the command asks for " + identityOf(host.Recipients)
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/internal/replicas/replicastest"
+	"github.com/cluster/cluster/server/internal/shares"
+	"github.com/cluster/cluster/server/internal/volumes"
 )
 
 func TestDeadFileServerIsOneProblem(t *testing.T) {
@@ -56,5 +58,15 @@ func TestClaimOfADownNodeNamesItsRelease(t *testing.T) {
 		if advised := in.Diagnose().Causes[0].Remedies[0].Command == release; got != c.want || advised != c.want {
 			t.Errorf("%+v: problem %v, advice in the diagnosis %v; want %v", c.claim, got, advised, c.want)
 		}
+	}
+}
+
+func TestRestoreAdviceForAShareNamesTheDrain(t *testing.T) {
+	w := replicastest.New(t)
+	w.AddShared("data")
+	w.Unreachable(nodeA, "data")
+	v := shares.Volumes(w.Snapshot())[0]
+	if got := volumes.AdviseRestore(w.Snapshot(), v, w.Now); !strings.Contains(strings.Join(got.Details, "\n"), "drain node a") {
+		t.Errorf("advice = %+v, want the remedy for a share that other nodes reach", got)
 	}
 }
