@@ -78,7 +78,7 @@ func (p *planner) adoptPaths(context.Context) error {
 	p.plan.Record = p.bundle.Record.Clone()
 	for _, v := range p.usedVolumes() {
 		if _, exists := p.volumes[v.Name]; exists && !v.External && !slices.Contains(p.record.Volumes, v.Name) {
-			if v.Share == nil { // operators register shares for those who may not
+			if v.Share == nil { // an operator registers the share if the deployment's token may not
 				p.warn(warning("volume %q was not created by project %q: it is used as it is, and `down -v` keeps it", v.Name, p.config.Name))
 			}
 			if decided := p.plan.Record.Paths[v.Path]; v.Path != "" && !decided.Seeded {

@@ -128,7 +128,7 @@ func (d *Destination) reopen(name string, dir fs.FileInfo) error {
 	return fstree.AsOwnerIn(d.root, name, func() error { return d.root.Chmod(name, dir.Mode()|d.workingMode()) })
 }
 
-// asCurrentOwner calls apply with the metadata that the entry can have, as a user who may set it. The
+// asCurrentOwner calls apply with the metadata that the entry can have, as the entry's current owner. The
 // top directory keeps its mode if it cannot get its owner, who would be locked out otherwise.
 func (d *Destination) asCurrentOwner(h *tar.Header, apply func(*tar.Header) error) error {
 	if !d.restricted {
