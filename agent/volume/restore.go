@@ -136,6 +136,10 @@ func (m *Manager) removeStaging(v cluster.Volume) error {
 // directory itself stays, because it may be a mount point. Meanwhile the volume is marked
 // incomplete, so that no task can use it.
 func (m *Manager) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry) error {
+	// A backup can contain the staging directory of an interrupted restore, which cannot be moved up.
+	if err := fstree.RemoveAllIn(root, filepath.Join(stagingDirName, stagingDirName)); err != nil {
+		return err
+	}
 	if err := m.setIncomplete(r, true); err != nil {
 		return err
 	}

@@ -94,6 +94,26 @@ func TestRestoreIsAtomic(t *testing.T) {
 	}
 }
 
+func TestBackupWithAStagingDirectoryIsRestored(t *testing.T) {
+	m, request := openManager(t, t.TempDir()), volumeRequest(1, "data")
+	request.HostPath = t.TempDir()
+	v, err := m.Create(request)
+	for _, name := range []string{"rows", stagingDirName + "/partial"} {
+		err = errors.Join(err, os.MkdirAll(filepath.Join(v.HostPath, name), 0o700))
+	}
+	var stream bytes.Buffer
+	if err == nil {
+		_, err = Write(t.Context(), &stream, v.HostPath)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = m.Restore(t.Context(), v.ID, &stream, true)
+	if got, _ := os.ReadDir(v.HostPath); err != nil || len(got) != 1 || got[0].Name() != "rows" {
+		t.Errorf("restored %v, %v; want only rows", got, err)
+	}
+}
+
 // failingReader calls itself on Read and then returns an error.
 type failingReader func()
 

@@ -36,6 +36,28 @@ func (m *Manager) save(r volumeMeta) error {
 	return m.saveShared(r.Half, r.Owned)
 }
 
+// CleanUpRestore removes what an interrupted restore has left in a shared volume, as Open does for local
+// ones. The node must have a claim for writing, so that no other node is restoring the volume.
+func (m *Manager) CleanUpRestore(id cluster.ID) error {
+	r, err := m.lookup(id)
+	if err != nil {
+		return err
+	}
+	staging, _ := m.stagingDir(r.Volume)
+	if fstree.AsOwner(staging, func() error { _, err := os.Lstat(staging); return err }) != nil {
+		return nil
+	}
+	release, err := m.Hold(id, "the files of an interrupted restore are being removed")
+	if err != nil {
+		return err
+	}
+	defer release()
+	if m.AwaitsRestore(id) { // they may be the only copy
+		return nil
+	}
+	return m.removeStaging(r.Volume)
+}
+
 // MakeSharedDir creates a volume's directory in a share, with the owner and mode in its parameters. If
 // the server decides the owner, as with root_squash, the default mode lets the tasks of any user write.
 func MakeSharedDir(path string, parameters map[string]string) error {

@@ -81,6 +81,11 @@ func (m *Manager) Use(ctx context.Context, id cluster.ID, use work.ShareUse) (st
 	if err != nil {
 		return nil, nil, fmt.Errorf("open volume %q: %w", v.Name, err)
 	}
+	if use.Alloc != nil && use.Claim.Writes() {
+		if err := c.store.CleanUpRestore(id); err != nil {
+			c.log.Warn("cannot remove the files of an interrupted restore; the next task that writes tries again", "err", err)
+		}
+	}
 	return c.store, func() error {
 		defer c.removeLease(l)
 		return c.confirm(ctx, l)

@@ -331,6 +331,25 @@ func TestFlushThatKeepsFailingIsReported(t *testing.T) {
 	})
 }
 
+func TestWriterRemovesTheFilesOfAnInterruptedRestore(t *testing.T) {
+	runWorld(t, WatchdogConfig{}, func(w *world) {
+		staging := w.dir + "/mounts/" + volumeID.String() + "/.cluster-coming"
+		noError(w.t, os.MkdirAll(staging+"/partial", 0o700))
+		w.change(func() { w.record.Sharing.Incomplete = true }) // they may be the only copy
+		w.mustWait(1, cluster.VolumeAwaitsRestore)
+		w.change(func() { w.record.Sharing.Incomplete = false })
+		w.pass(time.Second)
+		w.mustStart(2, reader)
+		if _, err := os.Stat(staging); err != nil {
+			t.Errorf("before a writer has the claim: %v", err)
+		}
+		w.mustStart(1, writer)
+		if _, err := os.Stat(staging); !os.IsNotExist(err) {
+			t.Errorf("the writer sees the staging directory (%v)", err)
+		}
+	})
+}
+
 func TestNodeThatCannotMountTakesNoClaim(t *testing.T) {
 	runWorld(t, WatchdogConfig{}, func(w *world) {
 		w.change(func() { w.deadNAS = true })
