@@ -11,9 +11,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"sync"
 	"syscall"
 
 	"github.com/cluster/cluster/agent/volume"
@@ -24,11 +26,13 @@ type copier struct {
 	cmd      *exec.Cmd
 	requests *json.Encoder
 	events   *json.Decoder
+	wait     func() error // cmd.Wait, for several callers
 }
 
 // startCopier starts a copier that can read input, unless that is nil. The end of ctx kills it.
 func startCopier(ctx context.Context, input *os.File) (*copier, error) {
 	cmd := helperCommand(ctx, roleCopier)
+	cmd.Stderr = os.Stderr // a panic appears in the agent's log
 	if input != nil {
 		cmd.ExtraFiles = []*os.File{input}
 	}
@@ -36,7 +40,7 @@ func startCopier(ctx context.Context, input *os.File) (*copier, error) {
 	if err != nil {
 		return nil, copierFailure(ctx, err)
 	}
-	return &copier{cmd, requests, events}, nil
+	return &copier{cmd, requests, events, sync.OnceValue(cmd.Wait)}, nil
 }
 
 // copierFailure has no error code, because a request whose body has been read must not be retried.
@@ -47,7 +51,7 @@ func copierFailure(ctx context.Context, err error) error {
 // close kills the copier, and returns once it cannot write any more. On a dead share that takes for ever.
 func (c *copier) close() {
 	_ = c.cmd.Process.Kill() // it may have exited
-	_ = c.cmd.Wait()
+	_ = c.wait()
 }
 
 func (c *copier) send(r copyRequest) { _ = c.requests.Encode(r) } // await reports a copier that has exited
@@ -59,7 +63,8 @@ func (c *copier) await(ctx context.Context, progress func(bytes int64)) (copyEve
 	for {
 		var event copyEvent
 		if err := c.events.Decode(&event); err != nil {
-			return event, copierFailure(ctx, err)
+			c.close()
+			return event, copierFailure(ctx, cmp.Or(c.wait(), err))
 		}
 		if event.Done {
 			return event, event.Failure.err()
@@ -100,5 +105,8 @@ func (copierWriter) ExtractUpload(ctx context.Context, archive *os.File, dir str
 	defer c.close()
 	c.send(copyRequest{Step: copyUpload, Target: dir})
 	result, err := c.await(ctx, nil)
+	if !result.Done {
+		err = fmt.Errorf("%w: files may be missing or incomplete, so run the command again", err)
+	}
 	return result.Uploaded, err
 }

@@ -161,3 +161,14 @@ func TestBusyCopierExitsWithTheAgent(t *testing.T) {
 	cmd.Stdin, cmd.ExtraFiles = bytes.NewReader(request), []*os.File{input}
 	noError(t, cmd.Run())
 }
+
+func TestKilledCopierReportsItsSignal(t *testing.T) {
+	t.Parallel()
+	c, err := startCopier(t.Context(), nil)
+	noError(t, err)
+	defer c.close()
+	noError(t, c.cmd.Process.Kill())
+	if _, err := c.await(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "signal: killed") {
+		t.Errorf("error = %v, want the signal", err)
+	}
+}
