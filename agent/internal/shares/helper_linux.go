@@ -33,6 +33,7 @@ var (
 type action string
 
 const (
+	actionMount   action = "mount"
 	actionCheck   action = "check"
 	actionCreate  action = "create"
 	actionRemove  action = "remove"
@@ -140,6 +141,8 @@ func (r *request) performInShare(ctx context.Context) (identity cluster.ShareIde
 		return identity, err
 	}
 	switch r.Action {
+	case actionMount:
+		return identity, nil
 	case actionTest:
 		return identity, s.test()
 	case actionRemove:

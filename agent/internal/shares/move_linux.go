@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/agent/work"
@@ -119,6 +120,9 @@ func (m *mover) attempt(ctx context.Context) error {
 		*p = cluster.VolumeProgress{Doing: "copying while tasks keep running"}
 	})
 	if err := m.copyWith(ctx, v, helper, copyRequest{copyLive, source, target}); err != nil {
+		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // other volumes need the space until the retry
+			_, _, _ = m.createTarget(ctx, v, source, response) // the retry reports its error
+		}
 		return err
 	}
 	if now, err := m.report(ctx, api.ClassMoveReport{Done: cluster.MoveCopying, Attempt: done.Attempt}); err != nil || !m.isCurrent(now) {
@@ -176,7 +180,8 @@ func (m *mover) createTarget(ctx context.Context, v *cluster.Volume, source stri
 		r.Parameters = map[string]string{"uid": strconv.Itoa(owner.UID), "gid": strconv.Itoa(owner.GID)}
 	}
 	var out result
-	for _, r.Action = range []action{actionTest, actionRemove, actionCreate} {
+	// The mount finds a dead share quickly. The test needs space, which an earlier copy may have taken.
+	for _, r.Action = range []action{actionMount, actionRemove, actionTest, actionCreate} {
 		timeout := responseTimeout
 		if r.Action == actionRemove {
 			timeout = removalTimeout
