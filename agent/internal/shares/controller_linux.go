@@ -74,6 +74,9 @@ type controller struct {
 	// flushErrors counts the failed attempts of the flush that is due, and flushFailure describes the last.
 	flushErrors  int
 	flushFailure cluster.DiskFailure
+	// awaitsRecord keeps a controller whose file had no record until the servers respond. The node may
+	// have a claim, and the leader does not remind a node that still has allocations on the volume.
+	awaitsRecord bool
 }
 
 func (m *Manager) newController(id cluster.ID) *controller {
@@ -114,7 +117,7 @@ func (c *controller) setRecordLocked(v *cluster.Volume) {
 			c.failure = nil
 		}
 	}
-	c.saved.Record = v
+	c.saved.Record, c.awaitsRecord = v, false
 	c.signal()
 }
 
@@ -250,7 +253,7 @@ func (c *controller) needsLocked(last step) (busy, unneeded bool) {
 	s, v := c.situationLocked(), c.saved.Record
 	busy = last != stepNone || decide(s) != stepNone || s.InUse || c.failure != nil || c.checkWanted || c.flushing ||
 		c.copying.Load() || time.Since(c.neededAt) < idleTimeout
-	return busy, !busy && c.mover == nil && (v == nil || v.NodeID != c.Self)
+	return busy, !busy && !c.awaitsRecord && c.mover == nil && (v == nil || v.NodeID != c.Self)
 }
 
 func (c *controller) situationLocked() situation {

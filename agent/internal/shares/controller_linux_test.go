@@ -376,17 +376,42 @@ func TestAgentRestartKeepsTheClaimAndRebootEndsIt(t *testing.T) {
 	})
 }
 
+func (w *world) restartWithDamagedFile() {
+	w.stop()
+	if err := os.WriteFile(statePath(w.dir+"/shares", volumeID), nil, 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+	w.start("first boot")
+}
+
 func TestDamagedStateFileDoesNotReleaseTheClaim(t *testing.T) {
+	for _, restartsWithoutServers := range []int{0, 1, 2} {
+		runWorld(t, WatchdogConfig{}, func(w *world) {
+			w.mustStart(1, writer)
+			w.change(func() { w.noServers = restartsWithoutServers > 0 })
+			w.restartWithDamagedFile()
+			w.expect(time.Minute, "mount, claim single-node 0s")
+			if restartsWithoutServers > 1 { // this agent reads a valid file without a record
+				w.stop()
+				w.start("first boot")
+			}
+			w.change(func() { w.noServers = false })
+			w.expect(time.Minute, "")
+			w.finish(1)
+			w.expect(time.Second, `flush, lower to "", unmount force=false`)
+		})
+	}
+}
+
+func TestDamagedStateFileOfAnUnusedVolumeIsRemoved(t *testing.T) {
 	runWorld(t, WatchdogConfig{}, func(w *world) {
 		w.mustStart(1, writer)
-		w.stop()
-		if err := os.WriteFile(statePath(w.dir+"/shares", volumeID), nil, 0o600); err != nil {
-			t.Fatal(err)
+		w.change(func() { w.record.Share, w.record.Sharing.Claims = nil, nil }) // it has become local
+		w.restartWithDamagedFile()
+		w.pass(time.Minute)
+		if _, err := os.Stat(statePath(w.dir+"/shares", volumeID)); !errors.Is(err, os.ErrNotExist) {
+			w.t.Errorf("the state file remains: %v", err)
 		}
-		w.start("first boot")
-		w.expect(time.Minute, "mount, claim single-node 0s")
-		w.finish(1)
-		w.expect(time.Second, `flush, lower to "", unmount force=false`)
 	})
 }
 

@@ -102,7 +102,8 @@ func (m *Manager) Open(host work.ShareHost, local *volume.Manager, boot string) 
 		if c.saved, err = readState(statePath(m.Dir, id), boot); err != nil {
 			m.Logger.Warn("cannot read the state of a shared volume; that is normal after a power loss", "volume", id, "err", err)
 		}
-		c.knowsUsers, m.controllers[id] = err == nil, c
+		c.awaitsRecord = err != nil || c.saved.Record == nil
+		c.knowsUsers, m.controllers[id] = !c.awaitsRecord, c
 	}
 }
 
