@@ -75,7 +75,7 @@ var allowedImports = map[string][]string{
 	"e2e/parity":           {"server/api"},
 	"e2e/bench/failover":   {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
 	"e2e/bench/scale":      {"server/api", "server/link", "server/pki", "e2e/fleet"},
-	"e2e/fleet":            {"server/api", "e2e/lan"},
+	"e2e/fleet":            {"server/api", "e2e/lan", "internal/netlinktest"},
 	"e2e/load":             {"e2e/fleet"},
 
 	"agent/internal/firewall": {"e2e/lan"}, // tests only
@@ -178,7 +178,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/netlinktest", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/internal/builder", "cmd/internal/dotenv"},
@@ -335,7 +335,7 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 			if s.isTest() && (inner == "driver/drivertest" || inner == "driver/internal/optiontest") && strings.HasPrefix(s.dir, "driver/") {
 				continue
 			}
-			if s.isTest() && (inner == "internal/testhost" || inner == "server/internal/replicas/replicastest") || inner == "server/internal/metakey" {
+			if s.isTest() && (inner == "internal/testhost" || inner == "internal/netlinktest" || inner == "server/internal/replicas/replicastest") || inner == "server/internal/metakey" {
 				continue
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {

@@ -14,13 +14,12 @@ import (
 	"sync"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/netlinktest"
 	"github.com/cluster/cluster/internal/testhost"
 )
 
@@ -461,18 +460,5 @@ func TestLeaveCleansUpWithoutNftables(t *testing.T) {
 // withNetfilterError runs f on a thread on which opening a netfilter socket fails with the given
 // error.
 func withNetfilterError(t *testing.T, reason unix.Errno, f func()) {
-	filter := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, {Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_SOCKET, Jf: 5},
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 16}, {Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.AF_NETLINK, Jf: 3},
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 32}, {Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.NETLINK_NETFILTER, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(reason)}, {Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
-	}
-	var err error
-	container.OnLockedThread(func() {
-		program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-		if err = unix.Prctl(unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program)), 0, 0); err == nil {
-			f()
-		}
-	})
-	check(t, err)
+	check(t, netlinktest.Deny(netlinktest.Netfilter, reason, func() error { f(); return nil }))
 }

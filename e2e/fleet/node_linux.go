@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/netlinktest"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -115,7 +116,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 	cmd.Stdout, cmd.Stderr = log, log
 	start := cmd.Start
 	if n.noNftables {
-		start = func() error { return startWithoutNftables(cmd) }
+		start = func() error { return netlinktest.Deny(netlinktest.Netfilter, syscall.EPROTONOSUPPORT, cmd.Start) }
 	}
 	if err := start(); err != nil {
 		return fmt.Errorf("start agent on %s: %w", n.Name, err)
