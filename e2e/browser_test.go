@@ -6,8 +6,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/cluster/cluster/internal/netlinktest"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
 
@@ -68,12 +70,20 @@ func TestWebUI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	nestedTests{dir: "browser", env: []string{
+	browser := nestedTests{dir: "browser", env: []string{
 		"CLUSTER_UI=" + address, "CLUSTER_UI_HTTPS=" + strings.Replace(encrypted, "http:", "https:", 1),
 		"CLUSTER_PROVIDER=" + provider.URL, "CLUSTER_ADDR=unix://" + w.socket("attic"),
 		"CLUSTER_BIN=" + w.cluster, "HELLO_BIN=" + binaries.hello, "CLUSTER_SCREENSHOTS=" + screenshots,
 		"CLUSTER_AXE=" + fetchAxeCore(t, w.dir), "CLUSTER_BACKUP_IDENTITY=" + identity,
-	}}.runAsSubtests(t)
+	}}.command(t)
+	// Chromium aborts requests when the host's interfaces or addresses change, as they do in the
+	// tests that run beside this one. Without netlink it does not notice.
+	var events []byte
+	err = netlinktest.Deny(netlinktest.Route, syscall.EPROTONOSUPPORT, func() (err error) {
+		events, err = browser.CombinedOutput()
+		return err
+	})
+	reportNested(t, browser, events, err)
 	t.Logf("screenshots are in %s", screenshots)
 }
 

@@ -72,7 +72,7 @@ func reportNested(t *testing.T, cmd *exec.Cmd, events []byte, exit error) {
 	check(t, report.Read(bytes.NewReader(events)))
 	summary := testreport.Summary{Run: testreport.RunPattern(cmd.Args)}
 	if !report.WriteSummary(&output, summary) || exit != nil {
-		t.Errorf("the tests in %s did not pass (%v):\n%s", cmd.Dir, cmd.ProcessState, &output)
+		t.Errorf("the tests in %s did not pass (%v):\n%s", cmd.Dir, exit, &output)
 	}
 	for _, outcome := range report.Outcomes() {
 		t.Run(outcome.Name, func(t *testing.T) {

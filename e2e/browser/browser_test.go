@@ -178,20 +178,10 @@ func (p *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	get(p, chromedp.Steps(steps...))
 }
 
-// load navigates to an address. It retries, because Chromium aborts when another test adds or
-// removes a network interface.
+// load navigates to an address.
 func (p *tab) load(address string) {
 	p.t.Helper()
-	for range 10 {
-		_, err := try(p, chromedp.Navigate(address))
-		if err == nil {
-			return
-		}
-		if !strings.Contains(err.Error(), "ERR_NETWORK_CHANGED") {
-			p.t.Fatalf("%v\n%s", err, p.describe())
-		}
-	}
-	p.t.Fatalf("the host's network kept changing while %s was loading", address)
+	get(p, chromedp.Navigate(address))
 }
 
 // describe returns the page's address and text, for failure messages.
