@@ -22,7 +22,7 @@ const claimWait = 10 * time.Second
 type lease struct {
 	mode   cluster.ClaimMode
 	since  int64                   // of the claim that it was granted under
-	cancel context.CancelCauseFunc // can be nil
+	cancel context.CancelCauseFunc // ends the use
 }
 
 func (c *controller) addLease(ctx context.Context, cancel context.CancelCauseFunc) (*lease, error) {
@@ -54,7 +54,7 @@ func (c *controller) cancelLeases(reason string, match func(*lease) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for l := range c.leases {
-		if l.cancel != nil && match(l) {
+		if match(l) {
 			l.cancel(cluster.Errorf(cluster.CodeUnavailable, "the volume became unavailable: %s", reason))
 		}
 	}
@@ -98,7 +98,13 @@ func (c *controller) open(ctx context.Context, use work.ShareUse) (_ *lease, err
 	if err := c.obstacle(use); err != nil {
 		return nil, err
 	}
-	l, err := c.addLease(ctx, use.Cancel)
+	ctx, cancel := context.WithCancelCause(ctx) // so that it does not mount a share that was abandoned
+	defer cancel(nil)
+	l, err := c.addLease(ctx, func(cause error) {
+		if cancel(cause); use.Cancel != nil {
+			use.Cancel(cause)
+		}
+	})
 	if err != nil {
 		return nil, err
 	}

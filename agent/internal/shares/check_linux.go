@@ -127,7 +127,8 @@ func (c *controller) reportedFailureLocked() *cluster.DiskFailure {
 	return c.failure
 }
 
-// startCheck starts a check in the background if one is due.
+// startCheck starts a check in the background if one is due. It is called between two steps, so its
+// lease does not need the turn. A lease that was added later could mount a share that a step has unmounted.
 func (c *controller) startCheck(ctx context.Context, background func(func())) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,11 +142,13 @@ func (c *controller) startCheck(ctx context.Context, background func(func())) {
 		return
 	}
 	c.checking, c.checkWanted, c.checkAt = true, false, time.Now().Add(recheckInterval)
+	ctx, cancel := context.WithCancelCause(ctx)
+	l := &lease{cancel: cancel}
+	c.leases[l] = true
 	background(func() {
-		if l, err := c.addLease(ctx, nil); err == nil {
-			_ = c.check(ctx) // Failures reports it
-			c.removeLease(l)
-		}
+		defer cancel(nil)
+		defer c.removeLease(l)
+		_ = c.check(ctx) // Failures reports it
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.checking = false

@@ -48,14 +48,13 @@ type controller struct {
 	store           *volume.Manager
 	wake            chan struct{}
 	checks, flushes helperSlot
-	// turn is held while the claim changes or the share is unmounted, and to add a lease.
+	// turn is held while the claim changes or the share is unmounted, and by addLease.
 	turn chan struct{}
 
 	saveMu  sync.Mutex // guards written, and is held while the file is written
 	written []byte
 
-	copying    atomic.Bool // a move reads or writes the files; see mover.trackCopy
-	knowsUsers bool        // see adoptUsers; guarded by turn
+	copying atomic.Bool // a move reads or writes the files; see mover.trackCopy
 
 	// The fields below are guarded by Manager.mu.
 	saved       savedState
@@ -70,6 +69,7 @@ type controller struct {
 	checking    bool      // a check runs in the background
 	flushing    bool      // likewise
 	neededAt    time.Time // of the last request for the volume
+	knowsUsers  bool      // see adoptUsers
 	mover       *mover
 	// flushErrors counts the failed attempts of the flush that is due, and flushFailure describes the last.
 	flushErrors  int
@@ -263,6 +263,7 @@ func (c *controller) situationLocked() situation {
 	if s.Armed = saved.Watchdog != nil; saved.Record != nil {
 		claim := saved.Record.Sharing.ClaimOf(c.Self)
 		s.Granted, s.Promised = claim.Mode, claim.Watchdog > 0
+		s.UnknownUsers = !c.knowsUsers && saved.Record.Share != nil
 	}
 	modes := slices.Collect(maps.Values(saved.Allocs))
 	for l := range c.leases {
@@ -291,20 +292,14 @@ func (c *controller) forgetFinishedAllocs() {
 
 // adoptUsers covers a file that was lost while tasks were using the volume. Their claim would be released
 // otherwise.
-func (c *controller) adoptUsers() {
-	c.mu.Lock()
-	v := c.saved.Record
-	c.mu.Unlock()
-	if c.knowsUsers || v == nil || v.Share == nil {
-		return
+func (c *controller) adoptUsers(v *cluster.Volume) {
+	var users []*cluster.Allocation
+	if v.Share.Type == cluster.SharePath || c.isMounted(c.mountPoint()) {
+		users = c.host.RunningUsers(*v)
 	}
-	c.knowsUsers = true
-	if v.Share.Type != cluster.SharePath && !c.isMounted(c.mountPoint()) {
-		return
-	}
-	users := c.host.RunningUsers(*v)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.knowsUsers = true
 	for _, a := range users {
 		c.addUserLocked(a.ID, v.WriteModeOf(a.Group(), int(a.Index)).Claim())
 		c.saved.Opened = cmp.Or(c.saved.Opened, locationOf(v))
@@ -332,22 +327,23 @@ func (c *controller) step(ctx context.Context, background func(func())) (step, e
 		return stepNone, err
 	}
 	defer done()
-	c.adoptUsers()
 	c.forgetFinishedAllocs()
 	c.mu.Lock()
 	s, record := c.situationLocked(), c.saved.Record
 	next := decide(s)
-	if next != stepFlush {
+	if next == stepFlush { // under the same lock, because a flush that finishes changes the situation
+		c.startFlushLocked(ctx, s, background)
+	} else {
 		c.flushErrors = 0
 	}
 	c.mu.Unlock()
 	switch next {
+	case stepAdopt:
+		c.adoptUsers(record)
 	case stepAbandon:
 		err = c.abandon(ctx, "it was deleted, or has moved")
 	case stepReassert:
 		err = c.reassert(ctx, s.Held)
-	case stepFlush:
-		c.startFlush(ctx, s, background)
 	case stepDisarm:
 		err = c.disarm(ctx)
 	case stepNone:
@@ -397,11 +393,9 @@ func (c *controller) close(ctx context.Context, force bool) error {
 	return nil
 }
 
-// startFlush reduces Held once the writes so far have reached the share, unless a user was admitted
-// meanwhile.
-func (c *controller) startFlush(ctx context.Context, s situation, background func(func())) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// startFlushLocked reduces Held once the writes so far have reached the share, unless a user was
+// admitted meanwhile.
+func (c *controller) startFlushLocked(ctx context.Context, s situation, background func(func())) {
 	if !s.Held.Writes() {
 		c.saved.Held = s.Wanted
 		c.signal()

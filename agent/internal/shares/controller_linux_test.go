@@ -41,6 +41,8 @@ type world struct {
 	active             map[cluster.ID]bool
 	running            []*cluster.Allocation
 	events             []string
+	// slowList delays the responses of SelfShares, which then arrive even if the query was canceled.
+	slowList time.Duration
 }
 
 func runWorld(t *testing.T, watchdog WatchdogConfig, test func(*world)) {
@@ -177,6 +179,9 @@ func (w *world) perform(ctx context.Context, r request) result {
 		w.t.Errorf("%d helpers are running", w.helpers)
 	}
 	defer func() { w.helpers-- }()
+	if ctx.Err() != nil {
+		return helperFailure(ctx.Err())
+	}
 	for w.deadNAS && r.Action != actionUnmount {
 		if ctx.Err() != nil && r.Action != actionFlush {
 			return result{Failure: "killed"}
@@ -219,11 +224,13 @@ func (w *world) SelfShares(ctx context.Context, _ cluster.ID, _ []cluster.ID, q 
 	for ; ctx.Err() == nil; timeutil.Sleep(ctx, 100*time.Millisecond) {
 		w.mu.Lock()
 		v, err := w.snapshot()
+		delay := w.slowList
 		w.mu.Unlock()
 		if err != nil {
 			return nil, api.Meta{}, err
 		}
 		if v.ModifyIndex > q.Index {
+			timeutil.Sleep(context.Background(), delay)
 			return []*cluster.Volume{v}, api.Meta{Index: v.ModifyIndex}, nil
 		}
 	}
@@ -401,6 +408,54 @@ func TestDamagedStateFileDoesNotReleaseTheClaim(t *testing.T) {
 			w.expect(time.Second, `flush, lower to "", unmount force=false`)
 		})
 	}
+}
+
+func TestRecordThatArrivesDuringAStepDoesNotReleaseTheClaim(t *testing.T) {
+	runWorld(t, WatchdogConfig{}, func(w *world) {
+		w.mustStart(1, writer)
+		w.change(func() { w.noServers = true })
+		w.restartWithDamagedFile()
+		w.stop()
+		c := w.manager.controllers[volumeID]
+		c.setRecordLocked(&w.record)
+		if next := decide(c.situationLocked()); next == stepLower {
+			w.t.Errorf("the next step is %q, although a writer is running", next)
+		}
+	})
+}
+
+func TestCheckThatStartsLateDoesNotMountAgain(t *testing.T) {
+	for want, change := range map[string]func(*world){
+		`flush, lower to "", unmount force=false`: func(w *world) { w.finish(1) },
+		"kill 1, unmount force=true":              func(w *world) { w.giveClaimAway() },
+	} {
+		runWorld(t, WatchdogConfig{}, func(w *world) {
+			w.mustStart(1, writer)
+			w.stop() // the test runs the controller from here on
+			w.expect(checkInterval, "mount, claim single-node 0s")
+			c, ctx := w.manager.controllers[volumeID], w.t.Context()
+			var check func()
+			c.startCheck(ctx, func(f func()) { check = f })
+			change(w)
+			_, err := c.ask(ctx, api.SelfShareRequest{})
+			noError(w.t, err)
+			c.settle(ctx)
+			check()
+			c.settle(ctx)
+			w.expect(0, want)
+		})
+	}
+}
+
+func TestOutdatedListDoesNotRestartAController(t *testing.T) {
+	runWorld(t, WatchdogConfig{}, func(w *world) {
+		w.mustStart(1, writer)
+		w.expect(time.Minute, "mount, claim single-node 0s")
+		w.change(func() { w.slowList = 10 * time.Second })
+		w.pass(time.Second) // a response that lists the claim is in flight
+		w.finish(1)
+		w.expect(time.Minute, `flush, lower to "", unmount force=false`)
+	})
 }
 
 func TestDamagedStateFileOfAnUnusedVolumeIsRemoved(t *testing.T) {

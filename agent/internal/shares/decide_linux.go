@@ -12,6 +12,8 @@ type situation struct {
 	// in this boot, and Wanted the most that its users need now.
 	Granted, Held, Wanted cluster.ClaimMode
 
+	UnknownUsers bool // tasks that the controller has not admitted may be using the volume
+
 	Exists  bool // the record is still that of the data which the node has opened
 	Opened  bool // the share is mounted, or was used
 	InUse   bool // a task or an operation uses it, or is about to
@@ -26,6 +28,7 @@ type step string
 
 const (
 	stepNone     step = ""
+	stepAdopt    step = "adopt"    // record the tasks that use the volume already
 	stepAbandon  step = "abandon"  // fail the users, and drop the mount with its cached writes
 	stepReassert step = "reassert" // request the claim again, and abandon the volume if that is refused
 	stepFlush    step = "flush"    // flush the cached writes, and then reduce Held to Wanted
@@ -36,6 +39,8 @@ const (
 
 func decide(s situation) step {
 	switch {
+	case s.UnknownUsers:
+		return stepAdopt
 	case !s.Exists && (s.Held != cluster.ClaimNone || s.Running):
 		return stepAbandon
 	case !s.Granted.Includes(s.Held):

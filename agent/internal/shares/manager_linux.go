@@ -182,7 +182,7 @@ func (m *Manager) watch(ctx context.Context) {
 		}
 		volumes, meta, err := m.Servers.SelfShares(query, m.Self, slices.Collect(maps.Keys(known)), api.Query{Index: index, Wait: listWait})
 		if err == nil {
-			m.distribute(known, volumes)
+			m.distribute(query, known, volumes)
 		}
 		if index = meta.Index; err != nil || query.Err() != nil {
 			index = 0
@@ -209,9 +209,12 @@ func (m *Manager) beginQuery(interrupt context.CancelFunc) (known map[cluster.ID
 
 // distribute passes on the result of a query. A controller that has had a response since the query began
 // can know a newer record. Indexes are compared only then, because a recovery can reduce them.
-func (m *Manager) distribute(known map[cluster.ID]uint64, volumes []*cluster.Volume) {
+func (m *Manager) distribute(query context.Context, known map[cluster.ID]uint64, volumes []*cluster.Volume) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if query.Err() != nil { // a controller can have retired or started since, with a newer record
+		return
+	}
 	byID := map[cluster.ID]*cluster.Volume{}
 	for _, v := range volumes {
 		if byID[v.ID] = v; m.controllers[v.ID] == nil && (v.NodeID == m.Self || v.Sharing.ClaimOf(m.Self).Mode != cluster.ClaimNone) {

@@ -76,7 +76,9 @@ func (m *Manager) Operate(ctx context.Context, op api.ShareOperation) (identity 
 // probe checks a volume as a task would, and leaves a failure registered.
 func (m *Manager) probe(ctx context.Context, op api.ShareOperation) error {
 	c := m.track(op.Volume)
-	l, err := c.addLease(ctx, nil)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	l, err := c.addLease(ctx, cancel)
 	if err != nil {
 		return err
 	}
