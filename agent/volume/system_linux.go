@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // mountPoint returns the mount point of the file system that contains path, or "" on error.
@@ -34,7 +36,7 @@ func deviceOf(path string) uint64 {
 // freeBytes returns the free space of the file system that contains path, or -1 if it is unknown.
 func freeBytes(path string) int64 {
 	var disk unix.Statfs_t
-	if err := unix.Statfs(path, &disk); err != nil {
+	if err := fstree.RetryInterrupted(func() error { return unix.Statfs(path, &disk) }); err != nil {
 		return -1
 	}
 	return int64(disk.Bavail) * int64(disk.Bsize)
@@ -51,5 +53,5 @@ func swapDirs(one, other string) error {
 // isReadOnly reports whether the file system that contains path is mounted read-only.
 func isReadOnly(path string) bool {
 	var disk unix.Statfs_t
-	return unix.Statfs(path, &disk) == nil && disk.Flags&unix.ST_RDONLY != 0
+	return fstree.RetryInterrupted(func() error { return unix.Statfs(path, &disk) }) == nil && disk.Flags&unix.ST_RDONLY != 0
 }

@@ -19,7 +19,7 @@ func OwnerOf(info fs.FileInfo) Owner {
 // ProtocolOf returns the protocol of the file system that contains path, or NoProtocol after an error.
 func ProtocolOf(path string) Protocol {
 	var disk unix.Statfs_t
-	switch err := unix.Statfs(path, &disk); {
+	switch err := RetryInterrupted(func() error { return unix.Statfs(path, &disk) }); {
 	case err == unix.EACCES && filepath.Dir(path) != path: // the server denies a directory above it
 		return ProtocolOf(filepath.Dir(path))
 	case err != nil:

@@ -22,7 +22,10 @@ func SetTime(root *os.Root, name string, at time.Time) error {
 	if err != nil { // a 32-bit system
 		stamp = unix.NsecToTimespec(min(max(at.Unix(), math.MinInt32), math.MaxInt32) * 1e9)
 	}
-	if err := unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	err = RetryInterrupted(func() error {
+		return unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW)
+	})
+	if err != nil {
 		return &os.PathError{Op: "set time of", Path: name, Err: err}
 	}
 	return nil

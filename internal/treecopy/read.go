@@ -5,6 +5,7 @@ package treecopy
 
 import (
 	"archive/tar"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -61,7 +62,10 @@ func Walk(root *os.Root, dir string, visit func(name string, err error) error) e
 		return err
 	}
 	var entries []fs.DirEntry
-	err := fstree.AsOwnerIn(root, dir, func() (err error) { entries, err = readDirSorted(root, dir); return err })
+	err := fstree.AsOwnerIn(root, dir, func() (err error) {
+		entries, err = readDirSorted(root, dir, (*os.File).ReadDir)
+		return err
+	})
 	if err != nil {
 		return visit(dir, err)
 	}
@@ -79,16 +83,24 @@ func Walk(root *os.Root, dir string, visit func(name string, err error) error) e
 	return nil
 }
 
-// readDirSorted lists a directory in name order.
-func readDirSorted(root *os.Root, name string) ([]fs.DirEntry, error) {
-	dir, err := root.OpenFile(name, os.O_RDONLY|nonBlocking, 0)
-	if err != nil {
-		return nil, err
+// readDirSorted lists a directory in name order. The error matches fs.ErrNotExist only if the
+// directory is gone, because callers then continue without it. The SMB client also returns ENOENT
+// when a signal or a network error interrupts a long listing.
+func readDirSorted(root *os.Root, name string, read func(*os.File, int) ([]fs.DirEntry, error)) ([]fs.DirEntry, error) {
+	const attempts = 5
+	for range attempts {
+		dir, err := root.OpenFile(name, os.O_RDONLY|nonBlocking, 0)
+		if err != nil {
+			return nil, err
+		}
+		entries, err := read(dir, -1)
+		dir.Close()
+		if !errors.Is(err, fs.ErrNotExist) {
+			slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+			return entries, err
+		}
 	}
-	defer dir.Close()
-	entries, err := dir.ReadDir(-1)
-	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
-	return entries, err
+	return nil, fmt.Errorf("the listing of %s was interrupted %d times: check the connection to the file server", name, attempts)
 }
 
 // IsDevice reports whether a tar type flag is that of a device file.

@@ -29,10 +29,14 @@ func (e *Entry) SetStat(info os.FileInfo) {
 }
 
 // readXattrs returns an open file's extended attributes.
-func readXattrs(f *os.File) (map[string]string, error) {
-	return collectXattrs(
-		func(names []byte) (int, error) { return unix.Flistxattr(int(f.Fd()), names) },
-		func(name string, value []byte) (int, error) { return unix.Fgetxattr(int(f.Fd()), name, value) })
+func readXattrs(f *os.File) (all map[string]string, err error) {
+	err = fstree.RetryInterrupted(func() error {
+		all, err = collectXattrs(
+			func(names []byte) (int, error) { return unix.Flistxattr(int(f.Fd()), names) },
+			func(name string, value []byte) (int, error) { return unix.Fgetxattr(int(f.Fd()), name, value) })
+		return err
+	})
+	return all, err
 }
 
 // readXattrsByName returns the extended attributes of a symlink or special file.
@@ -61,7 +65,8 @@ func withPinnedPath(root *os.Root, file string, use func(pinned string) error) e
 		return err
 	}
 	defer dir.Close()
-	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), path.Base(file)))
+	pinned := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), path.Base(file))
+	return fstree.RetryInterrupted(func() error { return use(pinned) })
 }
 
 // collectXattrs reads all extended attributes except SELinux labels, which each host assigns
@@ -94,17 +99,20 @@ func collectXattrs(list func(names []byte) (int, error), get func(name string, v
 }
 
 func setXattr(f *os.File, name, value string) error {
-	return unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0)
+	return fstree.RetryInterrupted(func() error { return unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0) })
 }
 
 // DataExtents returns the ranges of a file that contain data, as opposed to holes.
 func DataExtents(f *os.File, size int64) (extents []Extent, err error) {
-	if extents, err = seekExtents(f, size); !errors.Is(err, unix.EACCES) {
+	seek := func() error {
+		return fstree.RetryInterrupted(func() (err error) { extents, err = seekExtents(f, size); return err })
+	}
+	if err = seek(); !errors.Is(err, unix.EACCES) {
 		return extents, err
 	}
 	info, err := f.Stat() // NFS seeks as the caller, and not as the user who has opened the file
 	if err == nil {
-		err = fstree.OwnerOf(info).Do(func() error { extents, err = seekExtents(f, size); return err })
+		err = fstree.OwnerOf(info).Do(seek)
 	}
 	return extents, err
 }
@@ -135,7 +143,7 @@ func makePipe(root *os.Root, name string) error {
 		return err
 	}
 	defer dir.Close()
-	return unix.Mknodat(int(dir.Fd()), path.Base(name), unix.S_IFIFO|0o600, 0)
+	return fstree.RetryInterrupted(func() error { return unix.Mknodat(int(dir.Fd()), path.Base(name), unix.S_IFIFO|0o600, 0) })
 }
 
 // makeDevice creates a device file. The error is fs.ErrPermission if the process lacks the
@@ -150,7 +158,8 @@ func makeDevice(root *os.Root, h *tar.Header) error {
 	if h.Typeflag == tar.TypeBlock {
 		kind = unix.S_IFBLK
 	}
-	return unix.Mknodat(int(dir.Fd()), path.Base(h.Name), kind|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))))
+	number := int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))
+	return fstree.RetryInterrupted(func() error { return unix.Mknodat(int(dir.Fd()), path.Base(h.Name), kind|0o600, number) })
 }
 
 // SyncFilesystem flushes the file system that contains path.
@@ -160,7 +169,7 @@ func SyncFilesystem(path string) error {
 		return err
 	}
 	defer dir.Close()
-	return unix.Syncfs(int(dir.Fd()))
+	return fstree.RetryInterrupted(func() error { return unix.Syncfs(int(dir.Fd())) })
 }
 
 // startWriteback starts writing a range of the file to disk. Errors surface in the final sync.

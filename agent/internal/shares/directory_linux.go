@@ -66,7 +66,8 @@ func (r *request) open(ctx context.Context) (s openShare, err error) {
 		s.filesystem, err = r.checkHostMount(s.File)
 	}
 	if err == nil {
-		err = unix.Fstatfs(int(s.Fd()), new(unix.Statfs_t)) // no client caches its result
+		// No client caches the result of statfs.
+		err = fstree.RetryInterrupted(func() error { return unix.Fstatfs(int(s.Fd()), new(unix.Statfs_t)) })
 	}
 	if err != nil {
 		s.Close()

@@ -30,7 +30,9 @@ type helperProcess struct {
 // helperCommand returns the command for a helper, which the end of ctx kills.
 func helperCommand(ctx context.Context, role string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", "agent", "-dev")
-	cmd.Args[0], cmd.Env = "cluster-share-"+role, []string{envHelper + "=" + role}
+	cmd.Args[0] = "cluster-share-" + role
+	// Preemption uses signals, after which the SMB client can report that a directory is missing.
+	cmd.Env = []string{envHelper + "=" + role, "GODEBUG=asyncpreemptoff=1"}
 	return cmd
 }
 

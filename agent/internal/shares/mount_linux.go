@@ -80,7 +80,9 @@ func (r *request) mount(ctx context.Context) error {
 			for _, name := range call.flags {
 				flags |= mountFlags[name]
 			}
-			err := unix.Mount(call.source, r.MountPoint, call.filesystem, flags, call.data)
+			err := fstree.RetryInterrupted(func() error {
+				return unix.Mount(call.source, r.MountPoint, call.filesystem, flags, call.data)
+			})
 			if err == nil {
 				return nil
 			}
@@ -132,7 +134,7 @@ func (r *request) unmount() error {
 	}
 	mounted, err := isMounted(r.MountPoint)
 	if mounted {
-		err = unix.Unmount(r.MountPoint, flags)
+		err = fstree.RetryInterrupted(func() error { return unix.Unmount(r.MountPoint, flags) })
 	}
 	if err != nil {
 		return fmt.Errorf("unmount %s: %w", r.MountPoint, err)
@@ -165,7 +167,7 @@ func (r *request) flush() error {
 	if m, err := mountOf(dir); r.Share.Type == cluster.SharePath && (err != nil || filesystemOf(m) != r.Identity.Filesystem) {
 		return errors.Join(err, errDetached)
 	}
-	switch err := unix.Syncfs(int(dir.Fd())); err {
+	switch err := fstree.RetryInterrupted(func() error { return unix.Syncfs(int(dir.Fd())) }); err {
 	case nil, unix.ESTALE, unix.ENOSPC, unix.EDQUOT, unix.EROFS, unix.EACCES:
 		return nil
 	default: // the kernel reports a failed write once, so the next attempt can succeed
