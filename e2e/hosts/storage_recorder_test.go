@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -144,9 +145,9 @@ func (w *workload) checkNoWriteSince(before int64) {
 // checkRecords requires that the guest has every record that was acknowledged before the call.
 func (w *workload) checkRecords(g *guest) {
 	w.t.Helper()
-	missing := map[string]bool{}
+	missing := map[string]int64{}
 	for number := range w.acknowledged.Range {
-		missing[record(number.(int64))] = true
+		missing[record(number.(int64))] = number.(int64)
 	}
 	total := len(missing)
 	var stored []byte
@@ -163,7 +164,7 @@ func (w *workload) checkRecords(g *guest) {
 		delete(missing, line)
 	}
 	if len(missing) > 0 {
-		w.t.Fatalf("%s lacks %d of %d acknowledged records", g.name, len(missing), total)
+		w.t.Fatalf("%s lacks %d of %d acknowledged records: %v", g.name, len(missing), total, slices.Sorted(maps.Values(missing)))
 	}
 	w.logf("%s has all %d acknowledged records", g.name, total)
 }

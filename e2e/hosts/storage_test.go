@@ -223,12 +223,20 @@ func secondaryDiskFails(w *workload, primary, secondary *guest) {
 	w.checkWaits(secondary, last)
 }
 
+// fileSystemHasErrors exempts one record: ext4 can acknowledge, and lose, the write that is in
+// progress when it aborts its journal. That is the last one that the primary acknowledges.
 func fileSystemHasErrors(w *workload, primary, secondary *guest) {
+	before := w.sent.Load()
 	w.run(primary, "cd /sys/fs/ext4/drbd*; echo test >trigger_fs_error")
 	w.awaitFault(primary, "file system has errors")
 	w.awaitProblem(api.ProblemVolumeDegraded)
 	w.cli("volume move data -to %s", secondary.name)
 	w.awaitWrite(secondary)
+	for number := w.sent.Load(); number >= before; number-- {
+		if w.acknowledged.CompareAndDelete(number, primary) {
+			break
+		}
+	}
 	if count := w.run(secondary, "cat /sys/fs/ext4/drbd*/errors_count"); count != "0" {
 		w.t.Fatalf("the file system has %s errors after the move", count)
 	}
