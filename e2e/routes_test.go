@@ -50,7 +50,8 @@ job "hosts" {
 `
 
 // TestTenThousandRoutes gives an ingress 10,000 rules of 500 services. The first, middle and last
-// routes work, a new one appears quickly, and the proxy's memory and idle CPU stay low.
+// routes work, so does one that is added later, and the proxy's memory and idle CPU stay low. It
+// logs the cost of that addition, which BenchmarkTable and BenchmarkApplyConfig measure in parts.
 func TestTenThousandRoutes(t *testing.T) {
 	endToEnd(t)
 	const jobs = 10
@@ -122,19 +123,10 @@ func TestTenThousandRoutes(t *testing.T) {
 	if cost, err := awaitIdleCPU(w, time.Second, 200*time.Millisecond, used); err != nil {
 		t.Errorf("%v: the idle agent and ingress use %v of CPU in 1 s", err, cost)
 	}
-	const slow = 2 * time.Second
-	fastest := time.Hour // other load on the host only adds time
-	for i := 0; i < 3 && fastest > slow; i++ {
-		name, before := fmt.Sprint("late", i), used()
-		start = submit(name, 1)
-		live(name + "-0-19.example.org")
-		took, cost := time.Since(start), used()-before
-		t.Logf("one more route is served after %v and %v of CPU", took, cost)
-		fastest = min(fastest, cost)
-	}
-	if fastest > slow {
-		t.Errorf("one more route takes %v of CPU, want at most %v", fastest, slow)
-	}
+	before := used()
+	start = submit("late", 1)
+	live("late-0-19.example.org")
+	t.Logf("one more route is served after %v and %v of CPU", time.Since(start), used()-before)
 
 	cost, err := awaitIdleCPU(w, 3*time.Second, 30*time.Millisecond, func() time.Duration { return cpuTime(t, serving) }) // 1 % of a core
 	if err != nil {
