@@ -21,10 +21,10 @@ import (
 
 // Command returns `cluster compose`.
 func Command(app *cli.App) *cli.Command {
-	return cli.ParentCommand(cli.ComposeCommandName, "run Docker Compose projects",
-		composeUp(app), composeDown(app), composePS(app), composeLogs(app), composeExec(app), composeRun(app),
-		composePull(app), composeBuild(app), composeStop(app), composeStart(app), composeRestart(app), composeList(app),
-		composeConfig(app), composeConvert(app))
+	commands := append([]*cli.Command{composeUp(app)}, lifecycleCommands(app)...)
+	commands = append(commands, composePS(app), composeLogs(app), composeExec(app), composeRun(app),
+		composePull(app), composeBuild(app), composeList(app), composeConfig(app), composeConvert(app))
+	return cli.ParentCommand(cli.ComposeCommandName, "run Docker Compose projects", commands...)
 }
 
 // composeFlags returns the flags that select a project, followed by more.

@@ -15,6 +15,11 @@ import (
 	"github.com/cluster/cluster/internal/project"
 )
 
+// lifecycleCommands returns the commands other than `up` that start, stop or remove services.
+func lifecycleCommands(app *cli.App) []*cli.Command {
+	return []*cli.Command{composeDown(app), composeStop(app), composeStart(app), composeRestart(app)}
+}
+
 func composeDown(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "down", Short: "stop and remove a project's services, and keep its data", Args: "[SERVICE…]", MaxArgs: -1,
