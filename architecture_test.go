@@ -48,7 +48,7 @@ var allowedImports = map[string][]string{
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":               {"driver/logindex"},
 	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
-	"driver/docker":        {"internal/attach", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/docker":        {"internal/attach", "internal/fstree", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":         {"driver", "driver/internal/cause"},
 	"driver/builtin":       {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":    {"driver", "driver/container", "driver/rawexec"},
@@ -122,7 +122,7 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/diskcheck", "internal/diskio", "internal/hclquote",
+	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclquote",
 	"internal/hostlimits", "internal/replicastatus", "internal/sharespec", "internal/timeutil", "internal/userdb",
 }
 
@@ -211,7 +211,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/containerpolicy", "internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

@@ -22,5 +22,5 @@ const AttributePrivileged = "privileged.enabled"
 
 // AllowsPrivileged reports whether the node lets any task of the driver control the host.
 func (n *Node) AllowsPrivileged(driver string) bool {
-	return nodeDriver{n, n.actualDriver(driver)}.attribute(AttributePrivileged) == "true"
+	return nodeDriver{node: n, name: n.actualDriver(driver)}.attribute(AttributePrivileged) == "true"
 }

@@ -78,6 +78,9 @@ func (g *TaskGroup) level2Feature() string {
 		if g.Tasks[i].setsTmpfsOwner() {
 			return "uid or gid in tmpfs_options"
 		}
+		if g.Tasks[i].HasImage() && g.Tasks[i].Config["unset_env"] != nil {
+			return "unset_env"
+		}
 	}
 	return ""
 }

@@ -100,6 +100,8 @@ const (
 	ProblemVariable   ProblemCode = "variable"    // the path of a variable that a task will wait for
 	ProblemUnrunnable ProblemCode = "unrunnable"  // what all nodes lack for an option, and the remedy
 	ProblemIngressTag ProblemCode = "ingress_tag" // the name of the tag
+	ProblemAllowCaps  ProblemCode = "allow_caps"  // the name of a node that lacks default capabilities
+	ProblemAllowance  ProblemCode = "allowance"   // the permissions that nodes must allow the namespace, as JSON
 )
 
 // String formats the problem for display.

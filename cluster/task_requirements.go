@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // AttributeTaskOptions marks nodes that publish what their drivers allow, and that support the task
@@ -24,6 +26,8 @@ const (
 	AttributeSELinux        = "selinux"             // "true" if SELinux labels have an effect
 	AttributeAppArmor       = "apparmor"            // "true" if the built-in runtime can apply AppArmor profiles
 	AttributeMountFlags     = "mount_flags"         // "true" if volumes can be noexec, nosuid, nodev or U
+	AttributeBasicMounts    = "basic_mounts"        // "true" if tmpfs and time zone mounts are allowed
+	AttributeAllowable      = "allowable"           // the settings that the allowance of a namespace can extend
 	AttributeUnveilByTask   = "unveil_by_task"      // "true" or "false"
 	AttributeAllowEmulators = "emulators_allowlist" // qemu binaries
 	AttributeAllowQemuArgs  = "args_allowlist"      // qemu options
@@ -41,17 +45,25 @@ func AttributeList(values []string) string {
 
 // Requirement is a setting of a task that not every node with the task's driver can run.
 type Requirement struct {
-	Task   string
-	Option string // in the task's config, or "network" or "dns" for the group's blocks
-	driver string
-	value  string // may refer to node attributes and metadata
-	check  optionCheck
+	Task      string
+	Option    string // in the task's config, or "network" or "dns" for the group's blocks
+	namespace string // "" if no allowance applies
+	driver    string
+	value     string // may refer to node attributes and metadata
+	check     optionCheck
 }
 
 // optionCheck returns why a node cannot run an option's value, or the zero value.
 type optionCheck func(value string, d nodeDriver) optionProblem
 
-type optionProblem struct{ detail, remedy string }
+type optionProblem struct {
+	detail, remedy string
+	permission     string // see Requirement.MissingPermission
+}
+
+func newOptionProblem(detail, remedy string) optionProblem {
+	return optionProblem{detail: detail, remedy: remedy}
+}
 
 // Unmet returns the key of the result of Check, which ends with a remedy, or "".
 func (r *Requirement) Unmet(n *Node) string { return r.Check(n).Key() }
@@ -59,18 +71,26 @@ func (r *Requirement) Unmet(n *Node) string { return r.Check(n).Key() }
 // Check returns why the node cannot run the setting, or nil. A value that depends on the allocation
 // counts as met unless the rest of it decides the matter.
 func (r *Requirement) Check(n *Node) *PlacementReason {
-	d := nodeDriver{n, n.actualDriver(r.driver)}
+	if p := r.problem(n); p != (optionProblem{}) {
+		return &PlacementReason{Code: PlacementOption, Task: r.Task, Option: r.Option, Detail: p.detail, Remedy: p.remedy}
+	}
+	return nil
+}
+
+// MissingPermission returns the permission, in the form "KIND=VALUE", with which the node would allow the
+// setting. It returns "" if none is needed, or none can help.
+func (r *Requirement) MissingPermission(n *Node) string { return r.problem(n).permission }
+
+func (r *Requirement) problem(n *Node) optionProblem {
+	d := nodeDriver{n, n.actualDriver(r.driver), r.namespace}
 	if d.name != "docker" && slices.Contains(imageDrivers, r.driver) && r.Option != "network" {
-		return nil // a custom driver, with its own options
+		return optionProblem{} // a custom driver, with its own options
 	}
 	value := r.value
 	if strings.Contains(value, "${") {
 		value = Scope{node: n}.Interpolate(value)
 	}
-	if p := r.check(value, d); p != (optionProblem{}) {
-		return &PlacementReason{Code: PlacementOption, Task: r.Task, Option: r.Option, Detail: p.detail, Remedy: p.remedy}
-	}
-	return nil
+	return r.check(value, d)
 }
 
 // actualDriver returns the name of the driver that runs a driver's tasks on the node. It differs for
@@ -88,13 +108,14 @@ func (n *Node) actualDriver(name string) string {
 
 // MountsVolumes reports whether a driver can mount volumes on the node.
 func (n *Node) MountsVolumes(driver string) bool {
-	return nodeDriver{n, n.actualDriver(driver)}.attribute(AttributeVolumes) != ""
+	return nodeDriver{node: n, name: n.actualDriver(driver)}.attribute(AttributeVolumes) != ""
 }
 
 // nodeDriver is a driver on a node.
 type nodeDriver struct {
-	node *Node
-	name string
+	node      *Node
+	name      string
+	namespace string // of the task
 }
 
 func (d nodeDriver) attribute(key string) string {
@@ -111,8 +132,17 @@ func (d nodeDriver) isOlder() bool { return d.node.Attributes[AttributeTaskOptio
 
 // notAllowed returns the problem of a value that the node's plugin config does not allow.
 func (d nodeDriver) notAllowed(value, setting string) optionProblem {
-	return optionProblem{fmt.Sprintf("%.100s is not allowed", value),
-		"set " + setting + ` in a node's plugin "` + d.name + `" config`}
+	return newOptionProblem(fmt.Sprintf("%.100s is not allowed", value),
+		"set "+setting+` in a node's plugin "`+d.name+`" config`)
+}
+
+// Requirements is like [TaskGroup.Requirements], and honors what nodes allow the job's namespace.
+func (j *Job) Requirements(g *TaskGroup) []Requirement {
+	all := g.Requirements()
+	for i := range all {
+		all[i].namespace = j.Namespace
+	}
+	return all
 }
 
 // Requirements returns the settings of the group's tasks that depend on the node.
@@ -157,7 +187,7 @@ func (l *requirementList) each(option string, check optionCheck) {
 
 // addIsolated adds the requirements of an exec, exec2, java or qemu task.
 func (l *requirementList) addIsolated() {
-	l.each("cap_add", checkCapability)
+	l.each("cap_add", l.checkCapability)
 	l.each("unveil", func(value string, d nodeDriver) optionProblem {
 		return when(d.attribute(AttributeUnveilByTask) == "false", d.notAllowed(value, "unveil_by_task = true"))
 	})
@@ -172,7 +202,7 @@ func (l *requirementList) addIsolated() {
 	})
 	l.each("accelerator", func(value string, d nodeDriver) optionProblem {
 		return when(value == "kvm" && d.attribute(AttributeKVM) == "false",
-			optionProblem{"kvm requires /dev/kvm", `enable virtualization on a node, or use "tcg"`})
+			newOptionProblem("kvm requires /dev/kvm", `enable virtualization on a node, or use "tcg"`))
 	})
 }
 
@@ -185,18 +215,43 @@ func when[T any](condition bool, value T) (zero T) {
 }
 
 func needsUpgrade(_ string, d nodeDriver) optionProblem {
-	return when(d.isOlder(), optionProblem{"the agent's version does not support it", "upgrade a node"})
+	return when(d.isOlder(), newOptionProblem("the agent's version does not support it", "upgrade a node"))
 }
 
 func checkJoinsNetworks(_ string, d nodeDriver) optionProblem {
-	return when(d.attribute(AttributeJoinsNetworks) == "false", optionProblem{
+	return when(d.attribute(AttributeJoinsNetworks) == "false", newOptionProblem(
 		"the driver cannot join the group's network, as with a rootless or remote Docker Engine",
-		"use a node on which it runs as root, or remove mode from the network block"})
+		"use a node on which it runs as root, or remove mode from the network block"))
 }
 
-func checkCapability(value string, d nodeDriver) optionProblem {
-	name := strings.TrimPrefix(strings.ToLower(value), "cap_")
-	return when(d.denies(AttributeAllowCaps, name) && d.denies(AttributeAllowCaps, "all"), d.notAllowed(value, "allow_caps"))
+// checkCapability has the same remedy for all capabilities that the group adds.
+func (l *requirementList) checkCapability(value string, d nodeDriver) optionProblem {
+	if !d.denies(AttributeAllowCaps, containerpolicy.CapName(value)) || !d.denies(AttributeAllowCaps, "all") {
+		return optionProblem{}
+	}
+	var wanted []string
+	for i := range l.g.Tasks {
+		if t := &l.g.Tasks[i]; t.Driver == l.t.Driver {
+			wanted = append(wanted, configValues(t.Config["cap_add"])...)
+		}
+	}
+	wanted = slices.DeleteFunc(append(wanted, value), func(name string) bool { return strings.Contains(name, "${") || len(name) > maxCapName })
+	allowed, _ := d.node.AllowedCaps(d.name)
+	return d.unlessAllowed(containerpolicy.Permission{Kind: containerpolicy.Capability, Value: containerpolicy.CapName(value)},
+		d.notAllowed(value, containerpolicy.AllowCapsSetting(allowed, wanted[:min(len(wanted), maxCaps)])))
+}
+
+// maxCaps and maxCapName limit what a job can put into a remedy. Linux has fewer and shorter ones.
+const maxCaps, maxCapName = 64, 32
+
+// AllowedCaps returns the capabilities that tasks of a driver may have on the node, and whether the
+// node publishes them.
+func (n *Node) AllowedCaps(driver string) (names []string, published bool) {
+	list := nodeDriver{node: n, name: n.actualDriver(driver)}.attribute(AttributeAllowCaps)
+	if list == "" || list == AttributeList(nil) {
+		return nil, list != ""
+	}
+	return strings.Split(list, ","), true
 }
 
 // configValues returns the non-empty values of a driver option that is a scalar or a list of them.

@@ -10,12 +10,23 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // hasEngine reports whether the node runs containers with Docker Engine.
 func (d nodeDriver) hasEngine() bool { return d.attribute("version") != "" }
 
-func (d nodeDriver) deniesPrivileged() bool { return d.attribute(AttributePrivileged) == "false" }
+var privilegedPermission = containerpolicy.Permission{Kind: containerpolicy.Privileged}
+
+func (d nodeDriver) deniesPrivileged() bool {
+	return d.attribute(AttributePrivileged) == "false" && !d.allows(privilegedPermission)
+}
+
+// needsPrivileged is notAllowed for a value that the permission "privileged" allows too.
+func (d nodeDriver) needsPrivileged(value, setting string) optionProblem {
+	return d.unlessAllowed(privilegedPermission, d.notAllowed(value, setting))
+}
 
 // needsEngine returns the problem of a value that the built-in runtime lacks, unless the node has
 // Docker Engine or the value is not known yet.
@@ -23,13 +34,28 @@ func (d nodeDriver) needsEngine(value, alternative string) optionProblem {
 	if d.hasEngine() || strings.HasPrefix(value, "${") {
 		return optionProblem{}
 	}
-	return optionProblem{fmt.Sprintf("%.100s requires Docker Engine", value),
-		alternative + `, or install Docker on a node and set engine = "docker" in its plugin "docker" config`}
+	return newOptionProblem(fmt.Sprintf("%.100s requires Docker Engine", value),
+		alternative+`, or install Docker on a node and set engine = "docker" in its plugin "docker" config`)
 }
 
 // needsHostVolumes returns the problem of a mount that the node's operator must enable.
 func (d nodeDriver) needsHostVolumes(what string) optionProblem {
 	return when(d.attribute("volumes.enabled") == "false", d.notAllowed(what, "volumes { enabled = true }"))
+}
+
+// needsBasicMounts returns the problem of a tmpfs or a time zone file. Agents up to 0.3.0 treat those
+// like host paths.
+func (d nodeDriver) needsBasicMounts(what string) optionProblem {
+	p := d.needsHostVolumes(what)
+	switch allowed := d.attribute(AttributeBasicMounts); {
+	case allowed == "true", p == optionProblem{}:
+		return optionProblem{}
+	case allowed == "":
+		p.remedy = "upgrade a node, or " + p.remedy
+	default:
+		p.remedy = `remove volumes { enabled = false } from a node's plugin "docker" config`
+	}
+	return p
 }
 
 // addContainer adds the requirements of a docker, podman or containerd-driver task.
@@ -68,8 +94,8 @@ func (l *requirementList) addContainer() {
 func checkPlatform(attributes ...string) optionCheck {
 	return func(value string, d nodeDriver) optionProblem {
 		matches := strings.Contains(value, "${") || slices.ContainsFunc(attributes, func(key string) bool { return d.node.Attributes[key] == value })
-		return cmp.Or(needsUpgrade(value, d), when(!matches, optionProblem{fmt.Sprintf("%.100s is not the node's platform", value),
-			"remove the option, or add such a node"}))
+		return cmp.Or(needsUpgrade(value, d), when(!matches, newOptionProblem(fmt.Sprintf("%.100s is not the node's platform", value),
+			"remove the option, or add such a node")))
 	}
 }
 
@@ -80,8 +106,8 @@ func checkRuntime(value string, d nodeDriver) optionProblem {
 	case value == "runc":
 		return optionProblem{}
 	case d.hasEngine() && d.denies("runtimes", value):
-		return optionProblem{fmt.Sprintf("Docker Engine has no runtime %.100s", value),
-			"add it to the engine on a node, or remove the option"}
+		return newOptionProblem(fmt.Sprintf("Docker Engine has no runtime %.100s", value),
+			"add it to the engine on a node, or remove the option")
 	}
 	return d.needsEngine(value, "remove the option and request any GPU with a device block in resources")
 }
@@ -134,10 +160,10 @@ func (l *requirementList) addContainerMounts() {
 		}
 		l.add("volumes", text, func(text string, d nodeDriver) optionProblem {
 			parts := append(strings.Split(text, ":"), "", "")
-			return cmp.Or(l.checkBindSource(parts[0], d), checkVolumeModes(parts[2], d))
+			return cmp.Or(l.checkBind(parts[0], strings.Split(parts[2], ","), d), checkVolumeModes(parts[2], d))
 		})
 	}
-	l.each("tmpfs", func(_ string, d nodeDriver) optionProblem { return d.needsHostVolumes("a tmpfs") })
+	l.each("tmpfs", func(_ string, d nodeDriver) optionProblem { return d.needsBasicMounts("a tmpfs") })
 	for _, option := range []string{"mount", "mounts"} {
 		for _, mount := range configBlocks(config[option]) {
 			l.addMount(option, mount)
@@ -148,9 +174,11 @@ func (l *requirementList) addContainerMounts() {
 func (l *requirementList) addMount(option string, mount map[string]any) {
 	switch configValue(mount["type"]) {
 	case "bind":
-		l.add(option, configValue(mount["source"]), l.checkBindSource)
+		l.add(option, configValue(mount["source"]), func(source string, d nodeDriver) optionProblem {
+			return l.checkBind(source, mountModes(mount), d)
+		})
 	case "tmpfs":
-		l.add(option, "a tmpfs", func(what string, d nodeDriver) optionProblem { return d.needsHostVolumes(what) })
+		l.add(option, "a tmpfs", func(what string, d nodeDriver) optionProblem { return d.needsBasicMounts(what) })
 	case "", "volume":
 		for _, options := range configBlocks(mount["volume_options"]) {
 			for _, driver := range configBlocks(options["driver_config"]) {
@@ -171,13 +199,30 @@ func checkVolumeDriver(name string, d nodeDriver) optionProblem {
 	return when(name != "" && name != "local", d.needsEngine(name, useHostVolume))
 }
 
-// checkBindSource requires host volumes for a source that is certainly outside the allocation.
-func (l *requirementList) checkBindSource(source string, d nodeDriver) optionProblem {
+// mountModes returns the settings of a mount block in the form of a volume's modes.
+func mountModes(mount map[string]any) []string {
+	modes := append(configValues(mount["options"]), when(configValue(mount["readonly"]) == "true", "ro"))
+	for _, options := range configBlocks(mount["bind_options"]) {
+		modes = append(modes, configValue(options["propagation"]))
+	}
+	return modes
+}
+
+// checkBind requires host volumes for a source that is certainly outside the allocation.
+func (l *requirementList) checkBind(source string, modes []string, d nodeDriver) optionProblem {
+	what := "the host path " + source
+	if containerpolicy.IsTimeZoneMount(source, modes) {
+		return d.needsBasicMounts(what)
+	}
+	problem := d.needsHostVolumes(what)
+	if problem.remedy != "" && containerpolicy.IsTimeZonePath(source) && d.attribute(AttributeBasicMounts) == "true" {
+		problem.remedy = "mount it with only the mode ro, or " + problem.remedy
+	}
 	outside := path.IsAbs(source) && !strings.Contains(source, "_ALLOC_ID}")
 	if rest, up := strings.CutPrefix(path.Clean(source)+"/", "../"); up && !strings.Contains(source, "${") {
 		outside = !strings.HasPrefix(rest, "alloc/") && !strings.HasPrefix(rest, l.t.Name+"/")
 	}
-	return when(outside, d.needsHostVolumes("the host path "+source))
+	return d.unlessAllowed(containerpolicy.BindPermission(source, modes), when(outside, problem))
 }
 
 func checkVolumeModes(modes string, d nodeDriver) optionProblem {
@@ -185,8 +230,8 @@ func checkVolumeModes(modes string, d nodeDriver) optionProblem {
 		switch mode {
 		case "noexec", "nosuid", "nodev", "U":
 			if d.attribute(AttributeMountFlags) != "true" {
-				return optionProblem{fmt.Sprintf("mode %s requires the built-in runtime of an up-to-date agent and supervisor", mode),
-					"remove the mode, or use such a node"}
+				return newOptionProblem(fmt.Sprintf("mode %s requires the built-in runtime of an up-to-date agent and supervisor", mode),
+					"remove the mode, or use such a node")
 			}
 		case "exec", "suid", "dev", "bind", "rbind", "copy":
 			if d.isOlder() {
@@ -199,9 +244,9 @@ func checkVolumeModes(modes string, d nodeDriver) optionProblem {
 
 func (l *requirementList) addContainerPrivileges() {
 	l.each("privileged", func(value string, d nodeDriver) optionProblem {
-		return when(value == "true" && d.deniesPrivileged(), d.notAllowed("a privileged container", "allow_privileged = true"))
+		return when(value == "true" && d.deniesPrivileged(), d.needsPrivileged("a privileged container", "allow_privileged = true"))
 	})
-	l.each("cap_add", checkCapability)
+	l.each("cap_add", l.checkCapability)
 	l.each("security_opt", checkSecurityOpt)
 	for _, alias := range [][2]string{{"selinux_opts", "label="}, {"apparmor_profile", "apparmor="}, {"seccomp_profile", "seccomp="}} {
 		l.each(alias[0], func(value string, d nodeDriver) optionProblem { return checkSecurityOpt(alias[1]+value, d) })
@@ -225,13 +270,13 @@ func checkSecurityOpt(value string, d nodeDriver) optionProblem {
 	case name == "label" && !d.isOlder() && d.attribute(AttributeSELinux) != "true":
 		return optionProblem{}
 	case d.deniesPrivileged():
-		return d.notAllowed(value, "allow_privileged = true")
+		return d.needsPrivileged(value, "allow_privileged = true")
 	case name == "no-new-privileges", name == "seccomp", name == "label" && setting == "disable", setting == "unconfined" && name != "label":
 		return optionProblem{}
 	case name == "apparmor":
 		return when(!d.hasEngine() && d.attribute(AttributeAppArmor) != "true",
-			optionProblem{fmt.Sprintf("%.100s requires AppArmor", value),
-				"remove the option, or enable AppArmor on a node and upgrade its agent"})
+			newOptionProblem(fmt.Sprintf("%.100s requires AppArmor", value),
+				"remove the option, or enable AppArmor on a node and upgrade its agent"))
 	}
 	return d.needsEngine(value, "remove the option")
 }
@@ -243,9 +288,9 @@ func checkNamespaceMode(kind string) optionCheck {
 		case mode == "private" || mode == "none":
 			return optionProblem{}
 		case d.deniesPrivileged() && (strings.HasPrefix(mode, "task:") || strings.HasPrefix(mode, "container:") && strings.Contains(mode, "_ALLOC_ID}")):
-			return d.notAllowed(mode, "allow_privileged = true") // no list can have the container's name
+			return d.needsPrivileged(mode, "allow_privileged = true") // no list can have the container's name
 		case d.deniesPrivileged() && d.denies(AttributeAllowedModes+kind, mode):
-			return d.notAllowed(mode, fmt.Sprintf("allowed_modes { %s = [%.100q] }", kind, mode))
+			return d.needsPrivileged(mode, fmt.Sprintf("allowed_modes { %s = [%.100q] }", kind, mode))
 		case strings.HasPrefix(mode, "task:"):
 			return cmp.Or(needsUpgrade(mode, d), d.needsEngine(mode, `use "host"`))
 		}

@@ -285,6 +285,9 @@ type Task struct {
 	// DNS is the group's dns block, or nil. Network.Resolv, if set, already reflects it.
 	DNS *cluster.DNSConfig `json:",omitempty"`
 
+	// Allowance is what the node allows the containers of the namespace; see cluster.AttributeAllowance.
+	Allowance string `json:",omitempty"`
+
 	// NoNewPrivileges keeps a task that runs the host's binaries from gaining privileges through
 	// setuid bits and file capabilities.
 	NoNewPrivileges bool `json:",omitempty"`

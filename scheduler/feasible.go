@@ -35,7 +35,7 @@ type nodeTest struct {
 }
 
 func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
-	f := &nodeFilter{job: j, options: g.Requirements(), classes: map[string]*rejection{}, datacenters: map[string]bool{}}
+	f := &nodeFilter{job: j, options: j.Requirements(g), classes: map[string]*rejection{}, datacenters: map[string]bool{}}
 	f.add(j.Constraints, &f.distinctJob, true)
 	f.add(g.Constraints, &f.distinctGroup, false)
 	for i := range g.Tasks {

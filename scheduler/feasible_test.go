@@ -17,7 +17,7 @@ func TestTaskIsPlacedOnlyWhereItsOptionsRun(t *testing.T) {
 	task.Driver, task.Config = "exec", map[string]any{"cap_add": []any{"net_admin"}}
 	plan := w.schedule()
 	reasons := plan.Eval.FailedTGAllocs["web"].Reasons("default")
-	if len(plan.Places) != 0 || !slices.Contains(reasons, `set allow_caps in a node's plugin "exec" config`) || !strings.Contains(strings.Join(reasons, ""), "option cap_add of task") {
+	if len(plan.Places) != 0 || !slices.Contains(reasons, `set allow_caps = ["chown", "net_admin"] in a node's plugin "exec" config`) || !strings.Contains(strings.Join(reasons, ""), "option cap_add of task") {
 		t.Fatalf("placed %d allocations, with the reasons %q; want none because of cap_add", len(plan.Places), reasons)
 	}
 	w.nodes[0].Attributes["driver.exec.allow_caps"] = "chown,net_admin"

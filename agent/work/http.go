@@ -21,7 +21,7 @@ import (
 )
 
 // Handler serves the routes that only this node can handle: /v1/client/stats, /v1/client/history,
-// /v1/client/metadata, /v1/client/gc, /v1/client/fs/…, /v1/client/volume/:id and
+// /v1/client/metadata, /v1/client/allowance/…, /v1/client/gc, /v1/client/fs/…, /v1/client/volume/:id and
 // /v1/client/allocation/:id/… It neither authenticates nor forwards: the caller must do both.
 func (n *Node) Handler() http.Handler {
 	mux := http.NewServeMux()
@@ -33,6 +33,7 @@ func (n *Node) Handler() http.Handler {
 		return writeJSON(w, r, n.history.read(cluster.ID{}))
 	}))
 	mux.Handle("/v1/client/metadata", handleRoute("GET "+put, n.serveMeta))
+	mux.Handle("/v1/client/allowance/{namespace}", handleRoute(put+" DELETE", n.serveAllowance))
 	mux.Handle("/v1/client/gc", handleRoute(anyMethod, func(w http.ResponseWriter, r *http.Request) error {
 		if err := n.gcAll(); err != nil {
 			return err

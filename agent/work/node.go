@@ -66,6 +66,9 @@ type Node struct {
 	metaMu sync.Mutex // guards meta and its file
 	meta   cluster.NodeMeta
 
+	allowancesMu sync.Mutex // guards allowances and their file
+	allowances   allowances
+
 	fenceMu sync.Mutex // guards fence
 	fence   fenceState
 
@@ -139,6 +142,7 @@ func Open(config Config) (*Node, error) {
 		n.bootID = fingerprint.BootID()
 	}
 	n.self.Store(fingerprint.Host(config.fingerprintConfig(), id))
+	n.loadAllowances()
 	if config.Replicas != nil {
 		config.Replicas.Open(n.volumes, volumes)
 	}

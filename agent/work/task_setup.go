@@ -88,6 +88,7 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 		ID:         id,
 		AllocID:    a.ID,
 		Namespace:  a.Namespace(),
+		Allowance:  self.Attributes[cluster.AttributeAllowance+a.Namespace()],
 		JobID:      a.JobID(),
 		Group:      a.TaskGroup,
 		Name:       spec.Name,

@@ -25,6 +25,9 @@ func TestSchedulerAgreesWithDriver(t *testing.T) {
 			`"security_opt": ["apparmor=unconfined"]`, `"security_opt": ["apparmor:unconfined"]`, `"security_opt": ["apparmor=own"]`,
 			`"security_opt": ["label=type:spc_t"]`, `"security_opt": ["label:disable"]`,
 			`"volumes": ["/etc:/host:ro"]`, `"volumes": ["local:/data"]`, `"volumes": ["../alloc/data:/data"]`, `"volumes": ["../..:/data"]`,
+			`"volumes": ["/etc/localtime:/etc/localtime:ro"]`, `"volumes": ["/etc/localtime:/etc/localtime"]`, `"volumes": ["/etc/timezone:/z:ro,Z"]`,
+			`"mount": {"type": "bind", "source": "/usr/share/zoneinfo", "target": "/z", "readonly": true}`,
+			`"mount": {"type": "bind", "source": "/usr/share/zoneinfo", "target": "/z", "readonly": true, "bind_options": {"propagation": "rshared"}}`,
 			`"volume_driver": "local", "volumes": ["db:/data"]`, `"volume_driver": "nfs", "volumes": ["db:/data"]`, `"volume_driver": "nfs"`,
 			`"mount": {"type": "bind", "source": "/etc", "target": "/host"}`, `"mounts": [{"type": "tmpfs", "target": "/run"}]`,
 			`"mount": {"target": "/data", "volume_options": {"driver_config": {"options": {"type": "nfs"}}}}`, `"logging": {"type": "journald"}`,
@@ -33,10 +36,12 @@ func TestSchedulerAgreesWithDriver(t *testing.T) {
 			`"selinux_opts": ["type:spc_t"]`, `"apparmor_profile": "own"`, `"tmpfs": ["/run"]`, `"userns": "host"`, `"userns": "keep-id"`,
 			`"network_mode": "pasta"`, `"ipc_mode": "task:other"`, `"volumes": ["local:/data:noexec"]`,
 		},
-		"containerd-driver": {`"host_network": true`, `"seccomp_profile": "/profile.json"`, `"mounts": [{"type": "bind", "source": "/etc", "target": "/host"}]`},
+		"containerd-driver": {`"host_network": true`, `"seccomp_profile": "/profile.json"`, `"mounts": [{"type": "bind", "source": "/etc", "target": "/host"}]`,
+			`"mounts": [{"type": "bind", "source": "/etc/localtime", "target": "/z", "options": ["rbind", "ro"]}]`},
 	}
 	for _, plugin := range []map[string]any{
 		{},
+		{"volumes": map[string]any{"enabled": false}},
 		{"allow_privileged": true, "allow_caps": []any{"all"}, "volumes": map[string]any{"enabled": true}},
 		{"allow_caps": []any{"net_admin"}, "allow_runtimes": []any{}, "pids_limit": 100, "allowed_modes": map[string]any{"pid": []any{"host"}}},
 	} {

@@ -154,6 +154,7 @@ func resolveCommand(config *engine.Config, img image.Config) []string {
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // buildEnv merges Docker's default variables, the image's and the task's, in increasing priority.
+// A name without a value removes the variable.
 func buildEnv(c docker.Container, img image.Image, hostname string, terminal bool) []string {
 	all := map[string]string{"PATH": defaultPath, "HOSTNAME": hostname}
 	if terminal {
@@ -162,6 +163,8 @@ func buildEnv(c docker.Container, img image.Image, hostname string, terminal boo
 	for _, variable := range slices.Concat(img.Config.Env, c.Config.Env) {
 		if name, value, ok := strings.Cut(variable, "="); ok {
 			all[name] = value
+		} else {
+			delete(all, name)
 		}
 	}
 	var lines []string

@@ -87,6 +87,7 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	if value, set := config["attach"]; set && value != false && (value != true || c.TTY) {
 		report(driver.SeverityError, "attach", errors.New("it must be true or false without quotes, and cannot be combined with tty"))
 	}
+	report(driver.SeverityError, "unset_env", c.checkUnsetEnv())
 	report(driver.SeverityError, "cpu_limit", c.checkCPULimit())
 	report(driver.SeverityError, "healthchecks", c.Healthchecks.check())
 	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return hasReference(n.Mode) }) {

@@ -3,11 +3,13 @@
 package docker
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // taskConfig is a task's `config` block.
@@ -16,6 +18,7 @@ type taskConfig struct {
 	Command      string            `config:"command"`
 	Args         []string          `config:"args"`
 	Entrypoint   []string          `config:"entrypoint"`
+	UnsetEnv     []string          `config:"unset_env"` // variables of the image
 	Ports        []string          `config:"ports"`
 	PortMap      map[string]string `config:"port_map"` // container port by port label
 	NetworkMode  string            `config:"network_mode"`
@@ -130,6 +133,7 @@ func CheckConfig(config map[string]any) []driver.ConfigError {
 
 // decodeTask decodes a task's config and checks it against what the node allows.
 func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
+	o = o.forTask(t)
 	var c taskConfig
 	if err := driver.DecodeTask(translateTask(t), &c, unsupportedTaskOptions...); err != nil {
 		return c, err
@@ -147,13 +151,12 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	deny := func(option, value, remedy string) {
 		errs = append(errs, "option \""+option+"\": "+value+" is not allowed on this node: "+remedy)
 	}
-	allowed := strings.Join(o.AllowCaps, " ")
 	if c.Privileged && !o.AllowPrivileged {
 		deny("privileged", "true", "set allow_privileged in its docker plugin config")
 	}
 	for _, name := range c.CapAdd {
 		if !o.allowsCap(name) {
-			deny("cap_add", name, "its docker plugin config allows "+strings.ToLower(allowed))
+			deny("cap_add", name, "set "+containerpolicy.AllowCapsSetting(o.AllowCaps, c.CapAdd)+" in its docker plugin config")
 		}
 	}
 	for _, value := range c.SecurityOpt {
@@ -178,6 +181,9 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	if c.Runtime != "" && !slices.Contains(o.AllowRuntimes, c.Runtime) {
 		deny("runtime", c.Runtime, "its docker plugin config allows "+strings.Join(o.AllowRuntimes, " "))
 	}
+	if err := c.checkUnsetEnv(); err != nil {
+		errs = append(errs, `option "unset_env": `+err.Error())
+	}
 	errs = append(errs, c.checkLineBreaks()...)
 	if err := checkPullTimeout(c.ImagePullTimeout); err != nil {
 		errs = append(errs, `option "image_pull_timeout": `+err.Error())
@@ -199,6 +205,13 @@ func isSELinuxLabel(option string) bool {
 	return strings.HasPrefix(option, "label=") || strings.HasPrefix(option, "label:")
 }
 
+func (c taskConfig) checkUnsetEnv() error {
+	if slices.ContainsFunc(c.UnsetEnv, func(name string) bool { return name == "" || strings.ContainsAny(name, "=\x00") }) {
+		return errors.New("it must list only the names of variables")
+	}
+	return nil
+}
+
 func checkPullTimeout(text string) error {
 	if _, err := parseDuration(text); err != nil {
 		return fmt.Errorf(`%q must be a duration such as "5m"`, text)
@@ -207,9 +220,7 @@ func checkPullTimeout(text string) error {
 }
 
 func (o Options) allowsCap(name string) bool {
-	return slices.ContainsFunc(o.AllowCaps, func(allowed string) bool {
-		return capName(allowed) == capName(name) || capName(allowed) == "ALL"
-	})
+	return len(containerpolicy.MissingCaps(o.AllowCaps, []string{name})) == 0
 }
 
 // capChanges returns the capabilities to add to and drop from Docker's defaults.

@@ -62,6 +62,11 @@ func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice
 		}
 		config.Env = append(config.Env, name+"="+t.Env[name])
 	}
+	for _, name := range c.UnsetEnv {
+		if _, set := t.Env[name]; !set {
+			config.Env = append(config.Env, name) // a name without "=" removes the variable
+		}
+	}
 	if config.ExposedPorts, host.PortBindings, err = portBindings(t, c); err != nil {
 		return client.ContainerCreateOptions{}, err
 	}
@@ -99,7 +104,7 @@ func (o Options) labels(t driver.Task, c taskConfig) (map[string]string, error) 
 }
 
 func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*container.HostConfig, error) {
-	o := d.config.Options
+	o := d.config.Options.forTask(t)
 	binds, all, err := o.buildMounts(t, c, notice)
 	if err != nil {
 		return nil, err

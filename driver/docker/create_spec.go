@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // Container is a task translated into Docker's create options. The built-in runtime creates its
@@ -160,6 +161,8 @@ func (o Options) Attributes() map[string]string {
 	attributes := map[string]string{
 		"driver.docker":                         "1",
 		prefix + "volumes.enabled":              fmt.Sprint(o.Volumes.Enabled),
+		prefix + cluster.AttributeBasicMounts:   fmt.Sprint(!o.refuses(containerpolicy.Path)),
+		prefix + cluster.AttributeAllowable:     cluster.AttributeList(o.allowableSettings()),
 		prefix + cluster.AttributePrivileged:    fmt.Sprint(o.AllowPrivileged),
 		prefix + cluster.AttributeAllowCaps:     cluster.AttributeList(caps),
 		prefix + cluster.AttributeAllowRuntimes: cluster.AttributeList(o.AllowRuntimes),

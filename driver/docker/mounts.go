@@ -18,6 +18,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // taskMounts holds the paths of the task directories inside a container.
@@ -28,6 +30,13 @@ var propagations = map[string]mount.Propagation{"": mount.PropagationRPrivate, "
 
 // volumesRequiredHint ends errors about mounts that the operator must enable.
 const volumesRequiredHint = `requires plugin "docker" { config { volumes { enabled = true } } } in the node's agent configuration`
+
+// volumesDisabledHint ends errors about mounts that are allowed by default.
+const volumesDisabledHint = `volumes { enabled = false } in the node's plugin "docker" config forbids: remove that setting`
+
+// errNoTimeZoneFile means that a mount is left out, because the host lacks its time zone file. Many
+// distributions have no /etc/timezone, and a runtime would create a directory in its place.
+var errNoTimeZoneFile = errors.New("this node has no such file, so it is not mounted: set TZ in the environment if the time zone is wrong")
 
 // volumeModes are the comma-separated modes allowed after a volume's second colon.
 var volumeModes = []string{"ro", "rw", "z", "Z", "nocopy", "shared", "rshared", "slave", "rslave", "private", "rprivate", "cached", "delegated", "consistent"}
@@ -80,7 +89,10 @@ func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (
 			all = append(all, one)
 		} else {
 			var bind string
-			bind, err = o.buildBind(t, text, source, notice)
+			if bind, err = o.buildBind(t, text, source, notice); errors.Is(err, errNoTimeZoneFile) {
+				notice(fmt.Sprintf("volume %q: %v", text, err))
+				continue
+			}
 			binds = append(binds, bind)
 		}
 		if err != nil {
@@ -90,15 +102,38 @@ func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (
 	sources := slices.Concat(hostConfig.Mount, hostConfig.Mounts)
 	for i, m := range slices.Concat(c.Mount, c.Mounts) {
 		one, err := o.buildMount(t, m, sources[i].Source, notice)
+		if errors.Is(err, errNoTimeZoneFile) {
+			notice(fmt.Sprintf("mount of %s: %v", m.Source, err))
+			continue
+		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("option \"mount\": the mount at %q %w", m.Target, err))
 		}
 		all = append(all, one)
 	}
+	if !o.Volumes.Enabled && tmpfsReachesHost(binds, all) {
+		errs = append(errs, errors.New("a tmpfs beside a mount with shared propagation "+volumesRequiredHint))
+	}
 	if len(errs) > 0 {
 		return nil, nil, driver.Invalidf("config of task %q: %w", t.Name, errors.Join(errs...))
 	}
 	return binds, withoutReplaced(all, taskDirs, binds), nil
+}
+
+// tmpfsReachesHost reports whether a tmpfs could propagate to the host. It would then outlive the
+// container, and with it the memory limit.
+func tmpfsReachesHost(binds []string, mounts []mount.Mount) bool {
+	var modes []string
+	for _, bind := range binds {
+		modes = append(modes, bindModes(bind)...)
+	}
+	for _, m := range mounts {
+		if m.BindOptions != nil {
+			modes = append(modes, string(m.BindOptions.Propagation))
+		}
+	}
+	return (slices.Contains(modes, "shared") || slices.Contains(modes, "rshared")) &&
+		slices.ContainsFunc(mounts, func(m mount.Mount) bool { return m.Type == mount.TypeTmpfs })
 }
 
 // withoutReplaced removes from the first n mounts, the task directories, those that the task replaces
@@ -133,7 +168,7 @@ func (o Options) buildBind(t driver.Task, text, source string, notice func(strin
 		return "", err
 	}
 	_, rest, _ := strings.Cut(text, ":")
-	hostPath, created, err := o.resolveSource(t, source)
+	hostPath, created, err := o.resolveBind(t, source, bindModes(text))
 	if err != nil {
 		return "", err
 	}
@@ -231,7 +266,11 @@ func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice 
 			out.VolumeOptions.DriverConfig = &mount.Driver{Name: v.DriverConfig.Name, Options: v.DriverConfig.Options}
 		}
 	case "bind":
-		hostPath, created, err := o.resolveSource(t, source)
+		modes := []string{m.BindOptions.Propagation}
+		if m.Readonly {
+			modes = append(modes, "ro")
+		}
+		hostPath, created, err := o.resolveBind(t, source, modes)
 		if err != nil {
 			return out, err
 		}
@@ -243,8 +282,8 @@ func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice 
 			out.BindOptions = &mount.BindOptions{Propagation: p}
 		}
 	case "tmpfs":
-		if !o.Volumes.Enabled {
-			return out, errors.New("is a tmpfs, which " + volumesRequiredHint)
+		if o.refuses(containerpolicy.Path) {
+			return out, errors.New("is a tmpfs, which " + volumesDisabledHint)
 		}
 		mode, _, _ := parseFileMode(m.TmpfsOptions.Mode)
 		out.TmpfsOptions = &mount.TmpfsOptions{SizeBytes: m.TmpfsOptions.Size, Mode: mode}
@@ -308,6 +347,35 @@ func (d *Driver) BindSources(name string, config map[string]any) []string {
 	return BindSources(name, config)
 }
 
+// resolveBind is resolveSource with exceptions for the namespace's allowance and the host's time zone
+// files. Only the host's root user controls the latter, so their links are followed wherever they lead.
+func (o Options) resolveBind(t driver.Task, source string, modes []string) (hostPath string, created bool, err error) {
+	if !containerpolicy.IsTimeZoneMount(source, modes) {
+		hostPath, created, err = o.resolveSource(t, source)
+		if need := containerpolicy.BindPermission(source, modes); err != nil && !o.Volumes.Enabled && o.allowance.Covers(need) {
+			hostPath, err = o.resolveAllowed(need)
+		}
+		return hostPath, created, err
+	}
+	if o.refuses(containerpolicy.Path) {
+		return "", false, errors.New("is a host path, which " + volumesDisabledHint)
+	}
+	hostPath = filepath.Clean(source)
+	return hostPath, false, checkTimeZoneFile(hostPath)
+}
+
+// checkTimeZoneFile also counts a directory in /etc as missing: an earlier container has left it there.
+func checkTimeZoneFile(name string) error {
+	info, err := os.Stat(name)
+	switch {
+	case errors.Is(err, os.ErrNotExist), err == nil && info.IsDir() && filepath.Base(filepath.Dir(name)) == "etc":
+		return errNoTimeZoneFile
+	case err != nil:
+		return fmt.Errorf("cannot be accessed: %w", err)
+	}
+	return nil
+}
+
 // resolveSource returns the host path of a bind source. Relative paths start at the task directory.
 // Because tasks can create symbolic links, links are resolved before checking that the path is
 // inside the allocation. created reports whether a missing directory was created.
@@ -320,7 +388,7 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 	if o.Volumes.Enabled && filepath.IsAbs(text) && !isWithin(hostPath, taskDir) && !isWithin(hostPath, t.AllocDir) {
 		return hostPath, false, nil
 	}
-	real, err := evalSymlinksPartial(hostPath)
+	real, err := fstree.EvalSymlinks(hostPath)
 	if err != nil {
 		return "", false, fmt.Errorf("cannot be accessed: %w", err)
 	}
@@ -347,25 +415,6 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 // isWithin reports whether name is dir or lies below it.
 func isWithin(name, dir string) bool {
 	return name == dir || strings.HasPrefix(name, dir+string(filepath.Separator))
-}
-
-// evalSymlinksPartial resolves symbolic links in a path whose last components may not exist.
-func evalSymlinksPartial(hostPath string) (string, error) {
-	real, err := filepath.EvalSymlinks(hostPath)
-	if !errors.Is(err, os.ErrNotExist) {
-		return real, err
-	}
-	if _, err := os.Lstat(hostPath); err == nil {
-		return "", fmt.Errorf("%s is a dangling symbolic link", hostPath)
-	}
-	parent := filepath.Dir(hostPath)
-	if parent == hostPath {
-		return hostPath, nil
-	}
-	if real, err = evalSymlinksPartial(parent); err != nil {
-		return "", err
-	}
-	return filepath.Join(real, filepath.Base(hostPath)), nil
 }
 
 // parseFileMode parses octal permissions, with or without a leading zero. A number that is

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // Options is the node's `plugin "docker" { config { … } }` block. DecodeOptions fills in the
@@ -27,11 +28,14 @@ type Options struct {
 	Auth     authOptions    `config:"auth"`
 	Volumes  volumesOptions `config:"volumes"`
 	GC       gcOptions      `config:"gc"`
-	// Allows tasks to set `privileged = true`, to use any device, and to use whatever the allow
-	// lists below do not permit.
+	// Allows tasks to set `privileged = true`, and to use any device, `security_opt` and namespace
+	// mode. It does not extend `allow_caps` or `allow_runtimes`. An explicit `false` also overrides
+	// `cluster node allow`.
 	AllowPrivileged bool `config:"allow_privileged"`
-	// The Linux capabilities that containers may have; `all` allows every capability. Docker's
-	// default capabilities are dropped unless they are listed.
+	// The complete list of the Linux capabilities that containers may have; `all` allows every
+	// capability. To allow another one, add it to the default list: all containers on the node lose
+	// the default capabilities that are not listed, and the agent warns of that. If it is set,
+	// `cluster node allow` cannot add to it.
 	AllowCaps []string `config:"allow_caps"`
 	// Keeps image builds off this node. Builds always use the built-in runtime, with the registry
 	// settings, `allow_caps` and `pids_limit` of this plugin.
@@ -72,7 +76,9 @@ type Options struct {
 	// The number of attempts to create a container while its name is in use.
 	ContainerExistsAttempts int `config:"container_exists_attempts"`
 
-	selinux bool // SELinux labels have an effect in the container runtime
+	selinux   bool                      // SELinux labels have an effect in the container runtime
+	refusals  []string                  // see explicitRefusals
+	allowance containerpolicy.Allowance // see forTask
 }
 
 // WithSELinux returns the options for a runtime in which SELinux labels do or do not have an effect.
@@ -103,7 +109,9 @@ type authOptions struct {
 }
 
 type volumesOptions struct {
-	// Allows tasks to mount host directories, `tmpfs`, and volumes with driver options.
+	// Allows tasks to mount host paths, and volumes with driver options. If unset, tasks can still
+	// mount a `tmpfs`, and read `/etc/localtime`, `/etc/timezone` and `/usr/share/zoneinfo`. An
+	// explicit `false` refuses those too, and the paths of `cluster node allow`.
 	Enabled bool `config:"enabled"`
 }
 
@@ -148,15 +156,12 @@ var unsupportedPluginOptions = []string{
 }
 
 // defaultCaps are Docker's default capabilities.
-var defaultCaps = []string{
-	"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP",
-	"SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
-}
+var defaultCaps = slices.Sorted(slices.Values(append(containerpolicy.DefaultCaps(), "NET_RAW")))
 
 // DefaultOptions returns the default plugin options.
 func DefaultOptions() Options {
 	return Options{
-		AllowCaps:               slices.DeleteFunc(slices.Clone(defaultCaps), func(c string) bool { return c == "NET_RAW" }),
+		AllowCaps:               containerpolicy.DefaultCaps(),
 		AllowRuntimes:           []string{"runc", "nvidia"},
 		PullActivityTimeout:     "2m",
 		ContainerExistsAttempts: 5,
@@ -178,6 +183,7 @@ func DecodeOptions(from map[string]any) (Options, []string, error) {
 	if err != nil {
 		return Options{}, nil, err
 	}
+	o.refusals = explicitRefusals(from)
 	if !o.GC.Container {
 		unsupported = append(unsupported, "gc.container")
 	}

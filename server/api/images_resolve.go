@@ -23,6 +23,8 @@ type ResolvedImage struct {
 	// These are from the image's configuration. Volumes and ports, such as "80/tcp", are sorted. All
 	// are empty if only the node's Docker Engine reaches the registry and it has not pulled the image.
 	Entrypoint, Cmd, Volumes, ExposedPorts []string
+	// EnvNames has the sorted names of its environment variables. Nodes up to 0.3.0 omit it.
+	EnvNames []string `json:",omitempty"`
 }
 
 // resolveImageTimeout is longer than the time that a node allows itself.

@@ -27,7 +27,7 @@ var (
 )
 
 func nodeRoutes() []Route {
-	return []Route{NodesList, NodesLoads, NodeRead, NodeAllocsList, NodeEligibility, NodeStats, NodeHistory, NodeMetaRead, NodeMetaApply, NodeGC, SelfRegister, SelfAllocs, SelfReport, SelfLookups, SelfRestartSlot, SelfPreviousAllocs}
+	return []Route{NodesList, NodesLoads, NodeRead, NodeAllocsList, NodeEligibility, NodeStats, NodeHistory, NodeMetaRead, NodeMetaApply, NodeAllow, NodeDisallow, NodeGC, SelfRegister, SelfAllocs, SelfReport, SelfLookups, SelfRestartSlot, SelfPreviousAllocs}
 }
 
 // NodeListStub is a node in a list.

@@ -25,6 +25,8 @@ func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 		api.NodeEligibility:    {write: h.setEligibility},
 		api.NodeStats:          {node: h.nodeOfQuery},
 		api.NodeHistory:        {node: h.nodeOfQuery},
+		api.NodeAllow:          {node: h.nodeOfAllowance},
+		api.NodeDisallow:       {node: h.nodeOfAllowance},
 		api.NodeMetaRead:       {node: h.nodeOfQuery},
 		api.NodeMetaApply:      {node: h.nodeOfQuery},
 		api.NodeGC:             {node: h.nodeOfQuery},

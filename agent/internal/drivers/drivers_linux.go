@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // Config configures [Open].
@@ -72,6 +73,7 @@ func (s *Set) open() error {
 		return fmt.Errorf(`read plugin "docker": %w`, err)
 	}
 	s.warnIgnored("docker", ignored)
+	s.warnOfMissingCaps(dockerOptions.AllowCaps)
 	id, err := s.cfg.Dir.NodeID()
 	if err != nil {
 		return err
@@ -157,6 +159,14 @@ func (s *Set) openDriver(plugin driver.Plugin, host driver.Host) (drv driver.Dri
 func (s *Set) warnIgnored(plugin string, options []string) {
 	for _, option := range options {
 		s.cfg.Logger.Warn("option is not supported yet and has no effect", "plugin", plugin, "option", option)
+	}
+}
+
+// warnOfMissingCaps warns if allow_caps was probably meant to add to the default list.
+func (s *Set) warnOfMissingCaps(allowed []string) {
+	if missing := containerpolicy.MissingCaps(allowed, containerpolicy.DefaultCaps()); len(missing) > 0 {
+		s.cfg.Logger.Warn("allow_caps lacks default capabilities, so all containers on this node run without them; "+
+			"unless that is intended, set "+containerpolicy.AllowCapsSetting(allowed, missing), "plugin", "docker")
 	}
 }
 

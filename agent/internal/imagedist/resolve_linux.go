@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -47,7 +48,16 @@ func (d *Distributor) serveResolve(w http.ResponseWriter, request *http.Request)
 	json.NewEncoder(w).Encode(api.ResolvedImage{ // fails only if the caller has disconnected
 		Digest: found.Digest, Pushed: pushed, Entrypoint: found.Config.Entrypoint, Cmd: found.Config.Cmd,
 		Volumes: slices.Sorted(maps.Keys(found.Config.Volumes)), ExposedPorts: slices.Sorted(maps.Keys(found.Config.ExposedPorts)),
+		EnvNames: envNames(found.Config.Env),
 	})
+}
+
+func envNames(env []string) (names []string) {
+	for _, variable := range env {
+		name, _, _ := strings.Cut(variable, "=")
+		names = append(names, name)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 func (d *Distributor) resolve(ctx context.Context, namespace, name string) (found image.Resolved, isPushed bool, err error) {

@@ -34,6 +34,7 @@ func ContainerCases() map[string]Case {
 		"security_opt":               {Value: `["no-new-privileges"]`},
 		"sysctl":                     {Value: `{"kernel.shmmax": "7"}`},
 		"ulimit":                     {Value: `{"nofile": "7"}`},
+		"unset_env":                  {Value: `["HOSTNAME"]`},
 		"volume_driver":              {Value: `"local"`, With: `"volumes": ["local:/data"]`},
 		"volumes":                    {Value: `["secrets:/data"]`},
 		"work_dir":                   {Value: `"/sample"`},

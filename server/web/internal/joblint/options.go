@@ -14,7 +14,7 @@ import (
 func UnrunnableOptions(sn *state.Snapshot, job *cluster.Job) (all cluster.Problems) {
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
-		requirements := g.Requirements()
+		requirements := job.Requirements(g)
 		if len(requirements) == 0 {
 			continue
 		}
