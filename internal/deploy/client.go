@@ -36,6 +36,7 @@ type Reader interface {
 	Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error)
 	AllocationChecks(ctx context.Context, id cluster.ID, q api.Query) (map[string]cluster.CheckStatus, error)
 
+	NamespaceUsage(ctx context.Context, name string, q api.Query) (*api.NamespaceUsage, api.Meta, error)
 	AgentSelf(ctx context.Context) (*api.Agent, error)
 	Nodes(ctx context.Context, q api.Query) ([]api.NodeListStub, api.Meta, error)
 	Node(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Node, api.Meta, error)

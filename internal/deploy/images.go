@@ -47,7 +47,7 @@ func (e *Engine) resolveImage(ctx context.Context, node cluster.ID, name string)
 	if err != nil {
 		return project.Image{}, err
 	}
-	image := project.Image{Reference: name, Volumes: found.Volumes, Ports: found.ExposedPorts}
+	image := project.Image{Reference: name, Volumes: found.Volumes, Ports: found.ExposedPorts, Env: found.EnvNames}
 	switch {
 	case found.Pushed:
 		image.Content = found.Digest

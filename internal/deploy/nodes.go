@@ -17,25 +17,70 @@ import (
 )
 
 // chooseNodes chooses one node for each group of services that share data, if the group needs new
-// volumes, is the first to use host paths, or starts several writers of a shared volume.
+// volumes, is the first to use host paths, or starts several writers of a shared volume. Services that
+// need a particular host decide for the groups that they belong to.
 func (p *planner) chooseNodes(ctx context.Context) error {
-	all := slices.Clone(p.bundle.Jobs)
-	if p.bundle.OneOff != nil {
-		all = append(all, p.bundle.OneOff)
+	if err := p.releasePins(ctx); err != nil {
+		return err
 	}
-	for _, group := range project.NodeGroups(all) {
-		jobs := slices.DeleteFunc(slices.Clone(p.selected), func(j *selectedJob) bool { return !slices.Contains(group.Jobs, j.Job) })
-		if len(jobs) == 0 {
-			continue
-		}
-		if err := p.chooseNode(ctx, group, jobs, p.request.Node); err != nil {
+	for _, related := range project.LocalityGroups(p.allJobs()) {
+		pinned, err := p.pinGroup(ctx, related)
+		if err != nil {
 			return err
+		}
+		for _, group := range project.NodeGroups(related.Jobs) {
+			if err := p.chooseNode(ctx, group, cmp.Or(pinned, p.request.Node)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, jobs []*selectedJob, requested cluster.ID) error {
+// allJobs returns the bundle's jobs, including the one-off job.
+func (p *planner) allJobs() []*project.Job {
+	all := slices.Clone(p.bundle.Jobs)
+	if p.bundle.OneOff != nil {
+		all = append(all, p.bundle.OneOff)
+	}
+	return all
+}
+
+func (p *planner) selectedIn(group project.NodeGroup) []*selectedJob {
+	return slices.DeleteFunc(slices.Clone(p.selected), func(j *selectedJob) bool { return !slices.Contains(group.Jobs, j.Job) })
+}
+
+// missingVolumes returns the volumes that must be created on the node of the jobs.
+func (p *planner) missingVolumes(jobs []*selectedJob) (missing []string) {
+	for _, j := range jobs {
+		for _, name := range j.BoundVolumes() {
+			if p.isMissing(name) {
+				missing = appendUnique(missing, name)
+			}
+		}
+	}
+	return missing
+}
+
+// describeDistantData says that the group's volumes keep it from the requested node.
+func (p *planner) describeDistantData(ctx context.Context, group project.NodeGroup, node cluster.ID) string {
+	var commands []string
+	target := p.nodeName(ctx, p.request.Node)
+	for _, name := range group.Volumes {
+		if v := p.volumes[name]; v.NodeID == node && v.Share == nil {
+			commands = append(commands, fmt.Sprintf("`cluster volume move%s %s -to %s`",
+				p.namespaceArgument(), cluster.ShellWord(name), cluster.ShellWord(target)))
+		}
+	}
+	return fmt.Sprintf("service %q cannot run on node %s, because its data is on node %s: to move it, first run %s",
+		group.Jobs[0].Services[0], target, p.nodeName(ctx, node), strings.Join(commands, " and "))
+}
+
+func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, requested cluster.ID) error {
+	jobs := p.selectedIn(group)
+	if len(jobs) == 0 {
+		return nil
+	}
 	if group.HostPaths {
 		if err := p.checkPinnedNode(ctx, requested); err != nil {
 			return err
@@ -45,15 +90,10 @@ func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, jobs 
 	if err != nil {
 		return err
 	}
-	var missing []string
-	for _, j := range jobs {
-		for _, name := range j.BoundVolumes() {
-			if p.isMissing(name) {
-				missing = appendUnique(missing, name)
-			}
-		}
+	if !node.IsZero() && !p.request.Node.IsZero() && node != p.request.Node {
+		p.warn(warning("%s", p.describeDistantData(ctx, group, node)))
 	}
-	writers := p.startingWriters(group, jobs)
+	missing, writers := p.missingVolumes(jobs), p.startingWriters(group, jobs)
 	if node = cmp.Or(node, requested); node.IsZero() && (len(missing)+len(writers) > 0 || group.HostPaths) {
 		if node, err = p.findNode(ctx, jobs, missing, group.HostPaths); err != nil {
 			return err
@@ -136,13 +176,13 @@ func (p *planner) nodeWithData(ctx context.Context, group project.NodeGroup) (no
 	return node, nil
 }
 
-// findNode returns a node that can run all of the jobs, and hold the new volumes. For host paths
-// it prefers the node of the client's agent, where the user is most likely to have them.
-func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []string, hostPaths bool) (cluster.ID, error) {
+// findNode returns a node that can run all of the jobs, and hold the new volumes. If local is set,
+// it prefers the node of the client's agent, where the user is most likely to have paths and devices.
+func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []string, local bool) (cluster.ID, error) {
 	volumes = slices.DeleteFunc(slices.Clone(volumes), p.isShared)
 	c := api.Colocation{Groups: map[string][]string{}, Volume: cmp.Or(volumes...), KeptPorts: p.keptPorts()}
 	p.addReplication(&c, volumes)
-	if c.Prefer = p.plan.Record.WriterNodes[jobs[0].ID]; hostPaths {
+	if c.Prefer = p.plan.Record.WriterNodes[jobs[0].ID]; local {
 		c.Prefer = p.agentNode(ctx)
 	}
 	var specs []*cluster.Job
@@ -160,8 +200,9 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 	if err := cmp.Or(p.checkPlacements(ctx), err); err != nil { // the former has positions and remedies
 		return node, err
 	}
-	return node, fmt.Errorf("place project %q: %s must run on one node, because they share data, but no single node can run "+
-		"all their containers: check their ports, replicas and placement, or see why a node does not fit with %s",
+	return node, fmt.Errorf("place project %q: %s must run on one node, because they share data or localhost, "+
+		"but no single node can run all their containers: check their ports, replicas and placement, "+
+		"or see why a node does not fit with %s",
 		p.config.Name, strings.Join(services, ", "), p.config.Terms.Node)
 }
 

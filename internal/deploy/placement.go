@@ -12,20 +12,36 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/colocate"
+	"github.com/cluster/cluster/internal/containerpolicy"
 	"github.com/cluster/cluster/internal/project"
 )
 
 // checkPlacements reports what keeps any of the jobs from running.
 func (p *planner) checkPlacements(ctx context.Context) error {
 	var problems []project.Problem
+	var missing containerpolicy.Allowance
 	keptPorts := p.keptPorts()
 	for _, j := range p.selected {
 		if err := p.planPlacement(ctx, j); err != nil {
 			return err
 		}
-		problems = append(problems, placementProblems(j, keptPorts, p.colocationNote(j))...)
+		problems = append(problems, placementProblems(j, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
+		for _, found := range j.dryRun.AllProblems() {
+			switch found.Code { // these concern nodes, so they are shown once
+			case cluster.ProblemAllowCaps:
+				p.warn(warning("%s", found.Text))
+			case cluster.ProblemAllowance:
+				missing = missing.With(containerpolicy.DecodeAllowance(found.Subject)...)
+			}
+		}
 	}
-	return p.report(problems...)
+	if err := p.report(problems...); err != nil && len(missing) > 0 {
+		return fmt.Errorf("%w\nInstead of configuring nodes, a user with the permission node:write can allow this for the namespace:\n  %s",
+			err, cluster.AllowCommand(p.config.Namespace, missing.Minimal().Encode()))
+	} else if err != nil {
+		return err
+	}
+	return p.checkCapacity(ctx)
 }
 
 // colocationNote explains why a writer of a shared volume has the constraints of other services, or is "".
@@ -90,10 +106,10 @@ func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *
 	return &job
 }
 
-// dataGroups returns the groups that must run on the node with the job's volumes and host paths.
+// dataGroups returns the groups that must run on the node with the job's volumes, host paths and Locality.
 func (j *selectedJob) dataGroups() (names []string) {
 	for i := range j.spec.TaskGroups {
-		if g := &j.spec.TaskGroups[i]; len(j.HostPaths)+len(g.Volumes) > 0 {
+		if g := &j.spec.TaskGroups[i]; len(j.HostPaths)+len(g.Volumes) > 0 || j.Locality.Service != "" {
 			names = append(names, g.Name)
 		}
 	}
@@ -137,6 +153,8 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 		problem := project.Problem{Service: j.Services[0], Path: found.Path, Text: found.Text, Fatal: i < j.dryRun.Refused}
 		switch {
 		case found.Code == cluster.ProblemVariable && found.Subject == j.Variable: // Apply stores it
+			continue
+		case found.Code == cluster.ProblemAllowCaps, found.Code == cluster.ProblemAllowance: // see checkPlacements
 			continue
 		case found.Code == cluster.ProblemUnrunnable:
 			problem.Text, problem.Fatal, explained = "no node can run this: "+found.Subject, len(unplaceable) > 0, true

@@ -101,6 +101,9 @@ type Job struct {
 	HostPaths    []string // those that tie the job to Record.Node
 	DockerSocket string   // the service that mounts it, or ""
 	Hosts        []string // the host names of its ingress routes
+
+	Locality     Locality
+	MemoryLimits []string // the services that set a memory limit, but no reservation
 }
 
 // BoundVolumes returns the volumes that tie the job to one node: that of their data, or of their writers.

@@ -73,6 +73,7 @@ type Plan struct {
 	Jobs    []JobStep    // dependencies first
 	Prune   bool         `json:",omitempty"` // finally, remove the pushed images that no job needs
 
+	Pins        []PinStep  `json:",omitempty"`
 	KeptOrphans []string   `json:",omitempty"` // job IDs
 	NewNode     bool       `json:",omitempty"` // this plan has chosen Record.Node
 	ImageNode   cluster.ID `json:",omitzero"`  // a node that will run a job, to ask about images

@@ -37,6 +37,10 @@ type Record struct {
 	Shared map[string]string `json:",omitempty"`
 	// WriterNodes has, by job ID, the preferred node of a job that writes to a shared volume beside others.
 	WriterNodes map[string]cluster.ID `json:",omitempty"`
+	// Pins has the nodes of the jobs that need a particular host, by Locality.Service.
+	Pins map[string]Pin `json:",omitempty"`
+	// UnreservedLimits lists the services of Job.MemoryLimits that do not reserve their limit.
+	UnreservedLimits []string `json:",omitempty"`
 	// EngineVolumes lists the Bundle.NativeVolumes that deployed jobs have in Docker Engine, and keep there.
 	EngineVolumes []string `json:",omitempty"`
 
@@ -106,6 +110,7 @@ type Image struct {
 	Content   string   `json:",omitempty"` // identifies a pushed image, which Reference names by its tag
 	Volumes   []string `json:",omitempty"` // the image's VOLUME paths
 	Ports     []string `json:",omitempty"` // its EXPOSE ports, such as 80/tcp
+	Env       []string `json:",omitempty"` // the names of its environment variables
 }
 
 // RecordPath returns the path of the variable that stores a project's record.
@@ -166,6 +171,7 @@ func (r Record) Clone() Record {
 	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
 	r.BackupPolicies, r.EngineVolumes = slices.Clone(r.BackupPolicies), slices.Clone(r.EngineVolumes)
 	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
+	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	return r
 }
 

@@ -133,6 +133,7 @@ func Translate(in Input) *Result {
 		t.result.OneOff, builders = b.job, append(builders, b)
 		colocateWriters([]*jobBuilder{b}, builders)
 	}
+	t.pinJobs(builders)
 	for _, b := range builders {
 		b.job.HCL = b.root.format()
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -98,6 +99,7 @@ func (t *taskBuilder) shortTmpfs(text string) string {
 	tmpfs := t.tmpfs(target, readOnly)
 	for _, name := range sortedKeys(options) {
 		var size types.UnitBytes
+		id, notID := strconv.ParseUint(options[name], 10, 31)
 		switch {
 		case slices.Contains([]string{"", "ro", "rw", "noexec", "nosuid", "nodev", "noatime"}, name):
 		case name == "exec":
@@ -106,8 +108,12 @@ func (t *taskBuilder) shortTmpfs(text string) string {
 			tmpfs.put("mode", options[name])
 		case name == "size" && size.DecodeMapstructure(options[name]) == nil:
 			tmpfs.put("size", int64(size))
+		case (name == "uid" || name == "gid") && notID != nil:
+			t.fail(t.key("tmpfs", text), "%s %q is not a number: use the numeric ID", name, options[name])
+		case name == "uid" || name == "gid":
+			tmpfs.set(name, id)
 		default:
-			t.warn(t.key("tmpfs", text), "option %s has no effect: only size, mode, exec and ro apply, and the default mode lets every user write", name)
+			t.warn(t.key("tmpfs", text), "option %s has no effect: only size, mode, uid, gid, exec and ro apply", name)
 		}
 	}
 	return path.Clean(target)

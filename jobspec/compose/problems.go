@@ -47,7 +47,7 @@ func (t *translator) report(p Problem) {
 
 // composeKeys maps the names in a job to the Compose keys that they come from, where the two differ.
 var composeKeys = map[string]string{
-	"args": "command", "work_dir": "working_dir", "env": "environment", "mount": "volumes", "volume": "volumes", "volume_mount": "volumes",
+	"args": "command", "work_dir": "working_dir", "env": "environment", "unset_env": "environment", "mount": "volumes", "volume": "volumes", "volume_mount": "volumes",
 	"network": "networks", "attach": "networks", "port": "ports", "reserved_ports": "ports", "healthchecks": "healthcheck", "sysctl": "sysctls", "ulimit": "ulimits",
 	"pid_mode": "pid", "ipc_mode": "ipc", "uts_mode": "uts", "cgroupns": "cgroup", "dns_servers": "dns", "dns_search_domains": "dns_search",
 	"dns_options": "dns_opt", "kill_signal": "stop_signal", "kill_timeout": "stop_grace_period", "service": "labels", "tags": "labels",

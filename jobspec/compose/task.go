@@ -15,7 +15,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// What a service reserves on its node unless it sets a reservation or a memory limit.
+// What a service reserves on its node unless it sets a reservation.
 const (
 	DefaultMemoryMB = 64
 	DefaultCPUMHz   = 50
@@ -61,6 +61,7 @@ func (b *jobBuilder) task(s types.ServiceConfig) *block {
 	t.secretFiles()
 	t.config.set("volumes", t.binds)
 	t.environment()
+	t.unsetEnvironment()
 	if t.usesSecret {
 		t.task.block("secret", secretBlock).put("provider", "nomad").put("path", t.job.Variable)
 	}
@@ -107,6 +108,18 @@ func (t *taskBuilder) process() {
 		values[key] = t.value(t.Literals[key+"="+labels[key]] || labels[key] == "", "label."+key, labels[key])
 	}
 	t.config.set("labels", values)
+}
+
+// unsetEnvironment removes the image's variables that the service names without a value. The others
+// are left out, because not every node has the option.
+func (t *taskBuilder) unsetEnvironment() {
+	var names []string
+	for _, name := range t.Record.Images[ImageName(t.Project.Name, t.service)].Env {
+		if value, named := t.service.Environment[name]; named && value == nil {
+			names = append(names, name)
+		}
+	}
+	t.config.set("unset_env", names)
 }
 
 func (t *taskBuilder) isolation() {
@@ -173,6 +186,12 @@ func (t *taskBuilder) resources() {
 		reservations = *s.Deploy.Resources.Reservations
 	}
 	limit, reserved := megabytes(cmp.Or(limits.MemoryBytes, s.MemLimit)), megabytes(cmp.Or(reservations.MemoryBytes, s.MemReservation))
+	if limit > 0 && reserved == 0 {
+		t.job.MemoryLimits = append(t.job.MemoryLimits, s.Name)
+		if slices.Contains(t.Record.UnreservedLimits, s.Name) {
+			reserved = min(limit, DefaultMemoryMB)
+		}
+	}
 	switch {
 	case limit == 0:
 		t.config.put("memory_hard_limit", -1)

@@ -38,6 +38,7 @@ func (p *composeProject) printPlan(plan *project.Plan, diffs bool) {
 	p.Out.Table(rows)
 	p.printVolumePlan(plan)
 	p.printHostPaths(plan)
+	p.printPins(plan)
 	for _, j := range plan.Jobs {
 		if diffs && j.Diff != nil {
 			p.Out.Line("")

@@ -44,7 +44,7 @@ func composeUp(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "no-deps", Usage: "do not deploy the services that the named ones depend on"},
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
 			&cli.StringSliceFlag{Name: "scale", Usage: "run `SERVICE=N` replicas (repeatable)"},
-			&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths and new volumes"},
+			&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
 			&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
 			yesFlag(),
 		}, translationFlags()...)...),
