@@ -29,7 +29,7 @@ func TestCompletion(t *testing.T) {
 		"alloc logs 8":            "800005cd 800006cd",
 		"alloc logs -tail 800006": "800006cd",
 		"node status n":           "n1 n2",
-		"node d":                  "drain",
+		"node dr":                 "drain",
 		"node drain -en":          "-enable",
 		"node drain -enable n":    "n1 n2",
 		"node eligibility -self ": "400001cd 400002cd n1 n2",
