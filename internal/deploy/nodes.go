@@ -72,8 +72,12 @@ func (p *planner) describeDistantData(ctx context.Context, group project.NodeGro
 				p.namespaceArgument(), cluster.ShellWord(name), cluster.ShellWord(target)))
 		}
 	}
-	return fmt.Sprintf("service %q cannot run on node %s, because its data is on node %s: to move it, first run %s",
-		group.Jobs[0].Services[0], target, p.nodeName(ctx, node), strings.Join(commands, " and "))
+	stop := ""
+	if group.HostPaths || !p.pinnedNode(group).IsZero() { // a volume cannot move away from a job's constraint
+		stop = "stop the services that use it and "
+	}
+	return fmt.Sprintf("service %q cannot run on node %s, because its data is on node %s: to move that, first %srun %s",
+		group.Jobs[0].Services[0], target, p.nodeName(ctx, node), stop, strings.Join(commands, " and "))
 }
 
 func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, requested cluster.ID) error {

@@ -56,7 +56,7 @@ func TestDeviceTiesServiceToLocalNode(t *testing.T) {
 		f.write("compose.yaml", fmt.Sprintf(radio, `, volumes: ["data:/data"]`))
 		f.must(f.newRun().up())
 		f.expect("shop_data: ready on a")
-		if err := f.newRun().upWith(project.Request{Node: nodeB}); !strings.Contains(fmt.Sprint(err), "`cluster volume move shop_data -to b`") {
+		if err := f.newRun().upWith(project.Request{Node: nodeB}); !strings.Contains(fmt.Sprint(err), "use it and run `cluster volume move shop_data -to b`") {
 			t.Errorf("error = %v, want the command that moves the volume", err)
 		}
 	})
