@@ -37,7 +37,7 @@ var allowedImports = map[string][]string{
 	"agent/volume":         {"internal/fstree", "internal/treecopy"},
 	"internal/treecopy":    {"internal/fstree"},
 	"agent/template":       {"jobspec/template"},
-	"agent/work":           {"internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":           {"internal/containerops", "internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":        {"agent/internal/passthrough"},
 	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -48,9 +48,9 @@ var allowedImports = map[string][]string{
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":               {"driver/logindex"},
 	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
-	"driver/docker":        {"internal/attach", "internal/fstree", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/docker":        {"internal/containerops", "internal/attach", "internal/fstree", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":         {"driver", "driver/internal/cause"},
-	"driver/builtin":       {"internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
+	"driver/builtin":       {"internal/containerops", "internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":    {"driver", "driver/container", "driver/rawexec"},
 	"driver/rawexec":       {"driver", "driver/container"},
 	"driver/jail":          {"driver", "driver/container", "driver/rawexec"},
@@ -97,6 +97,7 @@ var allowedImports = map[string][]string{
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
 	"internal/attach":         {"driver"},
+	"internal/containerops":   {"driver"},
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// The deployment engine and its Compose translator. See also TestEngineDependsOnNoFrontEnd.
@@ -162,7 +163,7 @@ var libraryUsers = map[string][]string{
 	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder"},
 	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
 	"github.com/rogpeppe/go-internal":      {"internal/composefile", "e2e", "e2e/hosts"},
-	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work"},
+	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work", "driver/builtin"},
 	"github.com/tidwall/btree":             {"server/state"},
 	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
 	"github.com/urfave/cli/v2":             {"cmd"},
@@ -204,7 +205,7 @@ var libraryUsers = map[string][]string{
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
 	"github.com/containerd/platforms":        {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/image"},
-	"github.com/moby/go-archive":             {"driver/image"},
+	"github.com/moby/go-archive":             {"driver/image", "cmd"},
 	"github.com/moby/sys/userns":             {"agent/internal/builder", "driver/container", "driver/image"},
 	"github.com/moby/docker-image-spec":      {"internal/dockerfile", "driver/image"},
 	"github.com/opencontainers/go-digest":    {"internal/dockerfile", "agent", "driver/docker", "driver/image"},

@@ -501,6 +501,7 @@ func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration
 		start := now()
 		for {
 			name = stopSignalName(ctx, d, id, signal)
+			r.thawForSignal(ctx, id)
 			err := signalWithTimeout(ctx, d, id, signal, r.node.config.MaxKillTimeout)
 			if err == nil || errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil { // on shutdown, the next agent sends it
 				return

@@ -100,20 +100,41 @@ func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int)
 	return k.Given
 }
 
+// setupRunningTask returns the setup of the task that the request selects.
+func (r *allocRunner) setupRunningTask(ctx context.Context, req execRequest) (*taskSetup, error) {
+	rec := r.record()
+	i, err := req.selectTask(rec)
+	if err != nil {
+		return nil, err
+	}
+	return r.setupForExec(ctx, rec, i, r.cachedValues(ctx, rec, i))
+}
+
 // serveExec runs a command in a task over a WebSocket, for as long as the client is connected.
 func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	return n.serveCommand(run, w, r, "")
+}
+
+// serveExecAs is serveExec as another user, which the servers authorize separately.
+func (n *Node) serveExecAs(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	user := r.URL.Query().Get("user")
+	if user == "" {
+		return cluster.Errorf(cluster.CodeInvalid, "parameter user is required")
+	}
+	return n.serveCommand(run, w, r, user)
+}
+
+func (n *Node) serveCommand(run *allocRunner, w http.ResponseWriter, r *http.Request, user string) error {
 	req, err := parseExecRequest(r.URL.Query())
 	if err != nil {
 		return err
 	}
-	rec := run.record()
-	i, err := req.selectTask(rec)
+	p, err := run.setupRunningTask(r.Context(), req)
 	if err != nil {
 		return err
 	}
-	p, err := run.setupForExec(r.Context(), rec, i, run.cachedValues(r.Context(), rec, i))
-	if err != nil {
-		return err
+	if n.volumes.IsFrozenByUser(p.task.ID) {
+		return cluster.Errorf(cluster.CodeRejected, "task %q is paused: resume it with `cluster compose unpause`", p.spec.Name)
 	}
 	line, err := req.commandLine(p)
 	if err != nil {
@@ -123,7 +144,7 @@ func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Reques
 		return cluster.Errorf(cluster.CodeInvalid, "this route requires a WebSocket connection: use `cluster alloc exec %s COMMAND`", run.id.Short())
 	}
 	return n.serveStreams(w, r, req.terminal, func(ctx context.Context, s execstream.Streams) (int, error) {
-		return execStatus(p.exec(ctx, driver.ExecRequest{Command: line, Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Terminal: s.Terminal, KeepBackground: true}))
+		return execStatus(p.execAs(ctx, user, driver.ExecRequest{Command: line, Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Terminal: s.Terminal, KeepBackground: true}))
 	})
 }
 

@@ -33,6 +33,19 @@ func (s *taskSetup) exec(ctx context.Context, e driver.ExecRequest) (driver.Exit
 	return exit, s.redactor.Err(err)
 }
 
+// execAs is exec as a user of the task's container; "" is the task's own.
+func (s *taskSetup) execAs(ctx context.Context, user string, e driver.ExecRequest) (driver.Exit, error) {
+	if user == "" {
+		return s.exec(ctx, e)
+	}
+	d, err := s.containerDriver("exec as another user")
+	if err != nil {
+		return driver.Exit{}, err
+	}
+	exit, err := d.ExecAs(ctx, s.task, user, e)
+	return exit, s.redactor.Err(err)
+}
+
 // runChangeScripts runs scripts in the i-th task in order, and records each result as a task event.
 // Their output may contain secrets and is discarded.
 func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i int, k *render.Result, scripts []*cluster.ChangeScript) {

@@ -56,7 +56,9 @@ func (n *Node) Handler() http.Handler {
 	}{
 		"stats": {get, n.serveStats}, "history": {get, n.serveHistory}, "checks": {get, n.serveChecks}, "restart": {put, n.serveRestart},
 		"signal": {put, n.serveSignal}, "gc": {anyMethod, n.serveGC}, "exec": {get, n.serveExec}, "snapshot": {get, n.serveSnapshot},
-		"attach": {get, n.serveAttach},
+		"attach": {get, n.serveAttach}, "exec-as": {get, n.serveExecAs}, "processes": {get, n.serveProcesses},
+		"container-path": {get, n.serveContainerPath}, "copy-from": {get, n.serveCopyFrom}, "copy-to": {get, n.serveCopyTo},
+		"freeze": {put, n.serveFreeze}, "frozen": {get, n.serveFrozen},
 	} {
 		mux.Handle("/v1/client/allocation/{alloc}/"+verb, handleRoute(one.methods, n.withAlloc(one.serve)))
 	}
@@ -225,7 +227,9 @@ func (r *allocRunner) sendSignal(ctx context.Context, rec *allocRecord, i int, s
 	if d == nil {
 		return cluster.Errorf(cluster.CodeInternal, "signal task %q: this node has no driver %q", rec.Tasks[i].Name, rec.spec(i).Driver)
 	}
-	err := d.Signal(ctx, taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt), signal)
+	id := taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt)
+	r.thawForSignal(ctx, id)
+	err := d.Signal(ctx, id, signal)
 	if errors.Is(err, driver.ErrInvalid) {
 		return cluster.Errorf(cluster.CodeInvalid, "signal task %q: %w", rec.Tasks[i].Name, err)
 	}

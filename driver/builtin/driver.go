@@ -327,6 +327,11 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 
 // Exec implements driver.Executor.
 func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
+	return d.ExecAs(ctx, t, "", e)
+}
+
+// ExecAs implements containerops.Driver.
+func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e driver.ExecRequest) (driver.Exit, error) {
 	executor, supported := d.processes.(rawexec.Executor)
 	if !supported || len(e.Command) == 0 || e.Command[0] == "" {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: no command given, or exec is not supported", t.Name)
@@ -344,7 +349,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 	t.Network = joined
 	env := buildEnv(c, found, containerHostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
 	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(c.Config.WorkingDir, found.Config.WorkingDir, "/"),
-		User: cmp.Or(c.Config.User, found.Config.User), Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)
+		User: cmp.Or(user, c.Config.User, found.Config.User), Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)
 	if err != nil {
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)
 	}

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/pkg/stdcopy"
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
 	"github.com/cluster/cluster/cluster"
@@ -39,10 +38,12 @@ const execFailedPrefix = "OCI runtime exec failed: "
 // leaves behind, requires that the agent runs as root on the engine's host. Otherwise only the
 // command's streams are closed.
 func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
-	found, err := d.findContainer(ctx, t.ID)
-	if err == nil && found.State != container.StateRunning {
-		err = fmt.Errorf("it is not running: %w", driver.ErrUnknown)
-	}
+	return d.ExecAs(ctx, t, "", e)
+}
+
+// ExecAs implements containerops.Driver.
+func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e driver.ExecRequest) (driver.Exit, error) {
+	id, err := d.runningContainer(ctx, t)
 	if err == nil && len(e.Command) == 0 {
 		err = driver.Invalidf("no command given")
 	}
@@ -58,9 +59,9 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 	var created client.ExecCreateResult
 	var attached client.ExecAttachResult
 	err = d.engine.call(ctx, func(ctx context.Context) (err error) {
-		created, err = d.engine.api().ExecCreate(ctx, found.ID, client.ExecCreateOptions{
+		created, err = d.engine.api().ExecCreate(ctx, id, client.ExecCreateOptions{
 			AttachStdin: e.Stdin != nil, AttachStdout: true, AttachStderr: true, Env: []string{mark}, Cmd: e.Command,
-			TTY: e.Terminal != nil,
+			TTY: e.Terminal != nil, User: user,
 		})
 		if err == nil {
 			attached, err = d.engine.api().ExecAttach(ctx, created.ID, client.ExecAttachOptions{TTY: e.Terminal != nil})

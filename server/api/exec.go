@@ -26,7 +26,8 @@ var (
 var AllocAttach = Route{Method: "GET", Path: "/v1/client/allocation/{alloc}/attach", Needs: SubmitJob, Kind: OnNode}
 
 func actionRoutes() []Route {
-	return []Route{JobActions, JobAction, AllocAttach, PortForwardTargets, AllocPortForward}
+	return []Route{JobActions, JobAction, AllocAttach, PortForwardTargets, AllocPortForward,
+		AllocCommandAs, AllocCopyFrom, AllocCopyTo, AllocContainerPath, AllocProcesses, AllocFreeze, AllocFrozen}
 }
 
 // JobActionView is an action of a job's task.
@@ -45,6 +46,9 @@ type Exec struct {
 	Command []string
 	Job     string // required with Action; a zero Alloc selects any running allocation
 	Action  string
+	// User runs Command as another user of the task's container: a name or UID, with an optional
+	// ":GROUP". A node or server that does not support that refuses the command.
+	User string
 
 	Stdin          io.Reader // may be nil; a Read in progress is not awaited when the command exits
 	Stdout, Stderr io.Writer
@@ -61,6 +65,9 @@ const maxExecMessage = 16 << 20
 func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err error) {
 	q = q.with("task", e.Task).with("tty", strconv.FormatBool(e.Terminal != nil))
 	path := AllocCommand.URL(e.Alloc.String())
+	if e.Action != "" && e.User != "" {
+		return 0, cluster.Errorf(cluster.CodeInvalid, "an action always runs as the task's user")
+	}
 	if e.Action != "" {
 		path, q = JobAction.URL(e.Job), q.with("action", e.Action)
 		if !e.Alloc.IsZero() {
@@ -72,6 +79,10 @@ func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err err
 			return 0, err
 		}
 		q = q.with("command", string(command))
+	}
+	if e.User != "" {
+		status, err = c.runStreams(ctx, AllocCommandAs.URL(e.Alloc.String()), e, q.with("user", e.User))
+		return status, explainMissingRoute(err, "exec as another user")
 	}
 	return c.runStreams(ctx, path, e, q)
 }

@@ -24,6 +24,7 @@ func (h *apiHandler) allocEndpoints() map[api.Route]endpoint {
 	for _, route := range []api.Route{
 		api.AllocChecks, api.AllocNodeChecks, api.AllocStats, api.AllocHistory, api.AllocRestart, api.AllocSignal, api.AllocGC, api.AllocCommand, api.AllocAttach, api.AllocSnapshot,
 		api.FSList, api.FSStat, api.FSCat, api.FSReadAt, api.FSStream, api.FSLogs,
+		api.AllocCommandAs, api.AllocCopyFrom, api.AllocCopyTo, api.AllocContainerPath, api.AllocProcesses, api.AllocFreeze, api.AllocFrozen,
 	} {
 		endpoints[route] = endpoint{node: h.nodeOfAlloc}
 	}
@@ -188,6 +189,9 @@ func (h *apiHandler) nodeOfAlloc(r *request) (cluster.ID, error) {
 	}
 	if r.route == api.AllocAttach {
 		return alloc.NodeID, h.authorizeAttach(r, sn, alloc.Job)
+	}
+	if slices.Contains(anyUserRoutes, r.route) {
+		return alloc.NodeID, h.authorizeAnyUser(r, sn, alloc.Job)
 	}
 	if r.route == api.AllocChecks {
 		r.nodePath = api.AllocNodeChecks.URL(r.arg)

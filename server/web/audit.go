@@ -30,6 +30,8 @@ var auditActions = map[api.Route]string{
 	api.EvalsDelete:  "delete evaluations",
 	api.DeployHealth: "set health in deployment",
 	api.AllocStop:    "stop allocation", api.AllocRestart: "restart allocation", api.AllocSignal: "signal allocation", api.AllocGC: "forget allocation",
+	api.AllocCommandAs: "run command as another user in allocation", api.AllocCopyFrom: "copy files from allocation", api.AllocCopyTo: "copy files to allocation",
+	api.AllocFreeze: "pause or resume task of allocation",
 	api.AllocAttach: "attach to allocation", api.AllocCommand: "run command in allocation", api.JobAction: "run action of job", api.AllocPortForward: "forward port",
 	api.NodeDrain: "drain node", api.NodeEvaluate: "evaluate node", api.NodePurge: "purge node", api.NodeEligibility: "set eligibility of node", api.NodeGC: "forget allocations of node",
 	api.NodeMetaApply: "write meta of node",

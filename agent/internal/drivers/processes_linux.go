@@ -89,6 +89,19 @@ func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.Ex
 	return *toExit(supervise.Status{Exit: &exit}), nil
 }
 
+// MainPID returns the PID of a task's main process, or driver.ErrUnknown if it is not running.
+func (p Processes) MainPID(ctx context.Context, id string) (int, error) {
+	all, err := p.Client.List(ctx)
+	if err != nil {
+		return 0, err
+	}
+	i := slices.IndexFunc(all, func(s supervise.Status) bool { return s.ID == id && s.Exit == nil && s.PID > 0 })
+	if i < 0 {
+		return 0, driver.ErrUnknown
+	}
+	return all[i].PID, nil
+}
+
 // toSpec converts a process to the supervisor's format.
 func toSpec(process rawexec.Process) supervise.Spec {
 	mounts := slices.Clone(process.Mounts)

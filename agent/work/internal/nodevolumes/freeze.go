@@ -129,7 +129,7 @@ func (m *Manager) thaw(all, others []frozenTask) (left []frozenTask, err error) 
 
 func (m *Manager) thawOne(t frozenTask) error {
 	f, ok := m.drivers[t.Driver].(driver.Freezer)
-	if !ok {
+	if !ok || m.IsFrozenByUser(t.ID) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), thawCallTimeout) // also during shutdown
@@ -148,7 +148,7 @@ func (m *Manager) ThawAll() {
 		warned := false
 		for delay := minThawDelay; ; delay = min(2*delay, maxThawDelay) {
 			if m.freezeMu.TryLock() { // otherwise a backup is in progress and its tasks must stay frozen
-				_, err := m.thaw(m.loadFrozen(), nil)
+				err := m.thawListedLocked()
 				m.freezeMu.Unlock()
 				if err == nil {
 					return

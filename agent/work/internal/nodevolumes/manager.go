@@ -83,6 +83,7 @@ type sharedState struct {
 
 	failed     sync.Map // the IDs of the volumes that have failed since the agent started
 	migrations volumeMigrations
+	userFrozen sync.Map              // the IDs of the tasks that users have frozen
 	freezeMu   sync.Mutex            // held while tasks are frozen for a backup
 	paused     atomic.Pointer[pause] // the current or last one
 	// fullPauses has, by volume ID, how long it takes to read a volume whose tasks remove old files.
