@@ -6,7 +6,7 @@
 package cluster
 
 //go:generate go run ./jobspec/reference
-//go:generate go test ./cmd -run TestEveryCommandIsListed|TestLimitsPage -rewrite
+//go:generate go test ./cmd -run TestEveryCommandIsListed|TestLimitsPage|TestComposeGuideListsWhatIsMissing -rewrite
 //go:generate go test ./server/api -run TestReferencePage -rewrite
 //go:generate go test ./agent -run TestMetricsPage -rewrite
 

@@ -2,7 +2,6 @@ package cmd
 
 import (
 	"io"
-	"maps"
 	"regexp"
 	"strings"
 	"testing"
@@ -66,9 +65,7 @@ func TestUnknownCommandSuggestsEquivalent(t *testing.T) {
 // TestEquivalentsAreCurrent checks that each suggestion is reachable and is a valid command line.
 func TestEquivalentsAreCurrent(t *testing.T) {
 	commands := newSession(t).App(io.Discard, io.Discard).Commands()
-	all := maps.Clone(cli.Equivalents)
-	maps.Copy(all, cli.ComposeEquivalents)
-	for input, equivalent := range all {
+	for input, equivalent := range cli.Equivalents {
 		if _, err := cli.ParseCommandLine(commands, strings.Fields(input)); err == nil || !strings.Contains(err.Error(), "`cluster "+equivalent+"`") {
 			t.Errorf("`cluster %s` does not suggest `cluster %s`: %v", input, equivalent, err)
 		}

@@ -4,7 +4,6 @@
 package composefile
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -50,18 +49,21 @@ type Project struct {
 	resolved *types.Project // with absolute paths
 }
 
-// YAML returns the project as one Compose file.
-func (p *Project) YAML() ([]byte, error) {
-	text, err := p.resolved.MarshalYAML()
-	return bytes.ReplaceAll(text, []byte("$"), []byte("$$")), err
-}
-
 // Load reads a project.
 func Load(ctx context.Context, o Options) (*Project, error) {
+	p := new(Project)
+	if err := p.read(o, func(o Options) error { return p.load(ctx, o) }); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// read calls load with a file in place of standard input, and collects the library's warnings.
+func (p *Project) read(o Options, load func(Options) error) error {
 	if i := slices.Index(o.Files, "-"); i >= 0 {
 		spool, err := spoolInput(o.Stdin)
 		if err != nil {
-			return nil, fmt.Errorf("read Compose file from standard input: %w", err)
+			return fmt.Errorf("read Compose file from standard input: %w", err)
 		}
 		defer os.RemoveAll(filepath.Dir(spool))
 		if i == 0 && o.Dir == "" {
@@ -70,15 +72,21 @@ func Load(ctx context.Context, o Options) (*Project, error) {
 		o.Files = slices.Clone(o.Files)
 		o.Files[i] = spool
 	}
-	p := new(Project)
-	err := collectWarnings(&p.Warnings, func() error { return p.load(ctx, o) })
+	err := collectWarnings(&p.Warnings, func() (err error) {
+		defer func() { // the library asserts the types of some values that its schema does not check
+			if cause := recover(); cause != nil {
+				err = fmt.Errorf("a value has an unexpected type (%v): check the file with `docker compose config`", cause)
+			}
+		}()
+		return load(o)
+	})
 	if err != nil {
-		return nil, fmt.Errorf("read Compose project: %w", err)
+		return fmt.Errorf("read Compose project: %w", err)
 	}
 	for i, text := range p.Warnings {
 		p.Warnings[i] = p.sources.explainWarning(text)
 	}
-	return p, nil
+	return nil
 }
 
 const stdinName = "stdin"
@@ -96,23 +104,25 @@ func spoolInput(r io.Reader) (string, error) {
 	return file, os.WriteFile(file, text, 0o600)
 }
 
-func (p *Project) load(ctx context.Context, o Options) (err error) {
-	defer func() { // the library asserts the types of some values that its schema does not check
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("a value has an unexpected type (%v): check the file with `docker compose config`", cause)
-		}
-	}()
-	options, err := o.projectOptions(cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
+// findFiles reads the text of the project's files, and returns the options that load them.
+func (p *Project) findFiles(o Options, more ...cli.ProjectOptionsFn) (*cli.ProjectOptions, error) {
+	options, err := o.projectOptions(more...)
+	if err != nil {
+		return nil, err
+	}
+	if len(options.ConfigPaths) == 0 {
+		return nil, ErrNoFile
+	}
+	p.sources, err = readSources(options.ConfigPaths)
+	return options, err
+}
+
+// loadServices loads the files, and enables the services that o names.
+func (p *Project) loadServices(ctx context.Context, o Options, more ...cli.ProjectOptionsFn) error {
+	options, err := p.findFiles(o, more...)
 	if err != nil {
 		return err
 	}
-	if len(options.ConfigPaths) == 0 {
-		return ErrNoFile
-	}
-	if p.sources, err = readSources(options.ConfigPaths); err != nil {
-		return err
-	}
-	p.Literals = p.sources.literals()
 	if p.Project, err = options.LoadProject(ctx); err != nil {
 		return p.sources.explain(err)
 	}
@@ -121,13 +131,19 @@ func (p *Project) load(ctx context.Context, o Options) (err error) {
 			return fmt.Errorf("no service %q: the services are %s", name, strings.Join(slices.Concat(p.ServiceNames(), p.DisabledServiceNames()), ", "))
 		}
 	}
-	if p.Project, err = p.WithServicesEnabled(o.Services...); err != nil {
+	p.Project, err = p.WithServicesEnabled(o.Services...)
+	return err
+}
+
+func (p *Project) load(ctx context.Context, o Options) error {
+	if err := p.loadServices(ctx, o, cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution); err != nil {
 		return err
 	}
+	p.Literals = p.sources.literals()
 	p.readServiceFiles()
 
 	// The paths as they are written. $PWD is the customary way to write a relative one.
-	options, err = o.projectOptions(cli.WithResolvedPaths(false), cli.WithConsistency(false), cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
+	options, err := o.projectOptions(cli.WithResolvedPaths(false), cli.WithConsistency(false), cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
 	if err != nil {
 		return err
 	}

@@ -188,5 +188,14 @@ func (e *Engine) Pull(ctx context.Context, sources []project.ImageSource) (pulle
 		}
 		return e.saveRecord(ctx)
 	})
+	if err == nil && len(failures) > 0 {
+		return pulled, &PullError{errors.Join(failures...)}
+	}
 	return pulled, errors.Join(append(failures, err)...)
 }
+
+// PullError means that Pull has recorded all images but those that it could not look up.
+type PullError struct{ error }
+
+// Unwrap returns the failed lookups.
+func (e *PullError) Unwrap() error { return e.error }

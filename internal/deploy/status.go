@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -19,6 +20,22 @@ type Service struct {
 	Name string
 	Job  *cluster.Job
 }
+
+// Mounts reports whether the service mounts the volume, or one replica's part of it.
+func (s Service) Mounts(volume string) bool {
+	for i := range s.Job.TaskGroups {
+		g := &s.Job.TaskGroups[i]
+		if task := g.Task(s.Name); task != nil && slices.ContainsFunc(task.VolumeMounts, func(m cluster.VolumeMount) bool {
+			return m.Volume == volume || strings.HasPrefix(volume, m.Volume+"[") // the request has the volume's name
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+// ServiceJobIDs is JobIDs without the one-off jobs.
+func (e *Engine) ServiceJobIDs() []string { return slices.DeleteFunc(e.JobIDs(), e.isOneOff) }
 
 // NotDeployedError means that the cluster has no job with a service.
 type NotDeployedError struct{ Project, Service string }
@@ -108,7 +125,7 @@ func (e *Engine) Status(ctx context.Context, services []Service) (all []Containe
 				row.Name = s.Job.ID
 			}
 			if s.Name == g.Tasks[0].Name && len(g.PortRequests()) > 0 && c.State != Exited {
-				if row.Publishers, err = e.publishers(ctx, c.AllocID); err != nil {
+				if row.Publishers, err = e.Publishers(ctx, c.AllocID); err != nil {
 					return nil, err
 				}
 			}
@@ -155,7 +172,8 @@ func (e *Engine) imagesByAlloc(ctx context.Context, s Service, allocs []api.Allo
 	return images, nil
 }
 
-func (e *Engine) publishers(ctx context.Context, id cluster.ID) (all []Publisher, err error) {
+// Publishers returns the ports that an allocation publishes.
+func (e *Engine) Publishers(ctx context.Context, id cluster.ID) (all []Publisher, err error) {
 	a, _, err := e.client.Allocation(ctx, id, e.query())
 	if err != nil {
 		return nil, err

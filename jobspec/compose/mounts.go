@@ -58,6 +58,8 @@ func (t *taskBuilder) mounts() {
 			t.fail(at, "the path in the container, %q, must be absolute", m.Target)
 		case m.Type == types.VolumeTypeBind:
 			t.bindMount(at, m.ServiceVolumeConfig)
+		case m.Type == types.VolumeTypeVolume && m.Source == "" && t.oneOff != nil && m.declaredBy == t.service.Name:
+			t.oneOffVolume(m)
 		case m.Type == types.VolumeTypeVolume && m.Source == "":
 			t.anonymousVolume(m)
 		case m.Type == types.VolumeTypeVolume:

@@ -18,6 +18,7 @@ func allocExec(app *cli.App, name string) *cli.Command {
 		Example: "cluster alloc exec 8d3c1f7a sh\ncluster alloc exec -task db 8d3c1f7a pg_dump shop >shop.sql\ncluster alloc exec -job web ls -l local",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "task", Usage: "run in task `NAME`, if the allocation has several"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "in a container, run as `USER[:GROUP]`, by name or ID; also needs the right to change the job"},
 			byJobFlag(),
 		}, taskexec.Flags()...),
 		Run: func(c *cli.Context) error {
@@ -29,7 +30,7 @@ func allocExec(app *cli.App, name string) *cli.Command {
 			if err != nil {
 				return err
 			}
-			return taskexec.Interactive(c, client, api.Exec{Alloc: id, Task: c.String("task"), Command: c.Args().Tail()}, api.Query{})
+			return taskexec.Interactive(c, client, api.Exec{Alloc: id, Task: c.String("task"), User: c.String("user"), Command: c.Args().Tail()}, api.Query{})
 		},
 	})
 }

@@ -85,7 +85,7 @@ func NewRunner(c *cli.Context, client *api.Client, namespace string) *imagebuild
 	_, terminal := c.App.Terminal()
 	style := c.String("progress")
 	runner := &imagebuild.Runner{Client: client, Namespace: namespace, Progress: &imagebuild.Progress{
-		Out: c.App.Stderr, Now: time.Now, Quiet: c.Bool("quiet") || style == "quiet", Terminal: terminal && style != "plain"}}
+		Out: c.App.Stderr, Now: time.Now, Quiet: c.Bool("quiet") || c.Bool("quiet-build") || style == "quiet", Terminal: terminal && style != "plain"}}
 	if dir := c.App.Getenv("XDG_CACHE_HOME"); dir != "" {
 		runner.CacheDir = filepath.Join(dir, "cluster", "build")
 	} else if home := c.App.Getenv("HOME"); home != "" {

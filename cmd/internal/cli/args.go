@@ -36,6 +36,10 @@ func ParseCommandLine(commands []*Command, args []string) (CommandLine, error) {
 				line.Help = true
 				continue
 			}
+			if grouped := line.groupedFlags(word); grouped != nil {
+				flags = append(flags, grouped...)
+				continue
+			}
 			parsed, took, err := line.parseFlag(commands, args[i:])
 			if err != nil {
 				return line, err
@@ -65,6 +69,9 @@ func ParseCommandLine(commands []*Command, args []string) (CommandLine, error) {
 	for _, c := range line.Path {
 		line.Argv = append(line.Argv, c.Name)
 	}
+	if line.Path[0].Name == ComposeCommandName {
+		flags = line.withLongNames(flags)
+	}
 	line.Argv = append(append(append(line.Argv, flags...), "--"), arguments...)
 	return line, line.checkFlags(flags)
 }
@@ -77,6 +84,33 @@ func (l CommandLine) passesThrough(arguments []string) bool {
 		return strings.Contains(usage, TrailingCommandArgs)
 	}
 	return strings.HasSuffix(usage, TrailingCommandArgs) && len(arguments) > 1 && !strings.Contains(arguments[len(arguments)-1], "=")
+}
+
+// withLongNames replaces the aliases in parsed flags, because the flag library refuses -e A --env B.
+func (l CommandLine) withLongNames(flags []string) (renamed []string) {
+	for _, word := range flags {
+		name, _, _ := strings.Cut(word[1:], "=")
+		if f := FindFlag(l.Path[len(l.Path)-1].Flags, name); f != nil {
+			word = "-" + f.Names()[0] + word[1+len(name):]
+		}
+		renamed = append(renamed, word)
+	}
+	return renamed
+}
+
+// groupedFlags splits a word such as -aq into the boolean flags of a Compose command. It returns nil
+// for any other word.
+func (l CommandLine) groupedFlags(word string) (flags []string) {
+	if len(l.Path) != 2 || l.Path[0].Name != ComposeCommandName || FindFlag(l.Path[1].Flags, word[1:]) != nil {
+		return nil
+	}
+	for _, letter := range word[1:] {
+		if f := FindFlag(l.Path[1].Flags, string(letter)); f == nil || TakesValue(f) {
+			return nil
+		}
+		flags = append(flags, "-"+string(letter))
+	}
+	return flags
 }
 
 func isHelpFlag(word string) bool {
@@ -112,6 +146,11 @@ func (l CommandLine) parseFlag(commands []*Command, args []string) (word string,
 		name = "file"
 	}
 	known := l.AllowedFlags(commands)
+	if name == "p" && l.Name() == "cluster compose run" { // no project name has a colon or a slash
+		if next := slices.Concat(args[1:], []string{""})[0]; strings.ContainsAny(value, ":/") || !hasValue && strings.ContainsAny(next, ":/") {
+			name = "publish"
+		}
+	}
 	f := FindFlag(known, name)
 	if f == nil {
 		return "", 0, unknownFlagError(l.Name(), known, name)

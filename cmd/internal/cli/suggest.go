@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -37,32 +36,13 @@ var Equivalents = map[string]string{
 	"allocs": "job allocs JOB", "alloc list": "job allocs JOB", "alloc ls": "job allocs JOB",
 }
 
-// ComposeEquivalents is like [Equivalents], for the subcommands of Docker Compose that do not exist
-// here. The Compose guide lists them.
-var ComposeEquivalents = map[string]string{
-	"compose attach":  "compose logs -f SERVICE",
-	"compose cp":      "volume copy",
-	"compose events":  "events",
-	"compose images":  "compose ps",
-	"compose kill":    "alloc signal ALLOCATION",
-	"compose pause":   "compose stop",
-	"compose port":    "compose ps",
-	"compose push":    "image build -push -t IMAGE .",
-	"compose rm":      "compose down SERVICE",
-	"compose scale":   "compose up --scale SERVICE=COUNT",
-	"compose stats":   "top",
-	"compose top":     "top",
-	"compose unpause": "compose start",
-	"compose version": "version",
-	"compose volumes": "volume list",
-	"compose wait":    "compose run SERVICE",
-	"compose watch":   "compose up --build",
-}
-
 func unknownCommandError(parent string, commands []*Command, word string) error {
 	typed := strings.TrimPrefix(parent+" "+word, "cluster ")
-	if equivalent := cmp.Or(Equivalents[typed], ComposeEquivalents[typed]); equivalent != "" {
+	if equivalent := Equivalents[typed]; equivalent != "" {
 		return fmt.Errorf("unknown command %q for `%s`: use `cluster %s` instead", word, parent, equivalent)
+	}
+	if instead := composeAlternative(parent+" "+word, ""); instead != "" {
+		return fmt.Errorf("`%s %s` is not supported: %s", parent, word, instead)
 	}
 	var names []string
 	for _, c := range commands {
@@ -77,6 +57,9 @@ func unknownCommandError(parent string, commands []*Command, word string) error 
 }
 
 func unknownFlagError(command string, flags []Flag, name string) error {
+	if instead := composeAlternative(command, name); instead != "" && name != "" {
+		return fmt.Errorf("flag -%s of `%s` is not supported, so nothing was done: %s", name, command, instead)
+	}
 	var names []string
 	for _, f := range flags {
 		names = append(names, f.Names()...)

@@ -3,9 +3,12 @@
 package composecmd
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	urfave "github.com/urfave/cli/v2"
 
 	"github.com/cluster/cluster/cmd/internal/buildflags"
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -23,9 +26,22 @@ func composeBuild(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "pull", Usage: "pull newer versions of the base images"},
 			&cli.StringSliceFlag{Name: "build-arg", KeepSpace: true, Usage: "set the build argument `NAME[=VALUE]` (repeatable)"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "do not print the progress of builds on nodes"},
-			buildflags.ProgressFlag(), composeBuilderFlag())...),
+			&cli.BoolFlag{Name: "with-dependencies", Usage: "also build the services that the named ones depend on"},
+			&cli.StringSliceFlag{Name: "ssh", KeepSpace: true, Usage: "give builds the SSH agent or key `ID[=PATH]`, such as default; needs the local Docker or Podman (repeatable)"},
+			&cli.BoolFlag{Name: "push", Usage: "then push the images to their registries, as the command push does"},
+			attestationFlag("provenance"), attestationFlag("sbom"), composeBuilderFlag())...),
 		Run: buildProject,
 	})
+}
+
+// attestationFlag returns a flag that can only turn off what builds never add.
+func attestationFlag(name string) cli.Flag {
+	return &cli.StringFlag{Name: name, Hidden: true, Action: func(_ *urfave.Context, value string) error {
+		if value == "false" {
+			return nil
+		}
+		return fmt.Errorf("read flag --%s: builds add no attestations, so only false is accepted: build with `docker compose build --push` instead", name)
+	}}
 }
 
 func composeBuilderFlag() cli.Flag {
@@ -38,10 +54,18 @@ func buildProject(c *cli.Context) error {
 		return err
 	}
 	args := types.NewMappingWithEquals(c.StringSlice("build-arg")).Resolve(p.source.Environment.Resolve).RemoveEmpty()
-	services := slices.DeleteFunc(p.namedServices(), func(s types.ServiceConfig) bool { return s.Build == nil })
+	services, err := p.namedServices(c.Bool("with-dependencies"))
+	if err != nil {
+		return err
+	}
+	services = slices.DeleteFunc(services, func(s types.ServiceConfig) bool { return s.Build == nil })
 	for _, s := range services { // before the first build, which may need another service's image
 		s.Build.NoCache, s.Build.Pull = s.Build.NoCache || c.Bool("no-cache"), s.Build.Pull || c.Bool("pull")
 		s.Build.Args = types.MappingWithEquals{}.OverrideBy(s.Build.Args).OverrideBy(args)
+		for _, text := range c.StringSlice("ssh") {
+			id, file, _ := strings.Cut(text, "=")
+			s.Build.SSH = append(s.Build.SSH, types.SSHKey{ID: id, Path: file})
+		}
 	}
 	builder := p.newBuilder()
 	if builder.Job, err = buildflags.JobRequest(c); err != nil {
@@ -55,6 +79,9 @@ func buildProject(c *cli.Context) error {
 	}
 	if len(services) == 0 {
 		c.Out.Line("Nothing to build: no selected service has the key build")
+	}
+	if c.Bool("push") {
+		return p.pushBuilds(services)
 	}
 	return nil
 }

@@ -23,7 +23,10 @@ import (
 func Command(app *cli.App) *cli.Command {
 	commands := append([]*cli.Command{composeUp(app)}, lifecycleCommands(app)...)
 	commands = append(commands, composePS(app), composeLogs(app), composeExec(app), composeRun(app),
-		composePull(app), composeBuild(app), composeList(app), composeConfig(app), composeConvert(app))
+		composeCopy(app), composeKill(app), composePause(app), composeUnpause(app),
+		composeWait(app), composePort(app), composeTop(app), composeStats(app),
+		composeEvents(app), composeImages(app), composeVolumes(app), composePull(app), composeBuild(app), composePush(app),
+		composeList(app), composeConfig(app), composeConvert(app), composeVersion(app))
 	return cli.ParentCommand(cli.ComposeCommandName, "run Docker Compose projects", commands...)
 }
 
@@ -33,7 +36,7 @@ func composeFlags(more ...cli.Flag) []cli.Flag {
 	if cli.FindFlag(more, "f") == nil {
 		file.Aliases = []string{"f"}
 	}
-	return append(more, file,
+	return append(append(more, globalFlags()...), file,
 		&cli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "the project's `NAME` (default: its directory's; COMPOSE_PROJECT_NAME)"},
 		&cli.StringFlag{Name: "project-directory", Usage: "resolve relative paths in `DIR` (default: that of the first file)"},
 		&cli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: "read variables from `FILE` instead of .env (repeatable; COMPOSE_ENV_FILES)"},

@@ -3,7 +3,9 @@
 package composecmd
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
@@ -24,6 +26,7 @@ func composeLogs(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
 			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "start with the last `N` lines of each log (default: all)"},
 			&cli.BoolFlag{Name: "no-log-prefix", Usage: "do not prefix lines with the container's name"},
+			indexFlag("all"),
 		}, tasklog.TimeFlags("t")...)...),
 		Run: printProjectLogs,
 	})
@@ -40,6 +43,10 @@ func printProjectLogs(c *cli.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	index := c.Int("index")
+	if index != 0 && c.NArg() != 1 {
+		return errors.New("read flag --index: it selects a replica of one service: name exactly one")
+	}
 	p, err := findProject(c, false)
 	if err != nil {
 		return err
@@ -51,22 +58,16 @@ func printProjectLogs(c *cli.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	width := 0
-	for _, s := range services {
-		width = max(width, len(s.Name)+len("-1"))
-	}
-	var streamers []*tasklog.JobStreamer
-	for i, s := range services {
-		l := &tasklog.JobStreamer{Client: p.client, Key: s.Job.Key(), Task: s.Name, Tail: tail, Out: c.Out, Notes: c.App.Stderr,
-			Streams: []tasklog.Stream{{Name: "stdout", To: c.App.Stdout}, {Name: "stderr", To: c.App.Stderr}}}
-		l.Prefix = func(a api.AllocListStub) string {
-			if c.Bool("no-log-prefix") {
-				return ""
-			}
-			return c.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.Name, deploy.Number(a)), width)) + " | "
+	if index != 0 {
+		allocs, err := p.engine.Replicas(c.Ctx(), services[0])
+		if err != nil {
+			return err
 		}
-		streamers = append(streamers, l)
+		if !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return deploy.Number(a) == index }) {
+			return cluster.Errorf(cluster.CodeNotFound, "service %q has no replica %d: see `cluster compose ps -a`", services[0].Name, index)
+		}
 	}
+	streamers := p.logStreamers(services, tail)
 	if times != nil {
 		return tasklog.PrintTimedJobs(c, *times, streamers, c.Bool("follow"))
 	}
@@ -79,4 +80,26 @@ func printProjectLogs(c *cli.Context) (err error) {
 		}
 	}
 	return nil
+}
+
+// logStreamers returns a streamer for each service. It applies --no-log-prefix and --index, if the
+// command has them.
+func (p *composeProject) logStreamers(services []deploy.Service, tail int) (streamers []*tasklog.JobStreamer) {
+	width, index := 0, p.Int("index")
+	for _, s := range services {
+		width = max(width, len(s.Name)+len("-1"))
+	}
+	for i, s := range services {
+		l := &tasklog.JobStreamer{Client: p.client, Key: s.Job.Key(), Task: s.Name, Tail: tail, Out: p.Out, Notes: p.App.Stderr,
+			Streams: []tasklog.Stream{{Name: "stdout", To: p.App.Stdout}, {Name: "stderr", To: p.App.Stderr}}}
+		l.Selects = func(a api.AllocListStub) bool { return index == 0 || deploy.Number(a) == index }
+		l.Prefix = func(a api.AllocListStub) string {
+			if p.Bool("no-log-prefix") {
+				return ""
+			}
+			return p.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.Name, deploy.Number(a)), width)) + " | "
+		}
+		streamers = append(streamers, l)
+	}
+	return streamers
 }

@@ -3,12 +3,15 @@
 package composecmd
 
 import (
+	"cmp"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/deploy"
@@ -24,25 +27,49 @@ func composePS(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also list containers that have exited"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only allocation IDs"},
 			&cli.BoolFlag{Name: "services", Usage: "print only the names of the services"},
-			&cli.StringFlag{Name: "format", Usage: "print as `FORMAT` table or json"}, cli.JSONFlag(), cli.TemplateFlag()),
+			&cli.StringSliceFlag{Name: "status", Usage: "list only containers in `STATE` created, running, paused, restarting, exited or lost (repeatable)"},
+			&cli.StringSliceFlag{Name: "filter", Usage: "with `status=STATE`, the same as --status"},
+			&cli.BoolFlag{Name: "orphans", Value: true, Usage: "include services that are no longer in the files (default: true)"},
+			&cli.BoolFlag{Name: "no-trunc", Usage: "print all ports, and the digests of the images"},
+			formatFlag(), cli.JSONFlag(), cli.TemplateFlag()),
 		Run: listContainers,
 	})
 }
 
-// wantsComposeJSON reports whether the flags select structured output.
-func wantsComposeJSON(c *cli.Context) (bool, error) {
-	if format := c.String("format"); format != "" && format != "table" && format != "json" {
-		return false, fmt.Errorf("read flag --format %q: expected table or json; for a template, use -t", cli.TruncateInput(format))
+// selectedStates returns the states that --status and --filter select; none means all.
+func selectedStates(c *cli.Context) ([]string, error) {
+	states := c.StringSlice("status")
+	for _, text := range c.StringSlice("filter") {
+		state, found := strings.CutPrefix(text, "status=")
+		if !found {
+			return nil, fmt.Errorf("read flag --filter %q: expected status=STATE", cli.TruncateInput(text))
+		}
+		states = append(states, state)
 	}
-	return c.WantsStructured() || c.String("format") == "json", nil
+	for _, state := range states { // no container is in Docker's last two states
+		if err := checkChoice("status", state, deploy.Created, deploy.Running, deploy.Restarting, deploy.Exited, deploy.Lost, paused, "removing", "dead"); err != nil {
+			return nil, err
+		}
+	}
+	return states, nil
+}
+
+// containerRow adds the fields of Docker's templates to a container.
+type containerRow struct {
+	deploy.ContainerStatus
+	ID           cluster.ID
+	Names, Ports string
 }
 
 func listContainers(c *cli.Context) error {
-	structured, err := wantsComposeJSON(c)
+	states, err := selectedStates(c)
 	if err != nil {
 		return err
 	}
-	p, err := findProject(c, false)
+	p, format, err := findProjectToList(c, false)
+	if err == nil && !c.Bool("orphans") && p.source == nil { // only the files tell which are orphans
+		p, err = openProject(c, composeOptions(c))
+	}
 	if err != nil {
 		return err
 	}
@@ -50,18 +77,28 @@ func listContainers(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	shown := slices.DeleteFunc(slices.Clone(all), func(one deploy.ContainerStatus) bool { return one.State == deploy.Exited && !c.Bool("all") })
+	p.markPaused(all)
+	all = slices.DeleteFunc(all, func(one deploy.ContainerStatus) bool {
+		return len(states) > 0 && !slices.Contains(states, one.State) || !c.Bool("orphans") && p.isOrphan(one.Service)
+	})
+	shown := slices.DeleteFunc(slices.Clone(all), func(one deploy.ContainerStatus) bool {
+		return one.State == deploy.Exited && !c.Bool("all") && len(states) == 0
+	})
 	switch {
-	case structured:
+	case format.json || c.WantsStructured():
 		return c.PrintStructured(append([]deploy.ContainerStatus{}, shown...))
-	case c.Bool("quiet") || c.Bool("services"):
-		var lines []string
+	case c.Bool("services"):
+		printDistinct(c, shown, func(one deploy.ContainerStatus) string { return one.Service })
+	case c.Bool("quiet"):
+		printDistinct(c, shown, func(one deploy.ContainerStatus) string { return one.AllocID.String() })
+	case format.row != nil:
+		var rows []containerRow
 		for _, one := range shown {
-			lines = appendUnique(lines, map[bool]string{true: one.Service, false: one.AllocID.String()}[c.Bool("services")])
+			rows = append(rows, containerRow{one, one.AllocID, one.Name, formatPorts(one.Publishers, len(one.Publishers))})
 		}
-		for _, line := range lines {
-			c.Out.Line("%s", line)
-		}
+		return printRows(c, format, rows, nil, nil)
+	case len(all) == 0 && len(states) > 0:
+		c.Out.Line("Project %q has no containers in that state", p.name)
 	case len(all) == 0:
 		c.Out.Line("Project %q has no containers", p.name)
 	default:
@@ -85,22 +122,30 @@ func (p *composeProject) listContainers(names []string) (all []deploy.ContainerS
 // maxPortsShown limits the ports in a row of the table.
 const maxPortsShown = 6
 
+func formatPorts(publishers []deploy.Publisher, limit int) string {
+	var ports []string
+	for _, port := range publishers[:min(len(publishers), limit)] {
+		ports = append(ports, strings.TrimSuffix(fmt.Sprintf("%s->%d/%s", net.JoinHostPort(port.URL, strconv.Itoa(port.PublishedPort)), port.TargetPort, port.Protocol), "/"))
+	}
+	if more := len(publishers) - limit; more > 0 {
+		ports = append(ports, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(ports, ", ")
+}
+
 func (p *composeProject) printContainers(containers []deploy.ContainerStatus) {
 	rows := [][]string{{"Name", "Service", "Image", "Node", "Status", "Ports"}}
 	var moving []string
 	for _, c := range containers {
-		var ports []string
-		for _, port := range c.Publishers[:min(len(c.Publishers), maxPortsShown)] {
-			ports = append(ports, strings.TrimSuffix(fmt.Sprintf("%s->%d/%s", net.JoinHostPort(port.URL, strconv.Itoa(port.PublishedPort)), port.TargetPort, port.Protocol), "/"))
-		}
-		if more := len(c.Publishers) - maxPortsShown; more > 0 {
-			ports = append(ports, fmt.Sprintf("and %d more", more))
-		}
-		if len(ports) > 0 && c.Movable {
+		if len(c.Publishers) > 0 && c.Movable {
 			moving = appendUnique(moving, c.Service)
 		}
 		image, _, _ := strings.Cut(c.Image, "@")
-		rows = append(rows, []string{c.Name, c.Service, image, c.Node, c.Status(), strings.Join(ports, ", ")})
+		ports := formatPorts(c.Publishers, maxPortsShown)
+		if p.Bool("no-trunc") {
+			image, ports = c.Image, formatPorts(c.Publishers, len(c.Publishers))
+		}
+		rows = append(rows, []string{c.Name, c.Service, image, c.Node, c.Status(), ports})
 	}
 	p.Out.Table(rows)
 	if len(moving) > 0 {
@@ -131,35 +176,46 @@ func (p *composeProject) printSummary(plan *project.Plan) error {
 
 func composeList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "ls", Aliases: []string{"list"}, Short: "list the deployed projects", Example: "cluster compose ls",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "format", Usage: "print as `FORMAT` table or json"}, cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			structured, err := wantsComposeJSON(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
-			jobs, _, err := client.Jobs(c.Ctx(), api.Query{Params: map[string][]string{"meta": {"true"}}})
-			if err != nil {
-				return err
-			}
-			projects := deploy.Summarize(jobs)
-			if structured {
-				return c.PrintStructured(projects)
-			}
-			if len(projects) == 0 {
-				c.Out.Line("No projects found")
-				return nil
-			}
-			rows := [][]string{{"Name", "Namespace", "Running", "Stopped"}}
-			for _, p := range projects {
-				rows = append(rows, []string{p.Name, p.Namespace, strconv.Itoa(p.Running), strconv.Itoa(p.Stopped)})
-			}
-			c.Out.Table(rows)
-			return nil
-		},
+		Name: "ls", Aliases: []string{"list"}, Short: "list the deployed projects", Example: "cluster compose ls\ncluster compose ls -q --filter name=^shop",
+		Flags: append(ignoredProjectFlags(),
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the names"},
+			&cli.StringFlag{Name: "filter", Usage: "with `name=PATTERN`, list only projects whose name matches the regular expression"},
+			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "no effect: stopped projects are always listed", Hidden: true},
+			formatFlag(), cli.JSONFlag(), cli.TemplateFlag()),
+		Run: listProjects,
 	})
+}
+
+func listProjects(c *cli.Context) error {
+	format, err := parseListFormat(c.String("format"))
+	if err != nil {
+		return err
+	}
+	text, isName := strings.CutPrefix(cmp.Or(c.String("filter"), "name="), "name=")
+	pattern, err := regexp.Compile(text)
+	if err != nil || !isName {
+		return fmt.Errorf("read flag --filter %q: expected name=PATTERN, with a regular expression", cli.TruncateInput(c.String("filter")))
+	}
+	client, err := c.Client()
+	if err != nil {
+		return err
+	}
+	jobs, _, err := client.Jobs(c.Ctx(), api.Query{Params: map[string][]string{"meta": {"true"}}})
+	if err != nil {
+		return err
+	}
+	projects := slices.DeleteFunc(deploy.Summarize(jobs), func(p deploy.Summary) bool { return !pattern.MatchString(p.Name) })
+	switch {
+	case format.json || c.WantsStructured():
+		return c.PrintStructured(projects)
+	case c.Bool("quiet"):
+		printDistinct(c, projects, func(p deploy.Summary) string { return p.Name })
+	case len(projects) == 0 && format.row == nil:
+		c.Out.Line("No projects found")
+	default:
+		return printRows(c, format, projects, []string{"Name", "Namespace", "Running", "Stopped"}, func(p deploy.Summary) []string {
+			return []string{p.Name, p.Namespace, strconv.Itoa(p.Running), strconv.Itoa(p.Stopped)}
+		})
+	}
+	return nil
 }

@@ -6,11 +6,9 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
+	"io"
 	"os"
 	"strings"
-
-	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/internal/deploy"
@@ -23,10 +21,13 @@ func composeRun(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "run", Short: "run a command once, in a new container of a service", Args: "SERVICE [" + cli.TrailingCommandArgs + "]", MinArgs: 1, MaxArgs: -1,
 		Long: "Starts the service's dependencies first. The container has the service's networks and volumes, but\n" +
-			"not its names or ports. The exit status is that of the command.\n\n" +
+			"not its names, ports or anonymous volumes. The exit status is that of the command.\n\n" +
+			"With --volume, a path that a service writes to is the same storage as the service's, and a read-only\n" +
+			"path in the project is copied. Any other path is one on the project's node, which must allow it.\n\n" +
 			"Without a terminal, or with -T, the standard streams carry any bytes, and the container is killed\n" +
 			"if the connection is lost. With a terminal, the command runs beside sh, instead of as process 1.",
-		Example: "cluster compose run --rm web ./manage.py migrate\ncluster compose run --rm --no-deps --entrypoint sh web",
+		Example: "cluster compose run --rm web ./manage.py migrate\ncluster compose run --rm --no-deps --entrypoint sh web\n" +
+			"cluster compose run --rm -v ./dump.sql:/dump.sql:ro db psql -h db -f /dump.sql",
 		Flags: composeExecFlags(
 			&cli.BoolFlag{Name: "rm", Usage: "remove the container and its logs when it exits"},
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "print the job's ID, and do not wait"},
@@ -35,7 +36,18 @@ func composeRun(app *cli.App) *cli.Command {
 			composeBuilderFlag(),
 			&cli.BoolFlag{Name: "service-ports", Aliases: []string{"P"}, Usage: "publish the service's ports"},
 			&cli.StringFlag{Name: "entrypoint", Usage: "replace the entrypoint with `COMMAND`"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER`"}, yesFlag()),
+			&cli.StringSliceFlag{Name: "volume", Aliases: []string{"v"}, KeepSpace: true, Usage: "also mount `[SOURCE:]TARGET[:ro]`, a volume or a path (repeatable)"},
+			&cli.StringSliceFlag{Name: "publish", Usage: "publish `[HOST_PORT:]PORT`; -p is the same if the value has a colon (repeatable)"},
+			&cli.StringSliceFlag{Name: "env-from-file", KeepSpace: true, Usage: "set the environment variables in `FILE` (repeatable)"},
+			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, KeepSpace: true, Usage: "set the label `KEY=VALUE` (repeatable)"},
+			&cli.StringSliceFlag{Name: "cap-add", Usage: "add `CAPABILITY` (repeatable)"},
+			&cli.StringSliceFlag{Name: "cap-drop", Usage: "drop `CAPABILITY` (repeatable)"},
+			&cli.StringFlag{Name: "pull", Usage: "with `POLICY` always, use the newest image of each tag (default: missing)"},
+			&cli.BoolFlag{Name: "remove-orphans", Usage: "first remove services that are no longer in the files"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print no progress, only the command's output, warnings and errors"},
+			&cli.BoolFlag{Name: "quiet-build", Usage: "do not print the progress of builds on nodes"},
+			&cli.BoolFlag{Name: "quiet-pull", Usage: "no effect: nodes pull images silently", Hidden: true},
+			&cli.StringFlag{Name: "name", Usage: "no effect: the container is named after its job", Hidden: true}, yesFlag()),
 		Run: runOneOff,
 	})
 }
@@ -56,35 +68,19 @@ func (p *composeProject) expandEnvFlags(flags []string) (all []string) {
 	return all
 }
 
-// oneOffService returns the service with the overrides of the command line.
-func (p *composeProject) oneOffService(name string) (types.ServiceConfig, error) {
-	s := p.source.Services[name]
-	s.Tty, s.StdinOpen = false, false
-	if p.IsSet("entrypoint") {
-		s.Entrypoint, s.Command = types.ShellCommand{}, nil
-		if err := s.Entrypoint.DecodeMapstructure(p.String("entrypoint")); err != nil {
-			return s, fmt.Errorf("read flag --entrypoint: %w", err)
-		}
-	}
-	if p.NArg() > 1 {
-		s.Command = p.Args().Tail()
-	}
-	if p.IsSet("user") {
-		s.User = p.String("user")
-	}
-	if p.IsSet("workdir") {
-		s.WorkingDir = p.String("workdir")
-	}
-	env := types.MappingWithEquals{}
-	maps.Copy(env, s.Environment)
-	s.Environment = env.OverrideBy(types.NewMappingWithEquals(p.expandEnvFlags(p.StringSlice("env"))))
-	return s, nil
-}
-
 func newOneOffSuffix() string { return strings.ToLower(rand.Text()[:8]) }
 
 func runOneOff(c *cli.Context) error {
 	c.Out.Out = c.App.Stderr // standard output is the command's
+	if c.Bool("quiet") || c.String("progress") == "quiet" {
+		c.Out.Out = io.Discard
+	}
+	if err := checkChoice("pull", c.String("pull"), "always", "missing", "policy"); err != nil {
+		return err
+	}
+	if c.IsSet("name") {
+		c.Out.Warn("--name has no effect: the container is named after its job, which `cluster compose ps` shows")
+	}
 	name := c.Args().First()
 	p, err := openProject(c, composeOptions(c, name))
 	if err != nil {
@@ -94,12 +90,18 @@ func runOneOff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := p.removeOrphansIfAsked(); err != nil {
+		return err
+	}
 	source := p.translator()
-	source.OneOff = &compose.OneOff{Service: s, Suffix: newOneOffSuffix(), ServicePorts: c.Bool("service-ports")}
+	source.OneOff = &compose.OneOff{Service: s, Suffix: newOneOffSuffix(), ServicePorts: c.Bool("service-ports") || c.IsSet("publish")}
 	r := &oneOffRunner{composeProject: p, oneOff: source.OneOff, in: p.input(source)}
-	request := project.Request{Origin: p.origin(), NoDependencies: c.Bool("no-deps"), Rebuild: c.Bool("build")}
+	request := project.Request{Origin: p.origin(), NoDependencies: c.Bool("no-deps"), Rebuild: c.Bool("build"), Pull: c.String("pull") == "always"}
 	if r.plan, err = p.planAndApply(r.in, request, p.printVolumePlan); err != nil {
 		return err
+	}
+	if r.plan.Record.NodeName != "" && c.IsSet("volume") {
+		c.Out.Line("Host paths are on node %s", r.plan.Record.NodeName)
 	}
 	if !c.Bool("detach") {
 		return r.runInForeground()
@@ -112,6 +114,14 @@ func runOneOff(c *cli.Context) error {
 	}
 	fmt.Fprintln(c.App.Stdout, r.run.Job.ID)
 	return nil
+}
+
+func (p *composeProject) removeOrphansIfAsked() error {
+	orphans := p.engine.Orphans(p.source.DeclaredJobs(p.engine.Record()))
+	if len(orphans) == 0 || !p.Bool("remove-orphans") {
+		return nil
+	}
+	return p.removeJobs(orphans)
 }
 
 // oneOffRunner runs the container of `compose run`, once its volumes and dependencies are ready.

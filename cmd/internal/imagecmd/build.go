@@ -102,7 +102,7 @@ func buildImage(c *cli.Context) error {
 	}
 	out := imageBuildOutput{*built, names, result.NodeName, built.Size(), result.Sent, map[string]string{}}
 	for i := 0; i < len(names) && c.Bool("push"); i++ {
-		if out.Pushed[names[i]], err = pushToRegistry(c, client, built, names[i]); err != nil {
+		if out.Pushed[names[i]], err = transfer.PushToRegistry(c, client, &api.ImageListStub{PushedImage: *built}, names[i]); err != nil {
 			return fmt.Errorf("the image is in the cluster, but not in the registry: %v", err) // not wrapped, or it would be reported as an unreachable agent
 		}
 		if verbose {
@@ -209,25 +209,4 @@ func checkDockerfile(c *cli.Context, spec *imagebuild.Spec) error {
 		c.Out.Line("%s is valid: %s, %s", spec.Name, termfmt.Plural(len(plan.Stages), "stage"), termfmt.Plural(len(plan.Images), "base image"))
 	}
 	return nil
-}
-
-// pushToRegistry copies a stored image through this host to the registry in name, with the user's
-// credentials. It returns the digest of the manifest.
-func pushToRegistry(c *cli.Context, client *api.Client, stored *cluster.PushedImage, name string) (string, error) {
-	ref, err := image.Parse(name)
-	if err != nil {
-		return "", err
-	}
-	domain, _, _ := strings.Cut(name, "/")
-	auth, err := image.AuthConfig{}.For(c.Ctx(), domain)
-	if err != nil {
-		return "", err
-	}
-	sources := imagePartSources(c, client, &api.ImageListStub{PushedImage: *stored}, cluster.ID.Short, &transfer.ProgressBar{})
-	digest, err := image.Registries{}.Push(c.Ctx(), ref, auth, stored, sources, func(text string) {
-		if !c.Bool("quiet") {
-			fmt.Fprintln(c.App.Stderr, termfmt.OneLine(text))
-		}
-	})
-	return digest.String(), err
 }

@@ -66,7 +66,7 @@ func saveImage(c *cli.Context) error {
 		return err
 	}
 	progress := transfer.NewProgressBar(c, "received")
-	sources := imagePartSources(c, client, img, name, progress)
+	sources := transfer.ImagePartSources(c, client, img, name, progress)
 	write := func(to io.Writer) error { return image.Save(to, &img.PushedImage, sources) }
 	if file == "-" {
 		err = write(c.App.Stdout)
@@ -85,32 +85,6 @@ func saveImage(c *cli.Context) error {
 		c.Out.Line("Saved %s to %s: %s in %s", img.ShortName(), file, termfmt.Bytes(img.Size()), termfmt.Plural(len(img.Parts)-1, "layer"))
 	}
 	return nil
-}
-
-// imagePartSources returns a source for each live node that stores the image.
-func imagePartSources(c *cli.Context, client *api.Client, img *api.ImageListStub, name func(cluster.ID) string, progress *transfer.ProgressBar) []image.PartSource {
-	var sources []image.PartSource
-	for _, holder := range img.Holders {
-		if !holder.Whole || slices.Contains(img.DownHolders, holder.NodeID) {
-			continue
-		}
-		var unreachable error // do not wait for the same node at every layer
-		sources = append(sources, func(part cluster.ImagePart) (io.ReadCloser, error) {
-			if unreachable != nil {
-				return nil, unreachable
-			}
-			body, err := client.ReadImagePart(c.Ctx(), &img.PushedImage, holder.NodeID, part)
-			if err != nil {
-				unreachable = fmt.Errorf("node %s: %w", name(holder.NodeID), err)
-				return nil, unreachable
-			}
-			return struct {
-				io.Reader
-				io.Closer
-			}{progress.Reader(body), body}, nil
-		})
-	}
-	return sources
 }
 
 // imageOutput returns the file to write the archive to, "-" for standard output.

@@ -41,6 +41,7 @@ type JobStreamer struct {
 	Out         *cli.Output
 	Notes       io.Writer
 	Prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
+	Selects     func(api.AllocListStub) bool   // nil selects all allocations
 
 	merger *logmerge.Merger    // set when following; if nil, logs are printed one after another
 	times  *Range              // nil without -since, -until and -timestamps
@@ -50,7 +51,8 @@ type JobStreamer struct {
 // matches reports whether the allocation has started, and has the selected group and task.
 func (s *JobStreamer) matches(a api.AllocListStub) bool {
 	_, has := a.TaskStates[s.Task]
-	return (s.Group == "" || a.TaskGroup == s.Group) && (s.Task == "" || has) && len(a.TaskStates) > 0
+	return (s.Group == "" || a.TaskGroup == s.Group) && (s.Task == "" || has) && len(a.TaskStates) > 0 &&
+		(s.Selects == nil || s.Selects(a))
 }
 
 // selectAllocs returns the allocations to read: the running ones, or else the newest for each

@@ -37,6 +37,10 @@ type Range struct {
 
 const noUntil = math.MaxInt64
 
+// Bounds returns the first time in the range, and the first after it, which is math.MaxInt64 if
+// the range has no end.
+func (r *Range) Bounds() (since, until int64) { return r.since, r.until }
+
 // RangeFromFlags returns nil if none of the time flags is set.
 func RangeFromFlags(c *cli.Context) (*Range, error) {
 	if c.String("since") == "" && c.String("until") == "" && !c.Bool("timestamps") {
