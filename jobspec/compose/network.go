@@ -53,11 +53,8 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 		n := b.Project.Networks[key]
 		network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
 	}
-	for _, link := range s.ExternalLinks {
-		if name, alias, found := strings.Cut(link, ":"); found && alias != name {
-			b.warn(serviceKey(s.Name, "external_links", link), "the alias has no effect: use the name %q, on a network that both projects join", name)
-		}
-	}
+	b.linkNetworks(network)
+	b.checkLinks()
 	b.ports(network)
 }
 
@@ -80,7 +77,7 @@ func (b *jobBuilder) hostname() string {
 }
 
 // aliases returns the names of the job's service in one of its networks.
-func (b *jobBuilder) aliases(settings *types.ServiceNetworkConfig) (all []string) {
+func (b *jobBuilder) aliases(settings *types.ServiceNetworkConfig) []string {
 	if b.oneOff != nil {
 		return nil
 	}
@@ -90,10 +87,16 @@ func (b *jobBuilder) aliases(settings *types.ServiceNetworkConfig) (all []string
 	if settings.UseServiceNameAlias == nil || *settings.UseServiceNameAlias {
 		names = slices.Insert(names, 0, s.Name)
 	}
-	if s.ContainerName == "" {
-		names = append(names, b.job.ID+"-1")
-	}
-	for _, name := range slices.Concat(names, settings.Aliases, b.links[s.Name]) {
+	return distinctNames(slices.Concat(names, []string{b.containerName()}, settings.Aliases, b.links[s.Name]))
+}
+
+// containerName returns the name of the service's first container. Nodes derive those of the other
+// replicas from it, so that scaling changes only the job's count.
+func (b *jobBuilder) containerName() string { return cmp.Or(b.owner.ContainerName, b.job.ID+"-1") }
+
+// distinctNames returns the names in lowercase, without empty and repeated ones.
+func distinctNames(names []string) (all []string) {
+	for _, name := range names {
 		if name = strings.ToLower(name); name != "" && !slices.Contains(all, name) {
 			all = append(all, name)
 		}
