@@ -77,7 +77,7 @@ func (j *Job) DeclaredAliases() (all []NetworkAlias) {
 	}
 	for i := range j.TaskGroups {
 		for _, a := range j.TaskGroups[i].Attachments() {
-			for _, alias := range a.Aliases {
+			for _, alias := range j.withReplicaAliases(&j.TaskGroups[i], a.Aliases) {
 				all = append(all, NetworkAlias{NetworkName{j.Namespace, a.Name}, alias})
 			}
 		}

@@ -12,7 +12,7 @@ import (
 // Membership holds the named networks of an allocation.
 type Membership struct {
 	Namespace   string
-	Attachments []cluster.NetworkAttachment // as [cluster.TaskGroup.Attachments] returns them
+	Attachments []cluster.NetworkAttachment // as [cluster.Allocation.Attachments] returns them
 	Hostname    string                      `json:",omitempty"` // lowercase; "" unless the job sets one
 	// OwnResolvers is set if the allocation has its own DNS servers for names outside the cluster.
 	OwnResolvers bool `json:",omitempty"`

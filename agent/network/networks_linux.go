@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -289,7 +290,8 @@ func (n *Networks) checkPortsFreeLocked(r networkRecord) error {
 
 func equalRecords(a, b networkRecord) bool {
 	return a.Closed == b.Closed && a.Since == b.Since && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Addresses, b.Addresses) &&
-		slices.Equal(a.Upstreams, b.Upstreams) && slices.Equal(a.Proxied, b.Proxied) && slices.Equal(a.Exposed, b.Exposed)
+		slices.Equal(a.Upstreams, b.Upstreams) && slices.Equal(a.Proxied, b.Proxied) && slices.Equal(a.Exposed, b.Exposed) &&
+		reflect.DeepEqual(a.Membership, b.Membership)
 }
 
 // usablePrefixesLocked returns the node's prefixes, without IPv6 if the kernel has it disabled.

@@ -46,7 +46,7 @@ func (r allocRecord) networkReadiness() cluster.NetworkReadiness {
 
 // membership returns the allocation's named networks, or nil if it has none.
 func membership(a *cluster.Allocation, self *cluster.Node) *network.Membership {
-	attachments := a.Group().Attachments()
+	attachments := a.Attachments()
 	if len(attachments) == 0 {
 		return nil
 	}
