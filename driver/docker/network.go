@@ -214,7 +214,7 @@ func mountDNSFiles(t driver.Task, c taskConfig, host *container.HostConfig) erro
 			if c.NetworkMode == "none" {
 				text = driver.PlainHosts
 			}
-			return text + lines
+			return withDomain(text, t.Network.Hostname, c.Sysctl["kernel.domainname"]) + lines
 		}},
 		{"/etc/resolv.conf", t.Network.Resolv, c.dns().Rewrite},
 	} {
@@ -228,6 +228,15 @@ func mountDNSFiles(t driver.Task, c taskConfig, host *container.HostConfig) erro
 		host.Mounts = append(host.Mounts, mount.Mount{Type: mount.TypeBind, Source: source, Target: f.path, ReadOnly: host.ReadonlyRootfs})
 	}
 	return nil
+}
+
+// withDomain puts the fully qualified name before the host name in the text of a hosts file, where
+// `hostname -f` looks for it. A domain that is not a single word is left out.
+func withDomain(hosts, hostname, domain string) string {
+	if domain == "" || strings.ContainsFunc(domain, func(r rune) bool { return unicode.IsSpace(r) || r == '#' }) {
+		return hosts
+	}
+	return strings.ReplaceAll(hosts, " "+hostname+"\n", " "+hostname+"."+domain+" "+hostname+"\n")
 }
 
 // errSharedHostname returns the error for a task that sets its own host name in a shared network.
