@@ -340,12 +340,12 @@ func (n *Networks) createLocked(r networkRecord) error {
 	return writeUpstreamRules(n.namespacePath(r), r.Spec)
 }
 
-// tunnelMTUsLocked maps the ranges that can be behind the tunnel to its MTU. Without these routes,
-// an allocation would lose its first large datagram to each destination.
+// tunnelMTUsLocked maps the ranges that can be behind the tunnel to its MTU, or to 0 if that is
+// unknown. Without it, an allocation would lose its first large datagram to each destination.
 func (n *Networks) tunnelMTUsLocked() map[netip.Prefix]int {
 	all := map[netip.Prefix]int{}
 	for _, p := range append(n.clusterRange.Prefixes(), n.config.Services) {
-		if p.IsValid() && n.config.MTU > 0 {
+		if p.IsValid() {
 			all[p] = n.config.MTU
 		}
 	}

@@ -160,7 +160,7 @@ func testUnacceptedConnectionsMove(t *testing.T, between func(*testHost)) {
 			return err
 		}
 		defer h.Close()
-		return h.RouteDel(&netlink.Route{Dst: toIPNet(netip.MustParsePrefix("0.0.0.0/0"))})
+		return h.RouteAdd(&netlink.Route{Dst: hostIPNet(caller.Addresses[0]), Type: unix.RTN_BLACKHOLE})
 	}))
 	serve := func(by Network) {
 		host.SetServices([]ServiceVIP{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})

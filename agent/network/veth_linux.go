@@ -32,7 +32,7 @@ func linkName(prefix string, id cluster.ID) string {
 }
 
 // setupVeth creates or completes the veth pair between the host and an allocation's namespace.
-// routeMTUs lists the destinations that need a lower MTU.
+// routeMTUs has the ranges that lead to other allocations, each with its MTU or 0.
 func setupVeth(h *netlink.Handle, name, namespace string, r networkRecord, routeMTUs map[netip.Prefix]int) error {
 	err := trySetupVeth(h, name, namespace, r, routeMTUs)
 	if errors.Is(err, errWrongPeer) || errors.Is(err, unix.ENODEV) { // its namespace was replaced or is being destroyed, along with the interface
@@ -191,7 +191,7 @@ func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.A
 		return err
 	}
 	for _, a := range own {
-		if err := addAddress(h, link, a, a.BitLen(), netlink.SCOPE_UNIVERSE); err != nil {
+		if err := addAllocAddress(h, link, a, routeMTUs); err != nil {
 			return err
 		}
 	}
@@ -222,7 +222,7 @@ func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.A
 			}
 		}
 	}
-	return nil
+	return addConnectedRoutes(h, link, own, routeMTUs)
 }
 
 // netlinkHandleAt opens a netlink handle in another namespace.
