@@ -25,7 +25,7 @@ type Config struct {
 	// Left returns the sockets for an address that were inherited from a previous process, or nil
 	// values if there are none. Queries that queued on them are answered first. Left can be nil.
 	Left func(address string) (net.Listener, []net.PacketConn)
-	// Listens, if not nil, is called after each address is bound.
+	// Listens, if not nil, is called after each address is bound or released.
 	Listens func()
 
 	Zone string        // defaults to cluster.internal

@@ -30,6 +30,7 @@ type Server struct {
 	streams       []net.Listener
 	socketsByAddr map[string][]syscall.Conn           // the sockets that Listen opened
 	serveSockets  func([]*packetConn, []net.Listener) // starts serving new sockets; nil unless Run is active
+	stopped       []*atomicCounters                   // of the sockets that StopListening closed
 	closed        bool
 
 	mu         sync.Mutex
@@ -40,8 +41,9 @@ type Server struct {
 // packetConn is a UDP socket with its reader's counters.
 type packetConn struct {
 	batchConn
-	local  net.Addr
-	counts atomicCounters
+	local   net.Addr
+	address string // as passed to Listen; "" for Config.Packets
+	counts  atomicCounters
 }
 
 // Open binds the configured addresses. The caller must call Run or Close.
@@ -108,6 +110,40 @@ func (s *Server) listen(address string) error {
 	return nil
 }
 
+// StopListening closes the sockets that Listen opened for an address, if there are any. Open TCP
+// connections stay. It is safe to call concurrently, also while the server runs.
+func (s *Server) StopListening(address string) {
+	s.listenMu.Lock()
+	sockets := s.socketsByAddr[address]
+	delete(s.socketsByAddr, address)
+	s.streams = slices.DeleteFunc(s.streams, func(stream net.Listener) bool {
+		if conn, ok := stream.(syscall.Conn); !ok || !slices.Contains(sockets, conn) {
+			return false
+		}
+		stream.Close()
+		return true
+	})
+	s.packets = slices.DeleteFunc(s.packets, func(conn *packetConn) bool {
+		if conn.address != address {
+			return false
+		}
+		conn.close()
+		s.stopped = append(s.stopped, &conn.counts)
+		return true
+	})
+	s.listenMu.Unlock()
+	if s.config.Listens != nil {
+		s.config.Listens()
+	}
+}
+
+// serves reports whether a socket's error matters, because StopListening has not closed it.
+func (s *Server) serves(conn *packetConn, stream net.Listener) bool {
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
+	return slices.Contains(s.packets, conn) || slices.Contains(s.streams, stream)
+}
+
 // Sockets returns the sockets that Listen opened, by requested address, with TCP before UDP.
 func (s *Server) Sockets() map[string][]syscall.Conn {
 	s.listenMu.Lock()
@@ -144,7 +180,7 @@ func (s *Server) listenLocked(address string) (err error) {
 		sockets = append(sockets, conn)
 	}
 	for _, conn := range packets {
-		s.packets = append(s.packets, &packetConn{batchConn: newBatchConn(conn), local: conn.LocalAddr()})
+		s.packets = append(s.packets, &packetConn{batchConn: newBatchConn(conn), local: conn.LocalAddr(), address: address})
 		if conn, ok := conn.(syscall.Conn); ok {
 			sockets = append(sockets, conn)
 		}
@@ -214,6 +250,9 @@ func (s *Server) Counters() Counters {
 	for _, conn := range s.packets {
 		conn.counts.addTo(&sum)
 	}
+	for _, counts := range s.stopped {
+		counts.addTo(&sum)
+	}
 	return sum
 }
 
@@ -241,7 +280,7 @@ func (s *Server) Run(ctx context.Context) error {
 	serveSockets := func(packets []*packetConn, streams []net.Listener) {
 		for _, conn := range packets {
 			group.Go(func() error {
-				if err := s.serveUDP(ctx, conn, &forwards); err != nil {
+				if err := s.serveUDP(ctx, conn, &forwards); err != nil && s.serves(conn, nil) {
 					return fmt.Errorf("serve DNS on %s: %w", conn.local, err)
 				}
 				return nil
@@ -249,7 +288,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		for _, stream := range streams {
 			group.Go(func() error {
-				if err := s.accept(ctx, stream); err != nil {
+				if err := s.accept(ctx, stream); err != nil && s.serves(nil, stream) {
 					return fmt.Errorf("serve DNS on %s: %w", stream.Addr(), err)
 				}
 				return nil

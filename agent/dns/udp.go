@@ -4,6 +4,7 @@ package dns
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -82,7 +83,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgr
 		}
 		if err != nil {
 			// An error can be temporary or concern an earlier packet. Give up only if it persists.
-			if failures++; failures > maxFailures {
+			if failures++; failures > maxFailures || errors.Is(err, net.ErrClosed) {
 				return err
 			}
 			timeutil.Sleep(ctx, time.Duration(failures)*time.Millisecond)

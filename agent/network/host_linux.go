@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -42,6 +43,19 @@ func retryDump[T any](list func() ([]T, error)) (all []T, err error) {
 		}
 	}
 	return all, err
+}
+
+// ensureForwardingLocked sets up IP forwarding, unless that is done.
+func (n *Networks) ensureForwardingLocked() error {
+	if n.forwardingReady {
+		return nil
+	}
+	links, err := n.listLinksLocked()
+	if err == nil {
+		err = n.enableForwardingLocked(links)
+	}
+	n.forwardingReady = err == nil
+	return err
 }
 
 // enableForwardingLocked enables IP forwarding for allocations and adds accept rules to other
@@ -120,15 +134,12 @@ func (n *Networks) checkSentinel() bool {
 
 // syncNATLocked updates the NAT table to match the records. Without networks it restores the host.
 func (n *Networks) syncNATLocked() error {
-	want := natElements(n.records)
+	want := n.natElementsLocked()
 	if len(want) == 0 {
 		return n.restoreHostLocked()
 	}
 	if n.nftablesErr != nil {
 		return nil
-	}
-	for at, e := range n.isolatedLinks {
-		want[at] = e
 	}
 	err := n.nat.apply(want)
 	if isUnsupported(err) {
@@ -137,6 +148,15 @@ func (n *Networks) syncNATLocked() error {
 		return n.syncPortProxiesLocked(cluster.ID{})
 	}
 	return err
+}
+
+// natElementsLocked returns the contents of the NAT table. There are none without a bridge network.
+func (n *Networks) natElementsLocked() map[elementKey]elementValue {
+	all := natElements(n.records)
+	if len(all) > 0 {
+		maps.Copy(all, n.isolatedLinks)
+	}
+	return all
 }
 
 // isUnsupported reports whether err means that the kernel lacks a required nftables feature.

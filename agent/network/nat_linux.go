@@ -19,6 +19,7 @@ type natTable struct {
 	nftTable
 	linkPrefix, tunnel string                      // name prefix of allocation interfaces, and name of the tunnel
 	written            map[elementKey]elementValue // current kernel contents; nil if unknown
+	redirectsDNS       bool                        // see Networks.RedirectDNS
 }
 
 // apply updates the table to contain these elements. It rewrites the table if another program
@@ -43,6 +44,9 @@ func (t *natTable) write(want map[elementKey]elementValue) error {
 		return err
 	}
 	t.addRules(conn)
+	if t.redirectsDNS {
+		t.addDNSRules(conn)
+	}
 	if err := t.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Gateway is the node's address as seen from every allocation. The node's DNS server listens on its
+// Gateway is the node's address as seen from every allocation. The node's DNS server responds on its
 // port 53.
 const Gateway = "169.254.1.1"
 

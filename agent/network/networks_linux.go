@@ -365,15 +365,8 @@ func (n *Networks) handleLocked() (*netlink.Handle, error) {
 
 // activateLocked sets up the forwarding, rules and proxies that connect a network.
 func (n *Networks) activateLocked(r networkRecord) error {
-	if !n.forwardingReady {
-		links, err := n.listLinksLocked()
-		if err == nil {
-			err = n.enableForwardingLocked(links)
-		}
-		if err != nil {
-			return err
-		}
-		n.forwardingReady = true
+	if err := n.ensureForwardingLocked(); err != nil {
+		return err
 	}
 	n.pendingFlush = append(n.pendingFlush, r)
 	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncIsolationLocked(), n.syncServicesLocked())

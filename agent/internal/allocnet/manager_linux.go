@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -79,7 +78,8 @@ type Manager struct {
 	readiness     func(cluster.ID) cluster.NetworkReadiness
 	recordChanged chan<- struct{}
 
-	restored bool // a previous agent left networks
+	restored    bool // a previous agent left networks
+	dnsDraining bool // dnsServer also has that agent's sockets on port 53; set before Run
 
 	virtual atomic.Pointer[[]network.ServiceVIP] // the services in the kernel; nil before the first sync
 
@@ -333,64 +333,6 @@ func (m *Manager) saveSubnet(assigned cluster.Subnet) error {
 	return nil
 }
 
-// GatewayDNS is the address of the DNS server for allocations in bridge mode.
-var GatewayDNS = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).String()
-
-// OpenDNS creates the DNS server for allocations. It starts to listen once the first network, and
-// with it the gateway address, exists. take provides existing sockets for an address.
-// consul is nil if Consul's names are forwarded.
-func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn), consul dns.NamespaceFunc) (err error) {
-	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Consul: consul, Upstreams: m.upstreams, Near: m.mayRecurse, Aliases: m.aliasResolver,
-		Left: take, Listens: m.dnsSockets.Sync})
-	if err == nil {
-		m.dnsSockets.Add(m.dnsServer)
-	}
-	if err != nil || m.subnet.Load() == nil {
-		return err
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.dnsListening = m.dnsServer.Listen(GatewayDNS) == nil // on failure the last network is gone, or Join will log the error
-	return nil
-}
-
-// FailedLookups counts the DNS queries of allocations that have failed. It is 0 if m is nil.
-func (m *Manager) FailedLookups() uint64 {
-	if m == nil || m.dnsServer == nil {
-		return 0
-	}
-	return m.dnsServer.Counters().Failed
-}
-
-func (m *Manager) listenDNS() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.dnsListening || m.dnsServer == nil {
-		return
-	}
-	if err := m.dnsServer.Listen(GatewayDNS); err != nil {
-		m.log.Warn("allocations in bridge mode cannot resolve cluster DNS names", "err", err)
-		return
-	}
-	m.dnsListening = true
-}
-
-// Resolvers returns the DNS servers for allocations in bridge mode: the gateway or, if the agent
-// does not listen there, the host's resolvers.
-func (m *Manager) Resolvers() (all []netip.Addr) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.dnsListening {
-		return []netip.Addr{netip.MustParseAddr(network.Gateway)}
-	}
-	for _, text := range m.upstreams() {
-		if at, err := netip.ParseAddrPort(text); err == nil && at.Port() == 53 && !at.Addr().IsLoopback() {
-			all = append(all, at.Addr())
-		}
-	}
-	return all
-}
-
 // isLocalAlloc reports whether the address is in this node's subnet.
 func (m *Manager) isLocalAlloc(a netip.Addr) bool {
 	subnet := m.subnet.Load()
@@ -420,16 +362,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.Networks.Run(ctx) })
 	group.Go(func() error { m.syncLoop(ctx); return nil })
 	if m.dnsServer != nil {
-		group.Go(func() error {
-			select { // earlier queries wait in the socket
-			case <-m.servicesReady:
-			case <-ctx.Done():
-			}
-			if err := m.dnsServer.Run(ctx); err != nil {
-				return fmt.Errorf("run allocation DNS: %w", err)
-			}
-			return nil
-		})
+		group.Go(func() error { return m.runDNS(ctx) })
 	}
 	return group.Wait()
 }

@@ -295,11 +295,14 @@ func (pair *probePair) checkPorts(ctx context.Context, res *results) {
 	res.pass(stepPorts, "a published port reaches its allocation")
 }
 
+// adviceDNSPort applies where the agent cannot redirect queries, and therefore needs port 53 itself.
+const adviceDNSPort = "configure that process not to listen on " + network.Gateway + ", or allocations cannot resolve service names"
+
 // checkDNS queries the node's DNS server from a test allocation.
 func (d *Doctor) checkDNS(ctx context.Context, res *results, pair *probePair) {
-	const advice = "leave UDP and TCP port 53 on " + network.Gateway + " to the agent: exclude this address from any DNS server that listens on all addresses, and allow it in the firewall"
+	const advice = "allow UDP and TCP port 53 on " + network.Gateway + " in the firewall"
 	if resolvers := d.cfg.Networks.Resolvers(); !slices.Contains(resolvers, netip.MustParseAddr(network.Gateway)) {
-		res.fail(stepDNS, errors.New("another process listens on port 53 on all addresses: allocations cannot resolve service names"), advice)
+		res.fail(stepDNS, errors.New("another process listens on port 53 on all addresses: allocations cannot resolve service names"), adviceDNSPort)
 		return
 	}
 	if err := checkResolver(ctx, pair.caller.Namespace, allocnet.GatewayDNS); err != nil {
@@ -484,7 +487,7 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 	}
 	res.pass(stepNamespaces, "the agent can create network namespaces")
 	hostAddr := netip.MustParseAddr("192.0.2.1")
-	var kernel bool
+	var kernel, redirectsDNS bool
 	var tunnelErr error
 	err := network.DryRun(d.cfg.ScratchDir, hostAddr, func(n *network.Networks) error {
 		pair := &probePair{hostAddr: hostAddr, port: 20000, obstacles: n.FirewallProblems}
@@ -503,6 +506,7 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 		d.checkRules(res, n.NftablesError())
 		pair.checkNeighbours(ctx, res)
 		pair.checkPorts(ctx, res)
+		redirectsDNS = n.RedirectDNS() == nil
 		kernel, tunnelErr = tunnel.DryRun()
 		return nil
 	})
@@ -513,9 +517,11 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 		res.fail("firewall", errors.New("the firewall would drop traffic to and from allocations"), strings.Join(obstacles, "; "))
 	}
 	if nodedns.Covers(d.cfg.DNSAddress, allocnet.GatewayDNS) || d.cfg.Networks != nil && slices.Contains(d.cfg.Networks.Resolvers(), netip.MustParseAddr(network.Gateway)) {
-		res.pass(stepDNS, "the agent listens on port 53")
+		res.pass(stepDNS, "the agent responds on port 53")
+	} else if redirectsDNS && checkPortFree(allocnet.RedirectedDNS) == nil {
+		res.pass(stepDNS, "allocation DNS does not need the host's port 53")
 	} else if err := checkPortFree(allocnet.GatewayDNS); err != nil {
-		res.fail(stepDNS, err, "configure that process not to listen on "+network.Gateway+", or allocations cannot resolve service names")
+		res.fail(stepDNS, err, adviceDNSPort)
 	} else {
 		res.pass(stepDNS, "port 53 is free for allocation DNS")
 	}

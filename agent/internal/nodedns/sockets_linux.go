@@ -15,7 +15,7 @@ import (
 )
 
 // Sockets has the supervisor hold the DNS sockets across agent restarts, so that queries wait
-// instead of being refused. Take, Add and Sync do nothing on a nil *Sockets.
+// instead of being refused. Inherited, Take, Add and Sync do nothing on a nil *Sockets.
 type Sockets struct {
 	hold   func(context.Context, []supervise.InheritedSocket) error
 	logger *slog.Logger
@@ -54,6 +54,16 @@ func (held *Sockets) Reset(ctx context.Context) error {
 	held.inherited.Close()
 	held.mu.Unlock()
 	return held.hold(ctx, nil)
+}
+
+// Inherited reports whether Take would return sockets for the address.
+func (held *Sockets) Inherited(address string) bool {
+	if held == nil {
+		return false
+	}
+	held.mu.Lock()
+	defer held.mu.Unlock()
+	return len(held.inherited["tcp "+address]) > 0
 }
 
 // Take returns the inherited sockets for an address, if there are any.
