@@ -393,6 +393,9 @@ type NetworkAttachment struct {
 	Aliases []string `hcl:"aliases"`
 	// Internal denies connections that leave the group's networks, if all of its attachments set it.
 	Internal bool `hcl:"internal"`
+	// EndpointMode selects what the aliases resolve to: a stable virtual IP (vip, the default), or the
+	// addresses of the allocations (dnsrr).
+	EndpointMode string `hcl:"endpoint_mode" enum:"vip dnsrr" json:",omitempty"`
 }
 
 // DNSConfig sets the contents of a task's resolv.conf.

@@ -82,6 +82,17 @@ func (g *TaskGroup) level2Feature() string {
 			return "unset_env"
 		}
 	}
+	return level2NetworkFeature(g.Networks)
+}
+
+func level2NetworkFeature(networks []Network) string {
+	for i := range networks {
+		for _, a := range networks[i].Attachments {
+			if a.EndpointMode != "" {
+				return "endpoint_mode"
+			}
+		}
+	}
 	return ""
 }
 

@@ -22,6 +22,9 @@ func (a NetworkAlias) Compare(b NetworkAlias) int {
 	return cmp.Or(cmp.Compare(a.Network.Namespace, b.Network.Namespace), cmp.Compare(a.Network.Name, b.Network.Name), cmp.Compare(a.Alias, b.Alias))
 }
 
+// EndpointDNSRR is the [NetworkAttachment.EndpointMode] in which aliases have no virtual IP.
+const EndpointDNSRR = "dnsrr"
+
 // NetworkReadiness says whether an allocation receives the connections to its aliases. An alias leads
 // to the members with the highest value.
 type NetworkReadiness uint8
@@ -42,6 +45,7 @@ type NetworkEndpoint struct {
 	Hostname  string           `json:"h,omitzero"`  // lowercase; "" unless the job sets one
 	Addresses []netip.Addr     `json:"a"`           // IPv4 first
 	Readiness NetworkReadiness `json:"r,omitzero"`
+	DNSRR     bool             `json:"d,omitzero"` // its aliases resolve to the addresses of members
 }
 
 // NetworkName returns the endpoint's network.
@@ -59,7 +63,8 @@ func (g *TaskGroup) Attachments() (all []NetworkAttachment) {
 			aliases = append(aliases, lowerASCII(alias))
 		}
 		slices.Sort(aliases)
-		all = append(all, NetworkAttachment{Name: lowerASCII(a.Name), Aliases: slices.Compact(aliases), Internal: a.Internal})
+		a.Name, a.Aliases = lowerASCII(a.Name), slices.Compact(aliases)
+		all = append(all, a)
 	}
 	return all
 }

@@ -41,7 +41,7 @@ const (
 		external_links networks.*.aliases networks.*.mac_address networks.*.use_service_name_alias
 		build.additional_contexts build.args build.cache_from build.context build.dockerfile build.dockerfile_inline build.extra_hosts
 		build.labels build.network build.no_cache build.pull build.secrets.source build.secrets.target build.shm_size build.ssh build.target
-		deploy.labels deploy.mode deploy.replicas deploy.placement deploy.restart_policy.condition
+		deploy.endpoint_mode deploy.labels deploy.mode deploy.replicas deploy.placement deploy.restart_policy.condition
 		deploy.restart_policy.delay deploy.restart_policy.max_attempts deploy.restart_policy.window
 		deploy.resources.limits.cpus deploy.resources.limits.memory deploy.resources.limits.pids deploy.resources.reservations.cpus
 		deploy.resources.reservations.memory deploy.resources.reservations.devices.capabilities deploy.resources.reservations.devices.count
@@ -65,7 +65,6 @@ var keyAdvice = map[string]string{
 	"rollback_config":     "a rollback follows update_config",
 	"max_failure_ratio":   "an update stops at the first replica that does not become healthy",
 	"develop":             "run `cluster compose up --build` after a change",
-	"endpoint_mode":       "a service's name has one stable address, and tasks.NAME has those of its replicas",
 	"cpuset":              "use cpus",
 	"device_ids":          "use count",
 	"device_cgroup_rules": "list the devices, or their directory, in devices",
@@ -108,6 +107,8 @@ func (t *translator) checkServiceKeys(s types.ServiceConfig) {
 	ignored(s.NetworkMode == "none" && len(s.Ports) > 0, "ports", "with network_mode: none: remove it")
 	ignored(slices.ContainsFunc(sortedKeys(deploy.Labels), func(key string) bool { return !isTraefikLabel(key) }), "deploy.labels", "except for Traefik's labels: remove the others")
 	ignored(deploy.UpdateConfig != nil && t.networkOwner(s).Name != s.Name, "deploy.update_config", "in a service that shares another's network: set it there")
+	ignored(!slices.Contains([]string{"", "vip", "dnsrr"}, deploy.EndpointMode), "deploy.endpoint_mode", "with this value: use vip or dnsrr")
+	ignored(deploy.EndpointMode == "dnsrr" && s.NetworkMode != "" && !onDefaultBridge(s), "deploy.endpoint_mode", "with this network_mode, in which the service has no name: remove it")
 	const gpuOnly = "except for gpu: the service gets a GPU, and NVIDIA_DRIVER_CAPABILITIES in environment selects its features"
 	ignored(hasOtherCapability(s.Gpus), "gpus.capabilities", gpuOnly)
 	if r := deploy.Resources.Reservations; r != nil {

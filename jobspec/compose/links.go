@@ -24,7 +24,7 @@ func (b *jobBuilder) linkNetworks(network *block) {
 			continue
 		}
 		if aliases := b.linkAliases(source); name == b.owner.Name || len(aliases) > 0 {
-			network.block("attach", JobID(b.Project.Name, name)+"_links").set("aliases", aliases).put("internal", true)
+			network.block("attach", JobID(b.Project.Name, name)+"_links").set("aliases", aliases).put("internal", true).set("endpoint_mode", b.endpointMode())
 		}
 	}
 }

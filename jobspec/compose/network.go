@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 const (
@@ -51,11 +53,20 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 	slices.SortStableFunc(keys, func(x, y string) int { return b.networkRank(x) - b.networkRank(y) })
 	for _, key := range keys {
 		n := b.Project.Networks[key]
-		network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
+		attach := network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
+		attach.set("endpoint_mode", b.endpointMode())
 	}
 	b.linkNetworks(network)
 	b.checkLinks()
 	b.ports(network)
+}
+
+// endpointMode returns the endpoint mode of the job's aliases, or "" for the default.
+func (b *jobBuilder) endpointMode() string {
+	if b.oneOff == nil && b.deploy.EndpointMode == cluster.EndpointDNSRR {
+		return cluster.EndpointDNSRR
+	}
+	return ""
 }
 
 // networkRank orders the project's own networks before external ones, because a name that is in

@@ -25,7 +25,8 @@ func (m *Manager) NetworkEndpoints() (all []cluster.NetworkEndpoint) {
 		readiness := m.readiness(a.Alloc)
 		for _, attachment := range a.Attachments {
 			all = append(all, cluster.NetworkEndpoint{Alloc: a.Alloc, Namespace: a.Namespace, Network: attachment.Name,
-				Aliases: attachment.Aliases, Hostname: a.Hostname, Addresses: a.Addresses, Readiness: readiness})
+				Aliases: attachment.Aliases, Hostname: a.Hostname, Addresses: a.Addresses, Readiness: readiness,
+				DNSRR: attachment.EndpointMode == cluster.EndpointDNSRR})
 		}
 	}
 	return all

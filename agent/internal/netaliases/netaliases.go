@@ -3,7 +3,7 @@
 //
 // An alias resolves to a virtual IP, so that a client that caches the address survives updates and
 // failover. An allocation that has the alias itself gets real addresses instead, because programs
-// bind to their own name.
+// bind to their own name. So do all clients if a member asks for DNS round robin.
 package netaliases
 
 import (
@@ -44,6 +44,8 @@ type alias struct {
 	running   []netip.Addr // one address for each running member
 	backends  []netip.Addr // the members with the best rank
 	rank      int
+	idle      []netip.Addr // the members that are starting or stopping
+	dnsrr     bool         // a member asks for DNS round robin
 }
 
 // New returns the table for the input. It keeps references to the endpoints.
@@ -119,7 +121,9 @@ func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
 	}
 	for _, name := range e.Aliases {
 		a := n.alias(name)
+		a.dnsrr = a.dnsrr || e.DNSRR
 		if e.Readiness == cluster.NetworkClientOnly {
+			a.idle = append(a.idle, address)
 			continue
 		}
 		a.running = append(a.running, address)
@@ -220,7 +224,9 @@ func (c *Client) findAlias(at attachment, name string) ([]netip.Addr, bool) {
 	switch a := at.aliases[name]; {
 	case a == nil:
 		return nil, false
-	case a.virtualIP.IsValid() && c.address.Is4(): // virtual IPs are IPv4
+	case a.dnsrr && len(a.backends) == 0: // a task can connect to a peer before its node reports it as running
+		return a.idle, true
+	case !a.dnsrr && a.virtualIP.IsValid() && c.address.Is4(): // virtual IPs are IPv4
 		return []netip.Addr{a.virtualIP}, true
 	default:
 		return a.backends, true
@@ -240,12 +246,17 @@ func findTasks(at attachment, name string) ([]netip.Addr, bool) {
 	return nil, false
 }
 
-// Reverse returns a name that resolves to the address, or "" unless it is a member's in one of the
-// client's networks.
+// Reverse returns a name that resolves to the address, or "" unless it belongs to a member or an
+// alias in one of the client's networks.
 func (c *Client) Reverse(address netip.Addr) string {
 	for _, at := range c.attachments {
 		if alloc, found := at.members[address]; found {
 			return alloc.Short() + "." + at.name.Name
+		}
+		for name, a := range at.aliases {
+			if a.virtualIP == address {
+				return name + "." + at.name.Name
+			}
 		}
 	}
 	return ""

@@ -111,3 +111,26 @@ func TestBackends(t *testing.T) {
 		}
 	}
 }
+
+func TestDNSRoundRobin(t *testing.T) {
+	direct := func(host byte, readiness cluster.NetworkReadiness, alias string) cluster.NetworkEndpoint {
+		e := member(host, "shop", readiness, alias)
+		e.DNSRR = true
+		return e
+	}
+	table := New(Input{Self: cluster.ID{1}, Local: []cluster.NetworkEndpoint{member(5, "shop", ready)},
+		Catalog: cluster.NewCatalog([]cluster.Member{node(2, cluster.MemberAlive, direct(10, ready, "proxy"), direct(11, ready, "proxy"),
+			direct(12, idle, "proxy"), direct(20, idle, "starting"), member(30, "shop", ready, "db"))})})
+	table.SetVirtualIPs(func(a cluster.NetworkAlias) netip.Addr {
+		return netip.AddrFrom4([4]byte{169, 254, 64, byte(len(a.Alias))})
+	})
+	client := table.Client(address(5))
+	for name, want := range map[string]string{"proxy": "[10.0.0.10 10.0.0.11]", "starting": "[10.0.0.20]", "db": "[169.254.64.2]"} {
+		if got, _, _ := client.Resolve(name); fmt.Sprint(got) != want {
+			t.Errorf("%q resolves to %s, want %s", name, got, want)
+		}
+	}
+	if got := client.Reverse(netip.MustParseAddr("169.254.64.2")); got != "db.shop" {
+		t.Errorf("the virtual IP has the name %q, want db.shop", got)
+	}
+}
