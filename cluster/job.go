@@ -396,6 +396,12 @@ type NetworkAttachment struct {
 	// EndpointMode selects what the aliases resolve to: a stable virtual IP (vip, the default), or the
 	// addresses of the allocations (dnsrr).
 	EndpointMode string `hcl:"endpoint_mode" enum:"vip dnsrr" json:",omitempty"`
+	// IPv4Address is a fixed address at which the network's members reach the group on any node, and
+	// from which they see its connections. The group's count must be at most 1.
+	IPv4Address string `hcl:"ipv4_address" json:",omitempty"`
+	// Subnet is the range of the network's fixed addresses, such as 172.29.5.0/24. The group sees it as
+	// directly connected, and reaches only members in it.
+	Subnet string `hcl:"subnet" json:",omitempty"`
 }
 
 // DNSConfig sets the contents of a task's resolv.conf.

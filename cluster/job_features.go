@@ -88,8 +88,13 @@ func (g *TaskGroup) level2Feature() string {
 func level2NetworkFeature(networks []Network) string {
 	for i := range networks {
 		for _, a := range networks[i].Attachments {
-			if a.EndpointMode != "" {
+			switch {
+			case a.EndpointMode != "":
 				return "endpoint_mode"
+			case a.IPv4Address != "":
+				return "ipv4_address in an attach block"
+			case a.Subnet != "":
+				return "subnet in an attach block"
 			}
 		}
 	}

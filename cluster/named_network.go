@@ -46,6 +46,7 @@ type NetworkEndpoint struct {
 	Addresses []netip.Addr     `json:"a"`           // IPv4 first
 	Readiness NetworkReadiness `json:"r,omitzero"`
 	DNSRR     bool             `json:"d,omitzero"` // its aliases resolve to the addresses of members
+	Fixed     netip.Addr       `json:"f,omitzero"` // its fixed IPv4 address in this network, if it has one
 }
 
 // NetworkName returns the endpoint's network.
@@ -69,9 +70,17 @@ func (g *TaskGroup) Attachments() (all []NetworkAttachment) {
 	return all
 }
 
-// HasAliases reports whether other allocations can reach the group by an alias.
+// FixedAddress returns IPv4Address, or the zero value unless that is an IPv4 address.
+func (a NetworkAttachment) FixedAddress() netip.Addr {
+	if address, _ := netip.ParseAddr(a.IPv4Address); address.Is4() {
+		return address
+	}
+	return netip.Addr{}
+}
+
+// HasAliases reports whether other allocations can reach the group by an alias or a fixed address.
 func (g *TaskGroup) HasAliases() bool {
-	return len(g.Networks) > 0 && slices.ContainsFunc(g.Networks[0].Attachments, func(a NetworkAttachment) bool { return len(a.Aliases) > 0 })
+	return len(g.Networks) > 0 && slices.ContainsFunc(g.Networks[0].Attachments, func(a NetworkAttachment) bool { return len(a.Aliases) > 0 || a.IPv4Address != "" })
 }
 
 // DeclaredAliases returns the aliases of the job's groups. A job that is stopped, finished or only a

@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 )
@@ -43,6 +44,7 @@ func (v *validator) attachments(at Path, g *TaskGroup) {
 				"alias %s is not a valid host name: use letters, digits, dashes and underscores, at most 63 between two dots and 253 in all", quote(alias))
 		}
 		aliases += len(a.Aliases)
+		v.fixedAddress(where, g, a)
 	}
 	v.check(aliases <= maxAliases, path, "the group has %d aliases; the limit is %d", aliases, maxAliases)
 	for i := range g.Tasks {
@@ -50,6 +52,23 @@ func (v *validator) attachments(at Path, g *TaskGroup) {
 		v.warn(len(configStrings(t.Config["dns_servers"])) > 0, at.Label("task", t.Name).Field("config").Field("dns_servers"),
 			"the task cannot resolve the aliases of its networks with dns_servers; set servers in the network's dns block instead")
 	}
+}
+
+// fixedAddress checks the address and the subnet of an attach block.
+func (v *validator) fixedAddress(at Path, g *TaskGroup, a NetworkAttachment) {
+	const minSubnetBits = 8 // a wider one could include the ranges that are not unicast
+	subnet, _ := netip.ParsePrefix(a.Subnet)
+	v.check(a.Subnet == "" || subnet.Addr().Is4() && subnet.Addr().IsGlobalUnicast() && subnet == subnet.Masked() && subnet.Bits() >= minSubnetBits, at.Field("subnet"),
+		"subnet %s is invalid: use an IPv4 network address and a prefix length of at least %d, such as 172.29.5.0/24", quote(a.Subnet), minSubnetBits)
+	if a.IPv4Address == "" {
+		return
+	}
+	at = at.Field("ipv4_address")
+	address := a.FixedAddress()
+	v.check(address.IsGlobalUnicast(), at, "ipv4_address %s is invalid: use an IPv4 address that is not loopback, link-local or multicast", quote(a.IPv4Address))
+	v.check(!address.IsValid() || !subnet.IsValid() || subnet.Contains(address), at, "ipv4_address %s is not in the subnet %s: correct one of them", address, subnet)
+	v.check(g.Count <= 1 && v.job.Type != JobTypeSystem && v.job.Type != JobTypeSysBatch, at,
+		"several allocations cannot share an ipv4_address: use an alias, or count = 1 in a service or batch job")
 }
 
 func isAlias(text string) bool {

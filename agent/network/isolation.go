@@ -34,6 +34,8 @@ type Attached struct {
 type Peers struct {
 	Nodes   []netip.Addr // the source addresses of host processes on other nodes
 	Members map[cluster.NetworkName][]netip.Addr
+	// Fixed holds the members' fixed addresses. Connections go to the first member that has an address.
+	Fixed map[cluster.NetworkName][]FixedAddress
 }
 
 // DockerResolver is the address of Docker's embedded DNS server, which configuration files often name.

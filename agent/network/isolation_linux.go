@@ -3,6 +3,7 @@
 package network
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,11 +45,12 @@ func (n *Networks) AttachedAllocs() (all []Attached) {
 func (n *Networks) SetPeers(peers Peers) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if old := n.isolation.peers; old != nil && slices.Equal(old.Nodes, peers.Nodes) && maps.EqualFunc(old.Members, peers.Members, slices.Equal) {
+	if old := n.isolation.peers; old != nil && slices.Equal(old.Nodes, peers.Nodes) && maps.EqualFunc(old.Members, peers.Members, slices.Equal) &&
+		maps.EqualFunc(old.Fixed, peers.Fixed, slices.Equal) {
 		return
 	}
 	n.isolation.peers = &peers
-	if err := n.syncIsolationLocked(); err != nil {
+	if err := n.syncNamedNetworksLocked(); err != nil {
 		n.config.Log.Warn("cannot update the members of named networks; the previous rules stay in effect", "err", err)
 		notify(n.reconcileCh)
 	}
@@ -61,13 +63,22 @@ func (n *Networks) SetPeers(peers Peers) {
 func (n *Networks) PrepareAttached(alloc cluster.ID) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.syncIsolationLocked(); err != nil {
+	if err := n.syncNamedNetworksLocked(); err != nil {
 		return err
+	}
+	if m := n.records[alloc].Membership; n.nftablesErr != nil && len(m.fixedAddresses())+len(m.subnets()) > 0 {
+		return fmt.Errorf("fixed addresses need nftables, which this kernel lacks: run the job on another node: %w", n.nftablesErr)
 	}
 	if err := n.services.holdCaller(n.records[alloc].Addresses); err != nil {
 		n.config.Log.Warn("cannot hold connections to an alias that has no backend; they are refused", "err", err)
 	}
 	return nil
+}
+
+// syncNamedNetworksLocked writes the fixed addresses first, so that a new member's first connection
+// already has its fixed source.
+func (n *Networks) syncNamedNetworksLocked() error {
+	return errors.Join(n.syncFixedAddressesLocked(), n.syncIsolationLocked())
 }
 
 func (n *Networks) syncIsolationLocked() error {

@@ -72,6 +72,7 @@ type Networks struct {
 	wantedServices []ServiceVIP   // nil until SetServices is first called
 	serviceProxy   userspaceProxy // used only without nftables
 	isolation      isolationTable
+	fixed          fixedAddressTable
 	policy         policyTable
 	wantedPolicy   *cluster.NetworkPolicy
 	policyKnown    bool // Guard has been called
@@ -107,6 +108,7 @@ func Open(config Config) (*Networks, error) {
 		nat:      natTable{nftTable: nftTable{name: config.Prefix + "networks"}, linkPrefix: config.Prefix, tunnel: config.Tunnel},
 		services: serviceTable{nftTable: nftTable{name: config.Prefix + "services"}, linkPrefix: config.Prefix}, removedBackends: map[serviceBackend]time.Time{},
 		isolation:   isolationTable{nftTable: nftTable{name: config.Prefix + "isolation"}, linkPrefix: config.Prefix},
+		fixed:       fixedAddressTable{nftTable: nftTable{name: config.Prefix + "addresses"}, linkPrefix: config.Prefix},
 		policy:      policyTable{nftTable: nftTable{name: config.Prefix + "access"}, linkPrefix: config.Prefix},
 		portProxies: map[proxySocket]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
 		wakeCh: make(chan struct{}, 1), reconcileCh: make(chan struct{}, 1),
@@ -116,6 +118,7 @@ func Open(config Config) (*Networks, error) {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
 	n.isolation.mayExist = anyAttached(n.records)
+	n.fixed.mayExist = n.isolation.mayExist
 	for id, r := range n.records {
 		if !isNamespaceMount(n.namespacePath(r)) { // the host rebooted, or a driver's namespace was removed
 			delete(n.records, id)
@@ -334,7 +337,10 @@ func (n *Networks) createLocked(r networkRecord) error {
 	if err != nil {
 		return err
 	}
-	if err := setupVeth(h, linkName(n.config.Prefix, r.Alloc), n.namespacePath(r), r, n.tunnelMTUsLocked()); err != nil {
+	if err := setupVeth(h, linkName(n.config.Prefix, r.Alloc), n.namespacePath(r), r, n.tunnelMTUsLocked(r)); err != nil {
+		return err
+	}
+	if err := writeOwnFixedAddresses(n.namespacePath(r), r); err != nil {
 		return err
 	}
 	return writeUpstreamRules(n.namespacePath(r), r.Spec)
@@ -342,9 +348,9 @@ func (n *Networks) createLocked(r networkRecord) error {
 
 // tunnelMTUsLocked maps the ranges that can be behind the tunnel to its MTU, or to 0 if that is
 // unknown. Without it, an allocation would lose its first large datagram to each destination.
-func (n *Networks) tunnelMTUsLocked() map[netip.Prefix]int {
+func (n *Networks) tunnelMTUsLocked(r networkRecord) map[netip.Prefix]int {
 	all := map[netip.Prefix]int{}
-	for _, p := range append(n.clusterRange.Prefixes(), n.config.Services) {
+	for _, p := range slices.Concat(n.clusterRange.Prefixes(), r.Membership.subnets(), []netip.Prefix{n.config.Services}) {
 		if p.IsValid() {
 			all[p] = n.config.MTU
 		}
@@ -369,7 +375,7 @@ func (n *Networks) activateLocked(r networkRecord) error {
 		return err
 	}
 	n.pendingFlush = append(n.pendingFlush, r)
-	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncIsolationLocked(), n.syncServicesLocked())
+	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncNamedNetworksLocked(), n.syncServicesLocked())
 	n.syncExposedLocked()
 	if err := n.syncUpstreamProxiesLocked(); err != nil { // an exiting agent may still have the port
 		n.config.Log.Warn("upstreams are not reachable yet", "alloc", r.Alloc, "err", err)
@@ -413,7 +419,7 @@ func (n *Networks) leaveLocked(r networkRecord) error {
 // teardownLocked removes everything that was created for a network except its record file. The
 // network must already be absent from n.records.
 func (n *Networks) teardownLocked(r networkRecord) error {
-	errs := []error{n.syncNATLocked(), n.syncIsolationLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncUpstreamProxiesLocked()}
+	errs := []error{n.syncNATLocked(), n.syncNamedNetworksLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncUpstreamProxiesLocked()}
 	n.syncExposedLocked()
 	for _, f := range n.portProxies {
 		f.closeConns(r.Alloc)

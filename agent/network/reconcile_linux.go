@@ -140,6 +140,7 @@ func (n *Networks) closeSockets() {
 	n.services.closeConn()
 	n.policy.closeConn()
 	n.isolation.closeConn()
+	n.fixed.closeConn()
 	if n.handle != nil {
 		n.handle.Close()
 		n.handle = nil
@@ -244,10 +245,13 @@ func (n *Networks) reconcile() (done bool, err error) {
 		if n.isolation.written != nil && !n.isolation.isIntact() {
 			n.isolation.written = nil
 		}
+		if n.fixed.written != nil && !n.fixed.isIntact() {
+			n.fixed.written = nil
+		}
 	}
 	errs = append(errs, n.syncNATLocked())
 	n.forwardingReady = open
-	errs = append(errs, n.syncPolicyLocked(), n.syncIsolationLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}))
+	errs = append(errs, n.syncPolicyLocked(), n.syncNamedNetworksLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}))
 	n.syncExposedLocked()
 	errs = append(errs, n.syncUpstreamProxiesLocked())
 	n.wake()

@@ -60,7 +60,7 @@ func trySetupVeth(h *netlink.Handle, name, namespace string, r networkRecord, ro
 	if err := configureHostEnd(h, link, r.Addresses); err != nil {
 		return fmt.Errorf("set up interface %s: %w", name, err)
 	}
-	if err := configureAllocEnd(namespace, link.Attrs(), r.Addresses, routeMTUs); err != nil {
+	if err := configureAllocEnd(namespace, link.Attrs(), r.Addresses, r.Membership.fixedAddresses(), routeMTUs); err != nil {
 		return fmt.Errorf("set up interface %s in %s: %w", Interface, namespace, err)
 	}
 	if err := waitLinkUp(h, link); err != nil || !hasIPv6(r.Addresses) {
@@ -174,7 +174,7 @@ func configureHostEnd(h *netlink.Handle, link netlink.Link, to []netip.Addr) err
 }
 
 // configureAllocEnd sets up the allocation's end of a veth pair.
-func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, routeMTUs map[netip.Prefix]int) error {
+func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own, fixed []netip.Addr, routeMTUs map[netip.Prefix]int) error {
 	h, err := netlinkHandleAt(namespace)
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.A
 	if err != nil {
 		return err
 	}
-	for _, a := range own {
+	for _, a := range slices.Concat(own, fixed) {
 		if err := addAllocAddress(h, link, a, routeMTUs); err != nil {
 			return err
 		}

@@ -161,7 +161,7 @@ func TestServiceKeys(t *testing.T) {
 		`tmpfs: ["/run:size=1m,exec,uid=1"]`:                                          {`tmpfs_options { exec = true size = 1048576 uid = 1 }`},
 		`tmpfs: ["/run:gid=2,uid=0,nr_inodes=9", "/tmp:uid=app"]`:                     {`tmpfs_options { gid = 2 }`, `warning services.s.tmpfs./run`, `error services.s.tmpfs./tmp`},
 		`logging: {options: {max-size: 200m, max-file: "3"}}`:                         {`logs { max_files = 3 max_file_size = 200 }`, `ephemeral_disk { size = 900 }`},
-		`cpuset: "0", networks: {default: {ipv4_address: 10.0.0.2}}`:                  {`warning services.s.cpuset: has no effect`, `warning services.s.networks.default.ipv4_address`},
+		`cpuset: "0", networks: {default: {ipv6_address: "fd00::2"}}`:                 {`warning services.s.cpuset: has no effect`, `warning services.s.networks.default.ipv6_address`},
 		`use_api_socket: true`:                                                        {`error services.s.use_api_socket: is not supported`},
 		`volumes: [{type: image, source: other, target: /x}]`:                         {`error services.s.volumes./x: mounts of type image`},
 		`volumes: ["/var/run/docker.sock:/var/run/docker.sock"]`:                      {`"${attr.driver.docker.version}" operator = "is_set"`, `!stop_first`},

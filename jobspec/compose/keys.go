@@ -38,7 +38,7 @@ const (
 		group_add healthcheck hostname image init ipc label_file labels links logging mac_address mem_limit mem_reservation network_mode
 		oom_score_adj pid pids_limit platform ports privileged profiles pull_policy read_only restart runtime scale secrets security_opt
 		shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits user userns_mode uts volumes_from working_dir
-		external_links networks.*.aliases networks.*.mac_address networks.*.use_service_name_alias
+		external_links networks.*.aliases networks.*.ipv4_address networks.*.mac_address networks.*.use_service_name_alias
 		build.additional_contexts build.args build.cache_from build.context build.dockerfile build.dockerfile_inline build.extra_hosts
 		build.labels build.network build.no_cache build.pull build.secrets.source build.secrets.target build.shm_size build.ssh build.target
 		deploy.endpoint_mode deploy.labels deploy.mode deploy.replicas deploy.placement deploy.restart_policy.condition
@@ -49,7 +49,7 @@ const (
 		deploy.update_config.monitor deploy.update_config.order deploy.update_config.parallelism
 		volumes.type volumes.source volumes.target volumes.read_only volumes.consistency volumes.tmpfs volumes.volume.nocopy
 		volumes.volume.subpath volumes.bind.create_host_path volumes.bind.propagation volumes.bind.selinux`
-	projectKeys = `name networks.*.name networks.*.external networks.*.internal networks.*.attachable networks.*.driver
+	projectKeys = `name networks.*.name networks.*.external networks.*.internal networks.*.attachable networks.*.driver networks.*.ipam.config.subnet
 		volumes.*.name volumes.*.external volumes.*.driver volumes.*.driver_opts
 		secrets.*.name secrets.*.file secrets.*.environment secrets.*.content secrets.*.external
 		configs.*.name configs.*.file configs.*.environment configs.*.content configs.*.external`
@@ -57,9 +57,9 @@ const (
 
 // keyAdvice says what to do about an unsupported key, by its last name.
 var keyAdvice = map[string]string{
-	"ipv4_address":        "addresses change with the node: use the service's name",
-	"ipv6_address":        "addresses change with the node: use the service's name",
-	"ipam":                "the cluster assigns addresses: use the services' names",
+	"ipv6_address":        "use ipv4_address, or the service's name",
+	"gateway":             "containers reach their node at host-gateway in extra_hosts",
+	"ip_range":            "the cluster assigns all addresses except ipv4_address",
 	"enable_ipv6":         "see `cluster operator network status`",
 	"memswap_limit":       "mem_limit also limits swap",
 	"rollback_config":     "a rollback follows update_config",
@@ -88,8 +88,9 @@ func (t *translator) checkProjectKeys() {
 		t.volumeExtension(name)
 	}
 	for _, name := range sortedKeys(t.Project.Networks) {
-		if driver := t.Project.Networks[name].Driver; driver != "" && driver != "bridge" && driver != "overlay" {
-			t.warn([]string{"networks", name, "driver"}, "%q has no effect, and the network is a private one: to be on the LAN, use ports or network_mode: host", driver)
+		t.checkAddresses(name)
+		if n := t.Project.Networks[name]; !isPrivate(n) {
+			t.warn([]string{"networks", name, "driver"}, "%q has no effect, and the network is a private one: to be on the LAN, use ports or network_mode: host", n.Driver)
 		}
 	}
 }

@@ -55,6 +55,7 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 		n := b.Project.Networks[key]
 		attach := network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
 		attach.set("endpoint_mode", b.endpointMode())
+		b.addresses(attach, key)
 	}
 	b.linkNetworks(network)
 	b.checkLinks()

@@ -45,3 +45,32 @@ func TestLinksOnDefaultBridge(t *testing.T) {
 		}
 	}
 }
+
+func TestFixedAddresses(t *testing.T) {
+	const ipam, fixed = `ipam: {config: [{subnet: 172.29.5.0/24}]}`, `networks: {default: {ipv4_address: 172.29.5.10}}`
+	const at = "services.a.networks.default.ipv4_address: "
+	for _, c := range []struct {
+		network, a, b string
+		want          []string
+	}{
+		{ipam, fixed, ``, []string{`"p-a-1"] ipv4_address = "172.29.5.10" subnet = "172.29.5.0/24" }`, `"p-b-1"] subnet = "172.29.5.0/24" }`,
+			`warning networks.default.ipam: services without an ipv4_address, such as "b"`}},
+		{ipam, fixed, `networks: {default: {ipv4_address: 172.29.5.11}}`, []string{`ipv4_address = "172.29.5.11"`}},
+		{ipam, ``, ``, []string{`warning networks.default.ipam: has no effect`, `!subnet =`}},
+		{ipam, fixed, fixed, []string{`error services.b.networks.default.ipv4_address: service "a" also has`}},
+		{ipam, fixed + `, scale: 2`, `network_mode: host`, []string{"error " + at + "replicas cannot"}},
+		{ipam, `networks: {default: {ipv4_address: 10.1.1.1}}`, ``, []string{"error " + at + "10.1.1.1 is not in a subnet", "warning "}},
+		{``, `networks: {default: {ipv4_address: 127.0.0.1}}`, ``, []string{"error " + at + `"127.0.0.1" is not`}},
+		{`external: true`, fixed, ``, []string{`ipv4_address = "172.29.5.10" }`, "warning " + at + "only the network's"}},
+		{`driver: macvlan, ` + ipam, fixed, ``, []string{"warning " + at + "has no effect", `!ipv4_address =`, `!subnet =`}},
+	} {
+		text := fmt.Sprintf("services: {a: {image: i, %s}, b: {image: i, %s}}\nnetworks: {default: {%s}}", c.a, c.b, c.network)
+		expect(t, describe(t, Translate(newInput(t, text))), c.want...)
+	}
+
+	in := newInput(t, fmt.Sprintf("services: {a: {image: i, %s}}\nnetworks: {default: {%s}}", fixed, ipam))
+	in.OneOff = &OneOff{Service: in.Project.Services["a"], Suffix: "1"}
+	if got := parse(t, Translate(in).OneOff).TaskGroups[0].Attachments()[0]; got.IPv4Address != "" || got.Subnet == "" {
+		t.Errorf("a one-off container attaches with %+v, want only the subnet", got)
+	}
+}

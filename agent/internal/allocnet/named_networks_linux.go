@@ -26,7 +26,7 @@ func (m *Manager) NetworkEndpoints() (all []cluster.NetworkEndpoint) {
 		for _, attachment := range a.Attachments {
 			all = append(all, cluster.NetworkEndpoint{Alloc: a.Alloc, Namespace: a.Namespace, Network: attachment.Name,
 				Aliases: attachment.Aliases, Hostname: a.Hostname, Addresses: a.Addresses, Readiness: readiness,
-				DNSRR: attachment.EndpointMode == cluster.EndpointDNSRR})
+				DNSRR: attachment.EndpointMode == cluster.EndpointDNSRR, Fixed: attachment.FixedAddress()})
 		}
 	}
 	return all
@@ -105,6 +105,12 @@ func networkPeers(table *netaliases.Table, members []cluster.Member) network.Pee
 	peers := network.Peers{Members: table.Members()}
 	if len(peers.Members) == 0 {
 		return peers
+	}
+	peers.Fixed = map[cluster.NetworkName][]network.FixedAddress{}
+	for name := range peers.Members {
+		for fixed, actual := range table.FixedAddresses(name) {
+			peers.Fixed[name] = append(peers.Fixed[name], network.FixedAddress{Fixed: fixed, Actual: actual})
+		}
 	}
 	for i := range members {
 		if t := members[i].Tunnel; t != nil && t.Subnet.Valid() {

@@ -7,6 +7,8 @@
 package netaliases
 
 import (
+	"cmp"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -36,7 +38,14 @@ type network struct {
 	aliases   map[string]*alias
 	hosts     map[string][]netip.Addr // by short allocation ID and by host name
 	members   map[netip.Addr]cluster.ID
-	addresses []netip.Addr // the keys of members
+	addresses []netip.Addr  // the keys of members
+	fixed     []fixedMember // the best rank first
+}
+
+// fixedMember is a member that has a fixed address.
+type fixedMember struct {
+	fixed, actual netip.Addr
+	rank          int
 }
 
 type alias struct {
@@ -78,6 +87,7 @@ func New(in Input) *Table {
 	}
 	for _, n := range t.networks {
 		slices.SortFunc(n.addresses, netip.Addr.Compare)
+		slices.SortFunc(n.fixed, func(a, b fixedMember) int { return cmp.Or(b.rank-a.rank, a.actual.Compare(b.actual)) })
 		for _, a := range n.aliases {
 			slices.SortFunc(a.running, netip.Addr.Compare)
 			slices.SortFunc(a.backends, netip.Addr.Compare)
@@ -118,6 +128,9 @@ func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
 	rank := int(min(e.Readiness, cluster.NetworkReady))
 	if !suspect {
 		rank += int(cluster.NetworkReady)
+	}
+	if e.Fixed.Is4() && address.Is4() {
+		n.fixed = append(n.fixed, fixedMember{e.Fixed, address, rank})
 	}
 	for _, name := range e.Aliases {
 		a := n.alias(name)
@@ -167,6 +180,36 @@ func (t *Table) Members() map[cluster.NetworkName][]netip.Addr {
 	all := make(map[cluster.NetworkName][]netip.Addr, len(t.networks))
 	for name, n := range t.networks {
 		all[name] = n.addresses
+	}
+	return all
+}
+
+// FixedAddresses returns the fixed and the actual address of each member that has both, in one of the
+// table's networks. During an update, two members have the same fixed address. The one that receives
+// its connections comes first.
+func (t *Table) FixedAddresses(name cluster.NetworkName) iter.Seq2[netip.Addr, netip.Addr] {
+	return func(yield func(fixed, actual netip.Addr) bool) {
+		for _, m := range t.networks[name].fixed {
+			if !yield(m.fixed, m.actual) {
+				return
+			}
+		}
+	}
+}
+
+// sourceAddresses returns the addresses from which the members connect: their fixed ones, if they have
+// any.
+func (n *network) sourceAddresses(members []netip.Addr) (all []netip.Addr) {
+	if len(n.fixed) == 0 {
+		return members
+	}
+	for _, address := range members {
+		if i := slices.IndexFunc(n.fixed, func(m fixedMember) bool { return m.actual == address }); i >= 0 {
+			address = n.fixed[i].fixed
+		}
+		if !slices.Contains(all, address) {
+			all = append(all, address)
+		}
 	}
 	return all
 }
@@ -225,8 +268,10 @@ func (c *Client) findAlias(at attachment, name string) ([]netip.Addr, bool) {
 	case a == nil:
 		return nil, false
 	case a.dnsrr && len(a.backends) == 0: // a task can connect to a peer before its node reports it as running
-		return a.idle, true
-	case !a.dnsrr && a.virtualIP.IsValid() && c.address.Is4(): // virtual IPs are IPv4
+		return at.sourceAddresses(a.idle), true
+	case a.dnsrr:
+		return at.sourceAddresses(a.backends), true
+	case a.virtualIP.IsValid() && c.address.Is4(): // virtual IPs are IPv4
 		return []netip.Addr{a.virtualIP}, true
 	default:
 		return a.backends, true
@@ -235,13 +280,13 @@ func (c *Client) findAlias(at attachment, name string) ([]netip.Addr, bool) {
 
 func findHost(at attachment, name string) ([]netip.Addr, bool) {
 	addresses, known := at.hosts[name]
-	return addresses, known
+	return at.sourceAddresses(addresses), known
 }
 
 func findTasks(at attachment, name string) ([]netip.Addr, bool) {
 	name, found := strings.CutPrefix(name, tasksPrefix)
 	if a := at.aliases[name]; found && a != nil {
-		return a.running, true
+		return at.sourceAddresses(a.running), true
 	}
 	return nil, false
 }
@@ -252,6 +297,9 @@ func (c *Client) Reverse(address netip.Addr) string {
 	for _, at := range c.attachments {
 		if alloc, found := at.members[address]; found {
 			return alloc.Short() + "." + at.name.Name
+		}
+		if i := slices.IndexFunc(at.fixed, func(m fixedMember) bool { return m.fixed == address }); i >= 0 {
+			return at.members[at.fixed[i].actual].Short() + "." + at.name.Name
 		}
 		for name, a := range at.aliases {
 			if a.virtualIP == address {

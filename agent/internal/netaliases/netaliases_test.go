@@ -134,3 +134,24 @@ func TestDNSRoundRobin(t *testing.T) {
 		t.Errorf("the virtual IP has the name %q, want db.shop", got)
 	}
 }
+
+func TestFixedAddresses(t *testing.T) {
+	fixed := netip.MustParseAddr("172.29.5.10")
+	next, old := member(10, "shop", running, "db"), member(11, "shop", ready, "db")
+	next.Fixed, old.Fixed, old.DNSRR = fixed, fixed, true
+	table := New(Input{Self: cluster.ID{1}, Local: []cluster.NetworkEndpoint{member(5, "shop", ready)},
+		Catalog: cluster.NewCatalog([]cluster.Member{node(2, cluster.MemberAlive, next, old)})})
+	var got []netip.Addr
+	for fixed, actual := range table.FixedAddresses(shop) {
+		got = append(got, fixed, actual)
+	}
+	if want := "[172.29.5.10 10.0.0.11 172.29.5.10 10.0.0.10]"; fmt.Sprint(got) != want {
+		t.Errorf("fixed addresses are %s, want %s", got, want)
+	}
+	client := table.Client(address(5))
+	for _, name := range []string{"db", "tasks.db", client.Reverse(fixed)} {
+		if got, _, _ := client.Resolve(name); fmt.Sprint(got) != "[172.29.5.10]" {
+			t.Errorf("%q resolves to %s, want the fixed address", name, got)
+		}
+	}
+}

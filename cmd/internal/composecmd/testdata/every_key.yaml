@@ -75,6 +75,7 @@ s.links: {value: ["x:alias"]}
 s.models: {value: {x: {model_var: M}}, top: {models: {x: {model: m}}}, refused: true}
 s.network_mode: {value: host}
 s.networks: {with: {networks: {x: {}}}}
+s.networks.*.ipv4_address: {value: 172.29.5.10}
 s.networks.*.use_service_name_alias: {value: false}
 s.platform: {value: linux/arm64}
 s.ports: {with: {ports: [{target: 80}]}}
