@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/jobservices"
 	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 )
@@ -39,11 +41,23 @@ func (a *agent) openDNS() (err error) {
 	a.closers = append(a.closers, closerFunc(func() { a.dnsServer.Close() }))
 	if a.containerDNS != nil && a.cfg.Ports.DNS != 0 {
 		a.containerDNS.Enable(a.nodeAddress, a.dnsServer.EnsureListening)
+		a.containerDNS.AllowSharing(a.dnsServer, network.NewSharedDNSPort(allocnet.LinkPrefix(a.id)))
+		a.closers = append(a.closers, closerFunc(a.removeDNSRules))
 	}
 	if a.networks != nil && a.cfg.Ports.DNS != 0 {
 		return a.networks.OpenDNS(a.dnsServer.SocketsFor, consul)
 	}
 	return nil
+}
+
+// removeDNSRules removes the redirection of containers' DNS queries, unless another agent will follow.
+func (a *agent) removeDNSRules() {
+	if !a.cfg.Dev && !a.hasLeft() {
+		return
+	}
+	if err := a.containerDNS.RemoveRules(); err != nil {
+		a.logger.Warn("cannot remove the firewall rules for the DNS queries of containers; they have no effect without an agent", "err", err)
+	}
 }
 
 // newDeclaredWatcher prepares the watch of the service names in registered jobs.

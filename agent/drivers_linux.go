@@ -16,7 +16,7 @@ import (
 func (o *options) openDrivers(client *supervise.Client) error {
 	o.containerDNS, o.images = &nodedns.ContainerResolver{}, &imagedist.Distributor{}
 	set, err := drivers.Open(drivers.Config{
-		Agent: &o.cfg, Dir: o.dir, Supervisor: client, Resolvers: o.containerDNS.Addresses, Images: o.images, Logger: o.logger,
+		Agent: &o.cfg, Dir: o.dir, Supervisor: client, Resolvers: o.containerDNS.Addresses, ShareDNSPort: o.containerDNS.SharePort, Images: o.images, Logger: o.logger,
 		Fetcher: artifact.New(artifactConfig(o.cfg.Client.Artifact)),
 	})
 	if err != nil {

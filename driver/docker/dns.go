@@ -25,6 +25,8 @@ import (
 //     host's search domains.
 //   - If the port is unavailable, the engine's defaults apply. The driver's health
 //     description, an attribute and a single warning report this.
+//   - A container on the host network may be a DNS server itself. Before it starts, the agent
+//     gives up the port and has the queries redirected (Config.ShareDNSPort).
 
 // defaultNetwork is the name of the engine's default network.
 const defaultNetwork = "bridge"
@@ -88,6 +90,11 @@ func (d *Driver) gateways(ctx context.Context) ([]netip.Addr, error) {
 
 // setResolvers sets the container's DNS servers. If there are none, the engine's defaults apply.
 func (d *Driver) setResolvers(ctx context.Context, c taskConfig, create *client.ContainerCreateOptions) {
+	if c.NetworkMode == "host" && d.config.ShareDNSPort != nil {
+		if err := d.config.ShareDNSPort(); err != nil {
+			d.log.Info("the agent keeps port 53, so this container cannot listen on it on all addresses", "container", create.Name, "err", err)
+		}
+	}
 	if !c.usesNodeDNS() {
 		return
 	}

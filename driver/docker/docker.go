@@ -54,6 +54,9 @@ type Config struct {
 	// defaults then apply. It is called concurrently for every start and fingerprint, and must not
 	// block. If nil, the node serves no DNS to containers.
 	Resolvers func(gateways []netip.Addr) ([]netip.Addr, error)
+	// ShareDNSPort makes the node serve those addresses without holding their port 53. It is called
+	// concurrently, before each start of a container on the host network. It may be nil.
+	ShareDNSPort func() error
 	// Remark is an optional note about the choice of runtime, appended to the health description.
 	Remark string
 	// Neighbours provides pushed images and registry layers from other nodes. It may be nil.

@@ -100,6 +100,9 @@ type Manager struct {
 
 var _ work.NetworkDNS = (*Manager)(nil)
 
+// LinkPrefix returns the start of the names of a node's interfaces and nftables tables.
+func LinkPrefix(node cluster.ID) string { return fmt.Sprintf("cl%x-", node[:2]) }
+
 // Open restores the networks of previous agents and creates none. It returns nil and no error if
 // the host does not support network namespaces.
 func Open(c Config) (*Manager, error) {
@@ -107,7 +110,7 @@ func Open(c Config) (*Manager, error) {
 		c.Logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
 		return nil, nil
 	}
-	networks, err := network.Open(network.Config{Dir: c.Dir.Networks(), Prefix: fmt.Sprintf("cl%x-", c.Self[:2]), Tunnel: tunnelInterface(c.Self), MTU: tunnel.MTU, Services: serviceRange, Log: c.Logger})
+	networks, err := network.Open(network.Config{Dir: c.Dir.Networks(), Prefix: LinkPrefix(c.Self), Tunnel: tunnelInterface(c.Self), MTU: tunnel.MTU, Services: serviceRange, Log: c.Logger})
 	if err != nil {
 		return nil, err
 	}

@@ -31,9 +31,11 @@ type Config struct {
 	Supervisor *supervise.Client
 	// Resolvers returns the DNS servers for containers, given the gateways of the engine's network.
 	Resolvers func(gateways []netip.Addr) ([]netip.Addr, error)
-	Images    *imagedist.Distributor // need not be open yet
-	Fetcher   *artifact.Fetcher      // for the downloads of image builds
-	Logger    *slog.Logger
+	// ShareDNSPort frees port 53 of those addresses for containers on the host network.
+	ShareDNSPort func() error
+	Images       *imagedist.Distributor // need not be open yet
+	Fetcher      *artifact.Fetcher      // for the downloads of image builds
+	Logger       *slog.Logger
 }
 
 // Set holds the drivers of a node.
@@ -80,7 +82,8 @@ func (s *Set) open() error {
 	}
 	sup := Supervisor{client, []*rawexec.Driver{raw}}
 	containers, err := s.openContainers(docker.Config{
-		Options: dockerOptions, Dir: s.cfg.Dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: s.cfg.Resolvers, Neighbours: s.cfg.Images, Logger: s.cfg.Logger,
+		Options: dockerOptions, Dir: s.cfg.Dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: s.cfg.Resolvers, ShareDNSPort: s.cfg.ShareDNSPort,
+		Neighbours: s.cfg.Images, Logger: s.cfg.Logger,
 	}, &sup)
 	if err != nil {
 		return err

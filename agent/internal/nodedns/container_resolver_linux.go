@@ -5,12 +5,13 @@ package nodedns
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/cluster/cluster/agent/network"
 )
 
 // ContainerResolver chooses the DNS addresses for containers and listens on them on demand.
@@ -21,6 +22,8 @@ type ContainerResolver struct {
 	node      func() netip.Addr
 	listen    func(address string) error // nil before Enable
 	listening map[netip.Addr]bool
+	server    *Server                // nil before AllowSharing
+	shared    *network.SharedDNSPort // nil before AllowSharing
 }
 
 // Enable activates the resolver. node returns the node's address, and listen adds an address to the
@@ -29,6 +32,49 @@ func (r *ContainerResolver) Enable(node func() netip.Addr, listen func(address s
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.node, r.listen, r.listening = node, listen, map[netip.Addr]bool{}
+}
+
+// AllowSharing lets SharePort work. server is the one that Enable's function adds addresses to.
+func (r *ContainerResolver) AllowSharing(server *Server, shared *network.SharedDNSPort) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.server, r.shared = server, shared
+}
+
+// SharePort implements docker.Config.ShareDNSPort. It replaces the sockets on port 53 by a redirection,
+// except where the agent's configuration asks for that port.
+func (r *ContainerResolver) SharePort() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for a := range r.listening {
+		direct, redirected := netip.AddrPortFrom(a, 53).String(), netip.AddrPortFrom(a, network.RedirectedDNSPort).String()
+		if r.shared == nil || r.isSharedLocked(a) || Covers(r.server.cfg.Address, direct) {
+			continue
+		}
+		if err := r.server.Listen(redirected); err != nil {
+			return err
+		}
+		if err := r.shared.Add(a); err != nil {
+			r.server.StopListening(redirected)
+			return err
+		}
+		r.server.StopListening(direct)
+	}
+	return nil
+}
+
+// RemoveRules removes the redirection. Only an agent that no other will follow may call it.
+func (r *ContainerResolver) RemoveRules() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.listening) == 0 || r.shared == nil {
+		return nil
+	}
+	return r.shared.Remove()
+}
+
+func (r *ContainerResolver) isSharedLocked(a netip.Addr) bool {
+	return r.shared != nil && slices.Contains(r.shared.Addresses(), a)
 }
 
 // Addresses implements docker.Config.Resolvers. It prefers the node's address, which all container
@@ -40,6 +86,11 @@ func (r *ContainerResolver) Addresses(gateways []netip.Addr) ([]netip.Addr, erro
 	defer r.mu.Unlock()
 	if r.listen == nil {
 		return nil, errors.New("containers query port 53, which the agent does not open with `ports { dns = 0 }`: set dns = 8600")
+	}
+	if r.shared != nil {
+		if err := r.shared.Restore(); err != nil {
+			return nil, err
+		}
 	}
 	var found []netip.Addr
 	var problems []string
@@ -76,12 +127,15 @@ func isReachable(a netip.Addr) bool {
 	return a.IsValid() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsLinkLocalUnicast()
 }
 
-// listenLocked listens on port 53 of the address, unless it already does.
+// listenLocked listens for queries to port 53 of the address, unless it already does.
 func (r *ContainerResolver) listenLocked(a netip.Addr) error {
 	if r.listening[a] {
 		return nil
 	}
-	address := net.JoinHostPort(a.String(), "53")
+	address := netip.AddrPortFrom(a, 53).String()
+	if r.isSharedLocked(a) {
+		address = netip.AddrPortFrom(a, network.RedirectedDNSPort).String()
+	}
 	err := r.listen(address)
 	switch {
 	case err == nil:
