@@ -148,8 +148,8 @@ func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 func TestComposeFlagsAreReadAsComposeDoes(t *testing.T) {
 	commands := newSession(t).App(io.Discard, io.Discard).Commands()
 	for args, want := range map[string]string{
-		"compose -f a.yaml logs -f web":     "compose logs -file=a.yaml -f -- web",
-		"compose -p shop run -T web --help": "compose run -p=shop -T -- web --help",
+		"compose -f a.yaml logs -f web":     "compose logs -file=a.yaml -follow -- web",
+		"compose -p shop run -T web --help": "compose run -project-name=shop -no-tty -- web --help",
 		"compose exec web ls -l":            "compose exec -- web ls -l",
 	} {
 		if line, err := cli.ParseCommandLine(commands, strings.Fields(args)); err != nil || strings.Join(line.Argv, " ") != want {

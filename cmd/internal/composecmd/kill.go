@@ -92,7 +92,7 @@ func composeWait(app *cli.App) *cli.Command {
 		Name: "wait", Short: "wait until the containers of services exit", Args: "SERVICE…", MinArgs: 1, MaxArgs: -1,
 		Long: "Containers that have already exited count too. The exit status is that of the last container that\n" +
 			"failed, or 0.",
-		Example: "cluster compose up -d && cluster compose wait tests\ncluster compose wait --down-project tests",
+		Example: "cluster compose wait tests\ncluster compose wait --down-project tests",
 		Flags:   composeFlags(&cli.BoolFlag{Name: "down-project", Usage: "then remove the project's services, and keep its data"}, yesFlag()),
 		Run:     waitForExit,
 	})

@@ -20,7 +20,7 @@ func composePush(app *cli.App) *cli.Command {
 		Name: "push", Short: "push the services' built images to their registries", Args: "[SERVICE…]", MaxArgs: -1,
 		Long: "Pushes the last build of each service that has the keys build and image, through this host and with\n" +
 			"your `docker login`. The cluster itself needs no registry for built images.",
-		Example: "cluster compose build && cluster compose push",
+		Example: "cluster compose push\ncluster compose push --include-deps web",
 		Flags: composeFlags(&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only errors"},
 			&cli.BoolFlag{Name: "include-deps", Usage: "include the services that the named ones depend on"},
 			&cli.BoolFlag{Name: "ignore-push-failures", Usage: "only warn of images that cannot be pushed"}),
