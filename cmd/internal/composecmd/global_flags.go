@@ -9,6 +9,7 @@ import (
 
 	urfave "github.com/urfave/cli/v2"
 
+	"github.com/cluster/cluster/cmd/internal/buildflags"
 	"github.com/cluster/cluster/cmd/internal/cli"
 )
 
@@ -21,9 +22,7 @@ func globalFlags() []cli.Flag {
 			}
 			return checkChoice("ansi", when, "auto", "always", "never")
 		}},
-		&cli.StringFlag{Name: "progress", Hidden: true, Action: func(_ *urfave.Context, style string) error {
-			return checkChoice("progress", style, "auto", "tty", "plain", "quiet")
-		}},
+		buildflags.ProgressFlag(),
 		&cli.BoolFlag{Name: "all-resources", Hidden: true},
 		&cli.BoolFlag{Name: "compatibility", Hidden: true},
 		&cli.IntFlag{Name: "parallel", Hidden: true},
