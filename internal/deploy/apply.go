@@ -95,7 +95,7 @@ func (a *applier) checkPlan(ctx context.Context) error {
 // overwritesLiveSecrets reports whether a step would change the values that the registered job uses,
 // and would roll back to. A plan has not even digests of secrets, which could be guessed from them.
 func (a *applier) overwritesLiveSecrets(j *selectedJob, step project.JobStep) bool {
-	untouched := step.Action == project.ActionNone && a.bundle.OneOff != nil
+	untouched := step.Action == project.ActionNone && (a.bundle.OneOff != nil || step.Outdated)
 	newKeys := step.Action == project.ActionCreate || a.plan.Record.SecretVersions[j.ID] != a.record.SecretVersions[j.ID]
 	return !untouched && !newKeys && len(j.ChangedItems(j.stored.Items)) > 0
 }
@@ -129,6 +129,9 @@ func (a *applier) removeOrphans(ctx context.Context) error {
 
 // startJobs submits the jobs that have changed, and waits for all.
 func (a *applier) startJobs(ctx context.Context) error {
+	if a.request.NoStart {
+		return a.registerStopped(ctx)
+	}
 	var all []*startingJob
 	for i, j := range a.selected {
 		step := a.plan.Jobs[i]
@@ -149,6 +152,24 @@ func (a *applier) startJobs(ctx context.Context) error {
 		all = append(all, s)
 	}
 	return a.startInOrder(ctx, all, !a.options.Detach && a.bundle.OneOff == nil, a.options.Timeout)
+}
+
+// registerStopped submits the jobs that have changed, without starting them.
+func (a *applier) registerStopped(ctx context.Context) error {
+	for i, j := range a.selected {
+		if a.plan.Jobs[i].Action == project.ActionNone {
+			continue
+		}
+		j.spec.Stop = true
+		if err := a.submit(ctx, j, a.jobIndexes[j.ID]); err != nil {
+			return err
+		}
+		if err := a.awaitStopped(ctx, j.ID); err != nil {
+			return err
+		}
+		a.emit(ServiceChanged{j.Services[0], ServiceCreated})
+	}
+	return nil
 }
 
 // submit stores a job's secrets, and registers it if its modify index is the expected one.

@@ -228,7 +228,7 @@ func TestJobWithSeveralGroups(t *testing.T) {
 		}
 		f.commit(func() { f.exitLocked(f.jobs["all"].allocs[1], cluster.ClientComplete) })
 		expectStatus(Exited)
-		f.must(r.Restart(r.ctx, services[1:], nil)) // it also replaces the replica that has exited
+		f.must(r.Restart(r.ctx, services[1:], StartOptions{})) // it also replaces the replica that has exited
 		expectStatus(Running)
 		f.expect("starts=5")
 	})

@@ -155,6 +155,7 @@ type Progress struct {
 	Started   bool   // all replicas have started
 	Healthy   bool   // they run and pass their health checks, or have completed
 	Completed bool   // they have exited with code 0
+	Exited    bool   // at least one has
 	Failure   string // why it will not become healthy without help, or ""
 }
 
@@ -162,7 +163,7 @@ type Progress struct {
 func (p Progress) Meets(condition string) bool {
 	switch condition {
 	case project.ConditionHealthy:
-		return p.Healthy
+		return p.Healthy && !p.Exited
 	case project.ConditionCompleted:
 		return p.Completed
 	}
@@ -183,7 +184,7 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 		done, looping := c.State == Exited && c.ExitCode == 0, c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
 		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
 		p.Healthy = p.Healthy && (done || c.State == Running && (c.Health == "" || c.Health == Healthy))
-		p.Completed = p.Completed && done
+		p.Completed, p.Exited = p.Completed && done, p.Exited || done
 		switch {
 		case c.ExitCode == exitNotStarted && (c.State == Exited || c.State == Restarting && looping):
 			p.Failure = c.Name + " could not start"

@@ -25,7 +25,7 @@ func TestAssess(t *testing.T) {
 		{with(Created, "", 0, 0), "", Progress{}},
 		{with(Running, Starting, 0, 0), "", Progress{Started: true}},
 		{with(Running, Unhealthy, 0, 0), "", Progress{Started: true, Failure: "c is unhealthy"}},
-		{with(Exited, "", 0, 0), "", Progress{Started: true, Healthy: true}},
+		{with(Exited, "", 0, 0), "", Progress{Started: true, Healthy: true, Exited: true}},
 		{with(Exited, "", 3, 0), "", Progress{Started: true, Failure: "c exited with code 3"}},
 		{with(Exited, "", exitNotStarted, 0), "", Progress{Failure: "c could not start"}},
 		{with(Restarting, "", 1, CrashLoopRestarts-1), "", Progress{Started: true}},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
 )
 
 // DownRequest selects what to remove.
@@ -23,6 +24,34 @@ type DownRequest struct {
 	// remaining job uses.
 	Volumes     bool
 	KeepVolumes []string
+}
+
+// RemovalOf returns the request that removes those of the jobs in which nothing runs, or with running all
+// of them. It keeps all volumes but those of single replicas. Its Jobs can be empty, and must then not be
+// passed to PlanDown.
+func (e *Engine) RemovalOf(ctx context.Context, ids []string, running bool) (r DownRequest, _ error) {
+	r.KeepVolumes = slices.Clone(e.record.Volumes)
+	for _, id := range ids {
+		job, _, err := e.client.Job(ctx, id, e.query())
+		if err != nil {
+			return r, err
+		}
+		allocs, _, err := e.client.JobAllocations(ctx, id, false, e.query())
+		if err != nil {
+			return r, err
+		}
+		waiting := len(allocs) == 0 && !job.Stop
+		if !running && (waiting || slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() })) {
+			continue
+		}
+		r.Jobs = append(r.Jobs, id)
+		for i := range job.TaskGroups {
+			for _, v := range job.TaskGroups[i].Volumes {
+				r.KeepVolumes = slices.DeleteFunc(r.KeepVolumes, func(name string) bool { return strings.HasPrefix(name, v.Source+"[") })
+			}
+		}
+	}
+	return r, nil
 }
 
 // PlanDown plans a removal, and writes nothing.

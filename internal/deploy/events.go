@@ -55,6 +55,7 @@ type ServiceStatus string
 
 // The statuses of services.
 const (
+	ServiceCreated   ServiceStatus = "created" // see project.Request.NoStart
 	ServiceStarting  ServiceStatus = "starting"
 	ServiceStarted   ServiceStatus = "started"
 	ServiceHealthy   ServiceStatus = "healthy"

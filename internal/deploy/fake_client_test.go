@@ -233,6 +233,16 @@ func (c *fakeClient) Restart(ctx context.Context, _ api.Restart, a api.AllocList
 	})
 }
 
+func (c *fakeClient) SignalAllocation(ctx context.Context, id cluster.ID, _ cluster.AllocSignalRequest, _ api.Query) error {
+	return c.write(ctx, "signal", func() error {
+		if a := c.findAllocLocked(id); a != nil {
+			c.exitLocked(a, cluster.ClientComplete)
+			c.scheduleLocked(c.jobs[a.JobID])
+		}
+		return nil
+	})
+}
+
 func (c *fakeClient) Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error) {
 	return read(ctx, c, q, func() (*cluster.Allocation, error) {
 		a := c.findAllocLocked(id)

@@ -7,6 +7,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -23,12 +24,13 @@ func (p *planner) planJobs(ctx context.Context) error {
 // restart, gets a new revision.
 func (p *planner) chooseActions(ctx context.Context) error {
 	p.plan.Jobs = nil
-	replaced := map[string]bool{} // by service
+	replaced := map[string]bool{}  // by service
+	completed := map[string]bool{} // by job ID
 	for _, j := range p.selected {
 		if err := p.readSecrets(ctx, j); err != nil {
 			return err
 		}
-		step, err := p.chooseAction(ctx, j, replaced)
+		step, err := p.chooseAction(ctx, j, replaced, completed)
 		if err != nil {
 			return err
 		}
@@ -45,10 +47,38 @@ func (p *planner) chooseActions(ctx context.Context) error {
 		}
 		p.plan.Jobs = append(p.plan.Jobs, step)
 	}
+	p.planReruns(completed)
 	return nil
 }
 
-func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced map[string]bool) (step project.JobStep, err error) {
+// planReruns runs completed jobs again. Compose does that in every deployment. Here it takes a related
+// job that gets new containers, so that a deployment without changes does nothing.
+func (p *planner) planReruns(completed map[string]bool) {
+	if p.bundle.OneOff != nil || p.request.NoStart {
+		return
+	}
+	var starting []*project.Job
+	for i, step := range p.plan.Jobs {
+		if step.Action == project.ActionCreate || step.Action == project.ActionStart ||
+			slices.ContainsFunc(step.Groups, func(g project.GroupChange) bool { return g.Replaced }) {
+			starting = append(starting, p.selected[i].Job)
+		}
+	}
+	for i, j := range p.selected {
+		step := &p.plan.Jobs[i]
+		if step.Action != project.ActionNone || step.Outdated || !completed[j.ID] {
+			continue
+		}
+		if cause := p.bundle.RerunCause(j.Job, starting); cause != "" || p.request.Rerun {
+			step.Action, step.AwaitRollout, step.PruneSecrets = project.ActionRestart, true, true
+			step.Restart = project.Restart{Cause: project.RestartRerun, Names: strings.Fields(cause)}
+			p.plan.Record.Revisions[j.ID]++
+		}
+	}
+}
+
+// chooseAction notes in completed whether all of the job's replicas have exited successfully.
+func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced, completed map[string]bool) (step project.JobStep, err error) {
 	old, exists := p.jobs[j.ID]
 	if exists || j.dryRun == nil {
 		if err := p.planPlacement(ctx, j); err != nil {
@@ -74,8 +104,14 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced map
 	facts.Stopped, facts.Edited = old.Stop, j.dryRun.Diff.Type != cluster.DiffNone
 	facts.Failed = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed })
 	facts.UpdateFailed = outdated && last.Status == cluster.DeploymentFailed
+	completed[j.ID] = len(allocs) > 0 && !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
+		return a.ClientStatus != cluster.ClientComplete || a.DesiredStatus != cluster.DesiredRun
+	})
+	keep := p.request.NoRecreate && !old.Stop && !facts.Failed && !completed[j.ID] && j.replacesAllocations(facts)
+	facts.StartOnly = facts.StartOnly || keep
 	action, restart := project.ChooseAction(facts)
 	step = describeStep(j, action, restart, allocs)
+	step.Outdated = keep
 	if action == project.ActionNone && !facts.StartOnly { // an earlier run may have submitted it without waiting
 		step.AwaitRollout = last.Status == cluster.DeploymentRunning
 		step.PruneSecrets = step.AwaitRollout || j.spec.IsBatch() || last.Status == cluster.DeploymentSuccessful && !outdated
@@ -83,11 +119,22 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced map
 	return step, nil
 }
 
+// replacesAllocations reports whether deploying the job would replace its running containers.
+func (j *selectedJob) replacesAllocations(facts project.JobFacts) bool {
+	for _, updates := range j.dryRun.Annotations.DesiredTGUpdates {
+		if updates.DestructiveUpdate > 0 {
+			return true
+		}
+	}
+	return len(facts.ChangedSecrets)+len(facts.ReplacedDependencies) > 0
+}
+
 // requestedChanges returns the facts about a job that follow from the request and the other steps.
 func (p *planner) requestedChanges(j *selectedJob, replaced map[string]bool) project.JobFacts {
 	named := len(p.request.Services) == 0 ||
 		slices.ContainsFunc(j.Services, func(name string) bool { return slices.Contains(p.request.Services, name) })
-	facts := project.JobFacts{StartOnly: p.bundle.OneOff != nil, Recreate: p.request.Recreate && named,
+	facts := project.JobFacts{StartOnly: p.bundle.OneOff != nil,
+		Recreate:       p.request.Recreate && named || p.request.RecreateDependencies && !named,
 		ChangedSecrets: j.ChangedItems(j.stored.Items)}
 	for _, v := range p.plan.Volumes {
 		if v.Seed != nil && slices.Contains(j.Volumes, v.Name) {
@@ -140,6 +187,7 @@ func (p *planner) completeJobSteps(ctx context.Context) error {
 	}
 	for i, j := range p.selected {
 		step := &p.plan.Jobs[i]
+		startOnly := startOnly || step.Outdated
 		step.Digest = project.Digest(j.HCL)
 		step.StoreSecrets = (step.Action != project.ActionNone || !startOnly) && !maps.Equal(j.items(false), j.stored.Items)
 		step.PruneSecrets = step.PruneSecrets && !startOnly && !maps.Equal(j.items(true), j.items(false))

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -16,24 +17,46 @@ import (
 // ConditionFunc returns what a service waits for in a dependency. "" means project.ConditionStarted.
 type ConditionFunc func(service, dependency string) string
 
+// StartOptions configures Start and Restart.
+type StartOptions struct {
+	Condition ConditionFunc // may be nil
+	Timeout   time.Duration // limits the wait for services; 0 means no limit
+}
+
+// WithDependencies adds the deployed jobs that the given ones depend on.
+func (e *Engine) WithDependencies(ids []string) []string {
+	return slices.DeleteFunc(project.WithDependencies(ids, e.record.DependsOn), func(id string) bool { return !e.owns(id) })
+}
+
 // Start starts those of the jobs in which a container is not running, and waits until all are healthy.
 // The error may be a *StartError.
-func (e *Engine) Start(ctx context.Context, ids []string, condition ConditionFunc) error {
-	var jobs []*startingJob
+func (e *Engine) Start(ctx context.Context, ids []string, o StartOptions) error {
+	jobs, err := e.restartableJobs(ctx, ids, o.Condition)
+	if err != nil {
+		return err
+	}
+	return e.startInOrder(ctx, jobs, true, o.Timeout)
+}
+
+// restartableJobs returns the jobs, dependencies first.
+func (e *Engine) restartableJobs(ctx context.Context, ids []string, condition ConditionFunc) (jobs []*startingJob, _ error) {
 	for _, wave := range slices.Backward(project.StopOrder(ids, e.record.DependsOn)) {
 		for _, id := range slices.DeleteFunc(wave, e.isOneOff) {
 			j, err := e.restartableJob(ctx, id)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			for _, other := range e.record.DependsOn[id] {
-				name := e.serviceName(other)
-				j.dependsOn = append(j.dependsOn, project.Dependency{Service: name, Condition: condition(j.services[0], name)})
+				d := project.Dependency{Service: e.serviceName(other)}
+				if condition != nil {
+					d.Condition = condition(j.services[0], d.Service)
+				}
+				j.dependsOn = append(j.dependsOn, d)
 			}
 			jobs = append(jobs, j)
 		}
 	}
-	return e.startInOrder(ctx, jobs, true, 0)
+	return jobs, nil
 }
 
 func (e *Engine) restartableJob(ctx context.Context, id string) (*startingJob, error) {
@@ -88,16 +111,35 @@ func (e *Engine) replaceExited(ctx context.Context, job *cluster.Job, exited []a
 	return nil
 }
 
-// Restart restarts the running containers of the services one at a time, and then starts the others.
-func (e *Engine) Restart(ctx context.Context, services []Service, condition ConditionFunc) error {
+// Restart restarts the running containers of the services one at a time, and starts the others. A
+// service's turn comes once those of them that it depends on meet its conditions.
+func (e *Engine) Restart(ctx context.Context, services []Service, o StartOptions) error {
 	var ids []string
 	for _, s := range services {
-		if err := e.restartService(ctx, s); err != nil {
-			return fmt.Errorf("restart service %q: %w", s.Name, err)
-		}
 		ids = appendUnique(ids, s.Job.ID)
 	}
-	return e.Start(ctx, ids, condition)
+	jobs, err := e.restartableJobs(ctx, ids, o.Condition)
+	if err != nil {
+		return err
+	}
+	for _, j := range jobs {
+		startExited := j.submit
+		j.submit = func(ctx context.Context) error {
+			for _, s := range services {
+				if s.Job.ID != j.id {
+					continue
+				}
+				if err := e.restartService(ctx, s); err != nil {
+					return fmt.Errorf("restart service %q: %w", s.Name, err)
+				}
+			}
+			if startExited == nil {
+				return nil
+			}
+			return startExited(ctx)
+		}
+	}
+	return e.startInOrder(ctx, jobs, true, o.Timeout)
 }
 
 // restartService restarts the service's running containers in place.

@@ -175,6 +175,10 @@ func (e *Engine) dependenciesMet(j *startingJob, byService map[string]*startingJ
 			return false
 		case d.Optional:
 			e.warn(warning("%s starts without its optional dependency %s", j.services[0], d.Service))
+		case other.failure == "" && other.progress[d.Service].Exited && d.Condition == project.ConditionHealthy:
+			j.done, j.failure = true, fmt.Sprintf("it was not started, because %s has exited instead of being healthy: "+
+				"to wait for its exit, use the condition %s", d.Service, project.ConditionCompleted)
+			return false
 		case other.failure == "" && other.job != nil: // it is healthy, and should complete
 			other.done = false
 			return false

@@ -30,6 +30,7 @@ const (
 	RestartSecrets      RestartCause = "secrets"    // Names are the changed items
 	RestartReseed       RestartCause = "reseed"     // Names are the copied paths
 	RestartDependency   RestartCause = "dependency" // Names are the replaced services
+	RestartRerun        RestartCause = "rerun"      // it has completed; Names are the related services that start
 	RestartFailed       RestartCause = "failed"
 	RestartUpdateFailed RestartCause = "update-failed"
 )

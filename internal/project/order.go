@@ -1,4 +1,5 @@
-// This file decides which jobs are deployed, which share a node, and in which order they stop.
+// This file decides which jobs are deployed or run again, which share a node, and in which order they
+// stop.
 
 package project
 
@@ -62,6 +63,32 @@ func (b *Bundle) Select(services []string, dependencies bool) []*Job {
 		add(service)
 	}
 	return slices.DeleteFunc(slices.Clone(b.Jobs), func(j *Job) bool { return !selected[j] })
+}
+
+// RerunCause returns a starting service because of which a completed job runs again, or "": one that the
+// job depends on, as a migration on its database, or one that depends on the job. Indirect dependencies
+// count too.
+func (b *Bundle) RerunCause(completed *Job, starting []*Job) string {
+	dependencies := b.Select(completed.Services, true)
+	for _, j := range starting {
+		if slices.Contains(dependencies, j) || slices.Contains(b.Select(j.Services, true), completed) {
+			return j.Services[0]
+		}
+	}
+	return ""
+}
+
+// WithDependencies adds the jobs that the given ones depend on, directly or not.
+func WithDependencies(ids []string, dependsOn map[string][]string) []string {
+	all := slices.Clone(ids)
+	for i := 0; i < len(all); i++ {
+		for _, dependency := range dependsOn[all[i]] {
+			if !slices.Contains(all, dependency) {
+				all = append(all, dependency)
+			}
+		}
+	}
+	return all
 }
 
 // StopOrder sorts job IDs into waves, so that each job stops before those that it depends on.

@@ -13,15 +13,19 @@ import (
 
 // Request selects what to deploy, and how.
 type Request struct {
-	Origin         Origin
-	Services       []string   `json:",omitempty"` // none means all
-	NoDependencies bool       `json:",omitempty"`
-	RemoveOrphans  bool       `json:",omitempty"`
-	Recreate       bool       `json:",omitempty"` // restart Services even if they are unchanged
-	Reseed         bool       `json:",omitempty"` // copy changed local files into their volumes again
-	Rebuild        bool       `json:",omitempty"` // build images even if the cluster has them
-	Pull           bool       `json:",omitempty"` // look up the tags that are pinned, too
-	Node           cluster.ID `json:",omitzero"`  // for host paths and new volumes; zero means any
+	Origin               Origin
+	Services             []string   `json:",omitempty"` // none means all
+	NoDependencies       bool       `json:",omitempty"`
+	RemoveOrphans        bool       `json:",omitempty"`
+	Recreate             bool       `json:",omitempty"` // restart Services even if they are unchanged
+	RecreateDependencies bool       `json:",omitempty"` // likewise, for the services that they depend on
+	NoRecreate           bool       `json:",omitempty"` // replace no container that runs, whatever has changed
+	Rerun                bool       `json:",omitempty"` // run the services again that have completed
+	NoStart              bool       `json:",omitempty"` // register the changed jobs as stopped
+	Reseed               bool       `json:",omitempty"` // copy changed local files into their volumes again
+	Rebuild              bool       `json:",omitempty"` // build images even if the cluster has them
+	Pull                 bool       `json:",omitempty"` // look up the tags that are pinned, too
+	Node                 cluster.ID `json:",omitzero"`  // for host paths and new volumes; zero means any
 }
 
 // Basis is what all plans depend on.
@@ -135,6 +139,7 @@ type JobStep struct {
 	Action   Action
 	Restart  Restart `json:",omitzero"`
 	OneOff   bool    `json:",omitempty"` // the caller submits it afterwards
+	Outdated bool    `json:",omitempty"` // it has changed, but Request.NoRecreate keeps it as it is
 
 	Digest        string // of Job.HCL
 	VariableIndex uint64 `json:",omitempty"` // the expected ModifyIndex of Job.Variable

@@ -1,12 +1,14 @@
-// This file implements `cluster compose down`, `stop`, `start` and `restart`.
+// This file implements `cluster compose down`, `rm`, `stop`, `start` and `restart`.
 
 package composecmd
 
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -17,7 +19,8 @@ import (
 
 // lifecycleCommands returns the commands other than `up` that start, stop or remove services.
 func lifecycleCommands(app *cli.App) []*cli.Command {
-	return []*cli.Command{composeDown(app), composeStop(app), composeStart(app), composeRestart(app)}
+	return []*cli.Command{composeDown(app), composeStop(app), composeStart(app), composeRestart(app),
+		composeRemove(app), composeCreate(app), composeScale(app)}
 }
 
 func composeDown(app *cli.App) *cli.Command {
@@ -29,7 +32,8 @@ func composeDown(app *cli.App) *cli.Command {
 		Flags: composeFlags(
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete the volumes that the project created, with their data"},
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "also remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
-			yesFlag()),
+			&cli.StringFlag{Name: "rmi", Hidden: true, Usage: "no effect: built images are removed, and nodes collect unused ones"},
+			stopTimeoutFlag(), yesFlag()),
 		Run: func(c *cli.Context) error {
 			p, err := findProject(c, true)
 			if err != nil {
@@ -44,13 +48,10 @@ func (p *composeProject) down() error {
 	if p.Bool("volumes") && p.NArg() > 0 {
 		return errors.New("remove services: -v applies to the whole project: delete single volumes with `cluster volume delete`")
 	}
-	if err := p.engine.AwaitUnlocked(p.Ctx()); err != nil {
-		return err
+	if kind := p.String("rmi"); kind != "" && kind != "local" && kind != "all" {
+		return fmt.Errorf("read flag --rmi %q: expected local or all", cli.TruncateInput(kind))
 	}
-	if err := p.checkDirectory("Remove"); err != nil {
-		return err
-	}
-	if err := retryStale(p.planAndRemove); err != nil {
+	if err := p.remove(p.downRequest); err != nil {
 		return err
 	}
 	if kept := p.engine.Record().Volumes; len(kept) > 0 && p.NArg() == 0 && !p.Bool("volumes") {
@@ -59,8 +60,19 @@ func (p *composeProject) down() error {
 	return nil
 }
 
-func (p *composeProject) planAndRemove() error {
-	request, err := p.downRequest()
+// remove calls newRequest for each plan that it makes.
+func (p *composeProject) remove(newRequest func() (deploy.DownRequest, error)) error {
+	if err := p.engine.AwaitUnlocked(p.Ctx()); err != nil {
+		return err
+	}
+	if err := p.checkDirectory("Remove"); err != nil {
+		return err
+	}
+	return p.withStopTimeout(func() error { return retryStale(func() error { return p.planAndRemove(newRequest) }) })
+}
+
+func (p *composeProject) planAndRemove(newRequest func() (deploy.DownRequest, error)) error {
+	request, err := newRequest()
 	if err != nil {
 		return err
 	}
@@ -96,14 +108,13 @@ func (p *composeProject) downRequest() (r deploy.DownRequest, err error) {
 	return r, err
 }
 
-// selectJobs returns the jobs of the services that the arguments name, or all jobs of the project.
+// selectJobs returns the jobs of the services that the arguments name, or of all. It leaves out the jobs
+// of `compose run`.
 func (p *composeProject) selectJobs() (ids []string, err error) {
-	if p.NArg() == 0 {
-		return p.engine.JobIDs(), nil
-	}
 	services, err := p.deployedServices(p.Args().Slice(), false)
 	for _, s := range services {
-		if owner := project.ServiceName(p.name, s.Job.ID); s.Job.Group(s.Name) == nil && !slices.Contains(p.Args().Slice(), owner) {
+		owner := project.ServiceName(p.name, s.Job.ID)
+		if p.NArg() > 0 && p.Command.Name != startCommandName && s.Job.Group(s.Name) == nil && !slices.Contains(p.Args().Slice(), owner) {
 			return nil, fmt.Errorf("select service %q: it shares the network of %q, and starts and stops with it: name that service", s.Name, owner)
 		}
 		ids = appendUnique(ids, s.Job.ID)
@@ -130,15 +141,48 @@ func (p *composeProject) unselectedJobs() (kept []string) {
 func composeStop(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "stop", Short: "stop services without removing them", Args: "[SERVICE…]", MaxArgs: -1,
-		Example: "cluster compose stop worker", Flags: composeFlags(yesFlag()),
+		Long:    "Containers of `compose run` keep running.",
+		Example: "cluster compose stop worker\ncluster compose stop -t 0", Flags: composeFlags(stopTimeoutFlag(), yesFlag()),
 		Run: func(c *cli.Context) error {
 			p, ids, err := findProjectJobs(c)
 			if err != nil {
 				return err
 			}
-			return p.engine.Stop(c.Ctx(), ids)
+			return p.withStopTimeout(func() error { return p.engine.Stop(c.Ctx(), ids) })
 		},
 	})
+}
+
+func stopTimeoutFlag() cli.Flag {
+	return &cli.IntFlag{Name: "timeout", Aliases: []string{"t"}, DefaultText: "stop_grace_period",
+		Usage: "kill containers that have not stopped after `SECONDS`"}
+}
+
+// withStopTimeout applies --timeout to the containers that stop during run.
+func (p *composeProject) withStopTimeout(run func() error) error {
+	if !p.IsSet("timeout") {
+		return run()
+	}
+	seconds := p.Int("timeout")
+	if seconds < 0 {
+		return fmt.Errorf("read flag --timeout %d: expected 0 or more seconds", seconds)
+	}
+	services, err := p.deployedServices(nil, false)
+	if err != nil {
+		return err
+	}
+	var shorter []string
+	for _, s := range services {
+		task := s.Job.TaskGroups[0].Task(s.Name)
+		if task != nil && task.KillTimeout.Seconds() < float64(seconds) && (p.NArg() == 0 || slices.Contains(p.Args().Slice(), s.Name)) {
+			shorter = append(shorter, fmt.Sprintf("%s (%s)", s.Name, task.KillTimeout))
+		}
+	}
+	if len(shorter) > 0 {
+		p.Out.Warn("--timeout cannot extend the grace period of %s: set stop_grace_period", strings.Join(shorter, ", "))
+	}
+	defer p.engine.LimitStops(p.Ctx(), time.Duration(min(seconds, math.MaxInt32))*time.Second)()
+	return run()
 }
 
 // findProjectJobs returns a deployed project and the jobs that the arguments select, at least one.
@@ -161,19 +205,26 @@ func (p *composeProject) errNotDeployed() error {
 	return cluster.Errorf(cluster.CodeNotFound, "project %q has no services in namespace %q: start it with `cluster compose up`, or see `cluster compose ls`", p.name, p.namespace)
 }
 
+const startCommandName = "start"
+
 func composeStart(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "start", Short: "start services that have stopped or exited", Args: "[SERVICE…]", MaxArgs: -1,
-		Long:    "The services start with the settings of their last `up`, in new containers.",
-		Example: "cluster compose start worker", Flags: composeFlags(yesFlag()),
+		Name: startCommandName, Short: "start services that have stopped or exited", Args: "[SERVICE…]", MaxArgs: -1,
+		Long:    "The services, and those that they depend on, start with the settings of their last `up`, in new\ncontainers. The command waits until they are healthy.",
+		Example: "cluster compose start worker",
+		Flags:   composeFlags(&cli.BoolFlag{Name: "wait", Hidden: true, Usage: "the default"}, waitTimeoutFlag(), yesFlag()),
 		Run: func(c *cli.Context) error {
 			p, ids, err := findProjectJobs(c)
 			if err != nil {
 				return err
 			}
-			return p.explain(p.engine.Start(c.Ctx(), ids, p.condition))
+			return p.explain(p.engine.Start(c.Ctx(), p.engine.WithDependencies(ids), p.startOptions()))
 		},
 	})
+}
+
+func (p *composeProject) startOptions() deploy.StartOptions {
+	return deploy.StartOptions{Condition: p.condition, Timeout: p.waitTimeout()}
 }
 
 // condition returns what a service waits for in another, as far as the project's files are at hand.
@@ -187,24 +238,102 @@ func (p *composeProject) condition(service, dependency string) string {
 func composeRestart(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "restart", Short: "restart services, one replica at a time", Args: "[SERVICE…]", MaxArgs: -1,
-		Long:    "Changes to the project's files are not applied: use `up` for that.",
-		Example: "cluster compose restart web", Flags: composeFlags(yesFlag()),
-		Run: func(c *cli.Context) error {
-			p, err := findProject(c, true)
-			if err == nil {
-				err = p.checkDirectory("Change")
-			}
-			if err != nil {
-				return err
-			}
-			services, err := p.deployedServices(c.Args().Slice(), false)
-			if err == nil && len(services) == 0 {
-				err = p.errNotDeployed()
-			}
-			if err != nil {
-				return err
-			}
-			return p.explain(p.engine.Restart(c.Ctx(), services, p.condition))
-		},
+		Long: "Services that depend on them with restart: true restart afterwards. With --timeout, all replicas\n" +
+			"stop at once. Changes to the project's files are not applied: use `up` for that.",
+		Example: "cluster compose restart web",
+		Flags: composeFlags(&cli.BoolFlag{Name: "no-deps", Usage: "do not restart the services that depend on them"},
+			stopTimeoutFlag(), yesFlag()),
+		Run: restartServices,
 	})
+}
+
+func restartServices(c *cli.Context) error {
+	p, err := findProject(c, true)
+	if err == nil {
+		err = p.checkDirectory("Change")
+	}
+	if err != nil {
+		return err
+	}
+	services, err := p.deployedServices(c.Args().Slice(), false)
+	if err == nil && len(services) == 0 {
+		err = p.errNotDeployed()
+	}
+	if err == nil && !c.Bool("no-deps") {
+		services, err = p.withRestartedDependents(services)
+	}
+	if err != nil {
+		return err
+	}
+	if !c.IsSet("timeout") {
+		return p.explain(p.engine.Restart(c.Ctx(), services, p.startOptions()))
+	}
+	var ids []string
+	for _, s := range services {
+		ids = appendUnique(ids, s.Job.ID)
+	}
+	if err := p.withStopTimeout(func() error { return p.engine.Stop(c.Ctx(), ids) }); err != nil {
+		return err
+	}
+	return p.explain(p.engine.Start(c.Ctx(), ids, p.startOptions()))
+}
+
+// withRestartedDependents adds the services that depend on one of them with restart: true, unless they
+// are stopped. It needs the project's files.
+func (p *composeProject) withRestartedDependents(services []deploy.Service) ([]deploy.Service, error) {
+	if p.source == nil {
+		return services, nil
+	}
+	all, err := p.deployedServices(nil, false)
+	declared := p.source.AllServices()
+	for i := 0; i < len(services); i++ {
+		for _, other := range all {
+			listed := slices.ContainsFunc(services, func(s deploy.Service) bool { return s.Name == other.Name })
+			if !listed && !other.Job.Stop && declared[other.Name].DependsOn[services[i].Name].Restart {
+				services = append(services, other)
+			}
+		}
+	}
+	return services, err
+}
+
+func composeRemove(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "rm", Short: "remove services that have stopped or exited", Args: "[SERVICE…]", MaxArgs: -1,
+		Long:    "A service is kept while one of its replicas runs. Named volumes are always kept.",
+		Example: "cluster compose rm -f\ncluster compose rm --stop --volumes worker",
+		Flags: composeFlags(
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y", "force", "f"}, Usage: "do not ask for confirmation"},
+			&cli.BoolFlag{Name: "stop", Aliases: []string{"s"}, Usage: "also stop and remove services that run"},
+			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete their anonymous volumes, with their data"}),
+		Run: removeServices,
+	})
+}
+
+func removeServices(c *cli.Context) error {
+	p, err := findProject(c, true)
+	if err != nil {
+		return err
+	}
+	ids, err := p.selectJobs()
+	if err != nil {
+		return err
+	}
+	request, err := p.engine.RemovalOf(c.Ctx(), ids, c.Bool("stop"))
+	if err != nil {
+		return err
+	}
+	if len(request.Jobs) == 0 {
+		c.Out.Line("Project %q has no stopped services to remove", p.name)
+		return nil
+	}
+	var names []string
+	for _, id := range request.Jobs {
+		names = append(names, project.ServiceName(p.name, id))
+	}
+	if err := p.ask(fmt.Sprintf("Remove %s?", strings.Join(names, ", "))); err != nil {
+		return err
+	}
+	request.Origin, request.Volumes = p.origin(), c.Bool("volumes")
+	return p.remove(func() (deploy.DownRequest, error) { return request, nil })
 }

@@ -19,13 +19,24 @@ func (p *composeProject) printPlan(plan *project.Plan, diffs bool) {
 	if len(plan.KeptOrphans) > 0 && !p.isEnabled("", "COMPOSE_IGNORE_ORPHANS") {
 		p.warnOfOrphans(plan.KeptOrphans)
 	}
+	outdated := false
+	for _, j := range plan.Jobs {
+		if outdated = outdated || j.Outdated; j.Outdated {
+			p.Out.Warn("service %q has changed, but --no-recreate keeps its containers and their number", j.Services[0])
+		}
+	}
 	if !plan.HasChanges() {
-		p.Out.Line("Project %q is up to date", p.name)
+		if !outdated {
+			p.Out.Line("Project %q is up to date", p.name)
+		}
 		return
 	}
 	p.Out.Line("%s", p.Out.Bold(fmt.Sprintf("Plan for project %q:", p.name)))
 	rows := [][]string{{"Service", "Action", "Replicas", "Node", "Note"}}
 	for _, j := range plan.Jobs {
+		if plan.Request.NoStart && j.Action == project.ActionStart {
+			j.Action = project.ActionCreate
+		}
 		nodes := strings.Join(j.Nodes, ", ")
 		if len(j.Nodes) > 3 {
 			nodes = termfmt.Plural(len(j.Nodes), "node")
@@ -84,13 +95,18 @@ func formatNote(j project.JobStep) string {
 func formatRestart(r project.Restart) string {
 	switch r.Cause {
 	case project.RestartRequested:
-		return "--force-recreate is set"
+		return "a flag requests new containers"
 	case project.RestartSecrets:
 		return "its secret values have changed: " + strings.Join(r.Names, ", ")
 	case project.RestartReseed:
 		return project.DisplayPath(r.Names[0]) + " is copied again"
 	case project.RestartDependency:
 		return "it depends on " + r.Names[0] + " with restart: true"
+	case project.RestartRerun:
+		if len(r.Names) == 0 {
+			return "it has completed, and runs again"
+		}
+		return "it runs again, because " + r.Names[0] + " starts"
 	case project.RestartFailed:
 		return "it has failed"
 	case project.RestartUpdateFailed:

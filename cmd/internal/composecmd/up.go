@@ -1,10 +1,11 @@
-// This file implements `cluster compose up`: it plans the changes, shows them and applies them.
+// This file implements `cluster compose up`, `create` and `scale`: they plan the changes, show them and
+// apply them.
 
 package composecmd
 
 import (
-	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,32 +25,89 @@ func translationFlags() []cli.Flag {
 	}
 }
 
+func waitTimeoutFlag() cli.Flag {
+	return &cli.IntFlag{Name: "wait-timeout", Usage: "stop waiting after `SECONDS`"}
+}
+
+// deploymentFlags returns the flags that `up` and `create` share, after more.
+func deploymentFlags(more ...cli.Flag) []cli.Flag {
+	return composeFlags(slices.Concat(more, []cli.Flag{
+		&cli.BoolFlag{Name: "dry-run", Usage: "show the plan with the changes to each job, and change nothing"},
+		&cli.BoolFlag{Name: "build", Usage: "build images even if the cluster has them"},
+		&cli.BoolFlag{Name: "no-build", Usage: "do not build missing images"},
+		composeBuilderFlag(),
+		&cli.StringFlag{Name: "pull", Usage: "with `POLICY` always, use the newest image of each tag (default: missing)"},
+		&cli.BoolFlag{Name: "quiet-pull", Hidden: true, Usage: "no effect: nodes pull the images"},
+		&cli.BoolFlag{Name: "quiet-build", Hidden: true, Usage: "no effect"},
+		&cli.BoolFlag{Name: "force-recreate", Usage: "replace containers even if nothing has changed"},
+		&cli.BoolFlag{Name: "no-recreate", Usage: "keep running containers even if their service has changed"},
+		&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
+		&cli.StringSliceFlag{Name: "scale", Usage: "run `SERVICE=N` replicas (repeatable)"},
+		&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
+		&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
+		yesFlag(),
+	}, translationFlags())...)
+}
+
+func noDepsFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-deps", Usage: "do not deploy the services that the named ones depend on"}
+}
+
 func composeUp(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "up", Short: "deploy a project, and wait until its services are healthy", Args: "[SERVICE…]", MaxArgs: -1,
 		Long: "Shows the plan, and starts the services in the order of depends_on. Only services that have\n" +
 			"changed are replaced. Nothing starts if a service cannot run.\n\n" +
-			"Exit status: 0 success, 1 error, 2 a service failed, 130 interrupted (started services continue).",
-		Example: "cluster compose up\ncluster compose -f compose.yaml -f prod.yaml up -d\ncluster compose up --dry-run\ncluster compose up --build --scale web=3 web",
-		Flags: composeFlags(append([]cli.Flag{
+			"With --attach, --attach-dependencies, --exit-code-from or --abort-on-container-*, it prints the\n" +
+			"logs until the services have exited, and Ctrl-C stops them.\n\n" +
+			"Exit status: 0 success, 1 error, 2 a service failed, 130 interrupted (started services continue).\n" +
+			"With --exit-code-from or --abort-on-container-*, it is that of the container.",
+		Example: "cluster compose up\ncluster compose -f compose.yaml -f prod.yaml up -d\ncluster compose up --dry-run\n" +
+			"cluster compose up --build --scale web=3 web\ncluster compose up --exit-code-from tests",
+		Flags: deploymentFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "wait only for what other services depend on"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until all services are healthy, also with -d"},
-			&cli.IntFlag{Name: "wait-timeout", Usage: "stop waiting after `SECONDS`"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan with the changes to each job, and change nothing"},
-			&cli.BoolFlag{Name: "build", Usage: "build images even if the cluster has them"},
-			&cli.BoolFlag{Name: "no-build", Usage: "do not build missing images"},
-			composeBuilderFlag(),
-			&cli.StringFlag{Name: "pull", Usage: "with `POLICY` always, use the newest image of each tag (default: missing)"},
-			&cli.BoolFlag{Name: "force-recreate", Usage: "replace containers even if nothing has changed"},
-			&cli.BoolFlag{Name: "no-deps", Usage: "do not deploy the services that the named ones depend on"},
-			&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
-			&cli.StringSliceFlag{Name: "scale", Usage: "run `SERVICE=N` replicas (repeatable)"},
-			&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
-			&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
-			yesFlag(),
-		}, translationFlags()...)...),
+			waitTimeoutFlag(), stopTimeoutFlag(), noDepsFlag(),
+			&cli.BoolFlag{Name: "always-recreate-deps", Usage: "replace the containers of the services that the named ones depend on"},
+			&cli.BoolFlag{Name: "no-start", Usage: "do not start the services, like compose create"},
+			&cli.BoolFlag{Name: "menu", Hidden: true, Usage: "no effect"},
+		}, attachFlags()...)...),
+		Run: runUp,
+	})
+}
+
+func runUp(c *cli.Context) error {
+	_, err := up(c, composeOptions(c, c.Args().Slice()...), c.Bool("dry-run"))
+	return err
+}
+
+const createCommandName, scaleCommandName = "create", "scale"
+
+func composeCreate(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: createCommandName, Short: "deploy a project without starting its services", Args: "[SERVICE…]", MaxArgs: -1,
+		Long: "Builds the images, creates and fills the volumes, and registers each new or changed service as a\n" +
+			"stopped job, which `start` or `up` starts. Unchanged services keep running.",
+		Example: "cluster compose create\ncluster compose create --build web",
+		Flags:   deploymentFlags(), Run: runUp,
+	})
+}
+
+func composeScale(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: scaleCommandName, Short: "set the number of a service's replicas", Args: "SERVICE=N…", MinArgs: 1, MaxArgs: -1,
+		Long: "The same as `up --scale SERVICE=N SERVICE`, so it also deploys the service's other changes. The\n" +
+			"next `up` returns to the number in the files.",
+		Example: "cluster compose scale web=3 worker=0",
+		Flags: composeFlags(noDepsFlag(), yesFlag(),
+			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan, and change nothing"}),
 		Run: func(c *cli.Context) error {
-			_, err := up(c, composeOptions(c, c.Args().Slice()...), c.Bool("dry-run"))
+			var services []string
+			for _, text := range c.Args().Slice() {
+				name, _, _ := strings.Cut(text, "=")
+				services = append(services, name)
+			}
+			_, err := up(c, composeOptions(c, services...), c.Bool("dry-run"))
 			return err
 		},
 	})
@@ -59,6 +117,9 @@ func composeUp(app *cli.App) *cli.Command {
 func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err error) {
 	if policy := c.String("pull"); policy != "" && policy != "always" && policy != "missing" {
 		return false, fmt.Errorf("read flag --pull %q: expected always or missing", cli.TruncateInput(policy))
+	}
+	if err := checkUpFlags(c); err != nil {
+		return false, err
 	}
 	p, err := openProject(c, o)
 	if err != nil {
@@ -78,21 +139,54 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 	if err := p.engine.AwaitUnlocked(c.Ctx()); err != nil {
 		return false, err
 	}
-	plan, err := p.planAndApply(in, request, func(plan *project.Plan) { p.printPlan(plan, false) })
-	if err != nil {
+	var plan *project.Plan
+	err = p.withStopTimeout(func() (err error) {
+		plan, err = p.planAndApply(in, request, func(plan *project.Plan) { p.printPlan(plan, false) })
+		return err
+	})
+	switch {
+	case attaches(c) && plan != nil:
+		return true, p.attachToPlan(plan, err)
+	case err != nil:
 		return false, err
+	case request.NoStart:
+		return plan.HasChanges(), nil
 	}
 	return plan.HasChanges(), p.printSummary(plan)
 }
 
+// conflictingUpFlags lists, for a flag, those that cannot be used with it.
+var conflictingUpFlags = [][]string{
+	{"build", "no-build"},
+	{"no-recreate", "force-recreate", "always-recreate-deps", "reseed"},
+	{"abort-on-container-failure", "abort-on-container-exit"},
+	append([]string{"detach"}, attachingFlags...),
+	append([]string{"wait"}, attachingFlags...),
+	append([]string{"no-start"}, attachingFlags...),
+}
+
+func checkUpFlags(c *cli.Context) error {
+	for _, names := range conflictingUpFlags {
+		if i := slices.IndexFunc(names[1:], func(name string) bool { return isUsed(c, name) }); i >= 0 && isUsed(c, names[0]) {
+			return fmt.Errorf("--%s and --%s contradict each other: omit one", names[0], names[1+i])
+		}
+	}
+	return nil
+}
+
+// isUsed reports whether a flag is set to anything but false.
+func isUsed(c *cli.Context, flag string) bool { return c.IsSet(flag) && c.Value(flag) != false }
+
 // upRequest returns what the flags ask for.
 func (p *composeProject) upRequest(services []string) (r project.Request, err error) {
-	if p.Bool("build") && p.Bool("no-build") {
-		return r, errors.New("--build and --no-build contradict each other: omit one")
-	}
 	r = project.Request{Origin: p.origin(), Services: services, NoDependencies: p.Bool("no-deps"),
 		RemoveOrphans: p.isEnabled("remove-orphans", "COMPOSE_REMOVE_ORPHANS"), Recreate: p.Bool("force-recreate"),
-		Reseed: p.Bool("reseed"), Rebuild: p.Bool("build"), Pull: p.String("pull") == "always"}
+		Reseed: p.Bool("reseed"), Rebuild: p.Bool("build"), Pull: p.String("pull") == "always",
+		RecreateDependencies: p.Bool("always-recreate-deps"), NoRecreate: p.Bool("no-recreate"), Rerun: attaches(p.Context),
+		NoStart: p.Bool("no-start") || p.Command.Name == createCommandName}
+	if err := p.checkAttachFlags(); err != nil {
+		return r, err
+	}
 	if name := p.String("node"); name != "" {
 		r.Node, err = resolve.NodeID(p.Context, p.client, name)
 	}
@@ -133,7 +227,7 @@ func (p *composeProject) planAndApply(in deploy.Input, request project.Request, 
 			return err
 		}
 		return p.engine.Apply(p.Ctx(), in, plan, deploy.ApplyOptions{Confirmed: p.confirmed,
-			Detach: p.Bool("detach") && !p.Bool("wait"), Timeout: p.waitTimeout()})
+			Detach: p.Bool("detach") && !p.Bool("wait") || attaches(p.Context), Timeout: p.waitTimeout()})
 	})
 	return final, p.explain(err)
 }
@@ -144,12 +238,16 @@ func (p *composeProject) waitTimeout() time.Duration {
 }
 
 func (p *composeProject) applyScale() error {
-	for _, text := range p.StringSlice("scale") {
+	counts := p.StringSlice("scale")
+	if p.Command.Name == scaleCommandName {
+		counts = p.Args().Slice()
+	}
+	for _, text := range counts {
 		name, number, _ := strings.Cut(text, "=")
 		count, err := strconv.ParseUint(number, 10, 16)
 		s, exists := p.source.Services[name]
 		if err != nil || !exists {
-			return fmt.Errorf("read flag --scale %q: expected SERVICE=N, with one of %s", cli.TruncateInput(text), strings.Join(p.source.ServiceNames(), ", "))
+			return fmt.Errorf("scale %q: expected SERVICE=N, with one of %s", cli.TruncateInput(text), strings.Join(p.source.ServiceNames(), ", "))
 		}
 		s.SetScale(int(count))
 		p.source.Services[name] = s

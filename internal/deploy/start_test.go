@@ -1,0 +1,163 @@
+package deploy
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/internal/project"
+)
+
+const withMigration = `services:
+  db: {image: app, environment: {RELEASE: $DB}}
+  migrate: {image: app, depends_on: [db]}
+  web: {image: app, environment: {RELEASE: $WEB}, depends_on: {migrate: {condition: service_completed_successfully}}}
+  other: {image: app, environment: {RELEASE: $OTHER}}
+`
+
+func (f *fixture) deployMigration() {
+	f.t.Helper()
+	f.write("compose.yaml", withMigration, ".env", "DB=1\nWEB=1\nOTHER=1")
+	f.must(f.newRun().up())
+}
+
+func TestCompletedServiceRunsAgainWithRelatedChanges(t *testing.T) {
+	for name, c := range map[string]struct {
+		env     string
+		request project.Request
+		want    string
+	}{
+		"no change":  {"DB=1\nWEB=1\nOTHER=1", project.Request{}, "starts=1"},
+		"requested":  {"DB=1\nWEB=1\nOTHER=1", project.Request{Rerun: true}, "starts=2"},
+		"dependency": {"DB=2\nWEB=1\nOTHER=1", project.Request{}, "starts=2"},
+		"dependent":  {"DB=1\nWEB=2\nOTHER=1", project.Request{}, "starts=2"},
+		"unrelated":  {"DB=1\nWEB=1\nOTHER=2", project.Request{}, "starts=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.deployMigration()
+				f.write(".env", c.env)
+				f.must(f.newRun().upWith(c.request))
+				r := f.newRun()
+				r.forbidWrites()
+				f.must(r.up())
+				f.expect("job shop-migrate.*" + c.want)
+			})
+		})
+	}
+}
+
+func TestExitedDependencyIsNotHealthy(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		const db = "services:\n  db: {image: app, deploy: {mode: replicated-job}}\n"
+		f.write("compose.yaml", db)
+		f.must(f.newRun().up())
+		f.write("compose.yaml", db+"  web: {image: app, depends_on: {db: {condition: service_healthy}}}")
+		r := f.newRun()
+		plan, err := r.plan(project.Request{})
+		f.must(err)
+		plan.Jobs[0].Action, plan.Jobs[0].AwaitRollout = project.ActionNone, false // as if it had run again at once
+		failures := wantError[*StartError](t, r.apply(plan)).Failures
+		if len(failures) != 1 || !strings.Contains(failures[0].Reason, "db has exited") {
+			t.Errorf("failures = %+v, want only web's", failures)
+		}
+		f.expect("!job shop-web")
+	})
+}
+
+func TestStartAndRestartFollowDependencies(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployMigration()
+		r := f.newRun()
+		f.must(r.Load(r.ctx))
+		f.must(r.Stop(r.ctx, r.JobIDs()))
+		f.must(r.Start(r.ctx, r.WithDependencies([]string{"shop-web"}), StartOptions{}))
+		f.expect("alloc shop-db", "alloc shop-web", "!alloc shop-other", "job shop-migrate.*starts=2")
+
+		services, err := r.Services(r.ctx, []string{"web", "migrate"}, false)
+		f.must(err)
+		r.events = nil
+		f.must(r.Restart(r.ctx, services, StartOptions{Condition: func(string, string) string { return project.ConditionCompleted }}))
+		completed := slices.Index(r.events, Event(ServiceChanged{"migrate", ServiceCompleted}))
+		if restarted := slices.Index(r.events, Event(StepDone{ContainerRestarted, "shop-web-1"})); completed < 0 || restarted < completed {
+			t.Errorf("events = %v, want web to restart after migrate has completed", r.events)
+		}
+	})
+}
+
+func TestNoRecreateKeepsContainersAndSecrets(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		edited(".env", "DB=hunter3\nWEB=hunter2", "compose.yaml", dbAndWeb+"  worker: {image: app}")(f)
+		f.must(f.newRun().upWith(project.Request{NoRecreate: true}))
+		f.expect("shop-db.*starts=1", "shop-web.*starts=1", "shop-worker.*running", "!hunter3")
+		f.must(f.newRun().up())
+		f.expect("shop-db.*running.*hunter3")
+	})
+}
+
+func TestNoStartRegistersStoppedJobs(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		f.must(f.newRun().upWith(project.Request{NoStart: true}))
+		f.expect("shop-db: stopped=true", "shop-web: stopped=true", "rows:seed ", "!alloc ")
+		r := f.newRun()
+		f.must(r.Load(r.ctx))
+		f.must(r.Start(r.ctx, r.JobIDs(), StartOptions{}))
+		f.expect("shop-db.*running.*hunter1", "shop-web.*running.*hunter2")
+	})
+}
+
+func TestLimitStopsKillsOnlyStoppingContainers(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		r := f.newRun()
+		f.must(r.Load(r.ctx))
+		end, start := r.LimitStops(r.ctx, 2*time.Second), time.Now()
+		f.must(r.Stop(r.ctx, []string{"shop-web"}))
+		if got, want := time.Since(start), scheduleTime+2*time.Second; got != want {
+			t.Errorf("simulated time = %s, want %s", got, want)
+		}
+		end()
+		f.expect("shop-db.*running", "!alloc shop-web")
+	})
+}
+
+func TestRemovalKeepsRunningServicesAndNamedVolumes(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", `volumes: {data: {}}
+services:
+  db: {image: app, volumes: ["data:/data", /cache]}
+  web: {image: app, volumes: [/tmp]}`)
+		r := f.newRun()
+		f.must(r.up())
+		f.must(r.Stop(r.ctx, []string{"shop-db"}))
+		f.must(r.Load(r.ctx))
+		request, err := r.RemovalOf(r.ctx, r.JobIDs(), false)
+		f.must(err)
+		request.Volumes = true
+		f.must(r.down(request))
+		f.expect("!job shop-db", "shop-web.*running", "volume shop_data", "volume shop_web-tmp", "!volume shop_db-cache")
+	})
+}
+
+func TestAwaitFirstExitIgnoresEarlierRuns(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", "services:\n  db: {image: app}\n  tests: {image: app, deploy: {mode: replicated-job}}")
+		f.must(f.newRun().up())
+		r := f.newRun()
+		plan, err := r.plan(project.Request{Rerun: true})
+		f.must(err)
+		f.must(r.Apply(r.ctx, r.in, plan, ApplyOptions{Detach: true}))
+		services, err := r.Services(r.ctx, nil, false)
+		f.must(err)
+		first, err := r.AwaitFirstExit(r.ctx, services, func(Container) bool { return true })
+		if f.must(err); first == nil || first.Name != "shop-tests-1" {
+			t.Errorf("first exit = %+v, want that of tests", first)
+		}
+		f.expect("shop-tests.*starts=2", "!alloc shop-tests")
+		if first, err := r.AwaitFirstExit(r.ctx, services[1:], func(c Container) bool { return c.ExitCode != 0 }); first != nil || err != nil {
+			t.Errorf("first failure = %+v, %v, want none", first, err)
+		}
+	})
+}
