@@ -81,6 +81,9 @@ func (g *TaskGroup) level2Feature() string {
 		if g.Tasks[i].HasImage() && g.Tasks[i].Config["unset_env"] != nil {
 			return "unset_env"
 		}
+		if g.Tasks[i].waitsForHealthy() {
+			return "wait_for_healthy"
+		}
 	}
 	return level2NetworkFeature(g.Networks)
 }

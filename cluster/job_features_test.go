@@ -14,6 +14,7 @@ func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
 		{task: `"VolumeMounts": [{"Volume": "v", "Populate": true}],`, want: "populate"},
 		{task: `"Artifacts": [{"GetterSource": "image://files:1"}],`, want: "image:// artifacts"},
 		{config: `, "healthchecks": [{"retries": 1}]`, want: "healthchecks settings"},
+		{task: `"Lifecycle": {"Hook": "poststart", "WaitForHealthy": true},`, want: "wait_for_healthy"},
 		{config: `, "cpu_limit": 0.5`, want: "cpu_limit"},
 		{config: `, "memory_hard_limit": -1`, want: "memory_hard_limit = -1"},
 	} {

@@ -23,7 +23,11 @@ type Lifecycle struct {
 	Hook string `hcl:"hook,required" enum:"prestart poststart poststop"`
 	// Sidecar keeps the task running for as long as the main tasks.
 	Sidecar bool `hcl:"sidecar"`
+	// WaitForHealthy starts a poststart task only while the health checks of the main tasks pass.
+	WaitForHealthy bool `hcl:"wait_for_healthy" json:",omitempty"`
 }
+
+func (t *Task) waitsForHealthy() bool { return t.Lifecycle != nil && t.Lifecycle.WaitForHealthy }
 
 // Hook returns the task's lifecycle hook, or "" for a main task.
 func (t *Task) Hook() string {

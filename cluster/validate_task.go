@@ -124,6 +124,7 @@ func (v *validator) lifecycle(at Path, l *Lifecycle) {
 		return
 	}
 	v.check(l.Hook != "", at, `no lifecycle hook provided; set hook = "prestart", "poststart" or "poststop"`)
+	v.check(!l.WaitForHealthy || l.Hook == HookPoststart, at.Field("wait_for_healthy"), `wait_for_healthy needs hook = "poststart"`)
 	v.warn(l.Hook == HookPoststop && l.Sidecar, at.Field("sidecar"), "sidecar has no effect on a poststop task, which runs after the main tasks")
 }
 

@@ -101,3 +101,18 @@ func (r allocRecord) dependsOnPrestart(i int) bool {
 		return t.Hook() == cluster.HookPrestart && !t.IsLongRunning()
 	})
 }
+
+// awaitsHealth reports whether the i-th task must not start, because it has wait_for_healthy and a check of
+// a main task does not pass. never means that the task has exited for which it waits.
+func (r allocRecord) awaitsHealth(i int) (waits, never bool) {
+	if l := r.spec(i).Lifecycle; l == nil || !l.WaitForHealthy {
+		return false, false
+	}
+	for _, c := range r.checks() {
+		owner := slices.IndexFunc(r.Tasks, func(t taskRecord) bool { return t.Name == c.owner })
+		if owner >= 0 && r.spec(owner).Lifecycle == nil && !isDiscoverable(r.Checks[c.id]) {
+			waits, never = true, never || r.Tasks[owner].State == cluster.TaskDead
+		}
+	}
+	return waits, never
+}

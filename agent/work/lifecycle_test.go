@@ -309,3 +309,28 @@ func TestLifecycleOrderSurvivesCrashes(t *testing.T) {
 		}
 	}
 }
+
+func TestPoststartTaskWaitsForHealthyMainTask(t *testing.T) {
+	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+		withLifecycleHooks(j)
+		tasks := j.TaskGroups[0].Tasks
+		tasks[0].Services = []cluster.Service{{Name: "vpn", Checks: []cluster.Check{{Type: "tcp"}}}}
+		tasks[0].RestartPolicy.OnlyOnFailure, tasks[1].Lifecycle.WaitForHealthy = true, true
+	}, "vpn", "notify")
+	running := newAllocRecord(a, false, "", 1).withStarted(0, 1)
+	next := func(r allocRecord) step {
+		return allocState{allocRecord: r}.nextIdleStep(desiredState{}, r.lifecycle(), 1)
+	}
+	check := running.checks()[0].id
+	for _, r := range []allocRecord{running, running.withCheckResult(check, cluster.CheckFailure)} {
+		if got := next(r); got.Action != (step{}).Action {
+			t.Errorf("with the check results %v, the step is %+v, want none", r.Checks, got)
+		}
+	}
+	if got := next(running.withCheckResult(check, cluster.CheckSuccess)); got.Action == (step{}).Action || got.Action == actFinish {
+		t.Errorf("after the check has passed, the step is %+v, want a start", got)
+	}
+	if got := next(running.withExit(0, driver.Exit{}, stepInput{Now: 2})); got.Action != actFinish {
+		t.Errorf("after the main task has exited, the step is %+v, want the task to finish", got)
+	}
+}

@@ -137,14 +137,15 @@ func (a allocState) nextTaskStep(w desiredState, c lifecyclePhase, i int) step {
 
 func (a allocState) nextIdleStep(w desiredState, c lifecyclePhase, i int) step {
 	t, spec := a.Tasks[i], a.spec(i)
+	awaitsHealth, neverHealthy := a.awaitsHealth(i)
 	switch {
 	case t.State == cluster.TaskDead:
 		return step{}
-	case c.stopReason(spec, w) != reasonNone:
+	case c.stopReason(spec, w) != reasonNone, neverHealthy:
 		return step{Action: actFinish}
 	case a.Unsaved, w.Blocked && spec.Hook() != cluster.HookPoststop: // other allocations wait for poststop tasks
 		return step{}
-	case w.Standby && t.Ready(), !w.Standby && (!c.canStart(spec) || a.awaitsNetworkOwner(c, i)):
+	case w.Standby && t.Ready(), !w.Standby && (!c.canStart(spec) || awaitsHealth || a.awaitsNetworkOwner(c, i)):
 		return step{}
 	case t.Due > a.Now:
 		return step{Until: t.Due}

@@ -208,9 +208,9 @@ func (t *translator) orderJobs(byOwner map[string]*Job) {
 			for _, target := range sortedKeys(t.all[name].DependsOn) {
 				d, other := t.all[name].DependsOn[target], byService[target]
 				switch {
-				case other == nil, other == j && target == j.Services[0] && d.Condition == types.ServiceConditionStarted:
+				case other == nil, other == j && target == j.Services[0] && d.Condition != types.ServiceConditionCompletedSuccessfully:
 				case other == j:
-					t.warn(serviceKey(name, "depends_on", target), "services that share a network start as soon as %q runs, without waiting for this condition", j.Services[0])
+					t.warn(serviceKey(name, "depends_on", target), "has no effect: services that share a network wait only until %q runs or is healthy", j.Services[0])
 				case visiting[other]:
 					t.warn(serviceKey(name, "depends_on", target), "has no effect: services that share a network start together, which makes this a cycle")
 				default:

@@ -175,10 +175,27 @@ func (b *jobBuilder) restart(task *block, s types.ServiceConfig) {
 		restart.put("attempts", p.attempts).put("interval", max(cmp.Or(p.window, forever), time.Duration(p.attempts)*p.delay, 5*time.Second)).put("delay", p.delay).put("mode", "fail")
 	}
 	if s.Name != b.owner.Name {
-		task.block("lifecycle").put("hook", "poststart").set("sidecar", p.always)
+		task.block("lifecycle").put("hook", "poststart").set("sidecar", p.always).set("wait_for_healthy", b.waitsForOwner(s.Name, map[string]bool{}))
 	} else {
 		restart.set("only_on_failure", !p.always && !b.isBatch())
 	}
+}
+
+// waitsForOwner reports whether a service needs the owner of its network to be healthy, or depends on a
+// service in that network that does.
+func (b *jobBuilder) waitsForOwner(service string, visited map[string]bool) bool {
+	visited[service] = true
+	for target, d := range b.all[service].DependsOn {
+		switch {
+		case target == b.owner.Name:
+			if d.Condition == types.ServiceConditionHealthy {
+				return true
+			}
+		case !visited[target] && b.networkOwner(b.all[target]).Name == b.owner.Name && b.waitsForOwner(target, visited):
+			return true
+		}
+	}
+	return false
 }
 
 const (
