@@ -34,10 +34,10 @@ var allowedImports = map[string][]string{
 	"agent/archive":        {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":         {"agent/bucket/buckettest"},                                 // tests only
 	"agent/network":        {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
-	"agent/volume":         {"internal/fstree", "internal/treecopy"},
+	"agent/volume":         {"internal/filetree", "internal/fstree", "internal/treecopy"},
 	"internal/treecopy":    {"internal/fstree"},
 	"agent/template":       {"jobspec/template"},
-	"agent/work":           {"internal/containerops", "internal/attach", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":           {"internal/containerops", "internal/attach", "internal/filetree", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":        {"agent/internal/passthrough"},
 	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -48,9 +48,9 @@ var allowedImports = map[string][]string{
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":               {"driver/logindex"},
 	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
-	"driver/docker":        {"internal/containerops", "internal/attach", "internal/fstree", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/docker":        {"internal/containerops", "internal/attach", "internal/filetree", "internal/fstree", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":         {"driver", "driver/internal/cause"},
-	"driver/builtin":       {"internal/containerops", "internal/attach", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
+	"driver/builtin":       {"internal/containerops", "internal/attach", "internal/filetree", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":    {"driver", "driver/container", "driver/rawexec"},
 	"driver/rawexec":       {"driver", "driver/container"},
 	"driver/jail":          {"driver", "driver/container", "driver/rawexec"},

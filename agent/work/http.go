@@ -42,6 +42,8 @@ func (n *Node) Handler() http.Handler {
 	}))
 	mux.Handle("/v1/client/volume/{volume}/data", handleRoute(get+" "+put, n.withVolume(n.serveVolumeData)))
 	mux.Handle("/v1/client/volume/{volume}/files", handleRoute(put, n.withVolume(n.serveVolumeFiles)))
+	mux.Handle("/v1/client/volume/{volume}/listing", handleRoute(put, n.withVolume(n.serveVolumeListing)))
+	mux.Handle("/v1/client/volume/{volume}/patch", handleRoute(put, n.withVolume(n.serveVolumePatch)))
 	mux.Handle("/v1/client/follow/{node}", handleRoute(get, n.withVolume(n.serveFollow)))
 	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.withVolume(n.serveProgress)))
 	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.serveVolume))

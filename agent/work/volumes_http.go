@@ -4,6 +4,7 @@ package work
 
 import (
 	"cmp"
+	"encoding/json"
 	"io"
 	"net/http"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/filetree"
 )
 
 // volumeID parses the request's volume ID. The volume need not exist.
@@ -124,10 +126,56 @@ func (n *Node) serveVolumeFiles(v cluster.Volume, w http.ResponseWriter, r *http
 	if err != nil {
 		return err
 	}
+	return writeWarning(w, r, warning)
+}
+
+func writeWarning(w http.ResponseWriter, r *http.Request, warning string) error {
 	return writeJSON(w, r, struct {
 		cluster.IndexResponse
 		Warning string `json:",omitempty"`
 	}{Warning: warning})
+}
+
+// maxPatchSize limits the JSON of a patch, in bytes.
+const maxPatchSize = 32 << 20
+
+// serveVolumePatch applies the patch at the start of the request, which the files to copy follow.
+func (n *Node) serveVolumePatch(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
+	var patch filetree.Patch
+	decoder := json.NewDecoder(io.LimitReader(r.Body, maxPatchSize))
+	if err := decoder.Decode(&patch); err != nil {
+		return cluster.Errorf(cluster.CodeInvalid, "read the patch, whose JSON is limited to %d MB: %v", maxPatchSize>>20, err)
+	}
+	warning, err := n.volumes.Patch(r.Context(), v, patch, io.MultiReader(decoder.Buffered(), r.Body))
+	if err != nil {
+		return err
+	}
+	return writeWarning(w, r, warning)
+}
+
+// serveVolumeListing streams a JSON object with the files, and then the error, which cannot be a status.
+func (n *Node) serveVolumeListing(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	var request struct{ Names []filetree.Name }
+	if err := readJSON(r, &request); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/json")
+	encoder, separator := json.NewEncoder(w), ""
+	io.WriteString(w, `{"Files":[`)
+	_ = http.NewResponseController(w).Flush() // reading a large file takes longer than a response may
+	err := n.volumes.ListFiles(r.Context(), v, request.Names, func(f filetree.File) error {
+		io.WriteString(w, separator)
+		separator = ","
+		return encoder.Encode(f)
+	})
+	io.WriteString(w, "]")
+	if err != nil {
+		io.WriteString(w, `,"Error":`)
+		_ = encoder.Encode(err.Error()) // fails if the receiver is gone
+	}
+	io.WriteString(w, "}\n")
+	return nil
 }
 
 // serveFollow streams the changes of a volume that another node lacks.

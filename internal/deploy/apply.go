@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
@@ -27,9 +26,9 @@ type applier struct {
 	*translation
 	plan       *project.Plan // a copy, because builds change it
 	options    ApplyOptions
-	jobIndexes map[string]uint64            // those of the plan, updated by the steps
-	volumeIDs  map[string]cluster.ID        // likewise
-	seedFiles  map[string][]filetree.Source // by volume
+	jobIndexes map[string]uint64     // those of the plan, updated by the steps
+	volumeIDs  map[string]cluster.ID // likewise
+	reseeds    map[string]reseed     // by volume
 }
 
 // Apply carries out a plan, and waits for its services. in must have the content from which the plan
@@ -43,7 +42,7 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 		return err
 	}
 	a := &applier{translation: &translation{Engine: e, in: in, request: plan.Request}, plan: new(*plan), options: o,
-		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), seedFiles: map[string][]filetree.Source{}}
+		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), reseeds: map[string]reseed{}}
 	a.plan.Record = plan.Record.Clone()
 	apply := func(ctx context.Context) error {
 		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.noteCredentials, a.awaitReplicas,

@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/internal/project"
 )
 
-// StaleError means that a plan was refused because it is out of date. None of its steps other than
-// builds was carried out, and the caller can make a new one.
+// StaleError means that a plan was refused because it is out of date. No job and no file in a volume
+// was changed, and the caller can make a new one.
 type StaleError struct {
 	Changed string // such as `job "shop-web"`
 }

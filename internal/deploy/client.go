@@ -72,6 +72,13 @@ type Writer interface {
 type Uploader interface {
 	// CopyToVolume calls beforeCommit once it has sent the files. If that fails, the volume is unchanged.
 	CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source, beforeCommit func() error) error
+	// FillVolume is like CopyToVolume, and replaces the content of an unused volume with an exact copy.
+	FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error
+	// PatchVolume is like FillVolume for some files. It needs a node that supports ListVolume.
+	PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, p filetree.Patch, beforeCommit func() error) error
+	// ListVolume returns a volume's files, or the named ones with their digests. The error is
+	// errors.ErrUnsupported for a node or server up to 0.3.0.
+	ListVolume(ctx context.Context, v *cluster.Volume, names []filetree.Name) ([]filetree.File, error)
 	// PushFiles stores the files as an image in the project's namespace.
 	PushFiles(ctx context.Context, image string, files []filetree.Source) error
 }

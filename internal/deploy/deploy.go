@@ -47,8 +47,8 @@ type Input struct {
 	Files  *projectdir.Files
 	// CheckTasks checks the driver configurations of a job. If nil, only the servers do.
 	CheckTasks func(*cluster.Job) (invalid, warnings cluster.Problems)
-	Uploader   Uploader // only Apply needs it
-	Builder    Builder  // likewise, for a plan with builds
+	Uploader   Uploader // Plan needs it only with Request.Reseed
+	Builder    Builder  // only Apply needs it, for a plan with builds
 }
 
 // Engine acts on one project. It is not safe for concurrent use, but any number of engines can act on

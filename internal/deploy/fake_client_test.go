@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -420,6 +421,36 @@ func (c *fakeClient) CopyToVolume(ctx context.Context, target *cluster.Volume, f
 		}
 		return nil
 	})
+}
+
+func (c *fakeClient) FillVolume(ctx context.Context, target *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
+	return c.CopyToVolume(ctx, target, []filetree.Source{source}, beforeCommit)
+}
+
+func (c *fakeClient) PatchVolume(ctx context.Context, target *cluster.Volume, source filetree.Source, p filetree.Patch,
+	beforeCommit func() error) error {
+	return c.CopyToVolume(ctx, target, source.Subs(p.Copy), func() error {
+		err := beforeCommit()
+		for _, name := range p.Remove {
+			c.commit(func() { delete(c.volumes[target.Name].files, string(name)) })
+		}
+		return err
+	})
+}
+
+// ListVolume always includes the digests. All files are in the top directory.
+func (c *fakeClient) ListVolume(ctx context.Context, target *cluster.Volume, _ []filetree.Name) ([]filetree.File, error) {
+	return withoutMeta(read(ctx, c, api.Query{}, func() (all []filetree.File, _ error) {
+		if c.oldServers {
+			return nil, errors.ErrUnsupported
+		}
+		for name, content := range c.volumes[target.Name].files {
+			f := filetree.File{Name: filetree.Name(name), Type: tar.TypeReg, Size: int64(len(content))}
+			f.Digest, _ = filetree.Digest(f, strings.NewReader(content))
+			all = append(all, f)
+		}
+		return all, nil
+	}))
 }
 
 func (c *fakeClient) ImageList(ctx context.Context, q api.Query) ([]api.ImageListStub, api.Meta, error) {

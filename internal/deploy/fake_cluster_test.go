@@ -330,7 +330,7 @@ func (c *fakeCluster) describe() string {
 		}
 		if record, err := project.DecodeRecord(items[recordItem]); err == nil {
 			for source, p := range record.Paths {
-				p.Stamp, p.Hash = "", ""
+				p.Stamp, p.Hash, p.CopiedFrom = "", "", ""
 				record.Paths[source] = p
 			}
 			record.Revisions = nil

@@ -34,6 +34,12 @@ func edited(files ...string) func(*fixture) {
 	}
 }
 
+// editedOnBothSides changes a file locally and in its volume.
+func editedOnBothSides(f *fixture) {
+	edited("state/settings", "changed")(f)
+	f.commit(func() { f.stateVolume().files["settings"] += "+edited" })
+}
+
 var interruptScenarios = map[string]interruptScenario{
 	"first deployment": {(*fixture).writeShop, (*testRun).up,
 		[]string{`shop-db.*running.*hunter1`, `shop-web.*running.*hunter2`, `rows:seed\+row settings:old\]`}},
@@ -41,7 +47,7 @@ var interruptScenarios = map[string]interruptScenario{
 		[]string{`shop-db.*running.*hunter3`, `!hunter1`, `shop-web.*starts=2`, `rows:seed\+row\+row `}},
 	"restarted dependent": {edited(".env", "DB=hunter3\nWEB=hunter2"), (*testRun).up,
 		[]string{`shop-web.*starts=2`}},
-	"reseed": {edited("state/settings", "changed"), upWith(project.Request{Reseed: true}),
+	"reseed": {editedOnBothSides, upWith(project.Request{Reseed: true}),
 		[]string{`rows:seed\+row\+row settings:changed\]`, `shop-db.*running`, `shop-web.*starts=2`}},
 	"rebuild and prune": {buildOften, upWith(project.Request{Rebuild: true}),
 		[]string{`shop-db.*starts=1`, `shop-web.*starts=2`, `image .*build-last`, `image .*build-1`, `!image .*build-2`}},

@@ -6,7 +6,9 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -19,88 +21,194 @@ import (
 // planSeed returns what is copied into a volume that replaces a path, or nil.
 func (p *planner) planSeed(ctx context.Context, v *project.Volume) (*project.Seed, error) {
 	decided, name, option := p.plan.Record.Paths[v.Path], project.DisplayPath(v.Path), p.config.Terms.Reseed
-	files, exact, err := p.filesToSeed(ctx, v, decided)
-	seed := &project.Seed{Files: fileNames(files), Again: decided.Seeded}
+	if !decided.Seeded {
+		return p.firstSeed(v, decided), nil
+	}
+	var changed []string
+	changes, err := p.localChanges(ctx, p.in.Files, v.Path, decided)
+	if changes != nil {
+		changed = changes.Names()
+	}
 	newMount := slices.IndexFunc(v.Subpaths, func(subpath string) bool {
 		return !slices.Contains(decided.Mounted, subpath) &&
-			slices.ContainsFunc(seed.Files, func(file string) bool { return strings.HasPrefix(subpath+"/", file+"/") })
+			slices.ContainsFunc(changed, func(file string) bool { return strings.HasPrefix(subpath+"/", file+"/") })
 	})
 	switch {
-	case !seed.Again:
-		return seed, nil
 	case err != nil && p.request.Reseed:
 		return nil, fmt.Errorf("copy %s: %w", name, err)
 	case err != nil:
 		p.warn(warning("cannot compare %s with what was copied into volume %q: %v", name, v.Name, err))
-	case len(files) == 0:
+	case changes == nil:
 	case p.request.Reseed:
-		if !exact {
-			p.confirm(project.ConfirmOverwrite, "Overwrite every file in volume %q that %s also has, "+
-				"whatever containers have written to it?", v.Name, name)
+		if seed, err := p.planReseed(ctx, v, decided, changes); seed != nil || err != nil {
+			return seed, err
 		}
-		return seed, nil
+	case len(changed) == 0:
 	case newMount >= 0:
 		return nil, fmt.Errorf("mount %s/%s: it is part of volume %q, and has changed since that was filled: pass %s to copy it",
 			name, v.Subpaths[newMount], v.Name, option)
 	default:
-		p.warn(warning("%s has changed since it was copied into volume %q, and services still use the volume's content: "+
-			"pass %s to overwrite %s there", name, v.Name, option, seed))
+		p.warn(p.changedPathWarning(v.Path, v.Name, changed))
 	}
 	decided.Mounted = v.Subpaths // with a seed, this waits until the files are there
 	p.plan.Record.Paths[v.Path] = decided
 	return nil, nil
 }
 
-func fileNames(files []filetree.Source) (names []string) {
-	for _, f := range files {
-		names = append(names, f.Name)
+func (t *translation) firstSeed(v *project.Volume, decided project.Path) *project.Seed {
+	if t.in.Files.Kind(v.Path) == project.Missing {
+		return new(project.Seed)
 	}
-	return names
+	return &project.Seed{Files: []string{t.in.Files.SeedSource(v.Path, decided.Kind).Name}}
 }
 
-// filesToSeed returns the local files that differ from what was copied into the volume. exact is false
-// if only the whole path is known to differ.
-func (t *translation) filesToSeed(ctx context.Context, v *project.Volume,
-	decided project.Path) (files []filetree.Source, exact bool, err error) {
-	all := t.in.Files.SeedSources(v.Path, decided.Kind)
-	switch kind, held := t.in.Files.Kind(v.Path), cmp.Or(decided.Kind, project.Directory); {
+func (e *Engine) changedPathWarning(source, volume string, changed []string) project.Problem {
+	return warning("%s has changed since it was copied into volume %q, and services still use the volume's content: "+
+		"pass %s to overwrite %s there", project.DisplayPath(source), volume, e.config.Terms.Reseed, project.Seed{Files: changed})
+}
+
+// WarnOfChangedPaths warns of the local changes that the services do not see, because they use a copy.
+func (e *Engine) WarnOfChangedPaths(ctx context.Context, files *projectdir.Files, services []Service) {
+	for _, source := range slices.Sorted(maps.Keys(e.record.Paths)) {
+		decided := e.record.Paths[source]
+		if !decided.Seeded || !slices.ContainsFunc(services, func(s Service) bool { return slices.Contains(volumeNames(s.Job), decided.Volume) }) {
+			continue
+		}
+		if changes, err := e.localChanges(ctx, files, source, decided); err == nil && changes != nil && len(changes.Names()) > 0 {
+			e.warn(e.changedPathWarning(source, decided.Volume, changes.Names()))
+		}
+	}
+}
+
+// planReseed returns nil if nothing has changed locally after all.
+func (p *planner) planReseed(ctx context.Context, v *project.Volume, decided project.Path, changes *projectdir.Changes) (*project.Seed, error) {
+	name := project.DisplayPath(v.Path)
+	merge, _, err := p.merge(ctx, v, p.volumes[v.Name].ID, decided, changes)
+	if err != nil {
+		return nil, fmt.Errorf("copy %s: %w", name, err)
+	}
+	if merge.Patch.IsEmpty() && len(changes.Names()) == 0 {
+		return nil, nil
+	}
+	if id := p.unselectedUser(v.Name); id != "" && !merge.OnlyCopies() {
+		return nil, fmt.Errorf("copy %s: service %q also uses volume %q, so no database can be replaced, and no file be removed or "+
+			"given another owner: stop that service, or name it too", name, p.serviceName(id), v.Name)
+	}
+	switch {
+	case !changes.IsExact():
+		p.confirm(project.ConfirmOverwrite, "Overwrite every file in volume %q that %s also has, "+
+			"whatever containers have written to it?", v.Name, name)
+	case len(merge.Discarded) > 0:
+		p.confirm(project.ConfirmOverwrite, "Files from %s replace what containers may have written in volume %q (%s). Discard that?",
+			name, v.Name, project.Seed{Files: merge.Discarded})
+	}
+	if len(merge.Deleted) > 0 {
+		p.confirm(project.ConfirmDeleteFiles, "Files were deleted in %s (%s). Delete them in volume %q too?",
+			name, project.Seed{Files: merge.Deleted}, v.Name)
+	}
+	return &project.Seed{Again: true, Files: merge.Changed, Discarded: merge.Discarded, Deleted: merge.Deleted}, nil
+}
+
+// unselectedUser returns a job that uses the volume, and is neither stopped nor in the plan; or "".
+func (p *planner) unselectedUser(volume string) string {
+	for _, j := range p.bundle.Jobs {
+		deployed, exists := p.jobs[j.ID]
+		if exists && !deployed.Stop && slices.Contains(j.Volumes, volume) &&
+			!slices.ContainsFunc(p.selected, func(s *selectedJob) bool { return s.ID == j.ID }) {
+			return j.ID
+		}
+	}
+	return ""
+}
+
+// localChanges compares a path with what was copied into its volume. It returns nil if they are the same.
+func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path string, decided project.Path) (*projectdir.Changes, error) {
+	switch kind, held := files.Kind(path), cmp.Or(decided.Kind, project.Directory); {
 	case kind == project.Missing:
-		return nil, true, nil
-	case !decided.Seeded:
-		return all, true, nil
+		return nil, nil
 	case kind != held:
-		return nil, true, fmt.Errorf("it is a %s, but the volume holds a %s: "+
+		return nil, fmt.Errorf("it is a %s, but the volume holds a %s: "+
 			"to start over, stop its services and delete the volume", kind, held)
 	}
-	if stamp, err := t.in.Files.Stamp(v.Path); err != nil || stamp == decided.Stamp {
-		return nil, true, err
+	stamp, err := files.Stamp(path)
+	if err != nil || stamp == decided.Stamp && decided.Owners == "" {
+		return nil, err
 	}
-	manifest, err := t.readVariable(ctx, t.volumeVariablePath(v.Name))
+	source := files.SeedSource(path, decided.Kind)
+	listed, err := filetree.List(source)
+	sameOwners := decided.Owners == "" || decided.Owners == projectdir.Owners(listed)
+	if err != nil || stamp == decided.Stamp && sameOwners {
+		return nil, err
+	}
+	stored, err := e.readVariable(ctx, e.volumeVariablePath(decided.Volume))
 	if err != nil {
-		return nil, true, err
+		return nil, err
 	}
-	if text := manifest.Items[manifestItem]; text != "" {
-		files, err = projectdir.Changed(all[0], text)
-		return files, true, err
+	manifest := projectdir.Manifest{Files: stored.Items[manifestItem], Attributes: stored.Items[attributesItem]}
+	if manifest.Files == "" && decided.Hash != "" && sameOwners {
+		if summary, err := filetree.Scan([]filetree.Source{source}, filetree.Limit{}); err != nil || summary.Hash == decided.Hash {
+			return nil, err
+		}
 	}
-	if summary, err := filetree.Scan(all, filetree.Limit{}); err != nil || summary.Hash == decided.Hash {
-		return nil, true, err
-	}
-	return all, false, nil
+	return manifest.Compare(source, listed)
 }
 
-// identifyContent notes the current content of a local path in decided.
-func (t *translation) identifyContent(source string, decided *project.Path) (err error) {
-	if decided.Stamp, err = t.in.Files.Stamp(source); err != nil {
+// merge compares local changes with the volume. listed is false if its node cannot list it.
+func (t *translation) merge(ctx context.Context, v *project.Volume, id cluster.ID, decided project.Path,
+	changes *projectdir.Changes) (m projectdir.Merge, listed bool, err error) {
+	list := func(names []filetree.Name) ([]filetree.File, error) {
+		return t.in.Uploader.ListVolume(ctx, &cluster.Volume{Namespace: t.config.Namespace, ID: id, Name: v.Name}, names)
+	}
+	files, err := list(nil)
+	if errors.Is(err, errors.ErrUnsupported) {
+		if m = changes.MergeUnseen(); len(m.Databases) > 0 {
+			return m, false, fmt.Errorf("the database %s has changed, and the node of volume %q is too old to replace it as a whole: "+
+				"upgrade the servers and that node", m.Databases[0], v.Name)
+		}
+		return m, false, nil
+	}
+	if err != nil {
+		return m, false, err
+	}
+	sameCheckout := decided.CopiedFrom == t.in.Files.RealPath(v.Path) // another one may never have had the files
+	m, err = changes.Merge(projectdir.Volume{Files: files, Digests: list}, sameCheckout)
+	return m, true, err
+}
+
+// maxHashedSize limits the content that is read for project.Path.Hash, in bytes.
+const maxHashedSize = 256 << 20
+
+// identifyContent notes the current content of a local path in decided, and returns its manifest.
+func (t *translation) identifyContent(path string, decided *project.Path) (m projectdir.Manifest, err error) {
+	if decided.Stamp, err = t.in.Files.Stamp(path); err != nil {
+		return m, err
+	}
+	source := t.in.Files.SeedSource(path, decided.Kind)
+	listed, err := filetree.List(source)
+	if err != nil {
+		return m, err
+	}
+	decided.Owners, decided.CopiedFrom, decided.Hash = projectdir.Owners(listed), t.in.Files.RealPath(path), ""
+	if m, err = projectdir.NewManifest(source, listed); err != nil || m.Files != "" {
+		return m, err
+	}
+	return m, t.identifyWithoutManifest(path, decided)
+}
+
+// identifyWithoutManifest sets the Stamp of a local path in decided, and the Hash of a small one.
+func (t *translation) identifyWithoutManifest(path string, decided *project.Path) (err error) {
+	if decided.Stamp, err = t.in.Files.Stamp(path); err != nil {
 		return err
 	}
-	summary, err := filetree.Scan(t.in.Files.SeedSources(source, decided.Kind), filetree.Limit{})
-	decided.Hash = summary.Hash
+	summary, err := filetree.Scan([]filetree.Source{t.in.Files.SeedSource(path, decided.Kind)}, filetree.Limit{Bytes: maxHashedSize})
+	if decided.Hash = summary.Hash; errors.Is(err, filetree.ErrLimit) {
+		return nil
+	}
 	return err
 }
 
-// manifestItem is the item of the variable that lists what was copied into a volume.
-const manifestItem = "files"
+// The items of the variable that lists what was copied into a volume; see projectdir.Manifest.
+const manifestItem, attributesItem = "files", "attributes"
 
 // volumeVariablePath is the variable with a volume's manifest, or the hash of its credentials.
 func (e *Engine) volumeVariablePath(volume string) string {
@@ -116,25 +224,57 @@ func (e *Engine) storeVolumeItems(ctx context.Context, volume string, items map[
 	return writeItems(ctx, e.client, v, items, nil)
 }
 
-// checkSeeds finds the files of each seed, which must be the planned ones.
+// reseed is what is copied into a volume that has been in use.
+type reseed struct {
+	projectdir.Merge
+	listed bool // its node supports patches
+}
+
+// checkSeeds finds the files of each seed. They must not cause a change that the plan lacks.
 func (a *applier) checkSeeds(ctx context.Context) error {
 	for _, step := range a.plan.Volumes {
 		if step.Seed == nil {
 			continue
 		}
-		files, _, err := a.filesToSeed(ctx, a.bundle.Volumes[step.Name], a.plan.Record.Paths[step.Path])
+		v, decided, name := a.bundle.Volumes[step.Name], a.plan.Record.Paths[step.Path], project.DisplayPath(step.Path)
+		if !decided.Seeded {
+			if !slices.Equal(a.firstSeed(v, decided).Files, step.Seed.Files) {
+				return stale("%s", name)
+			}
+			continue
+		}
+		changes, err := a.localChanges(ctx, a.in.Files, v.Path, decided)
 		if err != nil {
-			return fmt.Errorf("copy %s: %w", project.DisplayPath(step.Path), err)
+			return fmt.Errorf("copy %s: %w", name, err)
 		}
-		if a.seedFiles[step.Name] = files; !slices.Equal(fileNames(files), step.Seed.Files) {
-			return stale("%s", project.DisplayPath(step.Path))
+		if changes == nil {
+			return stale("%s", name)
 		}
+		merge, listed, err := a.merge(ctx, v, a.volumeIDs[v.Name], decided, changes)
+		switch {
+		case err != nil:
+			return fmt.Errorf("copy %s: %w", name, err)
+		case !changes.IsExact(): // the user has agreed to overwrite anything
+		case !isSubset(merge.Changed, step.Seed.Files) || !isSubset(merge.Deleted, step.Seed.Deleted):
+			return stale("%s", name)
+		case !isSubset(merge.Discarded, step.Seed.Discarded):
+			return stale("volume %q", v.Name)
+		}
+		a.reseeds[v.Name] = reseed{merge, listed}
 	}
 	return nil
 }
 
+// isSubset requires sorted lists.
+func isSubset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(name string) bool {
+		_, found := slices.BinarySearch(all, name)
+		return !found
+	})
+}
+
 // stopReseededJobs stops the services whose files are about to be overwritten, because a program may
-// write them when it stops.
+// write them when it stops. If one does, they start again, and a new plan asks about that.
 func (a *applier) stopReseededJobs(ctx context.Context) error {
 	var ids []string
 	for i, j := range a.selected {
@@ -151,7 +291,13 @@ func (a *applier) stopReseededJobs(ctx context.Context) error {
 			ids = append(ids, j.ID)
 		}
 	}
-	if err := a.Stop(ctx, ids); err != nil {
+	if err := a.Stop(ctx, ids); err != nil || len(a.reseeds)+len(ids) == 0 {
+		return err
+	}
+	if err := a.checkSeeds(ctx); err != nil {
+		if failure := a.Start(ctx, ids, StartOptions{}); failure != nil {
+			a.warn(warning("cannot start the services again that were stopped for the copy: %v", failure))
+		}
 		return err
 	}
 	for _, id := range ids {
@@ -171,7 +317,7 @@ func (a *applier) seedVolumes(ctx context.Context) error {
 		if step.Seed == nil {
 			continue
 		}
-		if err := a.seedVolume(ctx, a.bundle.Volumes[step.Name]); err != nil {
+		if err := a.seedVolume(ctx, step); err != nil {
 			return fmt.Errorf("copy %s into volume %q: %w", project.DisplayPath(step.Path), step.Name, err)
 		}
 		if err := a.saveRecord(ctx); err != nil {
@@ -182,29 +328,46 @@ func (a *applier) seedVolumes(ctx context.Context) error {
 	return nil
 }
 
-func (a *applier) seedVolume(ctx context.Context, v *project.Volume) (err error) {
-	decided, manifest := a.record.Paths[v.Path], ""
-	if files := a.seedFiles[v.Name]; len(files) > 0 {
-		if err := a.identifyContent(v.Path, &decided); err != nil {
+func (a *applier) seedVolume(ctx context.Context, step project.VolumeStep) (err error) {
+	v := a.bundle.Volumes[step.Name]
+	decided, items := a.record.Paths[v.Path], map[string]string{}
+	if decided.Seeded || len(step.Seed.Files) > 0 {
+		manifest, err := a.identifyContent(v.Path, &decided)
+		if err != nil {
 			return err
 		}
-		if manifest, err = projectdir.Manifest(a.in.Files.SeedSources(v.Path, decided.Kind)[0]); err != nil {
+		items[manifestItem], items[attributesItem] = manifest.Files, manifest.Attributes
+		if err := a.upload(ctx, v.Name, a.in.Files.SeedSource(v.Path, decided.Kind)); err != nil {
 			return err
 		}
-		// If this run is suspended during the upload, another can fill the volume and start its services.
-		renew := func() error { return a.lock.renew(ctx) }
-		if err := renew(); err != nil {
-			return err
-		}
-		target := &cluster.Volume{Namespace: a.config.Namespace, ID: a.volumeIDs[v.Name], Name: v.Name}
-		if err := a.in.Uploader.CopyToVolume(ctx, target, files, renew); err != nil {
-			return err
+		if stamp, _ := a.in.Files.Stamp(v.Path); stamp != decided.Stamp {
+			a.warn(warning("%s has changed while it was copied, so volume %q can have an inconsistent copy: "+
+				"stop the program that writes to it, and pass %s", project.DisplayPath(v.Path), v.Name, a.config.Terms.Reseed))
 		}
 	}
 	decided.Seeded, decided.Mounted = true, v.Subpaths
 	a.record.Paths[v.Path] = decided
-	if manifest == "" {
-		return a.storeVolumeItems(ctx, v.Name, nil)
+	maps.DeleteFunc(items, func(_, value string) bool { return value == "" })
+	return a.storeVolumeItems(ctx, v.Name, items)
+}
+
+// upload applies the volume's reseed if it has one, and fills it otherwise.
+func (a *applier) upload(ctx context.Context, volume string, source filetree.Source) error {
+	// If this run is suspended during the upload, another can fill the volume and start its services.
+	renew := func() error { return a.lock.renew(ctx) }
+	if err := renew(); err != nil {
+		return err
 	}
-	return a.storeVolumeItems(ctx, v.Name, map[string]string{manifestItem: manifest})
+	target := &cluster.Volume{Namespace: a.config.Namespace, ID: a.volumeIDs[volume], Name: volume}
+	r, again := a.reseeds[volume]
+	if !again {
+		return a.in.Uploader.FillVolume(ctx, target, source, renew)
+	}
+	if r.listed {
+		err := a.in.Uploader.PatchVolume(ctx, target, source, r.Patch, renew)
+		if !r.OnlyCopies() || cluster.CodeOf(err) != cluster.CodeRejected { // otherwise another job uses the volume
+			return err
+		}
+	}
+	return a.in.Uploader.CopyToVolume(ctx, target, source.Subs(r.Patch.Copy), renew)
 }

@@ -82,7 +82,7 @@ func (p *planner) adoptPaths(context.Context) error {
 				p.warn(warning("volume %q was not created by project %q: it is used as it is, and `down -v` keeps it", v.Name, p.config.Name))
 			}
 			if decided := p.plan.Record.Paths[v.Path]; v.Path != "" && !decided.Seeded {
-				_ = p.identifyContent(v.Path, &decided) // without it, the path counts as changed
+				_ = p.identifyWithoutManifest(v.Path, &decided) // without it, the path counts as changed
 				decided.Seeded = true
 				p.plan.Record.Paths[v.Path] = decided
 			}

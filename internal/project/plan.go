@@ -56,6 +56,7 @@ const (
 	ConfirmNode          ConfirmationKind = "node"           // host paths move without their data
 	ConfirmPathToVolume  ConfirmationKind = "path-to-volume" // a volume replaces a host path without its data
 	ConfirmOverwrite     ConfirmationKind = "overwrite"      // local files replace what containers wrote
+	ConfirmDeleteFiles   ConfirmationKind = "delete-files"   // files that were deleted locally leave their volume
 	ConfirmEngineVolume  ConfirmationKind = "engine-volume"  // a volume leaves Docker Engine
 	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"
 )
@@ -116,6 +117,9 @@ type BackupChange struct {
 type Seed struct {
 	Files []string `json:",omitempty"` // their names in the volume; none if the local path is missing
 	Again bool     `json:",omitempty"` // the volume has been in use, so its jobs stop first
+	// Discarded has those of Files that containers have changed. Deleted has those that are removed, because
+	// they were deleted locally. Each needs a confirmation.
+	Discarded, Deleted []string `json:",omitempty"`
 }
 
 // maxFilesShown limits the names in a message about changed files.

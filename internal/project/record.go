@@ -85,11 +85,14 @@ type Path struct {
 	Kind    FileKind `json:",omitempty"` // of the local path, at the time of the decision
 	Volume  string   `json:",omitempty"`
 
-	// Seeded is set once the volume has its initial content. Hash and Stamp identify that content,
-	// exactly and by file sizes and times.
+	// Seeded is set once the volume has its initial content. Stamp and Owners identify that content
+	// without reading it. Hash does so exactly, if it is small but has too many files for a manifest.
 	Seeded bool   `json:",omitempty"`
 	Hash   string `json:",omitempty"`
 	Stamp  string `json:",omitempty"`
+	Owners string `json:",omitempty"`
+	// CopiedFrom is the absolute path of that content. It is "" for a copy by version 0.3.0.
+	CopiedFrom string `json:",omitempty"`
 	// Mounted is the volume's Subpaths at the last deployment.
 	Mounted []string `json:",omitempty"`
 }

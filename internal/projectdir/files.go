@@ -82,12 +82,24 @@ func (f *Files) Sources(files []project.ShippedFile) (all []filetree.Source) {
 	return all
 }
 
-// SeedSources returns the initial content of the volume that replaces a path.
-func (f *Files) SeedSources(source string, kind project.FileKind) []filetree.Source {
+// SeedSource returns the initial content of the volume that replaces a path.
+func (f *Files) SeedSource(source string, kind project.FileKind) filetree.Source {
 	if kind == project.File {
-		return []filetree.Source{{Path: f.Path(source), Name: project.SeedFile}}
+		return filetree.Source{Path: f.Path(source), Name: project.SeedFile}
 	}
-	return []filetree.Source{{Path: f.Path(source), Name: "."}}
+	return filetree.Source{Path: f.Path(source), Name: "."}
+}
+
+// RealPath returns the absolute path of a source, with the symlinks in the part that exists resolved.
+func (f *Files) RealPath(source string) string {
+	file, rest := f.Path(source), ""
+	for ; filepath.Dir(file) != file; file, rest = filepath.Dir(file), filepath.Join(filepath.Base(file), rest) {
+		if resolved, err := filepath.EvalSymlinks(file); err == nil {
+			file = resolved
+			break
+		}
+	}
+	return filepath.ToSlash(filepath.Join(file, rest))
 }
 
 // Stamp identifies the names, sizes, modes and times of the files at a path. It tells without reading

@@ -3,89 +3,159 @@
 package projectdir
 
 import (
+	"archive/tar"
 	"crypto/sha256"
-	"encoding/base64"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"path"
-	"path/filepath"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/internal/filetree"
 )
 
 const (
-	// digestLength is the length of one entry of a manifest.
-	digestLength = 8
 	// MaxManifestFiles limits the files and directories of a manifest, which must fit in a variable.
 	MaxManifestFiles = 8000
+	// maxAttributesLength is the space that such a manifest leaves in its variable.
+	maxAttributesLength = 1200
 )
 
-// Manifest returns a digest of the name, mode and content of each file and directory in the source. It
-// returns "" if there are more than MaxManifestFiles.
-func Manifest(source filetree.Source) (string, error) {
-	var manifest strings.Builder
-	err := walkDigests(source, func(_ filetree.Source, digest string) error {
-		if manifest.WriteString(digest); manifest.Len() > MaxManifestFiles*digestLength {
-			manifest.Reset()
-			return fs.SkipAll
-		}
-		return nil
-	})
-	return manifest.String(), err
+// Manifest lists what was copied into a volume.
+type Manifest struct {
+	// Files has the filetree.Digest of each file, without separators. It is "" if there are too many.
+	Files string
+	// Attributes has MODE:UID:GID*COUNT for each run of Files with the same attributes. It is "" if there
+	// are too many, and in the manifests of version 0.3.0, which have no symlinks either.
+	Attributes string
 }
 
-// Changed returns the files that are not as in the manifest, and the new directories as a whole.
-func Changed(source filetree.Source, manifest string) (changed []filetree.Source, err error) {
-	known := map[string]bool{}
-	for ; len(manifest) >= digestLength; manifest = manifest[digestLength:] {
-		known[manifest[:digestLength]] = true
-	}
-	newDir := ""
-	err = walkDigests(source, func(entry filetree.Source, digest string) error {
-		if !known[digest] && (newDir == "" || !strings.HasPrefix(entry.Name, newDir)) {
-			changed, newDir = append(changed, entry), entry.Name+"/"
-		}
-		return nil
-	})
-	return changed, err
-}
+const attributesFormat = "%o:%d:%d*%d"
 
-// walkDigests visits the regular files and directories. A directory's digest covers only its name.
-func walkDigests(source filetree.Source, visit func(entry filetree.Source, digest string) error) error {
-	root, err := filepath.EvalSymlinks(source.Path)
-	if err != nil {
-		return err
+// NewManifest reads the listed files of a source, unless there are more than MaxManifestFiles.
+func NewManifest(source filetree.Source, files []filetree.File) (m Manifest, err error) {
+	if len(files) > MaxManifestFiles {
+		return m, nil
 	}
-	return filepath.WalkDir(root, func(file string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.IsDir() && !entry.Type().IsRegular() {
-			return err
-		}
-		name := path.Join(source.Name, filepath.ToSlash(file[len(root):]))
-		sum := sha256.New()
-		fmt.Fprintf(sum, "%q", name)
-		if !entry.IsDir() {
-			if err := hashFile(sum, file); err != nil {
-				return err
+	byAttributes, order := map[filetree.Attributes][]string{}, []filetree.Attributes(nil)
+	for _, f := range files {
+		if f.Digest == "" {
+			if f.Digest, err = source.Digest(f); err != nil {
+				return m, err
 			}
 		}
-		return visit(filetree.Source{Path: file, Name: name}, base64.StdEncoding.EncodeToString(sum.Sum(nil))[:digestLength])
-	})
+		if byAttributes[f.Attributes] == nil {
+			order = append(order, f.Attributes)
+		}
+		byAttributes[f.Attributes] = append(byAttributes[f.Attributes], f.Digest)
+	}
+	var digests, runs []string
+	for _, a := range order {
+		digests = append(digests, byAttributes[a]...)
+		runs = append(runs, fmt.Sprintf(attributesFormat, a.Mode, a.UID, a.GID, len(byAttributes[a])))
+	}
+	if m.Files, m.Attributes = strings.Join(digests, ""), strings.Join(runs, " "); len(m.Attributes) > maxAttributesLength {
+		m.Attributes = ""
+	}
+	return m, nil
 }
 
-func hashFile(sum io.Writer, file string) error {
-	f, err := os.Open(file)
-	if err != nil {
-		return err
+// entries returns the attributes by digest, which are nil if they are unknown.
+func (m Manifest) entries() map[string]*filetree.Attributes {
+	all, runs := map[string]*filetree.Attributes{}, strings.Fields(m.Attributes)
+	var current *filetree.Attributes
+	left := 0
+	for rest := m.Files; len(rest) >= filetree.DigestLength; rest, left = rest[filetree.DigestLength:], left-1 {
+		if left <= 0 {
+			current = nil
+		}
+		if left <= 0 && len(runs) > 0 {
+			var a filetree.Attributes
+			if _, err := fmt.Sscanf(runs[0], attributesFormat, &a.Mode, &a.UID, &a.GID, &left); err == nil {
+				current = &a
+			}
+			runs = runs[1:]
+		}
+		all[rest[:filetree.DigestLength]] = current
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return err
+	return all
+}
+
+// Owners identifies the owners of the files, which Files.Stamp leaves out.
+func Owners(files []filetree.File) string {
+	sum := sha256.New()
+	for _, f := range files {
+		fmt.Fprintln(sum, f.UID, f.GID)
 	}
-	fmt.Fprintln(sum, info.Mode().Perm()&0o111) // other bits depend on the umask of a checkout
-	_, err = io.Copy(sum, f)
-	return err
+	return fmt.Sprintf("%x", sum.Sum(nil)[:12])
+}
+
+// Changes compares local files with a manifest.
+type Changes struct {
+	files []filetree.File // with digests, if there is a manifest
+	// copied has the manifest's entries. It is nil without a manifest: any file can then have changed.
+	copied map[string]*filetree.Attributes
+	// modified has the files that are new or have other content; reowned has those that only have another
+	// owner or mode.
+	modified, reowned map[filetree.Name]bool
+	// unmatched counts the manifest's entries for files that were modified or deleted.
+	unmatched int
+}
+
+// Compare reads the listed files of a source, unless the manifest is empty.
+func (m Manifest) Compare(source filetree.Source, files []filetree.File) (c *Changes, err error) {
+	c = &Changes{files: slices.Clone(files), modified: map[filetree.Name]bool{}, reowned: map[filetree.Name]bool{}}
+	if m.Files == "" {
+		return c, nil
+	}
+	c.copied = m.entries()
+	c.unmatched = len(c.copied)
+	executable := map[int64]bool{}
+	for _, a := range c.copied {
+		if a != nil {
+			executable[a.Mode&0o111] = true
+		}
+	}
+	for i := range c.files {
+		f := &c.files[i]
+		if f.Digest == "" {
+			if f.Digest, err = source.Digest(*f); err != nil {
+				return nil, err
+			}
+		}
+		before, known := c.copied[f.Digest]
+		for _, bits := range slices.Sorted(maps.Keys(executable)) { // chmod must not count as new content
+			if !known && f.Type == tar.TypeReg && bits != f.Mode&0o111 {
+				digest, err := source.Digest(filetree.File{Name: f.Name, Type: f.Type, Attributes: filetree.Attributes{Mode: bits}})
+				if err != nil {
+					return nil, err
+				}
+				before, known = c.copied[digest]
+			}
+		}
+		switch {
+		case known:
+			c.unmatched--
+			c.reowned[f.Name] = before != nil && *before != f.Attributes && f.Type != tar.TypeSymlink
+		case f.Type != tar.TypeSymlink || m.Attributes != "":
+			c.modified[f.Name] = true
+		}
+	}
+	return c, nil
+}
+
+// IsExact reports whether it is known which files have changed.
+func (c *Changes) IsExact() bool { return c.copied != nil }
+
+// Names returns the files that are new or changed, but not the content of a new directory. Deleted files
+// have no names in a manifest.
+func (c *Changes) Names() (names []string) {
+	if !c.IsExact() {
+		return []string{string(c.files[0].Name)}
+	}
+	for _, f := range c.files {
+		if c.reowned[f.Name] || c.modified[f.Name] && (f.Name == "." || !c.modified[f.Name.Dir()]) {
+			names = append(names, string(f.Name))
+		}
+	}
+	return names
 }

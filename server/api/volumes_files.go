@@ -1,4 +1,4 @@
-// This file defines the route that copies files into a volume.
+// This file defines the routes that list and change the files in a volume.
 
 package api
 
@@ -11,6 +11,15 @@ import (
 
 // VolumeFilesWrite extracts a tar archive over a volume's content. The state determines the node.
 var VolumeFilesWrite = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/files", Needs: WriteVolume, Kind: OnNode, Global: true}
+
+// The routes of `cluster compose up --reseed`, which servers and nodes up to 0.3.0 lack.
+var (
+	// VolumeFilesList lists a volume's files, or the digests of those in Names.
+	VolumeFilesList = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/listing", Needs: WriteVolume, Kind: OnNode, Global: true}
+	// VolumeFilesPatch removes, replaces and changes the owners of files. Its body is a JSON object that
+	// names them, and then a backup stream with the new ones.
+	VolumeFilesPatch = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/patch", Needs: WriteVolume, Kind: OnNode, Global: true}
+)
 
 // CopyToVolume extracts an uncompressed tar archive over the content of a dynamic volume, like
 // `docker cp`, also while tasks use it. Other files stay, and existing regular files are rewritten

@@ -24,11 +24,14 @@ var (
 )
 
 func nodeVolumeRoutes() []Route {
-	return append(storedBackupRoutes(), NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeFilesWrite, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume)
+	return append(storedBackupRoutes(), NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeFilesWrite,
+		VolumeFilesList, VolumeFilesPatch, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume)
 }
 
 // Streams reports whether the route's request body has unlimited length and is not buffered.
-func (r Route) Streams() bool { return r == VolumeDataWrite || r == VolumeFilesWrite }
+func (r Route) Streams() bool {
+	return r == VolumeDataWrite || r == VolumeFilesWrite || r == VolumeFilesPatch
+}
 
 // VolumeData streams a consistent copy of a volume. Tasks that write to it are paused while it is
 // copied. The caller closes the stream.

@@ -63,6 +63,7 @@ var auditActions = map[api.Route]string{
 	api.ACLLogin: "sign in", api.ACLAuthURL: "", api.ACLCompleteAuth: "sign in",
 	api.AccessWrite:     "make cluster", // the object is "closed" or "open"
 	api.VolumeDataWrite: "restore volume", api.VolumeFilesWrite: "copy files to volume", api.VolumeMove: "move volume", api.VolumeNote: "",
+	api.VolumeFilesPatch: "change files in volume", api.VolumeFilesList: "",
 	api.VolumePromote: "promote replica of volume", api.VolumeRebuild: "rebuild replica of volume", api.VolumeCompare: "compare replicas of volume",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
 	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume", api.VolumeRecover: "restore volume",

@@ -38,6 +38,8 @@ func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 		api.VolumeDataRead:     {node: h.nodeOfVolume},
 		api.VolumeDataWrite:    {node: h.nodeOfVolume},
 		api.VolumeFilesWrite:   {node: h.nodeOfVolume},
+		api.VolumeFilesList:    {node: h.nodeOfVolume},
+		api.VolumeFilesPatch:   {node: h.nodeOfVolume},
 		api.SelfRegister:       {write: h.registerSelf},
 		api.SelfAllocs:         {read: h.readOwnAllocs},
 		api.SelfPreviousAllocs: {read: readPreviousAllocs},
@@ -196,13 +198,13 @@ func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeForbidden, "back up volume %q: "+
 			"changing how long its tasks are paused needs the permission to write the volume", v.Name)
 	}
-	if (r.route == api.VolumeDataWrite || r.route == api.VolumeFilesWrite) && v.ClassMove.Active() {
+	if r.route.Streams() && v.ClassMove.Active() {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "write to volume %q: it is moving to class %s: wait until the move is done", v.Name, v.ClassMove.Class)
 	}
 	if r.route == api.VolumeDataWrite && v.Move != nil {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is being moved to another node: wait until the move is done", v.Name)
 	}
-	if r.route == api.VolumeFilesWrite && v.Move != nil {
+	if r.route.Streams() && v.Move != nil {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "copy files to volume %q: it is being moved to another node: wait until the move is done", v.Name)
 	}
 	return v.Holder(), nil

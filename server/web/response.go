@@ -72,7 +72,7 @@ func (w *responseWriter) extendDeadline() {
 // allowPauses lets an authorized caller pause for any time while it transfers a volume's content,
 // as a pipe from or to another program does. TCP still detects a caller that is gone.
 func (w *responseWriter) allowPauses(route api.Route) {
-	w.untimed.Store(route.Streams() || route == api.VolumeDataRead || route == api.NodeArchiveRead)
+	w.untimed.Store(route.Streams() || route == api.VolumeDataRead || route == api.VolumeFilesList || route == api.NodeArchiveRead)
 }
 
 // deadline returns the deadline of the next read or write; zero means none.

@@ -265,6 +265,9 @@ func restartServices(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if p.source != nil {
+		p.engine.WarnOfChangedPaths(c.Ctx(), p.files, services)
+	}
 	if !c.IsSet("timeout") {
 		return p.explain(p.engine.Restart(c.Ctx(), services, p.startOptions()))
 	}

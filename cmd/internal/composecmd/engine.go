@@ -30,6 +30,9 @@ import (
 func (p *composeProject) newEngine(client deploy.Client) *deploy.Engine {
 	terms := deploy.Terms{Name: "-p", NameKey: "the key name", Node: "--node NAME", Reseed: "--reseed",
 		PurgeJob: func(key cluster.JobKey) string { return p.JobCommand("stop -purge", key) }}
+	if cli.FindFlag(p.Command.Flags, "reseed") == nil {
+		terms.Reseed += " to `cluster compose up`"
+	}
 	return deploy.New(deploy.Config{Name: p.name, Namespace: p.namespace, Client: client, Holder: p.lockHolder(),
 		LockTimeout: p.waitTimeout(), Terms: terms, OnEvent: p.printEvent})
 }
@@ -64,6 +67,26 @@ func (p *composeProject) CopyToVolume(ctx context.Context, v *cluster.Volume, fi
 	defer p.SetCtx(p.Ctx())
 	p.SetCtx(ctx)
 	return transfer.CopyToVolume(p.Context, p.client, v, files, beforeCommit)
+}
+
+// FillVolume implements deploy.Uploader.
+func (p *composeProject) FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
+	defer p.SetCtx(p.Ctx())
+	p.SetCtx(ctx)
+	return transfer.FillVolume(p.Context, p.client, v, source, beforeCommit)
+}
+
+// PatchVolume implements deploy.Uploader.
+func (p *composeProject) PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, patch filetree.Patch,
+	beforeCommit func() error) error {
+	defer p.SetCtx(p.Ctx())
+	p.SetCtx(ctx)
+	return transfer.PatchVolume(p.Context, p.client, v, source, patch, beforeCommit)
+}
+
+// ListVolume implements deploy.Uploader.
+func (p *composeProject) ListVolume(ctx context.Context, v *cluster.Volume, names []filetree.Name) ([]filetree.File, error) {
+	return transfer.ListVolume(ctx, p.client, v, names)
 }
 
 // PushFiles implements deploy.Uploader.

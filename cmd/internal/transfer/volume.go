@@ -1,12 +1,17 @@
 package transfer
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
+	"runtime"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
@@ -18,17 +23,63 @@ import (
 // beforeCommit, unless it is nil, after the last file. If that fails, the volume is unchanged.
 func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources []filetree.Source,
 	beforeCommit func() error) error {
+	write := func(to io.Writer) error { return filetree.WriteChecked(to, sources, beforeCommit) }
+	return upload(c, client, v, api.VolumeFilesWrite, nil, write)
+}
+
+// copiesExactly is false on the systems where package volume cannot read owners, links and holes.
+const copiesExactly = runtime.GOOS == "linux"
+
+// FillVolume is CopyToVolume for an unused volume and a whole source, which replaces its content. It also
+// keeps hard links, holes and extended attributes, and the node stores the files only once.
+func FillVolume(c *cli.Context, client *api.Client, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
+	if source.Name != "." || !copiesExactly {
+		return CopyToVolume(c, client, v, []filetree.Source{source}, beforeCommit)
+	}
+	return upload(c, client, v, api.VolumeDataWrite, url.Values{"replace": {"true"}}, func(to io.Writer) error {
+		return volume.WriteFiles(c.Ctx(), to, source.Path, []filetree.Name{"."}, beforeCommit)
+	})
+}
+
+// PatchVolume applies a patch, whose files are in source, as exactly as FillVolume.
+func PatchVolume(c *cli.Context, client *api.Client, v *cluster.Volume, source filetree.Source, p filetree.Patch, beforeCommit func() error) error {
+	var separate []filetree.Source
+	if source.Name != "." || !copiesExactly {
+		separate, p.Copy = source.Subs(p.Copy), nil
+	}
+	header, err := json.Marshal(p)
+	if err == nil && !p.IsEmpty() {
+		err = upload(c, client, v, api.VolumeFilesPatch, nil, func(to io.Writer) error {
+			if len(p.Copy) == 0 { // the node acts once it has the header
+				if err := beforeCommit(); err != nil {
+					return err
+				}
+			}
+			if _, err := to.Write(header); err != nil || len(p.Copy) == 0 {
+				return err
+			}
+			return volume.WriteFiles(c.Ctx(), to, source.Path, p.Copy, beforeCommit)
+		})
+	}
+	if err != nil || len(separate) == 0 {
+		return err
+	}
+	return CopyToVolume(c, client, v, separate, beforeCommit)
+}
+
+// upload sends what write produces to one of the routes that change a volume's content.
+func upload(c *cli.Context, client *api.Client, v *cluster.Volume, route api.Route, params url.Values, write func(io.Writer) error) error {
 	progress := NewProgressBar(c, "sent")
 	defer progress.Clear()
 	archive, to := io.Pipe()
 	var writer errgroup.Group
 	writer.Go(func() error {
-		err := filetree.WriteChecked(to, sources, beforeCommit)
+		err := write(to)
 		to.CloseWithError(err)
 		return err
 	})
 	var response struct{ Warning string }
-	_, err := client.Put(c.Ctx(), api.VolumeFilesWrite.URL(v.ID.String()), api.Query{Namespace: v.Namespace}, progress.Reader(archive), &response)
+	_, err := client.Put(c.Ctx(), route.URL(v.ID.String()), api.Query{Namespace: v.Namespace, Params: params}, progress.Reader(archive), &response)
 	archive.Close()
 	if readErr := writer.Wait(); readErr != nil && !errors.Is(readErr, io.ErrClosedPipe) {
 		return fmt.Errorf("copy to volume %q: %w: the volume is unchanged", v.Name, readErr)
@@ -38,4 +89,33 @@ func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources
 		c.Out.Warn("volume %q: %s", v.Name, termfmt.Printable(response.Warning))
 	}
 	return err
+}
+
+// maxListedNames keeps a request for digests within the size of a request body.
+const maxListedNames = 200
+
+// ListVolume returns the files of a volume, or the named ones with their digests. With a server or node up
+// to 0.3.0, the error is errors.ErrUnsupported.
+func ListVolume(ctx context.Context, client *api.Client, v *cluster.Volume, names []filetree.Name) (files []filetree.File, _ error) {
+	for first := true; first || len(names) > 0; first = false {
+		var request struct{ Names []filetree.Name }
+		var response struct {
+			Files []filetree.File
+			Error string
+		}
+		count := min(len(names), maxListedNames)
+		request.Names, names = names[:count], names[count:]
+		_, err := client.Put(ctx, api.VolumeFilesList.URL(v.ID.String()), api.Query{Namespace: v.Namespace}, request, &response)
+		switch {
+		case cluster.ReasonOf(err) == cluster.ErrorUnknownRoute:
+			return nil, errors.ErrUnsupported
+		case err == nil && response.Error != "":
+			err = errors.New(response.Error)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("list the files of volume %q: %w", v.Name, err)
+		}
+		files = append(files, response.Files...)
+	}
+	return files, nil
 }

@@ -4,10 +4,12 @@ package nodevolumes
 
 import (
 	"context"
+	"fmt"
 	"io"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/fstree"
 )
 
@@ -22,6 +24,31 @@ func (m *Manager) CopyIn(ctx context.Context, v cluster.Volume, archive io.Reade
 	}
 	m.log.Info("copied files to volume", "volume", v.Name)
 	return warning, nil
+}
+
+// Patch is volume.Manager.Patch for any volume. It fails while the volume is in use.
+func (m *Manager) Patch(ctx context.Context, v cluster.Volume, p filetree.Patch, from io.Reader) (warning string, err error) {
+	err = m.using(ctx, v.ID, cluster.ClaimMaintenance, func(ctx context.Context, own *Manager) error {
+		release, err := own.holdUnused(v, "files are being replaced in it")
+		if err != nil {
+			return err
+		}
+		defer release()
+		warning, err = own.store.Patch(ctx, v.ID, p, from)
+		return err
+	})
+	if err != nil {
+		return "", fmt.Errorf("change files in volume %q: %w", v.Name, err)
+	}
+	m.log.Info("changed files in volume", "volume", v.Name)
+	return warning, nil
+}
+
+// ListFiles is volume.Manager.ListFiles for any volume.
+func (m *Manager) ListFiles(ctx context.Context, v cluster.Volume, names []filetree.Name, visit func(filetree.File) error) error {
+	return m.using(ctx, v.ID, cluster.ClaimNone, func(ctx context.Context, own *Manager) error {
+		return own.store.ListFiles(ctx, v.ID, names, visit)
+	})
 }
 
 // MakeSubpath creates a directory in a volume.
