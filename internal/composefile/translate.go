@@ -23,6 +23,9 @@ type Translator struct {
 	Namespace      string
 	Offline        bool
 	PathsAsVolumes bool
+	Paths          string
+	LocalNode      cluster.ID // the node that has Files, or zero
+	ToVolumes      map[string]*project.Replication
 	UseIngress     *bool // nil keeps the choice in the record
 	OneOff         *compose.OneOff
 }
@@ -34,13 +37,17 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 		record.UseIngress = *t.UseIngress
 	}
 	in := compose.Input{Project: t.Project.Project, Literals: t.Literals, Files: t.Files, Record: record,
-		Offline: t.Offline, PathsAsVolumes: t.PathsAsVolumes, UseIngress: record.UseIngress, OneOff: t.OneOff}
+		Offline: t.Offline, PathsAsVolumes: t.PathsAsVolumes, UseIngress: record.UseIngress, OneOff: t.OneOff,
+		Paths: t.Paths, ToVolumes: t.ToVolumes}
+	if !t.LocalNode.IsZero() {
+		in.Local = &compose.LocalNode{ID: t.LocalNode, RealPath: t.Files.RealPath}
+	}
 	if t.Namespace != cluster.DefaultNamespace {
 		in.Namespace = t.Namespace
 	}
 	result := compose.Translate(in)
 	b := &project.Bundle{OneOff: (*project.Job)(result.OneOff), Declared: t.DeclaredJobs(record), Volumes: result.Volumes,
-		Images: t.imageSources(), Record: result.Record, NativeVolumes: result.NativeVolumes}
+		Images: t.imageSources(), Record: result.Record, NativeVolumes: result.NativeVolumes, BindSources: result.BindSources}
 	for _, j := range result.Jobs {
 		b.Jobs = append(b.Jobs, (*project.Job)(j))
 	}

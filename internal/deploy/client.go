@@ -62,6 +62,7 @@ type Writer interface {
 	PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error)
 	DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error
 	CreateVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error)
+	RegisterVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error)
 	RegisterShare(ctx context.Context, v *cluster.Volume, credentials *api.ShareCredentials) (*api.VolumeResponse, error)
 	SetVolumePolicy(ctx context.Context, id cluster.ID, p *cluster.BackupPolicy) ([]string, error)
 	DeleteVolume(ctx context.Context, id cluster.ID, force bool) error

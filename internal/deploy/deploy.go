@@ -34,9 +34,10 @@ type Config struct {
 
 // Terms has the names under which users know the caller's options, for the remedies in messages.
 type Terms struct {
-	Name, NameKey string // choose the project's name for one run, and in its files
-	Node          string // sets Request.Node
-	Reseed        string // sets Request.Reseed
+	Name, NameKey      string // choose the project's name for one run, and in its files
+	Node               string // sets Request.Node
+	Reseed             string // sets Request.Reseed
+	InPlace, CopyPaths string // keep new paths in place, and do not
 	// PurgeJob returns the command that removes a job. If nil, a generic one is used.
 	PurgeJob func(cluster.JobKey) string
 }

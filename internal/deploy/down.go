@@ -89,6 +89,8 @@ func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, 
 			plan.Volumes, plan.VolumeIDs[name] = append(plan.Volumes, name), v.ID
 			if v.StorageClass() == "" {
 				plan.Shares = append(plan.Shares, name)
+			} else if e.isInPlace(ctx, v) {
+				plan.Directories = append(plan.Directories, name)
 			}
 		default:
 			plan.Deleted, plan.VolumeIDs[name] = append(plan.Deleted, name), cluster.ID{}
@@ -99,7 +101,7 @@ func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, 
 			plan.Deleted = append(plan.Deleted, name)
 		}
 	}
-	if len(plan.Volumes) > 0 {
+	if len(plan.Volumes) > len(plan.Directories) {
 		plan.Confirmations = append(plan.Confirmations, project.Confirmation{Kind: project.ConfirmDeleteVolumes, Question: deletionQuestion(plan)})
 	}
 	return nil
@@ -115,7 +117,9 @@ func deletionQuestion(plan *project.Removal) string {
 		}
 		return fmt.Sprintf(format, fmt.Sprintf("%d volumes", len(names)), strings.Join(names, ", "))
 	}
-	withData := slices.DeleteFunc(slices.Clone(plan.Volumes), func(name string) bool { return slices.Contains(plan.Shares, name) })
+	withData := slices.DeleteFunc(slices.Clone(plan.Volumes), func(name string) bool {
+		return slices.Contains(plan.Shares, name) || slices.Contains(plan.Directories, name)
+	})
 	deleted := describe("Delete %s with all data (%s)", withData)
 	unregistered := describe("%s (%s), whose files stay on the file server", plan.Shares)
 	switch {
@@ -196,9 +200,12 @@ func (e *Engine) remove(ctx context.Context, plan *project.Removal) (err error) 
 			err = errors.Join(err, volumeError("delete", name, failure))
 			continue
 		}
-		if slices.Contains(plan.Shares, name) {
+		switch {
+		case slices.Contains(plan.Shares, name):
 			e.emit(StepDone{VolumeUnregistered, name})
-		} else {
+		case slices.Contains(plan.Directories, name):
+			e.emit(StepDone{DirectoryUnregistered, name})
+		default:
 			e.emit(StepDone{VolumeDeleted, name})
 		}
 		err = errors.Join(err, e.forgetVolume(ctx, name))

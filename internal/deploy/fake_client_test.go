@@ -365,11 +365,18 @@ func (c *fakeClient) CreateVolume(ctx context.Context, v *cluster.Volume) (*api.
 	return c.provision(ctx, v, nil)
 }
 
+func (c *fakeClient) RegisterVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error) {
+	if c.deployOnly {
+		return nil, cluster.Errorf(cluster.CodeForbidden, "permission denied")
+	}
+	return c.provision(ctx, v, nil)
+}
+
 // provision takes two writes, as on a server: the volume is pending until its node has responded.
 func (c *fakeClient) provision(ctx context.Context, v *cluster.Volume, credentials *api.ShareCredentials) (resp *api.VolumeResponse, err error) {
 	err = c.write(ctx, "place volume "+v.Name, func() error {
 		if c.volumes[v.Name] == nil {
-			pending := cluster.Volume{ID: c.newIDLocked(), Name: v.Name, NodeID: v.NodeID, State: cluster.VolumePending}
+			pending := cluster.Volume{ID: c.newIDLocked(), Name: v.Name, NodeID: v.NodeID, HostPath: v.HostPath, State: cluster.VolumePending}
 			if project.IsSharedClass(v.Class) || v.Share != nil {
 				pending.NodeID, pending.Class, pending.Share, pending.Sharing = nodeB, v.Class, cmp.Or(v.Share, nas), new(cluster.Sharing)
 			}

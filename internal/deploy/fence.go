@@ -51,6 +51,13 @@ func (c fencedClient) CreateVolume(ctx context.Context, v *cluster.Volume) (*api
 	return c.Client.CreateVolume(ctx, v)
 }
 
+func (c fencedClient) RegisterVolume(ctx context.Context, v *cluster.Volume) (*api.VolumeResponse, error) {
+	if err := c.lock.renew(ctx); err != nil {
+		return nil, err
+	}
+	return c.Client.RegisterVolume(ctx, v)
+}
+
 func (c fencedClient) RegisterShare(ctx context.Context, v *cluster.Volume, credentials *api.ShareCredentials) (*api.VolumeResponse, error) {
 	if err := c.lock.renew(ctx); err != nil {
 		return nil, err

@@ -49,6 +49,8 @@ var interruptScenarios = map[string]interruptScenario{
 		[]string{`shop-web.*starts=2`}},
 	"reseed": {editedOnBothSides, upWith(project.Request{Reseed: true}),
 		[]string{`rows:seed\+row\+row settings:changed\]`, `shop-db.*running`, `shop-web.*starts=2`}},
+	"conversion to a volume": {(*fixture).deployStateInPlace, convertState,
+		[]string{`shop_state-\w+: ready on b, map\[rows:seed\+row settings:old\]`, `shop-db.*running`, `!volume shop_\S+-state-`}},
 	"rebuild and prune": {buildOften, upWith(project.Request{Rebuild: true}),
 		[]string{`shop-db.*starts=1`, `shop-web.*starts=2`, `image .*build-last`, `image .*build-1`, `!image .*build-2`}},
 	"orphan": {edited("compose.yaml", dbOnly), upWith(project.Request{RemoveOrphans: true}),

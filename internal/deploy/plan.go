@@ -37,9 +37,11 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	}
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
-	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.checkOwnership, p.checkStorage, p.planSharing,
-		p.planOrphans, p.adoptPaths, p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate,
-		p.checkPlacements, p.planImages, p.planVolumes, p.planReplication, p.planBackups, p.planJobs)
+	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
+		p.checkOwnership, p.checkStorage, p.planSharing,
+		p.planOrphans, p.adoptPaths, p.planDirectories, p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate,
+		p.checkPlacements, p.planImages, p.planVolumes, p.checkOtherProjects,
+		p.planReplication, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err
 	}

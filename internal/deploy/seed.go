@@ -21,6 +21,13 @@ import (
 // planSeed returns what is copied into a volume that replaces a path, or nil.
 func (p *planner) planSeed(ctx context.Context, v *project.Volume) (*project.Seed, error) {
 	decided, name, option := p.plan.Record.Paths[v.Path], project.DisplayPath(v.Path), p.config.Terms.Reseed
+	if decided.WasInPlace && decided.CopiedFrom != p.in.Files.RealPath(v.Path) {
+		return nil, fmt.Errorf("move %s into volume %q: its copy is incomplete: run this command where %s is, or delete the volume",
+			name, v.Name, decided.CopiedFrom)
+	}
+	if id := p.unselectedUser(v.Name); id != "" && decided.WasInPlace {
+		return nil, fmt.Errorf("copy %s: service %q still uses it in place: deploy that service too", name, p.serviceName(id))
+	}
 	if !decided.Seeded {
 		return p.firstSeed(v, decided), nil
 	}
@@ -59,7 +66,7 @@ func (t *translation) firstSeed(v *project.Volume, decided project.Path) *projec
 	if t.in.Files.Kind(v.Path) == project.Missing {
 		return new(project.Seed)
 	}
-	return &project.Seed{Files: []string{t.in.Files.SeedSource(v.Path, decided.Kind).Name}}
+	return &project.Seed{Files: []string{t.in.Files.SeedSource(v.Path, decided.Kind).Name}, Again: decided.WasInPlace}
 }
 
 func (e *Engine) changedPathWarning(source, volume string, changed []string) project.Problem {
@@ -345,7 +352,7 @@ func (a *applier) seedVolume(ctx context.Context, step project.VolumeStep) (err 
 				"stop the program that writes to it, and pass %s", project.DisplayPath(v.Path), v.Name, a.config.Terms.Reseed))
 		}
 	}
-	decided.Seeded, decided.Mounted = true, v.Subpaths
+	decided.Seeded, decided.WasInPlace, decided.Mounted = true, false, v.Subpaths
 	a.record.Paths[v.Path] = decided
 	maps.DeleteFunc(items, func(_, value string) bool { return value == "" })
 	return a.storeVolumeItems(ctx, v.Name, items)

@@ -47,7 +47,7 @@ func (p *planner) classOf(v *project.Volume) string {
 		return v.Class
 	case v.Replication.Replicated():
 		return cluster.ClassReplicated
-	case v.Replication != nil, v.External:
+	case v.Replication != nil, v.External, v.Directory != nil:
 		return cluster.ClassLocal
 	}
 	return p.defaultClass().Name

@@ -29,6 +29,7 @@ func (p *planner) readVolumes(ctx context.Context) (err error) {
 	if p.volumes, err = p.listVolumes(ctx); err != nil {
 		return err
 	}
+	p.cancelConversions()
 	for _, name := range p.record.Volumes {
 		if stub, exists := p.volumes[name]; !exists {
 			p.warn(warning("volume %q of project %q no longer exists, so a service that uses it gets a new one", name, p.config.Name))
@@ -49,8 +50,9 @@ func (p *planner) readVolumes(ctx context.Context) (err error) {
 	}
 	maps.DeleteFunc(p.plan.Record.Paths, func(_ string, decided project.Path) bool {
 		_, exists := p.volumes[decided.Volume]
-		return decided.Storage == project.InVolume && !exists
+		return decided.Volume != "" && !exists
 	})
+	maps.DeleteFunc(p.plan.Record.Directories, func(name string, _ project.NodeDirectory) bool { return p.volumes[name].Name == "" })
 	return nil
 }
 
@@ -106,7 +108,9 @@ func (p *planner) planVolumes(ctx context.Context) (err error) {
 		if step.IsNew() {
 			p.plan.Record.Volumes = appendUnique(p.plan.Record.Volumes, v.Name)
 		}
-		if step.IsNew() && p.classes != nil { // older servers warn of the unknown field
+		if step.IsNew() && v.Directory != nil {
+			step.HostPath = v.Directory.Path
+		} else if step.IsNew() && p.classes != nil { // older servers warn of the unknown field
 			step.Class = p.classOf(v)
 		}
 		step.NoteCredentials = p.staleCredentials[v.Name] || isSMB(v) && step.Sharing.Registers()
@@ -135,9 +139,12 @@ func (a *applier) createVolumes(ctx context.Context) error {
 		}
 		var resp *api.VolumeResponse
 		var err error
-		if step.Sharing != nil {
+		switch {
+		case step.Sharing != nil:
 			resp, err = a.applySharing(ctx, step, v)
-		} else {
+		case step.HostPath != "":
+			resp, err = a.registerDirectory(ctx, step)
+		default:
 			resp, err = a.client.CreateVolume(ctx, v)
 		}
 		if err != nil && !step.IsNew() {

@@ -54,6 +54,8 @@ type Bundle struct {
 	Images   map[string]ImageSource // by service; the images of other services are not pinned
 	Record   Record                 // the one that was translated, with the new decisions
 	Problems []Problem
+	// BindSources has the sources of the bind mounts of all services, including inactive ones.
+	BindSources []string
 	// NativeVolumes names the volumes with driver options that need no Docker Engine, including those
 	// that Record.EngineVolumes keeps there.
 	NativeVolumes []string
@@ -133,10 +135,11 @@ type ShippedFile struct{ Path, Name string }
 
 // Volume is a cluster volume that the project uses.
 type Volume struct {
-	Name     string
-	External bool
-	Path     string   // the bind mount that it replaces, a key of Record.Paths; or ""
-	Subpaths []string // the parts of Path that services mount on their own
+	Name      string
+	External  bool
+	Path      string         // the bind mount that it replaces, a key of Record.Paths; or ""
+	Directory *NodeDirectory `json:",omitempty"` // set if it is an existing directory, which has no Path
+	Subpaths  []string       // the parts of Path that services mount on their own
 
 	Backup      *cluster.BackupPolicy `json:",omitempty"` // nil if the files set none
 	Replication *Replication          `json:",omitempty"` // likewise

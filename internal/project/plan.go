@@ -57,6 +57,7 @@ const (
 	ConfirmPathToVolume  ConfirmationKind = "path-to-volume" // a volume replaces a host path without its data
 	ConfirmOverwrite     ConfirmationKind = "overwrite"      // local files replace what containers wrote
 	ConfirmDeleteFiles   ConfirmationKind = "delete-files"   // files that were deleted locally leave their volume
+	ConfirmSeparateCopy  ConfirmationKind = "separate-copy"  // another volume has newer data from the same files
 	ConfirmEngineVolume  ConfirmationKind = "engine-volume"  // a volume leaves Docker Engine
 	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"
 )
@@ -90,6 +91,7 @@ type VolumeStep struct {
 	Path     string        `json:",omitempty"` // see Volume.Path
 	CreateOn cluster.ID    `json:",omitzero"`  // the node; zero if the volume exists, is external or is shared
 	NodeName string        `json:",omitempty"` // of CreateOn
+	HostPath string        `json:",omitempty"` // the directory to register instead of creating one
 	Seed     *Seed         `json:",omitempty"`
 	Backup   *BackupChange `json:",omitempty"`
 
@@ -193,9 +195,10 @@ type Removal struct {
 	Basis
 	Jobs []string `json:",omitempty"` // IDs
 	// Collected lists the jobs that were garbage collected, and whose secrets remain.
-	Collected []string `json:",omitempty"`
-	Volumes   []string `json:",omitempty"` // to delete, with their data unless they are Shares
-	Shares    []string `json:",omitempty"` // those of Volumes that are registered shares, whose files stay
+	Collected   []string `json:",omitempty"`
+	Volumes     []string `json:",omitempty"` // to delete, with their data unless they are Shares or Directories
+	Shares      []string `json:",omitempty"` // those of Volumes that are registered shares, whose files stay
+	Directories []string `json:",omitempty"` // those that are registered directories, whose files stay too
 	// Deleted lists the volumes that only leave the record: they are gone, or are another's shares.
 	Deleted []string `json:",omitempty"`
 }

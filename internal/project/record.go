@@ -12,8 +12,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// recordFormat is the newest format of a Record that this version understands.
-const recordFormat = 1
+// recordFormat is the newest format of a Record that this version understands. A record has it only while
+// version 0.3.0 would start services on the wrong data; see Record.Encode.
+const recordFormat = 2
 
 // Record holds the decisions about a project that later runs must keep, also after `down` and from
 // another checkout. It has no secrets.
@@ -31,6 +32,9 @@ type Record struct {
 
 	Paths   map[string]Path `json:",omitempty"` // by the source of a bind mount
 	Volumes []string        `json:",omitempty"` // those that the project created, and may delete
+	// InPlace means that further paths stay in place. Directories has the volumes of such paths, by name.
+	InPlace     bool                     `json:",omitempty"`
+	Directories map[string]NodeDirectory `json:",omitempty"`
 	// BackupPolicies lists the volumes whose backup policy the project has set, and may remove.
 	BackupPolicies []string `json:",omitempty"`
 	// Shared has the access mode of each volume that is or will be shared, or "" if it has none.
@@ -84,6 +88,9 @@ type Path struct {
 	Storage Storage
 	Kind    FileKind `json:",omitempty"` // of the local path, at the time of the decision
 	Volume  string   `json:",omitempty"`
+	Name    string   `json:",omitempty"` // of a file that is in place, in the directory of its volume
+	// WasInPlace means that services use the path itself until the volume is seeded.
+	WasInPlace bool `json:",omitempty"`
 
 	// Seeded is set once the volume has its initial content. Stamp and Owners identify that content
 	// without reading it. Hash does so exactly, if it is small but has too many files for a manifest.
@@ -97,6 +104,12 @@ type Path struct {
 	Mounted []string `json:",omitempty"`
 }
 
+// NodeDirectory is an existing directory that is registered as a volume.
+type NodeDirectory struct {
+	Node cluster.ID
+	Path string
+}
+
 // Storage is where the files of a bind mount are.
 type Storage string
 
@@ -105,6 +118,7 @@ const (
 	InVolume Storage = "volume"
 	Shipped  Storage = "shipped" // in a pushed image
 	OnHost   Storage = "host"
+	InPlace  Storage = "in-place" // in a directory of a node, which is registered as a volume
 )
 
 // Image is an image name, resolved at some time.
@@ -133,6 +147,9 @@ func DecodeRecord(text string) (Record, error) {
 
 // Encode returns the JSON of the record.
 func (r Record) Encode() string {
+	if r.Format = 1; r.InPlace || len(r.Directories) > 0 {
+		r.Format = recordFormat
+	}
 	text, _ := json.Marshal(r) // none of its types can fail
 	return string(text)
 }
@@ -157,7 +174,17 @@ func (r *Record) ForgetVolume(name string) {
 	r.Volumes = without(r.Volumes, name)
 	r.ForgetBackupPolicy(name)
 	delete(r.Shared, name)
+	delete(r.Directories, name)
 	maps.DeleteFunc(r.Paths, func(_ string, p Path) bool { return p.Volume == name })
+}
+
+// UnusedDirectories returns the registered volumes in which no path stays any longer, sorted.
+func (r Record) UnusedDirectories() []string {
+	unused := maps.Clone(r.Directories)
+	for _, p := range r.Paths {
+		delete(unused, p.Volume)
+	}
+	return slices.Sorted(maps.Keys(unused))
 }
 
 // ForgetBackupPolicy records that the volume's backup policy is not the project's.
@@ -173,6 +200,7 @@ func (r Record) Clone() Record {
 	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
 	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
 	r.BackupPolicies, r.EngineVolumes = slices.Clone(r.BackupPolicies), slices.Clone(r.EngineVolumes)
+	r.Directories = cloneMap(r.Directories)
 	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	return r

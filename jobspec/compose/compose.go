@@ -36,6 +36,13 @@ type Input struct {
 	Offline bool
 	// PathsAsVolumes turns writable host paths into volumes.
 	PathsAsVolumes bool
+	// Paths is PathsInPlace or PathsCopied, for the paths that the record lacks. "" leaves that to the
+	// project's files, or else to the record.
+	Paths string
+	// Local is nil unless the project's files are on a node. Only then can further paths stay in place.
+	Local *LocalNode
+	// ToVolumes has paths that are in place and become volumes, with their replication or nil.
+	ToVolumes map[string]*project.Replication
 	// UseIngress replaces the project's own Traefik with the ingress.
 	UseIngress bool
 	// OneOff adds a batch job that runs a service once. It may be nil.
@@ -67,6 +74,8 @@ type Result struct {
 	Problems []Problem
 	// NativeVolumes names the volumes with driver_opts that need no Docker Engine.
 	NativeVolumes []string
+	// BindSources has the sources of the bind mounts of all services, including inactive ones.
+	BindSources []string
 }
 
 // Job is the job of one service, and of the services that share its network. The first service also
@@ -116,6 +125,7 @@ func Translate(in Input) *Result {
 		}
 	}
 	t.findWritablePaths()
+	t.choosePathStorage()
 	t.checkProjectKeys()
 	groups := t.groupServices()
 	jobs := map[string]*Job{}

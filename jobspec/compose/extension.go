@@ -7,17 +7,20 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
 const extensionKey = "x-cluster"
 
-// extension holds the settings of x-cluster. At the top level, only node and pool apply, as defaults.
+// extension holds the settings of x-cluster. At the top level, only paths applies, and node and
+// pool as defaults.
 type extension struct {
 	hosts      []string // of an ingress route
 	port       int      // that the route leads to; 0: the service's first
 	node, pool string
+	paths      string // see Input.Paths
 }
 
 // serviceExtension returns the service's settings over the project's.
@@ -40,8 +43,12 @@ func (t *translator) readExtension(at []string, all types.Extensions) (x extensi
 		key := append(slices.Clone(at), name)
 		values, ok := scalars(settings[name])
 		switch {
+		case !ofService && name == "paths":
+			if x.paths = strings.Join(values, ""); x.paths != PathsInPlace && x.paths != PathsCopied {
+				t.fail(key, "expected %s or %s", PathsInPlace, PathsCopied)
+			}
 		case !ofService && name != "node" && name != "pool":
-			t.fail(key, "unknown key: at the top level, the keys are node and pool")
+			t.fail(key, "unknown key: at the top level, the keys are node, pool and paths")
 		case !slices.Contains([]string{"host", "port", "node", "pool"}, name):
 			t.fail(key, "unknown key: the keys are host, port, node and pool")
 		case !ok || len(values) == 0 || len(values) > 1 && name != "host":

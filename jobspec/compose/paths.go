@@ -1,9 +1,11 @@
-// This file decides what a bind mount becomes: a volume, shipped files, or a path on one node.
+// This file decides what a bind mount becomes: a volume, shipped files, or a path on one node. See also
+// in_place.go.
 
 package compose
 
 import (
 	"cmp"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -55,11 +57,16 @@ func (t *translator) findWritablePaths() {
 	for name, s := range t.all {
 		_, enabled := t.Project.Services[name]
 		for _, v := range s.Volumes {
-			if v = t.asBind(v); v.Type == types.VolumeTypeBind && !v.ReadOnly && (enabled || path.Clean(v.Source) != ".") {
+			if v = t.asBind(v); v.Type != types.VolumeTypeBind {
+				continue
+			}
+			t.result.BindSources = append(t.result.BindSources, path.Clean(v.Source))
+			if !v.ReadOnly && (enabled || path.Clean(v.Source) != ".") {
 				t.writable[path.Clean(v.Source)] = true
 			}
 		}
 	}
+	slices.Sort(t.result.BindSources)
 }
 
 // volumeRoot returns the path whose volume holds the source, or "" if none does. A recorded decision
@@ -70,7 +77,7 @@ func (t *translator) volumeRoot(source string) (root string) {
 		if t.Record.Paths[at].Storage == InVolume {
 			return at
 		}
-		if t.writable[at] && (isRelative(at) || t.PathsAsVolumes && !belongsToHost(at)) {
+		if t.writable[at] && (isRelative(at) || t.PathsAsVolumes && !belongsToHost(at)) && !t.staysInPlace(at) {
 			root = at
 		}
 	}
@@ -83,6 +90,8 @@ func (t *taskBuilder) bindMount(at []string, m types.ServiceVolumeConfig) {
 	switch root := t.volumeRoot(source); {
 	case len(source) > 1 && source[1] == ':' || strings.HasPrefix(source, `\\`):
 		t.fail(at, "%s is a Windows path, and nodes run Linux: use a relative path or a named volume", m.Source)
+	case t.staysInPlace(source) && t.canMountInPlace(m):
+		t.mountInPlace(at, m, mustExist)
 	case root != "" && (t.writable[source] || t.Record.Paths[source].Storage != Shipped):
 		t.pathVolume(at, m, root, mustExist)
 	case isRelative(source) && mustExist && t.Files.Kind(source) == Missing:
@@ -98,8 +107,12 @@ func (t *taskBuilder) bindMount(at []string, m types.ServiceVolumeConfig) {
 func (t *taskBuilder) pathVolume(at []string, m types.ServiceVolumeConfig, root string, mustExist bool) {
 	source, decided := path.Clean(m.Source), t.result.Record.Paths[root]
 	if decided.Storage != InVolume {
-		decided = Path{Storage: InVolume, Kind: t.Files.Kind(root), Volume: t.Project.Name + "_" + uniqueSlug(root, 48)}
+		decided = Path{Storage: InVolume, Kind: t.Files.Kind(root), Volume: t.pathVolumeName(root)}
 		t.result.Record.Paths[root] = decided
+	}
+	if t.Paths == PathsInPlace && decided.Seeded {
+		t.warn(at, "%s stays in volume %q, which has what containers have written: to use the path itself, "+
+			"extract `cluster volume backup` there, run `down`, and delete the volume", root, decided.Volume)
 	}
 	if mustExist && !decided.Seeded && isRelative(source) && t.Files.Kind(source) == Missing {
 		t.fail(at, "%s does not exist: create it, or set create_host_path", source)
@@ -114,12 +127,22 @@ func (t *taskBuilder) pathVolume(at []string, m types.ServiceVolumeConfig, root 
 		subpath = source[len(root)+1:]
 	}
 	t.warnOfSeparateVolumes(at, source, root)
-	t.addVolume(&Volume{Name: decided.Volume, Path: root})
+	t.addVolume(&Volume{Name: decided.Volume, Path: root, Replication: t.ToVolumes[root]})
 	if v := t.result.Volumes[decided.Volume]; source != root && !slices.Contains(v.Subpaths, subpath) {
 		v.Subpaths = append(v.Subpaths, subpath)
 	}
 	creates := source != root && t.Files.Kind(source) == Missing // a node creates the subpath only with write access
 	t.mountVolume(decided.Volume, m, subpath, !creates && t.onlyReads(t.result.Volumes[decided.Volume], m.ReadOnly))
+}
+
+// pathVolumeName returns the name for a path's new volume. A path that was renamed keeps the usual one.
+func (t *translator) pathVolumeName(root string) string {
+	for text := root; ; text += "/" {
+		name := t.Project.Name + "_" + uniqueSlug(text, 48)
+		if !slices.ContainsFunc(slices.Collect(maps.Values(t.result.Record.Paths)), func(p Path) bool { return p.Volume == name }) {
+			return name
+		}
+	}
 }
 
 // warnOfSeparateVolumes warns if a directory contains a path that is stored in another volume than

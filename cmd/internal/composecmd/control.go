@@ -26,8 +26,8 @@ func lifecycleCommands(app *cli.App) []*cli.Command {
 func composeDown(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "down", Short: "stop and remove a project's services, and keep its data", Args: "[SERVICE…]", MaxArgs: -1,
-		Long: "Services stop before those that they depend on. Host paths, external volumes and the files of\n" +
-			"NFS and SMB volumes with driver_opts are never deleted.",
+		Long: "Services stop before those that they depend on. Host paths, paths in place, external volumes\n" +
+			"and the files of NFS and SMB volumes with driver_opts are never deleted.",
 		Example: "cluster compose down\ncluster compose down -v\ncluster compose -p shop down",
 		Flags: composeFlags(
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete the volumes that the project created, with their data"},

@@ -29,6 +29,7 @@ import (
 // newEngine returns the project's engine. client is nil for a command that needs no agent.
 func (p *composeProject) newEngine(client deploy.Client) *deploy.Engine {
 	terms := deploy.Terms{Name: "-p", NameKey: "the key name", Node: "--node NAME", Reseed: "--reseed",
+		InPlace: "--paths in-place", CopyPaths: "--paths copy",
 		PurgeJob: func(key cluster.JobKey) string { return p.JobCommand("stop -purge", key) }}
 	if cli.FindFlag(p.Command.Flags, "reseed") == nil {
 		terms.Reseed += " to `cluster compose up`"
@@ -46,7 +47,7 @@ func (p *composeProject) lockHolder() string {
 
 func (p *composeProject) translator() *composefile.Translator {
 	t := &composefile.Translator{Project: p.source, Files: p.files, Namespace: p.namespace, Offline: p.client == nil,
-		PathsAsVolumes: p.Bool("paths-as-volumes")}
+		PathsAsVolumes: p.Bool("paths-as-volumes"), LocalNode: p.localNode()}
 	if p.IsSet("use-ingress") {
 		t.UseIngress = new(p.Bool("use-ingress"))
 	}
@@ -128,6 +129,8 @@ func (p *composeProject) printEvent(event deploy.Event) {
 			p.Out.Line("Deleted volume %s", e.Name)
 		case deploy.VolumeUnregistered:
 			p.Out.Line("Unregistered volume %s; its files stay on the file server", e.Name)
+		case deploy.DirectoryUnregistered:
+			p.Out.Line("Unregistered volume %s; its directory stays", e.Name)
 		case deploy.ContainerRestarted:
 			p.Out.Line("%s: %s restarted", p.Out.Clock(), e.Name)
 		}

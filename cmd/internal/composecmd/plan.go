@@ -122,6 +122,8 @@ func (p *composeProject) printVolumePlan(plan *project.Plan) {
 			place = "in class " + v.Class + formatSharing(v.Sharing.To)
 		}
 		switch isNew, copied := v.IsNew(), v.Seed != nil && len(v.Seed.Files) > 0; {
+		case v.HostPath != "":
+			p.printNewDirectory(plan, v)
 		case v.Sharing != nil && !project.IsSharedClass(v.Class):
 			p.Out.Line("%s", describeSharing(v.Name, v.Sharing))
 		case v.Replication != nil:

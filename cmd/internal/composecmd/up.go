@@ -46,7 +46,7 @@ func deploymentFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
 		&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
 		yesFlag(),
-	}, translationFlags())...)
+	}, pathFlags(), translationFlags())...)
 }
 
 func noDepsFlag() cli.Flag {
@@ -132,7 +132,11 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 	if err != nil {
 		return false, err
 	}
-	in := p.input(p.translator())
+	source := p.translator()
+	if err := p.choosePaths(source); err != nil {
+		return false, err
+	}
+	in := p.input(source)
 	if dryRun {
 		return p.previewPlan(in, request)
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/tasklog"
@@ -95,9 +97,9 @@ func (p *composeProject) attachToPlan(plan *project.Plan, failure error) error {
 	if err != nil {
 		return err
 	}
-	logs := make(chan error, 1)
+	var logs errgroup.Group
 	printed := slices.DeleteFunc(slices.Clone(services), func(s deploy.Service) bool { return !p.printsLogs(s.Name) })
-	go func() { logs <- p.followLogs(printed) }()
+	logs.Go(func() error { return p.followLogs(printed) })
 
 	services = slices.DeleteFunc(services, func(s deploy.Service) bool { // as with Compose, dependencies keep running
 		return p.NArg() > 0 && !slices.Contains(p.Args().Slice(), s.Name) && s.Name != p.String("exit-code-from")
@@ -117,7 +119,7 @@ func (p *composeProject) attachToPlan(plan *project.Plan, failure error) error {
 		err = p.withStopTimeout(func() error { return p.engine.Stop(ctx, ids) })
 	}
 	drain := time.AfterFunc(logDrainTimeout, cancel)
-	if logErr := <-logs; logErr != nil {
+	if logErr := logs.Wait(); logErr != nil {
 		p.Out.Warn("cannot print all logs: %v", logErr)
 	}
 	drain.Stop()
