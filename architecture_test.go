@@ -153,8 +153,8 @@ var libraryUsers = map[string][]string{
 	"github.com/miekg/dns":                 {"agent/certificate", "agent/dns", "e2e", "e2e/fleet", "e2e/load"},
 	"github.com/anishathalye/porcupine":    {"e2e"},
 	"github.com/minio/minio-go/v7":         {"agent/bucket"},
-	"github.com/moby/moby/api":             {"driver/docker", "driver/builtin"},
-	"github.com/moby/moby/client":          {"driver/docker"},
+	"github.com/moby/moby/api":             {"cmd/internal/dockerproject", "driver/docker", "driver/builtin"},
+	"github.com/moby/moby/client":          {"cmd/internal/dockerproject", "driver/docker"},
 	"github.com/coder/websocket":           {"internal/execstream", "agent/ingress", "server/api"},
 	"github.com/pires/go-proxyproto":       {"agent/ingress"},
 	"github.com/prometheus/common":         {"agent/ingress", "cluster/figure"}, // tests only

@@ -46,7 +46,8 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 	a.plan.Record = plan.Record.Clone()
 	apply := func(ctx context.Context) error {
 		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.noteCredentials, a.awaitReplicas,
-			a.stopReseededJobs, a.seedVolumes, a.setBackupPolicies, a.pushFiles, a.removeOrphans, a.startJobs,
+			a.stopDockerContainers, a.importVolumes, a.stopReseededJobs, a.seedVolumes,
+			a.setBackupPolicies, a.pushFiles, a.removeOrphans, a.startJobs,
 			a.unregisterDirectories, a.prune)
 	}
 	if !plan.Writes() {

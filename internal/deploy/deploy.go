@@ -38,6 +38,7 @@ type Terms struct {
 	Node               string // sets Request.Node
 	Reseed             string // sets Request.Reseed
 	InPlace, CopyPaths string // keep new paths in place, and do not
+	FromDocker         string // sets Request.FromDocker
 	// PurgeJob returns the command that removes a job. If nil, a generic one is used.
 	PurgeJob func(cluster.JobKey) string
 }
@@ -50,6 +51,7 @@ type Input struct {
 	CheckTasks func(*cluster.Job) (invalid, warnings cluster.Problems)
 	Uploader   Uploader // Plan needs it only with Request.Reseed
 	Builder    Builder  // only Apply needs it, for a plan with builds
+	Docker     Docker   // may be nil
 }
 
 // Engine acts on one project. It is not safe for concurrent use, but any number of engines can act on

@@ -33,16 +33,18 @@ type Step string
 
 // The kinds of steps.
 const (
-	ImageBuilt            Step = "image-built"
-	FilesPushed           Step = "files-pushed"
-	ImageRemoved          Step = "image-removed"
-	VolumeCreated         Step = "volume-created"
-	VolumeProvisioned     Step = "volume-provisioned" // its replicas are created, or it is converted
-	VolumeSeeded          Step = "volume-seeded"
-	VolumeDeleted         Step = "volume-deleted"
-	VolumeUnregistered    Step = "volume-unregistered"    // the files of its share stay
-	DirectoryUnregistered Step = "directory-unregistered" // a volume whose directory stays
-	ContainerRestarted    Step = "container-restarted"
+	ImageBuilt             Step = "image-built"
+	FilesPushed            Step = "files-pushed"
+	ImageRemoved           Step = "image-removed"
+	VolumeCreated          Step = "volume-created"
+	VolumeProvisioned      Step = "volume-provisioned" // its replicas are created, or it is converted
+	VolumeSeeded           Step = "volume-seeded"
+	VolumeDeleted          Step = "volume-deleted"
+	VolumeUnregistered     Step = "volume-unregistered"    // the files of its share stay
+	DirectoryUnregistered  Step = "directory-unregistered" // a volume whose directory stays
+	VolumeImported         Step = "volume-imported"        // from Docker Engine
+	DockerContainerStopped Step = "docker-container-stopped"
+	ContainerRestarted     Step = "container-restarted"
 )
 
 // ServiceChanged reports the new status of a service.

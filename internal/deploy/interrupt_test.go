@@ -51,6 +51,8 @@ var interruptScenarios = map[string]interruptScenario{
 		[]string{`rows:seed\+row\+row settings:changed\]`, `shop-db.*running`, `shop-web.*starts=2`}},
 	"conversion to a volume": {(*fixture).deployStateInPlace, convertState,
 		[]string{`shop_state-\w+: ready on b, map\[rows:seed\+row settings:old\]`, `shop-db.*running`, `!volume shop_\S+-state-`}},
+	"takeover": {(*fixture).runInDocker, takeOver,
+		[]string{`shop_data: ready on ., map\[rows:orders\+row\]`, `shop_db-cache\S+: ready on ., map\[rows:cached\+row\]`, `"Format":1`}},
 	"rebuild and prune": {buildOften, upWith(project.Request{Rebuild: true}),
 		[]string{`shop-db.*starts=1`, `shop-web.*starts=2`, `image .*build-last`, `image .*build-1`, `!image .*build-2`}},
 	"orphan": {edited("compose.yaml", dbOnly), upWith(project.Request{RemoveOrphans: true}),

@@ -22,6 +22,7 @@ type planner struct {
 	unfinished  map[string]bool           // those whose creation was interrupted
 	newVolumes  map[string]cluster.ID     // the node for each volume to create
 	secondaries map[string]cluster.ID     // and for its second replica, if that is known
+	docker      takeover
 
 	classes          []api.StorageClass // see storageClasses
 	classesRead      bool
@@ -38,10 +39,9 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
 	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
-		p.checkOwnership, p.checkStorage, p.planSharing,
-		p.planOrphans, p.adoptPaths, p.planDirectories, p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate,
-		p.checkPlacements, p.planImages, p.planVolumes, p.checkOtherProjects,
-		p.planReplication, p.planBackups, p.planJobs)
+		p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans, p.adoptPaths, p.planDirectories, p.inspectDocker,
+		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate, p.checkPlacements, p.planImages,
+		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ func (p *planner) isMissing(name string) bool {
 	if _, exists := p.volumes[name]; exists {
 		return p.unfinished[name]
 	}
-	return p.bundle.Volumes[name] == nil || !p.bundle.Volumes[name].External
+	return p.bundle.Volumes[name] == nil || !p.bundle.Volumes[name].External || p.importsExternal(name)
 }
 
 // usedVolumes returns the volumes of the selected jobs, sorted by name.
@@ -105,7 +105,7 @@ func (p *planner) planVolumes(ctx context.Context) (err error) {
 		if node := p.newVolumes[v.Name]; !node.IsZero() && step.Sharing == nil {
 			step.CreateOn, step.NodeName = node, p.nodeName(ctx, node)
 		}
-		if step.IsNew() {
+		if step.IsNew() && !v.External {
 			p.plan.Record.Volumes = appendUnique(p.plan.Record.Volumes, v.Name)
 		}
 		if step.IsNew() && v.Directory != nil {

@@ -22,6 +22,7 @@ type Request struct {
 	NoRecreate           bool       `json:",omitempty"` // replace no container that runs, whatever has changed
 	Rerun                bool       `json:",omitempty"` // run the services again that have completed
 	NoStart              bool       `json:",omitempty"` // register the changed jobs as stopped
+	FromDocker           bool       `json:",omitempty"` // stop the project in Docker Engine, and copy its volumes
 	Reseed               bool       `json:",omitempty"` // copy changed local files into their volumes again
 	Rebuild              bool       `json:",omitempty"` // build images even if the cluster has them
 	Pull                 bool       `json:",omitempty"` // look up the tags that are pinned, too
@@ -58,6 +59,7 @@ const (
 	ConfirmOverwrite     ConfirmationKind = "overwrite"      // local files replace what containers wrote
 	ConfirmDeleteFiles   ConfirmationKind = "delete-files"   // files that were deleted locally leave their volume
 	ConfirmSeparateCopy  ConfirmationKind = "separate-copy"  // another volume has newer data from the same files
+	ConfirmDocker        ConfirmationKind = "docker"         // Docker Engine keeps data of the project, or writes to it
 	ConfirmEngineVolume  ConfirmationKind = "engine-volume"  // a volume leaves Docker Engine
 	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"
 )
@@ -75,9 +77,11 @@ type Plan struct {
 	// Record is stored before the remaining steps, so that a later run keeps its decisions.
 	Record  Record
 	Volumes []VolumeStep `json:",omitempty"` // all that Jobs use, sorted by name
-	Remove  []string     `json:",omitempty"` // the IDs of orphans
-	Jobs    []JobStep    // dependencies first
-	Prune   bool         `json:",omitempty"` // finally, remove the pushed images that no job needs
+	// DockerContainers are stopped before files are copied; see Request.FromDocker.
+	DockerContainers []DockerContainer `json:",omitempty"`
+	Remove           []string          `json:",omitempty"` // the IDs of orphans
+	Jobs             []JobStep         // dependencies first
+	Prune            bool              `json:",omitempty"` // finally, remove the pushed images that no job needs
 
 	Pins        []PinStep  `json:",omitempty"`
 	KeptOrphans []string   `json:",omitempty"` // job IDs
@@ -87,13 +91,14 @@ type Plan struct {
 
 // VolumeStep creates a volume, copies files into it and changes its settings, each if needed.
 type VolumeStep struct {
-	Name     string
-	Path     string        `json:",omitempty"` // see Volume.Path
-	CreateOn cluster.ID    `json:",omitzero"`  // the node; zero if the volume exists, is external or is shared
-	NodeName string        `json:",omitempty"` // of CreateOn
-	HostPath string        `json:",omitempty"` // the directory to register instead of creating one
-	Seed     *Seed         `json:",omitempty"`
-	Backup   *BackupChange `json:",omitempty"`
+	Name      string
+	Path      string        `json:",omitempty"` // see Volume.Path
+	CreateOn  cluster.ID    `json:",omitzero"`  // the node; zero if the volume exists, is external or is shared
+	NodeName  string        `json:",omitempty"` // of CreateOn
+	ImportDir string        `json:",omitempty"` // the directory of the volume in Record.Imports, if it is still to be copied
+	HostPath  string        `json:",omitempty"` // the directory to register instead of creating one
+	Seed      *Seed         `json:",omitempty"`
+	Backup    *BackupChange `json:",omitempty"`
 
 	Replication *ReplicationChange `json:",omitempty"`
 
@@ -107,7 +112,7 @@ type VolumeStep struct {
 func (v VolumeStep) IsNew() bool { return !v.CreateOn.IsZero() || v.Sharing != nil && v.Sharing.New }
 
 func (v VolumeStep) hasChanges() bool {
-	return v.Seed != nil || v.Backup != nil || v.Replication != nil || v.Sharing != nil
+	return v.Seed != nil || v.ImportDir != "" || v.Backup != nil || v.Replication != nil || v.Sharing != nil
 }
 
 // BackupChange replaces a volume's own backup policy. nil stands for no policy.
@@ -176,14 +181,14 @@ type GroupChange struct {
 // HasChanges reports whether the plan changes a job, or a volume's content or settings.
 // Builds do not count.
 func (p *Plan) HasChanges() bool {
-	return len(p.Remove) > 0 ||
+	return len(p.Remove)+len(p.DockerContainers) > 0 ||
 		slices.ContainsFunc(p.Volumes, VolumeStep.hasChanges) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool { return j.Action != ActionNone })
 }
 
 // Writes reports whether applying the plan writes anything to the cluster.
 func (p *Plan) Writes() bool {
-	return len(p.Builds)+len(p.Remove) > 0 || p.Prune || p.Record.Digest() != p.RecordDigest ||
+	return len(p.Builds)+len(p.Remove)+len(p.DockerContainers) > 0 || p.Prune || p.Record.Digest() != p.RecordDigest ||
 		slices.ContainsFunc(p.Volumes, func(v VolumeStep) bool { return v.hasChanges() || v.IsNew() || v.NoteCredentials }) ||
 		slices.ContainsFunc(p.Jobs, func(j JobStep) bool {
 			return j.PushFiles || !j.OneOff && (j.Action != ActionNone || j.StoreSecrets || j.PruneSecrets)

@@ -35,6 +35,8 @@ type Record struct {
 	// InPlace means that further paths stay in place. Directories has the volumes of such paths, by name.
 	InPlace     bool                     `json:",omitempty"`
 	Directories map[string]NodeDirectory `json:",omitempty"`
+	// Imports has, by name, the volumes that are filled from Docker Engine.
+	Imports map[string]Import `json:",omitempty"`
 	// BackupPolicies lists the volumes whose backup policy the project has set, and may remove.
 	BackupPolicies []string `json:",omitempty"`
 	// Shared has the access mode of each volume that is or will be shared, or "" if it has none.
@@ -147,7 +149,8 @@ func DecodeRecord(text string) (Record, error) {
 
 // Encode returns the JSON of the record.
 func (r Record) Encode() string {
-	if r.Format = 1; r.InPlace || len(r.Directories) > 0 {
+	importing := slices.ContainsFunc(slices.Collect(maps.Values(r.Imports)), func(i Import) bool { return !i.Done })
+	if r.Format = 1; r.InPlace || len(r.Directories) > 0 || importing {
 		r.Format = recordFormat
 	}
 	text, _ := json.Marshal(r) // none of its types can fail
@@ -175,6 +178,7 @@ func (r *Record) ForgetVolume(name string) {
 	r.ForgetBackupPolicy(name)
 	delete(r.Shared, name)
 	delete(r.Directories, name)
+	delete(r.Imports, name)
 	maps.DeleteFunc(r.Paths, func(_ string, p Path) bool { return p.Volume == name })
 }
 
@@ -200,7 +204,7 @@ func (r Record) Clone() Record {
 	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
 	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
 	r.BackupPolicies, r.EngineVolumes = slices.Clone(r.BackupPolicies), slices.Clone(r.EngineVolumes)
-	r.Directories = cloneMap(r.Directories)
+	r.Directories, r.Imports = cloneMap(r.Directories), cloneMap(r.Imports)
 	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	return r

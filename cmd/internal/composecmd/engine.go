@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/cmd/internal/dockerproject"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
@@ -29,10 +30,11 @@ import (
 // newEngine returns the project's engine. client is nil for a command that needs no agent.
 func (p *composeProject) newEngine(client deploy.Client) *deploy.Engine {
 	terms := deploy.Terms{Name: "-p", NameKey: "the key name", Node: "--node NAME", Reseed: "--reseed",
-		InPlace: "--paths in-place", CopyPaths: "--paths copy",
+		InPlace: "--paths in-place", CopyPaths: "--paths copy", FromDocker: "--from-docker",
 		PurgeJob: func(key cluster.JobKey) string { return p.JobCommand("stop -purge", key) }}
 	if cli.FindFlag(p.Command.Flags, "reseed") == nil {
 		terms.Reseed += " to `cluster compose up`"
+		terms.FromDocker += " to `cluster compose up`"
 	}
 	return deploy.New(deploy.Config{Name: p.name, Namespace: p.namespace, Client: client, Holder: p.lockHolder(),
 		LockTimeout: p.waitTimeout(), Terms: terms, OnEvent: p.printEvent})
@@ -56,6 +58,7 @@ func (p *composeProject) translator() *composefile.Translator {
 
 func (p *composeProject) input(source project.Source) deploy.Input {
 	return deploy.Input{Source: source, Files: p.files, Uploader: p, Builder: p.newBuilder(),
+		Docker: dockerproject.Engine{Host: p.App.Getenv("DOCKER_HOST")},
 		CheckTasks: func(job *cluster.Job) (invalid, warnings cluster.Problems) {
 			found := agent.CheckTasks(job, p.App.Drivers)
 			return slices.Concat(found.Wrong, found.Later), found.Odd
@@ -131,6 +134,10 @@ func (p *composeProject) printEvent(event deploy.Event) {
 			p.Out.Line("Unregistered volume %s; its files stay on the file server", e.Name)
 		case deploy.DirectoryUnregistered:
 			p.Out.Line("Unregistered volume %s; its directory stays", e.Name)
+		case deploy.DockerContainerStopped:
+			p.Out.Line("%s: Docker's container %s stopped", p.Out.Clock(), e.Name)
+		case deploy.VolumeImported:
+			p.Out.Line("%s: volume %s copied from Docker Engine", p.Out.Clock(), e.Name)
 		case deploy.ContainerRestarted:
 			p.Out.Line("%s: %s restarted", p.Out.Clock(), e.Name)
 		}

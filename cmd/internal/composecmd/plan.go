@@ -47,6 +47,13 @@ func (p *composeProject) printPlan(plan *project.Plan, diffs bool) {
 		rows = append(rows, []string{project.ServiceName(p.name, id), "remove", "", "", "its volumes are kept"})
 	}
 	p.Out.Table(rows)
+	var containers []string
+	for _, c := range plan.DockerContainers {
+		containers = append(containers, c.Name)
+	}
+	if len(containers) > 0 {
+		p.Out.Line("Stop in Docker Engine: %s", strings.Join(containers, ", "))
+	}
 	p.printVolumePlan(plan)
 	p.printHostPaths(plan)
 	p.printPins(plan)
@@ -136,6 +143,9 @@ func (p *composeProject) printVolumePlan(plan *project.Plan) {
 			p.Out.Line("New volume %s %s", v.Name, place)
 		case copied:
 			p.Out.Line("Copy from %s into volume %s: %s", project.DisplayPath(v.Path), v.Name, v.Seed)
+		}
+		if v.ImportDir != "" {
+			p.Out.Line("Copy Docker's volume %s into volume %s", plan.Record.Imports[v.Name].From, v.Name)
 		}
 		switch b := v.Backup; {
 		case b == nil:

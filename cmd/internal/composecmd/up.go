@@ -4,6 +4,7 @@
 package composecmd
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -44,6 +45,7 @@ func deploymentFlags(more ...cli.Flag) []cli.Flag {
 		&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
 		&cli.StringSliceFlag{Name: "scale", Usage: "run `SERVICE=N` replicas (repeatable)"},
 		&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
+		&cli.BoolFlag{Name: "from-docker", Usage: "stop the project in Docker Engine on this host, and copy its volumes"},
 		&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
 		yesFlag(),
 	}, pathFlags(), translationFlags())...)
@@ -63,7 +65,7 @@ func composeUp(app *cli.App) *cli.Command {
 			"Exit status: 0 success, 1 error, 2 a service failed, 130 interrupted (started services continue).\n" +
 			"With --exit-code-from or --abort-on-container-*, it is that of the container.",
 		Example: "cluster compose up\ncluster compose -f compose.yaml -f prod.yaml up -d\ncluster compose up --dry-run\n" +
-			"cluster compose up --build --scale web=3 web\ncluster compose up --exit-code-from tests",
+			"cluster compose up --build --scale web=3 web\ncluster compose up --from-docker --paths in-place\ncluster compose up --exit-code-from tests",
 		Flags: deploymentFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "wait only for what other services depend on"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until all services are healthy, also with -d"},
@@ -148,6 +150,9 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 		plan, err = p.planAndApply(in, request, func(plan *project.Plan) { p.printPlan(plan, false) })
 		return err
 	})
+	if plan != nil && len(plan.DockerContainers) > 0 {
+		defer p.Out.Line("Docker's volumes are unchanged. To go back to them, run `cluster compose down` and `docker compose up -d --force-recreate`")
+	}
 	switch {
 	case attaches(c) && plan != nil:
 		return true, p.attachToPlan(plan, err)
@@ -187,7 +192,10 @@ func (p *composeProject) upRequest(services []string) (r project.Request, err er
 		RemoveOrphans: p.isEnabled("remove-orphans", "COMPOSE_REMOVE_ORPHANS"), Recreate: p.Bool("force-recreate"),
 		Reseed: p.Bool("reseed"), Rebuild: p.Bool("build"), Pull: p.String("pull") == "always",
 		RecreateDependencies: p.Bool("always-recreate-deps"), NoRecreate: p.Bool("no-recreate"), Rerun: attaches(p.Context),
-		NoStart: p.Bool("no-start") || p.Command.Name == createCommandName}
+		NoStart: p.Bool("no-start") || p.Command.Name == createCommandName, FromDocker: p.Bool("from-docker")}
+	if r.FromDocker && len(services) > 0 {
+		return r, errors.New("--from-docker applies to the whole project: omit the services")
+	}
 	if err := p.checkAttachFlags(); err != nil {
 		return r, err
 	}
