@@ -77,7 +77,8 @@ func (b *jobBuilder) hostResources() (devices, paths []string) {
 		}
 		for _, m := range b.serviceMounts(b.all[name], map[string]bool{}) {
 			v := b.asBind(m.ServiceVolumeConfig)
-			if source := path.Clean(v.Source); v.Type == types.VolumeTypeBind && !isRelative(source) && !belongsToHost(source) && b.volumeRoot(source) == "" {
+			if source := path.Clean(v.Source); v.Type == types.VolumeTypeBind && !isRelative(source) && !belongsToHost(source) &&
+				b.volumeRoot(source) == "" && !b.staysInPlace(source) {
 				paths = append(paths, source)
 			}
 		}

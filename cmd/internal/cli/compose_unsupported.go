@@ -27,6 +27,7 @@ var ComposeUnsupported = []UnsupportedUsage{
 	{"build", []string{"check", "print"}, "use `docker compose build` with this flag, which needs no cluster"},
 	{"exec", []string{"privileged"}, "set `privileged` or `cap_add` in the service, or use `cluster compose run --cap-add NAME SERVICE`"},
 	{"run", []string{"use-aliases"}, "start the command as a service with `cluster compose up SERVICE`"},
+	{"up", []string{"renew-anon-volumes", "V"}, "run `cluster compose rm --stop --volumes SERVICE`, then `cluster compose up`"},
 	{"up", []string{"watch", "w"}, "run `cluster compose up --build` after each change"},
 }
 

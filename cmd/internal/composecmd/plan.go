@@ -83,6 +83,9 @@ func formatNote(j project.JobStep) string {
 	if j.Restart.Cause != "" {
 		notes = append(notes, formatRestart(j.Restart))
 	}
+	if keys := newlyAppliedKeys(j.Diff); len(keys) > 0 {
+		notes = append(notes, "now applies "+strings.Join(keys, ", "))
+	}
 	for _, g := range j.Groups {
 		switch {
 		case j.Type == cluster.JobTypeBatch || j.Type == cluster.JobTypeSysBatch:
