@@ -1,8 +1,8 @@
 // This file lets the node serve DNS on port 53 without binding it, so that a task on the host network
 // can listen on port 53 of all addresses.
 //
-// The rules rewrite the port of each packet, after every firewall on the way in and before them on the
-// way out. Unlike with NAT, conntrack and the firewalls therefore see only port 53.
+// The rules rewrite the port of each packet, after all firewalls for inbound packets and before them
+// for outbound ones. Unlike with NAT, conntrack and the firewalls therefore see only port 53.
 
 package network
 

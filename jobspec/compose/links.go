@@ -15,7 +15,7 @@ func onDefaultBridge(s types.ServiceConfig) bool {
 	return s.NetworkMode == defaultBridge || s.NetworkMode == "default"
 }
 
-// linkNetworks attaches the job to the network of its own links, and to those of the services that link
+// linkNetworks attaches the job to the network for its links, and to those of the services that link
 // to it. They are internal, so that they give no member access to the outside.
 func (b *jobBuilder) linkNetworks(network *block) {
 	for _, name := range sortedKeys(b.all) {

@@ -39,7 +39,7 @@ func nodeAllow(app *cli.App) *cli.Command {
 		Name: "allow", Short: "allow a namespace privileged containers, capabilities or host paths",
 		Long: "Each node stores the permissions, and needs no restart. Nodes that join later do not get them. An\n" +
 			"explicit allow_privileged, allow_caps or volumes setting in a node's configuration takes precedence.\n" +
-			"Anyone who may submit jobs to the namespace gets this access to the hosts.",
+			"Every token that can submit jobs to the namespace gets this access to the hosts.",
 		Example: "cluster node allow -cap net_admin -read-only-path /srv/media\ncluster node allow -namespace home -node box-2 -privileged",
 		Flags:   permissionFlags(),
 		Run:     func(c *cli.Context) error { return changeAllowance(c, true) },
