@@ -74,12 +74,17 @@ func (e *Engine) WarnOfChangedPaths(ctx context.Context, files *projectdir.Files
 // planReseed returns nil if nothing has changed locally after all.
 func (p *planner) planReseed(ctx context.Context, v *project.Volume, decided project.Path, changes *projectdir.Changes) (*project.Seed, error) {
 	name := project.DisplayPath(v.Path)
-	merge, _, err := p.merge(ctx, v, p.volumes[v.Name].ID, decided, changes)
+	merge, listed, err := p.merge(ctx, v, p.volumes[v.Name].ID, decided, changes)
 	if err != nil {
 		return nil, fmt.Errorf("copy %s: %w", name, err)
 	}
 	if merge.Patch.IsEmpty() && len(changes.Names()) == 0 {
 		return nil, nil
+	}
+	skipped := slices.DeleteFunc(changes.Names(), func(file string) bool { return listed || isSubset([]string{file}, merge.Changed) })
+	if len(skipped) > 0 {
+		p.warn(warning("a server or the node of volume %q is too old to apply all changes in %s, so files keep their "+
+			"old owners and modes (%s): upgrade first, or change them in a container", v.Name, name, project.Seed{Files: skipped}))
 	}
 	if id := p.unselectedUser(v.Name); id != "" && !merge.OnlyCopies() {
 		return nil, fmt.Errorf("copy %s: service %q also uses volume %q, so no database can be replaced, and no file be removed or "+
@@ -141,7 +146,7 @@ func (t *translation) merge(ctx context.Context, v *project.Volume, id cluster.I
 	files, err := list(nil)
 	if errors.Is(err, errors.ErrUnsupported) {
 		if m = changes.MergeUnseen(); len(m.Databases) > 0 {
-			return m, false, fmt.Errorf("the database %s has changed, and the node of volume %q is too old to replace it as a whole: "+
+			return m, false, fmt.Errorf("the database %s has changed, and a server or the node of volume %q is too old to replace it as a whole: "+
 				"upgrade the servers and that node", m.Databases[0], v.Name)
 		}
 		return m, false, nil

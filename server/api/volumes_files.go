@@ -12,13 +12,14 @@ import (
 // VolumeFilesWrite extracts a tar archive over a volume's content. The state determines the node.
 var VolumeFilesWrite = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/files", Needs: WriteVolume, Kind: OnNode, Global: true}
 
-// The routes of `cluster compose up --reseed`, which servers and nodes up to 0.3.0 lack.
+// The routes of `cluster compose up --reseed`, which servers and nodes up to 0.3.0 lack. Those would
+// take any path below /v1/client/volume/ for NodeVolumeMake.
 var (
 	// VolumeFilesList lists a volume's files, or the digests of those in Names.
-	VolumeFilesList = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/listing", Needs: WriteVolume, Kind: OnNode, Global: true}
+	VolumeFilesList = Route{Method: "PUT", Path: "/v1/client/volume-files/{volume}/listing", Needs: WriteVolume, Kind: OnNode, Global: true}
 	// VolumeFilesPatch removes, replaces and changes the owners of files. Its body is a JSON object that
 	// names them, and then a backup stream with the new ones.
-	VolumeFilesPatch = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/patch", Needs: WriteVolume, Kind: OnNode, Global: true}
+	VolumeFilesPatch = Route{Method: "PUT", Path: "/v1/client/volume-files/{volume}/patch", Needs: WriteVolume, Kind: OnNode, Global: true}
 )
 
 // CopyToVolume extracts an uncompressed tar archive over the content of a dynamic volume, like
