@@ -20,13 +20,13 @@ var (
 // "path=PATH" or "read-only-path=PATH". It returns all that they then have, as a JSON array.
 func (c *Client) AllowOnNode(ctx context.Context, node cluster.ID, namespace string, permissions []string) (all json.RawMessage, err error) {
 	_, err = c.Put(ctx, NodeAllow.URL(namespace), allowanceQuery(node, permissions), nil, &all)
-	return all, err
+	return all, explainMissingRoute(err, "allowances")
 }
 
 // DisallowOnNode is the inverse of AllowOnNode. Without permissions, it removes all.
 func (c *Client) DisallowOnNode(ctx context.Context, node cluster.ID, namespace string, permissions []string) (all json.RawMessage, err error) {
 	_, err = c.Delete(ctx, NodeDisallow.URL(namespace), allowanceQuery(node, permissions), &all)
-	return all, err
+	return all, explainMissingRoute(err, "allowances")
 }
 
 func allowanceQuery(node cluster.ID, permissions []string) Query {
