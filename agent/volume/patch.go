@@ -128,7 +128,7 @@ func describeFile(root *os.Root, name string, readContent bool) (f filetree.File
 // whole stream is verified and on disk. The caller must hold the volume (see Hold), and no task may be
 // using it, because a task could redirect the writes with symlinks.
 func (m *Manager) Patch(ctx context.Context, id cluster.ID, p filetree.Patch, from io.Reader) (warning string, err error) {
-	if slices.ContainsFunc(slices.Concat(p.Remove, p.Copy), func(name filetree.Name) bool { return name == "." }) {
+	if slices.ContainsFunc(slices.Concat(p.Remove, p.Copy), func(name filetree.Name) bool { return name == "." || name == "" }) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "the top directory of a volume cannot be replaced: restore the volume instead")
 	}
 	r, err := m.lookup(id)

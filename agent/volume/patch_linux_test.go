@@ -62,6 +62,11 @@ func TestPatch(t *testing.T) {
 	if err := patch(filetree.Patch{Copy: []filetree.Name{"up/" + metadataFile}}, nil); cluster.CodeOf(err) != cluster.CodeRejected {
 		t.Errorf("a copy through a symlink returns %v, want a refusal", err)
 	}
+	for _, top := range []filetree.Name{".", ""} { // a JSON null becomes ""
+		if err := patch(filetree.Patch{Remove: []filetree.Name{"kept", top}}, nil); cluster.CodeOf(err) != cluster.CodeInvalid {
+			t.Errorf("removing %q returns %v, want a refusal", top, err)
+		}
+	}
 	if _, after := list(); after != before {
 		t.Errorf("failed patches leave %s, want %s", after, before)
 	}
