@@ -30,6 +30,10 @@ func (p *planner) planDirectories(ctx context.Context) error {
 			p.record.Paths[source].Storage == project.OnHost && node != p.record.Node {
 			return fmt.Errorf("keep %s in place: its data is on node %s: run this command there", source, p.record.NodeName)
 		}
+		if decided.Storage == project.InPlace && p.record.InPlace && !p.plan.Record.InPlace {
+			p.warn(warning("%s stays in place, because only new paths are copied: to copy it, pass --to-volume with that path",
+				project.DisplayPath(source)))
+		}
 	}
 	for _, name := range p.plan.Record.UnusedDirectories() {
 		if stub, exists := p.volumes[name]; exists && !p.isInPlace(ctx, stub) {

@@ -192,3 +192,13 @@ func TestDirectoryOfAnotherProjectIsNotCopiedInSilence(t *testing.T) {
 		})
 	}
 }
+
+func TestChoosingCopiesSaysWhatStaysInPlace(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployInPlace()
+		r := f.newRun().onNode(compose.PathsCopied)
+		if f.must(r.up()); !strings.Contains(r.warnings(), "./state stays in place") {
+			t.Errorf("warnings:\n%s", r.warnings())
+		}
+	})
+}

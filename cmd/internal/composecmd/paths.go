@@ -81,6 +81,7 @@ func (p *composeProject) choosePaths(t *composefile.Translator) error {
 	}
 	p.Out.Line("The project mounts %s.", strings.Join(sources, ", "))
 	p.Out.Line("  In place, containers use these very files, as with Docker, and their services always run on this node.")
+	p.Out.Line("  Other jobs in the namespace can then mount these directories, and the directory around each file.")
 	p.Out.Line("  Otherwise relative paths are copied into the cluster, and containers do not write to them.")
 	if p.Confirm("Keep them in place?") {
 		t.Paths = compose.PathsInPlace
