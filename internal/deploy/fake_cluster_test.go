@@ -333,6 +333,10 @@ func (c *fakeCluster) describe() string {
 				p.Stamp, p.Hash, p.CopiedFrom = "", "", ""
 				record.Paths[source] = p
 			}
+			for name, copied := range record.Imports {
+				copied.Stamp = ""
+				record.Imports[name] = copied
+			}
 			record.Revisions = nil
 			slices.Sort(record.Pushed)
 			slices.Sort(record.Volumes)

@@ -11,13 +11,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/project"
 )
 
 // Docker is the Docker Engine on the host that has a project's files.
 type Docker interface {
-	// Inspect returns the zero value if no engine runs.
+	// Inspect returns the project's containers and volumes, and the named volumes. It returns the zero
+	// value if no engine runs.
 	Inspect(ctx context.Context, name string, volumes []string) (project.DockerDeployment, error)
 	// Stop returns once the container has stopped, and will not start by itself.
 	Stop(context.Context, project.DockerContainer) error
@@ -53,12 +55,30 @@ func (p *planner) inspectDocker(ctx context.Context) (err error) {
 		p.warn(warning("cannot check whether Docker Engine on this host has data of the project: %v", err))
 	}
 	p.docker.sources = p.dockerSources(names)
+	for _, v := range p.usedVolumes() {
+		if _, found := p.docker.sources[v.Name]; found && v.External && p.volumes[v.Name].Name == "" && !p.request.FromDocker {
+			p.warn(warning("Docker Engine on this host has the external volume %q, whose data the services do not get: "+
+				"to copy it, pass %s instead of creating the volume", v.Name, p.config.Terms.FromDocker))
+		}
+	}
 	return nil
 }
 
 func (p *planner) awaitsImport(volume string) bool {
 	i, recorded := p.plan.Record.Imports[volume]
 	return recorded && !i.Done
+}
+
+// changedInDocker reports whether Docker's volume was written to after it was copied, as it is when a
+// project goes back to Docker. It also returns the current stamp, if that can be read.
+func (p *planner) changedInDocker(volume string) (stamp string, changed bool) {
+	copied := p.plan.Record.Imports[volume]
+	source, found := p.docker.Volumes[copied.From]
+	if !copied.Done || !found || source.Empty || source.Unreadable != "" {
+		return "", false
+	}
+	stamp, err := p.in.Files.Stamp(source.Dir)
+	return stamp, err != nil || stamp != copied.Stamp
 }
 
 // importsExternal reports whether the plan creates an external volume, because only Docker Engine has it.
@@ -121,12 +141,52 @@ func (p *planner) planTakeover(context.Context) error {
 		p.confirm(project.ConfirmDocker, "Docker Engine has data for which the project's files have no volume: %s. "+
 			"To keep it, add those paths to volumes. Start without it?", strings.Join(mounts, ", "))
 	}
+	p.reportUnselected()
 	return nil
+}
+
+// reportUnselected names the containers and volumes of the services that the plan does not start, such as
+// those of an inactive profile.
+func (p *planner) reportUnselected() {
+	var containers, volumes []string
+	for _, c := range p.plan.DockerContainers {
+		if c.Running && !p.replaces(c) {
+			containers = append(containers, c.Name)
+		}
+	}
+	if len(containers) > 0 {
+		p.confirm(project.ConfirmDocker, "No selected service replaces some of Docker's containers (%s). "+
+			"To move them too, select their services or profiles. Stop them anyway?", strings.Join(containers, ", "))
+	}
+	covered := slices.Collect(maps.Values(p.docker.sources))
+	for _, copied := range p.plan.Record.Imports {
+		covered = append(covered, copied.From)
+	}
+	for _, c := range p.docker.Containers {
+		if p.replaces(c) { // unmatchedMounts has the others
+			covered = slices.AppendSeq(covered, maps.Values(c.Volumes))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.docker.Volumes)) {
+		if !p.docker.Volumes[name].Empty && !slices.Contains(covered, name) {
+			volumes = append(volumes, name)
+		}
+	}
+	if len(volumes) > 0 {
+		p.warn(warning("no selected service mounts some of Docker's volumes (%s), so they are not copied: "+
+			"before you delete them, pass %s with their services or profiles", strings.Join(volumes, ", "), p.config.Terms.FromDocker))
+	}
+}
+
+// replaces reports whether a container is a replica of a selected service.
+func (p *planner) replaces(c project.DockerContainer) bool {
+	return c.Number > 0 && slices.ContainsFunc(p.selected, func(j *selectedJob) bool { return slices.Contains(j.Services, c.Service) })
 }
 
 func (p *planner) planImport(step *project.VolumeStep) error {
 	from, found := p.docker.sources[step.Name]
 	source, pending := p.docker.Volumes[from], p.awaitsImport(step.Name)
+	_, changed := p.changedInDocker(step.Name)
 	switch {
 	case !found && pending:
 		return fmt.Errorf("its copy is incomplete, and Docker Engine lacks volume %q: start Docker, or delete the cluster's volume",
@@ -136,11 +196,12 @@ func (p *planner) planImport(step *project.VolumeStep) error {
 	case source.Unreadable != "":
 		return fmt.Errorf("cannot read Docker's volume: %s: run this command as root on Docker's host", source.Unreadable)
 	case step.IsNew() || pending:
-	case source.Empty || p.plan.Record.Imports[step.Name].Done && len(p.plan.DockerContainers) == 0:
+	case source.Empty || p.plan.Record.Imports[step.Name].Done && !changed && len(p.plan.DockerContainers) == 0:
 		return nil
 	default:
-		return fmt.Errorf("the cluster has it already, with other data than Docker Engine: to replace that, delete it first, "+
-			"as `down -v` does; to keep it, stop Docker's containers and omit %s", p.config.Terms.FromDocker)
+		return fmt.Errorf("the cluster has it already, with other data than Docker Engine: to replace that, run `down` and "+
+			"`cluster volume delete%s %s`; to keep it, stop Docker's containers and omit %s",
+			p.namespaceArgument(), cluster.ShellWord(step.Name), p.config.Terms.FromDocker)
 	}
 	if len(source.Writers) > 0 {
 		return fmt.Errorf("container %s, which is not the project's, writes to it: stop that container first", source.Writers[0])
@@ -153,7 +214,7 @@ func (p *planner) planImport(step *project.VolumeStep) error {
 func (p *planner) unmatchedMounts() (mounts []string) {
 	matched := slices.Collect(maps.Values(p.docker.sources))
 	for _, c := range p.docker.Containers {
-		if j := p.bundle.Job(c.Service); j == nil || p.owns(j.ID) || c.Number == 0 {
+		if j := p.bundle.Job(c.Service); j == nil || p.owns(j.ID) || !p.replaces(c) {
 			continue
 		}
 		for _, target := range slices.Sorted(maps.Keys(c.Volumes)) {
@@ -183,8 +244,25 @@ func (p *planner) askAboutDocker() {
 	if len(left) > 0 {
 		p.confirm(project.ConfirmDocker, "Start without the data that Docker Engine has (%s)?", strings.Join(left, ", "))
 	}
+	p.askAboutNewerData()
 	if running && usesFiles {
 		p.confirm(project.ConfirmDocker, "Docker's containers can be writing to the project's files, so that a database gets corrupted. Use the files anyway?")
+	}
+}
+
+// askAboutNewerData asks once for each state of Docker's volumes.
+func (p *planner) askAboutNewerData() {
+	var newer []string
+	for _, step := range p.plan.Volumes {
+		if stamp, changed := p.changedInDocker(step.Name); changed {
+			copied := p.plan.Record.Imports[step.Name]
+			copied.Stamp = stamp
+			newer, p.plan.Record.Imports[step.Name] = append(newer, copied.From), copied
+		}
+	}
+	if len(newer) > 0 {
+		p.confirm(project.ConfirmDocker, "Docker's volumes have changed since the move (%s). To copy them again, delete the cluster's "+
+			"volumes and pass %s. Start without those changes?", strings.Join(newer, ", "), p.config.Terms.FromDocker)
 	}
 }
 
@@ -213,10 +291,14 @@ func (a *applier) importVolumes(ctx context.Context) error {
 			continue
 		}
 		from := a.record.Imports[step.Name].From
-		if err := a.upload(ctx, step.Name, filetree.Source{Path: step.ImportDir, Name: "."}); err != nil {
+		stamp, err := a.in.Files.Stamp(step.ImportDir)
+		if err == nil {
+			err = a.upload(ctx, step.Name, filetree.Source{Path: step.ImportDir, Name: "."})
+		}
+		if err != nil {
 			return fmt.Errorf("copy Docker's volume %q: %w", from, err)
 		}
-		a.record.Imports[step.Name] = project.Import{From: from, Done: true}
+		a.record.Imports[step.Name] = project.Import{From: from, Done: true, Stamp: stamp}
 		if err := a.saveRecord(ctx); err != nil {
 			return err
 		}

@@ -144,3 +144,63 @@ func TestPlainUpNeverStartsOnAnUnfinishedImport(t *testing.T) {
 		}
 	})
 }
+
+// goBackToDocker removes the services after a move. Docker then writes to its volume, and stops again.
+func (f *fixture) goBackToDocker() func() *testRun {
+	f.runInDocker()
+	f.must(takeOver(f.newRun()))
+	f.must(f.newRun().down(DownRequest{}))
+	f.write("docker/shop_data/rows", "newer orders")
+	return func() *testRun {
+		r := f.newRun()
+		r.withDocker().Containers = nil
+		return r
+	}
+}
+
+func TestSecondMoveDoesNotStartOnTheFirstCopy(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		newRun := f.goBackToDocker()
+		wantErrorText(t, newRun().upWith(fromDocker), "`cluster volume delete shop_data`")
+
+		r := newRun()
+		plan, err := r.plan(project.Request{})
+		if f.must(err); len(plan.Confirmations) != 1 || !strings.Contains(plan.Confirmations[0].Question, "since the move (shop_data)") {
+			t.Fatalf("confirmations = %v, want one about shop_data alone", plan.Confirmations)
+		}
+		f.must(r.apply(plan))
+		f.must(f.newRun().down(DownRequest{}))
+		if _, kinds := f.questions(newRun(), project.Request{}); kinds != "" {
+			t.Errorf("after the answer, the plan asks about %q again", kinds)
+		}
+	})
+}
+
+func TestTakeoverNamesWhatItLeavesBehind(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.runInDocker()
+		f.write("compose.yaml", strings.Replace(inDocker, "depends_on: [db]", "profiles: [web]", 1))
+		r := f.newRun()
+		d := r.withDocker()
+		d.Volumes["shop_uploads"], d.Volumes["shop_empty"] = project.DockerVolume{}, project.DockerVolume{Empty: true}
+		plan, err := r.plan(fromDocker)
+		if f.must(err); len(plan.Confirmations) != 1 || !strings.Contains(plan.Confirmations[0].Question, "(shop-web-1)") {
+			t.Errorf("confirmations = %v, want one about shop-web-1 alone", plan.Confirmations)
+		}
+		if !strings.Contains(r.warnings(), "(shop_uploads)") {
+			t.Errorf("warnings:\n%s", r.warnings())
+		}
+	})
+}
+
+func TestExternalVolumeInDockerIsPointedOut(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.runInDocker()
+		f.write("compose.yaml", strings.Replace(inDocker, "data: {}", "data: {external: true, name: shop_data}", 1))
+		r := f.newRun()
+		r.withDocker()
+		if _, err := r.plan(project.Request{}); !strings.Contains(r.warnings(), `has the external volume "shop_data"`) {
+			t.Errorf("error = %v, with the warnings:\n%s", err, r.warnings())
+		}
+	})
+}

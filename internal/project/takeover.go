@@ -36,4 +36,6 @@ type DockerVolume struct {
 type Import struct {
 	From string // the name of Docker's volume
 	Done bool   `json:",omitempty"`
+	// Stamp identifies the state of Docker's volume that was copied, or that the user has chosen to ignore.
+	Stamp string `json:",omitempty"`
 }

@@ -25,7 +25,11 @@ import (
 // inspectTimeout limits the delay that a hung engine adds to a deployment.
 const inspectTimeout = 15 * time.Second
 
-const labelPrefix = "com.docker.compose."
+const (
+	labelPrefix = "com.docker.compose."
+	// taskLabel marks the containers of the cluster's own tasks, which can have Compose's labels too.
+	taskLabel = "cluster.task"
+)
 
 // Engine implements deploy.Docker.
 type Engine struct {
@@ -66,7 +70,7 @@ func (e Engine) Inspect(ctx context.Context, name string, volumes []string) (d p
 	volumes, writers := slices.Clone(volumes), map[string][]string{}
 	for _, summary := range all.Items {
 		c := describe(summary)
-		if summary.Labels[labelPrefix+"project"] != name || c.Service == "" {
+		if summary.Labels[labelPrefix+"project"] != name || c.Service == "" || summary.Labels[taskLabel] != "" {
 			for _, m := range summary.Mounts {
 				if c.Running && m.RW {
 					writers[m.Name] = append(writers[m.Name], c.Name)
@@ -88,7 +92,8 @@ func (e Engine) Inspect(ctx context.Context, name string, volumes []string) (d p
 	listed, err := api.VolumeList(ctx, client.VolumeListOptions{})
 	d.Volumes = map[string]project.DockerVolume{}
 	for _, v := range listed.Items {
-		if slices.Contains(volumes, v.Name) && v.Driver == "local" && v.Options["device"] == "" {
+		wanted := slices.Contains(volumes, v.Name) || v.Labels[labelPrefix+"project"] == name
+		if wanted && v.Driver == "local" && v.Options["device"] == "" {
 			d.Volumes[v.Name] = describeVolume(v.Mountpoint, writers[v.Name])
 		}
 	}
