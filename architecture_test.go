@@ -70,7 +70,7 @@ var allowedImports = map[string][]string{
 	"internal/sharestatus": {"server/api"},
 	"server/ui":            {"internal/logmerge", "internal/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
 	"server/web":           {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
-	"e2e":                  {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport"},
+	"e2e":                  {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport", "e2e/internal/tutorial"},
 	"e2e/bench":            {"server/api"},
 	"e2e/parity":           {"server/api"},
 	"e2e/bench/failover":   {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
@@ -111,7 +111,7 @@ var allowedImports = map[string][]string{
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
-	"e2e/hosts":                   {"e2e/internal/vm", "e2e/fleet", "e2e/lan", "server/api"},
+	"e2e/hosts":                   {"e2e/internal/tutorial", "e2e/internal/vm", "e2e/fleet", "e2e/lan", "server/api"},
 	"e2e/internal/vm":             {"e2e/lan"},
 	"e2e/internal/cmd/testreport": {"e2e/internal/testreport"},
 	"agent/bucket/buckettest":     {"agent/bucket"},

@@ -8,118 +8,39 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/e2e/internal/tutorial"
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-const (
-	tutorialPage    = "../docs/getting-started/tutorial.md"
-	tutorialTimeout = 3 * time.Minute // for one step
-)
+const tutorialTimeout = 3 * time.Minute // for one step
 
-var (
-	tutorialHosts = []string{"laptop", "first", "second", "third"}
-	// stepHeader is the first line of a block: an optional file name, the hosts, and whether to poll.
-	stepHeader = regexp.MustCompile(`^# (?:(\S+) )?on (\w+(?: and \w+)*)(, until you see the output below)?\n`)
-)
+var tutorialPages = []string{"tutorial.md", "https-and-backups.md"}
 
-// tutorialStep is one block of the tutorial: commands to run or a file to write.
-type tutorialStep struct {
-	line   int
-	hosts  []string
-	file   string // "" for commands
-	text   string
-	poll   bool     // repeat the commands until the output matches
-	expect []string // lines of the output, in any order; … matches any text
-}
-
-// parseTutorial returns the steps of a page. A block that is neither a step nor the expected output
-// of one is an error, so the page cannot show anything that the test does not run.
-func parseTutorial(page string) ([]tutorialStep, error) {
-	var steps []tutorialStep
-	lines := strings.SplitAfter(page, "\n")
-	for i := 0; i < len(lines); i++ {
-		language, fenced := strings.CutPrefix(lines[i], "```")
-		if !fenced {
-			if strings.Contains(lines[i], "```") || strings.HasPrefix(lines[i], "~~~") ||
-				strings.HasPrefix(lines[i], "    ") || strings.HasPrefix(lines[i], "\t") {
-				return nil, fmt.Errorf("line %d: code must be in a ``` block that is not indented", i+1)
-			}
-			continue
-		}
-		length := slices.Index(lines[i+1:], "```\n")
-		if length < 1 {
-			return nil, fmt.Errorf("line %d: the block is empty or not closed", i+1)
-		}
-		step := tutorialStep{line: i + 1, text: strings.Join(lines[i+1:i+1+length], "")}
-		i += length + 1
-		header, last := stepHeader.FindStringSubmatch(step.text), len(steps)-1
-		switch {
-		case language == "text\n" && last >= 0 && steps[last].file == "" && steps[last].expect == nil:
-			steps[last].expect = strings.Split(strings.TrimSpace(step.text), "\n")
-		case header != nil && (language == "sh\n" && header[1] == "" || language == "hcl\n" && header[1] != ""):
-			step.file, step.hosts, step.poll = header[1], strings.Split(header[2], " and "), header[3] != ""
-			steps = append(steps, step)
-		default:
-			return nil, fmt.Errorf("line %d: expected sh that starts with `# on HOST`, "+
-				"hcl that starts with `# FILE on HOST`, or text with the output of the previous commands", step.line)
-		}
-	}
-	for _, step := range steps {
-		if step.poll && step.expect == nil {
-			return nil, fmt.Errorf("line %d: the expected output is missing", step.line)
-		}
-		for _, host := range step.hosts {
-			if !slices.Contains(tutorialHosts, host) {
-				return nil, fmt.Errorf("line %d: unknown host %q", step.line, host)
-			}
-		}
-	}
-	return steps, nil
-}
-
-func readTutorial(t *testing.T) []tutorialStep {
+func readTutorial(t *testing.T, page string) []tutorial.Step {
 	t.Helper()
-	page, err := os.ReadFile(tutorialPage)
+	steps, err := tutorial.Read("../docs/getting-started/" + page)
 	if err != nil {
 		t.Fatal(err)
-	}
-	steps, err := parseTutorial(string(page))
-	if err != nil || len(steps) == 0 {
-		t.Fatalf("%s has %d steps: %v", tutorialPage, len(steps), err)
 	}
 	return steps
 }
 
-// TestTutorialBlocks checks, without root, that TestTutorial would run every block of the page.
+// TestTutorialBlocks checks, without root, that tests would run every block of the pages.
 func TestTutorialBlocks(t *testing.T) {
-	readTutorial(t)
-	for _, page := range []string{
-		"```sh\nls\n```\n",
-		"```sh\n# on fourth\nls\n```\n",
-		"```sh\n# on first\nls\n",
-		"```sh\n# on first, until you see the output below\nls\n```\n",
-		"```hcl\n# on first\n```\n",
-		"```yaml\n# a.yml on first\n```\n",
-		"```text\noutput\n```\n",
-		"- item\n  ```sh\n  ls\n  ```\n",
-		"    ls\n",
-	} {
-		if _, err := parseTutorial(page); err == nil {
-			t.Errorf("%q was accepted", page)
-		}
+	for _, page := range tutorialPages {
+		readTutorial(t, page)
 	}
 }
 
-// TestTutorial runs the blocks of the tutorial in order, and compares their output with the page.
-// That covers HTTPS, which curl verifies against the exported CA, and the restored data.
+// TestTutorial runs the blocks of each tutorial in order, and compares their output with the page.
+// That covers HTTPS, which curl verifies against the exported CA, and the restored data. It stops
+// where a page installs DRBD: TestStoragePostgreSQL in e2e/hosts runs those steps.
 //
 // Each host has its own network, mount and UTS namespaces, with a private /etc, /run, /var/lib, /mnt
 // and /usr/local/bin. The scripts in testdata/tutorial make these substitutions:
@@ -132,7 +53,6 @@ func TestTutorialBlocks(t *testing.T) {
 //     versions, and pushed to the cluster before the first job. Pushed images override the registry.
 func TestTutorial(t *testing.T) {
 	endToEnd(t)
-	steps := readTutorial(t)
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	_, noCurl := exec.LookPath("curl")
 	_, noBusybox := os.Stat("/usr/share/doc/busybox-static")
@@ -144,25 +64,34 @@ func TestTutorial(t *testing.T) {
 		t.Skipf("requires root and the packages in .ci/setup: %v", missing)
 	}
 
+	for _, page := range tutorialPages {
+		t.Run(page, func(t *testing.T) { runTutorial(t, page, filepath.Dir(servers[0])) })
+	}
+}
+
+func runTutorial(t *testing.T, page, postgresBin string) {
 	hosts := bootTutorialHosts(t)
 	pushed := false
-	for _, step := range steps {
-		if !pushed && strings.Contains(step.text, "cluster job run") {
-			hosts.pushImages(t, filepath.Dir(servers[0]))
+	for _, step := range readTutorial(t, page) {
+		if strings.Contains(step.Text, "drbd-utils") {
+			return
+		}
+		if !pushed && (strings.Contains(step.Text, "cluster job run") || strings.Contains(step.Text, "cluster compose up")) {
+			hosts.pushImages(t, postgresBin)
 			pushed = true
 		}
-		for _, host := range step.hosts {
+		for _, host := range step.Hosts {
 			start := time.Now()
 			if err := hosts.runStep(t.Context(), host, step); err != nil {
-				why, _ := hosts.run(t.Context(), "laptop", "cluster job why db || :; cluster job why web")
-				t.Fatalf("%s:%d on %s:\n%s%v\n%s", tutorialPage, step.line, host, step.text, err, why)
+				why, _ := hosts.run(t.Context(), "laptop", "for job in db web notes-db notes-app; do cluster job why $job 2>/dev/null || :; done")
+				t.Fatalf("%s:%d on %s:\n%s%v\n%s", page, step.Line, host, step.Text, err, why)
 			}
-			t.Logf("line %d on %s: %v", step.line, host, time.Since(start).Round(time.Millisecond))
+			t.Logf("line %d on %s: %v", step.Line, host, time.Since(start).Round(time.Millisecond))
 		}
 	}
 }
 
-// tutorialFleet is the hosts of the tutorial.
+// tutorialFleet is the hosts of a tutorial.
 type tutorialFleet struct {
 	*fleet.Fleet
 	stubs string // testdata/tutorial
@@ -192,7 +121,7 @@ func bootTutorialHosts(t *testing.T) tutorialFleet {
 		"HOSTS=" + dir, "STUBS=" + stubs, "CLUSTER=" + binaries.cluster, "GOARCH=" + runtime.GOARCH,
 	}})
 	addresses := "127.0.0.1 localhost\n"
-	for _, name := range tutorialHosts {
+	for _, name := range tutorial.Hosts {
 		n, err := f.Node(name)
 		check(err)
 		addresses += fmt.Sprintln(n.Address(), name)
@@ -231,36 +160,17 @@ func (f tutorialFleet) pushImages(t *testing.T, postgresBin string) {
 	}
 }
 
-func (f tutorialFleet) runStep(ctx context.Context, host string, step tutorialStep) error {
+func (f tutorialFleet) runStep(ctx context.Context, host string, step tutorial.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, tutorialTimeout)
 	defer cancel()
-	script := step.text
-	if step.file != "" {
-		script = fmt.Sprintf("cat >%s <<'END_OF_FILE'\n%sEND_OF_FILE", step.file, step.text)
-	}
 	for {
-		output, err := f.run(ctx, host, script)
+		output, err := f.run(ctx, host, step.Script())
 		if err == nil {
-			err = matchOutput(output, step.expect)
+			err = step.Match(output)
 		}
-		if deadline, _ := ctx.Deadline(); err == nil || !step.poll || time.Until(deadline) < 10*time.Second {
+		if deadline, _ := ctx.Deadline(); err == nil || !step.Poll || time.Until(deadline) < 10*time.Second {
 			return err
 		}
 		<-time.After(250 * time.Millisecond)
 	}
-}
-
-// matchOutput checks that each expected line matches a whole line of the output, ignoring alignment.
-func matchOutput(output string, expect []string) error {
-	var normalized strings.Builder
-	for line := range strings.Lines(output) {
-		fmt.Fprintln(&normalized, strings.Join(strings.Fields(line), " "))
-	}
-	for _, line := range expect {
-		pattern := "(?m)^" + strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*") + "$"
-		if !regexp.MustCompile(pattern).MatchString(normalized.String()) {
-			return fmt.Errorf("no line matches %q in:\n%s", line, output)
-		}
-	}
-	return nil
 }

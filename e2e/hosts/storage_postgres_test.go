@@ -18,14 +18,16 @@ import (
 )
 
 // TestStoragePostgreSQL converts the volume of a Compose project, and fails its database over and back.
-// A client on the third node finds the database by name, and commits rows throughout.
+// A client on the third node finds the database by name, and commits rows throughout. Before
+// that, the same hosts follow the tutorial.
 func TestStoragePostgreSQL(t *testing.T) {
 	t.Parallel()
 	s := shopProject{volumeSteps{newStorageCluster(t, vm.System(*guestSystem), 3)}}
 	const files = "-f shop/compose.yaml -f shop/replicated.yaml"
+	s.pushImage("postgres", "17")
+	s.step("tutorial", s.followTutorial)
 	s.step("local", func() {
 		vm.RunTool(s.t, "cp", "-r", "e2e/hosts/testdata/storage/shop", s.dir)
-		s.pushImage("postgres", "17")
 		s.cli("compose -f shop/compose.yaml up")
 		s.query(`CREATE TABLE IF NOT EXISTS orders (id uuid PRIMARY KEY DEFAULT gen_random_uuid());
 			CREATE TABLE IF NOT EXISTS products AS SELECT generate_series(1, 500) AS id`)
