@@ -69,6 +69,14 @@ func (c *Context) Ctx() context.Context { return c.Context.Context }
 // SetCtx replaces the context that Ctx returns.
 func (c *Context) SetCtx(ctx context.Context) { c.Context.Context = ctx }
 
+// WithCtx returns a copy of c whose Ctx is ctx.
+func (c *Context) WithCtx(ctx context.Context) *Context {
+	clone := *c
+	clone.Context = new(*c.Context)
+	clone.SetCtx(ctx)
+	return &clone
+}
+
 // commonAliases are the short names that users know from shells and Docker.
 var commonAliases = map[string]string{"list": "ls", "delete": "rm", "remove": "rm", "purge": "rm"}
 

@@ -68,24 +68,18 @@ func (p *composeProject) input(source project.Source) deploy.Input {
 // CopyToVolume implements deploy.Uploader.
 func (p *composeProject) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source,
 	beforeCommit func() error) error {
-	defer p.SetCtx(p.Ctx())
-	p.SetCtx(ctx)
-	return transfer.CopyToVolume(p.Context, p.client, v, files, beforeCommit)
+	return transfer.CopyToVolume(p.WithCtx(ctx), p.client, v, files, beforeCommit)
 }
 
 // FillVolume implements deploy.Uploader.
 func (p *composeProject) FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
-	defer p.SetCtx(p.Ctx())
-	p.SetCtx(ctx)
-	return transfer.FillVolume(p.Context, p.client, v, source, beforeCommit)
+	return transfer.FillVolume(p.WithCtx(ctx), p.client, v, source, beforeCommit)
 }
 
 // PatchVolume implements deploy.Uploader.
 func (p *composeProject) PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, patch filetree.Patch,
 	beforeCommit func() error) error {
-	defer p.SetCtx(p.Ctx())
-	p.SetCtx(ctx)
-	return transfer.PatchVolume(p.Context, p.client, v, source, patch, beforeCommit)
+	return transfer.PatchVolume(p.WithCtx(ctx), p.client, v, source, patch, beforeCommit)
 }
 
 // ListVolume implements deploy.Uploader.
@@ -109,9 +103,7 @@ func (p *composeProject) pushArchive(ctx context.Context, image string, write fu
 	if err := write(file); err != nil {
 		return err
 	}
-	defer p.SetCtx(p.Ctx())
-	p.SetCtx(ctx)
-	return transfer.PushImageArchive(p.Context, p.client, p.namespace, image, file.Name())
+	return transfer.PushImageArchive(p.WithCtx(ctx), p.client, p.namespace, image, file.Name())
 }
 
 func (p *composeProject) printEvent(event deploy.Event) {
