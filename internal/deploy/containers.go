@@ -55,10 +55,8 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 		Restarts: int(t.Restarts), Node: a.NodeName, AllocID: a.ID}
 	exited := false
 	for _, e := range t.Events {
-		if e.Type == cluster.EventTerminated.String() && e.Facts != nil {
-			if exited, c.ExitCode = true, e.Facts.ExitCode; e.Facts.Signal != 0 {
-				c.ExitCode = 128 + e.Facts.Signal
-			}
+		if code, ok := exitCodeOf(e); ok {
+			exited, c.ExitCode = true, code
 		}
 	}
 	switch {

@@ -23,14 +23,41 @@ func crashingAlloc(n int) api.AllocListStub {
 }
 
 func TestExitIsSeenAfterRestart(t *testing.T) {
+	web := Service{"web", &cluster.Job{TaskGroups: []cluster.TaskGroup{{Tasks: []cluster.Task{{Name: "web"}}}}}}
 	for _, test := range []struct {
 		before, now int
-		exited      bool
-		code        int
-	}{{2, 2, false, 0}, {2, 5, true, 137}, {2, 7, true, 137}, {5, 5, false, 0}, {5, 7, true, 3}} {
-		if c, exited := exitSince("shop", crashingAlloc(test.before), crashingAlloc(test.now), "web"); exited != test.exited || c.ExitCode != test.code {
-			t.Errorf("%+v: got %v and code %d", test, exited, c.ExitCode)
+		follow      bool
+		codes       []int
+		waiting     bool
+	}{
+		{2, 2, false, nil, true}, {2, 5, false, []int{137}, false}, {2, 7, false, []int{137}, false},
+		{5, 5, false, nil, true}, {5, 7, false, []int{3}, false}, {2, 7, true, []int{137, 3}, true}, {5, 7, true, []int{3}, true},
+	} {
+		w := newExitWatch("shop", web, []api.AllocListStub{crashingAlloc(test.before)}, test.follow)
+		var codes []int
+		for range 2 { // each exit is reported once
+			exits, err := w.next([]api.AllocListStub{crashingAlloc(test.now)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, c := range exits {
+				codes = append(codes, c.ExitCode)
+			}
 		}
+		if waiting := len(w.containers) > 0; !slices.Equal(codes, test.codes) || waiting != test.waiting {
+			t.Errorf("%+v: got the codes %v, and waiting = %t", test, codes, waiting)
+		}
+	}
+}
+
+func TestExitWatchFollowsReplacement(t *testing.T) {
+	web := Service{"web", &cluster.Job{TaskGroups: []cluster.TaskGroup{{Tasks: []cluster.Task{{Name: "web"}}}}}}
+	old, replacement := crashingAlloc(2), crashingAlloc(3)
+	w := newExitWatch("shop", web, []api.AllocListStub{old}, true)
+	old.ClientStatus, replacement.ID, replacement.CreateIndex = cluster.ClientLost, cluster.ID{1}, 1
+	exits, err := w.next([]api.AllocListStub{old, replacement})
+	if err != nil || len(exits) != 2 || exits[0].State != Lost || exits[1].ExitCode != 137 {
+		t.Errorf("exits = %+v, %v, want a lost container and the exit of its replacement", exits, err)
 	}
 }
 

@@ -141,7 +141,7 @@ services:
 	})
 }
 
-func TestAwaitFirstExitIgnoresEarlierRuns(t *testing.T) {
+func TestAwaitExitIgnoresEarlierRuns(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.write("compose.yaml", "services:\n  db: {image: app}\n  tests: {image: app, deploy: {mode: replicated-job}}")
 		f.must(f.newRun().up())
@@ -149,15 +149,13 @@ func TestAwaitFirstExitIgnoresEarlierRuns(t *testing.T) {
 		plan, err := r.plan(project.Request{Rerun: true})
 		f.must(err)
 		f.must(r.Apply(r.ctx, r.in, plan, ApplyOptions{Detach: true}))
-		services, err := r.Services(r.ctx, nil, false)
+		services, err := r.Services(r.ctx, []string{"tests"}, false)
 		f.must(err)
-		first, err := r.AwaitFirstExit(r.ctx, services, func(Container) bool { return true })
-		if f.must(err); first == nil || first.Name != "shop-tests-1" {
-			t.Errorf("first exit = %+v, want that of tests", first)
+		var exits []string
+		f.must(r.AwaitExit(r.ctx, services, ExitOptions{Follow: true, OnExit: func(c Container) { exits = append(exits, c.Name) }}))
+		if !slices.Equal(exits, []string{"shop-tests-1"}) {
+			t.Errorf("exits = %q, want one of tests", exits)
 		}
 		f.expect("shop-tests.*starts=2", "!alloc shop-tests")
-		if first, err := r.AwaitFirstExit(r.ctx, services[1:], func(c Container) bool { return c.ExitCode != 0 }); first != nil || err != nil {
-			t.Errorf("first failure = %+v, %v, want none", first, err)
-		}
 	})
 }

@@ -111,7 +111,8 @@ func waitForExit(c *cli.Context) error {
 		return err
 	}
 	services = slices.DeleteFunc(services, func(s deploy.Service) bool { return isOneOff(s.Job) && s.Job.Status == cluster.JobStatusDead })
-	exited, err := p.engine.AwaitExit(c.Ctx(), services)
+	var exited []deploy.Container
+	err = p.engine.AwaitExit(c.Ctx(), services, deploy.ExitOptions{OnExit: func(one deploy.Container) { exited = append(exited, one) }})
 	if err != nil {
 		return err
 	}

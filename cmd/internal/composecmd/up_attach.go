@@ -110,7 +110,7 @@ func (p *composeProject) attachToPlan(plan *project.Plan, failure error) error {
 	}
 	var first *deploy.Container
 	if failure == nil {
-		first, failure = p.engine.AwaitFirstExit(interruptible, services, p.aborts)
+		first, failure = p.awaitAbort(interruptible, services)
 	}
 	if interruptible.Err() != nil {
 		failure = &cli.ExitStatus{Status: exitcode.Interrupted}
@@ -127,6 +127,33 @@ func (p *composeProject) attachToPlan(plan *project.Plan, failure error) error {
 		return errors.Join(failure, err)
 	}
 	return p.exitStatusOf(interruptible, services, first)
+}
+
+// awaitAbort prints the exits of containers until one aborts the services, and returns that one. It
+// returns nil once all have exited for good.
+func (p *composeProject) awaitAbort(ctx context.Context, services []deploy.Service) (first *deploy.Container, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err := p.engine.AwaitExit(ctx, services, deploy.ExitOptions{Follow: true, OnExit: func(c deploy.Container) {
+		switch {
+		case first != nil:
+		case c.State == deploy.Lost:
+			p.Out.Warn("node %s was lost, so the exit status of %s is unknown", c.Node, c.Name)
+		case p.aborts(c):
+			first = &c
+			cancel()
+		default:
+			p.printExit(c)
+		}
+	}})
+	if first != nil {
+		return first, nil
+	}
+	return nil, err
+}
+
+func (p *composeProject) printExit(c deploy.Container) {
+	p.Out.Line("%s exited with code %d", c.Name, c.ExitCode)
 }
 
 // followLogs returns once the services have stopped.
@@ -158,7 +185,7 @@ func (p *composeProject) exitStatusOf(ctx context.Context, services []deploy.Ser
 	if first == nil {
 		return nil
 	}
-	p.Out.Line("%s exited with code %d", first.Name, first.ExitCode)
+	p.printExit(*first)
 	status, name := first.ExitCode, p.String("exit-code-from")
 	if i := slices.IndexFunc(services, func(s deploy.Service) bool { return s.Name == name }); i >= 0 && name != first.Service {
 		containers, err := p.engine.Status(ctx, services[i:i+1])
