@@ -179,7 +179,7 @@ func (p *composeProject) withStopTimeout(run func() error) error {
 		}
 	}
 	if len(shorter) > 0 {
-		p.Out.Warn("--timeout cannot extend the grace period of %s: set stop_grace_period", strings.Join(shorter, ", "))
+		p.warnOnce(fmt.Sprintf("--timeout cannot extend the grace period of %s: set stop_grace_period", strings.Join(shorter, ", ")))
 	}
 	defer p.engine.LimitStops(p.Ctx(), time.Duration(min(seconds, math.MaxInt32))*time.Second)()
 	return run()

@@ -30,7 +30,7 @@ func composeRun(app *cli.App) *cli.Command {
 			"cluster compose run --rm -v ./dump.sql:/dump.sql:ro db psql -h db -f /dump.sql",
 		Flags: composeExecFlags(
 			&cli.BoolFlag{Name: "rm", Usage: "remove the container and its logs when it exits"},
-			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "print the job's ID, and do not wait"},
+			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "print the job's ID, and return once the container has started"},
 			&cli.BoolFlag{Name: "no-deps", Usage: "do not start the service's dependencies"},
 			&cli.BoolFlag{Name: "build", Usage: "build the images first"},
 			composeBuilderFlag(),
@@ -113,7 +113,7 @@ func runOneOff(c *cli.Context) error {
 		return err
 	}
 	fmt.Fprintln(c.App.Stdout, r.run.Job.ID)
-	return nil
+	return p.awaitStarted([]string{r.run.Job.ID})
 }
 
 func (p *composeProject) removeOrphansIfAsked() error {

@@ -22,7 +22,7 @@ import (
 // oneOffService returns the service with the overrides of the command line.
 func (p *composeProject) oneOffService(name string) (s types.ServiceConfig, err error) {
 	s = p.source.Services[name]
-	s.Tty, s.StdinOpen = false, false
+	s.Tty, s.StdinOpen = false, p.Bool("detach") && p.Bool("interactive") // so that a shell keeps running
 	if p.IsSet("entrypoint") {
 		s.Entrypoint, s.Command = types.ShellCommand{}, nil
 		if err := s.Entrypoint.DecodeMapstructure(p.String("entrypoint")); err != nil {

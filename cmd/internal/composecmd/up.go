@@ -4,6 +4,7 @@
 package composecmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,7 +68,7 @@ func composeUp(app *cli.App) *cli.Command {
 		Example: "cluster compose up\ncluster compose -f compose.yaml -f prod.yaml up -d\ncluster compose up --dry-run\n" +
 			"cluster compose up --build --scale web=3 web\ncluster compose up --from-docker --paths in-place\ncluster compose up --exit-code-from tests",
 		Flags: deploymentFlags(append([]cli.Flag{
-			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "wait only for what other services depend on"},
+			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "wait until the containers have started, and for health only where others depend on it"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until all services are healthy, also with -d"},
 			waitTimeoutFlag(), stopTimeoutFlag(), noDepsFlag(),
 			&cli.BoolFlag{Name: "always-recreate-deps", Usage: "replace the containers of the services that the named ones depend on"},
@@ -161,7 +162,49 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 	case request.NoStart:
 		return plan.HasChanges(), nil
 	}
+	if err := p.withStopTimeout(func() error { return p.awaitStarted(changedJobs(plan)) }); err != nil {
+		return false, err
+	}
 	return plan.HasChanges(), p.printSummary(plan)
+}
+
+func changedJobs(plan *project.Plan) (ids []string) {
+	for _, j := range plan.Jobs {
+		if j.Action != project.ActionNone {
+			ids = append(ids, j.ID)
+		}
+	}
+	return ids
+}
+
+// startTimeout limits the wait for containers to start, unless --wait-timeout is set.
+const startTimeout = time.Minute
+
+// awaitStarted waits until the jobs' containers run, so that the next command of a script finds them.
+// The jobs are deployed either way, so only an interrupt is an error.
+func (p *composeProject) awaitStarted(ids []string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	var services []deploy.Service
+	var starting []string
+	err := p.engine.LoadJobs(p.Ctx())
+	if err == nil {
+		services, err = p.deployedServices(nil, true)
+	}
+	if err == nil {
+		services = slices.DeleteFunc(services, func(s deploy.Service) bool { return !slices.Contains(ids, s.Job.ID) })
+		starting, err = p.engine.AwaitStarted(p.Ctx(), services, cmp.Or(p.waitTimeout(), startTimeout))
+	}
+	switch {
+	case p.Ctx().Err() != nil:
+		return p.explain(deploy.ErrStoppedWaiting)
+	case err != nil:
+		p.Out.Warn("cannot tell whether the containers have started: %v: see `cluster compose ps`", err)
+	case len(starting) > 0:
+		p.Out.Warn("stopped waiting for %s, whose containers are still starting or being replaced: see `cluster compose ps`", strings.Join(starting, ", "))
+	}
+	return nil
 }
 
 // conflictingUpFlags lists, for a flag, those that cannot be used with it.
