@@ -117,6 +117,11 @@ func (e *Engine) Orphans(declared []string) []string {
 	return project.Orphans(slices.DeleteFunc(e.JobIDs(), e.isOneOff), declared)
 }
 
+// FinishedOneOffs returns the project's one-off jobs whose containers have exited.
+func (e *Engine) FinishedOneOffs() []string {
+	return slices.DeleteFunc(e.JobIDs(), func(id string) bool { return !e.isOneOff(id) || e.jobs[id].Status != cluster.JobStatusDead })
+}
+
 func (e *Engine) nodeName(ctx context.Context, id cluster.ID) string {
 	if n, _, err := e.client.Node(ctx, id, api.Query{}); err == nil && n.Name != "" {
 		return n.Name

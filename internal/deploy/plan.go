@@ -117,12 +117,13 @@ func (e *Engine) namespaceArgument() string {
 }
 
 func (p *planner) planOrphans(context.Context) error {
-	for _, id := range p.Orphans(p.bundle.Declared) {
-		if p.request.RemoveOrphans && p.bundle.OneOff == nil {
-			p.plan.Remove, p.plan.JobIndexes[id] = append(p.plan.Remove, id), p.jobs[id].JobModifyIndex
-		} else {
-			p.plan.KeptOrphans = append(p.plan.KeptOrphans, id)
-		}
+	orphans := p.Orphans(p.bundle.Declared)
+	if !p.request.RemoveOrphans || p.bundle.OneOff != nil {
+		p.plan.KeptOrphans = orphans
+		return nil
+	}
+	for _, id := range slices.Concat(orphans, p.FinishedOneOffs()) {
+		p.plan.Remove, p.plan.JobIndexes[id] = append(p.plan.Remove, id), p.jobs[id].JobModifyIndex
 	}
 	return nil
 }

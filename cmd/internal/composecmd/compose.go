@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -133,6 +134,10 @@ func (p *composeProject) query() api.Query { return api.Query{Namespace: p.names
 func (p *composeProject) deployedServices(names []string, oneOffs bool) ([]deploy.Service, error) {
 	services, err := p.engine.Services(p.Ctx(), names, oneOffs)
 	if missing, ok := errors.AsType[*deploy.NotDeployedError](err); ok {
+		if p.isOrphan(missing.Service) {
+			return nil, cluster.Errorf(cluster.CodeNotFound, "no such service: %s: the services of project %q are %s",
+				cli.TruncateInput(missing.Service), p.name, strings.Join(slices.Sorted(maps.Keys(p.source.AllServices())), ", "))
+		}
 		missing.Service = cli.TruncateInput(missing.Service)
 		return nil, cluster.Errorf(cluster.CodeNotFound, "%w: see `cluster compose ps -a`, or start it with `cluster compose up`", missing)
 	}

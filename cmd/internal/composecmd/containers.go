@@ -32,6 +32,10 @@ func (p *composeProject) replicas(names []string) ([]replica, error) {
 	if err != nil {
 		return nil, err
 	}
+	return p.replicasOf(services)
+}
+
+func (p *composeProject) replicasOf(services []deploy.Service) ([]replica, error) {
 	var regular, oneOffs []replica
 	for _, s := range services {
 		allocs, err := p.engine.Replicas(p.Ctx(), s)
@@ -48,6 +52,19 @@ func (p *composeProject) replicas(names []string) ([]replica, error) {
 		}
 	}
 	return append(regular, oneOffs...), nil
+}
+
+// namedReplicas is replicas for the arguments. A service of the files that is not deployed has none.
+func (p *composeProject) namedReplicas() ([]replica, error) {
+	names := p.Args().Slice()
+	if p.source == nil || slices.ContainsFunc(names, p.isOrphan) || len(names) == 0 {
+		return p.replicas(names)
+	}
+	services, err := p.deployedServices(nil, true)
+	if err != nil {
+		return nil, err
+	}
+	return p.replicasOf(slices.DeleteFunc(services, func(s deploy.Service) bool { return !slices.Contains(names, s.Name) }))
 }
 
 func (r replica) isRunning() bool { return r.State == deploy.Running }

@@ -108,10 +108,30 @@ func (p *composeProject) downRequest() (r deploy.DownRequest, err error) {
 	return r, err
 }
 
-// selectJobs returns the jobs of the services that the arguments name, or of all. It leaves out the jobs
-// of `compose run`.
-func (p *composeProject) selectJobs() (ids []string, err error) {
+// selectServices returns the deployed services that the arguments name, or else all but the orphans.
+// -p without -f selects the whole project, whatever files the directory has.
+func (p *composeProject) selectServices() ([]deploy.Service, error) {
 	services, err := p.deployedServices(p.Args().Slice(), false)
+	if p.NArg() > 0 || p.IsSet("project-name") && !p.IsSet("file") {
+		return services, err
+	}
+	var orphans []string
+	services = slices.DeleteFunc(services, func(s deploy.Service) bool {
+		if p.isOrphan(s.Name) {
+			orphans = append(orphans, s.Name)
+		}
+		return p.isOrphan(s.Name)
+	})
+	if len(orphans) > 0 {
+		p.Out.Warn("services that are not in the project's files are left as they are: %s. To include them, run `cluster compose -p %s %s`",
+			strings.Join(orphans, ", "), p.name, p.Command.Name)
+	}
+	return services, err
+}
+
+// selectJobs returns the jobs of selectServices.
+func (p *composeProject) selectJobs() (ids []string, err error) {
+	services, err := p.selectServices()
 	for _, s := range services {
 		owner := project.ServiceName(p.name, s.Job.ID)
 		if p.NArg() > 0 && p.Command.Name != startCommandName && s.Job.Group(s.Name) == nil && !slices.Contains(p.Args().Slice(), owner) {
@@ -255,7 +275,7 @@ func restartServices(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	services, err := p.deployedServices(c.Args().Slice(), false)
+	services, err := p.selectServices()
 	if err == nil && len(services) == 0 {
 		err = p.errNotDeployed()
 	}

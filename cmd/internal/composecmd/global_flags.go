@@ -25,6 +25,7 @@ func globalFlags() []cli.Flag {
 		buildflags.ProgressFlag(),
 		&cli.BoolFlag{Name: "all-resources", Hidden: true},
 		&cli.BoolFlag{Name: "compatibility", Hidden: true},
+		&cli.BoolFlag{Name: "verbose", Hidden: true},
 		&cli.IntFlag{Name: "parallel", Hidden: true},
 	}
 }

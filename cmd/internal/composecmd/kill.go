@@ -39,7 +39,7 @@ func killContainers(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	replicas, err := p.replicas(c.Args().Slice())
+	replicas, err := p.namedReplicas()
 	if err != nil {
 		return err
 	}

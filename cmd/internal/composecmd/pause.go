@@ -44,7 +44,7 @@ func setPaused(c *cli.Context, frozen bool, outcome string) error {
 	if err != nil {
 		return err
 	}
-	replicas, err := p.replicas(c.Args().Slice())
+	replicas, err := p.namedReplicas()
 	if err != nil {
 		return err
 	}
@@ -56,13 +56,21 @@ func setPaused(c *cli.Context, frozen bool, outcome string) error {
 	}
 	var failures []error
 	for _, r := range replicas {
-		if err := p.client.FreezeTask(c.Ctx(), r.AllocID, r.Service, frozen, p.query()); err != nil {
+		if frozen && p.isPaused(c.Ctx(), r.Container) {
+			failures = append(failures, fmt.Errorf("container %s is already paused: resume it with `cluster compose unpause`", r.Name))
+		} else if err := p.client.FreezeTask(c.Ctx(), r.AllocID, r.Service, frozen, p.query()); err != nil {
 			failures = append(failures, fmt.Errorf("container %s was not %s: %w", r.Name, outcome, err))
 		} else {
 			c.Out.Line("%s: %s %s", c.Out.Clock(), r.Name, outcome)
 		}
 	}
 	return errors.Join(failures...)
+}
+
+// isPaused reports false if the container's node does not respond.
+func (p *composeProject) isPaused(ctx context.Context, c deploy.Container) bool {
+	tasks, _ := p.client.FrozenTasks(ctx, c.AllocID, p.query())
+	return slices.Contains(tasks, c.Service)
 }
 
 // markPaused sets the state of the containers that are paused. Those whose node does not respond soon
@@ -77,7 +85,7 @@ func (p *composeProject) markPaused(containers []deploy.ContainerStatus) {
 			continue
 		}
 		requests.Go(func() error {
-			if tasks, _ := p.client.FrozenTasks(ctx, c.AllocID, p.query()); slices.Contains(tasks, c.Service) {
+			if p.isPaused(ctx, c.Container) {
 				containers[i].State, containers[i].Health = paused, ""
 			}
 			return nil

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -36,14 +37,14 @@ func composeRun(app *cli.App) *cli.Command {
 			composeBuilderFlag(),
 			&cli.BoolFlag{Name: "service-ports", Aliases: []string{"P"}, Usage: "publish the service's ports"},
 			&cli.StringFlag{Name: "entrypoint", Usage: "replace the entrypoint with `COMMAND`"},
-			&cli.StringSliceFlag{Name: "volume", Aliases: []string{"v"}, KeepSpace: true, Usage: "also mount `[SOURCE:]TARGET[:ro]`, a volume or a path (repeatable)"},
+			&cli.StringSliceFlag{Name: "volume", Aliases: []string{"v", "volumes"}, KeepSpace: true, Usage: "also mount `[SOURCE:]TARGET[:ro]`, a volume or a path (repeatable)"},
 			&cli.StringSliceFlag{Name: "publish", Usage: "publish `[HOST_PORT:]PORT`; -p is the same if the value has a colon (repeatable)"},
 			&cli.StringSliceFlag{Name: "env-from-file", KeepSpace: true, Usage: "set the environment variables in `FILE` (repeatable)"},
 			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, KeepSpace: true, Usage: "set the label `KEY=VALUE` (repeatable)"},
 			&cli.StringSliceFlag{Name: "cap-add", Usage: "add `CAPABILITY` (repeatable)"},
 			&cli.StringSliceFlag{Name: "cap-drop", Usage: "drop `CAPABILITY` (repeatable)"},
 			&cli.StringFlag{Name: "pull", Usage: "with `POLICY` always, use the newest image of each tag (default: missing)"},
-			&cli.BoolFlag{Name: "remove-orphans", Usage: "first remove services that are no longer in the files"},
+			&cli.BoolFlag{Name: "remove-orphans", Usage: "first remove services that are no longer in the files, and exited containers of run"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print no progress, only the command's output, warnings and errors"},
 			&cli.BoolFlag{Name: "quiet-build", Usage: "do not print the progress of builds on nodes"},
 			&cli.BoolFlag{Name: "quiet-pull", Usage: "no effect: nodes pull images silently", Hidden: true},
@@ -117,7 +118,7 @@ func runOneOff(c *cli.Context) error {
 }
 
 func (p *composeProject) removeOrphansIfAsked() error {
-	orphans := p.engine.Orphans(p.source.DeclaredJobs(p.engine.Record()))
+	orphans := slices.Concat(p.engine.Orphans(p.source.DeclaredJobs(p.engine.Record())), p.engine.FinishedOneOffs())
 	if len(orphans) == 0 || !p.Bool("remove-orphans") {
 		return nil
 	}

@@ -43,7 +43,7 @@ func deploymentFlags(more ...cli.Flag) []cli.Flag {
 		&cli.BoolFlag{Name: "quiet-build", Hidden: true, Usage: "no effect"},
 		&cli.BoolFlag{Name: "force-recreate", Usage: "replace containers even if nothing has changed"},
 		&cli.BoolFlag{Name: "no-recreate", Usage: "keep running containers even if their service has changed"},
-		&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
+		&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files, and exited containers of run (COMPOSE_REMOVE_ORPHANS)"},
 		&cli.StringSliceFlag{Name: "scale", Usage: "run `SERVICE=N` replicas (repeatable)"},
 		&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
 		&cli.BoolFlag{Name: "from-docker", Usage: "stop the project in Docker Engine on this host, and copy its volumes"},
