@@ -63,9 +63,29 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 		if p.Service != "" && len(found.Key) > 2 && found.Key[2] == "build" {
 			p.Code = project.ProblemBuild
 		}
-		b.Problems = append(b.Problems, t.locateProblem(p, found.Key))
+		for _, p.Service = range t.affectedServices(found) {
+			b.Problems = append(b.Problems, t.locateProblem(p, found.Key))
+		}
 	}
 	return b
+}
+
+// affectedServices returns the services that a problem belongs to, where "" is the whole project. A
+// secret or config that cannot be read blocks only the services that mount it.
+func (p *Project) affectedServices(problem compose.Problem) (names []string) {
+	if key := problem.Key; problem.Fatal && len(key) > 1 {
+		for _, name := range p.ServiceNames() {
+			s := p.Services[name]
+			if key[0] == "secrets" && slices.ContainsFunc(s.Secrets, func(use types.ServiceSecretConfig) bool { return use.Source == key[1] }) ||
+				key[0] == "configs" && slices.ContainsFunc(s.Configs, func(use types.ServiceConfigObjConfig) bool { return use.Source == key[1] }) {
+				names = append(names, name)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return []string{problem.Service()}
+	}
+	return names
 }
 
 // DeclaredJobs returns the IDs of the jobs of all services, whatever their profiles, sorted.

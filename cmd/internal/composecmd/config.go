@@ -107,6 +107,9 @@ func printConfig(c *cli.Context) error {
 // loadConfig returns the selected services and their dependencies. A list needs no env_file.
 func loadConfig(c *cli.Context, forList bool) (model *types.Project, err error) {
 	o, skip := composeOptions(c, c.Args().Slice()...), skippedSteps(c)
+	if c.NArg() == 0 && !forList {
+		o.Services = hashedServices(c)
+	}
 	if skip.EnvFiles = skip.EnvFiles || forList; skip == (composefile.SkippedSteps{}) {
 		p, _, _, err := translateOffline(c, o)
 		if err != nil {
@@ -198,10 +201,18 @@ func imageNames(p *types.Project) (names []string) {
 	return names
 }
 
+// hashedServices returns the services that --hash names, or nil for all.
+func hashedServices(c *cli.Context) []string {
+	if !c.IsSet("hash") || c.String("hash") == "*" {
+		return nil
+	}
+	return strings.Split(c.String("hash"), ",")
+}
+
 // printServiceHashes hashes the settings whose change replaces a container.
 func printServiceHashes(c *cli.Context, model *types.Project) error {
-	names := strings.Split(c.String("hash"), ",")
-	if c.String("hash") == "*" {
+	names := hashedServices(c)
+	if names == nil {
 		names = model.ServiceNames()
 	}
 	var lines []string
