@@ -201,6 +201,11 @@ func (p *planner) completeJobSteps(ctx context.Context) error {
 		if j.oneOff {
 			continue
 		}
+		if len(j.DependsOn) == 0 {
+			delete(record.Dependencies, j.ID)
+		} else if step.Action != project.ActionNone || record.Dependencies[j.ID] != nil || record.DependsOn[j.ID] == nil {
+			record.Dependencies[j.ID] = j.DependsOn
+		}
 		delete(record.DependsOn, j.ID)
 		for _, d := range j.DependsOn {
 			record.DependsOn[j.ID] = append(record.DependsOn[j.ID], p.bundle.Job(d.Service).ID)

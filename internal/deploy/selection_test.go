@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -23,5 +24,24 @@ services:
 				t.Errorf("%s: problems = %v, want %d", service, got, problems)
 			}
 		}
+	})
+}
+
+func TestConditionsAreRecordedWithoutTouchingOlderDeployments(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		const recorded = `"Dependencies":{"shop-web":.{"Service":"db","Condition":"service_healthy","Restart":true`
+		f.deployShop()
+		f.expect(recorded)
+
+		r := f.newRun()
+		f.must(r.withLock(r.ctx, func(ctx context.Context) error { // as version 0.3.0 has stored it
+			clear(r.record.Dependencies)
+			return r.saveRecord(ctx)
+		}))
+		r = f.newRun()
+		r.forbidWrites()
+		f.must(r.up())
+		f.must(f.newRun().upWith(project.Request{Recreate: true}))
+		f.expect(recorded)
 	})
 }

@@ -62,6 +62,9 @@ type Record struct {
 	UseIngress bool                `json:",omitempty"` // the ingress replaces the project's own proxy
 	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
 	DependsOn  map[string][]string `json:",omitempty"` // job IDs, by job ID
+	// Dependencies has the conditions of DependsOn, by job ID. A job that version 0.3.0 deployed has no
+	// entry until it changes.
+	Dependencies map[string][]Dependency `json:",omitempty"`
 }
 
 // Origin is where a project's files come from. It tells apart projects that have the same name.
@@ -166,6 +169,7 @@ func (r *Record) NotePushed(name string) { r.Pushed = append(without(r.Pushed, n
 // ForgetJob removes the entries of a job.
 func (r *Record) ForgetJob(id string) {
 	delete(r.DependsOn, id)
+	delete(r.Dependencies, id)
 	delete(r.Revisions, id)
 	delete(r.WriterNodes, id)
 	delete(r.SecretVersions, id)
@@ -206,6 +210,7 @@ func (r Record) Clone() Record {
 	r.BackupPolicies, r.EngineVolumes = slices.Clone(r.BackupPolicies), slices.Clone(r.EngineVolumes)
 	r.Directories, r.Imports = cloneMap(r.Directories), cloneMap(r.Imports)
 	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
+	r.Dependencies = cloneMap(r.Dependencies)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	return r
 }

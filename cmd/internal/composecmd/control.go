@@ -247,12 +247,23 @@ func (p *composeProject) startOptions() deploy.StartOptions {
 	return deploy.StartOptions{Condition: p.condition, Timeout: p.waitTimeout()}
 }
 
-// condition returns what a service waits for in another, as far as the project's files are at hand.
 func (p *composeProject) condition(service, dependency string) string {
-	if p.source == nil {
-		return project.ConditionStarted
+	return p.dependency(service, dependency).Condition
+}
+
+// dependency returns how a service depends on another: as the project's files say, or without them as
+// it was deployed. The result is zero if it does not.
+func (p *composeProject) dependency(service, other string) project.Dependency {
+	if p.source != nil && !p.isOrphan(service) {
+		d := p.source.AllServices()[service].DependsOn[other]
+		return project.Dependency{Condition: d.Condition, Restart: d.Restart}
 	}
-	return p.source.Services[service].DependsOn[dependency].Condition
+	for _, d := range p.engine.Record().Dependencies[project.JobID(p.name, service)] {
+		if d.Service == other {
+			return d
+		}
+	}
+	return project.Dependency{}
 }
 
 func composeRestart(app *cli.App) *cli.Command {
@@ -302,17 +313,13 @@ func restartServices(c *cli.Context) error {
 }
 
 // withRestartedDependents adds the services that depend on one of them with restart: true, unless they
-// are stopped. It needs the project's files.
+// are stopped.
 func (p *composeProject) withRestartedDependents(services []deploy.Service) ([]deploy.Service, error) {
-	if p.source == nil {
-		return services, nil
-	}
 	all, err := p.deployedServices(nil, false)
-	declared := p.source.AllServices()
 	for i := 0; i < len(services); i++ {
 		for _, other := range all {
 			listed := slices.ContainsFunc(services, func(s deploy.Service) bool { return s.Name == other.Name })
-			if !listed && !other.Job.Stop && declared[other.Name].DependsOn[services[i].Name].Restart {
+			if !listed && !other.Job.Stop && p.dependency(other.Name, services[i].Name).Restart {
 				services = append(services, other)
 			}
 		}
