@@ -32,7 +32,7 @@ func composeCopy(app *cli.App) *cli.Command {
 			"or output. As with cp -r, an existing directory receives the source, and DIR/. copies only the\n" +
 			"content of DIR. The image needs no tar.\n\n" +
 			"Files go into every replica and keep their numeric owners. Outside volumes, they last only until\n" +
-			"the container restarts. Files that are copied out belong to you.",
+			"the container restarts. Files that are copied out belong to you, and lose setuid and setgid.",
 		Example: "cluster compose cp db:/backup/shop.dump .\ncluster compose cp -a ./inbox/. paperless:/consume\ncluster compose cp web:/etc/nginx - >nginx.tar",
 		Flags: composeFlags(indexFlag("all when copying in, and the first when copying out"),
 			&cli.BoolFlag{Name: "all", Usage: "include one-off containers"},
@@ -113,7 +113,10 @@ func (p *composeProject) copyOut(source api.ContainerFile, destination string) e
 	if err != nil {
 		return err
 	}
-	return pipe(download, func(r io.Reader) error {
+	withoutSetID := func(w io.Writer) error {
+		return pipe(download, func(r io.Reader) error { return clearSetID(w, r) })
+	}
+	return pipe(withoutSetID, func(r io.Reader) error {
 		if target := path.Base(source.Path); target != name { // a link was followed
 			renamed := archive.RebaseArchiveEntries(r, target, name)
 			defer renamed.Close()
@@ -126,6 +129,32 @@ func (p *composeProject) copyOut(source api.ContainerFile, destination string) e
 		_, err := io.Copy(io.Discard, r) // the download's result follows the archive
 		return err
 	})
+}
+
+// clearSetID copies an archive without the setuid and setgid bits of its files. The files will belong to
+// the caller, whose rights a container could otherwise give to anyone on this host.
+func clearSetID(w io.Writer, r io.Reader) error {
+	in, out := tar.NewReader(r), tar.NewWriter(w)
+	for {
+		header, err := in.Next()
+		if err == io.EOF {
+			_, err := io.Copy(io.Discard, r) // the download's result follows the archive
+			return cmp.Or(err, out.Close())
+		}
+		if err != nil {
+			return err
+		}
+		if header.Typeflag != tar.TypeDir {
+			header.Mode &^= 0o6000
+		}
+		header.Format = tar.FormatPAX
+		if err := out.WriteHeader(header); err != nil {
+			return err
+		}
+		if _, err := io.Copy(out, in); err != nil {
+			return err
+		}
+	}
 }
 
 // pipe runs write and read concurrently. If write fails, so does the reader, instead of ending.
