@@ -99,7 +99,8 @@ func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, reque
 	}
 	missing, writers := p.missingVolumes(jobs), p.startingWriters(group, jobs)
 	if node = cmp.Or(node, requested); node.IsZero() && (len(missing)+len(writers) > 0 || group.HostPaths) {
-		if node, err = p.findNode(ctx, jobs, missing, group.HostPaths); err != nil {
+		local := group.HostPaths || slices.ContainsFunc(missing, p.replacesPathInPlace)
+		if node, err = p.findNode(ctx, jobs, missing, local); err != nil {
 			return err
 		}
 	}
@@ -113,6 +114,11 @@ func (p *planner) chooseNode(ctx context.Context, group project.NodeGroup, reque
 		p.plan.Record.Node, p.plan.Record.NodeName, p.plan.NewNode = node, p.nodeName(ctx, node), true
 	}
 	return nil
+}
+
+func (p *planner) replacesPathInPlace(volume string) bool {
+	v := p.bundle.Volumes[volume]
+	return v != nil && p.plan.Record.Paths[v.Path].WasInPlace
 }
 
 // startingWriters returns the group's jobs that write to a shared volume, if the first allocation to

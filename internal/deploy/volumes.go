@@ -32,7 +32,10 @@ func (p *planner) readVolumes(ctx context.Context) (err error) {
 	p.cancelConversions()
 	for _, name := range p.record.Volumes {
 		if stub, exists := p.volumes[name]; !exists {
-			p.warn(warning("volume %q of project %q no longer exists, so a service that uses it gets a new one", name, p.config.Name))
+			neverFilled := func(d project.Path) bool { return d.Volume == name && d.WasInPlace } // the data is still in place
+			if !slices.ContainsFunc(slices.Collect(maps.Values(p.record.Paths)), neverFilled) {
+				p.warn(warning("volume %q of project %q no longer exists, so a service that uses it gets a new one", name, p.config.Name))
+			}
 			p.plan.Record.ForgetVolume(name)
 		} else if stub.NodeLost && stub.Share != nil {
 			p.warn(warning("volume %q is unavailable, because its share %s is unreachable: its services continue or start "+

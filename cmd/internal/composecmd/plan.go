@@ -141,7 +141,7 @@ func (p *composeProject) printVolumePlan(plan *project.Plan) {
 		case isNew && copied:
 			p.Out.Line("New volume %s %s, filled once from %s", v.Name, place, project.DisplayPath(v.Path))
 		case isNew && v.Path != "":
-			p.Out.Line("New volume %s %s, in place of %s", v.Name, place, project.DisplayPath(v.Path))
+			p.Out.Line("New volume %s %s, for %s", v.Name, place, project.DisplayPath(v.Path))
 		case isNew:
 			p.Out.Line("New volume %s %s", v.Name, place)
 		case copied:

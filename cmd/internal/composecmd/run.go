@@ -24,7 +24,8 @@ func composeRun(app *cli.App) *cli.Command {
 		Long: "Starts the service's dependencies first. The container has the service's networks and volumes, but\n" +
 			"not its names, ports or anonymous volumes. The exit status is that of the command.\n\n" +
 			"With --volume, a path that a service writes to is the same storage as the service's, and a read-only\n" +
-			"path in the project is copied. Any other path is one on the project's node, which must allow it.\n\n" +
+			"path in the project is copied. Any other path is one on the project's node, which must allow it.\n" +
+			"If the project keeps paths in place, such a path stays registered as a volume until `down -v`.\n\n" +
 			"Without a terminal, or with -T, the standard streams carry any bytes, and the container is killed\n" +
 			"if the connection is lost. With a terminal, the command runs beside sh, instead of as process 1.",
 		Example: "cluster compose run --rm web ./manage.py migrate\ncluster compose run --rm --no-deps --entrypoint sh web\n" +
