@@ -37,6 +37,11 @@ func (s Service) Mounts(volume string) bool {
 // ServiceJobIDs is JobIDs without the one-off jobs.
 func (e *Engine) ServiceJobIDs() []string { return slices.DeleteFunc(e.JobIDs(), e.isOneOff) }
 
+// RunningJobIDs is ServiceJobIDs without the jobs that have stopped or exited.
+func (e *Engine) RunningJobIDs() []string {
+	return slices.DeleteFunc(e.ServiceJobIDs(), func(id string) bool { return e.jobs[id].Status == cluster.JobStatusDead })
+}
+
 // NotDeployedError means that the cluster has no job with a service.
 type NotDeployedError struct{ Project, Service string }
 

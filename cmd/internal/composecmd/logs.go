@@ -3,6 +3,7 @@
 package composecmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,7 +20,7 @@ import (
 func composeLogs(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "logs", Short: "print the output of a project's containers", Args: "[SERVICE…]", MaxArgs: -1,
-		Long: "With --follow, lines from all nodes are merged in time order, and new containers are included.\n" +
+		Long: "With --follow, lines from all nodes are merged in time order, and new containers and services are included.\n" +
 			"With --since, --until or --timestamps, all lines are printed in time order.\n" + tasklog.TimeHelp,
 		Example: "cluster compose logs -f\ncluster compose logs --tail 100 web db\ncluster compose logs -t --since 10m",
 		Flags: composeFlags(append([]cli.Flag{
@@ -67,19 +68,41 @@ func printProjectLogs(c *cli.Context) (err error) {
 			return cluster.Errorf(cluster.CodeNotFound, "service %q has no replica %d: see `cluster compose ps -a`", services[0].Name, index)
 		}
 	}
-	streamers := p.logStreamers(services, tail)
+	jobs := tasklog.JobSet{Jobs: p.logStreamers(services, tail), Running: p.runningLogs()}
 	if times != nil {
-		return tasklog.PrintTimedJobs(c, *times, streamers, c.Bool("follow"))
+		return tasklog.PrintTimedJobs(c, *times, jobs, c.Bool("follow"))
 	}
 	if c.Bool("follow") {
-		return tasklog.Follow(c.Ctx(), streamers...)
+		return jobs.Follow(c.Ctx())
 	}
-	for _, l := range streamers {
+	for _, l := range jobs.Jobs {
 		if err := l.Print(c.Ctx()); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 			return err
 		}
 	}
 	return nil
+}
+
+// runningLogs returns a tasklog.JobSet.Running for the services that the arguments select. It reads
+// their jobs only when the project's running jobs have changed.
+func (p *composeProject) runningLogs() func(context.Context) []*tasklog.JobStreamer {
+	var ids []string
+	var streamers []*tasklog.JobStreamer
+	return func(ctx context.Context) []*tasklog.JobStreamer {
+		if p.engine.LoadJobs(ctx) != nil { // the streamers report a lost connection
+			return nil
+		}
+		if running := p.engine.RunningJobIDs(); !slices.Equal(running, ids) {
+			services, err := p.engine.Services(ctx, nil, false)
+			if err != nil {
+				return nil
+			}
+			ids, streamers = running, p.logStreamers(slices.DeleteFunc(services, func(s deploy.Service) bool {
+				return !slices.Contains(running, s.Job.ID) || p.NArg() > 0 && !slices.Contains(p.Args().Slice(), s.Name)
+			}), -1)
+		}
+		return streamers
+	}
 }
 
 // logStreamers returns a streamer for each service. It applies --no-log-prefix and --index, if the

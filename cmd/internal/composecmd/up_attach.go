@@ -163,7 +163,7 @@ func (p *composeProject) followLogs(services []deploy.Service) error {
 		return err
 	}
 	if times != nil {
-		return tasklog.PrintTimedJobs(p.Context, *times, p.logStreamers(services, -1), true)
+		return tasklog.PrintTimedJobs(p.Context, *times, tasklog.JobSet{Jobs: p.logStreamers(services, -1)}, true)
 	}
 	return tasklog.Follow(p.Ctx(), p.logStreamers(services, -1)...)
 }

@@ -56,7 +56,7 @@ func jobLogs(app *cli.App) *cli.Command {
 				l.Streams = append(l.Streams, tasklog.Stream{Name: "stderr", To: c.App.Stderr})
 			}
 			if times != nil {
-				return tasklog.PrintTimedJobs(c, *times, []*tasklog.JobStreamer{l}, c.Bool("f"))
+				return tasklog.PrintTimedJobs(c, *times, tasklog.JobSet{Jobs: []*tasklog.JobStreamer{l}}, c.Bool("f"))
 			}
 			if !c.Bool("f") {
 				return l.Print(c.Ctx())

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -113,10 +112,25 @@ func (s *JobStreamer) describeFilter() string {
 }
 
 // Follow prints the logs of the jobs as one stream, until all have stopped or ctx is done.
-func Follow(ctx context.Context, jobs ...*JobStreamer) error { return followMerged(ctx, nil, jobs) }
+func Follow(ctx context.Context, jobs ...*JobStreamer) error {
+	return followMerged(ctx, nil, JobSet{Jobs: jobs})
+}
+
+// JobSet is the jobs whose logs are printed.
+type JobSet struct {
+	Jobs []*JobStreamer
+	// Running returns the jobs that run now, and may be nil. It is polled while any job is followed, so
+	// that those that are added or started again are followed too.
+	Running func(context.Context) []*JobStreamer
+
+	times *Range // of the jobs that are added
+}
+
+// Follow is the function Follow for a set that can change.
+func (s JobSet) Follow(ctx context.Context) error { return followMerged(ctx, nil, s) }
 
 // followMerged follows single logs and whole jobs through one merger. The end of ctx is not an error.
-func followMerged(ctx context.Context, logs []*timedLog, jobs []*JobStreamer) error {
+func followMerged(ctx context.Context, logs []*timedLog, jobs JobSet) error {
 	merger := logmerge.New()
 	var writer sync.WaitGroup
 	defer writer.Wait()
@@ -126,14 +140,56 @@ func followMerged(ctx context.Context, logs []*timedLog, jobs []*JobStreamer) er
 	for _, t := range logs {
 		readers.Go(func() error { return t.follow(readCtx, merger) })
 	}
-	for _, l := range jobs {
-		l.merger = merger
-		readers.Go(func() error { return l.feedMerger(readCtx) })
-	}
+	readers.Go(func() error {
+		return jobs.run(readCtx, func(ctx context.Context, l *JobStreamer) error {
+			l.merger = merger
+			return l.feedMerger(ctx)
+		})
+	})
 	if err := readers.Wait(); ctx.Err() == nil {
 		return err
 	}
 	return nil
+}
+
+// runningPoll is the time between calls of JobSet.Running.
+const runningPoll = time.Second
+
+// run calls follow for each job, and again if it runs after that call has returned. It returns when no
+// call is left.
+func (s JobSet) run(ctx context.Context, follow func(context.Context, *JobStreamer) error) error {
+	type key struct{ job, task string }
+	known, followed, ended := map[key]*JobStreamer{}, map[key]bool{}, make(chan key)
+	readers, readCtx := errgroup.WithContext(ctx)
+	start := func(l *JobStreamer) {
+		k := key{l.Key.ID, l.Task}
+		if followed[k] {
+			return
+		}
+		l = cmp.Or(known[k], l) // it knows which allocations have been printed
+		known[k], followed[k], l.times = l, true, s.times
+		readers.Go(func() error {
+			defer func() { ended <- k }()
+			return follow(readCtx, l)
+		})
+	}
+	for _, l := range s.Jobs {
+		start(l)
+	}
+	for len(followed) > 0 {
+		select {
+		case k := <-ended:
+			delete(followed, k)
+			continue
+		case <-time.After(runningPoll):
+		}
+		if s.Running != nil && readCtx.Err() == nil {
+			for _, l := range s.Running(readCtx) {
+				start(l)
+			}
+		}
+	}
+	return readers.Wait()
 }
 
 // feedMerger streams the logs, including those of new allocations, until the job has stopped and all
@@ -144,8 +200,10 @@ func (s *JobStreamer) feedMerger(ctx context.Context) error {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer stop(nil)
-	seen := map[cluster.ID]bool{}
-	maps.Copy(seen, s.seen)
+	if s.seen == nil {
+		s.seen = map[cluster.ID]bool{}
+	}
+	seen := s.seen
 	q := api.Query{Namespace: s.Key.Namespace}
 	for pause := cli.MinBackoff; ; {
 		list, meta, err := s.Client.JobAllocations(ctx, s.Key.ID, false, q)

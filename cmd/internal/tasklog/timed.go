@@ -223,12 +223,12 @@ func PrintTimed(c *cli.Context, r Range, streams []*Reader, follow bool) error {
 	for _, stream := range streams {
 		logs = append(logs, newTimedLog(r, stream, "", &warned))
 	}
-	return printTimed(c, r, logs, nil, follow)
+	return printTimed(c, r, logs, JobSet{}, follow)
 }
 
 // printTimed prints the logs in time order. With follow it continues with their new output, and
 // with the new allocations of the jobs.
-func printTimed(c *cli.Context, r Range, logs []*timedLog, jobs []*JobStreamer, follow bool) error {
+func printTimed(c *cli.Context, r Range, logs []*timedLog, jobs JobSet, follow bool) error {
 	ctx, left := c.Ctx(), time.Duration(r.until-c.App.Now().UnixNano())
 	follow = follow && left > 0
 	err := printBacklog(ctx, logs, follow)
@@ -251,10 +251,11 @@ func printTimed(c *cli.Context, r Range, logs []*timedLog, jobs []*JobStreamer, 
 }
 
 // PrintTimedJobs is printTimed for all allocations of the jobs.
-func PrintTimedJobs(c *cli.Context, r Range, jobs []*JobStreamer, follow bool) error {
+func PrintTimedJobs(c *cli.Context, r Range, jobs JobSet, follow bool) error {
+	jobs.times = &r
 	var logs []*timedLog
 	var none error // why a job has no logs
-	for _, l := range jobs {
+	for _, l := range jobs.Jobs {
 		list, _, err := l.Client.JobAllocations(c.Ctx(), l.Key.ID, false, api.Query{Namespace: l.Key.Namespace})
 		if err != nil {
 			return err
