@@ -103,6 +103,11 @@ func TestNoStartRegistersStoppedJobs(t *testing.T) {
 		f.expect("shop-db: stopped=true", "shop-web: stopped=true", "rows:seed ", "!alloc ")
 		r := f.newRun()
 		f.must(r.Load(r.ctx))
+		services, err := r.Services(r.ctx, nil, false)
+		f.must(err)
+		if got := r.Unstarted(services, nil); len(got) != 2 || got[0].Name != "shop-db-1" || got[0].State != Created {
+			t.Errorf("unstarted containers = %+v, want those of db and web", got)
+		}
 		f.must(r.Start(r.ctx, r.JobIDs(), StartOptions{}))
 		f.expect("shop-db.*running.*hunter1", "shop-web.*running.*hunter2")
 	})

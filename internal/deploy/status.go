@@ -140,6 +140,23 @@ func (e *Engine) Status(ctx context.Context, services []Service) (all []Containe
 	return all, nil
 }
 
+// Unstarted returns the containers of the services that Request.NoStart has registered, and that have
+// never started. They have neither an allocation nor a node. others is the result of Status.
+func (e *Engine) Unstarted(services []Service, others []ContainerStatus) (all []ContainerStatus) {
+	for _, s := range services {
+		if !s.Job.Stop || s.Job.Version > 0 || slices.ContainsFunc(others, func(c ContainerStatus) bool { return c.Job == s.Job.ID }) {
+			continue
+		}
+		g := s.Job.TaskGroups[slices.IndexFunc(s.Job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Task(s.Name) != nil })]
+		image, _ := g.Task(s.Name).Config["image"].(string)
+		for i := range replicaCount(s.Job, s.Name) {
+			c := Container{Name: fmt.Sprintf("%s-%s-%d", e.config.Name, s.Name, i+1), Service: s.Name, State: Created}
+			all = append(all, ContainerStatus{Container: c, Project: e.config.Name, Image: image, Job: s.Job.ID, Publishers: []Publisher{}})
+		}
+	}
+	return all
+}
+
 // containers describes a service's task in each allocation. known is false if the health of one could
 // not be read from its node.
 func (e *Engine) containers(ctx context.Context, allocs []api.AllocListStub, service string) (all []Container, known bool) {

@@ -24,7 +24,7 @@ func composePS(app *cli.App) *cli.Command {
 		Name: "ps", Short: "list a project's containers, with their nodes and ports", Args: "[SERVICE…]", MaxArgs: -1,
 		Example: "cluster compose ps\ncluster compose -p shop ps -a --format json",
 		Flags: composeFlags(
-			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also list containers that have exited"},
+			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also list containers that have exited, or were only created"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only allocation IDs"},
 			&cli.BoolFlag{Name: "services", Usage: "print only the names of the services"},
 			&cli.StringSliceFlag{Name: "status", Usage: "list only containers in `STATE` created, running, paused, restarting, exited or lost (repeatable)"},
@@ -73,9 +73,16 @@ func listContainers(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	all, err := p.listContainers(c.Args().Slice())
+	services, err := p.deployedServices(c.Args().Slice(), true)
 	if err != nil {
 		return err
+	}
+	all, err := p.engine.Status(c.Ctx(), services)
+	if err != nil {
+		return err
+	}
+	if (c.Bool("all") || len(states) > 0) && !c.Bool("quiet") {
+		all = append(all, p.engine.Unstarted(services, all)...)
 	}
 	p.markPaused(all)
 	all = slices.DeleteFunc(all, func(one deploy.ContainerStatus) bool {
