@@ -12,6 +12,7 @@ import (
 	urfave "github.com/urfave/cli/v2"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/composecmd"
 	"github.com/cluster/cluster/cmd/internal/grants"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/server/api"
@@ -84,7 +85,7 @@ func completions(c *cli.Context, words []string) []string {
 	previous, last := words[:len(words)-1], words[len(words)-1]
 	commands := c.App.Commands()
 	var path []*cli.Command
-	arguments := 0
+	arguments, values := 0, map[string][]string{}
 	for i := 0; i < len(previous); i++ {
 		word := previous[i]
 		switch {
@@ -95,6 +96,7 @@ func completions(c *cli.Context, words []string) []string {
 					return filterByPrefix(completeResources(c, flagResourceKind(f), last), last) // if there are none, the shell completes file names
 				}
 				i++
+				values[f.Names()[0]] = append(values[f.Names()[0]], previous[i])
 			}
 		case commands != nil:
 			command := cli.FindCommand(commands, word)
@@ -117,6 +119,10 @@ func completions(c *cli.Context, words []string) []string {
 			if !command.Hidden {
 				list = append(list, matchingAlias(command, last))
 			}
+		}
+	case len(path) > 1 && path[0].Name == cli.ComposeCommandName:
+		if command := path[1]; strings.Contains(command.ArgsUsage, "SERVICE") && takesResourceName(command, arguments) {
+			list = composecmd.ServiceNames(c, values)
 		}
 	case len(path) > 0 && takesResourceName(path[len(path)-1], arguments):
 		noun := path[0].Name

@@ -18,8 +18,11 @@ func TestCompletion(t *testing.T) {
 	s.Run("access", "add", "deputy", "-may", "read")
 	s.Run("access", "pipeline", "deploy-web", "-project", "acme/shop", "-may", "deploy web")
 	for line, want := range map[string]string{
-		"jo":                      "job join-token",
-		"job st":                  "start status stop",
+		"jo":     "job join-token",
+		"job st": "start status stop",
+		"compose -f ../examples/compose/compose.yaml exec ":             "cache db migrate web",
+		"compose logs -f --file ../examples/compose/compose.yaml web w": "web",
+		"compose -f ../examples/compose/compose.yaml exec web ":         "",
 		"job pl":                  "plan",
 		"job plan -json":          "-json -json-output",
 		"job status w":            "web",

@@ -54,6 +54,20 @@ func composeOptions(c *cli.Context, services ...string) composefile.Options {
 		EnvFiles: c.StringSlice("env-file"), Profiles: c.StringSlice("profile"), Services: services, Environ: os.Environ(), Stdin: c.Stdin()}
 }
 
+// ServiceNames returns the services of a project's files for shell completion, or nil if they cannot be
+// read. flags has the values on the command line, by the flags' first names.
+func ServiceNames(c *cli.Context, flags map[string][]string) []string {
+	o := composefile.Options{Files: flags["file"], EnvFiles: flags["env-file"], Environ: os.Environ(), Stdin: strings.NewReader("")}
+	if dirs := flags["project-directory"]; len(dirs) > 0 {
+		o.Dir = dirs[0]
+	}
+	model, _, err := composefile.LoadModel(c.Ctx(), o, composefile.SkippedSteps{Consistency: true, EnvFiles: true})
+	if err != nil {
+		return nil
+	}
+	return slices.Collect(maps.Keys(model.AllServices()))
+}
+
 // composeProject is a project as one command sees it.
 type composeProject struct {
 	*cli.Context
