@@ -162,8 +162,10 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 	case request.NoStart:
 		return plan.HasChanges(), nil
 	}
-	if err := p.withStopTimeout(func() error { return p.awaitStarted(changedJobs(plan)) }); err != nil {
-		return false, err
+	if c.Bool("detach") || c.Command.Name == scaleCommandName {
+		if err := p.withStopTimeout(func() error { return p.awaitStarted(changedJobs(plan)) }); err != nil {
+			return false, err
+		}
 	}
 	return plan.HasChanges(), p.printSummary(plan)
 }
