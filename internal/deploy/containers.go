@@ -57,6 +57,8 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 	for _, e := range t.Events {
 		if code, ok := exitCodeOf(e); ok {
 			exited, c.ExitCode = true, code
+		} else if e.Type == cluster.EventDriverFailure.String() || e.Type == cluster.EventSetupFailure.String() {
+			exited = false // it could not start again, so the code of its last run is out of date
 		}
 	}
 	switch {

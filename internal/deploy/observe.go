@@ -204,7 +204,7 @@ func (e *Engine) reportProgress(j *startingJob, service string, progress Progres
 	}
 	j.progress[service], j.failure = progress, cmp.Or(j.failure, progress.Failure)
 	j.done = j.done && (status == ServiceCompleted || status == ServiceHealthy)
-	if status != j.status[service] && (j.rollout || status == ServiceStarting || j.status[service] != "") {
+	if status != j.status[service] && (j.rollout || j.submitted || status == ServiceStarting || j.status[service] != "") {
 		e.emit(ServiceChanged{service, status})
 		j.status[service] = status
 	}
