@@ -674,9 +674,22 @@ func (b *Spec) addUlimits(s *stubProgram) error {
 			return &unrunnableError{fmt.Errorf("unknown ulimit %q: expected one of %s", name, strings.Join(slices.Sorted(maps.Keys(ulimitResources)), ", "))}
 		}
 		rlimit := [2]uint64{uint64(b.Ulimits[name].Soft), uint64(b.Ulimits[name].Hard)}
-		s.call("set ulimit "+name, unix.SYS_PRLIMIT64, 0, uintptr(which), s.addBytes((*[16]byte)(unsafe.Pointer(&rlimit))[:]), 0)
+		var current unix.Rlimit
+		if err := unix.Getrlimit(which, &current); err != nil {
+			return fmt.Errorf("read ulimit %s: %w", name, err)
+		}
+		s.call(describeUlimit(name, rlimit[1], current.Max), unix.SYS_PRLIMIT64, 0, uintptr(which), s.addBytes((*[16]byte)(unsafe.Pointer(&rlimit))[:]), 0)
 	}
 	return nil
+}
+
+// describeUlimit names the step for its error. Raising a hard limit needs CAP_SYS_RESOURCE, which an
+// agent in an LXC guest or another container lacks.
+func describeUlimit(name string, hard, inherited uint64) string {
+	if hard <= inherited {
+		return "set ulimit " + name
+	}
+	return fmt.Sprintf("set ulimit %s above the agent's hard limit of %d (lower the ulimit, or raise that limit)", name, inherited)
 }
 
 // addDropPrivileges adds the steps that switch to the container's user, drop capabilities and
