@@ -166,9 +166,10 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 	for _, group := range unplaceable {
 		failure := j.dryRun.FailedTGAllocs[group]
 		if j.DockerSocket != "" && slices.ContainsFunc(failure.Filtered(), lacksDockerEngine) {
-			problems = append(problems, project.Problem{Code: project.ProblemNoDockerEngine, Service: j.DockerSocket, Fatal: true,
+			// This comes first, because allowing the socket's path does not help without the engine.
+			problems = slices.Insert(problems, 0, project.Problem{Code: project.ProblemNoDockerEngine, Service: j.DockerSocket, Fatal: true,
 				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
-					"install Docker on one, or remove the mount"})
+					`install Docker on one and set engine = "docker" in its plugin "docker" config, or remove the mount`})
 		} else if !explained {
 			problems = append(problems, failureProblems(j.spec, group, failure, note)...)
 		}

@@ -1,0 +1,32 @@
+package deploy
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestMissingDockerEngineIsReportedFirst(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", `services: {web: {image: app, volumes: ["/var/run/docker.sock:/var/run/docker.sock"]}}`)
+		r := f.newRun()
+		translated := &translation{Engine: r.Engine, in: r.in}
+		f.must(translated.translate(r.record))
+		j := translated.selected[0]
+		j.dryRun = &api.JobPlanResponse{
+			Problems: cluster.Problems{{Code: cluster.ProblemUnrunnable, Subject: "the host path is not allowed"}},
+			FailedTGAllocs: map[string]cluster.AllocMetric{"web": {
+				ConstraintFiltered: map[string]int{"key": 1},
+				PlacementReasons:   map[string]cluster.PlacementReason{"key": {Attribute: "${attr.driver.docker.version}"}},
+			}},
+		}
+		problems := placementProblems(j, nil, "")
+		// A node with the built-in runtime ignores an engine that is installed later.
+		if len(problems) != 2 || problems[0].Code != project.ProblemNoDockerEngine || !strings.Contains(problems[0].Text, `engine = "docker"`) {
+			t.Errorf("problems = %+v, want the missing engine with its setting, and then the path", problems)
+		}
+	})
+}
