@@ -166,6 +166,7 @@ func TestServiceKeys(t *testing.T) {
 		`volumes: [{type: image, source: other, target: /x}]`:                         {`error services.s.volumes./x: mounts of type image`},
 		`volumes: ["/var/run/docker.sock:/var/run/docker.sock"]`:                      {`"${attr.driver.docker.version}" operator = "is_set"`, `!stop_first`},
 		`volumes: ["/etc/localtime:/etc/localtime", "/media:/m:ro"]`:                  {`warning services.s.volumes./m: /media is read on whichever node`, `!stop_first`},
+		`volumes: ["/media:/m:ro", "/config:/config"]`:                                {`"/media:/m:ro"`, `!warning`},
 		`volumes: ["./conf:/conf:ro"]`:                                                {`"local/files/conf-0c326c:/conf:ro"`, `source = "image://compose-files/p-s:`, `!volume_mount`},
 		`volumes: ["/run/media/disk:/media"]`:                                         {`stop_first = true`},
 		`volumes: [".:/src:ro"]`:                                                      {`warning services.s.volumes./src: .env is shipped`},

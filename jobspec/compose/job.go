@@ -34,6 +34,7 @@ type jobBuilder struct {
 	shipsTo      []*block               // the tasks that mount shipped files
 	fixedPort    bool
 	logMB        int64 // the disk space of the logs whose rotation the services configure
+	readPaths    []readPath
 }
 
 // defaultDiskMB is the default size of a group's ephemeral disk, which must hold its logs.
@@ -66,6 +67,7 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 	}
 	b.shipFiles()
 	b.checkVolumeAccess()
+	b.warnOfReadPaths()
 
 	x := t.serviceExtension(owner)
 	job := new(block).block("job", b.job.ID).set("namespace", t.Namespace).set("node_pool", x.pool)

@@ -215,7 +215,7 @@ func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
 			t.job.HostPaths = append(t.job.HostPaths, source)
 		}
 	} else if !belongsToHost(source) && !t.isGlobal() && t.serviceExtension(t.service).node == "" {
-		t.warn(at, "%s is read on whichever node runs the service: if only one node has it, add %s: { node: NAME }", source, extensionKey)
+		t.readPaths = append(t.readPaths, readPath{at, source})
 	}
 	if isInHome(source) {
 		source = path.Join(t.Record.Home, source[1:])
@@ -231,4 +231,20 @@ func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
 		return
 	}
 	t.bind(source, m.Target, append(modes, strings.Fields(options.SELinux+" "+options.Propagation)...)...)
+}
+
+// readPath is a read-only host path that may exist on only one node.
+type readPath struct {
+	at     []string
+	source string
+}
+
+// warnOfReadPaths requires all tasks, because any of their host paths can tie the job to a node.
+func (b *jobBuilder) warnOfReadPaths() {
+	if len(b.job.HostPaths) > 0 {
+		return
+	}
+	for _, p := range b.readPaths {
+		b.warn(p.at, "%s is read on whichever node runs the service: if only one node has it, add %s: { node: NAME }", p.source, extensionKey)
+	}
 }
