@@ -3,7 +3,6 @@ package floating
 import (
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"testing"
 	"time"
 )
@@ -136,23 +135,4 @@ func TestElectionConvergesToOneHolder(t *testing.T) {
 			}
 		}
 	}
-}
-
-// FuzzParseClaim parses arbitrary frames, and checks the ones that this package builds.
-func FuzzParseClaim(f *testing.F) {
-	v4, v6, own := netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::9"), macAddr{2, 1, 1, 1, 1, 1}
-	for _, address := range []netip.Addr{v4, v6} {
-		if got := parseClaim(announceFrame(address, own), address); got != own {
-			f.Errorf("got %s is announced by %v, want %v", address, got, own)
-		}
-		if got := parseClaim(probeFrame(address, own, macAddr{}), address); got != (macAddr{}) {
-			f.Errorf("a probe for %s counts as a claim by %v", address, got)
-		}
-		f.Add(announceFrame(address, own))
-		f.Add(probeFrame(address, own, macAddr{}))
-	}
-	f.Fuzz(func(t *testing.T, frame []byte) {
-		parseClaim(frame, v4)
-		parseClaim(frame, v6)
-	})
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/neighbor"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -120,7 +121,7 @@ func (a *Address) runElection(ctx context.Context) error {
 			to = macAddr{}
 		}
 		if !e.holds || e.probation > 0 || ticks%holderProbeTicks == 0 {
-			if err := vip.send(probeFrame(vip.address.Addr(), vip.ownMAC, to)); err != nil {
+			if err := vip.send(neighbor.ProbeFrame(vip.address.Addr(), vip.ownMAC, to)); err != nil {
 				return err
 			}
 		}
@@ -150,7 +151,7 @@ func (a *Address) runElection(ctx context.Context) error {
 			renewed = now
 		}
 		if action == actionAcquire || action == actionAnnounce {
-			if err := vip.send(announceFrame(vip.address.Addr(), vip.ownMAC)); err != nil {
+			if err := vip.send(neighbor.AnnounceFrame(vip.address.Addr(), vip.ownMAC)); err != nil {
 				return err
 			}
 		}
@@ -227,9 +228,9 @@ type vipLink struct {
 }
 
 func (v *vipLink) open() error {
-	kind := uint16(etherARP)
+	kind := uint16(neighbor.EtherARP)
 	if v.address.Addr().Is6() {
-		kind = etherIPv6
+		kind = neighbor.EtherIPv6
 	}
 	network := kind<<8 | kind>>8
 	socket, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
@@ -237,11 +238,11 @@ func (v *vipLink) open() error {
 		return fmt.Errorf("listen for neighbor announcements: %w", err)
 	}
 	v.socket = socket
-	if kind == etherIPv6 { // filter, or the socket would receive all IPv6 traffic
+	if kind == neighbor.EtherIPv6 { // filter, or the socket would receive all IPv6 traffic
 		const load, jump, ret = unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 		filter := []unix.SockFilter{
-			{Code: load, K: etherHeaderLen + 6}, {Code: jump, Jf: 4, K: icmp6},
-			{Code: load, K: etherHeaderLen + ipv6HeaderLen}, {Code: jump, Jt: 1, K: advertisement}, {Code: jump, Jf: 1, K: solicitation},
+			{Code: load, K: neighbor.EtherHeaderLen + 6}, {Code: jump, Jf: 4, K: neighbor.ICMPv6},
+			{Code: load, K: neighbor.EtherHeaderLen + neighbor.IPv6HeaderLen}, {Code: jump, Jt: 1, K: neighbor.Advertisement}, {Code: jump, Jf: 1, K: neighbor.Solicitation},
 			{Code: ret, K: 256}, {Code: ret},
 		}
 		if err := unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
@@ -277,7 +278,7 @@ func (v *vipLink) readClaims() (other macAddr, err error) {
 		case err != nil:
 			return other, fmt.Errorf("listen for neighbor announcements on %s: %w", v.link.Attrs().Name, err)
 		}
-		from := parseClaim(v.frame[:n], v.address.Addr())
+		from := macAddr(neighbor.ParseClaim(v.frame[:n], v.address.Addr()))
 		if from != (macAddr{}) && from != v.ownMAC && (other == (macAddr{}) || from.compare(other) < 0) {
 			other = from
 		}
