@@ -42,9 +42,12 @@ func openTAP() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }
 
+// hostPrefix starts the Ethernet addresses of hosts.
+var hostPrefix = [2]byte{0x02, 0xc1}
+
 // macAddress returns the Ethernet address for a host number.
 func macAddress(number int) [6]byte {
-	a := [6]byte{0x02, 0xc1}
+	a := [6]byte{hostPrefix[0], hostPrefix[1]}
 	binary.BigEndian.PutUint32(a[2:], uint32(number))
 	return a
 }
@@ -80,7 +83,7 @@ func (l *LAN) serve(m *Machine, tap *os.File) {
 		}
 		p := parse(frame[:n])
 		m.meter.count(sent, p, n)
-		all := frame[0]&1 != 0 // broadcast and multicast
+		all := [2]byte(frame) != hostPrefix // broadcast, multicast, or an address that no host was given
 		for _, to := range l.all() {
 			if to == m || !all && to.mac != [6]byte(frame[:6]) {
 				continue
