@@ -37,7 +37,7 @@ var allowedImports = map[string][]string{
 	"agent/volume":         {"internal/filetree", "internal/fstree", "internal/treecopy"},
 	"internal/treecopy":    {"internal/fstree"},
 	"agent/template":       {"jobspec/template"},
-	"agent/work":           {"internal/containerops", "internal/attach", "internal/filetree", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":           {"internal/neighbor", "internal/containerops", "internal/attach", "internal/filetree", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":        {"agent/internal/passthrough"},
 	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -167,7 +167,7 @@ var libraryUsers = map[string][]string{
 	"github.com/tidwall/btree":             {"server/state"},
 	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
 	"github.com/urfave/cli/v2":             {"cmd"},
-	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel"},
+	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel", "agent/work/internal/macvlan"},
 	"github.com/vishvananda/netns":         {"agent/network"},
 	"golang.zx2c4.com/wireguard":           {"agent/tunnel"},
 	"github.com/zclconf/go-cty":            {"internal/hclquote", "jobspec"},

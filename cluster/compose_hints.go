@@ -7,7 +7,7 @@ func ComposeHint(name string) string { return composeHints[name] }
 var composeHints = map[string]string{
 	"build":             "build the image first, then reference it: config { image = … }",
 	"configs":           "add a template block to the task",
-	"container_name":    "a task is named by its block label: task \"NAME\" { … }",
+	"container_name":    "a task is named by its block label; for Docker Engine, also set config { container_name = … }",
 	"cpus":              "set resources { cpu = … } in the task, in MHz",
 	"depends_on":        "to run a task before the others in its group, give it lifecycle { hook = \"prestart\" }; services find each other through DNS",
 	"deploy":            "set count and update in the group, and resources in the task",

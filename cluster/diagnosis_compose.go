@@ -11,6 +11,9 @@ import (
 // MetaComposeProject is the meta key with the name of the Compose project that a job belongs to.
 const MetaComposeProject = "compose_project"
 
+// MetaComposeOneOff is the meta key that marks the job of `cluster compose run`.
+const MetaComposeOneOff = "compose_one_off"
+
 // composeUp ends a remedy that changes a Compose file.
 const composeUp = ", then run `cluster compose up`"
 

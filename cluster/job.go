@@ -257,6 +257,15 @@ type Task struct {
 	Templates []Template `hcl:"template,block,replace"`
 	// VolumeMounts are the group's volumes to mount in the task.
 	VolumeMounts []VolumeMount `hcl:"volume_mount,block,replace"`
+	// AnonymousVolumes are paths in a container whose files survive restarts and updates on its node.
+	// Each replica has its own, and starts with the image's files on another node.
+	AnonymousVolumes []string `hcl:"anonymous_volumes,replace" json:",omitempty"`
+	// PostStart are commands that run in the container after each start, in order. The task is pending
+	// until they have succeeded, and a failure counts as a failure of the task.
+	PostStart []TaskHook `hcl:"post_start,block,replace" json:",omitempty"`
+	// PreStop are commands that run in the container before it gets its kill signal, in order. Together
+	// they have kill_timeout to finish. A failure skips the rest, and does not prevent the stop.
+	PreStop []TaskHook `hcl:"pre_stop,block" json:",omitempty"`
 	// Identity is the task's default identity: the identity block without a name.
 	Identity *WorkloadIdentity `hcl:"-,as=identity,replace"`
 	// Identities are workload identities. An identity without a name is the task's default
@@ -366,6 +375,8 @@ type Network struct {
 	DNS *DNSConfig `hcl:"dns,block"`
 	// Attachments are the named networks that the allocations join, in mode bridge.
 	Attachments []NetworkAttachment `hcl:"attach,block" json:",omitempty"`
+	// Macvlans are further interfaces with an address on a LAN of the node, in mode bridge.
+	Macvlans []Macvlan `hcl:"macvlan,block" json:",omitempty"`
 	// CNI holds arguments for CNI plugins.
 	CNI *CNIConfig `hcl:"cni,block"`
 	// ReservedPorts are ports with a static host port.

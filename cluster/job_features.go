@@ -75,21 +75,38 @@ func (g *TaskGroup) level2Feature() string {
 		}
 	}
 	for i := range g.Tasks {
-		if g.Tasks[i].setsTmpfsOwner() {
-			return "uid or gid in tmpfs_options"
-		}
-		if g.Tasks[i].HasImage() && g.Tasks[i].Config["unset_env"] != nil {
-			return "unset_env"
-		}
-		if g.Tasks[i].waitsForHealthy() {
-			return "wait_for_healthy"
+		if name := g.Tasks[i].level2Feature(); name != "" {
+			return name
 		}
 	}
 	return level2NetworkFeature(g.Networks)
 }
 
+func (t *Task) level2Feature() string {
+	switch {
+	case t.setsTmpfsOwner():
+		return "uid or gid in tmpfs_options"
+	case t.HasImage() && t.Config["unset_env"] != nil:
+		return "unset_env"
+	case t.Driver == "docker" && t.Config["container_name"] != nil:
+		return "container_name"
+	case t.waitsForHealthy():
+		return "wait_for_healthy"
+	case len(t.AnonymousVolumes) > 0:
+		return "anonymous_volumes"
+	case len(t.PostStart) > 0:
+		return "post_start"
+	case len(t.PreStop) > 0:
+		return "pre_stop"
+	}
+	return ""
+}
+
 func level2NetworkFeature(networks []Network) string {
 	for i := range networks {
+		if len(networks[i].Macvlans) > 0 {
+			return "macvlan"
+		}
 		for _, a := range networks[i].Attachments {
 			switch {
 			case a.EndpointMode != "":

@@ -15,6 +15,11 @@ func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
 		{task: `"Artifacts": [{"GetterSource": "image://files:1"}],`, want: "image:// artifacts"},
 		{config: `, "healthchecks": [{"retries": 1}]`, want: "healthchecks settings"},
 		{task: `"Lifecycle": {"Hook": "poststart", "WaitForHealthy": true},`, want: "wait_for_healthy"},
+		{task: `"AnonymousVolumes": ["/db"],`, want: "anonymous_volumes"},
+		{task: `"PostStart": [{"Command": "true"}],`, want: "post_start"},
+		{task: `"PreStop": [{"Command": "true"}],`, want: "pre_stop"},
+		{config: `, "container_name": "db"`, want: "container_name"},
+		{group: `"Networks": [{"Mode": "bridge", "Macvlans": [{"Parent": "eth0", "Address": "10.0.0.2/24"}]}],`, want: "macvlan"},
 		{config: `, "cpu_limit": 0.5`, want: "cpu_limit"},
 		{config: `, "memory_hard_limit": -1`, want: "memory_hard_limit = -1"},
 	} {

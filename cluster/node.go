@@ -58,6 +58,8 @@ type Node struct {
 	DiskFailure *DiskFailure `json:",omitempty"`
 	// VolumeFailures lists the volumes whose own directory or disk has failed.
 	VolumeFailures []VolumeFailure `json:",omitempty"`
+	// AnonymousVolumes lists those that a container has written to.
+	AnonymousVolumes []AnonymousVolume `json:",omitempty"`
 }
 
 // Ready reports whether new allocations may be placed on the node.

@@ -21,6 +21,9 @@ func (g *TaskGroup) NoOverlapReason() string {
 	if len(g.AllServices()) == 0 && !g.HasAliases() {
 		return "it has no service"
 	}
+	if len(g.Macvlans()) > 0 {
+		return "it has an address on a LAN"
+	}
 	if g.EphemeralDisk.Inherits() {
 		return "the new allocation inherits the previous one's ephemeral disk"
 	}

@@ -1,5 +1,5 @@
-// This file defines the blocks of a task: lifecycle, actions, artifacts, templates, secrets and
-// identities.
+// This file defines the blocks of a task: lifecycle, actions, hooks, artifacts, templates, secrets
+// and identities.
 
 package cluster
 
@@ -82,6 +82,20 @@ func (t *Task) Action(name string) *Action {
 		}
 	}
 	return nil
+}
+
+// TaskHook is a command that runs in a task's container after it starts, or before it stops.
+type TaskHook struct {
+	// Command is the command to run.
+	Command string `hcl:"command,required"`
+	// Args are the command's arguments.
+	Args []string `hcl:"args"`
+	// User is the container's user that runs the command. The default is the task's.
+	User string `hcl:"user"`
+	// WorkDir is the working directory. The default is the task's.
+	WorkDir string `hcl:"work_dir"`
+	// Env sets environment variables, in addition to the task's.
+	Env map[string]string `hcl:"env"`
 }
 
 // Artifact downloads a file or directory before the task starts.

@@ -153,6 +153,10 @@ func (g *TaskGroup) Requirements() []Requirement {
 		if g.OwnNetwork() {
 			list.add("network", "", checkJoinsNetworks)
 		}
+		for _, m := range when(i == 0, g.Macvlans()) {
+			list.add("network", m.Parent, checkMacvlanParent)
+			list.add("network", m.Parent, checkMacvlanAllowed)
+		}
 		switch {
 		case list.t.HasImage():
 			list.addContainer()

@@ -30,6 +30,7 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 		maps.Copy(all, ports.labels)
 	}
 	v.attachments(at, g)
+	v.macvlans(at, g)
 	v.unpublishedPorts(at, g)
 	v.unusedNetworkSettings(at, g)
 	return all

@@ -33,6 +33,9 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.lifecycle(at.Field("lifecycle"), t.Lifecycle)
 	v.schedule(at.Field("schedule"), t.Schedule)
 	v.actions(at, t.Actions)
+	v.hooks(at, "post_start", t, t.PostStart)
+	v.hooks(at, "pre_stop", t, t.PreStop)
+	v.anonymousVolumes(at.Field("anonymous_volumes"), g, t)
 	v.artifacts(at, t.Artifacts)
 	v.templates(at, t.Templates, t.HasImage())
 	v.volumeMounts(at, g, t.VolumeMounts, t.HasImage())
@@ -57,6 +60,17 @@ func (v *validator) environment(at Path, env map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		v.check(name != "" && !strings.ContainsAny(name, "=\x00"), at, `Environment variable name %s is empty or contains "="`, quote(name))
 		v.check(!strings.Contains(env[name], "\x00"), at, "The value of environment variable %s contains a NUL", quote(name))
+	}
+}
+
+func (v *validator) hooks(task Path, block string, t *Task, all []TaskHook) {
+	for i, h := range all {
+		at := task.Index(block, i)
+		v.check(t.HasImage(), at, "%s requires a container driver: use a task with a lifecycle block", block)
+		v.check(h.Command != "", at, "%s needs a command", block)
+		v.check(h.WorkDir == "" || strings.HasPrefix(h.WorkDir, "/") || strings.HasPrefix(h.WorkDir, "${"), at.Field("work_dir"), "work_dir %s must be an absolute path", quote(h.WorkDir))
+		v.maxLength(at.Field("user"), "user", h.User)
+		v.environment(at.Field("env"), h.Env)
 	}
 }
 

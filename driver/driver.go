@@ -214,6 +214,10 @@ type ExecRequest struct {
 	// KeepBackground asks that processes which the command leaves behind run until the task exits,
 	// as with `docker exec`. Exec then does not wait for them or their output. A driver may ignore it.
 	KeepBackground bool
+	// Env is added to the task's environment, and WorkDir replaces its working directory. Only drivers
+	// that run images apply them.
+	Env     map[string]string
+	WorkDir string
 }
 
 // Cleaner is a driver that garbage collects resources such as images.
@@ -284,6 +288,10 @@ type Task struct {
 	Network    Network  // for a [NetworkJoiner]
 	// DNS is the group's dns block, or nil. Network.Resolv, if set, already reflects it.
 	DNS *cluster.DNSConfig `json:",omitempty"`
+
+	// JobMeta is the job's meta block, and Index the allocation's position in its group.
+	JobMeta map[string]string `json:",omitempty"`
+	Index   int               `json:",omitempty"`
 
 	// Allowance is what the node allows the containers of the namespace; see cluster.AttributeAllowance.
 	Allowance string `json:",omitempty"`

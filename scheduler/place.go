@@ -70,6 +70,12 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		node = p.claimHolderNode(r, a, home)
 	}
 	if node < 0 {
+		node = p.anonymousVolumeNode(r, a)
+	}
+	if role == cluster.RoleSurge && p.isAnonymousVolumeUpdate(r.group, a) && node != p.node(old.NodeID) {
+		return false // it stops the old one first instead
+	}
+	if node < 0 {
 		node = p.stopFirstNode(r, a)
 	}
 	if node < 0 {

@@ -87,6 +87,9 @@ func (p *planner) rebalanceSkipReason(w *groupState) string {
 		return "a deployment is in progress"
 	}
 	for i := range w.slots {
+		if a := w.slots[i].alloc; a != nil && p.hasAnonymousData(a) {
+			return "it has data in an anonymous volume"
+		}
 		if w.slots[i].failedReplacement != nil || w.slots[i].surge != nil && w.slots[i].surge.Health == cluster.HealthUnhealthy {
 			return "an allocation was unhealthy after being moved"
 		}

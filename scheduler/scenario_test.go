@@ -25,6 +25,7 @@ import (
 //	job TYPE key=value… / GROUP key=value… / …
 //	                        register a version of the job
 //	make NAME NODE [STATE]  create a dynamic host volume
+//	wrote NAME              its node reports data in its anonymous volume
 //	free                    delete the volume claims
 //	stop-job, purge-job, run-job
 //	plan                    schedule a new evaluation, and apply the plan
@@ -100,6 +101,8 @@ func (c *clusterSim) command(t *testing.T, text string) string {
 		c.sharedVolume(words)
 	case "hold": // VOLUME NODE HOLDER, or without HOLDER to release it
 		c.hold(words)
+	case "wrote":
+		c.noteAnonymousData(words[0])
 	case "free":
 		c.claims = nil
 	case "again":
@@ -184,6 +187,17 @@ func (c *clusterSim) command(t *testing.T, text string) string {
 		t.Fatalf("unknown command %q", verb)
 	}
 	return ""
+}
+
+// noteAnonymousData passes a replica's volume to its running allocation.
+func (c *clusterSim) noteAnonymousData(name string) {
+	for _, a := range c.allocs {
+		if fmt.Sprintf("%s[%d]", a.TaskGroup, a.Index) != name || a.ClientStatus != cluster.ClientRunning {
+			continue
+		}
+		n := c.nodes[slices.IndexFunc(c.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
+		n.AnonymousVolumes = []cluster.AnonymousVolume{{Namespace: a.Namespace(), JobID: a.JobID(), TaskGroup: a.TaskGroup, Index: a.Index, AllocID: a.ID}}
+	}
 }
 
 func (c *clusterSim) movesCommand() string {

@@ -50,6 +50,7 @@ type planner struct {
 	pairs            map[cluster.ID][]*cluster.Allocation
 	next             map[cluster.ID]*cluster.Allocation // see successors
 	surgeAllocs      map[cluster.ID]bool                // allocations with a surge role; built on first use
+	anonymousNodes   []int                              // see nodesWithAnonymousVolumes
 	freed            int                                // running allocations that have released their capacity
 	queued           map[string]int
 	delayed          []followup          // failed allocations to replace later

@@ -200,6 +200,8 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			task.Resources.MemoryMB = number
 		case "disk":
 			g.EphemeralDisk.SizeMB = number
+		case "anonymous":
+			task.AnonymousVolumes = []string{value}
 		case "sticky":
 			g.EphemeralDisk.Sticky = value == "true"
 		case "command":

@@ -89,7 +89,7 @@ func (p *planner) decideSurge(w *groupState, s *slot) bool {
 	case awaits || w.phase == phaseHeld && exists && !moves:
 		p.updateSurge(w, next)
 		return true
-	case exists && next.Health != cluster.HealthHealthy && !p.pastDrainDeadline(old):
+	case exists && next.Health != cluster.HealthHealthy && !p.pastDrainDeadline(old) && !p.hasAnonymousData(old):
 		p.updateSurge(w, next)
 		return false
 	case exists && moves && p.drainingNode(old) != nil:
@@ -233,7 +233,7 @@ func (p *planner) role(a *placementRequest) cluster.Role {
 		return a.role
 	case a.keepVersion || a.like != nil || a.reason == "" || !p.live(old) || p.unknown(old) || old.ClientStatus != cluster.ClientRunning || old.Job.CreateIndex != a.job.CreateIndex:
 	case updateStrategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).NoOverlapReason() != "":
-	case p.pastDrainDeadline(old):
+	case p.pastDrainDeadline(old), p.hasAnonymousData(old):
 	default:
 		return cluster.RoleSurge
 	}

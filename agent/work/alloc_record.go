@@ -77,6 +77,8 @@ type taskRecord struct {
 	Paused bool `json:"Resting,omitempty"`
 	// PrepareOnly means that the newest attempt only prepares the task, for standby.
 	PrepareOnly bool `json:"Rehearsal,omitempty"`
+	// PostStart means that the post_start hooks of the running attempt have not succeeded yet.
+	PostStart bool `json:",omitempty"`
 }
 
 // stopReason is why a running task is stopped. A greater value overrides a smaller one.
@@ -185,7 +187,10 @@ func (r allocRecord) isWorkCompleted() bool {
 	})
 }
 
-// isServing reports whether the task is running and not stopping, so its services are registered.
+// isUp reports whether the task is serving and has finished starting, so its services are registered.
+func (t taskRecord) isUp() bool { return t.isServing() && !t.PostStart }
+
+// isServing reports whether the task is running and not stopping.
 func (t taskRecord) isServing() bool { return t.Stage == stageRunning && t.Shutdown.Why == reasonNone }
 
 // withDerivedState recomputes the client status, the passing services and GoodSince.
@@ -265,6 +270,9 @@ func (r allocRecord) withSetupBlocked(reason string, now int64) allocRecord {
 func (r allocRecord) withStarted(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		t.Stage, t.State, t.Since = stageRunning, cluster.TaskRunning, now
+		if t.PostStart = len(r.spec(i).PostStart) > 0; t.PostStart {
+			t.State = cluster.TaskPending
+		}
 		if t.Tried == 0 {
 			t.Tried = now
 		}
@@ -334,7 +342,7 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 	ended = max(ended, min(r.Tasks[i].Since, at.Now))
 	stopping := r.lifecycle().stopReason(r.spec(i), at.desiredState) != reasonNone
 	return r.editTask(i, func(t *taskRecord) {
-		t.Stage, t.Since = stageExited, 0
+		t.Stage, t.Since, t.PostStart = stageExited, 0, false
 		reason, cause, counts := t.Shutdown.Why, t.Shutdown.Cause, t.Shutdown.Counts
 		if reason != reasonNone && t.Shutdown.KillAt == 0 && t.Shutdown.SignalAt <= at.Now { // it exited before the signal was recorded
 			t.addEvent(ended, cluster.EventKilling, killingDetails(r.spec(i).KillSignal, min(r.spec(i).KillTimeout, at.MaxKill)))

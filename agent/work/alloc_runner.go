@@ -350,6 +350,8 @@ func (r *allocRunner) doStep(ctx context.Context, s step, state allocState) {
 		r.startTask(ctx, i)
 	case actWatch:
 		r.waitTask(ctx, i)
+	case actPostStart:
+		r.runPostStart(ctx, i)
 	case actSignal:
 		r.stopTask(ctx, i, state.killTimeout(i))
 	case actDestroy:
@@ -427,13 +429,14 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			}
 			r.reportGaps(ctx, i, ready, notices)
 			kind = cluster.EventDriverFailure
-			begin := r.attachQueues[i].startFunc(d, ready.spec)
 			if prepareOnly {
-				begin = prepareFunc(d)
-			} else {
+				err = prepareFunc(d)(attempt, ready.task, ready.notice)
+			} else if err = r.attachMacvlans(attempt, rec, notices.send); err == nil {
 				r.openTaskAPI(apiLifetime, ready.task.Name, ready.notice)
+				start := r.attachQueues[i].startFunc(d, ready.spec)
+				err = ready.withAnonymousVolumes(attempt, func() error { return start(attempt, ready.task, ready.notice) })
 			}
-			err = ready.redactor.Err(begin(attempt, ready.task, ready.notice))
+			err = ready.redactor.Err(err)
 		}
 	}, func() {
 		if rec.Network != nil {
@@ -469,7 +472,11 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
 	var exit driver.Exit
 	var err error
-	r.runAsync(ctx, func() { exit, err = d.Wait(ctx, id) }, func() {
+	r.runAsync(ctx, func() {
+		if exit, err = d.Wait(ctx, id); ctx.Err() == nil {
+			r.checkAnonymousVolumes() // before the servers learn of the exit
+		}
+	}, func() {
 		r.ops[i].Watching = false
 		if err != nil && !errors.Is(err, driver.ErrUnknown) {
 			r.node.counters.driver.Add(1)
@@ -490,14 +497,16 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 	})
 }
 
-// stopTask sends the kill signal; the task is killed forcibly after the timeout. If sending fails,
-// for example because the engine does not respond, it is retried for the same duration. An invalid
-// signal, from a job of an older version, is replaced by the driver's default.
+// stopTask runs the pre_stop hooks and sends the kill signal; the task is killed forcibly after the
+// timeout. If sending fails, for example because the engine does not respond, it is retried for the
+// same duration. An invalid signal, from a job of an older version, is replaced by the driver's
+// default.
 func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration) {
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
 	signal, log := r.rec.spec(i).KillSignal, r.log.With("task", r.rec.Tasks[i].Name)
-	left, name := timeout, ""
+	left, name, preStop := timeout, "", r.preStopFunc(i, timeout)
 	r.runTaskOp(ctx, i, func() {
+		preStop(ctx)
 		start := now()
 		for {
 			name = stopSignalName(ctx, d, id, signal)

@@ -99,8 +99,8 @@ func (r allocRecord) isServing(owner string) bool {
 			continue
 		}
 		excused := t.Paused || r.hasCompleted(i)
-		paused, running = paused || excused, running || t.isServing()
-		if !t.isServing() && (owner != "" || !excused) {
+		paused, running = paused || excused, running || t.isUp()
+		if !t.isUp() && (owner != "" || !excused) {
 			return false
 		}
 	}

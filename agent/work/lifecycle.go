@@ -37,10 +37,10 @@ func (r allocRecord) lifecycle() lifecyclePhase {
 		c.mayHaveRun = c.mayHaveRun || t.Ran
 		c.allGone = c.allGone && dead && t.Stage == stageIdle
 		if hook == cluster.HookPrestart {
-			c.prestartDone = c.prestartDone && (spec.IsLongRunning() && (t.isServing() || t.Paused) || !spec.IsLongRunning() && succeeded)
+			c.prestartDone = c.prestartDone && (spec.IsLongRunning() && (t.isUp() || t.Paused) || !spec.IsLongRunning() && succeeded)
 		}
 		if hook == "" {
-			c.mainStarted = c.mainStarted && (t.isServing() || t.Paused || succeeded)
+			c.mainStarted = c.mainStarted && (t.isUp() || t.Paused || succeeded)
 			c.mainActive = c.mainActive || active
 		}
 		if hook == "" || !spec.IsLongRunning() {

@@ -22,7 +22,7 @@ func (n *Node) NetworkReadiness(alloc cluster.ID) cluster.NetworkReadiness {
 
 func (r allocRecord) networkReadiness() cluster.NetworkReadiness {
 	group := r.group()
-	if group == nil || !group.HasAliases() || r.Alloc.ServerTerminal() || !slices.ContainsFunc(r.Tasks, taskRecord.isServing) {
+	if group == nil || !group.HasAliases() || r.Alloc.ServerTerminal() || !slices.ContainsFunc(r.Tasks, taskRecord.isUp) {
 		return cluster.NetworkClientOnly
 	}
 	if !r.isServing("") {

@@ -222,6 +222,7 @@ func (r *allocRunner) tearDownNetwork(ctx context.Context) {
 	if group := r.rec.group(); group == nil || !group.OwnNetwork() && r.rec.Network == nil && group.DNS() == nil || r.node.config.Networks == nil {
 		return
 	}
+	r.detachMacvlans()
 	err := r.node.config.Networks.Leave(ctx, r.id)
 	for _, d := range r.networkDrivers(r.rec) {
 		err = errors.Join(err, d.Disband(ctx, r.id))

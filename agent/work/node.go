@@ -26,6 +26,7 @@ import (
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/anonvolumes"
 	"github.com/cluster/cluster/agent/work/internal/depwatch"
 	"github.com/cluster/cluster/agent/work/internal/diskhealth"
 	"github.com/cluster/cluster/agent/work/internal/fingerprint"
@@ -53,6 +54,7 @@ type Node struct {
 	deps       *depwatch.Watcher
 	fetcher    *artifact.Fetcher
 	volumes    *nodevolumes.Manager
+	anonymous  *anonvolumes.Store
 	lastUsage  lastUsage // for the stats routes
 	history    usageHistory
 	counters   failureCounters
@@ -143,6 +145,9 @@ func Open(config Config) (*Node, error) {
 	}
 	n.self.Store(fingerprint.Host(config.fingerprintConfig(), id))
 	n.loadAllowances()
+	if err := n.openAnonymousVolumes(); err != nil {
+		return nil, err
+	}
 	if config.Replicas != nil {
 		config.Replicas.Open(n.volumes, volumes)
 	}
@@ -253,6 +258,7 @@ func (n *Node) runAlloc(run *allocRunner) {
 			other.post(ctx, func() {})
 		}
 	}
+	n.passAnonymousVolumesOn(ctx, run)
 	n.triggerGC()
 }
 
@@ -367,6 +373,7 @@ func (n *Node) Run(ctx context.Context) error {
 	loops.Go(func() error { n.watchAllocs(loopCtx, registered); return nil })
 	loops.Go(func() error { n.deps.Run(loopCtx); return nil })
 	loops.Go(func() error { n.gcLoop(loopCtx); return nil })
+	loops.Go(func() error { n.anonymousVolumeLoop(loopCtx); return nil })
 	loops.Go(func() error { n.journalCheckLoop(loopCtx); return nil })
 	loops.Go(func() error { n.evictionLoop(loopCtx, n.config.Dir); return nil })
 	if !allocfs.SameFilesystem(n.config.Dir, n.config.AllocDir) {

@@ -33,6 +33,7 @@ type pendingOp struct {
 	Acting   bool  // a start, signal or destroy is in flight
 	Aborting bool  // the start has been canceled
 	Watching bool  // a Wait call is in flight
+	InHook   bool  // the post_start hooks are running
 	RetryAt  int64 // earliest retry of a failed action
 	WatchAt  int64 // earliest retry of a failed Wait
 	serial   int   // identifies the action in flight
@@ -56,6 +57,7 @@ const (
 	actStart                        // start the attempt, or find it running
 	actAbort                        // cancel the start in flight
 	actWatch                        // wait for the task to exit
+	actPostStart                    // run the post_start hooks
 	actSignal                       // send the kill signal
 	actDestroy                      // kill the task and remove it from the driver
 )
@@ -161,6 +163,8 @@ func (a allocState) nextRunningStep(w desiredState, c lifecyclePhase, i int) ste
 		delay = 0
 	}
 	switch {
+	case max(reason, e.Why) == reasonNone && t.PostStart && !f.InHook:
+		return step{Action: actPostStart}
 	case max(reason, e.Why) == reasonNone:
 		return step{}
 	case reason > e.Why:

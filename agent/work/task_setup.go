@@ -105,6 +105,9 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 		LogConfig:  spec.LogConfig,
 		Network:    own,
 
+		JobMeta: a.Job.Meta,
+		Index:   int(a.Index),
+
 		KillSignal:  spec.KillSignal,
 		KillTimeout: min(spec.KillTimeout, n.config.MaxKillTimeout),
 	}}

@@ -347,8 +347,11 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 		return driver.Exit{}, err
 	}
 	t.Network = joined
+	for name, value := range e.Env {
+		c.Config.Env = append(c.Config.Env, name+"="+value)
+	}
 	env := buildEnv(c, found, containerHostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
-	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(c.Config.WorkingDir, found.Config.WorkingDir, "/"),
+	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(e.WorkDir, c.Config.WorkingDir, found.Config.WorkingDir, "/"),
 		User: cmp.Or(user, c.Config.User, found.Config.User), Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)
 	if err != nil {
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)

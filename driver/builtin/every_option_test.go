@@ -33,6 +33,7 @@ func TestEveryOptionHasAnEffectOrIsReported(t *testing.T) {
 
 	cases := optiontest.ContainerCases()
 	cases["ports"] = optiontest.Case{Value: `["http"]`, Holds: "the agent publishes all of the group's ports"}
+	cases["container_name"] = optiontest.Case{Value: `"sample"`, Holds: "no program can look a container up by its name"}
 	cases["runtime"] = optiontest.Case{Value: `"nvidia"`, Refused: true}
 	for _, name := range []string{"storage_opt", "mount.volume_options.driver_config.name", "mount.volume_options.driver_config.options",
 		"mounts.volume_options.driver_config.name", "mounts.volume_options.driver_config.options"} {

@@ -9,6 +9,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/containerpolicy"
 )
 
 // Spec is a container specification. The task gets its own root file system and PID namespace, and
@@ -123,13 +125,7 @@ func DefaultCapabilities() []string {
 	}
 }
 
-// allCapabilities lists all capabilities, indexed by number.
-var allCapabilities = []string{
-	"CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "KILL", "SETGID", "SETUID", "SETPCAP", "LINUX_IMMUTABLE", "NET_BIND_SERVICE", "NET_BROADCAST",
-	"NET_ADMIN", "NET_RAW", "IPC_LOCK", "IPC_OWNER", "SYS_MODULE", "SYS_RAWIO", "SYS_CHROOT", "SYS_PTRACE", "SYS_PACCT", "SYS_ADMIN", "SYS_BOOT", "SYS_NICE",
-	"SYS_RESOURCE", "SYS_TIME", "SYS_TTY_CONFIG", "MKNOD", "LEASE", "AUDIT_WRITE", "AUDIT_CONTROL", "SETFCAP", "MAC_OVERRIDE", "MAC_ADMIN", "SYSLOG", "WAKE_ALARM",
-	"BLOCK_SUSPEND", "AUDIT_READ", "PERFMON", "BPF", "CHECKPOINT_RESTORE",
-}
+var allCapabilities = containerpolicy.AllCaps()
 
 // Capabilities returns the default capabilities minus drop, plus add. Either list may contain
 // "ALL". Names are case-insensitive, and the "CAP_" prefix is optional. A capability added by name

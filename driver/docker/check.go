@@ -88,6 +88,9 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 		report(driver.SeverityError, "attach", errors.New("it must be true or false without quotes, and cannot be combined with tty"))
 	}
 	report(driver.SeverityError, "unset_env", c.checkUnsetEnv())
+	if !hasReference(c.ContainerName) {
+		report(driver.SeverityError, "container_name", checkContainerName(c.ContainerName))
+	}
 	report(driver.SeverityError, "cpu_limit", c.checkCPULimit())
 	report(driver.SeverityError, "healthchecks", c.Healthchecks.check())
 	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return hasReference(n.Mode) }) {

@@ -14,28 +14,29 @@ import (
 
 // taskConfig is a task's `config` block.
 type taskConfig struct {
-	Image        string            `config:"image,required"`
-	Command      string            `config:"command"`
-	Args         []string          `config:"args"`
-	Entrypoint   []string          `config:"entrypoint"`
-	UnsetEnv     []string          `config:"unset_env"` // variables of the image
-	Ports        []string          `config:"ports"`
-	PortMap      map[string]string `config:"port_map"` // container port by port label
-	NetworkMode  string            `config:"network_mode"`
-	MACAddress   string            `config:"mac_address"`
-	Hostname     string            `config:"hostname"`
-	DNSServers   []string          `config:"dns_servers"`
-	DNSSearch    []string          `config:"dns_search_domains"`
-	DNSOptions   []string          `config:"dns_options"`
-	ExtraHosts   []string          `config:"extra_hosts"`
-	Volumes      []string          `config:"volumes"`
-	VolumeDriver string            `config:"volume_driver"` // if "", the sources in Volumes are paths
-	Mount        []mountConfig     `config:"mount"`
-	Mounts       []mountConfig     `config:"mounts"`
-	Devices      []deviceConfig    `config:"devices"`
-	Auth         *authConfig       `config:"auth,secret"`
-	AuthSoftFail bool              `config:"auth_soft_fail"`
-	ForcePull    bool              `config:"force_pull"`
+	Image         string            `config:"image,required"`
+	Command       string            `config:"command"`
+	Args          []string          `config:"args"`
+	Entrypoint    []string          `config:"entrypoint"`
+	UnsetEnv      []string          `config:"unset_env"` // variables of the image
+	ContainerName string            `config:"container_name"`
+	Ports         []string          `config:"ports"`
+	PortMap       map[string]string `config:"port_map"` // container port by port label
+	NetworkMode   string            `config:"network_mode"`
+	MACAddress    string            `config:"mac_address"`
+	Hostname      string            `config:"hostname"`
+	DNSServers    []string          `config:"dns_servers"`
+	DNSSearch     []string          `config:"dns_search_domains"`
+	DNSOptions    []string          `config:"dns_options"`
+	ExtraHosts    []string          `config:"extra_hosts"`
+	Volumes       []string          `config:"volumes"`
+	VolumeDriver  string            `config:"volume_driver"` // if "", the sources in Volumes are paths
+	Mount         []mountConfig     `config:"mount"`
+	Mounts        []mountConfig     `config:"mounts"`
+	Devices       []deviceConfig    `config:"devices"`
+	Auth          *authConfig       `config:"auth,secret"`
+	AuthSoftFail  bool              `config:"auth_soft_fail"`
+	ForcePull     bool              `config:"force_pull"`
 	// `docker save` archive in the allocation directory that contains the image
 	Load             string            `config:"load"`
 	ImagePullTimeout string            `config:"image_pull_timeout"`
@@ -183,6 +184,9 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	}
 	if err := c.checkUnsetEnv(); err != nil {
 		errs = append(errs, `option "unset_env": `+err.Error())
+	}
+	if err := checkContainerName(c.ContainerName); err != nil {
+		errs = append(errs, `option "container_name": `+err.Error())
 	}
 	errs = append(errs, c.checkLineBreaks()...)
 	if err := checkPullTimeout(c.ImagePullTimeout); err != nil {

@@ -100,6 +100,7 @@ func (o Options) labels(t driver.Task, c taskConfig) (map[string]string, error) 
 	}
 	labels[labelAlloc], labels[labelTask], labels[labelOutput] = t.AllocID.String(), t.ID, string(output)
 	labels[labelNode] = t.NodeID.String()
+	addNameLabels(labels, t, c)
 	return labels, nil
 }
 

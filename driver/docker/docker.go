@@ -235,7 +235,7 @@ func (d *Driver) start(ctx context.Context, t driver.Task, notice func(string), 
 			return fmt.Errorf("start task %q: %w", t.Name, err)
 		}
 	}
-	if err := d.createAndStart(ctx, t, create, attachTo); err != nil {
+	if err := d.createAndStart(ctx, t, create, attachTo, notice); err != nil {
 		return err
 	}
 	if err := d.pulled.reserve(taskKey(t), ""); err != nil { // harmless: the image is only kept longer
@@ -355,7 +355,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 
 // createAndStart creates and starts the container. On failure it removes the container, provided
 // that the engine responds.
-func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions, attachTo func(id string) error) error {
+func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions, attachTo func(id string) error, notice func(string)) error {
 	root := engineRoot(d.engine.api().DaemonHost())
 	if differsUnderRoot(root, t.SecretsDir) || slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return differsUnderRoot(root, v.Source) }) {
 		return fmt.Errorf("start task %q: Docker Engine cannot see the agent's mounts, so the task would lack its secrets or volumes: one of them runs in "+
@@ -369,6 +369,7 @@ func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create clien
 	if err != nil {
 		return startError(t, err)
 	}
+	driver.Warn(notice, d.claimName(ctx, id, create.Config.Labels[labelName]))
 	d.chownNewVolumes(ctx, id, t)
 	if err = d.setOwner(ctx, id, t); err == nil {
 		err = d.initCursor(id, create.Config.Labels)
@@ -539,6 +540,9 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	}
 	if err == nil {
 		err = d.remove(ctx, found.ID)
+	}
+	if err == nil {
+		d.passNameOn(ctx, found)
 	}
 	return wrap(err, "destroy task %s", id)
 }

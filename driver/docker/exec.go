@@ -60,8 +60,8 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 	var attached client.ExecAttachResult
 	err = d.engine.call(ctx, func(ctx context.Context) (err error) {
 		created, err = d.engine.api().ExecCreate(ctx, id, client.ExecCreateOptions{
-			AttachStdin: e.Stdin != nil, AttachStdout: true, AttachStderr: true, Env: []string{mark}, Cmd: e.Command,
-			TTY: e.Terminal != nil, User: user,
+			AttachStdin: e.Stdin != nil, AttachStdout: true, AttachStderr: true, Env: append(envList(e.Env), mark), Cmd: e.Command,
+			TTY: e.Terminal != nil, User: user, WorkingDir: e.WorkDir,
 		})
 		if err == nil {
 			attached, err = d.engine.api().ExecAttach(ctx, created.ID, client.ExecAttachOptions{TTY: e.Terminal != nil})
@@ -96,6 +96,13 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 		err = errors.Join(streamErr, filter.flush())
 	}
 	return exit, wrap(err, "exec in task %q", t.Name)
+}
+
+func envList(env map[string]string) (list []string) {
+	for name, value := range env {
+		list = append(list, name+"="+value)
+	}
+	return list
 }
 
 // copyStreams copies the command's input and output until the output ends or ctx is canceled.

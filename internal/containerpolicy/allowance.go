@@ -21,12 +21,13 @@ const (
 	Capability   Kind = "cap"
 	Path         Kind = "path" // a bind mount of a host path, or of anything below it
 	ReadOnlyPath Kind = "read-only-path"
+	Macvlan      Kind = "macvlan" // an address on the LAN of a host's interface
 )
 
 // Setting returns the setting in an agent's configuration that takes precedence over the kind.
 func (k Kind) Setting() string {
 	switch k {
-	case Privileged:
+	case Privileged, Macvlan:
 		return "allow_privileged"
 	case Capability:
 		return "allow_caps"
@@ -37,7 +38,7 @@ func (k Kind) Setting() string {
 // Permission is one thing that a node refuses by default.
 type Permission struct {
 	Kind  Kind
-	Value string `json:",omitempty"` // the result of CapName, or a clean absolute path
+	Value string `json:",omitempty"` // the result of CapName, a clean absolute path, or an interface
 	// Target is a path with its symbolic links resolved, at the time that it was allowed. The node sets it.
 	Target string `json:",omitempty"`
 }
@@ -48,7 +49,7 @@ const maxValue = 1024
 // ParsePermission is the inverse of Permission.String.
 func ParsePermission(text string) (Permission, error) {
 	kind, value, _ := strings.Cut(text, "=")
-	isName := value != "" && strings.Trim(CapName(value), "abcdefghijklmnopqrstuvwxyz_") == ""
+	isName := CapName(value) == "all" || slices.Contains(AllCaps(), strings.ToUpper(CapName(value)))
 	switch p := (Permission{Kind: Kind(kind)}); {
 	case len(value) > maxValue || strings.ContainsFunc(value, unicode.IsControl) || strings.Contains(value, "${"):
 		return p, fmt.Errorf("%.100q is too long, or has a control character or a reference", value)
@@ -58,12 +59,24 @@ func ParsePermission(text string) (Permission, error) {
 		return Permission{Kind: p.Kind, Value: CapName(value)}, nil
 	case p.Kind == Capability:
 		return p, fmt.Errorf("%.100q is not a capability: use a name such as net_admin", value)
+	case p.Kind == Macvlan && IsInterfaceName(value):
+		return Permission{Kind: p.Kind, Value: value}, nil
+	case p.Kind == Macvlan:
+		return p, fmt.Errorf("%.100q is not the name of an interface, such as eth0", value)
 	case p.IsPath() && path.IsAbs(value):
 		return Permission{Kind: p.Kind, Value: path.Clean(value)}, nil
 	case p.IsPath():
 		return p, fmt.Errorf("%.100q is not an absolute path", value)
 	}
-	return Permission{}, fmt.Errorf("unknown permission %.100q: expected privileged, cap=NAME, path=PATH or read-only-path=PATH", text)
+	return Permission{}, fmt.Errorf("unknown permission %.100q: expected privileged, cap=NAME, path=PATH, read-only-path=PATH or macvlan=INTERFACE", text)
+}
+
+// IsInterfaceName reports whether a network interface can have the name.
+func IsInterfaceName(name string) bool {
+	const maxLength = 15
+	return name != "" && len(name) <= maxLength && !strings.ContainsFunc(name, func(c rune) bool {
+		return c > unicode.MaxASCII || !unicode.IsLetter(c) && !unicode.IsDigit(c) && !strings.ContainsRune("._-", c)
+	})
 }
 
 // String returns "KIND=VALUE", or only the kind if it has no value.
@@ -89,7 +102,7 @@ func (p Permission) covers(need Permission) bool {
 	if p.IsPath() {
 		return (need.Kind == p.Kind || need.Kind == ReadOnlyPath) && strings.HasPrefix(need.Value+"/", strings.TrimSuffix(p.Value, "/")+"/")
 	}
-	return p.Kind == need.Kind && (p.Value == need.Value || p.Value == "all")
+	return p.Kind == need.Kind && (p.Value == need.Value || p.Kind == Capability && p.Value == "all")
 }
 
 // Allowance is a sorted set of permissions. Its methods do not modify it.

@@ -41,7 +41,7 @@ func TestBindPermission(t *testing.T) {
 }
 
 func TestInvalidPermissionsAreRefused(t *testing.T) {
-	for _, text := range []string{"", "root", "privileged=no", "cap=", "cap=a b", "path=data", "path=/a\nb", "path=/${meta.x}"} {
+	for _, text := range []string{"", "root", "privileged=no", "cap=", "cap=a b", "cap=net_admn", "macvlan=", "macvlan=eth0,eth1", "path=data", "path=/a\nb", "path=/${meta.x}"} {
 		if p, err := ParsePermission(text); err == nil {
 			t.Errorf("%q is read as %v, want an error", text, p)
 		}
@@ -49,8 +49,8 @@ func TestInvalidPermissionsAreRefused(t *testing.T) {
 }
 
 func TestMinimalFlags(t *testing.T) {
-	got := allowance(t, "read-only-path=/a/b privileged path=/a path=/a cap=x read-only-path=/c").Minimal().Flags(strconv.Quote)
-	if want := `-cap "x" -path "/a" -privileged -read-only-path "/c"`; got != want {
+	got := allowance(t, "read-only-path=/a/b privileged path=/a path=/a cap=kill read-only-path=/c").Minimal().Flags(strconv.Quote)
+	if want := `-cap "kill" -path "/a" -privileged -read-only-path "/c"`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

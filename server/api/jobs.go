@@ -33,7 +33,7 @@ func jobRoutes() []Route {
 	return []Route{
 		JobsList, JobsRegister, JobsParse, JobValidate, JobRead, JobRegister, JobPlan, JobDeregister, JobVersionsList, JobAllocsList,
 		JobEvalsList, JobDeploysList, JobLatestDeploy, JobSummaryRead, JobServicesList, JobSubmissionGet, JobEvaluate,
-		JobWhyRead, JobsConditions, JobsMoves, JobRebalance, JobStatusesList, JobStatusesSelect,
+		JobWhyRead, JobsConditions, JobsMoves, JobRebalance, JobStatusesList, JobStatusesSelect, JobFeaturesRead,
 	}
 }
 

@@ -8,12 +8,35 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
+// JobFeaturesRead returns JobFeatures. Releases up to 0.3.0 lack it.
+var JobFeaturesRead = Route{Method: "GET", Path: "/v1/jobs/features", Needs: ListJobs}
+
+// JobFeatures describes the job settings that a cluster supports.
+type JobFeatures struct {
+	// Level is the highest feature level that all servers and live nodes support; see
+	// cluster.Job.FeatureLevel.
+	Level int
+	// ServerLevel is the same for the servers alone. They refuse a job that needs a higher one.
+	ServerLevel int
+}
+
+// JobFeatures returns what the cluster supports.
+func (c *Client) JobFeatures(ctx context.Context, q Query) (JobFeatures, Meta, error) {
+	return read[JobFeatures](ctx, c, JobFeaturesRead.Path, q)
+}
+
 // checkGatedFeature rejects a job with a setting that some server lacks. An upgraded leader checks
-// this itself, but a 0.2.0 leader would register the job without the setting.
+// this itself, but an older leader would register the job without the setting.
 func (c *Client) checkGatedFeature(ctx context.Context, job *cluster.Job) error {
-	feature := job.GatedFeature()
-	if feature == "" {
+	level, feature := job.FeatureLevel()
+	if level == 0 {
 		return nil
+	}
+	unsupported := cluster.NeedsUpgrade("job %q uses %s, which a server of this cluster does not support: upgrade all servers first", job.ID, feature)
+	if level > 1 { // a 0.3.0 leader checks only the settings that it knows
+		if _, _, err := c.JobFeatures(ctx, Query{Namespace: job.Namespace}); cluster.CodeOf(err) == cluster.CodeNotFound {
+			return unsupported
+		}
 	}
 	v, err := c.ValidateJob(ctx, job)
 	switch {
@@ -22,7 +45,7 @@ func (c *Client) checkGatedFeature(ctx context.Context, job *cluster.Job) error 
 	case v.FeatureError != "":
 		return cluster.Errorf(cluster.CodeRejected, "%s", v.FeatureError)
 	case !v.FeatureChecked && len(v.ValidationErrors) == 0: // an invalid job is rejected anyway
-		return cluster.NeedsUpgrade("job %q uses %s, which a server of this cluster does not support: upgrade all servers first", job.ID, feature)
+		return unsupported
 	}
 	return nil
 }

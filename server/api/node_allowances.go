@@ -17,7 +17,8 @@ var (
 )
 
 // AllowOnNode gives the containers of a namespace permissions on a node: "privileged", "cap=NAME",
-// "path=PATH" or "read-only-path=PATH". It returns all that they then have, as a JSON array.
+// "path=PATH", "read-only-path=PATH" or "macvlan=INTERFACE". It returns all that they then have, as a
+// JSON array.
 func (c *Client) AllowOnNode(ctx context.Context, node cluster.ID, namespace string, permissions []string) (all json.RawMessage, err error) {
 	_, err = c.Put(ctx, NodeAllow.URL(namespace), allowanceQuery(node, permissions), nil, &all)
 	return all, explainMissingRoute(err, "allowances")

@@ -44,6 +44,7 @@ const (
 	ProblemVolumeSuspended     ProblemCode = "volume-suspended"
 	ProblemVolumeDegraded      ProblemCode = "volume-degraded"
 	ProblemVolumeNoFailover    ProblemCode = "volume-no-failover"
+	ProblemVolumeLeftBehind    ProblemCode = "volume-left-behind"
 	ProblemVolumeMismatch      ProblemCode = "volume-mismatch"
 	ProblemVolumeClaimed       ProblemCode = "volume-claimed"
 	ProblemVolumeMoveFailing   ProblemCode = "volume-move-failing"

@@ -21,7 +21,7 @@ var (
 
 func volumeRoutes() []Route {
 	return append(sharedVolumeRoutes(), VolumesList, VolumeCreate, ReplicatedVolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
-		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt,
+		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt, AnonymousVolumesList, AnonymousVolumeDelete,
 		VolumePromote, VolumeRebuild, VolumeCompare, SelfReplicas, SelfReplicaChange, SelfReplicaStatus)
 }
 

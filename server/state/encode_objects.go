@@ -28,8 +28,8 @@ func decodeJob(d *codec.Decoder) *cluster.Job {
 
 func encodeNode(e *codec.Encoder, n *cluster.Node) {
 	stored := plainNode(*n)
-	if !e.TypedField(n.DiskFailure != nil || len(n.VolumeFailures) > 0) {
-		stored.DiskFailure, stored.VolumeFailures = nil, nil
+	if !e.TypedField(n.DiskFailure != nil || len(n.VolumeFailures)+len(n.AnonymousVolumes) > 0) {
+		stored.DiskFailure, stored.VolumeFailures, stored.AnonymousVolumes = nil, nil, nil
 	}
 	e.JSON(&stored)
 }

@@ -4,7 +4,7 @@
 // status reasons, a deployment's rollback version, placement reasons, the causes of task events, and
 // a volume's restore flag and backup host. The plain encoding omits them, so every server stores the
 // same objects, and the accessors in package cluster decode the text instead. Of a node's disk
-// failures, it keeps only Node.Impediment.
+// failures, it keeps only Node.Impediment, and it omits its anonymous volumes.
 
 package state
 

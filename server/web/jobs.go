@@ -25,6 +25,7 @@ func (h *apiHandler) jobEndpoints() map[api.Route]endpoint {
 		api.JobScale:          {write: h.scaleJob},
 		api.JobScaleState:     {read: readJobScaling},
 		api.JobsList:          {read: listJobs},
+		api.JobFeaturesRead:   {read: h.readJobFeatures},
 		api.JobStatusesList:   {read: h.listJobStatuses},
 		api.JobStatusesSelect: {read: h.listJobStatuses},
 		api.JobsRegister:      {write: h.registerJob},

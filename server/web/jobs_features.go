@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -20,6 +21,21 @@ func (h *apiHandler) checkGatedFeature(job *cluster.Job) error {
 		return cluster.Errorf(cluster.CodeOf(err), "job %q uses %s: %w", job.ID, feature, err)
 	}
 	return nil
+}
+
+func (h *apiHandler) readJobFeatures(_ *request, sn *state.Snapshot) (readResult, error) {
+	servers := cluster.NewestFeatureLevel()
+	c, gated := h.Core.(interface{ CheckSupported(state.Kind) error })
+	for gated && servers > 0 && c.CheckSupported(state.FeatureLevelNeeds(servers)) != nil {
+		servers--
+	}
+	features := api.JobFeatures{Level: servers, ServerLevel: servers}
+	for n := range sn.Nodes() {
+		if n.Alive() {
+			features.Level = min(features.Level, n.FeatureLevel())
+		}
+	}
+	return staticResult(features, state.TableKey(state.Nodes)), nil
 }
 
 // checkUnlimitedMemory rejects a job with a task that has no memory limit, if its namespace has a

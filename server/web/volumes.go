@@ -31,6 +31,9 @@ func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
 		api.VolumeCopiesList:  {read: listOldCopies},
 		api.VolumeCopyDelete:  {write: h.deleteOldCopy},
 		api.VolumeCopyAdopt:   {write: h.adoptOldCopy},
+
+		api.AnonymousVolumesList:  {read: listAnonymousVolumes},
+		api.AnonymousVolumeDelete: {node: h.nodeOfAnonymousVolume},
 	}
 }
 

@@ -181,7 +181,10 @@ func (f *Cluster) routes() map[api.Route]func(string, url.Values, []byte) (any, 
 		api.JobsList:     func(_ string, q args, _ []byte) (any, error) { return f.jobList(q), nil },
 		api.JobsRegister: func(_ string, _ args, body []byte) (any, error) { return f.register(body) },
 		api.JobValidate:  func(_ string, _ args, body []byte) (any, error) { return f.validation(body), nil },
-		api.JobPlan:      func(_ string, _ args, body []byte) (any, error) { return f.planJob(body) },
+		api.JobFeaturesRead: func(string, args, []byte) (any, error) {
+			return api.JobFeatures{Level: cluster.NewestFeatureLevel(), ServerLevel: cluster.NewestFeatureLevel()}, nil
+		},
+		api.JobPlan: func(_ string, _ args, body []byte) (any, error) { return f.planJob(body) },
 		api.JobRead: func(id string, q args, _ []byte) (any, error) {
 			job, err := f.job(f.key(id, q))
 			if err != nil || q.Get("ports") != "true" {

@@ -30,13 +30,14 @@ func permissionFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: string(containerpolicy.Capability), Usage: "the Linux capability `NAME` (repeatable)"},
 		&cli.StringSliceFlag{Name: string(containerpolicy.Path), Usage: "mounts of the host's `PATH` and of anything below it (repeatable)"},
 		&cli.StringSliceFlag{Name: string(containerpolicy.ReadOnlyPath), Usage: "read-only mounts of the host's `PATH` (repeatable)"},
+		&cli.StringSliceFlag{Name: string(containerpolicy.Macvlan), Usage: "addresses on the LAN of the host's `INTERFACE` (repeatable)"},
 		allowanceNodeFlag(),
 	}
 }
 
 func nodeAllow(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "allow", Short: "allow a namespace privileged containers, capabilities or host paths",
+		Name: "allow", Short: "allow a namespace privileged containers, capabilities, host paths or macvlan",
 		Long: "Each node stores the permissions, and needs no restart. Nodes that join later do not get them. An\n" +
 			"explicit allow_privileged, allow_caps or volumes setting in a node's configuration takes precedence.\n" +
 			"Every token that can submit jobs to the namespace gets this access to the hosts.",
@@ -60,7 +61,7 @@ func readPermissionFlags(c *cli.Context) (a containerpolicy.Allowance, _ error) 
 	if c.Bool(string(containerpolicy.Privileged)) {
 		a = a.With(containerpolicy.Permission{Kind: containerpolicy.Privileged})
 	}
-	for _, kind := range []containerpolicy.Kind{containerpolicy.Capability, containerpolicy.Path, containerpolicy.ReadOnlyPath} {
+	for _, kind := range []containerpolicy.Kind{containerpolicy.Capability, containerpolicy.Path, containerpolicy.ReadOnlyPath, containerpolicy.Macvlan} {
 		for _, value := range c.StringSlice(string(kind)) {
 			p, err := containerpolicy.ParsePermission(string(kind) + "=" + value)
 			if err != nil {
@@ -123,7 +124,7 @@ func changeAllowance(c *cli.Context, add bool) error {
 	if all := !add && c.Bool("all"); all && len(change) > 0 {
 		return errors.New("-all and single permissions contradict each other: omit one")
 	} else if !all && len(change) == 0 {
-		return errors.New("no permission is specified: pass -privileged, -cap, -path or -read-only-path")
+		return errors.New("no permission is specified: pass -privileged, -cap, -path, -read-only-path or -macvlan")
 	}
 	client, err := c.Client()
 	if err != nil {

@@ -35,6 +35,7 @@ func ContainerCases() map[string]Case {
 		"sysctl":                     {Value: `{"kernel.shmmax": "7"}`},
 		"ulimit":                     {Value: `{"nofile": "7"}`},
 		"unset_env":                  {Value: `["HOSTNAME"]`},
+		"container_name":             {Value: `"sample"`},
 		"volume_driver":              {Value: `"local"`, With: `"volumes": ["local:/data"]`},
 		"volumes":                    {Value: `["secrets:/data"]`},
 		"work_dir":                   {Value: `"/sample"`},

@@ -231,6 +231,7 @@ func fingerprintNetworks(c Config, addrs []interfaceAddr, set func(key, value st
 	set("unique.network.ip-address", address)
 	set(cluster.AttributeWidest, mostPublicAddr(addrs))
 	set(cluster.AttributeAddresses, addressList(addrs))
+	set(cluster.AttributeInterfaces, interfaceList(c.Interfaces))
 	if c.Routes != nil {
 		set(cluster.AttributeRoutes, cluster.RoutesAttribute(c.Routes()))
 	}
@@ -348,7 +349,7 @@ func WithAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	found := map[string]string{}
 	now := fingerprintNetworks(c, interfaceAddrs(c.Interfaces), func(key, value string) { found[key] = value })
 	if reflect.DeepEqual(n.NodeResources.NodeNetworks, now) && n.Attributes[cluster.AttributeRoutes] == found[cluster.AttributeRoutes] &&
-		n.Attributes[cluster.AttributeAddresses] == found[cluster.AttributeAddresses] {
+		n.Attributes[cluster.AttributeAddresses] == found[cluster.AttributeAddresses] && n.Attributes[cluster.AttributeInterfaces] == found[cluster.AttributeInterfaces] {
 		return n, false
 	}
 	next := *n

@@ -68,6 +68,23 @@ func addressList(addrs []interfaceAddr) string {
 	return strings.Join(texts, ",")
 }
 
+// interfaceList returns the value of cluster.AttributeInterfaces. It omits the interfaces of containers,
+// which come and go. nil means all interfaces of the host.
+func interfaceList(interfaces []net.Interface) string {
+	const maxInterfaces, allocNameLength = 64, 15
+	if interfaces == nil {
+		interfaces, _ = net.Interfaces()
+	}
+	var names []string
+	for _, one := range interfaces {
+		ofContainer := strings.HasPrefix(one.Name, "veth") || strings.HasPrefix(one.Name, "cl") && len(one.Name) == allocNameLength
+		if one.Flags&net.FlagUp != 0 && len(one.HardwareAddr) == 6 && !ofContainer {
+			names = append(names, one.Name)
+		}
+	}
+	return strings.Join(slices.Sorted(slices.Values(names[:min(len(names), maxInterfaces)])), ",")
+}
+
 // hostNetworks resolves the configured host networks to addresses. It omits networks in which the
 // host currently has no address.
 func hostNetworks(configured []cluster.HostNetwork, addrs []interfaceAddr) []cluster.NodeNetwork {
