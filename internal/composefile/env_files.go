@@ -14,11 +14,11 @@ import (
 	"github.com/cluster/cluster/jobspec/compose"
 )
 
-// readServiceFiles adds the files' values to each enabled service. A file that cannot be read is a
+// readServiceFiles adds the files' values to the named services. A file that cannot be read is a
 // problem of its service only, so that commands for other services work.
-func (p *Project) readServiceFiles() {
+func (p *Project) readServiceFiles(names []string) {
 	dotenv.RegisterFormat("raw", parseRawEnv) // under logMu
-	for _, name := range p.ServiceNames() {
+	for _, name := range names {
 		key := "env_file"
 		one, err := types.Project{Environment: p.Environment, Services: types.Services{name: p.Services[name]}}.WithServicesEnvironmentResolved(true)
 		if err == nil {

@@ -46,7 +46,8 @@ type Project struct {
 	Warnings []string
 	Problems []compose.Problem // of single services, which must not be deployed
 	sources  *sources
-	resolved *types.Project // with absolute paths
+	resolved *types.Project    // with absolute paths, and without the services of hooks
+	hooks    map[string]string // the service that has the pre_start hook, by the hook's own service
 }
 
 // Load reads a project.
@@ -140,7 +141,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 		return err
 	}
 	p.Literals = p.sources.literals()
-	p.readServiceFiles()
+	p.readServiceFiles(p.ServiceNames())
 
 	// The paths as they are written. $PWD is the customary way to write a relative one.
 	options, err := o.projectOptions(cli.WithResolvedPaths(false), cli.WithConsistency(false), cli.WithoutEnvironmentResolution, cli.WithoutLabelsResolution)
@@ -157,6 +158,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	if p.resolved, err = p.WithServicesEnabled(); err != nil { // a deep copy
 		return err
 	}
+	p.addHookServices(written)
 	p.restorePaths(written)
 	p.resolveContainerNames()
 	return nil

@@ -33,7 +33,7 @@ func LoadModel(ctx context.Context, o Options, skip SkippedSteps) (model *types.
 		if err := p.loadServices(ctx, o, skip.options()...); err != nil || skip.EnvFiles {
 			return err
 		}
-		if p.readServiceFiles(); len(p.Problems) > 0 {
+		if p.readServiceFiles(p.ServiceNames()); len(p.Problems) > 0 {
 			return fmt.Errorf("service %q: %s", p.Problems[0].Service(), p.Problems[0].Text)
 		}
 		return nil

@@ -54,6 +54,9 @@ func (t *Translator) Translate(record project.Record) *project.Bundle {
 	if t.OneOff != nil {
 		for _, name := range slices.Sorted(maps.Keys(t.OneOff.Service.DependsOn)) {
 			d := t.OneOff.Service.DependsOn[name]
+			if d.Extensions[compose.HookExtension] != nil {
+				continue
+			}
 			b.OneOff.DependsOn = append(b.OneOff.DependsOn,
 				project.Dependency{Service: name, Condition: d.Condition, Optional: !d.Required})
 		}
@@ -146,6 +149,9 @@ func (p *Project) Explain(problem project.Problem) project.Problem {
 }
 
 func (p *Project) locateProblem(problem project.Problem, key []string) project.Problem {
+	if len(key) > 1 && key[0] == "services" && p.hooks[key[1]] != "" {
+		key = slices.Concat([]string{"services", p.hooks[key[1]], "pre_start"}, key[2:])
+	}
 	problem.Position = p.Locate(key)
 	if i := slices.IndexFunc(key, func(name string) bool { return strings.ContainsAny(name, "/: =") }); i >= 0 { // the text of a list item
 		key = key[:i]

@@ -31,6 +31,7 @@ type Reader interface {
 	JobDeployments(ctx context.Context, id string, q api.Query) ([]*cluster.Deployment, api.Meta, error)
 	JobDeployment(ctx context.Context, id string, q api.Query) (*cluster.Deployment, api.Meta, error)
 	PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*api.JobPlanResponse, error)
+	JobFeatures(ctx context.Context, q api.Query) (api.JobFeatures, api.Meta, error)
 	ColocateJobsOnPair(ctx context.Context, jobs []*cluster.Job, c api.Colocation) (node, secondary cluster.ID, err error)
 
 	Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error)
@@ -43,6 +44,7 @@ type Reader interface {
 
 	Variable(ctx context.Context, path string, q api.Query) (*cluster.Variable, api.Meta, error)
 	Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub, api.Meta, error)
+	AnonymousVolumes(ctx context.Context, q api.Query) ([]api.AnonymousVolume, api.Meta, error)
 	StorageClasses(ctx context.Context, q api.Query) ([]api.StorageClass, api.Meta, error)
 	Destinations(ctx context.Context) ([]api.Destination, error)
 	BackupSettings(ctx context.Context, q api.Query) (api.BackupSettings, error)
@@ -66,6 +68,7 @@ type Writer interface {
 	RegisterShare(ctx context.Context, v *cluster.Volume, credentials *api.ShareCredentials) (*api.VolumeResponse, error)
 	SetVolumePolicy(ctx context.Context, id cluster.ID, p *cluster.BackupPolicy) ([]string, error)
 	DeleteVolume(ctx context.Context, id cluster.ID, force bool) error
+	DeleteAnonymousVolume(ctx context.Context, namespace string, id cluster.ID) error
 	DeleteImage(ctx context.Context, namespace, name string, force bool) error
 }
 

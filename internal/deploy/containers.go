@@ -24,6 +24,8 @@ type Container struct {
 	Restarts int
 	Node     string
 	AllocID  cluster.ID
+
+	hookFailure string // see postStartFailure
 }
 
 // The values of Container.State and Container.Health.
@@ -54,6 +56,7 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 	c := Container{Name: fmt.Sprintf("%s-%s-%d", project, service, Number(a)), Service: service, State: Created,
 		Restarts: int(t.Restarts), Node: a.NodeName, AllocID: a.ID}
 	exited := false
+	c.hookFailure = postStartFailure(t)
 	for _, e := range t.Events {
 		if code, ok := exitCodeOf(e); ok {
 			exited, c.ExitCode = true, code
@@ -81,6 +84,27 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 		}
 	}
 	return c
+}
+
+// postStartFailure returns why a task that is not running was stopped after a post_start hook, or "".
+func postStartFailure(t cluster.TaskStateView) (message string) {
+	started, failure := false, ""
+	for _, e := range t.Events {
+		switch e.Type {
+		case cluster.EventStarted.String():
+			started, failure = true, ""
+		case cluster.EventSetupFailure.String():
+			if started {
+				failure, message = e.DisplayMessage, e.DisplayMessage
+			}
+		case cluster.EventTerminated.String():
+			started, message = false, failure
+		}
+	}
+	if t.State == cluster.TaskRunning {
+		return ""
+	}
+	return message
 }
 
 // Status returns the container's state as `docker ps` words it.
@@ -181,6 +205,9 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 	all := len(containers) >= wanted
 	p := Progress{Started: all, Healthy: all, Completed: all}
 	for _, c := range containers {
+		if c.hookFailure != "" {
+			return Progress{Failure: c.Name + ": " + c.hookFailure}
+		}
 		done, looping := c.State == Exited && c.ExitCode == 0, c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
 		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
 		p.Healthy = p.Healthy && (done || c.State == Running && (c.Health == "" || c.Health == Healthy))

@@ -3,6 +3,7 @@ package deploy
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -70,5 +71,26 @@ func TestLatestHidesReplacedAndSurplusAllocations(t *testing.T) {
 	}
 	if got := fmt.Sprint(indexes(Latest(job, allocs)), indexes(Current(job, allocs))); got != "[4 2] [4 5]" {
 		t.Error(got)
+	}
+}
+
+func TestPostStartHookIsReported(t *testing.T) {
+	const failure, waiting = "hook post_start[0] failed", "waiting for the post_start hooks to finish"
+	started, exited := cluster.TaskEvent{Type: cluster.EventStarted}, cluster.TaskEvent{Type: cluster.EventTerminated}
+	notice := cluster.TaskEvent{Type: cluster.EventDriver, Details: &cluster.EventDetails{Message: waiting, Cause: cluster.CauseWaitsForOther}}
+	failed := cluster.TaskEvent{Type: cluster.EventSetupFailure, Details: &cluster.EventDetails{Message: failure}}
+	for i, c := range []struct {
+		events        []cluster.TaskEvent
+		failure, wait string
+	}{
+		{[]cluster.TaskEvent{started, notice}, "", waiting},
+		{[]cluster.TaskEvent{started, notice, failed, exited}, failure, ""},
+		{[]cluster.TaskEvent{started, failed, exited, started, exited}, "", ""},
+		{[]cluster.TaskEvent{started, exited, failed}, "", ""},
+	} {
+		task := cluster.TaskState{Events: c.events}.View()
+		if got, wait := postStartFailure(task), longWait(task, time.Unix(60, 0)); got != c.failure || wait != c.wait || longWait(task, time.Unix(1, 0)) != "" {
+			t.Errorf("case %d: the failure is %q and the wait %q, want %q and %q", i, got, wait, c.failure, c.wait)
+		}
 	}
 }

@@ -62,7 +62,8 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 	plan := &project.Removal{Basis: e.newBasis()}
 	plan.Confirmations = e.CheckOrigin(r.Origin, "Remove")
 	for _, id := range e.JobIDs() {
-		if (len(r.Jobs) == 0 || slices.Contains(r.Jobs, id)) && !slices.Contains(r.KeepJobs, id) {
+		if (len(r.Jobs) == 0 || slices.Contains(r.Jobs, id) || slices.Contains(r.Jobs, e.jobs[id].Meta[project.MetaHookOf])) &&
+			!slices.Contains(r.KeepJobs, id) {
 			plan.Jobs, plan.JobIndexes[id] = append(plan.Jobs, id), e.jobs[id].JobModifyIndex
 		}
 	}
@@ -74,10 +75,14 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 	if !r.Volumes {
 		return plan, nil
 	}
-	return plan, e.planVolumeDeletion(ctx, plan, slices.Concat(r.KeepVolumes, e.volumesInUse(ctx, plan.Jobs)))
+	anonymous, err := e.planAnonymousDeletion(ctx, plan, len(r.Jobs) == 0)
+	if err != nil {
+		return nil, err
+	}
+	return plan, e.planVolumeDeletion(ctx, plan, slices.Concat(r.KeepVolumes, e.volumesInUse(ctx, plan.Jobs)), anonymous)
 }
 
-func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, kept []string) error {
+func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, kept, anonymous []string) error {
 	existing, err := e.listVolumes(ctx)
 	if err != nil {
 		return err
@@ -101,13 +106,13 @@ func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, 
 			plan.Deleted = append(plan.Deleted, name)
 		}
 	}
-	if len(plan.Volumes) > len(plan.Directories) {
-		plan.Confirmations = append(plan.Confirmations, project.Confirmation{Kind: project.ConfirmDeleteVolumes, Question: deletionQuestion(plan)})
+	if len(plan.Volumes)+len(anonymous) > len(plan.Directories) {
+		plan.Confirmations = append(plan.Confirmations, project.Confirmation{Kind: project.ConfirmDeleteVolumes, Question: deletionQuestion(plan, anonymous)})
 	}
 	return nil
 }
 
-func deletionQuestion(plan *project.Removal) string {
+func deletionQuestion(plan *project.Removal, anonymous []string) string {
 	describe := func(format string, names []string) string {
 		switch len(names) {
 		case 0:
@@ -120,7 +125,7 @@ func deletionQuestion(plan *project.Removal) string {
 	withData := slices.DeleteFunc(slices.Clone(plan.Volumes), func(name string) bool {
 		return slices.Contains(plan.Shares, name) || slices.Contains(plan.Directories, name)
 	})
-	deleted := describe("Delete %s with all data (%s)", withData)
+	deleted := describe("Delete %s with all data (%s)", append(withData, anonymous...))
 	unregistered := describe("%s (%s), whose files stay on the file server", plan.Shares)
 	switch {
 	case unregistered == "":
@@ -192,6 +197,7 @@ func (e *Engine) remove(ctx context.Context, plan *project.Removal) (err error) 
 	for _, id := range plan.Collected {
 		err = errors.Join(err, e.forgetJob(ctx, id))
 	}
+	err = errors.Join(err, e.deleteAnonymousVolumes(ctx, plan.AnonymousOf))
 	for _, name := range plan.Deleted {
 		err = errors.Join(err, e.forgetVolume(ctx, name))
 	}

@@ -475,7 +475,7 @@ func (c *fakeClient) ResolveImage(ctx context.Context, _ cluster.ID, _, name str
 			return &api.ResolvedImage{Pushed: true, Digest: name}, nil
 		}
 		if digest, exists := c.registry[name]; exists {
-			return &api.ResolvedImage{Digest: digest}, nil
+			return &api.ResolvedImage{Digest: digest, Volumes: c.imageVolumes}, nil
 		}
 		return nil, errNotFound
 	}))

@@ -49,6 +49,9 @@ type fakeCluster struct {
 	defaultClass string // "" means local
 	oldServers   bool   // they have no shared volumes
 	unreachable  bool   // no node reaches a share
+
+	imageVolumes []string // of all images in the registry
+	anonymous    []api.AnonymousVolume
 }
 
 type fakeJob struct {

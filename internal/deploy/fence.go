@@ -72,6 +72,13 @@ func (c fencedClient) DeleteVolume(ctx context.Context, id cluster.ID, force boo
 	return c.Client.DeleteVolume(ctx, id, force)
 }
 
+func (c fencedClient) DeleteAnonymousVolume(ctx context.Context, namespace string, id cluster.ID) error {
+	if err := c.lock.renew(ctx); err != nil {
+		return err
+	}
+	return c.Client.DeleteAnonymousVolume(ctx, namespace, id)
+}
+
 func (c fencedClient) DeleteImage(ctx context.Context, namespace, name string, force bool) error {
 	if err := c.lock.renew(ctx); err != nil {
 		return err

@@ -202,3 +202,11 @@ func TestChoosingCopiesSaysWhatStaysInPlace(t *testing.T) {
 		}
 	})
 }
+
+func TestLinkToSystemPathDoesNotStayInPlace(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", `services: {db: {image: app, volumes: ["./e:/e"]}}`)
+		f.must(os.Symlink("/etc", filepath.Join(f.dir, "e")))
+		wantErrorText(t, f.newRun().onNode(compose.PathsInPlace).up(), "leads to the system path")
+	})
+}

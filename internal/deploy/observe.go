@@ -174,6 +174,12 @@ func (e *Engine) concurrentChange(ctx context.Context, j *startingJob) (failure 
 func (e *Engine) assessService(ctx context.Context, j *startingJob, service string, replicas []api.AllocListStub,
 	wanted int, deployment *cluster.Deployment) Progress {
 	containers, known := e.containers(ctx, replicas, service)
+	for _, a := range replicas {
+		if reason := longWait(a.TaskStates[service], time.Now()); reason != "" && reason != j.waitReason {
+			j.waitReason = reason
+			e.warn(warning("service %q is %s", service, reason))
+		}
+	}
 	if !known || slices.ContainsFunc(containers, func(c Container) bool { return c.Health != "" }) {
 		j.next.timeout = healthCheckTimeout
 	}
@@ -186,6 +192,19 @@ func (e *Engine) assessService(ctx context.Context, j *startingJob, service stri
 	progress := Assess(containers, wanted, deployment, j.restarts[service])
 	progress.Healthy = progress.Healthy && known
 	return progress
+}
+
+// longWait returns what a pending task has been waiting for unusually long, or "".
+func longWait(t cluster.TaskStateView, now time.Time) string {
+	const usualWait = 15 * time.Second
+	if t.State != cluster.TaskPending || len(t.Events) == 0 {
+		return ""
+	}
+	last := t.Events[len(t.Events)-1]
+	if last.Facts == nil || last.Facts.Cause != cluster.CauseWaitsForOther || now.Sub(time.Unix(0, last.Time)) < usualWait {
+		return ""
+	}
+	return last.DisplayMessage
 }
 
 // reportProgress notes the progress of a service in its job. An unchanged service causes events only

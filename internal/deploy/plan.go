@@ -26,6 +26,7 @@ type planner struct {
 
 	classes          []api.StorageClass // see storageClasses
 	classesRead      bool
+	features         *api.JobFeatures                  // see jobFeatures
 	sharing          map[string]*project.SharingChange // by volume
 	staleCredentials map[string]bool                   // the volumes whose variable does not match the files
 }
@@ -40,7 +41,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
 	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
 		p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans, p.adoptPaths, p.planDirectories, p.inspectDocker,
-		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate, p.checkPlacements, p.planImages,
+		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate, p.checkFeatures, p.checkPlacements, p.planImages,
 		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err

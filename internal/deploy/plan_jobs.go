@@ -15,7 +15,8 @@ import (
 )
 
 func (p *planner) planJobs(ctx context.Context) error {
-	err := runSteps(ctx, p.retranslate, p.chooseActions, p.retranslate, p.completeJobSteps, p.planPrune)
+	err := runSteps(ctx, p.retranslate, p.chooseActions, p.planFeatureLevels, p.retranslate, p.planAnonymousVolumes,
+		p.completeJobSteps, p.planPrune)
 	p.plan.Warnings = p.warnings
 	return err
 }
@@ -59,8 +60,7 @@ func (p *planner) planReruns(completed map[string]bool) {
 	}
 	var starting []*project.Job
 	for i, step := range p.plan.Jobs {
-		if step.Action == project.ActionCreate || step.Action == project.ActionStart ||
-			slices.ContainsFunc(step.Groups, func(g project.GroupChange) bool { return g.Replaced }) {
+		if startsContainers(step) {
 			starting = append(starting, p.selected[i].Job)
 		}
 	}
@@ -75,6 +75,12 @@ func (p *planner) planReruns(completed map[string]bool) {
 			p.plan.Record.Revisions[j.ID]++
 		}
 	}
+}
+
+// startsContainers reports whether all containers of the job are new after the step.
+func startsContainers(step project.JobStep) bool {
+	return step.Action == project.ActionCreate || step.Action == project.ActionStart ||
+		slices.ContainsFunc(step.Groups, func(g project.GroupChange) bool { return g.Replaced })
 }
 
 // chooseAction notes in completed whether all of the job's replicas have exited successfully.

@@ -64,15 +64,24 @@ type startingJob struct {
 	status       map[string]ServiceStatus
 	restarts     map[string]map[cluster.ID]int
 	blockedSince time.Time
-	done         bool // it is healthy, has completed or has failed
+	waitReason   string // the last one that was reported
+	done         bool   // it is healthy, has completed or has failed
 	failure      string
 
 	next    jobWatch // what to wait for before it is observed again
 	watched bool     // that wait is in progress
 }
 
+// hasHooksPending reports whether the job was submitted, and the post_start hooks of a task have not
+// succeeded.
+func (j *startingJob) hasHooksPending() bool {
+	return j.submitted && j.job != nil && slices.ContainsFunc(j.job.TaskGroups, func(g cluster.TaskGroup) bool {
+		return slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return len(t.PostStart) > 0 && !j.progress[t.Name].Started })
+	})
+}
+
 // startInOrder submits each job once its dependencies meet their conditions. Without wait, it returns
-// when the last one is submitted. A timeout of 0 means none.
+// when the last one is submitted, and post_start hooks have run. A timeout of 0 means none.
 func (e *Engine) startInOrder(ctx context.Context, jobs []*startingJob, wait bool, timeout time.Duration) error {
 	var expired <-chan time.Time
 	if timeout > 0 {
@@ -103,7 +112,7 @@ func (e *Engine) startInOrder(ctx context.Context, jobs []*startingJob, wait boo
 		case !isTransient(err) || time.Since(reachable) > reconnectTimeout:
 			return err
 		}
-		if !slices.ContainsFunc(jobs, func(j *startingJob) bool { return !j.done && (wait || j.job == nil) }) {
+		if !slices.ContainsFunc(jobs, func(j *startingJob) bool { return !j.done && (wait || j.job == nil || j.hasHooksPending()) }) {
 			return startFailures(jobs, wait, false)
 		}
 		poll := err != nil
@@ -191,9 +200,9 @@ func (e *Engine) dependenciesMet(j *startingJob, byService map[string]*startingJ
 }
 
 // startFailures returns a *StartError, or nil. Without wait, failures count only if they have kept a
-// job from being submitted.
+// job from being submitted, or its hooks from succeeding.
 func startFailures(jobs []*startingJob, wait, timedOut bool) error {
-	if !wait && !slices.ContainsFunc(jobs, func(j *startingJob) bool { return j.job == nil }) {
+	if !wait && !slices.ContainsFunc(jobs, func(j *startingJob) bool { return j.job == nil || j.hasHooksPending() }) {
 		return nil
 	}
 	var failures []Failure

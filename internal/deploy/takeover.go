@@ -138,6 +138,7 @@ func (p *planner) planTakeover(context.Context) error {
 			p.config.Name, p.docker.Containers[i].Dir)
 	}
 	if mounts := p.unmatchedMounts(); len(mounts) > 0 {
+		p.warn(warning("this data stays in Docker Engine, and is not copied: %s", strings.Join(mounts, ", ")))
 		p.confirm(project.ConfirmDocker, "Docker Engine has data for which the project's files have no volume: %s. "+
 			"To keep it, add those paths to volumes. Start without it?", strings.Join(mounts, ", "))
 	}

@@ -17,8 +17,9 @@ import (
 // The keys in a job's meta block. Projects of all formats use them.
 const (
 	MetaProject  = cluster.MetaComposeProject
-	MetaRevision = "compose_revision" // changes when only a variable or a volume's content has changed
-	MetaOneOff   = "compose_one_off"  // set in the job of Bundle.OneOff
+	MetaRevision = "compose_revision"        // changes when only a variable or a volume's content has changed
+	MetaOneOff   = cluster.MetaComposeOneOff // set in the job of Bundle.OneOff
+	MetaHookOf   = "compose_hook_of"         // in the job of a pre_start hook: the ID of its service's job
 )
 
 // JobFileSuffix follows the job ID in the name of a job file.
@@ -106,6 +107,11 @@ type Job struct {
 
 	Locality     Locality
 	MemoryLimits []string // the services that set a memory limit, but no reservation
+
+	// OptionalLevel is the feature level of the settings that the job has only if Record.FeatureLevels
+	// allows them, or 0. ImageVolumes are the VOLUME paths that it does not keep until then.
+	OptionalLevel int
+	ImageVolumes  []string
 }
 
 // BoundVolumes returns the volumes that tie the job to one node: that of their data, or of their writers.
@@ -119,6 +125,7 @@ type Dependency struct {
 	Condition string // one of the Condition constants
 	Restart   bool   // an update of the dependency restarts the dependent
 	Optional  bool
+	Hook      bool // it is a part of the dependent, and is always deployed with it
 }
 
 // Item is a secret value.

@@ -54,7 +54,7 @@ func (b *Bundle) Select(services []string, dependencies bool) []*Job {
 		}
 		selected[j] = true
 		for _, d := range j.DependsOn {
-			if dependencies {
+			if dependencies || d.Hook {
 				add(d.Service)
 			}
 		}

@@ -206,6 +206,8 @@ type Removal struct {
 	Directories []string `json:",omitempty"` // those that are registered directories, whose files stay too
 	// Deleted lists the volumes that only leave the record: they are gone, or are another's shares.
 	Deleted []string `json:",omitempty"`
+	// AnonymousOf lists the jobs whose anonymous volumes are deleted.
+	AnonymousOf []string `json:",omitempty"`
 }
 
 // Digest identifies a text that has no secrets.

@@ -47,6 +47,11 @@ type Record struct {
 	Pins map[string]Pin `json:",omitempty"`
 	// UnreservedLimits lists the services of Job.MemoryLimits that do not reserve their limit.
 	UnreservedLimits []string `json:",omitempty"`
+	// FeatureLevels has, by job ID, the feature level up to which a job gets the settings that it could
+	// also run without; see Job.OptionalLevel. An entry stays while the job may have anonymous volumes.
+	FeatureLevels map[string]int `json:",omitempty"`
+	// LANAddresses has the macvlan addresses that were taken from a range, by NETWORK/SERVICE.
+	LANAddresses map[string]string `json:",omitempty"`
 	// EngineVolumes lists the Bundle.NativeVolumes that deployed jobs have in Docker Engine, and keep there.
 	EngineVolumes []string `json:",omitempty"`
 
@@ -212,6 +217,7 @@ func (r Record) Clone() Record {
 	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
 	r.Dependencies = cloneMap(r.Dependencies)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
+	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
 	return r
 }
 

@@ -65,7 +65,7 @@ func (b *jobBuilder) addresses(attach *block, key string) {
 		b.fail(at, "replicas cannot share an address: remove it, or run one replica")
 	default:
 		if n.External {
-			b.warn(at, "only the network's other containers can reach this address: to be on the LAN, use ports or network_mode: host")
+			b.warn(at, "only the network's other containers can reach this address: to be on the LAN, replace external with driver: macvlan, its parent and its subnet")
 		}
 		attach.put("ipv4_address", address.String())
 		subnet = poolOf(n, address)
@@ -83,7 +83,7 @@ func (t *translator) checkAddresses(key string) {
 		s := t.Project.Services[name]
 		_, isMember := s.Networks[key]
 		switch address := fixedAddress(s, key); {
-		case !isMember:
+		case !isMember, t.hookOwners[name] != "":
 		case address == "":
 			dynamic = append(dynamic, name)
 		case holders[address] != "" && isPrivate(t.Project.Networks[key]):

@@ -97,6 +97,8 @@ type translator struct {
 	all    types.Services // including those of inactive profiles
 	// oneShots are the services whose completion another service waits for.
 	oneShots map[string]bool
+	// hookOwners has, for each of them that stands for a pre_start hook, the service with that hook.
+	hookOwners map[string]string
 	// links holds the aliases that other services give to a service.
 	links map[string][]string
 	// writable holds the sources of all writable bind mounts.
@@ -111,12 +113,15 @@ type translator struct {
 
 // Translate translates the enabled services of a project.
 func Translate(in Input) *Result {
-	t := &translator{Input: in, all: in.Project.AllServices(), oneShots: map[string]bool{}, links: map[string][]string{}, reported: map[string]bool{},
+	t := &translator{Input: in, all: in.Project.AllServices(), oneShots: map[string]bool{}, hookOwners: map[string]string{}, links: map[string][]string{}, reported: map[string]bool{},
 		tmpfsMounts: map[string]string{}, singleWriters: map[string]int{}, unfilled: map[string]bool{},
 		result: &Result{Volumes: map[string]*Volume{}, Record: in.Record.Clone()}}
 	for _, name := range sortedKeys(t.all) {
 		for target, d := range t.all[name].DependsOn {
 			t.oneShots[target] = t.oneShots[target] || d.Condition == types.ServiceConditionCompletedSuccessfully
+			if owner, isHook := d.Extensions[HookExtension].(string); isHook {
+				t.hookOwners[target] = owner
+			}
 		}
 		for _, link := range t.all[name].Links {
 			if target, alias, found := strings.Cut(link, ":"); found {
@@ -127,6 +132,7 @@ func Translate(in Input) *Result {
 	t.findWritablePaths()
 	t.choosePathStorage()
 	t.checkProjectKeys()
+	t.assignLANAddresses()
 	groups := t.groupServices()
 	jobs := map[string]*Job{}
 	var builders []*jobBuilder
@@ -227,7 +233,8 @@ func (t *translator) orderJobs(byOwner map[string]*Job) {
 					visit(other)
 					linked := slices.ContainsFunc(t.all[name].Links, func(link string) bool { return strings.HasPrefix(link+":", target+":") })
 					d.Restart = d.Restart && !linked // links imply it, but a name keeps its address here
-					j.DependsOn = append(j.DependsOn, Dependency{Service: target, Condition: d.Condition, Restart: d.Restart, Optional: !d.Required})
+					j.DependsOn = append(j.DependsOn, Dependency{Service: target, Condition: d.Condition, Restart: d.Restart, Optional: !d.Required,
+						Hook: t.hookOwners[target] != ""})
 				}
 			}
 		}

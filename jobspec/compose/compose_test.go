@@ -315,7 +315,7 @@ func TestRecordedImagesAndRevisionsChangeOnlyTheirJob(t *testing.T) {
 	before := Translate(in)
 	in.Record = Record{Images: map[string]Image{"db:1": {Reference: "db:1@sha256:" + strings.Repeat("0", 64), Volumes: []string{"/data"}}}, Revisions: map[string]int{"p-a": 2}}
 	after := Translate(in)
-	expect(t, describe(t, after), `image = "db:1@sha256:`, `compose_revision = "2"`, "warning services.a.image: the image stores data in /data")
+	expect(t, describe(t, after), `image = "db:1@sha256:`, `compose_revision = "2"`, "!anonymous_volumes")
 	if string(before.Job("b").HCL) != string(after.Job("b").HCL) {
 		t.Error("the other job has changed")
 	}

@@ -60,7 +60,14 @@ func (t *translator) staysInPlace(source string) bool {
 			return storage == project.InPlace
 		}
 	}
-	return t.Record.InPlace && !belongsToHost(source)
+	return t.Record.InPlace && !isSystemPath(source)
+}
+
+// isSystemPath reports whether a path must not be registered as a volume, which all jobs in the namespace
+// could write to.
+func isSystemPath(source string) bool {
+	return belongsToHost(source) || source == "/var" || source == "/var/lib" ||
+		slices.ContainsFunc([]string{"/bin", "/sbin", "/lib64"}, func(dir string) bool { return contains(dir, source) })
 }
 
 // canMountInPlace excludes the mounts that need the bind mount of a host path, or must work on every node.
@@ -69,7 +76,7 @@ func (t *taskBuilder) canMountInPlace(m types.ServiceVolumeConfig) bool {
 	if isRelative(source) {
 		return !t.isGlobal() || !m.ReadOnly
 	}
-	return !t.isGlobal() && !belongsToHost(source) && (m.Bind == nil || m.Bind.Propagation == "")
+	return !t.isGlobal() && !isSystemPath(source) && (m.Bind == nil || m.Bind.Propagation == "")
 }
 
 // locate requires Input.Local.
@@ -88,7 +95,10 @@ func (t *taskBuilder) mountInPlace(at []string, m types.ServiceVolumeConfig, mus
 	known, recorded := decided.Storage == project.InPlace, t.recordedLocation(decided)
 	switch {
 	case !known && t.Local == nil:
-		t.fail(at, "%s can stay in place only if `up` runs on a node, and connects to its agent: do that, or pass --paths %s", name, PathsCopied)
+		t.fail(at, "%s can stay in place only if `up` runs on a node, and connects to its agent with an operator's token: do that, or pass --paths %s", name, PathsCopied)
+		return
+	case !known && isSystemPath(t.locate(source).Path) && !contains(t.locate(".").Path, t.locate(source).Path):
+		t.fail(at, "%s leads to the system path %s, which cannot stay in place: mount that path itself", name, t.locate(source).Path)
 		return
 	case !known && mustExist && t.Files.Kind(source) == Missing:
 		t.fail(at, "%s does not exist: create it, or set create_host_path", name)

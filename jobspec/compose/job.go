@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 )
 
 // jobBuilder translates the services of one job.
@@ -33,6 +34,7 @@ type jobBuilder struct {
 	groupVolumes map[string]groupVolume // by name
 	shipsTo      []*block               // the tasks that mount shipped files
 	fixedPort    bool
+	onLAN        bool  // it has a macvlan address
 	logMB        int64 // the disk space of the logs whose rotation the services configure
 	readPaths    []readPath
 }
@@ -53,6 +55,9 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 	if oneOff != nil {
 		b.job.ID += "-run-" + oneOff.Suffix
 		b.kind, b.count, meta[MetaOneOff] = cluster.JobTypeBatch, 1, "true"
+	}
+	if service := t.hookOwners[owner.Name]; service != "" && oneOff == nil {
+		meta[project.MetaHookOf] = JobID(t.Project.Name, service)
 	}
 	if revision := t.Record.Revisions[b.job.ID]; revision > 0 {
 		meta[MetaRevision] = strconv.Itoa(revision)
@@ -232,10 +237,10 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 	if !slices.Contains([]string{"", "pause", "rollback"}, c.FailureAction) {
 		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "failure_action"), "%s has no effect, and a failed update pauses: use pause or rollback", c.FailureAction)
 	}
-	exclusive := b.count == 1 && (b.fixedPort || b.writesData())
+	exclusive := b.count == 1 && (b.fixedPort || b.onLAN || b.writesData())
 	update.set("stop_first", exclusive || c.Order == "stop-first")
 	if exclusive && c.Order == "start-first" {
-		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "order"), "start-first has no effect with one replica and a fixed port or a volume: for updates without downtime, use %s: { host: … } instead of ports", extensionKey)
+		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "order"), "start-first has no effect with one replica and a fixed port, a LAN address or a volume: for updates without downtime, use %s: { host: … } instead of ports", extensionKey)
 	}
 }
 

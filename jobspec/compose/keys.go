@@ -38,7 +38,7 @@ const (
 		group_add healthcheck hostname image init ipc label_file labels links logging mac_address mem_limit mem_reservation network_mode
 		oom_score_adj pid pids_limit platform ports privileged profiles pull_policy read_only restart runtime scale secrets security_opt
 		shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls tmpfs tty ulimits user userns_mode uts volumes_from working_dir
-		external_links networks.*.aliases networks.*.ipv4_address networks.*.mac_address networks.*.use_service_name_alias
+		post_start pre_stop external_links networks.*.aliases networks.*.ipv4_address networks.*.mac_address networks.*.use_service_name_alias
 		build.additional_contexts build.args build.cache_from build.context build.dockerfile build.dockerfile_inline build.extra_hosts
 		build.labels build.network build.no_cache build.pull build.secrets.source build.secrets.target build.shm_size build.ssh build.target
 		deploy.endpoint_mode deploy.labels deploy.mode deploy.replicas deploy.placement deploy.restart_policy.condition
@@ -69,8 +69,6 @@ var keyAdvice = map[string]string{
 	"device_ids":          "use count",
 	"device_cgroup_rules": "list the devices, or their directory, in devices",
 	"platforms":           "the image is built for the nodes' architecture, or for platform",
-	"post_start":          "use `cluster compose exec`, or the image's entrypoint",
-	"pre_stop":            "handle stop_signal in the container",
 	"pre_start":           "use a service that this one depends on with service_completed_successfully",
 	"jobs":                "write a periodic or batch job file",
 	"use_api_socket":      "mount /var/run/docker.sock",
@@ -82,15 +80,28 @@ var requiredKeys = []string{"provider", "models", "pre_start", "use_api_socket",
 func (t *translator) checkProjectKeys() {
 	top := *t.Project
 	top.Services = nil
+	top.Networks = maps.Clone(top.Networks)
+	maps.DeleteFunc(top.Networks, func(_ string, n types.NetworkConfig) bool { return isMacvlan(n) })
+	for name, n := range top.Networks {
+		if n.Ipam.Driver == "default" {
+			n.Ipam.Driver = ""
+			top.Networks[name] = n
+		}
+	}
 	t.checkKeys(&top, projectKeys, nil)
 	t.readExtension(nil, t.Project.Extensions)
 	for _, name := range sortedKeys(t.Project.Volumes) {
 		t.volumeExtension(name)
 	}
 	for _, name := range sortedKeys(t.Project.Networks) {
+		n := t.Project.Networks[name]
+		if isMacvlan(n) {
+			t.checkMacvlan(name)
+			continue
+		}
 		t.checkAddresses(name)
-		if n := t.Project.Networks[name]; !isPrivate(n) {
-			t.warn([]string{"networks", name, "driver"}, "%q has no effect, and the network is a private one: to be on the LAN, use ports or network_mode: host", n.Driver)
+		if !isPrivate(n) {
+			t.warn([]string{"networks", name, "driver"}, "%q has no effect, and the network is a private one: to be on the LAN, use macvlan, ports or network_mode: host", n.Driver)
 		}
 	}
 }

@@ -48,11 +48,11 @@ func (t *translator) serviceMounts(s types.ServiceConfig, visited map[string]boo
 }
 
 func (t *taskBuilder) mounts() {
-	var targets []string
+	targets := map[string]bool{} // true for a mount that also keeps what is below it
 	for _, m := range t.serviceMounts(t.service, map[string]bool{}) {
 		m.ServiceVolumeConfig = t.asBind(m.ServiceVolumeConfig)
 		at := serviceKey(m.declaredBy, "volumes", m.Target)
-		targets = append(targets, m.Target)
+		targets[path.Clean(m.Target)] = !m.ReadOnly && m.Type != types.VolumeTypeTmpfs
 		switch {
 		case !path.IsAbs(m.Target):
 			t.fail(at, "the path in the container, %q, must be absolute", m.Target)
@@ -75,12 +75,10 @@ func (t *taskBuilder) mounts() {
 		}
 	}
 	for _, text := range t.service.Tmpfs {
-		targets = append(targets, t.shortTmpfs(text))
+		targets[t.shortTmpfs(text)] = false
 	}
-	for _, target := range t.Record.Images[ImageName(t.Project.Name, t.service)].Volumes {
-		if t.oneOff == nil && !slices.ContainsFunc(targets, func(mounted string) bool { return contains(mounted, path.Clean(target)) }) {
-			t.warn(t.key("image"), "the image stores data in %s, which is lost when the container is replaced: to keep it, add %[1]s to volumes", target)
-		}
+	if t.oneOff == nil {
+		t.imageVolumes(targets)
 	}
 }
 

@@ -55,7 +55,11 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 		n := b.Project.Networks[key]
 		attach := network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
 		attach.set("endpoint_mode", b.endpointMode())
-		b.addresses(attach, key)
+		if isMacvlan(n) {
+			b.macvlan(network, key)
+		} else {
+			b.addresses(attach, key)
+		}
 	}
 	b.linkNetworks(network)
 	b.checkLinks()
@@ -99,7 +103,11 @@ func (b *jobBuilder) aliases(settings *types.ServiceNetworkConfig) []string {
 	if settings.UseServiceNameAlias == nil || *settings.UseServiceNameAlias {
 		names = slices.Insert(names, 0, s.Name)
 	}
-	return distinctNames(slices.Concat(names, []string{b.containerName()}, settings.Aliases, b.links[s.Name]))
+	const maxLabel = 63
+	if name := b.containerName(); len(name) <= maxLabel {
+		names = append(names, name)
+	}
+	return distinctNames(slices.Concat(names, settings.Aliases, b.links[s.Name]))
 }
 
 // containerName returns the name of the service's first container. Nodes derive those of the other

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -62,7 +63,7 @@ func TestFixedAddresses(t *testing.T) {
 		{ipam, `networks: {default: {ipv4_address: 10.1.1.1}}`, ``, []string{"error " + at + "10.1.1.1 is not in a subnet", "warning "}},
 		{``, `networks: {default: {ipv4_address: 127.0.0.1}}`, ``, []string{"error " + at + `"127.0.0.1" is not`}},
 		{`external: true`, fixed, ``, []string{`ipv4_address = "172.29.5.10" }`, "warning " + at + "only the network's"}},
-		{`driver: macvlan, ` + ipam, fixed, ``, []string{"warning " + at + "has no effect", `!ipv4_address =`, `!subnet =`}},
+		{`driver: ipvlan, ` + ipam, fixed, ``, []string{"warning " + at + "has no effect", `!ipv4_address =`, `!subnet =`}},
 	} {
 		text := fmt.Sprintf("services: {a: {image: i, %s}, b: {image: i, %s}}\nnetworks: {default: {%s}}", c.a, c.b, c.network)
 		expect(t, describe(t, Translate(newInput(t, text))), c.want...)
@@ -73,4 +74,9 @@ func TestFixedAddresses(t *testing.T) {
 	if got := parse(t, Translate(in).OneOff).TaskGroups[0].Attachments()[0]; got.IPv4Address != "" || got.Subnet == "" {
 		t.Errorf("a one-off container attaches with %+v, want only the subnet", got)
 	}
+}
+
+func TestLongServiceNameLosesOnlyItsGeneratedAlias(t *testing.T) {
+	name := strings.Repeat("s", 62)
+	expect(t, describe(t, Translate(newInput(t, "services: {"+name+": {image: i}}"))), `"`+name+`"`, "!"+name+"-1")
 }

@@ -52,6 +52,7 @@ func (b *jobBuilder) task(s types.ServiceConfig) *block {
 	t.config = t.task.block("config")
 	t.image()
 	t.process()
+	t.nameContainer()
 	t.isolation()
 	t.resolver()
 	t.resources()
@@ -62,6 +63,8 @@ func (b *jobBuilder) task(s types.ServiceConfig) *block {
 	t.config.set("volumes", t.binds)
 	t.environment()
 	t.unsetEnvironment()
+	t.hooks("post_start", s.PostStart)
+	t.hooks("pre_stop", s.PreStop)
 	if t.usesSecret {
 		t.task.block("secret", secretBlock).put("provider", "nomad").put("path", t.job.Variable)
 	}

@@ -83,7 +83,7 @@ func (p *composeProject) planAndRemove(newRequest func() (deploy.DownRequest, er
 	if err := p.confirm(plan.Confirmations); err != nil {
 		return err
 	}
-	if len(plan.Jobs)+len(plan.Volumes) == 0 {
+	if len(plan.Jobs)+len(plan.Volumes)+len(plan.Confirmations) == 0 {
 		p.Out.Line("Project %q has nothing to remove", p.name)
 	}
 	return p.engine.Down(p.Ctx(), plan, p.confirmed)
@@ -289,6 +289,9 @@ func restartServices(c *cli.Context) error {
 	services, err := p.selectServices()
 	if err == nil && len(services) == 0 {
 		err = p.errNotDeployed()
+	}
+	if c.NArg() == 0 {
+		services = slices.DeleteFunc(services, func(s deploy.Service) bool { return s.Job.Meta[project.MetaHookOf] != "" })
 	}
 	if err == nil && !c.Bool("no-deps") {
 		services, err = p.withRestartedDependents(services)

@@ -136,6 +136,7 @@ type keyCase struct {
 	Value     any
 	With, Top map[string]any
 	Refused   bool
+	AsService bool `yaml:"asService"`
 	Holds     string
 }
 
@@ -202,7 +203,7 @@ func TestEveryKeyHasAnEffectOrIsReported(t *testing.T) {
 				reported, refused = true, refused || p.Fatal
 			}
 		}
-		if reported && c.Value != nil {
+		if reported && c.Value != nil || c.AsService {
 			reportedBlock = name
 		}
 		switch noticed := reported || after.effect != before.effect; {

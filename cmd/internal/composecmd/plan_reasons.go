@@ -17,6 +17,7 @@ var newSettings = []struct{ field, value, key string }{
 	{"Name", "_links", "links"},
 	{"EndpointMode", "", "endpoint_mode"},
 	{"IPv4Address", "", "ipv4_address"},
+	{"Parent", "", "macvlan"},
 	{"Subnet", "", "the subnet of its network"},
 }
 

@@ -3,6 +3,7 @@
 #   value    the key's value; the keys below it are not tried if the whole key is reported
 #   with     settings of the service that the key, and those below it, need
 #   top      the same for the project
+#   asService  the keys below it are those of a service, and are not tried again
 #   refused  the value is an error
 #   holds    why the key's meaning holds although nothing changes
 version: {holds: it is obsolete in Compose}
@@ -84,9 +85,9 @@ s.ports.host_ip: {value: 127.0.0.1}
 s.ports.mode: {value: host, holds: a port is always published on the container's node}
 s.ports.name: {holds: it is a name for readers}
 s.ports.protocol: {value: udp}
-s.post_start: {value: [{command: sample}]}
-s.pre_start: {value: [{command: sample}], refused: true}
-s.pre_stop: {value: [{command: sample}]}
+s.post_start: {with: {post_start: [{command: base}]}}
+s.pre_start: {value: [{command: sample}], asService: true}
+s.pre_stop: {with: {pre_stop: [{command: base}]}}
 s.provider: {value: {type: sample}, refused: true}
 s.pull_policy: {value: never}
 s.restart: {value: always}
