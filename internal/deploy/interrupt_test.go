@@ -84,13 +84,18 @@ func buildOften(f *fixture) {
 }
 
 // forEachInterruption runs the scenario once for each point before and after a write, and ends it there.
+// With -short, it takes every third point.
 func (s interruptScenario) forEachInterruption(t *testing.T, end func(*testRun), check func(f *fixture, point string)) {
 	prepared := &fixture{dir: t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
 		prepared.fakeCluster = newFakeCluster(t)
 		s.prepare(prepared)
 	})
-	for at, more := 1, true; more && !t.Failed(); at++ {
+	step := 1
+	if testing.Short() {
+		step = 3 // odd, so that it alternates between before and after
+	}
+	for at, more := 1, true; more && !t.Failed(); at += step {
 		synctest.Test(t, func(t *testing.T) {
 			f := &fixture{prepared.clone(t), prepared.dir}
 			r, passed, reached := f.newRun(), 0, ""

@@ -130,7 +130,7 @@ func (p *composeProject) attachToPlan(plan *project.Plan, failure error) error {
 }
 
 // awaitAbort prints the exits of containers until one aborts the services, and returns that one. It
-// returns nil once all have exited for good.
+// returns nil once all have exited and will not restart.
 func (p *composeProject) awaitAbort(ctx context.Context, services []deploy.Service) (first *deploy.Container, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
