@@ -37,9 +37,16 @@ func (s Service) Mounts(volume string) bool {
 // ServiceJobIDs is JobIDs without the one-off jobs.
 func (e *Engine) ServiceJobIDs() []string { return slices.DeleteFunc(e.JobIDs(), e.isOneOff) }
 
-// RunningJobIDs is ServiceJobIDs without the jobs that have stopped or exited.
-func (e *Engine) RunningJobIDs() []string {
-	return slices.DeleteFunc(e.ServiceJobIDs(), func(id string) bool { return e.jobs[id].Status == cluster.JobStatusDead })
+// WatchActiveJobs returns a function to call after each LoadJobs. That returns ServiceJobIDs without the
+// jobs that have stopped or exited, unless they were submitted since the previous call.
+func (e *Engine) WatchActiveJobs() func() []string {
+	before := maps.Clone(e.jobs)
+	return func() []string {
+		defer func() { before = maps.Clone(e.jobs) }()
+		return slices.DeleteFunc(e.ServiceJobIDs(), func(id string) bool {
+			return e.jobs[id].Status == cluster.JobStatusDead && e.jobs[id].JobModifyIndex == before[id].JobModifyIndex
+		})
+	}
 }
 
 // NotDeployedError means that the cluster has no job with a service.

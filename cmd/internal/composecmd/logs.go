@@ -86,13 +86,14 @@ func printProjectLogs(c *cli.Context) (err error) {
 // runningLogs returns a tasklog.JobSet.Running for the services that the arguments select. It reads
 // their jobs only when the project's running jobs have changed.
 func (p *composeProject) runningLogs() func(context.Context) []*tasklog.JobStreamer {
+	active := p.engine.WatchActiveJobs()
 	var ids []string
 	var streamers []*tasklog.JobStreamer
 	return func(ctx context.Context) []*tasklog.JobStreamer {
 		if p.engine.LoadJobs(ctx) != nil { // the streamers report a lost connection
 			return nil
 		}
-		if running := p.engine.RunningJobIDs(); !slices.Equal(running, ids) {
+		if running := active(); !slices.Equal(running, ids) {
 			services, err := p.engine.Services(ctx, nil, false)
 			if err != nil {
 				return nil
