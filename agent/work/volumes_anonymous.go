@@ -72,8 +72,8 @@ func (s *taskSetup) withAnonymousVolumes(ctx context.Context, start func() error
 	if len(s.spec.AnonymousVolumes) == 0 {
 		return start()
 	}
-	if d, ok := s.driver.(driver.VolumeMounter); !ok || d.Attaches() != nil {
-		driver.Warn(s.notice, fmt.Sprintf("driver %q cannot mount volumes on this node, so anonymous_volumes are lost when the task restarts", s.spec.Driver))
+	if obstacle := anonymousVolumeObstacle(s.driver, s.node); obstacle != "" {
+		driver.Warn(s.notice, obstacle+", so anonymous_volumes are lost when the task restarts")
 		return start()
 	}
 	defer func() { s.client.warnOfAnonymousVolumes(s.client.anonymous.Started(s.alloc.ID, s.spec.Name)) }()
@@ -83,6 +83,21 @@ func (s *taskSetup) withAnonymousVolumes(ctx context.Context, start func() error
 		}
 	}
 	return start()
+}
+
+// anonymousVolumeObstacle returns why containers could not write to the node's directories, or "". They
+// then run without the volumes, which their users may not even have asked for.
+func anonymousVolumeObstacle(d driver.Driver, self *cluster.Node) string {
+	engine := self.Drivers["docker"].Attributes
+	switch mounter, ok := d.(driver.VolumeMounter); {
+	case !ok || mounter.Attaches() != nil:
+		return "the driver cannot mount volumes on this node"
+	case engine["driver.docker.userns"] != "":
+		return "this node's Docker Engine remaps user IDs"
+	case engine["driver.docker.version"] != "" && engine["driver.docker."+cluster.AttributeSELinux] == "true":
+		return "this node's Docker Engine uses SELinux"
+	}
+	return ""
 }
 
 func (s *taskSetup) attachAnonymousVolume(ctx context.Context, path string) error {
