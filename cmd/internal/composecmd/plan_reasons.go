@@ -18,10 +18,15 @@ var newSettings = []struct{ field, value, key string }{
 	{"EndpointMode", "", "endpoint_mode"},
 	{"IPv4Address", "", "ipv4_address"},
 	{"Parent", "", "macvlan"},
+	{"HostAccess", "approved", "the approval of its host access"},
 	{"Subnet", "", "the subnet of its network"},
 }
 
-// newlyAppliedKeys returns the keys in newSettings that an update starts to apply. diff can be nil.
+// newBlocks is like newSettings for whole blocks.
+var newBlocks = map[string]string{"PostStart": "post_start", "PreStop": "pre_stop"}
+
+// newlyAppliedKeys returns the keys in newSettings and newBlocks that an update starts to apply. diff
+// can be nil.
 func newlyAppliedKeys(diff *cluster.JobDiff) (keys []string) {
 	var visit func([]cluster.FieldDiff, []cluster.ObjectDiff)
 	visit = func(fields []cluster.FieldDiff, objects []cluster.ObjectDiff) {
@@ -33,12 +38,16 @@ func newlyAppliedKeys(diff *cluster.JobDiff) (keys []string) {
 			}
 		}
 		for _, o := range objects {
+			if key := newBlocks[o.Name]; key != "" && o.Type == cluster.DiffAdded {
+				keys = appendUnique(keys, key)
+			}
 			visit(o.Fields, o.Objects)
 		}
 	}
 	if diff == nil {
 		return nil
 	}
+	visit(diff.Fields, nil)
 	for _, g := range diff.TaskGroups {
 		visit(g.Fields, g.Objects)
 		for _, task := range g.Tasks {

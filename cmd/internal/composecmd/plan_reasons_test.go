@@ -19,7 +19,18 @@ func TestPlanNamesKeysThatNowApply(t *testing.T) {
 		}
 		return j
 	}
+	edited := func(edit func(*cluster.Job, *cluster.Task)) *cluster.Job {
+		j := job("", "", "", "")
+		edit(j, &j.TaskGroups[0].Tasks[0])
+		return j
+	}
+	hooks := []cluster.TaskHook{{Command: "sync"}}
 	for want, next := range map[string]*cluster.Job{
+		"post_start, pre_stop": edited(func(_ *cluster.Job, t *cluster.Task) { t.PostStart, t.PreStop = hooks, hooks }),
+		"macvlan": edited(func(j *cluster.Job, _ *cluster.Task) {
+			j.TaskGroups[0].Networks[0].Macvlans = []cluster.Macvlan{{Parent: "eth0"}}
+		}),
+		"the approval of its host access":     edited(func(j *cluster.Job, _ *cluster.Task) { j.HostAccess = cluster.HostAccessApproved }),
 		"":                                    job(`}, {"Name": "front"`, `, "Sidecar": true`, `, "exec": true`, `, "image": "new"`),
 		"links":                               job(`}, {"Name": "app_links"`, "", "", ""),
 		"endpoint_mode":                       job(`, "EndpointMode": "dnsrr"`, "", "", ""),
