@@ -128,7 +128,7 @@ func parseConntrackEntry(message []byte) (r conntrackEntry, err error) {
 			// Identify the entry by its reply tuple. When a caller reuses a port, the new
 			// connection has the same original tuple, and often the same ID, which is derived from
 			// that tuple and a memory address.
-			_, r.replySrc, _, err = parseTuple(a.Data)
+			_, r.replySrc, r.replyDst, err = parseTuple(a.Data)
 			names = append(names, a)
 		case nl.CTA_ID, nl.CTA_ZONE:
 			names = append(names, a)

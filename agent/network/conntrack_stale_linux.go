@@ -25,6 +25,7 @@ type conntrackFlow struct {
 	protocol uint8
 	from, to netip.AddrPort // as in the first packet
 	replySrc netip.AddrPort // the actual destination, after NAT
+	replyDst netip.AddrPort // the source that the destination sees, after NAT
 	localDst bool           // to is an address of this host
 }
 
@@ -59,7 +60,7 @@ const acceptGracePeriod = 300 * time.Millisecond
 // next change.
 func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	n.mu.Lock()
-	if err := n.findRemovedBackendsLocked(); err != nil {
+	if err := errors.Join(n.findRemovedBackendsLocked(), n.findFormerHoldersLocked()); err != nil {
 		n.mu.Unlock()
 		return maxRetryDelay, err
 	}
@@ -119,6 +120,23 @@ func (n *Networks) findRemovedBackendsLocked() error {
 	return nil
 }
 
+// findFormerHoldersLocked does the same for fixed addresses, which can move while no agent runs.
+func (n *Networks) findFormerHoldersLocked() error {
+	if !n.fixed.rewritten {
+		return nil
+	}
+	err := dumpConntrack(conntrackFilter{family: unix.AF_INET}, func(r conntrackEntry) {
+		if b, ok := n.fixed.formerHolder(r.conntrackFlow); ok && n.removedBackends[b].IsZero() {
+			n.removedBackends[b] = time.Now()
+		}
+	})
+	if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
+		return fmt.Errorf("read conntrack entries: %w", err)
+	}
+	n.fixed.rewritten = false
+	return nil
+}
+
 // deleteStaleFlows deletes the conntrack entries of changed networks and removed service backends.
 // gone holds the time at which each backend was removed.
 func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, changed []networkRecord, gone map[serviceBackend]time.Time, now time.Time) error {
@@ -137,6 +155,9 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 			since, left := gone[serviceBackend{r.to.Addr(), r.replySrc}]
 			if !left { // see ServiceVIP.AllPorts
 				since, left = gone[serviceBackend{r.to.Addr(), netip.AddrPortFrom(r.replySrc.Addr(), 0)}]
+			}
+			if !left && r.protocol == unix.IPPROTO_UDP { // started by the former holder of a fixed address
+				since, left = gone[serviceBackend{r.replyDst.Addr(), netip.AddrPortFrom(r.from.Addr(), 0)}]
 			}
 			connecting := r.protocol == unix.IPPROTO_TCP && !r.established
 			if r.isStale(records, changed) || left && (r.protocol == unix.IPPROTO_UDP || r.protocol == unix.IPPROTO_ICMP || connecting && now.Sub(since) >= acceptGracePeriod) {
@@ -177,6 +198,9 @@ func staleFlowFilters(records map[cluster.ID]networkRecord, changed []networkRec
 	}
 	for i := range gone {
 		add(i.at.Addr(), conntrackFilter{replySrc: i.at.Addr()})
+		if i.at.Port() == 0 { // it may have had a fixed address
+			add(i.at.Addr(), conntrackFilter{origSrc: i.at.Addr()})
+		}
 	}
 	count, _ := strconv.Atoi(readSysctl("netfilter/nf_conntrack_count"))
 	if count < 1000*len(all) {

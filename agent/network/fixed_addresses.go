@@ -21,6 +21,7 @@ type FixedAddress struct {
 const (
 	mapDestinations = "destinations" // a local allocation's address and a fixed address → the actual address
 	mapSources      = "sources"      // a member's actual address and a local allocation's → the member's fixed address
+	mapStandby      = "standby"      // those of mapSources whose fixed address leads to another member
 )
 
 // memberSubnet is the subnet of one of a local allocation's named networks.
@@ -59,11 +60,13 @@ func (m *Membership) subnets() (all []netip.Prefix) {
 // conflict, the allocation's first network and that network's first member win.
 func fixedAddressRules(records map[cluster.ID]networkRecord, fixed map[cluster.NetworkName][]FixedAddress) (elements map[elementKey]elementValue, subnets []memberSubnet) {
 	elements = map[elementKey]elementValue{}
-	add := func(set string, source, destination, to netip.Addr) {
-		key := elementKey{familySet(set, source), addrBytes(source) + addrBytes(destination)}
+	// add reports whether the pair of addresses now maps to the given one.
+	add := func(set string, source, destination, to netip.Addr) bool {
+		key := pairKey(set, source, destination)
 		if _, taken := elements[key]; !taken {
 			elements[key] = elementValue{value: addrBytes(to)}
 		}
+		return elements[key].value == addrBytes(to)
 	}
 	for _, r := range sortedByCreation(records) {
 		if r.Membership == nil || len(r.Addresses) == 0 || !r.Addresses[0].Is4() {
@@ -76,13 +79,20 @@ func fixedAddressRules(records map[cluster.ID]networkRecord, fixed map[cluster.N
 		for _, a := range r.Membership.Attachments {
 			for _, peer := range fixed[cluster.NetworkName{Namespace: r.Membership.Namespace, Name: a.Name}] {
 				if !slices.Contains(ownFixed, peer.Fixed) { // not the allocation itself, nor the one that it replaces
-					add(mapDestinations, own, peer.Fixed, peer.Actual)
-					add(mapSources, peer.Actual, own, peer.Fixed)
+					holds := add(mapDestinations, own, peer.Fixed, peer.Actual)
+					if add(mapSources, peer.Actual, own, peer.Fixed) && !holds {
+						add(mapStandby, peer.Actual, own, peer.Fixed)
+					}
 				}
 			}
 		}
 	}
 	return elements, subnets
+}
+
+// pairKey returns the key for packets from source to destination in one of the table's maps.
+func pairKey(set string, source, destination netip.Addr) elementKey {
+	return elementKey{familySet(set, source), addrBytes(source) + addrBytes(destination)}
 }
 
 // movedFixedAddresses returns the allocations that a fixed address no longer leads to. inUse reports

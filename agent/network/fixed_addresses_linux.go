@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 )
 
 // fixedAddressTable is the nftables table for fixed addresses. It exists only while a local allocation
@@ -23,6 +25,7 @@ type fixedAddressTable struct {
 	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
 	subnets    []memberSubnet              // those that have a rule
 	mayExist   bool
+	rewritten  bool // the previous contents were unknown, so conntrack may point to former holders
 }
 
 // syncFixedAddressesLocked updates the table. Until the first call of [Networks.SetPeers], the rules of
@@ -36,7 +39,7 @@ func (n *Networks) syncFixedAddressesLocked() error {
 		return nil
 	}
 	want, subnets := fixedAddressRules(n.records, n.isolation.peers.Fixed)
-	moved := movedFixedAddresses(t.written, want, n.isAddrUsedLocked)
+	moved, unknown := movedFixedAddresses(t.written, want, n.isAddrUsedLocked), t.written == nil
 	if err := t.apply(want, subnets); err != nil {
 		return fmt.Errorf("write the rules for fixed addresses: %w", err)
 	}
@@ -44,7 +47,25 @@ func (n *Networks) syncFixedAddressesLocked() error {
 		n.removedBackends[at] = time.Now()
 		n.wake()
 	}
+	if unknown && t.written != nil {
+		t.rewritten = true
+		n.wake()
+	}
 	return nil
+}
+
+// formerHolder returns the allocation that a flow reaches at a fixed address that no longer leads to it.
+// Either side may have started the flow.
+func (t *fixedAddressTable) formerHolder(f conntrackFlow) (serviceBackend, bool) {
+	for _, side := range [][3]netip.AddrPort{{f.from, f.to, f.replySrc}, {f.replySrc, f.replyDst, f.from}} {
+		caller, fixed, actual := side[0].Addr(), side[1].Addr(), side[2].Addr()
+		holder, isFixed := t.written[pairKey(mapDestinations, caller, fixed)]
+		isFixed = isFixed || slices.ContainsFunc(t.subnets, func(s memberSubnet) bool { return s.member == caller && s.subnet.Contains(fixed) })
+		if isFixed && fixed != actual && holder.value != addrBytes(actual) {
+			return serviceBackend{fixed, netip.AddrPortFrom(actual, 0)}, true
+		}
+	}
+	return serviceBackend{}, false
 }
 
 func (t *fixedAddressTable) apply(want map[elementKey]elementValue, subnets []memberSubnet) error {
@@ -77,7 +98,7 @@ func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []me
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{mapDestinations, mapSources} {
+	for _, name := range []string{mapDestinations, mapSources, mapStandby} {
 		set := nftables.Set{Name: name + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, v4.addrType), DataType: v4.addrType, IsMap: true, Concatenation: true}
 		if err := t.addSet(conn, set); err != nil {
 			return err
@@ -89,6 +110,7 @@ func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []me
 	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter-15))
 	pair, allocLinks := slices.Concat(v4.match(), v4.source(reg1), v4.destination(v4.portReg)), allocLinkPattern(t.linkPrefix)
 	t.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinks), pair, t.lookup(mapDestinations, v4), translate(expr.NATTypeDestNAT))
+	t.addRule(conn, postrouting, matchL4Proto(unix.IPPROTO_UDP), pair, t.lookup(mapStandby, v4), translateStandby())
 	t.addRule(conn, postrouting, pair, t.lookup(mapSources, v4), translate(expr.NATTypeSourceNAT))
 
 	// An address that no member has must not lead to the LAN. Its packets are dropped rather than
@@ -108,6 +130,19 @@ func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []me
 // translate rewrites a connection's source or destination to the IPv4 address in reg1.
 func translate(kind expr.NATType) []expr.Any {
 	return exprList(&expr.NAT{Type: kind, Family: uint32(v4.protocol), RegAddrMin: reg1})
+}
+
+// translateStandby rewrites a flow's source to the IPv4 address in reg1, and to a random port above
+// Linux's ephemeral range. If it kept its port, a late reply of the former holder would create an entry
+// that matches the caller's next requests, and leads them back to that allocation.
+func translateStandby() []expr.Any {
+	const firstPort, lastPort = 61000, 65535
+	return []expr.Any{
+		&expr.Immediate{Register: unix.NFT_REG_2, Data: binaryutil.BigEndian.PutUint16(firstPort)},
+		&expr.Immediate{Register: unix.NFT_REG_3, Data: binaryutil.BigEndian.PutUint16(lastPort)},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(v4.protocol), RegAddrMin: reg1,
+			RegProtoMin: unix.NFT_REG_2, RegProtoMax: unix.NFT_REG_3, FullyRandom: true},
+	}
 }
 
 // loadAddress loads an address into reg1.

@@ -1,10 +1,14 @@
 package network
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -68,5 +72,85 @@ func TestFixedAddresses(t *testing.T) {
 	host.Known(func(id cluster.ID) bool { return id[0] == host.next })
 	if rules := host.dumpRules(); strings.Contains(rules, "cl-addresses") {
 		t.Errorf("the table outlives the last attached allocation:\n%s", rules)
+	}
+}
+
+// Conntrack pins a UDP flow to an allocation, whichever side sent the first packet.
+func TestUDPFlowFollowsFixedAddress(t *testing.T) {
+	const (
+		callerFirst = iota
+		holderFirst
+		lateReply // the former holder replies after the flow's entry was deleted
+	)
+	for name, c := range map[string]struct {
+		order     int
+		agentDown bool
+	}{
+		"caller sends first":             {order: callerFirst},
+		"holder sends first":             {order: holderFirst},
+		"late reply":                     {order: lateReply},
+		"caller sends first, agent down": {order: callerFirst, agentDown: true},
+		"holder sends first, agent down": {order: holderFirst, agentDown: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			host := newTestHost(t)
+			attach := func(address string) Network {
+				_, made := host.joinWith(Spec{Membership: &Membership{Namespace: cluster.DefaultNamespace,
+					Attachments: []cluster.NetworkAttachment{{Name: "shop", IPv4Address: address}}}})
+				return made
+			}
+			dnsAt := netip.MustParseAddr("172.29.5.10")
+			old, next, web := attach(dnsAt.String()), attach(dnsAt.String()), attach("")
+			leadTo := func(first, second Network) {
+				host.SetPeers(Peers{
+					Members: map[cluster.NetworkName][]netip.Addr{shopNetwork: {old.Addresses[0], next.Addresses[0], web.Addresses[0]}},
+					Fixed:   map[cluster.NetworkName][]FixedAddress{shopNetwork: {{dnsAt, first.Addresses[0]}, {dnsAt, second.Addresses[0]}}},
+				})
+				host.mustReconcile()
+				_, err := host.flushStaleFlows()
+				check(t, err)
+			}
+			leadTo(old, next)
+			host.serveName(next.Namespace, "next", 53)
+			host.serveName(web.Namespace, "web", 80)
+			host.expect(old.Namespace, web.Addresses[0], 80, "web "+dnsAt.String())
+			host.expect(next.Namespace, web.Addresses[0], 80, "web "+dnsAt.String())
+
+			var holder net.PacketConn
+			check(t, inNamespace(old.Namespace, func() (err error) { holder, err = net.ListenPacket("udp", ":53"); return err }))
+			defer holder.Close()
+			flow := host.mustDial(web.Namespace, "udp", dnsAt, 53)
+			defer flow.Close()
+			deadline, buffer := time.Now().Add(waitTimeout), make([]byte, 10)
+			check(t, errors.Join(holder.SetDeadline(deadline), flow.SetDeadline(deadline)))
+			holderSends := func() {
+				_, err := holder.WriteTo([]byte("old"), flow.LocalAddr())
+				check(t, err)
+			}
+			var err error
+			if c.order == holderFirst {
+				holderSends()
+				_, err = flow.Read(buffer)
+			} else if _, err = flow.Write([]byte("?")); err == nil {
+				_, _, err = holder.ReadFrom(buffer)
+			}
+			check(t, err)
+
+			if c.agentDown {
+				host.reopen()
+			}
+			leadTo(next, old)
+			if c.order == lateReply {
+				holderSends()
+				host.eventually("the reply has an entry", func() (found bool) {
+					check(t, dumpConntrack(conntrackFilter{family: unix.AF_INET}, func(e conntrackEntry) {
+						found = found || e.from == netip.AddrPortFrom(old.Addresses[0], 53) && e.to.String() == flow.LocalAddr().String()
+					}))
+					return found
+				})
+			}
+			// The requests keep a stale entry alive, as those of a real client do.
+			host.eventually("the flow moves", func() bool { return tryResponse(flow) == "next "+web.Addresses[0].String() })
+		})
 	}
 }
