@@ -14,15 +14,17 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (e *Engine) anonymousVolumes(ctx context.Context, jobs []string) ([]api.AnonymousVolume, error) {
+// anonymousVolumes lists the volumes of these jobs. hidden is set if the token may not list them.
+func (e *Engine) anonymousVolumes(ctx context.Context, jobs []string) (_ []api.AnonymousVolume, hidden bool, _ error) {
 	if len(jobs) == 0 {
-		return nil, nil
+		return nil, false, nil
 	}
 	all, _, err := e.client.AnonymousVolumes(ctx, e.query())
 	if err != nil && !isUnavailableRoute(err) {
-		return nil, fmt.Errorf("list anonymous volumes: %w", err)
+		return nil, false, fmt.Errorf("list anonymous volumes: %w", err)
 	}
-	return slices.DeleteFunc(all, func(v api.AnonymousVolume) bool { return !slices.Contains(jobs, v.JobID) }), nil
+	all = slices.DeleteFunc(all, func(v api.AnonymousVolume) bool { return !slices.Contains(jobs, v.JobID) })
+	return all, err != nil && cluster.CodeOf(err) == cluster.CodeForbidden, nil
 }
 
 // planAnonymousVolumes notes which replicas stop first because they have data, and warns of data that a
@@ -34,7 +36,7 @@ func (p *planner) planAnonymousVolumes(ctx context.Context) error {
 			jobs = append(jobs, j.ID)
 		}
 	}
-	all, err := p.anonymousVolumes(ctx, jobs)
+	all, _, err := p.anonymousVolumes(ctx, jobs)
 	for _, v := range all {
 		i := slices.IndexFunc(p.selected, func(j *selectedJob) bool { return j.ID == v.JobID })
 		for k := range p.plan.Jobs[i].Groups {
@@ -69,7 +71,7 @@ func (e *Engine) planAnonymousDeletion(ctx context.Context, plan *project.Remova
 			plan.AnonymousOf = append(plan.AnonymousOf, id)
 		}
 	}
-	all, err := e.anonymousVolumes(ctx, plan.AnonymousOf)
+	all, _, err := e.anonymousVolumes(ctx, plan.AnonymousOf)
 	for _, v := range all {
 		names = append(names, anonymousName(v))
 	}
@@ -82,7 +84,12 @@ func anonymousName(v api.AnonymousVolume) string {
 
 // deleteAnonymousVolumes lists the volumes again, because the jobs may have written while they stopped.
 func (e *Engine) deleteAnonymousVolumes(ctx context.Context, jobs []string) error {
-	all, err := e.anonymousVolumes(ctx, jobs)
+	all, hidden, err := e.anonymousVolumes(ctx, jobs)
+	if hidden { // the record keeps the jobs for a later removal
+		e.warn(warning("the token may not list anonymous volumes, so data in the images' VOLUMEs stays on the nodes: "+
+			"run `down -v` again with the capabilities %s and %s", api.ReadVolume, api.DeleteVolume))
+		return nil
+	}
 	for _, v := range all {
 		if failure := e.client.DeleteAnonymousVolume(ctx, v.Namespace, v.ID); failure != nil && !isNotFound(failure) {
 			err = errors.Join(err, fmt.Errorf("delete volume %s on node %s: %w", anonymousName(v), v.NodeName, failure))

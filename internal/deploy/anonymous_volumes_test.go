@@ -22,7 +22,12 @@ func (c *fakeClient) JobFeatures(ctx context.Context, q api.Query) (api.JobFeatu
 }
 
 func (c *fakeClient) AnonymousVolumes(ctx context.Context, q api.Query) ([]api.AnonymousVolume, api.Meta, error) {
-	return read(ctx, c, q, func() ([]api.AnonymousVolume, error) { return slices.Clone(c.anonymous), nil })
+	return read(ctx, c, q, func() ([]api.AnonymousVolume, error) {
+		if c.forbidden != nil && c.forbidden("list anonymous volumes") {
+			return nil, cluster.Errorf(cluster.CodeForbidden, "permission denied")
+		}
+		return slices.Clone(c.anonymous), nil
+	})
 }
 
 func (c *fakeClient) DeleteAnonymousVolume(ctx context.Context, _ string, id cluster.ID) error {
@@ -90,6 +95,11 @@ func TestAnonymousDataIsDeletedOnlyWithTheVolumes(t *testing.T) {
 		removal, err := r.PlanDown(r.ctx, DownRequest{Volumes: true})
 		if f.must(err); !strings.Contains(fmt.Sprint(removal.Confirmations), "shop-db-1:/data") {
 			t.Errorf("the questions are %v, want one about the volume", removal.Confirmations)
+		}
+		r = f.newRun()
+		r.connection.forbidden = func(request string) bool { return request == "list anonymous volumes" }
+		if f.must(r.down(DownRequest{Volumes: true})); !strings.Contains(fmt.Sprint(r.events), "may not list anonymous volumes") {
+			t.Errorf("with a token that cannot see the data, the events are %v, want a warning", r.events)
 		}
 		f.must(f.newRun().down(DownRequest{Volumes: true}))
 		if len(f.anonymous) != 1 || f.anonymous[0].JobID != "blog-db" {
