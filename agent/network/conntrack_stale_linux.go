@@ -91,6 +91,11 @@ func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	return retryAfter, nil
 }
 
+// isConntrackFailure excludes the errors of a kernel that does not support conntrack dumps.
+func isConntrackFailure(err error) bool {
+	return err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL)
+}
+
 // findRemovedBackendsLocked completes removedBackends after the service table was rewritten. A new
 // agent does not know the previous agent's backends, so it looks for them in conntrack.
 func (n *Networks) findRemovedBackendsLocked() error {
@@ -107,7 +112,7 @@ func (n *Networks) findRemovedBackendsLocked() error {
 				used[serviceBackend{v.Address, r.replySrc}] = true
 			}
 		})
-		if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
+		if isConntrackFailure(err) {
 			return fmt.Errorf("read conntrack entries: %w", err)
 		}
 	}
@@ -130,7 +135,7 @@ func (n *Networks) findFormerHoldersLocked() error {
 			n.removedBackends[b] = time.Now()
 		}
 	})
-	if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
+	if isConntrackFailure(err) {
 		return fmt.Errorf("read conntrack entries: %w", err)
 	}
 	n.fixed.rewritten = false
@@ -148,7 +153,8 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 	for _, a := range own {
 		localAddrs[toAddr(a.IP)] = true
 	}
-	for s := range staleFlowFilters(records, changed, gone) {
+	tableSize, _ := strconv.Atoi(readSysctl("netfilter/nf_conntrack_count"))
+	for s := range staleFlowFilters(records, changed, gone, tableSize) {
 		var stale []conntrackEntry
 		err := dumpConntrack(s, func(r conntrackEntry) {
 			r.localDst = localAddrs[r.to.Addr()]
@@ -167,7 +173,7 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 		for _, r := range stale {
 			err = errors.Join(err, r.delete(s.family))
 		}
-		if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
+		if isConntrackFailure(err) {
 			return fmt.Errorf("delete conntrack entries: %w", err)
 		}
 	}
@@ -176,7 +182,7 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 
 // staleFlowFilters returns filters that cover all entries that the changes can make stale. Each
 // filtered dump scans the whole table, so a small table is dumped once per family instead.
-func staleFlowFilters(records map[cluster.ID]networkRecord, changed []networkRecord, gone map[serviceBackend]time.Time) map[conntrackFilter]bool {
+func staleFlowFilters(records map[cluster.ID]networkRecord, changed []networkRecord, gone map[serviceBackend]time.Time, tableSize int) map[conntrackFilter]bool {
 	all := map[conntrackFilter]bool{}
 	add := func(a netip.Addr, s conntrackFilter) {
 		if s.family = unix.AF_INET; a.Is6() {
@@ -202,8 +208,7 @@ func staleFlowFilters(records map[cluster.ID]networkRecord, changed []networkRec
 			add(i.at.Addr(), conntrackFilter{origSrc: i.at.Addr()})
 		}
 	}
-	count, _ := strconv.Atoi(readSysctl("netfilter/nf_conntrack_count"))
-	if count < 1000*len(all) {
+	if tableSize < 1000*len(all) {
 		return map[conntrackFilter]bool{{family: unix.AF_INET}: true, {family: unix.AF_INET6}: true}
 	}
 	return all
