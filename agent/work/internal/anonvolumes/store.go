@@ -248,6 +248,7 @@ func (s *Store) Supersede(finished cluster.ID) (all []cluster.AnonymousVolume, e
 		if v.Written {
 			continue
 		}
+		// find scans the replica's volumes, so it can discover that v is written after all.
 		if _, earlier, _ := s.find(v.AnonymousVolume); earlier != nil && earlier.AllocID == finished && !v.Written {
 			v.Superseded = true // also if the disk is full
 			all, err = append(all, v.AnonymousVolume), errors.Join(err, s.update(v, func(*volume) {}))

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 
@@ -74,6 +75,15 @@ func (n *testNode) write(dir string) {
 	n.must(os.WriteFile(filepath.Join(dir, "rows"), []byte("1"), 0o644))
 }
 
+// fileClock returns the time that the kernel gives to a file now.
+func (n *testNode) fileClock() time.Time {
+	name := n.dir + ".clock"
+	n.must(os.WriteFile(name, []byte("1"), 0o644))
+	info, err := os.Stat(name)
+	n.must(err)
+	return info.ModTime()
+}
+
 func (n *testNode) expectWritten(count int) {
 	n.t.Helper()
 	if n.must(n.Sweep()); len(n.published) != count {
@@ -86,7 +96,15 @@ func TestEveryKindOfWriteIsDetected(t *testing.T) {
 		"new file":              (*testNode).write,
 		"restored archive":      func(n *testNode, dir string) { n.copyFile(dir, "rows", "1") },
 		"edit with an old time": func(n *testNode, dir string) { n.copyFile(dir, "default.conf", "edited") },
-		"new directory":         func(n *testNode, dir string) { n.must(os.Mkdir(filepath.Join(dir, "uploads"), 0o755)) },
+		"edit with the same size and time": func(n *testNode, dir string) {
+			if runtime.GOOS != "linux" {
+				n.t.Skip("change times are read only on Linux")
+			}
+			for before := n.fileClock(); n.fileClock().Equal(before); { // it advances once per tick
+			}
+			n.copyFile(dir, "default.conf", "FROM THE IMAGE")
+		},
+		"new directory": func(n *testNode, dir string) { n.must(os.Mkdir(filepath.Join(dir, "uploads"), 0o755)) },
 		"rename": func(n *testNode, dir string) {
 			n.must(os.Rename(filepath.Join(dir, "default.conf"), filepath.Join(dir, "own.conf")))
 		},
