@@ -14,7 +14,7 @@ import (
 // takeoverDelay is how long a node may take to report that a volume has passed to a new allocation.
 const takeoverDelay = 15 * time.Second
 
-func (f *finder) findUnusedAnonymousVolumes() {
+func (f *finder) findVolumesLeftBehind() {
 	for _, n := range f.nodes {
 		for i := range n.AnonymousVolumes {
 			v := &n.AnonymousVolumes[i]

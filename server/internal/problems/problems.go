@@ -43,7 +43,7 @@ func Find(in Input) []api.Problem {
 	f.findReplicaProblems()
 	f.findShareProblems()
 	f.findVolumeProblems()
-	f.findUnusedAnonymousVolumes()
+	f.findVolumesLeftBehind()
 	f.findJobProblems()
 	f.findCertificateProblems()
 	f.findFailingChannels()
