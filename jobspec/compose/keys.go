@@ -69,7 +69,7 @@ var keyAdvice = map[string]string{
 	"device_ids":          "use count",
 	"device_cgroup_rules": "list the devices, or their directory, in devices",
 	"platforms":           "the image is built for the nodes' architecture, or for platform",
-	"pre_start":           "use a service that this one depends on with service_completed_successfully",
+	"pre_start":           "use a service that this one depends on with service_completed_successfully", // only without the CLI's loader
 	"jobs":                "write a periodic or batch job file",
 	"use_api_socket":      "mount /var/run/docker.sock",
 }
