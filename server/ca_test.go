@@ -81,9 +81,10 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		var led atomic.Bool
 		led.Store(true)
 		done := make(chan error, 1)
-		go func() { done <- s.runCertRenewal(ctx, led.Load) }()
 		first := identity.Leaf()
 		<-time.After(2 * 365 * 24 * time.Hour) // simulates a clock jump
+		go func() { done <- s.runCertRenewal(ctx, led.Load) }()
+		<-time.After(10 * certRenewalInterval)
 		synctest.Wait()
 		if identity.Leaf() != first {
 			t.Error("a follower issued a certificate to itself")
