@@ -44,13 +44,15 @@ QUICK := . ./cluster/... ./scheduler/...
 SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./server ./cmd
 # With -short, rapid divides its checks by 5 and its steps by 2. This restores its defaults.
 FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
+# `make test` leaves out the tests in .ci/slow-tests, unless RUN or SKIP selects the tests.
+SKIP_SLOW = $(if $(value RUN)$(value SKIP),,-skip "$$(.ci/slow-pattern .)")
 # The packages that drive real agents or kernels are not tested with the race detector.
 E2E := ./e2e ./e2e/fleet ./e2e/bench/scale
-RACED = $(SLOW) $$(go list ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts $(EXCLUDE))")
+RACED = $$(go list $(SLOW) ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts $(EXCLUDE))")
 
 test: ## the tests that need neither root nor extra software
-	@echo "Running the fast tier. Root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
-	@$(FULL_PROPERTIES) $(GOTEST) -short -p 5 -parallel 8 -timeout 15m $(or $(PACKAGES),$(QUICK) $(SLOW) ./...) $(FLAGS)
+	@echo "Running the fast tier. Slow, root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
+	@$(FULL_PROPERTIES) $(GOTEST) $(SKIP_SLOW) -short -p 5 -parallel 8 -timeout 15m $(or $(PACKAGES),$(QUICK) $(SLOW) ./...) $(FLAGS)
 
 test-all: ## .ci/run and the slow tests that it leaves out; needs root
 	.ci/run -all
@@ -59,7 +61,7 @@ test-hosts: ## Debian hosts with systemd, cgroup v2 and AppArmor, and arm64; nee
 	.ci/run -hosts
 
 race-build:
-	CGO_ENABLED=1 go list -race -export -test $(RACED) >/dev/null
+	CGO_ENABLED=1 go list -race -export -test $(or $(PACKAGES),$(RACED)) >/dev/null
 
 race: ## the package tests with the race detector, including those that need root or Docker
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race -p 3 -parallel 4 -timeout 40m $(or $(PACKAGES),$(RACED)) $(FLAGS)

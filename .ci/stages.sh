@@ -12,7 +12,7 @@ test              ci        180  -     make test, as an ordinary user
 race-build        ci        500  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
 e2e               ci        540  -     make e2e, without .ci/slow-tests
-race              ci        390  -     make race, without .ci/slow-tests and pure packages
+race              ci        390  -     make race on the packages with root tests, without .ci/slow-tests
 external-project  ci         30  -     the Compose project check in CLUSTER_RELEASE_CHECKS
 external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
 check-peers       all       240  idle  vet and staticcheck on the modules with third-party programs
@@ -20,9 +20,9 @@ cross             all       300  idle  type checks for other platforms
 install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
 arbiter           all       600  idle  the exploration of the states of replicated volumes
-e2e-slow          all       780  -     the end-to-end tests in .ci/slow-tests
-race-slow         all       390  -     the other tests in .ci/slow-tests, with the race detector
-race-pure         all       180  -     the pure packages, with the race detector
+e2e-slow          all      1080  -     the end-to-end tests in .ci/slow-tests
+race-slow         all       240  -     the tests in .ci/slow-tests that the race stage leaves out
+race-other        all       600  -     make race on the other packages
 external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
 corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
 benchmarks        all        90  -     each benchmark, once
@@ -76,12 +76,8 @@ stage_test() {
 	as_user make -s test EVENTS="$events"
 }
 
-# slow_tests e2e|race prints the lines of .ci/slow-tests for that make target.
-slow_tests() { awk -v target="$1" '/^[a-z]/ && ($1 ~ /^e2e/) == (target == "e2e") {print $1, $2}' .ci/slow-tests; }
-
-# slow_pattern TARGET prints a pattern for those tests, and slow_packages TARGET their packages.
-slow_pattern() { slow_tests "$1" | sed 's/.* /^/; s/\./\\./g; s,/,$/^,g; s/$/$/' | paste -sd'|'; }
-slow_packages() { slow_tests "$1" | sed 's,^,./,; s/ .*//' | sort -u | xargs; }
+# slow_packages REGEXP prints the matching packages that have tests in .ci/slow-tests.
+slow_packages() { awk -v packages="$1" '/^[a-z]/ && $1 ~ packages {print "./" $1}' .ci/slow-tests | sort -u | xargs; }
 
 # make_tests ARGUMENT... runs a make target whose tests need a Docker engine.
 make_tests() {
@@ -89,20 +85,22 @@ make_tests() {
 	make -s "$@" EVENTS="$events"
 }
 
-stage_e2e() { SKIP=$(slow_pattern e2e) make_tests e2e; }
-stage_e2e_slow() { RUN=$(slow_pattern e2e) make_tests e2e PACKAGES="$(slow_packages e2e)"; }
+stage_e2e() { SKIP=$(.ci/slow-pattern ^e2e) make_tests e2e; }
+stage_e2e_slow() { RUN=$(.ci/slow-pattern ^e2e) make_tests e2e PACKAGES="$(slow_packages ^e2e)"; }
 
-# These packages only compute, so the race detector slows them most and has little to find.
-pure_packages='. ./cluster/... ./jobspec/... ./scheduler/... ./server/backup ./internal/dockerfile'
-# These start no goroutines, and linking each for the race detector takes longer than its tests.
-pure_packages+=$(printf ' ./internal/%s' arbiter buildjob bytesize composefile hostaccess project projectdir replicastatus userdb)
-pure_packages+=$(printf ' ./cmd/internal/%s' binaries doctorchecks dotenv monitor resolve specfile termfmt \
-	{access,agent,operator,setup,upgrade,volume}cmd)
+# These packages have tests that need root or other programs, which `make test` skips. A package that
+# is missing here fails the run for those skips. The slowest come first.
+root_packages=$(echo ./driver/docker ./agent ./agent/supervise ./server \
+	./agent/{network,tunnel,volume,artifact,floating,archive,dns,bucket} ./driver/{image,rawexec,builtin,container} \
+	./agent/internal/{builder,allocnet,apiserver,drivers,firewall,ingressctl,netdoctor,datadir,auditlog} \
+	./agent/work/internal/{allocfs,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/fmtcmd ./internal/fstree ./e2e/lan)
+root_regexp="^($(sed 's,\./,,g; s/ /|/g' <<<"$root_packages"))\$"
 
-stage_race_build() { make -s race-build EXCLUDE="$pure_packages"; }
-stage_race() { SKIP=$(slow_pattern race) make_tests race EXCLUDE="$pure_packages"; }
-stage_race_slow() { RUN=$(slow_pattern race) make_tests race PACKAGES="$(slow_packages race)"; }
-stage_race_pure() { make -s race PACKAGES="$pure_packages" EVENTS="$events"; }
+stage_race_build() { make -s race-build PACKAGES="$root_packages"; }
+stage_race() { SKIP=$(.ci/slow-pattern "$root_regexp") make_tests race PACKAGES="$root_packages"; }
+# A pattern has no package names, so it can also have skipped a test of the same name in another package.
+stage_race_slow() { RUN=$(.ci/slow-pattern "$root_regexp") make_tests race PACKAGES="$root_packages"; }
+stage_race_other() { make -s race EXCLUDE="$root_packages" EVENTS="$events"; }
 
 stage_check() { make -s check; }
 stage_check_peers() { make -s check MODULES='e2e/acmeserver e2e/discovery'; }
