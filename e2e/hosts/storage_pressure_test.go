@@ -61,6 +61,12 @@ func (w *workload) writeUnderPressure(duration time.Duration, fileMiB int) {
 	// are not in the data path, so both are paused.
 	w.run(secondary, "agent pause")
 	w.run(primary, "agent pause")
+	// DRBD can miss its pings too, and then suspends writes until an agent acts. A deadlock still shows
+	// as a hung task.
+	for _, g := range w.guests {
+		own, peer := w.replicaEndpoints(g)
+		w.run(g, "drbdsetup net-options ipv4:%s ipv4:%s --ping-timeout=300 --ko-count=0", own, peer)
+	}
 	w.applyPressure(primary, secondary, replicastatus.PrimaryStatus(r).MountPath, duration, fileMiB)
 	w.run(primary, "agent resume")
 	w.awaitReplication("the primary's node", func(r *cluster.Replication) bool { return !r.On(primary.id).NodeDown })

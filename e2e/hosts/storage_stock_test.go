@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -87,11 +88,14 @@ func checkAgentRestart(w *workload, primary, _ *guest) {
 		for _, g := range w.guests {
 			const watcher = "pgrep -o -P $(systemctl show -P MainPID cluster) drbdsetup" // an upgrade keeps the agent's own PID
 			old := w.run(g, watcher)
+			// An emulated agent can take longer to start than the servers wait before a failover.
+			w.signalServers(syscall.SIGSTOP)
 			w.run(g, "%s", command)
 			w.await("the new agent on "+g.name, func(ctx context.Context) error {
 				_, err := g.Run(ctx, "new=$("+watcher+"); [ $new != "+old+" ]")
 				return err
 			})
+			w.signalServers(syscall.SIGCONT)
 			w.awaitPair()
 		}
 		if after := w.run(primary, history); after != before {
@@ -99,6 +103,18 @@ func checkAgentRestart(w *workload, primary, _ *guest) {
 		}
 	}
 	w.checkRecords(primary)
+}
+
+// signalServers sends a signal to the agent of each server.
+func (c *storageCluster) signalServers(signal syscall.Signal) {
+	c.t.Helper()
+	for _, s := range c.servers.Nodes() {
+		pid := s.Agent()
+		if pid == 0 {
+			c.t.Fatalf("server %s has no agent", s.Name)
+		}
+		c.check(syscall.Kill(pid, signal))
+	}
 }
 
 // replicaEndpoints returns the addresses of the guest's only replica and of its peer.

@@ -10,6 +10,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -107,5 +109,19 @@ func (i Image) commandLine(name, address string, mac net.HardwareAddr) []string 
 	return append(args, "-m", memory, "-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio", "-device", "virtio-rng-pci",
 		"-netdev", "tap,id=lan,ifname=lan,script=no,downscript=no", "-device", "virtio-net-pci,netdev=lan,romfile=,mac="+mac.String(),
 		"-netdev", "tap,id=control,ifname=control,script=no,downscript=no", "-device", "virtio-net-pci,netdev=control,romfile=",
-		"-kernel", i.kernel, "-initrd", i.initramfs, "-append", "console=ttyS0 loglevel=5 tsc=unstable "+kernelParameters+parameters)
+		"-kernel", i.kernel, "-initrd", i.initramfs, "-append", "console=ttyS0 loglevel=5 "+realTimeClock()+" "+kernelParameters+parameters)
+}
+
+// realTimeClock returns the kernel parameters for a clock that follows real time. An emulated TSC runs
+// at the rate of the host's, but a guest on a busy host miscalibrates it, so the rate is passed in.
+// The other clocks are emulated devices, which are much slower to read.
+func realTimeClock() string {
+	cpuinfo, _ := os.ReadFile("/proc/cpuinfo") // without it, the rate is unknown
+	match := regexp.MustCompile(`(?s)\bconstant_tsc\b.*?\nbogomips\s*: ([0-9.]+)`).FindSubmatch(cpuinfo)
+	if match != nil {
+		if bogomips, err := strconv.ParseFloat(string(match[1]), 64); err == nil { // twice the TSC's rate in MHz
+			return fmt.Sprintf("tsc=reliable tsc_early_khz=%.0f", bogomips*500)
+		}
+	}
+	return "tsc=unstable"
 }

@@ -7,6 +7,12 @@ job "prober" {
     labels   = [group.value]
 
     content {
+      # An emulated node can miss its heartbeats. The probe script expects one allocation per group.
+      disconnect {
+        lost_after = "1h"
+        replace    = false
+      }
+
       network {
         mode = group.value
       }
