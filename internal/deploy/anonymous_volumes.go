@@ -87,7 +87,7 @@ func (e *Engine) deleteAnonymousVolumes(ctx context.Context, jobs []string) erro
 	all, hidden, err := e.anonymousVolumes(ctx, jobs)
 	if hidden { // the record keeps the jobs for a later removal
 		e.warn(warning("the token may not list anonymous volumes, so data in the images' VOLUMEs stays on the nodes: "+
-			"run `down -v` again with the capabilities %s and %s", api.ReadVolume, api.DeleteVolume))
+			"repeat the command with the capabilities %s and %s", api.ReadVolume, api.DeleteVolume))
 		return nil
 	}
 	for _, v := range all {
