@@ -98,7 +98,8 @@ root_regexp="^($(sed 's,\./,,g; s/ /|/g' <<<"$root_packages"))\$"
 
 stage_race_build() { make -s race-build PACKAGES="$root_packages"; }
 stage_race() { SKIP=$(.ci/slow-pattern "$root_regexp") make_tests race PACKAGES="$root_packages"; }
-# A pattern has no package names, so it can also have skipped a test of the same name in another package.
+# The pattern has no package names, so the race stage may have skipped a test of the same name in any
+# of its packages. This stage therefore runs the pattern on all of them.
 stage_race_slow() { RUN=$(.ci/slow-pattern "$root_regexp") make_tests race PACKAGES="$root_packages"; }
 stage_race_other() { make -s race EXCLUDE="$root_packages" EVENTS="$events"; }
 
