@@ -164,6 +164,15 @@ type TaskGroup struct {
 	Networks []Network `hcl:"network,block,replace"`
 	// Services are the services to register for service discovery.
 	Services []Service `hcl:"service,block"`
+	// Aliases are host names in the group's named networks, with port maps and readiness rules.
+	Aliases []Alias `hcl:"alias,block" json:",omitempty"`
+	// Labels identify the group to the selectors in the network policies of other groups.
+	Labels map[string]string `hcl:"labels" json:",omitempty"`
+	// NetworkPolicy restricts the connections to and from the group. It requires an attach block.
+	NetworkPolicy *GroupNetworkPolicy `hcl:"network_policy,block" json:",omitempty"`
+	// ScratchVolumes are empty directories that tasks can mount, and that last as long as the
+	// allocation.
+	ScratchVolumes []ScratchVolume `hcl:"scratch,block,replace" json:",omitempty"`
 	// Volumes are the persistent volumes that tasks can mount.
 	Volumes map[string]*VolumeRequest `hcl:"volume,block,replace"`
 	// RestartPolicy is the restart policy that tasks inherit.
@@ -187,6 +196,14 @@ type TaskGroup struct {
 	// MaxRunDuration is the time after which an allocation of a batch or sysbatch job is stopped. 0
 	// means no limit.
 	MaxRunDuration time.Duration `hcl:"max_run_duration"`
+	// Ordered starts each allocation of a service job only when those with lower indexes are ready.
+	// Updates and scaling down begin with the highest index.
+	Ordered bool `hcl:"ordered" json:",omitempty"`
+	// Parallelism limits how many allocations of a batch job run at a time. 0 means no limit.
+	Parallelism int `hcl:"parallelism" json:",omitempty"`
+	// Deadline is the time from the submission or launch of a batch job after which the group's
+	// unfinished allocations fail, and no further ones start. 0 means no limit.
+	Deadline time.Duration `hcl:"deadline" json:",omitempty"`
 	// Consul holds Nomad's Consul settings, which are only stored.
 	Consul *Consul `hcl:"consul,block,replace"`
 	// Tasks are the group's tasks.
@@ -266,6 +283,12 @@ type Task struct {
 	// PreStop are commands that run in the container before it gets its kill signal, in order. Together
 	// they have kill_timeout to finish. A failure skips the rest, and does not prevent the stop.
 	PreStop []TaskHook `hcl:"pre_stop,block" json:",omitempty"`
+	// StartupProbe delays the other probes until it has passed. If it fails, the task is restarted.
+	StartupProbe *Probe `hcl:"startup_probe,block,replace" json:",omitempty"`
+	// ReadinessProbe decides whether the allocation receives traffic, and is healthy in a deployment.
+	ReadinessProbe *Probe `hcl:"readiness_probe,block,replace" json:",omitempty"`
+	// LivenessProbe restarts the task if it fails. Its results do not affect traffic.
+	LivenessProbe *Probe `hcl:"liveness_probe,block,replace" json:",omitempty"`
 	// Identity is the task's default identity: the identity block without a name.
 	Identity *WorkloadIdentity `hcl:"-,as=identity,replace"`
 	// Identities are workload identities. An identity without a name is the task's default
@@ -277,6 +300,9 @@ type Task struct {
 	Actions []Action `hcl:"action,block"`
 	// KillTimeout is the grace period between the kill signal and a forced kill.
 	KillTimeout time.Duration `hcl:"kill_timeout" default:"5s"`
+	// GracePeriod replaces kill_timeout. It is the total time for the pre_stop hooks and the graceful
+	// shutdown, and only a max_kill_timeout that the node's configuration sets limits it.
+	GracePeriod time.Duration `hcl:"grace_period" json:",omitempty"`
 	// KillSignal is the signal for a graceful shutdown. The default depends on the driver.
 	KillSignal string `hcl:"kill_signal"`
 	// Leader stops the group's other tasks when this task exits.
@@ -413,6 +439,12 @@ type NetworkAttachment struct {
 	// Subnet is the range of the network's fixed addresses, such as 172.29.5.0/24. The group sees it as
 	// directly connected, and reaches only members in it.
 	Subnet string `hcl:"subnet" json:",omitempty"`
+	// Domain joins the networks of all namespaces that have this name and domain, such as
+	// cluster.local. Their members reach each other, and resolve ALIAS.NAMESPACE.svc.DOMAIN.
+	Domain string `hcl:"domain" json:",omitempty"`
+	// Subdomain is the headless alias in the allocation's fully qualified host name,
+	// HOSTNAME.SUBDOMAIN.NAMESPACE.svc.DOMAIN. It requires domain.
+	Subdomain string `hcl:"subdomain" json:",omitempty"`
 }
 
 // DNSConfig sets the contents of a task's resolv.conf.

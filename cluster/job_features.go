@@ -72,7 +72,25 @@ func (g *TaskGroup) level2Feature() string {
 			return `a volume with type = "csi"`
 		case IsMultiNode(r.AccessMode):
 			return "a multi-node access mode"
+		case r.FSGroup != nil || r.FSGroupChange != "":
+			return "fs_group"
 		}
+	}
+	switch {
+	case len(g.Aliases) > 0:
+		return "an alias block"
+	case len(g.Labels) > 0:
+		return "labels in a group"
+	case g.NetworkPolicy != nil:
+		return "network_policy"
+	case len(g.ScratchVolumes) > 0:
+		return "a scratch block"
+	case g.Ordered:
+		return "ordered"
+	case g.Parallelism != 0:
+		return "parallelism"
+	case g.Deadline != 0:
+		return "deadline"
 	}
 	for i := range g.Tasks {
 		if name := g.Tasks[i].level2Feature(); name != "" {
@@ -98,6 +116,16 @@ func (t *Task) level2Feature() string {
 		return "post_start"
 	case len(t.PreStop) > 0:
 		return "pre_stop"
+	case t.StartupProbe != nil || t.ReadinessProbe != nil || t.LivenessProbe != nil:
+		return "a probe"
+	case t.GracePeriod != 0:
+		return "grace_period"
+	case t.Lifecycle != nil && t.Lifecycle.Order != 0:
+		return "order in a lifecycle block"
+	case t.HasImage() && t.Config["run_as_non_root"] != nil:
+		return "run_as_non_root"
+	case t.HasImage() && t.Config["run_as_group"] != nil:
+		return "run_as_group"
 	}
 	return ""
 }
@@ -115,6 +143,8 @@ func level2NetworkFeature(networks []Network) string {
 				return "ipv4_address in an attach block"
 			case a.Subnet != "":
 				return "subnet in an attach block"
+			case a.Domain != "" || a.Subdomain != "":
+				return "domain in an attach block"
 			}
 		}
 	}

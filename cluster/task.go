@@ -25,6 +25,9 @@ type Lifecycle struct {
 	Sidecar bool `hcl:"sidecar"`
 	// WaitForHealthy starts a poststart task only while the health checks of the main tasks pass.
 	WaitForHealthy bool `hcl:"wait_for_healthy" json:",omitempty"`
+	// Order starts a prestart task only when those with a lower order have completed or, if they are
+	// sidecars, have started and passed their startup probe. Sidecars stop in the reverse order.
+	Order int `hcl:"order" json:",omitempty"`
 }
 
 func (t *Task) waitsForHealthy() bool { return t.Lifecycle != nil && t.Lifecycle.WaitForHealthy }
@@ -86,10 +89,14 @@ func (t *Task) Action(name string) *Action {
 
 // TaskHook is a command that runs in a task's container after it starts, or before it stops.
 type TaskHook struct {
-	// Command is the command to run.
-	Command string `hcl:"command,required"`
+	// Command is the command to run. A hook has one of command, sleep and http_get.
+	Command string `hcl:"command"`
 	// Args are the command's arguments.
 	Args []string `hcl:"args"`
+	// Sleep is a time to wait. It needs no binary in the image.
+	Sleep time.Duration `hcl:"sleep" json:",omitempty"`
+	// HTTPGet is a URL that the node requests from the allocation, such as http://:8080/drain.
+	HTTPGet string `hcl:"http_get" json:",omitempty"`
 	// User is the container's user that runs the command. The default is the task's.
 	User string `hcl:"user"`
 	// WorkDir is the working directory. The default is the task's.

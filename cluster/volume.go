@@ -34,6 +34,12 @@ type VolumeRequest struct {
 	AccessMode string `hcl:"access_mode"`
 	// AttachmentMode specifies how the volume is attached.
 	AttachmentMode string `hcl:"attachment_mode" enum:"file-system block-device"`
+	// FSGroup gives this group ID ownership of the volume's files, and read and write access, before the
+	// tasks start. New files inherit the group. Tasks need it among their groups; see group_add.
+	FSGroup *int `hcl:"fs_group" json:",omitempty"`
+	// FSGroupChange selects when fs_group is applied: at each start (always, the default), or only if the
+	// volume's root does not have the group and its permissions.
+	FSGroupChange string `hcl:"fs_group_change" enum:"always on_root_mismatch" json:",omitempty"`
 	// MountOptions are mount options for CSI volumes.
 	MountOptions *MountOptions `hcl:"mount_options,block"`
 }
@@ -70,7 +76,7 @@ type MountOptions struct {
 
 // VolumeMount mounts one of the group's volumes in a task.
 type VolumeMount struct {
-	// Volume is the name of the group's volume block.
+	// Volume is the name of the group's volume or scratch block.
 	Volume string `hcl:"volume"`
 	// Destination is the mount path inside the task.
 	Destination string `hcl:"destination"`
