@@ -37,13 +37,15 @@ const (
 	CauseNoRoom         CauseCode = "no-room"         // no node has enough capacity
 	CauseNoNode         CauseCode = "no-node"         // no node is eligible
 	CausePlanningFailed CauseCode = "planning-failed" // scheduling failed
-	CauseImageMissing   CauseCode = "image-missing"   // the image is unavailable
-	CauseFileMissing    CauseCode = "file-missing"    // an artifact cannot be downloaded
-	CauseStartFailed    CauseCode = "start-failed"    // a task could not be started for another reason
-	CauseOutOfMemory    CauseCode = "out-of-memory"   // a task exceeded its memory limit
-	CauseCrashLoop      CauseCode = "crash-loop"      // a task keeps exiting
-	CauseTaskFailed     CauseCode = "task-failed"     // a task failed and is not restarted on its node
-	CauseCheckFailing   CauseCode = "check-failing"   // an allocation is running, but its health checks fail
+	// a group of a batch job did not finish in time
+	CauseDeadlineExceeded CauseCode = "deadline-exceeded"
+	CauseImageMissing     CauseCode = "image-missing" // the image is unavailable
+	CauseFileMissing      CauseCode = "file-missing"  // an artifact cannot be downloaded
+	CauseStartFailed      CauseCode = "start-failed"  // a task could not be started for another reason
+	CauseOutOfMemory      CauseCode = "out-of-memory" // a task exceeded its memory limit
+	CauseCrashLoop        CauseCode = "crash-loop"    // a task keeps exiting
+	CauseTaskFailed       CauseCode = "task-failed"   // a task failed and is not restarted on its node
+	CauseCheckFailing     CauseCode = "check-failing" // an allocation is running, but its health checks fail
 	// an allocation is running, but did not become healthy in time
 	CauseUnhealthy        CauseCode = "unhealthy"
 	CauseWaitsForVariable CauseCode = "waits-for-variable" // data for a template or secret is missing
@@ -58,6 +60,7 @@ const (
 	CauseStarting      CauseCode = "starting"       // an allocation is starting
 	CauseDeploying     CauseCode = "deploying"      // a rolling update is in progress
 	CausePlanning      CauseCode = "planning"       // an allocation is about to be placed
+	CauseQueued        CauseCode = "queued"         // an allocation waits for its turn; see ordered and parallelism
 	CauseScaled        CauseCode = "scaled"         // a group is scaled to zero
 	CauseStopped       CauseCode = "stopped"        // a user stopped the job
 	CauseComplete      CauseCode = "complete"       // all allocations finished successfully
@@ -75,12 +78,14 @@ var causeSummaries = []struct {
 	{CauseWaitsForNode, "its data is on an unavailable node"}, {CauseVolumeMissing, "its volume is missing"},
 	{CauseVolumeTaken, "its volume is in use by another allocation"}, {CausePortTaken, "its port is in use"}, {CausePreempted, "it was preempted"},
 	{CauseNoRoom, "no node has enough capacity"}, {CauseNoNode, "no node is eligible"}, {CausePlanningFailed, "scheduling failed"},
+	{CauseDeadlineExceeded, "its deadline has passed"},
 	{CauseImageMissing, "its image is unavailable"}, {CauseFileMissing, "an artifact cannot be downloaded"}, {CauseStartFailed, "it fails to start"},
 	{CauseOutOfMemory, "it runs out of memory"}, {CauseCrashLoop, "it is in a crash loop"}, {CauseTaskFailed, "it has failed"},
 	{CauseCheckFailing, "its health checks are failing"}, {CauseUnhealthy, "it did not become healthy in time"},
 	{CauseWaitsForVariable, "it is waiting for template or secret data"}, {CauseWaitsForOther, "it is waiting for a dependency"},
 	{CauseHeldUp, "its next launch is blocked"}, {CauseLaunchFailed, "its latest launch is unhealthy"}, {CauseRolloutFailed, "its latest deployment failed"},
 	{CauseNotPromoted, "its canaries are awaiting promotion"}, {CausePaused, "its deployment is paused"}, {CauseStarting, "it is starting"}, {CauseDeploying, "its deployment is in progress"}, {CausePlanning, "it is being scheduled"},
+	{CauseQueued, "further allocations are waiting for their turn"},
 	{CauseScaled, "it is scaled to zero"}, {CauseStopped, ""}, {CauseComplete, ""}, {CauseScheduled, ""}, {CauseNone, ""},
 }
 
@@ -314,6 +319,7 @@ func (di *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 	complete, old, gone := 0, 0, 0
 	for i := range di.Job.TaskGroups {
 		g := &di.Job.TaskGroups[i]
+		heldBack := di.startLimitCause(g, slots[g.Name])
 		for _, w := range slots[g.Name] {
 			d.Wanted++
 			if w.up != nil {
@@ -326,7 +332,10 @@ func (di *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 					old++
 				}
 			}
-			c := di.slotCause(g, w)
+			c := heldBack(w)
+			if c == nil {
+				c = di.slotCause(g, w)
+			}
 			if c == nil {
 				continue
 			}
@@ -408,6 +417,9 @@ func (di *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
 		is = "is in progress"
 		if worst == ConditionUnhealthy {
 			is = "is not progressing"
+		}
+		if slices.ContainsFunc(d.Causes, func(c Cause) bool { return c.Code == CauseDeadlineExceeded }) {
+			is = "has failed"
 		}
 		d.Text = fmt.Sprintf("%s %s: %d of %s complete, %d running", d.JobID, is, complete, pluralize(d.Wanted, "allocation", "allocations"), d.Running-complete)
 	case worst == ConditionUnhealthy && d.Running == d.Wanted && old == d.Running:

@@ -28,7 +28,8 @@ const (
 	TriggerReconnect         = "reconnect"              // a disconnected node returned
 	TriggerPeriodicJob       = "periodic-job"           // a periodic launch
 	TriggerJobScaling        = "job-scaling"
-	TriggerPreemption        = "preemption" // allocations of the job were evicted
+	TriggerPreemption        = "preemption"   // allocations of the job were evicted
+	TriggerJobDeadline       = "job-deadline" // the deadline of a group with unplaced allocations has passed
 	// a user requested a rebalance; NodeModifyIndex is the state index at that time
 	TriggerRebalance = "rebalance"
 )

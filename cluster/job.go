@@ -202,7 +202,8 @@ type TaskGroup struct {
 	// Parallelism limits how many allocations of a batch job run at a time. 0 means no limit.
 	Parallelism int `hcl:"parallelism" json:",omitempty"`
 	// Deadline is the time from the submission or launch of a batch job after which the group's
-	// unfinished allocations fail, and no further ones start. 0 means no limit.
+	// unfinished allocations fail, and no further ones start. A new version of the job starts it again.
+	// 0 means no limit.
 	Deadline time.Duration `hcl:"deadline" json:",omitempty"`
 	// Consul holds Nomad's Consul settings, which are only stored.
 	Consul *Consul `hcl:"consul,block,replace"`

@@ -18,6 +18,9 @@ func (g *TaskGroup) NoOverlapReason() string {
 	if g.StopsFirst() {
 		return "its update block sets stop_first"
 	}
+	if g.Ordered {
+		return "it is ordered"
+	}
 	if len(g.AllServices()) == 0 && !g.HasAliases() {
 		return "it has no service"
 	}
@@ -82,7 +85,7 @@ func isOutsideAlloc(source string) bool {
 // "" if there is none.
 func (t *Task) externalWrites(g *TaskGroup) string {
 	for _, m := range t.VolumeMounts {
-		if v := g.Volumes[m.Volume]; !m.ReadOnly && (v == nil || !v.ReadOnly) {
+		if v := g.Volumes[m.Volume]; !m.ReadOnly && (v == nil || !v.ReadOnly) && g.ScratchVolume(m.Volume) == nil {
 			return fmt.Sprintf("writes to volume %q", m.Volume)
 		}
 	}

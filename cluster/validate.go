@@ -223,6 +223,7 @@ func (v *validator) group(at Path, g *TaskGroup) {
 	v.ephemeralDisk(at, g)
 	v.delay(at, g.ShutdownDelay)
 	v.maxRunDuration(at, g)
+	v.startLimits(at, g)
 	v.restart(at.Field("restart"), &g.RestartPolicy, true)
 	v.reschedule(at.Field("reschedule"), g.ReschedulePolicy)
 	v.migrate(at.Field("migrate"), g.Migrate)
@@ -230,6 +231,7 @@ func (v *validator) group(at Path, g *TaskGroup) {
 	v.scaling(at.Field("scaling"), g)
 	ports := v.networks(at, g)
 	v.volumes(at, g)
+	v.scratchVolumes(at, g)
 	v.tasks(at, g)
 	v.services(at, g, ports)
 }

@@ -143,6 +143,8 @@ func (v *validator) volumes(at Path, g *TaskGroup) {
 		v.name(where, "volume name", name)
 		v.check(r.Type != "", where, `volume has no type; set type = "host" or "csi"`)
 		v.check(r.Source != "", where, "volume has an empty source; set it to the volume's name")
+		v.fsGroup(where, r.FSGroup)
+		v.check(r.FSGroupChange == "" || r.FSGroup != nil, where.Field("fs_group_change"), "fs_group_change requires fs_group; set it to a group ID")
 		if r.PerAlloc {
 			path := where.Field("per_alloc")
 			v.check(!v.job.IsSystem(), path, "volume cannot be per_alloc for %s jobs: their allocations have no index", v.job.Type)
@@ -174,8 +176,10 @@ func (v *validator) volumeMounts(at Path, g *TaskGroup, mounts []VolumeMount, ha
 	for i, m := range mounts {
 		where := at.Index("volume_mount", i)
 		v.check(m.Volume != "", where, "Volume Mount (%d) references an empty volume; set volume", i)
-		if g.Volumes[m.Volume] == nil && m.Volume != "" {
-			v.check(false, where.Field("volume"), "Volume Mount (%d) references undefined volume %s; add a volume block with that name to the group%s", i, quote(m.Volume), didYouMean(m.Volume, sortedNames(g.Volumes)))
+		if g.ScratchVolume(m.Volume) != nil {
+			v.scratchMount(where, m)
+		} else if g.Volumes[m.Volume] == nil && m.Volume != "" {
+			v.check(false, where.Field("volume"), "Volume Mount (%d) references undefined volume %s; add a volume block with that name to the group%s", i, quote(m.Volume), didYouMean(m.Volume, g.mountableNames()))
 		}
 		v.warn(m.Destination == "", where, "the volume is not mounted: set destination")
 		v.check(m.SELinuxLabel == "" || m.SELinuxLabel == "z" || m.SELinuxLabel == "Z", where.Field("selinux_label"), `selinux_label must be "z" or "Z", got %s`, quote(m.SELinuxLabel))

@@ -82,7 +82,8 @@ type VolumeMount struct {
 	Destination string `hcl:"destination"`
 	// ReadOnly mounts the volume read-only.
 	ReadOnly bool `hcl:"read_only"`
-	// Subpath mounts a file or directory inside the volume. A missing one is created as a directory.
+	// Subpath mounts a file or directory inside the volume. A missing one is created as a directory. It
+	// can refer to the task's environment variables.
 	Subpath string `hcl:"subpath" json:",omitempty"`
 	// Populate fills an empty volume with the image's files at the destination, as Docker does.
 	Populate bool `hcl:"populate" json:",omitempty"`

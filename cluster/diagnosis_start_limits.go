@@ -1,0 +1,63 @@
+// This file diagnoses the allocations that ordered, parallelism or deadline hold back.
+
+package cluster
+
+import (
+	"fmt"
+	"slices"
+)
+
+// startLimitCause returns a function that gives the cause for a slot that the group's settings hold
+// back, and nil for other slots.
+func (di *DiagnosisInput) startLimitCause(g *TaskGroup, slots []*allocSlot) func(*allocSlot) *Cause {
+	if at := di.Job.GroupDeadline(g); at != 0 && at <= di.Now.UnixNano() {
+		return func(w *allocSlot) *Cause { return di.deadlineCause(g, w.newest, at) }
+	}
+	after, text := -1, ""
+	switch {
+	case g.Ordered && !di.hasDeployed(g):
+		after = slices.IndexFunc(slots, func(w *allocSlot) bool { return w.newest == nil || !w.newest.UnblocksNextIndex() })
+		if after >= 0 {
+			text = fmt.Sprintf("the allocation starts once %s is healthy, because the group is ordered", AllocationName(di.Job.ID, g.Name, after))
+		}
+	case g.Parallelism > 0:
+		running := 0
+		for _, w := range slots {
+			running += boolToInt(w.newest != nil && !w.newest.Terminal())
+		}
+		if running >= g.Parallelism {
+			text = fmt.Sprintf("the allocation starts once another has finished, because the group has parallelism = %d", g.Parallelism)
+		}
+	}
+	return func(w *allocSlot) *Cause {
+		if text == "" || w.newest != nil || w.index <= after {
+			return nil
+		}
+		return &Cause{Code: CauseQueued, Waits: true, TaskGroup: g.Name, Since: di.Job.SubmitTime, Text: text}
+	}
+}
+
+// hasDeployed reports whether the newest version has been deployed. Every index has then had an
+// allocation, and replacements do not wait for each other.
+func (di *DiagnosisInput) hasDeployed(g *TaskGroup) bool {
+	return slices.ContainsFunc(di.Deployments, func(d *Deployment) bool {
+		_, member := d.TaskGroups[g.Name]
+		return d.JobCreateIndex == di.Job.CreateIndex && d.JobVersion == di.Job.Version && (!member || d.Status == DeploymentSuccessful)
+	})
+}
+
+// deadlineCause returns the cause for a slot of a group whose deadline passed at the given time. It
+// returns nil if the slot's allocation a, which can be nil, completed or failed permanently before.
+func (di *DiagnosisInput) deadlineCause(g *TaskGroup, a *Allocation, at int64) *Cause {
+	c := &Cause{Code: CauseDeadlineExceeded, TaskGroup: g.Name, Since: at,
+		Text:     fmt.Sprintf("group %q did not finish within its deadline of %s, so no more allocations are started", g.Name, g.Deadline),
+		Remedies: []Remedy{{"", "raise the group's deadline or its parallelism, and run the job again"}}}
+	if a == nil {
+		return c
+	}
+	if a.ClientStatus == ClientComplete || a.ClientStatus == ClientFailed && a.ModifyTime < at && a.Details().FollowupEvalID.IsZero() {
+		return nil
+	}
+	c.AllocID, c.NodeID, c.NodeName = a.ID, a.NodeID, a.NodeName
+	return c
+}

@@ -1,0 +1,43 @@
+// This file has the rules of the group settings that limit when allocations start: ordered,
+// parallelism and deadline.
+
+package cluster
+
+import "math"
+
+// UnblocksNextIndex reports whether the allocation of an ordered group is ready, so that the one with
+// the next index may start.
+func (a *Allocation) UnblocksNextIndex() bool {
+	return !a.ServerTerminal() && a.ClientStatus == ClientRunning && a.Health == HealthHealthy || a.RanToCompletion()
+}
+
+// GroupDeadline returns the time at which the group's deadline passes, in unix nanoseconds by the
+// servers' clock, or 0 if it has none. Each version of the job has its own. It accepts a nil group.
+func (j *Job) GroupDeadline(g *TaskGroup) int64 {
+	if g == nil || g.Deadline <= 0 || j.Type != JobTypeBatch {
+		return 0
+	}
+	return j.SubmitTime + min(int64(g.Deadline), math.MaxInt64-max(j.SubmitTime, 0))
+}
+
+func (v *validator) startLimits(at Path, g *TaskGroup) {
+	batch := v.job.Type == JobTypeBatch
+	v.check(g.Parallelism >= 0, at.Field("parallelism"), "parallelism cannot be negative, got %d; 0 means no limit", g.Parallelism)
+	v.check(g.Parallelism == 0 || batch, at.Field("parallelism"), `parallelism can only be used with "batch" jobs; remove it`)
+	v.check(g.Deadline >= 0, at.Field("deadline"), "deadline cannot be negative, got %s; 0 means no limit", g.Deadline)
+	v.check(g.Deadline == 0 || batch, at.Field("deadline"), `deadline can only be used with "batch" jobs; remove it`)
+	if !g.Ordered {
+		return
+	}
+	at = at.Field("ordered")
+	if v.job.Type != JobTypeService {
+		v.check(false, at, `ordered can only be used with "service" jobs; remove it`)
+		return
+	}
+	if g.Update == nil || g.Update.MaxParallel == 0 {
+		v.check(false, at, "ordered requires deployments; set max_parallel = 1 in the update block")
+		return
+	}
+	v.check(g.Update.Canary == 0, at, "a canary would run beside the allocation with the same index; remove ordered or canary")
+	v.warn(g.Update.MaxParallel > 1, at, "an ordered group is updated one allocation at a time: max_parallel = %d has no effect", g.Update.MaxParallel)
+}
