@@ -268,6 +268,8 @@ type TaskState struct {
 	Restarts    uint32      `json:",omitzero"`
 	State       TaskPhase
 	Failed      bool `json:",omitzero"`
+	Starting    bool `json:",omitzero"` // it is running, and has not passed its startup probe yet
+	NotReady    bool `json:",omitzero"` // it is running, and does not pass its readiness probe
 }
 
 // Ready reports whether the task has everything that it needs to start. It may have started since.
@@ -292,12 +294,13 @@ func (t TaskState) AddEvent(e TaskEvent) []TaskEvent {
 // tasks that cannot run at the same time share their capacity.
 func (g *TaskGroup) Resources() Capacity {
 	var before, main, after Capacity
+	ordered := false
 	for i := range g.Tasks {
 		t := &g.Tasks[i]
 		c := Capacity{CPU: t.Resources.CPU, MemoryMB: t.Resources.MemoryMB}
 		hook := t.Hook()
 		if hook == HookPrestart {
-			before = before.Plus(c)
+			before, ordered = before.Plus(c), ordered || t.StartOrder() != 0
 		}
 		if hook == HookPoststop {
 			after = after.Plus(c)
@@ -305,5 +308,24 @@ func (g *TaskGroup) Resources() Capacity {
 			main = main.Plus(c)
 		}
 	}
+	if ordered {
+		before = g.orderedPrestartPeak()
+	}
 	return Capacity{CPU: max(before.CPU, main.CPU, after.CPU), MemoryMB: max(before.MemoryMB, main.MemoryMB, after.MemoryMB), DiskMB: g.EphemeralDisk.SizeMB}
+}
+
+// orderedPrestartPeak returns the most that the prestart tasks use at a time. The tasks of one order
+// run together with the sidecars of lower orders.
+func (g *TaskGroup) orderedPrestartPeak() (peak Capacity) {
+	for i := range g.Tasks {
+		var sum Capacity
+		order := g.Tasks[i].StartOrder()
+		for k := range g.Tasks {
+			if t := &g.Tasks[k]; t.Hook() == HookPrestart && (t.StartOrder() == order || t.StartOrder() < order && t.IsLongRunning()) {
+				sum = sum.Plus(Capacity{CPU: t.Resources.CPU, MemoryMB: t.Resources.MemoryMB})
+			}
+		}
+		peak = Capacity{CPU: max(peak.CPU, sum.CPU), MemoryMB: max(peak.MemoryMB, sum.MemoryMB)}
+	}
+	return peak
 }

@@ -151,6 +151,8 @@ type TaskStateView struct {
 	StartedAt   time.Time
 	FinishedAt  time.Time
 	Events      []TaskEventView
+	Starting    bool `json:",omitzero"` // see TaskState
+	NotReady    bool `json:",omitzero"`
 }
 
 // TaskEventView is the API form of a task event. Type and DisplayMessage are for display, Details
@@ -381,7 +383,7 @@ func (a *Allocation) placementMetric(n *Node) *AllocMetric {
 
 // View returns the API form of the state.
 func (t TaskState) View() TaskStateView {
-	v := TaskStateView{State: t.State, Failed: t.Failed, Restarts: t.Restarts,
+	v := TaskStateView{State: t.State, Failed: t.Failed, Restarts: t.Restarts, Starting: t.Starting, NotReady: t.NotReady,
 		LastRestart: timeFromNanos(t.LastRestart), StartedAt: timeFromNanos(t.StartedAt), FinishedAt: timeFromNanos(t.FinishedAt),
 		Events: make([]TaskEventView, len(t.Events))}
 	for i, e := range t.Events {
@@ -428,7 +430,7 @@ func (d *EventDetails) stringMap(t EventType) map[string]string {
 }
 
 func (v TaskStateView) state(name string) TaskState {
-	t := TaskState{Name: name, State: v.State, Failed: v.Failed, Restarts: v.Restarts,
+	t := TaskState{Name: name, State: v.State, Failed: v.Failed, Restarts: v.Restarts, Starting: v.Starting, NotReady: v.NotReady,
 		LastRestart: nanosFromTime(v.LastRestart), StartedAt: nanosFromTime(v.StartedAt), FinishedAt: nanosFromTime(v.FinishedAt)}
 	for _, e := range v.Events {
 		t.Events = append(t.Events, TaskEvent{Type: ParseEventType(e.Type), Time: e.Time, Details: e.Facts})

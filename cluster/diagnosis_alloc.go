@@ -80,16 +80,17 @@ func (di *DiagnosisInput) isWorking(a *Allocation) bool {
 	}
 	n := di.node(a.NodeID)
 	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || di.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
-		!n.hasFailedData(a) &&
+		!n.hasFailedData(a) && !a.awaitsReadiness() &&
 		!slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.Failed || t.State == TaskPending && t.Restarts > 0 })
 }
 
-// hasRecovered reports whether the allocation has restarted or a container has become healthy since
-// it was marked unhealthy, and it now passes its checks.
+// hasRecovered reports whether the allocation has restarted or become ready, or a container has become
+// healthy, since it was marked unhealthy, and it now passes its checks.
 func (di *DiagnosisInput) hasRecovered(a *Allocation) bool {
 	start := a.lastTransition()
 	restarted := start > a.HealthTime && di.Now.UnixNano()-start > int64(startGrace)
-	return a.ClientStatus == ClientRunning && (restarted || a.healthcheckPassedSince(a.HealthTime)) && len(a.failingServices()) == 0
+	ready := a.Group().HasReadinessProbe() && a.TasksReady()
+	return a.ClientStatus == ClientRunning && (restarted || ready || a.healthcheckPassedSince(a.HealthTime)) && len(a.failingServices()) == 0
 }
 
 // healthcheckPassedSince reports whether a container's failing health check has passed since then.
@@ -121,14 +122,16 @@ func (a *Allocation) failingServices() (names []string) {
 	return names
 }
 
-// runningInitTask returns a prestart task that must complete before the main tasks start, or "".
-func (a *Allocation) runningInitTask() string {
+// runningInitTask returns the first prestart task that must complete before the main tasks start, or "".
+func (a *Allocation) runningInitTask() (name string) {
+	order := 0
 	for _, state := range a.TaskStates {
-		if t := a.Group().Task(state.Name); t != nil && t.Hook() == HookPrestart && !t.IsLongRunning() && state.State != TaskDead {
-			return t.Name
+		if t := a.Group().Task(state.Name); t != nil && t.Hook() == HookPrestart && !t.IsLongRunning() && state.State != TaskDead &&
+			(name == "" || t.StartOrder() < order) {
+			name, order = t.Name, t.StartOrder()
 		}
 	}
-	return ""
+	return name
 }
 
 // lastTransition returns the time of the latest task start or finish, or else the creation time.
@@ -278,6 +281,8 @@ func (di *DiagnosisInput) allocCause(a *Allocation) *Cause {
 		c.Code, c.Waits, c.Text = CauseStarting, true, "the allocation is ready, and starts once the previous version's allocation has stopped"
 	case a.ClientStatus == ClientPending:
 		c.Code, c.Waits, c.Text, c.Since = CauseStarting, true, "the node is preparing the allocation", a.CreateTime
+	case a.awaitsReadiness():
+		di.explainUnready(a, c, settled)
 	case a.ClientStatus == ClientRunning && len(names) > 0 && a.Health != HealthUnhealthy && a.runningInitTask() != "":
 		c.Code, c.Waits, c.Task, c.Since = CauseStarting, true, a.runningInitTask(), a.lastTransition()
 		c.Text = fmt.Sprintf("the main tasks are waiting for the prestart task %q to complete", c.Task)
@@ -323,7 +328,7 @@ type eventSummary struct {
 	failures           int        // unrequested exits and failed starts among the retained events
 	first              int64      // time of the first
 	failure            *TaskEvent // the last failure
-	checks             bool       // that failure was a restart by check_restart
+	checks             bool       // that failure was a restart by check_restart or a probe
 	notice             *TaskEvent // the slow operation in progress
 	healthcheckFailing *TaskEvent // when the image's HEALTHCHECK started to fail, while the task keeps running
 	oomKill            *TaskEvent // the last OOM kill that the task survived
@@ -458,9 +463,9 @@ func (t *TaskState) explainFailure(c *Cause, d *eventSummary) {
 	}
 	switch {
 	case d.checks && t.Failed:
-		c.Code, c.Logged, c.Text = CauseCheckFailing, true, fmt.Sprintf("task %q was stopped by check_restart, and its restart policy allows no more attempts: %s", t.Name, e.DisplayMessage())
+		c.Code, c.Logged, c.Text = CauseCheckFailing, true, fmt.Sprintf("task %q was stopped by a failing health check, and its restart policy allows no more attempts: %s", t.Name, e.DisplayMessage())
 	case d.checks:
-		c.Code, c.Logged, c.Text = CauseCheckFailing, true, fmt.Sprintf("task %q keeps being restarted by check_restart: %s", t.Name, e.DisplayMessage())
+		c.Code, c.Logged, c.Text = CauseCheckFailing, true, fmt.Sprintf("task %q keeps being restarted by a failing health check: %s", t.Name, e.DisplayMessage())
 	case e.Type != EventTerminated:
 		text := e.DisplayMessage()
 		c.Code = cmp.Or(e.cause(), CauseStartFailed)

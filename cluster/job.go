@@ -282,7 +282,7 @@ type Task struct {
 	// until they have succeeded, and a failure counts as a failure of the task.
 	PostStart []TaskHook `hcl:"post_start,block,replace" json:",omitempty"`
 	// PreStop are commands that run in the container before it gets its kill signal, in order. Together
-	// they have kill_timeout to finish. A failure skips the rest, and does not prevent the stop.
+	// they have kill_timeout, or grace_period, to finish. A failure skips the rest, and does not prevent the stop.
 	PreStop []TaskHook `hcl:"pre_stop,block" json:",omitempty"`
 	// StartupProbe delays the other probes until it has passed. If it fails, the task is restarted.
 	StartupProbe *Probe `hcl:"startup_probe,block,replace" json:",omitempty"`

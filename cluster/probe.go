@@ -2,7 +2,10 @@
 
 package cluster
 
-import "time"
+import (
+	"iter"
+	"time"
+)
 
 // The names of probes in [CheckStatus.Check].
 const (
@@ -10,6 +13,9 @@ const (
 	ReadinessProbe = "readiness_probe"
 	LivenessProbe  = "liveness_probe"
 )
+
+// ProbeExec is the [Probe.Type] that runs a command. The other types are those of checks.
+const ProbeExec = "exec"
 
 // Probe tests a task periodically, like a probe in Kubernetes. The node runs it, so only the type exec
 // needs a binary in the image.
@@ -41,4 +47,50 @@ type Probe struct {
 	SuccessThreshold int `hcl:"success_threshold" default:"1"`
 	// FailureThreshold is the number of consecutive failures after which the probe fails.
 	FailureThreshold int `hcl:"failure_threshold" default:"3"`
+}
+
+// initialDelay is InitialDelay for a probe that may be nil.
+func (p *Probe) initialDelay() time.Duration {
+	if p == nil {
+		return 0
+	}
+	return p.InitialDelay
+}
+
+// Probes returns the probes that the task has, with their names.
+func (t *Task) Probes() iter.Seq2[string, *Probe] {
+	return func(yield func(string, *Probe) bool) {
+		names := [...]string{StartupProbe, ReadinessProbe, LivenessProbe}
+		for i, p := range [...]*Probe{t.StartupProbe, t.ReadinessProbe, t.LivenessProbe} {
+			if p != nil && !yield(names[i], p) {
+				return
+			}
+		}
+	}
+}
+
+// HasProbes reports whether a task of the group has a probe.
+func (g *TaskGroup) HasProbes() bool {
+	for i := range g.Tasks {
+		if t := &g.Tasks[i]; t.StartupProbe != nil || t.ReadinessProbe != nil || t.LivenessProbe != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// HasReadinessProbe reports whether a task of the group has a startup or readiness probe, which shows
+// that it can serve.
+func (g *TaskGroup) HasReadinessProbe() bool {
+	for i := range g.Tasks {
+		if t := &g.Tasks[i]; t.StartupProbe != nil || t.ReadinessProbe != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// IsProbe reports whether this is the status of a probe of s.Task.
+func (s CheckStatus) IsProbe() bool {
+	return s.Service == "" && (s.Check == StartupProbe || s.Check == ReadinessProbe || s.Check == LivenessProbe)
 }

@@ -67,19 +67,19 @@ func (a *Allocation) ServiceStatuses(n *Node, name string) (all []ServiceInstanc
 		if one.Reason == "" && r.Address == "" {
 			one.Reason, one.Why = AbsentAddress, fmt.Sprintf("no address for address_mode %q", cmp.Or(s.AddressMode, AddressAuto))
 		}
-		one.Behind, one.Unchecked = one.Reason == "", len(s.Checks) == 0 && !a.Group().hasConfiguredGate(i)
+		one.Behind, one.Unchecked = one.Reason == "", len(s.Checks) == 0 && !a.Group().hasConfiguredGate(i) && !a.Group().HasReadinessProbe()
 		one.Ailing = slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.State == TaskRunning && t.summarizeEvents().healthcheckFailing != nil })
 		all = append(all, one)
 	})
 	return all
 }
 
-// HasAilingTask reports whether a main task is not running, or a container's health check is
-// failing.
+// HasAilingTask reports whether a main task is not running or not ready, or a container's health
+// check is failing.
 func (a *Allocation) HasAilingTask() bool {
 	return slices.ContainsFunc(a.TaskStates, func(t TaskState) bool {
 		if t.State == TaskRunning {
-			return t.summarizeEvents().healthcheckFailing != nil
+			return t.Starting || t.NotReady || t.summarizeEvents().healthcheckFailing != nil
 		}
 		task := a.Group().Task(t.Name)
 		return task != nil && task.Lifecycle == nil
@@ -115,6 +115,12 @@ func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number in
 		return AbsentDeleted, "its registration was deleted; update the job or replace the allocation to register it again"
 	case !hasServiceBit(a.Registered(), number):
 		return AbsentStarting, fmt.Sprintf("task %q is not running", owner)
+	case !hasServiceBit(a.Passing, number) && a.awaitsReadiness():
+		_, text, failing := a.unreadyReason()
+		if failing {
+			return AbsentCheck, text
+		}
+		return AbsentStarting, text
 	case !hasServiceBit(a.Passing, number) && len(s.Checks) > 0:
 		return AbsentCheck, "a health check is failing"
 	case !hasServiceBit(a.Passing, number) && a.Group().isGatedService(number):

@@ -40,6 +40,14 @@ func (t *Task) Hook() string {
 	return t.Lifecycle.Hook
 }
 
+// StartOrder returns the order of a prestart task, and 0 for other tasks.
+func (t *Task) StartOrder() int {
+	if t.Lifecycle == nil {
+		return 0
+	}
+	return t.Lifecycle.Order
+}
+
 // IsLongRunning reports whether the task runs for the life of its allocation: a main task or a sidecar.
 func (t *Task) IsLongRunning() bool {
 	return t.Lifecycle == nil || t.Lifecycle.Sidecar && t.Lifecycle.Hook != HookPoststop
@@ -87,7 +95,8 @@ func (t *Task) Action(name string) *Action {
 	return nil
 }
 
-// TaskHook is a command that runs in a task's container after it starts, or before it stops.
+// TaskHook is a command in the task's container, a wait or an HTTP request, after the task starts or
+// before it stops.
 type TaskHook struct {
 	// Command is the command to run. A hook has one of command, sleep and http_get.
 	Command string `hcl:"command"`

@@ -117,6 +117,9 @@ func (v *validator) taskNetwork(at Path, g *TaskGroup, t *Task) {
 
 // runsBefore reports whether the lifecycle lets t be running when other starts.
 func (t *Task) runsBefore(other *Task) bool {
+	if t.Hook() == HookPrestart && other.Hook() == HookPrestart && t.StartOrder() != other.StartOrder() {
+		return t.StartOrder() < other.StartOrder() && t.IsLongRunning()
+	}
 	order := []string{HookPrestart, "", HookPoststart, HookPoststop}
 	own, others := slices.Index(order, t.Hook()), slices.Index(order, other.Hook())
 	return own == others || own < others && other.Hook() != HookPoststop && (t.Hook() == "" || t.IsLongRunning())

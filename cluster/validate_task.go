@@ -20,6 +20,7 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	}
 	v.maxLength(at.Field("user"), "user", t.User)
 	v.check(t.KillTimeout >= 0, at.Field("kill_timeout"), "KillTimeout must be a positive value, got %s", t.KillTimeout)
+	v.check(t.GracePeriod >= 0 && t.GracePeriod <= maxGracePeriod, at.Field("grace_period"), "grace_period must be between 0 and %s, got %s", maxGracePeriod, t.GracePeriod)
 	v.signal(at.Field("kill_signal"), t.KillSignal)
 	v.delay(at, t.ShutdownDelay)
 	v.environment(at.Field("env"), t.Env)
@@ -33,8 +34,9 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.lifecycle(at.Field("lifecycle"), t.Lifecycle)
 	v.schedule(at.Field("schedule"), t.Schedule)
 	v.actions(at, t.Actions)
-	v.hooks(at, "post_start", t, t.PostStart)
-	v.hooks(at, "pre_stop", t, t.PreStop)
+	v.hooks(at, "post_start", g, t, t.PostStart)
+	v.hooks(at, "pre_stop", g, t, t.PreStop)
+	v.probes(at, g, t)
 	v.anonymousVolumes(at.Field("anonymous_volumes"), g, t)
 	v.artifacts(at, t.Artifacts)
 	v.templates(at, t.Templates, t.HasImage())
@@ -60,17 +62,6 @@ func (v *validator) environment(at Path, env map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		v.check(name != "" && !strings.ContainsAny(name, "=\x00"), at, `Environment variable name %s is empty or contains "="`, quote(name))
 		v.check(!strings.Contains(env[name], "\x00"), at, "The value of environment variable %s contains a NUL", quote(name))
-	}
-}
-
-func (v *validator) hooks(task Path, block string, t *Task, all []TaskHook) {
-	for i, h := range all {
-		at := task.Index(block, i)
-		v.check(t.HasImage(), at, "%s requires a container driver: use a task with a lifecycle block", block)
-		v.check(h.Command != "", at, "%s needs a command", block)
-		v.check(h.WorkDir == "" || strings.HasPrefix(h.WorkDir, "/") || strings.HasPrefix(h.WorkDir, "${"), at.Field("work_dir"), "work_dir %s must be an absolute path", quote(h.WorkDir))
-		v.maxLength(at.Field("user"), "user", h.User)
-		v.environment(at.Field("env"), h.Env)
 	}
 }
 
@@ -139,6 +130,8 @@ func (v *validator) lifecycle(at Path, l *Lifecycle) {
 	}
 	v.check(l.Hook != "", at, `no lifecycle hook provided; set hook = "prestart", "poststart" or "poststop"`)
 	v.check(!l.WaitForHealthy || l.Hook == HookPoststart, at.Field("wait_for_healthy"), `wait_for_healthy needs hook = "poststart"`)
+	v.check(l.Order >= 0, at.Field("order"), "order cannot be negative, got %d", l.Order)
+	v.check(l.Order == 0 || l.Hook == HookPrestart, at.Field("order"), `order needs hook = "prestart"`)
 	v.warn(l.Hook == HookPoststop && l.Sidecar, at.Field("sidecar"), "sidecar has no effect on a poststop task, which runs after the main tasks")
 }
 

@@ -287,7 +287,8 @@ func (w *writer) applyAllocUpdate(old *cluster.Allocation, u *cluster.AllocUpdat
 func sameTasks(a, b []cluster.TaskState) bool {
 	return slices.EqualFunc(a, b, func(x, y cluster.TaskState) bool {
 		return x.Name == y.Name && x.StartedAt == y.StartedAt && x.FinishedAt == y.FinishedAt && x.LastRestart == y.LastRestart &&
-			x.Restarts == y.Restarts && x.State == y.State && x.Failed == y.Failed && slices.EqualFunc(x.Events, y.Events, sameEvent)
+			x.Restarts == y.Restarts && x.State == y.State && x.Failed == y.Failed && x.Starting == y.Starting && x.NotReady == y.NotReady &&
+			slices.EqualFunc(x.Events, y.Events, sameEvent)
 	})
 }
 

@@ -294,6 +294,9 @@ const (
 	taskStarted
 	taskFinished
 	taskRestarted
+	// Only jobs with probes set these, and all servers must support such a job.
+	taskStarting
+	taskNotReady
 )
 
 func taskFlags(t *cluster.TaskState) (flags byte) {
@@ -308,6 +311,12 @@ func taskFlags(t *cluster.TaskState) (flags byte) {
 	}
 	if t.Restarts != 0 || t.LastRestart != 0 {
 		flags |= taskRestarted
+	}
+	if t.Starting {
+		flags |= taskStarting
+	}
+	if t.NotReady {
+		flags |= taskNotReady
 	}
 	return flags
 }
@@ -344,7 +353,7 @@ func decodeTasks(d *codec.Decoder) []cluster.TaskState {
 		}
 		t := cluster.TaskState{Name: d.String(), State: cluster.TaskPhase(d.Byte())}
 		flags := d.Byte()
-		t.Failed = flags&taskFailed != 0
+		t.Failed, t.Starting, t.NotReady = flags&taskFailed != 0, flags&taskStarting != 0, flags&taskNotReady != 0
 		if flags&taskStarted != 0 {
 			t.StartedAt = d.Int() + d.Base
 		}
