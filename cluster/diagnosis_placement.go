@@ -129,7 +129,8 @@ func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c
 			c.Text += ", by " + portHolder
 		}
 		add("", di.advice("stop whatever uses the port, remove the static port number from the job file to get a dynamic one, or run fewer allocations than there are nodes",
-			"stop whatever uses the port, change the service's ports in the Compose file, or lower deploy.replicas to the number of nodes"))
+			"stop whatever uses the port, change the service's ports in the Compose file, or lower deploy.replicas to the number of nodes",
+			"stop whatever uses the port, or replace hostPort in the manifest with a Service of type NodePort or LoadBalancer"))
 	case m.NodesExhausted > 0:
 		c.Code, c.Text = CauseNoRoom, fmt.Sprintf("no node has enough capacity for an allocation of group %q", g.Name)
 		for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
@@ -139,7 +140,8 @@ func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c
 			}
 		}
 		add("cluster top", di.advice("shows resource usage; reduce the job's resources, stop other jobs, or add a node",
-			"shows resource usage; lower mem_reservation, mem_limit or deploy.resources in the Compose file, stop other services, or add a node"))
+			"shows resource usage; lower mem_reservation, mem_limit or deploy.resources in the Compose file, stop other services, or add a node",
+			"shows resource usage; lower resources.requests in the manifest, stop other workloads, or add a node"))
 	default:
 		c.Code, c.Text = CauseNoNode, fmt.Sprintf("no node is eligible for group %q", g.Name)
 		for _, text := range di.suggestNodeValues(g, m) {
@@ -150,7 +152,8 @@ func (di *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c
 			m.ConstraintFiltered, m.NodesAvailable = nil, nil
 		}
 		add("cluster node status", di.advice("lists the nodes; change the job's requirements or the nodes' configuration",
-			"lists the nodes; change x-cluster.node or deploy.placement in the Compose file, or the nodes' configuration"))
+			"lists the nodes; change x-cluster.node or deploy.placement in the Compose file, or the nodes' configuration",
+			"lists the nodes; change nodeSelector, affinity or securityContext in the manifest, or the nodes' configuration"))
 	}
 	// The details list the other reasons, without repeating the one in the text.
 	m.NodesExhausted, m.ClassExhausted, m.ClassFiltered, m.DimensionExhausted = 0, nil, nil, nil
@@ -182,7 +185,7 @@ func (di *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice
 	if !slices.ContainsFunc(di.Nodes, inPool) {
 		if pools := having(func(*Node) bool { return true }, "${node.pool}"); len(pools) > 0 {
 			advice = append(advice, fmt.Sprintf("the nodes are in node pool %s: set %s to that, or to %q",
-				strings.Join(pools, ", "), di.advice("node_pool", "x-cluster.pool"), AllNodePool))
+				strings.Join(pools, ", "), di.advice("node_pool", "x-cluster.pool", "the node pool of its namespace"), AllNodePool))
 		}
 	} else if !slices.ContainsFunc(di.Nodes, requested) {
 		advice = append(advice, fmt.Sprintf(`the nodes are in datacenter %s: set datacenters = ["*"], or omit it`, strings.Join(having(inPool, "${node.datacenter}"), ", ")))
@@ -199,7 +202,7 @@ func (di *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice
 			continue
 		}
 		text := fmt.Sprintf("%s is %s on the nodes: change %s to match a node, or remove it",
-			c.LTarget, strings.Join(having(requested, c.LTarget), ", "), di.advice("the constraint", "x-cluster.node, deploy.placement or platform"))
+			c.LTarget, strings.Join(having(requested, c.LTarget), ", "), di.advice("the constraint", "x-cluster.node, deploy.placement or platform", "nodeSelector, nodeName or affinity.nodeAffinity"))
 		if len(having(requested, c.LTarget)) == 0 {
 			text = fmt.Sprintf("no node has %s: remove the constraint", c.LTarget)
 			if key, meta := strings.CutPrefix(strings.TrimSuffix(c.LTarget, "}"), "${meta."); meta {

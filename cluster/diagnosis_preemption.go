@@ -63,9 +63,10 @@ func (di *DiagnosisInput) blamePreemption(c *Cause, evicted []*Allocation) {
 	}
 	c.Code, c.Details = CausePreempted, slices.Concat(details, []string{"a replacement cannot be placed yet: " + c.Text}, c.Details)
 	c.Text = fmt.Sprintf("group %q lost %s to preemption by a job with a higher priority", c.TaskGroup, pluralize(len(evicted), "allocation", "allocations"))
+	fixedPriority := fmt.Sprintf("it is rescheduled automatically once there is capacity; to protect it, add a node, or lower the other job's priority to %d",
+		di.Job.Priority+PreemptionPriorityGap-1)
 	c.Remedies = append(slices.Clip(c.Remedies), Remedy{Text: di.advice(fmt.Sprintf("it is rescheduled automatically once there is capacity; to protect it, raise its priority (now %d) to within %d of the other job's", di.Job.Priority, PreemptionPriorityGap-1),
-		fmt.Sprintf("it is rescheduled automatically once there is capacity; to protect it, add a node, or lower the other job's priority to %d",
-			di.Job.Priority+PreemptionPriorityGap-1))})
+		fixedPriority, fixedPriority)})
 }
 
 // describePreemptor names the allocation that took the evicted one's place, with its job if the

@@ -38,15 +38,16 @@ func (di *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 	switch c.Code {
 	case CauseImageMissing:
 		add("", di.advice("fix the task's image name in the job file, or push the image, then run the job again",
-			"fix the service's image or build in the Compose file, or push the image"+composeUp))
+			"fix the service's image or build in the Compose file, or push the image"+composeUp,
+			"fix the container's image or imagePullSecrets in the manifest, or push the image"+kubeApply))
 	case CauseFileMissing:
 		add("", "check that the artifact's URL is correct and reachable from the node, fix the job file, then run the job again")
 	case CauseStartFailed:
 		add("", di.advice("fix the error in the job file or on the node, then run the job again",
-			"fix the error in the Compose file or on the node"+composeUp))
+			"fix the error in the Compose file or on the node"+composeUp, "fix the error in the manifest or on the node"+kubeApply))
 	case CausePortTaken:
 		add("", "stop whatever uses the port on node "+a.NodeName+di.advice(", or remove the static port number from the job file to get a dynamic one",
-			", or change the service's ports in the Compose file"))
+			", or change the service's ports in the Compose file", ", or change hostPort in the manifest"))
 	case CauseOutOfMemory:
 		if spec != nil && spec.Resources.MemoryMB > 0 {
 			add("", di.memoryAdvice(spec))
