@@ -23,7 +23,7 @@ func (di *DiagnosisInput) startLimitCause(g *TaskGroup, slots []*allocSlot) func
 	case g.Parallelism > 0:
 		running := 0
 		for _, w := range slots {
-			running += boolToInt(w.newest != nil && !w.newest.Terminal())
+			running += boolToInt(w.newest != nil && (!w.newest.Terminal() || di.awaitsReschedule(w.newest)))
 		}
 		if running >= g.Parallelism {
 			text = fmt.Sprintf("the allocation starts once another has finished, because the group has parallelism = %d", g.Parallelism)
@@ -35,6 +35,12 @@ func (di *DiagnosisInput) startLimitCause(g *TaskGroup, slots []*allocSlot) func
 		}
 		return &Cause{Code: CauseQueued, Waits: true, TaskGroup: g.Name, Since: di.Job.SubmitTime, Text: text}
 	}
+}
+
+// awaitsReschedule reports whether an evaluation will replace the allocation after a delay.
+func (di *DiagnosisInput) awaitsReschedule(a *Allocation) bool {
+	id := a.Details().FollowupEvalID
+	return !id.IsZero() && slices.ContainsFunc(di.Evals, func(e *Evaluation) bool { return e.ID == id && !e.Done() })
 }
 
 // hasDeployed reports whether the newest version has been deployed. Every index has then had an

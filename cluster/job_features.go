@@ -219,3 +219,12 @@ func (g *TaskGroup) StopsFirst() bool { return g.Update != nil && g.Update.StopF
 func (t *Task) HasUnlimitedMemory() bool {
 	return t.HasImage() && configValue(t.Config["memory_hard_limit"]) == "-1"
 }
+
+// MemoryHardLimitMB returns a container's memory_hard_limit, or 0 if it has none.
+func (t *Task) MemoryHardLimitMB() int {
+	if !t.HasImage() {
+		return 0
+	}
+	limit, _ := strconv.Atoi(configValue(t.Config["memory_hard_limit"]))
+	return limit
+}

@@ -187,6 +187,7 @@ func (v *validator) volumeMounts(at Path, g *TaskGroup, mounts []VolumeMount, ha
 			`subpath %s is outside the volume; use a relative path, such as "conf/app.ini"`, quote(m.Subpath))
 		if request := g.Volumes[m.Volume]; m.Populate {
 			v.check(hasImage, where.Field("populate"), "populate copies files from the task's image, and this driver has none; remove it")
+			v.check(request == nil || request.FSGroup == nil, where.Field("populate"), "populate gives the files the image's owners and modes, which fs_group of volume %s would change; remove one of the two", quote(m.Volume))
 			v.check(request == nil || !request.ReadOnly, where.Field("populate"), "populate writes to volume %s, which is read_only; set read_only in the volume_mount block instead", quote(m.Volume))
 		}
 	}

@@ -37,8 +37,8 @@ type VolumeRequest struct {
 	// FSGroup gives this group ID ownership of the volume's files, and read and write access, before the
 	// tasks start. New files inherit the group. Tasks need it among their groups; see group_add.
 	FSGroup *int `hcl:"fs_group" json:",omitempty"`
-	// FSGroupChange selects when fs_group is applied: at each start (always, the default), or only if the
-	// volume's root does not have the group and its permissions.
+	// FSGroupChange selects when fs_group is applied: for each allocation (always, the default), or only if
+	// the volume's root does not have the group and its permissions.
 	FSGroupChange string `hcl:"fs_group_change" enum:"always on_root_mismatch" json:",omitempty"`
 	// MountOptions are mount options for CSI volumes.
 	MountOptions *MountOptions `hcl:"mount_options,block"`

@@ -165,14 +165,26 @@ func (e *Extractor) Finish() error {
 // the owner of its parent. If a file server chooses the owner, whoever may write to the parent may
 // write to it too. A name that exists is left as it is.
 func MakeDirs(root *os.Root, name string) error {
-	return fstree.AsOwnerIn(root, name, func() error { return makeDirs(root, name) })
+	return fstree.AsOwnerIn(root, name, func() error { return makeDirs(root, name, nil) })
 }
 
-func makeDirs(root *os.Root, name string) error {
+// MakeDirsLikeRoot is like [MakeDirs], but each new directory gets the mode and the group of root.
+func MakeDirsLikeRoot(root *os.Root, name string) error {
+	return fstree.AsOwnerIn(root, name, func() error {
+		top, err := root.Stat(".")
+		if err != nil {
+			return err
+		}
+		return makeDirs(root, name, top)
+	})
+}
+
+// makeDirs takes the mode and the group from model, unless that is nil.
+func makeDirs(root *os.Root, name string, model fs.FileInfo) error {
 	if _, err := root.Stat(name); !errors.Is(err, fs.ErrNotExist) || name == "." {
 		return err
 	}
-	if err := makeDirs(root, path.Dir(name)); err != nil {
+	if err := makeDirs(root, path.Dir(name), model); err != nil {
 		return err
 	}
 	parent, err := root.Stat(path.Dir(name))
@@ -192,6 +204,9 @@ func makeDirs(root *os.Root, name string) error {
 	mode, owner := fs.FileMode(0o755), fstree.OwnerOf(parent)
 	if created, err := dir.Stat(); err == nil && fstree.OwnerOf(created).UID != os.Geteuid() && fstree.ProtocolOf(root.Name()) == fstree.NFS {
 		mode |= parent.Mode().Perm()
+	}
+	if model != nil {
+		mode, owner.GID = model.Mode(), fstree.OwnerOf(model).GID
 	}
 	_ = dir.Chown(owner.UID, owner.GID) // fails without root, and on NFS with root_squash
 	return dir.Chmod(mode)              // override the umask
