@@ -32,6 +32,6 @@ type AliasPort struct {
 	// Protocol is the port's protocol.
 	Protocol string `hcl:"protocol" enum:"tcp udp" default:"tcp"`
 	// NodePorts are ports on which all client nodes accept connections for this port, and balance them
-	// over the alias's allocations.
+	// over the alias's allocations that have the node port.
 	NodePorts []int `hcl:"node_ports"`
 }

@@ -26,6 +26,8 @@ type Catalog struct {
 	all         []CatalogEndpoint // endpoints of nodes that are not gone, ordered by node
 	datacenters map[string][]ID   // the sorted nodes, by lowercase datacenter
 	networks    map[NetworkName][]CatalogNetworkEndpoint
+	domains     map[NetworkDomain][]string // the namespaces in each
+	nodePorts   []CatalogNetworkEndpoint
 	withoutVIPs *Catalog // the catalog that WithVIPs was called on; nil in any other
 }
 

@@ -406,6 +406,9 @@ func (a *Allocation) addAllocEnv(e environment, n *Node, task string) {
 	if n != nil {
 		e.set("DC", n.Datacenter)
 	}
+	if address := a.ownAddress(n); address != "" {
+		e.set("ALLOC_IP", address)
+	}
 	own, others := a.portsFor(task)
 	for _, port := range slices.Concat(others, own) {
 		label, ip := sanitizeEnvName(port.Label), port.address(n)

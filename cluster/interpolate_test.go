@@ -131,7 +131,7 @@ func TestTaskEnvironment(t *testing.T) {
 	env := a.TaskScope(n, "server", TaskDirs{Alloc: "/a", Local: "/l", Secrets: "/s"}).Env()
 	want := map[string]string{
 		"ALLOC_DIR": "/a", "TASK_DIR": "/l", "SECRETS_DIR": "/s", "UNIX_ADDR": "unix:///s/api.sock", "CPU_LIMIT": "100", "MEMORY_LIMIT": "300",
-		"ALLOC_ID": a.ID.String(), "SHORT_ALLOC_ID": "ab010000", "ALLOC_NAME": "shop.web[3]", "ALLOC_INDEX": "3",
+		"ALLOC_ID": a.ID.String(), "SHORT_ALLOC_ID": "ab010000", "ALLOC_NAME": "shop.web[3]", "ALLOC_INDEX": "3", "ALLOC_IP": n.Address(),
 		"TASK_NAME": "server", "GROUP_NAME": "web", "JOB_ID": "shop", "JOB_NAME": "Shop", "NAMESPACE": "default", "REGION": "global", "DC": "dc1",
 		"IP_http": "10.0.0.4", "HOST_IP_http": "10.0.0.4", "PORT_http": "80", "ALLOC_PORT_http": "80", "HOST_PORT_http": "20001",
 		"ADDR_http": "10.0.0.4:20001", "HOST_ADDR_http": "10.0.0.4:20001",

@@ -83,6 +83,8 @@ func (g *TaskGroup) level2Feature() string {
 		return "labels in a group"
 	case g.NetworkPolicy != nil:
 		return "network_policy"
+	case slices.ContainsFunc(g.Services, Service.usesAllocIP):
+		return "NOMAD_ALLOC_IP"
 	case len(g.ScratchVolumes) > 0:
 		return "a scratch block"
 	case g.Ordered:
@@ -118,6 +120,8 @@ func (t *Task) level2Feature() string {
 		return "pre_stop"
 	case t.StartupProbe != nil || t.ReadinessProbe != nil || t.LivenessProbe != nil:
 		return "a probe"
+	case t.usesAllocIP():
+		return "NOMAD_ALLOC_IP"
 	case t.GracePeriod != 0:
 		return "grace_period"
 	case t.Lifecycle != nil && t.Lifecycle.Order != 0:

@@ -11,6 +11,10 @@ import (
 // NetworkName identifies a named network. Name is lowercase.
 type NetworkName struct{ Namespace, Name string }
 
+// NetworkDomain identifies the networks of all namespaces that have one name and domain. Both are
+// lowercase.
+type NetworkDomain struct{ Name, Domain string }
+
 // NetworkAlias is a lowercase host name in a named network.
 type NetworkAlias struct {
 	Network NetworkName
@@ -47,12 +51,20 @@ type NetworkEndpoint struct {
 	Readiness NetworkReadiness `json:"r,omitzero"`
 	DNSRR     bool             `json:"d,omitzero"` // its aliases resolve to the addresses of members
 	Fixed     netip.Addr       `json:"f,omitzero"` // its fixed IPv4 address in this network, if it has one
+	Domain    string           `json:"o,omitzero"` // lowercase; see NetworkAttachment.Domain
+	Stopping  bool             `json:"s,omitzero"` // the servers have asked it to stop
+
+	// NumLabels is the number of the group's labels. Labels has fewer while some have not arrived.
+	NumLabels int               `json:"c,omitzero"`
+	Labels    map[string]string `json:"-"`
+	Blocks    []PublishedAlias  `json:"-"` // sorted by name
+	Targets   map[string]string `json:"-"` // see TaskGroup.AliasTargets; known only on its own node
 }
 
 // NetworkName returns the endpoint's network.
 func (e *NetworkEndpoint) NetworkName() NetworkName { return NetworkName{e.Namespace, e.Network} }
 
-// Attachments returns the group's named networks in the job's order, with lowercase names and
+// Attachments returns the group's named networks in the job's order, with lowercase names and domains, and
 // lowercase, sorted and distinct aliases.
 func (g *TaskGroup) Attachments() (all []NetworkAttachment) {
 	if g.networkMode() != NetworkBridge {
@@ -65,6 +77,7 @@ func (g *TaskGroup) Attachments() (all []NetworkAttachment) {
 		}
 		slices.Sort(aliases)
 		a.Name, a.Aliases = lowerASCII(a.Name), slices.Compact(aliases)
+		a.Domain, a.Subdomain = lowerASCII(a.Domain), lowerASCII(a.Subdomain)
 		all = append(all, a)
 	}
 	return all
@@ -80,6 +93,9 @@ func (a NetworkAttachment) FixedAddress() netip.Addr {
 
 // HasAliases reports whether other allocations can reach the group by an alias or a fixed address.
 func (g *TaskGroup) HasAliases() bool {
+	if slices.ContainsFunc(g.Aliases, func(a Alias) bool { return a.Target == "" }) {
+		return true
+	}
 	return len(g.Networks) > 0 && slices.ContainsFunc(g.Networks[0].Attachments, func(a NetworkAttachment) bool { return len(a.Aliases) > 0 || a.IPv4Address != "" })
 }
 
@@ -112,16 +128,29 @@ func (c *Catalog) NetworkEndpoints(name NetworkName) []CatalogNetworkEndpoint {
 	return c.networks[name]
 }
 
+// DomainNamespaces returns the namespaces that have a member in the domain.
+func (c *Catalog) DomainNamespaces(domain NetworkDomain) []string { return c.domains[domain] }
+
+// NodePortEndpoints returns the members of named networks that have a node port.
+func (c *Catalog) NodePortEndpoints() []CatalogNetworkEndpoint { return c.nodePorts }
+
 func (c *Catalog) addNetworkEndpoints(m *Member, vis visibility) {
 	if vis == nodeGone {
 		return
 	}
 	for i := range m.NetworkEndpoints {
 		if c.networks == nil {
-			c.networks = map[NetworkName][]CatalogNetworkEndpoint{}
+			c.networks, c.domains = map[NetworkName][]CatalogNetworkEndpoint{}, map[NetworkDomain][]string{}
 		}
 		e := &m.NetworkEndpoints[i]
-		c.networks[e.NetworkName()] = append(c.networks[e.NetworkName()], CatalogNetworkEndpoint{e, m.Node, vis == nodeSuspect})
+		member := CatalogNetworkEndpoint{e, m.Node, vis == nodeSuspect}
+		c.networks[e.NetworkName()] = append(c.networks[e.NetworkName()], member)
+		if domain := (NetworkDomain{e.Network, e.Domain}); e.Domain != "" && !slices.Contains(c.domains[domain], e.Namespace) {
+			c.domains[domain] = append(c.domains[domain], e.Namespace)
+		}
+		if slices.ContainsFunc(e.Blocks, func(a PublishedAlias) bool { return len(a.NodePorts()) > 0 }) {
+			c.nodePorts = append(c.nodePorts, member)
+		}
 	}
 }
 
@@ -129,11 +158,12 @@ func (c *Catalog) addNetworkEndpoints(m *Member, vis visibility) {
 // do not fit in one part is repeated with the remaining ones.
 func encodeNetworkEndpoints(pieces map[pieceKey][]byte, endpoints []NetworkEndpoint) {
 	for _, e := range endpoints {
+		encodeNetworkDetails(pieces, &e)
 		aliases := e.Aliases
 		part := recordPart{Alloc: e.Alloc, Namespace: e.Namespace, Network: &e}
 		e.Aliases = nil
 		widest := e // so that part boundaries do not depend on readiness
-		widest.Readiness = NetworkReady
+		widest.Readiness, widest.Stopping = NetworkReady, true
 		room := MaxRecordPart - len(encodePart(recordPart{Alloc: e.Alloc, Namespace: e.Namespace, Network: &widest})) - len(`,"l":[]`)
 		for piece := 0; piece == 0 || len(aliases) > 0; piece++ {
 			n := 0
@@ -148,14 +178,15 @@ func encodeNetworkEndpoints(pieces map[pieceKey][]byte, endpoints []NetworkEndpo
 	}
 }
 
+func compareNetworkEndpoints(a, b NetworkEndpoint) int {
+	return cmp.Or(a.Alloc.Compare(b.Alloc), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Network, b.Network))
+}
+
 // mergeNetworkEndpoints sorts decoded endpoints and joins those that were split over several parts.
 func mergeNetworkEndpoints(all []NetworkEndpoint) (merged []NetworkEndpoint) {
-	compare := func(a, b NetworkEndpoint) int {
-		return cmp.Or(a.Alloc.Compare(b.Alloc), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Network, b.Network))
-	}
-	slices.SortStableFunc(all, compare)
+	slices.SortStableFunc(all, compareNetworkEndpoints)
 	for _, e := range all {
-		if last := len(merged) - 1; last >= 0 && compare(merged[last], e) == 0 {
+		if last := len(merged) - 1; last >= 0 && compareNetworkEndpoints(merged[last], e) == 0 {
 			merged[last].Aliases = append(merged[last].Aliases, e.Aliases...)
 		} else {
 			merged = append(merged, e)

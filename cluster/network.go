@@ -16,6 +16,9 @@ const (
 // AttributeNetworks marks nodes that support network namespaces for allocations, and host networks.
 const AttributeNetworks = "cluster.networks"
 
+// AttributeNftables is "false" on a node that supports bridge networks but whose kernel lacks nftables.
+const AttributeNftables = "cluster.nftables"
+
 // NoNetworks is the placement failure reason for a node without AttributeNetworks.
 const NoNetworks = "gives instances no network of their own"
 

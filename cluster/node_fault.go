@@ -24,6 +24,7 @@ const (
 	FaultRaftDataLost  NodeFaultKind = "raft-lost" // the server waits to rejoin
 	FaultBackupFailed  NodeFaultKind = "backup-failed"
 	FaultBackupOverdue NodeFaultKind = "backup-overdue"
+	FaultNodePort      NodeFaultKind = "node-port" // the node does not accept some node ports
 )
 
 // The kinds of faults that `cluster doctor` and `cluster ingress status` also find.

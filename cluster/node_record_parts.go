@@ -61,6 +61,7 @@ type recordPart struct {
 	Endpoints []partEndpoint   `json:"e,omitempty"`
 	Down      idList           `json:"d,omitempty"`
 	Network   *NetworkEndpoint `json:"w,omitempty"`
+	Details   *networkDetails  `json:"x,omitempty"`
 	Fault     *NodeFault       `json:"f,omitempty"`
 }
 
@@ -264,6 +265,7 @@ func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 	r.Node, r.Address = node, r.Address.Unmap().WithZone("")
 	r.Down = head.Down.ids()
 	var more []Endpoint
+	var details []recordPart
 	for i, data := range parts[1:] {
 		if len(data) == 0 {
 			continue
@@ -281,6 +283,9 @@ func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 			e.Addresses = slices.DeleteFunc(e.Addresses, func(a netip.Addr) bool { return !a.IsValid() })
 			r.NetworkEndpoints = append(r.NetworkEndpoints, *e)
 		}
+		if part.Details != nil {
+			details = append(details, recordPart{Alloc: part.Alloc, Namespace: cmp.Or(part.Namespace, DefaultNamespace), Details: part.Details})
+		}
 		for _, e := range part.Endpoints {
 			if e.More {
 				more = append(more, part.expand(e))
@@ -295,6 +300,7 @@ func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 	slices.SortStableFunc(r.Endpoints, compareEndpoints)
 	addTags(r.Endpoints, more)
 	r.NetworkEndpoints = mergeNetworkEndpoints(r.NetworkEndpoints)
+	addNetworkDetails(r.NetworkEndpoints, details)
 	slices.SortFunc(r.Down, ID.Compare)
 	if r.Down = slices.Compact(r.Down); len(r.Down) == 0 {
 		r.Down = nil

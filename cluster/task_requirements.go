@@ -153,6 +153,9 @@ func (g *TaskGroup) Requirements() []Requirement {
 		if g.OwnNetwork() {
 			list.add("network", "", checkJoinsNetworks)
 		}
+		if i == 0 && g.needsNftables() {
+			list.add("network", "", checkNftables)
+		}
 		for _, m := range when(i == 0, g.Macvlans()) {
 			list.add("network", m.Parent, checkMacvlanParent)
 			list.add("network", m.Parent, checkMacvlanAllowed)
@@ -226,6 +229,17 @@ func checkJoinsNetworks(_ string, d nodeDriver) optionProblem {
 	return when(d.attribute(AttributeJoinsNetworks) == "false", newOptionProblem(
 		"the driver cannot join the group's network, as with a rootless or remote Docker Engine",
 		"use a node on which it runs as root, or remove mode from the network block"))
+}
+
+func (g *TaskGroup) needsNftables() bool {
+	hasDomain := func(a NetworkAttachment) bool { return a.Domain != "" }
+	return g.NetworkPolicy != nil || len(g.Aliases) > 0 || len(g.Networks) > 0 && slices.ContainsFunc(g.Networks[0].Attachments, hasDomain)
+}
+
+func checkNftables(_ string, d nodeDriver) optionProblem {
+	return when(d.node.Attributes[AttributeNftables] == "false", newOptionProblem(
+		"network policies, alias blocks and domains need nftables, which the kernel lacks",
+		"load the modules nf_tables, nft_nat and nft_masq on a node, and restart its agent"))
 }
 
 // checkCapability has the same remedy for all capabilities that the group adds.

@@ -60,6 +60,8 @@ type validator struct {
 	job                *Job
 	problems, warnings Problems
 	signals            Problems // the warnings about unknown signals
+
+	nodePorts map[TransportPort]string // the alias of each node port so far
 }
 
 // check adds a problem unless ok.

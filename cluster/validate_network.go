@@ -30,6 +30,10 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 		maps.Copy(all, ports.labels)
 	}
 	v.attachments(at, g)
+	v.domains(at, g)
+	v.groupLabels(at, g)
+	v.groupPolicy(at, g)
+	v.aliasBlocks(at, g)
 	v.macvlans(at, g)
 	v.unpublishedPorts(at, g)
 	v.unusedNetworkSettings(at, g)

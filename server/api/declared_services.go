@@ -22,6 +22,8 @@ type SelfDeclaredServicesResponse struct {
 	Names   []cluster.ServiceName  `json:",omitempty"` // the services that get a virtual IP
 	Scope   *cluster.ServiceScope  `json:",omitempty"`
 	Aliases []cluster.NetworkAlias `json:",omitempty"` // the aliases in named networks
+	// AliasBlocks are the alias blocks of all groups, those of older jobs first.
+	AliasBlocks []cluster.DeclaredAliasBlock `json:",omitempty"`
 }
 
 // DeclaredServices returns the service names in registered jobs. It blocks until they may have

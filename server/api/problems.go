@@ -29,6 +29,7 @@ const (
 	ProblemTunnelDown          ProblemCode = "tunnel-down"
 	ProblemNodeUnreachable     ProblemCode = "node-unreachable"
 	ProblemIngressUnavailable  ProblemCode = "ingress-unavailable"
+	ProblemNodePort            ProblemCode = "node-port-unavailable"
 	ProblemVirtualIP           ProblemCode = "virtual-ip-unavailable"
 	ProblemResolverFailing     ProblemCode = "resolver-failing"
 	ProblemClockSkew           ProblemCode = "clock-skew"

@@ -28,7 +28,7 @@ func (h *apiHandler) declaredServiceEndpoints() map[api.Route]endpoint {
 			return readResult{declaredServicesKeys(), func(api.Meta) (any, error) {
 				response, err := cache.get(sn, epoch)
 				if response.Digest == r.query.Get("digest") {
-					response.Names, response.Scope, response.Aliases = nil, nil, nil
+					response.Names, response.Scope, response.Aliases, response.AliasBlocks = nil, nil, nil, nil
 				}
 				return response, err
 			}}, nil
@@ -57,10 +57,15 @@ func (c *declaredServicesCache) get(sn *state.Snapshot, epoch uint64) (api.SelfD
 		return c.last, nil
 	}
 	next := api.SelfDeclaredServicesResponse{Scope: &cluster.ServiceScope{Restricted: acl.ServicesRestricted(sn)}}
-	for job := range sn.Jobs(cluster.AllNamespaces, "") {
+	jobs := slices.Collect(sn.Jobs(cluster.AllNamespaces, ""))
+	for _, job := range jobs {
 		next.Names = append(next.Names, job.DeclaredServices()...)
 		next.Aliases = append(next.Aliases, job.DeclaredAliases()...)
 		next.Scope.Declare(job)
+	}
+	slices.SortStableFunc(jobs, func(a, b *cluster.Job) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	for _, job := range jobs {
+		next.AliasBlocks = append(next.AliasBlocks, job.DeclaredAliasBlocks()...)
 	}
 	slices.SortFunc(next.Names, func(a, b cluster.ServiceName) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service))

@@ -49,7 +49,7 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskProble
 	found.Odd = slices.Concat(found.Odd, joblint.MissingDrivers(sn, job), joblint.UnrunnableOptions(sn, job), joblint.MissingVolumes(sn, job),
 		joblint.MissingAllowance(sn, job), joblint.MissingDefaultCaps(sn, job),
 		joblint.LocalMultiNodeVolumes(sn, job), joblint.ReadOnlyShares(sn, job),
-		joblint.NoFailover(sn, job), joblint.MissingNetworks(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
+		joblint.NoFailover(sn, job), joblint.MissingNetworks(sn, job), joblint.UnavailableNodePorts(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
 	if len(found.Wrong)+len(found.Later) == 0 {
 		return found
 	}
@@ -93,7 +93,7 @@ func (h *apiHandler) admitTasks(sn *state.Snapshot, job *cluster.Job) (warnings 
 			return nil, cluster.Errorf(cluster.CodeRejected, "register job %q: its tasks use %s, which all servers must support: %w", job.ID, newerFeature(job), err)
 		}
 	}
-	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job)); err != nil {
+	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job), checkNodePorts(sn, job)); err != nil {
 		return nil, err
 	}
 	found := h.checkTasks(sn, job)

@@ -88,7 +88,7 @@ func (h *apiHandler) admitPlannedJob(r *request, sn *state.Snapshot, job *cluste
 	if err := sn.Admits(job); err != nil {
 		return nil, admissionError(sn, job, err)
 	}
-	return kept, cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job), h.admitHostAccess(r, sn, job))
+	return kept, cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job), checkNodePorts(sn, job), h.admitHostAccess(r, sn, job))
 }
 
 // previewJob runs the scheduler for the job.

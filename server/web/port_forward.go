@@ -62,7 +62,10 @@ func matchGroups(sn *state.Snapshot, namespace string, name api.ForwardName) (gr
 		return false
 	}
 	hasAlias := func(job *cluster.Job, g *cluster.TaskGroup) bool {
-		return !job.Stop && slices.ContainsFunc(g.Attachments(), func(a cluster.NetworkAttachment) bool { return slices.Contains(a.Aliases, strings.ToLower(name.Name)) })
+		return !job.Stop && slices.ContainsFunc(g.Attachments(), func(a cluster.NetworkAttachment) bool {
+			isNamed := func(block cluster.PublishedAlias) bool { return strings.EqualFold(block.Name, name.Name) }
+			return slices.Contains(a.Aliases, strings.ToLower(name.Name)) || slices.ContainsFunc(g.PublishedAliases(a.Name), isNamed)
+		})
 	}
 	if !name.Job && collect(offers) {
 		return groups, true

@@ -24,6 +24,8 @@ var hostProblems = map[cluster.NodeFaultKind]api.Problem{
 		Remedy: "Fix the cause, or change ingress.address in the agents' configuration", Command: "cluster ingress status"},
 	cluster.FaultTunnel: {Code: api.ProblemTunnelDown, Title: "The WireGuard tunnel of node %s cannot be set up",
 		Remedy: "Fix the cause, and test the network again", Command: "cluster doctor network"},
+	cluster.FaultNodePort: {Code: api.ProblemNodePort, Title: "Node %s does not accept all node ports",
+		Remedy: "Free the port on the node, or change node_ports in the job. The node then opens it by itself"},
 	cluster.FaultResolver: {Code: api.ProblemResolverFailing, Title: "Tasks on node %s cannot resolve external names",
 		Remedy: "Correct the host's /etc/resolv.conf, or allow UDP port 53 to its resolvers"},
 	cluster.FaultClock: {Code: api.ProblemClockSkew, Title: "The clock of node %s differs from the servers' clocks",

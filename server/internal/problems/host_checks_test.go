@@ -25,6 +25,7 @@ func TestEachHostFaultIsAProblem(t *testing.T) {
 		cluster.FaultAPICertificate:  "certificate-expiring critical: The API certificate of node b",
 		cluster.FaultVolumes:         "volume-unavailable critical: Node b cannot use a volume",
 		cluster.FaultSlowDisk:        "disk-slow critical: The disk of server b",
+		cluster.FaultNodePort:        "node-port-unavailable critical: Node b does not accept",
 	} {
 		c := newTestCluster(t)
 		c.setFaults(nodeB, cluster.NodeFault{Kind: kind, Critical: true, Text: "the cause"})

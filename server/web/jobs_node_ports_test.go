@@ -1,0 +1,38 @@
+package web
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestNodePortBelongsToOneAlias(t *testing.T) {
+	w := newTestAPI(t)
+	node := newNode(otherID, "two")
+	node.Attributes = map[string]string{cluster.AttributeNetworks: "1", cluster.AttributeIngressPorts: "443/tcp"}
+	if err := w.Register(context.Background(), node); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		job, alias, port string
+		refused          bool
+		want             string
+	}{
+		{"web", "web", "30080", false, ""},
+		{"web", "renamed", "30080", false, ""},
+		{"canary", "renamed", "30080", false, ""},
+		{"blog", "blog", "30080", true, `node port 30080/tcp of alias \"blog\" already belongs to alias \"renamed\" of job \"canary\"`},
+		{"blog", "blog", "443", false, `will not work on node two, where it is taken by its ingress`},
+	} {
+		body := `{"Job": {"ID": "` + c.job + `", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "bridge", "Attachments": [{"Name": "shop"}]}],
+			"Aliases": [{"Name": "` + c.alias + `", "Ports": [{"Port": 80, "NodePorts": [` + c.port + `]}]}],
+			"Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "true"}}]}]}}`
+		for _, path := range []string{"/v1/job/" + c.job + "/plan", "/v1/job/" + c.job} {
+			if got := w.do("PUT", path, body); (got.status != 200) != c.refused || !strings.Contains(strings.ReplaceAll(got.body, `\"`, `"`), strings.ReplaceAll(c.want, `\"`, `"`)) {
+				t.Errorf("%s with alias %s: %d %s, want %q", path, c.alias, got.status, got.body, c.want)
+			}
+		}
+	}
+}
