@@ -55,9 +55,10 @@ func (di *DiagnosisInput) hasDeployed(g *TaskGroup) bool {
 // deadlineCause returns the cause for a slot of a group whose deadline passed at the given time. It
 // returns nil if the slot's allocation a, which can be nil, completed or failed permanently before.
 func (di *DiagnosisInput) deadlineCause(g *TaskGroup, a *Allocation, at int64) *Cause {
+	const remedy = "raise the group's deadline or its parallelism, and run the job again"
 	c := &Cause{Code: CauseDeadlineExceeded, TaskGroup: g.Name, Since: at,
 		Text:     fmt.Sprintf("group %q did not finish within its deadline of %s, so no more allocations are started", g.Name, g.Deadline),
-		Remedies: []Remedy{{"", "raise the group's deadline or its parallelism, and run the job again"}}}
+		Remedies: []Remedy{{"", di.advice(remedy, remedy, "raise activeDeadlineSeconds or parallelism in the manifest, and apply it again")}}}
 	if a == nil {
 		return c
 	}

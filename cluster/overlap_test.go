@@ -23,6 +23,10 @@ func TestOverlap(t *testing.T) {
 			g.Volumes = map[string]*VolumeRequest{"data": {ReadOnly: true}}
 			g.Tasks[0].VolumeMounts = []VolumeMount{{Volume: "data"}}
 		}},
+		{"a scratch volume", "", func(g *TaskGroup, _ map[string]any) {
+			g.ScratchVolumes, g.Tasks[0].VolumeMounts = []ScratchVolume{{Name: "tmp"}}, []VolumeMount{{Volume: "tmp"}}
+		}},
+		{"ordered", "it is ordered", func(g *TaskGroup, _ map[string]any) { g.Ordered = true }},
 		{"a bind mount of task files", "", func(_ *TaskGroup, c map[string]any) {
 			c["volumes"] = []any{"local/nginx.conf:/etc/nginx.conf", "../alloc/data:/data", "${NOMAD_ALLOC_DIR}/x:/x"}
 		}},

@@ -3,12 +3,23 @@
 
 package cluster
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // UnblocksNextIndex reports whether the allocation of an ordered group is ready, so that the one with
-// the next index may start.
+// the next index may start. One that missed its healthy_deadline is ready once its probes and checks pass.
 func (a *Allocation) UnblocksNextIndex() bool {
-	return !a.ServerTerminal() && a.ClientStatus == ClientRunning && a.Health == HealthHealthy || a.RanToCompletion()
+	switch {
+	case !a.TasksReady():
+		return a.RanToCompletion()
+	case a.Health == HealthUnhealthy:
+		g := a.Group()
+		probed := slices.ContainsFunc(g.Tasks, func(t Task) bool { return t.ReadinessProbe != nil || t.StartupProbe != nil })
+		return probed && !g.HasManualHealth() && len(a.failingServices()) == 0
+	}
+	return a.Health == HealthHealthy
 }
 
 // GroupDeadline returns the time at which the group's deadline passes, in unix nanoseconds by the
