@@ -17,13 +17,13 @@ import (
 //	job TYPE key=value…          a version of job "web", with group "web" and task "app":
 //	                             count, version, stable=VERSION, check, to=PORT, every=CRON,
 //	                             datacenter, pool, where=TARGET=VALUE, memory, namespace, stop,
-//	                             unreplaced, prestart
+//	                             unreplaced, prestart, probes
 //	node NAME [STATUS|closed|draining]
 //	alloc NAME NODE STATUS key…  an allocation such as web[0]: healthy, unhealthy, passing, stop,
 //	                             canary, version=N, purged (of an earlier job with that name),
 //	                             ago=TIME, replaces=NODE, deployed, again=TIME, evicted[=JOB]
 //	task KEY=VALUE…              the last allocation's task: running, pending, dead, failed,
-//	                             restarts=N
+//	                             restarts=N, starting, unready
 //	event TYPE AGO [MESSAGE]     of that task; Terminated takes exit=N or oom, others oom MESSAGE
 //	eval STATUS GROUP [AGO] key… a placement failure: memory=REQUESTED/FREE, port=TEXT,
 //	                             reason=TEXT[; TEXT], datacenter=EMPTY, pool=EMPTY
@@ -231,6 +231,8 @@ func (s *diagnosisScenario) job(parts []string) {
 			j.Stop = true
 		case "prestart":
 			task.Lifecycle = &Lifecycle{Hook: HookPrestart}
+		case "probes":
+			task.StartupProbe, task.ReadinessProbe = &Probe{}, &Probe{}
 		case "unreplaced":
 			g.Disconnect = &DisconnectStrategy{Replace: false}
 		case "every":
@@ -326,6 +328,10 @@ func (s *diagnosisScenario) task(parts []string) {
 		switch key {
 		case "failed":
 			t.Failed = true
+		case "starting":
+			t.Starting = true
+		case "unready":
+			t.NotReady = true
 		case "restarts":
 			n, _ := strconv.Atoi(value)
 			t.Restarts = uint32(n)

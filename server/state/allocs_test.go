@@ -55,6 +55,17 @@ func TestTerminalAllocOnlyUpdatesTaskStates(t *testing.T) {
 	}
 }
 
+func TestProbeStateIsStored(t *testing.T) {
+	s, ids := storeWithAllocs(t)
+	for _, want := range []cluster.TaskState{{Starting: true, NotReady: true}, {NotReady: true}, {}} {
+		want.Name, want.State = "server", cluster.TaskRunning
+		s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{want}})
+		if got := restored(t, s.Store).Snapshot().Alloc(ids[0]).Task("server"); got.Starting != want.Starting || got.NotReady != want.NotReady {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
 func TestClientReportKeepsAllocModifyIndex(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	placed := s.index
