@@ -86,6 +86,7 @@ func (a *agent) openClient() error {
 		Attributes: a.attributes(),
 		Drivers:    a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
 		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: a.logger,
+		MaxGracePeriod:  c.Client.MaxGracePeriod,
 		StopPolicies:    stopPoliciesOf(a.supervisor),
 		BootID:          os.Getenv(envBootID),
 		Volumes:         hostVolumes(&c),

@@ -195,8 +195,11 @@ type Client struct {
 	MinDynamicPort int `hcl:"min_dynamic_port"`
 	// The highest dynamic port to assign to tasks.
 	MaxDynamicPort int `hcl:"max_dynamic_port"`
-	// The upper limit for the `kill_timeout` of tasks on this node.
+	// The upper limit for the `kill_timeout` of tasks on this node. If it is set, it also limits
+	// their `grace_period`.
 	MaxKillTimeout time.Duration `hcl:"max_kill_timeout"`
+	// MaxGracePeriod is MaxKillTimeout if a file sets that, and otherwise 0 for no limit.
+	MaxGracePeriod time.Duration
 	// The interval between garbage collection runs, which remove the directories of finished
 	// allocations.
 	GCInterval time.Duration `hcl:"gc_interval"`

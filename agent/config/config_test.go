@@ -118,7 +118,7 @@ disable_update_check = true
 		t.Errorf("docker plugin config = %v, want %v", want.Plugins.Docker.Config, docker)
 	}
 	c := want.Client
-	if !maps.Equal(c.Meta, map[string]string{"rack": "r1", "quoted.key": "7", "zone": "z"}) || c.MaxKillTimeout != time.Minute ||
+	if !maps.Equal(c.Meta, map[string]string{"rack": "r1", "quoted.key": "7", "zone": "z"}) || c.MaxKillTimeout != time.Minute || c.MaxGracePeriod != time.Minute ||
 		c.Reserved != (Reserved{CPU: 500, MemoryMB: 256, DiskMB: 1024, ReservedPorts: "22,80-90"}) || c.CPUTotalCompute != 4000 || !want.Bootstrap {
 		t.Errorf("got %+v, want the settings of the file", want)
 	}

@@ -111,6 +111,9 @@ func (d *configDecoder) decodeStruct(v value, path string, target reflect.Value)
 			if err := d.decode(i.value, name, target.Field(field)); err != nil {
 				return err
 			}
+			if c, ok := target.Addr().Interface().(*Client); ok && i.key == "max_kill_timeout" && i.value.kind != nullValue {
+				c.MaxGracePeriod = c.MaxKillTimeout
+			}
 		case tag == "later":
 			d.warnings = append(d.warnings, Warning{i.pos.File, i.pos.Line, name + " is not supported yet and has no effect"})
 		case tag == "moot":

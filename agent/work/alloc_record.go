@@ -79,6 +79,8 @@ type taskRecord struct {
 	PrepareOnly bool `json:"Rehearsal,omitempty"`
 	// PostStart means that the post_start hooks of the running attempt have not succeeded yet.
 	PostStart bool `json:",omitempty"`
+	// ReportedUnready means that an event has reported the current failure of the readiness probe.
+	ReportedUnready bool `json:",omitempty"`
 }
 
 // stopReason is why a running task is stopped. A greater value overrides a smaller one.
@@ -101,6 +103,8 @@ type taskShutdown struct {
 	Cause string `json:",omitempty"`
 	// Counts means that the restart policy counts this restart as a failure.
 	Counts bool `json:",omitempty"`
+	// GraceEnd is when a grace_period that includes pre_stop hooks ends; 0 until they start.
+	GraceEnd int64 `json:",omitempty"`
 }
 
 // newAllocRecord returns the record of a newly received allocation.
@@ -188,7 +192,16 @@ func (r allocRecord) isWorkCompleted() bool {
 }
 
 // isUp reports whether the task is serving and has finished starting, so its services are registered.
-func (t taskRecord) isUp() bool { return t.isServing() && !t.PostStart }
+func (t taskRecord) isUp() bool { return t.isLaunched() && !t.Starting }
+
+// isLaunched reports whether the task is serving and its post_start hooks have succeeded.
+func (t taskRecord) isLaunched() bool { return t.isServing() && !t.PostStart }
+
+// endAttempt resets what describes a running attempt.
+func (t *taskRecord) endAttempt() {
+	t.Stage, t.Since = stageExited, 0
+	t.PostStart, t.Starting, t.NotReady, t.ReportedUnready = false, false, false, false
+}
 
 // isServing reports whether the task is running and not stopping.
 func (t taskRecord) isServing() bool { return t.Stage == stageRunning && t.Shutdown.Why == reasonNone }
@@ -270,6 +283,7 @@ func (r allocRecord) withSetupBlocked(reason string, now int64) allocRecord {
 func (r allocRecord) withStarted(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		t.Stage, t.State, t.Since = stageRunning, cluster.TaskRunning, now
+		t.Starting, t.NotReady = r.spec(i).StartupProbe != nil, r.spec(i).ReadinessProbe != nil
 		if t.PostStart = len(r.spec(i).PostStart) > 0; t.PostStart {
 			t.State = cluster.TaskPending
 		}
@@ -326,9 +340,10 @@ func (r allocRecord) withStartFailure(i int, kind cluster.EventType, failure clu
 // randomness.
 type stepInput struct {
 	desiredState
-	Now     int64
-	Jitter  float64       // 0..1
-	MaxKill time.Duration // upper limit for kill_timeout
+	Now      int64
+	Jitter   float64       // 0..1
+	MaxKill  time.Duration // upper limit for kill_timeout
+	MaxGrace time.Duration // upper limit for grace_period; 0 for none
 }
 
 // withExit records the exit of the i-th task. The restart decision is made here, once, and
@@ -342,10 +357,10 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 	ended = max(ended, min(r.Tasks[i].Since, at.Now))
 	stopping := r.lifecycle().stopReason(r.spec(i), at.desiredState) != reasonNone
 	return r.editTask(i, func(t *taskRecord) {
-		t.Stage, t.Since, t.PostStart = stageExited, 0, false
+		t.endAttempt()
 		reason, cause, counts := t.Shutdown.Why, t.Shutdown.Cause, t.Shutdown.Counts
 		if reason != reasonNone && t.Shutdown.KillAt == 0 && t.Shutdown.SignalAt <= at.Now { // it exited before the signal was recorded
-			t.addEvent(ended, cluster.EventKilling, killingDetails(r.spec(i).KillSignal, min(r.spec(i).KillTimeout, at.MaxKill)))
+			t.addEvent(ended, cluster.EventKilling, killingDetails(r.spec(i).KillSignal, stopTimeout(r.spec(i), at.MaxKill, at.MaxGrace)))
 		}
 		t.Shutdown = taskShutdown{}
 		t.addEvent(ended, cluster.EventTerminated, &cluster.EventDetails{ExitCode: exit.Code, Signal: exit.Signal,
@@ -477,8 +492,8 @@ func (r allocRecord) withRestartSignaled(i int, cause string, code cluster.Cause
 	})
 }
 
-// withCheckRestart begins a restart of the running i-th task for check_restart. It counts as a
-// failure.
+// withCheckRestart begins a restart of the running i-th task for check_restart or a probe. It counts
+// as a failure.
 func (r allocRecord) withCheckRestart(i int, cause string, now int64) allocRecord {
 	if !r.Tasks[i].isServing() {
 		return r
@@ -575,7 +590,8 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 		}
 		ran := t.Stage == stageStarting || t.Stage == stageRunning
 		reason := t.Shutdown.Why
-		t.Stage, t.Since, t.Shutdown = stageExited, 0, taskShutdown{}
+		t.endAttempt()
+		t.Shutdown = taskShutdown{}
 		t.Attempt++
 		if t.State == cluster.TaskDead || !ran {
 			return

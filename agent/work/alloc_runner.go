@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -51,18 +52,21 @@ type allocRunner struct {
 	failures         []int // consecutive failed actions, per task
 	cancelStart      []context.CancelFunc
 	cancelTaskAPI    []context.CancelFunc
-	shuttingDown     bool       // the node is shutting down and stops its tasks
-	needsResync      bool       // compare the servers' next copy of the allocation with the record
-	restoredAt       int64      // when the record was loaded from the journal; 0 once its state is confirmed
-	serial           int        // of the newest action
-	saveErr          error      // why the latest change could not be written
-	saveAt           int64      // when to retry the write
-	saving           chan error // delivers the result of the write in flight; nil without one
-	saveNext         durability // of the changes since that write began
+	cancelHooks      []context.CancelFunc // ends the hooks in progress
+	shuttingDown     bool                 // the node is shutting down and stops its tasks
+	exitBy           int64                // when grace periods end, while shuttingDown
+	needsResync      bool                 // compare the servers' next copy of the allocation with the record
+	restoredAt       int64                // when the record was loaded from the journal; 0 once its state is confirmed
+	serial           int                  // of the newest action
+	saveErr          error                // why the latest change could not be written
+	saveAt           int64                // when to retry the write
+	saving           chan error           // delivers the result of the write in flight; nil without one
+	saveNext         durability           // of the changes since that write began
 	force            forceState
 	healthAt         int64
 	reported         cluster.AllocUpdate
 	checkCancels     map[string]context.CancelFunc
+	probeCancels     map[string]context.CancelFunc
 	templateWatchers map[string]templateWatcher // by task name
 	rendered         map[string]*render.Result  // what each task was last started with
 	loopCtx          context.Context            // canceled when the loop exits; nil before it starts
@@ -70,7 +74,7 @@ type allocRunner struct {
 	goroutines       sync.WaitGroup
 
 	mu           sync.Mutex
-	checkResults map[string]cluster.CheckStatus // of active checks, by ID; guarded by mu
+	checkResults map[string]cluster.CheckStatus // of active checks and probes, by ID; guarded by mu
 }
 
 // durability is how a change of the record is persisted.
@@ -98,7 +102,9 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		failures:         make([]int, len(r.Tasks)),
 		cancelStart:      make([]context.CancelFunc, len(r.Tasks)),
 		cancelTaskAPI:    make([]context.CancelFunc, len(r.Tasks)),
+		cancelHooks:      make([]context.CancelFunc, len(r.Tasks)),
 		checkCancels:     map[string]context.CancelFunc{},
+		probeCancels:     map[string]context.CancelFunc{},
 		templateWatchers: map[string]templateWatcher{},
 		rendered:         map[string]*render.Result{},
 		checkResults:     map[string]cluster.CheckStatus{},
@@ -197,16 +203,18 @@ func (r *allocRunner) call(ctx context.Context, fn func() error) error {
 // event).
 func (r *allocRunner) advance(ctx context.Context) int64 {
 	for ctx.Err() == nil {
-		forceAt := r.syncForcedStop(ctx)
+		forceAt := earlier(r.syncForcedStop(ctx), r.limitGrace())
 		if r.saveErr != nil && r.saving == nil && r.saveAt <= now() {
 			r.save(persistSync)
 		}
 		timed, nextChange := r.rec.applyTimeLimits(now())
 		r.setRecord(timed, persistWrite)
 		r.syncChecks(ctx)
+		r.syncProbes(ctx)
+		r.syncHooks()
 		r.syncTemplateWatchers(ctx)
 		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.isUnsaved(), MaxKill: r.node.config.MaxKillTimeout,
-			NetworkOwners: r.node.networkOwners(r.rec)}
+			MaxGrace: r.node.config.MaxGracePeriod, NetworkOwners: r.node.networkOwners(r.rec)}
 		r.syncStopPolicies(ctx, state)
 		s := nextStep(r.desiredState(), state)
 		if s.Action != actWait {
@@ -244,7 +252,8 @@ func (r *allocRunner) desiredState() desiredState {
 }
 
 func (r *allocRunner) stepInput() stepInput {
-	return stepInput{desiredState: r.desiredState(), Now: now(), Jitter: rand.Float64(), MaxKill: r.node.config.MaxKillTimeout}
+	return stepInput{desiredState: r.desiredState(), Now: now(), Jitter: rand.Float64(),
+		MaxKill: r.node.config.MaxKillTimeout, MaxGrace: r.node.config.MaxGracePeriod}
 }
 
 // setRecord replaces the record. It updates the derived state and, if anything changed, publishes,
@@ -311,8 +320,12 @@ func (r *allocRunner) report() {
 	r.reported = update
 	ready := func(u cluster.AllocUpdate) bool { return (&cluster.Allocation{TaskStates: u.TaskStates}).Ready() }
 	urgent := before.ClientStatus != update.ClientStatus || before.Passing != update.Passing || before.Health != update.Health ||
-		ready(before) != ready(update)
+		ready(before) != ready(update) || !slices.EqualFunc(before.TaskStates, update.TaskStates, sameProbeState)
 	r.node.reporter.enqueue(update, urgent)
+}
+
+func sameProbeState(a, b cluster.TaskState) bool {
+	return a.Starting == b.Starting && a.NotReady == b.NotReady
 }
 
 // updateAlloc applies a new version of the allocation from the servers.
@@ -504,10 +517,16 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration) {
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
 	signal, log := r.rec.spec(i).KillSignal, r.log.With("task", r.rec.Tasks[i].Name)
-	left, name, preStop := timeout, "", r.preStopFunc(i, timeout)
+	r.setRecord(r.rec.withGraceBegun(i, timeout, now()), persistWrite)
+	shutdown := r.rec.Tasks[i].Shutdown
+	left, name, preStop := timeout, "", r.preStopFunc(ctx, i, shutdown.hookTime(timeout, now()))
 	r.runTaskOp(ctx, i, func() {
-		preStop(ctx)
+		if preStop(); ctx.Err() != nil { // the next agent runs the hooks again
+			return
+		}
 		start := now()
+		timeout = shutdown.signalTime(timeout, start)
+		left = timeout
 		for {
 			name = stopSignalName(ctx, d, id, signal)
 			r.thawForSignal(ctx, id)

@@ -146,11 +146,15 @@ func (r allocRecord) withCheckResult(id, result string) allocRecord {
 	return r
 }
 
-// passingServices returns one bit for each registered service whose checks make it discoverable.
+// passingServices returns one bit for each registered service whose checks make it discoverable. In a
+// group with probes, none is until the allocation is ready.
 func (r allocRecord) passingServices() uint64 {
 	var bits uint64
 	bit := 0
 	group := r.group()
+	if group.HasProbes() && !r.isReady() {
+		return 0
+	}
 	add := func(n int, owner string) {
 		for range n {
 			if bit < 64 && r.isServing(owner) {
@@ -210,13 +214,17 @@ func (c allocCheck) interpolated(a *cluster.Allocation, n *cluster.Node, dirs cl
 		&c.TLSServerName, &c.GRPCService} {
 		*field = scope.Interpolate(*field)
 	}
-	header := make(map[string][]string, len(c.Header))
-	for key, values := range c.Header {
-		header[key], _ = scope.InterpolateValue(values).([]string)
-	}
-	c.Header = header
+	c.Header = interpolateHeader(scope, c.Header)
 	ip, port := a.CheckedAt(&c.Check, c.owner, c.portLabel, n)
 	return c, net.JoinHostPort(ip, strconv.Itoa(port))
+}
+
+func interpolateHeader(scope cluster.Scope, header map[string][]string) map[string][]string {
+	resolved := make(map[string][]string, len(header))
+	for key, values := range header {
+		resolved[key], _ = scope.InterpolateValue(values).([]string)
+	}
+	return resolved
 }
 
 // allowsHealthy reports whether the allocation can be healthy while the check has this status.

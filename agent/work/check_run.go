@@ -184,7 +184,7 @@ func (r *allocRunner) storeCheckStatus(ctx context.Context, s cluster.CheckStatu
 }
 
 // checkStatuses returns the latest results of the active checks, omitting images without a health
-// check.
+// check, and the status of each probe whose task can still run.
 func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -192,6 +192,14 @@ func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
 	for id, s := range r.checkResults {
 		if s.Status != "" {
 			all[id] = s
+		}
+	}
+	rec := r.record()
+	for _, p := range rec.probes() {
+		if id := rec.probeID(p); rec.Tasks[p.task].State != cluster.TaskDead {
+			all[id] = rec.probeStatus(p, all[id])
+		} else {
+			delete(all, id)
 		}
 	}
 	return all

@@ -4,11 +4,13 @@ package work
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/agent/work/internal/render"
@@ -43,28 +45,36 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 		}
 	}
 	return func(ctx context.Context) (string, int, string) {
-		var output headBuffer
-		exit, err := p.exec(ctx, driver.ExecRequest{Command: command, Stdout: &output, Stderr: &output})
+		exit, output, err := p.runScript(ctx, command, c.Timeout)
 		switch {
-		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return cluster.CheckFailure, 0, fmt.Sprintf("nomad: %s timed out after %v", p.redactor.Text(command[0]), c.Timeout)
 		case err != nil:
 			return cluster.CheckFailure, 0, "nomad: " + err.Error()
-		}
-		status, ending := cluster.CheckFailure, fmt.Sprintf("exited with status %d", exit.Code)
-		switch {
 		case exit.Successful():
-			status, ending = cluster.CheckSuccess, "script ok"
-		case exit.Signal != 0:
-			ending = fmt.Sprintf("killed by signal %d", exit.Signal)
-		case exit.Code == 1 && !images:
-			status = cluster.CheckWarning
+			return cluster.CheckSuccess, 0, output
+		case exit.Signal == 0 && exit.Code == 1 && !images:
+			return cluster.CheckWarning, 0, output
 		}
-		if text := output.String(); text != "" {
-			return status, 0, text
-		}
-		return status, 0, "nomad: " + ending
+		return cluster.CheckFailure, 0, output
 	}
+}
+
+// runScript runs a check's command in the task. If it prints nothing, the output says how it exited.
+// timeout is that of ctx, for the error.
+func (s *taskSetup) runScript(ctx context.Context, command []string, timeout time.Duration) (driver.Exit, string, error) {
+	var output headBuffer
+	exit, err := s.exec(ctx, driver.ExecRequest{Command: command, Stdout: &output, Stderr: &output})
+	ending := fmt.Sprintf("exited with status %d", exit.Code)
+	switch {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return exit, "", fmt.Errorf("%s timed out after %v", s.redactor.Text(command[0]), timeout)
+	case err != nil:
+		return exit, "", err
+	case exit.Successful():
+		ending = "script ok"
+	case exit.Signal != 0:
+		ending = fmt.Sprintf("killed by signal %d", exit.Signal)
+	}
+	return exit, cmp.Or(output.String(), "nomad: "+ending), nil
 }
 
 // headBuffer keeps the first probe.MaxOutput bytes written to it. It is safe for concurrent use.

@@ -129,6 +129,7 @@ type Config struct {
 	Heartbeat      time.Duration // heartbeat interval; 0: 1 s
 	StopTasks      bool          // stop all tasks when Run ends; otherwise they keep running and are recovered
 	MaxKillTimeout time.Duration // upper limit for kill_timeout; 0: 30 s
+	MaxGracePeriod time.Duration // upper limit for grace_period; 0: none
 	GCInterval     time.Duration // garbage collection interval; 0: 1 minute
 	GCMaxAllocs    int           // finished allocations to keep on disk; 0: 50
 	GCDiskUsage    float64       // percent of AllocDir's disk above which finished allocations are removed; 0: 80

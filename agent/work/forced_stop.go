@@ -43,6 +43,7 @@ type forceInput struct {
 	UnhealthySince int64   // since when it is unhealthy on a failed disk, or 0
 	VolumeFenced   *string // why it has lost a replicated volume, or nil
 	MaxKill        time.Duration
+	MaxGrace       time.Duration
 	Now            int64
 }
 
@@ -66,7 +67,7 @@ func (r allocRecord) decideForcedStop(in forceInput) (stop forcedStop, at int64)
 	case stateful && (r.Alloc.ClientStatus == cluster.ClientLost || r.Orphan):
 		return stop, in.Now // its volume may have been restored elsewhere, so it must not confirm another write
 	case in.StoppingSince != 0:
-		return stop, in.StoppingSince + int64(r.gracefulStopTime(in.MaxKill, in.Node.DiskFailure == nil))
+		return stop, in.StoppingSince + int64(r.gracefulStopTime(in.MaxKill, in.MaxGrace, in.Node.DiskFailure == nil))
 	case stateful || r.Alloc.Job.IsSystem() || in.Node.DiskFailure == nil: // it waits for the disk
 		return stop, 0
 	case !in.Registered: // the replacement could be placed here again
@@ -94,14 +95,14 @@ func (r allocRecord) unkillableAt() (at int64) {
 
 // gracefulStopTime returns the longest time that stopping the tasks one after another may take.
 // canStart tells whether poststop tasks can still run.
-func (r allocRecord) gracefulStopTime(maxKill time.Duration, canStart bool) time.Duration {
+func (r allocRecord) gracefulStopTime(maxKill, maxGrace time.Duration, canStart bool) time.Duration {
 	if !canStart && !slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.Stage == stageRunning }) {
 		return 0
 	}
 	var delay, timeouts time.Duration
 	for i := range r.Tasks {
 		delay = max(delay, r.shutdownDelay(i, reasonStop))
-		timeouts += min(r.spec(i).KillTimeout, maxKill)
+		timeouts += stopTimeout(r.spec(i), maxKill, maxGrace)
 	}
 	return delay + timeouts + time.Second
 }
@@ -116,7 +117,7 @@ func (r allocRecord) needsTaskStart() bool {
 	return false
 }
 
-// isUnhealthy reports whether a check fails or, without checks, whether a process is blocked.
+// isUnhealthy reports whether a check or probe fails or, without any, whether a process is blocked.
 func (r *allocRunner) isUnhealthy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,6 +127,12 @@ func (r *allocRunner) isUnhealthy() bool {
 			return true
 		}
 		hasCheck = hasCheck || r.checkResults[c.id].Status != "" // "" for an image without a health check
+	}
+	for _, p := range r.rec.probes() {
+		if p.name == cluster.ReadinessProbe && r.rec.Tasks[p.task].ReportedUnready {
+			return true
+		}
+		hasCheck = hasCheck || p.name != cluster.StartupProbe
 	}
 	return !hasCheck && r.blockedOnDisk.Load()
 }
@@ -189,7 +196,8 @@ func (r *allocRunner) syncForcedStop(ctx context.Context) int64 {
 		f.stoppingSince = sinceWhen(r.rec.isStopping() || r.shuttingDown, f.stoppingSince)
 		f.unhealthySince = sinceWhen(self.DiskFailure != nil && r.isUnhealthy(), f.unhealthySince)
 		in := forceInput{Node: self, Registered: r.node.failureRegistered.Load(), StoppingSince: f.stoppingSince,
-			UnhealthySince: f.unhealthySince, VolumeFenced: r.volumeFenced.Load(), MaxKill: r.node.config.MaxKillTimeout, Now: now()}
+			UnhealthySince: f.unhealthySince, VolumeFenced: r.volumeFenced.Load(), MaxKill: r.node.config.MaxKillTimeout,
+			MaxGrace: r.node.config.MaxGracePeriod, Now: now()}
 		stop, at := r.rec.decideForcedStop(in)
 		if at == 0 || at > in.Now {
 			return at

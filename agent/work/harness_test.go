@@ -186,6 +186,7 @@ func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 		}
 		return cluster.CheckSuccess, 200, "ok"
 	}
+	n.node.probeTask = n.node.probe
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	go func() {

@@ -25,13 +25,16 @@ func (r allocRecord) healthCriteria() *cluster.MigrateStrategy {
 }
 
 // meetsHealthCriteria reports whether all long-running tasks are running and, unless only task
-// states count, all relevant checks pass.
+// states count, all readiness probes and relevant checks pass.
 func (r allocRecord) meetsHealthCriteria() bool {
 	if !r.isServing("") {
 		return r.isPaused()
 	}
 	if v := r.healthCriteria(); v == nil || v.HealthCheck == cluster.HealthCheckTaskStates {
 		return true
+	}
+	if !r.isReady() {
+		return false
 	}
 	for _, c := range r.checks() {
 		if i := slices.IndexFunc(r.Tasks, func(t taskRecord) bool { return t.Name == c.owner }); i >= 0 && r.hasCompleted(i) {

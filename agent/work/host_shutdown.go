@@ -14,7 +14,7 @@ type StopPolicies interface {
 	SetStopPolicy(ctx context.Context, id, signal string, gracePeriod time.Duration) error
 }
 
-// stopPolicy is the kill_signal and effective kill_timeout of one attempt of a task.
+// stopPolicy is the kill_signal and effective kill_timeout or grace_period of one attempt of a task.
 type stopPolicy struct {
 	attempt     int
 	signal      string

@@ -1,6 +1,7 @@
 package work
 
 import (
+	"math"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
@@ -11,7 +12,7 @@ import (
 //
 //	prestart → main tasks → poststart → work done → leader, other tasks, sidecars → poststop
 type lifecyclePhase struct {
-	prestartDone bool // every prestart task succeeded or, if a sidecar, is running
+	prestartDone bool // every prestart task succeeded or, if a sidecar, has started
 	mainStarted  bool // every main task is running or succeeded
 	workDone     bool // all tasks are dead, except sidecars and poststop tasks
 	leaderDead   bool
@@ -19,13 +20,16 @@ type lifecyclePhase struct {
 	mayHaveRun   bool // a task may have run
 	allGone      bool // all tasks except poststop tasks are dead and destroyed
 
+	startOrder int // the highest order of prestart tasks that may start
+	stopOrder  int // the highest order among the prestart sidecars that may be starting or running
+
 	// These report which kinds of task may be starting or running.
 
 	leaderActive, mainActive, workActive bool // work: neither a sidecar nor a poststop task
 }
 
 func (r allocRecord) lifecycle() lifecyclePhase {
-	c := lifecyclePhase{prestartDone: true, mainStarted: true, workDone: true, allGone: true, failed: r.hasFailed()}
+	c := lifecyclePhase{prestartDone: true, mainStarted: true, workDone: true, allGone: true, failed: r.hasFailed(), startOrder: math.MaxInt}
 	for i := range r.Tasks {
 		t, spec := &r.Tasks[i], r.spec(i)
 		hook := spec.Hook()
@@ -37,7 +41,12 @@ func (r allocRecord) lifecycle() lifecyclePhase {
 		c.mayHaveRun = c.mayHaveRun || t.Ran
 		c.allGone = c.allGone && dead && t.Stage == stageIdle
 		if hook == cluster.HookPrestart {
-			c.prestartDone = c.prestartDone && (spec.IsLongRunning() && (t.isUp() || t.Paused) || !spec.IsLongRunning() && succeeded)
+			if done := spec.IsLongRunning() && (t.isUp() || t.Paused) || !spec.IsLongRunning() && succeeded; !done {
+				c.prestartDone, c.startOrder = false, min(c.startOrder, spec.StartOrder())
+			}
+			if active && spec.IsLongRunning() {
+				c.stopOrder = max(c.stopOrder, spec.StartOrder())
+			}
 		}
 		if hook == "" {
 			c.mainStarted = c.mainStarted && (t.isUp() || t.Paused || succeeded)
@@ -58,7 +67,7 @@ func (r allocRecord) lifecycle() lifecyclePhase {
 func (p lifecyclePhase) canStart(t *cluster.Task) bool {
 	switch t.Hook() {
 	case cluster.HookPrestart:
-		return t.IsLongRunning() || !p.mainActive
+		return t.StartOrder() <= p.startOrder && (t.IsLongRunning() || !p.mainActive)
 	case cluster.HookPoststart:
 		return p.mainStarted
 	case cluster.HookPoststop:
@@ -73,7 +82,7 @@ func (p lifecyclePhase) canStop(t *cluster.Task) bool {
 	case t.Leads() || t.Hook() == cluster.HookPoststop:
 		return true
 	case t.Hook() != "" && t.IsLongRunning():
-		return !p.workActive
+		return !p.workActive && (t.Hook() != cluster.HookPrestart || t.StartOrder() >= p.stopOrder)
 	}
 	return !p.leaderActive
 }
@@ -97,16 +106,22 @@ func (p lifecyclePhase) stopReason(t *cluster.Task, w desiredState) stopReason {
 // dependsOnPrestart reports whether the i-th task may need the output of a prestart task. Until
 // that has run, a missing file is not an error.
 func (r allocRecord) dependsOnPrestart(i int) bool {
-	return r.spec(i).Hook() != cluster.HookPrestart && slices.ContainsFunc(r.group().Tasks, func(t cluster.Task) bool {
-		return t.Hook() == cluster.HookPrestart && !t.IsLongRunning()
+	spec := r.spec(i)
+	return slices.ContainsFunc(r.group().Tasks, func(t cluster.Task) bool {
+		return t.Hook() == cluster.HookPrestart && !t.IsLongRunning() && (spec.Hook() != cluster.HookPrestart || t.StartOrder() < spec.StartOrder())
 	})
 }
 
-// awaitsHealth reports whether the i-th task must not start, because it has wait_for_healthy and a check of
-// a main task does not pass. never means that the task has exited for which it waits.
+// awaitsHealth reports whether the i-th task must not start, because it has wait_for_healthy and a check or
+// readiness probe of a main task does not pass. never means that the task has exited for which it waits.
 func (r allocRecord) awaitsHealth(i int) (waits, never bool) {
 	if l := r.spec(i).Lifecycle; l == nil || !l.WaitForHealthy {
 		return false, false
+	}
+	for _, p := range r.probes() {
+		if p.name == cluster.ReadinessProbe && r.spec(p.task).Lifecycle == nil && !r.passesProbe(p) {
+			waits, never = true, never || r.Tasks[p.task].State == cluster.TaskDead
+		}
 	}
 	for _, c := range r.checks() {
 		owner := slices.IndexFunc(r.Tasks, func(t taskRecord) bool { return t.Name == c.owner })

@@ -22,13 +22,13 @@ func (n *Node) NetworkReadiness(alloc cluster.ID) cluster.NetworkReadiness {
 
 func (r allocRecord) networkReadiness() cluster.NetworkReadiness {
 	group := r.group()
-	if group == nil || !group.HasAliases() || r.Alloc.ServerTerminal() || !slices.ContainsFunc(r.Tasks, taskRecord.isUp) {
+	if group == nil || !group.HasAliases() || r.Alloc.ServerTerminal() || !slices.ContainsFunc(r.Tasks, taskRecord.isLaunched) {
 		return cluster.NetworkClientOnly
 	}
-	if !r.isServing("") {
+	if !r.isReady() {
 		return cluster.NetworkRunning
 	}
-	checked := false
+	checked := group.HasReadinessProbe() || len(group.Aliases) > 0 // an alias block asks for the rules of Kubernetes
 	for _, c := range r.activeChecks() {
 		if !isDiscoverable(r.Checks[c.id]) && (c.serviceBit != noService || c.required) {
 			return cluster.NetworkRunning

@@ -45,7 +45,15 @@ func TestNetworkReadiness(t *testing.T) {
 		"check fails":           {withCheck(cluster.CheckFailure), cluster.NetworkRunning},
 		"container not healthy": {func(r *allocRecord) { r.group().Tasks[0].Driver = "docker" }, cluster.NetworkRunning},
 		"new replacement":       {func(r *allocRecord) { r.Alloc.Role = cluster.RoleSurge }, cluster.NetworkRunning},
-		"ready replacement":     {func(r *allocRecord) { r.Alloc.Role, r.Health = cluster.RoleSurge, cluster.HealthHealthy }, cluster.NetworkReady},
+		"startup probe":         {func(r *allocRecord) { r.Tasks[0].Starting = true }, cluster.NetworkRunning},
+		"readiness probe fails": {func(r *allocRecord) { r.Tasks[0].NotReady = true }, cluster.NetworkRunning},
+		"probed replacement": {func(r *allocRecord) {
+			r.Alloc.Role, r.group().Tasks[0].ReadinessProbe = cluster.RoleSurge, &cluster.Probe{}
+		}, cluster.NetworkReady},
+		"alias block": {func(r *allocRecord) {
+			r.Alloc.Role, r.group().Aliases = cluster.RoleSurge, []cluster.Alias{{Name: "db"}}
+		}, cluster.NetworkReady},
+		"ready replacement": {func(r *allocRecord) { r.Alloc.Role, r.Health = cluster.RoleSurge, cluster.HealthHealthy }, cluster.NetworkReady},
 	} {
 		job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "db", Tasks: []cluster.Task{{Name: "db"}},
 			Networks: []cluster.Network{{Mode: cluster.NetworkBridge, Attachments: []cluster.NetworkAttachment{{Name: "shop", Aliases: []string{"db"}}}}}}}}

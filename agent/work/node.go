@@ -51,6 +51,7 @@ type Node struct {
 	usageReads diskio.Queue // see allocDirUsage
 	reporter   *statusReporter
 	probe      func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
+	probeTask  func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
 	deps       *depwatch.Watcher
 	fetcher    *artifact.Fetcher
 	volumes    *nodevolumes.Manager
@@ -131,7 +132,7 @@ func Open(config Config) (*Node, error) {
 	}
 	config.Meta = meta.Meta
 	n := &Node{
-		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe.Run,
+		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe.Run, probeTask: probe.RunForTask,
 		fence:       fenceState{leased: make(chan struct{}), renewed: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
 	}

@@ -20,10 +20,11 @@ type desiredState struct {
 // allocState is the actual state of an allocation: its record and the operations in flight.
 type allocState struct {
 	allocRecord
-	Ops     []pendingOp // one per task
-	Now     int64
-	Unsaved bool          // the latest change of the record is not written
-	MaxKill time.Duration // upper limit for kill_timeout
+	Ops      []pendingOp // one per task
+	Now      int64
+	Unsaved  bool          // the latest change of the record is not written
+	MaxKill  time.Duration // upper limit for kill_timeout
+	MaxGrace time.Duration // upper limit for grace_period; 0 for none
 	// NetworkOwners maps tasks to the task whose container they need for their network, by index.
 	NetworkOwners map[int]int
 }
@@ -185,5 +186,7 @@ func (a allocState) nextRunningStep(w desiredState, c lifecyclePhase, i int) ste
 	return step{Action: actDestroy}
 }
 
-// killTimeout returns how long the i-th task has to exit after its kill signal.
-func (a allocState) killTimeout(i int) time.Duration { return min(a.spec(i).KillTimeout, a.MaxKill) }
+// killTimeout returns how long the i-th task has to stop; see stopTimeout.
+func (a allocState) killTimeout(i int) time.Duration {
+	return stopTimeout(a.spec(i), a.MaxKill, a.MaxGrace)
+}

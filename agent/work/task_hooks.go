@@ -1,4 +1,4 @@
-// This file runs a task's post_start and pre_stop hooks in its container. A hook that an agent restart
+// This file runs a task's post_start and pre_stop hooks. A hook that an agent restart
 // interrupts runs again, with those before it.
 
 package work
@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -26,12 +28,36 @@ func (r *allocRunner) runPostStart(ctx context.Context, i int) {
 	r.ops[i].InHook = true
 	r.setRecord(r.rec.withNotice(i, postStartNotice, "", now()), persistNone)
 	rec, given := r.rec, r.rendered[r.rec.Tasks[i].Name]
+	hooksCtx := r.hooksContext(ctx, i)
 	var err error
-	r.runAsync(ctx, func() { err = r.runHooks(ctx, &rec, i, given, "post_start", rec.spec(i).PostStart) }, func() {
+	r.runAsync(ctx, func() { err = r.runHooks(hooksCtx, &rec, i, given, "post_start", rec.spec(i).PostStart) }, func() {
 		if r.rec.Tasks[i].Attempt == rec.Tasks[i].Attempt {
 			r.setRecord(r.rec.withPostStartResult(i, err, now()), persistWrite)
 		}
 	})
+}
+
+// hooksContext returns the context for the next hooks of the i-th task; see syncHooks.
+func (r *allocRunner) hooksContext(ctx context.Context, i int) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	previous := r.cancelHooks[i] // post_start hooks may still be running
+	r.cancelHooks[i] = func() {
+		if previous != nil {
+			previous()
+		}
+		cancel()
+	}
+	return ctx
+}
+
+// syncHooks ends the hooks of the tasks that have exited, or are due to be killed.
+func (r *allocRunner) syncHooks() {
+	for i, cancel := range r.cancelHooks {
+		if t := &r.rec.Tasks[i]; cancel != nil && (t.Stage != stageRunning || t.Shutdown.KillAt != 0 && t.Shutdown.KillAt <= now()) {
+			cancel()
+			r.cancelHooks[i] = nil
+		}
+	}
 }
 
 // withPostStartResult lets the i-th task count as running, or restarts it by its restart policy.
@@ -53,13 +79,14 @@ func (r allocRecord) withPostStartResult(i int, err error, now int64) allocRecor
 
 // preStopFunc returns a function that runs the i-th task's pre_stop hooks within the timeout, outside the
 // loop. A fenced or forced stop has no time for them.
-func (r *allocRunner) preStopFunc(i int, timeout time.Duration) func(context.Context) {
+func (r *allocRunner) preStopFunc(ctx context.Context, i int, timeout time.Duration) func() {
 	rec, given := r.rec, r.rendered[r.rec.Tasks[i].Name]
-	return func(ctx context.Context) {
-		if len(rec.spec(i).PreStop) == 0 || timeout == 0 || rec.Fenced || rec.Forced != nil {
-			return
-		}
-		limited, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it has not finished within %s", timeout))
+	if len(rec.spec(i).PreStop) == 0 || timeout == 0 || rec.Fenced || rec.Forced != nil {
+		return func() {}
+	}
+	ctx = r.hooksContext(ctx, i)
+	return func() {
+		limited, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it has not finished within %s", timeout.Round(100*time.Millisecond)))
 		defer cancel()
 		r.thawForSignal(limited, taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt))
 		if err := r.runHooks(limited, &rec, i, given, "pre_stop", rec.spec(i).PreStop); err != nil && ctx.Err() == nil {
@@ -79,7 +106,17 @@ func (r *allocRunner) runHooks(ctx context.Context, rec *allocRecord, i int, giv
 		return fmt.Errorf("the %s hooks cannot run: %w", block, s.redactor.Err(err))
 	}
 	for k, hook := range hooks {
-		err := s.runHook(ctx, hook)
+		var err error
+		switch {
+		case hook.Sleep > 0:
+			if !timeutil.Sleep(ctx, hook.Sleep) {
+				err = context.Cause(ctx)
+			}
+		case hook.HTTPGet != "":
+			err = r.runHTTPHook(ctx, s, i, hook, block == "post_start")
+		default:
+			err = s.runHook(ctx, hook)
+		}
 		if err == nil {
 			continue
 		}
@@ -89,6 +126,32 @@ func (r *allocRunner) runHooks(ctx context.Context, rec *allocRecord, i int, giv
 		return fmt.Errorf("hook %s[%d] failed: %w", block, k, err)
 	}
 	return nil
+}
+
+// listenWait is how long a post_start hook retries a request that the task refuses.
+const listenWait = 10 * time.Second
+
+// runHTTPHook sends a hook's request to the i-th task. Any response is a success, as in Kubernetes. A task
+// that is starting may not listen yet.
+func (r *allocRunner) runHTTPHook(ctx context.Context, s *taskSetup, i int, hook cluster.TaskHook, starting bool) error {
+	protocol, port, path, _ := hook.HTTPTarget()
+	address, err := r.taskAddress(i, port)
+	if err != nil {
+		return err
+	}
+	request := cluster.Check{Protocol: protocol, Path: s.scope.Interpolate(path)}
+	for end := time.Now().Add(listenWait); ; {
+		code, _, err := probe.Get(ctx, request, address)
+		switch {
+		case code != 0:
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !starting || !errors.Is(err, syscall.ECONNREFUSED) || time.Now().After(end):
+			return s.redactor.Err(err)
+		}
+		timeutil.Sleep(ctx, 100*time.Millisecond)
+	}
 }
 
 // exitsSoon reports whether an attempt of the i-th task has exited. Its exit kills a running hook, and the
@@ -133,9 +196,14 @@ func (s *taskSetup) runHook(ctx context.Context, hook cluster.TaskHook) error {
 	case exit.Unknown, exit.Code == 128+9:
 		return errors.New("it was killed")
 	}
+	return &hookExitError{exit.Code, outputSummary(s.redactor.Text(output.String()))}
+}
+
+// outputSummary returns the end of a command's output on one line, for a task event.
+func outputSummary(output string) string {
 	const maxShown = 200
-	text := []rune(strings.Join(strings.Fields(s.redactor.Text(output.String())), " "))
-	return &hookExitError{exit.Code, string(text[max(0, len(text)-maxShown):])}
+	text := []rune(strings.Join(strings.Fields(output), " "))
+	return string(text[max(0, len(text)-maxShown):])
 }
 
 // outputTail keeps the end of a command's output.

@@ -109,7 +109,7 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 		Index:   int(a.Index),
 
 		KillSignal:  spec.KillSignal,
-		KillTimeout: min(spec.KillTimeout, n.config.MaxKillTimeout),
+		KillTimeout: stopTimeout(spec, n.config.MaxKillTimeout, n.config.MaxGracePeriod),
 	}}
 }
 

@@ -7,18 +7,20 @@ import (
 	"io"
 	"net"
 	"net/http"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // directTransport sends plain HTTP health checks on the calling goroutine, one connection each. An
 // http.Transport starts goroutines per connection, which is a third of the cost of a check, and
 // checks may run every second. HTTPS URLs and URLs without a port, which redirects can produce,
 // fall back to an http.Transport.
-type directTransport struct{}
+type directTransport struct{ skipVerify bool }
 
 // RoundTrip implements http.RoundTripper. It truncates the response body.
-func (directTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t directTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "http" || r.URL.Port() == "" {
-		return httpTransport.RoundTrip(r)
+		return transportFor(cluster.Check{TLSSkipVerify: t.skipVerify}).RoundTrip(r)
 	}
 	ctx := r.Context()
 	conn, err := probeDialer.DialContext(ctx, "tcp", r.URL.Host)

@@ -57,6 +57,14 @@ func probeTCP(ctx context.Context, address string) error {
 }
 
 func probeHTTP(ctx context.Context, c cluster.Check, address string) (code int, output string, err error) {
+	transport := http.RoundTripper(directTransport{})
+	if c.Protocol != "" && c.Protocol != "http" {
+		transport = transportFor(c)
+	}
+	return requestHTTP(ctx, &http.Client{Transport: transport}, c, address)
+}
+
+func requestHTTP(ctx context.Context, client *http.Client, c cluster.Check, address string) (code int, output string, err error) {
 	scheme, method := c.Protocol, c.Method
 	if scheme == "" {
 		scheme = "http"
@@ -80,11 +88,7 @@ func probeHTTP(ctx context.Context, c cluster.Check, address string) (code int, 
 		request.Header[http.CanonicalHeaderKey(key)] = values
 	}
 	request.Close = true
-	transport := http.RoundTripper(directTransport{})
-	if scheme != "http" {
-		transport = transportFor(c)
-	}
-	response, err := (&http.Client{Transport: transport}).Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return 0, "", err
 	}
