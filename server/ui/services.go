@@ -205,7 +205,7 @@ func (pr *pageRequest) serviceInstanceRows(ctx context.Context, instances []clus
 		wg.Go(func() {
 			checks, _ := pr.AllocationChecks(ctx, one.AllocID, api.Query{Stale: true, Namespace: one.Namespace}) // optional
 			for _, check := range checks {
-				if check.Service == one.ServiceName {
+				if check.Service == one.ServiceName || check.IsProbe() && check.Check != cluster.LivenessProbe {
 					o.Checks = append(o.Checks, newCheckRow(check))
 				}
 			}

@@ -66,7 +66,7 @@ func (s *restartSlot) isDone(alloc *cluster.Allocation, minHealthyTime time.Dura
 	healthy := restartCount(alloc) > s.restarts && alloc.Registered()&^alloc.Passing == 0 &&
 		!slices.ContainsFunc(alloc.TaskStates, func(s cluster.TaskState) bool {
 			spec := group.Task(s.Name)
-			return s.Failed || s.State == cluster.TaskPending && (spec == nil || spec.Hook() != cluster.HookPoststop)
+			return s.Failed || s.Starting || s.NotReady || s.State == cluster.TaskPending && (spec == nil || spec.Hook() != cluster.HookPoststop)
 		})
 	switch {
 	case !healthy:

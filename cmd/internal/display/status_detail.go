@@ -155,7 +155,7 @@ const (
 // FetchFailingChecks queries the nodes for the failing checks of the job's running allocations.
 func FetchFailingChecks(c *cli.Context, client *api.Client, job *cluster.Job, allocs []api.AllocListStub) map[cluster.ID][]cluster.CheckStatus {
 	checked := slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool {
-		return slices.ContainsFunc(g.AllServices(), func(s *cluster.Service) bool { return len(s.Checks) > 0 }) ||
+		return g.HasProbes() || slices.ContainsFunc(g.AllServices(), func(s *cluster.Service) bool { return len(s.Checks) > 0 }) ||
 			slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.ConfiguresHealthcheck() })
 	})
 	if !checked {

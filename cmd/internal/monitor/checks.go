@@ -102,6 +102,8 @@ func describeFailures(a api.AllocListStub, checks map[string]cluster.CheckStatus
 // CheckTitle names a check for messages. A check without its own name is described by its service.
 func CheckTitle(c cluster.CheckStatus) string {
 	switch {
+	case c.IsProbe():
+		return fmt.Sprintf("the %s of task %q", strings.ReplaceAll(c.Check, "_", " "), c.Task)
 	case c.Service == "":
 		return fmt.Sprintf("the image HEALTHCHECK of task %q", c.Task)
 	case c.Check == fmt.Sprintf("service: %q check", c.Service):
