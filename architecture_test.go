@@ -33,6 +33,7 @@ var allowedImports = map[string][]string{
 	"agent/artifact":       {"agent/bucket", "internal/fstree", "driver/container"},
 	"agent/archive":        {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":         {"agent/bucket/buckettest"},                                 // tests only
+	"agent/dns":            {"agent/internal/netaliases"},
 	"agent/network":        {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
 	"agent/volume":         {"internal/filetree", "internal/fstree", "internal/treecopy"},
 	"internal/treecopy":    {"internal/fstree"},

@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/shares"
 	"github.com/cluster/cluster/agent/internal/taskapi"
+	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -117,6 +118,9 @@ func (a *agent) attributes() map[string]string {
 	}
 	if !a.simulated {
 		all[cluster.AttributeShares] = shares.Types()
+	}
+	if a.networks != nil && !network.HasNftables() {
+		all[cluster.AttributeNftables] = "false"
 	}
 	if a.images != nil {
 		all[cluster.AttributeImages] = "1"

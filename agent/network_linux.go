@@ -4,6 +4,7 @@ package agent
 
 import (
 	"path/filepath"
+	"slices"
 
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/drivers"
@@ -19,8 +20,34 @@ func (a *agent) openNetworks() (err error) {
 	a.networks, err = allocnet.Open(allocnet.Config{
 		Self: a.id, Dir: a.dir, API: a.serverClient.API(), Directory: a.directory, Endpoints: a.endpoints, Sockets: a.dnsSockets, Logger: a.logger,
 		Readiness: func(alloc cluster.ID) cluster.NetworkReadiness { return a.client.NetworkReadiness(alloc) }, Changed: a.recordChanged,
+		Stopping: a.isStopping, PortUser: a.portUser,
 	})
 	return err
+}
+
+func (a *agent) isStopping(id cluster.ID) bool {
+	alloc := a.client.Alloc(id)
+	return alloc != nil && alloc.ServerTerminal()
+}
+
+// portUser names the part of the agent or the allocation that has a port of this node, or returns "".
+func (a *agent) portUser(port cluster.TransportPort) string {
+	own := []int{a.cfg.Ports.Serf, a.cfg.Ports.DNS, a.cfg.Ports.HTTP, a.cfg.Ports.RPC}
+	if port.UDP {
+		own = []int{a.cfg.Ports.Serf, a.cfg.Ports.DNS, a.cfg.Ports.Tunnel}
+	}
+	if slices.Contains(own, int(port.Port)) {
+		return "the agent"
+	}
+	for _, n := range a.cfg.Client.HostNetworks {
+		if reserved, _ := cluster.ParsePorts(n.ReservedPorts); reserved.Has(int(port.Port)) {
+			return "the reserved_ports of a host network"
+		}
+	}
+	if alloc := a.client.AllocWithPort(port); alloc != nil {
+		return "allocation " + alloc.ID.Short()
+	}
+	return a.client.Self().NodePortUser(port)
 }
 
 // openOverlay prepares the WireGuard tunnel to the allocations of other nodes.

@@ -30,10 +30,16 @@ func (z *zone) aliasAnswer(aliases AliasResolver, q question) *packedAnswer {
 		a.answers.add(dns.TypePTR, z.ttl, append(content, 0)...)
 		return a
 	}
-	if len(labels) > 1 && q.qtype != dns.TypeA && q.qtype != dns.TypeAAAA {
+	name, mayBePublic := strings.Join(labels, "."), len(labels) > 1 && q.qtype != dns.TypeA && q.qtype != dns.TypeAAAA
+	if resolver, ok := aliases.(recordResolver); ok {
+		if r, known := resolver.Lookup(name); known && (!mayBePublic || r.Domain != "" || r.Target != "" || q.qtype == dns.TypeSRV) {
+			return z.recordsAnswer(r, q)
+		}
+	}
+	if mayBePublic {
 		return nil
 	}
-	addresses, pinFirst, known := aliases.Resolve(strings.Join(labels, "."))
+	addresses, pinFirst, known := aliases.Resolve(name)
 	if !known {
 		return nil
 	}

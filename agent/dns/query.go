@@ -40,7 +40,8 @@ type query struct {
 	version uint8  // EDNS version
 	size    uint16 // the client's maximum UDP size; 512 without EDNS
 
-	wait func(context.Context) // set if the answer must wait; see NamespaceFunc
+	wait   func(context.Context) // set if the answer must wait; see NamespaceFunc
+	target string                // set if the name is an alias for this one
 }
 
 // parseQuery parses a packet. A nonzero rcode must be returned as an error response. ok is false if

@@ -129,13 +129,17 @@ func (r *responder) write(out []byte, q *query, found *packedAnswer, client neti
 	return out
 }
 
-// lookup returns the packed answer to the query, or nil if the name is not ours or q.wait was set.
+// lookup returns the packed answer to the query, or nil if the name is not ours, or if q.wait or
+// q.target was set.
 func (r *responder) lookup(q *query, client netip.Addr) *packedAnswer {
 	r.key = appendLower(r.key[:0], q.name)
 	name := len(r.key)
 	if r.zone.aliases != nil {
 		if aliases := r.zone.aliases(client); aliases != nil {
 			if found := r.zone.aliasAnswer(aliases, question{r.key, q.qtype, r.serial}); found != nil {
+				if q.target = found.target; q.target != "" {
+					return nil
+				}
 				return found
 			}
 		}

@@ -24,6 +24,7 @@ type packedAnswer struct {
 	answers   section
 	authority section
 	extra     section // omitted without setting TC if it does not fit
+	target    string  // if set, the answer is incomplete: the name is an alias for this one
 }
 
 // section is a sequence of encoded records.

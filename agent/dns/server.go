@@ -319,6 +319,9 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) answerSlowly(ctx context.Context, q *query, client netip.Addr, limit int) []byte {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
+	if q.target != "" {
+		return s.followAlias(ctx, q, client, limit)
+	}
 	if q.wait != nil {
 		q.wait(ctx)
 		r := newResponder(s.zone, &s.sharedCounts, s.mayRecurse)

@@ -119,7 +119,7 @@ func (s *Server) handlePacket(ctx context.Context, a *responder, conn *packetCon
 	case actionDrop:
 		return false
 	case actionForward:
-		if q.wait == nil && !s.mayRecurse(client) {
+		if q.wait == nil && q.target == "" && !s.mayRecurse(client) {
 			reply = s.refuse(reply, &q, a.counts)
 			break
 		}

@@ -60,7 +60,7 @@ const acceptGracePeriod = 300 * time.Millisecond
 // next change.
 func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	n.mu.Lock()
-	if err := errors.Join(n.findRemovedBackendsLocked(), n.findFormerHoldersLocked()); err != nil {
+	if err := errors.Join(n.findRemovedBackendsLocked(), n.findFormerHoldersLocked(), n.findStaleNodePortFlowsLocked()); err != nil {
 		n.mu.Unlock()
 		return maxRetryDelay, err
 	}
@@ -106,7 +106,7 @@ func (n *Networks) findRemovedBackendsLocked() error {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		err := dumpConntrack(conntrackFilter{family: family}, func(r conntrackEntry) {
 			if v, ok := n.services.written[r.to.Addr()]; ok {
-				if v.AllPorts {
+				if _, isMapped := v.Mapped[cluster.TransportPort{Port: r.to.Port(), UDP: r.protocol == unix.IPPROTO_UDP}]; v.AllPorts && !isMapped {
 					r.replySrc = netip.AddrPortFrom(r.replySrc.Addr(), 0)
 				}
 				used[serviceBackend{v.Address, r.replySrc}] = true
@@ -164,6 +164,9 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 			}
 			if !left && r.protocol == unix.IPPROTO_UDP { // started by the former holder of a fixed address
 				since, left = gone[serviceBackend{r.replyDst.Addr(), netip.AddrPortFrom(r.from.Addr(), 0)}]
+			}
+			if !left && r.localDst {
+				since, left = gone[nodePortBackend(r.replySrc)]
 			}
 			connecting := r.protocol == unix.IPPROTO_TCP && !r.established
 			if r.isStale(records, changed) || left && (r.protocol == unix.IPPROTO_UDP || r.protocol == unix.IPPROTO_ICMP || connecting && now.Sub(since) >= acceptGracePeriod) {

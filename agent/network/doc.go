@@ -11,7 +11,8 @@
 // Services can have virtual IPs, which a second table load-balances with one rule and one map.
 // Without nftables the agent proxies this traffic. A third table enforces network policy and exists
 // only while some connection is denied. A fourth isolates named networks, and exists only while an
-// allocation is attached to one. A fifth translates their fixed addresses, while there are any.
+// allocation is attached to one. A fifth translates their fixed addresses, while there are any. A
+// sixth enforces the network_policy blocks of groups, and a seventh balances node ports, likewise.
 //
 // Tasks can reach upstream services at addresses in their own namespace, through NAT rules in that
 // namespace. The same rules make services reachable that listen only on loopback. The agent serves

@@ -29,6 +29,7 @@ type acceptRule struct {
 	In, Out     string // interface name prefixes; "" matches any
 	DNS         bool   // only port 53
 	Replication bool   // only the replication ports
+	NodePorts   bool   // needed only while there are node ports
 	Return      bool   // return to the calling chain instead of accepting
 }
 
@@ -50,17 +51,20 @@ func acceptRulesFor(c foreignChain, links, tunnel string) []acceptRule {
 			{In: links}, {Out: links},
 		}
 		if tunnel != "" { // this node may be the relay between two others
-			pass = append(pass, acceptRule{In: tunnel, Out: tunnel})
+			pass = append(pass, acceptRule{In: tunnel, Out: tunnel}, acceptRule{In: tunnel, NodePorts: true}, acceptRule{Out: tunnel, NodePorts: true})
 		}
 		return pass
 	}
 	return nil
 }
 
+// tunnelUses lists what uses the tunnel besides allocations, and needs further rules.
+type tunnelUses struct{ replication, nodePorts bool }
+
 // planAcceptRules returns the rules needed in foreign chains, which can still drop packets that our
 // own table accepts. The chains in blocked also drop packets, but operators manage them, so they
 // are reported and not changed.
-func planAcceptRules(all []foreignChain, links, tunnel string, replication bool) (open map[foreignChain][]acceptRule, blocked []foreignChain) {
+func planAcceptRules(all []foreignChain, links, tunnel string, uses tunnelUses) (open map[foreignChain][]acceptRule, blocked []foreignChain) {
 	open = map[foreignChain][]acceptRule{}
 	for _, c := range all {
 		rules := acceptRulesFor(c, links, tunnel)
@@ -73,7 +77,7 @@ func planAcceptRules(all []foreignChain, links, tunnel string, replication bool)
 			if forDocker := (foreignChain{Family: c.Family, Table: c.Table, Name: "DOCKER-USER"}); c.Hook == "forward" && slices.Contains(all, forDocker) {
 				c = forDocker // survives a restart of Docker
 			}
-			open[c] = slices.DeleteFunc(rules, func(r acceptRule) bool { return r.Replication && !replication })
+			open[c] = slices.DeleteFunc(rules, func(r acceptRule) bool { return r.Replication && !uses.replication || r.NodePorts && !uses.nodePorts })
 		}
 	}
 	slices.SortFunc(blocked, func(a, b foreignChain) int {

@@ -27,6 +27,10 @@ func (n *Networks) SetReplication(enabled bool) {
 	}
 }
 
+func (n *Networks) tunnelUses() tunnelUses {
+	return tunnelUses{replication: n.replication.Load(), nodePorts: n.nodePorts.mayExist.Load()}
+}
+
 // syncFirewallLocked adds accept rules to foreign chains that would drop allocation traffic. If
 // remove is set, it removes them instead.
 func (n *Networks) syncFirewallLocked(remove bool) error {
@@ -42,7 +46,7 @@ func (n *Networks) syncFirewallLocked(remove bool) error {
 	if err != nil {
 		return err
 	}
-	open, blocked := planAcceptRules(all, n.config.Prefix, n.config.Tunnel, n.replication.Load())
+	open, blocked := planAcceptRules(all, n.config.Prefix, n.config.Tunnel, n.tunnelUses())
 	owned, problem := false, ""
 	if hasFirewalld(all) {
 		owned, err = isFirewalldOwner(conn)
@@ -113,7 +117,7 @@ func (n *Networks) FirewallProblems() (all []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	_, blocked := planAcceptRules(found, n.config.Prefix, n.config.Tunnel, n.replication.Load())
+	_, blocked := planAcceptRules(found, n.config.Prefix, n.config.Tunnel, n.tunnelUses())
 	for _, c := range blocked {
 		all = append(all, fmt.Sprintf("%s drops packets by default: %s", c.displayName(), n.remedy(c)))
 	}
@@ -134,7 +138,7 @@ func (n *Networks) FirewallProblems() (all []string, err error) {
 func (n *Networks) syncLegacyFirewallLocked(remove bool) {
 	for _, ipv6 := range []bool{false, true} {
 		program, rules, err := firewall.ListLegacy(ipv6)
-		for _, args := range legacyCommands(rules, n.config.Prefix, n.config.Tunnel, n.replication.Load(), remove) {
+		for _, args := range legacyCommands(rules, n.config.Prefix, n.config.Tunnel, n.tunnelUses(), remove) {
 			if err == nil {
 				err = exec.Command(program, append([]string{"-w", "5"}, args...)...).Run()
 			}

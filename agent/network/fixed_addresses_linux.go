@@ -115,7 +115,7 @@ func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []me
 
 	// An address that no member has must not lead to the LAN. Its packets are dropped rather than
 	// refused, so that a retransmission reaches a member that is starting. Replies to the LAN pass.
-	t.addRule(conn, forward, matchCtBit(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq), verdictExpr(expr.VerdictAccept, ""))
+	t.addRule(conn, forward, matchKnownConnection(), verdictExpr(expr.VerdictAccept, ""))
 	t.addRule(conn, forward, matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, allocLinks), verdictExpr(expr.VerdictAccept, ""))
 	for _, s := range subnets {
 		t.addRule(conn, forward, v4.match(), v4.source(reg1), matchEqual(s.member.AsSlice()...),

@@ -59,7 +59,7 @@ func FuzzKernelMessages(f *testing.F) {
 func FuzzLegacyCommands(f *testing.F) {
 	f.Add("-P INPUT DROP\n-P FORWARD DROP\n-N DOCKER-USER\n-A DOCKER-USER -i cl-+ -j ACCEPT\n-A INPUT -i cl-+ -j ACCEPT")
 	f.Fuzz(func(t *testing.T, rules string) {
-		for _, args := range legacyCommands(rules, "cl-", "clt", true, false) {
+		for _, args := range legacyCommands(rules, "cl-", "clt", tunnelUses{true, true}, false) {
 			if len(args) < 3 || args[0] != "-D" && args[0] != "-I" {
 				t.Errorf("iptables arguments = %q, want -D or -I", args)
 			}

@@ -172,7 +172,7 @@ func (n *Networks) restoreHostLocked() error {
 	n.forwardingReady, n.sentinelSysctl, n.isolatedLinks, n.nat.written = false, "", nil, nil
 	n.closeSpareNamespace()
 	var errs []error
-	errs = append(errs, n.closeServiceProxyLocked(), n.syncFirewallLocked(true))
+	errs = append(errs, n.closeServiceProxyLocked(), n.nodePorts.clear(), n.syncFirewallLocked(true))
 	if n.nftablesErr == nil {
 		errs = append(errs, n.nat.remove(), n.services.clear(), n.policy.clear())
 	}
@@ -210,6 +210,7 @@ func (n *Networks) syncPortProxiesLocked(alloc cluster.ID) error {
 	for at, to := range want {
 		if f := n.portProxies[at]; f != nil {
 			f.to.Store(&to)
+			f.membership.Store(n.records[to.Alloc].Membership)
 			continue
 		}
 		f, err := newPortProxy(at, to)
@@ -224,6 +225,7 @@ func (n *Networks) syncPortProxiesLocked(alloc cluster.ID) error {
 			}
 			continue
 		}
+		f.membership.Store(n.records[to.Alloc].Membership)
 		n.portProxies[at] = f
 	}
 	return errors.Join(errs...)

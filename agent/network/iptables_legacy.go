@@ -12,7 +12,7 @@ import (
 
 // legacyCommands returns the iptables arguments that put our accept rules into iptables-legacy
 // tables, which netlink cannot reach, or that remove them. rules is the output of iptables -S.
-func legacyCommands(rules, links, tunnel string, replication, remove bool) [][]string {
+func legacyCommands(rules, links, tunnel string, uses tunnelUses, remove bool) [][]string {
 	all := strings.Split(strings.TrimSpace(rules), "\n")
 	var chains []foreignChain
 	for _, line := range all {
@@ -24,7 +24,7 @@ func legacyCommands(rules, links, tunnel string, replication, remove bool) [][]s
 			chains = append(chains, foreignChain{Family: "ip", Table: "filter", Name: f[1]})
 		}
 	}
-	open, _ := planAcceptRules(chains, links, tunnel, replication)
+	open, _ := planAcceptRules(chains, links, tunnel, uses)
 	var commands [][]string
 	for _, c := range chains {
 		allowed, want, head := iptablesRules(acceptRulesFor(c, links, tunnel)), iptablesRules(open[c]), "-A "+c.Name+" "

@@ -29,7 +29,7 @@ func TestLegacyCommands(t *testing.T) {
 		{"nothing", "", ""},
 	} {
 		var got []string
-		for _, args := range legacyCommands(c.rules, "cl-", "clt0", c.name == "replicas", false) {
+		for _, args := range legacyCommands(c.rules, "cl-", "clt0", tunnelUses{replication: c.name == "replicas"}, false) {
 			got = append(got, strings.Join(args, " "))
 		}
 		if text := strings.Join(got, "\n"); text != c.want {

@@ -3,6 +3,9 @@
 package network
 
 import (
+	"cmp"
+	"encoding/binary"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -16,6 +19,26 @@ type Membership struct {
 	Hostname    string                      `json:",omitempty"` // lowercase; "" unless the job sets one
 	// OwnResolvers is set if the allocation has its own DNS servers for names outside the cluster.
 	OwnResolvers bool `json:",omitempty"`
+
+	// Blocks and Targets hold the group's alias blocks, by network.
+	Blocks  map[string][]cluster.PublishedAlias `json:",omitempty"`
+	Targets map[string]map[string]string        `json:",omitempty"`
+	Labels  map[string]string                   `json:",omitempty"`
+	Policy  *cluster.GroupNetworkPolicy         `json:",omitempty"`
+}
+
+// nodePorts returns the ports of the alias blocks that have node ports.
+func (m *Membership) nodePorts() (all []cluster.PublishedPort) {
+	for _, a := range m.Attachments {
+		for _, block := range m.Blocks[a.Name] {
+			for _, p := range block.Ports {
+				if len(p.NodePorts) > 0 {
+					all = append(all, p)
+				}
+			}
+		}
+	}
+	return all
 }
 
 // Internal reports whether connections must not leave the allocation's networks.
@@ -36,6 +59,23 @@ type Peers struct {
 	Members map[cluster.NetworkName][]netip.Addr
 	// Fixed holds the members' fixed addresses. Connections go to the first member that has an address.
 	Fixed map[cluster.NetworkName][]FixedAddress
+	// Endpoints holds the same members with their labels, and Domains the members of each domain.
+	Endpoints map[cluster.NetworkName][]*cluster.NetworkEndpoint
+	Domains   map[cluster.NetworkDomain][]*cluster.NetworkEndpoint
+	// NodePortSources holds the result of the function of that name for all nodes.
+	NodePortSources []netip.Addr
+}
+
+// equal reports whether both lead to the same rules.
+func (p *Peers) equal(other *Peers) bool {
+	sameMembers := func(a, b []*cluster.NetworkEndpoint) bool {
+		return slices.EqualFunc(a, b, func(a, b *cluster.NetworkEndpoint) bool {
+			return a.Namespace == b.Namespace && slices.Equal(a.Addresses, b.Addresses) && a.NumLabels == b.NumLabels && maps.Equal(a.Labels, b.Labels)
+		})
+	}
+	return slices.Equal(p.Nodes, other.Nodes) && slices.Equal(p.NodePortSources, other.NodePortSources) &&
+		maps.EqualFunc(p.Members, other.Members, slices.Equal) && maps.EqualFunc(p.Fixed, other.Fixed, slices.Equal) &&
+		maps.EqualFunc(p.Endpoints, other.Endpoints, sameMembers) && maps.EqualFunc(p.Domains, other.Domains, sameMembers)
 }
 
 // DockerResolver is the address of Docker's embedded DNS server, which configuration files often name.
@@ -47,7 +87,10 @@ const (
 	setAttached  = "attached"  // local allocations with named networks
 	setInternal  = "internal"  // those that may connect only to their peers
 	setPeers     = "peers"     // a local allocation's address, and an address in one of its networks
-	setPublished = "published" // a local allocation's address, and the port and protocol behind a published port
+	setPublished = "published" // a local allocation's address, and the port and protocol behind a published port or node port
+
+	mapDomains       = "domains"        // a local allocation's address → the number of its domain
+	setDomainMembers = "domain_members" // an address, and the number of its domain
 )
 
 // isolationRules returns the elements that the isolation table must contain.
@@ -58,6 +101,15 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 	}
 	for _, a := range peers.Nodes {
 		add(setNodes, a, "")
+	}
+	domains := map[cluster.NetworkDomain]string{}
+	for _, domain := range slices.SortedFunc(maps.Keys(peers.Domains), compareDomains) {
+		domains[domain] = string(binary.NativeEndian.AppendUint32(nil, uint32(len(domains))))
+		for _, e := range peers.Domains[domain] {
+			for _, a := range e.Addresses {
+				add(setDomainMembers, a, domains[domain])
+			}
+		}
 	}
 	for _, r := range records {
 		if r.Membership == nil {
@@ -75,7 +127,13 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 					}
 				}
 			}
+			for _, p := range r.Membership.nodePorts() {
+				add(setPublished, own, portKey(cluster.TransportPort{Port: p.To, UDP: p.UDP}))
+			}
 			for _, attachment := range r.Membership.Attachments {
+				if number, found := domains[cluster.NetworkDomain{Name: attachment.Name, Domain: attachment.Domain}]; found {
+					all[elementKey{familySet(mapDomains, own), addrBytes(own)}] = elementValue{value: number}
+				}
 				for _, peer := range peers.Members[cluster.NetworkName{Namespace: r.Membership.Namespace, Name: attachment.Name}] {
 					if peer.Is4() == own.Is4() {
 						add(setPeers, own, addrBytes(peer))
@@ -85,6 +143,10 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 		}
 	}
 	return all
+}
+
+func compareDomains(a, b cluster.NetworkDomain) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Domain, b.Domain))
 }
 
 func anyAttached(records map[cluster.ID]networkRecord) bool {

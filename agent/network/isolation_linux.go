@@ -3,9 +3,9 @@
 package network
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/google/nftables"
@@ -45,8 +45,7 @@ func (n *Networks) AttachedAllocs() (all []Attached) {
 func (n *Networks) SetPeers(peers Peers) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if old := n.isolation.peers; old != nil && slices.Equal(old.Nodes, peers.Nodes) && maps.EqualFunc(old.Members, peers.Members, slices.Equal) &&
-		maps.EqualFunc(old.Fixed, peers.Fixed, slices.Equal) {
+	if old := n.isolation.peers; old != nil && old.equal(&peers) {
 		return
 	}
 	n.isolation.peers = &peers
@@ -69,6 +68,9 @@ func (n *Networks) PrepareAttached(alloc cluster.ID) error {
 	if m := n.records[alloc].Membership; n.nftablesErr != nil && len(m.fixedAddresses())+len(m.subnets()) > 0 {
 		return fmt.Errorf("fixed addresses need nftables, which this kernel lacks: run the job on another node: %w", n.nftablesErr)
 	}
+	if n.records[alloc].Membership.isRestricted() && n.groupPolicy.written == nil {
+		return fmt.Errorf("network_policy needs nftables: run the job on another node: %w", cmp.Or(n.nftablesErr, errors.New("the firewall rules are not in effect")))
+	}
 	if err := n.services.holdCaller(n.records[alloc].Addresses); err != nil {
 		n.config.Log.Warn("cannot hold connections to an alias that has no backend; they are refused", "err", err)
 	}
@@ -78,7 +80,7 @@ func (n *Networks) PrepareAttached(alloc cluster.ID) error {
 // syncNamedNetworksLocked writes the fixed addresses first, so that a new member's first connection
 // already has its fixed source.
 func (n *Networks) syncNamedNetworksLocked() error {
-	return errors.Join(n.syncFixedAddressesLocked(), n.syncIsolationLocked())
+	return errors.Join(n.syncFixedAddressesLocked(), n.syncGroupPoliciesLocked(), n.syncIsolationLocked())
 }
 
 func (n *Networks) syncIsolationLocked() error {
@@ -129,6 +131,8 @@ func (t *isolationTable) write(want map[elementKey]elementValue) error {
 			{Name: setInternal, KeyType: v.addrType},
 			{Name: setPeers, KeyType: nftables.MustConcatSetType(v.addrType, v.addrType), Concatenation: true},
 			{Name: setPublished, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeInetService, nftables.TypeInetProto), Concatenation: true},
+			{Name: mapDomains, KeyType: v.addrType, DataType: nftables.TypeMark, IsMap: true},
+			{Name: setDomainMembers, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeMark), Concatenation: true},
 		} {
 			set.Name += v.suffix
 			if err := t.addSet(conn, set); err != nil {
@@ -143,6 +147,13 @@ func (t *isolationTable) write(want map[elementKey]elementValue) error {
 	return conn.Flush()
 }
 
+// matchSameDomain matches if a peer is in the domain of a local allocation. Both load an address into reg1.
+func (t *isolationTable) matchSameDomain(v addrFamily, local, peer []expr.Any) []expr.Any {
+	domains := t.sets[mapDomains+v.suffix]
+	number := exprList(&expr.Lookup{SourceRegister: reg1, DestRegister: v.portReg, IsDestRegSet: true, SetName: domains.Name, SetID: domains.ID})
+	return slices.Concat(v.match(), local, number, peer, t.lookup(setDomainMembers, v))
+}
+
 func (t *isolationTable) addRules(conn *nftables.Conn) {
 	rule := func(c *nftables.Chain, parts ...[]expr.Any) { t.addRule(conn, c, parts...) }
 	accept, drop, back := verdictExpr(expr.VerdictAccept, ""), verdictExpr(expr.VerdictDrop, ""), verdictExpr(expr.VerdictReturn, "")
@@ -153,7 +164,7 @@ func (t *isolationTable) addRules(conn *nftables.Conn) {
 	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, priority)
 	input := t.addChain(conn, "input", nftables.ChainTypeFilter, nftables.ChainHookInput, priority)
 	for _, c := range []*nftables.Chain{forward, input} {
-		rule(c, matchCtBit(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq), accept)
+		rule(c, matchKnownConnection(), accept)
 	}
 	rule(input, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), accept) // DNS
 	for _, v := range []addrFamily{v4, v6} {
@@ -165,6 +176,8 @@ func (t *isolationTable) addRules(conn *nftables.Conn) {
 
 		rule(outbound, v.match(), v.source(reg1), v.destination(v.portReg), t.lookup(setPeers, v), back)
 		rule(inbound, v.match(), v.destination(reg1), v.source(v.portReg), t.lookup(setPeers, v), back)
+		rule(outbound, t.matchSameDomain(v, v.source(reg1), v.destination(reg1)), back)
+		rule(inbound, t.matchSameDomain(v, v.destination(reg1), v.source(reg1)), back)
 		rule(inbound, v.match(), v.source(reg1), t.lookup(setNodes, v), back)
 		rule(inbound, v.match(), v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(setPublished, v), back)
 	}

@@ -80,6 +80,19 @@ func (t *natTable) addSets(conn *nftables.Conn) error {
 // of other agents on this host.
 func allocLinkPattern(links string) string { return links[:min(2, len(links))] + "*" }
 
+// localLinkPatterns returns patterns for the interfaces to allocations, other nodes and Docker's containers.
+func localLinkPatterns(links string) []string {
+	return []string{allocLinkPattern(links), "docker*", "br-*"}
+}
+
+// addUnmappedAddressRules returns from a chain for loopback addresses, which proxies handle, and for DNS.
+func (t *nftTable) addUnmappedAddressRules(conn *nftables.Conn, c *nftables.Chain) {
+	back := verdictExpr(expr.VerdictReturn, "")
+	t.addRule(conn, c, v4.match(), v4.destination(reg1), applyMask(255, 0, 0, 0), matchEqual(127, 0, 0, 0), back)
+	t.addRule(conn, c, v6.match(), v6.destination(reg1), matchEqual(netip.IPv6Loopback().AsSlice()...), back)
+	t.addRule(conn, c, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), back)
+}
+
 // addRules adds the fixed rules, in the order that `nft list` shows.
 func (t *natTable) addRules(conn *nftables.Conn) {
 	rule := func(c *nftables.Chain, parts ...[]expr.Any) { t.addRule(conn, c, parts...) }
@@ -95,11 +108,9 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 			rule(c, matchLocalDst(), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, ports.Name))
 		}
 	}
-	rule(ports, v4.match(), v4.destination(reg1), applyMask(255, 0, 0, 0), matchEqual(127, 0, 0, 0), verdictExpr(expr.VerdictReturn, "")) // port proxies handle loopback
-	rule(ports, v6.match(), v6.destination(reg1), matchEqual(netip.IPv6Loopback().AsSlice()...), verdictExpr(expr.VerdictReturn, ""))
-	rule(ports, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), verdictExpr(expr.VerdictReturn, "")) // DNS
+	t.addUnmappedAddressRules(conn, ports)
 	for _, v := range []addrFamily{v4, v6} {
-		inside := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
+		inside := translateEndpoint(v)
 		rule(ports, v.match(), v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(mapPorts, v), inside)
 		rule(ports, v.match(), loadDstPort(reg1), loadL4Proto(regAfterIPv4), t.lookup(mapWildcardPorts, v), inside)
 	}
@@ -120,6 +131,9 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 		rule(forward, matchIfname(expr.CmpOpEq, key, t.linkPrefix+"*"), matchL4Proto(unix.IPPROTO_TCP), clampMSS())
 	}
 	rule(forward, matchEstablished(), verdictExpr(expr.VerdictAccept, "")) // the remaining rules run once per connection
+	if t.tunnel != "" {                                                    // a node port
+		rule(forward, matchTranslatedToTunnel(t.tunnel), verdictExpr(expr.VerdictAccept, ""))
+	}
 	for _, v := range []addrFamily{v4, v6} {
 		rule(forward, v.match(), loadMeta(expr.MetaKeyIIFNAME), t.lookup(setIsolated, v), loadMeta(expr.MetaKeyOIFNAME), t.lookup(setIsolated, v), verdictExpr(expr.VerdictDrop, ""))
 	}
@@ -127,7 +141,7 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 
 	// Traffic into an allocation. Accept everything from local networks and other nodes, and
 	// otherwise only published ports.
-	for _, name := range []string{allocLinkPattern(t.linkPrefix), "docker*", "br-*"} {
+	for _, name := range localLinkPatterns(t.linkPrefix) {
 		rule(enter, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, name), verdictExpr(expr.VerdictReturn, ""))
 	}
 	rule(enter, matchNewWithoutDNAT(), verdictExpr(expr.VerdictDrop, ""))

@@ -42,7 +42,7 @@ type Spec struct {
 	Ports  []Port
 	MAC    string `json:",omitempty"` // of the allocation's interface; "" means a random one
 
-	Membership *Membership `json:",omitempty"` // nil without named networks; only its aliases can change
+	Membership *Membership `json:",omitempty"` // nil without named networks; its attachments cannot change
 
 	Upstreams []Upstream `json:",omitempty"` // services reachable at addresses in the namespace
 	// ports redirected to a task's listener, which can be on loopback

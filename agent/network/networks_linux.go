@@ -48,6 +48,7 @@ type Networks struct {
 	mu              sync.Mutex // guards the fields below, and is held while the host is modified
 	prefixes        []netip.Prefix
 	clusterRange    cluster.AddressRange // the overlay range of the whole cluster
+	subnet          cluster.Subnet       // has both
 	lastHostNumber  uint32               // the most recently allocated
 	records         map[cluster.ID]networkRecord
 	hostModified    bool // host sysctls or rules may have been changed; sysctlsFile exists
@@ -73,6 +74,8 @@ type Networks struct {
 	serviceProxy   userspaceProxy // used only without nftables
 	isolation      isolationTable
 	fixed          fixedAddressTable
+	groupPolicy    groupPolicyTable
+	nodePorts      nodePortTable
 	policy         policyTable
 	wantedPolicy   *cluster.NetworkPolicy
 	policyKnown    bool // Guard has been called
@@ -110,6 +113,8 @@ func Open(config Config) (*Networks, error) {
 		isolation:   isolationTable{nftTable: nftTable{name: config.Prefix + "isolation"}, linkPrefix: config.Prefix},
 		fixed:       fixedAddressTable{nftTable: nftTable{name: config.Prefix + "addresses"}, linkPrefix: config.Prefix},
 		policy:      policyTable{nftTable: nftTable{name: config.Prefix + "access"}, linkPrefix: config.Prefix},
+		groupPolicy: groupPolicyTable{nftTable: nftTable{name: config.Prefix + "policies"}, linkPrefix: config.Prefix},
+		nodePorts:   nodePortTable{nftTable: nftTable{name: config.Prefix + "nodeports"}, linkPrefix: config.Prefix, tunnel: config.Tunnel, proxies: map[proxySocket]*nodePortProxy{}},
 		portProxies: map[proxySocket]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
 		wakeCh: make(chan struct{}, 1), reconcileCh: make(chan struct{}, 1),
 	}
@@ -119,6 +124,7 @@ func Open(config Config) (*Networks, error) {
 	}
 	n.isolation.mayExist = anyAttached(n.records)
 	n.fixed.mayExist = n.isolation.mayExist
+	n.groupPolicy.mayExist = n.isolation.mayExist && n.groupPolicy.exists()
 	for id, r := range n.records {
 		if !isNamespaceMount(n.namespacePath(r)) { // the host rebooted, or a driver's namespace was removed
 			delete(n.records, id)
@@ -136,6 +142,7 @@ func Open(config Config) (*Networks, error) {
 		config.Log.Warn("cannot read which host network settings were changed; they will not be restored", "err", err)
 	}
 	if n.hostModified || len(n.records) > 0 {
+		n.nodePorts.mayExist.Store(n.nodePorts.exists())
 		n.wake()
 	}
 	return n, nil
@@ -165,7 +172,7 @@ func (n *Networks) Assign(subnet cluster.Subnet) {
 		close(n.assigned)
 	}
 	if len(prefixes) > 0 {
-		n.prefixes, n.clusterRange = prefixes, subnet.Range
+		n.prefixes, n.clusterRange, n.subnet = prefixes, subnet.Range, subnet
 	}
 }
 
@@ -375,7 +382,7 @@ func (n *Networks) activateLocked(r networkRecord) error {
 		return err
 	}
 	n.pendingFlush = append(n.pendingFlush, r)
-	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncNamedNetworksLocked(), n.syncServicesLocked())
+	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncNamedNetworksLocked(), n.syncServicesLocked(), n.syncNodePortsLocked())
 	n.syncExposedLocked()
 	if err := n.syncUpstreamProxiesLocked(); err != nil { // an exiting agent may still have the port
 		n.config.Log.Warn("upstreams are not reachable yet", "alloc", r.Alloc, "err", err)

@@ -102,21 +102,28 @@ func TestHostDoesNotRouteBetweenOwnNetworks(t *testing.T) {
 	host.expect(host.client, server, 80, "far 192.0.2.2")
 }
 
+// addTunnel returns a namespace that stands for another node, behind the tunnel at 10.64.4.2.
+func (h *testHost) addTunnel() (far string) {
+	h.Helper()
+	far = filepath.Join(h.TempDir(), "far")
+	check(h, ensureNamespace(far, nil))
+	h.Cleanup(func() { check(h, removeNamespace(far)) })
+	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	check(h, err)
+	h.Cleanup(handle.Close)
+	h.addVeth(handle, "cl-tunnel", far, Interface, []netip.Prefix{netip.MustParsePrefix("10.64.3.1/32")}, []netip.Prefix{netip.MustParsePrefix("10.64.4.2/32")})
+	h.command("ip", "link", "set", "cl-tunnel", "mtu", "1280")
+	h.command("ip", "route", "add", "10.64.0.0/16", "dev", "cl-tunnel")
+	h.command("nsenter", "--net="+far, "ip", "route", "add", "10.64.0.0/16", "via", "10.64.3.1", "dev", Interface, "onlink")
+	return far
+}
+
 // All traffic passes through the tunnel, with its original source address and within the MTU.
 func TestTunnelTrafficKeepsSourceAndFitsMTU(t *testing.T) {
 	host := newTestHost(t)
 	host.config.MTU = 1280
 	host.reopen()
-	far := filepath.Join(t.TempDir(), "far")
-	check(t, ensureNamespace(far, nil))
-	t.Cleanup(func() { check(t, removeNamespace(far)) })
-	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
-	check(t, err)
-	defer h.Close()
-	host.addVeth(h, "cl-tunnel", far, Interface, []netip.Prefix{netip.MustParsePrefix("10.64.3.1/32")}, []netip.Prefix{netip.MustParsePrefix("10.64.4.2/32")})
-	host.command("ip", "link", "set", "cl-tunnel", "mtu", "1280")
-	host.command("ip", "route", "add", "10.64.0.0/16", "dev", "cl-tunnel")
-	host.command("nsenter", "--net="+far, "ip", "route", "add", "10.64.0.0/16", "via", "10.64.3.1", "dev", Interface, "onlink")
+	far := host.addTunnel()
 	_, made := host.join(Port{Port: 8080, To: 80})
 	host.serveName(made.Namespace, "web", 80)
 	host.serveName(far, "far", 80)
@@ -127,7 +134,7 @@ func TestTunnelTrafficKeepsSourceAndFitsMTU(t *testing.T) {
 	numElements := host.dial(made.Namespace, "udp", other, 80)
 	defer numElements.Close()
 	check(t, numElements.SetDeadline(time.Now().Add(waitTimeout)))
-	_, err = numElements.Write(make([]byte, 1400))
+	_, err := numElements.Write(make([]byte, 1400))
 	check(t, err)
 	if _, err := numElements.Read(make([]byte, 100)); err != nil {
 		t.Errorf("the first datagram that is larger than the tunnel's packets: %v", err)

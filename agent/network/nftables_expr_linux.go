@@ -3,12 +3,15 @@
 package network
 
 import (
+	"net/netip"
 	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // The nftables registers in which a rule builds its lookup key. An address fills as many as it
@@ -32,6 +35,20 @@ var (
 	v4 = addrFamily{"4", nftables.TypeIPAddr, unix.NFPROTO_IPV4, 12, 16, 4, regAfterIPv4, regAfterIPv4 + 1}
 	v6 = addrFamily{"6", nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 8, 24, 16, regAfterIPv6, regAfterIPv6 + 1}
 )
+
+func familyOf(a netip.Addr) addrFamily {
+	if a.Is6() {
+		return v6
+	}
+	return v4
+}
+
+func protocolNumber(p cluster.TransportPort) byte {
+	if p.UDP {
+		return unix.IPPROTO_UDP
+	}
+	return unix.IPPROTO_TCP
+}
 
 func exprList(e expr.Any) []expr.Any { return []expr.Any{e} }
 
@@ -61,6 +78,16 @@ func loadMeta(key expr.MetaKey) []expr.Any { return exprList(&expr.Meta{Key: key
 
 func matchEqual(data ...byte) []expr.Any {
 	return exprList(&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: data})
+}
+
+// matchRange matches if reg1 is in an inclusive range of big-endian values.
+func matchRange(first, last []byte) []expr.Any {
+	return exprList(&expr.Range{Op: expr.CmpOpEq, Register: reg1, FromData: first, ToData: last})
+}
+
+// translateEndpoint rewrites a connection's destination to the address and port that start in reg1.
+func translateEndpoint(v addrFamily) []expr.Any {
+	return exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
 }
 
 func applyMask(mask ...byte) []expr.Any {
@@ -106,6 +133,11 @@ func matchCtBit(key expr.CtKey, bit uint32, op expr.CmpOp) []expr.Any {
 func matchEstablished() []expr.Any {
 	const established = 2
 	return matchCtBit(expr.CtKeySTATE, established, expr.CmpOpNeq)
+}
+
+// matchKnownConnection also matches related packets, such as ICMP errors.
+func matchKnownConnection() []expr.Any {
+	return matchCtBit(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq)
 }
 
 // matchNewWithoutDNAT matches new connections that did not arrive through a published port.

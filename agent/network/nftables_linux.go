@@ -3,15 +3,17 @@
 package network
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
 )
 
-// nftTable is an nftables table that we own. Its rules are fixed; only set elements change.
+// nftTable is an nftables table that we own. Only its set elements change, unless it is rewritten.
 type nftTable struct {
 	name   string
 	table  *nftables.Table
@@ -47,7 +49,24 @@ func newNFTConn(numElements int) (*nftables.Conn, error) {
 	if numElements < largeBatch {
 		return nftables.New()
 	}
-	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetWriteBuffer(numElements * each) }))
+	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
+		return errors.Join(c.SetWriteBuffer(numElements*each), c.SetReadBuffer(numElements*each))
+	}))
+}
+
+// elementsPerRule is the number of elements that take as much buffer space as a rule and its acknowledgment.
+const elementsPerRule = 16
+
+// exists reports whether the kernel has the table.
+func (t *nftTable) exists() bool {
+	_, err := new(nftables.Conn).ListTableOfFamily(t.name, nftables.TableFamilyINet)
+	return err == nil
+}
+
+// HasNftables reports whether the kernel has nftables, without changing any rule.
+func HasNftables() bool {
+	_, err := new(nftables.Conn).ListTables()
+	return !isUnsupported(err) && !errors.Is(err, unix.EINVAL)
 }
 
 // remove deletes the table. A missing table or a kernel without nftables is not an error.

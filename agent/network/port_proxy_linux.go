@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/netrule"
 )
 
 const (
@@ -35,6 +36,8 @@ type portProxy struct {
 	// choose, if not nil, overrides to. It returns the target for traffic from a client to an
 	// address, or false if there is none. last is the client's previous target, if any.
 	choose func(from netip.Addr, at, last netip.AddrPort) (proxyTarget, bool)
+	// membership, if not nil, has the network policy of the allocation behind a published port.
+	membership atomic.Pointer[Membership]
 
 	dialNamespace string // the namespace to dial from; "" for the agent's own
 
@@ -177,13 +180,24 @@ func (p *portProxy) target(from netip.Addr, at, last netip.AddrPort) (proxyTarge
 	return *p.to.Load(), true
 }
 
+// allows reports whether the allocation's network policy allows a client. Its firewall rules cannot tell,
+// because the proxy is a host process.
+func (p *portProxy) allows(from netip.Addr, to cluster.TransportPort) bool {
+	m := p.membership.Load()
+	if m == nil || from.IsLoopback() {
+		return true
+	}
+	ranges, restricted := m.Policy.ExternalClients(to)
+	return !restricted || netrule.Contains(ranges, from.WithZone(""))
+}
+
 // dialBackend opens the backend connection for outer. If a service has several backends and one
 // fails, it tries another.
 func (p *portProxy) dialBackend(outer *net.TCPConn) (to proxyTarget, c net.Conn, err error) {
 	from, at := outer.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap(), outer.LocalAddr().(*net.TCPAddr).AddrPort()
 	for range maxDialAttempts {
 		next, ok := p.target(from, netip.AddrPortFrom(at.Addr().Unmap(), at.Port()), netip.AddrPort{})
-		if !ok {
+		if !ok || !p.allows(from, cluster.TransportPort{Port: next.To.Port()}) {
 			return to, nil, errNoBackend
 		}
 		if next == to {
@@ -313,7 +327,7 @@ func (p *portProxy) flowFor(sender udpClient) (flow *udpFlow, fresh bool) {
 		p.closeFlowLocked(sender, flow)
 		flow = nil
 	}
-	if !ok {
+	if !ok || !p.allows(sender.from.Addr().Unmap(), cluster.TransportPort{Port: to.Port(), UDP: true}) {
 		return nil, false
 	}
 	if len(p.flows) >= maxUDPFlows {

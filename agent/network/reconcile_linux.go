@@ -101,6 +101,9 @@ func (n *Networks) startProxies(all *sync.WaitGroup) {
 	for _, f := range n.serviceProxy.ports {
 		start(f)
 	}
+	for _, p := range n.nodePorts.proxies {
+		start(p.portProxy)
+	}
 	for _, f := range n.upstreamProxies {
 		start(f)
 	}
@@ -136,6 +139,9 @@ func (n *Networks) closeSockets() {
 		e.close()
 		delete(n.exposeServers, at)
 	}
+	n.nodePorts.closeProxies(func(proxySocket) bool { return true })
+	n.nodePorts.closeConn()
+	n.groupPolicy.closeConn()
 	n.nat.closeConn()
 	n.services.closeConn()
 	n.policy.closeConn()
@@ -248,10 +254,16 @@ func (n *Networks) reconcile() (done bool, err error) {
 		if n.fixed.written != nil && !n.fixed.isIntact() {
 			n.fixed.written = nil
 		}
+		if n.groupPolicy.written != nil && !n.groupPolicy.isIntact() {
+			n.groupPolicy.written = nil
+		}
+		if n.nodePorts.written != nil && !n.nodePorts.isIntact() {
+			n.nodePorts.written = nil
+		}
 	}
 	errs = append(errs, n.syncNATLocked())
 	n.forwardingReady = open
-	errs = append(errs, n.syncPolicyLocked(), n.syncNamedNetworksLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}))
+	errs = append(errs, n.syncPolicyLocked(), n.syncNamedNetworksLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncNodePortsLocked())
 	n.syncExposedLocked()
 	errs = append(errs, n.syncUpstreamProxiesLocked())
 	n.wake()

@@ -211,7 +211,7 @@ func TestPlanAcceptRules(t *testing.T) {
 		{"firewalld", []foreignChain{firewalld}, []foreignChain{firewalld}, nil},
 		{"a person", []foreignChain{own}, nil, []foreignChain{own}},
 	} {
-		open, blocked := planAcceptRules(c.all, "cl-", "clt0", false)
+		open, blocked := planAcceptRules(c.all, "cl-", "clt0", tunnelUses{})
 		for _, at := range c.open {
 			if len(open[at]) == 0 {
 				t.Errorf("%s: no accept rule in %v", c.name, at)

@@ -11,6 +11,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // ServiceVIP is the virtual IP at which allocations reach a service. It is not assigned to any
@@ -28,9 +30,13 @@ type ServiceVIP struct {
 	// AllPorts forwards every port and protocol unchanged, as for the alias of a named network. It
 	// needs nftables and IPv4. Ports is then empty, and the Endpoints have port 0.
 	AllPorts bool
+	// Mapped holds the backends of single ports of one protocol, as for an alias block. It needs nftables
+	// and IPv4, and takes precedence over AllPorts. Ports is then empty.
+	Mapped map[cluster.TransportPort][]netip.AddrPort
 
 	slots       *[numSlots]netip.AddrPort // the backend of each slot; nil until written to the kernel
 	slotsByPort map[uint16]*[numSlots]netip.AddrPort
+	mappedSlots map[cluster.TransportPort]*[numSlots]netip.AddrPort
 }
 
 // endpointsAt returns the endpoints of one port.
@@ -45,6 +51,9 @@ func (v *ServiceVIP) endpointsAt(port uint16) []netip.AddrPort {
 func (v *ServiceVIP) allEndpoints() []netip.AddrPort {
 	all := slices.Clip(v.Endpoints)
 	for _, own := range v.ByPort {
+		all = append(all, own...)
+	}
+	for _, own := range v.Mapped {
 		all = append(all, own...)
 	}
 	return all
@@ -67,6 +76,15 @@ const numSlots = 64
 // each turn advances by 39 slots, about the golden ratio of numSlots. Consecutive connections then
 // reach different backends, even if connections to other services come in between.
 func turnOfSlot(slot int) uint32 { return uint32(slot * 23 % numSlots) } // 23 × 39 = 1, modulo numSlots
+
+func turnBytes(slot int) string {
+	return string(binary.NativeEndian.AppendUint32(nil, turnOfSlot(slot)))
+}
+
+// endpointBytes encodes an address and a port for a concatenation.
+func endpointBytes(at netip.AddrPort) string {
+	return addrBytes(at.Addr()) + portBytes(at.Port()) + padding
+}
 
 // assignSlots assigns a backend to each slot by consistent hashing, so few slots change when an
 // endpoint is added or removed. Each node uses a different salt, so that with more endpoints than
@@ -157,7 +175,8 @@ const (
 	setPaused   = "paused"    // virtual IPs; traffic without a backend is dropped for a while
 	mapBackends = "instances" // virtual IP, port and turn → backend address and port
 
-	// These exist only for IPv4, and only once a virtual IP has AllPorts.
+	// These exist only for IPv4, and only once a virtual IP has AllPorts or Mapped.
+	mapMapped   = "mapped"   // virtual IP, port, protocol and turn → backend address and port
 	mapMembers  = "members"  // virtual IP and turn → backend address
 	setStarting = "starting" // new allocations; their traffic without a backend is dropped for a while
 )
@@ -168,8 +187,15 @@ func (v *ServiceVIP) addElements(all map[elementKey]elementValue, other *Service
 	if v.AllPorts {
 		for slot, to := range v.slots {
 			if to.IsValid() && !(other.AllPorts && other.slots[slot] == to) {
-				turn := string(binary.NativeEndian.AppendUint32(nil, turnOfSlot(slot)))
-				all[elementKey{familySet(mapMembers, v.Address), addrBytes(v.Address) + turn}] = elementValue{value: addrBytes(to.Addr())}
+				all[elementKey{familySet(mapMembers, v.Address), addrBytes(v.Address) + turnBytes(slot)}] = elementValue{value: addrBytes(to.Addr())}
+			}
+		}
+	}
+	for port, slots := range v.mappedSlots {
+		known := other.mappedSlots[port]
+		for slot, to := range slots {
+			if to.IsValid() && (known == nil || known[slot] != to) {
+				all[elementKey{familySet(mapMapped, v.Address), addrBytes(v.Address) + portKey(port) + turnBytes(slot)}] = elementValue{value: endpointBytes(to)}
 			}
 		}
 	}
@@ -180,8 +206,7 @@ func (v *ServiceVIP) addElements(all map[elementKey]elementValue, other *Service
 			if !to.IsValid() || to == known[slot] {
 				continue
 			}
-			part, inside := string(binary.NativeEndian.AppendUint32(nil, turnOfSlot(slot))), addrBytes(to.Addr())+portBytes(to.Port())+padding
-			all[elementKey{set, addrBytes(v.Address) + portBytes(port) + padding + part}] = elementValue{value: inside}
+			all[elementKey{set, addrBytes(v.Address) + portBytes(port) + padding + turnBytes(slot)}] = elementValue{value: endpointBytes(to)}
 		}
 	}
 }
@@ -192,7 +217,13 @@ func (v *ServiceVIP) rebalance(before ServiceVIP, salt string) {
 		usable := slices.DeleteFunc(slices.Clone(endpoints), func(e netip.AddrPort) bool { return e.Addr().Is6() != v.Address.Is6() })
 		return new(rebalanceSlots(before, usable, salt))
 	}
-	v.slots, v.slotsByPort = divided(before.slots, v.Endpoints), nil
+	v.slots, v.slotsByPort, v.mappedSlots = divided(before.slots, v.Endpoints), nil, nil
+	for port, endpoints := range v.Mapped {
+		if v.mappedSlots == nil {
+			v.mappedSlots = map[cluster.TransportPort]*[numSlots]netip.AddrPort{}
+		}
+		v.mappedSlots[port] = divided(before.mappedSlots[port], endpoints)
+	}
 	for port, endpoints := range v.ByPort {
 		if v.slotsByPort == nil {
 			v.slotsByPort = map[uint16]*[numSlots]netip.AddrPort{}
@@ -222,7 +253,12 @@ func diffElements(changes [][2]ServiceVIP, salt string) (have, want map[elementK
 // emptiedServices returns the addresses of services that just lost their last backend.
 func emptiedServices(changes [][2]ServiceVIP) (all []netip.Addr) {
 	for _, c := range changes {
-		if len(c[0].Endpoints) > 0 && len(c[1].Endpoints) == 0 {
+		emptied := len(c[0].Endpoints) > 0 && len(c[1].Endpoints) == 0
+		for port, before := range c[0].Mapped {
+			after, kept := c[1].Mapped[port]
+			emptied = emptied || kept && len(before) > 0 && len(after) == 0
+		}
+		if emptied {
 			all = append(all, c[0].Address)
 		}
 	}
@@ -231,7 +267,7 @@ func emptiedServices(changes [][2]ServiceVIP) (all []netip.Addr) {
 
 func equalVirtual(a, b ServiceVIP) bool {
 	return a.Name == b.Name && a.AllPorts == b.AllPorts && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints) &&
-		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal)
+		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal) && maps.EqualFunc(a.Mapped, b.Mapped, slices.Equal)
 }
 
 // diffServices returns the old and new state of each changed service. Addresses in want must be

@@ -20,7 +20,7 @@ type serviceTable struct {
 	linkPrefix string                    // name prefix of allocation interfaces
 	salt       string                    // specific to this node, and constant
 	written    map[netip.Addr]ServiceVIP // current kernel contents; nil if unknown
-	allPorts   bool                      // the table has the rules for ServiceVIP.AllPorts
+	allPorts   bool                      // the table has the rules for ServiceVIP.AllPorts and Mapped
 }
 
 // SetServices replaces the set of services that this node's allocations reach by virtual IP. It applies
@@ -52,7 +52,7 @@ func (n *Networks) syncServicesLocked() error {
 	if s.salt == "" {
 		s.salt = fmt.Sprint(n.prefixes)
 	}
-	if !s.allPorts && slices.ContainsFunc(n.wantedServices, func(v ServiceVIP) bool { return v.AllPorts }) {
+	if !s.allPorts && slices.ContainsFunc(n.wantedServices, func(v ServiceVIP) bool { return v.AllPorts || v.Mapped != nil }) {
 		s.allPorts, s.written = true, nil
 	}
 	changed := diffServices(s.written, n.wantedServices)
@@ -109,6 +109,8 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 	if s.allPorts {
 		for _, set := range []nftables.Set{
 			{Name: mapMembers + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, nftables.TypeMark), DataType: v4.addrType, IsMap: true, Concatenation: true},
+			{Name: mapMapped + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, nftables.TypeInetService, nftables.TypeInetProto, nftables.TypeMark),
+				DataType: nftables.MustConcatSetType(v4.addrType, nftables.TypeInetService), IsMap: true, Concatenation: true},
 			{Name: setStarting + v4.suffix, KeyType: v4.addrType, HasTimeout: true, Timeout: noBackendGracePeriod},
 		} {
 			if err := s.addSet(conn, set); err != nil {
@@ -169,10 +171,11 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 	}
 	for _, v := range []addrFamily{v4, v6} {
 		turn := exprList(&expr.Numgen{Register: v.thirdReg, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL})
-		inside := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
-		s.addRule(conn, choose, v.match(), v.destination(reg1), loadDstPort(v.portReg), turn, s.lookup(mapBackends, v), inside)
+		s.addRule(conn, choose, v.match(), v.destination(reg1), loadDstPort(v.portReg), turn, s.lookup(mapBackends, v), translateEndpoint(v))
 	}
 	if s.allPorts {
+		s.addRule(conn, choose, v4.match(), v4.destination(reg1), s.lookup(setVIPs, v4), v4.destination(reg1), loadDstPort(v4.portReg), loadL4Proto(v4.thirdReg),
+			exprList(&expr.Numgen{Register: v4.thirdReg + 1, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL}), s.lookup(mapMapped, v4), translateEndpoint(v4))
 		turn := exprList(&expr.Numgen{Register: v4.portReg, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL})
 		member := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v4.protocol), RegAddrMin: reg1})
 		s.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(s.linkPrefix)), v4.match(),

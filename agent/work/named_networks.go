@@ -52,6 +52,7 @@ func membership(a *cluster.Allocation, self *cluster.Node) *network.Membership {
 	}
 	requested, scope := a.Group().Networks[0], a.GroupScope(self)
 	m := &network.Membership{Namespace: a.Namespace(), Attachments: attachments, OwnResolvers: hasOwnResolvers(requested.DNS)}
+	addAliasBlocks(m, a.Group())
 	const maxHostname = 64 // the kernel's limit
 	if name := scope.Interpolate(requested.Hostname); len(name) <= maxHostname {
 		m.Hostname = strings.ToLower(strings.TrimSuffix(name, "."))
@@ -75,12 +76,18 @@ func withAliasResolution(block *cluster.DNSConfig, host cluster.DNSConfig, resol
 	if hasOwnResolvers(block) && resolvers != nil && slices.Contains(resolvers(), netip.MustParseAddr(network.Gateway)) {
 		settings.Servers = slices.Concat([]string{network.Gateway}, settings.Servers)
 	}
-	isNdots := func(option string) bool { return strings.HasPrefix(option, "ndots:") }
-	if len(settings.Options) == 0 {
-		settings.Options = slices.DeleteFunc(slices.Clone(host.Options), func(option string) bool { return isNdots(option) || option == "rotate" })
-	}
-	if !slices.ContainsFunc(settings.Options, isNdots) {
-		settings.Options = append(slices.Clip(settings.Options), "ndots:0")
-	}
+	settings.Options = withNdots(settings.Options, host, "ndots:0")
 	return &settings
+}
+
+// withNdots returns the options of a dns block, or else the host's. It adds ndots unless the block sets it.
+func withNdots(options []string, host cluster.DNSConfig, ndots string) []string {
+	isNdots := func(option string) bool { return strings.HasPrefix(option, "ndots:") }
+	if len(options) == 0 {
+		options = slices.DeleteFunc(slices.Clone(host.Options), func(option string) bool { return isNdots(option) || option == "rotate" })
+	}
+	if !slices.ContainsFunc(options, isNdots) {
+		options = append(slices.Clip(options), ndots)
+	}
+	return options
 }

@@ -71,6 +71,9 @@ var errNoNetworks = driver.Invalidf("create the allocation's network: this node 
 // each task start; concurrent calls are serialized.
 func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocRecord, error) {
 	group := rec.group()
+	if holder, ok := r.node.config.Networks.(nodePortHolder); ok && len(rec.Alloc.Ports) > 0 {
+		holder.YieldNodePorts()
+	}
 	if _, implicit := r.node.implicitNetwork(group); !group.OwnNetwork() && (!implicit || r.node.config.Networks == nil) {
 		return rec, nil
 	}
@@ -117,10 +120,10 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 	}
 	settings := requested.DNS
 	if len(group.Attachments()) > 0 {
-		settings = withAliasResolution(settings, host, r.node.config.Resolvers)
+		settings = withAliasResolution(withDomainSearch(settings, host, rec.Alloc), host, r.node.config.Resolvers)
 	}
 	resolv := renderResolvConf(settings, host, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
-	if err := r.node.networkFiles(r.id).write(made.Addresses, own.Hostname, resolv); err != nil {
+	if err := r.node.networkFiles(r.id).write(made.Addresses, hostsEntry(own.Hostname, rec.Alloc), resolv); err != nil {
 		return rec, err
 	}
 	rec = rec.withNetwork(own)
@@ -302,14 +305,14 @@ func (f networkFiles) driverNetwork(namespace, hostname string) driver.Network {
 	return driver.Network{Namespace: namespace, Hostname: hostname, Hosts: f.hosts(), Resolv: f.resolv()}
 }
 
-// write writes hosts and resolv.conf.
-func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
+// write writes hosts and resolv.conf. names are the allocation's host names, separated by spaces.
+func (f networkFiles) write(own []netip.Addr, names, resolv string) error {
 	hosts := driver.PlainHosts
 	if len(own) == 0 {
-		hosts += "127.0.0.1 " + hostname + "\n"
+		hosts += "127.0.0.1 " + names + "\n"
 	}
 	for _, address := range own {
-		hosts += address.String() + " " + hostname + "\n"
+		hosts += address.String() + " " + names + "\n"
 	}
 	return errors.Join(f.writeFile(f.hosts(), hosts), f.writeFile(f.resolv(), resolv))
 }

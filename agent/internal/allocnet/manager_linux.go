@@ -43,7 +43,10 @@ type Config struct {
 	Logger    *slog.Logger
 
 	Readiness func(alloc cluster.ID) cluster.NetworkReadiness // of a member of named networks
-	Changed   chan<- struct{}                                 // signaled without blocking when NetworkEndpoints gains or loses a member
+	Changed   chan<- struct{}                                 // signaled without blocking when the members of NetworkEndpoints, or Faults, change
+	Stopping  func(alloc cluster.ID) bool                     // reports whether the servers have asked it to stop
+	// PortUser names the part of the agent or the allocation that has a port of this node, or returns "".
+	PortUser func(cluster.TransportPort) string
 }
 
 // Manager connects the networks of this node's allocations to the rest of the agent. It requests a
@@ -76,7 +79,13 @@ type Manager struct {
 
 	aliases       atomic.Pointer[netaliases.Table] // nil before the first sync
 	readiness     func(cluster.ID) cluster.NetworkReadiness
+	stopping      func(cluster.ID) bool
 	recordChanged chan<- struct{}
+
+	portUser       func(cluster.TransportPort) string
+	hasNodePorts   atomic.Bool
+	nodePortsAdded chan struct{} // signaled when hasNodePorts becomes true
+	faults         atomic.Pointer[[]cluster.NodeFault]
 
 	restored    bool // a previous agent left networks
 	dnsDraining bool // dnsServer also has that agent's sockets on port 53; set before Run
@@ -93,6 +102,11 @@ type Manager struct {
 	servicesReady chan struct{}       // closed after the first sync of services
 	servicesMu    sync.Mutex          // held while assigning virtual IPs and updating the kernel and DNS
 	probeService  *network.ServiceVIP // the doctor's test service, or nil; guarded by servicesMu
+
+	// These are guarded by servicesMu too.
+	nodePorts        []netaliases.NodePort // including those that are not open
+	listeners        listenerScan
+	nodePortProblems map[string]bool
 
 	mu           sync.Mutex
 	dnsListening bool // dnsServer listens on the gateway
@@ -115,6 +129,7 @@ func Open(c Config) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{Networks: networks, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, dnsSockets: c.Sockets, readiness: c.Readiness, recordChanged: c.Changed,
+		stopping: c.Stopping, portUser: c.PortUser, nodePortsAdded: make(chan struct{}, 1),
 		upstreams: nodedns.Upstreams(), directory: c.Directory, serviceIPs: newServiceIPAllocator(c.Dir.ServiceIPs(), c.Logger),
 		policy:        newPolicyEnforcer(&policyEnforcer{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: networks, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
 		probeRequests: make(chan probeRequest), stopped: make(chan struct{}), restored: networks.Any(), subnetLock: make(chan struct{}, 1), joined: make(chan struct{}, 1), hasSubnet: make(chan struct{}), servicesReady: make(chan struct{})}
@@ -385,6 +400,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 	group := new(sync.WaitGroup)
 	defer group.Wait()
 	group.Go(func() { m.policy.watch(ctx) })
+	group.Go(func() { m.recheckNodePorts(ctx) })
 	if m.restored { // keep the previous agent's rules: incomplete ones would cut tasks off
 		m.directory.AwaitKnown(ctx, peers.StartupTimeout)
 	}
@@ -422,7 +438,8 @@ func (m *Manager) syncServices() {
 	defer m.servicesMu.Unlock()
 	catalog := m.directory.Catalog().WithDeclared(m.declared.Names())
 	all := withUpstreams(catalog.VIPServices(m.self), m.Upstreams())
-	table := netaliases.New(netaliases.Input{Self: m.self, Catalog: catalog, Local: m.NetworkEndpoints(), Declared: m.declared.Aliases()})
+	known := netaliases.Input{Self: m.self, Catalog: catalog, Local: m.NetworkEndpoints(), Declared: m.declared.Aliases(), DeclaredBlocks: m.declared.AliasBlocks()}
+	table := netaliases.New(known)
 	addresses := m.serviceIPs.assign(withAliases(all, table))
 	virtual := make([]network.ServiceVIP, 0, len(all))
 	if m.NftablesError() == nil {
@@ -446,6 +463,8 @@ func (m *Manager) syncServices() {
 	}
 	m.SetPeers(networkPeers(table, m.directory.Members()))
 	m.SetServices(virtual)
+	m.nodePorts = netaliases.NodePorts(known)
+	m.syncNodePortsLocked(m.nodePorts)
 	m.virtual.Store(&virtual)
 	m.aliases.Store(table)
 	if m.catalog.Swap(catalog.WithVIPs(func(name cluster.ServiceName) netip.AddrPort { return ports[name] })) == nil {

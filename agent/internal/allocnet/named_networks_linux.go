@@ -22,11 +22,12 @@ const announceDelay = 300 * time.Millisecond
 // NetworkEndpoints returns the memberships of this node's allocations in named networks.
 func (m *Manager) NetworkEndpoints() (all []cluster.NetworkEndpoint) {
 	for _, a := range *m.attached.Load() {
-		readiness := m.readiness(a.Alloc)
+		readiness, stopping := m.readiness(a.Alloc), len(a.Blocks) > 0 && m.stopping(a.Alloc)
 		for _, attachment := range a.Attachments {
 			all = append(all, cluster.NetworkEndpoint{Alloc: a.Alloc, Namespace: a.Namespace, Network: attachment.Name,
 				Aliases: attachment.Aliases, Hostname: a.Hostname, Addresses: a.Addresses, Readiness: readiness,
-				DNSRR: attachment.EndpointMode == cluster.EndpointDNSRR, Fixed: attachment.FixedAddress()})
+				DNSRR: attachment.EndpointMode == cluster.EndpointDNSRR, Fixed: attachment.FixedAddress(), Domain: attachment.Domain,
+				Stopping: stopping, NumLabels: len(a.Labels), Labels: a.Labels, Blocks: a.Blocks[attachment.Name], Targets: a.Targets[attachment.Name]})
 		}
 	}
 	return all
@@ -38,11 +39,16 @@ func (m *Manager) indexAttached() {
 	defer m.addressesMu.Unlock()
 	attached := m.AttachedAllocs()
 	before := m.attached.Swap(&attached)
-	if before != nil && !slices.EqualFunc(*before, attached, func(a, b network.Attached) bool { return a.Alloc == b.Alloc }) {
-		select {
-		case m.recordChanged <- struct{}{}:
-		default:
-		}
+	if before != nil && !slices.EqualFunc(*before, attached, func(a, b network.Attached) bool { return a.Membership == b.Membership }) { // a change replaces it
+		m.announce()
+	}
+}
+
+// announce has the node's gossip record published again.
+func (m *Manager) announce() {
+	select {
+	case m.recordChanged <- struct{}{}:
+	default:
 	}
 }
 
@@ -58,8 +64,12 @@ func (m *Manager) prepareAttached(ctx context.Context, s network.Spec, isNew boo
 		return err
 	}
 	if !isNew || !slices.ContainsFunc(s.Membership.Attachments, func(a cluster.NetworkAttachment) bool {
-		members := m.directory.Catalog().NetworkEndpoints(cluster.NetworkName{Namespace: s.Membership.Namespace, Name: a.Name})
-		return slices.ContainsFunc(members, func(e cluster.CatalogNetworkEndpoint) bool { return e.Node != m.self })
+		catalog := m.directory.Catalog()
+		namespaces := slices.Concat([]string{s.Membership.Namespace}, catalog.DomainNamespaces(cluster.NetworkDomain{Name: a.Name, Domain: a.Domain}))
+		return slices.ContainsFunc(namespaces, func(namespace string) bool {
+			members := catalog.NetworkEndpoints(cluster.NetworkName{Namespace: namespace, Name: a.Name})
+			return slices.ContainsFunc(members, func(e cluster.CatalogNetworkEndpoint) bool { return e.Node != m.self })
+		})
 	}) {
 		return nil
 	}
@@ -89,8 +99,9 @@ func aliasVIPs(table *netaliases.Table, addresses map[cluster.ServiceName]netip.
 	for _, a := range table.Aliases() {
 		name := aliasServiceName(a)
 		comment := name.Namespace + "/" + name.Service
-		v := network.ServiceVIP{Address: addresses[name], Name: comment[:min(len(comment), maxComment)], AllPorts: true}
-		for _, backend := range table.Backends(a) {
+		forwarding := table.Forwarding(a)
+		v := network.ServiceVIP{Address: addresses[name], Name: comment[:min(len(comment), maxComment)], AllPorts: forwarding.AllPorts, Mapped: forwarding.Ports}
+		for _, backend := range forwarding.Backends {
 			v.Endpoints = append(v.Endpoints, netip.AddrPortFrom(backend, 0))
 		}
 		if v.Address.IsValid() {
@@ -107,7 +118,9 @@ func networkPeers(table *netaliases.Table, members []cluster.Member) network.Pee
 		return peers
 	}
 	peers.Fixed = map[cluster.NetworkName][]network.FixedAddress{}
+	peers.Endpoints, peers.Domains = map[cluster.NetworkName][]*cluster.NetworkEndpoint{}, table.Domains()
 	for name := range peers.Members {
+		peers.Endpoints[name] = table.Endpoints(name)
 		for fixed, actual := range table.FixedAddresses(name) {
 			peers.Fixed[name] = append(peers.Fixed[name], network.FixedAddress{Fixed: fixed, Actual: actual})
 		}
@@ -117,9 +130,11 @@ func networkPeers(table *netaliases.Table, members []cluster.Member) network.Pee
 			for _, p := range t.Subnet.Prefixes() {
 				peers.Nodes = append(peers.Nodes, p.Masked().Addr().Next())
 			}
+			peers.NodePortSources = append(peers.NodePortSources, network.NodePortSources(t.Subnet)...)
 		}
 	}
 	slices.SortFunc(peers.Nodes, netip.Addr.Compare)
+	slices.SortFunc(peers.NodePortSources, netip.Addr.Compare)
 	return peers
 }
 

@@ -60,7 +60,7 @@ func (o *Overlay) WakeRelay() {
 
 // RunRelay makes this node a relay while one is needed, until ctx is done. It joins a network like
 // an allocation, which gives the node a subnet, forwarding and a tunnel. It does the same for an
-// ingress with backends on the overlay.
+// ingress with backends on the overlay, and for node ports.
 func (o *Overlay) RunRelay(ctx context.Context) {
 	id := relayAllocID(o.networks.self)
 	ticker := time.NewTicker(relayInterval)
@@ -87,7 +87,7 @@ func (o *Overlay) RunRelay(ctx context.Context) {
 		} else if since.IsZero() {
 			since = now
 		}
-		if o.cfg.IngressNeedsOverlay() || !since.IsZero() && shouldRelay(o.networks.self, o.networks.directory.Members(), now.Sub(since)) {
+		if o.cfg.IngressNeedsOverlay() || o.networks.needsOverlayForNodePorts() || !since.IsZero() && shouldRelay(o.networks.self, o.networks.directory.Members(), now.Sub(since)) {
 			needed = now
 		}
 		switch {
@@ -97,13 +97,17 @@ func (o *Overlay) RunRelay(ctx context.Context) {
 			_, err := o.networks.Join(timeoutCtx, network.Spec{Alloc: id})
 			cancel()
 			if err != nil {
-				o.networks.log.Warn("cannot join the overlay network; this node cannot relay for nodes behind NAT, and its ingress cannot reach services that are only on the overlay", "err", err)
+				o.networks.log.Warn("cannot join the overlay network; this node cannot relay for nodes behind NAT or accept node ports, and its ingress cannot reach services that are only on the overlay", "err", err)
 				since, retryAt = now.Add(relayTurnTimeout), now.Add(relayTurnTimeout) // let other nodes try
 				continue
 			}
 			relaying = true
 			if o.cfg.IngressNeedsOverlay() {
 				o.networks.log.Info("joined the overlay network so that the ingress can reach services that are only on the overlay")
+				continue
+			}
+			if o.networks.needsOverlayForNodePorts() {
+				o.networks.log.Info("joined the overlay network to accept node ports")
 				continue
 			}
 			o.networks.log.Info("relaying for nodes behind NAT while there are fewer than two other relays")

@@ -93,6 +93,13 @@ func (w *Watcher) Aliases() []cluster.NetworkAlias {
 	return w.current.Aliases
 }
 
+// AliasBlocks returns the alias blocks, those of older jobs first. The caller must not modify the result.
+func (w *Watcher) AliasBlocks() []cluster.DeclaredAliasBlock {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.current.AliasBlocks
+}
+
 // Scope starts the queries, and returns the scope if it includes the jobs up to the index, and
 // otherwise nil. settled is false if Await may bring a newer one.
 func (w *Watcher) Scope(jobIndex uint64) (scope *cluster.ServiceScope, settled bool) {
@@ -126,7 +133,7 @@ func (w *Watcher) Run(ctx context.Context) {
 		var failedAt time.Time
 		if err == nil {
 			if resp.Digest == last.Digest {
-				resp.Names, resp.Scope, resp.Aliases = last.Names, last.Scope, last.Aliases
+				resp.Names, resp.Scope, resp.Aliases, resp.AliasBlocks = last.Names, last.Scope, last.Aliases, last.AliasBlocks
 			}
 			last, delay = *resp, queryDelay
 			w.set(last)

@@ -4,11 +4,15 @@
 // An alias resolves to a virtual IP, so that a client that caches the address survives updates and
 // failover. An allocation that has the alias itself gets real addresses instead, because programs
 // bind to their own name. So do all clients if a member asks for DNS round robin.
+//
+// An alias that has an alias block follows the rules of a Service in Kubernetes instead: it leads only to
+// ready members, and is the same for all clients. A domain adds the networks of other namespaces.
 package netaliases
 
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -24,13 +28,16 @@ type Input struct {
 	// attach blocks. It replaces the catalog's entries for Self, which can be behind.
 	Local    []cluster.NetworkEndpoint
 	Declared []cluster.NetworkAlias // the aliases in registered jobs
+	// DeclaredBlocks holds the alias blocks in registered jobs, those of older jobs first.
+	DeclaredBlocks []cluster.DeclaredAliasBlock
 }
 
-// Table holds the networks that have a member on this node. It is safe for concurrent use, except
-// for SetVirtualIPs.
+// Table holds the networks that have a member on this node, and those that share a domain with such a
+// member. It is safe for concurrent use, except for SetVirtualIPs.
 type Table struct {
 	networks map[cluster.NetworkName]*network
 	clients  map[netip.Addr]*Client
+	domains  map[cluster.NetworkDomain]map[string]*network // by namespace
 }
 
 type network struct {
@@ -40,6 +47,8 @@ type network struct {
 	members   map[netip.Addr]cluster.ID
 	addresses []netip.Addr  // the keys of members
 	fixed     []fixedMember // the best rank first
+	endpoints []*cluster.NetworkEndpoint
+	isLocal   bool // it has a member on this node
 }
 
 // fixedMember is a member that has a fixed address.
@@ -55,30 +64,46 @@ type alias struct {
 	rank      int
 	idle      []netip.Addr // the members that are starting or stopping
 	dnsrr     bool         // a member asks for DNS round robin
+
+	members []aliasMember
+	domains []string // those of its members and jobs
+
+	// These merge all its alias blocks.
+	hasBlock, headless, allPorts bool
+	ports                        []cluster.PublishedPort
 }
 
 // New returns the table for the input. It keeps references to the endpoints.
 func New(in Input) *Table {
-	t := &Table{networks: map[cluster.NetworkName]*network{}, clients: map[netip.Addr]*Client{}}
+	t := &Table{networks: map[cluster.NetworkName]*network{}, clients: map[netip.Addr]*Client{}, domains: map[cluster.NetworkDomain]map[string]*network{}}
 	for i := range in.Local {
 		e := &in.Local[i]
 		if len(e.Addresses) == 0 {
 			continue
 		}
-		n := t.networks[e.NetworkName()]
-		if n == nil {
-			n = newNetwork(e.NetworkName(), in)
-			t.networks[n.name] = n
-		}
+		n := t.network(e.NetworkName(), in)
+		n.isLocal = true
 		n.add(e, false)
+		if e.Domain != "" {
+			t.joinDomain(cluster.NetworkDomain{Name: e.Network, Domain: e.Domain}, n, in)
+		}
 		c := t.clients[e.Addresses[0]]
 		if c == nil {
-			c = &Client{address: e.Addresses[0]}
+			c = &Client{table: t, address: e.Addresses[0]}
 			for _, a := range e.Addresses {
 				t.clients[a] = c
 			}
 		}
 		c.attachments = append(c.attachments, attachment{n, e})
+	}
+	for _, d := range in.DeclaredBlocks {
+		if namespaces := t.domains[cluster.NetworkDomain{Name: d.Network.Name, Domain: d.Domain}]; namespaces != nil {
+			namespaces[d.Network.Namespace] = t.network(d.Network, in)
+		}
+		if n := t.networks[d.Network]; n != nil {
+			n.alias(d.Alias.Name).addDomain(d.Domain)
+			n.alias(d.Alias.Name).addBlock(d.Alias)
+		}
 	}
 	for _, d := range in.Declared {
 		if n := t.networks[d.Network]; n != nil {
@@ -91,19 +116,37 @@ func New(in Input) *Table {
 		for _, a := range n.aliases {
 			slices.SortFunc(a.running, netip.Addr.Compare)
 			slices.SortFunc(a.backends, netip.Addr.Compare)
+			if a.hasBlock {
+				a.backends = addressesOf(best(a.members, nil))
+			}
 		}
 	}
 	return t
 }
 
-// newNetwork returns a network with its members on other nodes.
-func newNetwork(name cluster.NetworkName, in Input) *network {
+// joinDomain adds a local network to a domain, and the networks of all namespaces that have members in it.
+func (t *Table) joinDomain(domain cluster.NetworkDomain, local *network, in Input) {
+	if t.domains[domain] == nil {
+		t.domains[domain] = map[string]*network{}
+		for _, namespace := range in.Catalog.DomainNamespaces(domain) {
+			t.domains[domain][namespace] = t.network(cluster.NetworkName{Namespace: namespace, Name: domain.Name}, in)
+		}
+	}
+	t.domains[domain][local.name.Namespace] = local
+}
+
+// network returns one of the table's networks. It adds a missing one with its members on other nodes.
+func (t *Table) network(name cluster.NetworkName, in Input) *network {
+	if n := t.networks[name]; n != nil {
+		return n
+	}
 	n := &network{name: name, aliases: map[string]*alias{}, hosts: map[string][]netip.Addr{}, members: map[netip.Addr]cluster.ID{}}
 	for _, e := range in.Catalog.NetworkEndpoints(name) {
 		if e.Node != in.Self && len(e.Addresses) > 0 {
 			n.add(e.NetworkEndpoint, e.Suspect)
 		}
 	}
+	t.networks[name] = n
 	return n
 }
 
@@ -114,12 +157,19 @@ func (n *network) alias(name string) *alias {
 	return n.aliases[name]
 }
 
+func (a *alias) addDomain(domain string) {
+	if domain != "" && !slices.Contains(a.domains, domain) {
+		a.domains = append(a.domains, domain)
+	}
+}
+
 // add adds a member. As for services, members on suspect nodes are backends only if there are no
 // others.
 func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
 	for _, a := range e.Addresses {
 		n.members[a], n.addresses = e.Alloc, append(n.addresses, a)
 	}
+	n.endpoints = append(n.endpoints, e)
 	address := e.Addresses[0]
 	n.hosts[e.Alloc.Short()] = e.Addresses[:1]
 	if e.Hostname != "" && e.Hostname != e.Alloc.Short() {
@@ -132,8 +182,19 @@ func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
 	if e.Fixed.Is4() && address.Is4() {
 		n.fixed = append(n.fixed, fixedMember{e.Fixed, address, rank})
 	}
+	for _, block := range e.Blocks {
+		a := n.alias(block.Name)
+		a.addDomain(e.Domain)
+		a.addBlock(block)
+		a.members = append(a.members, aliasMember{e, block, suspect})
+		if e.Readiness != cluster.NetworkClientOnly {
+			a.running = append(a.running, address)
+		}
+	}
 	for _, name := range e.Aliases {
 		a := n.alias(name)
+		a.addDomain(e.Domain)
+		a.members = append(a.members, aliasMember{e, cluster.PublishedAlias{Name: name}, suspect})
 		a.dnsrr = a.dnsrr || e.DNSRR
 		if e.Readiness == cluster.NetworkClientOnly {
 			a.idle = append(a.idle, address)
@@ -149,20 +210,17 @@ func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
 	}
 }
 
-// Aliases returns all aliases in order, including those without members.
+// Aliases returns the aliases that need a virtual IP in order, including those without members.
 func (t *Table) Aliases() (all []cluster.NetworkAlias) {
 	for _, n := range t.networks {
-		for name := range n.aliases {
-			all = append(all, cluster.NetworkAlias{Network: n.name, Alias: name})
+		for name, a := range n.aliases {
+			if !a.headless && (n.isLocal || len(a.domains) > 0) {
+				all = append(all, cluster.NetworkAlias{Network: n.name, Alias: name})
+			}
 		}
 	}
 	slices.SortFunc(all, cluster.NetworkAlias.Compare)
 	return all
-}
-
-// Backends returns the sorted addresses that receive the connections to one of the table's aliases.
-func (t *Table) Backends(a cluster.NetworkAlias) []netip.Addr {
-	return t.networks[a.Network].aliases[a.Alias].backends
 }
 
 // SetVirtualIPs sets the address of each alias. An alias for which address returns the zero value
@@ -170,16 +228,40 @@ func (t *Table) Backends(a cluster.NetworkAlias) []netip.Addr {
 func (t *Table) SetVirtualIPs(address func(cluster.NetworkAlias) netip.Addr) {
 	for _, n := range t.networks {
 		for name, a := range n.aliases {
-			a.virtualIP = address(cluster.NetworkAlias{Network: n.name, Alias: name})
+			if !a.headless {
+				a.virtualIP = address(cluster.NetworkAlias{Network: n.name, Alias: name})
+			}
 		}
 	}
 }
 
-// Members returns the sorted addresses of each network's members, whatever their readiness.
+// Members returns the sorted addresses of each local network's members, whatever their readiness.
 func (t *Table) Members() map[cluster.NetworkName][]netip.Addr {
 	all := make(map[cluster.NetworkName][]netip.Addr, len(t.networks))
 	for name, n := range t.networks {
-		all[name] = n.addresses
+		if n.isLocal {
+			all[name] = n.addresses
+		}
+	}
+	return all
+}
+
+// Endpoints returns the members of one of the table's networks, in a stable order.
+func (t *Table) Endpoints(name cluster.NetworkName) []*cluster.NetworkEndpoint {
+	return t.networks[name].endpoints
+}
+
+// Domains returns the members of each domain that has one on this node, in a stable order.
+func (t *Table) Domains() map[cluster.NetworkDomain][]*cluster.NetworkEndpoint {
+	all := make(map[cluster.NetworkDomain][]*cluster.NetworkEndpoint, len(t.domains))
+	for domain, namespaces := range t.domains {
+		for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {
+			for _, e := range namespaces[namespace].endpoints {
+				if e.Domain == domain.Domain {
+					all[domain] = append(all[domain], e)
+				}
+			}
+		}
 	}
 	return all
 }
@@ -219,6 +301,7 @@ func (t *Table) Client(address netip.Addr) *Client { return t.clients[address] }
 
 // Client resolves names for one allocation.
 type Client struct {
+	table       *Table
 	address     netip.Addr
 	attachments []attachment
 }
@@ -295,6 +378,9 @@ func findTasks(at attachment, name string) ([]netip.Addr, bool) {
 // alias in one of the client's networks.
 func (c *Client) Reverse(address netip.Addr) string {
 	for _, at := range c.attachments {
+		if name := c.reverseInDomain(at, address); name != "" {
+			return name
+		}
 		if alloc, found := at.members[address]; found {
 			return alloc.Short() + "." + at.name.Name
 		}

@@ -106,7 +106,7 @@ func TestBackends(t *testing.T) {
 		alias := cluster.NetworkAlias{Network: shop, Alias: "db"}
 		table := New(Input{Self: cluster.ID{1}, Catalog: cluster.NewCatalog(c.nodes), Local: []cluster.NetworkEndpoint{member(100, "shop", ready)},
 			Declared: []cluster.NetworkAlias{alias}})
-		if got := fmt.Sprint(table.Backends(alias)); got != c.want {
+		if got := fmt.Sprint(table.Forwarding(alias).Backends); got != c.want {
 			t.Errorf("%s: backends are %s, want %s", name, got, c.want)
 		}
 	}

@@ -1,0 +1,90 @@
+package network
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// setNodePort leads port 30080 to the backends, for TCP and UDP.
+func (h *testHost) setNodePort(backends ...NodePortBackend) {
+	h.SetNodePorts([]NodePort{{cluster.TransportPort{Port: 30080}, backends}, {cluster.TransportPort{Port: 30080, UDP: true}, backends}})
+}
+
+func TestNodePortLeadsToLocalAndRemoteBackends(t *testing.T) {
+	host := newTestHost(t)
+	far := host.addTunnel()
+	stop := host.run()
+	_, web := host.join()
+	_, caller := host.join()
+	host.serveName(web.Namespace, "web", 80)
+	host.serveName(far, "far", 81)
+	loopback, remote := netip.MustParseAddr("127.0.0.1"), NodePortBackend{AddrPort: netip.MustParseAddrPort("10.64.4.2:81")}
+	flow := host.mustDial(host.client, "udp", node4, 30080)
+	defer flow.Close()
+	tryResponse(flow)
+	host.setNodePort()
+	if !host.refuses(host.client, "tcp", addrPort(node4, 30080), pollTimeout) {
+		t.Error("a port without backends accepts a connection")
+	}
+
+	host.setNodePort(NodePortBackend{AddrPort: addrPort(web.Addresses[0], 80)}, NodePortBackend{AddrPort: addrPort(web.Addresses[1], 80)})
+	host.expect(host.client, node4, 30080, "web "+client4.String())
+	host.expect(host.client, node6, 30080, "web "+client6.String())
+	host.eventually("an older UDP flow arrives", func() bool { return tryResponse(flow) == "web "+client4.String() })
+	host.setNodePort()
+	host.expectTCP("waiting for a replacement", host.client, node4, 30080, false)
+	host.expectTCP("waiting for a replacement", hostNamespace, node4, 30080, false)
+
+	host.setNodePort(remote)
+	host.eventually("the UDP flow moves", func() bool { return tryResponse(flow) == "far 10.64.3.255" })
+	host.expect(host.client, node4, 30080, "far 10.64.3.255")
+	host.expect(caller.Namespace, node4, 30080, "far "+caller.Addresses[0].String())
+	host.expect(hostNamespace, node4, 30080, "far 10.64.3.1")
+	host.expect(hostNamespace, loopback, 30080, "far 10.64.3.1")
+
+	// This node checks the clients of a restricted backend.
+	remote.Restricted, remote.From = true, [][2]netip.Addr{{node4, node4}}
+	host.setNodePort(remote)
+	host.expect(host.client, node4, 30080, "")
+	remote.From = [][2]netip.Addr{{node4, client4}}
+	host.setNodePort(remote)
+	host.expect(host.client, node4, 30080, "far 10.64.3.255")
+
+	host.serveName(hostNamespace, "host", 30081)
+	taken, err := host.HostListeners([]cluster.TransportPort{{Port: 30080}, {Port: 30081}, {Port: 30082, UDP: true}})
+	if !slices.Equal(taken, []cluster.TransportPort{{Port: 30081}}) || err != nil {
+		t.Errorf("host processes listen on %v (%v), want only port 30081", taken, err)
+	}
+
+	// The rules outlive the agent, but not the last node port.
+	stop()
+	host.reopen()
+	host.mustReconcile()
+	host.expect(host.client, node4, 30080, "far 10.64.3.255")
+	host.SetNodePorts(nil)
+	if rules := host.dumpRules(); strings.Contains(rules, "nodeports") {
+		t.Errorf("the table outlives the last node port:\n%s", rules)
+	}
+}
+
+func TestNodePortOfAnotherNodeIsNotHostProcess(t *testing.T) {
+	host := newTestHost(t)
+	far, source := host.addTunnel(), netip.MustParseAddr("10.64.4.2")
+	db := host.joinDomain("shop", "db", &cluster.GroupNetworkPolicy{IsolateIngress: true, Ingress: []cluster.NetworkRule{{Peers: []cluster.NetworkPeer{{CIDR: "10.0.0.0/8"}}}}})
+	setPort := func(port cluster.PublishedPort) {
+		port.To, port.NodePorts = 80, []uint16{30080}
+		host.update(db, func(m *Membership) {
+			m.Blocks = map[string][]cluster.PublishedAlias{kubeDomain.Name: {{Ports: []cluster.PublishedPort{port}}}}
+		})
+	}
+	host.SetPeers(Peers{NodePortSources: []netip.Addr{source}})
+	setPort(cluster.PublishedPort{Restricted: true})
+	host.expectTCP("a port that allows no client", far, db.Addresses[0], 80, false)
+	setPort(cluster.PublishedPort{Restricted: true, From: [][2]netip.Addr{{client4, client4}}})
+	host.expectTCP("a port whose clients the other node checks", far, db.Addresses[0], 80, true)
+	host.expectTCP("a port without a node port", far, db.Addresses[0], 81, false)
+}
