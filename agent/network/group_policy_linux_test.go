@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -191,4 +192,23 @@ func TestPortProxyAppliesIngressPolicy(t *testing.T) {
 		host.eventually("loopback responds", func() bool { return host.tryQuery(hostNamespace, protocol, netip.IPv6Loopback(), 20080) != "" })
 	}
 	host.expect(host.client, node6, 20080, "")
+}
+
+// nft aborts on some expressions that the kernel accepts, and then lists no table at all.
+func TestNftCanListRules(t *testing.T) {
+	host := newTestHost(t)
+	if _, err := exec.LookPath("nft"); err != nil {
+		t.Skip("needs nft")
+	}
+	rules := []cluster.NetworkRule{{Ports: []string{"tcp/80-90"}, Peers: []cluster.NetworkPeer{{Selector: "app"}, {CIDR: "fd00::/8"}}}}
+	db := host.joinDomain("shop", "db", &cluster.GroupNetworkPolicy{IsolateIngress: true, IsolateEgress: true, Ingress: rules, Egress: rules})
+	host.SetPeers(domainPeers(db))
+	host.SetServices([]ServiceVIP{{Address: netip.MustParseAddr("169.254.64.9"), Mapped: map[cluster.TransportPort][]netip.AddrPort{{Port: 81}: {addrPort(db.Addresses[0], 80)}}}})
+	host.setNodePort(NodePortBackend{netip.MustParseAddrPort("10.64.4.2:81"), true, [][2]netip.Addr{{node4, client4}}})
+	listed := host.command("nft", "list", "ruleset")
+	for _, want := range []string{"@domain_0_v4", "@mapped4", "tcp dport 80-90", "ip saddr 192.0.2.1-192.0.2.2 accept"} {
+		if !strings.Contains(listed, want) {
+			t.Errorf("nft does not list %q:\n%s", want, listed)
+		}
+	}
 }

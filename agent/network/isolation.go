@@ -4,7 +4,7 @@ package network
 
 import (
 	"cmp"
-	"encoding/binary"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -88,10 +88,10 @@ const (
 	setInternal  = "internal"  // those that may connect only to their peers
 	setPeers     = "peers"     // a local allocation's address, and an address in one of its networks
 	setPublished = "published" // a local allocation's address, and the port and protocol behind a published port or node port
-
-	mapDomains       = "domains"        // a local allocation's address → the number of its domain
-	setDomainMembers = "domain_members" // an address, and the number of its domain
 )
+
+// domainSet names the set with the members of the i-th domain in the isolation table.
+func domainSet(i int) string { return fmt.Sprintf("domain_%d_v", i) }
 
 // isolationRules returns the elements that the isolation table must contain.
 func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elementKey]elementValue {
@@ -102,12 +102,10 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 	for _, a := range peers.Nodes {
 		add(setNodes, a, "")
 	}
-	domains := map[cluster.NetworkDomain]string{}
-	for _, domain := range slices.SortedFunc(maps.Keys(peers.Domains), compareDomains) {
-		domains[domain] = string(binary.NativeEndian.AppendUint32(nil, uint32(len(domains))))
+	for i, domain := range slices.SortedFunc(maps.Keys(peers.Domains), compareDomains) {
 		for _, e := range peers.Domains[domain] {
 			for _, a := range e.Addresses {
-				add(setDomainMembers, a, domains[domain])
+				add(domainSet(i), a, "")
 			}
 		}
 	}
@@ -131,9 +129,6 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 				add(setPublished, own, portKey(cluster.TransportPort{Port: p.To, UDP: p.UDP}))
 			}
 			for _, attachment := range r.Membership.Attachments {
-				if number, found := domains[cluster.NetworkDomain{Name: attachment.Name, Domain: attachment.Domain}]; found {
-					all[elementKey{familySet(mapDomains, own), addrBytes(own)}] = elementValue{value: number}
-				}
 				for _, peer := range peers.Members[cluster.NetworkName{Namespace: r.Membership.Namespace, Name: attachment.Name}] {
 					if peer.Is4() == own.Is4() {
 						add(setPeers, own, addrBytes(peer))

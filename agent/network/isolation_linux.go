@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -23,6 +22,7 @@ type isolationTable struct {
 	linkPrefix string                      // name prefix of allocation interfaces
 	peers      *Peers                      // nil until SetPeers is first called
 	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
+	numDomains int                         // those that have a set in the kernel
 	mayExist   bool
 	warned     bool // the lack of nftables was logged
 }
@@ -98,8 +98,8 @@ func (n *Networks) syncIsolationLocked() error {
 		return nil
 	}
 	want := isolationRules(n.records, t.peers)
-	if t.written == nil || t.update(t.written, want) != nil {
-		t.written, t.mayExist = nil, true
+	if t.written == nil || t.numDomains != len(t.peers.Domains) || t.update(t.written, want) != nil {
+		t.written, t.numDomains, t.mayExist = nil, len(t.peers.Domains), true
 		if err := t.write(want); err != nil {
 			return fmt.Errorf("isolate named networks: %w", err)
 		}
@@ -120,19 +120,22 @@ func (t *isolationTable) clear() error {
 }
 
 func (t *isolationTable) write(want map[elementKey]elementValue) error {
-	conn, err := t.replace(len(want))
+	conn, err := t.replace(len(want) + 6*elementsPerRule*t.numDomains)
 	if err != nil {
 		return err
 	}
 	for _, v := range []addrFamily{v4, v6} {
+		for i := range t.numDomains {
+			if err := t.addSet(conn, nftables.Set{Name: domainSet(i) + v.suffix, KeyType: v.addrType}); err != nil {
+				return err
+			}
+		}
 		for _, set := range []nftables.Set{
 			{Name: setNodes, KeyType: v.addrType},
 			{Name: setAttached, KeyType: v.addrType},
 			{Name: setInternal, KeyType: v.addrType},
 			{Name: setPeers, KeyType: nftables.MustConcatSetType(v.addrType, v.addrType), Concatenation: true},
 			{Name: setPublished, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeInetService, nftables.TypeInetProto), Concatenation: true},
-			{Name: mapDomains, KeyType: v.addrType, DataType: nftables.TypeMark, IsMap: true},
-			{Name: setDomainMembers, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeMark), Concatenation: true},
 		} {
 			set.Name += v.suffix
 			if err := t.addSet(conn, set); err != nil {
@@ -145,13 +148,6 @@ func (t *isolationTable) write(want map[elementKey]elementValue) error {
 		return err
 	}
 	return conn.Flush()
-}
-
-// matchSameDomain matches if a peer is in the domain of a local allocation. Both load an address into reg1.
-func (t *isolationTable) matchSameDomain(v addrFamily, local, peer []expr.Any) []expr.Any {
-	domains := t.sets[mapDomains+v.suffix]
-	number := exprList(&expr.Lookup{SourceRegister: reg1, DestRegister: v.portReg, IsDestRegSet: true, SetName: domains.Name, SetID: domains.ID})
-	return slices.Concat(v.match(), local, number, peer, t.lookup(setDomainMembers, v))
 }
 
 func (t *isolationTable) addRules(conn *nftables.Conn) {
@@ -176,8 +172,11 @@ func (t *isolationTable) addRules(conn *nftables.Conn) {
 
 		rule(outbound, v.match(), v.source(reg1), v.destination(v.portReg), t.lookup(setPeers, v), back)
 		rule(inbound, v.match(), v.destination(reg1), v.source(v.portReg), t.lookup(setPeers, v), back)
-		rule(outbound, t.matchSameDomain(v, v.source(reg1), v.destination(reg1)), back)
-		rule(inbound, t.matchSameDomain(v, v.destination(reg1), v.source(reg1)), back)
+		for i := range t.numDomains {
+			for _, c := range []*nftables.Chain{outbound, inbound} {
+				rule(c, v.match(), v.source(reg1), t.lookup(domainSet(i), v), v.destination(reg1), t.lookup(domainSet(i), v), back)
+			}
+		}
 		rule(inbound, v.match(), v.source(reg1), t.lookup(setNodes, v), back)
 		rule(inbound, v.match(), v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(setPublished, v), back)
 	}
