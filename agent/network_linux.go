@@ -20,14 +20,9 @@ func (a *agent) openNetworks() (err error) {
 	a.networks, err = allocnet.Open(allocnet.Config{
 		Self: a.id, Dir: a.dir, API: a.serverClient.API(), Directory: a.directory, Endpoints: a.endpoints, Sockets: a.dnsSockets, Logger: a.logger,
 		Readiness: func(alloc cluster.ID) cluster.NetworkReadiness { return a.client.NetworkReadiness(alloc) }, Changed: a.recordChanged,
-		Stopping: a.isStopping, PortUser: a.portUser,
+		Phase: func(alloc cluster.ID) (standby, stopping bool) { return a.client.NetworkPhase(alloc) }, PortUser: a.portUser,
 	})
 	return err
-}
-
-func (a *agent) isStopping(id cluster.ID) bool {
-	alloc := a.client.Alloc(id)
-	return alloc != nil && alloc.ServerTerminal()
 }
 
 // portUser names the part of the agent or the allocation that has a port of this node, or returns "".

@@ -99,7 +99,7 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 	if err := validateNetworkNames(own.Hostname, requested.DNS, scope); err != nil {
 		return rec, err
 	}
-	made, err := r.node.config.Networks.Join(ctx, r.node.networkSpec(rec.Alloc))
+	made, err := r.node.config.Networks.Join(ctx, r.node.networkSpec(r.record().Alloc)) // rec may have an older network policy
 	if err != nil {
 		return rec, err
 	}

@@ -10,6 +10,17 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
+// NetworkPhase reports whether an allocation only prepares while it waits for its predecessor, and whether
+// the servers have asked it to stop. [Node.EndpointsChanged] signals changes.
+func (n *Node) NetworkPhase(alloc cluster.ID) (standby, stopping bool) {
+	r := n.runner(alloc)
+	if r == nil {
+		return false, false
+	}
+	rec := r.record()
+	return rec.Standby, rec.Alloc.ServerTerminal()
+}
+
 // addAliasBlocks adds the group's settings that update in place: its alias blocks, labels and policy.
 func addAliasBlocks(m *network.Membership, g *cluster.TaskGroup) {
 	m.Labels, m.Policy = g.Labels, g.NetworkPolicy

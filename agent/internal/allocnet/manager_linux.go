@@ -44,7 +44,7 @@ type Config struct {
 
 	Readiness func(alloc cluster.ID) cluster.NetworkReadiness // of a member of named networks
 	Changed   chan<- struct{}                                 // signaled without blocking when the members of NetworkEndpoints, or Faults, change
-	Stopping  func(alloc cluster.ID) bool                     // reports whether the servers have asked it to stop
+	Phase     func(alloc cluster.ID) (standby, stopping bool) // see work.Node.NetworkPhase
 	// PortUser names the part of the agent or the allocation that has a port of this node, or returns "".
 	PortUser func(cluster.TransportPort) string
 }
@@ -79,7 +79,7 @@ type Manager struct {
 
 	aliases       atomic.Pointer[netaliases.Table] // nil before the first sync
 	readiness     func(cluster.ID) cluster.NetworkReadiness
-	stopping      func(cluster.ID) bool
+	phase         func(cluster.ID) (standby, stopping bool)
 	recordChanged chan<- struct{}
 
 	portUser       func(cluster.TransportPort) string
@@ -129,7 +129,7 @@ func Open(c Config) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{Networks: networks, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, dnsSockets: c.Sockets, readiness: c.Readiness, recordChanged: c.Changed,
-		stopping: c.Stopping, portUser: c.PortUser, nodePortsAdded: make(chan struct{}, 1),
+		phase: c.Phase, portUser: c.PortUser, nodePortsAdded: make(chan struct{}, 1),
 		upstreams: nodedns.Upstreams(), directory: c.Directory, serviceIPs: newServiceIPAllocator(c.Dir.ServiceIPs(), c.Logger),
 		policy:        newPolicyEnforcer(&policyEnforcer{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: networks, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
 		probeRequests: make(chan probeRequest), stopped: make(chan struct{}), restored: networks.Any(), subnetLock: make(chan struct{}, 1), joined: make(chan struct{}, 1), hasSubnet: make(chan struct{}), servicesReady: make(chan struct{})}

@@ -22,12 +22,16 @@ const announceDelay = 300 * time.Millisecond
 // NetworkEndpoints returns the memberships of this node's allocations in named networks.
 func (m *Manager) NetworkEndpoints() (all []cluster.NetworkEndpoint) {
 	for _, a := range *m.attached.Load() {
-		readiness, stopping := m.readiness(a.Alloc), len(a.Blocks) > 0 && m.stopping(a.Alloc)
+		readiness, blocks := m.readiness(a.Alloc), a.Blocks
+		standby, stopping := m.phase(a.Alloc)
+		if standby { // even publish_not_ready must lead to the allocation that it will replace
+			blocks = nil
+		}
 		for _, attachment := range a.Attachments {
 			all = append(all, cluster.NetworkEndpoint{Alloc: a.Alloc, Namespace: a.Namespace, Network: attachment.Name,
 				Aliases: attachment.Aliases, Hostname: a.Hostname, Addresses: a.Addresses, Readiness: readiness,
 				DNSRR: attachment.EndpointMode == cluster.EndpointDNSRR, Fixed: attachment.FixedAddress(), Domain: attachment.Domain,
-				Stopping: stopping, NumLabels: len(a.Labels), Labels: a.Labels, Blocks: a.Blocks[attachment.Name], Targets: a.Targets[attachment.Name]})
+				Stopping: stopping && len(blocks) > 0, NumLabels: len(a.Labels), Labels: a.Labels, Blocks: blocks[attachment.Name], Targets: a.Targets[attachment.Name]})
 		}
 	}
 	return all
