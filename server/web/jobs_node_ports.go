@@ -1,12 +1,15 @@
-// This file refuses a job with a node port that another alias has.
+// This file admits and describes the node ports of a job.
 
 package web
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -30,4 +33,32 @@ func checkNodePorts(sn *state.Snapshot, job *cluster.Job) error {
 		}
 	}
 	return nil
+}
+
+// nodePorts returns the job's node ports, with the addresses of all nodes that support them. A nil or stopped
+// job has none.
+func nodePorts(sn *state.Snapshot, job *cluster.Job) (all []api.PlanPort) {
+	if job == nil || len(job.NodePorts()) == 0 {
+		return nil
+	}
+	nodes := map[cluster.ID]*cluster.Node{}
+	for node := range sn.Nodes() {
+		if node.Alive() && node.Attributes[cluster.AttributeNetworks] != "" {
+			nodes[node.ID] = node
+		}
+	}
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		everywhere := withAddresses(api.PlanPort{TaskGroup: g.Name, HostNetwork: cluster.DefaultHostNetwork}, job, nodes)
+		for _, a := range g.Aliases {
+			for _, p := range a.Ports {
+				for _, number := range p.NodePorts {
+					port := everywhere
+					port.Label, port.Value, port.To, port.Protocol = fmt.Sprintf("%s:%d/%s", a.Name, number, p.Protocol), number, cmp.Or(p.To, p.Port), p.Protocol
+					all = append(all, port)
+				}
+			}
+		}
+	}
+	return all
 }

@@ -183,7 +183,7 @@ func (p *jobPlan) placements() []api.PlanPlacement {
 
 // ports returns the ports of the planned job, followed by those that would close.
 func (p *jobPlan) ports() []api.PlanPort {
-	before, after := jobPorts(p.old), jobPorts(p.job)
+	before, after := slices.Concat(jobPorts(p.old), nodePorts(p.snapshot, p.old)), slices.Concat(jobPorts(p.job), nodePorts(p.snapshot, p.job))
 	was, is := p.groupNodes()
 	all := []api.PlanPort{}
 	for _, port := range after {
@@ -215,7 +215,7 @@ func openPorts(sn *state.Snapshot, job *cluster.Job) []api.PlanPort {
 		}
 	}
 	all := []api.PlanPort{}
-	for _, port := range jobPorts(job) {
+	for _, port := range slices.Concat(jobPorts(job), nodePorts(sn, job)) {
 		port.Type = cluster.DiffNone
 		all = append(all, withAddresses(port, job, nodes[port.TaskGroup]))
 	}
