@@ -295,7 +295,13 @@ func parseOwner(parameters map[string]string) (dirOwner, error) {
 			var mode int
 			mode, err = parseNumber(text, 8)
 			o.mode = os.FileMode(mode).Perm()
-			if mode != int(o.mode) {
+			if mode&0o2000 != 0 {
+				o.mode |= os.ModeSetgid
+			}
+			if mode&0o1000 != 0 {
+				o.mode |= os.ModeSticky
+			}
+			if mode > 0o3777 { // the setuid bit means nothing for a directory
 				err = errors.New("too large")
 			}
 		case cluster.RestoreParameter:

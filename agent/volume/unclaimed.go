@@ -45,6 +45,13 @@ func (m *Manager) ShareIfNew(id string) error {
 	return os.Chmod(v.HostPath, 0o755)
 }
 
+// OwnsFiles reports whether the cluster created the volume on this node's own storage. It is false for
+// shares and registered directories, whose files other programs may use.
+func (m *Manager) OwnsFiles(id string) bool {
+	v := m.lookupText(id).Volume
+	return v.Share == nil && m.wasCreated(v)
+}
+
 // lookupText returns the zero value if id is not a volume's ID.
 func (m *Manager) lookupText(id string) volumeMeta {
 	parsed, _ := cluster.ParseID(id)

@@ -32,7 +32,9 @@ type allocRecord struct {
 	Orphan     bool  // the servers no longer list the allocation
 	Fenced     bool  `json:",omitempty"` // killed permanently by the fence
 	Received   int64 `json:",omitempty"` // by the node's clock
-	Exceeded   bool  `json:",omitempty"` // max_run_duration has passed, so it must stop
+	Exceeded   bool  `json:",omitempty"` // max_run_duration or the deadline has passed, so it must stop
+	// PastDeadline is set with Exceeded if the group's deadline has passed, which fails the allocation.
+	PastDeadline bool `json:",omitempty"`
 	// Forced is set once the allocation is stopped without waiting for its tasks. It is immutable.
 	Forced *forcedStop `json:",omitempty"`
 	// Standby means that the tasks should prepare but not start, because the previous allocation is
@@ -232,7 +234,7 @@ func (r allocRecord) clientStatus() cluster.ClientStatus {
 		return cluster.ClientRunning
 	case waiting:
 		return cluster.ClientPending
-	case r.hasFailed() || r.Fenced || r.Forced != nil && r.Forced.Reschedule:
+	case r.hasFailed() || r.Fenced || r.PastDeadline || r.Forced != nil && r.Forced.Reschedule:
 		return cluster.ClientFailed
 	}
 	return cluster.ClientComplete
@@ -637,6 +639,9 @@ func (r allocRecord) description() string {
 		}
 		if r.Forced != nil && r.Forced.Reschedule {
 			return "Cannot run on this node: " + r.Forced.Reason
+		}
+		if r.PastDeadline {
+			return r.deadlineMessage()
 		}
 		return r.failureDescription()
 	case cluster.ClientComplete:

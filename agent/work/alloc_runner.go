@@ -40,6 +40,7 @@ type allocRunner struct {
 	volumeFenced  atomic.Pointer[string] // why the allocation has lost a replicated or shared volume
 	// migrateLock holds a token while a task migrates the ephemeral disk.
 	migrateLock chan struct{}
+	fsGroups    fsGroupState
 	// networkLock holds a token while the network is being set up.
 	networkLock chan struct{}
 	// attachQueues has a queue for each task.
@@ -428,6 +429,9 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			return
 		}
 		if !prepareOnly {
+			if err = r.awaitPreviousAlloc(attempt, notices); err != nil {
+				return
+			}
 			if err = r.migrateDisk(attempt, notices); err != nil {
 				return
 			}
@@ -439,6 +443,9 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			defer ready.releaseVolumes()
 			if len(ready.volumes) > 0 && !prepareOnly {
 				r.passedVolumes.Store(true)
+				if err = r.applyFSGroups(attempt, ready); err != nil {
+					return
+				}
 			}
 			r.reportGaps(ctx, i, ready, notices)
 			kind = cluster.EventDriverFailure

@@ -84,6 +84,8 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 		dirs, own := r.scratchDirs(), r.record().group().EphemeralDisk
 		if !own.Inherits() {
 			dirs = append(dirs, string(n.allocDir(r.id)))
+		} else { // scratch volumes are not inherited
+			dirs = append(dirs, n.allocDir(r.id).ScratchRoot())
 		}
 		all[i] = diskUsage{used: allocfs.BytesUsedOn(ctx, path, dirs), size: int64(own.SizeMB) << 20}
 	}
@@ -113,6 +115,11 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 	}
 	// Do not wait for garbage collection, which needs the exit journaled on a disk that may be
 	// full.
+	if len(killed) > 0 {
+		if err := n.allocDir(r.id).RemoveScratch(r.record().group().ScratchVolumes); err != nil {
+			r.log.Warn("cannot remove scratch volumes", "err", err)
+		}
+	}
 	if len(killed) > 0 && !r.record().group().EphemeralDisk.Inherits() {
 		if err := n.allocDir(r.id).RemoveTaskData(killed); err != nil {
 			r.log.Warn("cannot remove allocation data", "err", err)

@@ -112,6 +112,7 @@ func (n *Node) diskUsedPercent() float64 {
 // as files may remain.
 func (n *Node) removeAlloc(r *allocRunner) error {
 	n.removeSecrets(r)
+	n.unmountScratch(r)
 	if err := fstree.RemoveAll(string(n.allocDir(r.id))); err != nil {
 		return fmt.Errorf("remove allocation directory: %w", err)
 	}

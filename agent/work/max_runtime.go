@@ -16,10 +16,11 @@ const maxRunExceededMessage = "allocation exceeded max_run_duration"
 // for it.
 const poststopTimeout = time.Hour
 
-// applyTimeLimits enforces max_run_duration, task schedules and poststopTimeout, and returns when
-// the next of them is due (0: never). It uses only the record and the node's clock, so it also
-// works without servers.
+// applyTimeLimits enforces the group's deadline, max_run_duration, task schedules and poststopTimeout,
+// and returns when the next of them is due (0: never). It uses only the record and the node's clock, so
+// it also works without servers.
 func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
+	r, deadline := r.applyDeadline(now)
 	until := r.Alloc.RunDeadline(cmp.Or(r.Received, r.Alloc.CreateTime))
 	if until != 0 && until <= now && !r.Exceeded && !r.Status.Terminal() {
 		r.Exceeded = true
@@ -29,7 +30,7 @@ func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
 			}
 		}
 	}
-	if r.Exceeded || r.Status.Terminal() {
+	if until = earlier(until, deadline); r.Exceeded || r.Status.Terminal() {
 		until = 0
 	}
 	for i, t := range r.Tasks {

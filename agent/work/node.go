@@ -249,6 +249,7 @@ func (n *Node) runAlloc(run *allocRunner) {
 	run.run(ctx)
 	if run.record().isDone() {
 		n.removeSecrets(run)
+		n.unmountScratch(run)
 	}
 	if ctx.Err() != nil || ended {
 		return

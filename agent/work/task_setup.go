@@ -41,6 +41,8 @@ type taskSetup struct {
 	volumes   []nodevolumes.TaskVolume
 	assigned  bool     // confirmAssignment has passed
 	pins      []string // the sources of subpath mounts
+
+	fsGroupVolumes map[string]nodevolumes.TaskVolume // those of volumes that need their fs_group, by block name
 }
 
 // setupSteps run in order before every start. Each builds on the previous ones.

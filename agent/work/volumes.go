@@ -57,7 +57,7 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 			return err
 		}
 		s.releaseVolumes() // a waiting task must not keep its other volumes from switching over
-		s.task.Volumes = nil
+		s.task.Volumes, s.fsGroupVolumes = nil, nil
 		if reported != unavailable.Error() {
 			reported = unavailable.Error()
 			s.notice(reported)
@@ -71,6 +71,12 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 // tryAttachVolumes returns why the task has to wait, or else the result.
 func (s *taskSetup) tryAttachVolumes(ctx context.Context) (unavailable, err error) {
 	for _, m := range s.spec.VolumeMounts {
+		if scratch := s.alloc.Group().ScratchVolume(m.Volume); scratch != nil && m.Destination != "" {
+			if err := s.attachScratch(m, *scratch); err != nil {
+				return nil, fmt.Errorf("mount scratch volume %q: %w", m.Volume, err)
+			}
+			continue
+		}
 		request := s.alloc.Group().Volumes[m.Volume]
 		if request == nil || m.Destination == "" {
 			continue
@@ -106,8 +112,16 @@ func (s *taskSetup) attachVolume(m cluster.VolumeMount, v nodevolumes.TaskVolume
 	if !filepath.IsLocal(name) {
 		return driver.Invalidf("subpath %q is outside the volume: use a relative path", name)
 	}
+	request := s.alloc.Group().Volumes[m.Volume] // nil for a scratch volume
+	hasFSGroup := request != nil && request.FSGroup != nil && writable
+	if hasFSGroup {
+		if s.fsGroupVolumes == nil {
+			s.fsGroupVolumes = map[string]nodevolumes.TaskVolume{}
+		}
+		s.fsGroupVolumes[m.Volume] = v
+	}
 	if name != "." {
-		if attached.Source, err = s.pinSubpath(v, name, writable); err != nil {
+		if attached.Source, err = s.pinSubpath(v, name, writable, request == nil || hasFSGroup); err != nil {
 			return fmt.Errorf("subpath %q: %w", name, err)
 		}
 	}
@@ -122,7 +136,8 @@ func (s *taskSetup) attachVolume(m cluster.VolumeMount, v nodevolumes.TaskVolume
 			driver.Warn(s.notice, fmt.Sprintf("volume %q: %s", m.Volume, warning))
 		}
 	}
-	attached.Unclaimed = v.Files.UnclaimedAt(v.HostVolume, name)
+	// Giving the directory to the task's user would replace the group of fs_group.
+	attached.Unclaimed = v.Files.UnclaimedAt(v.HostVolume, name) && !(hasFSGroup && v.Files.OwnsFiles(v.HostVolume))
 	if !hasOwnFilesystem(s.driver) && attached.Unclaimed && !attached.ReadOnly {
 		if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 			if err := os.Chown(attached.Source, uid, gid); err != nil {

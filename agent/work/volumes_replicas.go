@@ -52,7 +52,7 @@ func (n *Node) fingerprintReplication(ctx context.Context) {
 func (r *allocRunner) mountsVolumes() bool {
 	rec := r.record()
 	for i, t := range rec.Tasks {
-		if len(rec.spec(i).VolumeMounts) > 0 && (t.StartedAt != 0 || t.Stage == stageStarting && rec.isStopping()) {
+		if rec.group().MountsPersistentVolume(rec.spec(i)) && (t.StartedAt != 0 || t.Stage == stageStarting && rec.isStopping()) {
 			return true
 		}
 	}

@@ -16,8 +16,9 @@ import (
 const subpathDir = "subpaths"
 
 // pinSubpath returns a host path for a file or directory in a volume, which is valid until
-// unpinSubpaths. A missing one is created as a directory if the group may write to the volume.
-func (s *taskSetup) pinSubpath(v nodevolumes.TaskVolume, name string, writable bool) (string, error) {
+// unpinSubpaths. A missing one is created as a directory if the group may write to the volume. With
+// likeRoot, it gets the mode and the group of the volume's root.
+func (s *taskSetup) pinSubpath(v nodevolumes.TaskVolume, name string, writable, likeRoot bool) (string, error) {
 	pins, err := filepath.Abs(filepath.Join(s.client.config.Dir, subpathDir))
 	if err != nil {
 		return "", err
@@ -27,7 +28,7 @@ func (s *taskSetup) pinSubpath(v nodevolumes.TaskVolume, name string, writable b
 		return "", errors.New("it does not exist, and the volume is read-only: create it first")
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = v.Files.MakeSubpath(v.HostVolume, name); err == nil {
+		if err = v.Files.MakeSubpath(v.HostVolume, name, likeRoot); err == nil {
 			source, err = subpath.Pin(pins, v.Path, name)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // Dir is the path of an allocation directory. It contains alloc/{data,logs,tmp}, which the
-// tasks share, and <task>/{local,secrets,private,tmp}.
+// tasks share, <task>/{local,secrets,private,tmp}, and the scratch volumes.
 type Dir string
 
 // Shared returns the path of the directory that all tasks share.

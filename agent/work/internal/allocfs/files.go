@@ -119,7 +119,7 @@ func openSubdir(dir *os.Root, part string, info fs.FileInfo) (*os.Root, error) {
 
 // isSecretPath reports whether the path is in a task's secrets or private directory.
 func isSecretPath(parts []string) bool {
-	return len(parts) > 1 && parts[0] != "alloc" && (parts[1] == "secrets" || parts[1] == "private")
+	return len(parts) > 1 && parts[0] != "alloc" && (parts[1] == "secrets" || parts[1] == "private" || parts[0] == cluster.ScratchDirName)
 }
 
 // open opens the file for reading. It must be a regular file.

@@ -23,13 +23,7 @@ func (d Dir) MountSecrets(task, owner string, mode os.FileMode, megabytes int) e
 		uid, gid = 0, 0
 	}
 	options := fmt.Sprintf("size=%dm,mode=%o,uid=%d,gid=%d", max(megabytes, defaultSecretsMB), uint32(mode), uid, max(gid, 0))
-	mount := func(options string) error {
-		return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
-	}
-	err := mount(options + ",noswap")
-	if errors.Is(err, unix.EINVAL) { // noswap needs Linux 6.4
-		err = mount(options)
-	}
+	err := mountTmpfs(dir, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) { // root in an unprivileged container: use a plain directory
 		return nil
 	}
@@ -37,6 +31,15 @@ func (d Dir) MountSecrets(task, owner string, mode os.FileMode, megabytes int) e
 		return fmt.Errorf("mount secrets of task %s: %w", task, err)
 	}
 	return nil
+}
+
+// mountTmpfs mounts a tmpfs that is not swapped out, if the kernel supports that.
+func mountTmpfs(dir string, flags uintptr, options string) error {
+	err := unix.Mount("tmpfs", dir, "tmpfs", flags, options+",noswap")
+	if errors.Is(err, unix.EINVAL) { // noswap needs Linux 6.4
+		err = unix.Mount("tmpfs", dir, "tmpfs", flags, options)
+	}
+	return err
 }
 
 func isMountPoint(dir string) bool {

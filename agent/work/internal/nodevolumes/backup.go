@@ -137,7 +137,7 @@ func (m *Manager) whilePaused(ctx context.Context, v cluster.Volume, limit time.
 func (m *Manager) runBackupHooks(ctx context.Context, v cluster.Volume, action string) error {
 	for _, a := range m.volumeUsers(v) {
 		for _, t := range a.ActiveTasks() {
-			if t.Starting || len(t.Spec.VolumeMounts) == 0 || t.Spec.Action(action) == nil {
+			if t.Starting || !a.Group().MountsPersistentVolume(t.Spec) || t.Spec.Action(action) == nil {
 				continue
 			}
 			if err := t.RunAction(ctx, action); err != nil {

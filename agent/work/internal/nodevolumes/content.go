@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // CopyIn extracts a tar archive over a volume's content. The warning is for the user, and can be "".
@@ -51,8 +52,9 @@ func (m *Manager) ListFiles(ctx context.Context, v cluster.Volume, names []filet
 	})
 }
 
-// MakeSubpath creates a directory in a volume.
-func (m *Manager) MakeSubpath(v cluster.HostVolume, name string) error {
+// MakeSubpath creates a directory in a volume. With likeRoot, it gets the mode and the group of the
+// volume's root.
+func (m *Manager) MakeSubpath(v cluster.HostVolume, name string, likeRoot bool) error {
 	if err := m.ShareIfNew(v); err != nil { // no task can claim the volume once it has content
 		return err
 	}
@@ -61,7 +63,15 @@ func (m *Manager) MakeSubpath(v cluster.HostVolume, name string) error {
 		return err
 	}
 	defer root.Close()
+	if likeRoot {
+		return treecopy.MakeDirsLikeRoot(root, name)
+	}
 	return volume.MakeDirs(root, name)
+}
+
+// OwnsFiles is volume.Manager.OwnsFiles for any volume.
+func (m *Manager) OwnsFiles(v cluster.HostVolume) bool {
+	return m.store != nil && m.store.OwnsFiles(v.ID)
 }
 
 // ShareIfNew is volume.Manager.ShareIfNew for any volume.

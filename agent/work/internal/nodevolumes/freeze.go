@@ -55,7 +55,7 @@ func (m *Manager) runningWriters(v cluster.Volume) (all []frozenTask, err error)
 	for _, a := range m.volumeUsers(v) {
 		for _, t := range a.ActiveTasks() {
 			switch {
-			case len(t.Spec.VolumeMounts) == 0:
+			case !a.Group().MountsPersistentVolume(t.Spec):
 			case !t.Starting:
 				all = append(all, frozenTask{t.Spec.Driver, t.ID})
 			default: // it may already have the volume, and could write at any moment

@@ -24,7 +24,7 @@ type writerHost struct {
 func (h writerHost) Context() context.Context { return h.ctx }
 
 func (writerHost) Allocs() []Alloc {
-	task := Task{Spec: &cluster.Task{Driver: "test", VolumeMounts: make([]cluster.VolumeMount, 1)}}
+	task := Task{Spec: &cluster.Task{Driver: "test", VolumeMounts: []cluster.VolumeMount{{Volume: "v"}}}}
 	return []Alloc{{Allocation: allocWith(1, "default", cluster.VolumeRequest{Source: "data"}), ActiveTasks: func() []Task { return []Task{task} }}}
 }
 

@@ -91,7 +91,7 @@ func (m *Manager) openShared(ctx context.Context, a *cluster.Allocation, name st
 // RunningUsers returns the allocations that request the volume, and have a running task.
 func (m *Manager) RunningUsers(v cluster.Volume) (all []*cluster.Allocation) {
 	for _, a := range m.volumeUsers(v) {
-		if slices.ContainsFunc(a.ActiveTasks(), func(t Task) bool { return !t.Starting && len(t.Spec.VolumeMounts) > 0 }) {
+		if slices.ContainsFunc(a.ActiveTasks(), func(t Task) bool { return !t.Starting && a.Group().MountsPersistentVolume(t.Spec) }) {
 			all = append(all, a.Allocation)
 		}
 	}

@@ -1,0 +1,15 @@
+//go:build !linux
+
+package allocfs
+
+import (
+	"errors"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// CreateScratch is not supported on this platform.
+func (d Dir) CreateScratch(cluster.ScratchVolume, bool) error { return errors.ErrUnsupported }
+
+// UnmountScratch does nothing on this platform.
+func (d Dir) UnmountScratch([]cluster.ScratchVolume) error { return nil }

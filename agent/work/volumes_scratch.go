@@ -1,0 +1,43 @@
+// This file mounts scratch volumes into tasks.
+
+package work
+
+import (
+	"github.com/cluster/cluster/agent/work/internal/nodevolumes"
+	"github.com/cluster/cluster/cluster"
+)
+
+// attachScratch adds a mount of a scratch volume to the task. The first one creates the volume.
+func (s *taskSetup) attachScratch(m cluster.VolumeMount, v cluster.ScratchVolume) error {
+	if limit := groupMemoryLimitMB(s.alloc); limit > 0 && (v.SizeMB == 0 || v.SizeMB > limit) {
+		v.SizeMB = limit // the files outlive the task that they were charged to
+	}
+	remapped := s.spec.HasImage() && s.node.Drivers["docker"].Attributes["driver.docker.userns"] != "" // see pathAccess
+	if err := s.dirs.CreateScratch(v, remapped); err != nil {
+		return err
+	}
+	// The zero Manager knows no volume, so the directory is never given to the task's user.
+	source := nodevolumes.TaskVolume{HostVolume: cluster.HostVolume{Name: v.Name, Path: s.dirs.Scratch(v.Name)}, Files: new(nodevolumes.Manager)}
+	return s.attachVolume(m, source, true)
+}
+
+// groupMemoryLimitMB returns the memory that the allocation's tasks may use together, or 0 if one of
+// them has no limit.
+func groupMemoryLimitMB(a *cluster.Allocation) (total int) {
+	g := a.Group()
+	for i := range g.Tasks {
+		granted := a.Granted(&g.Tasks[i])
+		if granted.MemoryMaxMB < 0 || g.Tasks[i].HasUnlimitedMemory() {
+			return 0
+		}
+		total += max(granted.MemoryMB, granted.MemoryMaxMB, g.Tasks[i].MemoryHardLimitMB())
+	}
+	return total
+}
+
+// unmountScratch frees the memory of a finished allocation's scratch volumes.
+func (n *Node) unmountScratch(r *allocRunner) {
+	if err := n.allocDir(r.id).UnmountScratch(r.record().group().ScratchVolumes); err != nil {
+		r.log.Warn("cannot free the memory of a finished allocation's scratch volumes", "err", err)
+	}
+}
