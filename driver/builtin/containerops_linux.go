@@ -3,7 +3,6 @@
 package builtin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,7 +70,9 @@ func (d *Driver) CopyTo(ctx context.Context, t driver.Task, dir string, chown bo
 			return err
 		}
 		found, _ := d.images.Held(t.ID)
-		owner = cmp.Or(c.Config.User, found.Config.User)
+		if owner, err = c.User(found.Config.User, found, found.Open); err != nil {
+			return err
+		}
 	}
 	return d.withFiles(ctx, t, func(files *container.Files) error { return files.Extract(archive, dir, owner) })
 }

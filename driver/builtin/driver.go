@@ -347,12 +347,17 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 		return driver.Exit{}, err
 	}
 	t.Network = joined
+	if user == "" {
+		if user, err = c.User(found.Config.User, found, found.Open); err != nil {
+			return driver.Exit{}, fmt.Errorf("exec in task %q: %w", t.Name, err)
+		}
+	}
 	for name, value := range e.Env {
 		c.Config.Env = append(c.Config.Env, name+"="+value)
 	}
 	env := buildEnv(c, found, containerHostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
 	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(e.WorkDir, c.Config.WorkingDir, found.Config.WorkingDir, "/"),
-		User: cmp.Or(user, c.Config.User, found.Config.User), Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)
+		User: user, Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)
 	if err != nil {
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)
 	}

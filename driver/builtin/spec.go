@@ -85,6 +85,10 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	if reason := c.CheckCommand(img, command[0], dir, env); reason != "" {
 		return rawexec.Process{}, driver.Invalidf("start task %q: image %q: %s", t.Name, c.Config.Image, reason)
 	}
+	user, err := c.User(img.Config.User, img, img.Open)
+	if err != nil {
+		return rawexec.Process{}, wrapStartError(t, err)
+	}
 	spec, err := d.buildSpec(t, c, img)
 	if err != nil {
 		return rawexec.Process{}, driver.Invalidf("config of task %q: %w", t.Name, err)
@@ -101,7 +105,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection || c.DiscardsOutput()
 	p := rawexec.Process{
 		ID: t.ID, Command: command[0], Args: command[1:], Env: env, Dir: dir,
-		User: cmp.Or(c.Config.User, img.Config.User), CPUShares: int(r.CPUShares), Cores: cluster.ParseCoreList(r.CpusetCpus), MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
+		User: user, CPUShares: int(r.CPUShares), Cores: cluster.ParseCoreList(r.CpusetCpus), MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
 		OOMScoreAdj: c.Host.OomScoreAdj, Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Box: spec, Mounts: mounts,
 	}
 	if c.Config.Tty { // a TTY has a single output stream

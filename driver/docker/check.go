@@ -87,6 +87,7 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	if value, set := config["attach"]; set && value != false && (value != true || c.TTY) {
 		report(driver.SeverityError, "attach", errors.New("it must be true or false without quotes, and cannot be combined with tty"))
 	}
+	report(driver.SeverityError, "run_as_group", c.checkRunAsGroup())
 	report(driver.SeverityError, "unset_env", c.checkUnsetEnv())
 	if !hasReference(c.ContainerName) {
 		report(driver.SeverityError, "container_name", checkContainerName(c.ContainerName))

@@ -68,6 +68,8 @@ type taskConfig struct {
 	Runtime          string            `config:"runtime"`
 	Labels           map[string]string `config:"labels"`
 	GroupAdd         []string          `config:"group_add"`
+	RunAsGroup       *int64            `config:"run_as_group"`
+	RunAsNonRoot     bool              `config:"run_as_non_root"`
 	Healthchecks     healthConfig      `config:"healthchecks"`
 	Logging          loggingConfig     `config:"logging"`
 	ExistsAttempts   int               `config:"container_exists_attempts"`
@@ -184,6 +186,9 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	}
 	if err := c.checkUnsetEnv(); err != nil {
 		errs = append(errs, `option "unset_env": `+err.Error())
+	}
+	if err := c.checkRunAsGroup(); err != nil {
+		errs = append(errs, `option "run_as_group": `+err.Error())
 	}
 	if err := checkContainerName(c.ContainerName); err != nil {
 		errs = append(errs, `option "container_name": `+err.Error())

@@ -277,6 +277,9 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 		return create, err
 	}
 	create.Config.Image = reference.FamiliarString(localRef)
+	if err := d.applyRunAs(ctx, t, c, &create); err != nil {
+		return create, fmt.Errorf("start task %q: %w", t.Name, err)
+	}
 	restateTmpfs(create.HostConfig)
 	if !joinsAllocNetwork(t, c) {
 		d.setResolvers(ctx, c, &create)

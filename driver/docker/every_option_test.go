@@ -30,6 +30,9 @@ func TestEveryOptionHasAnEffectOrIsReported(t *testing.T) {
 		if err != nil {
 			return optiontest.Outcome{Err: err}
 		}
+		if create.Config.User, err = c.runAs(task.User, "", nil); err != nil {
+			return optiontest.Outcome{Err: err}
+		}
 		o.Warnings += d.setLogDriver(c.Logging, create.HostConfig)
 		setMACAddress(c, &create)
 		pull := Container{Ref: ref, options: plugin, config: c}

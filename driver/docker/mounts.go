@@ -117,7 +117,11 @@ func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (
 	if len(errs) > 0 {
 		return nil, nil, driver.Invalidf("config of task %q: %w", t.Name, errors.Join(errs...))
 	}
-	return binds, withoutReplaced(all, taskDirs, binds), nil
+	all = withoutReplaced(all, taskDirs, binds)
+	if err := createNestedMountPoints(t, binds, all); err != nil {
+		return nil, nil, fmt.Errorf("start task %q: %w", t.Name, err)
+	}
+	return binds, all, nil
 }
 
 // tmpfsReachesHost reports whether a tmpfs could propagate to the host. It would then outlive the

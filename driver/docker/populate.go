@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
 	"github.com/cluster/cluster/driver"
@@ -36,13 +35,7 @@ func (d *Driver) populateVolumes(ctx context.Context, t driver.Task, create clie
 // copyFromImage copies a directory of the task's image into the empty host directory dir, through a
 // container without mounts. It returns false if the image has no such directory.
 func (d *Driver) copyFromImage(ctx context.Context, t driver.Task, create client.ContainerCreateOptions, from, dir string) (found bool, err error) {
-	labels := map[string]string{labelAlloc: t.AllocID.String(), labelNode: t.NodeID.String(), labelTrial: "true"}
-	trial := client.ContainerCreateOptions{
-		Name:       create.Name + "-trial",
-		Config:     &container.Config{Image: create.Config.Image, Entrypoint: []string{"/never-started"}, Labels: labels},
-		HostConfig: &container.HostConfig{Runtime: create.HostConfig.Runtime, UsernsMode: create.HostConfig.UsernsMode},
-	}
-	id, err := d.create(ctx, t, trial)
+	id, err := d.create(ctx, t, imageTrial(t, create))
 	if err != nil {
 		return false, err
 	}

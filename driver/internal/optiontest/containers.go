@@ -30,6 +30,7 @@ func ContainerCases() map[string]Case {
 		"network_mode":               {Value: `"none"`},
 		"port_map":                   {Value: `{"http": "81"}`},
 		"ports":                      {Value: `["http"]`},
+		"run_as_non_root":            {Refused: true}, // the image runs as root
 		"runtime":                    {Value: `"nvidia"`},
 		"security_opt":               {Value: `["no-new-privileges"]`},
 		"sysctl":                     {Value: `{"kernel.shmmax": "7"}`},
