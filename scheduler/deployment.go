@@ -111,6 +111,11 @@ func updateStrategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrateg
 	if j.IsBatch() || g.Update == nil || g.Update.MaxParallel <= 0 {
 		return nil
 	}
+	if g.Ordered && g.Update.MaxParallel > 1 {
+		serial := *g.Update
+		serial.MaxParallel = 1
+		return &serial
+	}
 	return g.Update
 }
 

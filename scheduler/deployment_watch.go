@@ -45,6 +45,7 @@ func Watch(in Input) Progress {
 		}
 		c := countProgress(in.Allocs, d, name)
 		if c.healthy >= part.DesiredTotal && !part.AwaitsPromotion() {
+			complete = complete && !awaitsScaleDown(&in.Job.TaskGroups[i], in.Allocs)
 			continue
 		}
 		complete = false
@@ -275,7 +276,9 @@ func mayStep(in Input) bool {
 	}
 	budget, old := map[string]int{}, map[string]bool{}
 	for name := range in.Deployment.TaskGroups {
-		if g := in.Job.Group(name); g != nil && g.Update != nil {
+		if g := in.Job.Group(name); g != nil && g.Ordered {
+			return true // it also places and stops allocations step by step
+		} else if g != nil && g.Update != nil {
 			budget[name] = g.Update.MaxParallel
 		}
 	}

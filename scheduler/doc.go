@@ -13,6 +13,7 @@
 //     allocation stays.
 //   - A failed deployment leaves the old allocations alone. If they fail, they are replaced with
 //     their own version.
+//   - An ordered group starts, updates and stops one index at a time; see ordered.go.
 //   - A placement that fits nowhere may preempt allocations of lower priority, if the
 //     configuration allows it.
 //

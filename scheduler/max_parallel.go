@@ -12,6 +12,9 @@ import (
 // placements. A failed replacement reserves one for its retry, and an unhealthy allocation stops
 // the update.
 func (p *planner) updateBudget(w *groupState, placed []Placement) int {
+	if w.scalingDown {
+		return 0
+	}
 	budget := w.strategy.MaxParallel - p.countUpdating(w, placed)
 	for i := range w.slots {
 		s := &w.slots[i]

@@ -141,7 +141,7 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		p.plan.Stops = append(p.plan.Stops, Stop{ID: a.failed.ID, Description: "replaced after it failed"})
 		p.stopped[a.failed.ID] = true
 	}
-	if p.scored {
+	if p.dryRun {
 		p.placementScores = append(p.placementScores, finalScore(score, scorers, r.boost(node)))
 	}
 	*n = n.With(&placement)

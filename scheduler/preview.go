@@ -1,6 +1,10 @@
 package scheduler
 
-import "github.com/cluster/cluster/cluster"
+import (
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+)
 
 // Preview is the result of a dry run (job plan): a plan that is not applied, with its summary.
 type Preview struct {
@@ -13,7 +17,7 @@ type Preview struct {
 func DryRun(in Input) Preview {
 	p := newPlanner(in)
 	defer p.close()
-	p.scored = true
+	p.dryRun = true
 	p.run()
 	return Preview{Plan: p.plan, Desired: p.desired(), Scores: p.placementScores}
 }
@@ -77,7 +81,7 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 		}
 	}
 	for i := range p.groups {
-		for _, a := range p.groups[i].unplaced {
+		for _, a := range slices.Concat(p.groups[i].unplaced, p.groups[i].held) {
 			previous := cluster.ID{}
 			if a.previous != nil {
 				previous = a.previous.ID

@@ -95,3 +95,15 @@ func TestDiffAgreesOnDestructiveUpdates(t *testing.T) {
 		}
 	})
 }
+
+func TestDryRunOfOrderedGroupPlacesAllIndexes(t *testing.T) {
+	c := newClusterSim()
+	c.addNode([]string{"n1", cluster.AttributeJobFeatures + "=2"})
+	c.setJob("service / db count=3 memory=1500 ordered=true")
+	if plan := DryRun(c.input(c.newEval())).Plan; len(plan.Places) != 2 || len(plan.Eval.FailedTGAllocs) != 1 {
+		t.Errorf("the dry run has %d placements and the failures %v; want 2, and one that does not fit", len(plan.Places), plan.Eval.FailedTGAllocs)
+	}
+	if plan := c.schedule(); len(plan.Places) != 1 || len(plan.Eval.FailedTGAllocs) != 0 || plan.Eval.QueuedAllocations["db"] != 0 {
+		t.Errorf("the plan has %d placements and the evaluation %+v; want 1, and nothing queued", len(plan.Places), plan.Eval)
+	}
+}

@@ -73,7 +73,7 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 	if score != nil {
 		r.affinity = make([]float64, len(p.nodes))
 	}
-	if len(g.Volumes) > 0 {
+	if len(g.Volumes) > 0 || len(g.ScratchVolumes) > 0 {
 		r.volumeConflicts = make([]*rejection, len(p.nodes))
 	}
 	for i := range p.nodes {

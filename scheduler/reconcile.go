@@ -58,7 +58,13 @@ type groupState struct {
 	servingKnown bool
 	scaledAway   int // allocations of the serving version that this plan's scale-down stops
 
+	// These are only for ordered groups; see ordered.go.
+	excess       []*cluster.Allocation // beyond the count, and not yet exited
+	scalingDown  bool                  // one of them is still running or stopping
+	firstUnready int                   // see planner.firstUnready
+
 	requests []placementRequest // to place immediately
+	held     []placementRequest // to place as parallelism allows
 	retries  []placementRequest // steps whose replacement failed, to repeat as max_parallel allows
 	steps    []placementRequest // to place as the deployment allows, best first
 	leaving  []placementRequest // to place as the drain of their nodes allows
@@ -109,6 +115,10 @@ func (p *planner) retryUnplaced(all []groupState) {
 // planGroup plans one group after assignSlots.
 func (p *planner) planGroup(w *groupState) {
 	w.phase = p.enterRollout(w)
+	p.closeSlotsAfterDeadline(w)
+	if p.ordered(w) {
+		w.firstUnready = p.firstUnready(w)
+	}
 	empty := 0
 	for i := range w.slots {
 		if s := &w.slots[i]; s.open && s.alloc == nil {
@@ -116,9 +126,12 @@ func (p *planner) planGroup(w *groupState) {
 		}
 	}
 	w.requests = make([]placementRequest, 0, empty)
+	delayed := len(p.delayed)
 	for i := range w.slots {
 		p.decide(w, &w.slots[i])
 	}
+	p.limitDelays(w, p.delayed[delayed:])
+	p.limitParallelism(w)
 	before := len(p.plan.Places)
 	p.place(w, w.requests)
 	p.place(w, p.nextRetries(w, p.plan.Places[before:]))
@@ -184,7 +197,7 @@ func (p *planner) assignSlots(w *groupState) {
 		s := place(a)
 		if ran && !p.current(a) && !p.unknown(a) {
 			w.stopped = w.stopped || p.stopped[a.ID]
-			w.changed = w.changed || !p.stopped[a.ID] && p.updatable(a)
+			w.changed = w.changed || s != nil && !p.stopped[a.ID] && p.updatable(a)
 		}
 		if s == nil {
 			continue
@@ -215,6 +228,7 @@ func (p *planner) assignSlots(w *groupState) {
 			p.stopDuplicate(a)
 		}
 	}
+	p.scaleDownInOrder(w)
 	for i := range w.slots {
 		p.resolveOutgoing(&w.slots[i])
 		p.dropOutdatedSurge(&w.slots[i])
@@ -242,14 +256,21 @@ func (p *planner) indexSlots(w *groupState) func(*cluster.Allocation) *slot {
 		if int(a.Index) < len(w.slots) {
 			return &w.slots[a.Index]
 		}
-		if p.live(a) {
-			if p.scaled() && p.servedBefore(p.rollout.deployment, a) {
-				w.scaledAway++
-			}
-			p.scaleDown(a, w.group.Count)
+		if p.ordered(w) && a.Occupies() {
+			w.excess = append(w.excess, a)
+		} else if p.live(a) {
+			p.stopExcess(w, a)
 		}
 		return nil
 	}
+}
+
+// stopExcess stops a live allocation whose index is beyond the group's count.
+func (p *planner) stopExcess(w *groupState, a *cluster.Allocation) {
+	if p.scaled() && p.servedBefore(p.rollout.deployment, a) {
+		w.scaledAway++
+	}
+	p.scaleDown(a, w.group.Count)
 }
 
 // needsRerun reports whether the allocation completed under an older version of a batch job, so
@@ -427,7 +448,7 @@ func (p *planner) replacedBy() string {
 // version is replaced with the newest version if the deployment allows that now, and otherwise with
 // its own.
 func (p *planner) fill(w *groupState, s *slot) {
-	if !s.open {
+	if !s.open || p.awaitsLowerIndex(w, s) {
 		return
 	}
 	if p.isThrottled(s) {
@@ -551,6 +572,9 @@ func (p *planner) nextSteps(w *groupState, placed []Placement) []placementReques
 		return 3
 	}
 	slices.SortStableFunc(w.steps, func(a, b placementRequest) int { return rank(a) - rank(b) })
+	if w.group.Ordered {
+		sortStepsInOrder(w.steps)
+	}
 	allowed, canaries := len(w.steps), 0
 	switch w.phase {
 	case phaseRolling:

@@ -32,6 +32,7 @@ func (p *planner) run() {
 		p.continueRebalance()
 	}
 	p.finishDisconnected()
+	p.finishDeadlines()
 	p.renumber()
 	p.finish()
 }
@@ -62,8 +63,8 @@ type planner struct {
 	groups           []groupState       // working state of each group
 	volumes          volumeIndex
 	listMovesOnly    bool      // only list rebalance moves
-	scored           bool      // record the scores
-	placementScores  []float64 // of plan.Places, if scored
+	dryRun           bool      // the plan is only shown
+	placementScores  []float64 // of plan.Places, in a dry run
 
 	preempting    bool                 // placements may evict allocations; see preempt.go
 	evicted       map[cluster.ID]bool  // the plan's victims

@@ -134,7 +134,7 @@ func (c *clusterSim) register(j cluster.Job) {
 	if c.past = c.versions(); c.job != nil {
 		j.CreateIndex, j.Version = c.job.CreateIndex, c.job.Version+1
 	}
-	j.ModifyIndex, j.JobModifyIndex, j.Stable = c.index, c.index, false
+	j.ModifyIndex, j.JobModifyIndex, j.Stable, j.SubmitTime = c.index, c.index, false, c.now.UnixNano()
 	c.job = &j
 }
 
@@ -246,6 +246,15 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			}
 			g.Volumes[name] = r
 			task.VolumeMounts = append(task.VolumeMounts, cluster.VolumeMount{Volume: name, Destination: "/" + name})
+		case "scratch":
+			g.ScratchVolumes = append(g.ScratchVolumes, cluster.ScratchVolume{Name: value})
+			task.VolumeMounts = append(task.VolumeMounts, cluster.VolumeMount{Volume: value, Destination: "/" + value})
+		case "ordered":
+			g.Ordered = value == "true"
+		case "parallelism":
+			g.Parallelism = number
+		case "deadline":
+			g.Deadline = span
 		case "max_parallel":
 			g.Update.MaxParallel = number
 		case "lost_after":
@@ -539,6 +548,10 @@ func (c *clusterSim) report(a *cluster.Allocation, status cluster.ClientStatus, 
 		}
 		if status == cluster.ClientRunning && len(a.TaskStates) == 0 {
 			a.TaskStates = []cluster.TaskState{{Name: "main", State: cluster.TaskRunning, StartedAt: c.now.UnixNano()}}
+		}
+		if status == cluster.ClientRunning && a.TaskStates[0].State == cluster.TaskPending { // it was prestaged
+			a.TaskStates = slices.Clone(a.TaskStates)
+			a.TaskStates[0].State = cluster.TaskRunning
 		}
 		a.ClientStatus = status
 		if health != cluster.HealthUnknown && a.Health != health {

@@ -88,7 +88,7 @@ func (p *planner) claimNode(c *cluster.VolumeClaim) cluster.ID {
 // volumeRejects returns why the node cannot provide the volumes for the allocation index, or nil. It
 // only affects new placements: running allocations keep their directories.
 func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.Node) *rejection {
-	if len(g.Volumes) == 0 {
+	if len(g.Volumes) == 0 && len(g.ScratchVolumes) == 0 {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {

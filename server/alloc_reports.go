@@ -118,8 +118,8 @@ func (s *Server) collectReportBatch(first allocReport) []allocReport {
 }
 
 // mergeReports returns one command for several reports. It adds an evaluation for every job with an
-// allocation that ended although it should run, an unknown allocation that reconnected, or an
-// allocation that can now replace its predecessor.
+// allocation that ended although it should run, an unknown allocation that reconnected, an
+// allocation that can now replace its predecessor, or one that others of its ordered group wait for.
 func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, now time.Time) *state.ReportAllocs {
 	command := &state.ReportAllocs{At: now.UnixNano()}
 	lost := map[cluster.JobKey]bool{}
@@ -132,6 +132,8 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 			command.Updates = append(command.Updates, update)
 			trigger := cluster.TriggerAllocFailure
 			switch {
+			case advancesOrder(snapshot, alloc, update):
+				trigger = cluster.TriggerDeploymentWatcher
 			case alloc.Terminal():
 				continue
 			case alloc.ClientStatus == cluster.ClientUnknown && !update.ClientStatus.Terminal() && !isNodeAlive(snapshot, r.node):
@@ -152,4 +154,32 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 		}
 	}
 	return command
+}
+
+// advancesOrder reports whether the update may let an ordered group start or stop its next allocation.
+// Such a group continues after its deployment has failed, when no watcher is left to notice that.
+func advancesOrder(snapshot *state.Snapshot, a *cluster.Allocation, update cluster.AllocUpdate) bool {
+	job := snapshot.Job(a.Namespace(), a.JobID())
+	if job == nil || job.Stop {
+		return false
+	}
+	g := job.Group(a.TaskGroup)
+	if g == nil || !g.Ordered || !a.Occupies() {
+		return false
+	}
+	if a.ServerTerminal() {
+		return update.ClientStatus.Terminal() && int(a.Index) >= g.Count
+	}
+	next := *a
+	next.ClientStatus, next.TaskStates, next.Passing, next.Health = update.ClientStatus, update.TaskStates, update.Passing, max(a.Health, update.Health)
+	if a.ClientStatus == cluster.ClientUnknown || update.ClientStatus.Terminal() || a.UnblocksNextIndex() || !next.UnblocksNextIndex() {
+		return false
+	}
+	filled := map[int32]bool{} // a flapping probe must not use up the evaluations of a complete group
+	for other := range snapshot.AllocsByJob(job.Namespace, job.ID) {
+		if other.TaskGroup == g.Name && !other.Terminal() && int(other.Index) < g.Count {
+			filled[other.Index] = true
+		}
+	}
+	return len(filled) < g.Count
 }

@@ -116,6 +116,7 @@ func newJobPlan(snapshot *state.Snapshot, job *cluster.Job) jobPlan {
 		return p
 	}
 	p.job = job.Spec()
+	p.job.SubmitTime = time.Now().UnixNano() // a group's deadline counts from it
 	p.job.CreateIndex = snapshot.Index() + 1
 	if p.old != nil {
 		p.job.Version, p.job.CreateIndex = p.old.Version+1, p.old.CreateIndex

@@ -168,7 +168,9 @@ func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placem
 	}
 	text := are(updates.DestructiveUpdate, "allocation", "allocations") + " replaced"
 	canaries := are(updates.Canary, "canary", "canaries")
-	if updates.DestructiveUpdate > uint64(g.Update.MaxParallel) {
+	if g.Ordered && updates.DestructiveUpdate > 1 {
+		text += ", 1 at a time from the highest index"
+	} else if updates.DestructiveUpdate > uint64(g.Update.MaxParallel) {
 		text += fmt.Sprintf(", %d at a time", g.Update.MaxParallel)
 	}
 	why := g.NoOverlapReason()

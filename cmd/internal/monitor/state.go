@@ -219,7 +219,7 @@ func (s *State) AllocResult() Result {
 		case a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientLost:
 			failed++
 		}
-		ended = ended && a.ClientStatus.Terminal() && a.FollowupEvalID.IsZero()
+		ended = ended && a.ClientStatus.Terminal() && (a.FollowupEvalID.IsZero() || s.isPastDeadline(s.Job.Group(a.TaskGroup)))
 	}
 	missing, total := false, 0
 	for i := range s.Job.TaskGroups {
@@ -248,11 +248,34 @@ func (s *State) AllocResult() Result {
 		provisional := s.Job.IsSystem() && total == 0
 		return Result{Done: true, Provisional: provisional, Text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.Job.ID, total, total, word)}
 	}
+	if g := s.groupPastDeadline(good); g != nil && ended && !s.hasOpenEvals() {
+		return Result{Done: true, Status: exitcode.Failed, Text: fmt.Sprintf("Job %q failed: group %q exceeded its deadline of %s with %d of %d allocations complete",
+			s.Job.ID, g.Name, g.Deadline, good[g.Name], g.Count)}
+	}
 	if ended && failed > 0 && !s.hasOpenEvals() {
 		return Result{Done: true, Provisional: true, Status: exitcode.Failed,
 			Text: fmt.Sprintf("Job %q failed: %d of %d allocations failed", s.Job.ID, failed, total)}
 	}
 	return Result{}
+}
+
+// groupPastDeadline returns a group whose deadline has passed before it was complete, or nil. complete
+// counts the allocations by group.
+func (s *State) groupPastDeadline(complete map[string]int) *cluster.TaskGroup {
+	for i := range s.Job.TaskGroups {
+		g := &s.Job.TaskGroups[i]
+		if complete[g.Name] < g.Count && s.isPastDeadline(g) {
+			return g
+		}
+	}
+	return nil
+}
+
+// isPastDeadline reports whether the job was evaluated after the group's deadline. That does not depend
+// on the local clock.
+func (s *State) isPastDeadline(g *cluster.TaskGroup) bool {
+	at := s.Job.GroupDeadline(g)
+	return at != 0 && slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return e.ModifyTime >= at })
 }
 
 // ranToCompletion approximates [cluster.Allocation.RanToCompletion] for an allocation of the job's

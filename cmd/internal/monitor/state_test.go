@@ -37,6 +37,9 @@ func TestResult(t *testing.T) {
 	old := func(a *api.AllocListStub) { a.JobVersion = 7 }
 	later := []*cluster.Evaluation{{ID: eval, Status: cluster.EvalComplete, CreateIndex: 5}}
 	meanwhile := func(a *api.AllocListStub) { a.ModifyIndex = 6 }
+	limited := job("batch", 3)
+	limited.TaskGroups[0].Deadline = time.Second
+	overdue := []*cluster.Evaluation{{ID: eval, Status: cluster.EvalComplete, ModifyTime: int64(time.Second)}}
 	for _, c := range []struct {
 		name   string
 		scene  State
@@ -61,6 +64,9 @@ func TestResult(t *testing.T) {
 		{"batch failed once", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, next), allocStub("g", cluster.ClientComplete)}}, `Job "j": 1 of 1 allocations complete`, 0},
 		{"batch to be retried", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed, follow)}}, "", 0},
 		{"batch failed", State{Target: Target{Job: job("batch", 1), EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientFailed)}}, `Job "j" failed: 1 of 1 allocations failed`, 2},
+		{"batch before its deadline", State{Target: Target{Job: limited, EvalID: eval}, Evals: done, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete)}}, "", 0},
+		{"batch past its deadline", State{Target: Target{Job: limited, EvalID: eval}, Evals: overdue, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete), allocStub("g", cluster.ClientFailed, follow)}},
+			`Job "j" failed: group "g" exceeded its deadline of 1s with 1 of 3 allocations complete`, 2},
 		{"batch complete before", State{Target: Target{Job: job("batch", 1), EvalID: eval, RestartCommand: "cluster job start j"}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete)}},
 			"Nothing was started: job \"j\" has already completed and is unchanged: `cluster job start j` runs it again", 0},
 		{"sysbatch complete before", State{Target: Target{Job: job("sysbatch", 1), EvalID: eval, RestartCommand: "again"}, Evals: later, allocs: []api.AllocListStub{allocStub("g", cluster.ClientComplete)}},
