@@ -16,7 +16,7 @@ import (
 // FamilyNames names the table families in which firewalls can drop packets.
 var FamilyNames = map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
 
-var agentTable = regexp.MustCompile(`^cl.*-(networks|services|isolation|access|replication)$`)
+var agentTable = regexp.MustCompile(`^cl.*-(networks|services|isolation|access|policies|nodeports|replication)$`)
 
 // IsForeign reports whether a chain can filter IP packets and belongs to no agent.
 func IsForeign(c *nftables.Chain) bool {
