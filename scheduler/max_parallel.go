@@ -12,7 +12,7 @@ import (
 // placements. A failed replacement reserves one for its retry, and an unhealthy allocation stops
 // the update.
 func (p *planner) updateBudget(w *groupState, placed []Placement) int {
-	if w.scalingDown {
+	if p.holdsUpdate(w) {
 		return 0
 	}
 	budget := w.strategy.MaxParallel - p.countUpdating(w, placed)

@@ -21,18 +21,16 @@ import (
 // ordered reports whether the group's allocations wait for each other in this plan.
 func (p *planner) ordered(w *groupState) bool { return w.group.Ordered && !p.dryRun }
 
-// firstUnready returns the lowest index that holds back the higher ones, or the group's count.
-func (p *planner) firstUnready(w *groupState) int {
-	for i := range w.slots {
-		a := w.slots[i].alloc
-		if a == nil || !a.UnblocksNextIndex() || p.stopped[a.ID] || p.unknown(a) {
-			return i
-		}
-		if !p.current(a) && (!p.live(a) || p.rollout.isActive(w.group.Name) && p.updatable(a)) {
-			return i // this plan replaces it, or resets its health
-		}
+// advanceOrder counts a slot that has just been decided, if it and all lower ones are ready.
+func (p *planner) advanceOrder(w *groupState, s *slot) {
+	a := s.alloc
+	if !p.ordered(w) || int(s.index) != w.firstUnready || a == nil || !a.UnblocksNextIndex() || p.stopped[a.ID] || p.unknown(a) {
+		return
 	}
-	return len(w.slots)
+	if !p.current(a) && (!p.live(a) || p.rollout.isActive(w.group.Name) && p.updatable(a)) {
+		return // this plan replaces it, or resets its health
+	}
+	w.firstUnready++
 }
 
 // awaitsLowerIndex reports whether an empty slot must stay empty because of the order.
@@ -71,6 +69,17 @@ func (p *planner) scaleDownInOrder(w *groupState) {
 // sortStepsInOrder puts the highest index first.
 func sortStepsInOrder(steps []placementRequest) {
 	slices.SortStableFunc(steps, func(a, b placementRequest) int { return int(b.index - a.index) })
+}
+
+// holdsUpdate reports whether the next update step of an ordered group must wait: for a scale-down, or
+// because it would stop a ready allocation while the node of another is unreachable.
+func (p *planner) holdsUpdate(w *groupState) bool {
+	if !p.ordered(w) || len(w.steps) == 0 {
+		return false
+	}
+	isUnknown := func(s slot) bool { return s.alloc != nil && p.unknown(s.alloc) }
+	next := w.steps[0]
+	return w.scalingDown || next.reason != "" && next.previous.UnblocksNextIndex() && slices.ContainsFunc(w.slots, isUnknown)
 }
 
 // awaitsScaleDown reports whether an ordered group still has allocations to stop.

@@ -39,7 +39,12 @@ func drawJob(t *rapid.T, kind string) string {
 		if !everywhere && rapid.IntRange(0, 5).Draw(t, "fence") == 0 {
 			text += " lost_after=0s stop_on_client_after=1m"
 		}
-		if !toEnd {
+		paced := !everywhere && rapid.IntRange(0, 3).Draw(t, "paced") == 0
+		if paced && toEnd {
+			text += " parallelism=2"
+		} else if paced {
+			text += " ordered=true auto_revert=true"
+		} else if !toEnd {
 			text += fmt.Sprintf(" max_parallel=%d", rapid.IntRange(0, 2).Draw(t, "max_parallel"))
 			text += " auto_revert=true" // carried out by the event "back"
 			if rapid.IntRange(0, 2).Draw(t, "contained") == 0 {
@@ -66,7 +71,7 @@ func TestSchedulingConverges(t *testing.T) {
 		w := newClusterSim()
 		for i := range rapid.IntRange(1, 5).Draw(t, "nodes") {
 			w.addNode([]string{fmt.Sprintf("n%d", i), "cpu=" + rapid.SampledFrom([]string{"1000", "2000"}).Draw(t, "cpu"),
-				"meta.rack=" + rapid.SampledFrom([]string{"r0", "r1", "r2"}).Draw(t, "rack"), "dynamic=20000-20003",
+				"meta.rack=" + rapid.SampledFrom([]string{"r0", "r1", "r2"}).Draw(t, "rack"), "dynamic=20000-20003", cluster.AttributeJobFeatures + "=2",
 				cluster.AttributeStandby + rapid.SampledFrom([]string{"=", "=1", "=1"}).Draw(t, "standby")})
 		}
 		kind := rapid.SampledFrom([]string{"service", "batch", "system", "sysbatch"}).Draw(t, "kind")
@@ -196,7 +201,9 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 		slices.ContainsFunc(plan.Updates, func(u Update) bool { return u.Settled })) {
 		t.Fatalf("a server of an older version would refuse\n%+v", plan)
 	}
-	checkPreview(t, in, &plan)
+	if !w.hasOrderedGroup() {
+		checkPreview(t, in, &plan)
+	}
 	checkSteps(t, w, &plan)
 	for i := range plan.Places {
 		if n := in.Nodes[slices.IndexFunc(in.Nodes, func(n Node) bool { return n.ID == plan.Places[i].NodeID })]; !n.Ready() {
@@ -316,6 +323,9 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 		if a.Terminal() || a.ClientStatus == cluster.ClientUnknown && replaceableWhenUnknown(a.Group()) {
 			continue
 		}
+		if g := w.job.Group(a.TaskGroup); g != nil && g.Ordered && int(a.Index) >= g.Count {
+			continue // it waits for its turn to stop
+		}
 		if w.isPrestaged(a) { // it can share capacity with the one that it waits for
 			need := a.Group().Resources()
 			if old := w.previous(a); old.NodeID == a.NodeID && !old.Terminal() {
@@ -356,7 +366,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	}
 	frozen := w.deployment() != nil && w.deployment().Status == cluster.DeploymentFailed
 	for _, g := range w.job.TaskGroups {
-		if w.job.IsSystem() || frozen {
+		if w.job.IsSystem() || frozen || g.Ordered || g.Parallelism > 0 {
 			continue
 		}
 		if have := present[g.Name] + plan.Eval.QueuedAllocations[g.Name]; have < g.Count {
@@ -391,11 +401,18 @@ func runLeader(t *rapid.T, w *clusterSim) {
 	if progress.Eval != nil {
 		checkedPlan(t, w, progress.Eval)
 	}
+	if d := w.deployment(); w.hasOrderedGroup() && (d == nil || !d.Active()) { // the reports of its nodes cause this one
+		checkedPlan(t, w, w.newEval())
+	}
 	for _, e := range slices.Clone(w.evals) {
 		if e.Status == cluster.EvalPending && e.WaitUntil <= w.now.UnixNano() || e.Status == cluster.EvalBlocked {
 			checkedPlan(t, w, e)
 		}
 	}
+}
+
+func (c *clusterSim) hasOrderedGroup() bool {
+	return slices.ContainsFunc(c.job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Ordered })
 }
 
 // hasPendingWork reports whether a deployment is active or an evaluation is pending.

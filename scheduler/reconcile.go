@@ -61,7 +61,7 @@ type groupState struct {
 	// These are only for ordered groups; see ordered.go.
 	excess       []*cluster.Allocation // beyond the count, and not yet exited
 	scalingDown  bool                  // one of them is still running or stopping
-	firstUnready int                   // see planner.firstUnready
+	firstUnready int                   // the lowest index that is not ready, or not yet decided
 
 	requests []placementRequest // to place immediately
 	held     []placementRequest // to place as parallelism allows
@@ -116,9 +116,6 @@ func (p *planner) retryUnplaced(all []groupState) {
 func (p *planner) planGroup(w *groupState) {
 	w.phase = p.enterRollout(w)
 	p.closeSlotsAfterDeadline(w)
-	if p.ordered(w) {
-		w.firstUnready = p.firstUnready(w)
-	}
 	empty := 0
 	for i := range w.slots {
 		if s := &w.slots[i]; s.open && s.alloc == nil {
@@ -129,6 +126,7 @@ func (p *planner) planGroup(w *groupState) {
 	delayed := len(p.delayed)
 	for i := range w.slots {
 		p.decide(w, &w.slots[i])
+		p.advanceOrder(w, &w.slots[i])
 	}
 	p.limitDelays(w, p.delayed[delayed:])
 	p.limitParallelism(w)
