@@ -38,7 +38,7 @@ var allowedImports = map[string][]string{
 	"agent/volume":         {"internal/filetree", "internal/fstree", "internal/treecopy"},
 	"internal/treecopy":    {"internal/fstree"},
 	"agent/template":       {"jobspec/template"},
-	"agent/work":           {"internal/neighbor", "internal/containerops", "internal/attach", "internal/filetree", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":           {"internal/neighbor", "internal/containerops", "internal/attach", "internal/filetree", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "internal/treecopy", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":        {"agent/internal/passthrough"},
 	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
