@@ -124,7 +124,7 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclquote",
+	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclblock", "internal/hclquote",
 	"internal/hostlimits", "internal/labelselector", "internal/netrule", "internal/replicastatus", "internal/sharespec", "internal/timeutil", "internal/userdb",
 }
 
@@ -145,7 +145,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
 	"github.com/hashicorp/go-version":      {"cluster", "scheduler"},
-	"github.com/hashicorp/hcl/v2":          {"internal/hclquote", "jobspec", "jobspec/compose", "agent/config", "server/acl"},
+	"github.com/hashicorp/hcl/v2":          {"internal/hclblock", "internal/hclquote", "jobspec", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
 	"github.com/hashicorp/raft":            {"server"},
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 // isPrivate reports whether Docker would create the network inside the host or the swarm.
@@ -49,7 +51,7 @@ func poolOf(n types.NetworkConfig, address netip.Addr) netip.Prefix {
 }
 
 // addresses sets the subnet and the fixed address in the job's attach block for a network.
-func (b *jobBuilder) addresses(attach *block, key string) {
+func (b *jobBuilder) addresses(attach *hclblock.Block, key string) {
 	n, subnet := b.Project.Networks[key], b.subnet(key)
 	text, at := fixedAddress(b.owner, key), serviceKey(b.owner.Name, "networks", key, "ipv4_address")
 	address, err := netip.ParseAddr(text)
@@ -67,11 +69,11 @@ func (b *jobBuilder) addresses(attach *block, key string) {
 		if n.External {
 			b.warn(at, "only the network's other containers can reach this address: to be on the LAN, replace external with driver: macvlan, its parent and its subnet")
 		}
-		attach.put("ipv4_address", address.String())
+		attach.Put("ipv4_address", address.String())
 		subnet = poolOf(n, address)
 	}
 	if subnet.IsValid() {
-		attach.put("subnet", subnet.String())
+		attach.Put("subnet", subnet.String())
 	}
 }
 

@@ -151,7 +151,7 @@ func Translate(in Input) *Result {
 	}
 	t.pinJobs(builders)
 	for _, b := range builders {
-		b.job.HCL = b.root.format()
+		b.job.HCL = b.root.Format()
 	}
 	t.result.NativeVolumes = t.nativeVolumes()
 	return t.result

@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/sharespec"
 )
@@ -166,13 +167,13 @@ func (t *taskBuilder) driverVolume(m types.ServiceVolumeConfig, v types.VolumeCo
 	if m.Volume != nil && m.Volume.Subpath != "" {
 		t.fail(at, "subpath is not supported with a volume driver: put the directory into the driver's options")
 	}
-	values := map[string]expression{}
+	values := map[string]hclblock.Expression{}
 	for name, value := range v.DriverOpts {
 		values[name] = t.value(t.Literals[name+"="+value], "volumes."+m.Source+"."+name, value)
 	}
-	mount := t.config.block("mount").put("type", "volume").put("source", v.Name).put("target", m.Target).set("readonly", m.ReadOnly)
-	options := mount.block("volume_options").set("no_copy", m.Volume != nil && m.Volume.NoCopy)
-	options.block("driver_config").put("name", cmp.Or(v.Driver, "local")).set("options", values)
+	mount := t.config.Block("mount").Put("type", "volume").Put("source", v.Name).Put("target", m.Target).Set("readonly", m.ReadOnly)
+	options := mount.Block("volume_options").Set("no_copy", m.Volume != nil && m.Volume.NoCopy)
+	options.Block("driver_config").Put("name", cmp.Or(v.Driver, "local")).Set("options", values)
 }
 
 // tmpfsVolume gives the container a tmpfs of its own. Docker has one for all containers of a host.
@@ -192,7 +193,7 @@ func (t *taskBuilder) tmpfsVolume(m types.ServiceVolumeConfig, v types.VolumeCon
 		t.warn(at, "a tmpfs volume starts empty, without the image's files at %s: if the service needs none, set volume.nocopy in its mount", m.Target)
 	}
 	options := mountOptions(v)
-	tmpfs := t.tmpfs(m.Target, m.ReadOnly || slices.Contains(options, "ro")).set("exec", !slices.Contains(options, "noexec"))
+	tmpfs := t.tmpfs(m.Target, m.ReadOnly || slices.Contains(options, "ro")).Set("exec", !slices.Contains(options, "noexec"))
 	values := map[string]string{}
 	for _, option := range options {
 		name, value, _ := strings.Cut(option, "=")
@@ -206,11 +207,11 @@ func (t *taskBuilder) tmpfsVolume(m types.ServiceVolumeConfig, v types.VolumeCon
 		switch {
 		case slices.Contains([]string{"", "defaults", "ro", "rw", "exec", "noexec", "nosuid", "nodev", "noatime", "relatime"}, name):
 		case name == "size" && size.DecodeMapstructure(values[name]) == nil:
-			tmpfs.set("size", int64(size))
+			tmpfs.Set("size", int64(size))
 		case name == "mode" && notMode == nil:
-			tmpfs.put("mode", fmt.Sprintf("0%03o", mode))
+			tmpfs.Put("mode", fmt.Sprintf("0%03o", mode))
 		case (name == "uid" || name == "gid") && notID == nil:
-			tmpfs.set(name, id)
+			tmpfs.Set(name, id)
 		case slices.Contains([]string{"size", "mode", "uid", "gid"}, name):
 			t.fail(at, "the option %s is invalid: write the options as in size=100m,mode=0750,uid=1000,gid=1000", name)
 		default:

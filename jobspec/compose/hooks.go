@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 // HookExtension marks a depends_on entry for the service of a pre_start hook. Its value is the name of
@@ -24,13 +26,13 @@ func (t *taskBuilder) hooks(kind string, all []types.ServiceHook) {
 		if h.Privileged && !t.service.Privileged {
 			t.warn(t.key(kind, "privileged"), "has no effect, and the hook has the container's capabilities: use user: root, or cap_add in the service")
 		}
-		key, env := fmt.Sprintf("%s%d", kind, i), map[string]expression{}
+		key, env := fmt.Sprintf("%s%d", kind, i), map[string]hclblock.Expression{}
 		for _, name := range sortedKeys(h.Environment) {
 			if value := h.Environment[name]; value != nil {
 				env[name] = t.value(t.Literals[name+"="+*value], key+".env."+name, *value)
 			}
 		}
 		words := t.arguments(key, h.Command)
-		t.task.block(kind).put("command", words[0]).set("args", words[1:]).set("user", h.User).set("work_dir", h.WorkingDir).set("env", env)
+		t.task.Block(kind).Put("command", words[0]).Set("args", words[1:]).Set("user", h.User).Set("work_dir", h.WorkingDir).Set("env", env)
 	}
 }

@@ -114,7 +114,7 @@ func (t *taskBuilder) mountInPlace(at []string, m types.ServiceVolumeConfig, mus
 	t.addVolume(&Volume{Name: decided.Volume, Directory: new(t.result.Record.Directories[decided.Volume])})
 	mount := t.mountVolume(decided.Volume, m, decided.Name, m.ReadOnly)
 	if m.Bind != nil && slices.Contains([]string{"z", "Z"}, m.Bind.SELinux) {
-		mount.put("selinux_label", m.Bind.SELinux)
+		mount.Put("selinux_label", m.Bind.SELinux)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 func isTraefikLabel(key string) bool { return strings.HasPrefix(strings.ToLower(key), "traefik.") }
@@ -30,7 +32,7 @@ func IsDockerTraefik(s types.ServiceConfig) bool {
 
 // services registers the job in service discovery. That gives it health-gated rolling updates, and
 // ingress routes if it has tags.
-func (b *jobBuilder) services(group *block, services []types.ServiceConfig) {
+func (b *jobBuilder) services(group *hclblock.Block, services []types.ServiceConfig) {
 	if b.isBatch() {
 		return
 	}
@@ -45,12 +47,12 @@ func (b *jobBuilder) services(group *block, services []types.ServiceConfig) {
 		}
 		b.job.Hosts = append(b.job.Hosts, routeHosts(tags)...)
 		for i, port := range ports {
-			service := group.block("service").put("name", dnsLabel(JobID(b.Project.Name, s.Name))).put("port", strconv.Itoa(port))
+			service := group.Block("service").Put("name", dnsLabel(JobID(b.Project.Name, s.Name))).Put("port", strconv.Itoa(port))
 			if b.owner.NetworkMode == "host" {
-				service.put("address", reference("attr.unique.network.ip-address"))
+				service.Put("address", hclblock.Reference("attr.unique.network.ip-address"))
 			}
 			if i == 0 {
-				service.put("tags", tags)
+				service.Put("tags", tags)
 			}
 		}
 		if s.Name == b.owner.Name {
@@ -58,7 +60,7 @@ func (b *jobBuilder) services(group *block, services []types.ServiceConfig) {
 		}
 	}
 	if name != "" {
-		group.block("service").put("name", name)
+		group.Block("service").Put("name", name)
 	}
 }
 

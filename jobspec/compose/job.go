@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -27,12 +28,12 @@ type jobBuilder struct {
 	kind   string              // the job type
 	count  int
 
-	root, group *block
+	root, group *hclblock.Block
 	// nodeConstraints are those that the services' keys ask for, and that select kinds of nodes.
-	nodeConstraints []*block
+	nodeConstraints []*hclblock.Block
 
 	groupVolumes map[string]groupVolume // by name
-	shipsTo      []*block               // the tasks that mount shipped files
+	shipsTo      []*hclblock.Block      // the tasks that mount shipped files
 	fixedPort    bool
 	onLAN        bool  // it has a macvlan address
 	logMB        int64 // the disk space of the logs whose rotation the services configure
@@ -64,7 +65,7 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 	}
 	b.job.Variable = VariablePath(b.job.ID)
 
-	var tasks []*block
+	var tasks []*hclblock.Block
 	for _, s := range services {
 		t.checkServiceKeys(s)
 		b.job.Services = append(b.job.Services, s.Name)
@@ -75,27 +76,27 @@ func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff
 	b.warnOfReadPaths()
 
 	x := t.serviceExtension(owner)
-	job := new(block).block("job", b.job.ID).set("namespace", t.Namespace).set("node_pool", x.pool)
+	job := new(hclblock.Block).Block("job", b.job.ID).Set("namespace", t.Namespace).Set("node_pool", x.pool)
 	if b.kind != cluster.JobTypeService {
-		job.put("type", b.kind)
+		job.Put("type", b.kind)
 	}
-	job.put("meta", meta)
-	group := job.block("group", owner.Name)
+	job.Put("meta", meta)
+	group := job.Block("group", owner.Name)
 	if b.count != 1 && !b.isGlobal() {
-		group.put("count", b.count)
+		group.Put("count", b.count)
 	}
 	b.placement(group, services)
 	b.network(group, services)
 	b.services(group, services)
 	b.volumes(group)
 	if b.logMB >= defaultDiskMB {
-		group.block("ephemeral_disk").put("size", defaultDiskMB+b.logMB)
+		group.Block("ephemeral_disk").Put("size", defaultDiskMB+b.logMB)
 	}
 	b.update(group, services)
 	if !b.isGlobal() && !b.restartPolicy(owner).always {
-		group.block("reschedule").put("attempts", 0).put("unlimited", false)
+		group.Block("reschedule").Put("attempts", 0).Put("unlimited", false)
 	}
-	group.blocks = append(group.blocks, tasks...)
+	group.Blocks = append(group.Blocks, tasks...)
 	b.root, b.group = job, group
 	return b
 }
@@ -170,21 +171,21 @@ const (
 	forever = 365 * 24 * time.Hour
 )
 
-func (b *jobBuilder) restart(task *block, s types.ServiceConfig) {
+func (b *jobBuilder) restart(task *hclblock.Block, s types.ServiceConfig) {
 	p := b.restartPolicy(s)
-	restart := task.block("restart")
+	restart := task.Block("restart")
 	switch {
 	case p.attempts == 0:
-		restart.put("attempts", 0).put("mode", "fail")
+		restart.Put("attempts", 0).Put("mode", "fail")
 	case p.attempts < 0:
-		restart.put("attempts", restartsPerInterval).put("interval", max(restartInterval, 2*restartsPerInterval*p.delay)).put("delay", p.delay).put("mode", "delay")
+		restart.Put("attempts", restartsPerInterval).Put("interval", max(restartInterval, 2*restartsPerInterval*p.delay)).Put("delay", p.delay).Put("mode", "delay")
 	default:
-		restart.put("attempts", p.attempts).put("interval", max(cmp.Or(p.window, forever), time.Duration(p.attempts)*p.delay, 5*time.Second)).put("delay", p.delay).put("mode", "fail")
+		restart.Put("attempts", p.attempts).Put("interval", max(cmp.Or(p.window, forever), time.Duration(p.attempts)*p.delay, 5*time.Second)).Put("delay", p.delay).Put("mode", "fail")
 	}
 	if s.Name != b.owner.Name {
-		task.block("lifecycle").put("hook", "poststart").set("sidecar", p.always).set("wait_for_healthy", b.waitsForOwner(s.Name, map[string]bool{}))
+		task.Block("lifecycle").Put("hook", "poststart").Set("sidecar", p.always).Set("wait_for_healthy", b.waitsForOwner(s.Name, map[string]bool{}))
 	} else {
-		restart.set("only_on_failure", !p.always && !b.isBatch())
+		restart.Set("only_on_failure", !p.always && !b.isBatch())
 	}
 }
 
@@ -213,7 +214,7 @@ const (
 	startAllowance = 10 * time.Minute
 )
 
-func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
+func (b *jobBuilder) update(group *hclblock.Block, services []types.ServiceConfig) {
 	if b.isBatch() {
 		return
 	}
@@ -221,9 +222,9 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 	if b.deploy.UpdateConfig != nil {
 		c = *b.deploy.UpdateConfig
 	}
-	update := group.block("update")
+	update := group.Block("update")
 	if c.Parallelism != nil {
-		update.put("max_parallel", cmp.Or(*c.Parallelism, uint64(max(b.count, 1))))
+		update.Put("max_parallel", cmp.Or(*c.Parallelism, uint64(max(b.count, 1))))
 	}
 	stable := max(minHealthyTime, time.Duration(c.Delay), time.Duration(c.Monitor))
 	deadline := startAllowance + stable.Truncate(time.Minute)
@@ -232,13 +233,13 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 			deadline += duration(s.HealthCheck.StartPeriod).Truncate(time.Minute)
 		}
 	}
-	update.put("min_healthy_time", stable).put("healthy_deadline", deadline).put("progress_deadline", deadline+time.Minute)
-	update.set("auto_revert", c.FailureAction == "rollback")
+	update.Put("min_healthy_time", stable).Put("healthy_deadline", deadline).Put("progress_deadline", deadline+time.Minute)
+	update.Set("auto_revert", c.FailureAction == "rollback")
 	if !slices.Contains([]string{"", "pause", "rollback"}, c.FailureAction) {
 		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "failure_action"), "%s has no effect, and a failed update pauses: use pause or rollback", c.FailureAction)
 	}
 	exclusive := b.count == 1 && (b.fixedPort || b.onLAN || b.writesData())
-	update.set("stop_first", exclusive || c.Order == "stop-first")
+	update.Set("stop_first", exclusive || c.Order == "stop-first")
 	if exclusive && c.Order == "start-first" {
 		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "order"), "start-first has no effect with one replica and a fixed port, a LAN address or a volume: for updates without downtime, use %s: { host: … } instead of ports", extensionKey)
 	}
@@ -248,13 +249,13 @@ func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
 // that were converted without a cluster.
 func NodeMetaKey(project string) string { return "compose_" + strings.ReplaceAll(project, "-", "_") }
 
-func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
-	constrainOwn := func(attribute, operator, value string) *block {
-		c := group.block("constraint").put("attribute", reference(attribute))
+func (b *jobBuilder) placement(group *hclblock.Block, services []types.ServiceConfig) {
+	constrainOwn := func(attribute, operator, value string) *hclblock.Block {
+		c := group.Block("constraint").Put("attribute", hclblock.Reference(attribute))
 		if operator != "=" {
-			c.put("operator", operator)
+			c.Put("operator", operator)
 		}
-		return c.set("value", value)
+		return c.Set("value", value)
 	}
 	constrain := func(attribute, operator, value string) {
 		b.nodeConstraints = append(b.nodeConstraints, constrainOwn(attribute, operator, value))
@@ -309,7 +310,7 @@ func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
 		if attribute := nodeAttribute(p.Spread); attribute == "" {
 			b.fail(append(slices.Clone(key), "preferences"), "unknown attribute %q: use node.labels.KEY", p.Spread)
 		} else if !b.isGlobal() {
-			group.block("spread").put("attribute", reference(attribute))
+			group.Block("spread").Put("attribute", hclblock.Reference(attribute))
 		}
 	}
 }

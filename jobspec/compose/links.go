@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 func onDefaultBridge(s types.ServiceConfig) bool {
@@ -17,14 +19,14 @@ func onDefaultBridge(s types.ServiceConfig) bool {
 
 // linkNetworks attaches the job to the network for its links, and to those of the services that link
 // to it. They are internal, so that they give no member access to the outside.
-func (b *jobBuilder) linkNetworks(network *block) {
+func (b *jobBuilder) linkNetworks(network *hclblock.Block) {
 	for _, name := range sortedKeys(b.all) {
 		source := b.all[name]
 		if !onDefaultBridge(source) || len(source.Links) == 0 {
 			continue
 		}
 		if aliases := b.linkAliases(source); name == b.owner.Name || len(aliases) > 0 {
-			network.block("attach", JobID(b.Project.Name, name)+"_links").set("aliases", aliases).put("internal", true).set("endpoint_mode", b.endpointMode())
+			network.Block("attach", JobID(b.Project.Name, name)+"_links").Set("aliases", aliases).Put("internal", true).Set("endpoint_mode", b.endpointMode())
 		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 const macvlanKeys = `name external internal attachable driver driver_opts.parent driver_opts.macvlan_mode
@@ -115,7 +117,7 @@ func (t *translator) assignLANAddresses() {
 }
 
 // macvlan adds the job's interface in a macvlan network.
-func (b *jobBuilder) macvlan(network *block, key string) {
+func (b *jobBuilder) macvlan(network *hclblock.Block, key string) {
 	n, s, at := b.Project.Networks[key], b.owner, serviceKey(b.owner.Name, "networks", key)
 	fixed, pools := fixedAddress(s, key), lanPools(n)
 	address, _ := netip.ParseAddr(cmp.Or(fixed, b.result.Record.LANAddresses[key+"/"+s.Name]))
@@ -135,14 +137,14 @@ func (b *jobBuilder) macvlan(network *block, key string) {
 		b.warn(at, "the service gets no address on the LAN: set ipv4_address, or an ip_range in the network that the LAN's DHCP server does not use")
 	default:
 		b.onLAN = true
-		m := network.block("macvlan").put("parent", n.DriverOpts["parent"]).put("address", netip.PrefixFrom(address, pools[i].subnet.Bits()).String())
+		m := network.Block("macvlan").Put("parent", n.DriverOpts["parent"]).Put("address", netip.PrefixFrom(address, pools[i].subnet.Bits()).String())
 		if !n.Internal {
-			m.put("gateway", pools[i].gateway.String())
+			m.Put("gateway", pools[i].gateway.String())
 		}
 		mac := cmp.Or(s.Networks[key], &types.ServiceNetworkConfig{}).MacAddress
 		if !slices.ContainsFunc(sortedKeys(s.Networks), func(other string) bool { return other < key && isMacvlan(b.Project.Networks[other]) }) {
 			mac = cmp.Or(mac, s.MacAddress)
 		}
-		m.set("mac_address", mac)
+		m.Set("mac_address", mac)
 	}
 }

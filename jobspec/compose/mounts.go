@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 // groupVolume is a volume block.
@@ -66,9 +68,9 @@ func (t *taskBuilder) mounts() {
 			t.namedVolume(m.ServiceVolumeConfig)
 		case m.Type == types.VolumeTypeTmpfs:
 			options := cmp.Or(m.Tmpfs, &types.ServiceVolumeTmpfs{})
-			tmpfs := t.tmpfs(m.Target, m.ReadOnly).set("size", int64(options.Size))
+			tmpfs := t.tmpfs(m.Target, m.ReadOnly).Set("size", int64(options.Size))
 			if options.Mode != 0 {
-				tmpfs.put("mode", fmt.Sprintf("%04o", options.Mode))
+				tmpfs.Put("mode", fmt.Sprintf("%04o", options.Mode))
 			}
 		default:
 			t.fail(at, "mounts of type %s are not supported: use a volume or a bind mount", m.Type)
@@ -83,8 +85,8 @@ func (t *taskBuilder) mounts() {
 }
 
 // tmpfs adds a tmpfs mount, and returns the block for its options.
-func (t *taskBuilder) tmpfs(target string, readOnly bool) *block {
-	return t.config.block("mount").put("type", "tmpfs").put("target", target).set("readonly", readOnly).optionalBlock("tmpfs_options")
+func (t *taskBuilder) tmpfs(target string, readOnly bool) *hclblock.Block {
+	return t.config.Block("mount").Put("type", "tmpfs").Put("target", target).Set("readonly", readOnly).OptionalBlock("tmpfs_options")
 }
 
 // shortTmpfs translates an entry such as /run:size=64m,exec, and returns its target.
@@ -103,15 +105,15 @@ func (t *taskBuilder) shortTmpfs(text string) string {
 		switch {
 		case slices.Contains([]string{"", "ro", "rw", "noexec", "nosuid", "nodev", "noatime"}, name):
 		case name == "exec":
-			tmpfs.put("exec", true)
+			tmpfs.Put("exec", true)
 		case name == "mode":
-			tmpfs.put("mode", options[name])
+			tmpfs.Put("mode", options[name])
 		case name == "size" && size.DecodeMapstructure(options[name]) == nil:
-			tmpfs.put("size", int64(size))
+			tmpfs.Put("size", int64(size))
 		case (name == "uid" || name == "gid") && notID != nil:
 			t.fail(t.key("tmpfs", text), "%s %q is not a number: use the numeric ID", name, options[name])
 		case name == "uid" || name == "gid":
-			tmpfs.set(name, id)
+			tmpfs.Set(name, id)
 		default:
 			t.warn(t.key("tmpfs", text), "option %s has no effect: only size, mode, uid, gid, exec and ro apply", name)
 		}
@@ -132,7 +134,7 @@ func (t *taskBuilder) namedVolume(m types.ServiceVolumeConfig) {
 		t.addVolume(volume)
 		readOnly, fills := t.onlyReads(volume, m.ReadOnly), !options.NoCopy && options.Subpath == ""
 		t.unfilled[volume.Name] = t.unfilled[volume.Name] || fills && readOnly
-		t.mountVolume(volume.Name, m, options.Subpath, readOnly).set("populate", fills && !readOnly)
+		t.mountVolume(volume.Name, m, options.Subpath, readOnly).Set("populate", fills && !readOnly)
 	}
 }
 
@@ -158,7 +160,7 @@ func (t *taskBuilder) anonymousVolume(m serviceMount) {
 		t.fail(t.key("volumes", m.Target), "a service with an anonymous volume can have at most %d replicas: remove the volume", maxReplicaVolumes)
 	}
 	readOnly := !own && t.onlyReads(&Volume{Name: name}, m.ReadOnly)
-	t.mountVolume(name, m.ServiceVolumeConfig, "", readOnly).set("populate", !readOnly && (m.Volume == nil || !m.Volume.NoCopy))
+	t.mountVolume(name, m.ServiceVolumeConfig, "", readOnly).Set("populate", !readOnly && (m.Volume == nil || !m.Volume.NoCopy))
 	t.groupVolumes[name] = groupVolume{perReplica: own, readOnly: t.groupVolumes[name].readOnly}
 }
 
@@ -174,17 +176,17 @@ func (t *taskBuilder) addVolume(v *Volume) {
 }
 
 // mountVolume adds a volume_mount block. The group requests write access unless all are readOnly.
-func (t *taskBuilder) mountVolume(name string, m types.ServiceVolumeConfig, subpath string, readOnly bool) *block {
+func (t *taskBuilder) mountVolume(name string, m types.ServiceVolumeConfig, subpath string, readOnly bool) *hclblock.Block {
 	before, mounted := t.groupVolumes[name]
 	t.groupVolumes[name] = groupVolume{readOnly: readOnly && (before.readOnly || !mounted)}
-	return t.task.block("volume_mount").put("volume", name).set("subpath", subpath).put("destination", m.Target).set("read_only", m.ReadOnly || readOnly)
+	return t.task.Block("volume_mount").Put("volume", name).Set("subpath", subpath).Put("destination", m.Target).Set("read_only", m.ReadOnly || readOnly)
 }
 
 // volumes adds the volume blocks. Any number of allocations may write to a volume, as with Docker.
-func (b *jobBuilder) volumes(group *block) {
+func (b *jobBuilder) volumes(group *hclblock.Block) {
 	for _, name := range sortedKeys(b.groupVolumes) {
 		v := b.groupVolumes[name]
-		group.block("volume", name).put("type", "host").put("source", name).set("per_alloc", v.perReplica).set("read_only", v.readOnly)
+		group.Block("volume", name).Put("type", "host").Put("source", name).Set("per_alloc", v.perReplica).Set("read_only", v.readOnly)
 	}
 }
 
@@ -196,7 +198,7 @@ func (b *jobBuilder) writesData() bool {
 // bind adds an entry to the volumes option, or a mount block if the paths do not fit its syntax.
 func (t *taskBuilder) bind(source, target string, modes ...string) {
 	if strings.Contains(source+target, ":") {
-		t.config.block("mount").put("type", "bind").put("source", source).put("target", target).set("readonly", slices.Contains(modes, "ro"))
+		t.config.Block("mount").Put("type", "bind").Put("source", source).Put("target", target).Set("readonly", slices.Contains(modes, "ro"))
 		return
 	}
 	t.binds = append(t.binds, strings.TrimSuffix(source+":"+target+":"+strings.Join(modes, ","), ":"))
@@ -227,6 +229,6 @@ func (b *jobBuilder) shipFiles() {
 	}
 	b.job.FilesImage = "compose-files/" + dnsLabel(JobID(b.Project.Name, b.owner.Name)) + ":" + hash[:min(len(hash), 16)]
 	for _, task := range slices.Compact(b.shipsTo) {
-		task.block("artifact").put("source", "image://"+b.job.FilesImage).put("destination", filesDir)
+		task.Block("artifact").Put("source", "image://"+b.job.FilesImage).Put("destination", filesDir)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 const (
@@ -21,7 +22,7 @@ const (
 	defaultBridge = "bridge"
 )
 
-func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
+func (b *jobBuilder) network(group *hclblock.Block, services []types.ServiceConfig) {
 	s := b.owner
 	for _, other := range services[1:] {
 		if len(other.Ports) > 0 {
@@ -38,23 +39,23 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 		}
 		return
 	case "none":
-		group.block("network").put("mode", "none").set("hostname", b.hostname())
+		group.Block("network").Put("mode", "none").Set("hostname", b.hostname())
 		return
 	case "", defaultBridge, "default":
 	default:
 		b.fail(serviceKey(s.Name, "network_mode"), "%q is not supported: use networks, host, none or service:NAME", s.NetworkMode)
 	}
-	network := group.block("network").put("mode", "bridge").set("hostname", b.hostname())
-	network.optionalBlock("dns").set("servers", s.DNS).set("searches", s.DNSSearch).set("options", s.DNSOpts)
+	network := group.Block("network").Put("mode", "bridge").Set("hostname", b.hostname())
+	network.OptionalBlock("dns").Set("servers", s.DNS).Set("searches", s.DNSSearch).Set("options", s.DNSOpts)
 	if s.NetworkMode != "" {
-		network.block("attach", defaultBridge)
+		network.Block("attach", defaultBridge)
 	}
 	keys := sortedKeys(s.Networks)
 	slices.SortStableFunc(keys, func(x, y string) int { return b.networkRank(x) - b.networkRank(y) })
 	for _, key := range keys {
 		n := b.Project.Networks[key]
-		attach := network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
-		attach.set("endpoint_mode", b.endpointMode())
+		attach := network.Block("attach", cmp.Or(n.Name, key)).Set("aliases", b.aliases(s.Networks[key])).Set("internal", n.Internal)
+		attach.Set("endpoint_mode", b.endpointMode())
 		if isMacvlan(n) {
 			b.macvlan(network, key)
 		} else {
@@ -168,14 +169,14 @@ func (t *translator) publishedPorts(s types.ServiceConfig) (all []publishedPort)
 	return all
 }
 
-func (b *jobBuilder) ports(network *block) {
+func (b *jobBuilder) ports(network *hclblock.Block) {
 	used := map[string]int{}
 	for _, p := range b.publishedPorts(b.owner) {
 		label := fmt.Sprintf("%s%d", cmp.Or(p.protocol, "port"), p.target)
 		if used[label]++; used[label] > 1 {
 			label += fmt.Sprintf("_%d", used[label])
 		}
-		network.block("port", label).set("static", p.host).put("to", p.target).put("host_ip", p.address).set("protocol", p.protocol)
+		network.Block("port", label).Set("static", p.host).Put("to", p.target).Put("host_ip", p.address).Set("protocol", p.protocol)
 		b.fixedPort = b.fixedPort || p.host != 0
 	}
 }
@@ -211,19 +212,19 @@ func (t *translator) checkPortClashes(groups map[string][]types.ServiceConfig) {
 func (t *taskBuilder) resolver() {
 	s := t.service
 	if t.owner.NetworkMode == "host" {
-		t.config.put("network_mode", "host").set("hostname", s.Hostname)
-		t.config.set("dns_servers", s.DNS).set("dns_search_domains", s.DNSSearch).set("dns_options", s.DNSOpts)
+		t.config.Put("network_mode", "host").Set("hostname", s.Hostname)
+		t.config.Set("dns_servers", s.DNS).Set("dns_search_domains", s.DNSSearch).Set("dns_options", s.DNSOpts)
 	} else if s.Name != t.owner.Name && len(s.DNS)+len(s.DNSSearch)+len(s.DNSOpts) > 0 {
 		t.warn(t.key("dns"), "has no effect, because the service shares the network of %q: set it there", t.owner.Name)
 	}
 	hosts := s.ExtraHosts.AsList(":")
 	slices.Sort(hosts)
-	t.config.set("extra_hosts", hosts)
+	t.config.Set("extra_hosts", hosts)
 	mac := s.MacAddress
 	for _, key := range sortedKeys(s.Networks) {
 		if settings := s.Networks[key]; settings != nil && t.oneOff == nil {
 			mac = cmp.Or(mac, settings.MacAddress)
 		}
 	}
-	t.config.set("mac_address", mac)
+	t.config.Set("mac_address", mac)
 }

@@ -4,6 +4,6 @@ package compose
 
 // oneOffVolume mounts a new anonymous volume, which is deleted with the container.
 func (t *taskBuilder) oneOffVolume(m serviceMount) {
-	mount := t.config.block("mount").put("type", "volume").put("target", m.Target).set("readonly", m.ReadOnly)
-	mount.optionalBlock("volume_options").set("no_copy", m.Volume != nil && m.Volume.NoCopy)
+	mount := t.config.Block("mount").Put("type", "volume").Put("target", m.Target).Set("readonly", m.ReadOnly)
+	mount.OptionalBlock("volume_options").Set("no_copy", m.Volume != nil && m.Volume.NoCopy)
 }

@@ -35,7 +35,7 @@ func (t *taskBuilder) imageVolumes(mounts map[string]bool) {
 		}
 	}
 	if t.job.ImageVolumes = append(t.job.ImageVolumes, kept...); len(kept) > 0 && t.hasOptionalSettings() {
-		t.task.put("anonymous_volumes", slices.Sorted(slices.Values(kept)))
+		t.task.Put("anonymous_volumes", slices.Sorted(slices.Values(kept)))
 	}
 }
 
@@ -52,6 +52,6 @@ func isMounted(target string, mounts map[string]bool) bool {
 func (t *taskBuilder) nameContainer() {
 	const minLength = 2 // Docker Engine's
 	if name := t.service.ContainerName; len(name) >= minLength && t.oneOff == nil && t.hasOptionalSettings() {
-		t.config.put("container_name", name)
+		t.config.Put("container_name", name)
 	}
 }

@@ -226,8 +226,8 @@ func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
 	}
 	options := cmp.Or(m.Bind, &types.ServiceVolumeBind{})
 	if !bool(options.CreateHostPath) || strings.Contains(source+m.Target, ":") {
-		mount := t.config.block("mount").put("type", "bind").put("source", source).put("target", m.Target).set("readonly", m.ReadOnly)
-		mount.optionalBlock("bind_options").set("propagation", options.Propagation)
+		mount := t.config.Block("mount").Put("type", "bind").Put("source", source).Put("target", m.Target).Set("readonly", m.ReadOnly)
+		mount.OptionalBlock("bind_options").Set("propagation", options.Propagation)
 		return
 	}
 	t.bind(source, m.Target, append(modes, strings.Fields(options.SELinux+" "+options.Propagation)...)...)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -40,15 +41,15 @@ func (t *translator) pinJobs(builders []*jobBuilder) {
 }
 
 func (b *jobBuilder) pin(pin project.Pin) {
-	added := new(block)
+	added := new(hclblock.Block)
 	if b.job.Locality.Requires(pin) {
-		added.block("constraint").put("attribute", reference("node.unique.id")).put("value", pin.Node.String())
+		added.Block("constraint").Put("attribute", hclblock.Reference("node.unique.id")).Put("value", pin.Node.String())
 	} else {
-		added.block("affinity").put("attribute", reference("node.unique.id")).put("value", pin.Node.String()).put("weight", 100)
+		added.Block("affinity").Put("attribute", hclblock.Reference("node.unique.id")).Put("value", pin.Node.String()).Put("weight", 100)
 	}
-	isSame := func(own *block) bool { return own.text() == added.blocks[0].text() }
-	if !slices.ContainsFunc(b.group.blocks, isSame) { // host paths and shared volumes can add the same
-		b.group.blocks = slices.Concat(added.blocks, b.group.blocks)
+	isSame := func(own *hclblock.Block) bool { return own.Text() == added.Blocks[0].Text() }
+	if !slices.ContainsFunc(b.group.Blocks, isSame) { // host paths and shared volumes can add the same
+		b.group.Blocks = slices.Concat(added.Blocks, b.group.Blocks)
 	}
 }
 

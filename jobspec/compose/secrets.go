@@ -15,6 +15,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"golang.org/x/text/unicode/norm"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 // secretBlock is the name of the secret block that reads the job's variable.
@@ -41,19 +43,19 @@ func (t *taskBuilder) addItem(key string, item Item) string {
 // value returns the expression for a value: the value itself if the Compose files contain it
 // literally, and otherwise a reference to an item. An item is also the only way to keep a node from
 // expanding ${…}, and HCL from normalizing Unicode.
-func (t *taskBuilder) value(literal bool, key, value string) expression {
+func (t *taskBuilder) value(literal bool, key, value string) hclblock.Expression {
 	if value == "" || literal && utf8.ValidString(value) && !strings.Contains(value, "${") && norm.NFC.IsNormalString(value) {
-		return quote(value)
+		return hclblock.Quote(value)
 	}
 	if !utf8.ValidString(value) {
 		t.fail(t.key(), "the value of %s is not UTF-8: save its file as UTF-8", key)
 	}
 	t.usesSecret = true
-	return reference("secret." + secretBlock + "." + t.addItem(key, Item{Value: value, Literal: literal}))
+	return hclblock.Reference("secret." + secretBlock + "." + t.addItem(key, Item{Value: value, Literal: literal}))
 }
 
 // arguments translates the words of a command line.
-func (t *taskBuilder) arguments(key string, words []string) (all []expression) {
+func (t *taskBuilder) arguments(key string, words []string) (all []hclblock.Expression) {
 	for i, word := range words {
 		all = append(all, t.value(t.Literals[word], key+".arg"+strconv.Itoa(i), word))
 	}
@@ -61,14 +63,14 @@ func (t *taskBuilder) arguments(key string, words []string) (all []expression) {
 }
 
 func (t *taskBuilder) environment() {
-	env := map[string]expression{}
+	env := map[string]hclblock.Expression{}
 	for _, name := range sortedKeys(t.service.Environment) {
 		if value := t.service.Environment[name]; value != nil {
 			env[name] = t.value(t.Literals[name+"="+*value], name, *value)
 		}
 	}
 	if len(env) > 0 {
-		t.task.blocks = append(t.task.blocks, attributeAsBlock("env", env))
+		t.task.Blocks = append(t.task.Blocks, hclblock.Map("env", env))
 	}
 }
 
@@ -124,16 +126,16 @@ func (t *taskBuilder) secretFile(section string, use types.FileReferenceConfig, 
 	}
 	key := t.addItem(section+"."+name, item)
 	file := "secrets/" + uniqueSlug(target, 40)
-	template := t.task.block("template").put("destination", file).put("change_mode", "noop")
-	template.put("data", fmt.Sprintf("{{ with nomadVar `%s` }}{{ (index . `%s`).Value%s }}{{ end }}", t.job.Variable, key, decode))
+	template := t.task.Block("template").Put("destination", file).Put("change_mode", "noop")
+	template.Put("data", fmt.Sprintf("{{ with nomadVar `%s` }}{{ (index . `%s`).Value%s }}{{ end }}", t.job.Variable, key, decode))
 	mode := types.FileMode(0o444)
 	if use.Mode != nil {
 		mode = *use.Mode
 	}
-	template.put("perms", fmt.Sprintf("%04o", uint32(mode)))
+	template.Put("perms", fmt.Sprintf("%04o", uint32(mode)))
 	for _, owner := range [][2]string{{"uid", use.UID}, {"gid", use.GID}} {
 		if id, err := strconv.ParseUint(owner[1], 10, 31); err == nil {
-			template.put(owner[0], id)
+			template.Put(owner[0], id)
 		} else if owner[1] != "" {
 			t.fail(t.key(section, use.Source), "%s %q is not a number: use the numeric ID", owner[0], owner[1])
 		}

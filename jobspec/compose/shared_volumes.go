@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -72,18 +73,18 @@ func colocateWriters(writers, all []*jobBuilder) {
 }
 
 func (b *jobBuilder) runBeside(members []*jobBuilder) {
-	added := new(block)
+	added := new(hclblock.Block)
 	for _, other := range members {
 		for _, c := range other.nodeConstraints {
-			if !slices.ContainsFunc(slices.Concat(b.nodeConstraints, added.blocks), func(own *block) bool { return own.text() == c.text() }) {
-				added.blocks = append(added.blocks, c)
+			if !slices.ContainsFunc(slices.Concat(b.nodeConstraints, added.Blocks), func(own *hclblock.Block) bool { return own.Text() == c.Text() }) {
+				added.Blocks = append(added.Blocks, c)
 			}
 		}
 	}
 	if node := b.Record.WriterNodes[b.job.ID]; !node.IsZero() {
-		added.block("affinity").put("attribute", reference("node.unique.id")).put("value", node.String()).put("weight", 100)
+		added.Block("affinity").Put("attribute", hclblock.Reference("node.unique.id")).Put("value", node.String()).Put("weight", 100)
 	}
-	b.group.blocks = slices.Concat(added.blocks, b.group.blocks)
+	b.group.Blocks = slices.Concat(added.Blocks, b.group.Blocks)
 }
 
 // warnOfUnfilledVolumes warns of the project's volumes in a share that only a read-only mount would fill.

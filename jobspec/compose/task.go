@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/hclblock"
 )
 
 // What a service reserves on its node unless it sets a reservation.
@@ -33,14 +35,14 @@ const (
 type taskBuilder struct {
 	*jobBuilder
 	service      types.ServiceConfig
-	task, config *block
+	task, config *hclblock.Block
 	binds        []string // the volumes option
 	usesSecret   bool     // a setting refers to the secret block
 }
 
-func (b *jobBuilder) task(s types.ServiceConfig) *block {
-	t := &taskBuilder{jobBuilder: b, service: s, task: new(block).block("task", s.Name)}
-	t.task.put("driver", "docker").set("user", s.User).set("kill_signal", s.StopSignal)
+func (b *jobBuilder) task(s types.ServiceConfig) *hclblock.Block {
+	t := &taskBuilder{jobBuilder: b, service: s, task: new(hclblock.Block).Block("task", s.Name)}
+	t.task.Put("driver", "docker").Set("user", s.User).Set("kill_signal", s.StopSignal)
 	stopTimeout := defaultStopTimeout
 	if s.StopGracePeriod != nil {
 		stopTimeout = duration(s.StopGracePeriod)
@@ -48,8 +50,8 @@ func (b *jobBuilder) task(s types.ServiceConfig) *block {
 	if stopTimeout > maxStopTimeout {
 		t.warn(t.key("stop_grace_period"), "nodes wait at most %s, unless their configuration has client { max_kill_timeout = %q }", maxStopTimeout, stopTimeout)
 	}
-	t.task.put("kill_timeout", stopTimeout)
-	t.config = t.task.block("config")
+	t.task.Put("kill_timeout", stopTimeout)
+	t.config = t.task.Block("config")
 	t.image()
 	t.process()
 	t.nameContainer()
@@ -60,13 +62,13 @@ func (b *jobBuilder) task(s types.ServiceConfig) *block {
 	t.logging()
 	t.mounts()
 	t.secretFiles()
-	t.config.set("volumes", t.binds)
+	t.config.Set("volumes", t.binds)
 	t.environment()
 	t.unsetEnvironment()
 	t.hooks("post_start", s.PostStart)
 	t.hooks("pre_stop", s.PreStop)
 	if t.usesSecret {
-		t.task.block("secret", secretBlock).put("provider", "nomad").put("path", t.job.Variable)
+		t.task.Block("secret", secretBlock).Put("provider", "nomad").Put("path", t.job.Variable)
 	}
 	b.restart(t.task, s)
 	return t.task
@@ -85,9 +87,9 @@ func ImageName(project string, s types.ServiceConfig) string {
 func (t *taskBuilder) image() {
 	name := ImageName(t.Project.Name, t.service)
 	resolved := t.Record.Images[name]
-	t.config.put("image", cmp.Or(resolved.Reference, name))
+	t.config.Put("image", cmp.Or(resolved.Reference, name))
 	if resolved.Content != "" {
-		t.task.put("meta", map[string]string{"compose_image": resolved.Content})
+		t.task.Put("meta", map[string]string{"compose_image": resolved.Content})
 	}
 	switch t.service.PullPolicy {
 	case "", types.PullPolicyMissing, types.PullPolicyAlways, types.PullPolicyBuild:
@@ -99,18 +101,18 @@ func (t *taskBuilder) image() {
 func (t *taskBuilder) process() {
 	s := t.service
 	if s.Entrypoint != nil && len(s.Entrypoint) == 0 {
-		t.config.put("entrypoint", []string{""})
+		t.config.Put("entrypoint", []string{""})
 	}
-	t.config.set("entrypoint", t.arguments("entrypoint", s.Entrypoint)).set("args", t.arguments("command", s.Command))
-	t.config.set("work_dir", s.WorkingDir).set("tty", s.Tty).set("interactive", s.StdinOpen).set("init", s.Init != nil && *s.Init)
-	t.config.set("attach", t.oneOff != nil && t.oneOff.Attach)
+	t.config.Set("entrypoint", t.arguments("entrypoint", s.Entrypoint)).Set("args", t.arguments("command", s.Command))
+	t.config.Set("work_dir", s.WorkingDir).Set("tty", s.Tty).Set("interactive", s.StdinOpen).Set("init", s.Init != nil && *s.Init)
+	t.config.Set("attach", t.oneOff != nil && t.oneOff.Attach)
 	labels := maps.Clone(s.Labels)
 	maps.DeleteFunc(labels, func(key, _ string) bool { return isTraefikLabel(key) && !t.ownTraefik })
-	values := map[string]expression{}
+	values := map[string]hclblock.Expression{}
 	for _, key := range sortedKeys(labels) {
 		values[key] = t.value(t.Literals[key+"="+labels[key]] || labels[key] == "", "label."+key, labels[key])
 	}
-	t.config.set("labels", values)
+	t.config.Set("labels", values)
 }
 
 // unsetEnvironment removes the image's variables that the service names without a value. The others
@@ -122,21 +124,21 @@ func (t *taskBuilder) unsetEnvironment() {
 			names = append(names, name)
 		}
 	}
-	t.config.set("unset_env", names)
+	t.config.Set("unset_env", names)
 }
 
 func (t *taskBuilder) isolation() {
 	s := t.service
-	t.config.set("privileged", s.Privileged).set("readonly_rootfs", s.ReadOnly).set("runtime", s.Runtime)
-	t.config.set("cap_add", capabilities(s.CapAdd)).set("cap_drop", capabilities(s.CapDrop)).set("group_add", s.GroupAdd)
-	t.config.set("security_opt", t.securityOptions())
+	t.config.Set("privileged", s.Privileged).Set("readonly_rootfs", s.ReadOnly).Set("runtime", s.Runtime)
+	t.config.Set("cap_add", capabilities(s.CapAdd)).Set("cap_drop", capabilities(s.CapDrop)).Set("group_add", s.GroupAdd)
+	t.config.Set("security_opt", t.securityOptions())
 	for _, namespace := range [][3]string{{"pid", "pid_mode", s.Pid}, {"ipc", "ipc_mode", s.Ipc}, {"uts", "uts_mode", s.Uts},
 		{"userns_mode", "userns_mode", s.UserNSMode}, {"cgroup", "cgroupns", s.Cgroup}} {
 		switch mode := namespace[2]; {
 		case strings.Contains(mode, ":"):
 			t.fail(t.key(namespace[0]), "sharing this namespace with another container is not supported: use host, or remove it")
 		case mode != "shareable":
-			t.config.set(namespace[1], mode)
+			t.config.Set(namespace[1], mode)
 		}
 	}
 	sysctls := maps.Collect(maps.All(s.Sysctls))
@@ -147,12 +149,12 @@ func (t *taskBuilder) isolation() {
 	for name, u := range s.Ulimits {
 		limits[name] = fmt.Sprintf("%d:%d", cmp.Or(u.Single, u.Soft), cmp.Or(u.Single, u.Hard))
 	}
-	t.config.set("sysctl", sysctls).set("ulimit", limits).set("storage_opt", s.StorageOpt)
+	t.config.Set("sysctl", sysctls).Set("ulimit", limits).Set("storage_opt", s.StorageOpt)
 	for _, d := range s.Devices {
 		if !strings.HasPrefix(d.Source, "/") {
 			t.fail(t.key("devices", d.Source), "CDI device names are not supported: use the device's path, or gpus")
 		}
-		t.config.block("devices").put("host_path", d.Source).set("container_path", d.Target).set("cgroup_permissions", d.Permissions)
+		t.config.Block("devices").Put("host_path", d.Source).Set("container_path", d.Target).Set("cgroup_permissions", d.Permissions)
 	}
 }
 
@@ -197,22 +199,22 @@ func (t *taskBuilder) resources() {
 	}
 	switch {
 	case limit == 0:
-		t.config.put("memory_hard_limit", -1)
+		t.config.Put("memory_hard_limit", -1)
 	case reserved > limit:
 		t.fail(t.key("mem_reservation"), "the reservation of %d MB exceeds the limit of %d MB: lower it", reserved, limit)
 	case reserved > 0 && reserved < limit:
-		t.config.put("memory_hard_limit", limit)
+		t.config.Put("memory_hard_limit", limit)
 	}
 	cpus := cmp.Or(float64(limits.NanoCPUs), float64(s.CPUS))
 	if cpus == 0 && s.CPUQuota > 0 {
 		cpus = float64(s.CPUQuota) / float64(cmp.Or(s.CPUPeriod, 100_000))
 	}
-	t.config.set("cpu_limit", cpus).set("pids_limit", max(cmp.Or(limits.Pids, s.PidsLimit), 0))
-	t.config.set("shm_size", int64(s.ShmSize)).set("oom_score_adj", s.OomScoreAdj)
+	t.config.Set("cpu_limit", cpus).Set("pids_limit", max(cmp.Or(limits.Pids, s.PidsLimit), 0))
+	t.config.Set("shm_size", int64(s.ShmSize)).Set("oom_score_adj", s.OomScoreAdj)
 
 	mhz := int64(math.Round(float64(reservations.NanoCPUs) * mhzPerCPU))
-	resources := t.task.block("resources").put("cpu", max(cmp.Or(mhz, DefaultCPUMHz*cmp.Or(s.CPUShares, 1024)/1024), 1))
-	resources.put("memory", cmp.Or(reserved, limit, DefaultMemoryMB))
+	resources := t.task.Block("resources").Put("cpu", max(cmp.Or(mhz, DefaultCPUMHz*cmp.Or(s.CPUShares, 1024)/1024), 1))
+	resources.Put("memory", cmp.Or(reserved, limit, DefaultMemoryMB))
 	for _, request := range slices.Concat(reservations.Devices, s.Gpus) {
 		if request.Count < 0 {
 			t.warn(t.key("deploy"), "the service gets one GPU, not all: set count to a number")
@@ -221,7 +223,7 @@ func (t *taskBuilder) resources() {
 		if request.Driver != "" && request.Driver != "cdi" {
 			name = request.Driver + "/gpu"
 		}
-		resources.block("device", name).put("count", max(int(request.Count), len(request.IDs), 1))
+		resources.Block("device", name).Put("count", max(int(request.Count), len(request.IDs), 1))
 	}
 }
 
@@ -241,19 +243,19 @@ func (t *taskBuilder) healthcheck() {
 	if h == nil {
 		return
 	}
-	check := t.config.optionalBlock("healthchecks")
+	check := t.config.OptionalBlock("healthchecks")
 	if h.Disable || len(h.Test) > 0 && h.Test[0] == "NONE" {
-		check.put("disable", true)
+		check.Put("disable", true)
 		return
 	}
 	if len(h.Test) > 0 {
-		check.put("test", append([]expression{quote(h.Test[0])}, t.arguments("healthcheck", h.Test[1:])...))
+		check.Put("test", append([]hclblock.Expression{hclblock.Quote(h.Test[0])}, t.arguments("healthcheck", h.Test[1:])...))
 	}
-	check.set("interval", duration(h.Interval)).set("timeout", duration(h.Timeout))
+	check.Set("interval", duration(h.Interval)).Set("timeout", duration(h.Timeout))
 	if h.Retries != nil {
-		check.set("retries", *h.Retries)
+		check.Set("retries", *h.Retries)
 	}
-	check.set("start_period", duration(h.StartPeriod)).set("start_interval", duration(h.StartInterval))
+	check.Set("start_period", duration(h.StartPeriod)).Set("start_interval", duration(h.StartInterval))
 }
 
 func (t *taskBuilder) logging() {
@@ -261,7 +263,7 @@ func (t *taskBuilder) logging() {
 	if l == nil {
 		return
 	}
-	options := map[string]expression{}
+	options := map[string]hclblock.Expression{}
 	var sizeMB, count int64
 	rotates := l.Driver == "" || l.Driver == "json-file" || l.Driver == "local"
 	for _, name := range sortedKeys(l.Options) {
@@ -281,10 +283,10 @@ func (t *taskBuilder) logging() {
 	}
 	if sizeMB > 0 { // Docker ignores max-file without it
 		count = max(count, 1)
-		t.task.block("logs").put("max_files", count).put("max_file_size", sizeMB)
+		t.task.Block("logs").Put("max_files", count).Put("max_file_size", sizeMB)
 		t.logMB += count * sizeMB
 	}
 	if !rotates {
-		t.config.block("logging").put("type", l.Driver).set("config", options)
+		t.config.Block("logging").Put("type", l.Driver).Set("config", options)
 	}
 }
