@@ -103,7 +103,7 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 				if got != c.want {
 					t.Fatalf("%s: %+v, want %+v", c.name, got, c.want)
 				}
-				want := c.may.userRoutes
+				want := c.may.userRoutes || c.may.server && (route == api.AllocStats || route == api.IngressCount)
 				switch route.Needs {
 				case api.ActAsNode:
 					want = c.may.self == arg
