@@ -29,6 +29,23 @@ func TestRemediesNameComposeKeys(t *testing.T) {
 	}
 }
 
+func TestRemediesNameManifestFields(t *testing.T) {
+	for code, want := range map[CauseCode]string{
+		CauseOutOfMemory:  "resources.limits.memory in the manifest: 128Mi instead of 64Mi",
+		CauseImageMissing: "imagePullSecrets",
+		CauseStartFailed:  "`cluster kube apply`",
+		CausePortTaken:    "hostPort",
+	} {
+		job := &Job{Meta: map[string]string{MetaComposeProject: "kube.shop", MetaKubeObject: "deployment/db"},
+			TaskGroups: []TaskGroup{{Name: "db", Tasks: []Task{{Name: "db", Resources: Resources{MemoryMB: 64}}}}}}
+		cause := Cause{Code: code, Task: "db"}
+		(&DiagnosisInput{Job: job}).addRemedies(&Allocation{Job: job, TaskGroup: "db"}, &cause)
+		if got := cause.Remedies[0].Text; !strings.Contains(got, want) {
+			t.Errorf("%s: remedy = %q, want %q in it", code, got, want)
+		}
+	}
+}
+
 func TestDriverFailure(t *testing.T) {
 	node := func(state DriverState) *Node {
 		return &Node{Name: "a", Status: NodeStatusReady, SchedulingEligibility: NodeEligible, Drivers: map[string]DriverState{"docker": state}}
