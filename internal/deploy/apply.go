@@ -136,7 +136,7 @@ func (a *applier) startJobs(ctx context.Context) error {
 	var all []*startingJob
 	for i, j := range a.selected {
 		step := a.plan.Jobs[i]
-		s := &startingJob{id: j.ID, services: j.Services, dependsOn: j.DependsOn, rollout: step.AwaitRollout}
+		s := &startingJob{id: j.ID, services: j.Services, dependsOn: j.DependsOn, rollout: step.AwaitRollout, pods: j.Pods}
 		switch {
 		case j.oneOff:
 			s.services, s.placeholder = []string{j.Services[0] + " (run)"}, true

@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +24,19 @@ func (e *StaleError) Error() string {
 }
 
 func stale(format string, args ...any) error { return &StaleError{fmt.Sprintf(format, args...)} }
+
+// maxPlans limits how often a command plans again, because others keep changing the project.
+const maxPlans = 20
+
+// RetryStale calls planAndApply until its plan is not stale.
+func RetryStale(planAndApply func() error) (err error) {
+	for range maxPlans {
+		if err = planAndApply(); !errors.As(err, new(*StaleError)) {
+			break
+		}
+	}
+	return err
+}
 
 // UnconfirmedError means that a plan was refused because it lacks a confirmation.
 type UnconfirmedError struct{ project.Confirmation }

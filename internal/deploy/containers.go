@@ -225,6 +225,11 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 			p.Failure = fmt.Sprintf("%s keeps exiting with code %d", c.Name, c.ExitCode)
 		}
 	}
+	return p.during(deployment)
+}
+
+// during returns the progress as limited by a deployment, which can be nil.
+func (p Progress) during(deployment *cluster.Deployment) Progress {
 	if deployment != nil && deployment.Status != cluster.DeploymentSuccessful && !p.Completed {
 		p.Healthy = false
 		if deployment.Status == cluster.DeploymentFailed || deployment.Status == cluster.DeploymentCancelled {

@@ -35,6 +35,7 @@ type Config struct {
 // Terms has the names under which users know the caller's options, for the remedies in messages.
 type Terms struct {
 	Name, NameKey      string // choose the project's name for one run, and in its files
+	NameRemedy         string // avoids a job ID that is taken; "" means to use another project name
 	Node               string // sets Request.Node
 	Reseed             string // sets Request.Reseed
 	InPlace, CopyPaths string // keep new paths in place, and do not

@@ -137,9 +137,14 @@ func (p *planner) forgetRemovedImages(ctx context.Context) {
 // usedImages returns one source for each image of the selected jobs.
 func (p *planner) usedImages() (all []project.ImageSource) {
 	for _, j := range p.selected {
+		sources := slices.Clone(j.Images)
 		for _, service := range j.Services {
-			source, exists := p.bundle.Images[service]
-			if exists && !slices.ContainsFunc(all, func(seen project.ImageSource) bool { return seen.Name == source.Name }) {
+			if source, exists := p.bundle.Images[service]; exists {
+				sources = append(sources, source)
+			}
+		}
+		for _, source := range sources {
+			if !slices.ContainsFunc(all, func(seen project.ImageSource) bool { return seen.Name == source.Name }) {
 				all = append(all, source)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -127,6 +128,10 @@ func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 	j.next, j.done = s.nextWatch(current), !s.hasEval(cluster.EvalPending)
 	unplaced := false
 	for _, service := range j.services {
+		if j.pods != "" {
+			unplaced = e.observePods(j, &s, current)
+			continue
+		}
 		replicas, wanted := withService(j.job, service, current), replicaCount(j.job, service)
 		if j.job.IsSystem() {
 			wanted = max(len(replicas), 1)
@@ -216,7 +221,7 @@ func (e *Engine) reportProgress(j *startingJob, service string, progress Progres
 		status = ServiceFailed
 	case progress.Completed:
 		status = ServiceCompleted
-	case progress.Healthy && !j.job.IsBatch():
+	case progress.Healthy && (!j.job.IsBatch() || j.pods == project.PodsReady):
 		status = ServiceHealthy
 	case progress.Started:
 		status = ServiceStarted

@@ -16,6 +16,22 @@ import (
 	"github.com/cluster/cluster/internal/project"
 )
 
+// AllowanceError means that jobs cannot run, and that some need what their namespace is not allowed.
+type AllowanceError struct {
+	cause   error
+	command string // allows it
+}
+
+func (e *AllowanceError) Error() string { return e.cause.Error() + "\n" + e.Advice() }
+
+// Unwrap returns the problems of the jobs.
+func (e *AllowanceError) Unwrap() error { return e.cause }
+
+// Advice says how to allow what is missing.
+func (e *AllowanceError) Advice() string {
+	return "Instead of configuring nodes, a user with the permission node:write can allow this for the namespace:\n  " + e.command
+}
+
 // checkPlacements reports what keeps any of the jobs from running.
 func (p *planner) checkPlacements(ctx context.Context) error {
 	var problems []project.Problem
@@ -36,8 +52,7 @@ func (p *planner) checkPlacements(ctx context.Context) error {
 		}
 	}
 	if err := p.report(problems...); err != nil && len(missing) > 0 {
-		return fmt.Errorf("%w\nInstead of configuring nodes, a user with the permission node:write can allow this for the namespace:\n  %s",
-			err, cluster.AllowCommand(p.config.Namespace, missing.Minimal().Encode()))
+		return &AllowanceError{err, cluster.AllowCommand(p.config.Namespace, missing.Minimal().Encode())}
 	} else if err != nil {
 		return err
 	}
@@ -79,6 +94,14 @@ func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error)
 	if err != nil {
 		return err
 	}
+	if p.owns(j.ID) && slices.ContainsFunc(slices.Concat(j.ReplicaVolumes...), p.isMissing) {
+		// The trial lacks the volumes of all replicas, so it would seem to replace the existing ones.
+		actual, err := p.client.PlanJob(ctx, j.spec, true)
+		if err != nil {
+			return err
+		}
+		j.dryRun.Diff, j.dryRun.Annotations = actual.Diff, actual.Annotations
+	}
 	if p.plan.ImageNode.IsZero() && len(j.dryRun.Placements) > 0 {
 		p.plan.ImageNode = j.dryRun.Placements[0].NodeID
 	}
@@ -92,6 +115,7 @@ func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *
 	job.TaskGroups = slices.Clone(job.TaskGroups)
 	for _, name := range j.dataGroups() {
 		g := job.Group(name)
+		requested := g.Volumes
 		g.Volumes, g.Tasks, g.Constraints = maps.Clone(g.Volumes), slices.Clone(g.Tasks), slices.Concat(g.Constraints, constraints)
 		maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool {
 			name := v.SourceFor(max(g.Count-1, 0))
@@ -100,7 +124,7 @@ func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *
 		for k := range g.Tasks {
 			t := &g.Tasks[k]
 			t.VolumeMounts = slices.DeleteFunc(slices.Clone(t.VolumeMounts),
-				func(m cluster.VolumeMount) bool { return g.Volumes[m.Volume] == nil })
+				func(m cluster.VolumeMount) bool { return requested[m.Volume] != nil && g.Volumes[m.Volume] == nil })
 		}
 	}
 	return &job

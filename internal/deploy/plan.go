@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -41,7 +42,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
 	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
 		p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans, p.adoptPaths, p.planDirectories, p.inspectDocker,
-		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.retranslate, p.checkFeatures, p.checkPlacements, p.planImages,
+		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.chooseReplicaNodes, p.retranslate, p.checkFeatures, p.checkPlacements, p.planImages,
 		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups, p.planJobs)
 	if err != nil {
 		return nil, err
@@ -103,8 +104,8 @@ func (p *planner) checkOwnership(context.Context) error {
 		if command := p.config.Terms.PurgeJob; command != nil {
 			purge = command(cluster.JobKey{Namespace: p.config.Namespace, ID: j.ID})
 		}
-		problems = append(problems, j.Fatal("job %q exists and does not belong to this project: "+
-			"use another project name (%s), or remove that job with `%s`", j.ID, p.config.Terms.Name, purge))
+		rename := cmp.Or(p.config.Terms.NameRemedy, "use another project name ("+p.config.Terms.Name+")")
+		problems = append(problems, j.Fatal("job %q exists and does not belong to this project: %s, or remove that job with `%s`", j.ID, rename, purge))
 	}
 	return p.report(problems...)
 }

@@ -55,6 +55,7 @@ type startingJob struct {
 	submit    func(context.Context) error // nil if the job is not changed
 	healthy   func(context.Context) error // called once the job is healthy; may be nil
 	rollout   bool                        // see project.JobStep.AwaitRollout
+	pods      project.PodGoal
 	// placeholder means that the caller submits the job itself, once its dependencies are ready.
 	placeholder bool
 
@@ -67,6 +68,7 @@ type startingJob struct {
 	waitReason   string // the last one that was reported
 	done         bool   // it is healthy, has completed or has failed
 	failure      string
+	crashLoop    string // see failCrashLoops
 
 	next    jobWatch // what to wait for before it is observed again
 	watched bool     // that wait is in progress
@@ -75,7 +77,7 @@ type startingJob struct {
 // hasHooksPending reports whether the job was submitted, and the post_start hooks of a task have not
 // succeeded.
 func (j *startingJob) hasHooksPending() bool {
-	return j.submitted && j.job != nil && slices.ContainsFunc(j.job.TaskGroups, func(g cluster.TaskGroup) bool {
+	return j.submitted && j.job != nil && j.pods == "" && slices.ContainsFunc(j.job.TaskGroups, func(g cluster.TaskGroup) bool {
 		return slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return len(t.PostStart) > 0 && !j.progress[t.Name].Started })
 	})
 }
@@ -101,9 +103,13 @@ func (e *Engine) startInOrder(ctx context.Context, jobs []*startingJob, wait boo
 	changed, watching := make(chan *startingJob, len(jobs)), 0
 	for reachable := time.Now(); ; {
 		var err error
+		progressed := false
 		for i := 0; i < len(jobs) && err == nil; i++ {
+			wasDone := jobs[i].done
 			err = e.advance(ctx, jobs[i], byService)
+			progressed = progressed || jobs[i].done && !wasDone
 		}
+		e.failCrashLoops(jobs, progressed)
 		switch {
 		case ctx.Err() != nil:
 			return ErrStoppedWaiting

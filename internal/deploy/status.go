@@ -231,12 +231,12 @@ type Summary struct {
 	Running, Stopped int
 }
 
-// Summarize returns the projects that the jobs belong to, sorted. The list must include their meta.
+// Summarize returns the Compose projects that the jobs belong to, sorted. The list must include their meta.
 func Summarize(jobs []api.JobListStub) []Summary {
 	byKey := map[string]Summary{}
 	for _, job := range jobs {
 		name := job.Meta[project.MetaProject]
-		if name == "" {
+		if name == "" || job.Meta[cluster.MetaKubeObject] != "" {
 			continue
 		}
 		row := byKey[job.Namespace+"/"+name]

@@ -185,7 +185,7 @@ func (p *planner) storageConflict(v *project.Volume) string {
 // replicationOf returns the settings that the files or the default class give a volume, or nil.
 func (p *planner) replicationOf(v *project.Volume) *project.Replication {
 	if v.Replication == nil && p.isMissing(v.Name) && p.classOf(v) == cluster.ClassReplicated {
-		size := cmp.Or(p.volumes[v.Name].RequestedCapacityMinBytes, p.defaultClass().CapacityBytes)
+		size := cmp.Or(p.volumes[v.Name].RequestedCapacityMinBytes, v.Size, p.defaultClass().CapacityBytes)
 		return &project.Replication{ReplicationSpec: cluster.ReplicationSpec{Replicas: 2}, Size: size}
 	}
 	return v.Replication

@@ -112,7 +112,24 @@ type Job struct {
 	// allows them, or 0. ImageVolumes are the VOLUME paths that it does not keep until then.
 	OptionalLevel int
 	ImageVolumes  []string
+
+	// Pods, if it is set, makes the job one service, whose only name is its ID. Its allocations are then
+	// assessed as a whole, and Images replaces Bundle.Images.
+	Pods   PodGoal
+	Images []ImageSource
+	// ReplicaVolumes has those of Unbound that belong to one replica, by its index. Replicas get
+	// different nodes for them if possible.
+	ReplicaVolumes [][]string
 }
+
+// PodGoal is what a deployment waits for in a job's allocations.
+type PodGoal string
+
+// The goals.
+const (
+	PodsReady     PodGoal = "ready" // or completed
+	PodsCompleted PodGoal = "completed"
+)
 
 // BoundVolumes returns the volumes that tie the job to one node: that of their data, or of their writers.
 func (j *Job) BoundVolumes() []string {
@@ -135,6 +152,7 @@ type Item struct {
 	Literal  bool   // the project's files contain Value, so it is not a secret
 	Base64   bool   // Value is encoded, because it is not text
 	External bool   // the user stores it; Value is empty
+	Live     bool   // running tasks get a new value in a file, so it needs no restart and no new key
 }
 
 // ShippedFile is a local file or directory, and its name in Job.FilesImage.
@@ -156,6 +174,9 @@ type Volume struct {
 	Class    string                 `json:",omitempty"`
 	Access   string                 `json:",omitempty"` // an access mode
 	Failover cluster.VolumeFailover `json:",omitempty"`
+
+	// Size is the capacity in bytes that a new volume gets if its class is replicated, or 0.
+	Size int64 `json:",omitempty"`
 }
 
 // FileKind is what a local path refers to.

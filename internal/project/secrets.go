@@ -20,7 +20,7 @@ func VariablePath(jobID string) string { return "nomad/jobs/" + cluster.Variable
 // ChangedItems returns the keys whose stored values differ from the job's, sorted.
 func (j *Job) ChangedItems(stored map[string]string) (keys []string) {
 	for _, key := range slices.Sorted(maps.Keys(j.Items)) {
-		if old, exists := stored[key]; exists && !j.Items[key].External && old != j.Items[key].Value {
+		if old, exists := stored[key]; exists && !j.Items[key].External && !j.Items[key].Live && old != j.Items[key].Value {
 			keys = append(keys, key)
 		}
 	}

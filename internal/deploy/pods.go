@@ -1,0 +1,148 @@
+// This file assesses the jobs whose allocations count as a whole, as pods do; see project.Job.Pods.
+
+package deploy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Pod is an allocation in the terms of Kubernetes.
+type Pod struct {
+	Status            PodStatus
+	Ready, Containers int // of those that run as long as the pod
+	Restarts          int
+
+	restarting string // describes a container that has restarted, and is not ready
+}
+
+// PodStatus is the status column of `kubectl get pods`.
+type PodStatus string
+
+// The statuses of pods.
+const (
+	PodPending      PodStatus = "Pending"
+	PodInitializing PodStatus = "Init"
+	PodRunning      PodStatus = "Running"
+	PodCrashLoop    PodStatus = "CrashLoopBackOff"
+	PodImageMissing PodStatus = "ErrImagePull"
+	PodTerminating  PodStatus = "Terminating"
+	PodCompleted    PodStatus = "Completed"
+	PodFailed       PodStatus = "Error"
+	PodUnknown      PodStatus = "Unknown"
+)
+
+// IsReady reports whether the pod receives traffic.
+func (p Pod) IsReady() bool { return p.Status == PodRunning && p.Ready == p.Containers }
+
+// NewPod describes an allocation of the group.
+func NewPod(g *cluster.TaskGroup, a api.AllocListStub) (p Pod) {
+	waitsToRestart, initializing, lacksImage := false, false, false
+	for i := range g.Tasks {
+		task := &g.Tasks[i]
+		state, exists := a.TaskStates[task.Name]
+		if !exists && len(a.TaskStates) > 0 { // it runs an earlier version of the job
+			continue
+		}
+		ready := state.State == cluster.TaskRunning && !state.Starting && !state.NotReady
+		if p.Restarts += int(state.Restarts); state.Restarts > 0 && !ready && state.State != cluster.TaskDead {
+			p.restarting = fmt.Sprintf("container %q keeps restarting", task.Name)
+			waitsToRestart = waitsToRestart || state.State != cluster.TaskRunning
+		}
+		lacksImage = lacksImage || state.StartedAt.IsZero() && slices.ContainsFunc(state.Events, isFailedPull)
+		if !task.IsLongRunning() {
+			initializing = initializing || state.State == cluster.TaskRunning
+		} else if p.Containers++; ready {
+			p.Ready++
+		}
+	}
+	switch {
+	case a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
+		p.Status, p.Ready = PodUnknown, 0
+	case a.ClientStatus == cluster.ClientComplete:
+		p.Status = PodCompleted
+	case a.ClientStatus == cluster.ClientFailed:
+		p.Status = PodFailed
+	case a.DesiredStatus != cluster.DesiredRun:
+		p.Status = PodTerminating
+	case lacksImage:
+		p.Status = PodImageMissing
+	case waitsToRestart:
+		p.Status = PodCrashLoop
+	case initializing:
+		p.Status = PodInitializing
+	case a.ClientStatus == cluster.ClientRunning:
+		p.Status = PodRunning
+	default:
+		p.Status = PodPending
+	}
+	return p
+}
+
+func isFailedPull(e cluster.TaskEventView) bool {
+	return e.Facts != nil && e.Facts.Cause == cluster.CauseImageMissing
+}
+
+// podCrashLoopRestarts is the number of restarts after which a pod can count as failed.
+const podCrashLoopRestarts = 5
+
+// observePods updates the progress of a job with one group, and reports whether it lacks allocations.
+func (e *Engine) observePods(j *startingJob, s *jobState, current []api.AllocListStub) (unplaced bool) {
+	g, service := &j.job.TaskGroups[0], j.services[0]
+	wanted := g.Count
+	if j.job.IsSystem() {
+		wanted = max(len(current), 1)
+	}
+	if j.job.IsPeriodic() || wanted == 0 {
+		j.done = j.done && len(Latest(j.job, s.allocs)) == 0
+		return false
+	}
+	if j.rollout && j.job.IsBatch() { // those that a deadline has stopped count too
+		current = Latest(j.job, slices.DeleteFunc(slices.Clone(s.allocs), func(a api.AllocListStub) bool { return a.JobVersion != j.job.Version }))
+	}
+	if j.restarts[service] == nil {
+		j.restarts[service] = map[cluster.ID]int{}
+	}
+	all := len(current) >= wanted
+	progress := Progress{Started: all, Healthy: all, Completed: all}
+	j.crashLoop = ""
+	for _, a := range current {
+		pod := NewPod(g, a)
+		if _, seen := j.restarts[service][a.ID]; !seen {
+			j.restarts[service][a.ID] = pod.Restarts
+		}
+		progress.Started = progress.Started && (pod.Status == PodRunning || pod.Status == PodCompleted)
+		progress.Completed = progress.Completed && pod.Status == PodCompleted
+		progress.Healthy = progress.Healthy && (pod.Status == PodCompleted || pod.IsReady() && j.pods == project.PodsReady)
+		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.hasEval(cluster.EvalPending) {
+			progress.Failure = "a pod has failed: " + cmp.Or(a.ClientDescription, "see its logs")
+		}
+		if pod.Restarts-j.restarts[service][a.ID] >= podCrashLoopRestarts && j.pods == project.PodsReady {
+			j.crashLoop = cmp.Or(j.crashLoop, pod.restarting)
+		}
+	}
+	e.reportProgress(j, service, progress.during(s.deployment))
+	return !all
+}
+
+// failCrashLoops fails the jobs with a crash loop once no other job is left to wait for. Until then, and
+// for a while after one has finished, a pod may only be waiting for its database.
+func (e *Engine) failCrashLoops(jobs []*startingJob, progressed bool) {
+	waiting := slices.ContainsFunc(jobs, func(j *startingJob) bool { return !j.done && j.crashLoop == "" })
+	for _, j := range jobs {
+		switch {
+		case j.done || j.pods == "":
+		case progressed:
+			j.crashLoop = ""
+			clear(j.restarts)
+		case !waiting:
+			e.reportProgress(j, j.services[0], Progress{Failure: j.crashLoop})
+			j.done = true
+		}
+	}
+}
