@@ -1,0 +1,134 @@
+package kube
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// history applies manifests one after another.
+type history struct {
+	*testing.T
+	stored []*Object
+}
+
+// apply returns the changes, such as "secret/db unchanged [password]", and the problems.
+func (h *history) apply(text string, options MergeOptions) (Merged, string) {
+	objects, _ := load(h, text)
+	m := Merge(h.stored, objects, options)
+	h.stored = nil
+	for _, o := range m.Objects {
+		stored := *o
+		stored.Applied, stored.FromChart = false, false
+		h.stored = append(h.stored, &stored)
+	}
+	var lines []string
+	for _, c := range m.Changes {
+		lines = append(lines, strings.TrimSuffix(fmt.Sprint(c.Object().Ref, " ", c.Action, " ", c.KeptKeys), " []"))
+	}
+	for _, p := range m.Problems {
+		lines = append(lines, p.Text)
+	}
+	return m, strings.Join(lines, "; ")
+}
+
+func (h *history) expect(text string, options MergeOptions, want string) {
+	h.Helper()
+	if _, got := h.apply(text, options); got != want {
+		h.Errorf("got %q, want %q", got, want)
+	}
+}
+
+const chartHeader = "# Source: shop/templates/all.yaml\n"
+
+func TestChartKeepsStoredSecretValues(t *testing.T) {
+	render := func(data, checksum string) string {
+		return chartHeader + obj(Secret, "db", "stringData: {"+data+"}") + strings.Replace(web("", ""), "labels: {app: web}", "annotations: {checksum/secret: "+checksum+"}", 1)
+	}
+	h := &history{T: t}
+	h.expect(render("password: a", "x"), MergeOptions{}, "deployment/web created; secret/db created")
+	h.expect(render("password: b", "y"), MergeOptions{}, "deployment/web unchanged; secret/db unchanged [password]")
+	h.expect(render("password: c, user: u", "z"), MergeOptions{}, "deployment/web unchanged; secret/db configured [password]")
+	if got := h.stored[1].Root.Strings("data"); got["password"] != "YQ==" || got["user"] != "dQ==" {
+		t.Errorf("the Secret has %v, want the first password and the new user", got)
+	}
+	if !h.stored[1].IsFromChart() {
+		t.Error("the stored Secret does not count as a chart's")
+	}
+	h.expect(render("password: d, user: u", "z"), MergeOptions{ReplaceSecrets: []string{"db"}}, "deployment/web unchanged; secret/db configured")
+	h.expect(obj(Secret, "db", "stringData: {password: e}"), MergeOptions{}, "secret/db configured")
+	h.expect(web("", ""), MergeOptions{Prune: true, HasData: true},
+		"deployment/web configured; it is not pruned, because the data in a volume may need its passwords: delete it by name")
+}
+
+func TestNewKeyWithDiscardedPasswordIsReported(t *testing.T) {
+	h := &history{T: t}
+	h.apply(chartHeader+obj(Secret, "db", "stringData: {password: hunter-one}"), MergeOptions{})
+	_, got := h.apply(chartHeader+obj(Secret, "db", "stringData: {password: hunter-two, url: 'pg://u:hunter-two@db'}"), MergeOptions{})
+	if !strings.Contains(got, "url contains the rendered password of secret/db") || strings.Contains(got, "hunter") {
+		t.Errorf("got %q, want a warning without the value", got)
+	}
+}
+
+func TestProjects(t *testing.T) {
+	a, b, c := obj(ConfigMap, "a", ""), obj(ConfigMap, "b", ""), obj(ConfigMap, "c", "")
+	h := &history{T: t}
+	h.expect(a+b, MergeOptions{Project: "shop"}, "configmap/a created; configmap/b created")
+	h.expect(c, MergeOptions{Project: "blog"}, "configmap/c created")
+	h.expect(a, MergeOptions{Project: "shop"}, "configmap/a unchanged")
+	h.expect(c, MergeOptions{Project: "shop"}, "configmap/c unchanged")
+	h.expect(a, MergeOptions{Project: "shop", Prune: true}, "configmap/a unchanged; configmap/b pruned")
+	h.expect(c, MergeOptions{Project: "shop", OwnProject: true}, `configmap/c unchanged; it belongs to project "blog": pass -p blog, rename the object, or use another namespace`)
+}
+
+func TestJobIDsAreStable(t *testing.T) {
+	h := &history{T: t}
+	h.apply(workloadWith(StatefulSet, "web", "", "", ""), MergeOptions{})
+	if m, _ := h.apply(web("", ""), MergeOptions{}); m.Objects[0].JobID != "web-deployment" || m.Objects[1].JobID != "web" {
+		t.Errorf("the Deployment has the job %q, and the older StatefulSet %q", m.Objects[0].JobID, m.Objects[1].JobID)
+	}
+}
+
+func TestAcceptanceEndsWithAChange(t *testing.T) {
+	h := &history{T: t}
+	h.apply(web("", ""), MergeOptions{Accept: true})
+	if m, _ := h.apply(web("", ""), MergeOptions{}); !m.Objects[0].Accepted {
+		t.Error("the unchanged object is no longer accepted")
+	}
+	if m, _ := h.apply(web("hostUsers: false,", ""), MergeOptions{}); m.Objects[0].Accepted {
+		t.Error("the changed object is still accepted")
+	}
+}
+
+func TestHooks(t *testing.T) {
+	hook := func(name, phases, weight string) string {
+		return strings.Replace(workloadWith(Job, name, "", "restartPolicy: Never,", ""), "{name: "+name+"}",
+			fmt.Sprintf("{name: %s, annotations: {helm.sh/hook: '%s', helm.sh/hook-weight: '%s'}}", name, phases, weight), 1)
+	}
+	hooks := hook("a", "pre-install, pre-upgrade", "10") + hook("b", "pre-install", "9") + hook("c", "post-install", "") + hook("d", "post-upgrade", "") + hook("e", "test", "")
+	h := &history{T: t}
+	expect := func(text, want string, succeed bool) {
+		t.Helper()
+		m, _ := h.apply(text, MergeOptions{})
+		got := ""
+		for _, o := range slices.Concat(DueHooks(m.Objects, true), []*Object{{Ref: Ref{Name: "|"}}}, DueHooks(m.Objects, false)) {
+			got += o.Name
+		}
+		if got != want {
+			t.Errorf("the due hooks are %q, want %q", got, want)
+		}
+		if !succeed { // the other workloads are stored after the hooks
+			h.stored = slices.DeleteFunc(h.stored, func(o *Object) bool { return !o.IsHook() })
+		}
+		for _, o := range h.stored {
+			if succeed {
+				o.Due = nil
+			}
+		}
+	}
+	expect(hooks+web("", ""), "ba|c", false)
+	expect(hooks+web("", "args: [fixed]"), "ba|c", true) // the installation is not complete
+	expect(hooks+web("", "args: [fixed]"), "|", true)
+	expect(hooks+web("", "args: [new]"), "a|d", true)
+}

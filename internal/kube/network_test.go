@@ -1,0 +1,93 @@
+package kube
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestServices(t *testing.T) {
+	service := func(name, spec string) string { return obj(Service, name, "spec: {selector: {app: web}, "+spec+"}") }
+	named := func(name, port string) string {
+		return strings.Replace(workloadWith(Deployment, name, "", "", "ports: [{name: http, containerPort: "+port+"}]"), "{app: "+name+"}", "{app: web}", 1)
+	}
+	play(t, []scenario{
+		{name: "port map", manifests: webService + web("", ""), want: want(`alias "web" { port { name = "http" port = 80 to = 8080 protocol = "tcp" } }`, `domain = "cluster.local"`)},
+		{name: "named ports differ by workload", manifests: service("s", "ports: [{port: 80, targetPort: http}]") + named("a", "1") + named("b", "2"),
+			want: want(`job "a" …port = 80 to = 1 `, `job "b" …port = 80 to = 2 `)},
+		{name: "unknown port name", manifests: service("s", "ports: [{port: 80, targetPort: http}]") + web("", ""), want: want("warning …leads nowhere", "!alias")},
+		{name: "headless", manifests: service("s", "clusterIP: None, publishNotReadyAddresses: true") + web("", ""), want: want(`alias "s" { headless = true publish_not_ready = true }`)},
+		{name: "NodePort", manifests: service("s", "type: NodePort, ports: [{port: 80}, {port: 81, nodePort: 30001}]") + web("", ""), want: want("port = 80 …node_ports = [3…port = 81 …node_ports = [30001]")},
+		{name: "LoadBalancer", manifests: service("s", "type: LoadBalancer, ports: [{port: 53, protocol: UDP}]") + service("t", "type: LoadBalancer, ports: [{port: 53}]") + web("", ""),
+			want: want(`protocol = "udp" node_ports = [53]`, `protocol = "tcp" node_ports = [53]`)},
+		{name: "port of two LoadBalancers", manifests: service("s", "type: LoadBalancer, ports: [{port: 53}]") + service("t", "type: LoadBalancer, ports: [{port: 53}]") + web("", ""),
+			want: want("missing …service/s has port 53 of the nodes too")},
+		{name: "source ranges", manifests: service("s", "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], ports: [{port: 80}]") + web("", ""), want: want("unprotected …not enforced")},
+		{name: "ExternalName", manifests: obj(Service, "db", "spec: {type: ExternalName, externalName: db.example.org.}") + web("", ""), want: want(`alias "db" { target = "db.example.org" }`)},
+		{name: "no workload", manifests: webService, want: want("warning …no workload's pods have these labels")},
+	})
+}
+
+func TestNetworkPolicies(t *testing.T) {
+	policy := func(spec string) string {
+		return obj(NetworkPolicy, "p", "spec: {"+spec+"}") + web("", "ports: [{name: http, containerPort: 8080}]")
+	}
+	play(t, []scenario{
+		{name: "default deny", manifests: policy("podSelector: {}"), want: want("network_policy { isolate_ingress = true }")},
+		{name: "other pods", manifests: policy("podSelector: {matchLabels: {app: db}}"), want: want("!network_policy")},
+		{name: "policies add up", manifests: policy("policyTypes: [Ingress, Egress]") + obj(NetworkPolicy, "q", "spec: {ingress: [{}]}"), want: want("network_policy { isolate_egress = true }")},
+		{name: "ports and peers", manifests: policy("ingress: [{ports: [{port: http}, {port: 1, endPort: 9, protocol: UDP}], from: [{podSelector: {matchLabels: {a: b}}}, {namespaceSelector: {}}]}]," +
+			"egress: [{to: [{ipBlock: {cidr: 10.0.0.1/8, except: [10.1.0.0/16]}}]}]"),
+			want: want(`ingress { ports = ["tcp/8080", "udp/1-9"] peer { namespace = "default" selector = "a=b" } peer { namespace = "*" } }`, `egress { peer { cidr = "10.0.0.0/8" except = ["10.1.0.0/16"] } }`)},
+		{name: "namespaces by name and label", manifests: policy("ingress: [{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: a}}}, {namespaceSelector: {matchLabels: {team: x}}}]}]"),
+			cluster: Cluster{NamespaceLabels: map[string]map[string]string{"b": {"team": "x"}, "c": nil}}, want: want(`ingress { peer { namespace = "a" } peer { namespace = "b" } }`)},
+		{name: "an unknown namespace allows nothing", manifests: policy("ingress: [{from: [{namespaceSelector: {matchLabels: {team: x}}}]}]"), want: want("warning …allows nothing", "{ isolate_ingress = true }")},
+		{name: "an unknown port allows nothing", manifests: policy("ingress: [{ports: [{port: other}]}]"), want: want("{ isolate_ingress = true }")},
+		{name: "misspelled restriction", manifests: policy("ingress: [{form: [{podSelector: {}}]}]"), want: want("unprotected …did you mean from?")},
+		{name: "host network", manifests: obj(NetworkPolicy, "p", "spec: {}") + web("hostNetwork: true,", ""), want: want("unprotected …host network")},
+	})
+}
+
+func TestRoutes(t *testing.T) {
+	backend := webService + web("", "")
+	ingress := func(annotations, path string) string {
+		return strings.Replace(obj(Ingress, "i", "spec: {rules: [{host: a.example.org, http: {paths: [{"+path+", backend: {service: {name: web, port: {name: http}}}}]}}]}"),
+			"{name: i}", "{name: i, annotations: {"+annotations+"}}", 1) + backend
+	}
+	traefik := func(middleware string) string {
+		return obj(IngressRoute, "r", "spec: {entryPoints: [websecure], tls: {certResolver: le}, routes: [{match: 'Host(`a.example.org`)', middlewares: [{name: m}], services: [{name: web, port: 80}]}]}") + middleware + backend
+	}
+	const basicAuth = "nginx.ingress.kubernetes.io/auth-type: basic"
+	play(t, []scenario{
+		{name: "a prefix matches whole segments", manifests: ingress("", "path: /api/, pathType: Prefix"),
+			want: want(`service { name = "web" port = "8080"`, "rule=Host(`a.example.org`) && (Path(`/api`) || PathPrefix(`/api/`))", "priority=200090")},
+		{name: "an exact path wins", manifests: ingress("", "path: /api, pathType: Exact"), want: want("&& Path(`/api`)\"", "priority=200100")},
+		{name: "a path cannot extend the rule", manifests: ingress("", "path: '/a`) || Path(`/'"), want: want("missing …left out", "!traefik")},
+		{name: "rewrite", manifests: ingress("nginx.ingress.kubernetes.io/rewrite-target: /$2", "path: '/a(/|$)(.*)'"), want: want("PathRegexp(`(?i)^/a(/|$)(.*)`)", "replacement=/$${2}")},
+		{name: "allowlist", manifests: ingress("nginx.ingress.kubernetes.io/whitelist-source-range: '10.0.0.0/8, ::1'", "path: /"), want: want("ipallowlist.sourcerange=10.0.0.0/8,::1", ".middlewares=i-")},
+		{name: "authentication", manifests: ingress(basicAuth, "path: /"), want: want("unprotected …the route is left out", "!traefik")},
+		{name: "a broader route does not get the requests", manifests: ingress(basicAuth, "path: /admin") + obj(Ingress, "all", "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}"),
+			want: want("unprotected …left out", "ipallowlist.sourcerange=0.0.0.0/32…Path(`/admin`)")},
+		{name: "wildcard certificate", manifests: strings.Replace(ingress("", "path: /"), "spec: {", "spec: {tls: [{hosts: ['*.example.org']}],", 1), want: want("tls=true")},
+		{name: "internal class", manifests: ingress("kubernetes.io/ingress.class: nginx-internal", "path: /"), want: want("warning …any client that reaches it")},
+		{name: "accepted without authentication", manifests: ingress(basicAuth, "path: /"), accept: true, want: want("warning …served without it", "rule=Host")},
+		{name: "unknown annotation", manifests: ingress("nginx.ingress.kubernetes.io/enable-cors: 'true', example.org/owner: a", "path: /"), want: want("warning …enable-cors: has no effect", "!owner")},
+		{name: "HTTPRoute", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], hostnames: ['*.example.org'], rules: [{backendRefs: [{name: web, port: 80}],"+
+			"matches: [{path: {value: /a}, method: GET, headers: [{name: X, value: z}]}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}]}") + backend,
+			want: want("Host(`*.example.org`) && (Path(`/a`) || PathPrefix(`/a/`)) && Method(`GET`) && Header(`X`, `z`)", "regex=^/a/?(.*)", "priority=100070")},
+		{name: "HTTPS listener", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g, sectionName: https}], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend, want: want("tls=true")},
+		{name: "redirect to HTTPS", manifests: obj(HTTPRoute, "r", "spec: {hostnames: [a.example.org], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend +
+			obj(HTTPRoute, "s", "spec: {rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]}"), want: want("tls=true")},
+		{name: "a rule without a backend denies", manifests: obj(HTTPRoute, "r", "spec: {rules: [{matches: [{path: {value: /metrics}}]}, {backendRefs: [{name: web, port: 80}]}]}") + backend,
+			want: want("warning …not served", "sourcerange=0.0.0.0/32…Path(`/metrics`)")},
+		{name: "too many routes", manifests: obj(HTTPRoute, "r", "spec: {hostnames: ["+strings.Repeat("a,", 200)+"], rules: [{backendRefs: [{name: web}], matches: ["+strings.Repeat("{},", 200)+"]}]}") + backend,
+			want: want("invalid …more than 250 routes")},
+		{name: "canary", manifests: ingress("nginx.ingress.kubernetes.io/canary: 'true'", "path: /"), want: want("warning …left out", "!traefik")},
+		{name: "unknown filter", manifests: obj(HTTPRoute, "r", "spec: {rules: [{backendRefs: [{name: web, port: 80}], filters: [{type: ExtensionRef, extensionRef: {kind: Login}}]}]}") + backend,
+			want: want("unprotected …left out", "!traefik")},
+		{name: "IngressRoute", manifests: traefik(obj(Middleware, "m", "spec: {chain: {middlewares: [{name: n}]}}") + obj(Middleware, "n", "spec: {headers: {frameDeny: true, customRequestHeaders: {X-A: ''}}}")),
+			want: want("headers.customrequestheaders.X-A=\"", "headers.framedeny=true", "entrypoints=websecure", "tls=true")},
+		{name: "missing middleware", manifests: traefik(""), want: want(`unprotected …no Middleware "m"`, "!traefik")},
+		{name: "circular chain", manifests: traefik(obj(Middleware, "m", "spec: {chain: {middlewares: [{name: m}, {name: m}]}}")), want: want("unprotected …circular", "!traefik")},
+		{name: "basicAuth", manifests: traefik(obj(Middleware, "m", "spec: {basicAuth: {secret: s}}")), want: want("unprotected …in a Secret", "!traefik")},
+	})
+}

@@ -1,0 +1,235 @@
+// This file turns the routes of all kinds into the tags of the ingress.
+
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/internal/hclblock"
+)
+
+// route is an HTTP router of the ingress.
+type route struct {
+	uses     []Ref // the route's object, and its middlewares
+	name     string
+	host     string // for display; "" if it has none
+	rule     string
+	priority int // 0 is the default, by the length of the rule
+	tls      bool
+	scheme   string
+	options  map[string]string // of the router
+	balancer map[string]string // options of its load balancer
+
+	middlewares []middleware
+	// blocked means that a protection of the route is missing, so it must not be served.
+	blocked bool
+	invalid bool // it has no usable rule
+
+	port servicePort
+}
+
+// middleware has the options of a middleware, such as stripprefix.prefixes.
+type middleware map[string]string
+
+// lacksProtection reports a protection that the route cannot get, and blocks it unless that is accepted.
+func (r *route) lacksProtection(f field, format string, args ...any) {
+	f.ignore()
+	consequence := "the route is left out"
+	if r.blocked = !f.object.Accepted; !r.blocked {
+		consequence = "the route is served without it"
+	}
+	cause, advice, _ := strings.Cut(fmt.Sprintf(format, args...), ": ")
+	f.report(Unprotected, "%s, so %s: %s", cause, consequence, advice)
+}
+
+var hostShape = regexp.MustCompile(`^(\*\.)?[a-zA-Z0-9]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$`)
+
+func readHost(f field) string {
+	host := f.str()
+	if host != "" && !hostShape.MatchString(host) {
+		f.report(Missing, "expected a host name such as shop.example.org or *.example.org, so the route is left out")
+	}
+	return host
+}
+
+type pathType uint8
+
+const (
+	segmentPrefix pathType = iota
+	exactPath
+	regexpPath
+)
+
+// matcher returns a matcher of a rule. ok is false if an argument cannot be quoted.
+func matcher(name string, args ...string) (_ string, ok bool) {
+	return name + "(`" + strings.Join(args, "`, `") + "`)", !strings.Contains(strings.Join(args, ""), "`")
+}
+
+// match sets the rule, and gives it the precedence that it has in Kubernetes: by host, and then by path.
+// more are further matchers.
+func (r *route) match(f field, host, path string, typ pathType, more ...string) {
+	rule, ok := matcher("Path", path)
+	switch prefix := strings.TrimRight(path, "/"); {
+	case typ == regexpPath:
+		rule, ok = matcher("PathRegexp", path)
+	case strings.ContainsAny(path, "{}") || !strings.HasPrefix(path, "/"):
+		ok = false
+	case typ == segmentPrefix && prefix == "":
+		rule = "PathPrefix(`/`)"
+	case typ == segmentPrefix: // PathPrefix alone would match /apiary for /api
+		rule = "(Path(`" + prefix + "`) || PathPrefix(`" + prefix + "/`))"
+	}
+	if !ok {
+		f.report(Missing, "the path must start with / and have no braces or backticks, so the route is left out")
+	}
+	r.invalid = r.invalid || !ok || host != "" && !hostShape.MatchString(host)
+	r.host, r.rule = host, strings.Join(append([]string{rule}, more...), " && ")
+	if r.priority = 1 + 2*len(strings.TrimRight(path, "/")) + len(more); typ == exactPath {
+		r.priority++
+	}
+	if host != "" {
+		const wildcardHost, exactHost = 100_000, 200_000
+		r.rule, r.priority = "Host(`"+host+"`) && "+r.rule, 10*r.priority+exactHost
+		if strings.HasPrefix(host, "*") {
+			r.priority -= exactHost - wildcardHost
+		}
+	}
+}
+
+// maxRoutes limits those of an object.
+const maxRoutes = 250
+
+// addRoute leads a copy of the route to a Service's port, which is given by its name or number.
+func (t *translator) addRoute(r route, name, port field) {
+	o := name.object
+	if t.routeCounts[o.Ref]++; t.routeCounts[o.Ref] > maxRoutes {
+		port.ignore()
+		name.ignore()
+		t.root(o).fail("its hosts and paths make more than %d routes: split it", maxRoutes)
+		return
+	}
+	t.result.Endpoints[o.Ref] = slices.Compact(append(t.result.Endpoints[o.Ref], cmp.Or(r.host, "*")))
+	s := t.service(name.required())
+	if port.ignore(); s == nil {
+		name.warn("there is no such Service, so the route is not served until it is applied")
+		return
+	}
+	i := slices.IndexFunc(s.ports, func(p servicePort) bool {
+		return p.protocol == "tcp" && (port.str() == "" || port.str() == p.name || port.str() == strconv.Itoa(p.port))
+	})
+	switch {
+	case s.externalName != "":
+		name.warn("a route to a Service of type ExternalName is not supported, so it is left out")
+	case i < 0:
+		port.warn("%s has no such TCP port, so the route is left out: correct the port", s.ref)
+	case !r.invalid:
+		if len(s.workloads) > 1 {
+			name.warn("%s selects %d workloads, but the ingress sends a route's traffic only to the oldest: narrow its selector", s.ref, len(s.workloads))
+		}
+		r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+o.Ref.String()), t.routeCounts[o.Ref])
+		r.port, r.uses = s.ports[i], append(slices.Clone(r.uses), o.Ref, s.ref)
+		r.scheme = cmp.Or(r.scheme, map[string]string{"https": "https", "kubernetes.io/h2c": "h2c", "grpc": "h2c"}[r.port.appProtocol])
+		t.routes[s.ref.Name] = append(t.routes[s.ref.Name], &r)
+	}
+}
+
+// ingressRoutes registers a service for each port that routes lead to.
+func (b *jobBuilder) ingressRoutes() {
+	tags := map[int][]string{}
+	for _, s := range b.services {
+		if len(b.routes[s.ref.Name]) == 0 || !slices.Contains(s.workloads, b.workload) {
+			continue
+		}
+		for _, r := range b.routes[s.ref.Name] {
+			for _, ref := range r.uses {
+				b.use(ref)
+			}
+			if port := r.port.targetIn(b.workload); port != 0 && (!r.blocked || b.isCovered(r)) {
+				tags[port] = append(tags[port], r.tags()...)
+				if r.host != "" && !slices.Contains(b.job.Hosts, r.host) {
+					b.job.Hosts = append(b.job.Hosts, r.host)
+				}
+			}
+		}
+	}
+	for _, port := range slices.Sorted(maps.Keys(tags)) {
+		service := b.group.Block("service").Put("name", dnsLabel(b.job.ID, 63)).Put("port", strconv.Itoa(port))
+		if b.usesHostNetwork() {
+			service.Put("address", hclblock.Reference("attr.unique.network.ip-address"))
+		}
+		service.Put("tags", tags[port])
+	}
+}
+
+// isCovered reports whether a route that is served may get the requests of a blocked one.
+func (t *translator) isCovered(blocked *route) bool {
+	for _, routes := range t.routes {
+		if slices.ContainsFunc(routes, func(r *route) bool {
+			return !r.blocked && (r.host == "" || blocked.host == "" || coversHost(r.host, blocked.host) || coversHost(blocked.host, r.host))
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+// coversHost reports whether a host name, which can start with "*.", includes another.
+func coversHost(pattern, host string) bool {
+	suffix, isWildcard := strings.CutPrefix(pattern, "*")
+	return pattern == host || isWildcard && strings.HasSuffix(host, suffix)
+}
+
+// denyAll admits only an address that no client has.
+var denyAll = middleware{"ipallowlist.sourcerange": "0.0.0.0/32"}
+
+// tags makes a blocked route deny all requests.
+func (r route) tags() (all []string) {
+	if r.blocked {
+		r.middlewares = []middleware{denyAll}
+	}
+	add := func(section, name string, options map[string]string) {
+		for _, key := range slices.Sorted(maps.Keys(options)) {
+			if options[key] != "" || section == "middlewares" {
+				all = append(all, fmt.Sprintf("traefik.http.%s.%s.%s=%s", section, name, key, options[key]))
+			}
+		}
+	}
+	var names []string
+	for i, m := range r.middlewares {
+		names = append(names, r.name+"-"+strconv.Itoa(i+1))
+		add("middlewares", names[i], m)
+	}
+	router := map[string]string{"rule": r.rule, "middlewares": strings.Join(names, ",")}
+	maps.Copy(router, r.options)
+	if r.priority > 0 {
+		router["priority"] = strconv.Itoa(r.priority)
+	}
+	if r.tls {
+		router["tls"] = "true"
+	}
+	if r.scheme != "" || len(r.balancer) > 0 {
+		router["service"] = r.name
+		add("services", r.name, r.balancer)
+		add("services", r.name, map[string]string{"loadbalancer.server.scheme": r.scheme})
+	}
+	add("routers", r.name, router)
+	return all
+}
+
+// warnIfInternal warns of a gateway or an ingress class whose name says that it is not public.
+func warnIfInternal(f field, name string) {
+	if f.ignore(); slices.ContainsFunc([]string{"internal", "private", "tailscale"}, func(word string) bool { return strings.Contains(name, word) }) {
+		f.warn("one ingress serves all routes, so any client that reaches it can use this one: if it is public, add a Middleware with ipAllowList")
+	}
+}
+
+// warnOfCertificate explains that a route does not use the certificate in a Secret.
+func warnOfCertificate(secretName field) {
+	secretName.noEffect("the ingress gets its certificates by ACME or from the cluster's CA: see the guide to TLS certificates")
+}

@@ -1,0 +1,66 @@
+package kube
+
+import (
+	"strings"
+	"testing"
+)
+
+// mounting returns the Deployment "web" with the volume "v" at /v.
+func mounting(source, mount string) string {
+	return web("securityContext: {fsGroup: 7}, volumes: [{name: v, "+source+"}],", "volumeMounts: [{name: v, mountPath: /v, "+mount+"}]")
+}
+
+func TestFileVolumes(t *testing.T) {
+	config := obj(ConfigMap, "c", "data: {a.conf: 'x {{ y }} ${z}', empty: ''}, binaryData: {b: /wA=}")
+	play(t, []scenario{
+		{name: "a whole ConfigMap changes in place", manifests: config + mounting("configMap: {name: c, defaultMode: 0500}", ""),
+			want: want(`source = "local/volumes/v" target = "/v" readonly = true`, `destination = "local/volumes/v/a.conf" change_mode = "noop" gid = 7 perms = "0540"`,
+				"item file_configmap_c.a.conf=x {{ y }} ${z} live=true", "item file_configmap_c.b=/wA= live=true", "| base64Decode", "local/volumes/v/empty")},
+		{name: "a subPath is in the job", manifests: config + mounting("configMap: {name: c}", "subPath: a.conf"),
+			want: want(`source = "local/volumes/v.subpaths/a.conf"`, `left_delimiter = "{{…data = "x {{ y }} $${z}"`, "!item", "!subpaths/b")},
+		{name: "a converted job has the files", manifests: config + mounting("configMap: {name: c}", ""), offline: true, want: want("base64Decode `/wA=`", "!item")},
+		{name: "a large file is in the job", manifests: obj(ConfigMap, "c", "data: {big: "+strings.Repeat("x", 70_000)+", small: s}") + mounting("configMap: {name: c}", ""),
+			want: want(`data = "xxx`, "item file_configmap_c.small", "!item file_configmap_c.big")},
+		{name: "items select keys", manifests: config + mounting("configMap: {name: c, items: [{key: b, path: d/e}]}", ""), want: want("local/volumes/v/d/e", "!a.conf")},
+		{name: "an item cannot leave the volume", manifests: config + mounting("configMap: {name: c, items: [{key: b, path: ../e}]}", ""), want: want("invalid …relative path")},
+		{name: "empty ConfigMap", manifests: obj(ConfigMap, "c", "") + mounting("configMap: {name: c}", ""), want: want(`source = "${NOMAD_TASK_DIR}/empty" target = "/v"`, "!template")},
+		{name: "projection", manifests: config + obj(Secret, "s", "stringData: {k: hunter2}") +
+			mounting("projected: {sources: [{secret: {name: s}}, {configMap: {name: c}}, {downwardAPI: {items: [{path: pod, fieldRef: {fieldPath: metadata.name}}]}}]}", ""),
+			want: want(`source = "secrets/volumes/v"`, "secrets/volumes/v/a.conf", "item file_s.k=hunter2 live=true", `env \"NOMAD_SHORT_ALLOC_ID\"`)},
+		{name: "a checksum annotation replaces the pods", manifests: obj(Secret, "s", "stringData: {k: hunter2}") +
+			strings.Replace(mounting("secret: {secretName: s}", ""), "labels: {app: web}", "annotations: {checksum/secret: hunter}", 1), want: want("item s.k=hunter2 live=false", "!kube_annotations")},
+	})
+}
+
+func TestPersistentVolumes(t *testing.T) {
+	claim := func(name, spec string) string {
+		return obj(Claim, name, "spec: {"+spec+" resources: {requests: {storage: 1Gi}}}")
+	}
+	volume := func(name, spec string) string {
+		return obj(PersistentVolume, name, "spec: {capacity: {storage: 2Gi}, "+spec+"}")
+	}
+	user := mounting("persistentVolumeClaim: {claimName: data}", "")
+	exists := Cluster{Volumes: map[string]bool{"data": true}}
+	play(t, []scenario{
+		{name: "emptyDir", manifests: mounting("emptyDir: {medium: Memory, sizeLimit: 64Mi}", "subPath: a/b"),
+			want: want(`scratch "v" { fs_group = 7 memory = true size = 64 }`, `volume_mount { volume = "v" destination = "/v" subpath = "a/b" }`)},
+		{name: "claim", manifests: claim("data", "storageClassName: replicated,") + user,
+			want: want(`volume "v" { type = "host" source = "data" fs_group = 7 }`, "volume data [-class replicated] external=false size=1024", "bound [data]")},
+		{name: "unknown class", manifests: claim("data", "storageClassName: longhorn,") + user, want: want("warning …--storage-class longhorn=CLASS", "volume data [] ")},
+		{name: "an existing volume keeps its class", manifests: claim("data", "storageClassName: replicated,") + user, cluster: exists, want: want("volume data [] ")},
+		{name: "missing claim", manifests: user, want: want("missing …`cluster volume create -name data`")},
+		{name: "a volume takes the place of a claim", manifests: user, cluster: exists, want: want("volume data [] external=true")},
+		{name: "NFS by name", manifests: claim("data", "volumeName: b, accessModes: [ReadWriteMany],") + volume("a", "nfs: {server: nas, path: /a}") +
+			volume("b", "nfs: {server: nas, path: /b}, mountOptions: [nfsvers=4.1]") + user, want: want("volume data [-share nfs://nas/b …-access multi-node-multi-writer]", "bound []")},
+		{name: "host path by class", manifests: claim("data", "storageClassName: manual,") + volume("a", "storageClassName: manual, hostPath: {path: /srv/a}") +
+			volume("b", "hostPath: {path: /srv/b}") + user, want: want(`volumes = ["/srv/a:/v"]`, "host paths [/srv/a]", "!volume data")},
+		{name: "ambiguous binding", manifests: claim("data", "") + claim("other", "") + volume("a", "hostPath: {path: /srv/a}") + user, want: want("missing …set its spec.volumeName")},
+		{name: "foreign storage", manifests: claim("data", "volumeName: a,") + volume("a", "csi: {driver: ebs.csi.aws.com, volumeHandle: x}") + user, want: want("missing …not supported")},
+		{name: "claim templates", manifests: workloadWith(StatefulSet, "db", "replicas: 2, volumeClaimTemplates: [{metadata: {name: data}}],", "", "volumeMounts: [{name: data, mountPath: /d}]"),
+			want: want(`source = "data-db" per_alloc = true`, "bound [], per replica [[data-db[0]] [data-db[1]]]")},
+		{name: "device", manifests: mounting("hostPath: {path: /dev/ttyUSB0}", ""), want: want(`devices { host_path = "/dev/ttyUSB0" container_path = "/v" }`)},
+		{name: "a host path that must exist", manifests: mounting("hostPath: {path: /dev/shm/a, type: Directory}", ""), want: want(`source = "/dev/shm/a" target = "/v"`)},
+		{name: "read-only device", manifests: mounting("hostPath: {path: /dev/sda}", "readOnly: true"), want: want(`cgroup_permissions = "r"`)},
+		{name: "unknown volume", manifests: web("", "volumeMounts: [{name: v, mountPath: /v}]"), want: want("invalid …no such volume")},
+	})
+}
