@@ -1,0 +1,167 @@
+// This file carries out a plan.
+
+package kubedeploy
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/kube"
+)
+
+// ApplyOptions are the choices that do not affect a plan.
+type ApplyOptions struct {
+	Detach  bool          // wait only for hooks, and for what they follow
+	Timeout time.Duration // limits each wait; 0 means no limit
+}
+
+// NotReadyError lists the workloads of a namespace that have not become ready.
+type NotReadyError struct {
+	Namespace *Namespace
+	*deploy.StartError
+}
+
+// Apply carries out a plan whose confirmations a user has agreed to. The error can be a *NotReadyError.
+func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) error {
+	a := applier{d, plan, options}
+	// Hooks are stored first, so that the next run knows which are due. Other workloads are stored only when
+	// the hooks before them have succeeded, so that no later change deploys them early.
+	isOther := func(o *kube.Object) bool { return o.Kind.IsWorkload() && !o.IsHook() }
+	wait := !options.Detach || a.count(PostHooks) > 0
+	for _, step := range []func() error{
+		func() error { return a.store(ctx, (*kube.Object).IsHook) },
+		func() error { return a.store(ctx, func(o *kube.Object) bool { return !o.Kind.IsWorkload() }) },
+		func() error { return a.runStage(ctx, PreHooks, true) },
+		func() error { return a.store(ctx, isOther) },
+		func() error { return a.runStage(ctx, Workloads, wait) },
+		func() error { return a.runStage(ctx, PostHooks, true) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	for _, n := range plan.Namespaces {
+		if err := a.finish(ctx, n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+type applier struct {
+	*Deployer
+	plan    *Plan
+	options ApplyOptions
+}
+
+func (a applier) count(stage Stage) (count int) {
+	for _, n := range a.plan.Namespaces {
+		for _, b := range n.Batches {
+			if b.Stage == stage {
+				count++
+			}
+		}
+	}
+	return count
+}
+
+func (a applier) store(ctx context.Context, selects func(*kube.Object) bool) error {
+	for _, n := range a.plan.Namespaces {
+		for _, c := range n.Changes {
+			if c.New == nil || !selects(c.New) {
+				continue
+			}
+			if err := n.store.Put(ctx, c.New); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// runStage submits all batches of workloads before it awaits any, because one can need another.
+func (a applier) runStage(ctx context.Context, stage Stage, wait bool) error {
+	passes := []bool{!wait} // whether each detaches
+	if wait && stage == Workloads && a.count(stage) > 1 {
+		passes = []bool{true, false}
+	}
+	for i, detach := range passes {
+		for _, n := range a.plan.Namespaces {
+			for _, b := range n.Batches {
+				if b.Stage != stage {
+					continue
+				}
+				if err := a.runBatch(ctx, n, b, detach, i == len(passes)-1); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// runBatch plans again if others, or earlier batches, have changed the project. last means that the batch
+// is not run again.
+func (a applier) runBatch(ctx context.Context, n *Namespace, b *Batch, detach, last bool) error {
+	replan := false
+	err := deploy.RetryStale(func() (err error) {
+		if replan {
+			if err = a.readFacts(ctx, n); err == nil {
+				err = a.planBatch(ctx, n, b, a.plan.node)
+			}
+		}
+		if replan = true; err != nil {
+			return err
+		}
+		return a.engine(n.Name, b.Project).Apply(ctx, a.input(n, b.Project), b.Plan,
+			deploy.ApplyOptions{Confirmed: a.plan.Confirmations, Detach: detach, Timeout: a.options.Timeout})
+	})
+	failed, notReady := errors.AsType[*deploy.StartError](err)
+	if err != nil && !notReady || !last {
+		return err
+	}
+	for _, o := range b.Objects {
+		if !o.RunsOnce() || notReady && slices.ContainsFunc(failed.Failures, func(f deploy.Failure) bool { return f.Service == o.JobID }) {
+			continue
+		}
+		if o.Started = !o.IsHook(); o.IsHook() {
+			if err := a.readFacts(ctx, n); err != nil {
+				return err
+			}
+			o.LastRun = n.jobs[o.JobID].JobModifyIndex
+		}
+		o.Due = slices.DeleteFunc(slices.Clone(o.Due), func(p kube.Phase) bool { return p.IsPre() == (b.Stage == PreHooks) })
+		if err := n.store.Put(ctx, o); err != nil {
+			return err
+		}
+	}
+	if notReady {
+		return &NotReadyError{n, failed}
+	}
+	return nil
+}
+
+// finish removes jobs and objects, and notes that the remaining jobs are up to date.
+func (a applier) finish(ctx context.Context, n *Namespace) error {
+	for _, r := range n.Removals {
+		if err := a.remove(ctx, n, r); err != nil {
+			return err
+		}
+	}
+	for _, c := range n.Changes {
+		var err error
+		if c.New == nil {
+			err = n.store.Delete(ctx, c.Old.Ref)
+		} else {
+			c.New.Affects = nil
+			err = n.store.Put(ctx, c.New)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
