@@ -45,7 +45,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":       {"internal/neighbor", "e2e/lan"},       // e2e/lan for tests only
 	"agent/tunnel":         {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":          {"cmd"},
-	"cmd":                  {"internal/sharestatus", "internal/composefile", "internal/deploy", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                  {"internal/sharestatus", "internal/composefile", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/manifest", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":               {"driver/logindex"},
 	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
@@ -109,6 +109,10 @@ var allowedImports = map[string][]string{
 	"internal/composefile": {"internal/project", "internal/projectdir", "jobspec/compose", "cluster/storytest"}, // likewise
 	"internal/deploy": {"internal/bytesize", "internal/colocate", "internal/filetree", "internal/project", "internal/projectdir",
 		"internal/timeutil", "jobspec", "server/api", "internal/composefile", "jobspec/compose"}, // the last two in tests only
+
+	// Kubernetes manifests.
+	"internal/kube":       {"internal/manifest", "internal/project", "jobspec", "cluster/storytest"}, // the last two in tests only
+	"internal/kubedeploy": {"internal/deploy", "internal/kube", "internal/manifest", "internal/project", "server/api"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
@@ -182,13 +186,13 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
 	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/netlinktest", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
-	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
+	"golang.org/x/text":                    {"internal/kube", "jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/internal/builder", "cmd/internal/dotenv"},
 
 	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
 	"github.com/compose-spec/compose-go/v2": {"internal/composefile", "cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
 	"github.com/sirupsen/logrus":            {"internal/composefile", "cmd/internal/dotenv"},
-	"go.yaml.in/yaml/v4":                    {"internal/composefile", "cmd"}, // the last in tests only
+	"go.yaml.in/yaml/v4":                    {"internal/composefile", "internal/manifest", "cmd", "e2e"}, // the last two in tests only
 
 	// Dockerfiles: BuildKit's parser, and the libraries that it uses for .dockerignore and --chmod.
 	"github.com/moby/buildkit":           {"internal/dockerfile"},
@@ -213,7 +217,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/containerpolicy", "internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/kube", "internal/labelselector", "internal/containerpolicy", "internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

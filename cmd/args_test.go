@@ -109,6 +109,9 @@ func TestHelp(t *testing.T) {
 			examples, _, _ = strings.Cut(examples, "\n\n")
 			for example := range strings.SplitSeq(examples, "\n") {
 				example = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(example), "source <("), ")")
+				if _, command, piped := strings.Cut(example, " | cluster "); piped {
+					example = "cluster " + command
+				}
 				words := splitScriptLine(example)
 				if words[0] != "cluster" {
 					t.Errorf("%v: %q is not a cluster command", path, example)
@@ -150,6 +153,9 @@ func TestComposeFlagsAreReadAsComposeDoes(t *testing.T) {
 	for args, want := range map[string]string{
 		"compose -f a.yaml logs -f web":     "compose logs -file=a.yaml -follow -- web",
 		"compose -p shop run -T web --help": "compose run -project-name=shop -no-tty -- web --help",
+		"kube get -oyaml -n shop":           "kube get -output=yaml -namespace=shop --",
+		"kube apply --dry-run=client -f a":  "kube apply -dry-run=true -filename=a --",
+		"kube exec -it web -- ls -l":        "kube exec -stdin -tty -- web ls -l",
 		"compose exec web ls -l":            "compose exec -- web ls -l",
 	} {
 		if line, err := cli.ParseCommandLine(commands, strings.Fields(args)); err != nil || strings.Join(line.Argv, " ") != want {

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/imagecmd"
 	"github.com/cluster/cluster/cmd/internal/ingresscmd"
 	"github.com/cluster/cluster/cmd/internal/jobcmd"
+	"github.com/cluster/cluster/cmd/internal/kubecmd"
 	"github.com/cluster/cluster/cmd/internal/logincmd"
 	"github.com/cluster/cluster/cmd/internal/namespacecmd"
 	"github.com/cluster/cluster/cmd/internal/nodecmd"
@@ -59,6 +60,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		alloccmd.Command(app),
 		nodecmd.Command(app, setupcmd.NodeAdd(app), operatorcmd.NodeRepair(app)),
 		composecmd.Command(app),
+		kubecmd.Command(app),
 		alloccmd.PortForward(app),
 		statuscmd.Events(app),
 		statuscmd.Monitor(app),
@@ -104,7 +106,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []cli.CommandGroup{
-	{Title: "Workload Commands", Names: []string{"job", "compose", "alloc", "deployment", "eval", "wait"}},
+	{Title: "Workload Commands", Names: []string{"job", "compose", "kube", "alloc", "deployment", "eval", "wait"}},
 	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},
 	{Title: "Monitoring Commands", Names: []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},

@@ -69,7 +69,7 @@ func ParseCommandLine(commands []*Command, args []string) (CommandLine, error) {
 	for _, c := range line.Path {
 		line.Argv = append(line.Argv, c.Name)
 	}
-	if line.Path[0].Name == ComposeCommandName {
+	if line.hasShortFlags() {
 		flags = line.withLongNames(flags)
 	}
 	line.Argv = append(append(append(line.Argv, flags...), "--"), arguments...)
@@ -86,6 +86,11 @@ func (l CommandLine) passesThrough(arguments []string) bool {
 	return strings.HasSuffix(usage, TrailingCommandArgs) && len(arguments) > 1 && !strings.Contains(arguments[len(arguments)-1], "=")
 }
 
+// hasShortFlags reports whether the command has the one-letter flags of Docker Compose or kubectl.
+func (l CommandLine) hasShortFlags() bool {
+	return l.Path[0].Name == ComposeCommandName || l.Path[0].Name == KubeCommandName
+}
+
 // withLongNames replaces the aliases in parsed flags, because the flag library refuses -e A --env B.
 func (l CommandLine) withLongNames(flags []string) (renamed []string) {
 	for _, word := range flags {
@@ -98,10 +103,10 @@ func (l CommandLine) withLongNames(flags []string) (renamed []string) {
 	return renamed
 }
 
-// groupedFlags splits a word such as -aq into the boolean flags of a Compose command. It returns nil
+// groupedFlags splits a word such as -aq into the boolean flags of a Compose or kube command. It returns nil
 // for any other word.
 func (l CommandLine) groupedFlags(word string) (flags []string) {
-	if len(l.Path) != 2 || l.Path[0].Name != ComposeCommandName || FindFlag(l.Path[1].Flags, word[1:]) != nil {
+	if len(l.Path) != 2 || !l.hasShortFlags() || FindFlag(l.Path[1].Flags, word[1:]) != nil {
 		return nil
 	}
 	for _, letter := range word[1:] {
@@ -152,6 +157,14 @@ func (l CommandLine) parseFlag(commands []*Command, args []string) (word string,
 		}
 	}
 	f := FindFlag(known, name)
+	if len(l.Path) > 0 && l.Path[0].Name == KubeCommandName {
+		if rest := args[0][2:]; f == nil && args[0][1] == 'o' && slices.Contains([]string{"yaml", "json", "wide", "name"}, rest) {
+			f, name, value, hasValue = FindFlag(known, "o"), "o", rest, true
+		}
+		if name == "dry-run" && slices.Contains([]string{"client", "server", "none"}, value) {
+			value = strconv.FormatBool(value != "none")
+		}
+	}
 	if f == nil {
 		return "", 0, unknownFlagError(l.Name(), known, name)
 	}
@@ -294,6 +307,9 @@ func isLineCount(word string) bool {
 
 // ComposeCommandName names the command whose arguments are parsed by Docker Compose's rules.
 const ComposeCommandName = "compose"
+
+// KubeCommandName names the command whose flags are those of kubectl.
+const KubeCommandName = "kube"
 
 // TrailingCommandArgs ends the argument syntax of commands whose last arguments are another command
 // line. Flags in that part are passed through.

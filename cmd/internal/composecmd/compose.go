@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/internal/composefile"
 	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
@@ -42,10 +43,6 @@ func composeFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "project-directory", Usage: "resolve relative paths in `DIR` (default: that of the first file)"},
 		&cli.StringSliceFlag{Name: "env-file", KeepSpace: true, Usage: "read variables from `FILE` instead of .env (repeatable; COMPOSE_ENV_FILES)"},
 		&cli.StringSliceFlag{Name: "profile", Usage: "activate profile `NAME` (repeatable; COMPOSE_PROFILES)"})
-}
-
-func yesFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
 }
 
 // composeOptions returns the project that the flags select. services are enabled whatever their profiles.
@@ -167,27 +164,13 @@ func (p *composeProject) isEnabled(flag, variable string) bool {
 	return p.Bool(flag) || !p.IsSet(flag) && slices.Contains([]string{"1", "true", "y", "yes"}, strings.ToLower(value))
 }
 
-// ask returns an error unless the user confirms the question, or has passed -yes.
-func (p *composeProject) ask(question string) error {
-	if p.Bool("yes") {
-		return nil
-	}
-	if _, terminal := p.App.Terminal(); !terminal {
-		return fmt.Errorf("%s Cannot ask without a terminal, so nothing was changed: add --yes to confirm", question)
-	}
-	if !p.Confirm(question) {
-		return errors.New("canceled: nothing was changed")
-	}
-	return nil
-}
-
 // confirm asks the questions that the user has not agreed to yet.
 func (p *composeProject) confirm(needed []project.Confirmation) error {
 	for _, c := range needed {
 		if slices.Contains(p.confirmed, c) {
 			continue
 		}
-		if err := p.ask(c.Question); err != nil {
+		if err := projectcli.Ask(p.Context, c.Question); err != nil {
 			return err
 		}
 		p.confirmed = append(p.confirmed, c)

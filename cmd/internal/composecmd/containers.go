@@ -98,7 +98,7 @@ func (p *composeProject) isOrphan(service string) bool {
 
 // removeJobs stops and removes the jobs, or the whole project if ids is nil. It keeps the volumes.
 func (p *composeProject) removeJobs(ids []string) error {
-	return retryStale(func() error {
+	return deploy.RetryStale(func() error {
 		plan, err := p.engine.PlanDown(p.Ctx(), deploy.DownRequest{Origin: p.origin(), Jobs: ids})
 		if err == nil {
 			err = p.confirm(plan.Confirmations)

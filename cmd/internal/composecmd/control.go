@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
@@ -33,7 +34,7 @@ func composeDown(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete the volumes that the project created, with their data"},
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "also remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
 			&cli.StringFlag{Name: "rmi", Hidden: true, Usage: "no effect: built images are removed, and nodes collect unused ones"},
-			stopTimeoutFlag(), yesFlag()),
+			stopTimeoutFlag(), projectcli.YesFlag()),
 		Run: func(c *cli.Context) error {
 			p, err := findProject(c, true)
 			if err != nil {
@@ -68,7 +69,7 @@ func (p *composeProject) remove(newRequest func() (deploy.DownRequest, error)) e
 	if err := p.checkDirectory("Remove"); err != nil {
 		return err
 	}
-	return p.withStopTimeout(func() error { return retryStale(func() error { return p.planAndRemove(newRequest) }) })
+	return p.withStopTimeout(func() error { return deploy.RetryStale(func() error { return p.planAndRemove(newRequest) }) })
 }
 
 func (p *composeProject) planAndRemove(newRequest func() (deploy.DownRequest, error)) error {
@@ -162,7 +163,7 @@ func composeStop(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "stop", Short: "stop services without removing them", Args: "[SERVICE…]", MaxArgs: -1,
 		Long:    "Containers of `compose run` keep running.",
-		Example: "cluster compose stop worker\ncluster compose stop -t 0", Flags: composeFlags(stopTimeoutFlag(), yesFlag()),
+		Example: "cluster compose stop worker\ncluster compose stop -t 0", Flags: composeFlags(stopTimeoutFlag(), projectcli.YesFlag()),
 		Run: func(c *cli.Context) error {
 			p, ids, err := findProjectJobs(c)
 			if err != nil {
@@ -232,7 +233,7 @@ func composeStart(app *cli.App) *cli.Command {
 		Name: startCommandName, Short: "start services that have stopped or exited", Args: "[SERVICE…]", MaxArgs: -1,
 		Long:    "The services, and those that they depend on, start with the settings of their last `up`, in new\ncontainers. The command waits until they are healthy.",
 		Example: "cluster compose start worker",
-		Flags:   composeFlags(&cli.BoolFlag{Name: "wait", Hidden: true, Usage: "the default"}, waitTimeoutFlag(), yesFlag()),
+		Flags:   composeFlags(&cli.BoolFlag{Name: "wait", Hidden: true, Usage: "the default"}, waitTimeoutFlag(), projectcli.YesFlag()),
 		Run: func(c *cli.Context) error {
 			p, ids, err := findProjectJobs(c)
 			if err != nil {
@@ -273,7 +274,7 @@ func composeRestart(app *cli.App) *cli.Command {
 			"stop at once. Changes to the project's files are not applied: use `up` for that.",
 		Example: "cluster compose restart web",
 		Flags: composeFlags(&cli.BoolFlag{Name: "no-deps", Usage: "do not restart the services that depend on them"},
-			stopTimeoutFlag(), yesFlag()),
+			stopTimeoutFlag(), projectcli.YesFlag()),
 		Run: restartServices,
 	})
 }
@@ -364,7 +365,7 @@ func removeServices(c *cli.Context) error {
 	for _, id := range request.Jobs {
 		names = append(names, project.ServiceName(p.name, id))
 	}
-	if err := p.ask(fmt.Sprintf("Remove %s?", strings.Join(names, ", "))); err != nil {
+	if err := projectcli.Ask(p.Context, fmt.Sprintf("Remove %s?", strings.Join(names, ", "))); err != nil {
 		return err
 	}
 	request.Origin, request.Volumes = p.origin(), c.Bool("volumes")

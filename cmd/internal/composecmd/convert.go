@@ -3,7 +3,6 @@
 package composecmd
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,6 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/internal/composefile"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/project"
@@ -76,20 +76,14 @@ func convertProject(c *cli.Context) error {
 
 // writeJobs writes the job files, and the archives of their read-only files.
 func (p *composeProject) writeJobs(dir string, jobs []*project.Job) error {
+	files := map[string][]byte{}
 	for _, j := range jobs {
-		file := filepath.Join(dir, j.ID+project.JobFileSuffix)
-		if old, err := os.ReadFile(file); err == nil && !bytes.Equal(old, j.HCL) && !p.Bool("force") {
-			return fmt.Errorf("%s exists and differs, so nothing was written: pass --force to overwrite it", file)
-		}
+		files[j.ID+project.JobFileSuffix] = j.HCL
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := projectcli.WriteJobFiles(p.Context, dir, files); err != nil {
 		return err
 	}
 	for _, j := range jobs {
-		if err := os.WriteFile(filepath.Join(dir, j.ID+project.JobFileSuffix), j.HCL, 0o666); err != nil {
-			return err
-		}
-		p.Out.Line("# Wrote %s", filepath.Join(dir, j.ID+project.JobFileSuffix))
 		if j.FilesImage == "" {
 			continue
 		}

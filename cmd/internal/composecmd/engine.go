@@ -9,16 +9,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strings"
 
-	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/display"
 	"github.com/cluster/cluster/cmd/internal/dockerproject"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
-	"github.com/cluster/cluster/cmd/internal/jobwatch"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/composefile"
@@ -36,15 +33,8 @@ func (p *composeProject) newEngine(client deploy.Client) *deploy.Engine {
 		terms.Reseed += " to `cluster compose up`"
 		terms.FromDocker += " to `cluster compose up`"
 	}
-	return deploy.New(deploy.Config{Name: p.name, Namespace: p.namespace, Client: client, Holder: p.lockHolder(),
+	return deploy.New(deploy.Config{Name: p.name, Namespace: p.namespace, Client: client, Holder: projectcli.LockHolder(p.Context),
 		LockTimeout: p.waitTimeout(), Terms: terms, OnEvent: p.printEvent})
-}
-
-// lockHolder describes this process, without its arguments, which can be secrets.
-func (p *composeProject) lockHolder() string {
-	host, _ := os.Hostname()
-	name := cmp.Or(p.App.Getenv("SUDO_USER"), p.App.Getenv("USER"), p.App.Getenv("USERNAME"))
-	return fmt.Sprintf("%s (`%s`, process %d)", strings.TrimPrefix(name+"@"+host, "@"), p.Command.Name, os.Getpid())
 }
 
 func (p *composeProject) translator() *composefile.Translator {
@@ -58,11 +48,8 @@ func (p *composeProject) translator() *composefile.Translator {
 
 func (p *composeProject) input(source project.Source) deploy.Input {
 	return deploy.Input{Source: source, Files: p.files, Uploader: p, Builder: p.newBuilder(),
-		Docker: dockerproject.Engine{Host: p.App.Getenv("DOCKER_HOST")},
-		CheckTasks: func(job *cluster.Job) (invalid, warnings cluster.Problems) {
-			found := agent.CheckTasks(job, p.App.Drivers)
-			return slices.Concat(found.Wrong, found.Later), found.Odd
-		}}
+		Docker:     dockerproject.Engine{Host: p.App.Getenv("DOCKER_HOST")},
+		CheckTasks: projectcli.TaskChecker(p.Context)}
 }
 
 // CopyToVolume implements deploy.Uploader.
@@ -136,19 +123,6 @@ func (p *composeProject) printEvent(event deploy.Event) {
 	}
 }
 
-// maxPlans limits how often a command plans again, because others keep changing the project.
-const maxPlans = 20
-
-// retryStale calls planAndApply until its plan is not stale.
-func retryStale(planAndApply func() error) (err error) {
-	for range maxPlans {
-		if err = planAndApply(); !errors.As(err, new(*deploy.StaleError)) {
-			break
-		}
-	}
-	return err
-}
-
 // explain adds the remedy and the exit status to an error of the engine.
 func (p *composeProject) explain(err error) error {
 	switch failed, ok := errors.AsType[*deploy.StartError](err); {
@@ -169,14 +143,7 @@ func (p *composeProject) explainFailures(failed *deploy.StartError) error {
 		if f.TimedOut {
 			failed.Failures[i].Reason = "it is not healthy after --wait-timeout"
 		}
-		if f.JobID == "" {
-			continue
-		}
-		key := cluster.JobKey{Namespace: p.namespace, ID: f.JobID}
-		if d, err := jobwatch.Diagnose(p.Context, p.Ctx(), p.client, key); err == nil && len(d.Causes) > 0 {
-			p.Out.Line("")
-			jobwatch.PrintDiagnosis(p.Out, d, false)
-		}
 	}
+	projectcli.PrintDiagnoses(p.Context, p.client, p.namespace, failed)
 	return &cli.ExitStatus{Status: exitcode.Failed, Cause: fmt.Errorf("%w\nSee `cluster compose ps -a` and `cluster compose logs`", failed)}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/internal/deploy"
 )
 
@@ -20,7 +21,7 @@ func composeKill(app *cli.App) *cli.Command {
 		Example: "cluster compose kill worker\ncluster compose kill -s HUP proxy",
 		Flags: composeFlags(
 			&cli.StringFlag{Name: "signal", Aliases: []string{"s"}, Value: "SIGKILL", Usage: "send `SIGNAL`, by name or number (default: SIGKILL)"},
-			&cli.BoolFlag{Name: "remove-orphans", Usage: "include services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"}, yesFlag()),
+			&cli.BoolFlag{Name: "remove-orphans", Usage: "include services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"}, projectcli.YesFlag()),
 		Run: killContainers,
 	})
 }
@@ -93,7 +94,7 @@ func composeWait(app *cli.App) *cli.Command {
 		Long: "Containers that have already exited count too. The exit status is that of the last container that\n" +
 			"failed, or 0.",
 		Example: "cluster compose wait tests\ncluster compose wait --down-project tests",
-		Flags:   composeFlags(&cli.BoolFlag{Name: "down-project", Usage: "then remove the project's services, and keep its data"}, yesFlag()),
+		Flags:   composeFlags(&cli.BoolFlag{Name: "down-project", Usage: "then remove the project's services, and keep its data"}, projectcli.YesFlag()),
 		Run:     waitForExit,
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/internal/deploy"
 )
 
@@ -23,7 +24,7 @@ func composePause(app *cli.App) *cli.Command {
 		Name: "pause", Short: "suspend the processes of services", Args: "[SERVICE…]", MaxArgs: -1,
 		Long: "A container also resumes when it is stopped or sent a signal, and when its node's agent restarts.\n" +
 			"Its health check can fail meanwhile.",
-		Example: "cluster compose pause db", Flags: composeFlags(yesFlag()),
+		Example: "cluster compose pause db", Flags: composeFlags(projectcli.YesFlag()),
 		Run: func(c *cli.Context) error { return setPaused(c, true, "paused") },
 	})
 }
@@ -31,7 +32,7 @@ func composePause(app *cli.App) *cli.Command {
 func composeUnpause(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "unpause", Short: "resume services that are paused", Args: "[SERVICE…]", MaxArgs: -1,
-		Example: "cluster compose unpause db", Flags: composeFlags(yesFlag()),
+		Example: "cluster compose unpause db", Flags: composeFlags(projectcli.YesFlag()),
 		Run: func(c *cli.Context) error { return setPaused(c, false, "resumed") },
 	})
 }

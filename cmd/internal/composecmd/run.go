@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/jobspec/compose"
@@ -49,7 +50,7 @@ func composeRun(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print no progress, only the command's output, warnings and errors"},
 			&cli.BoolFlag{Name: "quiet-build", Usage: "do not print the progress of builds on nodes"},
 			&cli.BoolFlag{Name: "quiet-pull", Usage: "no effect: nodes pull images silently", Hidden: true},
-			&cli.StringFlag{Name: "name", Usage: "no effect: the container is named after its job", Hidden: true}, yesFlag()),
+			&cli.StringFlag{Name: "name", Usage: "no effect: the container is named after its job", Hidden: true}, projectcli.YesFlag()),
 		Run: runOneOff,
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/internal/composefile"
 	"github.com/cluster/cluster/internal/deploy"
@@ -48,7 +49,7 @@ func deploymentFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths, devices and new volumes"},
 		&cli.BoolFlag{Name: "from-docker", Usage: "stop the project in Docker Engine on this host, and copy its volumes"},
 		&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
-		yesFlag(),
+		projectcli.YesFlag(),
 	}, pathFlags(), translationFlags())...)
 }
 
@@ -102,7 +103,7 @@ func composeScale(app *cli.App) *cli.Command {
 		Long: "The same as `up --scale SERVICE=N SERVICE`, so it also deploys the service's other changes. The\n" +
 			"next `up` returns to the number in the files.",
 		Example: "cluster compose scale web=3 worker=0",
-		Flags: composeFlags(noDepsFlag(), yesFlag(),
+		Flags: composeFlags(noDepsFlag(), projectcli.YesFlag(),
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan, and change nothing"}),
 		Run: func(c *cli.Context) error {
 			var services []string
@@ -272,7 +273,7 @@ func (p *composeProject) planAndApply(in deploy.Input, request project.Request, 
 		final = plan
 		show(plan)
 	}
-	err = retryStale(func() error {
+	err = deploy.RetryStale(func() error {
 		plan, err := p.engine.Plan(p.Ctx(), in, request)
 		if err != nil {
 			return err

@@ -1,0 +1,171 @@
+// This file implements `cluster kube create`, for the Secrets and ConfigMaps that manifests leave out.
+
+package kubecmd
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/kube"
+	"github.com/cluster/cluster/internal/kubedeploy"
+	"github.com/cluster/cluster/internal/manifest"
+)
+
+func kubeCreate(app *cli.App) *cli.Command {
+	command := func(kind kube.Kind, spec cli.Spec, read func(*cli.Context) (map[string][]byte, error)) *cli.Command {
+		spec.Args, spec.MinArgs, spec.MaxArgs = "NAME", 1, 1
+		spec.Flags = slices.Concat(spec.Flags, []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing object, and update the workloads that use it"}}, waitFlags())
+		spec.Run = func(c *cli.Context) error {
+			data, err := read(c)
+			if err != nil {
+				return err
+			}
+			return createObject(c, kube.Ref{Kind: kind, Name: c.Args().First()}, data)
+		}
+		return newCommand(app, spec)
+	}
+	return cli.ParentCommand("create", "create a Secret or a ConfigMap",
+		cli.ParentCommand("secret", "create a Secret, which is encrypted at rest",
+			command(kube.Secret, cli.Spec{Name: "generic", Short: "create a Secret from values and files", Flags: dataFlags(),
+				Long:    "A value on the command line is visible to the host's other users. To avoid that, use a file or -.",
+				Example: "cluster kube create secret generic db --from-literal=user=shop --from-file=password=-"}, readData),
+			command(kube.Secret, cli.Spec{Name: "docker-registry", Short: "create a Secret for imagePullSecrets",
+				Example: "cluster kube create secret docker-registry ghcr --docker-server=ghcr.io --docker-username=ada",
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "docker-server", Value: "docker.io", Usage: "the registry's `HOST`"},
+					&cli.StringFlag{Name: "docker-username", Usage: "the `USER` to log in as"},
+					&cli.StringFlag{Name: "docker-password", Usage: "the `PASSWORD` or token (default: ask, or read it from standard input)"},
+					&cli.StringFlag{Name: "docker-email", Hidden: true, Usage: "no effect"}}}, readRegistryLogin),
+			command(kube.Secret, cli.Spec{Name: "tls", Short: "create a Secret with a certificate and its key",
+				Example: "cluster kube create secret tls web --cert=web.pem --key=web.key",
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "cert", Usage: "read the certificate from the PEM `FILE`"},
+					&cli.StringFlag{Name: "key", Usage: "read the private key from the PEM `FILE`"}}}, readKeyPair)),
+		command(kube.ConfigMap, cli.Spec{Name: "configmap", Aliases: []string{"cm"}, Short: "create a ConfigMap from values and files", Flags: dataFlags(),
+			Example: "cluster kube create configmap web --from-file=nginx.conf --from-literal=mode=test"}, readData))
+}
+
+func dataFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "from-literal", KeepSpace: true, Usage: "add `KEY=VALUE` (repeatable)"},
+		&cli.StringSliceFlag{Name: "from-file", KeepSpace: true, Usage: "add the content of `[KEY=]FILE|DIR|-` (repeatable)"},
+	}
+}
+
+func readData(c *cli.Context) (map[string][]byte, error) {
+	data := map[string][]byte{}
+	for _, text := range c.StringSlice("from-literal") {
+		key, value, found := strings.Cut(text, "=")
+		if !found {
+			return nil, errors.New("read flag --from-literal: expected KEY=VALUE")
+		}
+		data[key] = []byte(value)
+	}
+	for _, text := range c.StringSlice("from-file") {
+		key, name, hasKey := strings.Cut(text, "=")
+		files := map[string]string{key: name}
+		if !hasKey {
+			files = map[string]string{filepath.Base(text): text}
+		}
+		if entries, err := os.ReadDir(text); err == nil {
+			clear(files)
+			for _, entry := range slices.DeleteFunc(entries, func(e os.DirEntry) bool { return !e.Type().IsRegular() }) {
+				files[entry.Name()] = filepath.Join(text, entry.Name())
+			}
+		}
+		for key, name := range files {
+			var err error
+			if data[key], err = readValue(c, name, key); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return data, nil
+}
+
+// readValue reads a file byte for byte. On a terminal, it asks for the value of "-".
+func readValue(c *cli.Context, name, key string) ([]byte, error) {
+	in := c.Stdin()
+	if name == "-" && c.StdinIsTerminal() {
+		value, err := c.PromptSecret(key + ": ")
+		return []byte(value), err
+	} else if name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return nil, fmt.Errorf("read the value of %s: %w", key, err)
+		}
+		defer file.Close()
+		in = file
+	}
+	return io.ReadAll(io.LimitReader(in, kube.MaxObjectSize+1)) // loading refuses one that is too large
+}
+
+func readKeyPair(c *cli.Context) (data map[string][]byte, err error) {
+	if c.String("cert") == "" || c.String("key") == "" {
+		return nil, errors.New("create a TLS Secret: specify --cert and --key")
+	}
+	data = map[string][]byte{}
+	if data["tls.crt"], err = readValue(c, c.String("cert"), "tls.crt"); err == nil {
+		data["tls.key"], err = readValue(c, c.String("key"), "tls.key")
+	}
+	return data, err
+}
+
+func readRegistryLogin(c *cli.Context) (map[string][]byte, error) {
+	user, password := c.String("docker-username"), c.String("docker-password")
+	if user == "" {
+		return nil, errors.New("create a pull secret: specify --docker-username")
+	}
+	if password == "" {
+		value, err := readValue(c, "-", "Password")
+		if password = strings.TrimRight(string(value), "\r\n"); password == "" {
+			return nil, cmp.Or(err, errors.New("create a pull secret: the password is empty"))
+		}
+	}
+	config, err := json.Marshal(map[string]any{"auths": map[string]any{c.String("docker-server"): map[string]string{"username": user, "password": password}}})
+	return map[string][]byte{".dockerconfigjson": config}, err
+}
+
+func createObject(c *cli.Context, ref kube.Ref, data map[string][]byte) error {
+	s, err := connect(c)
+	if err != nil {
+		return err
+	}
+	namespace, err := s.namespace()
+	if err != nil {
+		return err
+	}
+	object := map[string]any{"apiVersion": "v1", "kind": ref.Kind, "metadata": map[string]string{"name": ref.Name}}
+	encoded, plain := map[string]string{}, map[string]string{}
+	for key, value := range data {
+		if ref.Kind == kube.ConfigMap && utf8.Valid(value) {
+			plain[key] = string(value)
+		} else {
+			encoded[key] = base64.StdEncoding.EncodeToString(value)
+		}
+	}
+	if object["data"] = encoded; ref.Kind == kube.ConfigMap {
+		object["data"], object["binaryData"] = plain, encoded
+	}
+	r := kubedeploy.Request{CreateNamespaces: true}
+	r.Objects, r.Problems = kube.Load([]manifest.Document{{Root: nodeOf(object)}}, namespace, true)
+	if s.plan, err = s.deployer.Plan(c.Ctx(), r); err != nil {
+		return err
+	}
+	if s.plan.Namespaces[0].Changes[0].Action == kube.Configured && !c.Bool("force") {
+		return cluster.Errorf(cluster.CodeConflict, "%s exists with other content: pass --force to replace it", ref)
+	}
+	s.printPlan(false)
+	return s.apply()
+}
