@@ -19,6 +19,7 @@ check-peers       all       240  idle  vet and staticcheck on the modules with t
 cross             all       300  idle  type checks for other platforms
 install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
+kube-convert      all        60  idle  conversion of the applications in CLUSTER_KUBE_CORPUS
 arbiter           all       600  idle  the exploration of the states of replicated volumes
 e2e-slow          all      1080  -     the end-to-end tests in .ci/slow-tests
 race-slow         all       240  -     the tests in .ci/slow-tests that the race stage leaves out
@@ -164,6 +165,11 @@ stage_corpus() {
 stage_compose_convert() {
 	needs_input CLUSTER_COMPOSE_CORPUS
 	"$CLUSTER_COMPOSE_CORPUS/../check" bin/cluster compose
+}
+
+stage_kube_convert() {
+	needs_input CLUSTER_KUBE_CORPUS
+	"$CLUSTER_KUBE_CORPUS/../check" bin/cluster kube
 }
 
 # boot_test PACKAGE TEST runs a test that boots a kernel.
