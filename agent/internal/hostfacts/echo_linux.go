@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
@@ -33,6 +34,11 @@ const (
 	wireGuardHeader = 32
 )
 
+var (
+	errNoEcho    = errors.New("the peer offers no UDP echo")
+	errPortInUse = errors.New("the peer's tunnel port is in use")
+)
+
 type echoToken [tokenSize]byte
 
 // echoOffer is the response at echoPath. It is valid until the caller ends the request.
@@ -50,11 +56,15 @@ type echoServer struct {
 }
 
 // RegisterPeer adds the route at which other nodes ask this one to listen. It must be served only
-// to members.
+// to members. The status is 409 if the port is in use, and 404 if the node has no fixed tunnel port.
 func (c *Collector) RegisterPeer(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+echoPath, func(w http.ResponseWriter, request *http.Request) {
-		if !c.hasIdleTunnelPort() {
+		if c.isTunnelActive() {
 			w.WriteHeader(http.StatusConflict)
+			return
+		}
+		if c.cfg.Tunnel == nil || c.cfg.Agent.Ports.Tunnel == 0 {
+			w.WriteHeader(http.StatusNotFound)
 			return
 		}
 		offer, release, err := c.echo.acquire(c.cfg.Agent.Ports.Tunnel)
@@ -69,13 +79,13 @@ func (c *Collector) RegisterPeer(mux *http.ServeMux) {
 	})
 }
 
-// hasIdleTunnelPort reports whether the node may need its tunnel port later, but does not now.
-func (c *Collector) hasIdleTunnelPort() bool {
-	if c.cfg.Tunnel == nil || c.cfg.Agent.Ports.Tunnel == 0 {
+// isTunnelActive reports whether the node has a tunnel, or is trying to set one up.
+func (c *Collector) isTunnelActive() bool {
+	if c.cfg.Tunnel == nil {
 		return false
 	}
 	state, err := c.cfg.Tunnel.State()
-	return err == nil && !state.There && state.Problem == ""
+	return err != nil || state.There || state.Problem != ""
 }
 
 // acquire listens on the port, and acknowledges packets with the offer's token until release.
@@ -128,30 +138,33 @@ func (s *echoServer) serve(conn *net.UDPConn) {
 	}
 }
 
-// probeEcho has the peer listen on its tunnel port, and probes that. It does not apply if the peer
-// cannot be asked or does not support this.
-func (c *Collector) probeEcho(ctx context.Context, peer cluster.Member) (api.PortFacts, bool) {
+// probeEcho has the peer listen on its tunnel port, and probes that. An error means that the port was
+// not tested; a failed test is in the facts.
+func (c *Collector) probeEcho(ctx context.Context, peer cluster.ID) (api.PortFacts, error) {
 	ctx, cancel := context.WithTimeout(ctx, echoLifetime)
 	defer cancel()
-	address := c.gossipIP(peer.Node)
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, link.URL(peer.Node)+echoPath, nil)
+	address := c.gossipIP(peer)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, link.URL(peer)+echoPath, nil)
 	if err != nil || !address.IsValid() {
-		return api.PortFacts{}, false
+		return api.PortFacts{}, errNoEcho
 	}
 	unanswered := time.AfterFunc(probeTries*attemptTimeout, cancel)
 	response, err := c.cfg.Transport.RoundTrip(request)
 	unanswered.Stop()
 	if err != nil {
-		return api.PortFacts{}, false
+		return api.PortFacts{}, err
 	}
 	defer response.Body.Close()
+	if response.StatusCode == http.StatusConflict {
+		return api.PortFacts{}, errPortInUse
+	}
 	var offer echoOffer
 	if response.StatusCode != http.StatusOK || json.NewDecoder(response.Body).Decode(&offer) != nil {
-		return api.PortFacts{}, false
+		return api.PortFacts{}, errNoEcho
 	}
 	to := netip.AddrPortFrom(address, offer.Port)
 	size, err := largestEcho(ctx, to, offer.Token)
-	return wireGuardFacts(offer.Port, size, tunnel.Peer{Endpoint: to}.Overhead(), err), ctx.Err() == nil
+	return wireGuardFacts(offer.Port, size, tunnel.Peer{Endpoint: to}.Overhead(), err), ctx.Err()
 }
 
 // largestEcho returns the size of the largest tunnel packet that would arrive, up to [tunnel.MTU],

@@ -7,12 +7,15 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 )
 
 func TestEveryNodeIsProbedByFewPeers(t *testing.T) {
@@ -40,6 +43,38 @@ func TestEveryNodeIsProbedByFewPeers(t *testing.T) {
 				t.Errorf("%d nodes: %s is probed by %d, want at least %d", size, m.Node, probers[m.Node], want)
 			}
 		}
+	}
+}
+
+func TestProbeWaitsOnlyForAStartingTunnel(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		err        error // of the probe, until readyAfter
+		readyAfter time.Duration
+		hasSubnet  bool
+		wantTested bool
+		wantWait   time.Duration
+	}{
+		{"the tunnel is up", errPortInUse, 0, true, true, 0},
+		{"the tunnel is starting", errPortInUse, time.Second, true, true, time.Second},
+		{"the tunnel does not start", errPortInUse, time.Hour, true, false, tunnelStartTimeout},
+		{"this node needs no tunnel", errPortInUse, time.Second, false, false, 0},
+		{"the peer has no tunnel port", errNoEcho, time.Second, true, false, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				start, result := time.Now(), wireGuardFacts(4649, 0, 0, errNoResponse)
+				facts, tested := probeAfterTunnelStart(t.Context(), func() (api.PortFacts, error) {
+					if time.Since(start) < c.readyAfter {
+						return api.PortFacts{}, c.err
+					}
+					return result, nil
+				}, func() bool { return c.hasSubnet })
+				if wait := time.Since(start); tested != c.wantTested || wait != c.wantWait || tested && facts != result {
+					t.Errorf("tested %v after %s, with %+v; want %v after %s", tested, wait, facts, c.wantTested, c.wantWait)
+				}
+			})
+		})
 	}
 }
 

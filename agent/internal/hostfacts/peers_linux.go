@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -27,6 +28,9 @@ const (
 	// A probe has probeTries attempts, each of which can take attemptTimeout.
 	probeTries     = 3
 	attemptTimeout = time.Second
+	// A probe waits at most tunnelStartTimeout for a tunnel that is starting.
+	tunnelStartTimeout = 5 * time.Second
+	tunnelPollInterval = 200 * time.Millisecond
 )
 
 // isLivePeer reports whether a member should respond to this node's probes.
@@ -117,13 +121,41 @@ func (c *Collector) probeWireGuard(ctx context.Context, peer cluster.Member) (ap
 	if c.cfg.Tunnel == nil || !peer.Client || peer.Behind.IsValid() {
 		return api.PortFacts{}, false
 	}
+	probe := func() (api.PortFacts, error) { return c.probeTunnelOrEcho(ctx, peer.Node) }
+	return probeAfterTunnelStart(ctx, probe, c.hasSubnet)
+}
+
+// probeAfterTunnelStart repeats probe while the tunnel to a peer is starting: the peer's tunnel
+// holds the port, and this node has a subnet but no tunnel to the peer yet. Neither kind of probe is
+// possible in that state. It reports whether the port was tested.
+func probeAfterTunnelStart(ctx context.Context, probe func() (api.PortFacts, error), hasSubnet func() bool) (api.PortFacts, bool) {
+	ctx, cancel := context.WithTimeout(ctx, tunnelStartTimeout)
+	defer cancel()
+	for {
+		facts, err := probe()
+		if !errors.Is(err, errPortInUse) || !hasSubnet() || !timeutil.Sleep(ctx, tunnelPollInterval) {
+			return facts, err == nil
+		}
+	}
+}
+
+func (c *Collector) hasSubnet() bool {
+	state, _ := c.cfg.Tunnel.State() // the subnet is set on error too
+	return state.Subnet != cluster.Subnet{}
+}
+
+// probeTunnelOrEcho makes one probe, by the current state of the tunnel. Its errors are those of
+// probeEcho.
+func (c *Collector) probeTunnelOrEcho(ctx context.Context, peer cluster.ID) (api.PortFacts, error) {
 	state, _ := c.cfg.Tunnel.State() // on error there are no peers
-	i := slices.IndexFunc(state.Peers, func(p tunnel.Peer) bool { return p.Node == peer.Node })
-	if !state.There || i < 0 || peer.Tunnel == nil {
+	members := c.cfg.Directory.Members()
+	i := slices.IndexFunc(state.Peers, func(p tunnel.Peer) bool { return p.Node == peer })
+	j := slices.IndexFunc(members, func(m cluster.Member) bool { return m.Node == peer && m.Tunnel != nil })
+	if i < 0 || j < 0 {
 		return c.probeEcho(ctx, peer)
 	}
 	size, err := c.cfg.ProbeTunnel(ctx, state.Port, state.Peers[i])
-	return wireGuardFacts(peer.Tunnel.Port, size, state.Peers[i].Overhead(), err), true
+	return wireGuardFacts(members[j].Tunnel.Port, size, state.Peers[i].Overhead(), err), nil
 }
 
 // wireGuardFacts returns the result of a probe after which packets of size bytes, without the
