@@ -49,7 +49,7 @@ func TestComposeCorpusStarts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	t.Cleanup(func() { fleet.Unmount(dir); os.RemoveAll(dir) })
 	script, _ := filepath.Abs("testdata/compose/images")
 	prepare := exec.Command("sh", "-ec", `chmod 755 .; cp -rL "$0" projects; sh "$1" shell`, corpus, script)
 	prepare.Dir, prepare.Env = dir, append(os.Environ(), "GOARCH="+runtime.GOARCH)

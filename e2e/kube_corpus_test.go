@@ -21,7 +21,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/server/api"
 )
 
 const (
@@ -42,7 +44,7 @@ func TestKubeCorpusStarts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	t.Cleanup(func() { fleet.Unmount(dir); os.RemoveAll(dir) })
 	prepare := exec.Command("sh", "-ec", `go build -o "$0/image`+standInBinary+`" ./internal/standin; . testdata/pack-image.sh
 		cd "$0"; chmod -R 755 .; pack image '{"User":"65532"}'`, dir)
 	prepare.Env = append(os.Environ(), "CGO_ENABLED=0", "GOARCH="+runtime.GOARCH)
@@ -80,12 +82,33 @@ func TestKubeCorpusStarts(t *testing.T) {
 		})
 	}
 	workers.Wait()
+	for _, node := range hosts.Nodes() {
+		if err := awaitUnmounted(t.Context(), node); err != nil {
+			t.Error(err)
+		}
+	}
 	slices.Sort(failures)
 	started := len(applications) - len(failures)
 	t.Logf("%s\n%d of %d applications start", strings.Join(failures, "\n"), started, len(applications))
 	if float64(started) < kubeCorpusMinShare*float64(len(applications)) {
 		t.Errorf("fewer than %.0f%% of the applications start", 100*kubeCorpusMinShare)
 	}
+}
+
+// awaitUnmounted waits until a one-node cluster has removed the networks and volumes of its deleted
+// allocations. The node's own overlay network stays for some minutes after its last node port.
+func awaitUnmounted(ctx context.Context, node *fleet.Node) error {
+	return fleet.Wait(ctx, waitTimeout, "the removal of all mounts", func(ctx context.Context) error {
+		nodes, _, err := node.API().Nodes(ctx, api.Query{})
+		if err != nil {
+			return err
+		}
+		overlay := filepath.Join(node.Data(), "networks", cluster.IDFrom(nodes[0].ID, 1).String())
+		if mounts := slices.DeleteFunc(fleet.Mounts(node.Dir), func(m string) bool { return m == overlay }); len(mounts) > 0 {
+			return fmt.Errorf("still mounted: %v", mounts)
+		}
+		return nil
+	})
 }
 
 // errMismatch fails the test whatever the share: the application runs, but not as its manifests say.

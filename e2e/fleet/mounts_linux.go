@@ -32,10 +32,18 @@ func shareMounts(dir string) error {
 // Unmount removes the mounts that killed agents have left under dir, such as their tasks' secrets
 // directories.
 func Unmount(dir string) {
+	for _, mount := range slices.Backward(Mounts(dir)) { // innermost first
+		_ = syscall.Unmount(mount, syscall.MNT_DETACH) // open files keep it alive until they are closed
+	}
+}
+
+// Mounts returns the mount points below dir, outermost first.
+func Mounts(dir string) (mounts []string) {
 	text, _ := os.ReadFile("/proc/self/mountinfo")
-	for _, line := range slices.Backward(strings.Split(string(text), "\n")) { // innermost first
+	for line := range strings.Lines(string(text)) {
 		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(fields[4], dir+"/") {
-			_ = syscall.Unmount(fields[4], syscall.MNT_DETACH) // open files keep it alive until they are closed
+			mounts = append(mounts, fields[4])
 		}
 	}
+	return mounts
 }
