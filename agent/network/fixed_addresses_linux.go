@@ -20,12 +20,10 @@ import (
 // fixedAddressTable is the nftables table for fixed addresses. It exists only while a local allocation
 // is in a network that has a subnet or a fixed address, and stays in effect while no agent runs.
 type fixedAddressTable struct {
-	nftTable
-	linkPrefix string                      // name prefix of allocation interfaces
-	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
-	subnets    []memberSubnet              // those that have a rule
-	mayExist   bool
-	rewritten  bool // the previous contents were unknown, so conntrack may point to former holders
+	optionalTable[map[elementKey]elementValue]
+	linkPrefix string         // name prefix of allocation interfaces
+	subnets    []memberSubnet // those that have a rule
+	rewritten  bool           // the previous contents were unknown, so conntrack may point to former holders
 }
 
 // syncFixedAddressesLocked updates the table. Until the first call of [Networks.SetPeers], the rules of
@@ -80,17 +78,6 @@ func (t *fixedAddressTable) apply(want map[elementKey]elementValue, subnets []me
 	}
 	t.written, t.subnets = want, subnets
 	return nil
-}
-
-// clear removes the table.
-func (t *fixedAddressTable) clear() error {
-	if !t.mayExist {
-		return nil
-	}
-	t.written = nil
-	err := t.remove()
-	t.mayExist = err != nil
-	return err
 }
 
 func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []memberSubnet) error {

@@ -19,10 +19,8 @@ import (
 // of their destination. Packets are dropped rather than refused, so that a retransmission succeeds once
 // gossip has announced a new member.
 type groupPolicyTable struct {
-	nftTable
-	linkPrefix string         // name prefix of allocation interfaces
-	written    *groupPolicies // current kernel contents; nil if unknown or there is no table
-	mayExist   bool
+	optionalTable[*groupPolicies]
+	linkPrefix string // name prefix of allocation interfaces
 }
 
 // syncGroupPoliciesLocked updates the table. Until the first call of [Networks.SetPeers], the rules of the
@@ -44,17 +42,6 @@ func (n *Networks) syncGroupPoliciesLocked() error {
 	}
 	t.written = &want
 	return nil
-}
-
-// clear removes the table.
-func (t *groupPolicyTable) clear() error {
-	if !t.mayExist {
-		return nil
-	}
-	t.written = nil
-	err := t.remove()
-	t.mayExist = err != nil
-	return err
 }
 
 func (t *groupPolicyTable) write(want *groupPolicies) error {

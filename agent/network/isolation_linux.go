@@ -18,13 +18,11 @@ import (
 // allocation is attached to one, and stays in effect while no agent runs. The destination's node checks
 // each new connection, so a caller that gossip has not announced yet is denied.
 type isolationTable struct {
-	nftTable
-	linkPrefix string                      // name prefix of allocation interfaces
-	peers      *Peers                      // nil until SetPeers is first called
-	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
-	numDomains int                         // those that have a set in the kernel
-	mayExist   bool
-	warned     bool // the lack of nftables was logged
+	optionalTable[map[elementKey]elementValue]
+	linkPrefix string // name prefix of allocation interfaces
+	peers      *Peers // nil until SetPeers is first called
+	numDomains int    // those that have a set in the kernel
+	warned     bool   // the lack of nftables was logged
 }
 
 // AttachedAllocs returns the allocations that have named networks, oldest first.
@@ -106,17 +104,6 @@ func (n *Networks) syncIsolationLocked() error {
 	}
 	t.written = want
 	return nil
-}
-
-// clear removes the table.
-func (t *isolationTable) clear() error {
-	if !t.mayExist {
-		return nil
-	}
-	t.written = nil
-	err := t.remove()
-	t.mayExist = err != nil
-	return err
 }
 
 func (t *isolationTable) write(want map[elementKey]elementValue) error {

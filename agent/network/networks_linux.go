@@ -110,14 +110,15 @@ func Open(config Config) (*Networks, error) {
 		config: config, assigned: make(chan struct{}),
 		nat:      natTable{nftTable: nftTable{name: config.Prefix + "networks"}, linkPrefix: config.Prefix, tunnel: config.Tunnel},
 		services: serviceTable{nftTable: nftTable{name: config.Prefix + "services"}, linkPrefix: config.Prefix}, removedBackends: map[serviceBackend]time.Time{},
-		isolation:   isolationTable{nftTable: nftTable{name: config.Prefix + "isolation"}, linkPrefix: config.Prefix},
-		fixed:       fixedAddressTable{nftTable: nftTable{name: config.Prefix + "addresses"}, linkPrefix: config.Prefix},
+		isolation:   isolationTable{linkPrefix: config.Prefix},
+		fixed:       fixedAddressTable{linkPrefix: config.Prefix},
 		policy:      policyTable{nftTable: nftTable{name: config.Prefix + "access"}, linkPrefix: config.Prefix},
-		groupPolicy: groupPolicyTable{nftTable: nftTable{name: config.Prefix + "policies"}, linkPrefix: config.Prefix},
+		groupPolicy: groupPolicyTable{linkPrefix: config.Prefix},
 		nodePorts:   nodePortTable{nftTable: nftTable{name: config.Prefix + "nodeports"}, linkPrefix: config.Prefix, tunnel: config.Tunnel, proxies: map[proxySocket]*nodePortProxy{}},
 		portProxies: map[proxySocket]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
 		wakeCh: make(chan struct{}, 1), reconcileCh: make(chan struct{}, 1),
 	}
+	n.isolation.name, n.fixed.name, n.groupPolicy.name = config.Prefix+"isolation", config.Prefix+"addresses", config.Prefix+"policies"
 	var err error
 	if n.records, err = loadRecords(config.Dir); err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)

@@ -82,6 +82,25 @@ func (t *nftTable) remove() error {
 	return nil
 }
 
+// optionalTable is a table that exists only while an allocation needs it. T describes its contents.
+type optionalTable[T any] struct {
+	nftTable
+	written  T // current kernel contents; nil if unknown or there is no table
+	mayExist bool
+}
+
+// clear removes the table.
+func (t *optionalTable[T]) clear() error {
+	if !t.mayExist {
+		return nil
+	}
+	var unknown T
+	t.written = unknown
+	err := t.remove()
+	t.mayExist = err != nil
+	return err
+}
+
 // isIntact reports whether all of the table's rules exist. It does not check elements.
 func (t *nftTable) isIntact() bool {
 	conn, err := nftables.New()
