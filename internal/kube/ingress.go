@@ -63,7 +63,7 @@ func (o ingressOptions) route(r route, host string, p field) route {
 	if p.get("pathType").oneOf("ImplementationSpecific", "Prefix", "Exact") == "Exact" {
 		typ = exactPath
 	}
-	if o.rewrite != "" {
+	if o.rewrite != "" && o.rewrite != path { // as in ingress-nginx, where / to / keeps each path
 		r.middlewares = append(slices.Clone(r.middlewares), middleware{"replacepathregex.regex": "(?i)^" + path + ".*",
 			"replacepathregex.replacement": captureGroup.ReplaceAllString(o.rewrite, "$${$1}")})
 	}
@@ -79,9 +79,12 @@ func (o ingressOptions) route(r route, host string, p field) route {
 // protectiveAnnotation matches the names of annotations that can restrict access to a route.
 var protectiveAnnotation = regexp.MustCompile(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugins|tls\.options|^limit-|satisfy`)
 
-// harmlessAnnotations ask for what the ingress does anyway: it has no limits on bodies, buffers nothing,
-// supports WebSocket and redirects to HTTPS.
-var harmlessAnnotations = regexp.MustCompile(`^(proxy-(body-size|buffering|request-buffering|buffer-size|buffers-number|(read|send|connect)-timeout|http-version)|client-(max-)?body-\w+(-size)?|ssl-redirect|websocket-services)$`)
+// harmlessAnnotations ask for what the ingress does anyway: it has no limits on bodies, buffers nothing
+// and supports WebSocket.
+var harmlessAnnotations = regexp.MustCompile(`^(proxy-(body-size|buffering|request-buffering|buffer-size|buffers-number|(read|send|connect)-timeout|http-version)|client-(max-)?body-\w+(-size)?|websocket-services)$`)
+
+// backendSchemes has the scheme for each supported backend-protocol. "" is the default.
+var backendSchemes = map[string]string{"HTTP": "", "AUTO_HTTP": "", "HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}
 
 func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOptions) {
 	for _, a := range root.get("metadata", "annotations").entries() {
@@ -109,7 +112,14 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 				t.addMiddleware(r, a, strings.TrimPrefix(name, t.Namespace+"-"), 0)
 			}
 		case name == "backend-protocol":
-			r.scheme = map[string]string{"HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}[strings.ToUpper(value)]
+			var known bool
+			if r.scheme, known = backendSchemes[strings.ToUpper(value)]; !known {
+				a.noEffect("the ingress uses HTTP: put a web server in front of the application")
+			}
+		case name == "ssl-redirect":
+			if !a.boolOr(true) && len(root.node.All("spec", "tls")) > 0 {
+				a.warn("has no effect: HTTP requests for a host in spec.tls are redirected to HTTPS, so a proxy in front must use HTTPS")
+			}
 		case name == "whitelist-source-range" || name == "allowlist-source-range":
 			r.middlewares = append(r.middlewares, middleware{"ipallowlist.sourcerange": strings.ReplaceAll(value, " ", "")})
 		case name == "affinity" && value == "cookie":

@@ -23,6 +23,7 @@ func TestServices(t *testing.T) {
 			want: want("missing …service/s has port 53 of the nodes too")},
 		{name: "source ranges", manifests: service("s", "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], ports: [{port: 80}]") + web("", ""), want: want("unprotected …not enforced")},
 		{name: "ExternalName", manifests: obj(Service, "db", "spec: {type: ExternalName, externalName: db.example.org.}") + web("", ""), want: want(`alias "db" { target = "db.example.org" }`)},
+		{name: "one pod of a workload", manifests: obj(Service, "s", "spec: {selector: {statefulset.kubernetes.io/pod-name: db-0}}"), want: want("warning …pods do not have the label", "!yet")},
 		{name: "no workload", manifests: webService, want: want("warning …no workload's pods have these labels")},
 	})
 }
@@ -34,6 +35,11 @@ func TestNetworkPolicies(t *testing.T) {
 	play(t, []scenario{
 		{name: "default deny", manifests: policy("podSelector: {}"), want: want("network_policy { isolate_ingress = true }")},
 		{name: "other pods", manifests: policy("podSelector: {matchLabels: {app: db}}"), want: want("!network_policy")},
+		{name: "one pod of a workload", manifests: policy("podSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: db-0}}"), want: want("unprotected …podSelector: pods do not have the label")},
+		{name: "all peers but one pod", manifests: policy("ingress: [{from: [{podSelector: {matchExpressions: [{key: apps.kubernetes.io/pod-index, operator: NotIn, values: ['0']}]}}]}]"),
+			want: want("unprotected …from[0].podSelector: pods do not have the label")},
+		{name: "the pods of all jobs", manifests: obj(NetworkPolicy, "p", "spec: {podSelector: {matchExpressions: [{key: job-name, operator: Exists}]}}") +
+			obj(CronJob, "c", "spec: {schedule: '@daily', jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: 'app:1'}]}}}}}"), want: want("isolate_ingress = true")},
 		{name: "policies add up", manifests: policy("policyTypes: [Ingress, Egress]") + obj(NetworkPolicy, "q", "spec: {ingress: [{}]}"), want: want("network_policy { isolate_egress = true }")},
 		{name: "ports and peers", manifests: policy("ingress: [{ports: [{port: http}, {port: 1, endPort: 9, protocol: UDP}], from: [{podSelector: {matchLabels: {a: b}}}, {namespaceSelector: {}}]}]," +
 			"egress: [{to: [{ipBlock: {cidr: 10.0.0.1/8, except: [10.1.0.0/16]}}]}]"),
@@ -63,6 +69,13 @@ func TestRoutes(t *testing.T) {
 		{name: "an exact path wins", manifests: ingress("", "path: /api, pathType: Exact"), want: want("&& Path(`/api`)\"", "priority=200100")},
 		{name: "a path cannot extend the rule", manifests: ingress("", "path: '/a`) || Path(`/'"), want: want("missing …left out", "!traefik")},
 		{name: "rewrite", manifests: ingress("nginx.ingress.kubernetes.io/rewrite-target: /$2", "path: '/a(/|$)(.*)'"), want: want("PathRegexp(`(?i)^/a(/|$)(.*)`)", "replacement=/$${2}")},
+		{name: "a path is not rewritten to itself", manifests: ingress("nginx.ingress.kubernetes.io/rewrite-target: /", "path: /"), want: want("PathPrefix(`/`)", "!replacepath")},
+		{name: "a constant target replaces the whole path", manifests: ingress("nginx.ingress.kubernetes.io/rewrite-target: /", "path: /a"), want: want("regex=(?i)^/a.*\"", "replacement=/\"")},
+		{name: "HTTP beside HTTPS", manifests: strings.Replace(ingress("nginx.ingress.kubernetes.io/ssl-redirect: 'false'", "path: /"), "spec: {", "spec: {tls: [{hosts: [a.example.org]}],", 1),
+			want: want("warning …ssl-redirect: has no effect")},
+		{name: "HTTP alone", manifests: ingress("nginx.ingress.kubernetes.io/ssl-redirect: 'false'", "path: /"), want: want("!tls=true")},
+		{name: "gRPC backend", manifests: ingress("nginx.ingress.kubernetes.io/backend-protocol: GRPC", "path: /"), want: want("scheme=h2c")},
+		{name: "FastCGI backend", manifests: ingress("nginx.ingress.kubernetes.io/backend-protocol: FCGI", "path: /"), want: want("warning …backend-protocol: has no effect")},
 		{name: "allowlist", manifests: ingress("nginx.ingress.kubernetes.io/whitelist-source-range: '10.0.0.0/8, ::1'", "path: /"), want: want("ipallowlist.sourcerange=10.0.0.0/8,::1", ".middlewares=i-")},
 		{name: "authentication", manifests: ingress(basicAuth, "path: /"), want: want("unprotected …the route is left out", "!traefik")},
 		{name: "a broader route does not get the requests", manifests: ingress(basicAuth, "path: /admin") + obj(Ingress, "all", "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}"),

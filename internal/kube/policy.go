@@ -37,7 +37,7 @@ type policyRule struct {
 
 func (t *translator) readPolicy(root field) {
 	spec := root.get("spec")
-	p := &policy{ref: root.object.Ref, workloads: t.selectWorkloads(spec.get("podSelector").selector())}
+	p := &policy{ref: root.object.Ref, workloads: t.selectWorkloads(readPodSelector(spec.get("podSelector")))}
 	var types []string
 	for _, f := range spec.get("policyTypes").list() {
 		types = append(types, f.oneOf("Ingress", "Egress"))
@@ -52,6 +52,14 @@ func (t *translator) readPolicy(root field) {
 		}
 	}
 	t.policies = append(t.policies, p)
+}
+
+func readPodSelector(f field) labelselector.Selector {
+	s := f.selector()
+	if label := absentLabel(s); label != "" {
+		f.report(Unprotected, "pods do not have the label %s, so the policy does not select the intended pods: select whole workloads", label)
+	}
+	return s
 }
 
 // readRule returns false for a rule whose peers match nothing.
@@ -90,7 +98,7 @@ func (t *translator) readPeer(f field) (peers []cluster.NetworkPeer) {
 	if !pods.exists() && !namespaces.exists() {
 		f.fail("a peer needs podSelector, namespaceSelector or ipBlock; {} selects everything")
 	}
-	selector := pods.selector().String()
+	selector := readPodSelector(pods).String()
 	if !namespaces.exists() {
 		return []cluster.NetworkPeer{{Namespace: t.Namespace, Selector: selector}}
 	}

@@ -40,3 +40,16 @@ func (f field) selector() labelselector.Selector {
 	}
 	return s
 }
+
+// perPodLabels tell the pods of one workload apart in Kubernetes.
+var perPodLabels = []string{"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index"}
+
+// absentLabel returns a label of the selector that Kubernetes adds to pods and that they lack here, or "".
+func absentLabel(s labelselector.Selector) string {
+	for _, r := range s {
+		if slices.Contains(perPodLabels, r.Key) || slices.Contains(generatedLabels, r.Key) {
+			return r.Key
+		}
+	}
+	return ""
+}

@@ -78,6 +78,10 @@ func (t *translator) readService(root field) {
 		spec.warn("a Service without a selector leads nowhere: add one, or use the type ExternalName")
 		return
 	}
+	if label := absentLabel(selectorOf(labels)); label != "" {
+		selector.warn("pods do not have the label %s, so the Service leads nowhere: use a pod's name under a headless Service, such as db-0.db", label)
+		return
+	}
 	if s.workloads = t.selectWorkloads(selectorOf(labels)); len(s.workloads) == 0 {
 		selector.warn("no workload's pods have these labels, so the name does not resolve yet")
 	}

@@ -39,7 +39,7 @@ func (t *translator) readWorkload(root field) {
 	}
 	w.labels = w.meta.get("labels").labels()
 	maps.DeleteFunc(w.labels, func(key, _ string) bool { return slices.Contains(generatedLabels, key) })
-	if o.Kind == Job {
+	if o.Kind == Job || o.Kind == CronJob {
 		w.labels["job-name"], w.labels["batch.kubernetes.io/job-name"] = shorten(o.Name, 63), shorten(o.Name, 63)
 	}
 	t.workloads, t.jobID = append(t.workloads, w), ""
