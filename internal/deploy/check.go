@@ -5,7 +5,10 @@ package deploy
 import (
 	"bytes"
 	"errors"
+	"runtime"
 	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
@@ -59,19 +62,24 @@ func (t *translation) translate(record project.Record) error {
 	if len(jobs) == 0 {
 		return ErrNoServices
 	}
-	problems = nil
+	found := make([][]project.Problem, len(jobs))
+	var parsers errgroup.Group // parsing takes half of the time for a large project
+	parsers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, job := range jobs {
 		if i == len(t.selected) {
 			t.selected = append(t.selected, new(selectedJob))
 		}
 		j := t.selected[i]
 		if j.Job == nil || !bytes.Equal(j.HCL, job.HCL) {
-			spec, more := t.parseJob(job)
-			j.spec, problems = spec, append(problems, more...)
+			parsers.Go(func() error {
+				j.spec, found[i] = t.parseJob(job)
+				return nil
+			})
 		}
 		j.Job, j.oneOff = job, job == t.bundle.OneOff
 	}
-	return t.report(problems...)
+	_ = parsers.Wait() // none returns an error
+	return t.report(slices.Concat(found...)...)
 }
 
 func (t *translation) selectJobs() (jobs []*project.Job) {

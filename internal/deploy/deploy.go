@@ -48,7 +48,8 @@ type Terms struct {
 type Input struct {
 	Source project.Source
 	Files  *projectdir.Files
-	// CheckTasks checks the driver configurations of a job. If nil, only the servers do.
+	// CheckTasks checks the driver configurations of a job. If nil, only the servers do. It is called
+	// concurrently.
 	CheckTasks func(*cluster.Job) (invalid, warnings cluster.Problems)
 	Uploader   Uploader // Plan needs it only with Request.Reseed
 	Builder    Builder  // only Apply needs it, for a plan with builds
