@@ -129,7 +129,7 @@ var allowedImports = map[string][]string{
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
 	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclblock", "internal/hclquote",
-	"internal/hostlimits", "internal/labelselector", "internal/netrule", "internal/replicastatus", "internal/sharespec", "internal/timeutil", "internal/userdb",
+	"internal/hostlimits", "internal/labelselector", "internal/lazy", "internal/netrule", "internal/replicastatus", "internal/sharespec", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.

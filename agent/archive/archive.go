@@ -14,16 +14,15 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // Archive is a backup destination. It is safe for concurrent use.
@@ -317,9 +316,7 @@ const (
 	backupSuffix = ".tar.zst"
 )
 
-var backupNamePattern = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst(?:\.age)?$`)
-})
+var backupNamePattern = lazy.Regexp(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst(?:\.age)?$`)
 
 // NameFor returns the file name for a scheduled backup of the volume.
 func NameFor(v *cluster.Volume, at time.Time) string {

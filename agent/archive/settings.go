@@ -5,11 +5,10 @@ package archive
 import (
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
-	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // Settings reads a file of NAME=VALUE lines and returns a lookup function for Open. Names that are
@@ -27,10 +26,8 @@ func Settings(file string, fallback func(string) string) (func(string) string, e
 
 // assignmentPattern matches a line's first name and value, and the assignments after them. A value
 // must not include those, because errors quote the access key ID.
-var assignmentPattern = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(?:export\s+)?(\w+)\s*[=:](\s*".*?"|\s*'.*?'|.*?)` +
-		`(?:\s+#.*|;?\s+((?:export\s+)?AWS_\w+=.*))?$`)
-})
+var assignmentPattern = lazy.Regexp(`^(?:export\s+)?(\w+)\s*[=:](\s*".*?"|\s*'.*?'|.*?)` +
+	`(?:\s+#.*|;?\s+((?:export\s+)?AWS_\w+=.*))?$`)
 
 // ParseSettings is like [Settings], for the content of a file. Unlike in a Compose .env file, "$" and
 // "\" are literal.

@@ -18,6 +18,8 @@ import (
 	"net/url"
 	"path"
 	"strings"
+
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // checksumTypes lists the supported hash algorithms with their sizes in bytes.
@@ -125,7 +127,7 @@ func (g *httpGetter) resolveChecksum(ctx context.Context, s source) (checksum, e
 }
 
 // bsdChecksumLine matches a line such as "SHA256 (name) = 0123…".
-var bsdChecksumLine = lazyRegexp(`^(\w+) \((.+)\) = ([0-9a-fA-F]+)$`)
+var bsdChecksumLine = lazy.Regexp(`^(\w+) \((.+)\) = ([0-9a-fA-F]+)$`)
 
 // findChecksum returns the named file's checksum from the output of sha256sum or a similar tool. It
 // falls back to a checksum without a file name if there is exactly one.

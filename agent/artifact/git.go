@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // This file fetches Git repositories with the host's git binary, which is trusted as little as the
@@ -21,9 +23,9 @@ import (
 
 var (
 	// refName matches a branch, tag or commit that git cannot mistake for an option or refspec.
-	refName = lazyRegexp(`^[^-\s\x00-\x1f~^:?*\[\\+][^\s\x00-\x1f~^:?*\[\\]*$`)
+	refName = lazy.Regexp(`^[^-\s\x00-\x1f~^:?*\[\\+][^\s\x00-\x1f~^:?*\[\\]*$`)
 	// commitPrefix matches a full or abbreviated commit hash.
-	commitPrefix = lazyRegexp(`^[0-9a-f]{4,64}$`)
+	commitPrefix = lazy.Regexp(`^[0-9a-f]{4,64}$`)
 )
 
 // clone stages the files of a commit and its submodules, without history.

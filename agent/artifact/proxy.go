@@ -20,6 +20,8 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpproxy"
+
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // resolveNamesHint is the remedy if only the proxy can resolve names, or if it accepts only names.
@@ -140,7 +142,7 @@ func (f *Fetcher) proxyTargets(ctx context.Context, destination string) (targets
 }
 
 // numericLabel matches the end of an IPv4 address in any notation, such as 0x7f.1.
-var numericLabel = lazyRegexp(`(^|\.)([0-9]+|0x[0-9a-f]*)$`)
+var numericLabel = lazy.Regexp(`(^|\.)([0-9]+|0x[0-9a-f]*)$`)
 
 // isAddressAlias reports whether a proxy would turn the host name into an address without DNS.
 func isAddressAlias(host string) bool {

@@ -10,14 +10,13 @@ import (
 	"maps"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/cluster/cluster/agent/bucket"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // The supported getters.
@@ -137,16 +136,16 @@ func (s *source) setFileName(mode string) error {
 
 var (
 	// forcedGetter matches a getter prefix, as in git::https://…
-	forcedGetter = lazyRegexp(`^([A-Za-z0-9]+)::`)
+	forcedGetter = lazy.Regexp(`^([A-Za-z0-9]+)::`)
 	// scpAddress matches an scp-style address such as git@example.org:owner/repository.
-	scpAddress = lazyRegexp(`^([\w.-]+@[\w.-]+):([^:]+)$`)
+	scpAddress = lazy.Regexp(`^([\w.-]+@[\w.-]+):([^:]+)$`)
 	// knownGitHost matches repositories on well-known hosts, which need no scheme. The path after
 	// the repository is a subpath.
-	knownGitHost = lazyRegexp(`^((?:github\.com|gitlab\.com|bitbucket\.org)/[^/]+/[^/]+)(?:/(/?.*))?$`)
+	knownGitHost = lazy.Regexp(`^((?:github\.com|gitlab\.com|bitbucket\.org)/[^/]+/[^/]+)(?:/(/?.*))?$`)
 	// s3Host matches Amazon S3 addresses, which need no scheme either.
-	s3Host = lazyRegexp(`^([\w.-]+\.)?s3[.-]([\w-]+\.)?amazonaws\.com/`)
+	s3Host = lazy.Regexp(`^([\w.-]+\.)?s3[.-]([\w-]+\.)?amazonaws\.com/`)
 	// gcsURL matches Google Cloud Storage addresses.
-	gcsURL = lazyRegexp(`^(https://)?(?:www\.googleapis\.com/storage/v1|storage\.googleapis\.com)/`)
+	gcsURL = lazy.Regexp(`^(https://)?(?:www\.googleapis\.com/storage/v1|storage\.googleapis\.com)/`)
 )
 
 // detectGetter returns the getter for a source and its full URL. It expands the shorthand forms
@@ -308,9 +307,3 @@ type redactedError struct {
 
 func (e redactedError) Error() string { return e.text }
 func (e redactedError) Unwrap() error { return e.err }
-
-// lazyRegexp compiles a regular expression on first use. Most nodes never fetch an artifact, and
-// the patterns take 100 KB in total.
-func lazyRegexp(text string) func() *regexp.Regexp {
-	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
-}

@@ -10,13 +10,13 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/signer"
+
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // Keys are credentials that sign requests with AWS Signature Version 4. A nil *Keys signs nothing,
@@ -30,9 +30,7 @@ type Keys struct {
 }
 
 // regionPattern extracts the region from an Amazon S3 host name.
-var regionPattern = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`(?:^|\.)s3[.-]([a-z]+-[a-z-]+-\d+)\.amazonaws\.com$`)
-})
+var regionPattern = lazy.Regexp(`(?:^|\.)s3[.-]([a-z]+-[a-z-]+-\d+)\.amazonaws\.com$`)
 
 // Region returns the region in an Amazon S3 host name, and us-east-1 for any other host.
 func Region(host string) string {

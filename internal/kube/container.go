@@ -30,7 +30,7 @@ type taskBuilder struct {
 // container returns the task of a container. initOrder is 0 unless it is an init container.
 func (b *jobBuilder) container(c field, initOrder int) *hclblock.Block {
 	t := &taskBuilder{jobBuilder: b, container: c, taskName: c.get("name").required(), env: map[string]text{}, rendered: map[string]bool{}}
-	if t.taskName != "" && !dnsLabelShape.MatchString(t.taskName) {
+	if t.taskName != "" && !dnsLabelShape().MatchString(t.taskName) {
 		c.get("name").fail("invalid name: use up to 63 lowercase letters, digits and dashes")
 	}
 	c.ignore("terminationMessagePath", "terminationMessagePolicy", "stdinOnce", "resizePolicy")

@@ -5,14 +5,14 @@ package kube
 import (
 	"encoding/base64"
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
-var dataKey = regexp.MustCompile(`^[-._a-zA-Z0-9]{1,253}$`)
+var dataKey = lazy.Regexp(`^[-._a-zA-Z0-9]{1,253}$`)
 
 // readData never quotes a value.
 func (t *translator) readData(root field) {
@@ -36,7 +36,7 @@ func (t *translator) readData(root field) {
 }
 
 func checkedKey(entry field) string {
-	if key := entry.key(); !dataKey.MatchString(key) || key == "." || strings.HasPrefix(key, "..") {
+	if key := entry.key(); !dataKey().MatchString(key) || key == "." || strings.HasPrefix(key, "..") {
 		entry.fail("invalid key: use letters, digits and the characters -_.")
 	}
 	return entry.key()

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"maps"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -22,7 +22,7 @@ import (
 const secretBlock = "kube"
 
 // itemKey matches the keys that ${secret.NAME.KEY} can refer to.
-var itemKey = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
+var itemKey = lazy.Regexp(`^\w[\w-]*(\.\w[\w-]*)*$`)
 
 // dataItemKey returns a distinct key for each value of a ConfigMap or Secret. Their names have no
 // underscore, so other prefixes end in one.
@@ -36,7 +36,7 @@ func dataItemKey(ref Ref, key string) string {
 
 // addItem stores a value in the job's variable, and returns its key.
 func (b *jobBuilder) addItem(key string, item project.Item) string {
-	if !itemKey.MatchString(key) || len(key) > 200 {
+	if !itemKey().MatchString(key) || len(key) > 200 {
 		key = "item_" + shortHash(key)
 	}
 	if item.Live {
@@ -181,7 +181,7 @@ func (t *taskBuilder) dataValue(f field, ref Ref, key string) text {
 	return t.secret(dataItemKey(ref, key), value)
 }
 
-var indexedField = regexp.MustCompile(`^metadata\.(labels|annotations)\['(.+)'\]$`)
+var indexedField = lazy.Regexp(`^metadata\.(labels|annotations)\['(.+)'\]$`)
 
 // podField returns a value of the downward API.
 func (t *taskBuilder) podField(f field) text {
@@ -207,7 +207,7 @@ func (t *taskBuilder) podField(f field) text {
 	case "metadata.annotations":
 		return literal(formatEntries(t.meta.node.Strings("annotations")))
 	}
-	switch match := indexedField.FindStringSubmatch(path); {
+	switch match := indexedField().FindStringSubmatch(path); {
 	case match == nil:
 		f.get("fieldPath").fail("unknown field %.80q: use one such as metadata.name or status.podIP", path)
 		return nil

@@ -6,12 +6,12 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
 )
 
@@ -250,7 +250,7 @@ func (f field) report(severity Severity, format string, args ...any) {
 	}
 }
 
-var protectivePath = regexp.MustCompile(`(?i)securityContext|runAs|readOnly|privilege|capabilities|seccomp|appArmor`)
+var protectivePath = lazy.Regexp(`(?i)securityContext|runAs|readOnly|privilege|capabilities|seccomp|appArmor`)
 
 // reportUnread reports the fields below f that have a value, and that nothing has read.
 func (f field) reportUnread() {
@@ -275,7 +275,7 @@ func (f field) reportUnread() {
 		if near := cluster.Nearest(n.Key, f.absent[f.node]); near != "" {
 			advice = "did you mean " + near + "?"
 		}
-		if f.object.Kind == NetworkPolicy || protectivePath.MatchString(item.path) {
+		if f.object.Kind == NetworkPolicy || protectivePath().MatchString(item.path) {
 			severity = Unprotected
 		}
 		item.report(severity, "unknown or misplaced field, which has no effect: %s", advice)

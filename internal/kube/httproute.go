@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
 )
 
@@ -16,7 +17,7 @@ func (t *translator) readHTTPRoute(root field) {
 	parents := spec.get("parentRefs").list()
 	secure := len(parents) > 0 // it is attached only to HTTPS listeners
 	for _, parent := range parents {
-		secure = secure && (secureListener.MatchString(parent.node.Str("sectionName")) || parent.node.Str("port") == "443")
+		secure = secure && (secureListener().MatchString(parent.node.Str("sectionName")) || parent.node.Str("port") == "443")
 		warnIfInternal(parent, parent.node.Str("name"))
 	}
 	var hosts []string
@@ -73,7 +74,7 @@ func (t *translator) readHTTPRoute(root field) {
 	}
 }
 
-var secureListener = regexp.MustCompile(`https|secure|tls`)
+var secureListener = lazy.Regexp(`https|secure|tls`)
 
 func redirectsToHTTPS(rule *manifest.Node) bool {
 	return slices.ContainsFunc(rule.All("filters"), func(filter *manifest.Node) bool {

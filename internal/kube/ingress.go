@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // ingressOptions are what annotations say about the paths of an Ingress.
@@ -55,7 +57,7 @@ func (t *translator) readIngress(root field) {
 	}
 }
 
-var captureGroup = regexp.MustCompile(`\$(\d)`)
+var captureGroup = lazy.Regexp(`\$(\d)`)
 
 // route returns the route of one path.
 func (o ingressOptions) route(r route, host string, p field) route {
@@ -65,7 +67,7 @@ func (o ingressOptions) route(r route, host string, p field) route {
 	}
 	if o.rewrite != "" && o.rewrite != path { // as in ingress-nginx, where / to / keeps each path
 		r.middlewares = append(slices.Clone(r.middlewares), middleware{"replacepathregex.regex": "(?i)^" + path + ".*",
-			"replacepathregex.replacement": captureGroup.ReplaceAllString(o.rewrite, "$${$1}")})
+			"replacepathregex.replacement": captureGroup().ReplaceAllString(o.rewrite, "$${$1}")})
 	}
 	if (o.useRegexp || o.rewrite != "") && typ != exactPath && regexp.QuoteMeta(path) != path {
 		path, typ = "(?i)^"+path, regexpPath
@@ -77,11 +79,11 @@ func (o ingressOptions) route(r route, host string, p field) route {
 }
 
 // protectiveAnnotation matches the names of annotations that can restrict access to a route.
-var protectiveAnnotation = regexp.MustCompile(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugins|tls\.options|^limit-|satisfy`)
+var protectiveAnnotation = lazy.Regexp(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugins|tls\.options|^limit-|satisfy`)
 
 // harmlessAnnotations ask for what the ingress does anyway: it has no limits on bodies, buffers nothing
 // and supports WebSocket.
-var harmlessAnnotations = regexp.MustCompile(`^(proxy-(body-size|buffering|request-buffering|buffer-size|buffers-number|(read|send|connect)-timeout|http-version)|client-(max-)?body-\w+(-size)?|websocket-services)$`)
+var harmlessAnnotations = lazy.Regexp(`^(proxy-(body-size|buffering|request-buffering|buffer-size|buffers-number|(read|send|connect)-timeout|http-version)|client-(max-)?body-\w+(-size)?|websocket-services)$`)
 
 // backendSchemes has the scheme for each supported backend-protocol. "" is the default.
 var backendSchemes = map[string]string{"HTTP": "", "AUTO_HTTP": "", "HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}
@@ -124,8 +126,8 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 			r.middlewares = append(r.middlewares, middleware{"ipallowlist.sourcerange": strings.ReplaceAll(value, " ", "")})
 		case name == "affinity" && value == "cookie":
 			r.balancer = map[string]string{"loadbalancer.sticky.cookie": "true"}
-		case harmlessAnnotations.MatchString(name):
-		case protectiveAnnotation.MatchString(name) || name == "scheme" && value == "internal" || name == "ssl-passthrough":
+		case harmlessAnnotations().MatchString(name):
+		case protectiveAnnotation().MatchString(name) || name == "scheme" && value == "internal" || name == "ssl-passthrough":
 			if a.isSet() {
 				r.lacksProtection(a, "this annotation is not supported: use a Traefik Middleware with forwardAuth or ipAllowList, or the application's own login")
 			}

@@ -7,11 +7,11 @@ import (
 	"encoding/base64"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
 )
 
@@ -19,8 +19,8 @@ import (
 const MaxObjectSize = 1536 << 10
 
 var (
-	objectName    = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$`)
-	dnsLabelShape = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+	objectName    = lazy.Regexp(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$`)
+	dnsLabelShape = lazy.Regexp(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 )
 
 // NameOf returns the name of an object. A generated name is the same each time.
@@ -82,7 +82,7 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 
 // volumeNamespaces returns where a PersistentVolume, which has no namespace, is stored: with its claims.
 func volumeNamespaces(v *Object, found map[string]map[Ref]*Object, fallback string) (namespaces []string) {
-	if namespace := v.Root.Str("spec", "claimRef", "namespace"); dnsLabelShape.MatchString(namespace) {
+	if namespace := v.Root.Str("spec", "claimRef", "namespace"); dnsLabelShape().MatchString(namespace) {
 		return []string{namespace}
 	}
 	for namespace, objects := range found {
@@ -117,9 +117,9 @@ func (l *loader) load(d manifest.Document, fallback string) *Object {
 		return nil
 	}
 	switch {
-	case !objectName.MatchString(o.Name) || o.Kind == Service && !dnsLabelShape.MatchString(o.Name):
+	case !objectName().MatchString(o.Name) || o.Kind == Service && !dnsLabelShape().MatchString(o.Name):
 		l.report(d, Invalid, "metadata.name is missing or invalid: use lowercase letters, digits and dashes")
-	case !dnsLabelShape.MatchString(o.Namespace):
+	case !dnsLabelShape().MatchString(o.Namespace):
 		l.report(d, Invalid, "the namespace %.80q is invalid: use up to 63 lowercase letters, digits and dashes", o.Namespace)
 	case o.IsHook() && len(o.phases()) == 0:
 		l.report(d, Warning, "only install and upgrade hooks are run: to run this one, remove its hook annotation")

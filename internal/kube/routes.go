@@ -6,12 +6,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // route is an HTTP router of the ingress.
@@ -48,11 +48,11 @@ func (r *route) lacksProtection(f field, format string, args ...any) {
 	f.report(Unprotected, "%s, so %s: %s", cause, consequence, advice)
 }
 
-var hostShape = regexp.MustCompile(`^(\*\.)?[a-zA-Z0-9]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$`)
+var hostShape = lazy.Regexp(`^(\*\.)?[a-zA-Z0-9]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$`)
 
 func readHost(f field) string {
 	host := f.str()
-	if host != "" && !hostShape.MatchString(host) {
+	if host != "" && !hostShape().MatchString(host) {
 		f.report(Missing, "expected a host name such as shop.example.org or *.example.org, so the route is left out")
 	}
 	return host
@@ -88,7 +88,7 @@ func (r *route) match(f field, host, path string, typ pathType, more ...string) 
 	if !ok {
 		f.report(Missing, "the path must start with / and have no braces or backticks, so the route is left out")
 	}
-	r.invalid = r.invalid || !ok || host != "" && !hostShape.MatchString(host)
+	r.invalid = r.invalid || !ok || host != "" && !hostShape().MatchString(host)
 	r.host, r.rule = host, strings.Join(append([]string{rule}, more...), " && ")
 	if r.priority = 1 + 2*len(strings.TrimRight(path, "/")) + len(more); typ == exactPath {
 		r.priority++

@@ -5,14 +5,14 @@ package kube
 import (
 	"cmp"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
 )
 
-var ruleHost = regexp.MustCompile("Host\\(`([^`]+)`")
+var ruleHost = lazy.Regexp("Host\\(`([^`]+)`")
 
 func (t *translator) readIngressRoute(root field) {
 	spec := root.get("spec")
@@ -28,7 +28,7 @@ func (t *translator) readIngressRoute(root field) {
 		f.ignore("kind", "syntax", "observability")
 		r := base
 		r.rule, r.priority = f.get("match").required(), f.get("priority").int(0)
-		if match := ruleHost.FindStringSubmatch(r.rule); match != nil {
+		if match := ruleHost().FindStringSubmatch(r.rule); match != nil {
 			r.host = match[1]
 		}
 		for _, m := range f.get("middlewares").list() {

@@ -44,7 +44,7 @@ type podVolume struct {
 func (b *jobBuilder) readVolumes() {
 	for _, f := range b.pod.get("volumes").list() {
 		v := &podVolume{name: f.get("name").required()}
-		if !dnsLabelShape.MatchString(v.name) || b.volumes[v.name] != nil {
+		if !dnsLabelShape().MatchString(v.name) || b.volumes[v.name] != nil {
 			f.get("name").fail("a volume needs a unique name of lowercase letters, digits and dashes")
 		}
 		b.volumes[v.name] = v

@@ -6,11 +6,11 @@ package manifest
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // Document is one object of a manifest.
@@ -48,9 +48,9 @@ func (r *Reader) warn(format string, args ...any) {
 }
 
 var (
-	jsonStart      = regexp.MustCompile(`^\s*(\[\s*)?\{\s*"`)
-	helmSource     = regexp.MustCompile(`(?m)^# Source: \S+/templates/`)
-	templateAction = regexp.MustCompile(`\{\{-?\s*(\$?\.(Values|Release|Chart)\b|include\s|template\s)`)
+	jsonStart      = lazy.Regexp(`^\s*(\[\s*)?\{\s*"`)
+	helmSource     = lazy.Regexp(`(?m)^# Source: \S+/templates/`)
+	templateAction = lazy.Regexp(`\{\{-?\s*(\$?\.(Values|Release|Chart)\b|include\s|template\s)`)
 )
 
 // Add reads the content of a file. After an error, the reader must not be used.
@@ -65,12 +65,12 @@ func (r *Reader) Add(file string, content []byte) error {
 	}
 	documents, err := p.documents(text)
 	if err != nil {
-		if at := templateAction.FindIndex(text); at != nil {
+		if at := templateAction().FindIndex(text); at != nil {
 			return p.errorf(1+bytes.Count(text[:at[0]], []byte("\n")), "this is a template of a Helm chart: render the chart with `%s`", helmCommand("CHART"))
 		}
 		return err
 	}
-	fromChart := helmSource.Match(text)
+	fromChart := helmSource().Match(text)
 	for _, n := range documents {
 		if err := p.addObject(n, fromChart); err != nil {
 			return err
@@ -80,7 +80,7 @@ func (r *Reader) Add(file string, content []byte) error {
 }
 
 func (p parser) documents(text []byte) ([]*Node, error) {
-	if !jsonStart.Match(text) {
+	if !jsonStart().Match(text) {
 		return p.yamlDocuments(text)
 	}
 	before := *p.Reader

@@ -8,12 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // The limits of everything that one Reader reads. Bytes and values count aliases at each use.
@@ -58,7 +58,7 @@ func (p parser) add(m, entry *Node, seen map[string]int) {
 }
 
 // unknownAnchor matches the part of an error that can quote a password.
-var unknownAnchor = regexp.MustCompile(`unknown anchor '.*' referenced`)
+var unknownAnchor = lazy.Regexp(`unknown anchor '.*' referenced`)
 
 func (p parser) yamlDocuments(text []byte) (documents []*Node, _ error) {
 	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
@@ -66,7 +66,7 @@ func (p parser) yamlDocuments(text []byte) (documents []*Node, _ error) {
 		if err := decoder.Decode(&top); errors.Is(err, io.EOF) {
 			return documents, nil
 		} else if err != nil {
-			return nil, p.errorf(0, "%s", unknownAnchor.ReplaceAllString(err.Error(), "unknown anchor; quote a value that starts with *"))
+			return nil, p.errorf(0, "%s", unknownAnchor().ReplaceAllString(err.Error(), "unknown anchor; quote a value that starts with *"))
 		}
 		for _, root := range top.Content {
 			n, err := p.fromYAML(root, 0)

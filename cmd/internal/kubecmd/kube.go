@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/cluster/cluster/internal/kube"
 	"github.com/cluster/cluster/internal/kubedeploy"
 	"github.com/cluster/cluster/internal/labelselector"
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
 )
 
@@ -188,7 +188,7 @@ func (s *session) request() (r kubedeploy.Request, err error) {
 	}
 	r.Objects, r.Problems = kube.Load(documents, namespace, s.IsSet("namespace"))
 	r.MergeOptions = kube.MergeOptions{Project: s.String("project"), OwnProject: s.String("project") != "", Origin: s.origin(), Accept: s.Bool(kube.AcceptFlag)}
-	if r.Project = cmp.Or(r.Project, defaultProject(r.Origin, documents)); !projectName.MatchString(r.Project) {
+	if r.Project = cmp.Or(r.Project, defaultProject(r.Origin, documents)); !projectName().MatchString(r.Project) {
 		return r, fmt.Errorf("read flag --project %q: use up to 53 lowercase letters, digits, dashes and underscores", cli.TruncateInput(r.Project))
 	}
 	classes := map[string]string{}
@@ -220,9 +220,9 @@ func (s *session) origin() string {
 }
 
 var (
-	projectName    = regexp.MustCompile(`^[a-z0-9][-_a-z0-9]{0,52}$`)
-	notInName      = regexp.MustCompile(`[^-_a-z0-9]+`)
-	genericDirname = regexp.MustCompile(`^(k8s|k3s|kube|kubernetes|manifests?|deploy|deployments?|base|yaml)$`)
+	projectName    = lazy.Regexp(`^[a-z0-9][-_a-z0-9]{0,52}$`)
+	notInName      = lazy.Regexp(`[^-_a-z0-9]+`)
+	genericDirname = lazy.Regexp(`^(k8s|k3s|kube|kubernetes|manifests?|deploy|deployments?|base|yaml)$`)
 )
 
 // defaultProject returns the name of the Helm release, or else that of the closest directory whose name
@@ -235,12 +235,12 @@ func defaultProject(dir string, documents []manifest.Document) string {
 		}
 	}
 	if name == "" && dir != "" {
-		for genericDirname.MatchString(filepath.Base(dir)) {
+		for genericDirname().MatchString(filepath.Base(dir)) {
 			dir = filepath.Dir(dir)
 		}
 		name = filepath.Base(dir)
 	}
-	name = strings.Trim(notInName.ReplaceAllString(strings.ToLower(name), "-"), "-_")
+	name = strings.Trim(notInName().ReplaceAllString(strings.ToLower(name), "-"), "-_")
 	return cmp.Or(name[:min(len(name), 53)], "default")
 }
 
