@@ -44,6 +44,8 @@ type allocRecord struct {
 	DiskMigrated bool `json:"Inherited,omitempty"`
 	// Network is the allocation's own network, or nil if it has none yet.
 	Network *allocNetwork `json:",omitempty"`
+	// NetworkOutdated means that an in-place update has not reached the network yet.
+	NetworkOutdated bool `json:",omitempty"`
 	// Commands holds the recent restart and signal requests, oldest first.
 	Commands []taskCommand `json:"Orders,omitempty"`
 }
@@ -586,7 +588,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 		return r
 	}
 	r.Boot, r.GoodSince, r.Checks = boot, 0, nil
-	return r.editTasks(func(i int, t *taskRecord) {
+	r = r.editTasks(func(i int, t *taskRecord) {
 		if t.State == cluster.TaskDead && t.Stage == stageIdle {
 			return
 		}
@@ -604,6 +606,24 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 		}
 		t.State, t.Due = cluster.TaskPending, now
 		t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host rebooted"})
+	})
+	return r.withMemoryRefilled(now)
+}
+
+// withMemoryRefilled runs the completed prestart tasks again if the group has a scratch volume in memory,
+// which a reboot has emptied.
+func (r allocRecord) withMemoryRefilled(now int64) allocRecord {
+	if g := r.group(); g == nil || r.Alloc.Terminal() || !slices.ContainsFunc(g.ScratchVolumes, func(v cluster.ScratchVolume) bool { return v.Memory }) {
+		return r
+	}
+	if c := r.lifecycle(); c.failed || c.leaderDead || c.workDone {
+		return r
+	}
+	return r.editTasks(func(i int, t *taskRecord) {
+		if t.State == cluster.TaskDead && r.spec(i).Hook() == cluster.HookPrestart {
+			t.State, t.Due, t.FinishedAt = cluster.TaskPending, now, 0
+			t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: "The host rebooted, which emptied the scratch volumes in memory"})
+		}
 	})
 }
 

@@ -55,6 +55,7 @@ type allocRunner struct {
 	cancelTaskAPI    []context.CancelFunc
 	cancelHooks      []context.CancelFunc // ends the hooks in progress
 	shuttingDown     bool                 // the node is shutting down and stops its tasks
+	updatingNetwork  bool                 // see syncNetwork
 	exitBy           int64                // when grace periods end, while shuttingDown
 	needsResync      bool                 // compare the servers' next copy of the allocation with the record
 	restoredAt       int64                // when the record was loaded from the journal; 0 once its state is confirmed
@@ -210,6 +211,7 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		}
 		timed, nextChange := r.rec.applyTimeLimits(now())
 		r.setRecord(timed, persistWrite)
+		r.syncNetwork(ctx)
 		r.syncChecks(ctx)
 		r.syncProbes(ctx)
 		r.syncHooks()
@@ -339,9 +341,7 @@ func (r *allocRunner) updateAlloc(a *cluster.Allocation, standby bool) {
 		r.log.Error("ignoring a change to the tasks of a running allocation", "index", a.AllocModifyIndex)
 		return
 	}
-	before := r.rec.Alloc
-	r.setRecord(r.rec.withAlloc(a, standby, now()), persistWrite)
-	r.updateNetwork(before)
+	r.setRecord(r.node.withNetworkChecked(r.rec.withAlloc(a, standby, now()), r.rec.Alloc), persistWrite)
 }
 
 func (r *allocRunner) doStep(ctx context.Context, s step, state allocState) {
@@ -460,8 +460,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 		}
 	}, func() {
 		if rec.Network != nil {
-			r.setRecord(r.rec.withNetwork(*rec.Network), persistWrite)
-			r.updateNetwork(rec.Alloc) // the job may have changed in the meantime
+			r.setRecord(r.node.withNetworkChecked(r.rec.withNetwork(*rec.Network), rec.Alloc), persistWrite) // the job may have changed meanwhile
 		}
 		if prepareOnly && (err == nil || kind == cluster.EventSetupFailure && rec.dependsOnPrestart(i)) {
 			r.setRecord(r.rec.withPrepared(i, now()), persistWrite)

@@ -218,6 +218,30 @@ func TestTasksRestartAfterReboot(t *testing.T) {
 	}
 }
 
+// A reboot empties scratch volumes in memory, so the prestart tasks that may have filled them run again.
+func TestPrestartTasksRefillMemoryAfterReboot(t *testing.T) {
+	for memory, want := range map[bool][]string{false: {"init", "web", "web"}, true: {"init", "web", "init", "web"}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			w.scripts["init"] = func(int) taskScript { return taskScript{runFor: time.Second} }
+			n := w.start(0)
+			w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+				j.TaskGroups[0].ScratchVolumes = []cluster.ScratchVolume{{Name: "config", Memory: memory}}
+				j.TaskGroups[0].Tasks[1].Lifecycle = &cluster.Lifecycle{Hook: cluster.HookPrestart}
+			}, "web", "init"), nil)
+			sleep(5 * time.Second)
+			n.stop()
+			w.reboot("boot-2")
+			n = w.start(0)
+			defer n.stop()
+			sleep(5 * time.Second)
+			if got := w.startedNames(); !slices.Equal(got, want) {
+				t.Errorf("memory = %v: started %v, want %v", memory, got, want)
+			}
+		})
+	}
+}
+
 // A power loss can drop the newest attempt from the journal. Its remains at the driver must not be
 // taken for the next attempt.
 func TestUnjournaledAttemptIsNotReused(t *testing.T) {

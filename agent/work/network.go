@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Networks creates and removes the network namespaces of allocations, for bridge networking.
@@ -143,17 +144,42 @@ func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	return spec
 }
 
-// updateNetwork applies an in-place job update, such as a new check path, to the network. If that
-// recreates the network of an allocation that is stopping, gcNetworks removes it.
-func (r *allocRunner) updateNetwork(before *cluster.Allocation) {
-	if r.rec.Network == nil || r.node.config.Networks == nil || reflect.DeepEqual(r.node.networkSpec(before), r.node.networkSpec(r.rec.Alloc)) {
+// withNetworkChecked marks the record's network as outdated if an earlier version of the allocation needed
+// another one.
+func (n *Node) withNetworkChecked(rec allocRecord, earlier *cluster.Allocation) allocRecord {
+	if rec.Network != nil && n.config.Networks != nil && !reflect.DeepEqual(n.networkSpec(earlier), n.networkSpec(rec.Alloc)) {
+		rec.NetworkOutdated = true
+	}
+	return rec
+}
+
+// syncNetwork applies an in-place job update, such as a new network policy, to the network, and retries
+// until it succeeds. If that recreates the network of an allocation that is stopping, gcNetworks removes it.
+func (r *allocRunner) syncNetwork(ctx context.Context) {
+	if !r.rec.NetworkOutdated || r.updatingNetwork || r.desiredState().Stop {
 		return
 	}
+	r.updatingNetwork = true
 	rec := r.rec
 	r.goroutines.Go(func() {
-		if _, err := r.setUpNetwork(r.loopCtx, rec); err != nil && r.loopCtx.Err() == nil {
-			r.log.Warn("cannot update the allocation's network; the previous settings apply until its next task starts", "err", err)
+		for failures := 1; ; failures++ {
+			_, err := r.setUpNetwork(ctx, rec)
+			if err == nil {
+				break
+			}
+			if failures == 1 && ctx.Err() == nil {
+				r.log.Warn("cannot update the allocation's network; the previous settings apply until a retry succeeds", "err", err)
+			}
+			if timeutil.Sleep(ctx, timeutil.Backoff(failures)); ctx.Err() != nil {
+				return
+			}
+			rec = *r.record()
 		}
+		r.post(ctx, func() {
+			next := r.rec
+			r.updatingNetwork, next.NetworkOutdated = false, next.Alloc != rec.Alloc
+			r.setRecord(next, persistWrite)
+		})
 	})
 }
 

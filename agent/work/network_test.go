@@ -229,6 +229,53 @@ func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 	})
 }
 
+// An in-place update, which can add a network policy, reaches the network after a failure, also if the
+// agent restarts meanwhile.
+func TestNetworkUpdateIsRetried(t *testing.T) {
+	for name, restarts := range map[string]bool{"same agent": false, "next agent": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newTestEnv(t)
+				n := w.startWithNetworks()
+				defer func() { n.stop() }()
+				failJoin := func(err error) {
+					n.mu.Lock()
+					defer n.mu.Unlock()
+					n.joinErr = err
+				}
+				version := func(label string) *cluster.Allocation {
+					return testAlloc(1, "service", func(j *cluster.Job) {
+						j.TaskGroups[0].Networks = []cluster.Network{{Mode: cluster.NetworkBridge, Attachments: []cluster.NetworkAttachment{{Name: "shop"}}}}
+						j.TaskGroups[0].Labels = map[string]string{"tier": label}
+					}, "a")
+				}
+				a := w.putAlloc(version("old"), nil)
+				sleep(3 * time.Second)
+				failJoin(context.DeadlineExceeded)
+				w.putAlloc(a, func(a *cluster.Allocation) {
+					a.Job = version("new").Job
+					a.Job.Version++
+				})
+				sleep(3 * time.Second)
+				if restarts {
+					n.stop()
+					n = w.startWithNetworks()
+				}
+				failJoin(nil)
+				sleep(time.Minute)
+				n.mu.Lock()
+				defer n.mu.Unlock()
+				if m := n.specs[a.ID].Membership; m == nil || m.Labels["tier"] != "new" || len(w.started()) != 1 {
+					t.Errorf("the network has %+v after the starts %v, want the new label and 1 start", m, w.started())
+				}
+				if n.node.runner(a.ID).record().NetworkOutdated {
+					t.Error("the next agent would update the network again")
+				}
+			})
+		})
+	}
+}
+
 func TestLineBreakInMetaFailsTask(t *testing.T) {
 	const reference = "${NOMAD_META_name}"
 	for name, network := range map[string]cluster.Network{
