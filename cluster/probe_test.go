@@ -64,6 +64,18 @@ func TestAddressOfTask(t *testing.T) {
 	}
 }
 
+func TestAddressOfTaskUsesItsOwnTCPPort(t *testing.T) {
+	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Networks": [{"DynamicPorts": [
+		{"Label": "udp", "To": 80, "Protocol": "udp"}, {"Label": "a", "To": 80}, {"Label": "b", "To": 80}]}], "Tasks": [
+		{"Name": "a", "Driver": "docker", "Config": {"ports": ["udp", "a"]}}, {"Name": "b", "Driver": "docker", "Config": {"ports": ["b"]}}]}]}`)
+	a := &Allocation{Job: j, TaskGroup: "g", Ports: []AllocatedPort{{Label: "udp", Value: 1}, {Label: "a", Value: 2}, {Label: "b", Value: 3}}}
+	for task, want := range map[string]int{"a": 2, "b": 3} {
+		if _, port := a.AddressOfTask(a.Group().Task(task), 80, new(Node)); port != want {
+			t.Errorf("task %s has port %d, want %d", task, port, want)
+		}
+	}
+}
+
 func TestOrderedPrestartTasksShareResources(t *testing.T) {
 	task := func(order int, sidecar bool, cpu, memory int) Task {
 		return Task{Lifecycle: &Lifecycle{Hook: HookPrestart, Order: order, Sidecar: sidecar}, Resources: Resources{CPU: cpu, MemoryMB: memory}}

@@ -2,6 +2,8 @@
 
 package cluster
 
+import "slices"
+
 // AddressOfTask returns where the allocation's node reaches a port that the task listens on. The address
 // is "" if there is none.
 func (a *Allocation) AddressOfTask(t *Task, port int, n *Node) (string, int) {
@@ -35,10 +37,13 @@ func (g *TaskGroup) effectiveNetworkMode(t *Task) string {
 	return ""
 }
 
-// publishingPort returns the label of the port block that maps to a port of the task's container, or "".
+// publishingPort returns the label of the port block that maps to a TCP port of the task's container, or "".
+// Several containers can listen on the same port, so only the labels that the task lists count, if it lists any.
 func (g *TaskGroup) publishingPort(t *Task, port int) string {
+	listed := configValues(t.Config["ports"])
 	for _, p := range g.PortRequests() {
-		if (p.Task == "" || p.Task == t.Name) && (p.To == port || p.To <= 0 && p.Value == port) {
+		own := p.Task == t.Name || p.Task == "" && (len(listed) == 0 || slices.Contains(listed, p.Label))
+		if own && p.Protocol != "udp" && (p.To == port || p.To <= 0 && p.Value == port) {
 			return p.Label
 		}
 	}
