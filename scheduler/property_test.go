@@ -213,6 +213,7 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	w.apply(&plan)
 	t.Logf("> plan\n%s", lazyText(func() string { return w.describe(&plan) + "> show\n" + w.show() }))
 	checkAllocs(t, w, &plan)
+	checkOrderedIndexes(t, w)
 	again := Schedule(w.input(w.newEval()))
 	// Canaries may only find capacity now that the old allocations are placed.
 	canaries := w.deployment() != nil && w.deployment().AwaitsPromotion()
@@ -371,6 +372,26 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 		}
 		if have := present[g.Name] + plan.Eval.QueuedAllocations[g.Name]; have < g.Count {
 			t.Fatalf("group %s has %d placed or queued, want at least %d:\n%s", g.Name, have, g.Count, w.show())
+		}
+	}
+}
+
+// checkOrderedIndexes fails if a new allocation of an ordered group would not wait for one with its index
+// that may still run.
+func checkOrderedIndexes(t interface{ Fatalf(string, ...any) }, w *clusterSim) {
+	for _, a := range w.allocs {
+		if !placedNow(w, a) || !a.Group().Ordered {
+			continue
+		}
+		awaited := map[*cluster.Allocation]bool{a: true}
+		for old := w.previous(a); old != nil; old = w.previous(old) {
+			awaited[old] = true
+		}
+		for _, old := range w.allocs {
+			node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == old.NodeID })]
+			if old.TaskGroup == a.TaskGroup && old.Index == a.Index && old.ClientStatus == cluster.ClientRunning && old.Group().Ordered && node.Alive() && !awaited[old] {
+				t.Fatalf("%s on %s does not wait for its predecessor on %s:\n%s", a.Name(), a.NodeName, old.NodeName, w.show())
+			}
 		}
 	}
 }

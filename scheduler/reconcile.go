@@ -528,7 +528,10 @@ func (r placementRequest) withPreviousVersion() placementRequest {
 // would update that in place anyway.
 func (p *planner) withVersionOf(a placementRequest, model *cluster.Allocation) placementRequest {
 	if p.node(model.NodeID) < 0 || !p.updatable(model) {
-		a.job, a.like, a.previous = model.Job, model, nil
+		a.job, a.like = model.Job, model
+		if !model.Group().Ordered { // otherwise the node must wait for the previous allocation
+			a.previous = nil
+		}
 	}
 	return a
 }
