@@ -35,19 +35,16 @@ type claim struct {
 
 func (t *translator) readClaim(root field) {
 	o := root.object
-	c := t.readClaimSpec(root, o.Name)
+	c := t.readClaimSpec(root, t.volumeOf(o.Name))
 	t.claims[o.Name] = c
-	root.get("spec").ignore("volumeName", "selector")
 	var candidates []*Object
 	for _, v := range t.Objects {
 		if v.Kind == PersistentVolume && len(candidates) < 2 && canBind(o, v) && !t.isReserved(v, o) {
 			candidates = append(candidates, v)
 		}
 	}
-	named := o.Root.Str("spec", "volumeName")
 	switch {
-	case len(candidates) == 0 && named != "":
-		c.volume, c.external = Ref{PersistentVolume, named}, true
+	case len(candidates) == 0 && c.external:
 	case len(candidates) == 0:
 		t.warnOfClass(root)
 	case len(candidates) > 1 || t.hasRival(o, candidates[0]):
@@ -73,7 +70,12 @@ func storageClassOf(root *manifest.Node) string {
 func (t *translator) readClaimSpec(root field, name string) *claim {
 	spec := root.get("spec")
 	c := &claim{name: name, size: int64(spec.get("resources", "requests", "storage").megabytes()) << 20}
-	spec.ignore("storageClassName")
+	if named := spec.get("volumeName").str(); named != "" {
+		c.volume = Ref{PersistentVolume, named}
+	}
+	// Kubernetes provisions no volume for a claim with a selector, or with "" as its class.
+	selector, class := spec.get("selector").selector(), spec.get("storageClassName")
+	c.external = c.volume != Ref{} || len(selector) > 0 || class.exists() && storageClassOf(root.node) == ""
 	spec.get("resources").ignore("limits")
 	for _, f := range spec.get("accessModes").list() {
 		mode := f.oneOf("ReadWriteOnce", "ReadWriteOncePod", "ReadWriteMany", "ReadOnlyMany")
@@ -90,7 +92,7 @@ func (t *translator) readClaimSpec(root field, name string) *claim {
 	if class := storageClassOf(root.node); t.hasClass(class) {
 		c.class = class
 	}
-	if root.object.Kind == StatefulSet {
+	if root.object.Kind == StatefulSet && !c.external {
 		t.warnOfClass(root)
 	}
 	return c
@@ -142,7 +144,7 @@ func canBind(c, v *Object) bool {
 		return !slices.ContainsFunc(have.All("accessModes"), func(other *manifest.Node) bool { return other.Text == mode.Text })
 	}
 	return storageClassOf(c.Root) == storageClassOf(v.Root) && size <= capacity && !slices.ContainsFunc(want.All("accessModes"), lacksMode) &&
-		selectorOf(want.Strings("selector", "matchLabels")).Matches(v.Labels())
+		newReader().root(c).get("spec", "selector").selector().Matches(v.Labels()) // readClaimSpec reports its problems
 }
 
 // noteReservation notes what a claim or a PersistentVolume names.
@@ -203,22 +205,35 @@ func readShare(f field, server, export string, options []string) *project.Share 
 func (b *jobBuilder) findClaim(f field) *claim {
 	name := f.required()
 	b.use(Ref{Claim, name})
-	c := b.claims[name]
+	c := cmp.Or(b.claims[name], b.implicitClaim(name))
 	switch {
 	case c == nil:
-		c = &claim{name: name, external: true}
-		b.requireVolume(f, name, "there is no such claim, and no volume in its place")
-	case c.problem != "":
-		f.report(Missing, "%s", c.problem)
-	case c.external && c.isBound:
-		b.requireVolume(f, name, c.volume.String()+" has a type of storage that is not supported, so a cluster volume takes its place")
-	case c.external:
-		b.requireVolume(f, name, "the claim's "+c.volume.String()+" is not in this namespace's manifests, so a cluster volume takes its place")
+		c = &claim{name: b.volumeOf(name), external: true}
+		b.requireVolume(f, c.name, "there is no such claim, and no volume in its place")
+	case c.name != name:
+		b.checkReplicaVolume(c, c.name)
+	default:
+		b.checkClaim(f, c, name)
 	}
 	if c.volume != (Ref{}) {
 		b.use(c.volume)
 	}
 	return c
+}
+
+// checkClaim reports a claim that would stay pending in Kubernetes, or whose storage is not supported.
+func (b *jobBuilder) checkClaim(f field, c *claim, volume string) {
+	switch {
+	case c.problem != "":
+		f.report(Missing, "%s", c.problem)
+	case !c.external:
+	case c.isBound:
+		b.requireVolume(f, volume, c.volume.String()+" has a type of storage that is not supported, so a cluster volume takes its place")
+	case c.volume != Ref{}:
+		b.requireVolume(f, volume, "the claim's "+c.volume.String()+" is not in this namespace's manifests, so a cluster volume takes its place")
+	default:
+		b.requireVolume(f, volume, "the claim needs an existing PersistentVolume, and none matches in this namespace's manifests, so a cluster volume takes its place")
+	}
 }
 
 func (b *jobBuilder) requireVolume(f field, name, reason string) {
@@ -243,12 +258,7 @@ func (o *Object) MountsHostPath() bool {
 
 // HasVolume reports whether a cluster volume is that of the claim, or of one of the object's claim templates.
 func (o *Object) HasVolume(name string) bool {
-	return o.Ref == Ref{Claim, name} || slices.ContainsFunc(o.Root.All("spec", "volumeClaimTemplates"), func(template *manifest.Node) bool {
+	return o.Ref == ClaimOf(name) || slices.ContainsFunc(o.Root.All("spec", "volumeClaimTemplates"), func(template *manifest.Node) bool {
 		return strings.HasPrefix(name, template.Str("metadata", "name")+"-"+o.Name+"[")
 	})
-}
-
-// ClaimOf returns the claim that a cluster volume stands for, such as data-db-0 for data-db[0].
-func ClaimOf(volume string) Ref {
-	return Ref{Claim, strings.TrimSuffix(strings.Replace(volume, "[", "-", 1), "]")}
 }

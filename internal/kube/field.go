@@ -26,6 +26,10 @@ type reader struct {
 	jobID    string       // of the workload that is being translated
 }
 
+func newReader() *reader {
+	return &reader{visits: map[*manifest.Node]visit{}, absent: map[*manifest.Node][]string{}, reported: map[Problem]bool{}, accepted: map[Ref]bool{}}
+}
+
 type visit uint8
 
 const (

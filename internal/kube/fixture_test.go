@@ -31,13 +31,18 @@ func web(pod, container string) string { return workloadWith(Deployment, "web", 
 
 var webService = obj(Service, "web", "spec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: 8080}]}")
 
-func load(t testing.TB, text string) ([]*Object, []Problem) {
+func read(t testing.TB, text string) []manifest.Document {
 	t.Helper()
 	var r manifest.Reader
 	if err := r.Add("f", []byte(text)); err != nil {
 		t.Fatal(err)
 	}
-	objects, problems := Load(r.Documents, "default", false)
+	return r.Documents
+}
+
+func load(t testing.TB, text string) ([]*Object, []Problem) {
+	t.Helper()
+	objects, problems := Load(read(t, text), "default", false)
 	return objects["default"], problems
 }
 

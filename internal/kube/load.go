@@ -87,7 +87,8 @@ func volumeNamespaces(v *Object, found map[string]map[Ref]*Object, fallback stri
 	}
 	for namespace, objects := range found {
 		for _, o := range objects {
-			if o.Kind == Claim && canBind(o, v) {
+			mayBind := func(template *manifest.Node) bool { return templateMayBind(o, template, v) }
+			if o.Kind == Claim && canBind(o, v) || slices.ContainsFunc(o.Root.All("spec", "volumeClaimTemplates"), mayBind) {
 				namespaces = append(namespaces, namespace)
 			}
 		}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hclblock"
-	"github.com/cluster/cluster/internal/manifest"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -97,7 +96,7 @@ type translator struct {
 func (s *Source) Run(record project.Record) *Result {
 	t := &translator{Source: s, record: record, objects: map[Ref]*Object{}, data: map[Ref]map[string]string{},
 		routes: map[string][]*route{}, routeCounts: map[Ref]int{}, redirected: map[string]bool{}, reserved: map[Ref]bool{}, claims: map[string]*claim{}, autoscalers: map[Ref]*autoscaler{},
-		reader: &reader{visits: map[*manifest.Node]visit{}, absent: map[*manifest.Node][]string{}, reported: map[Problem]bool{}, accepted: map[Ref]bool{}},
+		reader: newReader(),
 		result: &Result{bundle: &project.Bundle{Volumes: map[string]*project.Volume{}, Record: record.Clone()}, Users: map[Ref][]string{}, Endpoints: map[Ref][]string{}}}
 	for _, o := range s.Objects {
 		t.objects[o.Ref] = o

@@ -3,11 +3,10 @@
 package kube
 
 import (
-	"fmt"
+	"cmp"
 	"maps"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/internal/hclblock"
@@ -58,19 +57,6 @@ func (b *jobBuilder) readVolumes() {
 		name := f.get("metadata", "name").required()
 		c := b.readClaimSpec(f, name+"-"+b.object.Name)
 		b.volumes[name] = &podVolume{name: name, typ: persistentVolume, claim: c, perReplica: true}
-		b.checkClaimTemplate(f, c)
-	}
-}
-
-// checkClaimTemplate refuses to give a pod an empty volume instead of one that was prepared for it.
-func (b *jobBuilder) checkClaimTemplate(f field, c *claim) {
-	class := f.node.Str("spec", "storageClassName")
-	for _, o := range b.Objects {
-		suffix, prefixed := strings.CutPrefix(o.Name, c.name+"-")
-		_, notOrdinal := strconv.Atoi(suffix)
-		if o.Kind == Claim && prefixed && notOrdinal == nil && b.claims[o.Name].isBound || o.Kind == PersistentVolume && class != "" && o.Root.Str("spec", "storageClassName") == class {
-			f.report(Missing, "a claim template cannot bind to %s: remove that, and register the data as the volumes '%s[0]', '%[2]s[1]' and so on with `cluster volume register`", o.Ref, c.name)
-		}
 	}
 }
 
@@ -234,16 +220,13 @@ func (b *jobBuilder) hostPath(v *podVolume) {
 	b.job.HostPaths = append(b.job.HostPaths, v.claim.hostPath)
 }
 
-// replicaVolume returns the name of the volume that a claim template gives a StatefulSet's pod.
-func replicaVolume(source string, index int) string { return fmt.Sprintf("%s[%d]", source, index) }
-
 // maxReplicaVolumes limits those of a StatefulSet.
 const maxReplicaVolumes = 1000
 
 // requestVolumes adds the cluster volumes behind a pod's volume to the bundle.
 func (b *jobBuilder) requestVolumes(v *podVolume) {
 	if !v.perReplica {
-		b.requestVolume(v, v.claim.name)
+		b.requestVolume(v, v.claim, v.claim.name)
 		return
 	}
 	if len(b.job.Volumes)+b.count > maxReplicaVolumes {
@@ -254,16 +237,18 @@ func (b *jobBuilder) requestVolumes(v *podVolume) {
 		if i == len(b.job.ReplicaVolumes) {
 			b.job.ReplicaVolumes = append(b.job.ReplicaVolumes, nil)
 		}
-		b.job.ReplicaVolumes[i] = append(b.job.ReplicaVolumes[i], replicaVolume(v.claim.name, i))
-		b.requestVolume(v, replicaVolume(v.claim.name, i))
+		name := replicaVolume(v.claim.name, i)
+		c := cmp.Or(b.claims[ClaimOf(name).Name], v.claim)
+		b.job.ReplicaVolumes[i] = append(b.job.ReplicaVolumes[i], name)
+		b.checkReplicaVolume(c, name)
+		b.requestVolume(v, c, name)
 	}
 }
 
-func (b *jobBuilder) requestVolume(v *podVolume, name string) {
+func (b *jobBuilder) requestVolume(v *podVolume, c *claim, name string) {
 	if slices.Contains(b.job.Volumes, name) {
 		return
 	}
-	c := v.claim
 	volume := &project.Volume{Name: name, Share: c.share, Size: c.size, External: c.external}
 	_, shared := b.record.Shared[name]
 	if !b.Cluster.Volumes[name] {

@@ -55,6 +55,12 @@ func TestPersistentVolumes(t *testing.T) {
 		{name: "host path by class", manifests: claim("data", "storageClassName: manual,") + volume("a", "storageClassName: manual, hostPath: {path: /srv/a}") +
 			volume("b", "hostPath: {path: /srv/b}") + user, want: want(`volumes = ["/srv/a:/v"]`, "host paths [/srv/a]", "!volume data")},
 		{name: "ambiguous binding", manifests: claim("data", "") + claim("other", "") + volume("a", "hostPath: {path: /srv/a}") + user, want: want("missing …set its spec.volumeName")},
+		{name: "a selector needs a PersistentVolume", manifests: claim("data", "selector: {matchLabels: {a: b}},") + user, want: want("missing …none matches…-name data`")},
+		{name: "an empty class needs a PersistentVolume", manifests: claim("data", "storageClassName: '',") + user, want: want("missing …none matches")},
+		{name: "a volume takes the place of that one", manifests: claim("data", "storageClassName: '',") + user, cluster: exists, want: want("external=true")},
+		{name: "a null class is the default", manifests: claim("data", "storageClassName: null, selector: {},") + user, want: want("external=false")},
+		{name: "selector with expressions", manifests: claim("data", "selector: {matchExpressions: [{key: a, operator: Exists}]},") + volume("a", "hostPath: {path: /srv/a}") + user,
+			want: want("missing …none matches", "!/srv/a")},
 		{name: "foreign storage", manifests: claim("data", "volumeName: a,") + volume("a", "csi: {driver: ebs.csi.aws.com, volumeHandle: x}") + user, want: want("missing …not supported")},
 		{name: "claim templates", manifests: workloadWith(StatefulSet, "db", "replicas: 2, volumeClaimTemplates: [{metadata: {name: data}}],", "", "volumeMounts: [{name: data, mountPath: /d}]"),
 			want: want(`source = "data-db" per_alloc = true`, "bound [], per replica [[data-db[0]] [data-db[1]]]")},
@@ -63,4 +69,34 @@ func TestPersistentVolumes(t *testing.T) {
 		{name: "read-only device", manifests: mounting("hostPath: {path: /dev/sda}", "readOnly: true"), want: want(`cgroup_permissions = "r"`)},
 		{name: "unknown volume", manifests: web("", "volumeMounts: [{name: v, mountPath: /v}]"), want: want("invalid …no such volume")},
 	})
+}
+
+func TestClaimTemplates(t *testing.T) {
+	db := func(spec string) string {
+		return workloadWith(StatefulSet, "db", "replicas: 2, volumeClaimTemplates: [{metadata: {name: data}, spec: {"+spec+"}}],", "", "volumeMounts: [{name: data, mountPath: /d}]")
+	}
+	volume := func(spec string) string {
+		return obj(PersistentVolume, "pv", "spec: {nfs: {server: nas, path: /db}, "+spec+"}")
+	}
+	backup := func(claim string) string { return mounting("persistentVolumeClaim: {claimName: "+claim+"}", "") }
+	has := func(a, b string) Cluster { return Cluster{Volumes: map[string]bool{a: true, b: true}} }
+	play(t, []scenario{
+		{name: "reserved volume", manifests: db("") + volume("storageClassName: a, claimRef: {name: data-db-1}"), want: want("missing …cannot bind to persistentvolume/pv")},
+		{name: "volume without a class", manifests: db("storageClassName: ''") + volume(""), want: want("missing …cannot bind to persistentvolume/pv")},
+		{name: "volume of another claim", manifests: db("") + volume("") + obj(Claim, "other", "spec: {volumeName: pv}")},
+		{name: "claim that names a volume", manifests: db("") + obj(Claim, "data-db-0", "spec: {volumeName: old}"), want: want("missing …cannot bind to persistentvolume/old")},
+		{name: "absent volumes", manifests: db("selector: {matchLabels: {a: b}}"), want: want("missing …none matches…-name 'data-db[1]'")},
+		{name: "registered data", manifests: db("storageClassName: ''") + volume(""), cluster: has("data-db[0]", "data-db[1]")},
+		{name: "data under the claim's name", manifests: db(""), cluster: has("data-db-0", ""), want: want("missing …`cluster volume restore 'data-db[0]' DIR/FILE`")},
+		{name: "another pod uses a replica's claim", manifests: db("storageClassName: replicated") + backup("data-db-1"),
+			want: want(`source = "data-db[1]"`, "volume data-db[1] [-class replicated] external=false", "!data-db-1")},
+		{name: "a claim takes the place of the template", manifests: db("") + obj(Claim, "data-db-0", "spec: {storageClassName: replicated}") + backup("data-db-0"),
+			want: want(`source = "data-db[0]"`, "volume data-db[0] [-class replicated]", "volume data-db[1] [] ", "!data-db-0")},
+		{name: "claim of a deleted StatefulSet", manifests: backup("data-db-0"), cluster: has("data-db[0]", ""), want: want(`source = "data-db[0]"`)},
+		{name: "claim of no replica", manifests: db("") + backup("data-db-2"), want: want("missing …no such claim…-name 'data-db[2]'")},
+	})
+	namespaces, _ := Load(read(t, strings.Replace(db("storageClassName: a"), "{name: db}", "{name: db, namespace: shop}", 1)+volume("storageClassName: a")), "default", false)
+	if len(namespaces["shop"]) != 2 {
+		t.Error("the PersistentVolume is not in the namespace of the StatefulSet")
+	}
 }

@@ -152,7 +152,7 @@ func (s *session) claimItems(namespace string, stored []*kube.Object, f filter) 
 		add(kube.ClaimOf(v.Name), owner, v)
 	}
 	for _, o := range stored {
-		if o.Kind == kube.Claim && !slices.ContainsFunc(volumes, func(v api.VolumeStub) bool { return v.Name == o.Name }) {
+		if o.Kind == kube.Claim && !slices.ContainsFunc(volumes, func(v api.VolumeStub) bool { return o.HasVolume(v.Name) }) {
 			add(o.Ref, o, api.VolumeStub{})
 		}
 	}
