@@ -26,6 +26,7 @@ type claim struct {
 
 	hostPath string
 	creates  bool        // a missing host path becomes a directory
+	isLocal  bool        // it is a local PersistentVolume, to which Kubernetes applies fsGroup
 	nodes    []condition // those that have the path
 
 	isBound bool
@@ -54,7 +55,7 @@ func (t *translator) readClaim(root field) {
 		c.isBound, c.volume, c.class = true, candidates[0].Ref, ""
 		c.share, c.external, c.readOnly = storage.share, storage.external, storage.readOnly
 		if !t.Cluster.Volumes[c.name] { // a claim keeps the volume that it has
-			c.hostPath, c.creates, c.nodes = storage.hostPath, storage.creates, storage.nodes
+			c.hostPath, c.creates, c.isLocal, c.nodes = storage.hostPath, storage.creates, storage.isLocal, storage.nodes
 		}
 	}
 }
@@ -184,7 +185,8 @@ func (t *translator) storageOf(spec field) (c claim) {
 		c.share, c.readOnly = readShare(csi, attributes.get("server").required(), export, options), csi.get("readOnly").bool()
 	case host.exists():
 		c = *readHostPath(host)
-		c.creates, c.nodes = c.creates && !spec.get("local").exists(), requiredNodes(spec.get("nodeAffinity", "required", "nodeSelectorTerms"))
+		c.isLocal = spec.get("local").exists()
+		c.creates, c.nodes = c.creates && !c.isLocal, requiredNodes(spec.get("nodeAffinity", "required", "nodeSelectorTerms"))
 	default:
 		spec.ignore()
 		c.external = true

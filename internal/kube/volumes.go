@@ -9,7 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -29,7 +31,9 @@ type podVolume struct {
 	typ      volumeType
 	readOnly bool
 	mounted  bool
-	written  bool // a mount is writable
+	written  bool  // a mount is writable
+	users    []int // the runAsUser of each container that mounts it; -1 is the image's user
+	chowned  bool  // one of them seems to set its owner or mode
 
 	files []file
 
@@ -114,6 +118,8 @@ func isDevicePath(name string) bool {
 	return inDev && !slices.Contains([]string{"shm", "log", "hugepages", "mqueue"}, first) && !strings.HasPrefix(rest, "disk")
 }
 
+var setsOwner = lazy.Regexp(`\bch(own|mod)\b`)
+
 func (t *taskBuilder) mounts() {
 	if f := t.container.get("volumeDevices"); f.isSet() {
 		f.ignore()
@@ -135,12 +141,17 @@ func (t *taskBuilder) mounts() {
 		}
 		readOnly = readOnly || v.readOnly
 		v.mounted, v.written = true, v.written || !readOnly
+		v.users = append(v.users, t.container.get("securityContext", "runAsUser").or(t.pod.get("securityContext", "runAsUser")).int(-1))
+		v.chowned = v.chowned || setsOwner().Match(t.container.node.Get("command").JSON()) || setsOwner().Match(t.container.node.Get("args").JSON())
 		switch v.typ {
 		case fileVolume:
 			t.mountFiles(m, v, subpath, target)
 		case hostVolume:
 			source := path.Join(v.claim.hostPath, subpath)
-			if (v.claim.creates || subpath != ".") && !strings.ContainsAny(source+target, ":$") { // only this form creates a source
+			if !v.claim.creates && subpath != "." && !readOnly { // creating it would hide that a disk is not mounted
+				m.get("subPath").warn("it is not created in a host path that must exist: run `mkdir -p %s` on the node", cluster.ShellWord(source))
+			}
+			if v.claim.creates && !strings.ContainsAny(source+target, ":$") { // only this form creates a source
 				binds = append(binds, source+":"+target+map[bool]string{true: ":ro"}[readOnly])
 			} else {
 				t.bind(hclblock.Quote(source), target, readOnly)
@@ -179,6 +190,7 @@ func (b *jobBuilder) volumeBlocks() {
 			}
 		case v.typ == hostVolume:
 			b.hostPath(v)
+			b.warnOfOwner(v)
 		case v.typ == persistentVolume:
 			block := b.group.Block("volume", name).Put("type", "host").Put("source", v.claim.name).Set("per_alloc", v.perReplica).Set("read_only", !v.written)
 			if v.claim.singlePod && v.written {
@@ -188,6 +200,7 @@ func (b *jobBuilder) volumeBlocks() {
 				block.Put("fs_group_change", "on_root_mismatch")
 			}
 			b.requestVolumes(v)
+			b.warnOfOwner(v)
 		}
 	}
 	if len(b.job.BoundVolumes()) > 0 || len(b.job.HostPaths) > 0 { // they decide the node of all replicas
@@ -203,6 +216,20 @@ func (b *jobBuilder) ownedByGroup(volume *hclblock.Block) bool {
 		volume.Put("fs_group", b.fsGroup)
 	}
 	return b.fsGroup >= 0
+}
+
+// warnOfOwner reports a volume that containers could write to in Kubernetes, but perhaps not here. A new
+// volume belongs to its first user alone, whereas common provisioners give it mode 0777.
+func (b *jobBuilder) warnOfOwner(v *podVolume) {
+	c, f := v.claim, b.pod.get("securityContext", "fsGroup")
+	isNew := v.typ == persistentVolume && c.share == nil && !b.Cluster.Volumes[c.name] && !b.Cluster.Volumes[replicaVolume(c.name, 0)]
+	switch {
+	case !v.written || v.chowned:
+	case b.fsGroup >= 0 && c.isLocal && v.typ == hostVolume:
+		f.warn("it does not change the files in %s: give group %d write access to them on the node", c.hostPath, b.fsGroup)
+	case b.fsGroup < 0 && isNew && slices.Min(v.users) != slices.Max(v.users):
+		f.warn("containers with different users mount %q, and a new volume admits only the first and root: set fsGroup", v.name)
+	}
 }
 
 // hostPath keeps a single pod that writes to a host path on one node, unless its manifests choose the

@@ -41,6 +41,11 @@ func TestPersistentVolumes(t *testing.T) {
 	}
 	user := mounting("persistentVolumeClaim: {claimName: data}", "")
 	exists := Cluster{Volumes: map[string]bool{"data": true}}
+	twoUsers := func(command string) string {
+		const mount = "volumeMounts: [{name: v, mountPath: /v}]"
+		return claim("data", "") + web("volumes: [{name: v, persistentVolumeClaim: {claimName: data}}], initContainers: [{name: i, image: a, command: ["+command+"], "+mount+"}],",
+			"securityContext: {runAsUser: 1000}, "+mount)
+	}
 	play(t, []scenario{
 		{name: "emptyDir", manifests: mounting("emptyDir: {medium: Memory, sizeLimit: 64Mi}", "subPath: a/b"),
 			want: want(`scratch "v" { fs_group = 7 memory = true size = 64 }`, `volume_mount { volume = "v" destination = "/v" subpath = "a/b" }`)},
@@ -66,6 +71,13 @@ func TestPersistentVolumes(t *testing.T) {
 			want: want(`source = "data-db" per_alloc = true`, "bound [], per replica [[data-db[0]] [data-db[1]]]")},
 		{name: "device", manifests: mounting("hostPath: {path: /dev/ttyUSB0}", ""), want: want(`devices { host_path = "/dev/ttyUSB0" container_path = "/v" }`)},
 		{name: "a host path that must exist", manifests: mounting("hostPath: {path: /dev/shm/a, type: Directory}", ""), want: want(`source = "/dev/shm/a" target = "/v"`)},
+		{name: "a subPath does not create that host path", manifests: mounting("hostPath: {path: /mnt/nas, type: Directory}", "subPath: db"),
+			want: want(`source = "/mnt/nas/db" target = "/v"`, "warning …`mkdir -p /mnt/nas/db`")},
+		{name: "a subPath of another host path is created", manifests: mounting("hostPath: {path: /srv}", "subPath: db"), want: want(`volumes = ["/srv/db:/v"]`)},
+		{name: "fsGroup on a local volume", manifests: claim("data", "") + volume("a", "local: {path: /mnt/d}") + user, want: want("warning …fsGroup: …/mnt/d…group 7")},
+		{name: "two users", manifests: twoUsers("cp"), want: want("warning …different users…fsGroup")},
+		{name: "two users of an existing volume", manifests: twoUsers("cp"), cluster: exists},
+		{name: "two users, and one sets the owner", manifests: twoUsers("chown")},
 		{name: "read-only device", manifests: mounting("hostPath: {path: /dev/sda}", "readOnly: true"), want: want(`cgroup_permissions = "r"`)},
 		{name: "unknown volume", manifests: web("", "volumeMounts: [{name: v, mountPath: /v}]"), want: want("invalid …no such volume")},
 	})
