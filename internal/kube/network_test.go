@@ -5,8 +5,16 @@ import (
 	"testing"
 )
 
+// annotated adds annotations to the first object.
+func annotated(manifests, annotations string) string {
+	return strings.Replace(manifests, "metadata: {", "metadata: {annotations: {"+annotations+"}, ", 1)
+}
+
 func TestServices(t *testing.T) {
 	service := func(name, spec string) string { return obj(Service, name, "spec: {selector: {app: web}, "+spec+"}") }
+	balancer := func(annotations string) string {
+		return annotated(service("s", "type: LoadBalancer, ports: [{port: 80}]"), annotations) + web("", "")
+	}
 	named := func(name, port string) string {
 		return strings.Replace(workloadWith(Deployment, name, "", "", "ports: [{name: http, containerPort: "+port+"}]"), "{app: "+name+"}", "{app: web}", 1)
 	}
@@ -22,6 +30,14 @@ func TestServices(t *testing.T) {
 		{name: "port of two LoadBalancers", manifests: service("s", "type: LoadBalancer, ports: [{port: 53}]") + service("t", "type: LoadBalancer, ports: [{port: 53}]") + web("", ""),
 			want: want("missing …service/s has port 53 of the nodes too")},
 		{name: "source ranges", manifests: service("s", "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], ports: [{port: 80}]") + web("", ""), want: want("unprotected …not enforced")},
+		{name: "private load balancer class", manifests: service("s", "type: LoadBalancer, loadBalancerClass: tailscale, ports: [{port: 80}]") + web("", ""), want: want("unprotected …loadBalancerClass: the ports are open")},
+		{name: "other load balancer class", manifests: service("s", "type: LoadBalancer, loadBalancerClass: metallb, ports: [{port: 80}]") + web("", ""), want: want("warning …loadBalancerClass: has no effect")},
+		{name: "private address pool", manifests: balancer("metallb.universe.tf/address-pool: internal"), want: want("unprotected …the ports are open")},
+		{name: "fixed addresses", manifests: balancer("metallb.io/loadBalancerIPs: 10.0.0.1, lbipam.cilium.io/ips: 10.0.0.1, io.cilium/lb-ipam-ips: 10.0.0.1, metallb.io/address-pool: a"),
+			want: want("warning …loadBalancerIPs: has no effect", "io/ips: has no effect", "ipam-ips: has no effect", "address-pool: has no effect")},
+		{name: "TLS at the load balancer", manifests: balancer("service.beta.kubernetes.io/aws-load-balancer-ssl-cert: arn"), want: want("unprotected …TLS is not terminated")},
+		{name: "firewall of the load balancer", manifests: balancer("service.beta.kubernetes.io/aws-load-balancer-security-groups: sg"), want: want("unprotected …not enforced")},
+		{name: "public load balancer", manifests: balancer("service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing, load-balancer.hetzner.cloud/use-private-ip: 'true'")},
 		{name: "ExternalName", manifests: obj(Service, "db", "spec: {type: ExternalName, externalName: db.example.org.}") + web("", ""), want: want(`alias "db" { target = "db.example.org" }`)},
 		{name: "one pod of a workload", manifests: obj(Service, "s", "spec: {selector: {statefulset.kubernetes.io/pod-name: db-0}}"), want: want("warning …pods do not have the label", "!yet")},
 		{name: "no workload", manifests: webService, want: want("warning …no workload's pods have these labels")},
@@ -48,6 +64,9 @@ func TestNetworkPolicies(t *testing.T) {
 			cluster: Cluster{NamespaceLabels: map[string]map[string]string{"b": {"team": "x"}, "c": nil}}, want: want(`ingress { peer { namespace = "a" } peer { namespace = "b" } }`)},
 		{name: "an unknown namespace allows nothing", manifests: policy("ingress: [{from: [{namespaceSelector: {matchLabels: {team: x}}}]}]"), want: want("warning …allows nothing", "{ isolate_ingress = true }")},
 		{name: "an unknown port allows nothing", manifests: policy("ingress: [{ports: [{port: other}]}]"), want: want("{ isolate_ingress = true }")},
+		{name: "named port in this namespace", manifests: policy("egress: [{to: [{podSelector: {}}], ports: [{port: http}]}]"), want: want(`egress { ports = ["tcp/8080"]`)},
+		{name: "named port in another namespace", manifests: policy("egress: [{to: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: db}}}], ports: [{port: postgres}]}]"),
+			want: want("warning …egress[0].ports: port names are resolved only in this namespace")},
 		{name: "misspelled restriction", manifests: policy("ingress: [{form: [{podSelector: {}}]}]"), want: want("unprotected …did you mean from?")},
 		{name: "host network", manifests: obj(NetworkPolicy, "p", "spec: {}") + web("hostNetwork: true,", ""), want: want("unprotected …host network")},
 	})

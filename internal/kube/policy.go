@@ -35,6 +35,11 @@ type policyRule struct {
 	allPorts bool
 }
 
+// leaves reports whether the rule has peers outside a namespace.
+func (r policyRule) leaves(namespace string) bool {
+	return len(r.peers) == 0 || slices.ContainsFunc(r.peers, func(p cluster.NetworkPeer) bool { return p.Namespace != namespace })
+}
+
 func (t *translator) readPolicy(root field) {
 	spec := root.get("spec")
 	p := &policy{ref: root.object.Ref, workloads: t.selectWorkloads(readPodSelector(spec.get("podSelector")))}
@@ -48,6 +53,9 @@ func (t *translator) readPolicy(root field) {
 		for _, f := range rules {
 			if rule, matches := t.readRule(f, f.get(names[2]).list()); matches && d.isolated {
 				d.rules = append(d.rules, rule)
+				if names[0] == "Egress" && len(rule.named) > 0 && rule.leaves(t.Namespace) {
+					f.get("ports").warn("port names are resolved only in this namespace, so connections to others may be denied: use the port's number")
+				}
 			}
 		}
 	}

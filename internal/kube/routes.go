@@ -222,9 +222,14 @@ func (r route) tags() (all []string) {
 	return all
 }
 
-// warnIfInternal warns of a gateway or an ingress class whose name says that it is not public.
+// isInternalName reports whether the name of a gateway, a class or an address pool says that it is not public.
+func isInternalName(name string) bool {
+	return slices.ContainsFunc([]string{"internal", "private", "tailscale"}, func(word string) bool { return strings.Contains(name, word) })
+}
+
+// warnIfInternal warns of a gateway or an ingress class that is not public.
 func warnIfInternal(f field, name string) {
-	if f.ignore(); slices.ContainsFunc([]string{"internal", "private", "tailscale"}, func(word string) bool { return strings.Contains(name, word) }) {
+	if f.ignore(); isInternalName(name) {
 		f.warn("one ingress serves all routes, so any client that reaches it can use this one: if it is public, add a Middleware with ipAllowList")
 	}
 }

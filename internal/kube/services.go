@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/internal/labelselector"
+	"github.com/cluster/cluster/internal/lazy"
 )
 
 // service is a Service.
@@ -100,25 +101,57 @@ func (t *translator) readService(root field) {
 func checkServiceOptions(root field, kind string) {
 	spec := root.get("spec")
 	spec.ignore("clusterIPs", "ipFamilies", "ipFamilyPolicy", "allocateLoadBalancerNodePorts", "healthCheckNodePort",
-		"loadBalancerClass", "sessionAffinityConfig", "trafficDistribution")
+		"sessionAffinityConfig", "trafficDistribution")
 	spec.get("clusterIP").noEffect("a Service has no fixed address: use its name", "None")
 	spec.get("sessionAffinity").noEffect("each connection can reach another pod", "None")
 	spec.get("internalTrafficPolicy").noEffect("connections reach the pods on all nodes", "Cluster")
 	spec.get("externalTrafficPolicy").noEffect("pods may see a node's address instead of the client's: use hostPort or a route to keep it", "Cluster")
-	for _, key := range []string{"loadBalancerIP", "externalIPs"} {
-		spec.get(key).noEffect("a Service of type LoadBalancer has the addresses of all nodes")
+	spec.get("externalIPs").noEffect("only a Service of type NodePort or LoadBalancer has external addresses, which are those of all nodes")
+	if kind == "LoadBalancer" {
+		checkLoadBalancer(root)
+	} else {
+		spec.ignore("loadBalancerClass", "loadBalancerIP", "loadBalancerSourceRanges")
 	}
-	const unenforcedRanges = "it is not enforced, so any client that reaches a node can connect: use a NetworkPolicy with ipBlock"
+}
+
+// These match the lowercase keys of a load balancer's annotations.
+var (
+	addressAnnotation  = lazy.Regexp(`(address|ip)-pool$|[/-]ips$|load-?balancer-?ip(s|v4|v6)?$`)
+	firewallAnnotation = lazy.Regexp(`source-ranges$|load-?balancer.*(security-groups|firewall-acl|(allow|deny)-rules)$`)
+	tlsAnnotation      = lazy.Regexp(`load-?balancer.*(cert|tls-secret)`)
+)
+
+// checkLoadBalancer reports the settings that choose a load balancer's address or protect its ports.
+func checkLoadBalancer(root field) {
+	const (
+		unenforced = "it is not enforced, so any client that reaches a node can connect: use a NetworkPolicy with ipBlock"
+		public     = "the ports are open on all addresses of the nodes, also on public ones: use the type ClusterIP, or a NetworkPolicy with ipBlock"
+	)
+	checkAddress := func(f field) {
+		if isInternalName(f.str()) {
+			f.report(Unprotected, public)
+		} else {
+			f.noEffect("the ports are open on all addresses of the nodes, also on public ones")
+		}
+	}
+	spec := root.get("spec")
+	checkAddress(spec.get("loadBalancerClass"))
+	checkAddress(spec.get("loadBalancerIP"))
 	ranges := spec.get("loadBalancerSourceRanges")
-	if all := ranges.strs(); kind == "LoadBalancer" && len(all) > 0 && !slices.Contains(all, "0.0.0.0/0") {
-		ranges.report(Unprotected, unenforcedRanges)
+	if all := ranges.strs(); len(all) > 0 && !slices.Contains(all, "0.0.0.0/0") {
+		ranges.report(Unprotected, unenforced)
 	}
 	for _, a := range root.get("metadata", "annotations").entries() {
-		if kind == "LoadBalancer" && strings.HasSuffix(a.key(), "source-ranges") && a.isSet() {
-			a.report(Unprotected, unenforcedRanges)
-		}
-		if text := strings.ToLower(a.key() + a.str()); kind == "LoadBalancer" && strings.Contains(text, "load-balancer") && strings.Contains(text, "internal") && a.isSet() {
-			a.report(Unprotected, "the ports are open on all addresses of the nodes, also on public ones: use the type ClusterIP, or a NetworkPolicy with ipBlock")
+		switch key, text := strings.ToLower(a.key()), strings.ToLower(a.key()+a.str()); {
+		case !a.isSet():
+		case firewallAnnotation().MatchString(key):
+			a.report(Unprotected, unenforced)
+		case tlsAnnotation().MatchString(key):
+			a.report(Unprotected, "TLS is not terminated, so clients reach the pods without encryption: use a route with tls, or TLS in the application")
+		case strings.Contains(text, "load-balancer") && strings.Contains(text, "internal"):
+			a.report(Unprotected, public)
+		case addressAnnotation().MatchString(key):
+			checkAddress(a)
 		}
 	}
 }
