@@ -35,17 +35,18 @@ func inUTF16(text string) string {
 
 func TestReadsManifestsAsPeopleHaveThem(t *testing.T) {
 	for name, c := range map[string][2]string{
-		"documents":   {"---\n# only a comment\n---\n" + object + "a: 1\n---\n---\n" + object + "a: x\n...\n", "f:4 {\"a\":1}\nf:9 {\"a\":\"x\"}"},
-		"CRLF":        {"\ufeff" + strings.ReplaceAll(object+"a: |\n  x\n  y\n", "\n", "\r\n"), `f:1 {"a":"x\ny\n"}`},
-		"UTF-16":      {inUTF16(object + "a: é\n"), `f:1 {"a":"é"}`},
-		"literals":    {object + "a: [0644, 1.10, '1', true, yes, ~, 2026-01-01]\n", `f:1 {"a":["0644",1.10,"1",true,"yes",null,"2026-01-01"]}`},
-		"anchors":     {object + "a: &a {x: 1, y: 2}\nb: {y: 3, <<: *a}\nc: {<<: [{x: 4}, *a]}\n", `f:1 {"a":{"x":1,"y":2},"b":{"x":1,"y":3},"c":{"x":4,"y":2}}`},
-		"repeated":    {object + "a: 1\na: 2\n", "f:1 {\"a\":2}\nf:4: the key \"a\" is repeated, and its last value counts: remove one"},
-		"flow style":  {`{"apiVersion": v1, kind: ConfigMap, a: [x,],}`, `f:1 {"a":["x"]}`},
-		"JSON":        {"{\n\t\"apiVersion\": \"v1\", \"kind\": \"ConfigMap\", \"a\": \"\\/\\ud83d\\ude00\"}\n{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\"}", "f:1 {\"a\":\"/😀\"}\nf:3 {}"},
-		"List":        {"apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: ConfigMap, a: 1}\n", `f:4 {"a":1}`},
-		"typed list":  {"apiVersion: v1\nkind: ConfigMapList\nitems:\n- {a: 1}\n", `f:4 {"a":1}`},
-		"Helm's note": {"Pulled: example.org/shop:1\nDigest: sha256:0\n---\n# Source: shop/templates/a.yaml\n" + object, "f:5 {}"},
+		"documents":    {"---\n# only a comment\n---\n" + object + "a: 1\n---\n---\n" + object + "a: x\n...\n", "f:4 {\"a\":1}\nf:9 {\"a\":\"x\"}"},
+		"CRLF":         {"\ufeff" + strings.ReplaceAll(object+"a: |\n  x\n  y\n", "\n", "\r\n"), `f:1 {"a":"x\ny\n"}`},
+		"UTF-16":       {inUTF16(object + "a: é\n"), `f:1 {"a":"é"}`},
+		"literals":     {object + "a: [0644, 1.10, '1', true, yes, ~, 2026-01-01]\n", `f:1 {"a":["0644",1.10,"1",true,"yes",null,"2026-01-01"]}`},
+		"anchors":      {object + "a: &a {x: 1, y: 2}\nb: {y: 3, <<: *a}\nc: {<<: [{x: 4}, *a]}\n", `f:1 {"a":{"x":1,"y":2},"b":{"x":1,"y":3},"c":{"x":4,"y":2}}`},
+		"repeated":     {object + "a: 1\na: 2\n", "f:1 {\"a\":2}\nf:4: the key \"a\" is repeated, and its last value counts: remove one"},
+		"empty anchor": {object + "a: &secret\nb: &b ''\n", "f:1 {\"a\":null,\"b\":\"\"}\nf:3: the value is empty, because & starts an anchor: quote a value that starts with &"},
+		"flow style":   {`{"apiVersion": v1, kind: ConfigMap, a: [x,],}`, `f:1 {"a":["x"]}`},
+		"JSON":         {"{\n\t\"apiVersion\": \"v1\", \"kind\": \"ConfigMap\", \"a\": \"\\/\\ud83d\\ude00\"}\n{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\"}", "f:1 {\"a\":\"/😀\"}\nf:3 {}"},
+		"List":         {"apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: ConfigMap, a: 1}\n", `f:4 {"a":1}`},
+		"typed list":   {"apiVersion: v1\nkind: ConfigMapList\nitems:\n- {a: 1}\n", `f:4 {"a":1}`},
+		"Helm's note":  {"Pulled: example.org/shop:1\nDigest: sha256:0\n---\n# Source: shop/templates/a.yaml\n" + object, "f:5 {}"},
 	} {
 		var r Reader
 		if err := r.Add("f", []byte(c[0])); err != nil || describe(&r) != c[1] {
@@ -75,6 +76,7 @@ func TestRefusesBadInput(t *testing.T) {
 		"many aliases":   {aliasBomb("x"), "exceed the limit"},
 		"long aliases":   {aliasBomb(strings.Repeat("x", 1<<20)), "exceed the limit"},
 		"tag":            {object + "a: !secret\n", "f:3: tags are not supported"},
+		"unknown tag":    {object + "a: !!secret\n", "f:3: tags are not supported"},
 		"unknown alias":  {object + "a: *secret\n", "unknown anchor; quote"},
 		"own alias":      {object + "a: &a [*a]\n", "alias"},
 		"depth":          {`{"a":` + strings.Repeat("[", 200) + strings.Repeat("]", 200) + "}", "nested more than 100 levels"},

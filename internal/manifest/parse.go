@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"go.yaml.in/yaml/v4"
 
@@ -100,8 +99,8 @@ func (p parser) fromYAML(y *yaml.Node, depth int) (*Node, error) {
 		}
 		return n, nil
 	}
-	if !strings.HasPrefix(y.ShortTag(), "!!") {
-		return nil, p.errorf(y.Line, "tags are not supported: quote a value that starts with !")
+	if y.Anchor != "" && y.Value == "" && y.Style == 0 {
+		p.warn("%s: the value is empty, because & starts an anchor: quote a value that starts with &", position(p.file, y.Line))
 	}
 	switch y.ShortTag() {
 	case "!!null":
@@ -109,8 +108,10 @@ func (p parser) fromYAML(y *yaml.Node, depth int) (*Node, error) {
 		if n.Type, n.Text = Literal, y.Value; y.Style != 0 { // an explicit tag allows any text
 			n.Type = String
 		}
-	default:
+	case "!!str", "!!timestamp", "!!binary", "!!merge":
 		n.Type, n.Text = String, y.Value
+	default:
+		return nil, p.errorf(y.Line, "tags are not supported: quote a value that starts with !")
 	}
 	return n, nil
 }
