@@ -253,9 +253,11 @@ func (o *Object) HasData() bool {
 	return o.Kind == Claim || len(o.Root.All("spec", "volumeClaimTemplates")) > 0
 }
 
-// MountsHostPath reports whether the object's pods mount a host path.
-func (o *Object) MountsHostPath() bool {
-	return slices.ContainsFunc(o.Root.Get(o.Kind.templatePath()...).All("spec", "volumes"), func(v *manifest.Node) bool { return v.Get("hostPath") != nil })
+// HasExternalData reports whether the object stands for files that no command deletes: it is a
+// PersistentVolume, or its pods mount a host path or an NFS export.
+func (o *Object) HasExternalData() bool {
+	isExternal := func(v *manifest.Node) bool { return v.Get("hostPath") != nil || v.Get("nfs") != nil }
+	return o.Kind == PersistentVolume || slices.ContainsFunc(o.Root.Get(o.Kind.templatePath()...).All("spec", "volumes"), isExternal)
 }
 
 // HasVolume reports whether a cluster volume is that of the claim, or of one of the object's claim templates.

@@ -71,7 +71,7 @@ func Merge(stored, applied []*Object, options MergeOptions) Merged {
 	for _, o := range stored {
 		switch {
 		case !options.Prune || all[o.Ref] != o || o.Project != options.Project || o.IsKept():
-		case options.HasData && o.UnlocksData():
+		case o.UnlocksData(options.HasData):
 			m.Problems = append(m.Problems, Problem{Key: o.Ref.String(),
 				Text: "it is not pruned, because the data in a volume may need its passwords: delete it by name"})
 		default:
@@ -82,6 +82,7 @@ func Merge(stored, applied []*Object, options MergeOptions) Merged {
 	m.Objects = slices.Collect(maps.Values(all))
 	Sort(m.Objects)
 	slices.SortFunc(m.Changes, func(a, b Change) int { return a.Object().Compare(b.Object().Ref) })
+	m.noteExternalData()
 	m.warnOfDiscardedValues(applied)
 	assignJobIDs(m.Objects, stored)
 	m.scheduleHooks()
@@ -93,9 +94,11 @@ func (o *Object) IsKept() bool {
 	return o.Kind == Namespace || o.annotation("helm.sh/resource-policy") == "keep"
 }
 
-// UnlocksData reports whether the object is a chart's Secret. Data can need its passwords, and the next
-// rendering has other ones.
-func (o *Object) UnlocksData() bool { return o.Kind == Secret && o.IsFromChart() }
+// UnlocksData reports whether the object is a chart's Secret whose passwords data may need. The next rendering
+// has other ones. dataStays means that the namespace keeps other data than that of State.ExternalData.
+func (o *Object) UnlocksData(dataStays bool) bool {
+	return o.Kind == Secret && o.IsFromChart() && (dataStays || o.ExternalData)
+}
 
 func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 	change := Change{Action: Created, Old: old, New: &o}
@@ -119,6 +122,16 @@ func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 	o.Accepted = o.Accepted || options.Accept
 	o.Origin = cmp.Or(options.Origin, o.Origin)
 	return change
+}
+
+// noteExternalData sets State.ExternalData of the applied Secrets.
+func (m *Merged) noteExternalData() {
+	exists := slices.ContainsFunc(m.Objects, (*Object).HasExternalData)
+	for _, c := range m.Changes {
+		if c.New != nil && c.New.UnlocksData(exists) {
+			c.New.ExternalData = true
+		}
+	}
 }
 
 // keepValues gives a Secret the stored values of its keys, and returns the keys in which they differ.

@@ -140,6 +140,9 @@ type State struct {
 	Origin  string `json:",omitempty"` // the directory that it was applied from
 	JobID   string `json:",omitempty"` // of a workload
 	Chart   bool   `json:",omitempty"` // see Object.IsFromChart
+	// ExternalData means that a chart's Secret was applied beside an object that HasExternalData. Those files
+	// outlast the object, and leave no other trace in the cluster.
+	ExternalData bool `json:",omitempty"`
 	// Accepted means that a user has agreed to run this version with less protection than it asks for.
 	Accepted bool `json:",omitempty"`
 	// Affects has the IDs of the jobs that the previous version had an effect on, until they are updated.

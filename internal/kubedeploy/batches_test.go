@@ -100,3 +100,18 @@ func TestAcceptanceCoversOnlyPresentProblems(t *testing.T) {
 		t.Errorf("a is accepted: %t, and b: %t; want only a", a.Accepted, b.Accepted)
 	}
 }
+
+func TestChartSecretOutlastsExternalData(t *testing.T) {
+	const chart = "# Source: shop/templates/a.yaml\n---\n{apiVersion: v1, kind: Secret, metadata: {name: s}}\n"
+	for _, data := range []string{
+		"---\n{apiVersion: v1, kind: PersistentVolume, metadata: {name: v}, spec: {local: {path: /srv}}}\n",
+		workload("Deployment", "db", "volumes: [{name: v, hostPath: {path: /srv}}],"),
+	} {
+		stored := kube.Merge(nil, loadObjects(t, chart+data), kube.MergeOptions{}).Objects
+		for i := range 2 {
+			if _, stored = chooseDeleted(stored, Selection{Matches: func(*kube.Object) bool { return true }}, false); len(stored) != 1 {
+				t.Errorf("deletion %d does not keep the Secret of %s", i+1, data)
+			}
+		}
+	}
+}

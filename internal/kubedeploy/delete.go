@@ -75,7 +75,7 @@ func chooseDeleted(stored []*kube.Object, s Selection, dataStays bool) (deleted,
 	for _, o := range stored {
 		switch {
 		case !s.Matches(o):
-		case (o.IsKept() && o.Kind != kube.Namespace || dataStays && o.UnlocksData()) && !slices.Contains(s.Named, o.Ref):
+		case (o.IsKept() && o.Kind != kube.Namespace || o.UnlocksData(dataStays)) && !slices.Contains(s.Named, o.Ref):
 			kept = append(kept, o)
 		default:
 			deleted = append(deleted, o)

@@ -141,7 +141,7 @@ func (n *Namespace) unreachedJobs(changes []kube.Change, users map[kube.Ref][]st
 
 // hasData reports whether data can outlast the objects.
 func (n *Namespace) hasData(objects []*kube.Object) bool {
-	return len(n.source.Cluster.Volumes) > 0 || slices.ContainsFunc(objects, (*kube.Object).MountsHostPath)
+	return len(n.source.Cluster.Volumes) > 0 || slices.ContainsFunc(objects, (*kube.Object).HasExternalData)
 }
 
 // confirmPruning asks before pruning what may belong to another application with the same project name.
