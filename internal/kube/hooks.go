@@ -52,6 +52,16 @@ func (o *Object) phases() (phases []Phase) {
 	return phases
 }
 
+// Wave orders the workloads of one phase. It is Argo CD's sync wave, or else a Helm hook's weight.
+func (o *Object) Wave() int {
+	text := o.annotation("argocd.argoproj.io/sync-wave")
+	if text == "" && o.IsHook() {
+		text = o.annotation("helm.sh/hook-weight")
+	}
+	n, _ := strconv.Atoi(strings.TrimSpace(text)) // as in both, an invalid one is 0
+	return n
+}
+
 // DueHooks returns the hooks that must run before, or else after, the other workloads, in Helm's order.
 func DueHooks(objects []*Object, pre bool) (due []*Object) {
 	for _, o := range objects {
@@ -59,11 +69,7 @@ func DueHooks(objects []*Object, pre bool) (due []*Object) {
 			due = append(due, o)
 		}
 	}
-	weight := func(o *Object) int {
-		n, _ := strconv.Atoi(strings.TrimSpace(o.annotation("helm.sh/hook-weight"))) // as in Helm, an invalid one is 0
-		return n
-	}
-	slices.SortStableFunc(due, func(a, b *Object) int { return cmp.Or(cmp.Compare(weight(a), weight(b)), cmp.Compare(a.Name, b.Name)) })
+	slices.SortStableFunc(due, func(a, b *Object) int { return cmp.Or(cmp.Compare(a.Wave(), b.Wave()), cmp.Compare(a.Name, b.Name)) })
 	return due
 }
 

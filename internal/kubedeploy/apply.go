@@ -14,7 +14,7 @@ import (
 
 // ApplyOptions are the choices that do not affect a plan.
 type ApplyOptions struct {
-	Detach  bool          // wait only for hooks, and for what they follow
+	Detach  bool          // wait only for hooks, and for what a hook or a later wave follows
 	Timeout time.Duration // limits each wait; 0 means no limit
 }
 
@@ -29,15 +29,12 @@ func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) 
 	a := applier{d, plan, options}
 	// Hooks are stored first, so that the next run knows which are due. Other workloads are stored only when
 	// the hooks before them have succeeded, so that no later change deploys them early.
-	isOther := func(o *kube.Object) bool { return o.Kind.IsWorkload() && !o.IsHook() }
-	wait := !options.Detach || a.count(PostHooks) > 0
 	for _, step := range []func() error{
 		func() error { return a.store(ctx, (*kube.Object).IsHook) },
 		func() error { return a.store(ctx, func(o *kube.Object) bool { return !o.Kind.IsWorkload() }) },
-		func() error { return a.runStage(ctx, PreHooks, true) },
-		func() error { return a.store(ctx, isOther) },
-		func() error { return a.runStage(ctx, Workloads, wait) },
-		func() error { return a.runStage(ctx, PostHooks, true) },
+		func() error { return a.runStage(ctx, PreHooks, 0, true) },
+		func() error { return a.runWaves(ctx) },
+		func() error { return a.runStage(ctx, PostHooks, 0, true) },
 	} {
 		if err := step(); err != nil {
 			return err
@@ -57,10 +54,10 @@ type applier struct {
 	options ApplyOptions
 }
 
-func (a applier) count(stage Stage) (count int) {
+func (a applier) count(stage Stage, wave int) (count int) {
 	for _, n := range a.plan.Namespaces {
 		for _, b := range n.Batches {
-			if b.Stage == stage {
+			if b.Stage == stage && b.Wave == wave {
 				count++
 			}
 		}
@@ -82,16 +79,39 @@ func (a applier) store(ctx context.Context, selects func(*kube.Object) bool) err
 	return nil
 }
 
-// runStage submits all batches of workloads before it awaits any, because one can need another.
-func (a applier) runStage(ctx context.Context, stage Stage, wait bool) error {
+// runWaves stores and runs the workloads other than hooks. Each wave waits until the previous one is ready.
+func (a applier) runWaves(ctx context.Context) error {
+	var waves []int
+	for _, n := range a.plan.Namespaces {
+		for _, b := range n.Batches {
+			if b.Stage == Workloads && !slices.Contains(waves, b.Wave) {
+				waves = append(waves, b.Wave)
+			}
+		}
+	}
+	slices.Sort(waves)
+	for i, wave := range waves {
+		err := a.store(ctx, func(o *kube.Object) bool { return o.Kind.IsWorkload() && !o.IsHook() && o.Wave() <= wave })
+		if err == nil {
+			err = a.runStage(ctx, Workloads, wave, !a.options.Detach || i < len(waves)-1 || a.count(PostHooks, 0) > 0)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runStage submits all batches of a wave before it awaits any, because one can need another.
+func (a applier) runStage(ctx context.Context, stage Stage, wave int, wait bool) error {
 	passes := []bool{!wait} // whether each detaches
-	if wait && stage == Workloads && a.count(stage) > 1 {
+	if wait && stage == Workloads && a.count(stage, wave) > 1 {
 		passes = []bool{true, false}
 	}
 	for i, detach := range passes {
 		for _, n := range a.plan.Namespaces {
 			for _, b := range n.Batches {
-				if b.Stage != stage {
+				if b.Stage != stage || b.Wave != wave {
 					continue
 				}
 				if err := a.runBatch(ctx, n, b, detach, i == len(passes)-1); err != nil {

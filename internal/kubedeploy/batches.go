@@ -3,6 +3,7 @@
 package kubedeploy
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
@@ -21,9 +22,10 @@ const (
 	PostHooks
 )
 
-// Batch is one run of the engine: a hook, or the other selected jobs of a project.
+// Batch is one run of the engine: a hook, or the other selected jobs of a project in one wave.
 type Batch struct {
 	Stage   Stage
+	Wave    int // see kube.Object.Wave; 0 for a hook, which runs alone
 	Project string
 	Objects []*kube.Object // its workloads
 	Plan    *project.Plan  // nil if the namespace is missing
@@ -65,18 +67,21 @@ func chooseBatches(objects []*kube.Object, affected []string, jobs map[string]ap
 		}
 	}
 	addHooks(PreHooks)
-	byProject := map[string][]*kube.Object{}
+	var workloads []*Batch
 	for _, o := range objects {
 		job, deployed := jobs[o.JobID]
 		canFollow := !o.RunsOnce() || o.Kind == kube.Pod && job.Status == cluster.JobStatusRunning
 		follows := deployed && !job.Stop && canFollow && slices.Contains(affected, o.JobID)
 		if o.Kind.IsWorkload() && !o.IsHook() && (o.Applied && (!o.Started || hasFailed(job)) || follows) {
-			byProject[o.Project] = append(byProject[o.Project], o)
+			i := slices.IndexFunc(workloads, func(b *Batch) bool { return b.Project == o.Project && b.Wave == o.Wave() })
+			if i < 0 {
+				i, workloads = len(workloads), append(workloads, &Batch{Stage: Workloads, Wave: o.Wave(), Project: o.Project})
+			}
+			workloads[i].Objects = append(workloads[i].Objects, o)
 		}
 	}
-	for _, name := range sortedKeys(byProject) {
-		batches = append(batches, &Batch{Stage: Workloads, Project: name, Objects: byProject[name]})
-	}
+	slices.SortFunc(workloads, func(a, b *Batch) int { return cmp.Or(cmp.Compare(a.Wave, b.Wave), cmp.Compare(a.Project, b.Project)) })
+	batches = append(batches, workloads...)
 	addHooks(PostHooks)
 	return batches
 }

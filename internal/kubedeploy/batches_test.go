@@ -115,3 +115,19 @@ func TestChartSecretOutlastsExternalData(t *testing.T) {
 		}
 	}
 }
+
+func TestSyncWaves(t *testing.T) {
+	job := func(name, annotations string) string {
+		return strings.Replace(workload("Job", name, "restartPolicy: Never,"), "{name: "+name+"}", "{name: "+name+", annotations: {"+annotations+"}}", 1)
+	}
+	const hook, wave = "argocd.argoproj.io/hook: ", "argocd.argoproj.io/sync-wave: "
+	merged := kube.Merge(nil, loadObjects(t, workload("Deployment", "web", "")+job("migrate", hook+"Sync, "+wave+"'-1'")+job("seed", wave+"'2'")+
+		job("a", hook+"PreSync")+job("b", hook+"PreSync, "+wave+"'-5'")), kube.MergeOptions{})
+	var got []string
+	for _, b := range chooseBatches(merged.Objects, nil, nil) {
+		got = append(got, strings.Join(b.jobIDs(), "+"))
+	}
+	if want := "b a migrate web seed"; strings.Join(got, " ") != want {
+		t.Errorf("got the batches %q, want %s", got, want)
+	}
+}
