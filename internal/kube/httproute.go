@@ -140,7 +140,7 @@ func readHTTPMatch(m field, r *route) (path string, typ pathType, more []string)
 	case "Exact":
 		typ = exactPath
 	case "RegularExpression":
-		path, typ = "^(?:"+path+")$", regexpPath
+		typ = regexpPath
 	}
 	add := func(name string, args ...string) {
 		text, ok := matcher(name, args...)

@@ -4,22 +4,58 @@ package kube
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/internal/lazy"
 )
 
-// ingressOptions are what annotations say about the paths of an Ingress.
+// ingressOptions are what the class and the annotations say about the paths of an Ingress.
 type ingressOptions struct {
+	class     string
 	useRegexp bool
 	rewrite   string
+	priority  int // 0 if it has none
+}
+
+// otherController matches the classes of the controllers that ignore ingress-nginx's annotations.
+var otherController = lazy.Regexp(`traefik|haproxy|kong|apisix|contour|istio|cilium|tailscale|^(alb|gce)`)
+
+func (o ingressOptions) mayBeNginx() bool {
+	return strings.Contains(o.class, "nginx") || !otherController().MatchString(o.class)
+}
+
+func (o ingressOptions) isTraefik() bool {
+	return !o.mayBeNginx() && strings.Contains(o.class, "traefik")
+}
+
+// rewrites follows ingress-nginx, where a rewrite of / to / keeps each path.
+func (o ingressOptions) rewrites(path string) bool { return o.rewrite != "" && o.rewrite != path }
+
+func ingressClass(root field) string {
+	return cmp.Or(root.node.Str("spec", "ingressClassName"), root.object.annotation("kubernetes.io/ingress.class"))
+}
+
+// noteRegexpHosts notes the hosts for which an Ingress uses regular expressions. ingress-nginx then takes
+// all paths of the host as such, also those of other Ingresses.
+func (t *translator) noteRegexpHosts(root field) {
+	if t.regexpHosts == nil {
+		t.regexpHosts = map[string]Ref{}
+	}
+	var base route
+	o := t.readIngressAnnotations(root, &base)
+	for _, rule := range root.node.All("spec", "rules") {
+		for _, p := range rule.All("http", "paths") {
+			if o.mayBeNginx() && !base.invalid && (o.useRegexp || o.rewrites(cmp.Or(p.Str("path"), "/"))) {
+				t.regexpHosts[rule.Str("host")] = root.object.Ref
+			}
+		}
+	}
 }
 
 func (t *translator) readIngress(root field) {
 	spec := root.get("spec")
-	warnIfInternal(spec.get("ingressClassName"), spec.node.Str("ingressClassName")+root.object.annotation("kubernetes.io/ingress.class"))
+	warnIfInternal(spec.get("ingressClassName"), ingressClass(root))
 	var base route
 	options := t.readIngressAnnotations(root, &base)
 	var tlsHosts []string
@@ -37,45 +73,66 @@ func (t *translator) readIngress(root field) {
 			t.addRoute(r, backend.get("serviceName"), backend.get("servicePort"))
 		}
 	}
-	fallback := spec.get("defaultBackend").or(spec.get("backend"))
-	for _, rule := range spec.get("rules").list() {
+	fallback, rules := spec.get("defaultBackend").or(spec.get("backend")), spec.get("rules").list()
+	fallback.ignore() // it is not read if each host has a path for /
+	addFallback := func(r route, host string) {
+		r.match(fallback, host, "/", segmentPrefix)
+		r.priority--
+		add(r, fallback)
+	}
+	covered := map[string]bool{} // the hosts that have a route for all paths
+	for _, rule := range rules {
 		host := readHost(rule.get("host"))
 		forHost := base
 		forHost.tls = base.tls || slices.ContainsFunc(tlsHosts, func(pattern string) bool { return coversHost(pattern, host) })
-		paths := rule.get("http", "paths").list()
-		for _, p := range paths {
-			add(options.route(forHost, host, p), p.get("backend"))
+		for _, p := range rule.get("http", "paths").list() {
+			covered[host] = covered[host] || cmp.Or(p.node.Str("path"), "/") == "/" && p.node.Str("pathType") != "Exact"
+			for _, r := range t.pathRoutes(options, forHost, host, p) {
+				add(r, p.get("backend"))
+			}
 		}
-		if len(paths) == 0 && fallback.exists() && host != "" {
-			forHost.match(rule, host, "/", segmentPrefix)
-			add(forHost, fallback)
+		if fallback.exists() && !covered[host] {
+			covered[host] = true
+			addFallback(forHost, host)
 		}
 	}
-	if fallback.exists() {
-		base.match(fallback, "", "/", segmentPrefix)
-		add(base, fallback)
+	if fallback.exists() && len(rules) == 0 {
+		addFallback(base, "")
 	}
 }
 
 var captureGroup = lazy.Regexp(`\$(\d)`)
 
-// route returns the route of one path.
-func (o ingressOptions) route(r route, host string, p field) route {
-	path, typ := cmp.Or(p.get("path").str(), "/"), segmentPrefix
-	if p.get("pathType").oneOf("ImplementationSpecific", "Prefix", "Exact") == "Exact" {
-		typ = exactPath
-	}
-	if o.rewrite != "" && o.rewrite != path { // as in ingress-nginx, where / to / keeps each path
+// pathRoutes returns the routes of one path of an Ingress.
+func (t *translator) pathRoutes(o ingressOptions, r route, host string, p field) (routes []route) {
+	path, pathType := cmp.Or(p.get("path").str(), "/"), p.get("pathType").oneOf("ImplementationSpecific", "Prefix", "Exact")
+	if o.rewrites(path) {
 		r.middlewares = append(slices.Clone(r.middlewares), middleware{"replacepathregex.regex": "(?i)^" + path + ".*",
 			"replacepathregex.replacement": captureGroup().ReplaceAllString(o.rewrite, "$${$1}")})
 	}
-	if (o.useRegexp || o.rewrite != "") && typ != exactPath && regexp.QuoteMeta(path) != path {
-		path, typ = "(?i)^"+path, regexpPath
-	} else if prefix, isGlob := strings.CutSuffix(path, "/*"); isGlob && typ != exactPath { // as cloud load balancers take it
-		path = prefix + "/"
+	paths, typ := []string{path}, stringPrefix
+	cause, isRegexpHost := t.regexpHosts[host]
+	switch prefix, isGlob := strings.CutSuffix(path, "/*"); {
+	case o.useRegexp || o.rewrites(path):
+		typ = regexpPrefix
+	case isRegexpHost && o.mayBeNginx():
+		r.uses, typ = append(slices.Clone(r.uses), cause), regexpPrefix
+		if pathType == "Prefix" && !strings.HasSuffix(path, "/") { // ingress-nginx has both, and the longer ranks higher
+			paths = append(paths, path+"/")
+		}
+	case pathType == "Exact":
+		typ = exactPath
+	case isGlob: // as cloud load balancers take it
+		paths[0], typ = prefix+"/", segmentPrefix
+	case pathType == "Prefix" && !o.isTraefik():
+		typ = segmentPrefix
 	}
-	r.match(p.get("path"), host, path, typ)
-	return r
+	for _, path := range paths {
+		r.match(p.get("path"), host, path, typ)
+		r.priority = cmp.Or(o.priority, r.priority)
+		routes = append(routes, r)
+	}
+	return routes
 }
 
 // protectiveAnnotation matches the names of annotations that can restrict access to a route.
@@ -89,12 +146,17 @@ var harmlessAnnotations = lazy.Regexp(`^(proxy-(body-size|buffering|request-buff
 var backendSchemes = map[string]string{"HTTP": "", "AUTO_HTTP": "", "HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}
 
 func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOptions) {
+	o.class = ingressClass(root)
 	for _, a := range root.get("metadata", "annotations").entries() {
 		prefix, name, _ := strings.Cut(a.key(), "/")
 		if !strings.Contains(prefix, "ingress") && !strings.Contains(prefix, "router") && !slices.Contains([]string{"nginx.org", "nginx.com", "haproxy.org", "konghq.com"}, prefix) {
 			continue
 		}
 		switch value := a.str(); {
+		case prefix == "nginx.ingress.kubernetes.io" && !o.mayBeNginx() && slices.Contains([]string{"rewrite-target", "use-regex", "backend-protocol"}, name):
+			a.noEffect("it is for ingress-nginx, and the Ingress has another class: remove it, or change the class")
+		case name == "router.priority":
+			o.priority = traefikPriority(a.int(0))
 		case name == "rewrite-target":
 			o.rewrite = value
 		case name == "canary" && a.bool():

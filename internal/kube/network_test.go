@@ -1,8 +1,13 @@
 package kube
 
 import (
+	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/internal/project"
 )
 
 // annotated adds annotations to the first object.
@@ -84,8 +89,8 @@ func TestRoutes(t *testing.T) {
 	const basicAuth = "nginx.ingress.kubernetes.io/auth-type: basic"
 	play(t, []scenario{
 		{name: "a prefix matches whole segments", manifests: ingress("", "path: /api/, pathType: Prefix"),
-			want: want(`service { name = "web" port = "8080"`, "rule=Host(`a.example.org`) && (Path(`/api`) || PathPrefix(`/api/`))", "priority=200090")},
-		{name: "an exact path wins", manifests: ingress("", "path: /api, pathType: Exact"), want: want("&& Path(`/api`)\"", "priority=200100")},
+			want: want(`service { name = "web" port = "8080"`, "rule=Host(`a.example.org`) && (Path(`/api`) || PathPrefix(`/api/`))")},
+		{name: "an exact path", manifests: ingress("", "path: /api, pathType: Exact"), want: want("&& Path(`/api`)\"")},
 		{name: "a path cannot extend the rule", manifests: ingress("", "path: '/a`) || Path(`/'"), want: want("missing …left out", "!traefik")},
 		{name: "rewrite", manifests: ingress("nginx.ingress.kubernetes.io/rewrite-target: /$2", "path: '/a(/|$)(.*)'"), want: want("PathRegexp(`(?i)^/a(/|$)(.*)`)", "replacement=/$${2}")},
 		{name: "a path is not rewritten to itself", manifests: ingress("nginx.ingress.kubernetes.io/rewrite-target: /", "path: /"), want: want("PathPrefix(`/`)", "!replacepath")},
@@ -97,7 +102,7 @@ func TestRoutes(t *testing.T) {
 		{name: "FastCGI backend", manifests: ingress("nginx.ingress.kubernetes.io/backend-protocol: FCGI", "path: /"), want: want("warning …backend-protocol: has no effect")},
 		{name: "allowlist", manifests: ingress("nginx.ingress.kubernetes.io/whitelist-source-range: '10.0.0.0/8, ::1'", "path: /"), want: want("ipallowlist.sourcerange=10.0.0.0/8,::1", ".middlewares=i-")},
 		{name: "authentication", manifests: ingress(basicAuth, "path: /"), want: want("unprotected …the route is left out", "!traefik")},
-		{name: "a broader route does not get the requests", manifests: ingress(basicAuth, "path: /admin") + obj(Ingress, "all", "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}"),
+		{name: "a broader route does not get the requests", manifests: ingress(basicAuth, "path: /admin, pathType: Prefix") + obj(Ingress, "all", "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}"),
 			want: want("unprotected …left out", "ipallowlist.sourcerange=0.0.0.0/32…Path(`/admin`)")},
 		{name: "wildcard certificate", manifests: strings.Replace(ingress("", "path: /"), "spec: {", "spec: {tls: [{hosts: ['*.example.org']}],", 1), want: want("tls=true")},
 		{name: "internal class", manifests: ingress("kubernetes.io/ingress.class: nginx-internal", "path: /"), want: want("warning …any client that reaches it")},
@@ -105,7 +110,7 @@ func TestRoutes(t *testing.T) {
 		{name: "unknown annotation", manifests: ingress("nginx.ingress.kubernetes.io/enable-cors: 'true', example.org/owner: a", "path: /"), want: want("warning …enable-cors: has no effect", "!owner")},
 		{name: "HTTPRoute", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], hostnames: ['*.example.org'], rules: [{backendRefs: [{name: web, port: 80}],"+
 			"matches: [{path: {value: /a}, method: GET, headers: [{name: X, value: z}]}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}]}") + backend,
-			want: want("Host(`*.example.org`) && (Path(`/a`) || PathPrefix(`/a/`)) && Method(`GET`) && Header(`X`, `z`)", "regex=^/a/?(.*)", "priority=100070")},
+			want: want("Host(`*.example.org`) && (Path(`/a`) || PathPrefix(`/a/`)) && Method(`GET`) && Header(`X`, `z`)", "regex=^/a/?(.*)")},
 		{name: "HTTPS listener", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g, sectionName: https}], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend, want: want("tls=true")},
 		{name: "redirect to HTTPS", manifests: obj(HTTPRoute, "r", "spec: {hostnames: [a.example.org], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend +
 			obj(HTTPRoute, "s", "spec: {rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]}"), want: want("tls=true")},
@@ -121,5 +126,76 @@ func TestRoutes(t *testing.T) {
 		{name: "missing middleware", manifests: traefik(""), want: want(`unprotected …no Middleware "m"`, "!traefik")},
 		{name: "circular chain", manifests: traefik(obj(Middleware, "m", "spec: {chain: {middlewares: [{name: m}, {name: m}]}}")), want: want("unprotected …circular", "!traefik")},
 		{name: "basicAuth", manifests: traefik(obj(Middleware, "m", "spec: {basicAuth: {secret: s}}")), want: want("unprotected …in a Secret", "!traefik")},
+	})
+}
+
+const (
+	useRegex = "nginx.ingress.kubernetes.io/use-regex: 'true'"
+	toWeb    = "{service: {name: web, port: {number: 80}}}"
+)
+
+// ingressTo returns an Ingress with one path, which leads to the Service "web".
+func ingressTo(name, host, pathType, path string) string {
+	return obj(Ingress, name, fmt.Sprintf("spec: {rules: [{host: '%s', http: {paths: [{path: '%s', pathType: %s, backend: %s}]}}]}", host, path, pathType, toWeb))
+}
+
+// ingressRouteTo returns an IngressRoute with one route, which leads to the Service "web". more are
+// further fields of the route.
+func ingressRouteTo(name, rule, more string) string {
+	return obj(IngressRoute, name, "spec: {routes: [{match: '"+rule+"', services: [{name: web, port: 80}], "+more+"}]}")
+}
+
+// withSpec adds fields to the spec of the first object.
+func withSpec(manifests, fields string) string {
+	return strings.Replace(manifests, "spec: {", "spec: {"+fields+", ", 1)
+}
+
+func TestRoutePrecedence(t *testing.T) {
+	const specific = "ImplementationSpecific"
+	for name, manifests := range map[string]string{
+		"IngressRoute over Ingress":       ingressRouteTo("high", "Host(`a.test`) && PathPrefix(`/a`)", "") + ingressTo("low", "a.test", "Prefix", "/"),
+		"Ingress over IngressRoute":       ingressTo("high", "a.test", "Prefix", "/a/b") + ingressRouteTo("low", "Host(`a.test`) && PathPrefix(`/a`)", ""),
+		"priority over Ingress":           ingressRouteTo("high", "Host(`a.test`)", "priority: 100") + ingressTo("low", "a.test", "Prefix", "/a"),
+		"priority over a longer rule":     ingressRouteTo("high", "PathPrefix(`/a`)", "priority: 100") + ingressRouteTo("low", "Host(`a.test`) && PathPrefix(`/a`)", ""),
+		"priority of an Ingress":          annotated(ingressTo("high", "a.test", "Prefix", "/"), "traefik.ingress.kubernetes.io/router.priority: '100'") + ingressTo("low", "a.test", "Prefix", "/a"),
+		"wildcard over catch-all":         ingressTo("high", "*.test", "Prefix", "/") + ingressRouteTo("low", "PathPrefix(`/`)", ""),
+		"path without host":               ingressTo("high", "", "Prefix", "/a") + ingressRouteTo("low", "PathPrefix(`/`)", ""),
+		"host over wildcard":              ingressTo("high", "a.test", "Prefix", "/") + ingressTo("low", "*.test", "Prefix", "/a/long/path"),
+		"exact over prefix":               ingressTo("high", "a.test", "Exact", "/a") + ingressTo("low", "a.test", "Prefix", "/a/"),
+		"longer path over expression":     ingressTo("high", "a.test", specific, "/admin") + annotated(ingressTo("low", "a.test", specific, "/(.*)"), useRegex),
+		"a prefix counts its final slash": ingressTo("high", "a.test", "Prefix", "/api") + annotated(ingressTo("low", "a.test", specific, "/(.*)"), useRegex),
+		"path over default backend":       ingressTo("high", "a.test", "Prefix", "/") + obj(Ingress, "low", "spec: {rules: [{host: a.test}], defaultBackend: "+toWeb+"}"),
+	} {
+		objects, _ := load(t, manifests+webService+web("", ""))
+		source := &Source{Namespace: "default", Objects: Merge(nil, objects, MergeOptions{Project: "shop"}).Objects}
+		job := string(source.Run(project.Record{}).Bundle().Jobs[0].HCL)
+		priority := func(object string) (highest int) {
+			for _, match := range regexp.MustCompile(`routers\.`+object+`-[^.]+\.priority=(\d+)`).FindAllStringSubmatch(job, -1) {
+				n, _ := strconv.Atoi(match[1])
+				highest = max(highest, n)
+			}
+			return highest
+		}
+		if high, low := priority("high"), priority("low"); high <= low || low == 0 {
+			t.Errorf("%s: the priorities are %d and %d", name, high, low)
+		}
+	}
+}
+
+func TestIngressPaths(t *testing.T) {
+	backend := webService + web("", "")
+	expression := annotated(ingressTo("e", "a.test", "Prefix", "/login"), useRegex)
+	play(t, []scenario{
+		{name: "ImplementationSpecific is a string prefix", manifests: ingressTo("i", "a.test", "ImplementationSpecific", "/admin") + backend, want: want("&& PathPrefix(`/admin`)")},
+		{name: "so is Traefik's Prefix", manifests: withSpec(ingressTo("i", "a.test", "Prefix", "/admin"), "ingressClassName: traefik") + backend, want: want("&& PathPrefix(`/admin`)")},
+		{name: "a plain path as an expression", manifests: expression + backend, want: want("PathRegexp(`(?i)^/login`)")},
+		{name: "expressions apply to the whole host", manifests: ingressTo("a", "a.test", "ImplementationSpecific", "/a/.*") + ingressTo("b", "b.test", "Exact", "/b") + expression + backend,
+			want: want("PathRegexp(`(?i)^/a/.*`)", "Path(`/b`)")},
+		{name: "lookahead", manifests: annotated(ingressTo("i", "a.test", "Prefix", "/(?!a)"), useRegex) + backend, want: want("missing …RE2", "!traefik")},
+		{name: "Traefik ignores nginx's rewrite", manifests: annotated(withSpec(ingressTo("i", "a.test", "Prefix", "/a"), "ingressClassName: traefik"), "nginx.ingress.kubernetes.io/rewrite-target: /") + backend,
+			want: want("warning …rewrite-target: has no effect", "!replacepath", "!PathRegexp")},
+		{name: "the default backend serves the hosts of the rules", manifests: withSpec(ingressTo("i", "a.test", "Prefix", "/a"), "tls: [{hosts: [a.test]}], defaultBackend: "+toWeb) + backend,
+			want: want("-2.rule=Host(`a.test`) && PathPrefix(`/`)", "-2.tls=true", "!rule=PathPrefix")},
+		{name: "the default backend is not needed", manifests: withSpec(ingressTo("i", "a.test", "Prefix", "/"), "defaultBackend: "+toWeb) + backend, want: want("!-2.rule")},
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +21,7 @@ type route struct {
 	name     string
 	host     string // for display; "" if it has none
 	rule     string
-	priority int // 0 is the default, by the length of the rule
+	priority int
 	tls      bool
 	scheme   string
 	options  map[string]string // of the router
@@ -61,9 +62,11 @@ func readHost(f field) string {
 type pathType uint8
 
 const (
-	segmentPrefix pathType = iota
+	segmentPrefix pathType = iota // /api matches /api/v1, but not /apiary
+	stringPrefix
 	exactPath
-	regexpPath
+	regexpPath   // must match the whole path
+	regexpPrefix // must match its start, in any case
 )
 
 // matcher returns a matcher of a rule. ok is false if an argument cannot be quoted.
@@ -71,34 +74,67 @@ func matcher(name string, args ...string) (_ string, ok bool) {
 	return name + "(`" + strings.Join(args, "`, `") + "`)", !strings.Contains(strings.Join(args, ""), "`")
 }
 
-// match sets the rule, and gives it the precedence that it has in Kubernetes: by host, and then by path.
-// more are further matchers.
+// All kinds of route share one scale of priorities. It follows the length of the rule that Traefik would
+// write, but puts exact hosts above wildcards, and those above routes without a host, as Kubernetes does.
+const (
+	wildcardHostPriority = 1_000_000
+	exactHostPriority    = 2_000_000
+	priorityPerByte      = 100 // leaves room to order paths of the same length
+	hostRuleLength       = len("Host(``) && PathPrefix(``)")
+)
+
+// traefikPriority converts a priority of Traefik, and keeps their order. One that no Ingress with a host
+// would have there stays as it is, so that a catch-all does not outrank other jobs' routes.
+func traefikPriority(p int) int {
+	if p <= hostRuleLength {
+		return p
+	}
+	return exactHostPriority + priorityPerByte*min(p, 20_000_000)
+}
+
+// match sets the rule, and gives it the precedence that it has in Kubernetes: by host, and then by the
+// length of the path as written. more are further matchers.
 func (r *route) match(f field, host, path string, typ pathType, more ...string) {
-	rule, ok := matcher("Path", path)
+	rule, ok := matcher("PathPrefix", path)
+	length, tieBreak := len(path), len(more)
 	switch prefix := strings.TrimRight(path, "/"); {
-	case typ == regexpPath:
-		rule, ok = matcher("PathRegexp", path)
+	case typ == regexpPath || typ == regexpPrefix && path != "/":
+		pattern := "(?i)^" + path
+		if typ == regexpPath {
+			pattern = "^(?:" + path + ")$"
+		}
+		if _, err := regexp.Compile(pattern); err != nil {
+			r.invalid = true
+			f.report(Missing, "the path is not a regular expression in RE2 syntax, which has no lookahead, so the route is left out: rewrite it")
+		}
+		if rule, ok = matcher("PathRegexp", pattern); regexp.QuoteMeta(path) == path {
+			tieBreak++
+		}
 	case strings.ContainsAny(path, "{}") || !strings.HasPrefix(path, "/"):
 		ok = false
-	case typ == segmentPrefix && prefix == "":
-		rule = "PathPrefix(`/`)"
-	case typ == segmentPrefix: // PathPrefix alone would match /apiary for /api
-		rule = "(Path(`" + prefix + "`) || PathPrefix(`" + prefix + "/`))"
+	case typ == exactPath:
+		rule, ok = matcher("Path", path)
+		length++
+	case typ == segmentPrefix && prefix != "":
+		rule, length = "(Path(`"+prefix+"`) || PathPrefix(`"+prefix+"/`))", len(prefix)
 	}
 	if !ok {
 		f.report(Missing, "the path must start with / and have no braces or backticks, so the route is left out")
 	}
 	r.invalid = r.invalid || !ok || host != "" && !hostShape().MatchString(host)
 	r.host, r.rule = host, strings.Join(append([]string{rule}, more...), " && ")
-	if r.priority = 1 + 2*len(strings.TrimRight(path, "/")) + len(more); typ == exactPath {
-		r.priority++
+	switch {
+	case strings.HasPrefix(host, "*"):
+		r.priority = wildcardHostPriority + priorityPerByte*length
+	case host != "":
+		r.priority = traefikPriority(hostRuleLength + len(host) + length)
+	case length > 1:
+		r.priority = len("PathPrefix(``)") + length
+	default:
+		r.priority = 2 // only a default backend is lower
 	}
-	if host != "" {
-		const wildcardHost, exactHost = 100_000, 200_000
-		r.rule, r.priority = "Host(`"+host+"`) && "+r.rule, 10*r.priority+exactHost
-		if strings.HasPrefix(host, "*") {
-			r.priority -= exactHost - wildcardHost
-		}
+	if r.priority += tieBreak; host != "" {
+		r.rule = "Host(`" + host + "`) && " + r.rule
 	}
 }
 
@@ -205,11 +241,8 @@ func (r route) tags() (all []string) {
 		names = append(names, r.name+"-"+strconv.Itoa(i+1))
 		add("middlewares", names[i], m)
 	}
-	router := map[string]string{"rule": r.rule, "middlewares": strings.Join(names, ",")}
+	router := map[string]string{"rule": r.rule, "priority": strconv.Itoa(r.priority), "middlewares": strings.Join(names, ",")}
 	maps.Copy(router, r.options)
-	if r.priority > 0 {
-		router["priority"] = strconv.Itoa(r.priority)
-	}
 	if r.tls {
 		router["tls"] = "true"
 	}

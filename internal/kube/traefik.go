@@ -16,7 +16,7 @@ var ruleHost = lazy.Regexp("Host\\(`([^`]+)`")
 
 func (t *translator) readIngressRoute(root field) {
 	spec := root.get("spec")
-	warnIfInternal(spec.get("ingressClassName"), spec.node.Str("ingressClassName")+root.object.annotation("kubernetes.io/ingress.class"))
+	warnIfInternal(spec.get("ingressClassName"), ingressClass(root))
 	tls := spec.get("tls")
 	base := route{tls: tls.exists(), options: map[string]string{"entrypoints": strings.Join(spec.get("entryPoints").strs(), ",")}}
 	tls.ignore("certResolver", "domains", "store")
@@ -27,7 +27,8 @@ func (t *translator) readIngressRoute(root field) {
 	for _, f := range spec.get("routes").list() {
 		f.ignore("kind", "syntax", "observability")
 		r := base
-		r.rule, r.priority = f.get("match").required(), f.get("priority").int(0)
+		r.rule = f.get("match").required()
+		r.priority = traefikPriority(cmp.Or(f.get("priority").int(0), len(r.rule)))
 		if match := ruleHost().FindStringSubmatch(r.rule); match != nil {
 			r.host = match[1]
 		}

@@ -86,6 +86,7 @@ type translator struct {
 	redirected  map[string]bool     // see noteRedirects
 	reserved    map[Ref]bool        // the claims and PersistentVolumes that are explicitly bound
 	routeCounts map[Ref]int
+	regexpHosts map[string]Ref // see noteRegexpHosts
 	policies    []*policy
 	claims      map[string]*claim
 	autoscalers map[Ref]*autoscaler // by their target
@@ -105,6 +106,7 @@ func (s *Source) Run(record project.Record) *Result {
 	t.each(t.readWorkload, workloadKinds...)
 	t.each(t.readData, ConfigMap, Secret)
 	t.each(t.readService, Service)
+	t.each(t.noteRegexpHosts, Ingress)
 	t.each(t.readIngress, Ingress)
 	t.each(t.noteRedirects, HTTPRoute)
 	t.each(t.readHTTPRoute, HTTPRoute)
