@@ -27,37 +27,25 @@ func (t *translator) readHTTPRoute(root field) {
 	if len(hosts) == 0 {
 		hosts = []string{""}
 	}
-	// A rule without a backend must not leave its requests to the others, so it denies them at one of theirs.
-	rules := spec.get("rules").list()
-	backends := make([]field, len(rules))
-	var anyBackend field
-	for i, rule := range rules {
-		if backends[i] = t.chooseBackend(rule); backends[i].exists() {
-			anyBackend = backends[i]
-		}
-	}
-	for i, rule := range rules {
+	for _, rule := range spec.get("rules").list() {
 		rule.ignore("name")
 		rule.get("timeouts").noEffect("the ingress limits only the time in which a request is idle")
-		base, backend := route{blocked: !backends[i].exists()}, backends[i]
-		if base.blocked {
+		backend := t.chooseBackend(rule)
+		if !backend.exists() {
 			if rule.ignore(); redirectsToHTTPS(rule.node) {
 				continue
 			}
-			if rule.warn("a rule without a Service as its backend is not served"); !anyBackend.exists() {
-				continue
-			}
-			backend = anyBackend
+			rule.warn("a rule without a Service as its backend is not served")
 		}
 		matches := rule.get("matches").list()
 		if len(matches) == 0 {
 			matches = []field{rule.get("matches")}
 		}
 		for _, m := range matches[:min(len(matches), maxRoutes+1)] {
-			r := base
+			var r route
 			path, typ, more := readHTTPMatch(m, &r)
-			for _, filter := range slices.Concat(rule.get("filters").list(), backend.get("filters").list()) {
-				if !base.blocked {
+			if backend.exists() {
+				for _, filter := range slices.Concat(rule.get("filters").list(), backend.get("filters").list()) {
 					t.readFilter(filter, &r, path)
 				}
 			}
@@ -67,8 +55,11 @@ func (t *translator) readHTTPRoute(root field) {
 					return
 				}
 				r.tls = secure || t.isRedirected(host)
-				r.match(m, host, path, typ, more...)
-				t.addRoute(r, backend.get("name"), backend.get("port"))
+				if r.match(m, host, path, typ, more...); backend.exists() {
+					t.addRoute(r, backend.get("name"), backend.get("port"))
+				} else {
+					t.register(r, root.object, nil)
+				}
 			}
 		}
 	}

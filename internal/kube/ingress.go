@@ -67,6 +67,7 @@ func (t *translator) readIngress(root field) {
 	add := func(r route, backend field) {
 		if f := backend.get("resource"); f.exists() {
 			f.noEffect("only a Service can be a backend")
+			t.register(r, root.object, nil)
 		} else if s := backend.get("service"); s.exists() {
 			t.addRoute(r, s.get("name"), s.get("port", "number").or(s.get("port", "name")))
 		} else {

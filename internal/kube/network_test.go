@@ -199,3 +199,29 @@ func TestIngressPaths(t *testing.T) {
 		{name: "the default backend is not needed", manifests: withSpec(ingressTo("i", "a.test", "Prefix", "/"), "defaultBackend: "+toWeb) + backend, want: want("!-2.rule")},
 	})
 }
+
+func TestLeftOutRoutesAreDenied(t *testing.T) {
+	backend := webService + web("", "")
+	root := ingressTo("root", "a.test", "Prefix", "/") + backend
+	admin := ingressTo("admin", "a.test", "Prefix", "/admin")
+	to := func(service string) string { return strings.Replace(admin, "name: web", "name: "+service, 1) }
+	const denied = "sourcerange=0.0.0.0/32…Path(`/admin`)"
+	play(t, []scenario{
+		{name: "second host of a rule", manifests: ingressRouteTo("a", "Host(`a.test`) || Host(`b.test`)", "") + ingressRouteTo("b", "Host(`b.test`)", "priority: 100, middlewares: [{name: m}]") + backend,
+			want: want("unprotected …no Middleware", "0.0.0.0/32…rule=Host(`b.test`)")},
+		{name: "another namespace may serve the host", manifests: annotated(admin, "nginx.ingress.kubernetes.io/auth-url: x") + backend, want: want("unprotected …left out", denied)},
+		{name: "no Service", manifests: to("deny") + root, want: want("warning …no such Service", denied)},
+		{name: "no pods", manifests: to("deny") + obj(Service, "deny", "spec: {ports: [{port: 80}]}") + root, want: want("warning …leads nowhere", denied)},
+		{name: "no port", manifests: strings.Replace(admin, "80", "81", 1) + root, want: want("warning …no such TCP port", denied)},
+		{name: "ExternalName", manifests: to("x") + obj(Service, "x", "spec: {type: ExternalName, externalName: x.test}") + root, want: want("warning …ExternalName", denied)},
+		{name: "resource", manifests: strings.Replace(admin, toWeb, "{resource: {kind: Bucket}}", 1) + root, want: want("warning …only a Service", denied)},
+		{name: "Traefik's own service", manifests: obj(IngressRoute, "r", "spec: {routes: [{match: 'Host(`a.test`) && (Path(`/admin`) || Path(`/b`))', services: [{name: noop@internal, kind: TraefikService}]}]}") + root,
+			want: want("warning …without a Service", denied)},
+		{name: "HTTPRoute without any backend", manifests: obj(HTTPRoute, "r", "spec: {hostnames: [a.test], rules: [{matches: [{path: {value: /admin}}]}]}") + root, want: want("warning …not served", denied)},
+		{name: "other host", manifests: to("deny") + ingressTo("b", "b.test", "Prefix", "/") + backend, want: want("warning …no such Service", "!0.0.0.0/32")},
+		{name: "other path", manifests: to("deny") + ingressTo("b", "a.test", "Prefix", "/b") + backend, want: want("warning …no such Service", "!0.0.0.0/32")},
+		{name: "other entry point", manifests: withSpec(ingressRouteTo("a", "Host(`a.test`)", ""), "entryPoints: [websecure]") +
+			obj(IngressRoute, "r", "spec: {entryPoints: [web], routes: [{match: 'Host(`a.test`)', priority: 100}]}") + backend, want: want("warning …without a Service", "!0.0.0.0/32")},
+		{name: "the same rule is served", manifests: obj(HTTPRoute, "r", "spec: {hostnames: [a.test], rules: [{}]}") + ingressTo("all", "", "Prefix", "/") + root, want: want("warning …not served", "!0.0.0.0/32")},
+	})
+}

@@ -19,7 +19,9 @@ import (
 type route struct {
 	uses     []Ref // the route's object, and its middlewares
 	name     string
-	host     string // for display; "" if it has none
+	hosts    []string // those in its rule
+	anyHost  bool     // it may match others too
+	prefix   string   // of all paths that it matches; "" if that is not known
 	rule     string
 	priority int
 	tls      bool
@@ -28,7 +30,7 @@ type route struct {
 	balancer map[string]string // options of its load balancer
 
 	middlewares []middleware
-	// blocked means that a protection of the route is missing, so it must not be served.
+	// blocked means that the route lacks a protection or a backend, so its requests must be denied.
 	blocked bool
 	invalid bool // it has no usable rule
 
@@ -122,7 +124,10 @@ func (r *route) match(f field, host, path string, typ pathType, more ...string) 
 		f.report(Missing, "the path must start with / and have no braces or backticks, so the route is left out")
 	}
 	r.invalid = r.invalid || !ok || host != "" && !hostShape().MatchString(host)
-	r.host, r.rule = host, strings.Join(append([]string{rule}, more...), " && ")
+	r.hosts, r.anyHost, r.rule = strings.Fields(host), host == "", strings.Join(append([]string{rule}, more...), " && ")
+	if r.prefix = ""; typ != regexpPath && typ != regexpPrefix {
+		r.prefix = strings.TrimRight(path, "/")
+	}
 	switch {
 	case strings.HasPrefix(host, "*"):
 		r.priority = wildcardHostPriority + priorityPerByte*length
@@ -141,19 +146,14 @@ func (r *route) match(f field, host, path string, typ pathType, more ...string) 
 // maxRoutes limits those of an object.
 const maxRoutes = 250
 
-// addRoute leads a copy of the route to a Service's port, which is given by its name or number.
+// addRoute leads a copy of an object's route to a Service's port, which is given by its name or number.
 func (t *translator) addRoute(r route, name, port field) {
-	o := name.object
-	if t.routeCounts[o.Ref]++; t.routeCounts[o.Ref] > maxRoutes {
-		port.ignore()
-		name.ignore()
-		t.root(o).fail("its hosts and paths make more than %d routes: split it", maxRoutes)
-		return
-	}
-	t.result.Endpoints[o.Ref] = slices.Compact(append(t.result.Endpoints[o.Ref], cmp.Or(r.host, "*")))
+	port.ignore()
 	s := t.service(name.required())
-	if port.ignore(); s == nil {
+	r.uses = append(slices.Clone(r.uses), Ref{Service, name.str()})
+	if s == nil {
 		name.warn("there is no such Service, so the route is not served until it is applied")
+		t.register(r, name.object, nil)
 		return
 	}
 	i := slices.IndexFunc(s.ports, func(p servicePort) bool {
@@ -164,59 +164,133 @@ func (t *translator) addRoute(r route, name, port field) {
 		name.warn("a route to a Service of type ExternalName is not supported, so it is left out")
 	case i < 0:
 		port.warn("%s has no such TCP port, so the route is left out: correct the port", s.ref)
-	case !r.invalid:
-		if len(s.workloads) > 1 {
+	case slices.ContainsFunc(s.workloads, func(w *workload) bool { return s.ports[i].targetIn(w) != 0 }):
+		if len(s.workloads) > 1 && !r.invalid {
 			name.warn("%s selects %d workloads, but the ingress sends a route's traffic only to the oldest: narrow its selector", s.ref, len(s.workloads))
 		}
-		r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+o.Ref.String()), t.routeCounts[o.Ref])
-		r.port, r.uses = s.ports[i], append(slices.Clone(r.uses), o.Ref, s.ref)
+		r.port = s.ports[i]
 		r.scheme = cmp.Or(r.scheme, map[string]string{"https": "https", "kubernetes.io/h2c": "h2c", "grpc": "h2c"}[r.port.appProtocol])
+		t.register(r, name.object, s)
+		return
+	}
+	t.register(r, name.object, nil)
+}
+
+// wholeHostRule matches the rules that select only by host.
+var wholeHostRule = lazy.Regexp("^(Host\\([^)]*\\)|PathPrefix\\(`/`\\)|[\\s&|()])*$")
+
+// register adds a copy of an object's route. s is its backend, or nil if that has no pods.
+//
+// A blocked route must not leave its requests to a broader one. If it covers only part of a host, another
+// namespace may serve the rest, so its backend always denies them. Otherwise, the jobs of the broader
+// routes do.
+func (t *translator) register(r route, o *Object, s *service) {
+	if t.routeCounts[o.Ref]++; t.routeCounts[o.Ref] > maxRoutes {
+		t.root(o).ignore()
+		t.root(o).fail("its hosts and paths make more than %d routes: split it", maxRoutes)
+		return
+	}
+	hosts := r.hosts
+	if len(hosts) == 0 {
+		hosts = []string{"*"}
+	}
+	t.result.Endpoints[o.Ref] = appendNew(t.result.Endpoints[o.Ref], hosts)
+	r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+o.Ref.String()), t.routeCounts[o.Ref])
+	r.uses, r.blocked = append(slices.Clone(r.uses), o.Ref), r.blocked || s == nil
+	switch {
+	case r.invalid:
+	case s == nil || r.blocked && wholeHostRule().MatchString(r.rule):
+		t.unserved = append(t.unserved, &r)
+	default:
 		t.routes[s.ref.Name] = append(t.routes[s.ref.Name], &r)
 	}
 }
 
+func appendNew(list, more []string) []string {
+	for _, item := range more {
+		if !slices.Contains(list, item) {
+			list = append(list, item)
+		}
+	}
+	return list
+}
+
 // ingressRoutes registers a service for each port that routes lead to.
 func (b *jobBuilder) ingressRoutes() {
-	tags := map[int][]string{}
+	byPort, denied := map[int][]*route{}, map[*route]bool{}
 	for _, s := range b.services {
 		if len(b.routes[s.ref.Name]) == 0 || !slices.Contains(s.workloads, b.workload) {
 			continue
 		}
 		for _, r := range b.routes[s.ref.Name] {
-			for _, ref := range r.uses {
-				b.use(ref)
+			b.useRoute(r)
+			port := r.port.targetIn(b.workload)
+			if port == 0 {
+				continue
 			}
-			if port := r.port.targetIn(b.workload); port != 0 && (!r.blocked || b.isCovered(r)) {
-				tags[port] = append(tags[port], r.tags()...)
-				if r.host != "" && !slices.Contains(b.job.Hosts, r.host) {
-					b.job.Hosts = append(b.job.Hosts, r.host)
+			byPort[port], b.job.Hosts = append(byPort[port], r), appendNew(b.job.Hosts, r.hosts)
+			for _, other := range b.unserved {
+				if !denied[other] && !r.blocked && r.priority < other.priority && r.overlaps(other) {
+					if denied[other] = true; b.needsDenial(other) {
+						byPort[port] = append(byPort[port], other)
+					}
 				}
 			}
 		}
 	}
-	for _, port := range slices.Sorted(maps.Keys(tags)) {
+	for _, port := range slices.Sorted(maps.Keys(byPort)) {
 		service := b.group.Block("service").Put("name", dnsLabel(b.job.ID, 63)).Put("port", strconv.Itoa(port))
 		if b.usesHostNetwork() {
 			service.Put("address", hclblock.Reference("attr.unique.network.ip-address"))
 		}
-		service.Put("tags", tags[port])
+		var tags []string
+		for _, r := range byPort[port] {
+			tags = append(tags, r.tags()...)
+		}
+		service.Put("tags", tags)
 	}
 }
 
-// isCovered reports whether a route that is served may get the requests of a blocked one.
-func (t *translator) isCovered(blocked *route) bool {
-	for _, routes := range t.routes {
-		if slices.ContainsFunc(routes, func(r *route) bool {
-			return !r.blocked && (r.host == "" || blocked.host == "" || coversHost(r.host, blocked.host) || coversHost(blocked.host, r.host))
-		}) {
-			return true
+func (b *jobBuilder) useRoute(r *route) {
+	for _, ref := range r.uses {
+		b.use(ref)
+	}
+}
+
+// needsDenial reports whether an unserved route would get any request. It gets none if another route has
+// the same rule, and denying them could then hide that route.
+func (b *jobBuilder) needsDenial(unserved *route) bool {
+	b.useRoute(unserved)
+	needed := true
+	for _, routes := range b.routes {
+		for _, r := range routes {
+			if r.rule == unserved.rule && r.priority >= unserved.priority && r.overlaps(unserved) {
+				b.useRoute(r)
+				needed = false
+			}
 		}
 	}
-	return false
+	return needed
+}
+
+// overlaps reports whether two routes may match the same request.
+func (r *route) overlaps(other *route) bool {
+	entryPoints := func(r *route) []string { return strings.Fields(strings.ReplaceAll(r.options["entrypoints"], ",", " ")) }
+	mine, others := entryPoints(r), entryPoints(other)
+	if len(mine) > 0 && len(others) > 0 && !slices.ContainsFunc(mine, func(name string) bool { return slices.Contains(others, name) }) {
+		return false
+	}
+	if !strings.HasPrefix(r.prefix, other.prefix) && !strings.HasPrefix(other.prefix, r.prefix) {
+		return false
+	}
+	return r.anyHost || other.anyHost || slices.ContainsFunc(r.hosts, func(a string) bool {
+		return slices.ContainsFunc(other.hosts, func(b string) bool { return coversHost(a, b) || coversHost(b, a) })
+	})
 }
 
 // coversHost reports whether a host name, which can start with "*.", includes another.
 func coversHost(pattern, host string) bool {
+	pattern, host = strings.ToLower(pattern), strings.ToLower(host)
 	suffix, isWildcard := strings.CutPrefix(pattern, "*")
 	return pattern == host || isWildcard && strings.HasSuffix(host, suffix)
 }

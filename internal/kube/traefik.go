@@ -12,7 +12,17 @@ import (
 	"github.com/cluster/cluster/internal/manifest"
 )
 
-var ruleHost = lazy.Regexp("Host\\(`([^`]+)`")
+var hostMatcher = lazy.Regexp(`\bHost\(([^)]*)\)`)
+
+// setRule takes a rule in Traefik's syntax.
+func (r *route) setRule(rule string) {
+	matchers := hostMatcher().FindAllStringSubmatch(rule, -1)
+	for _, m := range matchers {
+		r.hosts = append(r.hosts, strings.FieldsFunc(m[1], func(c rune) bool { return strings.ContainsRune("`\"', \n", c) })...)
+	}
+	// With more alternatives than hosts, one of them may have no host.
+	r.rule, r.anyHost = rule, strings.Count(rule, "||") >= len(matchers) || strings.Contains(rule, "!Host")
+}
 
 func (t *translator) readIngressRoute(root field) {
 	spec := root.get("spec")
@@ -27,17 +37,15 @@ func (t *translator) readIngressRoute(root field) {
 	for _, f := range spec.get("routes").list() {
 		f.ignore("kind", "syntax", "observability")
 		r := base
-		r.rule = f.get("match").required()
+		r.setRule(f.get("match").required())
 		r.priority = traefikPriority(cmp.Or(f.get("priority").int(0), len(r.rule)))
-		if match := ruleHost().FindStringSubmatch(r.rule); match != nil {
-			r.host = match[1]
-		}
 		for _, m := range f.get("middlewares").list() {
 			t.addMiddlewareRef(&r, m, 0)
 		}
 		backends := slices.DeleteFunc(f.get("services").list(), func(b field) bool { return !t.isLocalService(b) })
 		if len(backends) == 0 {
 			f.warn("a route without a Service as its backend is left out")
+			t.register(r, root.object, nil)
 			continue
 		}
 		backend := heaviest(backends)

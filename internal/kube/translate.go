@@ -86,6 +86,7 @@ type translator struct {
 	redirected  map[string]bool     // see noteRedirects
 	reserved    map[Ref]bool        // the claims and PersistentVolumes that are explicitly bound
 	routeCounts map[Ref]int
+	unserved    []*route       // see register
 	regexpHosts map[string]Ref // see noteRegexpHosts
 	policies    []*policy
 	claims      map[string]*claim
