@@ -25,8 +25,13 @@ import (
 func kubeCreate(app *cli.App) *cli.Command {
 	command := func(kind kube.Kind, spec cli.Spec, read func(*cli.Context) (map[string][]byte, error)) *cli.Command {
 		spec.Args, spec.MinArgs, spec.MaxArgs = "NAME", 1, 1
-		spec.Flags = slices.Concat(spec.Flags, []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing object, and update the workloads that use it"}}, waitFlags())
+		spec.Flags = slices.Concat(spec.Flags, []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing object, and update the workloads that use it"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "print the manifest, with its values, and change nothing"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "with --dry-run, print in `FORMAT`: yaml, which is the default, or json"}}, waitFlags())
 		spec.Run = func(c *cli.Context) error {
+			if format := c.String("output"); format != "" && (format != "yaml" && format != "json" || !c.Bool("dry-run")) {
+				return errors.New("read flag --output: expected yaml or json, together with --dry-run")
+			}
 			data, err := read(c)
 			if err != nil {
 				return err
@@ -60,11 +65,17 @@ func dataFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "from-literal", KeepSpace: true, Usage: "add `KEY=VALUE` (repeatable)"},
 		&cli.StringSliceFlag{Name: "from-file", KeepSpace: true, Usage: "add the content of `[KEY=]FILE|DIR|-` (repeatable)"},
+		&cli.StringSliceFlag{Name: "from-env-file", KeepSpace: true, Usage: "add the KEY=VALUE lines of `FILE|-` (repeatable)"},
 	}
 }
 
 func readData(c *cli.Context) (map[string][]byte, error) {
 	data := map[string][]byte{}
+	for _, name := range c.StringSlice("from-env-file") {
+		if err := readEnvFile(c, name, data); err != nil {
+			return nil, err
+		}
+	}
 	for _, text := range c.StringSlice("from-literal") {
 		key, value, found := strings.Cut(text, "=")
 		if !found {
@@ -92,6 +103,27 @@ func readData(c *cli.Context) (map[string][]byte, error) {
 		}
 	}
 	return data, nil
+}
+
+// readEnvFile follows kubectl: quotes are part of a value, and a key alone takes its value from the environment.
+func readEnvFile(c *cli.Context, name string, data map[string][]byte) error {
+	content, err := readValue(c, name, "--from-env-file")
+	if len(content) > kube.MaxObjectSize {
+		return fmt.Errorf("read %s: it exceeds the limit of %d KB", name, kube.MaxObjectSize>>10)
+	}
+	for i, line := range strings.Split(strings.TrimPrefix(string(content), "\ufeff"), "\n") {
+		key, value, hasValue := strings.Cut(strings.TrimLeft(strings.TrimSuffix(line, "\r"), " \t"), "=")
+		switch {
+		case key == "" && !hasValue || strings.HasPrefix(key, "#"):
+		case key == "" || strings.ContainsAny(key, " \t"):
+			return fmt.Errorf("read %s:%d: expected KEY=VALUE, with no space in the key", name, i+1)
+		case hasValue:
+			data[key] = []byte(value)
+		default:
+			data[key] = []byte(c.App.Getenv(key))
+		}
+	}
+	return err
 }
 
 // readValue reads a file byte for byte. On a terminal, it asks for the value of "-".
@@ -138,15 +170,16 @@ func readRegistryLogin(c *cli.Context) (map[string][]byte, error) {
 }
 
 func createObject(c *cli.Context, ref kube.Ref, data map[string][]byte) error {
-	s, err := connect(c)
-	if err != nil {
-		return err
-	}
+	s := newSession(c)
 	namespace, err := s.namespace()
 	if err != nil {
 		return err
 	}
-	object := map[string]any{"apiVersion": "v1", "kind": ref.Kind, "metadata": map[string]string{"name": ref.Name}}
+	metadata := map[string]string{"name": ref.Name}
+	if c.IsSet("namespace") {
+		metadata["namespace"] = namespace
+	}
+	object := map[string]any{"apiVersion": "v1", "kind": ref.Kind, "metadata": metadata}
 	encoded, plain := map[string]string{}, map[string]string{}
 	for key, value := range data {
 		if ref.Kind == kube.ConfigMap && utf8.Valid(value) {
@@ -157,6 +190,12 @@ func createObject(c *cli.Context, ref kube.Ref, data map[string][]byte) error {
 	}
 	if object["data"] = encoded; ref.Kind == kube.ConfigMap {
 		object["data"], object["binaryData"] = plain, encoded
+	}
+	if c.Bool("dry-run") {
+		return s.printManifest(nodeOf(object), cmp.Or(c.String("output"), "yaml"))
+	}
+	if s.deployer.Client, err = c.Client(); err != nil {
+		return err
 	}
 	r := kubedeploy.Request{CreateNamespaces: true}
 	r.Objects, r.Problems = kube.Load([]manifest.Document{{Root: nodeOf(object)}}, namespace, true)

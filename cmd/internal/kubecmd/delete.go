@@ -142,6 +142,10 @@ func (s *session) checkFound(named []kube.Ref, pods []kubedeploy.Pod) error {
 			return errNotFound(ref, s.plan.Namespaces[0].Name)
 		}
 	}
+	if f, _ := s.filter(); len(found) == 0 && slices.Contains(f.kinds, kube.Claim) { // selections has reported an error
+		return cluster.Errorf(cluster.CodeNotFound, "no stored claim is selected, and labels do not select the claims of a StatefulSet: "+
+			"list those with `cluster kube get -n %s pvc`, and run `cluster kube delete -n %[1]s --volumes pvc NAME…`", s.plan.Namespaces[0].Name)
+	}
 	if len(found) == 0 {
 		return cluster.Errorf(cluster.CodeNotFound, "none of the selected objects exists: see `cluster kube get -A`")
 	}

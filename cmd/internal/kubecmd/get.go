@@ -7,11 +7,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/kube"
 	"github.com/cluster/cluster/internal/manifest"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,6 +28,8 @@ func kubeGet(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{projectFlag("list only the objects of the project `NAME`"), selectorFlag(), cli.JSONFlag(),
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "list the objects of all namespaces"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print in `FORMAT`: name, json, yaml, or wide, which is the default table"},
+			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "print the list again whenever it changes"},
+			&cli.BoolFlag{Name: "show-labels", Usage: "add a column with the labels"},
 			&cli.BoolFlag{Name: "no-headers", Usage: "do not print the names of the columns"}},
 		Run: runGet,
 	})
@@ -60,30 +66,57 @@ func runGet(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var items []item
-	for _, namespace := range namespaces {
-		found, err := s.items(namespace, f)
-		if err != nil {
-			return err
-		}
-		items = append(items, found...)
+	items, err := s.list(namespaces, f)
+	if err != nil {
+		return err
 	}
 	for _, ref := range f.refs {
 		if !slices.ContainsFunc(items, func(i item) bool { return i.Ref == ref }) {
 			return errNotFound(ref, s.Namespace(cluster.DefaultNamespace))
 		}
 	}
-	switch format {
-	case "json", "yaml":
-		return s.printManifests(items, len(f.refs) == 1 && len(items) == 1, format)
-	case "name":
-		for _, i := range items {
-			c.Out.Line("%s", i.Ref)
+	for {
+		switch format {
+		case "json", "yaml":
+			err = s.printManifests(items, len(f.refs) == 1 && len(items) == 1, format)
+		case "name":
+			for _, i := range items {
+				c.Out.Line("%s", i.Ref)
+			}
+		default:
+			s.printTables(items, len(namespaces) > 1 || c.Bool("all-namespaces"))
 		}
-	default:
-		s.printTables(items, len(namespaces) > 1 || c.Bool("all-namespaces"))
+		if err != nil || !c.Bool("watch") {
+			return err
+		}
+		for printed := items; slices.EqualFunc(items, printed, item.sameState); {
+			if !timeutil.Sleep(c.Ctx(), watchInterval) {
+				return c.Ctx().Err()
+			}
+			if items, err = s.list(namespaces, f); err != nil {
+				return err
+			}
+		}
+		c.Out.Line("%s", map[string]string{"yaml": "---"}[format])
 	}
-	return nil
+}
+
+const watchInterval = time.Second
+
+// sameState compares what a table shows, except for the age.
+func (i item) sameState(other item) bool {
+	return i.Ref == other.Ref && slices.EqualFunc(i.columns, other.columns, func(a, b [2]string) bool { return a == b || a[0] == "Age" })
+}
+
+func (s *session) list(namespaces []string, f filter) (all []item, _ error) {
+	for _, namespace := range namespaces {
+		found, err := s.items(namespace, f)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, found...)
+	}
+	return all, nil
 }
 
 func (s *session) listedNamespaces(all bool) (names []string, _ error) {
@@ -119,6 +152,13 @@ func (s *session) printTables(items []item, withNamespace bool) {
 			if withNamespace && kind != kube.Namespace {
 				columns = slices.Insert(columns, 0, [2]string{"Namespace", i.namespace})
 			}
+			if s.Bool("show-labels") {
+				var labels []string
+				for _, label := range i.root.All("metadata", "labels") {
+					labels = append(labels, label.Key+"="+label.Text)
+				}
+				columns = append(columns, [2]string{"Labels", termfmt.OrNone(strings.Join(labels, ","))})
+			}
 			var head, row []string
 			for _, column := range columns {
 				head, row = append(head, column[0]), append(row, column[1])
@@ -150,6 +190,10 @@ func (s *session) printManifests(items []item, single bool, format string) error
 	if root.Put("items", list); single {
 		root = list.Items[0]
 	}
+	return s.printManifest(root, format)
+}
+
+func (s *session) printManifest(root *manifest.Node, format string) error {
 	if format == "yaml" {
 		text, err := root.YAML()
 		if err == nil {

@@ -127,6 +127,7 @@ func (s *session) claimItems(namespace string, stored []*kube.Object, f filter) 
 		var labels map[string]string
 		if owner != nil {
 			name, labels = owner.Project, owner.Labels()
+			i.root.Get("metadata").Put("labels", nodeOf(map[string]any{"labels": labels}).Get("labels"))
 		}
 		if owner != nil && owner.Kind == kube.Claim {
 			i.root = owner.Root

@@ -26,7 +26,17 @@ import (
 // Command returns `cluster kube`.
 func Command(app *cli.App) *cli.Command {
 	return cli.ParentCommand(cli.KubeCommandName, "run Kubernetes manifests and rendered Helm charts",
-		kubeApply(app), kubeDiff(app), kubeGet(app), kubeLogs(app), kubeExec(app), kubeDelete(app), kubeCreate(app), kubeConvert(app))
+		kubeApply(app), kubeDiff(app), kubeGet(app), kubeLogs(app), kubeExec(app), kubeDelete(app), kubeCreate(app), kubeConvert(app),
+		replacedCommand(app, "describe", "`cluster job why NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"),
+		replacedCommand(app, "rollout", "`cluster kube apply` waits for a rollout; see also `cluster job status`, `cluster job restart` and `cluster job revert`"),
+		replacedCommand(app, "scale", "change replicas and apply the manifest, or run `cluster job scale NAME COUNT`", &cli.StringFlag{Name: "replicas", Usage: "no effect"}))
+}
+
+// replacedCommand returns a hidden command of kubectl that only says what to use instead.
+func replacedCommand(app *cli.App, name, instead string, flags ...cli.Flag) *cli.Command {
+	return newCommand(app, cli.Spec{Name: name, Hidden: true, Short: "not supported", Long: instead, Args: "[ARGUMENT…]", MaxArgs: -1,
+		Example: "cluster kube " + name, Flags: flags,
+		Run: func(*cli.Context) error { return fmt.Errorf("`cluster kube %s` is not supported: %s", name, instead) }})
 }
 
 // newCommand gives -namespace the short name that it has in kubectl.
