@@ -93,7 +93,7 @@ func (b *jobBuilder) checkReplicaVolume(c *claim, volume string) {
 			name, cluster.ShellWord(volume), b.namespaceFlag())
 	case prepared != Ref{}:
 		f.report(Missing, "a claim template cannot bind to %s: register the data as the volumes '%s[0]', '%[2]s[1]' and so on with `cluster volume register`, "+
-			"or remove the PersistentVolume to start without data", prepared, source)
+			"or remove it and its references to start without data", prepared, source)
 	default:
 		b.checkClaim(f, c, volume)
 	}
