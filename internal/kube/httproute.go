@@ -18,7 +18,13 @@ func (t *translator) readHTTPRoute(root field) {
 	secure := len(parents) > 0 // it is attached only to HTTPS listeners
 	for _, parent := range parents {
 		secure = secure && (secureListener().MatchString(parent.node.Str("sectionName")) || parent.node.Str("port") == "443")
-		warnIfInternal(parent, parent.node.Str("name"))
+		warnIfInternal(parent, parent.node.Str("name")+" "+parent.node.Str("sectionName"))
+	}
+	var base route
+	for _, a := range root.get("metadata", "annotations").entries() {
+		if isProtective(a.key()) && a.isSet() {
+			base.lacksProtection(a, "this annotation is not supported: "+protectionAdvice)
+		}
 	}
 	var hosts []string
 	for _, f := range spec.get("hostnames").list() {
@@ -42,7 +48,7 @@ func (t *translator) readHTTPRoute(root field) {
 			matches = []field{rule.get("matches")}
 		}
 		for _, m := range matches[:min(len(matches), maxRoutes+1)] {
-			var r route
+			r := base
 			path, typ, more := readHTTPMatch(m, &r)
 			if backend.exists() {
 				for _, filter := range slices.Concat(rule.get("filters").list(), backend.get("filters").list()) {

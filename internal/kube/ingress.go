@@ -18,15 +18,11 @@ type ingressOptions struct {
 	priority  int // 0 if it has none
 }
 
-// otherController matches the classes of the controllers that ignore ingress-nginx's annotations.
-var otherController = lazy.Regexp(`traefik|haproxy|kong|apisix|contour|istio|cilium|tailscale|^(alb|gce)`)
+// foreignClass matches the classes of the controllers that ignore ingress-nginx's annotations.
+var foreignClass = lazy.Regexp(`traefik|haproxy|kong|apisix|contour|istio|cilium|tailscale|^(alb|gce)`)
 
 func (o ingressOptions) mayBeNginx() bool {
-	return strings.Contains(o.class, "nginx") || !otherController().MatchString(o.class)
-}
-
-func (o ingressOptions) isTraefik() bool {
-	return !o.mayBeNginx() && strings.Contains(o.class, "traefik")
+	return strings.Contains(o.class, "nginx") || !foreignClass().MatchString(o.class)
 }
 
 // rewrites follows ingress-nginx, where a rewrite of / to / keeps each path.
@@ -125,7 +121,7 @@ func (t *translator) pathRoutes(o ingressOptions, r route, host string, p field)
 		typ = exactPath
 	case isGlob: // as cloud load balancers take it
 		paths[0], typ = prefix+"/", segmentPrefix
-	case pathType == "Prefix" && !o.isTraefik():
+	case pathType == "Prefix" && r.controller != traefikIngress:
 		typ = segmentPrefix
 	}
 	for _, path := range paths {
@@ -137,7 +133,21 @@ func (t *translator) pathRoutes(o ingressOptions, r route, host string, p field)
 }
 
 // protectiveAnnotation matches the names of annotations that can restrict access to a route.
-var protectiveAnnotation = lazy.Regexp(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugins|tls\.options|^limit-|satisfy`)
+var protectiveAnnotation = lazy.Regexp(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugin|tls\.options|^limit-|^http-(allow|block)|satisfy`)
+
+// controllerAnnotation matches the keys of the annotations that ingress controllers read.
+var controllerAnnotation = lazy.Regexp(`^([^/]*(ingress|router|apisix)[^/]*|nginx\.(org|com)|haproxy\.org|konghq\.com)/`)
+
+const (
+	traefikPrefix    = "traefik.ingress.kubernetes.io/"
+	protectionAdvice = "use a Traefik Middleware with forwardAuth or ipAllowList, or the application's own login"
+)
+
+// isProtective reports whether an annotation of a Service or an HTTPRoute can restrict access to a route.
+func isProtective(key string) bool {
+	_, name, _ := strings.Cut(key, "/")
+	return controllerAnnotation().MatchString(key) && protectiveAnnotation().MatchString(name)
+}
 
 // harmlessAnnotations ask for what the ingress does anyway: it has no limits on bodies, buffers nothing
 // and supports WebSocket.
@@ -147,11 +157,21 @@ var harmlessAnnotations = lazy.Regexp(`^(proxy-(body-size|buffering|request-buff
 var backendSchemes = map[string]string{"HTTP": "", "AUTO_HTTP": "", "HTTPS": "https", "GRPCS": "https", "GRPC": "h2c"}
 
 func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOptions) {
-	o.class = ingressClass(root)
+	if o.class = ingressClass(root); o.class == "" {
+		r.controller = defaultController
+	} else if !o.mayBeNginx() && strings.Contains(o.class, "traefik") {
+		r.controller = traefikIngress
+	}
 	for _, a := range root.get("metadata", "annotations").entries() {
 		prefix, name, _ := strings.Cut(a.key(), "/")
-		if !strings.Contains(prefix, "ingress") && !strings.Contains(prefix, "router") && !slices.Contains([]string{"nginx.org", "nginx.com", "haproxy.org", "konghq.com"}, prefix) {
+		if a.key() == "kubernetes.io/ingress.allow-http" {
+			r.tls = r.tls || !a.boolOr(true)
+		}
+		if !controllerAnnotation().MatchString(a.key()) {
 			continue
+		}
+		if o.class == "" && strings.HasPrefix(a.key(), traefikPrefix) {
+			r.controller = traefikIngress
 		}
 		switch value := a.str(); {
 		case prefix == "nginx.ingress.kubernetes.io" && !o.mayBeNginx() && slices.Contains([]string{"rewrite-target", "use-regex", "backend-protocol"}, name):
@@ -165,7 +185,7 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 			a.warn("traffic is not split, so this Ingress is left out: remove it when you promote the canary")
 		case name == "use-regex":
 			o.useRegexp = a.bool()
-		case name == "force-ssl-redirect" || name == "router.tls":
+		case name == "force-ssl-redirect" || name == "http-to-https" || name == "router.tls":
 			r.tls = r.tls || a.bool()
 		case name == "router.tls.certresolver":
 			r.tls = true
@@ -192,7 +212,7 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 		case harmlessAnnotations().MatchString(name):
 		case protectiveAnnotation().MatchString(name) || name == "scheme" && value == "internal" || name == "ssl-passthrough":
 			if a.isSet() {
-				r.lacksProtection(a, "this annotation is not supported: use a Traefik Middleware with forwardAuth or ipAllowList, or the application's own login")
+				r.lacksProtection(a, "this annotation is not supported: "+protectionAdvice)
 			}
 		default:
 			a.noEffect("the ingress does not know this annotation: use a Traefik Middleware instead")

@@ -225,3 +225,34 @@ func TestLeftOutRoutesAreDenied(t *testing.T) {
 		{name: "the same rule is served", manifests: obj(HTTPRoute, "r", "spec: {hostnames: [a.test], rules: [{}]}") + ingressTo("all", "", "Prefix", "/") + root, want: want("warning …not served", "!0.0.0.0/32")},
 	})
 }
+
+func TestRouteOptions(t *testing.T) {
+	pods := web("", "")
+	ingress := ingressTo("i", "a.test", "Prefix", "/")
+	traefik := withSpec(ingress, "ingressClassName: traefik")
+	httpsService := strings.Replace(webService, "name: http", "name: https-web", 1) + pods
+	httpRoute := obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: 80}]}]}") + webService + pods
+	forwardAuth := func(address string) string {
+		return ingressRouteTo("r", "Host(`a.test`)", "middlewares: [{name: m}]") + obj(Middleware, "m", "spec: {forwardAuth: {address: '"+address+"'}}") + webService + pods
+	}
+	play(t, []scenario{
+		{name: "Traefik's Ingress to an HTTPS port", manifests: traefik + httpsService, want: want("scheme=https")},
+		{name: "IngressRoute to an HTTPS port", manifests: ingressRouteTo("r", "Host(`a.test`)", "") + httpsService, want: want("scheme=https")},
+		{name: "nginx's Ingress to an HTTPS port", manifests: withSpec(ingress, "ingressClassName: nginx") + httpsService, want: want("!scheme=")},
+		{name: "Traefik's annotation implies its class", manifests: annotated(ingress, "traefik.ingress.kubernetes.io/router.tls: 'true'") + httpsService, want: want("scheme=https")},
+		{name: "no class and an HTTPS port", manifests: ingress + httpsService, want: want("warning …plain HTTP", "!scheme=")},
+		{name: "Traefik's annotations of a Service", manifests: ingress + annotated(webService, "traefik.ingress.kubernetes.io/service.serversscheme: h2c, traefik.ingress.kubernetes.io/service.sticky.cookie.name: c") + pods,
+			want: want("scheme=h2c", "loadbalancer.sticky.cookie.name=c")},
+		{name: "a route does not inherit another's scheme", manifests: annotated(ingressTo("g", "b.test", "Prefix", "/"), "nginx.ingress.kubernetes.io/backend-protocol: GRPC") + ingress + webService + pods,
+			want: want("scheme=h2c…scheme=http\"")},
+		{name: "forwardAuth to another namespace", manifests: forwardAuth("http://authelia.auth:9091/"), cluster: Cluster{NamespaceLabels: map[string]map[string]string{"auth": nil}},
+			want: want("unprotected …calls a Service")},
+		{name: "forwardAuth to an unknown namespace", manifests: forwardAuth("http://authelia.auth:9091/"), want: want("warning …status 503", "forwardauth.address")},
+		{name: "forwardAuth to a host", manifests: forwardAuth("https://auth.example.org/"), want: want("forwardauth.address")},
+		{name: "APISIX", manifests: annotated(ingress, "k8s.apisix.apache.org/allowlist-source-range: 10.0.0.0/8") + webService + pods, want: want("sourcerange=10.0.0.0/8")},
+		{name: "no HTTP", manifests: annotated(ingress, "kubernetes.io/ingress.allow-http: 'false'") + webService + pods, want: want("tls=true")},
+		{name: "plugin of an HTTPRoute", manifests: annotated(httpRoute, "konghq.com/plugins: key-auth"), want: want("unprotected …left out", "!traefik")},
+		{name: "plugin of a Service", manifests: ingress + annotated(webService, "konghq.com/plugins: key-auth") + pods, want: want("unprotected …konghq.com/plugins", "!traefik")},
+		{name: "internal listener", manifests: strings.Replace(httpRoute, "{name: g}", "{name: g, sectionName: internal}", 1), want: want("warning …any client that reaches it")},
+	})
+}

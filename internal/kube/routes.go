@@ -26,8 +26,10 @@ type route struct {
 	priority int
 	tls      bool
 	scheme   string
-	options  map[string]string // of the router
-	balancer map[string]string // options of its load balancer
+	// controller decides about the scheme if it is "".
+	controller controller
+	options    map[string]string // of the router
+	balancer   map[string]string // options of its load balancer
 
 	middlewares []middleware
 	// blocked means that the route lacks a protection or a backend, so its requests must be denied.
@@ -36,6 +38,16 @@ type route struct {
 
 	port servicePort
 }
+
+// controller is what would serve a route in Kubernetes.
+type controller uint8
+
+const (
+	otherController   controller = iota
+	defaultController            // of an Ingress without a class
+	traefikIngress
+	traefikCRD
+)
 
 // middleware has the options of a middleware, such as stripprefix.prefixes.
 type middleware map[string]string
@@ -169,11 +181,40 @@ func (t *translator) addRoute(r route, name, port field) {
 			name.warn("%s selects %d workloads, but the ingress sends a route's traffic only to the oldest: narrow its selector", s.ref, len(s.workloads))
 		}
 		r.port = s.ports[i]
-		r.scheme = cmp.Or(r.scheme, map[string]string{"https": "https", "kubernetes.io/h2c": "h2c", "grpc": "h2c"}[r.port.appProtocol])
+		r.readBackend(name, t.objects[s.ref])
 		t.register(r, name.object, s)
 		return
 	}
 	t.register(r, name.object, nil)
+}
+
+// readBackend takes the settings that the route's Service and port have. Problems are reported at f.
+func (r *route) readBackend(f field, service *Object) {
+	annotations := service.Root.Strings("metadata", "annotations")
+	balancer := map[string]string{}
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		value := annotations[key]
+		option, isTraefik := strings.CutPrefix(key, traefikPrefix+"service.")
+		switch {
+		case isProtective(key) && value != "" && value != "false":
+			r.lacksProtection(f, "the annotation %.100s of %s is not supported: "+protectionAdvice, key, service.Ref)
+		case !isTraefik || r.controller != traefikIngress && r.controller != defaultController:
+		case option == "serversscheme":
+			r.scheme = value
+		case option == "passhostheader" || strings.HasPrefix(option, "sticky."):
+			balancer["loadbalancer."+option] = value
+		}
+	}
+	maps.Copy(balancer, r.balancer)
+	r.balancer = balancer
+	r.scheme = cmp.Or(r.scheme, map[string]string{"https": "https", "kubernetes.io/h2c": "h2c", "grpc": "h2c"}[r.port.appProtocol])
+	switch {
+	case r.scheme != "" || r.port.port != 443 && !strings.HasPrefix(r.port.name, "https"):
+	case r.controller == traefikIngress || r.controller == traefikCRD:
+		r.scheme = "https"
+	case r.controller == defaultController && r.port.appProtocol == "":
+		f.warn("port %d gets plain HTTP, although it looks like an HTTPS port: set its appProtocol to https or http", r.port.port)
+	}
 }
 
 // wholeHostRule matches the rules that select only by host.
@@ -244,8 +285,9 @@ func (b *jobBuilder) ingressRoutes() {
 			service.Put("address", hclblock.Reference("attr.unique.network.ip-address"))
 		}
 		var tags []string
+		explicit := slices.ContainsFunc(byPort[port], func(r *route) bool { return r.scheme != "" || len(r.balancer) > 0 })
 		for _, r := range byPort[port] {
-			tags = append(tags, r.tags()...)
+			tags = append(tags, r.tags(explicit)...)
 		}
 		service.Put("tags", tags)
 	}
@@ -298,8 +340,9 @@ func coversHost(pattern, host string) bool {
 // denyAll admits only an address that no client has.
 var denyAll = middleware{"ipallowlist.sourcerange": "0.0.0.0/32"}
 
-// tags makes a blocked route deny all requests.
-func (r route) tags() (all []string) {
+// tags makes a blocked route deny all requests. With ownBalancer, the route defines its load balancer. A
+// router that names none would take that of another route to the same port.
+func (r route) tags(ownBalancer bool) (all []string) {
 	if r.blocked {
 		r.middlewares = []middleware{denyAll}
 	}
@@ -320,10 +363,10 @@ func (r route) tags() (all []string) {
 	if r.tls {
 		router["tls"] = "true"
 	}
-	if r.scheme != "" || len(r.balancer) > 0 {
+	if ownBalancer {
 		router["service"] = r.name
 		add("services", r.name, r.balancer)
-		add("services", r.name, map[string]string{"loadbalancer.server.scheme": r.scheme})
+		add("services", r.name, map[string]string{"loadbalancer.server.scheme": cmp.Or(r.scheme, "http")})
 	}
 	add("routers", r.name, router)
 	return all

@@ -4,6 +4,7 @@ package kube
 
 import (
 	"cmp"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -28,7 +29,7 @@ func (t *translator) readIngressRoute(root field) {
 	spec := root.get("spec")
 	warnIfInternal(spec.get("ingressClassName"), ingressClass(root))
 	tls := spec.get("tls")
-	base := route{tls: tls.exists(), options: map[string]string{"entrypoints": strings.Join(spec.get("entryPoints").strs(), ",")}}
+	base := route{controller: traefikCRD, tls: tls.exists(), options: map[string]string{"entrypoints": strings.Join(spec.get("entryPoints").strs(), ",")}}
 	tls.ignore("certResolver", "domains", "store")
 	warnOfCertificate(tls.get("secretName"))
 	if options := tls.get("options"); options.isSet() {
@@ -50,9 +51,7 @@ func (t *translator) readIngressRoute(root field) {
 		}
 		backend := heaviest(backends)
 		backend.ignore("nativeLB", "serversTransport", "responseForwarding", "strategy")
-		if r.scheme = backend.get("scheme").str(); r.scheme == "" && slices.Contains([]string{"443", "https"}, backend.get("port").str()) {
-			r.scheme = "https"
-		}
+		r.scheme = backend.get("scheme").str()
 		r.balancer = map[string]string{}
 		flatten(backend.get("passHostHeader"), "loadbalancer.passhostheader", r.balancer)
 		flatten(backend.get("sticky"), "loadbalancer.sticky", r.balancer)
@@ -123,9 +122,14 @@ func (t *translator) addMiddleware(r *route, f field, name string, depth int) {
 		case "plugin":
 			r.lacksProtection(f, "%s is a plugin, which is not supported: use forwardAuth or ipAllowList", ref)
 		case "forwardauth":
-			if isPodNetworkURL(spec.node.Str("address")) {
-				r.lacksProtection(f, "%s calls a Service, which the ingress cannot resolve: use the host name of a route to that Service", ref)
+			const advice = "use the host name of a route to that Service"
+			host := hostOf(spec.node.Str("address"))
+			if t.isPodNetworkHost(host) {
+				r.lacksProtection(f, "%s calls a Service, which the ingress cannot resolve: "+advice, ref)
 				continue
+			}
+			if _, err := netip.ParseAddr(host); err != nil && strings.Count(host, ".") == 1 {
+				f.warn("if %.100s in %s is SERVICE.NAMESPACE, the ingress cannot resolve it, and requests get status 503: "+advice, host, ref)
 			}
 			fallthrough
 		default:
@@ -136,11 +140,18 @@ func (t *translator) addMiddleware(r *route, f field, name string, depth int) {
 	}
 }
 
-func isPodNetworkURL(address string) bool {
+func hostOf(address string) string {
 	u, err := url.Parse(address)
 	if err != nil {
-		return false
+		return ""
 	}
-	host := strings.TrimSuffix(u.Hostname(), ".")
-	return !strings.ContainsAny(host, ".:") && host != "localhost" || strings.HasSuffix(host, ".svc") || strings.HasSuffix(host, "."+clusterDomain)
+	return strings.TrimSuffix(u.Hostname(), ".")
+}
+
+// isPodNetworkHost reports whether only pods can resolve a host name.
+func (t *translator) isPodNetworkHost(host string) bool {
+	_, parent, _ := strings.Cut(host, ".")
+	_, isNamespace := t.Cluster.NamespaceLabels[parent]
+	return !strings.ContainsAny(host, ".:") && host != "localhost" && host != "" || isNamespace || parent == t.Namespace ||
+		strings.HasSuffix(host, ".svc") || strings.HasSuffix(host, "."+clusterDomain)
 }
