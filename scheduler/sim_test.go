@@ -404,8 +404,10 @@ func (c *clusterSim) apply(plan *Plan) {
 	c.index++
 	for _, s := range plan.Stops {
 		c.edit(s.ID, func(a *cluster.Allocation) {
-			a.DesiredStatus, a.Rare.DesiredDescription, a.AllocModifyIndex = cluster.DesiredStop, s.Description, c.index
-			a.Rare.DesiredTransition = s.Transition
+			if !a.ServerTerminal() { // as in the state store, the first reason stays
+				a.Rare.DesiredDescription, a.Rare.DesiredTransition = s.Description, s.Transition
+			}
+			a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredStop, c.index
 			if s.Lost {
 				a.ClientStatus = cluster.ClientLost
 			}
