@@ -24,6 +24,9 @@ func (p *planner) chooseReplicaNodes(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
+			for _, name := range volumes { // another job that mounts it has chosen its node
+				node = cmp.Or(node, p.newVolumes[name])
+			}
 			used = append(used, node)
 		}
 		for i, volumes := range j.ReplicaVolumes {
