@@ -101,3 +101,42 @@ func TestExpansionIsLimited(t *testing.T) {
 	entries := "{name: A, value: xx}," + strings.Repeat("{name: A, value: '$(A)$(A)'},", 40)
 	scenario{manifests: web("", "env: ["+entries+"]"), want: want("invalid …exceeds 128 KB")}.check(t)
 }
+
+func TestLessCommonContainerSettings(t *testing.T) {
+	fieldRef := func(name, path string) string {
+		return "{name: " + name + `, valueFrom: {fieldRef: {fieldPath: "` + path + `"}}},`
+	}
+	login := func(registry string) string {
+		return obj(Secret, "pull", `stringData: {.dockerconfigjson: '{"auths":{"`+registry+`":{"username":"a","password":"hunter2"}}}'}`)
+	}
+	pulled := func(image string) string {
+		return strings.Replace(web("imagePullSecrets: [{name: pull}],", ""), "app:1", image, 1)
+	}
+	play(t, []scenario{
+		{name: "pod fields", manifests: workloadWith(StatefulSet, "db", "", "", "env: ["+fieldRef("A", "metadata.namespace")+fieldRef("B", "spec.nodeName")+fieldRef("C", "status.hostIP")+
+			fieldRef("D", "metadata.labels['app']")+fieldRef("E", "metadata.labels['apps.kubernetes.io/pod-index']")+fieldRef("F", "spec.serviceAccountName")+"]"),
+			want: want(`A = "default" B = "${node.unique.name}" C = "${attr.unique.network.ip-address}" D = "db" E = "${NOMAD_ALLOC_INDEX}" F = "default"`)},
+		{name: "unknown pod field", manifests: web("", "env: ["+fieldRef("A", "status.phase")+"]"), want: want("invalid …unknown field")},
+		{name: "ConfigMap value", manifests: obj(ConfigMap, "c", "data: {k: v}") + web("", "env: [{name: A, valueFrom: {configMapKeyRef: {name: c, key: k}}}]"), want: want(`A = "v"`, "!item")},
+		{name: "binary value", manifests: obj(Secret, "s", "data: {k: AAE=}") + web("", "envFrom: [{secretRef: {name: s}}]"), want: want("invalid …is binary")},
+		{name: "nested stringData", manifests: obj(Secret, "s", "stringData: {k: {a: hunter1}}"), want: want("invalid …expected a single value")},
+		{name: "private registry", manifests: login("registry:5000") + pulled("registry:5000/app:1"), want: want("auth {", "!force_pull")},
+		{name: "latest is always pulled", manifests: login("docker.io") + pulled("ada/app:latest"), want: want("force_pull = true")},
+		{name: "no tag is always pulled", manifests: login("localhost") + pulled("localhost/app"), want: want("force_pull = true")},
+		{name: "missing pull secret", manifests: pulled("app:1"), want: want("warning …`cluster kube create secret docker-registry pull")},
+		{name: "request above the limit", manifests: web("", "resources: {requests: {memory: 2Gi}, limits: {memory: 1Gi}}"), want: want("invalid …exceeds the limit")},
+		{name: "GPU", manifests: web("", "resources: {limits: {nvidia.com/gpu: 2}}"), want: want(`device "nvidia/gpu" { count = 2 }`)},
+		{name: "disk request", manifests: web("", "resources: {requests: {ephemeral-storage: 1Gi}}"), want: want("ephemeral_disk { size = 1324 }")},
+		{name: "HTTPS and gRPC probes", manifests: web("", "readinessProbe: {httpGet: {port: 443, scheme: HTTPS, httpHeaders: [{name: Host, value: a}]}, successThreshold: 2}, livenessProbe: {grpc: {port: 9, service: s}}"),
+			want: want(`protocol = "https" header = { Host = ["a"] }…success_threshold = 2`, `type = "grpc" port = 9 grpc_service = "s"`)},
+		{name: "a hook does not expand variables", manifests: web("", "env: [{name: A, value: a}], lifecycle: {preStop: {exec: {command: [echo, '$(A)']}}}"), want: want(`pre_stop { command = "echo" args = ["$(A)"] }`)},
+		{name: "profiles", manifests: web("securityContext: {seccompProfile: {type: Unconfined}, sysctls: [{name: net.core.somaxconn, value: '9'}]},", "securityContext: {appArmorProfile: {type: Localhost, localhostProfile: strict}}"),
+			want: want(`security_opt = ["seccomp=unconfined", "apparmor=strict"]`, `"net.core.somaxconn" = "9"`)},
+		{name: "seccomp profile on the node", manifests: web("", "securityContext: {seccompProfile: {type: Localhost, localhostProfile: a.json}}"), want: want("unprotected …seccompProfile")},
+		{name: "user namespace", manifests: web("hostUsers: false,", ""), want: want("unprotected …hostUsers")},
+		{name: "non-root user 0", manifests: web("securityContext: {runAsNonRoot: true},", "securityContext: {runAsUser: 0}"), want: want("invalid …contradicts")},
+		{name: "own DNS servers", manifests: web("dnsPolicy: None, dnsConfig: {nameservers: [192.0.2.1], options: [{name: ndots, value: '1'}, {name: edns0}]}, hostAliases: [{ip: 192.0.2.2, hostnames: [a]}],", ""),
+			want: want(`options = ["ndots:1", "edns0"] servers = ["192.0.2.1"]`, `extra_hosts = ["a:192.0.2.2"]`)},
+		{name: "further DNS servers", manifests: web("dnsConfig: {nameservers: [192.0.2.1]},", ""), want: want("warning …set dnsPolicy to None", "!servers =")},
+	})
+}

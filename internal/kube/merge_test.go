@@ -82,6 +82,13 @@ func TestProjects(t *testing.T) {
 	h.expect(c, MergeOptions{Project: "shop", OwnProject: true}, `configmap/c unchanged; it belongs to project "blog": pass -p blog, rename the object, or use another namespace`)
 }
 
+func TestPruningKeepsNamespacesAndKeptObjects(t *testing.T) {
+	kept := strings.Replace(obj(ConfigMap, "kept", ""), "{name: kept}", "{name: kept, annotations: {helm.sh/resource-policy: keep}}", 1)
+	h := &history{T: t}
+	h.apply(obj(Namespace, "default", "")+kept+obj(ConfigMap, "a", ""), MergeOptions{})
+	h.expect(obj(ConfigMap, "b", ""), MergeOptions{Prune: true}, "configmap/a pruned; configmap/b created")
+}
+
 func TestJobIDsAreStable(t *testing.T) {
 	h := &history{T: t}
 	h.apply(workloadWith(StatefulSet, "web", "", "", ""), MergeOptions{})

@@ -256,3 +256,31 @@ func TestRouteOptions(t *testing.T) {
 		{name: "internal listener", manifests: strings.Replace(httpRoute, "{name: g}", "{name: g, sectionName: internal}", 1), want: want("warning …any client that reaches it")},
 	})
 }
+
+func TestLessCommonRouteSettings(t *testing.T) {
+	backend := webService + web("", "")
+	ingress := func(annotations, tls string) string {
+		return strings.Replace(obj(Ingress, "i", "spec: {tls: ["+tls+"], rules: [{host: a.example.org, http: {paths: [{backend: {service: {name: web, port: {number: 80}}}}]}}]}"),
+			"{name: i}", "{name: i, annotations: {"+annotations+"}}", 1) + backend
+	}
+	rule := func(fields string) string {
+		return obj(HTTPRoute, "r", "spec: {rules: [{backendRefs: [{name: web, port: 80}], "+fields+"}]}") + backend
+	}
+	allowlist := obj(Middleware, "office", "spec: {ipAllowList: {sourceRange: [10.0.0.0/8, 192.0.2.1]}}")
+	play(t, []scenario{
+		{name: "TLS for all hosts", manifests: ingress("", "{}"), want: want("tls=true")},
+		{name: "TLS for another host", manifests: ingress("", "{hosts: [b.example.org]}"), want: want("!tls=true")},
+		{name: "sticky cookie", manifests: ingress("nginx.ingress.kubernetes.io/affinity: cookie", ""), want: want("sticky.cookie=true")},
+		{name: "other affinity", manifests: ingress("nginx.ingress.kubernetes.io/affinity: ip", ""), want: want("warning …affinity: has no effect", "!sticky")},
+		{name: "Middleware of an Ingress", manifests: allowlist + ingress("traefik.ingress.kubernetes.io/router.middlewares: default-office@kubernetescrd", ""), want: want("ipallowlist.sourcerange=10.0.0.0/8,192.0.2.1")},
+		{name: "Middleware of an HTTPRoute", manifests: allowlist + rule("filters: [{type: ExtensionRef, extensionRef: {kind: Middleware, name: office}}]"), want: want("ipallowlist.sourcerange=10.0.0.0/8")},
+		{name: "plugin", manifests: obj(Middleware, "m", "spec: {plugin: {a: {}}}") + ingress("traefik.ingress.kubernetes.io/router.middlewares: m", ""), want: want("unprotected …is a plugin", "!traefik.http")},
+		{name: "headers", manifests: rule("filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: a}], remove: [X-B]}}]"),
+			want: want("customrequestheaders.X-A=a", `customrequestheaders.X-B="`)},
+		{name: "whole path", manifests: rule("matches: [{path: {type: RegularExpression, value: '/a|/b'}}], filters: [{type: URLRewrite, urlRewrite: {path: {replaceFullPath: /c}}}]"),
+			want: want("PathRegexp(`^(?:/a|/b)$`)", "replacepath.path=/c")},
+		{name: "weights", manifests: obj(HTTPRoute, "r", "spec: {rules: [{backendRefs: [{name: old, port: 80}, {name: web, port: 80, weight: 9}]}]}") + backend,
+			want: want("warning …backendRefs[0]: has no effect", `service { name = "web"`)},
+		{name: "host network", manifests: strings.Replace(ingress("", ""), "spec: { containers", "spec: {hostNetwork: true, containers", 1), want: want("warning …only routes", `address = "${attr.unique.network.ip-address}"`)},
+	})
+}

@@ -23,7 +23,7 @@ func TestFileVolumes(t *testing.T) {
 			want: want(`data = "xxx`, "item file_configmap_c.small", "!item file_configmap_c.big")},
 		{name: "items select keys", manifests: config + mounting("configMap: {name: c, items: [{key: b, path: d/e}]}", ""), want: want("local/volumes/v/d/e", "!a.conf")},
 		{name: "an item cannot leave the volume", manifests: config + mounting("configMap: {name: c, items: [{key: b, path: ../e}]}", ""), want: want("invalid …relative path")},
-		{name: "empty ConfigMap", manifests: obj(ConfigMap, "c", "") + mounting("configMap: {name: c}", ""), want: want(`source = "${NOMAD_TASK_DIR}/empty" target = "/v"`, "!template")},
+		{name: "empty ConfigMap", manifests: obj(ConfigMap, "c", "") + mounting("configMap: {name: c}", ""), want: want(`source = "${NOMAD_TASK_DIR}/empty" target = "/v"`, "!template {")},
 		{name: "projection", manifests: config + obj(Secret, "s", "stringData: {k: hunter2}") +
 			mounting("projected: {sources: [{secret: {name: s}}, {configMap: {name: c}}, {downwardAPI: {items: [{path: pod, fieldRef: {fieldPath: metadata.name}}]}}]}", ""),
 			want: want(`source = "secrets/volumes/v"`, "secrets/volumes/v/a.conf", "item file_s.k=hunter2 live=true", `env \"NOMAD_SHORT_ALLOC_ID\"`)},
@@ -110,5 +110,45 @@ func TestClaimTemplates(t *testing.T) {
 	namespaces, _ := Load(read(t, strings.Replace(db("storageClassName: a"), "{name: db}", "{name: db, namespace: shop}", 1)+volume("storageClassName: a")), "default", false)
 	if len(namespaces["shop"]) != 2 {
 		t.Error("the PersistentVolume is not in the namespace of the StatefulSet")
+	}
+}
+
+func TestLessCommonVolumes(t *testing.T) {
+	mounted := func(pod, volume, mount string) string {
+		return web(pod+"volumes: [{name: v, "+volume+"}],", "volumeMounts: [{name: v, mountPath: /v, "+mount+"}], env: [{name: A, value: a}]")
+	}
+	const claimed = "persistentVolumeClaim: {claimName: data}"
+	play(t, []scenario{
+		{name: "NFS", manifests: mounted("", "nfs: {server: nas, path: /media, readOnly: true}", ""), want: want("read_only = true", "nfs://nas/media")},
+		{name: "NFS through CSI", manifests: obj(PersistentVolume, "pv", "spec: {csi: {driver: nfs.csi.k8s.io, volumeAttributes: {server: nas, share: /a, subDir: b}}}") +
+			obj(Claim, "data", "spec: {volumeName: pv}") + mounted("", claimed, ""), want: want("volume data …nfs://nas/a/b")},
+		{name: "other access mode", manifests: obj(PersistentVolume, "pv", "spec: {accessModes: [ReadOnlyMany], nfs: {server: nas, path: /a}}") +
+			obj(Claim, "data", "spec: {accessModes: [ReadWriteOnce]}") + mounted("", claimed, ""), want: want("volume data", "!nfs://")},
+		{name: "unsupported type", manifests: mounted("", "iscsi: {lun: 0}", ""), want: want("missing …`cluster volume create -name web-v`")},
+		{name: "one writer", manifests: obj(Claim, "data", "spec: {accessModes: [ReadWriteOncePod]}") + mounted("securityContext: {fsGroup: 7, fsGroupChangePolicy: OnRootMismatch},", claimed, "subPathExpr: '$(A)/b'"),
+			want: want(`access_mode = "single-node-single-writer" fs_group = 7 fs_group_change = "on_root_mismatch"`, `subpath = "a/b"`)},
+		{name: "block volume", manifests: obj(Claim, "data", "spec: {volumeMode: Block}"), want: want("invalid …block volumes")},
+		{name: "relative host path", manifests: mounted("", "hostPath: {path: ../a}", ""), want: want("invalid …absolute path")},
+		{name: "API token", manifests: mounted("", "projected: {sources: [{serviceAccountToken: {path: t}}]}", ""), want: want("warning …no Kubernetes API", "!template {")},
+	})
+}
+
+func TestObjectsWithData(t *testing.T) {
+	objects, _ := load(t, obj(Claim, "data", "")+workloadWith(StatefulSet, "db", "volumeClaimTemplates: [{metadata: {name: d}}],", "", "")+web("", ""))
+	for _, o := range objects {
+		if o.HasData() != (o.Kind != Deployment) || o.HasVolume("data") != (o.Kind == Claim) || o.HasVolume("d-db[1]") != (o.Kind == StatefulSet) || o.HasVolume("d-db2[1]") {
+			t.Errorf("%s has the wrong volumes", o.Ref)
+		}
+	}
+}
+
+func TestMapStorageClasses(t *testing.T) {
+	objects, _ := load(t, obj(Claim, "a", "spec: {storageClassName: longhorn}")+obj(Claim, "b", "spec: {storageClassName: other}")+
+		workloadWith(StatefulSet, "c", "volumeClaimTemplates: [{spec: {storageClassName: longhorn}}],", "", ""))
+	for _, o := range objects {
+		MapStorageClasses(o, map[string]string{"longhorn": "replicated"})
+		if text := string(o.Root.JSON()); strings.Contains(text, `"replicated"`) != (o.Name != "b") {
+			t.Errorf("got %s", text)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/manifest"
 	"github.com/cluster/cluster/internal/project"
 )
@@ -90,4 +91,50 @@ func FuzzTranslate(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestLessCommonWorkloadSettings(t *testing.T) {
+	hpa := func(spec string) string {
+		return obj(Autoscaler, "web", "spec: {scaleTargetRef: {kind: Deployment, name: web}, maxReplicas: 9, "+spec+"}") + web("", "")
+	}
+	antiAffinity := func(kind, term string) string { return web("affinity: {podAntiAffinity: {"+kind+": ["+term+"]}},", "") }
+	const ownZone = "{topologyKey: topology.kubernetes.io/zone, labelSelector: {matchLabels: {app: web}}}"
+	play(t, []scenario{
+		{name: "default metric", manifests: hpa(""), want: want(`query = "avg_cpu-allocated" …target = 80`)},
+		{name: "average value", manifests: hpa("metrics: [{type: Resource, resource: {name: cpu, target: {averageValue: 500m}}}]"), want: want(`query = "avg_cpu" …target = 50`)},
+		{name: "custom metric", manifests: hpa("metrics: [{type: Pods, pods: {}}]"), want: want("warning …only the resources cpu and memory", "!query")},
+		{name: "maxUnavailable", manifests: obj(DisruptionBudget, "web", "spec: {maxUnavailable: 2, selector: {}}") + workloadWith(Deployment, "web", "replicas: 5,", "", ""), want: want("migrate { max_parallel = 2 }")},
+		{name: "Pod that finishes", manifests: obj(Pod, "p", "spec: {restartPolicy: Never, activeDeadlineSeconds: 60, containers: [{name: a, image: a}]}"),
+			want: want(`type = "batch"`, `deadline = "1m"`, "restart { attempts = 0")},
+		{name: "suspended Job", manifests: workloadWith(Job, "once", "suspend: true,", "restartPolicy: Never,", ""), want: want("count = 0")},
+		{name: "Deployment that finishes", manifests: web("restartPolicy: Never,", ""), want: want("invalid …needs Always")},
+		{name: "one pod per zone", manifests: antiAffinity(required, ownZone), want: want(`attribute = "${node.datacenter}" operator = "distinct_property" value = "1"`)},
+		{name: "zones preferred", manifests: antiAffinity(preferred, "{weight: 1, podAffinityTerm: "+ownZone+"}"), want: want(`spread { attribute = "${node.datacenter}" }`)},
+		{name: "other workloads", manifests: antiAffinity(required, strings.Replace(ownZone, "web", "db", 1)), want: want("warning …other workloads", "!constraint")},
+		{name: "wrong type", manifests: web("", "args: a"), want: want("invalid …args: expected a list")},
+		{name: "wrong number", manifests: workloadWith(Deployment, "web", "replicas: -1,", "", ""), want: want("invalid …replicas: expected a whole number")},
+	})
+}
+
+func TestOnlySomeProblemsPreventADeployment(t *testing.T) {
+	for severity, want := range map[Severity]string{Warning: "false false false", Unprotected: "true false false", Missing: "true true false", Invalid: "true true true"} {
+		p := Problem{Severity: severity}
+		if got := fmt.Sprint(p.ForEngine(false, false).Fatal, p.ForEngine(false, true).Fatal, p.ForEngine(true, false).Fatal); got != want {
+			t.Errorf("%s is fatal in apply, when accepted and in convert: %s, want %s", severities[severity], got, want)
+		}
+	}
+}
+
+func TestProblemsOfAJobPointAtTheManifest(t *testing.T) {
+	objects, _ := load(t, web("", ""))
+	s := &Source{Objects: Merge(nil, objects, MergeOptions{}).Objects}
+	group := cluster.Path("").Label("group", "web")
+	for path, want := range map[cluster.Path]string{"": "deployment/web", group.Label("task", "main"): `deployment/web: container "main"`} {
+		if p := s.Explain(project.Problem{Service: "web", Path: path}); p.Key != want || p.Position != "f:2" {
+			t.Errorf("a problem at %q is at %s: %s, want f:2: %s", path, p.Position, p.Key, want)
+		}
+	}
+	if p := s.Explain(project.Problem{Service: "other"}); p.Key != "" {
+		t.Errorf("a problem of another job is at %s", p.Key)
+	}
 }
