@@ -270,6 +270,8 @@ func TestLessCommonRouteSettings(t *testing.T) {
 	play(t, []scenario{
 		{name: "TLS for all hosts", manifests: ingress("", "{}"), want: want("tls=true")},
 		{name: "TLS for another host", manifests: ingress("", "{hosts: [b.example.org]}"), want: want("!tls=true")},
+		{name: "forced redirect", manifests: ingress("nginx.ingress.kubernetes.io/force-ssl-redirect: 'true'", ""), want: want("tls=true")},
+		{name: "harmless annotation of an HTTPRoute", manifests: strings.Replace(rule(""), "{name: r}", "{name: r, annotations: {example.org/owner: a}}", 1), want: want("rule=PathPrefix", "!sourcerange")},
 		{name: "sticky cookie", manifests: ingress("nginx.ingress.kubernetes.io/affinity: cookie", ""), want: want("sticky.cookie=true")},
 		{name: "other affinity", manifests: ingress("nginx.ingress.kubernetes.io/affinity: ip", ""), want: want("warning …affinity: has no effect", "!sticky")},
 		{name: "Middleware of an Ingress", manifests: allowlist + ingress("traefik.ingress.kubernetes.io/router.middlewares: default-office@kubernetescrd", ""), want: want("ipallowlist.sourcerange=10.0.0.0/8,192.0.2.1")},

@@ -128,6 +128,10 @@ func TestLessCommonVolumes(t *testing.T) {
 		{name: "one writer", manifests: obj(Claim, "data", "spec: {accessModes: [ReadWriteOncePod]}") + mounted("securityContext: {fsGroup: 7, fsGroupChangePolicy: OnRootMismatch},", claimed, "subPathExpr: '$(A)/b'"),
 			want: want(`access_mode = "single-node-single-writer" fs_group = 7 fs_group_change = "on_root_mismatch"`, `subpath = "a/b"`)},
 		{name: "block volume", manifests: obj(Claim, "data", "spec: {volumeMode: Block}"), want: want("invalid …block volumes")},
+		{name: "absolute subPath", manifests: mounted("", "emptyDir: {}", "subPath: /a"), want: want("invalid …relative path")},
+		{name: "subPath above the volume", manifests: mounted("", "emptyDir: {}", "subPath: a/../.."), want: want("invalid …relative path")},
+		{name: "a DaemonSet is not pinned by its host path", manifests: workloadWith(DaemonSet, "agent", "", "volumes: [{name: v, hostPath: {path: /a}}],", "volumeMounts: [{name: v, mountPath: /v}]"),
+			want: want("host paths []")},
 		{name: "relative host path", manifests: mounted("", "hostPath: {path: ../a}", ""), want: want("invalid …absolute path")},
 		{name: "API token", manifests: mounted("", "projected: {sources: [{serviceAccountToken: {path: t}}]}", ""), want: want("warning …no Kubernetes API", "!template {")},
 	})

@@ -134,6 +134,9 @@ func TestProblemsOfAJobPointAtTheManifest(t *testing.T) {
 			t.Errorf("a problem at %q is at %s: %s, want f:2: %s", path, p.Position, p.Key, want)
 		}
 	}
+	if p := s.Explain(project.Problem{Service: "web", Text: "failed"}); p.Text != "failed" {
+		t.Errorf("a problem of the whole job became %q", p.Text)
+	}
 	if p := s.Explain(project.Problem{Service: "other"}); p.Key != "" {
 		t.Errorf("a problem of another job is at %s", p.Key)
 	}
