@@ -30,7 +30,7 @@ var allowedImports = map[string][]string{
 	"agent":                {"*"},
 	"agent/certificate":    {"cluster/figure", "cluster/route"},
 	"agent/config":         {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
-	"agent/artifact":       {"agent/bucket", "internal/fstree", "driver/container"},
+	"agent/artifact":       {"server/api", "agent/bucket", "internal/fstree", "driver/container"},
 	"agent/archive":        {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":         {"agent/bucket/buckettest"},                                 // tests only
 	"agent/dns":            {"agent/internal/netaliases"},
@@ -45,7 +45,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":       {"internal/neighbor", "e2e/lan"},       // e2e/lan for tests only
 	"agent/tunnel":         {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":          {"cmd"},
-	"cmd":                  {"internal/sharestatus", "internal/composefile", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/manifest", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                  {"internal/jobfiles", "internal/imageupdate", "internal/sharestatus", "internal/composefile", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/manifest", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
 	"driver":               {"driver/logindex"},
 	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
@@ -64,13 +64,13 @@ var allowedImports = map[string][]string{
 	"cluster/route":        {"jobspec", "cluster/storytest"},             // tests only
 	"scheduler":            {"internal/hostaccess", "cluster/storytest"}, // tests only
 	"scheduler/scaling":    {"jobspec", "cluster/storytest"},             // tests only
-	"server":               {"server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
+	"server":               {"server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
 	"server/api":           {"internal/execstream"},
 	"server/link":          {"server/internal/throttle", "server/pki"},
 	"server/planner":       {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"internal/sharestatus": {"server/api"},
-	"server/ui":            {"internal/logmerge", "internal/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":           {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/ui":            {"internal/imageupdate", "internal/logmerge", "internal/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
+	"server/web":           {"server/internal/projects", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/project", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                  {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport", "e2e/internal/tutorial"},
 	"e2e/bench":            {"server/api"},
 	"e2e/parity":           {"server/api"},
@@ -87,7 +87,7 @@ var allowedImports = map[string][]string{
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/projects", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	"server/internal/backups":  {"server/api", "server/state"},
@@ -114,6 +114,11 @@ var allowedImports = map[string][]string{
 	"internal/kube":       {"internal/manifest", "internal/project", "jobspec", "cluster/storytest"}, // the last two in tests only
 	"internal/kubedeploy": {"internal/deploy", "internal/kube", "internal/manifest", "internal/project", "server/api"},
 
+	// Projects that the cluster deploys itself.
+	"internal/jobfiles":        {"internal/project", "internal/projectdir", "internal/sops", "jobspec"},
+	"internal/imageupdate":     {"server/api"},
+	"server/internal/projects": {"cluster/route", "internal/hostaccess", "internal/imageupdate", "internal/kube", "internal/project", "internal/syncjob", "internal/buildjob", "jobspec", "server/acl", "server/api", "server/state", "server/vars"},
+
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
 	"e2e/hosts":                   {"e2e/internal/tutorial", "e2e/internal/vm", "e2e/fleet", "e2e/lan", "server/api"},
@@ -129,7 +134,7 @@ var allowedImports = map[string][]string{
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
 	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclblock", "internal/hclquote",
-	"internal/hostlimits", "internal/labelselector", "internal/lazy", "internal/netrule", "internal/replicastatus", "internal/sharespec", "internal/timeutil", "internal/userdb",
+	"internal/hostlimits", "internal/labelselector", "internal/lazy", "internal/netrule", "internal/replicastatus", "internal/sharespec", "internal/sops", "internal/syncjob", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
@@ -148,7 +153,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/go-envparse":     {"agent/work"},
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
-	"github.com/hashicorp/go-version":      {"cluster", "scheduler"},
+	"github.com/hashicorp/go-version":      {"cluster", "scheduler", "internal/imageupdate"},
 	"github.com/hashicorp/hcl/v2":          {"internal/hclblock", "internal/hclquote", "jobspec", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
 	"github.com/hashicorp/raft":            {"server"},
@@ -179,7 +184,7 @@ var libraryUsers = map[string][]string{
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},
-	"golang.org/x/crypto":                  {"agent/artifact", "agent/certificate", "e2e/internal/vm", "jobspec", "server/backup"},
+	"golang.org/x/crypto":                  {"server/internal/projects", "e2e", "agent/artifact", "agent/certificate", "e2e/internal/vm", "jobspec", "server/backup"},
 	"golang.org/x/mod":                     {"", "e2e"},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
@@ -217,7 +222,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/kube", "internal/labelselector", "internal/containerpolicy", "internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"internal/imageupdate", "internal/kube", "internal/labelselector", "internal/containerpolicy", "internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.
@@ -225,7 +230,7 @@ var logKeys = []string{
 	"node", "namespace", "job", "group", "alloc", "eval", "index", "epoch", "err",
 	"task", "deployment", "status", "why", "code", "signal", "unknown", "pid", "mode", "delay", "grace", "until", "for",
 	"volume", "file", "executable", "plugin", "option", "container", "image", "warning",
-	"slot", "peer", "name", "protocol", "method", "path", "objects", "stale", "dropped", "stack",
+	"project", "slot", "peer", "name", "protocol", "method", "path", "objects", "stale", "dropped", "stack",
 }
 
 // unwaitedGoroutines lists the functions that start a goroutine which another function waits for,

@@ -55,6 +55,11 @@ const (
 	ProblemCertificateExpiring ProblemCode = "certificate-expiring"
 	ProblemCertificateMissing  ProblemCode = "certificate-missing"
 	ProblemNotificationFailed  ProblemCode = "notification-failed"
+	ProblemSyncFailed          ProblemCode = "sync-failed"
+	ProblemSyncStale           ProblemCode = "sync-stale"
+	ProblemSyncWaiting         ProblemCode = "sync-waiting"
+	ProblemImageUpdate         ProblemCode = "image-update"
+	ProblemImageCheckFailed    ProblemCode = "image-check-failed"
 )
 
 // Severity is how urgent a problem is.
@@ -80,12 +85,13 @@ type Problem struct {
 	// problem has no CausedBy itself.
 	CausedBy string `json:",omitempty"`
 
-	// Object is the name of the job, volume, node, certificate or channel; "" for the whole cluster.
+	// Object is the name of the job, volume, project, node, certificate or channel; "" for the whole cluster.
 	Object    string
 	Namespace string     `json:",omitempty"` // of the job or volume
 	JobID     string     `json:",omitempty"`
 	VolumeID  cluster.ID `json:",omitzero"`
 	NodeID    cluster.ID `json:",omitzero"`
+	Project   string     `json:",omitempty"` // set if the problem is about the project as a whole
 }
 
 // ProblemList is the response of ProblemsList.

@@ -71,6 +71,9 @@ const (
 	// KindSwapVolumes also announces that a server manages replicated and shared volumes as leader, and
 	// knows job feature level 2.
 	KindSwapVolumes
+	// KindProjects is never written. A server that announces it deploys projects as leader, and limits
+	// the tokens of their runs. Projects are meta values.
+	KindProjects
 	kindEnd // not a kind; add new kinds above
 )
 

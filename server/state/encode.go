@@ -67,6 +67,7 @@ var kinds = [...]struct {
 	KindHostAccess:        {"HostAccess", 0, nil},
 	KindTypedFields:       {"TypedFields", 1, func() Command { return new(withTypedFields) }},
 	KindSwapVolumes:       {"SwapVolumes", 1, func() Command { return new(SwapVolumes) }},
+	KindProjects:          {"Projects", 0, nil},
 }
 
 // String returns the command's name.
