@@ -114,9 +114,10 @@ func (e *Engine) isOneOff(jobID string) bool { return e.jobs[jobID].Meta[project
 
 func (e *Engine) serviceName(jobID string) string { return project.ServiceName(e.config.Name, jobID) }
 
-// Orphans returns the project's jobs that are neither declared nor one-off jobs.
+// Orphans returns the project's jobs that are not declared, other than one-off jobs and those that a
+// periodic or parameterized job has launched.
 func (e *Engine) Orphans(declared []string) []string {
-	return project.Orphans(slices.DeleteFunc(e.JobIDs(), e.isOneOff), declared)
+	return project.Orphans(slices.DeleteFunc(e.JobIDs(), func(id string) bool { return e.isOneOff(id) || e.jobs[id].ParentID != "" }), declared)
 }
 
 // FinishedOneOffs returns the project's one-off jobs whose containers have exited.

@@ -67,6 +67,7 @@ func (e *Engine) replanJobs(ctx context.Context, in Input, plan *project.Plan) (
 		p.newVolumes[v.Name], p.unfinished[v.Name], p.sharing[v.Name] = v.CreateOn, v.IsNew(), v.Sharing
 	}
 	plan.Record.Revisions, plan.Record.SecretVersions = maps.Clone(e.record.Revisions), maps.Clone(e.record.SecretVersions)
+	plan.Record.HighestSecretVersions = maps.Clone(e.record.HighestSecretVersions)
 	return p.planJobs(ctx)
 }
 

@@ -39,7 +39,7 @@ func (p *planner) chooseActions(ctx context.Context) error {
 			p.plan.Record.Revisions[j.ID]++
 		}
 		if step.Action != project.ActionNone && step.Action != project.ActionCreate && len(j.ChangedItems(j.stored.Items)) > 0 {
-			p.plan.Record.SecretVersions[j.ID]++
+			p.plan.Record.NextSecretVersion(j.ID)
 		}
 		for i, change := range step.Groups {
 			for _, task := range j.spec.TaskGroups[i].Tasks {

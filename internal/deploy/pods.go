@@ -91,14 +91,16 @@ func isFailedPull(e cluster.TaskEventView) bool {
 // podCrashLoopRestarts is the number of restarts after which a pod can count as failed.
 const podCrashLoopRestarts = 5
 
-// observePods updates the progress of a job with one group, and reports whether it lacks allocations.
+// observePods updates the progress of a job, and reports whether it lacks allocations.
 func (e *Engine) observePods(j *startingJob, s *jobState, current []api.AllocListStub) (unplaced bool) {
-	g, service := &j.job.TaskGroups[0], j.services[0]
-	wanted := g.Count
+	service, wanted := j.services[0], 0
+	for i := range j.job.TaskGroups {
+		wanted += j.job.TaskGroups[i].Count
+	}
 	if j.job.IsSystem() {
 		wanted = max(len(current), 1)
 	}
-	if j.job.IsPeriodic() || wanted == 0 {
+	if j.job.IsTemplate() || wanted == 0 {
 		j.done = j.done && len(Latest(j.job, s.allocs)) == 0
 		return false
 	}
@@ -112,6 +114,10 @@ func (e *Engine) observePods(j *startingJob, s *jobState, current []api.AllocLis
 	progress := Progress{Started: all, Healthy: all, Completed: all}
 	j.crashLoop = ""
 	for _, a := range current {
+		g := j.job.Group(a.TaskGroup)
+		if g == nil { // an earlier version had it
+			continue
+		}
 		pod := NewPod(g, a)
 		if _, seen := j.restarts[service][a.ID]; !seen {
 			j.restarts[service][a.ID] = pod.Restarts

@@ -88,7 +88,7 @@ func (t *taskBuilder) image() {
 	resolved := t.record.Images[name]
 	t.config.Put("image", cmp.Or(resolved.Reference, name))
 	if resolved.Content != "" {
-		t.task.Put("meta", map[string]string{"kube_image": resolved.Content})
+		t.task.Put("meta", map[string]string{project.MetaKubeImage: resolved.Content})
 	}
 	if policy != "Never" {
 		t.job.Images = append(t.job.Images, project.ImageSource{Name: name, Service: t.job.ID, CanPull: true, AlwaysPull: policy == "Always" && t.object.Applied})

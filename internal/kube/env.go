@@ -40,7 +40,7 @@ func (b *jobBuilder) addItem(key string, item project.Item) string {
 		key = "item_" + shortHash(key)
 	}
 	if item.Live {
-		key = "file_" + key
+		key = project.LiveItemPrefix + key
 	} else if version := b.record.SecretVersions[b.job.ID]; version > 0 {
 		key += ".v" + strconv.Itoa(version)
 	}

@@ -63,6 +63,14 @@ type Record struct {
 	// SecretVersions counts the changes to each job's secret values. It is part of the items' keys, so
 	// that a job that is rolled back gets its own values.
 	SecretVersions map[string]int `json:",omitempty"`
+	// HighestSecretVersions has the numbers that a rollback has lowered; see NextSecretVersion.
+	HighestSecretVersions map[string]int `json:",omitempty"`
+
+	// Stops has, by job ID, the last version with which the engine has stopped a job; see HasStopped.
+	Stops map[string]JobVersion `json:",omitempty"`
+	// NoAutoRevert lists the jobs that are registered without the auto_revert of their files. An entry
+	// changes only together with its job, so all kinds of deployments agree about an unchanged job.
+	NoAutoRevert []string `json:",omitempty"`
 
 	UseIngress bool                `json:",omitempty"` // the ingress replaces the project's own proxy
 	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
@@ -71,6 +79,9 @@ type Record struct {
 	// entry until it changes.
 	Dependencies map[string][]Dependency `json:",omitempty"`
 }
+
+// JobVersion identifies a version of a job. CreateIndex tells apart jobs of the same ID.
+type JobVersion struct{ Version, CreateIndex uint64 }
 
 // Origin is where a project's files come from. It tells apart projects that have the same name.
 type Origin struct {
@@ -178,7 +189,9 @@ func (r *Record) ForgetJob(id string) {
 	delete(r.Revisions, id)
 	delete(r.WriterNodes, id)
 	delete(r.SecretVersions, id)
-	r.WithSecrets = without(r.WithSecrets, id)
+	delete(r.HighestSecretVersions, id)
+	delete(r.Stops, id)
+	r.WithSecrets, r.NoAutoRevert = without(r.WithSecrets, id), without(r.NoAutoRevert, id)
 }
 
 // ForgetVolume removes a volume, and the path that it replaces.
@@ -218,6 +231,7 @@ func (r Record) Clone() Record {
 	r.Dependencies = cloneMap(r.Dependencies)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
+	r.HighestSecretVersions, r.Stops, r.NoAutoRevert = cloneMap(r.HighestSecretVersions), cloneMap(r.Stops), slices.Clone(r.NoAutoRevert)
 	return r
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/project"
 )
 
 // What a service reserves on its node unless it sets a reservation.
@@ -89,7 +90,7 @@ func (t *taskBuilder) image() {
 	resolved := t.Record.Images[name]
 	t.config.Put("image", cmp.Or(resolved.Reference, name))
 	if resolved.Content != "" {
-		t.task.Put("meta", map[string]string{"compose_image": resolved.Content})
+		t.task.Put("meta", map[string]string{project.MetaImage: resolved.Content})
 	}
 	switch t.service.PullPolicy {
 	case "", types.PullPolicyMissing, types.PullPolicyAlways, types.PullPolicyBuild:

@@ -1,0 +1,187 @@
+package deploy
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// versions returns the current version of each job.
+func (f *fixture) versions() map[string]api.ProjectJobVersion {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all := map[string]api.ProjectJobVersion{}
+	for id, j := range f.jobs {
+		all[id] = api.ProjectJobVersion{Version: j.versions[0].Version, CreateIndex: j.versions[0].CreateIndex}
+	}
+	return all
+}
+
+func (f *fixture) job(id string) *cluster.Job {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.jobs[id].versions[0]
+}
+
+func (f *fixture) planRollback(request RollbackRequest) (*testRun, *Rollback, error) {
+	r := f.newRunOf(nil)
+	defer r.forbidWrites()()
+	plan, err := r.PlanRollback(r.ctx, request)
+	return r, plan, err
+}
+
+func (f *fixture) rollBack(request RollbackRequest) *Rollback {
+	f.t.Helper()
+	r, plan, err := f.planRollback(request)
+	f.must(err)
+	f.must(r.RollBack(r.ctx, plan, ApplyOptions{}))
+	return plan
+}
+
+// upDetached leaves the secret values of the previous versions stored.
+func (f *fixture) upDetached(request project.Request) {
+	f.t.Helper()
+	r := f.newRun()
+	plan, err := r.plan(request)
+	f.must(err)
+	f.must(r.Apply(r.ctx, r.in, plan, ApplyOptions{Detach: true}))
+}
+
+func (f *fixture) expectUpToDate(request project.Request) {
+	f.t.Helper()
+	plan, err := f.newRun().plan(request)
+	if f.must(err); plan.HasChanges() || len(plan.Builds) > 0 {
+		f.t.Errorf("plan = %s, want no changes", toJSON(f.t, plan))
+	}
+}
+
+func wantList(t *testing.T, name string, got []string, want ...string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Errorf("%s = %q, want %q", name, got, want)
+	}
+}
+
+const (
+	webOnly    = "services:\n  web: {image: app, environment: {TOKEN: $WEB}}\n"
+	webAndMore = webOnly + "  worker: {image: app}\n"
+)
+
+var newDigest = "sha256:" + project.Digest([]byte("new"))
+
+func TestRollbackRestoresWhatEarlierFilesPlan(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		before := f.versions()
+		f.registry["app"] = newDigest
+		f.write(".env", "DB=hunter1\nWEB=hunter3", "site.conf", "two", "web/source", "2")
+		f.upDetached(project.Request{Rebuild: true, Pull: true})
+
+		plan := f.rollBack(RollbackRequest{Jobs: before})
+		wantList(t, "Jobs", plan.Jobs, "shop-db", "shop-web")
+		wantList(t, "Stateful", plan.Stateful, "shop-db")
+		f.expect(`shop-web.web\[0\]: running on a, current=true secrets=\["hunter2"\]`)
+		f.writeShop()
+		f.expectUpToDate(project.Request{})
+	})
+}
+
+func TestSecretVersionIsNotReusedAfterRollback(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", webOnly, ".env", "WEB=hunter1")
+		f.must(f.newRun().up())
+		before := f.versions()
+		f.write(".env", "WEB=hunter2")
+		f.upDetached(project.Request{})
+		f.rollBack(RollbackRequest{Jobs: before})
+		f.write(".env", "WEB=hunter3")
+		f.upDetached(project.Request{})
+		f.expect(`TOKEN.v1:hunter2 TOKEN.v2:hunter3`)
+	})
+}
+
+func TestRollbackRefusesVersionThatCannotRun(t *testing.T) {
+	for want, change := range map[string]func(*fixture){
+		"secret values": func(f *fixture) { f.write(".env", "DB=hunter1\nWEB=hunter3") },
+		"image shop-web:build-1": func(f *fixture) {
+			f.write("web/source", "2")
+			defer delete(f.images, cluster.QualifyImageName("shop-web:build-1"))
+			f.must(f.newRun().upWith(project.Request{Rebuild: true}))
+		},
+		"version 0 is no longer stored": func(f *fixture) {
+			f.must(f.newRun().upWith(project.Request{Recreate: true, Services: []string{"web"}}))
+			f.jobs["shop-web"].versions = f.jobs["shop-web"].versions[:1]
+		},
+	} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			f.deployShop()
+			before := f.versions()
+			change(f)
+			f.must(f.newRun().up())
+			if _, _, err := f.planRollback(RollbackRequest{Jobs: before}); cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), want) {
+				t.Errorf("error = %v, want a refusal with %q", err, want)
+			}
+			_, plan, err := f.planRollback(RollbackRequest{Jobs: before, KeepImpossible: true})
+			f.must(err)
+			wantList(t, "Kept", plan.Kept, "shop-web")
+		})
+	}
+}
+
+func TestRollbackStopsNewJobsAndStartsThemAgain(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", webOnly)
+		f.must(f.newRun().up())
+		first := f.versions()
+		f.write("compose.yaml", webAndMore)
+		f.must(f.newRun().up())
+		second := f.versions()
+
+		wantList(t, "Jobs", f.rollBack(RollbackRequest{Jobs: first}).Jobs, "shop-worker")
+		f.expect("job shop-worker: stopped=true", "job shop-web: stopped=false starts=1")
+		third := f.versions()
+		f.rollBack(RollbackRequest{Jobs: second})
+		f.expect("job shop-worker: stopped=false starts=2")
+		f.rollBack(RollbackRequest{Jobs: third})
+		f.expect("job shop-worker: stopped=true")
+	})
+}
+
+func TestRollbackKeepsStoppedJobStoppedAndWarnsOfRemovedOne(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", webAndMore)
+		f.must(f.newRun().up())
+		before := f.versions()
+		f.write("compose.yaml", "services:\n  web: {image: app, hostname: other}\n")
+		r := f.newRun()
+		f.must(r.upWith(project.Request{RemoveOrphans: true}))
+		f.must(r.Stop(r.ctx, []string{"shop-web"}))
+
+		plan := f.rollBack(RollbackRequest{Jobs: before})
+		if f.expect("job shop-web: stopped=true starts=2"); f.job("shop-web").TaskGroups[0].Tasks[0].Config["hostname"] != nil {
+			t.Error("the stopped job has the new version, want the earlier one")
+		}
+		if len(plan.Warnings) != 2 || !strings.Contains(plan.Warnings[0], `"shop-worker" no longer exists`) {
+			t.Errorf("warnings = %q, want one for each job", plan.Warnings)
+		}
+	})
+}
+
+func TestRollbackKeepsPinOfStatefulJob(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", dbOnly+"  worker: {image: app}\n")
+		f.must(f.newRun().up())
+		before := f.versions()
+		f.registry["app"] = newDigest
+		f.must(f.newRun().upWith(project.Request{Pull: true}))
+
+		plan := f.rollBack(RollbackRequest{Jobs: before, KeepStateful: true})
+		wantList(t, "Jobs", plan.Jobs, "shop-worker")
+		wantList(t, "Kept", plan.Kept, "shop-db")
+		f.expect(`"Reference":"app@` + newDigest)
+	})
+}
