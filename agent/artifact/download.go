@@ -147,8 +147,11 @@ func (g *httpGetter) do(request *http.Request, limit int64, report func(received
 
 var errStalled = errors.New("the server stopped responding")
 
-func tooLargeError(limit int64) error {
-	return fmt.Errorf("it exceeds this node's artifact size limit of %s", formatSize(limit, -1))
+// tooLargeError is the limit, in bytes, that a download has exceeded.
+type tooLargeError int64
+
+func (e tooLargeError) Error() string {
+	return "it exceeds this node's artifact size limit of " + formatSize(int64(e), -1)
 }
 
 // notFoundError means that the server does not have the file.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/server/api"
 )
 
 // This file fetches Git repositories with the host's git binary, which is trusted as little as the
@@ -28,28 +29,43 @@ var (
 	commitPrefix = lazy.Regexp(`^[0-9a-f]{4,64}$`)
 )
 
+// checkRef validates a branch, tag or commit. "" is the default branch.
+func checkRef(ref string) error {
+	if ref != "" && (!refName().MatchString(ref) || strings.Contains(ref, "..")) {
+		return invalidError{fmt.Errorf("%.200q is not a valid branch, tag or commit", ref)}
+	}
+	return nil
+}
+
+func unknownRefError(ref string) error {
+	if ref == "" {
+		return errors.New("the repository is empty, or its default branch does not exist: push a commit, or name a branch")
+	}
+	return fmt.Errorf("the repository has no branch, tag or commit %s", ref)
+}
+
 // clone stages the files of a commit and its submodules, without history.
 func (f *Fetcher) clone(ctx context.Context, s source, p *installer, staging *os.Root, progress *progressReporter) error {
-	binary, err := exec.LookPath("git")
+	git, err := newGitRunner(p.root, p.gitDir, p.uid, p.gid)
 	if err != nil {
-		return errors.New("git is not installed on this node: install it, or fetch an archive of the repository over HTTPS")
+		return fmt.Errorf("%w, or fetch an archive of the repository over HTTPS", err)
 	}
+	defer git.removeRepository()
 	into, err := staging.OpenRoot(contentDir)
 	if err != nil {
 		return err
 	}
 	defer into.Close()
-	defer p.root.RemoveAll(p.gitDir)
-	c := &cloneState{fetcher: f, installer: p, progress: progress, git: gitRunner{binary: binary, dir: filepath.Join(p.allocDir, p.gitDir), uid: p.uid, gid: p.gid}}
+	c := &cloneState{fetcher: f, progress: progress, git: git}
 	return c.cloneRepository(ctx, s, into, 0)
 }
 
 // cloneState tracks the fetch of a repository and its submodules, which share one set of limits.
 type cloneState struct {
-	fetcher   *Fetcher
-	installer *installer
-	progress  *progressReporter
-	git       gitRunner
+	fetcher  *Fetcher
+	progress *progressReporter
+	git      *gitRunner
+	head     *api.GitCommit // if not nil, it receives the commit of the outermost repository
 
 	received, written int64 // bytes
 	files             int
@@ -59,23 +75,28 @@ type cloneState struct {
 // submodule nesting level.
 func (c *cloneState) cloneRepository(ctx context.Context, s source, into *os.Root, depth int) error {
 	ref := s.options["ref"]
-	if ref != "" && (!refName().MatchString(ref) || strings.Contains(ref, "..")) {
-		return invalidError{fmt.Errorf("%.200q is not a valid branch, tag or commit", ref)}
+	if err := checkRef(ref); err != nil {
+		return err
 	}
 	relay, err := c.fetcher.newRelay(ctx, s, c.fetcher.config.MaxBytes-c.received, c.progress.downloadProgress(s.name))
 	if err != nil {
 		return err
 	}
 	defer relay.close()
-	if err := c.installer.initRepository(relay.address); err != nil {
+	if err := c.git.initRepository(relay.address); err != nil {
 		return err
 	}
 	commit, err := c.git.fetch(ctx, ref)
 	if err != nil {
 		if reason := relay.firstError(); reason != nil {
-			return reason
+			return s.project.explain(reason)
 		}
 		return explainGitError(ctx, err, relay.address, s)
+	}
+	if depth == 0 && c.head != nil {
+		if *c.head, err = c.git.describe(ctx, commit); err != nil {
+			return explainGitError(ctx, err, relay.address, s)
+		}
 	}
 	c.progress.report("unpacking " + s.name)
 	c.received += relay.received()
@@ -96,8 +117,8 @@ func (c *cloneState) cloneRepository(ctx context.Context, s source, into *os.Roo
 }
 
 // initRepository creates an empty bare repository whose origin is address.
-func (in *installer) initRepository(address string) error {
-	if err := in.root.RemoveAll(in.gitDir); err != nil {
+func (g *gitRunner) initRepository(address string) error {
+	if err := g.removeRepository(); err != nil {
 		return err
 	}
 	config := fmt.Sprintf(`[core]
@@ -125,14 +146,14 @@ func (in *installer) initRepository(address string) error {
 		{"config", config},
 		{"info/attributes", "* -export-ignore -export-subst -filter -ident\n"}, // export all files unmodified
 	} {
-		name, err := filepath.Join(in.gitDir, file.name), error(nil)
+		name, err := filepath.Join(g.name, file.name), error(nil)
 		if file.text == "" {
-			err = in.root.Mkdir(name, 0o700)
+			err = g.root.Mkdir(name, 0o700)
 		} else {
-			err = in.root.WriteFile(name, []byte(file.text), 0o600)
+			err = g.root.WriteFile(name, []byte(file.text), 0o600)
 		}
-		if uid, gid, switchUser := gitUser(in.uid, in.gid); err == nil && switchUser {
-			err = in.root.Lchown(name, uid, gid)
+		if uid, gid, switchUser := gitUser(g.uid, g.gid); err == nil && switchUser {
+			err = g.root.Lchown(name, uid, gid)
 		}
 		if err != nil {
 			return err
@@ -143,15 +164,27 @@ func (in *installer) initRepository(address string) error {
 
 // gitRunner runs git commands in one repository.
 type gitRunner struct {
-	binary, dir string
-	uid, gid    int // the task's user
+	binary   string
+	root     *os.Root
+	name     string // the repository's directory, in root
+	uid, gid int    // the task's user
 }
+
+func newGitRunner(root *os.Root, name string, uid, gid int) (*gitRunner, error) {
+	binary, err := exec.LookPath("git")
+	if err != nil {
+		return nil, errors.New("git is not installed on this node: install it")
+	}
+	return &gitRunner{binary: binary, root: root, name: name, uid: uid, gid: gid}, nil
+}
+
+func (g *gitRunner) removeRepository() error { return g.root.RemoveAll(g.name) }
 
 func (g *gitRunner) command(ctx context.Context, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, g.binary, args...)
-	c.Dir = g.dir
+	c.Dir = filepath.Join(g.root.Name(), g.name)
 	c.Env = []string{
-		"PATH=" + filepath.Dir(g.binary) + ":/usr/bin:/bin", "HOME=" + g.dir, "LC_ALL=C", "GIT_DIR=.",
+		"PATH=" + filepath.Dir(g.binary) + ":/usr/bin:/bin", "HOME=" + c.Dir, "LC_ALL=C", "GIT_DIR=.",
 		"GIT_CONFIG_NOSYSTEM=1", "GIT_CONFIG_GLOBAL=/dev/null", "GIT_TERMINAL_PROMPT=0", "GIT_ASKPASS=/bin/false",
 	}
 	c.WaitDelay = 5 * time.Second
@@ -239,8 +272,8 @@ func explainGitError(ctx context.Context, err error, relay string, s source) err
 	if ctx.Err() != nil || !isGitErr {
 		return causeOr(ctx, err)
 	}
-	if ref := s.options["ref"]; ref != "" && (strings.Contains(f.stderr, "couldn't find remote ref") || f.stderr == "") {
-		return fmt.Errorf("the repository has no branch, tag or commit %s", ref)
+	if ref := s.options["ref"]; strings.Contains(f.stderr, "couldn't find remote ref") || ref != "" && f.stderr == "" {
+		return unknownRefError(ref)
 	}
 	text := strings.TrimSpace(strings.ReplaceAll(f.stderr, relay, s.String()))
 	if text == "" {

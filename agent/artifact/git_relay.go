@@ -12,6 +12,9 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // gitRelay is the only server that git connects to. It listens on loopback, requires a random token
@@ -114,13 +117,11 @@ func (r *httpRelay) forward(to http.ResponseWriter, req *http.Request) {
 	r.running.Add(1)
 	defer r.running.Done()
 	r.mu.Lock()
-	at, headers := *r.repoURL, r.headers
+	at, headers := repositoryEndpoint(r.repoURL, req.URL.Path, req.URL.RawQuery), r.headers
 	r.mu.Unlock()
-	at.Path = strings.TrimSuffix(at.Path, "/") + req.URL.Path
-	at.RawPath, at.RawQuery = "", req.URL.RawQuery
 	request, err := http.NewRequestWithContext(req.Context(), req.Method, at.String(), req.Body)
 	if err != nil {
-		r.fail(explainURLError(err, &at))
+		r.fail(explainURLError(err, at))
 		to.WriteHeader(http.StatusBadGateway)
 		return
 	}
@@ -162,26 +163,59 @@ func (r *httpRelay) forward(to http.ResponseWriter, req *http.Request) {
 // followRedirect records where the initial request was redirected, because Git sends later requests
 // there. Headers and credentials are dropped if the server differs.
 func (r *httpRelay) followRedirect(finalURL *url.URL) {
-	path, first := strings.CutSuffix(finalURL.Path, "/info/refs")
-	if !first {
-		return
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if sameOrigin(finalURL, r.repoURL) {
-		moved := *r.repoURL
-		moved.Path = path
-		r.repoURL = &moved
-		return
+	moved := movedRepository(r.repoURL, finalURL)
+	if !sameOrigin(moved, r.repoURL) {
+		r.headers = nil
 	}
-	r.repoURL, r.headers = &url.URL{Scheme: finalURL.Scheme, Host: finalURL.Host, Path: path}, nil
+	r.repoURL = moved
+}
+
+// movedRepository returns a repository's URL after a request that ended at finalURL. It has
+// credentials only if the server is the same.
+func movedRepository(repoURL, finalURL *url.URL) *url.URL {
+	path, first := strings.CutSuffix(finalURL.Path, "/info/refs")
+	if !first {
+		return repoURL
+	}
+	moved := &url.URL{Scheme: finalURL.Scheme, Host: finalURL.Host, Path: path}
+	if sameOrigin(moved, repoURL) {
+		moved.User = repoURL.User
+	}
+	return moved
+}
+
+// repositoryEndpoint returns the URL of a path and a query below a repository.
+func repositoryEndpoint(repoURL *url.URL, path, query string) *url.URL {
+	at := *repoURL
+	at.Path, at.RawPath, at.RawQuery = strings.TrimSuffix(at.Path, "/")+path, "", query
+	return &at
+}
+
+// deniedError means that an HTTP server does not have a repository, or denies access to it.
+type deniedError struct{ host, status string }
+
+func (e deniedError) Error() string {
+	return fmt.Sprintf("repository not found on %s, or it is private (%s): check the URL; for a private repository, add a user and a token, as in https://USER:TOKEN@%[1]s/…", e.host, e.status)
+}
+
+// throttledError is a response that asks the client to wait.
+type throttledError struct {
+	error
+	retryAfter time.Duration // 0 if the server did not specify it
 }
 
 // checkRepositoryStatus converts a repository's error response to an error with a remedy.
 func checkRepositoryStatus(resp *http.Response) error {
-	switch resp.StatusCode {
-	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
-		return fmt.Errorf("repository not found on %s, or it is private (%s): check the URL; for a private repository, add a user and a token, as in https://USER:TOKEN@%[1]s/…", resp.Request.URL.Host, resp.Status)
+	host, delay := resp.Request.URL.Host, timeutil.RetryAfter(resp.Header.Get("Retry-After"), time.Now())
+	switch status := resp.StatusCode; {
+	case status == http.StatusOK:
+		return nil
+	case status == http.StatusTooManyRequests, delay > 0: // GitHub also throttles with status 403
+		return throttledError{fmt.Errorf("%s is overloaded or limits requests (%s)", host, resp.Status), delay}
+	case status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusNotFound:
+		return deniedError{host, resp.Status}
 	}
 	return checkStatus(resp)
 }

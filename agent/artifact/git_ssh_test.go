@@ -39,7 +39,7 @@ func newKey(t *testing.T) (ssh.Signer, string) {
 }
 
 // serveSSH serves the repository over SSH to clients with the key, and returns the address.
-func (r *testRepo) serveSSH(t *testing.T, host ssh.Signer, key ssh.PublicKey) string {
+func (r *testRepo) serveSSH(t *testing.T, key ssh.PublicKey, hostKeys ...ssh.Signer) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,9 @@ func (r *testRepo) serveSSH(t *testing.T, host ssh.Signer, key ssh.PublicKey) st
 		}
 		return nil, nil
 	}}
-	config.AddHostKey(host)
+	for _, hostKey := range hostKeys {
+		config.AddHostKey(hostKey)
+	}
 	var running sync.WaitGroup
 	t.Cleanup(func() {
 		listener.Close()
@@ -128,7 +130,7 @@ func TestGitFetchOverSSH(t *testing.T) {
 	host, _ := newKey(t)
 	key, private := newKey(t)
 	_, unknownKey := newKey(t)
-	address := r.serveSSH(t, host, key.PublicKey())
+	address := r.serveSSH(t, key.PublicKey(), host)
 	w := newGitHarness(t)
 	w.config.Allow = func(a netip.AddrPort) error {
 		if a.String() != address {

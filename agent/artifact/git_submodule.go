@@ -4,6 +4,7 @@ package artifact
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -64,27 +65,45 @@ func (g *gitRunner) submodules(ctx context.Context, commit string) ([]submodule,
 	return modules, nil
 }
 
-// cloneSubmodules fetches the submodules that overlap the requested subpath.
+// cloneSubmodules fetches the submodules that overlap the requested subpath. A project's files can
+// refer to the whole repository, so it also gets the others, except those that it may not read.
 func (c *cloneState) cloneSubmodules(ctx context.Context, s source, modules []submodule, into *os.Root, depth int) error {
 	for _, m := range modules {
-		if !overlapsSubpath(s.subpath, path.Clean(m.path)) {
+		required := overlapsSubpath(s.subpath, path.Clean(m.path))
+		if !required && s.project == nil {
 			continue
 		}
 		if depth == maxSubmoduleDepth {
 			return fmt.Errorf("submodules are nested more than %d levels deep", maxSubmoduleDepth)
 		}
 		from, err := s.submoduleSource(m)
-		if err == nil {
+		if err != nil {
+			err = invalidError{err}
+		} else {
 			err = into.MkdirAll(m.path, 0o755)
 		}
 		if err == nil {
 			err = c.cloneInto(ctx, from, into, m.path, depth+1)
 		}
-		if err != nil {
-			return fmt.Errorf("submodule %s, %s: %w", m.path, from, from.redact(err))
+		if err == nil {
+			continue
+		}
+		err = fmt.Errorf("submodule %s, %s: %w", m.path, from, from.redact(err))
+		if required || !isInaccessible(err) {
+			return err
+		}
+		s.project.skipped = append(s.project.skipped, err)
+		if err := into.RemoveAll(m.path); err != nil { // a reference to it must fail, not find an empty directory
+			return err
 		}
 	}
 	return nil
+}
+
+// isInaccessible reports whether a fetch has failed for lack of access, rather than by an outage.
+func isInaccessible(err error) bool {
+	return errors.Is(err, ErrInvalid) || errors.As(err, new(deniedError)) || errors.As(err, new(rejectedKeyError)) ||
+		errors.As(err, new(unknownHostError)) || errors.As(err, new(remoteError))
 }
 
 // cloneInto fetches a repository into a subdirectory of parent.
@@ -115,7 +134,10 @@ func (s source) submoduleSource(m submodule) (source, error) {
 	if err != nil {
 		return source{display: address}, err
 	}
-	if rest, bySSH := strings.CutPrefix(whole, "ssh://git@"); bySSH && s.options["sshkey"] == "" && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org"}, strings.Split(rest, "/")[0]) {
+	rest, bySSH := strings.CutPrefix(whole, "ssh://git@")
+	host, _, _ := strings.Cut(rest, "/")
+	hasKey := s.options["sshkey"] != "" && (s.project == nil || host == s.url.Hostname()) // a deploy key is for one host
+	if bySSH && !hasKey && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org"}, host) {
 		whole = "https://" + strings.Replace(rest, "/~/", "/", 1) // public repositories need no key over HTTPS
 	}
 	a := cluster.Artifact{GetterSource: "git::" + whole, GetterOptions: map[string]string{"ref": m.commit}}
@@ -123,6 +145,7 @@ func (s source) submoduleSource(m submodule) (source, error) {
 		a.GetterOptions["sshkey"] = s.options["sshkey"]
 	}
 	other, err := parseSource(a)
+	other.project = s.project
 	if err == nil && sameOrigin(other.url, s.url) {
 		other.insecure, other.headers, other.secrets = s.insecure, s.headers, append(other.secrets, s.secrets...)
 		if other.url.User == nil {

@@ -175,14 +175,12 @@ func TestGitFetchErrors(t *testing.T) {
 	}
 }
 
-// The branch "parts" has one valid submodule and one missing one, which matters only if its path is
-// requested.
-func TestSubmodules(t *testing.T) {
-	r := newTestRepo(t)
+// pushSubmodules creates the branch "parts" with submodules, given as URLs by path.
+func (r *testRepo) pushSubmodules(t *testing.T, urls map[string]string) {
 	work := filepath.Join(r.dir, "work")
 	r.git(t, work, "checkout", "--quiet", "-b", "parts", "v1")
 	list := ""
-	for path, url := range map[string]string{"deps/shop": "../shop.git", "gone": "../gone.git"} {
+	for path, url := range urls {
 		list += "[submodule \"" + path + "\"]\n\tpath = " + path + "\n\turl = " + url + "\n"
 		r.git(t, work, "update-index", "--add", "--cacheinfo", "160000,"+r.first+","+path)
 	}
@@ -192,7 +190,13 @@ func TestSubmodules(t *testing.T) {
 	r.git(t, work, "add", ".gitmodules")
 	r.git(t, work, "commit", "--quiet", "--message=parts")
 	r.git(t, work, "push", "--quiet", "../shop.git", "parts")
+}
 
+// The branch "parts" has one valid submodule and one missing one, which matters only if its path is
+// requested.
+func TestSubmodules(t *testing.T) {
+	r := newTestRepo(t)
+	r.pushSubmodules(t, map[string]string{"deps/shop": "../shop.git", "gone": "../gone.git"})
 	server := r.serve(t, "open sesame")
 	w := newGitHarness(t, server)
 	fetch := func(subpath string) error {

@@ -68,6 +68,9 @@ func (f *Fetcher) newProxyRouter(s source) *proxyRouter {
 		DisableCompression: true, // checksums apply to the file as stored on the server
 		TLSClientConfig:    &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: s.insecure},
 	}
+	if s.project != nil {
+		direct.TLSClientConfig.RootCAs = s.project.rootCAs
+	}
 	tunnel := direct.Clone()
 	tunnel.DialContext = f.dialTunnel
 	forward := &http.Transport{DisableCompression: true, Proxy: func(r *http.Request) (*url.URL, error) { return r.Context().Value(proxyKey{}).(*url.URL), nil }}

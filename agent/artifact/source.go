@@ -41,7 +41,8 @@ type source struct {
 	options  map[string]string // the options listed in getterOptions
 	headers  map[string]string
 	insecure bool
-	secrets  []string // values to redact from messages
+	secrets  []string       // values to redact from messages
+	project  *projectAccess // nil unless it is a project's repository, or one of its submodules
 }
 
 // getterOptions lists the options that each getter consumes instead of sending them to the server.
@@ -296,14 +297,14 @@ func (s source) redact(err error) error {
 	if text == err.Error() {
 		return err
 	}
-	return redactedError{text, err}
+	return rewordedError{text, err}
 }
 
-// redactedError is an error whose message has had secrets removed.
-type redactedError struct {
+// rewordedError is an error with another message, such as one without secrets.
+type rewordedError struct {
 	text string
 	err  error
 }
 
-func (e redactedError) Error() string { return e.text }
-func (e redactedError) Unwrap() error { return e.err }
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.err }
