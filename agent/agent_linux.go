@@ -39,6 +39,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/nodecreds"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/projectdriver"
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/agent/internal/serverclient"
@@ -72,6 +73,7 @@ type options struct {
 	engineMigration *drivers.Migration         // nil unless container volumes are being copied
 	containerDNS    *nodedns.ContainerResolver // nil if no driver runs containers
 	builder         *builder.Driver            // nil if the node has no such driver
+	projects        *projectdriver.Driver      // likewise
 	images          *imagedist.Distributor     // nil if no driver runs containers
 
 	// The network. If dial or gossipTransport is nil, the host's is used.

@@ -55,6 +55,9 @@ func (a *agent) openClient() error {
 			return err
 		}
 	}
+	if a.projects != nil {
+		a.projects.SetAPI(client)
+	}
 	var networks work.Networks
 	var routes func() []netip.Prefix
 	var firewallWarning func() string

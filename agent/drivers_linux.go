@@ -23,7 +23,7 @@ func (o *options) openDrivers(client *supervise.Client) error {
 		return err
 	}
 	o.drivers, o.driverAliases, o.engineMigration, o.supervisor = set.Drivers, set.Aliases, set.Migration, set.Supervisor
-	o.builder = set.Builder
+	o.builder, o.projects = set.Builder, set.Projects
 	return nil
 }
 

@@ -6,12 +6,14 @@ import (
 	"net"
 	"net/http"
 
+	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/debuginfo"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/portforward"
+	"github.com/cluster/cluster/agent/internal/projectdriver"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/web"
 )
@@ -27,6 +29,7 @@ func (a *agent) nodeHandler() http.Handler {
 		a.images.Register(mux)
 	}
 	autobackup.RegisterArchives(mux, a.cfg.Client.Backup)
+	projectdriver.RegisterResolve(mux, artifact.New(artifactConfig(a.cfg.Client.Artifact)))
 	debuginfo.Register(mux, a.id)
 	logstream.Register(mux, a.logger, a.cfg.Name)
 	allocnet.Register(mux, a.id, a.networks)

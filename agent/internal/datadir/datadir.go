@@ -81,6 +81,9 @@ func (d Dir) Containers() string { return filepath.Join(string(d), "containers")
 // Builds returns the directory of image builds and their cache.
 func (d Dir) Builds() string { return filepath.Join(string(d), "builds") }
 
+// ProjectRuns returns the directory with the files of the project runs in progress.
+func (d Dir) ProjectRuns() string { return filepath.Join(string(d), "project-runs") }
+
 // Images returns the directory of pushed images.
 func (d Dir) Images() string { return filepath.Join(string(d), "images") }
 

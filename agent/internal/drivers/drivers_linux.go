@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/builder"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/imagedist"
+	"github.com/cluster/cluster/agent/internal/projectdriver"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/driver"
@@ -22,6 +23,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/buildjob"
 	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/syncjob"
 )
 
 // Config configures [Open].
@@ -34,7 +36,7 @@ type Config struct {
 	// ShareDNSPort frees port 53 of those addresses for containers on the host network.
 	ShareDNSPort func() error
 	Images       *imagedist.Distributor // need not be open yet
-	Fetcher      *artifact.Fetcher      // for the downloads of image builds
+	Fetcher      *artifact.Fetcher      // for the downloads of image builds and projects
 	Logger       *slog.Logger
 }
 
@@ -43,7 +45,8 @@ type Set struct {
 	Drivers    map[string]driver.Driver // by name, including aliases
 	Aliases    map[string]string        // maps an alias to the name of its driver
 	Supervisor Supervisor
-	Builder    *builder.Driver // nil if a custom driver has its name
+	Builder    *builder.Driver       // nil if a custom driver has its name
+	Projects   *projectdriver.Driver // likewise
 	// Migration is non-nil if container volumes must first be copied to another engine. The caller
 	// must run it.
 	Migration *Migration
@@ -112,6 +115,10 @@ func (s *Set) open() error {
 	}
 	if s.Drivers[buildjob.Driver] == nil && s.cfg.Images != nil {
 		s.openBuilder(dockerOptions, containers, &sup)
+	}
+	if s.Drivers[syncjob.Driver] == nil {
+		s.Projects = projectdriver.New(projectdriver.Config{Dir: s.cfg.Dir.ProjectRuns(), Processes: Processes{client}, Fetcher: s.cfg.Fetcher, Logger: s.cfg.Logger})
+		s.Drivers[syncjob.Driver], sup.processDrivers = s.Projects, append(sup.processDrivers, s.Projects.Tasks)
 	}
 	s.Aliases = map[string]string{}
 	for _, name := range docker.CompatibleDrivers {
