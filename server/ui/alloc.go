@@ -295,7 +295,7 @@ func changeAlloc(v *pageRequest) error {
 		done = "replaced"
 		_, err = v.StopAllocation(ctx, id, q)
 	default:
-		err = cluster.Errorf(cluster.CodeNotFound, "Unknown action.")
+		err = errUnknownAction
 	}
 	if err != nil {
 		return err

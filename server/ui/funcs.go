@@ -20,6 +20,10 @@ var templateFuncs = template.FuncMap{
 	"asset":       func(name string) string { return assetPrefix + assetVersion() + "/" + name },
 	"style":       func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
 	"ago":         func(at int64) template.HTML { return ago(at, time.Now()) },
+	"since":       since,
+	"duration":    func(d api.TextDuration) string { return shortDuration(time.Duration(d)) },
+	"size":        formatSize,
+	"join":        func(list []string) string { return strings.Join(list, ", ") },
 	"statusClass": statusClass,
 	"clock":       clock,
 	"agoRFC3339":  agoRFC3339,
@@ -54,6 +58,14 @@ func ago(at int64, now time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time datetime="%s" title="%s">%s</time>`, t.Format(time.RFC3339), t.Format("2 Jan 2006 15:04:05 UTC"), relativeTime(now.Sub(t))))
 }
 
+// since is like ago, for a time that can be zero.
+func since(t time.Time) template.HTML {
+	if t.IsZero() {
+		return ""
+	}
+	return ago(t.UnixNano(), time.Now())
+}
+
 // clockLayouts are the formats of clock. script.js has the same names.
 var clockLayouts = map[string]string{"date": "2 Jan 2006, 15:04:05 UTC", "minute": "15:04 UTC", "second": "15:04:05"}
 
@@ -70,7 +82,7 @@ func agoRFC3339(text string) template.HTML {
 	if err != nil {
 		return ""
 	}
-	return ago(t.UnixNano(), time.Now())
+	return since(t)
 }
 
 // timestampPattern matches the timestamps in API messages.

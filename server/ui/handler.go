@@ -51,6 +51,7 @@ func New(c Config) http.Handler {
 	h.volumeRoutes()
 	h.variableRoutes()
 	h.accessRoutes()
+	h.settingsRoutes()
 	page("search", showSearch)
 	page("images", showImages)
 	act("images/remove", removeImage)
@@ -224,6 +225,8 @@ var errorTitles = map[cluster.Code]string{
 	cluster.CodeNotFound: "Not found", cluster.CodeForbidden: "Permission denied", cluster.CodeUnavailable: "Servers unavailable",
 	cluster.CodeConflict: "Conflict", cluster.CodeRejected: "Request rejected", cluster.CodeInvalid: "Invalid request",
 }
+
+var errUnknownAction error = cluster.Errorf(cluster.CodeNotFound, "Unknown action.")
 
 // localPath returns the path and query of a URL of this UI, or "" for any other URL.
 func localPath(address, host string) string {

@@ -491,7 +491,7 @@ func changeJob(v *pageRequest) error {
 			_, err = v.FailDeployment(ctx, id, q)
 		}
 	default:
-		err = cluster.Errorf(cluster.CodeNotFound, "Unknown action.")
+		err = errUnknownAction
 	}
 	if err != nil {
 		return err

@@ -68,6 +68,8 @@ func problemURL(p api.Problem, nodes []api.NodeListStub) string {
 		return jobURL(p.Namespace, p.JobID)
 	case p.Code == api.ProblemCertificateExpiring && p.NodeID.IsZero(), p.Code == api.ProblemCertificateMissing:
 		return "/ui/certificates"
+	case p.Code == api.ProblemNotificationFailed:
+		return channelsLink.URL
 	case !p.VolumeID.IsZero():
 		return volumeURL(p.VolumeID)
 	case p.NodeID.IsZero():

@@ -4,6 +4,7 @@ package ui
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"embed"
 	"encoding/base64"
@@ -115,6 +116,7 @@ type pageInfo struct {
 	topics         []string // the event topics that change it; see api.EventsQuery
 	namespace      string   // of those events
 	index          uint64
+	status         int // 0 means 200
 }
 
 // render renders a page with the user's name and live updates.
@@ -133,7 +135,7 @@ func (pr *pageRequest) render(name string, l pageInfo, page any) error {
 			f.User = "Signed in"
 		}
 	}
-	pr.write(http.StatusOK, name, f)
+	pr.write(cmp.Or(l.status, http.StatusOK), name, f)
 	return nil
 }
 

@@ -15,6 +15,7 @@ var pageData = map[string]any{
 	"redirect": new(string), "policy": &policyPage{}, "restart": &restartPage{}, "run": &runPage{}, "search": &searchPage{}, "service": &servicePage{}, "services": &serviceListPage{},
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
 	"volume": &volumePage{}, "volumes": &volumeListPage{},
+	"form": &formPage{}, "result": &resultPage{}, "channels": &channelListPage{}, "destinations": &destinationListPage{}, "classes": &classListPage{},
 }
 
 // TestEveryTemplateFieldIsEscaped fills every field of every page with hostile text, which also

@@ -184,7 +184,7 @@ func changeVariable(v *pageRequest) error {
 		done = "removed"
 	case "replace":
 	default:
-		return cluster.Errorf(cluster.CodeNotFound, "Unknown action.")
+		return errUnknownAction
 	}
 	if _, err := v.PutVariable(ctx, next, &index); err != nil {
 		return explainConflict(err)

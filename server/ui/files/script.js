@@ -399,10 +399,13 @@
     } catch { /* retry at the next interval */ }
   }, 30000);
 
-  // Some problems start and end without events, such as a disk that fills up.
+  // Some things change without events, such as a disk that fills up. data-poll has the interval in
+  // seconds, or nothing for the default.
+  let ticks = 0;
   setInterval(() => {
-    if (!document.hidden && document.querySelector(".banner[data-poll]")) refresh();
-  }, 15000);
+    const polled = document.querySelector("[data-poll]:not(.log)");
+    if (polled && ++ticks % (polled.dataset.poll || 15) === 0 && !document.hidden) refresh();
+  }, 1000);
 
   // Update relative times locally.
   function span(seconds) {
