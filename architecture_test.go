@@ -117,7 +117,7 @@ var allowedImports = map[string][]string{
 	// Projects that the cluster deploys itself.
 	"internal/jobfiles":        {"internal/project", "internal/projectdir", "internal/sops", "jobspec"},
 	"internal/imageupdate":     {"server/api"},
-	"server/internal/projects": {"cluster/route", "internal/hostaccess", "internal/imageupdate", "internal/kube", "internal/project", "internal/syncjob", "internal/buildjob", "jobspec", "server/acl", "server/api", "server/state", "server/vars"},
+	"server/internal/projects": {"server/internal/diagnosis", "cluster/route", "internal/hostaccess", "internal/imageupdate", "internal/kube", "internal/project", "internal/syncjob", "internal/buildjob", "jobspec", "server/acl", "server/api", "server/state", "server/vars"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
@@ -134,7 +134,7 @@ var allowedImports = map[string][]string{
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
 	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclblock", "internal/hclquote",
-	"internal/hostlimits", "internal/labelselector", "internal/lazy", "internal/netrule", "internal/replicastatus", "internal/sharespec", "internal/sops", "internal/syncjob", "internal/timeutil", "internal/userdb",
+	"internal/hostlimits", "internal/labelselector", "internal/lazy", "internal/netrule", "internal/replicastatus", "internal/routeurl", "internal/sharespec", "internal/sops", "internal/syncjob", "internal/timeutil", "internal/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.

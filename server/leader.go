@@ -95,7 +95,7 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 		"node heartbeats": s.liveness.watchNodes, "disconnected nodes": s.liveness.watchDisconnected, "Raft membership": s.autopilot.reconcilePeers, "departed nodes": s.gcDepartedNodes, "servers of older epochs": s.recovery.announceEpoch,
 		"gossip keys": s.ca.runKeyRotation, "state migration": s.enableFeatures, "expired tokens": s.gcExpiredTokens,
 		"variable locks": s.expireVariableLocks, "variable keys": s.reencryptVariables, "notifications": s.runNotifications,
-		"typed fields": s.enableTypedFields, "shared volumes": s.manageShares,
+		"typed fields": s.enableTypedFields, "shared volumes": s.manageShares, "projects": s.deployProjects,
 	} {
 		tasks.Go(func() { s.runLeaderTask(ctx, name, task) })
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/internal/metakey"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
@@ -56,7 +57,7 @@ type Config struct {
 	// Count queries a node's ingress for its request counts. If it is nil, counts are unavailable.
 	Count func(context.Context, cluster.ID) (cluster.IngressCount, error)
 	// CallNode calls a node's HTTP API as this server, and decodes the response into out unless that is
-	// nil. If CallNode is nil, the server does not manage replicated volumes.
+	// nil. If CallNode is nil, the server manages neither replicated volumes nor projects.
 	CallNode func(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error
 	// Services resolves a host name to the endpoints of a cluster service. If it is nil, no name
 	// resolves.
@@ -103,12 +104,13 @@ type Server struct {
 	ca        *caManager
 	planner   *planner.Planner
 
-	audit        acl.AuditLog  // audit log
-	lockRenewals vars.Renewals // renewals of variable locks
-	dataKeys     vars.Keys
-	problems     problemCache
-	clock        atomic.Pointer[clockReading]
-	now          func() time.Time // the host's clock, for comparison with other servers
+	audit         acl.AuditLog  // audit log
+	lockRenewals  vars.Renewals // renewals of variable locks
+	dataKeys      vars.Keys
+	problems      problemCache
+	projectChecks projects.Checks
+	clock         atomic.Pointer[clockReading]
+	now           func() time.Time // the host's clock, for comparison with other servers
 }
 
 // Open reads the server's directory and joins or bootstraps its cluster. The caller must then call

@@ -161,7 +161,7 @@ func leadsToRoot(capability string) bool {
 
 // texts returns the non-empty scalars of an option that is a scalar or a list.
 func texts(option any) (all []string) {
-	for _, element := range elements(option) {
+	for _, element := range Elements(option) {
 		if _, isBlock := element.(map[string]any); !isBlock && element != "" {
 			all = append(all, fmt.Sprint(element))
 		}
@@ -171,7 +171,7 @@ func texts(option any) (all []string) {
 
 // blocks returns the blocks of an option that is a block or a list.
 func blocks(option any) (all []map[string]any) {
-	for _, element := range elements(option) {
+	for _, element := range Elements(option) {
 		if block, ok := element.(map[string]any); ok {
 			all = append(all, block)
 		}
@@ -179,14 +179,14 @@ func blocks(option any) (all []map[string]any) {
 	return all
 }
 
-// elements flattens a JSON value into its non-null values other than lists.
-func elements(value any) (all []any) {
+// Elements flattens a JSON value into its non-null values other than lists.
+func Elements(value any) (all []any) {
 	list, isList := value.([]any)
 	if !isList && value != nil {
 		return []any{value}
 	}
 	for _, element := range list {
-		all = append(all, elements(element)...)
+		all = append(all, Elements(element)...)
 	}
 	return all
 }

@@ -8,6 +8,7 @@ package syncjob
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -44,6 +45,14 @@ const cpuMHz, memoryMB = 50, 64
 
 // JobID returns the ID of a run's job.
 func JobID(project, runID string) string { return project + "/sync-" + runID }
+
+// kubePrefix starts the value of cluster.MetaComposeProject in the jobs of Kubernetes manifests.
+const kubePrefix = "kube."
+
+// ProjectOf returns the name of the project that a job belongs to, or "". The job of a run belongs to none.
+func ProjectOf(job *cluster.Job) string {
+	return strings.TrimPrefix(job.Meta[cluster.MetaComposeProject], kubePrefix)
+}
 
 // UsesDriver reports whether a task of the job uses the driver.
 func UsesDriver(job *cluster.Job) bool {

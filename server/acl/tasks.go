@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
@@ -40,7 +41,7 @@ func OwnPath(job *cluster.Job) string { return cluster.VariablePath("nomad/jobs/
 
 // TaskAuthorizer returns a task's permissions: those of its bound policies, and read access to the
 // variables of its job, group and task. Until the first token is created, it may read all variables
-// of its namespace.
+// of its namespace, unless its project is deployed from Git or an upload.
 func TaskAuthorizer(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Authorizer, error) {
 	namespace, job := alloc.Namespace(), Family(alloc.Job)
 	var policies []*Policy
@@ -64,7 +65,8 @@ func TaskAuthorizer(sn *state.Snapshot, alloc *cluster.Allocation, task string) 
 		return nil, err
 	}
 	rights.since = since
-	rights.task = ownPaths{namespace: namespace, all: !HasEverHadToken(sn), paths: taskPaths(alloc.Job, alloc.TaskGroup, task)}
+	confined := sn.Meta(metakey.ProjectConfinedPrefix+namespace+"/"+syncjob.ProjectOf(alloc.Job)) != nil
+	rights.task = ownPaths{namespace: namespace, all: !HasEverHadToken(sn) && !confined, paths: taskPaths(alloc.Job, alloc.TaskGroup, task)}
 	return rights, nil
 }
 

@@ -24,8 +24,9 @@ type JobCondition struct {
 	Condition                     cluster.Condition
 	Code                          cluster.CauseCode
 	Text                          string
-	Since                         int64 // unix nanoseconds; 0 if unknown
-	Wanted, Running               int   // allocations
+	Since                         int64  // unix nanoseconds; 0 if unknown
+	Wanted, Running               int    // allocations
+	Project                       string `json:",omitempty"`
 }
 
 // JobConditions lists the condition of each job.

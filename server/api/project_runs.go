@@ -128,6 +128,10 @@ type ProjectRun struct {
 	By       string `json:",omitempty"` // with TriggerUser
 	JobID    string // the job is purged when the run ends
 	UploadID string `json:",omitempty"`
+	// Options, Allow and Prune are those at the time when it was queued.
+	Options ProjectRunOptions `json:",omitzero"`
+	Allow   []ProjectOptIn    `json:",omitempty"`
+	Prune   bool              `json:",omitempty"`
 
 	CreateTime time.Time
 	EndTime    time.Time `json:",omitzero"`

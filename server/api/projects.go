@@ -43,6 +43,12 @@ var (
 	ProjectDown = Route{Method: "PUT", Path: "/v1/project/{project}/down", Needs: SubmitJob, Kind: Local}
 )
 
+func projectRoutes() []Route {
+	return []Route{ProjectsList, ProjectRead, ProjectWrite, ProjectDelete, ProjectPause, ProjectResume, ProjectCheck, ProjectWebhook,
+		ProjectRevisionsList, ProjectRevisionCreate, ProjectUploadRead, ProjectStop, ProjectStart, ProjectRollback, ProjectDown,
+		ProjectRunCreate, ProjectRunRead, ProjectRunCancel, ProjectRunReport, SelfProjectRun, NodeGitResolve, NodeImageCheck}
+}
+
 // ProjectVariablePath returns the path of the variable whose items are a project's values for
 // interpolation and secrets.
 func ProjectVariablePath(name string) string { return "projects/" + name }

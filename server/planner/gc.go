@@ -9,8 +9,10 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -127,6 +129,9 @@ type garbageSet struct {
 func (s *garbageSet) markJob(job *cluster.Job) {
 	for range s.snapshot.Launched(job.Namespace, job.ID) {
 		return // its launches still refer to it
+	}
+	if job.ParentID == "" && job.Meta[cluster.MetaComposeOneOff] == "" && s.snapshot.Meta(metakey.ProjectPrefix+job.Namespace+"/"+syncjob.ProjectOf(job)) != nil {
+		return // the project's next sync would start it again
 	}
 	last, ids := job.SubmitTime, []cluster.ID{}
 	for eval := range s.snapshot.EvalsByJob(job.Namespace, job.ID) {

@@ -236,7 +236,7 @@ func (v *jobVersionEntry) hashWithoutCounts() [sha256.Size]byte {
 		for i := range job.TaskGroups {
 			job.TaskGroups[i].Count = 0
 		}
-		v.specHash = new(sha256.Sum256(specJSON(&job)))
+		v.specHash = new(sha256.Sum256(SpecJSON(&job)))
 	}
 	return *v.specHash
 }

@@ -137,9 +137,10 @@ func (j *RegisterJob) checkModifyIndex(old *cluster.Job) error {
 }
 
 // SameSpec reports whether two jobs are equal, ignoring server-set fields.
-func SameSpec(a, b *cluster.Job) bool { return bytes.Equal(specJSON(a), specJSON(b)) }
+func SameSpec(a, b *cluster.Job) bool { return bytes.Equal(SpecJSON(a), SpecJSON(b)) }
 
-func specJSON(j *cluster.Job) []byte {
+// SpecJSON returns a job without its server-set fields.
+func SpecJSON(j *cluster.Job) []byte {
 	text, err := json.Marshal((*plainJob)(j.Spec()))
 	if err != nil {
 		panic("state: cannot re-encode a job that was decoded from JSON: " + err.Error())

@@ -75,6 +75,9 @@ var auditActions = map[api.Route]string{
 	api.BackupPolicyWrite: "write backup policy", api.SnapshotPolicyWrite: "write snapshot policy", api.VolumePolicyWrite: "write backup policy of volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "", api.ImagePrune: "prune images",
 	api.ImageBuildCreate: "build image", api.ImageBuildDelete: "remove build of image",
+	api.ProjectWrite: "write project", api.ProjectDelete: "delete project", api.ProjectPause: "pause project", api.ProjectResume: "resume project",
+	api.ProjectRunCreate: "deploy project", api.ProjectRunCancel: "cancel run of project",
+	api.ProjectCheck: "", api.ProjectWebhook: "", api.ProjectRevisionCreate: "", api.ProjectRunReport: "",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
 }
 

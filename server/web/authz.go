@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -72,6 +74,7 @@ type principal struct {
 	name       string
 	advice     string            // how to get more permissions
 	token      *cluster.ACLToken // without its secret; nil if no ACL token was given or it was ignored
+	run        *projects.Scope   // nil unless it is the task of a project's run
 }
 
 var errUnknownToken = cluster.Errorf(cluster.CodeForbidden, "ACL token not found: it was deleted, has expired, or belongs to another cluster")
@@ -95,7 +98,7 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 		case g == nil, acl.IsExpired(g.token, h.Core.Time()):
 			return principal{}, errUnknownToken
 		}
-		return principal{g.authorizer, fmt.Sprintf("token %q", cmp.Or(g.token.Name, g.token.AccessorID)), "an administrator can grant more with `cluster access`", g.token}, nil
+		return principal{authorizer: g.authorizer, name: tokenName(g.token), advice: "an administrator can grant more with `cluster access`", token: g.token}, nil
 	}
 	p := principal{name: "user " + c.Visitor.Name, advice: "run the command on a server as root or a member of the group cluster, or `cluster login` with a token"}
 	if c.Visitor.Name == "" || c.Visitor.Standing == Remote {
@@ -127,6 +130,10 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 	return p, err
 }
 
+func tokenName(t *cluster.ACLToken) string {
+	return fmt.Sprintf("token %q", cmp.Or(t.Name, t.AccessorID))
+}
+
 // authenticateTask resolves a workload identity token. It grants the task's permissions while the
 // task runs.
 func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (principal, error) {
@@ -138,6 +145,9 @@ func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (princip
 	alloc := sn.Alloc(id)
 	if err != nil || alloc == nil || !alloc.Occupies() || alloc.Group().Task(claims.Task) == nil {
 		return principal{}, cluster.Errorf(cluster.CodeForbidden, "workload identity token rejected: task %.128q of job %.128q has stopped", claims.Task, claims.JobID)
+	}
+	if syncjob.UsesDriver(alloc.Job) {
+		return h.authenticateRun(sn, alloc)
 	}
 	authorizer, err := acl.TaskAuthorizer(sn, alloc, claims.Task)
 	return principal{authorizer: authorizer, name: fmt.Sprintf("task %q of job %q", claims.Task, claims.JobID), advice: "bind a policy that grants it to the job"}, err
@@ -154,8 +164,13 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	r.authorizer, r.token = p.authorizer, p.token
+	r.authorizer, r.token, r.run = p.authorizer, p.token, p.run
 	resource := r.resource(sn)
+	if r.run != nil {
+		if err := h.authorizeRun(r, sn, resource); err != nil {
+			return err
+		}
+	}
 	within := resource.Namespace
 	if (r.route == api.JobsParse || r.route == api.JobValidate) && r.query.Get("namespace") == "" { // the job names its namespace
 		within = cluster.AllNamespaces

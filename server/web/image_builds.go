@@ -51,6 +51,11 @@ func (h *apiHandler) createImageBuild(r *request) (writeResult, error) {
 	if err := cmp.Or(checkBuildScope(r), r.decode("build", &req)); err != nil {
 		return writeResult{}, err
 	}
+	if r.run != nil && req.NetworkMode == buildjob.NetworkHost {
+		if err := r.run.Require(api.OptInHostNamespaces, "the build of image %.200q uses the host's network", r.arg); err != nil {
+			return writeResult{}, err
+		}
+	}
 	random := sha256.Sum256([]byte(cmp.Or(r.requestID(), rand.Text())))
 	id := buildjob.JobID(r.arg, [4]byte(random[:]))
 	if result, done := h.cachedResult(r); done && result.Err == nil {

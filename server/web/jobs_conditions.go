@@ -9,6 +9,7 @@ import (
 	"weak"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/state"
@@ -68,7 +69,7 @@ func (c *jobConditions) conditionOf(j *cluster.Job) api.JobCondition {
 	d := e.Diagnose()
 	found := api.JobCondition{
 		ID: j.ID, Namespace: j.Namespace, Name: j.Name, ParentID: j.ParentID, Type: j.Type, Status: j.Status, Version: j.Version, SubmitTime: j.SubmitTime,
-		Stop: j.Stop, Periodic: j.IsPeriodic(), Parameterized: j.IsParameterized(),
+		Project: syncjob.ProjectOf(j), Stop: j.Stop, Periodic: j.IsPeriodic(), Parameterized: j.IsParameterized(),
 		Condition: d.Condition, Code: d.Code, Text: d.Text, Since: d.Since, Wanted: d.Wanted, Running: d.Running,
 	}
 	c.byJob[j] = found

@@ -7,14 +7,22 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hostaccess"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
 
-// admitHostAccess sets the job's HostAccess, and denies a restricted job that no node would run.
+// admitHostAccess sets the job's HostAccess, and denies a restricted job that no node would run. It
+// also denies what a project has no opt-in for.
 // Call it after all other changes to the job.
 func (h *apiHandler) admitHostAccess(r *request, sn *state.Snapshot, job *cluster.Job) error {
+	if syncjob.UsesDriver(job) {
+		return cluster.Errorf(cluster.CodeRejected, "job %q uses the driver %q, which is reserved for the runs of projects: use `cluster project sync`", job.ID, syncjob.Driver)
+	}
+	if err := h.admitRunJob(r, sn, job); err != nil {
+		return err
+	}
 	uses := hostaccess.OfJob(job)
 	if len(uses) == 0 && !hostaccess.AnySeesHostFiles(job) {
 		job.HostAccess = ""

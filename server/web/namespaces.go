@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
@@ -152,6 +153,9 @@ func (h *apiHandler) deleteNamespace(r *request) (writeResult, error) {
 	if count > 0 {
 		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has variables, %q and %d more: purge them first; `cluster var list -namespace %s` shows them",
 			r.arg, first, count-1, r.arg)
+	}
+	if all := projects.All(h.Core.Snapshot(), r.arg); len(all) > 0 {
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has projects: remove them first, starting with `%s`", r.arg, all[0].Command("remove"))
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteNamespace{At: time.Now().UnixNano(), RequestID: r.requestID(), Name: r.arg})
 	if err == nil {

@@ -31,7 +31,7 @@ func (h *apiHandler) channelSealer(r *request) (notify.Sealer, error) {
 // Without authentication every local user and task has the routes' capability, but must not be able
 // to silence alerts, to redirect backups or to make the leader send requests.
 func (h *apiHandler) operatorSealer(r *request, objects string) (notify.Sealer, error) {
-	if !acl.IsEnforced(h.Core.Snapshot()) && r.token == nil && r.caller.Visitor.Standing != Operator {
+	if !acl.IsEnforced(h.Core.Snapshot()) && r.token == nil && r.run == nil && r.caller.Visitor.Standing != Operator {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage %s: "+
 			"run the command as root or a member of the group cluster, or `cluster login` with a token", objects)
 	}

@@ -39,6 +39,8 @@ func visibleProblems(all []api.Problem, a *acl.Authorizer) api.ProblemList {
 		switch {
 		case p.JobID != "":
 			visible[p.ID] = a.May(api.ReadJob, acl.Resource{Namespace: p.Namespace, Job: p.JobID})
+		case p.Project != "":
+			visible[p.ID] = a.May(api.ReadJob, acl.Resource{Namespace: p.Namespace})
 		case !p.VolumeID.IsZero():
 			visible[p.ID] = a.May(api.ReadVolume, acl.Resource{Namespace: p.Namespace})
 		case !p.NodeID.IsZero(), p.Code == api.ProblemCertificateExpiring, p.Code == api.ProblemCertificateMissing:

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -33,6 +34,7 @@ type request struct {
 	caller     Caller
 	authorizer *acl.Authorizer              // the caller's permissions, set by authorize
 	token      *cluster.ACLToken            // principal.token, set by authorize
+	run        *projects.Scope              // principal.run, set by authorize
 	audit      *cluster.AuditEntry          // the audit entry of this write, or nil
 	subject    auditSubject                 // of a request to a node, if its path does not name that well
 	body       []byte                       // set by bufferBody
@@ -168,7 +170,8 @@ func (h *apiHandler) checkNamespace(r *request) error {
 		if r.needsNamespace() && h.Core.Snapshot().Namespace(r.namespace) == nil {
 			return unknownNamespace(r.namespace)
 		}
-	case strings.HasPrefix(r.route.Path, "/v1/job/"), strings.HasPrefix(r.route.Path, "/v1/service/"), strings.HasPrefix(r.route.Path, "/v1/var/"):
+	case strings.HasPrefix(r.route.Path, "/v1/job/"), strings.HasPrefix(r.route.Path, "/v1/service/"), strings.HasPrefix(r.route.Path, "/v1/var/"),
+		strings.HasPrefix(r.route.Path, "/v1/project/"):
 		return cluster.Errorf(cluster.CodeInvalid, "read namespace: the wildcard %q can only be used for lists; specify one namespace", cluster.AllNamespaces)
 	}
 	return nil // lists, and objects with globally unique IDs
@@ -179,6 +182,9 @@ func (h *apiHandler) checkNamespace(r *request) error {
 func (r *request) needsNamespace() bool {
 	if r.Header.Get(api.HeaderCheckNamespace) == "true" {
 		return true
+	}
+	if r.route == api.ProjectWebhook { // its caller must not learn which namespaces exist
+		return false
 	}
 	return r.route.Method == http.MethodPut && (r.route.Kind == api.Write || r.route.Kind == api.OnNode)
 }

@@ -205,6 +205,11 @@ func (h *apiHandler) writeVariable(r *request) (writeResult, error) {
 	if err := v.CheckItems(); err != nil {
 		return writeResult{}, err
 	}
+	if r.run != nil {
+		if err := h.runGuard(r, h.Core.Snapshot()).Record(v.Path, v.Items); err != nil {
+			return writeResult{}, err
+		}
+	}
 	if len(locking) == 0 {
 		return h.putVariable(r, v, check)
 	}

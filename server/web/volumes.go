@@ -116,7 +116,7 @@ func (r *request) volumeNamespace() string {
 }
 
 // decodeVolume decodes and validates the volume in the request body.
-func (r *request) decodeVolume() (*cluster.Volume, error) {
+func (h *apiHandler) decodeVolume(r *request) (*cluster.Volume, error) {
 	var req api.VolumeRequest
 	if err := r.decode("volume", &req); err != nil {
 		return nil, err
@@ -127,11 +127,11 @@ func (r *request) decodeVolume() (*cluster.Volume, error) {
 		}
 		req.Volume.Share = nil // the request is a volume as it was read
 	}
-	return r.checkVolume(req.Volume)
+	return h.checkVolume(r, req.Volume)
 }
 
 // checkVolume validates a requested volume, and clears the fields that only servers set.
-func (r *request) checkVolume(v *cluster.Volume) (*cluster.Volume, error) {
+func (h *apiHandler) checkVolume(r *request, v *cluster.Volume) (*cluster.Volume, error) {
 	if v == nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Volume must be specified")
 	}
@@ -152,11 +152,11 @@ func (r *request) checkVolume(v *cluster.Volume) (*cluster.Volume, error) {
 	if v.Backup != nil {
 		v.Backup.Host = nil
 	}
-	return v, nil
+	return v, h.admitRunVolume(r, v)
 }
 
 func (h *apiHandler) createVolume(r *request) (writeResult, error) {
-	v, err := r.decodeVolume()
+	v, err := h.decodeVolume(r)
 	if err != nil {
 		return writeResult{}, err
 	}
@@ -173,7 +173,7 @@ func (h *apiHandler) createVolume(r *request) (writeResult, error) {
 }
 
 func (h *apiHandler) registerVolume(r *request) (writeResult, error) {
-	v, err := r.decodeVolume()
+	v, err := h.decodeVolume(r)
 	if err != nil {
 		return writeResult{}, err
 	}

@@ -34,7 +34,7 @@ func (h *apiHandler) registerShare(r *request) (writeResult, error) {
 	if err := r.decode("volume", &req); err != nil {
 		return writeResult{}, err
 	}
-	v, err := r.checkVolume(req.Volume)
+	v, err := h.checkVolume(r, req.Volume)
 	if err != nil {
 		return writeResult{}, err
 	}

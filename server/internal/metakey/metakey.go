@@ -63,6 +63,15 @@ const (
 	ShareCredentialsPrefix = "storage/credentials/" // + the ID of a registered share's volume: encrypted
 )
 
+// Projects. Each prefix is followed by namespace/name.
+const (
+	ProjectPrefix         = "projects/records/"  // projects.Project
+	ProjectHistoryPrefix  = "projects/history/"  // projects.History
+	ProjectRunPrefix      = "projects/runs/"     // + /ID: the encrypted detail of a run
+	ProjectUploadPrefix   = "projects/uploads/"  // + /ID: an encrypted source
+	ProjectConfinedPrefix = "projects/confined/" // exists if the project's tasks may only read their own variables
+)
+
 // Records of things outside the state.
 const (
 	AddressRange     = "network/range"        // the range of allocation addresses
@@ -126,6 +135,12 @@ var keptOnRestore = map[string]bool{
 	ClassPrefix:            true, // likewise
 	DefaultClass:           true,
 	ShareCredentialsPrefix: true,
+
+	ProjectPrefix:         false,
+	ProjectHistoryPrefix:  false,
+	ProjectRunPrefix:      false,
+	ProjectUploadPrefix:   false,
+	ProjectConfinedPrefix: false,
 
 	AddressRange:     true, // running allocations use these addresses
 	SubnetPrefix:     true,

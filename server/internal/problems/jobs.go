@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
 )
@@ -27,6 +28,7 @@ func (f *finder) findJobProblems() {
 		switch {
 		case job.Stop || job.ParentID != "": // a parent stands for its launches
 		case buildjob.IsBuild(job): // the user who started it sees its failure
+		case syncjob.UsesDriver(job): // its project has the problem
 		case job.IsTemplate():
 			f.findLaunchProblems(job)
 		default:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -45,6 +46,7 @@ func Find(in Input) []api.Problem {
 	f.findVolumeProblems()
 	f.findVolumesLeftBehind()
 	f.findJobProblems()
+	f.findProjectProblems()
 	f.findCertificateProblems()
 	f.findFailingChannels()
 	return sortByCause(f.found)
@@ -170,6 +172,8 @@ func Removal(in Input, p api.Problem) string {
 		return "the job no longer exists"
 	case p.JobID != "" && job.Stop:
 		return "the job was stopped"
+	case p.Project != "" && !projects.Exists(in.Snapshot, projects.Key{Namespace: p.Namespace, Name: p.Project}):
+		return "the project was removed"
 	case !p.VolumeID.IsZero() && in.Snapshot.Volume(p.VolumeID) == nil:
 		return "the volume was deleted or replaced"
 	case p.Code == api.ProblemNodeDown && in.Snapshot.Node(p.NodeID) == nil && in.Members[p.NodeID].State != cluster.MemberAlive,

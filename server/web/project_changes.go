@@ -1,0 +1,226 @@
+// This file implements stopping, starting, rolling back and removing a project's jobs. It runs the
+// deployment engine, whose requests are authorized and audited as the caller's own. That reads no files.
+
+package web
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/kube"
+	"github.com/cluster/cluster/internal/kubedeploy"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects"
+)
+
+// projectChangeTimeout limits each wait for a project's lock, and for its services to start.
+const projectChangeTimeout = 5 * time.Minute
+
+// callerTransport serves requests in this process, as requests of one caller.
+type callerTransport struct {
+	handler http.Handler
+	caller  Caller
+}
+
+func (t callerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	inner := req.Clone(context.WithValue(req.Context(), callerKey{}, t.caller))
+	inner.RequestURI, inner.Body = req.URL.RequestURI(), cmp.Or[io.ReadCloser](req.Body, http.NoBody)
+	got := newRecorder()
+	if err := cmp.Or(forwardRecovering(Local(t.handler), got, inner), req.Context().Err()); err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: got.status, Header: got.header, Body: io.NopCloser(&got.body), ContentLength: int64(got.body.Len()), Request: req}, nil
+}
+
+// projectChange is one request's change to a project.
+type projectChange struct {
+	api.ProjectChange
+	client *api.Client
+	query  api.Query
+	user   string
+	// engines has one engine for the project's Kubernetes jobs, and one for the others, if it has such jobs.
+	engines []*deploy.Engine
+}
+
+func (h *apiHandler) openProjectChange(r *request) (*projectChange, error) {
+	caller := r.caller
+	caller.By = cluster.ID{}
+	client, err := api.New(api.Config{Address: "http://localhost", Token: caller.Token, HTTP: &http.Client{Transport: callerTransport{h, caller}}})
+	if err != nil {
+		return nil, err
+	}
+	c := &projectChange{ProjectChange: api.ProjectChange{Jobs: []string{}}, client: client, query: api.Query{Namespace: r.namespace}}
+	p, meta, err := client.Project(r.Context(), r.arg, c.query)
+	if err != nil {
+		return nil, err
+	}
+	if err := h.awaitIndex(r.Context(), meta.Index); err != nil {
+		return nil, err
+	}
+	if p.Sync == api.SyncRunning && r.route != api.ProjectDown {
+		return nil, cluster.Errorf(cluster.CodeRejected, "project %q is being deployed: wait for that, or end it with `%s`", r.arg, r.project().Command("cancel"))
+	}
+	user, err := h.authenticate(h.Core.Snapshot(), r.caller)
+	if err != nil {
+		return nil, err
+	}
+	c.user = user.name
+	var names []string
+	for _, job := range projects.Jobs(h.Core.Snapshot(), r.project()) {
+		if name := job.Meta[cluster.MetaComposeProject]; !slices.Contains(names, name) {
+			names = append(names, name)
+			c.engines = append(c.engines, deploy.New(deploy.Config{Name: name, Namespace: r.namespace, Client: client, Holder: c.user,
+				LockTimeout: projectChangeTimeout, OnEvent: c.noteEvent}))
+		}
+	}
+	for _, engine := range c.engines {
+		if err := engine.Load(r.Context()); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// awaitIndex returns when this server's state is as new as a response of the leader.
+func (h *apiHandler) awaitIndex(ctx context.Context, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, h.leaderTimeout)
+	defer cancel()
+	if index > h.Core.Snapshot().Index() {
+		if _, err := h.Core.Store().Wait(ctx, index-1, projectViewKeys()...); err != nil {
+			return cluster.Errorf(cluster.CodeUnavailable, "this server lags behind the leader: try again")
+		}
+	}
+	return nil
+}
+
+func (c *projectChange) noteEvent(event deploy.Event) {
+	if warning, ok := event.(deploy.Warning); ok {
+		c.Warnings = append(c.Warnings, warning.String())
+	}
+}
+
+// changeProject calls change for each engine. An error of the engine itself is the user's to resolve.
+func (h *apiHandler) changeProject(r *request, change func(*projectChange, *deploy.Engine) error) (*projectChange, error) {
+	c, err := h.openProjectChange(r)
+	for i := 0; err == nil && i < len(c.engines); i++ {
+		err = change(c, c.engines[i])
+	}
+	if _, coded := errors.AsType[*cluster.Error](err); err != nil && !coded {
+		err = cluster.Errorf(cluster.CodeRejected, "%w", err)
+	}
+	return c, err
+}
+
+// selectJobs returns the engine's jobs that match.
+func (h *apiHandler) selectJobs(r *request, engine *deploy.Engine, matches func(*cluster.Job) bool) []string {
+	return slices.DeleteFunc(engine.ServiceJobIDs(), func(id string) bool {
+		job := h.Core.Snapshot().Job(r.namespace, id)
+		return job == nil || job.ParentID != "" || !matches(job)
+	})
+}
+
+func (h *apiHandler) stopProject(r *request) (any, error) {
+	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
+		// A job that has completed would run again when the project starts.
+		ids := h.selectJobs(r, engine, func(j *cluster.Job) bool { return !j.Stop && (j.Status != cluster.JobStatusDead || !j.IsBatch()) })
+		c.Jobs = append(c.Jobs, ids...)
+		return engine.Stop(r.Context(), ids)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(c.Jobs) > 0 && !projects.Exists(h.Core.Snapshot(), r.project()) {
+		c.Warnings = append(c.Warnings, "stopped jobs are garbage collected after some hours, and the project must then be deployed from its files again")
+	}
+	return c.ProjectChange, nil
+}
+
+func (h *apiHandler) startProject(r *request) (any, error) {
+	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
+		ids := h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Stop && !engine.Record().HasStopped(j) })
+		c.Jobs = append(c.Jobs, ids...)
+		return engine.Start(r.Context(), ids, deploy.StartOptions{Timeout: projectChangeTimeout})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c.ProjectChange, nil
+}
+
+func (h *apiHandler) rollBackProject(r *request) (any, error) {
+	var req api.ProjectRollbackRequest
+	if err := r.decodeOptional("rollback", &req); err != nil {
+		return nil, err
+	}
+	var target api.ProjectRevision
+	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) (err error) {
+		if target.Number == 0 {
+			if target, err = projects.RollbackTarget(h.Core.Snapshot(), r.project(), req.Revision); err != nil {
+				return err
+			}
+		}
+		var plan *deploy.Rollback
+		err = deploy.RetryStale(func() (err error) {
+			if plan, err = engine.PlanRollback(r.Context(), deploy.RollbackRequest{Jobs: target.Jobs}); err != nil || req.DryRun {
+				return err
+			}
+			return engine.RollBack(r.Context(), plan, deploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
+		})
+		if err == nil {
+			c.Jobs, c.Stateful, c.Warnings = append(c.Jobs, plan.Jobs...), append(c.Stateful, plan.Stateful...), append(c.Warnings, plan.Warnings...)
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case target.Number == 0:
+		return nil, cluster.Errorf(cluster.CodeRejected, "project %q has no jobs to roll back", r.arg)
+	case !req.DryRun:
+		err = c.client.CreateProjectRevision(r.Context(), r.arg, api.ProjectRevisionRequest{RollbackTo: target.Number}, c.query)
+	}
+	c.Revision, c.Warnings = target.Number, slices.Compact(slices.Sorted(slices.Values(c.Warnings)))
+	return c.ProjectChange, err
+}
+
+func (h *apiHandler) downProject(r *request) (any, error) {
+	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
+		c.Jobs = append(c.Jobs, engine.JobIDs()...)
+		if len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0 {
+			return c.deleteKubeObjects(r.Context(), r.project())
+		}
+		return deploy.RetryStale(func() error {
+			plan, err := engine.PlanDown(r.Context(), deploy.DownRequest{})
+			if err != nil {
+				return err
+			}
+			return engine.Down(r.Context(), plan, nil)
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c.ProjectChange, nil
+}
+
+// deleteKubeObjects deletes a project's stored objects with their jobs, as `kube delete -p` does.
+func (c *projectChange) deleteKubeObjects(ctx context.Context, key projects.Key) error {
+	d := &kubedeploy.Deployer{Client: c.client, Holder: c.user, OnEvent: func(_ string, event deploy.Event) { c.noteEvent(event) }}
+	selection := kubedeploy.Selection{Namespace: key.Namespace, Project: key.Name, Matches: func(o *kube.Object) bool { return o.Project == key.Name }}
+	plan, err := d.PlanDelete(ctx, []kubedeploy.Selection{selection}, false)
+	if err != nil {
+		return err
+	}
+	if len(plan.Confirmations) > 0 {
+		return fmt.Errorf("%s To confirm that, use `cluster kube delete -n %s -p %s`", plan.Confirmations[0].Question, key.Namespace, cluster.ShellWord(key.Name))
+	}
+	return d.Apply(ctx, plan, kubedeploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
+}
