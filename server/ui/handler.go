@@ -45,6 +45,7 @@ func New(c Config) http.Handler {
 	page("clients/{node}/curves", showNodeCharts)
 	act("clients/{node}", changeNode)
 	page("clients/{node}/drain", showDrain)
+	h.projectRoutes()
 	h.jobRoutes()
 	h.allocRoutes()
 	h.serviceRoutes()

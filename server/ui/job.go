@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -23,6 +24,7 @@ import (
 type jobPage struct {
 	Address    string // URL of the page
 	Job        *cluster.Job
+	Project    string // "" if it belongs to none
 	Why        *cluster.Diagnosis
 	Notice     string // the result of the last action
 	Deployment *deploymentSection
@@ -277,7 +279,7 @@ func showJob(v *pageRequest) error {
 	if done := v.URL.Query().Get("done"); p.Why.Condition == cluster.ConditionUnhealthy && (done == "submitted" || done == "started") {
 		p.Notice = "" // the diagnosis is more informative
 	}
-	p.Services = endpointsOf(p.Job, registered)
+	p.Project, p.Services = syncjob.ProjectOf(p.Job), endpointsOf(p.Job, registered)
 	p.URLs, p.Images = v.publicURLs(ctx, p.Job), imagesOf(p.Job)
 	p.HasLogs = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return len(a.TaskStates) > 0 })
 	p.addAllocs(allocs)

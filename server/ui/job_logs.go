@@ -1,4 +1,4 @@
-// This file merges the recent logs of a job's allocations. The job page polls them.
+// This file merges the recent logs of allocations. The pages of jobs and projects poll them.
 
 package ui
 
@@ -47,15 +47,15 @@ type mergedStream struct {
 
 // allocsToMerge returns the newest running allocations that have tasks or, if there are none, the
 // newest stopped ones. more is the number of running ones that were left out.
-func allocsToMerge(allocs []api.AllocListStub) (found []api.AllocListStub, more int) {
+func allocsToMerge(allocs []api.AllocListStub, limit int) (found []api.AllocListStub, more int) {
 	allocs = slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool { return len(a.TaskStates) == 0 })
 	slices.SortFunc(allocs, func(a, b api.AllocListStub) int {
 		return cmp.Or(cmp.Compare(b.CreateIndex, a.CreateIndex), strings.Compare(a.Name, b.Name))
 	})
 	if running := slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() }); len(running) > 0 {
-		return truncate(running, maxMergedAllocs)
+		return truncate(running, limit)
 	}
-	found, _ = truncate(allocs, maxMergedAllocs)
+	found, _ = truncate(allocs, limit)
 	return found, 0
 }
 
@@ -68,23 +68,32 @@ func showJobLog(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	allocs, more := allocsToMerge(allocs)
-	var streams []*mergedStream
+	allocs, more := allocsToMerge(allocs, maxMergedAllocs)
+	return v.sendMergedLog(ctx, streamsOf(key.ID, allocs), more)
+}
+
+// streamsOf returns both streams of each task.
+func streamsOf(jobID string, allocs []api.AllocListStub) (streams []*mergedStream) {
 	for i := range allocs {
 		a := &allocs[i]
 		for _, task := range slices.Sorted(maps.Keys(a.TaskStates)) {
-			label := logmerge.Label(key.ID, a.Name, task, len(a.TaskStates))
+			label := logmerge.Label(jobID, a.Name, task, len(a.TaskStates))
 			for _, kind := range []string{"stdout", "stderr"} {
 				streams = append(streams, &mergedStream{alloc: a, label: label, LogOptions: api.LogOptions{Task: task, Type: kind, Origin: "end", Timestamps: true}})
 			}
 		}
 	}
-	ctx, cancelNodes := context.WithTimeout(ctx, nodeTimeout)
-	defer cancelNodes()
+	return streams
+}
+
+// sendMergedLog reads the streams and sends their last lines. more is the number of omitted allocations.
+func (pr *pageRequest) sendMergedLog(ctx context.Context, streams []*mergedStream, more int) error {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
 	var wg sync.WaitGroup
 	for _, s := range streams {
 		s.Offset = max(mergedLogBytes/int64(len(streams)), 4<<10)
-		wg.Go(func() { s.err = v.readLines(ctx, s) })
+		wg.Go(func() { s.err = pr.readLines(ctx, s) })
 	}
 	wg.Wait()
 	for _, s := range streams {
@@ -92,8 +101,8 @@ func showJobLog(v *pageRequest) error {
 			return s.err
 		}
 	}
-	v.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	return writeCompressed(v.w, v.Request, http.StatusOK, func() ([]byte, error) { return formatMergedLog(streams, more), nil })
+	pr.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	return writeCompressed(pr.w, pr.Request, http.StatusOK, func() ([]byte, error) { return formatMergedLog(streams, more), nil })
 }
 
 // readLines reads the end of a stream into its lines.

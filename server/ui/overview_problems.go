@@ -44,11 +44,7 @@ func (p *overviewPage) addProblems(list *api.ProblemList, err error, nodes []api
 	}
 	p.Hidden = list.Hidden
 	for _, problem := range list.Problems {
-		one := issue{Code: problem.Code, Title: problem.Title, Text: problem.Detail, Remedy: problem.Remedy, Command: problem.Command,
-			Link: problemURL(problem, nodes), Severe: problem.Severity == api.SeverityCritical}
-		if !problem.Since.IsZero() {
-			one.Since = problem.Since.UnixNano()
-		}
+		one := newIssue(problem, nodes)
 		switch last := len(p.Issues) - 1; {
 		case problem.Code == api.ProblemNoLeader && leaderless:
 		case problem.CausedBy == "" || last < 0:
@@ -61,9 +57,20 @@ func (p *overviewPage) addProblems(list *api.ProblemList, err error, nodes []api
 	}
 }
 
+func newIssue(problem api.Problem, nodes []api.NodeListStub) issue {
+	one := issue{Code: problem.Code, Title: problem.Title, Text: problem.Detail, Remedy: problem.Remedy, Command: problem.Command,
+		Link: problemURL(problem, nodes), Severe: problem.Severity == api.SeverityCritical}
+	if !problem.Since.IsZero() {
+		one.Since = problem.Since.UnixNano()
+	}
+	return one
+}
+
 // problemURL returns the page of a problem's object, or "".
 func problemURL(p api.Problem, nodes []api.NodeListStub) string {
 	switch {
+	case p.Project != "":
+		return api.ProjectPage(p.Namespace, p.Project)
 	case p.JobID != "":
 		return jobURL(p.Namespace, p.JobID)
 	case p.Code == api.ProblemCertificateExpiring && p.NodeID.IsZero(), p.Code == api.ProblemCertificateMissing:

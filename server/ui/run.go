@@ -197,6 +197,10 @@ func planOrRun(v *pageRequest) error {
 	defer cancel()
 	p := runPage{Source: unixNewlines.Replace(v.PostFormValue("source")), Variables: unixNewlines.Replace(v.PostFormValue("variables")), Namespace: v.PostFormValue("namespace"),
 		JSON: v.PostFormValue("format") == formatJSON}
+	if format := pastedFormat(p.Source); format == api.FormatCompose || format == api.FormatKubernetes {
+		return v.renderEditor(ctx, editorPage{projectKey: projectKey{Namespace: p.Namespace}, Files: []sourceFile{{Text: p.Source}}, env: p.Variables,
+			Notice: "Compose files and manifests are deployed as a project. Enter its name, and plan it."})
+	}
 	job, err := v.parseJobSource(ctx, &p)
 	switch {
 	case err == nil && v.PostFormValue("do") == "run":

@@ -4,6 +4,7 @@ package ui
 
 import (
 	"cmp"
+	"context"
 	"strings"
 	"unicode/utf8"
 
@@ -45,6 +46,9 @@ func showSearch(v *pageRequest) error {
 		if err != nil {
 			return err
 		}
+		if projects := v.searchProjects(ctx, p.Find); len(projects.Found) > 0 {
+			p.Kinds, p.All = []searchGroup{projects}, len(projects.Found)
+		}
 		for _, kind := range searchContexts {
 			one := searchGroup{Title: kind.title, More: all.Truncations[kind.context]}
 			known := map[string]bool{}
@@ -60,6 +64,23 @@ func showSearch(v *pageRequest) error {
 		}
 	}
 	return v.render("search", pageInfo{title: "Search"}, p)
+}
+
+// maxProjectResults limits the projects that a search lists.
+const maxProjectResults = 20
+
+// searchProjects filters the project list, which the search API does not cover. It finds nothing if the
+// user may not read that.
+func (pr *pageRequest) searchProjects(ctx context.Context, text string) searchGroup {
+	g := searchGroup{Title: "Projects"}
+	projects, _, _ := pr.Projects(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
+	for _, p := range projects {
+		if hasText(text, p.Name) {
+			g.Found = append(g.Found, namespacedResult(api.ProjectPage)(api.FuzzyMatch{ID: p.Name, Scope: []string{p.Namespace, p.Name}}))
+		}
+	}
+	g.Found, g.More = g.Found[:min(len(g.Found), maxProjectResults)], len(g.Found) > maxProjectResults
+	return g
 }
 
 // searchContexts lists the kinds of results in page order, and how each is linked.

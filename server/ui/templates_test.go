@@ -16,6 +16,7 @@ var pageData = map[string]any{
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
 	"volume": &volumePage{}, "volumes": &volumeListPage{},
 	"form": &formPage{}, "result": &resultPage{}, "channels": &channelListPage{}, "destinations": &destinationListPage{}, "classes": &classListPage{},
+	"projects": &projectListPage{}, "project": &projectPage{}, "project_run": &projectRunPage{}, "rollback": &rollbackPage{}, "editor": &editorPage{},
 }
 
 // TestEveryTemplateFieldIsEscaped fills every field of every page with hostile text, which also

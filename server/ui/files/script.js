@@ -124,6 +124,7 @@
         if (source) source.close();
         source = null;
       } else if (main && (answer.ok || answer.status === 404)) {
+        showCopyButtons(main);
         morph(document.getElementById("main"), main);
         document.title = page.title;
         followLogs();
@@ -373,19 +374,50 @@
 
   // A secret is shown once: reloading the page must not submit the form again.
   if (document.querySelector("[data-once]")) history.replaceState(null, "", location.href);
-  for (const button of document.querySelectorAll("[data-copy]")) {
-    button.hidden = false;
-    button.addEventListener("click", async () => {
-      const field = document.getElementById(button.dataset.copy);
-      field.select();
-      try {
-        await navigator.clipboard.writeText(field.value);
-      } catch { // there is no clipboard API without HTTPS
-        if (!document.execCommand("copy")) return;
-      }
-      button.textContent = "Copied";
-    });
+  function showCopyButtons(root) {
+    for (const button of root.querySelectorAll("[data-copy]")) button.hidden = false;
   }
+  showCopyButtons(document);
+  document.addEventListener("click", async ({ target: button }) => {
+    if (!button.dataset?.copy) return;
+    const field = document.getElementById(button.dataset.copy);
+    field.select();
+    try {
+      await navigator.clipboard.writeText(field.value);
+    } catch { // there is no clipboard API without HTTPS
+      if (!document.execCommand("copy")) return;
+    }
+    button.textContent = "Copied";
+  });
+
+  // The editor has line numbers, and #ID-L7 selects line 7 of the field ID.
+  for (const gutter of document.querySelectorAll(".numbered pre")) {
+    const field = gutter.nextSibling;
+    const scroll = () => gutter.scrollTop = field.scrollTop;
+    const count = () => {
+      gutter.textContent = field.value.split("\n").map((_, i) => i + 1).join("\n") + "\n\n\n";
+      scroll();
+    };
+    field.addEventListener("input", count);
+    field.addEventListener("scroll", scroll);
+    addEventListener("pageshow", count); // the browser may have restored the text
+    gutter.hidden = false;
+  }
+  function selectLine(hash) {
+    const [, id, line] = hash.match(/^#(source\d+)-L([1-9]\d*)$/) || [], field = document.getElementById(id);
+    if (!field) return;
+    const lines = field.value.split("\n").slice(0, line), end = lines.join("\n").length;
+    field.focus();
+    field.setSelectionRange(end - lines.at(-1).length, end);
+    field.scrollTo(0, (line - 5) * parseFloat(getComputedStyle(field).lineHeight));
+    field.scrollIntoView({ block: "nearest" });
+  }
+  addEventListener("pageshow", () => selectLine(location.hash));
+  document.addEventListener("click", event => {
+    if (!event.target.matches?.("a[href^='#source']")) return;
+    event.preventDefault();
+    selectLine(event.target.hash);
+  });
 
   // Charts, usage, images and the audit log change without events, so poll them.
   setInterval(async () => {
