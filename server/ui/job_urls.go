@@ -5,12 +5,12 @@ package ui
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/routeurl"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -80,31 +80,15 @@ func urlsOf(routers []route.RouterState, listeners []listenerRow) (all []publicU
 	return all
 }
 
-var (
-	hostMatcher = regexp.MustCompile("\\bHost\\(`[a-zA-Z0-9.-]+`\\)")
-	pathMatcher = regexp.MustCompile("\\bPath(?:Prefix)?\\(`(/[^`]*)`\\)")
-)
-
 // plainRules splits a rule into rules that plainRule matches, one for each host. It returns the rule
 // itself if it names no host or has a negation.
 func plainRules(rule string) (plain []string) {
-	depth, begin := 0, 0
-	for i := 0; i <= len(rule) && !strings.Contains(rule, "!"); i++ {
-		switch {
-		case i == len(rule) || depth == 0 && strings.HasPrefix(rule[i:], "||"):
-			path := ""
-			if found := pathMatcher.FindStringSubmatch(rule[begin:i]); found != nil {
-				path = " && PathPrefix(`" + found[1] + "`)"
-			}
-			for _, host := range hostMatcher.FindAllString(rule[begin:i], -1) {
-				plain = append(plain, host+path)
-			}
-			begin = i
-		case rule[i] == '(':
-			depth++
-		case rule[i] == ')':
-			depth--
+	for _, target := range routeurl.Targets(rule) {
+		one := "Host(`" + target.Host + "`)"
+		if target.Path != "" {
+			one += " && PathPrefix(`" + target.Path + "`)"
 		}
+		plain = append(plain, one)
 	}
 	if len(plain) == 0 {
 		return []string{rule}
