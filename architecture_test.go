@@ -230,7 +230,7 @@ var logKeys = []string{
 	"node", "namespace", "job", "group", "alloc", "eval", "index", "epoch", "err",
 	"task", "deployment", "status", "why", "code", "signal", "unknown", "pid", "mode", "delay", "grace", "until", "for",
 	"volume", "file", "executable", "plugin", "option", "container", "image", "warning",
-	"project", "slot", "peer", "name", "protocol", "method", "path", "objects", "stale", "dropped", "stack",
+	"project", "dir", "slot", "peer", "name", "protocol", "method", "path", "objects", "stale", "dropped", "stack",
 }
 
 // unwaitedGoroutines lists the functions that start a goroutine which another function waits for,
@@ -742,7 +742,7 @@ func TestModuleZipIsValid(t *testing.T) {
 // decodes older data and peers, is exempt too.
 var textMatchers = map[string]string{
 	"artifact.fetch":           "git's errors",
-	"artifact.runUploadPack":   "the SSH library's errors",
+	"artifact.connect":         "the SSH library's errors",
 	"composefile.Fire":         "compose-go's warnings",
 	"composefile.explain":      "compose-go's errors",
 	"docker.startError":        "Docker Engine's errors",

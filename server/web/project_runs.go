@@ -5,7 +5,6 @@ package web
 import (
 	"cmp"
 	"crypto/rand"
-	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
@@ -60,11 +59,8 @@ func (h *apiHandler) authorizeRunRequest(r *request, req api.ProjectRunRequest) 
 		return api.ProjectOwner{Name: p.name}, err
 	}
 	user, err := h.projectOwner(r, req.Allow)
-	if p := projects.Read(sn, r.project()); err == nil && req.Upload == nil && p != nil { // the plan and the jobs would show the source
-		isOwn := func(run projects.Run) bool { return run.ID == req.UploadID && run.Owner == user }
-		if !slices.ContainsFunc(p.Runs, isOwn) {
-			err = h.requireProjectSecrets(r, sn)
-		}
+	if err == nil && req.Upload == nil { // the plan and the jobs would show the source
+		err = h.authorizeUpload(r, sn, req.UploadID)
 	}
 	return user, err
 }

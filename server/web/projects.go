@@ -317,8 +317,11 @@ func (h *apiHandler) createProjectRevision(r *request) (writeResult, error) {
 	return done, err
 }
 
-// requireProjectSecrets checks that the caller may read all secrets that a project's source can have.
-func (h *apiHandler) requireProjectSecrets(r *request, sn *state.Snapshot) error {
+// authorizeUpload checks that the caller has sent a stored source, or may read all secrets that it can have.
+func (h *apiHandler) authorizeUpload(r *request, sn *state.Snapshot, id string) error {
+	if run := projects.Read(sn, r.project()).Run(id); run != nil && run.UploadID == id && r.token != nil && run.Owner.Token == r.token.AccessorID {
+		return nil
+	}
 	paths := []string{api.ProjectVariablePath(r.arg)}
 	for _, job := range projects.Jobs(sn, r.project()) {
 		paths = append(paths, acl.OwnPath(job))
@@ -336,9 +339,10 @@ func (h *apiHandler) readProjectUpload(r *request, sn *state.Snapshot) (readResu
 	if p == nil {
 		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "project %.70q has no stored source", r.arg)
 	}
-	if err := h.requireProjectSecrets(r, sn); err != nil {
+	id := cmp.Or(r.query.Get("id"), p.UploadID)
+	if err := h.authorizeUpload(r, sn, id); err != nil {
 		return readResult{}, err
 	}
-	upload, err := projects.ReadUpload(sn, h.sealer(), p.Key, cmp.Or(r.query.Get("id"), p.UploadID))
+	upload, err := projects.ReadUpload(sn, h.sealer(), p.Key, id)
 	return staticResult(upload), err
 }

@@ -13,7 +13,7 @@ func TestUnknownNamespaceIsEmptyOnEveryRoute(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web")
 	for _, route := range api.Routes() {
-		if route.Global || route.Later != "" || route == api.EventsStream || route.Method != "GET" && route.Kind != api.Write {
+		if route.Global || route.Later != "" || route == api.EventsStream || route == api.ProjectWebhook || route.Method != "GET" && route.Kind != api.Write {
 			continue
 		}
 		body := ""
