@@ -14,6 +14,8 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
+
+	"github.com/cluster/cluster/internal/sops"
 )
 
 const maxLocals = 1000 // per file; each can refer to the previous one
@@ -191,6 +193,12 @@ func (p *parser) assignFile(declared map[string]*variable, f File) {
 		for _, v := range declared {
 			v.assigned = true
 		}
+	}
+	if sops.IsFile(f.Text) {
+		p.addError(hcl.Range{Filename: f.Name, Start: hcl.InitialPos, End: hcl.InitialPos}, "Encrypted variable file",
+			"The file is still encrypted with SOPS: "+sops.Remedy+".")
+		markUnreadable()
+		return
 	}
 	body := p.parse(f)
 	if body == nil {

@@ -3,6 +3,7 @@
 package composefile
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -21,7 +22,7 @@ func (p *Project) readServiceFiles(names []string) {
 	for _, name := range names {
 		key := "env_file"
 		one, err := types.Project{Environment: p.Environment, Services: types.Services{name: p.Services[name]}}.WithServicesEnvironmentResolved(true)
-		if err == nil {
+		if err = cmp.Or(checkEnvFiles(p.Services[name]), err); err == nil {
 			key = "label_file"
 			one, err = one.WithServicesLabelsResolved(false)
 		}

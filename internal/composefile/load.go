@@ -48,6 +48,8 @@ type Project struct {
 	sources  *sources
 	resolved *types.Project    // with absolute paths, and without the services of hooks
 	hooks    map[string]string // the service that has the pre_start hook, by the hook's own service
+
+	encryptedEnv string // see encryptedEnvFile
 }
 
 // Load reads a project.
@@ -124,7 +126,10 @@ func (p *Project) loadServices(ctx context.Context, o Options, more ...cli.Proje
 	if err != nil {
 		return err
 	}
-	if p.Project, err = options.LoadProject(ctx); err != nil {
+	p.encryptedEnv = encryptedEnvFile(options)
+	if p.Project, err = options.LoadProject(ctx); err != nil && p.encryptedEnv != "" {
+		return errors.New(encryptedText(p.encryptedEnv))
+	} else if err != nil {
 		return p.sources.explain(err)
 	}
 	for _, name := range o.Services {
@@ -148,7 +153,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	if workdir, _ := os.Getwd(); options.Environment["PWD"] == workdir {
+	if workdir, _ := os.Getwd(); options.Environment["PWD"] == workdir || o.Dir != "" && options.Environment["PWD"] == o.Dir {
 		options.Environment["PWD"] = "."
 	}
 	written, err := options.LoadProject(ctx)
@@ -161,6 +166,7 @@ func (p *Project) load(ctx context.Context, o Options) error {
 	p.addHookServices(written)
 	p.restorePaths(written)
 	p.resolveContainerNames()
+	p.findEncrypted()
 	return nil
 }
 

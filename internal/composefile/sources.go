@@ -19,6 +19,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/internal/sops"
 )
 
 // MaxValues limits the keys and values of a file, counting those of an alias at each use.
@@ -63,6 +64,9 @@ func (s *sources) read(file string, merged bool) error {
 	text, err := projectdir.ReadFile(file)
 	if err != nil {
 		return err
+	}
+	if sops.IsFile(text) {
+		return errors.New(encryptedText(displayName(file)))
 	}
 	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var top yaml.Node

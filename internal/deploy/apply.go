@@ -19,6 +19,9 @@ type ApplyOptions struct {
 	// Detach waits only for the services that others depend on. A plan with a one-off job implies it.
 	Detach  bool
 	Timeout time.Duration // limits the wait for services; 0 means no limit
+	// DeferCleanup leaves what a rollback needs until Engine.Cleanup is called: the orphans, and the secret
+	// values and images of earlier versions. An orphan stops first only if it conflicts with a job that starts.
+	DeferCleanup bool
 }
 
 // applier applies one plan. Its selected jobs correspond to plan.Jobs.
@@ -41,9 +44,7 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 	if err := e.admit(plan.Basis, o.Confirmed); err != nil {
 		return err
 	}
-	a := &applier{translation: &translation{Engine: e, in: in, request: plan.Request}, plan: new(*plan), options: o,
-		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), reseeds: map[string]reseed{}}
-	a.plan.Record = plan.Record.Clone()
+	a := e.newApplier(in, plan, o)
 	apply := func(ctx context.Context) error {
 		return runSteps(ctx, a.checkPlan, a.buildImages, a.storeDecisions, a.createVolumes, a.noteCredentials, a.awaitReplicas,
 			a.stopDockerContainers, a.importVolumes, a.stopReseededJobs, a.seedVolumes,
@@ -59,6 +60,13 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 		}
 	}
 	return e.withLock(ctx, apply)
+}
+
+func (e *Engine) newApplier(in Input, plan *project.Plan, o ApplyOptions) *applier {
+	a := &applier{translation: &translation{Engine: e, in: in, request: plan.Request, stopped: plan.Stopped}, plan: new(*plan), options: o,
+		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), reseeds: map[string]reseed{}}
+	a.plan.Record = plan.Record.Clone()
+	return a
 }
 
 // checkPlan returns a *StaleError if the cluster or the files have changed since the plan was made.
@@ -125,6 +133,9 @@ func (a *applier) pushFiles(ctx context.Context) error {
 }
 
 func (a *applier) removeOrphans(ctx context.Context) error {
+	if a.options.DeferCleanup {
+		return a.stopConflictingOrphans(ctx)
+	}
 	return a.stopInOrder(ctx, a.plan.Remove, true)
 }
 
@@ -147,10 +158,12 @@ func (a *applier) startJobs(ctx context.Context) error {
 				return err
 			}
 		}
-		if step.PruneSecrets {
+		if step.PruneSecrets && !a.options.DeferCleanup {
 			s.healthy = func(ctx context.Context) error { return a.storeSecrets(ctx, j, true) }
 		}
-		all = append(all, s)
+		if a.isAwaited(i) {
+			all = append(all, s)
+		}
 	}
 	return a.startInOrder(ctx, all, !a.options.Detach && a.bundle.OneOff == nil, a.options.Timeout)
 }
@@ -179,6 +192,9 @@ func (e *Engine) submit(ctx context.Context, j *selectedJob, index uint64) error
 		return err
 	}
 	options := api.RegisterOptions{Submission: &api.JobSubmission{Source: string(j.HCL), Format: "hcl2"}, CheckIndex: &index}
+	if j.IsJSON {
+		options.Submission.Format = "json"
+	}
 	if _, err := e.client.RegisterJob(ctx, j.spec, options); err != nil {
 		return fmt.Errorf("deploy service %q: %w", j.Services[0], err)
 	}

@@ -69,6 +69,11 @@ func (a *applier) buildImages(ctx context.Context) error {
 	if err := a.pinBuilds(ctx, &a.plan.Record, a.plan.ImageNode, all); err != nil {
 		return err
 	}
+	for _, source := range a.bundle.Images {
+		if reference := all[source.Name]; reference != "" && source.Inputs != "" {
+			a.plan.Record.BuildInputs[reference] = source.Inputs
+		}
+	}
 	replan := func(ctx context.Context) error { return a.replanJobs(ctx, a.in, a.plan) }
 	return runSteps(ctx, a.LoadJobs, replan, a.checkPlan)
 }

@@ -27,12 +27,15 @@ type translation struct {
 	bundle   *project.Bundle
 	selected []*selectedJob // dependencies first; the last is the one-off job, if any
 	warnings []project.Problem
+	stopped  []string // see project.Plan.Stopped
+	held     []project.HeldJob
 }
 
 // selectedJob is a job of a bundle, and what has been read about it.
 type selectedJob struct {
 	*project.Job
-	spec   *cluster.Job
+	parsed *cluster.Job // as the source has it
+	spec   *cluster.Job // as it is submitted
 	oneOff bool
 
 	dryRun   *api.JobPlanResponse
@@ -51,7 +54,8 @@ func (e *Engine) Check(in Input, services []string) (*project.Bundle, error) {
 // translate translates the project with a record, and keeps what has been read about each job.
 func (t *translation) translate(record project.Record) error {
 	t.bundle = t.in.Source.Translate(record)
-	jobs := t.selectJobs()
+	jobs, held := t.bundle.Hold(t.selectJobs(), t.stopped)
+	t.held = held
 	problems := slices.DeleteFunc(slices.Clone(t.bundle.Problems), func(p project.Problem) bool {
 		return t.bundle.Job(p.Service) != nil &&
 			!slices.ContainsFunc(jobs, func(j *project.Job) bool { return slices.Contains(j.Services, p.Service) })
@@ -59,7 +63,7 @@ func (t *translation) translate(record project.Record) error {
 	if err := t.reportExplained(problems); err != nil {
 		return err
 	}
-	if len(jobs) == 0 {
+	if len(jobs)+len(held) == 0 {
 		return ErrNoServices
 	}
 	found := make([][]project.Problem, len(jobs))
@@ -72,13 +76,18 @@ func (t *translation) translate(record project.Record) error {
 		j := t.selected[i]
 		if j.Job == nil || !bytes.Equal(j.HCL, job.HCL) {
 			parsers.Go(func() error {
-				j.spec, found[i] = t.parseJob(job)
+				j.parsed, found[i] = t.parseJob(job)
 				return nil
 			})
 		}
 		j.Job, j.oneOff = job, job == t.bundle.OneOff
 	}
 	_ = parsers.Wait() // none returns an error
+	for _, j := range t.selected {
+		if j.spec = j.parsed; j.parsed != nil && slices.Contains(record.NoAutoRevert, j.ID) {
+			j.spec = project.WithoutAutoRevert(j.parsed)
+		}
+	}
 	return t.report(slices.Concat(found...)...)
 }
 
@@ -99,7 +108,11 @@ func (t *translation) selectJobs() (jobs []*project.Job) {
 
 // parseJob parses and validates a job. The result is usable only if no problem is fatal.
 func (t *translation) parseJob(j *project.Job) (job *cluster.Job, problems []project.Problem) {
-	raw, err := jobspec.ParseRaw(jobspec.Config{File: jobspec.File{Name: j.ID + project.JobFileSuffix, Text: j.HCL}})
+	var err error
+	raw := j.HCL
+	if !j.IsJSON {
+		raw, err = jobspec.ParseRaw(jobspec.Config{File: jobspec.File{Name: j.ID + project.JobFileSuffix, Text: j.HCL}})
+	}
 	if err == nil {
 		job, err = cluster.DecodeDraft(raw)
 	}

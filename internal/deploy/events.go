@@ -22,6 +22,12 @@ type LockHeld struct {
 // Planned has the final plan. Apply emits it after the builds, and before any other step.
 type Planned struct{ Plan *project.Plan }
 
+// Waiting means that the engine has submitted all that it can, and waits for jobs. It is emitted again
+// when Batch changes.
+type Waiting struct {
+	Batch bool // one of them runs to completion
+}
+
 // StepDone reports a change to an image, a volume or a container.
 type StepDone struct {
 	Step Step
@@ -71,6 +77,7 @@ const (
 func (Warning) event()        {}
 func (LockHeld) event()       {}
 func (Planned) event()        {}
+func (Waiting) event()        {}
 func (StepDone) event()       {}
 func (ServiceChanged) event() {}
 

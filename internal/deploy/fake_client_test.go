@@ -474,6 +474,9 @@ func (c *fakeClient) ResolveImage(ctx context.Context, _ cluster.ID, _, name str
 		if c.images[cluster.QualifyImageName(name)] {
 			return &api.ResolvedImage{Pushed: true, Digest: name}, nil
 		}
+		if name == "unreachable" {
+			return nil, cluster.Errorf(cluster.CodeUnavailable, "the registry does not respond")
+		}
 		if digest, exists := c.registry[name]; exists {
 			return &api.ResolvedImage{Digest: digest, Volumes: c.imageVolumes}, nil
 		}

@@ -113,6 +113,8 @@ func (p *planner) planImages(ctx context.Context) (err error) {
 		switch _, known := p.plan.Record.Images[l.Name]; {
 		case l.err == nil:
 			p.plan.Record.Images[l.Name] = l.image
+		case !l.CanBuild && !known && p.request.Unattended && !isNotFound(l.err):
+			return l.failure()
 		case !l.CanBuild:
 			problems = append(problems, l.problem(known))
 		case !known:
@@ -130,7 +132,11 @@ func (p *planner) forgetRemovedImages(ctx context.Context) {
 		return
 	}
 	if images, _, err := p.client.ImageList(ctx, p.query()); err == nil {
-		record.Pushed = slices.DeleteFunc(record.Pushed, func(name string) bool { return findImage(images, name) == nil })
+		for _, name := range slices.Clone(record.Pushed) {
+			if findImage(images, name) == nil {
+				record.ForgetPushed(name)
+			}
+		}
 	}
 }
 
@@ -165,6 +171,16 @@ func (l imageLookup) problem(pinned bool) project.Problem {
 		p.Text = fmt.Sprintf("cannot look up the image's digest, so nodes use whichever image they find for the tag: %v", l.err)
 	}
 	return p
+}
+
+// failure returns the error of a lookup that a deployment depends on. It has CodeUnavailable unless the
+// registry has refused the name or the credentials.
+func (l imageLookup) failure() error {
+	code := cluster.CodeOf(l.err)
+	if !slices.Contains([]cluster.Code{cluster.CodeNotFound, cluster.CodeInvalid, cluster.CodeForbidden}, code) {
+		code = cluster.CodeUnavailable
+	}
+	return cluster.Errorf(code, "cannot look up an image, so nothing was changed: %v", l.err)
 }
 
 // PulledImage is an image that Pull has looked up.

@@ -168,7 +168,7 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 	unplaceable := colocate.Unplaceable(j.dryRun, keptPorts)
 	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
 		g := &j.spec.TaskGroups[i]
-		if j.spec.IsSystem() && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
+		if j.spec.IsSystem() && !j.spec.IsTemplate() && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
 			unplaceable = appendUnique(unplaceable, g.Name)
 		}
 	}

@@ -40,7 +40,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	}
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
-	err := runSteps(ctx, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
+	err := runSteps(ctx, p.findStoppedJobs, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
 		p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans, p.adoptPaths, p.planDirectories, p.inspectDocker,
 		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.chooseReplicaNodes, p.retranslate, p.checkFeatures, p.checkPlacements, p.planImages,
 		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups, p.planJobs)
@@ -51,7 +51,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 }
 
 func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {
-	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings)}
+	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings), stopped: plan.Stopped}
 	return &planner{translation: t, plan: plan, unfinished: map[string]bool{},
 		newVolumes: map[string]cluster.ID{}, secondaries: map[string]cluster.ID{},
 		sharing: map[string]*project.SharingChange{}, staleCredentials: map[string]bool{}}
@@ -67,7 +67,7 @@ func (e *Engine) replanJobs(ctx context.Context, in Input, plan *project.Plan) (
 		p.newVolumes[v.Name], p.unfinished[v.Name], p.sharing[v.Name] = v.CreateOn, v.IsNew(), v.Sharing
 	}
 	plan.Record.Revisions, plan.Record.SecretVersions = maps.Clone(e.record.Revisions), maps.Clone(e.record.SecretVersions)
-	plan.Record.HighestSecretVersions = maps.Clone(e.record.HighestSecretVersions)
+	plan.Record.HighestSecretVersions, plan.Record.NoAutoRevert = maps.Clone(e.record.HighestSecretVersions), slices.Clone(e.record.NoAutoRevert)
 	return p.planJobs(ctx)
 }
 
@@ -125,8 +125,13 @@ func (p *planner) planOrphans(context.Context) error {
 		p.plan.KeptOrphans = orphans
 		return nil
 	}
-	for _, id := range slices.Concat(orphans, p.FinishedOneOffs()) {
-		p.plan.Remove, p.plan.JobIndexes[id] = append(p.plan.Remove, id), p.jobs[id].JobModifyIndex
+	if p.plan.Remove = orphans; p.request.Unattended {
+		p.confirmRemoval()
+	} else {
+		p.plan.Remove = append(orphans, p.FinishedOneOffs()...)
+	}
+	for _, id := range p.plan.Remove {
+		p.plan.JobIndexes[id] = p.jobs[id].JobModifyIndex
 	}
 	return nil
 }

@@ -15,9 +15,9 @@ import (
 )
 
 func (p *planner) planJobs(ctx context.Context) error {
-	err := runSteps(ctx, p.retranslate, p.chooseActions, p.planFeatureLevels, p.retranslate, p.planAnonymousVolumes,
-		p.completeJobSteps, p.planPrune)
-	p.plan.Warnings = p.warnings
+	err := runSteps(ctx, p.retranslate, p.chooseActions, p.planFeatureLevels, p.retranslate, p.planAutoRevert, p.retranslate,
+		p.planAnonymousVolumes, p.completeJobSteps, p.planPrune)
+	p.plan.Warnings, p.plan.Held = p.warnings, p.held
 	return err
 }
 
@@ -70,7 +70,7 @@ func (p *planner) planReruns(completed map[string]bool) {
 			continue
 		}
 		if cause := p.bundle.RerunCause(j.Job, starting); cause != "" || p.request.Rerun {
-			step.Action, step.AwaitRollout, step.PruneSecrets = project.ActionRestart, true, true
+			step.Action, step.AwaitRollout, step.PruneSecrets, step.Settled = project.ActionRestart, true, true, false
 			step.Restart = project.Restart{Cause: project.RestartRerun, Names: strings.Fields(cause)}
 			p.plan.Record.Revisions[j.ID]++
 		}
@@ -119,7 +119,7 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced, co
 	step = describeStep(j, action, restart, allocs)
 	step.Outdated = keep
 	if action == project.ActionNone && !facts.StartOnly { // an earlier run may have submitted it without waiting
-		step.AwaitRollout = last.Status == cluster.DeploymentRunning
+		step.AwaitRollout, step.Settled = last.Status == cluster.DeploymentRunning, isSettled(j.spec, old.Status, last)
 		step.PruneSecrets = step.AwaitRollout || j.spec.IsBatch() || last.Status == cluster.DeploymentSuccessful && !outdated
 	}
 	return step, nil

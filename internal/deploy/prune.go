@@ -41,7 +41,7 @@ func (p *planner) planPrune(ctx context.Context) error {
 
 // prune does not fail a deployment: the next one retries it.
 func (a *applier) prune(ctx context.Context) error {
-	if a.plan.Prune {
+	if a.plan.Prune && !a.options.DeferCleanup {
 		a.warnOfPrune(a.pruneLocked(ctx, KeptImageTags))
 	}
 	return nil
@@ -58,7 +58,7 @@ func (e *Engine) removeUnusedImages(ctx context.Context, keep int) error {
 	for _, name := range unused {
 		failure := e.client.DeleteImage(ctx, e.config.Namespace, cluster.QualifyImageName(name), false)
 		if failure == nil || isNotFound(failure) {
-			e.record.Pushed = slices.DeleteFunc(e.record.Pushed, func(other string) bool { return other == name })
+			e.record.ForgetPushed(name)
 			e.emit(StepDone{ImageRemoved, name})
 		} else if cluster.CodeOf(failure) != cluster.CodeRejected { // otherwise another job uses it
 			err = failure

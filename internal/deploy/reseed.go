@@ -42,11 +42,15 @@ func (p *planner) planChanges(ctx context.Context, v *project.Volume, decided pr
 			return seed, err
 		}
 	case len(changed) == 0:
+		if changes.HasDeletions() && decided.CopiedFrom == p.in.Files.RealPath(v.Path) {
+			p.plan.ChangedPaths = append(p.plan.ChangedPaths, v.Path)
+		}
 	case newMount >= 0:
 		return nil, fmt.Errorf("mount %s/%s: it is part of volume %q, and has changed since that was filled: pass %s to copy it",
 			name, v.Subpaths[newMount], v.Name, option)
 	default:
 		p.warn(p.changedPathWarning(v.Path, v.Name, changed))
+		p.plan.ChangedPaths = append(p.plan.ChangedPaths, v.Path)
 	}
 	decided.Mounted = v.Subpaths // with a seed, this waits until the files are there
 	p.plan.Record.Paths[v.Path] = decided
@@ -120,7 +124,7 @@ func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path
 	}
 	source := files.SeedSource(path, decided.Kind)
 	listed, err := filetree.List(source)
-	sameOwners := decided.Owners == "" || decided.Owners == projectdir.Owners(listed)
+	sameOwners := files.Checkout || decided.Owners == "" || decided.Owners == projectdir.Owners(listed)
 	if err != nil || stamp == decided.Stamp && sameOwners {
 		return nil, err
 	}
@@ -134,7 +138,11 @@ func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path
 			return nil, err
 		}
 	}
-	return manifest.Compare(source, listed)
+	changes, err := manifest.Compare(source, listed)
+	if err == nil && files.Checkout {
+		changes.IgnoreOwners()
+	}
+	return changes, err
 }
 
 // merge compares local changes with the volume. listed is false if its node cannot list it.
@@ -215,7 +223,7 @@ func (a *applier) stopReseededJobs(ctx context.Context) error {
 			ids = append(ids, j.ID)
 		}
 	}
-	if err := a.Stop(ctx, ids); err != nil || len(a.reseeds)+len(ids) == 0 {
+	if err := a.stopForNow(ctx, ids); err != nil || len(a.reseeds)+len(ids) == 0 {
 		return err
 	}
 	if err := a.checkSeeds(ctx); err != nil {

@@ -23,8 +23,11 @@ type RollbackRequest struct {
 	Only []string                         // the IDs of the jobs that may change; nil means all
 	// KeepStateful leaves the jobs that write to a volume as they are, and the new jobs that they depend on.
 	KeepStateful bool
-	// KeepImpossible leaves a job as it is if it cannot be rolled back, instead of refusing the rollback.
+	// KeepImpossible leaves a job as it is if it cannot be rolled back, instead of refusing the rollback. It
+	// also does so if the deployment of the earlier version has failed.
 	KeepImpossible bool
+	// LiveItems are written back to the variables of the jobs that are not kept. It may be nil.
+	LiveItems LiveItems
 }
 
 // Rollback is the plan for a rollback.
@@ -32,6 +35,8 @@ type Rollback struct {
 	Jobs     []string // the IDs of those that it reverts or stops, sorted
 	Stateful []string // those of Jobs that write to a volume, whose data it does not restore
 	Kept     []string // those that differ from the target, and that the request's options leave as they are
+	// Restored has those that have changed and equal the target again, as after their auto_revert.
+	Restored []string
 	Warnings []string
 
 	versionChange
@@ -43,6 +48,7 @@ type versionChange struct {
 	record   project.Record
 	versions []*jobVersion
 	stops    []string
+	items    LiveItems
 }
 
 // jobVersion is a version that replaces a registered job.
@@ -74,7 +80,7 @@ func (e *Engine) PlanRollback(ctx context.Context, r RollbackRequest) (*Rollback
 		return nil, err
 	}
 	p := &rollbackPlanner{Engine: e, request: r, current: current, targets: map[string]*cluster.Job{},
-		plan: &Rollback{versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone()}}}
+		plan: &Rollback{versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone(), items: LiveItems{}}}}
 	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins); err != nil {
 		return nil, err
 	}
@@ -190,7 +196,7 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	next := target.KeepingScaled(current).Spec()
 	next.Stop, next.HostAccess = current.Stop && !p.record.HasStopped(current), current.HostAccess
 	differs := cluster.Diff(current, next, false).Type != cluster.DiffNone
-	if differs && current.IsBatch() && !current.IsTemplate() && current.Meta[cluster.MetaKubeObject] != "" {
+	if differs && runsOnlyOnce(current) {
 		p.warnf("%s has already run, and its earlier version does not run again", current.Meta[cluster.MetaKubeObject])
 		return "", nil
 	}
@@ -203,12 +209,26 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 		}
 	}
 	if differs && !(stateful && p.request.KeepStateful) {
+		if p.request.KeepImpossible && p.hasFailed(ctx, target) {
+			return "its earlier version has failed too", nil
+		}
 		if obstacle, err := p.findObstacle(ctx, next, stored.Items); obstacle != "" || err != nil {
 			return obstacle, err
 		}
 	}
-	if differs && !p.admit(current, stateful) {
+	if !differs && target != current {
+		p.plan.Restored = append(p.plan.Restored, target.ID)
+	}
+	live := p.request.LiveItems[target.ID]
+	liveChanged := slices.ContainsFunc(project.UsedItems(target), func(key string) bool {
+		value, known := live[key]
+		return known && value != stored.Items[key]
+	})
+	if (differs || liveChanged) && !p.admit(current, stateful) {
 		return "", nil
+	}
+	if liveChanged {
+		p.plan.items[target.ID] = live
 	}
 	p.targets[target.ID] = target
 	if p.plan.record.RestoreJob(target, current, stored.Items); !differs {
@@ -220,6 +240,19 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	submission, _, _ := p.client.JobSubmission(ctx, target.ID, target.Version, p.query()) // nil if it is not kept
 	p.plan.versions = append(p.plan.versions, &jobVersion{next, current, submission})
 	return "", nil
+}
+
+// hasFailed reports whether the deployment of a version is known to have failed.
+func (e *Engine) hasFailed(ctx context.Context, job *cluster.Job) bool {
+	all, _, _ := e.client.JobDeployments(ctx, job.ID, e.query()) // without them, the version is tried
+	return !job.Stable && slices.ContainsFunc(all, func(d *cluster.Deployment) bool {
+		return d.JobVersion == job.Version && d.JobCreateIndex == job.CreateIndex && d.Status == cluster.DeploymentFailed
+	})
+}
+
+// runsOnlyOnce reports whether the job is that of a Kubernetes Job, which only new manifests run again.
+func runsOnlyOnce(job *cluster.Job) bool {
+	return job.IsBatch() && !job.IsTemplate() && job.Meta[cluster.MetaKubeObject] != ""
 }
 
 // findObstacle returns why an earlier version can no longer run, or "". stored is the job's variable.
@@ -347,7 +380,7 @@ func (e *Engine) changeVersions(ctx context.Context, c versionChange, force bool
 	if err := e.admit(c.basis, o.Confirmed); err != nil {
 		return err
 	}
-	if len(c.versions)+len(c.stops) == 0 && c.record.Digest() == c.basis.RecordDigest {
+	if len(c.versions)+len(c.stops)+len(c.items) == 0 && c.record.Digest() == c.basis.RecordDigest {
 		return nil
 	}
 	return e.withLock(ctx, func(ctx context.Context) error {
@@ -360,6 +393,9 @@ func (e *Engine) changeVersions(ctx context.Context, c versionChange, force bool
 				return err
 			}
 		}
+		if err := e.writeLiveItems(ctx, c.items); err != nil {
+			return err
+		}
 		remaining := slices.DeleteFunc(e.JobIDs(), func(id string) bool { return slices.Contains(c.stops, id) })
 		needed := project.WithDependencies(remaining, e.record.DependsOn)
 		isNeeded := func(id string) bool { return slices.Contains(needed, id) }
@@ -370,6 +406,19 @@ func (e *Engine) changeVersions(ctx context.Context, c versionChange, force bool
 		err := e.submitVersions(ctx, c.versions, force, o)
 		return cmp.Or(err, e.stopJobs(ctx, slices.DeleteFunc(slices.Clone(c.stops), func(id string) bool { return !isNeeded(id) }), o.Detach))
 	})
+}
+
+func (e *Engine) writeLiveItems(ctx context.Context, all LiveItems) error {
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		v, err := e.readVariable(ctx, project.VariablePath(id))
+		if err == nil {
+			err = writeItems(ctx, e.client, v, project.MergeOwnItems(v.Items, all[id], false), nil)
+		}
+		if err != nil {
+			return fmt.Errorf("restore the mounted files of job %q: %w", id, err)
+		}
+	}
+	return nil
 }
 
 func (e *Engine) stopJobs(ctx context.Context, ids []string, detach bool) error {

@@ -101,6 +101,7 @@ func (e *Engine) startInOrder(ctx context.Context, jobs []*startingJob, wait boo
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	changed, watching := make(chan *startingJob, len(jobs)), 0
+	var reported *Waiting
 	for reachable := time.Now(); ; {
 		var err error
 		progressed := false
@@ -120,6 +121,11 @@ func (e *Engine) startInOrder(ctx context.Context, jobs []*startingJob, wait boo
 		}
 		if !slices.ContainsFunc(jobs, func(j *startingJob) bool { return !j.done && (wait || j.job == nil || j.hasHooksPending()) }) {
 			return startFailures(jobs, wait, false)
+		}
+		waiting := Waiting{slices.ContainsFunc(jobs, func(j *startingJob) bool { return !j.done && j.job != nil && j.job.IsBatch() })}
+		if reported == nil || *reported != waiting {
+			reported = &waiting
+			e.emit(waiting)
 		}
 		poll := err != nil
 		for _, j := range jobs {

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
+	"github.com/cluster/cluster/internal/sops"
 )
 
 // MaxObjectSize limits an object as JSON, in bytes.
@@ -55,6 +56,13 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 	}
 	var volumes []*Object
 	for _, d := range documents {
+		if n := encryptedNode(d.Root); n != nil {
+			l.problems = append(l.problems, Problem{Severity: Invalid, Position: d.Position(n.Line),
+				Text: "this value is still encrypted with SOPS: " + sops.Remedy})
+			if sops.IsValue(d.Root.Str("kind")) {
+				continue
+			}
+		}
 		switch o := l.load(d, fallback); {
 		case o == nil:
 		case o.Kind == PersistentVolume:

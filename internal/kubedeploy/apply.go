@@ -16,6 +16,8 @@ import (
 type ApplyOptions struct {
 	Detach  bool          // wait only for hooks, and for what a hook or a later wave follows
 	Timeout time.Duration // limits each wait; 0 means no limit
+	// DeferCleanup leaves what a rollback needs until Cleanup is called; see deploy.ApplyOptions.
+	DeferCleanup bool
 }
 
 // NotReadyError lists the workloads of a namespace that have not become ready.
@@ -40,12 +42,22 @@ func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) 
 			return err
 		}
 	}
+	if options.DeferCleanup {
+		return nil
+	}
+	return a.finish(ctx)
+}
+
+// Cleanup completes a plan that was applied with ApplyOptions.DeferCleanup.
+func (d *Deployer) Cleanup(ctx context.Context, plan *Plan) error {
 	for _, n := range plan.Namespaces {
-		if err := a.finish(ctx, n); err != nil {
-			return err
+		for _, b := range n.Batches {
+			if err := d.engine(n.Name, b.Project).Cleanup(ctx, d.input(n, b.Project), b.Plan); err != nil {
+				return err
+			}
 		}
 	}
-	return nil
+	return applier{Deployer: d, plan: plan}.finish(ctx)
 }
 
 type applier struct {
@@ -130,14 +142,14 @@ func (a applier) runBatch(ctx context.Context, n *Namespace, b *Batch, detach, l
 	err := deploy.RetryStale(func() (err error) {
 		if replan {
 			if err = a.readFacts(ctx, n); err == nil {
-				err = a.planBatch(ctx, n, b, a.plan.node)
+				err = a.planBatch(ctx, n, b, a.plan.jobs)
 			}
 		}
 		if replan = true; err != nil {
 			return err
 		}
 		return a.engine(n.Name, b.Project).Apply(ctx, a.input(n, b.Project), b.Plan,
-			deploy.ApplyOptions{Confirmed: a.plan.Confirmations, Detach: detach, Timeout: a.options.Timeout})
+			deploy.ApplyOptions{Confirmed: a.plan.Confirmations, Detach: detach, Timeout: a.options.Timeout, DeferCleanup: a.options.DeferCleanup})
 	})
 	failed, notReady := errors.AsType[*deploy.StartError](err)
 	if err != nil && !notReady || !last {
@@ -164,8 +176,17 @@ func (a applier) runBatch(ctx context.Context, n *Namespace, b *Batch, detach, l
 	return nil
 }
 
-// finish removes jobs and objects, and notes that the remaining jobs are up to date.
-func (a applier) finish(ctx context.Context, n *Namespace) error {
+func (a applier) finish(ctx context.Context) error {
+	for _, n := range a.plan.Namespaces {
+		if err := a.finishNamespace(ctx, n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finishNamespace removes jobs and objects, and notes that the remaining jobs are up to date.
+func (a applier) finishNamespace(ctx context.Context, n *Namespace) error {
 	for _, r := range n.Removals {
 		if err := a.remove(ctx, n, r); err != nil {
 			return err

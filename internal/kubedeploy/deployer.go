@@ -104,6 +104,9 @@ func (n *Namespace) Workload(jobID string) *kube.Object {
 	return nil
 }
 
+// Objects returns the content of the namespace once the plan is applied, sorted. It must not be modified.
+func (n *Namespace) Objects() []*kube.Object { return n.source.Objects }
+
 // HasVolume reports whether the namespace had the volume when the plan was made.
 func (n *Namespace) HasVolume(name string) bool { return n.source.Cluster.Volumes[name] }
 

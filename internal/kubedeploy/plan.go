@@ -22,7 +22,8 @@ type Request struct {
 	Objects  map[string][]*kube.Object // by namespace
 	Problems []kube.Problem            // from loading them
 	kube.MergeOptions
-	Node cluster.ID // see project.Request
+	// Jobs has the options for the engine's plans, other than their services.
+	Jobs project.Request
 	// CreateNamespaces creates the missing namespaces while planning, because a dry run needs them.
 	CreateNamespaces bool
 }
@@ -33,7 +34,7 @@ type Plan struct {
 	// Confirmations must be agreed to before the plan is applied.
 	Confirmations []project.Confirmation
 
-	node cluster.ID
+	jobs project.Request
 }
 
 // HasChanges reports whether the plan changes an object or a job.
@@ -47,7 +48,7 @@ func (p *Plan) HasChanges() bool {
 // Plan compares manifests with the cluster. It writes nothing but namespaces. The error is usually an
 // *InvalidError.
 func (d *Deployer) Plan(ctx context.Context, r Request) (*Plan, error) {
-	plan := &Plan{node: r.Node}
+	plan := &Plan{jobs: r.Jobs}
 	fatal := d.report("", r.Problems, false, r.Accept)
 	if err := d.checkServers(ctx); err != nil {
 		return nil, err
@@ -163,7 +164,7 @@ func (d *Deployer) planJobs(ctx context.Context, plan *Plan, volumes volumeFilte
 	var fatal []project.Problem
 	for _, n := range plan.Namespaces {
 		for _, b := range n.Batches {
-			err := d.planBatch(ctx, n, b, plan.node)
+			err := d.planBatch(ctx, n, b, plan.jobs)
 			if found, ok := errors.AsType[*project.InvalidError](err); ok {
 				if missing, ok := errors.AsType[*deploy.AllowanceError](err); ok {
 					found.Problems = append(found.Problems, project.Problem{Text: missing.Advice()})
@@ -191,7 +192,7 @@ func (d *Deployer) input(n *Namespace, name string) deploy.Input {
 	return deploy.Input{Source: &source, CheckTasks: d.CheckTasks}
 }
 
-func (d *Deployer) planBatch(ctx context.Context, n *Namespace, b *Batch, node cluster.ID) (err error) {
+func (d *Deployer) planBatch(ctx context.Context, n *Namespace, b *Batch, request project.Request) (err error) {
 	engine := d.engine(n.Name, b.Project)
 	if n.Missing {
 		_, err = engine.Check(d.input(n, b.Project), b.jobIDs())
@@ -199,6 +200,7 @@ func (d *Deployer) planBatch(ctx context.Context, n *Namespace, b *Batch, node c
 	}
 	first := b.Objects[0]
 	runAgain := first.IsHook() && n.jobs[first.JobID].JobModifyIndex == first.LastRun // or an interrupted run has started it
-	b.Plan, err = engine.Plan(ctx, d.input(n, b.Project), project.Request{Services: b.jobIDs(), Recreate: runAgain, Node: node})
+	request.Services, request.Recreate = b.jobIDs(), runAgain
+	b.Plan, err = engine.Plan(ctx, d.input(n, b.Project), request)
 	return err
 }

@@ -88,6 +88,7 @@ type Job struct {
 	ID       string
 	Services []string // the names of its tasks, in any group; messages name the job after the first
 	HCL      []byte
+	IsJSON   bool // HCL has the job in the API's JSON instead
 	// DependsOn lists services of other jobs.
 	DependsOn []Dependency
 

@@ -18,6 +18,8 @@ type ImageSource struct {
 	CanBuild    bool `json:",omitempty"`
 	AlwaysPull  bool `json:",omitempty"`
 	AlwaysBuild bool `json:",omitempty"`
+	// Inputs, if it is set, identifies all that the image is built from. Other inputs need a new build.
+	Inputs string `json:",omitempty"`
 }
 
 // NeedsBuild reports whether the image must be built without looking it up first.
@@ -25,14 +27,15 @@ func (s ImageSource) NeedsBuild(r Record, request Request) bool {
 	old, known := r.Images[s.Name]
 	pulled := old.Reference == s.Name || strings.Contains(old.Reference, "@")
 	missing := (known || !s.CanPull) && !pulled && !slices.Contains(r.Pushed, old.Reference)
-	return s.CanBuild && (request.Rebuild || s.AlwaysBuild || missing)
+	outdated := s.Inputs != "" && s.Inputs != r.BuildInputs[old.Reference]
+	return s.CanBuild && (request.Rebuild || s.AlwaysBuild && !request.Unattended || missing || outdated)
 }
 
 // NeedsLookup reports whether an image that is not built must be resolved. A pushed image always is,
 // because jobs use it by its tag.
 func (s ImageSource) NeedsLookup(r Record, request Request) bool {
 	old, known := r.Images[s.Name]
-	return !known || s.CanPull && (request.Pull || s.AlwaysPull || old.Content != "")
+	return !known || s.CanPull && (request.Pull || s.AlwaysPull && !request.Unattended || old.Content != "")
 }
 
 // UnusedImages returns the images that the project pushed, except the newest keep tags of each name,

@@ -65,6 +65,36 @@ func (b *Bundle) Select(services []string, dependencies bool) []*Job {
 	return slices.DeleteFunc(slices.Clone(b.Jobs), func(j *Job) bool { return !selected[j] })
 }
 
+// Hold removes the stopped jobs from a selection, with those that require them and with their hooks.
+func (b *Bundle) Hold(jobs []*Job, stopped []string) (rest []*Job, held []HeldJob) {
+	causes := map[string]string{}
+	for _, j := range b.Jobs {
+		if slices.Contains(stopped, j.ID) {
+			causes[j.ID] = j.ID
+		}
+		for _, d := range j.DependsOn {
+			if other := b.Job(d.Service); other != nil && !d.Optional && causes[j.ID] == "" {
+				causes[j.ID] = causes[other.ID]
+			}
+		}
+	}
+	for _, j := range slices.Backward(b.Jobs) {
+		for _, d := range j.DependsOn {
+			if hook := b.Job(d.Service); hook != nil && d.Hook && causes[hook.ID] == "" {
+				causes[hook.ID] = causes[j.ID]
+			}
+		}
+	}
+	for _, j := range jobs {
+		if cause := causes[j.ID]; cause != "" {
+			held = append(held, HeldJob{j.ID, cause})
+		} else {
+			rest = append(rest, j)
+		}
+	}
+	return rest, held
+}
+
 // RerunCause returns a starting service because of which a completed job runs again, or "": one that the
 // job depends on, as a migration on its database, or one that depends on the job. Indirect dependencies
 // count too.

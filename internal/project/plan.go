@@ -27,6 +27,17 @@ type Request struct {
 	Rebuild              bool       `json:",omitempty"` // build images even if the cluster has them
 	Pull                 bool       `json:",omitempty"` // look up the tags that are pinned, too
 	Node                 cluster.ID `json:",omitzero"`  // for host paths and new volumes; zero means any
+
+	// Unattended is for a deployment that no person watches:
+	//   - Stopped jobs, and those that depend on them, stay as they are.
+	//   - Only Pull and Rebuild renew an image whose name and ImageSource.Inputs are unchanged.
+	//   - An image that cannot be looked up is an error.
+	//   - Removing all jobs needs a confirmation.
+	//   - The health of an unchanged job matters only to the changed ones that depend on it.
+	Unattended bool `json:",omitempty"`
+	// KeepStateful keeps the servers from rolling back the jobs that write to a volume; see
+	// Record.NoAutoRevert.
+	KeepStateful bool `json:",omitempty"`
 }
 
 // Basis is what all plans depend on.
@@ -62,7 +73,14 @@ const (
 	ConfirmDocker        ConfirmationKind = "docker"         // Docker Engine keeps data of the project, or writes to it
 	ConfirmEngineVolume  ConfirmationKind = "engine-volume"  // a volume leaves Docker Engine
 	ConfirmDeleteVolumes ConfirmationKind = "delete-volumes"
+	ConfirmRemoveAll     ConfirmationKind = "remove-all" // no deployed job is in the files
 )
+
+// ConfirmRemovalOf returns the question before all jobs of a project are pruned.
+func ConfirmRemovalOf(ids []string) Confirmation {
+	return Confirmation{ConfirmRemoveAll, fmt.Sprintf("The files define none of the deployed jobs (%s). Remove them all? Their volumes are kept.",
+		strings.Join(ids, ", "))}
+}
 
 // Plan has the steps of a deployment. It can be stored as JSON, and has no secret values or file
 // contents, so applying it also needs its Source.
@@ -87,6 +105,18 @@ type Plan struct {
 	KeptOrphans []string   `json:",omitempty"` // job IDs
 	NewNode     bool       `json:",omitempty"` // this plan has chosen Record.Node
 	ImageNode   cluster.ID `json:",omitzero"`  // a node that will run a job, to ask about images
+
+	// Stopped has the IDs of the jobs that a person has stopped, with Request.Unattended. Held has the selected
+	// jobs that are therefore not in Jobs.
+	Stopped []string  `json:",omitempty"`
+	Held    []HeldJob `json:",omitempty"`
+	// ChangedPaths differ from what was copied into their volumes, and are not copied again.
+	ChangedPaths []string `json:",omitempty"`
+}
+
+// HeldJob is a job that stays as it is, because it or one of its dependencies is stopped.
+type HeldJob struct {
+	ID, Stopped string // job IDs
 }
 
 // VolumeStep creates a volume, copies files into it and changes its settings, each if needed.
@@ -151,6 +181,7 @@ type JobStep struct {
 	Restart  Restart `json:",omitzero"`
 	OneOff   bool    `json:",omitempty"` // the caller submits it afterwards
 	Outdated bool    `json:",omitempty"` // it has changed, but Request.NoRecreate keeps it as it is
+	Settled  bool    `json:",omitempty"` // it is unchanged, and its last change is complete
 
 	Digest        string // of Job.HCL
 	VariableIndex uint64 `json:",omitempty"` // the expected ModifyIndex of Job.Variable

@@ -57,6 +57,8 @@ type Record struct {
 
 	Images map[string]Image `json:",omitempty"` // by ImageSource.Name
 	Pushed []string         `json:",omitempty"` // the images that the project pushed
+	// BuildInputs has the ImageSource.Inputs of those of Pushed that were built with some.
+	BuildInputs map[string]string `json:",omitempty"`
 
 	// WithSecrets lists the jobs that have a variable, which outlives a job that is garbage collected.
 	WithSecrets []string `json:",omitempty"`
@@ -182,6 +184,12 @@ func (r Record) Digest() string { return Digest([]byte(r.Encode())) }
 // NotePushed records an image as the project's newest.
 func (r *Record) NotePushed(name string) { r.Pushed = append(without(r.Pushed, name), name) }
 
+// ForgetPushed removes an image that is no longer stored.
+func (r *Record) ForgetPushed(name string) {
+	r.Pushed = without(r.Pushed, name)
+	delete(r.BuildInputs, name)
+}
+
 // ForgetJob removes the entries of a job.
 func (r *Record) ForgetJob(id string) {
 	delete(r.DependsOn, id)
@@ -228,7 +236,7 @@ func (r Record) Clone() Record {
 	r.BackupPolicies, r.EngineVolumes = slices.Clone(r.BackupPolicies), slices.Clone(r.EngineVolumes)
 	r.Directories, r.Imports = cloneMap(r.Directories), cloneMap(r.Imports)
 	r.Shared, r.WriterNodes = cloneMap(r.Shared), cloneMap(r.WriterNodes)
-	r.Dependencies = cloneMap(r.Dependencies)
+	r.Dependencies, r.BuildInputs = cloneMap(r.Dependencies), cloneMap(r.BuildInputs)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
 	r.HighestSecretVersions, r.Stops, r.NoAutoRevert = cloneMap(r.HighestSecretVersions), cloneMap(r.Stops), slices.Clone(r.NoAutoRevert)

@@ -13,58 +13,6 @@ import (
 	"github.com/cluster/cluster/internal/lazy"
 )
 
-// The keys in a task's meta block that have Image.Content.
-const (
-	MetaImage     = "compose_image"
-	MetaKubeImage = "kube_image"
-)
-
-// WritesData reports whether the job can change data that outlives its allocations: in a volume, an
-// anonymous volume or a host path.
-func WritesData(job *cluster.Job) bool {
-	return slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool {
-		g.EphemeralDisk = cluster.EphemeralDisk{}
-		return g.HasAnonymousVolumes() || g.PinnedReason() != ""
-	})
-}
-
-// AutoReverts reports whether the servers roll the job back when its deployment fails.
-func AutoReverts(job *cluster.Job) bool {
-	return slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.Update != nil && g.Update.AutoRevert })
-}
-
-// WithoutAutoRevert returns a copy of the job that the servers never roll back.
-func WithoutAutoRevert(job *cluster.Job) *cluster.Job {
-	next := *job
-	next.Update.AutoRevert, next.TaskGroups = false, slices.Clone(job.TaskGroups)
-	for i := range next.TaskGroups {
-		if g := &next.TaskGroups[i]; g.Update != nil {
-			g.Update = new(*g.Update)
-			g.Update.AutoRevert = false
-		}
-	}
-	return &next
-}
-
-// Tasks returns the tasks of all of the job's groups.
-func Tasks(job *cluster.Job) (all []*cluster.Task) {
-	for i := range job.TaskGroups {
-		for k := range job.TaskGroups[i].Tasks {
-			all = append(all, &job.TaskGroups[i].Tasks[k])
-		}
-	}
-	return all
-}
-
-// TaskImage returns the Reference and Content of a task's image. It is zero for a task without one.
-func TaskImage(t *cluster.Task) Image {
-	if !t.HasImage() {
-		return Image{}
-	}
-	reference, _ := t.Config["image"].(string)
-	return Image{Reference: reference, Content: cmp.Or(t.Meta[MetaImage], t.Meta[MetaKubeImage])}
-}
-
 // builtRepository returns the repository of an image that a project has built, or "" for another reference.
 func builtRepository(reference string) string {
 	if i := strings.LastIndex(reference, ":build-"); i > 0 && !strings.ContainsAny(reference[i:], "/@") {

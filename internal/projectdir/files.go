@@ -27,7 +27,9 @@ const (
 // It is not safe for concurrent use.
 type Files struct {
 	Dir, Home string
-	hashes    map[string]string
+	// Checkout means that the files were written for this run, so that their times and owners mean nothing.
+	Checkout bool
+	hashes   map[string]string
 }
 
 // Path returns the local path for a source in the project.
@@ -103,8 +105,12 @@ func (f *Files) RealPath(source string) string {
 }
 
 // Stamp identifies the names, sizes, modes and times of the files at a path. It tells without reading
-// them that they are unchanged.
+// them that they are unchanged. The files of a Checkout are read.
 func (f *Files) Stamp(source string) (string, error) {
+	if f.Checkout {
+		summary, err := filetree.Scan([]filetree.Source{f.SeedSource(source, f.Kind(source))}, filetree.Limit{})
+		return summary.Hash, err
+	}
 	root, err := filepath.EvalSymlinks(f.Path(source))
 	if err != nil {
 		return "", err

@@ -143,6 +143,19 @@ func (m Manifest) Compare(source filetree.Source, files []filetree.File) (c *Cha
 	return c, nil
 }
 
+// IgnoreOwners counts a file with the same content as changed only if its owner's execute permission has
+// changed, which is all that a repository records.
+func (c *Changes) IgnoreOwners() {
+	for _, f := range c.files {
+		if before := c.copied[f.Digest]; before != nil && before.Mode&0o100 == f.Mode&0o100 || f.Type == tar.TypeDir {
+			delete(c.reowned, f.Name)
+		}
+	}
+}
+
+// HasDeletions reports whether files are missing that were copied. It can miss those beside new files.
+func (c *Changes) HasDeletions() bool { return c.unmatched > len(c.modified) }
+
 // IsExact reports whether it is known which files have changed.
 func (c *Changes) IsExact() bool { return c.copied != nil }
 

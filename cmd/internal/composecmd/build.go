@@ -12,7 +12,6 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/buildflags"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -67,7 +66,7 @@ func buildProject(c *cli.Context) error {
 			s.Build.SSH = append(s.Build.SSH, types.SSHKey{ID: id, Path: file})
 		}
 	}
-	builder := p.newBuilder()
+	builder := p.uploader().NewBuilder(p.source, p.warnOnce)
 	if builder.Job, err = buildflags.JobRequest(c); err != nil {
 		return err
 	}
@@ -93,11 +92,4 @@ func (p *composeProject) warnOfBuildKeys(services []types.ServiceConfig) {
 			p.warnOnce(problem.String())
 		}
 	}
-}
-
-// newBuilder returns the builder that the flags select.
-func (p *composeProject) newBuilder() *imagebuild.ComposeBuilder {
-	return &imagebuild.ComposeBuilder{Project: p.source, Client: p.client, Choice: p.Setting("builder", "BUILDER", ""),
-		NewRunner: func() *imagebuild.Runner { return buildflags.NewRunner(p.Context, p.client, p.namespace) },
-		Push:      p.pushArchive, Stderr: p.App.Stderr, Printf: p.Out.Line, Warn: p.warnOnce}
 }

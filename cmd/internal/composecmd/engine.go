@@ -4,11 +4,8 @@ package composecmd
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
@@ -17,10 +14,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/composefile"
 	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -47,50 +42,13 @@ func (p *composeProject) translator() *composefile.Translator {
 }
 
 func (p *composeProject) input(source project.Source) deploy.Input {
-	return deploy.Input{Source: source, Files: p.files, Uploader: p, Builder: p.newBuilder(),
+	return deploy.Input{Source: source, Files: p.files, Uploader: p.uploader(), Builder: p.uploader().NewBuilder(p.source, p.warnOnce),
 		Docker:     dockerproject.Engine{Host: p.App.Getenv("DOCKER_HOST")},
 		CheckTasks: projectcli.TaskChecker(p.Context)}
 }
 
-// CopyToVolume implements deploy.Uploader.
-func (p *composeProject) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source,
-	beforeCommit func() error) error {
-	return transfer.CopyToVolume(p.WithCtx(ctx), p.client, v, files, beforeCommit)
-}
-
-// FillVolume implements deploy.Uploader.
-func (p *composeProject) FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
-	return transfer.FillVolume(p.WithCtx(ctx), p.client, v, source, beforeCommit)
-}
-
-// PatchVolume implements deploy.Uploader.
-func (p *composeProject) PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, patch filetree.Patch,
-	beforeCommit func() error) error {
-	return transfer.PatchVolume(p.WithCtx(ctx), p.client, v, source, patch, beforeCommit)
-}
-
-// ListVolume implements deploy.Uploader.
-func (p *composeProject) ListVolume(ctx context.Context, v *cluster.Volume, names []filetree.Name) ([]filetree.File, error) {
-	return transfer.ListVolume(ctx, p.client, v, names)
-}
-
-// PushFiles implements deploy.Uploader.
-func (p *composeProject) PushFiles(ctx context.Context, image string, files []filetree.Source) error {
-	return p.pushArchive(ctx, image, func(w io.Writer) error { return filetree.WriteImage(w, image, files) })
-}
-
-// pushArchive pushes the image archive that write produces, through a temporary file.
-func (p *composeProject) pushArchive(ctx context.Context, image string, write func(io.Writer) error) error {
-	file, err := os.CreateTemp("", "cluster-compose-*.tar")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(file.Name())
-	defer file.Close()
-	if err := write(file); err != nil {
-		return err
-	}
-	return transfer.PushImageArchive(p.WithCtx(ctx), p.client, p.namespace, image, file.Name())
+func (p *composeProject) uploader() projectcli.Uploader {
+	return projectcli.Uploader{Context: p.Context, Client: p.client, Namespace: p.namespace}
 }
 
 func (p *composeProject) printEvent(event deploy.Event) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/project"
 )
@@ -79,50 +80,10 @@ func formatReplicas(j project.JobStep) string {
 
 // formatNote says why and how a job's containers are replaced.
 func formatNote(j project.JobStep) string {
-	var notes []string
-	if j.Restart.Cause != "" {
-		notes = append(notes, formatRestart(j.Restart))
-	}
 	if keys := newlyAppliedKeys(j.Diff); len(keys) > 0 {
-		notes = append(notes, "now applies "+strings.Join(keys, ", "))
+		return projectcli.JobNote(j, "now applies "+strings.Join(keys, ", "))
 	}
-	for _, g := range j.Groups {
-		switch {
-		case j.Type == cluster.JobTypeBatch || j.Type == cluster.JobTypeSysBatch:
-			notes = appendUnique(notes, "runs once")
-		case !g.Replaced:
-		case !g.StopFirst:
-			notes = appendUnique(notes, "rolling update: a new container is healthy before an old one stops")
-		case g.Count == 1:
-			notes = appendUnique(notes, "stops before it is replaced, so it is briefly unavailable")
-		default:
-			notes = appendUnique(notes, "rolling update: each container stops before it is replaced")
-		}
-	}
-	return strings.Join(notes, "; ")
-}
-
-func formatRestart(r project.Restart) string {
-	switch r.Cause {
-	case project.RestartRequested:
-		return "a flag requests new containers"
-	case project.RestartSecrets:
-		return "its secret values have changed: " + strings.Join(r.Names, ", ")
-	case project.RestartReseed:
-		return project.DisplayPath(r.Names[0]) + " is copied again"
-	case project.RestartDependency:
-		return "it depends on " + r.Names[0] + " with restart: true"
-	case project.RestartRerun:
-		if len(r.Names) == 0 {
-			return "it has completed, and runs again"
-		}
-		return "it runs again, because " + r.Names[0] + " starts"
-	case project.RestartFailed:
-		return "it has failed"
-	case project.RestartUpdateFailed:
-		return "its last update has failed"
-	}
-	return string(r.Cause)
+	return projectcli.JobNote(j)
 }
 
 func (p *composeProject) printVolumePlan(plan *project.Plan) {

@@ -152,6 +152,9 @@ func up(c *cli.Context, o composefile.Options, dryRun bool) (changes bool, err e
 		plan, err = p.planAndApply(in, request, func(plan *project.Plan) { p.printPlan(plan, false) })
 		return err
 	})
+	if err == nil {
+		projectcli.RecordRevision(p.Context, p.client, p.namespace, p.name, request.Origin.Location)
+	}
 	if plan != nil && len(plan.DockerContainers) > 0 {
 		defer p.Out.Line("Docker's volumes are unchanged. To go back to them, run `cluster compose down` and `docker compose up -d --force-recreate`")
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/buildsession"
 	"github.com/cluster/cluster/internal/composefile"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/jobspec/compose"
@@ -37,6 +38,8 @@ type ComposeBuilder struct {
 	Stderr io.Writer // gets the output of a local build
 	Printf func(format string, args ...any)
 	Warn   func(text string)
+	// Current has the references of the images that other builds use as they are, by compose.ImageName.
+	Current map[string]string
 
 	node    cluster.ID        // has the default architecture
 	started map[string]bool   // by compose.ImageName
@@ -52,8 +55,19 @@ func (b *ComposeBuilder) Build(ctx context.Context, service string, node cluster
 	return maps.Clone(b.built), err
 }
 
-// locatedBuildError is an error that already names a service's build section.
-type locatedBuildError struct{ error }
+// BuildError is a failed build, located at its service's build section.
+type BuildError struct {
+	Problem project.Problem
+	// Transient means that a node, the servers or a registry were unavailable.
+	Transient bool
+}
+
+func (e *BuildError) Error() string { return e.Problem.String() }
+
+// transientError is a failure of a build that is not caused by its files.
+type transientError struct{ error }
+
+func (e transientError) Unwrap() error { return e.error }
 
 // build builds a service's image, and stores it under a tag that names its content.
 func (b *ComposeBuilder) build(ctx context.Context, s types.ServiceConfig) error {
@@ -70,9 +84,9 @@ func (b *ComposeBuilder) build(ctx context.Context, s types.ServiceConfig) error
 		}
 	}
 	reference, err := b.buildAnywhere(ctx, s)
-	if _, located := errors.AsType[locatedBuildError](err); err != nil && !located {
+	if _, located := errors.AsType[*BuildError](err); err != nil && !located {
 		problem := b.Project.Explain(project.Problem{Code: project.ProblemBuild, Service: s.Name, Text: err.Error()})
-		err = locatedBuildError{errors.New(problem.String())}
+		err = &BuildError{problem, cluster.CodeOf(err) == cluster.CodeUnavailable || errors.As(err, new(transientError))}
 	}
 	if err != nil {
 		return err
@@ -120,20 +134,39 @@ func (b *ComposeBuilder) buildOnNode(ctx context.Context, s types.ServiceConfig,
 		if other.Build == nil {
 			return "", fmt.Errorf("the additional context %q names a service that has no build section", context)
 		}
-		if err := b.build(ctx, other); err != nil {
-			return "", err
+		base := compose.ImageName(b.Project.Name, other)
+		if b.Current[base] == "" {
+			if err := b.build(ctx, other); err != nil {
+				return "", err
+			}
 		}
-		if err := spec.AddContext(context, "docker-image://"+b.built[compose.ImageName(b.Project.Name, other)]); err != nil {
+		if err := spec.AddContext(context, "docker-image://"+cmp.Or(b.Current[base], b.built[base])); err != nil {
 			return "", err
 		}
 	}
 	name, _, _ := strings.Cut(compose.ImageName(b.Project.Name, s), "@")
 	b.Printf("Building %s for service %q", name, s.Name)
-	_, err = b.NewRunner().Run(ctx, spec, cluster.QualifyImageName(name), func(built *cluster.PushedImage) []string {
+	runner := b.NewRunner()
+	_, err = runner.Run(ctx, spec, cluster.QualifyImageName(name), func(built *cluster.PushedImage) []string {
 		reference = BuiltImageName(b.Project.Name, name, []byte(built.ID))
 		return []string{cluster.QualifyImageName(reference)}
 	})
+	if failure, failed := errors.AsType[*buildsession.Failure](err); failed && len(failure.Output) == 0 && b.lacksRegistry(ctx, runner.Namespace, spec, failure) {
+		err = transientError{err}
+	}
 	return reference, err
+}
+
+// lacksRegistry reports whether a build has failed at an image whose registry is unavailable.
+func (b *ComposeBuilder) lacksRegistry(ctx context.Context, namespace string, spec *Spec, failure *buildsession.Failure) bool {
+	plan, err := spec.Check()
+	return err == nil && slices.ContainsFunc(plan.Images, func(name string) bool {
+		if !strings.Contains(failure.Step+failure.Message, (&cluster.PushedImage{Name: name}).ShortName()) {
+			return false
+		}
+		_, err := b.Client.ResolveImage(ctx, b.node, namespace, name)
+		return cluster.CodeOf(err) == cluster.CodeUnavailable
+	})
 }
 
 // findLocalBuilder returns the first of docker and podman that can run a build.

@@ -147,9 +147,9 @@ func (r *Runner) awaitNode(ctx context.Context, name, jobID string, timeout time
 	})
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return nil, fmt.Errorf("no node took the build within %v: %s", timeout, cmp.Or(reason, "the servers do not respond"))
+		return nil, transientError{fmt.Errorf("no node took the build within %v: %s", timeout, cmp.Or(reason, "the servers do not respond"))}
 	case err == nil && job.Ended != "":
-		return nil, fmt.Errorf("the build did not start: %s", job.Ended)
+		return nil, transientError{fmt.Errorf("the build did not start: %s", job.Ended)}
 	}
 	return job, err
 }
@@ -164,7 +164,7 @@ func (r *Runner) attach(ctx context.Context, name string, job *api.ImageBuild, s
 		// If watching fails, the stream's own timeout still detects a lost node.
 		if ended, err := r.watch(ctx, name, job.JobID, func(job *api.ImageBuild) bool { return job.Ended != "" }); err == nil {
 			timeutil.Sleep(ctx, resultTimeout)
-			cancel(fmt.Errorf("the build was interrupted: %s", ended.Ended))
+			cancel(transientError{fmt.Errorf("the build was interrupted: %s", ended.Ended)})
 		}
 	})
 	stream, err := r.Client.AttachImageBuild(ctx, r.Namespace, name, job)
@@ -174,7 +174,7 @@ func (r *Runner) attach(ctx context.Context, name string, job *api.ImageBuild, s
 	defer stream.Close()
 	built, err := session.Run(ctx, stream)
 	if errors.Is(err, buildsession.ErrDisconnected) {
-		return nil, cmp.Or(context.Cause(ctx), fmt.Errorf("the connection to the build on node %s was lost: run the build again", job.NodeName))
+		return nil, cmp.Or[error](context.Cause(ctx), transientError{fmt.Errorf("the connection to the build on node %s was lost: run the build again", job.NodeName)})
 	}
 	return built, err
 }
@@ -188,7 +188,7 @@ func (r *Runner) register(ctx context.Context, result *Result, built cluster.Pus
 			return err
 		}
 		if response.Image == nil {
-			return fmt.Errorf("store image %q: node %s has built it, but is draining or no longer ready: run the build again", built.ShortName(), job.NodeName)
+			return transientError{fmt.Errorf("store image %q: node %s has built it, but is draining or no longer ready: run the build again", built.ShortName(), job.NodeName)}
 		}
 		if i == 0 {
 			result.Image = *response.Image

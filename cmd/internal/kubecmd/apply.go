@@ -5,6 +5,8 @@ package kubecmd
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,7 +53,11 @@ func kubeApply(app *cli.App) *cli.Command {
 			if s.printPlan(c.Bool("dry-run")); c.Bool("dry-run") {
 				return nil
 			}
-			return s.apply()
+			if err := s.apply(); err != nil {
+				return err
+			}
+			s.recordRevisions()
+			return nil
 		},
 	})
 }
@@ -93,12 +99,28 @@ func planManifests(c *cli.Context, createNamespaces bool) (*session, error) {
 		return nil, errors.New("--prune needs the project of the manifests: name it with -p")
 	}
 	if name := c.String("node"); name != "" {
-		if r.Node, err = resolve.NodeID(c, s.deployer.Client, name); err != nil {
+		if r.Jobs.Node, err = resolve.NodeID(c, s.deployer.Client, name); err != nil {
 			return nil, err
 		}
 	}
 	s.plan, err = s.deployer.Plan(c.Ctx(), r)
 	return s, err
+}
+
+// recordRevisions adds the applied plan to the history of each project that has jobs in it.
+func (s *session) recordRevisions() {
+	for _, n := range s.plan.Namespaces {
+		projects := map[string]bool{}
+		for _, b := range n.Batches {
+			projects[b.Project] = true
+		}
+		for _, r := range n.Removals {
+			projects[r.Project] = true
+		}
+		for _, name := range slices.Sorted(maps.Keys(projects)) {
+			projectcli.RecordRevision(s.Context, s.deployer.Client, n.Name, name, s.origin())
+		}
+	}
 }
 
 // apply asks the plan's questions, and carries it out.

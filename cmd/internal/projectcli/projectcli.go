@@ -54,6 +54,16 @@ func TaskChecker(c *cli.Context) func(*cluster.Job) (invalid, warnings cluster.P
 	}
 }
 
+// RecordRevision adds a deployment to the project's history. Servers without projects and tokens without
+// the permission are no reason for a warning, because the deployment has succeeded.
+func RecordRevision(c *cli.Context, client *api.Client, namespace, name, location string) {
+	err := client.CreateProjectRevision(c.Ctx(), name, api.ProjectRevisionRequest{Location: location}, api.Query{Namespace: namespace})
+	silent := []cluster.Code{cluster.CodeNotFound, cluster.CodeMethod, cluster.CodeRejected, cluster.CodeForbidden}
+	if err != nil && c.Ctx().Err() == nil && !slices.Contains(silent, cluster.CodeOf(err)) {
+		c.Out.Warn("cannot add this deployment to the history of project %q, so `cluster project rollback` cannot return to it: %v", name, err)
+	}
+}
+
 // PrintDiagnoses explains each job that was submitted and has failed.
 func PrintDiagnoses(c *cli.Context, client *api.Client, namespace string, failed *deploy.StartError) {
 	for _, f := range failed.Failures {

@@ -1,0 +1,156 @@
+// This file gives a project's registered jobs new digests of their images. It needs no source.
+
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/api"
+)
+
+// ImageUpdateRequest selects the digests to deploy.
+type ImageUpdateRequest struct {
+	Digests      map[string]string // by the image's name in the files
+	KeepStateful bool              // see project.Request
+}
+
+// ImageUpdate is the plan for deploying new digests.
+type ImageUpdate struct {
+	Jobs []project.JobStep // those that change, with their Diff
+	Held []project.HeldJob // those that use an image, and stay as they are
+	// Volumes are those that Jobs write to, sorted by name.
+	Volumes []api.VolumeStub
+	// Unsaved has the IDs of those of Jobs that also write to data outside of cluster volumes.
+	Unsaved  []string
+	Warnings []string
+
+	versionChange
+}
+
+// PlanImageUpdate looks up the new images, finds the jobs whose pinned images they replace, and writes
+// nothing.
+func (e *Engine) PlanImageUpdate(ctx context.Context, r ImageUpdateRequest) (*ImageUpdate, error) {
+	if err := e.Load(ctx); err != nil {
+		return nil, err
+	}
+	jobs, err := e.readJobs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	plan := &ImageUpdate{versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone()}}
+	references, err := e.pinDigests(ctx, plan, r.Digests)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range slices.Sorted(maps.Keys(jobs)) {
+		current := jobs[id]
+		next, replaced := project.WithImages(current, func(reference string) string {
+			if _, named := e.record.Images[reference]; named { // the files have the digest, or it is a pushed image
+				return ""
+			}
+			name, _, _ := strings.Cut(reference, "@")
+			return references[name]
+		})
+		if len(replaced) == 0 || runsOnlyOnce(current) {
+			continue
+		}
+		needed := project.WithDependencies([]string{id}, e.record.DependsOn)
+		if i := slices.IndexFunc(needed, func(other string) bool { return e.jobs[other].Stop }); i >= 0 {
+			plan.Held = append(plan.Held, project.HeldJob{ID: id, Stopped: needed[i]})
+			continue
+		}
+		if r.KeepStateful && project.AutoReverts(next) && project.WritesData(next) {
+			next = project.WithoutAutoRevert(next)
+			plan.record.SetNoAutoRevert(id, true)
+		}
+		if err := e.planImageStep(ctx, plan, &jobVersion{next: next.Spec(), current: current}, replaced); err != nil {
+			return nil, err
+		}
+	}
+	return plan, e.findWrittenVolumes(ctx, plan)
+}
+
+// pinDigests puts the new images into the plan's record, and returns their references by name.
+func (e *Engine) pinDigests(ctx context.Context, plan *ImageUpdate, digests map[string]string) (map[string]string, error) {
+	var sources []project.ImageSource
+	for _, name := range slices.Sorted(maps.Keys(digests)) {
+		if strings.HasPrefix(e.record.Images[name].Reference, name+"@") {
+			sources = append(sources, project.ImageSource{Name: name + "@" + digests[name]})
+		} else {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("image %s is not updated, because the project does not pin it to a digest", name))
+		}
+	}
+	if len(sources) == 0 {
+		return nil, nil
+	}
+	node, err := e.ImageNode(ctx, cluster.ID{})
+	if err != nil {
+		return nil, err
+	}
+	references := map[string]string{}
+	for _, l := range e.lookUpImages(ctx, node, sources) {
+		if l.err != nil {
+			return nil, l.failure()
+		}
+		name, _, _ := strings.Cut(l.Name, "@")
+		plan.record.Images[name], references[name] = l.image, l.image.Reference
+	}
+	return references, nil
+}
+
+// planImageStep adds a job to the plan. replaced has its new references, by the old ones.
+func (e *Engine) planImageStep(ctx context.Context, plan *ImageUpdate, v *jobVersion, replaced map[string]string) error {
+	id := v.current.ID
+	dryRun, err := e.client.PlanJob(ctx, v.next, true)
+	if err != nil {
+		return fmt.Errorf("plan job %q: %w", id, err)
+	}
+	if v.submission, _, _ = e.client.JobSubmission(ctx, id, v.current.Version, e.query()); v.submission != nil { // nil if it is not kept
+		for before, after := range replaced {
+			v.submission.Source = strings.ReplaceAll(v.submission.Source, `"`+before+`"`, `"`+after+`"`)
+		}
+	}
+	plan.versions, plan.basis.JobIndexes[id] = append(plan.versions, v), v.current.JobModifyIndex
+	plan.Jobs = append(plan.Jobs, project.JobStep{ID: id, Services: []string{e.serviceName(id)}, Action: project.ActionUpdate,
+		Type: v.next.Type, Diff: dryRun.Diff})
+	return nil
+}
+
+func (e *Engine) findWrittenVolumes(ctx context.Context, plan *ImageUpdate) error {
+	volumes, err := e.listVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	written := map[string]api.VolumeStub{}
+	for _, v := range plan.versions {
+		job := v.current
+		unsaved := project.WritesHostPaths(job) ||
+			slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.HasAnonymousVolumes() })
+		for _, name := range project.WrittenVolumes(job) {
+			if stub, exists := volumes[name]; exists {
+				written[name] = stub
+			} else { // it is in a node's configuration
+				unsaved = true
+			}
+		}
+		if unsaved {
+			plan.Unsaved = append(plan.Unsaved, job.ID)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		plan.Volumes = append(plan.Volumes, written[name])
+	}
+	return nil
+}
+
+// UpdateImages carries out an image update under the project's lock, dependencies first. Its errors are
+// those of RollBack.
+func (e *Engine) UpdateImages(ctx context.Context, plan *ImageUpdate, o ApplyOptions) error {
+	return e.changeVersions(ctx, plan.versionChange, false, o)
+}
