@@ -1,0 +1,7 @@
+//go:build !linux
+
+// This file is for the systems on which no node runs.
+
+package projectrun
+
+func hideEnvironment() error { return nil }

@@ -1,0 +1,201 @@
+// This file finds a project's files in its source, and tells their format.
+
+package projectrun
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/internal/jobfiles"
+	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/server/api"
+)
+
+// sourceFiles are the files that define a project.
+type sourceFiles struct {
+	root   string // of the source
+	dir    string // of the project, relative to root
+	format api.ProjectFormat
+	names  []string // relative to root; manifests can also be directories
+	// implied means that names are the usual files of dir, which the format's own loader selects from.
+	implied bool
+}
+
+var composeNames = []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
+
+// findFiles selects the files that the settings name, or else the usual ones.
+func findFiles(root string, settings api.ProjectSettings) (*sourceFiles, error) {
+	s := &sourceFiles{root: root, dir: ".", format: settings.Format}
+	if settings.Git != nil {
+		s.dir = filepath.Clean(settings.Git.Path)
+	}
+	if err := s.checkExists(s.dir, "the project's path"); err != nil {
+		return nil, err
+	}
+	if !slices.Contains([]api.ProjectFormat{"", api.FormatCompose, api.FormatKubernetes, api.FormatJobs}, s.format) {
+		return nil, fmt.Errorf("this node does not know the format %.40q: upgrade it", s.format)
+	}
+	for _, name := range settings.Files {
+		name = filepath.Join(s.dir, name)
+		if err := s.checkExists(name, "the project's list of files"); err != nil {
+			return nil, err
+		}
+		s.names, s.format = append(s.names, name), cmp.Or(s.format, s.formatOf(name))
+	}
+	switch {
+	case len(s.names) == 0:
+		return s, s.detect()
+	case s.format == "":
+		return nil, fmt.Errorf("cannot tell the format of %s: set the project's format to compose, kubernetes or jobs", s.names[0])
+	}
+	return s, nil
+}
+
+// contains reports whether a path, relative to root or absolute, is in the source once its links are followed.
+func (s *sourceFiles) contains(name string) bool {
+	files := projectdir.Files{Dir: s.root}
+	return strings.HasPrefix(files.RealPath(name)+"/", files.RealPath(".")+"/")
+}
+
+func (s *sourceFiles) checkExists(name, setting string) error {
+	if !s.contains(name) {
+		return fmt.Errorf("%s leads out of the project's source: correct the symbolic link, or %s", name, setting)
+	}
+	if _, err := os.Stat(filepath.Join(s.root, name)); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s does not exist in the project's source, so nothing was changed or pruned: add it, or correct %s", name, setting)
+	}
+	return nil
+}
+
+// read returns the start of a file, or nothing if it is not a regular file of the source.
+func (s *sourceFiles) read(name string) []byte {
+	path := filepath.Join(s.root, name)
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || !s.contains(name) {
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	text, _ := io.ReadAll(io.LimitReader(f, projectdir.MaxFileSize)) // the loader reports errors
+	return text
+}
+
+// text returns the content of the files, in which nothing is a secret.
+func (s *sourceFiles) text() string {
+	var all strings.Builder
+	for _, name := range s.names {
+		all.Write(s.read(name))
+	}
+	return all.String()
+}
+
+var (
+	apiVersionKey = lazy.Regexp(`(?m)^apiVersion:|"apiVersion"\s*:`)
+	kindKey       = lazy.Regexp(`(?m)^kind:|"kind"\s*:`)
+	composeKey    = lazy.Regexp(`(?m)^(services|include):`)
+	jobBlock      = lazy.Regexp(`(?m)^\s*job\s+"`)
+)
+
+// formatOf returns the format that a file's name and content suggest, or "".
+func (s *sourceFiles) formatOf(name string) api.ProjectFormat {
+	base := filepath.Base(name)
+	if info, err := os.Stat(filepath.Join(s.root, name)); err == nil && info.IsDir() {
+		return api.FormatKubernetes
+	}
+	switch extension := strings.ToLower(filepath.Ext(name)); {
+	case jobfiles.IsVariableFile(name):
+	case extension == ".nomad", strings.HasSuffix(name, ".nomad.hcl"), extension == ".hcl" && jobBlock().Match(s.read(name)):
+		return api.FormatJobs
+	case slices.Contains([]string{"Chart.yaml", "kustomization.yaml", "kustomization.yml", "Kustomization"}, base):
+		return api.FormatKubernetes
+	case slices.Contains([]string{".yaml", ".yml", ".json"}, extension):
+		text := s.read(name)
+		if apiVersionKey().Match(text) && kindKey().Match(text) && !composeKey().Match(text) {
+			return api.FormatKubernetes
+		}
+		if composeKey().Match(text) || slices.Contains(composeNames, base) {
+			return api.FormatCompose
+		}
+	}
+	return ""
+}
+
+// detect selects the usual files of the project's directory.
+func (s *sourceFiles) detect() error {
+	entries, err := os.ReadDir(filepath.Join(s.root, s.dir))
+	if err != nil {
+		return fmt.Errorf("%s is not a directory: set the project's path to the directory, and name the file in its list of files", s.dir)
+	}
+	found, variables := map[api.ProjectFormat][]string{}, []string(nil)
+	for _, entry := range entries {
+		switch name := filepath.Join(s.dir, entry.Name()); {
+		case entry.IsDir() || strings.HasPrefix(entry.Name(), "."):
+		case jobfiles.IsVariableFile(name):
+			variables = append(variables, name)
+		default:
+			format := s.formatOf(name)
+			found[format] = append(found[format], name)
+		}
+	}
+	isUsual := func(name string) bool { return slices.Contains(composeNames, filepath.Base(name)) }
+	hasUsual := slices.ContainsFunc(found[api.FormatCompose], isUsual)
+	if s.format == "" {
+		if !hasUsual && len(found[api.FormatKubernetes])+len(found[api.FormatJobs]) > 0 {
+			delete(found, api.FormatCompose) // other programs also have the key services
+		}
+		if s.format, err = s.onlyFormat(found); err != nil {
+			return err
+		}
+	}
+	switch s.names = found[s.format]; {
+	case len(s.names) == 0:
+		return s.errEmpty()
+	case s.format == api.FormatJobs:
+		s.names = append(s.names, variables...)
+	case s.format == api.FormatKubernetes || hasUsual:
+		s.implied = true
+	case len(s.names) > 1:
+		return fmt.Errorf("%s has several Compose files, and no compose.yaml: name the right ones in the project's list of files (found %s)",
+			s.describeDir(), strings.Join(s.names, ", "))
+	}
+	return nil
+}
+
+func (s *sourceFiles) onlyFormat(found map[api.ProjectFormat][]string) (only api.ProjectFormat, _ error) {
+	var examples []string
+	for _, format := range []api.ProjectFormat{api.FormatCompose, api.FormatKubernetes, api.FormatJobs} {
+		if len(found[format]) > 0 {
+			only, examples = format, append(examples, fmt.Sprintf("%s (%s)", found[format][0], format))
+		}
+	}
+	switch len(examples) {
+	case 0:
+		return "", s.errEmpty()
+	case 1:
+		return only, nil
+	}
+	return "", fmt.Errorf("%s has files of several formats, %s: set the project's format, or its list of files", s.describeDir(), strings.Join(examples, " and "))
+}
+
+func (s *sourceFiles) errEmpty() error {
+	wanted := map[api.ProjectFormat]string{"": "Compose file, Kubernetes manifest or job file", api.FormatCompose: "Compose file",
+		api.FormatKubernetes: "Kubernetes manifest", api.FormatJobs: "job file"}[s.format]
+	return fmt.Errorf("%s has no %s, so nothing was changed or pruned: add one, or set the project's path or its list of files", s.describeDir(), wanted)
+}
+
+func (s *sourceFiles) describeDir() string {
+	if s.dir == "." {
+		return "the top directory"
+	}
+	return "directory " + s.dir
+}

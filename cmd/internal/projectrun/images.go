@@ -1,0 +1,141 @@
+// This file deploys new digests of a project's images, after a backup of the volumes that they write to.
+
+package projectrun
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/kube"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/server/api"
+)
+
+// images implements deployment.
+type images struct {
+	*run
+	planned *deploy.ImageUpdate
+}
+
+func (r *run) openImages(ctx context.Context) (deployment, error) {
+	r.reporter.hide(r.values, r.spec.Project+"\n"+r.spec.Namespace)
+	for _, name := range []string{r.spec.Project, kube.EngineName(r.spec.Project)} {
+		r.engine = r.newEngine(name)
+		if err := r.engine.LoadJobs(ctx); err != nil || len(r.engine.JobIDs()) > 0 {
+			return &images{run: r}, err
+		}
+	}
+	return nil, fmt.Errorf("project %q has no jobs whose images could be updated: deploy it first", r.spec.Project)
+}
+
+func (m *images) plan(ctx context.Context) (_ *outline, err error) {
+	m.planned, err = m.engine.PlanImageUpdate(ctx, deploy.ImageUpdateRequest{Digests: m.spec.Images, KeepStateful: !m.spec.Settings.RollBackStateful})
+	if err != nil {
+		return nil, err
+	}
+	o := &outline{changes: len(m.planned.Jobs) > 0}
+	for _, j := range m.planned.Jobs {
+		o.steps = append(o.steps, api.PlanStep{Kind: "service", Name: j.Services[0], Action: string(j.Action), JobID: j.ID, Diff: j.Diff})
+	}
+	for _, held := range m.planned.Held {
+		step, sentence := m.describeHeld(held, func(id string) string { return project.ServiceName(m.spec.Project, id) })
+		o.steps, o.outOfSync = append(o.steps, step), append(o.outOfSync, sentence)
+	}
+	for _, text := range m.planned.Warnings {
+		m.reporter.addProblem(project.Problem{Text: text})
+	}
+	return o, nil
+}
+
+func (m *images) apply(ctx context.Context, o deploy.ApplyOptions) error {
+	if err := m.backUp(ctx, m.client, m.planned); err != nil {
+		return err
+	}
+	m.reporter.setMessage("Deploying")
+	m.started = true
+	for _, j := range m.planned.Jobs {
+		m.changed = append(m.changed, j.ID)
+	}
+	return m.engine.UpdateImages(ctx, m.planned, o)
+}
+
+func (m *images) cleanUp(context.Context) error { return nil }
+
+// backupClient is the part of [api.Client] that makes backups.
+type backupClient interface {
+	StoredBackups(ctx context.Context, id cluster.ID) (*api.StoredBackups, error)
+	CreateStoredBackup(ctx context.Context, id cluster.ID) (*api.VolumeOperation, error)
+	VolumeOperation(ctx context.Context, id cluster.ID) (*api.VolumeOperation, error)
+}
+
+// backUp returns nil once all data that the new images can change has a verified backup.
+func (r *run) backUp(ctx context.Context, client backupClient, plan *deploy.ImageUpdate) error {
+	const byHand = "or deploy the new image yourself, without a backup, with "
+	pull := r.commandLine("project sync", r.spec.Project, "-pull")
+	if r.spec.Settings.Git == nil {
+		pull = "`cluster compose up --pull always`"
+	}
+	if len(plan.Unsaved) > 0 {
+		return fmt.Errorf("no image was updated, because the data of %s is in a host path or an anonymous volume, which cannot be backed up: "+
+			"move it into a named volume, "+byHand+"%s", strings.Join(plan.Unsaved, ", "), pull)
+	}
+	for _, v := range plan.Volumes {
+		stored, err := client.StoredBackups(ctx, v.ID)
+		if err != nil {
+			return fmt.Errorf("no image was updated, because the backups of volume %q cannot be read: %w", v.Name, err)
+		}
+		if stored.Destination == "" {
+			return fmt.Errorf("no image was updated, because volume %q has no backup destination: add one with `cluster backup destination add` and %s, "+byHand+"%s",
+				v.Name, r.commandLine("backup policy set", "-volume", cluster.ShellWord(v.Name), "-destination", "NAME"), pull)
+		}
+	}
+	for _, v := range plan.Volumes {
+		if r.backups[v.Name] != "" {
+			continue
+		}
+		r.reporter.setMessage("Backing up volume " + v.Name)
+		name, err := backUpVolume(ctx, client, v.ID)
+		if err != nil {
+			return fmt.Errorf("no image was updated, because the backup of volume %q has failed: %w: see %s",
+				v.Name, err, r.commandLine("volume backups", cluster.ShellWord(v.Name)))
+		}
+		r.backups[v.Name] = name
+		r.reporter.addEvent(fmt.Sprintf("Backed up volume %s as %s, and verified the backup", v.Name, name))
+	}
+	return nil
+}
+
+const backupPollInterval = time.Second
+
+// backUpVolume returns the name of a new backup. Its node has read it back and compared its checksum, and the
+// destination lists it.
+func backUpVolume(ctx context.Context, client backupClient, id cluster.ID) (string, error) {
+	started, err := client.CreateStoredBackup(ctx, id)
+	operation := started
+	for err == nil && operation.Running() {
+		if !timeutil.Sleep(ctx, backupPollInterval) {
+			return "", context.Cause(ctx)
+		}
+		if operation, err = client.VolumeOperation(ctx, id); err == nil && (operation == nil || !operation.Started.Equal(started.Started)) {
+			err = cluster.Errorf(cluster.CodeUnavailable, "its node has restarted meanwhile")
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	if operation.Error != "" {
+		return "", errors.New(operation.Error)
+	}
+	stored, err := client.StoredBackups(ctx, id)
+	if err == nil && !slices.ContainsFunc(stored.Backups, func(b api.StoredBackup) bool { return b.Name == operation.Backup }) {
+		err = fmt.Errorf("its destination does not list %s", strings.TrimSuffix(operation.Backup+": "+stored.ListError, ": "))
+	}
+	return operation.Backup, err
+}
