@@ -28,6 +28,7 @@ const socketDir = "/run/cluster"
 
 // newProcess returns the task's process. binary has the mounts of provideBinary.
 func newProcess(t driver.Task, dir runDir, binary []container.Mount, tempLimit int64) rawexec.Process {
+	empty := &container.Tmpfs{Size: 4096, Mode: 0o555}
 	return rawexec.Process{
 		ID: t.ID, Command: binaryPath, Args: syncjob.Command(), Dir: "/", User: nobody,
 		Env: []string{ // Compose interpolates these, so nothing else of the task's environment is passed on
@@ -46,7 +47,10 @@ func newProcess(t driver.Task, dir runDir, binary []container.Mount, tempLimit i
 			{Source: dir.source(), Target: syncjob.SourceDir, ReadOnly: true},
 			{Source: dir.temp(), Target: syncjob.TempDir},
 			{Source: t.SecretsDir, Target: socketDir, ReadOnly: true},
-			{Target: "/sys", Tmpfs: &container.Tmpfs{Size: 4096, Mode: 0o555}}, // hides the node's hardware
+			// The first hides the node's hardware. The runtime needs the others, because it masks them.
+			{Target: "/sys", Tmpfs: empty},
+			{Target: "/sys/firmware", Tmpfs: empty},
+			{Target: "/sys/devices/virtual/powercap", Tmpfs: empty},
 		}, binary...),
 	}
 }
