@@ -26,3 +26,14 @@ func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved,
 	}
 	return d.images.Resolve(ctx, ref, auth)
 }
+
+// RegistryAccess returns the settings and credentials with which ResolveImage resolves a name.
+func (d *Driver) RegistryAccess(ctx context.Context, name string) (image.Access, error) {
+	ref, err := image.Parse(name)
+	if err != nil {
+		return image.Access{}, err
+	}
+	options := d.config.Docker.Options
+	auth, err := options.NodeCredentials(ctx, ref)
+	return image.Access{Registries: options.Registries(), Credentials: auth}, err
+}

@@ -27,6 +27,21 @@ func (o Options) NodeCredentials(ctx context.Context, ref reference.Named) (*ima
 	return o.credentials(ctx, taskConfig{}, ref, nil)
 }
 
+// RegistryAccess returns the settings and credentials with which ResolveImage resolves a name. The
+// mirrors and insecure registries are the engine's.
+func (d *Driver) RegistryAccess(ctx context.Context, name string) (image.Access, error) {
+	ref, err := image.Parse(name)
+	if err != nil {
+		return image.Access{}, err
+	}
+	info, err := d.engineInfo(ctx)
+	if err != nil {
+		return image.Access{}, cluster.Errorf(cluster.CodeUnavailable, "%w", err)
+	}
+	auth, err := d.config.Options.NodeCredentials(ctx, ref)
+	return image.Access{Registries: registriesFor(reference.Domain(ref), info.Info.RegistryConfig), Credentials: auth}, err
+}
+
 // ResolveImage returns the registry image that a name refers to, or else the engine's own image of
 // that name. Errors are those of [image.Registries.Describe].
 func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved, error) {
@@ -34,11 +49,7 @@ func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved,
 	if err != nil {
 		return image.Resolved{}, err
 	}
-	info, err := d.engineInfo(ctx)
-	if err != nil {
-		return image.Resolved{}, cluster.Errorf(cluster.CodeUnavailable, "%w", err)
-	}
-	auth, err := d.config.Options.NodeCredentials(ctx, ref)
+	access, err := d.RegistryAccess(ctx, name)
 	if err != nil {
 		return image.Resolved{}, err
 	}
@@ -54,9 +65,9 @@ func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved,
 	}
 	limited, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	found, err := registriesFor(reference.Domain(ref), info.Info.RegistryConfig).Describe(limited, ref, auth, cached, d.config.Neighbours)
+	found, err := access.Registries.Describe(limited, ref, access.Credentials, cached, d.config.Neighbours)
 	if cluster.CodeOf(err) == cluster.CodeUnavailable && !image.IsRegistryResponse(err) { // the engine may have a proxy
-		if digest, engineErr := d.engineDigest(ctx, ref, auth); engineErr == nil {
+		if digest, engineErr := d.engineDigest(ctx, ref, access.Credentials); engineErr == nil {
 			found.Digest = digest
 		} else if errors.Is(image.PullError(ref, engineErr), driver.ErrInvalid) {
 			err = cluster.Errorf(cluster.CodeNotFound, "registry %s: %w", reference.Domain(ref), engineErr)

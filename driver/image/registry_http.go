@@ -154,12 +154,15 @@ func usesProxy(u *url.URL) bool {
 	return proxy != nil
 }
 
-// request requests a path in the repository. The endpoint must be connected. An error response is
-// returned as a *statusError.
+// request requests a path in the repository, which can have a query. The endpoint must be connected. An
+// error response is returned as a *statusError.
 func (e *endpoint) request(ctx context.Context, method, part string, header http.Header) (*http.Response, error) {
-	u := url.URL{Scheme: e.scheme, Host: e.apiHost(), Path: e.apiPath + "/" + e.repository + "/" + part}
+	part, query, _ := strings.Cut(part, "?")
+	u := url.URL{Scheme: e.scheme, Host: e.apiHost(), Path: e.apiPath + "/" + e.repository + "/" + part, RawQuery: query}
 	if e.isMirror() { // tells a mirror of several registries which one is meant
-		u.RawQuery = url.Values{"ns": {e.upstream}}.Encode()
+		values := u.Query()
+		values.Set("ns", e.upstream)
+		u.RawQuery = values.Encode()
 	}
 	req, err := http.NewRequestWithContext(ctx, method, u.String(), nil)
 	if err != nil {

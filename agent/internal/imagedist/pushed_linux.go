@@ -32,6 +32,7 @@ type Distributor struct {
 	depot       atomic.Pointer[image.BlobStore] // nil before Open
 	layerSource atomic.Pointer[LayerSource]     // nil if no registry images are shared
 	resolver    atomic.Pointer[Resolver]        // nil if the node has no container runtime
+	updates     image.UpdateChecker
 
 	self       cluster.ID
 	members    func() []cluster.Member
@@ -97,7 +98,7 @@ func (d *Distributor) RegisterPeer(mux *http.ServeMux) {
 	mux.HandleFunc(sharedLayerPath, d.serveSharedLayer)
 }
 
-// Register adds the routes that users reach through a server.
+// Register adds the routes that servers call, for users or for themselves.
 func (d *Distributor) Register(mux *http.ServeMux) {
 	handle := func(serve func(*http.Request, *image.BlobStore) (any, error)) http.HandlerFunc {
 		return func(w http.ResponseWriter, request *http.Request) {
@@ -117,6 +118,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 	}
 	mux.HandleFunc("GET "+api.ImagePartRead.Path, d.exportBlob)
 	mux.HandleFunc("GET "+api.ImageResolve.Path, d.serveResolve)
+	mux.HandleFunc(api.NodeImageCheck.Method+" "+api.NodeImageCheck.Path, d.serveUpdateCheck)
 	mux.HandleFunc("GET "+api.ImageUsageRead.Path, handle(d.serveUsage))
 	mux.HandleFunc("PUT "+api.ImagePrune.Path, handle(d.servePrune))
 	mux.HandleFunc("PUT "+api.NodeImageParts.Path, handle(func(request *http.Request, depot *image.BlobStore) (any, error) {

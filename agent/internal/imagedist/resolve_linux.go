@@ -22,6 +22,7 @@ import (
 // Resolver is a container runtime that resolves the names of images that were not pushed.
 type Resolver interface {
 	ResolveImage(ctx context.Context, name string) (image.Resolved, error)
+	RegistryAccess(ctx context.Context, name string) (image.Access, error)
 }
 
 // SetResolver sets the node's container runtime.
