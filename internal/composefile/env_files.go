@@ -19,8 +19,12 @@ import (
 // problem of its service only, so that commands for other services work.
 func (p *Project) readServiceFiles(names []string) {
 	dotenv.RegisterFormat("raw", parseRawEnv) // under logMu
+	if p.envFiles == nil {
+		p.envFiles = map[string][]types.EnvFile{}
+	}
 	for _, name := range names {
 		key := "env_file"
+		p.envFiles[name] = p.Services[name].EnvFiles
 		one, err := types.Project{Environment: p.Environment, Services: types.Services{name: p.Services[name]}}.WithServicesEnvironmentResolved(true)
 		if err = cmp.Or(checkEnvFiles(p.Services[name]), err); err == nil {
 			key = "label_file"
@@ -33,6 +37,9 @@ func (p *Project) readServiceFiles(names []string) {
 		p.Services[name] = one.Services[name]
 	}
 }
+
+// EnvFiles returns the env_file entries of an enabled service, which loading has merged into its environment.
+func (p *Project) EnvFiles(service string) []types.EnvFile { return p.envFiles[service] }
 
 // parseRawEnv reads the format of `docker run --env-file`, which has no quoting or interpolation. A
 // name without a value takes that of the environment.

@@ -49,7 +49,8 @@ type Project struct {
 	resolved *types.Project    // with absolute paths, and without the services of hooks
 	hooks    map[string]string // the service that has the pre_start hook, by the hook's own service
 
-	encryptedEnv string // see encryptedEnvFile
+	envFiles     map[string][]types.EnvFile // by service
+	encryptedEnv string                     // see encryptedEnvFile
 }
 
 // Load reads a project.

@@ -204,7 +204,7 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 	for _, name := range volumes {
 		p.secondaries[name] = secondary
 	}
-	if err == nil && !node.IsZero() || err != nil && !isRefusal(err) {
+	if err == nil && !node.IsZero() || err != nil && !isRefusal(err) && !isDenial(err) {
 		return node, err
 	}
 	if err := cmp.Or(p.checkPlacements(ctx), err); err != nil { // the former has positions and remedies

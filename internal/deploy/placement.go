@@ -84,7 +84,7 @@ func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error)
 	if i := slices.IndexFunc(bound, func(name string) bool { return !p.newVolumes[name].IsZero() }); i >= 0 {
 		constraints = append(constraints, colocate.NodeConstraint("=", p.newVolumes[bound[i]]))
 	}
-	if j.dryRun, err = p.client.PlanJob(ctx, p.trialSpec(j, constraints...), true); isRefusal(err) {
+	if j.dryRun, err = p.client.PlanJob(ctx, p.trialSpec(j, constraints...), true); isRefusal(err) || p.request.Unattended && isDenial(err) {
 		problem := j.Fatal("%v", err)
 		if cluster.ReasonOf(err) == cluster.ErrorUnlimitedMemory {
 			problem.Code = project.ProblemUnlimitedMemory
@@ -161,6 +161,9 @@ func (p *planner) keptPorts() map[string][]int {
 func isRefusal(err error) bool {
 	return cluster.CodeOf(err) == cluster.CodeRejected || cluster.CodeOf(err) == cluster.CodeInvalid
 }
+
+// isDenial reports whether the token lacks a permission, or its project an opt-in.
+func isDenial(err error) bool { return cluster.CodeOf(err) == cluster.CodeForbidden }
 
 // placementProblems converts the problems and failures of a job's dry run to problems of the project.
 // note follows the reasons why no node fits.

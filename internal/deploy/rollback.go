@@ -274,7 +274,7 @@ func (p *rollbackPlanner) findObstacle(ctx context.Context, job *cluster.Job, st
 		}
 	}
 	dryRun, err := p.client.PlanJob(ctx, job, false)
-	if isRefusal(err) {
+	if isRefusal(err) || p.request.KeepImpossible && isDenial(err) {
 		return fmt.Sprintf("the servers refuse its earlier version: %v", err), nil
 	}
 	if err == nil && len(colocate.Unplaceable(dryRun, nil)) > 0 {

@@ -5,6 +5,7 @@ package projectrun
 import (
 	"context"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -84,7 +85,7 @@ func (s *composeSource) problem(service, text string, key ...string) project.Pro
 // inspect refuses files outside of the source, and identifies the inputs of the builds.
 func (s *composeSource) inspect(ctx context.Context, files *sourceFiles) (problems []project.Problem) {
 	for _, name := range s.ServiceNames() {
-		paths := localPaths(s.Project.Project, s.Services[name])
+		paths := localPaths(s.Project, s.Services[name])
 		for _, path := range slices.Sorted(maps.Keys(paths)) {
 			if strings.HasPrefix(path, "~") || !files.contains(s.Files.Path(path)) {
 				problems = append(problems, s.problem(name, path+" is outside of the project's source, and files of the node cannot be read: "+
@@ -110,10 +111,13 @@ func (s *composeSource) inspect(ctx context.Context, files *sourceFiles) (proble
 }
 
 // localPaths returns the paths that are read for a service, with the key that names each.
-func localPaths(p *types.Project, s types.ServiceConfig) map[string][]string {
-	paths := composefile.ServiceFiles(p, s)
-	for _, file := range s.EnvFiles {
-		if bool(file.Required) {
+func localPaths(p *composefile.Project, s types.ServiceConfig) map[string][]string {
+	paths := composefile.ServiceFiles(p.Project, s)
+	for _, file := range s.LabelFiles {
+		paths[file] = []string{"label_file"}
+	}
+	for _, file := range p.EnvFiles(s.Name) {
+		if _, err := os.Stat(file.Path); err == nil || bool(file.Required) {
 			paths[file.Path] = []string{"env_file"}
 		}
 	}

@@ -85,6 +85,9 @@ func (m *manifests) plan(ctx context.Context) (_ *outline, err error) {
 		if b.Plan == nil {
 			return nil, fmt.Errorf("namespace %q does not exist: create it", n.Name)
 		}
+		if err := m.checkVolumeOptIns(b.Plan); err != nil {
+			return nil, err
+		}
 		for _, step := range volumeSteps(b.Plan) {
 			if !slices.Contains(o.steps, step) {
 				o.steps = append(o.steps, step)
