@@ -26,6 +26,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/nodecmd"
 	"github.com/cluster/cluster/cmd/internal/notifycmd"
 	"github.com/cluster/cluster/cmd/internal/operatorcmd"
+	"github.com/cluster/cluster/cmd/internal/projectcmd"
+	"github.com/cluster/cluster/cmd/internal/projectrun"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/servicecmd"
 	"github.com/cluster/cluster/cmd/internal/setupcmd"
@@ -61,6 +63,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		nodecmd.Command(app, setupcmd.NodeAdd(app), operatorcmd.NodeRepair(app)),
 		composecmd.Command(app),
 		kubecmd.Command(app),
+		projectcmd.Command(app, projectrun.Command(app)),
 		alloccmd.PortForward(app),
 		statuscmd.Events(app),
 		statuscmd.Monitor(app),
@@ -106,7 +109,7 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []cli.CommandGroup{
-	{Title: "Workload Commands", Names: []string{"job", "compose", "kube", "alloc", "deployment", "eval", "wait"}},
+	{Title: "Workload Commands", Names: []string{"job", "compose", "kube", "project", "alloc", "deployment", "eval", "wait"}},
 	{Title: "Data Commands", Names: []string{"var", "volume", "storage", "backup", "image"}},
 	{Title: "Networking Commands", Names: []string{"service", "ingress", "port-forward"}},
 	{Title: "Monitoring Commands", Names: []string{"status", "problems", "notify", "top", "events", "monitor", "doctor", "ui"}},

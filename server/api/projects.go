@@ -4,8 +4,11 @@ package api
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/base64"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -56,6 +59,30 @@ func ProjectVariablePath(name string) string { return "projects/" + name }
 // ProjectPage returns the path of a project's page in the web UI.
 func ProjectPage(namespace, name string) string {
 	return "/ui/projects/" + url.PathEscape(name+"@"+namespace)
+}
+
+// ProjectWebhookPath returns the path and query of a project's webhook.
+func ProjectWebhookPath(namespace, name string) string {
+	return ProjectWebhook.URL(name) + "?namespace=" + url.QueryEscape(namespace)
+}
+
+// ProjectCommand returns the command line of `cluster project` with a verb, for messages.
+func ProjectCommand(verb, namespace, name string) string {
+	if namespace != cluster.DefaultNamespace {
+		verb += " -namespace=" + cluster.ShellWord(namespace)
+	}
+	return "cluster project " + verb + " " + cluster.ShellWord(name)
+}
+
+// HostKeyFingerprint returns the fingerprint of a GitSource.HostKey, as OpenSSH prints it.
+func HostKeyFingerprint(key string) string {
+	_, encoded, _ := strings.Cut(key, " ")
+	blob, err := base64.StdEncoding.DecodeString(encoded)
+	if err != nil || len(blob) == 0 {
+		return key
+	}
+	sum := sha256.Sum256(blob)
+	return "SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
 }
 
 // ProjectFormat is the language of a project's files.

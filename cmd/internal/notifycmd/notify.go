@@ -79,7 +79,7 @@ func readChannel(c *cli.Context) (channel api.ChannelRequest, err error) {
 	if c.Args().Get(2) == "-" && c.String("secret") == "-" && !c.StdinIsTerminal() {
 		return channel, errors.New("read flag -secret: the URL is already read from standard input: use @FILE for one of them")
 	}
-	if channel.URL, err = readCredential(c, "URL", c.Args().Get(2)); err != nil {
+	if channel.URL, err = cli.ReadCredential(c, "URL", c.Args().Get(2)); err != nil {
 		return channel, err
 	}
 	secret := c.String("secret")
@@ -89,12 +89,12 @@ func readChannel(c *cli.Context) (channel api.ChannelRequest, err error) {
 		}
 	}
 	if secret != "" || c.IsSet("secret") {
-		if channel.Secret, err = readCredential(c, "secret", secret); err != nil {
+		if channel.Secret, err = cli.ReadCredential(c, "secret", secret); err != nil {
 			return channel, err
 		}
 	}
 	if file := c.String("receiver-ca"); file != "" {
-		if channel.CA, err = readCredential(c, "CA certificate", "@"+file); err != nil {
+		if channel.CA, err = cli.ReadCredential(c, "CA certificate", "@"+file); err != nil {
 			return channel, err
 		}
 	}
@@ -105,7 +105,7 @@ func readChannel(c *cli.Context) (channel api.ChannelRequest, err error) {
 func readHeaders(c *cli.Context) (map[string]string, error) {
 	headers := map[string]string{}
 	for _, spec := range c.StringSlice("header") {
-		text, err := readCredential(c, "header", spec)
+		text, err := cli.ReadCredential(c, "header", spec)
 		if err != nil {
 			return nil, err
 		}
@@ -118,30 +118,6 @@ func readHeaders(c *cli.Context) (map[string]string, error) {
 		}
 	}
 	return headers, nil
-}
-
-// readCredential returns spec itself, the content of @FILE, or for - that of standard input.
-func readCredential(c *cli.Context, what, spec string) (text string, err error) {
-	file, isFile := strings.CutPrefix(spec, "@")
-	switch {
-	case spec == "-" && c.StdinIsTerminal():
-		text, err = c.PromptSecret("Enter the " + what + " (input is hidden): ")
-	case spec == "-", isFile:
-		var raw []byte
-		if raw, _, err = cli.ReadFile(c, file); err == nil {
-			raw, err = cluster.DecodeText(raw)
-		}
-		text = string(raw)
-	default:
-		text = spec
-	}
-	if text = strings.TrimSpace(text); err == nil && text == "" {
-		err = errors.New("it is empty")
-	}
-	if err != nil {
-		return "", fmt.Errorf("read the %s: %w", what, err)
-	}
-	return text, nil
 }
 
 // explainMissingNotify explains the response of a server that lacks the routes.

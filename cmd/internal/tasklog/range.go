@@ -37,6 +37,9 @@ type Range struct {
 
 const noUntil = math.MaxInt64
 
+// AllTimes returns the range without limits.
+func AllTimes() *Range { return &Range{until: noUntil} }
+
 // Bounds returns the first time in the range, and the first after it, which is math.MaxInt64 if
 // the range has no end.
 func (r *Range) Bounds() (since, until int64) { return r.since, r.until }

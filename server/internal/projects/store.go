@@ -24,12 +24,7 @@ type Key struct{ Namespace, Name string }
 func (k Key) String() string { return k.Namespace + "/" + k.Name }
 
 // Command returns a `cluster project` command line for the project.
-func (k Key) Command(verb string) string {
-	if k.Namespace != cluster.DefaultNamespace {
-		verb += " -namespace=" + cluster.ShellWord(k.Namespace)
-	}
-	return "cluster project " + verb + " " + cluster.ShellWord(k.Name)
-}
+func (k Key) Command(verb string) string { return api.ProjectCommand(verb, k.Namespace, k.Name) }
 
 // named completes the commands in a node's message, which does not know the project.
 func (k Key) named(text string) string {
