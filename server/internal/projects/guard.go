@@ -96,6 +96,12 @@ func (s *Scope) require(needs ...need) error {
 
 const recordItem = "record"
 
+// recordOf returns the path of the record that a variable such as compose/NAME/files belongs to.
+func recordOf(path string) string {
+	parts := strings.SplitN(path, "/", 3)
+	return strings.Join(parts[:min(2, len(parts))], "/")
+}
+
 func (g *Guard) isOwnRecord(path string) bool {
 	return path == project.RecordPath(g.Name) || path == project.RecordPath(kube.EngineName(g.Name))
 }
@@ -104,11 +110,18 @@ func (g *Guard) isOwnRecord(path string) bool {
 func (g *Guard) listed(list func(project.Record) []string, matches func(string) bool) (own, foreign bool, _ error) {
 	if g.records == nil {
 		records := map[string]project.Record{}
-		for v, err := range vars.List(g.Snapshot, g.Open, g.Namespace, project.RecordPath("")) {
+		for r, err := range vars.Records(g.Snapshot, g.Namespace, project.RecordPath("")) {
+			if err == nil && recordOf(r.Path) != r.Path {
+				continue
+			}
+			var items map[string]string
+			if err == nil {
+				items, err = g.Open(g.Snapshot, r)
+			}
 			if err != nil {
 				return false, false, err
 			}
-			records[v.Path], _ = project.DecodeRecord(v.Items[recordItem]) // a user's own variable has no entries
+			records[r.Path], _ = project.DecodeRecord(items[recordItem]) // a user's own variable has no entries
 		}
 		g.records = records
 	}
@@ -223,7 +236,7 @@ const jobVariablePrefix, kubeVariablePrefix, kubePartsPrefix = "nomad/jobs/", "k
 // Variable checks that the run may read a variable, or with write also change it.
 func (g *Guard) Variable(path string, write bool) error {
 	switch {
-	case g.isOwnRecord(path), !write && path == api.ProjectVariablePath(g.Name):
+	case g.isOwnRecord(recordOf(path)), !write && path == api.ProjectVariablePath(g.Name):
 		return nil
 	case strings.HasPrefix(path, jobVariablePrefix):
 		return g.jobVariables([]string{path})
