@@ -40,7 +40,7 @@ var runRoutes = func() map[api.Route]runAccess {
 			api.VolumesList, api.VolumeRead, api.AnonymousVolumesList, api.StorageClassesList, api.BackupSettingsRead,
 			api.VolumeCreate, api.ReplicatedVolumeCreate, api.ClassVolumeCreate, api.VolumeRegister, api.ShareRegister,
 			api.ImagesList, api.ImageResolve, api.ImagePartWrite},
-		aboutJob:      {api.JobSubmissionGet, api.JobDeregister, api.JobWhyRead, api.AllocChecks, api.FSLogs, api.AllocStop, api.AllocRestart, api.DeployFail},
+		aboutJob:      {api.JobSubmissionGet, api.JobDeregister, api.JobWhyRead, api.AllocChecks, api.AllocNodeChecks, api.FSLogs, api.AllocStop, api.AllocRestart, api.DeployFail},
 		aboutVariable: {api.VariableRead, api.VariableWrite, api.VariableDelete},
 		aboutVolume: {api.VolumeFilesWrite, api.VolumeFilesList, api.VolumeFilesPatch, api.VolumeDataWrite, api.VolumeProgress, api.VolumePolicyWrite,
 			api.StoredBackupsList, api.StoredBackupCreate},

@@ -254,13 +254,17 @@ func (r *run) succeed(ctx context.Context, d deployment, planned *outline) {
 // summarize returns the message of a run that has succeeded. format has a verb for the changed objects.
 func summarize(planned *outline, format string) string {
 	const maxNames = 5
-	var names []string
+	var names, others []string
 	for _, step := range planned.steps {
-		if step.Action != string(project.ActionNone) && !slices.Contains(names, step.Name) {
+		switch {
+		case step.Action == string(project.ActionNone):
+		case step.JobID != "":
 			names = append(names, step.Name)
+		default:
+			others = append(others, strings.ToLower(step.Kind)+" "+step.Name)
 		}
 	}
-	switch {
+	switch names = append(names, others...); {
 	case len(names) > maxNames:
 		return fmt.Sprintf(format, fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames))
 	case len(names) > 0:
