@@ -139,7 +139,7 @@ func (s *session) awaitServices(ids []string) error {
 
 func removeCommand(app *cli.App) *cli.Command {
 	return newCommand(app, cli.Spec{
-		Name: "remove", Aliases: []string{"rm"}, Short: "stop deploying a project, and with -down remove its services",
+		Name: "remove", Short: "stop deploying a project, and with -down remove its services",
 		Long:    "Deletes the project's settings, deploy key and stored sources. Its volumes and its variable always stay.",
 		Example: "cluster project remove shop\ncluster project remove -down shop",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "down", Usage: "also stop and remove its jobs"}, projectcli.YesFlag()},

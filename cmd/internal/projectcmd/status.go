@@ -47,7 +47,7 @@ func shortHash(c *api.GitCommit) string {
 
 func listCommand(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
-		Name: "list", Aliases: []string{"ls"}, Short: "list projects, however they were deployed",
+		Name: "list", Short: "list projects, however they were deployed",
 		Example: "cluster project list\ncluster project list -namespace '*'", Flags: outputFlags(),
 		Run: func(c *cli.Context) error {
 			client, err := c.Client()
