@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -144,6 +145,20 @@ func TestGCCollectsAbandonedBuildEarly(t *testing.T) {
 	}
 	if reap := findGarbage(w.Snapshot(), later, false); len(reap.Jobs) != 1 || len(reap.Allocs) != 1 {
 		t.Errorf("collected %+v, want the finished build", reap)
+	}
+}
+
+// The project's next sync would start a job that an operator has stopped.
+func TestGCKeepsStoppedJobsOfASyncedProject(t *testing.T) {
+	w := newTestState(t)
+	for _, name := range []string{"synced", "other"} {
+		job := cluster.DefaultJob(cluster.JobTypeService)
+		job.ID, job.Namespace, job.Stop, job.Meta = name, "default", true, map[string]string{cluster.MetaComposeProject: name}
+		w.apply(&state.RegisterJob{At: garbageTime, Job: &job})
+	}
+	w.apply(&state.SetMeta{Key: metakey.ProjectPrefix + "default/synced", Value: []byte("{}")})
+	if jobs := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(100*time.Hour), false).Jobs; len(jobs) != 1 || jobs[0].ID != "other" {
+		t.Errorf("collected %v, want only the job other", jobs)
 	}
 }
 

@@ -108,6 +108,8 @@ func (r *reconciler) advance(run *Run) step {
 	case run.State == api.RunRunning:
 		return r.watch(run, job)
 	case job == nil:
+	case run.State == api.RunInterrupted && run == &r.Runs[0] && !r.hasLiveAlloc(job) && job.Status == cluster.JobStatusDead &&
+		!r.reached(run.EndTime.Add(maxRetryDelay)): // its logs stay until the next run
 	case !r.hasLiveAlloc(job) || r.reached(run.EndTime.Add(exitTimeout)):
 		return step{stop: job, purge: true}
 	}
@@ -180,7 +182,7 @@ func exitReason(a *cluster.Allocation) string {
 			case cluster.EventSetupFailure, cluster.EventDriverFailure, cluster.EventFailedValidation, cluster.EventFailedRestoring:
 				return e.DisplayMessage()
 			case cluster.EventTerminated:
-				return fmt.Sprintf("its task on node %s has exited without a result: %s", a.NodeName, e.DisplayMessage())
+				return fmt.Sprintf("its task on node %s has exited without a result (%s): see `cluster alloc logs -stderr %s`", a.NodeName, e.DisplayMessage(), a.ID.Short())
 			}
 		}
 	}

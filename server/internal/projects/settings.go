@@ -40,7 +40,7 @@ const (
 var (
 	namePattern = lazy.Regexp(`^[a-z0-9][a-z0-9_-]{0,62}$`)
 	refPattern  = lazy.Regexp(`^[^-\s\x00-\x1f~^:?*\[\\+][^\s\x00-\x1f~^:?*\[\\]*$`)
-	scpPattern  = lazy.Regexp(`^(?:[\w.-]+@)?(\w[\w.-]*):[^\s:/][^\s]*$|^[\w.-]+@(\w[\w.-]*):/[^\s/][^\s]*$`)
+	scpPattern  = lazy.Regexp(`^(?:\w[\w.-]*@)?(\w[\w.-]*):[^\s:/]\S*$|^\w[\w.-]*@(\w[\w.-]*):/[^\s/]\S*$`)
 )
 
 // CheckName validates the name of a project with settings. The rules are those of Compose.

@@ -1,0 +1,88 @@
+package projects
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/server/api"
+)
+
+const postgres = "docker.io/library/postgres:16.1"
+
+func (w *world) setImage(result api.ImageCheck) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.images[postgres] = result
+}
+
+func (w *world) watchImages(key Key, policy api.ImageUpdatePolicy) {
+	w.submit(key, "db", "postgres:16.1@sha256:old")
+	w.configure(key, api.ProjectSettings{Images: policy})
+}
+
+func TestUpdatesAreOnlyReportedByDefault(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:new", Tags: []string{"16.4", "17.0"}})
+		w.watchImages(shop, api.ImageUpdatePolicy{Mode: api.ImagesNotify, Versions: map[string]string{"db": "~> 16.0"}})
+		index := w.store.Snapshot().Index()
+		w.pass(48 * time.Hour)
+		u := w.project().Updates
+		if len(u) != 1 || u[0].NewDigest != "sha256:new" || u[0].NewTag != "16.4" || w.runs() != "" || w.store.Snapshot().Index() != index {
+			t.Errorf("updates = %+v, runs = %q, %d more writes", u, w.runs(), w.store.Snapshot().Index()-index)
+		}
+	})
+}
+
+func TestDigestIsAppliedOnceItIsOldEnoughAndInTheWindow(t *testing.T) {
+	inWorld(t, func(w *world) { // the clock starts at midnight
+		w.setImage(api.ImageCheck{Digest: "sha256:recalled"})
+		w.watchImages(shop, api.ImageUpdatePolicy{Mode: api.ImagesApply, MinAge: 24 * time.Hour, Window: "02:00-05:00"})
+		w.pass(11 * time.Hour)
+		w.setImage(api.ImageCheck{Digest: "sha256:new"})
+		w.pass(39*time.Hour - time.Minute)
+		w.expectRuns("")
+		w.pass(time.Minute)
+		if got := w.running().Options.Images; len(got) != 1 || got["postgres:16.1"] != "sha256:new" {
+			t.Fatalf("the run applies %v", got)
+		}
+		w.report(api.ProjectRunResult{State: api.RunRejected, Message: "the backup has failed"})
+		w.pass(24*time.Hour - time.Minute)
+		w.expectRuns("images rejected")
+		w.pass(time.Minute)
+		w.report(rolledBack)
+		w.elect()
+		w.pass(7 * 24 * time.Hour)
+		w.expectRuns("images rejected, images rolled-back")
+		w.request(api.ProjectRunRequest{Kind: api.RunImages}) // a user can try again
+		w.running()
+	})
+}
+
+func TestImageIsCheckedOncePerNamespace(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:old"})
+		for _, name := range []string{"shop", "blog", "wiki"} {
+			w.watchImages(Key{"default", name}, api.ImageUpdatePolicy{Mode: api.ImagesNotify})
+		}
+		if w.pass(23 * time.Hour); len(w.imageChecks) != 4 {
+			t.Errorf("%d checks in a day, want 4", len(w.imageChecks))
+		}
+	})
+}
+
+func TestFailedImageCheckIsNotCurrentAndHonorsRetryAfter(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:new"})
+		w.watchImages(shop, api.ImageUpdatePolicy{Mode: api.ImagesApply, MinAge: 7 * time.Hour})
+		checked := w.checks.LastSuccess(shop, CheckImages)
+		w.setImage(api.ImageCheck{Error: "too many requests", RetryAfter: 5 * time.Hour})
+		w.pass(defaultImageInterval)
+		w.checks.Request(shop, CheckImages)
+		w.pass(4 * time.Hour)
+		failed := slices.ContainsFunc(w.project().Updates, func(u api.ImageUpdate) bool { return u.Error != "" && u.NewDigest == "sha256:new" })
+		if !failed || len(w.imageChecks) != 2 || !w.checks.LastSuccess(shop, CheckImages).Equal(checked) || w.runs() != "" {
+			t.Errorf("updates = %+v after %d requests; runs = %q", w.project().Updates, len(w.imageChecks), w.runs())
+		}
+	})
+}
