@@ -16,5 +16,6 @@ func (s *Server) deployProjects(ctx context.Context) error {
 	if s.config.CallNode == nil {
 		return nil
 	}
-	return projects.Deploy(ctx, projects.Config{Store: s.store, Apply: s.Apply, Sealer: s, CallNode: s.config.CallNode, Checks: &s.projectChecks, Logger: s.logger})
+	return projects.Deploy(ctx, projects.Config{Store: s.store, Apply: s.Apply, ApplyWithoutAdmission: s.applyWithoutAdmission,
+		Sealer: s, CallNode: s.config.CallNode, Checks: &s.projectChecks, Logger: s.logger})
 }

@@ -296,7 +296,11 @@ func setCommitFlag(ctx context.Context) {
 // leadership meanwhile; the command may or may not have been committed then. Job changes are
 // subject to the rules of their namespace, regardless of the caller.
 func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result, error) {
-	command = s.store.Snapshot().WrapForAdmission(command)
+	return s.applyWithoutAdmission(ctx, s.store.Snapshot().WrapForAdmission(command))
+}
+
+// applyWithoutAdmission is Apply without the rules and quotas of namespaces.
+func (s *Server) applyWithoutAdmission(ctx context.Context, command state.Command) (state.Result, error) {
 	if err := s.autopilot.checkCommandSupported(command); err != nil {
 		return state.Result{}, err
 	}

@@ -23,8 +23,11 @@ const historyGCInterval = time.Hour
 
 // Config is what the leader's loop needs of its server.
 type Config struct {
-	Store    *state.Store
-	Apply    func(context.Context, state.Command) (state.Result, error)
+	Store *state.Store
+	Apply func(context.Context, state.Command) (state.Result, error)
+	// ApplyWithoutAdmission is Apply without the rules and quotas of namespaces.
+	ApplyWithoutAdmission func(context.Context, state.Command) (state.Result, error)
+
 	Sealer   vars.Sealer
 	CallNode func(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error
 	Checks   *Checks
@@ -143,7 +146,11 @@ func (c *controller) register(ctx context.Context, sn *state.Snapshot, key Key, 
 	if err != nil {
 		return err
 	}
-	_, err = c.Apply(ctx, &state.RegisterJob{At: now.UnixNano(), Job: job, Eval: newEval(job, cluster.TriggerJobRegister, now), EnforceIndex: true})
+	apply := c.Apply
+	if ns := sn.Namespace(key.Namespace); ns != nil && ns.Allows(job) != nil {
+		apply = c.ApplyWithoutAdmission // its rules for drivers and networks apply to the jobs that the run submits
+	}
+	_, err = apply(ctx, &state.RegisterJob{At: now.UnixNano(), Job: job, Eval: newEval(job, cluster.TriggerJobRegister, now), EnforceIndex: true})
 	return err
 }
 

@@ -227,6 +227,22 @@ func TestMissingGitIsReported(t *testing.T) {
 	})
 }
 
+func TestRunNeedsRoomInAQuotaButNoAllowedDriver(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.commit(&state.UpsertNamespace{Namespace: &cluster.Namespace{Name: "default",
+			Capabilities: &cluster.NamespaceCapabilities{EnabledTaskDrivers: []string{"docker"}, DisabledNetworkModes: []string{"host"}}}})
+		w.addShop()
+
+		swap, err := w.store.Snapshot().PutQuota(&cluster.QuotaSpec{Name: "small",
+			Limits: []cluster.QuotaLimit{{Region: cluster.GlobalRegion, RegionLimit: &cluster.QuotaResources{MemoryMB: new(310)}}}})
+		w.must(err)
+		w.commit(&state.SwapMeta{Swaps: []state.MetaSwap{swap}})
+		w.commit(&state.UpsertNamespace{Namespace: &cluster.Namespace{Name: "default", Quota: "small"}})
+		w.push("c2")
+		w.expectSync(api.SyncFailed, "quota")
+	})
+}
+
 func TestFirstConnectionPinsTheHostKey(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setHead(api.GitHead{HostKey: "ssh-ed25519 first", Error: "the deploy key was rejected"})

@@ -90,7 +90,8 @@ func (w *world) elect() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var leader sync.WaitGroup
 	leader.Go(func() {
-		if err := Deploy(ctx, Config{Store: w.store, Apply: w.apply, Sealer: xorSealer{}, CallNode: w.callNode, Checks: &w.checks, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+		if err := Deploy(ctx, Config{Store: w.store, Apply: w.admit, ApplyWithoutAdmission: w.apply,
+			Sealer: xorSealer{}, CallNode: w.callNode, Checks: &w.checks, Logger: slog.New(slog.DiscardHandler)}); err != nil {
 			w.t.Error(err)
 		}
 	})
@@ -120,6 +121,10 @@ func (w *world) apply(_ context.Context, command state.Command) (state.Result, e
 		return state.Result{}, err
 	}
 	return results[0], results[0].Err
+}
+
+func (w *world) admit(ctx context.Context, command state.Command) (state.Result, error) {
+	return w.apply(ctx, w.store.Snapshot().WrapForAdmission(command))
 }
 
 func (w *world) commit(command state.Command) {
