@@ -109,6 +109,8 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced, co
 	facts := p.requestedChanges(j, replaced)
 	facts.Stopped, facts.Edited = old.Stop, j.dryRun.Diff.Type != cluster.DiffNone
 	facts.Failed = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed })
+	settled := isSettled(j.spec, old.Status, last)
+	facts.Failed = facts.Failed && (!p.request.Unattended || !settled || j.spec.IsBatch())
 	facts.UpdateFailed = outdated && last.Status == cluster.DeploymentFailed
 	completed[j.ID] = len(allocs) > 0 && !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
 		return a.ClientStatus != cluster.ClientComplete || a.DesiredStatus != cluster.DesiredRun
@@ -119,7 +121,7 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced, co
 	step = describeStep(j, action, restart, allocs)
 	step.Outdated = keep
 	if action == project.ActionNone && !facts.StartOnly { // an earlier run may have submitted it without waiting
-		step.AwaitRollout, step.Settled = last.Status == cluster.DeploymentRunning, isSettled(j.spec, old.Status, last)
+		step.AwaitRollout, step.Settled = last.Status == cluster.DeploymentRunning, settled
 		step.PruneSecrets = step.AwaitRollout || j.spec.IsBatch() || last.Status == cluster.DeploymentSuccessful && !outdated
 	}
 	return step, nil
@@ -160,7 +162,7 @@ func describeStep(j *selectedJob, action project.Action, restart project.Restart
 	changed := action != project.ActionNone
 	step := project.JobStep{ID: j.ID, Services: j.Services, Action: action, Restart: restart, OneOff: j.oneOff,
 		VariableIndex: j.stored.ModifyIndex, AwaitRollout: changed, PruneSecrets: changed,
-		Type: j.spec.Type, HostPaths: j.HostPaths, Hosts: j.Hosts}
+		Type: j.spec.Type, IsTemplate: j.spec.IsTemplate(), HostPaths: j.HostPaths, Hosts: j.Hosts}
 	if action == project.ActionUpdate {
 		step.Diff = j.dryRun.Diff
 	}

@@ -84,6 +84,9 @@ func (e *Engine) PlanRollback(ctx context.Context, r RollbackRequest) (*Rollback
 	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins); err != nil {
 		return nil, err
 	}
+	if !r.KeepImpossible && slices.ContainsFunc(p.plan.Jobs, func(id string) bool { return current[id].Meta[cluster.MetaKubeObject] != "" }) {
+		p.warnf("the stored Kubernetes objects, and the files that pods mount from them, keep their newer content: apply the earlier manifests to restore them")
+	}
 	slices.Sort(p.plan.Jobs)
 	slices.Sort(p.plan.Kept)
 	return p.plan, nil

@@ -258,9 +258,10 @@ func TestUnchangedServiceDoesNotFailSync(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.write("compose.yaml", webOnly)
 		f.mustSync(unattended)
-		f.commit(func() { f.jobs["shop-web"].allocs[0].ClientStatus = cluster.ClientUnknown })
+		f.commit(func() { f.exitLocked(f.jobs["shop-web"].allocs[0], cluster.ClientFailed) })
 		f.write("compose.yaml", webAndMore)
 		f.mustSync(unattended)
+		f.expect("shop-web: stopped=false starts=1")
 	})
 }
 

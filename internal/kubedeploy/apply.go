@@ -60,6 +60,27 @@ func (d *Deployer) Cleanup(ctx context.Context, plan *Plan) error {
 	return applier{Deployer: d, plan: plan}.finish(ctx)
 }
 
+// Restore returns the stored objects to what they were before a plan failed and its jobs were rolled back, so
+// that no later change deploys the failed version. New workloads, claims and Secrets stay, because they have a
+// job or belong to data. So does the state of what runs once.
+func (d *Deployer) Restore(ctx context.Context, plan *Plan) error {
+	for _, n := range plan.Namespaces {
+		for _, c := range n.Changes {
+			var err error
+			switch o := c.New; {
+			case c.Action == kube.Configured && !o.RunsOnce():
+				err = n.store.Put(ctx, c.Old)
+			case c.Action == kube.Created && !o.Kind.IsWorkload() && !o.HasData() && o.Kind != kube.Secret && n.store.has(o.Ref):
+				err = n.store.Delete(ctx, o.Ref)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 type applier struct {
 	*Deployer
 	plan    *Plan

@@ -185,6 +185,8 @@ func (s *Store) deleteParts(ctx context.Context, ref kube.Ref, kept string) erro
 	return err
 }
 
+func (s *Store) has(ref kube.Ref) bool { return s.read[ref].variable != nil }
+
 // Delete removes an object that was read.
 func (s *Store) Delete(ctx context.Context, ref kube.Ref) error {
 	old := s.read[ref].variable

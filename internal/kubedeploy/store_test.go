@@ -139,3 +139,18 @@ func TestStoreRefusesConcurrentChange(t *testing.T) {
 		t.Errorf("got the error %v for a newer format", err)
 	}
 }
+
+func TestRestoreUndoesStoredChanges(t *testing.T) {
+	variables := &fakeVariables{all: map[string]*cluster.Variable{}, writesLeft: -1}
+	n := &Namespace{store: NewStore(variables, "default")}
+	old := configMap(t, "changed", "old")
+	secret := loadObjects(t, "{apiVersion: v1, kind: Secret, metadata: {name: new}}")[0]
+	n.Changes = kube.Merge([]*kube.Object{old}, []*kube.Object{configMap(t, "changed", "new"), configMap(t, "new", "x"), secret}, kube.MergeOptions{}).Changes
+	plan := &Plan{Namespaces: []*Namespace{n}}
+	err := errors.Join(n.store.Put(t.Context(), old), applier{plan: plan}.store(t.Context(), func(*kube.Object) bool { return true }),
+		new(Deployer).Restore(t.Context(), plan))
+	stored, listErr := NewStore(variables, "default").List(t.Context())
+	if err != nil || listErr != nil || len(stored) != 2 || !stored[0].SameContent(old) || stored[1].Kind != kube.Secret {
+		t.Errorf("the store has %d objects and the errors %v and %v, want the old ConfigMap and the Secret", len(stored), err, listErr)
+	}
+}

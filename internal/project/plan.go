@@ -33,7 +33,8 @@ type Request struct {
 	//   - Only Pull and Rebuild renew an image whose name and ImageSource.Inputs are unchanged.
 	//   - An image that cannot be looked up is an error.
 	//   - Removing all jobs needs a confirmation.
-	//   - The health of an unchanged job matters only to the changed ones that depend on it.
+	//   - An unchanged service that has failed since its deployment is not restarted. Its health matters only
+	//     to the changed jobs that depend on it.
 	Unattended bool `json:",omitempty"`
 	// KeepStateful keeps the servers from rolling back the jobs that write to a volume; see
 	// Record.NoAutoRevert.
@@ -193,12 +194,13 @@ type JobStep struct {
 	PruneSecrets bool `json:",omitempty"` // once it is healthy, remove the items of earlier versions
 
 	// These describe the step.
-	Type      string // of the job
-	Groups    []GroupChange
-	Nodes     []string         `json:",omitempty"` // names
-	HostPaths []string         `json:",omitempty"`
-	Hosts     []string         `json:",omitempty"`
-	Diff      *cluster.JobDiff `json:",omitempty"` // with ActionUpdate
+	Type       string // of the job
+	IsTemplate bool   `json:",omitempty"` // it is periodic or parameterized
+	Groups     []GroupChange
+	Nodes      []string         `json:",omitempty"` // names
+	HostPaths  []string         `json:",omitempty"`
+	Hosts      []string         `json:",omitempty"`
+	Diff       *cluster.JobDiff `json:",omitempty"` // with ActionUpdate
 }
 
 // GroupChange describes what happens to the allocations of a group.

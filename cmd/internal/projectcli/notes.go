@@ -24,6 +24,7 @@ func JobNote(j project.JobStep, reasons ...string) string {
 	}
 	for _, g := range j.Groups {
 		switch {
+		case j.IsTemplate:
 		case j.Type == cluster.JobTypeBatch || j.Type == cluster.JobTypeSysBatch:
 			add("runs once")
 		case !g.Replaced:

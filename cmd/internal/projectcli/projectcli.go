@@ -66,15 +66,23 @@ func RecordRevision(c *cli.Context, client *api.Client, namespace, name, locatio
 
 // PrintDiagnoses explains each job that was submitted and has failed.
 func PrintDiagnoses(c *cli.Context, client *api.Client, namespace string, failed *deploy.StartError) {
+	for _, d := range Diagnoses(c, client, namespace, failed) {
+		c.Out.Line("")
+		jobwatch.PrintDiagnosis(c.Out, d, false)
+	}
+}
+
+// Diagnoses returns those that PrintDiagnoses prints.
+func Diagnoses(c *cli.Context, client *api.Client, namespace string, failed *deploy.StartError) (all []*cluster.Diagnosis) {
 	for _, f := range failed.Failures {
 		if f.JobID == "" {
 			continue
 		}
 		if d, err := jobwatch.Diagnose(c, c.Ctx(), client, cluster.JobKey{Namespace: namespace, ID: f.JobID}); err == nil && len(d.Causes) > 0 {
-			c.Out.Line("")
-			jobwatch.PrintDiagnosis(c.Out, d, false)
+			all = append(all, d)
 		}
 	}
+	return all
 }
 
 // WriteJobFiles writes files by their names. Without -force, it writes none if one exists and differs.

@@ -14,7 +14,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
+	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/kubedeploy"
 	"github.com/cluster/cluster/internal/project"
@@ -75,8 +77,8 @@ type recovery struct {
 	err               error // of the rollback
 }
 
-// recover rolls back once, to the jobs from before the run.
-func (r *run) recover(ctx context.Context, cause error) {
+// handleFailure rolls back once, to the jobs from before the run.
+func (r *run) handleFailure(ctx context.Context, d deployment, cause error) {
 	result := recovery{cause: cause.Error(), first: len(r.spec.Baseline) == 0}
 	failed, unhealthy := errors.AsType[*deploy.StartError](cause)
 	diagnosis := ""
@@ -90,6 +92,9 @@ func (r *run) recover(ctx context.Context, cause error) {
 		r.reporter.setMessage("Rolling back")
 		result.err = r.rollBack(ctx, &result)
 		r.reporter.setInterruptible(false)
+	}
+	if m, storesObjects := d.(*manifests); storesObjects && !result.first && len(result.kept) == 0 && result.err == nil {
+		result.err = m.deployer.Restore(ctx, m.planned)
 	}
 	switch {
 	case ctx.Err() != nil || isTransient(result.err):
@@ -112,16 +117,23 @@ func (r *run) recover(ctx context.Context, cause error) {
 	r.reporter.end(state, message, strings.Join(append([]string{result.cause + "\n" + diagnosis}, r.advice(result)...), "\n"))
 }
 
-// diagnose returns what `cluster job why` says about the jobs that have failed.
+// diagnose returns what `cluster job why` says about the jobs that have failed, without its advice to revert
+// or reschedule them.
 func (r *run) diagnose(ctx context.Context, failed *deploy.StartError) string {
 	const timeout = 10 * time.Second // the rollback waits for it
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var text strings.Builder
-	c := r.command.WithCtx(ctx)
-	c.Out = &cli.Output{Printer: c.Out.Printer}
-	c.Out.Out, c.Out.ErrOut = &text, &text
-	projectcli.PrintDiagnoses(c, r.client, r.spec.Namespace, failed)
+	out := &cli.Output{Printer: termfmt.Printer{Out: &text, ErrOut: &text, Now: time.Now}}
+	for _, d := range projectcli.Diagnoses(r.command.WithCtx(ctx), r.client, r.spec.Namespace, failed) {
+		for i := range d.Causes {
+			d.Causes[i].Remedies = slices.DeleteFunc(d.Causes[i].Remedies, func(remedy cluster.Remedy) bool {
+				return strings.HasPrefix(remedy.Command, "cluster job revert") || strings.HasPrefix(remedy.Command, "cluster job eval")
+			})
+		}
+		out.Line("\nWhen the deployment failed:")
+		jobwatch.PrintDiagnosis(out, d, false)
+	}
 	return text.String()
 }
 

@@ -42,7 +42,7 @@ func (m *images) plan(ctx context.Context) (_ *outline, err error) {
 	}
 	o := &outline{changes: len(m.planned.Jobs) > 0}
 	for _, j := range m.planned.Jobs {
-		o.steps = append(o.steps, api.PlanStep{Kind: "service", Name: j.Services[0], Action: string(j.Action), JobID: j.ID, Diff: j.Diff})
+		o.steps = append(o.steps, jobStep(j))
 	}
 	for _, held := range m.planned.Held {
 		step, sentence := m.describeHeld(held, func(id string) string { return project.ServiceName(m.spec.Project, id) })

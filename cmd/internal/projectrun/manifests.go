@@ -94,7 +94,7 @@ func (m *manifests) plan(ctx context.Context) (_ *outline, err error) {
 			}
 		}
 		for _, j := range b.Plan.Jobs {
-			jobs[j.ID] = api.PlanStep{Action: string(j.Action), Note: projectcli.JobNote(j), Diff: j.Diff}
+			jobs[j.ID] = jobStep(j)
 		}
 		for _, held := range b.Plan.Held {
 			step, sentence := m.describeHeld(held, func(id string) string { return id })

@@ -136,7 +136,7 @@ func (r *run) execute(ctx context.Context) {
 	case !r.started:
 		r.reject(err)
 	default:
-		r.recover(ctx, err)
+		r.handleFailure(ctx, d, err)
 	}
 }
 

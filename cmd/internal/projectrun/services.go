@@ -105,8 +105,7 @@ func (r *run) describe(plan *project.Plan) *outline {
 	}
 	o.steps = append(o.steps, volumeSteps(plan)...)
 	for _, j := range plan.Jobs {
-		o.steps = append(o.steps, api.PlanStep{Kind: "service", Name: strings.Join(j.Services, ", "), Action: string(j.Action), JobID: j.ID,
-			Note: projectcli.JobNote(j), Diff: j.Diff})
+		o.steps = append(o.steps, jobStep(j))
 	}
 	for _, held := range plan.Held {
 		step, sentence := r.describeHeld(held, name)
@@ -125,6 +124,14 @@ func (r *run) describe(plan *project.Plan) *outline {
 			"if they only read it, mount it with :ro.", project.DisplayPath(path), plan.Record.Paths[path].Volume, remedy))
 	}
 	return o
+}
+
+func jobStep(j project.JobStep) api.PlanStep {
+	step := api.PlanStep{Kind: "service", Name: strings.Join(j.Services, ", "), Action: string(j.Action), JobID: j.ID, Diff: j.Diff}
+	if j.Action != project.ActionNone {
+		step.Note = projectcli.JobNote(j)
+	}
+	return step
 }
 
 // describeHeld returns the step of a job that stays as it is, and the sentence for OutOfSync.
