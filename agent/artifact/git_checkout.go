@@ -16,7 +16,7 @@ import (
 
 const (
 	// maxCheckoutBytes limits the download of a checkout, and also the total size of its files.
-	maxCheckoutBytes = 2_000_000_000
+	maxCheckoutBytes = 2 << 30
 	checkoutTimeout  = 10 * time.Minute
 
 	maxSubjectLength, maxAuthorLength = 200, 100 // in characters
