@@ -62,13 +62,13 @@ const (
 	startAtGate  = "until wget -qO- http://GITHOST/; do sleep 0.2; done\n" + startServing
 )
 
-// gitCluster is three servers that run tasks, and their gitHost. The node a is the ingress.
+// gitCluster is the nodes a, b and c, and their gitHost. The node a is the ingress, and c is a server.
 type gitCluster struct {
 	*fleet.Fleet
 	host *gitHost
 }
 
-func startGitCluster(t *testing.T) *gitCluster {
+func startGitCluster(t *testing.T, roles map[string]fleet.Role) *gitCluster {
 	endToEnd(t)
 	if err := lan.Missing(); err != nil {
 		t.Skipf("cannot create test hosts: %v", err)
@@ -81,7 +81,6 @@ func startGitCluster(t *testing.T) *gitCluster {
 	f := fleet.New(t, fleet.Config{Program: binaries.cluster})
 	c := &gitCluster{f, startGitHost(t, f)}
 	c.host.pushImage(t, "1.0", "one")
-	roles := map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both}
 	for name := range roles {
 		n, err := f.Node(name)
 		mustSucceed(t, err)
@@ -91,23 +90,23 @@ func startGitCluster(t *testing.T) *gitCluster {
 		}
 		writeTree(t, n.Dir, map[string]string{"agent.hcl": config})
 	}
-	mustSucceed(t, f.Bootstrap(t.Context(), roles, "a"))
+	mustSucceed(t, f.Bootstrap(t.Context(), roles, "c"))
 	for name := range roles {
 		mustSucceed(t, f.Named(name).Ready(t.Context()))
 	}
 	return c
 }
 
-// client returns the API client of a node that is running.
+// client returns the API client of a server that is running.
 func (c *gitCluster) client() *api.Client {
 	nodes := c.Nodes()
-	return nodes[slices.IndexFunc(nodes, (*fleet.Node).Running)].API()
+	return nodes[slices.IndexFunc(nodes, func(n *fleet.Node) bool { return n.Running() && n.Role != fleet.Client })].API()
 }
 
 // cli runs a command that must succeed, and returns its output.
 func (c *gitCluster) cli(t *testing.T, args ...string) string {
 	t.Helper()
-	output, err := c.Named("a").CLI(t.Context(), args...)
+	output, err := c.Named("c").CLI(t.Context(), args...)
 	mustSucceed(t, err)
 	return output
 }
@@ -285,9 +284,10 @@ func (p *gitProject) runningTask(t *testing.T) (api.ProjectRun, cluster.ID, *fle
 	return run, allocs[0].ID, p.Named(allocs[0].NodeName)
 }
 
-// TestProjectFromGit follows one project from its first commit. Each subtest leaves it deployed.
+// TestProjectFromGit follows one project from its first commit. Each subtest leaves it deployed. The
+// runs are on clients, whose task API forwards their requests.
 func TestProjectFromGit(t *testing.T) {
-	c := startGitCluster(t)
+	c := startGitCluster(t, map[string]fleet.Role{"a": fleet.Client, "b": fleet.Client, "c": fleet.Server})
 	files := maps.Clone(shopFiles)
 	large := make([]byte, 4<<20) // larger than any request body
 	rand.Read(large)
@@ -307,7 +307,8 @@ func TestProjectFromGit(t *testing.T) {
 
 // TestProjectFromGitSurvivesFailures interrupts deployments while their new containers are not yet healthy.
 func TestProjectFromGitSurvivesFailures(t *testing.T) {
-	p, first := startGitCluster(t).addProject(t, "shop", api.ProjectSettings{}, shopFiles)
+	c := startGitCluster(t, map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
+	p, first := c.addProject(t, "shop", api.ProjectSettings{}, shopFiles)
 	p.expectRun(t, first, api.RunSucceeded)
 
 	t.Run("agent crash", p.testAgentCrash)
@@ -437,7 +438,7 @@ func (c *gitCluster) testSSH(t *testing.T) {
 	t.Logf("after the push, the run was queued in %v, and the job was submitted in %v", run.CreateTime.Sub(pushed), time.Unix(0, job.SubmitTime).Sub(pushed))
 
 	otherKey := "SHA256:" + strings.Repeat("A", 43)
-	_, err = c.Named("a").CLI(t.Context(), "project", "update", p.name, "-host-key", otherKey)
+	_, err = c.Named("c").CLI(t.Context(), "project", "update", p.name, "-host-key", otherKey)
 	if err == nil || !strings.Contains(err.Error(), "has changed from "+otherKey) {
 		t.Errorf("with another pinned host key: %v", err)
 	}
