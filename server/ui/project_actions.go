@@ -5,6 +5,8 @@ package ui
 import (
 	"context"
 	"errors"
+	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -124,6 +126,13 @@ func showRollback(v *pageRequest) error {
 	key := v.project()
 	revision, _ := strconv.Atoi(v.URL.Query().Get("revision")) // without one, the server picks the previous revision
 	change, err := v.RollBackProject(ctx, key.Name, api.ProjectRollbackRequest{Revision: revision, DryRun: true}, key.query())
+	if cluster.CodeOf(err) == cluster.CodeRejected { // such as when its secret values are gone
+		revisions, _, _ := v.ProjectRevisions(ctx, key.Name, key.query())
+		if at := slices.IndexFunc(revisions, func(r api.ProjectRevision) bool { return r.Number == revision && r.UploadID != "" }); at >= 0 {
+			return v.renderResult("projects", resultPage{Title: "Cannot roll back " + key.Name, Text: capitalize(err.Error()), Failed: true,
+				Next: pageLink{"Edit revision " + strconv.Itoa(revision), key.Address() + "/edit?upload=" + url.QueryEscape(revisions[at].UploadID)}})
+		}
+	}
 	if err != nil {
 		return err
 	}

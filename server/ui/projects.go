@@ -131,7 +131,8 @@ type projectPage struct {
 	Notice        string
 	Issues        []issue
 	Active        *api.ProjectRun // a run that has not ended, or nil
-	Waiting       *api.ProjectRun // the run that needs confirmations, or nil
+	Latest        *api.ProjectRun // the newest run that is not only a plan, or nil
+	IsWaiting     bool            // Latest needs confirmations
 	Revisions     []api.ProjectRevision
 	MoreRevisions int
 	Copy          []formField // the deploy key and the webhook's URL
@@ -178,11 +179,11 @@ func showProject(v *pageRequest) error {
 	if at := slices.IndexFunc(project.Runs, func(r api.ProjectRun) bool { return !r.State.Done() }); at >= 0 {
 		p.Active = &project.Runs[at]
 	}
-	if at := slices.IndexFunc(project.Runs, func(r api.ProjectRun) bool { return r.Kind != api.RunDiff }); at >= 0 && project.Runs[at].State == api.RunWaiting {
-		p.Waiting = &project.Runs[at]
+	if at := slices.IndexFunc(project.Runs, func(r api.ProjectRun) bool { return r.Kind != api.RunDiff }); at >= 0 {
+		p.Latest, p.IsWaiting = &project.Runs[at], project.Runs[at].State == api.RunWaiting
 	}
 	for _, problem := range project.Problems {
-		if problem.Code == api.ProblemSyncWaiting && p.Waiting != nil || problem.Code == api.ProblemImageUpdate { // they have their own sections
+		if problem.Code == api.ProblemSyncWaiting && p.IsWaiting || problem.Code == api.ProblemImageUpdate { // they have their own sections
 			continue
 		}
 		one := newIssue(problem, nil)
@@ -205,7 +206,7 @@ func (pr *pageRequest) repositoryFields(key projectKey, deployKey string, hasWeb
 		if pr.TLS != nil {
 			origin = "https://" + pr.Host
 		}
-		all = append(all, formField{Name: "webhook-url", Label: "Webhook URL", Value: origin + api.ProjectWebhook.URL(key.Name) + "?namespace=" + url.QueryEscape(key.Namespace),
+		all = append(all, formField{Name: "webhook-url", Label: "Webhook URL", Value: origin + api.ProjectWebhookPath(key.Namespace, key.Name),
 			Hint: "For push events of GitHub, GitLab or Gitea. The Git host must be able to reach this address."})
 	}
 	return all

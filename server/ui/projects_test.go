@@ -141,6 +141,13 @@ func TestRollbackSaysThatDataIsNotRestored(t *testing.T) {
 	w.expectSent(api.ProjectRollback, "shop", `namespace=prod {"Revision":1,"DryRun":true}`)
 }
 
+func TestRefusedRollbackOffersTheStoredSource(t *testing.T) {
+	w, _ := newProjectUI(t)
+	w.respond(api.ProjectRollback, cluster.Errorf(cluster.CodeRejected, "its secret values are gone"))
+	w.expect(w.get(shopPage+"/rollback?revision=1"), http.StatusOK, "values are gone", "/edit?upload=u1")
+	w.expect(w.get(shopPage+"/rollback?revision=2"), http.StatusUnprocessableEntity, "values are gone", "!/edit")
+}
+
 func TestOtherPagesLinkToProjects(t *testing.T) {
 	w, p := newProjectUI(t)
 	maps.Copy(w.responses, map[string]any{
