@@ -9,16 +9,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/internal/netlinktest"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
 
 // TestWebUI starts three nodes and runs the tests of the browser module against their web UI.
 func TestWebUI(t *testing.T) {
-	endToEnd(t)
-	if _, err := exec.LookPath("chromium"); err != nil {
-		t.Skip("the web UI tests require chromium; on Debian, run `apt-get install chromium`")
-	}
+	needChromium(t)
 	w := tempEnv(t)
 	identity := ""
 	for i, name := range []string{"attic", "cellar", "study"} {
@@ -63,19 +61,52 @@ func TestWebUI(t *testing.T) {
 	}
 	provider := signintest.New(t)
 	provider.Asks = true
-	screenshots, err := filepath.Abs("../bin/screenshots")
-	if err == nil {
-		err = os.MkdirAll(screenshots, 0o755)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	browser := nestedTests{dir: "browser", env: []string{
+	runBrowserTests(t, nil, nestedTests{skip: projectBrowserTests, env: []string{
 		"CLUSTER_UI=" + address, "CLUSTER_UI_HTTPS=" + strings.Replace(encrypted, "http:", "https:", 1),
 		"CLUSTER_PROVIDER=" + provider.URL, "CLUSTER_ADDR=unix://" + w.socket("attic"),
-		"CLUSTER_BIN=" + w.cluster, "HELLO_BIN=" + binaries.hello, "CLUSTER_SCREENSHOTS=" + screenshots,
-		"CLUSTER_AXE=" + fetchAxeCore(t, w.dir), "CLUSTER_BACKUP_IDENTITY=" + identity,
-	}}.command(t)
+		"CLUSTER_BIN=" + w.cluster, "CLUSTER_BACKUP_IDENTITY=" + identity,
+	}})
+}
+
+// projectBrowserTests need bridge networks and the usual ingress ports, so they run on a host of their own.
+const projectBrowserTests = "^TestProject"
+
+// TestProjectsInBrowser runs the browser module's tests of projects on a host with one node.
+func TestProjectsInBrowser(t *testing.T) {
+	needChromium(t)
+	node, err := fleet.New(t, fleet.Config{Program: binaries.cluster}).Node("attic")
+	check(t, err)
+	const config = "ingress {\n  domains = [\"home.arpa\"]\n}\nplugin \"docker\" {\n  config { engine = \"built-in\" }\n}\n"
+	check(t, os.WriteFile(filepath.Join(node.Dir, "agent.hcl"), []byte(config), 0o644))
+	check(t, node.Start(fleet.Both, "-bootstrap"))
+	check(t, node.Ready(t.Context()))
+	runBrowserTests(t, node, nestedTests{run: projectBrowserTests, env: []string{
+		"CLUSTER_UI=http://127.0.0.1:4646", "CLUSTER_ADDR=unix://" + filepath.Join(node.Data(), "api.sock"),
+		"CLUSTER_BIN=" + binaries.cluster, "CLUSTER_HOST=" + node.Address().String(),
+	}})
+}
+
+func needChromium(t *testing.T) {
+	t.Helper()
+	endToEnd(t)
+	if _, err := exec.LookPath("chromium"); err != nil {
+		t.Skip("the web UI tests require chromium; on Debian, run `apt-get install chromium`")
+	}
+}
+
+// runBrowserTests runs tests of the browser module on a host, or on this one if that is nil.
+func runBrowserTests(t *testing.T, host *fleet.Node, tests nestedTests) {
+	t.Helper()
+	screenshots, err := filepath.Abs("../bin/screenshots")
+	check(t, err)
+	check(t, os.MkdirAll(screenshots, 0o755))
+	tests.dir = "browser"
+	tests.env = append(tests.env, "HELLO_BIN="+binaries.hello, "CLUSTER_SCREENSHOTS="+screenshots, "CLUSTER_AXE="+fetchAxeCore(t, t.TempDir()))
+	browser := tests.command(t)
+	if host != nil {
+		entered := host.Command(t.Context(), browser.Path, browser.Args[1:]...)
+		entered.Dir, entered.Env, browser = browser.Dir, browser.Env, entered
+	}
 	// Chromium aborts requests when the host's interfaces or addresses change, as they do in the
 	// tests that run beside this one. Without netlink it does not notice.
 	var events []byte

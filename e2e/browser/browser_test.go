@@ -1,6 +1,7 @@
 package browser
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -28,6 +29,9 @@ const waitTimeout = 90 * time.Second
 // uiURL is the address of an agent's web UI, and screenshotDir is where screenshots are saved.
 var uiURL, screenshotDir = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_SCREENSHOTS")
 
+// hostAddress is the address of the node and its ingress. It is only set for the tests of projects.
+var hostAddress = os.Getenv("CLUSTER_HOST")
+
 // browser is shared by all tests.
 var browser context.Context
 
@@ -50,6 +54,7 @@ func run(m *testing.M) int {
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium"), chromedp.UserDataDir(filepath.Join(home, "profile")),
 		chromedp.Env("HOME="+home, "XDG_CONFIG_HOME="+home, "XDG_CACHE_HOME="+home, "XDG_RUNTIME_DIR="+home), chromedp.NoSandbox, // it loads only the test's own pages
+		chromedp.Flag("host-resolver-rules", "MAP *.home.arpa "+cmp.Or(hostAddress, "127.0.0.1")),
 		chromedp.ModifyCmdFunc(func(cmd *exec.Cmd) {
 			cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Credential: owner}
 		}))

@@ -21,7 +21,7 @@ func tarOf(files map[string][]byte) []byte {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		w.WriteHeader(&tar.Header{Name: name, Mode: 0o644, Size: int64(len(files[name]))})
+		w.WriteHeader(&tar.Header{Name: name, Mode: 0o755, Size: int64(len(files[name]))})
 		w.Write(files[name])
 	}
 	w.Close()
@@ -31,7 +31,13 @@ func tarOf(files map[string][]byte) []byte {
 // pushImage pushes a small image, and removes it when the test ends if it still exists.
 func pushImage(t *testing.T, name string) {
 	t.Helper()
-	layer := tarOf(map[string][]byte{"name": bytes.Repeat([]byte(name), 1000)})
+	pushFiles(t, name, map[string][]byte{"name": bytes.Repeat([]byte(name), 1000)})
+}
+
+// pushFiles is like pushImage, for an image with these files.
+func pushFiles(t *testing.T, name string, files map[string][]byte) {
+	t.Helper()
+	layer := tarOf(files)
 	archive := tarOf(map[string][]byte{
 		"layer.tar":     layer,
 		"config.json":   fmt.Appendf(nil, `{"architecture": %q, "os": "linux", "rootfs": {"type": "layers", "diff_ids": ["sha256:%x"]}}`, runtime.GOARCH, sha256.Sum256(layer)),

@@ -215,6 +215,36 @@ func TestPages(t *testing.T) {
 	})
 }
 
+// checkPage checks the layout and accessibility of the current page, and saves screenshots in both modes.
+func (p *tab) checkPage(name string) {
+	p.t.Helper()
+	if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
+		p.t.Errorf("%s is %d pixels wider than the window", name, wide)
+	}
+	if p.width == desktop {
+		p.checkKeyboard(name)
+		p.checkScreenReader(name)
+	}
+	axe, err := os.ReadFile(os.Getenv("CLUSTER_AXE"))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.checkAxe(name, string(axe), "")
+	p.screenshot(name)
+	p.setColorScheme("dark")
+	p.checkAxe(name+" in dark", string(axe), `runOnly: ["color-contrast"], `)
+	p.screenshot(name + "-dark")
+	p.setColorScheme("light")
+}
+
+// checkAtBothWidths checks the page of this desktop tab, and then the same URL in a phone's tab.
+func (p *tab) checkAtBothWidths(small *tab, name string) {
+	p.t.Helper()
+	p.checkPage(name)
+	small.load(get(p, chromedp.Location()))
+	small.checkPage(name)
+}
+
 // checkAxe reports the accessibility violations that axe-core finds.
 func (p *tab) checkAxe(name, axe, rules string) {
 	p.t.Helper()

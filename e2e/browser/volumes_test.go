@@ -27,24 +27,6 @@ const volumeJob = `job "ledger" {
   }
 }`
 
-// checkVolumePage checks the layout and accessibility of the current page, and saves a screenshot.
-func (p *tab) checkVolumePage(name string) {
-	p.t.Helper()
-	if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
-		p.t.Errorf("%s is %d pixels wider than the window", name, wide)
-	}
-	if p.width == desktop {
-		p.checkKeyboard(name)
-		p.checkScreenReader(name)
-	}
-	axe, err := os.ReadFile(os.Getenv("CLUSTER_AXE"))
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	p.checkAxe(name, string(axe), "")
-	p.screenshot(name)
-}
-
 // TestVolumes backs up and restores a volume on the node "cellar", which encrypts its backups.
 func TestVolumes(t *testing.T) {
 	p := open(t, desktop)
@@ -68,7 +50,7 @@ func TestVolumes(t *testing.T) {
 	p.visit("/ui/volumes")
 	p.press("cache")
 	p.see("This volume has no backup destination")
-	p.checkVolumePage("volume-no-destination")
+	p.checkPage("volume-no-destination")
 	p.visit("/ui/volumes")
 	p.press("ledger")
 	p.see("running")
@@ -88,10 +70,10 @@ func TestVolumes(t *testing.T) {
 			p := open(t, width)
 			signIn(p)
 			p.visit("/ui/volumes")
-			p.checkVolumePage("volumes")
+			p.checkPage("volumes")
 			p.press("ledger")
 			p.see("Encrypted to")
-			p.checkVolumePage("volume")
+			p.checkPage("volume")
 			p.dialog("volume-restore", "Restore…", "Restore ledger")
 		})
 	}
