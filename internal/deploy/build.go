@@ -69,7 +69,7 @@ func (a *applier) buildImages(ctx context.Context) error {
 	if err := a.pinBuilds(ctx, &a.plan.Record, a.plan.ImageNode, all); err != nil {
 		return err
 	}
-	for _, source := range a.bundle.Images {
+	for _, source := range a.plan.Builds {
 		if reference := all[source.Name]; reference != "" && source.Inputs != "" {
 			a.plan.Record.BuildInputs[reference] = source.Inputs
 		}

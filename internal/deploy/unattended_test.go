@@ -211,7 +211,8 @@ func TestRollbackKeepsAutoscaledCount(t *testing.T) {
 				"Tasks": [{"Name": "web", "Driver": "docker", "Config": {"image": "` + image + `"}}]}]}`))
 			f.must(err)
 			f.commit(func() { f.storeJobLocked(job) })
-			time.Sleep(time.Minute)
+			r := f.newRunOf(nil)
+			f.must(r.Start(r.ctx, []string{job.ID}, StartOptions{}))
 		}
 		register("1", "old")
 		before := f.versions()

@@ -151,19 +151,16 @@ func (b *ComposeBuilder) buildOnNode(ctx context.Context, s types.ServiceConfig,
 		reference = BuiltImageName(b.Project.Name, name, []byte(built.ID))
 		return []string{cluster.QualifyImageName(reference)}
 	})
-	if failure, failed := errors.AsType[*buildsession.Failure](err); failed && len(failure.Output) == 0 && b.lacksRegistry(ctx, runner.Namespace, spec, failure) {
+	if failure, failed := errors.AsType[*buildsession.Failure](err); failed && len(failure.Output) == 0 && b.lacksRegistry(ctx, runner.Namespace, spec) {
 		err = transientError{err}
 	}
 	return reference, err
 }
 
-// lacksRegistry reports whether a build has failed at an image whose registry is unavailable.
-func (b *ComposeBuilder) lacksRegistry(ctx context.Context, namespace string, spec *Spec, failure *buildsession.Failure) bool {
+// lacksRegistry reports whether the registry of one of a build's images is unavailable.
+func (b *ComposeBuilder) lacksRegistry(ctx context.Context, namespace string, spec *Spec) bool {
 	plan, err := spec.Check()
 	return err == nil && slices.ContainsFunc(plan.Images, func(name string) bool {
-		if !strings.Contains(failure.Step+failure.Message, (&cluster.PushedImage{Name: name}).ShortName()) {
-			return false
-		}
 		_, err := b.Client.ResolveImage(ctx, b.node, namespace, name)
 		return cluster.CodeOf(err) == cluster.CodeUnavailable
 	})
