@@ -165,6 +165,7 @@ func TestChangedFileInVolumeIsReported(t *testing.T) {
 		f.must(os.Chmod(filepath.Join(f.dir, "state/settings"), 0o664))
 		wantList(t, "ChangedPaths with another umask", f.mustSync(unattended).ChangedPaths)
 
+		f.must(os.Chmod(filepath.Join(f.dir, "state/settings"), 0o644))
 		f.write("state/settings", "new", "site.conf", "two") // the size and the time are the same
 		wantList(t, "ChangedPaths", f.mustSync(unattended).ChangedPaths, "state")
 		f.expect("shop-web: stopped=false starts=2", "shop-db: stopped=false starts=1")
