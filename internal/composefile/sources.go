@@ -294,6 +294,7 @@ func (s *sources) explain(err error) error {
 	if rest, found := strings.CutPrefix(text, "validating "); found {
 		_, text, _ = strings.Cut(rest, ": ")
 	}
+	text = strings.Replace(text, " false schema", ": unknown key: check its spelling and indentation", 1)
 	return fmt.Errorf("%s: %s", s.describe(key), strings.TrimSpace(text))
 }
 

@@ -131,8 +131,8 @@ func exclusiveResources(job *cluster.Job) (names []string) {
 }
 
 // Cleanup completes a plan that was applied with ApplyOptions.DeferCleanup: it removes the orphans, and
-// the secret values and images of earlier versions. plan is that of the event Planned. It skips the jobs
-// that have changed since.
+// the secret values and images that no later rollback needs; see project.ItemsForRollback. plan is that of the
+// event Planned. It skips the jobs that have changed since.
 func (e *Engine) Cleanup(ctx context.Context, in Input, plan *project.Plan) error {
 	if !plan.Prune && len(plan.Remove) == 0 && !slices.ContainsFunc(plan.Jobs, func(j project.JobStep) bool { return j.PruneSecrets }) {
 		return nil
@@ -161,18 +161,23 @@ func (a *applier) pruneSecrets(ctx context.Context) error {
 		if !slices.ContainsFunc(a.plan.Jobs, func(step project.JobStep) bool { return step.ID == j.ID && step.PruneSecrets }) {
 			continue
 		}
-		job, _, err := a.client.Job(ctx, j.ID, a.query())
-		if err == nil {
-			err = a.readSecrets(ctx, j)
-		}
-		if err == nil && slices.Equal(project.UsedItems(job), project.UsedItems(j.spec)) && len(j.ChangedItems(j.stored.Items)) == 0 {
-			err = a.storeSecrets(ctx, j, true)
-		}
-		if err != nil && !isNotFound(err) {
-			return err
+		if err := a.pruneSecretsOf(ctx, j); err != nil && !isNotFound(err) {
+			return fmt.Errorf("remove the earlier secrets of service %q: %w", j.Services[0], err)
 		}
 	}
 	return nil
+}
+
+func (a *applier) pruneSecretsOf(ctx context.Context, j *selectedJob) error {
+	versions, _, err := a.client.JobVersions(ctx, j.ID, a.query())
+	if err == nil {
+		err = a.readSecrets(ctx, j)
+	}
+	if err != nil || len(versions) == 0 || !slices.Equal(project.UsedItems(versions[0]), project.UsedItems(j.spec)) || len(j.ChangedItems(j.stored.Items)) > 0 {
+		return err
+	}
+	current := j.items(true)
+	return writeItems(ctx, a.client, j.stored, project.MergeOwnItems(current, project.ItemsForRollback(j.stored.Items, current, versions), false), nil)
 }
 
 // LiveItems has, by job ID, the items of its variable that change without a new version of the job; see

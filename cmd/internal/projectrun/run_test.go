@@ -106,7 +106,7 @@ func TestEmptyOrBrokenSourceIsRejected(t *testing.T) {
 	expectRejected(t, ":0: …no enabled service", "app/compose.yaml", web+"    profiles: [other]\n")
 	expectRejected(t, ":0: …empty", "app/compose.yaml", "")
 	expectRejected(t, "app/compose.yaml:4: …", "app/compose.yaml", web+"    ports: a: b\n")
-	expectRejected(t, "app/compose.yaml:4: …imgae", "app/compose.yaml", web+"    imgae: app\n")
+	expectRejected(t, "app/compose.yaml:4: …imgae: unknown key", "app/compose.yaml", web+"    imgae: app\n")
 	expectRejected(t, ":0: the manifests have no supported object…", "app/a.yaml", "apiVersion: v1\nkind: List\nitems: []\n")
 	expectRejected(t, "app/b.yaml:1: this is not a Kubernetes object…", "app/a.yaml", configMap, "app/b.yaml", "a: b\n")
 	expectRejected(t, "app/web.nomad:1: …", "app/web.nomad", `job "web" {`)
