@@ -82,8 +82,8 @@ func recordItems(r project.Record) map[string]string { return map[string]string{
 func TestAnotherProjectsDataNeedsAnOptIn(t *testing.T) {
 	w := newWorld(t)
 	w.submit(Key{"default", "shop-admin"}, "db", "hand-pushed:1")
-	w.putVariable("compose/shop-admin", recordItems(project.Record{Volumes: []string{"shop-admin_data"}, Pushed: []string{"admin:1"}, WithSecrets: []string{"shop-admin-gone"}}))
-	w.putVariable("compose/shop", recordItems(project.Record{Volumes: []string{"shop_data"}, Directories: map[string]project.NodeDirectory{"shop_dir": {}}}))
+	w.putVariable("compose/shop-admin", recordItems(project.Record{Volumes: []string{"shop-admin_data", "both"}, Pushed: []string{"admin:1"}, WithSecrets: []string{"shop-admin-gone"}}))
+	w.putVariable("compose/shop", recordItems(project.Record{Volumes: []string{"shop_data", "both"}, Directories: map[string]project.NodeDirectory{"shop_dir": {}}}))
 	w.putVariable("kube/secret/theirs", map[string]string{"state": `{"Project": "shop-admin"}`})
 	w.putVariable("kube/secret/ours", map[string]string{"state": `{"Project": "shop"}`})
 	w.putVariable("kube/secret/created", map[string]string{"state": `{"Project": ""}`})
@@ -91,7 +91,7 @@ func TestAnotherProjectsDataNeedsAnOptIn(t *testing.T) {
 		w.commit(&state.UpsertVolume{Volume: &cluster.Volume{ID: w.newID(), Namespace: "default", Name: name, NodeID: nodeID, State: cluster.VolumeReady}})
 	}
 	const others = api.OptInOtherProjects
-	for source, want := range map[string]api.ProjectOptIn{"shop_data": "", "shop-admin_data": others, "by-hand": others, "later": others, "shop_dir": api.OptInHostPaths} {
+	for source, want := range map[string]api.ProjectOptIn{"shop_data": "", "shop-admin_data": others, "by-hand": others, "later": others, "both": others, "shop_dir": api.OptInHostPaths} {
 		job := newJob(t, shop, "web", container("a"), `"Volumes": {"v": {"Type": "host", "Source": "`+source+`"}},`)
 		w.expectOptIn("volume "+source, want, func(g *Guard) error { return g.Job(job, false) })
 	}

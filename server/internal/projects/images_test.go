@@ -59,6 +59,27 @@ func TestDigestIsAppliedOnceItIsOldEnoughAndInTheWindow(t *testing.T) {
 	})
 }
 
+func TestNoDigestIsAppliedOnTopOfAFailedSync(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:new"})
+		w.submit(shop, "db", "postgres:16.1@sha256:old")
+		settings := gitSettings("https://git.example.org/shop.git")
+		settings.Images.Mode = api.ImagesApply
+		w.configure(shop, settings)
+		for w.running().Kind != api.RunSync { // the image check can end before the poll
+			w.report(api.ProjectRunResult{State: api.RunInterrupted})
+		}
+		w.report(api.ProjectRunResult{State: api.RunFailed})
+		if w.pass(24 * time.Hour); w.project().ActiveDeployment() != nil {
+			t.Fatalf("runs = %s", w.runs())
+		}
+		w.push("fix")
+		if w.report(succeeded); w.running().Kind != api.RunImages {
+			t.Errorf("runs = %s", w.runs())
+		}
+	})
+}
+
 func TestImageIsCheckedOncePerNamespace(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setImage(api.ImageCheck{Digest: "sha256:old"})

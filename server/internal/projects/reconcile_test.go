@@ -68,10 +68,13 @@ func TestNewestCommitSupersedesARunThatOnlyWaits(t *testing.T) {
 		w.push("bad")
 		baseline, alloc := w.running().Baseline, w.place()
 		w.submit(shop, "web", "web:bad")
+		w.report(api.ProjectRunResult{State: api.RunRunning})
 		w.push("skipped")
 		w.push("fix")
 		w.pass(10 * time.Minute)
-		w.expectRuns("c1 succeeded, bad running") // it may be running a migration
+		if w.store.Snapshot().Job("default", w.running().JobID).Stop {
+			t.Fatal("a run was stopped that may be waiting for a migration")
+		}
 
 		w.report(api.ProjectRunResult{State: api.RunRunning, Interruptible: true})
 		w.pass(supersedeAfter)
@@ -267,6 +270,11 @@ func TestRunDoesNotGetTheRepositoryOfLaterSettings(t *testing.T) {
 		_, run := RunOf(w.store.Snapshot(), w.store.Snapshot().Alloc(alloc))
 		if run == nil {
 			t.Fatal("the allocation has no run")
+		}
+		scaled := *w.store.Snapshot().Alloc(alloc)
+		scaled.Index = 1
+		if _, second := RunOf(w.store.Snapshot(), &scaled); second != nil {
+			t.Error("a second allocation of the job is also the run")
 		}
 		w.configure(shop, gitSettings("https://git.example.org/other.git"))
 		if in, err := w.project().Input(w.store.Snapshot(), xorSealer{}, run); err == nil {
