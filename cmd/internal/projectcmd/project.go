@@ -16,8 +16,8 @@ import (
 func Command(app *cli.App, task *cli.Command) *cli.Command {
 	return cli.ParentCommand("project", "manage applications as a whole, and deploy them from Git",
 		addCommand(app), updateCommand(app), listCommand(app), statusCommand(app), logsCommand(app), diffCommand(app), syncCommand(app),
-			cancelCommand(app), pauseCommand(app), resumeCommand(app), updatesCommand(app), historyCommand(app), rollbackCommand(app),
-			stopCommand(app), startCommand(app), removeCommand(app), task)
+		cancelCommand(app), pauseCommand(app), resumeCommand(app), updatesCommand(app), historyCommand(app), rollbackCommand(app),
+		stopCommand(app), startCommand(app), removeCommand(app), task)
 }
 
 // session is one command's connection to the project that its first argument names.

@@ -64,13 +64,10 @@ func TestNoDigestIsAppliedOnTopOfAFailedSync(t *testing.T) {
 		w.setImage(api.ImageCheck{Digest: "sha256:new"})
 		w.submit(shop, "db", "postgres:16.1@sha256:old")
 		settings := gitSettings("https://git.example.org/shop.git")
-		settings.Images.Mode = api.ImagesApply
+		settings.Images = api.ImageUpdatePolicy{Mode: api.ImagesApply, MinAge: time.Minute}
 		w.configure(shop, settings)
-		for w.running().Kind != api.RunSync { // the image check can end before the poll
-			w.report(api.ProjectRunResult{State: api.RunInterrupted})
-		}
 		w.report(api.ProjectRunResult{State: api.RunFailed})
-		if w.pass(24 * time.Hour); w.project().ActiveDeployment() != nil {
+		if w.pass(24 * time.Hour); w.runs() != "c1 failed" {
 			t.Fatalf("runs = %s", w.runs())
 		}
 		w.push("fix")
