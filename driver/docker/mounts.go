@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/containerpolicy"
 	"github.com/cluster/cluster/internal/fstree"
@@ -356,7 +357,7 @@ func (d *Driver) BindSources(name string, config map[string]any) []string {
 func (o Options) resolveBind(t driver.Task, source string, modes []string) (hostPath string, created bool, err error) {
 	if !containerpolicy.IsTimeZoneMount(source, modes) {
 		hostPath, created, err = o.resolveSource(t, source)
-		if need := containerpolicy.BindPermission(source, modes); err != nil && !o.Volumes.Enabled && o.allowance.Covers(need) {
+		if need := containerpolicy.BindPermission(source, modes); err != nil && err != errLinkToHost && !o.Volumes.Enabled && o.allowance.Covers(need) {
 			hostPath, err = o.resolveAllowed(need)
 		}
 		return hostPath, created, err
@@ -380,6 +381,9 @@ func checkTimeZoneFile(name string) error {
 	return nil
 }
 
+// errLinkToHost applies to the jobs of projects, whose host paths the servers must be able to see.
+var errLinkToHost = errors.New("is a symbolic link that leaves the allocation directory: mount the host path itself")
+
 // resolveSource returns the host path of a bind source. Relative paths start at the task directory.
 // Because tasks can create symbolic links, links are resolved before checking that the path is
 // inside the allocation. created reports whether a missing directory was created.
@@ -389,7 +393,8 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 	if !filepath.IsAbs(hostPath) {
 		hostPath = filepath.Join(taskDir, hostPath)
 	}
-	if o.Volumes.Enabled && filepath.IsAbs(text) && !isWithin(hostPath, taskDir) && !isWithin(hostPath, t.AllocDir) {
+	namesOwn := isWithin(hostPath, taskDir) || isWithin(hostPath, t.AllocDir)
+	if o.Volumes.Enabled && filepath.IsAbs(text) && !namesOwn {
 		return hostPath, false, nil
 	}
 	real, err := fstree.EvalSymlinks(hostPath)
@@ -403,6 +408,9 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 			return "", false, fmt.Errorf("cannot be accessed: %w", err)
 		}
 		own = own || isWithin(real, root)
+	}
+	if !own && namesOwn && t.JobMeta[cluster.MetaComposeProject] != "" {
+		return "", false, errLinkToHost
 	}
 	if !own && !o.Volumes.Enabled {
 		return "", false, errors.New("is outside the allocation directory, which " + volumesRequiredHint)
