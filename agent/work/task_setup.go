@@ -220,9 +220,27 @@ func (s *taskSetup) configure(context.Context) error {
 	s.task.Config, _ = s.scope.InterpolateValue(s.spec.Config).(map[string]any)
 	if _, ok := s.driver.(driver.Mounter); ok {
 		onNode := s.alloc.TaskScopeWith(s.node, s.spec.Name, s.dirs.HostDirs(s.spec.Name), given)
+		if err := checkOwnDirectories(s.alloc.Job, s.spec.Config, onNode, s.dirs.HostDirs(s.spec.Name)); err != nil {
+			return err
+		}
 		s.task.NodeConfig, _ = onNode.InterpolateValue(s.spec.Config).(map[string]any)
 	}
 	return s.configureNetwork()
+}
+
+// checkOwnDirectories refuses a project's task whose config uses a name of its directories that its
+// environment has redefined. The servers take a mount of those for one inside the allocation.
+func checkOwnDirectories(job *cluster.Job, config map[string]any, scope cluster.Scope, dirs cluster.TaskDirs) error {
+	if job.Meta[cluster.MetaComposeProject] == "" {
+		return nil
+	}
+	text, env := fmt.Sprint(config), scope.Env()
+	for name, want := range map[string]string{"NOMAD_ALLOC_DIR": dirs.Alloc, "NOMAD_TASK_DIR": dirs.Local, "NOMAD_SECRETS_DIR": dirs.Secrets} {
+		if env[name] != want && strings.Contains(text, "${"+name+"}") {
+			return fmt.Errorf("the task's config uses ${%s}, which its environment redefines: rename that variable", name)
+		}
+	}
+	return nil
 }
 
 func (n *Node) allocDir(id cluster.ID) allocfs.Dir {

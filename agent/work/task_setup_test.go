@@ -47,3 +47,22 @@ func TestTaskSetup(t *testing.T) {
 		})
 	}
 }
+
+func TestProjectCannotRedefineTheDirectoryThatItMounts(t *testing.T) {
+	for _, c := range []struct {
+		project, source string
+		refused         bool
+	}{{"shop", "${NOMAD_TASK_DIR}", true}, {"shop", "local", false}, {"", "${NOMAD_TASK_DIR}", false}} {
+		n := &Node{config: Config{AllocDir: t.TempDir()}}
+		n.self.Store(&cluster.Node{ID: cluster.ID{9}, Name: "n1"})
+		a := testAlloc(1, cluster.JobTypeBatch, func(j *cluster.Job) {
+			task := &j.TaskGroups[0].Tasks[0]
+			j.Meta, task.Env = map[string]string{cluster.MetaComposeProject: c.project}, map[string]string{"NOMAD_TASK_DIR": "/etc"}
+			task.Config = map[string]any{"volumes": []any{c.source + ":/mnt"}}
+		}, "main")
+		_, err := n.setUpTask(t.Context(), allocRecord{Alloc: a, Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "main"}}}}, 0, "id", mountingDriver{}, nil)
+		if (err != nil) != c.refused {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

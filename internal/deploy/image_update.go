@@ -44,7 +44,7 @@ func (e *Engine) PlanImageUpdate(ctx context.Context, r ImageUpdateRequest) (*Im
 		return nil, err
 	}
 	plan := &ImageUpdate{versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone()}}
-	references, err := e.pinDigests(ctx, plan, r.Digests)
+	references, err := e.pinDigests(ctx, plan, jobs, r.Digests)
 	if err != nil {
 		return nil, err
 	}
@@ -60,9 +60,8 @@ func (e *Engine) PlanImageUpdate(ctx context.Context, r ImageUpdateRequest) (*Im
 		if len(replaced) == 0 || runsOnlyOnce(current) {
 			continue
 		}
-		needed := project.WithDependencies([]string{id}, e.record.DependsOn)
-		if i := slices.IndexFunc(needed, func(other string) bool { return e.jobs[other].Stop }); i >= 0 {
-			plan.Held = append(plan.Held, project.HeldJob{ID: id, Stopped: needed[i]})
+		if stopped := e.stoppedDependency(id); stopped != "" {
+			plan.Held = append(plan.Held, project.HeldJob{ID: id, Stopped: stopped})
 			continue
 		}
 		if r.KeepStateful && project.AutoReverts(next) && project.WritesData(next) {
@@ -76,14 +75,42 @@ func (e *Engine) PlanImageUpdate(ctx context.Context, r ImageUpdateRequest) (*Im
 	return plan, e.findWrittenVolumes(ctx, plan)
 }
 
+// stoppedDependency returns the job itself, or one that it needs, if that is stopped. Otherwise it returns "".
+func (e *Engine) stoppedDependency(id string) string {
+	needed := project.WithDependencies([]string{id}, e.record.DependsOn)
+	if i := slices.IndexFunc(needed, func(other string) bool { return e.jobs[other].Stop }); i >= 0 {
+		return needed[i]
+	}
+	return ""
+}
+
+// reasonToKeepPin says why an image cannot get a new digest, or returns "". The next deployment gives a
+// new pin to all jobs that this update leaves out, and makes no backup.
+func (e *Engine) reasonToKeepPin(name string, jobs map[string]*cluster.Job) string {
+	pinned := e.record.Images[name].Reference
+	if !strings.HasPrefix(pinned, name+"@") {
+		return "the project does not pin it to a digest"
+	}
+	if _, named := e.record.Images[pinned]; named {
+		return "the project's files have also named its digest, so its services cannot be told apart: deploy the files with the pull option"
+	}
+	for _, id := range slices.Sorted(maps.Keys(jobs)) {
+		uses := slices.ContainsFunc(project.Tasks(jobs[id]), func(t *cluster.Task) bool { return t.Config["image"] == pinned })
+		if stopped := e.stoppedDependency(id); uses && stopped != "" && project.WritesData(jobs[id]) {
+			return fmt.Sprintf("job %q writes data, and cannot be updated while job %q is stopped", id, stopped)
+		}
+	}
+	return ""
+}
+
 // pinDigests puts the new images into the plan's record, and returns their references by name.
-func (e *Engine) pinDigests(ctx context.Context, plan *ImageUpdate, digests map[string]string) (map[string]string, error) {
+func (e *Engine) pinDigests(ctx context.Context, plan *ImageUpdate, jobs map[string]*cluster.Job, digests map[string]string) (map[string]string, error) {
 	var sources []project.ImageSource
 	for _, name := range slices.Sorted(maps.Keys(digests)) {
-		if strings.HasPrefix(e.record.Images[name].Reference, name+"@") {
-			sources = append(sources, project.ImageSource{Name: name + "@" + digests[name]})
+		if reason := e.reasonToKeepPin(name, jobs); reason != "" {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("image %s is not updated, because %s", name, reason))
 		} else {
-			plan.Warnings = append(plan.Warnings, fmt.Sprintf("image %s is not updated, because the project does not pin it to a digest", name))
+			sources = append(sources, project.ImageSource{Name: name + "@" + digests[name]})
 		}
 	}
 	if len(sources) == 0 {

@@ -312,3 +312,36 @@ func TestImageUpdateReplacesDigest(t *testing.T) {
 		f.expectUpToDate(unattended)
 	})
 }
+
+// The next sync would give the new pin to the services that the update has left out, without a backup.
+func TestImageUpdateKeepsPinUnlessItReachesAllData(t *testing.T) {
+	for name, c := range map[string]struct {
+		more    string
+		stopped []string
+	}{
+		"stopped database":    {stopped: []string{"shop-db"}},
+		"digest in the files": {more: "  named: {image: 'app@DIGEST'}\n"},
+	} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			f.writeShop()
+			f.write("compose.yaml", dbAndWeb)
+			f.mustSync(unattended)
+			r := f.newRunOf(nil)
+			f.must(r.Load(r.ctx))
+			pinned := r.Record().Images["app"].Reference
+			f.registry[pinned], f.registry["app@"+newDigest] = strings.TrimPrefix(pinned, "app@"), newDigest
+			f.write("compose.yaml", dbAndWeb+strings.Replace(c.more, "app@DIGEST", pinned, 1))
+			f.mustSync(unattended)
+			r = f.newRunOf(nil)
+			f.must(r.Load(r.ctx))
+			f.must(r.Stop(r.ctx, c.stopped))
+			plan, err := r.PlanImageUpdate(r.ctx, ImageUpdateRequest{Digests: map[string]string{"app": newDigest}})
+			f.must(err)
+			f.must(r.UpdateImages(r.ctx, plan, ApplyOptions{}))
+			f.must(r.Load(r.ctx))
+			if got := r.Record().Images["app"].Reference; got != pinned || pinned == "" || len(plan.Warnings) != 1 {
+				t.Errorf("%s: the pin is %q, want %q; warnings = %q", name, got, pinned, plan.Warnings)
+			}
+		})
+	}
+}

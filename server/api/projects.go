@@ -171,8 +171,8 @@ type GitCredentials struct {
 // ProjectWriteRequest is the body of ProjectWrite.
 type ProjectWriteRequest struct {
 	Settings ProjectSettings
-	// Credentials replaces the stored ones. If nil, they are kept while the URL has the same scheme and
-	// host. An SSH repository without a key gets a generated one.
+	// Credentials replaces the stored ones. If nil, they are kept, unless the URL changes to another server,
+	// or another user changes it. An SSH repository without a key gets a generated one.
 	Credentials *GitCredentials `json:",omitempty"`
 	// Create refuses to replace the settings of a project that has a repository.
 	Create bool `json:",omitempty"`

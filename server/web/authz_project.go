@@ -33,7 +33,7 @@ const (
 var runRoutes = func() map[api.Route]runAccess {
 	all := map[api.Route]runAccess{}
 	for access, routes := range map[runAccess][]api.Route{
-		aboutCluster: {api.AgentSelf, api.NodesList, api.NodeRead, api.DestinationsList, api.NamespacesList},
+		aboutCluster: {api.NodesList, api.NodeRead, api.DestinationsList, api.NamespacesList},
 		aboutNamespace: {api.NamespaceRead, api.NamespaceUse, api.JobsList, api.JobRead, api.JobVersionsList, api.JobAllocsList, api.JobEvalsList,
 			api.JobDeploysList, api.JobLatestDeploy, api.JobFeaturesRead, api.JobValidate, api.JobsRegister, api.JobRegister, api.JobPlan,
 			api.AllocRead, api.VariablesList, api.ServicesList, api.ServiceRead,

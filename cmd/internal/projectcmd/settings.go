@@ -106,7 +106,7 @@ func updateCommand(app *cli.App) *cli.Command {
 			git.URL, git.HostKey = s.String("url"), "" // the servers keep the key of the same host
 			r.Settings.Git = &git
 		}
-		for _, name := range s.StringSlice("disallow") {
+		for _, name := range s.optInNames("disallow") {
 			if name != "all" && !slices.Contains(api.ProjectOptIns(), api.ProjectOptIn(name)) {
 				return fmt.Errorf("read flag -disallow: unknown opt-in %q", cli.TruncateInput(name))
 			}
@@ -114,6 +114,11 @@ func updateCommand(app *cli.App) *cli.Command {
 		}
 		return s.write(r, "Updated")
 	})
+}
+
+// optInNames returns the values of a flag that can be repeated, or have a list with commas.
+func (s *session) optInNames(flag string) []string {
+	return strings.FieldsFunc(strings.Join(s.StringSlice(flag), ","), func(r rune) bool { return r == ',' || r == ' ' })
 }
 
 // setIf replaces a setting if its flag is given.
@@ -131,7 +136,7 @@ func (s *session) applyFlags(r *api.ProjectWriteRequest) error {
 	setIf(s, "prune", &settings.Prune, s.Bool("prune"))
 	setIf(s, "rollback-stateful", &settings.RollBackStateful, s.Bool("rollback-stateful"))
 	setIf(s, "timeout", &settings.Timeout, s.Duration("timeout"))
-	for _, name := range s.StringSlice("allow") {
+	for _, name := range s.optInNames("allow") {
 		settings.Allow = append(settings.Allow, api.ProjectOptIn(name))
 	}
 	if setIf(s, "image-updates", &images.Mode, api.ImageUpdateMode(s.String("image-updates"))); images.Mode == "off" {

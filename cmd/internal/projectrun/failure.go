@@ -224,7 +224,7 @@ func (r *run) advice(result recovery) (lines []string) {
 	add("  - %s.", fix)
 	add("  - Return to the earlier version with %s. That does not restore data.", r.commandLine("project rollback", r.spec.Project))
 	if len(result.volumes) > 0 {
-		add("  - Return to the earlier version and its data, which loses the writes since the last backup:")
+		add("  - If the volumes have a backup, return to the earlier version and its data, which loses later writes:")
 		for _, id := range result.stateful {
 			add("      %s", strings.Trim(r.commandLine("job stop", cluster.ShellWord(id)), "`"))
 		}

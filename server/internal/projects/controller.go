@@ -29,6 +29,7 @@ type Config struct {
 	ApplyWithoutAdmission func(context.Context, state.Command) (state.Result, error)
 
 	Sealer   vars.Sealer
+	Open     vars.Open
 	CallNode func(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error
 	Checks   *Checks
 	Logger   *slog.Logger
@@ -77,6 +78,9 @@ func (c *controller) round(ctx context.Context) error {
 			return fmt.Errorf("project %s: %w", p.Key, err)
 		}
 		wake, keys = earliest(wake, s.wake), append(keys, vars.PathKey(p.Namespace, api.ProjectVariablePath(p.Name)))
+		for _, id := range p.Deferred {
+			keys = append(keys, state.JobKey(p.Namespace, id))
+		}
 		for _, run := range p.Runs {
 			if run.State == api.RunRunning || sn.Job(p.Namespace, run.JobID) != nil {
 				keys = append(keys, state.JobKey(p.Namespace, run.JobID), state.JobAllocsKey(p.Namespace, run.JobID))

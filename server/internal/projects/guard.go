@@ -3,6 +3,7 @@
 package projects
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -156,7 +157,18 @@ func (g *Guard) Job(job *cluster.Job, planned bool) error {
 	if err := g.JobID(job.ID); err != nil {
 		return err
 	}
-	if err := g.require(jobNeeds(job)...); err != nil {
+	needs := jobNeeds(job)
+	if g.Snapshot.Job(g.Namespace, job.ID) == nil { // it could be the ID of a job that was garbage collected
+		for policy, err := range acl.Policies(g.Snapshot) {
+			if err != nil {
+				return err
+			}
+			if to := policy.JobACL; to != nil && to.JobID == job.ID && cmp.Or(to.Namespace, cluster.DefaultNamespace) == g.Namespace {
+				needs = append(needs, need{api.OptInOtherProjects, fmt.Sprintf("the new job %q would get the policy %q", job.ID, policy.Name)})
+			}
+		}
+	}
+	if err := g.require(needs...); err != nil {
 		return err
 	}
 	for _, name := range volumeSources(job) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -54,6 +55,7 @@ func TestOptionsThatReachTheHostNeedAnOptIn(t *testing.T) {
 		`"cap_add": "all"`:                                                             api.OptInCapabilities,
 		`"security_opt": ["seccomp=unconfined"]`:                                       api.OptInSecurityOpt,
 		`"runtime": "sysbox"`:                                                          api.OptInSecurityOpt,
+		`"load": "images.tar"`:                                                         api.OptInOtherProjects,
 		`"volume_driver": "local"`:                                                     api.OptInDriverOpts,
 		`"mount": [{"type": "volume", "source": "others"}]`:                            api.OptInDriverOpts,
 		`"mount": [{"volume_options": [{"driver_config": [{"options": {"device": "/"}}]}]}]`: api.OptInDriverOpts,
@@ -90,6 +92,9 @@ func TestAnotherProjectsDataNeedsAnOptIn(t *testing.T) {
 	for _, name := range []string{"shop_data", "shop-admin_data", "by-hand"} {
 		w.commit(&state.UpsertVolume{Volume: &cluster.Volume{ID: w.newID(), Namespace: "default", Name: name, NodeID: nodeID, State: cluster.VolumeReady}})
 	}
+	policy, err := acl.PutPolicy(w.store.Snapshot(), &cluster.ACLPolicy{Name: "backup", JobACL: &cluster.JobACL{JobID: "shop-backup"}})
+	w.must(err)
+	w.commit(&state.SwapMeta{Swaps: []state.MetaSwap{policy}})
 	const others = api.OptInOtherProjects
 	for source, want := range map[string]api.ProjectOptIn{"shop_data": "", "shop-admin_data": others, "by-hand": others, "later": others, "both": others, "shop_dir": api.OptInHostPaths} {
 		job := newJob(t, shop, "web", container("a"), `"Volumes": {"v": {"Type": "host", "Source": "`+source+`"}},`)
@@ -102,6 +107,7 @@ func TestAnotherProjectsDataNeedsAnOptIn(t *testing.T) {
 	}
 	for what, check := range map[string]func(*Guard) error{
 		"the ID of a collected job": func(g *Guard) error { return g.Job(newJob(t, shop, "admin-gone", container("a"), ""), false) },
+		"the ID in a bound policy":  func(g *Guard) error { return g.Job(newJob(t, shop, "backup", container("a"), ""), false) },
 		"running their image":       func(g *Guard) error { return g.Job(newJob(t, shop, "web", container("admin:1"), ""), false) },
 		"an interpolated image":     func(g *Guard) error { return g.Job(newJob(t, shop, "web", container("${NOMAD_META_x}"), ""), false) },
 		"replacing a used image":    func(g *Guard) error { return g.Image("docker.io/library/hand-pushed:1", true) },

@@ -29,6 +29,8 @@ type Revision struct {
 	api.ProjectRevision
 	// Specs has the specDigest of each job. It finds a later version with the same specification.
 	Specs map[string]string
+	// LaterCommit is the newest commit that was synced afterwards and has changed no job, or nil.
+	LaterCommit *api.GitCommit `json:",omitempty"`
 }
 
 func historyKey(key Key) string { return metakey.ProjectHistoryPrefix + key.String() }
@@ -113,10 +115,10 @@ func (r Revision) has(job *cluster.Job) bool {
 }
 
 // addRevision completes a revision with the current jobs, and adds it unless it changes nothing. Then the
-// newest one only takes over its source, so that the history has no entry for each commit of a monorepo.
+// newest one only notes its source, so that the history has no entry for each commit of a monorepo.
 func (e *Edit) addRevision(next api.ProjectRevision) {
 	last := e.history.newest()
-	r := Revision{next, map[string]string{}}
+	r := Revision{ProjectRevision: next, Specs: map[string]string{}}
 	r.Number, r.Time, r.Jobs = last.Number+1, e.Now, map[string]api.ProjectJobVersion{}
 	for _, job := range Jobs(e.sn, e.Key) {
 		if to := e.history.find(next.RollbackTo); to != nil && job.Stop && !to.has(job) {
@@ -136,6 +138,8 @@ func (e *Edit) addRevision(next api.ProjectRevision) {
 	case len(r.Jobs) == 0:
 	case len(r.Changed) > 0, next.RollbackTo != 0: // it can undo a failed deployment, which has no revision
 		e.history.Revisions = slices.Insert(e.history.Revisions[:min(len(e.history.Revisions), maxRevisions-1)], 0, r)
+	case next.Commit != nil && last.Commit != nil:
+		e.history.Revisions[0].LaterCommit = next.Commit
 	case next.Source != api.SourceCLI:
 		same := &e.history.Revisions[0]
 		same.Source, same.Location, same.Commit, same.UploadID = next.Source, next.Location, next.Commit, next.UploadID
@@ -147,7 +151,7 @@ func (e *Edit) recordRun(run *Run) {
 	switch last := e.history.newest(); {
 	case run.Kind == api.RunImages:
 		r = api.ProjectRevision{By: cmp.Or(run.By, "image update"), ImageUpdate: true,
-			Source: cmp.Or(last.Source, api.SourceCLI), Location: last.Location, Commit: last.Commit, UploadID: last.UploadID}
+			Source: cmp.Or(last.Source, api.SourceCLI), Location: last.Location, Commit: cmp.Or(last.LaterCommit, last.Commit), UploadID: last.UploadID}
 	case run.UploadID == "":
 		if r.Source = api.SourceGit; e.Source() == api.SourceGit {
 			r.Location = e.Settings.Git.URL

@@ -23,7 +23,7 @@ func TestCommitThatChangesNoJobAddsNoRevision(t *testing.T) {
 		w.addShop()
 		w.push("other-directory")
 		w.report(succeeded)
-		if h := ReadHistory(w.store.Snapshot(), shop); len(h.Revisions) != 1 || w.view().Commit.Hash != "other-directory" {
+		if h := ReadHistory(w.store.Snapshot(), shop); len(h.Revisions) != 1 || h.Revisions[0].Commit.Hash != "c1" || w.view().Commit.Hash != "other-directory" {
 			t.Errorf("history = %+v", h)
 		}
 		w.expectSync(api.SyncInSync, "")
@@ -110,4 +110,29 @@ func TestURLsHaveThePortsOfTheIngress(t *testing.T) {
 			t.Errorf("with the ports %s, URLs = %q, want %s", ports, got, want)
 		}
 	}
+}
+
+func TestJobThatAFailedSyncHasKeptIsNotDrift(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addShop()
+		w.push("c2")
+		w.submit(shop, "web", "web:2")
+		w.pass(time.Second)
+		w.report(api.ProjectRunResult{State: api.RunFailed, Kept: []string{"shop-web"}})
+		if drift := w.view().Services[0].Drift; drift != "" {
+			t.Errorf("drift = %s", drift)
+		}
+	})
+}
+
+func TestNewProjectDoesNotInheritAHistory(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addShop()
+		w.edit(shop, func(e *Edit) error { e.Delete(); return nil })
+		w.commit(StopCommand(w.store.Snapshot().Job("default", "shop-web"), true, time.Now()))
+		w.configure(shop, gitSettings("https://git.example.org/other.git"))
+		if h := ReadHistory(w.store.Snapshot(), shop); len(h.Revisions) > 0 {
+			t.Errorf("history = %+v", h)
+		}
+	})
 }

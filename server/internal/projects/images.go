@@ -12,9 +12,11 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/imageupdate"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
 )
 
 // failingImageInterval is the longest time until a failed image check is repeated.
@@ -28,12 +30,24 @@ type deployedImage struct {
 }
 
 // deployedImages returns the tagged images of the jobs that are not stopped, sorted. It leaves out pushed
-// images, and names that a node interpolates.
-func deployedImages(sn *state.Snapshot, jobs []*cluster.Job) []*deployedImage {
-	all := map[string]*deployedImage{}
+// images, and names that a node interpolates. A digest counts only if the cluster has chosen it.
+func deployedImages(sn *state.Snapshot, open vars.Open, jobs []*cluster.Job) []*deployedImage {
+	all, records := map[string]*deployedImage{}, map[string]project.Record{}
 	for _, job := range jobs {
+		path := project.RecordPath(job.Meta[cluster.MetaComposeProject])
+		if _, read := records[path]; !read {
+			records[path] = project.Record{}
+			if v, err := vars.Get(sn, open, job.Namespace, path); err == nil && v != nil {
+				records[path], _ = project.DecodeRecord(v.Items[recordItem]) // an unreadable one pins nothing
+			}
+		}
 		for _, reference := range imagesOf(job) {
 			name, tag, digest := imageupdate.SplitReference(reference)
+			if records[path].Images[name].Reference == reference {
+				tag = cmp.Or(tag, "latest")
+			} else {
+				reference, digest = name, ""
+			}
 			pushed, _ := sn.Image(job.Namespace, cluster.QualifyImageName(name))
 			if job.Stop || tag == "" || pushed != nil || strings.Contains(reference, "${") {
 				continue
@@ -106,8 +120,8 @@ func (c *controller) checkImages(ctx context.Context, d dueCheck) checkResult {
 		maxAge = 0
 	}
 	jobs := JobsByProject(sn, p.Namespace)
-	inNamespace := deployedImages(sn, slices.Concat(slices.Collect(maps.Values(jobs))...))
-	images, found := deployedImages(sn, jobs[p.Key]), map[*deployedImage]api.ImageCheck{}
+	inNamespace := deployedImages(sn, c.Open, slices.Concat(slices.Collect(maps.Values(jobs))...))
+	images, found := deployedImages(sn, c.Open, jobs[p.Key]), map[*deployedImage]api.ImageCheck{}
 	for _, image := range images {
 		if image.Digest == "" && !imageupdate.IsVersion(image.tag) {
 			continue // there is nothing to compare
@@ -183,6 +197,19 @@ func (e *Edit) noteImages(images []*deployedImage, found map[*deployedImage]api.
 		}
 	}
 	e.Updates = updates
+}
+
+// runningDigests returns those of the digests, by image, that a job of the project has.
+func (e *Edit) runningDigests(digests map[string]string) map[string]string {
+	running := map[string]string{}
+	for _, job := range Jobs(e.sn, e.Key) {
+		for _, reference := range imagesOf(job) {
+			if name, _, digest := imageupdate.SplitReference(reference); digest != "" && digests[name] == digest {
+				running[name] = digest
+			}
+		}
+	}
+	return running
 }
 
 // noteTried keeps digests from being applied automatically again, so that their rollback holds.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -16,8 +17,14 @@ func (w *world) setImage(result api.ImageCheck) {
 	w.images[postgres] = result
 }
 
+// submitPinned deploys a service whose digest the cluster has chosen.
+func (w *world) submitPinned(key Key, name string) {
+	w.submit(key, "db", name+"@sha256:old")
+	w.putVariable(project.RecordPath(key.Name), recordItems(project.Record{Images: map[string]project.Image{name: {Reference: name + "@sha256:old"}}}))
+}
+
 func (w *world) watchImages(key Key, policy api.ImageUpdatePolicy) {
-	w.submit(key, "db", "postgres:16.1@sha256:old")
+	w.submitPinned(key, "postgres:16.1")
 	w.configure(key, api.ProjectSettings{Images: policy})
 }
 
@@ -62,7 +69,7 @@ func TestDigestIsAppliedOnceItIsOldEnoughAndInTheWindow(t *testing.T) {
 func TestNoDigestIsAppliedOnTopOfAFailedSync(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setImage(api.ImageCheck{Digest: "sha256:new"})
-		w.submit(shop, "db", "postgres:16.1@sha256:old")
+		w.submitPinned(shop, "postgres:16.1")
 		settings := gitSettings("https://git.example.org/shop.git")
 		settings.Images = api.ImageUpdatePolicy{Mode: api.ImagesApply, MinAge: time.Minute}
 		w.configure(shop, settings)
@@ -102,5 +109,35 @@ func TestFailedImageCheckIsNotCurrentAndHonorsRetryAfter(t *testing.T) {
 		if !failed || len(w.imageChecks) != 2 || !w.checks.LastSuccess(shop, CheckImages).Equal(checked) || w.runs() != "" {
 			t.Errorf("updates = %+v after %d requests; runs = %q", w.project().Updates, len(w.imageChecks), w.runs())
 		}
+	})
+}
+
+func TestOnlyDigestsThatTheClusterHasPinnedAreCompared(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:new", Tags: []string{"16.4"}})
+		w.images["docker.io/library/redis:latest"], w.images["docker.io/library/nginx:latest"] = w.images[postgres], w.images[postgres]
+		w.submitPinned(shop, "redis")
+		w.submit(shop, "named", "postgres:16.1@sha256:old")
+		w.submit(shop, "untagged", "nginx@sha256:old")
+		w.configure(shop, api.ProjectSettings{Images: api.ImageUpdatePolicy{Mode: api.ImagesNotify}})
+		var got []string
+		for _, u := range w.project().Updates {
+			got = append(got, u.Image+" "+u.NewDigest+u.NewTag)
+		}
+		if want := []string{"postgres:16.1 16.4", "redis sha256:new"}; !slices.Equal(got, want) {
+			t.Errorf("updates = %q, want %q", got, want)
+		}
+	})
+}
+
+func TestUpdateThatReachesNoJobIsNotASuccess(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:new"})
+		w.watchImages(shop, api.ImageUpdatePolicy{Mode: api.ImagesApply})
+		w.report(succeeded)
+		w.pass(defaultImageInterval)
+		w.submit(shop, "db", "postgres:16.1@sha256:new")
+		w.report(succeeded)
+		w.expectRuns("images rejected, images succeeded")
 	})
 }

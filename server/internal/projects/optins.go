@@ -26,7 +26,7 @@ type need struct {
 // value. Any other one needs an opt-in unless containerNeed accepts its value, so that a new option is
 // refused until it is classified.
 var containerOptions = strings.Fields(`image command args entrypoint unset_env container_name ports port_map mac_address hostname
-	dns_servers dns_search_domains dns_options extra_hosts auth auth_soft_fail force_pull load image_pull_timeout cap_drop
+	dns_servers dns_search_domains dns_options extra_hosts auth auth_soft_fail force_pull image_pull_timeout cap_drop
 	cpu_hard_limit cpu_cfs_period cpu_limit memory_hard_limit pids_limit shm_size oom_score_adj ulimit sysctl storage_opt
 	readonly_rootfs init tty interactive attach work_dir labels group_add run_as_group run_as_non_root healthchecks logging
 	container_exists_attempts cpuset_cpus
@@ -126,6 +126,8 @@ func containerNeed(option string, value any) api.ProjectOptIn {
 		return unless(api.OptInHostNamespaces, "private", "shareable", "none")
 	case "devices":
 		return api.OptInDevices
+	case "load": // the archive can replace any tag in the node's Docker Engine
+		return unless(api.OptInOtherProjects)
 	case "volume_driver":
 		return unless(api.OptInDriverOpts)
 	case "volumes":

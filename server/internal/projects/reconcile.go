@@ -195,7 +195,11 @@ func (r *reconciler) wantsSync() bool {
 		return false
 	}
 	target := r.target(r.sn)
-	return target != r.Settled && !slices.Contains(r.Failed, target)
+	started := slices.ContainsFunc(r.Deferred, func(id string) bool {
+		job := r.sn.Job(r.Namespace, id)
+		return job != nil && !job.Stop
+	})
+	return (target != r.Settled || started) && !slices.Contains(r.Failed, target)
 }
 
 // retryTime returns when an interrupted run may be repeated.
@@ -217,6 +221,8 @@ func (r *reconciler) sync() step {
 		trigger = api.TriggerCommit
 	case target.Version != r.Settled.Version:
 		trigger = api.TriggerSettings
+	case target == r.Settled:
+		trigger = api.TriggerRetry
 	}
 	return step{edit: func(e *Edit) { e.queue(r.newID, api.RunSync, trigger) }}
 }

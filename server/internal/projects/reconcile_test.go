@@ -135,6 +135,18 @@ func TestInterruptedRunIsRetriedWithBackoff(t *testing.T) {
 	})
 }
 
+func TestInterruptedManualSyncIsRetried(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addShop()
+		w.push("c2")
+		w.report(rolledBack)
+		w.request(api.ProjectRunRequest{Kind: api.RunSync})
+		w.report(api.ProjectRunResult{State: api.RunInterrupted})
+		w.pass(minRetryDelay)
+		w.expectRuns("c1 succeeded, c2 rolled-back, c2 interrupted, c2 running")
+	})
+}
+
 func TestFailedPollChangesNothingAndIsStoredOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addShop()
@@ -178,6 +190,22 @@ func TestWaitingAndPausedProjectsNeedAPerson(t *testing.T) {
 		w.request(api.ProjectRunRequest{Kind: api.RunSync})
 		w.request(api.ProjectRunRequest{Kind: api.RunDiff})
 		w.expectRuns("c1 succeeded, c2 waiting, c3 running, c3 pending, c3 running")
+	})
+}
+
+func TestStartingAStoppedJobDeploysTheCommitsThatItHasMissed(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addShop()
+		w.commit(StopCommand(w.store.Snapshot().Job("default", "shop-web"), false, time.Now()))
+		w.push("c2")
+		w.report(api.ProjectRunResult{State: api.RunSucceeded, OutOfSync: []string{"web is stopped"}})
+		w.pass(time.Hour)
+		w.expectRuns("c1 succeeded, c2 succeeded")
+		w.submit(shop, "web", "web:1")
+		w.pass(time.Second)
+		w.report(succeeded)
+		w.pass(time.Hour)
+		w.expectRuns("c1 succeeded, c2 succeeded, c2 succeeded")
 	})
 }
 

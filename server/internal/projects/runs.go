@@ -33,6 +33,7 @@ type Run struct {
 	Target Target           `json:",omitzero"`
 
 	StartTime time.Time `json:",omitzero"`
+	Stopped   []string  `json:",omitempty"` // the jobs that were stopped at StartTime
 	// Baseline is api.ProjectRunSpec.Baseline. A run that has not finished its work keeps it for the next.
 	Baseline           map[string]api.ProjectJobVersion `json:",omitzero"`
 	InterruptibleSince time.Time                        `json:",omitzero"`
@@ -180,6 +181,11 @@ func (e *Edit) start(run *Run) {
 	if !run.deploys() {
 		return
 	}
+	for _, job := range Jobs(e.sn, e.Key) {
+		if job.Stop {
+			run.Stopped = append(run.Stopped, job.ID)
+		}
+	}
 	if unfinished := e.newestRun(func(r *Run) bool { return r.Baseline != nil }); unfinished != nil {
 		run.Baseline, unfinished.Baseline = unfinished.Baseline, nil
 		return
@@ -229,6 +235,12 @@ func (e *Edit) Report(sealer vars.Sealer, run *Run, report api.ProjectRunReportR
 // finish ends a run, and draws the conclusions for the project.
 func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 	result.Commit, result.Format, result.Interruptible = cmp.Or(result.Commit, run.Commit), cmp.Or(result.Format, run.Format), false
+	tried := run.Options.Images
+	if run.Kind == api.RunImages && result.State == api.RunSucceeded {
+		if tried = e.runningDigests(tried); len(tried) == 0 {
+			result.State, result.Message = api.RunRejected, "no service could get a new digest: see the run's warnings"
+		}
+	}
 	run.ProjectRunResult, run.EndTime, run.Stopping = result, e.Now, nil
 	run.Options.Confirmed = nil
 	if !run.deploys() || run.StartTime.IsZero() && result.State == api.RunCanceled {
@@ -243,6 +255,10 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 	if result.State == api.RunInterrupted {
 		e.Interruptions, e.InterruptedSince = e.Interruptions+1, cmp.Or(e.InterruptedSince, e.Now)
 		e.dropUnusedBaseline(run)
+		if run.Kind == api.RunSync && e.Settled == run.Target { // a user has repeated it, and the retry must too
+			e.Settled = Target{}
+		}
+		e.Failed = slices.DeleteFunc(e.Failed, func(t Target) bool { return run.Kind == api.RunSync && t == run.Target })
 		return
 	}
 	e.Interruptions, e.InterruptedSince = 0, time.Time{}
@@ -250,7 +266,7 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 	if run.Kind == api.RunSync {
 		e.settle(run, failed || result.State == api.RunRejected)
 	} else if result.State != api.RunRejected {
-		e.noteTried(run.Options.Images)
+		e.noteTried(tried)
 	}
 	if result.State == api.RunSucceeded {
 		e.recordRun(run)
@@ -270,13 +286,16 @@ func (e *Edit) dropUnusedBaseline(run *Run) {
 
 // settle keeps a sync's target from being deployed automatically again.
 func (e *Edit) settle(run *Run, failed bool) {
-	e.Settled = run.Target
+	e.Settled, e.Deferred = run.Target, nil
 	e.Failed = slices.DeleteFunc(e.Failed, func(t Target) bool { return t == run.Target })
 	if failed {
 		e.Failed = keepLast(e.Failed, run.Target, maxFailedTargets)
 	}
 	if run.State == api.RunSucceeded {
 		e.LastSuccess, e.HeldCommit = e.Now, ""
+		if len(run.OutOfSync) > 0 {
+			e.Deferred = run.Stopped
+		}
 	}
 }
 

@@ -213,12 +213,11 @@ func (e *Edit) Write(sealer vars.Sealer, r api.ProjectWriteRequest, owner api.Pr
 	before := *e.Project
 	e.setSettings(settings, owner)
 	e.Paused = e.Paused || r.Paused
-	if e.server() != before.server() { // the new server must not receive them
-		if stored.Password != "" && r.Credentials == nil && settings.Git != nil {
-			response.Warnings = append(response.Warnings, "the repository's server has changed, so its username and token were deleted")
-		}
-		stored.Username, stored.Password = "", ""
-	} else if settings.Git != nil {
+	if stored.SuppliedBy != nil && settings.Git != nil && r.Credentials == nil && !e.keepsCredentials(&before, stored) {
+		stored.GitCredentials, stored.SuppliedBy = api.GitCredentials{}, nil
+		response.Warnings = append(response.Warnings, "the stored credentials were for another repository, so they were deleted")
+	}
+	if settings.Git != nil && e.server() == before.server() {
 		settings.Git.HostKey = cmp.Or(settings.Git.HostKey, before.Settings.Git.HostKey)
 	}
 	if settings.Git == nil {
@@ -241,6 +240,15 @@ func (e *Edit) Write(sealer vars.Sealer, r api.ProjectWriteRequest, owner api.Pr
 	response.DeployKey, e.HasWebhook = e.DeployKey, stored.WebhookSecret != ""
 	e.Secrets, err = seal(sealer, recordKey(e.Key), stored)
 	return response, err
+}
+
+// keepsCredentials reports whether supplied credentials stay with a new URL. Another server must not receive a
+// password, and another user must not read further repositories with them.
+func (e *Edit) keepsCredentials(before *Project, stored secrets) bool {
+	if e.Settings.Git.URL == before.Settings.Git.URL {
+		return true
+	}
+	return (stored.Password == "" || e.server() == before.server()) && (e.Owner.Token == "" || e.Owner.Token == stored.SuppliedBy.Token)
 }
 
 // WriteResponse returns the response of Write again, for a retry. p can be nil.
@@ -282,13 +290,16 @@ func (e *Edit) setCredentials(stored *secrets, requested *api.GitCredentials) er
 		case !isSSH && c.SSHKey != "":
 			return errors.New("an SSH key needs an SSH URL, such as git@HOST:PATH")
 		}
-		stored.GitCredentials = *c
+		if stored.GitCredentials, stored.SuppliedBy = *c, nil; *c != (api.GitCredentials{}) {
+			stored.SuppliedBy = new(e.Owner)
+		}
 	}
 	if e.DeployKey = ""; !isSSH {
 		stored.SSHKey = ""
 		return nil
 	}
 	if stored.SSHKey == "" {
+		stored.SuppliedBy = nil
 		_, private, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
 			return err

@@ -60,6 +60,25 @@ func TestCredentialsStayWithTheirServer(t *testing.T) {
 	}
 }
 
+func TestAnotherUserCannotReadFurtherRepositoriesWithStoredCredentials(t *testing.T) {
+	w := newWorld(t)
+	for _, c := range []struct{ user, path, given, want string }{
+		{"ada", "shop", "hunter2", "hunter2"}, {"ada", "renamed", "", "hunter2"}, {"eve", "renamed", "", "hunter2"}, {"eve", "payroll", "", ""},
+	} {
+		r := api.ProjectWriteRequest{Settings: gitSettings("https://git.example.org/" + c.path)}
+		if c.given != "" {
+			r.Credentials = &api.GitCredentials{Username: "ci", Password: c.given}
+		}
+		w.must(w.try(shop, func(e *Edit) error {
+			_, err := e.Write(xorSealer{}, r, api.ProjectOwner{Token: c.user}, "")
+			return err
+		}))
+		if remote, err := w.project().remote(xorSealer{}); err != nil || remote.Password != c.want {
+			t.Errorf("%+v: password = %q, %v", c, remote.Password, err)
+		}
+	}
+}
+
 func TestDeployKeyIsGeneratedOnce(t *testing.T) {
 	w := newWorld(t)
 	r := api.ProjectWriteRequest{Settings: gitSettings("ssh://git@git.example.org:2222/shop.git")}

@@ -59,6 +59,8 @@ type Project struct {
 	// HeldCommit is the commit that a user has rolled back. No change of settings or values deploys it again.
 	HeldCommit  string    `json:",omitempty"`
 	LastSuccess time.Time `json:",omitzero"`
+	// Deferred has the jobs that were stopped during the last sync. Starting one starts another sync.
+	Deferred []string `json:",omitempty"`
 	// Interruptions counts the interrupted runs since the last other one, which have lasted since then.
 	Interruptions    int       `json:",omitempty"`
 	InterruptedSince time.Time `json:",omitzero"`
@@ -87,7 +89,9 @@ type Target struct {
 // secrets are a project's encrypted settings.
 type secrets struct {
 	api.GitCredentials
-	WebhookSecret string `json:",omitempty"`
+	// SuppliedBy is the owner who has stored the credentials. It is nil for a generated deploy key.
+	SuppliedBy    *api.ProjectOwner `json:",omitempty"`
+	WebhookSecret string            `json:",omitempty"`
 }
 
 // Source returns where the project's files come from. p can be nil.
@@ -166,11 +170,13 @@ type Edit struct {
 
 // NewEdit starts a change to a project, which need not exist.
 func NewEdit(sn *state.Snapshot, key Key, now time.Time) *Edit {
-	p := Read(sn, key)
-	if p == nil {
-		p = &Project{Key: key}
+	e := &Edit{Project: Read(sn, key), Now: now.UTC(), sn: sn, history: ReadHistory(sn, key), added: map[string][]byte{}}
+	if e.Project == nil {
+		if e.Project = (&Project{Key: key}); len(Jobs(sn, key)) == 0 {
+			e.history = History{} // it is that of a removed project
+		}
 	}
-	return &Edit{Project: p, Now: now.UTC(), sn: sn, history: ReadHistory(sn, key), added: map[string][]byte{}}
+	return e
 }
 
 // Delete removes the record with its runs and uploads. The history stays while there are jobs.

@@ -89,7 +89,7 @@ func (v View) summarize(key Key, p *Project, jobs []*cluster.Job) (api.ProjectSu
 	last := ReadHistory(v.Snapshot, key).newest()
 	s := api.ProjectSummary{Name: key.Name, Namespace: key.Namespace, Source: p.Source(), TotalServices: len(jobs)}
 	if len(jobs) > 0 {
-		s.Format, s.Location, s.Commit, s.DeployedAt = api.FormatCompose, last.Location, last.Commit, last.Time
+		s.Format, s.Location, s.Commit, s.DeployedAt = api.FormatCompose, last.Location, cmp.Or(last.LaterCommit, last.Commit), last.Time
 		if jobs[0].Meta[cluster.MetaKubeObject] != "" {
 			s.Format = api.FormatKubernetes
 		}
@@ -111,6 +111,11 @@ func (v View) summarize(key Key, p *Project, jobs []*cluster.Job) (api.ProjectSu
 	s.Paused, s.UpdateCount = p.Paused, len(slices.DeleteFunc(slices.Clone(p.Updates), func(u api.ImageUpdate) bool { return u.NewDigest+u.NewTag == "" }))
 	if s.Source == api.SourceCLI {
 		return s, services
+	}
+	for i := range services {
+		if services[i].Drift == api.DriftEdited && p.mayHaveChanged(services[i].JobID, last) {
+			services[i].Drift = ""
+		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(last.Jobs)) { // garbage collection spares the jobs of such a project
 		if v.Snapshot.Job(key.Namespace, id) == nil {
@@ -148,6 +153,13 @@ func (v View) service(job *cluster.Job, last Revision) api.ProjectService {
 		s.Drift = api.DriftStopped
 	}
 	return s
+}
+
+// mayHaveChanged reports whether a run that has added no revision explains a difference from the last one.
+func (p *Project) mayHaveChanged(jobID string, last Revision) bool {
+	return p.newestRun(func(r *Run) bool {
+		return r.Baseline != nil || r.State == api.RunFailed && r.EndTime.After(last.Time) && slices.Contains(r.Kept, jobID)
+	}) != nil
 }
 
 // syncState compares a project that has a source with what runs.

@@ -91,7 +91,7 @@ func (w *world) elect() {
 	var leader sync.WaitGroup
 	leader.Go(func() {
 		if err := Deploy(ctx, Config{Store: w.store, Apply: w.admit, ApplyWithoutAdmission: w.apply,
-			Sealer: xorSealer{}, CallNode: w.callNode, Checks: &w.checks, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+			Sealer: xorSealer{}, Open: w.keys.Open, CallNode: w.callNode, Checks: &w.checks, Logger: slog.New(slog.DiscardHandler)}); err != nil {
 			w.t.Error(err)
 		}
 	})
