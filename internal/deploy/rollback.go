@@ -117,8 +117,10 @@ func (p *rollbackPlanner) warnf(format string, args ...any) {
 }
 
 func (p *rollbackPlanner) planJobs(ctx context.Context) error {
+	var missing []string
 	for _, id := range slices.Sorted(maps.Keys(p.request.Jobs)) {
 		if !p.owns(id) && p.mayChange(id) {
+			missing = append(missing, id)
 			p.warnf("job %q no longer exists, so it is not restored: deploy the earlier files to get it back", id)
 		}
 	}
@@ -138,6 +140,9 @@ func (p *rollbackPlanner) planJobs(ctx context.Context) error {
 		default:
 			obstacles = append(obstacles, fmt.Sprintf("job %q: %s", id, obstacle))
 		}
+	}
+	if len(missing) > 0 && len(p.plan.stops) > 0 && !p.request.KeepImpossible { // as after a rename
+		obstacles = append(obstacles, fmt.Sprintf("job %q no longer exists, and the rollback would stop job %q, which may have replaced it", missing[0], p.plan.stops[0]))
 	}
 	if len(obstacles) > 0 {
 		return cluster.Errorf(cluster.CodeRejected, "roll back project %q: %s. Nothing was changed: choose a newer revision, or deploy the earlier files again",
@@ -179,6 +184,9 @@ func (p *rollbackPlanner) planStop(job *cluster.Job) {
 	if !job.Stop && p.admit(job, project.WritesData(job)) {
 		p.plan.stops = append(p.plan.stops, job.ID)
 		p.plan.record.NoteStop(job)
+		if !p.request.KeepImpossible {
+			p.warnf("job %q is stopped, because the earlier version of the project lacks it", job.ID)
+		}
 	}
 }
 
@@ -239,6 +247,8 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	}
 	if next.Stop {
 		p.warnf("job %q gets its earlier version, and stays stopped", target.ID)
+	} else if next.IsBatch() && !next.IsTemplate() {
+		p.warnf("job %q runs again, in its earlier version", target.ID)
 	}
 	submission, _, _ := p.client.JobSubmission(ctx, target.ID, target.Version, p.query()) // nil if it is not kept
 	p.plan.versions = append(p.plan.versions, &jobVersion{next, current, submission})

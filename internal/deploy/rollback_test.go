@@ -151,6 +151,20 @@ func TestRollbackStopsNewJobsAndStartsThemAgain(t *testing.T) {
 	})
 }
 
+func TestRollbackDoesNotStopTheSuccessorOfARemovedJob(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", webOnly)
+		f.must(f.newRun().up())
+		before := f.versions()
+		f.write("compose.yaml", "services:\n  renamed: {image: app}\n")
+		r := f.newRun()
+		f.must(r.upWith(project.Request{RemoveOrphans: true}))
+		if plan, err := r.PlanRollback(r.ctx, RollbackRequest{Jobs: before}); cluster.CodeOf(err) != cluster.CodeRejected {
+			t.Errorf("got %+v, %v; want a refusal", plan, err)
+		}
+	})
+}
+
 func TestRollbackKeepsStoppedJobStoppedAndWarnsOfRemovedOne(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.write("compose.yaml", webAndMore)

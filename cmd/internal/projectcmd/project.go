@@ -25,6 +25,7 @@ type session struct {
 	*cli.Context
 	client          *api.Client
 	name, namespace string
+	printed         map[string]bool // the parts of runs; one that follows a confirmation repeats them
 }
 
 // newCommand returns a command whose first argument is a project.
@@ -33,7 +34,7 @@ func newCommand(app *cli.App, spec cli.Spec, run func(*session) error) *cli.Comm
 		spec.Args, spec.MinArgs, spec.MaxArgs = "NAME", 1, 1
 	}
 	spec.Run = func(c *cli.Context) (err error) {
-		s := &session{Context: c, name: c.Args().First(), namespace: c.Namespace(cluster.DefaultNamespace)}
+		s := &session{Context: c, name: c.Args().First(), namespace: c.Namespace(cluster.DefaultNamespace), printed: map[string]bool{}}
 		switch {
 		case s.name == "" || strings.Contains(s.name, "/"):
 			return fmt.Errorf("invalid project name %q: give a name such as shop as the first argument", cli.TruncateInput(s.name))

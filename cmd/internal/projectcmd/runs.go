@@ -153,7 +153,11 @@ func (s *session) deploy(run *api.ProjectRun) (err error) {
 		}
 		for _, c := range run.Confirmations {
 			if err := projectcli.Ask(s.Context, termfmt.Printable(c.Question)); err != nil {
-				return fmt.Errorf("%w\nThe sync waits until you run `%s`", err, s.command("sync"))
+				verb := "sync"
+				if run.Options.Reseed {
+					verb += " -reseed"
+				}
+				return fmt.Errorf("%w\nThe sync waits until you run `%s`", err, s.command(verb))
 			}
 		}
 		if run, err = s.client.CreateProjectRun(s.Ctx(), s.name, again, s.query()); err != nil {
@@ -186,17 +190,16 @@ func (s *session) await(id string, update func(*api.ProjectRun)) (*api.ProjectRu
 
 // follow prints a run's progress until it has ended.
 func (s *session) follow(run *api.ProjectRun) (*api.ProjectRun, error) {
-	printed := map[string]bool{}
 	once := func(key string) bool {
-		first := !printed[key]
-		printed[key] = true
+		first := !s.printed[key]
+		s.printed[key] = true
 		return first
 	}
 	return s.await(run.ID, func(r *api.ProjectRun) {
 		if s.WantsStructured() {
 			return
 		}
-		if r.Commit != nil && once("commit") {
+		if r.Commit != nil && once("commit "+r.Commit.Hash) {
 			s.Out.Line("Commit %s", describeCommit(r.Commit))
 		}
 		for _, p := range r.Detail.Problems {
@@ -204,7 +207,7 @@ func (s *session) follow(run *api.ProjectRun) (*api.ProjectRun, error) {
 				s.Out.Warn("%s", text)
 			}
 		}
-		if len(r.Detail.Plan) > 0 && once("plan") {
+		if len(r.Detail.Plan) > 0 && once(fmt.Sprint("plan ", r.Commit)) {
 			s.printPlan(r.Detail.Plan, r.Kind == api.RunDiff)
 		}
 		for _, e := range r.Detail.Events {
@@ -267,6 +270,8 @@ func (s *session) outcome(run *api.ProjectRun) error {
 	case api.RunSucceeded, api.RunWaiting:
 	case api.RunFailed, api.RunRolledBack:
 		return &cli.ExitStatus{Status: exitcode.Failed, Cause: errors.New(failureText(run))}
+	case api.RunInterrupted:
+		return fmt.Errorf("the run could not finish: %s", failureText(run))
 	default:
 		return fmt.Errorf("the run was %s: %s", run.State, failureText(run))
 	}
@@ -283,7 +288,7 @@ func (s *session) outcome(run *api.ProjectRun) error {
 		s.Out.Line("A sync would ask: %s", termfmt.OneLine(c.Question))
 	}
 	if !run.Changes {
-		s.Out.Line("No changes")
+		s.Out.Line("No service or volume would change")
 	}
 	return nil
 }

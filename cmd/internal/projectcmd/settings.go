@@ -238,6 +238,11 @@ func (s *session) write(r api.ProjectWriteRequest, verb string) error {
 	}
 	s.Out.Line("%s project %q", verb, s.name)
 	s.warnAll(response.Warnings)
+	for _, name := range slices.Sorted(maps.Keys(r.Settings.Images.Versions)) {
+		if len(before.Services) > 0 && !slices.ContainsFunc(before.Services, func(v api.ProjectService) bool { return v.Name == name }) {
+			s.Out.Warn("the project has no service %q, so its version range has no effect: remove it with -image-versions %s=", name, name)
+		}
+	}
 	newKey := response.DeployKey != before.DeployKey && response.DeployKey != "" && s.String("ssh-key") == ""
 	if newKey {
 		s.Out.Line("\nAdd this deploy key to the repository, with read access:\n\n  %s\n", response.DeployKey)

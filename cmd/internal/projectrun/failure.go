@@ -225,17 +225,13 @@ func (r *run) advice(result recovery) (lines []string) {
 	add("  - Return to the earlier version with %s. That does not restore data.", r.commandLine("project rollback", r.spec.Project))
 	if len(result.volumes) > 0 {
 		add("  - If the volumes have a backup, return to the earlier version and its data, which loses later writes:")
-		for _, id := range result.stateful {
-			add("      %s", strings.Trim(r.commandLine("job stop", cluster.ShellWord(id)), "`"))
-		}
+		add("      %s", strings.Trim(r.commandLine("project stop", r.spec.Project), "`"))
 		for _, name := range result.volumes {
 			add("      %s", strings.Trim(r.commandLine("volume restore", "-stored", "-replace", cluster.ShellWord(name), cmp.Or(r.backups[name], "[BACKUP]")), "`"))
 		}
 		add("      %s", strings.Trim(r.commandLine("project rollback", r.spec.Project), "`"))
-		for _, id := range result.stateful {
-			add("      %s", strings.Trim(r.commandLine("job start", cluster.ShellWord(id)), "`"))
-		}
-		add("    Choose a backup from before this deployment: %s lists them.", r.commandLine("volume backups", "VOLUME"))
+		add("      %s", strings.Trim(r.commandLine("project start", r.spec.Project), "`"))
+		add("    First choose a backup from before this deployment: %s lists them.", r.commandLine("volume backups", "VOLUME"))
 	}
 	return lines
 }

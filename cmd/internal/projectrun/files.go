@@ -3,6 +3,7 @@
 package projectrun
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -88,6 +89,28 @@ func (s *sourceFiles) read(name string) []byte {
 	defer f.Close()
 	text, _ := io.ReadAll(io.LimitReader(f, projectdir.MaxFileSize)) // the loader reports errors
 	return text
+}
+
+// findLFSPointer returns a file of the project's directory that stands for one in Git LFS, or "".
+func (s *sourceFiles) findLFSPointer() (found string) {
+	const maxPointerSize = 1024
+	usesLFS := false
+	for dir := s.dir; !usesLFS; dir = filepath.Dir(dir) {
+		if usesLFS = bytes.Contains(s.read(filepath.Join(dir, ".gitattributes")), []byte("filter=lfs")); !usesLFS && dir == "." {
+			return ""
+		}
+	}
+	_ = fs.WalkDir(os.DirFS(s.root), s.dir, func(name string, entry fs.DirEntry, err error) error { // the loaders report errors
+		if err != nil || !entry.Type().IsRegular() {
+			return nil
+		}
+		if info, err := entry.Info(); err == nil && info.Size() <= maxPointerSize && bytes.HasPrefix(s.read(name), []byte("version https://git-lfs.")) {
+			found = name
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found
 }
 
 // text returns the content of the files, in which nothing is a secret.

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -96,7 +98,8 @@ func currentBuilds(plan *project.Plan) map[string]string {
 func (s *services) cleanUp(ctx context.Context) error { return s.engine.Cleanup(ctx, s.in, s.planned) }
 
 // describe returns the outline of a plan.
-func (r *run) describe(plan *project.Plan) *outline {
+func (s *services) describe(plan *project.Plan) *outline {
+	r := s.run
 	o := &outline{confirmations: plan.Confirmations, changes: plan.HasChanges() || len(plan.Builds) > 0}
 	name := func(id string) string { return project.ServiceName(plan.Project, id) }
 	for _, build := range plan.Builds {
@@ -123,7 +126,23 @@ func (r *run) describe(plan *project.Plan) *outline {
 		o.outOfSync = append(o.outOfSync, fmt.Sprintf("%s has changed, but its services use a copy in volume %s: to copy it again, %s; "+
 			"if they only read it, mount it with :ro.", project.DisplayPath(path), plan.Record.Paths[path].Volume, remedy))
 	}
+	if s.in.Files != nil {
+		o.outOfSync = append(o.outOfSync, ignoredPaths(plan, s.in.Files.Dir)...)
+	}
 	return o
+}
+
+// ignoredPaths describes the paths that the source in dir has, but that stay in place on a node.
+func ignoredPaths(plan *project.Plan, dir string) (sentences []string) {
+	for _, source := range slices.Sorted(maps.Keys(plan.Record.Paths)) {
+		path := plan.Record.Paths[source]
+		used := slices.ContainsFunc(plan.Volumes, func(v project.VolumeStep) bool { return v.Name == path.Volume })
+		if _, err := os.Lstat(filepath.Join(dir, source)); err == nil && used && path.Storage == project.InPlace && !filepath.IsAbs(source) {
+			sentences = append(sentences, fmt.Sprintf("%s stays in place on its node, so the source's version of it is not deployed: "+
+				"edit it there, or run `cluster compose up --to-volume %[1]s` on that node.", project.DisplayPath(source)))
+		}
+	}
+	return sentences
 }
 
 func jobStep(j project.JobStep) api.PlanStep {
@@ -140,9 +159,12 @@ func (r *run) describeHeld(held project.HeldJob, name func(id string) string) (a
 	if held.Stopped != held.ID {
 		reason = "it needs " + name(held.Stopped) + ", which is stopped"
 	}
+	then := "" // the leader syncs a repository when the job starts
+	if r.spec.Source != api.SourceGit && r.spec.Kind != api.RunImages {
+		then = ", and then " + r.commandLine("project sync", r.spec.Project)
+	}
 	return api.PlanStep{Kind: "service", Name: name(held.ID), Action: string(project.ActionNone), JobID: held.ID, Note: "not deployed, because " + reason},
-		fmt.Sprintf("Service %s is not deployed, because %s: run %s, and then %s.", name(held.ID), reason,
-			r.commandLine("job start", held.Stopped), r.commandLine("project sync", r.spec.Project))
+		fmt.Sprintf("Service %s is not deployed, because %s: run %s%s.", name(held.ID), reason, r.commandLine("job start", held.Stopped), then)
 }
 
 // volumeSteps returns the steps for the volumes that a plan creates or changes.

@@ -68,12 +68,12 @@ func (f *finder) findFailedRun(p *projects.Project, run *projects.Run, noun stri
 	problem.Detail, problem.Since = run.Message, run.EndTime
 	switch run.State {
 	case api.RunWaiting:
-		problem.Code, problem.Title = api.ProblemSyncWaiting, subject+" waits for a confirmation"
+		problem.Code, problem.Title = api.ProblemSyncWaiting, subject+" is waiting"
 		problem.Remedy, problem.Command = "Review and confirm it", p.Command("sync")
 	case api.RunRejected:
 		problem.Title = subject + " was rejected; nothing has changed"
 	case api.RunRolledBack:
-		problem.Title = subject + " has failed, and was rolled back"
+		problem.Title = subject + " has failed"
 	case api.RunFailed:
 		problem.Title, problem.Severity = subject+" has failed, and was not fully rolled back", api.SeverityCritical
 	default:

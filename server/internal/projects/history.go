@@ -195,7 +195,7 @@ func RollbackTarget(sn *state.Snapshot, key Key, number int) (api.ProjectRevisio
 		}
 	}
 	if number == 0 {
-		return api.ProjectRevision{}, cluster.Errorf(cluster.CodeRejected, "project %q has no earlier revision: see `%s`", key.Name, key.Command("history"))
+		return api.ProjectRevision{}, cluster.Errorf(cluster.CodeRejected, "project %q has no revision before the one that it runs: choose a number from `%s`", key.Name, key.Command("history"))
 	}
 	return api.ProjectRevision{}, cluster.Errorf(cluster.CodeNotFound, "project %q has no revision %d: see `%s`", key.Name, number, key.Command("history"))
 }

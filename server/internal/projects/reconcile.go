@@ -127,6 +127,10 @@ func (r *reconciler) startPending(run *Run) step {
 	if _, err := OwnerAuthorizer(r.sn, r.Key, run.Owner, r.now); err != nil {
 		return finishing(run, interrupted("%v", err))
 	}
+	if run.Kind == api.RunSync && run.Trigger != api.TriggerUser && r.UsesValues && valuesIndex(r.sn, r.Key) == 0 {
+		return finishing(run, api.ProjectRunResult{State: api.RunRejected, Message: fmt.Sprintf(
+			"variable %s was deleted: store it again, or deploy without its values with `%s`", api.ProjectVariablePath(r.Name), r.Command("sync"))})
+	}
 	if _, err := capableNodes(r.sn, r.Namespace, run.needsGit()); err != nil {
 		return finishing(run, interrupted("%v", err))
 	}

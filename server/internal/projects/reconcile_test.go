@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
 )
 
 var (
@@ -206,6 +207,20 @@ func TestStartingAStoppedJobDeploysTheCommitsThatItHasMissed(t *testing.T) {
 		w.report(succeeded)
 		w.pass(time.Hour)
 		w.expectRuns("c1 succeeded, c2 succeeded, c2 succeeded")
+	})
+}
+
+func TestDeletedValuesAreNotDeployedUnattended(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.putVariable("projects/shop", map[string]string{"PASSWORD": "hunter2"})
+		w.addShop()
+		w.commit(&state.SwapMeta{Swaps: []state.MetaSwap{vars.Drop(w.store.Snapshot(), "default", "projects/shop")}})
+		w.push("c2")
+		w.expectSync(api.SyncFailed, "variable projects/shop was deleted")
+		w.request(api.ProjectRunRequest{Kind: api.RunSync})
+		w.report(succeeded)
+		w.push("c3")
+		w.running()
 	})
 }
 

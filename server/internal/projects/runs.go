@@ -292,7 +292,7 @@ func (e *Edit) settle(run *Run, failed bool) {
 		e.Failed = keepLast(e.Failed, run.Target, maxFailedTargets)
 	}
 	if run.State == api.RunSucceeded {
-		e.LastSuccess, e.HeldCommit = e.Now, ""
+		e.LastSuccess, e.HeldCommit, e.UsesValues = e.Now, "", run.Target.Values != 0
 		if len(run.OutOfSync) > 0 {
 			e.Deferred = run.Stopped
 		}

@@ -59,6 +59,8 @@ type Project struct {
 	// HeldCommit is the commit that a user has rolled back. No change of settings or values deploys it again.
 	HeldCommit  string    `json:",omitempty"`
 	LastSuccess time.Time `json:",omitzero"`
+	// UsesValues means that the project's variable existed at LastSuccess.
+	UsesValues bool `json:",omitempty"`
 	// Deferred has the jobs that were stopped during the last sync. Starting one starts another sync.
 	Deferred []string `json:",omitempty"`
 	// Interruptions counts the interrupted runs since the last other one, which have lasted since then.
