@@ -191,7 +191,7 @@ func (p *Project) translate(f *jobFile, b *project.Bundle) *project.Job {
 	}
 	for _, name := range f.exposedValues(j.HCL) {
 		b.Problems = append(b.Problems, project.Problem{Service: job.ID, Position: f.name,
-			Text: fmt.Sprintf("the value of %s is stored in the job, where all who may read the job can see it: "+
+			Text: fmt.Sprintf("the value of %s is stored in the job, where all readers of the job can see it: "+
 				"if it is a secret, use it only in env, args, auth or a template", name)})
 	}
 	return j

@@ -55,7 +55,7 @@ func TaskChecker(c *cli.Context) func(*cluster.Job) (invalid, warnings cluster.P
 }
 
 // RecordRevision adds a deployment to the project's history. Servers without projects and tokens without
-// the permission are no reason for a warning, because the deployment has succeeded.
+// the permission cause no warning, because the deployment has succeeded.
 func RecordRevision(c *cli.Context, client *api.Client, namespace, name, location string) {
 	err := client.CreateProjectRevision(c.Ctx(), name, api.ProjectRevisionRequest{Location: location}, api.Query{Namespace: namespace})
 	silent := []cluster.Code{cluster.CodeNotFound, cluster.CodeMethod, cluster.CodeRejected, cluster.CodeForbidden}

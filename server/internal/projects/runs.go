@@ -91,7 +91,7 @@ func (p *Project) target(sn *state.Snapshot) Target {
 	return Target{Commit: p.Fetch.Head, Version: p.Version, Values: valuesIndex(sn, p.Key)}
 }
 
-// Request queues a run for a user, who has the permissions for it. The upload in it gets the run's ID.
+// Request queues a run for an authorized user. The upload in it gets the run's ID.
 func (e *Edit) Request(sealer vars.Sealer, id string, r api.ProjectRunRequest, user api.ProjectOwner) (*Run, error) {
 	reject := func(code cluster.Code, format string, args ...any) (*Run, error) {
 		return nil, cluster.Errorf(code, "project %q: "+format, append([]any{e.Name}, args...)...)

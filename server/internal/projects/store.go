@@ -91,7 +91,7 @@ type Target struct {
 // secrets are a project's encrypted settings.
 type secrets struct {
 	api.GitCredentials
-	// SuppliedBy is the owner who has stored the credentials. It is nil for a generated deploy key.
+	// SuppliedBy was the owner when the credentials were stored. It is nil for a generated deploy key.
 	SuppliedBy    *api.ProjectOwner `json:",omitempty"`
 	WebhookSecret string            `json:",omitempty"`
 }
