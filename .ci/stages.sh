@@ -93,7 +93,7 @@ stage_e2e_slow() { RUN=$(.ci/slow-pattern ^e2e) make_tests e2e PACKAGES="$(slow_
 # is missing here fails the run for those skips. The slowest come first.
 root_packages=$(echo ./driver/docker ./agent ./agent/supervise ./server \
 	./agent/{network,tunnel,volume,artifact,floating,archive,dns,bucket} ./driver/{image,rawexec,builtin,container} \
-	./agent/internal/{builder,allocnet,apiserver,drivers,firewall,ingressctl,netdoctor,datadir,auditlog} \
+	./agent/internal/{builder,projectdriver,allocnet,apiserver,drivers,firewall,ingressctl,netdoctor,datadir,auditlog} \
 	./agent/work/internal/{allocfs,fsgroup,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/fmtcmd ./internal/fstree ./e2e/lan)
 root_regexp="^($(sed 's,\./,,g; s/ /|/g' <<<"$root_packages"))\$"
 
