@@ -90,8 +90,8 @@ func TestImageIsCheckedOncePerNamespace(t *testing.T) {
 		for _, name := range []string{"shop", "blog", "wiki"} {
 			w.watchImages(Key{"default", name}, api.ImageUpdatePolicy{Mode: api.ImagesNotify})
 		}
-		if w.pass(23 * time.Hour); len(w.imageChecks) != 4 {
-			t.Errorf("%d checks in a day, want 4", len(w.imageChecks))
+		if w.pass(23 * time.Hour); w.countImageChecks() != 4 {
+			t.Errorf("%d checks in a day, want 4", w.countImageChecks())
 		}
 	})
 }
@@ -106,8 +106,8 @@ func TestFailedImageCheckIsNotCurrentAndHonorsRetryAfter(t *testing.T) {
 		w.checks.Request(shop, CheckImages)
 		w.pass(4 * time.Hour)
 		failed := slices.ContainsFunc(w.project().Updates, func(u api.ImageUpdate) bool { return u.Error != "" && u.NewDigest == "sha256:new" })
-		if !failed || len(w.imageChecks) != 2 || !w.checks.LastSuccess(shop, CheckImages).Equal(checked) || w.runs() != "" {
-			t.Errorf("updates = %+v after %d requests; runs = %q", w.project().Updates, len(w.imageChecks), w.runs())
+		if !failed || w.countImageChecks() != 2 || !w.checks.LastSuccess(shop, CheckImages).Equal(checked) || w.runs() != "" {
+			t.Errorf("updates = %+v after %d requests; runs = %q", w.project().Updates, w.countImageChecks(), w.runs())
 		}
 	})
 }

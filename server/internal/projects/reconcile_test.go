@@ -22,10 +22,10 @@ var (
 func TestIdlePollsWriteNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addShop()
-		index, polls := w.store.Snapshot().Index(), len(w.polls)
+		index, polls := w.store.Snapshot().Index(), len(w.polled())
 		w.pass(3 * time.Hour)
-		if got := w.store.Snapshot().Index(); got != index || len(w.polls)-polls != 180 {
-			t.Errorf("%d polls made %d writes, want 180 and none", len(w.polls)-polls, got-index)
+		if got := w.store.Snapshot().Index(); got != index || len(w.polled())-polls != 180 {
+			t.Errorf("%d polls made %d writes, want 180 and none", len(w.polled())-polls, got-index)
 		}
 		for job := range w.store.Snapshot().Jobs("default", "") {
 			if syncjob.UsesDriver(job) {
@@ -166,10 +166,10 @@ func TestFailedPollChangesNothingAndIsStoredOnce(t *testing.T) {
 
 		w.setHead(api.GitHead{Error: "too many requests", RetryAfter: time.Hour})
 		w.pass(time.Minute)
-		polls := len(w.polls)
+		polls := len(w.polled())
 		w.push("c2")
-		if w.pass(58 * time.Minute); len(w.polls) != polls {
-			t.Errorf("%d polls ignored Retry-After", len(w.polls)-polls)
+		if w.pass(58 * time.Minute); len(w.polled()) != polls {
+			t.Errorf("%d polls ignored Retry-After", len(w.polled())-polls)
 		}
 		w.pass(2 * time.Minute)
 		w.expectRuns("c1 succeeded, c2 running")
@@ -295,7 +295,7 @@ func TestFirstConnectionPinsTheHostKey(t *testing.T) {
 		w.configure(shop, gitSettings("git@git.example.org:shop.git"))
 		w.setHead(api.GitHead{HostKey: "ssh-ed25519 second", Commit: "c1"})
 		w.configure(shop, gitSettings("git@git.example.org:other.git"))
-		if last := w.polls[len(w.polls)-1]; last.HostKey != "ssh-ed25519 first" || !strings.Contains(last.SSHKey, "PRIVATE KEY") {
+		if last := w.polled()[len(w.polled())-1]; last.HostKey != "ssh-ed25519 first" || !strings.Contains(last.SSHKey, "PRIVATE KEY") {
 			t.Errorf("the poll has the host key %q and the key %.40q", last.HostKey, last.SSHKey)
 		}
 		w.configure(shop, gitSettings("git@elsewhere.example.org:shop.git"))

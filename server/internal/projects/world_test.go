@@ -347,3 +347,15 @@ func (w *world) stateText() (text string) {
 	}
 	return text
 }
+
+func (w *world) polled() []api.GitRemote {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.polls)
+}
+
+func (w *world) countImageChecks() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.imageChecks)
+}
