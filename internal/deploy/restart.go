@@ -19,7 +19,7 @@ type ConditionFunc func(service, dependency string) string
 
 // StartOptions configures Start and Restart.
 type StartOptions struct {
-	Condition ConditionFunc // may be nil
+	Condition ConditionFunc // nil means the conditions that the jobs were deployed with
 	Timeout   time.Duration // limits the wait for services; 0 means no limit
 }
 
@@ -46,17 +46,25 @@ func (e *Engine) restartableJobs(ctx context.Context, ids []string, condition Co
 			if err != nil {
 				return nil, err
 			}
-			for _, other := range e.record.DependsOn[id] {
-				d := project.Dependency{Service: e.serviceName(other)}
-				if condition != nil {
-					d.Condition = condition(j.services[0], d.Service)
-				}
-				j.dependsOn = append(j.dependsOn, d)
-			}
+			j.dependsOn = e.dependenciesOf(j, condition)
 			jobs = append(jobs, j)
 		}
 	}
 	return jobs, nil
+}
+
+func (e *Engine) dependenciesOf(j *startingJob, condition ConditionFunc) (all []project.Dependency) {
+	if recorded := e.record.Dependencies[j.id]; condition == nil && recorded != nil {
+		return recorded
+	}
+	for _, other := range e.record.DependsOn[j.id] {
+		d := project.Dependency{Service: e.serviceName(other)}
+		if condition != nil {
+			d.Condition = condition(j.services[0], d.Service)
+		}
+		all = append(all, d)
+	}
+	return all
 }
 
 func (e *Engine) restartableJob(ctx context.Context, id string) (*startingJob, error) {

@@ -72,8 +72,13 @@ func TestStartAndRestartFollowDependencies(t *testing.T) {
 		r := f.newRun()
 		f.must(r.Load(r.ctx))
 		f.must(r.Stop(r.ctx, r.JobIDs()))
+		r.events = nil
 		f.must(r.Start(r.ctx, r.WithDependencies([]string{"shop-web"}), StartOptions{}))
 		f.expect("alloc shop-db", "alloc shop-web", "!alloc shop-other", "job shop-migrate.*starts=2")
+		if completed := slices.Index(r.events, Event(ServiceChanged{"migrate", ServiceCompleted})); completed < 0 ||
+			slices.Index(r.events, Event(ServiceChanged{"web", ServiceStarting})) < completed {
+			t.Errorf("events = %v, want web to start after migrate has completed", r.events)
+		}
 
 		services, err := r.Services(r.ctx, []string{"web", "migrate"}, false)
 		f.must(err)
