@@ -245,14 +245,30 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	if p.plan.record.RestoreJob(target, current, stored.Items); !differs {
 		return "", nil
 	}
-	if next.Stop {
+	switch stopped := p.stoppedDependency(target.ID); {
+	case next.Stop:
 		p.warnf("job %q gets its earlier version, and stays stopped", target.ID)
-	} else if next.IsBatch() && !next.IsTemplate() {
+	case !next.IsBatch() || next.IsTemplate():
+	case stopped != "": // it would fail now, and nothing would run it again
+		next.Stop = true
+		p.warnf("job %q gets its earlier version, and is stopped because job %q is: it runs when you start the project", target.ID, stopped)
+	default:
 		p.warnf("job %q runs again, in its earlier version", target.ID)
 	}
 	submission, _, _ := p.client.JobSubmission(ctx, target.ID, target.Version, p.query()) // nil if it is not kept
 	p.plan.versions = append(p.plan.versions, &jobVersion{next, current, submission})
 	return "", nil
+}
+
+// stoppedDependency returns a job that the given one needs, directly or not, and that a person has
+// stopped; or "".
+func (p *rollbackPlanner) stoppedDependency(id string) string {
+	for _, other := range project.WithDependencies([]string{id}, p.record.DependsOn)[1:] {
+		if job := p.current[other]; job != nil && job.Stop && !p.record.HasStopped(job) {
+			return other
+		}
+	}
+	return ""
 }
 
 // hasFailed reports whether the deployment of a version is known to have failed.

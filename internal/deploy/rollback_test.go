@@ -199,3 +199,25 @@ func TestRollbackKeepsPinOfStatefulJob(t *testing.T) {
 		f.expect(`"Reference":"app@` + newDigest)
 	})
 }
+
+// This is the sequence that restores a backup: stop, roll back, start.
+func TestRollbackOfStoppedProjectLeavesMigrationToTheStart(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployMigration()
+		before := f.versions()
+		f.write("compose.yaml", strings.Replace(withMigration, "migrate: {image: app,", "migrate: {image: app, hostname: next,", 1))
+		r := f.newRun()
+		f.must(r.up())
+		f.must(r.Stop(r.ctx, []string{"shop-db", "shop-web"}))
+
+		plan := f.rollBack(RollbackRequest{Jobs: before})
+		f.expect("job shop-migrate: stopped=true starts=2")
+		wantList(t, "Warnings", plan.Warnings, `job "shop-migrate" gets its earlier version, and is stopped because job "shop-db" is: it runs when you start the project`)
+
+		r = f.newRun()
+		f.must(r.Load(r.ctx))
+		if r.Record().HasStopped(f.job("shop-migrate")) {
+			t.Error("the migration counts as removed by the rollback, so starting the project would skip it")
+		}
+	})
+}
