@@ -4,6 +4,7 @@ package projectrun
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -39,6 +40,11 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 	warn := func(text string) { r.reporter.addProblem(parseProblem(text, false)) }
 	for _, text := range loaded.Warnings {
 		warn(text)
+	}
+	for _, profile := range o.Profiles {
+		if profile != "*" && !slices.Contains(loaded.AllServices().GetProfiles(), profile) {
+			warn(fmt.Sprintf("no service has the profile %q, so it activates nothing: correct the project's profiles", profile))
+		}
 	}
 	local := &projectdir.Files{Dir: loaded.WorkingDir, Checkout: true}
 	source := &composeSource{Translator: &composefile.Translator{Project: loaded, Files: local, Namespace: r.spec.Namespace}, inputs: map[string]string{}}

@@ -130,6 +130,9 @@ func (r *run) diagnose(ctx context.Context, failed *deploy.StartError) string {
 			d.Causes[i].Remedies = slices.DeleteFunc(d.Causes[i].Remedies, func(remedy cluster.Remedy) bool {
 				return strings.HasPrefix(remedy.Command, "cluster job revert") || strings.HasPrefix(remedy.Command, "cluster job eval")
 			})
+			for k, remedy := range d.Causes[i].Remedies {
+				d.Causes[i].Remedies[k].Text = reword(remedy.Text)
+			}
 		}
 		out.Line("\nWhen the deployment failed:")
 		jobwatch.PrintDiagnosis(out, d, false)

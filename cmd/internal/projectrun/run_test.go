@@ -108,7 +108,7 @@ func TestEmptyOrBrokenSourceIsRejected(t *testing.T) {
 	expectRejected(t, "app/compose.yaml:4: …", "app/compose.yaml", web+"    ports: a: b\n")
 	expectRejected(t, "app/compose.yaml:4: …imgae: unknown key", "app/compose.yaml", web+"    imgae: app\n")
 	expectRejected(t, ":0: the manifests have no supported object…", "app/a.yaml", "apiVersion: v1\nkind: List\nitems: []\n")
-	expectRejected(t, "app/b.yaml:1: this is not a Kubernetes object…", "app/a.yaml", configMap, "app/b.yaml", "a: b\n")
+	expectRejected(t, "app/b.yaml:1: this is not a Kubernetes object…or name the manifests in the project's list of files", "app/a.yaml", configMap, "app/b.yaml", "a: b\n")
 	expectRejected(t, "app/web.nomad:1: …", "app/web.nomad", `job "web" {`)
 }
 
@@ -153,6 +153,25 @@ func TestOnlyProjectValuesAreInterpolated(t *testing.T) {
 	job := d.(*services).in.Source.Translate(project.Record{}.Clone()).Jobs[0]
 	if job.ID != "shop-web" || len(job.Items) != 1 || job.Items["A"].Value != password+" typed ." || len(job.HostPaths) > 0 {
 		t.Errorf("job %s has the items %v and the host paths %v", job.ID, job.Items, job.HostPaths)
+	}
+}
+
+func TestUnknownProfileGetsWarning(t *testing.T) {
+	root := writeSource(t, "compose.yaml", web+"  debug: {image: app, profiles: [debug]}\n  tools: {image: app, profiles: [tools]}\n")
+	r := newTestRun(t, root, api.ProjectRunSpec{Kind: api.RunDiff, Settings: api.ProjectSettings{Profiles: []string{"debug", "tool", "*"}}})
+	if _, err := r.open(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if got := r.reporter.snapshot().Detail.Problems; len(got) != 1 || got[0].Fatal || !strings.Contains(got[0].Text, `no service has the profile "tool"`) {
+		t.Errorf("problems = %+v, want one warning for the profile tool", got)
+	}
+}
+
+func TestDiagnosisDoesNotAdviseTheCommandLine(t *testing.T) {
+	for _, command := range []string{"compose up", "kube apply"} {
+		if got := reword("fix the error on the node, then run `cluster " + command + "`"); got != "fix the error on the node, then deploy again" {
+			t.Errorf("the remedy with %s becomes %q", command, got)
+		}
 	}
 }
 

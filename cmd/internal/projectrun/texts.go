@@ -134,6 +134,8 @@ var remedies = []struct {
 	{lazy.Regexp(`store the values in a variable`), "add its content to the project's values"},
 	{lazy.Regexp("decrypt it with `sops decrypt` before deploying, or "), "the cluster has no key for it, so remove it and "},
 	{lazy.Regexp("with `((?:helm template|kustomize build) [^`|]*) \\| cluster kube apply[^`]*`"), "with `$1`, and commit the result to a directory of its own"},
+	{lazy.Regexp(`add them, or leave the file out`), "add them, or name the manifests in the project's list of files"},
+	{lazy.Regexp(", then run `cluster (?:compose up|kube apply)`"), ", then deploy again"},
 	{lazy.Regexp(`add -R for subdirectories`), "name that directory in the project's list of files"},
 	{lazy.Regexp(`; or pass --accept-unprotected to deploy without this protection`), ""},
 	{lazy.Regexp(`pass -p \S+, rename`), "rename"},
