@@ -60,6 +60,9 @@ func (di *DiagnosisInput) allocSlots() map[string][]*allocSlot {
 		if w.newest == nil || a.supersedes(w.newest) {
 			w.newest = a
 		}
+		if di.Job.IsBatch() && w.up != nil && w.up.ClientStatus == ClientComplete && w.up.Job.Version < w.newest.Job.Version {
+			w.up = nil // it has done the work of an earlier version
+		}
 	}
 	return all
 }
