@@ -146,6 +146,17 @@ func (e *Edit) addRevision(next api.ProjectRevision) {
 	}
 }
 
+// recordExistingJobs makes a first revision of jobs that were deployed without one, as by version 0.3.0.
+func (e *Edit) recordExistingJobs() {
+	var submitted int64
+	for _, job := range Jobs(e.sn, e.Key) {
+		submitted = max(submitted, job.SubmitTime)
+	}
+	if e.addRevision(api.ProjectRevision{By: "unknown", Source: api.SourceCLI}); len(e.history.Revisions) > 0 {
+		e.history.Revisions[0].Time = time.Unix(0, submitted).UTC()
+	}
+}
+
 func (e *Edit) recordRun(run *Run) {
 	r := api.ProjectRevision{By: cmp.Or(run.By, "sync"), Source: api.SourceUpload, Commit: run.Commit, UploadID: run.UploadID}
 	switch last := e.history.newest(); {

@@ -2,6 +2,7 @@ package projects
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -133,6 +134,33 @@ func TestNewProjectDoesNotInheritAHistory(t *testing.T) {
 		w.configure(shop, gitSettings("https://git.example.org/other.git"))
 		if h := ReadHistory(w.store.Snapshot(), shop); len(h.Revisions) > 0 {
 			t.Errorf("history = %+v", h)
+		}
+	})
+}
+
+func TestFailedFirstDeploymentIsNoRollbackTarget(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.configure(shop, gitSettings("https://git.example.org/shop.git"))
+		w.submit(shop, "web", "web:bad")
+		w.report(api.ProjectRunResult{State: api.RunFailed})
+		w.push("c2")
+		if got, h := w.running().Baseline, ReadHistory(w.store.Snapshot(), shop); len(got)+len(h.Revisions) > 0 {
+			t.Errorf("the baseline is %v and the history %+v, want both empty", got, h)
+		}
+	})
+}
+
+// Version 0.3.0 has recorded no revisions.
+func TestJobsWithoutHistoryBecomeTheFirstRevision(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.submit(shop, "web", "web:1")
+		w.configure(shop, gitSettings("https://git.example.org/shop.git"))
+		baseline := w.running().Baseline
+		w.submit(shop, "web", "web:bad")
+		w.report(api.ProjectRunResult{State: api.RunFailed})
+		target, err := RollbackTarget(w.store.Snapshot(), shop, 0)
+		if w.must(err); len(baseline) != 1 || !maps.Equal(target.Jobs, baseline) {
+			t.Errorf("a rollback restores %v, want %v from before the run", target.Jobs, baseline)
 		}
 	})
 }

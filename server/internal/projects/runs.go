@@ -191,6 +191,12 @@ func (e *Edit) start(run *Run) {
 		return
 	}
 	run.Baseline = map[string]api.ProjectJobVersion{}
+	if len(e.history.Revisions) == 0 {
+		if e.newestRun(func(r *Run) bool { return r.State == api.RunFailed }) != nil {
+			return // the jobs are those of a first deployment that has failed
+		}
+		e.recordExistingJobs()
+	}
 	for _, job := range Jobs(e.sn, e.Key) {
 		run.Baseline[job.ID] = versionOf(job)
 	}
