@@ -99,7 +99,11 @@ func (e *Engine) checkOrigin(origin project.Origin, verb string, warn func(proje
 	if origin.Location == "" || last.Location == "" || last == origin || len(e.JobIDs())+len(e.record.Volumes) == 0 {
 		return nil
 	}
-	warn(warning("project %q was deployed from another %s, %s. If this is a different project, give it another name with %s or %s",
-		e.config.Name, last.Kind, last.Location, e.config.Terms.Name, e.config.Terms.NameKey))
+	article := "another"
+	if last.Kind != origin.Kind {
+		article = "the"
+	}
+	warn(warning("project %q was deployed from %s %s, %s. If this is a different project, give it another name with %s or %s",
+		e.config.Name, article, last.Kind, last.Location, e.config.Terms.Name, e.config.Terms.NameKey))
 	return []project.Confirmation{{Kind: project.ConfirmOrigin, Question: fmt.Sprintf("%s project %q?", verb, e.config.Name)}}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/agext/levenshtein"
+
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 )
 
 // Equivalents maps commands that users know from Docker, Compose, Kubernetes or Nomad, and that do
@@ -71,12 +73,7 @@ func unknownFlagError(command string, flags []Flag, name string) error {
 }
 
 // TruncateInput shortens user input that is quoted in a message.
-func TruncateInput(text string) string {
-	if runes := []rune(text); len(runes) > 40 {
-		return string(runes[:40]) + "…"
-	}
-	return text
-}
+func TruncateInput(text string) string { return termfmt.Truncate(text, 40) }
 
 // ClosestMatch returns the candidate that word is probably a typo of, or "" if none is close. Ties
 // go to a candidate of the same length, because transpositions are more common than insertions and

@@ -140,7 +140,7 @@ func (s *session) summary(p *api.Project) (pairs []cli.Pair) {
 		add("Sync", strings.TrimSuffix(syncLabel(p.ProjectSummary)+": "+p.SyncDetail, ": "))
 	}
 	if p.Sync != "" {
-		add("Last Sync", since(s.Out, p.LastSuccess))
+		add("Last Success", since(s.Out, p.LastSuccess))
 		add("Values", "variable "+api.ProjectVariablePath(p.Name))
 		add("Prune", strconv.FormatBool(p.Settings.Prune))
 	}
@@ -209,7 +209,7 @@ func (s *session) runRows(p *api.Project) [][]string {
 	rows := [][]string{{"ID", "Started", "Kind", "Trigger", "Commit", "State", "Message"}}
 	for _, r := range p.Runs[:min(len(p.Runs), maxShown)] {
 		rows = append(rows, []string{r.ID, s.Out.Since(r.CreateTime), string(r.Kind), cmp.Or(r.By, string(r.Trigger)), shortHash(r.Commit), string(r.State),
-			orDash(termfmt.FitWidth(r.Message, messageWidth))})
+			orDash(termfmt.Truncate(r.Message, messageWidth))})
 	}
 	return rows
 }

@@ -64,10 +64,15 @@ func FitWidth(line string, width int) string {
 // FirstLine returns the first line of text, truncated to 100 characters.
 func FirstLine(text string) string {
 	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
-	if runes := []rune(line); len(runes) > 100 {
-		return string(runes[:100]) + "…"
+	return Truncate(line, 100)
+}
+
+// Truncate replaces what follows the first limit characters with an ellipsis.
+func Truncate(text string, limit int) string {
+	if runes := []rune(text); len(runes) > limit {
+		return string(runes[:limit]) + "…"
 	}
-	return line
+	return text
 }
 
 // Indent trims text and adds prefix to every non-empty line.
