@@ -24,9 +24,9 @@ type ImageUpdateRequest struct {
 type ImageUpdate struct {
 	Jobs []project.JobStep // those that change, with their Diff
 	Held []project.HeldJob // those that use an image, and stay as they are
-	// Volumes are those that Jobs write to, sorted by name.
+	// Volumes are those that Jobs can change, sorted by name. See project.Record.DataWriters.
 	Volumes []api.VolumeStub
-	// Unsaved has the IDs of those of Jobs that also write to data outside of cluster volumes.
+	// Unsaved has the IDs of the jobs through which they also change data outside of cluster volumes.
 	Unsaved  []string
 	Warnings []string
 
@@ -72,7 +72,7 @@ func (e *Engine) PlanImageUpdate(ctx context.Context, r ImageUpdateRequest) (*Im
 			return nil, err
 		}
 	}
-	return plan, e.findWrittenVolumes(ctx, plan)
+	return plan, e.findWrittenVolumes(ctx, plan, jobs)
 }
 
 // stoppedDependency returns the job itself, or one that it needs, if that is stopped. Otherwise it returns "".
@@ -96,7 +96,7 @@ func (e *Engine) reasonToKeepPin(name string, jobs map[string]*cluster.Job) stri
 	}
 	for _, id := range slices.Sorted(maps.Keys(jobs)) {
 		uses := slices.ContainsFunc(project.Tasks(jobs[id]), func(t *cluster.Task) bool { return t.Config["image"] == pinned })
-		if stopped := e.stoppedDependency(id); uses && stopped != "" && project.WritesData(jobs[id]) {
+		if stopped := e.stoppedDependency(id); uses && stopped != "" && len(e.record.DataWriters(jobs[id], jobs)) > 0 {
 			return fmt.Sprintf("job %q writes data, and cannot be updated while job %q is stopped", id, stopped)
 		}
 	}
@@ -149,14 +149,17 @@ func (e *Engine) planImageStep(ctx context.Context, plan *ImageUpdate, v *jobVer
 	return nil
 }
 
-func (e *Engine) findWrittenVolumes(ctx context.Context, plan *ImageUpdate) error {
+func (e *Engine) findWrittenVolumes(ctx context.Context, plan *ImageUpdate, jobs map[string]*cluster.Job) error {
 	volumes, err := e.listVolumes(ctx)
 	if err != nil {
 		return err
 	}
 	written := map[string]api.VolumeStub{}
+	var writers []*cluster.Job
 	for _, v := range plan.versions {
-		job := v.current
+		writers = append(writers, e.record.DataWriters(v.current, jobs)...)
+	}
+	for _, job := range writers {
 		unsaved := project.WritesHostPaths(job) ||
 			slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.HasAnonymousVolumes() })
 		for _, name := range project.WrittenVolumes(job) {
@@ -167,7 +170,7 @@ func (e *Engine) findWrittenVolumes(ctx context.Context, plan *ImageUpdate) erro
 			}
 		}
 		if unsaved {
-			plan.Unsaved = append(plan.Unsaved, job.ID)
+			plan.Unsaved = appendUnique(plan.Unsaved, job.ID)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(written)) {

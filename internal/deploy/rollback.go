@@ -21,7 +21,8 @@ import (
 type RollbackRequest struct {
 	Jobs map[string]api.ProjectJobVersion // by ID; the project's other jobs are stopped
 	Only []string                         // the IDs of the jobs that may change; nil means all
-	// KeepStateful leaves the jobs that write to a volume as they are, and the new jobs that they depend on.
+	// KeepStateful leaves the jobs that can change data as they are, and the new jobs that they depend on.
+	// See project.Record.DataWriters.
 	KeepStateful bool
 	// KeepImpossible leaves a job as it is if it cannot be rolled back, instead of refusing the rollback. It
 	// also does so if the deployment of the earlier version has failed.
@@ -33,7 +34,7 @@ type RollbackRequest struct {
 // Rollback is the plan for a rollback.
 type Rollback struct {
 	Jobs     []string // the IDs of those that it reverts or stops, sorted
-	Stateful []string // those of Jobs that write to a volume, whose data it does not restore
+	Stateful []string // those of Jobs that can change data, which it does not restore
 	Kept     []string // those that differ from the target, and that the request's options leave as they are
 	// Restored has those that have changed and equal the target again, as after their auto_revert.
 	Restored []string
@@ -180,8 +181,31 @@ func (p *rollbackPlanner) planJob(ctx context.Context, current *cluster.Job) (ob
 	return p.planVersion(ctx, target, current)
 }
 
+func (p *rollbackPlanner) changesData(job *cluster.Job) bool {
+	return len(p.record.DataWriters(job, p.current)) > 0
+}
+
+// ChangedData returns those of the jobs that may have changed data, and the sorted cluster volumes with that
+// data.
+func (e *Engine) ChangedData(ctx context.Context, ids []string) (stateful, volumes []string, _ error) {
+	if err := e.Load(ctx); err != nil {
+		return nil, nil, err
+	}
+	jobs, err := e.readJobs(ctx)
+	for _, id := range ids {
+		if jobs[id] == nil {
+			continue
+		}
+		for _, writer := range e.record.DataWriters(jobs[id], jobs) {
+			stateful, volumes = appendUnique(stateful, id), append(volumes, project.WrittenVolumes(writer)...)
+		}
+	}
+	slices.Sort(volumes)
+	return stateful, slices.Compact(volumes), err
+}
+
 func (p *rollbackPlanner) planStop(job *cluster.Job) {
-	if !job.Stop && p.admit(job, project.WritesData(job)) {
+	if !job.Stop && p.admit(job, p.changesData(job)) {
 		p.plan.stops = append(p.plan.stops, job.ID)
 		p.plan.record.NoteStop(job)
 		if !p.request.KeepImpossible {
@@ -211,7 +235,7 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 		p.warnf("%s has already run, and its earlier version does not run again", current.Meta[cluster.MetaKubeObject])
 		return "", nil
 	}
-	stateful := project.WritesData(current) || project.WritesData(target)
+	stateful := p.changesData(current) || p.changesData(target)
 	stored := new(cluster.Variable)
 	if len(project.UsedItems(target)) > 0 {
 		var err error
@@ -245,7 +269,7 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	if p.plan.record.RestoreJob(target, current, stored.Items); !differs {
 		return "", nil
 	}
-	switch stopped := p.stoppedDependency(target.ID); {
+	switch stopped := p.dependencyThatStaysStopped(target.ID); {
 	case next.Stop:
 		p.warnf("job %q gets its earlier version, and stays stopped", target.ID)
 	case !next.IsBatch() || next.IsTemplate():
@@ -260,9 +284,9 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	return "", nil
 }
 
-// stoppedDependency returns a job that the given one needs, directly or not, and that a person has
+// dependencyThatStaysStopped returns a job that the given one needs, directly or not, and that a person has
 // stopped; or "".
-func (p *rollbackPlanner) stoppedDependency(id string) string {
+func (p *rollbackPlanner) dependencyThatStaysStopped(id string) string {
 	for _, other := range project.WithDependencies([]string{id}, p.record.DependsOn)[1:] {
 		if job := p.current[other]; job != nil && job.Stop && !p.record.HasStopped(job) {
 			return other

@@ -221,3 +221,32 @@ func TestRollbackOfStoppedProjectLeavesMigrationToTheStart(t *testing.T) {
 		}
 	})
 }
+
+const migratesOverNetwork = dbOnly + "  migrate: {image: tool, hostname: old, depends_on: [db], deploy: {mode: replicated-job}}\n" +
+	"  web: {image: app, hostname: old, depends_on: [db]}\n"
+
+func TestMigrationOfAnotherServicesDataIsKept(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.registry["tool"] = f.registry["app"]
+		f.write("compose.yaml", migratesOverNetwork)
+		f.must(f.newRun().up())
+		before := f.versions()
+		f.write("compose.yaml", strings.ReplaceAll(migratesOverNetwork, "old", "new"))
+		f.must(f.newRun().up())
+
+		r, plan, err := f.planRollback(RollbackRequest{Jobs: before, KeepStateful: true})
+		f.must(err)
+		wantList(t, "Jobs", plan.Jobs, "shop-web")
+		wantList(t, "Kept", plan.Kept, "shop-migrate")
+		stateful, volumes, err := r.ChangedData(r.ctx, []string{"shop-migrate", "shop-web"})
+		f.must(err)
+		wantList(t, "stateful", stateful, "shop-migrate")
+		wantList(t, "volumes", volumes, project.WrittenVolumes(f.job("shop-db"))...)
+
+		f.registry["tool@"+newDigest] = newDigest
+		update, err := r.PlanImageUpdate(r.ctx, ImageUpdateRequest{Digests: map[string]string{"tool": newDigest}})
+		if f.must(err); len(update.Jobs) != 1 || len(update.Volumes) != 2 {
+			t.Errorf("plan = %s, want the migration, and a backup of the two volumes of db", toJSON(t, update))
+		}
+	})
+}

@@ -23,6 +23,19 @@ func WritesData(job *cluster.Job) bool {
 		slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.HasAnonymousVolumes() })
 }
 
+// DataWriters returns the jobs through which a job can change data: the job itself, and all
+// dependencies of a one-shot service, because a migration changes its database. All of them write data. jobs
+// has the project's jobs by ID.
+func (r Record) DataWriters(job *cluster.Job, jobs map[string]*cluster.Job) []*cluster.Job {
+	all := []*cluster.Job{job}
+	if job.IsBatch() && !job.IsTemplate() {
+		for _, id := range WithDependencies([]string{job.ID}, r.DependsOn)[1:] {
+			all = append(all, jobs[id])
+		}
+	}
+	return slices.DeleteFunc(all, func(j *cluster.Job) bool { return j == nil || !WritesData(j) })
+}
+
 // WrittenVolumes returns the volumes that a replica of the job may write to, sorted.
 func WrittenVolumes(job *cluster.Job) (names []string) {
 	for i := range job.TaskGroups {

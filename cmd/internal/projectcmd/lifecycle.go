@@ -100,14 +100,14 @@ func rollBack(s *session) (err error) {
 	}
 	s.Out.Line("A rollback does not restore data.")
 	if len(plan.Stateful) > 0 {
-		s.Out.Warn("%s may have migrated the data in a volume. If the older version cannot read it, restore a backup: see `cluster volume restore -h`",
+		s.Out.Warn("%s may have migrated the data in a volume. If the older version cannot read it, and you have not restored a backup yet, do so: see `cluster volume restore -h`",
 			strings.Join(plan.Stateful, ", "))
 	}
 	if s.Bool("dry-run") {
 		return nil
 	}
 	if len(plan.Stateful) > 0 {
-		if err := projectcli.Ask(s.Context, "Roll back without restoring the data?"); err != nil {
+		if err := projectcli.Ask(s.Context, "Roll back the jobs, and leave the data as it is now?"); err != nil {
 			return err
 		}
 	}

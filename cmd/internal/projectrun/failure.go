@@ -71,7 +71,7 @@ func (r *run) reject(err error) {
 type recovery struct {
 	cause             string // why the run has failed
 	reverted, kept    []string
-	stateful, volumes []string // those of kept that write to a volume, and their cluster volumes
+	stateful, volumes []string // those of kept that can change data, and its cluster volumes
 	warnings          []string
 	first             bool  // the project had no jobs before
 	err               error // of the rollback
@@ -111,7 +111,10 @@ func (r *run) handleFailure(ctx context.Context, d deployment, cause error) {
 			}
 		}
 	}
-	r.findKeptData(ctx, &result)
+	var err error
+	if result.stateful, result.volumes, err = r.engine.ChangedData(ctx, result.kept); err != nil {
+		result.warnings = append(result.warnings, fmt.Sprintf("cannot tell whether data has changed: %v", err))
+	}
 	r.reporter.update(func(report *api.ProjectRunReportRequest) { report.Reverted, report.Kept = result.reverted, result.kept })
 	state, message := result.outcome()
 	r.reporter.end(state, message, strings.Join(append([]string{result.cause + "\n" + diagnosis}, r.advice(result)...), "\n"))
@@ -131,6 +134,9 @@ func (r *run) diagnose(ctx context.Context, failed *deploy.StartError) string {
 				return strings.HasPrefix(remedy.Command, "cluster job revert") || strings.HasPrefix(remedy.Command, "cluster job eval")
 			})
 			for k, remedy := range d.Causes[i].Remedies {
+				if r.reporter.snapshot().Format == api.FormatJobs { // their jobs have the meta key of Compose projects
+					remedy.Text = strings.ReplaceAll(remedy.Text, "Compose file", "job file")
+				}
 				d.Causes[i].Remedies[k].Text = reword(remedy.Text)
 			}
 		}
@@ -167,17 +173,6 @@ func (r *run) rollBack(ctx context.Context, result *recovery) (err error) {
 		}
 	}
 	return err
-}
-
-// findKeptData finds the kept jobs that may have migrated data, and their volumes.
-func (r *run) findKeptData(ctx context.Context, result *recovery) {
-	for _, id := range result.kept {
-		if job, _, err := r.client.Job(ctx, id, r.query()); err == nil && project.WritesData(job) {
-			result.stateful, result.volumes = append(result.stateful, id), append(result.volumes, project.WrittenVolumes(job)...)
-		}
-	}
-	slices.Sort(result.volumes)
-	result.volumes = slices.Compact(result.volumes)
 }
 
 // outcome returns the run's state and message.
@@ -228,12 +223,14 @@ func (r *run) advice(result recovery) (lines []string) {
 	add("  - Return to the earlier version with %s. That does not restore data.", r.commandLine("project rollback", r.spec.Project))
 	if len(result.volumes) > 0 {
 		add("  - If the volumes have a backup, return to the earlier version and its data, which loses later writes:")
-		add("      %s", strings.Trim(r.commandLine("project stop", r.spec.Project), "`"))
+		// A start after a step has failed would run the new version on the restored data.
+		step := func(end, verb string, args ...string) { add("      %s%s", strings.Trim(r.commandLine(verb, args...), "`"), end) }
+		step(" &&", "project stop", r.spec.Project)
 		for _, name := range result.volumes {
-			add("      %s", strings.Trim(r.commandLine("volume restore", "-stored", "-replace", cluster.ShellWord(name), cmp.Or(r.backups[name], "[BACKUP]")), "`"))
+			step(" &&", "volume restore", "-stored", "-replace", cluster.ShellWord(name), cmp.Or(r.backups[name], "BACKUP"))
 		}
-		add("      %s", strings.Trim(r.commandLine("project rollback", r.spec.Project), "`"))
-		add("      %s", strings.Trim(r.commandLine("project start", r.spec.Project), "`"))
+		step(" &&", "project rollback", "-yes", r.spec.Project)
+		step("", "project start", r.spec.Project)
 		add("    First choose a backup from before this deployment: %s lists them.", r.commandLine("volume backups", "VOLUME"))
 	}
 	return lines

@@ -275,7 +275,7 @@ func TestKeptDatabaseFailsWithChoices(t *testing.T) {
 	state, _ := result.outcome()
 	advice := strings.Join(r.advice(result), "\n")
 	for _, want := range []string{"Push a fix", "`cluster project rollback -namespace prod shop`. That does not restore data",
-		"cluster volume restore -namespace prod -stored -replace shop_data b.tar.zst"} {
+		"cluster volume restore -namespace prod -stored -replace shop_data b.tar.zst &&\n      cluster project rollback -namespace prod -yes shop &&\n"} {
 		if state != api.RunFailed || !strings.Contains(advice, want) {
 			t.Errorf("the state is %s, and the advice:\n%s\nwant failed and %q", state, advice, want)
 		}
