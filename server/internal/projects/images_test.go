@@ -66,6 +66,23 @@ func TestDigestIsAppliedOnceItIsOldEnoughAndInTheWindow(t *testing.T) {
 	})
 }
 
+func TestRejectedUpdateIsRetriedAfterASync(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.setImage(api.ImageCheck{Digest: "sha256:new"})
+		w.submitPinned(shop, "postgres:16.1")
+		settings := gitSettings("https://git.example.org/shop.git")
+		settings.Images = api.ImageUpdatePolicy{Mode: api.ImagesApply}
+		w.configure(shop, settings)
+		w.report(succeeded)
+		w.pass(time.Minute)
+		w.report(api.ProjectRunResult{State: api.RunRejected, Message: "the volume has no backup destination"})
+		w.pass(time.Hour)
+		w.push("adds-a-destination")
+		w.report(succeeded)
+		w.expectRuns("c1 succeeded, images rejected, adds-a-destination succeeded, images running")
+	})
+}
+
 func TestNoDigestIsAppliedOnTopOfAFailedSync(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setImage(api.ImageCheck{Digest: "sha256:new"})

@@ -5,6 +5,7 @@ package projects
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -258,6 +259,7 @@ func (r *reconciler) updateImages() step {
 	}
 	switch last := r.LastRun(api.RunImages); {
 	case last == nil || last.Target.Version != r.Version:
+	case last.State == api.RunRejected && (r.LastSuccess.After(last.EndTime) || !maps.Equal(digests, last.Options.Images)):
 	case last.State == api.RunInterrupted && !r.reached(r.retryTime(last)),
 		last.State == api.RunRejected && !r.reached(last.EndTime.Add(cmp.Or(policy.Interval, defaultImageInterval))):
 		return step{}
