@@ -63,7 +63,7 @@ func (e *Engine) Apply(ctx context.Context, in Input, plan *project.Plan, o Appl
 }
 
 func (e *Engine) newApplier(in Input, plan *project.Plan, o ApplyOptions) *applier {
-	a := &applier{translation: &translation{Engine: e, in: in, request: plan.Request, stopped: plan.Stopped}, plan: new(*plan), options: o,
+	a := &applier{translation: &translation{Engine: e, in: in, request: plan.Request, stopped: plan.Stopped, allStopped: plan.AllStopped}, plan: new(*plan), options: o,
 		jobIndexes: maps.Clone(plan.JobIndexes), volumeIDs: maps.Clone(plan.VolumeIDs), reseeds: map[string]reseed{}}
 	a.plan.Record = plan.Record.Clone()
 	return a

@@ -22,13 +22,14 @@ var ErrNoServices = errors.New("the project has no enabled service")
 // translation is a translated project, and the jobs that a request selects from it.
 type translation struct {
 	*Engine
-	in       Input
-	request  project.Request
-	bundle   *project.Bundle
-	selected []*selectedJob // dependencies first; the last is the one-off job, if any
-	warnings []project.Problem
-	stopped  []string // see project.Plan.Stopped
-	held     []project.HeldJob
+	in         Input
+	request    project.Request
+	bundle     *project.Bundle
+	selected   []*selectedJob // dependencies first; the last is the one-off job, if any
+	warnings   []project.Problem
+	stopped    []string // see project.Plan.Stopped
+	allStopped bool     // see project.Plan.AllStopped
+	held       []project.HeldJob
 }
 
 // selectedJob is a job of a bundle, and what has been read about it.
@@ -54,7 +55,7 @@ func (e *Engine) Check(in Input, services []string) (*project.Bundle, error) {
 // translate translates the project with a record, and keeps what has been read about each job.
 func (t *translation) translate(record project.Record) error {
 	t.bundle = t.in.Source.Translate(record)
-	jobs, held := t.bundle.Hold(t.selectJobs(), t.stopped)
+	jobs, held := t.bundle.Hold(t.selectJobs(), t.stopped, t.allStopped)
 	t.held = held
 	problems := slices.DeleteFunc(slices.Clone(t.bundle.Problems), func(p project.Problem) bool {
 		return t.bundle.Job(p.Service) != nil &&

@@ -97,7 +97,7 @@ func (e *Engine) reasonToKeepPin(name string, jobs map[string]*cluster.Job) stri
 	for _, id := range slices.Sorted(maps.Keys(jobs)) {
 		uses := slices.ContainsFunc(project.Tasks(jobs[id]), func(t *cluster.Task) bool { return t.Config["image"] == pinned })
 		if stopped := e.stoppedDependency(id); uses && stopped != "" && len(e.record.DataWriters(jobs[id], jobs)) > 0 {
-			return fmt.Sprintf("job %q writes data, and cannot be updated while job %q is stopped", id, stopped)
+			return fmt.Sprintf("job %q writes data, and is not updated before you start job %q", id, stopped)
 		}
 	}
 	return ""

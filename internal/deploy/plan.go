@@ -51,7 +51,7 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 }
 
 func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {
-	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings), stopped: plan.Stopped}
+	t := &translation{Engine: e, in: in, request: plan.Request, warnings: slices.Clone(plan.Warnings), stopped: plan.Stopped, allStopped: plan.AllStopped}
 	return &planner{translation: t, plan: plan, unfinished: map[string]bool{},
 		newVolumes: map[string]cluster.ID{}, secondaries: map[string]cluster.ID{},
 		sharing: map[string]*project.SharingChange{}, staleCredentials: map[string]bool{}}

@@ -1,5 +1,5 @@
 // This file starts and restarts deployed jobs, without their source. That leaves the record as it is,
-// and takes no lock.
+// and needs no lock.
 
 package deploy
 
@@ -36,6 +36,11 @@ func (e *Engine) Start(ctx context.Context, ids []string, o StartOptions) error 
 		return err
 	}
 	return e.startInOrder(ctx, jobs, true, o.Timeout)
+}
+
+// StartLocked is Start under the project's lock, so that no deployment replaces the jobs while they start.
+func (e *Engine) StartLocked(ctx context.Context, ids []string, o StartOptions) error {
+	return e.withLock(ctx, func(ctx context.Context) error { return e.Start(ctx, ids, o) })
 }
 
 // restartableJobs returns the jobs, dependencies first.

@@ -26,7 +26,10 @@ func (p *planner) findStoppedJobs(ctx context.Context) error {
 			p.plan.Stopped = append(p.plan.Stopped, id)
 		}
 	}
-	p.stopped = p.plan.Stopped
+	p.plan.AllStopped = len(p.plan.Stopped) > 0 && !slices.ContainsFunc(p.ServiceJobIDs(), func(id string) bool {
+		return !p.jobs[id].Stop && p.jobs[id].Status != cluster.JobStatusDead
+	})
+	p.stopped, p.allStopped = p.plan.Stopped, p.plan.AllStopped
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -222,6 +223,53 @@ func TestStoppedServiceStaysStopped(t *testing.T) {
 		if plan = f.mustSync(unattended); len(plan.Held) != 3 || plan.HasChanges() {
 			t.Errorf("plan = %s, want it to hold all jobs", toJSON(t, plan))
 		}
+	})
+}
+
+func TestMigrationWaitsForItsStoppedDependents(t *testing.T) {
+	const files = `services:
+  migrate: {image: app, hostname: old}
+  db: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}
+  web: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}
+  other: {image: app}
+`
+	for name, c := range map[string]struct {
+		stopped []string
+		want    []string
+	}{
+		"one dependent":  {[]string{"shop-db"}, []string{"shop-migrate.*starts=2", "job shop-new"}},
+		"all dependents": {[]string{"shop-db", "shop-web"}, []string{"shop-migrate.*starts=1", "job shop-new"}},
+		"the project":    {[]string{"shop-db", "shop-web", "shop-other"}, []string{"shop-migrate.*starts=1", "!job shop-new"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.write("compose.yaml", files)
+				f.mustSync(unattended)
+				r := f.newRun()
+				f.must(r.Stop(r.ctx, c.stopped))
+				f.write("compose.yaml", strings.Replace(files, "old", "new", 1)+"  new: {image: app}\n")
+				f.mustSync(unattended)
+				f.expect(c.want...)
+			})
+		})
+	}
+}
+
+// The leader starts that sync as soon as the first job has started.
+func TestSyncWaitsForStartOfProject(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		f.mustSync(unattended)
+		r := f.newRun()
+		f.must(r.Load(r.ctx))
+		f.must(r.Stop(r.ctx, r.JobIDs()))
+		started := make(chan error, 1)
+		go func() { started <- r.StartLocked(r.ctx, []string{"shop-db", "shop-web"}, StartOptions{}) }()
+		synctest.Wait()
+		sync := f.newRun()
+		f.must(sync.AwaitUnlocked(sync.ctx))
+		f.expect("alloc shop-db.*running", "alloc shop-web.*running")
+		f.must(<-started)
 	})
 }
 

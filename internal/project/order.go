@@ -3,7 +3,10 @@
 
 package project
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // NodeGroup is a set of jobs that must run on one node, because of their BoundVolumes or host paths.
 type NodeGroup struct {
@@ -65,12 +68,15 @@ func (b *Bundle) Select(services []string, dependencies bool) []*Job {
 	return slices.DeleteFunc(slices.Clone(b.Jobs), func(j *Job) bool { return !selected[j] })
 }
 
-// Hold removes the stopped jobs from a selection, with those that require them and with their hooks.
-func (b *Bundle) Hold(jobs []*Job, stopped []string) (rest []*Job, held []HeldJob) {
-	causes := map[string]string{}
+// Hold removes the stopped jobs from a selection, with those that require them, and with the hooks and
+// one-shot services that only those need. With all, the project is stopped, and no job remains.
+func (b *Bundle) Hold(jobs []*Job, stopped []string, all bool) (rest []*Job, held []HeldJob) {
+	causes, fallback := map[string]string{}, ""
 	for _, j := range b.Jobs {
 		if slices.Contains(stopped, j.ID) {
-			causes[j.ID] = j.ID
+			if causes[j.ID] = j.ID; all && fallback == "" {
+				fallback = j.ID
+			}
 		}
 		for _, d := range j.DependsOn {
 			if other := b.Job(d.Service); other != nil && !d.Optional && causes[j.ID] == "" {
@@ -78,15 +84,23 @@ func (b *Bundle) Hold(jobs []*Job, stopped []string) (rest []*Job, held []HeldJo
 			}
 		}
 	}
+	needed, waiting := map[string]bool{}, map[string]string{} // of the jobs that another one runs first
 	for _, j := range slices.Backward(b.Jobs) {
+		if causes[j.ID] == "" && !needed[j.ID] {
+			causes[j.ID] = waiting[j.ID]
+		}
 		for _, d := range j.DependsOn {
-			if hook := b.Job(d.Service); hook != nil && d.Hook && causes[hook.ID] == "" {
-				causes[hook.ID] = causes[j.ID]
+			switch first := b.Job(d.Service); {
+			case first == nil:
+			case causes[j.ID] == "":
+				needed[first.ID] = true
+			case d.Hook || d.Condition == ConditionCompleted:
+				waiting[first.ID] = causes[j.ID]
 			}
 		}
 	}
 	for _, j := range jobs {
-		if cause := causes[j.ID]; cause != "" {
+		if cause := cmp.Or(causes[j.ID], fallback); cause != "" {
 			held = append(held, HeldJob{j.ID, cause})
 		} else {
 			rest = append(rest, j)

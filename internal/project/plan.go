@@ -111,11 +111,13 @@ type Plan struct {
 	// jobs that are therefore not in Jobs.
 	Stopped []string  `json:",omitempty"`
 	Held    []HeldJob `json:",omitempty"`
+	// AllStopped means that Stopped is not empty, and that no job of the project runs.
+	AllStopped bool `json:",omitempty"`
 	// ChangedPaths differ from what was copied into their volumes, and are not copied again.
 	ChangedPaths []string `json:",omitempty"`
 }
 
-// HeldJob is a job that stays as it is, because it or one of its dependencies is stopped.
+// HeldJob is a job that stays as it is, because it or another job is stopped; see Bundle.Hold.
 type HeldJob struct {
 	ID, Stopped string // job IDs
 }

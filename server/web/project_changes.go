@@ -147,7 +147,11 @@ func (h *apiHandler) startProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		ids := h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Stop && !engine.Record().HasStopped(j) })
 		c.Jobs = append(c.Jobs, ids...)
-		return engine.Start(r.Context(), ids, deploy.StartOptions{Timeout: projectChangeTimeout})
+		if len(ids) == 0 {
+			return nil
+		}
+		// The leader syncs the commits that the jobs have missed as soon as the first one starts.
+		return engine.StartLocked(r.Context(), ids, deploy.StartOptions{Timeout: projectChangeTimeout})
 	})
 	if err != nil {
 		return nil, err

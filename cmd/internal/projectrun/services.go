@@ -157,14 +157,15 @@ func jobStep(j project.JobStep) api.PlanStep {
 func (r *run) describeHeld(held project.HeldJob, name func(id string) string) (api.PlanStep, string) {
 	reason := "it is stopped"
 	if held.Stopped != held.ID {
-		reason = "it needs " + name(held.Stopped) + ", which is stopped"
+		reason = name(held.Stopped) + " is stopped"
 	}
 	then := "" // the leader syncs a repository when the job starts
 	if r.spec.Source != api.SourceGit && r.spec.Kind != api.RunImages {
 		then = ", and then " + r.commandLine("project sync", r.spec.Project)
 	}
 	return api.PlanStep{Kind: "service", Name: name(held.ID), Action: string(project.ActionNone), JobID: held.ID, Note: "not deployed, because " + reason},
-		fmt.Sprintf("Service %s is not deployed, because %s: run %s%s.", name(held.ID), reason, r.commandLine("job start", held.Stopped), then)
+		fmt.Sprintf("Service %s is not deployed, because %s: run %s or %s%s.", name(held.ID), reason,
+			r.commandLine("project start", r.spec.Project), r.commandLine("job start", held.Stopped), then)
 }
 
 // volumeSteps returns the steps for the volumes that a plan creates or changes.

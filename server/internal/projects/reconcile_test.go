@@ -202,6 +202,9 @@ func TestStartingAStoppedJobDeploysTheCommitsThatItHasMissed(t *testing.T) {
 		w.report(api.ProjectRunResult{State: api.RunSucceeded, OutOfSync: []string{"web is stopped"}})
 		w.pass(time.Hour)
 		w.expectRuns("c1 succeeded, c2 succeeded")
+		if got := w.view().Commit.Hash; got != "c1" {
+			t.Errorf("the deployed commit is %s, want c1 while the job is stopped", got)
+		}
 		w.submit(shop, "web", "web:1")
 		w.pass(time.Second)
 		w.report(succeeded)

@@ -274,7 +274,8 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 	} else if result.State != api.RunRejected {
 		e.noteTried(tried)
 	}
-	if result.State == api.RunSucceeded {
+	postponed := len(run.Stopped) > 0 && len(run.OutOfSync) > 0 && !e.differsFromBaseline(run)
+	if result.State == api.RunSucceeded && !postponed {
 		e.recordRun(run)
 	}
 	if failed || result.State == api.RunSucceeded {
@@ -285,9 +286,13 @@ func (e *Edit) finish(run *Run, result api.ProjectRunResult) {
 
 // dropUnusedBaseline forgets a baseline from which no job differs. It would go out of date.
 func (e *Edit) dropUnusedBaseline(run *Run) {
-	if !slices.ContainsFunc(Jobs(e.sn, e.Key), func(j *cluster.Job) bool { return run.Baseline[j.ID] != versionOf(j) }) {
+	if !e.differsFromBaseline(run) {
 		run.Baseline = nil
 	}
+}
+
+func (e *Edit) differsFromBaseline(run *Run) bool {
+	return slices.ContainsFunc(Jobs(e.sn, e.Key), func(j *cluster.Job) bool { return run.Baseline[j.ID] != versionOf(j) })
 }
 
 // settle keeps a sync's target from being deployed automatically again.
