@@ -34,18 +34,11 @@ func (b *bench) containers(ctx context.Context) (err error) {
 		return err
 	}
 	defer image.Close()
-	config := filepath.Join(b.dir, "containers.hcl")
-	if err := os.WriteFile(config, []byte("plugin \"docker\" {\n  config {\n    engine = \"built-in\"\n    volumes { enabled = true }\n  }\n}\n"), 0o644); err != nil {
-		return err
-	}
-	a, err := b.launch(ctx, "-config", config, "-bootstrap", "-data-dir", filepath.Join(b.dir, "containers"))
+	a, err := b.startWithRuntime(ctx, "containers")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
-	if err := a.awaitReady(ctx); err != nil {
-		return err
-	}
 	box := func(args ...string) map[string]any {
 		t := task("/bench", args...)
 		t["Driver"], t["Resources"] = "docker", map[string]any{"CPU": 15, "MemoryMB": 20}
@@ -76,6 +69,15 @@ func (b *bench) containers(ctx context.Context) (err error) {
 	}
 	fmt.Printf("containers: job submitted to container running: %s\n", summarize(all))
 	return b.measureIdleTasks(ctx, a, box("rest"))
+}
+
+// startWithRuntime is startOnDisk with the built-in container runtime, even if the host has Docker.
+func (b *bench) startWithRuntime(ctx context.Context, name string) (*agent, error) {
+	config := filepath.Join(b.dir, "containers.hcl")
+	if err := os.WriteFile(config, []byte("plugin \"docker\" {\n  config {\n    engine = \"built-in\"\n    volumes { enabled = true }\n  }\n}\n"), 0o644); err != nil {
+		return nil, err
+	}
+	return b.startOnDisk(ctx, name, "-config", config)
 }
 
 // serveImage starts a registry whose only image, bench:1, contains this program.

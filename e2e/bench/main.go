@@ -46,6 +46,7 @@ var rows = []row{
 	{"follow", (*bench).follow},
 	{"idle", (*bench).idleNode},
 	{"pages", (*bench).pages},
+	{"projects", (*bench).projects},
 	{"dns", (*bench).dns},
 	{"nomad", (*bench).compareWithNomad},
 	{"move", (*bench).move},

@@ -39,8 +39,8 @@ func (b *bench) start(ctx context.Context) error {
 }
 
 // startOnDisk starts a node with a persistent data directory, and waits until it is ready.
-func (b *bench) startOnDisk(ctx context.Context, name string) (*agent, error) {
-	a, err := b.launch(ctx, "-bootstrap", "-data-dir", filepath.Join(b.dir, name))
+func (b *bench) startOnDisk(ctx context.Context, name string, args ...string) (*agent, error) {
+	a, err := b.launch(ctx, append(args, "-bootstrap", "-data-dir", filepath.Join(b.dir, name))...)
 	if err != nil {
 		return nil, err
 	}
