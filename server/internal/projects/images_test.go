@@ -71,10 +71,10 @@ func TestRejectedUpdateIsRetriedAfterASync(t *testing.T) {
 		w.setImage(api.ImageCheck{Digest: "sha256:new"})
 		w.submitPinned(shop, "postgres:16.1")
 		settings := gitSettings("https://git.example.org/shop.git")
-		settings.Images = api.ImageUpdatePolicy{Mode: api.ImagesApply}
+		settings.Images = api.ImageUpdatePolicy{Mode: api.ImagesApply, MinAge: time.Minute} // so that the sync comes first
 		w.configure(shop, settings)
 		w.report(succeeded)
-		w.pass(time.Minute)
+		w.pass(2 * time.Minute)
 		w.report(api.ProjectRunResult{State: api.RunRejected, Message: "the volume has no backup destination"})
 		w.pass(time.Hour)
 		w.push("adds-a-destination")
