@@ -224,7 +224,9 @@ func (r *run) advice(result recovery) (lines []string) {
 	if len(result.volumes) > 0 {
 		add("  - If the volumes have a backup, return to the earlier version and its data, which loses later writes:")
 		// A start after a step has failed would run the new version on the restored data.
-		step := func(end, verb string, args ...string) { add("      %s%s", strings.Trim(r.commandLine(verb, args...), "`"), end) }
+		step := func(end, verb string, args ...string) {
+			add("      %s%s", strings.Trim(r.commandLine(verb, args...), "`"), end)
+		}
 		step(" &&", "project stop", r.spec.Project)
 		for _, name := range result.volumes {
 			step(" &&", "volume restore", "-stored", "-replace", cluster.ShellWord(name), cmp.Or(r.backups[name], "BACKUP"))
