@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -251,7 +252,7 @@ func (d *Directory) Peers() []string {
 
 // Run updates the directory from g until ctx is done.
 func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
-	version := uint64(0)
+	version, spent := uint64(0), time.Time{}
 	for {
 		view, err := g.Wait(ctx, version)
 		if err != nil {
@@ -259,6 +260,10 @@ func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 		}
 		version = view.Version
 		d.Update(view)
+		var pause time.Duration
+		if spent, pause = paceUpdates(spent, time.Now()); pause > 0 {
+			timeutil.Sleep(ctx, pause)
+		}
 	}
 }
 
@@ -284,6 +289,20 @@ func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 			return
 		}
 	}
+}
+
+// An update costs time in proportion to the cluster's size, here and in all that follow the directory. After
+// a burst, the changes of an interval are therefore merged.
+const (
+	updateBurst    = 10
+	updateInterval = 250 * time.Millisecond
+)
+
+// paceUpdates charges an update to a budget that is spent until the given time. It returns the new such
+// time, and the pause before the next update.
+func paceUpdates(spent, now time.Time) (time.Time, time.Duration) {
+	spent = now.Add(max(spent.Sub(now), 0) + updateInterval)
+	return spent, max(spent.Sub(now)-updateBurst*updateInterval, 0)
 }
 
 // Update replaces the current snapshot with view. It must not be called while Run is running.
