@@ -472,6 +472,7 @@ func libraryOf(path string) string {
 // restore on new hosts can decrypt it. That holds for every key from pki.Authority.SealSecret or
 // Derive, because a backup contains the CA key.
 var encryptingPackages = map[string]string{
+	"agent/gossip":  "it only decrypts its own packets to see their type, and stores nothing encrypted",
 	"server/pki":    "uses the CA key, which every backup contains",
 	"server/vars":   "uses data keys that are encrypted with the CA key",
 	"server/backup": "encrypts the backup itself",

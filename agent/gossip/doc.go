@@ -47,6 +47,9 @@
 // package treats both names as one member. Two addresses that stay alive under one ID are a
 // conflict, which is counted and logged.
 //
+// A node whose timers are late, or that sees many members return from the dead, waits longer for the
+// answers to its probes, and sends broadcasts more slowly; see overload.go.
+//
 // Missing nodes are retried indefinitely, a few every 10 s: dead members, the addresses in
 // Config.Peers and those saved on disk, but not members that left.
 //

@@ -277,6 +277,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group.Go(func() error { g.fetchLoop(inner); return nil })
 	group.Go(func() error { g.pollWithoutUDP(inner); return nil })
 	group.Go(func() error { g.transport.nat.run(inner); return nil })
+	group.Go(func() error { g.transport.load.run(inner); return nil })
 	group.Go(func() error { g.saveLoop(inner); return nil })
 	group.Go(func() error { g.maintain(inner); return nil })
 	group.Go(func() error {

@@ -267,6 +267,9 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 		delete(g.tombstones, id)
 		delete(g.joinErrors, at)
 	}
+	if alive && len(e.addrs) > 0 && !e.isAlive() && e.addrs[0].run == run {
+		g.transport.load.noteRevival()
+	}
 	before := e.address()
 	since := time.Now()
 	if i := slices.IndexFunc(e.addrs, func(p memberAddr) bool { return p.at == at && p.alive == alive }); i >= 0 {

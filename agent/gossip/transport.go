@@ -35,6 +35,7 @@ const (
 type transportShim struct {
 	inner   Transport
 	nat     *natRoutes
+	load    overloadMonitor
 	packets chan *Packet
 	streams chan net.Conn
 	ctx     context.Context
@@ -134,9 +135,15 @@ func (t *transportShim) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.inner.WriteTo(b, addr)
 }
 
-// WriteToAddress sends a packet to a member, through a NAT mapping or relay if necessary.
+// WriteToAddress sends a packet to a member, through a NAT mapping or relay if necessary. On an
+// overloaded node, it blocks memberlist's broadcast loop afterwards. That loses no broadcast, and packets
+// get fuller.
 func (t *transportShim) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	return t.nat.write(b, a.Name, a.Addr)
+	sent, err := t.nat.write(b, a.Name, a.Addr)
+	if extension := t.load.extension(); extension > 0 && isBroadcastPacket(b, t.nat.keyring.GetPrimaryKey()) {
+		timeutil.Sleep(t.ctx, min(extension/paceDivisor, maxPace))
+	}
+	return sent, err
 }
 
 // PacketCh returns the packets for memberlist.
@@ -144,8 +151,10 @@ func (t *transportShim) PacketCh() <-chan *Packet { return t.packets }
 
 func (t *transportShim) StreamCh() <-chan net.Conn { return t.streams }
 
+// DialTimeout waits longer on an overloaded node, and so does the connection. memberlist suspects a member
+// only once its probe over TCP has failed too, and starts no other probe meanwhile.
 func (t *transportShim) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	conn, err := t.inner.DialTimeout(addr, timeout)
+	conn, err := t.inner.DialTimeout(addr, timeout+t.load.extension())
 	if err != nil {
 		return nil, err
 	}
@@ -202,6 +211,14 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b[:min(len(b), c.readBudget)])
 	c.readBudget -= n
 	return n, err
+}
+
+// SetDeadline extends the deadline on an overloaded node.
+func (c *limitedConn) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = t.Add(c.shim.load.extension())
+	}
+	return c.Conn.SetDeadline(t)
 }
 
 func (c *limitedConn) Close() error {
