@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -46,10 +47,29 @@ var rows = []row{
 	{"follow", (*bench).follow},
 	{"idle", (*bench).idleNode},
 	{"pages", (*bench).pages},
-	{"projects", (*bench).projects},
+	isolatedRow("projects", (*bench).projects),
+	isolatedRow("agents", (*bench).agents),
 	{"dns", (*bench).dns},
 	{"nomad", (*bench).compareWithNomad},
 	{"move", (*bench).move},
+}
+
+// isolatedRow returns a row that runs in new network and PID namespaces, where it can use any port and leaves
+// no process behind. It needs root, ip and unshare.
+func isolatedRow(name string, run func(*bench, context.Context) error) row {
+	return row{name, func(b *bench, ctx context.Context) error {
+		if os.Getenv("BENCH_ISOLATED") != "" {
+			return run(b, ctx)
+		}
+		self, err := os.Executable()
+		if err != nil {
+			return err
+		}
+		inner := exec.CommandContext(ctx, "unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child",
+			"sh", "-ec", `ip link set lo up; "$0" "$1"; exit`, self, name)
+		inner.Env, inner.Stdout, inner.Stderr = append(os.Environ(), "BENCH_ISOLATED=1"), os.Stdout, os.Stderr
+		return inner.Run()
+	}}
 }
 
 func main() {
@@ -59,6 +79,10 @@ func main() {
 	}
 	if len(os.Args) == 2 && os.Args[1] == "rest" { // an idle task
 		wait(1000 * time.Hour)
+		return
+	}
+	if len(os.Args) == 2 && os.Args[1] == "spin" {
+		spin()
 		return
 	}
 	if err := perform(os.Args[1:]); err != nil {
@@ -115,7 +139,9 @@ func run(names []string) error {
 		if err := row.run(b, context.Background()); err != nil {
 			return fmt.Errorf("measure %s: %w", row.name, err)
 		}
-		fmt.Printf("  (load average %s before, %s after)\n", before, loadAverage())
+		if os.Getenv("BENCH_ISOLATED") == "" { // otherwise the parent process prints it
+			fmt.Printf("  (load average %s before, %s after)\n", before, loadAverage())
+		}
 	}
 	return nil
 }

@@ -32,28 +32,15 @@ import (
 const (
 	// idleProjects is the number of projects that poll.
 	idleProjects = 50
-	// gitAddress is that of the Git server, in a network namespace. Nodes refuse loopback addresses.
+	// gitAddress is that of the Git server. Nodes refuse loopback addresses.
 	gitAddress = "10.200.0.1"
 )
 
-// projects runs measureProjects in a network namespace. It needs root, git, ip and unshare.
+// projects needs root and git.
 func (b *bench) projects(ctx context.Context) error {
-	if os.Getenv("BENCH_GIT_NAMESPACE") != "" {
-		return b.measureProjects(ctx)
+	if output, err := exec.CommandContext(ctx, "ip", "address", "add", gitAddress+"/32", "dev", "lo").CombinedOutput(); err != nil {
+		return fmt.Errorf("add the Git server's address: %w: %s", err, output)
 	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	inner := exec.CommandContext(ctx, "unshare", "--net", "sh", "-ec", `ip link set lo up; ip address add $1/32 dev lo; exec "$0" projects`, self, gitAddress)
-	inner.Env, inner.Stdout, inner.Stderr = append(os.Environ(), "BENCH_GIT_NAMESPACE=1"), os.Stdout, os.Stderr
-	if err := inner.Run(); err != nil {
-		return fmt.Errorf("%w: this row needs root, git, ip and unshare", err)
-	}
-	return nil
-}
-
-func (b *bench) measureProjects(ctx context.Context) error {
 	repository, err := serveRepository(filepath.Join(b.dir, "repository"))
 	if err != nil {
 		return err
