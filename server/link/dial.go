@@ -41,6 +41,7 @@ type Dialer struct {
 	relayServers func(cluster.ID) []cluster.ID
 	clusterSize  func() int // may be nil
 	reverse      reverseConns
+	backoff      handshakeBackoff
 	http         *http.Transport
 }
 
@@ -164,7 +165,10 @@ func (d *Dialer) dialDirect(ctx context.Context, id cluster.ID, protocol string)
 	if !known {
 		return Conn{}, errors.New("its address is unknown")
 	}
-	return d.DialAddress(ctx, address, protocol)
+	if protocol != ProtocolRaft && d.backoff.holds(id, time.Now()) {
+		return Conn{}, errOverloaded
+	}
+	return d.connect(ctx, address, protocol, func(err error) { d.backoff.record(id, err, d.size(), time.Now()) })
 }
 
 // Conn is a connection to a node of this cluster.
@@ -178,13 +182,20 @@ func (c Conn) Peer() (cluster.ID, pki.Role) {
 
 // DialAddress connects to whichever node of this cluster listens at the address.
 func (d *Dialer) DialAddress(ctx context.Context, address, protocol string) (Conn, error) {
+	return d.connect(ctx, address, protocol, func(error) {})
+}
+
+// connect dials the address, and passes the result of the handshake to report if it gets that far.
+func (d *Dialer) connect(ctx context.Context, address, protocol string, report func(error)) (Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.scaled(dialTimeout))
 	defer cancel()
 	raw, err := d.dial(ctx, "tcp", address)
 	if err != nil {
 		return Conn{}, err
 	}
-	return d.handshake(ctx, raw, protocol)
+	conn, err := d.handshake(ctx, raw, protocol)
+	report(err)
+	return conn, err
 }
 
 // handshake performs the TLS handshake, which verifies that the peer belongs to this cluster. It

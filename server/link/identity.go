@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -49,6 +50,7 @@ type Identity struct {
 	authority   *x509.Certificate
 	key         *ecdsa.PrivateKey
 	certificate atomic.Pointer[tls.Certificate]
+	issued      sync.Map // node ID to the hash of its last certificate that Verify accepted
 }
 
 // WriteIdentity stores an identity, given in PEM, in the directory, which it creates with mode
@@ -194,14 +196,18 @@ func (i *Identity) Verify(node cluster.ID, certificate, digest, signature []byte
 	if err != nil {
 		return fmt.Errorf("verify node %s: %w", node, err)
 	}
-	if err := leaf.CheckSignatureFrom(i.authority); err != nil {
-		return fmt.Errorf("verify node %s: its certificate was not issued by this cluster: %w", node, err)
+	sum := sha256.Sum256(certificate)
+	if known, _ := i.issued.Load(node); known != sum {
+		if err := leaf.CheckSignatureFrom(i.authority); err != nil {
+			return fmt.Errorf("verify node %s: its certificate was not issued by this cluster: %w", node, err)
+		}
 	}
 	id, _, ok := pki.Identity(leaf)
 	public, isEC := leaf.PublicKey.(*ecdsa.PublicKey)
 	if !ok || id != node || !isEC || len(digest) != sha256.Size || !ecdsa.VerifyASN1(public, digest, signature) {
 		return fmt.Errorf("verify node %s: invalid signature", node)
 	}
+	i.issued.Store(node, sum)
 	return nil
 }
 
