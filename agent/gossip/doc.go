@@ -24,14 +24,17 @@
 // # Dissemination
 //
 //   - A changed part that fits into one packet is broadcast, and each node that did not know it
-//     rebroadcasts it. Larger parts and large batches of changes are announced by a header and the
+//     rebroadcasts it eight times. Larger parts and large batches of changes are announced by a header and the
 //     ID of a node that has the data.
+//   - Each ack carries the sum of its sender's versions. A node that stays behind fetches what it
+//     missed, within about two seconds; see repair.go.
 //   - Push/pull runs over TCP between two nodes every 30 s and on each join. It carries only the
 //     version of each complete record (40 bytes per node), so its size does not depend on the
 //     records.
 //   - Missing parts are fetched by RPC (Config.Fetch) from the announcer, then the owner, then any
 //     other node, a few at a time, until they arrive. A response contains only parts newer than the
-//     requester's. Versions in push/pull are unsigned, so they only trigger fetches.
+//     requester's. Versions in push/pull are unsigned, so they only trigger fetches. A node that
+//     would have to connect to many others fetches in batches from one.
 //   - If a firewall blocks UDP but not TCP, the node polls one other node per second for updates,
 //     and the others poll it.
 //   - A node behind NAT sends keepalives so that the NAT admits other nodes' packets. Two such
@@ -47,8 +50,9 @@
 // package treats both names as one member. Two addresses that stay alive under one ID are a
 // conflict, which is counted and logged.
 //
-// A node whose timers are late, or that sees many members return from the dead, waits longer for the
-// answers to its probes, and sends broadcasts more slowly; see overload.go.
+// A node is overloaded if its timers are late, if it sees many members return from the dead, or if its
+// threads wait for a CPU during a burst of broadcasts. It then waits longer for the answers to its
+// probes, sends broadcasts more slowly, and leaves the spreading of records to repairs; see overload.go.
 //
 // Missing nodes are retried indefinitely, a few every 10 s: dead members, the addresses in
 // Config.Peers and those saved on disk, but not members that left.

@@ -5,6 +5,7 @@ package gossip
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -23,6 +25,11 @@ const (
 	maxUnsignedTries     = 8 // for a version that is not backed by a verified signature
 	maxFetchBackoff      = 10 * time.Second
 	settleDelay          = 300 * time.Millisecond // lets the other parts of a publication arrive by broadcast
+	// A node that has fetched from more than maxRecentContacts others within recentContact fetches in
+	// batches, batchPause apart.
+	maxRecentContacts = 6
+	recentContact     = 10 * time.Second
+	batchPause        = time.Second
 )
 
 // pendingFetch is a record version that another node has and this node lacks.
@@ -43,7 +50,7 @@ func (g *Gossip) scheduleFetchLocked(id cluster.ID, want pendingFetch, after tim
 	if g.config.Fetch == nil || g.closed {
 		return
 	}
-	due := time.Now().Add(after)
+	due := time.Now().Add(after + g.transport.load.fetchPause()) // broadcasts are slower too
 	n, ok := g.pending[id]
 	if !ok {
 		want.due = due
@@ -75,7 +82,7 @@ func (g *Gossip) handleMessage(b []byte) {
 		return
 	}
 	fresh := g.receiveParts([]recordPart{m.part}, m.announcer)
-	if m.announcer.IsZero() {
+	if m.announcer.IsZero() && !g.Overloaded() { // otherwise a repair gets many parts for the cost of a few
 		for _, p := range fresh {
 			g.queuePart(p, false)
 		}
@@ -338,8 +345,21 @@ func (g *Gossip) updatePendingLocked(id cluster.ID, rec nodeRecord, announcer cl
 func (g *Gossip) fetchLoop(ctx context.Context) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentFetches)
+	contacted := map[cluster.ID]time.Time{}
 	for ctx.Err() == nil {
-		next := g.dispatchFetches(ctx, &group)
+		maps.DeleteFunc(contacted, func(_ cluster.ID, at time.Time) bool { return time.Since(at) > recentContact })
+		pause, batch := g.transport.load.fetchPause(), g.Overloaded()
+		if len(contacted) > maxRecentContacts {
+			pause, batch = max(pause, batchPause), true
+		}
+		next, sources := g.dispatchFetches(ctx, &group, batch)
+		for _, source := range sources {
+			contacted[source] = time.Now()
+		}
+		if len(sources) > 0 && pause > 0 {
+			timeutil.Sleep(ctx, pause)
+			continue
+		}
 		timer := time.NewTimer(next)
 		select {
 		case <-ctx.Done():
@@ -351,10 +371,10 @@ func (g *Gossip) fetchLoop(ctx context.Context) {
 	group.Wait()
 }
 
-// dispatchFetches starts the fetches that are due and returns the delay until the next one.
-func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) time.Duration {
-	now := time.Now()
-	next := time.Hour
+// dispatchFetches starts the fetches that are due and returns the delay until the next one, and their
+// sources. A batch has one source and is not announced, because announcements cause further fetches.
+func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group, batch bool) (next time.Duration, sources []cluster.ID) {
+	now, next := time.Now(), time.Hour
 	requests := map[cluster.ID][]fetchItem{}
 	g.mu.Lock()
 	for id, n := range g.pending {
@@ -371,9 +391,6 @@ func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) tim
 			next = min(next, time.Second)
 			continue
 		}
-		if len(requests[source]) >= maxItems {
-			continue // retried after this request completes
-		}
 		n.inFlight = true
 		it := fetchItem{node: id}
 		if e := g.members[id]; e != nil && !n.full && id != g.config.ID {
@@ -383,9 +400,13 @@ func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) tim
 		requests[source] = append(requests[source], it)
 	}
 	g.mu.Unlock()
+	if batch = batch || len(requests) > maxConcurrentFetches; batch {
+		requests = mergeRequests(requests)
+	}
 	for source, items := range requests {
-		g.markForAnnounce(items)
+		g.markForAnnounce(items, batch)
 		if group.TryGo(func() error { g.runFetch(ctx, source, items); return nil }) {
+			sources = append(sources, source)
 			continue
 		}
 		g.mu.Lock()
@@ -396,18 +417,34 @@ func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) tim
 		}
 		g.mu.Unlock()
 	}
-	return next
+	return next, sources
+}
+
+// mergeRequests sends all items to the source of the largest request, which probably has the others too. Each
+// further source would cost a TLS handshake, and when all nodes change, they would all connect to each other.
+func mergeRequests(requests map[cluster.ID][]fetchItem) map[cluster.ID][]fetchItem {
+	var source cluster.ID
+	var all []fetchItem
+	for id, items := range requests {
+		if all = append(all, items...); len(items) > len(requests[source]) {
+			source = id
+		}
+	}
+	if all == nil {
+		return nil
+	}
+	return map[cluster.ID][]fetchItem{source: all}
 }
 
 // markForAnnounce marks fetched records to be announced on arrival, so that updates spread within
 // seconds where a broadcast was missed, such as after a partition. The initial bulk fetch of a new
-// node is not announced.
-func (g *Gossip) markForAnnounce(items []fetchItem) {
+// node is not announced, nor is a batch.
+func (g *Gossip) markForAnnounce(items []fetchItem, batch bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, it := range items {
-		if n := g.pending[it.node]; n != nil && (len(items) <= maxAnnouncedItems || it.have != (version{})) {
-			n.announce = true
+		if n := g.pending[it.node]; n != nil {
+			n.announce = !batch && (n.announce || len(items) <= maxAnnouncedItems || it.have != (version{}))
 		}
 	}
 }
@@ -439,7 +476,12 @@ func (g *Gossip) pickSourceLocked(id cluster.ID, n *pendingFetch) cluster.ID {
 
 // runFetch fetches records from one node and schedules retries with backoff.
 func (g *Gossip) runFetch(ctx context.Context, source cluster.ID, items []fetchItem) {
-	err := g.fetchAll(ctx, source, items)
+	var err error
+	for request := range slices.Chunk(items, maxItems) {
+		if err = g.fetchAll(ctx, source, request); err != nil {
+			break
+		}
+	}
 	now := time.Now()
 	g.mu.Lock()
 	g.stats.Fetches++
@@ -473,7 +515,7 @@ func (g *Gossip) runFetch(ctx context.Context, source cluster.ID, items []fetchI
 
 func (g *Gossip) fetchAll(ctx context.Context, source cluster.ID, items []fetchItem) error {
 	for range maxFetchRounds {
-		inner, cancel := context.WithTimeout(ctx, fetchTimeout)
+		inner, cancel := context.WithTimeout(ctx, fetchTimeout+g.transport.load.extension())
 		b, err := g.config.Fetch(inner, source, encodeRequest(items))
 		cancel()
 		if err != nil {

@@ -75,6 +75,9 @@ const (
 	streamTimeout    = 2 * time.Second
 	retransmitMult   = 8 // together with gossipNodes, gets refutations through packet loss
 	gossipNodes      = 4
+	// recordRetransmits is how often each node sends a new part, in a cluster of any size. About one node in
+	// 3,000 misses it, or one in 270 at 30 % packet loss; see repair.go.
+	recordRetransmits = 8
 	// A failed probe lowers a node's health score and slows its probes by up to this factor. With
 	// two or three nodes, no other node can confirm that the peer is at fault, so each crash delays
 	// detection of the next: 8 allows 3.5 s and more, while 2 limits it to a second per probe. The
@@ -102,15 +105,17 @@ type Gossip struct {
 	keyring    *memberlist.Keyring
 	rekeyMu    sync.Mutex // serializes Rekey
 	queue      *memberlist.TransmitLimitedQueue
-	startCount uint64        // number of previous starts
-	alive      atomic.Int64  // number of live members, for the queue
-	fetchCh    chan struct{} // wakes fetchLoop
-	saveCh     chan struct{} // wakes saveLoop when addresses change
+	startCount uint64          // number of previous starts
+	alive      atomic.Int64    // number of live members
+	repairCh   chan cluster.ID // tells repairLoop of a peer that is ahead
+	fetchCh    chan struct{}   // wakes fetchLoop
+	saveCh     chan struct{}   // wakes saveLoop when addresses change
 	stateFile  stateFile
 	shutdownMu sync.RWMutex // read-locked to keep memberlist from being shut down
 	stopped    bool         // guarded by shutdownMu; memberlist is shutting down or has shut down
 
 	republishCh chan struct{} // requests a full republish
+	duplicateCh chan struct{} // see DuplicatesChanged
 
 	publishMu sync.Mutex // serializes publications; acquired before mu
 	left      bool       // guarded by publishMu; the leave record was published
@@ -132,6 +137,8 @@ type Gossip struct {
 	viewVersion       uint64
 	view              *View // cached; nil if stale
 	changed           chan struct{}
+	versionSum        *version // cached; nil if stale
+	acksAhead         int      // consecutive acks with a greater sum
 }
 
 // Stats holds gossip counters, mostly of errors.
@@ -159,6 +166,7 @@ func Open(config Config) (*Gossip, error) {
 	g := &Gossip{
 		config: config, log: cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
 		fetchCh: make(chan struct{}, 1), saveCh: make(chan struct{}, 1), republishCh: make(chan struct{}, 1), changed: make(chan struct{}),
+		repairCh: make(chan cluster.ID), duplicateCh: make(chan struct{}, 1),
 		members: map[cluster.ID]*memberState{}, tombstones: map[cluster.ID]tombstone{}, pending: map[cluster.ID]*pendingFetch{},
 		lastJoinAttempt: map[netip.AddrPort]time.Time{}, joinErrors: map[netip.AddrPort]string{},
 		conflicts: map[string]bool{}, rejectWarned: map[cluster.ID]bool{},
@@ -178,7 +186,7 @@ func Open(config Config) (*Gossip, error) {
 			return nil, err
 		}
 	}
-	g.queue = &memberlist.TransmitLimitedQueue{NumNodes: func() int { return int(g.alive.Load()) }, RetransmitMult: retransmitMult}
+	g.queue = &memberlist.TransmitLimitedQueue{NumNodes: func() int { return 1 }, RetransmitMult: recordRetransmits}
 	nat := newNATRoutes(ring, config.Near, inner.WriteTo, g.natChanged)
 	if err := g.resolveAdvertiseAddr(inner); err != nil {
 		return nil, errors.Join(err, inner.Shutdown())
@@ -275,9 +283,10 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group, inner := errgroup.WithContext(ctx)
 	group.Go(func() error { g.rejoinLoop(inner); return nil })
 	group.Go(func() error { g.fetchLoop(inner); return nil })
+	group.Go(func() error { g.repairLoop(inner); return nil })
 	group.Go(func() error { g.pollWithoutUDP(inner); return nil })
 	group.Go(func() error { g.transport.nat.run(inner); return nil })
-	group.Go(func() error { g.transport.load.run(inner); return nil })
+	group.Go(func() error { g.transport.load.run(inner, g.cpuTimes); return nil })
 	group.Go(func() error { g.saveLoop(inner); return nil })
 	group.Go(func() error { g.maintain(inner); return nil })
 	group.Go(func() error {
@@ -311,7 +320,7 @@ func (g *Gossip) saveLoop(ctx context.Context) {
 		case <-g.saveCh:
 			select {
 			case <-ctx.Done(): // still save the last change
-			case <-time.After(2 * time.Second):
+			case <-time.After(2*time.Second + g.transport.load.fetchPause()):
 			}
 			if err := g.stateFile.save(g.stateToSave()); err != nil {
 				g.count(func(s *Stats) { s.Unsaved++ })

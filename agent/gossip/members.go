@@ -180,7 +180,7 @@ func (g *Gossip) viewLocked() *View {
 // notifyViewLocked invalidates the view and wakes the callers of Wait.
 func (g *Gossip) notifyViewLocked() {
 	g.viewVersion++
-	g.view = nil
+	g.view, g.versionSum = nil, nil
 	close(g.changed)
 	g.changed = make(chan struct{})
 }
@@ -278,6 +278,9 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	e.updateAddr(memberAddr{at, run, hint, alive, since})
 	stateChanged := g.updateStateLocked(e)
 	duplicate := id == g.config.ID && at != g.addr // the result of DuplicateHints may have changed
+	if duplicate {
+		notify(g.duplicateCh)
+	}
 	if stateChanged || duplicate || e.address() != before {
 		g.notifyViewLocked()
 		notify(g.saveCh)
@@ -305,6 +308,10 @@ func (g *Gossip) DuplicateHints() []string {
 	}
 	return hints
 }
+
+// DuplicatesChanged returns a channel, for one receiver, that has a value after the result of DuplicateHints
+// may have changed.
+func (g *Gossip) DuplicatesChanged() <-chan struct{} { return g.duplicateCh }
 
 // tombstone marks a forgotten member. Versions up to its own are not relearned.
 type tombstone struct {

@@ -128,6 +128,8 @@ type natRoutes struct {
 	mu       sync.Mutex                 // guards the fields below
 	mappings map[string]natMapping      // members behind NAT, by name
 	peers    map[string]*keepaliveState // all other live members, by name
+	// translated is set once a member has observed another address. Until then, no packet searches the peers.
+	translated bool
 }
 
 // natMapping is the public address at which this node reaches a member behind NAT.
@@ -178,6 +180,9 @@ func (r *natRoutes) updatePeer(name string, at netip.AddrPort, run version, aliv
 // observedAddrLocked returns this node's address as other nodes see it, if that differs from the
 // advertised one.
 func (r *natRoutes) observedAddrLocked() (at netip.AddrPort, behindNAT bool) {
+	if !r.translated {
+		return at, false
+	}
 	var newest time.Time
 	for _, a := range r.peers {
 		if a.observed.IsValid() && a.observed != r.addr && a.lastReply.After(newest) {
@@ -314,6 +319,7 @@ func (r *natRoutes) handleObserved(n natPacket) {
 	}
 	before, was := r.observedAddrLocked()
 	a.lastReply, a.observed, a.tries = time.Now(), n.observed, 0
+	r.translated = r.translated || n.observed != r.addr
 	if a.cookie != n.cookie {
 		a.cookie, a.next = n.cookie, time.Time{} // echo the new cookie immediately
 	} else {

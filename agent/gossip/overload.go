@@ -30,24 +30,70 @@ const (
 	// sends one every 25 ms.
 	paceDivisor = 8
 	maxPace     = 250 * time.Millisecond
+	// A node that mostly sleeps is woken in time even if its host has no CPU to spare, and its packets then
+	// starve other work. So a node that has sent more than burstPackets recent packets checks whether its
+	// threads wait for a CPU contendedRatio times as long as they run. If so, its extension is at least
+	// contendedExtension for the rest of the burst, or until contendedFor has passed without that evidence.
+	// Probes and acks make up 29 of the packets.
+	burstPackets       = 50
+	contendedRatio     = 5
+	contendedFor       = 10 * time.Second
+	contendedExtension = maxExtension / 2
+	// In a cluster of up to smallCluster members, even a burst is cheap.
+	smallCluster = 16
+	// overloadedPace is the pace from which a node counts as overloaded.
+	overloadedPace = 100 * time.Millisecond
 )
+
+// Overloaded reports whether this node or its cluster is short of CPU. Checks of other nodes would then add
+// load and give wrong results.
+func (g *Gossip) Overloaded() bool { return g.transport.load.pace() >= overloadedPace }
+
+// cpuTimes returns the process's CPU times where they matter. On a simulated network, they do not.
+func (g *Gossip) cpuTimes() cpuTimes {
+	if g.config.Transport != nil || g.alive.Load() <= smallCluster {
+		return cpuTimes{}
+	}
+	return readCPUTimes()
+}
 
 // overload is the recent evidence that this node or its cluster is overloaded. The zero value has none.
 type overload struct {
-	lag      float64 // the greatest lateness beyond toleratedLag, in nanoseconds
-	revivals float64
-	at       time.Time // to which both have decayed
+	lag       float64 // the greatest lateness beyond toleratedLag, in nanoseconds
+	revivals  float64
+	packets   float64   // that were sent
+	at        time.Time // to which the fields above have decayed
+	contended time.Time // when the host was last short of CPU
 }
 
 func (o overload) decayed(now time.Time) overload {
 	factor := math.Exp2(-float64(max(now.Sub(o.at), 0)) / float64(overloadHalfLife))
-	return overload{o.lag * factor, o.revivals * factor, now}
+	return overload{o.lag * factor, o.revivals * factor, o.packets * factor, now, o.contended}
 }
 
 // withLag adds a timer's lateness. Both kinds of evidence are capped, so that they expire in bounded time.
 func (o overload) withLag(lag time.Duration, now time.Time) overload {
 	o = o.decayed(now)
 	o.lag = max(o.lag, float64(min(lag-toleratedLag, maxExtension/lagFactor)))
+	return o
+}
+
+func (o overload) withPacket(now time.Time) overload {
+	o = o.decayed(now)
+	o.packets++
+	return o
+}
+
+// needsCPUTimes reports whether a reading could change the extension soon. Each costs a file per thread.
+func (o overload) needsCPUTimes(now time.Time) bool {
+	return o.decayed(now).packets > burstPackets && now.Sub(o.contended) > contendedFor-4*lagInterval
+}
+
+// withCPUTimes adds two consecutive readings, of which the first may be zero.
+func (o overload) withCPUTimes(from, to cpuTimes, now time.Time) overload {
+	if ran := to.ran - from.ran; from.ran > 0 && ran > 0 && to.waited-from.waited >= contendedRatio*ran {
+		o.contended = now
+	}
 	return o
 }
 
@@ -61,7 +107,15 @@ func (o overload) withRevival(now time.Time) overload {
 func (o overload) extension(now time.Time) time.Duration {
 	o = o.decayed(now)
 	extension := time.Duration(max(o.lag*lagFactor, (o.revivals-toleratedRevivals)*float64(revivalCost)))
+	if o.packets > burstPackets && now.Sub(o.contended) < contendedFor {
+		extension = max(extension, contendedExtension)
+	}
 	return min(extension, maxExtension).Truncate(100 * time.Millisecond)
+}
+
+// pace returns the pause after a broadcast packet. It is 0 on a healthy node.
+func (o overload) pace(now time.Time) time.Duration {
+	return min(o.extension(now)/paceDivisor, maxPace)
 }
 
 // overloadMonitor is an overload that is safe for concurrent use.
@@ -71,13 +125,23 @@ type overloadMonitor struct {
 	due   time.Time // of the next sample; zero before run
 }
 
-// run samples the lateness of timers until ctx is done.
-func (m *overloadMonitor) run(ctx context.Context) {
+// run samples the lateness of timers until ctx is done, and the CPU times during a burst.
+func (m *overloadMonitor) run(ctx context.Context, readCPUTimes func() cpuTimes) {
+	var previous cpuTimes
 	for {
 		now := time.Now()
 		m.mu.Lock()
 		m.state, m.due = m.currentLocked(now), now.Add(lagInterval)
+		needed := m.state.needsCPUTimes(now)
 		m.mu.Unlock()
+		var times cpuTimes
+		if needed {
+			times = readCPUTimes()
+			m.mu.Lock()
+			m.state = m.state.withCPUTimes(previous, times, now)
+			m.mu.Unlock()
+		}
+		previous = times
 		select {
 		case <-time.After(lagInterval):
 		case <-ctx.Done():
@@ -106,6 +170,22 @@ func (m *overloadMonitor) extension() time.Duration {
 	now := time.Now()
 	return m.currentLocked(now).extension(now)
 }
+
+func (m *overloadMonitor) pace() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	return m.currentLocked(now).pace(now)
+}
+
+func (m *overloadMonitor) notePacket() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.state = m.state.withPacket(time.Now())
+}
+
+// fetchPause returns how long fetches wait, so that each gets more records. It is 0 on a healthy node.
+func (m *overloadMonitor) fetchPause() time.Duration { return 12 * m.pace() }
 
 // The message types of memberlist's protocol.
 const (

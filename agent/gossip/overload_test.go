@@ -149,3 +149,65 @@ func TestOverloadPacesOnlyBroadcasts(t *testing.T) {
 		})
 	}
 }
+
+func TestBurstOnAContendedHostIsPaced(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	first := cpuTimes{ran: time.Second, waited: time.Minute}
+	waited := func(ratio time.Duration) cpuTimes {
+		return cpuTimes{first.ran + time.Millisecond, first.waited + ratio*time.Millisecond}
+	}
+	for name, c := range map[string]struct {
+		packets  int
+		from, to cpuTimes
+		after    time.Duration
+		want     time.Duration
+	}{
+		"burst on a contended host":     {200, first, waited(contendedRatio), 0, maxPace},
+		"burst on a host with free CPU": {200, first, waited(1), 0, 0},
+		"only probes":                   {29, first, waited(100), 0, 0},
+		"after the burst":               {60, first, waited(100), overloadHalfLife, 0},
+		"after the contention":          {10_000, first, waited(100), contendedFor, 0},
+		"first reading":                 {200, cpuTimes{}, waited(100), 0, 0},
+		"a thread has exited":           {200, waited(100), first, 0, 0},
+		"system without CPU times":      {200, cpuTimes{}, cpuTimes{}, 0, 0},
+	} {
+		var o overload
+		for range c.packets {
+			o = o.withPacket(now)
+		}
+		if got := o.withCPUTimes(c.from, c.to, now).pace(now.Add(c.after)); got != c.want {
+			t.Errorf("%s: the pace is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestMonitorReadsCPUTimesOnlyInABurst(t *testing.T) {
+	gossiptest.Bubble(t, func(t *testing.T) {
+		var m overloadMonitor
+		var readings atomic.Int64
+		go m.run(t.Context(), func() cpuTimes {
+			n := time.Duration(readings.Add(1))
+			return cpuTimes{n * time.Millisecond, n * time.Second}
+		})
+		if <-time.After(time.Minute); readings.Load() > 0 || m.pace() > 0 {
+			t.Errorf("an idle node has read the times %d times, and has a pace of %v", readings.Load(), m.pace())
+		}
+		for range 10 * burstPackets {
+			m.notePacket()
+		}
+		if <-time.After(5 * time.Second); readings.Load() != 2 || m.pace() != maxPace {
+			t.Errorf("after %d readings the pace is %v, want 2 and %v", readings.Load(), m.pace(), maxPace)
+		}
+	})
+}
+
+func TestMergedRequestGoesToTheLargestSource(t *testing.T) {
+	a, b, c := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
+	got := mergeRequests(map[cluster.ID][]fetchItem{a: {{node: a}}, b: {{node: b}, {node: cluster.ID{4}}}, c: {{node: c}}})
+	if len(got) != 1 || len(got[b]) != 4 {
+		t.Errorf("requests = %v, want one of four items to %s", got, b)
+	}
+	if got := mergeRequests(nil); len(got) != 0 {
+		t.Errorf("requests = %v, want none", got)
+	}
+}

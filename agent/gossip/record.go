@@ -43,7 +43,19 @@ func newestPart(parts func(yield func(recordPart) bool)) (recordPart, bool) {
 }
 
 // head returns the header of the complete publication.
-func (r nodeRecord) head() (recordPart, bool) { return newestPart(slices.Values(r.base)) }
+func (r nodeRecord) head() (recordPart, bool) {
+	if len(r.base) == 0 {
+		return recordPart{}, false
+	}
+	best := &r.base[0]
+	for i := range r.base[1:] {
+		p := &r.base[i+1]
+		if order := p.version.compare(best.version); order > 0 || order == 0 && p.compare(*best) > 0 {
+			best = p
+		}
+	}
+	return *best, true
+}
 
 // newestKnown returns the header of the newest known publication, complete or not.
 func (r nodeRecord) newestKnown() (recordPart, bool) {

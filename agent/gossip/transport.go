@@ -140,8 +140,9 @@ func (t *transportShim) WriteTo(b []byte, addr string) (time.Time, error) {
 // get fuller.
 func (t *transportShim) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	sent, err := t.nat.write(b, a.Name, a.Addr)
-	if extension := t.load.extension(); extension > 0 && isBroadcastPacket(b, t.nat.keyring.GetPrimaryKey()) {
-		timeutil.Sleep(t.ctx, min(extension/paceDivisor, maxPace))
+	t.load.notePacket()
+	if pace := t.load.pace(); pace > 0 && isBroadcastPacket(b, t.nat.keyring.GetPrimaryKey()) {
+		timeutil.Sleep(t.ctx, pace)
 	}
 	return sent, err
 }

@@ -76,11 +76,8 @@ func (g *Gossip) UDPBlocked() bool {
 	return len(peers) > 0
 }
 
-// AckPayload returns nil, because acks carry no payload.
-func (d delegate) AckPayload() []byte { return nil }
-
 // NotifyPingComplete records a UDP ack from the member.
-func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
+func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, payload []byte) {
 	id, _, err := parseName(n.Name)
 	if err != nil {
 		return
@@ -89,6 +86,7 @@ func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []by
 	defer d.g.mu.Unlock()
 	if e := d.g.members[id]; e != nil {
 		e.lastAck = time.Now()
+		d.g.compareAckLocked(id, payload)
 	}
 }
 
@@ -108,7 +106,8 @@ func (g *Gossip) pollWithoutUDP(ctx context.Context) {
 		peers := g.peerUDPHealth()
 		all, some := findUDPBlocked(peers, time.Now())
 		if all {
-			g.catchUp(ctx, peers[rand.N(len(peers))].id, g.sampleMembers())
+			members := g.otherMembers()
+			g.catchUp(ctx, peers[rand.N(len(peers))].id, members[:min(len(members), maxItems)])
 			continue
 		}
 		for _, id := range some {
@@ -119,19 +118,6 @@ func (g *Gossip) pollWithoutUDP(ctx context.Context) {
 	}
 }
 
-// sampleMembers returns as many other members as fit into one request.
-func (g *Gossip) sampleMembers() []cluster.ID {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	var all []cluster.ID
-	for id := range g.members { // in random order
-		if id != g.config.ID && len(all) < maxItems {
-			all = append(all, id)
-		}
-	}
-	return all
-}
-
 // catchUp fetches newer records from a node. If it asked only for that node's own record and got an
 // update, it announces the update.
 func (g *Gossip) catchUp(ctx context.Context, source cluster.ID, about []cluster.ID) {
@@ -140,7 +126,7 @@ func (g *Gossip) catchUp(ctx context.Context, source cluster.ID, about []cluster
 		items[i] = fetchItem{node: id, have: g.headOf(id).version}
 	}
 	before := g.headOf(source)
-	ctx, cancel := context.WithTimeout(ctx, 2*udpCheckInterval)
+	ctx, cancel := context.WithTimeout(ctx, 2*udpCheckInterval+g.transport.load.extension())
 	defer cancel()
 	if err := g.fetchAll(ctx, source, items); err != nil {
 		g.log.Debug("request updates", "peer", source, "err", err)

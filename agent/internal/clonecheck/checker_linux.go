@@ -249,7 +249,6 @@ const (
 // vote nor run the same tasks as the clone.
 func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr string) error) error {
 	logged := map[string]bool{}
-	version := uint64(0)
 	for ctx.Err() == nil {
 		clones := g.DuplicateHints()
 		for _, at := range clones {
@@ -269,8 +268,9 @@ func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr s
 			timeutil.Sleep(ctx, cloneCheckInterval)
 			continue
 		}
-		if view, err := g.Wait(ctx, version); err == nil {
-			version = view.Version
+		select {
+		case <-g.DuplicatesChanged():
+		case <-ctx.Done():
 		}
 	}
 	return nil

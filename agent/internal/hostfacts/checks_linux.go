@@ -25,7 +25,19 @@ func (c *Collector) Checks() []faultwatch.Check {
 	resolvers := resolverCheck(c.cfg.FailedLookups, func(ctx context.Context) []api.ResolverFacts {
 		return probeResolvers(ctx, nodedns.Upstreams()())
 	})
-	return []faultwatch.Check{c.checkVolumes, ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync, c.tunnelCheck(), c.rpcCheck()}
+	return []faultwatch.Check{c.checkVolumes, ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync,
+		unlessOverloaded(c.cfg.Gossip.Overloaded, c.tunnelCheck()), unlessOverloaded(c.cfg.Gossip.Overloaded, c.rpcCheck())}
+}
+
+// unlessOverloaded suspends a check of peers under overload, when its timeouts would be published as faults. It
+// keeps no fault, because one that was seen once would be confirmed by waiting.
+func unlessOverloaded(overloaded func() bool, check faultwatch.Check) faultwatch.Check {
+	return func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault {
+		if overloaded() {
+			return nil
+		}
+		return check(ctx, previous)
+	}
 }
 
 // resolverCheck queries the resolvers only after a lookup has failed. So a site without DNS has no

@@ -72,3 +72,13 @@ func TestCertificateFaults(t *testing.T) {
 		}
 	}
 }
+
+func TestPeersAreNotCheckedUnderOverload(t *testing.T) {
+	found := []cluster.NodeFault{{Kind: cluster.FaultRPC}}
+	for _, overloaded := range []bool{false, true} {
+		check := unlessOverloaded(func() bool { return overloaded }, func(context.Context, []cluster.NodeFault) []cluster.NodeFault { return found })
+		if got := check(t.Context(), found); (len(got) == 0) != overloaded {
+			t.Errorf("overloaded %t: faults = %v", overloaded, got)
+		}
+	}
+}

@@ -261,9 +261,8 @@ func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 		version = view.Version
 		d.Update(view)
 		var pause time.Duration
-		if spent, pause = paceUpdates(spent, time.Now()); pause > 0 {
-			timeutil.Sleep(ctx, pause)
-		}
+		spent, pause = paceUpdates(spent, time.Now(), updateInterval(len(view.Members)))
+		timeutil.Sleep(ctx, pause)
 	}
 }
 
@@ -293,16 +292,17 @@ func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 
 // An update costs time in proportion to the cluster's size, here and in all that follow the directory. After
 // a burst, the changes of an interval are therefore merged.
-const (
-	updateBurst    = 10
-	updateInterval = 250 * time.Millisecond
-)
+const updateBurst = 10
+
+func updateInterval(members int) time.Duration {
+	return min(time.Duration(members)*10*time.Millisecond, time.Second)
+}
 
 // paceUpdates charges an update to a budget that is spent until the given time. It returns the new such
 // time, and the pause before the next update.
-func paceUpdates(spent, now time.Time) (time.Time, time.Duration) {
-	spent = now.Add(max(spent.Sub(now), 0) + updateInterval)
-	return spent, max(spent.Sub(now)-updateBurst*updateInterval, 0)
+func paceUpdates(spent, now time.Time, interval time.Duration) (time.Time, time.Duration) {
+	spent = now.Add(max(spent.Sub(now), 0) + interval)
+	return spent, max(spent.Sub(now)-updateBurst*interval, 0)
 }
 
 // Update replaces the current snapshot with view. It must not be called while Run is running.
@@ -310,7 +310,8 @@ func (d *Directory) Update(view *gossip.View) {
 	before := d.current.Load()
 	next := &snapshot{version: view.Version, addrs: maps.Clone(before.addrs), behindNAT: map[cluster.ID]bool{},
 		leaving: map[cluster.ID]string{}, next: make(chan struct{})}
-	known := map[cluster.ID]bool{}
+	next.members = make([]cluster.Member, 0, len(view.Members))
+	known := make(map[cluster.ID]bool, len(view.Members))
 	for i := range view.Members {
 		m := &view.Members[i]
 		known[m.ID] = true

@@ -10,8 +10,8 @@ func TestUpdatesArePacedOnlyAfterABurst(t *testing.T) {
 	for range 2 { // the budget is back after a quiet minute
 		for i := range 3 * updateBurst {
 			var pause, want time.Duration
-			if spent, pause = paceUpdates(spent, now); i >= updateBurst {
-				want = updateInterval
+			if spent, pause = paceUpdates(spent, now, updateInterval(25)); i >= updateBurst {
+				want = 250 * time.Millisecond
 			}
 			if now = now.Add(pause); pause != want {
 				t.Fatalf("update %d is followed by a pause of %v, want %v", i, pause, want)

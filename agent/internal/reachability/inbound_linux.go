@@ -17,8 +17,8 @@ const (
 	// back on one of every checksPerProbe checks, and on each check after a miss.
 	checkInterval  = 5 * time.Second
 	checksPerProbe = 6
-	// maxProbers is the number of nodes that are asked at a time. After maxMisses consecutive
-	// rounds in which none connects, the node counts as unreachable.
+	// maxProbers is the number of nodes that are asked once a single one has failed. After maxMisses
+	// consecutive rounds in which none connects, the node counts as unreachable.
 	maxProbers = 3
 	maxMisses  = 2
 )
@@ -56,9 +56,15 @@ func (m *Monitor) WatchInbound(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+		if m.cfg.Gossip.Overloaded() {
+			continue
+		}
 		answered, reached := 0, 0
 		if turn%checksPerProbe == 0 || state.misses > 0 {
-			answered, reached = m.requestProbes(ctx)
+			answered, reached = m.requestProbes(ctx, 1)
+			if reached == 0 {
+				answered, reached = m.requestProbes(ctx, maxProbers)
+			}
 		}
 		next := state.update(answered, reached, m.cfg.Gossip.UDPBlocked())
 		if ctx.Err() != nil {
@@ -93,9 +99,9 @@ func (m *Monitor) publish(before, current inboundState) {
 	}
 }
 
-// requestProbes asks random nodes to connect to this one. It returns how many answered and how many
+// requestProbes asks up to n random nodes to connect to this one. It returns how many answered and how many
 // succeeded.
-func (m *Monitor) requestProbes(ctx context.Context) (answered, reached int) {
+func (m *Monitor) requestProbes(ctx context.Context, n int) (answered, reached int) {
 	var others []cluster.ID
 	for _, peer := range m.cfg.Directory.Members() {
 		if peer.Node != m.cfg.Self && peer.State == cluster.MemberAlive && !peer.Restarting {
@@ -105,7 +111,7 @@ func (m *Monitor) requestProbes(ctx context.Context) (answered, reached int) {
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	var wg sync.WaitGroup
 	var mu sync.Mutex // guards the results
-	for _, via := range others[:min(len(others), maxProbers)] {
+	for _, via := range others[:min(len(others), n)] {
 		wg.Go(func() {
 			ok, err := m.cfg.Dialer.ProbeVia(ctx, via, m.cfg.Self)
 			mu.Lock()

@@ -58,6 +58,8 @@ const (
 	// retryDelay separates two rounds over all servers. A round is started only if minRoundTime
 	// remains.
 	retryDelay, minRoundTime = 100 * time.Millisecond, 500 * time.Millisecond
+	// A node's own requests wait up to retrySpread longer for each member.
+	retrySpread, maxRetrySpread = 10 * time.Millisecond, 2 * time.Second
 	// reconnectSpread is the time per cluster member over which the nodes spread their new
 	// connections after a server has failed. If thousands connected at once, the handshakes would
 	// delay the election.
@@ -125,7 +127,11 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 		} else if now.Add(minRoundTime).After(deadline) {
 			return cluster.Errorf(cluster.CodeUnavailable, "No server is reachable: %s", failed.describe(p.directory))
 		}
-		if !timeutil.Sleep(ctx, retryDelay) {
+		delay := retryDelay
+		if own { // all nodes may be retrying
+			delay += rand.N(min(time.Duration(len(p.directory.Members())+1)*retrySpread, maxRetrySpread))
+		}
+		if !timeutil.Sleep(ctx, delay) {
 			return ctx.Err()
 		}
 	}

@@ -1,0 +1,79 @@
+package gossip_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestMissedBroadcastIsRepairedBeforeThePushPull(t *testing.T) {
+	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
+		nodes := tc.startAll(6)
+		for round := range 5 { // a push/pull could explain one
+			tc.advance(10 * time.Second)
+			want := []string{fmt.Sprint("round ", round)}
+			arrived := func() bool { return slices.Equal(partStrings(nodes[5].member(idOf(1))), want) }
+			tc.net.BlockUDP(addrOf(5))
+			publishParts(t, nodes[1], want...)
+			tc.advance(time.Second)
+			tc.net.Heal()
+			if !arrived() {
+				tc.eventually(4*time.Second, "the missed record", arrived)
+			}
+		}
+	})
+}
+
+// countFetches starts n nodes that count their requests.
+func (c *testCluster) countFetches(n int, fail func(node int) bool) (nodes []*node, fetches *atomic.Int64) {
+	fetches = new(atomic.Int64)
+	for i := range n {
+		config := c.config(i)
+		config.Fetch = func(ctx context.Context, from cluster.ID, request []byte) ([]byte, error) {
+			if fetches.Add(1); fail(i) {
+				return nil, context.DeadlineExceeded
+			}
+			return c.fetch(ctx, addrOf(i), from, request)
+		}
+		nodes = append(nodes, c.startAt(addrOf(i), config))
+		publishParts(c.t, nodes[i], "first")
+	}
+	c.eventually(30*time.Second, "all records", func() bool { return agree(nodes, func(int) []string { return []string{"first"} }) })
+	c.advance(10 * time.Second)
+	fetches.Store(0)
+	return nodes, fetches
+}
+
+func TestNodesThatAgreeRepairNothing(t *testing.T) {
+	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
+		nodes, fetches := tc.countFetches(6, func(int) bool { return false })
+		nodes[4].stop(tc)
+		for round := range 20 {
+			publishParts(t, nodes[round%4], fmt.Sprint("round ", round))
+			tc.advance(3 * time.Second)
+		}
+		if n := fetches.Load(); n > 0 {
+			t.Errorf("%d fetches, want none", n)
+		}
+	})
+}
+
+func TestFailingRepairsBackOff(t *testing.T) {
+	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
+		var failing atomic.Bool
+		nodes, fetches := tc.countFetches(4, func(node int) bool { return node == 3 && failing.Load() })
+		failing.Store(true)
+		publishParts(t, nodes[0], string(make([]byte, 2000))) // only announced
+		tc.advance(2 * time.Minute)
+		fetches.Store(0)
+		tc.advance(2 * time.Minute)
+		if n := fetches.Load(); n == 0 || n > 20 { // the announced record is retried every 10 s too
+			t.Errorf("%d fetches in two minutes, want 1 to 20", n)
+		}
+	})
+}
