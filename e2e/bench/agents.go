@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -22,7 +21,7 @@ import (
 const (
 	joinInterval    = 300 * time.Millisecond
 	starvation      = 30 * time.Second
-	spinnersPerCPU  = 200 // threads that compete with the agents
+	spinnersPerCPU  = 200 // processes that compete with the agents
 	recoveryTimeout = 2 * time.Minute
 	// stableFor is how long a cluster must stay whole to count as recovered.
 	stableFor = 5 * time.Second
@@ -37,7 +36,7 @@ type agentCluster struct {
 
 // agents grows a cluster, starves it of CPU, and then kills and restarts all of its agents at once.
 func (b *bench) agents(ctx context.Context) (err error) {
-	size, c := 100, &agentCluster{bench: b}
+	size, c := 150, &agentCluster{bench: b}
 	if c.api, err = api.New(api.Config{Address: c.socket()}); err != nil {
 		return err
 	}
@@ -49,40 +48,48 @@ func (b *bench) agents(ctx context.Context) (err error) {
 		return err
 	}
 	fmt.Printf("agents: %d, of which three are servers\n", size)
-	c.reportRecovery(ctx, "the last join", 0)
+	c.reportRecovery(ctx, "the last join", time.Now(), 0)
 
 	_, deaths := c.readMembership()
-	self, err := os.Executable()
-	if err == nil {
-		err = exec.CommandContext(ctx, self, "spin").Run()
-	}
-	if err != nil {
+	if err := starve(ctx); err != nil {
 		return err
 	}
-	c.reportRecovery(ctx, fmt.Sprint(starvation, " of CPU starvation"), deaths)
+	c.reportRecovery(ctx, fmt.Sprint(starvation, " of CPU starvation"), time.Now(), deaths)
 
 	c.kill()
+	start := time.Now()
 	for range size {
 		if err := c.start(); err != nil {
 			return err
 		}
 	}
-	c.reportRecovery(ctx, "a cold start of all", 0)
+	c.reportRecovery(ctx, "a cold start of all", start, 0)
 	return nil
 }
 
-// spin keeps many threads busy for the duration of the starvation.
-func spin() {
-	end, threads := time.Now().Add(starvation), spinnersPerCPU*runtime.NumCPU()
-	runtime.GOMAXPROCS(threads)
-	var spinners sync.WaitGroup
-	for range threads {
-		spinners.Go(func() {
-			for time.Now().Before(end) {
-			}
-		})
+// starve keeps many processes busy for the duration of the starvation. Each has its own session, because Linux
+// shares the CPUs among sessions first.
+func starve(ctx context.Context) error {
+	gate, open, err := os.Pipe()
+	if err != nil {
+		return err
 	}
-	spinners.Wait()
+	defer gate.Close()
+	defer open.Close()
+	ctx, stop := context.WithCancel(ctx)
+	for range spinnersPerCPU * runtime.NumCPU() {
+		spinner := exec.CommandContext(ctx, "sh", "-c", "read _; while :; do :; done")
+		spinner.Stdin, spinner.SysProcAttr = gate, &syscall.SysProcAttr{Setsid: true}
+		if err = spinner.Start(); err != nil {
+			break
+		}
+		defer spinner.Wait()
+	}
+	defer stop()
+	if open.Close(); err == nil {
+		wait(starvation)
+	}
+	return err
 }
 
 func (c *agentCluster) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint("n", i)) }
@@ -183,12 +190,16 @@ func (c *agentCluster) faults(ctx context.Context) (unready, unseen int) {
 }
 
 // reportRecovery prints the time until the cluster is whole. The logs already have earlierDeaths.
-func (c *agentCluster) reportRecovery(ctx context.Context, event string, earlierDeaths int) {
-	start, result := time.Now(), ""
-	for whole := start; result == ""; wait(time.Second) {
-		switch unready, unseen := c.faults(ctx); {
+func (c *agentCluster) reportRecovery(ctx context.Context, event string, start time.Time, earlierDeaths int) {
+	result := ""
+	for ready, whole := time.Now(), time.Now(); result == ""; wait(time.Second) {
+		unready, unseen := c.faults(ctx)
+		if unready > 0 {
+			ready = time.Now()
+		}
+		switch {
 		case unready == 0 && unseen == 0 && time.Since(whole) >= stableFor:
-			result = fmt.Sprint("whole after ", whole.Sub(start).Round(time.Second))
+			result = fmt.Sprint("all ready after ", ready.Sub(start).Round(time.Second), ", whole after ", whole.Sub(start).Round(time.Second))
 		case unready == 0 && unseen == 0:
 		case time.Since(start) >= recoveryTimeout:
 			result = fmt.Sprintf("NOT whole after %v: %d nodes are not ready, and %d members are missing in gossip", recoveryTimeout, unready, unseen)

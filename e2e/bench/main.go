@@ -81,10 +81,6 @@ func main() {
 		wait(1000 * time.Hour)
 		return
 	}
-	if len(os.Args) == 2 && os.Args[1] == "spin" {
-		spin()
-		return
-	}
 	if err := perform(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
