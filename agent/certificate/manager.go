@@ -98,6 +98,7 @@ type Manager struct {
 	onDemandDomains []string            // the last published result of [Manager.OnDemandDomains]
 	validFileCerts  []route.Certificate // unexpired custom certificates
 	status          []cluster.CertificateStatus
+	requests        requestCache
 
 	records        map[string]*cachedRecord // cache of the store, by key
 	recordsChanged chan struct{}            // closed when records changes
@@ -133,6 +134,11 @@ func (m *Manager) SetNames(names []string) {
 	}
 }
 
+func (m *Manager) isWantedLocked(name string) bool {
+	_, found := slices.BinarySearch(m.wanted, name)
+	return found
+}
+
 // maxOnDemand limits the number of on-demand certificates, because unauthenticated clients can
 // request any number of names.
 const maxOnDemand = 200
@@ -144,7 +150,7 @@ func (m *Manager) RequestOnDemand(names []string) {
 	defer m.mu.Unlock()
 	for _, name := range names {
 		invalid := len(name) > 253 || strings.ContainsFunc(name, func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789-_.", r) })
-		if invalid || m.Settings.requestFor(name).source != route.SourceInternal || slices.Contains(m.wanted, name) || slices.Contains(m.onDemand, name) {
+		if invalid || m.Settings.requestFor(name).source != route.SourceInternal || m.isWantedLocked(name) || slices.Contains(m.onDemand, name) {
 			continue
 		}
 		if m.records[namePrefix+name] == nil && m.onDemandBudgetLocked() <= 0 {
@@ -165,7 +171,7 @@ func (m *Manager) onDemandBudgetLocked() int {
 	budget := maxOnDemand
 	for key, cached := range m.records {
 		if name, ok := strings.CutPrefix(key, namePrefix); ok && cached.currentStatus().Source == route.SourceInternal {
-			if _, named := slices.BinarySearch(m.wanted, name); !named {
+			if !m.isWantedLocked(name) {
 				budget--
 			}
 		}
@@ -399,16 +405,27 @@ func (m *Manager) reconcile(files *fileCerts, now time.Time) (due []certRequest,
 	return due, wakeAt
 }
 
-// allNamesLocked returns the names from rules and the on-demand names, sorted and without
-// duplicates.
-func (m *Manager) allNamesLocked() []string {
-	all := slices.Concat(m.wanted, m.onDemand)
-	slices.Sort(all)
-	return slices.Compact(all)
+// requestsLocked returns the requests for the names from rules and the on-demand names, sorted by name. The
+// caller must not modify the result.
+func (m *Manager) requestsLocked() []certRequest {
+	c := &m.requests
+	if !slices.Equal(c.wanted, m.wanted) || !slices.Equal(c.onDemand, m.onDemand) || !reflect.DeepEqual(c.fileCerts, m.validFileCerts) {
+		names := slices.Concat(m.wanted, m.onDemand)
+		slices.Sort(names)
+		*c = requestCache{m.wanted, slices.Clone(m.onDemand), m.validFileCerts, m.Settings.requestsFor(slices.Compact(names), m.validFileCerts)}
+	}
+	return c.all
+}
+
+// requestCache holds the requests, and what they were computed from.
+type requestCache struct {
+	wanted, onDemand []string
+	fileCerts        []route.Certificate
+	all              []certRequest
 }
 
 func (m *Manager) planInputLocked(now time.Time) planInput {
-	v := planInput{now: now, node: m.Node, names: m.wanted, requests: m.Settings.requestsFor(m.allNamesLocked(), m.validFileCerts), records: map[string]*cachedRecord{}, deferredUntil: m.deferredUntil, busy: m.busy}
+	v := planInput{now: now, node: m.Node, names: m.wanted, requests: m.requestsLocked(), records: map[string]*cachedRecord{}, deferredUntil: m.deferredUntil, busy: m.busy}
 	for key, cached := range m.records {
 		if name, ok := strings.CutPrefix(key, namePrefix); ok {
 			v.records[name] = cached
@@ -422,7 +439,7 @@ func (m *Manager) planInputLocked(now time.Time) planInput {
 
 // publishLocked updates the results of the accessor methods, and signals Changed if they differ.
 func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []route.Certificate) {
-	status := files.status(m.Node, v.now)
+	status := slices.Grow(files.status(m.Node, v.now), len(v.requests))
 	challenges := []route.Challenge{}
 	proofs := map[string]route.Certificate{}
 	for _, w := range v.requests {
@@ -433,7 +450,7 @@ func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []r
 		}
 	}
 	for name, cached := range v.records { // include names that only other nodes want, because the CA may contact any ingress
-		if c, ok := cached.certificate(); ok && (v.now.Add(2*maxSleep).Before(c.Ends) || slices.Contains(m.wanted, name)) { // an on-demand certificate near its expiry is reissued when a client requests it
+		if c, ok := cached.certificate(); ok && (v.now.Add(2*maxSleep).Before(c.Ends) || m.isWantedLocked(name)) { // an on-demand certificate near its expiry is reissued when a client requests it
 			certificates = append(certificates, c)
 		}
 		for _, a := range cached.Answers {
@@ -454,13 +471,15 @@ func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []r
 	slices.SortStableFunc(certificates, func(a, b route.Certificate) int { return slices.Compare(a.Names, b.Names) })
 	ordering, signed := v.pendingNames(nil), m.onDemandDomainsLocked()
 	validating := v.validatingNames(&m.Settings)
-	if slices.Equal(ordering, m.ordering) && slices.Equal(validating, m.validating) && slices.Equal(signed, m.onDemandDomains) && reflect.DeepEqual(certificates, m.certificates) && reflect.DeepEqual(status, m.status) && slices.Equal(challenges, m.challenges) {
+	if slices.Equal(ordering, m.ordering) && slices.Equal(validating, m.validating) && slices.Equal(signed, m.onDemandDomains) && reflect.DeepEqual(certificates, m.certificates) && slices.EqualFunc(status, m.status, equalStatus) && slices.Equal(challenges, m.challenges) {
 		return
 	}
 	m.certificates, m.challenges, m.ordering, m.onDemandDomains, m.status = certificates, challenges, ordering, signed, status
 	m.validating = validating
 	notify(m.changed)
 }
+
+func equalStatus(a, b cluster.CertificateStatus) bool { return a.Like(b) && a.Node == b.Node }
 
 // placeholderStatusLocked returns the status of a name that has no shared record.
 func (m *Manager) placeholderStatusLocked(w certRequest) cluster.CertificateStatus {

@@ -61,7 +61,9 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 	obtainable := map[string]bool{}
 	reason := map[string]string{}
 	for _, w := range v.requests {
-		obtainable[w.name], reason[w.name] = w.source != "", w.reason
+		if v.records[w.name] != nil {
+			obtainable[w.name], reason[w.name] = w.source != "", w.reason
+		}
 		if w.source == "" || v.busy[w.name] {
 			continue
 		}
@@ -149,13 +151,17 @@ func (i *planInput) hasStaleStatus(rec *cachedRecord, reason string) bool {
 // pendingNames returns the names that have no certificate and are being ordered by any node,
 // including those in due.
 func (i *planInput) pendingNames(due []certRequest) (names []string) {
+	starting := make(map[string]bool, len(due))
+	for _, w := range due {
+		starting[w.name] = starting[w.name] || w.heldUntil.IsZero()
+	}
 	for _, w := range i.requests {
 		rec := i.records[w.name]
 		if w.source == "" || i.now.Before(i.expiry(w)) || rec != nil && !rec.Absent.IsZero() && !rec.Asked { // only waiting for DNS
 			continue
 		}
 		claimedElsewhere := rec != nil && rec.Claim != "" && rec.Claim != i.node && i.now.Before(rec.seenAt.Add(leaseTimeout))
-		if claimedElsewhere || i.busy[w.name] || slices.ContainsFunc(due, func(b certRequest) bool { return b.name == w.name && b.heldUntil.IsZero() }) {
+		if claimedElsewhere || i.busy[w.name] || starting[w.name] {
 			names = append(names, w.name)
 		}
 	}
@@ -279,8 +285,15 @@ func earliest(a, b time.Time) time.Time {
 // requestsFor selects the issuer of each name. It skips names that are covered by fileCerts, or by
 // a wildcard name that can be ordered.
 func (s *Settings) requestsFor(names []string, fileCerts []route.Certificate) (wants []certRequest) {
+	wildcards := map[string]bool{}
 	for _, name := range names {
-		if isCovered(name, fileCerts) || s.usesDNS01(name) && !strings.HasPrefix(name, "*.") && slices.Contains(names, wildcardOf(name)) {
+		if strings.HasPrefix(name, "*.") {
+			wildcards[name] = true
+		}
+	}
+	wants = slices.Grow(wants, len(names))
+	for _, name := range names {
+		if isCovered(name, fileCerts) || s.usesDNS01(name) && !wildcards[name] && wildcards[wildcardOf(name)] {
 			continue
 		}
 		wants = append(wants, s.requestFor(name))
@@ -344,12 +357,12 @@ const internalIssuer = "the cluster's internal CA"
 
 // isPublicName reports whether the name can exist in the public DNS.
 func isPublicName(name string) bool {
-	for _, domain := range []string{"internal", "local", "localhost", "lan", "home", "home.arpa", "corp", "intranet", "private", "test", "invalid", "example", "localdomain", "onion", "arpa"} {
-		if isInDomain(name, domain) {
-			return false
-		}
+	dot := strings.LastIndexByte(name, '.')
+	switch name[dot+1:] {
+	case "internal", "local", "localhost", "lan", "home", "corp", "intranet", "private", "test", "invalid", "example", "localdomain", "onion", "arpa":
+		return false
 	}
-	return strings.Contains(name, ".")
+	return dot >= 0
 }
 
 // guessDomain returns the likely internal domain of a name: home.lan for shop.home.lan, and lan for

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -217,12 +216,15 @@ func (m *Manager) newReport(files *fileCerts, now time.Time) *nodeReport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.planInputLocked(now)
+	total := len(r.Status)
 	for _, w := range v.requests {
 		if w.reason != "" && !now.Before(v.expiry(w)) { // otherwise the certificate's own status has the reason
-			r.Status = append(r.Status, m.placeholderStatusLocked(w))
+			if total++; len(r.Status) <= maxReportBytes/minStatusBytes {
+				r.Status = append(r.Status, m.placeholderStatusLocked(w))
+			}
 		}
 	}
-	r.Status = truncateStatus(r.Status)
+	r.Status = truncateStatus(r.Status, total)
 	before := m.records[nodePrefix+m.Node]
 	switch {
 	case !m.storeQueried || m.wanted == nil, // the inputs are not known yet
@@ -242,13 +244,16 @@ func (m *Manager) newReport(files *fileCerts, now time.Time) *nodeReport {
 // maxReportBytes limits the size of a report. The servers accept slightly more.
 const maxReportBytes = 60 << 10
 
-// truncateStatus returns the entries that fit into a report, plus one that counts the rest.
-func truncateStatus(all []cluster.CertificateStatus) []cluster.CertificateStatus {
+// minStatusBytes is less than the size of any status in a report.
+const minStatusBytes = len(`{"Names":[""],"Source":""}`)
+
+// truncateStatus returns the entries that fit into a report, plus one that counts the rest of the total.
+func truncateStatus(all []cluster.CertificateStatus, total int) []cluster.CertificateStatus {
 	size := 0
 	for i := range all {
 		text, _ := json.Marshal(&all[i]) // strings and times always encode
 		if size += len(text) + 1; size > maxReportBytes {
-			return append(all[:i:i], cluster.CertificateStatus{Names: []string{fmt.Sprintf("… and %d more", len(all)-i)}, Source: all[i].Source,
+			return append(all[:i:i], cluster.CertificateStatus{Names: []string{fmt.Sprintf("… and %d more", total-i)}, Source: all[i].Source,
 				Trouble: "too many to list: fixing the problems above is likely to fix most of these too"})
 		}
 	}
@@ -280,7 +285,7 @@ func (m *Manager) collectGarbage(ctx context.Context, now time.Time) {
 	m.mu.Lock()
 	for key, cached := range m.records {
 		name, isName := strings.CutPrefix(key, namePrefix)
-		if isName && !slices.Contains(m.wanted, name) && cached.lastUsed().Add(week).Before(now) || strings.HasPrefix(key, nodePrefix) && cached.reportedAt().Add(reportTTL).Before(now) ||
+		if isName && !m.isWantedLocked(name) && cached.lastUsed().Add(week).Before(now) || strings.HasPrefix(key, nodePrefix) && cached.reportedAt().Add(reportTTL).Before(now) ||
 			strings.HasPrefix(key, lockPrefix) && cached.seenAt.Add(time.Hour).Before(now) {
 			old = append(old, cluster.CertificateRecord{Key: key, Index: cached.Index})
 		}

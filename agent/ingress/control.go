@@ -61,6 +61,16 @@ func (p *process) controlHandler(ctx context.Context) http.Handler {
 			writeError(w, http.StatusServiceUnavailable, err.Error())
 		}
 	})
+	mux.HandleFunc("/update", func(w http.ResponseWriter, r *http.Request) {
+		var u configUpdate
+		if err := json.NewDecoder(r.Body).Decode(&u); err != nil {
+			writeError(w, http.StatusBadRequest, err.Error())
+			return
+		}
+		if err := p.applyUpdate(u); err != nil {
+			writeError(w, http.StatusConflict, err.Error())
+		}
+	})
 	mux.HandleFunc("/state", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("brief") {
 			json.NewEncoder(w).Encode(State{Version: p.Version, PID: os.Getpid(), Since: p.startTime})

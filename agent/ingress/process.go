@@ -52,6 +52,8 @@ type process struct {
 
 	configMu         sync.Mutex // held while a configuration is applied
 	lastConfig       RoutingConfig
+	configID         uint64 // of lastConfig, if an update set it
+	rules            route.RuleCache
 	configuredAt     time.Time
 	listeners        []*portListener
 	pools            map[string]*backendPool
@@ -239,7 +241,7 @@ func (p *process) applyConfigLocked(f RoutingConfig) {
 			}
 		}
 	}
-	p.lastConfig, p.configuredAt = f, time.Now()
+	p.lastConfig, p.configID, p.configuredAt = f, 0, time.Now()
 	p.dnsServer.Store(&f.Names)
 	p.accessLog.setPath(f.AccessLog)
 	if !p.replaced.Load() {

@@ -87,8 +87,9 @@ func (p *process) hasSameRoutes(next route.Table, before *routingTable) bool {
 
 // compileRoutes builds the matcher and the handlers of all routers.
 func (p *process) compileRoutes(next route.Table, t *routingTable) {
-	t.matcher, t.routeProblems = route.Compile(next)
+	t.matcher, t.routeProblems = p.rules.Compile(next)
 	t.routes, t.matchesHostRegexp = make(map[string]*compiledRoute, len(next.Routers)), next.HostRegexpMatcher()
+	proxies := map[*backendPool]http.Handler{}
 	for i := range next.Routers {
 		r := &next.Routers[i]
 		pool := p.pools[r.Service]
@@ -100,7 +101,10 @@ func (p *process) compileRoutes(next route.Table, t *routingTable) {
 		}
 		l := &compiledRoute{Router: r, pool: pool, stats: p.routeStats[r.Name]}
 		if r.Protocol == route.HTTP {
-			handler, err := p.wrapMiddlewares(next, r.Name, r.Middlewares, p.newReverseProxy(pool), 0)
+			if proxies[pool] == nil {
+				proxies[pool] = p.newReverseProxy(pool)
+			}
+			handler, err := p.wrapMiddlewares(next, r.Name, r.Middlewares, proxies[pool], 0)
 			if err != nil {
 				t.routeProblems = append(t.routeProblems, route.Problem{Place: r.Name, Text: err.Error() + ": all requests are rejected", Severe: true})
 			}

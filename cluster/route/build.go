@@ -5,7 +5,6 @@ package route
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -21,15 +20,21 @@ import (
 // them passes AnyEntry. If two jobs claim the same route, the older one wins, and both get a
 // Problem.
 func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
+	routers := 0
+	for i := range parts {
+		routers += len(parts[i].routers)
+	}
 	j := &tableBuilder{
+		bindings:     make([]binding, 0, routers),
 		table:        Table{Services: map[string]Service{}, Middlewares: map[string]Middleware{}},
 		parts:        slices.Clone(parts),
 		entries:      map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS},
-		owners:       make(map[claim]*routerDef, 2*len(parts)),
-		names:        make(map[string]int, len(parts)),
+		owners:       make(map[claim]*routerDef, 2*routers),
+		names:        make(map[string]int, routers),
 		middlewares:  map[string][]*ServiceRoutes{},
 		serviceParts: make(map[string][]*ServiceRoutes, len(parts)),
 	}
+	j.table.Routers = slices.Grow(j.table.Routers, routers)
 	for _, entry := range entries {
 		name, port, _ := strings.Cut(entry, ":")
 		j.entries[strings.ToLower(name)] = name
@@ -51,6 +56,9 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 	}
 	j.checkPostgresPort()
 	j.poolBackends()
+	if len(j.table.Routers) == 0 {
+		j.table.Routers = nil
+	}
 	return j.table, j.problems
 }
 
@@ -174,7 +182,7 @@ func (t *tableBuilder) addRouter(p *ServiceRoutes, a *routerDef) {
 		return
 	}
 	var found bool
-	b := binding{part: p, cases: claimKeys(a.rule), index: -1}
+	b := binding{part: p, cases: a.cases, index: -1}
 	if b.backend, b.name, found = t.service(p, a); !found {
 		return
 	}
@@ -552,27 +560,42 @@ func (t Table) Hosts() []string {
 // use as their host if they request HTTPS explicitly. Other routes for an address stay on plain HTTP,
 // which a certificate would redirect.
 func (t Table) CertificateSubjects() (hosts []string, addrs []netip.Addr) {
-	all := map[string]bool{}
-	for _, r := range t.Routers {
+	return new(RuleCache).CertificateSubjects(t)
+}
+
+// CertificateSubjects is like [Table.CertificateSubjects], but parses only new rules.
+func (c *RuleCache) CertificateSubjects(t Table) (hosts []string, addrs []netip.Addr) {
+	for i, rule := range c.rulesOf(t) {
+		r := &t.Routers[i]
 		if r.Protocol == UDP || !slices.Contains(r.entryPoints(), EntryHTTPS) && r.TLS == nil || r.TLS != nil && r.TLS.Passthrough {
 			continue
 		}
-		names := r.names()
-		if r.TLS != nil {
-			names = append(names, r.TLS.Names...)
+		names := rule.hosts
+		if r.TLS != nil && len(r.TLS.Names) > 0 {
+			names = slices.Concat(names, r.TLS.Names)
 		}
 		for _, name := range names {
-			if addr, err := netip.ParseAddr(strings.Trim(name, "[]")); err == nil {
+			if addr, ok := parseHostAddr(name); ok {
 				if r.TLS != nil || len(r.Entries) > 0 {
 					addrs = append(addrs, addr.Unmap())
 				}
 			} else if strings.Contains(name, ".") {
-				all[name] = true
+				hosts = append(hosts, name)
 			}
 		}
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
-	return slices.Sorted(maps.Keys(all)), slices.Compact(addrs)
+	slices.Sort(hosts)
+	return slices.Compact(hosts), slices.Compact(addrs)
+}
+
+// parseHostAddr parses a host that is an IP address. It spares most names the cost of an error.
+func parseHostAddr(host string) (netip.Addr, bool) {
+	if host != "" && isLetter(host[len(host)-1]) && !strings.Contains(host, ":") {
+		return netip.Addr{}, false
+	}
+	addr, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	return addr, err == nil
 }
 
 // HostRegexpMatcher returns a function that reports whether a lowercase TLS server name matches a
@@ -603,15 +626,6 @@ func hostExpressions(e expr) (all []expr) {
 		}
 	}
 	return all
-}
-
-// names returns the hosts in the router's rule.
-func (r *Router) names() []string {
-	rule, _, fault := parse(r.Protocol, r.Rule)
-	if fault != nil {
-		return nil
-	}
-	return ruleHosts(rule)
 }
 
 // ruleHosts returns the hosts that a rule names.

@@ -36,8 +36,8 @@ type routerIndex struct {
 	specific *routerIndex // the Specific routers, or nil
 }
 
-func newRouterIndex() *routerIndex {
-	return &routerIndex{lists: map[indexKey][]*candidate{}, lengths: map[indexKey][]int{}}
+func newRouterIndex(size int) *routerIndex {
+	return &routerIndex{lists: make(map[indexKey][]*candidate, size), lengths: make(map[indexKey][]int, size)}
 }
 
 type indexKey struct {
@@ -48,37 +48,42 @@ type indexKey struct {
 
 type candidate struct {
 	router *Router
-	rule   expr
+	rule   *parsedRule
 	rank   int // 0 is best
 }
 
 // Compile builds the matcher for a table. Invalid rules match nothing, and are returned as
 // problems.
-func Compile(t Table) (*Matcher, []Problem) {
+func Compile(t Table) (*Matcher, []Problem) { return new(RuleCache).Compile(t) }
+
+// Compile is like the function [Compile], but parses only new rules.
+func (cache *RuleCache) Compile(t Table) (*Matcher, []Problem) {
 	m := &Matcher{map[entryPoint]*routerIndex{}, map[*Router]*Router{}}
 	var problems []Problem
 	all := make([]*candidate, 0, len(t.Routers))
-	for i := range t.Routers {
-		c := &candidate{router: &t.Routers[i]}
-		if c.router.Protocol != UDP {
-			rule, _, fault := parse(c.router.Protocol, c.router.Rule)
-			if fault != nil {
-				problems = append(problems, Problem{Place: c.router.Name, Text: fault.in(c.router.Rule), Severe: true, Tag: -1})
-				continue
-			}
-			c.rule = rule
+	sizes := map[entryPoint]int{}
+	for i, rule := range cache.rulesOf(t) {
+		r := &t.Routers[i]
+		if rule.problem != "" {
+			problems = append(problems, Problem{Place: r.Name, Text: rule.problem, Severe: true, Tag: -1})
+			continue
 		}
-		all = append(all, c)
+		all = append(all, &candidate{router: r, rule: rule})
+		for _, entry := range r.entryPoints() {
+			sizes[entryPoint{r.Protocol, entry}] += len(rule.keys)
+		}
+	}
+	for at, size := range sizes {
+		m.indexes[at] = newRouterIndex(size)
 	}
 	slices.SortFunc(all, func(a, b *candidate) int { return compareRouters(a.router, b.router) })
 	for rank, c := range all {
 		c.rank = rank
-		keys := indexKeys(c.rule)
 		for _, entry := range c.router.entryPoints() {
-			if x := m.index(entryPoint{c.router.Protocol, entry}); c.router.Specific && c.router.Protocol == HTTP {
-				x.addSpecific(c, keys)
+			if x := m.indexes[entryPoint{c.router.Protocol, entry}]; c.router.Specific && c.router.Protocol == HTTP {
+				x.addSpecific(c, slices.Clone(c.rule.keys))
 			} else {
-				x.add(c, keys)
+				x.add(c, c.rule.keys)
 			}
 		}
 		if c.router.TLS == nil && c.router.Protocol == HTTP && len(c.router.Entries) > 0 {
@@ -101,19 +106,12 @@ func (r *Router) entryPoints() []string {
 	case len(r.Entries) > 0:
 		return r.Entries
 	case r.Protocol == HTTP:
-		return []string{EntryHTTP, EntryHTTPS}
+		return defaultEntryPoints
 	}
-	return []string{EntryHTTPS}
+	return defaultEntryPoints[1:]
 }
 
-func (m *Matcher) index(at entryPoint) *routerIndex {
-	x := m.indexes[at]
-	if x == nil {
-		x = newRouterIndex()
-		m.indexes[at] = x
-	}
-	return x
-}
+var defaultEntryPoints = []string{EntryHTTP, EntryHTTPS}
 
 func (r *routerIndex) add(c *candidate, keys []indexKey) {
 	for _, at := range keys {

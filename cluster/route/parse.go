@@ -355,6 +355,7 @@ func (tp *tagParser) finish() {
 			a.Specific = false
 		}
 		tp.finishRouter(&tp.routers[i])
+		tp.routers[i].cases = claimKeys(tp.routers[i].rule)
 	}
 	tp.routers = slices.DeleteFunc(tp.routers, func(a routerDef) bool {
 		if a.Protocol == UDP {

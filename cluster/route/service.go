@@ -47,6 +47,7 @@ type routerDef struct {
 	noRule           bool // a TCP router without a rule, which gets all connections on its entry points
 	legacy           bool // from fabio or Traefik 1 tags; the service's other routers take precedence
 	rule             expr
+	cases            []string // claimKeys of rule
 }
 
 // tagSources records which tag set each option of a router or service, for problem reports.

@@ -27,7 +27,7 @@ func equivalentLength(host, path string) int {
 // addSpecific indexes a Specific router. Routers with the same host and path are ordered by age.
 func (r *routerIndex) addSpecific(c *candidate, keys []indexKey) {
 	if r.specific == nil {
-		r.specific = newRouterIndex()
+		r.specific = newRouterIndex(0)
 	}
 	for i := range keys {
 		if keys[i].path == "/" {

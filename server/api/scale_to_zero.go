@@ -33,7 +33,13 @@ type SelfIdleServicesResponse struct {
 	Epoch    uint64 `json:",omitzero"` // indexes of different epochs are not comparable
 	Index    uint64
 	Services []IdleService
+	// Unchanged lists the jobs whose services are as they were at the query's index, and are left out of Services.
+	// It is empty unless the query has the parameter changed=true.
+	Unchanged []IdleJob `json:",omitempty"`
 }
+
+// IdleJob identifies the job of an [IdleService].
+type IdleJob struct{ Namespace, Job string }
 
 // SelfWakeRequest names the group to scale up.
 type SelfWakeRequest struct{ Namespace, Job, Group string }

@@ -39,13 +39,27 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 			return nil, err
 		}
 		response := api.SelfIdleServicesResponse{Epoch: epoch, Index: meta.Index}
+		omitsUnchanged := r.query.Get("changed") == "true" && r.index <= meta.Index && sn.KeyIndex(state.AutoscalingKey()) <= r.index
 		for job := range sn.Jobs(cluster.AllNamespaces, "") {
-			if !job.Stop && !job.IsTemplate() {
+			switch {
+			case job.Stop || job.IsTemplate() || !usesIngress(job):
+			case omitsUnchanged && job.ModifyIndex <= r.index:
+				response.Unchanged = append(response.Unchanged, api.IdleJob{Namespace: job.Namespace, Job: job.ID})
+			default:
 				response.Services = append(response.Services, idleServices(job, config.Enabled && !config.DryRun)...)
 			}
 		}
 		return response, nil
 	}}, nil
+}
+
+func usesIngress(job *cluster.Job) bool {
+	for i := range job.TaskGroups {
+		if job.TaskGroups[i].UsesIngress() {
+			return true
+		}
+	}
+	return false
 }
 
 // lowestPriorityAge is the age of services that are listed only so that the ingress can explain why
@@ -56,14 +70,11 @@ const lowestPriorityAge = 1<<53 - 1
 // they are scaled to zero or have lost their last allocation. Services whose names or tags depend
 // on the node are left out.
 func idleServices(job *cluster.Job, wakes bool) (all []api.IdleService) {
-	scalesToZero, usesIngress := map[string]bool{}, false
+	scalesToZero := map[string]bool{}
 	for i := range job.TaskGroups {
 		if g := &job.TaskGroups[i]; g.UsesIngress() {
-			scalesToZero[g.Name], usesIngress = g.Scaling != nil && g.ScalesToZero(), true
+			scalesToZero[g.Name] = g.Scaling != nil && g.ScalesToZero()
 		}
-	}
-	if !usesIngress {
-		return nil
 	}
 	for _, s := range joblint.ServiceOffers(job) {
 		scalesToZero, usesIngress := scalesToZero[s.Group]

@@ -67,3 +67,26 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 		t.Errorf("got %+v, want one event about the ingress request", events)
 	}
 }
+
+func TestIdleServicesOfUnchangedJobsAreLeftOut(t *testing.T) {
+	w := newTestAPI(t)
+	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
+	var index uint64
+	check := func(path, body, changed string, services, unchanged int) {
+		t.Helper()
+		if got := w.do("PUT", path, body); got.status != 200 {
+			t.Fatal(got.body)
+		}
+		response, err := w.asNode(nodeID).IdleServices(t.Context(), nodeID, api.Query{Index: index, Params: map[string][]string{"changed": {changed}}})
+		if err != nil || len(response.Services) != services || len(response.Unchanged) != unchanged {
+			t.Fatalf("%+v: %v, want %d services and %d unchanged jobs", response, err, services, unchanged)
+		}
+		index = response.Index
+	}
+	job := func(id, host string) string { return `{"Job": ` + taggedJob(id, "default", "ingress.host="+host) + `}` }
+	check("/v1/jobs", job("shop", "shop.example.org"), "true", 1, 0)
+	check("/v1/jobs", job("blog", "blog.example.org"), "true", 1, 1)
+	check("/v1/jobs", job("shop", "store.example.org"), "true", 1, 1)
+	check("/v1/operator/autoscaling", `{"Enabled": true}`, "true", 2, 0)
+	check("/v1/jobs", job("wiki", "wiki.example.org"), "", 3, 0) // as an earlier release asks
+}

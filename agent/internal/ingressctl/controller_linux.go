@@ -3,7 +3,6 @@
 package ingressctl
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -76,8 +76,13 @@ type Controller struct {
 	vip          atomic.Pointer[floating.Address] // nil without a virtual IP
 	idle         idleServices
 	wakeRequests sync.WaitGroup // scale-up requests in flight
-	tagCache     route.TagCache // used only by syncLoop
 	needsOverlay atomic.Bool    // a backend has only an overlay address
+
+	// Only syncLoop uses these.
+	tagCache    route.TagCache
+	ruleCache   route.RuleCache
+	hasTable    bool
+	tableOffers []route.TaggedService // from which table was built
 
 	mu       sync.Mutex // guards the fields below
 	table    route.Table
@@ -172,23 +177,22 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	var applied []byte
+	updater := ingress.Updater{Client: c.proxy}
 	ticker := time.NewTicker(10 * time.Second)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
 		changed, start := c.cfg.Directory.Changed(), time.Now()
-		text := c.buildConfig()
+		next := c.buildConfig()
 		took := time.Since(start)
-		if !bytes.Equal(text, applied) {
-			if err := c.pushConfig(ctx, text); err != nil {
+		if !updater.Has(next) {
+			if err := c.pushConfig(ctx, &updater, next); err != nil {
 				if ctx.Err() == nil {
 					c.cfg.Logger.Warn("ingress is not serving traffic", "err", err)
 				}
-				applied = nil
+				updater.Reset()
 				timeutil.Sleep(ctx, retryDelay)
 				continue
 			}
-			applied = text
 			select {
 			case <-exited: // stale signal from the previous proxy; watchProxy repeats it if needed
 			default:
@@ -200,10 +204,10 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 		case <-c.idle.changed:
 		case <-exited:
 			c.cfg.Logger.Warn("ingress proxy exited; restarting it")
-			applied = nil
+			updater.Reset()
 		case <-ticker.C:
 			if version, err := c.proxy.Version(ctx); err != nil || version != c.cfg.Version {
-				applied = nil
+				updater.Reset()
 			}
 		case <-ctx.Done():
 			return nil
@@ -213,28 +217,20 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 	return nil
 }
 
-// buildConfig returns the current ingress.RoutingConfig as JSON.
-func (c *Controller) buildConfig() []byte {
+// buildConfig returns the current configuration.
+func (c *Controller) buildConfig() ingress.RoutingConfig {
 	settings := &c.cfg.Agent.Ingress
 	offers := c.offers()
 	needsOverlay := hasOverlayBackend(c.cfg.Directory.Catalog(), c.cfg.Directory.Members())
 	if !c.needsOverlay.Swap(needsOverlay) && needsOverlay && c.cfg.JoinOverlay != nil {
 		c.cfg.JoinOverlay()
 	}
-	parts, problems := c.tagCache.Read(offers)
 	entries, names := configuredEntries(c.cfg.Agent)
-	table, conflicts := route.BuildTable(parts, names)
-	entries = withServiceProtocols(settings, entries, table)
-	c.mu.Lock()
-	c.table, c.problems = table, append(problems, conflicts...)
-	c.mu.Unlock()
-	hosts, addrs := table.CertificateSubjects()
-	for _, addr := range addrs {
-		if c.certificates.OrdersAddress(addr) {
-			hosts = append(hosts, addr.String())
-		}
+	if !c.hasTable || !reflect.DeepEqual(offers, c.tableOffers) { // most changes of the directory affect no route
+		c.buildTable(offers, names)
 	}
-	c.certificates.SetNames(hosts)
+	table := c.table // only this goroutine writes it
+	entries = withServiceProtocols(settings, entries, table)
 	f := ingress.RoutingConfig{Entries: entries, Table: table, Certificates: c.certificates.Certificates(), Challenges: c.certificates.Challenges(), Ordering: c.certificates.Ordering(), Signed: c.certificates.OnDemandDomains(), AccessLog: settings.AccessLog}
 	f.Names, f.Validating = c.cfg.DNSAddress, c.certificates.Validating()
 	for _, proxy := range settings.TrustedProxies {
@@ -244,11 +240,24 @@ func (c *Controller) buildConfig() []byte {
 			f.Proxies = append(f.Proxies, prefix)
 		}
 	}
-	text, err := json.Marshal(f)
-	if err != nil { // should not happen: all fields can be encoded
-		c.cfg.Logger.Error("cannot write the ingress configuration", "err", err)
+	return f
+}
+
+// buildTable replaces the routing table, and requests the certificates that it needs.
+func (c *Controller) buildTable(offers []route.TaggedService, entries []string) {
+	parts, problems := c.tagCache.Read(offers)
+	table, conflicts := route.BuildTable(parts, entries)
+	c.hasTable, c.tableOffers = true, offers
+	c.mu.Lock()
+	c.table, c.problems = table, append(problems, conflicts...)
+	c.mu.Unlock()
+	hosts, addrs := c.ruleCache.CertificateSubjects(table)
+	for _, addr := range addrs {
+		if c.certificates.OrdersAddress(addr) {
+			hosts = append(hosts, addr.String())
+		}
 	}
-	return text
+	c.certificates.SetNames(hosts)
 }
 
 // hasOverlayBackend reports whether any backend has an address in the overlay range. Backends
@@ -279,12 +288,13 @@ func hasOverlayBackend(catalog *cluster.Catalog, members []cluster.Member) bool 
 
 // pushConfig sends a configuration to the proxy. It first starts a proxy if none of this version is
 // running.
-func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
+func (c *Controller) pushConfig(ctx context.Context, updater *ingress.Updater, next ingress.RoutingConfig) error {
 	version, err := c.proxy.Version(ctx)
 	if err != nil && !errors.Is(err, ingress.ErrNotRunning) {
 		return err
 	}
 	if err != nil || version != c.cfg.Version {
+		updater.Reset()
 		if err := daemon.Start(ctx, c.cfg.Supervisor, proxyIDPrefix, c.cfg.Dir, []string{"ingress-process", c.cfg.Dir}); err != nil {
 			return fmt.Errorf("start ingress proxy: %w", err)
 		}
@@ -292,7 +302,7 @@ func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
 			return err
 		}
 	}
-	return c.proxy.ConfigureJSON(ctx, feed)
+	return updater.Update(ctx, next)
 }
 
 // awaitProxy waits until a proxy of this version responds.

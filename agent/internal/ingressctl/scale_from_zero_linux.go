@@ -3,8 +3,10 @@
 package ingressctl
 
 import (
+	"cmp"
 	"context"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -36,9 +38,10 @@ type idleServices struct {
 // watchIdleServices follows the idle services with blocking queries until ctx is done.
 func (c *Controller) watchIdleServices(ctx context.Context) error {
 	var epoch, index uint64
+	var services []api.IdleService
 	first := true
 	for ctx.Err() == nil {
-		resp, err := c.cfg.API.IdleServices(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
+		resp, err := c.cfg.API.IdleServices(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"changed": {"true"}, "epoch": {strconv.FormatUint(epoch, 10)}}})
 		delay := batchDelay
 		switch {
 		case err != nil: // no server responds, or none knows yet that this node is an ingress
@@ -47,8 +50,9 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 			}
 		default:
 			epoch, index = resp.Epoch, resp.Index
-			c.setIdleServices(resp.Services)
-			delay = max(delay, time.Duration(len(resp.Services))*idleDelayPerService)
+			services = mergeIdleServices(services, resp)
+			c.setIdleServices(services)
+			delay = max(delay, time.Duration(len(services))*idleDelayPerService)
 			if first {
 				close(c.idle.known)
 				first = false
@@ -57,6 +61,24 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 		timeutil.Sleep(ctx, delay)
 	}
 	return nil
+}
+
+// mergeIdleServices returns the services of the response, with those of its unchanged jobs from the previous result.
+func mergeIdleServices(previous []api.IdleService, resp *api.SelfIdleServicesResponse) []api.IdleService {
+	unchanged := make(map[api.IdleJob]bool, len(resp.Unchanged))
+	for _, job := range resp.Unchanged {
+		unchanged[job] = true
+	}
+	all := slices.Clone(resp.Services)
+	for _, s := range previous {
+		if unchanged[api.IdleJob{Namespace: s.Namespace, Job: s.Job}] {
+			all = append(all, s)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b api.IdleService) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Job, b.Job))
+	})
+	return all
 }
 
 func (c *Controller) setIdleServices(all []api.IdleService) {
