@@ -43,6 +43,7 @@ var rows = []row{
 	{"tasks", (*bench).tasks},
 	{"containers", (*bench).containers},
 	{"build", (*bench).imageBuild},
+	{"contexts", (*bench).buildContexts},
 	{"checks", (*bench).checks},
 	{"follow", (*bench).follow},
 	{"idle", (*bench).idleNode},

@@ -181,6 +181,33 @@ func (t *Tree) readDir(name string) ([]string, error) {
 	return names, err
 }
 
+// statEntries is lstat for all entries of a directory, sorted by name. It resolves the directory only once.
+func (t *Tree) statEntries(dir string) ([]fs.FileInfo, error) {
+	names, err := t.readDir(dir)
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	root, err := t.root.OpenRoot(relative(dir))
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	var entries []fs.FileInfo
+	for _, name := range names {
+		info, err := root.Lstat(name)
+		if err != nil {
+			info, err = t.lstat(path.Join(dir, name)) // for the error with the whole path
+		}
+		switch {
+		case err == nil && !t.ignores(path.Join(dir, name), info):
+			entries = append(entries, info)
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
+			return nil, err
+		}
+	}
+	return entries, nil
+}
+
 // walker collects the files of a query.
 type walker struct {
 	ctx     context.Context
@@ -265,16 +292,13 @@ func (w *walker) add(real, name string, info fs.FileInfo) error {
 		return nil
 	}
 	start := len(w.files)
-	entries, err := w.tree.readDir(real)
+	entries, err := w.tree.statEntries(real)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
-		info, err := w.tree.lstat(path.Join(real, entry))
-		if err == nil {
-			err = w.add(path.Join(real, entry), path.Join(name, entry), info)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // ignored, or removed meanwhile
+		err := w.add(path.Join(real, entry.Name()), path.Join(name, entry.Name()), entry)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // removed meanwhile
 			return err
 		}
 	}
@@ -290,7 +314,7 @@ func (w *walker) describe(real, name string, info fs.FileInfo) (f File, err erro
 	case info.Mode()&fs.ModeSymlink != 0:
 		f.Link, err = w.tree.readLink(real)
 	case info.Mode().IsRegular():
-		f.Size = info.Size()
+		f.Size, f.Digest = info.Size(), w.tree.digests.get(f.origin, info)
 		if id, shared := inodeOf(info); shared {
 			if f.HardLink = w.inodes[id]; f.HardLink == "" {
 				w.inodes[id] = name

@@ -155,15 +155,23 @@ func TestInvalidIgnorePatternIsNamed(t *testing.T) {
 
 func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 	dir, cacheFile := t.TempDir(), filepath.Join(t.TempDir(), "new", "digests")
-	file, err := os.Create(filepath.Join(dir, "large"))
+	file, err := os.Create(filepath.Join(dir, "file"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
+	changedAt := func() time.Time {
+		info, err := file.Stat()
+		if err != nil {
+			t.Fatal(err)
+		}
+		changed, _ := changeTime(info)
+		return changed
+	}
 	write := func(content string) time.Time { // keeps the size and the modification time
-		_, err := file.WriteAt([]byte(content), minCachedSize)
-		changed, known := changeTime(file)
-		if err != nil || !known || os.Chtimes(file.Name(), time.Time{}, time.Unix(1e9, 0)) != nil {
+		_, err := file.WriteAt([]byte(content), 0)
+		changed := changedAt()
+		if err != nil || os.Chtimes(file.Name(), time.Time{}, time.Unix(1e9, 0)) != nil {
 			t.Fatalf("cannot rewrite the file: %v", err)
 		}
 		return changed
@@ -171,7 +179,7 @@ func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 	digestAt := func(now time.Time) (digest string, stored bool) {
 		cache := LoadDigestCache(cacheFile)
 		cache.now = func() time.Time { return now }
-		files, err := openTree(t, dir, "", cache).Select(t.Context(), Query{Path: "large"})
+		files, err := openTree(t, dir, "", cache).Select(t.Context(), Query{Path: "file"})
 		if err == nil {
 			err = cache.Save()
 		}
@@ -183,11 +191,22 @@ func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 	if _, stored := digestAt(write("a")); stored {
 		t.Error("the digest of a file that was just written was cached")
 	}
-	written, _ := changeTime(file)
+	written := changedAt()
 	later := written.Add(time.Hour)
 	first, stored := digestAt(later)
 	if second, storedAgain := digestAt(later); !stored || storedAgain || second != first {
 		t.Error("an unchanged file was read again")
+	}
+	text, err := os.ReadFile(cacheFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text[len(text)-10] ^= 1 // in the digest
+	if err := os.WriteFile(cacheFile, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if second, storedAgain := digestAt(later); !storedAgain || second != first {
+		t.Error("a damaged cache was used")
 	}
 	for write("b").Equal(written) { // file times are coarse
 	}

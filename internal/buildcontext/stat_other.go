@@ -4,17 +4,11 @@
 
 package buildcontext
 
-import (
-	"io/fs"
-	"os"
-	"time"
-)
+import "io/fs"
 
-type inode struct{}
+type inode struct{ device, number uint64 }
 
 func inodeOf(fs.FileInfo) (inode, bool) { return inode{}, false }
 
 // fileMode makes every file executable, as Docker does on Windows.
 func fileMode(info fs.FileInfo) fs.FileMode { return info.Mode()&^0o022 | 0o111 }
-
-func changeTime(*os.File) (time.Time, bool) { return time.Time{}, false }

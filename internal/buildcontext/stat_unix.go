@@ -6,11 +6,7 @@ package buildcontext
 
 import (
 	"io/fs"
-	"os"
 	"syscall"
-	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // inode identifies a file that has several names.
@@ -23,10 +19,3 @@ func inodeOf(info fs.FileInfo) (inode, bool) {
 }
 
 func fileMode(info fs.FileInfo) fs.FileMode { return info.Mode() }
-
-// changeTime returns when a file's content or metadata last changed, and whether that is known.
-func changeTime(file *os.File) (time.Time, bool) {
-	var st unix.Stat_t
-	err := unix.Fstat(int(file.Fd()), &st)
-	return time.Unix(st.Ctim.Unix()), err == nil
-}

@@ -131,10 +131,14 @@ func (t *Tree) lstat(name string) (fs.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	if matches(t.ignore, relative(name)) && !(info.IsDir() && hasExceptionIn(t.ignore, relative(name))) {
+	if t.ignores(name, info) {
 		return nil, errIgnored
 	}
 	return info, nil
+}
+
+func (t *Tree) ignores(name string, info fs.FileInfo) bool {
+	return t.ignore != nil && matches(t.ignore, relative(name)) && !(info.IsDir() && hasExceptionIn(t.ignore, relative(name)))
 }
 
 func (t *Tree) readLink(name string) (string, error) {

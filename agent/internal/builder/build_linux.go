@@ -264,6 +264,8 @@ type operation struct {
 	apply func(root *overlay) error
 	// warning, if not nil, returns a warning about what apply did, or "".
 	warning func() string
+	// stored, if not nil, is called once the changes are a layer of the cache.
+	stored func(layerID string) error
 	// cacheEntries are those of the step's cache mounts.
 	cacheEntries []string
 }
@@ -367,6 +369,8 @@ func (b *build) execute(ctx context.Context, below snapshot, op operation) (step
 		return result, err
 	}
 	result.HasFiles = hasFiles(root.upper)
-	result.ID, err = b.cache.addLayer(root.upper, size)
+	if result.ID, err = b.cache.addLayer(root.upper, size); err == nil && op.stored != nil {
+		err = op.stored(result.ID)
+	}
 	return result, err
 }

@@ -9,7 +9,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -21,7 +20,6 @@ import (
 
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/atomicfile"
-	"github.com/cluster/cluster/internal/buildcontext"
 )
 
 // The kinds of cache entries, which are the subdirectories of a namespace.
@@ -51,10 +49,12 @@ type cache struct {
 // namespaceCache is one build's access to the cache of its namespace.
 type namespaceCache struct {
 	*cache
-	dir   string
-	used  map[string]bool // the paths of the entries that it has used; guarded by mu
-	files *os.Root
-	copy  []byte // the buffer of addFile
+	dir  string
+	used map[string]bool // the paths of the entries that it has used; guarded by mu
+	root *os.Root        // of dir
+	// inLayers has the path in dir of each digest that hasFile has found in a layer.
+	inLayers map[string]string
+	copy     []byte // the buffer of addFile
 }
 
 // cacheVersion changes when the same key would give another result.
@@ -74,7 +74,7 @@ func (c *cache) open(namespace string) (*namespaceCache, error) {
 	if !filepath.IsLocal(namespace) || strings.Contains(namespace, "/") {
 		return nil, fmt.Errorf("invalid namespace %q", namespace)
 	}
-	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), used: map[string]bool{}}
+	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), used: map[string]bool{}, inLayers: map[string]string{}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := cmp.Or(c.markUnsyncedLocked(), os.MkdirAll(filepath.Join(c.dir, "trash"), 0o700)) // before the disk is full
@@ -82,7 +82,7 @@ func (c *cache) open(namespace string) (*namespaceCache, error) {
 		err = cmp.Or(err, os.MkdirAll(filepath.Join(n.dir, kind), 0o700))
 	}
 	if err == nil {
-		n.files, err = os.OpenRoot(filepath.Join(n.dir, filesDir))
+		n.root, err = os.OpenRoot(n.dir)
 	}
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (c *cache) open(namespace string) (*namespaceCache, error) {
 }
 
 func (n *namespaceCache) close() {
-	n.files.Close()
+	n.root.Close()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.builds = slices.DeleteFunc(n.builds, func(other *namespaceCache) bool { return other == n })
@@ -157,31 +157,4 @@ func (n *namespaceCache) addLayer(dir string, size int64) (id string, err error)
 		return "", err
 	}
 	return id, os.Rename(dir, n.layerDir(id))
-}
-
-func (n *namespaceCache) hasFile(digest string) bool {
-	return digest != "" && n.touch(n.path(filesDir, digest))
-}
-
-// openFile opens the content of a file. It works in a chroot.
-func (n *namespaceCache) openFile(f buildcontext.File) (io.ReadCloser, error) {
-	return n.files.Open(f.Digest)
-}
-
-// addFile stores content under its digest. It writes it to tempDir first. Calls must not overlap.
-func (n *namespaceCache) addFile(tempDir string, content io.Reader) (digest string, size int64, err error) {
-	file, err := os.OpenFile(filepath.Join(tempDir, "incoming"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return "", 0, err
-	}
-	if n.copy == nil {
-		n.copy = make([]byte, 256<<10)
-	}
-	sum := sha256.New()
-	size, err = io.CopyBuffer(io.MultiWriter(file, sum), content, n.copy)
-	if err = cmp.Or(err, file.Close()); err != nil {
-		return "", 0, err
-	}
-	digest = hex.EncodeToString(sum.Sum(nil))
-	return digest, size, os.Rename(file.Name(), n.keep(filesDir, digest))
 }

@@ -70,6 +70,7 @@ func (b *build) prepareCopy(ctx context.Context, step *dockerfile.Copy) (op oper
 			return key(), err
 		}
 	}
+	copied := map[string]string{}
 	op.apply = func(root *overlay) (err error) {
 		for i, input := range step.Inputs {
 			switch {
@@ -82,7 +83,10 @@ func (b *build) prepareCopy(ctx context.Context, step *dockerfile.Copy) (op oper
 				return err
 			}
 		}
-		return b.applyCopy(ctx, root, step, sets)
+		return b.applyCopy(ctx, root, step, sets, copied)
+	}
+	if step.From.Context != "" {
+		op.stored = func(layerID string) error { return b.cache.moveFilesToLayer(layerID, copied) }
 	}
 	op.warning = func() string {
 		for _, set := range sets {
@@ -95,17 +99,23 @@ func (b *build) prepareCopy(ctx context.Context, step *dockerfile.Copy) (op oper
 	return op, nil
 }
 
-func (b *build) applyCopy(ctx context.Context, root *overlay, step *dockerfile.Copy, sets []fileSet) error {
+// applyCopy copies the files. It sets copied to the digests of the large ones, by their paths in the image.
+func (b *build) applyCopy(ctx context.Context, root *overlay, step *dockerfile.Copy, sets []fileSet, copied map[string]string) error {
 	w, err := b.newFileWriter(ctx, root, step.Owner, step.Mode)
 	if err != nil {
 		return err
 	}
+	clear(copied)
+	w.copied = copied
 	return inChroot(root.dir, func() error {
 		for i, set := range sets {
 			for _, match := range set.matches() {
 				unpacked := false
 				if step.Inputs[i].Unpack && match.files[0].Mode.IsRegular() {
 					unpacked, err = w.unpack(match, step.Dest)
+				}
+				if unpacked {
+					clear(copied) // the archive may have replaced any of them
 				}
 				if err == nil && !unpacked {
 					err = w.copy(match, step.Dest)

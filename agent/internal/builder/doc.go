@@ -13,7 +13,7 @@
 //	images/                     base images; see package image
 //	cache/NAMESPACE/keys/KEY    small records, such as the layer that a step produced
 //	cache/NAMESPACE/layers/ID   a step's layer
-//	cache/NAMESPACE/files/HEX   the content of a context file or download, by its SHA-256
+//	cache/NAMESPACE/files/HEX   the content of a context file or download, by its SHA-256, unless a layer has it
 //	cache/NAMESPACE/mounts/ID   a cache mount
 //	cache/NAMESPACE/results/HEX the entries that the build of an image used, by the image's ID
 //	cache.unsynced              the boot ID, while the cache has writes that a power loss could damage

@@ -21,10 +21,11 @@ import (
 
 // fileWriter creates files below the thread's root directory.
 type fileWriter struct {
-	ctx   context.Context
-	tree  *buildcontext.Tree // of the same directory
-	owner *owner             // nil keeps the owners
-	mode  dockerfile.Mode
+	ctx    context.Context
+	tree   *buildcontext.Tree // of the same directory
+	owner  *owner             // nil keeps the owners
+	mode   dockerfile.Mode
+	copied map[string]string // see applyCopy; may be nil
 }
 
 // makeDirs creates a directory and its missing parents, and returns its path without links.
@@ -98,8 +99,11 @@ func (w *fileWriter) copyFile(from fileSet, f buildcontext.File, dest string) er
 			return err
 		}
 	}
-	if !f.Mode.IsRegular() || f.HardLink != "" {
+	if delete(w.copied, name); !f.Mode.IsRegular() || f.HardLink != "" {
 		return w.create(f, dest, nil)
+	}
+	if w.copied != nil && f.Size >= minMovedSize {
+		w.copied[name] = f.Digest
 	}
 	content, err := from.open(f)
 	if err != nil {

@@ -26,7 +26,7 @@ type Runner struct {
 	Client    *api.Client
 	Namespace string
 	Progress  *Progress
-	// CacheDir keeps the digests of large context files between builds. "" disables that.
+	// CacheDir keeps the digests of context files between builds. "" disables that.
 	CacheDir string
 }
 

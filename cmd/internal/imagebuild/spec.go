@@ -160,7 +160,7 @@ func (s *Spec) openContexts(cacheDir string) (*contexts, error) {
 		ignore, err := readIgnoreFile(firstExisting(candidates...))
 		var digests *buildcontext.DigestCache
 		if absolute, absErr := filepath.Abs(dir); absErr == nil && cacheDir != "" && !s.NoCache {
-			digests = buildcontext.LoadDigestCache(filepath.Join(cacheDir, fmt.Sprintf("%x.json", sha256.Sum256([]byte(absolute)))))
+			digests = buildcontext.LoadDigestCache(filepath.Join(cacheDir, fmt.Sprintf("%x.digests", sha256.Sum256([]byte(absolute)))))
 			all.caches = append(all.caches, digests)
 		}
 		var tree *buildcontext.Tree

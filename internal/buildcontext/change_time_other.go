@@ -1,0 +1,10 @@
+//go:build !linux && !darwin
+
+package buildcontext
+
+import (
+	"io/fs"
+	"time"
+)
+
+func changeTime(fs.FileInfo) (time.Time, bool) { return time.Time{}, false }
