@@ -514,3 +514,17 @@ func TestUpdatesSpreadWithUDPBlocked(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeThatIsAloneRunsNoProbes(t *testing.T) {
+	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
+		n := tc.startAll(1)[0]
+		tc.advance(time.Minute)
+		start := time.Now()
+		if err := n.Leave(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if n.stop(tc); time.Since(start) > 0 {
+			t.Errorf("it waited %v for memberlist to stop", time.Since(start))
+		}
+	})
+}

@@ -96,12 +96,15 @@ const (
 // Gossip is a node's gossip instance. Its methods are safe for concurrent use before, during and
 // after Run.
 type Gossip struct {
-	config     Config
-	log        *slog.Logger
-	name       string // memberlist name
-	addr       netip.AddrPort
-	transport  *transportShim
-	ml         *memberlist.Memberlist
+	config    Config
+	log       *slog.Logger
+	name      string // memberlist name
+	addr      netip.AddrPort
+	transport *transportShim
+	ml        atomic.Pointer[memberlist.Memberlist] // nil until the first call of memberlist
+	// memberlist returns the memberlist, and creates it at the first contact with another node. Its timers
+	// would cause most of the CPU use of a node that is alone.
+	memberlist func() (*memberlist.Memberlist, error)
 	keyring    *memberlist.Keyring
 	rekeyMu    sync.Mutex // serializes Rekey
 	queue      *memberlist.TransmitLimitedQueue
@@ -116,6 +119,7 @@ type Gossip struct {
 
 	republishCh chan struct{} // requests a full republish
 	duplicateCh chan struct{} // see DuplicatesChanged
+	contacted   chan struct{} // closed once memberlist was created
 
 	publishMu sync.Mutex // serializes publications; acquired before mu
 	left      bool       // guarded by publishMu; the leave record was published
@@ -157,7 +161,7 @@ type Stats struct {
 	HealthLoss int    // memberlist's health score: 0 is healthy; higher, up to 2, means slow or partitioned
 }
 
-// Open binds the sockets and creates the memberlist. It contacts no other node before Run. The
+// Open binds the sockets. It contacts no other node before Run. The
 // caller must call Run to release the sockets, if only with a canceled context.
 func Open(config Config) (*Gossip, error) {
 	if err := config.validate(); err != nil {
@@ -166,7 +170,7 @@ func Open(config Config) (*Gossip, error) {
 	g := &Gossip{
 		config: config, log: cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
 		fetchCh: make(chan struct{}, 1), saveCh: make(chan struct{}, 1), republishCh: make(chan struct{}, 1), changed: make(chan struct{}),
-		repairCh: make(chan cluster.ID), duplicateCh: make(chan struct{}, 1),
+		repairCh: make(chan cluster.ID), duplicateCh: make(chan struct{}, 1), contacted: make(chan struct{}),
 		members: map[cluster.ID]*memberState{}, tombstones: map[cluster.ID]tombstone{}, pending: map[cluster.ID]*pendingFetch{},
 		lastJoinAttempt: map[netip.AddrPort]time.Time{}, joinErrors: map[netip.AddrPort]string{},
 		conflicts: map[string]bool{}, rejectWarned: map[cluster.ID]bool{},
@@ -192,10 +196,10 @@ func Open(config Config) (*Gossip, error) {
 		return nil, errors.Join(err, inner.Shutdown())
 	}
 	nat.addr, nat.name = g.addr, g.name
+	g.memberlist = sync.OnceValues(g.createMemberlist)
 	g.transport = newTransportShim(inner, nat)
-	if err := g.createMemberlist(); err != nil {
-		return nil, errors.Join(err, g.transport.Shutdown())
-	}
+	g.handleNodeEvent(g.name, delegate{g}.NodeMeta(0), true)
+	g.transport.start(func() { g.memberlist() }) // a later call reports the error
 	return g, nil
 }
 
@@ -253,7 +257,13 @@ func (g *Gossip) resolveAdvertiseAddr(inner Transport) error {
 	return nil
 }
 
-func (g *Gossip) createMemberlist() (err error) {
+func (g *Gossip) createMemberlist() (*memberlist.Memberlist, error) {
+	g.mu.Lock()
+	closed := g.closed
+	g.mu.Unlock()
+	if closed {
+		return nil, errStopped
+	}
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Label, c.Keyring = g.name, labelOf(g.config.Cluster), g.keyring
 	c.AdvertiseAddr, c.AdvertisePort = g.addr.Addr().String(), int(g.addr.Port())
@@ -265,9 +275,13 @@ func (g *Gossip) createMemberlist() (err error) {
 	c.LogOutput, c.Logger = nil, memberlistLogger(g.log)
 	c.Transport = g.transport
 	c.Delegate, c.Events, c.Alive, c.Ping = delegate{g}, delegate{g}, delegate{g}, delegate{g}
-	g.ml, err = memberlist.Create(c)
-	return err
+	ml, err := memberlist.Create(c)
+	g.ml.Store(ml)
+	close(g.contacted)
+	return ml, err
 }
+
+var errStopped = errors.New("gossip has stopped")
 
 // labelOf returns the label that identifies the cluster in every packet: a short hash of its ID.
 func labelOf(cluster string) string {
@@ -284,9 +298,20 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group.Go(func() error { g.rejoinLoop(inner); return nil })
 	group.Go(func() error { g.fetchLoop(inner); return nil })
 	group.Go(func() error { g.repairLoop(inner); return nil })
-	group.Go(func() error { g.pollWithoutUDP(inner); return nil })
 	group.Go(func() error { g.transport.nat.run(inner); return nil })
-	group.Go(func() error { g.transport.load.run(inner, g.cpuTimes); return nil })
+	group.Go(func() error {
+		select {
+		case <-inner.Done():
+			return nil
+		case <-g.contacted:
+		}
+		if _, err := g.memberlist(); err != nil {
+			return fmt.Errorf("start gossip: %w", err)
+		}
+		group.Go(func() error { g.pollWithoutUDP(inner); return nil })
+		g.transport.load.run(inner, g.cpuTimes)
+		return nil
+	})
 	group.Go(func() error { g.saveLoop(inner); return nil })
 	group.Go(func() error { g.maintain(inner); return nil })
 	group.Go(func() error {
@@ -306,8 +331,12 @@ func (g *Gossip) shutdown() error {
 	g.mu.Lock()
 	g.closed = true
 	g.mu.Unlock()
-	probeWait := probeInterval*time.Duration(min(g.ml.GetHealthScore()+2, awarenessMaxMult)) + probeTimeout/2
-	err := g.ml.Shutdown()
+	ml, err := g.memberlist()
+	if err != nil { // it does not exist, and now never will
+		return g.transport.Shutdown()
+	}
+	probeWait := probeInterval*time.Duration(min(ml.GetHealthScore()+2, awarenessMaxMult)) + probeTimeout/2
+	err = ml.Shutdown()
 	<-time.After(probeWait)
 	return err
 }
@@ -350,7 +379,10 @@ func (g *Gossip) stateToSave() savedState {
 
 // Stats returns the current counters.
 func (g *Gossip) Stats() Stats {
-	health := g.ml.GetHealthScore()
+	health := 0
+	if ml := g.ml.Load(); ml != nil {
+		health = ml.GetHealthScore()
+	}
 	queued := g.queue.NumQueued()
 	g.transport.mu.Lock()
 	streams := g.transport.refused

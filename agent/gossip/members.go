@@ -3,6 +3,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/binary"
@@ -455,13 +456,14 @@ func (g *Gossip) Ping(id cluster.ID) (time.Duration, error) {
 	}
 	g.shutdownMu.RLock()
 	defer g.shutdownMu.RUnlock()
-	if g.stopped {
-		return 0, fmt.Errorf("ping node %s: gossip has stopped", id)
+	ml, err := g.memberlist()
+	if g.stopped || err != nil {
+		return 0, fmt.Errorf("ping node %s: %w", id, cmp.Or(err, errStopped))
 	}
 	var last error
 	for range 3 {
 		start := time.Now()
-		_, err := g.ml.Ping(nameOf(id, at), udpAddress(at))
+		_, err := ml.Ping(nameOf(id, at), udpAddress(at))
 		if err == nil {
 			return time.Since(start), nil
 		}

@@ -73,6 +73,7 @@ func overloadedShim(t *testing.T, n *gossiptest.Network, at netip.AddrPort, over
 	nat, inner := newTestNATRoutes(t), n.Open(at)
 	nat.send = inner.WriteTo
 	shim := newTransportShim(inner, nat)
+	shim.start(func() {})
 	if overloaded {
 		shim.load.state = overload{}.withLag(120*time.Millisecond, time.Now())
 	}

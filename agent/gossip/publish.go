@@ -160,7 +160,7 @@ func (g *Gossip) install(all []recordPart, edition uint64) bool {
 	g.edition = edition
 	e := g.members[g.config.ID]
 	if e == nil {
-		return true // only after shutdown: memberlist's first event adds this node
+		return true // Open adds this node, unless the member table is full
 	}
 	e.rec = nodeRecord{base: all}
 	g.updateStateLocked(e)
@@ -236,5 +236,8 @@ func (g *Gossip) Leave(ctx context.Context) error {
 	if g.stopped {
 		return errors.New("leave gossip: already stopped")
 	}
-	return errors.Join(flushErr, g.ml.Leave(time.Second))
+	if ml := g.ml.Load(); ml != nil {
+		return errors.Join(flushErr, ml.Leave(time.Second))
+	}
+	return flushErr
 }

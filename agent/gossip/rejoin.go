@@ -99,7 +99,10 @@ func (g *Gossip) joinAll(ctx context.Context, addresses []netip.AddrPort) {
 	var group errgroup.Group
 	for _, at := range addresses {
 		group.Go(func() error {
-			_, err := g.ml.Join([]string{"missing/" + at.String()})
+			ml, err := g.memberlist()
+			if err == nil {
+				_, err = ml.Join([]string{"missing/" + at.String()})
+			}
 			if inner := errors.Unwrap(err); inner != nil {
 				err = inner // the only error in memberlist's list
 			}

@@ -51,14 +51,17 @@ type transportShim struct {
 
 func newTransportShim(inner Transport, nat *natRoutes) *transportShim {
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &transportShim{inner: inner, nat: nat, packets: make(chan *Packet), streams: make(chan net.Conn), ctx: ctx, cancel: cancel, open: map[*limitedConn]bool{}}
-	d.wg.Go(d.acceptStreams)
-	d.wg.Go(d.routePackets)
-	return d
+	return &transportShim{inner: inner, nat: nat, packets: make(chan *Packet), streams: make(chan net.Conn), ctx: ctx, cancel: cancel, open: map[*limitedConn]bool{}}
+}
+
+// start begins to receive. It calls onContact before it passes on a packet or stream.
+func (t *transportShim) start(onContact func()) {
+	t.wg.Go(func() { t.acceptStreams(onContact) })
+	t.wg.Go(func() { t.routePackets(onContact) })
 }
 
 // routePackets handles NAT packets and passes all others to memberlist.
-func (t *transportShim) routePackets() {
+func (t *transportShim) routePackets(onContact func()) {
 	for {
 		select {
 		case <-t.ctx.Done():
@@ -67,6 +70,7 @@ func (t *transportShim) routePackets() {
 			if t.nat.handlePacket(packet.Buf, addressOf(packet.From)) {
 				continue
 			}
+			onContact()
 			select {
 			case t.packets <- packet:
 			case <-t.ctx.Done():
@@ -87,7 +91,7 @@ func addressOf(from net.Addr) netip.AddrPort {
 }
 
 // acceptStreams passes inbound streams to memberlist, or closes them if too many are open.
-func (t *transportShim) acceptStreams() {
+func (t *transportShim) acceptStreams(onContact func()) {
 	for {
 		select {
 		case <-t.ctx.Done():
@@ -97,6 +101,7 @@ func (t *transportShim) acceptStreams() {
 			if s == nil {
 				continue
 			}
+			onContact()
 			select {
 			case t.streams <- s:
 			case <-t.ctx.Done():

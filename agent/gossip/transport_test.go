@@ -22,6 +22,7 @@ func TestInboundStreamsAreLimited(t *testing.T) {
 		n := gossiptest.New(1)
 		other := n.Open(remoteAddr)
 		d := newTransportShim(n.Open(localAddr), newTestNATRoutes(t))
+		d.start(func() {})
 		defer d.Shutdown()
 		go func() {
 			for range d.StreamCh() {
@@ -61,6 +62,7 @@ func TestStreamReadIsLimited(t *testing.T) {
 		n := gossiptest.New(1)
 		other := n.Open(remoteAddr)
 		d := newTransportShim(n.Open(localAddr), newTestNATRoutes(t))
+		d.start(func() {})
 		conn, err := other.DialTimeout(localAddr.String(), time.Second)
 		if err != nil {
 			t.Fatal(err)
