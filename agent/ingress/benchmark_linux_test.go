@@ -5,6 +5,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"log/slog"
@@ -77,6 +80,7 @@ func runFastBackend() {
 type benchProxy struct {
 	name, addr string
 	pid        int
+	tls        bool
 	cpuTime    time.Duration
 	elapsed    time.Duration
 	latencies  []time.Duration
@@ -93,6 +97,9 @@ func (p *benchProxy) run(b *testing.B, clients int, d time.Duration) {
 			if err != nil {
 				b.Error(err)
 				return
+			}
+			if p.tls {
+				c = tls.Client(c, &tls.Config{ServerName: "shop.example.org", InsecureSkipVerify: true})
 			}
 			defer c.Close()
 			in := bufio.NewReader(c)
@@ -176,7 +183,7 @@ func BenchmarkCompareProxies(b *testing.B) {
 
 	client := Client{Dir: b.TempDir()}
 	opened, _ := start(roleEnv+"=ingress "+client.Dir, self)
-	feed := RoutingConfig{Entries: []Listener{{Name: "http", Protocol: route.HTTP, Addresses: loopback}}}
+	feed := RoutingConfig{Entries: []Listener{{Name: "http", Protocol: route.HTTP, Addresses: loopback}, {Name: "https", Protocol: route.HTTP, Addresses: loopback, TLS: true}}}
 	feed.Table.Routers = []route.Router{{Name: "shop", Protocol: route.HTTP, Rule: "Host(`shop.example.org`)", Priority: 1, Service: "shop"}}
 	feed.Table.Services = map[string]route.Service{"shop": serviceOf(endpointOf(tcpAddr(service)))}
 	retryUntil(b, func() error { return client.Configure(b.Context(), feed) })
@@ -184,21 +191,22 @@ func BenchmarkCompareProxies(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	rivals := []*benchProxy{{name: "ingress", addr: state.Entries[0].Address, pid: opened.Process.Pid}}
+	rivals := []*benchProxy{{name: "ingress", addr: state.Entries[0].Address, pid: opened.Process.Pid},
+		{name: "ingress-tls", addr: state.Entries[1].Address, pid: opened.Process.Pid, tls: true}}
 
 	for name, config := range map[string]string{
 		"caddy": "{\n admin off\n auto_https off\n}\nhttp://127.0.0.1:PORT, http://shop.example.org:PORT {\n bind 127.0.0.1\n reverse_proxy " + service + "\n}\n",
 		"haproxy": "global\n maxconn 4000\ndefaults\n mode http\n timeout connect 5s\n timeout client 60s\n timeout server 60s\n option forwardfor\n" +
-			"frontend in\n bind 127.0.0.1:PORT\n use_backend shop if { hdr(host) -i shop.example.org }\nbackend shop\n server one " + service + "\n",
+			"frontend in\n bind 127.0.0.1:PORT\n bind 127.0.0.1:TLS ssl crt " + writeSelfSigned(b) + "\n use_backend shop if { hdr(host) -i shop.example.org }\nbackend shop\n server one " + service + "\n",
 	} {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			b.Logf("%s is not installed", name)
 			continue
 		}
-		port := freePort(b)
+		port, tlsPort := freePort(b), freePort(b)
 		file := filepath.Join(b.TempDir(), name)
-		if err := os.WriteFile(file, []byte(strings.ReplaceAll(config, "PORT", port)), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(strings.NewReplacer(":PORT", ":"+port, ":TLS", ":"+tlsPort).Replace(config)), 0o600); err != nil {
 			b.Fatal(err)
 		}
 		args := map[string][]string{"caddy": {"run", "--adapter", "caddyfile", "--config", file}, "haproxy": {"-db", "-f", file}}[name]
@@ -211,11 +219,13 @@ func BenchmarkCompareProxies(b *testing.B) {
 			}
 			return err
 		})
-		rivals = append(rivals, r)
+		if rivals = append(rivals, r); name == "haproxy" {
+			rivals = append(rivals, &benchProxy{name: name + "-tls", addr: "127.0.0.1:" + tlsPort, pid: r.pid, tls: true})
+		}
 	}
 	for _, r := range rivals {
 		r.run(b, 64, 200*time.Millisecond)
-		*r = benchProxy{name: r.name, addr: r.addr, pid: r.pid}
+		*r = benchProxy{name: r.name, addr: r.addr, pid: r.pid, tls: r.tls}
 	}
 	for b.Loop() {
 		for _, r := range rivals {
@@ -230,6 +240,24 @@ func BenchmarkCompareProxies(b *testing.B) {
 		b.ReportMetric(float64(r.latencies[len(r.latencies)*99/100].Microseconds())/1000, r.name+"-p99-ms")
 	}
 	b.ReportMetric(0, "ns/op")
+}
+
+// writeSelfSigned returns the path of a file with a certificate and its key.
+func writeSelfSigned(b *testing.B) string {
+	certificate, err := newFallbackCert()
+	if err != nil {
+		b.Fatal(err)
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
+	if err != nil {
+		b.Fatal(err)
+	}
+	file := filepath.Join(b.TempDir(), "certificate.pem")
+	text := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
+	if err := os.WriteFile(file, text, 0o600); err != nil {
+		b.Fatal(err)
+	}
+	return file
 }
 
 // retryUntil calls try until it succeeds, for at most ten seconds.
