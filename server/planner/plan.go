@@ -24,6 +24,7 @@ import (
 func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, next time.Time, now time.Time) ([]*cluster.Evaluation, time.Time, error) {
 	command := &state.UpsertEvals{At: now.UnixNano()}
 	allowed := due[:0]
+	jobEvals := map[cluster.JobKey][]*cluster.Evaluation{} // a job has one for each of its nodes that is lost
 	for _, eval := range due {
 		countAllocs := func() int {
 			n := 0
@@ -36,7 +37,12 @@ func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, d
 		}
 		at, why := time.Time{}, ""
 		if eval.Status == cluster.EvalPending {
-			at, why = scheduler.Throttle(eval, snapshot.EvalsByJob(eval.Namespace, eval.JobID), countAllocs, now)
+			at, why = scheduler.Throttle(eval, func(yield func(*cluster.Evaluation) bool) {
+				if jobEvals[jobOf(eval)] == nil {
+					jobEvals[jobOf(eval)] = slices.Collect(snapshot.EvalsByJob(eval.Namespace, eval.JobID))
+				}
+				slices.Values(jobEvals[jobOf(eval)])(yield)
+			}, countAllocs, now)
 		}
 		if why == "" {
 			allowed = append(allowed, eval)
