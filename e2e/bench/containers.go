@@ -29,10 +29,11 @@ import (
 // CPUs among cgroups first, and the agent and all its tasks are in one. The published results used
 // a higher CPU weight than other processes.
 func (b *bench) containers(ctx context.Context) (err error) {
-	image, err := serveImage()
+	images, err := imageHandler()
 	if err != nil {
 		return err
 	}
+	image := httptest.NewServer(images)
 	defer image.Close()
 	a, err := b.startWithRuntime(ctx, "containers")
 	if err != nil {
@@ -80,8 +81,8 @@ func (b *bench) startWithRuntime(ctx context.Context, name string) (*agent, erro
 	return b.startOnDisk(ctx, name, "-config", config)
 }
 
-// serveImage starts a registry whose only image, bench:1, contains this program.
-func serveImage() (*httptest.Server, error) {
+// imageHandler returns a registry whose only image, bench:1, contains this program.
+func imageHandler() (http.Handler, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -115,13 +116,13 @@ func serveImage() (*httptest.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		switch content, there := parts[path.Base(q.URL.Path)]; {
-		case there:
-			_, _ = w.Write(content)
 		case strings.Contains(q.URL.Path, "/manifests/"):
 			w.Header().Set("Content-Type", manifestType)
 			_, _ = w.Write(manifest)
+		case there:
+			_, _ = w.Write(content)
 		}
-	})), nil
+	}), nil
 }

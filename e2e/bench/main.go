@@ -50,6 +50,7 @@ var rows = []row{
 	{"pages", (*bench).pages},
 	isolatedRow("projects", (*bench).projects),
 	isolatedRow("agents", (*bench).agents),
+	isolatedRow("docker", (*bench).compareWithDocker),
 	{"dns", (*bench).dns},
 	{"nomad", (*bench).compareWithNomad},
 	{"move", (*bench).move},
@@ -95,6 +96,9 @@ func perform(args []string) error {
 	}
 	if len(args) == 1 && args[0] == "write" {
 		return write(os.Stdout)
+	}
+	if len(args) == 2 && args[0] == "beacon" {
+		return sendBeacons(args[1])
 	}
 	if len(args) == 2 && args[0] == "request" {
 		took, err := timeRequest(args[1])

@@ -54,10 +54,11 @@ func (b *bench) projects(ctx context.Context) error {
 	if err := b.measurePolls(ctx, a, repository); err != nil {
 		return err
 	}
-	registry, err := serveImage()
+	images, err := imageHandler()
 	if err != nil {
 		return err
 	}
+	registry := httptest.NewServer(images)
 	defer registry.Close()
 	image := strings.TrimPrefix(registry.URL, "http://") + "/bench:1"
 	const service = "services:\n  web:\n    command: [/bench, rest]\n    deploy: {update_config: {monitor: 1s}}\n"
