@@ -253,7 +253,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 			p.connCtx = ctx
 			go p.server.Serve(p.queue)
 			p.applyConfig(RoutingConfig{Entries: []Listener{{Name: entry, Protocol: route.HTTP, TLS: entry == "https", Addresses: loopback}}})
-			const count = 2000
+			const count = 500 // several rounds must stay within the limit per client
 			var all []net.Conn
 			before := memoryInUse()
 			for b.Loop() {
