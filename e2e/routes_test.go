@@ -52,6 +52,8 @@ job "hosts" {
 // TestTenThousandRoutes gives an ingress 10,000 rules of 500 services. The first, middle and last
 // routes work, so does one that is added later, and the proxy's memory and idle CPU stay low. It
 // logs the cost of that addition, which BenchmarkTable and BenchmarkApplyConfig measure in parts.
+// It is spread over passes through all routes: building the table 20 %, compiling it 13 %, encoding and
+// decoding the node's record 16 %, garbage collection 11 %, certificates 8 % and the catalog 5 %.
 func TestTenThousandRoutes(t *testing.T) {
 	endToEnd(t)
 	const jobs = 10

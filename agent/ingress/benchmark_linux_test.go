@@ -155,7 +155,8 @@ func cpuTime(b *testing.B, pid int) time.Duration {
 //
 // Each turn lasts one second. All processes share the host's CPUs.
 //
-// Kernel socket code takes 46% of a request's CPU time, and net/http most of the rest.
+// System calls take 45 % of a request's CPU time, which is nearly all that HAProxy needs. net/http's server takes
+// 20 %, parsing the response 5 %, and the runtime 12 %.
 func BenchmarkCompareProxies(b *testing.B) {
 	start := func(env string, command string, args ...string) (*exec.Cmd, *bufio.Reader) {
 		c := exec.CommandContext(b.Context(), command, args...)

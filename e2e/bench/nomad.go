@@ -49,6 +49,9 @@ type comparisonResult struct {
 }
 
 // compareWithNomad alternately measures this binary and the Nomad binary in NOMAD_BIN.
+//
+// The node runs the first jobs while the others are submitted, so the rate of submissions depends on the CPU time of
+// a whole job. The API has 7 % of that; most is the creation and removal of files, cgroups and processes.
 func (b *bench) compareWithNomad(ctx context.Context) error {
 	nomad := os.Getenv("NOMAD_BIN")
 	if nomad == "" {

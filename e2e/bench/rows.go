@@ -122,11 +122,10 @@ func (a *agent) purge(ctx context.Context, id string) error {
 
 // idleNode measures an idle node with a persistent data directory.
 //
-// More than half of the idle CPU is memberlist's gossip timer, which ticks ten times a second even
-// without peers. Five ticks would cost less, but ten keep every node alive at 30 % packet loss, and
-// the timer is set before the cluster's size is known. The binary runs from its own copy, because
-// PSS halves pages that another agent maps. Two and ten seconds after its start, the agent releases
-// unused pages of the binary, and later maps some again.
+// Three quarters of the idle CPU are the runtime's wakeups for timers, such as those of heartbeats and Raft.
+// The binary runs from its own copy, because PSS halves pages that another agent maps. Two and ten seconds
+// after its start, the agent releases unused pages of the binary. Its periodic checks map 20 MB again within
+// half a minute, because the kernel maps 64 kB around each page that is used.
 func (b *bench) idleNode(ctx context.Context) error {
 	a, err := b.startOnDisk(ctx, "idle")
 	if err != nil {

@@ -36,6 +36,16 @@ const (
 const lostShare = 50
 
 // allRows are in the order in which they run. Rows with an event share the jobs of the row "full".
+//
+// What limits them, in shares of the leader's CPU time:
+//
+//   - small: a fixed cost per job. HTTP takes 30 %, planning 24 %, deployments 9 % and the Raft log 8 %.
+//   - large: planning competes with the nodes' requests (28 %) and TLS handshakes (27 %).
+//   - full: node requests take 39 %, garbage collection 18 %, planning 11 % and the state store 10 %. The
+//     leader's heap also has the buffers of 15,000 TLS connections. It paces its responses and handshakes,
+//     so that Raft is not starved.
+//   - loss: the nodes' last heartbeats are spread over 5 s, and so are their timeouts. Planning, on one
+//     goroutine, takes 40 %: each affected job reads its 1,000 allocations and scores all nodes.
 var allRows = []row{
 	{name: "small", nodes: 1000, jobs: 1000, count: 10, connections: 8},
 	{name: "spread", nodes: 1000, jobs: 5, count: 300, connections: 1, spread: true},
