@@ -34,7 +34,7 @@
 //   - Missing parts are fetched by RPC (Config.Fetch) from the announcer, then the owner, then any
 //     other node, a few at a time, until they arrive. A response contains only parts newer than the
 //     requester's. Versions in push/pull are unsigned, so they only trigger fetches. A node that
-//     would have to connect to many others fetches in batches from one.
+//     would have to connect to many others for their first records fetches them in batches.
 //   - If a firewall blocks UDP but not TCP, the node polls one other node per second for updates,
 //     and the others poll it.
 //   - A node behind NAT sends keepalives so that the NAT admits other nodes' packets. Two such
@@ -52,7 +52,7 @@
 //
 // A node is overloaded if its timers are late, if it sees many members return from the dead, or if its
 // threads wait for a CPU during a burst of broadcasts. It then waits longer for the answers to its
-// probes, sends broadcasts more slowly, and leaves the spreading of records to repairs; see overload.go.
+// probes, sends broadcasts more slowly, and leaves the spreading of first records to repairs; see overload.go.
 //
 // Missing nodes are retried indefinitely, a few every 10 s: dead members, the addresses in
 // Config.Peers and those saved on disk, but not members that left.

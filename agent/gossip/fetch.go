@@ -5,7 +5,6 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -25,11 +23,6 @@ const (
 	maxUnsignedTries     = 8 // for a version that is not backed by a verified signature
 	maxFetchBackoff      = 10 * time.Second
 	settleDelay          = 300 * time.Millisecond // lets the other parts of a publication arrive by broadcast
-	// A node that has fetched from more than maxRecentContacts others within recentContact fetches in
-	// batches, batchPause apart.
-	maxRecentContacts = 6
-	recentContact     = 10 * time.Second
-	batchPause        = time.Second
 )
 
 // pendingFetch is a record version that another node has and this node lacks.
@@ -50,7 +43,7 @@ func (g *Gossip) scheduleFetchLocked(id cluster.ID, want pendingFetch, after tim
 	if g.config.Fetch == nil || g.closed {
 		return
 	}
-	due := time.Now().Add(after + g.transport.load.fetchPause()) // broadcasts are slower too
+	due := time.Now().Add(after + g.fetchPause()) // broadcasts are slower too
 	n, ok := g.pending[id]
 	if !ok {
 		want.due = due
@@ -81,8 +74,10 @@ func (g *Gossip) handleMessage(b []byte) {
 		g.count(func(s *Stats) { s.Malformed++ })
 		return
 	}
+	// First records are large and not urgent, so an overloaded node leaves them to repairs.
+	skipRelay := g.Overloaded() && g.headOf(m.part.node).version == (version{})
 	fresh := g.receiveParts([]recordPart{m.part}, m.announcer)
-	if m.announcer.IsZero() && !g.Overloaded() { // otherwise a repair gets many parts for the cost of a few
+	if m.announcer.IsZero() && !skipRelay {
 		for _, p := range fresh {
 			g.queuePart(p, false)
 		}
@@ -345,21 +340,9 @@ func (g *Gossip) updatePendingLocked(id cluster.ID, rec nodeRecord, announcer cl
 func (g *Gossip) fetchLoop(ctx context.Context) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentFetches)
-	contacted := map[cluster.ID]time.Time{}
+	var batcher fetchBatcher
 	for ctx.Err() == nil {
-		maps.DeleteFunc(contacted, func(_ cluster.ID, at time.Time) bool { return time.Since(at) > recentContact })
-		pause, batch := g.transport.load.fetchPause(), g.Overloaded()
-		if len(contacted) > maxRecentContacts {
-			pause, batch = max(pause, batchPause), true
-		}
-		next, sources := g.dispatchFetches(ctx, &group, batch)
-		for _, source := range sources {
-			contacted[source] = time.Now()
-		}
-		if len(sources) > 0 && pause > 0 {
-			timeutil.Sleep(ctx, pause)
-			continue
-		}
+		next := g.dispatchFetches(ctx, &group, &batcher)
 		timer := time.NewTimer(next)
 		select {
 		case <-ctx.Done():
@@ -371,69 +354,65 @@ func (g *Gossip) fetchLoop(ctx context.Context) {
 	group.Wait()
 }
 
-// dispatchFetches starts the fetches that are due and returns the delay until the next one, and their
-// sources. A batch has one source and is not announced, because announcements cause further fetches.
-func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group, batch bool) (next time.Duration, sources []cluster.ID) {
-	now, next := time.Now(), time.Hour
-	requests := map[cluster.ID][]fetchItem{}
+// dispatchFetches starts the fetches that are due and returns the delay until the next one.
+func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group, batcher *fetchBatcher) time.Duration {
+	now, next, overloaded := time.Now(), time.Hour, g.Overloaded()
+	batcher.expire(now)
+	requests, batch := map[cluster.ID][]fetchItem{}, map[cluster.ID][]fetchItem{}
 	g.mu.Lock()
 	for id, n := range g.pending {
 		if n.inFlight {
 			continue
 		}
-		if wait := n.due.Sub(now); wait > 0 {
-			next = min(next, wait)
-			continue
-		}
-		source := g.pickSourceLocked(id, n)
-		if source.IsZero() {
-			n.due = now.Add(time.Second)
-			next = min(next, time.Second)
-			continue
-		}
-		n.inFlight = true
 		it := fetchItem{node: id}
 		if e := g.members[id]; e != nil && !n.full && id != g.config.ID {
 			head, _ := e.rec.head()
 			it.have = head.version
 		}
-		requests[source] = append(requests[source], it)
-	}
-	g.mu.Unlock()
-	if batch = batch || len(requests) > maxConcurrentFetches; batch {
-		requests = mergeRequests(requests)
-	}
-	for source, items := range requests {
-		g.markForAnnounce(items, batch)
-		if group.TryGo(func() error { g.runFetch(ctx, source, items); return nil }) {
-			sources = append(sources, source)
+		wait, batched := n.due.Sub(now), batcher.batches(it, overloaded)
+		if batched {
+			wait = max(wait, batcher.nextBatch.Sub(now))
+		}
+		if wait > 0 {
+			next = min(next, wait)
 			continue
 		}
-		g.mu.Lock()
-		for _, it := range items {
-			if n := g.pending[it.node]; n != nil {
-				n.inFlight = false
-			}
+		switch source := g.pickSourceLocked(id, n); {
+		case source.IsZero():
+			n.due = now.Add(time.Second)
+			next = min(next, time.Second)
+		case batched:
+			n.inFlight, batch[source] = true, append(batch[source], it)
+		default:
+			n.inFlight, requests[source] = true, append(requests[source], it)
+			batcher.noteSource(it, source, now)
 		}
-		g.mu.Unlock()
 	}
-	return next, sources
+	g.mu.Unlock()
+	for source, items := range requests {
+		g.startFetch(ctx, group, source, items, false)
+	}
+	if source, items := mergeRequests(batch); items != nil && g.startFetch(ctx, group, source, items, true) {
+		batcher.noteSource(fetchItem{}, source, now)
+		batcher.nextBatch = now.Add(max(batchPause, g.fetchPause()))
+	}
+	return next
 }
 
-// mergeRequests sends all items to the source of the largest request, which probably has the others too. Each
-// further source would cost a TLS handshake, and when all nodes change, they would all connect to each other.
-func mergeRequests(requests map[cluster.ID][]fetchItem) map[cluster.ID][]fetchItem {
-	var source cluster.ID
-	var all []fetchItem
-	for id, items := range requests {
-		if all = append(all, items...); len(items) > len(requests[source]) {
-			source = id
+// startFetch starts a fetch, unless too many are running. It is then retried when one of them completes.
+func (g *Gossip) startFetch(ctx context.Context, group *errgroup.Group, source cluster.ID, items []fetchItem, batch bool) bool {
+	g.markForAnnounce(items, batch)
+	if group.TryGo(func() error { g.runFetch(ctx, source, items); return nil }) {
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, it := range items {
+		if n := g.pending[it.node]; n != nil {
+			n.inFlight = false
 		}
 	}
-	if all == nil {
-		return nil
-	}
-	return map[cluster.ID][]fetchItem{source: all}
+	return false
 }
 
 // markForAnnounce marks fetched records to be announced on arrival, so that updates spread within

@@ -349,7 +349,7 @@ func (g *Gossip) saveLoop(ctx context.Context) {
 		case <-g.saveCh:
 			select {
 			case <-ctx.Done(): // still save the last change
-			case <-time.After(2*time.Second + g.transport.load.fetchPause()):
+			case <-time.After(2*time.Second + g.fetchPause()):
 			}
 			if err := g.stateFile.save(g.stateToSave()); err != nil {
 				g.count(func(s *Stats) { s.Unsaved++ })

@@ -26,7 +26,7 @@ const (
 	revivalCost       = 200 * time.Millisecond
 	overloadHalfLife  = 5 * time.Second
 	maxExtension      = 8 * time.Second // with a probe's own timeout, less than streamLifetime
-	// A broadcast packet waits for 1/paceDivisor of the extension, and at most maxPace. Unpaced, a node
+	// In a burst, a broadcast packet waits for 1/paceDivisor of the extension, and at most maxPace. Unpaced, a node
 	// sends one every 25 ms.
 	paceDivisor = 8
 	maxPace     = 250 * time.Millisecond
@@ -41,13 +41,13 @@ const (
 	contendedExtension = maxExtension / 2
 	// In a cluster of up to smallCluster members, even a burst is cheap.
 	smallCluster = 16
-	// overloadedPace is the pace from which a node counts as overloaded.
-	overloadedPace = 100 * time.Millisecond
 )
 
-// Overloaded reports whether this node or its cluster is short of CPU. Checks of other nodes would then add
-// load and give wrong results.
-func (g *Gossip) Overloaded() bool { return g.transport.load.pace() >= overloadedPace }
+// Overloaded reports whether many members change while this node or its cluster is short of CPU. Checks of other
+// nodes would then add load and give wrong results. It is false in a small cluster.
+func (g *Gossip) Overloaded() bool {
+	return g.alive.Load() > smallCluster && g.transport.load.pace() == maxPace
+}
 
 // cpuTimes returns the process's CPU times where they matter. On a simulated network, they do not.
 func (g *Gossip) cpuTimes() cpuTimes {
@@ -113,8 +113,11 @@ func (o overload) extension(now time.Time) time.Duration {
 	return min(extension, maxExtension).Truncate(100 * time.Millisecond)
 }
 
-// pace returns the pause after a broadcast packet. It is 0 on a healthy node.
+// pace returns the pause after a broadcast packet. It is 0 on a healthy node, and for a single change.
 func (o overload) pace(now time.Time) time.Duration {
+	if o.decayed(now).packets <= burstPackets {
+		return 0
+	}
 	return min(o.extension(now)/paceDivisor, maxPace)
 }
 
@@ -183,9 +186,6 @@ func (m *overloadMonitor) notePacket() {
 	defer m.mu.Unlock()
 	m.state = m.state.withPacket(time.Now())
 }
-
-// fetchPause returns how long fetches wait, so that each gets more records. It is 0 on a healthy node.
-func (m *overloadMonitor) fetchPause() time.Duration { return 12 * m.pace() }
 
 // The message types of memberlist's protocol.
 const (

@@ -76,6 +76,7 @@ func overloadedShim(t *testing.T, n *gossiptest.Network, at netip.AddrPort, over
 	shim.start(func() {})
 	if overloaded {
 		shim.load.state = overload{}.withLag(120*time.Millisecond, time.Now())
+		shim.load.state.packets = 10 * burstPackets
 	}
 	return shim
 }
@@ -204,11 +205,25 @@ func TestMonitorReadsCPUTimesOnlyInABurst(t *testing.T) {
 
 func TestMergedRequestGoesToTheLargestSource(t *testing.T) {
 	a, b, c := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
-	got := mergeRequests(map[cluster.ID][]fetchItem{a: {{node: a}}, b: {{node: b}, {node: cluster.ID{4}}}, c: {{node: c}}})
-	if len(got) != 1 || len(got[b]) != 4 {
-		t.Errorf("requests = %v, want one of four items to %s", got, b)
+	source, items := mergeRequests(map[cluster.ID][]fetchItem{a: {{node: a}}, b: {{node: b}, {node: cluster.ID{4}}}, c: {{node: c}}})
+	if source != b || len(items) != 4 {
+		t.Errorf("%v from %s, want four items from %s", items, source, b)
 	}
-	if got := mergeRequests(nil); len(got) != 0 {
-		t.Errorf("requests = %v, want none", got)
-	}
+}
+
+func TestOneStallIsNotAnOverload(t *testing.T) {
+	gossiptest.Bubble(t, func(t *testing.T) {
+		for _, c := range []struct {
+			members int64
+			packets float64
+			want    bool
+		}{{100, 29, false}, {smallCluster, 1000, false}, {100, 1000, true}} {
+			g := &Gossip{transport: new(transportShim)}
+			g.alive.Store(c.members)
+			g.transport.load.state = overload{packets: c.packets, at: time.Now()}.withLag(time.Second, time.Now())
+			if g.Overloaded() != c.want {
+				t.Errorf("%+v: overloaded is %t", c, !c.want)
+			}
+		}
+	})
 }

@@ -80,7 +80,7 @@ func (g *Gossip) repairLoop(ctx context.Context) {
 			if pause = min(2*pause, maxRepairPause); g.View().Version != before {
 				pause = minRepairPause
 			}
-			timeutil.Sleep(ctx, pause+g.transport.load.fetchPause())
+			timeutil.Sleep(ctx, pause+g.fetchPause())
 		}
 	}
 }

@@ -165,7 +165,7 @@ func (d *Dialer) dialDirect(ctx context.Context, id cluster.ID, protocol string)
 	if !known {
 		return Conn{}, errors.New("its address is unknown")
 	}
-	if protocol != ProtocolRaft && d.backoff.holds(id, time.Now()) {
+	if protocol != ProtocolRaft && ctx.Value(withoutBackoff{}) == nil && d.backoff.holds(id, time.Now()) {
 		return Conn{}, errOverloaded
 	}
 	return d.connect(ctx, address, protocol, func(err error) { d.backoff.record(id, err, d.size(), time.Now()) })

@@ -25,6 +25,9 @@ const (
 
 var errOverloaded = errors.New("it accepted a connection just now but did not complete the TLS handshake, so it may be overloaded")
 
+// withoutBackoff is the context key of a dial that must not be held back, because it decides whether a node is down.
+type withoutBackoff struct{}
+
 // handshakeBackoff holds back dials to nodes that accept connections but do not serve them. The zero value holds
 // back none. It is safe for concurrent use.
 type handshakeBackoff struct {

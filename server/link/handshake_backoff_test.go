@@ -72,6 +72,10 @@ func TestDialsToAnOverloadedNodeBackOff(t *testing.T) {
 			if _, err := d.DialNode(t.Context(), otherID, c.protocol); errors.Is(err, errOverloaded) != c.held || (dials == 1) != c.held {
 				t.Errorf("%s: %d dials, the second with the error %v; want it held back: %t", name, dials, err, c.held)
 			}
+			before := dials
+			if d.Probe(t.Context(), otherID); dials == before {
+				t.Errorf("%s: a probe was held back", name)
+			}
 			<-time.After(maxHandshakeBackoff)
 			if _, err := d.DialNode(t.Context(), otherID, c.protocol); errors.Is(err, errOverloaded) {
 				t.Errorf("%s: still held back after the pause", name)

@@ -24,7 +24,7 @@ const probeTimeout = 800 * time.Millisecond
 func (d *Dialer) Probe(ctx context.Context, id cluster.ID) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	conn, err := d.DialNode(ctx, id, ProtocolHTTP1)
+	conn, err := d.DialNode(context.WithValue(ctx, withoutBackoff{}, true), id, ProtocolHTTP1)
 	if err != nil {
 		return false
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hostlimits"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -26,15 +27,17 @@ func (c *Collector) Checks() []faultwatch.Check {
 		return probeResolvers(ctx, nodedns.Upstreams()())
 	})
 	return []faultwatch.Check{c.checkVolumes, ingress, resolvers, c.clockCheck(), c.checkCertificates, c.checkFsync,
-		unlessOverloaded(c.cfg.Gossip.Overloaded, c.tunnelCheck()), unlessOverloaded(c.cfg.Gossip.Overloaded, c.rpcCheck())}
+		afterOverload(c.cfg.Gossip.Overloaded, c.tunnelCheck()), afterOverload(c.cfg.Gossip.Overloaded, c.rpcCheck())}
 }
 
-// unlessOverloaded suspends a check of peers under overload, when its timeouts would be published as faults. It
-// keeps no fault, because one that was seen once would be confirmed by waiting.
-func unlessOverloaded(overloaded func() bool, check faultwatch.Check) faultwatch.Check {
+// afterOverload postpones a check of peers until an overload has ended, because its timeouts would be published
+// as faults. Meanwhile, no fault is confirmed or cleared.
+func afterOverload(overloaded func() bool, check faultwatch.Check) faultwatch.Check {
 	return func(ctx context.Context, previous []cluster.NodeFault) []cluster.NodeFault {
-		if overloaded() {
-			return nil
+		for overloaded() {
+			if !timeutil.Sleep(ctx, 5*time.Second) {
+				return previous
+			}
 		}
 		return check(ctx, previous)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -73,12 +74,14 @@ func TestCertificateFaults(t *testing.T) {
 	}
 }
 
-func TestPeersAreNotCheckedUnderOverload(t *testing.T) {
-	found := []cluster.NodeFault{{Kind: cluster.FaultRPC}}
-	for _, overloaded := range []bool{false, true} {
-		check := unlessOverloaded(func() bool { return overloaded }, func(context.Context, []cluster.NodeFault) []cluster.NodeFault { return found })
-		if got := check(t.Context(), found); (len(got) == 0) != overloaded {
-			t.Errorf("overloaded %t: faults = %v", overloaded, got)
+func TestCheckOfPeersWaitsForTheEndOfAnOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		end := time.Now().Add(time.Minute)
+		check := afterOverload(func() bool { return time.Now().Before(end) }, func(context.Context, []cluster.NodeFault) []cluster.NodeFault {
+			return []cluster.NodeFault{{Kind: cluster.FaultRPC}}
+		})
+		if got := check(t.Context(), nil); len(got) != 1 || time.Now().Before(end) {
+			t.Errorf("faults = %v, %v before the end; want the check's result afterwards", got, time.Until(end))
 		}
-	}
+	})
 }

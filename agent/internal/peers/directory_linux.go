@@ -261,7 +261,7 @@ func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 		version = view.Version
 		d.Update(view)
 		var pause time.Duration
-		spent, pause = paceUpdates(spent, time.Now(), updateInterval(len(view.Members)))
+		spent, pause = paceUpdates(spent, time.Now(), updateInterval(g.Overloaded()))
 		timeutil.Sleep(ctx, pause)
 	}
 }
@@ -294,14 +294,18 @@ func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 // a burst, the changes of an interval are therefore merged.
 const updateBurst = 10
 
-func updateInterval(members int) time.Duration {
-	return min(time.Duration(members)*10*time.Millisecond, time.Second)
+// updateInterval is well below the second for which a stopping task keeps serving, unless the node is overloaded.
+func updateInterval(overloaded bool) time.Duration {
+	if overloaded {
+		return time.Second
+	}
+	return 250 * time.Millisecond
 }
 
 // paceUpdates charges an update to a budget that is spent until the given time. It returns the new such
 // time, and the pause before the next update.
 func paceUpdates(spent, now time.Time, interval time.Duration) (time.Time, time.Duration) {
-	spent = now.Add(max(spent.Sub(now), 0) + interval)
+	spent = now.Add(min(max(spent.Sub(now), 0), updateBurst*interval) + interval)
 	return spent, max(spent.Sub(now)-updateBurst*interval, 0)
 }
 

@@ -10,7 +10,7 @@ func TestUpdatesArePacedOnlyAfterABurst(t *testing.T) {
 	for range 2 { // the budget is back after a quiet minute
 		for i := range 3 * updateBurst {
 			var pause, want time.Duration
-			if spent, pause = paceUpdates(spent, now, updateInterval(25)); i >= updateBurst {
+			if spent, pause = paceUpdates(spent, now, updateInterval(false)); i >= updateBurst {
 				want = 250 * time.Millisecond
 			}
 			if now = now.Add(pause); pause != want {
