@@ -33,11 +33,22 @@ func (n *namespaceCache) hasFile(digest string) bool {
 	}
 	var r fileInLayer
 	key := cacheKey("file", digest)
-	if _, err := os.Lstat(n.path(keysDir, key)); err != nil || !n.get(key, &r) || !n.touch(n.path(layersDir, r.Layer)) {
+	if _, err := os.Lstat(n.path(keysDir, key)); err != nil || !n.get(key, &r) || !n.borrow(n.path(layersDir, r.Layer)) {
 		return false
 	}
 	n.inLayers[digest] = r.path()
 	return true
+}
+
+// borrow is like touch, but the entry does not become part of the build's result, so pruning can remove it.
+func (n *namespaceCache) borrow(entry string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !n.used[entry] {
+		n.used[entry], n.borrowed[entry] = true, true
+	}
+	_, err := os.Lstat(entry)
+	return err == nil
 }
 
 func (r fileInLayer) path() string {

@@ -63,3 +63,17 @@ func TestFileOfAnotherRunningBuildIsNotMoved(t *testing.T) {
 		t.Error("the file was removed")
 	}
 }
+
+func TestPruneRemovesALayerFromWhichOnlyFilesWereRead(t *testing.T) {
+	n := newTestNode(t)
+	n.write("large", strings.Repeat("x", minMovedSize))
+	build := func(edit string) outcome {
+		n.write("small", edit)
+		return n.mustBuild("FROM scratch\nCOPY . /app", testBuild{})
+	}
+	n.register(build("first"))
+	if n.prune(false, n.register(build("second"))); len(n.cacheEntries(layersDir)) != 1 {
+		t.Errorf("layers = %v, want only that of the current image", n.cacheEntries(layersDir))
+	}
+	wantSteps(t, "after pruning", build("third"), "r", 1)
+}

@@ -52,6 +52,8 @@ type namespaceCache struct {
 	dir  string
 	used map[string]bool // the paths of the entries that it has used; guarded by mu
 	root *os.Root        // of dir
+	// borrowed has the used layers from which only files were read; guarded by mu.
+	borrowed map[string]bool
 	// inLayers has the path in dir of each digest that hasFile has found in a layer.
 	inLayers map[string]string
 	copy     []byte // the buffer of addFile
@@ -74,7 +76,7 @@ func (c *cache) open(namespace string) (*namespaceCache, error) {
 	if !filepath.IsLocal(namespace) || strings.Contains(namespace, "/") {
 		return nil, fmt.Errorf("invalid namespace %q", namespace)
 	}
-	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), used: map[string]bool{}, inLayers: map[string]string{}}
+	n := &namespaceCache{cache: c, dir: filepath.Join(c.dir, "cache", namespace), used: map[string]bool{}, borrowed: map[string]bool{}, inLayers: map[string]string{}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := cmp.Or(c.markUnsyncedLocked(), os.MkdirAll(filepath.Join(c.dir, "trash"), 0o700)) // before the disk is full
@@ -114,6 +116,7 @@ func (n *namespaceCache) touch(entry string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.used[entry] = true
+	delete(n.borrowed, entry)
 	now := time.Now()
 	return os.Chtimes(entry, now, now) == nil
 }

@@ -19,7 +19,9 @@ func (n *namespaceCache) recordResult(imageID string) error {
 	var names []string
 	n.mu.Lock()
 	for entry := range n.used {
-		names = append(names, strings.TrimPrefix(entry, n.dir))
+		if !n.borrowed[entry] {
+			names = append(names, strings.TrimPrefix(entry, n.dir))
+		}
 	}
 	n.mu.Unlock()
 	return os.WriteFile(record, []byte(strings.Join(names, "\n")), 0o600)
