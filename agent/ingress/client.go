@@ -33,12 +33,6 @@ func (c Client) Configure(ctx context.Context, f RoutingConfig) error {
 	return c.call(ctx, "feed", f, nil)
 }
 
-// ConfigureJSON is like [Client.Configure], but takes the configuration as JSON. It avoids encoding
-// thousands of routes again.
-func (c Client) ConfigureJSON(ctx context.Context, text []byte) error {
-	return c.call(ctx, "feed", text, nil)
-}
-
 // State returns the status of the process.
 func (c Client) State(ctx context.Context) (State, error) {
 	var s State

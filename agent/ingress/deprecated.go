@@ -35,9 +35,16 @@ func (c Client) Feed(ctx context.Context, f RoutingConfig) error {
 	return c.Configure(ctx, f)
 }
 
+// ConfigureJSON is like [Client.Configure], but takes the configuration as JSON.
+//
+// Deprecated: Use an [Updater], which encodes only what has changed.
+func (c Client) ConfigureJSON(ctx context.Context, text []byte) error {
+	return c.call(ctx, "feed", text, nil)
+}
+
 // FeedText is the former name of [Client.ConfigureJSON].
 //
-// Deprecated: Use [Client.ConfigureJSON].
+// Deprecated: Use an [Updater].
 func (c Client) FeedText(ctx context.Context, text []byte) error {
 	return c.ConfigureJSON(ctx, text)
 }
