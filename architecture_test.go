@@ -192,7 +192,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/netlinktest", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"internal/kube", "jobspec", "jobspec/compose"},
-	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/internal/builder", "cmd/internal/dotenv"},
+	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/ingress", "agent/internal/builder", "cmd/internal/dotenv"},
 
 	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
 	"github.com/compose-spec/compose-go/v2": {"internal/composefile", "cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},

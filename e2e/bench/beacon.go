@@ -43,9 +43,11 @@ type beacon struct {
 	first, last   time.Time
 }
 
-// beacons receives the containers' reports until its connection is closed.
+// beacons receives the containers' reports until it is closed.
 type beacons struct {
-	net.PacketConn
+	conn     net.PacketConn
+	receiver sync.WaitGroup
+
 	mu   sync.Mutex
 	byID map[string]beacon
 }
@@ -55,8 +57,8 @@ func listenForBeacons() (*beacons, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &beacons{PacketConn: conn, byID: map[string]beacon{}}
-	go func() {
+	b := &beacons{conn: conn, byID: map[string]beacon{}}
+	b.receiver.Go(func() {
 		for buffer := make([]byte, 256); ; {
 			n, from, err := conn.ReadFrom(buffer)
 			if err != nil {
@@ -71,8 +73,13 @@ func listenForBeacons() (*beacons, error) {
 			b.byID[id] = one
 			b.mu.Unlock()
 		}
-	}()
+	})
 	return b, nil
+}
+
+func (b *beacons) close() {
+	b.conn.Close()
+	b.receiver.Wait()
 }
 
 // running returns the running containers whose label has the prefix.

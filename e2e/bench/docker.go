@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -40,8 +41,10 @@ func (b *bench) compareWithDocker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var serving sync.WaitGroup
+	defer serving.Wait()
 	defer registry.Close()
-	go http.Serve(registry, images)
+	serving.Go(func() { http.Serve(registry, images) })
 	clusterUp := func(h *host, project, file string) (env, args []string) {
 		return clusterEnv(h), []string{b.program, "compose", "-p", project, "-f", file, "up", "-d"}
 	}
@@ -155,7 +158,7 @@ func (b *bench) measureOrchestrator(ctx context.Context, o orchestrator, dir str
 	if err != nil {
 		return nil, err
 	}
-	defer containers.Close()
+	defer containers.close()
 	var hosts []*host
 	for i := range o.hosts {
 		hosts = append(hosts, newHost(dir, i))
