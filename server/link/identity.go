@@ -50,7 +50,7 @@ type Identity struct {
 	authority   *x509.Certificate
 	key         *ecdsa.PrivateKey
 	certificate atomic.Pointer[tls.Certificate]
-	issued      sync.Map // node ID to the hash of its last certificate that Verify accepted
+	issued      *sync.Map // node ID to the hash of its last certificate that Verify accepted
 }
 
 // WriteIdentity stores an identity, given in PEM, in the directory, which it creates with mode
@@ -81,7 +81,7 @@ func OpenIdentity(dir string) (*Identity, error) {
 	if !HasIdentity(dir) {
 		return nil, fmt.Errorf("read identity in %s: %w", dir, ErrNoIdentity)
 	}
-	i := &Identity{dir: dir}
+	i := &Identity{dir: dir, issued: new(sync.Map)}
 	path := filepath.Join(dir, caCertFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
