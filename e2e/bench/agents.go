@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,15 @@ const (
 	stableFor = 5 * time.Second
 )
 
+const clusterAgentConfig = `ports {
+  http = 0
+  dns  = 0
+}
+plugin "raw_exec" {
+  config { enabled = true }
+}
+`
+
 // agentCluster is three servers and further clients, on loopback addresses.
 type agentCluster struct {
 	*bench
@@ -34,13 +44,14 @@ type agentCluster struct {
 	api    *api.Client // of the first server
 }
 
-// agents grows a cluster, starves it of CPU, and then kills and restarts all of its agents at once.
+// agents grows a cluster, deploys a service on it, starves it of CPU, and then kills and restarts all of its agents
+// at once.
 func (b *bench) agents(ctx context.Context) (err error) {
 	size, c := 150, &agentCluster{bench: b}
 	if c.api, err = api.New(api.Config{Address: c.socket()}); err != nil {
 		return err
 	}
-	if err := errors.Join(number("BENCH_AGENTS", &size), os.WriteFile(filepath.Join(b.dir, "agent.hcl"), []byte("ports {\n  http = 0\n  dns = 0\n}\n"), 0o644)); err != nil {
+	if err := errors.Join(number("BENCH_AGENTS", &size), os.WriteFile(filepath.Join(b.dir, "agent.hcl"), []byte(clusterAgentConfig), 0o644)); err != nil {
 		return err
 	}
 	defer c.kill()
@@ -49,6 +60,9 @@ func (b *bench) agents(ctx context.Context) (err error) {
 	}
 	fmt.Printf("agents: %d, of which three are servers\n", size)
 	c.reportRecovery(ctx, "the last join", time.Now(), 0)
+	if err := c.deployEverywhere(ctx); err != nil {
+		return err
+	}
 
 	_, deaths := c.readMembership()
 	if err := starve(ctx); err != nil {
@@ -65,6 +79,46 @@ func (b *bench) agents(ctx context.Context) (err error) {
 	}
 	c.reportRecovery(ctx, "a cold start of all", start, 0)
 	return nil
+}
+
+// deployEverywhere runs a service on each node, prints its cost until gossip has settled, and removes it.
+func (c *agentCluster) deployEverywhere(ctx context.Context) error {
+	wait(c.settle)
+	group := map[string]any{"Name": "group", "Tasks": []any{task("/bin/sleep", "1000000")},
+		"Networks": []any{map[string]any{"DynamicPorts": []any{map[string]any{"Label": "port"}}}},
+		"Services": []any{map[string]any{"Name": "everywhere", "PortLabel": "port", "Provider": "nomad"}}}
+	job := map[string]any{"Job": map[string]any{"ID": "everywhere", "Type": "system", "TaskGroups": []any{group}}}
+	before, err := loopbackBytes()
+	if err != nil {
+		return err
+	}
+	start, server := time.Now(), &agent{api: c.api}
+	if _, err := c.api.Put(ctx, "/v1/jobs", api.Query{}, job, nil); err != nil {
+		return err
+	}
+	for running := 0; running < len(c.agents); wait(100 * time.Millisecond) {
+		summary, _, err := c.api.JobSummary(ctx, "everywhere", api.Query{})
+		if err == nil {
+			running = summary.Summary["group"].Running
+		}
+		if time.Since(start) > recoveryTimeout {
+			return fmt.Errorf("the service runs on %d nodes after %v: %w", running, recoveryTimeout, cmp.Or(err, errNotYet))
+		}
+	}
+	took := time.Since(start)
+	wait(c.settle)
+	after, err := loopbackBytes()
+	if err != nil {
+		return err
+	}
+	fmt.Printf("  a service on each node runs after %v; %d kB per node until %v later\n", took.Round(100*time.Millisecond), (after-before)/1000/len(c.agents), c.settle)
+	return server.purge(ctx, "everywhere")
+}
+
+// loopbackBytes returns the traffic of the network namespace's loopback interface.
+func loopbackBytes() (int, error) {
+	bytes, err := process(os.Getpid()).field("net/dev", "lo:")
+	return int(bytes), err
 }
 
 // starve keeps many processes busy for the duration of the starvation. Each has its own session, because Linux
@@ -192,19 +246,16 @@ func (c *agentCluster) faults(ctx context.Context) (unready, unseen int) {
 // reportRecovery prints the time until the cluster is whole. The logs already have earlierDeaths.
 func (c *agentCluster) reportRecovery(ctx context.Context, event string, start time.Time, earlierDeaths int) {
 	result := ""
-	for ready, whole := time.Now(), time.Now(); result == ""; wait(time.Second) {
-		unready, unseen := c.faults(ctx)
-		if unready > 0 {
-			ready = time.Now()
-		}
-		switch {
-		case unready == 0 && unseen == 0 && time.Since(whole) >= stableFor:
-			result = fmt.Sprint("all ready after ", ready.Sub(start).Round(time.Second), ", whole after ", whole.Sub(start).Round(time.Second))
-		case unready == 0 && unseen == 0:
-		case time.Since(start) >= recoveryTimeout:
+	for whole := (time.Time{}); result == ""; wait(500 * time.Millisecond) { // when it was first seen whole
+		switch unready, unseen := c.faults(ctx); {
+		case unready+unseen > 0 && time.Since(start) >= recoveryTimeout:
 			result = fmt.Sprintf("NOT whole after %v: %d nodes are not ready, and %d members are missing in gossip", recoveryTimeout, unready, unseen)
-		default:
+		case unready+unseen > 0:
+			whole = time.Time{}
+		case whole.IsZero():
 			whole = time.Now()
+		case time.Since(whole) >= stableFor:
+			result = fmt.Sprint("whole after ", whole.Sub(start).Round(time.Second))
 		}
 	}
 	_, deaths := c.readMembership()
