@@ -22,7 +22,8 @@ func TestVerifyRemembersOnlyCertificatesOfItsCA(t *testing.T) {
 		if err := verify(genuine, genuine); err != nil {
 			t.Errorf("round %d: %v", round, err)
 		}
-		if verify(foreign, foreign) == nil || verify(foreign, foreign) == nil || verify(foreign, genuine) == nil {
+		first, again := verify(foreign, foreign), verify(foreign, foreign)
+		if first == nil || again == nil || verify(foreign, genuine) == nil {
 			t.Errorf("round %d: accepted another CA's certificate, or another key's signature", round)
 		}
 	}
