@@ -61,17 +61,17 @@ func (b *bench) compareWithDocker(ctx context.Context) error {
 	results := make([]samples, len(all))
 	for round := range b.rounds {
 		for i, o := range all {
-			figures, err := b.measureOrchestrator(ctx, o, filepath.Join(b.dir, fmt.Sprint(round, "-", i)))
+			measurements, err := b.measureOrchestrator(ctx, o, filepath.Join(b.dir, fmt.Sprint(round, "-", i)))
 			if err != nil {
 				return fmt.Errorf("%s: %w", o.name, err)
 			}
-			results[i] = append(results[i], figures)
+			results[i] = append(results[i], measurements)
 		}
 	}
 	for i, o := range all {
 		fmt.Printf("docker: %s\n", o.name)
-		for k, f := range results[i][0] {
-			fmt.Printf("  %s: %s\n", f.name, formatValues(results[i].sorted(k), f.unit))
+		for k, m := range results[i][0] {
+			fmt.Printf("  %s: %s\n", m.name, formatValues(results[i].sorted(k), m.unit))
 		}
 	}
 	return nil
@@ -153,7 +153,7 @@ func composeServices(version int) string {
 	return services
 }
 
-func (b *bench) measureOrchestrator(ctx context.Context, o orchestrator, dir string) (figures []figure, err error) {
+func (b *bench) measureOrchestrator(ctx context.Context, o orchestrator, dir string) (measurements []measurement, err error) {
 	containers, err := listenForBeacons()
 	if err != nil {
 		return nil, err
@@ -202,12 +202,12 @@ func (b *bench) measureOrchestrator(ctx context.Context, o orchestrator, dir str
 		its, itsErr := h.memory()
 		memory, err = memory+its, errors.Join(err, itsErr)
 	}
-	figures = []figure{milliseconds("up of ten services", up), milliseconds("update of three replicas", update), {"idle memory of all hosts", "MB", megabytes(memory)}}
+	measurements = []measurement{milliseconds("up of ten services", up), milliseconds("update of three replicas", update), {"idle memory of all hosts", "MB", megabytes(memory)}}
 	if len(hosts) == 1 || err != nil {
-		return figures, err
+		return measurements, err
 	}
 	failover, err := measureHostLoss(containers, hosts[1:])
-	return append(figures, milliseconds("power loss of a follower to its containers running elsewhere", failover)), err
+	return append(measurements, milliseconds("power loss of a follower to its containers running elsewhere", failover)), err
 }
 
 func measureHostLoss(containers *beacons, followers []*host) (time.Duration, error) {

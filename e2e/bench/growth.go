@@ -21,8 +21,8 @@ const growthFactor = 10
 // growthRun is an agent whose CPU time is measured.
 type growthRun struct {
 	*agent
-	procs   processGroup
-	figures []figure
+	procs        processGroup
+	measurements []measurement
 }
 
 // startGrowthRun starts `agent -dev`, and waits until its node is ready.
@@ -55,7 +55,7 @@ func (g *growthRun) awaitIdle(ctx context.Context) (last usage, err error) {
 	return last, err
 }
 
-// record adds a figure: the CPU time per operation of work, which performs n operations. It
+// record adds a measurement: the CPU time per operation of work, which performs n operations. It
 // includes what the agent does afterwards, until it is idle.
 func (g *growthRun) record(ctx context.Context, name string, n int, work func() error) error {
 	before, err := g.awaitIdle(ctx)
@@ -66,7 +66,7 @@ func (g *growthRun) record(ctx context.Context, name string, n int, work func() 
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	after, err := g.awaitIdle(ctx)
-	g.figures = append(g.figures, milliseconds(name, (after.cpu-before.cpu)/time.Duration(n)))
+	g.measurements = append(g.measurements, milliseconds(name, (after.cpu-before.cpu)/time.Duration(n)))
 	return err
 }
 
@@ -82,7 +82,7 @@ func repeat(first, end int, do func(i int) error) error {
 
 // unplaceableJobs measures the registration of service jobs that no node can run, and a change of
 // node metadata, after which all of them are scheduled again.
-func (b *bench) unplaceableJobs(ctx context.Context) ([]figure, error) {
+func (b *bench) unplaceableJobs(ctx context.Context) ([]measurement, error) {
 	g, err := b.startGrowthRun(ctx)
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (b *bench) unplaceableJobs(ctx context.Context) ([]figure, error) {
 			return nil, err
 		}
 	}
-	return g.figures, nil
+	return g.measurements, nil
 }
 
 // setNodeMeta changes the node's metadata, and waits until the servers have it.
@@ -139,7 +139,7 @@ func (a *agent) setNodeMeta(ctx context.Context, value string) error {
 const concurrentDispatches = 10
 
 // dispatches measures dispatched jobs from the request to their end, beside those that have ended.
-func (b *bench) dispatches(ctx context.Context) ([]figure, error) {
+func (b *bench) dispatches(ctx context.Context) ([]measurement, error) {
 	g, err := b.startGrowthRun(ctx)
 	if err != nil {
 		return nil, err
@@ -188,12 +188,12 @@ func (b *bench) dispatches(ctx context.Context) ([]figure, error) {
 			return nil, err
 		}
 	}
-	return g.figures, nil
+	return g.measurements, nil
 }
 
 // keyRotation measures a rotation of the root key, until all variables are re-encrypted and the old
 // key is deleted.
-func (b *bench) keyRotation(ctx context.Context) ([]figure, error) {
+func (b *bench) keyRotation(ctx context.Context) ([]measurement, error) {
 	g, err := b.startGrowthRun(ctx)
 	if err != nil {
 		return nil, err
@@ -227,5 +227,5 @@ func (b *bench) keyRotation(ctx context.Context) ([]figure, error) {
 			return nil, err
 		}
 	}
-	return g.figures, nil
+	return g.measurements, nil
 }

@@ -1,4 +1,4 @@
-// This file measures the headline figures. It uses only what the first release has, so that
+// This file measures the headline results. It uses only what the first release has, so that
 // `make bench-compare` works with every commit since.
 
 package main
@@ -30,7 +30,7 @@ const (
 
 // headline measures one life of `agent -dev`. Every request opens a new connection, as scripts and
 // the CLI do, so the agent must identify the caller each time.
-func (b *bench) headline(ctx context.Context) (figures []figure, err error) {
+func (b *bench) headline(ctx context.Context) (measurements []measurement, err error) {
 	file, err := os.Stat(b.program)
 	if err != nil {
 		return nil, err
@@ -57,19 +57,19 @@ func (b *bench) headline(ctx context.Context) (figures []figure, err error) {
 	if err != nil {
 		return nil, err
 	}
-	figures = []figure{
+	measurements = []measurement{
 		{"binary size", "MB", megabytes(file.Size())},
 		milliseconds("agent start to node ready", ready),
 		{"memory 3 s later", "MB", megabytes(early.pss)},
 	}
-	for _, measure := range []func(context.Context, *agent, processGroup) ([]figure, error){localRequests, b.taskStarts, jobBurst} {
+	for _, measure := range []func(context.Context, *agent, processGroup) ([]measurement, error){localRequests, b.taskStarts, jobBurst} {
 		more, err := measure(ctx, a, procs)
 		if err != nil {
 			return nil, err
 		}
-		figures = append(figures, more...)
+		measurements = append(measurements, more...)
 	}
-	return figures, nil
+	return measurements, nil
 }
 
 // oneShotClient opens a connection for each request.
@@ -104,7 +104,7 @@ func medianOf(n int, measure func(i int) (time.Duration, error)) (time.Duration,
 
 // localRequests measures requests on new connections: on a quiet host, beside many processes that
 // are younger than the caller, and from callers that have just started.
-func localRequests(ctx context.Context, a *agent, _ processGroup) ([]figure, error) {
+func localRequests(ctx context.Context, a *agent, _ processGroup) ([]measurement, error) {
 	request := func(int) (time.Duration, error) { return timeRequest(a.address) }
 	quiet, err := medianOf(200, request)
 	if err != nil {
@@ -136,7 +136,7 @@ func localRequests(ctx context.Context, a *agent, _ processGroup) ([]figure, err
 		}
 		return time.ParseDuration(strings.TrimSpace(string(out)))
 	})
-	return []figure{
+	return []measurement{
 		milliseconds("local request on a new connection", quiet),
 		milliseconds(fmt.Sprintf("the same with %d more processes", extraProcesses), busy),
 		milliseconds("the same from a new process", fresh),
@@ -144,7 +144,7 @@ func localRequests(ctx context.Context, a *agent, _ processGroup) ([]figure, err
 }
 
 // taskStarts measures the time from submitting a job until its process runs.
-func (b *bench) taskStarts(ctx context.Context, a *agent, _ processGroup) ([]figure, error) {
+func (b *bench) taskStarts(ctx context.Context, a *agent, _ processGroup) ([]measurement, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -165,12 +165,12 @@ func (b *bench) taskStarts(ctx context.Context, a *agent, _ processGroup) ([]fig
 		}
 		return at.Sub(submitted), a.awaitDead(ctx, id)
 	})
-	return []figure{milliseconds("job submitted to process running", took)}, err
+	return []measurement{milliseconds("job submitted to process running", took)}, err
 }
 
 // jobBurst measures a burst of batch jobs. The first tasks start while later jobs are submitted, so
 // they compete for the CPU.
-func jobBurst(ctx context.Context, a *agent, procs processGroup) ([]figure, error) {
+func jobBurst(ctx context.Context, a *agent, procs processGroup) ([]measurement, error) {
 	before, err := procs.usage()
 	if err != nil {
 		return nil, err
@@ -180,7 +180,7 @@ func jobBurst(ctx context.Context, a *agent, procs processGroup) ([]figure, erro
 		return nil, err
 	}
 	after, err := procs.usage()
-	return []figure{
+	return []measurement{
 		{"jobs submitted", unitRate, burstJobs / submitted.Seconds()},
 		{"jobs finished", unitRate, burstJobs / finished.Seconds()},
 		milliseconds("CPU per job", (after.ticks-before.ticks)/burstJobs),

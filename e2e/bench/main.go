@@ -34,7 +34,7 @@ type row struct {
 	run  func(*bench, context.Context) error
 }
 
-// rows are the measurements in the order in which they run. figureRows follow them.
+// rows are the measurements in the order in which they run. comparableRows follow them.
 var rows = []row{
 	{"size", (*bench).size},
 	{"start", (*bench).start},
@@ -129,7 +129,7 @@ func run(names []string) error {
 		return b.compare(context.Background(), names[1], names[2], names[3:])
 	}
 	all := slices.Clone(rows)
-	for _, r := range figureRows {
+	for _, r := range comparableRows {
 		all = append(all, row{r.name, r.print})
 	}
 	for _, row := range all {

@@ -60,18 +60,18 @@ func (b *bench) compareWithNomad(ctx context.Context) error {
 	}
 	programs := []struct {
 		name, path, config string
-		figures            comparisonResult
+		result             comparisonResult
 	}{{name: "cluster", path: b.program}, {name: "nomad", path: nomad, config: nomadConfig}}
 	for range b.rounds {
 		for i := range programs {
 			p := &programs[i]
-			if err := b.compareOnce(ctx, p.path, p.config, &p.figures); err != nil {
+			if err := b.compareOnce(ctx, p.path, p.config, &p.result); err != nil {
 				return fmt.Errorf("%s: %w", p.name, err)
 			}
 		}
 	}
 	for _, p := range programs {
-		f := p.figures
+		f := p.result
 		fmt.Printf("nomad: %s\n", p.name)
 		fmt.Printf("  agent start to node ready: %s\n", summarize(f.ready))
 		lowest, highest := f.idle[0], f.idle[0]

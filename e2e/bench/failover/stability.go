@@ -148,14 +148,14 @@ func (b *bench) idleNodes(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	timeutil.Sleep(ctx, 15*time.Second) // let the startup activity end
-	type figures struct {
+	type hostUsage struct {
 		traffic lan.Traffic
 		cpu     time.Duration
 	}
-	sample := func() map[string]figures {
-		all := map[string]figures{}
+	sample := func() map[string]hostUsage {
+		all := map[string]hostUsage{}
 		for _, n := range f.Nodes() {
-			all[n.Name] = figures{n.Traffic(), hostCPU(n)}
+			all[n.Name] = hostUsage{n.Traffic(), hostCPU(n)}
 		}
 		return all
 	}

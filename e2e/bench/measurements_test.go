@@ -28,7 +28,7 @@ func TestVerdictIgnoresNoise(t *testing.T) {
 func TestComparisonPrintsMediansAndRatios(t *testing.T) {
 	rounds := func(values ...float64) (s samples) {
 		for _, v := range values {
-			s = append(s, []figure{{"request", "ms", v}})
+			s = append(s, []measurement{{"request", "ms", v}})
 		}
 		return s
 	}

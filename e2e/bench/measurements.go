@@ -1,5 +1,5 @@
-// This file collects figures over several rounds and prints them, for one binary or as a comparison
-// of two.
+// This file collects measurements over several rounds and prints them, for one binary or as
+// a comparison of two.
 
 package main
 
@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// figure is one measured value.
-type figure struct {
+// measurement is one measured value.
+type measurement struct {
 	name  string
 	unit  string // unitRate is the only unit for which more is better
 	value float64
@@ -24,27 +24,27 @@ type figure struct {
 
 const unitRate = "/s"
 
-func milliseconds(name string, d time.Duration) figure {
-	return figure{name, "ms", float64(d) / float64(time.Millisecond)}
+func milliseconds(name string, d time.Duration) measurement {
+	return measurement{name, "ms", float64(d) / float64(time.Millisecond)}
 }
 
-// figureRow is a row that returns its results, so that two binaries can be compared.
-type figureRow struct {
+// comparableRow is a row that returns its results, so that two binaries can be compared.
+type comparableRow struct {
 	name    string
-	measure func(*bench, context.Context) ([]figure, error)
+	measure func(*bench, context.Context) ([]measurement, error)
 }
 
-var figureRows = []figureRow{
+var comparableRows = []comparableRow{
 	{"headline", (*bench).headline},
 	{"unplaceable", (*bench).unplaceableJobs},
 	{"dispatches", (*bench).dispatches},
 	{"rotation", (*bench).keyRotation},
 }
 
-// samples holds the figures of all rounds. Each round has the same figures in the same order.
-type samples [][]figure
+// samples holds the results of all rounds. Each round has the same measurements in the same order.
+type samples [][]measurement
 
-// sorted returns the values of the i-th figure, ascending.
+// sorted returns the values of the i-th measurement, ascending.
 func (s samples) sorted(i int) []float64 {
 	values := make([]float64, len(s))
 	for round := range s {
@@ -101,44 +101,44 @@ func verdict(before, after []float64, unit string) string {
 	return "worse"
 }
 
-// printComparison prints a table of both binaries' figures, and their ratios.
+// printComparison prints a table of both binaries' measurements, and their ratios.
 func printComparison(w io.Writer, revision string, before, after samples) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(table, "median (range) of %d\t%s\tthis tree\tratio\n", len(after), revision)
-	for i, f := range after[0] {
+	for i, m := range after[0] {
 		old, now := before.sorted(i), after.sorted(i)
-		fmt.Fprintf(table, "%s\t%s\t%s\t%.2f %s\n", f.name, formatValues(old, f.unit), formatValues(now, f.unit), median(now)/median(old), verdict(old, now, f.unit))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%.2f %s\n", m.name, formatValues(old, m.unit), formatValues(now, m.unit), median(now)/median(old), verdict(old, now, m.unit))
 	}
 	return table.Flush()
 }
 
-// print measures the row b.rounds times, and prints its figures.
-func (row figureRow) print(b *bench, ctx context.Context) error {
+// print measures the row b.rounds times, and prints its measurements.
+func (row comparableRow) print(b *bench, ctx context.Context) error {
 	var all samples
 	for range b.rounds {
-		figures, err := row.measure(b, ctx)
+		measurements, err := row.measure(b, ctx)
 		if err != nil {
 			return err
 		}
-		all = append(all, figures)
+		all = append(all, measurements)
 	}
 	fmt.Printf("%s: median (range) of %d\n", row.name, len(all))
-	for i, f := range all[0] {
-		fmt.Printf("  %s: %s\n", f.name, formatValues(all.sorted(i), f.unit))
+	for i, m := range all[0] {
+		fmt.Printf("  %s: %s\n", m.name, formatValues(all.sorted(i), m.unit))
 	}
 	return nil
 }
 
-// compare measures the named figure rows alternately for another binary and for this one. Each goes
+// compare measures the named rows alternately for another binary and for this one. Each goes
 // first in every other round, so that a drift of the machine affects both.
 func (b *bench) compare(ctx context.Context, revision, program string, names []string) error {
-	var selected []figureRow
+	var selected []comparableRow
 	for _, name := range names {
-		i := slices.IndexFunc(figureRows, func(row figureRow) bool { return row.name == name })
+		i := slices.IndexFunc(comparableRows, func(row comparableRow) bool { return row.name == name })
 		if i < 0 {
 			return fmt.Errorf("compare row %q: only headline, unplaceable, dispatches and rotation can be compared", name)
 		}
-		selected = append(selected, figureRows[i])
+		selected = append(selected, comparableRows[i])
 	}
 	other := *b
 	other.program = filepath.Join(b.dir, "other")
@@ -150,13 +150,13 @@ func (b *bench) compare(ctx context.Context, revision, program string, names []s
 	for round := range b.rounds {
 		for _, side := range [2]int{round % 2, 1 - round%2} {
 			fmt.Fprintf(os.Stderr, "round %d of %d: %s (load average %s)\n", round+1, b.rounds, labels[side], loadAverage())
-			var all []figure
+			var all []measurement
 			for _, row := range selected {
-				figures, err := row.measure(sides[side], ctx)
+				measurements, err := row.measure(sides[side], ctx)
 				if err != nil {
 					return fmt.Errorf("measure %s of %s: %w", row.name, labels[side], err)
 				}
-				all = append(all, figures...)
+				all = append(all, measurements...)
 			}
 			results[side] = append(results[side], all)
 		}
