@@ -53,10 +53,20 @@ var statusViews = statuscmd.Views{
 	Volume:     statuscmd.ByID(resolve.VolumeID, volumecmd.Show),
 }
 
-// commandTree returns all commands. args is the full command line, which the agent passes on.
+// commandTree returns the commands for the command line args, which the agent passes on. These are
+// all commands, unless args starts one of a node's long-running processes: each of those would keep
+// the whole tree, over a megabyte, until it exits.
 func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.Command {
-	return append([]*cli.Command{
+	daemons := []*cli.Command{
 		agentcmd.Command(app, args, runAgent),
+		agentcmd.TunnelProcess(app),
+		agentcmd.IngressProcess(app),
+		agentcmd.GatewayProcess(app),
+	}
+	if len(args) > 0 && cli.FindCommand(daemons, args[0]) != nil {
+		return daemons
+	}
+	return slices.Concat(daemons, []*cli.Command{
 		setupcmd.Init(app),
 		jobcmd.Command(app, composeFiles, deploymentcmd.JobPromote(app)),
 		alloccmd.Command(app),
@@ -98,13 +108,10 @@ func commandTree(app *cli.App, args []string, runAgent agentcmd.RunFunc) []*cli.
 		operatorcmd.Recover(app),
 		upgradecmd.Command(app),
 		upgradecmd.Watch(app),
-		agentcmd.TunnelProcess(app),
-		agentcmd.IngressProcess(app),
-		agentcmd.GatewayProcess(app),
 		versionCommand(app),
 		completionCommand(app),
 		completeCommand(app),
-	}, shortcutCommands(app)...)
+	}, shortcutCommands(app))
 }
 
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
