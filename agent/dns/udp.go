@@ -51,33 +51,39 @@ func (c plainConn) writeOne(m message) error {
 func (c plainConn) close() error { return c.conn.Close() }
 
 const (
-	batchSize   = 64
-	oobSize     = 64
-	maxFailures = 100 // consecutive read errors, over about five seconds
+	maxBatchSize = 64
+	oobSize      = 64
+	maxFailures  = 100 // consecutive read errors, over about five seconds
 )
 
-// batch holds a reader's buffers.
+// batch holds a reader's buffers, of 5 kB per packet. A node has several readers, and most never
+// get a burst of queries, so the buffers are allocated on demand.
 type batch struct {
 	in, out []message
+	unused  int // the buffers that the last read left empty
 }
 
-func newBatch() *batch {
-	b := &batch{make([]message, batchSize), make([]message, batchSize)}
-	for i := range batchSize {
-		b.in[i].Buffers = [][]byte{make([]byte, maxQuerySize)}
-		b.in[i].OOB = make([]byte, oobSize)
-		b.out[i].Buffers = [][]byte{make([]byte, 0, maxUDPSize)}
+// read receives packets into b.in and returns their number. If the last read filled the batch, it
+// first doubles the batch, up to maxBatchSize.
+func (b *batch) read(conn batchConn) (int, error) {
+	if b.unused == 0 {
+		for size := min(max(2*len(b.in), 2), maxBatchSize); len(b.in) < size; {
+			b.in = append(b.in, message{Buffers: [][]byte{make([]byte, maxQuerySize)}, OOB: make([]byte, oobSize)})
+			b.out = append(b.out, message{Buffers: [][]byte{make([]byte, 0, maxUDPSize)}})
+		}
 	}
-	return b
+	n, err := conn.read(b.in)
+	b.unused = len(b.in) - n
+	return n, err
 }
 
 // serveUDP answers queries until ctx is done.
 func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgroup.Group) error {
 	a := newResponder(s.zone, &conn.counts, s.mayRecurse)
-	b := newBatch()
+	var b batch
 	failures := 0
 	for {
-		n, err := conn.read(b.in)
+		n, err := b.read(conn)
 		if ctx.Err() != nil {
 			return nil
 		}
