@@ -61,10 +61,7 @@ func (m *Monitor) WatchInbound(ctx context.Context) error {
 		}
 		answered, reached := 0, 0
 		if turn%checksPerProbe == 0 || state.misses > 0 {
-			answered, reached = m.requestProbes(ctx, 1)
-			if reached == 0 {
-				answered, reached = m.requestProbes(ctx, maxProbers)
-			}
+			answered, reached = probeRound(ctx, m.requestProbes)
 		}
 		next := state.update(answered, reached, m.cfg.Gossip.UDPBlocked())
 		if ctx.Err() != nil {
@@ -97,6 +94,15 @@ func (m *Monitor) publish(before, current inboundState) {
 	case m.cfg.Changed <- struct{}{}:
 	default:
 	}
+}
+
+// probeRound requests a probe from one node, and from several only if that fails, because each probe
+// can cost TLS handshakes.
+func probeRound(ctx context.Context, request func(ctx context.Context, n int) (answered, reached int)) (answered, reached int) {
+	if answered, reached = request(ctx, 1); reached > 0 {
+		return answered, reached
+	}
+	return request(ctx, maxProbers)
 }
 
 // requestProbes asks up to n random nodes to connect to this one. It returns how many answered and how many

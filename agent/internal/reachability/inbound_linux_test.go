@@ -1,6 +1,8 @@
 package reachability
 
 import (
+	"context"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,6 +22,19 @@ func TestUnreachedAfterConsecutiveMisses(t *testing.T) {
 		}
 		if r.unreached != c.want {
 			t.Errorf("%s: unreached %t, want %t", c.rounds, r.unreached, c.want)
+		}
+	}
+}
+
+func TestMoreNodesProbeOnlyAfterAFailure(t *testing.T) {
+	for failing, want := range [][]int{{1}, {1, maxProbers}} {
+		var requested []int
+		_, reached := probeRound(t.Context(), func(_ context.Context, n int) (int, int) {
+			requested = append(requested, n)
+			return n, n - failing
+		})
+		if reached == 0 || !slices.Equal(requested, want) {
+			t.Errorf("%d failing probes: %d succeeded after requests to %v nodes, want a success after %v", failing, reached, requested, want)
 		}
 	}
 }

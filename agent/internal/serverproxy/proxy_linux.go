@@ -127,14 +127,20 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 		} else if now.Add(minRoundTime).After(deadline) {
 			return cluster.Errorf(cluster.CodeUnavailable, "No server is reachable: %s", failed.describe(p.directory))
 		}
-		delay := retryDelay
-		if own { // all nodes may be retrying
-			delay += rand.N(min(time.Duration(len(p.directory.Members())+1)*retrySpread, maxRetrySpread))
-		}
-		if !timeutil.Sleep(ctx, delay) {
+		if !timeutil.Sleep(ctx, roundDelay(own, len(p.directory.Members()), rand.Float64())) {
 			return ctx.Err()
 		}
 	}
+}
+
+// roundDelay returns the time between two rounds over the servers. A node's own requests get jitter,
+// because all members may be retrying. random is between 0 and 1.
+func roundDelay(own bool, members int, random float64) time.Duration {
+	if !own {
+		return retryDelay
+	}
+	spread := min(time.Duration(members+1)*retrySpread, maxRetrySpread)
+	return retryDelay + time.Duration(random*float64(spread))
 }
 
 // tryServers tries each server once, fastest first. It returns nil if one has answered the request.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/peers"
@@ -91,5 +92,24 @@ func TestFailoverKeepsRequestIDAndDropsForgedHeaders(t *testing.T) {
 	}
 	if slices.Sort(headers); !slices.Equal(headers, []string{"X-Cluster-Person", "X-Cluster-Person"}) {
 		t.Errorf("the servers got %q, want only X-Cluster-Person, twice", headers)
+	}
+}
+
+func TestOwnRetriesSpreadWithClusterSize(t *testing.T) {
+	for _, c := range []struct {
+		own     bool
+		members int
+		random  float64
+		want    time.Duration
+	}{
+		{false, 99, 1, 100 * time.Millisecond},
+		{true, 3, 1, 140 * time.Millisecond},
+		{true, 99, 0, 100 * time.Millisecond},
+		{true, 99, 0.5, 600 * time.Millisecond},
+		{true, 5000, 1, 2100 * time.Millisecond},
+	} {
+		if got := roundDelay(c.own, c.members, c.random); got != c.want {
+			t.Errorf("roundDelay(%t, %d, %v) = %v, want %v", c.own, c.members, c.random, got, c.want)
+		}
 	}
 }
