@@ -43,15 +43,50 @@ func TestExtensionFollowsOverload(t *testing.T) {
 	}
 }
 
+// openUnsigned returns a member that is alone on its network, and accepts every signature.
+func openUnsigned(t *testing.T, id cluster.ID) *Gossip {
+	g, err := Open(Config{
+		ID: id, Cluster: "test", Keys: [][]byte{make([]byte, keySize)}, Transport: gossiptest.New(1).Open(localAddr),
+		Sign:        func([]byte) ([]byte, error) { return []byte("signature"), nil },
+		Verify:      func(cluster.ID, []byte, []byte, []byte) error { return nil },
+		Certificate: func() []byte { return []byte("certificate") },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return g
+}
+
+func TestOverloadedNodeRelaysUpdatesButNoFirstRecords(t *testing.T) {
+	for _, overloaded := range []bool{false, true} {
+		gossiptest.Bubble(t, func(t *testing.T) {
+			relay, origin := openUnsigned(t, cluster.ID{1}), openUnsigned(t, cluster.ID{2})
+			defer relay.shutdown()
+			defer origin.shutdown()
+			if overloaded {
+				relay.alive.Store(100)
+				relay.transport.load.state = overload{packets: 1000, at: time.Now()}.withLag(time.Second, time.Now())
+			}
+			for i, want := range []bool{!overloaded, true} {
+				if err := origin.Publish([][]byte{{byte(i)}}); err != nil {
+					t.Fatal(err)
+				}
+				relay.queue.Reset()
+				for _, part := range origin.members[origin.config.ID].rec.partsSince(version{}) {
+					relay.handleMessage(encodePart(part))
+				}
+				if got := relay.queue.NumQueued() > 0; got != want {
+					t.Errorf("overloaded=%t: publication %d is relayed: %t, want %t", overloaded, i+1, got, want)
+				}
+			}
+		})
+	}
+}
+
 func TestOnlyMembersThatHaveNotRestartedCountAsRevived(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		gossiptest.Bubble(t, func(t *testing.T) {
-			g, err := Open(Config{ID: cluster.ID{1}, Cluster: "test", Keys: [][]byte{make([]byte, keySize)}, Transport: gossiptest.New(1).Open(localAddr),
-				Sign:   func([]byte) ([]byte, error) { return nil, nil },
-				Verify: func(cluster.ID, []byte, []byte, []byte) error { return nil }, Certificate: func() []byte { return nil }})
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := openUnsigned(t, cluster.ID{1})
 			defer g.shutdown()
 			for i := range byte(2 * toleratedRevivals) {
 				name, run := nameOf(cluster.ID{2, i}, remoteAddr), version{1, 1}
