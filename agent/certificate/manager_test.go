@@ -795,3 +795,32 @@ func TestRetryAfter(t *testing.T) {
 		}
 	}
 }
+
+func TestCachedRequestsFollowEachInput(t *testing.T) {
+	m := New(Config{})
+	for _, step := range []struct {
+		name   string
+		change func()
+		want   string
+	}{
+		{"rules", func() { m.SetNames([]string{"b.lan", "a.lan"}) }, "a.lan b.lan"},
+		{"on-demand name", func() { m.onDemand = []string{"c.lan"} }, "a.lan b.lan c.lan"},
+		{"on-demand name replaced in place", func() { m.onDemand[0] = "d.lan" }, "a.lan b.lan d.lan"},
+		{"custom certificate", func() { m.validFileCerts = []route.Certificate{{Names: []string{"a.lan"}}} }, "b.lan d.lan"},
+		{"its expiry", func() { m.validFileCerts = nil }, "a.lan b.lan d.lan"},
+		{"removed rules", func() { m.SetNames(nil) }, "d.lan"},
+	} {
+		step.change()
+		requests := m.requestsLocked()
+		var names []string
+		for _, r := range requests {
+			names = append(names, r.name)
+		}
+		if got := strings.Join(names, " "); got != step.want {
+			t.Fatalf("%s: the requests are for %q, want %q", step.name, got, step.want)
+		}
+		if &m.requestsLocked()[0] != &requests[0] {
+			t.Errorf("%s: the requests were computed again without a change", step.name)
+		}
+	}
+}
