@@ -63,3 +63,29 @@ func TestFrequentEvalsAreThrottled(t *testing.T) {
 		t.Errorf("evaluation is %s: %s, want pending and throttled", got.Status, got.StatusDescription)
 	}
 }
+
+func TestJobsInOneRoundAreThrottledSeparately(t *testing.T) {
+	l := newTestState(t)
+	for name, completed := range map[string]int{"flapping": 100, "stable": 0} {
+		job := newJob(name, 1, 100)
+		l.apply(&state.RegisterJob{At: time.Now().UnixNano(), Job: job})
+		for i := range completed + 2 {
+			eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerNodeUpdate, time.Now())
+			if i < completed {
+				eval.Status = cluster.EvalComplete
+			}
+			l.apply(&state.UpsertEvals{At: time.Now().UnixNano(), Evals: []cluster.Evaluation{eval}})
+		}
+	}
+	p, _ := l.planner()
+	snapshot, now := l.Snapshot(), time.Now()
+	due, next := p.dueEvals(snapshot, &blockedEvals{}, now)
+	due, _, err := p.throttleEvals(t.Context(), snapshot, due, next, now)
+	var jobs []string
+	for _, eval := range due {
+		jobs = append(jobs, eval.JobID)
+	}
+	if want := []string{"stable", "stable"}; err != nil || !slices.Equal(jobs, want) {
+		t.Errorf("evaluations of %q are due, with error %v; want those of %q", jobs, err, want)
+	}
+}
