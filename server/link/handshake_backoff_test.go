@@ -76,7 +76,10 @@ func TestDialsToAnOverloadedNodeBackOff(t *testing.T) {
 			if d.Probe(t.Context(), otherID); dials == before {
 				t.Errorf("%s: a probe was held back", name)
 			}
-			<-time.After(maxHandshakeBackoff)
+			if _, err := d.ProbeVia(t.Context(), otherID, nodeID); errors.Is(err, errOverloaded) {
+				t.Errorf("%s: a request to a witness was held back", name)
+			}
+			<-time.After(dialTimeout + maxHandshakeBackoff) // the request's dial can outlast it
 			if _, err := d.DialNode(t.Context(), otherID, c.protocol); errors.Is(err, errOverloaded) {
 				t.Errorf("%s: still held back after the pause", name)
 			}
