@@ -17,6 +17,9 @@ const (
 	interval, retryInterval = 20 * time.Second, 5 * time.Second
 	// confirmAfter is how long a fault must last before it is reported.
 	confirmAfter = 15 * time.Second
+	// confirmRuns is how many consecutive runs must find it. A run can be postponed, so the time alone
+	// would confirm one timeout before an overload with one after it.
+	confirmRuns = 3
 )
 
 // A Check returns the current faults, at most one for each kind, peer and volume, without their Since.
@@ -75,18 +78,26 @@ type faultKey struct {
 	peer, volume cluster.ID
 }
 
-// history has the time since which a check has found each fault without interruption.
-type history map[faultKey]time.Time
+// history has the faults that a check found in its last run.
+type history map[faultKey]faultStreak
+
+// faultStreak is a series of consecutive runs that found a fault.
+type faultStreak struct {
+	since time.Time
+	runs  int
+}
 
 func (h history) update(found []cluster.NodeFault, now time.Time) (next history, confirmed []cluster.NodeFault) {
 	next = history{}
 	for _, fault := range found {
 		key := faultKey{fault.Kind, fault.Peer, fault.Volume}
-		since, known := h[key]
+		streak, known := h[key]
 		if !known {
-			since = now
+			streak.since = now
 		}
-		if next[key], fault.Since = since, since.Unix(); now.Sub(since) >= confirmAfter {
+		streak.runs++
+		next[key], fault.Since = streak, streak.since.Unix()
+		if streak.runs >= confirmRuns && now.Sub(streak.since) >= confirmAfter {
 			confirmed = append(confirmed, fault)
 		}
 	}

@@ -43,3 +43,14 @@ func TestOnlyLastingFaultsAreReported(t *testing.T) {
 		}
 	})
 }
+
+func TestPostponedRunDoesNotConfirmAFault(t *testing.T) {
+	var seen history
+	var confirmed []cluster.NodeFault
+	for _, run := range []struct{ second, want int }{{0, 0}, {60, 0}, {65, 1}} {
+		seen, confirmed = seen.update([]cluster.NodeFault{{Kind: cluster.FaultRPC}}, time.Unix(int64(run.second), 0))
+		if len(confirmed) != run.want {
+			t.Errorf("%d faults are confirmed after %d s, want %d", len(confirmed), run.second, run.want)
+		}
+	}
+}
