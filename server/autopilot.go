@@ -396,6 +396,9 @@ func (ap *autopilot) listRaftServers() (*api.RaftServers, error) {
 		if name == "" && id == ap.nodes.self {
 			name = ap.nodes.name
 		}
+		if node := ap.state.snapshot().Node(id); name == "" && node != nil { // down since all nodes restarted
+			name = node.Name
+		}
 		list.Servers = append(list.Servers, api.RaftServer{ID: id, Node: name, Address: ap.nodes.addressOf(id),
 			Leader: id == leader, Voter: server.Suffrage == raft.Voter, RaftProtocol: "3"})
 	}

@@ -25,8 +25,8 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 		view.Waiting = r.cfg.Client.WaitingForServers()
 	}
 	members := map[cluster.ID]cluster.Member{}
-	var ids []cluster.ID
-	for _, m := range r.cfg.Directory.Members() {
+	gossiped := r.cfg.Directory.Members()
+	for _, m := range gossiped {
 		if r.cfg.Trust.IsRemoved(m.Node) {
 			continue
 		}
@@ -37,23 +37,16 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 				view.NodesAlive++
 			}
 		}
-		if m.Server {
-			ids = append(ids, m.Node)
-		}
 		if why := r.admissionRefusal(m); why != "" && m.State == cluster.MemberAlive {
 			view.Unfit = append(view.Unfit, "Server "+m.Name+" "+why+".")
 		}
 	}
-	ids = append(ids, r.cfg.Directory.Servers()...)
 	if r.cfg.Server != nil {
-		ids = append(ids, r.cfg.Self)
-		ids = append(ids, r.cfg.Server.Progress().Seats...)
 		if lost := r.cfg.Server.CAKeyProblem(); lost != "" {
 			view.Unfit = append(view.Unfit, lost)
 		}
 	}
-	slices.SortFunc(ids, cluster.ID.Compare)
-	ids = slices.DeleteFunc(slices.Compact(ids), r.cfg.Trust.IsRemoved)
+	ids := r.serverIDs(gossiped)
 	progress, errs := r.queryProgress(ctx, ids)
 	var newest server.Progress
 	for _, id := range ids {
@@ -66,6 +59,23 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 	}
 	slices.SortStableFunc(view.Servers, func(a, b api.ServerView) int { return strings.Compare(a.Name, b.Name) })
 	return view
+}
+
+// serverIDs returns the servers in gossip, the address cache and the Raft configuration, sorted and
+// without removed ones.
+func (r *Reporter) serverIDs(gossiped []cluster.Member) []cluster.ID {
+	ids := r.cfg.Directory.Servers()
+	for _, m := range gossiped {
+		if m.Server {
+			ids = append(ids, m.Node)
+		}
+	}
+	if r.cfg.Server != nil {
+		ids = append(ids, r.cfg.Self)
+		ids = append(ids, r.cfg.Server.Progress().Seats...)
+	}
+	slices.SortFunc(ids, cluster.ID.Compare)
+	return slices.DeleteFunc(slices.Compact(ids), r.cfg.Trust.IsRemoved)
 }
 
 // queryProgress returns the replication progress of the servers, and the errors of those that did
@@ -85,7 +95,7 @@ func (r *Reporter) queryProgress(ctx context.Context, ids []cluster.ID) (map[clu
 }
 
 func (r *Reporter) serverView(id cluster.ID, members map[cluster.ID]cluster.Member, progress map[cluster.ID]server.Progress, errs map[cluster.ID]error) api.ServerView {
-	v := api.ServerView{ID: id, Status: "unknown"}
+	v := api.ServerView{ID: id, Name: r.registeredName(id), Status: "unknown"}
 	v.Address, _ = r.cfg.Directory.Address(id)
 	if m, known := members[id]; known {
 		v.Name, v.Version, v.Restarts, v.Status = m.Name, m.Version, m.Restarting && m.State == cluster.MemberDead, memberStatus[m.State]

@@ -3,6 +3,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -134,11 +135,12 @@ func (r *Reporter) toAPIMember(m cluster.Member, leader cluster.ID) api.Member {
 	}
 }
 
-// Members returns the response of /v1/agent/members: the servers that gossip knows.
+// Members returns the response of /v1/agent/members: all known servers.
 func (r *Reporter) Members() api.Members {
 	members := api.Members{ServerName: r.cfg.Agent.Name, ServerRegion: r.cfg.Agent.Region, ServerDC: r.cfg.Agent.Datacenter, Members: []api.Member{}}
 	leader := r.leadership().ID
-	for _, m := range r.cfg.Directory.Members() {
+	gossiped := r.cfg.Directory.Members()
+	for _, m := range slices.Concat(gossiped, r.absentServers(gossiped)) {
 		if m.Server && !r.cfg.Trust.IsRemoved(m.Node) {
 			if m.State == cluster.MemberDead && r.isRemovedFromRaft(m.Node) {
 				m.State = cluster.MemberLeft
@@ -147,6 +149,32 @@ func (r *Reporter) Members() api.Members {
 		}
 	}
 	return members
+}
+
+// absentServers returns the servers of which gossip has no record, such as one
+// that has been down since all nodes restarted.
+func (r *Reporter) absentServers(gossiped []cluster.Member) (absent []cluster.Member) {
+	for _, id := range r.serverIDs(gossiped) {
+		if id == r.cfg.Self || slices.ContainsFunc(gossiped, func(m cluster.Member) bool { return m.Node == id }) {
+			continue
+		}
+		record := cluster.Record{Node: id, Server: true, Name: cmp.Or(r.registeredName(id), id.String())}
+		record.RPC, _ = r.cfg.Directory.Address(id)
+		_, record.Version = r.cfg.Directory.Understands(id)
+		absent = append(absent, cluster.Member{Record: record, State: cluster.MemberDead})
+	}
+	return absent
+}
+
+// registeredName returns a node's name in the local server's state. It returns "" if this agent is
+// not a server, or if the node is not a client.
+func (r *Reporter) registeredName(id cluster.ID) string {
+	if r.cfg.Server != nil {
+		if node := r.cfg.Server.Snapshot().Node(id); node != nil {
+			return node.Name
+		}
+	}
+	return ""
 }
 
 // isRemovedFromRaft reports whether the local server has a Raft configuration that lacks a server.
