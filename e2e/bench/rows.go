@@ -125,7 +125,8 @@ func (a *agent) purge(ctx context.Context, id string) error {
 // Three quarters of the idle CPU are the runtime's wakeups for timers, such as those of heartbeats and Raft.
 // The binary runs from its own copy, because PSS halves pages that another agent maps. Two and ten seconds
 // after its start, the agent releases unused pages of the binary. Its periodic checks map 20 MB again within
-// half a minute, because the kernel maps 64 kB around each page that is used.
+// half a minute, because the kernel maps 64 kB around each page that is used. No caller dominates these page
+// faults: 36 % are in code, 23 % in read-only data, and 41 % in the tables with which Go scans and grows stacks.
 func (b *bench) idleNode(ctx context.Context) error {
 	a, err := b.startOnDisk(ctx, "idle")
 	if err != nil {
