@@ -22,6 +22,9 @@ const (
 	pollInterval = 5 * time.Millisecond
 	// service is the name of the job that is rescheduled, and of its service.
 	service = "web"
+	// runsPerFleet keeps within the scheduler's rate limit: it replaces a lost allocation ten times
+	// an hour immediately, and then only after two minutes.
+	runsPerFleet = 10
 )
 
 const serviceJob = `job "web" {
@@ -214,9 +217,17 @@ func (b *bench) awaitHealthy(ctx context.Context, f *fleet.Fleet, count int) err
 	return f.AwaitPlaced(ctx, service, count, waitTimeout)
 }
 
-// repeat starts a fleet with a service of count allocations, and calls run b.runs times, each time
-// on a healthy cluster.
-func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fleet.Fleet, *fleet.Node) error) (err error) {
+// repeat calls run b.runs times, each time on a healthy cluster with a service of count allocations.
+func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fleet.Fleet, *fleet.Node) error) error {
+	for left := b.runs; left > 0; left -= runsPerFleet {
+		if err := b.repeatOnNewFleet(ctx, t, count, min(left, runsPerFleet), run); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bench) repeatOnNewFleet(ctx context.Context, t topology, count, runs int, run func(*fleet.Fleet, *fleet.Node) error) (err error) {
 	f, err := b.open(ctx, t)
 	if err != nil {
 		return err
@@ -225,7 +236,7 @@ func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fle
 	if err := b.serve(ctx, f, t.first(), count); err != nil {
 		return err
 	}
-	for range b.runs {
+	for range runs {
 		if err := b.awaitHealthy(ctx, f, count); err != nil {
 			return errors.Join(err, b.logsAsError(f))
 		}
