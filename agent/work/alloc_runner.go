@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"reflect"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -319,16 +318,8 @@ func (r *allocRunner) report() {
 	if reflect.DeepEqual(update, r.reported) {
 		return
 	}
-	before := r.reported
+	r.node.reporter.enqueue(update, isUrgentUpdate(r.reported, update))
 	r.reported = update
-	ready := func(u cluster.AllocUpdate) bool { return (&cluster.Allocation{TaskStates: u.TaskStates}).Ready() }
-	urgent := before.ClientStatus != update.ClientStatus || before.Passing != update.Passing || before.Health != update.Health ||
-		ready(before) != ready(update) || !slices.EqualFunc(before.TaskStates, update.TaskStates, sameProbeState)
-	r.node.reporter.enqueue(update, urgent)
-}
-
-func sameProbeState(a, b cluster.TaskState) bool {
-	return a.Starting == b.Starting && a.NotReady == b.NotReady
 }
 
 // updateAlloc applies a new version of the allocation from the servers.

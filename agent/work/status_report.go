@@ -3,6 +3,7 @@ package work
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -35,6 +36,20 @@ const (
 
 func newStatusReporter(send func(context.Context, []cluster.AllocUpdate) error, sent func(cluster.AllocUpdate), log *slog.Logger) *statusReporter {
 	return &statusReporter{send: send, onSent: sent, log: log, wake: make(chan struct{}, 1), pending: map[cluster.ID]cluster.AllocUpdate{}}
+}
+
+// isUrgentUpdate reports whether the servers act on the change between two updates of an allocation.
+// before is zero for the first update. That one is not urgent while the allocation is pending, because
+// it would hold back the report that its tasks run.
+func isUrgentUpdate(before, after cluster.AllocUpdate) bool {
+	ready := func(u cluster.AllocUpdate) bool { return (&cluster.Allocation{TaskStates: u.TaskStates}).Ready() }
+	probesChanged := len(before.TaskStates) > 0 && !slices.EqualFunc(before.TaskStates, after.TaskStates, sameProbeState)
+	return before.ClientStatus != after.ClientStatus || before.Passing != after.Passing || before.Health != after.Health ||
+		ready(before) != ready(after) || probesChanged
+}
+
+func sameProbeState(a, b cluster.TaskState) bool {
+	return a.Starting == b.Starting && a.NotReady == b.NotReady
 }
 
 // enqueue queues an update. It never blocks.
