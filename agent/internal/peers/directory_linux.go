@@ -261,7 +261,7 @@ func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 		version = view.Version
 		d.Update(view)
 		var pause time.Duration
-		spent, pause = paceUpdates(spent, time.Now(), updateInterval(g.Overloaded()))
+		spent, pause = paceUpdates(spent, time.Now(), updateInterval(len(view.Members), g.Overloaded()))
 		timeutil.Sleep(ctx, pause)
 	}
 }
@@ -294,10 +294,16 @@ func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 // a burst, the changes of an interval are therefore merged.
 const updateBurst = 10
 
+// In a cluster of up to smallCluster members, updates are cheap, and a pause would only slow its start.
+const smallCluster = 16
+
 // updateInterval is well below the second for which a stopping task keeps serving, unless the node is overloaded.
-func updateInterval(overloaded bool) time.Duration {
-	if overloaded {
+func updateInterval(members int, overloaded bool) time.Duration {
+	switch {
+	case overloaded:
 		return time.Second
+	case members <= smallCluster:
+		return 0
 	}
 	return 250 * time.Millisecond
 }
