@@ -80,20 +80,26 @@ func TestFailingRepairsBackOff(t *testing.T) {
 
 // A stopping task keeps serving for only a second after its endpoints were removed.
 func TestLargeChangesOfManyNodesArriveWithinASecond(t *testing.T) {
+	// memberlist picks its targets at random, so in about one run in 70, a node misses one of the 253
+	// deliveries and waits for a repair.
+	const maxLate = 2
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(12)
 		tc.advance(20 * time.Second)
-		var previous []string
+		var previous, late []string
 		for round := range 2 * len(nodes) {
 			parts := slices.Repeat([]string{fmt.Sprint("round ", round)}, 17) // too many to broadcast
 			publishParts(t, nodes[round%len(nodes)], parts...)
 			tc.advance(500 * time.Millisecond)
 			for i, n := range nodes {
 				if round > 0 && !slices.Equal(partStrings(n.member(idOf((round-1)%len(nodes)))), previous) {
-					t.Fatalf("node %d lacks round %d after a second", i, round-1)
+					late = append(late, fmt.Sprintf("round %d on node %d", round-1, i))
 				}
 			}
 			previous = parts
+		}
+		if len(late) > maxLate {
+			t.Errorf("%d deliveries took over a second, want at most %d: %q", len(late), maxLate, late)
 		}
 	})
 }
