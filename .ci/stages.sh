@@ -13,7 +13,7 @@ race-build        ci        500  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
 e2e               ci        540  -     make e2e, without .ci/slow-tests
 race              ci        390  -     make race on the packages with root tests, without .ci/slow-tests
-external-project  ci         30  -     the Compose project check in CLUSTER_RELEASE_CHECKS
+external-project  ci         90  -     the checks of Compose, Git and Kubernetes projects in CLUSTER_RELEASE_CHECKS
 external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
 check-peers       all       240  idle  vet and staticcheck on the modules with third-party programs
 cross             all       300  idle  type checks for other platforms
@@ -130,9 +130,8 @@ stage_external_names() {
 
 stage_external_project() {
 	needs_input CLUSTER_RELEASE_CHECKS
-	local old
-	old=$(.ci/released-binary "$(release_commits | sed -n 1p)")
-	"$CLUSTER_RELEASE_CHECKS/project" bin/cluster "$old"
+	"$CLUSTER_RELEASE_CHECKS/project" bin/cluster "$(.ci/released-binary 0.3.0)"
+	"$CLUSTER_RELEASE_CHECKS/git-and-kube" bin/cluster "$(.ci/released-binary 0.4.0)"
 }
 
 # The check uses port 4646 and kills agents, so each gets its own network and PID namespaces. It

@@ -15,7 +15,7 @@ import (
 
 // nextRelease is the release that development builds lead up to. It must be later than those in
 // .ci/releases. .ci/version reads this line.
-const nextRelease = "0.4.0"
+const nextRelease = "0.5.0"
 
 // devVersion is the version of a development build whose commit is unknown.
 const devVersion = nextRelease + "-dev"
