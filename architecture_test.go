@@ -99,6 +99,7 @@ var allowedImports = map[string][]string{
 	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
 	"internal/attach":         {"driver"},
 	"internal/containerops":   {"driver"},
+	"internal/buildcontext":   {"internal/fstree"},
 	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
 
 	// The deployment engine and its Compose translator. See also TestEngineDependsOnNoFrontEnd.
@@ -107,7 +108,7 @@ var allowedImports = map[string][]string{
 	"internal/projectdir":  {"internal/filetree", "internal/project"},
 	"jobspec/compose":      {"internal/project", "jobspec"},                                                     // the last in tests only
 	"internal/composefile": {"internal/project", "internal/projectdir", "jobspec/compose", "cluster/storytest"}, // likewise
-	"internal/deploy": {"internal/bytesize", "internal/colocate", "internal/filetree", "internal/project", "internal/projectdir",
+	"internal/deploy": {"internal/treecopy", "internal/bytesize", "internal/colocate", "internal/filetree", "internal/project", "internal/projectdir",
 		"internal/timeutil", "jobspec", "server/api", "internal/composefile", "jobspec/compose"}, // the last two in tests only
 
 	// Kubernetes manifests.

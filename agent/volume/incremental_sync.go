@@ -44,13 +44,24 @@ type SyncSender struct {
 // Write writes the changes since the copy baseID. If baseID is empty or unknown, it writes all
 // files. Tasks may write meanwhile: the next stream resends the files that they change.
 func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string) (Sum, error) {
+	return s.write(ctx, to, dir, baseID, true)
+}
+
+// Precopy is like Write for a stream that is not the last. It skips the files whose metadata is
+// unchanged, without comparing their content.
+func (s *SyncSender) Precopy(ctx context.Context, to io.Writer, dir, baseID string) (Sum, error) {
+	return s.write(ctx, to, dir, baseID, false)
+}
+
+func (s *SyncSender) write(ctx context.Context, to io.Writer, dir, baseID string, exact bool) (Sum, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before, known := s.sent[baseID]
 	if !known {
 		baseID = ""
 	}
-	if err := treecopy.SyncFilesystem(dir); err != nil { // after a sync, every write updates the file's times, even through mmap
+	synced, err := treecopy.NewSyncPoint(dir)
+	if err != nil {
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	root, err := os.OpenRoot(dir)
@@ -67,12 +78,13 @@ func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string
 	if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": syncMagic, paxCopyID: name, paxBaseID: baseID, paxTotalSize: strconv.FormatInt(size, 10)}); err != nil {
 		return Sum{}, err
 	}
+	pass := syncPass{w, root, synced, exact, before, next}
 	err = treecopy.Walk(root, ".", func(name string, err error) error {
 		if err == nil {
 			err = context.Cause(ctx)
 		}
 		if err == nil {
-			err = w.writeIfChanged(root, name, before, next)
+			err = pass.writeIfChanged(ctx, name)
 		}
 		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
 			return nil
@@ -104,8 +116,8 @@ func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string
 // complete means that the stream also included removals.
 func invalidateStamps(before, next map[string]treecopy.Stamp, complete bool) {
 	for name := range before {
-		now, ok := next[name]
-		replaced := ok && !before[name].Unchanged(now) || !ok && complete
+		_, ok := next[name]
+		replaced := !ok && complete
 		for at := path.Dir(name); !replaced && at != "."; at = path.Dir(at) { // replacing a directory removed everything below it
 			parent, ok := next[at]
 			replaced = ok && !parent.IsDir
@@ -121,17 +133,34 @@ func invalidateStamps(before, next map[string]treecopy.Stamp, complete bool) {
 	}
 }
 
+// syncPass is the state of one sync stream.
+type syncPass struct {
+	w            *streamWriter
+	root         *os.Root
+	synced       treecopy.SyncPoint
+	exact        bool
+	before, next map[string]treecopy.Stamp // the receiver's files before and after the stream
+}
+
 // writeIfChanged writes a file, unless it is unchanged.
-func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next map[string]treecopy.Stamp) error {
-	if now, multiLink, isDir, err := treecopy.StatStamp(root, name); err != nil || !isDir && before[name].Unchanged(now) && !w.rewritten[now.ID] {
-		if err == nil {
-			next[name] = now
-			if _, seen := w.linked[now.ID]; multiLink && !seen {
-				w.linked[now.ID] = name
-			}
-		}
+func (p syncPass) writeIfChanged(ctx context.Context, name string) error {
+	now, multiLink, err := p.synced.Stat(p.root, name)
+	if err != nil {
 		return err
 	}
+	sent := p.before[name]
+	_, seen := p.w.linked[now.ID] // its content was compared under another name
+	if !sent.SameMetadata(now) || p.w.rewritten[now.ID] || p.exact && !seen && !sent.SameContent(ctx, p.root, name) {
+		return p.writeFile(name)
+	}
+	if p.next[name] = sent; multiLink && !seen {
+		p.w.linked[now.ID] = name
+	}
+	return nil
+}
+
+func (p syncPass) writeFile(name string) error {
+	w, root := p.w, p.root
 	f, from, err := treecopy.OpenEntry(root, name)
 	if err == nil && treecopy.IsDevice(f.Kind) && isHostDevice(f.TarHeader()) { // skipping it would lose it with the source's copy
 		err = cluster.Errorf(cluster.CodeRejected, "%s is a device file, which is specific to its host: remove it from the volume", name)
@@ -142,14 +171,11 @@ func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next m
 	if from != nil {
 		defer from.Close()
 	}
-	now := f.Stamp()
-	next[name] = now
+	p.next[name] = p.synced.Stamp(f)
+	delete(p.before, name) // an interrupted stream can leave any part of it; see invalidateStamps
 	first, multiLink := w.linked[f.ID]
 	if f.Links > 1 && !multiLink {
 		w.linked[f.ID] = name
-	}
-	if f.Kind == tar.TypeDir && before[name].Unchanged(now) {
-		return nil
 	}
 	w.rewritten[f.ID] = f.Links > 1 && f.Kind != tar.TypeDir // its other names must be linked again, even if they look unchanged
 	if err := w.writeParents(root, name); err != nil {
@@ -167,7 +193,8 @@ func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next m
 	case f.Kind != tar.TypeReg:
 		return w.writeHeader(f, nil)
 	}
-	return w.writeContent(f, from)
+	p.next[name], err = w.withDigest(p.next[name], func() error { return w.writeContent(f, from) })
+	return err
 }
 
 // writeParents sends the headers of the directories above name, outermost first and once per

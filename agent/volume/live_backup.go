@@ -36,12 +36,14 @@ type LiveBackup struct {
 	info    Info
 	out     *tailBuffer
 	w       *streamWriter
+	synced  treecopy.SyncPoint
 	written map[string]treecopy.Stamp // the regular files that WriteSettled has written
 
 	now        time.Time
 	spoolLimit func() int64
 
-	restStart, restBytes int64 // the stream's length before WriteRest, and about how much that adds
+	restStart, restBytes   int64 // the stream's length before WriteRest, and about how much that adds
+	compared, compareBytes int64 // the bytes that compareWritten has read, and has to
 }
 
 // NewLiveBackup prepares a backup of the volume. The caller must close it.
@@ -69,11 +71,11 @@ func (b *LiveBackup) Close() {
 }
 
 // WriteSettled is the first step. Tasks may write meanwhile.
-func (b *LiveBackup) WriteSettled(ctx context.Context) error {
-	if err := treecopy.SyncFilesystem(b.root.Name()); err != nil { // then every write updates ctime, even through mmap
+func (b *LiveBackup) WriteSettled(ctx context.Context) (err error) {
+	if b.synced, err = treecopy.NewSyncPoint(b.root.Name()); err != nil {
 		return err
 	}
-	files, err := scanTree(ctx, b.root)
+	files, err := b.scanTree(ctx)
 	if err != nil {
 		return err
 	}
@@ -83,14 +85,14 @@ func (b *LiveBackup) WriteSettled(ctx context.Context) error {
 	}
 	b.w.padTruncated = true
 	for _, f := range settled {
-		if now, err := statFile(b.root, f.name); err != nil || now.stamp != f.stamp {
+		if now, err := b.statFile(f.name); err != nil || now.stamp != f.stamp {
 			continue // WriteRest sees what became of it
 		}
 		if err := b.w.writeParents(b.root, f.name); err != nil {
 			return err
 		}
-		b.written[f.name] = f.stamp
-		if err := b.w.writeEntry(b.root, f.name); errors.Is(err, fs.ErrNotExist) {
+		b.written[f.name], err = b.w.withDigest(f.stamp, func() error { return b.w.writeEntry(b.root, f.name) })
+		if errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%.200q %w", f.name, ErrRemovedEarly)
 		} else if err != nil {
 			return err
@@ -115,8 +117,11 @@ func (b *LiveBackup) begin(ctx context.Context, files []scannedFile, repeats boo
 
 // WriteRest is the second step. It fails if a file changes meanwhile.
 func (b *LiveBackup) WriteRest(ctx context.Context) error {
-	files, err := scanTree(ctx, b.root)
+	files, err := b.scanTree(ctx)
 	if err != nil {
+		return err
+	}
+	if err := b.compareWritten(ctx, files); err != nil {
 		return err
 	}
 	rest, linked, err := remainingFiles(files, b.written)
@@ -135,8 +140,29 @@ func (b *LiveBackup) WriteRest(ctx context.Context) error {
 		}
 	}
 	for _, f := range rest { // a pause does not stop the host's processes, or commands of `cluster exec`
-		if now, err := statFile(b.root, f.name); err != nil || now.stamp != f.stamp {
+		if now, err := b.statFile(f.name); err != nil || now.stamp != f.stamp {
 			return fmt.Errorf("%.200q changed while the volume's tasks were paused: stop the process that writes to it", f.name)
+		}
+	}
+	return nil
+}
+
+// compareWritten clears the stamps of the written files whose content has changed without their metadata.
+func (b *LiveBackup) compareWritten(ctx context.Context, files []scannedFile) error {
+	files = slices.DeleteFunc(slices.Clone(files), func(f scannedFile) bool {
+		return !f.stamp.NeedsDigest || !b.written[f.name].SameMetadata(f.stamp)
+	})
+	b.compareBytes = totalBytes(files)
+	same := map[treecopy.Inode]bool{} // only the first name of a file has its digest
+	for _, f := range files {
+		if _, compared := same[f.stamp.ID]; !compared || !f.multiLink {
+			same[f.stamp.ID] = b.written[f.name].SameContent(ctx, b.root, f.name)
+		}
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		if b.compared += f.bytes; !same[f.stamp.ID] {
+			b.written[f.name] = treecopy.Stamp{}
 		}
 	}
 	return nil
@@ -150,7 +176,7 @@ func remainingFiles(files []scannedFile, written map[string]treecopy.Stamp) (res
 		if f.regular {
 			delete(missing, f.name)
 		}
-		if stamp, ok := written[f.name]; !ok || stamp != f.stamp {
+		if stamp, ok := written[f.name]; !ok || !stamp.SameMetadata(f.stamp) {
 			rest = append(rest, f)
 		} else if f.multiLink {
 			linked[stamp.ID] = f.name
@@ -162,9 +188,9 @@ func remainingFiles(files []scannedFile, written map[string]treecopy.Stamp) (res
 	return rest, linked, nil
 }
 
-// RestProgress returns how many bytes WriteRest has written, and about how many it has to.
+// RestProgress returns how many bytes WriteRest has compared or written, and about how many it has to.
 func (b *LiveBackup) RestProgress() (done, total int64) {
-	return min(b.w.bytesWritten-b.restStart, b.restBytes), b.restBytes
+	return b.compared + min(b.w.bytesWritten-b.restStart, b.restBytes), b.compareBytes + b.restBytes
 }
 
 // Finish is the last step. It does not read the volume.

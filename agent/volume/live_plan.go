@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"time"
@@ -34,15 +33,15 @@ type scannedFile struct {
 	multiLink bool
 }
 
-func statFile(root *os.Root, name string) (scannedFile, error) {
-	info, err := fstree.Lstat(root, name)
+func (b *LiveBackup) statFile(name string) (scannedFile, error) {
+	info, err := fstree.Lstat(b.root, name)
 	if err != nil {
 		return scannedFile{}, err
 	}
-	entry := treecopy.Entry{Size: info.Size()}
+	var entry treecopy.Entry
 	entry.SetStat(info)
-	f := scannedFile{name: name, stamp: entry.Stamp(), changed: entry.ChangeTime(), regular: info.Mode().IsRegular()}
-	f.stamp.Recent, f.stamp.IsDir = false, info.IsDir()
+	f := scannedFile{name: name, stamp: b.synced.Stamp(&entry), changed: entry.ChangeTime(), regular: info.Mode().IsRegular()}
+	f.stamp.Recent = false // settleTime is stricter
 	if f.regular {
 		f.bytes, f.multiLink = allocatedBytes(info), entry.Links > 1
 	}
@@ -50,12 +49,12 @@ func statFile(root *os.Root, name string) (scannedFile, error) {
 }
 
 // scanTree lists a tree in the order of a backup. It skips files that are removed meanwhile.
-func scanTree(ctx context.Context, root *os.Root) (files []scannedFile, err error) {
+func (b *LiveBackup) scanTree(ctx context.Context) (files []scannedFile, err error) {
 	counted := map[treecopy.Inode]bool{}
-	err = treecopy.Walk(root, ".", func(name string, err error) error {
+	err = treecopy.Walk(b.root, ".", func(name string, err error) error {
 		var f scannedFile
 		if err = cmp.Or(err, context.Cause(ctx)); err == nil {
-			f, err = statFile(root, name)
+			f, err = b.statFile(name)
 		}
 		if errors.Is(err, fs.ErrNotExist) && name != "." {
 			return nil

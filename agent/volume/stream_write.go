@@ -65,6 +65,7 @@ type streamWriter struct {
 
 	rewritten    map[treecopy.Inode]bool // hard-linked files that this stream has written
 	sentDirs     map[string]bool         // directories whose header this stream has written
+	digester     *treecopy.Digester      // if set, it gets the content of the current file
 	padTruncated bool                    // tolerate files that shrink while being read; the next stream resends them
 }
 
@@ -165,6 +166,20 @@ func isHostDevice(h *tar.Header) bool {
 	return treecopy.IsDevice(h.Typeflag) && (h.Typeflag == tar.TypeBlock || h.Devmajor != 0 || h.Devminor != 0)
 }
 
+// withDigest calls write for one file, and returns its stamp with the digest, if it needs one.
+func (w *streamWriter) withDigest(stamp treecopy.Stamp, write func() error) (treecopy.Stamp, error) {
+	if !stamp.NeedsDigest {
+		return stamp, write()
+	}
+	w.digester = treecopy.NewDigester()
+	defer func() { w.digester = nil }()
+	err := write()
+	if err == nil {
+		stamp.Digest = w.digester.Sum()
+	}
+	return stamp, err
+}
+
 // writeContent writes a regular file. For a sparse file it writes only the data extents.
 func (w *streamWriter) writeContent(f *treecopy.Entry, from *os.File) error {
 	extents, err := treecopy.DataExtents(from, f.Size)
@@ -181,6 +196,9 @@ func (w *streamWriter) writeContent(f *treecopy.Entry, from *os.File) error {
 		}
 		for left := s.Length; left > 0; {
 			n, err := from.Read(w.buffer[:min(left, treecopy.ChunkSize)])
+			if w.digester != nil {
+				w.digester.WriteAt(w.buffer[:n], s.Offset+s.Length-left)
+			}
 			if n > 0 {
 				if err := w.write(w.buffer[:n]); err != nil {
 					return err

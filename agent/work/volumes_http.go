@@ -180,13 +180,18 @@ func (n *Node) serveVolumeListing(v cluster.Volume, w http.ResponseWriter, r *ht
 
 // serveFollow streams the changes of a volume that another node lacks.
 func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	sender, release, err := n.volumes.BeginPass(v, r.URL.Query().Get("last") == "true")
+	last := r.URL.Query().Get("last") == "true"
+	sender, release, err := n.volumes.BeginPass(v, last)
 	if err != nil {
 		return err
 	}
 	defer release()
 	w.Header().Set("Content-Type", "application/x-tar")
-	if _, err := sender.Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
+	write := sender.Precopy
+	if last {
+		write = sender.Write
+	}
+	if _, err := write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
 		n.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
 		abortVolumeStream(w, err)
 	}

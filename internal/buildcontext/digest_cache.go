@@ -13,13 +13,17 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/cluster/cluster/internal/fstree"
 )
 
 // DigestCache remembers the digests of a context's files by their path, inode, size and times.
-// Tools can restore the modification time, but not the change time. A nil cache remembers nothing.
+// Tools can restore the modification time, but not the change time. It leaves out files that could be
+// written through mmap without a new change time. A nil cache remembers nothing.
 type DigestCache struct {
-	file string
-	now  func() time.Time
+	file           string
+	now            func() time.Time
+	trackNextWrite func(*os.File) bool
 
 	mu      sync.Mutex
 	entries map[shortHash]cachedDigest // by path
@@ -47,6 +51,8 @@ const (
 	// Entries that a build has not used may be for another Dockerfile. They are dropped once they outnumber the
 	// used ones by maxUnusedDigests.
 	maxUnusedDigests = 100_000
+	// versionFormat invalidates the entries of version 0.4.0, which can predate writes through mmap.
+	versionFormat = 1
 	// The file has records of a path's hash, a version and a digest, and then their CRC-32.
 	recordSize = 16 + 16 + sha256.Size
 )
@@ -54,7 +60,8 @@ const (
 // LoadDigestCache reads a cache from a file. A missing or damaged file gives an empty cache.
 func LoadDigestCache(file string) *DigestCache {
 	text, _ := os.ReadFile(file)
-	c := &DigestCache{file: file, now: time.Now, entries: make(map[shortHash]cachedDigest, len(text)/recordSize)}
+	c := &DigestCache{file: file, now: time.Now, trackNextWrite: fstree.TrackNextWrite,
+		entries: make(map[shortHash]cachedDigest, len(text)/recordSize)}
 	end := len(text) - crc32.Size
 	if end < 0 || end%recordSize != 0 || crc32.ChecksumIEEE(text[:end]) != binary.BigEndian.Uint32(text[end:]) {
 		return c
@@ -94,7 +101,7 @@ func (c *DigestCache) version(info fs.FileInfo) shortHash {
 		return shortHash{}
 	}
 	id, _ := inodeOf(info)
-	text := make([]byte, 0, 5*8)
+	text := append(make([]byte, 0, 1+5*8), versionFormat)
 	for _, field := range [...]uint64{uint64(info.Size()), uint64(info.ModTime().UnixNano()), uint64(changed.UnixNano()), id.device, id.number} {
 		text = binary.BigEndian.AppendUint64(text, field)
 	}

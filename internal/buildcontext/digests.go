@@ -44,6 +44,9 @@ func (t *Tree) addDigest(ctx context.Context, f *File, buffer []byte) error {
 		return err
 	}
 	version := t.digests.version(info)
+	if version != (shortHash{}) && !t.digests.trackNextWrite(file) {
+		version = shortHash{}
+	}
 	sum := sha256.New()
 	for f.Size = 0; err == nil; {
 		if ctx.Err() != nil {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -154,6 +155,9 @@ func TestInvalidIgnorePatternIsNamed(t *testing.T) {
 }
 
 func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("change times are read only on Linux")
+	}
 	dir, cacheFile := t.TempDir(), filepath.Join(t.TempDir(), "new", "digests")
 	file, err := os.Create(filepath.Join(dir, "file"))
 	if err != nil {
@@ -179,6 +183,7 @@ func TestDigestCacheIsUsedUntilTheFileChanges(t *testing.T) {
 	digestAt := func(now time.Time) (digest string, stored bool) {
 		cache := LoadDigestCache(cacheFile)
 		cache.now = func() time.Time { return now }
+		cache.trackNextWrite = func(*os.File) bool { return true } // on any file system
 		files, err := openTree(t, dir, "", cache).Select(t.Context(), Query{Path: "file"})
 		if err == nil {
 			err = cache.Save()

@@ -23,7 +23,7 @@ import (
 func (p *planner) planChanges(ctx context.Context, v *project.Volume, decided project.Path) (*project.Seed, error) {
 	name, option := project.DisplayPath(v.Path), p.config.Terms.Reseed
 	var changed []string
-	changes, err := p.localChanges(ctx, p.in.Files, v.Path, decided)
+	changes, err := p.localChanges(ctx, p.in.Files, v.Path, decided, p.request.Reseed)
 	if changes != nil {
 		changed = changes.Names()
 	}
@@ -69,7 +69,7 @@ func (e *Engine) WarnOfChangedPaths(ctx context.Context, files *projectdir.Files
 		if !decided.Seeded || !slices.ContainsFunc(services, func(s Service) bool { return slices.Contains(volumeNames(s.Job), decided.Volume) }) {
 			continue
 		}
-		if changes, err := e.localChanges(ctx, files, source, decided); err == nil && changes != nil && len(changes.Names()) > 0 {
+		if changes, err := e.localChanges(ctx, files, source, decided, false); err == nil && changes != nil && len(changes.Names()) > 0 {
 			e.warn(e.changedPathWarning(source, decided.Volume, changes.Names()))
 		}
 	}
@@ -110,7 +110,8 @@ func (p *planner) planReseed(ctx context.Context, v *project.Volume, decided pro
 }
 
 // localChanges compares a path with what was copied into its volume. It returns nil if they are the same.
-func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path string, decided project.Path) (*projectdir.Changes, error) {
+// Unless exact is set, it judges a large path by its stamp.
+func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path string, decided project.Path, exact bool) (*projectdir.Changes, error) {
 	switch kind, held := files.Kind(path), cmp.Or(decided.Kind, project.Directory); {
 	case kind == project.Missing:
 		return nil, nil
@@ -119,13 +120,14 @@ func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path
 			"to start over, stop its services and delete the volume", kind, held)
 	}
 	stamp, err := files.Stamp(path)
-	if err != nil || stamp == decided.Stamp && decided.Owners == "" {
+	if err != nil || stamp == decided.Stamp && files.Checkout {
 		return nil, err
 	}
 	source := files.SeedSource(path, decided.Kind)
 	listed, err := filetree.List(source)
 	sameOwners := files.Checkout || decided.Owners == "" || decided.Owners == projectdir.Owners(listed)
-	if err != nil || stamp == decided.Stamp && sameOwners {
+	looksSame := stamp == decided.Stamp && sameOwners
+	if err != nil || looksSame && !exact && exceedsRoutineRead(listed) {
 		return nil, err
 	}
 	stored, err := e.readVariable(ctx, e.volumeVariablePath(decided.Volume))
@@ -133,16 +135,22 @@ func (e *Engine) localChanges(ctx context.Context, files *projectdir.Files, path
 		return nil, err
 	}
 	manifest := projectdir.Manifest{Files: stored.Items[manifestItem], Attributes: stored.Items[attributesItem]}
+	if manifest.Files == "" && decided.Hash == "" && looksSame { // up to 0.4.0, a large path got neither
+		return nil, nil
+	}
 	if manifest.Files == "" && decided.Hash != "" && sameOwners {
 		if summary, err := filetree.Scan([]filetree.Source{source}, filetree.Limit{}); err != nil || summary.Hash == decided.Hash {
 			return nil, err
 		}
 	}
 	changes, err := manifest.Compare(source, listed)
-	if err == nil && files.Checkout {
+	if err != nil || looksSame && len(changes.Names()) == 0 {
+		return nil, err
+	}
+	if files.Checkout {
 		changes.IgnoreOwners()
 	}
-	return changes, err
+	return changes, nil
 }
 
 // merge compares local changes with the volume. listed is false if its node cannot list it.
@@ -176,7 +184,7 @@ type reseed struct {
 // checkReseed compares a path with its volume again, and keeps the result for the upload.
 func (a *applier) checkReseed(ctx context.Context, v *project.Volume, decided project.Path, planned *project.Seed) error {
 	name := project.DisplayPath(v.Path)
-	changes, err := a.localChanges(ctx, a.in.Files, v.Path, decided)
+	changes, err := a.localChanges(ctx, a.in.Files, v.Path, decided, true)
 	if err != nil {
 		return fmt.Errorf("copy %s: %w", name, err)
 	}

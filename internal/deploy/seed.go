@@ -5,7 +5,6 @@ package deploy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -52,8 +51,17 @@ func (p *planner) unselectedUser(volume string) string {
 	return ""
 }
 
-// maxHashedSize limits the content that is read for project.Path.Hash, in bytes.
-const maxHashedSize = 256 << 20
+// maxRoutineRead limits the bytes of a path that are read only to check an unchanged stamp. A request
+// to copy the path reads any amount.
+const maxRoutineRead = 256 << 20
+
+func exceedsRoutineRead(files []filetree.File) bool {
+	var total int64
+	for _, f := range files {
+		total += f.Size
+	}
+	return total > maxRoutineRead
+}
 
 // identifyContent notes the current content of a local path in decided, and returns its manifest.
 func (t *translation) identifyContent(path string, decided *project.Path) (m projectdir.Manifest, err error) {
@@ -72,15 +80,13 @@ func (t *translation) identifyContent(path string, decided *project.Path) (m pro
 	return m, t.identifyWithoutManifest(path, decided)
 }
 
-// identifyWithoutManifest sets the Stamp of a local path in decided, and the Hash of a small one.
+// identifyWithoutManifest sets the Stamp and Hash of a local path in decided.
 func (t *translation) identifyWithoutManifest(path string, decided *project.Path) (err error) {
 	if decided.Stamp, err = t.in.Files.Stamp(path); err != nil {
 		return err
 	}
-	summary, err := filetree.Scan([]filetree.Source{t.in.Files.SeedSource(path, decided.Kind)}, filetree.Limit{Bytes: maxHashedSize})
-	if decided.Hash = summary.Hash; errors.Is(err, filetree.ErrLimit) {
-		return nil
-	}
+	summary, err := filetree.Scan([]filetree.Source{t.in.Files.SeedSource(path, decided.Kind)}, filetree.Limit{})
+	decided.Hash = summary.Hash
 	return err
 }
 
@@ -149,7 +155,8 @@ func (a *applier) seedVolume(ctx context.Context, step project.VolumeStep) (err 
 		if err := a.upload(ctx, v.Name, a.in.Files.SeedSource(v.Path, decided.Kind)); err != nil {
 			return err
 		}
-		if stamp, _ := a.in.Files.Stamp(v.Path); stamp != decided.Stamp {
+		after := decided
+		if now, _ := a.identifyContent(v.Path, &after); now != manifest || after.Stamp != decided.Stamp || after.Hash != decided.Hash {
 			a.warn(warning("%s has changed while it was copied, so volume %q can have an inconsistent copy: "+
 				"stop the program that writes to it, and pass %s", project.DisplayPath(v.Path), v.Name, a.config.Terms.Reseed))
 		}

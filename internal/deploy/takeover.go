@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // Docker is the Docker Engine on the host that has a project's files.
@@ -70,15 +71,29 @@ func (p *planner) awaitsImport(volume string) bool {
 }
 
 // changedInDocker reports whether Docker's volume was written to after it was copied, as it is when a
-// project goes back to Docker. It also returns the current stamp, if that can be read.
-func (p *planner) changedInDocker(volume string) (stamp string, changed bool) {
+// project goes back to Docker. It also returns the current state, as far as that can be read.
+func (p *planner) changedInDocker(ctx context.Context, volume string) (now project.Import, changed bool) {
 	copied := p.plan.Record.Imports[volume]
 	source, found := p.docker.Volumes[copied.From]
 	if !copied.Done || !found || source.Empty || source.Unreadable != "" {
-		return "", false
+		return copied, false
 	}
-	stamp, err := p.in.Files.Stamp(source.Dir)
-	return stamp, err != nil || stamp != copied.Stamp
+	if stamp, err := p.in.Files.Stamp(source.Dir); err == nil && stamp == copied.Stamp && !p.request.FromDocker {
+		if listed, _ := filetree.List(filetree.Source{Path: source.Dir, Name: "."}); exceedsRoutineRead(listed) {
+			return copied, false
+		}
+	}
+	now, err := p.identifyImport(ctx, copied.From, source.Dir)
+	return now, err != nil || now.Stamp != copied.Stamp || copied.Hash != "" && now.Hash != copied.Hash
+}
+
+// identifyImport reads Docker's volume, because writes through mmap can leave its stamp the same.
+func (t *translation) identifyImport(ctx context.Context, from, dir string) (i project.Import, err error) {
+	i = project.Import{From: from, Done: true}
+	if i.Stamp, err = t.in.Files.Stamp(dir); err == nil {
+		i.Hash, err = treecopy.HashContent(ctx, dir)
+	}
+	return i, err
 }
 
 // importsExternal reports whether the plan creates an external volume, because only Docker Engine has it.
@@ -118,9 +133,9 @@ func (p *planner) dockerSources(candidates []string) map[string]string {
 }
 
 // planTakeover follows planVolumes.
-func (p *planner) planTakeover(context.Context) error {
+func (p *planner) planTakeover(ctx context.Context) error {
 	if !p.request.FromDocker {
-		p.askAboutDocker()
+		p.askAboutDocker(ctx)
 		return nil
 	}
 	if len(p.docker.Containers)+len(p.docker.sources) == 0 && len(p.JobIDs()) == 0 {
@@ -129,7 +144,7 @@ func (p *planner) planTakeover(context.Context) error {
 	}
 	p.plan.DockerContainers = slices.DeleteFunc(slices.Clone(p.docker.Containers), func(c project.DockerContainer) bool { return !c.IsLive() })
 	for i := range p.plan.Volumes {
-		if err := p.planImport(&p.plan.Volumes[i]); err != nil {
+		if err := p.planImport(ctx, &p.plan.Volumes[i]); err != nil {
 			return fmt.Errorf("take over volume %q: %w", p.plan.Volumes[i].Name, err)
 		}
 	}
@@ -184,10 +199,10 @@ func (p *planner) replaces(c project.DockerContainer) bool {
 	return c.Number > 0 && slices.ContainsFunc(p.selected, func(j *selectedJob) bool { return slices.Contains(j.Services, c.Service) })
 }
 
-func (p *planner) planImport(step *project.VolumeStep) error {
+func (p *planner) planImport(ctx context.Context, step *project.VolumeStep) error {
 	from, found := p.docker.sources[step.Name]
 	source, pending := p.docker.Volumes[from], p.awaitsImport(step.Name)
-	_, changed := p.changedInDocker(step.Name)
+	_, changed := p.changedInDocker(ctx, step.Name)
 	switch {
 	case !found && pending:
 		return fmt.Errorf("its copy is incomplete, and Docker Engine lacks volume %q: start Docker, or delete the cluster's volume",
@@ -228,7 +243,7 @@ func (p *planner) unmatchedMounts() (mounts []string) {
 }
 
 // askAboutDocker asks before services start without Docker's data, or on files that Docker still writes to.
-func (p *planner) askAboutDocker() {
+func (p *planner) askAboutDocker(ctx context.Context) {
 	left, usesFiles := p.unmatchedMounts(), false
 	for _, step := range p.plan.Volumes {
 		if from, found := p.docker.sources[step.Name]; found && step.IsNew() && !p.docker.Volumes[from].Empty {
@@ -245,20 +260,18 @@ func (p *planner) askAboutDocker() {
 	if len(left) > 0 {
 		p.confirm(project.ConfirmDocker, "Start without the data that Docker Engine has (%s)?", strings.Join(left, ", "))
 	}
-	p.askAboutNewerData()
+	p.askAboutNewerData(ctx)
 	if running && usesFiles {
 		p.confirm(project.ConfirmDocker, "Docker's containers can be writing to the project's files, so that a database gets corrupted. Use the files anyway?")
 	}
 }
 
 // askAboutNewerData asks once for each state of Docker's volumes.
-func (p *planner) askAboutNewerData() {
+func (p *planner) askAboutNewerData(ctx context.Context) {
 	var newer []string
 	for _, step := range p.plan.Volumes {
-		if stamp, changed := p.changedInDocker(step.Name); changed {
-			copied := p.plan.Record.Imports[step.Name]
-			copied.Stamp = stamp
-			newer, p.plan.Record.Imports[step.Name] = append(newer, copied.From), copied
+		if now, changed := p.changedInDocker(ctx, step.Name); changed {
+			newer, p.plan.Record.Imports[step.Name] = append(newer, now.From), now
 		}
 	}
 	if len(newer) > 0 {
@@ -292,18 +305,31 @@ func (a *applier) importVolumes(ctx context.Context) error {
 			continue
 		}
 		from := a.record.Imports[step.Name].From
-		stamp, err := a.in.Files.Stamp(step.ImportDir)
-		if err == nil {
-			err = a.upload(ctx, step.Name, filetree.Source{Path: step.ImportDir, Name: "."})
-		}
+		copied, err := a.importVolume(ctx, step, from)
 		if err != nil {
 			return fmt.Errorf("copy Docker's volume %q: %w", from, err)
 		}
-		a.record.Imports[step.Name] = project.Import{From: from, Done: true, Stamp: stamp}
+		a.record.Imports[step.Name] = copied
 		if err := a.saveRecord(ctx); err != nil {
 			return err
 		}
 		a.emit(StepDone{VolumeImported, step.Name})
 	}
 	return nil
+}
+
+func (a *applier) importVolume(ctx context.Context, step project.VolumeStep, from string) (project.Import, error) {
+	before, err := a.identifyImport(ctx, from, step.ImportDir)
+	if err != nil {
+		return before, err
+	}
+	if err := a.upload(ctx, step.Name, filetree.Source{Path: step.ImportDir, Name: "."}); err != nil {
+		return before, err
+	}
+	after, err := a.identifyImport(ctx, from, step.ImportDir)
+	if err == nil && after != before {
+		err = fmt.Errorf("it has changed meanwhile, so the copy is not used: stop the program that writes to %s, and pass %s again",
+			step.ImportDir, a.config.Terms.FromDocker)
+	}
+	return after, err
 }

@@ -116,7 +116,7 @@ type Path struct {
 	WasInPlace bool `json:",omitempty"`
 
 	// Seeded is set once the volume has its initial content. Stamp and Owners identify that content
-	// without reading it. Hash does so exactly, if it is small but has too many files for a manifest.
+	// without reading it. Hash does so exactly, if it has too many files for a manifest.
 	Seeded bool   `json:",omitempty"`
 	Hash   string `json:",omitempty"`
 	Stamp  string `json:",omitempty"`

@@ -38,4 +38,6 @@ type Import struct {
 	Done bool   `json:",omitempty"`
 	// Stamp identifies the state of Docker's volume that was copied, or that the user has chosen to ignore.
 	Stamp string `json:",omitempty"`
+	// Hash identifies the content of that state. It is "" for a copy by version 0.4.0.
+	Hash string `json:",omitempty"`
 }

@@ -104,8 +104,8 @@ func (f *Files) RealPath(source string) string {
 	return filepath.ToSlash(filepath.Join(file, rest))
 }
 
-// Stamp identifies the names, sizes, modes and times of the files at a path. It tells without reading
-// them that they are unchanged. The files of a Checkout are read.
+// Stamp identifies the names, sizes, modes and times of the files at a path. Another stamp proves a
+// change, but writes through mmap can leave it the same. The files of a Checkout are read.
 func (f *Files) Stamp(source string) (string, error) {
 	if f.Checkout {
 		summary, err := filetree.Scan([]filetree.Source{f.SeedSource(source, f.Kind(source))}, filetree.Limit{})

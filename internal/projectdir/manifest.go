@@ -91,7 +91,8 @@ func Owners(files []filetree.File) string {
 
 // Changes compares local files with a manifest.
 type Changes struct {
-	files []filetree.File // with digests, if there is a manifest
+	source filetree.Source
+	files  []filetree.File // with digests, if there is a manifest
 	// copied has the manifest's entries. It is nil without a manifest: any file can then have changed.
 	copied map[string]*filetree.Attributes
 	// modified has the files that are new or have other content; reowned has those that only have another
@@ -103,7 +104,7 @@ type Changes struct {
 
 // Compare reads the listed files of a source, unless the manifest is empty.
 func (m Manifest) Compare(source filetree.Source, files []filetree.File) (c *Changes, err error) {
-	c = &Changes{files: slices.Clone(files), modified: map[filetree.Name]bool{}, reowned: map[filetree.Name]bool{}}
+	c = &Changes{source: source, files: slices.Clone(files), modified: map[filetree.Name]bool{}, reowned: map[filetree.Name]bool{}}
 	if m.Files == "" {
 		return c, nil
 	}

@@ -54,10 +54,16 @@ func (c *Changes) Merge(v Volume, deletions bool) (Merge, error) {
 	m := &merger{Changes: c, Volume: v, local: byName(c.files), stored: byName(v.Files), replaced: map[filetree.Name]bool{},
 		affected: map[filetree.Name]bool{}, changed: map[string]bool{}, discarded: map[string]bool{}, deleted: map[string]bool{}}
 	m.databases = findDatabases(m.local, m.stored)
+	if err := m.readLookalikes(func(filetree.Name) bool { return !m.IsExact() }); err != nil {
+		return Merge{}, err
+	}
 	for _, f := range m.files {
 		if database := m.databases.of(f.Name); database != "" && !f.IsDir() && !isConfiguration(f.Name) && m.isModified(f) {
 			m.replaced[database] = true
 		}
+	}
+	if err := m.readLookalikes(func(name filetree.Name) bool { return m.replaced[m.databases.of(name)] }); err != nil {
+		return Merge{}, err
 	}
 	m.planCopies()
 	m.planReplacedFiles()
@@ -83,14 +89,38 @@ func byName(files []filetree.File) map[filetree.Name]filetree.File {
 	return all
 }
 
-// isCopy reports whether the volume has a local file, judging a regular one by its size and time.
-func (m *merger) isCopy(name filetree.Name) bool {
-	local, exists := m.local[name]
-	stored := m.stored[name]
-	if local.Type == tar.TypeReg {
-		return stored.Type == local.Type && stored.Size == local.Size && stored.ModTime == local.ModTime && !m.modified[name]
+// looksCopied reports whether the volume has a regular file with the size and time of the local one.
+func (m *merger) looksCopied(name filetree.Name) bool {
+	local, stored := m.local[name], m.stored[name]
+	return local.Type == tar.TypeReg && stored.Type == local.Type && stored.Size == local.Size && stored.ModTime == local.ModTime &&
+		!m.modified[name]
+}
+
+// readLookalikes reads both digests of the selected files that look copied, because a write through
+// mmap can leave the size and time the same.
+func (m *merger) readLookalikes(selected func(filetree.Name) bool) (err error) {
+	var names []filetree.Name
+	for _, listed := range m.files {
+		f := m.local[listed.Name]
+		if !m.looksCopied(f.Name) || !selected(f.Name) {
+			continue
+		}
+		if f.Digest == "" {
+			f.Mode = m.stored[f.Name].Mode // chmod must not count as new content
+			if listed.Digest, err = m.source.Digest(f); err != nil {
+				return err
+			}
+			m.local[f.Name] = listed
+		}
+		names = append(names, f.Name)
 	}
-	return exists && stored.Digest == local.Digest
+	return m.readDigests(names)
+}
+
+// isCopy reports whether the volume is known to have a local file.
+func (m *merger) isCopy(name filetree.Name) bool {
+	local := m.local[name]
+	return local.Digest != "" && m.stored[name].Digest == local.Digest && (local.Type != tar.TypeReg || m.looksCopied(name))
 }
 
 func (m *merger) isModified(f filetree.File) bool {
@@ -155,7 +185,7 @@ func (m *merger) planReplacedFiles() {
 // readDigests completes the named files of the volume.
 func (m *merger) readDigests(names []filetree.Name) error {
 	names = slices.DeleteFunc(slices.Clone(names), func(name filetree.Name) bool { return m.stored[name].Digest != "" })
-	if len(names) == 0 || !m.IsExact() {
+	if len(names) == 0 {
 		return nil
 	}
 	files, err := m.Digests(names)
@@ -170,8 +200,10 @@ func (m *merger) wasCopied(name filetree.Name) bool {
 }
 
 func (m *merger) findDiscarded() error {
-	if err := m.readDigests(m.lost); err != nil {
-		return err
+	if m.IsExact() {
+		if err := m.readDigests(m.lost); err != nil {
+			return err
+		}
 	}
 	for _, name := range m.lost {
 		digest := m.stored[name].Digest

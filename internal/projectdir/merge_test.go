@@ -86,6 +86,7 @@ func TestMerge(t *testing.T) {
 	const postgres = "pg/PG_VERSION=17 pg/base/1/PG_VERSION=17 pg/base/1/rows=1 pg/pg_hba.conf=1 pg/wal/1=1"
 	for name, c := range map[string]struct {
 		copied, local, container string
+		mapped                   string // what a container writes without changing the time
 		otherCheckout            bool
 		manifest                 func(*Manifest)
 		want                     string
@@ -112,6 +113,10 @@ func TestMerge(t *testing.T) {
 		"database's configuration": {copied: postgres, local: "pg/pg_hba.conf=2", container: "pg/base/1/rows=2", want: "copy[pg/pg_hba.conf]"},
 		"deleted database":         {copied: postgres + " db=1 db-wal=1", local: "-pg -db -db-wal"},
 
+		"mapped write in a database": {copied: "db=1 db-wal=1 db-shm=1", local: "db-wal=2", mapped: "db-shm=2", want: "copy[db-shm db-wal] discard[db]"},
+		"mapped write without a manifest": {copied: "map=1 same=1", mapped: "map=2",
+			manifest: func(m *Manifest) { *m = Manifest{} }, want: "copy[map] discard[map]"},
+
 		"manifest of 0.3.0": {copied: "app=1", local: "same>app new>app", container: "same>app",
 			manifest: func(m *Manifest) { m.Attributes = "" }, want: "copy[new]"},
 		"no manifest": {copied: "app=1 db=1 same=1", local: "app=2", container: "db=2 db-wal=1 log=1",
@@ -126,6 +131,7 @@ func TestMerge(t *testing.T) {
 			}
 			local.edit(c.local, 2)
 			volume.edit(c.container, 3)
+			volume.edit(c.mapped, 1)
 			changes, err := manifest.Compare(local.Source, local.list())
 			local.must(err)
 			merge, err := changes.Merge(volume.volume(), !c.otherCheckout)

@@ -23,6 +23,8 @@ type Mirror struct {
 
 	from, to string
 	stamps   map[string]Stamp // the files copied so far, by path
+	synced   SyncPoint
+	once     bool // it is never updated again, so it needs no digests
 	skipped  []string
 	losses   losses
 }
@@ -48,6 +50,7 @@ func CopyTree(ctx context.Context, from, to string) (skipped []string, err error
 // wait for the disk, which can take seconds if other programs are writing to it.
 func CopyTreeUnsynced(ctx context.Context, from, to string) (skipped []string, err error) {
 	c := NewMirror(from, to)
+	c.once = true
 	if err := c.Update(ctx); err != nil {
 		return nil, err
 	}
@@ -63,9 +66,16 @@ func (m *Mirror) Warning() string { return m.losses.warning() }
 
 // Update synchronizes the copy with its source. While tasks write, a file in the copy can
 // mix old and new data. Another Update after the writes have stopped corrects that.
-func (m *Mirror) Update(ctx context.Context) error {
-	if len(m.stamps) == 0 { // after a sync, every write updates the file's times, even through mmap
-		if err := SyncFilesystem(m.from); err != nil {
+func (m *Mirror) Update(ctx context.Context) error { return m.update(ctx, true) }
+
+// Precopy reduces the work of a later Update. It skips the files whose metadata is unchanged, without
+// comparing their content.
+func (m *Mirror) Precopy(ctx context.Context) error { return m.update(ctx, false) }
+
+func (m *Mirror) update(ctx context.Context, exact bool) (err error) {
+	// Paused tasks need not wait for a local disk. Other file systems can report dirty pages as holes.
+	if !exact || !m.synced.tracked {
+		if m.synced, err = NewSyncPoint(m.from); err != nil {
 			return fmt.Errorf("copy volume: %w", err)
 		}
 	}
@@ -86,7 +96,9 @@ func (m *Mirror) Update(ctx context.Context) error {
 		if err == nil {
 			err = context.Cause(ctx)
 		}
-		if err == nil {
+		if err == nil && m.isCurrent(ctx, from, name, linked, exact) {
+			next[name] = m.stamps[name]
+		} else if err == nil {
 			err = m.copyFile(from, destination, name, next, dirs, linked)
 		}
 		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
@@ -129,15 +141,21 @@ func (l hardLinks) add(id Inode, name string, multiLink bool) (first string, see
 	return first, seen
 }
 
-// copyFile copies one file, unless it is unchanged.
-func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
-	if now, multiLink, isDir, err := StatStamp(from, name); err != nil || !isDir && m.stamps[name].Unchanged(now) && !linked.rewritten[now.ID] {
-		if err == nil {
-			next[name] = now
-			linked.add(now.ID, name, multiLink)
-		}
-		return err
+// isCurrent reports whether a file need not be copied again, and then records it in linked.
+func (m *Mirror) isCurrent(ctx context.Context, from *os.Root, name string, linked hardLinks, exact bool) bool {
+	now, multiLink, err := m.synced.Stat(from, name)
+	if err != nil || now.IsDir || !m.stamps[name].SameMetadata(now) || linked.rewritten[now.ID] {
+		return false
 	}
+	if _, compared := linked.first[now.ID]; exact && !compared && !m.stamps[name].SameContent(ctx, from, name) {
+		return false
+	}
+	linked.add(now.ID, name, multiLink)
+	return true
+}
+
+// copyFile copies one file, and adds its stamp to next.
+func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[string]Stamp, dirs map[string]*tar.Header, linked hardLinks) error {
 	f, content, err := OpenEntry(from, name)
 	if err != nil || f.Kind == 0 {
 		return err
@@ -145,7 +163,7 @@ func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[
 	if content != nil {
 		defer content.Close()
 	}
-	now := f.Stamp()
+	now := m.synced.Stamp(f)
 	if f.Kind == tar.TypeDir {
 		next[name], dirs[name] = now, f.TarHeader()
 		if existing, err := fstree.Lstat(to.root, name); err == nil && existing.IsDir() {
@@ -174,6 +192,7 @@ func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[
 		if to.protocol != fstree.NoProtocol { // a server that copies would check the permissions of root
 			writer = struct{ io.Writer }{into}
 		}
+		digester := NewDigester()
 		for _, s := range extents {
 			if _, err := content.Seek(s.Offset, io.SeekStart); err != nil {
 				return err
@@ -181,7 +200,11 @@ func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[
 			if _, err := into.Seek(s.Offset, io.SeekStart); err != nil {
 				return err
 			}
-			copied, err := io.Copy(writer, io.LimitReader(content, s.Length))
+			reader := io.LimitReader(content, s.Length)
+			if now.NeedsDigest && !m.once {
+				reader = io.TeeReader(reader, io.NewOffsetWriter(digester, s.Offset))
+			}
+			copied, err := io.Copy(writer, reader)
 			if err != nil {
 				return err
 			}
@@ -189,6 +212,8 @@ func (m *Mirror) copyFile(from *os.Root, to *Destination, name string, next map[
 				m.Copied(copied)
 			}
 		}
+		now.Digest = digester.Sum()
+		next[name] = now
 		return into.Truncate(f.Size)
 	})
 	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // ErrNotExist is a hard link to a skipped device

@@ -13,20 +13,21 @@ import (
 )
 
 // Revalidate makes a network file system forget what it has cached about the files of a tree, which
-// other hosts may have changed. It opens each file, because clients ask the server then.
+// other hosts may have changed. It opens each file, because clients ask the server then. It also drops
+// cached content, which clients keep for as long as the file's times are unchanged.
 func Revalidate(ctx context.Context, dir string) error {
-	_, err := listNames(ctx, dir)
+	_, err := listNames(ctx, dir, fstree.ProtocolOf(dir) != fstree.NoProtocol)
 	return err
 }
 
 // VerifyNames returns an error unless every file of the original is in the copy under exactly its name,
 // with the same type and size. A file system that ignores case merges some files.
 func VerifyNames(ctx context.Context, original, copied string) error {
-	want, err := listNames(ctx, original)
+	want, err := listNames(ctx, original, false)
 	if err != nil {
 		return err
 	}
-	got, err := listNames(ctx, copied)
+	got, err := listNames(ctx, copied, false)
 	if err != nil {
 		return err
 	}
@@ -47,7 +48,7 @@ type listedFile struct {
 func (f listedFile) compare(other listedFile) int { return strings.Compare(f.name, other.name) }
 
 // listNames returns the files that a copy includes, by name.
-func listNames(ctx context.Context, dir string) (all []listedFile, err error) {
+func listNames(ctx context.Context, dir string, dropContent bool) (all []listedFile, err error) {
 	root, err := fstree.OpenRoot(dir)
 	if err != nil {
 		return nil, err
@@ -60,6 +61,9 @@ func listNames(ctx context.Context, dir string) (all []listedFile, err error) {
 		e, file, err := OpenEntry(root, name)
 		if err != nil || e.Kind == 0 {
 			return err
+		}
+		if dropContent && e.Kind == tar.TypeReg {
+			dropCache(file)
 		}
 		file.Close()
 		listed := listedFile{name: name, kind: e.Kind}

@@ -34,9 +34,9 @@ type Entry struct {
 
 	Major, Minor uint32 // of a device
 
-	ID    Inode
-	Links uint64 // number of hard links
-	ctime int64  // in Unix nanoseconds
+	ID      Inode
+	Links   uint64 // number of hard links
+	version fileVersion
 }
 
 // TarHeader returns the file's metadata as a tar header.

@@ -24,7 +24,8 @@ const nonBlocking = unix.O_NONBLOCK
 func (e *Entry) SetStat(info os.FileInfo) {
 	s := info.Sys().(*syscall.Stat_t)
 	e.UID, e.GID, e.Links = int(s.Uid), int(s.Gid), uint64(s.Nlink)
-	e.ID, e.ctime = Inode{uint64(s.Dev), s.Ino}, syscall.TimespecToNsec(s.Ctim)
+	e.ID = Inode{uint64(s.Dev), s.Ino}
+	e.version = fileVersion{info.Size(), syscall.TimespecToNsec(s.Ctim), info.Mode(), s.Uid, s.Gid}
 	e.Major, e.Minor = unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))
 }
 

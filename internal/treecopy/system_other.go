@@ -13,7 +13,10 @@ import (
 const nonBlocking = 0
 
 // SetStat fills in the link count and ctime.
-func (e *Entry) SetStat(info os.FileInfo)            { e.Links, e.ctime = 1, info.ModTime().UnixNano() }
+func (e *Entry) SetStat(info os.FileInfo) {
+	e.Links, e.version = 1, fileVersion{size: info.Size(), ctime: info.ModTime().UnixNano(), mode: info.Mode()}
+}
+
 func readXattrs(*os.File) (map[string]string, error) { return nil, nil }
 func setXattr(*os.File, string, string) error        { return errors.ErrUnsupported }
 

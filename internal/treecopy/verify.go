@@ -3,11 +3,8 @@
 package treecopy
 
 import (
-	"archive/tar"
 	"context"
-	"crypto/sha256"
 	"fmt"
-	"io"
 	"os"
 )
 
@@ -42,20 +39,9 @@ func Verify(ctx context.Context, original, copied string) error {
 
 // fingerprint returns "" for a file that is not copied.
 func fingerprint(ctx context.Context, root *os.Root, name string) (string, error) {
-	e, file, err := OpenEntry(root, name)
+	e, digest, err := readDigest(ctx, root, name, true)
 	if err != nil || e.Kind == 0 {
 		return "", err
 	}
-	defer file.Close()
-	sum := sha256.New()
-	if e.Kind == tar.TypeReg {
-		dropCache(file)
-		for err == nil && ctx.Err() == nil {
-			_, err = io.CopyN(sum, file, min(ChunkSize, e.Size+1))
-		}
-	}
-	if err == nil || err == io.EOF {
-		err = context.Cause(ctx)
-	}
-	return fmt.Sprint(e.Kind, e.Mode, e.UID, e.GID, e.Major, e.Minor, sum.Sum(nil), e.Target), err
+	return fmt.Sprint(e.Kind, e.Mode, e.UID, e.GID, e.Major, e.Minor, e.Size, digest, e.Target), context.Cause(ctx)
 }

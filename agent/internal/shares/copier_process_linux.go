@@ -133,7 +133,7 @@ func (p *copierProcess) move(ctx context.Context, r copyRequest) (result copyEve
 func runLivePasses(ctx context.Context, mirror *treecopy.Mirror) error {
 	for range maxLivePasses {
 		start := time.Now()
-		if err := mirror.Update(ctx); err != nil {
+		if err := mirror.Precopy(ctx); err != nil {
 			return err
 		}
 		if time.Since(start) < cutoverThreshold {

@@ -7,13 +7,18 @@
 package anonvolumes
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/treecopy"
 )
 
 const (
@@ -54,4 +59,22 @@ func scan(dir string, createdAt time.Time) scanResult {
 		return nil
 	})
 	return scanResult{digest: hex.EncodeToString(hash.Sum(nil)), empty: entries == 1, modified: err != nil}
+}
+
+// hashUntracked identifies the content of a volume on which a write through mmap can leave all times
+// the same. It returns "" for other volumes, and after an error.
+func hashUntracked(dir string) string {
+	top, err := os.Open(dir)
+	if err != nil {
+		return ""
+	}
+	defer top.Close()
+	if fstree.TracksMappedWrites(top) {
+		return ""
+	}
+	hash, err := treecopy.HashContent(context.Background(), dir)
+	if err != nil {
+		return ""
+	}
+	return hash
 }

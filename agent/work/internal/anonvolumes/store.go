@@ -47,9 +47,10 @@ type Store struct {
 
 type volume struct {
 	cluster.AnonymousVolume
-	CreatedAt time.Time
-	Written   bool
-	Digest    string // of the unwritten files; "" until the task has started
+	CreatedAt   time.Time
+	Written     bool
+	Digest      string // of the unwritten files; "" until the task has started
+	ContentHash string `json:",omitempty"` // see hashUntracked
 	// Superseded means that its task restarts to get an earlier allocation's data. What it writes until
 	// then, as on its stop signal, must not win over that data.
 	Superseded bool `json:",omitempty"`
@@ -133,7 +134,7 @@ func (s *Store) find(want cluster.AnonymousVolume) (own, earlier *volume, err er
 		if !v.BelongsTo(cluster.JobKey{Namespace: want.Namespace, ID: want.JobID}, want.TaskGroup, want.Index) || v.Task != want.Task || v.Path != want.Path {
 			continue
 		}
-		if err := s.check(v); err != nil {
+		if err := s.check(v, true); err != nil {
 			return nil, nil, err
 		}
 		if v.AllocID == want.AllocID {
@@ -190,15 +191,24 @@ func (s *Store) Started(alloc cluster.ID, task string) (err error) {
 		}
 		if v.starting = false; !v.Written {
 			found := scan(v.HostPath, v.CreatedAt)
-			err = errors.Join(err, s.update(v, func(v *volume) { v.Written, v.Digest = found.isWritten(""), found.digest }))
+			err = errors.Join(err, s.update(v, func(v *volume) {
+				if v.Written, v.Digest = found.isWritten(""), found.digest; !v.Written {
+					v.ContentHash = hashUntracked(v.HostPath)
+				}
+			}))
 		}
 	}
 	return err
 }
 
-// check finds out whether a volume has been written to.
-func (s *Store) check(v *volume) error {
-	if v.Written || v.starting || !scan(v.HostPath, v.CreatedAt).isWritten(v.Digest) {
+// check finds out whether a volume has been written to. Only with exact does it read any content.
+func (s *Store) check(v *volume, exact bool) error {
+	if v.Written || v.starting {
+		return nil
+	}
+	found := scan(v.HostPath, v.CreatedAt)
+	compare := exact && !found.empty && v.ContentHash != ""
+	if !found.isWritten(v.Digest) && (!compare || hashUntracked(v.HostPath) == v.ContentHash) {
 		return nil
 	}
 	v.Written = true // also if the disk is full
@@ -212,7 +222,7 @@ func (s *Store) Check(alloc cluster.ID) (err error) {
 	defer s.publish()
 	for _, v := range s.volumes {
 		if v.AllocID == alloc {
-			err = errors.Join(err, s.check(v))
+			err = errors.Join(err, s.check(v, true))
 		}
 	}
 	return err
@@ -228,7 +238,7 @@ func (s *Store) discardUnused() (err error) {
 	for _, v := range slices.Clone(s.volumes) {
 		finished := !s.config.Active(v.AllocID) // before the check, which must see the last write
 		v.starting = v.starting && !finished
-		if err = errors.Join(err, s.check(v)); finished && !v.Written {
+		if err = errors.Join(err, s.check(v, finished)); finished && !v.Written {
 			err = errors.Join(err, s.discard(v))
 		}
 	}
