@@ -192,6 +192,9 @@ func (a *agent) watchFaults(ctx context.Context) error {
 	if a.client != nil {
 		c.Volumes = a.client.WritableVolumes
 	}
+	if a.replicas != nil {
+		c.Replicated = a.replicas.Mounted
+	}
 	return a.faults.Run(ctx, c)
 }
 

@@ -45,9 +45,10 @@ const (
 
 // Manager manages the dynamic volumes of this node. It is safe for concurrent use.
 type Manager struct {
-	dir        string
-	scratchDir string // for temporary copies and uploads
-	writer     FileWriter
+	dir         string
+	scratchDir  string // for temporary copies and uploads
+	rollbackDir string // see RecoverRestores; "" unless the volumes have a file system of their own
+	writer      FileWriter
 	// saveShared replaces the metadata file; see OpenShared.
 	saveShared func(incomplete, owned bool) error
 

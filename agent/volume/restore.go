@@ -26,6 +26,22 @@ const stagingDirName = ".cluster-coming"
 // stays unchanged until the whole stream is verified and on disk. The caller must hold the volume
 // (see Hold).
 func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (Sum, error) {
+	r, err := m.lookup(id)
+	if err != nil || m.rollbackDir == "" {
+		return m.restoreStaged(ctx, id, from, replace)
+	}
+	if old, _ := fstree.ReadDir(r.Volume.HostPath); replace && len(old) > 0 && r.checkUsable() == nil {
+		return m.restoreSpooled(ctx, r.Volume, from)
+	}
+	sum, err := m.restoreStaged(ctx, id, from, replace)
+	if err != nil {
+		return sum, err
+	}
+	return sum, m.settleRestore(ctx, r.Volume) // it supersedes an interrupted one
+}
+
+// restoreStaged extracts the backup beside the current data, and then replaces that.
+func (m *Manager) restoreStaged(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (Sum, error) {
 	m.mu.Lock()
 	r, ok := m.volumes[id]
 	m.mu.Unlock()

@@ -43,6 +43,11 @@ func TestStorageLifecycle(t *testing.T) {
 	l.step("convert", l.convert)
 	l.step("back-up-and-restore", l.backUpAndRestore)
 	l.step("move-full-volume", l.moveFullVolume)
+	l.step("inodes", l.runOutOfInodes)
+	l.step("kernel-without-drbd", l.installKernelWithoutDRBD)
+	l.step("read-without-drbd", l.readWithoutDRBD)
+	l.step("adopt", l.adoptOnlyCompleteReplica)
+	l.step("interrupted-restore", l.interruptRestore)
 	l.step("group", l.moveGroup)
 	l.step("block-device", l.useBlockDevice)
 	l.step("delete", l.deleteLastVolume)
@@ -243,9 +248,10 @@ func (l *lifecycle) moveFullVolume() {
 	if got := l.run(v.secondary, "md5sum <%s/file", v.path); got != sum {
 		l.t.Fatalf("the checksum is %s, want %s", got, sum)
 	}
-	l.refused("grow the volume", "volume restore -replace full full.tar")
-	l.cli("volume create -name full -capacity 80MiB")
 	l.cli("volume restore -replace full full.tar")
+	if got := l.run(v.secondary, "cat %s/* | md5sum", v.path); got != sum {
+		l.t.Fatalf("after the restore, the checksum is %s, want %s", got, sum)
+	}
 	l.cli("volume delete full")
 }
 

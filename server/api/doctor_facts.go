@@ -56,6 +56,10 @@ type NodeFacts struct {
 	// ReplicationObstacle says why the node cannot hold replicas of volumes, and what to do.
 	ReplicationObstacle string `json:",omitempty"`
 	Replicas            int    `json:",omitempty"` // the number of replicas on its disks
+	// KernelsWithoutDRBD describes the installed kernels on which the node could not use its replicas.
+	KernelsWithoutDRBD []string `json:",omitempty"`
+	// ReplicasUnreserved is true if its file system does not reserve the space of its replicas.
+	ReplicasUnreserved bool `json:",omitempty"`
 }
 
 // BlockedEntryPoint is an entry point of the ingress that a host firewall blocks.

@@ -11,7 +11,10 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func check(t *testing.T, errs ...error) {
@@ -156,5 +159,39 @@ func TestDeviceWithSignatureIsNotBlank(t *testing.T) {
 		if check(t, err); cluster.CodeOf(checkBlank(file)) != cluster.CodeRejected {
 			t.Errorf("a device with a %s is accepted", name)
 		}
+	}
+}
+
+func TestFileSystemThatReservesNothingIsRefused(t *testing.T) {
+	const size = 8 << 20
+	dir := testhost.MemoryDir(t)
+	if IgnoresPreallocation(dir) {
+		t.Fatal("tmpfs reserves space, but is refused")
+	}
+	t.Cleanup(func() { fallocate = unix.Fallocate })
+	fallocate = func(_ int, _ uint32, _, length int64) error { // ZFS only checks the free space
+		if length >= size {
+			return unix.ENOSPC
+		}
+		return nil
+	}
+	if err := allocate(dir+"/new", os.O_CREATE, size/2); cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), "zvol") {
+		t.Errorf("got %v, want a refusal that suggests a zvol", err)
+	}
+	if err := (Storage{Path: sparseFile(t, size).Name(), Bytes: size}).Refill(); err != nil {
+		t.Errorf("an existing replica has the fault %v", err)
+	}
+}
+
+func TestKernelsWithoutUsableModuleAreListed(t *testing.T) {
+	dir := writeFiles(t, map[string]string{"6.1/modules.order": "", "6.1-cloud/modules.order": "", "7.9/modules.order": "", "removed/modules.dep": ""})
+	got := unusableKernels(dir, func(_ string, args ...string) (string, error) {
+		if version, found := map[string]string{"6.1": "8.4.11\n", "7.9": "9.3.0\n"}[args[1]]; found {
+			return version, nil
+		}
+		return "", new(exec.ExitError)
+	})
+	if want := "6.1-cloud has no drbd module, 7.9 has DRBD 9.3.0"; strings.Join(got, ", ") != want {
+		t.Errorf("got %q, want %s", got, want)
 	}
 }

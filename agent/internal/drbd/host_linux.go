@@ -57,8 +57,8 @@ func Probe(ctx context.Context, owner string) (version string, err error) {
 	if version, err = moduleVersion(ctx, "drbd"); err != nil {
 		return "", err
 	}
-	if !strings.HasPrefix(version, "8.4.") {
-		return "", fmt.Errorf("the drbd module has version %.20q, but only the kernel's own 8.4 is supported: remove drbd-dkms", version)
+	if !isSupported(version) {
+		return "", fmt.Errorf("the drbd module has version %.20q, but only 8.4 is supported: remove drbd-dkms, or boot a kernel that has 8.4", version)
 	}
 	if _, err := moduleVersion(ctx, "loop"); err != nil {
 		return "", err

@@ -17,6 +17,8 @@ const (
 	trailerSize = 9 * blockSize
 
 	deviceUUIDOffset = 40 // in the superblock
+	flagsOffset      = 56
+	consistentFlag   = 1 // MDF_CONSISTENT
 	activityLogMagic = 0x69cb65a2
 )
 

@@ -4,6 +4,7 @@ package drbd
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -73,6 +74,8 @@ func (r Resource) checkMinorFree() error {
 	return nil
 }
 
+var errUnreserved = errors.New("does not reserve preallocated space, so the replica could run out of it")
+
 // allocate reserves every block of a file up to size. Its length changes in one step, and never shrinks.
 func allocate(path string, flags int, size int64) error {
 	file, err := os.OpenFile(path, os.O_RDWR|flags, 0o600)
@@ -87,11 +90,15 @@ func allocate(path string, flags int, size int64) error {
 	if attrs, err := unix.IoctlGetUint32(int(file.Fd()), unix.FS_IOC_GETFLAGS); err == nil && info.Size == 0 {
 		_ = unix.IoctlSetPointerInt(int(file.Fd()), unix.FS_IOC_SETFLAGS, int(attrs|noCopyOnWrite)) // only btrfs has it
 	}
+	if IgnoresPreallocation(filepath.Dir(path)) {
+		return cluster.Errorf(cluster.CodeRejected, "the file system of %s %w: use ext4 or XFS, or a block device (on ZFS, a zvol)",
+			filepath.Dir(filepath.Dir(path)), errUnreserved)
+	}
 	needed := size - info.Blocks*512 + diskReserve
 	if usage, err := diskio.ReadUsage(path); err == nil && info.Size < size && int64(usage.Free) < needed {
 		return cluster.Errorf(cluster.CodeRejected, "it needs %d MiB of free space in %s: free up disk space", needed>>20, filepath.Dir(filepath.Dir(path)))
 	}
-	err = unix.Fallocate(int(file.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, size)
+	err = fallocate(int(file.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, size)
 	if err == unix.EOPNOTSUPP {
 		return cluster.Errorf(cluster.CodeRejected, "the file system of %s cannot preallocate space: use ext4 or XFS, or a block device", path)
 	}
@@ -104,13 +111,33 @@ func allocate(path string, flags int, size int64) error {
 	return file.Sync()
 }
 
+// fallocate is replaced by tests.
+var fallocate = unix.Fallocate
+
+// IgnoresPreallocation reports whether the file system of dir accepts fallocate but allocates no blocks,
+// as ZFS does. It tests a file of its own, because a replica in use can get holes at any time.
+func IgnoresPreallocation(dir string) bool {
+	const size = 1 << 20
+	probe, err := os.CreateTemp(dir, ".preallocate-*")
+	if err != nil {
+		return false
+	}
+	defer probe.Close()
+	os.Remove(probe.Name())
+	var info unix.Stat_t
+	return fallocate(int(probe.Fd()), 0, 0, size) == nil && unix.Fstat(int(probe.Fd()), &info) == nil && info.Blocks*512 < size
+}
+
 // Refill allocates the holes in a file again. Older kernels punch them when ext4 zeroes a range, even
 // without discards.
 func (s Storage) Refill() error {
 	if s.IsDevice {
 		return nil
 	}
-	return allocate(s.Path, 0, s.Bytes)
+	if err := allocate(s.Path, 0, s.Bytes); !errors.Is(err, errUnreserved) { // version 0.4.0 created such replicas
+		return err
+	}
+	return nil
 }
 
 // location is where a replica's storage is now.
@@ -178,6 +205,22 @@ func (s Storage) locate() (location, error) {
 func (s Storage) Check() (int64, error) {
 	at, err := s.locate()
 	return at.metadataEnd, err
+}
+
+// IsComplete reports whether DRBD has marked the data as consistent. It has not while the replica is
+// blank, or the target of a resynchronization.
+func (s Storage) IsComplete() (bool, error) {
+	at, err := s.locate()
+	if err != nil {
+		return false, err
+	}
+	file, err := os.Open(at.path)
+	if err != nil {
+		return false, err
+	}
+	defer file.Close()
+	flags, err := readUncached(file, at.metadataEnd-blockSize+flagsOffset, 4)
+	return binary.BigEndian.Uint32(flags)&consistentFlag != 0, err
 }
 
 // openDisk returns a block device that ends with the metadata. A device that was enlarged while it was

@@ -18,12 +18,13 @@ import (
 
 // Config lists what a Monitor watches.
 type Config struct {
-	Dirs    []string                // those that do not exist are ignored
-	Volumes func() []cluster.Volume // those whose free space matters; nil on a server-only node
-	Backups *autobackup.Tracker
-	RaftLog func() error    // returns why the log cannot be written; nil on a client-only node
-	Rejoin  func() error    // returns why the server cannot rejoin Raft; nil on a client-only node
-	Changed chan<- struct{} // buffered; signaled when the result of Faults changes
+	Dirs       []string                // those that do not exist are ignored
+	Volumes    func() []cluster.Volume // those whose free space matters; nil on a server-only node
+	Replicated func() []cluster.Volume // the mounted replicated volumes; can be nil
+	Backups    *autobackup.Tracker
+	RaftLog    func() error    // returns why the log cannot be written; nil on a client-only node
+	Rejoin     func() error    // returns why the server cannot rejoin Raft; nil on a client-only node
+	Changed    chan<- struct{} // buffered; signaled when the result of Faults changes
 }
 
 // Monitor holds a node's faults. The zero value has none. It is safe for concurrent use.
@@ -97,6 +98,13 @@ func observe(c Config, read func(dir string) (diskio.Usage, error)) observation 
 	if c.Volumes != nil {
 		for _, v := range c.Volumes() {
 			add(v.HostPath, v.ID)
+		}
+	}
+	if c.Replicated != nil {
+		for _, v := range c.Replicated() {
+			if u, err := read(v.HostPath); err == nil { // the replica's status has the bytes
+				o.disks = append(o.disks, diskUsage{dir: "its files", freeInodes: u.FreeInodes, totalInodes: u.TotalInodes, volume: v.ID})
+			}
 		}
 	}
 	if c.Rejoin != nil {

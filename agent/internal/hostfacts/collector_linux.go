@@ -18,9 +18,11 @@ import (
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/drbd"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/replica"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
@@ -63,11 +65,12 @@ type Config struct {
 
 // Collector takes the measurements. It is safe for concurrent use.
 type Collector struct {
-	cfg      Config
-	usage    diskio.UsageReader
-	requests chan struct{} // holds a token for each request in progress
-	syncing  chan struct{} // holds a token while the fsync probe runs, which may be forever
-	echo     echoServer
+	cfg         Config
+	usage       diskio.UsageReader
+	replicaDisk diskio.Queue
+	requests    chan struct{} // holds a token for each request in progress
+	syncing     chan struct{} // holds a token while the fsync probe runs, which may be forever
+	echo        echoServer
 }
 
 // maxRequests limits the measurements that run at once.
@@ -125,6 +128,10 @@ func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
 		self := c.cfg.Client.Self()
 		facts.DiskFailure, facts.VolumeFailures = self.DiskFailure, self.VolumeFailures
 		facts.ReplicationObstacle, facts.Replicas = self.Attributes[cluster.AttributeReplicationObstacle], self.CountReplicas()
+		if facts.Replicas > 0 {
+			facts.KernelsWithoutDRBD = drbd.UnusableKernels(ctx)
+			facts.ReplicasUnreserved = !slices.Contains(skip, api.ProbeFsync) && c.hasUnreservedReplicas()
+		}
 		facts.MissingCgroups = self.MissingCgroups()
 		facts.NeedrestartStopsTasks = supervise.HasStandalone(c.cfg.Dir.Supervisor()) && needrestartStopsTasks(os.DirFS("/"))
 		if driver, enabled := self.Drivers["docker"]; enabled && !driver.Healthy {
@@ -154,4 +161,10 @@ func errorText(err error) string {
 		return ""
 	}
 	return err.Error()
+}
+
+// hasUnreservedReplicas reports false if the disk hangs, which is a finding of its own.
+func (c *Collector) hasUnreservedReplicas() bool {
+	found, _ := diskio.Read(&c.replicaDisk, func() (bool, error) { return replica.HasUnreservedFiles(replica.Dir(c.cfg.Dir.Volumes())), nil })
+	return found
 }

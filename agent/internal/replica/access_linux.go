@@ -106,6 +106,41 @@ func (m *Manager) Stores() (all []*volume.Manager) {
 	return all
 }
 
+// Mounted returns the IDs of the mounted volumes, with their mount points as HostPath, ordered by ID.
+func (m *Manager) Mounted() (all []cluster.Volume) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.controllers {
+		if c.access.store != nil {
+			all = append(all, cluster.Volume{ID: c.volumeID, HostPath: drbd.MountPoint(c.volumeID)})
+		}
+	}
+	slices.SortFunc(all, func(a, b cluster.Volume) int { return a.ID.Compare(b.ID) })
+	return all
+}
+
+// CheckComplete returns an error unless the node's newest replica of a volume holds a complete file
+// system. It reads the disk.
+func (m *Manager) CheckComplete(id cluster.ID) error {
+	var storage drbd.Storage
+	var newest uint64
+	m.mu.Lock()
+	for _, c := range m.controllers {
+		if v := c.meta.Volume; v.ID == id && v.ModifyIndex >= newest {
+			storage, newest = c.storage(), v.ModifyIndex
+		}
+	}
+	m.mu.Unlock()
+	const remedy = "adopt the copy on another node (see `cluster volume list`), or restore a backup"
+	switch complete, err := storage.IsComplete(); {
+	case err != nil:
+		return cluster.Errorf(cluster.CodeRejected, "read the replica: %v: %s", err, remedy)
+	case !complete:
+		return cluster.Errorf(cluster.CodeRejected, "the replica is incomplete, because its synchronization has not finished: %s", remedy)
+	}
+	return nil
+}
+
 // Copies returns the saved volumes of all replicas on the disk, with their storage as HostPath. Of
 // several with one ID, the newest is last.
 func (m *Manager) Copies() (all []cluster.Volume) {

@@ -39,6 +39,11 @@ func (m *Manager) measureSpace() (space, free int64) {
 	return free + listedImageBytes(m.Dir), free
 }
 
+// HasUnreservedFiles reports whether dir has replicas on a file system that does not reserve their space.
+func HasUnreservedFiles(dir string) bool {
+	return listedImageBytes(dir) > 0 && drbd.IgnoresPreallocation(dir)
+}
+
 func listedImageBytes(dir string) (total int64) {
 	entries, _ := os.ReadDir(dir)
 	for _, entry := range entries {

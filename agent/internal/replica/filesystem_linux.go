@@ -86,8 +86,17 @@ func (c *controller) mount(ctx context.Context) (store *volume.Manager, err erro
 	if err := c.resource.Mount(ctx, dir); err != nil {
 		return nil, err
 	}
-	err = c.withLease(ctx, func(context.Context) (err error) {
-		store, err = c.local.OpenMounted(dir)
+	err = c.withLease(ctx, func(ctx context.Context) (err error) {
+		if store, err = c.local.OpenMounted(dir); err != nil {
+			return err
+		}
+		if err = store.RecoverRestores(ctx, c.volumeID, c.dir()); err == nil {
+			return nil
+		}
+		c.log.Warn("cannot recover from an interrupted restore", "err", err)
+		if store.AwaitsRestore(c.volumeID) || store.Readable(c.volumeID) == nil { // it can be restored or used
+			return nil
+		}
 		return err
 	})
 	return store, err

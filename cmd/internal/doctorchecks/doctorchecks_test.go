@@ -60,6 +60,8 @@ func TestJudge(t *testing.T) {
 			in.Nodes[a].Facts.Replicas, in.Nodes[b].Facts.Replicas = 1, 1
 			in.Nodes[b].Facts.ReplicationObstacle, in.Nodes[c].Facts.ReplicationObstacle = "no module: install it", "no tools: install them"
 		}, "critical replication b(No module)"},
+		"a kernel without DRBD": {func(in *Input) { in.Nodes[a].Facts.KernelsWithoutDRBD = []string{"7.9 has DRBD 9.3"} }, "warning replication a(7.9 has DRBD 9.3)"},
+		"replicas on ZFS":       {func(in *Input) { in.Nodes[a].Facts.ReplicasUnreserved = true }, "warning replication a"},
 
 		"a large disk with a small share free":  {disk(1000<<30, 10<<30), ""},
 		"a small disk with a large share free":  {disk(5<<30, 1<<29), ""},

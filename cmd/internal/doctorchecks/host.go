@@ -120,6 +120,15 @@ func judgeReplication(r *report, in Input) {
 			cause, remedy := splitRemedy(n.Facts.ReplicationObstacle)
 			r.add(Critical, "The node has replicas of volumes but cannot replicate, so these volumes may not fail over", remedy, n.subject(cause))
 		}
+		if kernels := n.Facts.KernelsWithoutDRBD; len(kernels) > 0 {
+			r.add(Warning, "An installed kernel lacks DRBD 8.4, so the node cannot use its replicas if it boots that kernel",
+				"Before the next reboot, install that kernel's modules (on Ubuntu, linux-modules-extra), remove drbd-dkms, or remove the kernel",
+				n.subject(strings.Join(kernels, ", ")))
+		}
+		if n.Facts.ReplicasUnreserved {
+			r.add(Warning, "The file system does not reserve the space of replicas, so they fail if the disk fills up",
+				"Rebuild the replicas on ext4, XFS or block devices (on ZFS, zvols)", n.subject(""))
+		}
 	}
 }
 

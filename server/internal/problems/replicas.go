@@ -281,11 +281,23 @@ func (f *finder) findMismatch(v *cluster.Volume) {
 	f.add(v.ID.String(), p)
 }
 
+// findFullReplica reports the worse of two shortages: of bytes, which are in the primary's status, and
+// of inodes, which its node gossips.
 func (f *finder) findFullReplica(v *cluster.Volume) {
+	const grow = "grow it with `cluster volume create -capacity` or the size in its Compose file"
 	status := replicastatus.PrimaryStatus(v.Replication)
-	if level := diskcheck.Space(uint64(status.FreeBytes), uint64(status.UsedBytes+status.FreeBytes), false); level != diskcheck.OK {
-		p := replicaProblem(api.ProblemDiskFilling, v, "is nearly full", replicastatus.Usage(v.Replication),
-			"Delete data, or grow it with `cluster volume create -capacity` or the size in its Compose file")
+	level := diskcheck.Space(uint64(status.FreeBytes), uint64(status.UsedBytes+status.FreeBytes), false)
+	p := replicaProblem(api.ProblemDiskFilling, v, "is nearly full", replicastatus.Usage(v.Replication), "Delete data, or "+grow)
+	for _, fault := range f.Members[v.Holder()].Faults {
+		inodes := diskcheck.Warning
+		if fault.Critical {
+			inodes = diskcheck.Critical
+		}
+		if fault.Kind == cluster.FaultDiskSpace && fault.Volume == v.ID && inodes > level {
+			level, p = inodes, replicaProblem(api.ProblemDiskFilling, v, "is running out of inodes", fault.Text, "Delete files, or "+grow)
+		}
+	}
+	if level != diskcheck.OK {
 		p.Severity = severity(level == diskcheck.Critical)
 		f.add(v.ID.String(), p)
 	}

@@ -99,3 +99,18 @@ func TestDiagnosisOffersPromotion(t *testing.T) {
 		t.Errorf("first remedy = %+v, want the promotion and its risk", got)
 	}
 }
+
+func TestReplicatedVolumeRunsOutOfInodes(t *testing.T) {
+	w := replicastest.New(t)
+	w.Add("data", nodeA, nodeB)
+	faults := []cluster.NodeFault{{Kind: cluster.FaultDiskSpace, Volume: w.Volume("data").ID}}
+	c := &testCluster{t: t, Input: Input{Snapshot: w.Snapshot(), Now: w.Now}}
+	c.Members = map[cluster.ID]cluster.Member{}
+	c.setFaults(nodeB, faults...) // not the primary
+	c.expect()
+	c.setFaults(nodeA, faults...)
+	c.expect("disk-filling warning: Volume data is running out of inodes")
+	w.Edit("data", nodeA, func(r *cluster.Replica) { r.Status.UsedBytes, r.Status.FreeBytes = 99, 1 })
+	c.Snapshot = w.Snapshot()
+	c.expect("disk-filling critical: Volume data is nearly full")
+}

@@ -16,7 +16,7 @@ func (m *Manager) Create(want cluster.Volume) (cluster.Volume, error) {
 	}
 	if saved, found := lastWithID(m.replicaCopies(), want.ID); found && want.State == cluster.VolumeReady && want.Move == nil {
 		if _, err := m.store.Volume(want.ID); err != nil { // an old replica is being adopted
-			return saved, nil
+			return saved, m.checkComplete(want.ID)
 		}
 	}
 	if want.Move != nil { // another node has the data, so a copy left from an earlier migration is stale

@@ -48,6 +48,15 @@ func (m *Manager) replicaCopies() []cluster.Volume {
 	return m.replicas.Copies()
 }
 
+// checkComplete returns an error if the replica's data is incomplete. Replicas cannot require the method,
+// because it is part of a released interface.
+func (m *Manager) checkComplete(id cluster.ID) error {
+	if checker, ok := m.replicas.(interface{ CheckComplete(cluster.ID) error }); ok {
+		return checker.CheckComplete(id)
+	}
+	return nil
+}
+
 // lastWithID returns the last of the volumes that has the ID.
 func lastWithID(all []cluster.Volume, id cluster.ID) (cluster.Volume, bool) {
 	for _, v := range slices.Backward(all) {

@@ -56,8 +56,7 @@ func withSpaceRemedy(err error, replace, replicated bool) error {
 	remedy := "free up disk space"
 	if replicated {
 		remedy = "grow the volume with `cluster volume create -capacity`"
-	}
-	if replace {
+	} else if replace {
 		remedy = "the current data is kept until the restore is complete, so both must fit: " + remedy +
 			", or back up and delete the volume first"
 	}
