@@ -16,7 +16,7 @@ import (
 // TestSharedVolumeUsage runs independent steps on one client.
 func TestSharedVolumeUsage(t *testing.T) {
 	t.Parallel()
-	c := newSharedCluster(t, "")
+	c := newSharedCluster(t, "plugin \"raw_exec\" {\n config { enabled = true }\n}")
 	c.cli("storage class add root-squash nfs://nas.test/srv/nas/root_squash")
 	c.cli("storage class add all-squash nfs://nas.test/srv/nas/all_squash")
 	c.step("mount-errors", c.mountErrors)
@@ -24,6 +24,7 @@ func TestSharedVolumeUsage(t *testing.T) {
 	c.step("owners", c.owners)
 	c.step("subpath", c.subpathOfPrivateVolume)
 	c.step("move", c.moveBetweenClasses)
+	c.step("mmap", c.keepMappedWrites)
 	c.step("compose", c.composeProject)
 	c.step("outage-during-restore", c.outageDuringRestore)
 	c.step("version-fallback", c.versionFallback)
@@ -207,4 +208,23 @@ func (c sharedCluster) versionFallback() {
 	c.run(c.nas, "nas stop; nas start --no-nfs-version 4")
 	c.cli("volume create -class nfs -name old-server")
 	c.checkContains(c.runBatch(shellJob("fallback", "", "touch /data/old-server/file; grep /data/ /proc/mounts", "old-server")), "vers=3,")
+}
+
+// keepMappedWrites backs up and moves a volume on NFS and on SMB, while a task has a file mapped.
+func (c sharedCluster) keepMappedWrites() {
+	awaitCount := func(want int) { // and until the file is too old to be copied again for its age alone
+		c.awaitScript(c.guests[0], "seq %d | diff - /root/counts; find /root/counts ! -newermt '2 seconds ago' | grep .", want)
+	}
+	c.cli("volume create -class nfs -name mapped")
+	vm.RunTool(c.t, "cp", "e2e/hosts/testdata/storage/mapped.hcl", c.dir)
+	c.cli("job run -detach mapped.hcl")
+	for i, next := range []string{"smb", "local"} {
+		awaitCount(3*i + 1)
+		c.cli("volume backup mapped %s.tar", next)
+		vm.RunTool(c.t, "sh", "-xc", fmt.Sprintf("[ $(tar -xOf %s/%s.tar count | od -An -tu1) = %d ]", c.dir, next, 3*i+2))
+		awaitCount(3*i + 2)
+		c.cli("volume move mapped -class %s", next)
+	}
+	awaitCount(7)
+	c.cli("job stop -purge mapped")
 }

@@ -81,17 +81,21 @@ func TestMonitorSignalsChanges(t *testing.T) {
 func TestFullDisksAreReportedOncePerFileSystem(t *testing.T) {
 	disks := map[string]diskio.Usage{
 		"/data": {Device: 1, Total: 100}, "/data/v": {Device: 1, Total: 100},
+		"/no-inodes": {Device: 4, Total: 100, Free: 90, TotalInodes: 100}, "/no-bytes": {Device: 5, Total: 100},
 		"/ssd": {Device: 2, Total: 100}, "/dvd": {Device: 3, Total: 100, ReadOnly: true},
 	}
 	c := Config{Dirs: []string{"/data"}, Backups: new(autobackup.Tracker), Volumes: func() []cluster.Volume {
 		return []cluster.Volume{{ID: cluster.ID{1}, HostPath: "/data/v"}, {ID: cluster.ID{2}, HostPath: "/ssd"},
 			{ID: cluster.ID{3}, HostPath: "/dvd"}}
 	}}
+	c.Replicated = func() []cluster.Volume {
+		return []cluster.Volume{{ID: cluster.ID{4}, HostPath: "/no-inodes"}, {ID: cluster.ID{5}, HostPath: "/no-bytes"}}
+	}
 	var got []cluster.ID
 	for _, f := range evaluate(observe(c, func(dir string) (diskio.Usage, error) { return disks[dir], nil }), nil, time.Now()) {
 		got = append(got, f.Volume)
 	}
-	if want := []cluster.ID{{}, {2}}; !slices.Equal(got, want) {
+	if want := []cluster.ID{{}, {2}, {4}}; !slices.Equal(got, want) {
 		t.Errorf("volumes of the faults = %v, want %v", got, want)
 	}
 }
