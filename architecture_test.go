@@ -64,7 +64,7 @@ var allowedImports = map[string][]string{
 	"cluster/route":        {"jobspec", "cluster/storytest"},             // tests only
 	"scheduler":            {"internal/hostaccess", "cluster/storytest"}, // tests only
 	"scheduler/scaling":    {"jobspec", "cluster/storytest"},             // tests only
-	"server":               {"server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
+	"server":               {"server/internal/standbyimages", "server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
 	"server/api":           {"internal/execstream"},
 	"server/link":          {"server/internal/throttle", "server/pki"},
 	"server/planner":       {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
@@ -94,6 +94,8 @@ var allowedImports = map[string][]string{
 	"server/internal/replicas": {"server/internal/backups", "scheduler", "server/state"},
 	"server/internal/shares":   {"server/internal/backups", "server/internal/replicas", "scheduler", "server/api", "server/state"},
 	"server/internal/volumes":  {"server/internal/shares", "server/internal/replicas", "server/planner", "server/internal/backups", "internal/colocate", "server/api", "scheduler", "server/state"},
+
+	"server/internal/standbyimages": {"scheduler", "server/api", "server/planner", "server/state", "server/internal/replicas"}, // the last in tests only
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
@@ -171,7 +173,7 @@ var libraryUsers = map[string][]string{
 	"github.com/prometheus/common":         {"agent/ingress", "cluster/figure"}, // tests only
 	"github.com/tg123/go-htpasswd":         {"agent/ingress"},
 	"github.com/containerd/errdefs":        {"driver/docker"},
-	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder"},
+	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder", "agent/internal/imagedist"},
 	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
 	"github.com/rogpeppe/go-internal":      {"internal/composefile", "e2e", "e2e/hosts"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work", "driver/builtin"},
@@ -189,7 +191,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {"", "e2e"},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
+	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/internal/standbyimages", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
 	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/netlinktest", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"internal/kube", "jobspec", "jobspec/compose"},
@@ -219,7 +221,7 @@ var libraryUsers = map[string][]string{
 	"github.com/moby/go-archive":             {"driver/image", "cmd"},
 	"github.com/moby/sys/userns":             {"agent/internal/builder", "driver/container", "driver/image"},
 	"github.com/moby/docker-image-spec":      {"internal/dockerfile", "driver/image"},
-	"github.com/opencontainers/go-digest":    {"internal/dockerfile", "agent", "driver/docker", "driver/image"},
+	"github.com/opencontainers/go-digest":    {"internal/dockerfile", "agent", "driver/builtin", "driver/docker", "driver/image"},
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.

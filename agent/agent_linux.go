@@ -75,6 +75,7 @@ type options struct {
 	builder         *builder.Driver            // nil if the node has no such driver
 	projects        *projectdriver.Driver      // likewise
 	images          *imagedist.Distributor     // nil if no driver runs containers
+	standby         *imagedist.Standby         // likewise
 
 	// The network. If dial or gossipTransport is nil, the host's is used.
 	listen          func(network, address string) (net.Listener, error)
@@ -332,7 +333,12 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if !a.simulated {
 		group.Go(func() error { return a.watchFaults(serverCtx) })
-		group.Go(func() error { a.hostChecks.Run(serverCtx, a.facts.Checks(), a.recordChanged); return nil })
+		checks := a.facts.Checks()
+		if a.standby.Enabled() && a.client != nil {
+			checks = append(checks, a.standby.Faults)
+			group.Go(func() error { a.standby.Run(serverCtx, a.client); return nil })
+		}
+		group.Go(func() error { a.hostChecks.Run(serverCtx, checks, a.recordChanged); return nil })
 	}
 	group.Go(func() error { return a.clones.Watch(serverCtx, a.gossip, a.yieldID) })
 	if a.images != nil && a.client != nil {

@@ -127,6 +127,7 @@ func (a *agent) attributes() map[string]string {
 	}
 	if a.images != nil {
 		all[cluster.AttributeImages] = "1"
+		all[cluster.AttributeStandbyImages] = fmt.Sprint(a.standby.Enabled())
 	}
 	if a.cfg.Ingress.Enabled.On() {
 		all[cluster.AttributeIngress] = ingressctl.DescribeEntries(&a.cfg)

@@ -23,7 +23,7 @@ func (o *options) openDrivers(client *supervise.Client) error {
 		return err
 	}
 	o.drivers, o.driverAliases, o.engineMigration, o.supervisor = set.Drivers, set.Aliases, set.Migration, set.Supervisor
-	o.builder, o.projects = set.Builder, set.Projects
+	o.builder, o.projects, o.standby = set.Builder, set.Projects, set.Standby
 	return nil
 }
 

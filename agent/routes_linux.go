@@ -28,6 +28,9 @@ func (a *agent) nodeHandler() http.Handler {
 	if a.images != nil {
 		a.images.Register(mux)
 	}
+	if a.standby.Enabled() {
+		a.standby.Register(mux)
+	}
 	autobackup.RegisterArchives(mux, a.cfg.Client.Backup)
 	projectdriver.RegisterResolve(mux, artifact.New(artifactConfig(a.cfg.Client.Artifact)))
 	debuginfo.Register(mux, a.id)

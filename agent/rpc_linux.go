@@ -63,6 +63,9 @@ func (a *agent) peerHandler() http.Handler {
 	if a.images != nil {
 		a.images.RegisterPeer(mux)
 	}
+	if a.standby.Enabled() {
+		a.standby.RegisterPeer(mux)
+	}
 	path, reachHandler := a.dialer.ProbeHandler()
 	mux.Handle(path, reachHandler)
 	if a.server != nil {

@@ -46,6 +46,9 @@ const (
 	MaxImageConfig = 4 << 20
 	// AttributeImages marks nodes that can store pushed images.
 	AttributeImages = "images.kept"
+	// AttributeStandbyImages is "true" if a node keeps and sends copies of services' registry images,
+	// and "false" if that is turned off. Older nodes lack it.
+	AttributeStandbyImages = "images.standby"
 )
 
 // Size returns the uncompressed size of the image, in bytes.

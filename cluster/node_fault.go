@@ -25,6 +25,7 @@ const (
 	FaultBackupFailed  NodeFaultKind = "backup-failed"
 	FaultBackupOverdue NodeFaultKind = "backup-overdue"
 	FaultNodePort      NodeFaultKind = "node-port" // the node does not accept some node ports
+	FaultStandbyImage  NodeFaultKind = "standby-image"
 )
 
 // The kinds of faults that `cluster doctor` and `cluster ingress status` also find.

@@ -15,3 +15,10 @@ func Infeasible(a *cluster.Allocation, n *cluster.Node) string {
 	}
 	return f.rejects(n).Key()
 }
+
+// Feasibility returns a test for the nodes that are feasible for a group, regardless of capacity and
+// volumes. It is faster than Infeasible for many nodes, and not safe for concurrent use.
+func Feasibility(j *cluster.Job, g *cluster.TaskGroup) func(*cluster.Node) bool {
+	f := newNodeFilter(j, g)
+	return func(n *cluster.Node) bool { return f.covers(n) && f.rejects(n) == nil }
+}

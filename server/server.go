@@ -57,7 +57,7 @@ type Config struct {
 	// Count queries a node's ingress for its request counts. If it is nil, counts are unavailable.
 	Count func(context.Context, cluster.ID) (cluster.IngressCount, error)
 	// CallNode calls a node's HTTP API as this server, and decodes the response into out unless that is
-	// nil. If CallNode is nil, the server manages neither replicated volumes nor projects.
+	// nil. If CallNode is nil, the server manages no replicated volumes, projects or standby images.
 	CallNode func(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error
 	// Services resolves a host name to the endpoints of a cluster service. If it is nil, no name
 	// resolves.

@@ -460,6 +460,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 		if err == nil {
 			r.rendered[rec.Tasks[i].Name] = ready.rendered
 			r.setRecord(r.rec.withStarted(i, now()).withJoinersRestarted(r.node.networkOwners(r.rec), i, now()), persistSync)
+			r.node.notifyTaskStarted()
 			return
 		}
 		r.node.counters.driver.Add(1)

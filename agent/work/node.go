@@ -64,6 +64,7 @@ type Node struct {
 	self             atomic.Pointer[cluster.Node] // the node's registration; replaced, never modified
 	selfChanged      chan struct{}                // holds one token while self needs to be registered again
 	endpointsChanged chan struct{}                // holds one token while Endpoints may have changed
+	taskStarted      chan struct{}                // holds one token after a task has started
 	gcTrigger        chan struct{}                // holds one token while garbage collection is due
 
 	metaMu sync.Mutex // guards meta and its file
@@ -135,6 +136,7 @@ func Open(config Config) (*Node, error) {
 		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe.Run, probeTask: probe.RunForTask,
 		fence:       fenceState{leased: make(chan struct{}), renewed: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
+		taskStarted: make(chan struct{}, 1),
 	}
 	n.disks = diskhealth.New()
 	n.volumes = nodevolumes.New(nodevolumes.Config{

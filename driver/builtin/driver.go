@@ -85,7 +85,8 @@ func New(c Config) (*Driver, error) {
 			return nil, fmt.Errorf("open the built-in runtime: %w", err)
 		}
 	}
-	images, err := image.Open(filepath.Join(c.Docker.Dir, imagesDir), image.Settings{Registries: o.Registries(), Idle: o.PullIdleTimeout(), Neighbours: c.Docker.Neighbours, Logger: c.Docker.Logger})
+	images, err := image.Open(filepath.Join(c.Docker.Dir, imagesDir), image.Settings{Registries: o.Registries(), Idle: o.PullIdleTimeout(),
+		Neighbours: c.Docker.Neighbours, Standby: c.Docker.Standby, Logger: c.Docker.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -287,11 +288,11 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 		return image.Image{}, err
 	}
 	reserved, hasReserved := d.images.Held(taskKey(t))
+	reservedID := ""
+	if hasReserved && holder != taskKey(t) {
+		reservedID = reserved.ID
+	}
 	if archive == "" {
-		reservedID := ""
-		if hasReserved && holder != taskKey(t) {
-			reservedID = reserved.ID
-		}
 		if pushed, ok, err := d.images.Pushed(ctx, t.Namespace, c.Ref, reservedID, use, notice); ok || err != nil {
 			return pushed, err
 		}
@@ -304,25 +305,41 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 		return cached, c.NotInArchive()
 	}
 	fresh, required := c.PullPolicy()
-	if local && (!fresh || archive != "" || hasReserved && holder != taskKey(t) && reserved.ID == cached.ID) {
+	if local && (!fresh || archive != "" || reservedID == cached.ID) {
 		return cached, nil
 	}
+	var pulled image.Image
+	pull := image.TaskPull{Task: t, Ref: c.Ref, Forced: required, Cached: local, Reserved: reservedID, Notice: notice, Pull: func() (err error) {
+		pulled, err = d.pull(ctx, c, use, notice)
+		return err
+	}}
+	standbyID, err := pull.Run(ctx, d.config.Docker.Standby)
+	switch {
+	case standbyID != "":
+		err = d.images.Hold(use, standbyID)
+		pulled, _ = d.images.Held(holder)
+		return pulled, err
+	case err != nil && local && !required && ctx.Err() == nil:
+		// Fall back to the cached "latest" image if the pull fails.
+		driver.Warn(notice, fmt.Sprintf("using the cached image %s: %v", reference.FamiliarString(c.Ref), err))
+		return cached, nil
+	}
+	return pulled, image.SuggestPushed(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)
+}
+
+// pull pulls a container's image with its credentials, pull policy and timeout.
+func (d *Driver) pull(ctx context.Context, c docker.Container, use image.Use, notice func(string)) (image.Image, error) {
 	auth, err := c.Credentials(ctx, notice)
 	if err != nil {
-		return cached, err
+		return image.Image{}, err
 	}
 	if limit := c.PullTimeout(); limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("exceeded image_pull_timeout of %v", limit))
 		defer cancel()
 	}
-	pulled, err := d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: required, Use: use}, notice)
-	if err != nil && local && !required && ctx.Err() == nil {
-		// Fall back to the cached "latest" image if the pull fails.
-		driver.Warn(notice, fmt.Sprintf("using the cached image %s: %v", reference.FamiliarString(c.Ref), err))
-		return cached, nil
-	}
-	return pulled, image.SuggestPushed(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)
+	fresh, required := c.PullPolicy()
+	return d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: required, Use: use}, notice)
 }
 
 // Exec implements driver.Executor.

@@ -61,7 +61,9 @@ type Config struct {
 	Remark string
 	// Neighbours provides pushed images and registry layers from other nodes. It may be nil.
 	Neighbours image.Peers
-	Logger     *slog.Logger // nil disables logging
+	// Standby provides the images that are kept for jobs. It may be nil.
+	Standby image.Standby
+	Logger  *slog.Logger // nil disables logging
 }
 
 // WithRemark appends Remark, if set, to a health description.
@@ -318,24 +320,15 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 	if local && (id == reserved || !c.ForcePull && !image.IsLatest(ref)) {
 		return localRef, nil
 	}
-	found, err := d.config.Options.credentials(ctx, c, ref, notice)
-	if err != nil {
-		return nil, fmt.Errorf("start task %q: %w", t.Name, err)
+	pull := image.TaskPull{Task: t, Ref: ref, Forced: c.ForcePull, Cached: local, Reserved: reserved, Notice: notice,
+		Pull: func() error { return d.pullForTask(ctx, c, ref, local || c.ForcePull, notice) }}
+	standbyID, err := pull.Run(ctx, d.config.Standby)
+	if standbyID != "" {
+		if standbyID != id {
+			localRef, err = d.nameStandby(ctx, ref, standbyID)
+		}
+		return localRef, wrap(err, "start task %q", t.Name)
 	}
-	auth, err := encodeAuth(found)
-	if err != nil {
-		return nil, err
-	}
-	limit, _ := parseDuration(c.ImagePullTimeout)
-	if limit == 0 {
-		limit, _ = parseDuration(d.config.Options.ImagePullTimeout)
-	}
-	if limit > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("exceeded image_pull_timeout of %v", limit))
-		defer cancel()
-	}
-	err = d.pull(ctx, ref, auth, local || c.ForcePull, notice)
 	if err != nil && local && !c.ForcePull && ctx.Err() == nil {
 		// Fall back to the cached "latest" image if the pull fails.
 		driver.Warn(notice, "using the cached image: "+err.Error())

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/distribution/reference"
-	"github.com/moby/moby/client"
 
 	"github.com/cluster/cluster/driver/image"
 )
@@ -38,11 +37,7 @@ type imageSaver struct{ *Driver }
 // MaySave implements image.Engine. An export needs space for a copy of the image on the engine's
 // disk, and then on the agent's.
 func (s imageSaver) MaySave(ctx context.Context, id string) error {
-	var found client.ImageInspectResult
-	err := s.engine.call(ctx, func(ctx context.Context) (err error) {
-		found, err = s.engine.api().ImageInspect(ctx, id)
-		return err
-	})
+	found, err := s.inspectImage(ctx, id)
 	if isNotFound(err) {
 		return fmt.Errorf("image %s no longer exists in Docker Engine: %w", id, fs.ErrNotExist)
 	}

@@ -243,10 +243,13 @@ func (d *Driver) removeImage(ctx context.Context, id, name string, since time.Ti
 		return err
 	}
 	defer release()
-	if _, still := d.pulled.unused(since)[id]; !still {
+	if _, still := d.pulled.unused(since)[id]; !still || d.config.Standby != nil && d.config.Standby.Keeps(id) {
 		return nil
 	}
 	err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
+		if err := d.removeStandbyNames(ctx, id); err != nil {
+			return err
+		}
 		target := name
 		found, err := d.engine.api().ImageInspect(ctx, name)
 		if err != nil && !isNotFound(err) {
@@ -274,13 +277,9 @@ func (d *Driver) removeImage(ctx context.Context, id, name string, since time.Ti
 
 // imageID returns the ID of a local image, or "" if the engine does not have it.
 func (d *Driver) imageID(ctx context.Context, ref reference.Named) (id string, err error) {
-	err = d.engine.call(ctx, func(ctx context.Context) error {
-		found, err := d.engine.api().ImageInspect(ctx, ref.String())
-		id = found.ID
-		return err
-	})
+	found, err := d.inspectImage(ctx, ref.String())
 	if isNotFound(err) {
 		return "", nil
 	}
-	return id, err
+	return found.ID, err
 }

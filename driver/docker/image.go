@@ -20,10 +20,35 @@ import (
 // parseImage parses the image option of a task.
 func parseImage(task, text string) (reference.Named, error) {
 	ref, err := image.Parse(text)
+	if err == nil && strings.HasPrefix(ref.String(), standbyDomain) {
+		err = errors.New("the names of standby images are reserved: use the image's name in its registry")
+	}
 	if err != nil {
 		return nil, driver.Invalidf(`config of task %q: option "image": %w`, task, err)
 	}
 	return ref, nil
+}
+
+// pullForTask is pull with a task's credentials and timeout.
+func (d *Driver) pullForTask(ctx context.Context, c taskConfig, ref reference.Named, strict bool, notice func(string)) error {
+	found, err := d.config.Options.credentials(ctx, c, ref, notice)
+	if err != nil {
+		return err
+	}
+	auth, err := encodeAuth(found)
+	if err != nil {
+		return err
+	}
+	limit, _ := parseDuration(c.ImagePullTimeout)
+	if limit == 0 {
+		limit, _ = parseDuration(d.config.Options.ImagePullTimeout)
+	}
+	if limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("exceeded image_pull_timeout of %v", limit))
+		defer cancel()
+	}
+	return d.pull(ctx, ref, auth, strict, notice)
 }
 
 // pull pulls an image. If strict is true, only the registry may resolve its name.

@@ -40,6 +40,9 @@ type Options struct {
 	// Keeps image builds off this node. Builds always use the built-in runtime, with the registry
 	// settings, `allow_caps` and `pids_limit` of this plugin.
 	DisableBuilds bool `config:"disable_builds"`
+	// Turns off standby images on this node. It keeps no images for the services of other nodes, and
+	// the images of its own services are not copied, so their failover needs the registry.
+	DisableStandbyImages bool `config:"disable_standby_images"`
 	// The OCI runtimes that tasks may select.
 	AllowRuntimes []string     `config:"allow_runtimes"`
 	AllowedModes  modesOptions `config:"allowed_modes"`

@@ -218,6 +218,22 @@ func (e *Exports) WriteLayer(ctx context.Context, layer digest.Digest, to io.Wri
 	if id == "" {
 		return fmt.Errorf("layer %s: %w", layer, fs.ErrNotExist)
 	}
+	return e.WriteImageLayer(ctx, id, layer, to)
+}
+
+// Metadata returns the metadata of a shared image, or nil if the image is not shared.
+func (e *Exports) Metadata(id string) *Shared {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if _, shared := e.images[id]; !shared {
+		return nil
+	}
+	one, _ := e.read(id) // an unreadable file shares nothing
+	return one.Shared
+}
+
+// WriteImageLayer is like WriteLayer for any image of the engine. The caller authorizes the receiver.
+func (e *Exports) WriteImageLayer(ctx context.Context, id string, layer digest.Digest, to io.Writer) error {
 	if err := e.engine.MaySave(ctx, id); errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(err, e.Remove(id))
 	} else if err != nil {

@@ -220,7 +220,7 @@ func (s *Store) gc(now time.Time, delay time.Duration, known func(cluster.ID) bo
 	}
 	changed = s.refs.expireSlots(last) || changed
 	var err error
-	if ids := s.refs.unused(since); changed || len(ids) > 0 {
+	if ids := s.unusedLocked(since); changed || len(ids) > 0 {
 		err = s.removeImagesLocked(ids)
 	}
 	s.mu.Unlock()

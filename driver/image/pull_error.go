@@ -171,6 +171,9 @@ func explainPull(ref reference.Named, status int, err error) error {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		err = driver.Invalidf("pull image %q: registry %s denied access, or the image does not exist: check the name and the credentials in option \"auth\": %w", image, registry, missingImageError{err})
 	case status == http.StatusNotFound:
+		if _, pinned := ref.(reference.Digested); pinned {
+			err = missingDigestError{err}
+		}
 		err = driver.Invalidf("pull image %q: registry %s has no such image or tag for this platform: correct option \"image\" or push it: %w", image, registry, missingImageError{err})
 	case hasRemedy:
 		err = fmt.Errorf("pull image %q: registry %s: %w", image, registry, err)

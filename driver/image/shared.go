@@ -170,6 +170,11 @@ func (s *Store) WriteLayer(ctx context.Context, layer digest.Digest, to io.Write
 	if dirPath == "" {
 		return fmt.Errorf("layer %s: %w", layer, os.ErrNotExist)
 	}
+	return s.writeLayerIn(ctx, dirPath, to)
+}
+
+// writeLayerIn writes the layer that is unpacked in a directory.
+func (s *Store) writeLayerIn(ctx context.Context, dirPath string, to io.Writer) error {
 	metadata, err := os.Open(filepath.Join(dirPath, tarSplitFile))
 	if err != nil {
 		return err

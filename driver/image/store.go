@@ -34,6 +34,7 @@ type Settings struct {
 	Registries Registries
 	Idle       time.Duration // a pull is canceled after this long without progress; 0 means 2 minutes
 	Neighbours Peers         // nil if there are no peers
+	Standby    Standby       // may be nil
 	Logger     *slog.Logger  // nil disables logging
 }
 

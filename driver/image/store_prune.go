@@ -43,7 +43,7 @@ func (s *Store) Prune(all bool) (freed int64, err error) {
 			named[id] = true
 		}
 	}
-	ids := slices.DeleteFunc(s.refs.unused(time.Now().Add(-minImageAge)), func(id string) bool { return named[id] && !all })
+	ids := slices.DeleteFunc(s.unusedLocked(time.Now().Add(-minImageAge)), func(id string) bool { return named[id] && !all })
 	if len(ids) > 0 {
 		err = s.removeImagesLocked(ids)
 	}

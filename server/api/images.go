@@ -36,7 +36,8 @@ var (
 
 func imageRoutes() []Route {
 	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, ImageResolve, ImageBuildCreate, ImageBuildRead, ImageBuildDelete, ImageBuildAttach,
-		ImageUsageRead, ImagePrune, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
+		ImageUsageRead, ImagePrune, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike,
+		NodeStandbyImages, SelfServiceImage}
 }
 
 // MaxImagePiece limits a chunk's uncompressed size in bytes, and roughly its compressed size.

@@ -30,6 +30,7 @@ const (
 	ProblemNodeUnreachable     ProblemCode = "node-unreachable"
 	ProblemIngressUnavailable  ProblemCode = "ingress-unavailable"
 	ProblemNodePort            ProblemCode = "node-port-unavailable"
+	ProblemStandbyImage        ProblemCode = "standby-image-missing"
 	ProblemVirtualIP           ProblemCode = "virtual-ip-unavailable"
 	ProblemResolverFailing     ProblemCode = "resolver-failing"
 	ProblemClockSkew           ProblemCode = "clock-skew"

@@ -37,6 +37,9 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 		api.SelfImage:      {read: resolveImage},
 		api.SelfImageUse:   {read: checkImageAccess},
 		api.SelfImageLike:  {read: listSimilarImages},
+
+		api.NodeStandbyImages: {node: h.nodeOfQuery},
+		api.SelfServiceImage:  {read: h.readServiceImage},
 	}
 }
 

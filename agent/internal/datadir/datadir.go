@@ -87,6 +87,9 @@ func (d Dir) ProjectRuns() string { return filepath.Join(string(d), "project-run
 // Images returns the directory of pushed images.
 func (d Dir) Images() string { return filepath.Join(string(d), "images") }
 
+// StandbyImages returns the directory that records which images are kept for which jobs.
+func (d Dir) StandbyImages() string { return filepath.Join(string(d), "standby-images") }
+
 // Engine returns the file that names the selected container engine.
 func (d Dir) Engine() string { return filepath.Join(string(d), "engine") }
 

@@ -47,6 +47,7 @@ type Set struct {
 	Supervisor Supervisor
 	Builder    *builder.Driver       // nil if a custom driver has its name
 	Projects   *projectdriver.Driver // likewise
+	Standby    *imagedist.Standby
 	// Migration is non-nil if container volumes must first be copied to another engine. The caller
 	// must run it.
 	Migration *Migration
@@ -83,10 +84,13 @@ func (s *Set) open() error {
 	if err != nil {
 		return err
 	}
+	if s.Standby, err = imagedist.OpenStandby(s.cfg.Dir.StandbyImages(), s.cfg.Images); err != nil {
+		s.cfg.Logger.Warn("cannot read all records of standby images; those images are fetched again", "err", err)
+	}
 	sup := Supervisor{client, []*rawexec.Driver{raw}}
 	containers, err := s.openContainers(docker.Config{
 		Options: dockerOptions, Dir: s.cfg.Dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: s.cfg.Resolvers, ShareDNSPort: s.cfg.ShareDNSPort,
-		Neighbours: s.cfg.Images, Logger: s.cfg.Logger,
+		Neighbours: s.cfg.Images, Standby: s.Standby, Logger: s.cfg.Logger,
 	}, &sup)
 	if err != nil {
 		return err

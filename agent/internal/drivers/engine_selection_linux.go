@@ -39,6 +39,11 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 			s.cfg.Images.SetResolver(runtime)
 		}
 	}
+	keepStandbyIn := func(runtime imagedist.StandbyRuntime) {
+		if s.cfg.Images != nil && !o.Options.DisableStandbyImages {
+			s.Standby.SetRuntime(runtime)
+		}
+	}
 	openBuiltin := func(remark string) (*builtin.Driver, error) {
 		builtinDriver := o
 		builtinDriver.Dir, builtinDriver.Remark = s.cfg.Dir.Containers(), remark
@@ -79,6 +84,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 		resolveWith(engine)
 		if exports := engine.Exports(); exports != nil {
 			share(exports)
+			keepStandbyIn(engine)
 		}
 		if s.Migration == nil {
 			return engine, nil
@@ -91,6 +97,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 		return nil, err
 	}
 	resolveWith(builtinDriver)
+	keepStandbyIn(builtinDriver)
 	sup.processDrivers = append(sup.processDrivers, builtinDriver.Driver)
 	if s.Migration != nil {
 		s.Migration.Driver = builtinDriver

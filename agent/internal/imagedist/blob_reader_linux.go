@@ -53,6 +53,16 @@ func (r *blobReader) requestBlob(node cluster.ID) (io.ReadCloser, error) {
 	return r.get(node, blobPath, url.Values{"namespace": {r.image.Namespace}, "digest": {r.part.Digest}, "from": {strconv.FormatInt(r.offset, 10)}})
 }
 
+// openOnPeer reads a path from one node, subject to blobIdleTimeout.
+func (d *Distributor) openOnPeer(ctx context.Context, node cluster.ID, path string, query url.Values) (_ io.ReadCloser, err error) {
+	r := &blobReader{ctx: ctx, distributor: d}
+	if r.body, err = r.get(node, path, query); err != nil {
+		r.Close()
+		return nil, err
+	}
+	return r, nil
+}
+
 // get requests a path from a node, subject to blobIdleTimeout.
 func (r *blobReader) get(node cluster.ID, path string, query url.Values) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancel(r.ctx)

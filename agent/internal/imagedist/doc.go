@@ -1,3 +1,4 @@
 // Package imagedist distributes container images between nodes. It stores and replicates the images
-// that users push to the cluster, and shares the layers of registry images peer to peer.
+// that users push to the cluster, shares the layers of registry images peer to peer, and keeps
+// standby images for failovers.
 package imagedist

@@ -79,8 +79,7 @@ func (d *Distributor) serveShared(w http.ResponseWriter, request *http.Request) 
 	json.NewEncoder(w).Encode(resp) // fails only if the caller has disconnected
 }
 
-// serveSharedLayer sends a layer to another node. An error after the first byte aborts the
-// response.
+// serveSharedLayer sends a layer to another node.
 func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Request) {
 	layer := digest.Digest(request.URL.Query().Get("digest"))
 	from := d.layerSource.Load()
@@ -88,9 +87,14 @@ func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Requ
 		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer"))
 		return
 	}
+	sendLayer(w, func(to io.Writer) error { return (*from).WriteLayer(request.Context(), layer, to) })
+}
+
+// sendLayer responds with the output of write. An error after the first byte aborts the response.
+func sendLayer(w http.ResponseWriter, write func(io.Writer) error) {
 	defer http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the connection is reused
 	writer := &layerWriter{ResponseWriter: w}
-	err := (*from).WriteLayer(request.Context(), layer, writer)
+	err := write(writer)
 	switch {
 	case err == nil:
 	case !writer.started:
@@ -196,13 +200,10 @@ func (d *Distributor) queryPeer(ctx context.Context, node cluster.ID, query []by
 func (d *Distributor) openLayer(ctx context.Context, nodes []cluster.ID, layer digest.Digest) (io.ReadCloser, error) {
 	err := fmt.Errorf("layer %s: no other node has it: %w", layer, fs.ErrNotExist)
 	for _, node := range slices.Clone(nodes) {
-		reader := &blobReader{ctx: ctx, distributor: d}
-		body, getErr := reader.get(node, sharedLayerPath, url.Values{"digest": {layer.String()}})
+		body, getErr := d.openOnPeer(ctx, node, sharedLayerPath, url.Values{"digest": {layer.String()}})
 		if getErr == nil {
-			reader.body = body
-			return reader, nil
+			return body, nil
 		}
-		reader.Close()
 		err = errors.Join(err, getErr)
 	}
 	return nil, err

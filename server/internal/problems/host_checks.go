@@ -26,6 +26,8 @@ var hostProblems = map[cluster.NodeFaultKind]api.Problem{
 		Remedy: "Fix the cause, and test the network again", Command: "cluster doctor network"},
 	cluster.FaultNodePort: {Code: api.ProblemNodePort, Title: "Node %s does not accept all node ports",
 		Remedy: "Free the port on the node, or change node_ports in the job. The node then opens it by itself"},
+	cluster.FaultStandbyImage: {Code: api.ProblemStandbyImage, Title: "Node %s cannot fetch a standby image, so a failover may need the registry",
+		Remedy: "Fix the cause, which the agent's log has in full; the node keeps retrying. Or store the image with `cluster image push`"},
 	cluster.FaultResolver: {Code: api.ProblemResolverFailing, Title: "Tasks on node %s cannot resolve external names",
 		Remedy: "Correct the host's /etc/resolv.conf, or allow UDP port 53 to its resolvers"},
 	cluster.FaultClock: {Code: api.ProblemClockSkew, Title: "The clock of node %s differs from the servers' clocks",

@@ -26,6 +26,7 @@ func TestEachHostFaultIsAProblem(t *testing.T) {
 		cluster.FaultVolumes:         "volume-unavailable critical: Node b cannot use a volume",
 		cluster.FaultSlowDisk:        "disk-slow critical: The disk of server b",
 		cluster.FaultNodePort:        "node-port-unavailable critical: Node b does not accept",
+		cluster.FaultStandbyImage:    "standby-image-missing critical: Node b cannot fetch",
 	} {
 		c := newTestCluster(t)
 		c.setFaults(nodeB, cluster.NodeFault{Kind: kind, Critical: true, Text: "the cause"})
