@@ -146,10 +146,7 @@ func (t *tableBuilder) shareCases(b *binding, whole, partial []*binding) {
 			continue // too long when written out
 		}
 		// "+" sorts before "@", so the new router wins the tie with the one that it is made from.
-		r.Name = uniqueKey(strings.Replace(r.Name, "@", "+shared@", 1), func(name string) bool {
-			_, taken := t.names[name]
-			return !taken
-		})
+		r.Name = uniqueKey(strings.Replace(r.Name, "@", "+shared@", 1), t.isFreeName)
 		r.Service = t.addService(b, slices.Concat(whole, s.parts))
 		t.names[r.Name] = len(t.table.Routers)
 		t.table.Routers = append(t.table.Routers, r)

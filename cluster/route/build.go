@@ -5,6 +5,7 @@ package route
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -13,6 +14,9 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 )
+
+// standardEntries has the entry points of every ingress, by each name that tags can use.
+var standardEntries = map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS}
 
 // BuildTable builds the routing table from the parsed tags of all services. A service can refer to the
 // services and middlewares of others. entries lists the ingress's entry points besides http and
@@ -28,7 +32,7 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 		bindings:     make([]binding, 0, routers),
 		table:        Table{Services: map[string]Service{}, Middlewares: map[string]Middleware{}},
 		parts:        slices.Clone(parts),
-		entries:      map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS},
+		entries:      maps.Clone(standardEntries),
 		owners:       make(map[claim]*routerDef, 2*routers),
 		names:        make(map[string]int, routers),
 		middlewares:  map[string][]*ServiceRoutes{},
@@ -46,6 +50,8 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 		return cmp.Or(cmp.Compare(a.offer.Age, b.offer.Age), a.offer.Origin.compare(b.offer.Origin), // within one service, the part with the most endpoints goes first
 			compareCanary(a.canary, b.canary), cmp.Compare(len(b.offer.Endpoints), len(a.offer.Endpoints)), slices.Compare(a.offer.Tags, b.offer.Tags))
 	})
+	var unavailable []ServiceRoutes
+	j.parts, unavailable = splitUnavailable(j.parts)
 	for i := range j.parts {
 		j.indexPart(&j.parts[i])
 	}
@@ -56,6 +62,7 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 	}
 	j.checkPostgresPort()
 	j.poolBackends()
+	j.addUnavailable(unavailable)
 	if len(j.table.Routers) == 0 {
 		j.table.Routers = nil
 	}
@@ -281,14 +288,13 @@ func (t *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []st
 		for _, entry := range r.entryPoints() {
 			at := claim{r.Protocol, entry, when}
 			owner := t.owners[at]
-			meant := owner != nil && a.explicitPriority && r.Priority > owner.Priority && r.Namespace == owner.Namespace
-			if owner == nil || owner.Origin == r.Origin || meant {
+			if owner == nil || owner.Origin == r.Origin || a.overrides(r, owner) {
 				if some = true; owner == nil {
 					t.owners[at] = a
 				}
 				continue
 			}
-			r.Priority, r.Specific = min(r.Priority, owner.Priority), r.Specific && owner.Specific
+			r.yieldTo(owner)
 			if lost[owner] == nil {
 				owners = append(owners, owner)
 			}
@@ -303,6 +309,21 @@ func (t *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []st
 		t.addProblem(t.partOf(owner), owner.tags.at("rule"), false, "%s also claims %s: this route takes precedence", r.describeFor(owner.Origin), what)
 	}
 	return some
+}
+
+// overrides reports whether r, which d defines, is meant to take a claim from its owner.
+func (d *routerDef) overrides(r *Router, owner *routerDef) bool {
+	return d.explicitPriority && r.Priority > owner.Priority && r.Namespace == owner.Namespace
+}
+
+// yieldTo keeps the router from outranking an older one.
+func (r *Router) yieldTo(owner *routerDef) {
+	r.Priority, r.Specific = min(r.Priority, owner.Priority), r.Specific && owner.Specific
+}
+
+func (t *tableBuilder) isFreeName(router string) bool {
+	_, taken := t.names[router]
+	return !taken
 }
 
 // maxCasesInProblem limits the cases of a rule that a problem lists.

@@ -34,7 +34,9 @@ func (c *TagCache) Read(offers []TaggedService) (parts []ServiceRoutes, problems
 			k.part, k.problems = ParseTags(o)
 		}
 		next[key] = append(next[key], k)
-		parts[i], problems = k.part, append(problems, k.problems...)
+		if parts[i] = k.part; !o.Unavailable {
+			problems = append(problems, k.problems...)
+		}
 		if k.part.offer.Origin == o.Origin { // otherwise it is disabled, and the part is zero
 			parts[i].offer = o
 		}

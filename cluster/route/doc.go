@@ -10,6 +10,7 @@
 //
 //   - Routing fails closed: an invalid or missing access control middleware denies all requests,
 //     and so does an unknown router tag.
+//   - A declared route without a backend never leaves its requests to a broader one.
 //   - A service with traefik.enable=false is never served.
 //   - If two jobs claim the same route, the older one wins, on every node and in any order.
 //   - Problems never contain passwords.

@@ -20,6 +20,7 @@ import (
 //	service web of shop            a service, oldest first, optionally with "in NAMESPACE";
 //	                               its tags follow, indented
 //	 instance 10.0.0.1:20000 8080  an endpoint of it, with its inner port
+//	 unavailable                   it is only declared
 //	table                          print the table
 //	GET a.example/x                print the matching router; also "tcp pg NAME" and "udp dns"
 //
@@ -64,6 +65,8 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 			fmt.Sscan(fields[2], &e.Inner)
 		}
 		last.Endpoints = append(last.Endpoints, e)
+	case fields[0] == "unavailable":
+		last.Unavailable, last.Age = true, 1<<53-1
 	case line[0] == ' ':
 		last.Tags = append(last.Tags, line[1:])
 	case fields[0] == "entries":

@@ -10,6 +10,9 @@ type TaggedService struct {
 	Tags      []string
 	Endpoints []Endpoint // healthy endpoints; can be empty
 	Wakes     bool       // the group scales up from zero on a request
+	// Unavailable means that the service is only declared. Its routes get no backend, and keep their
+	// requests from broader routes. Its Age must be higher than that of any running job.
+	Unavailable bool
 	// Domains are the domains under which a service without a host is served, as in
 	// shop.example.org for the service shop. Its bare name also matches. If Domains is empty,
 	// cluster.IngressDomain is used and a Problem says so, which serves the checks before a job
