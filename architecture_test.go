@@ -64,13 +64,13 @@ var allowedImports = map[string][]string{
 	"cluster/route":        {"jobspec", "cluster/storytest"},             // tests only
 	"scheduler":            {"internal/hostaccess", "cluster/storytest"}, // tests only
 	"scheduler/scaling":    {"jobspec", "cluster/storytest"},             // tests only
-	"server":               {"server/internal/standbyimages", "server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
+	"server":               {"server/internal/routes", "server/internal/standbyimages", "server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
 	"server/api":           {"internal/execstream"},
 	"server/link":          {"server/internal/throttle", "server/pki"},
-	"server/planner":       {"internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
+	"server/planner":       {"internal/project", "internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"internal/sharestatus": {"server/api"},
 	"server/ui":            {"internal/imageupdate", "internal/logmerge", "internal/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":           {"server/internal/projects", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/project", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":           {"server/internal/routes", "server/internal/projects", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/project", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                  {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport", "e2e/internal/tutorial"},
 	"e2e/bench":            {"server/api"},
 	"e2e/parity":           {"server/api"},
@@ -87,7 +87,7 @@ var allowedImports = map[string][]string{
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"server/internal/projects", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	"server/internal/backups":  {"server/api", "server/state"},
@@ -116,6 +116,9 @@ var allowedImports = map[string][]string{
 	// Kubernetes manifests.
 	"internal/kube":       {"internal/manifest", "internal/project", "jobspec", "cluster/storytest"}, // the last two in tests only
 	"internal/kubedeploy": {"internal/deploy", "internal/kube", "internal/manifest", "internal/project", "server/api"},
+
+	// The routes that projects declare.
+	"server/internal/routes": {"cluster/route", "internal/kube", "internal/kubedeploy", "internal/project", "server/api", "server/state", "server/vars"},
 
 	// Projects that the cluster deploys itself.
 	"internal/jobfiles":        {"internal/project", "internal/projectdir", "internal/sops", "jobspec"},

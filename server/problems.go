@@ -12,7 +12,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/notify"
 	"github.com/cluster/cluster/server/internal/problems"
+	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
 )
 
 // problemsTTL is how long the list is reused while the state is unchanged. Gossip and the time affect
@@ -21,6 +23,8 @@ const problemsTTL = time.Second
 
 // problemCache holds the latest list, because all open UI pages request it at once after a change.
 type problemCache struct {
+	routes routes.Reader
+
 	mu    sync.Mutex // guards what follows, and is held while the list is computed
 	index uint64
 	at    time.Time
@@ -44,6 +48,7 @@ func (s *Server) problemInput() problems.Input {
 	if err := s.RejoinError(); err != nil { // its own Raft instance hears from no leader
 		in.Leaderless = errors.Is(err, errNoLeader)
 	}
+	in.Routes, in.RoutesError = s.problems.routes.Read(in.Snapshot, (&vars.Keys{Safe: s}).Open)
 	in.Channels = notify.Channels(in.Snapshot)
 	if peers, err := s.RaftServers(); err == nil { // fails only at shutdown
 		in.Peers = slices.DeleteFunc(peers.Servers, func(p api.RaftServer) bool { return s.Removed(p.ID) })

@@ -67,9 +67,9 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 			plan.Jobs, plan.JobIndexes[id] = append(plan.Jobs, id), e.jobs[id].JobModifyIndex
 		}
 	}
-	for _, id := range e.record.WithSecrets {
+	for _, id := range slices.Concat(e.record.WithSecrets, slices.Sorted(maps.Keys(e.record.Routes))) {
 		if _, exists := e.jobs[id]; !exists && len(r.Jobs) == 0 {
-			plan.Collected, plan.JobIndexes[id] = append(plan.Collected, id), 0
+			plan.Collected, plan.JobIndexes[id] = appendUnique(plan.Collected, id), 0
 		}
 	}
 	if !r.Volumes {

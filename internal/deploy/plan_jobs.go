@@ -189,6 +189,9 @@ func (p *planner) completeJobSteps(ctx context.Context) error {
 	if origin := p.request.Origin; origin.Location != "" && (!startOnly || record.Dir == "") {
 		record.OriginKind, record.Dir = origin.Kind, origin.Location
 	}
+	maps.DeleteFunc(record.Routes, func(id string, _ []project.ServiceRoutes) bool {
+		return !startOnly && !p.owns(id) && !slices.Contains(p.bundle.Declared, id)
+	})
 	var images []api.ImageListStub
 	if slices.ContainsFunc(p.selected, func(j *selectedJob) bool { return j.FilesImage != "" }) {
 		images, _, _ = p.client.ImageList(ctx, p.query()) // after an error, the files are pushed again
@@ -208,6 +211,9 @@ func (p *planner) completeJobSteps(ctx context.Context) error {
 		}
 		if j.oneOff {
 			continue
+		}
+		if step.Action != project.ActionNone {
+			record.NoteRoutes(j.spec)
 		}
 		if len(j.DependsOn) == 0 {
 			delete(record.Dependencies, j.ID)

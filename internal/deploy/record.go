@@ -15,7 +15,7 @@ import (
 
 // The items of the record's variable.
 const (
-	recordItem = "record"
+	recordItem = project.RecordItem
 	holderItem = "holder" // Config.Holder of the run that has the lock
 )
 

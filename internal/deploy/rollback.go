@@ -82,7 +82,7 @@ func (e *Engine) PlanRollback(ctx context.Context, r RollbackRequest) (*Rollback
 	}
 	p := &rollbackPlanner{Engine: e, request: r, current: current, targets: map[string]*cluster.Job{},
 		plan: &Rollback{versionChange: versionChange{basis: e.newBasis(), record: e.record.Clone(), items: LiveItems{}}}}
-	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins); err != nil {
+	if err := runSteps(ctx, p.planJobs, p.keepDependencies, p.restorePins, p.restoreRoutes); err != nil {
 		return nil, err
 	}
 	if !r.KeepImpossible && slices.ContainsFunc(p.plan.Jobs, func(id string) bool { return current[id].Meta[cluster.MetaKubeObject] != "" }) {
@@ -411,6 +411,19 @@ func (p *rollbackPlanner) restorePins(ctx context.Context) error {
 	return nil
 }
 
+// restoreRoutes withdraws the routes of the services that the earlier revision lacks, so that their
+// requests go where they went then.
+func (p *rollbackPlanner) restoreRoutes(context.Context) error {
+	maps.DeleteFunc(p.plan.record.Routes, func(id string, _ []project.ServiceRoutes) bool {
+		_, listed := p.request.Jobs[id]
+		return slices.Contains(p.plan.stops, id) || !listed && !p.owns(id) && p.mayChange(id)
+	})
+	for _, v := range p.plan.versions {
+		p.plan.record.NoteRoutes(v.next)
+	}
+	return nil
+}
+
 // referenceOf returns the image of the job's task with that name, or "".
 func referenceOf(job *cluster.Job, task string) string {
 	for _, t := range project.Tasks(job) {
@@ -514,9 +527,9 @@ func (e *Engine) submitVersions(ctx context.Context, versions []*jobVersion, for
 func (e *Engine) startingVersion(v *jobVersion, force bool) *startingJob {
 	job := v.next
 	j := &startingJob{id: job.ID, services: []string{job.ID}, rollout: true, pods: project.PodsReady}
-	switch name := e.serviceName(job.ID); {
-	case name != job.ID && len(job.TaskGroups) == 1 && job.TaskGroups[0].Name == name && job.TaskGroups[0].Task(name) != nil && !job.IsTemplate():
-		j.services, j.pods = taskNames(job), "" // a Compose service
+	switch {
+	case project.IsComposeService(job):
+		j.services, j.pods = taskNames(job), ""
 	case job.IsBatch():
 		j.pods = project.PodsCompleted
 	}

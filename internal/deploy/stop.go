@@ -17,23 +17,33 @@ import (
 // also works during a deployment that hangs.
 func (e *Engine) Stop(ctx context.Context, ids []string) error { return e.stopInOrder(ctx, ids, false) }
 
+// stopInOrder removes no job before all have stopped. Otherwise a route that still runs could get the
+// requests for a removed one.
 func (e *Engine) stopInOrder(ctx context.Context, ids []string, remove bool) error {
-	for _, wave := range project.StopOrder(ids, e.record.DependsOn) {
+	waves := project.StopOrder(ids, e.record.DependsOn)
+	for _, wave := range waves {
 		for _, id := range wave {
 			if err := e.deregister(ctx, id, false); err != nil {
 				return fmt.Errorf("stop service %q: %w", e.serviceName(id), err)
 			}
 		}
 		for _, id := range wave {
-			status, err := ServiceStopped, e.awaitStopped(ctx, id)
-			if err == nil && remove {
-				status, err = ServiceRemoved, e.removeJob(ctx, id)
-			}
-			if err != nil {
+			if err := e.awaitStopped(ctx, id); err != nil {
 				return fmt.Errorf("stop service %q: %w", e.serviceName(id), err)
 			}
-			e.emit(ServiceChanged{e.serviceName(id), status})
+			if !remove {
+				e.emit(ServiceChanged{e.serviceName(id), ServiceStopped})
+			}
 		}
+	}
+	if !remove {
+		return nil
+	}
+	for _, id := range slices.Concat(waves...) {
+		if err := e.removeJob(ctx, id); err != nil {
+			return fmt.Errorf("remove service %q: %w", e.serviceName(id), err)
+		}
+		e.emit(ServiceChanged{e.serviceName(id), ServiceRemoved})
 	}
 	return nil
 }

@@ -83,6 +83,7 @@ func (a *applier) stopForNow(ctx context.Context, ids []string) error {
 				return fmt.Errorf("read job %q: %w", id, err)
 			}
 			a.record.NoteStop(job)
+			a.record.NoteRoutes(job) // see Record.HasWithdrawn
 		}
 		if err := a.saveRecord(ctx); err != nil {
 			return err

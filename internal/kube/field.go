@@ -256,6 +256,8 @@ func (f field) report(severity Severity, format string, args ...any) {
 
 var protectivePath = lazy.Regexp(`(?i)securityContext|runAs|readOnly|privilege|capabilities|seccomp|appArmor`)
 
+var protectiveRouteField = lazy.Regexp(`(?i)middleware|filter|entryPoint|hostname|parentRef`)
+
 // reportUnread reports the fields below f that have a value, and that nothing has read.
 func (f field) reportUnread() {
 	if f.visits[f.node] == consumed {
@@ -276,10 +278,12 @@ func (f field) reportUnread() {
 			continue
 		}
 		advice, severity := "check its spelling and indentation, or remove it", Warning
-		if near := cluster.Nearest(n.Key, f.absent[f.node]); near != "" {
+		near := cluster.Nearest(n.Key, f.absent[f.node])
+		if near != "" {
 			advice = "did you mean " + near + "?"
 		}
-		if f.object.Kind == NetworkPolicy || protectivePath().MatchString(item.path) {
+		if f.object.Kind == NetworkPolicy || protectivePath().MatchString(item.path) ||
+			(f.object.Kind == Gateway || slices.Contains(RouteKinds(), f.object.Kind)) && protectiveRouteField().MatchString(n.Key+" "+near) {
 			severity = Unprotected
 		}
 		item.report(severity, "unknown or misplaced field, which has no effect: %s", advice)

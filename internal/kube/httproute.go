@@ -8,30 +8,21 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/manifest"
 )
 
 func (t *translator) readHTTPRoute(root field) {
 	spec := root.get("spec")
-	parents := spec.get("parentRefs").list()
-	secure := len(parents) > 0 // it is attached only to HTTPS listeners
-	for _, parent := range parents {
-		secure = secure && (secureListener().MatchString(parent.node.Str("sectionName")) || parent.node.Str("port") == "443")
-		warnIfInternal(parent, parent.node.Str("name")+" "+parent.node.Str("sectionName"))
-	}
 	var base route
+	hosts, plain := servedHosts(spec.get("hostnames"), readParents(spec, &base))
+	if len(hosts) == 0 {
+		root.ignore()
+		return
+	}
 	for _, a := range root.get("metadata", "annotations").entries() {
 		if isProtective(a.key()) && a.isSet() {
 			base.lacksProtection(a, "this annotation is not supported: "+protectionAdvice)
 		}
-	}
-	var hosts []string
-	for _, f := range spec.get("hostnames").list() {
-		hosts = append(hosts, readHost(f))
-	}
-	if len(hosts) == 0 {
-		hosts = []string{""}
 	}
 	for _, rule := range spec.get("rules").list() {
 		rule.ignore("name")
@@ -60,7 +51,7 @@ func (t *translator) readHTTPRoute(root field) {
 					root.ignore()
 					return
 				}
-				r.tls = secure || t.isRedirected(host)
+				r.tls = !plain[host] || t.isRedirected(host)
 				if r.match(m, host, path, typ, more...); backend.exists() {
 					t.addRoute(r, backend.get("name"), backend.get("port"))
 				} else {
@@ -70,8 +61,6 @@ func (t *translator) readHTTPRoute(root field) {
 		}
 	}
 }
-
-var secureListener = lazy.Regexp(`https|secure|tls`)
 
 func redirectsToHTTPS(rule *manifest.Node) bool {
 	return slices.ContainsFunc(rule.All("filters"), func(filter *manifest.Node) bool {

@@ -12,11 +12,15 @@ import (
 
 // ingressOptions are what the class and the annotations say about the paths of an Ingress.
 type ingressOptions struct {
-	class     string
-	useRegexp bool
-	rewrite   string
-	priority  int // 0 if it has none
+	class       string
+	useRegexp   bool
+	rewrite     string
+	priority    int    // 0 if it has none
+	pathMatcher string // a key of pathMatchers, or ""
 }
+
+// pathMatchers has the values of Traefik's router.pathmatcher.
+var pathMatchers = map[string]pathType{"Path": exactPath, "PathPrefix": stringPrefix, "PathRegexp": regexpSearch}
 
 // foreignClass matches the classes of the controllers that ignore ingress-nginx's annotations.
 var foreignClass = lazy.Regexp(`traefik|haproxy|kong|apisix|contour|istio|cilium|tailscale|^(alb|gce)`)
@@ -74,7 +78,7 @@ func (t *translator) readIngress(root field) {
 	fallback.ignore() // it is not read if each host has a path for /
 	addFallback := func(r route, host string) {
 		r.match(fallback, host, "/", segmentPrefix)
-		r.priority--
+		r.priority, r.explicitPriority = r.priority-1, true
 		add(r, fallback)
 	}
 	covered := map[string]bool{} // the hosts that have a route for all paths
@@ -110,6 +114,8 @@ func (t *translator) pathRoutes(o ingressOptions, r route, host string, p field)
 	paths, typ := []string{path}, stringPrefix
 	cause, isRegexpHost := t.regexpHosts[host]
 	switch prefix, isGlob := strings.CutSuffix(path, "/*"); {
+	case o.pathMatcher != "" && pathType == "ImplementationSpecific":
+		typ = pathMatchers[o.pathMatcher]
 	case o.useRegexp || o.rewrites(path):
 		typ = regexpPrefix
 	case isRegexpHost && o.mayBeNginx():
@@ -126,14 +132,18 @@ func (t *translator) pathRoutes(o ingressOptions, r route, host string, p field)
 	}
 	for _, path := range paths {
 		r.match(p.get("path"), host, path, typ)
-		r.priority = cmp.Or(o.priority, r.priority)
+		r.priority, r.explicitPriority = cmp.Or(o.priority, r.priority), o.priority != 0
 		routes = append(routes, r)
 	}
 	return routes
 }
 
 // protectiveAnnotation matches the names of annotations that can restrict access to a route.
-var protectiveAnnotation = lazy.Regexp(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugin|tls\.options|^limit-|^http-(allow|block)|satisfy`)
+var protectiveAnnotation = lazy.Regexp(`auth|oidc|jwt|snippet|whitelist|allowlist|denylist|allow-list|deny-list|blocklist|cidrs|modsecurity|waf|plugin|tls\.options|^limit-|^http-(allow|block)|satisfy|` +
+	`blacklist|source-range|security-groups|client-c(a|ert)|mtls|^policies$|middleware|entry-?point`)
+
+// matchingAnnotation matches the names of annotations that can change which requests a route gets.
+var matchingAnnotation = lazy.Regexp(`regex|match|alias|rule|path-type|priority|conditions`)
 
 // controllerAnnotation matches the keys of the annotations that ingress controllers read.
 var controllerAnnotation = lazy.Regexp(`^([^/]*(ingress|router|apisix)[^/]*|nginx\.(org|com)|haproxy\.org|konghq\.com)/`)
@@ -162,6 +172,7 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 	} else if !o.mayBeNginx() && strings.Contains(o.class, "traefik") {
 		r.controller = traefikIngress
 	}
+	var unknown []field
 	for _, a := range root.get("metadata", "annotations").entries() {
 		prefix, name, _ := strings.Cut(a.key(), "/")
 		if a.key() == "kubernetes.io/ingress.allow-http" {
@@ -178,6 +189,8 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 			a.noEffect("it is for ingress-nginx, and the Ingress has another class: remove it, or change the class")
 		case name == "router.priority":
 			o.priority = traefikPriority(a.int(0))
+		case name == "router.pathmatcher" && !strings.Contains(o.class, "nginx"):
+			o.pathMatcher = a.oneOf("PathPrefix", "Path", "PathRegexp")
 		case name == "rewrite-target":
 			o.rewrite = value
 		case name == "canary" && a.bool():
@@ -215,6 +228,13 @@ func (t *translator) readIngressAnnotations(root field, r *route) (o ingressOpti
 				r.lacksProtection(a, "this annotation is not supported: "+protectionAdvice)
 			}
 		default:
+			unknown = append(unknown, a)
+		}
+	}
+	for _, a := range unknown {
+		if len(r.middlewares) > 0 && matchingAnnotation().MatchString(a.key()) && a.isSet() {
+			r.lacksProtection(a, "this annotation is not supported, and can decide which requests are restricted: list the hosts and paths in the rules")
+		} else {
 			a.noEffect("the ingress does not know this annotation: use a Traefik Middleware instead")
 		}
 	}

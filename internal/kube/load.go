@@ -54,7 +54,7 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 		}
 		found[o.Namespace][o.Ref] = o
 	}
-	var volumes []*Object
+	var volumes, gateways []*Object
 	for _, d := range documents {
 		if n := encryptedNode(d.Root); n != nil {
 			l.problems = append(l.problems, Problem{Severity: Invalid, Position: d.Position(n.Line),
@@ -67,6 +67,10 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 		case o == nil:
 		case o.Kind == PersistentVolume:
 			volumes = append(volumes, o)
+		case o.Kind == Gateway: // one in another namespace is only read
+			if gateways = slices.Insert(gateways, 0, o); !strict || o.Namespace == fallback {
+				add(o)
+			}
 		case strict && o.Namespace != fallback && o.Kind != Namespace:
 			l.report(d, Invalid, "its namespace is %q, but the command selects %q: omit -n, or change the manifest", o.Namespace, fallback)
 		default:
@@ -84,6 +88,11 @@ func Load(documents []manifest.Document, fallback string, strict bool) (map[stri
 	for namespace, objects := range found {
 		byNamespace[namespace] = slices.Collect(maps.Values(objects))
 		Sort(byNamespace[namespace])
+		for _, o := range objects {
+			if o.Kind == HTTPRoute {
+				o.gateways = gateways
+			}
+		}
 	}
 	return byNamespace, l.problems
 }
@@ -214,6 +223,26 @@ func mapOf(entries map[string]*manifest.Node, line int) *manifest.Node {
 var protectiveKinds = []string{"NetworkPolicy", "GlobalNetworkPolicy", "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy",
 	"AdminNetworkPolicy", "AuthorizationPolicy", "PeerAuthentication", "RequestAuthentication", "SecurityPolicy", "ClientTrafficPolicy"}
 
+// mayProtectRoutes reports whether an object of an unsupported kind can restrict access to routes that do not
+// refer to it. That holds for any policy that attaches itself to them, unless it is known to be harmless.
+func mayProtectRoutes(root *manifest.Node) bool {
+	spec := root.Get("spec")
+	switch root.Str("kind") {
+	case "TLSOption": // Traefik applies this one to all routes
+		return NameOf(root) == "default" && !spec.Get("clientAuth").IsEmpty()
+	case "BackendConfig":
+		return spec.Str("iap", "enabled") == "true" || !spec.Get("securityPolicy").IsEmpty()
+	case "KongClusterPlugin", "ApisixGlobalRule", "EnvoyFilter":
+		return true
+	case "HealthCheckPolicy", "BackendLBPolicy", "DNSPolicy", "ObservabilityPolicy", "Telemetry":
+		return false
+	}
+	targets := slices.Concat([]*manifest.Node{spec.Get("targetRef")}, spec.All("targetRefs"), spec.All("targetSelectors"))
+	return slices.ContainsFunc(targets, func(target *manifest.Node) bool { return policyTarget().MatchString(target.Str("kind")) })
+}
+
+var policyTarget = lazy.Regexp(`Route|Gateway|Listener|Ingress|Service$|Namespace|Mesh`)
+
 // skippedKinds has advice for some kinds that are not supported.
 var skippedKinds = map[string]string{
 	"ExternalSecret SealedSecret":                                "create its Secret with `cluster kube create secret`",
@@ -241,7 +270,10 @@ func (l *loader) skip(d manifest.Document) {
 	case slices.Contains(protectiveKinds, kind):
 		l.report(d, Unprotected, "%.80s is not supported, so this policy is not enforced: write it as a NetworkPolicy of %s", version, kinds[NetworkPolicy].apiVersion)
 		return
-	case kinds[Kind(kind)].apiVersion != "":
+	case mayProtectRoutes(d.Root):
+		l.report(d, Unprotected, "this kind is not supported and can restrict access to routes, so they would be served without it: "+protectionAdvice)
+		return
+	case kinds[Kind(kind)].apiVersion != "" && (Kind(kind) != Gateway || strings.HasPrefix(version, gatewayGroup)): // Istio has a Gateway too
 		l.report(d, Invalid, "the API version %.80q is not supported for this kind: use %s", version, kinds[Kind(kind)].apiVersion)
 		return
 	}

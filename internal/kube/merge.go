@@ -48,12 +48,15 @@ type MergeOptions struct {
 	Accept     bool // see State.Accepted
 	// ReplaceSecrets names the Secrets of charts that get their rendered values; "*" means all.
 	ReplaceSecrets []string
+
+	Gateways        []*Object         // the stored ones of other namespaces
+	NamespaceLabels map[string]string // of this namespace
 }
 
 // Merged is the content of a namespace after manifests were applied.
 type Merged struct {
 	Objects  []*Object // sorted
-	Changes  []Change  // for the applied and pruned objects, sorted
+	Changes  []Change  // for the applied and pruned objects, and the routes of applied Gateways; sorted
 	Problems []Problem
 }
 
@@ -81,6 +84,7 @@ func Merge(stored, applied []*Object, options MergeOptions) Merged {
 	}
 	m.Objects = slices.Collect(maps.Values(all))
 	Sort(m.Objects)
+	m.attachRoutes(options)
 	slices.SortFunc(m.Changes, func(a, b Change) int { return a.Object().Compare(b.Object().Ref) })
 	m.noteExternalData()
 	m.warnOfDiscardedValues(applied)
@@ -107,7 +111,7 @@ func (m *Merged) apply(old *Object, o Object, options MergeOptions) Change {
 		rendered := o.Chart
 		o.State = old.State
 		o.Chart = o.Chart || rendered
-		if o.Project = cmp.Or(old.Project, options.Project); options.OwnProject && o.Project != options.Project && o.Kind != Namespace {
+		if o.Project = cmp.Or(old.Project, options.Project); options.OwnProject && o.Project != options.Project && o.Kind != Namespace && o.Kind != Gateway {
 			m.Problems = append(m.Problems, Problem{Severity: Invalid, Position: o.Position(o.Root.Line), Key: o.Ref.String(),
 				Text: fmt.Sprintf("it belongs to project %q: pass -p %s, rename the object, or use another namespace", old.Project, old.Project)})
 		}

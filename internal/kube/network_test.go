@@ -111,7 +111,7 @@ func TestRoutes(t *testing.T) {
 		{name: "HTTPRoute", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], hostnames: ['*.example.org'], rules: [{backendRefs: [{name: web, port: 80}],"+
 			"matches: [{path: {value: /a}, method: GET, headers: [{name: X, value: z}]}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}]}") + backend,
 			want: want("Host(`*.example.org`) && (Path(`/a`) || PathPrefix(`/a/`)) && Method(`GET`) && Header(`X`, `z`)", "regex=^/a/?(.*)")},
-		{name: "HTTPS listener", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g, sectionName: https}], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend, want: want("tls=true")},
+		{name: "HTTPS listener", manifests: obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g, sectionName: https}], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend, want: want("warning …for all host names", "tls=true")},
 		{name: "redirect to HTTPS", manifests: obj(HTTPRoute, "r", "spec: {hostnames: [a.example.org], rules: [{backendRefs: [{name: web, port: 80}]}]}") + backend +
 			obj(HTTPRoute, "s", "spec: {rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]}"), want: want("tls=true")},
 		{name: "a rule without a backend denies", manifests: obj(HTTPRoute, "r", "spec: {rules: [{matches: [{path: {value: /metrics}}]}, {backendRefs: [{name: web, port: 80}]}]}") + backend,
@@ -231,7 +231,7 @@ func TestRouteOptions(t *testing.T) {
 	ingress := ingressTo("i", "a.test", "Prefix", "/")
 	traefik := withSpec(ingress, "ingressClassName: traefik")
 	httpsService := strings.Replace(webService, "name: http", "name: https-web", 1) + pods
-	httpRoute := obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: 80}]}]}") + webService + pods
+	httpRoute := obj(HTTPRoute, "r", "spec: {parentRefs: [{name: g}], hostnames: [a.test], rules: [{backendRefs: [{name: web, port: 80}]}]}") + webService + pods
 	forwardAuth := func(address string) string {
 		return ingressRouteTo("r", "Host(`a.test`)", "middlewares: [{name: m}]") + obj(Middleware, "m", "spec: {forwardAuth: {address: '"+address+"'}}") + webService + pods
 	}

@@ -27,6 +27,7 @@ const (
 	CronJob               Kind = "CronJob"
 	Service               Kind = "Service"
 	Ingress               Kind = "Ingress"
+	Gateway               Kind = "Gateway"
 	HTTPRoute             Kind = "HTTPRoute"
 	IngressRoute          Kind = "IngressRoute"
 	Middleware            Kind = "Middleware"
@@ -65,6 +66,7 @@ var kinds = map[Kind]kindInfo{
 	CronJob:               {"batch/v1", nil, []string{"batch/v1beta1", "batch/v2alpha1"}, []string{"cj"}},
 	Service:               {"v1", nil, nil, []string{"svc"}},
 	Ingress:               {"networking.k8s.io/v1", nil, []string{"extensions/v1beta1", "networking.k8s.io/v1beta1"}, []string{"ing", "ingresses"}},
+	Gateway:               {"gateway.networking.k8s.io/v1", []string{"gateway.networking.k8s.io/v1beta1"}, []string{"gateway.networking.k8s.io/v1alpha2"}, []string{"gtw"}},
 	HTTPRoute:             {"gateway.networking.k8s.io/v1", []string{"gateway.networking.k8s.io/v1beta1"}, []string{"gateway.networking.k8s.io/v1alpha2"}, nil},
 	IngressRoute:          {"traefik.io/v1alpha1", oldTraefik, nil, nil},
 	Middleware:            {"traefik.io/v1alpha1", oldTraefik, nil, nil},
@@ -132,6 +134,8 @@ type Object struct {
 	State
 	// Applied means that it is in the manifests at hand, and not only stored. Only those get warnings.
 	Applied bool
+
+	gateways []*Object // of an applied HTTPRoute: all in its manifests, of any namespace
 }
 
 // State is what is stored with an object between runs.
@@ -147,6 +151,8 @@ type State struct {
 	Accepted bool `json:",omitempty"`
 	// Affects has the IDs of the jobs that the previous version had an effect on, until they are updated.
 	Affects []string `json:",omitempty"`
+	// Listeners has those that accept an HTTPRoute, by NAMESPACE/NAME of each Gateway that it has found.
+	Listeners map[string][]Listener `json:",omitempty"`
 	// Started means that this version of a Job or a finite Pod was run, and must not run again.
 	Started bool `json:",omitempty"`
 	// Due has the phases in which a Helm hook still has to run.

@@ -17,6 +17,7 @@ import (
 
 // route is an HTTP router of the ingress.
 type route struct {
+	object   *Object
 	uses     []Ref // the route's object, and its middlewares
 	name     string
 	hosts    []string // those in its rule
@@ -30,6 +31,11 @@ type route struct {
 	controller controller
 	options    map[string]string // of the router
 	balancer   map[string]string // options of its load balancer
+
+	explicitPriority bool // see DeclaredRoute
+	// redirectOnly marks Traefik's idiom for a redirect to HTTPS. It is not a DeclaredRoute, because the ingress
+	// redirects by itself the HTTP requests that no route matches.
+	redirectOnly bool
 
 	middlewares []middleware
 	// blocked means that the route lacks a protection or a backend, so its requests must be denied.
@@ -81,6 +87,7 @@ const (
 	exactPath
 	regexpPath   // must match the whole path
 	regexpPrefix // must match its start, in any case
+	regexpSearch // can match any part
 )
 
 // matcher returns a matcher of a rule. ok is false if an argument cannot be quoted.
@@ -112,11 +119,8 @@ func (r *route) match(f field, host, path string, typ pathType, more ...string) 
 	rule, ok := matcher("PathPrefix", path)
 	length, tieBreak := len(path), len(more)
 	switch prefix := strings.TrimRight(path, "/"); {
-	case typ == regexpPath || typ == regexpPrefix && path != "/":
-		pattern := "(?i)^" + path
-		if typ == regexpPath {
-			pattern = "^(?:" + path + ")$"
-		}
+	case typ == regexpPath || typ == regexpSearch || typ == regexpPrefix && path != "/":
+		pattern := map[pathType]string{regexpPath: "^(?:" + path + ")$", regexpPrefix: "(?i)^" + path, regexpSearch: path}[typ]
 		if _, err := regexp.Compile(pattern); err != nil {
 			r.invalid = true
 			f.report(Missing, "the path is not a regular expression in RE2 syntax, which has no lookahead, so the route is left out: rewrite it")
@@ -137,7 +141,7 @@ func (r *route) match(f field, host, path string, typ pathType, more ...string) 
 	}
 	r.invalid = r.invalid || !ok || host != "" && !hostShape().MatchString(host)
 	r.hosts, r.anyHost, r.rule = strings.Fields(host), host == "", strings.Join(append([]string{rule}, more...), " && ")
-	if r.prefix = ""; typ != regexpPath && typ != regexpPrefix {
+	if r.prefix = ""; typ != regexpPath && typ != regexpPrefix && typ != regexpSearch {
 		r.prefix = strings.TrimRight(path, "/")
 	}
 	switch {
@@ -223,8 +227,8 @@ var wholeHostRule = lazy.Regexp("^(Host\\([^)]*\\)|PathPrefix\\(`/`\\)|[\\s&|()]
 // register adds a copy of an object's route. s is its backend, or nil if that has no pods.
 //
 // A blocked route must not leave its requests to a broader one. If it covers only part of a host, another
-// namespace may serve the rest, so its backend always denies them. Otherwise, the jobs of the broader
-// routes do.
+// namespace may serve the rest, so its backend always denies them. Otherwise, the ingress does, or without
+// Cluster.KeepsRoutes the jobs of the broader routes.
 func (t *translator) register(r route, o *Object, s *service) {
 	if t.routeCounts[o.Ref]++; t.routeCounts[o.Ref] > maxRoutes {
 		t.root(o).ignore()
@@ -237,7 +241,7 @@ func (t *translator) register(r route, o *Object, s *service) {
 	}
 	t.result.Endpoints[o.Ref] = appendNew(t.result.Endpoints[o.Ref], hosts)
 	r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+o.Ref.String()), t.routeCounts[o.Ref])
-	r.uses, r.blocked = append(slices.Clone(r.uses), o.Ref), r.blocked || s == nil
+	r.object, r.uses, r.blocked = o, append(slices.Clone(r.uses), o.Ref), r.blocked || s == nil
 	switch {
 	case r.invalid:
 	case s == nil || r.blocked && wholeHostRule().MatchString(r.rule):
@@ -272,7 +276,8 @@ func (b *jobBuilder) ingressRoutes() {
 			byPort[port], b.job.Hosts = append(byPort[port], r), appendNew(b.job.Hosts, r.hosts)
 			for _, other := range b.unserved {
 				if !denied[other] && !r.blocked && r.priority < other.priority && r.overlaps(other) {
-					if denied[other] = true; b.needsDenial(other) {
+					// The job follows the route in any case, because an earlier version may deny it.
+					if denied[other] = true; b.needsDenial(other) && (!b.Cluster.KeepsRoutes || other.redirectOnly) {
 						byPort[port] = append(byPort[port], other)
 					}
 				}

@@ -40,12 +40,14 @@ func (t *translator) readIngressRoute(root field) {
 		r := base
 		r.setRule(f.get("match").required())
 		r.priority = traefikPriority(cmp.Or(f.get("priority").int(0), len(r.rule)))
+		r.explicitPriority = f.get("priority").int(0) != 0
 		for _, m := range f.get("middlewares").list() {
 			t.addMiddlewareRef(&r, m, 0)
 		}
 		backends := slices.DeleteFunc(f.get("services").list(), func(b field) bool { return !t.isLocalService(b) })
 		if len(backends) == 0 {
 			f.warn("a route without a Service as its backend is left out")
+			r.redirectOnly = !r.tls && slices.Contains([]string{"web", "http"}, r.options["entrypoints"])
 			t.register(r, root.object, nil)
 			continue
 		}

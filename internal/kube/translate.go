@@ -47,6 +47,9 @@ type Cluster struct {
 	StorageClasses  []string                     // their names
 	Counts          map[string]int               // of the deployed jobs, by ID
 	NamespaceLabels map[string]map[string]string // by namespace
+	// KeepsRoutes means that the servers pass DeclaredRoutes to the ingress, so that no job has to deny the
+	// requests for a route without a backend.
+	KeepsRoutes bool
 }
 
 // Result is a translated namespace.
@@ -94,8 +97,7 @@ type translator struct {
 	budgets     []*budget
 }
 
-// Run translates the namespace.
-func (s *Source) Run(record project.Record) *Result {
+func (s *Source) newTranslator(record project.Record) *translator {
 	t := &translator{Source: s, record: record, objects: map[Ref]*Object{}, data: map[Ref]map[string]string{},
 		routes: map[string][]*route{}, routeCounts: map[Ref]int{}, redirected: map[string]bool{}, reserved: map[Ref]bool{}, claims: map[string]*claim{}, autoscalers: map[Ref]*autoscaler{},
 		reader: newReader(),
@@ -103,15 +105,18 @@ func (s *Source) Run(record project.Record) *Result {
 	for _, o := range s.Objects {
 		t.objects[o.Ref] = o
 	}
+	return t
+}
+
+// Run translates the namespace.
+func (s *Source) Run(record project.Record) *Result {
+	t := s.newTranslator(record)
 	// Each step can use the results of earlier ones.
 	t.each(t.readWorkload, workloadKinds...)
 	t.each(t.readData, ConfigMap, Secret)
 	t.each(t.readService, Service)
-	t.each(t.noteRegexpHosts, Ingress)
-	t.each(t.readIngress, Ingress)
-	t.each(t.noteRedirects, HTTPRoute)
-	t.each(t.readHTTPRoute, HTTPRoute)
-	t.each(t.readIngressRoute, IngressRoute)
+	t.each(t.readGateway, Gateway)
+	t.readRoutes()
 	t.each(t.readMiddleware, Middleware)
 	t.each(t.readPolicy, NetworkPolicy)
 	t.each(t.noteReservation, Claim, PersistentVolume)
@@ -135,6 +140,14 @@ func (s *Source) Run(record project.Record) *Result {
 	}
 	t.result.Problems, t.result.Accepted = t.problems, t.accepted
 	return t.result
+}
+
+func (t *translator) readRoutes() {
+	t.each(t.noteRegexpHosts, Ingress)
+	t.each(t.readIngress, Ingress)
+	t.each(t.noteRedirects, HTTPRoute)
+	t.each(t.readHTTPRoute, HTTPRoute)
+	t.each(t.readIngressRoute, IngressRoute)
 }
 
 func readNamespace(root field) {

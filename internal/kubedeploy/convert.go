@@ -22,6 +22,7 @@ func (d *Deployer) Convert(r Request) (all []Converted, _ error) {
 	labels := map[string]map[string]string{}
 	addNamespaceLabels(labels, r.Objects)
 	for _, name := range sortedKeys(r.Objects) {
+		r.NamespaceLabels = labels[name]
 		merged := kube.Merge(nil, r.Objects[name], r.MergeOptions)
 		n := &Namespace{Name: name, source: kube.Source{Namespace: name, Offline: true, Cluster: kube.Cluster{NamespaceLabels: labels}}}
 		found := d.report(name, n.change(nil, merged.Objects, merged.Changes, nil), true, false)

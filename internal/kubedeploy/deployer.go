@@ -143,6 +143,9 @@ func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
 	for _, c := range classes {
 		facts.StorageClasses = append(facts.StorageClasses, c.Name)
 	}
+	if facts.KeepsRoutes, err = d.keepsRoutes(ctx, n.Name); err != nil {
+		return err
+	}
 	if n.jobs, err = listJobs(ctx, d.Client, n.Name); err != nil {
 		return err
 	}

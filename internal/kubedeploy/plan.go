@@ -63,7 +63,10 @@ func (d *Deployer) Plan(ctx context.Context, r Request) (*Plan, error) {
 			return nil, err
 		}
 		n.source.Cluster.NamespaceLabels = labels
-		r.HasData = n.hasData(stored)
+		r.HasData, r.NamespaceLabels = n.hasData(stored), labels[name]
+		if r.Gateways, err = d.foreignGateways(ctx, r.Objects[name], sortedKeys(labels)); err != nil {
+			return nil, err
+		}
 		merged := kube.Merge(stored, r.Objects[name], r.MergeOptions)
 		problems := n.change(stored, merged.Objects, merged.Changes, merged.Changes)
 		fatal = append(fatal, d.report(name, slices.Concat(merged.Problems, problems), false, false)...)
@@ -78,6 +81,14 @@ func (d *Deployer) Plan(ctx context.Context, r Request) (*Plan, error) {
 				return nil, err
 			}
 		}
+		refused, err := d.checkHosts(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		fatal = append(fatal, d.report(n.Name, refused, false, false)...)
+	}
+	if len(fatal) > 0 {
+		return nil, invalid(fatal)
 	}
 	return plan, d.planJobs(ctx, plan, nil)
 }

@@ -64,13 +64,14 @@ func NewStore(client Variables, namespace string) *Store {
 
 func refHash(ref kube.Ref) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(ref.String())))[:24] }
 
-func kindPrefix(kind kube.Kind) string { return objectsPrefix + kind.Lower() + "/" }
+// KindPrefix starts the paths of the variables with the objects of a kind.
+func KindPrefix(kind kube.Kind) string { return objectsPrefix + kind.Lower() + "/" }
 
 func objectPath(ref kube.Ref) string {
 	const maxPath = 128
 	path := objectsPrefix + cluster.VariablePath(ref.String())
 	if len(path) > maxPath {
-		return kindPrefix(ref.Kind) + "_" + refHash(ref) // no name has an underscore
+		return KindPrefix(ref.Kind) + "_" + refHash(ref) // no name has an underscore
 	}
 	return path
 }
@@ -98,11 +99,23 @@ func (s *Store) List(ctx context.Context, kinds ...kube.Kind) (objects []*kube.O
 }
 
 func (s *Store) load(ctx context.Context, kind kube.Kind, path string) (*kube.Object, error) {
-	q := api.Query{Namespace: s.namespace}
-	v, _, err := s.client.Variable(ctx, path, q)
+	read := func(path string) (*cluster.Variable, error) {
+		v, _, err := s.client.Variable(ctx, path, api.Query{Namespace: s.namespace})
+		return v, err
+	}
+	v, err := read(path)
 	if err != nil {
 		return nil, err
 	}
+	o, err := DecodeObject(kind, v, read)
+	if err == nil {
+		s.read[o.Ref] = stored{v, string(o.Root.JSON())}
+	}
+	return o, err
+}
+
+// DecodeObject returns the object in a variable. It calls readPart for the further variables of a large one.
+func DecodeObject(kind kube.Kind, v *cluster.Variable, readPart func(path string) (*cluster.Variable, error)) (*kube.Object, error) {
 	switch format, err := strconv.Atoi(v.Items[formatItem]); {
 	case err != nil:
 		return nil, errors.New("`cluster kube` has not written it: move it to another path")
@@ -111,20 +124,22 @@ func (s *Store) load(ctx context.Context, kind kube.Kind, path string) (*kube.Ob
 	}
 	text := []byte(v.Items[objectItem])
 	for _, path := range strings.Fields(v.Items[partsItem]) {
-		part, _, err := s.client.Variable(ctx, path, q)
+		part, err := readPart(path)
 		if err == nil {
 			text, err = base64.StdEncoding.AppendDecode(text, []byte(part.Items[objectItem]))
 		}
 		if err != nil {
 			return nil, err
 		}
+		if len(text) > 2*kube.MaxObjectSize { // a Secret grows when it is encoded
+			return nil, errors.New("it has too many parts: delete the variable")
+		}
 	}
 	root, err := manifest.ParseJSON(text)
 	if err != nil {
 		return nil, err
 	}
-	o := &kube.Object{Ref: kube.Ref{Kind: kind, Name: kube.NameOf(root)}, Namespace: s.namespace, Document: manifest.Document{Root: root}}
-	s.read[o.Ref] = stored{v, string(text)}
+	o := &kube.Object{Ref: kube.Ref{Kind: kind, Name: kube.NameOf(root)}, Namespace: v.Namespace, Document: manifest.Document{Root: root}}
 	return o, json.Unmarshal([]byte(v.Items[stateItem]), &o.State)
 }
 

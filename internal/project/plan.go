@@ -234,7 +234,7 @@ func (p *Plan) Writes() bool {
 type Removal struct {
 	Basis
 	Jobs []string `json:",omitempty"` // IDs
-	// Collected lists the jobs that were garbage collected, and whose secrets remain.
+	// Collected lists the jobs that no longer exist, and whose secrets or routes remain.
 	Collected   []string `json:",omitempty"`
 	Volumes     []string `json:",omitempty"` // to delete, with their data unless they are Shares or Directories
 	Shares      []string `json:",omitempty"` // those of Volumes that are registered shares, whose files stay

@@ -74,6 +74,10 @@ type Record struct {
 	// changes only together with its job, so all kinds of deployments agree about an unchanged job.
 	NoAutoRevert []string `json:",omitempty"`
 
+	// Routes has the ingress routes of Compose services, by job ID. They respond with status 503, and keep
+	// their host names, before the job is registered and after it is purged.
+	Routes map[string][]ServiceRoutes `json:",omitempty"`
+
 	UseIngress bool                `json:",omitempty"` // the ingress replaces the project's own proxy
 	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
 	DependsOn  map[string][]string `json:",omitempty"` // job IDs, by job ID
@@ -156,6 +160,9 @@ type Image struct {
 // RecordPath returns the path of the variable that stores a project's record.
 func RecordPath(project string) string { return "compose/" + cluster.VariablePath(project) }
 
+// RecordItem is the item of that variable with the record's JSON.
+const RecordItem = "record"
+
 // DecodeRecord parses the JSON of a record.
 func DecodeRecord(text string) (Record, error) {
 	var r Record
@@ -199,6 +206,7 @@ func (r *Record) ForgetJob(id string) {
 	delete(r.SecretVersions, id)
 	delete(r.HighestSecretVersions, id)
 	delete(r.Stops, id)
+	delete(r.Routes, id)
 	r.WithSecrets, r.NoAutoRevert = without(r.WithSecrets, id), without(r.NoAutoRevert, id)
 }
 
@@ -239,6 +247,7 @@ func (r Record) Clone() Record {
 	r.Dependencies, r.BuildInputs = cloneMap(r.Dependencies), cloneMap(r.BuildInputs)
 	r.Pins, r.UnreservedLimits = cloneMap(r.Pins), slices.Clone(r.UnreservedLimits)
 	r.FeatureLevels, r.LANAddresses = cloneMap(r.FeatureLevels), cloneMap(r.LANAddresses)
+	r.Routes = cloneMap(r.Routes)
 	r.HighestSecretVersions, r.Stops, r.NoAutoRevert = cloneMap(r.HighestSecretVersions), cloneMap(r.Stops), slices.Clone(r.NoAutoRevert)
 	return r
 }

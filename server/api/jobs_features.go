@@ -18,6 +18,8 @@ type JobFeatures struct {
 	Level int
 	// ServerLevel is the same for the servers alone. They refuse a job that needs a higher one.
 	ServerLevel int
+	// DeclaredRoutes means that all servers keep the routes of projects while they have no backend.
+	DeclaredRoutes bool `json:",omitempty"`
 }
 
 // JobFeatures returns what the cluster supports.

@@ -29,6 +29,8 @@ const (
 	ProblemTunnelDown          ProblemCode = "tunnel-down"
 	ProblemNodeUnreachable     ProblemCode = "node-unreachable"
 	ProblemIngressUnavailable  ProblemCode = "ingress-unavailable"
+	ProblemRouteOverlap        ProblemCode = "route-overlap"
+	ProblemRoutesUnreadable    ProblemCode = "routes-unreadable"
 	ProblemNodePort            ProblemCode = "node-port-unavailable"
 	ProblemStandbyImage        ProblemCode = "standby-image-missing"
 	ProblemVirtualIP           ProblemCode = "virtual-ip-unavailable"

@@ -26,6 +26,8 @@ type IdleService struct {
 	// the job's age, as in cluster.IngressTarget; the maximum if other jobs may take over the name
 	Age   uint64
 	Wakes bool // a request starts it: its policy allows that and autoscaling is on
+	// Unavailable means that a project only declares the routes. Job can then be a Kubernetes object.
+	Unavailable bool `json:",omitempty"`
 }
 
 // SelfIdleServicesResponse is the response of [SelfIdleServices].

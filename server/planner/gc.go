@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/syncjob"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
@@ -132,6 +133,9 @@ func (s *garbageSet) markJob(job *cluster.Job) {
 	}
 	if job.ParentID == "" && job.Meta[cluster.MetaComposeOneOff] == "" && s.snapshot.Meta(metakey.ProjectPrefix+job.Namespace+"/"+syncjob.ProjectOf(job)) != nil {
 		return // the project's next sync would start it again
+	}
+	if project.RoutesOf(job) != nil {
+		return // it keeps its routes closed, and records up to version 0.4.0 lack them
 	}
 	last, ids := job.SubmitTime, []cluster.ID{}
 	for eval := range s.snapshot.EvalsByJob(job.Namespace, job.ID) {

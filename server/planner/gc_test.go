@@ -162,6 +162,19 @@ func TestGCKeepsStoppedJobsOfASyncedProject(t *testing.T) {
 	}
 }
 
+func TestGCKeepsStoppedComposeServiceWithRoutes(t *testing.T) {
+	w := newTestState(t)
+	for id, tag := range map[string]string{"shop-web": "ingress.host=a.test", "blog-web": "public", "file": "ingress.host=b.test"} {
+		job := cluster.DefaultJob(cluster.JobTypeService)
+		job.ID, job.Namespace, job.Stop, job.Meta = id, "default", true, map[string]string{cluster.MetaComposeProject: id[:4]}
+		job.TaskGroups = []cluster.TaskGroup{{Name: "web", Tasks: []cluster.Task{{Name: "web"}}, Services: []cluster.Service{{Name: id, Tags: []string{tag}}}}}
+		w.apply(&state.RegisterJob{At: garbageTime, Job: &job})
+	}
+	if jobs := findGarbage(w.Snapshot(), time.Unix(0, garbageTime), true).Jobs; len(jobs) != 2 || jobs[0].ID != "blog-web" || jobs[1].ID != "file" {
+		t.Errorf("collected %v, want all but shop-web", jobs)
+	}
+}
+
 // Launches are collected before their parent, which must be stopped.
 func TestGCCollectsLaunchesBeforeParent(t *testing.T) {
 	w := newTestState(t)

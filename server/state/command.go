@@ -74,6 +74,9 @@ const (
 	// KindProjects is never written. A server that announces it deploys projects as leader, and limits
 	// the tokens of their runs. Projects are meta values.
 	KindProjects
+	// KindDeclaredRoutes is never written. A server that announces it lists the routes of projects for
+	// the ingress, and obeys the handovers of host names, which are a meta value.
+	KindDeclaredRoutes
 	kindEnd // not a kind; add new kinds above
 )
 

@@ -68,6 +68,7 @@ var kinds = [...]struct {
 	KindTypedFields:       {"TypedFields", 1, func() Command { return new(withTypedFields) }},
 	KindSwapVolumes:       {"SwapVolumes", 1, func() Command { return new(SwapVolumes) }},
 	KindProjects:          {"Projects", 0, nil},
+	KindDeclaredRoutes:    {"DeclaredRoutes", 0, nil},
 }
 
 // String returns the command's name.

@@ -35,7 +35,7 @@ var runRoutes = func() map[api.Route]runAccess {
 	for access, routes := range map[runAccess][]api.Route{
 		aboutCluster: {api.NodesList, api.NodeRead, api.DestinationsList, api.NamespacesList},
 		aboutNamespace: {api.NamespaceRead, api.NamespaceUse, api.JobsList, api.JobRead, api.JobVersionsList, api.JobAllocsList, api.JobEvalsList,
-			api.JobDeploysList, api.JobLatestDeploy, api.JobFeaturesRead, api.JobValidate, api.JobsRegister, api.JobRegister, api.JobPlan,
+			api.JobDeploysList, api.JobLatestDeploy, api.JobFeaturesRead, api.JobValidate, api.JobsRegister, api.JobRegister, api.JobPlan, api.IngressRoutesCheck,
 			api.AllocRead, api.VariablesList, api.ServicesList, api.ServiceRead,
 			api.VolumesList, api.VolumeRead, api.AnonymousVolumesList, api.StorageClassesList, api.BackupSettingsRead,
 			api.VolumeCreate, api.ReplicatedVolumeCreate, api.ClassVolumeCreate, api.VolumeRegister, api.ShareRegister,
@@ -57,7 +57,7 @@ var runRoutes = func() map[api.Route]runAccess {
 // changesNothing reports whether a run that only plans may call the route.
 func changesNothing(route api.Route) bool {
 	return route.Method == http.MethodGet && route != api.ImageBuildAttach ||
-		slices.Contains([]api.Route{api.JobPlan, api.JobValidate, api.VolumeFilesList, api.ProjectRunReport}, route)
+		slices.Contains([]api.Route{api.JobPlan, api.JobValidate, api.IngressRoutesCheck, api.VolumeFilesList, api.ProjectRunReport}, route)
 }
 
 // authenticateRun resolves the workload identity of a task with the project driver.

@@ -101,6 +101,7 @@ type apiHandler struct {
 	restarts   restartSlots
 	forwards   recentForwards
 	variables  variableStore
+	hosts      hostOwnership
 	volumes    *volumes.Manager
 	// backupSettingsMu keeps a destination from being deleted while a policy that names it is stored.
 	backupSettingsMu sync.Mutex

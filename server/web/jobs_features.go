@@ -29,7 +29,7 @@ func (h *apiHandler) readJobFeatures(_ *request, sn *state.Snapshot) (readResult
 	for gated && servers > 0 && c.CheckSupported(state.FeatureLevelNeeds(servers)) != nil {
 		servers--
 	}
-	features := api.JobFeatures{Level: servers, ServerLevel: servers}
+	features := api.JobFeatures{Level: servers, ServerLevel: servers, DeclaredRoutes: h.checkDeclaredRoutesSupported() == nil}
 	for n := range sn.Nodes() {
 		if n.Alive() {
 			features.Level = min(features.Level, n.FeatureLevel())

@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/web/internal/joblint"
 )
@@ -95,7 +96,7 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 		}
 		command.Eval = &eval
 	}
-	result, err := h.Core.Apply(r.Context(), command)
+	result, err := h.applyWithRoutes(r, command, routes.OfJob(job))
 	if err != nil {
 		return writeResult{}, admissionError(sn, job, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/web/internal/joblint"
 )
@@ -88,7 +89,8 @@ func (h *apiHandler) admitPlannedJob(r *request, sn *state.Snapshot, job *cluste
 	if err := sn.Admits(job); err != nil {
 		return nil, admissionError(sn, job, err)
 	}
-	return kept, cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job), checkNodePorts(sn, job), h.admitHostAccess(r, sn, job))
+	return kept, cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job), checkNodePorts(sn, job), h.admitHostAccess(r, sn, job),
+		h.admitRoutes(r, sn, routes.OfJob(job)))
 }
 
 // previewJob runs the scheduler for the job.

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/internal/kubedeploy"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
+	"github.com/cluster/cluster/server/internal/routes"
 )
 
 // projectChangeTimeout limits each wait for a project's lock, and for its services to start.
@@ -77,8 +78,7 @@ func (h *apiHandler) openProjectChange(r *request) (*projectChange, error) {
 	for _, job := range projects.Jobs(h.Core.Snapshot(), r.project()) {
 		if name := job.Meta[cluster.MetaComposeProject]; !slices.Contains(names, name) {
 			names = append(names, name)
-			c.engines = append(c.engines, deploy.New(deploy.Config{Name: name, Namespace: r.namespace, Client: client, Holder: c.user,
-				LockTimeout: projectChangeTimeout, OnEvent: c.noteEvent}))
+			c.engines = append(c.engines, c.newEngine(name))
 		}
 	}
 	for _, engine := range c.engines {
@@ -87,6 +87,11 @@ func (h *apiHandler) openProjectChange(r *request) (*projectChange, error) {
 		}
 	}
 	return c, nil
+}
+
+func (c *projectChange) newEngine(name string) *deploy.Engine {
+	return deploy.New(deploy.Config{Name: name, Namespace: c.query.Namespace, Client: c.client, Holder: c.user,
+		LockTimeout: projectChangeTimeout, OnEvent: c.noteEvent})
 }
 
 // awaitIndex returns when this server's state is as new as a response of the leader.
@@ -201,18 +206,37 @@ func (h *apiHandler) downProject(r *request) (any, error) {
 		if len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0 {
 			return c.deleteKubeObjects(r.Context(), r.project())
 		}
-		return deploy.RetryStale(func() error {
-			plan, err := engine.PlanDown(r.Context(), deploy.DownRequest{})
-			if err != nil {
-				return err
-			}
-			return engine.Down(r.Context(), plan, nil)
-		})
+		return removeAllJobs(r.Context(), engine)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return c.ProjectChange, nil
+	if len(c.engines) == 0 {
+		err = h.releaseRoutes(r, c)
+	}
+	return c.ProjectChange, err
+}
+
+func removeAllJobs(ctx context.Context, engine *deploy.Engine) error {
+	return deploy.RetryStale(func() error {
+		plan, err := engine.PlanDown(ctx, deploy.DownRequest{})
+		if err != nil {
+			return err
+		}
+		return engine.Down(ctx, plan, nil)
+	})
+}
+
+// releaseRoutes removes the routes of a project that has no jobs.
+func (h *apiHandler) releaseRoutes(r *request, c *projectChange) error {
+	declared, err := h.declaredRoutes(h.Core.Snapshot())
+	switch i := slices.IndexFunc(declared, func(d routes.Declaration) bool { return d.Owner() == api.ProjectName(r.project()) }); {
+	case i < 0:
+		return err
+	case declared[i].IsObject:
+		return c.deleteKubeObjects(r.Context(), r.project())
+	}
+	return removeAllJobs(r.Context(), c.newEngine(r.arg))
 }
 
 // deleteKubeObjects deletes a project's stored objects with their jobs, as `kube delete -p` does.

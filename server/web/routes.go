@@ -17,7 +17,7 @@ func (h *apiHandler) endpoints() map[api.Route]endpoint {
 	for _, some := range []map[api.Route]endpoint{
 		h.jobEndpoints(), h.scalingEndpoints(), h.launchEndpoints(), h.allocEndpoints(), h.nodeEndpoints(), h.drainEndpoints(), h.evalEndpoints(), h.deploymentEndpoints(),
 		h.serviceEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(), h.nodePoolEndpoints(), h.statusEndpoints(), h.joinEndpoints(), h.operatorEndpoints(), h.schedulerEndpoints(), h.networkEndpoints(), h.backupEndpoints(), h.auditEndpoints(), h.actionEndpoints(), h.aclEndpoints(), h.loginEndpoints(),
-		h.enforcementEndpoints(), h.variableEndpoints(), h.volumeEndpoints(), h.volumeMoveEndpoints(), h.storedBackupEndpoints(), h.portForwardEndpoints(), h.lookupEndpoints(), h.serviceRuleEndpoints(), h.certificateEndpoints(), h.scaleToZeroEndpoints(), h.declaredServiceEndpoints(), h.eventEndpoints(), h.monitorEndpoints(), h.imageEndpoints(), h.imageBuildEndpoints(),
+		h.enforcementEndpoints(), h.variableEndpoints(), h.volumeEndpoints(), h.volumeMoveEndpoints(), h.storedBackupEndpoints(), h.portForwardEndpoints(), h.lookupEndpoints(), h.serviceRuleEndpoints(), h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(), h.declaredServiceEndpoints(), h.eventEndpoints(), h.monitorEndpoints(), h.imageEndpoints(), h.imageBuildEndpoints(),
 		h.replicaEndpoints(), h.sharedVolumeEndpoints(), h.storageClassEndpoints(), h.projectEndpoints(),
 		h.problemEndpoints(), h.backupSettingsEndpoints(), h.autopilotEndpoints(), h.gossipEndpoints(), h.debugEndpoints(),
 	} {

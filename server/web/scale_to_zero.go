@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/web/internal/joblint"
 )
@@ -24,7 +25,7 @@ func (h *apiHandler) scaleToZeroEndpoints() map[api.Route]endpoint {
 }
 
 // readIdleServices tells an ingress about services that gossip does not carry while their groups
-// have no allocations.
+// have no allocations, and about the routes that projects declare.
 func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResult, error) {
 	if err := requireIngress(r.caller, sn); err != nil {
 		return readResult{}, err
@@ -33,17 +34,25 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return readResult{[]state.Key{state.TableKey(state.Jobs), state.AutoscalingKey()}, func(meta api.Meta) (any, error) {
+	return readResult{append(routes.WatchKeys(), state.AutoscalingKey()), func(meta api.Meta) (any, error) {
 		config, err := sn.Autoscaling()
 		if err != nil {
 			return nil, err
 		}
-		response := api.SelfIdleServicesResponse{Epoch: epoch, Index: meta.Index}
+		declared, err := h.declaredRoutes(sn)
+		if err != nil {
+			return nil, err
+		}
+		response := api.SelfIdleServicesResponse{Epoch: epoch, Index: meta.Index, Services: unavailableServices(sn, declared)}
+		listed := map[cluster.JobKey]bool{} // a job has either all of its services in the response, or none
+		for _, s := range response.Services {
+			listed[cluster.JobKey{Namespace: s.Namespace, ID: s.Job}] = true
+		}
 		omitsUnchanged := r.query.Get("changed") == "true" && r.index <= meta.Index && sn.KeyIndex(state.AutoscalingKey()) <= r.index
 		for job := range sn.Jobs(cluster.AllNamespaces, "") {
 			switch {
 			case job.Stop || job.IsTemplate() || !usesIngress(job):
-			case omitsUnchanged && job.ModifyIndex <= r.index:
+			case omitsUnchanged && job.ModifyIndex <= r.index && !listed[job.Key()]:
 				response.Unchanged = append(response.Unchanged, api.IdleJob{Namespace: job.Namespace, Job: job.ID})
 			default:
 				response.Services = append(response.Services, idleServices(job, config.Enabled && !config.DryRun)...)
@@ -51,6 +60,22 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 		}
 		return response, nil
 	}}, nil
+}
+
+// unavailableServices returns the declared routes that idleServices does not list. The ingress ignores
+// those that an allocation serves.
+func unavailableServices(sn *state.Snapshot, declared []routes.Declaration) (all []api.IdleService) {
+	for _, d := range declared {
+		s := api.IdleService{Namespace: d.Namespace, Job: d.Source, Service: d.Service, Tags: d.Tags, Age: lowestPriorityAge, Unavailable: true}
+		if job := sn.Job(d.Namespace, d.Source); job != nil && !d.IsObject {
+			if !job.Stop && slices.ContainsFunc(idleServices(job, false), func(idle api.IdleService) bool { return idle.Service == d.Service && len(idle.Tags) > 0 }) {
+				continue
+			}
+			s.Group = job.TaskGroups[0].Name
+		}
+		all = append(all, s)
+	}
+	return all
 }
 
 func usesIngress(job *cluster.Job) bool {

@@ -138,7 +138,11 @@ func (h *apiHandler) changeVariable(r *request, c variableChange) (change variab
 		if err != nil {
 			return writeResult{}, err
 		}
-		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
+		wanted, err := h.routesOfVariable(r, sn, items)
+		if err != nil {
+			return writeResult{}, err
+		}
+		result, err := h.applyWithRoutes(r, &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps}, wanted)
 		return writeResult{index: result.Index}, err
 	})
 	change.index = done.index

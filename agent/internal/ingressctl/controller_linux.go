@@ -54,7 +54,7 @@ const (
 type Config struct {
 	Agent       *config.Agent
 	Self        cluster.ID
-	Dir         string // for the proxy's socket and log, and the certificate cache
+	Dir         string // for the proxy's socket and log, and the caches of certificates and routes
 	Version     string // of this binary; a proxy of another version is replaced
 	DNSAddress  string // the DNS server that the proxy uses; empty if the node has none
 	Supervisor  *supervise.Client
@@ -136,6 +136,7 @@ func (c *Controller) Run(ctx context.Context) error {
 			c.cfg.Logger.Warn("cannot stop the ingress proxy", "err", err)
 		}
 	}()
+	c.idle.cached = c.loadRouteCache()
 	group.Go(func() error { return c.certificates.Run(ctx) })
 	group.Go(func() error { return c.runVirtualIP(ctx) })
 	group.Go(func() error { return c.watchIdleServices(ctx) })
@@ -171,12 +172,7 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	select {
-	case <-c.idle.known:
-	case <-time.After(idleListTimeout):
-	case <-ctx.Done():
-		return nil
-	}
+	c.awaitIdleServices(ctx)
 	updater := ingress.Updater{Client: c.proxy}
 	ticker := time.NewTicker(10 * time.Second)
 	defer ticker.Stop()

@@ -6,8 +6,10 @@ import (
 	"cmp"
 	"context"
 	"net/url"
+	"reflect"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -17,8 +19,8 @@ import (
 )
 
 const (
-	// idleListTimeout is how long a running proxy keeps its configuration at start-up while no
-	// server has listed the idle services.
+	// idleListTimeout is how long the controller waits at start-up for a server to list the idle
+	// services, before it uses the cached list.
 	idleListTimeout = 3 * time.Second
 	// idleDelayPerService scales the delay between queries with the size of the list.
 	idleDelayPerService = 100 * time.Microsecond
@@ -30,8 +32,9 @@ const (
 // idleServices are the services that keep their routes while they have no instance, as the servers
 // report them.
 type idleServices struct {
+	cached  bool                  // a list was read from disk at start-up
 	known   chan struct{}         // closed after the first response
-	changed chan struct{}         // signaled after each response
+	changed chan struct{}         // signaled after each change
 	offers  []route.TaggedService // guarded by Controller.mu
 }
 
@@ -39,24 +42,31 @@ type idleServices struct {
 func (c *Controller) watchIdleServices(ctx context.Context) error {
 	var epoch, index uint64
 	var services []api.IdleService
-	first := true
+	markKnown := sync.OnceFunc(func() { close(c.idle.known) })
+	saved := false // the cache has services
 	for ctx.Err() == nil {
 		resp, err := c.cfg.API.IdleServices(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"changed": {"true"}, "epoch": {strconv.FormatUint(epoch, 10)}}})
 		delay := batchDelay
 		switch {
+		case cluster.CodeOf(err) == cluster.CodeNotFound: // the leader's release has no such list
+			markKnown()
+			delay = retryDelay
 		case err != nil: // no server responds, or none knows yet that this node is an ingress
 			if delay = retryDelay; cluster.CodeOf(err) == cluster.CodeForbidden {
 				delay = retryDelay / 5
 			}
 		default:
 			epoch, index = resp.Epoch, resp.Index
-			services = mergeIdleServices(services, resp)
-			c.setIdleServices(services)
-			delay = max(delay, time.Duration(len(services))*idleDelayPerService)
-			if first {
-				close(c.idle.known)
-				first = false
+			if next := mergeIdleServices(services, resp); !saved || !reflect.DeepEqual(next, services) {
+				services = next
+				c.setIdleServices(services)
+				markKnown()
+				err := c.saveRouteCache(services)
+				if saved = err == nil; !saved {
+					c.cfg.Logger.Warn("cannot cache the routes for use while no server is reachable", "err", err)
+				}
 			}
+			delay = max(delay, time.Duration(len(services))*idleDelayPerService)
 		}
 		timeutil.Sleep(ctx, delay)
 	}
@@ -85,7 +95,7 @@ func (c *Controller) setIdleServices(all []api.IdleService) {
 	offers := make([]route.TaggedService, len(all))
 	for i, s := range all {
 		offers[i] = route.TaggedService{Origin: route.Origin{Namespace: s.Namespace, Job: s.Job, From: s.Service, Age: s.Age}, Group: s.Group, Tags: s.Tags,
-			Domains: []string{cluster.IngressDomain}, Wakes: s.Wakes}
+			Domains: []string{cluster.IngressDomain}, Wakes: s.Wakes, Unavailable: s.Unavailable}
 	}
 	c.mu.Lock()
 	c.idle.offers = offers

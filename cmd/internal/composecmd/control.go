@@ -84,7 +84,7 @@ func (p *composeProject) planAndRemove(newRequest func() (deploy.DownRequest, er
 	if err := p.confirm(plan.Confirmations); err != nil {
 		return err
 	}
-	if len(plan.Jobs)+len(plan.Volumes)+len(plan.Confirmations) == 0 {
+	if len(plan.Jobs)+len(plan.Collected)+len(plan.Volumes)+len(plan.Confirmations) == 0 {
 		p.Out.Line("Project %q has nothing to remove", p.name)
 	}
 	return p.engine.Down(p.Ctx(), plan, p.confirmed)

@@ -5,8 +5,9 @@ import "github.com/cluster/cluster/cmd/internal/cli"
 
 // Command returns `cluster ingress`.
 func Command(app *cli.App) *cli.Command {
-	return cli.ParentCommand("ingress", "inspect ingress routes and TLS certificates",
+	return cli.ParentCommand("ingress", "manage ingress routes and TLS certificates",
 		ingressStatus(app),
+		ingressHandover(app),
 		ingressCertificate(app),
 	)
 }

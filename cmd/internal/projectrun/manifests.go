@@ -45,6 +45,9 @@ func (r *run) openManifests(files *sourceFiles) (deployment, error) {
 	request := kubedeploy.Request{Jobs: r.request(),
 		MergeOptions: kube.MergeOptions{Project: r.spec.Project, OwnProject: true, Origin: r.origin().Location, Prune: r.spec.Settings.Prune}}
 	request.Objects, request.Problems = kube.Load(reader.Documents, r.spec.Namespace, false)
+	maps.DeleteFunc(request.Objects, func(namespace string, objects []*kube.Object) bool { // Gateways of other namespaces are only read
+		return namespace != r.spec.Namespace && !slices.ContainsFunc(objects, func(o *kube.Object) bool { return o.Kind != kube.Gateway })
+	})
 	if problems := checkObjects(request, r.spec.Namespace); len(problems) > 0 {
 		return nil, &kubedeploy.InvalidError{Problems: problems}
 	}

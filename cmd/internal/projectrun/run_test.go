@@ -332,3 +332,8 @@ func TestImageUpdateNeedsVerifiedBackup(t *testing.T) {
 		})
 	}
 }
+
+func TestGatewayOfOtherNamespaceIsNotDeployed(t *testing.T) {
+	expectRejected(t, ":0: the manifests have no supported object…", "app/a.yaml",
+		"apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {name: a, namespace: other}\n")
+}

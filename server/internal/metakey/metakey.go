@@ -53,6 +53,7 @@ const (
 	NodePoolPrefix  = "node_pool/"           // + name
 	ServiceRules    = "services/rules"       // []cluster.ServiceRule; nodes watch it, and it is never deleted
 	ChannelPrefix   = "notify/channels/"     // + the name of a notification channel
+	HostHandovers   = "ingress/handovers"    // []api.Handover
 	TypedFields     = "typed-fields"         // exists once the leader may store typed fields
 
 	DestinationPrefix = "backups/destinations/" // + the name of a backup destination
@@ -127,6 +128,7 @@ var keptOnRestore = map[string]bool{
 	NodePoolPrefix:  false,
 	ServiceRules:    false,
 	ChannelPrefix:   false,
+	HostHandovers:   false,
 	TypedFields:     true,
 
 	DestinationPrefix: true, // a restore keeps the volumes, whose policies name them

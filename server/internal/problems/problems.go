@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
+	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -24,6 +25,9 @@ type Input struct {
 	Peers      []api.RaftServer
 	Members    map[cluster.ID]cluster.Member // nil without gossip
 	Channels   []api.Channel
+
+	Routes      []routes.Declaration
+	RoutesError error // why they are unknown
 }
 
 // finder collects the problems of one Input.
@@ -47,6 +51,7 @@ func Find(in Input) []api.Problem {
 	f.findVolumesLeftBehind()
 	f.findJobProblems()
 	f.findProjectProblems()
+	f.findRouteOverlaps()
 	f.findCertificateProblems()
 	f.findFailingChannels()
 	return sortByCause(f.found)
@@ -172,7 +177,7 @@ func Removal(in Input, p api.Problem) string {
 		return "the job no longer exists"
 	case p.JobID != "" && job.Stop:
 		return "the job was stopped"
-	case p.Project != "" && !projects.Exists(in.Snapshot, projects.Key{Namespace: p.Namespace, Name: p.Project}):
+	case p.Project != "" && p.Code != api.ProblemRouteOverlap && !projects.Exists(in.Snapshot, projects.Key{Namespace: p.Namespace, Name: p.Project}):
 		return "the project was removed"
 	case !p.VolumeID.IsZero() && in.Snapshot.Volume(p.VolumeID) == nil:
 		return "the volume was deleted or replaced"

@@ -95,7 +95,7 @@ func (s *Scope) require(needs ...need) error {
 		strings.Join(reasons, ", and "), s.Command("update"), strings.Join(missing, ","))
 }
 
-const recordItem = "record"
+const recordItem = project.RecordItem
 
 // recordOf returns the path of the record that a variable such as compose/NAME/files belongs to.
 func recordOf(path string) string {

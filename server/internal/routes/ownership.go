@@ -1,0 +1,102 @@
+// This file decides which claims of a host name are refused, and finds those that overlap.
+
+package routes
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/server/api"
+)
+
+// claimant is a project that has a claim.
+type claimant struct {
+	owner    api.ProjectName
+	priority int // as a user has chosen it, or 0
+}
+
+// competesWith reports whether only their age would decide between two routes with the same claim.
+func (c claimant) competesWith(other claimant) bool {
+	return c.owner != other.owner && c.priority == other.priority
+}
+
+func claimantsOf(declared []Declaration) map[route.HostClaim][]claimant {
+	all := map[route.HostClaim][]claimant{}
+	for _, d := range declared {
+		for claim, priority := range d.claims {
+			all[claim] = append(all[claim], claimant{d.Owner(), priority})
+		}
+	}
+	return all
+}
+
+// Conflict is a new claim of a host and path that another project has.
+type Conflict struct {
+	Wanted Declaration
+	Claim  route.HostClaim
+	Owner  api.ProjectName
+}
+
+// Conflicts returns the first conflict of each wanted route with the declared ones. A claim that its
+// project already has is never one, so that deployed overlaps can be updated.
+func Conflicts(declared, wanted []Declaration, handovers []api.Handover) (all []Conflict) {
+	claimants := claimantsOf(declared)
+	for _, d := range wanted {
+		for claim, priority := range d.claims {
+			self, others := claimant{d.Owner(), priority}, claimants[claim]
+			i := slices.IndexFunc(others, func(other claimant) bool {
+				return self.competesWith(other) && !slices.ContainsFunc(handovers, func(h api.Handover) bool {
+					return h.Host == claim.Host && h.To == self.owner && slices.Contains(h.From, other.owner)
+				})
+			})
+			if i >= 0 && !slices.Contains(others, self) {
+				all = append(all, Conflict{d, claim, others[i].owner})
+				break
+			}
+		}
+	}
+	return all
+}
+
+// Owners returns the projects that have a route for the host name, sorted.
+func Owners(declared []Declaration, host string) (owners []api.ProjectName) {
+	for claim, claimants := range claimantsOf(declared) {
+		for _, c := range claimants {
+			if claim.Host == host {
+				owners = append(owners, c.owner)
+			}
+		}
+	}
+	return sortedProjects(owners)
+}
+
+// Overlap is a host name with a path that several projects claim.
+type Overlap struct {
+	Host     string
+	Projects []api.ProjectName // sorted
+}
+
+// Overlaps returns the declared claims that would be conflicts if they were new, sorted by host name.
+func Overlaps(declared []Declaration) (all []Overlap) {
+	byHost := map[string][]api.ProjectName{}
+	for claim, claimants := range claimantsOf(declared) {
+		for _, c := range claimants {
+			if slices.ContainsFunc(claimants, c.competesWith) {
+				byHost[claim.Host] = append(byHost[claim.Host], c.owner)
+			}
+		}
+	}
+	for _, host := range slices.Sorted(maps.Keys(byHost)) {
+		all = append(all, Overlap{host, sortedProjects(byHost[host])})
+	}
+	return all
+}
+
+func sortedProjects(all []api.ProjectName) []api.ProjectName {
+	slices.SortFunc(all, func(a, b api.ProjectName) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	return slices.Compact(all)
+}
