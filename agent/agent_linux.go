@@ -182,8 +182,11 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 	a.upgrader = upgrade.New(upgrade.Config{
 		Version: opts.version, StateFile: opts.dir.Upgrade(), Address: a.apiServer.LocalURL(),
 		SupervisorPID: opts.supervisorPID, Drivers: opts.cfg.Drivers, Dev: opts.cfg.Dev,
-		UsesTypedState: func() bool {
-			return a.server != nil && (a.server.StoresTypedFields() || a.server.Snapshot().HasTypedFormat())
+		StateFormat: func() int {
+			if a.server == nil {
+				return 0
+			}
+			return a.server.Snapshot().Format(a.server.StoresTypedFields())
 		},
 	})
 	openPort := func() error { return a.openRPC(&opts.cfg, hasTemplates) }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cmd/internal/binaries"
 	"github.com/cluster/cluster/cmd/internal/cli"
 )
@@ -64,7 +65,7 @@ func laterRelease(a, b string) string {
 	return a
 }
 
-// versionCommand prints the version. Nodes of every release parse the first line and the Drivers line
+// versionCommand prints the version. Nodes parse the first line, the state format and the Drivers line
 // before they install a binary.
 func versionCommand(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
@@ -74,6 +75,7 @@ func versionCommand(app *cli.App) *cli.Command {
 			if revision := revision(); revision != "" {
 				c.Out.Line("Revision %s", revision)
 			}
+			c.Out.Line("State format %d", agent.StateFormat())
 			if len(app.Drivers) > 0 { // a node checks this line before it installs the binary
 				names := "Drivers"
 				for _, d := range app.Drivers {

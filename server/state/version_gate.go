@@ -120,6 +120,18 @@ func (sn *Snapshot) newestJobGate() jobGate {
 // jobFormat returns the snapshot format that the retained job versions need, or 0 for any.
 func (sn *Snapshot) jobFormat() byte { return sn.newestJobGate().format }
 
+// NewestFormat returns the newest state format that this version reads.
+func NewestFormat() int { return formatVersion }
+
+// Format returns the state format that a version must support to read this state. typed means that the
+// next command may store typed fields.
+func (sn *Snapshot) Format(typed bool) int {
+	if typed {
+		return int(max(sn.format(), typedFieldsFormat))
+	}
+	return int(sn.format())
+}
+
 // RestoreNeeds returns the newest command kind that all servers must support before this state can
 // replace theirs.
 func (sn *Snapshot) RestoreNeeds() Kind {

@@ -41,9 +41,9 @@ type Config struct {
 	Drivers       []driver.Plugin // custom drivers, which a new binary must also have
 	Dev           bool            // the agent runs with -dev, which rules out upgrades
 
-	// UsesTypedState reports whether the node is a server whose state has, or may get at any time, a
-	// format that releases up to 0.3.0 cannot read. It can be nil.
-	UsesTypedState func() bool
+	// StateFormat returns the format that the server's state has, or may get at any time. It returns 0
+	// on a client, and can be nil.
+	StateFormat func() int
 }
 
 // Upgrader replaces the node's binary with one that is uploaded through the API.
@@ -60,7 +60,7 @@ type Upgrader struct {
 	supervisorPID  int      // re-executes path on SIGHUP
 	drivers        []string // names of the binary's custom drivers
 	disabledReason string   // why this node cannot be upgraded; empty if it can
-	usesTypedState func() bool
+	stateFormat    func() int
 
 	mu            sync.Mutex
 	runningDigest string // SHA-256 of the running binary, computed on demand
@@ -109,7 +109,7 @@ func (state upgradeState) resolve(runningDigest string, now time.Time) upgradeSt
 // New returns an upgrader for the running binary.
 func New(c Config) *Upgrader {
 	u := &Upgrader{version: c.Version, stateFile: c.StateFile, address: c.Address, supervisorPID: c.SupervisorPID,
-		usesTypedState: c.UsesTypedState}
+		stateFormat: c.StateFormat}
 	for _, d := range c.Drivers {
 		u.drivers = append(u.drivers, d.Name)
 	}
@@ -244,16 +244,17 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 		os.Remove(u.uploadPath()) // otherwise the tail of a longer upload would remain
 		return nil, cluster.Errorf(cluster.CodeInvalid, "install binary: the upload does not match the SHA-256 checksum %.64s: upload it again", req.SHA256)
 	}
-	to, err := checkBinary(context.WithoutCancel(r.Context()), u.uploadPath(), u.drivers) // a disconnected caller must not fail the check
+	ctx := context.WithoutCancel(r.Context()) // a disconnected caller must not fail the checks
+	to, err := checkBinary(ctx, u.uploadPath(), u.drivers)
 	if err == nil {
-		err = u.checkDowngrade(to)
+		err = u.checkDowngrade(ctx, to)
 	}
 	if err != nil {
 		os.Remove(u.uploadPath())
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %w", err)
 	}
 	state := upgradeState{BinaryPath: u.path, BackupPath: u.path + ".before", Address: u.address, Agent: os.Getpid(), Supervisor: u.supervisorPID, Timeout: req.Patience,
-		BinaryUpgrade: api.BinaryUpgrade{From: u.version, To: to, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.UpgradePending}}
+		BinaryUpgrade: api.BinaryUpgrade{From: u.version, To: to.version, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.UpgradePending}}
 	if state.Timeout <= 0 {
 		state.Timeout = defaultHealthTimeout
 	}
@@ -321,30 +322,36 @@ func copyBinary(from, to string) error {
 	return err
 }
 
-// checkBinary runs `version` with a binary and returns the version. It fails if the binary lacks
-// one of the drivers.
-func checkBinary(ctx context.Context, path string, drivers []string) (string, error) {
+// candidateBinary is an uploaded binary, with the output of its `version` command.
+type candidateBinary struct {
+	path    string
+	version string
+	details string // the lines after the version
+}
+
+// checkBinary runs `version` with a binary. It fails if the binary lacks one of the drivers.
+func checkBinary(ctx context.Context, path string, drivers []string) (candidateBinary, error) {
 	if err := os.Chmod(path, 0o755); err != nil {
-		return "", err
+		return candidateBinary{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
 	output, err := exec.CommandContext(ctx, path, "version").Output()
 	if err != nil {
-		return "", fmt.Errorf("it does not run on this host (%s/%s): %w", runtime.GOOS, runtime.GOARCH, err)
+		return candidateBinary{}, fmt.Errorf("it does not run on this host (%s/%s): %w", runtime.GOOS, runtime.GOARCH, err)
 	}
-	line, driverList, _ := strings.Cut(string(output), "\n")
+	line, details, _ := strings.Cut(string(output), "\n")
 	name, ok := strings.CutPrefix(line, "Cluster v")
 	if !ok {
-		return "", fmt.Errorf("it is not a cluster binary: its version output is %.60q", line)
+		return candidateBinary{}, fmt.Errorf("it is not a cluster binary: its version output is %.60q", line)
 	}
-	known := strings.Fields(driverList)
+	known := strings.Fields(details)
 	for _, driver := range drivers {
 		if !slices.Contains(known, driver) {
-			return "", fmt.Errorf("this node's binary includes the driver %q, which the new binary lacks: rebuild it with that driver; to drop the driver, replace the binary manually", driver)
+			return candidateBinary{}, fmt.Errorf("this node's binary includes the driver %q, which the new binary lacks: rebuild it with that driver; to drop the driver, replace the binary manually", driver)
 		}
 	}
-	return name, nil
+	return candidateBinary{path, name, details}, nil
 }
 
 // fileDigest returns the SHA-256 of a file in hex.
