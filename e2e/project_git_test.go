@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -86,7 +87,7 @@ func startGitCluster(t *testing.T, roles map[string]fleet.Role) *gitCluster {
 		mustSucceed(t, err)
 		config := fmt.Sprintf("plugin \"docker\" {\n config {\n engine = \"built-in\"\n insecure_registries = [%q]\n }\n}\n", c.host.at("5000"))
 		if name == "a" {
-			config += "ingress { }\n"
+			config += "ingress { }\naddresses { http = \"0.0.0.0\" }\n"
 		}
 		writeTree(t, n.Dir, map[string]string{"agent.hcl": config})
 	}
@@ -111,6 +112,21 @@ func (c *gitCluster) cli(t *testing.T, args ...string) string {
 	return output
 }
 
+// remoteURL returns the URL of a path on the remote API of the node a.
+func (c *gitCluster) remoteURL(path string) string {
+	return "https://" + net.JoinHostPort(c.Named("a").Address().String(), "4646") + path
+}
+
+// remoteClient connects from the Git host, and trusts the cluster's CA.
+func (c *gitCluster) remoteClient(t *testing.T) *http.Client {
+	ca, err := os.ReadFile(filepath.Join(c.Named("a").Data(), "identity", "ca.crt"))
+	mustSucceed(t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	return &http.Client{Timeout: time.Minute,
+		Transport: &http.Transport{DialContext: c.host.DialContext, DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+}
+
 // gitProject is a project and its repository.
 type gitProject struct {
 	*gitCluster
@@ -131,16 +147,16 @@ func (c *gitCluster) addProject(t *testing.T, name string, settings api.ProjectS
 	return p, commit
 }
 
-// sendWebhook posts a push event as GitHub does, and returns the response's status.
+// sendWebhook posts a push event from the Git host, as GitHub does, and returns the response's status.
 func (p *gitProject) sendWebhook(t *testing.T, secret string) int {
 	t.Helper()
 	const body = `{"ref": "refs/heads/main"}`
 	signature := hmac.New(sha256.New, []byte(secret))
 	signature.Write([]byte(body))
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1:4646"+api.ProjectWebhook.URL(p.name), strings.NewReader(body))
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.remoteURL(api.ProjectWebhook.URL(p.name)), strings.NewReader(body))
 	mustSucceed(t, err)
 	request.Header = http.Header{"Content-Type": {"application/json"}, "X-Github-Event": {"push"}, "X-Hub-Signature-256": {fmt.Sprintf("sha256=%x", signature.Sum(nil))}}
-	response, err := p.Named("a").HTTP().Do(request)
+	response, err := p.remoteClient(t).Do(request)
 	mustSucceed(t, err)
 	response.Body.Close()
 	return response.StatusCode
@@ -303,6 +319,7 @@ func TestProjectFromGit(t *testing.T) {
 	t.Run("image update", p.testImageUpdate)
 	t.Run("SSH", c.testSSH)
 	t.Run("node files", c.testNodeFiles)
+	t.Run("routes without a token", c.testRoutesWithoutToken)
 }
 
 // TestProjectFromGitSurvivesFailures interrupts deployments while their new containers are not yet healthy.

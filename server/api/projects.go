@@ -27,7 +27,7 @@ var (
 	ProjectResume = Route{Method: "PUT", Path: "/v1/project/{project}/resume", Needs: SubmitJob, Kind: Write}
 	// ProjectCheck makes the leader poll the repository and look for image updates now.
 	ProjectCheck = Route{Method: "PUT", Path: "/v1/project/{project}/check", Needs: SubmitJob, Kind: Write}
-	// ProjectWebhook only starts a poll. It is authenticated by the signature of GitHub, GitLab or Gitea.
+	// ProjectWebhook only starts a poll. It is authenticated by the signature of GitHub, GitLab, Bitbucket or Gitea.
 	ProjectWebhook = Route{Method: "PUT", Path: "/v1/project/{project}/webhook", Needs: NeedsNothing, Kind: Write}
 
 	ProjectRevisionsList = Route{Method: "GET", Path: "/v1/project/{project}/revisions", Needs: ReadJob}

@@ -207,7 +207,7 @@ func (pr *pageRequest) repositoryFields(key projectKey, deployKey string, hasWeb
 			origin = "https://" + pr.Host
 		}
 		all = append(all, formField{Name: "webhook-url", Label: "Webhook URL", Value: origin + api.ProjectWebhookPath(key.Namespace, key.Name),
-			Hint: "For push events of GitHub, GitLab or Gitea. The Git host must be able to reach this address."})
+			Hint: "For push events of GitHub, GitLab, Bitbucket or Gitea. The Git host must be able to reach this address."})
 	}
 	return all
 }

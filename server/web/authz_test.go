@@ -102,7 +102,7 @@ func TestEveryRouteRequiresItsCapability(t *testing.T) {
 			got := httptest.NewRecorder()
 			w.handler.ServeHTTP(got, r)
 			cancel()
-			may := c.may || route.Needs == api.NeedsNothing && (c.token != "wrong" || route.SignsIn())
+			may := c.may || route.Needs == api.NeedsNothing && (c.token != "wrong" || ignoresToken(route))
 			if refused := got.Code == http.StatusForbidden; refused == may {
 				t.Errorf("%s %s (%s) as %+v with token %q: %d %s, want allowed = %v", method, route.Path, route.Needs, c.who, c.token, got.Code, got.Body, may)
 			}

@@ -271,7 +271,7 @@ func (h *apiHandler) checkProject(r *request) (writeResult, error) {
 
 // receiveProjectWebhook gives the same error whether the project or only the signature is missing.
 func (h *apiHandler) receiveProjectWebhook(r *request) (writeResult, error) {
-	body, err := r.readBody("webhook", maxRegistration)
+	body, err := r.readBody("webhook", maxWebhookBody)
 	if err != nil {
 		return writeResult{}, err
 	}

@@ -63,8 +63,8 @@ func (h *apiHandler) newRequest(w *responseWriter, hr *http.Request, found route
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read query: %w", err)
 	}
 	r := &request{Request: hr, control: w.control, route: found.route, arg: found.arg, query: query, caller: callerOf(hr)}
-	if r.route.SignsIn() {
-		r.caller.Token = "" // users log in because their token may have expired
+	if ignoresToken(r.route) {
+		r.caller.Token = ""
 	}
 	r.namespace = cmp.Or(query.Get("namespace"), cluster.DefaultNamespace)
 	pretty, requested := query["pretty"]

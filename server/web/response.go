@@ -183,16 +183,20 @@ func (e *statusError) Error() string {
 
 func (e *statusError) Unwrap() error { return e.err }
 
+func statusOf(err error) int {
+	if s, ok := errors.AsType[*statusError](err); ok {
+		return s.status
+	}
+	return cluster.StatusOf(err)
+}
+
 // writeError sends the error's text, with the status and header of its code.
 func (h *apiHandler) writeError(w *responseWriter, hr *http.Request, err error) {
 	if w.status != 0 {
 		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
-	code := cluster.CodeOf(err)
-	status := cluster.StatusOf(err)
-	if s, ok := errors.AsType[*statusError](err); ok {
-		status = s.status
-	} else if code == cluster.CodeInternal && hr.Context().Err() == nil {
+	code, status := cluster.CodeOf(err), statusOf(err)
+	if !errors.As(err, new(*statusError)) && code == cluster.CodeInternal && hr.Context().Err() == nil {
 		h.Logger.Warn("request failed", "method", hr.Method, "path", hr.URL.Path, "err", err)
 	}
 	text, kind := err.Error(), "text/plain; charset=utf-8"

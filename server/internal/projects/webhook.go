@@ -12,6 +12,28 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
+// signatureHeaders returns the value that each service sends for a body with this HMAC, in hex.
+func signatureHeaders(secret, signature string) map[string]string {
+	return map[string]string{
+		"X-Hub-Signature-256": "sha256=" + signature, // GitHub
+		"X-Hub-Signature":     "sha256=" + signature, // Bitbucket
+		"X-Gitea-Signature":   signature,
+		"X-Forgejo-Signature": signature,
+		"X-Gitlab-Token":      secret, // GitLab sends the secret itself
+	}
+}
+
+// HasSignature reports whether a webhook has a signature that VerifyWebhook could accept. Without a
+// secret, Gitea sends the headers with empty signatures.
+func HasSignature(header http.Header) bool {
+	for name, prefix := range signatureHeaders("", "") {
+		if signature, ok := strings.CutPrefix(strings.TrimSpace(header.Get(name)), prefix); ok && signature != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // VerifyWebhook reports whether a request was made with the project's webhook secret. p can be nil. The
 // body is never parsed, because a webhook only starts a poll.
 func (p *Project) VerifyWebhook(sealer vars.Sealer, header http.Header, body []byte) (bool, error) {
@@ -25,12 +47,7 @@ func (p *Project) VerifyWebhook(sealer vars.Sealer, header http.Header, body []b
 	mac := hmac.New(sha256.New, []byte(s.WebhookSecret))
 	mac.Write(body)
 	signature := hex.EncodeToString(mac.Sum(nil))
-	for name, want := range map[string]string{
-		"X-Hub-Signature-256": "sha256=" + signature, // GitHub
-		"X-Gitea-Signature":   signature,
-		"X-Forgejo-Signature": signature,
-		"X-Gitlab-Token":      s.WebhookSecret, // GitLab sends the secret itself
-	} {
+	for name, want := range signatureHeaders(s.WebhookSecret, signature) {
 		if hmac.Equal([]byte(strings.TrimSpace(header.Get(name))), []byte(want)) {
 			return true, nil
 		}

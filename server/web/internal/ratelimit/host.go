@@ -1,5 +1,5 @@
-// Package ratelimit limits the rate of join requests per host, and of the log lines that remote
-// peers can cause.
+// Package ratelimit limits the rate of join requests and webhooks per host, and of the log lines
+// that remote peers can cause.
 package ratelimit
 
 import (
@@ -112,6 +112,16 @@ func (l *HostLimiter) RecordSuccess(host netip.Addr) {
 	l.total.tokens = min(totalBurst, l.total.tokens+1)
 	if v := l.hosts[host]; v != nil {
 		v.failures, v.blockedUntil = 0, time.Time{}
+	}
+}
+
+// Refund undoes Reserve for a request that has proved to be authentic.
+func (l *HostLimiter) Refund(host netip.Addr) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.total.tokens = min(totalBurst, l.total.tokens+1)
+	if v := l.hosts[host]; v != nil {
+		v.tokens = min(hostBurst, v.tokens+1)
 	}
 }
 
