@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/debuginfo"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/portforward"
 	"github.com/cluster/cluster/agent/internal/projectdriver"
 	"github.com/cluster/cluster/cluster"
@@ -77,7 +78,7 @@ func (a *agent) routeToNode(id cluster.ID) (web.ForwardFunc, error) {
 		return web.Local(a.nodeHandler()), nil
 	}
 	return func(w http.ResponseWriter, request *http.Request) error {
-		return a.directory.Forward(a.dialer, id, w, request)
+		return a.directory.Forward(a.dialer, id, peers.LossGracePeriod, w, request)
 	}, nil
 }
 

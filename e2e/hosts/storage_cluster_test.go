@@ -255,18 +255,9 @@ func (c *storageCluster) cli(format string, args ...any) string {
 	return out
 }
 
-// tryCLI repeats a command whose node was reported lost. A busy guest misses gossip probes for a second
-// or two, and servers then end the requests that they forward to it.
-func (c *storageCluster) tryCLI(format string, args ...any) (out string, err error) {
-	c.t.Helper()
-	for range 3 {
-		out, err = c.server().CLI(c.context(), strings.Fields(fmt.Sprintf(format, args...))...)
-		if err == nil || !strings.Contains(err.Error(), "was lost during the request") {
-			break
-		}
-		c.logf("%v", err)
-	}
-	return out, err
+// tryCLI is cli for a command that can fail.
+func (c *storageCluster) tryCLI(format string, args ...any) (string, error) {
+	return c.server().CLI(c.context(), strings.Fields(fmt.Sprintf(format, args...))...)
 }
 
 func (c *storageCluster) run(g *guest, format string, args ...any) string {

@@ -51,13 +51,10 @@ func TestStoragePostgreSQL(t *testing.T) {
 // shopProject is the Compose project in testdata/storage/shop.
 type shopProject struct{ volumeSteps }
 
-// query runs idempotent SQL. A request fails if its busy guest misses a few gossip probes.
-func (s shopProject) query(sql string) (out string) {
+func (s shopProject) query(sql string) string {
 	s.t.Helper()
-	s.await("a query", func(ctx context.Context) (err error) {
-		out, err = s.server().CLI(ctx, "compose", "-p", "shop", "exec", "-T", "db", "psql", "-U", "postgres", "-tAc", sql)
-		return err
-	})
+	out, err := s.server().CLI(s.context(), "compose", "-p", "shop", "exec", "-T", "db", "psql", "-U", "postgres", "-tAc", sql)
+	s.check(err)
 	return strings.TrimSpace(out)
 }
 

@@ -217,23 +217,6 @@ func (d *Directory) Describe(id cluster.ID) string {
 	return name
 }
 
-// awaitLoss returns when a node that gossip reported alive no longer is, or when ctx is done.
-func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID) {
-	seen := false
-	for {
-		changed := d.Changed()
-		alive := d.isAlive(id)
-		if seen = seen || alive; seen && !alive {
-			return
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
 // isAlive reports whether gossip considers the node alive.
 func (d *Directory) isAlive(id cluster.ID) bool {
 	return slices.ContainsFunc(d.Members(), func(m cluster.Member) bool { return m.Node == id && m.State == cluster.MemberAlive })

@@ -5,20 +5,25 @@ package peers
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Forward proxies a request to another node. It gives up when gossip reports the node lost, because
-// the kernel takes about 10 s to drop an idle connection.
-func (d *Directory) Forward(dialer *link.Dialer, id cluster.ID, w http.ResponseWriter, request *http.Request) error {
+// LossGracePeriod is how long a node may be dead in gossip before a request to it is aborted. A busy node
+// misses probes for a second or two, and a backup or an exec session cannot be repeated.
+const LossGracePeriod = 5 * time.Second
+
+// Forward proxies a request to another node. It gives up when gossip has reported the node lost for the
+// grace period, because the connection to a hung agent stays open.
+func (d *Directory) Forward(dialer *link.Dialer, id cluster.ID, grace time.Duration, w http.ResponseWriter, request *http.Request) error {
 	ctx, cancel := context.WithCancel(request.Context())
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		d.awaitLoss(ctx, id)
+		d.awaitLoss(ctx, id, grace)
 		cancel()
 	}()
 	defer func() {
@@ -30,6 +35,27 @@ func (d *Directory) Forward(dialer *link.Dialer, id cluster.ID, w http.ResponseW
 		return cluster.Errorf(cluster.CodeUnavailable, "node %s was lost during the request", id)
 	}
 	return err
+}
+
+// awaitLoss returns when a node that gossip reported alive has not been so for the grace period, or when
+// ctx is done.
+func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID, grace time.Duration) {
+	var lost <-chan time.Time
+	for seen := false; ; {
+		changed := d.Changed()
+		if d.isAlive(id) {
+			seen, lost = true, nil
+		} else if seen && lost == nil {
+			lost = time.After(grace)
+		}
+		select {
+		case <-changed:
+		case <-lost:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Caller returns the node ID and role in the client certificate of a request on the RPC port, or

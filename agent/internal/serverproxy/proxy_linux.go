@@ -146,7 +146,10 @@ func roundDelay(own bool, members int, random float64) time.Duration {
 // tryServers tries each server once, fastest first. It returns nil if one has answered the request.
 // The node's own requests go to the leader first, because any other server would only forward them.
 func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newRequest func() *http.Request, own, blocking bool) *roundErrors {
-	all := roundErrors{errs: map[cluster.ID]error{}}
+	all, grace := roundErrors{errs: map[cluster.ID]error{}}, peers.LossGracePeriod
+	if own { // they can be repeated, and a failover may wait for them
+		grace = 0
+	}
 	for servers := p.directory.Servers(); len(servers) > 0 && ctx.Err() == nil; {
 		var id cluster.ID
 		if own && p.leader != nil {
@@ -160,7 +163,7 @@ func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newReques
 		if id.IsZero() {
 			break
 		}
-		err := p.directory.Forward(p.dialer, id, w, newRequest())
+		err := p.directory.Forward(p.dialer, id, grace, w, newRequest())
 		if err == nil {
 			return nil
 		}
