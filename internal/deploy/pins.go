@@ -152,15 +152,15 @@ func hasDevices(job *cluster.Job, paths []string) bool {
 }
 
 func (p *planner) warnOfSeparatedPeers(jobs []*selectedJob, running []cluster.ID) {
-	var services []string
+	var services, shared []string
 	for _, j := range jobs {
 		if len(j.Locality.Peers) > 0 {
-			services = appendUnique(services, j.Locality.Service)
+			services, shared = appendUnique(services, j.Locality.Service), appendUnique(shared, j.Locality.Shared())
 		}
 	}
 	if len(running) > 1 && len(services) > 1 {
-		p.warn(warning("%s run on different nodes, so they cannot reach each other as localhost: to move them to one node, pass %s",
-			strings.Join(services, ", "), p.config.Terms.Node))
+		p.warn(warning("%s run on different nodes, so they cannot reach each other through %s: to move them to one node, pass %s",
+			strings.Join(services, ", "), strings.Join(shared, ", "), p.config.Terms.Node))
 	}
 }
 

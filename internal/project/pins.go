@@ -3,6 +3,7 @@
 package project
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -14,9 +15,10 @@ type Locality struct {
 	Service string   // its key in Record.Pins
 	Devices []string `json:",omitempty"` // host paths
 	Paths   []string `json:",omitempty"` // host paths that it only reads, which other nodes may have too
-	// Peers are the keys of the jobs that it reaches on the host's loopback address, or that reach it there.
-	Peers []string `json:",omitempty"`
-	Node  string   `json:",omitempty"` // the name of the node that the files require, or ""
+	// Peers are the keys of the jobs with which it shares the host's loopback address, or SocketDir.
+	Peers     []string `json:",omitempty"`
+	SocketDir string   `json:",omitempty"` // a host directory below /run
+	Node      string   `json:",omitempty"` // the name of the node that the files require, or ""
 }
 
 // Pin is the node that was chosen for a job with a Locality.
@@ -32,13 +34,16 @@ func (l Locality) Requires(pin Pin) bool {
 	return len(l.Devices) > 0 || len(l.Peers) > 0 && !pin.FailsOver
 }
 
+// Shared names what the job shares with its peers.
+func (l Locality) Shared() string { return cmp.Or(l.SocketDir, "localhost") }
+
 // Reason says why the job needs its node, as a clause.
 func (l Locality) Reason() string {
 	switch {
 	case len(l.Devices) > 0:
 		return "it uses " + strings.Join(l.Devices, ", ")
 	case len(l.Peers) > 0:
-		return "it shares localhost with " + strings.Join(l.Peers, ", ")
+		return "it shares " + l.Shared() + " with " + strings.Join(l.Peers, ", ")
 	}
 	return "it reads " + strings.Join(l.Paths, ", ")
 }

@@ -20,9 +20,13 @@ func isInHome(source string) bool { return source == "~" || strings.HasPrefix(so
 
 func isDockerSocket(source string) bool { return path.Base(source) == "docker.sock" }
 
+func isSocket(source string) bool {
+	return path.Ext(source) == ".sock" || path.Ext(source) == ".socket"
+}
+
 // holdsNoData reports whether a host path is the same on every node, or has no content to lose.
 func holdsNoData(source string) bool {
-	return source == "/etc/localtime" || source == "/etc/timezone" || path.Ext(source) == ".sock" || path.Ext(source) == ".socket" ||
+	return source == "/etc/localtime" || source == "/etc/timezone" || isSocket(source) ||
 		slices.ContainsFunc([]string{"/run", "/var/run", "/proc", "/sys", "/lib/modules"}, func(dir string) bool { return contains(dir, source) }) &&
 			!contains("/run/media", source) && !contains("/run/mount", source) // removable disks
 }

@@ -21,12 +21,13 @@ var universalDevices = strings.Fields(`/dev/null /dev/zero /dev/full /dev/random
 // pinJobs sets the Locality of the jobs, and adds the constraints and affinities of Record.Pins.
 func (t *translator) pinJobs(builders []*jobBuilder) {
 	peers := t.loopbackPeers(builders)
+	socketDirs := t.addSocketPeers(peers, builders)
 	for _, b := range builders {
 		owner := t.networkOwner(b.owner)
 		if b.oneOff != nil { // it runs where its service does
 			owner = t.networkOwner(t.all[b.owner.Name])
 		}
-		l := project.Locality{Service: owner.Name, Peers: peers[owner.Name], Node: t.serviceExtension(owner).node}
+		l := project.Locality{Service: owner.Name, Peers: peers[owner.Name], SocketDir: socketDirs[owner.Name], Node: t.serviceExtension(owner).node}
 		if hasOneReplica(owner) && !t.hasOwnPlacement(owner) && len(b.job.HostPaths) == 0 {
 			l.Devices, l.Paths = b.hostResources()
 		}

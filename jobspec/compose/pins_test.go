@@ -12,6 +12,7 @@ import (
 func TestLocality(t *testing.T) {
 	const host, loopback, device = "network_mode: host", `ports: ["127.0.0.1:5432:5432"]`, `devices: ["/dev/ttyUSB0:/dev/stick"]`
 	const tied = "it shares localhost with b"
+	const sockets, sharing = `volumes: ["/run/php:/s"]`, "it shares /run/php with b"
 	for _, c := range []struct{ a, b, want string }{
 		{host, loopback, tied},
 		{loopback, host, tied},
@@ -24,6 +25,13 @@ func TestLocality(t *testing.T) {
 		{host + ", deploy: {mode: global}", loopback, ""},
 		{host, loopback + ", scale: 2", ""},
 		{host + ", x-cluster: {node: n1}", loopback + ", x-cluster: {node: n2}", ""},
+		{sockets, sockets, sharing},
+		{sockets + ", scale: 2", sockets + ", x-cluster: {node: n1}", sharing},
+		{`volumes: ["/var/run/php/fpm.sock:/s:ro"]`, sockets, sharing},
+		{sockets, `volumes: ["/run/php2:/s", "/run:/host:ro"]`, ""},
+		{sockets, sockets + ", deploy: {mode: global}", ""},
+		{`volumes: ["/run/php:/s:ro"]`, `volumes: ["/run/php:/s:ro"]`, ""},
+		{`volumes: ["/run/dbus:/s", "/run/x.sock:/x"]`, `volumes: ["/run/dbus:/s", "/run/x.sock:/x"]`, ""},
 		{device, "", "it uses /dev/ttyUSB0"},
 		{device + ", x-cluster: {node: n1}", "", ""},
 		{`devices: ["/dev/net/tun:/dev/net/tun"]`, "", ""},
