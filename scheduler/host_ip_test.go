@@ -37,7 +37,7 @@ func TestPortsWithHostIPAndProtocol(t *testing.T) {
 		"unknown address":               {[]cluster.Port{port(90, "10.9.0.2", "")}, "missing host IP 10.9.0.2"},
 	} {
 		g := &cluster.TaskGroup{Networks: []cluster.Network{{Mode: cluster.NetworkBridge, ReservedPorts: c.ports}}}
-		filter, assigner := newNodeFilter(&cluster.Job{}, g), newPortAssigner(g)
+		filter, assigner := newNodeFilter(&cluster.Job{}, g), newPortAssigner(g, nil)
 		filter.shared = nil // of the node's features
 		got := filter.rejects(node).Key()
 		if lack := assigner.lacks(&used); got == "" && !lack.none() {

@@ -39,6 +39,8 @@ type Input struct {
 	PortHolder func(node cluster.ID, port int) string
 	// PortAlloc returns the allocation that PortHolder describes, or nil. It is optional.
 	PortAlloc func(node cluster.ID, port int) *cluster.Allocation
+	// NodePorts returns the node ports of all jobs, which are not assigned as dynamic ports. It can be nil.
+	NodePorts func() cluster.PortSet
 	// VolumeHolder names an allocation of another job that writes to the node's volume, if either
 	// that allocation or the caller (alone) needs exclusive access. Otherwise it returns "". nil
 	// means that there are no other jobs.

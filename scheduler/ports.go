@@ -55,9 +55,10 @@ type portAssigner struct {
 	named           bool // some ports name a host network, an address or a protocol
 	bridge          bool
 	reserved        map[string]cluster.PortSet // cache of parsed reserved port lists, by text
+	nodePorts       cluster.PortSet            // see Input.NodePorts
 }
 
-func newPortAssigner(g *cluster.TaskGroup) portAssigner {
+func newPortAssigner(g *cluster.TaskGroup, nodePorts func() cluster.PortSet) portAssigner {
 	ask := portAssigner{reserved: map[string]cluster.PortSet{}, named: len(g.HostNetworks()) > 0}
 	ask.bridge = len(g.Networks) > 0 && g.Networks[0].Mode == cluster.NetworkBridge
 	for _, port := range g.PortRequests() {
@@ -67,6 +68,9 @@ func newPortAssigner(g *cluster.TaskGroup) portAssigner {
 		} else {
 			ask.dynamic = append(ask.dynamic, port.Port)
 		}
+	}
+	if len(ask.dynamic) > 0 && nodePorts != nil {
+		ask.nodePorts = nodePorts()
 	}
 	return ask
 }
@@ -170,7 +174,7 @@ func (pa *portAssigner) lacks(n *Node) portFailure {
 		return portFailure{}
 	}
 	first, last := dynamicRange(n.Node)
-	free := last - first + 1 - here.taken.Count(first, last)
+	free := last - first + 1 - here.taken.Count(first, last) - pa.nodePorts.Count(first, last)
 	for _, port := range pa.static {
 		if port.Value >= first && port.Value <= last {
 			free--
@@ -232,15 +236,26 @@ func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster
 		hash := fnv.New32a()
 		hash.Write(binary.LittleEndian.AppendUint32(seed[:], uint32(index)))
 		hash.Write([]byte(port.Label))
-		start := first + int(hash.Sum32()%uint32(last-first+1))
+		start := searchStart(hash.Sum32(), first, last)
 		at := where(port)
-		value := freePort(at.taken, at.reserved, start, first, last)
+		value := freePort(at.taken, at.reserved.Plus(pa.nodePorts), start, first, last)
 		if value == 0 {
 			return ports, portFailure{any: true}
 		}
 		give(port, value, at)
 	}
 	return ports, portFailure{}
+}
+
+// searchStart returns where the search for a dynamic port starts. The default range overlaps that of
+// Kubernetes' node ports, which is avoided, because a Service can be added at any time.
+func searchStart(hash uint32, first, last int) int {
+	const firstNodePort = 30000
+	start := first + int(hash%uint32(last-first+1))
+	if start >= firstNodePort && first == minDynamicPort && last == maxDynamicPort {
+		return first + int(hash%(firstNodePort-minDynamicPort))
+	}
+	return start
 }
 
 // freePort returns the first free port from start to last, wrapping around to first, or 0 if all are

@@ -222,6 +222,7 @@ func (p *Planner) inputWithNodes(snapshot *state.Snapshot, eval *cluster.Evaluat
 		Config:        p.schedulerConfig(snapshot, snapshot.Job(eval.Namespace, eval.JobID)),
 		PortHolder:    func(node cluster.ID, port int) string { return portHolder(snapshot, node, port) },
 		PortAlloc:     func(node cluster.ID, port int) *cluster.Allocation { return portAlloc(snapshot, node, port) },
+		NodePorts:     func() cluster.PortSet { return nodePorts(snapshot) },
 	}
 	in.Returning = scheduler.RollbackVersion(snapshot.JobVersions(eval.Namespace, eval.JobID), slices.Collect(snapshot.DeploymentsByJob(eval.Namespace, eval.JobID)))
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, in.Job)
@@ -247,6 +248,16 @@ func (p *Planner) schedulerConfig(snapshot *state.Snapshot, job *cluster.Job) cl
 		config.MemoryOversubscriptionEnabled = false
 	}
 	return config
+}
+
+// nodePorts returns the node ports of all jobs that are not stopped.
+func nodePorts(snapshot *state.Snapshot) (all cluster.PortSet) {
+	for job := range snapshot.NodePortJobs() {
+		for port := range job.NodePorts() {
+			all = all.With(int(port.Port))
+		}
+	}
+	return all
 }
 
 // portHolder describes what uses a port on a node. If no allocation, reservation or ingress

@@ -53,6 +53,32 @@ func TestPortHolderIsNotTheAllocationThatItWaitsFor(t *testing.T) {
 	}
 }
 
+func TestDynamicPortsAvoidNodePorts(t *testing.T) {
+	l := newTestState(t)
+	l.readyNode()
+	node := *l.Snapshot().Node(nodeID)
+	node.NodeResources.MinDynamicPort, node.NodeResources.MaxDynamicPort = 30000, 30003
+	l.apply(&state.RegisterNode{At: 1, Node: &node})
+	service, web := newJob("service", 0, 100), newJob("web", 2, 100)
+	service.TaskGroups[0].Networks = []cluster.Network{{Mode: cluster.NetworkBridge, Attachments: []cluster.NetworkAttachment{{Name: "shop"}}}}
+	service.TaskGroups[0].Aliases = []cluster.Alias{{Name: "shop", Ports: []cluster.AliasPort{{Port: 80, NodePorts: []int{30000, 30001, 30003}}}}}
+	web.TaskGroups[0].Networks = []cluster.Network{{DynamicPorts: []cluster.Port{{Label: "http"}}}}
+	l.apply(&state.RegisterJob{At: 1, Job: service})
+	l.register(web)
+	p, _ := l.planner()
+	due, _ := p.dueEvals(l.Snapshot(), &blockedEvals{}, time.Now())
+	if err := p.planOne(t.Context(), due[0].ID, &blockedEvals{}); err != nil {
+		t.Fatal(err)
+	}
+	var got []int32
+	for alloc := range l.Snapshot().AllocsByJob("default", "web") {
+		got = append(got, alloc.Ports[0].Value)
+	}
+	if want := []int32{30002}; !slices.Equal(got, want) {
+		t.Errorf("the allocations have the ports %v, want %v", got, want)
+	}
+}
+
 func TestFailedBlockedRetryWritesNothing(t *testing.T) {
 	l := newTestState(t)
 	l.readyNode()

@@ -238,6 +238,7 @@ func (w *writer) finalizeJob(number uint32) {
 	entry.dirty = false
 	w.dropVersions(entry)
 	w.indexPeriodic(number, entry)
+	w.indexNodePorts(number, entry)
 	if entry.isEmpty() {
 		w.jobs.Set(number, nil)
 		delete(w.jobOf, entry.key)

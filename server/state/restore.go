@@ -240,6 +240,7 @@ func (l *loader) finish() (*writer, error) {
 		}
 		entry.dirty = false
 		w.indexPeriodic(w.jobOf[entry.key], entry)
+		w.indexNodePorts(w.jobOf[entry.key], entry)
 	}
 	slices.SortFunc(w.requestAges, compareAges)
 	w.dirty = w.dirty[:0]

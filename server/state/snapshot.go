@@ -67,6 +67,8 @@ type stateData struct {
 	volumes     *cow.Map[cluster.ID, *cluster.Volume]
 	claims      *cow.Map[claimKey, *cluster.VolumeClaim]
 
+	nodePortJobs *cow.Map[cluster.JobKey, uint32] // see Snapshot.NodePortJobs
+
 	hasTypedFields bool // see Snapshot.HasTypedFields
 }
 
@@ -74,6 +76,7 @@ type stateData struct {
 func (d *stateData) freeze() stateData {
 	return stateData{
 		hasTypedFields: d.hasTypedFields,
+		nodePortJobs:   d.nodePortJobs.Freeze(),
 
 		allocs:      d.allocs.freeze(),
 		nodes:       d.nodes.Freeze(),

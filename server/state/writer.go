@@ -70,6 +70,8 @@ func newWriter() *writer {
 	w := &writer{
 		batch: 1,
 		stateData: stateData{
+			nodePortJobs: cow.NewMap[cluster.JobKey, uint32](compareJobKeys),
+
 			allocs:      allocTable{slotNumbering: slotNumbering{mask: ^uint32(0)}},
 			nodeNumbers: cow.NewMap[cluster.ID, uint32](compareIDs),
 			jobNumbers:  cow.NewMap[cluster.JobKey, uint32](compareJobKeys),

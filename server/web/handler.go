@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
+	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/internal/throttle"
 	"github.com/cluster/cluster/server/internal/volumes"
 	"github.com/cluster/cluster/server/state"
@@ -95,16 +96,17 @@ type Config struct {
 // apiHandler is the HTTP API. ServeHTTP and serve implement the steps that all routes share.
 type apiHandler struct {
 	Config
-	tokens     tokenCache
-	events     events.Cache
-	conditions conditionsCache
-	restarts   restartSlots
-	forwards   recentForwards
-	variables  variableStore
-	hosts      hostOwnership
-	volumes    *volumes.Manager
+	tokens      tokenCache
+	events      events.Cache
+	conditions  conditionsCache
+	restarts    restartSlots
+	forwards    recentForwards
+	variables   variableStore
+	routeReader routes.Reader
+	volumes     *volumes.Manager
 	// backupSettingsMu keeps a destination from being deleted while a policy that names it is stored.
 	backupSettingsMu sync.Mutex
+	claimsMu         sync.Mutex // see applyClaim
 	upstreams        upstreamCache
 	encodedJobs      encodedJobCache
 	assignmentPacer  *throttle.Pacer

@@ -3,11 +3,9 @@
 package web
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
@@ -15,14 +13,6 @@ import (
 	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 )
-
-// hostOwnership has the state of the checks of host names.
-type hostOwnership struct {
-	reader routes.Reader
-	// claimMu is held from the check of a claim to its commit. Only the leader commits, and it has
-	// applied all entries of earlier terms.
-	claimMu sync.Mutex
-}
 
 func (h *apiHandler) ingressHostEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
@@ -32,7 +22,7 @@ func (h *apiHandler) ingressHostEndpoints() map[api.Route]endpoint {
 }
 
 func (h *apiHandler) declaredRoutes(sn *state.Snapshot) ([]routes.Declaration, error) {
-	return h.hosts.reader.Read(sn, h.variables.keys.Open)
+	return h.routeReader.Read(sn, h.variables.keys.Open)
 }
 
 // checkDeclaredRoutesSupported returns nil if any server would keep the declared routes as leader.
@@ -82,19 +72,6 @@ func (h *apiHandler) admitRoutes(r *request, sn *state.Snapshot, wanted []routes
 		return err
 	}
 	return cluster.Errorf(cluster.CodeRejected, "%s", refused[0].Reason)
-}
-
-// applyWithRoutes commits a command that declares the routes, if they are admitted.
-func (h *apiHandler) applyWithRoutes(r *request, command state.Command, wanted []routes.Declaration) (state.Result, error) {
-	if len(wanted) == 0 {
-		return h.Core.Apply(r.Context(), command)
-	}
-	h.hosts.claimMu.Lock()
-	defer h.hosts.claimMu.Unlock()
-	if err := h.admitRoutes(r, h.Core.Snapshot(), wanted); err != nil {
-		return state.Result{}, err
-	}
-	return h.Core.Apply(context.WithoutCancel(r.Context()), command) // the next check must see the outcome
 }
 
 // routesOfVariable returns the routes that the requested variable declares with the items, which can be

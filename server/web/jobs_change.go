@@ -10,7 +10,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/bytesize"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -107,10 +106,10 @@ func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, sour
 		return writeResult{}, err
 	}
 	now := time.Now()
-	result, err := h.applyWithRoutes(r, &state.RegisterJob{
+	result, err := h.commitJob(r, &state.RegisterJob{
 		At: now.UnixNano(), RequestID: r.requestID(), Job: &next, Eval: newJobEval(&next, cluster.TriggerJobRegister, now),
 		EnforceIndex: true, JobModifyIndex: job.JobModifyIndex, Source: source,
-	}, routes.OfJob(&next))
+	})
 	if err != nil {
 		return writeResult{}, err
 	}

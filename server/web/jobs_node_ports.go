@@ -20,7 +20,7 @@ func checkNodePorts(sn *state.Snapshot, job *cluster.Job) error {
 	if len(wanted) == 0 {
 		return nil
 	}
-	for other := range sn.Jobs(cluster.AllNamespaces, "") {
+	for other := range sn.NodePortJobs() {
 		if other.Namespace == job.Namespace && (other.ID == job.ID || other.ParentID == job.ID) {
 			continue
 		}

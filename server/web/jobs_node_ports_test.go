@@ -26,13 +26,32 @@ func TestNodePortBelongsToOneAlias(t *testing.T) {
 		{"blog", "blog", "30080", true, `node port 30080/tcp of alias \"blog\" already belongs to alias \"renamed\" of job \"canary\"`},
 		{"blog", "blog", "443", false, `will not work on node two, where it is taken by its ingress`},
 	} {
-		body := `{"Job": {"ID": "` + c.job + `", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "bridge", "Attachments": [{"Name": "shop"}]}],
-			"Aliases": [{"Name": "` + c.alias + `", "Ports": [{"Port": 80, "NodePorts": [` + c.port + `]}]}],
-			"Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "true"}}]}]}}`
+		body := nodePortJob(c.job, c.alias, c.port)
 		for _, path := range []string{"/v1/job/" + c.job + "/plan", "/v1/job/" + c.job} {
 			if got := w.do("PUT", path, body); (got.status != 200) != c.refused || !strings.Contains(strings.ReplaceAll(got.body, `\"`, `"`), strings.ReplaceAll(c.want, `\"`, `"`)) {
 				t.Errorf("%s with alias %s: %d %s, want %q", path, c.alias, got.status, got.body, c.want)
 			}
 		}
+	}
+}
+
+func nodePortJob(id, alias, port string) string {
+	return `{"Job": {"ID": "` + id + `", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "bridge", "Attachments": [{"Name": "shop"}]}],
+		"Aliases": [{"Name": "` + alias + `", "Ports": [{"Port": 80, "NodePorts": [` + port + `]}]}],
+		"Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "true"}}]}]}}`
+}
+
+func TestOverlappingRegistrationsCannotBothGetNodePort(t *testing.T) {
+	w := newTestAPI(t)
+	w.handler.(*apiHandler).CheckTasks = func(job *cluster.Job) TaskProblems { // runs between the first check and the commit
+		if job.ID == "slow" {
+			if got := w.serve("PUT", "/v1/jobs", nodePortJob("fast", "fast", "30080")); got.Code != 200 {
+				t.Errorf("first registration: %d %s", got.Code, got.Body)
+			}
+		}
+		return TaskProblems{}
+	}
+	if got := w.serve("PUT", "/v1/jobs", nodePortJob("slow", "slow", "30080")); !strings.Contains(got.Body.String(), "already belongs to") {
+		t.Errorf("second registration: %d %s, want a refusal", got.Code, got.Body)
 	}
 }

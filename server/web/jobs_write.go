@@ -17,7 +17,6 @@ import (
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/web/internal/joblint"
 )
@@ -96,7 +95,7 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 		}
 		command.Eval = &eval
 	}
-	result, err := h.applyWithRoutes(r, command, routes.OfJob(job))
+	result, err := h.commitJob(r, command)
 	if err != nil {
 		return writeResult{}, admissionError(sn, job, err)
 	}
