@@ -42,8 +42,8 @@ var allowedImports = map[string][]string{
 	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":        {"agent/internal/passthrough"},
 	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
-	"agent/floating":       {"internal/neighbor", "e2e/lan"},       // e2e/lan for tests only
-	"agent/tunnel":         {"agent/internal/netwatch", "e2e/lan"}, // the last in tests only
+	"agent/floating":       {"internal/neighbor", "e2e/lan"},                                  // e2e/lan for tests only
+	"agent/tunnel":         {"agent/internal/firewall", "agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":          {"cmd"},
 	"cmd":                  {"internal/jobfiles", "internal/imageupdate", "internal/sharestatus", "internal/composefile", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/manifest", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},

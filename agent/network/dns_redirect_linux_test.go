@@ -36,16 +36,22 @@ func TestRedirectedDNSLeavesPort53Free(t *testing.T) {
 	host.expect(plain.Namespace, gateway, 53, "task"+from)
 }
 
+// addDockerContainer returns a network namespace behind the interface docker0, and the addresses of both.
+func (h *testHost) addDockerContainer() (container string, bridge, inside netip.Prefix) {
+	container = filepath.Join(h.TempDir(), "container")
+	check(h, ensureNamespace(container, nil))
+	h.Cleanup(func() { check(h, removeNamespace(container)) })
+	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	check(h, err)
+	h.Cleanup(handle.Close)
+	bridge, inside = netip.MustParsePrefix("172.17.0.1/16"), netip.MustParsePrefix("172.17.0.2/16")
+	h.addVeth(handle, "docker0", container, Interface, []netip.Prefix{bridge}, []netip.Prefix{inside})
+	return container, bridge, inside
+}
+
 func TestSharedDNSPort(t *testing.T) {
 	host := newTestHost(t)
-	container := filepath.Join(t.TempDir(), "container")
-	check(t, ensureNamespace(container, nil))
-	t.Cleanup(func() { check(t, removeNamespace(container)) })
-	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
-	check(t, err)
-	t.Cleanup(h.Close)
-	bridge, inside := netip.MustParsePrefix("172.17.0.1/16"), netip.MustParsePrefix("172.17.0.2/16")
-	host.addVeth(h, "docker0", container, Interface, []netip.Prefix{bridge}, []netip.Prefix{inside})
+	container, bridge, _ := host.addDockerContainer()
 	shared := NewSharedDNSPort("cl-")
 	addresses := []netip.Addr{bridge.Addr(), node4, node6}
 	for _, a := range addresses {

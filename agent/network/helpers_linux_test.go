@@ -106,6 +106,9 @@ func newTestHost(t testing.TB) *testHost {
 		[]netip.Prefix{netip.PrefixFrom(client4, 24), netip.PrefixFrom(client6, 64)})
 	host.reopen()
 	t.Cleanup(func() { host.Known(func(cluster.ID) bool { return false }) })
+	if _, isTest := t.(*testing.T); isTest {
+		t.Cleanup(host.checkRulesetLoads)
+	}
 	return host
 }
 

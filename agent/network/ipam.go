@@ -5,6 +5,8 @@ package network
 import (
 	"errors"
 	"net/netip"
+
+	"github.com/cluster/cluster/agent/internal/firewall"
 )
 
 // firstHostNumber is the lowest host number for allocations: 0 is the network address and 1 is the
@@ -32,7 +34,7 @@ func allocateAddrs(prefixes []netip.Prefix, last uint32, used func(netip.Addr) b
 		all, free := make([]netip.Addr, 0, len(prefixes)), true
 		for _, p := range prefixes {
 			a := nthAddr(p, number)
-			all, free = append(all, a), free && !used(a)
+			all, free = append(all, a), free && !used(a) && a != firewall.DockerSource(p)
 		}
 		if free {
 			return all, number, nil

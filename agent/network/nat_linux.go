@@ -12,6 +12,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/internal/firewall"
 )
 
 // natTable is the nftables table for allocation networks. Callers must hold Networks.mu.
@@ -82,7 +84,7 @@ func allocLinkPattern(links string) string { return links[:min(2, len(links))] +
 
 // localLinkPatterns returns patterns for the interfaces to allocations, other nodes and Docker's containers.
 func localLinkPatterns(links string) []string {
-	return []string{allocLinkPattern(links), "docker*", "br-*"}
+	return append([]string{allocLinkPattern(links)}, firewall.DockerBridges()...)
 }
 
 // addUnmappedAddressRules returns from a chain for loopback addresses, which proxies handle, and for DNS.
@@ -110,9 +112,8 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 	}
 	t.addUnmappedAddressRules(conn, ports)
 	for _, v := range []addrFamily{v4, v6} {
-		inside := translateEndpoint(v)
-		rule(ports, v.match(), v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(mapPorts, v), inside)
-		rule(ports, v.match(), loadDstPort(reg1), loadL4Proto(regAfterIPv4), t.lookup(mapWildcardPorts, v), inside)
+		t.addEndpointRules(conn, ports, v, v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(mapPorts, v))
+		t.addEndpointRules(conn, ports, v, loadDstPort(reg1), loadL4Proto(regAfterIPv4), t.lookup(mapWildcardPorts, v))
 	}
 
 	// Traffic that leaves an allocation.

@@ -51,7 +51,7 @@ type Networks struct {
 	subnet          cluster.Subnet       // has both
 	lastHostNumber  uint32               // the most recently allocated
 	records         map[cluster.ID]networkRecord
-	hostModified    bool // host sysctls or rules may have been changed; sysctlsFile exists
+	hostModified    bool // host sysctls or rules may have been changed
 	forwardingReady bool // IP forwarding is set up
 	changedSysctls  []sysctl
 	// an IPv6 forwarding sysctl that is polled to detect a reset of all; "" if none
@@ -123,9 +123,6 @@ func Open(config Config) (*Networks, error) {
 	if n.records, err = loadRecords(config.Dir); err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
-	n.isolation.mayExist = anyAttached(n.records)
-	n.fixed.mayExist = n.isolation.mayExist
-	n.groupPolicy.mayExist = n.isolation.mayExist && n.groupPolicy.exists()
 	for id, r := range n.records {
 		if !isNamespaceMount(n.namespacePath(r)) { // the host rebooted, or a driver's namespace was removed
 			delete(n.records, id)
@@ -142,8 +139,7 @@ func Open(config Config) (*Networks, error) {
 		n.hostModified = true
 		config.Log.Warn("cannot read which host network settings were changed; they will not be restored", "err", err)
 	}
-	if n.hostModified || len(n.records) > 0 {
-		n.nodePorts.mayExist.Store(n.nodePorts.exists())
+	if n.findTablesLocked(); n.hostModified || len(n.records) > 0 {
 		n.wake()
 	}
 	return n, nil

@@ -76,6 +76,25 @@ func loadL4Proto(register uint32) []expr.Any {
 
 func loadMeta(key expr.MetaKey) []expr.Any { return exprList(&expr.Meta{Key: key, Register: reg1}) }
 
+// nft cannot parse a lookup key that contains a counter or the result of another lookup, so a saved ruleset
+// with one would not load. Such a number passes through the packet's priority instead. The packet's mark
+// would serve too, but VPNs route by it.
+var numberType = nftables.TypeClassID
+
+// storeNumber stores the number in reg1 for loadNumber.
+func storeNumber() []expr.Any {
+	return exprList(&expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: reg1})
+}
+
+func loadNumber(register uint32) []expr.Any {
+	return exprList(&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: register})
+}
+
+// storeNextTurn stores the next position in the round-robin order of slots.
+func storeNextTurn() []expr.Any {
+	return append(exprList(&expr.Numgen{Register: reg1, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL}), storeNumber()...)
+}
+
 func matchEqual(data ...byte) []expr.Any {
 	return exprList(&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: data})
 }

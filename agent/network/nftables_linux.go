@@ -11,6 +11,8 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/internal/firewall"
 )
 
 // nftTable is an nftables table that we own. Only its set elements change, unless it is rewritten.
@@ -57,12 +59,6 @@ func newNFTConn(numElements int) (*nftables.Conn, error) {
 // elementsPerRule is the number of elements that take as much buffer space as a rule and its acknowledgment.
 const elementsPerRule = 16
 
-// exists reports whether the kernel has the table.
-func (t *nftTable) exists() bool {
-	_, err := new(nftables.Conn).ListTableOfFamily(t.name, nftables.TableFamilyINet)
-	return err == nil
-}
-
 // HasNftables reports whether the kernel has nftables, without changing any rule.
 func HasNftables() bool {
 	_, err := new(nftables.Conn).ListTables()
@@ -101,19 +97,15 @@ func (t *optionalTable[T]) clear() error {
 	return err
 }
 
-// isIntact reports whether all of the table's rules exist. It does not check elements.
+// isIntact reports whether the table has exactly the rules that were written. It does not check elements.
 func (t *nftTable) isIntact() bool {
-	conn, err := nftables.New()
-	if err != nil {
-		return false
-	}
 	n := 0
 	for _, chain := range t.chains {
-		rules, err := conn.GetRules(t.table, &nftables.Chain{Name: chain, Table: t.table})
-		if err != nil {
+		count := firewall.CountOwnRules(&nftables.Chain{Name: chain, Table: t.table})
+		if count < 0 {
 			return false
 		}
-		n += len(rules)
+		n += count
 	}
 	return n == t.rules
 }
@@ -138,7 +130,15 @@ func (t *nftTable) addChain(conn *nftables.Conn, name string, kind nftables.Chai
 
 func (t *nftTable) addRule(conn *nftables.Conn, c *nftables.Chain, parts ...[]expr.Any) {
 	t.rules++
-	conn.AddRule(&nftables.Rule{Table: t.table, Chain: c, Exprs: slices.Concat(parts...)})
+	firewall.AddOwnRule(conn, c, slices.Concat(parts...))
+}
+
+// addEndpointRules adds a rule that translates the destination to the address and port that parts load.
+// There is one for TCP and one for UDP, because nft cannot load a translation of any protocol's port.
+func (t *nftTable) addEndpointRules(conn *nftables.Conn, c *nftables.Chain, v addrFamily, parts ...[]expr.Any) {
+	for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+		t.addRule(conn, c, v.match(), matchL4Proto(protocol), slices.Concat(parts...), translateEndpoint(v))
+	}
 }
 
 // lookup looks up the key that starts in reg1. For a map it stores the value there.

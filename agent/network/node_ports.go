@@ -37,7 +37,7 @@ func NodePortSources(subnet cluster.Subnet) (all []netip.Addr) {
 }
 
 // mapNodePorts maps a port, protocol and turn to a backend's address and port. The node port table also
-// has setPaused, with ports and protocols.
+// has setServed and setPaused, with ports and protocols.
 const mapNodePorts = "backends"
 
 // portKey encodes a port and its protocol for a concatenation.
@@ -59,6 +59,7 @@ func (p *NodePort) endpoints(ipv6 bool) (all []netip.AddrPort) {
 func nodePortElements(ports []NodePort, salt string) map[elementKey]elementValue {
 	all := map[elementKey]elementValue{}
 	for _, p := range ports {
+		all[elementKey{setServed, portKey(p.TransportPort)}] = elementValue{}
 		for _, ipv6 := range []bool{false, true} {
 			for slot, to := range assignSlots(p.endpoints(ipv6), salt) {
 				if to.IsValid() {

@@ -159,8 +159,9 @@ func (t *nodePortTable) write(want map[elementKey]elementValue, restricted []Nod
 	}
 	port, protocol := nftables.TypeInetService, nftables.TypeInetProto
 	err = t.addSet(conn, nftables.Set{Name: setPaused, KeyType: nftables.MustConcatSetType(port, protocol), Concatenation: true, HasTimeout: true, Timeout: noBackendGracePeriod})
+	err = errors.Join(err, t.addSet(conn, nftables.Set{Name: setServed, KeyType: nftables.MustConcatSetType(port, protocol), Concatenation: true}))
 	for _, v := range []addrFamily{v4, v6} {
-		err = errors.Join(err, t.addSet(conn, nftables.Set{Name: mapNodePorts + v.suffix, KeyType: nftables.MustConcatSetType(port, protocol, nftables.TypeMark),
+		err = errors.Join(err, t.addSet(conn, nftables.Set{Name: mapNodePorts + v.suffix, KeyType: nftables.MustConcatSetType(port, protocol, numberType),
 			DataType: nftables.MustConcatSetType(v.addrType, port), IsMap: true, Concatenation: true}))
 	}
 	if err != nil {
@@ -195,8 +196,7 @@ func (t *nodePortTable) addBalancingRules(conn *nftables.Conn) {
 	}
 	key := slices.Concat(loadDstPort(reg1), loadL4Proto(regAfterIPv4))
 	for _, v := range []addrFamily{v4, v6} {
-		turn := exprList(&expr.Numgen{Register: regAfterIPv4 + 1, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL})
-		t.addRule(conn, choose, v.match(), key, turn, t.lookup(mapNodePorts, v), translateEndpoint(v))
+		t.addEndpointRules(conn, choose, v, key, t.lookup(setServed, addrFamily{}), storeNextTurn(), key, loadNumber(regAfterIPv4+1), t.lookup(mapNodePorts, v))
 	}
 	t.addRule(conn, hold, key, t.lookup(setPaused, addrFamily{}), verdictExpr(expr.VerdictDrop, ""))
 }

@@ -2,11 +2,13 @@ package network
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/firewall"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -79,7 +81,7 @@ func (p *policyTable) write(want map[elementKey]elementValue) error {
 	if err != nil {
 		return err
 	}
-	port, group := nftables.TypeInetService, nftables.TypeMark
+	port, group := nftables.TypeInetService, numberType
 	for _, v := range []addrFamily{v4, v6} {
 		for _, set := range []nftables.Set{
 			{Name: setNodes, KeyType: v.addrType},
@@ -88,6 +90,10 @@ func (p *policyTable) write(want map[elementKey]elementValue) error {
 			{Name: setClosed, KeyType: nftables.MustConcatSetType(v.addrType, port), Concatenation: true},
 			{Name: setAllowed, KeyType: nftables.MustConcatSetType(v.addrType, port, group), Concatenation: true},
 			{Name: setDenied, KeyType: nftables.MustConcatSetType(v.addrType, port, group), Concatenation: true},
+			{Name: setTargets, KeyType: v.addrType},
+			{Name: setClosed + otherPorts, KeyType: v.addrType},
+			{Name: setAllowed + otherPorts, KeyType: nftables.MustConcatSetType(v.addrType, group), Concatenation: true},
+			{Name: setDenied + otherPorts, KeyType: nftables.MustConcatSetType(v.addrType, group), Concatenation: true},
 		} {
 			set.Name += v.suffix
 			if err := p.addSet(conn, set); err != nil {
@@ -106,6 +112,8 @@ func (p *policyTable) addRules(conn *nftables.Conn) {
 	rule := func(c *nftables.Chain, parts ...[]expr.Any) { p.addRule(conn, c, parts...) }
 	refuse, calls := p.addChain(conn, "refuse", "", nil, nil), p.addChain(conn, "calls", "", nil, nil)
 	toService, toOther := p.addChain(conn, "service", "", nil, nil), p.addChain(conn, "other", "", nil, nil)
+	target := p.addChain(conn, "target", "", nil, nil)
+	noGroup := append(exprList(&expr.Immediate{Register: reg1, Data: make([]byte, 4)}), storeNumber()...)
 
 	// Run before our other tables, and before firewalls that would drop silently. Replies are not
 	// checked.
@@ -117,27 +125,32 @@ func (p *policyTable) addRules(conn *nftables.Conn) {
 			rule(c, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(p.linkPrefix)), matchOriginalDir(), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, calls.Name))
 		}
 	}
+	for _, bridge := range firewall.DockerBridges() { // as if the container were on another node
+		for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+			rule(forward, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, bridge), matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, allocLinkPattern(p.linkPrefix)),
+				matchNewWithoutDNAT(), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, calls.Name))
+		}
+	}
 
 	rule(calls, matchL4Proto(unix.IPPROTO_TCP), matchTCPReset(), verdictExpr(expr.VerdictReturn, "")) // let resets reach the server
 	for _, v := range []addrFamily{v4, v6} {
 		rule(calls, v.match(), v.source(reg1), p.lookup(setNodes, v), verdictExpr(expr.VerdictReturn, ""))
-		rule(calls, v.match(), v.destination(reg1), loadDstPort(v.portReg), p.lookup(setServed, v), verdictExpr(expr.VerdictGoto, toService.Name))
-	}
-	rule(calls, verdictExpr(expr.VerdictGoto, toOther.Name))
+		// The caller's group is in the packet's priority only during the check.
+		toTarget := slices.Concat(v.match(), v.destination(reg1), p.lookup(setTargets, v))
+		rule(calls, toTarget, noGroup, verdictExpr(expr.VerdictJump, target.Name))
+		rule(calls, toTarget, noGroup)
+		rule(target, v.match(), v.source(reg1), p.lookup(mapCallers, v), storeNumber())
+		rule(target, v.match(), v.destination(reg1), loadDstPort(v.portReg), p.lookup(setServed, v), verdictExpr(expr.VerdictGoto, toService.Name))
 
-	for _, v := range []addrFamily{v4, v6} {
-		group := p.sets[mapCallers+v.suffix]
-		caller := append(v.source(reg1), &expr.Lookup{SourceRegister: reg1, DestRegister: v.thirdReg, IsDestRegSet: true, SetName: group.Name, SetID: group.ID})
-		for _, c := range []*nftables.Chain{toService, toOther} {
-			to := append(v.destination(reg1), loadDstPort(v.portReg)...)
-			if c == toOther {
-				to = append(v.destination(reg1), &expr.Immediate{Register: v.portReg, Data: make([]byte, 4)})
-			}
-			rule(c, v.match(), caller, to, p.lookup(setDenied, v), verdictExpr(expr.VerdictGoto, refuse.Name))
-			rule(c, v.match(), caller, to, p.lookup(setAllowed, v), verdictExpr(expr.VerdictReturn, ""))
-			rule(c, v.match(), to, p.lookup(setClosed, v), verdictExpr(expr.VerdictGoto, refuse.Name))
+		check := func(c *nftables.Chain, suffix string, to, caller []expr.Any) {
+			rule(c, v.match(), to, caller, p.lookup(setDenied+suffix, v), verdictExpr(expr.VerdictGoto, refuse.Name))
+			rule(c, v.match(), to, caller, p.lookup(setAllowed+suffix, v), verdictExpr(expr.VerdictReturn, ""))
+			rule(c, v.match(), to, p.lookup(setClosed+suffix, v), verdictExpr(expr.VerdictGoto, refuse.Name))
 		}
+		check(toService, "", append(v.destination(reg1), loadDstPort(v.portReg)...), loadNumber(v.thirdReg))
+		check(toOther, otherPorts, v.destination(reg1), loadNumber(v.portReg))
 	}
+	rule(target, verdictExpr(expr.VerdictGoto, toOther.Name))
 	rule(refuse, matchL4Proto(unix.IPPROTO_TCP), exprList(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
 	rule(refuse, exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}))
 }

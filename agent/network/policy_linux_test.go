@@ -113,6 +113,21 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 }
 
 // A newly denied caller loses its open connections, and the server sees the reset.
+func TestPolicyAppliesToLocalDockerContainer(t *testing.T) {
+	host := newTestHost(t)
+	container, bridge, inside := host.addDockerContainer()
+	host.command("nsenter", "--net="+container, "ip", "route", "add", "default", "via", bridge.Addr().String())
+	_, web := host.join(Port{Port: 20000, To: 80})
+	host.serveName(web.Namespace, "web", 80)
+	host.expect(container, web.Addresses[0], 80, "web "+inside.Addr().String())
+	rules := cluster.ServiceRules{Rules: []cluster.ServiceRule{policyRule("deny", "*", "web")}}
+	host.SetPolicy(rules.Compile([]cluster.ServiceInstance{instanceOf("web", web)}, nil))
+	if !host.refuses(container, "tcp", addrPort(web.Addresses[0], 80), pollTimeout) {
+		t.Error("the container reaches the allocation's address")
+	}
+	host.expect(container, node4, 20000, "web "+inside.Addr().String()) // like any client of a published port
+}
+
 func TestPolicyResetsOpenConnections(t *testing.T) {
 	host := newTestHost(t)
 	host.run()

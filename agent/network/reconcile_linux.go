@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
@@ -202,6 +203,30 @@ func waitOrWake(ctx context.Context, timeout time.Duration, wake <-chan struct{}
 	}
 }
 
+// findTablesLocked notes which of our tables exist, so that they are removed unless they are needed. A
+// previous agent may have written them, or an administrator may have loaded a saved ruleset.
+func (n *Networks) findTablesLocked() {
+	tables, _ := new(nftables.Conn).ListTablesOfFamily(nftables.TableFamilyINet) // none without nftables or root
+	for _, t := range tables {
+		switch t.Name {
+		case n.nat.name, n.services.name:
+		case n.policy.name:
+			n.policy.absent = false
+		case n.isolation.name:
+			n.isolation.mayExist = true
+		case n.fixed.name:
+			n.fixed.mayExist = true
+		case n.groupPolicy.name:
+			n.groupPolicy.mayExist = true
+		case n.nodePorts.name:
+			n.nodePorts.mayExist.Store(true)
+		default:
+			continue
+		}
+		n.hostModified = true
+	}
+}
+
 // reconcile recreates what other programs removed and deletes orphaned interfaces. It reports
 // whether no work remains.
 func (n *Networks) reconcile() (done bool, err error) {
@@ -236,6 +261,7 @@ func (n *Networks) reconcile() (done bool, err error) {
 		}
 	}
 	n.orphans = orphans
+	n.findTablesLocked()
 	if open {
 		errs = append(errs, n.enableForwardingLocked(links), n.restoreRoutesLocked(links))
 		if n.nat.written != nil && !n.nat.isIntact() {

@@ -125,10 +125,10 @@ func TestAllocateAddrs(t *testing.T) {
 	take()
 	delete(used, netip.MustParseAddr("10.1.2.250")) // not reused while other addresses are free
 	delete(used, netip.MustParseAddr("fd00:1::2"))
-	for range 5 {
+	for range 4 {
 		take()
 	}
-	want := []string{"[10.1.2.250 fd00:1::2]", "[10.1.2.251 fd00:1::3]", "[10.1.2.252 fd00:1::4]", "[10.1.2.253 fd00:1::5]", "[10.1.2.254 fd00:1::6]",
+	want := []string{"[10.1.2.250 fd00:1::2]", "[10.1.2.251 fd00:1::3]", "[10.1.2.252 fd00:1::4]", "[10.1.2.253 fd00:1::5]", // .254 is Docker's source
 		"[10.1.2.250 fd00:1::2]", "all addresses in this node's subnet are in use"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -138,8 +138,8 @@ func TestAllocateAddrs(t *testing.T) {
 			t.Errorf("allocated an address in %s, want an error", p)
 		}
 	}
-	if all, _, err := allocateAddrs([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, 1<<16-3, is); err != nil || all[0].String() != "10.0.255.254" {
-		t.Errorf("the last address is %v, %v; want 10.0.255.254", all, err)
+	if all, _, err := allocateAddrs([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, 1<<16-4, is); err != nil || all[0].String() != "10.0.255.253" {
+		t.Errorf("the last address is %v, %v; want 10.0.255.253", all, err)
 	}
 }
 

@@ -99,7 +99,7 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 		for _, set := range []nftables.Set{
 			{Name: setVIPs + v.suffix, KeyType: v.addrType},
 			{Name: setPaused + v.suffix, KeyType: v.addrType, HasTimeout: true, Timeout: noBackendGracePeriod},
-			{Name: mapBackends + v.suffix, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeInetService, nftables.TypeMark), DataType: both, IsMap: true, Concatenation: true},
+			{Name: mapBackends + v.suffix, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeInetService, numberType), DataType: both, IsMap: true, Concatenation: true},
 		} {
 			if err := s.addSet(conn, set); err != nil {
 				return err
@@ -108,8 +108,8 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 	}
 	if s.allPorts {
 		for _, set := range []nftables.Set{
-			{Name: mapMembers + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, nftables.TypeMark), DataType: v4.addrType, IsMap: true, Concatenation: true},
-			{Name: mapMapped + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, nftables.TypeInetService, nftables.TypeInetProto, nftables.TypeMark),
+			{Name: mapMembers + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, numberType), DataType: v4.addrType, IsMap: true, Concatenation: true},
+			{Name: mapMapped + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, nftables.TypeInetService, nftables.TypeInetProto, numberType),
 				DataType: nftables.MustConcatSetType(v4.addrType, nftables.TypeInetService), IsMap: true, Concatenation: true},
 			{Name: setStarting + v4.suffix, KeyType: v4.addrType, HasTimeout: true, Timeout: noBackendGracePeriod},
 		} {
@@ -169,17 +169,17 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 	for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		s.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(s.linkPrefix)), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, choose.Name))
 	}
+	toVIP := func(v addrFamily) []expr.Any { // starts the key with the virtual IP
+		return slices.Concat(v.destination(reg1), s.lookup(setVIPs, v), storeNextTurn(), v.destination(reg1))
+	}
 	for _, v := range []addrFamily{v4, v6} {
-		turn := exprList(&expr.Numgen{Register: v.thirdReg, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL})
-		s.addRule(conn, choose, v.match(), v.destination(reg1), loadDstPort(v.portReg), turn, s.lookup(mapBackends, v), translateEndpoint(v))
+		s.addEndpointRules(conn, choose, v, toVIP(v), loadDstPort(v.portReg), loadNumber(v.thirdReg), s.lookup(mapBackends, v))
 	}
 	if s.allPorts {
-		s.addRule(conn, choose, v4.match(), v4.destination(reg1), s.lookup(setVIPs, v4), v4.destination(reg1), loadDstPort(v4.portReg), loadL4Proto(v4.thirdReg),
-			exprList(&expr.Numgen{Register: v4.thirdReg + 1, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL}), s.lookup(mapMapped, v4), translateEndpoint(v4))
-		turn := exprList(&expr.Numgen{Register: v4.portReg, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL})
+		s.addEndpointRules(conn, choose, v4, toVIP(v4), loadDstPort(v4.portReg), loadL4Proto(v4.thirdReg), loadNumber(v4.thirdReg+1), s.lookup(mapMapped, v4))
 		member := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v4.protocol), RegAddrMin: reg1})
 		s.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(s.linkPrefix)), v4.match(),
-			v4.destination(reg1), s.lookup(setVIPs, v4), v4.destination(reg1), turn, s.lookup(mapMembers, v4), member)
+			toVIP(v4), loadNumber(v4.portReg), s.lookup(mapMembers, v4), member)
 		s.addRule(conn, unserved, v4.match(), v4.source(reg1), s.lookup(setStarting, v4), v4.destination(reg1), s.lookup(setVIPs, v4), verdictExpr(expr.VerdictDrop, ""))
 	}
 	for _, v := range []addrFamily{v4, v6} { // no backend matched

@@ -1,5 +1,6 @@
 // This file manages the guard: an nftables table that drops overlay traffic which would leave the
-// host outside the tunnel. It depends on neither the tunnel's routing nor a running agent.
+// host outside the tunnel, and keeps Docker's containers from using the node's address in it. It depends on
+// neither the tunnel's routing nor a running agent.
 
 package tunnel
 
@@ -10,19 +11,28 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/firewall"
 	"github.com/cluster/cluster/cluster"
 )
 
 // guardState is used only by Run, and before and after it.
 type guardState struct {
-	wanted  bool         // the node has or had a tunnel
-	written [][]expr.Any // nil if unknown
-	warned  bool         // the last write failed, which was logged
+	wanted   bool         // the node has or had a tunnel
+	written  []guardChain // nil if unknown
+	warned   bool         // the last write failed, which was logged
+	lacksNAT bool         // the kernel has refused the NAT chain
+}
+
+// guardChain is a chain of the guard, with its rules.
+type guardChain struct {
+	*nftables.Chain
+	rules [][]expr.Any
 }
 
 // FailClosed blocks traffic to other nodes unless it goes through the tunnel, if a previous agent
@@ -43,21 +53,34 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 	if err != nil {
 		return err
 	}
-	rules := guardRules(t.config.Link, subnet.Range, hostNetworks)
-	conn, chain := &nftables.Conn{}, t.guardChain()
-	if reflect.DeepEqual(rules, t.guard.written) {
-		if have, err := conn.GetRules(chain.Table, chain); err == nil && len(have) == len(rules) {
-			return nil
+	conn, table := &nftables.Conn{}, t.guardTable()
+	chains := []guardChain{
+		{&nftables.Chain{Table: table, Name: "unencrypted", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting,
+			Priority: nftables.ChainPriorityFilter}, guardRules(t.config.Link, subnet.Range, hostNetworks)},
+		// This runs after the rules for node ports, and before Docker's.
+		{&nftables.Chain{Table: table, Name: "docker_source", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting,
+			Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 5)}, dockerSourceRules(t.config.Link, subnet)},
+	}
+	if t.guard.lacksNAT {
+		chains = chains[:1]
+	}
+	isChanged := func(c guardChain) bool { return firewall.CountOwnRules(c.Chain) != len(c.rules) }
+	if reflect.DeepEqual(chains, t.guard.written) && !slices.ContainsFunc(chains, isChanged) {
+		return nil
+	}
+	conn.DelTable(conn.AddTable(table)) // added first, so that the delete cannot fail
+	conn.AddTable(table)
+	for _, c := range chains {
+		conn.AddChain(c.Chain)
+		for _, rule := range c.rules {
+			firewall.AddOwnRule(conn, c.Chain, rule)
 		}
 	}
-	conn.DelTable(conn.AddTable(chain.Table)) // added first, so that the delete cannot fail
-	conn.AddTable(chain.Table)
-	conn.AddChain(chain)
-	for _, rule := range rules {
-		conn.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: rule})
-	}
 	if err = conn.Flush(); err == nil {
-		t.guard.written = rules
+		t.guard.written = chains
+	} else if !t.guard.lacksNAT && (errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT)) {
+		t.guard.lacksNAT = true
+		return t.syncGuard(subnet)
 	} else if !t.guard.warned {
 		t.config.Log.Warn("cannot write the tunnel's firewall rules; if its routes are removed, traffic for other nodes can leave unencrypted: load the nf_tables module", "err", err)
 	}
@@ -67,7 +90,7 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 
 // removeGuard removes the guard and the port guard, if they exist.
 func (t *Tunnel) removeGuard() error {
-	if err := errors.Join(removeTable(t.guardChain().Table), removeTable(portGuardTable(t.config.Link))); err != nil {
+	if err := errors.Join(removeTable(t.guardTable()), removeTable(portGuardTable(t.config.Link))); err != nil {
 		return err
 	}
 	t.guard = guardState{}
@@ -85,11 +108,28 @@ func removeTable(table *nftables.Table) error {
 	return nil
 }
 
-func (t *Tunnel) guardChain() *nftables.Chain {
-	return &nftables.Chain{
-		Table: &nftables.Table{Name: t.config.Link, Family: nftables.TableFamilyINet}, Name: "unencrypted",
-		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityFilter,
+func (t *Tunnel) guardTable() *nftables.Table {
+	return &nftables.Table{Name: t.config.Link, Family: nftables.TableFamilyINet}
+}
+
+// dockerSourceRules gives connections from Docker's networks into the tunnel a source other than the node's.
+func dockerSourceRules(link string, subnet cluster.Subnet) (rules [][]expr.Any) {
+	for _, p := range subnet.Prefixes() {
+		family := byte(unix.NFPROTO_IPV4)
+		if p.Addr().Is6() {
+			family = unix.NFPROTO_IPV6
+		}
+		for _, bridge := range firewall.DockerBridges() {
+			rules = append(rules, []expr.Any{
+				&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: unix.NFT_REG_1}, equals([]byte{family}),
+				&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: unix.NFT_REG_1}, equals([]byte(strings.TrimSuffix(bridge, "*"))),
+				&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: unix.NFT_REG_1}, equals([]byte(link + "\x00")),
+				&expr.Immediate{Register: unix.NFT_REG_1, Data: firewall.DockerSource(p).AsSlice()},
+				&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(family), RegAddrMin: unix.NFT_REG_1},
+			})
+		}
 	}
+	return rules
 }
 
 // guardRules returns rules that drop packets to the overlay range, unless they stay on the host,

@@ -78,6 +78,7 @@ func TestRepairsWithoutPolling(t *testing.T) {
 	for _, damage := range []string{
 		":", deleteRules, "ip route del 10.130.2.0/24 table 4649", "ip -6 route del fd01::/48 table 4649",
 		"nft flush ruleset", "nft flush table inet tunnel0", "ip addr del 10.130.1.1/32 dev tunnel0", "ip link set tunnel0 down",
+		"nft list ruleset | nft -f -", // doubles the rules
 	} {
 		a.run(damage)
 		eventually(t, "a repair after "+damage, time.Minute, func() bool { return dump() == want })

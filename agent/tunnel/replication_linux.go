@@ -18,6 +18,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/firewall"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -184,7 +185,7 @@ func (g *portGuard) chains() map[*nftables.Chain][][]expr.Any {
 
 func (g *portGuard) isIntact() bool {
 	for chain, rules := range g.chains() {
-		if have, err := new(nftables.Conn).GetRules(chain.Table, chain); err != nil || len(have) != len(rules) {
+		if firewall.CountOwnRules(chain) != len(rules) {
 			return false
 		}
 	}
@@ -214,7 +215,7 @@ func (g *portGuard) write() error {
 	for chain, rules := range g.chains() {
 		conn.AddChain(chain)
 		for _, rule := range rules {
-			conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: rule})
+			firewall.AddOwnRule(conn, chain, rule)
 		}
 	}
 	if err == nil {

@@ -41,6 +41,9 @@ func TestPortGuard(t *testing.T) {
 		} {
 			guard := &portGuard{c.link, own, map[string][]netip.Addr{allNodes: c.nodes, replicaNodes: c.replicates}}
 			check(t, guarded.Do(guard.write))
+			if out, err := guarded.Command(t.Context(), "sh", "-c", "nft list ruleset | unshare --net nft -f -").CombinedOutput(); err != nil || len(out) > 0 {
+				t.Errorf("%s: nft cannot load its own listing: %v\n%s", c.name, err, out)
+			}
 			if got := dialOutcome(t, guarded, c.from, netip.AddrPortFrom(c.to.Addresses()[family], c.port)); got != c.want {
 				t.Errorf("%s, at %s: %s, want %s", c.name, own, got, c.want)
 			}

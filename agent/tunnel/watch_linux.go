@@ -55,7 +55,7 @@ func (t *Tunnel) affectsRouting(m netlink.Message) bool {
 func (t *Tunnel) affectsGuard(m netlink.Message) bool {
 	const headerSize = 4 // struct nfgenmsg
 	switch m.Header.Type & 0xff {
-	case unix.NFT_MSG_DELTABLE, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_DELRULE: // all name the table in the same attribute
+	case unix.NFT_MSG_DELTABLE, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_DELRULE, unix.NFT_MSG_NEWRULE: // all name the table in the same attribute
 		name := unix.ByteSliceToString(netwatch.Attribute(m, headerSize, unix.NFTA_TABLE_NAME))
 		return name == t.config.Link || name == portGuardTable(t.config.Link).Name
 	}

@@ -1,6 +1,6 @@
 // Package firewall reads the host's firewall rules and predicts whether they accept a new
-// connection. It changes nothing. Rules that it cannot interpret count in favor of the connection,
-// so it can miss a block, but does not invent one.
+// connection. Rules that it cannot interpret count in favor of the connection, so it can miss a
+// block, but does not invent one. It also has what the agent's own nftables tables share.
 package firewall
 
 import (
