@@ -72,14 +72,23 @@ type Writer interface {
 	DeleteImage(ctx context.Context, namespace, name string, force bool) error
 }
 
+// UploadFence keeps an upload from changing a volume after its run has lost the project's lock. It is zero
+// outside of a deployment.
+type UploadFence struct {
+	Lock api.HeldLock // for the servers to check
+	// Renew is called once the files are sent, because servers up to 0.4.0 ignore Lock. If it fails, the
+	// volume must stay unchanged.
+	Renew func() error
+}
+
 // Uploader sends local files to the cluster. An upload that is interrupted must have no effect.
 type Uploader interface {
-	// CopyToVolume calls beforeCommit once it has sent the files. If that fails, the volume is unchanged.
-	CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source, beforeCommit func() error) error
+	// CopyToVolume copies files over the content of a volume.
+	CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source, fence UploadFence) error
 	// FillVolume is like CopyToVolume, and replaces the content of an unused volume with an exact copy.
-	FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error
+	FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, fence UploadFence) error
 	// PatchVolume is like FillVolume for some files. It needs a node that supports ListVolume.
-	PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, p filetree.Patch, beforeCommit func() error) error
+	PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, p filetree.Patch, fence UploadFence) error
 	// ListVolume returns a volume's files, or the named ones with their digests. The error is
 	// errors.ErrUnsupported for a node or server up to 0.3.0.
 	ListVolume(ctx context.Context, v *cluster.Volume, names []filetree.Name) ([]filetree.File, error)

@@ -10,6 +10,7 @@ package deploy
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -62,6 +63,8 @@ type Engine struct {
 	config Config
 	client Client       // config.Client, fenced while the lock is held
 	lock   *projectLock // nil unless it is held
+	// path is the variable with the record and the lock. Messages call what it protects subject.
+	path, subject string
 
 	jobs     map[string]api.JobListStub // all jobs of the namespace, by ID
 	variable *cluster.Variable          // the record as stored
@@ -71,7 +74,8 @@ type Engine struct {
 
 // New returns an engine that has not read anything yet.
 func New(c Config) *Engine {
-	return &Engine{config: c, client: c.Client, record: project.Record{}.Clone(), warned: map[string]bool{}}
+	return &Engine{config: c, client: c.Client, record: project.Record{}.Clone(), warned: map[string]bool{},
+		path: project.RecordPath(c.Name), subject: fmt.Sprintf("project %q", c.Name)}
 }
 
 func (e *Engine) query() api.Query { return api.Query{Namespace: e.config.Namespace} }

@@ -14,9 +14,10 @@ type Event interface{ event() }
 // Warning is a problem that is not fatal. An engine reports each one once.
 type Warning struct{ project.Problem }
 
-// LockHeld means that the engine waits for another run to release the project's lock.
+// LockHeld means that the engine waits for another run to release a lock.
 type LockHeld struct {
-	Holder string // its Config.Holder; "" if that is unknown
+	Subject string // such as `project "shop"`
+	Holder  string // its Config.Holder; "" if that is unknown
 }
 
 // Planned has the final plan. Apply emits it after the builds, and before any other step.

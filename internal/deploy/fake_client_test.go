@@ -31,6 +31,7 @@ type fakeClient struct {
 	onWrite    func(point string)      // called before and after each write; may be nil
 	forbidden  func(write string) bool // may be nil
 	deployOnly bool                    // the token lacks operator:write
+	volumeErr  error                   // of reading a volume
 	offline    atomic.Bool
 	reads      atomic.Int64
 }
@@ -356,6 +357,9 @@ func (c *fakeClient) Volumes(ctx context.Context, q api.Query) ([]api.VolumeStub
 
 func (c *fakeClient) Volume(ctx context.Context, id cluster.ID, q api.Query) (*api.VolumeView, api.Meta, error) {
 	return read(ctx, c, q, func() (*api.VolumeView, error) {
+		if c.volumeErr != nil {
+			return nil, c.volumeErr
+		}
 		for _, v := range c.volumes {
 			if v.ID == id {
 				return &api.VolumeView{Volume: new(v.Volume), Allocations: c.usersLocked(v.Name)}, nil
@@ -408,14 +412,17 @@ func (c *fakeClient) DeleteVolume(ctx context.Context, id cluster.ID, _ bool) er
 }
 
 func (c *fakeClient) CopyToVolume(ctx context.Context, target *cluster.Volume, files []filetree.Source,
-	beforeCommit func() error) error {
+	fence UploadFence) error {
 	if c.onWrite != nil {
 		c.onWrite("after upload to " + target.Name)
 	}
-	if err := beforeCommit(); err != nil {
+	if err := fence.Renew(); err != nil {
 		return err
 	}
 	return c.write(ctx, "copy to "+target.Name, func() error {
+		if lock := fence.Lock; lock.Path != "" && c.variables[lock.Path].ModifyIndex != lock.Index {
+			return cluster.Errorf(cluster.CodeRejected, "the lock has expired")
+		}
 		v := c.volumes[target.Name]
 		if v == nil || v.ID != target.ID || v.State != cluster.VolumeReady {
 			return errNotFound
@@ -434,19 +441,19 @@ func (c *fakeClient) CopyToVolume(ctx context.Context, target *cluster.Volume, f
 	})
 }
 
-func (c *fakeClient) FillVolume(ctx context.Context, target *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
-	return c.CopyToVolume(ctx, target, []filetree.Source{source}, beforeCommit)
+func (c *fakeClient) FillVolume(ctx context.Context, target *cluster.Volume, source filetree.Source, fence UploadFence) error {
+	return c.CopyToVolume(ctx, target, []filetree.Source{source}, fence)
 }
 
 func (c *fakeClient) PatchVolume(ctx context.Context, target *cluster.Volume, source filetree.Source, p filetree.Patch,
-	beforeCommit func() error) error {
-	return c.CopyToVolume(ctx, target, source.Subs(p.Copy), func() error {
-		err := beforeCommit()
+	fence UploadFence) error {
+	return c.CopyToVolume(ctx, target, source.Subs(p.Copy), UploadFence{Lock: fence.Lock, Renew: func() error {
+		err := fence.Renew()
 		for _, name := range p.Remove {
 			c.commit(func() { delete(c.volumes[target.Name].files, string(name)) })
 		}
 		return err
-	})
+	}})
 }
 
 // ListVolume always includes the digests. All files are in the top directory.

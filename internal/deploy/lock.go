@@ -71,7 +71,7 @@ func (e *Engine) withLock(ctx context.Context, change func(context.Context) erro
 		return e.withoutLock(ctx, change)
 	}
 	if err != nil {
-		return fmt.Errorf("lock project %q: %w", e.config.Name, err)
+		return fmt.Errorf("lock %s: %w", e.subject, err)
 	}
 	ctx, lock.cancel = context.WithCancelCause(ctx)
 	var renewer sync.WaitGroup
@@ -93,12 +93,20 @@ func (e *Engine) withLock(ctx context.Context, change func(context.Context) erro
 	renewer.Wait()
 	e.lock, e.client = nil, e.config.Client
 	if errors.Is(context.Cause(ctx), ErrLockLost) {
-		return fmt.Errorf("change project %q: %w", e.config.Name, ErrLockLost)
+		return fmt.Errorf("change %s: %w", e.subject, ErrLockLost)
 	}
 	if failure := e.releaseLock(ctx, lock); failure != nil && !isVariableConflict(failure) {
-		e.warn(warning("cannot release the lock of project %q, so it expires in %s: %v", e.config.Name, lockTTL+lockDelay, failure))
+		e.warn(warning("cannot release the lock of %s, so it expires in %s: %v", e.subject, lockTTL+lockDelay, failure))
 	}
 	return err
+}
+
+// WithLock calls change while it holds the lock of a variable that protects several projects. subject
+// names those in messages. Writes through the given client fail once the lock is lost.
+func WithLock(ctx context.Context, c Config, path, subject string, change func(context.Context, Client) error) error {
+	e := New(c)
+	e.path, e.subject = path, subject
+	return e.withLock(ctx, func(ctx context.Context) error { return change(ctx, e.client) })
 }
 
 func (e *Engine) withoutLock(ctx context.Context, change func(context.Context) error) error {
@@ -122,13 +130,13 @@ func (e *Engine) AwaitUnlocked(ctx context.Context) error {
 	var reported *LockHeld
 	var index uint64
 	for e.variable.Lock != nil {
-		if held := (LockHeld{e.variable.Items[holderItem]}); reported == nil || held.Holder != "" && held != *reported {
+		if held := (LockHeld{e.subject, e.variable.Items[holderItem]}); reported == nil || held.Holder != "" && held != *reported {
 			reported = &held
 			e.emit(held)
 		}
 		var err error
 		if index, err = e.awaitRecord(ctx, index); err != nil {
-			return fmt.Errorf("wait for project %q: %w", e.config.Name, cmp.Or(context.Cause(ctx), err))
+			return fmt.Errorf("wait for %s: %w", e.subject, cmp.Or(context.Cause(ctx), err))
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -28,7 +29,7 @@ func TestSecondRunNamesHolderAndWaits(t *testing.T) {
 		second.forbidWrites()
 		f.must(second.up())
 		f.must(<-result)
-		if got, want := second.events[0], (LockHeld{"grace"}); got != want {
+		if got, want := second.events[0], (LockHeld{`project "shop"`, "grace"}); got != want {
 			t.Errorf("first event = %+v, want %+v", got, want)
 		}
 	})
@@ -168,5 +169,42 @@ func TestWaitForLockSurvivesAgentRestart(t *testing.T) {
 		if err := <-second; err != nil {
 			t.Errorf("error = %v, want nil", err)
 		}
+	})
+}
+
+func TestUploadFailsIfLockExpiresAfterLastRenewal(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		r := f.newRun()
+		r.connection.onWrite = func(point string) {
+			if strings.HasPrefix(point, "before copy to") {
+				f.commit(func() { f.unlockLocked(r.recordPath()) })
+			}
+		}
+		wantErrorText(t, r.up(), "lock has expired")
+		for name, v := range f.volumes {
+			if len(v.files) > 0 {
+				t.Errorf("volume %s has the files %v, want none", name, v.files)
+			}
+		}
+	})
+}
+
+func TestWithLockSerializesChangesAndLeavesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		hold := func(r *testRun) error {
+			return WithLock(r.ctx, r.config, "kube/lock", "the namespace", func(context.Context, Client) error {
+				time.Sleep(3 * lockTTL)
+				return nil
+			})
+		}
+		start, first := time.Now(), f.newRun()
+		result := inBackground(func() error { return hold(first) })
+		f.must(errors.Join(hold(f.newRun()), <-result))
+		if took := time.Since(start); took < 6*lockTTL {
+			t.Errorf("both changes ended after %s, so they overlapped", took)
+		}
+		f.expect("!.")
 	})
 }

@@ -22,7 +22,7 @@ const (
 // Record returns a copy of the project's record.
 func (e *Engine) Record() project.Record { return e.record.Clone() }
 
-func (e *Engine) recordPath() string { return project.RecordPath(e.config.Name) }
+func (e *Engine) recordPath() string { return e.path }
 
 func (e *Engine) loadRecord(ctx context.Context) error {
 	record := project.Record{}.Clone()
@@ -31,7 +31,7 @@ func (e *Engine) loadRecord(ctx context.Context) error {
 		record, err = project.DecodeRecord(v.Items[recordItem])
 	}
 	if err != nil {
-		return fmt.Errorf("read the record of project %q from variable %s: %w", e.config.Name, e.recordPath(), err)
+		return fmt.Errorf("read the record of %s from variable %s: %w", e.subject, e.recordPath(), err)
 	}
 	e.variable, e.record = v, record
 	return nil

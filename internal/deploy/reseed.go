@@ -251,12 +251,12 @@ func (a *applier) stopReseededJobs(ctx context.Context) error {
 }
 
 // uploadChanges applies a reseed, as a plain copy if the node cannot patch the volume.
-func (a *applier) uploadChanges(ctx context.Context, target *cluster.Volume, source filetree.Source, r reseed, renew func() error) error {
+func (a *applier) uploadChanges(ctx context.Context, target *cluster.Volume, source filetree.Source, r reseed, fence UploadFence) error {
 	if r.listed {
-		err := a.in.Uploader.PatchVolume(ctx, target, source, r.Patch, renew)
+		err := a.in.Uploader.PatchVolume(ctx, target, source, r.Patch, fence)
 		if !r.OnlyCopies() || cluster.CodeOf(err) != cluster.CodeRejected { // otherwise another job uses the volume
 			return err
 		}
 	}
-	return a.in.Uploader.CopyToVolume(ctx, target, source.Subs(r.Patch.Copy), renew)
+	return a.in.Uploader.CopyToVolume(ctx, target, source.Subs(r.Patch.Copy), fence)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/server/api"
 )
 
 // planSeed returns what is copied into a volume that replaces a path, or nil.
@@ -170,13 +171,16 @@ func (a *applier) seedVolume(ctx context.Context, step project.VolumeStep) (err 
 // upload applies the volume's reseed if it has one, and fills it otherwise.
 func (a *applier) upload(ctx context.Context, volume string, source filetree.Source) error {
 	// If this run is suspended during the upload, another can fill the volume and start its services.
-	renew := func() error { return a.lock.renew(ctx) }
-	if err := renew(); err != nil {
+	fence := UploadFence{Renew: func() error { return a.lock.renew(ctx) }}
+	if a.lock != nil {
+		fence.Lock = api.HeldLock{Path: a.recordPath(), Index: a.variable.ModifyIndex}
+	}
+	if err := fence.Renew(); err != nil {
 		return err
 	}
 	target := &cluster.Volume{Namespace: a.config.Namespace, ID: a.volumeIDs[volume], Name: volume}
 	if r, again := a.reseeds[volume]; again {
-		return a.uploadChanges(ctx, target, source, r, renew)
+		return a.uploadChanges(ctx, target, source, r, fence)
 	}
-	return a.in.Uploader.FillVolume(ctx, target, source, renew)
+	return a.in.Uploader.FillVolume(ctx, target, source, fence)
 }

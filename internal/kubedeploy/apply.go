@@ -26,9 +26,18 @@ type NotReadyError struct {
 	*deploy.StartError
 }
 
-// Apply carries out a plan whose confirmations a user has agreed to. The error can be a *NotReadyError.
+// Apply carries out a plan whose confirmations a user has agreed to. It waits for the locks of the
+// namespaces, and holds them until it returns. The error can be a *NotReadyError or a *deploy.StaleError.
 func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) error {
-	a := applier{d, plan, options}
+	return d.withLocks(ctx, plan.changedNamespaces(), applier{d, plan, options}.apply)
+}
+
+func (a applier) apply(ctx context.Context) error {
+	for _, n := range a.plan.changedNamespaces() {
+		if err := n.store.checkUnchanged(ctx); err != nil {
+			return err
+		}
+	}
 	// Hooks are stored first, so that the next run knows which are due. Other workloads are stored only when
 	// the hooks before them have succeeded, so that no later change deploys them early.
 	for _, step := range []func() error{
@@ -42,7 +51,7 @@ func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) 
 			return err
 		}
 	}
-	if options.DeferCleanup {
+	if a.options.DeferCleanup {
 		return nil
 	}
 	return a.finish(ctx)
@@ -50,21 +59,29 @@ func (d *Deployer) Apply(ctx context.Context, plan *Plan, options ApplyOptions) 
 
 // Cleanup completes a plan that was applied with ApplyOptions.DeferCleanup.
 func (d *Deployer) Cleanup(ctx context.Context, plan *Plan) error {
-	for _, n := range plan.Namespaces {
+	return d.withLocks(ctx, plan.changedNamespaces(), applier{Deployer: d, plan: plan}.cleanUp)
+}
+
+func (a applier) cleanUp(ctx context.Context) error {
+	for _, n := range a.plan.Namespaces {
 		for _, b := range n.Batches {
-			if err := d.engine(n.Name, b.Project).Cleanup(ctx, d.input(n, b.Project), b.Plan); err != nil {
+			if err := a.engine(n, b.Project).Cleanup(ctx, a.input(n, b.Project), b.Plan); err != nil {
 				return err
 			}
 		}
 	}
-	return applier{Deployer: d, plan: plan}.finish(ctx)
+	return a.finish(ctx)
 }
 
 // Restore returns the stored objects to what they were before a plan failed and its jobs were rolled back, so
 // that no later change deploys the failed version. New workloads, claims and Secrets stay, because they have a
 // job or belong to data. So does the state of what runs once.
 func (d *Deployer) Restore(ctx context.Context, plan *Plan) error {
-	for _, n := range plan.Namespaces {
+	return d.withLocks(ctx, plan.changedNamespaces(), applier{Deployer: d, plan: plan}.restore)
+}
+
+func (a applier) restore(ctx context.Context) error {
+	for _, n := range a.plan.Namespaces {
 		for _, c := range n.Changes {
 			var err error
 			switch o := c.New; {
@@ -169,7 +186,7 @@ func (a applier) runBatch(ctx context.Context, n *Namespace, b *Batch, detach, l
 		if replan = true; err != nil {
 			return err
 		}
-		return a.engine(n.Name, b.Project).Apply(ctx, a.input(n, b.Project), b.Plan,
+		return a.engine(n, b.Project).Apply(ctx, a.input(n, b.Project), b.Plan,
 			deploy.ApplyOptions{Confirmed: a.plan.Confirmations, Detach: detach, Timeout: a.options.Timeout, DeferCleanup: a.options.DeferCleanup})
 	})
 	failed, notReady := errors.AsType[*deploy.StartError](err)

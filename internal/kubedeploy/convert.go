@@ -33,7 +33,7 @@ func (d *Deployer) Convert(r Request) (all []Converted, _ error) {
 		if fatal = append(fatal, found...); len(found) > 0 || len(ids) == 0 {
 			continue
 		}
-		bundle, err := d.engine(name, r.Project).Check(d.input(n, r.Project), ids)
+		bundle, err := d.engine(n, r.Project).Check(d.input(n, r.Project), ids)
 		if found, ok := errors.AsType[*project.InvalidError](err); ok {
 			fatal = append(fatal, found.Problems...)
 		} else if err != nil {

@@ -140,7 +140,7 @@ func (d *Deployer) planRemovals(ctx context.Context, n *Namespace, volumes volum
 		}
 	}
 	for _, name := range sortedKeys(removed) {
-		engine, r := d.engine(n.Name, name), &Removal{Project: name}
+		engine, r := d.engine(n, name), &Removal{Project: name}
 		if err := engine.Load(ctx); err != nil {
 			return err
 		}
@@ -163,7 +163,7 @@ func (d *Deployer) planRemovals(ctx context.Context, n *Namespace, volumes volum
 
 // remove never removes a job that the plan has not listed, unless a listed one has launched it since.
 func (a applier) remove(ctx context.Context, n *Namespace, r *Removal) error {
-	engine, planned := a.engine(n.Name, r.Project), r.Plan.Jobs
+	engine, planned := a.engine(n, r.Project), r.Plan.Jobs
 	return deploy.RetryStale(func() error {
 		if err := engine.Load(ctx); err != nil {
 			return err

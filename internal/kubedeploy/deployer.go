@@ -9,11 +9,13 @@
 package kubedeploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/deploy"
@@ -24,17 +26,24 @@ import (
 
 // Deployer acts on a cluster. It is not safe for concurrent use.
 type Deployer struct {
-	Client     *api.Client // may be nil if only Convert is used
-	Holder     string      // see deploy.Config
-	CheckTasks func(*cluster.Job) (invalid, warnings cluster.Problems)
+	Client      *api.Client   // may be nil if only Convert is used
+	Holder      string        // see deploy.Config
+	LockTimeout time.Duration // likewise
+	CheckTasks  func(*cluster.Job) (invalid, warnings cluster.Problems)
 	// OnEvent gets the events of the engine, in which a service is a job ID. It must be set.
 	OnEvent func(namespace string, event deploy.Event)
 }
 
-func (d *Deployer) engine(namespace, name string) *deploy.Engine {
-	return deploy.New(deploy.Config{Name: kube.EngineName(name), Namespace: namespace, Client: d.Client, Holder: d.Holder,
+func (d *Deployer) engineConfig(n *Namespace) deploy.Config {
+	return deploy.Config{Namespace: n.Name, Client: cmp.Or[deploy.Client](n.fenced, d.Client), Holder: d.Holder, LockTimeout: d.LockTimeout,
 		Terms:   deploy.Terms{NameRemedy: "rename the workload", Node: "--node NAME"},
-		OnEvent: func(e deploy.Event) { d.OnEvent(namespace, e) }})
+		OnEvent: func(e deploy.Event) { d.OnEvent(n.Name, e) }}
+}
+
+func (d *Deployer) engine(n *Namespace, name string) *deploy.Engine {
+	c := d.engineConfig(n)
+	c.Name = kube.EngineName(name)
+	return deploy.New(c)
 }
 
 func (d *Deployer) warn(namespace, format string, args ...any) {
@@ -85,6 +94,7 @@ type Namespace struct {
 	Removals []*Removal
 
 	store  *Store
+	fenced deploy.Client // nil unless its lock is held
 	source kube.Source
 	jobs   map[string]api.JobListStub
 }

@@ -204,7 +204,7 @@ func (d *Deployer) input(n *Namespace, name string) deploy.Input {
 }
 
 func (d *Deployer) planBatch(ctx context.Context, n *Namespace, b *Batch, request project.Request) (err error) {
-	engine := d.engine(n.Name, b.Project)
+	engine := d.engine(n, b.Project)
 	if n.Missing {
 		_, err = engine.Check(d.input(n, b.Project), b.jobIDs())
 		return err

@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/kube"
 	"github.com/cluster/cluster/internal/manifest"
 	"github.com/cluster/cluster/server/api"
@@ -40,6 +41,10 @@ const (
 type Variables interface {
 	Variables(ctx context.Context, q api.Query) ([]cluster.Variable, api.Meta, error)
 	Variable(ctx context.Context, path string, q api.Query) (*cluster.Variable, api.Meta, error)
+	variableWriter
+}
+
+type variableWriter interface {
 	PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error)
 	DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error
 }
@@ -47,6 +52,7 @@ type Variables interface {
 // Store has the objects of one namespace. It changes an object only if that is still as it was read.
 type Store struct {
 	client    Variables
+	writer    variableWriter // client, fenced while the namespace is locked
 	namespace string
 	read      map[kube.Ref]stored
 }
@@ -59,7 +65,7 @@ type stored struct {
 
 // NewStore returns a store that has not read anything yet.
 func NewStore(client Variables, namespace string) *Store {
-	return &Store{client, namespace, map[kube.Ref]stored{}}
+	return &Store{client, client, namespace, map[kube.Ref]stored{}}
 }
 
 func refHash(ref kube.Ref) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(ref.String())))[:24] }
@@ -76,6 +82,35 @@ func objectPath(ref kube.Ref) string {
 	return path
 }
 
+// kindAt returns the kind of the object in a variable, or false if the path is not an object's.
+func kindAt(path string) (kube.Kind, bool) {
+	name, _, _ := strings.Cut(strings.TrimPrefix(path, objectsPrefix), "/")
+	kind, known := kube.ParseKind(name)
+	return kind, known && name == kind.Lower()
+}
+
+// checkUnchanged returns a *deploy.StaleError if another command has stored or deleted an object since
+// all were listed.
+func (s *Store) checkUnchanged(ctx context.Context) error {
+	list, _, err := s.client.Variables(ctx, api.Query{Namespace: s.namespace, Prefix: objectsPrefix})
+	if err != nil {
+		return fmt.Errorf("list the objects of namespace %q: %w", s.namespace, err)
+	}
+	current, read := map[string]uint64{}, map[string]uint64{}
+	for _, v := range list {
+		if _, known := kindAt(v.Path); known {
+			current[v.Path] = v.ModifyIndex
+		}
+	}
+	for ref, o := range s.read {
+		read[objectPath(ref)] = o.variable.ModifyIndex
+	}
+	if !maps.Equal(current, read) {
+		return &deploy.StaleError{Changed: fmt.Sprintf("namespace %q", s.namespace)}
+	}
+	return nil
+}
+
 // List reads the objects of the kinds, or of all, sorted.
 func (s *Store) List(ctx context.Context, kinds ...kube.Kind) (objects []*kube.Object, _ error) {
 	list, _, err := s.client.Variables(ctx, api.Query{Namespace: s.namespace, Prefix: objectsPrefix})
@@ -83,12 +118,14 @@ func (s *Store) List(ctx context.Context, kinds ...kube.Kind) (objects []*kube.O
 		return nil, fmt.Errorf("list the objects of namespace %q: %w", s.namespace, err)
 	}
 	for _, entry := range list {
-		name, _, _ := strings.Cut(strings.TrimPrefix(entry.Path, objectsPrefix), "/")
-		kind, known := kube.ParseKind(name)
-		if !known || name != kind.Lower() || len(kinds) > 0 && !slices.Contains(kinds, kind) {
+		kind, known := kindAt(entry.Path)
+		if !known || len(kinds) > 0 && !slices.Contains(kinds, kind) {
 			continue
 		}
 		o, err := s.load(ctx, kind, entry.Path)
+		if o == nil && err == nil { // another command has just deleted it
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("read the object in variable %s: %w", entry.Path, err)
 		}
@@ -98,12 +135,16 @@ func (s *Store) List(ctx context.Context, kinds ...kube.Kind) (objects []*kube.O
 	return objects, nil
 }
 
+// load returns nil if the variable does not exist.
 func (s *Store) load(ctx context.Context, kind kube.Kind, path string) (*kube.Object, error) {
 	read := func(path string) (*cluster.Variable, error) {
 		v, _, err := s.client.Variable(ctx, path, api.Query{Namespace: s.namespace})
 		return v, err
 	}
 	v, err := read(path)
+	if cluster.CodeOf(err) == cluster.CodeNotFound {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -164,7 +205,7 @@ func (s *Store) Put(ctx context.Context, o *kube.Object) error {
 	if err != nil || maps.Equal(items, old.variable.Items) {
 		return storeError(o.Ref, err)
 	}
-	written, err := s.client.PutVariable(ctx, &cluster.Variable{Namespace: s.namespace, Path: objectPath(o.Ref), Items: items}, &old.variable.ModifyIndex)
+	written, err := s.writer.PutVariable(ctx, &cluster.Variable{Namespace: s.namespace, Path: objectPath(o.Ref), Items: items}, &old.variable.ModifyIndex)
 	if err != nil {
 		return storeError(o.Ref, err)
 	}
@@ -181,7 +222,7 @@ func (s *Store) putParts(ctx context.Context, ref kube.Ref, text []byte) (string
 	for part := range slices.Chunk(text, partSize) {
 		v := &cluster.Variable{Namespace: s.namespace, Path: fmt.Sprint(prefix, "-", len(paths)),
 			Items: map[string]string{objectItem: base64.StdEncoding.EncodeToString(part)}}
-		if _, err := s.client.PutVariable(ctx, v, nil); err != nil {
+		if _, err := s.writer.PutVariable(ctx, v, nil); err != nil {
 			return "", err
 		}
 		paths = append(paths, v.Path)
@@ -194,7 +235,7 @@ func (s *Store) deleteParts(ctx context.Context, ref kube.Ref, kept string) erro
 	list, _, err := s.client.Variables(ctx, api.Query{Namespace: s.namespace, Prefix: partsPrefix + refHash(ref) + "/"})
 	for _, v := range list {
 		if !slices.Contains(strings.Fields(kept), v.Path) {
-			err = errors.Join(err, s.client.DeleteVariable(ctx, s.namespace, v.Path, nil))
+			err = errors.Join(err, s.writer.DeleteVariable(ctx, s.namespace, v.Path, nil))
 		}
 	}
 	return err
@@ -205,7 +246,7 @@ func (s *Store) has(ref kube.Ref) bool { return s.read[ref].variable != nil }
 // Delete removes an object that was read.
 func (s *Store) Delete(ctx context.Context, ref kube.Ref) error {
 	old := s.read[ref].variable
-	err := s.client.DeleteVariable(ctx, s.namespace, objectPath(ref), &old.ModifyIndex)
+	err := s.writer.DeleteVariable(ctx, s.namespace, objectPath(ref), &old.ModifyIndex)
 	if delete(s.read, ref); err == nil && old.Items[partsItem] != "" {
 		err = s.deleteParts(ctx, ref, "")
 	}

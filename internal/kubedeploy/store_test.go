@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/kube"
 	"github.com/cluster/cluster/internal/manifest"
 	"github.com/cluster/cluster/server/api"
@@ -24,7 +25,7 @@ type fakeVariables struct {
 func (f *fakeVariables) Variables(_ context.Context, q api.Query) (list []cluster.Variable, _ api.Meta, _ error) {
 	for _, path := range sortedKeys(f.all) {
 		if strings.HasPrefix(path, q.Prefix) {
-			list = append(list, cluster.Variable{Path: path})
+			list = append(list, cluster.Variable{Path: path, ModifyIndex: f.all[path].ModifyIndex})
 		}
 	}
 	return list, api.Meta{}, nil
@@ -148,9 +149,33 @@ func TestRestoreUndoesStoredChanges(t *testing.T) {
 	n.Changes = kube.Merge([]*kube.Object{old}, []*kube.Object{configMap(t, "changed", "new"), configMap(t, "new", "x"), secret}, kube.MergeOptions{}).Changes
 	plan := &Plan{Namespaces: []*Namespace{n}}
 	err := errors.Join(n.store.Put(t.Context(), old), applier{plan: plan}.store(t.Context(), func(*kube.Object) bool { return true }),
-		new(Deployer).Restore(t.Context(), plan))
+		applier{plan: plan}.restore(t.Context()))
 	stored, listErr := NewStore(variables, "default").List(t.Context())
 	if err != nil || listErr != nil || len(stored) != 2 || !stored[0].SameContent(old) || stored[1].Kind != kube.Secret {
 		t.Errorf("the store has %d objects and the errors %v and %v, want the old ConfigMap and the Secret", len(stored), err, listErr)
+	}
+}
+
+func TestPlanIsStaleOnceAnotherObjectChanges(t *testing.T) {
+	for name, change := range map[string]func(*Store, *kube.Object) error{
+		"created": func(s *Store, _ *kube.Object) error { return s.Put(t.Context(), configMap(t, "b", "x")) },
+		"updated": func(s *Store, _ *kube.Object) error { return s.Put(t.Context(), configMap(t, "a", "x")) },
+		"deleted": func(s *Store, o *kube.Object) error { return s.Delete(t.Context(), o.Ref) },
+		"kept":    func(s *Store, o *kube.Object) error { return s.Put(t.Context(), o) },
+	} {
+		f := &fakeVariables{all: map[string]*cluster.Variable{lockPath: {}}, writesLeft: -1}
+		if err := NewStore(f, "default").Put(t.Context(), configMap(t, "a", "first")); err != nil {
+			t.Fatal(err)
+		}
+		n := &Namespace{Changes: []kube.Change{{Action: kube.Created, New: configMap(t, "own", "x")}}}
+		n.store, _ = reopen(t, f)
+		if err := change(reopen(t, f)); err != nil {
+			t.Fatal(err)
+		}
+		err := applier{plan: &Plan{Namespaces: []*Namespace{n}}}.apply(t.Context())
+		stale, applied := errors.As(err, new(*deploy.StaleError)), f.all["kube/configmap/own"] != nil
+		if stale == applied || applied != (name == "kept") {
+			t.Errorf("an object was %s: error = %v, plan applied = %t", name, err, applied)
+		}
 	}
 }

@@ -5,6 +5,8 @@ package api
 import (
 	"context"
 	"io"
+	"net/url"
+	"strconv"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -31,4 +33,19 @@ func (c *Client) CopyToVolume(ctx context.Context, namespace string, id cluster.
 	defer body.detach()
 	_, err := c.Put(ctx, VolumeFilesWrite.URL(id.String()), Query{Namespace: namespace}, body, nil)
 	return err
+}
+
+// HeldLock identifies a variable's lock that the sender of an upload to a volume holds. Servers after
+// 0.4.0 abort the upload if the variable changes, as it does when the lock expires.
+type HeldLock struct {
+	Path  string // of the variable, in the request's namespace; "" for no lock
+	Index uint64 // its ModifyIndex
+}
+
+// Params returns the query parameters for the upload. They are never nil.
+func (l HeldLock) Params() url.Values {
+	if l.Path == "" {
+		return url.Values{}
+	}
+	return url.Values{"lock": {l.Path}, "lock_index": {strconv.FormatUint(l.Index, 10)}}
 }

@@ -373,6 +373,9 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 	if err != nil {
 		return err
 	}
+	if err := h.fenceUpload(r); err != nil {
+		return err
+	}
 	w.allowPauses(r.route)
 	finishAudit := h.auditNodeRequest(w, r)
 	defer func() { finishAudit(err) }()

@@ -204,7 +204,7 @@ func (h *apiHandler) downProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		c.Jobs = append(c.Jobs, engine.JobIDs()...)
 		if len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0 {
-			return c.deleteKubeObjects(r.Context(), r.project())
+			return deploy.RetryStale(func() error { return c.deleteKubeObjects(r.Context(), r.project()) })
 		}
 		return removeAllJobs(r.Context(), engine)
 	})
@@ -241,7 +241,8 @@ func (h *apiHandler) releaseRoutes(r *request, c *projectChange) error {
 
 // deleteKubeObjects deletes a project's stored objects with their jobs, as `kube delete -p` does.
 func (c *projectChange) deleteKubeObjects(ctx context.Context, key projects.Key) error {
-	d := &kubedeploy.Deployer{Client: c.client, Holder: c.user, OnEvent: func(_ string, event deploy.Event) { c.noteEvent(event) }}
+	d := &kubedeploy.Deployer{Client: c.client, Holder: c.user, LockTimeout: projectChangeTimeout,
+		OnEvent: func(_ string, event deploy.Event) { c.noteEvent(event) }}
 	selection := kubedeploy.Selection{Namespace: key.Namespace, Project: key.Name, Matches: func(o *kube.Object) bool { return o.Project == key.Name }}
 	plan, err := d.PlanDelete(ctx, []kubedeploy.Selection{selection}, false)
 	if err != nil {

@@ -53,14 +53,19 @@ func (n *fakeVolumeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func newVolumeTest(t *testing.T) (*testAPI, *fakeVolumeNode) {
-	w, s := newTestAPI(t), &fakeVolumeNode{t: t, volumes: map[cluster.ID]cluster.Volume{}}
+	w := newTestAPI(t)
+	return w, addVolumeNode(t, w)
+}
+
+func addVolumeNode(t *testing.T, w *testAPI) *fakeVolumeNode {
+	s := &fakeVolumeNode{t: t, volumes: map[cluster.ID]cluster.Volume{}}
 	w.node = s
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	if err := w.Register(t.Context(), node); err != nil {
 		t.Fatal(err)
 	}
-	return w, s
+	return s
 }
 
 func (a *testAPI) volumeStates() string {

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/kubedeploy"
+	"github.com/cluster/cluster/internal/project"
 )
 
 func planFlags(more ...cli.Flag) []cli.Flag {
@@ -103,8 +104,14 @@ func planManifests(c *cli.Context, createNamespaces bool) (*session, error) {
 			return nil, err
 		}
 	}
-	s.plan, err = s.deployer.Plan(c.Ctx(), r)
-	return s, err
+	return s, s.makePlan(func() (*kubedeploy.Plan, error) { return s.deployer.Plan(c.Ctx(), r) })
+}
+
+// makePlan sets the session's plan, and keeps the planner in case that becomes stale.
+func (s *session) makePlan(planner func() (*kubedeploy.Plan, error)) (err error) {
+	s.planner = planner
+	s.plan, err = planner()
+	return err
 }
 
 // recordRevisions adds the applied plan to the history of each project that has jobs in it.
@@ -123,14 +130,37 @@ func (s *session) recordRevisions() {
 	}
 }
 
-// apply asks the plan's questions, and carries it out.
-func (s *session) apply() error {
-	for _, c := range s.plan.Confirmations {
-		if err := projectcli.Ask(s.Context, c.Question); err != nil {
-			return err
+// confirmAndApply asks the plan's questions, and carries it out. It plans again if another command has
+// changed the objects meanwhile.
+func (s *session) confirmAndApply() error {
+	stale, confirmed := false, map[project.Confirmation]bool{}
+	return deploy.RetryStale(func() error {
+		if stale {
+			s.Out.Line("Another command has changed the namespace: planning again")
+			if err := s.makePlan(s.planner); err != nil {
+				return err
+			}
+			if s.Command.Name != "delete" { // that lists the objects once they are deleted
+				s.printPlan(false)
+			}
 		}
-	}
-	err := s.deployer.Apply(s.Ctx(), s.plan, kubedeploy.ApplyOptions{Detach: !s.Bool("wait"), Timeout: s.Duration("timeout")})
+		stale = true
+		for _, c := range s.plan.Confirmations {
+			if confirmed[c] {
+				continue
+			}
+			if err := projectcli.Ask(s.Context, c.Question); err != nil {
+				return err
+			}
+			confirmed[c] = true
+		}
+		return s.deployer.Apply(s.Ctx(), s.plan, kubedeploy.ApplyOptions{Detach: !s.Bool("wait"), Timeout: s.Duration("timeout")})
+	})
+}
+
+// apply carries out the plan, and explains a failure.
+func (s *session) apply() error {
+	err := s.confirmAndApply()
 	if errors.Is(err, deploy.ErrStoppedWaiting) {
 		s.Out.Line("Stopped waiting. Workloads that have started keep running: see `cluster kube get`")
 		return &cli.ExitStatus{Status: exitcode.Interrupted}

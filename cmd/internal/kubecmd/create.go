@@ -199,11 +199,15 @@ func createObject(c *cli.Context, ref kube.Ref, data map[string][]byte) error {
 	}
 	r := kubedeploy.Request{CreateNamespaces: true}
 	r.Objects, r.Problems = kube.Load([]manifest.Document{{Root: nodeOf(object)}}, namespace, true)
-	if s.plan, err = s.deployer.Plan(c.Ctx(), r); err != nil {
+	err = s.makePlan(func() (*kubedeploy.Plan, error) {
+		plan, err := s.deployer.Plan(c.Ctx(), r)
+		if err == nil && plan.Namespaces[0].Changes[0].Action == kube.Configured && !c.Bool("force") {
+			err = cluster.Errorf(cluster.CodeConflict, "%s exists with other content: pass --force to replace it", ref)
+		}
+		return plan, err
+	})
+	if err != nil {
 		return err
-	}
-	if s.plan.Namespaces[0].Changes[0].Action == kube.Configured && !c.Bool("force") {
-		return cluster.Errorf(cluster.CodeConflict, "%s exists with other content: pass --force to replace it", ref)
 	}
 	s.printPlan(false)
 	return s.apply()

@@ -42,7 +42,8 @@ func runDelete(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.plan, err = s.deployer.PlanDelete(c.Ctx(), selections, c.Bool("volumes")); err != nil {
+	err = s.makePlan(func() (*kubedeploy.Plan, error) { return s.deployer.PlanDelete(c.Ctx(), selections, c.Bool("volumes")) })
+	if err != nil {
 		return err
 	}
 	if err := s.checkFound(selections[0].Named, pods); err != nil && !c.Bool("ignore-not-found") {

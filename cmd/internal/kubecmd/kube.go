@@ -75,13 +75,15 @@ func translationFlags(more ...cli.Flag) []cli.Flag {
 type session struct {
 	*cli.Context
 	deployer *kubedeploy.Deployer
-	plan     *kubedeploy.Plan // once it is being applied
+	plan     *kubedeploy.Plan                 // once it is being applied
+	planner  func() (*kubedeploy.Plan, error) // makes plan
 	warned   map[string]bool
 }
 
 func newSession(c *cli.Context) *session {
 	s := &session{Context: c, warned: map[string]bool{}}
-	s.deployer = &kubedeploy.Deployer{Holder: projectcli.LockHolder(c), CheckTasks: projectcli.TaskChecker(c), OnEvent: s.printEvent}
+	s.deployer = &kubedeploy.Deployer{Holder: projectcli.LockHolder(c), CheckTasks: projectcli.TaskChecker(c), OnEvent: s.printEvent,
+		LockTimeout: c.Duration("timeout")}
 	return s
 }
 
@@ -120,7 +122,7 @@ func (s *session) printEvent(namespace string, event deploy.Event) {
 	case deploy.Warning:
 		s.warnOnce(e.String())
 	case deploy.LockHeld:
-		s.Out.Line("The project is locked by %s: waiting for it to finish", termfmt.OneLine(cmp.Or(e.Holder, "another command")))
+		s.Out.Line("The %s is locked by %s: waiting for it to finish", e.Subject, termfmt.OneLine(cmp.Or(e.Holder, "another command")))
 	case deploy.ServiceChanged:
 		if e.Status != deploy.ServiceRemoved { // the list of objects says so
 			s.Out.Line("%s: %s %s", s.Out.Clock(), s.describe(namespace, e.Service), strings.Replace(string(e.Status), "healthy", "ready", 1))

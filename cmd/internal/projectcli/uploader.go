@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/server/api"
 )
@@ -25,19 +26,19 @@ type Uploader struct {
 }
 
 // CopyToVolume implements deploy.Uploader.
-func (u Uploader) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source, beforeCommit func() error) error {
-	return transfer.CopyToVolume(u.Context.WithCtx(ctx), u.Client, v, files, beforeCommit)
+func (u Uploader) CopyToVolume(ctx context.Context, v *cluster.Volume, files []filetree.Source, fence deploy.UploadFence) error {
+	return transfer.CopyToVolume(u.Context.WithCtx(ctx), u.Client, v, files, fence)
 }
 
 // FillVolume implements deploy.Uploader.
-func (u Uploader) FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
-	return transfer.FillVolume(u.Context.WithCtx(ctx), u.Client, v, source, beforeCommit)
+func (u Uploader) FillVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, fence deploy.UploadFence) error {
+	return transfer.FillVolume(u.Context.WithCtx(ctx), u.Client, v, source, fence)
 }
 
 // PatchVolume implements deploy.Uploader.
 func (u Uploader) PatchVolume(ctx context.Context, v *cluster.Volume, source filetree.Source, patch filetree.Patch,
-	beforeCommit func() error) error {
-	return transfer.PatchVolume(u.Context.WithCtx(ctx), u.Client, v, source, patch, beforeCommit)
+	fence deploy.UploadFence) error {
+	return transfer.PatchVolume(u.Context.WithCtx(ctx), u.Client, v, source, patch, fence)
 }
 
 // ListVolume implements deploy.Uploader.

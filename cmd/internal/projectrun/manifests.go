@@ -51,7 +51,7 @@ func (r *run) openManifests(files *sourceFiles) (deployment, error) {
 	if problems := checkObjects(request, r.spec.Namespace); len(problems) > 0 {
 		return nil, &kubedeploy.InvalidError{Problems: problems}
 	}
-	return &manifests{run: r, objects: request, deployer: &kubedeploy.Deployer{Client: r.client, Holder: r.holder(),
+	return &manifests{run: r, objects: request, deployer: &kubedeploy.Deployer{Client: r.client, Holder: r.holder(), LockTimeout: r.timeout(),
 		CheckTasks: projectcli.TaskChecker(r.command), OnEvent: func(_ string, e deploy.Event) { r.onEvent(e) }}}, nil
 }
 

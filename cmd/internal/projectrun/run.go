@@ -298,7 +298,7 @@ func (r *run) onEvent(event deploy.Event) {
 	case deploy.Warning:
 		r.reporter.addProblem(e.Problem)
 	case deploy.LockHeld:
-		r.reporter.setMessage("Waiting for " + termfmt.OneLine(cmp.Or(e.Holder, "another command")) + ", which holds the project's lock")
+		r.reporter.setMessage("Waiting for " + termfmt.OneLine(cmp.Or(e.Holder, "another command")) + ", which holds the lock of " + e.Subject)
 	case deploy.Planned:
 		if r.started = true; r.onPlanned != nil {
 			r.onPlanned(e.Plan)

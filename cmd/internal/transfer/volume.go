@@ -15,16 +15,16 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/filetree"
 	"github.com/cluster/cluster/server/api"
 )
 
-// CopyToVolume streams local files into a volume, with a progress bar on a terminal. It calls
-// beforeCommit, unless it is nil, after the last file. If that fails, the volume is unchanged.
+// CopyToVolume streams local files into a volume, with a progress bar on a terminal.
 func CopyToVolume(c *cli.Context, client *api.Client, v *cluster.Volume, sources []filetree.Source,
-	beforeCommit func() error) error {
-	write := func(to io.Writer) error { return filetree.WriteChecked(to, sources, beforeCommit) }
-	return upload(c, client, v, api.VolumeFilesWrite, nil, write)
+	fence deploy.UploadFence) error {
+	write := func(to io.Writer) error { return filetree.WriteChecked(to, sources, fence.Renew) }
+	return upload(c, client, v, api.VolumeFilesWrite, fence.Lock.Params(), write)
 }
 
 // copiesExactly is false on the systems where package volume cannot read owners, links and holes.
@@ -32,39 +32,41 @@ const copiesExactly = runtime.GOOS == "linux"
 
 // FillVolume is CopyToVolume for an unused volume and a whole source, which replaces its content. It also
 // keeps hard links, holes and extended attributes, and the node stores the files only once.
-func FillVolume(c *cli.Context, client *api.Client, v *cluster.Volume, source filetree.Source, beforeCommit func() error) error {
+func FillVolume(c *cli.Context, client *api.Client, v *cluster.Volume, source filetree.Source, fence deploy.UploadFence) error {
 	if source.Name != "." || !copiesExactly {
-		return CopyToVolume(c, client, v, []filetree.Source{source}, beforeCommit)
+		return CopyToVolume(c, client, v, []filetree.Source{source}, fence)
 	}
-	return upload(c, client, v, api.VolumeDataWrite, url.Values{"replace": {"true"}}, func(to io.Writer) error {
-		return volume.WriteFiles(c.Ctx(), to, source.Path, []filetree.Name{"."}, beforeCommit)
+	params := fence.Lock.Params()
+	params.Set("replace", "true")
+	return upload(c, client, v, api.VolumeDataWrite, params, func(to io.Writer) error {
+		return volume.WriteFiles(c.Ctx(), to, source.Path, []filetree.Name{"."}, fence.Renew)
 	})
 }
 
 // PatchVolume applies a patch, whose files are in source, as exactly as FillVolume.
-func PatchVolume(c *cli.Context, client *api.Client, v *cluster.Volume, source filetree.Source, p filetree.Patch, beforeCommit func() error) error {
+func PatchVolume(c *cli.Context, client *api.Client, v *cluster.Volume, source filetree.Source, p filetree.Patch, fence deploy.UploadFence) error {
 	var separate []filetree.Source
 	if source.Name != "." || !copiesExactly {
 		separate, p.Copy = source.Subs(p.Copy), nil
 	}
 	header, err := json.Marshal(p)
 	if err == nil && !p.IsEmpty() {
-		err = upload(c, client, v, api.VolumeFilesPatch, nil, func(to io.Writer) error {
+		err = upload(c, client, v, api.VolumeFilesPatch, fence.Lock.Params(), func(to io.Writer) error {
 			if len(p.Copy) == 0 { // the node acts once it has the header
-				if err := beforeCommit(); err != nil {
+				if err := fence.Renew(); err != nil {
 					return err
 				}
 			}
 			if _, err := to.Write(header); err != nil || len(p.Copy) == 0 {
 				return err
 			}
-			return volume.WriteFiles(c.Ctx(), to, source.Path, p.Copy, beforeCommit)
+			return volume.WriteFiles(c.Ctx(), to, source.Path, p.Copy, fence.Renew)
 		})
 	}
 	if err != nil || len(separate) == 0 {
 		return err
 	}
-	return CopyToVolume(c, client, v, separate, beforeCommit)
+	return CopyToVolume(c, client, v, separate, fence)
 }
 
 // upload sends what write produces to one of the routes that change a volume's content.

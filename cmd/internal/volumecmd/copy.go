@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/filetree"
 )
 
@@ -34,7 +35,7 @@ func volumeCopy(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := transfer.CopyToVolume(c, client, v, []filetree.Source{source}, nil); err != nil {
+			if err := transfer.CopyToVolume(c, client, v, []filetree.Source{source}, deploy.UploadFence{}); err != nil {
 				return err
 			}
 			c.Out.Line("Copied %s to volume %q at %s", local, v.Name, path.Join("/", source.Name))
