@@ -94,7 +94,9 @@ func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, 
 			plan.Volumes, plan.VolumeIDs[name] = append(plan.Volumes, name), v.ID
 			if v.StorageClass() == "" {
 				plan.Shares = append(plan.Shares, name)
-			} else if e.isInPlace(ctx, v) {
+			} else if inPlace, err := e.isInPlace(ctx, v); err != nil {
+				return err
+			} else if inPlace {
 				plan.Directories = append(plan.Directories, name)
 			}
 		default:

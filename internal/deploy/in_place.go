@@ -36,7 +36,12 @@ func (p *planner) planDirectories(ctx context.Context) error {
 		}
 	}
 	for _, name := range p.plan.Record.UnusedDirectories() {
-		if stub, exists := p.volumes[name]; exists && !p.isInPlace(ctx, stub) {
+		stub, exists := p.volumes[name]
+		inPlace, err := p.isInPlace(ctx, stub)
+		if err != nil {
+			return err
+		}
+		if exists && !inPlace {
 			return fmt.Errorf("replace volume %q: it was moved, so %s no longer has its data: back it up, and delete it first",
 				name, p.record.Directories[name].Path)
 		}
@@ -65,13 +70,16 @@ func (p *planner) cancelConversions() {
 }
 
 // isInPlace reports whether a volume still is the directory that the project has registered.
-func (e *Engine) isInPlace(ctx context.Context, stub api.VolumeStub) bool {
+func (e *Engine) isInPlace(ctx context.Context, stub api.VolumeStub) (bool, error) {
 	dir, recorded := e.record.Directories[stub.Name]
 	if !recorded || stub.NodeID != dir.Node {
-		return false
+		return false, nil
 	}
 	v, _, err := e.client.Volume(ctx, stub.ID, e.query())
-	return err == nil && v.HostPath == dir.Path
+	if err != nil {
+		return false, fmt.Errorf("read volume %q: %w", stub.Name, err)
+	}
+	return v.HostPath == dir.Path, nil
 }
 
 // registerDirectory creates a missing directory, as Docker does. It must be on this host.
@@ -103,7 +111,12 @@ func (a *applier) unregisterDirectories(ctx context.Context) error {
 		return err
 	}
 	for _, name := range unused {
-		if stub, exists := volumes[name]; !exists || a.isInPlace(ctx, stub) && a.client.DeleteVolume(ctx, stub.ID, false) == nil {
+		stub, exists := volumes[name]
+		inPlace, err := a.isInPlace(ctx, stub)
+		if err != nil {
+			return err
+		}
+		if !exists || inPlace && a.client.DeleteVolume(ctx, stub.ID, false) == nil {
 			a.record.ForgetVolume(name)
 			a.emit(StepDone{DirectoryUnregistered, name})
 		}

@@ -210,3 +210,20 @@ func TestLinkToSystemPathDoesNotStayInPlace(t *testing.T) {
 		wantErrorText(t, f.newRun().onNode(compose.PathsInPlace).up(), "leads to the system path")
 	})
 }
+
+func TestFailedVolumeReadIsNotTakenForMove(t *testing.T) {
+	for name, change := range map[string]func(*testRun) error{
+		"up":   convertState,
+		"down": func(r *testRun) error { return r.down(DownRequest{Volumes: true}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, f *fixture) {
+				f.deployStateInPlace()
+				r := f.newRun()
+				r.connection.volumeErr = cluster.Errorf(cluster.CodeUnavailable, "No cluster leader")
+				r.forbidWrites()
+				wantErrorText(t, change(r), "No cluster leader")
+			})
+		})
+	}
+}
