@@ -32,7 +32,12 @@ type sharedCluster struct {
 // newSharedCluster boots a client for each configuration, which can be empty.
 func newSharedCluster(t *testing.T, configs ...string) sharedCluster {
 	t.Helper()
-	hosts := bootGuests(t, vm.UserMode, len(configs)+1)
+	return startSharedCluster(bootGuests(t, vm.UserMode, len(configs)+1), configs...)
+}
+
+// startSharedCluster makes the last guest the NAS.
+func startSharedCluster(hosts *storageCluster, configs ...string) sharedCluster {
+	hosts.t.Helper()
 	c := sharedCluster{volumeSteps{hosts}, hosts.guests[len(configs)]}
 	c.guests = c.guests[:len(configs)]
 	c.run(c.nas, "echo '%s' | nas install; nas start", smbPassword)
@@ -54,7 +59,7 @@ func newSharedCluster(t *testing.T, configs ...string) sharedCluster {
 			chown -hR 999:998 . ; chown 0:0 of-root; chmod 700 seed; chmod 600 seed/file
 		); done
 		GOARCH=amd64 pack shell '{"Entrypoint":["/bin/sh","-exc"],"Env":["PATH=/bin"]}'`
-	vm.RunTool(t, "sh", append([]string{"-ec", pack, c.dir, "readonly"}, ownerVolumes...)...)
+	vm.RunTool(c.t, "sh", append([]string{"-ec", pack, c.dir, "readonly"}, ownerVolumes...)...)
 	c.cli("image push -file shell.tar shell:1")
 	return c
 }
@@ -193,5 +198,22 @@ func (c sharedCluster) awaitUnmounted() {
 	c.t.Helper()
 	for _, g := range c.guests {
 		c.awaitScript(g, `! cat /proc/[0-9]*/mounts 2>/dev/null | grep -E ' (nfs4?|cifs) ' | sort -u | grep .`)
+	}
+}
+
+// startRecorder creates a volume and a job with that name.
+func (c sharedCluster) startRecorder(name, flags string, port uint16, request string) *workload {
+	c.cli("volume create -name %s %s", name, flags)
+	c.submit(sharedJob{name: name, image: "recorder:1", args: []string{fmt.Sprint(":", port), "/data/" + name}, volumes: []string{name}, request: request})
+	return c.startWriters(port)
+}
+
+// awaitRecords waits until the recorders run on the guest, with all acknowledged records.
+func (c sharedCluster) awaitRecords(g *guest, recorders ...*workload) {
+	c.t.Helper()
+	for _, w := range recorders {
+		c.logf("waiting for the recorder at port %d", w.port)
+		w.awaitWrite(g)
+		w.checkRecords(g)
 	}
 }

@@ -51,13 +51,6 @@ func TestSharedVolumeFaults(t *testing.T) {
 	})
 }
 
-// startRecorder creates a volume and a job with that name.
-func (s *sharedFaults) startRecorder(name, flags string, port uint16, request string) *workload {
-	s.cli("volume create -name %s %s", name, flags)
-	s.submit(sharedJob{name: name, image: "recorder:1", args: []string{fmt.Sprint(":", port), "/data/" + name}, volumes: []string{name}, request: request})
-	return s.startWriters(port)
-}
-
 func (s *sharedFaults) stopJobs(names ...string) {
 	for _, name := range names {
 		s.cli("job stop -detach %s", name)
@@ -83,16 +76,6 @@ func (s *sharedFaults) failOverFrom(fault string, g *guest) {
 	s.t.Helper()
 	s.cli("node eligibility -enable %s", s.other(g).name)
 	s.inject(fault, g)
-}
-
-// awaitRecords waits until the recorders run on the guest, with all acknowledged records.
-func (s *sharedFaults) awaitRecords(g *guest, recorders ...*workload) {
-	s.t.Helper()
-	for _, w := range recorders {
-		s.logf("waiting for the recorder at port %d", w.port)
-		w.awaitWrite(g)
-		w.checkRecords(g)
-	}
 }
 
 func (s *sharedFaults) awaitReader(g *guest) {

@@ -81,10 +81,16 @@ func (g *guest) dial(ctx context.Context, port uint16) (net.Conn, error) {
 // bootGuests returns a cluster without agents. The guests also get the named programs of this host.
 func bootGuests(t *testing.T, system vm.System, count int, programs ...string) *storageCluster {
 	t.Helper()
+	return bootGuestsWith(t, currentBinary, system, count, programs...)
+}
+
+// bootGuestsWith is bootGuests for any version of the binary.
+func bootGuestsWith(t *testing.T, binary func(*testing.T) string, system vm.System, count int, programs ...string) *storageCluster {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("needs root and QEMU")
 	}
-	c := &storageCluster{t: t, system: system, binary: currentBinary(t)}
+	c := &storageCluster{t: t, system: system, binary: binary(t)}
 	c.check(lan.Missing())
 	var err error
 	c.dir, err = os.MkdirTemp("", "storage") // t.TempDir is too long for socket paths
