@@ -14,6 +14,28 @@ type HostClaim struct {
 	Protocol, Entry string
 	Host            string // lowercase; can start with "*."
 	Match           string // the alternative, in a canonical form
+
+	path       string // starts all paths that it matches; has no final slash
+	onlyPrefix bool   // it has no condition besides the host name and that prefix
+}
+
+// Covers reports whether the claim certainly has the requests of a different, narrower one.
+func (c HostClaim) Covers(other HostClaim) bool {
+	_, parent, _ := strings.Cut(other.Host, ".")
+	return c != other && c.onlyPrefix && c.Protocol == other.Protocol && c.Entry == other.Entry &&
+		(c.Host == other.Host || c.Host == "*."+parent) && strings.HasPrefix(other.path+"/", c.path+"/")
+}
+
+// pathOf returns the fields path and onlyPrefix of a claim.
+func pathOf(matchers []expr) (path string, onlyPrefix bool) {
+	onlyPrefix = true
+	for _, m := range matchers {
+		if m.name == "Path" || m.name == "PathPrefix" {
+			path = max(path, strings.TrimSuffix(m.args[0], "/"))
+		}
+		onlyPrefix = onlyPrefix && (m.name == "Host" || m.name == "PathPrefix")
+	}
+	return path, onlyPrefix
 }
 
 // HostClaims yields the claims of the service's routers, each with the priority that a tag sets,
@@ -29,8 +51,9 @@ func (r ServiceRoutes) HostClaims(yield func(claim HostClaim, priority int) bool
 			if len(hosts) == 0 {
 				continue
 			}
+			path, onlyPrefix := pathOf(matchers)
 			for _, entry := range a.claimedEntries() {
-				if !yield(HostClaim{a.Protocol, entry, hosts[0], withoutFinalSlash(a.cases[k], matchers)}, priority) {
+				if !yield(HostClaim{a.Protocol, entry, hosts[0], withoutFinalSlash(a.cases[k], matchers), path, onlyPrefix}, priority) {
 					return
 				}
 			}

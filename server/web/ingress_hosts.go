@@ -58,6 +58,10 @@ func describeConflict(r *request, c routes.Conflict) string {
 	default:
 		owner = "a project in another namespace"
 	}
+	if c.ShadowPriority > 0 {
+		return fmt.Sprintf("the route %s overlaps one of %s, and the Kubernetes route would get all requests of the narrower Compose route: "+
+			"use another host name, or give the Compose router a priority above %d", c.Claim.Match, owner, c.ShadowPriority)
+	}
 	if c.Wanted.Namespace != cluster.DefaultNamespace {
 		command += " -namespace " + cluster.ShellWord(c.Wanted.Namespace)
 	}

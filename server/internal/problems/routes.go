@@ -31,7 +31,7 @@ func (f *finder) findRouteOverlaps() {
 			f.add(p.Namespace+"/"+p.Name+"/"+overlap.Host, api.Problem{Code: api.ProblemRouteOverlap, Severity: api.SeverityWarning,
 				Object: p.Name, Namespace: p.Namespace, Project: p.Name,
 				Title:  fmt.Sprintf("Project %s shares %s with %s", qualified(p.Namespace, p.Name), overlap.Host, strings.Join(slices.Compact(others), " and ")),
-				Detail: "They claim the same host and path, so one gets the other's requests when that stops",
+				Detail: "Their routes match the same requests, so one can get those of the other",
 				Remedy: "See which project serves the route, and remove it from all but one", Command: "cluster ingress status"})
 		}
 	}

@@ -28,10 +28,15 @@ func (d Declaration) Owner() api.ProjectName {
 	return api.ProjectName{Namespace: d.Namespace, Name: d.Project}
 }
 
+// parse leaves the problems of the tags to the ingress.
+func (d Declaration) parse() route.ServiceRoutes {
+	parsed, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{Namespace: d.Namespace, Job: d.Source, From: d.Service}, Tags: d.Tags})
+	return parsed
+}
+
 // claims yields the route's claims, each with the priority that a user has chosen, or 0.
 func (d Declaration) claims(yield func(route.HostClaim, int) bool) {
-	parsed, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{Namespace: d.Namespace, Job: d.Source, From: d.Service}, Tags: d.Tags})
-	for claim, priority := range parsed.HostClaims {
+	for claim, priority := range d.parse().HostClaims {
 		if d.DerivedPriority {
 			priority = 0
 		}

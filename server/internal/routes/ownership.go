@@ -37,27 +37,42 @@ type Conflict struct {
 	Wanted Declaration
 	Claim  route.HostClaim
 	Owner  api.ProjectName
+	// ShadowPriority is that of a Kubernetes route that outranks a narrower one. It is 0 for equal claims.
+	ShadowPriority int
 }
 
 // Conflicts returns the first conflict of each wanted route with the declared ones. A claim that its
 // project already has is never one, so that deployed overlaps can be updated.
 func Conflicts(declared, wanted []Declaration, handovers []api.Handover) (all []Conflict) {
-	claimants := claimantsOf(declared)
+	claimants, shadows := claimantsOf(declared), newShadowIndex(declared)
 	for _, d := range wanted {
-		for claim, priority := range d.claims {
-			self, others := claimant{d.Owner(), priority}, claimants[claim]
-			i := slices.IndexFunc(others, func(other claimant) bool {
-				return self.competesWith(other) && !slices.ContainsFunc(handovers, func(h api.Handover) bool {
-					return h.Host == claim.Host && h.To == self.owner && slices.Contains(h.From, other.owner)
-				})
-			})
-			if i >= 0 && !slices.Contains(others, self) {
-				all = append(all, Conflict{d, claim, others[i].owner})
-				break
-			}
+		if c, found := sameClaim(claimants, d, handovers); found {
+			all = append(all, c)
+		} else if c, found := shadows.conflictOf(d, handovers); found {
+			all = append(all, c)
 		}
 	}
 	return all
+}
+
+// sameClaim returns the first claim of a route that another project has.
+func sameClaim(claimants map[route.HostClaim][]claimant, d Declaration, handovers []api.Handover) (Conflict, bool) {
+	for claim, priority := range d.claims {
+		self, others := claimant{d.Owner(), priority}, claimants[claim]
+		i := slices.IndexFunc(others, func(other claimant) bool {
+			// The owner's priority does not count against another namespace, once its route has no backend.
+			inherits := self.priority == 0 && self.owner.Namespace != other.owner.Namespace
+			return (inherits || self.competesWith(other)) && !isHandedOver(handovers, claim.Host, other.owner, self.owner)
+		})
+		if i >= 0 && !slices.Contains(others, self) {
+			return Conflict{Wanted: d, Claim: claim, Owner: others[i].owner}, true
+		}
+	}
+	return Conflict{}, false
+}
+
+func isHandedOver(handovers []api.Handover, host string, from, to api.ProjectName) bool {
+	return slices.ContainsFunc(handovers, func(h api.Handover) bool { return h.Host == host && h.To == to && slices.Contains(h.From, from) })
 }
 
 // Owners returns the projects that have a route for the host name, sorted.
@@ -85,6 +100,17 @@ func Overlaps(declared []Declaration) (all []Overlap) {
 		for _, c := range claimants {
 			if slices.ContainsFunc(claimants, c.competesWith) {
 				byHost[claim.Host] = append(byHost[claim.Host], c.owner)
+			}
+		}
+	}
+	shadows := newShadowIndex(declared)
+	for _, claims := range shadows {
+		for _, c := range claims {
+			if c.priority == 0 { // each shadow is found from its broad claim
+				continue
+			}
+			for _, s := range shadows.shadowsOf(c) {
+				byHost[s.narrow.Host] = append(byHost[s.narrow.Host], s.broad.owner, s.narrow.owner)
 			}
 		}
 	}

@@ -37,6 +37,12 @@ func TestOnlySameHostAndPathConflicts(t *testing.T) {
 		{"priority of an Ingress", host, host + ";priority=2000000;derived", true},
 		{"alias of an entry point", host + ";entrypoints=websecure", host + ";entrypoints=443", true},
 		{"TLS implies HTTPS", host + ";entrypoints=web;tls=true", host + ";entrypoints=websecure", true},
+		{"path that an Ingress outranks", host + " && PathPrefix(`/admin`)", host + ";priority=2000000;derived", true},
+		{"host that an Ingress outranks", "ingress.host=x.a.test", "rule=Host(`*.a.test`);priority=1000000;derived", true},
+		{"path above an Ingress", host + " && PathPrefix(`/admin`);priority=3000000", host + ";priority=2000000;derived", false},
+		{"path beside an Ingress", "ingress.host=a.test/apis", host + " && PathPrefix(`/api/`);priority=2000000;derived", false},
+		{"narrower Ingress", host, host + " && PathPrefix(`/api`);priority=2000000;derived", false},
+		{"two Ingresses", host + " && Path(`/a`);priority=2000100;derived", host + ";priority=2000000;derived", false},
 		{"other host", host, "ingress.host=b.test", false},
 		{"other path", host, "ingress.host=a.test/api", false},
 		{"host under a wildcard", "ingress.host=*.a.test", "ingress.host=x.a.test", false},
@@ -69,6 +75,16 @@ func TestHandoverAdmitsOnlyItsHostAndProjects(t *testing.T) {
 	}{{shop, next, 0}, {shop, third, 1}, {third, next, 1}, {shop, declare("next", "ingress.host=b.test"), 1}} {
 		if got := Conflicts([]Declaration{c.owner}, []Declaration{c.wanted}, handovers); len(got) != c.conflicts {
 			t.Errorf("%v against %v: got %v, want %d conflicts", c.wanted, c.owner, got, c.conflicts)
+		}
+	}
+}
+
+func TestClaimFromAnotherNamespaceNeedsItsOwnPriority(t *testing.T) {
+	owner := declare("shop", "rule=Host(`a.test`);priority=100")
+	owner.Namespace = "other"
+	for tags, want := range map[string]int{"rule=Host(`a.test`)": 1, "rule=Host(`a.test`);priority=1": 0} {
+		if got := Conflicts([]Declaration{owner}, []Declaration{declare("staging", tags)}, nil); len(got) != want {
+			t.Errorf("%s: got %v, want %d conflicts", tags, got, want)
 		}
 	}
 }
