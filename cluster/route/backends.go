@@ -19,6 +19,7 @@ import (
 type binding struct {
 	part    *ServiceRoutes
 	router  Router
+	def     *routerDef
 	cases   []string // see claimKeys
 	name    string   // preferred key in Table.Services
 	backend Service

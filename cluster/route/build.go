@@ -62,6 +62,7 @@ func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 	}
 	j.checkPostgresPort()
 	j.poolBackends()
+	j.restoreIdleRanks()
 	j.addUnavailable(unavailable)
 	if len(j.table.Routers) == 0 {
 		j.table.Routers = nil
@@ -189,7 +190,7 @@ func (t *tableBuilder) addRouter(p *ServiceRoutes, a *routerDef) {
 		return
 	}
 	var found bool
-	b := binding{part: p, cases: a.cases, index: -1}
+	b := binding{part: p, def: a, cases: a.cases, index: -1}
 	if b.backend, b.name, found = t.service(p, a); !found {
 		return
 	}

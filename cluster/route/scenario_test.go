@@ -21,6 +21,7 @@ import (
 //	                               its tags follow, indented
 //	 instance 10.0.0.1:20000 8080  an endpoint of it, with its inner port
 //	 unavailable                   it is only declared
+//	 unplaced                      its job has no allocation
 //	table                          print the table
 //	GET a.example/x                print the matching router; also "tcp pg NAME" and "udp dns"
 //
@@ -65,8 +66,8 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 			fmt.Sscan(fields[2], &e.Inner)
 		}
 		last.Endpoints = append(last.Endpoints, e)
-	case fields[0] == "unavailable":
-		last.Unavailable, last.Age = true, 1<<53-1
+	case fields[0] == "unavailable", fields[0] == "unplaced":
+		last.Unavailable, last.Age = fields[0] == "unavailable", NoBackendAge
 	case line[0] == ' ':
 		last.Tags = append(last.Tags, line[1:])
 	case fields[0] == "entries":

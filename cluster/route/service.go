@@ -11,7 +11,7 @@ type TaggedService struct {
 	Endpoints []Endpoint // healthy endpoints; can be empty
 	Wakes     bool       // the group scales up from zero on a request
 	// Unavailable means that the service is only declared. Its routes get no backend, and keep their
-	// requests from broader routes. Its Age must be higher than that of any running job.
+	// requests from broader routes. Its Age must be NoBackendAge.
 	Unavailable bool
 	// Domains are the domains under which a service without a host is served, as in
 	// shop.example.org for the service shop. Its bare name also matches. If Domains is empty,

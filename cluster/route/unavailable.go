@@ -3,9 +3,14 @@
 package route
 
 import (
+	"maps"
 	"slices"
 	"strings"
 )
+
+// NoBackendAge is the Age of a service that has no allocation and cannot be woken. Any running service
+// with the same claim takes precedence.
+const NoBackendAge = 1<<53 - 1
 
 // routerIdentity recognizes a router in the tags of different jobs.
 type routerIdentity struct{ namespace, protocol, name, rule, entries string }
@@ -21,18 +26,20 @@ func (t *tableBuilder) addUnavailable(parts []ServiceRoutes) {
 	if len(parts) == 0 {
 		return
 	}
-	served := map[routerIdentity]bool{}
+	served := map[routerIdentity][]string{} // by these jobs
 	for i := range t.parts {
 		for k := range t.parts[i].routers {
-			served[t.parts[i].routers[k].identity()] = true
+			a := &t.parts[i].routers[k]
+			served[a.identity()] = append(served[a.identity()], a.Job)
 		}
 	}
 	for i := range parts {
 		p := &parts[i]
 		for k := range p.routers {
 			a := &p.routers[k]
-			r := a.Router
-			if served[a.identity()] || !t.resolveEntryPoints(p, a, &r) || !t.keepsRequests(a, &r) {
+			r, jobs := a.Router, served[a.identity()]
+			isObject := strings.Contains(a.Job, "/") // KIND/NAME, whose routers are in the jobs of its backends
+			if isObject && len(jobs) > 0 || slices.Contains(jobs, a.Job) || !t.resolveEntryPoints(p, a, &r) || !t.keepsRequests(a, &r) {
 				continue
 			}
 			r.Middlewares = nil
@@ -40,6 +47,7 @@ func (t *tableBuilder) addUnavailable(parts []ServiceRoutes) {
 			r.Service = t.addService(&binding{name: r.Name, backend: Service{Origin: r.Origin, Group: p.offer.Group}}, nil)
 			t.names[r.Name] = len(t.table.Routers)
 			t.table.Routers = append(t.table.Routers, r)
+			t.restoreRank(a, t.names[r.Name])
 		}
 	}
 }
@@ -55,7 +63,7 @@ func (t *tableBuilder) keepsRequests(a *routerDef, r *Router) bool {
 	some := false
 	for _, when := range a.cases {
 		for _, entry := range r.entryPoints() {
-			if owner := t.owners[claim{r.Protocol, entry, when}]; owner == nil || len(a.Middlewares) > 0 && a.overrides(r, owner) {
+			if owner := t.runningOwner(a, entry, when); owner == nil {
 				some = true
 			} else {
 				r.yieldTo(owner)
@@ -63,6 +71,57 @@ func (t *tableBuilder) keepsRequests(a *routerDef, r *Router) bool {
 		}
 	}
 	return some
+}
+
+// runningOwner returns the router that gets one case of a router without a backend, or nil.
+func (t *tableBuilder) runningOwner(a *routerDef, entry, when string) *routerDef {
+	owner := t.owners[claim{a.Protocol, entry, when}]
+	if owner == a || owner != nil && len(a.Middlewares) > 0 && a.overrides(&a.Router, owner) {
+		return nil
+	}
+	return owner
+}
+
+// restoreIdleRanks calls restoreRank for the routers with middlewares whose jobs lack allocations.
+func (t *tableBuilder) restoreIdleRanks() {
+	for _, b := range t.bindings {
+		if b.index >= 0 && b.def.Age == NoBackendAge && len(b.def.Middlewares) > 0 {
+			t.restoreRank(b.def, b.index)
+		}
+	}
+}
+
+// restoreRank keeps the requests of the router at that index from broader routes, for the cases that no
+// running router has taken. It has lost its age with its backends, so with a middleware it wins all ties.
+func (t *tableBuilder) restoreRank(a *routerDef, index int) {
+	r := t.table.Routers[index]
+	if r.Priority, r.Specific = a.Priority, a.Specific; len(a.Middlewares) > 0 {
+		r.Age = 0
+	} else if old := &t.table.Routers[index]; r.Priority == old.Priority && r.Specific == old.Specific {
+		return
+	}
+	entriesByRule, yielded := map[string][]string{}, len(a.cases) == 0
+	for _, entry := range r.entryPoints() {
+		kept := slices.DeleteFunc(slices.Clone(a.cases), func(when string) bool { return t.runningOwner(a, entry, when) != nil })
+		rule := strings.Join(kept, " || ")
+		entriesByRule[rule], yielded = append(entriesByRule[rule], entry), yielded || len(kept) < len(a.cases)
+	}
+	if !yielded {
+		t.table.Routers[index] = r
+		return
+	}
+	for _, rule := range slices.Sorted(maps.Keys(entriesByRule)) {
+		if _, _, fault := parse(r.Protocol, rule); fault != nil || rule == "" {
+			continue // no case is left, or no rule is broader
+		}
+		rest := r
+		if rest.Rule = rule; len(entriesByRule) > 1 {
+			rest.Entries = entriesByRule[rule]
+		}
+		rest.Name = uniqueKey(strings.Replace(r.Name, "@", "+kept@", 1), t.isFreeName)
+		t.names[rest.Name] = len(t.table.Routers)
+		t.table.Routers = append(t.table.Routers, rest)
+	}
 }
 
 // splitUnavailable keeps the order of the parts, and overwrites the slice.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/state"
@@ -66,7 +67,7 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 // those that an allocation serves.
 func unavailableServices(sn *state.Snapshot, declared []routes.Declaration) (all []api.IdleService) {
 	for _, d := range declared {
-		s := api.IdleService{Namespace: d.Namespace, Job: d.Source, Service: d.Service, Tags: d.Tags, Age: lowestPriorityAge, Unavailable: true}
+		s := api.IdleService{Namespace: d.Namespace, Job: d.Source, Service: d.Service, Tags: d.Tags, Age: route.NoBackendAge, Unavailable: true}
 		if job := sn.Job(d.Namespace, d.Source); job != nil && !d.IsObject {
 			if !job.Stop && slices.ContainsFunc(idleServices(job, false), func(idle api.IdleService) bool { return idle.Service == d.Service && len(idle.Tags) > 0 }) {
 				continue
@@ -87,10 +88,6 @@ func usesIngress(job *cluster.Job) bool {
 	return false
 }
 
-// lowestPriorityAge is the age of services that are listed only so that the ingress can explain why
-// they are down. Any service with instances takes precedence.
-const lowestPriorityAge = 1<<53 - 1
-
 // idleServices returns the job's ingress services, so that an ingress knows them without instances:
 // they are scaled to zero or have lost their last allocation. Services whose names or tags depend
 // on the node are left out.
@@ -107,7 +104,7 @@ func idleServices(job *cluster.Job, wakes bool) (all []api.IdleService) {
 			continue
 		}
 		if !scalesToZero {
-			s.Age = lowestPriorityAge
+			s.Age = route.NoBackendAge
 		}
 		all = append(all, api.IdleService{Namespace: s.Namespace, Job: s.Job, Group: s.Group, Service: s.From, Tags: s.Tags, Age: s.Age, Wakes: wakes && scalesToZero})
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -30,7 +31,7 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 		if err != nil || len(response.Services) != 2 {
 			t.Fatalf("%+v: %v, want 2 services", response, err)
 		}
-		if other := response.Services[0]; other.Wakes || other.Service != "other" || other.Age != lowestPriorityAge {
+		if other := response.Services[0]; other.Wakes || other.Service != "other" || other.Age != route.NoBackendAge {
 			t.Errorf("service without scale from zero = %+v, want Wakes unset and the lowest priority", other)
 		}
 		return response.Services[1]
