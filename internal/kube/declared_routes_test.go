@@ -50,6 +50,9 @@ func TestLostProtectionNeedsAcceptance(t *testing.T) {
 		{name: "policy for Gateways", manifests: other("TrafficPolicy", "p", "targetRefs: [{kind: Gateway, name: g}]"), want: refused},
 		{name: "autoscaler", manifests: other("VerticalPodAutoscaler", "p", "targetRef: {kind: Deployment, name: web}"), want: skipped},
 		{name: "health check", manifests: other("HealthCheckPolicy", "p", "targetRef: {kind: Service, name: web}"), want: skipped},
+		{name: "backend's TLS", manifests: other("BackendTLSPolicy", "p", "targetRefs: [{kind: Service, name: web}]"), want: skipped},
+		{name: "router annotation on a Service", want: want("Host(`a.test`)"),
+			manifests: annotated(webService, traefikPrefix+"router.entrypoints: web") + ingressTo("i", "a.test", "Prefix", "/") + web("", "")},
 		{name: "default TLSOption", manifests: other("TLSOption", "default", "clientAuth: {secretNames: [ca]}"), want: refused},
 		{name: "unused TLSOption", manifests: other("TLSOption", "strict", "clientAuth: {secretNames: [ca]}"), want: skipped},
 	})

@@ -148,6 +148,8 @@ func readParents(spec field, r *route) (attached []Listener) {
 			attached = append(attached, Listener{TLS: secureListener().MatchString(section) || port == 443})
 			if !spec.get("hostnames").isSet() {
 				parent.warn("its listeners are unknown, so the route is served for all host names: apply the Gateway too, or set hostnames")
+			} else if key != "" && !strings.HasPrefix(key, spec.object.Namespace+"/") { // it may exist, and be unreadable
+				parent.warn("its listeners are unknown, so their protocols and restrictions do not apply: add the Gateway to the manifests")
 			}
 			continue
 		}

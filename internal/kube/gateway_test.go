@@ -45,6 +45,7 @@ func TestHTTPRouteFollowsItsListeners(t *testing.T) {
 		{name: "selected namespace", manifests: selecting("default") + foreign, want: served},
 		{name: "unselected namespace", manifests: selecting("other") + foreign, want: detached},
 		{name: "unknown Gateway", manifests: foreign, want: want("warning …for all host names", "rule=PathPrefix")},
+		{name: "unreadable Gateway", manifests: routeFor("{name: g, namespace: infra}", "a.test"), want: want("warning …restrictions do not apply")},
 		{name: "client certificates", manifests: withSpec(secure, "tls: {frontend: {default: {validation: {mode: AllowValidOnly}}}}") + routeFor("{name: g}", ""),
 			want: want("unprotected …client certificates", "!traefik")},
 		{name: "Istio's Gateway", manifests: strings.Replace(secure, gatewayGroup, "networking.istio.io", 1), want: want("warning …skipped")},

@@ -234,7 +234,8 @@ func mayProtectRoutes(root *manifest.Node) bool {
 		return spec.Str("iap", "enabled") == "true" || !spec.Get("securityPolicy").IsEmpty()
 	case "KongClusterPlugin", "ApisixGlobalRule", "EnvoyFilter":
 		return true
-	case "HealthCheckPolicy", "BackendLBPolicy", "DNSPolicy", "ObservabilityPolicy", "Telemetry":
+	case "HealthCheckPolicy", "BackendLBPolicy", "BackendTLSPolicy", "ClientSettingsPolicy", "UpstreamSettingsPolicy",
+		"DNSPolicy", "ObservabilityPolicy", "Telemetry":
 		return false
 	}
 	targets := slices.Concat([]*manifest.Node{spec.Get("targetRef")}, spec.All("targetRefs"), spec.All("targetSelectors"))

@@ -168,7 +168,7 @@ func (t *translator) addRoute(r route, name, port field) {
 	s := t.service(name.required())
 	r.uses = append(slices.Clone(r.uses), Ref{Service, name.str()})
 	if s == nil {
-		name.warn("there is no such Service, so the route is not served until it is applied")
+		name.warn("there is no such Service, so the route has no backend until it is applied")
 		t.register(r, name.object, nil)
 		return
 	}
@@ -200,6 +200,7 @@ func (r *route) readBackend(f field, service *Object) {
 		value := annotations[key]
 		option, isTraefik := strings.CutPrefix(key, traefikPrefix+"service.")
 		switch {
+		case strings.HasPrefix(key, traefikPrefix+"router."): // Traefik reads these only on an Ingress
 		case isProtective(key) && value != "" && value != "false":
 			r.lacksProtection(f, "the annotation %.100s of %s is not supported: "+protectionAdvice, key, service.Ref)
 		case !isTraefik || r.controller != traefikIngress && r.controller != defaultController:
