@@ -32,6 +32,7 @@ type fakeClient struct {
 	forbidden  func(write string) bool // may be nil
 	deployOnly bool                    // the token lacks operator:write
 	volumeErr  error                   // of reading a volume
+	unreadable string                  // the path of a variable
 	offline    atomic.Bool
 	reads      atomic.Int64
 }
@@ -276,6 +277,9 @@ func (c *fakeClient) Node(ctx context.Context, id cluster.ID, _ api.Query) (*clu
 
 // Variable blocks until the variable itself changes.
 func (c *fakeClient) Variable(ctx context.Context, path string, q api.Query) (*cluster.Variable, api.Meta, error) {
+	if path == c.unreadable {
+		return nil, api.Meta{}, errDenied
+	}
 	for known := q.Index; ; {
 		v, meta, err := read(ctx, c, q, func() (*cluster.Variable, error) {
 			if v, exists := c.variables[path]; exists {

@@ -102,15 +102,18 @@ func (e *Engine) withLock(ctx context.Context, change func(context.Context) erro
 }
 
 // WithLock calls change while it holds the lock of a variable that protects several projects. subject
-// names those in messages. Writes through the given client fail once the lock is lost.
+// names those in messages. Writes through the given client fail once the lock is lost. A token without
+// access to the variable gets a warning, and no lock.
 func WithLock(ctx context.Context, c Config, path, subject string, change func(context.Context, Client) error) error {
 	e := New(c)
-	e.path, e.subject = path, subject
+	e.config.Name, e.path, e.subject = "", path, subject
 	return e.withLock(ctx, func(ctx context.Context) error { return change(ctx, e.client) })
 }
 
 func (e *Engine) withoutLock(ctx context.Context, change func(context.Context) error) error {
-	if err := e.Load(ctx); err != nil {
+	if e.config.Name == "" { // see WithLock
+		e.warn(warning("cannot lock %s, so another command can interfere: let the token read, write and destroy variable %s", e.subject, e.path))
+	} else if err := e.Load(ctx); err != nil {
 		return err
 	}
 	return change(ctx)

@@ -208,3 +208,15 @@ func TestWithLockSerializesChangesAndLeavesNothing(t *testing.T) {
 		f.expect("!.")
 	})
 }
+
+func TestWithLockWarnsIfTokenCannotReadVariable(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.writeShop()
+		r, changed := f.newRun(), false
+		r.connection.unreadable = "kube/lock"
+		f.must(WithLock(r.ctx, r.config, "kube/lock", "the namespace", func(context.Context, Client) error { changed = true; return nil }))
+		if !changed || len(r.events) != 1 {
+			t.Errorf("changed = %t, events = %v; want the change and a warning", changed, r.events)
+		}
+	})
+}

@@ -204,7 +204,7 @@ func (h *apiHandler) downProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		c.Jobs = append(c.Jobs, engine.JobIDs()...)
 		if len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0 {
-			return deploy.RetryStale(func() error { return c.deleteKubeObjects(r.Context(), r.project()) })
+			return c.deleteKubeObjects(r.Context(), r.project())
 		}
 		return removeAllJobs(r.Context(), engine)
 	})
@@ -244,12 +244,14 @@ func (c *projectChange) deleteKubeObjects(ctx context.Context, key projects.Key)
 	d := &kubedeploy.Deployer{Client: c.client, Holder: c.user, LockTimeout: projectChangeTimeout,
 		OnEvent: func(_ string, event deploy.Event) { c.noteEvent(event) }}
 	selection := kubedeploy.Selection{Namespace: key.Namespace, Project: key.Name, Matches: func(o *kube.Object) bool { return o.Project == key.Name }}
-	plan, err := d.PlanDelete(ctx, []kubedeploy.Selection{selection}, false)
-	if err != nil {
-		return err
-	}
-	if len(plan.Confirmations) > 0 {
-		return fmt.Errorf("%s To confirm that, use `cluster kube delete -n %s -p %s`", plan.Confirmations[0].Question, key.Namespace, cluster.ShellWord(key.Name))
-	}
-	return d.Apply(ctx, plan, kubedeploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
+	return deploy.RetryStale(func() error {
+		plan, err := d.PlanDelete(ctx, []kubedeploy.Selection{selection}, false)
+		if err != nil {
+			return err
+		}
+		if len(plan.Confirmations) > 0 {
+			return fmt.Errorf("%s To confirm that, use `cluster kube delete -n %s -p %s`", plan.Confirmations[0].Question, key.Namespace, cluster.ShellWord(key.Name))
+		}
+		return d.Apply(ctx, plan, kubedeploy.ApplyOptions{Detach: true, Timeout: projectChangeTimeout})
+	})
 }
