@@ -38,6 +38,7 @@ type ImageNeed string
 // The values of ImageNeed.
 const (
 	ImageUnused   ImageNeed = "unused"
+	ImageStopped  ImageNeed = "stopped"  // the service is stopped, or scaled to zero
 	ImageSpare    ImageNeed = "spare"    // the service runs, and this is not its standby node
 	ImageRequired ImageNeed = "required" // this is the standby node, or the service lacks allocations
 )

@@ -81,7 +81,7 @@ const (
 func (s *Standby) releaseImages(ctx context.Context, tasks TaskSource) {
 	var spareSince map[api.ServiceImage]time.Time
 	for timeutil.Sleep(ctx, releaseInterval) {
-		before := spareSince
+		before, stopped := spareSince, map[api.ServiceImage]bool{}
 		spareSince = map[api.ServiceImage]time.Time{}
 		for key := range s.idleImages(tasks) {
 			status, err := s.status(ctx, s.node.self, key)
@@ -93,7 +93,9 @@ func (s *Standby) releaseImages(ctx context.Context, tasks TaskSource) {
 					spareSince[key] = time.Now()
 				}
 			}
-			expired := status.Need == api.ImageSpare && time.Since(spareSince[key]) >= spareTTL
+			stopped[key] = status.Need == api.ImageStopped
+			expired := status.Need == api.ImageSpare && time.Since(spareSince[key]) >= spareTTL ||
+				stopped[key] && !s.runtime.HasImage(ctx, s.ledger.get(key).ID)
 			if status.Need != api.ImageUnused && !expired || !s.idleImages(tasks)[key] {
 				continue
 			}
@@ -101,6 +103,9 @@ func (s *Standby) releaseImages(ctx context.Context, tasks TaskSource) {
 				s.node.log.Warn("cannot release a standby image; it stays on the disk", "image", key.Image, "err", err)
 			}
 		}
+		s.mu.Lock()
+		s.stopped = stopped
+		s.mu.Unlock()
 	}
 }
 

@@ -52,6 +52,9 @@ type Standby struct {
 	records    map[string]progress // by task ID: of recording the task's image
 	fetches    map[api.StandbyImage]progress
 	assignedAt time.Time // when the leader sent the keys of fetches
+	// stopped has the images of stopped services, which can start from them until they are garbage
+	// collected. The map is replaced, never changed.
+	stopped map[api.ServiceImage]bool
 }
 
 var _ image.Standby = (*Standby)(nil)
@@ -85,7 +88,13 @@ func (s *Standby) Run(ctx context.Context, tasks TaskSource) {
 
 // Keeps implements image.Standby.
 func (s *Standby) Keeps(id string) bool {
-	return s.Enabled() && slices.ContainsFunc(s.ledger.all(), func(kept keptImage) bool { return kept.ID == id })
+	if !s.Enabled() {
+		return false
+	}
+	s.mu.Lock()
+	stopped := s.stopped
+	s.mu.Unlock()
+	return slices.ContainsFunc(s.ledger.all(), func(kept keptImage) bool { return kept.ID == id && !stopped[kept.ServiceImage] })
 }
 
 // find is imageLedger.find for the images that the runtime still has.

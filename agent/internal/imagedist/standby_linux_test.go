@@ -198,6 +198,23 @@ func TestStandbyImageStaysUntilServersReleaseIt(t *testing.T) {
 	}
 }
 
+func TestStoppedServiceFindsItsCopyUntilThatIsCollected(t *testing.T) {
+	withStandbyPair(t, func(t *testing.T, p *standbyPair) {
+		p.assignFor(time.Minute)
+		p.status.Store(&api.ServiceImageStatus{Need: api.ImageStopped})
+		p.target.assign(nil)
+		time.Sleep(time.Hour)
+		if _, found := p.target.find(t.Context(), webImage, ""); !found || p.target.Keeps(webID) {
+			t.Errorf("found = %t, kept = %t; want a copy that can be collected", found, p.target.Keeps(webID))
+		}
+		p.target.stored.Store(false)
+		time.Sleep(time.Minute)
+		if left := p.target.ledger.all(); len(left) > 0 {
+			t.Errorf("records after the collection = %v, want none", left)
+		}
+	})
+}
+
 func TestPeerSendsImageOnlyForItsJobAndNodes(t *testing.T) {
 	withStandbyPair(t, func(t *testing.T, p *standbyPair) {
 		other, allowed := webImage, p.status.Load()

@@ -163,6 +163,9 @@ func TestOnlyNodesOfTheJobGetItsImage(t *testing.T) {
 	expect(c, replaced, false, api.ImageUnused)
 	w.Down(a) // now nothing is assigned, and b has the only copy
 	expect(b, webImage, false, api.ImageRequired)
+	w.Commit(&state.DeregisterJob{At: 1, Namespace: webImage.Namespace, ID: webImage.JobID})
+	expect(b, webImage, false, api.ImageStopped)
+	expect(b, replaced, false, api.ImageUnused)
 }
 
 func TestNewNodeTakesOverOnlyItsShare(t *testing.T) {

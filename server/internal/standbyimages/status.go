@@ -14,7 +14,13 @@ import (
 func (v *View) Status(node cluster.ID, image api.ServiceImage) api.ServiceImageStatus {
 	status := api.ServiceImageStatus{Need: api.ImageUnused}
 	job := v.sn.Job(image.Namespace, image.JobID)
-	if job == nil || job.Stop || job.IsBatch() {
+	if job == nil || job.IsBatch() {
+		return status
+	}
+	if g := job.Group(image.Group); job.Stop || g != nil && g.Count == 0 {
+		if imageOf(g, image.Task) == image.Image {
+			status.Need = api.ImageStopped
+		}
 		return status
 	}
 	var allocs []*cluster.Allocation // of the group
@@ -41,7 +47,7 @@ func (v *View) Status(node cluster.ID, image api.ServiceImage) api.ServiceImageS
 
 // need returns the need for a copy on a node that is not the standby node. g may be nil.
 func (v *View) need(g *cluster.TaskGroup, allocs []*cluster.Allocation, image api.ServiceImage) api.ImageNeed {
-	if g == nil || g.Count == 0 {
+	if g == nil {
 		return api.ImageUnused
 	}
 	running, current, recent := 0, imageOf(g, image.Task) == image.Image, false
