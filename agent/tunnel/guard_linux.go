@@ -53,7 +53,7 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 	if err != nil {
 		return err
 	}
-	conn, table := &nftables.Conn{}, t.guardTable()
+	table := t.guardTable()
 	chains := []guardChain{
 		{&nftables.Chain{Table: table, Name: "unencrypted", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting,
 			Priority: nftables.ChainPriorityFilter}, guardRules(t.config.Link, subnet.Range, hostNetworks)},
@@ -61,13 +61,32 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 		{&nftables.Chain{Table: table, Name: "docker_source", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting,
 			Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 5)}, dockerSourceRules(t.config.Link, subnet)},
 	}
-	if t.guard.lacksNAT {
-		chains = chains[:1]
+	known := chains
+	if t.guard.lacksNAT { // it is tried again with the next change
+		known = chains[:1]
 	}
 	isChanged := func(c guardChain) bool { return firewall.CountOwnRules(c.Chain) != len(c.rules) }
-	if reflect.DeepEqual(chains, t.guard.written) && !slices.ContainsFunc(chains, isChanged) {
+	if reflect.DeepEqual(known, t.guard.written) && !slices.ContainsFunc(known, isChanged) {
 		return nil
 	}
+	err = writeGuard(table, chains)
+	if natErr := err; errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT) {
+		chains = chains[:1]
+		if err = writeGuard(table, chains); err == nil && !t.guard.lacksNAT {
+			t.config.Log.Warn("cannot translate the addresses of Docker's containers, so network policies admit them as host processes: load the nft_chain_nat module, and reload the agent", "err", natErr)
+		}
+	}
+	if err == nil {
+		t.guard.written, t.guard.lacksNAT = chains, len(chains) == 1
+	} else if !t.guard.warned {
+		t.config.Log.Warn("cannot write the tunnel's firewall rules; if its routes are removed, traffic for other nodes can leave unencrypted: load the nf_tables module", "err", err)
+	}
+	t.guard.warned = err != nil
+	return nil
+}
+
+func writeGuard(table *nftables.Table, chains []guardChain) error {
+	conn := &nftables.Conn{}
 	conn.DelTable(conn.AddTable(table)) // added first, so that the delete cannot fail
 	conn.AddTable(table)
 	for _, c := range chains {
@@ -76,16 +95,7 @@ func (t *Tunnel) syncGuard(subnet cluster.Subnet) error {
 			firewall.AddOwnRule(conn, c.Chain, rule)
 		}
 	}
-	if err = conn.Flush(); err == nil {
-		t.guard.written = chains
-	} else if !t.guard.lacksNAT && (errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT)) {
-		t.guard.lacksNAT = true
-		return t.syncGuard(subnet)
-	} else if !t.guard.warned {
-		t.config.Log.Warn("cannot write the tunnel's firewall rules; if its routes are removed, traffic for other nodes can leave unencrypted: load the nf_tables module", "err", err)
-	}
-	t.guard.warned = err != nil
-	return nil
+	return conn.Flush()
 }
 
 // removeGuard removes the guard and the port guard, if they exist.
