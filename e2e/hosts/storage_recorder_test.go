@@ -193,6 +193,7 @@ func (w *workload) awaitReplication(what string, holds func(*cluster.Replication
 	w.t.Helper()
 	w.await(what, func(ctx context.Context) error {
 		volumes, _, err := w.server().API().Volumes(ctx, api.Query{})
+		volumes = slices.DeleteFunc(volumes, func(v api.VolumeStub) bool { return v.Name != "data" })
 		if len(volumes) != 1 {
 			return errors.Join(err, fmt.Errorf("there are %d volumes", len(volumes)))
 		}
