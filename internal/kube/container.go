@@ -81,6 +81,9 @@ func (t *taskBuilder) image() {
 	policy := t.container.get("imagePullPolicy").oneOf(defaultPullPolicy(name), "Always", "IfNotPresent", "Never")
 	if credentials, found := t.pullCredentials(registryOf(name)); found {
 		t.config.Put("image", name).Set("force_pull", policy == "Always")
+		if o := t.workload.object; policy == "Always" && !o.RunsOnce() && o.Kind != CronJob {
+			t.container.get("image").warn("with a pull secret, each start needs the registry, even in a failover: set imagePullPolicy: IfNotPresent")
+		}
 		t.config.Block("auth").Put("username", t.expression(t.secret("pull_"+t.taskName+".username", credentials.Username))).
 			Put("password", t.expression(t.secret("pull_"+t.taskName+".password", credentials.Password)))
 		return
