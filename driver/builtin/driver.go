@@ -309,7 +309,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 		return cached, nil
 	}
 	var pulled image.Image
-	pull := image.TaskPull{Task: t, Ref: c.Ref, Forced: required, Cached: local, Reserved: reservedID, Notice: notice, Pull: func() (err error) {
+	pull := image.TaskPull{Task: t, Ref: c.Ref, Forced: required, Cached: local, Reserved: reservedID, Notice: notice, Pull: func(ctx context.Context) (err error) {
 		pulled, err = d.pull(ctx, c, use, notice)
 		return err
 	}}

@@ -321,7 +321,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 		return localRef, nil
 	}
 	pull := image.TaskPull{Task: t, Ref: ref, Forced: c.ForcePull, Cached: local, Reserved: reserved, Notice: notice,
-		Pull: func() error { return d.pullForTask(ctx, c, ref, local || c.ForcePull, notice) }}
+		Pull: func(ctx context.Context) error { return d.pullForTask(ctx, c, ref, local || c.ForcePull, notice) }}
 	standbyID, err := pull.Run(ctx, d.config.Standby)
 	if standbyID != "" {
 		if standbyID != id {

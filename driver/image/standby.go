@@ -35,14 +35,14 @@ type TaskPull struct {
 	Forced   bool   // only the registry may supply the image
 	Cached   bool   // the runtime has an image of that name to fall back on
 	Reserved string // the ID of the image that the task was prepared with, or ""
-	Pull     func() error
+	Pull     func(context.Context) error
 	Notice   func(string) // may be nil
 }
 
 // Run pulls the image and returns "", or returns the ID of a standby image. from may be nil.
 func (p TaskPull) Run(ctx context.Context, from Standby) (id string, err error) {
 	if from == nil || p.Forced {
-		err = p.Pull()
+		err = p.Pull(ctx)
 	} else {
 		id, err = from.Obtain(ctx, p)
 	}

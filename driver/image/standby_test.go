@@ -17,8 +17,8 @@ import (
 // keptIDs is a Standby that only protects images.
 type keptIDs map[string]bool
 
-func (k keptIDs) Keeps(id string) bool                               { return k[id] }
-func (keptIDs) Obtain(_ context.Context, p TaskPull) (string, error) { return "", p.Pull() }
+func (k keptIDs) Keeps(id string) bool                                 { return k[id] }
+func (keptIDs) Obtain(ctx context.Context, p TaskPull) (string, error) { return "", p.Pull(ctx) }
 
 func TestStandbyImageIsNamelessAndSurvivesGC(t *testing.T) {
 	r, kept := newTestRegistry(t), keptIDs{}
@@ -92,7 +92,7 @@ func TestMissingDigestErrorNamesTheCommand(t *testing.T) {
 		"`cluster kube apply`":                            {cluster.MetaComposeProject: "kube.shop", cluster.MetaKubeObject: "Deployment/web"},
 	} {
 		pull := TaskPull{Task: driver.Task{Namespace: "qa", JobMeta: meta}, Ref: ref,
-			Pull: func() error { return PullError(ref, errors.New("manifest unknown")) }}
+			Pull: func(context.Context) error { return PullError(ref, errors.New("manifest unknown")) }}
 		if _, err := pull.Run(t.Context(), nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want a permanent error with %s", err, want)
 		}

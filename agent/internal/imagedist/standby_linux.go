@@ -3,6 +3,7 @@
 package imagedist
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -18,6 +19,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -111,19 +113,21 @@ func (s *Standby) status(ctx context.Context, node cluster.ID, key api.ServiceIm
 }
 
 // Obtain implements image.Standby. A copy counts as a cached image, so only "latest" is looked up at
-// the registry. Without a copy, other nodes are asked after the pull has failed.
+// the registry. Without a copy, other nodes are asked after the pull has failed or stalled.
 func (s *Standby) Obtain(ctx context.Context, p image.TaskPull) (string, error) {
 	if !s.Enabled() || s.node.Blobs() == nil {
-		return "", p.Pull()
+		return "", p.Pull(ctx)
 	}
 	key := api.ServiceImage{Namespace: p.Task.Namespace, JobID: p.Task.JobID, Group: p.Task.Group, Task: p.Task.Name}
 	kept, found := s.find(ctx, key, p.Ref.String())
 	if found && (kept.ID == p.Reserved || !image.IsLatest(p.Ref)) {
 		return kept.ID, nil
 	}
-	err := fmt.Errorf("registry %s is unavailable", reference.Domain(p.Ref))
-	if !found || s.registryResponds(ctx, p.Ref) {
-		err = p.Pull()
+	err := unavailableError(p.Ref)
+	if !found {
+		err = s.pullUnlessStalled(ctx, key, p)
+	} else if s.registryResponds(ctx, p.Ref) {
+		err = p.Pull(ctx)
 	}
 	switch {
 	case err == nil || ctx.Err() != nil || p.Cached && !found:
@@ -145,23 +149,60 @@ func (s *Standby) registryResponds(ctx context.Context, ref reference.Named) boo
 	return err != nil || access.Responds(ctx, ref) // the pull may have other credentials
 }
 
-// obtainFromPeers fetches the job's copy of an image from another node. It returns pullErr if there
-// is none.
-func (s *Standby) obtainFromPeers(ctx context.Context, key api.ServiceImage, p image.TaskPull, pullErr error) (string, error) {
+func unavailableError(ref reference.Named) error {
+	return fmt.Errorf("registry %s is unavailable", reference.Domain(ref))
+}
+
+// probeDelay is how long a pull runs before its registry is probed.
+const probeDelay = time.Second
+
+// pullUnlessStalled ends a pull early if the registry does not respond, and another node has the image.
+func (s *Standby) pullUnlessStalled(ctx context.Context, key api.ServiceImage, p image.TaskPull) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	watcher.Go(func() {
+		if timeutil.Sleep(ctx, probeDelay) && !s.registryResponds(ctx, p.Ref) && len(s.findCopies(ctx, key, p.Ref)) > 0 {
+			cancel(unavailableError(p.Ref))
+		}
+	})
+	if err := p.Pull(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+// peerCopy is a job's image on another node.
+type peerCopy struct {
+	name  string // as in the job
+	image *image.RemoteImage
+}
+
+// findCopies returns the copies that other nodes offer, best first.
+func (s *Standby) findCopies(ctx context.Context, key api.ServiceImage, ref reference.Named) (all []peerCopy) {
 	status, _ := s.status(ctx, s.node.self, key) // without servers there are no holders
-	query, offers := standbyQuery{ServiceImage: key, Name: p.Ref.String()}, make([]standbyOffer, len(status.Holders))
+	query, offers := standbyQuery{ServiceImage: key, Name: ref.String()}, make([]standbyOffer, len(status.Holders))
 	var queries sync.WaitGroup
 	for i, node := range status.Holders {
 		queries.Go(func() { offers[i], _ = s.requestOffer(ctx, node, query) }) // an error is no offer
 	}
 	queries.Wait()
-	failure := pullErr
 	for i, offer := range offers {
-		if offer.Metadata == nil || offer.Refusal != "" || !offer.Metadata.Matches(query.Name) {
-			continue
+		if offer.Metadata != nil && offer.Refusal == "" && offer.Metadata.Matches(query.Name) {
+			all = append(all, peerCopy{offer.Image, s.peerImage(status.Holders[i], query, offer)})
 		}
-		key.Image = offer.Image
-		id, err := s.store(ctx, key, p.Ref, s.peerImage(status.Holders[i], query, offer), p.Notice)
+	}
+	return all
+}
+
+// obtainFromPeers fetches the job's copy of an image from another node. It returns pullErr if there
+// is none.
+func (s *Standby) obtainFromPeers(ctx context.Context, key api.ServiceImage, p image.TaskPull, pullErr error) (string, error) {
+	failure := pullErr
+	for _, found := range s.findCopies(ctx, key, p.Ref) {
+		key.Image = found.name
+		id, err := s.store(ctx, key, p.Ref, found.image, p.Notice)
 		if err == nil {
 			driver.Warn(p.Notice, fmt.Sprintf("using the image from another node: %v", pullErr))
 			return id, nil

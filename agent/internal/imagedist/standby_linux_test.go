@@ -250,7 +250,7 @@ func TestFailedPullFallsBackOnTheJobsCopy(t *testing.T) {
 			t.Helper()
 			pulled := false
 			id, err := image.TaskPull{Task: driver.Task{Namespace: "default", JobID: job, Group: "app", Name: "main"}, Ref: ref, Forced: forced,
-				Pull: func() error { pulled = true; return driver.Invalidf("denied") }}.Run(t.Context(), p.target.Standby)
+				Pull: func(context.Context) error { pulled = true; return driver.Invalidf("denied") }}.Run(t.Context(), p.target.Standby)
 			if got := fmt.Sprintf("pull=%v copy=%v permanent=%v", pulled, id == webID, errors.Is(err, driver.ErrInvalid)); got != want {
 				t.Errorf("got %s (%v), want %s", got, err, want)
 			}
