@@ -107,8 +107,8 @@ func (h *apiHandler) handOverHost(r *request) (writeResult, error) {
 	if err := r.decode("handover", &req); err != nil {
 		return writeResult{}, err
 	}
-	if req.Host == "" || req.Project == "" || max(len(req.Host), len(req.Project)) > maxName || r.namespace == cluster.AllNamespaces {
-		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "hand over host name: specify a host name, a project and a single namespace")
+	if req.Host == "" || strings.Contains(req.Host, "/") || req.Project == "" || max(len(req.Host), len(req.Project)) > maxName || r.namespace == cluster.AllNamespaces {
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "hand over host name: specify a host name without a scheme or path, a project and a single namespace")
 	}
 	now := h.Core.Time()
 	handover := api.Handover{Host: strings.ToLower(strings.TrimSuffix(req.Host, ".")), To: api.ProjectName{Namespace: r.namespace, Name: req.Project},
