@@ -86,6 +86,7 @@ func TestHostNameStaysWithItsProject(t *testing.T) {
 	w.expect("dev", "PUT /v1/job/staging-web/revert", `{"JobVersion": 0}`, 400, owner)
 	w.expect("dev", "PUT /v1/var/compose/copy", recordWithRoute("copy-web", "a.test"), 400, owner)
 	w.expect("dev", "PUT /v1/var/kube/ingress/copy", storedIngress("copy", "a.test"), 400, owner)
+	w.expect("dev", "PUT /v1/var/kube/ingress/all", storedIngress("all", "*.test"), 400, "give the Compose router a priority above 1000100")
 	w.expect("deployer", "PUT /v1/jobs", staging, 400, "belongs to a project in another namespace")
 	w.expect("deployer", "PUT /v1/jobs", `{"Job": `+taggedJob("file", "default", "ingress.host=a.test")+`}`, 200, "")
 
@@ -93,6 +94,7 @@ func TestHostNameStaysWithItsProject(t *testing.T) {
 	w.expect("deployer", "PUT /v1/ingress/handover", handover, 403, "each project that has it")
 	w.expect("dev", "PUT /v1/ingress/handover", `{"Host": "x.test", "Project": "staging"}`, 400, "no project has")
 	w.expect("dev", "PUT /v1/ingress/handover", `{"Host": "a.test"}`, 400, "specify")
+	w.expect("dev", "PUT /v1/ingress/handover", `{"Host": "https://a.test/", "Project": "staging"}`, 400, "without a scheme")
 	w.expect("dev", "PUT /v1/ingress/handover", handover, 200, "")
 	w.expect("dev", "PUT /v1/ingress/handover?namespace=prod", `{"Host": "a.test", "Project": "shop"}`, 200, "")
 	w.expect("dev", "PUT /v1/jobs", staging, 400, owner)
