@@ -452,13 +452,12 @@ func (s *supervisor) finalizeExit(t *task, e Exit) {
 	})
 	s.mu.Lock()
 	t.rec = r // the exit is visible from here on
-	pidfd := t.pidfd
-	t.pidfd = -1
-	s.mu.Unlock()
-	if pidfd >= 0 {
-		unix.Close(pidfd)
+	if t.pidfd >= 0 {
+		unix.Close(t.pidfd)
+		t.pidfd = -1
 	}
-	close(t.done)
+	close(t.done) // under the lock, because a caller that has listed the exit may forget the task
+	s.mu.Unlock()
 	s.notifyTasksChanged()
 	s.mu.Lock()
 	to, status := s.session, t.rec.status()
