@@ -18,7 +18,11 @@ import (
 // Engine starts a Docker engine in this host's network namespace, which later commands and agents
 // use. It stops with the host, containers included. It has its own mount namespace.
 func (n *Node) Engine(ctx context.Context) error {
-	socket, pidfile, runtime := filepath.Join(n.Dir, "docker.sock"), filepath.Join(n.Dir, "docker.pid"), filepath.Join(n.Dir, "engine")
+	socket, pidfile, runtime := filepath.Join(n.Dir, "docker.sock"), filepath.Join(n.Dir, "docker.pid"), filepath.Join(n.Dir, "x")
+	const maxSocketPath = 104 // containerd's limit, beyond which the engine never responds
+	if longest := filepath.Join(runtime, "containerd", "containerd.sock.ttrpc"); len(longest) > maxSocketPath {
+		return fmt.Errorf("start Docker engine of %s: %s is too long for a socket: shorten TMPDIR or the test's name", n.Name, longest)
+	}
 	if err := errors.Join(os.RemoveAll(pidfile), os.RemoveAll(runtime)); err != nil { // as a reboot clears /run
 		return err
 	}
