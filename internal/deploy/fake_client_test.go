@@ -142,6 +142,9 @@ func (c *fakeClient) JobEvaluations(ctx context.Context, id string, q api.Query)
 		if j.evalPending {
 			return []*cluster.Evaluation{{Status: cluster.EvalPending}}
 		}
+		if j.evalBlocked {
+			return []*cluster.Evaluation{{Status: cluster.EvalBlocked}}
+		}
 		return nil
 	})
 }

@@ -59,6 +59,7 @@ type fakeJob struct {
 	deployments []cluster.Deployment
 	allocs      []*fakeAlloc
 	evalPending bool
+	evalBlocked bool
 }
 
 type fakeAlloc struct {

@@ -119,6 +119,10 @@ func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 	current := Latest(j.job, s.allocs)
 	if j.rollout {
 		current = Current(j.job, s.allocs)
+	} else if s.hasEval(cluster.EvalBlocked) { // a replica that the servers have stopped has not completed
+		current = slices.DeleteFunc(current, func(a api.AllocListStub) bool {
+			return a.ClientStatus == cluster.ClientComplete && a.DesiredStatus != cluster.DesiredRun
+		})
 	}
 	deploying := func(a api.AllocListStub) bool { return !a.DeploymentID.IsZero() && a.DeploymentStatus == nil }
 	if s.deployment == nil && j.rollout && !j.job.IsBatch() && slices.ContainsFunc(current, deploying) {

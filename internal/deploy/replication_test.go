@@ -78,6 +78,31 @@ func TestUpChangesReplication(t *testing.T) {
 	})
 }
 
+func TestUpAwaitsServiceThatConversionHasStopped(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		f.write("compose.yaml", shopWithExtension("replicas: 2, size: 1GB"))
+		run, db := f.newRun(), f.jobs["shop-db"]
+		plan, err := run.plan(project.Request{})
+		f.must(err)
+		f.commit(func() {
+			old := db.allocs[0]
+			old.DesiredStatus, db.evalBlocked = cluster.DesiredStop, true
+			f.exitLocked(old, cluster.ClientComplete)
+			f.after(blockedTimeout/2, func() {
+				db.evalBlocked = false
+				f.placeLocked(db, old.group(), old.Name)
+			})
+		})
+		f.must(run.apply(plan))
+		f.commit(func() {
+			if f.starts["shop-db"] != 2 {
+				t.Error("up has returned before the database was started again")
+			}
+		})
+	})
+}
+
 func TestUpWithdrawsAGrowth(t *testing.T) {
 	simulate(t, func(t *testing.T, f *fixture) {
 		f.deployShop()
