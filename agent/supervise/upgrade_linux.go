@@ -23,8 +23,9 @@ import (
 // envReexecState names the descriptor that holds the reexecState.
 const envReexecState = "CLUSTER_SUPERVISOR_STATE"
 
-// checkTimeout limits each test run of a new binary.
-const checkTimeout = 10 * time.Second
+// checkTimeout limits each test run of a new binary. It only has to catch one that hangs: on a slow,
+// busy host, a working binary can take over 10 s to start.
+const checkTimeout = 30 * time.Second
 
 // reexecState is the state that the supervisor passes to its new binary across an upgrade by exec.
 // It refers to processes and descriptors by number. The two sides may be different versions, so its

@@ -71,8 +71,8 @@ const (
 	maxBinarySize = 256 << 20
 	// defaultHealthTimeout is how long a node may take to become healthy with the new binary.
 	defaultHealthTimeout = time.Minute
-	// versionTimeout is how long a binary may take to print its version.
-	versionTimeout = 10 * time.Second
+	// versionTimeout is how long a binary may take to print its version, even on a slow, busy host.
+	versionTimeout = 30 * time.Second
 )
 
 // upgradeState is the content of upgrade.json: the watcher's input and its result.
