@@ -71,7 +71,7 @@ func (g *guest) dial(ctx context.Context, port uint16) (net.Conn, error) {
 	defer cancel()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	conn, err := g.Link.DialContext(ctx, "tcp", netip.AddrPortFrom(netip.MustParseAddr(vm.ControlAddress), port).String())
+	conn, err := g.DialControl(ctx, port)
 	if err == nil {
 		g.conns = append(g.conns, conn)
 	}

@@ -135,8 +135,23 @@ func (h *LANHost) Boot(ctx context.Context) error {
 	return fmt.Errorf("boot %s with %s: it exited or hangs (%v); its console ends with:\n%s", h.Link.Name, filepath.Base(args[0]), err, tail(string(log)))
 }
 
+// DialControl connects to a TCP port at ControlAddress. It can be called concurrently with all methods.
+func (h *LANHost) DialControl(ctx context.Context, port uint16) (conn net.Conn, err error) {
+	// While the host boots, Link briefly has a default route to the LAN, where another guest would respond.
+	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+		var bindErr error
+		err := raw.Control(func(fd uintptr) { bindErr = syscall.BindToDevice(int(fd), "control") })
+		return errors.Join(err, bindErr)
+	}}
+	err = h.Link.Do(func() error {
+		conn, err = dialer.DialContext(ctx, "tcp", fmt.Sprintf("%s:%d", ControlAddress, port))
+		return err
+	})
+	return conn, err
+}
+
 func (h *LANHost) dialSSH(ctx context.Context) (*ssh.Client, error) {
-	conn, err := h.Link.DialContext(ctx, "tcp", ControlAddress+":22")
+	conn, err := h.DialControl(ctx, 22)
 	if err != nil {
 		return nil, err
 	}
