@@ -1,6 +1,8 @@
 package work
 
 import (
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,6 +68,28 @@ func TestConfiguredHealthCheckGatesServiceAndDeployment(t *testing.T) {
 					t.Errorf("%+v: reported as %+v, want container health %v", c, s, c.status)
 				}
 			}
+		}
+	})
+}
+
+// Callers take a running container without a status for one that has no health check.
+func TestContainerIsStartingUntilItsHealthCheckIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		responded := make(chan struct{})
+		w.driverHealth = func(string) (driver.Health, error) { <-responded; return driver.Health{}, nil }
+		n := w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
+		defer n.stop()
+		id := w.putAlloc(testAlloc('a', cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Tasks[0].Driver = "docker" }, "a"), nil).ID
+		sleep(2 * time.Second)
+		before := slices.Collect(maps.Values(n.node.runner(id).checkStatuses()))
+		if len(before) != 1 || !before[0].IsContainerHealth() || before[0].Task != "a" || before[0].Status != cluster.CheckPending {
+			t.Errorf("the %v allocation has the checks %+v, want a pending container check", w.alloc(id).ClientStatus, before)
+		}
+		close(responded)
+		synctest.Wait()
+		if after := n.node.runner(id).checkStatuses(); len(after) != 0 {
+			t.Errorf("a container without a health check has the checks %+v, want none", after)
 		}
 	})
 }

@@ -3,6 +3,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -184,7 +185,8 @@ func (r *allocRunner) storeCheckStatus(ctx context.Context, s cluster.CheckStatu
 }
 
 // checkStatuses returns the latest results of the active checks, omitting images without a health
-// check, and the status of each probe whose task can still run.
+// check, and the status of each probe whose task can still run. A container counts as having a health
+// check until its driver has said otherwise.
 func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -195,6 +197,11 @@ func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
 		}
 	}
 	rec := r.record()
+	for _, c := range rec.activeChecks() {
+		if _, known := r.checkResults[c.id]; !known && c.Type == checkTypeImage {
+			all[c.id] = c.initialStatus(rec.Alloc.TaskGroup, cmp.Or(rec.Checks[c.id], cluster.CheckPending))
+		}
+	}
 	for _, p := range rec.probes() {
 		if id := rec.probeID(p); rec.Tasks[p.task].State != cluster.TaskDead {
 			all[id] = rec.probeStatus(p, all[id])

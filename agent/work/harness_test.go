@@ -381,11 +381,12 @@ func (ta *testAgent) Exec(ctx context.Context, t driver.Task, e driver.ExecReque
 // Examine returns a task's own health.
 func (ta *testAgent) Examine(_ context.Context, id string) (driver.Health, error) {
 	ta.mu.Lock()
-	defer ta.mu.Unlock()
-	if ta.driverHealth == nil {
+	examine := ta.driverHealth // it may block
+	ta.mu.Unlock()
+	if examine == nil {
 		return driver.Health{}, nil
 	}
-	return ta.driverHealth(id[strings.LastIndexByte(id, '/')+1:])
+	return examine(id[strings.LastIndexByte(id, '/')+1:])
 }
 
 // HealthCheck returns the image's health check.
