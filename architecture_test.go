@@ -27,103 +27,103 @@ const module = "github.com/cluster/cluster"
 // allowedImports lists the packages of this module that each package may import, besides the domain
 // types in cluster. "*" allows all. An unlisted package may import none.
 var allowedImports = map[string][]string{
-	"agent":                {"*"},
-	"agent/certificate":    {"cluster/figure", "cluster/route"},
-	"agent/config":         {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
-	"agent/artifact":       {"server/api", "agent/bucket", "internal/fstree", "driver/container"},
-	"agent/archive":        {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
-	"agent/bucket":         {"agent/bucket/buckettest"},                                 // tests only
-	"agent/dns":            {"agent/internal/netaliases"},
-	"agent/network":        {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
-	"agent/volume":         {"internal/filetree", "internal/fstree", "internal/treecopy"},
-	"internal/treecopy":    {"internal/fstree"},
-	"agent/template":       {"jobspec/template"},
-	"agent/work":           {"internal/neighbor", "internal/containerops", "internal/attach", "internal/filetree", "internal/execstream", "internal/hostaccess", "driver", "driver/logindex", "internal/fstree", "internal/treecopy", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
-	"agent/gossip":         {"agent/gossip/gossiptest"}, // tests only
-	"agent/gateway":        {"agent/internal/passthrough"},
-	"agent/ingress":        {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
-	"agent/floating":       {"internal/neighbor", "e2e/lan"},                                  // e2e/lan for tests only
-	"agent/tunnel":         {"agent/internal/firewall", "agent/internal/netwatch", "e2e/lan"}, // the last in tests only
-	"cmd/cluster":          {"cmd"},
-	"cmd":                  {"internal/jobfiles", "internal/imageupdate", "internal/sharestatus", "internal/composefile", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/manifest", "internal/filetree", "internal/project", "internal/projectdir", "internal/logmerge", "internal/buildcontext", "internal/buildjob", "internal/buildsession", "internal/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
-	"agent/supervise":      {"internal/apparmor", "driver/container", "driver/logindex"},
-	"driver":               {"driver/logindex"},
-	"driver/container":     {"internal/apparmor", "internal/fstree", "internal/treecopy"},
-	"driver/docker":        {"internal/containerops", "internal/attach", "internal/filetree", "internal/fstree", "internal/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
-	"driver/image":         {"driver", "driver/internal/cause"},
-	"driver/builtin":       {"internal/containerops", "internal/attach", "internal/filetree", "internal/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
-	"driver/drivertest":    {"driver", "driver/container", "driver/rawexec"},
-	"driver/rawexec":       {"driver", "driver/container"},
-	"driver/jail":          {"driver", "driver/container", "driver/rawexec"},
-	"driver/wait":          {"driver"},
-	"server/acl":           {"jobspec", "server/api", "server/state"},
-	"server/vars":          {"server/state"},
-	"server/signin":        {"server/signin/signintest"}, // tests only
-	"server/backup":        {"server/pki"},
-	"cluster":              {"cluster/storytest"},                        // tests only
-	"cluster/route":        {"jobspec", "cluster/storytest"},             // tests only
-	"scheduler":            {"internal/hostaccess", "cluster/storytest"}, // tests only
-	"scheduler/scaling":    {"jobspec", "cluster/storytest"},             // tests only
-	"server":               {"server/internal/routes", "server/internal/standbyimages", "server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
-	"server/api":           {"internal/execstream"},
-	"server/link":          {"server/internal/throttle", "server/pki"},
-	"server/planner":       {"internal/project", "internal/buildjob", "scheduler", "scheduler/scaling", "server/state"},
-	"internal/sharestatus": {"server/api"},
-	"server/ui":            {"internal/imageupdate", "internal/logmerge", "internal/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":           {"server/internal/routes", "server/internal/projects", "internal/deploy", "internal/kube", "internal/kubedeploy", "internal/project", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hostaccess", "internal/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
-	"e2e":                  {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport", "e2e/internal/tutorial"},
-	"e2e/bench":            {"server/api"},
-	"e2e/parity":           {"server/api"},
-	"e2e/bench/failover":   {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
-	"e2e/bench/scale":      {"server/api", "server/link", "server/pki", "e2e/fleet"},
-	"e2e/fleet":            {"server/api", "e2e/lan", "internal/netlinktest"},
-	"e2e/load":             {"e2e/fleet"},
+	"agent":                        {"*"},
+	"agent/certificate":            {"cluster/figure", "cluster/route"},
+	"agent/config":                 {"agent/archive", "jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
+	"agent/artifact":               {"server/api", "agent/bucket", "internal/files/fstree", "driver/container"},
+	"agent/archive":                {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
+	"agent/bucket":                 {"agent/bucket/buckettest"},                                 // tests only
+	"agent/dns":                    {"agent/internal/netaliases"},
+	"agent/network":                {"agent/internal/firewall", "agent/internal/netwatch", "driver/container"},
+	"agent/volume":                 {"internal/files/filetree", "internal/files/fstree", "internal/files/treecopy"},
+	"internal/files/treecopy":      {"internal/files/fstree"},
+	"agent/template":               {"jobspec/template"},
+	"agent/work":                   {"agent/internal/neighbor", "internal/container/containerops", "internal/container/attach", "internal/files/filetree", "internal/execstream", "internal/policy/hostaccess", "driver", "driver/logindex", "internal/files/fstree", "internal/files/treecopy", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/gossip":                 {"agent/gossip/gossiptest"}, // tests only
+	"agent/gateway":                {"agent/internal/passthrough"},
+	"agent/ingress":                {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
+	"agent/floating":               {"agent/internal/neighbor", "e2e/lan"},                            // e2e/lan for tests only
+	"agent/tunnel":                 {"agent/internal/firewall", "agent/internal/netwatch", "e2e/lan"}, // the last in tests only
+	"cmd/cluster":                  {"cmd"},
+	"cmd":                          {"internal/project/jobfiles", "server/internal/projects/imageupdate", "internal/storage/sharestatus", "internal/project/composefile", "internal/project/deploy", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project/kube/manifest", "internal/files/filetree", "internal/project", "internal/project/projectdir", "internal/text/logmerge", "internal/build/buildcontext", "internal/build/buildjob", "internal/build/buildsession", "internal/build/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"agent/supervise":              {"internal/container/apparmor", "driver/container", "driver/logindex"},
+	"driver":                       {"driver/logindex"},
+	"driver/container":             {"internal/container/apparmor", "internal/files/fstree", "internal/files/treecopy"},
+	"driver/docker":                {"internal/container/containerops", "internal/container/attach", "internal/files/filetree", "internal/files/fstree", "internal/files/treecopy", "driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/image":                 {"driver", "driver/internal/cause"},
+	"driver/builtin":               {"internal/container/containerops", "internal/container/attach", "internal/files/filetree", "internal/container/apparmor", "driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
+	"driver/drivertest":            {"driver", "driver/container", "driver/rawexec"},
+	"driver/rawexec":               {"driver", "driver/container"},
+	"driver/jail":                  {"driver", "driver/container", "driver/rawexec"},
+	"driver/wait":                  {"driver"},
+	"server/acl":                   {"jobspec", "server/api", "server/state"},
+	"server/vars":                  {"server/state"},
+	"server/signin":                {"server/signin/signintest"}, // tests only
+	"server/backup":                {"server/pki"},
+	"cluster":                      {"cluster/storytest"},                               // tests only
+	"cluster/route":                {"jobspec", "cluster/storytest"},                    // tests only
+	"scheduler":                    {"internal/policy/hostaccess", "cluster/storytest"}, // tests only
+	"scheduler/scaling":            {"jobspec", "cluster/storytest"},                    // tests only
+	"server":                       {"server/internal/routes", "server/internal/standbyimages", "server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
+	"server/api":                   {"internal/execstream"},
+	"server/link":                  {"server/internal/throttle", "server/pki"},
+	"server/planner":               {"internal/project", "internal/build/buildjob", "scheduler", "scheduler/scaling", "server/state"},
+	"internal/storage/sharestatus": {"server/api"},
+	"server/ui":                    {"server/internal/projects/imageupdate", "internal/text/logmerge", "internal/storage/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
+	"server/web":                   {"server/internal/routes", "server/internal/projects", "internal/project/deploy", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/policy/hostaccess", "internal/build/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"e2e":                          {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport", "e2e/internal/tutorial"},
+	"e2e/bench":                    {"server/api"},
+	"e2e/parity":                   {"server/api"},
+	"e2e/bench/failover":           {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
+	"e2e/bench/scale":              {"server/api", "server/link", "server/pki", "e2e/fleet"},
+	"e2e/fleet":                    {"server/api", "e2e/lan", "internal/testhost/netlinktest"},
+	"e2e/load":                     {"e2e/fleet"},
 
 	"agent/internal/firewall": {"e2e/lan"}, // tests only
 
 	// Pure, unlike the rest of cmd.
-	"cmd/internal/doctorchecks": {"internal/blame", "internal/hostaccess", "cmd/internal/termfmt", "server/api"},
+	"cmd/internal/doctorchecks": {"internal/hosthealth/blame", "internal/policy/hostaccess", "cmd/internal/termfmt", "server/api"},
 
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/blame", "internal/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hosthealth/blame", "internal/build/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	"server/internal/backups":  {"server/api", "server/state"},
 	"server/internal/replicas": {"server/internal/backups", "scheduler", "server/state"},
 	"server/internal/shares":   {"server/internal/backups", "server/internal/replicas", "scheduler", "server/api", "server/state"},
-	"server/internal/volumes":  {"server/internal/shares", "server/internal/replicas", "server/planner", "server/internal/backups", "internal/colocate", "server/api", "scheduler", "server/state"},
+	"server/internal/volumes":  {"server/internal/shares", "server/internal/replicas", "server/planner", "server/internal/backups", "internal/project/colocate", "server/api", "scheduler", "server/state"},
 
 	"server/internal/standbyimages": {"scheduler", "server/api", "server/planner", "server/state", "server/internal/replicas"}, // the last in tests only
 
 	// Image builds: what the CLI, the servers and the nodes share.
-	"cmd/internal/imagebuild": {"internal/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/buildcontext", "internal/buildsession", "internal/dockerfile", "server/api"},
-	"internal/attach":         {"driver"},
-	"internal/containerops":   {"driver"},
-	"internal/buildcontext":   {"internal/fstree"},
-	"internal/buildsession":   {"internal/buildcontext", "internal/dockerfile", "driver/image"},
+	"cmd/internal/imagebuild":         {"internal/project/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/build/buildcontext", "internal/build/buildsession", "internal/build/dockerfile", "server/api"},
+	"internal/container/attach":       {"driver"},
+	"internal/container/containerops": {"driver"},
+	"internal/build/buildcontext":     {"internal/files/fstree"},
+	"internal/build/buildsession":     {"internal/build/buildcontext", "internal/build/dockerfile", "driver/image"},
 
 	// The deployment engine and its Compose translator. See also TestEngineDependsOnNoFrontEnd.
-	"internal/colocate":    {"server/api"},
-	"internal/filetree":    {"driver/image"}, // tests only
-	"internal/projectdir":  {"internal/filetree", "internal/project"},
-	"jobspec/compose":      {"internal/project", "jobspec"},                                                     // the last in tests only
-	"internal/composefile": {"internal/project", "internal/projectdir", "jobspec/compose", "cluster/storytest"}, // likewise
-	"internal/deploy": {"internal/treecopy", "internal/bytesize", "internal/colocate", "internal/filetree", "internal/project", "internal/projectdir",
-		"internal/timeutil", "jobspec", "server/api", "internal/composefile", "jobspec/compose"}, // the last two in tests only
+	"internal/project/colocate":    {"server/api"},
+	"internal/files/filetree":      {"driver/image"}, // tests only
+	"internal/project/projectdir":  {"internal/files/filetree", "internal/project"},
+	"jobspec/compose":              {"internal/project", "jobspec"},                                                             // the last in tests only
+	"internal/project/composefile": {"internal/project", "internal/project/projectdir", "jobspec/compose", "cluster/storytest"}, // likewise
+	"internal/project/deploy": {"internal/files/treecopy", "internal/text/bytesize", "internal/project/colocate", "internal/files/filetree", "internal/project", "internal/project/projectdir",
+		"internal/timeutil", "jobspec", "server/api", "internal/project/composefile", "jobspec/compose"}, // the last two in tests only
 
 	// Kubernetes manifests.
-	"internal/kube":       {"internal/manifest", "internal/project", "jobspec", "cluster/storytest"}, // the last two in tests only
-	"internal/kubedeploy": {"internal/deploy", "internal/kube", "internal/manifest", "internal/project", "server/api"},
+	"internal/project/kube":            {"internal/project/kube/manifest", "internal/project", "jobspec", "cluster/storytest"}, // the last two in tests only
+	"internal/project/kube/kubedeploy": {"internal/project/deploy", "internal/project/kube", "internal/project/kube/manifest", "internal/project", "server/api"},
 
 	// The routes that projects declare.
-	"server/internal/routes": {"cluster/route", "internal/kube", "internal/kubedeploy", "internal/project", "server/api", "server/state", "server/vars"},
+	"server/internal/routes": {"cluster/route", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project", "server/api", "server/state", "server/vars"},
 
 	// Projects that the cluster deploys itself.
-	"internal/jobfiles":        {"internal/project", "internal/projectdir", "internal/sops", "jobspec"},
-	"internal/imageupdate":     {"server/api"},
-	"server/internal/projects": {"server/internal/diagnosis", "cluster/route", "internal/hostaccess", "internal/imageupdate", "internal/kube", "internal/project", "internal/syncjob", "internal/buildjob", "jobspec", "server/acl", "server/api", "server/state", "server/vars"},
+	"internal/project/jobfiles":            {"internal/project", "internal/project/projectdir", "internal/text/sops", "jobspec"},
+	"server/internal/projects/imageupdate": {"server/api"},
+	"server/internal/projects":             {"server/internal/diagnosis", "cluster/route", "internal/policy/hostaccess", "server/internal/projects/imageupdate", "internal/project/kube", "internal/project", "internal/project/syncjob", "internal/build/buildjob", "jobspec", "server/acl", "server/api", "server/state", "server/vars"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport", "e2e/internal/vm"},
@@ -139,8 +139,8 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/arbiter", "internal/atomicfile", "internal/bytesize", "internal/containerpolicy", "internal/diskcheck", "internal/diskio", "internal/hclblock", "internal/hclquote",
-	"internal/hostlimits", "internal/labelselector", "internal/lazy", "internal/netrule", "internal/replicastatus", "internal/routeurl", "internal/sharespec", "internal/sops", "internal/syncjob", "internal/timeutil", "internal/userdb",
+	"internal/storage/arbiter", "internal/files/atomicfile", "internal/text/bytesize", "internal/policy/containerpolicy", "internal/hosthealth/diskcheck", "internal/files/diskio", "internal/text/hclblock", "internal/text/hclquote",
+	"internal/hosthealth/hostlimits", "internal/policy/labelselector", "internal/text/lazy", "internal/policy/netrule", "internal/storage/replicastatus", "internal/text/routeurl", "internal/storage/sharespec", "internal/text/sops", "internal/project/syncjob", "internal/timeutil", "internal/container/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
@@ -159,8 +159,8 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/go-envparse":     {"agent/work"},
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
-	"github.com/hashicorp/go-version":      {"cluster", "scheduler", "internal/imageupdate"},
-	"github.com/hashicorp/hcl/v2":          {"internal/hclblock", "internal/hclquote", "jobspec", "agent/config", "server/acl"},
+	"github.com/hashicorp/go-version":      {"cluster", "scheduler", "server/internal/projects/imageupdate"},
+	"github.com/hashicorp/hcl/v2":          {"internal/text/hclblock", "internal/text/hclquote", "jobspec", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
 	"github.com/hashicorp/raft":            {"server"},
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},
@@ -176,9 +176,9 @@ var libraryUsers = map[string][]string{
 	"github.com/prometheus/common":         {"agent/ingress", "cluster/figure"}, // tests only
 	"github.com/tg123/go-htpasswd":         {"agent/ingress"},
 	"github.com/containerd/errdefs":        {"driver/docker"},
-	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/dockerfile", "agent/internal/builder", "agent/internal/imagedist"},
-	"github.com/opencontainers/image-spec": {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
-	"github.com/rogpeppe/go-internal":      {"internal/composefile", "e2e", "e2e/hosts"},
+	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/build/dockerfile", "agent/internal/builder", "agent/internal/imagedist"},
+	"github.com/opencontainers/image-spec": {"internal/build/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
+	"github.com/rogpeppe/go-internal":      {"internal/project/composefile", "e2e", "e2e/hosts"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work", "driver/builtin"},
 	"github.com/tidwall/btree":             {"server/state"},
 	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
@@ -186,7 +186,7 @@ var libraryUsers = map[string][]string{
 	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel", "agent/work/internal/macvlan"},
 	"github.com/vishvananda/netns":         {"agent/network"},
 	"golang.zx2c4.com/wireguard":           {"agent/tunnel"},
-	"github.com/zclconf/go-cty":            {"internal/hclquote", "jobspec"},
+	"github.com/zclconf/go-cty":            {"internal/text/hclquote", "jobspec"},
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},
@@ -194,25 +194,25 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {"", "e2e"},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"internal/deploy", "internal/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/internal/standbyimages", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
-	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/diskio", "internal/netlinktest", "internal/testhost", "internal/buildcontext", "agent", "internal/fstree", "internal/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sync":                    {"internal/project/deploy", "internal/build/buildcontext", "agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/internal/standbyimages", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity", "e2e/bench/scale"},
+	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/files/diskio", "internal/testhost/netlinktest", "internal/testhost", "internal/build/buildcontext", "agent", "internal/files/fstree", "internal/files/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
-	"golang.org/x/text":                    {"internal/kube", "jobspec", "jobspec/compose"},
+	"golang.org/x/text":                    {"internal/project/kube", "jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/ingress", "agent/internal/builder", "cmd/internal/dotenv"},
 
 	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
-	"github.com/compose-spec/compose-go/v2": {"internal/composefile", "cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
-	"github.com/sirupsen/logrus":            {"internal/composefile", "cmd/internal/dotenv"},
-	"go.yaml.in/yaml/v4":                    {"internal/composefile", "internal/manifest", "cmd", "e2e"}, // the last two in tests only
+	"github.com/compose-spec/compose-go/v2": {"internal/project/composefile", "cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
+	"github.com/sirupsen/logrus":            {"internal/project/composefile", "cmd/internal/dotenv"},
+	"go.yaml.in/yaml/v4":                    {"internal/project/composefile", "internal/project/kube/manifest", "cmd", "e2e"}, // the last two in tests only
 
 	// Dockerfiles: BuildKit's parser, and the libraries that it uses for .dockerignore and --chmod.
-	"github.com/moby/buildkit":           {"internal/dockerfile"},
-	"github.com/moby/patternmatcher":     {"internal/dockerfile", "internal/buildcontext"},
-	"github.com/tonistiigi/dchapes-mode": {"internal/dockerfile"},
+	"github.com/moby/buildkit":           {"internal/build/dockerfile"},
+	"github.com/moby/patternmatcher":     {"internal/build/dockerfile", "internal/build/buildcontext"},
+	"github.com/tonistiigi/dchapes-mode": {"internal/build/dockerfile"},
 
 	// Sizes and passwd files, as Docker parses them.
-	"github.com/docker/go-units": {"internal/bytesize"},
-	"github.com/moby/sys/user":   {"internal/userdb", "driver/docker"},
+	"github.com/docker/go-units": {"internal/text/bytesize"},
+	"github.com/moby/sys/user":   {"internal/container/userdb", "driver/docker"},
 
 	// The default seccomp profile of container engines.
 	"github.com/moby/profiles":               {"driver/container"},
@@ -220,15 +220,15 @@ var libraryUsers = map[string][]string{
 
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
-	"github.com/containerd/platforms":        {"internal/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/image"},
+	"github.com/containerd/platforms":        {"internal/build/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/image"},
 	"github.com/moby/go-archive":             {"driver/image", "cmd"},
 	"github.com/moby/sys/userns":             {"agent/internal/builder", "driver/container", "driver/image"},
-	"github.com/moby/docker-image-spec":      {"internal/dockerfile", "driver/image"},
-	"github.com/opencontainers/go-digest":    {"internal/dockerfile", "agent", "driver/builtin", "driver/docker", "driver/image"},
+	"github.com/moby/docker-image-spec":      {"internal/build/dockerfile", "driver/image"},
+	"github.com/opencontainers/go-digest":    {"internal/build/dockerfile", "agent", "driver/builtin", "driver/docker", "driver/image"},
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"internal/imageupdate", "internal/kube", "internal/labelselector", "internal/containerpolicy", "internal/sharespec", "server/internal/shares", "server/internal/replicas", "internal/arbiter", "internal/project", "internal/colocate", "internal/hostaccess", "internal/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"server/internal/projects/imageupdate", "internal/project/kube", "internal/policy/labelselector", "internal/policy/containerpolicy", "internal/storage/sharespec", "server/internal/shares", "server/internal/replicas", "internal/storage/arbiter", "internal/project", "internal/project/colocate", "internal/policy/hostaccess", "internal/build/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.
@@ -352,7 +352,7 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 			if s.isTest() && (inner == "driver/drivertest" || inner == "driver/internal/optiontest") && strings.HasPrefix(s.dir, "driver/") {
 				continue
 			}
-			if s.isTest() && (inner == "internal/testhost" || inner == "internal/netlinktest" || inner == "server/internal/replicas/replicastest") || inner == "server/internal/metakey" {
+			if s.isTest() && (inner == "internal/testhost" || inner == "internal/testhost/netlinktest" || inner == "server/internal/replicas/replicastest") || inner == "server/internal/metakey" {
 				continue
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {
@@ -399,7 +399,7 @@ func TestEngineDependsOnNoFrontEnd(t *testing.T) {
 			imported[pkg] = append(imported[pkg], imports(s)...)
 		}
 	}
-	reached := []string{module + "/internal/deploy"}
+	reached := []string{module + "/internal/project/deploy"}
 	for i := 0; i < len(reached); i++ {
 		for _, path := range imported[reached[i]] {
 			if slices.ContainsFunc(forbidden, func(prefix string) bool { return strings.HasPrefix(path+"/", prefix+"/") }) {
@@ -518,7 +518,7 @@ func TestPurePackagesUseNoClockOrRandomness(t *testing.T) {
 			continue
 		}
 		for _, path := range imports(s) {
-			if path == module+"/internal/timeutil" || path == module+"/internal/atomicfile" {
+			if path == module+"/internal/timeutil" || path == module+"/internal/files/atomicfile" {
 				t.Errorf("%s imports %s: pure packages neither wait nor write files", s.path, path)
 			}
 			if path == "math/rand" || path == "math/rand/v2" || path == "crypto/rand" || path == "log" || path == "log/slog" {

@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/repair"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )

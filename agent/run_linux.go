@@ -25,8 +25,8 @@ import (
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
-	"github.com/cluster/cluster/internal/diskio"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/server"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/driver/wait"
-	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/build/buildjob"
 	"github.com/cluster/cluster/server/web"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cluster/cluster/internal/netrule"
+	"github.com/cluster/cluster/internal/policy/netrule"
 )
 
 // PublishedAlias is an [Alias] without a target, as other nodes know it.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // AttributeInterfaces is the node attribute that lists the Ethernet interfaces that are up, separated

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 func jobWith(t *testing.T, group, task string) *Job {

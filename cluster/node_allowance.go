@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // AttributeAllowance is followed by a namespace. It has what `cluster node allow` has allowed that

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // AttributeTaskOptions marks nodes that publish what their drivers allow, and that support the task

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // hasEngine reports whether the node runs containers with Docker Engine.

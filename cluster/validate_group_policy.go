@@ -5,8 +5,8 @@ package cluster
 import (
 	"slices"
 
-	"github.com/cluster/cluster/internal/labelselector"
-	"github.com/cluster/cluster/internal/netrule"
+	"github.com/cluster/cluster/internal/policy/labelselector"
+	"github.com/cluster/cluster/internal/policy/netrule"
 )
 
 // Limits of labels and network policies.

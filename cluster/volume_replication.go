@@ -1,4 +1,4 @@
-// This file defines the stored state of replicated volumes. Package internal/arbiter has the rules
+// This file defines the stored state of replicated volumes. Package internal/storage/arbiter has the rules
 // that change it.
 
 package cluster

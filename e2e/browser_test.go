@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/e2e/fleet"
-	"github.com/cluster/cluster/internal/netlinktest"
+	"github.com/cluster/cluster/internal/testhost/netlinktest"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
 

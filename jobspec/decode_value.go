@@ -17,7 +17,7 @@ import (
 	"github.com/zclconf/go-cty/cty/convert"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/bytesize"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 var durationType = reflect.TypeFor[time.Duration]()

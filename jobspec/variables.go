@@ -15,7 +15,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
 
-	"github.com/cluster/cluster/internal/sops"
+	"github.com/cluster/cluster/internal/text/sops"
 )
 
 const maxLocals = 1000 // per file; each can refer to the previous one

@@ -6,7 +6,7 @@ import (
 	"reflect"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hostaccess"
+	"github.com/cluster/cluster/internal/policy/hostaccess"
 )
 
 // destructive reports whether updating the group from the old version to the new one requires new

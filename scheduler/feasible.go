@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hostaccess"
+	"github.com/cluster/cluster/internal/policy/hostaccess"
 )
 
 // nodeFilter checks the feasibility of nodes for one group of one job version, regardless of their

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // Settings reads a file of NAME=VALUE lines and returns a lookup function for Open. Names that are

@@ -19,7 +19,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // checksumTypes lists the supported hash algorithms with their sizes in bytes.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // An entry whose name starts with whiteoutPrefix deletes a file of the lower layers. opaqueWhiteout

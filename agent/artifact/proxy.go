@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // resolveNamesHint is the remedy if only the proxy can resolve names, or if it accepts only names.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/bucket"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // The supported getters.

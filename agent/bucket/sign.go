@@ -16,7 +16,7 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/signer"
 
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // Keys are credentials that sign requests with AWS Signature Version 4. A nil *Keys signs nothing,

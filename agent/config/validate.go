@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/bytesize"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 // check returns an error with a remedy for the first invalid setting. It looks only at the values,

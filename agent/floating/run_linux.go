@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/neighbor"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/neighbor"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/labelselector"
-	"github.com/cluster/cluster/internal/netrule"
+	"github.com/cluster/cluster/internal/policy/labelselector"
+	"github.com/cluster/cluster/internal/policy/netrule"
 )
 
 // setNodePortSources holds the source addresses of connections that other nodes accepted on a node port.

@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/internal/netrule"
+	"github.com/cluster/cluster/internal/policy/netrule"
 )
 
 // groupPolicyTable is the nftables table for network_policy blocks. It exists only while a local allocation

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/netlinktest"
 	"github.com/cluster/cluster/internal/testhost"
+	"github.com/cluster/cluster/internal/testhost/netlinktest"
 )
 
 var loopback4, loopback6 = netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/netrule"
+	"github.com/cluster/cluster/internal/policy/netrule"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // sysctlsFile records the host sysctls that were changed.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/apparmor"
+	"github.com/cluster/cluster/internal/container/apparmor"
 )
 
 // envSocket passes the agent the descriptor number of its connection to the supervisor.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 const recordVersion = 1

@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cluster/cluster/internal/atomicfile"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

@@ -16,8 +16,8 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // CopyIn extracts an uncompressed tar archive over the volume's content, and keeps its other files.

@@ -7,7 +7,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // CopyTree copies a directory tree into an empty directory, for example on another disk. It preserves

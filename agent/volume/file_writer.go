@@ -11,8 +11,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // FileWriter writes files into a volume. On success they are synced to disk. Nothing is written after a

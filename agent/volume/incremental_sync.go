@@ -18,8 +18,8 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // This file implements incremental sync, which replicates a volume to another node while tasks

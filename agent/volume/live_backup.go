@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // ErrRemovedEarly matches the error of a [LiveBackup] during which a task removed or renamed a file

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // beginLiveBackup returns a backup of a sample tree in which all files count as settled, after its

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/treecopy"
 	"github.com/cluster/cluster/internal/testhost"
-	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // hookedWriter calls hook before each write.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/files/filetree"
 )
 
 func TestPatch(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // OpenShared returns a Manager for one shared volume, which SetShared describes. It calls save to store

@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // Copy is a local snapshot of a volume, which can be read while tasks keep writing to the volume.

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cluster/cluster/internal/fstree"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // maxHeadersSize limits the recorded headers of one entry: PAX records and a sparse map of up to

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/treecopy"
 	"github.com/cluster/cluster/internal/testhost"
-	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // roundTrip backs up one directory and restores it into a new one.

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/treecopy"
 	"github.com/cluster/cluster/internal/testhost"
-	"github.com/cluster/cluster/internal/treecopy"
 )
 
 // writeSampleTree fills dir with one of each kind of file that a stream preserves.

@@ -7,7 +7,7 @@ package volume
 import (
 	"os"
 
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 func mountPoint(string) string { return "" }

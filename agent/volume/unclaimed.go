@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // Unclaimed reports whether the cluster created the volume, it has no configured or copied owner, and

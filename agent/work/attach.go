@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/container/attach"
 	"github.com/cluster/cluster/internal/execstream"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/container/attach"
 	"github.com/cluster/cluster/internal/execstream"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/diskhealth"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

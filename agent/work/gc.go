@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // gcLoop runs garbage collection periodically and on triggerGC. It has its own goroutine because a

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/hostaccess"
+	"github.com/cluster/cluster/internal/policy/hostaccess"
 )
 
 // checkHostAccess repeats the servers' check with the interpolated values and this host's devices.

@@ -35,8 +35,8 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/subpath"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/atomicfile"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

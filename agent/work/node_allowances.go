@@ -14,9 +14,9 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
-	"github.com/cluster/cluster/internal/containerpolicy"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // allowances holds the allowances by namespace.

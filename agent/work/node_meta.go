@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 func metaFile(dir string) string { return filepath.Join(dir, "meta.json") }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // Root ignores file modes, so the tests in this file detect a fault only as an ordinary user.

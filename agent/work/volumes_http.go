@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/files/filetree"
 )
 
 // volumeID parses the request's volume ID. The volume need not exist.

@@ -8,7 +8,7 @@ import (
 	engine "github.com/moby/moby/api/types/container"
 
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/apparmor"
+	"github.com/cluster/cluster/internal/container/apparmor"
 )
 
 // appArmorProfile returns the loaded profile to run a container with, or "" for none. standard is

@@ -6,7 +6,7 @@ import (
 	engine "github.com/moby/moby/api/types/container"
 
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/apparmor"
+	"github.com/cluster/cluster/internal/container/apparmor"
 )
 
 func TestAppArmorProfileFitsContainer(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/container/attach"
 )
 
 var _ attach.Driver = (*Driver)(nil)

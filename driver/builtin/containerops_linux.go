@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/containerops"
+	"github.com/cluster/cluster/internal/container/containerops"
 )
 
 var _ containerops.Driver = (*Driver)(nil)

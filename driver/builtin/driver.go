@@ -27,8 +27,8 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/apparmor"
-	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/container/apparmor"
+	"github.com/cluster/cluster/internal/container/attach"
 )
 
 // Config configures a [Driver].

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
-	"github.com/cluster/cluster/internal/apparmor"
+	"github.com/cluster/cluster/internal/container/apparmor"
 )
 
 // The scheduler must exclude a node for exactly the options that its driver refuses.

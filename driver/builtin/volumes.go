@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // unmigratedFile, next to the directories of the named volumes, lists the volumes that remain in

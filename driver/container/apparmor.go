@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/apparmor"
+	"github.com/cluster/cluster/internal/container/apparmor"
 )
 
 // DefaultAppArmor returns the built-in profile that denies nothing that the container's other

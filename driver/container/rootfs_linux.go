@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/internal/userdb"
+	"github.com/cluster/cluster/internal/container/userdb"
 )
 
 // rootFS is a container's root directory, opened from the host. Its methods take container paths.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // Spec is a container specification. The task gets its own root file system and PID namespace, and

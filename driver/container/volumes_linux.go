@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // prepareVolume applies the Fill and Unclaimed of a mount. source is its opened Source.

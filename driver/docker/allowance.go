@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/containerpolicy"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // explicitRefusals returns the settings with which a valid plugin config refuses something explicitly,

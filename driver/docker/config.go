@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // taskConfig is a task's `config` block.

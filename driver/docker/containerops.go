@@ -13,7 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/containerops"
+	"github.com/cluster/cluster/internal/container/containerops"
 )
 
 var _ containerops.Driver = (*Driver)(nil)

@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // Container is a task translated into Docker's create options. The built-in runtime creates its

@@ -30,7 +30,7 @@ import (
 	own "github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/internal/cause"
-	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/container/attach"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // How far the log files may get ahead of the saved cursor. This much is copied again after an agent

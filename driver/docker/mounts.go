@@ -19,8 +19,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/containerpolicy"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // taskMounts holds the paths of the task directories inside a container.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 // Options is the node's `plugin "docker" { config { … } }` block. DecodeOptions fills in the

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/sys/user"
 
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/userdb"
+	"github.com/cluster/cluster/internal/container/userdb"
 )
 
 // maxUserFile limits how much of an image's /etc/passwd or /etc/group is read.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/bytesize"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 // The names of other container drivers, whose options are equivalent but named differently.

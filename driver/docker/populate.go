@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	own "github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/treecopy"
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // populateVolumes fills the task's empty volumes that have Populate set. It returns the task's

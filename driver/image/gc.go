@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // Use identifies the holder of an image.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/lan"
-	"github.com/cluster/cluster/internal/netlinktest"
+	"github.com/cluster/cluster/internal/testhost/netlinktest"
 	"github.com/cluster/cluster/server/api"
 )
 

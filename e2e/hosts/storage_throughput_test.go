@@ -16,7 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
-	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/storage/replicastatus"
 )
 
 var throughputRounds = flag.Int("throughput.rounds", 0, "how often TestStorageThroughput measures each setup")

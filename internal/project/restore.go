@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // builtRepository returns the repository of an image that a project has built, or "" for another reference.

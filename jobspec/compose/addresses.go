@@ -8,7 +8,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // isPrivate reports whether Docker would create the network inside the host or the swarm.

@@ -14,9 +14,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/sharespec"
+	"github.com/cluster/cluster/internal/storage/sharespec"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // volumeKind is what provides a top-level volume.

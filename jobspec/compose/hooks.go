@@ -7,7 +7,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // HookExtension marks a depends_on entry for the service of a pre_start hook. Its value is the name of

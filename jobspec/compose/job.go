@@ -14,8 +14,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // jobBuilder translates the services of one job.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 const macvlanKeys = `name external internal attachable driver driver_opts.parent driver_opts.macvlan_mode

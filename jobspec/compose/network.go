@@ -12,7 +12,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 const (

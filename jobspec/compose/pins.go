@@ -10,8 +10,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // universalDevices are the same on every host.

@@ -16,7 +16,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/cluster/cluster/internal/hclblock"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // secretBlock is the name of the secret block that reads the job's variable.

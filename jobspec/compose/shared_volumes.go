@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hclblock"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
 // sharedAccess returns whether the volume is shared, and its access mode. Without a cluster, only the

@@ -12,8 +12,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/bytesize"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 // volumeExtension returns a Volume with only the settings of a top-level volume's extension.

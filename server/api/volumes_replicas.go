@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 // ReplicatedVolumeCreate is like VolumeCreate. Servers up to 0.3.0 lack it, whereas on that route they

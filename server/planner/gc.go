@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/build/buildjob"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/internal/metakey"

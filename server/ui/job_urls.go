@@ -10,7 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
-	"github.com/cluster/cluster/internal/routeurl"
+	"github.com/cluster/cluster/internal/text/routeurl"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hclquote"
+	"github.com/cluster/cluster/internal/text/hclquote"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/bytesize"
-	"github.com/cluster/cluster/internal/sharespec"
+	"github.com/cluster/cluster/internal/storage/sharespec"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 )
 

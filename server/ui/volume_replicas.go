@@ -7,7 +7,7 @@ import (
 	"context"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/sharestatus"
+	"github.com/cluster/cluster/internal/storage/sharestatus"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/replicastatus"
-	"github.com/cluster/cluster/internal/sharestatus"
+	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/sharestatus"
 	"github.com/cluster/cluster/server/api"
 )
 

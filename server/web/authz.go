@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/build/buildjob"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"

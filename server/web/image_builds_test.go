@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildjob"
+	"github.com/cluster/cluster/internal/build/buildjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )

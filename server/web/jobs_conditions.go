@@ -9,7 +9,7 @@ import (
 	"weak"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/state"

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hostaccess"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/policy/hostaccess"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/internal/routes"

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/testhost"
 )
 

@@ -27,7 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

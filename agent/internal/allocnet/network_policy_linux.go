@@ -17,7 +17,7 @@ import (
 
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

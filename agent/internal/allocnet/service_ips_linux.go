@@ -11,7 +11,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 )
 
 // serviceRange contains the virtual IPs of services. They are local to a node, whose kernel

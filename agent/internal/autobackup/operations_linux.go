@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/server/api"
 )
 

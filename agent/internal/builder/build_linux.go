@@ -17,9 +17,9 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildjob"
-	"github.com/cluster/cluster/internal/buildsession"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildjob"
+	"github.com/cluster/cluster/internal/build/buildsession"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 )
 
 // build holds the state of one build.

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildsession"
 )
 
 func wantSteps(t *testing.T, what string, o outcome, steps string, sent int) {

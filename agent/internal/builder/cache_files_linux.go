@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/cluster/cluster/internal/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildcontext"
 )
 
 // minMovedSize is the size from which a file is much larger than the record that says which layer has it.

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // The kinds of cache entries, which are the subdirectories of a namespace.

@@ -14,9 +14,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/buildsession"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildsession"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 )
 
 // cacheMounts is one build's view of the cache mounts.

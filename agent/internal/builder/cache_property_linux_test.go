@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
-	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/build/buildsession"
 	"github.com/cluster/cluster/internal/testhost"
 )
 

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/dockerfile"
-	"github.com/cluster/cluster/internal/userdb"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/dockerfile"
+	"github.com/cluster/cluster/internal/container/userdb"
 )
 
 func (b *build) prepareMkdir(ctx context.Context, step *dockerfile.Mkdir) operation {

@@ -17,7 +17,7 @@ import (
 	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/internal/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildcontext"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 )
 
 // addMounts adds the step's mounts to the process. sets has the context files of each.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/build/buildsession"
 )
 
 const (

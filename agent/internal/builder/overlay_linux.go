@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/container"
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // workDir holds a build's temporary files. The mounts are in the agent's mount namespace, where the

@@ -19,10 +19,10 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/apparmor"
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/buildjob"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildjob"
+	"github.com/cluster/cluster/internal/build/dockerfile"
+	"github.com/cluster/cluster/internal/container/apparmor"
 )
 
 // stepSeparator joins a task's ID and a step's number in the ID of the step's container.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 )
 
 // fileSet is the files of one source, as [buildcontext.Tree.Select] lists them.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildcontext"
 )
 
 // unpack extracts a file into the directory dest, if its content is a tar archive, compressed or not.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // leftMarker records that the node has left its cluster.

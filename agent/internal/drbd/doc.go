@@ -1,5 +1,5 @@
 // Package drbd runs the in-kernel DRBD 8.4 through drbd-utils, with the storage below a resource and
-// the ext4 file system on it. It takes no decision about roles; see internal/arbiter.
+// the ext4 file system on it. It takes no decision about roles; see internal/storage/arbiter.
 //
 // What must not survive a reboot is on a tmpfs, so it does not depend on the data disk:
 //

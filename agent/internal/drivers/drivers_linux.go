@@ -21,9 +21,9 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/jail"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/buildjob"
-	"github.com/cluster/cluster/internal/containerpolicy"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/build/buildjob"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
+	"github.com/cluster/cluster/internal/project/syncjob"
 )
 
 // Config configures [Open].

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/attach"
+	"github.com/cluster/cluster/internal/container/attach"
 )
 
 // Processes implements the process interfaces of package rawexec with the supervisor.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskcheck"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
 )
 
 // Config lists what a Monitor watches.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 )
 
 func TestDiskShortage(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/faultwatch"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

@@ -27,7 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )

@@ -15,7 +15,7 @@ import (
 	"sync"
 
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -19,7 +19,7 @@ import (
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/link"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 )
 
 // The task's user. The container has no passwd file.

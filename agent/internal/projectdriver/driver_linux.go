@@ -19,8 +19,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/rawexec"
-	"github.com/cluster/cluster/internal/apparmor"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/container/apparmor"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/driver/docker"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // damagedDir is the parent of the dated directories.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/drbd"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 const (

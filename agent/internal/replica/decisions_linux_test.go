@@ -7,7 +7,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/drbd"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 // Each node has the replica with its own ID.

@@ -1,5 +1,5 @@
 // Package replica runs a node's replicas of replicated volumes. Each has a controller: a serial loop
-// that observes DRBD and carries out what internal/arbiter decides. The loop never touches the
+// that observes DRBD and carries out what internal/storage/arbiter decides. The loop never touches the
 // replicated file system, which blocks while DRBD is suspended. Background jobs do that.
 //
 //	volumes/replicas/REPLICA/replica.json	see metadata

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/drbd"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 const metadataFile, imageFile = "replica.json", "disk.img"

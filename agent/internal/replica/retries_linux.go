@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 // operation is a step of the arbiter, or other work that can fail. It starts the text of a fault.

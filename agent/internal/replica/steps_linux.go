@@ -11,7 +11,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/drbd"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // savedState is the content of a controller's file. It has no credentials.

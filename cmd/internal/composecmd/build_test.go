@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
-	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/server/api"
 )
 

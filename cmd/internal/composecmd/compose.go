@@ -14,10 +14,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/projectdir"
 	"github.com/cluster/cluster/server/api"
 )
 

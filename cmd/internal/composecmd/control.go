@@ -14,8 +14,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 // lifecycleCommands returns the commands other than `up` that start, stop or remove services.

@@ -19,9 +19,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/files/filetree"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/jobspec/compose"
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/interrupt"
-	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/files/filetree"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 // newEngine returns the project's engine. client is nil for a command that needs no agent.

@@ -16,8 +16,8 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/projectdir"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )

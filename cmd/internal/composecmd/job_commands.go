@@ -5,7 +5,7 @@ package composecmd
 import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
-	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/project/composefile"
 )
 
 // RunFile is `job run` for a Compose file.

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 func composeKill(app *cli.App) *cli.Command {

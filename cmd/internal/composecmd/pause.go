@@ -13,7 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 // paused is the state of a running container whose processes are suspended. Only its node knows that.

@@ -21,7 +21,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/taskexec"
 	"github.com/cluster/cluster/cmd/internal/tasklog"
-	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )

@@ -15,9 +15,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 // translationFlags returns the flags that change what a project is translated to.

@@ -16,8 +16,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/tasklog"
-	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 // attachingFlags select the foreground mode.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
 )
 
 const (

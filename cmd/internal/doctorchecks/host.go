@@ -9,8 +9,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/diskcheck"
-	"github.com/cluster/cluster/internal/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
+	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
 )
 
 func judgeDiskSpace(r *report, in Input) {

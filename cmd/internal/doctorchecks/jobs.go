@@ -2,7 +2,7 @@
 
 package doctorchecks
 
-import "github.com/cluster/cluster/internal/hostaccess"
+import "github.com/cluster/cluster/internal/policy/hostaccess"
 
 // judgeHostAccess reports the jobs that can control a host although no operator has approved them.
 func judgeHostAccess(r *report, in Input) {

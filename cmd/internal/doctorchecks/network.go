@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/blame"
+	"github.com/cluster/cluster/internal/hosthealth/blame"
 	"github.com/cluster/cluster/server/api"
 )
 

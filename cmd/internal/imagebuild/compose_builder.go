@@ -18,9 +18,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildsession"
-	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/build/buildsession"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/containerd/platforms"
 
-	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/build/buildsession"
 )
 
 // LookupEnv returns the value of an environment variable, and whether it is set.

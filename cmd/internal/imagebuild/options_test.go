@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/build/buildsession"
 )
 
 func testEnv(name string) (string, bool) {

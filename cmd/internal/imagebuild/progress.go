@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/buildsession"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildsession"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/internal/buildsession"
+	"github.com/cluster/cluster/internal/build/buildsession"
 )
 
 func TestProgress(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/buildsession"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildsession"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

@@ -21,9 +21,9 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/buildsession"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/buildsession"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 	"github.com/cluster/cluster/server/api"
 )
 

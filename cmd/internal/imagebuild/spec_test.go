@@ -8,8 +8,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cluster/cluster/internal/buildcontext"
-	"github.com/cluster/cluster/internal/dockerfile"
+	"github.com/cluster/cluster/internal/build/buildcontext"
+	"github.com/cluster/cluster/internal/build/dockerfile"
 	"github.com/cluster/cluster/server/api"
 )
 

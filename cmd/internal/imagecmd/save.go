@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/driver/image"
-	"github.com/cluster/cluster/internal/atomicfile"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/server/api"
 )
 

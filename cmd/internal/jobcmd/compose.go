@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/internal/composefile"
+	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/jobspec"
 )
 

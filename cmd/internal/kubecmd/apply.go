@@ -14,9 +14,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/kubedeploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 )
 
 func planFlags(more ...cli.Flag) []cli.Flag {

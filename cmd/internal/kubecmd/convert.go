@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/kubedeploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 )
 
 func kubeConvert(app *cli.App) *cli.Command {

@@ -17,9 +17,9 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
-	"github.com/cluster/cluster/internal/manifest"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
 )
 
 func kubeCreate(app *cli.App) *cli.Command {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/server/api"
 )
 

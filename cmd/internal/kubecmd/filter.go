@@ -7,9 +7,9 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
-	"github.com/cluster/cluster/internal/labelselector"
+	"github.com/cluster/cluster/internal/policy/labelselector"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 )
 
 // filter selects by all of its fields that are set.

@@ -15,12 +15,12 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
-	"github.com/cluster/cluster/internal/labelselector"
-	"github.com/cluster/cluster/internal/lazy"
-	"github.com/cluster/cluster/internal/manifest"
+	"github.com/cluster/cluster/internal/policy/labelselector"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
+	"github.com/cluster/cluster/internal/text/lazy"
 )
 
 // Command returns `cluster kube`.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/clitest"
-	"github.com/cluster/cluster/internal/manifest"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/taskexec"
 	"github.com/cluster/cluster/cmd/internal/tasklog"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/server/api"
 )
 

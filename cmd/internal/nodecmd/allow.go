@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/transfer"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/files/filetree"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/tasklog"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/deploy"
+	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -11,7 +11,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 )
 

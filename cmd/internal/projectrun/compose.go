@@ -15,10 +15,10 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/composefile"
-	"github.com/cluster/cluster/internal/deploy"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/projectdir"
 )
 
 func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, error) {

@@ -17,9 +17,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/kubedeploy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

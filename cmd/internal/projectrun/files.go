@@ -14,9 +14,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cluster/cluster/internal/jobfiles"
-	"github.com/cluster/cluster/internal/lazy"
-	"github.com/cluster/cluster/internal/projectdir"
+	"github.com/cluster/cluster/internal/project/jobfiles"
+	"github.com/cluster/cluster/internal/project/projectdir"
+	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
 

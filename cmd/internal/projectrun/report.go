@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

@@ -19,11 +19,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/kube"
-	"github.com/cluster/cluster/internal/kubedeploy"
-	"github.com/cluster/cluster/internal/manifest"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/server/api"
 )
 

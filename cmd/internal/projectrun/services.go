@@ -15,9 +15,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/projectcli"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/jobfiles"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/jobfiles"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/lazy"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
 )
 

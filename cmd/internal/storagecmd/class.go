@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/shareflags"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/bytesize"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 )
 

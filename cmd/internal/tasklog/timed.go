@@ -18,7 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/internal/logmerge"
+	"github.com/cluster/cluster/internal/text/logmerge"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/bytesize"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 // ID returns the short form of an ID, or the full one if full is set.

@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/hclquote"
+	"github.com/cluster/cluster/internal/text/hclquote"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )

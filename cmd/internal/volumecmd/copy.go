@@ -11,8 +11,8 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/transfer"
-	"github.com/cluster/cluster/internal/deploy"
-	"github.com/cluster/cluster/internal/filetree"
+	"github.com/cluster/cluster/internal/files/filetree"
+	"github.com/cluster/cluster/internal/project/deploy"
 )
 
 func volumeCopy(app *cli.App) *cli.Command {

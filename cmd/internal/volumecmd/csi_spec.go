@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/shareflags"
-	"github.com/cluster/cluster/internal/sharespec"
+	"github.com/cluster/cluster/internal/storage/sharespec"
 	"github.com/cluster/cluster/server/api"
 )
 

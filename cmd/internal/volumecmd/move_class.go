@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/specfile"
 	"github.com/cluster/cluster/cmd/internal/transfer"
-	"github.com/cluster/cluster/internal/sharestatus"
+	"github.com/cluster/cluster/internal/storage/sharestatus"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )

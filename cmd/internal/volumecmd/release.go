@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/resolve"
-	"github.com/cluster/cluster/internal/sharestatus"
+	"github.com/cluster/cluster/internal/storage/sharestatus"
 	"github.com/cluster/cluster/server/api"
 )
 

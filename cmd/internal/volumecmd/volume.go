@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/display"
 	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
-	"github.com/cluster/cluster/internal/sharestatus"
+	"github.com/cluster/cluster/internal/storage/sharestatus"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
 )

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskcheck"
-	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
+	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/replicas"
 	"github.com/cluster/cluster/server/state"

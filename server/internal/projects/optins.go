@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/containerpolicy"
-	"github.com/cluster/cluster/internal/hostaccess"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/hostaccess"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/buildjob"
-	"github.com/cluster/cluster/internal/imageupdate"
-	"github.com/cluster/cluster/internal/syncjob"
+	"github.com/cluster/cluster/internal/build/buildjob"
+	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
+	"github.com/cluster/cluster/server/internal/projects/imageupdate"
 	"github.com/cluster/cluster/server/state"
 )
 

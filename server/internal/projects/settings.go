@@ -23,9 +23,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/imageupdate"
-	"github.com/cluster/cluster/internal/lazy"
+	"github.com/cluster/cluster/internal/text/lazy"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/projects/imageupdate"
 	"github.com/cluster/cluster/server/vars"
 )
 

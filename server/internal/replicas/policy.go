@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 const (

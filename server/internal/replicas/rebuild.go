@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 // RebuildDelay returns how long a replica of the volume may be lost before it is rebuilt.

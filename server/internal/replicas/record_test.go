@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 	"github.com/cluster/cluster/server/state"
 )
 

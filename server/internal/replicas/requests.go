@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/arbiter"
-	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/storage/arbiter"
+	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/state"
 )

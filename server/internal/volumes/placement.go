@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/colocate"
+	"github.com/cluster/cluster/internal/project/colocate"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/backups"

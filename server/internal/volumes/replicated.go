@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/replicastatus"
+	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/backups"
 	"github.com/cluster/cluster/server/internal/replicas"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 )
 
 const (

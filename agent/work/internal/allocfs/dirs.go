@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/logindex"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // Dir is the path of an allocation directory. It contains alloc/{data,logs,tmp}, which the

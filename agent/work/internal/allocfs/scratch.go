@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // ScratchRoot returns the path of the directory that holds the scratch volumes. No task has it mounted.

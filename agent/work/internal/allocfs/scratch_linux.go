@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/fstree"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // CreateScratch creates a scratch volume, and mounts its tmpfs, unless that is done. A SizeMB of 0

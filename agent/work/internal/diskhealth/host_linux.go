@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cluster/cluster/internal/atomicfile"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/files/diskio"
 )
 
 // hostDisks implements disks.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/diskio"
+	"github.com/cluster/cluster/internal/files/diskio"
 )
 
 // Interval is the time between calls of Monitor.Tick. All limits count ticks instead of time, so the

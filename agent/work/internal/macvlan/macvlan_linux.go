@@ -14,9 +14,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/neighbor"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/neighbor"
 )
 
 // An address is free if no host claims it after any of these probes.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/server/state"
 )
 

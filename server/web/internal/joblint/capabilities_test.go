@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/containerpolicy"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
 )
 
 func TestMissingDefaultCapsAreReportedUnlessDropped(t *testing.T) {

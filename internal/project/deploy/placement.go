@@ -1,0 +1,234 @@
+// This file checks, before anything starts, that each job can run.
+
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/policy/containerpolicy"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/colocate"
+)
+
+// AllowanceError means that jobs cannot run, and that some need what their namespace is not allowed.
+type AllowanceError struct {
+	cause   error
+	command string // allows it
+}
+
+func (e *AllowanceError) Error() string { return e.cause.Error() + "\n" + e.Advice() }
+
+// Unwrap returns the problems of the jobs.
+func (e *AllowanceError) Unwrap() error { return e.cause }
+
+// Advice says how to allow what is missing.
+func (e *AllowanceError) Advice() string {
+	return "Instead of configuring nodes, a user with the permission node:write can allow this for the namespace:\n  " + e.command
+}
+
+// checkPlacements reports what keeps any of the jobs from running.
+func (p *planner) checkPlacements(ctx context.Context) error {
+	var problems []project.Problem
+	var missing containerpolicy.Allowance
+	keptPorts := p.keptPorts()
+	for _, j := range p.selected {
+		if err := p.planPlacement(ctx, j); err != nil {
+			return err
+		}
+		problems = append(problems, placementProblems(j, keptPorts, p.colocationNote(j)+p.pinNote(j))...)
+		for _, found := range j.dryRun.AllProblems() {
+			switch found.Code { // these concern nodes, so they are shown once
+			case cluster.ProblemAllowCaps:
+				p.warn(warning("%s", found.Text))
+			case cluster.ProblemAllowance:
+				missing = missing.With(containerpolicy.DecodeAllowance(found.Subject)...)
+			}
+		}
+	}
+	if err := p.report(problems...); err != nil && len(missing) > 0 {
+		return &AllowanceError{err, cluster.AllowCommand(p.config.Namespace, missing.Minimal().Encode())}
+	} else if err != nil {
+		return err
+	}
+	return p.checkCapacity(ctx)
+}
+
+// colocationNote explains why a writer of a shared volume has the constraints of other services, or is "".
+func (p *planner) colocationNote(j *selectedJob) string {
+	bound := j.BoundVolumes()
+	i := slices.IndexFunc(bound, p.isShared)
+	for _, group := range project.NodeGroups(p.bundle.Jobs) {
+		if i < 0 || len(group.Jobs) < 2 || !slices.Contains(group.Jobs, j.Job) {
+			continue
+		}
+		var services []string
+		for _, member := range group.Jobs {
+			services = append(services, member.Services...)
+		}
+		return fmt.Sprintf(". Shared volume %q is written from one node at a time, so %s need a common node: "+
+			"change their placement, or mount the volume read-only", bound[i], strings.Join(services, ", "))
+	}
+	return ""
+}
+
+// planPlacement updates the job's dry run.
+func (p *planner) planPlacement(ctx context.Context, j *selectedJob) (err error) {
+	var constraints []cluster.Constraint
+	bound := j.BoundVolumes()
+	if i := slices.IndexFunc(bound, func(name string) bool { return !p.newVolumes[name].IsZero() }); i >= 0 {
+		constraints = append(constraints, colocate.NodeConstraint("=", p.newVolumes[bound[i]]))
+	}
+	if j.dryRun, err = p.client.PlanJob(ctx, p.trialSpec(j, constraints...), true); isRefusal(err) || p.request.Unattended && isDenial(err) {
+		problem := j.Fatal("%v", err)
+		if cluster.ReasonOf(err) == cluster.ErrorUnlimitedMemory {
+			problem.Code = project.ProblemUnlimitedMemory
+		}
+		return p.report(problem)
+	}
+	if err != nil {
+		return err
+	}
+	if p.owns(j.ID) && slices.ContainsFunc(slices.Concat(j.ReplicaVolumes...), p.isMissing) {
+		// The trial lacks the volumes of all replicas, so it would seem to replace the existing ones.
+		actual, err := p.client.PlanJob(ctx, j.spec, true)
+		if err != nil {
+			return err
+		}
+		j.dryRun.Diff, j.dryRun.Annotations = actual.Diff, actual.Annotations
+	}
+	if p.plan.ImageNode.IsZero() && len(j.dryRun.Placements) > 0 {
+		p.plan.ImageNode = j.dryRun.Placements[0].NodeID
+	}
+	return nil
+}
+
+// trialSpec returns the job for a dry run, without the volumes that are not ready yet. The constraints
+// apply to its groups with data.
+func (p *planner) trialSpec(j *selectedJob, constraints ...cluster.Constraint) *cluster.Job {
+	job := *j.spec
+	job.TaskGroups = slices.Clone(job.TaskGroups)
+	for _, name := range j.dataGroups() {
+		g := job.Group(name)
+		requested := g.Volumes
+		g.Volumes, g.Tasks, g.Constraints = maps.Clone(g.Volumes), slices.Clone(g.Tasks), slices.Concat(g.Constraints, constraints)
+		maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool {
+			name := v.SourceFor(max(g.Count-1, 0))
+			return p.isMissing(name) || isConverting(p.volumes[name]) || p.sharing[name] != nil && p.sharing[name].NeedsUnused()
+		})
+		for k := range g.Tasks {
+			t := &g.Tasks[k]
+			t.VolumeMounts = slices.DeleteFunc(slices.Clone(t.VolumeMounts),
+				func(m cluster.VolumeMount) bool { return requested[m.Volume] != nil && g.Volumes[m.Volume] == nil })
+		}
+	}
+	return &job
+}
+
+// dataGroups returns the groups that must run on the node with the job's volumes, host paths and Locality.
+func (j *selectedJob) dataGroups() (names []string) {
+	for i := range j.spec.TaskGroups {
+		if g := &j.spec.TaskGroups[i]; len(j.HostPaths)+len(g.Volumes) > 0 || j.Locality.Service != "" {
+			names = append(names, g.Name)
+		}
+	}
+	return names
+}
+
+// keptPorts returns api.Colocation.KeptPorts for this plan.
+func (p *planner) keptPorts() map[string][]int {
+	kept := map[string][]int{}
+	for _, id := range p.plan.Remove {
+		kept[id] = nil
+	}
+	for _, j := range p.selected {
+		var ports []int
+		for i := range j.spec.TaskGroups {
+			for _, port := range j.spec.TaskGroups[i].PortRequests() {
+				ports = append(ports, int(port.Value))
+			}
+		}
+		kept[j.ID] = ports
+	}
+	return kept
+}
+
+func isRefusal(err error) bool {
+	return cluster.CodeOf(err) == cluster.CodeRejected || cluster.CodeOf(err) == cluster.CodeInvalid
+}
+
+// isDenial reports whether the token lacks a permission, or its project an opt-in.
+func isDenial(err error) bool { return cluster.CodeOf(err) == cluster.CodeForbidden }
+
+// placementProblems converts the problems and failures of a job's dry run to problems of the project.
+// note follows the reasons why no node fits.
+func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) (problems []project.Problem) {
+	unplaceable := colocate.Unplaceable(j.dryRun, keptPorts)
+	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
+		g := &j.spec.TaskGroups[i]
+		if j.spec.IsSystem() && !j.spec.IsTemplate() && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
+			unplaceable = appendUnique(unplaceable, g.Name)
+		}
+	}
+	explained := false
+	for i, found := range j.dryRun.AllProblems() {
+		problem := project.Problem{Service: j.Services[0], Path: found.Path, Text: found.Text, Fatal: i < j.dryRun.Refused}
+		switch {
+		case found.Code == cluster.ProblemVariable && found.Subject == j.Variable: // Apply stores it
+			continue
+		case found.Code == cluster.ProblemAllowCaps, found.Code == cluster.ProblemAllowance: // see checkPlacements
+			continue
+		case found.Code == cluster.ProblemUnrunnable:
+			problem.Text, problem.Fatal, explained = "no node can run this: "+found.Subject, len(unplaceable) > 0, true
+		case found.Code == cluster.ProblemIngressTag && strings.HasPrefix(found.Subject, "ingress."):
+			problem.Code = project.ProblemIngressTag
+		}
+		problems = append(problems, problem)
+	}
+	for _, group := range unplaceable {
+		failure := j.dryRun.FailedTGAllocs[group]
+		if j.DockerSocket != "" && slices.ContainsFunc(failure.Filtered(), lacksDockerEngine) {
+			// This comes first, because allowing the socket's path does not help without the engine.
+			problems = slices.Insert(problems, 0, project.Problem{Code: project.ProblemNoDockerEngine, Service: j.DockerSocket, Fatal: true,
+				Text: "the Docker socket needs a node with Docker Engine, and no suitable node has it: " +
+					`install Docker on one and set engine = "docker" in its plugin "docker" config, or remove the mount`})
+		} else if !explained {
+			problems = append(problems, failureProblems(j.spec, group, failure, note)...)
+		}
+	}
+	return problems
+}
+
+func lacksDockerEngine(r cluster.Rejection) bool {
+	return r.Attribute == "${attr.driver.docker.version}"
+}
+
+// failureProblems explains why no node can run a group.
+func failureProblems(job *cluster.Job, group string, failure cluster.AllocMetric, note string) (problems []project.Problem) {
+	service, at := job.Group(group).Tasks[0].Name, cluster.Path("").Label("group", group)
+	for _, r := range failure.Exhausted() {
+		if r.Code == cluster.PlacementPortInUse && r.Holder != "" {
+			problems = append(problems, project.Problem{Code: project.ProblemPortInUse, Service: service,
+				Path: at.Field("port"), Fatal: true,
+				Text: fmt.Sprintf("port %d is in use by %s, and no other node can run the service: "+
+					"publish another port", r.Port, r.Holder)})
+		}
+	}
+	for _, r := range slices.Concat(failure.Filtered(), failure.Exhausted()) {
+		if r.Code == cluster.PlacementShareInUse && len(problems) == 0 {
+			problems = append(problems, project.Problem{Service: service, Path: at.Field("volume"), Fatal: true,
+				Text: r.Detail + ", and this service cannot run beside it: stop the other writers so that all start on a suitable node, " +
+					"or mount the volume read-only"})
+		}
+	}
+	if len(problems) > 0 {
+		return problems
+	}
+	reasons := cmp.Or(strings.Join(failure.Reasons(job.Namespace), "; "), "none meets its requirements")
+	return []project.Problem{{Service: service, Path: at, Text: "no node can run it: " + reasons + note, Fatal: true}}
+}

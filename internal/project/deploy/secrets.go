@@ -1,0 +1,82 @@
+// This file stores the secret values of jobs in their variables.
+
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/text/bytesize"
+)
+
+func checkSecretSize(j *project.Job) cluster.Problems {
+	size := 0
+	for key, item := range j.Items {
+		size += len(key) + len(item.Value)
+	}
+	if size <= cluster.MaxVariableSize {
+		return nil
+	}
+	format := func(n int) string { return bytesize.Format(int64(n), "B", "KiB", "MiB") }
+	return cluster.Problems{{Text: fmt.Sprintf("its secrets and interpolated values total %s, and the limit is %s: "+
+		"mount large files with :ro instead", format(size), format(cluster.MaxVariableSize))}}
+}
+
+// readSecrets reads the job's variable, and checks that it has the items that the user must store.
+func (t *translation) readSecrets(ctx context.Context, j *selectedJob) (err error) {
+	if j.stored = new(cluster.Variable); len(j.Items) == 0 {
+		return nil
+	}
+	if j.stored, err = t.readVariable(ctx, j.Variable); err != nil {
+		return err
+	}
+	external := j.stored
+	if service := t.bundle.Job(j.Services[0]); service != nil && j.oneOff { // it gets those of its service
+		if external, err = t.readVariable(ctx, service.Variable); err != nil {
+			return err
+		}
+	}
+	j.external = external.Items
+	var problems []project.Problem
+	for _, key := range slices.Sorted(maps.Keys(j.Items)) {
+		if _, exists := j.external[key]; j.Items[key].External && !exists {
+			problems = append(problems, j.Fatal("an external secret or config is missing: "+
+				"store it with `cluster var put -merge -raw%s %s %s=@FILE`", t.namespaceArgument(), external.Path, key))
+		}
+	}
+	return t.report(problems...)
+}
+
+// items returns the content for the job's variable. Items that the job no longer has are removed only
+// with prune, because its previous version needs them until it is replaced.
+func (j *selectedJob) items(prune bool) map[string]string {
+	own := map[string]string{}
+	for key, item := range j.Items {
+		if !item.External {
+			own[key] = item.Value
+		} else if j.oneOff {
+			own[key] = j.external[key]
+		}
+	}
+	return project.MergeOwnItems(j.stored.Items, own, prune)
+}
+
+func (e *Engine) storeSecrets(ctx context.Context, j *selectedJob, prune bool) error {
+	if err := writeItems(ctx, e.client, j.stored, j.items(prune), nil); err != nil {
+		return fmt.Errorf("store the secrets of service %q: %w", j.Services[0], err)
+	}
+	return nil
+}
+
+// removeSecrets removes the items that deployments have stored for a job.
+func (e *Engine) removeSecrets(ctx context.Context, jobID string) error {
+	v, err := e.readVariable(ctx, project.VariablePath(jobID))
+	if err != nil {
+		return err
+	}
+	return writeItems(ctx, e.client, v, project.MergeOwnItems(v.Items, nil, true), nil)
+}

@@ -1,0 +1,218 @@
+// Package kubedeploy applies Kubernetes objects to a cluster, and deletes them.
+//
+// It stores the objects of each namespace, so that manifests can refer to what was applied earlier.
+// Applying merges them with those, translates the namespace, and has the deployment engine update the jobs
+// that the changes affect, project by project. Like the engine, it neither prints nor asks.
+//
+// There is no journal. An object is stored before its jobs are updated, with a note of what is left to
+// do (kube.State), and is deleted after them. Applying the same manifests completes an interrupted run.
+package kubedeploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Deployer acts on a cluster. It is not safe for concurrent use.
+type Deployer struct {
+	Client      *api.Client   // may be nil if only Convert is used
+	Holder      string        // see deploy.Config
+	LockTimeout time.Duration // likewise
+	CheckTasks  func(*cluster.Job) (invalid, warnings cluster.Problems)
+	// OnEvent gets the events of the engine, in which a service is a job ID. It must be set.
+	OnEvent func(namespace string, event deploy.Event)
+}
+
+func (d *Deployer) engineConfig(n *Namespace) deploy.Config {
+	return deploy.Config{Namespace: n.Name, Client: cmp.Or[deploy.Client](n.fenced, d.Client), Holder: d.Holder, LockTimeout: d.LockTimeout,
+		Terms:   deploy.Terms{NameRemedy: "rename the workload", Node: "--node NAME"},
+		OnEvent: func(e deploy.Event) { d.OnEvent(n.Name, e) }}
+}
+
+func (d *Deployer) engine(n *Namespace, name string) *deploy.Engine {
+	c := d.engineConfig(n)
+	c.Name = kube.EngineName(name)
+	return deploy.New(c)
+}
+
+func (d *Deployer) warn(namespace, format string, args ...any) {
+	d.OnEvent(namespace, deploy.Warning{Problem: project.Problem{Text: fmt.Sprintf(format, args...)}})
+}
+
+// InvalidError lists the problems that prevent a deployment.
+type InvalidError struct{ Problems []project.Problem }
+
+func (e *InvalidError) Error() string {
+	const maxListed = 50
+	text := "the manifests have problems, so nothing was started or changed:"
+	for i, p := range e.Problems {
+		if i == maxListed {
+			return fmt.Sprintf("%s\n  … and %d more", text, len(e.Problems)-i)
+		}
+		text += "\n  " + p.String()
+	}
+	return text
+}
+
+// report emits the warnings among the problems, and returns the others.
+func (d *Deployer) report(namespace string, problems []kube.Problem, offline, accepted bool) (fatal []project.Problem) {
+	for _, p := range problems {
+		if found := p.ForEngine(offline, accepted); found.Fatal {
+			fatal = append(fatal, found)
+		} else {
+			d.OnEvent(namespace, deploy.Warning{Problem: found})
+		}
+	}
+	return fatal
+}
+
+func invalid(problems []project.Problem) error {
+	if len(problems) == 0 {
+		return nil
+	}
+	return cluster.Errorf(cluster.CodeInvalid, "%w", &InvalidError{problems})
+}
+
+// Namespace is one namespace in a Plan.
+type Namespace struct {
+	Name    string
+	Missing bool // it does not exist, so there are no engine plans for it
+	Changes []kube.Change
+	Batches []*Batch // in order
+	// Removals are for the projects that lose jobs or volumes.
+	Removals []*Removal
+
+	store  *Store
+	fenced deploy.Client // nil unless its lock is held
+	source kube.Source
+	jobs   map[string]api.JobListStub
+}
+
+// Workload returns the object of a job, also if it is being removed, or nil.
+func (n *Namespace) Workload(jobID string) *kube.Object {
+	for _, o := range n.source.Objects {
+		if o.JobID == jobID {
+			return o
+		}
+	}
+	for _, c := range n.Changes {
+		if c.Object().JobID == jobID {
+			return c.Object()
+		}
+	}
+	return nil
+}
+
+// Objects returns the content of the namespace once the plan is applied, sorted. It must not be modified.
+func (n *Namespace) Objects() []*kube.Object { return n.source.Objects }
+
+// HasVolume reports whether the namespace had the volume when the plan was made.
+func (n *Namespace) HasVolume(name string) bool { return n.source.Cluster.Volumes[name] }
+
+// open reads a namespace's objects, and the facts that its translation depends on.
+func (d *Deployer) open(ctx context.Context, name string) (n *Namespace, stored []*kube.Object, err error) {
+	n = &Namespace{Name: name, store: NewStore(d.Client, name), source: kube.Source{Namespace: name}}
+	if _, _, err = d.Client.Namespace(ctx, name, api.Query{}); cluster.CodeOf(err) == cluster.CodeNotFound {
+		n.Missing, n.source.Cluster.LacksNamespace = true, true
+		return n, nil, nil
+	}
+	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
+		return nil, nil, err
+	}
+	if stored, err = n.store.List(ctx); err != nil {
+		return nil, nil, err
+	}
+	return n, stored, d.readFacts(ctx, n)
+}
+
+func (d *Deployer) readFacts(ctx context.Context, n *Namespace) error {
+	q := api.Query{Namespace: n.Name}
+	facts := kube.Cluster{Volumes: map[string]bool{}, Counts: map[string]int{}, NamespaceLabels: n.source.Cluster.NamespaceLabels}
+	volumes, _, err := d.Client.Volumes(ctx, q)
+	if err != nil {
+		return fmt.Errorf("list volumes: %w", err)
+	}
+	for _, v := range volumes {
+		facts.Volumes[v.Name] = true
+	}
+	classes, _, err := d.Client.StorageClasses(ctx, q)
+	if err != nil && !errors.Is(err, api.ErrNoSharedVolumes) {
+		return fmt.Errorf("list storage classes: %w", err)
+	}
+	for _, c := range classes {
+		facts.StorageClasses = append(facts.StorageClasses, c.Name)
+	}
+	if facts.KeepsRoutes, err = d.keepsRoutes(ctx, n.Name); err != nil {
+		return err
+	}
+	if n.jobs, err = listJobs(ctx, d.Client, n.Name); err != nil {
+		return err
+	}
+	for id, stub := range n.jobs {
+		if stub.Type != cluster.JobTypeService || stub.Stop {
+			continue
+		}
+		job, _, err := d.Client.Job(ctx, id, q)
+		if err != nil {
+			return fmt.Errorf("read job %q: %w", id, err)
+		}
+		facts.Counts[id] = job.TaskGroups[0].Count
+	}
+	n.source.Cluster = facts
+	return nil
+}
+
+// listJobs returns the jobs that run Kubernetes workloads, by ID.
+func listJobs(ctx context.Context, client *api.Client, namespace string) (map[string]api.JobListStub, error) {
+	list, _, err := client.Jobs(ctx, api.Query{Namespace: namespace, Params: map[string][]string{"meta": {"true"}}})
+	jobs := map[string]api.JobListStub{}
+	for _, job := range list {
+		if job.Meta[cluster.MetaKubeObject] != "" {
+			jobs[job.ID] = job
+		}
+	}
+	return jobs, err
+}
+
+// namespaceLabels returns the labels of the namespaces that the token may list, and of the applied ones.
+func (d *Deployer) namespaceLabels(ctx context.Context, applied map[string][]*kube.Object) (map[string]map[string]string, error) {
+	labels := map[string]map[string]string{}
+	namespaces, _, err := d.Client.Namespaces(ctx, api.Query{})
+	if err != nil {
+		return nil, fmt.Errorf("list namespaces: %w", err)
+	}
+	for _, n := range namespaces {
+		objects, err := NewStore(d.Client, n.Name).List(ctx, kube.Namespace)
+		if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
+			return nil, err
+		}
+		if labels[n.Name] = nil; len(objects) > 0 {
+			labels[n.Name] = objects[0].Labels()
+		}
+	}
+	addNamespaceLabels(labels, applied)
+	return labels, nil
+}
+
+func addNamespaceLabels(labels map[string]map[string]string, applied map[string][]*kube.Object) {
+	for name, objects := range applied {
+		if i := slices.IndexFunc(objects, func(o *kube.Object) bool { return o.Kind == kube.Namespace }); i >= 0 {
+			labels[name] = objects[i].Labels()
+		} else if _, known := labels[name]; !known {
+			labels[name] = nil
+		}
+	}
+}
+
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

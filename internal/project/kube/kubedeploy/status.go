@@ -1,0 +1,89 @@
+// This file reads the workloads and pods that run in a cluster. It needs no permission for variables.
+
+package kubedeploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Workload is a deployed workload.
+type Workload struct {
+	kube.Ref
+	Project string
+	Job     *cluster.Job
+	Pods    []Pod // for a CronJob, those of the jobs that it has launched
+}
+
+// Pod is an allocation of a workload.
+type Pod struct {
+	deploy.Pod
+	Name  string
+	Owner kube.Ref
+	Alloc api.AllocListStub
+	Group *cluster.TaskGroup
+}
+
+// ReadWorkloads returns those of a namespace, sorted by their jobs' IDs.
+func ReadWorkloads(ctx context.Context, client *api.Client, namespace string) (all []*Workload, _ error) {
+	stubs, err := listJobs(ctx, client, namespace)
+	if err != nil {
+		return nil, err
+	}
+	q, byID := api.Query{Namespace: namespace}, map[string]*Workload{}
+	for _, id := range sortedKeys(stubs) { // a parent precedes its children
+		job, _, err := client.Job(ctx, id, q)
+		var allocs []api.AllocListStub
+		if err == nil {
+			allocs, _, err = client.JobAllocations(ctx, id, false, q)
+		}
+		if cluster.CodeOf(err) == cluster.CodeNotFound {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read job %q: %w", id, err)
+		}
+		ref, known := kube.ParseRef(job.Meta[cluster.MetaKubeObject])
+		if !known {
+			continue
+		}
+		w := byID[job.ParentID]
+		if w == nil {
+			w = &Workload{Ref: ref, Job: job}
+			w.Project, _ = kube.ProjectName(job.Meta[project.MetaProject])
+			byID[id], all = w, append(all, w)
+		}
+		w.Pods = append(w.Pods, podsOf(ref, job, allocs)...)
+	}
+	return all, nil
+}
+
+func podsOf(ref kube.Ref, job *cluster.Job, allocs []api.AllocListStub) (pods []Pod) {
+	g := &job.TaskGroups[0]
+	for _, a := range deploy.Latest(job, allocs) {
+		if job.IsBatch() || !a.ClientStatus.Terminal() || a.DesiredStatus == cluster.DesiredRun {
+			pods = append(pods, Pod{deploy.NewPod(g, a), kube.PodName(ref, deploy.Number(a)-1, a.ID), ref, a, g})
+		}
+	}
+	return pods
+}
+
+// Desired returns the number of pods that the workload should have.
+func (w *Workload) Desired() int {
+	if w.Job.IsSystem() {
+		return len(w.Pods)
+	}
+	return w.Job.TaskGroups[0].Count
+}
+
+// Count returns the number of the pods that match.
+func (w *Workload) Count(matches func(Pod) bool) int {
+	return len(slices.DeleteFunc(slices.Clone(w.Pods), func(p Pod) bool { return !matches(p) }))
+}
