@@ -64,13 +64,13 @@ var allowedImports = map[string][]string{
 	"cluster/route":                {"jobspec", "cluster/storytest"},                    // tests only
 	"scheduler":                    {"internal/policy/hostaccess", "cluster/storytest"}, // tests only
 	"scheduler/scaling":            {"jobspec", "cluster/storytest"},                    // tests only
-	"server":                       {"server/internal/routes", "server/internal/standbyimages", "server/internal/projects", "server/internal/replicas", "server/internal/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/backups", "server/internal/notify", "server/internal/problems"},
+	"server":                       {"server/internal/routes", "server/internal/standbyimages", "server/internal/projects", "server/internal/storage/replicas", "server/internal/storage/volumes", "cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/storage/backups", "server/internal/notify", "server/internal/problems"},
 	"server/api":                   {"internal/execstream"},
 	"server/link":                  {"server/internal/throttle", "server/pki"},
 	"server/planner":               {"internal/project", "internal/build/buildjob", "scheduler", "scheduler/scaling", "server/state"},
 	"internal/storage/sharestatus": {"server/api"},
 	"server/ui":                    {"server/internal/projects/imageupdate", "internal/text/logmerge", "internal/storage/sharestatus", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":                   {"server/internal/routes", "server/internal/projects", "internal/project/deploy", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/policy/hostaccess", "internal/build/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":                   {"server/internal/routes", "server/internal/projects", "internal/project/deploy", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project", "server/internal/storage/shares", "server/internal/storage/replicas", "server/internal/storage/backups", "server/internal/storage/volumes", "internal/policy/hostaccess", "internal/build/buildjob", "server/internal/throttle", "server/internal/certrecords", "server/internal/diagnosis", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                          {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity", "e2e/internal/testreport", "e2e/internal/tutorial"},
 	"e2e/bench":                    {"server/api"},
 	"e2e/parity":                   {"server/api"},
@@ -87,15 +87,15 @@ var allowedImports = map[string][]string{
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/shares", "server/internal/replicas", "server/internal/backups", "server/internal/volumes", "internal/hosthealth/blame", "internal/build/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/storage/shares", "server/internal/storage/replicas", "server/internal/storage/backups", "server/internal/storage/volumes", "internal/hosthealth/blame", "internal/build/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
-	"server/internal/backups":  {"server/api", "server/state"},
-	"server/internal/replicas": {"server/internal/backups", "scheduler", "server/state"},
-	"server/internal/shares":   {"server/internal/backups", "server/internal/replicas", "scheduler", "server/api", "server/state"},
-	"server/internal/volumes":  {"server/internal/shares", "server/internal/replicas", "server/planner", "server/internal/backups", "internal/project/colocate", "server/api", "scheduler", "server/state"},
+	"server/internal/storage/backups":  {"server/api", "server/state"},
+	"server/internal/storage/replicas": {"server/internal/storage/backups", "scheduler", "server/state"},
+	"server/internal/storage/shares":   {"server/internal/storage/backups", "server/internal/storage/replicas", "scheduler", "server/api", "server/state"},
+	"server/internal/storage/volumes":  {"server/internal/storage/shares", "server/internal/storage/replicas", "server/planner", "server/internal/storage/backups", "internal/project/colocate", "server/api", "scheduler", "server/state"},
 
-	"server/internal/standbyimages": {"scheduler", "server/api", "server/planner", "server/state", "server/internal/replicas"}, // the last in tests only
+	"server/internal/standbyimages": {"scheduler", "server/api", "server/planner", "server/state", "server/internal/storage/replicas"}, // the last in tests only
 
 	// Image builds: what the CLI, the servers and the nodes share.
 	"cmd/internal/imagebuild":         {"internal/project/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/build/buildcontext", "internal/build/buildsession", "internal/build/dockerfile", "server/api"},
@@ -145,7 +145,7 @@ var leafPackages = []string{
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
 var libraryUsers = map[string][]string{
-	"filippo.io/age":                       {"agent/archive", "agent/internal/autobackup", "cmd"}, // the last two in tests only
+	"filippo.io/age":                       {"agent/archive", "agent/internal/storage/autobackup", "cmd"}, // the last two in tests only
 	"github.com/BurntSushi/toml":           {"jobspec/template"},
 	"github.com/Masterminds/sprig/v3":      {"jobspec/template"},
 	"go.yaml.in/yaml/v2":                   {"jobspec/template"},
@@ -228,7 +228,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"server/internal/projects/imageupdate", "internal/project/kube", "internal/policy/labelselector", "internal/policy/containerpolicy", "internal/storage/sharespec", "server/internal/shares", "server/internal/replicas", "internal/storage/arbiter", "internal/project", "internal/project/colocate", "internal/policy/hostaccess", "internal/build/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"server/internal/projects/imageupdate", "internal/project/kube", "internal/policy/labelselector", "internal/policy/containerpolicy", "internal/storage/sharespec", "server/internal/storage/shares", "server/internal/storage/replicas", "internal/storage/arbiter", "internal/project", "internal/project/colocate", "internal/policy/hostaccess", "internal/build/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.
@@ -242,13 +242,13 @@ var logKeys = []string{
 // unwaitedGoroutines lists the functions that start a goroutine which another function waits for,
 // or which exits with the process.
 var unwaitedGoroutines = map[string]string{
-	"server/internal/volumes.startRecovery": "a restore outlives its request, and ends when it stalls",
-	"server/web.open":                       "it ends when the caller closes the response, unless a local disk hangs",
+	"server/internal/storage/volumes.startRecovery": "a restore outlives its request, and ends when it stalls",
+	"server/web.open": "it ends when the caller closes the response, unless a local disk hangs",
 
 	"agent/work/internal/nodevolumes.saveDetached": "a read of a suspended replica or a dead share cannot be canceled",
-	"agent/internal/shares.guarded":                "a copy on a dead share cannot be canceled; no other starts until it ends",
-	"agent/internal/shares.run":                    "a helper on a dead share may not be killable; its slot stays taken",
-	"agent/internal/shares.runCopier":              "it exits with the process, which must not wait for it",
+	"agent/internal/storage/shares.guarded":        "a copy on a dead share cannot be canceled; no other starts until it ends",
+	"agent/internal/storage/shares.run":            "a helper on a dead share may not be killable; its slot stays taken",
+	"agent/internal/storage/shares.runCopier":      "it exits with the process, which must not wait for it",
 	"agent/supervise.watchdogLoop":                 "a flush to a dead share cannot be canceled; the watchdog then resets the host",
 
 	"e2e/internal/vm.Boot":                 "PowerCut waits for it",
@@ -352,7 +352,7 @@ func TestPackageImportsAreAllowed(t *testing.T) {
 			if s.isTest() && (inner == "driver/drivertest" || inner == "driver/internal/optiontest") && strings.HasPrefix(s.dir, "driver/") {
 				continue
 			}
-			if s.isTest() && (inner == "internal/testhost" || inner == "internal/testhost/netlinktest" || inner == "server/internal/replicas/replicastest") || inner == "server/internal/metakey" {
+			if s.isTest() && (inner == "internal/testhost" || inner == "internal/testhost/netlinktest" || inner == "server/internal/storage/replicas/replicastest") || inner == "server/internal/metakey" {
 				continue
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {

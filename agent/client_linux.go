@@ -15,11 +15,11 @@ import (
 
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/config"
-	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/serverclient"
-	"github.com/cluster/cluster/agent/internal/shares"
+	"github.com/cluster/cluster/agent/internal/storage/autobackup"
+	"github.com/cluster/cluster/agent/internal/storage/shares"
 	"github.com/cluster/cluster/agent/internal/taskapi"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/work"

@@ -3,7 +3,7 @@
 package agent
 
 import (
-	"github.com/cluster/cluster/agent/internal/replica"
+	"github.com/cluster/cluster/agent/internal/storage/replica"
 	"github.com/cluster/cluster/agent/work"
 )
 

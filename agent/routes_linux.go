@@ -8,13 +8,13 @@ import (
 
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/internal/allocnet"
-	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/debuginfo"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/portforward"
 	"github.com/cluster/cluster/agent/internal/projectdriver"
+	"github.com/cluster/cluster/agent/internal/storage/autobackup"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/web"
 )

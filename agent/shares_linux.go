@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/cluster/cluster/agent/internal/drivers"
-	"github.com/cluster/cluster/agent/internal/shares"
+	"github.com/cluster/cluster/agent/internal/storage/shares"
 	"github.com/cluster/cluster/agent/work"
 )
 

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cluster/cluster/server/internal/replicas"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/replicas"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/state"
 )
 

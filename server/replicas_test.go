@@ -11,8 +11,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
-	"github.com/cluster/cluster/server/internal/replicas"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/replicas"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/state"
 )
 

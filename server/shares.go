@@ -5,7 +5,7 @@ package server
 import (
 	"context"
 
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 )
 
 // manageShares is the leader's task for the claims of shared volumes, and for moves between classes.

@@ -4,7 +4,7 @@ package server
 
 import (
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/storage/backups"
 )
 
 // SnapshotSchedule returns the stored policy for cluster snapshots with its passphrase and its

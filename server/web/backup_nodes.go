@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/storage/backups"
 )
 
 // archiveClient implements volumes.ArchiveClient with the nodes' HTTP API.

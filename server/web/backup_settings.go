@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/backups"
+	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/shares"
+	"github.com/cluster/cluster/server/internal/storage/shares"
 	"github.com/cluster/cluster/server/state"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/backups"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/backups"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/state"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/shares"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/shares"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 )
 
 func (h *apiHandler) volumeMoveEndpoints() map[api.Route]endpoint {

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/state"
 )
 

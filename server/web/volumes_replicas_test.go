@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/replicas/replicastest"
+	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
 	"github.com/cluster/cluster/server/state"
 )
 

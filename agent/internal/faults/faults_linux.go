@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/agent/internal/storage/autobackup"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/hosthealth/diskcheck"

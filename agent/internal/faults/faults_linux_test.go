@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/agent/internal/storage/autobackup"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/peers"
-	"github.com/cluster/cluster/agent/internal/replica"
+	"github.com/cluster/cluster/agent/internal/storage/replica"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/backup"

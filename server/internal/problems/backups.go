@@ -7,8 +7,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/backups"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/backups"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 )
 
 // withRestore adds the command that restores the volume, if it is lost.

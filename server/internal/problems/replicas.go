@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
 	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/replicas"
+	"github.com/cluster/cluster/server/internal/storage/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 

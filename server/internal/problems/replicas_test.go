@@ -9,7 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/internal/diagnosis"
-	"github.com/cluster/cluster/server/internal/replicas/replicastest"
+	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
 )
 
 func TestReplicaProblems(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/shares"
+	"github.com/cluster/cluster/server/internal/storage/shares"
 )
 
 func (f *finder) findShareProblems() {

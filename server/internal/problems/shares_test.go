@@ -8,9 +8,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
-	"github.com/cluster/cluster/server/internal/replicas/replicastest"
-	"github.com/cluster/cluster/server/internal/shares"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
+	"github.com/cluster/cluster/server/internal/storage/shares"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 )
 
 func TestDeadFileServerIsOneProblem(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/internal/volumes"
+	"github.com/cluster/cluster/server/internal/storage/volumes"
 )
 
 // deletionTolerance is how long the deletion of a volume may take before it is a problem.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/jobspec/template"
-	"github.com/cluster/cluster/server/internal/replicas"
+	"github.com/cluster/cluster/server/internal/storage/replicas"
 	"github.com/cluster/cluster/server/state"
 )
 
