@@ -45,7 +45,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":               {"agent/internal/neighbor", "e2e/lan"},                            // e2e/lan for tests only
 	"agent/tunnel":                 {"agent/internal/firewall", "agent/internal/netwatch", "e2e/lan"}, // the last in tests only
 	"cmd/cluster":                  {"cmd"},
-	"cmd":                          {"internal/project/jobfiles", "server/internal/projects/imageupdate", "internal/storage/sharestatus", "internal/project/composefile", "internal/project/deploy", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project/kube/manifest", "internal/files/filetree", "internal/project", "internal/project/projectdir", "internal/text/logmerge", "internal/build/buildcontext", "internal/build/buildjob", "internal/build/buildsession", "internal/build/dockerfile", "cmd/internal/dotenv", "cmd/internal/imagebuild", "cmd/internal/doctorchecks", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                          {"internal/project/jobfiles", "server/internal/projects/imageupdate", "internal/storage/sharestatus", "internal/project/composefile", "internal/project/deploy", "internal/project/kube", "internal/project/kube/kubedeploy", "internal/project/kube/manifest", "internal/files/filetree", "internal/project", "internal/project/projectdir", "internal/text/logmerge", "internal/build/buildcontext", "internal/build/buildjob", "internal/build/buildsession", "internal/build/dockerfile", "cmd/internal/commands/varcmd/dotenv", "cmd/internal/project/imagebuild", "cmd/internal/commands/doctorcmd/doctorchecks", "cmd/internal/output/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":              {"internal/container/apparmor", "driver/container", "driver/logindex"},
 	"driver":                       {"driver/logindex"},
 	"driver/container":             {"internal/container/apparmor", "internal/files/fstree", "internal/files/treecopy"},
@@ -82,7 +82,7 @@ var allowedImports = map[string][]string{
 	"agent/internal/firewall": {"e2e/lan"}, // tests only
 
 	// Pure, unlike the rest of cmd.
-	"cmd/internal/doctorchecks": {"internal/hosthealth/blame", "internal/policy/hostaccess", "cmd/internal/termfmt", "server/api"},
+	"cmd/internal/commands/doctorcmd/doctorchecks": {"internal/hosthealth/blame", "internal/policy/hostaccess", "cmd/internal/output/termfmt", "server/api"},
 
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
@@ -98,7 +98,7 @@ var allowedImports = map[string][]string{
 	"server/internal/standbyimages": {"scheduler", "server/api", "server/planner", "server/state", "server/internal/storage/replicas"}, // the last in tests only
 
 	// Image builds: what the CLI, the servers and the nodes share.
-	"cmd/internal/imagebuild":         {"internal/project/composefile", "internal/project", "cmd/internal/termfmt", "driver/image", "jobspec/compose", "internal/build/buildcontext", "internal/build/buildsession", "internal/build/dockerfile", "server/api"},
+	"cmd/internal/project/imagebuild": {"internal/project/composefile", "internal/project", "cmd/internal/output/termfmt", "driver/image", "jobspec/compose", "internal/build/buildcontext", "internal/build/buildsession", "internal/build/dockerfile", "server/api"},
 	"internal/container/attach":       {"driver"},
 	"internal/container/containerops": {"driver"},
 	"internal/build/buildcontext":     {"internal/files/fstree"},
@@ -169,15 +169,15 @@ var libraryUsers = map[string][]string{
 	"github.com/miekg/dns":                 {"agent/certificate", "agent/dns", "e2e", "e2e/fleet", "e2e/load"},
 	"github.com/anishathalye/porcupine":    {"e2e"},
 	"github.com/minio/minio-go/v7":         {"agent/bucket"},
-	"github.com/moby/moby/api":             {"cmd/internal/dockerproject", "driver/docker", "driver/builtin"},
-	"github.com/moby/moby/client":          {"cmd/internal/dockerproject", "driver/docker"},
+	"github.com/moby/moby/api":             {"cmd/internal/commands/composecmd/dockerproject", "driver/docker", "driver/builtin"},
+	"github.com/moby/moby/client":          {"cmd/internal/commands/composecmd/dockerproject", "driver/docker"},
 	"github.com/coder/websocket":           {"internal/execstream", "agent/ingress", "server/api"},
 	"github.com/pires/go-proxyproto":       {"agent/ingress"},
 	"github.com/prometheus/common":         {"agent/ingress", "cluster/figure"}, // tests only
 	"github.com/tg123/go-htpasswd":         {"agent/ingress"},
 	"github.com/containerd/errdefs":        {"driver/docker"},
 	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin", "internal/build/dockerfile", "agent/internal/builder", "agent/internal/imagedist"},
-	"github.com/opencontainers/image-spec": {"internal/build/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/docker", "driver/image"},
+	"github.com/opencontainers/image-spec": {"internal/build/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/project/imagebuild", "driver/docker", "driver/image"},
 	"github.com/rogpeppe/go-internal":      {"internal/project/composefile", "e2e", "e2e/hosts"},
 	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work", "driver/builtin"},
 	"github.com/tidwall/btree":             {"server/state"},
@@ -198,11 +198,11 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/sys":                     {"agent/internal/firewall", "agent/internal/netwatch", "internal/files/diskio", "internal/testhost/netlinktest", "internal/testhost", "internal/build/buildcontext", "agent", "internal/files/fstree", "internal/files/treecopy", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/internal/vm/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"internal/project/kube", "jobspec", "jobspec/compose"},
-	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/ingress", "agent/internal/builder", "cmd/internal/dotenv"},
+	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "server/planner", "jobspec", "agent/gossip", "agent/ingress", "agent/internal/builder", "cmd/internal/commands/varcmd/dotenv"},
 
 	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
-	"github.com/compose-spec/compose-go/v2": {"internal/project/composefile", "cmd", "e2e", "cmd/internal/dotenv", "cmd/internal/imagebuild", "jobspec/compose"},
-	"github.com/sirupsen/logrus":            {"internal/project/composefile", "cmd/internal/dotenv"},
+	"github.com/compose-spec/compose-go/v2": {"internal/project/composefile", "cmd", "e2e", "cmd/internal/commands/varcmd/dotenv", "cmd/internal/project/imagebuild", "jobspec/compose"},
+	"github.com/sirupsen/logrus":            {"internal/project/composefile", "cmd/internal/commands/varcmd/dotenv"},
 	"go.yaml.in/yaml/v4":                    {"internal/project/composefile", "internal/project/kube/manifest", "cmd", "e2e"}, // the last two in tests only
 
 	// Dockerfiles: BuildKit's parser, and the libraries that it uses for .dockerignore and --chmod.
@@ -220,7 +220,7 @@ var libraryUsers = map[string][]string{
 
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
-	"github.com/containerd/platforms":        {"internal/build/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/imagebuild", "driver/image"},
+	"github.com/containerd/platforms":        {"internal/build/dockerfile", "agent/internal/builder", "cmd", "cmd/internal/project/imagebuild", "driver/image"},
 	"github.com/moby/go-archive":             {"driver/image", "cmd"},
 	"github.com/moby/sys/userns":             {"agent/internal/builder", "driver/container", "driver/image"},
 	"github.com/moby/docker-image-spec":      {"internal/build/dockerfile", "driver/image"},
@@ -228,7 +228,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"server/internal/projects/imageupdate", "internal/project/kube", "internal/policy/labelselector", "internal/policy/containerpolicy", "internal/storage/sharespec", "server/internal/storage/shares", "server/internal/storage/replicas", "internal/storage/arbiter", "internal/project", "internal/project/colocate", "internal/policy/hostaccess", "internal/build/dockerfile", "cmd/internal/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"server/internal/projects/imageupdate", "internal/project/kube", "internal/policy/labelselector", "internal/policy/containerpolicy", "internal/storage/sharespec", "server/internal/storage/shares", "server/internal/storage/replicas", "internal/storage/arbiter", "internal/project", "internal/project/colocate", "internal/policy/hostaccess", "internal/build/dockerfile", "cmd/internal/commands/doctorcmd/doctorchecks", "agent/internal/netaliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

@@ -95,7 +95,7 @@ stage_e2e_slow() { RUN=$(.ci/slow-pattern ^e2e) make_tests e2e PACKAGES="$(slow_
 root_packages=$(echo ./driver/docker ./agent ./agent/supervise ./server \
 	./agent/{network,tunnel,volume,artifact,floating,archive,dns,bucket} ./driver/{image,rawexec,builtin,container} \
 	./agent/internal/{builder,projectdriver,allocnet,apiserver,drivers,firewall,ingressctl,netdoctor,datadir,auditlog} \
-	./agent/work/internal/{allocfs,fsgroup,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/fmtcmd ./internal/files/fstree ./e2e/{lan,internal/vm})
+	./agent/work/internal/{allocfs,fsgroup,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/commands/fmtcmd ./internal/files/fstree ./e2e/{lan,internal/vm})
 root_regexp="^($(sed 's,\./,,g; s/ /|/g' <<<"$root_packages"))\$"
 
 stage_race_build() { make -s race-build PACKAGES="$root_packages"; }

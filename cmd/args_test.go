@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
 func TestParseCommandLine(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	urfave "github.com/urfave/cli/v2"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/composecmd"
+	"github.com/cluster/cluster/cmd/internal/cli/resolve"
+	"github.com/cluster/cluster/cmd/internal/commands/composecmd"
 	"github.com/cluster/cluster/cmd/internal/grants"
-	"github.com/cluster/cluster/cmd/internal/resolve"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
 func TestCompletion(t *testing.T) {

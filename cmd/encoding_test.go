@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/cmd/internal/clitest"
-	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/clitest"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
 // Every input file may use another operating system's encoding.

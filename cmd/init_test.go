@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/cmd/internal/exitcode"
-	"github.com/cluster/cluster/cmd/internal/specfile"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/specfile"
 )
 
 func TestInitOverwritesNothing(t *testing.T) {

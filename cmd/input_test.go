@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/cmd/internal/clitest"
-	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/clitest"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
 // A command that is blocked on standard input exits when it is interrupted.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
 // The callback delivers the provider's response, and unrelated requests are rejected.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/clitest"
+	"github.com/cluster/cluster/cmd/internal/cli/clitest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write what the commands print into testdata")

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 )
 
 func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {

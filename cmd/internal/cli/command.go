@@ -14,8 +14,8 @@ import (
 
 	urfave "github.com/urfave/cli/v2"
 
-	"github.com/cluster/cluster/cmd/internal/exitcode"
-	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 )
 
 // The types of urfave/cli that commands are declared with.

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 )
 
 // Output prints the tables and messages of commands. It is not safe for concurrent use.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 )
 
 func TestUserTextCannotForgeRows(t *testing.T) {

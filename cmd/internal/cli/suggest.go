@@ -9,7 +9,7 @@ import (
 
 	"github.com/agext/levenshtein"
 
-	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 )
 
 // Equivalents maps commands that users know from Docker, Compose, Kubernetes or Nomad, and that do

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/display"
+	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/server/api"
 )
 

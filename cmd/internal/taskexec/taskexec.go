@@ -14,8 +14,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/exitcode"
-	"github.com/cluster/cluster/cmd/internal/interrupt"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/interrupt"
 	"github.com/cluster/cluster/server/api"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/server/api"
 )

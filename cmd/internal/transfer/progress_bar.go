@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 )
 
 // ProgressBar counts transferred bytes, and displays them on a terminal.

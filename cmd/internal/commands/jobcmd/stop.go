@@ -1,0 +1,232 @@
+// This file implements `cluster job stop` and `start`.
+
+package jobcmd
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/cli/resolve"
+	"github.com/cluster/cluster/cmd/internal/output/display"
+	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
+	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/server/api"
+)
+
+func jobStop(app *cli.App, name string) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: name, Short: "stop jobs and wait for their allocations to exit", Args: "ID…", MinArgs: 1, MaxArgs: -1,
+		Long: "An ID prefix requires confirmation. Without a terminal, use the full ID or -yes. Interrupting\n" +
+			"the command only stops the monitoring; the job still stops. `cluster job start` starts a stopped\n" +
+			"job again.",
+		Example: "cluster job stop web\ncluster job stop web worker\ncluster job stop -yes we\ncluster job stop -purge web",
+		Flags: []cli.Flag{cli.DetachFlag(), cli.VerboseFlag(),
+			&cli.BoolFlag{Name: "purge", Usage: "delete the job and its history; requires the full ID or -yes"},
+			&cli.BoolFlag{Name: "yes", Usage: "do not prompt, and accept an ID prefix for stopping or purging"},
+			&cli.StringFlag{Name: "eval-priority", Usage: "evaluation priority `N`, from 1 to 100 (default: the job's priority)"},
+			cli.NoShutdownDelayFlag(),
+			&cli.BoolFlag{Name: "global", Usage: "stop the job in all regions (no effect: there is only one region)"}},
+		Run: stopJobs,
+	})
+}
+
+// stopJobs stops the jobs in the arguments. If any is not found, none is stopped.
+func stopJobs(c *cli.Context) error {
+	q, err := stopQuery(c)
+	if err != nil {
+		return err
+	}
+	client, jobs, err := jobsFromArgs(c)
+	if err != nil {
+		return err
+	}
+	for i, input := range c.Args().Slice() {
+		if err := confirmStop(c, input, jobs[i].ID); err != nil {
+			return err
+		}
+	}
+	evals := make([]cluster.ID, len(jobs))
+	for i, job := range jobs {
+		q.Namespace = job.Namespace
+		resp, err := client.DeregisterJob(c.Ctx(), job.ID, c.Bool("purge"), q)
+		if err != nil {
+			return fmt.Errorf("stop job %q: %w", job.ID, err)
+		}
+		evals[i] = resp.EvalID
+	}
+	display.WarnIfBrokerPaused(c, client)
+	return monitorEach(c, jobs, func(i int) error {
+		job := *jobs[i]
+		switch {
+		case job.IsTemplate():
+			reportParentStopped(c, client, &job)
+			return nil
+		case c.Bool("detach"):
+			c.Out.Line("Evaluation ID: %s", evals[i])
+			return nil
+		}
+		job.Stop = true
+		return jobwatch.Monitor(c, client, monitor.Target{Job: &job, EvalID: evals[i], Until: monitor.UntilStopped, FullIDs: c.Bool("verbose")})
+	})
+}
+
+// confirmStop requires confirmation if the job was selected by an ID prefix. The prefix may match
+// another job than the one that the user intended.
+func confirmStop(c *cli.Context, input, id string) error {
+	if id == input || c.Bool("yes") {
+		return nil
+	}
+	if c.Bool("purge") {
+		return fmt.Errorf("purge job %q: this would permanently delete job %q: use the full ID or -yes", cli.TruncateInput(input), id)
+	}
+	if _, terminal := c.App.Terminal(); !terminal {
+		return fmt.Errorf("stop job %q: this would stop job %q: use the full ID or -yes", cli.TruncateInput(input), id)
+	}
+	if !c.Confirm(fmt.Sprintf("Stop job %q?", id)) {
+		return errors.New("stop job: canceled; nothing was stopped")
+	}
+	return nil
+}
+
+// stopQuery returns the query parameters for the flags of `job stop`.
+func stopQuery(c *cli.Context) (api.Query, error) {
+	q := api.Query{Params: map[string][]string{}}
+	priority, err := evalPriority(c)
+	if err != nil {
+		return q, err
+	}
+	if priority > 0 {
+		q.Params["eval_priority"] = []string{fmt.Sprint(priority)}
+	}
+	if c.Bool("no-shutdown-delay") {
+		q = q.WithoutShutdownDelay()
+	}
+	return q, nil
+}
+
+// jobsFromArgs returns an API client and the jobs in the arguments.
+func jobsFromArgs(c *cli.Context) (*api.Client, []*cluster.Job, error) {
+	client, err := c.Client()
+	if err != nil {
+		return nil, nil, err
+	}
+	var jobs []*cluster.Job
+	for _, input := range c.Args().Slice() {
+		key, err := resolve.Job(c, client, input)
+		if err != nil {
+			return nil, nil, err
+		}
+		job, _, err := client.Job(c.Ctx(), key.ID, api.Query{Namespace: key.Namespace})
+		if err != nil {
+			return nil, nil, err
+		}
+		jobs = append(jobs, job)
+	}
+	return client, jobs, nil
+}
+
+// monitorEach monitors the jobs in order and then returns the first failure. An interrupt ends it
+// immediately.
+func monitorEach(c *cli.Context, jobs []*cluster.Job, follow func(int) error) error {
+	var failed error
+	for i, job := range jobs {
+		if len(jobs) > 1 {
+			c.Out.Heading(fmt.Sprintf("Job %q", job.ID))
+		}
+		err := follow(i)
+		if c.Ctx().Err() != nil {
+			return err
+		}
+		if exit, ok := errors.AsType[*cli.ExitStatus](err); err != nil && i < len(jobs)-1 && (!ok || exit.Cause != nil) {
+			c.Out.PrintError(err)
+		}
+		if failed == nil {
+			failed = err
+		}
+	}
+	return failed
+}
+
+func jobStart(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "start", Short: "start stopped or finished jobs again", Args: "ID…", MinArgs: 1, MaxArgs: -1,
+		Long: "The jobs start with their last specification, and the command monitors them until they are\n" +
+			"running. A purged job no longer exists: submit its file with `cluster job run`.\n\n" +
+			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the jobs continue).",
+		Example: "cluster job start web\ncluster job start -detach web worker",
+		Flags:   []cli.Flag{cli.DetachFlag(), cli.VerboseFlag()},
+		Run:     startJobs,
+	})
+}
+
+// startJobs registers stopped jobs again. If any is not stopped, none is started.
+func startJobs(c *cli.Context) error {
+	client, jobs, err := jobsFromArgs(c)
+	if err != nil {
+		return err
+	}
+	for _, job := range jobs {
+		if err := checkStartable(c, job); err != nil {
+			return err
+		}
+	}
+	evals := make([]cluster.ID, len(jobs))
+	for i, job := range jobs {
+		if job, err = ensureStopped(c, client, job); err != nil {
+			return err
+		}
+		q := api.Query{Namespace: job.Namespace}
+		source, _, err := client.JobSubmission(c.Ctx(), job.ID, job.Version, q)
+		if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+			return err
+		}
+		next := *job
+		next.Stop = false
+		resp, err := client.RegisterJob(c.Ctx(), &next, api.RegisterOptions{Submission: source, CheckIndex: &job.JobModifyIndex})
+		if err != nil {
+			return fmt.Errorf("start job %q: %w", job.ID, err)
+		}
+		evals[i] = resp.EvalID
+	}
+	return monitorEach(c, jobs, func(i int) error {
+		if jobs[i].IsTemplate() {
+			next := *jobs[i]
+			next.Stop = false
+			printRegistered(c, &next)
+			return nil
+		}
+		return monitorJobChange(c, client, jobs[i].Key(), evals[i])
+	})
+}
+
+// checkStartable rejects a job that is still running, and a periodic or parameterized job that is
+// not stopped.
+func checkStartable(c *cli.Context, job *cluster.Job) error {
+	switch key := job.Key(); {
+	case job.Stop:
+		return nil
+	case job.IsParameterized():
+		return fmt.Errorf("start job %q: the job is parameterized and not stopped: launch it with `%s`", job.ID, c.JobCommand("dispatch", key))
+	case job.IsTemplate():
+		return fmt.Errorf("start job %q: the job is periodic and not stopped: launch it with `%s`", job.ID, c.JobCommand("periodic force", key))
+	case job.Status != cluster.JobStatusDead:
+		return fmt.Errorf("start job %q: the job is not stopped: `%s` restarts its allocations, and `%s` evaluates it again", job.ID, c.JobCommand("restart", key), c.JobCommand("eval", key))
+	}
+	return nil
+}
+
+// ensureStopped stops a job that finished on its own and returns the stopped job. Starting after a
+// stop creates a new version, so that all allocations run again.
+func ensureStopped(c *cli.Context, client *api.Client, job *cluster.Job) (*cluster.Job, error) {
+	if job.Stop {
+		return job, nil
+	}
+	q := api.Query{Namespace: job.Namespace}
+	if _, err := client.DeregisterJob(c.Ctx(), job.ID, false, q); err != nil {
+		return nil, fmt.Errorf("start job %q: %w", job.ID, err)
+	}
+	next, _, err := client.Job(c.Ctx(), job.ID, q)
+	return next, err
+}

@@ -1,0 +1,308 @@
+// Package kubecmd implements `cluster kube`: its flags, prompts and tables. Package kubedeploy decides and
+// makes the changes.
+package kubecmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/policy/labelselector"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
+	"github.com/cluster/cluster/internal/text/lazy"
+)
+
+// Command returns `cluster kube`.
+func Command(app *cli.App) *cli.Command {
+	return cli.ParentCommand(cli.KubeCommandName, "run Kubernetes manifests and rendered Helm charts",
+		kubeApply(app), kubeDiff(app), kubeGet(app), kubeLogs(app), kubeExec(app), kubeDelete(app), kubeCreate(app), kubeConvert(app),
+		replacedCommand(app, "describe", "`cluster job why NAME` explains a workload's state, and `cluster kube get KIND/NAME -o yaml` prints an object"),
+		replacedCommand(app, "rollout", "`cluster kube apply` waits for a rollout; see also `cluster job status`, `cluster job restart` and `cluster job revert`"),
+		replacedCommand(app, "scale", "change replicas and apply the manifest, or run `cluster job scale NAME COUNT`", &cli.StringFlag{Name: "replicas", Usage: "no effect"}))
+}
+
+// replacedCommand returns a hidden command of kubectl that only says what to use instead.
+func replacedCommand(app *cli.App, name, instead string, flags ...cli.Flag) *cli.Command {
+	return newCommand(app, cli.Spec{Name: name, Hidden: true, Short: "not supported", Long: instead, Args: "[ARGUMENT…]", MaxArgs: -1,
+		Example: "cluster kube " + name, Flags: flags,
+		Run: func(*cli.Context) error { return fmt.Errorf("`cluster kube %s` is not supported: %s", name, instead) }})
+}
+
+// newCommand gives -namespace the short name that it has in kubectl.
+func newCommand(app *cli.App, spec cli.Spec) *cli.Command {
+	command := app.NewCommand(spec)
+	cli.FindFlag(command.Flags, "namespace").(*cli.StringFlag).Aliases = []string{"n"}
+	return command
+}
+
+func projectFlag(usage string) cli.Flag {
+	return &cli.StringFlag{Name: "project", Aliases: []string{"p"}, Usage: usage}
+}
+
+func selectorFlag() cli.Flag {
+	return &cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select by labels, with a `SELECTOR` such as app=web,tier!=test"}
+}
+
+func fileFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, KeepSpace: true, Usage: "read manifests from `FILE|DIR|-` (repeatable)"},
+		&cli.BoolFlag{Name: "recursive", Aliases: []string{"R"}, Usage: "also read the subdirectories"},
+		&cli.StringFlag{Name: "kustomize", Aliases: []string{"k"}, Hidden: true, Usage: "prints the command that renders `DIR`"},
+	}
+}
+
+// translationFlags returns the flags of the commands that translate manifests, and more.
+func translationFlags(more ...cli.Flag) []cli.Flag {
+	return slices.Concat(fileFlags(), []cli.Flag{
+		projectFlag("put new objects into the project `NAME` (default: the directory's, or the Helm release's)"), selectorFlag(),
+		&cli.BoolFlag{Name: kube.AcceptFlag, Usage: "accept policies that are not enforced, and routes without their protection"},
+		&cli.StringSliceFlag{Name: "storage-class", Usage: "use a storage class of the cluster for one in the manifests: `NAME=CLASS` (repeatable)"},
+	}, more)
+}
+
+// session is the state of one command.
+type session struct {
+	*cli.Context
+	deployer *kubedeploy.Deployer
+	plan     *kubedeploy.Plan                 // once it is being applied
+	planner  func() (*kubedeploy.Plan, error) // makes plan
+	warned   map[string]bool
+}
+
+func newSession(c *cli.Context) *session {
+	s := &session{Context: c, warned: map[string]bool{}}
+	s.deployer = &kubedeploy.Deployer{Holder: projectcli.LockHolder(c), CheckTasks: projectcli.TaskChecker(c), OnEvent: s.printEvent,
+		LockTimeout: c.Duration("timeout")}
+	return s
+}
+
+func connect(c *cli.Context) (s *session, err error) {
+	s = newSession(c)
+	s.deployer.Client, err = c.Client()
+	return s, err
+}
+
+func (s *session) warnOnce(text string) {
+	if !s.warned[text] {
+		s.warned[text] = true
+		s.Out.Warn("%s", text)
+	}
+}
+
+// describe returns the name of a job's workload, with its namespace if the plan has several.
+func (s *session) describe(namespace, jobID string) string {
+	if s.plan == nil {
+		return jobID
+	}
+	name := jobID
+	for _, n := range s.plan.Namespaces {
+		if o := n.Workload(jobID); n.Name == namespace && o != nil {
+			name = o.Ref.String()
+		}
+	}
+	if len(s.plan.Namespaces) > 1 {
+		return name + " in " + namespace
+	}
+	return name
+}
+
+func (s *session) printEvent(namespace string, event deploy.Event) {
+	switch e := event.(type) {
+	case deploy.Warning:
+		s.warnOnce(e.String())
+	case deploy.LockHeld:
+		s.Out.Line("The %s is locked by %s: waiting for it to finish", e.Subject, termfmt.OneLine(cmp.Or(e.Holder, "another command")))
+	case deploy.ServiceChanged:
+		if e.Status != deploy.ServiceRemoved { // the list of objects says so
+			s.Out.Line("%s: %s %s", s.Out.Clock(), s.describe(namespace, e.Service), strings.Replace(string(e.Status), "healthy", "ready", 1))
+		}
+	case deploy.StepDone:
+		switch e.Step {
+		case deploy.VolumeDeleted:
+			s.Out.Line("Deleted volume %s", e.Name)
+		case deploy.VolumeUnregistered:
+			s.Out.Line("Unregistered volume %s; its files stay on the file server", e.Name)
+		}
+	}
+}
+
+func (s *session) namespace() (string, error) {
+	name := s.Namespace(cluster.DefaultNamespace)
+	if name == cluster.AllNamespaces {
+		return "", errors.New("select a namespace: this command needs a single one: specify it with -n")
+	}
+	return name, nil
+}
+
+func (s *session) selector() (labelselector.Selector, error) {
+	selector, err := labelselector.Parse(s.String("selector"))
+	if err != nil {
+		return nil, fmt.Errorf("read flag --selector: %w", err)
+	}
+	return selector, nil
+}
+
+// readDocuments reads the manifests that the flags name.
+func (s *session) readDocuments() ([]manifest.Document, error) {
+	if dir := s.String("kustomize"); dir != "" {
+		return nil, fmt.Errorf("read manifests: Kustomize is not built in: run `kustomize build %s | cluster kube %s -f -`", cli.ShellQuote(dir), s.Command.Name)
+	}
+	names := s.StringSlice("filename")
+	if len(names) == 0 {
+		return nil, errors.New("read manifests: specify a file, a directory or - with -f")
+	}
+	var reader manifest.Reader
+	for _, name := range names {
+		var err error
+		switch {
+		case name == "-":
+			err = reader.AddStream("stdin", s.Stdin())
+		case cli.IsURL(name):
+			err = fmt.Errorf("read manifests: -f takes no URL: run `curl -fsSL %s | cluster kube %s -f -`", cli.ShellQuote(name), s.Command.Name)
+		default:
+			err = reader.AddPath(name, s.Bool("recursive"))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	for _, text := range reader.Warnings {
+		s.warnOnce(text)
+	}
+	selector, err := s.selector()
+	documents := slices.DeleteFunc(reader.Documents, func(d manifest.Document) bool { return !selector.Matches(d.Root.Strings("metadata", "labels")) })
+	if err == nil && len(documents) == 0 { // as when the command before a pipe has failed
+		err = fmt.Errorf("read manifests: found no objects in %s", strings.Join(names, ", "))
+	}
+	return documents, err
+}
+
+// request returns the manifests and the choices that the flags give.
+func (s *session) request() (r kubedeploy.Request, err error) {
+	namespace, err := s.namespace()
+	if err != nil {
+		return r, err
+	}
+	documents, err := s.readDocuments()
+	if err != nil {
+		return r, err
+	}
+	r.Objects, r.Problems = kube.Load(documents, namespace, s.IsSet("namespace"))
+	r.MergeOptions = kube.MergeOptions{Project: s.String("project"), OwnProject: s.String("project") != "", Origin: s.origin(), Accept: s.Bool(kube.AcceptFlag)}
+	if r.Project = cmp.Or(r.Project, defaultProject(r.Origin, documents)); !projectName().MatchString(r.Project) {
+		return r, fmt.Errorf("read flag --project %q: use up to 53 lowercase letters, digits, dashes and underscores", cli.TruncateInput(r.Project))
+	}
+	classes := map[string]string{}
+	for _, text := range s.StringSlice("storage-class") {
+		name, class, _ := strings.Cut(text, "=")
+		if classes[name] = class; class == "" {
+			return r, fmt.Errorf("read flag --storage-class %q: expected NAME=CLASS, such as longhorn=replicated", cli.TruncateInput(text))
+		}
+	}
+	for _, objects := range r.Objects {
+		for _, o := range objects {
+			kube.MapStorageClasses(o, classes)
+		}
+	}
+	return r, nil
+}
+
+// origin returns the directory of the first manifest, or "" for a stream.
+func (s *session) origin() string {
+	name := s.StringSlice("filename")[0]
+	path, err := filepath.Abs(name)
+	if name == "-" || err != nil || strings.HasPrefix(filepath.ToSlash(path), "/dev/") {
+		return ""
+	}
+	if isDirectory(path) {
+		return path
+	}
+	return filepath.Dir(path)
+}
+
+var (
+	projectName    = lazy.Regexp(`^[a-z0-9][-_a-z0-9]{0,52}$`)
+	notInName      = lazy.Regexp(`[^-_a-z0-9]+`)
+	genericDirname = lazy.Regexp(`^(k8s|k3s|kube|kubernetes|manifests?|deploy|deployments?|base|yaml)$`)
+)
+
+// defaultProject returns the name of the Helm release, or else that of the closest directory whose name
+// says something.
+func defaultProject(dir string, documents []manifest.Document) string {
+	name := ""
+	for _, d := range documents {
+		if d.FromChart {
+			name = cmp.Or(name, d.Root.Str("metadata", "labels", "app.kubernetes.io/instance"), d.Root.Str("metadata", "labels", "release"))
+		}
+	}
+	if name == "" && dir != "" {
+		for genericDirname().MatchString(filepath.Base(dir)) {
+			dir = filepath.Dir(dir)
+		}
+		name = filepath.Base(dir)
+	}
+	name = strings.Trim(notInName().ReplaceAllString(strings.ToLower(name), "-"), "-_")
+	return cmp.Or(name[:min(len(name), 53)], "default")
+}
+
+// parseTargets reads arguments as kubectl does: KIND/NAME…, or KIND[,KIND…] followed by names.
+func parseTargets(args []string) (kinds []kube.Kind, refs []kube.Ref, _ error) {
+	parseKind := func(text string) (kube.Kind, error) {
+		kind, known := kube.ParseKind(text)
+		if !known {
+			return "", fmt.Errorf("unknown kind %q: use one such as pods, deploy, sts, svc, pvc, cm or secret", cli.TruncateInput(text))
+		}
+		return kind, nil
+	}
+	for i, arg := range args {
+		first, name, hasName := strings.Cut(arg, "/")
+		switch {
+		case hasName && kinds == nil:
+			kind, err := parseKind(first)
+			if refs = append(refs, kube.Ref{Kind: kind, Name: name}); err != nil {
+				return nil, nil, err
+			}
+		case i == 0:
+			for text := range strings.SplitSeq(arg, ",") {
+				if text == "all" {
+					kinds = append(kinds, allKinds...)
+					continue
+				}
+				kind, err := parseKind(text)
+				if kinds = append(kinds, kind); err != nil {
+					return nil, nil, err
+				}
+			}
+		case kinds == nil || hasName:
+			return nil, nil, fmt.Errorf("read argument %q: use either KIND NAME… or KIND/NAME…", cli.TruncateInput(arg))
+		default:
+			for _, kind := range kinds {
+				refs = append(refs, kube.Ref{Kind: kind, Name: arg})
+			}
+		}
+	}
+	if len(refs) > 0 {
+		kinds = nil
+	}
+	return kinds, refs, nil
+}
+
+// allKinds is what kubectl means by "all".
+var allKinds = []kube.Kind{kube.Pod, kube.Service, kube.Deployment, kube.StatefulSet, kube.DaemonSet, kube.ReplicaSet,
+	kube.ReplicationController, kube.Job, kube.CronJob, kube.Autoscaler}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}

@@ -1,0 +1,89 @@
+package kubecmd
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli/clitest"
+	"github.com/cluster/cluster/internal/project/kube/manifest"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestParseTargets(t *testing.T) {
+	for args, want := range map[string]string{
+		"po":                      "[Pod] [] <nil>",
+		"deploy,ingresses":        "[Deployment Ingress] [] <nil>",
+		"sts a b":                 "[] [statefulset/a statefulset/b] <nil>",
+		"deployment.apps/a svc/b": "[] [deployment/a service/b] <nil>",
+		"nodes":                   "unknown kind",
+		"deploy/a b":              "use either",
+		"deploy svc/b":            "use either",
+	} {
+		kinds, refs, err := parseTargets(strings.Fields(args))
+		if got := fmt.Sprint(kinds, refs, err); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", args, got, want)
+		}
+	}
+}
+
+func TestDefaultProject(t *testing.T) {
+	for dir, want := range map[string]string{"/src/My Shop/deploy/k8s": "my-shop", "/src/blog": "blog", "/k8s": "default", "": "default"} {
+		if got := defaultProject(filepath.FromSlash(dir), nil); got != want {
+			t.Errorf("%q: got %q, want %q", dir, got, want)
+		}
+	}
+	chart := manifest.Document{FromChart: true, Root: nodeOf(map[string]any{"metadata": map[string]any{"labels": map[string]string{"app.kubernetes.io/instance": "wiki"}}})}
+	if got := defaultProject("/tmp", []manifest.Document{chart}); got != "wiki" {
+		t.Errorf("got %q for a chart, want its release", got)
+	}
+}
+
+// sessionWithVolume returns a cluster that has no stored objects, and one volume.
+func sessionWithVolume(t *testing.T, name func() string) *clitest.Session {
+	s := clitest.NewSession(t, Command)
+	s.Fake.Handlers[api.VariablesList] = func(string, url.Values, []byte) (any, error) { return nil, nil }
+	s.Fake.Handlers[api.NamespacesList] = s.Fake.Handlers[api.VariablesList]
+	s.Fake.Handlers[api.NamespaceRead] = func(string, url.Values, []byte) (any, error) { return cluster.Namespace{}, nil }
+	s.Fake.Handlers[api.VolumesList] = func(string, url.Values, []byte) (any, error) { return []map[string]string{{"Name": name()}}, nil }
+	return s
+}
+
+func TestKubectlHabits(t *testing.T) {
+	s := sessionWithVolume(t, func() string { return "data-db[0]" })
+	s.Env["C"], s.Stdin = "from the environment", "\ufeff# note\r\n  A=\"x=y\" \r\n\nC\n"
+	for args, want := range map[string]string{
+		"create cm c --from-env-file=- --dry-run=client -o yaml":       "  A: '\"x=y\" '\n  C: from the environment\n",
+		"create secret generic s -n shop --from-literal=a=b --dry-run": "data:\n  a: Yg==\nkind: Secret\nmetadata:\n  name: s\n  namespace: shop\n",
+		"create cm c -o yaml":            "together with --dry-run",
+		"delete pvc -l app=db --volumes": "`cluster kube delete -n default --volumes pvc NAME…`",
+		"get pvc --show-labels":          "Labels",
+		"describe pod web -n shop":       "`cluster job why NAME`",
+		"rollout restart deploy/web":     "`cluster job restart`",
+	} {
+		if out, _ := s.Run(strings.Fields("kube " + args)...); !strings.Contains(out, want) {
+			t.Errorf("%s: want %q in\n%s", args, want, out)
+		}
+	}
+}
+
+func TestWatchPrintsOnlyChanges(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	polls := 0
+	s := sessionWithVolume(t, func() string {
+		if polls++; polls == 4 {
+			cancel()
+		}
+		return fmt.Sprint("v", min(polls, 2))
+	})
+	s.Context = ctx
+	if out, _ := s.Run("kube", "get", "pvc", "-w", "-o", "name"); out != "persistentvolumeclaim/v1\n\npersistentvolumeclaim/v2\n" {
+		t.Errorf("got %q", out)
+	}
+}

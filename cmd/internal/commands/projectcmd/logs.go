@@ -1,0 +1,67 @@
+// This file implements `cluster project logs`.
+
+package projectcmd
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/output/tasklog"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/server/api"
+)
+
+func logsCommand(app *cli.App) *cli.Command {
+	return newCommand(app, cli.Spec{
+		Name: "logs", Short: "print the merged output of a project's services", Args: "NAME [SERVICE…]", MinArgs: 1, MaxArgs: -1,
+		Long:    "Lines are printed in time order.\n" + tasklog.TimeHelp,
+		Example: "cluster project logs -f shop\ncluster project logs -since 10m shop web db",
+		Flags: append([]cli.Flag{
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
+			&cli.UintFlag{Name: "tail", Aliases: []string{"n"}, Usage: "start with the last `N` lines of each log (default: all)"},
+		}, tasklog.TimeFlags()...),
+	}, printLogs)
+}
+
+func printLogs(s *session) error {
+	times, err := tasklog.RangeFromFlags(s.Context)
+	if err != nil {
+		return err
+	}
+	p, err := s.project()
+	if err != nil {
+		return err
+	}
+	tail, names := -1, s.Args().Tail()
+	setIf(s, "tail", &tail, int(s.Uint("tail")))
+	for _, name := range names {
+		if !slices.ContainsFunc(p.Services, func(v api.ProjectService) bool { return v.Name == name }) {
+			return cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(name), s.command("status"))
+		}
+	}
+	var jobs tasklog.JobSet
+	width := 0
+	for _, v := range p.Services {
+		width = max(width, len(v.Name)+len("-1"))
+	}
+	for i, v := range p.Services {
+		prefix := func(a api.AllocListStub) string {
+			label := termfmt.Pad(fmt.Sprintf("%s-%d", termfmt.OneLine(v.Name), deploy.Number(a)), width)
+			return s.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], label) + " | "
+		}
+		if v.Drift != api.DriftRemoved && (len(names) == 0 || slices.Contains(names, v.Name)) {
+			jobs.Jobs = append(jobs.Jobs, &tasklog.JobStreamer{Client: s.client, Key: cluster.JobKey{Namespace: s.namespace, ID: v.JobID}, Tail: tail, Prefix: prefix,
+				Out: s.Out, Notes: s.App.Stderr, Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stderr}}})
+		}
+	}
+	if len(jobs.Jobs) == 0 {
+		return fmt.Errorf("project %q has no jobs: see `%s`", s.name, s.command("status"))
+	}
+	if times == nil {
+		times = tasklog.AllTimes()
+	}
+	return tasklog.PrintTimedJobs(s.Context, *times, jobs, s.Bool("follow"))
+}

@@ -1,0 +1,111 @@
+// This file implements `cluster problems`, and the same list in `cluster status`.
+
+package statuscmd
+
+import (
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/server/api"
+)
+
+// maxStatusProblems limits the problems that `cluster status` prints.
+const maxStatusProblems = 10
+
+const problemsNeedUpgrade = "the servers run a version that has no problem list: upgrade them with `cluster upgrade`"
+
+// Problems returns `cluster problems`.
+func Problems(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "problems", Short: "list what needs attention, with remedies",
+		Long: "The web UI, the metrics and notifications show the same list.\n\n" +
+			"Exit status: 0 no problems, 1 error, 2 there are problems.",
+		Example: "cluster problems\ncluster problems -json",
+		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
+		Run: func(c *cli.Context) error {
+			client, err := c.Client()
+			if err != nil {
+				return err
+			}
+			list, err := client.Problems(c.Ctx(), api.Query{Stale: true}) // so that it works without a leader
+			if cluster.CodeOf(err) == cluster.CodeNotFound {
+				return cluster.Errorf(cluster.CodeNotFound, "list problems: %s", problemsNeedUpgrade)
+			}
+			if err != nil {
+				return err
+			}
+			if !c.WantsStructured() {
+				printProblems(c, list, len(list.Problems))
+			} else if err := c.PrintStructured(list); err != nil {
+				return err
+			}
+			if len(list.Problems)+list.Hidden > 0 {
+				return &cli.ExitStatus{Status: exitcode.Failed}
+			}
+			return nil
+		},
+	})
+}
+
+// printStatusProblems prints the section of `cluster status`, unless the caller may read no problem.
+func printStatusProblems(c *cli.Context, client *api.Client) {
+	list, err := client.Problems(c.Ctx(), api.Query{})
+	if cluster.CodeOf(err) == cluster.CodeForbidden {
+		return
+	}
+	c.Out.Heading("Problems")
+	switch {
+	case cluster.CodeOf(err) == cluster.CodeNotFound:
+		c.Out.Line("Unknown: %s", problemsNeedUpgrade)
+	case err != nil:
+		c.Out.Line("Unknown: %v", err)
+	default:
+		printProblems(c, list, maxStatusProblems)
+	}
+}
+
+// printProblems prints at most limit problems. Those that another has caused are indented below it.
+func printProblems(c *cli.Context, list *api.ProblemList, limit int) {
+	const red, yellow = "31", "33"
+	for i, p := range list.Problems[:min(len(list.Problems), limit)] {
+		indent, color := "", yellow
+		if p.CausedBy != "" {
+			indent = "  "
+		} else if i > 0 {
+			c.Out.Line("")
+		}
+		if p.Severity == api.SeverityCritical {
+			color = red
+		}
+		facts := string(p.Code)
+		if !p.Since.IsZero() {
+			facts += ", started " + c.Out.Since(p.Since)
+		}
+		c.Out.Line("%s%s: %s %s", indent, c.Out.Paint(color, termfmt.Capitalize(string(p.Severity))), termfmt.OneLine(p.Title), c.Out.Faint("["+facts+"]"))
+		if p.Detail != "" {
+			c.Out.Line("%s  Cause: %s", indent, termfmt.OneLine(p.Detail))
+		}
+		if p.Command != "" {
+			p.Remedy += ": `" + p.Command + "`"
+		}
+		c.Out.Line("%s  Remedy: %s", indent, termfmt.OneLine(p.Remedy))
+	}
+	var notes []string
+	if more := len(list.Problems) - limit; more > 0 {
+		notes = append(notes, termfmt.Plural(more, "more problem")+": see `cluster problems`")
+	}
+	if list.Hidden > 0 {
+		notes = append(notes, termfmt.Plural(list.Hidden, "problem")+" not shown, for lack of permission: use a server's agent, or `cluster login`")
+	}
+	switch {
+	case len(notes) > 0 && len(list.Problems) > 0:
+		c.Out.Line("\n%s", strings.Join(notes, "\n"))
+	case len(notes) > 0:
+		c.Out.Line("%s", notes[0])
+	case len(list.Problems) == 0:
+		c.Out.Line("No problems")
+	}
+}

@@ -1,0 +1,127 @@
+// This file implements `cluster volume move` between nodes.
+
+package volumecmd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/cli/resolve"
+	"github.com/cluster/cluster/cmd/internal/transfer"
+	"github.com/cluster/cluster/server/api"
+)
+
+func volumeMove(app *cli.App) *cli.Command {
+	return app.NewCommand(cli.Spec{
+		Name: "move", Short: "move a volume to another node or storage class", Args: "VOLUME", MinArgs: 1, MaxArgs: 1,
+		Long: "Most data is copied while the tasks keep running. The tasks then stop, the remaining changes are\n" +
+			"copied, and the tasks start again. The old data is kept until the move is complete. Interrupting\n" +
+			"the command does not stop the move; -cancel does. A replicated volume switches over to its\n" +
+			"secondary without copying.\n\n" +
+			"A conversion to or from the class replicated stops the tasks until the copy is verified. Between\n" +
+			"that class and a share, the volume becomes local first. If the command is interrupted, run it again.",
+		Example: "cluster volume move postgres -to db2\ncluster volume move postgres -to db1 -detach\ncluster volume move uploads -class nas\n" +
+			"cluster volume move uploads -class local -to web1\ncluster volume move postgres -class replicated -capacity 20GB\ncluster volume move -cancel uploads",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "to", Usage: "destination `NODE`, a name or ID prefix"},
+			&cli.StringFlag{Name: "class", Usage: "destination storage `CLASS`: local, replicated or a share"},
+			&cli.StringFlag{Name: "capacity", Usage: "`SIZE` of a volume that becomes replicated, such as 10GB"},
+			&cli.BoolFlag{Name: "cancel", Usage: "cancel the move in progress"},
+			&cli.BoolFlag{Name: "detach", Usage: "do not wait for the move to finish"}, cli.JSONFlag(), cli.TemplateFlag()},
+		Run: moveVolume,
+	})
+}
+
+func moveVolume(c *cli.Context) error {
+	switch {
+	case c.Bool("cancel") && slices.ContainsFunc([]string{"to", "class", "capacity"}, c.IsSet):
+		return errors.New("move volume: -cancel takes no destination: specify only the volume")
+	case !c.Bool("cancel") && c.String("to") == "" && c.String("class") == "":
+		return errors.New("move volume: -to NODE or -class CLASS is required: `cluster node status` and `cluster storage class list` show them")
+	case c.IsSet("capacity") && c.String("class") == "":
+		return errors.New("move volume: -capacity needs -class replicated")
+	}
+	client, v, err := findVolume(c, c.Args().First())
+	switch {
+	case err != nil:
+		return err
+	case c.Bool("cancel"):
+		return cancelMove(c, client, v)
+	case c.String("class") != "":
+		return moveToClass(c, client, v)
+	}
+	to, err := resolve.NodeID(c, client, c.String("to"))
+	if err == nil {
+		v, err = moveToNode(c, client, v, to)
+	}
+	switch {
+	case err != nil:
+		return err
+	case v.Replication != nil:
+		return printOutcome(c, v, "Volume %q is on node %s", v.Name, resolve.NodeName(c, client, v.NodeID))
+	case c.WantsStructured():
+		return c.PrintStructured(v)
+	case v.Move != nil:
+		c.Out.Line("Volume %q is moving to node %s: `cluster volume status %[1]s` shows the progress", v.Name, resolve.NodeName(c, client, to))
+	default:
+		c.Out.Line("Volume %q is on node %s", v.Name, resolve.NodeName(c, client, to))
+	}
+	return nil
+}
+
+// moveToNode returns the volume after the move, or with -detach at its start.
+func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) (*cluster.Volume, error) {
+	resp, err := client.MoveVolume(c.Ctx(), v.ID, to)
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.Volume.Replication != nil:
+		return awaitReplicatedMove(c, client, resp.Volume, to)
+	case resp.Volume.Move != nil && !c.Bool("detach"):
+		return monitorMove(c, client, resp.Volume)
+	}
+	return resp.Volume, nil
+}
+
+// movePollInterval is the time between progress queries during a move.
+const movePollInterval = 500 * time.Millisecond
+
+// monitorMove waits for a move to finish and reports any errors that delay it.
+func monitorMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
+	to, from, lastProblem := v.Move.To, v.Move.From, ""
+	progress := transfer.NewProgressBar(c, "copied")
+	defer progress.Clear()
+	for {
+		now, _, err := client.Volume(c.Ctx(), v.ID, api.Query{})
+		switch {
+		case c.Ctx().Err() != nil:
+			progress.Clear()
+			c.Out.Warn("the move continues in the background; to cancel it, run `cluster volume move %s -to %s`", v.Name, resolve.NodeName(c, client, from))
+			return nil, c.Ctx().Err()
+		case err != nil:
+			return nil, err
+		case now.Move == nil && now.NodeID == to:
+			return now.Volume, nil
+		case now.Move == nil:
+			return nil, fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, resolve.NodeName(c, client, now.NodeID))
+		}
+		p, err := client.VolumeProgress(c.Ctx(), v.ID)
+		problem := p.Fault + oldNodeHint(p.Fault)
+		if err != nil {
+			problem = fmt.Sprintf("node %s is unreachable", resolve.NodeName(c, client, to))
+		}
+		if problem != "" && problem != lastProblem {
+			progress.Clear()
+			c.Out.Warn("%s: retrying; to cancel the move, run `cluster volume move %s -to %s`", problem, v.Name, resolve.NodeName(c, client, from))
+		}
+		lastProblem = problem
+		progress.Update(p.Bytes, p.Doing)
+		select {
+		case <-time.After(movePollInterval):
+		case <-c.Ctx().Done():
+		}
+	}
+}

@@ -1,0 +1,138 @@
+// This file loads a Compose project from a run's source.
+
+package projectrun
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
+	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/project/projectdir"
+)
+
+func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, error) {
+	o := composefile.Options{Name: r.spec.Project, Dir: filepath.Join(r.root, files.dir), Profiles: r.spec.Settings.Profiles, Stdin: strings.NewReader("")}
+	if !files.implied {
+		for _, name := range files.names {
+			o.Files = append(o.Files, filepath.Join(r.root, name))
+		}
+		o.Dir = filepath.Dir(o.Files[0])
+	}
+	o.Environ = []string{"PWD=" + o.Dir}
+	for name, value := range r.values {
+		o.Environ = append(o.Environ, name+"="+value)
+	}
+	loaded, err := composefile.Load(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	warn := func(text string) { r.reporter.addProblem(parseProblem(text, false)) }
+	for _, text := range loaded.Warnings {
+		warn(text)
+	}
+	for _, profile := range o.Profiles {
+		if profile != "*" && !slices.Contains(loaded.AllServices().GetProfiles(), profile) {
+			warn(fmt.Sprintf("no service has the profile %q, so it activates nothing: correct the project's profiles", profile))
+		}
+	}
+	local := &projectdir.Files{Dir: loaded.WorkingDir, Checkout: true}
+	source := &composeSource{Translator: &composefile.Translator{Project: loaded, Files: local, Namespace: r.spec.Namespace}, inputs: map[string]string{}}
+	if problems := source.inspect(ctx, files); len(problems) > 0 {
+		return nil, &project.InvalidError{Project: r.spec.Project, Problems: problems}
+	}
+	uploader := projectcli.Uploader{Context: r.command, Client: r.client, Namespace: r.spec.Namespace}
+	builder := uploader.NewBuilder(loaded, warn)
+	builder.Choice = "cluster"
+	return &services{run: r, builder: builder,
+		in: deploy.Input{Source: source, Files: local, Uploader: uploader, Builder: builder, CheckTasks: projectcli.TaskChecker(r.command)}}, nil
+}
+
+// composeSource is a Compose project whose images are built when their inputs change.
+type composeSource struct {
+	*composefile.Translator
+	inputs map[string]string // by service; see project.ImageSource
+}
+
+// Translate implements project.Source.
+func (s *composeSource) Translate(record project.Record) *project.Bundle {
+	b := s.Translator.Translate(record)
+	for service, image := range b.Images {
+		image.Inputs = s.inputs[image.Service]
+		image.CanBuild = image.Inputs != ""
+		b.Images[service] = image
+	}
+	for _, name := range s.ServiceNames() {
+		for _, v := range s.Services[name].Volumes {
+			if v.Type == types.VolumeTypeBind && strings.HasPrefix(v.Source, "~") && record.Home == "" {
+				b.Problems = append(b.Problems, s.problem(name, v.Source+" is in a user's home directory, which a project from a repository or the web UI "+
+					"does not have: use a relative path, a named volume, or an absolute path of the node", "volumes", v.Target))
+			}
+		}
+	}
+	return b
+}
+
+func (s *composeSource) problem(service, text string, key ...string) project.Problem {
+	return project.Problem{Service: service, Text: text, Fatal: true,
+		Position: s.Locate(append([]string{"services", service}, key...)), Key: "services." + service + "." + key[0]}
+}
+
+// inspect refuses files outside of the source, and identifies the inputs of the builds.
+func (s *composeSource) inspect(ctx context.Context, files *sourceFiles) (problems []project.Problem) {
+	for _, name := range s.ServiceNames() {
+		paths := localPaths(s.Project, s.Services[name])
+		for _, path := range slices.Sorted(maps.Keys(paths)) {
+			if strings.HasPrefix(path, "~") || !files.contains(s.Files.Path(path)) {
+				problems = append(problems, s.problem(name, path+" is outside of the project's source, and files of the node cannot be read: "+
+					"add the file to the source, or store its content in the project's values", paths[path]...))
+			}
+		}
+	}
+	if len(problems) > 0 {
+		return problems
+	}
+	for _, name := range s.ServiceNames() {
+		service := s.Services[name]
+		if service.Build == nil {
+			continue
+		}
+		digest, err := imagebuild.Inputs(ctx, s.Project.Project, service)
+		prebuilt := service.Image != "" && (imagebuild.Unsupported(service.Build) != "" || s.Files.Kind(service.Build.Context) == project.Missing)
+		if s.inputs[name] = digest; err != nil && !prebuilt {
+			problems = append(problems, s.problem(name, err.Error(), "build"))
+		}
+	}
+	return problems
+}
+
+// localPaths returns the paths that are read for a service, with the key that names each.
+func localPaths(p *composefile.Project, s types.ServiceConfig) map[string][]string {
+	paths := composefile.ServiceFiles(p.Project, s)
+	for _, file := range s.LabelFiles {
+		paths[file] = []string{"label_file"}
+	}
+	for _, file := range p.EnvFiles(s.Name) {
+		if _, err := os.Stat(file.Path); err == nil || bool(file.Required) {
+			paths[file.Path] = []string{"env_file"}
+		}
+	}
+	if b := s.Build; b != nil {
+		for _, path := range append(slices.Collect(maps.Values(b.AdditionalContexts)), b.Context, b.Dockerfile) {
+			if filepath.IsAbs(path) {
+				paths[path] = []string{"build"}
+			}
+		}
+	}
+	return paths
+}
