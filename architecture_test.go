@@ -82,12 +82,12 @@ var allowedImports = map[string][]string{
 	"agent/internal/firewall": {"e2e/lan"}, // tests only
 
 	// Pure, unlike the rest of cmd.
-	"cmd/internal/commands/doctorcmd/doctorchecks": {"internal/hosthealth/blame", "internal/policy/hostaccess", "cmd/internal/output/termfmt", "server/api"},
+	"cmd/internal/commands/doctorcmd/doctorchecks": {"internal/policy/hostaccess", "cmd/internal/output/termfmt", "server/api"},
 
 	// The problem list and notifications.
 	"server/internal/certrecords": {"cluster/route", "server/state"},
 	"server/internal/diagnosis":   {"server/state"},
-	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/storage/shares", "server/internal/storage/replicas", "server/internal/storage/backups", "server/internal/storage/volumes", "internal/hosthealth/blame", "internal/build/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
+	"server/internal/problems":    {"server/internal/routes", "server/internal/projects", "server/internal/storage/shares", "server/internal/storage/replicas", "server/internal/storage/backups", "server/internal/storage/volumes", "internal/build/buildjob", "server/api", "server/state", "server/internal/certrecords", "server/internal/diagnosis"},
 	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	"server/internal/storage/backups":  {"server/api", "server/state"},
@@ -139,8 +139,8 @@ var allowedImports = map[string][]string{
 
 // leafPackages are small helpers that every package may import.
 var leafPackages = []string{
-	"internal/storage/arbiter", "internal/files/atomicfile", "internal/text/bytesize", "internal/policy/containerpolicy", "internal/hosthealth/diskcheck", "internal/files/diskio", "internal/text/hclblock", "internal/text/hclquote",
-	"internal/hosthealth/hostlimits", "internal/policy/labelselector", "internal/text/lazy", "internal/policy/netrule", "internal/storage/replicastatus", "internal/text/routeurl", "internal/storage/sharespec", "internal/text/sops", "internal/project/syncjob", "internal/timeutil", "internal/container/userdb",
+	"internal/storage/arbiter", "internal/files/atomicfile", "internal/text/bytesize", "internal/policy/containerpolicy", "internal/hosthealth", "internal/files/diskio", "internal/text/hclblock",
+	"internal/policy/labelselector", "internal/text/lazy", "internal/policy/netrule", "internal/storage/replicastatus", "internal/text/routeurl", "internal/storage/sharespec", "internal/text/sops", "internal/project/syncjob", "internal/timeutil", "internal/container/userdb",
 }
 
 // libraryUsers lists the packages that may import each third-party library. "" is the root package.
@@ -160,7 +160,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
 	"github.com/hashicorp/go-version":      {"cluster", "scheduler", "server/internal/projects/imageupdate"},
-	"github.com/hashicorp/hcl/v2":          {"internal/text/hclblock", "internal/text/hclquote", "jobspec", "agent/config", "server/acl"},
+	"github.com/hashicorp/hcl/v2":          {"internal/text/hclblock", "jobspec", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
 	"github.com/hashicorp/raft":            {"server"},
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},
@@ -186,7 +186,7 @@ var libraryUsers = map[string][]string{
 	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel", "agent/work/internal/macvlan"},
 	"github.com/vishvananda/netns":         {"agent/network"},
 	"golang.zx2c4.com/wireguard":           {"agent/tunnel"},
-	"github.com/zclconf/go-cty":            {"internal/text/hclquote", "jobspec"},
+	"github.com/zclconf/go-cty":            {"internal/text/hclblock", "jobspec"},
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},

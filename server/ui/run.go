@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/text/hclquote"
+	"github.com/cluster/cluster/internal/text/hclblock"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -107,7 +107,7 @@ func variableFile(s *api.JobSubmission) string {
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
 		value := s.VariableFlags[name]
 		if !unquotedValue.MatchString(value) {
-			value = hclquote.String(value)
+			value = hclblock.String(value)
 		}
 		text = strings.TrimSuffix(text, "\n")
 		if text != "" {
@@ -133,7 +133,7 @@ func quoteBareValues(variables string) string {
 	lines := strings.Split(variables, "\n")
 	for i, line := range lines {
 		if found := bareAssignment.FindStringSubmatch(line); found != nil && !unquotedValue.MatchString(found[2]) {
-			lines[i] = found[1] + " = " + hclquote.String(found[2])
+			lines[i] = found[1] + " = " + hclblock.String(found[2])
 		}
 	}
 	return strings.Join(lines, "\n")

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/storage/autobackup"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
-	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
+	"github.com/cluster/cluster/internal/hosthealth"
 )
 
 // Config lists what a Monitor watches.
@@ -165,13 +165,13 @@ func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults 
 // shortage describes a disk that is short of space or inodes, or returns "". active tells whether
 // it has a fault already. The text has whole percentages, so that it rarely changes.
 func (u diskUsage) shortage(active bool) (text string, critical bool) {
-	space, inodes := diskcheck.Space(u.free, u.total, active), diskcheck.Inodes(u.freeInodes, u.totalInodes, active)
+	space, inodes := hosthealth.DiskSpace(u.free, u.total, active), hosthealth.DiskInodes(u.freeInodes, u.totalInodes, active)
 	percent, inodePercent := 100*float64(u.free)/float64(u.total), 100*float64(u.freeInodes)/float64(u.totalInodes)
 	switch {
-	case space != diskcheck.OK:
-		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, formatSize(u.total), u.dir), space == diskcheck.Critical
-	case inodes != diskcheck.OK:
-		return fmt.Sprintf("less than %d %% of the inodes for %s are free", int(inodePercent)+1, u.dir), inodes == diskcheck.Critical
+	case space != hosthealth.OK:
+		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, formatSize(u.total), u.dir), space == hosthealth.Critical
+	case inodes != hosthealth.OK:
+		return fmt.Sprintf("less than %d %% of the inodes for %s are free", int(inodePercent)+1, u.dir), inodes == hosthealth.Critical
 	}
 	return "", false
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/faultwatch"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -86,7 +86,7 @@ func (c *Collector) clockCheck() faultwatch.Check {
 		}
 		start, own := time.Now(), c.cfg.Now().Round(0)
 		clocks := c.cfg.ServerClocks(ctx, servers)
-		if len(clocks) == 0 || time.Since(start) > hostlimits.CriticalSkew/2 { // the agent may have been suspended
+		if len(clocks) == 0 || time.Since(start) > hosthealth.CriticalSkew/2 { // the agent may have been suspended
 			return nil
 		}
 		if last = start; c.cfg.IsServer {
@@ -101,7 +101,7 @@ func (c *Collector) clockCheck() faultwatch.Check {
 func clockFaults(own time.Time, servers []time.Time) []cluster.NodeFault {
 	median := slices.SortedFunc(slices.Values(servers), time.Time.Compare)[len(servers)/2]
 	skew, direction := own.Sub(median), "ahead"
-	if skew.Abs() <= hostlimits.CriticalSkew {
+	if skew.Abs() <= hosthealth.CriticalSkew {
 		return nil
 	}
 	if skew < 0 {
@@ -130,10 +130,10 @@ func (c *Collector) checkVolumes(context.Context, []cluster.NodeFault) (faults [
 }
 
 func (c *Collector) checkFsync(context.Context, []cluster.NodeFault) []cluster.NodeFault {
-	if !c.cfg.IsServer || c.cfg.FsyncTime() <= hostlimits.CriticalFsync {
+	if !c.cfg.IsServer || c.cfg.FsyncTime() <= hosthealth.CriticalFsync {
 		return nil
 	}
-	text := fmt.Sprintf("fsync takes more than %v, which can delay every write to the cluster", hostlimits.CriticalFsync)
+	text := fmt.Sprintf("fsync takes more than %v, which can delay every write to the cluster", hosthealth.CriticalFsync)
 	return []cluster.NodeFault{{Kind: cluster.FaultSlowDisk, Critical: true, Text: text}}
 }
 
@@ -149,9 +149,9 @@ func certificateFaults(kind cluster.NodeFaultKind, leaf *x509.Certificate, now t
 		return nil
 	}
 	left := leaf.NotAfter.Sub(now)
-	if left >= min(hostlimits.CertificateWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
+	if left >= min(hosthealth.CertificateWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
 		return nil
 	}
 	text := "it is valid until " + leaf.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
-	return []cluster.NodeFault{{Kind: kind, Critical: left < hostlimits.CertificateCritical, Text: text}}
+	return []cluster.NodeFault{{Kind: kind, Critical: left < hosthealth.CertificateCritical, Text: text}}
 }

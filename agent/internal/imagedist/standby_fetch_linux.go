@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/internal/files/diskio"
-	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
@@ -203,7 +203,7 @@ func (s *Standby) checkDisks(dirs []string, more int64) error {
 			return fmt.Errorf("check the free space in %s: %w", dir, err)
 		}
 		free := u.Free - min(u.Free, uint64(more))
-		if err == nil && max(diskcheck.Space(free, u.Total, true), diskcheck.Inodes(u.FreeInodes, u.TotalInodes, true)) != diskcheck.OK {
+		if err == nil && max(hosthealth.DiskSpace(free, u.Total, true), hosthealth.DiskInodes(u.FreeInodes, u.TotalInodes, true)) != hosthealth.OK {
 			return fmt.Errorf("%w in %s", errDiskFilling, dir)
 		}
 	}

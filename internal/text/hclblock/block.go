@@ -1,4 +1,4 @@
-// Package hclblock writes the HCL text of generated job files.
+// Package hclblock writes the HCL text of generated files.
 package hclblock
 
 import (
@@ -12,8 +12,6 @@ import (
 
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
-
-	"github.com/cluster/cluster/internal/text/hclquote"
 )
 
 // Block is an HCL block under construction. Its attributes are written before its nested blocks.
@@ -95,7 +93,7 @@ func (b *Block) Format() []byte { return hclwrite.Format([]byte(b.Text())) }
 
 // Quote returns a string literal.
 func Quote(text string) Expression {
-	return Expression(hclquote.String(text))
+	return Expression(String(text))
 }
 
 // maxListWidth is the length above which a list gets a line for each item.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/certrecords"
 )
@@ -34,7 +34,7 @@ func certificateProblems(all []cluster.CertificateStatus, now time.Time) (found 
 			continue
 		}
 		seen[name] = true
-		p := api.Problem{Code: api.ProblemCertificateExpiring, Severity: severity(s.Ends.Sub(now) < hostlimits.CertificateCritical), Object: name, Detail: s.Trouble,
+		p := api.Problem{Code: api.ProblemCertificateExpiring, Severity: severity(s.Ends.Sub(now) < hosthealth.CertificateCritical), Object: name, Detail: s.Trouble,
 			Remedy: "Fix the cause, or replace the certificate", Command: "cluster ingress certificate list"}
 		switch day := s.Ends.UTC().Format(time.DateOnly); {
 		case s.Ends.IsZero():

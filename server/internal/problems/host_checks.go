@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hosthealth/blame"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -144,7 +144,7 @@ func (f *finder) addPathProblems(template api.Problem, faults []reportedFault) {
 		}
 		return r.Peer, r.node
 	}
-	for id, own := range blame.Nodes(faults, ends) {
+	for id, own := range hosthealth.BlameNodes(faults, ends) {
 		others := map[cluster.ID]bool{}
 		for _, r := range own {
 			others[r.node], others[r.Peer] = true, true

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
@@ -286,19 +286,19 @@ func (f *finder) findMismatch(v *cluster.Volume) {
 func (f *finder) findFullReplica(v *cluster.Volume) {
 	const grow = "grow it with `cluster volume create -capacity` or the size in its Compose file"
 	status := replicastatus.PrimaryStatus(v.Replication)
-	level := diskcheck.Space(uint64(status.FreeBytes), uint64(status.UsedBytes+status.FreeBytes), false)
+	level := hosthealth.DiskSpace(uint64(status.FreeBytes), uint64(status.UsedBytes+status.FreeBytes), false)
 	p := replicaProblem(api.ProblemDiskFilling, v, "is nearly full", replicastatus.Usage(v.Replication), "Delete data, or "+grow)
 	for _, fault := range f.Members[v.Holder()].Faults {
-		inodes := diskcheck.Warning
+		inodes := hosthealth.Warning
 		if fault.Critical {
-			inodes = diskcheck.Critical
+			inodes = hosthealth.Critical
 		}
 		if fault.Kind == cluster.FaultDiskSpace && fault.Volume == v.ID && inodes > level {
 			level, p = inodes, replicaProblem(api.ProblemDiskFilling, v, "is running out of inodes", fault.Text, "Delete files, or "+grow)
 		}
 	}
-	if level != diskcheck.OK {
-		p.Severity = severity(level == diskcheck.Critical)
+	if level != hosthealth.OK {
+		p.Severity = severity(level == hosthealth.Critical)
 		f.add(v.ID.String(), p)
 	}
 }

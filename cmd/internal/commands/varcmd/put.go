@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/text/hclquote"
+	"github.com/cluster/cluster/internal/text/hclblock"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -354,9 +354,9 @@ func survivesHCL(v *cluster.Variable) bool {
 func variableHCL(v *cluster.Variable) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "namespace    = %s\npath         = %s\ncreate_index = %d\nmodify_index = %d\ncreate_time  = %d\nmodify_time  = %d\n\nitems = {\n",
-		hclquote.String(v.Namespace), hclquote.String(v.Path), v.CreateIndex, v.ModifyIndex, v.CreateTime, v.ModifyTime)
+		hclblock.String(v.Namespace), hclblock.String(v.Path), v.CreateIndex, v.ModifyIndex, v.CreateTime, v.ModifyTime)
 	for _, key := range slices.Sorted(maps.Keys(v.Items)) {
-		fmt.Fprintf(&b, "  %s = %s\n", hclquote.String(key), hclquote.String(v.Items[key]))
+		fmt.Fprintf(&b, "  %s = %s\n", hclblock.String(key), hclblock.String(v.Items[key]))
 	}
 	return b.String() + "}\n"
 }

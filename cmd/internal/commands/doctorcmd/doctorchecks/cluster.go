@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth"
 )
 
 const (
@@ -54,7 +54,7 @@ func judgeClocks(r *report, in Input) {
 			direction = "behind"
 		}
 		if certain := skew.Abs() - own.margin - reference.margin; certain > warningSkew {
-			r.add(severityIf(certain > hostlimits.CriticalSkew), "The clock is wrong, which affects certificates, schedules and log timestamps",
+			r.add(severityIf(certain > hosthealth.CriticalSkew), "The clock is wrong, which affects certificates, schedules and log timestamps",
 				"Synchronize the clocks with NTP, for example with `timedatectl set-ntp true`.",
 				n.subject(fmt.Sprintf("%s %s %s", termfmt.Duration(skew.Abs().Round(time.Second)), direction, name)))
 		}
@@ -91,13 +91,13 @@ const abandonedAfter = time.Hour
 func judgeCertificates(r *report, in Input) {
 	expiring := func(expires time.Time, subject Subject, message, remedy string) {
 		left := expires.Sub(in.Now)
-		if expires.IsZero() || left >= hostlimits.CertificateWarning {
+		if expires.IsZero() || left >= hosthealth.CertificateWarning {
 			return
 		}
 		if subject.Detail = "expires in " + termfmt.Duration(left.Abs()); left < 0 {
 			subject.Detail = "expired " + termfmt.Duration(left.Abs()) + " ago"
 		}
-		r.add(severityIf(left < hostlimits.CertificateCritical), message, remedy, subject)
+		r.add(severityIf(left < hosthealth.CertificateCritical), message, remedy, subject)
 	}
 	for _, n := range in.checked() {
 		expiring(n.Facts.NodeCertificateExpires, n.subject(""), "The node certificate is not being renewed; without it, the node is cut off",

@@ -9,8 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/hosthealth/diskcheck"
-	"github.com/cluster/cluster/internal/hosthealth/hostlimits"
+	"github.com/cluster/cluster/internal/hosthealth"
 )
 
 func judgeDiskSpace(r *report, in Input) {
@@ -28,13 +27,13 @@ func judgeDiskSpace(r *report, in Input) {
 				n.subject(f.Name+": "+f.String()))
 		}
 		for _, d := range n.Facts.Disks {
-			if level := diskcheck.Space(uint64(d.FreeBytes), uint64(d.TotalBytes), false); level != diskcheck.OK {
-				r.add(severityIf(level == diskcheck.Critical),
+			if level := hosthealth.DiskSpace(uint64(d.FreeBytes), uint64(d.TotalBytes), false); level != hosthealth.OK {
+				r.add(severityIf(level == hosthealth.Critical),
 					"The disk is almost full; a node with a full disk starts no tasks", "Free up space, move volumes to another node, or enlarge the disk.",
 					n.subject(fmt.Sprintf("%s of %s free in %s", termfmt.Bytes(d.FreeBytes), termfmt.Bytes(d.TotalBytes), d.Path)))
 			}
-			if level := diskcheck.Inodes(uint64(d.FreeInodes), uint64(d.TotalInodes), false); level != diskcheck.OK {
-				r.add(severityIf(level == diskcheck.Critical), "The disk is almost out of inodes, so it cannot take many more files",
+			if level := hosthealth.DiskInodes(uint64(d.FreeInodes), uint64(d.TotalInodes), false); level != hosthealth.OK {
+				r.add(severityIf(level == hosthealth.Critical), "The disk is almost out of inodes, so it cannot take many more files",
 					"Find directories with many small files (`du --inodes`), and delete them.",
 					n.subject(fmt.Sprintf("%d of %d free in %s", d.FreeInodes, d.TotalInodes, d.Path)))
 			}
@@ -59,7 +58,7 @@ func judgeFsync(r *report, in Input) {
 		case n.Facts.FsyncError != "":
 			r.add(Critical, "The agent cannot write to its data directory", "Free up space, or repair the disk: see `dmesg`.", n.subject(n.Facts.FsyncError))
 		case n.Facts.Server && took > slowServerFsync:
-			r.add(severityIf(took > hostlimits.CriticalFsync), "The server's disk is slow, which delays every write to the cluster and can cause leader elections", remedy, subject)
+			r.add(severityIf(took > hosthealth.CriticalFsync), "The server's disk is slow, which delays every write to the cluster and can cause leader elections", remedy, subject)
 		case took > slowClientFsync:
 			r.add(Warning, "The disk is slow, which delays the start of tasks", remedy, subject)
 		}

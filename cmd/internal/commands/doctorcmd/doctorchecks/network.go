@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/hosthealth/blame"
+	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -91,7 +91,7 @@ func judgePorts(r *report, in Input) {
 		failed := in.paths(func(p api.PortFacts) bool {
 			return p.Error != "" && p.Purpose == kind.purpose && p.Protocol == kind.protocol
 		})
-		for id, own := range blame.Nodes(failed, path.ends) {
+		for id, own := range hosthealth.BlameNodes(failed, path.ends) {
 			first := own[max(0, slices.IndexFunc(own, func(p path) bool { return p.Node == id }))]
 			port := fmt.Sprintf("%s port %d", kind.protocol, first.Port)
 			r.add(kind.severity, fmt.Sprintf("%s (%s) is blocked, so %s", port, kind.purpose, kind.consequence),
@@ -105,7 +105,7 @@ func judgePorts(r *report, in Input) {
 const minMTU = 572
 
 func judgeMTU(r *report, in Input) {
-	for id, own := range blame.Nodes(in.paths(func(p api.PortFacts) bool { return p.MTU > 0 }), path.ends) {
+	for id, own := range hosthealth.BlameNodes(in.paths(func(p api.PortFacts) bool { return p.MTU > 0 }), path.ends) {
 		worst := slices.MinFunc(own, func(a, b path) int { return a.MTU - b.MTU })
 		message := "The network drops large UDP packets, so the tunnel must lower its MTU, and transfers stall until it does"
 		if worst.MTU < minMTU {

@@ -1,6 +1,6 @@
-// Package diskcheck decides whether a disk is short of space or inodes. The problem list and
-// `cluster doctor` share it, so that they agree.
-package diskcheck
+// This file decides whether a disk is short of space or inodes.
+
+package hosthealth
 
 // Level is the severity of a shortage.
 type Level int
@@ -19,9 +19,9 @@ const (
 	warningInodePercent, criticalInodePercent = 5, 1
 )
 
-// Space judges a disk's free bytes. A total of 0 means no limit. If a warning is active, it ends
+// DiskSpace judges a disk's free bytes. A total of 0 means no limit. If a warning is active, it ends
 // only a fifth above the thresholds.
-func Space(free, total uint64, active bool) Level {
+func DiskSpace(free, total uint64, active bool) Level {
 	switch {
 	case below(free, total, criticalPercent) && free < criticalBytes:
 		return Critical
@@ -31,8 +31,8 @@ func Space(free, total uint64, active bool) Level {
 	return OK
 }
 
-// Inodes is like Space, for free inodes.
-func Inodes(free, total uint64, active bool) Level {
+// DiskInodes is like DiskSpace, for free inodes.
+func DiskInodes(free, total uint64, active bool) Level {
 	switch {
 	case below(free, total, criticalInodePercent):
 		return Critical

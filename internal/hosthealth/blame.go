@@ -1,5 +1,6 @@
-// Package blame attributes failed network paths to nodes.
-package blame
+// This file attributes failed network paths to nodes.
+
+package hosthealth
 
 import (
 	"iter"
@@ -7,11 +8,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Nodes yields few nodes that together are part of all the paths, each with its paths. One host's
+// BlameNodes yields few nodes that together are part of all the paths, each with its paths. One host's
 // firewall breaks all of its paths, often in both directions, and its peers should not be reported for
 // that. In a tie the target is blamed, because firewalls mostly filter inbound packets, and then the
 // node of the earlier path.
-func Nodes[P any](all []P, ends func(P) (from, to cluster.ID)) iter.Seq2[cluster.ID, []P] {
+func BlameNodes[P any](all []P, ends func(P) (from, to cluster.ID)) iter.Seq2[cluster.ID, []P] {
 	return func(yield func(cluster.ID, []P) bool) {
 		score, incident := map[cluster.ID]int{}, map[cluster.ID][]int{}
 		var nodes []cluster.ID // in the order of the paths

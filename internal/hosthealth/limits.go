@@ -1,6 +1,6 @@
-// Package hostlimits has the thresholds that `cluster doctor` and the problem list share. Those for
-// disk space are in package diskcheck.
-package hostlimits
+// Package hosthealth has the rules about hosts that `cluster doctor` and the problem list share, so
+// that they agree.
+package hosthealth
 
 import "time"
 

@@ -1,5 +1,4 @@
-// Package hclquote writes HCL string literals.
-package hclquote
+package hclblock
 
 import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
