@@ -131,7 +131,7 @@ func (r *allocRunner) migrateFromPrevious(ctx context.Context, rec allocRecord, 
 		}
 		failures++
 		notice(fmt.Sprintf("waiting for the data of the previous allocation: %v", err))
-		timeutil.Sleep(ctx, timeutil.Backoff(failures))
+		timeutil.Sleep(ctx, timeutil.RetryDelay(failures))
 		index = 0
 	}
 }

@@ -170,7 +170,7 @@ func (r *allocRunner) syncNetwork(ctx context.Context) {
 			if failures == 1 && ctx.Err() == nil {
 				r.log.Warn("cannot update the allocation's network; the previous settings apply until a retry succeeds", "err", err)
 			}
-			if timeutil.Sleep(ctx, timeutil.Backoff(failures)); ctx.Err() != nil {
+			if timeutil.Sleep(ctx, timeutil.RetryDelay(failures)); ctx.Err() != nil {
 				return
 			}
 			rec = *r.record()

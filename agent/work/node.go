@@ -553,7 +553,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 		}
 		pause, _ := n.heartbeatTimes()
 		if failures > 0 {
-			pause = min(timeutil.Backoff(failures), 2*n.config.Heartbeat)
+			pause = min(timeutil.RetryDelay(failures), 2*n.config.Heartbeat)
 		}
 		if !n.sleepUnlessChanged(ctx, pause) {
 			return
@@ -625,7 +625,7 @@ func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 			failures++
 			n.counters.watch.Add(1)
 			n.log.Debug("cannot fetch allocations from the servers", "err", err)
-			timeutil.Sleep(ctx, timeutil.Backoff(failures))
+			timeutil.Sleep(ctx, timeutil.RetryDelay(failures))
 			continue
 		case index > 0 && (a.Index < index || a.Epoch != epoch): // the cluster was restored: fetch everything
 			index = 0

@@ -26,7 +26,7 @@ func (r *allocRunner) awaitPreviousAlloc(ctx context.Context, notices *noticeThr
 		if err != nil {
 			failures++
 			notices.send(fmt.Sprintf("waiting for the servers to confirm that the previous allocation has stopped: %v", err))
-			timeutil.Sleep(ctx, timeutil.Backoff(failures))
+			timeutil.Sleep(ctx, timeutil.RetryDelay(failures))
 			index = 0
 			continue
 		}

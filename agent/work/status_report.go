@@ -127,7 +127,7 @@ func (r *statusReporter) run(ctx context.Context) {
 				return
 			}
 			failures++
-			pause = timeutil.Backoff(failures)
+			pause = timeutil.RetryDelay(failures)
 			const warnAfter = 3 // consecutive failures; fewer are normal in elections
 			if failures == warnAfter {
 				r.log.Warn("cannot send status reports to the servers; retrying", "err", err)

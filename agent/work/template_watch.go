@@ -253,6 +253,6 @@ func (r *allocRunner) awaitRestartSlot(ctx context.Context, i int, reason string
 			return ctx.Err() == nil
 		}
 		r.log.Debug("cannot get permission from the servers to restart the task", "task", r.record().Tasks[i].Name, "err", err)
-		timeutil.Sleep(ctx, timeutil.Backoff(failures))
+		timeutil.Sleep(ctx, timeutil.RetryDelay(failures))
 	}
 }

@@ -10,10 +10,30 @@ import (
 	"time"
 )
 
-// Backoff returns the delay after that many consecutive failures: 0.1 s to 5 s, plus up to 25%
-// jitter.
-func Backoff(failures int) time.Duration {
-	d := min(100*time.Millisecond<<min(failures-1, 10), 5*time.Second)
+// Backoff is a delay that starts at Min and doubles up to Max. Max wins if it is below Min.
+type Backoff struct{ Min, Max time.Duration }
+
+// Delay returns the delay after that many consecutive failures. It is Min for one or fewer.
+func (b Backoff) Delay(failures int) time.Duration {
+	doublings := max(failures, 1) - 1
+	if b.Min > b.Max>>doublings {
+		return b.Max
+	}
+	return b.Min << doublings
+}
+
+// Next returns the delay that follows the last one. It is Min if the last one was 0.
+func (b Backoff) Next(last time.Duration) time.Duration {
+	if last > b.Max/2 {
+		return b.Max
+	}
+	return min(max(2*last, b.Min), b.Max)
+}
+
+// RetryDelay returns the usual delay after that many consecutive failures of a request: 0.1 s to
+// 5 s, plus up to 25% jitter.
+func RetryDelay(failures int) time.Duration {
+	d := Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}.Delay(failures)
 	return d + rand.N(d/4)
 }
 

@@ -102,5 +102,5 @@ func (c Config) send(ctx context.Context, node cluster.ID, d *delivery) {
 	}
 	c.Logger.Debug("cannot send a node its list of standby images; retrying", "node", node.String(), "err", err)
 	d.failures++
-	d.due = time.Now().Add(10 * timeutil.Backoff(d.failures))
+	d.due = time.Now().Add(10 * timeutil.RetryDelay(d.failures))
 }

@@ -188,7 +188,7 @@ func (w *Watcher) Run(ctx context.Context) {
 		default:
 			failures++
 			w.log.Debug("cannot fetch template data from the servers", "err", err)
-			w.sleepUnlessChanged(ctx, timeutil.Backoff(failures))
+			w.sleepUnlessChanged(ctx, timeutil.RetryDelay(failures))
 		}
 	}
 }
