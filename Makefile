@@ -13,8 +13,7 @@ CASES ?= 20000
 SEED ?= 1
 FAULTS ?= 200
 # Builds, tests and checks use the same flags, so that they share the build cache. The linker
-# would discard debug information, so the compiler does not write any. Packages that mostly wait for
-# requests are compiled without inlining, which saves over 1 MB.
+# would discard debug information, so the compiler does not write any.
 export GOFLAGS += $(shell cat .ci/goflags)
 export CGO_ENABLED ?= 0
 
