@@ -36,23 +36,25 @@ demo: build bin/hello ## runs a three-node cluster through a deployment, a failo
 #   PACKAGES     the packages to test
 #   FLAGS        other flags of `go test`
 #   EVENTS       a file that keeps the JSON output
-GOTEST = go run ./e2e/internal/cmd/testreport -events $(or $(EVENTS),/dev/null) go test -count=1 -shuffle=on -vet=off -run '$(value RUN)' -skip '$(value SKIP)'
+CACHED_GOTEST = go run ./e2e/internal/cmd/testreport -events $(or $(EVENTS),/dev/null) go test -vet=off -run '$(value RUN)' -skip '$(value SKIP)'
+# Either flag turns Go's result cache off.
+GOTEST = $(CACHED_GOTEST) -count=1 -shuffle=on
 BINARIES := CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello
-# QUICK packages compile soonest, so that an empty cache gives results early. The SLOW ones start
+# QUICK packages compile soonest, so that an empty cache gives results early. The LONG ones start
 # next, and the others fill the time in which they wait.
 QUICK := . ./cluster/... ./scheduler/...
-SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./server ./cmd
+LONG := ./agent ./agent/work ./agent/supervise ./driver/docker ./server ./cmd
 # With -short, rapid divides its checks by 5 and its steps by 2. This restores its defaults.
 FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
-# `make test` leaves out the tests in .ci/slow-tests, unless RUN or SKIP selects the tests.
-SKIP_SLOW = $(if $(value RUN)$(value SKIP),,-skip "$$(.ci/slow-pattern .)")
+# `make test` leaves out the tests that call testhost.Slow, unless RUN selects the tests.
+SKIP_SLOW = $(if $(value RUN),,CLUSTER_SKIP_SLOW=1)
 # The packages that drive real agents or kernels are not tested with the race detector.
 E2E := ./e2e ./e2e/fleet ./e2e/bench/scale
-RACED = $$(go list $(SLOW) ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts $(EXCLUDE))")
+RACED = $$(go list $(LONG) ./... | grep -vxF "$$(go list $(E2E) ./e2e/emulated ./e2e/hosts)")
 
-test: ## the tests that need neither root nor extra software
+test: ## the tests that need neither root nor extra software, if their inputs have changed
 	@echo "Running the fast tier. Slow, root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
-	@$(FULL_PROPERTIES) $(GOTEST) $(SKIP_SLOW) -short -p 5 -parallel 8 -timeout 15m $(or $(PACKAGES),$(QUICK) $(SLOW) ./...) $(FLAGS)
+	@$(FULL_PROPERTIES) $(SKIP_SLOW) $(CACHED_GOTEST) -short -p 5 -parallel 8 -timeout 15m $(or $(PACKAGES),$(QUICK) $(LONG) ./...) $(FLAGS)
 
 test-all: ## .ci/run and the slow tests that it leaves out; needs root
 	.ci/run -all

@@ -389,6 +389,9 @@ func TestSharedDirectoriesStaySmall(t *testing.T) {
 func TestExampleDriverModuleIsTidy(t *testing.T) {
 	list := exec.Command("go", "list", "-mod=readonly", "-deps", "-test", ".")
 	list.Dir = "examples/script"
+	if _, err := os.ReadDir(list.Dir); err != nil { // so that Go's result cache notices a change there
+		t.Fatal(err)
+	}
 	if out, err := list.CombinedOutput(); err != nil {
 		t.Errorf("%s\nrun `go mod tidy` in %s", out, list.Dir)
 	}

@@ -45,10 +45,9 @@ func findInFiles(t *testing.T, pattern string, globs []string, found func(file s
 	}
 }
 
-// Subtests are known only at run time: `make test-all` checks those of .ci/slow-tests.
 func TestListedTestsExist(t *testing.T) {
 	names := testFunctions(t)
-	findInFiles(t, `(?m)^([^#\s]+) +(\w+)`, []string{".ci/slow-tests", ".ci/expected-skips"}, func(file string, groups []string) {
+	findInFiles(t, `(?m)^([^#\s]+) +(\w+)`, []string{".ci/expected-skips"}, func(file string, groups []string) {
 		if !slices.Contains(names[groups[0]], groups[1]) {
 			t.Errorf("%s: package %s has no test %s", file, groups[0], groups[1])
 		}

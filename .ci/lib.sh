@@ -10,11 +10,12 @@ run_stage() {
 	cpu=$(cpu_seconds)
 	echo "== $stage"
 	set +e # errexit would be ignored inside a command that is tested with `||` or `if`
-	(set -e; "stage_${stage//-/_}") </dev/null 2>&1 | sed -u "s/^/[$stage] /"
+	(set -e; "stage_${stage//-/_}") </dev/null 2>&1 | tee "$run/$stage.log" | sed -u "s/^/[$stage] /"
 	status=${PIPESTATUS[0]}
 	set -e
 	[ ! -e "$run/$stage.skipped" ] || result=$(cat "$run/$stage.skipped")
 	[ "$status" = 0 ] || result=FAILED
+	record_result "$stage" "$result"
 	cpu=$(($(cpu_seconds) - cpu))s
 	[ "$(stage_column "$stage" 4)" != idle ] || cpu=idle
 	stage_row "$stage" $((SECONDS - start)) "$(stage_column "$stage" 3)" $cpu "$result" | tee -a "$run/stages"

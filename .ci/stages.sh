@@ -3,16 +3,17 @@
 # for "-", runs a stage, and saves the results of its Go tests in the file $events.
 
 stage_legend='TIER    ci: .ci/run and make test-all; all: make test-all; hosts: make test-hosts; every: always
+        make test-all runs NAME-all instead of NAME
 BUDGET  seconds on two cores with a warm cache
 MODE    idle: at low priority, beside the next stage'
 stage_table='STAGE             TIER   BUDGET  MODE  RUNS
 setup             every      10  -     installation of missing packages and modules
 build             every      15  -     make build bin/hello
-test              ci        180  -     make test, as an ordinary user
+test              ci        300  -     make test, as an ordinary user, without the result cache
 race-build        ci        500  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
-e2e               ci        540  -     make e2e, without .ci/slow-tests
-race              ci        390  -     make race on the packages with root tests, without .ci/slow-tests
+e2e               ci        600  -     make e2e, without the slow tests
+race              ci        770  -     make race on the packages with root tests or much concurrency, without the slow tests
 external-project  ci         90  -     the checks of Compose, Git and Kubernetes projects in CLUSTER_RELEASE_CHECKS
 external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
 check-peers       all       240  idle  vet and staticcheck on the modules with third-party programs
@@ -21,9 +22,8 @@ install           all       120  idle  go install of the last commit
 compose-convert   all        60  idle  conversion of the projects in CLUSTER_COMPOSE_CORPUS
 kube-convert      all        60  idle  conversion of the applications in CLUSTER_KUBE_CORPUS
 arbiter           all       600  idle  the exploration of the states of replicated volumes
-e2e-slow          all      1080  -     the end-to-end tests in .ci/slow-tests
-race-slow         all       240  -     the tests in .ci/slow-tests that the race stage leaves out
-race-other        all       600  -     make race on the other packages
+e2e-all           all      2400  -     make e2e
+race-all          all      1800  -     make race
 external-data     all        60  -     the stored-data check in CLUSTER_RELEASE_CHECKS, for each release
 corpus            all        60  -     the job files in CLUSTER_CORPUS, on a real agent
 benchmarks        all        90  -     each benchmark, once
@@ -75,11 +75,8 @@ stage_test() {
 	fi
 	find "$run/home" "$GOCACHE" "$GOMODCACHE" ! -user $user -exec chown -h $user: {} +
 	cd "$run/home/tree" || return
-	as_user make -s test EVENTS="$events"
+	as_user make -s test EVENTS="$events" FLAGS='-count=1 -shuffle=on'
 }
-
-# slow_packages REGEXP prints the matching packages that have tests in .ci/slow-tests.
-slow_packages() { awk -v packages="$1" '/^[a-z]/ && $1 ~ packages {print "./" $1}' .ci/slow-tests | sort -u | xargs; }
 
 # make_tests ARGUMENT... runs a make target whose tests need a Docker engine.
 make_tests() {
@@ -87,8 +84,8 @@ make_tests() {
 	make -s "$@" EVENTS="$events"
 }
 
-stage_e2e() { SKIP=$(.ci/slow-pattern ^e2e) make_tests e2e; }
-stage_e2e_slow() { RUN=$(.ci/slow-pattern ^e2e) make_tests e2e PACKAGES="$(slow_packages ^e2e)"; }
+stage_e2e() { CLUSTER_SKIP_SLOW=1 make_tests e2e; }
+stage_e2e_all() { make_tests e2e; }
 
 # These packages have tests that need root or other programs, which `make test` skips. A package that
 # is missing here fails the run for those skips. The slowest come first.
@@ -96,14 +93,12 @@ root_packages=$(echo ./driver/docker ./agent ./agent/supervise ./server \
 	./agent/{network,tunnel,volume,artifact,floating,archive,dns,bucket} ./driver/{image,rawexec,builtin,container} \
 	./agent/internal/{builder,projectdriver,allocnet,apiserver,drivers,firewall,ingressctl,netdoctor,datadir,auditlog} \
 	./agent/work/internal/{allocfs,fsgroup,subpath} ./agent/supervise/internal/cgroup ./cmd/internal/commands/fmtcmd ./internal/files/fstree ./e2e/{lan,internal/vm})
-root_regexp="^($(sed 's,\./,,g; s/ /|/g' <<<"$root_packages"))\$"
+# These have no root tests, but most of the product's concurrency.
+race_packages="./agent/work ./agent/gossip ./server/state ./server/web $root_packages"
 
-stage_race_build() { make -s race-build PACKAGES="$root_packages"; }
-stage_race() { SKIP=$(.ci/slow-pattern "$root_regexp") make_tests race PACKAGES="$root_packages"; }
-# The pattern has no package names, so the race stage may have skipped a test of the same name in any
-# of its packages. This stage therefore runs the pattern on all of them.
-stage_race_slow() { RUN=$(.ci/slow-pattern "$root_regexp") make_tests race PACKAGES="$root_packages"; }
-stage_race_other() { make -s race EXCLUDE="$root_packages" EVENTS="$events"; }
+stage_race_build() { make -s race-build PACKAGES="$race_packages"; }
+stage_race() { CLUSTER_SKIP_SLOW=1 make_tests race PACKAGES="$race_packages"; }
+stage_race_all() { make_tests race; }
 
 stage_check() { make -s check; }
 stage_check_peers() { make -s check MODULES='e2e/acmeserver e2e/discovery'; }

@@ -689,6 +689,7 @@ func TestRawExecHardLimits(t *testing.T) {
 
 // TestRawExecUnprivileged runs TestRawExec as an unprivileged user.
 func TestRawExecUnprivileged(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	testhost.NeedsRoot(t)
 	runAs(t, 65534, "^TestRawExec$")

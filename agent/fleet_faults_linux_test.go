@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -224,6 +225,7 @@ var regressionSeeds = []struct {
 // TestFleetSurvivesRandomFaults injects partitions, crashes, restarts, packet loss and job changes.
 // Use -fleet.seed to try other seeds.
 func TestFleetSurvivesRandomFaults(t *testing.T) {
+	testhost.Slow(t)
 	fleets := append(regressionSeeds, regressionSeeds[:0:0]...)
 	sizes := []fleetSize{smallFleet, largeFleet}
 	if testing.Short() && *fleetSeed == 0 { // `make test-all` runs the others

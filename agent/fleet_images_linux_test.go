@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -128,6 +129,7 @@ func (f *fleet) imageHolders(name string) (all []*fleetNode) {
 // Both original holders of an image fail in turn. A third node gets a copy in between, and a node
 // that never had the image starts it from that copy.
 func TestPushedImageSurvivesLossOfHolders(t *testing.T) {
+	testhost.Slow(t)
 	runFleet(t, 1, 1, 4, func(f *fleet) {
 		const name = "docker.io/library/app:1"
 		f.advance(30 * time.Second)

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/agent/gossip/gossiptest"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -357,6 +358,7 @@ func runFleet(t *testing.T, seed uint64, servers, clients int, scenario func(f *
 
 // Each of three servers is cut off for a minute, in turn.
 func TestFleetSurvivesPartitionOfEachServer(t *testing.T) {
+	testhost.Slow(t)
 	runFleet(t, 1, 3, 0, func(f *fleet) {
 		f.advance(30 * time.Second)
 		for n := range fleetJobs {

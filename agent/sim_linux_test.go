@@ -25,6 +25,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -416,6 +417,7 @@ func (s *simNode) checkConverged() string {
 // periodic slot must run once or be reported as missed, the state must converge, and no goroutine
 // may leak.
 func TestSimulatedHourConverges(t *testing.T) {
+	testhost.Slow(t)
 	seeds := []uint64{1, rand.Uint64()}
 	if *simSeed != 0 {
 		seeds = []uint64{*simSeed}

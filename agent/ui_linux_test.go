@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
@@ -107,6 +108,7 @@ func browse(t testing.TB, pages http.Handler, path string) *httptest.ResponseRec
 
 // The first page must load quickly over a slow connection, even in a large cluster.
 func TestUIFirstPageIsSmall(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	_, pages := largeCluster(t)
 	hr := httptest.NewRequest(http.MethodGet, "/ui/", nil)

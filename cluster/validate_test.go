@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // validations are changes to a valid job, with the expected errors.
@@ -205,6 +207,7 @@ func TestValidate(t *testing.T) {
 
 // This gives Validate the largest job that DecodeJob accepts.
 func TestValidateLargestJob(t *testing.T) {
+	testhost.Slow(t)
 	var b strings.Builder
 	b.WriteString(`{"ID": "j", "TaskGroups": [`)
 	for i := 0; b.Len() < MaxJobSize-100; i++ {

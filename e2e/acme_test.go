@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // startACMEServer builds and starts e2e/acmeserver, which validates challenges at the given ports.
@@ -139,6 +141,7 @@ func (e *testEnv) awaitListeners(addresses ...string) error {
 // TestACMECertificates checks that a job with a host name is served over HTTPS with a certificate
 // from a real ACME server, for each challenge type.
 func TestACMECertificates(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	for _, challenge := range []string{"http-01", "tls-alpn-01", "dns-01"} {
 		t.Run(challenge, func(t *testing.T) {
@@ -277,6 +280,7 @@ func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 // TestACMEExtensions checks, with a real ACME server, a name beside its wildcard and a delegated name
 // with a hook that keeps one value per record, an IP address, a profile, and an early renewal by ARI.
 func TestACMEExtensions(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	w := tempEnv(t)
 	plain, secure := freePort(t), freePort(t)

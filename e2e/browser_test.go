@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/internal/testhost/netlinktest"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
@@ -73,6 +74,7 @@ const projectBrowserTests = "^TestProject"
 
 // TestProjectsInBrowser runs the browser module's tests of projects on a host with one node.
 func TestProjectsInBrowser(t *testing.T) {
+	testhost.Slow(t)
 	needChromium(t)
 	node, err := fleet.New(t, fleet.Config{Program: binaries.cluster}).Node("attic")
 	check(t, err)

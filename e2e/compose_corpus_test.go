@@ -17,6 +17,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // corpusAgentConfig allows everything that real projects ask for.
@@ -40,6 +41,7 @@ const (
 // directory. Nothing of theirs runs: an override file replaces each image and command with a sleeping
 // BusyBox, and moves host paths into a scratch directory.
 func TestComposeCorpusStarts(t *testing.T) {
+	testhost.Slow(t)
 	skipIfShort(t)
 	corpus := os.Getenv("CLUSTER_COMPOSE_CORPUS")
 	if corpus == "" {

@@ -20,6 +20,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var (
@@ -103,6 +105,7 @@ type crashTest struct {
 // submitted, updated and stopped, and tasks exit. Afterwards exactly the wanted processes run, exit
 // codes and restart counts are correct, and no log line is lost.
 func TestRandomCrashes(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	seed := *killSeed
 	if seed == 0 {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // exampleDriver is a separate module, like a third-party driver.
@@ -38,6 +40,7 @@ func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 
 // TestExampleDriverPassesConformanceSuite runs the example's own tests.
 func TestExampleDriverPassesConformanceSuite(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	workspace, err := exampleWorkspace()
 	check(t, err)

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var eventsTime = flag.Duration("events.time", 25*time.Second, "how long TestEventStreamSurvivesServerLoss goes on")
@@ -12,6 +14,7 @@ var eventsTime = flag.Duration("events.time", 25*time.Second, "how long TestEven
 // TestEventStreamSurvivesServerLoss reads the event stream with Nomad's Go client while three
 // servers are killed in turn.
 func TestEventStreamSurvivesServerLoss(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	w := tempEnv(t)
 	servers := []string{"one", "two", "three"}

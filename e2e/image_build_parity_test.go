@@ -24,12 +24,14 @@ import (
 
 	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/e2e/parity"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var updateDockerfiles = flag.Bool("dockerfiles.update", false, "record BuildKit's results in testdata/dockerfiles")
 
 // TestDockerfiles checks that `cluster image build` gives the results that BuildKit gave.
 func TestDockerfiles(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	f := newDockerfileFixture(t)
 	w := tempEnv(t)
@@ -55,6 +57,7 @@ func TestDockerfiles(t *testing.T) {
 
 // TestDockerfilesWithBuildKit checks the recorded results against BuildKit, or updates them.
 func TestDockerfilesWithBuildKit(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	f := newDockerfileFixture(t)
 	buildctl := startBuildKit(t, f.server.URL)

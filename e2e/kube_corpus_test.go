@@ -23,6 +23,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -39,6 +40,7 @@ const (
 // The test then compares each container's user, environment and mounts, and each Service's ports, with the
 // manifests.
 func TestKubeCorpusStarts(t *testing.T) {
+	testhost.Slow(t)
 	applications := kubeApplications(t)
 	dir, err := os.MkdirTemp("", "corpus") // t.TempDir is too long for socket paths
 	if err != nil {

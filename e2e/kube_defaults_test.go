@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // kubeAPIServer is a real kube-apiserver with etcd.
@@ -93,6 +94,7 @@ func (s kubeAPIServer) withDefaults(ctx context.Context, object kubeValue) (resu
 // TestKubeDefaults requires that real manifests, and their forms with the defaults of a real API server, give
 // the same jobs and no further warnings.
 func TestKubeDefaults(t *testing.T) {
+	testhost.Slow(t)
 	applications := kubeApplications(t)
 	server, workloads, defaultedWorkloads := startKubeAPIServer(t), 0, 0
 	for _, dir := range applications {

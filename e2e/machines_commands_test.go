@@ -80,7 +80,7 @@ var machineActions = map[string]struct {
 
 func machineCommands() map[string]func(*testscript.TestScript, bool, []string) {
 	all := map[string]func(*testscript.TestScript, bool, []string){
-		"set": cmdSet, "lines": cmdLines, "sequence": cmdSequence, "build": cmdBuild, "unseal": cmdUnseal,
+		"set": cmdSet, "lines": cmdLines, "sequence": cmdSequence, "build": cmdBuild, "unseal": cmdUnseal, "slow": cmdSlow,
 		"on": func(ts *testscript.TestScript, neg bool, args []string) {
 			cmdProbe(ts, neg, append([]string{"on"}, args...))
 		},

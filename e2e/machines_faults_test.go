@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -113,6 +114,7 @@ func restartIfStopped(f *fleet.Fleet, n, _ *fleet.Node) error {
 // TestJobsAreLinearizable injects one fault after another into three servers while clients read and
 // write through all of them.
 func TestJobsAreLinearizable(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	seed := *linearSeed
 	if seed == 0 {
@@ -149,6 +151,7 @@ func TestJobsAreLinearizable(t *testing.T) {
 // TestFencingPreventsOverlap repeatedly kills an agent and partitions its host while it runs a
 // fenced task. The old task's last write must precede the replacement's first.
 func TestFencingPreventsOverlap(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	f := startCluster(t, "s", map[string]fleet.Role{"s": fleet.Server, "a": fleet.Client, "b": fleet.Client})
 	dir := t.TempDir()

@@ -20,6 +20,7 @@ import (
 
 	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partition.txt keeps its partition")
@@ -88,6 +89,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partit
 //	stopload NAME               stops them, and fails if any request failed
 //	unseal BACKUP PASSFILE FILE decrypts the state in a backup into FILE
 //	set, lines, sequence, build as in TestScripts
+//	slow                        likewise
 //
 // All hosts run the file "cluster" in the script's directory, which also has copies of
 // testdata/machines/*.hcl. $EXAMPLES and $TESTDATA are those directories, $HELLO is the
@@ -106,6 +108,7 @@ const agentCrashScript = "testdata/machines/agent_crashes.txt"
 
 // TestMachinesSerial runs a script that must not run in parallel with other tests.
 func TestMachinesSerial(t *testing.T) {
+	testhost.Slow(t)
 	skipIfShort(t)
 	runMachines(t, []string{agentCrashScript})
 }
@@ -225,6 +228,7 @@ func setupMachines(env *testscript.Env) error {
 		}
 	}
 	env.Values[multiHostKey{}] = s
+	env.Values[scriptTestKey{}] = env.T()
 	// The commands shared with single-host scripts need a testEnv. This one starts nothing.
 	env.Values[testEnvKey{}] = newTestEnv(env.WorkDir)
 	examples, err := filepath.Abs("../examples")

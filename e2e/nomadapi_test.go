@@ -3,6 +3,8 @@ package e2e
 import (
 	"os/exec"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // TestNomadGoClient runs the tests of the nomadapi module, which uses Nomad's Go client, against an
@@ -15,6 +17,7 @@ func TestNomadGoClient(t *testing.T) {
 
 // TestNomadCLI runs the tests of the nomadapi module that use Nomad's command line.
 func TestNomadCLI(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	needsNomad(t)
 	testModule(t, nestedTests{dir: "nomadapi", run: "^TestCLI"})
@@ -30,6 +33,7 @@ func needsNomad(t *testing.T) {
 // TestThirdPartyDiscovery runs the tests of the discovery module, which uses Traefik's provider and
 // Prometheus' service discovery, against an agent.
 func TestThirdPartyDiscovery(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	testModule(t, nestedTests{dir: "discovery"})
 }

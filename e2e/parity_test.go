@@ -14,6 +14,7 @@ import (
 // TestRuntimeParity checks that the same images and jobs behave alike with a Docker engine and with
 // the built-in runtime.
 func TestRuntimeParity(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	testhost.NeedsRoot(t)
 	if exec.Command("docker", "version").Run() != nil {

@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -324,6 +325,7 @@ func TestProjectFromGit(t *testing.T) {
 
 // TestProjectFromGitSurvivesFailures interrupts deployments while their new containers are not yet healthy.
 func TestProjectFromGitSurvivesFailures(t *testing.T) {
+	testhost.Slow(t)
 	c := startGitCluster(t, map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
 	p, first := c.addProject(t, "shop", api.ProjectSettings{}, shopFiles)
 	p.expectRun(t, first, api.RunSucceeded)

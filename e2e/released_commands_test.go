@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // hiddenShortcuts are the top-level commands that no help page lists.
@@ -16,6 +18,7 @@ var hiddenShortcuts = []string{
 
 // TestReleasedCommands checks that every command, alias and flag in a release's help still exists.
 func TestReleasedCommands(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	forEachRelease(t, "0.1.0", func(t *testing.T, r release) {
 		binary, err := r.binary()

@@ -10,12 +10,15 @@ import (
 	"testing"
 
 	"golang.org/x/mod/semver"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // release is a version in .ci/releases, such as "0.3.0".
 type release string
 
 // forEachRelease runs a parallel subtest, named after the version, for oldest and each later release.
+// All but the one for the last release are slow tests.
 func forEachRelease(t *testing.T, oldest release, test func(*testing.T, release)) {
 	t.Helper()
 	list, err := os.ReadFile("../.ci/releases")
@@ -23,6 +26,9 @@ func forEachRelease(t *testing.T, oldest release, test func(*testing.T, release)
 	for line := range strings.Lines(string(list)) {
 		version, _, _ := strings.Cut(line, " ")
 		t.Run(version, func(t *testing.T) {
+			if !strings.HasPrefix(string(list), line) {
+				testhost.Slow(t)
+			}
 			t.Parallel()
 			test(t, release(version))
 		})

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // hostsJob has one allocation and many services with twenty rules each. Each host name starts with
@@ -55,6 +57,7 @@ job "hosts" {
 // It is spread over passes through all routes: building the table 20 %, compiling it 13 %, encoding and
 // decoding the node's record 16 %, garbage collection 11 %, certificates 8 % and the catalog 5 %.
 func TestTenThousandRoutes(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	const jobs = 10
 	w := tempEnv(t)

@@ -19,7 +19,10 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/cluster/cluster/e2e/load"
+	"github.com/cluster/cluster/internal/testhost"
 )
+
+const clusterPackage, helloPackage = modulePath + "/cmd/cluster", modulePath + "/examples/hello"
 
 // binaries holds the binaries under test, and a directory for further ones. They are built once,
 // unless the environment names them.
@@ -40,9 +43,9 @@ func run(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir)
 	binaries.dir = dir
-	binaries.cluster, err = findOrBuild("CLUSTER_BIN", "./cmd/cluster", filepath.Join(dir, "cluster"))
+	binaries.cluster, err = findOrBuild("CLUSTER_BIN", clusterPackage, filepath.Join(dir, "cluster"))
 	if err == nil {
-		binaries.hello, err = findOrBuild("HELLO_BIN", "./examples/hello", filepath.Join(dir, "hello"))
+		binaries.hello, err = findOrBuild("HELLO_BIN", helloPackage, filepath.Join(dir, "hello"))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -60,17 +63,13 @@ func findOrBuild(variable, pkg, path string) (string, error) {
 	if given := os.Getenv(variable); given != "" {
 		return given, nil
 	}
-	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, pkg)
-	build.Dir, build.Env = "..", append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", pkg, err, out)
-	}
-	return path, nil
+	return path, testhost.Build(pkg, path)
 }
 
 // TestScripts runs testdata/*.txt. Every wait has a timeout, and a failed script prints the tail of
 // its agents' logs. These commands are available besides testscript's own:
 //
+//	slow                      leaves the script to `make test-all`; must come first
 //	agent NAME [FLAG…]        starts an agent on the data directory NAME and waits until it
 //	                          is ready; later commands use it. The optional files NAME.hcl
 //	                          and NAME.umask set its configuration and umask
@@ -142,6 +141,7 @@ func testEnvOf(ts *testscript.TestScript) *testEnv { return ts.Value(testEnvKey{
 func setup(env *testscript.Env) error {
 	w := newTestEnv(env.WorkDir)
 	env.Values[testEnvKey{}] = w
+	env.Values[scriptTestKey{}] = env.T()
 	env.Setenv(markerEnv, env.WorkDir)
 	env.Setenv("HELLO", binaries.hello)
 	env.Setenv("CLUSTER", binaries.cluster)
@@ -164,7 +164,7 @@ func commands() map[string]func(*testscript.TestScript, bool, []string) {
 		"agent": cmdAgent, "crash": cmdCrash, "halt": cmdHalt, "terminate": cmdTerminate,
 		"cluster": cmdCluster, "exits": cmdExits, "eventually": cmdEventually, "background": cmdBackground, "await": cmdAwait,
 		"set": cmdSet, "tasks": cmdTasks, "pids": cmdPids, "lines": cmdLines, "sequence": cmdSequence, "serve": cmdServe,
-		"image": cmdImage,
+		"image": cmdImage, "slow": cmdSlow,
 		"build": cmdBuild, "program": cmdProgram, "example": cmdExample, "sighup": cmdSighup, "logged": cmdLogged,
 	}
 }

@@ -9,12 +9,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // TestSmoke runs a service on three agents on loopback, resolves it by DNS, and kills the first
 // leader with its tasks. It needs no privileges, and is the end-to-end test of `make test`.
 func TestSmoke(t *testing.T) {
 	t.Parallel()
+	check(t, testhost.TrackSources(clusterPackage))
+	check(t, testhost.TrackSources(helloPackage))
 	w := tempEnv(t)
 	run := func(args ...string) string {
 		t.Helper()

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 	"github.com/cluster/cluster/e2e/internal/tutorial"
 	"github.com/cluster/cluster/e2e/lan"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 const tutorialTimeout = 3 * time.Minute // for one step
@@ -52,6 +53,7 @@ func TestTutorialBlocks(t *testing.T) {
 //   - postgres:17 and busybox:1.37 are assembled from the installed Debian packages, whatever their
 //     versions, and pushed to the cluster before the first job. Pushed images override the registry.
 func TestTutorial(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	_, noCurl := exec.LookPath("curl")

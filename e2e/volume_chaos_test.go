@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/fleet"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 var (
@@ -53,6 +54,7 @@ type volumeLocation struct {
 // up, restored and moved. No acknowledged write may be lost, and two processes must never use the
 // data at once.
 func TestVolumeDataSurvivesFailures(t *testing.T) {
+	testhost.Slow(t)
 	endToEnd(t)
 	program, err := findRedis(t.TempDir())
 	if err != nil {

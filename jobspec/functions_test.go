@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/jobspec"
 )
 
@@ -160,6 +161,7 @@ func TestReferencesInArguments(t *testing.T) {
 }
 
 func TestBcryptHashes(t *testing.T) {
+	testhost.Slow(t)
 	var hash string
 	if err := json.Unmarshal([]byte(evalExpression(t, `bcrypt("secret")`, "")), &hash); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/jobspec"
 )
 
@@ -271,6 +272,7 @@ func TestUnreadableVariableFileReportsNoUnsetVariables(t *testing.T) {
 // Small files that demand huge amounts of work must fail quickly, with a clear message and little
 // memory.
 func TestExpansionBombsFailFast(t *testing.T) {
+	testhost.Slow(t)
 	const doubled = `"${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}"`
 	doubling := "locals {\n  a = \"0123456789abcdef\"\n"
 	nesting := "locals {\n  a = [1]\n"

@@ -13,6 +13,8 @@ import (
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"pgregory.net/rapid"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // allocatedBy returns the bytes that f allocates. Its callers must not be parallel tests.
@@ -25,6 +27,7 @@ func allocatedBy(f func()) uint64 {
 }
 
 func TestLongTemplatesParseInLinearSpace(t *testing.T) {
+	testhost.Slow(t)
 	const job = "job \"j\" {\nmeta {\ndata = %s\n}\n}\n"
 	for name, c := range map[string]struct{ file, open, line, end string }{
 		"heredoc":     {job, "<<E\n", "0.0.0.0 ads.example.org\n", "E"},

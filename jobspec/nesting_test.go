@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // The prescan must be sufficient for typical files, so that they are not lexed twice.
@@ -98,6 +100,7 @@ func FuzzPrescan(f *testing.F) {
 
 // Any text that passes the nesting check parses with a small stack, even if it is invalid.
 func TestNestingLimitBoundsStack(t *testing.T) {
+	testhost.Slow(t)
 	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // exceeding this is fatal
 	for _, text := range []string{
 		strings.Repeat("b{\nx}\n", maxBlocks-1),

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
 	"github.com/cluster/cluster/server/internal/metakey"
@@ -265,6 +266,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 // The only server loses its seal key and reports that. A backup then restores either only the CA
 // key, which keeps later changes, or the whole state.
 func TestLostSealKeyRestoredFromBackup(t *testing.T) {
+	testhost.Slow(t)
 	dir := t.TempDir()
 	s := startServer(t, dir)
 	ctx := t.Context()

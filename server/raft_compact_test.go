@@ -6,12 +6,14 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/state"
 )
 
 // The log is trimmed long before Raft's entry limit, and the whole state survives a restart.
 func TestLogIsTrimmedBySize(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	r := newTestCluster(t)
 	a := r.start(1)

@@ -18,6 +18,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // bzipped is a bzip2-compressed tar archive with a file "a" that contains "1". The standard library
@@ -121,6 +123,7 @@ func TestArchiveEntryValidation(t *testing.T) {
 // The bombs include a tiny tar archive with a sparse file of one exabyte, endless headers, and a
 // zip file with an oversized central directory.
 func TestDecompressionBombIsRejected(t *testing.T) {
+	testhost.Slow(t)
 	w := newHarness(t)
 	w.config.MaxFiles, w.config.MaxUnpacked = 20, 1000
 	w.files["/zeros.gz"] = gzipped(make([]byte, 1<<20))

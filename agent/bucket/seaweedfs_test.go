@@ -108,6 +108,7 @@ func startFaultProxy(t *testing.T) (endpoint string, faults *atomic.Int32) {
 }
 
 func TestSeaweedFS(t *testing.T) {
+	testhost.Slow(t)
 	testhost.NeedsRoot(t)
 	if _, err := exec.LookPath("weed"); err != nil {
 		t.Skip("SeaweedFS is not installed; .ci/setup installs it if the host has micromamba")

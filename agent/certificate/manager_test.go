@@ -20,6 +20,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // testCluster has several ingress nodes that share a store and a CA. It runs in a synctest bubble.
@@ -730,6 +731,7 @@ func TestLostAccountIsRegisteredAgain(t *testing.T) {
 
 // Names do not wait for each other, and orders stay below the limits of public CAs.
 func TestManyNamesStayWithinRateLimits(t *testing.T) {
+	testhost.Slow(t)
 	withCluster(t, func(tc *testCluster) {
 		var names []string
 		for i := range 250 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func TestPublishReachesAllNodes(t *testing.T) {
@@ -115,6 +116,7 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 }
 
 func TestSustainedLossCausesFewFalsePositives(t *testing.T) {
+	testhost.Slow(t)
 	runSimulated(t, 7, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(5)
 		tc.net.SetLoss(0.3)

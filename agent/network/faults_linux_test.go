@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // With read-only sysctls, as in a container, Join returns a remedy, leaves nothing behind, and
@@ -50,6 +52,7 @@ func TestReadOnlySysctlsFailCleanly(t *testing.T) {
 
 // TestManyShortConnections opens 5,000 connections on each path as fast as possible. None may fail.
 func TestManyShortConnections(t *testing.T) {
+	testhost.Slow(t)
 	const callers, each = 10, 500
 	host := newTestHost(t)
 	t.Cleanup(func() { check(t, netlink.ConntrackTableFlush(netlink.ConntrackTable)) }) // later tests reuse the addresses

@@ -27,10 +27,8 @@ var buildTestProbe = sync.OnceValues(func() ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "testprobe")
-	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/testprobe")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return nil, errors.New(string(out))
+	if err := testhost.Build("github.com/cluster/cluster/driver/container/testprobe", path); err != nil {
+		return nil, err
 	}
 	return os.ReadFile(path)
 })

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // crashScenario has a task that fails twice and then keeps running, a user restart, and a stop that
@@ -147,6 +148,7 @@ func runCrashScenario(t *testing.T, dieAt int, away time.Duration) (points []str
 // The agent is killed before and after each call to the disk, the driver and the servers, in
 // separate runs. Some outages are long enough for tasks to exit.
 func TestRecoveryFromCrashAtAnyPoint(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	points := runCrashScenario(t, 0, 0)
 	if len(points) < 60 {

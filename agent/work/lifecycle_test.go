@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // withLifecycleHooks sets each task's lifecycle by its name. "setup" is prestart, "proxy" a
@@ -257,6 +258,7 @@ func TestStandbyPreparesAllTasks(t *testing.T) {
 
 // The agent is killed at every crash point of an allocation with all kinds of lifecycle task.
 func TestLifecycleOrderSurvivesCrashes(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	var points []string
 	live := func(t *testing.T, dieAt int, away time.Duration) {

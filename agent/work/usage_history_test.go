@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // historyAt gets the usage history of an allocation or the host, by metric.
@@ -29,6 +30,7 @@ func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster
 }
 
 func TestUsageHistoryRetention(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -26,10 +25,8 @@ var buildTestProbe = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "testprobe")
-	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/testprobe")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", &os.PathError{Op: string(out), Path: path, Err: err}
+	if err := testhost.Build("github.com/cluster/cluster/driver/container/testprobe", path); err != nil {
+		return "", err
 	}
 	return path, nil
 })

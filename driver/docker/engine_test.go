@@ -321,6 +321,9 @@ func TestConformance(t *testing.T) {
 	drivertest.Test(t, drivertest.Config{
 		Parallel: true,
 		Open: func(t *testing.T) driver.Driver {
+			if t.Name() == "TestConformance/Rotation" {
+				testhost.Slow(t)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if dirs[t.Name()] == "" {

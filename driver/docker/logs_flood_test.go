@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/driver/drivertest"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // TestLogFloodLosesNothing has a task write several times the size of an engine log file.
 func TestLogFloodLosesNothing(t *testing.T) {
+	testhost.Slow(t)
 	const n = 60000 // about 5 MB per stream in the engine's format
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	d.logFileSize = 4 << 20

@@ -144,6 +144,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 // others, even if they come from the registry. A plain pull could not do that, because the engine
 // does not know the registry digests of layers from peers.
 func TestPullFetchesOnlyMissingLayers(t *testing.T) {
+	testhost.Slow(t)
 	r := newImageServerOf(t, 2)
 	from := &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1"), maxLayers: 9}
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: from})
@@ -233,6 +234,7 @@ func TestCanceledPullFails(t *testing.T) {
 // TestStartFromPeersWithoutRegistry references the image by tag, and by a digest that the engine
 // does not know.
 func TestStartFromPeersWithoutRegistry(t *testing.T) {
+	testhost.Slow(t)
 	r := newImageServer(t)
 	name := r.host() + "/team/app"
 	other := storeWithImage(t, name+":1")

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sort"
 	"strconv"
@@ -23,6 +22,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // testTimeout limits every wait in the suite. It is generous because test hosts are busy. Emulated
@@ -61,10 +61,8 @@ var buildProbe = sync.OnceValues(func() ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "probe")
-	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/drivertest/probe")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, out)
+	if err := testhost.Build("github.com/cluster/cluster/driver/drivertest/probe", path); err != nil {
+		return nil, err
 	}
 	return os.ReadFile(path)
 })

@@ -60,6 +60,7 @@ func (p *tab) click(xpath string) {
 // TestClickFollowsMovingButton checks the click helper: the page puts another button in the place of
 // the wanted one while the mouse button is down.
 func TestClickFollowsMovingButton(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	p.visit("/ui/sign-in")
 	p.do(chromedp.Evaluate[chromedp.Void](`{

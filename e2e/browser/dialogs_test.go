@@ -30,6 +30,7 @@ func (p *tab) dialog(name, label, confirm string) {
 
 // TestDialogs opens the confirmation dialogs, and visits the pages that only an action leads to.
 func TestDialogs(t *testing.T) {
+	slow(t)
 	for _, width := range []int64{phone, desktop} {
 		t.Run(fmt.Sprint(width), func(t *testing.T) { // not in parallel: each drains a node
 			p := open(t, width)

@@ -126,6 +126,7 @@ func (p *tab) checkEscaped(name string, wild bool) {
 
 // TestOperatorTextIsEscaped covers tokens, policies, roles, auth methods and nodes.
 func TestOperatorTextIsEscaped(t *testing.T) {
+	slow(t)
 	p := open(t, phone)
 	signIn(p)
 	made := func(args ...string) string { return strings.TrimSpace(cluster(t, append(args, "-t", "{{.ID}}")...)) }

@@ -24,6 +24,7 @@ const failFirstRefresh = `{
 // TestFailedRefreshIsRetried checks that a page shows a change although the refresh for its only
 // event has failed and the event stream stays connected.
 func TestFailedRefreshIsRetried(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	signIn(p)
 	for name, failure := range map[string]string{
@@ -58,6 +59,7 @@ const expireNoticeDuringRefresh = `{
 }`
 
 func TestSlowRefreshDoesNotRestoreExpiredNotice(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	signIn(p)
 	const name = "expired-notice"

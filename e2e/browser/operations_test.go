@@ -53,6 +53,7 @@ func pushFiles(t *testing.T, name string, files map[string][]byte) {
 
 // TestRunNow launches a periodic job, whose open page then lists the run.
 func TestRunNow(t *testing.T) {
+	slow(t)
 	p, watcher := open(t, phone), open(t, desktop)
 	submit(t, "report", strings.NewReplacer(`"backup"`, `"report"`, `"/bin/true"`, `"/bin/echo"`+"\nargs = [\"<b>sent</b>\"]").Replace(periodicJob))
 	for _, tab := range []*tab{p, watcher} {
@@ -114,6 +115,7 @@ func TestTokenSecretIsShownOnce(t *testing.T) {
 }
 
 func TestRemoveImage(t *testing.T) {
+	slow(t)
 	p := open(t, phone)
 	pushImage(t, "registry.example/shop/web:2.0")
 	signIn(p)

@@ -111,6 +111,7 @@ func (p *tab) manualScreenshot() {
 
 // TestPages checks every page at phone and desktop width, in light and dark mode.
 func TestPages(t *testing.T) {
+	slow(t)
 	if uiURL == "" {
 		t.Skip("CLUSTER_UI is not set")
 	}

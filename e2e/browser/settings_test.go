@@ -20,6 +20,7 @@ func (p *tab) choose(id, value string) {
 
 // TestSettings adds, tests and deletes a notification channel, a backup destination and a storage class.
 func TestSettings(t *testing.T) {
+	slow(t)
 	p, small := open(t, desktop), open(t, phone)
 	var authorization atomic.Value
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { authorization.Store(r.Header.Get("Authorization")) }))

@@ -14,6 +14,7 @@ var slowNetwork = network.Conditions{Latency: 400, DownloadThroughput: 50_000, U
 
 // TestPageLoadOnSlowNetwork loads pages with a cold and a warm cache.
 func TestPageLoadOnSlowNetwork(t *testing.T) {
+	slow(t)
 	p := open(t, phone)
 	signIn(p)
 	p.do(call(network.ClearBrowserCache, cdp.Empty{}))

@@ -29,6 +29,7 @@ const volumeJob = `job "ledger" {
 
 // TestVolumes backs up and restores a volume on the node "cellar", which encrypts its backups.
 func TestVolumes(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	identity := os.Getenv("CLUSTER_BACKUP_IDENTITY")
 	if identity == "" {

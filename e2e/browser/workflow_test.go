@@ -58,6 +58,9 @@ func (p *tab) settle() {
 func TestJobWorkflow(t *testing.T) {
 	for _, width := range []int64{phone, desktop} {
 		t.Run(fmt.Sprint(width), func(t *testing.T) {
+			if width == phone {
+				slow(t)
+			}
 			t.Parallel()
 			p := open(t, width)
 			name := fmt.Sprintf("shop-%d", width)
@@ -116,6 +119,7 @@ func TestJobWorkflow(t *testing.T) {
 // TestOpenDialogDoesNotChangeAction checks that an open restart dialog does not turn into a purge
 // dialog when another user stops the job.
 func TestOpenDialogDoesNotChangeAction(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	signIn(p)
 	service(t, "quiz", "", 1, 100, `[]`, "")
@@ -133,6 +137,7 @@ func TestOpenDialogDoesNotChangeAction(t *testing.T) {
 // TestDialogInputSurvivesRefresh checks that a half-filled dialog survives changes to the job, and
 // that Escape closes it.
 func TestDialogInputSurvivesRefresh(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	signIn(p)
 	service(t, "draft", "", 1, 100, `[]`, "")
@@ -176,6 +181,7 @@ const delayedJob = `job "late" {
 
 // TestLogViewStartsWithTask opens the log page before the task has started.
 func TestLogViewStartsWithTask(t *testing.T) {
+	slow(t)
 	p := open(t, desktop)
 	signIn(p)
 	begin := filepath.Join(t.TempDir(), "go")

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 type abuseCase struct{ text, want string }
@@ -22,6 +24,7 @@ func (c abuseCase) budget() budget {
 // Endless, deeply nested and memory-hungry templates are stopped quickly, with a reason and with
 // little memory.
 func TestAbusiveTemplatesAreStopped(t *testing.T) {
+	testhost.Slow(t)
 	nested := func(n int, open, inside, end string) string {
 		return strings.Repeat(open, n) + inside + strings.Repeat(end, n)
 	}

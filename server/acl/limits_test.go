@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/state"
 )
 
 func TestPoliciesAreParsedInBoundedMemory(t *testing.T) {
+	testhost.Slow(t)
 	rule := func(value string) string { return "namespace \"a\" {\ncapabilities = " + value + "\n}" }
 	list := "[" + strings.Repeat("1,", 1000) + "]"
 	ten := "[for a in [0,1,2,3,4,5,6,7,8,9] : "

@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // TestSaveIsAtomic checks that an invalid backup leaves the previous file in place.
 func TestSaveIsAtomic(t *testing.T) {
+	testhost.Slow(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "cluster.snap")
 	_, file := writeTestBackup(t, "correct horse")

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
+	testhost.Slow(t)
 	t.Setenv("TMPDIR", t.TempDir())
 	_, small := writeTestBackup(t, "")
 	large, err := pack(time.Time{}, mustRead(t, small).about, make([]byte, 160<<20))

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func save(t testing.TB, s *Store) *bytes.Buffer {
@@ -49,6 +50,7 @@ func TestRestoredStoreIsEqualAndSharesJobs(t *testing.T) {
 }
 
 func TestCorruptSnapshotIsRejected(t *testing.T) {
+	testhost.Slow(t)
 	s, _ := storeWithAllocs(t)
 	saved := save(t, s.Store).Bytes()
 	before := dump(t, s.Snapshot())

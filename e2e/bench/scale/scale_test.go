@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func TestMain(m *testing.M) {
@@ -17,7 +19,10 @@ func TestSmallClusterPassesItsChecks(t *testing.T) { checkRows(t, "full,leader")
 
 // TestSmallClusterReplacesLostNodes is slow, because the leader waits 30 seconds for a node that
 // gossip has never seen.
-func TestSmallClusterReplacesLostNodes(t *testing.T) { checkRows(t, "spread,full,loss,leader") }
+func TestSmallClusterReplacesLostNodes(t *testing.T) {
+	testhost.Slow(t)
+	checkRows(t, "spread,full,loss,leader")
+}
 
 func checkRows(t *testing.T, rows string) {
 	if testing.Short() || os.Getenv("CLUSTER_BIN") == "" {

@@ -179,7 +179,11 @@ func (r *Report) finishPackageLocked(pkg string, e event) {
 	switch e.Action {
 	case "pass":
 		r.packages++
-		fmt.Fprintf(r.progress, "ok    %-28s %6.1fs\n", pkg, e.Elapsed)
+		took := fmt.Sprintf("%6.1fs", e.Elapsed)
+		if strings.HasSuffix(string(output), "\t(cached)\n") {
+			took = " cached"
+		}
+		fmt.Fprintf(r.progress, "ok    %-28s %s\n", pkg, took)
 	case "fail":
 		r.packages++
 		r.broken = append(r.broken, pkg)

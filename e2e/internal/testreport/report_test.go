@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // goTest runs the real `go test -json` on a module with one test file and returns its output.
@@ -103,6 +105,8 @@ const (
 
 func TestMergesRuns(t *testing.T) {
 	strict := Summary{Strict: true, ExpectedSkips: []string{"q TestB", "p Test"}}
+	fast := Summary{Strict: true, WithoutSlow: true}
+	slowB := strings.Replace(skipB, "needs root", testhost.SlowReason, 1)
 	for _, c := range []struct {
 		name    string
 		summary Summary
@@ -112,6 +116,9 @@ func TestMergesRuns(t *testing.T) {
 	}{
 		{"skipped everywhere", strict, []string{skipB, skipB}, false, "p TestB must not be skipped: needs root"},
 		{"allowed skip", Summary{Strict: true, ExpectedSkips: []string{"p TestB"}}, []string{skipB}, true, "1 passed, 0 failed, 1 skipped"},
+		{"slow test in a fast tier", fast, []string{skipB, slowB}, true, "`make test-all`: 1\n\n1 passed, 0 failed, 0 skipped"},
+		{"other skip in a fast tier", fast, []string{skipB}, false, "p TestB must not be skipped"},
+		{"slow test in a slow tier", strict, []string{slowB}, false, "p TestB must not be skipped: slow test"},
 		{"skipped in one run", strict, []string{passB, skipB}, true, "2 passed, 0 failed, 0 skipped"},
 		{"a later pass does not hide a failure", strict, []string{failB, passB}, false, "1 passed, 1 failed"},
 		{"truncated run", strict, []string{startB}, false, "Failed:\n  p TestB\n"},

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // Summary selects what WriteSummary prints and enforces.
@@ -19,6 +21,9 @@ type Summary struct {
 	// Strict makes a skipped test a failure, unless ExpectedSkips has it as "PACKAGE TEST".
 	Strict        bool
 	ExpectedSkips []string
+	// WithoutSlow says that the runs left out the slow tests on purpose. Those are then counted on a
+	// line of their own, not as skipped.
+	WithoutSlow bool
 	// Run is the -run flag of the runs, if any. Each alternative that matches no test is a failure.
 	Run Pattern
 	// OtherFailures are listed and counted with the failed tests.
@@ -30,19 +35,24 @@ type Summary struct {
 func (r *Report) WriteSummary(w io.Writer, s Summary) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var passed, failed, skipped []testID
+	var passed, failed, skipped, slow []testID
 	for _, id := range slices.SortedFunc(maps.Keys(r.results), compareIDs) {
 		switch res := r.results[id]; {
 		case res.failed:
 			failed = append(failed, id)
 		case res.passed:
 			passed = append(passed, id)
+		case s.WithoutSlow && res.skipReason == testhost.SlowReason:
+			slow = append(slow, id)
 		default:
 			skipped = append(skipped, id)
 		}
 	}
 	r.writeSlowestLocked(w, s.Slowest)
 	r.writeSkippedLocked(w, skipped)
+	if len(slow) > 0 {
+		fmt.Fprintf(w, "\nSlow tests, left to `make test-all`: %d\n", len(slow))
+	}
 	r.writeExcerptsLocked(w, failed, s.Excerpts)
 
 	problems := slices.Clone(s.OtherFailures)

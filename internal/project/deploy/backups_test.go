@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 func shopWithBackup(settings string) string {
@@ -56,6 +57,7 @@ func TestInvalidBackupPolicyFailsThePlan(t *testing.T) {
 }
 
 func TestInterruptedRemovalOfBackupPolicyIsCompleted(t *testing.T) {
+	testhost.Slow(t)
 	s := interruptScenario{change: (*testRun).up, prepare: func(f *fixture) {
 		edited("compose.yaml", shopWithBackup("off"))(f)
 		f.expectPolicy("set", "off")

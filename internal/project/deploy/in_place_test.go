@@ -9,6 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/jobspec/compose"
 )
 
@@ -36,6 +37,7 @@ func (f *fixture) deployStateInPlace() {
 }
 
 func TestInterruptedConversionNeverCopiesAnotherCheckout(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	interruptScenarios["conversion to a volume"].forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) {
 		laptop := &fixture{f.fakeCluster, t.TempDir()}

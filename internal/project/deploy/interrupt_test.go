@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // interruptScenario is a change that is interrupted at each of its writes.
@@ -116,6 +117,7 @@ func (s interruptScenario) forEachInterruption(t *testing.T, end func(*testRun),
 }
 
 func TestNextRunCompletesInterruptedChange(t *testing.T) {
+	testhost.Slow(t)
 	for name, s := range interruptScenarios {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -147,6 +149,7 @@ func TestNextRunCompletesInterruptedChange(t *testing.T) {
 }
 
 func TestUpAfterInterruptedDownKeepsData(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	interruptScenarios["down"].forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) {
 		if err := f.newRun().up(); err != nil {
@@ -157,6 +160,7 @@ func TestUpAfterInterruptedDownKeepsData(t *testing.T) {
 }
 
 func TestDownAfterInterruptedUpLeavesNoJobSecretOrVolume(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	interruptScenarios["first deployment"].forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) {
 		if err := f.newRun().down(DownRequest{Volumes: true}); err != nil {

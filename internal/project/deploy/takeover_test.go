@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 const inDocker = `
@@ -133,6 +134,7 @@ func TestTakeoverCreatesExternalVolumeWithoutOwningIt(t *testing.T) {
 }
 
 func TestPlainUpNeverStartsOnAnUnfinishedImport(t *testing.T) {
+	testhost.Slow(t)
 	t.Parallel()
 	interruptScenarios["takeover"].forEachInterruption(t, (*testRun).kill, func(f *fixture, point string) {
 		r := f.newRun()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/testhost"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/problems"
@@ -211,6 +212,7 @@ func TestFailedDeliveriesAreRetriedInOrder(t *testing.T) {
 }
 
 func TestUndeliverableMessagesAreDropped(t *testing.T) {
+	testhost.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLeader(t)
 		l.put("hook", api.ChannelWebhook)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/e2e/internal/testreport"
+	"github.com/cluster/cluster/internal/testhost"
 )
 
 // statusInterval is how often a status line is printed while tests run.
@@ -26,6 +27,7 @@ func main() {
 	events := flag.String("events", os.DevNull, "save the JSON output of go test in `FILE`")
 	flag.IntVar(&summary.Slowest, "slowest", 0, "list the `N` slowest tests")
 	flag.IntVar(&summary.Excerpts, "excerpts", 0, "repeat the start and end of the output of up to `N` failed tests")
+	flag.BoolVar(&summary.WithoutSlow, "without-slow", os.Getenv(testhost.SkipSlowEnv) != "", "do not count slow tests as skipped")
 	flag.Func("expected-skips", "fail if a test was skipped in every run, unless `FILE` lists it (repeatable)", func(path string) error {
 		tests, err := testreport.ReadList(path)
 		summary.Strict, summary.ExpectedSkips = true, append(summary.ExpectedSkips, tests...)
