@@ -80,23 +80,35 @@ func TestFailingRepairsBackOff(t *testing.T) {
 
 // A stopping task keeps serving for only a second after its endpoints were removed.
 func TestLargeChangesOfManyNodesArriveWithinASecond(t *testing.T) {
-	// memberlist picks its targets at random, so in about one run in 70, a node misses one of the 253
-	// deliveries and waits for a repair.
-	const maxLate = 2
+	// memberlist picks its targets at random, so in about one run in 70, a node misses one of the 264
+	// deliveries. A repair starts after repairAfterAcks probes, and must deliver it within maxDelay.
+	const maxLate, step, maxDelay = 2, 500 * time.Millisecond, 5 * time.Second
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(12)
 		tc.advance(20 * time.Second)
-		var previous, late []string
-		for round := range 2 * len(nodes) {
-			parts := slices.Repeat([]string{fmt.Sprint("round ", round)}, 17) // too many to broadcast
-			publishParts(t, nodes[round%len(nodes)], parts...)
-			tc.advance(500 * time.Millisecond)
+		// Each node publishes again after 6 s, which is longer than maxDelay.
+		rounds := 2 * len(nodes)
+		partsOf := func(round int) []string {
+			return slices.Repeat([]string{fmt.Sprint("round ", round)}, 17) // too many to broadcast
+		}
+		lacking := func(round int) (deliveries []string) {
 			for i, n := range nodes {
-				if round > 0 && !slices.Equal(partStrings(n.member(idOf((round-1)%len(nodes)))), previous) {
-					late = append(late, fmt.Sprintf("round %d on node %d", round-1, i))
+				if round >= 0 && round < rounds && !slices.Equal(partStrings(n.member(idOf(round%len(nodes)))), partsOf(round)) {
+					deliveries = append(deliveries, fmt.Sprintf("round %d on node %d", round, i))
 				}
 			}
-			previous = parts
+			return deliveries
+		}
+		var late []string
+		for round := range rounds + int(maxDelay/step) {
+			if round < rounds {
+				publishParts(t, nodes[round%len(nodes)], partsOf(round)...)
+			}
+			tc.advance(step)
+			late = append(late, lacking(round-1)...)
+			if missing := lacking(round + 1 - int(maxDelay/step)); missing != nil {
+				t.Errorf("these deliveries took over %v: %q", maxDelay, missing)
+			}
 		}
 		if len(late) > maxLate {
 			t.Errorf("%d deliveries took over a second, want at most %d: %q", len(late), maxLate, late)

@@ -7,6 +7,7 @@ package hosts
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"slices"
@@ -73,6 +74,31 @@ func (w *workload) writeUnderPressure(duration time.Duration, fileMiB int) {
 	w.run(secondary, "agent resume")
 	w.awaitPair()
 	w.cli("volume compare data")
+}
+
+// checkRecoveryFromPressure keeps the agents running, and DRBD's timeouts as shipped. Writes may then
+// pause and the volume may fail over, but it must recover by itself with every acknowledged record.
+func checkRecoveryFromPressure(w *workload, _, _ *guest) {
+	for _, g := range w.guests {
+		first := w.squeeze(g)
+		w.run(g, "pressure write /var/lib/cluster/volumes/bulk 128") // outside the volume, which may be unmounted
+		w.await("direct reclaim on "+g.name, func(context.Context) error {
+			if w.squeeze(g).scannedPages == first.scannedPages {
+				return errors.New("there is too little pressure")
+			}
+			return nil
+		})
+	}
+	for range 3 {
+		timeutil.Sleep(w.t.Context(), sampleInterval)
+		for _, g := range w.guests {
+			w.logf("%s: %+v", g.name, w.squeeze(g))
+		}
+	}
+	for _, g := range w.guests {
+		w.run(g, "pressure stop")
+	}
+	w.checkRecovery()
 }
 
 // applyPressure adds buffered writes in dir to the recorder's synced ones. It continues after the

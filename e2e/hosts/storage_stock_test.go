@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,7 +21,9 @@ import (
 
 // TestStorageStockKernel checks what depends on Debian's kernel, systemd and the package.
 func TestStorageStockKernel(t *testing.T) {
-	w := newStorageCluster(t, vm.Systemd, 2).startWorkload()
+	c := bootGuestsWith(t, binaryWithLongGrace, vm.Systemd, 2)
+	c.startAgents()
+	w := c.startWorkload()
 	for _, test := range []struct {
 		name  string
 		check func(w *workload, primary, secondary *guest)
@@ -30,6 +31,7 @@ func TestStorageStockKernel(t *testing.T) {
 		{"encryption", checkEncryption},
 		{"agent-restart", checkAgentRestart},
 		{"port-guard", checkPortGuard},
+		{"memory-pressure-default-timeouts", checkRecoveryFromPressure},
 		{"memory-pressure", func(w *workload, _, _ *guest) { w.writeUnderPressure(20*time.Second, 128) }},
 		{"reboot", checkCleanReboot},
 	} {
@@ -82,20 +84,17 @@ func checkEncryption(w *workload, primary, secondary *guest) {
 
 // checkAgentRestart requires that DRBD and the task do not notice restarts and upgrades of the agents.
 func checkAgentRestart(w *workload, primary, _ *guest) {
-	const history = `pidof recorder || echo none; dmesg | grep -cE 'drbd.* (pdsk|role|susp)\('`
+	const history = `pidof recorder || echo none; dmesg | grep -cE 'drbd.* (conn|pdsk|role|susp)\('`
 	before := w.run(primary, history)
 	for _, command := range []string{"systemctl restart cluster", "dpkg --force-unsafe-io -i /mnt/current.deb"} {
 		for _, g := range w.guests {
 			const watcher = "pgrep -o -P $(systemctl show -P MainPID cluster) drbdsetup" // an upgrade keeps the agent's own PID
 			old := w.run(g, watcher)
-			// An emulated agent can take longer to start than the servers wait before a failover.
-			w.signalServers(syscall.SIGSTOP)
 			w.run(g, "%s", command)
 			w.await("the new agent on "+g.name, func(ctx context.Context) error {
 				_, err := g.Run(ctx, "new=$("+watcher+"); [ $new != "+old+" ]")
 				return err
 			})
-			w.signalServers(syscall.SIGCONT)
 			w.awaitPair()
 		}
 		if after := w.run(primary, history); after != before {
@@ -105,16 +104,27 @@ func checkAgentRestart(w *workload, primary, _ *guest) {
 	w.checkRecords(primary)
 }
 
-// signalServers sends a signal to the agent of each server.
-func (c *storageCluster) signalServers(signal syscall.Signal) {
-	c.t.Helper()
-	for _, s := range c.servers.Nodes() {
-		pid := s.Agent()
-		if pid == 0 {
-			c.t.Fatalf("server %s has no agent", s.Name)
-		}
-		c.check(syscall.Kill(pid, signal))
+// binaryWithLongGrace builds this tree with a longer connectedGrace, because an emulated agent can
+// take more than a minute to restart. The servers still decide whether the pair is connected.
+func binaryWithLongGrace(t *testing.T) string {
+	t.Helper()
+	const source = "../../server/internal/storage/replicas/policy.go"
+	dir := t.TempDir()
+	policy, overlay, binary := filepath.Join(dir, "policy.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "cluster")
+	text, err := os.ReadFile(source)
+	before, after, found := strings.Cut(string(text), "\tconnectedGrace = ")
+	if !found {
+		t.Fatalf("%s does not define connectedGrace: %v", source, err)
 	}
+	path, err := filepath.Abs(source)
+	if err := errors.Join(err,
+		os.WriteFile(policy, []byte(before+"\tconnectedGrace = 10 * "+after), 0o600),
+		os.WriteFile(overlay, fmt.Appendf(nil, `{"Replace": {%q: %q}}`, path, policy), 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	vm.Compile(t, "amd64", "cmd/cluster", binary, "build", "-overlay", overlay)
+	return binary
 }
 
 // replicaEndpoints returns the addresses of the guest's only replica and of its peer.
