@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -30,11 +31,10 @@ const (
 	deadServerTimeout = 24 * time.Hour
 	// lagCheckInterval is the time between checks of lagging servers.
 	lagCheckInterval = 250 * time.Millisecond
-	// changeBackoff is the delay before a membership change that Raft rejected is retried. It
-	// doubles up to maxChangeBackoff.
-	changeBackoff    = 500 * time.Millisecond
-	maxChangeBackoff = time.Minute
 )
+
+// changeBackoff is the delay before a failed change of the Raft configuration is repeated.
+var changeBackoff = timeutil.Backoff{Min: 500 * time.Millisecond, Max: time.Minute}
 
 // autopilot manages Raft membership and leadership transfers, and checks which features all peers
 // support. It is safe for concurrent use. The timers of a term are local to reconcilePeers.
@@ -203,9 +203,9 @@ type backoffState struct {
 
 // recordFailure records that Raft rejected the change.
 func (b changeBackoffs) recordFailure(change membershipChange, now time.Duration) {
-	delay := changeBackoff
+	delay := changeBackoff.Min
 	if last := b[change.peer.id]; last.op == change.op {
-		delay = min(2*last.delay, maxChangeBackoff)
+		delay = changeBackoff.Next(last.delay)
 	}
 	b[change.peer.id] = backoffState{change.op, delay, now + delay}
 }
@@ -244,7 +244,7 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 		}
 		next = backoffs.mark(peers, time.Since(start), next)
 		if ap.warnRefusedServers(warned) { // poll, because the cluster may stop requiring authentication
-			next = min(next, maxChangeBackoff)
+			next = min(next, changeBackoff.Max)
 		}
 		if change := nextMembershipChange(peers, ap.nodes.self, config); change.op != opNone {
 			if err := ap.applyChange(ctx, change); err != nil {

@@ -89,10 +89,10 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 		{"VAN", 200 * time.Millisecond, "promote 3", false},
 		{"VAV", 300 * time.Millisecond, "", false},
 		{"VNV", 400 * time.Millisecond, "promote 2", false}, // a different change for the same server
-		{"VAV", changeBackoff, "add 2", true},
-		{"VAV", 2*changeBackoff + changeBackoff/2, "", false},
-		{"VLV", 2*changeBackoff + changeBackoff/2, "remove 2", false},
-		{"VAV", 3 * changeBackoff, "add 2", false},
+		{"VAV", changeBackoff.Min, "add 2", true},
+		{"VAV", 2*changeBackoff.Min + changeBackoff.Min/2, "", false},
+		{"VLV", 2*changeBackoff.Min + changeBackoff.Min/2, "remove 2", false},
+		{"VAV", 3 * changeBackoff.Min, "add 2", false},
 	} {
 		peers := parsePeers(step.servers)
 		next := refusals.mark(peers, step.now, time.Hour)
@@ -103,8 +103,8 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 		if got != step.want {
 			t.Errorf("%s after %v: %q, want %q", step.servers, step.now, got, step.want)
 		}
-		if rests := peers[1].backoffOp != opNone; rests != (next <= maxChangeBackoff) {
-			t.Errorf("%s after %v: next check in %v, want it within maxChangeBackoff = %v", step.servers, step.now, next, rests)
+		if rests := peers[1].backoffOp != opNone; rests != (next <= changeBackoff.Max) {
+			t.Errorf("%s after %v: next check in %v, want it within changeBackoff.Max = %v", step.servers, step.now, next, rests)
 		}
 		if step.refuse {
 			refusals.recordFailure(change, step.now)

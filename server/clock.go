@@ -20,15 +20,12 @@ import (
 // the median of the servers' clocks. With two clocks it is the later one, because a clock that lost
 // its battery is behind. Each server queries the others periodically and extrapolates in between.
 
-const (
-	// clockSyncInterval is the time between queries of the other servers' clocks. After startup a
-	// server queries more often, because the others may be starting too: the delay starts at
-	// firstClockSyncDelay and doubles.
-	clockSyncInterval   = time.Minute
-	firstClockSyncDelay = time.Second
-	// clockReadingTTL is how long the last reading stays valid while no other server responds.
-	clockReadingTTL = time.Hour
-)
+// clockReadingTTL is how long the last reading stays valid while no other server responds.
+const clockReadingTTL = time.Hour
+
+// clockSyncBackoff is the time between queries of the other servers' clocks. It is short after
+// startup, because the others may be starting too.
+var clockSyncBackoff = timeutil.Backoff{Min: time.Second, Max: time.Minute}
 
 // clockReading is the cluster time at a local instant. The time elapsed since then is measured with
 // the monotonic clock, so setting the host's clock does not affect it.
@@ -55,7 +52,7 @@ func (s *Server) Time() time.Time {
 // syncClock compares this server's clock with those of the other servers until ctx is done.
 func (s *Server) syncClock(ctx context.Context) error {
 	skewed := false
-	for delay := firstClockSyncDelay; ctx.Err() == nil; delay = min(2*delay, clockSyncInterval) {
+	for delay := clockSyncBackoff.Min; ctx.Err() == nil; delay = clockSyncBackoff.Next(delay) {
 		queriedAt, others := time.Now(), s.recovery.otherServers()
 		own := s.now().Round(0)
 		responses, _ := QueryAllProgress(ctx, s.config.Dialer, others, s.Epoch())

@@ -19,12 +19,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// leaderRetryDelay is the delay before a failed leader loop restarts. A task that fails repeatedly
-// backs off up to maxLeaderRetryDelay.
-const (
-	leaderRetryDelay    = 500 * time.Millisecond
-	maxLeaderRetryDelay = 8 * time.Second
-)
+// leaderBackoff is the delay before a failed leader loop restarts.
+var leaderBackoff = timeutil.Backoff{Min: 500 * time.Millisecond, Max: 8 * time.Second}
 
 // monitorLeadership runs leaderLoop whenever this server is the leader, until ctx is done.
 func (s *Server) monitorLeadership(ctx context.Context) error {
@@ -60,7 +56,7 @@ func (s *Server) startLeaderLoop(ctx context.Context) (stop func()) {
 		for term.Err() == nil {
 			if err := s.leaderLoop(term); err != nil && term.Err() == nil {
 				s.logger.Warn("leader loop failed, restarting it", "err", err)
-				timeutil.Sleep(term, leaderRetryDelay)
+				timeutil.Sleep(term, leaderBackoff.Min)
 			}
 		}
 	}()
@@ -110,19 +106,19 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 // runLeaderTask runs one leader task until it finishes or ctx is done. A failed task restarts on
 // its own, without interrupting other tasks or requests to the leader.
 func (s *Server) runLeaderTask(ctx context.Context, name string, task func(context.Context) error) {
-	for delay := leaderRetryDelay; ; delay = min(2*delay, maxLeaderRetryDelay) {
+	for delay := leaderBackoff.Min; ; delay = leaderBackoff.Next(delay) {
 		start := time.Now()
 		err := task(ctx)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if time.Since(start) > maxLeaderRetryDelay {
-			delay = leaderRetryDelay
+		if time.Since(start) > leaderBackoff.Max {
+			delay = leaderBackoff.Min
 		}
 		s.logger.Warn("leader task for "+name+" failed, restarting it", "err", err)
 		timeutil.Sleep(ctx, delay)
 		for ctx.Err() == nil && s.waitForLogApplied() != nil { // commands that the task had in flight may still commit
-			timeutil.Sleep(ctx, leaderRetryDelay)
+			timeutil.Sleep(ctx, leaderBackoff.Min)
 		}
 	}
 }

@@ -26,11 +26,12 @@ const (
 	// maxFirstAttempts is the limit while the store has never responded. The endpoint is then
 	// probably wrong, and a user should not wait long to learn that.
 	maxFirstAttempts = 5
-	// The delay between attempts doubles from minRetryDelay to maxRetryDelay.
-	minRetryDelay, maxRetryDelay = 500 * time.Millisecond, 30 * time.Second
 	// maxRetryAfter limits the delay that a store can request.
 	maxRetryAfter = 2 * time.Minute
 )
+
+// retryBackoff is the delay between attempts.
+var retryBackoff = timeutil.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
 // transientCodes lists the S3 error codes that a retry can fix, whatever the HTTP status is.
 var transientCodes = []string{
@@ -69,7 +70,7 @@ func (b *Bucket) call(ctx context.Context, request func(*attempt, *minio.Core) e
 // Retry-After header, in seconds or as a date.
 func retryDelay(attempt int, retryAfter string, now time.Time) time.Duration {
 	requested := timeutil.RetryAfter(retryAfter, now)
-	return max(min(minRetryDelay<<(attempt-1), maxRetryDelay), min(requested, maxRetryAfter))
+	return max(retryBackoff.Delay(attempt), min(requested, maxRetryAfter))
 }
 
 // isTransient reports whether another attempt may succeed after this one failed with err.

@@ -105,6 +105,9 @@ func (m *Manager) retract(ctx context.Context, w certRequest) {
 	}))
 }
 
+// storeBackoff is the delay before the result of an order is stored again.
+var storeBackoff = timeutil.Backoff{Min: 100 * time.Millisecond, Max: 10 * time.Second}
+
 // recordOrderResult stores the certificate, or the failure and its backoff.
 func (m *Manager) recordOrderResult(ctx context.Context, attempt *orderAttempt, got *parsedCert, err error) {
 	c, w := attempt.record, attempt.request
@@ -134,7 +137,7 @@ func (m *Manager) recordOrderResult(ctx context.Context, attempt *orderAttempt, 
 		}
 	}
 	// Retry, so that an issued certificate is not lost during a leader election.
-	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 10*time.Second) {
+	for wait := storeBackoff.Min; ; wait = storeBackoff.Next(wait) {
 		if err := c.update(ctx, secret, edit); err == nil || cluster.CodeOf(err) == cluster.CodeConflict && secret == nil {
 			return
 		} else if cluster.CodeOf(err) == cluster.CodeConflict {

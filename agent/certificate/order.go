@@ -206,10 +206,13 @@ func (a *orderAttempt) validate(ctx context.Context, authzURL string, challenge 
 	})
 }
 
+// outageBackoff is the delay between attempts while the CA is unavailable.
+var outageBackoff = timeutil.Backoff{Min: time.Second, Max: 30 * time.Second}
+
 // retryOutage repeats a step of an order while the CA is unavailable, as often as its Retry-After
 // allows. It returns the step's error if the next attempt would be after ctx's deadline.
 func retryOutage(ctx context.Context, step func() error) error {
-	for backoff := time.Second; ; backoff = min(2*backoff, 30*time.Second) {
+	for backoff := outageBackoff.Min; ; backoff = outageBackoff.Next(backoff) {
 		err := step()
 		requested, retry := outageDelay(err, time.Now())
 		wait := max(backoff, requested)

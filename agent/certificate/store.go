@@ -22,10 +22,10 @@ const storeWarnDelay = 10 * time.Second
 
 // watchStore keeps the cache up to date with blocking queries until ctx is done.
 func (m *Manager) watchStore(ctx context.Context) {
-	const minBackoff, maxBackoff = 200 * time.Millisecond, 2 * time.Second
+	backoff := timeutil.Backoff{Min: 200 * time.Millisecond, Max: 2 * time.Second}
 	var index uint64
 	var since time.Time // start of the current outage
-	wait, warned := minBackoff, false
+	wait, warned := backoff.Min, false
 	for ctx.Err() == nil {
 		records, now, err := m.Store.Read(ctx, index)
 		if ctx.Err() != nil {
@@ -33,7 +33,7 @@ func (m *Manager) watchStore(ctx context.Context) {
 		}
 		if err == nil {
 			m.updateCache(records, now)
-			index, wait, since, warned = now, minBackoff, time.Time{}, false
+			index, wait, since, warned = now, backoff.Min, time.Time{}, false
 			continue
 		}
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
@@ -52,7 +52,7 @@ func (m *Manager) watchStore(ctx context.Context) {
 			m.Logger.Warn("cannot fetch certificates from the servers; serving the cached ones", "err", err)
 		}
 		timeutil.Sleep(ctx, wait+rand.N(wait/4))
-		wait = min(2*wait, maxBackoff)
+		wait = backoff.Next(wait)
 	}
 }
 

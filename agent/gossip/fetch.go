@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -19,11 +20,13 @@ const (
 	fetchTimeout         = 5 * time.Second
 	maxFetchRounds       = 64 // follow-up requests per fetch
 	maxSources           = 4
-	maxAnnouncedItems    = 8 // a fetch this small is probably new to other nodes too
-	maxUnsignedTries     = 8 // for a version that is not backed by a verified signature
-	maxFetchBackoff      = 10 * time.Second
+	maxAnnouncedItems    = 8                      // a fetch this small is probably new to other nodes too
+	maxUnsignedTries     = 8                      // for a version that is not backed by a verified signature
 	settleDelay          = 300 * time.Millisecond // lets the other parts of a publication arrive by broadcast
 )
+
+// fetchBackoff is the delay before a failed fetch is repeated.
+var fetchBackoff = timeutil.Backoff{Min: 200 * time.Millisecond, Max: 10 * time.Second}
 
 // pendingFetch is a record version that another node has and this node lacks.
 type pendingFetch struct {
@@ -478,7 +481,7 @@ func (g *Gossip) runFetch(ctx context.Context, source cluster.ID, items []fetchI
 		}
 		n.inFlight = false
 		n.tries++
-		wait := min(200*time.Millisecond<<min(n.tries, 6), maxFetchBackoff)
+		wait := fetchBackoff.Delay(n.tries + 1)
 		n.due = now.Add(wait + rand.N(wait/2))
 		answered := err == nil && (n.full || it.node == g.config.ID)
 		if answered || !n.signed && n.tries >= maxUnsignedTries || !n.full && head.version.compare(n.version) >= 0 {

@@ -26,7 +26,8 @@ const (
 // rejoinLoop tries to reach missing members until ctx is done. An isolated node retries faster at
 // first.
 func (g *Gossip) rejoinLoop(ctx context.Context) {
-	pause := time.Second
+	backoff := timeutil.Backoff{Min: time.Second, Max: rejoinInterval}
+	pause := backoff.Min
 	for ctx.Err() == nil {
 		alone := g.isAlone()
 		if others := float64(g.alive.Load()); alone || rand.Float64()*others < rejoinNodes {
@@ -34,9 +35,9 @@ func (g *Gossip) rejoinLoop(ctx context.Context) {
 		}
 		wait := rejoinInterval
 		if alone && g.isAlone() {
-			wait, pause = pause, min(2*pause, rejoinInterval)
+			wait, pause = pause, backoff.Next(pause)
 		} else {
-			pause = time.Second
+			pause = backoff.Min
 		}
 		timeutil.Sleep(ctx, wait/2+rand.N(wait)) // jitter keeps nodes from retrying in lockstep
 	}

@@ -16,11 +16,12 @@ import (
 const (
 	// repairAfterAcks is how many consecutive acks must be ahead. Fewer are, while a broadcast spreads.
 	repairAfterAcks = 3
-	// A repair that finds nothing doubles the pause before the next. That happens while nodes disagree on
-	// who is alive.
-	minRepairPause, maxRepairPause = time.Second, pushPullInterval
-	ackPayloadSize                 = 16 // later releases can append to it
+	ackPayloadSize  = 16 // later releases can append to it
 )
+
+// repairBackoff is the pause after a repair that finds nothing. That happens while nodes disagree
+// on who is alive.
+var repairBackoff = timeutil.Backoff{Min: time.Second, Max: pushPullInterval}
 
 // versionSumLocked returns the sum of the versions of all live members' complete records.
 func (g *Gossip) versionSumLocked() version {
@@ -67,7 +68,7 @@ func (g *Gossip) repairLoop(ctx context.Context) {
 	if g.config.Fetch == nil {
 		return
 	}
-	pause := minRepairPause
+	pause := repairBackoff.Min
 	for {
 		select {
 		case <-ctx.Done():
@@ -77,8 +78,9 @@ func (g *Gossip) repairLoop(ctx context.Context) {
 			for members := range slices.Chunk(g.otherMembers(), maxItems) {
 				g.catchUp(ctx, peer, members)
 			}
-			if pause = min(2*pause, maxRepairPause); g.View().Version != before {
-				pause = minRepairPause
+			pause = repairBackoff.Next(pause)
+			if g.View().Version != before {
+				pause = repairBackoff.Min
 			}
 			timeutil.Sleep(ctx, pause+g.fetchPause())
 		}

@@ -62,7 +62,7 @@ func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	n.mu.Lock()
 	if err := errors.Join(n.findRemovedBackendsLocked(), n.findFormerHoldersLocked(), n.findStaleNodePortFlowsLocked()); err != nil {
 		n.mu.Unlock()
-		return maxRetryDelay, err
+		return retryBackoff.Max, err
 	}
 	changed, records, gone := n.pendingFlush, maps.Clone(n.records), n.removedBackends
 	n.pendingFlush, n.removedBackends = nil, map[serviceBackend]time.Time{}
@@ -86,7 +86,7 @@ func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 				n.removedBackends[at] = since
 			}
 		}
-		return maxRetryDelay, err
+		return retryBackoff.Max, err
 	}
 	return retryAfter, nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/netwatch"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // Run serves the userspace proxies and restores interfaces and rules that other programs removed.
@@ -159,10 +160,10 @@ func (n *Networks) watch(c *netlink.Conn, family int) {
 	netwatch.Watch(c, func(m netlink.Message) bool { return needsReconcile(family, m, n.config.Prefix) }, n.reconcileCh)
 }
 
-const (
-	minReconcileInterval = 200 * time.Millisecond // other programs change rules in bursts
-	maxRetryDelay        = 30 * time.Second
-)
+const minReconcileInterval = 200 * time.Millisecond // other programs change rules in bursts
+
+// retryBackoff is the delay after a reconciliation fails.
+var retryBackoff = timeutil.Backoff{Min: minReconcileInterval, Max: 30 * time.Second}
 
 // reconcileLoop reconciles immediately and then on every trigger. It retries incomplete work with
 // backoff.
@@ -178,7 +179,7 @@ func (n *Networks) reconcileLoop(ctx context.Context) {
 			wait = minReconcileInterval
 			waitOrWake(ctx, 0, n.reconcileCh)
 		} else {
-			wait = min(2*wait, maxRetryDelay)
+			wait = retryBackoff.Next(wait)
 			waitOrWake(ctx, wait, n.reconcileCh)
 		}
 		if ctx.Err() != nil {

@@ -14,11 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
-	minRestartDelay = 100 * time.Millisecond
-	maxRestartDelay = 5 * time.Second
 
 	// stableUptime is how long an agent must run for the restart backoff to reset.
 	stableUptime = 10 * time.Second
@@ -27,6 +26,9 @@ const (
 	// supervisor.
 	agentOOMScore = -500
 )
+
+// restartBackoff is the delay before the agent is restarted.
+var restartBackoff = timeutil.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // agentProcess is the state of the agent process.
 type agentProcess struct {
@@ -144,9 +146,9 @@ func (s *supervisor) scheduleAgentRestart() {
 // restartDelay returns the next restart delay, given the last one and how long the agent ran.
 func restartDelay(last, lived time.Duration) time.Duration {
 	if lived >= stableUptime {
-		return minRestartDelay
+		return restartBackoff.Min
 	}
-	return min(max(2*last, minRestartDelay), maxRestartDelay)
+	return restartBackoff.Next(last)
 }
 
 // markAgentReady records that an agent has started successfully.

@@ -33,7 +33,8 @@ type processTree struct {
 
 // kill kills all processes and returns when none is left, or when ctx is done.
 func (t processTree) kill(ctx context.Context) error {
-	pause := time.Millisecond
+	backoff := timeutil.Backoff{Min: time.Millisecond, Max: 50 * time.Millisecond}
+	pause := backoff.Min
 	for {
 		left, err := t.killOnce()
 		if err != nil {
@@ -45,7 +46,7 @@ func (t processTree) kill(ctx context.Context) error {
 		if !timeutil.Sleep(ctx, pause) {
 			return fmt.Errorf("kill task %q: %d of its processes are still running: %w", t.id, left, context.Cause(ctx))
 		}
-		pause = min(pause*2, 50*time.Millisecond)
+		pause = backoff.Next(pause)
 	}
 }
 

@@ -29,8 +29,8 @@ func TestRestartDelay(t *testing.T) {
 	if want := []time.Duration{100, 200, 400, 800, 1600, 3200, 5000, 5000}; !slices.Equal(got, want) {
 		t.Errorf("delays in a crash loop = %d, want %d", got, want)
 	}
-	if d := restartDelay(5*time.Second, stableUptime); d != minRestartDelay {
-		t.Errorf("delay after a stable run = %v, want %v", d, minRestartDelay)
+	if d := restartDelay(5*time.Second, stableUptime); d != restartBackoff.Min {
+		t.Errorf("delay after a stable run = %v, want %v", d, restartBackoff.Min)
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -26,10 +27,10 @@ const (
 
 	// minRepairInterval limits the rate of repairs, in case another program undoes each one.
 	minRepairInterval = 100 * time.Millisecond
-
-	minRetryDelay = 200 * time.Millisecond
-	maxRetryDelay = 30 * time.Second
 )
+
+// retryBackoff is the delay after a reconciliation fails.
+var retryBackoff = timeutil.Backoff{Min: 200 * time.Millisecond, Max: 30 * time.Second}
 
 // wgDevice is the local WireGuard device, in the kernel or in userspace. It is safe for concurrent
 // use.
@@ -49,7 +50,7 @@ func (t *Tunnel) Run(ctx context.Context) error {
 	defer watchers.Wait()
 	hostChanged := make(chan struct{}, 1)
 	t.watchHost(ctx, &watchers, hostChanged)
-	retry, crashes := minRetryDelay, 0
+	retry, crashes := retryBackoff.Min, 0
 	for {
 		changed, members := t.Changed(), t.config.Changed()
 		wait, err := r.reconcile(ctx)
@@ -71,11 +72,12 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		if err != nil {
 			r.closeDevice() // the connection itself may be broken
 			repair = nil    // a failed attempt changes the host too, and must not cut its own backoff short
-			wait, retry = retry, min(2*retry, maxRetryDelay)
+			wait, retry = retry, retryBackoff.Next(retry)
 		} else {
-			retry, crashes = minRetryDelay, 0
+			retry, crashes = retryBackoff.Min, 0
 		}
-		if r.await(ctx, wait, changed, members, repair); ctx.Err() != nil {
+		r.await(ctx, wait, changed, members, repair)
+		if ctx.Err() != nil {
 			return nil
 		}
 	}

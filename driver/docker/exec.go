@@ -21,6 +21,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // execMarkerEnv marks the environment of an exec command and its descendants, so that they can be
@@ -182,7 +183,8 @@ func (d *Driver) resizeTTY(ctx context.Context, id string, size cluster.Terminal
 // keepBackground is set, and returns its exit. started is false if it never ran. If ctx is canceled,
 // the command is killed.
 func (d *Driver) waitExec(ctx context.Context, id, mark string, keepBackground bool) (exit driver.Exit, started bool, err error) {
-	for delay := time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
+	backoff := timeutil.Backoff{Min: time.Millisecond, Max: 100 * time.Millisecond}
+	for delay := backoff.Min; ; delay = backoff.Next(delay) {
 		var now client.ExecInspectResult
 		if ctx.Err() == nil {
 			err = d.engine.call(ctx, func(ctx context.Context) (err error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // drainAttempts is how many times to try reading an exited container's remaining output.
@@ -21,8 +22,8 @@ const drainAttempts = 5
 // Wait implements driver.Driver. It copies the container's output to the task's log files while it
 // waits, and retries while the engine is unavailable.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
-	const shortest, longest = 50 * time.Millisecond, 5 * time.Second
-	delay := shortest
+	backoff := timeutil.Backoff{Min: 50 * time.Millisecond, Max: 5 * time.Second}
+	delay := backoff.Min
 	for {
 		found, err := d.findContainer(ctx, id)
 		if err == nil && found.State == container.StateCreated {
@@ -32,7 +33,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 			if err := d.usedVolumes.update(true, namedVolumesOf(found.Mounts)...); err != nil {
 				d.log.Warn("cannot record the volumes of a task", "task", id, "err", err)
 			}
-			delay = shortest
+			delay = backoff.Min
 			var exit driver.Exit
 			if exit, err = d.watch(ctx, found); err == nil {
 				return exit, nil
@@ -48,7 +49,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 		if err := sleepJitter(ctx, delay); err != nil {
 			return driver.Exit{}, fmt.Errorf("wait for task %s: %w", id, err)
 		}
-		delay = min(2*delay, longest)
+		delay = backoff.Next(delay)
 	}
 }
 

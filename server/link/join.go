@@ -37,13 +37,12 @@ const (
 const (
 	joinTimeout          = 20 * time.Second // for one request to one server, which may wait for a leader
 	maxJoinResponseBytes = 256 << 10
-	// joinRetryDelay and maxJoinRetryDelay bound the exponential backoff between rounds over all
-	// servers.
-	joinRetryDelay    = 500 * time.Millisecond
-	maxJoinRetryDelay = 5 * time.Second
 	// clockTolerance is the clock skew that is accepted without a warning.
 	clockTolerance = time.Minute
 )
+
+// joinBackoff is the delay between rounds over all servers.
+var joinBackoff = timeutil.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // JoinRequest is a node's request to join the cluster.
 type JoinRequest struct {
@@ -128,7 +127,7 @@ func Join(ctx context.Context, c JoinConfig) (*Identity, error) {
 
 // tryServers tries the token's servers in turn until one gives a definite response.
 func (c *JoinConfig) tryServers(ctx context.Context, attempt func(address string) error) error {
-	delay, warned := joinRetryDelay, false
+	delay, warned := joinBackoff.Min, false
 	for {
 		var failures []string
 		var last error
@@ -158,7 +157,7 @@ func (c *JoinConfig) tryServers(ctx context.Context, attempt func(address string
 		if ctx.Err() != nil {
 			return cluster.Errorf(cluster.CodeUnavailable, "join cluster: none of the token's servers responded: %s: check that one of them is running and that its port is reachable from this host", all)
 		}
-		delay = min(2*delay, maxJoinRetryDelay)
+		delay = joinBackoff.Next(delay)
 	}
 }
 

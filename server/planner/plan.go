@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -316,13 +317,9 @@ func (p *Planner) addSilenceDurations(nodes []scheduler.Node, now time.Time) []s
 	return nodes
 }
 
-const (
-	// blockedRetryDelay and maxBlockedRetryDelay bound the exponential backoff between failed
-	// attempts of a blocked evaluation. They do not delay an evaluation for which a node has
-	// capacity; see mayFit.
-	blockedRetryDelay    = 50 * time.Millisecond
-	maxBlockedRetryDelay = 5 * time.Second
-)
+// blockedBackoff is the delay between failed attempts of a blocked evaluation. It does not delay
+// an evaluation for which a node has capacity; see mayFit.
+var blockedBackoff = timeutil.Backoff{Min: 50 * time.Millisecond, Max: 5 * time.Second}
 
 // blockedEvals records the failed attempts of blocked evaluations since they were last written.
 // Losing it costs one more attempt for each.
@@ -386,7 +383,7 @@ func (b *blockedEvals) recordFailure(id cluster.ID, index uint64, now time.Time)
 	if b.attempts == nil {
 		b.attempts = map[cluster.ID]failedAttempt{}
 	}
-	delay := min(max(2*b.attempts[id].delay, blockedRetryDelay), maxBlockedRetryDelay)
+	delay := blockedBackoff.Next(b.attempts[id].delay)
 	b.attempts[id] = failedAttempt{b.generation, index, delay, now.Add(delay)}
 }
 

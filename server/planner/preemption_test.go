@@ -55,7 +55,7 @@ func TestBlockedJobPreemptsAsSoonAsItMay(t *testing.T) {
 		go p.planEvaluations(t.Context())
 		expect := func(when string, want ...string) {
 			t.Helper()
-			<-time.After(2 * maxBlockedRetryDelay)
+			<-time.After(2 * blockedBackoff.Max)
 			synctest.Wait()
 			if got := l.desired(); !slices.Equal(got, want) {
 				t.Fatalf("%s: %v should run, want %v", when, got, want)

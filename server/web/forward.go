@@ -31,15 +31,15 @@ const (
 	leaderTimeout = 5 * time.Second
 	// maxRetryDuration limits the retries of a non-blocking request whose attempts are slow.
 	maxRetryDuration = 6 * leaderTimeout
-	// minPollInterval and maxPollInterval bound the exponential backoff of polling for a leader.
-	minPollInterval = 2 * time.Millisecond
-	maxPollInterval = 50 * time.Millisecond
 	// relayThreshold is how long a server must be without a leader before it relays requests
 	// through other servers. Elections take less.
 	relayThreshold = 1500 * time.Millisecond
 	// relayInterval is the delay between rounds of relaying.
 	relayInterval = 250 * time.Millisecond
 )
+
+// pollBackoff is the time between polls for a leader.
+var pollBackoff = timeutil.Backoff{Min: 2 * time.Millisecond, Max: 50 * time.Millisecond}
 
 // ForwardFunc forwards a request to an agent and writes its response. If it returns an error, it has
 // written nothing. If the error is link.ErrUnsent, the request was not sent either.
@@ -60,7 +60,7 @@ func (h *apiHandler) awaitLeader(ctx context.Context, mode string, relayAfter ti
 	timeout := time.NewTimer(h.leaderTimeout)
 	defer timeout.Stop()
 	start := time.Now()
-	for rest := minPollInterval; ; rest = min(2*rest, maxPollInterval) {
+	for rest := pollBackoff.Min; ; rest = pollBackoff.Next(rest) {
 		leader := h.Core.Leadership()
 		if leader.Self || mode != forwardFinal && !leader.ID.IsZero() {
 			return leader, nil
@@ -131,7 +131,7 @@ func (h *apiHandler) serveViaLeader(w *responseWriter, r *request, e endpoint) e
 			return err
 		}
 		h.httpMetrics.retries.Add(1)
-		timeutil.Sleep(r.Context(), maxPollInterval)
+		timeutil.Sleep(r.Context(), pollBackoff.Max)
 	}
 }
 
@@ -406,6 +406,6 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 		}
 		sent = true
 		h.httpMetrics.retries.Add(1)
-		timeutil.Sleep(r.Context(), maxPollInterval)
+		timeutil.Sleep(r.Context(), pollBackoff.Max)
 	}
 }

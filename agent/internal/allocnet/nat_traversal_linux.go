@@ -14,18 +14,18 @@ import (
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // endpointPath is the route at which a node asks another for the source address of its tunnel
 // packets.
 const endpointPath = "/v1/internal/tunnel"
 
-const (
-	// endpointInterval is the time between such queries. While they fail, retries back off
-	// exponentially from endpointRetryDelay.
-	endpointInterval   = 30 * time.Second
-	endpointRetryDelay = time.Second
-)
+// endpointInterval is the time between such queries.
+const endpointInterval = 30 * time.Second
+
+// endpointBackoff is the delay after a failed query.
+var endpointBackoff = timeutil.Backoff{Min: time.Second, Max: endpointInterval}
 
 // RegisterPeer adds the route at which other nodes query their public endpoint. t is nil on a node
 // without a tunnel.
@@ -54,7 +54,7 @@ func serveEndpoint(w http.ResponseWriter, request *http.Request, t *tunnel.Tunne
 func (o *Overlay) discoverEndpoint(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	delay := endpointRetryDelay
+	delay := endpointBackoff.Min
 	for {
 		select {
 		case <-timer.C:
@@ -82,10 +82,10 @@ func (o *Overlay) discoverEndpoint(ctx context.Context) {
 		cancel()
 		if err != nil || !at.IsValid() {
 			timer.Reset(delay/2 + rand.N(delay))
-			delay = min(2*delay, endpointInterval)
+			delay = endpointBackoff.Next(delay)
 			continue
 		}
-		delay = endpointRetryDelay
+		delay = endpointBackoff.Min
 		o.tunnel.SetObservedAddr(at)
 	}
 }

@@ -69,31 +69,29 @@ func newPolicyEnforcer(enforcer *policyEnforcer) *policyEnforcer {
 	return enforcer
 }
 
-const (
-	// policyTimeout limits how long a starting allocation waits if the node has never received the
-	// rules.
-	policyTimeout = 5 * time.Second
-	// policyRetryDelay is the initial delay after a failed query, and the minimum between two
-	// queries.
-	policyRetryDelay = time.Second / 5
-)
+// policyTimeout limits how long a starting allocation waits if the node has never received the
+// rules.
+const policyTimeout = 5 * time.Second
+
+// policyBackoff is the delay after a failed query. Its minimum also separates successful ones.
+var policyBackoff = timeutil.Backoff{Min: time.Second / 5, Max: 30 * time.Second}
 
 // watch follows the policy with blocking queries until ctx is done.
 func (enforcer *policyEnforcer) watch(ctx context.Context) {
 	var epoch, index uint64
-	delay := policyRetryDelay
+	delay := policyBackoff.Min
 	for ctx.Err() == nil {
 		resp, err := enforcer.client.FollowServiceRules(ctx, enforcer.self, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		switch {
 		case err == nil:
 			enforcer.setRules(resp.ServiceRules)
-			epoch, index, delay = resp.Epoch, resp.Index, policyRetryDelay
+			epoch, index, delay = resp.Epoch, resp.Index, policyBackoff.Min
 		case cluster.CodeOf(err) == cluster.CodeNotFound: // the leader runs the first release: keep the current rules, if any
 			enforcer.once.Do(func() { close(enforcer.loaded) })
 			fallthrough
 		default:
 			enforcer.log.Debug("cannot fetch network policy from the servers", "err", err)
-			delay = min(2*delay, time.Minute/2)
+			delay = policyBackoff.Next(delay)
 		}
 		timeutil.Sleep(ctx, delay)
 	}

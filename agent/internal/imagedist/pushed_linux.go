@@ -280,13 +280,11 @@ func (b leasedBlob) Close() error {
 	return b.ReadCloser.Close()
 }
 
-const (
-	// minRetryDelay and maxRetryDelay bound the exponential backoff after replication fails.
-	minRetryDelay = 5 * time.Second
-	maxRetryDelay = 5 * time.Minute
-	// gcInterval is the time between garbage collections.
-	gcInterval = time.Hour
-)
+// gcInterval is the time between garbage collections.
+const gcInterval = time.Hour
+
+// replicationBackoff is the delay after replication fails.
+var replicationBackoff = timeutil.Backoff{Min: 5 * time.Second, Max: 5 * time.Minute}
 
 // Run replicates the images that the servers assign to this node, until ctx is done.
 func (d *Distributor) Run(ctx context.Context) {
@@ -295,14 +293,14 @@ func (d *Distributor) Run(ctx context.Context) {
 	reclaimer.Go(func() { d.reclaimPeriodically(ctx) })
 	var epoch, index uint64
 	var lastGC time.Time
-	wait, backoff := maxRetryDelay, minRetryDelay
+	wait, backoff := replicationBackoff.Max, replicationBackoff.Min
 	for ctx.Err() == nil {
 		resp, err := d.client.OwnImages(ctx, d.self, api.Query{Index: index, Wait: wait, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		if err != nil {
 			if cluster.CodeOf(err) != cluster.CodeNotFound { // older servers do not have the route
 				d.log.Debug("cannot fetch the list of pushed images from the servers", "err", err)
 			}
-			timeutil.Sleep(ctx, minRetryDelay)
+			timeutil.Sleep(ctx, replicationBackoff.Min)
 			continue
 		}
 		epoch, index = resp.Epoch, resp.Index
@@ -314,10 +312,9 @@ func (d *Distributor) Run(ctx context.Context) {
 				complete = false
 			}
 		}
-		if wait = backoff; complete {
-			wait, backoff = maxRetryDelay, minRetryDelay
-		} else {
-			backoff = min(2*backoff, maxRetryDelay)
+		wait, backoff = backoff, replicationBackoff.Next(backoff)
+		if complete {
+			wait, backoff = replicationBackoff.Max, replicationBackoff.Min
 		}
 		if time.Since(lastGC) > gcInterval { // even after a failure, which may be due to a full disk
 			lastGC = time.Now()

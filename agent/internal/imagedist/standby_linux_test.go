@@ -152,7 +152,7 @@ func TestStandbyImageNeverFillsTheDisk(t *testing.T) {
 			t.Errorf("kept = %v after %d imports, with the faults %v", n.Keeps(webID), n.imports.Load(), faults)
 		}
 		n.freeGiB.Store(20)
-		p.assignFor(2 * maxStandbyBackoff)
+		p.assignFor(2 * standbyBackoff.Max)
 		if faults := n.Faults(t.Context(), nil); !n.Keeps(webID) || faults != nil {
 			t.Errorf("with free space: kept = %v, with the faults %v", n.Keeps(webID), faults)
 		}

@@ -6,6 +6,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // progress is the state of an operation that is retried. The zero value is due now.
@@ -16,15 +18,15 @@ type progress struct {
 	due      time.Time
 }
 
-// maxStandbyBackoff is the longest delay after a failure, before jitter.
-const maxStandbyBackoff = 10 * time.Minute
+// standbyBackoff is the delay after a failure, before jitter.
+var standbyBackoff = timeutil.Backoff{Min: time.Second, Max: 10 * time.Minute}
 
 // after returns the state after an attempt.
 func (p progress) after(err error) progress {
 	if err == nil {
 		return progress{done: true}
 	}
-	delay := min(time.Second<<min(p.failures, 10), maxStandbyBackoff)
+	delay := standbyBackoff.Delay(p.failures + 1)
 	return progress{failures: p.failures + 1, err: err, due: time.Now().Add(delay + rand.N(delay/4))}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,11 +25,12 @@ const (
 	// queryDelay is the time between two queries while nothing waits, and the initial delay after a
 	// failure.
 	queryDelay = time.Second / 5
-	// maxRetryDelay is the longest delay after a failure while nothing waits.
-	maxRetryDelay = 30 * time.Second
 	// awaitBackoff is how long after a failure DNS queries do not wait.
 	awaitBackoff = 10 * time.Second
 )
+
+// retryBackoff is the delay after a failure while nothing waits.
+var retryBackoff = timeutil.Backoff{Min: queryDelay, Max: 30 * time.Second}
 
 // Config configures a [Watcher].
 type Config struct {
@@ -139,7 +141,7 @@ func (w *Watcher) Run(ctx context.Context) {
 			w.set(last)
 		} else { // older servers lack the route; names then resolve once they have allocations
 			w.cfg.Logger.Debug("cannot fetch service names from the servers", "err", err)
-			failedAt, delay = time.Now(), min(2*delay, maxRetryDelay)
+			failedAt, delay = time.Now(), retryBackoff.Next(delay)
 		}
 		w.mu.Lock()
 		w.index, w.failedAt = last.Index, failedAt

@@ -19,11 +19,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-const (
-	// minReconnectDelay and maxReconnectDelay bound the backoff after a reverse connection fails.
-	minReconnectDelay = 500 * time.Millisecond
-	maxReconnectDelay = 30 * time.Second
-)
+// reconnectBackoff is the delay after a reverse connection fails.
+var reconnectBackoff = timeutil.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
 // WatchNAT detects whether this node is behind NAT that blocks inbound connections. If so, it
 // publishes that and keeps reverse connections open to all servers. It runs until ctx is done.
@@ -100,22 +97,22 @@ func (m *Monitor) detectNAT() {
 
 // keepReverseConn keeps one idle reverse connection open to a server until ctx is done.
 func (m *Monitor) keepReverseConn(ctx context.Context, server cluster.ID, wg *sync.WaitGroup) {
-	delay := minReconnectDelay
+	delay := reconnectBackoff.Min
 	for ctx.Err() == nil {
 		start := time.Now()
 		err := m.cfg.Dialer.HoldReverseConn(ctx, server, func(conn net.Conn) {
 			wg.Go(func() { m.cfg.Port.Serve(ctx, conn) })
 		})
 		if err == nil {
-			delay = minReconnectDelay
+			delay = reconnectBackoff.Min
 			continue
 		}
-		if time.Since(start) > maxReconnectDelay {
-			delay = minReconnectDelay
+		if time.Since(start) > reconnectBackoff.Max {
+			delay = reconnectBackoff.Min
 		}
 		m.cfg.Logger.Debug("keep reverse connection to server", "peer", server, "err", err)
 		timeutil.Sleep(ctx, delay/2+rand.N(delay))
-		delay = min(2*delay, maxReconnectDelay)
+		delay = reconnectBackoff.Next(delay)
 	}
 }
 

@@ -42,14 +42,14 @@ const (
 	// would take more than 1/pollCostFactor of a core.
 	maxPollInterval = 5 * time.Second
 	pollCostFactor  = 20
-	// A failed attempt is repeated after firstRetry, and then twice as late each time, up to maxRetry.
-	firstRetry    = 2 * time.Second
-	maxRetry      = 5 * time.Minute
-	maxRetryAfter = time.Hour // the longest delay that a receiver can request
+	maxRetryAfter   = time.Hour // the longest delay that a receiver can request
 	// A message is dropped if it is older than maxMessageAge, or if maxQueued newer ones wait.
 	maxMessageAge = 24 * time.Hour
 	maxQueued     = 50
 )
+
+// retryBackoff is the delay before a failed attempt is repeated.
+var retryBackoff = timeutil.Backoff{Min: 2 * time.Second, Max: 5 * time.Minute}
 
 // notifier is the state of one Run.
 type notifier struct {
@@ -211,7 +211,7 @@ func (n *notifier) attempt(term context.Context, c storedChannel, m api.Notifica
 
 // retryDelay returns the delay after the given number of consecutive failures.
 func retryDelay(failures int, last *sendError) time.Duration {
-	return max(min(firstRetry<<min(failures-1, 10), maxRetry), min(last.retryAfter, maxRetryAfter))
+	return max(retryBackoff.Delay(failures), min(last.retryAfter, maxRetryAfter))
 }
 
 // deliverMessages sends a channel's queued messages in order, until ctx is done.

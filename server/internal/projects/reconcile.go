@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/build/buildjob"
 	"github.com/cluster/cluster/internal/project/syncjob"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/diagnosis"
 	"github.com/cluster/cluster/server/internal/projects/imageupdate"
@@ -25,11 +26,12 @@ const (
 	placementTimeout, runTimeout = 2 * time.Minute, 3 * time.Hour
 	// exitTimeout is how long the job of a run that has ended, or is being stopped, has to exit.
 	exitTimeout = 3 * syncjob.KillTimeout
-	// The delay before an interrupted run is retried doubles from minRetryDelay.
-	minRetryDelay, maxRetryDelay = 5 * time.Second, 10 * time.Minute
 	// planRetention is how long a project that was only planned is kept.
 	planRetention = time.Hour
 )
+
+// retryBackoff is the delay before an interrupted run is retried.
+var retryBackoff = timeutil.Backoff{Min: 5 * time.Second, Max: 10 * time.Minute}
 
 // step is the next thing to do for a project. If edit, register and stop are nil, there is nothing to do
 // before wake, or before the state changes.
@@ -110,7 +112,7 @@ func (r *reconciler) advance(run *Run) step {
 		return r.watch(run, job)
 	case job == nil:
 	case run.State == api.RunInterrupted && run == &r.Runs[0] && !r.hasLiveAlloc(job) && job.Status == cluster.JobStatusDead &&
-		!r.reached(run.EndTime.Add(maxRetryDelay)): // its logs stay until the next run
+		!r.reached(run.EndTime.Add(retryBackoff.Max)): // its logs stay until the next run
 	case !r.hasLiveAlloc(job) || r.reached(run.EndTime.Add(exitTimeout)):
 		return step{stop: job, purge: true}
 	}
@@ -209,7 +211,7 @@ func (r *reconciler) wantsSync() bool {
 
 // retryTime returns when an interrupted run may be repeated.
 func (r *reconciler) retryTime(last *Run) time.Time {
-	return last.EndTime.Add(min(minRetryDelay<<min(max(r.Interruptions-1, 0), 10), maxRetryDelay))
+	return last.EndTime.Add(retryBackoff.Delay(r.Interruptions))
 }
 
 func (r *reconciler) sync() step {

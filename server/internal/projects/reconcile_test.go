@@ -118,7 +118,7 @@ func TestInterruptedRunIsRetriedWithBackoff(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addShop()
 		w.push("c2")
-		for _, delay := range []time.Duration{minRetryDelay, 2 * minRetryDelay} {
+		for _, delay := range []time.Duration{retryBackoff.Min, 2 * retryBackoff.Min} {
 			w.setStatus(w.place(), cluster.ClientFailed, cluster.TaskEvent{Type: cluster.EventDriverFailure,
 				Details: &cluster.EventDetails{Message: "cannot fetch: see `cluster project status NAME`"}})
 			w.pass(delay - time.Second)
@@ -143,7 +143,7 @@ func TestInterruptedManualSyncIsRetried(t *testing.T) {
 		w.report(rolledBack)
 		w.request(api.ProjectRunRequest{Kind: api.RunSync})
 		w.report(api.ProjectRunResult{State: api.RunInterrupted})
-		w.pass(minRetryDelay)
+		w.pass(retryBackoff.Min)
 		w.expectRuns("c1 succeeded, c2 rolled-back, c2 interrupted, c2 running")
 	})
 }

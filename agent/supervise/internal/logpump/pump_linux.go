@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/internal/files/diskio"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -321,7 +322,7 @@ func (p *Pump) stall(shared *sharedLog, err error) {
 	if shared.backoff == 0 {
 		p.log.Error("cannot write task output; tasks will block until disk space is freed", "file", shared.prefix, "err", err)
 	}
-	shared.backoff = min(max(shared.backoff*2, 100*time.Millisecond), 5*time.Second)
+	shared.backoff = timeutil.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}.Next(shared.backoff)
 	shared.stalled, shared.retryAt = true, time.Now().Add(shared.backoff)
 	for s := range shared.streams {
 		p.setPolled(s, false)

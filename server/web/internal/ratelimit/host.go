@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -15,10 +17,11 @@ const (
 	totalBurst, totalRate = 128, 32
 	// After maxFreeFailures invalid tokens in a row, a host backs off exponentially.
 	maxFreeFailures = 3
-	minBackoff      = 250 * time.Millisecond
-	maxBackoff      = 5 * time.Second
 	maxHosts        = 4096 // hosts tracked at once
 )
+
+// blockBackoff is how long a host is blocked after each excess failure.
+var blockBackoff = timeutil.Backoff{Min: 250 * time.Millisecond, Max: 5 * time.Second}
 
 // HostLimiter limits the request rate of unauthenticated peers. Token secrets cannot be guessed;
 // the limit bounds the work that a flood causes. The zero value is ready for concurrent use.
@@ -100,7 +103,7 @@ func (l *HostLimiter) RecordFailure(host netip.Addr, now time.Time) {
 	v := l.hostLocked(host, now)
 	v.failures++
 	if over := v.failures - maxFreeFailures; over > 0 {
-		v.blockedUntil = now.Add(min(minBackoff<<min(over-1, 10), maxBackoff))
+		v.blockedUntil = now.Add(blockBackoff.Delay(over))
 	}
 }
 

@@ -30,8 +30,8 @@ func TestJoinLimiterThrottlesFloods(t *testing.T) {
 	}
 	for i := range 20 {
 		g.RecordFailure(b, now)
-		if wait := g.Reserve(b, now); wait != min(minBackoff<<i, maxBackoff) {
-			t.Errorf("after %d excess failures: wait = %s, want %s", i+1, wait, min(minBackoff<<i, maxBackoff))
+		if wait := g.Reserve(b, now); wait != min(blockBackoff.Min<<i, blockBackoff.Max) {
+			t.Errorf("after %d excess failures: wait = %s, want %s", i+1, wait, min(blockBackoff.Min<<i, blockBackoff.Max))
 		}
 	}
 	g.RecordSuccess(b)
