@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -91,7 +92,7 @@ func (g *gitRunner) describe(ctx context.Context, commit string) (api.GitCommit,
 	if len(fields) < 4 || !isFullHash(fields[0]) {
 		return api.GitCommit{}, fmt.Errorf("read the commit: git printed %.100q", text)
 	}
-	described := api.GitCommit{Hash: fields[0], Author: oneLine(fields[2], maxAuthorLength), Subject: oneLine(fields[3], maxSubjectLength)}
+	described := api.GitCommit{Hash: fields[0], Author: oneline.Clean(fields[2], maxAuthorLength), Subject: oneline.Clean(fields[3], maxSubjectLength)}
 	if seconds, err := strconv.ParseUint(fields[1], 10, 36); err == nil { // JSON has no years beyond 9999
 		described.Time = time.Unix(int64(seconds), 0).UTC()
 	}

@@ -10,8 +10,8 @@ import (
 	"net/url"
 	"path"
 	"strings"
-	"unicode"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -98,14 +98,5 @@ func (p *projectAccess) explain(err error) error {
 
 // projectError returns err as one line without credentials.
 func (s source) projectError(err error) error {
-	return rewordedError{oneLine(s.redact(err).Error(), 1000), err}
-}
-
-// oneLine makes a remote's text safe to store and print: valid UTF-8 of at most limit characters, in
-// which single spaces replace whitespace, control characters and bidirectional controls.
-func oneLine(text string, limit int) string {
-	words := strings.FieldsFunc(strings.ToValidUTF8(text, "\uFFFD"), func(r rune) bool {
-		return unicode.IsSpace(r) || unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
-	})
-	return fmt.Sprintf("%.*s", limit, strings.Join(words, " "))
+	return rewordedError{oneline.Clean(s.redact(err).Error(), 1000), err}
 }

@@ -12,6 +12,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/text/oneline"
 )
 
 // flushPacket ends a message, and delimiterPacket separates its sections.
@@ -49,7 +51,7 @@ func (r *packetReader) next() ([]byte, error) {
 		return nil, err
 	}
 	if text, failed := bytes.CutPrefix(r.line, []byte("ERR ")); failed {
-		return nil, fmt.Errorf("the server reported: %s", oneLine(string(text), 500))
+		return nil, fmt.Errorf("the server reported: %s", oneline.Clean(string(text), 500))
 	}
 	return bytes.TrimSuffix(r.line, []byte("\n")), nil
 }

@@ -17,6 +17,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/cluster/cluster/internal/text/oneline"
 )
 
 // sshRemote is a repository on an SSH server. It uses the source's key, never the keys of the host's
@@ -123,7 +125,7 @@ func (p *uploadPack) wait() error {
 		return nil
 	}
 	stderr, _ := io.ReadAll(io.LimitReader(p.stderr, 4096)) // it has ended with the session
-	if text := oneLine(string(stderr), 500); text != "" {
+	if text := oneline.Clean(string(stderr), 500); text != "" {
 		return remoteError{p.host, text}
 	}
 	return fmt.Errorf("%s: %w", p.host, err)

@@ -179,14 +179,6 @@ func readExitStatus(pid int, start uint64, pidfd int) (status unix.WaitStatus, o
 	return unix.WaitStatus(info.Exit_code), true
 }
 
-func bootID() (string, error) {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "", fmt.Errorf("read boot ID: %w", err)
-	}
-	return strings.TrimSpace(string(b)), nil
-}
-
 func exitFromWaitStatus(w unix.WaitStatus) Exit {
 	if w.Signaled() {
 		return Exit{Signal: int(w.Signal())}

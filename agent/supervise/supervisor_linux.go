@@ -23,6 +23,7 @@ import (
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
+	"github.com/cluster/cluster/internal/files/bootid"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -146,8 +147,9 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.bootID == "" {
-		if s.bootID, err = bootID(); err != nil {
-			return nil, err
+		s.bootID = bootid.Current()
+		if s.bootID == "" {
+			return nil, fmt.Errorf("read boot ID: %s is missing or empty: mount /proc", bootid.Path)
 		}
 	}
 	if err := s.lockDir(b); err != nil {

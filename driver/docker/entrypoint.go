@@ -15,6 +15,8 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
+
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // checkEntrypoint returns why a created container cannot run its command, or "" if it can or that
@@ -142,7 +144,7 @@ func (f *imageFiles) resolve(name string, mountPoints []string) (real string, mo
 		switch {
 		case isNotFound(err): // a deeper mount point and its parents will still exist
 			real = path.Join(append([]string{next}, left...)...)
-			if slices.Contains(left, "..") || slices.ContainsFunc(mountPoints, func(cover string) bool { return isWithin(real, cover) }) {
+			if slices.Contains(left, "..") || slices.ContainsFunc(mountPoints, func(cover string) bool { return fstree.IsWithin(real, cover) }) {
 				err = errHidden
 			}
 			return real, 0, err

@@ -17,6 +17,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // archivePath returns the host path of the file named by option "load". It must be in the task's
@@ -34,7 +35,7 @@ func (c taskConfig) archivePath(t driver.Task) (string, error) {
 	}
 	for _, hostPath := range candidates {
 		real, err := filepath.EvalSymlinks(hostPath) // tasks can create symbolic links
-		if err == nil && (isWithin(real, taskDir) || isWithin(real, allocDir)) {
+		if err == nil && (fstree.IsWithin(real, taskDir) || fstree.IsWithin(real, allocDir)) {
 			return real, nil
 		}
 	}

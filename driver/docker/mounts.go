@@ -393,7 +393,7 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 	if !filepath.IsAbs(hostPath) {
 		hostPath = filepath.Join(taskDir, hostPath)
 	}
-	namesOwn := isWithin(hostPath, taskDir) || isWithin(hostPath, t.AllocDir)
+	namesOwn := fstree.IsWithin(hostPath, taskDir) || fstree.IsWithin(hostPath, t.AllocDir)
 	if o.Volumes.Enabled && filepath.IsAbs(text) && !namesOwn {
 		return hostPath, false, nil
 	}
@@ -407,7 +407,7 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 		if err != nil {
 			return "", false, fmt.Errorf("cannot be accessed: %w", err)
 		}
-		own = own || isWithin(real, root)
+		own = own || fstree.IsWithin(real, root)
 	}
 	if !own && namesOwn && t.JobMeta[cluster.MetaComposeProject] != "" {
 		return "", false, errLinkToHost
@@ -422,11 +422,6 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, cre
 		created = true
 	}
 	return real, created, nil
-}
-
-// isWithin reports whether name is dir or lies below it.
-func isWithin(name, dir string) bool {
-	return name == dir || strings.HasPrefix(name, dir+string(filepath.Separator))
 }
 
 // parseFileMode parses octal permissions, with or without a leading zero. A number that is

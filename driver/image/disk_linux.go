@@ -4,7 +4,6 @@ package image
 
 import (
 	"os"
-	"strings"
 	"syscall"
 
 	"github.com/moby/sys/userns"
@@ -36,12 +35,6 @@ func syncFS(dir string) error {
 	}
 	defer file.Close()
 	return unix.Syncfs(int(file.Fd()))
-}
-
-// bootID returns the ID of the host's current boot.
-func bootID() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(id))
 }
 
 // isWhiteout reports whether a file marks the deletion of a file in a lower layer.

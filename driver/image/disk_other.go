@@ -12,8 +12,6 @@ func diskSpace(string) (left, all uint64) { return 0, 0 }
 
 func syncFS(string) error { return nil }
 
-func bootID() string { return "" }
-
 func isWhiteout(os.FileInfo) bool { return false }
 
 func isOpaque(*os.Root, string) bool { return false }

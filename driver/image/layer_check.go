@@ -13,6 +13,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/cluster/cluster/internal/files/bootid"
 )
 
 // quickCheckTimeout limits how long the first use of an image waits for the check of its layers. The
@@ -137,7 +139,7 @@ func checkByTarSplit(dir string) error {
 
 // retireLayer moves a damaged or incomplete layer out of the way, if it exists.
 func (s *Store) retireLayer(chain string) error {
-	from, to := filepath.Join(s.dir, layersDir, chain), filepath.Join(s.dir, replacedDir, "boot-"+bootID())
+	from, to := filepath.Join(s.dir, layersDir, chain), filepath.Join(s.dir, replacedDir, "boot-"+bootid.Current())
 	if _, err := os.Lstat(from); err != nil {
 		return ignoreNotExist(err)
 	}
@@ -151,7 +153,7 @@ func (s *Store) retireLayer(chain string) error {
 func (s *Store) removeRetiredLayers() error {
 	entries, err := os.ReadDir(filepath.Join(s.dir, replacedDir))
 	for _, entry := range entries {
-		if entry.Name() != "boot-"+bootID() {
+		if entry.Name() != "boot-"+bootid.Current() {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, replacedDir, entry.Name())))
 		}
 	}

@@ -27,6 +27,7 @@ import (
 
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/files/bootid"
 )
 
 // Settings configures a [Store].
@@ -190,7 +191,7 @@ func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
 // damaged by a power loss.
 func (s *Store) isComplete(chain string) bool {
 	n, err := s.readLayerMeta(chain)
-	return err == nil && (n.Boot == "" || n.Boot == bootID()) && s.healthOf(chain) != layerDamaged
+	return err == nil && (n.Boot == "" || n.Boot == bootid.Current()) && s.healthOf(chain) != layerDamaged
 }
 
 // discardLayer removes a layer atomically.
@@ -441,7 +442,7 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 	if err := os.Chmod(files, 0o755); err != nil { // regardless of the agent's umask
 		return err
 	}
-	meta := layerMeta{Boot: bootID()}
+	meta := layerMeta{Boot: bootid.Current()}
 	if summary, err := summarizeLayer(files, time.Time{}); err == nil { // without root, some directories are unreadable
 		meta.Files = &summary
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // attributes returns what tasks of the named driver are allowed, for the scheduler.
@@ -119,7 +120,7 @@ func parseJavaVersion(output string) (f binaryInfo) {
 
 // mounts returns a mount for the binary's installation directory, unless that is in systemDirs.
 func (i binaryInfo) mounts() []container.Mount {
-	if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(i.path, dir) }) {
+	if slices.ContainsFunc(systemDirs, func(dir string) bool { return fstree.IsWithin(i.path, dir) }) {
 		return nil
 	}
 	home := filepath.Dir(filepath.Dir(i.path))

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // systemDirs are the host directories that programs need. /etc/resolv.conf may link into the ones
@@ -42,7 +43,7 @@ func (o Options) hostMounts(name string, requested []string) ([]container.Mount,
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc([]string{taskMounts.AllocDir, taskMounts.LocalDir, taskMounts.SecretsDir, "/tmp", "/dev", "/proc", "/sys"}, func(own string) bool { return isWithin(m.Target, own) }) {
+		if slices.ContainsFunc([]string{taskMounts.AllocDir, taskMounts.LocalDir, taskMounts.SecretsDir, "/tmp", "/dev", "/proc", "/sys"}, func(own string) bool { return fstree.IsWithin(m.Target, own) }) {
 			continue // the task has its own
 		}
 		if _, err := os.Stat(m.Source); err != nil {
@@ -51,10 +52,6 @@ func (o Options) hostMounts(name string, requested []string) ([]container.Mount,
 		all = append(all, m)
 	}
 	return all, nil
-}
-
-func isWithin(target, dir string) bool {
-	return target == dir || strings.HasPrefix(target, dir+"/")
 }
 
 // parseUnveil parses an entry such as "rwx:/srv/data", with r for read, w for write, c for create

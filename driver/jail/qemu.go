@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // qemuConfig is the `config` block of a qemu task, which boots a virtual machine from a disk image.
@@ -84,7 +85,7 @@ func (o Options) checkQemuAllowlists(c *qemuConfig) error {
 func (c *qemuConfig) pinEmulator(t driver.Task, p *rawexec.Process) error {
 	p.Env = []string{"PATH=" + defaultPath}
 	for _, v := range t.Volumes {
-		if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(v.Target, dir) || isWithin(dir, v.Target) }) {
+		if slices.ContainsFunc(systemDirs, func(dir string) bool { return fstree.IsWithin(v.Target, dir) || fstree.IsWithin(dir, v.Target) }) {
 			return fmt.Errorf(`option "emulator": this node allows only its own emulators, and a volume at %s would replace their binaries: mount it elsewhere`, v.Target)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/files/fstree"
 )
 
 // Options is the node's `plugin "exec" { config { … } }` block, or that of exec2, java or qemu. The
@@ -283,7 +284,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 		return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
 	if t.Network.Resolv != "" { // the host's resolver does not know the names in the task's network
-		p.Mounts = slices.DeleteFunc(p.Mounts, func(m container.Mount) bool { return isWithin(m.Target, "/run") })
+		p.Mounts = slices.DeleteFunc(p.Mounts, func(m container.Mount) bool { return fstree.IsWithin(m.Target, "/run") })
 	}
 	if d.config.Name == Java {
 		found, err := d.binary.find(ctx)
@@ -358,11 +359,11 @@ func checkCommandVisible(t driver.Task, p rawexec.Process) error {
 // must also exist. Paths in volumes are assumed to exist.
 func isVisible(t driver.Task, p rawexec.Process, target string, mustExist bool) bool {
 	target = path.Clean(target)
-	if slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return isWithin(target, v.Target) }) {
+	if slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return fstree.IsWithin(target, v.Target) }) {
 		return true
 	}
 	for _, m := range p.Mounts {
-		if !isWithin(target, m.Target) {
+		if !fstree.IsWithin(target, m.Target) {
 			continue
 		}
 		if _, err := os.Lstat(m.Source + strings.TrimPrefix(target, m.Target)); err == nil || !mustExist {

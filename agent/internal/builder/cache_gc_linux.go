@@ -13,10 +13,12 @@ import (
 	"slices"
 	"sort"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/internal/files/bootid"
 	"github.com/cluster/cluster/internal/files/fstree"
 )
 
@@ -168,18 +170,13 @@ func (c *cache) emptyTrash() (err error) {
 
 func (c *cache) marker() string { return filepath.Join(c.dir, "cache.unsynced") }
 
-func bootID() string {
-	id, _ := readOptional("/proc/sys/kernel/random/boot_id")
-	return id
-}
-
 // recoverLocked discards the cache if the host went down before it was synced.
 func (c *cache) recoverLocked() error {
 	if c.recovered {
 		return nil
 	}
 	boot, err := os.ReadFile(c.marker())
-	if err == nil && string(boot) != bootID() {
+	if err == nil && strings.TrimSpace(string(boot)) != bootid.Current() {
 		c.log.Info("discarding the build cache, because the host restarted during or just after a build")
 		if err = c.discard(filepath.Join(c.dir, "cache")); err == nil || errors.Is(err, fs.ErrNotExist) {
 			err = cmp.Or(syncFile(c.dir), os.Remove(c.marker()))
@@ -199,7 +196,7 @@ func (c *cache) markUnsyncedLocked() error {
 	if _, err := os.Stat(c.marker()); err == nil {
 		return nil
 	}
-	return cmp.Or(os.WriteFile(c.marker(), []byte(bootID()), 0o600), syncFile(c.dir))
+	return cmp.Or(os.WriteFile(c.marker(), []byte(bootid.Current()), 0o600), syncFile(c.dir))
 }
 
 func syncFile(name string) error {

@@ -6,8 +6,8 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
+	"github.com/cluster/cluster/internal/files/fstree"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/projectdir"
 )
@@ -46,10 +46,8 @@ func (p *planner) followRenames(context.Context) error {
 
 // isMounted reports whether a service mounts the path, or a part of it.
 func (p *planner) isMounted(source string) bool {
-	return slices.ContainsFunc(p.bundle.BindSources, func(mounted string) bool { return source == "." || isWithin(source, mounted) })
+	return slices.ContainsFunc(p.bundle.BindSources, func(mounted string) bool { return source == "." || fstree.IsWithin(mounted, source) })
 }
-
-func isWithin(dir, inner string) bool { return strings.HasPrefix(inner+"/", dir+"/") }
 
 // checkOtherProjects asks before a new path gets a copy of its own, or leaves a copy aside, while another
 // deployed project writes to the same files.
@@ -99,7 +97,7 @@ func (p *planner) sharesFiles(source string, other project.Record) bool {
 	for theirs, decided := range other.Paths {
 		storages := []project.Storage{decided.Storage, p.plan.Record.Paths[source].Storage}
 		if path := files.RealPath(theirs); decided.Storage != project.Shipped && slices.Contains(storages, project.InVolume) &&
-			(isWithin(path, own) || isWithin(own, path)) {
+			(fstree.IsWithin(path, own) || fstree.IsWithin(own, path)) {
 			return true
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -41,11 +42,11 @@ func encode(kind api.ChannelType, m api.Notification, header http.Header) ([]byt
 		header.Set("Idempotency-Key", m.ID)
 		return json.Marshal(m)
 	case api.ChannelSlack:
-		return json.Marshal(map[string]any{"text": slackEscapes.Replace(shorten(m.Title+"\n"+m.Text, maxSlackText)), "mrkdwn": false})
+		return json.Marshal(map[string]any{"text": slackEscapes.Replace(oneline.Shorten(m.Title+"\n"+m.Text, maxSlackText)), "mrkdwn": false})
 	case api.ChannelDiscord:
 		const suppressEmbeds = 1 << 2
 		content := "**" + discordEscapes.Replace(m.Title) + "**\n" + discordEscapes.Replace(m.Text)
-		return json.Marshal(map[string]any{"content": shorten(content, maxDiscordText), "allowed_mentions": map[string]any{"parse": []string{}}, "flags": suppressEmbeds})
+		return json.Marshal(map[string]any{"content": oneline.Shorten(content, maxDiscordText), "allowed_mentions": map[string]any{"parse": []string{}}, "flags": suppressEmbeds})
 	case api.ChannelNtfy:
 		priority, tag := "default", "warning"
 		if m.Status != api.NotificationFiring {
@@ -57,7 +58,7 @@ func encode(kind api.ChannelType, m api.Notification, header http.Header) ([]byt
 		header.Set("Title", encodeHeader(m.Title))
 		header.Set("Priority", priority)
 		header.Set("Tags", tag)
-		return []byte(shorten(m.Text, maxNtfyText)), nil
+		return []byte(oneline.Shorten(m.Text, maxNtfyText)), nil
 	}
 	return nil, fmt.Errorf("this server does not know the channel type %.40q: upgrade it", kind)
 }

@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -18,28 +17,6 @@ const (
 	maxTitle  = 200
 	maxDetail = 500
 )
-
-// oneLine replaces control characters, which can come from job names and task errors, and shortens
-// the text to limit bytes.
-func oneLine(text string, limit int) string {
-	return shorten(strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) || unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
-			return ' '
-		}
-		return r
-	}, text), limit)
-}
-
-func shorten(text string, limit int) string {
-	if len(text) <= limit {
-		return text
-	}
-	end := limit - len("…")
-	for end > 0 && !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end] + "…"
-}
 
 // newMessage returns a message without its text. It lists causes rather than effects if not all fit.
 func newMessage(status api.NotificationStatus, label string, all []api.Problem, now time.Time) api.Notification {
@@ -62,7 +39,7 @@ func newMessage(status api.NotificationStatus, label string, all []api.Problem, 
 			m.Omitted++
 			continue
 		}
-		p.Title, p.Detail = oneLine(p.Title, maxTitle), oneLine(p.Detail, maxDetail)
+		p.Title, p.Detail = oneline.Clean(p.Title, maxTitle), oneline.Clean(p.Detail, maxDetail)
 		m.Problems = append(m.Problems, p)
 	}
 	prefix := map[api.Severity]string{api.SeverityWarning: "Warning: ", api.SeverityCritical: "Critical: "}[m.Severity]
@@ -90,7 +67,7 @@ func firingMessage(label string, started []api.Problem, now time.Time) api.Notif
 		if p.CausedBy != "" {
 			lines = append(lines, "Effect: "+p.Title)
 			if hasOwnRemedy(p) {
-				lines = append(lines, "  Remedy: "+p.Remedy, "  Command: "+oneLine(p.Command, maxDetail))
+				lines = append(lines, "  Remedy: "+p.Remedy, "  Command: "+oneline.Clean(p.Command, maxDetail))
 			}
 			continue
 		}
@@ -104,7 +81,7 @@ func firingMessage(label string, started []api.Problem, now time.Time) api.Notif
 			lines = append(lines, "Since: "+p.Since.Format("2006-01-02 15:04:05 MST"))
 		}
 		if lines = append(lines, "Remedy: "+p.Remedy); p.Command != "" {
-			lines = append(lines, "Command: "+oneLine(p.Command, maxDetail))
+			lines = append(lines, "Command: "+oneline.Clean(p.Command, maxDetail))
 		}
 	}
 	if m.Omitted > 0 {
@@ -129,7 +106,7 @@ func resolvedMessage(label string, c changes, removal func(api.Problem) string, 
 		lines = append(lines, fmt.Sprintf("%d more have ended", m.Omitted))
 	}
 	for _, p := range c.remaining[:min(len(c.remaining), maxListed)] {
-		lines = append(lines, "Not resolved: "+oneLine(p.Title, maxTitle))
+		lines = append(lines, "Not resolved: "+oneline.Clean(p.Title, maxTitle))
 	}
 	if more := len(c.remaining) - maxListed; more > 0 {
 		lines = append(lines, fmt.Sprintf("%d more are not resolved: see `cluster problems`", more))

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -55,7 +56,7 @@ func send(ctx context.Context, c api.ChannelRequest, m api.Notification) *sendEr
 	default:
 		failure = &sendError{text: err.Error()}
 	}
-	failure.text = oneLine(redact(failure.text, c.ChannelCredentials, to), maxDetail)
+	failure.text = oneline.Clean(redact(failure.text, c.ChannelCredentials, to), maxDetail)
 	return failure
 }
 

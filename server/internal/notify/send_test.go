@@ -17,6 +17,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -129,7 +130,7 @@ func FuzzEmail(f *testing.F) {
 	f.Add("=?utf-8?q?not_encoded?=", strings.Repeat("ü", 2000))
 	f.Add(strings.Repeat("long ü ", 100), "")
 	f.Fuzz(func(t *testing.T, title, text string) {
-		m := api.Notification{ID: "ID1", Title: "Warning: " + oneLine(title, maxTitle) + ".", Text: oneLine(text, 5000) + "."}
+		m := api.Notification{ID: "ID1", Title: "Warning: " + oneline.Clean(title, maxTitle) + ".", Text: oneline.Clean(text, 5000) + "."}
 		address := &mail.Address{Name: "Ü", Address: "ops@example.org"}
 		raw := formatEmail(address, []*mail.Address{address, address}, m)
 		parsed, err := mail.ReadMessage(bytes.NewReader(raw))

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -157,7 +158,7 @@ func hasOwnRemedy(p api.Problem) bool {
 
 // summary returns what is kept of an announced problem.
 func (t *tracker) summary(p api.Problem) api.Problem {
-	p.Title, p.Detail, p.Remedy, p.Command = oneLine(p.Title, maxTitle), "", "", ""
+	p.Title, p.Detail, p.Remedy, p.Command = oneline.Clean(p.Title, maxTitle), "", "", ""
 	if p.Since.IsZero() {
 		p.Since = t.seen[p.ID].first.UTC().Truncate(time.Second)
 	}

@@ -173,7 +173,7 @@ func (e *Edit) recordRun(run *Run) {
 
 // RecordDeployment adds a revision for a deployment or a rollback that a user has made without a run.
 func (e *Edit) RecordDeployment(by string, r api.ProjectRevisionRequest) {
-	next := api.ProjectRevision{By: by, Source: api.SourceCLI, Location: oneLine(r.Location)}
+	next := api.ProjectRevision{By: by, Source: api.SourceCLI, Location: cleanText(r.Location)}
 	if to := e.history.find(r.RollbackTo); to != nil {
 		next = api.ProjectRevision{By: by, RollbackTo: to.Number, Source: to.Source, Location: to.Location, Commit: to.Commit, UploadID: to.UploadID}
 		if e.Source() == api.SourceGit {

@@ -177,7 +177,7 @@ func (e *Edit) noteImages(images []*deployedImage, found map[*deployedImage]api.
 			old = e.Updates[i]
 		}
 		if result.Error != "" {
-			u.NewDigest, u.Since, u.NewTag, u.Error = old.NewDigest, old.Since, old.NewTag, oneLine(result.Error)
+			u.NewDigest, u.Since, u.NewTag, u.Error = old.NewDigest, old.Since, old.NewTag, cleanText(result.Error)
 		} else {
 			var constraints []string
 			for _, service := range u.Services {
@@ -185,7 +185,7 @@ func (e *Edit) noteImages(images []*deployedImage, found map[*deployedImage]api.
 					constraints = append(constraints, text)
 				}
 			}
-			u.NewTag = oneLine(imageupdate.NewestTag(image.tag, result.Tags, constraints))
+			u.NewTag = cleanText(imageupdate.NewestTag(image.tag, result.Tags, constraints))
 		}
 		if slices.Contains(result.Outdated, u.Digest) {
 			if u.NewDigest, u.Since = result.Digest, e.Now; old.NewDigest == u.NewDigest {

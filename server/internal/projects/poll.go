@@ -52,7 +52,7 @@ func (e *Edit) notePoll(head api.GitHead, lastSuccess time.Time, urgent bool) {
 	if git := e.Settings.Git; git.HostKey == "" && e.server().scheme == "ssh" {
 		git.HostKey = head.HostKey
 	}
-	f, text := &e.Fetch, oneLine(head.Error)
+	f, text := &e.Fetch, cleanText(head.Error)
 	switch {
 	case text == "" && (f.Head != head.Commit || f.Error != ""):
 		*f = FetchStatus{Head: head.Commit, LastSuccess: e.Now}

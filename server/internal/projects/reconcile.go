@@ -96,7 +96,7 @@ func canceling(run *Run, result api.ProjectRunResult) step {
 }
 
 func interrupted(format string, args ...any) api.ProjectRunResult {
-	return api.ProjectRunResult{State: api.RunInterrupted, Message: oneLine(fmt.Sprintf(format, args...))}
+	return api.ProjectRunResult{State: api.RunInterrupted, Message: cleanText(fmt.Sprintf(format, args...))}
 }
 
 func (r *reconciler) advance(run *Run) step {

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project/syncjob"
+	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
@@ -312,27 +312,19 @@ func (e *Edit) settle(run *Run, failed bool) {
 
 // sanitize limits a result, which has text from the repository, and which every status shows.
 func sanitize(r api.ProjectRunResult) api.ProjectRunResult {
-	r.Message = oneLine(r.Message)
+	r.Message = cleanText(r.Message)
 	if c := r.Commit; c != nil {
-		r.Commit = &api.GitCommit{Hash: oneLine(c.Hash), Subject: oneLine(c.Subject), Author: oneLine(c.Author), Time: c.Time}
+		r.Commit = &api.GitCommit{Hash: cleanText(c.Hash), Subject: cleanText(c.Subject), Author: cleanText(c.Author), Time: c.Time}
 	}
 	r.OutOfSync = slices.Clone(r.OutOfSync[:min(len(r.OutOfSync), maxListedInResult)])
 	for i := range r.OutOfSync {
-		r.OutOfSync[i] = oneLine(r.OutOfSync[i])
+		r.OutOfSync[i] = cleanText(r.OutOfSync[i])
 	}
 	return r
 }
 
-// oneLine replaces control characters and those that reorder text, and limits the length.
-func oneLine(text string) string {
-	text = strings.Join(strings.FieldsFunc(text, func(r rune) bool {
-		return unicode.IsSpace(r) || unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
-	}), " ")
-	if len(text) > maxMessageBytes {
-		text = text[:maxMessageBytes] + "…"
-	}
-	return strings.ToValidUTF8(text, "")
-}
+// cleanText prepares a text from a node or a run to be stored.
+func cleanText(text string) string { return oneline.Clean(text, maxMessageBytes) }
 
 // RunOf returns the running run whose task is in the allocation, or nil.
 func RunOf(sn *state.Snapshot, a *cluster.Allocation) (*Project, *Run) {

@@ -21,6 +21,7 @@ import (
 	"github.com/shirou/gopsutil/v4/mem"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/bootid"
 )
 
 // nomadVersion is the Nomad version whose job specification and API are supported. It is published
@@ -300,8 +301,8 @@ func readOSRelease(path string) (name, version string) {
 
 // BootID identifies the host's current boot.
 func BootID() string {
-	if text, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
-		return strings.TrimSpace(string(text))
+	if id := bootid.Current(); id != "" {
+		return id
 	}
 	started, _ := host.BootTime()
 	return strconv.FormatUint(started/60, 10) // the boot time jitters by seconds
