@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -201,7 +202,7 @@ func svgPaths(values []float64, length int, top float64) (line, area string) {
 // Formatters for chart values.
 func formatCores(percent float64) string { return formatUnits(percent, 1e9, "% of a core") }
 func formatMHz(mhz float64) string       { return formatUnits(mhz, 1000, "MHz", "GHz", "THz") }
-func formatBytes(n float64) string       { return formatUnits(n, 1024, "B", "KB", "MB", "GB", "TB") }
+func formatBytes(n float64) string       { return formatUnits(n, 1024, bytesize.Units()...) }
 func formatRate(n float64) string        { return formatUnits(n, 1000, "B/s", "kB/s", "MB/s", "GB/s") }
 
 // findSeries returns a task's series for the given metrics in order, or nil if any is missing.

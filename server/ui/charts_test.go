@@ -72,10 +72,10 @@ func TestChartAxesAndLevels(t *testing.T) {
 		used, reserved, limit float64
 		want                  string
 	}{
-		{70 * mb, 0, 0, "[80 MB 40 MB 0] {0 } {0 }"},
-		{900 * mb, 0, 0, "[1 GB 512 MB 0] {0 } {0 }"},
-		{70 * mb, 150 * mb, 1000 * mb, "[200 MB 100 MB 0] {25 150 MB} {0 }"},
-		{300 * mb, 100 * mb, 400 * mb, "[400 MB 200 MB 0] {75 100 MB} {0 400 MB}"},
+		{70 * mb, 0, 0, "[80 MiB 40 MiB 0] {0 } {0 }"},
+		{900 * mb, 0, 0, "[1 GiB 512 MiB 0] {0 } {0 }"},
+		{70 * mb, 150 * mb, 1000 * mb, "[200 MiB 100 MiB 0] {25 150 MiB} {0 }"},
+		{300 * mb, 100 * mb, 400 * mb, "[400 MiB 200 MiB 0] {75 100 MiB} {0 400 MiB}"},
 	} {
 		series := []cluster.Series{{Values: []float64{0, 0, 0, c.used}}}
 		got, _ := drawChart(h, chartSpec{series: series, format: formatBytes, unit: 1024, minScale: mb, reserved: c.reserved, limit: c.limit})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -194,7 +195,7 @@ func formatUnits(n, step float64, units ...string) string {
 	return strconv.FormatFloat(n, 'f', 0, 64) + "\u00a0" + units[0]
 }
 
-func megabytes(n int) string { return formatUnits(float64(n), 1024, "MB", "GB", "TB", "PB") }
+func megabytes(n int) string { return formatUnits(float64(n), 1024, bytesize.Units()[2:]...) }
 
 func megahertz(n int) string { return formatUnits(float64(n), 1000, "MHz", "GHz", "THz") }
 

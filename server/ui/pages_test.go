@@ -49,7 +49,7 @@ func TestNodeListShowsUsedBesideReserved(t *testing.T) {
 	}
 	w.responses["GET "+api.NodeStats.Path] = cluster.HostStats{CPUTicksConsumed: 69, Memory: cluster.HostMemory{Used: 1 << 30}}
 	w.responses["GET "+api.NodesLoads.Path] = []api.NodeLoad{{NodeID: cluster.ID{1}, Instances: 3, CPU: 1200, MemoryMB: 2048}}
-	w.wantPage("/ui/clients", "1 of 2 ready", "cellar", "unreachable", "attic", "4 GHz total", "69 MHz used", "1.2 GHz reserved", "1 GB used", "2 GB reserved")
+	w.wantPage("/ui/clients", "1 of 2 ready", "cellar", "unreachable", "attic", "4 GHz total", "69 MHz used", "1.2 GHz reserved", "1 GiB used", "2 GiB reserved")
 	w.wantPage("/ui/clients?find=unreach", "cellar", "!attic", "! used")
 	w.wantPage("/ui/clients?find=nothing", "No nodes match")
 	w.responses["GET "+api.NodesLoads.Path] = errDenied
@@ -65,7 +65,7 @@ func TestImagesPage(t *testing.T) {
 	w.responses["GET "+api.NodesList.Path] = []api.NodeListStub{{ID: cluster.ID{1}, Name: "attic"}}
 	w.responses["GET "+api.ImagesList.Path] = []api.ImageListStub{{DownHolders: []cluster.ID{{1}}, PushedImage: cluster.PushedImage{
 		Namespace: "shop", Name: "docker.io/library/app:1", Parts: []cluster.ImagePart{{Size: 3 << 20}}, Holders: []cluster.ImageHolder{{NodeID: cluster.ID{1}, Whole: true}}}}}
-	w.wantPage("/ui/images", ">app:1<", "in shop", "3 MB", "attic", "down", "No live node", "!Remove")
+	w.wantPage("/ui/images", ">app:1<", "in shop", "3 MiB", "attic", "down", "No live node", "!Remove")
 	w.allow(api.SubmitJob)
 	w.wantPage("/ui/images", "Remove…")
 	remove := "DELETE /v1/image/docker.io/library/app:1"

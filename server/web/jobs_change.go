@@ -361,10 +361,8 @@ func (h *apiHandler) submission(s *api.JobSubmission) (kept *state.Submission, w
 		size += len(name) + len(value)
 	}
 	if size > limit {
-		return nil, fmt.Sprintf("job source size of %s exceeds maximum of %s and will be discarded", formatBytes(size), formatBytes(max(limit, 0)))
+		return nil, fmt.Sprintf("job source size of %s exceeds maximum of %s and will be discarded",
+			bytesize.Format(size), bytesize.Format(max(limit, 0)))
 	}
 	return &state.Submission{Source: s.Source, Format: s.Format, VariableFlags: maps.Clone(s.VariableFlags), Variables: s.Variables}, ""
 }
-
-// formatBytes formats a size for messages.
-func formatBytes(n int) string { return bytesize.Format(int64(n), "B", "kB", "MB") }

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/hosthealth"
+	"github.com/cluster/cluster/internal/text/bytesize"
 )
 
 // Config lists what a Monitor watches.
@@ -169,16 +170,9 @@ func (u diskUsage) shortage(active bool) (text string, critical bool) {
 	percent, inodePercent := 100*float64(u.free)/float64(u.total), 100*float64(u.freeInodes)/float64(u.totalInodes)
 	switch {
 	case space != hosthealth.OK:
-		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, formatSize(u.total), u.dir), space == hosthealth.Critical
+		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, bytesize.Format(u.total), u.dir), space == hosthealth.Critical
 	case inodes != hosthealth.OK:
 		return fmt.Sprintf("less than %d %% of the inodes for %s are free", int(inodePercent)+1, u.dir), inodes == hosthealth.Critical
 	}
 	return "", false
-}
-
-func formatSize(n uint64) string {
-	if n < 1<<30 {
-		return fmt.Sprintf("%d MiB", n>>20)
-	}
-	return fmt.Sprintf("%d GiB", n>>30)
 }

@@ -23,10 +23,10 @@ func TestDiskShortage(t *testing.T) {
 		"half full":                   {usage: diskUsage{free: 50 * gib, total: 100 * gib}},
 		"small share of a large disk": {usage: diskUsage{free: 50 * gib, total: 4000 * gib}},
 		"no limit":                    {},
-		"low":                         {usage: diskUsage{dir: "/d", free: 3 * gib, total: 32 * gib}, want: "less than 10 % of the 32 GiB for /d is free"},
-		"full":                        {usage: diskUsage{dir: "/d", total: 24 << 20}, want: "less than 1 % of the 24 MiB for /d is free", critical: true},
+		"low":                         {usage: diskUsage{dir: "/d", free: 3 * gib, total: 32 * gib}, want: "less than 10 % of the 32.0 GiB for /d is free"},
+		"full":                        {usage: diskUsage{dir: "/d", total: 24 << 20}, want: "less than 1 % of the 24.0 MiB for /d is free", critical: true},
 		"just above":                  {usage: diskUsage{free: 11, total: 100}},
-		"just above, but was low":     {usage: diskUsage{dir: "/d", free: 11 << 20, total: 100 << 20}, active: true, want: "less than 12 % of the 100 MiB for /d is free"},
+		"just above, but was low":     {usage: diskUsage{dir: "/d", free: 11 << 20, total: 100 << 20}, active: true, want: "less than 12 % of the 100.0 MiB for /d is free"},
 		"no inodes":                   {usage: diskUsage{dir: "/d", free: gib, total: gib, totalInodes: 500}, want: "less than 1 % of the inodes for /d are free", critical: true},
 	} {
 		if text, critical := c.usage.shortage(c.active); text != c.want || critical != c.critical {
@@ -48,7 +48,7 @@ func TestEvaluate(t *testing.T) {
 		},
 	}
 	want := []cluster.NodeFault{
-		{Kind: cluster.FaultDiskSpace, Critical: true, Since: now.Unix(), Text: "less than 1 % of the 0 MiB for /full is free"},
+		{Kind: cluster.FaultDiskSpace, Critical: true, Since: now.Unix(), Text: "less than 1 % of the 100 B for /full is free"},
 		{Kind: cluster.FaultRaftLog, Critical: true, Since: now.Unix(), Text: "read-only"},
 		{Kind: cluster.FaultBackupFailed, Critical: true, Since: 7, Text: "no passphrase"},
 		{Kind: cluster.FaultBackupOverdue, Volume: cluster.ID{3}, Since: now.Unix() - 31*60},

@@ -21,9 +21,8 @@ func checkSecretSize(j *project.Job) cluster.Problems {
 	if size <= cluster.MaxVariableSize {
 		return nil
 	}
-	format := func(n int) string { return bytesize.Format(int64(n), "B", "KiB", "MiB") }
 	return cluster.Problems{{Text: fmt.Sprintf("its secrets and interpolated values total %s, and the limit is %s: "+
-		"mount large files with :ro instead", format(size), format(cluster.MaxVariableSize))}}
+		"mount large files with :ro instead", bytesize.Format(size), bytesize.Format(cluster.MaxVariableSize))}}
 }
 
 // readSecrets reads the job's variable, and checks that it has the items that the user must store.

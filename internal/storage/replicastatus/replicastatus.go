@@ -61,9 +61,9 @@ func ReachedCapacity(r *cluster.Replication, capacity int64) int64 {
 // Capacity describes the size of the file system, and a growth that has not finished.
 func Capacity(v *cluster.Volume) string {
 	if IsGrowing(v.CapacityBytes, v.RequestedCapacityMinBytes) {
-		return formatSize(v.CapacityBytes) + ", growing to " + formatSize(v.RequestedCapacityMinBytes)
+		return bytesize.Format(v.CapacityBytes) + ", growing to " + bytesize.Format(v.RequestedCapacityMinBytes)
 	}
-	return formatSize(v.RequestedCapacityMinBytes)
+	return bytesize.Format(v.RequestedCapacityMinBytes)
 }
 
 // IsGrowing reports whether a volume with that CapacityBytes has yet to reach its requested size.
@@ -85,10 +85,8 @@ func Usage(r *cluster.Replication) string {
 	if s.UsedBytes+s.FreeBytes == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s used, %s free", formatSize(s.UsedBytes), formatSize(s.FreeBytes))
+	return fmt.Sprintf("%s used, %s free", bytesize.Format(s.UsedBytes), bytesize.Format(s.FreeBytes))
 }
-
-func formatSize(n int64) string { return bytesize.Format(n, "B", "KiB", "MiB", "GiB", "TiB") }
 
 // Row describes one replica.
 type Row struct {
@@ -139,9 +137,9 @@ func describe(s cluster.ReplicaStatus) string {
 	case s.Suspended:
 		return "I/O suspended"
 	case s.Resyncing && s.Disk.Intact():
-		return fmt.Sprintf("sending, %d %%, %s left", s.ResyncPercent, formatSize(s.OutOfSyncBytes))
+		return fmt.Sprintf("sending, %d %%, %s left", s.ResyncPercent, bytesize.Format(s.OutOfSyncBytes))
 	case s.Resyncing:
-		return fmt.Sprintf("receiving, %d %%, %s left", s.ResyncPercent, formatSize(s.OutOfSyncBytes))
+		return fmt.Sprintf("receiving, %d %%, %s left", s.ResyncPercent, bytesize.Format(s.OutOfSyncBytes))
 	case s.Connection == cluster.ConnectionConnected:
 		return "connected"
 	case !s.Disk.Intact():

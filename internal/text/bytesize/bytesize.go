@@ -53,11 +53,13 @@ func ParseBinary(text string) (n int64, ok bool) {
 	return count * unit, true
 }
 
-// Format formats a size in the largest fitting unit, such as "512 B" or "1.5 MiB". names are the
-// units in steps of 1024, starting with bytes.
-func Format(n int64, names ...string) string {
+// Units returns the names of the units in steps of 1024, starting with bytes.
+func Units() []string { return []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"} }
+
+// Format formats a size in the largest fitting unit, such as "512 B" or "1.5 MiB".
+func Format[Bytes int | int64 | uint64](n Bytes) string {
 	if n < units.KiB {
-		return fmt.Sprintf("%d %s", n, names[0])
+		return fmt.Sprintf("%d B", n)
 	}
-	return units.CustomSize("%.1f %s", float64(n), units.KiB, names)
+	return units.CustomSize("%.1f %s", float64(n), units.KiB, Units())
 }

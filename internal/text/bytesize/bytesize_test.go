@@ -33,9 +33,9 @@ func TestParsersDifferInUnitsAndFractions(t *testing.T) {
 	}
 }
 
-func TestFormatUsesLargestNamedUnit(t *testing.T) {
-	for n, want := range map[int64]string{1023: "1023 B", 1024: "1.0 KiB", 1 << 30: "1024.0 MiB"} {
-		if got := Format(n, "B", "KiB", "MiB"); got != want {
+func TestFormatUsesLargestFittingUnit(t *testing.T) {
+	for n, want := range map[int64]string{1023: "1023 B", 1024: "1.0 KiB", 1 << 30: "1.0 GiB", 1 << 60: "1024.0 PiB"} {
+		if got := Format(n); got != want {
 			t.Errorf("Format(%d) = %q, want %q", n, got, want)
 		}
 	}

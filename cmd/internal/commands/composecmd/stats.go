@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/text/bytesize"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -119,7 +120,7 @@ func (r *statsRow) setUsage(u cluster.ResourceUsage, limit int64) {
 
 // compactSize formats bytes as one word, such as 1.5MiB, which scripts split by spaces.
 func compactSize(bytes int64) string {
-	size, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
+	size, units := float64(bytes), bytesize.Units()
 	for size >= 1024 && len(units) > 1 {
 		size, units = size/1024, units[1:]
 	}

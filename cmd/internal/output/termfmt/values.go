@@ -49,9 +49,7 @@ func Megabytes(n int) string {
 }
 
 // Bytes formats a size with a binary unit, such as "1.5 MiB".
-func Bytes(n int64) string {
-	return bytesize.Format(n, "B", "KiB", "MiB", "GiB", "TiB")
-}
+func Bytes(n int64) string { return bytesize.Format(n) }
 
 // Rate formats bytes per second. It returns "-" for nil.
 func Rate(bytes *float64) string {
