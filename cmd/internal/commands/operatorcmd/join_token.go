@@ -4,12 +4,12 @@ package operatorcmd
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
+	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -55,14 +55,14 @@ func showJoinToken(c *cli.Context, created *api.JoinToken) error {
 		return c.PrintStructured(created)
 	}
 	if c.Bool("rotate") {
-		fmt.Fprintf(c.Out.ErrOut, "Revoked %d earlier tokens\n", created.Rotated)
+		fmt.Fprintf(c.Out.ErrOut, "Revoked %s\n", termfmt.Plural(created.Rotated, "earlier token"))
 	}
 	if created.Token == "" {
 		return nil
 	}
 	uses := "any number of nodes"
 	if created.Uses > 0 {
-		uses = strconv.Itoa(created.Uses) + " nodes"
+		uses = termfmt.Plural(created.Uses, "node")
 	}
 	fmt.Fprintf(c.Out.ErrOut, "Join token for %s with role %s, valid until %s. On the new node, run: cluster agent -join -\n", uses, created.Role, c.Out.Timestamp(created.Expires.UnixNano()))
 	if token, err := link.ParseToken(created.Token); err == nil {
