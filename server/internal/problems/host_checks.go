@@ -31,15 +31,15 @@ var hostProblems = map[cluster.NodeFaultKind]api.Problem{
 	cluster.FaultResolver: {Code: api.ProblemResolverFailing, Title: "Tasks on node %s cannot resolve external names",
 		Remedy: "Correct the host's /etc/resolv.conf, or allow UDP port 53 to its resolvers"},
 	cluster.FaultClock: {Code: api.ProblemClockSkew, Title: "The clock of node %s differs from the servers' clocks",
-		Remedy: "Synchronize the clocks with NTP, for example with `timedatectl set-ntp true`"},
+		Remedy: hosthealth.RemedyClock},
 	cluster.FaultNodeCertificate: {Code: api.ProblemCertificateExpiring, Title: "The node certificate of %s is not being renewed",
-		Remedy: "Correct the clocks, and look for \"cannot renew the node certificate\" in the agent's log"},
+		Remedy: hosthealth.RemedyNodeCertificate},
 	cluster.FaultAPICertificate: {Code: api.ProblemCertificateExpiring, Title: "The API certificate of node %s is expiring",
-		Remedy: "Replace the file that tls.cert_file names, and run `systemctl reload cluster` on the node"},
+		Remedy: hosthealth.RemedyAPICertificate},
 	cluster.FaultVolumes: {Code: api.ProblemVolumeUnavailable, Title: "Node %s cannot use a volume",
 		Remedy: "Repair or mount its disk. A restore is possible 15 minutes after all servers are upgraded"},
 	cluster.FaultSlowDisk: {Code: api.ProblemDiskSlow, Title: "The disk of server %s is slow",
-		Remedy: "Put the data directory on an SSD, or move tasks with heavy I/O to another disk"},
+		Remedy: hosthealth.RemedySlowDisk},
 }
 
 // pathProblems describes the faults between two hosts. A title's argument names the nodes.

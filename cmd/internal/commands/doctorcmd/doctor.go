@@ -195,9 +195,29 @@ func gatherClusterFacts(c *cli.Context, client *api.Client, in *doctorchecks.Inp
 	var volumesErr error
 	in.Volumes, _, volumesErr = client.Volumes(ctx, api.Query{Namespace: cluster.AllNamespaces, Stale: true})
 	in.Unavailable[doctorchecks.CheckBackups] = cmp.Or(backupErr, volumesErr)
+	gatherBackupSchedules(ctx, client, in, c.App.Now())
 	in.Certificates, _, in.Unavailable[doctorchecks.CheckCertificates] = client.Certificates(ctx, api.Query{Stale: true})
 	if !slices.Contains(in.Skip, doctorchecks.CheckHostAccess) {
 		in.Jobs, in.Unavailable[doctorchecks.CheckHostAccess] = readActiveJobs(ctx, client)
+	}
+}
+
+// gatherBackupSchedules finds out which backups the servers judge by a schedule. Where that cannot be
+// read, the check judges a backup by its age.
+func gatherBackupSchedules(ctx context.Context, client *api.Client, in *doctorchecks.Input, now time.Time) {
+	stale := api.Query{Stale: true}
+	problems, err := client.Problems(ctx, stale)
+	if err != nil {
+		return
+	}
+	settings, _ := client.BackupSettings(ctx, stale)
+	in.Problems = problems.Problems
+	in.Scheduled = map[cluster.ID]bool{{}: settings.Snapshots != nil && problems.Hidden == 0}
+	for _, v := range in.Volumes {
+		if v.Backup != nil && now.Sub(time.Unix(0, v.Backup.At)) > doctorchecks.MaxBackupAge {
+			view, _, err := client.Volume(ctx, v.ID, api.Query{Namespace: v.Namespace, Stale: true})
+			in.Scheduled[v.ID] = err == nil && view.BackupSchedule != ""
+		}
 	}
 }
 

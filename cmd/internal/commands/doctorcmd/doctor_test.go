@@ -79,3 +79,31 @@ func TestDoctorOutputAndExitStatus(t *testing.T) {
 		t.Errorf("help:\n%s\nwant -skip and the network subcommand", out)
 	}
 }
+
+func TestDoctorJudgesBackupsByTheirSchedule(t *testing.T) {
+	s := clitest.NewSession(t, Command)
+	respond := func(route api.Route, value any) {
+		s.Fake.Handlers[route] = func(string, url.Values, []byte) (any, error) { return value, nil }
+	}
+	monthly, manual, hourly := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
+	ago := func(days int) *cluster.VolumeBackup {
+		return &cluster.VolumeBackup{At: clitest.Now.AddDate(0, 0, -days).UnixNano()}
+	}
+	respond(api.AgentCluster, api.ClusterView{})
+	respond(api.TrustedList, []api.Trusted{{ID: cluster.ID{0xa0}, Name: "web"}})
+	respond(api.NodesList, []api.NodeListStub{})
+	respond(api.NodeFactsRead, api.NodeFacts{Started: clitest.Now, Finished: clitest.Now})
+	respond(api.SnapshotKept, api.KeptBackup{At: clitest.Now.AddDate(0, 0, -20)})
+	respond(api.BackupSettingsRead, api.BackupSettings{Snapshots: &cluster.BackupPolicy{Cron: "@monthly"}})
+	respond(api.ProblemsList, api.ProblemList{Problems: []api.Problem{{Code: api.ProblemBackupOverdue, VolumeID: hourly}}})
+	respond(api.VolumesList, []api.VolumeStub{
+		{ID: monthly, Name: "monthly", Backup: ago(20)}, {ID: manual, Name: "manual", Backup: ago(20)}, {ID: hourly, Name: "hourly", Backup: ago(1)},
+	})
+	s.Fake.Handlers[api.VolumeRead] = func(id string, _ url.Values, _ []byte) (any, error) {
+		return api.VolumeView{Volume: new(cluster.Volume), BackupSchedule: map[string]string{monthly.String(): "every 720h"}[id]}, nil
+	}
+	out, _ := s.Run("doctor")
+	if !strings.Contains(out, "manual") || !strings.Contains(out, "hourly") || strings.Contains(out, "monthly") || strings.Contains(out, "cluster state") {
+		t.Errorf("want only the backups of manual and hourly reported as old:\n%s", out)
+	}
+}

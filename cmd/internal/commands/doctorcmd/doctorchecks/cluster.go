@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/hosthealth"
+	"github.com/cluster/cluster/server/api"
 )
 
 const (
@@ -55,7 +57,7 @@ func judgeClocks(r *report, in Input) {
 		}
 		if certain := skew.Abs() - own.margin - reference.margin; certain > warningSkew {
 			r.add(severityIf(certain > hosthealth.CriticalSkew), "The clock is wrong, which affects certificates, schedules and log timestamps",
-				"Synchronize the clocks with NTP, for example with `timedatectl set-ntp true`.",
+				hosthealth.RemedyClock+".",
 				n.subject(fmt.Sprintf("%s %s %s", termfmt.Duration(skew.Abs().Round(time.Second)), direction, name)))
 		}
 	}
@@ -101,9 +103,9 @@ func judgeCertificates(r *report, in Input) {
 	}
 	for _, n := range in.checked() {
 		expiring(n.Facts.NodeCertificateExpires, n.subject(""), "The node certificate is not being renewed; without it, the node is cut off",
-			"Correct the clocks, and look for \"cannot renew the node certificate\" in the agent's log.")
+			hosthealth.RemedyNodeCertificate+".")
 		expiring(n.Facts.APICertificateExpires, n.subject(""), "The API certificate in tls.cert_file is expiring",
-			"Replace the file, then run `systemctl reload cluster`.")
+			hosthealth.RemedyAPICertificate+".")
 	}
 	const remedy = "`cluster ingress certificate list` shows the cause."
 	for _, c := range in.Certificates {
@@ -122,8 +124,14 @@ func judgeCertificates(r *report, in Input) {
 	}
 }
 
-// maxBackupAge allows for a weekly schedule.
-const maxBackupAge = 8 * day
+// MaxBackupAge applies to backups without a known schedule. It allows for weekly ones.
+const MaxBackupAge = 8 * day
+
+// isBackupOld judges the newest backup of a volume or, for the zero ID, of the cluster state.
+func (in Input) isBackupOld(volume cluster.ID, at time.Time) bool {
+	isOverdue := func(p api.Problem) bool { return p.Code == api.ProblemBackupOverdue && p.VolumeID == volume }
+	return slices.ContainsFunc(in.Problems, isOverdue) || !in.Scheduled[volume] && in.Now.Sub(at) > MaxBackupAge
+}
 
 func judgeBackups(r *report, in Input) {
 	const clusterRemedy = "Schedule backups with `cluster backup policy set -snapshots`, or run `cluster operator snapshot save FILE`."
@@ -131,7 +139,7 @@ func judgeBackups(r *report, in Input) {
 	case b == nil:
 	case b.Needed:
 		r.add(Warning, "The cluster state has no backup", clusterRemedy)
-	case !b.At.IsZero() && in.Now.Sub(b.At) > maxBackupAge:
+	case !b.At.IsZero() && in.isBackupOld(cluster.ID{}, b.At):
 		r.add(Warning, "The newest backup of the cluster state is "+termfmt.Duration(in.Now.Sub(b.At))+" old", clusterRemedy)
 	}
 	const volumeRemedy = "Schedule backups with `cluster backup policy set`, or run `cluster volume backup VOLUME FILE`."
@@ -148,7 +156,7 @@ func judgeBackups(r *report, in Input) {
 			r.add(Warning, "A shared volume has no backup in the cluster, so it depends on those of its file server", volumeRemedy, subject)
 		case b == nil || b.At == 0:
 			r.add(Warning, "A volume has no backup, so its data is lost with its node", volumeRemedy, subject)
-		case in.Now.Sub(time.Unix(0, b.At)) > maxBackupAge:
+		case in.isBackupOld(v.ID, time.Unix(0, b.At)):
 			subject.Detail = termfmt.Duration(in.Now.Sub(time.Unix(0, b.At))) + " old"
 			r.add(Warning, "The newest backup of a volume is old", volumeRemedy, subject)
 		}

@@ -85,6 +85,10 @@ type Input struct {
 	Volumes      []api.VolumeStub
 	Certificates []cluster.CertificateStatus // of the ingress
 	Jobs         []*cluster.Job              // those that can still start tasks
+	// Scheduled has the volumes that have a backup schedule, and the zero ID if the cluster state has
+	// one. The servers judge those by their schedules, and report delays in Problems.
+	Scheduled map[cluster.ID]bool
+	Problems  []api.Problem
 	// Unavailable has, by check name, why cluster-wide data of that check could not be read.
 	Unavailable map[string]error
 }

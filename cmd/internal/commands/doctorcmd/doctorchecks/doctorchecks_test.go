@@ -132,6 +132,15 @@ func TestJudge(t *testing.T) {
 				{Namespace: "default", Name: "old", Backup: &cluster.VolumeBackup{At: now.Add(-9 * day).UnixNano()}},
 				{Namespace: "default", Name: "failed", Backup: &cluster.VolumeBackup{Failed: 1, Fault: "full"}}}
 		}, "critical backups failed(full) | warning backups | warning backups shop/never | warning backups old(9d old)"},
+		"backups with a schedule": {func(in *Input) {
+			monthly, hourly := cluster.ID{1}, cluster.ID{2}
+			in.Backup.At = now.Add(-20 * day)
+			in.Volumes = []api.VolumeStub{
+				{ID: monthly, Namespace: "default", Name: "monthly", Backup: &cluster.VolumeBackup{At: now.Add(-20 * day).UnixNano()}},
+				{ID: hourly, Namespace: "default", Name: "hourly", Backup: &cluster.VolumeBackup{At: now.Add(-2 * day).UnixNano()}}}
+			in.Scheduled = map[cluster.ID]bool{{}: true, monthly: true, hourly: true}
+			in.Problems = []api.Problem{{Code: api.ProblemBackupOverdue, VolumeID: hourly}}
+		}, "warning backups hourly(2d old)"},
 		"a read-only share needs no backup": {func(in *Input) {
 			in.Volumes = []api.VolumeStub{{Namespace: "default", Name: "media", Share: &cluster.Share{Options: []string{"ro"}}},
 				{Namespace: "default", Name: "uploads", Share: &cluster.Share{}}}

@@ -49,7 +49,7 @@ const (
 )
 
 func judgeFsync(r *report, in Input) {
-	const remedy = "Put the data directory on an SSD, or move tasks with heavy I/O to another disk."
+	const remedy = hosthealth.RemedySlowDisk + "."
 	for _, n := range in.checked() {
 		took := n.Facts.Fsync
 		subject := n.subject("fsync takes " + took.Round(time.Millisecond).String())
