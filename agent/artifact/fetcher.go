@@ -241,7 +241,7 @@ func (p *progressReporter) downloadProgress(name string) func(received, all int6
 
 // formatSize returns a text such as "120 of 400 MB", or "120 MB" if the total is -1.
 func formatSize(received, all int64) string {
-	unit, name, digits := 1e3, "kB", 0
+	unit, name, digits := 1e3, "KB", 0
 	switch larger := max(received, all); {
 	case larger < 1e3:
 		unit, name = 1, "bytes"

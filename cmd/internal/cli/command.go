@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/server/api"
 )
 
 // The types of urfave/cli that commands are declared with.
@@ -46,6 +47,8 @@ type Spec struct {
 	LocalAgent       bool // targets the local agent and ignores the saved login
 	Hidden           bool
 	Run              func(*Context) error
+	// RunWithClient replaces Run for a command that starts by connecting. It gets [Context.Client].
+	RunWithClient func(*Context, *api.Client) error
 }
 
 // Context is the context of one command invocation.
@@ -120,13 +123,24 @@ func (app *App) NewCommand(v Spec) *Command {
 			defer stop()
 			c.Context = ctx
 			run := &Context{Context: c, App: app, Out: app.NewOutput(c.Bool("no-color")), localAgent: v.LocalAgent}
-			err := run.ExplainError(v.Run(run))
+			err := run.ExplainError(v.run(run))
 			if _, decided := errors.AsType[*ExitStatus](err); err != nil && !decided && ctx.Err() != nil {
 				return &ExitStatus{Status: exitcode.Interrupted} // the interrupt caused the error
 			}
 			return err
 		},
 	}
+}
+
+func (s Spec) run(c *Context) error {
+	if s.RunWithClient == nil {
+		return s.Run(c)
+	}
+	client, err := c.Client()
+	if err != nil {
+		return err
+	}
+	return s.RunWithClient(c, client)
 }
 
 func (s Spec) checkArgs(c *urfave.Context) error {

@@ -18,11 +18,7 @@ func accessList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list users, pipelines and their permissions", Example: "cluster access list\ncluster access list -t '{{range .}}{{.Name}}: {{.May}}{{\"\\n\"}}{{end}}'",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			all, err := grants.ListGrantees(c, client)
 			if err != nil {
 				return err
@@ -96,11 +92,7 @@ func accessShow(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "show", Short: "show a user's permissions and policy rules", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster access show deputy",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			one, _, err := findGrantee(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -132,11 +124,7 @@ func accessShow(app *cli.App) *cli.Command {
 func accessRemove(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "remove", Short: "revoke a user's access immediately", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster access remove deputy",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			one, all, err := findGrantee(c, client, c.Args().First())
 			if err != nil {
 				return err

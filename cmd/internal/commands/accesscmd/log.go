@@ -25,11 +25,7 @@ func accessLog(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "f", Usage: "follow new entries"},
 			&cli.IntFlag{Name: "n", Usage: "show only the last `N` entries"},
 			&cli.StringFlag{Name: "filter", Usage: "show only entries that match the filter `EXPRESSION`"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			q := api.Query{Filter: c.String("filter")}
 			notes, meta, err := client.AccessLog(c.Ctx(), q)
 			if err != nil {

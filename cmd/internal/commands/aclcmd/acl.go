@@ -128,11 +128,7 @@ func policyInfo(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "info", Short: "show an ACL policy and its rules", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster acl policy info reader",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.ACLPolicyRead.URL(name), api.Query{})

@@ -132,11 +132,7 @@ func methodCreate(app *cli.App) *cli.Command {
 		Example: "cluster acl auth-method create -name ci -type JWT -max-token-ttl 15m -config @gitlab.json\n" +
 			"cluster acl auth-method create -name sso -type OIDC -max-token-ttl 8h -default -config @sso.json",
 		Flags: append(methodFlags(), &cli.StringFlag{Name: "name", Usage: "`NAME` of the auth method"}),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			m, err := applyMethodFlags(c, &cluster.ACLAuthMethod{Name: c.String("name")})
 			if err != nil {
 				return err
@@ -157,11 +153,7 @@ func methodUpdate(app *cli.App) *cli.Command {
 			"issued are not affected.",
 		Example: "cluster acl auth-method update -max-token-ttl 1h ci\ncluster acl auth-method update -config '{\"BoundAudiences\": [\"shop\"]}' ci",
 		Flags:   methodFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			m, _, err := client.AuthMethod(c.Ctx(), c.Args().First(), api.Query{})
 			if err == nil {
 				m, err = applyMethodFlags(c, m)
@@ -191,11 +183,7 @@ func methodInfo(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "info", Short: "show an auth method, without its secrets", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster acl auth-method info ci",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			m, _, err := client.AuthMethod(c.Ctx(), c.Args().First(), api.Query{})
 			if err != nil {
 				return err

@@ -62,11 +62,7 @@ func ruleCreate(app *cli.App) *cli.Command {
 		Example: "cluster acl binding-rule create -auth-method ci -selector 'value.project == \"shop/web\"' -bind-type policy -bind-name deploy-web\n" +
 			"cluster acl binding-rule create -auth-method sso -selector '\"admins\" in list.groups' -bind-type management",
 		Flags: append(ruleFlags(), &cli.StringFlag{Name: "auth-method", Usage: "auth `METHOD` that the rule belongs to"}),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			rule, err := client.WriteBindingRule(c.Ctx(), applyRuleFlags(c, &cluster.ACLBindingRule{}))
 			if err != nil {
 				return err
@@ -82,11 +78,7 @@ func ruleUpdate(app *cli.App) *cli.Command {
 		Long:    "Settings that you omit are unchanged. Tokens that were already issued are not affected.",
 		Example: "cluster acl binding-rule update -bind-name deploy-shop 698fdad6",
 		Flags:   ruleFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			r, err := findBindingRule(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -112,11 +104,7 @@ func ruleList(app *cli.App) *cli.Command {
 func ruleInfo(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "info", Short: "show a binding rule", Args: "ID", MinArgs: 1, MaxArgs: 1, Example: "cluster acl binding-rule info 698fdad6", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			rule, err := findBindingRule(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -129,11 +117,7 @@ func ruleInfo(app *cli.App) *cli.Command {
 func ruleDelete(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "delete", Short: "delete a binding rule; tokens already issued are not affected", Args: "ID", MinArgs: 1, MaxArgs: 1, Example: "cluster acl binding-rule delete 698fdad6",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			r, err := findBindingRule(c, client, c.Args().First())
 			if err != nil {
 				return err

@@ -57,11 +57,7 @@ func roleCreate(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "create", Short: "create an ACL role, a named set of policies",
 		Example: "cluster acl role create -name support -policy reader -policy restarter", Flags: roleFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			role, err := client.WriteRole(c.Ctx(), applyRoleFlags(c, &cluster.ACLRole{}))
 			if err != nil {
 				return err
@@ -101,11 +97,7 @@ func roleInfo(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "info", Short: "show an ACL role", Args: "NAME|ID", MinArgs: 1, MaxArgs: 1, Example: "cluster acl role info support",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), &cli.BoolFlag{Name: "by-name", Usage: "look up the role by name (accepted for compatibility; names always work)"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			role, err := findRole(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -122,11 +114,7 @@ func roleUpdate(app *cli.App) *cli.Command {
 			"unchanged.",
 		Example: "cluster acl role update -policy deployer support\ncluster acl role update -no-merge -name support -policy reader support",
 		Flags:   append(roleFlags(), &cli.BoolFlag{Name: "no-merge", Usage: "replace the whole role, keeping only its ID"}),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			r, err := findRole(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -146,11 +134,7 @@ func roleUpdate(app *cli.App) *cli.Command {
 func roleDelete(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "delete", Short: "delete an ACL role, revoking its permissions from all tokens", Args: "NAME|ID", MinArgs: 1, MaxArgs: 1, Example: "cluster acl role delete support",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			r, err := findRole(c, client, c.Args().First())
 			if err != nil {
 				return err

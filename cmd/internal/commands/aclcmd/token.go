@@ -121,11 +121,7 @@ func tokenInfo(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "info", Short: "show an ACL token, including its secret", Args: "ACCESSOR", MinArgs: 1, MaxArgs: 1, Example: "cluster acl token info 8d3c1f7a\ncluster acl token info deputy",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			t, _, err := findToken(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -138,11 +134,7 @@ func tokenInfo(app *cli.App) *cli.Command {
 func tokenSelf(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "self", Short: "show the ACL token in use", Example: "cluster acl token self", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			t, _, err := client.Token(c.Ctx(), "self", api.Query{})
 			if err != nil {
 				return err
@@ -158,11 +150,7 @@ func tokenUpdate(app *cli.App) *cli.Command {
 		Long: "The policies and roles that you specify replace the existing ones. Settings that you omit, the\n" +
 			"secret and the expiry time are unchanged.",
 		Example: "cluster acl token update -policy reader -policy deployer 8d3c1f7a", Flags: tokenFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			t, _, err := findToken(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -192,11 +180,7 @@ func tokenUpdate(app *cli.App) *cli.Command {
 func tokenDelete(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "delete", Short: "delete an ACL token, revoking it immediately", Args: "ACCESSOR", MinArgs: 1, MaxArgs: 1, Example: "cluster acl token delete 8d3c1f7a",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			t, all, err := findToken(c, client, c.Args().First())
 			if err != nil {
 				return err

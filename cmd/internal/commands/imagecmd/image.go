@@ -84,11 +84,7 @@ func imageList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list pushed images and the nodes that store them", Example: "cluster image list\ncluster image list -namespace '*'",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.ImagesList.Path, api.Query{})
 			}
@@ -147,11 +143,7 @@ func imageRemove(app *cli.App) *cli.Command {
 			"so removing an image that a job uses requires -force.",
 		Example: "cluster image remove app:1\ncluster image remove -namespace shop web:1 web:2",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the image even if a job uses it"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			for _, input := range c.Args().Slice() {
 				ref, err := image.Parse(input)
 				if err != nil {

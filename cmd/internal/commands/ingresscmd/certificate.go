@@ -28,11 +28,7 @@ func certificateList(app *cli.App) *cli.Command {
 		Long: "Names are the hostnames in service tags. The source is a file, ACME or the internal CA (in -json:\n" +
 			"given, ordered or inside). Problems and their fixes are listed below the table.",
 		Example: "cluster ingress certificate list\ncluster ingress certificate list -json", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.CertificatesList.Path, api.Query{})
 			}
@@ -128,11 +124,7 @@ func certificateRenew(app *cli.App) *cli.Command {
 			"issuance, or if its key may be compromised. A retry delay requested by the CA still applies, and\n" +
 			"each name is limited to 4 orders per hour.",
 		Example: "cluster ingress certificate renew shop.example.org",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			index, err := client.RenewCertificate(c.Ctx(), c.Args().First())
 			if err != nil {
 				return err
@@ -179,11 +171,7 @@ func certificateTrust(app *cli.App) *cli.Command {
 			"ingress configuration. It can sign only for those domains, so trusting it does not affect other\n" +
 			"sites. The certificate is written to standard output and the instructions to standard error.",
 		Example: "cluster ingress certificate trust >cluster.crt", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.CertificateAuthority.Path, api.Query{})
 			}

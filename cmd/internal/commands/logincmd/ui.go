@@ -24,11 +24,7 @@ func UI(app *cli.App) *cli.Command {
 		Long:    "Prints the URL and opens it in a browser, if one is available.",
 		Example: "cluster ui\ncluster ui web\ncluster ui -no-open 8d3c1f7a",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "no-open", Usage: "print the URL without opening a browser"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) (err error) {
 			path := "/ui/"
 			if c.NArg() > 0 {
 				if path, err = resolvePage(c, client, c.Args().First()); err != nil {

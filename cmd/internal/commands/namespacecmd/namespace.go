@@ -31,11 +31,7 @@ func namespaceApply(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "network-modes", Usage: "allowed network `MODES`, such as bridge"},
 			&cli.StringFlag{Name: "pools", Usage: "allowed node `POOLS`; the first is the default"},
 			specfile.AsJSONFlag()),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if arg := c.Args().First(); specfile.IsFile(arg) {
 				return applyNamespaceFile(c, client, arg)
 			}
@@ -127,11 +123,7 @@ func namespaceList(app *cli.App) *cli.Command {
 func namespaceInspect(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "inspect", Short: "print a namespace as JSON", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster namespace inspect shop", Flags: []cli.Flag{cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			return c.PrintAPIObject(client, api.NamespaceRead.URL(c.Args().First()), api.Query{})
 		},
 	})
@@ -140,11 +132,7 @@ func namespaceInspect(app *cli.App) *cli.Command {
 func namespaceDelete(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "delete", Short: "delete a namespace whose jobs have all stopped", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster namespace delete shop",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			ns, _, err := client.Namespace(c.Ctx(), name, api.Query{})
 			if err != nil {
@@ -169,11 +157,7 @@ func namespaceStatus(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "status", Short: "show a namespace's restrictions, limits and usage", Args: "NAME", MinArgs: 1, MaxArgs: 1,
 		Example: "cluster namespace status shop", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.NamespaceUse.URL(name), api.Query{})

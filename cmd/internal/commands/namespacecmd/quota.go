@@ -88,11 +88,7 @@ func quotaApply(app *cli.App) *cli.Command {
 		Example: "cluster quota apply -memory 65536 -instances 200 teams\ncluster quota apply teams.hcl",
 		Flags: append(limitFlags("the quota's jobs"), &cli.StringFlag{Name: "description", Usage: "description `TEXT` of a new quota"},
 			specfile.AsJSONFlag()),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) (err error) {
 			name, warnings := c.Args().First(), ""
 			if specfile.IsFile(name) {
 				if err := c.RejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "volumes", "description"); err != nil {
@@ -127,11 +123,7 @@ func quotaList(app *cli.App) *cli.Command {
 func quotaInspect(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "inspect", Short: "print a quota and its usage as JSON", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster quota inspect teams", Flags: []cli.Flag{cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			spec, _, err := client.Quota(c.Ctx(), c.Args().First(), api.Query{})
 			if err != nil {
 				return err
@@ -151,11 +143,7 @@ func quotaInspect(app *cli.App) *cli.Command {
 func quotaStatus(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "status", Short: "show a quota's limits and usage", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster quota status teams", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.QuotaRead.URL(name), api.Query{})

@@ -224,11 +224,7 @@ func nodeAllowances(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "allowances", Short: "list what `node allow` has allowed each namespace",
 		Example: "cluster node allowances\ncluster node allowances -node box-2 -json", Flags: []cli.Flag{allowanceNodeFlag(), cli.JSONFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			nodes, err := containerNodes(c, client)
 			if err != nil {
 				return err

@@ -24,11 +24,7 @@ func Leave(app *cli.App) *cli.Command {
 			&cli.DurationFlag{Name: "deadline", Value: time.Hour, Usage: "stop the remaining allocations after `DURATION` (default: 1h)"},
 			&cli.BoolFlag{Name: "no-drain", Usage: "stop all allocations immediately instead of draining"},
 			&cli.BoolFlag{Name: "force", Usage: "leave even as the last server, with a volume's only current replica, or if no other server acknowledges it; stops the node's allocations"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			force := c.Bool("force")
 			if err := client.Leave(c.Ctx(), api.LeaveRequest{Check: true, Force: force}); err != nil {
 				return err

@@ -32,11 +32,7 @@ func nodeMetaRead(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "read", Short: "show a node's metadata", Args: "[ID|NAME]", MaxArgs: 1,
 		Example: "cluster node meta read\ncluster node meta read -json box-2", Flags: []cli.Flag{nodeIDFlag(), cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := metaNode(c, client, cmp.Or(c.Args().First(), c.String("node-id")))
 			if err != nil {
 				return err

@@ -44,11 +44,7 @@ func printNextPage(c *cli.Context, meta api.Meta) {
 func nodePoolList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list node pools", Example: "cluster node pool list", Flags: listFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.NodePoolsList.Path, listQuery(c))
 			}
@@ -70,11 +66,7 @@ func nodePoolList(app *cli.App) *cli.Command {
 func nodePoolInfo(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "info", Short: "show a node pool", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster node pool info gpu", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.NodePoolRead.URL(name), api.Query{})
@@ -104,11 +96,7 @@ func nodePoolApply(app *cli.App) *cli.Command {
 		Name: "apply", Short: "create or update a node pool", Args: "FILE|-", MinArgs: 1, MaxArgs: 1,
 		Long:    "The file is HCL or API JSON. A node joins a pool through node_pool in its agent configuration.",
 		Example: "cluster node pool apply pool.nomad.hcl", Flags: []cli.Flag{specfile.AsJSONFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			spec, name, err := specfile.Read(c, c.Args().First(), reflect.TypeFor[cluster.NodePool](), new(specfile.NodePoolJSON), "node_pool")
 			if err != nil {
 				return err
@@ -141,11 +129,7 @@ func nodePoolInit(app *cli.App) *cli.Command {
 func nodePoolJobs(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "jobs", Short: "list the jobs in a node pool", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster node pool jobs gpu", Flags: listFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name, q := c.Args().First(), listQuery(c)
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.NodePoolJobs.URL(name), q)
@@ -172,11 +156,7 @@ func nodePoolJobs(app *cli.App) *cli.Command {
 func nodePoolNodes(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "nodes", Short: "list the nodes in a node pool", Args: "NAME", MinArgs: 1, MaxArgs: 1, Example: "cluster node pool nodes gpu", Flags: append(listFlags(), cli.VerboseFlag()),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name, q := c.Args().First(), listQuery(c)
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.NodePoolNodes.URL(name), q)

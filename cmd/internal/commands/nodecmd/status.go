@@ -27,11 +27,7 @@ func nodeStatus(app *cli.App, name string) *cli.Command {
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(),
 			selfFlag(),
 			&cli.BoolFlag{Name: "quiet", Usage: "print only node IDs"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			switch {
 			case c.Bool("self"):
 				id, err := resolve.SelfNodeID(c, client)

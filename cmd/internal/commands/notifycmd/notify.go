@@ -131,11 +131,7 @@ func explainMissingNotify(err error) error {
 func notifyList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list notification channels and their failed deliveries", Example: "cluster notify list", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			channels, err := client.Channels(c.Ctx(), api.Query{})
 			switch {
 			case err != nil:

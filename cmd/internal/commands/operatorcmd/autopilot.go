@@ -16,11 +16,7 @@ func autopilotHealth(app *cli.App) *cli.Command {
 		Name: "health", Short: "check the servers and how many of them can fail",
 		Long:    "The exit code is 2 if a server is unhealthy.",
 		Example: "cluster operator autopilot health", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			health, err := client.AutopilotHealth(c.Ctx(), api.Query{})
 			if err != nil {
 				return err
@@ -56,11 +52,7 @@ func autopilotGetConfig(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "get-config", Short: "show the autopilot configuration",
 		Example: "cluster operator autopilot get-config", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			config, err := client.AutopilotConfig(c.Ctx(), api.Query{})
 			if err != nil {
 				return err
@@ -90,11 +82,7 @@ func autopilotSetConfig(app *cli.App) *cli.Command {
 			&cli.Uint64Flag{Name: "max-trailing-logs", Usage: "a server that lags by more than `N` entries is unhealthy and is not promoted"},
 			&cli.DurationFlag{Name: "server-stabilization-time", Usage: "promote a server to voter after it has kept up for `DURATION`"},
 		},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			config, err := client.AutopilotConfig(c.Ctx(), api.Query{})
 			if err != nil {
 				return err

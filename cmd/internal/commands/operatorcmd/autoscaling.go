@@ -114,11 +114,7 @@ func autoscalingStatus(app *cli.App) *cli.Command {
 		Name: "status", Short: "show the autoscaling state and current metrics", Example: "cluster operator autoscaling status",
 		Long:  "Lists the groups of all namespaces. -json prints the configuration.",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.AutoscalingRead.Path, api.Query{})
 			}

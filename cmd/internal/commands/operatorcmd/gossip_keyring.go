@@ -12,11 +12,7 @@ func keyringList(app *cli.App) *cli.Command {
 		Name: "list", Short: "list gossip encryption keys",
 		Example: "cluster operator gossip keyring list",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			view, err := client.Keyring(c.Ctx())
 			if err != nil {
 				return err
@@ -33,11 +29,7 @@ func keyringRotate(app *cli.App) *cli.Command {
 			"the old key is removed. Nodes that are down receive the key when they return.",
 		Example: "cluster operator gossip keyring rotate",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			view, err := client.RotateKeyring(c.Ctx())
 			if err != nil {
 				return err

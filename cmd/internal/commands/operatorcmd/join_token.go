@@ -28,11 +28,7 @@ func JoinToken(app *cli.App) *cli.Command {
 			cli.TTLFlag("ttl", "expire after `DURATION`, such as 15m or 7d (default: 1h)"),
 			&cli.IntFlag{Name: "uses", Usage: "allow at most `N` nodes to join (default: unlimited)"},
 			&cli.BoolFlag{Name: "rotate", Usage: "revoke all earlier tokens of the role"}, cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.IsSet("uses") && c.Int("uses") < 1 {
 				return cluster.Errorf(cluster.CodeInvalid, "read flag -uses: must be at least 1")
 			}

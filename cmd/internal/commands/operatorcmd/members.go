@@ -17,11 +17,7 @@ func memberList(app *cli.App) *cli.Command {
 		Name: "list", Short: "list cluster members: all nodes with a trusted certificate",
 		Example: "cluster operator member list",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			list, _, err := client.TrustedNodes(c.Ctx(), api.Query{})
 			if err != nil {
 				return err
@@ -46,11 +42,7 @@ func memberRemove(app *cli.App) *cli.Command {
 			"knows the gossip encryption key, so run `cluster operator gossip keyring rotate` afterwards.",
 		Example: "cluster operator member remove 4d2ba53b",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the node even if it has the only current replica of a volume"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := resolveMemberID(c, client, c.Args().First())
 			if err != nil {
 				return err

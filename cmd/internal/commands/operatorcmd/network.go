@@ -14,11 +14,7 @@ import (
 func networkStatus(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "status", Short: "show the bridge network address range and each node's subnet", Example: "cluster operator network status", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.NetworkRead.Path, api.Query{})
 			}

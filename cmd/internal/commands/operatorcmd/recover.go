@@ -33,11 +33,7 @@ func Recover(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "yes", Usage: "perform the recovery; otherwise only show what would happen"},
 			&cli.BoolFlag{Name: "older", Usage: "recover from this agent's copy even if another server has a newer one"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			view, err := client.ClusterView(c.Ctx())
 			if err != nil {
 				return err

@@ -40,11 +40,7 @@ func rootKeyring(app *cli.App) *cli.Command {
 	return cli.ParentCommand("root", "manage the root keys that encrypt variables", cli.ParentCommand("keyring", "list and rotate root encryption keys",
 		app.NewCommand(cli.Spec{
 			Name: "list", Short: "list root encryption keys", Example: "cluster operator root keyring list", Flags: flags(),
-			Run: func(c *cli.Context) error {
-				client, err := c.Client()
-				if err != nil {
-					return err
-				}
+			RunWithClient: func(c *cli.Context, client *api.Client) error {
 				return list(c, client)
 			},
 		}),
@@ -54,11 +50,7 @@ func rootKeyring(app *cli.App) *cli.Command {
 				"`cluster operator root keyring list` shows the progress.",
 			Example: "cluster operator root keyring rotate",
 			Flags:   append(flags(), &cli.BoolFlag{Name: "full", Usage: "accepted for compatibility; variables are always re-encrypted", Hidden: true}, &cli.BoolFlag{Name: "now", Usage: "accepted for compatibility; rotation is always immediate", Hidden: true}),
-			Run: func(c *cli.Context) error {
-				client, err := c.Client()
-				if err != nil {
-					return err
-				}
+			RunWithClient: func(c *cli.Context, client *api.Client) error {
 				key, err := client.RotateRootKey(c.Ctx())
 				if err != nil {
 					return fmt.Errorf("rotate root key: %w", err)

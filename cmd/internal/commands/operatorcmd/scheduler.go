@@ -15,11 +15,7 @@ var errSchedulerChanged = errors.New("update scheduler configuration: it was mod
 func schedulerGetConfig(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "get-config", Short: "show the scheduler configuration", Example: "cluster operator scheduler get-config", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.SchedulerRead.Path, api.Query{})
 			}
@@ -60,11 +56,7 @@ func schedulerSetConfig(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "reject-job-registration", Hidden: true},
 			&cli.IntFlag{Name: "node-limit-for-feasibility-checks", Hidden: true},
 		},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			settings, err := client.SchedulerSettings(c.Ctx())
 			if err != nil {
 				return err

@@ -20,11 +20,7 @@ func serverMembers(app *cli.App, name string) *cli.Command {
 		Name: name, Short: "list servers with their gossip and Raft status",
 		Long:    "Works without a leader, and even if no server is reachable: the agent reports what it knows.",
 		Example: "cluster server members", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.AgentMembers.Path, api.Query{})
 			}
@@ -73,11 +69,7 @@ func raftPeers(app *cli.App) *cli.Command {
 		Name: "list-peers", Short: "list Raft peers and their voter status",
 		Example: "cluster operator raft list-peers",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), &cli.BoolFlag{Name: "stale", Usage: "allow a stale response from any server, which works without a leader"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			q := api.Query{Stale: c.Bool("stale")}
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.RaftConfiguration.Path, q)
@@ -132,11 +124,7 @@ func serverForceLeave(app *cli.App) *cli.Command {
 		Long:    "The server is added again if it comes back. To remove a running server, use `cluster leave`.",
 		Example: "cluster server force-leave box-2",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "prune", Usage: "also revoke its certificate, so that it must join again to return"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if err := client.ForceLeave(c.Ctx(), c.Args().First(), c.Bool("prune")); err != nil {
 				return err
 			}
@@ -151,11 +139,7 @@ func raftTransfer(app *cli.App) *cli.Command {
 		Name: "transfer-leadership", Short: "transfer leadership to another server",
 		Example: "cluster operator raft transfer-leadership\ncluster operator raft transfer-leadership -peer-id 6f1cd9a2-3b4e-4c6d-8a7b-0c1d2e3f4a5b",
 		Flags:   []cli.Flag{&cli.StringFlag{Name: "peer-id", Usage: "`ID` of the new leader (default: the most up-to-date server)"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			done, err := client.TransferLeadership(c.Ctx(), c.String("peer-id"))
 			switch {
 			case err != nil:

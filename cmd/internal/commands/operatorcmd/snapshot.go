@@ -38,11 +38,7 @@ func snapshotSave(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{passphraseFlag(),
 			&cli.BoolFlag{Name: "no-passphrase", Usage: "save without a passphrase; only this cluster's servers can decrypt it, so it is useless if they are lost"},
 			&cli.BoolFlag{Name: "stale", Usage: "allow a stale snapshot from any server, which works without a leader"}, cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) (err error) {
 			passphrase := ""
 			if !c.Bool("no-passphrase") {
 				if passphrase, err = newPassphrase(c); err != nil {
@@ -132,11 +128,7 @@ func snapshotRestore(app *cli.App) *cli.Command {
 		Example: "cluster operator snapshot restore cluster.snap\ncluster operator snapshot restore -yes -passphrase-file /root/backup-passphrase s3://backups/cluster",
 		Flags: []cli.Flag{passphraseFlag(), &cli.BoolFlag{Name: "yes", Usage: "do not prompt for confirmation"},
 			&cli.BoolFlag{Name: "only-key", Usage: "restore only the key of the cluster's CA"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			file, archive, err := readBackup(c, name)
 			if err != nil {

@@ -49,11 +49,7 @@ func listCommand(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list projects, however they were deployed",
 		Example: "cluster project list\ncluster project list -namespace '*'", Flags: outputFlags(),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			all, _, err := client.Projects(c.Ctx(), api.Query{})
 			switch {
 			case err != nil:

@@ -15,11 +15,7 @@ func serviceList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list registered services", Example: "cluster service list",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.ServicesList.Path, api.Query{})
 			}

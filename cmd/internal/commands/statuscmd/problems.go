@@ -25,11 +25,7 @@ func Problems(app *cli.App) *cli.Command {
 			"Exit status: 0 no problems, 1 error, 2 there are problems.",
 		Example: "cluster problems\ncluster problems -json",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			list, err := client.Problems(c.Ctx(), api.Query{Stale: true}) // so that it works without a leader
 			if cluster.CodeOf(err) == cluster.CodeNotFound {
 				return cluster.Errorf(cluster.CodeNotFound, "list problems: %s", problemsNeedUpgrade)

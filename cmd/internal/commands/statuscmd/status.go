@@ -46,11 +46,7 @@ func Status(app *cli.App, views Views) *cli.Command {
 		Name: "status", Short: "show the status of the cluster, or of any object by ID", Args: "[ID]", MaxArgs: 1,
 		Example: "cluster status\ncluster status web\ncluster status 8d3c1f7a",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.NArg() == 0 {
 				return views.showCluster(c, client)
 			}

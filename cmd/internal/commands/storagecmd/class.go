@@ -118,11 +118,7 @@ func classList(app *cli.App) *cli.Command {
 		Name: "list", Short: "list storage classes", Example: "cluster storage class list",
 		Long:  "Volumes are counted in all namespaces that you may read, or in -namespace.",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			all, _, err := client.StorageClasses(c.Ctx(), api.Query{Namespace: resolve.LookupNamespace(c)})
 			if err != nil {
 				return err

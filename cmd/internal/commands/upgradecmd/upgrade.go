@@ -33,11 +33,7 @@ func Command(app *cli.App) *cli.Command {
 				Usage: "roll back a node that is not healthy after `DURATION` (default: 1m)"},
 			&cli.BoolFlag{Name: "force", Usage: "upgrade even while a server is down"},
 			cli.JSONFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			return upgradeAll(c, client)
 		},
 	})

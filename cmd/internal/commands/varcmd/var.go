@@ -204,11 +204,7 @@ func varPurge(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "purge", Short: "permanently delete a variable", Args: "PATH", MinArgs: 1, MaxArgs: 1, Example: "cluster var purge shop/db",
 		Flags: []cli.Flag{checkIndexFlag("delete the variable")},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			path := strings.Trim(c.Args().First(), "/")
 			if !c.IsSet("check-index") {
 				if _, err := getVariable(c, client, path); cluster.CodeOf(err) == cluster.CodeNotFound {
