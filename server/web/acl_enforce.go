@@ -33,7 +33,7 @@ func (h *apiHandler) enforcementEndpoints() map[api.Route]endpoint {
 		api.AccessRead: {read: func(_ *request, sn *state.Snapshot) (readResult, error) {
 			return staticResult(api.Access{Closed: acl.IsEnforced(sn)}, acl.Changed()), nil
 		}},
-		api.AccessWrite: {write: h.setEnforcement},
+		api.AccessWrite: {write: h.setEnforcement, audit: "make cluster"},
 		api.AccessMay:   {local: h.checkPermission},
 	}
 }

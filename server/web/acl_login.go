@@ -49,17 +49,17 @@ func (h *apiHandler) loginEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ACLMethodsList:  {read: listAuthMethods},
 		api.ACLMethodRead:   {read: readAuthMethod},
-		api.ACLMethodCreate: {write: a.writeAuthMethod},
-		api.ACLMethodWrite:  {write: a.writeAuthMethod},
-		api.ACLMethodDelete: {write: a.deleteAuthMethod},
+		api.ACLMethodCreate: {write: a.writeAuthMethod, audit: "write auth method"},
+		api.ACLMethodWrite:  {write: a.writeAuthMethod, audit: "write auth method"},
+		api.ACLMethodDelete: {write: a.deleteAuthMethod, audit: "delete auth method"},
 		api.ACLRulesList:    {read: listBindingRules},
 		api.ACLRuleRead:     {read: readBindingRule},
-		api.ACLRuleCreate:   {write: a.writeBindingRule},
-		api.ACLRuleWrite:    {write: a.writeBindingRule},
-		api.ACLRuleDelete:   {write: a.deleteBindingRule},
-		api.ACLLogin:        {write: c.login},
-		api.ACLAuthURL:      {write: c.authURL},
-		api.ACLCompleteAuth: {write: c.completeAuth},
+		api.ACLRuleCreate:   {write: a.writeBindingRule, audit: "write binding rule"},
+		api.ACLRuleWrite:    {write: a.writeBindingRule, audit: "write binding rule"},
+		api.ACLRuleDelete:   {write: a.deleteBindingRule, audit: "delete binding rule"},
+		api.ACLLogin:        {write: c.login, audit: "sign in"},
+		api.ACLAuthURL:      {write: c.authURL, unaudited: true},
+		api.ACLCompleteAuth: {write: c.completeAuth, audit: "sign in"},
 	}
 }
 

@@ -12,7 +12,10 @@ import (
 )
 
 func (h *apiHandler) actionEndpoints() map[api.Route]endpoint {
-	return map[api.Route]endpoint{api.JobActions: {read: listActions}, api.JobAction: {node: h.nodeOfAction}}
+	return map[api.Route]endpoint{
+		api.JobActions: {read: listActions},
+		api.JobAction:  {node: h.nodeOfAction, audit: "run action of job"},
+	}
 }
 
 func listActions(r *request, sn *state.Snapshot) (readResult, error) {

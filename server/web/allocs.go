@@ -15,20 +15,36 @@ import (
 )
 
 func (h *apiHandler) allocEndpoints() map[api.Route]endpoint {
-	endpoints := map[api.Route]endpoint{
+	return map[api.Route]endpoint{
 		api.AllocsList:        {read: listAllocs},
-		api.AllocRead:         {read: readAlloc},
+		api.AllocRead:         {read: readAlloc, run: aboutNamespace},
 		api.AllocServicesList: {read: listAllocServices},
-		api.AllocStop:         {write: h.stopAlloc},
+		api.AllocStop:         {write: h.stopAlloc, audit: "stop allocation", run: aboutJob},
+
+		api.AllocChecks:        {node: h.nodeOfAlloc, run: aboutJob},
+		api.AllocNodeChecks:    {node: h.nodeOfAlloc, run: aboutJob},
+		api.AllocStats:         {node: h.nodeOfAlloc},
+		api.AllocHistory:       {node: h.nodeOfAlloc},
+		api.AllocRestart:       {node: h.nodeOfAlloc, audit: "restart allocation", run: aboutJob},
+		api.AllocSignal:        {node: h.nodeOfAlloc, audit: "signal allocation"},
+		api.AllocGC:            {node: h.nodeOfAlloc, audit: "forget allocation"},
+		api.AllocCommand:       {node: h.nodeOfAlloc, audit: "run command in allocation"},
+		api.AllocAttach:        {node: h.nodeOfAlloc, audit: "attach to allocation"},
+		api.AllocSnapshot:      {node: h.nodeOfAlloc},
+		api.FSList:             {node: h.nodeOfAlloc},
+		api.FSStat:             {node: h.nodeOfAlloc},
+		api.FSCat:              {node: h.nodeOfAlloc},
+		api.FSReadAt:           {node: h.nodeOfAlloc},
+		api.FSStream:           {node: h.nodeOfAlloc},
+		api.FSLogs:             {node: h.nodeOfAlloc, run: aboutJob},
+		api.AllocCommandAs:     {node: h.nodeOfAlloc, audit: "run command as another user in allocation"},
+		api.AllocCopyFrom:      {node: h.nodeOfAlloc, audit: "copy files from allocation"},
+		api.AllocCopyTo:        {node: h.nodeOfAlloc, audit: "copy files to allocation"},
+		api.AllocContainerPath: {node: h.nodeOfAlloc},
+		api.AllocProcesses:     {node: h.nodeOfAlloc},
+		api.AllocFreeze:        {node: h.nodeOfAlloc, audit: "pause or resume task of allocation"},
+		api.AllocFrozen:        {node: h.nodeOfAlloc},
 	}
-	for _, route := range []api.Route{
-		api.AllocChecks, api.AllocNodeChecks, api.AllocStats, api.AllocHistory, api.AllocRestart, api.AllocSignal, api.AllocGC, api.AllocCommand, api.AllocAttach, api.AllocSnapshot,
-		api.FSList, api.FSStat, api.FSCat, api.FSReadAt, api.FSStream, api.FSLogs,
-		api.AllocCommandAs, api.AllocCopyFrom, api.AllocCopyTo, api.AllocContainerPath, api.AllocProcesses, api.AllocFreeze, api.AllocFrozen,
-	} {
-		endpoints[route] = endpoint{node: h.nodeOfAlloc}
-	}
-	return endpoints
 }
 
 func listAllocs(r *request, sn *state.Snapshot) (readResult, error) {

@@ -20,71 +20,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// auditActions names each write in the audit log. Every write route for users must be listed; ""
-// means that it is not audited.
-var auditActions = map[api.Route]string{
-	api.JobsRegister: "register job", api.JobRegister: "register job", api.JobPlan: "", api.JobDeregister: "stop job", api.JobEvaluate: "evaluate job", api.JobRebalance: "rebalance job",
-	api.JobRevert: "revert job", api.JobStable: "mark version of job", api.JobTag: "tag version of job", api.JobUntag: "untag version of job", api.JobScale: "scale job",
-	api.JobDispatch: "dispatch job", api.JobDispatchPayload: "dispatch job", api.JobPeriodicForce: "launch job",
-	api.DeployPromote: "promote deployment", api.DeployFail: "fail deployment", api.DeployPause: "pause deployment", api.DeployUnblock: "unblock deployment",
-	api.EvalsDelete:  "delete evaluations",
-	api.DeployHealth: "set health in deployment",
-	api.AllocStop:    "stop allocation", api.AllocRestart: "restart allocation", api.AllocSignal: "signal allocation", api.AllocGC: "forget allocation",
-	api.AllocCommandAs: "run command as another user in allocation", api.AllocCopyFrom: "copy files from allocation", api.AllocCopyTo: "copy files to allocation",
-	api.AllocFreeze: "pause or resume task of allocation",
-	api.AllocAttach: "attach to allocation", api.AllocCommand: "run command in allocation", api.JobAction: "run action of job", api.AllocPortForward: "forward port",
-	api.NodeDrain: "drain node", api.NodeEvaluate: "evaluate node", api.NodePurge: "purge node", api.NodeEligibility: "set eligibility of node", api.NodeGC: "forget allocations of node",
-	api.NodeMetaApply: "write meta of node",
-	api.NodeAllow:     "allow on node", api.NodeDisallow: "disallow on node",
-	api.NamespaceCreate: "write namespace", api.NamespaceWrite: "write namespace", api.NamespaceDelete: "delete namespace",
-	api.NodePoolCreate: "write node pool", api.NodePoolWrite: "write node pool", api.NodePoolDelete: "delete node pool",
-	api.AutoscalingWrite: "write autoscaling",
-	api.SchedulerWrite:   "write scheduler configuration", api.NetworkWrite: "write address range",
-	api.CertificateRenew: "renew certificate",
-	api.ChannelWrite:     "write notification channel", api.ChannelDelete: "delete notification channel", api.ChannelTest: "test notification channel",
-	api.ServiceDelete:      "delete service registration",
-	api.IngressRoutesCheck: "", api.IngressHandover: "hand over host name",
-	api.ServiceRuleWrite: "write rule of services", api.ServiceRuleDelete: "delete rule of services",
-	api.VariableWrite: "write variable", api.VariableDelete: "delete variable",
-	api.RootKeyRotate: "rotate key of variables", api.RootKeyDelete: "delete key of variables",
-	api.ReplicatedVolumeCreate: "create volume",
-
-	api.VolumeCreate: "create volume", api.VolumePut: "create volume", api.VolumeRegister: "register volume", api.VolumeDelete: "delete volume", api.VolumeClaimDelete: "delete claim on volume",
-	api.QuotaCreate: "write quota", api.QuotaWrite: "write quota", api.QuotaDelete: "delete quota",
-	api.SystemRecount: "count summaries anew", api.SystemGC: "collect garbage",
-	api.JoinTokenMake: "make join token", api.TrustedRemove: "remove member", api.KeyringRotate: "rotate gossip key",
-	api.GossipKeyInstall: "install gossip key", api.GossipKeyUse: "use gossip key", api.GossipKeyRemove: "remove gossip key",
-	api.AgentForceLeave: "force server to leave", api.AutopilotConfigWrite: "configure autopilot",
-	api.SnapshotRestore: "restore backup", api.SnapshotKey: "restore the authority's key", api.SnapshotNote: "", api.RaftPeerRemove: "remove server", api.RaftTransfer: "transfer leadership",
-	api.ACLBootstrap: "make first token", api.ACLTokenCreate: "make token", api.ACLTokenWrite: "write token", api.ACLTokenDelete: "delete token",
-	api.ACLOneTimeCreate: "make one-time token", api.ACLOneTimeTrade: "use one-time token",
-	api.ACLPolicyWrite: "write policy", api.ACLPolicyDelete: "delete policy", api.ACLRoleCreate: "write role", api.ACLRoleWrite: "write role", api.ACLRoleDelete: "delete role",
-	api.ACLMethodCreate: "write auth method", api.ACLMethodWrite: "write auth method", api.ACLMethodDelete: "delete auth method",
-	api.ACLRuleCreate: "write binding rule", api.ACLRuleWrite: "write binding rule", api.ACLRuleDelete: "delete binding rule",
-	api.ACLLogin: "sign in", api.ACLAuthURL: "", api.ACLCompleteAuth: "sign in",
-	api.AccessWrite:     "make cluster", // the object is "closed" or "open"
-	api.VolumeDataWrite: "restore volume", api.VolumeFilesWrite: "copy files to volume", api.VolumeMove: "move volume", api.VolumeNote: "",
-	api.VolumeFilesPatch: "change files in volume", api.VolumeFilesList: "",
-	api.VolumePromote: "promote replica of volume", api.VolumeRebuild: "rebuild replica of volume", api.VolumeCompare: "compare replicas of volume",
-	api.AnonymousVolumeDelete: "delete anonymous volume",
-	api.VolumeReplace:         "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
-	api.StoredBackupCreate: "back up volume", api.StoredBackupRestore: "restore volume", api.VolumeRecover: "restore volume",
-	api.ClassVolumeCreate: "create volume", api.ShareRegister: "register volume", api.VolumeRelease: "release claim on volume", api.VolumeClassMove: "move volume",
-	api.StorageClassWrite: "write storage class", api.StorageClassDelete: "delete storage class", api.StorageClassTest: "", api.VolumeCheck: "",
-	api.StorageClassDefault: "set default storage class",
-	api.DestinationWrite:    "write backup destination", api.DestinationDelete: "delete backup destination", api.DestinationTest: "",
-	api.BackupPolicyWrite: "write backup policy", api.SnapshotPolicyWrite: "write snapshot policy", api.VolumePolicyWrite: "write backup policy of volume",
-	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "", api.ImagePrune: "prune images",
-	api.ImageBuildCreate: "build image", api.ImageBuildDelete: "remove build of image",
-	api.ProjectWrite: "write project", api.ProjectDelete: "delete project", api.ProjectPause: "pause project", api.ProjectResume: "resume project",
-	api.ProjectRunCreate: "deploy project", api.ProjectRunCancel: "cancel run of project",
-	api.ProjectCheck: "", api.ProjectWebhook: "", api.ProjectRevisionCreate: "", api.ProjectRunReport: "",
-	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
-}
-
 // newAuditEntry returns the audit entry for a user's request, or nil if the request is not audited.
 func (h *apiHandler) newAuditEntry(r *request) *cluster.AuditEntry {
-	action := auditActions[r.route]
+	action := r.endpoint.audit
 	if action == "" || !r.caller.Node.IsZero() {
 		return nil
 	}

@@ -9,16 +9,19 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
 
 func TestEveryWriteRouteHasAuditAction(t *testing.T) {
+	endpoints := newAPIHandler(Config{Core: new(server.Server)}).endpoints()
 	for _, route := range api.Routes() {
 		changes := route.Kind == api.Write || route.Kind == api.OnNode && route.Method != "GET"
-		if _, named := auditActions[route]; changes && !named && route.Needs != api.ActAsNode && route.Needs != api.ActAsServer {
-			t.Errorf("%s %s has no entry in auditActions", route.Method, route.Path)
+		named := endpoints[route].audit != "" || endpoints[route].unaudited
+		if changes && !named && route.Needs != api.ActAsNode && route.Needs != api.ActAsServer {
+			t.Errorf("%s %s sets neither audit nor unaudited", route.Method, route.Path)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // This file limits the token of a project's run. It has the current permissions of the project's owner, but
-// only on the routes listed here, and only for what belongs to the project.
+// only on the routes with a runAccess, and only for what belongs to the project.
 
 package web
 
@@ -29,31 +29,6 @@ const (
 	aboutProject
 )
 
-// runRoutes has the routes that a run may call.
-var runRoutes = func() map[api.Route]runAccess {
-	all := map[api.Route]runAccess{}
-	for access, routes := range map[runAccess][]api.Route{
-		aboutCluster: {api.NodesList, api.NodeRead, api.DestinationsList, api.NamespacesList},
-		aboutNamespace: {api.NamespaceRead, api.NamespaceUse, api.JobsList, api.JobRead, api.JobVersionsList, api.JobAllocsList, api.JobEvalsList,
-			api.JobDeploysList, api.JobLatestDeploy, api.JobFeaturesRead, api.JobValidate, api.JobsRegister, api.JobRegister, api.JobPlan, api.IngressRoutesCheck,
-			api.AllocRead, api.VariablesList, api.ServicesList, api.ServiceRead,
-			api.VolumesList, api.VolumeRead, api.AnonymousVolumesList, api.StorageClassesList, api.BackupSettingsRead,
-			api.VolumeCreate, api.ReplicatedVolumeCreate, api.ClassVolumeCreate, api.VolumeRegister, api.ShareRegister,
-			api.ImagesList, api.ImageResolve, api.ImagePartWrite},
-		aboutJob:      {api.JobSubmissionGet, api.JobDeregister, api.JobWhyRead, api.AllocChecks, api.AllocNodeChecks, api.FSLogs, api.AllocStop, api.AllocRestart, api.DeployFail},
-		aboutVariable: {api.VariableRead, api.VariableWrite, api.VariableDelete},
-		aboutVolume: {api.VolumeFilesWrite, api.VolumeFilesList, api.VolumeFilesPatch, api.VolumeDataWrite, api.VolumeProgress, api.VolumePolicyWrite,
-			api.StoredBackupsList, api.StoredBackupCreate},
-		aboutImage:   {api.ImagePush, api.ImageDelete, api.ImagePartRead, api.ImageBuildCreate, api.ImageBuildRead, api.ImageBuildDelete, api.ImageBuildAttach},
-		aboutProject: {api.ProjectRunReport},
-	} {
-		for _, route := range routes {
-			all[route] = access
-		}
-	}
-	return all
-}()
-
 // changesNothing reports whether a run that only plans may call the route.
 func changesNothing(route api.Route) bool {
 	return route.Method == http.MethodGet && route != api.ImageBuildAttach ||
@@ -77,7 +52,7 @@ func (h *apiHandler) runGuard(r *request, sn *state.Snapshot) *projects.Guard {
 
 // authorizeRun checks the request of a run, in addition to its owner's permissions.
 func (h *apiHandler) authorizeRun(r *request, sn *state.Snapshot, resource acl.Resource) error {
-	g, access, writes := h.runGuard(r, sn), runRoutes[r.route], !changesNothing(r.route)
+	g, access, writes := h.runGuard(r, sn), r.endpoint.run, !changesNothing(r.route)
 	switch {
 	case access == 0, writes && g.ReadOnly:
 		return g.Deny("may not call %s %s", r.route.Method, r.route.Path)

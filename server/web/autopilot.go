@@ -26,7 +26,7 @@ func (h *apiHandler) autopilotEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.AutopilotHealthRead:  {read: h.readAutopilotHealth},
 		api.AutopilotConfigRead:  {read: readAutopilotConfig},
-		api.AutopilotConfigWrite: {write: h.writeAutopilotConfig},
+		api.AutopilotConfigWrite: {write: h.writeAutopilotConfig, audit: "configure autopilot"},
 	}
 }
 

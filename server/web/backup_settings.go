@@ -18,14 +18,14 @@ import (
 
 func (h *apiHandler) backupSettingsEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.DestinationsList:    {read: h.listDestinations},
-		api.DestinationWrite:    {write: h.writeDestination},
-		api.DestinationDelete:   {write: h.deleteDestination},
-		api.DestinationTest:     {write: h.testDestination},
-		api.BackupSettingsRead:  {read: readBackupSettings},
-		api.BackupPolicyWrite:   {write: h.writeClusterPolicy},
-		api.SnapshotPolicyWrite: {write: h.writeClusterPolicy},
-		api.VolumePolicyWrite:   {write: h.writeVolumePolicy},
+		api.DestinationsList:    {read: h.listDestinations, run: aboutCluster},
+		api.DestinationWrite:    {write: h.writeDestination, audit: "write backup destination"},
+		api.DestinationDelete:   {write: h.deleteDestination, audit: "delete backup destination"},
+		api.DestinationTest:     {write: h.testDestination, unaudited: true},
+		api.BackupSettingsRead:  {read: readBackupSettings, run: aboutNamespace},
+		api.BackupPolicyWrite:   {write: h.writeClusterPolicy, audit: "write backup policy"},
+		api.SnapshotPolicyWrite: {write: h.writeClusterPolicy, audit: "write snapshot policy"},
+		api.VolumePolicyWrite:   {write: h.writeVolumePolicy, audit: "write backup policy of volume", run: aboutVolume},
 		api.SelfBackups:         {read: h.readBackupAssignments},
 	}
 }

@@ -46,15 +46,16 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 	if !ok {
 		b = noBackupServer{}
 	}
-	entry := endpoint{write: func(r *request) (writeResult, error) {
+	note := func(r *request) (writeResult, error) {
 		var kept api.KeptBackup
 		if err := r.decode("backup", &kept); err != nil {
 			return writeResult{}, err
 		}
 		return writeResult{}, b.RecordBackup(r.Context(), api.KeptBackup{At: kept.At, Index: kept.Index})
-	}}
+	}
 	return map[api.Route]endpoint{
-		api.SnapshotNote: entry, api.SnapshotNoteOwn: entry,
+		api.SnapshotNote:    {write: note, unaudited: true},
+		api.SnapshotNoteOwn: {write: note},
 		api.SnapshotKept: {read: func(_ *request, sn *state.Snapshot) (readResult, error) {
 			kept, err := server.NewestBackup(sn)
 			if kept == nil { // dev mode needs no backup
@@ -70,7 +71,7 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 				return fileBody(text), err
 			}}, err
 		}},
-		api.SnapshotRestore: {write: func(r *request) (writeResult, error) {
+		api.SnapshotRestore: {audit: "restore backup", write: func(r *request) (writeResult, error) {
 			passphrase, archive, err := r.readBackup()
 			if err != nil {
 				return writeResult{}, err
@@ -81,7 +82,7 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 			}
 			return writeResult{index: h.Core.Snapshot().Index()}, err
 		}},
-		api.SnapshotKey: {write: func(r *request) (writeResult, error) {
+		api.SnapshotKey: {audit: "restore the authority's key", write: func(r *request) (writeResult, error) {
 			passphrase, archive, err := r.readBackup()
 			if err != nil {
 				return writeResult{}, err

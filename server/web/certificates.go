@@ -32,7 +32,7 @@ func (h *apiHandler) certificateEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.IngressRead:          {node: h.nodeOfQuery},
 		api.CertificatesList:     {read: listCertificates},
-		api.CertificateRenew:     {write: h.renewCertificate},
+		api.CertificateRenew:     {write: h.renewCertificate, audit: "renew certificate"},
 		api.CertificateAuthority: {read: readCertificateAuthority},
 		api.SelfCertificates:     {read: h.readSharedCertificates},
 		api.SelfCertificateWrite: {write: h.shareCertificate},

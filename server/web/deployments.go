@@ -16,11 +16,11 @@ func (h *apiHandler) deploymentEndpoints() map[api.Route]endpoint {
 		api.DeploysList:      {read: listDeployments},
 		api.DeployRead:       {read: readDeployment},
 		api.DeployAllocsList: {read: listDeploymentAllocs},
-		api.DeployPromote:    {write: h.promoteDeployment},
-		api.DeployFail:       {write: h.failDeployment},
-		api.DeployPause:      {write: h.pauseDeployment},
-		api.DeployUnblock:    {write: h.unblockDeployment},
-		api.DeployHealth:     {write: h.setDeploymentHealth},
+		api.DeployPromote:    {write: h.promoteDeployment, audit: "promote deployment"},
+		api.DeployFail:       {write: h.failDeployment, audit: "fail deployment", run: aboutJob},
+		api.DeployPause:      {write: h.pauseDeployment, audit: "pause deployment"},
+		api.DeployUnblock:    {write: h.unblockDeployment, audit: "unblock deployment"},
+		api.DeployHealth:     {write: h.setDeploymentHealth, audit: "set health in deployment"},
 	}
 }
 

@@ -20,9 +20,9 @@ import (
 func (h *apiHandler) drainEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.NodeLeaving:  {read: h.previewDrain},
-		api.NodeDrain:    {write: h.drainNode},
-		api.NodeEvaluate: {write: h.evaluateNode},
-		api.NodePurge:    {write: h.purgeNode},
+		api.NodeDrain:    {write: h.drainNode, audit: "drain node"},
+		api.NodeEvaluate: {write: h.evaluateNode, audit: "evaluate node"},
+		api.NodePurge:    {write: h.purgeNode, audit: "purge node"},
 		api.SelfDrained:  {read: readOwnDrain},
 	}
 }

@@ -14,7 +14,7 @@ import (
 func (h *apiHandler) evalEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.EvalsList:      {read: listEvals},
-		api.EvalsDelete:    {write: h.deleteEvals},
+		api.EvalsDelete:    {write: h.deleteEvals, audit: "delete evaluations"},
 		api.EvalsCount:     {read: countEvals},
 		api.EvalRead:       {read: readEval},
 		api.EvalAllocsList: {read: listEvalAllocs},

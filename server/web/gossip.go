@@ -31,14 +31,12 @@ func (h *apiHandler) gossipEndpoints() map[api.Route]endpoint {
 	if !ok {
 		return all
 	}
-	all[api.AgentForceLeave] = endpoint{write: func(r *request) (writeResult, error) { return writeResult{}, h.forceLeave(o, r) }}
+	all[api.AgentForceLeave] = endpoint{audit: "force server to leave", write: func(r *request) (writeResult, error) { return writeResult{}, h.forceLeave(o, r) }}
 	all[api.GossipKeysList] = endpoint{read: func(*request, *state.Snapshot) (readResult, error) {
 		return readResult{[]state.Key{state.MetaKey(server.MetaKeyring)}, func(api.Meta) (any, error) { return o.GossipKeys() }}, nil
 	}}
-	for route, edit := range map[api.Route]func(cluster.Keyring, []byte) (cluster.Keyring, error){
-		api.GossipKeyInstall: cluster.Keyring.Install, api.GossipKeyUse: cluster.Keyring.Use, api.GossipKeyRemove: cluster.Keyring.Remove,
-	} {
-		all[route] = endpoint{write: func(r *request) (writeResult, error) {
+	editKeyring := func(action string, edit func(cluster.Keyring, []byte) (cluster.Keyring, error)) endpoint {
+		return endpoint{audit: action, write: func(r *request) (writeResult, error) {
 			key, err := r.gossipKey()
 			if err != nil {
 				return writeResult{}, err
@@ -46,6 +44,9 @@ func (h *apiHandler) gossipEndpoints() map[api.Route]endpoint {
 			return resultWithoutIndex(o.EditKeyring(r.Context(), func(ring cluster.Keyring) (cluster.Keyring, error) { return edit(ring, key) }))
 		}}
 	}
+	all[api.GossipKeyInstall] = editKeyring("install gossip key", cluster.Keyring.Install)
+	all[api.GossipKeyUse] = editKeyring("use gossip key", cluster.Keyring.Use)
+	all[api.GossipKeyRemove] = editKeyring("remove gossip key", cluster.Keyring.Remove)
 	return all
 }
 

@@ -138,6 +138,13 @@ type endpoint struct {
 	local func(*request) (any, error)
 	node  func(*request) (cluster.ID, error) // returns the node to forward to
 	raw   func(*request, http.ResponseWriter) error
+
+	// audit is the action in the audit log. A route on which users change something sets it, or else
+	// unaudited.
+	audit     string
+	unaudited bool
+	// run lets the token of a project's run call the route, within that limit.
+	run runAccess
 }
 
 // maxURL limits the path and query together, in bytes.

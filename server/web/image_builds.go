@@ -21,10 +21,10 @@ import (
 
 func (h *apiHandler) imageBuildEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.ImageBuildCreate: {write: h.createImageBuild},
-		api.ImageBuildRead:   {read: readImageBuild},
-		api.ImageBuildDelete: {write: h.deleteImageBuild},
-		api.ImageBuildAttach: {node: h.nodeOfImageBuild},
+		api.ImageBuildCreate: {write: h.createImageBuild, audit: "build image", run: aboutImage},
+		api.ImageBuildRead:   {read: readImageBuild, run: aboutImage},
+		api.ImageBuildDelete: {write: h.deleteImageBuild, audit: "remove build of image", run: aboutImage},
+		api.ImageBuildAttach: {node: h.nodeOfImageBuild, run: aboutImage},
 	}
 }
 

@@ -23,14 +23,14 @@ import (
 
 func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.ImagesList:     {read: listImages},
-		api.ImagePush:      {write: h.pushImage},
-		api.ImageDelete:    {write: h.deleteImage},
-		api.ImagePartWrite: {node: h.nodeOfQuery},
-		api.ImagePartRead:  {node: h.nodeOfImagePart},
-		api.ImageResolve:   {node: h.nodeOfImageName},
+		api.ImagesList:     {read: listImages, run: aboutNamespace},
+		api.ImagePush:      {write: h.pushImage, audit: "push image", run: aboutImage},
+		api.ImageDelete:    {write: h.deleteImage, audit: "remove image", run: aboutImage},
+		api.ImagePartWrite: {node: h.nodeOfQuery, unaudited: true, run: aboutNamespace},
+		api.ImagePartRead:  {node: h.nodeOfImagePart, run: aboutImage},
+		api.ImageResolve:   {node: h.nodeOfImageName, run: aboutNamespace},
 		api.ImageUsageRead: {node: h.nodeOfQuery},
-		api.ImagePrune:     {node: h.nodeOfQuery},
+		api.ImagePrune:     {node: h.nodeOfQuery, audit: "prune images"},
 		api.NodeImageParts: {node: h.nodeOfQuery},
 		api.SelfImages:     {read: h.readOwnImages},
 		api.SelfImageNote:  {write: h.updateImageHolder},

@@ -16,8 +16,8 @@ import (
 
 func (h *apiHandler) ingressHostEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.IngressRoutesCheck: {write: h.checkRoutes},
-		api.IngressHandover:    {write: h.handOverHost},
+		api.IngressRoutesCheck: {write: h.checkRoutes, unaudited: true, run: aboutNamespace},
+		api.IngressHandover:    {write: h.handOverHost, audit: "hand over host name"},
 	}
 }
 

@@ -17,9 +17,9 @@ const maxDispatch = 4 * cluster.MaxPayload
 
 func (h *apiHandler) launchEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.JobDispatch:        {write: h.dispatchJob},
-		api.JobDispatchPayload: {write: h.dispatchPayload},
-		api.JobPeriodicForce:   {write: h.forceJob},
+		api.JobDispatch:        {write: h.dispatchJob, audit: "dispatch job"},
+		api.JobDispatchPayload: {write: h.dispatchPayload, audit: "dispatch job"},
+		api.JobPeriodicForce:   {write: h.forceJob, audit: "launch job"},
 	}
 }
 

@@ -53,7 +53,7 @@ func (h *apiHandler) joinEndpoints() map[api.Route]endpoint {
 			}
 			return resultWithoutIndex(t.Admit(r.Context(), &a))
 		}},
-		api.JoinTokenMake: {write: func(r *request) (writeResult, error) {
+		api.JoinTokenMake: {audit: "make join token", write: func(r *request) (writeResult, error) {
 			var req api.JoinTokenRequest
 			if err := r.decode("join token", &req); err != nil {
 				return writeResult{}, err
@@ -81,7 +81,7 @@ func (h *apiHandler) joinEndpoints() map[api.Route]endpoint {
 			}
 			return writeResult{}, t.SealFor(r.Context(), r.caller.Node, req.Key)
 		}},
-		api.TrustedRemove: {write: func(r *request) (writeResult, error) {
+		api.TrustedRemove: {audit: "remove member", write: func(r *request) (writeResult, error) {
 			id, err := r.pathID("member")
 			if err != nil {
 				return writeResult{}, err
@@ -101,7 +101,7 @@ func (h *apiHandler) joinEndpoints() map[api.Route]endpoint {
 		api.KeyringRead: {read: func(*request, *state.Snapshot) (readResult, error) {
 			return readResult{[]state.Key{state.MetaKey(server.MetaKeyring)}, func(api.Meta) (any, error) { return t.KeyringView() }}, nil
 		}},
-		api.KeyringRotate: {write: func(r *request) (writeResult, error) {
+		api.KeyringRotate: {audit: "rotate gossip key", write: func(r *request) (writeResult, error) {
 			return resultWithoutIndex(t.RotateKeyring(r.Context(), r.requestID()))
 		}},
 		api.SelfKeyring: {read: func(r *request, sn *state.Snapshot) (readResult, error) { return readOwnKeyring(t, r, sn) }},

@@ -20,12 +20,12 @@ import (
 
 func (h *apiHandler) namespaceEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.NamespacesList:  {read: listNamespaces},
-		api.NamespaceRead:   {read: readNamespace},
-		api.NamespaceCreate: {write: h.writeNamespace},
-		api.NamespaceWrite:  {write: h.writeNamespace},
-		api.NamespaceDelete: {write: h.deleteNamespace},
-		api.NamespaceUse:    {read: readNamespaceUsage},
+		api.NamespacesList:  {read: listNamespaces, run: aboutCluster},
+		api.NamespaceRead:   {read: readNamespace, run: aboutNamespace},
+		api.NamespaceCreate: {write: h.writeNamespace, audit: "write namespace"},
+		api.NamespaceWrite:  {write: h.writeNamespace, audit: "write namespace"},
+		api.NamespaceDelete: {write: h.deleteNamespace, audit: "delete namespace"},
+		api.NamespaceUse:    {read: readNamespaceUsage, run: aboutNamespace},
 	}
 }
 

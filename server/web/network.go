@@ -21,7 +21,7 @@ type subnetAssigner interface {
 func (h *apiHandler) networkEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.NetworkRead:   {read: readNetwork},
-		api.NetworkWrite:  {write: h.writeNetwork},
+		api.NetworkWrite:  {write: h.writeNetwork, audit: "write address range"},
 		api.SelfSubnet:    {write: h.assignSubnet},
 		api.NetworkTry:    {node: h.nodeOfQuery},
 		api.NodeFactsRead: {node: memberOfQuery},

@@ -19,9 +19,9 @@ func (h *apiHandler) nodePoolEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.NodePoolsList:  {read: listNodePools},
 		api.NodePoolRead:   {read: readNodePool},
-		api.NodePoolCreate: {write: h.writeNodePool},
-		api.NodePoolWrite:  {write: h.writeNodePool},
-		api.NodePoolDelete: {write: h.deleteNodePool},
+		api.NodePoolCreate: {write: h.writeNodePool, audit: "write node pool"},
+		api.NodePoolWrite:  {write: h.writeNodePool, audit: "write node pool"},
+		api.NodePoolDelete: {write: h.deleteNodePool, audit: "delete node pool"},
 		api.NodePoolJobs:   {read: listNodePoolJobs},
 		api.NodePoolNodes:  {read: listNodePoolNodes},
 	}

@@ -17,9 +17,9 @@ func (h *apiHandler) problemEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ProblemsList:  {read: h.listProblems},
 		api.ChannelsList:  {read: h.listChannels},
-		api.ChannelWrite:  {write: h.writeChannel},
-		api.ChannelDelete: {write: h.deleteChannel},
-		api.ChannelTest:   {write: h.testChannel},
+		api.ChannelWrite:  {write: h.writeChannel, audit: "write notification channel"},
+		api.ChannelDelete: {write: h.deleteChannel, audit: "delete notification channel"},
+		api.ChannelTest:   {write: h.testChannel, audit: "test notification channel"},
 	}
 }
 

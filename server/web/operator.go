@@ -66,7 +66,7 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 	all[api.RaftConfiguration] = endpoint{read: func(*request, *state.Snapshot) (readResult, error) {
 		return readResult{nil, func(api.Meta) (any, error) { return o.RaftServers() }}, nil
 	}}
-	all[api.RaftPeerRemove] = endpoint{write: func(r *request) (writeResult, error) {
+	all[api.RaftPeerRemove] = endpoint{audit: "remove server", write: func(r *request) (writeResult, error) {
 		if r.query.Has("address") {
 			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "remove server: specify its id, because addresses can change")
 		}
@@ -76,7 +76,7 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 		}
 		return writeResult{}, o.RemovePeer(r.Context(), id)
 	}}
-	all[api.RaftTransfer] = endpoint{write: func(r *request) (writeResult, error) {
+	all[api.RaftTransfer] = endpoint{audit: "transfer leadership", write: func(r *request) (writeResult, error) {
 		id := cluster.ID{}
 		if text := r.query.Get("id"); text != "" {
 			var err error

@@ -18,7 +18,10 @@ import (
 )
 
 func (h *apiHandler) portForwardEndpoints() map[api.Route]endpoint {
-	return map[api.Route]endpoint{api.PortForwardTargets: {read: h.readForwardTargets}, api.AllocPortForward: {node: h.nodeOfPortForward}}
+	return map[api.Route]endpoint{
+		api.PortForwardTargets: {read: h.readForwardTargets},
+		api.AllocPortForward:   {node: h.nodeOfPortForward, audit: "forward port"},
+	}
 }
 
 func (h *apiHandler) nodeOfPortForward(r *request) (cluster.ID, error) {

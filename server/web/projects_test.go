@@ -110,8 +110,9 @@ func TestRunIsLimitedToItsProjectEvenWithAnAdministratorAsOwner(t *testing.T) {
 	w.expect(token, "PUT /v1/project/blog/report", `{"State": "running"}`, 403, "another project")
 	w.expect(token, "PUT /v1/image-build/docker.io%2Flibrary%2Fweb:1", `{"NetworkMode": "host"}`, 403, "host_namespaces")
 	w.expect(token, "PUT /v1/volume/host/register", `{"Volume": {"Name": "etc", "HostPath": "/etc", "NodeID": "`+nodeID.String()+`"}}`, 403, "host_paths")
+	endpoints := w.handler.(*apiHandler).endpoints()
 	for _, route := range api.Routes() {
-		if runRoutes[route] == 0 && route.Later == "" && !ignoresToken(route) {
+		if endpoints[route].run == 0 && route.Later == "" && !ignoresToken(route) {
 			method := strings.Replace(route.Method, api.Any, "GET", 1)
 			if got := w.doAs(remoteCaller, token, method, route.URL("shop", "other"), "{}"); got.Code != http.StatusForbidden {
 				t.Errorf("a run may call %s %s: %d %.100s", method, route.Path, got.Code, got.Body)

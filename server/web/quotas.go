@@ -26,9 +26,9 @@ func (h *apiHandler) quotaEndpoints() map[api.Route]endpoint {
 		api.QuotaUsagesList: {read: listQuotaUsages},
 		api.QuotaRead:       {read: readQuota},
 		api.QuotaUse:        {read: readQuotaUsage},
-		api.QuotaCreate:     {write: h.writeQuota},
-		api.QuotaWrite:      {write: h.writeQuota},
-		api.QuotaDelete:     {write: h.deleteQuota},
+		api.QuotaCreate:     {write: h.writeQuota, audit: "write quota"},
+		api.QuotaWrite:      {write: h.writeQuota, audit: "write quota"},
+		api.QuotaDelete:     {write: h.deleteQuota, audit: "delete quota"},
 	}
 }
 

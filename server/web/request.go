@@ -27,6 +27,7 @@ type request struct {
 	*http.Request
 	control    *http.ResponseController // of the connection
 	route      api.Route
+	endpoint   endpoint
 	arg        string // the route's path parameter
 	nodePath   string // the path to request from the node's agent; if empty, the original path
 	query      url.Values
@@ -62,7 +63,7 @@ func (h *apiHandler) newRequest(w *responseWriter, hr *http.Request, found route
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read query: %w", err)
 	}
-	r := &request{Request: hr, control: w.control, route: found.route, arg: found.arg, query: query, caller: callerOf(hr)}
+	r := &request{Request: hr, control: w.control, route: found.route, endpoint: found.endpoint, arg: found.arg, query: query, caller: callerOf(hr)}
 	if ignoresToken(r.route) {
 		r.caller.Token = ""
 	}

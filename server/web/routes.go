@@ -40,8 +40,8 @@ func (h *apiHandler) statusEndpoints() map[api.Route]endpoint {
 		api.TokenKeys:    {raw: h.serveJWKS},
 		api.TokenIssuer:  {local: h.oidcDiscovery},
 		// Summaries are updated with every allocation change, so there is nothing to reconcile.
-		api.SystemRecount: {write: func(*request) (writeResult, error) { return writeResult{}, nil }},
-		api.SystemGC:      {write: func(r *request) (writeResult, error) { return writeResult{}, h.Keeper.Collect(r.Context()) }},
+		api.SystemRecount: {audit: "count summaries anew", write: func(*request) (writeResult, error) { return writeResult{}, nil }},
+		api.SystemGC:      {audit: "collect garbage", write: func(r *request) (writeResult, error) { return writeResult{}, h.Keeper.Collect(r.Context()) }},
 	}
 }
 

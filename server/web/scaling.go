@@ -22,7 +22,7 @@ func (h *apiHandler) scalingEndpoints() map[api.Route]endpoint {
 		api.ScalingPolicyRead:   {read: readScalingPolicy},
 		api.ScalingLooksList:    {read: h.listAutoscalerStatuses},
 		api.AutoscalingRead:     {read: readAutoscaling},
-		api.AutoscalingWrite:    {write: h.writeAutoscaling},
+		api.AutoscalingWrite:    {write: h.writeAutoscaling, audit: "write autoscaling"},
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 func (h *apiHandler) schedulerEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.SchedulerRead:  {read: readScheduler},
-		api.SchedulerWrite: {write: h.writeScheduler},
+		api.SchedulerWrite: {write: h.writeScheduler, audit: "write scheduler configuration"},
 	}
 }
 

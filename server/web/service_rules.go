@@ -20,8 +20,8 @@ import (
 func (h *apiHandler) serviceRuleEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ServiceRulesList:  {read: listServiceRules},
-		api.ServiceRuleWrite:  {write: h.writeServiceRule},
-		api.ServiceRuleDelete: {write: h.deleteServiceRule},
+		api.ServiceRuleWrite:  {write: h.writeServiceRule, audit: "write rule of services"},
+		api.ServiceRuleDelete: {write: h.deleteServiceRule, audit: "delete rule of services"},
 		api.SelfServiceRules:  {read: h.readOwnServiceRules},
 	}
 }

@@ -17,9 +17,9 @@ import (
 
 func (h *apiHandler) serviceEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.ServicesList:  {read: listServices},
-		api.ServiceRead:   {read: readService},
-		api.ServiceDelete: {write: h.deleteService},
+		api.ServicesList:  {read: listServices, run: aboutNamespace},
+		api.ServiceRead:   {read: readService, run: aboutNamespace},
+		api.ServiceDelete: {write: h.deleteService, audit: "delete service registration"},
 
 		api.ServiceInstancesRead: {read: readServiceInstances},
 		api.ServiceWithinRead:    {node: h.nodeOfService},

@@ -16,11 +16,11 @@ import (
 
 func (h *apiHandler) storageClassEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.StorageClassesList:  {read: listStorageClasses},
-		api.StorageClassWrite:   {write: h.writeStorageClass},
-		api.StorageClassDelete:  {write: h.deleteStorageClass},
-		api.StorageClassTest:    {write: h.testStorageClass},
-		api.StorageClassDefault: {write: h.setDefaultStorageClass},
+		api.StorageClassesList:  {read: listStorageClasses, run: aboutNamespace},
+		api.StorageClassWrite:   {write: h.writeStorageClass, audit: "write storage class"},
+		api.StorageClassDelete:  {write: h.deleteStorageClass, audit: "delete storage class"},
+		api.StorageClassTest:    {write: h.testStorageClass, unaudited: true},
+		api.StorageClassDefault: {write: h.setDefaultStorageClass, audit: "set default storage class"},
 	}
 }
 

@@ -37,13 +37,13 @@ func (h *apiHandler) variableEndpoints() map[api.Route]endpoint {
 		return nil
 	}
 	return map[api.Route]endpoint{
-		api.VariablesList:  {read: listVariables},
-		api.VariableRead:   {read: h.readVariable},
-		api.VariableWrite:  {write: h.writeVariable},
-		api.VariableDelete: {write: h.deleteVariable},
+		api.VariablesList:  {read: listVariables, run: aboutNamespace},
+		api.VariableRead:   {read: h.readVariable, run: aboutVariable},
+		api.VariableWrite:  {write: h.writeVariable, audit: "write variable", run: aboutVariable},
+		api.VariableDelete: {write: h.deleteVariable, audit: "delete variable", run: aboutVariable},
 		api.RootKeysList:   {read: listRootKeys},
-		api.RootKeyRotate:  {write: h.rotateRootKey},
-		api.RootKeyDelete:  {write: h.deleteRootKey},
+		api.RootKeyRotate:  {write: h.rotateRootKey, audit: "rotate key of variables"},
+		api.RootKeyDelete:  {write: h.deleteRootKey, audit: "delete key of variables"},
 	}
 }
 

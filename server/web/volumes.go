@@ -19,21 +19,21 @@ import (
 
 func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.VolumesList:       {read: listVolumes},
-		api.VolumeCreate:      {write: h.createVolume},
-		api.VolumePut:         {write: h.createVolume},
-		api.VolumeRegister:    {write: h.registerVolume},
-		api.VolumeRead:        {read: readVolume},
-		api.VolumeDelete:      {write: h.deleteVolume},
+		api.VolumesList:       {read: listVolumes, run: aboutNamespace},
+		api.VolumeCreate:      {write: h.createVolume, audit: "create volume", run: aboutNamespace},
+		api.VolumePut:         {write: h.createVolume, audit: "create volume"},
+		api.VolumeRegister:    {write: h.registerVolume, audit: "register volume", run: aboutNamespace},
+		api.VolumeRead:        {read: readVolume, run: aboutNamespace},
+		api.VolumeDelete:      {write: h.deleteVolume, audit: "delete volume"},
 		api.VolumeClaimsList:  {read: listVolumeClaims},
-		api.VolumeClaimDelete: {write: h.deleteVolumeClaim},
-		api.VolumeReplace:     {write: h.replaceVolume},
+		api.VolumeClaimDelete: {write: h.deleteVolumeClaim, audit: "delete claim on volume"},
+		api.VolumeReplace:     {write: h.replaceVolume, audit: "replace lost volume"},
 		api.VolumeCopiesList:  {read: listOldCopies},
-		api.VolumeCopyDelete:  {write: h.deleteOldCopy},
-		api.VolumeCopyAdopt:   {write: h.adoptOldCopy},
+		api.VolumeCopyDelete:  {write: h.deleteOldCopy, audit: "delete old copy of volume"},
+		api.VolumeCopyAdopt:   {write: h.adoptOldCopy, audit: "adopt old copy of volume"},
 
-		api.AnonymousVolumesList:  {read: listAnonymousVolumes},
-		api.AnonymousVolumeDelete: {node: h.nodeOfAnonymousVolume},
+		api.AnonymousVolumesList:  {read: listAnonymousVolumes, run: aboutNamespace},
+		api.AnonymousVolumeDelete: {node: h.nodeOfAnonymousVolume, audit: "delete anonymous volume"},
 	}
 }
 

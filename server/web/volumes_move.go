@@ -12,9 +12,9 @@ import (
 
 func (h *apiHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.VolumeMove:     {write: h.moveVolume},
-		api.VolumeNote:     {write: h.reportBackup},
-		api.VolumeProgress: {node: h.nodeOfMoveTarget},
+		api.VolumeMove:     {write: h.moveVolume, audit: "move volume"},
+		api.VolumeNote:     {write: h.reportBackup, unaudited: true},
+		api.VolumeProgress: {node: h.nodeOfMoveTarget, run: aboutVolume},
 		api.VolumeFollow:   {node: h.nodeOfMoveSource},
 		api.SelfVolume:     {write: h.handleVolumeReport},
 	}

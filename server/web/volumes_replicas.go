@@ -17,10 +17,10 @@ import (
 
 func (h *apiHandler) replicaEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.ReplicatedVolumeCreate: {write: h.createVolume},
-		api.VolumePromote:          h.replicaOperation("promote", h.promoteReplica),
-		api.VolumeRebuild:          h.replicaOperation("rebuild", h.volumes.Rebuild),
-		api.VolumeCompare:          h.replicaOperation("compare", h.compareReplicas),
+		api.ReplicatedVolumeCreate: {write: h.createVolume, audit: "create volume", run: aboutNamespace},
+		api.VolumePromote:          {write: h.replicaOperation("promote", h.promoteReplica), audit: "promote replica of volume"},
+		api.VolumeRebuild:          {write: h.replicaOperation("rebuild", h.volumes.Rebuild), audit: "rebuild replica of volume"},
+		api.VolumeCompare:          {write: h.replicaOperation("compare", h.compareReplicas), audit: "compare replicas of volume"},
 		api.SelfReplicas:           {read: listOwnReplicas},
 		api.SelfReplicaChange:      {write: h.changeOwnReplica},
 		api.SelfReplicaStatus:      {write: h.reportOwnReplica},
@@ -35,9 +35,11 @@ func (r *request) optionalNodeID() (cluster.ID, error) {
 	return cluster.ID{}, nil
 }
 
-// replicaOperation returns the endpoint of an operator's request about the volume in the path.
-func (h *apiHandler) replicaOperation(verb string, run func(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error)) endpoint {
-	return endpoint{write: func(r *request) (writeResult, error) {
+type replicaEdit func(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error)
+
+// replicaOperation returns the handler of an operator's request about the volume in the path.
+func (h *apiHandler) replicaOperation(verb string, run replicaEdit) func(*request) (writeResult, error) {
+	return func(r *request) (writeResult, error) {
 		v, err := h.requestedVolume(r)
 		if err != nil {
 			return writeResult{}, err
@@ -46,7 +48,8 @@ func (h *apiHandler) replicaOperation(verb string, run func(ctx context.Context,
 		if err != nil {
 			return writeResult{}, err
 		}
-		if r.auditObject(v.Namespace, v.Name); !node.IsZero() {
+		r.auditObject(v.Namespace, v.Name)
+		if !node.IsZero() {
 			r.auditObject(v.Namespace, v.Name+" on node "+replicas.NodeName(h.Core.Snapshot(), node))
 		}
 		done, err := run(r.Context(), v.ID, node, r.requestID())
@@ -54,7 +57,7 @@ func (h *apiHandler) replicaOperation(verb string, run func(ctx context.Context,
 			err = fmt.Errorf("%s volume %q: %w", verb, v.Name, err)
 		}
 		return volumeResult(done, err)
-	}}
+	}
 }
 
 func (h *apiHandler) promoteReplica(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error) {

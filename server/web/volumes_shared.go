@@ -18,11 +18,11 @@ import (
 
 func (h *apiHandler) sharedVolumeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.ClassVolumeCreate: {write: h.createVolume},
-		api.ShareRegister:     {write: h.registerShare},
-		api.VolumeRelease:     {write: h.releaseVolume},
-		api.VolumeCheck:       {write: h.checkSharedVolume},
-		api.VolumeClassMove:   {write: h.moveVolumeToClass},
+		api.ClassVolumeCreate: {write: h.createVolume, audit: "create volume", run: aboutNamespace},
+		api.ShareRegister:     {write: h.registerShare, audit: "register volume", run: aboutNamespace},
+		api.VolumeRelease:     {write: h.releaseVolume, audit: "release claim on volume"},
+		api.VolumeCheck:       {write: h.checkSharedVolume, unaudited: true},
+		api.VolumeClassMove:   {write: h.moveVolumeToClass, audit: "move volume"},
 		api.SelfShares:        {read: listOwnShares},
 		api.SelfShare:         {write: h.serveOwnShare},
 		api.NodeShare:         {node: h.nodeOfQuery},

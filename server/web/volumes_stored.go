@@ -16,15 +16,15 @@ import (
 func (h *apiHandler) storedBackupEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumeBackupsList:   {read: h.listVolumeBackups},
-		api.VolumeRecover:       {write: h.recoverVolume},
+		api.VolumeRecover:       {write: h.recoverVolume, audit: "restore volume"},
 		api.VolumeRecoveryRead:  {read: h.readVolumeRecovery},
 		api.NodeArchiveTest:     {node: h.nodeOfQuery},
 		api.NodeArchiveList:     {node: h.nodeOfQuery},
 		api.NodeArchiveVerify:   {node: h.nodeOfQuery},
 		api.NodeArchiveRead:     {node: h.nodeOfQuery},
-		api.StoredBackupsList:   {node: h.nodeOfVolume},
-		api.StoredBackupCreate:  {node: h.nodeOfBackupOperation},
-		api.StoredBackupRestore: {node: h.nodeOfBackupOperation},
+		api.StoredBackupsList:   {node: h.nodeOfVolume, run: aboutVolume},
+		api.StoredBackupCreate:  {node: h.nodeOfBackupOperation, audit: "back up volume", run: aboutVolume},
+		api.StoredBackupRestore: {node: h.nodeOfBackupOperation, audit: "restore volume"},
 	}
 }
 
