@@ -55,7 +55,7 @@ func (h *apiHandler) checkPermission(r *request) (any, error) {
 }
 
 // aclStateMissing reports whether this server has not received the ACL rules yet.
-func (h *apiHandler) aclStateMissing() bool {
+func (h *handlerBase) aclStateMissing() bool {
 	c, ok := h.Core.(aclEnforcer)
 	return ok && !c.Established()
 }

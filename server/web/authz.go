@@ -82,7 +82,7 @@ var errUnknownToken = cluster.Errorf(cluster.CodeForbidden, "ACL token not found
 // authenticate resolves the caller's permissions from the state. If a token is given, it alone
 // decides. Tokens expire by the cluster's time, the median of the servers' clocks, so one server's
 // wrong clock neither denies nor grants access.
-func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, error) {
+func (h *handlerBase) authenticate(sn *state.Snapshot, c Caller) (principal, error) {
 	closed := acl.IsEnforced(sn)
 	if h.aclStateMissing() && (c.Visitor.Standing != Operator || !c.Via.IsZero()) {
 		return principal{authorizer: acl.Nothing(), name: "the caller", advice: "this server has not loaded the access rules yet: retry shortly, or run the command as root on the server"}, nil
@@ -136,7 +136,7 @@ func tokenName(t *cluster.ACLToken) string {
 
 // authenticateTask resolves a workload identity token. It grants the task's permissions while the
 // task runs.
-func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (principal, error) {
+func (h *handlerBase) authenticateTask(sn *state.Snapshot, token string) (principal, error) {
 	claims, err := server.VerifyTask(sn, token, h.Core.Time())
 	if err != nil {
 		return principal{}, cluster.Errorf(cluster.CodeForbidden, "workload identity token rejected: %w", err)
@@ -238,7 +238,7 @@ func (h *apiHandler) authorizeStale(r *request) error {
 }
 
 // requireCapability checks a capability that the request needs in addition to its route's.
-func (h *apiHandler) requireCapability(r *request, c api.Capability, resource acl.Resource) error {
+func (h *handlerBase) requireCapability(r *request, c api.Capability, resource acl.Resource) error {
 	if r.authorizer.May(c, resource) {
 		return nil
 	}

@@ -36,7 +36,7 @@ func changesNothing(route api.Route) bool {
 }
 
 // authenticateRun resolves the workload identity of a task with the project driver.
-func (h *apiHandler) authenticateRun(sn *state.Snapshot, alloc *cluster.Allocation) (principal, error) {
+func (h *handlerBase) authenticateRun(sn *state.Snapshot, alloc *cluster.Allocation) (principal, error) {
 	p, run := projects.RunOf(sn, alloc)
 	if run == nil {
 		return principal{}, cluster.Errorf(cluster.CodeForbidden, "workload identity token rejected: the run of job %.128q has ended", alloc.JobID())
@@ -46,7 +46,7 @@ func (h *apiHandler) authenticateRun(sn *state.Snapshot, alloc *cluster.Allocati
 		advice: fmt.Sprintf("grant it to the owner, or become the owner with `%s`", p.Command("update"))}, err
 }
 
-func (h *apiHandler) runGuard(r *request, sn *state.Snapshot) *projects.Guard {
+func (h *handlerBase) runGuard(r *request, sn *state.Snapshot) *projects.Guard {
 	return &projects.Guard{Scope: r.run, Snapshot: sn, Open: h.variables.keys.Open}
 }
 
@@ -86,7 +86,7 @@ func (h *apiHandler) admitRunJob(r *request, sn *state.Snapshot, job *cluster.Jo
 }
 
 // admitRunVolume likewise checks a volume that a run creates, registers or updates.
-func (h *apiHandler) admitRunVolume(r *request, v *cluster.Volume) (err error) {
+func (h *handlerBase) admitRunVolume(r *request, v *cluster.Volume) (err error) {
 	if r.run == nil {
 		return nil
 	}

@@ -24,7 +24,7 @@ type archiveClient struct {
 	user   Caller // on whose behalf the routes for users are called
 }
 
-func (h *apiHandler) archiveClient(r *request) archiveClient {
+func (h *storageHandler) archiveClient(r *request) archiveClient {
 	sealer, _ := h.Core.(backups.Sealer) // a backend without one cannot have stored a destination
 	return archiveClient{sealer, &h.Config, r.caller}
 }

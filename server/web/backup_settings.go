@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func (h *apiHandler) backupSettingsEndpoints() map[api.Route]endpoint {
+func (h *storageHandler) backupSettingsEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.DestinationsList:    {read: h.listDestinations, run: aboutCluster},
 		api.DestinationWrite:    {write: h.writeDestination, audit: "write backup destination"},
@@ -33,19 +33,19 @@ func (h *apiHandler) backupSettingsEndpoints() map[api.Route]endpoint {
 const backupSettingsNoun = "backup destinations and cluster-wide policies"
 
 // checkBackupPoliciesSupported fails while a server would ignore policies as leader.
-func (h *apiHandler) checkBackupPoliciesSupported() error {
+func (h *storageHandler) checkBackupPoliciesSupported() error {
 	if gate, ok := h.Core.(autopilotOperator); ok {
 		return gate.CheckSupported(state.KindTypedFields)
 	}
 	return nil
 }
 
-func (h *apiHandler) listDestinations(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *storageHandler) listDestinations(r *request, sn *state.Snapshot) (readResult, error) {
 	_, err := h.operatorSealer(r, backupSettingsNoun)
 	return staticResult(backups.Destinations(sn), append(backups.Keys(), state.TableKey(state.Volumes))...), err
 }
 
-func (h *apiHandler) writeDestination(r *request) (_ writeResult, err error) {
+func (h *storageHandler) writeDestination(r *request) (_ writeResult, err error) {
 	sealer, err := h.operatorSealer(r, backupSettingsNoun)
 	if err != nil {
 		return writeResult{}, err
@@ -79,7 +79,7 @@ func (h *apiHandler) writeDestination(r *request) (_ writeResult, err error) {
 	return writeResult{results, done.index}, err
 }
 
-func (h *apiHandler) testDestination(r *request) (writeResult, error) {
+func (h *storageHandler) testDestination(r *request) (writeResult, error) {
 	sealer, err := h.operatorSealer(r, backupSettingsNoun)
 	if err != nil {
 		return writeResult{}, err
@@ -95,7 +95,7 @@ func (h *apiHandler) testDestination(r *request) (writeResult, error) {
 const probeTimeout = 15 * time.Second
 
 // probeDestination tests the requested destination on several nodes. The leader's result is first.
-func (h *apiHandler) probeDestination(r *request, d *api.DestinationConfig) []api.DestinationResult {
+func (h *storageHandler) probeDestination(r *request, d *api.DestinationConfig) []api.DestinationResult {
 	ctx, cancel := context.WithTimeout(r.Context(), probeTimeout)
 	defer cancel()
 	sn := h.Core.Snapshot()
@@ -117,7 +117,7 @@ func (h *apiHandler) probeDestination(r *request, d *api.DestinationConfig) []ap
 	return results
 }
 
-func (h *apiHandler) deleteDestination(r *request) (writeResult, error) {
+func (h *storageHandler) deleteDestination(r *request) (writeResult, error) {
 	if _, err := h.operatorSealer(r, backupSettingsNoun); err != nil {
 		return writeResult{}, err
 	}
@@ -134,7 +134,7 @@ func readBackupSettings(_ *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(backups.Settings(sn), backups.Keys()...), nil
 }
 
-func (h *apiHandler) decodeBackupPolicy(r *request) (req api.BackupPolicyRequest, err error) {
+func (h *storageHandler) decodeBackupPolicy(r *request) (req api.BackupPolicyRequest, err error) {
 	if err := r.decode("backup policy", &req); err != nil || req.Policy == nil {
 		return req, err
 	}
@@ -149,7 +149,7 @@ func (h *apiHandler) decodeBackupPolicy(r *request) (req api.BackupPolicyRequest
 	return req, nil
 }
 
-func (h *apiHandler) writeClusterPolicy(r *request) (writeResult, error) {
+func (h *storageHandler) writeClusterPolicy(r *request) (writeResult, error) {
 	sealer, err := h.operatorSealer(r, backupSettingsNoun)
 	if err != nil {
 		return writeResult{}, err
@@ -173,7 +173,7 @@ func (h *apiHandler) writeClusterPolicy(r *request) (writeResult, error) {
 	return writeResult{response, done.index}, err
 }
 
-func (h *apiHandler) writeVolumePolicy(r *request) (writeResult, error) {
+func (h *storageHandler) writeVolumePolicy(r *request) (writeResult, error) {
 	req, err := h.decodeBackupPolicy(r)
 	if err != nil {
 		return writeResult{}, err
@@ -191,7 +191,7 @@ func (h *apiHandler) writeVolumePolicy(r *request) (writeResult, error) {
 	})
 }
 
-func (h *apiHandler) readBackupAssignments(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *storageHandler) readBackupAssignments(r *request, sn *state.Snapshot) (readResult, error) {
 	sealer, ok := h.Core.(backups.Sealer)
 	if !ok {
 		return readResult{}, errNoServer

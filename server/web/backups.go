@@ -78,7 +78,7 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 			}
 			before := h.Core.Snapshot()
 			if err = b.RestoreArchive(r.Context(), r.requestID(), archive, passphrase); err == nil {
-				h.volumes.DropSuperseded(acl.WithAuditEntry(r.Context(), nil), before)
+				h.storage.volumes.DropSuperseded(acl.WithAuditEntry(r.Context(), nil), before)
 			}
 			return writeResult{index: h.Core.Snapshot().Index()}, err
 		}},

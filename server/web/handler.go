@@ -18,7 +18,6 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
-	"github.com/cluster/cluster/server/internal/routes"
 	"github.com/cluster/cluster/server/internal/storage/volumes"
 	"github.com/cluster/cluster/server/internal/throttle"
 	"github.com/cluster/cluster/server/state"
@@ -95,27 +94,20 @@ type Config struct {
 
 // apiHandler is the HTTP API. ServeHTTP and serve implement the steps that all routes share.
 type apiHandler struct {
-	Config
-	tokens      tokenCache
-	events      events.Cache
-	conditions  conditionsCache
-	restarts    restartSlots
-	forwards    recentForwards
-	variables   variableStore
-	routeReader routes.Reader
-	volumes     *volumes.Manager
-	// backupSettingsMu keeps a destination from being deleted while a policy that names it is stored.
-	backupSettingsMu sync.Mutex
-	claimsMu         sync.Mutex // see applyClaim
-	upstreams        upstreamCache
-	encodedJobs      encodedJobCache
-	assignmentPacer  *throttle.Pacer
-	reportPacer      *throttle.Pacer
-	nodeWork         workSlots
-	routes           routeTable
-	httpMetrics      httpMetrics
-	leaderTimeout    time.Duration        // how long a request waits for a leader
-	denialLog        ratelimit.LogLimiter // limits warnings about denied node requests
+	handlerBase
+	storage         storageHandler
+	events          events.Cache
+	restarts        restartSlots
+	forwards        recentForwards
+	claimsMu        sync.Mutex // see applyClaim
+	upstreams       upstreamCache
+	encodedJobs     encodedJobCache
+	assignmentPacer *throttle.Pacer
+	reportPacer     *throttle.Pacer
+	nodeWork        workSlots
+	routes          routeTable
+	httpMetrics     httpMetrics
+	denialLog       ratelimit.LogLimiter // limits warnings about denied node requests
 }
 
 // NewHandler returns the HTTP API of a server. Several http.Servers may use it at once; see
@@ -123,9 +115,11 @@ type apiHandler struct {
 func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 
 func newAPIHandler(c Config) *apiHandler {
-	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout, assignmentPacer: newNodePacer(), reportPacer: newNodePacer(), nodeWork: newWorkSlots()}
+	h := &apiHandler{assignmentPacer: newNodePacer(), reportPacer: newNodePacer(), nodeWork: newWorkSlots()}
+	h.Config, h.leaderTimeout = c, leaderTimeout
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
-	h.volumes = volumes.NewManager(c.Core, volumes.NodeAPI(h.callNodeAsServer), c.Logger)
+	h.storage.handlerBase = &h.handlerBase
+	h.storage.volumes = volumes.NewManager(c.Core, volumes.NodeAPI(h.callNodeAsServer), c.Logger)
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: metakey.CertificatePrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h
@@ -289,13 +283,6 @@ func (h *apiHandler) authorizeAndWrite(r *request, e endpoint) (writeResult, err
 		return writeResult{}, err
 	}
 	return h.withAudit(r, e.write)
-}
-
-// cachedResult returns the result of an earlier attempt of the request, if there was one. Handlers
-// check it before validating, because the first attempt may itself have changed the state so that a
-// retry would fail.
-func (h *apiHandler) cachedResult(r *request) (state.Result, bool) {
-	return h.Core.Snapshot().CachedResult(r.requestID(), time.Now().UnixNano())
 }
 
 // routeMatch is a route that matches a request, and the value of its path parameter.

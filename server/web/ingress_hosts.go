@@ -21,7 +21,7 @@ func (h *apiHandler) ingressHostEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func (h *apiHandler) declaredRoutes(sn *state.Snapshot) ([]routes.Declaration, error) {
+func (h *handlerBase) declaredRoutes(sn *state.Snapshot) ([]routes.Declaration, error) {
 	return h.routeReader.Read(sn, h.variables.keys.Open)
 }
 

@@ -22,19 +22,6 @@ import (
 // that of the previous version, with the old count. `job run -preserve-counts` runs that source
 // again without changing the count.
 
-// maxConflictAttempts is how often a write is attempted if concurrent changes conflict with it.
-const maxConflictAttempts = 5
-
-// retryOnConflict calls decide on the latest state, and again if it fails with CodeConflict.
-func (h *apiHandler) retryOnConflict(decide func(*state.Snapshot) (writeResult, error)) (done writeResult, err error) {
-	for range maxConflictAttempts {
-		if done, err = decide(h.Core.Snapshot()); cluster.CodeOf(err) != cluster.CodeConflict {
-			return done, err
-		}
-	}
-	return done, err
-}
-
 // checkJobID rejects a body that names a different job than the path.
 func (r *request) checkJobID(named string) error {
 	if named != "" && named != r.arg {

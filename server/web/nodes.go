@@ -164,7 +164,7 @@ func (h *apiHandler) setEligibility(r *request) (writeResult, error) {
 }
 
 // nodeOfQuery returns the node that ?node_id names. A cluster with one node needs no parameter.
-func (h *apiHandler) nodeOfQuery(r *request) (cluster.ID, error) {
+func (h *handlerBase) nodeOfQuery(r *request) (cluster.ID, error) {
 	sn := h.Core.Snapshot()
 	text := r.query.Get("node_id")
 	if text == "" {
@@ -182,7 +182,7 @@ func (h *apiHandler) nodeOfQuery(r *request) (cluster.ID, error) {
 }
 
 // nodeOfVolume returns the node that holds the data of the requested volume.
-func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
+func (h *handlerBase) nodeOfVolume(r *request) (cluster.ID, error) {
 	id, err := r.pathID("volume")
 	if err != nil {
 		return cluster.ID{}, err

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/notify"
@@ -25,21 +24,6 @@ func (h *apiHandler) problemEndpoints() map[api.Route]endpoint {
 
 func (h *apiHandler) channelSealer(r *request) (notify.Sealer, error) {
 	return h.operatorSealer(r, "notification channels")
-}
-
-// operatorSealer returns the encryption for credentials, if the caller may manage the named objects.
-// Without authentication every local user and task has the routes' capability, but must not be able
-// to silence alerts, to redirect backups or to make the leader send requests.
-func (h *apiHandler) operatorSealer(r *request, objects string) (notify.Sealer, error) {
-	if !acl.IsEnforced(h.Core.Snapshot()) && r.token == nil && r.run == nil && r.caller.Visitor.Standing != Operator {
-		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage %s: "+
-			"run the command as root or a member of the group cluster, or `cluster login` with a token", objects)
-	}
-	sealer, ok := h.Core.(notify.Sealer)
-	if !ok {
-		return nil, errNoServer
-	}
-	return sealer, nil
 }
 
 func (h *apiHandler) listChannels(r *request, sn *state.Snapshot) (readResult, error) {
@@ -101,19 +85,4 @@ func (h *apiHandler) recordFailedTest(r *request, testErr error) {
 	if swap, ok := notify.RecordFailedTest(h.Core.Snapshot(), r.arg, testErr, now); ok && r.Context().Err() == nil {
 		_, _ = h.Core.Apply(r.Context(), &state.SwapMeta{At: now.UnixNano(), Swaps: []state.MetaSwap{swap}}) // the caller gets testErr in any case
 	}
-}
-
-// swapOnce commits the swaps that decide returns for the newest state, once per request.
-func (h *apiHandler) swapOnce(r *request, decide func(*state.Snapshot) ([]state.MetaSwap, error)) (writeResult, error) {
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, repeated := h.cachedResult(r); repeated {
-			return writeResult{noBody{}, result.Index}, nil
-		}
-		swaps, err := decide(sn)
-		if err != nil {
-			return writeResult{}, err
-		}
-		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
-		return writeResult{noBody{}, result.Index}, err
-	})
 }

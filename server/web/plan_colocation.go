@@ -35,7 +35,7 @@ func (h *apiHandler) planColocation(r *request, sn *state.Snapshot, first *clust
 	var err error
 	if c.Replication == nil || c.Replication.Replicas < 2 {
 		node, err = volumes.NodeForJobs(sn, jobs, c.Colocation, dryRun)
-	} else if err = h.volumes.CheckReplication(); err == nil {
+	} else if err = h.storage.volumes.CheckReplication(); err == nil {
 		node, secondary, err = volumes.PairForJobs(sn, jobs, c.Colocation, dryRun)
 	}
 	response := api.JobPlanResponse{ColocatedOn: &node, ColocatedSecondary: secondary, Meta: api.Meta{Index: sn.Index(), KnownLeader: true}}

@@ -51,10 +51,10 @@ type projectChange struct {
 	engines []*deploy.Engine
 }
 
-func (h *apiHandler) openProjectChange(r *request) (*projectChange, error) {
+func (h *projectHandler) openProjectChange(r *request) (*projectChange, error) {
 	caller := r.caller
 	caller.By = cluster.ID{}
-	client, err := api.New(api.Config{Address: "http://localhost", Token: caller.Token, HTTP: &http.Client{Transport: callerTransport{h, caller}}})
+	client, err := api.New(api.Config{Address: "http://localhost", Token: caller.Token, HTTP: &http.Client{Transport: callerTransport{h.router, caller}}})
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (c *projectChange) newEngine(name string) *deploy.Engine {
 }
 
 // awaitIndex returns when this server's state is as new as a response of the leader.
-func (h *apiHandler) awaitIndex(ctx context.Context, index uint64) error {
+func (h *projectHandler) awaitIndex(ctx context.Context, index uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, h.leaderTimeout)
 	defer cancel()
 	if index > h.Core.Snapshot().Index() {
@@ -113,7 +113,7 @@ func (c *projectChange) noteEvent(event deploy.Event) {
 }
 
 // changeProject calls change for each engine. An error of the engine itself is the user's to resolve.
-func (h *apiHandler) changeProject(r *request, change func(*projectChange, *deploy.Engine) error) (*projectChange, error) {
+func (h *projectHandler) changeProject(r *request, change func(*projectChange, *deploy.Engine) error) (*projectChange, error) {
 	c, err := h.openProjectChange(r)
 	for i := 0; err == nil && i < len(c.engines); i++ {
 		err = change(c, c.engines[i])
@@ -125,14 +125,14 @@ func (h *apiHandler) changeProject(r *request, change func(*projectChange, *depl
 }
 
 // selectJobs returns the engine's jobs that match.
-func (h *apiHandler) selectJobs(r *request, engine *deploy.Engine, matches func(*cluster.Job) bool) []string {
+func (h *projectHandler) selectJobs(r *request, engine *deploy.Engine, matches func(*cluster.Job) bool) []string {
 	return slices.DeleteFunc(engine.ServiceJobIDs(), func(id string) bool {
 		job := h.Core.Snapshot().Job(r.namespace, id)
 		return job == nil || job.ParentID != "" || !matches(job)
 	})
 }
 
-func (h *apiHandler) stopProject(r *request) (any, error) {
+func (h *projectHandler) stopProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		// A job that has completed would run again when the project starts.
 		ids := h.selectJobs(r, engine, func(j *cluster.Job) bool { return !j.Stop && (j.Status != cluster.JobStatusDead || !j.IsBatch()) })
@@ -148,7 +148,7 @@ func (h *apiHandler) stopProject(r *request) (any, error) {
 	return c.ProjectChange, nil
 }
 
-func (h *apiHandler) startProject(r *request) (any, error) {
+func (h *projectHandler) startProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		ids := h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Stop && !engine.Record().HasStopped(j) })
 		c.Jobs = append(c.Jobs, ids...)
@@ -164,7 +164,7 @@ func (h *apiHandler) startProject(r *request) (any, error) {
 	return c.ProjectChange, nil
 }
 
-func (h *apiHandler) rollBackProject(r *request) (any, error) {
+func (h *projectHandler) rollBackProject(r *request) (any, error) {
 	var req api.ProjectRollbackRequest
 	if err := r.decodeOptional("rollback", &req); err != nil {
 		return nil, err
@@ -200,7 +200,7 @@ func (h *apiHandler) rollBackProject(r *request) (any, error) {
 	return c.ProjectChange, err
 }
 
-func (h *apiHandler) downProject(r *request) (any, error) {
+func (h *projectHandler) downProject(r *request) (any, error) {
 	c, err := h.changeProject(r, func(c *projectChange, engine *deploy.Engine) error {
 		c.Jobs = append(c.Jobs, engine.JobIDs()...)
 		if len(h.selectJobs(r, engine, func(j *cluster.Job) bool { return j.Meta[cluster.MetaKubeObject] != "" })) > 0 {
@@ -228,7 +228,7 @@ func removeAllJobs(ctx context.Context, engine *deploy.Engine) error {
 }
 
 // releaseRoutes removes the routes of a project that has no jobs.
-func (h *apiHandler) releaseRoutes(r *request, c *projectChange) error {
+func (h *projectHandler) releaseRoutes(r *request, c *projectChange) error {
 	declared, err := h.declaredRoutes(h.Core.Snapshot())
 	switch i := slices.IndexFunc(declared, func(d routes.Declaration) bool { return d.Owner() == api.ProjectName(r.project()) }); {
 	case i < 0:

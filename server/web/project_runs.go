@@ -18,7 +18,7 @@ func (r *request) runNotFound(id string) error {
 }
 
 // createProjectRun queues a run. Its ID follows from the request ID, so a retry returns the same run.
-func (h *apiHandler) createProjectRun(r *request) (writeResult, error) {
+func (h *projectHandler) createProjectRun(r *request) (writeResult, error) {
 	var req api.ProjectRunRequest
 	if err := r.decodeUpTo(maxRegistration, "run", &req); err != nil {
 		return writeResult{}, err
@@ -49,7 +49,7 @@ func (h *apiHandler) createProjectRun(r *request) (writeResult, error) {
 }
 
 // authorizeRunRequest checks what a run does for the caller with the permissions of the project's owner.
-func (h *apiHandler) authorizeRunRequest(r *request, req api.ProjectRunRequest) (api.ProjectOwner, error) {
+func (h *projectHandler) authorizeRunRequest(r *request, req api.ProjectRunRequest) (api.ProjectOwner, error) {
 	sn := h.Core.Snapshot()
 	if req.Upload == nil && req.UploadID == "" {
 		p, err := h.authenticate(sn, r.caller)
@@ -65,7 +65,7 @@ func (h *apiHandler) authorizeRunRequest(r *request, req api.ProjectRunRequest) 
 	return user, err
 }
 
-func (h *apiHandler) readProjectRun(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *projectHandler) readProjectRun(r *request, sn *state.Snapshot) (readResult, error) {
 	id := r.query.Get("id")
 	return readResult{projects.RunWatchKeys(r.project(), id), func(api.Meta) (_ any, err error) {
 		run := projects.Read(sn, r.project()).Run(id)
@@ -79,7 +79,7 @@ func (h *apiHandler) readProjectRun(r *request, sn *state.Snapshot) (readResult,
 	}}, nil
 }
 
-func (h *apiHandler) cancelProjectRun(r *request) (writeResult, error) {
+func (h *projectHandler) cancelProjectRun(r *request) (writeResult, error) {
 	p, err := h.authenticate(h.Core.Snapshot(), r.caller)
 	if err != nil {
 		return writeResult{}, err
@@ -95,7 +95,7 @@ func (h *apiHandler) cancelProjectRun(r *request) (writeResult, error) {
 	return done, err
 }
 
-func (h *apiHandler) reportProjectRun(r *request) (writeResult, error) {
+func (h *projectHandler) reportProjectRun(r *request) (writeResult, error) {
 	if r.run == nil {
 		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "report on project %.70q: only the task of a run can do that", r.arg)
 	}
@@ -113,7 +113,7 @@ func (h *apiHandler) reportProjectRun(r *request) (writeResult, error) {
 	return done, err
 }
 
-func (h *apiHandler) readProjectRunInput(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *projectHandler) readProjectRunInput(r *request, sn *state.Snapshot) (readResult, error) {
 	id, _ := cluster.ParseID(r.query.Get("alloc"))
 	if a := sn.Alloc(id); a != nil && a.NodeID == r.caller.Node {
 		if p, run := projects.RunOf(sn, a); run != nil {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -15,7 +16,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/projects"
 	"github.com/cluster/cluster/server/state"
-	"github.com/cluster/cluster/server/vars"
 )
 
 // projectChecker has the leader's schedule of polls. A backend may implement it.
@@ -25,7 +25,13 @@ type projectChecker interface {
 
 var _ projectChecker = (*server.Server)(nil)
 
-func (h *apiHandler) projectEndpoints() map[api.Route]endpoint {
+// projectHandler serves projects and their runs.
+type projectHandler struct {
+	*handlerBase
+	router http.Handler // the whole API, for the requests of the deployment engine
+}
+
+func (h *projectHandler) endpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ProjectsList:          {read: h.listProjects},
 		api.ProjectRead:           {read: h.readProject},
@@ -58,9 +64,7 @@ func (r *request) projectNotFound() error {
 	return cluster.Errorf(cluster.CodeNotFound, "project %.70q not found in namespace %.128q: `cluster project list` shows the projects", r.arg, r.namespace)
 }
 
-func (h *apiHandler) sealer() vars.Sealer { return h.variables.keys.Safe }
-
-func (h *apiHandler) projectView(sn *state.Snapshot) projects.View {
+func (h *projectHandler) projectView(sn *state.Snapshot) projects.View {
 	return projects.View{Snapshot: sn, Condition: h.conditions.forSnapshot(sn).conditionOf}
 }
 
@@ -68,7 +72,7 @@ func projectViewKeys() []state.Key {
 	return append(projects.WatchKeys(), state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Deployments))
 }
 
-func (h *apiHandler) listProjects(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *projectHandler) listProjects(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{projectViewKeys(), func(api.Meta) (any, error) {
 		return slices.DeleteFunc(h.projectView(sn).List(r.namespace), func(p api.ProjectSummary) bool {
 			return !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: p.Namespace}) // a summary has the repository and its errors
@@ -76,7 +80,7 @@ func (h *apiHandler) listProjects(r *request, sn *state.Snapshot) (readResult, e
 	}}, nil
 }
 
-func (h *apiHandler) readProject(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *projectHandler) readProject(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{projectViewKeys(), func(api.Meta) (any, error) {
 		p := h.projectView(sn).Project(r.project())
 		if p == nil {
@@ -108,7 +112,7 @@ func isProblemOf(p *api.Project, problem api.Problem) bool {
 
 // editProject commits a change to the request's project, once per request. It reports whether an earlier
 // attempt had done that.
-func (h *apiHandler) editProject(r *request, change func(*projects.Edit) error) (done writeResult, repeated bool, err error) {
+func (h *projectHandler) editProject(r *request, change func(*projects.Edit) error) (done writeResult, repeated bool, err error) {
 	if c, gated := h.Core.(interface{ CheckSupported(state.Kind) error }); gated { // an older leader would not limit a run
 		if err := c.CheckSupported(state.KindProjects); err != nil {
 			return done, false, cluster.Errorf(cluster.CodeOf(err), "change project %.70q: %w", r.arg, err)
@@ -118,7 +122,8 @@ func (h *apiHandler) editProject(r *request, change func(*projects.Edit) error) 
 	defer h.variables.mu.RUnlock()
 	done, err = h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		result, cached := h.cachedResult(r)
-		if repeated = cached; repeated {
+		repeated = cached
+		if repeated {
 			return writeResult{noBody{}, result.Index}, nil
 		}
 		e := projects.NewEdit(sn, r.project(), time.Now())
@@ -136,7 +141,7 @@ func (h *apiHandler) editProject(r *request, change func(*projects.Edit) error) 
 }
 
 // projectOwner returns the caller as the owner of a project with these opt-ins, if it may be that.
-func (h *apiHandler) projectOwner(r *request, allow []api.ProjectOptIn) (api.ProjectOwner, error) {
+func (h *projectHandler) projectOwner(r *request, allow []api.ProjectOptIn) (api.ProjectOwner, error) {
 	p, err := h.authenticate(h.Core.Snapshot(), r.caller)
 	owner := api.ProjectOwner{Name: p.name}
 	switch {
@@ -157,7 +162,7 @@ func (h *apiHandler) projectOwner(r *request, allow []api.ProjectOptIn) (api.Pro
 	return owner, nil
 }
 
-func (h *apiHandler) writeProject(r *request) (writeResult, error) {
+func (h *projectHandler) writeProject(r *request) (writeResult, error) {
 	var req api.ProjectWriteRequest
 	if err := r.decode("project", &req); err != nil {
 		return writeResult{}, err
@@ -191,7 +196,7 @@ func (h *apiHandler) writeProject(r *request) (writeResult, error) {
 	return writeResult{response, done.index}, err
 }
 
-func (h *apiHandler) otherOwnerToken(r *request, accessor string) (*cluster.ACLToken, error) {
+func (h *projectHandler) otherOwnerToken(r *request, accessor string) (*cluster.ACLToken, error) {
 	if err := h.requireCapability(r, api.ManageAccess, acl.Resource{}); err != nil {
 		return nil, err
 	}
@@ -202,7 +207,7 @@ func (h *apiHandler) otherOwnerToken(r *request, accessor string) (*cluster.ACLT
 	return &token.ACLToken, nil
 }
 
-func (h *apiHandler) deleteProject(r *request) (writeResult, error) {
+func (h *projectHandler) deleteProject(r *request) (writeResult, error) {
 	var runs []projects.Run
 	done, _, err := h.editProject(r, func(e *projects.Edit) error {
 		runs = e.Runs
@@ -221,14 +226,14 @@ func (h *apiHandler) deleteProject(r *request) (writeResult, error) {
 	return done, err
 }
 
-func (h *apiHandler) noProjectSettings(r *request) error {
+func (h *projectHandler) noProjectSettings(r *request) error {
 	if len(projects.Jobs(h.Core.Snapshot(), r.project())) == 0 {
 		return r.projectNotFound()
 	}
 	return cluster.Errorf(cluster.CodeRejected, "project %q has neither a repository nor image updates: see `cluster project add -h` and `cluster project update -h`", r.arg)
 }
 
-func (h *apiHandler) pauseProject(r *request) (writeResult, error) {
+func (h *projectHandler) pauseProject(r *request) (writeResult, error) {
 	done, _, err := h.editProject(r, func(e *projects.Edit) error {
 		if e.Settings == nil {
 			return h.noProjectSettings(r)
@@ -239,7 +244,7 @@ func (h *apiHandler) pauseProject(r *request) (writeResult, error) {
 	return done, err
 }
 
-func (h *apiHandler) checkProject(r *request) (writeResult, error) {
+func (h *projectHandler) checkProject(r *request) (writeResult, error) {
 	block, err := r.boolParam("block")
 	if err != nil {
 		return writeResult{}, err
@@ -270,7 +275,7 @@ func (h *apiHandler) checkProject(r *request) (writeResult, error) {
 }
 
 // receiveProjectWebhook gives the same error whether the project or only the signature is missing.
-func (h *apiHandler) receiveProjectWebhook(r *request) (writeResult, error) {
+func (h *projectHandler) receiveProjectWebhook(r *request) (writeResult, error) {
 	body, err := r.readBody("webhook", maxWebhookBody)
 	if err != nil {
 		return writeResult{}, err
@@ -301,7 +306,7 @@ func listProjectRevisions(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-func (h *apiHandler) createProjectRevision(r *request) (writeResult, error) {
+func (h *projectHandler) createProjectRevision(r *request) (writeResult, error) {
 	var req api.ProjectRevisionRequest
 	if err := r.decodeOptional("revision", &req); err != nil {
 		return writeResult{}, err
@@ -318,7 +323,7 @@ func (h *apiHandler) createProjectRevision(r *request) (writeResult, error) {
 }
 
 // authorizeUpload checks that the caller has sent a stored source, or may read all secrets that it can have.
-func (h *apiHandler) authorizeUpload(r *request, sn *state.Snapshot, id string) error {
+func (h *projectHandler) authorizeUpload(r *request, sn *state.Snapshot, id string) error {
 	if run := projects.Read(sn, r.project()).Run(id); run != nil && run.UploadID == id && r.token != nil && run.Owner.Token == r.token.AccessorID {
 		return nil
 	}
@@ -334,7 +339,7 @@ func (h *apiHandler) authorizeUpload(r *request, sn *state.Snapshot, id string) 
 	return nil
 }
 
-func (h *apiHandler) readProjectUpload(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *projectHandler) readProjectUpload(r *request, sn *state.Snapshot) (readResult, error) {
 	p := projects.Read(sn, r.project())
 	if p == nil {
 		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "project %.70q has no stored source", r.arg)

@@ -163,7 +163,7 @@ func (r *request) pathID(what string) (cluster.ID, error) {
 
 // checkNamespace rejects the wildcard on routes that need a single namespace, and an unknown
 // namespace where needsNamespace says so.
-func (h *apiHandler) checkNamespace(r *request) error {
+func (h *handlerBase) checkNamespace(r *request) error {
 	switch {
 	case r.route.Global, r.route == api.JobsRegister, r.route == api.JobRegister, r.route == api.JobValidate, r.route == api.JobPlan:
 		return nil // these handlers check the namespace themselves, if they use it

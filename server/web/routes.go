@@ -13,14 +13,25 @@ import (
 
 // endpoints returns the handlers of all routes.
 func (h *apiHandler) endpoints() map[api.Route]endpoint {
+	projects := &projectHandler{handlerBase: &h.handlerBase, router: h}
+	return mergeEndpoints(
+		h.storage.endpoints(), projects.endpoints(),
+		h.jobEndpoints(), h.scalingEndpoints(), h.launchEndpoints(), h.allocEndpoints(), h.evalEndpoints(),
+		h.deploymentEndpoints(), h.actionEndpoints(), h.portForwardEndpoints(), h.lookupEndpoints(),
+		h.imageEndpoints(), h.imageBuildEndpoints(), h.variableEndpoints(),
+		h.nodeEndpoints(), h.drainEndpoints(), h.nodePoolEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(),
+		h.serviceEndpoints(), h.serviceRuleEndpoints(), h.declaredServiceEndpoints(), h.networkEndpoints(),
+		h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(),
+		h.aclEndpoints(), h.loginEndpoints(), h.enforcementEndpoints(), h.auditEndpoints(),
+		h.joinEndpoints(), h.operatorEndpoints(), h.schedulerEndpoints(), h.backupEndpoints(), h.autopilotEndpoints(),
+		h.gossipEndpoints(), h.statusEndpoints(), h.problemEndpoints(), h.eventEndpoints(), h.monitorEndpoints(),
+		h.debugEndpoints(),
+	)
+}
+
+func mergeEndpoints(tables ...map[api.Route]endpoint) map[api.Route]endpoint {
 	all := map[api.Route]endpoint{}
-	for _, some := range []map[api.Route]endpoint{
-		h.jobEndpoints(), h.scalingEndpoints(), h.launchEndpoints(), h.allocEndpoints(), h.nodeEndpoints(), h.drainEndpoints(), h.evalEndpoints(), h.deploymentEndpoints(),
-		h.serviceEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(), h.nodePoolEndpoints(), h.statusEndpoints(), h.joinEndpoints(), h.operatorEndpoints(), h.schedulerEndpoints(), h.networkEndpoints(), h.backupEndpoints(), h.auditEndpoints(), h.actionEndpoints(), h.aclEndpoints(), h.loginEndpoints(),
-		h.enforcementEndpoints(), h.variableEndpoints(), h.volumeEndpoints(), h.volumeMoveEndpoints(), h.storedBackupEndpoints(), h.portForwardEndpoints(), h.lookupEndpoints(), h.serviceRuleEndpoints(), h.certificateEndpoints(), h.ingressHostEndpoints(), h.scaleToZeroEndpoints(), h.declaredServiceEndpoints(), h.eventEndpoints(), h.monitorEndpoints(), h.imageEndpoints(), h.imageBuildEndpoints(),
-		h.replicaEndpoints(), h.sharedVolumeEndpoints(), h.storageClassEndpoints(), h.projectEndpoints(),
-		h.problemEndpoints(), h.backupSettingsEndpoints(), h.autopilotEndpoints(), h.gossipEndpoints(), h.debugEndpoints(),
-	} {
+	for _, some := range tables {
 		maps.Copy(all, some)
 	}
 	return all

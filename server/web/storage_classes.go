@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func (h *apiHandler) storageClassEndpoints() map[api.Route]endpoint {
+func (h *storageHandler) storageClassEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.StorageClassesList:  {read: listStorageClasses, run: aboutNamespace},
 		api.StorageClassWrite:   {write: h.writeStorageClass, audit: "write storage class"},
@@ -31,7 +31,7 @@ func listStorageClasses(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(shares.Classes(sn, r.namespace, visible), shares.ClassKeys()...), nil
 }
 
-func (h *apiHandler) writeStorageClass(r *request) (_ writeResult, err error) {
+func (h *storageHandler) writeStorageClass(r *request) (_ writeResult, err error) {
 	sealer, err := h.operatorSealer(r, sharesNoun)
 	if err != nil {
 		return writeResult{}, err
@@ -71,14 +71,14 @@ func (h *apiHandler) writeStorageClass(r *request) (_ writeResult, err error) {
 }
 
 // requireHostPaths applies the permission of `volume register -path` to a share that is a path on the hosts.
-func (h *apiHandler) requireHostPaths(r *request, share *cluster.Share) error {
+func (h *storageHandler) requireHostPaths(r *request, share *cluster.Share) error {
 	if share.Type != cluster.SharePath {
 		return nil
 	}
 	return h.requireCapability(r, api.WriteNode, acl.Resource{})
 }
 
-func (h *apiHandler) testStorageClass(r *request) (writeResult, error) {
+func (h *storageHandler) testStorageClass(r *request) (writeResult, error) {
 	sealer, err := h.operatorSealer(r, sharesNoun)
 	if err != nil {
 		return writeResult{}, err
@@ -96,14 +96,14 @@ func (h *apiHandler) testStorageClass(r *request) (writeResult, error) {
 	return writeResult{value: results}, err
 }
 
-func (h *apiHandler) deleteStorageClass(r *request) (writeResult, error) {
+func (h *storageHandler) deleteStorageClass(r *request) (writeResult, error) {
 	if _, err := h.operatorSealer(r, sharesNoun); err != nil {
 		return writeResult{}, err
 	}
 	return h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) { return shares.DeleteClass(sn, r.arg) })
 }
 
-func (h *apiHandler) setDefaultStorageClass(r *request) (writeResult, error) {
+func (h *storageHandler) setDefaultStorageClass(r *request) (writeResult, error) {
 	if _, err := h.operatorSealer(r, sharesNoun); err != nil {
 		return writeResult{}, err
 	}

@@ -4,9 +4,9 @@ package web
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -17,7 +17,20 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
+// storageHandler serves volumes, their backups and storage classes.
+type storageHandler struct {
+	*handlerBase
+	volumes *volumes.Manager
+	// backupSettingsMu keeps a destination from being deleted while a policy that names it is stored.
+	backupSettingsMu sync.Mutex
+}
+
+func (h *storageHandler) endpoints() map[api.Route]endpoint {
+	return mergeEndpoints(h.volumeEndpoints(), h.volumeMoveEndpoints(), h.replicaEndpoints(), h.sharedVolumeEndpoints(),
+		h.storageClassEndpoints(), h.storedBackupEndpoints(), h.backupSettingsEndpoints())
+}
+
+func (h *storageHandler) volumeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumesList:       {read: listVolumes, run: aboutNamespace},
 		api.VolumeCreate:      {write: h.createVolume, audit: "create volume", run: aboutNamespace},
@@ -68,7 +81,8 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 			if v.Replication != nil {
 				stub.RequestedCapacityMinBytes, stub.ReplicationSpec, stub.Replication = v.RequestedCapacityMinBytes, v.ReplicationSpec, v.Replication
 			}
-			if stub.ClassMove = v.ClassMove; v.Share != nil {
+			stub.ClassMove = v.ClassMove
+			if v.Share != nil {
 				stub.Class, stub.Share, stub.Failover, stub.Sharing, stub.AccessMode = v.Class, v.Share, v.Failover, v.Sharing, v.WidestAccessMode()
 			}
 			return stub
@@ -94,7 +108,8 @@ func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
 		view := api.VolumeView{Allocations: []api.AllocListStub{}}
 		view.Volume, view.NodeLost = volumes.Reported(sn, v)
 		view.BackupRecipients = volumes.BackupHosts(sn, []*cluster.Volume{v})[v.ID].Recipients
-		if view.BackupSchedule = backups.Describe(sn, v); view.NodeLost {
+		view.BackupSchedule = backups.Describe(sn, v)
+		if view.NodeLost {
 			view.Restore = new(volumes.AdviseRestore(sn, v, time.Now()))
 		}
 		for a := range sn.VolumeUsers(v) {
@@ -116,7 +131,7 @@ func (r *request) volumeNamespace() string {
 }
 
 // decodeVolume decodes and validates the volume in the request body.
-func (h *apiHandler) decodeVolume(r *request) (*cluster.Volume, error) {
+func (h *storageHandler) decodeVolume(r *request) (*cluster.Volume, error) {
 	var req api.VolumeRequest
 	if err := r.decode("volume", &req); err != nil {
 		return nil, err
@@ -131,7 +146,7 @@ func (h *apiHandler) decodeVolume(r *request) (*cluster.Volume, error) {
 }
 
 // checkVolume validates a requested volume, and clears the fields that only servers set.
-func (h *apiHandler) checkVolume(r *request, v *cluster.Volume) (*cluster.Volume, error) {
+func (h *storageHandler) checkVolume(r *request, v *cluster.Volume) (*cluster.Volume, error) {
 	if v == nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Volume must be specified")
 	}
@@ -155,7 +170,7 @@ func (h *apiHandler) checkVolume(r *request, v *cluster.Volume) (*cluster.Volume
 	return v, h.admitRunVolume(r, v)
 }
 
-func (h *apiHandler) createVolume(r *request) (writeResult, error) {
+func (h *storageHandler) createVolume(r *request) (writeResult, error) {
 	v, err := h.decodeVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -172,7 +187,7 @@ func (h *apiHandler) createVolume(r *request) (writeResult, error) {
 	return h.provisionVolume(r, v)
 }
 
-func (h *apiHandler) registerVolume(r *request) (writeResult, error) {
+func (h *storageHandler) registerVolume(r *request) (writeResult, error) {
 	v, err := h.decodeVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -186,7 +201,7 @@ func (h *apiHandler) registerVolume(r *request) (writeResult, error) {
 	return h.provisionVolume(r, v)
 }
 
-func (h *apiHandler) provisionVolume(r *request, v *cluster.Volume) (writeResult, error) {
+func (h *storageHandler) provisionVolume(r *request, v *cluster.Volume) (writeResult, error) {
 	return volumeResult(h.volumes.Provision(r.Context(), v, func() { r.auditAction("update volume") }))
 }
 
@@ -197,7 +212,7 @@ func volumeResult(result volumes.Result, err error) (writeResult, error) {
 }
 
 // requestedVolume returns the volume that the path names.
-func (h *apiHandler) requestedVolume(r *request) (*cluster.Volume, error) {
+func (h *storageHandler) requestedVolume(r *request) (*cluster.Volume, error) {
 	id, err := r.pathID("volume")
 	if err != nil {
 		return nil, err
@@ -209,7 +224,7 @@ func (h *apiHandler) requestedVolume(r *request) (*cluster.Volume, error) {
 	return v, nil
 }
 
-func (h *apiHandler) deleteVolume(r *request) (writeResult, error) {
+func (h *storageHandler) deleteVolume(r *request) (writeResult, error) {
 	if result, before := h.cachedResult(r); before {
 		return writeResult{value: struct{}{}, index: result.Index}, nil
 	}
@@ -249,15 +264,11 @@ func listVolumeClaims(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Allocs)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-func (h *apiHandler) deleteVolumeClaim(r *request) (writeResult, error) {
+func (h *storageHandler) deleteVolumeClaim(r *request) (writeResult, error) {
 	id, err := r.pathID("claim")
 	if err != nil {
 		return writeResult{}, err
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteVolumeClaim{At: time.Now().UnixNano(), RequestID: r.requestID(), ID: id})
 	return writeResult{value: struct{}{}, index: result.Index}, err
-}
-
-func (h *apiHandler) callNodeAsServer(ctx context.Context, node cluster.ID, method, url string, body []byte, out any) error {
-	return CallNode(ctx, h.ID, node, h.Reach, method, url, body, out)
 }

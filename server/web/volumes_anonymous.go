@@ -28,7 +28,7 @@ func listAnonymousVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 
 // nodeOfAnonymousVolume finds the volume only in the request's namespace, for which the caller's rights
 // were checked.
-func (h *apiHandler) nodeOfAnonymousVolume(r *request) (cluster.ID, error) {
+func (h *storageHandler) nodeOfAnonymousVolume(r *request) (cluster.ID, error) {
 	id, err := r.pathID("anonymous volume")
 	if err != nil {
 		return cluster.ID{}, err

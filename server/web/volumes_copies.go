@@ -29,7 +29,7 @@ func listOldCopies(r *request, sn *state.Snapshot) (readResult, error) {
 
 // requestedOldCopy is the old copy that the route names, as the volume that its node knows. It must
 // be in the request's namespace, for which the caller's rights were checked.
-func (h *apiHandler) requestedOldCopy(r *request) (*cluster.Volume, error) {
+func (h *storageHandler) requestedOldCopy(r *request) (*cluster.Volume, error) {
 	id, err := r.pathID("old copy")
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (h *apiHandler) requestedOldCopy(r *request) (*cluster.Volume, error) {
 	return nil, cluster.Errorf(cluster.CodeNotFound, "old copy not found: no live node has one with that ID in namespace %q", r.namespace)
 }
 
-func (h *apiHandler) deleteOldCopy(r *request) (writeResult, error) {
+func (h *storageHandler) deleteOldCopy(r *request) (writeResult, error) {
 	if result, before := h.cachedResult(r); before {
 		return writeResult{value: struct{}{}, index: result.Index}, nil
 	}
@@ -58,7 +58,7 @@ func (h *apiHandler) deleteOldCopy(r *request) (writeResult, error) {
 	return writeResult{value: struct{}{}, index: index}, err
 }
 
-func (h *apiHandler) adoptOldCopy(r *request) (writeResult, error) {
+func (h *storageHandler) adoptOldCopy(r *request) (writeResult, error) {
 	if result, before := h.cachedResult(r); before {
 		v, err := h.requestedVolume(r)
 		return writeResult{value: api.VolumeResponse{Volume: v}, index: result.Index}, err

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/internal/storage/volumes"
 )
 
-func (h *apiHandler) volumeMoveEndpoints() map[api.Route]endpoint {
+func (h *storageHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumeMove:     {write: h.moveVolume, audit: "move volume"},
 		api.VolumeNote:     {write: h.reportBackup, unaudited: true},
@@ -20,7 +20,7 @@ func (h *apiHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func (h *apiHandler) moveVolume(r *request) (writeResult, error) {
+func (h *storageHandler) moveVolume(r *request) (writeResult, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -33,7 +33,7 @@ func (h *apiHandler) moveVolume(r *request) (writeResult, error) {
 	return volumeResult(h.volumes.Move(r.Context(), v, to))
 }
 
-func (h *apiHandler) replaceVolume(r *request) (writeResult, error) {
+func (h *storageHandler) replaceVolume(r *request) (writeResult, error) {
 	lost, err := h.requestedVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -60,7 +60,7 @@ func (r *request) maySubmit(job *cluster.Job) bool {
 }
 
 // handleVolumeReport handles a node's report of a move step or a backup result.
-func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
+func (h *storageHandler) handleVolumeReport(r *request) (writeResult, error) {
 	var req api.SelfVolumeRequest
 	if err := r.decode("volume", &req); err != nil {
 		return writeResult{}, err
@@ -77,7 +77,7 @@ func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 }
 
 // nodeOfMoveTarget returns the node that the requested volume is moving to.
-func (h *apiHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
+func (h *storageHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
 	v, err := h.requestedVolume(r)
 	if err == nil && v.ClassMove.Active() {
 		return v.NodeID, nil
@@ -92,7 +92,7 @@ func (h *apiHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
 }
 
 // nodeOfMoveSource returns the node that a volume is moving from.
-func (h *apiHandler) nodeOfMoveSource(r *request) (cluster.ID, error) {
+func (h *storageHandler) nodeOfMoveSource(r *request) (cluster.ID, error) {
 	id, err := cluster.ParseID(r.query.Get("volume"))
 	if err != nil {
 		return cluster.ID{}, err
@@ -108,7 +108,7 @@ func (h *apiHandler) nodeOfMoveSource(r *request) (cluster.ID, error) {
 const maxHostname = 253
 
 // reportBackup records the result of a backup that a user made.
-func (h *apiHandler) reportBackup(r *request) (writeResult, error) {
+func (h *storageHandler) reportBackup(r *request) (writeResult, error) {
 	var reported cluster.VolumeBackup
 	if err := r.decode("backup", &reported); err != nil {
 		return writeResult{}, err

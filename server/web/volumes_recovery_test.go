@@ -305,7 +305,7 @@ func TestSnapshotRestoreDoesNotReviveReplacedVolume(t *testing.T) {
 	for id, name := range map[cluster.ID]string{old.ID: "data", {9}: "other"} { // as the snapshot has them
 		f.apply(&state.UpsertVolume{At: 1, Volume: &cluster.Volume{ID: id, Namespace: "default", Name: name, NodeID: nodeID, State: cluster.VolumeReady}})
 	}
-	f.handler.(*apiHandler).volumes.DropSuperseded(t.Context(), before)
+	f.handler.(*apiHandler).storage.volumes.DropSuperseded(t.Context(), before)
 	if sn := f.Snapshot(); sn.Volume(old.ID) != nil || sn.Volume(replacement.ID) == nil || sn.Volume(cluster.ID{9}) == nil {
 		t.Errorf("volumes:\n%s\nwant the replacement and volume 9, but not the old one", f.volumeStates())
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func (h *apiHandler) replicaEndpoints() map[api.Route]endpoint {
+func (h *storageHandler) replicaEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ReplicatedVolumeCreate: {write: h.createVolume, audit: "create volume", run: aboutNamespace},
 		api.VolumePromote:          {write: h.replicaOperation("promote", h.promoteReplica), audit: "promote replica of volume"},
@@ -38,7 +38,7 @@ func (r *request) optionalNodeID() (cluster.ID, error) {
 type replicaEdit func(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error)
 
 // replicaOperation returns the handler of an operator's request about the volume in the path.
-func (h *apiHandler) replicaOperation(verb string, run replicaEdit) func(*request) (writeResult, error) {
+func (h *storageHandler) replicaOperation(verb string, run replicaEdit) func(*request) (writeResult, error) {
 	return func(r *request) (writeResult, error) {
 		v, err := h.requestedVolume(r)
 		if err != nil {
@@ -60,7 +60,7 @@ func (h *apiHandler) replicaOperation(verb string, run replicaEdit) func(*reques
 	}
 }
 
-func (h *apiHandler) promoteReplica(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error) {
+func (h *storageHandler) promoteReplica(ctx context.Context, id, node cluster.ID, requestID string) (volumes.Result, error) {
 	if node.IsZero() {
 		return volumes.Result{}, cluster.Errorf(cluster.CodeInvalid, "specify the replica's node with ?node_id=")
 	}
@@ -69,7 +69,7 @@ func (h *apiHandler) promoteReplica(ctx context.Context, id, node cluster.ID, re
 	})
 }
 
-func (h *apiHandler) compareReplicas(ctx context.Context, id, _ cluster.ID, requestID string) (volumes.Result, error) {
+func (h *storageHandler) compareReplicas(ctx context.Context, id, _ cluster.ID, requestID string) (volumes.Result, error) {
 	return h.volumes.Edit(ctx, id, requestID, func(_ *state.Snapshot, v *cluster.Volume) ([]*cluster.Volume, error) {
 		return nil, replicas.Compare(v, time.Now())
 	})
@@ -106,7 +106,7 @@ func listOwnReplicas(r *request, sn *state.Snapshot) (readResult, error) {
 }
 
 // changeOwnReplica ignores the request ID: a repeated change must fail, as the record may have moved on.
-func (h *apiHandler) changeOwnReplica(r *request) (writeResult, error) {
+func (h *storageHandler) changeOwnReplica(r *request) (writeResult, error) {
 	var req api.ReplicaChangeRequest
 	if err := r.decode("replica change", &req); err != nil {
 		return writeResult{}, err
@@ -116,7 +116,7 @@ func (h *apiHandler) changeOwnReplica(r *request) (writeResult, error) {
 	}))
 }
 
-func (h *apiHandler) reportOwnReplica(r *request) (writeResult, error) {
+func (h *storageHandler) reportOwnReplica(r *request) (writeResult, error) {
 	var req api.ReplicaStatusRequest
 	if err := r.decode("replica status", &req); err != nil {
 		return writeResult{}, err

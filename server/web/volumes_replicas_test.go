@@ -120,7 +120,7 @@ func (m *memberRemover) RemoveMember(_ context.Context, _ string, node cluster.I
 func TestRemovingOnlyCurrentReplicaNeedsForce(t *testing.T) {
 	w, _ := newVolumeTest(t)
 	v, core := addReplicated(t, w), &memberRemover{backend: w}
-	endpoint := (&apiHandler{Config: Config{Core: core}}).joinEndpoints()[api.TrustedRemove]
+	endpoint := newAPIHandler(Config{Core: core}).joinEndpoints()[api.TrustedRemove]
 	remove := func(node cluster.ID, query url.Values) error {
 		_, err := endpoint.write(&request{Request: httptest.NewRequest("DELETE", "/", nil), arg: node.String(), query: query})
 		return err
@@ -142,9 +142,9 @@ func TestPruningOnlyCurrentReplicaIsRefused(t *testing.T) {
 	w, _ := newVolumeTest(t)
 	addReplicated(t, w)
 	core := &memberRemover{backend: w}
-	h := &apiHandler{Config: Config{Core: core, Members: func() api.Members {
+	h := newAPIHandler(Config{Core: core, Members: func() api.Members {
 		return api.Members{Members: []api.Member{{Name: "a", Status: "failed", Tags: map[string]string{"id": nodeID.String()}}}}
-	}}}
+	}})
 	forceLeave := func(prune string) error {
 		return h.forceLeave(core, &request{Request: httptest.NewRequest("PUT", "/", nil), query: url.Values{"node": {"a"}, "prune": {prune}}})
 	}

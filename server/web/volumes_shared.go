@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func (h *apiHandler) sharedVolumeEndpoints() map[api.Route]endpoint {
+func (h *storageHandler) sharedVolumeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ClassVolumeCreate: {write: h.createVolume, audit: "create volume", run: aboutNamespace},
 		api.ShareRegister:     {write: h.registerShare, audit: "register volume", run: aboutNamespace},
@@ -29,7 +29,7 @@ func (h *apiHandler) sharedVolumeEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func (h *apiHandler) registerShare(r *request) (writeResult, error) {
+func (h *storageHandler) registerShare(r *request) (writeResult, error) {
 	var req api.ShareRequest
 	if err := r.decode("volume", &req); err != nil {
 		return writeResult{}, err
@@ -49,7 +49,7 @@ func (h *apiHandler) registerShare(r *request) (writeResult, error) {
 	return volumeResult(h.volumes.ProvisionShared(r.Context(), v, req.Credentials, func() { r.auditAction("update volume") }))
 }
 
-func (h *apiHandler) releaseVolume(r *request) (writeResult, error) {
+func (h *storageHandler) releaseVolume(r *request) (writeResult, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -70,7 +70,7 @@ func (h *apiHandler) releaseVolume(r *request) (writeResult, error) {
 	return volumeResult(done, err)
 }
 
-func (h *apiHandler) checkSharedVolume(r *request) (writeResult, error) {
+func (h *storageHandler) checkSharedVolume(r *request) (writeResult, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -82,7 +82,7 @@ func (h *apiHandler) checkSharedVolume(r *request) (writeResult, error) {
 	return writeResult{value: results}, err
 }
 
-func (h *apiHandler) moveVolumeToClass(r *request) (writeResult, error) {
+func (h *storageHandler) moveVolumeToClass(r *request) (writeResult, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -130,7 +130,7 @@ func listOwnShares(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-func (h *apiHandler) serveOwnShare(r *request) (writeResult, error) {
+func (h *storageHandler) serveOwnShare(r *request) (writeResult, error) {
 	var req api.SelfShareRequest
 	if err := r.decode("shared volume", &req); err != nil {
 		return writeResult{}, err

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func (h *apiHandler) storedBackupEndpoints() map[api.Route]endpoint {
+func (h *storageHandler) storedBackupEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumeBackupsList:   {read: h.listVolumeBackups},
 		api.VolumeRecover:       {write: h.recoverVolume, audit: "restore volume"},
@@ -28,7 +28,7 @@ func (h *apiHandler) storedBackupEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func (h *apiHandler) nodeOfBackupOperation(r *request) (cluster.ID, error) {
+func (h *storageHandler) nodeOfBackupOperation(r *request) (cluster.ID, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
 		return cluster.ID{}, err
@@ -47,7 +47,7 @@ func (h *apiHandler) nodeOfBackupOperation(r *request) (cluster.ID, error) {
 	return h.nodeOfVolume(r)
 }
 
-func (h *apiHandler) listVolumeBackups(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *storageHandler) listVolumeBackups(r *request, sn *state.Snapshot) (readResult, error) {
 	id, err := r.pathID("volume")
 	v := sn.Volume(id)
 	if v == nil {
@@ -58,7 +58,7 @@ func (h *apiHandler) listVolumeBackups(r *request, sn *state.Snapshot) (readResu
 	}}, nil
 }
 
-func (h *apiHandler) recoverVolume(r *request) (writeResult, error) {
+func (h *storageHandler) recoverVolume(r *request) (writeResult, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
 		return writeResult{}, err
@@ -88,7 +88,7 @@ func (h *apiHandler) recoverVolume(r *request) (writeResult, error) {
 	return writeResult{op, result.Index}, err
 }
 
-func (h *apiHandler) readVolumeRecovery(r *request, sn *state.Snapshot) (readResult, error) {
+func (h *storageHandler) readVolumeRecovery(r *request, sn *state.Snapshot) (readResult, error) {
 	id, err := r.pathID("volume")
 	return staticResult(h.volumes.Recovery(r.resource(sn).Namespace, id), state.VolumeKey(id)), err
 }
