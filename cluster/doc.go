@@ -1,6 +1,7 @@
 // Package cluster defines the shared types of the orchestrator (jobs, allocations, nodes,
 // evaluations, deployments, services) and the pure rules about them. It imports only the standard
-// library and three small libraries, and every other package uses its types.
+// library and three small libraries, and every other package uses its types. So new logic belongs in
+// internal packages, and testdata/exports.txt lists each exported function, method and type.
 //
 // # The job specification
 //
