@@ -20,4 +20,15 @@
 //	trash/                      cache entries that are being removed
 //	work/ALLOC/N/root           the mount point of an overlay, beside its upper and work directories
 //	work/ALLOC/tmpfs            secrets and command output, which must not reach the disk
+//
+// # The path of an image build
+//
+//  1. The CLI (cmd/internal/project/imagebuild) checks the Dockerfile, and asks the servers for a
+//     batch job with the driver build. The scheduler places it like any other, so builds add no
+//     Raft entry type.
+//  2. The CLI attaches to the task over a WebSocket. The node (agent/internal/builder) plans the
+//     build, requests the files that it lacks, and runs each step on an overlay with the built-in
+//     runtime.
+//  3. The node stores the layers as parts of a pushed image. The CLI registers that image as
+//     "cluster image push" does, and deletes the job.
 package builder

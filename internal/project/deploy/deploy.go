@@ -6,6 +6,32 @@
 // project's record.
 //
 // The engine neither prints nor asks. It reports through events, and a plan lists its questions.
+//
+// # The path of compose up
+//
+//  1. cmd/internal/commands/composecmd turns the flags into a project.Request, and
+//     internal/project/composefile loads the files. Servers never load them, because env_file and
+//     include can name any local file.
+//  2. A project.Source translates the files into a Bundle: jobs, dependencies, volumes, secrets,
+//     files and images. For Compose, jobspec/compose writes the jobs. The Record supplies earlier
+//     decisions, such as image digests. Another format needs only another Source.
+//  3. Engine.Plan finds the class or share of each volume, dry-runs each
+//     job, asks the servers for the nodes of new volumes, and looks up images. It writes nothing.
+//     The Plan can be stored as JSON: it has the steps, the confirmations that they need and the
+//     expected indexes, but no secret values.
+//  4. The CLI asks for the confirmations. Engine.Apply locks the record's variable, and refuses the
+//     plan if the cluster or the files have changed. The CLI then plans again.
+//  5. Apply builds images, and decides the jobs' actions again with the results. It stores the
+//     record, creates or registers volumes, stops the project in Docker Engine
+//     (cmd/internal/commands/composecmd/dockerproject), fills the volumes, pushes read-only files,
+//     and removes orphans.
+//  6. It stores each job's secrets and registers the job once its dependencies are ready. It waits
+//     with blocking queries; only the results of health checks are polled, from the nodes. Finally
+//     it removes old secrets and images. The CLI prints its events.
+//
+// So that an interrupted run can be completed, a volume is recorded before it is created, and a job
+// is purged after its secrets. TestNextRunCompletesInterruptedChange ends a run before and after
+// every write.
 package deploy
 
 import (

@@ -1,6 +1,16 @@
 // Package standbyimages chooses the nodes that keep a copy of each service's registry images, so that
 // a failover needs no registry. The choice is a pure function of the state and gossip. Nothing is
 // stored: the leader sends each node its list, and any server can answer a node's queries.
+//
+// # The path of a standby image
+//
+//  1. After a service's task has started, its node (agent/internal/imagedist) records the image for
+//     the job. For a private image, it first has the registry accept the task's credentials.
+//  2. The leader chooses a standby node by rendezvous hashing (server/internal/standbyimages), and
+//     sends that node its list. Nothing is written to Raft, and nodes do not poll for lists.
+//  3. The standby node requests the layers from the first node, which asks a server whether it may
+//     have them.
+//  4. A node keeps a recorded image until a server confirms that the job no longer needs it there.
 package standbyimages
 
 import (

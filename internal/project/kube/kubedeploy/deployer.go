@@ -6,6 +6,22 @@
 //
 // There is no journal. An object is stored before its jobs are updated, with a note of what is left to
 // do (kube.State), and is deleted after them. Applying the same manifests completes an interrupted run.
+//
+// # The path of kube apply
+//
+//  1. internal/project/kube/manifest reads the files into nodes with line numbers, and kube.Load
+//     sorts the objects by namespace.
+//  2. internal/project/kube/kubedeploy reads the namespace's stored objects from the variables
+//     kube/KIND/NAME, and kube.Merge adds the new ones. That decides projects, job IDs, kept Secret
+//     values and due hooks.
+//  3. kube.Source translates the whole namespace, before and after the change, and notes which jobs
+//     each object affects. It tracks the fields that it reads, and reports all others.
+//  4. The applied workloads and the affected ones form batches: one for each hook, and one for each
+//     project. The deployment engine plans them all, under the project name kube.NAME.
+//  5. Deployer.Apply locks the variable kube/lock of each namespace, and refuses the plan if an
+//     object has changed.
+//  6. The objects are stored with what is left to do (kube.State), the engine applies the batches,
+//     and pruned objects are deleted last.
 package kubedeploy
 
 import (
