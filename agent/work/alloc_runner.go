@@ -594,8 +594,8 @@ func (r *allocRunner) destroyTask(ctx context.Context, i int) {
 
 // backoff counts a failure of the i-th task and returns the retry delay: 0.5 s to 30 s.
 func (r *allocRunner) backoff(i int) time.Duration {
-	r.failures[i] = min(r.failures[i]+1, 7)
-	return min(250*time.Millisecond<<r.failures[i], 30*time.Second)
+	r.failures[i]++
+	return timeutil.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.Second}.Delay(r.failures[i])
 }
 
 // missingDriver stands in for a driver that this node does not have.

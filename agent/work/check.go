@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/checks"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -133,12 +134,13 @@ func (r allocRecord) pruneCheckResults() allocRecord {
 	return r
 }
 
-// withCheckResult stores the result of a check, unless it is pending.
+// withCheckResult stores the result of a check. A pending check has none.
 func (r allocRecord) withCheckResult(id, result string) allocRecord {
+	r.Checks = maps.Clone(r.Checks)
 	if result == cluster.CheckPending {
+		delete(r.Checks, id)
 		return r
 	}
-	r.Checks = maps.Clone(r.Checks)
 	if r.Checks == nil {
 		r.Checks = map[string]string{}
 	}
@@ -168,7 +170,7 @@ func (r allocRecord) passingServices() uint64 {
 		add(len(group.Tasks[i].Services), group.Tasks[i].Name)
 	}
 	for _, c := range r.checks() {
-		if !isDiscoverable(r.Checks[c.id]) {
+		if !checks.IsDiscoverable(r.Checks[c.id]) {
 			bits &^= 1 << c.serviceBit
 			if c.gates != 0 && r.isServing(c.owner) {
 				bits &^= c.gates

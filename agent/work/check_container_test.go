@@ -11,28 +11,6 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-func TestExtraHealthCheckRunsAreNotRetries(t *testing.T) {
-	const second = int64(time.Second)
-	h := containerHealth{interval: 10 * time.Second, startInterval: 2 * time.Second, retries: 3, status: cluster.CheckPending, due: 30 * second, pause: time.Second / 4}
-	at, runs := int64(0), 0
-	until := func(result, status string) time.Duration {
-		for h = h.withResult(result, at, at); h.status != status; h = h.withResult(result, at, at) {
-			at += int64(h.wait(at))
-			runs++
-		}
-		return time.Duration(at)
-	}
-	if got := until(cluster.CheckFailure, cluster.CheckFailure); got != 50*time.Second || runs < 25 {
-		t.Errorf("unhealthy after %v and %d runs, want after the regular runs at 30s, 40s and 50s", got, runs)
-	}
-	if until(cluster.CheckSuccess, cluster.CheckSuccess); h.wait(at) != h.interval {
-		t.Errorf("a healthy container is checked again after %v, want %v", h.wait(at), h.interval)
-	}
-	if got := until(cluster.CheckFailure, cluster.CheckFailure); got != 70*time.Second {
-		t.Errorf("unhealthy again at %v, want at the third failure", got)
-	}
-}
-
 func TestConfiguredHealthCheckGatesServiceAndDeployment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -1,18 +1,19 @@
-// This file schedules health checks and records their results.
+// This file starts and stops health checks, and records their results. Package checks runs them.
 
 package work
 
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"errors"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/checks"
+	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/driver"
 )
 
 // syncChecks starts and stops check goroutines to match the active checks.
@@ -40,140 +41,155 @@ func (r *allocRunner) syncChecks(ctx context.Context) {
 		callCtx, cancel := context.WithCancel(ctx)
 		r.checkCancels[id] = cancel
 		rec, given := r.rec, r.rendered[c.task]
-		r.goroutines.Go(func() { r.runCheck(callCtx, rec, c, given) })
+		r.goroutines.Go(func() { r.runCheck(callCtx, &rec, c, given) })
 	}
 }
 
-// runCheck runs one health check until ctx is done: immediately, and then at its interval. Until
-// the first pass it probes more often, so that a service that starts quickly is discovered quickly.
-// A check whose initial status is passing first waits one interval. given is what the checked task
-// was started with, or nil if that is unknown.
-func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocCheck, given *render.Result) {
-	dirs := r.node.allocDir(r.id)
-	c, address := c.interpolated(rec.Alloc, r.node.self.Load(), taskDirs(missingDriver(""), dirs, c.owner))
+// runCheck runs the check of a service or a container until ctx is done. given is what the checked task
+// was started with, or nil if a previous agent started it.
+func (r *allocRunner) runCheck(ctx context.Context, rec *allocRecord, c allocCheck, given *render.Result) {
+	dirs := taskDirs(missingDriver(""), r.node.allocDir(r.id), c.owner)
+	c, address := c.interpolated(rec.Alloc, r.node.self.Load(), dirs)
+	var runner checks.Runner
 	if c.Type == checkTypeImage {
-		r.runContainerCheck(ctx, &rec, c, given)
-		return
+		runner = r.containerCheck(ctx, rec, c, given)
+	} else {
+		runner = r.serviceCheck(ctx, rec, c, address, given)
 	}
-	history := checkHistory{status: rec.Checks[c.id]}
-	first := history.status == ""
-	if first {
-		history.status = initialCheckStatus(c.InitialStatus)
+	r.runAndRecord(ctx, c, runner, func(rec allocRecord, s cluster.CheckStatus) allocRecord {
+		return rec.withCheckEvent(c, cmp.Or(s.Status, cluster.CheckSuccess), now()) // "": the image has no check
+	})
+}
+
+// runAndRecord connects a runner to the tasks that c checks, and runs it. apply adds a new status to
+// the record.
+func (r *allocRunner) runAndRecord(ctx context.Context, c allocCheck, runner checks.Runner,
+	apply func(allocRecord, cluster.CheckStatus) allocRecord) {
+	runner.Tasks = func(since time.Time) (int64, bool) {
+		rec, volumes := r.record(), r.node.volumes
+		tasks, started := rec.tasksOfCheck(c)
+		return started, volumes.WasPausedSince(r.id, since) || slices.ContainsFunc(tasks, func(i int) bool {
+			return volumes.IsFrozenByUser(taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt))
+		})
 	}
-	status := c.initialStatus(rec.Alloc.TaskGroup, history.status)
-	r.storeCheckStatus(ctx, status)
-	probeOnce, pause, passed := r.newProber(ctx, &rec, c, address, given), 50*time.Millisecond, isDiscoverable(history.status)
-	if c.Type == cluster.CheckScript { // scripts are more expensive
-		pause *= 5
-	}
-	if first && passed {
-		r.recordCheckResult(ctx, c, history.status)
-		timeutil.Sleep(ctx, c.Interval)
-	}
-	for ctx.Err() == nil {
-		probeCtx, cancel := context.WithTimeout(ctx, c.Timeout)
-		var result string
-		result, status.StatusCode, status.Output = probeOnce(probeCtx)
-		cancel()
-		if ctx.Err() != nil {
-			return
+	runner.Report = func(report checks.Report) {
+		if !report.Ignored {
+			r.node.history.countCheck(r.id, c, report.Passed)
 		}
-		r.node.history.countCheck(r.id, c, isDiscoverable(result))
-		before, changed := history.status, status.Timestamp == 0
-		history = history.withResult(&c.Check, result)
-		status.Status, status.Timestamp = history.status, time.Now().Unix()
-		r.storeCheckStatus(ctx, status)
-		if changed || history.status != before {
-			r.recordCheckResult(ctx, c, history.status)
+		r.storeCheckStatus(ctx, report.Latest)
+		if report.Changed {
+			r.editForCheck(ctx, func(rec allocRecord) allocRecord { return apply(rec, report.Latest) })
 		}
-		history = r.applyCheckRestart(ctx, c, history, status)
-		passed = passed || isDiscoverable(result)
-		wait := alignInterval(now(), c.Interval)
-		if !passed {
-			pause = min(2*pause, c.Interval)
-			wait = pause
+		if report.Restart {
+			r.editForCheck(ctx, func(rec allocRecord) allocRecord {
+				tasks, _ := rec.tasksOfCheck(c)
+				for _, i := range tasks {
+					rec = rec.withCheckRestart(i, checks.FailureMessage(report.Latest), now())
+				}
+				return rec
+			})
 		}
-		timeutil.Sleep(ctx, wait)
 	}
+	runner.Run(ctx)
 }
 
-// checkTick is the grid that check times are aligned to. Waking up separately for each of hundreds
-// of checks costs several times as much as running them.
-const checkTick = 100 * time.Millisecond
-
-// alignInterval shortens the interval so that it ends on a checkTick. This also keeps response
-// times from accumulating as drift.
-func alignInterval(now int64, interval time.Duration) time.Duration {
-	if interval < 10*checkTick {
-		return interval
-	}
-	return interval - time.Duration((now+int64(interval))%int64(checkTick))
-}
-
-// newProber returns the prober for the check's type.
-func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCheck, address string, given *render.Result) prober {
-	if c.Type == cluster.CheckScript {
-		return r.scriptProber(ctx, rec, c, given)
-	}
-	return func(ctx context.Context) (string, int, string) {
-		status, code, output := r.node.probe(ctx, c.Check, address)
-		return status, code, output + portHint(rec.Alloc, c.portLabel, output)
-	}
-}
-
-// portHint returns a hint to append to a connection error, naming the container port. A wrong port
-// mapping otherwise shows only as a broken connection.
-func portHint(a *cluster.Allocation, label, output string) string {
-	broken := slices.ContainsFunc([]string{"connection reset by peer", "connection refused", "EOF"}, func(end string) bool { return strings.HasSuffix(output, end) })
-	i := slices.IndexFunc(a.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label && p.To > 0 })
-	if i < 0 || a.Group().Listens() || !broken || !strings.HasPrefix(output, "nomad: ") { // without the prefix, the output is the task's own
-		return ""
-	}
-	return fmt.Sprintf(": does the task listen on container port %d, which port %q maps to?", a.Ports[i].To, label)
-}
-
-// recordCheckResult stores the status of a check, unless the check has been stopped.
-func (r *allocRunner) recordCheckResult(ctx context.Context, c allocCheck, status string) {
+// editForCheck changes the record, unless the check with this context has been stopped.
+func (r *allocRunner) editForCheck(ctx context.Context, edit func(allocRecord) allocRecord) {
 	r.post(ctx, func() {
 		if ctx.Err() == nil {
-			r.setRecord(r.rec.withCheckEvent(c, status, now()), persistWrite)
+			r.setRecord(edit(r.rec), persistWrite)
 		}
 	})
 }
 
-// applyCheckRestart restarts the checked tasks if check_restart fires, and returns the updated
-// history.
-func (r *allocRunner) applyCheckRestart(ctx context.Context, c allocCheck, history checkHistory, status cluster.CheckStatus) checkHistory {
-	if c.CheckRestart == nil {
-		return history
+// serviceCheck publishes the initial status of a service's check, and returns its runner. A new check
+// whose initial status is passing first waits one interval.
+func (r *allocRunner) serviceCheck(ctx context.Context, rec *allocRecord, c allocCheck, address string,
+	given *render.Result) checks.Runner {
+	status := cmp.Or(rec.Checks[c.id], checks.InitialStatus(&c.Check))
+	runner := checks.Runner{Policy: checks.NewService(&c.Check, status), Timeout: c.Timeout,
+		Status: c.initialStatus(rec.Alloc.TaskGroup, status)}
+	r.storeCheckStatus(ctx, runner.Status)
+	runner.Probe = func(ctx context.Context) (string, int, string) {
+		status, code, output := r.node.probe(ctx, c.Check, address)
+		return status, code, output + checks.PortHint(rec.Alloc, c.portLabel, output)
 	}
-	if r.node.volumes.WasPausedSince(r.id, time.Now().Add(-c.Timeout)) { // a frozen task cannot pass
-		history.failingSince = 0
-		return history
+	if c.Type == cluster.CheckScript {
+		runner.Probe = r.scriptProber(ctx, rec, c, given)
 	}
-	_, since := r.record().tasksOfCheck(c)
-	history, restart := history.shouldRestart(&c.Check, since+int64(c.CheckRestart.Grace), now())
-	if restart {
-		r.post(ctx, func() {
-			tasks, _ := r.rec.tasksOfCheck(c)
-			for _, i := range tasks {
-				r.setRecord(r.rec.withCheckRestart(i, checkFailureMessage(c, status), now()), persistWrite)
-			}
-		})
+	if rec.Checks[c.id] == "" && checks.IsDiscoverable(status) {
+		r.editForCheck(ctx, func(rec allocRecord) allocRecord { return rec.withCheckResult(c.id, status) })
+		runner.Delay = c.Interval
 	}
-	return history
+	return runner
 }
 
-// checkFailureMessage describes a failing check in one line.
-func checkFailureMessage(c allocCheck, s cluster.CheckStatus) string {
-	text := fmt.Sprintf("Check %q of service %q is failing", s.Check, s.Service)
-	if s.StatusCode != 0 {
-		return fmt.Sprintf("%s: status code %d", text, s.StatusCode)
+// containerCheck returns the runner for a container's own health check. It polls the driver, unless
+// that leaves the check to the node.
+func (r *allocRunner) containerCheck(ctx context.Context, rec *allocRecord, c allocCheck,
+	given *render.Result) checks.Runner {
+	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
+	spec, id := rec.spec(i), taskID(r.id, c.task, rec.Tasks[i].Attempt)
+	config, secrets := spec.Config, redact.Redactor(nil)
+	if spec.ConfiguresHealthcheck() {
+		setup, _ := r.setupForCheck(ctx, rec, i, given) // the script prober reports the error
+		config, _ = setup.scope.InterpolateValue(spec.Config).(map[string]any)
+		secrets = setup.redactor
 	}
-	if reason, isOurs := strings.CutPrefix(s.Output, "nomad: "); isOurs { // the task's own output may be long or secret
-		return text + ": " + reason
+	d, status, startInterval := r.driver(spec), cmp.Or(rec.Checks[c.id], cluster.CheckPending), c.Interval
+	if c.required {
+		startInterval = time.Second
 	}
-	return text
+	runner := checks.Runner{Policy: checks.NewPolledContainer(status, c.Interval, startInterval), Timeout: c.Timeout,
+		Probe: checks.DriverProber(d, id, status).Redacted(secrets), Status: c.initialStatus(rec.Alloc.TaskGroup, status)}
+	checker, ok := d.(driver.HealthChecker)
+	if !ok {
+		return runner
+	}
+	script, grace := checker.HealthCheck(id, spec.Driver, config)
+	if script == nil {
+		return runner
+	}
+	c.Check, startInterval = *script, script.Interval
+	if p, ok := d.(driver.StartIntervalProvider); ok {
+		startInterval = p.StartInterval(id, spec.Driver, config)
+	}
+	r.storeCheckStatus(ctx, runner.Status)
+	runner.Policy = checks.NewContainer(c.Check, status, startInterval, rec.Tasks[i].Since+int64(grace))
+	runner.Probe, runner.Timeout = r.scriptProber(ctx, rec, c, given).Redacted(secrets), c.Timeout
+	return runner
+}
+
+// scriptProber returns a prober that runs the check's command in its task.
+func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allocCheck,
+	given *render.Result) checks.Prober {
+	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
+	if i < 0 {
+		return checks.Failed(cluster.CheckFailure, errors.New("the check does not specify a task to run its command in"))
+	}
+	setup, err := r.setupForCheck(ctx, rec, i, given)
+	if err != nil {
+		return checks.Failed(cluster.CheckFailure, err)
+	}
+	args := append([]string{c.Command}, c.Args...)
+	if c.serviceBit == noService { // an image's command is not interpolated
+		return setup.checkCommand(args, c.Timeout).ForContainer
+	}
+	args, _ = setup.scope.InterpolateValue(args).([]string)
+	return setup.checkCommand(args, c.Timeout).ForService
+}
+
+// setupForCheck is setupForExec, with the cached values if given is nil.
+func (r *allocRunner) setupForCheck(ctx context.Context, rec *allocRecord, i int,
+	given *render.Result) (*taskSetup, error) {
+	if given == nil {
+		given = &render.Result{Given: r.cachedValues(ctx, rec, i)}
+	}
+	return r.setupForExec(ctx, rec, i, given.Given)
+}
+
+func (s *taskSetup) checkCommand(args []string, timeout time.Duration) checks.Command {
+	return checks.Command{Args: args, Timeout: timeout, Exec: s.exec, Redactor: s.redactor}
 }
 
 func (r *allocRunner) storeCheckStatus(ctx context.Context, s cluster.CheckStatus) {

@@ -1,14 +1,17 @@
 package work
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
 )
 
 func TestPausedTaskResumes(t *testing.T) {
@@ -53,4 +56,75 @@ func TestPausedTaskResumes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A paused task fails every kind of check. It gets no traffic, but is not restarted, and does not fail
+// its deployment.
+func TestChecksExcusePausedTask(t *testing.T) {
+	for kind, edit := range map[string]func(*cluster.TaskGroup){
+		"service": func(g *cluster.TaskGroup) {
+			g.Services[0].Checks = []cluster.Check{{Type: cluster.CheckScript, TaskName: "a", Command: "test",
+				Interval: time.Second, Timeout: time.Second, CheckRestart: &cluster.CheckRestart{Limit: 2}}}
+		},
+		"container": func(g *cluster.TaskGroup) {
+			g.Tasks[0].Driver, g.Tasks[0].Config = "docker", map[string]any{"healthchecks": map[string]any{"retries": 1}}
+		},
+		"probes": func(g *cluster.TaskGroup) {
+			g.Tasks[0].ReadinessProbe, g.Tasks[0].LivenessProbe = execProbe("ready"), execProbe("live")
+		},
+	} {
+		for _, by := range []string{"user", "backup"} {
+			t.Run(kind+"/"+by, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { testChecksExcusePausedTask(t, edit, by == "user") })
+			})
+		}
+	}
+}
+
+func testChecksExcusePausedTask(t *testing.T, edit func(*cluster.TaskGroup), byUser bool) {
+	w := newTestEnv(t)
+	var exitCode atomic.Int32
+	w.onExec = func(context.Context, driver.ExecRequest) (driver.Exit, error) {
+		return driver.Exit{Code: int(exitCode.Load())}, nil
+	}
+	w.imageCheck = &cluster.Check{Type: cluster.CheckScript, Command: "test", Interval: time.Second, Timeout: time.Second}
+	n := w.start(0, func(c *Config) { c.VolumeDir, c.Drivers["docker"] = w.dir+"/volumes", c.Drivers["fake"] })
+	defer n.stop()
+	v := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
+	id := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+		dataJob(j)
+		g := &j.TaskGroups[0]
+		g.Services, g.Update.MinHealthyTime = []cluster.Service{{Name: "web"}}, time.Minute
+		edit(g)
+	}, "a"), func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} }).ID
+	expect := func(when string, passing uint64, health cluster.HealthStatus) {
+		t.Helper()
+		if a := w.alloc(id); a.Passing != passing || a.Health != health || w.startsAndExits() != "+a" {
+			t.Errorf("%s: passing %b, health %v, tasks %q; want %b, %v and no restart",
+				when, a.Passing, a.Health, w.startsAndExits(), passing, health)
+		}
+	}
+	sleep(5500 * time.Millisecond)
+	expect("before the pause", 1, cluster.HealthUnknown)
+
+	var resume func() error
+	var err error
+	if byUser {
+		resume = func() error { return n.node.volumes.ThawForUser(t.Context(), taskID(id, "a", 1)) }
+		err = n.node.volumes.FreezeForUser(t.Context(), "fake", taskID(id, "a", 1))
+	} else {
+		resume, err = n.node.volumes.Freeze(t.Context(), v)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	exitCode.Store(2)
+	sleep(time.Minute)
+	expect("during the pause", 0, cluster.HealthUnknown)
+	exitCode.Store(0)
+	if err := resume(); err != nil {
+		t.Fatal(err)
+	}
+	sleep(2 * time.Minute)
+	expect("after the pause", 1, cluster.HealthHealthy)
 }

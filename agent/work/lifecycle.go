@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/cluster/cluster/agent/work/internal/checks"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -125,7 +126,7 @@ func (r allocRecord) awaitsHealth(i int) (waits, never bool) {
 	}
 	for _, c := range r.checks() {
 		owner := slices.IndexFunc(r.Tasks, func(t taskRecord) bool { return t.Name == c.owner })
-		if owner >= 0 && r.spec(owner).Lifecycle == nil && !isDiscoverable(r.Checks[c.id]) {
+		if owner >= 0 && r.spec(owner).Lifecycle == nil && !checks.IsDiscoverable(r.Checks[c.id]) {
 			waits, never = true, never || r.Tasks[owner].State == cluster.TaskDead
 		}
 	}

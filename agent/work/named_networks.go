@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/agent/work/internal/checks"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -30,7 +31,7 @@ func (r allocRecord) networkReadiness() cluster.NetworkReadiness {
 	}
 	checked := group.HasReadinessProbe() || len(group.Aliases) > 0 // an alias block asks for the rules of Kubernetes
 	for _, c := range r.activeChecks() {
-		if !isDiscoverable(r.Checks[c.id]) && (c.serviceBit != noService || c.required) {
+		if !checks.IsDiscoverable(r.Checks[c.id]) && (c.serviceBit != noService || c.required) {
 			return cluster.NetworkRunning
 		}
 		// A container's check also passes if its image has none.

@@ -1,4 +1,4 @@
-// This file runs the startup, readiness and liveness probes of tasks.
+// This file starts and stops the startup, readiness and liveness probes of tasks.
 
 package work
 
@@ -11,10 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/checks"
 	"github.com/cluster/cluster/agent/work/internal/render"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // syncProbes starts and stops probe goroutines to match the record. A result is kept until its task exits.
@@ -43,95 +42,40 @@ func (r *allocRunner) syncProbes(ctx context.Context) {
 // agent started it.
 func (r *allocRunner) runProbe(ctx context.Context, rec *allocRecord, p taskProbe, given *render.Result) {
 	t := rec.Tasks[p.task]
-	if delay := min(time.Duration(t.Since-now())+p.InitialDelay, p.InitialDelay); delay > 0 && !timeutil.Sleep(ctx, delay) {
-		return
-	}
-	test, history := r.newTaskProber(ctx, rec, p, given), newProbeHistory(p, rec.passesProbe(p), now())
-	status := cluster.CheckStatus{ID: rec.probeID(p)}
-	for regular := false; ; {
-		start := time.Now()
-		testCtx, cancel := context.WithTimeout(ctx, p.Timeout)
-		var result string
-		result, status.StatusCode, status.Output = test(testCtx)
-		cancel()
-		if ctx.Err() != nil {
-			return
+	delay := max(0, min(time.Duration(t.Since-now())+p.InitialDelay, p.InitialDelay))
+	runner := checks.Runner{Policy: checks.NewProbe(p.name, p.Probe, rec.passesProbe(p), now()+int64(delay)),
+		Probe: r.taskProber(ctx, rec, p, given), Delay: delay, Timeout: p.Timeout,
+		Status: cluster.CheckStatus{ID: rec.probeID(p)}}
+	c := allocCheck{task: t.Name, Check: cluster.Check{Name: p.name}}
+	r.runAndRecord(ctx, c, runner, func(rec allocRecord, s cluster.CheckStatus) allocRecord {
+		output := outputSummary(strings.TrimPrefix(s.Output, "nomad: "))
+		if s.StatusCode != 0 { // the body may be long or secret
+			output = fmt.Sprintf("status code %d", s.StatusCode)
 		}
-		if result == cluster.CheckFailure && p.name != cluster.ReadinessProbe && r.wasFrozenSince(t, start) {
-			result = cluster.CheckPending
-		}
-		if regular || result == cluster.CheckSuccess {
-			r.node.history.countCheck(r.id, allocCheck{task: t.Name, Check: cluster.Check{Name: p.name}}, result == cluster.CheckSuccess)
-		}
-		before := history.status
-		history = history.withResult(p, result, regular, start.UnixNano())
-		status.Status, status.Timestamp = history.status, time.Now().Unix()
-		r.storeCheckStatus(ctx, status)
-		if history.status != before {
-			r.recordProbeStatus(ctx, p, status)
-		}
-		var wait time.Duration
-		if wait, regular = history.next(p, now()); wait > 0 && !timeutil.Sleep(ctx, wait) {
-			return
-		}
-	}
-}
-
-// wasFrozenSince reports whether a backup or a user has paused the task, so that it could not respond.
-func (r *allocRunner) wasFrozenSince(t taskRecord, since time.Time) bool {
-	return r.node.volumes.WasPausedSince(r.id, since) || r.node.volumes.IsFrozenByUser(taskID(r.id, t.Name, t.Attempt))
-}
-
-// recordProbeStatus applies a probe's new status, unless the probe has been stopped.
-func (r *allocRunner) recordProbeStatus(ctx context.Context, p taskProbe, s cluster.CheckStatus) {
-	output := outputSummary(strings.TrimPrefix(s.Output, "nomad: "))
-	if s.StatusCode != 0 { // the body may be long or secret
-		output = fmt.Sprintf("status code %d", s.StatusCode)
-	}
-	r.post(ctx, func() {
-		if ctx.Err() == nil {
-			r.setRecord(r.rec.withProbeStatus(p, s.Status, output, now()), persistWrite)
-		}
+		return rec.withProbeStatus(p, s.Status, output, now())
 	})
 }
 
-// newTaskProber returns the prober for the probe's type. Its output is redacted. Its status is
-// cluster.CheckPending if the driver could not run a command, which is not the task's failure.
-func (r *allocRunner) newTaskProber(ctx context.Context, rec *allocRecord, p taskProbe, given *render.Result) prober {
-	if given == nil {
-		given = &render.Result{Given: r.cachedValues(ctx, rec, p.task)}
-	}
-	s, setupErr := r.setupForExec(ctx, rec, p.task, given.Given)
-	if p.Type != cluster.ProbeExec {
-		check := cluster.Check{Type: p.Type, Protocol: p.Protocol, Path: s.scope.Interpolate(p.Path),
-			GRPCService: s.scope.Interpolate(p.GRPCService), Header: interpolateHeader(s.scope, p.Header)}
-		return func(ctx context.Context) (string, int, string) {
-			address, err := r.taskAddress(p.task, p.Port)
-			if err != nil {
-				return cluster.CheckFailure, 0, "nomad: " + err.Error()
-			}
-			status, code, output := r.node.probeTask(ctx, check, address)
-			return status, code, s.redactor.Text(output)
+// taskProber returns the prober for the probe's type. Its output is redacted.
+func (r *allocRunner) taskProber(ctx context.Context, rec *allocRecord, p taskProbe,
+	given *render.Result) checks.Prober {
+	s, err := r.setupForCheck(ctx, rec, p.task, given)
+	if p.Type == cluster.ProbeExec {
+		if err != nil {
+			return checks.Failed(cluster.CheckPending, s.redactor.Err(err))
 		}
+		args, _ := s.scope.InterpolateValue(append([]string{p.Command}, p.Args...)).([]string)
+		return checks.Prober(s.checkCommand(args, p.Timeout).ForProbe).Redacted(s.redactor)
 	}
-	command := append([]string{p.Command}, p.Args...)
-	for i, word := range command {
-		command[i] = s.scope.Interpolate(word)
-	}
+	check := cluster.Check{Type: p.Type, Protocol: p.Protocol, Path: s.scope.Interpolate(p.Path),
+		GRPCService: s.scope.Interpolate(p.GRPCService), Header: interpolateHeader(s.scope, p.Header)}
 	return func(ctx context.Context) (string, int, string) {
-		if setupErr != nil {
-			return cluster.CheckPending, 0, "nomad: " + s.redactor.Err(setupErr).Error()
-		}
-		exit, output, err := s.runScript(ctx, command, p.Timeout)
-		switch {
-		case errors.Is(err, driver.ErrInvalid), err != nil && ctx.Err() != nil:
+		address, err := r.taskAddress(p.task, p.Port)
+		if err != nil {
 			return cluster.CheckFailure, 0, "nomad: " + err.Error()
-		case err != nil:
-			return cluster.CheckPending, 0, "nomad: " + err.Error()
-		case exit.Successful():
-			return cluster.CheckSuccess, 0, s.redactor.Text(output)
 		}
-		return cluster.CheckFailure, 0, s.redactor.Text(output)
+		status, code, output := r.node.probeTask(ctx, check, address)
+		return status, code, s.redactor.Text(output)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -97,63 +96,4 @@ func (r allocRecord) probeStatus(p taskProbe, latest cluster.CheckStatus) cluste
 	}
 	s.Status = cmp.Or(s.Status, cluster.CheckPending)
 	return s
-}
-
-// probeHistory derives a probe's status from consecutive results, and schedules its tests.
-//
-// The regular tests begin one interval after the initial delay, which is the latest that Kubernetes
-// begins them. Extra tests precede and accompany them until the first success, so that a task that
-// starts quickly is ready quickly. Their failures do not count.
-type probeHistory struct {
-	status           string
-	passes, failures int           // consecutive results that counted
-	begun            int64         // time of the first test
-	due              int64         // time of the next regular test
-	minPause         time.Duration // before an extra test; 0 if there are no more
-}
-
-// newProbeHistory returns the history of a probe whose first test is now. passes is what is known of it.
-func newProbeHistory(p taskProbe, passes bool, now int64) probeHistory {
-	h := probeHistory{status: cluster.CheckPending, begun: now, due: now + int64(p.Interval)}
-	switch {
-	case passes:
-		h.status = cluster.CheckSuccess
-	case p.name == cluster.LivenessProbe:
-	case p.Type == cluster.ProbeExec: // commands are more expensive
-		h.minPause = 250 * time.Millisecond
-	default:
-		h.minPause = 50 * time.Millisecond
-	}
-	return h
-}
-
-// withResult adds the result of a test that began at start. cluster.CheckPending means that the test
-// says nothing about the task.
-func (h probeHistory) withResult(p taskProbe, result string, regular bool, start int64) probeHistory {
-	switch {
-	case result == cluster.CheckSuccess:
-		h.passes, h.failures, h.minPause = h.passes+1, 0, 0
-		if h.passes >= p.SuccessThreshold {
-			h.status = result
-		}
-	case !regular:
-		return h
-	case result == cluster.CheckFailure:
-		h.passes, h.failures = 0, h.failures+1
-		if h.failures >= p.FailureThreshold {
-			h.status = result
-		}
-	}
-	h.due = start + int64(alignInterval(start, p.Interval))
-	return h
-}
-
-// next returns the time until the next test, and whether that is a regular one. The pauses between extra
-// tests grow with the time that the task has taken so far.
-func (h probeHistory) next(p taskProbe, now int64) (wait time.Duration, regular bool) {
-	wait = min(time.Duration(h.due-now), p.Interval) // the clock may have been set back
-	if pause := max(h.minPause, time.Duration(now-h.begun)/4); h.minPause > 0 && pause < wait {
-		return pause, false
-	}
-	return wait, true
 }

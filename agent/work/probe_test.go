@@ -252,31 +252,6 @@ func TestDeploymentWaitsForReadiness(t *testing.T) {
 	}
 }
 
-func TestProbeThresholds(t *testing.T) {
-	p := taskProbe{name: cluster.ReadinessProbe, Probe: execProbe("ready")}
-	p.SuccessThreshold, p.FailureThreshold = 2, 2
-	results := map[rune]string{'+': cluster.CheckSuccess, '-': cluster.CheckFailure, 'x': cluster.CheckFailure, '?': cluster.CheckPending}
-	for tests, want := range map[string]string{ // x is the failure of an extra test
-		"+": "pending", "++": "success", "+-+": "pending", "xxx-": "pending", "--": "failure",
-		"++-": "success", "++-+-": "success", "++-?": "success", "++-?-": "failure", "--+": "failure", "--++": "success",
-	} {
-		h := newProbeHistory(p, false, 0)
-		for _, test := range tests {
-			h = h.withResult(p, results[test], test != 'x', 0)
-		}
-		if h.status != want {
-			t.Errorf("after %s, the status is %s, want %s", tests, h.status, want)
-		}
-	}
-	h := newProbeHistory(p, false, 0)
-	if wait, regular := h.next(p, int64(2*time.Second)); wait != 500*time.Millisecond || regular {
-		t.Errorf("before the first success, the next test is in %s, regular %v; want an extra one soon", wait, regular)
-	}
-	if wait, regular := h.withResult(p, cluster.CheckSuccess, false, 0).next(p, 0); wait != p.Interval || !regular {
-		t.Errorf("after a success, the next test is in %s, regular %v; want the interval", wait, regular)
-	}
-}
-
 // withPrestartOrder runs all tasks but the last one after another. Those named side… are sidecars.
 func withPrestartOrder(j *cluster.Job) {
 	tasks := j.TaskGroups[0].Tasks

@@ -142,7 +142,7 @@ func copyStream(ctx context.Context, from Source, to *frameWriter, follow bool) 
 				to.flush()
 			}
 			if follow && p.n > 0 && p.n < len(buffer) {
-				gather = min(2*gather, maxBatchDelay)
+				gather = timeutil.Backoff{Max: maxBatchDelay}.Next(gather)
 				if !timeutil.Sleep(ctx, gather) {
 					return nil
 				}

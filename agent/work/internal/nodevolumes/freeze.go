@@ -146,7 +146,7 @@ func (m *Manager) thawOne(t frozenTask) error {
 func (m *Manager) ThawAll() {
 	m.host.Go(func() {
 		warned := false
-		for delay := minThawDelay; ; delay = min(2*delay, maxThawDelay) {
+		for failures := 1; ; failures++ {
 			if m.freezeMu.TryLock() { // otherwise a backup is in progress and its tasks must stay frozen
 				err := m.thawListedLocked()
 				m.freezeMu.Unlock()
@@ -158,7 +158,7 @@ func (m *Manager) ThawAll() {
 				}
 				warned = true
 			}
-			if !timeutil.Sleep(m.host.Context(), delay) {
+			if !timeutil.Sleep(m.host.Context(), timeutil.Backoff{Min: minThawDelay, Max: maxThawDelay}.Delay(failures)) {
 				return
 			}
 		}

@@ -109,7 +109,11 @@ func (m *Manager) RunMigrations(ctx context.Context) {
 			if m.migrations.tryAcquire(v.ID) {
 				wg.Go(func() {
 					defer m.migrations.release(v.ID)
-					for retry := migrationPollInterval; !m.migrateIncoming(ctx, v) && timeutil.Sleep(ctx, retry); retry = min(2*retry, maxMigrationRetryDelay) {
+					backoff := timeutil.Backoff{Min: migrationPollInterval, Max: maxMigrationRetryDelay}
+					for failures := 1; !m.migrateIncoming(ctx, v); failures++ {
+						if !timeutil.Sleep(ctx, backoff.Delay(failures)) {
+							return
+						}
 					}
 				})
 			}

@@ -13,80 +13,6 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// statusByLetter decodes the check statuses in the tables below.
-var statusByLetter = map[byte]string{'p': cluster.CheckPending, 's': cluster.CheckSuccess, 'w': cluster.CheckWarning, 'f': cluster.CheckFailure}
-
-func TestCheckStatusThresholds(t *testing.T) {
-	for _, c := range []struct {
-		name    string
-		check   cluster.Check
-		begins  string
-		answers string
-		stands  string // the status after each result
-	}{
-		{"at once", cluster.Check{}, "", "sfswf", "sfswf"},
-		{"passing after three", cluster.Check{SuccessBeforePassing: 3}, "", "ssfsssf", "ppfffsf"},
-		{"critical after three", cluster.Check{FailuresBeforeCritical: 3}, "passing", "ffsfffs", "sssssfs"},
-		{"warning before critical", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 2}, "passing", "fffffs", "swfffs"},
-		{"a failure never improves the status", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 1}, "critical", "fff", "ppf"},
-		{"a warning is a success", cluster.Check{SuccessBeforePassing: 2}, "", "sww", "pww"},
-		{"from a warning", cluster.Check{SuccessBeforePassing: 2, FailuresBeforeCritical: 2}, "warning", "sfsffss", "wwwwffs"},
-	} {
-		state := checkHistory{status: initialCheckStatus(c.begins)}
-		var last strings.Builder
-		for i := range len(c.answers) {
-			state = state.withResult(&c.check, statusByLetter[c.answers[i]])
-			last.WriteByte(state.status[0])
-		}
-		if last.String() != c.stands {
-			t.Errorf("%s: %s comes to %s, want %s", c.name, c.answers, &last, c.stands)
-		}
-	}
-}
-
-func TestCheckRestartAfterGrace(t *testing.T) {
-	for _, c := range []struct {
-		name     string
-		rule     cluster.CheckRestart
-		stands   string // the status in each 10-second interval, from second 10
-		restarts string // "!" marks a restart
-	}{
-		{"never", cluster.CheckRestart{}, "ffffff", "......"},
-		{"first failure", cluster.CheckRestart{Limit: 1}, "sfsff", ".!.!!"},
-		{"third consecutive failure", cluster.CheckRestart{Limit: 3}, "ffsffffff", ".....!..!"},
-		{"after the grace period", cluster.CheckRestart{Limit: 2, Grace: 35 * time.Second}, "ffffff", "....!."},
-		{"a warning", cluster.CheckRestart{Limit: 2}, "wfw", ".!."},
-		{"ignored warning", cluster.CheckRestart{Limit: 2, IgnoreWarnings: true}, "wfwff", "....!"},
-		{"before the first result", cluster.CheckRestart{Limit: 1}, "ppf", "..!"},
-	} {
-		var state checkHistory
-		var restarts strings.Builder
-		for i := range len(c.stands) {
-			state.status = statusByLetter[c.stands[i]]
-			var restart bool
-			state, restart = state.shouldRestart(&cluster.Check{Interval: 10 * time.Second, CheckRestart: &c.rule}, int64(c.rule.Grace), int64(10+10*i)*second)
-			restarts.WriteByte(map[bool]byte{false: '.', true: '!'}[restart])
-		}
-		if restarts.String() != c.restarts {
-			t.Errorf("%s: %s restarts %s, want %s", c.name, c.stands, &restarts, c.restarts)
-		}
-	}
-}
-
-// Checks that are due at nearly the same time run together, and each keeps its interval.
-func TestCheckIntervalsAreAligned(t *testing.T) {
-	for _, start := range []time.Duration{0, 1, 30 * time.Millisecond, 99 * time.Millisecond} {
-		at := int64(start)
-		for i := range 5 {
-			at += int64(alignInterval(at, time.Second))
-			if want := int64(i+1) * second; at != want {
-				t.Errorf("started at %v: check runs at %v, want %v", start, time.Duration(at), time.Duration(want))
-			}
-			at += int64(20 * time.Millisecond) // response time
-		}
-	}
-}
-
 // allocWithCheck returns an allocation whose group service has the check.
 func allocWithCheck(check cluster.Check, edit func(*cluster.TaskGroup)) *cluster.Allocation {
 	check.Type, check.Interval, check.Timeout = "tcp", 10*time.Second, time.Second
@@ -386,25 +312,6 @@ func TestImageHealthCheck(t *testing.T) {
 			t.Errorf("the image's command was interpolated: %q", w.execs[0])
 		}
 	})
-}
-
-func TestBrokenConnectionHintsAtPortMapping(t *testing.T) {
-	ports := []cluster.AllocatedPort{{Label: "admin", Value: 20001}, {Label: "http", Value: 20000, To: 80}}
-	for _, c := range []struct {
-		label, output string
-		described     bool
-	}{
-		{"http", "nomad: read: connection reset by peer", true}, {"http", "nomad: Get: EOF", true}, {"http", "nomad: dial: connection refused", true},
-		{"http", "nomad: http ok", false}, {"http", "the page says EOF", false}, {"admin", "nomad: dial: connection refused", false},
-	} {
-		for driver, reported := range map[string]bool{"docker": c.described, "raw_exec": false} { // a process listens on the host port
-			job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "app", Tasks: []cluster.Task{{Name: "app", Driver: driver}}}}}
-			a := &cluster.Allocation{Job: job, TaskGroup: "app", Ports: ports}
-			if got := portHint(a, c.label, c.output); strings.Contains(got, "container port 80") != reported || !reported && got != "" {
-				t.Errorf("%s of %s, %s: %q; want a port hint = %v", c.label, driver, c.output, got, reported)
-			}
-		}
-	}
 }
 
 func TestCheckRestartWaitsForBackup(t *testing.T) {
