@@ -47,7 +47,7 @@ func (LocalWriter) ExtractUpload(ctx context.Context, archive *os.File, dir stri
 	defer root.Close()
 	x := treecopy.NewExtractor(root)
 	err = readSpool(ctx, archive, func(h *tar.Header, content io.Reader) error {
-		h.PAXRecords = nil // the extended attributes of other systems cannot be set
+		treecopy.DropXattrs(h) // those of other systems cannot be set
 		return x.Extract(h, content)
 	})
 	if err = errors.Join(err, x.Finish()); err != nil {

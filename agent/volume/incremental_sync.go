@@ -74,8 +74,10 @@ func (s *SyncSender) write(ctx context.Context, to io.Writer, dir, baseID string
 		size = diskUsage(dir)
 	}
 	w, next := newStreamWriter(to), map[string]treecopy.Stamp{}
-	w.padTruncated, w.rewritten, w.sentDirs = true, map[treecopy.Inode]bool{}, map[string]bool{}
-	if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": syncMagic, paxCopyID: name, paxBaseID: baseID, paxTotalSize: strconv.FormatInt(size, 10)}); err != nil {
+	w.PadTruncated, w.rewritten, w.sentDirs = true, map[treecopy.Inode]bool{}, map[string]bool{}
+	records := map[string]string{"comment": syncMagic, paxCopyID: name, paxBaseID: baseID,
+		paxTotalSize: strconv.FormatInt(size, 10)}
+	if err := w.WriteGlobalHeader(records); err != nil {
 		return Sum{}, err
 	}
 	pass := syncPass{w, root, synced, exact, before, next}
@@ -98,7 +100,7 @@ func (s *SyncSender) write(ctx context.Context, to io.Writer, dir, baseID string
 	defer invalidateStamps(before, next, true)
 	for _, name := range slices.Sorted(maps.Keys(before)) {
 		if treecopy.WasRemoved(name, next) {
-			if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{paxRemoved: name}); err != nil {
+			if err := w.WriteGlobalHeader(map[string]string{paxRemoved: name}); err != nil {
 				return Sum{}, err
 			}
 		}
@@ -149,12 +151,12 @@ func (p syncPass) writeIfChanged(ctx context.Context, name string) error {
 		return err
 	}
 	sent := p.before[name]
-	_, seen := p.w.linked[now.ID] // its content was compared under another name
+	_, seen := p.w.Linked[now.ID] // its content was compared under another name
 	if !sent.SameMetadata(now) || p.w.rewritten[now.ID] || p.exact && !seen && !sent.SameContent(ctx, p.root, name) {
 		return p.writeFile(name)
 	}
 	if p.next[name] = sent; multiLink && !seen {
-		p.w.linked[now.ID] = name
+		p.w.Linked[now.ID] = name
 	}
 	return nil
 }
@@ -172,28 +174,20 @@ func (p syncPass) writeFile(name string) error {
 		defer from.Close()
 	}
 	p.next[name] = p.synced.Stamp(f)
-	delete(p.before, name) // an interrupted stream can leave any part of it; see invalidateStamps
-	first, multiLink := w.linked[f.ID]
-	if f.Links > 1 && !multiLink {
-		w.linked[f.ID] = name
-	}
+	delete(p.before, name)                                   // an interrupted stream can leave any part of it; see invalidateStamps
 	w.rewritten[f.ID] = f.Links > 1 && f.Kind != tar.TypeDir // its other names must be linked again, even if they look unchanged
 	if err := w.writeParents(root, name); err != nil {
 		return err
 	}
 	w.sentDirs[name] = f.Kind == tar.TypeDir
-	w.files++
-	switch {
-	case multiLink && f.Links > 1 && f.Kind != tar.TypeDir:
+	first, isLink := w.Linked[f.ID]
+	if isLink && w.rewritten[f.ID] {
 		if err := w.writeParents(root, first); err != nil { // the receiver must be able to reach the target
 			return err
 		}
-		f.Kind, f.Target = tar.TypeLink, first
-		return w.writeHeader(f, nil)
-	case f.Kind != tar.TypeReg:
-		return w.writeHeader(f, nil)
+		return w.WriteFile(f, from)
 	}
-	p.next[name], err = w.withDigest(p.next[name], func() error { return w.writeContent(f, from) })
+	p.next[name], err = w.withDigest(p.next[name], func() error { return w.WriteFile(f, from) })
 	return err
 }
 
@@ -219,8 +213,7 @@ func (w *streamWriter) writeParents(root *os.Root, name string) error {
 		return err
 	}
 	w.sentDirs[dir] = true
-	w.files++
-	return w.writeHeader(f, nil)
+	return w.WriteHeader(f, nil)
 }
 
 // ApplySync applies a stream from a [SyncSender] to dir, which holds the copy baseID, and returns
@@ -314,19 +307,6 @@ func removeContents(root *os.Root) error {
 		if err := fstree.RemoveAllIn(root, name); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// writeZeros pads a file that was truncated while it was being read.
-func (w *streamWriter) writeZeros(length int64) error {
-	empty := make([]byte, min(length, treecopy.ChunkSize))
-	for length > 0 {
-		some := min(length, int64(len(empty)))
-		if err := w.write(empty[:some]); err != nil {
-			return err
-		}
-		length -= some
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"archive/tar"
 	"bytes"
 	"errors"
 	"math/rand/v2"
@@ -145,10 +144,10 @@ func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 	for _, gone := range []string{"../beside", "/beside", ".", "", "a/..", "a/../../beside"} {
 		var stream bytes.Buffer
 		w := newStreamWriter(&stream)
-		if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": syncMagic, paxBaseID: "it", paxCopyID: "next"}); err != nil {
+		if err := w.WriteGlobalHeader(map[string]string{"comment": syncMagic, paxBaseID: "it", paxCopyID: "next"}); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{paxRemoved: gone, "comment": "x"}); err != nil {
+		if err := w.WriteGlobalHeader(map[string]string{paxRemoved: gone, "comment": "x"}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := w.writeTrailer(); err != nil {

@@ -3,7 +3,6 @@
 package volume
 
 import (
-	"archive/tar"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +82,7 @@ func (b *LiveBackup) WriteSettled(ctx context.Context) (err error) {
 	if err := b.begin(ctx, files, len(settled) > 0); err != nil {
 		return err
 	}
-	b.w.padTruncated = true
+	b.w.PadTruncated = true
 	for _, f := range settled {
 		if now, err := b.statFile(f.name); err != nil || now.stamp != f.stamp {
 			continue // WriteRest sees what became of it
@@ -91,7 +90,7 @@ func (b *LiveBackup) WriteSettled(ctx context.Context) (err error) {
 		if err := b.w.writeParents(b.root, f.name); err != nil {
 			return err
 		}
-		b.written[f.name], err = b.w.withDigest(f.stamp, func() error { return b.w.writeEntry(b.root, f.name) })
+		b.written[f.name], err = b.w.withDigest(f.stamp, func() error { return b.w.WriteEntry(b.root, f.name) })
 		if errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%.200q %w", f.name, ErrRemovedEarly)
 		} else if err != nil {
@@ -103,8 +102,8 @@ func (b *LiveBackup) WriteSettled(ctx context.Context) (err error) {
 
 // begin starts a step, and writes the stream's header unless that is done.
 func (b *LiveBackup) begin(ctx context.Context, files []scannedFile, repeats bool) error {
-	b.out.ctx, b.w.sentDirs, b.w.padTruncated = ctx, map[string]bool{}, false
-	if b.w.bytesWritten > 0 {
+	b.out.ctx, b.w.sentDirs, b.w.PadTruncated = ctx, map[string]bool{}, false
+	if b.w.Written() > 0 {
 		return nil
 	}
 	b.info.Size = totalBytes(files)
@@ -112,7 +111,7 @@ func (b *LiveBackup) begin(ctx context.Context, files []scannedFile, repeats boo
 	if repeats {
 		records[paxRepeats] = "true"
 	}
-	return b.w.writePAXHeader(tar.TypeXGlobalHeader, records)
+	return b.w.WriteGlobalHeader(records)
 }
 
 // WriteRest is the second step. It fails if a file changes meanwhile.
@@ -132,10 +131,10 @@ func (b *LiveBackup) WriteRest(ctx context.Context) error {
 		return err
 	}
 	const headerSize = 4 * blockSize
-	b.restStart, b.restBytes, b.w.linked = b.w.bytesWritten, totalBytes(rest)+int64(len(rest))*headerSize, linked
+	b.restStart, b.restBytes, b.w.Linked = b.w.Written(), totalBytes(rest)+int64(len(rest))*headerSize, linked
 	b.out.spoolLast(b.restBytes, b.spoolLimit())
 	for _, f := range rest {
-		if err := b.w.writeEntry(b.root, f.name); err != nil {
+		if err := b.w.WriteEntry(b.root, f.name); err != nil {
 			return err
 		}
 	}
@@ -190,7 +189,7 @@ func remainingFiles(files []scannedFile, written map[string]treecopy.Stamp) (res
 
 // RestProgress returns how many bytes WriteRest has compared or written, and about how many it has to.
 func (b *LiveBackup) RestProgress() (done, total int64) {
-	return b.compared + min(b.w.bytesWritten-b.restStart, b.restBytes), b.compareBytes + b.restBytes
+	return b.compared + min(b.w.Written()-b.restStart, b.restBytes), b.compareBytes + b.restBytes
 }
 
 // Finish is the last step. It does not read the volume.

@@ -35,7 +35,7 @@ func WriteFiles(ctx context.Context, to io.Writer, dir string, names []filetree.
 		if err = errors.Join(err, context.Cause(ctx)); err != nil {
 			return err
 		}
-		return w.writeEntry(root, name)
+		return w.WriteEntry(root, name)
 	}
 	var writeDir func(filetree.Name) error
 	writeDir = func(name filetree.Name) error {

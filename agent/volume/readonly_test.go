@@ -153,10 +153,9 @@ func TestRestoreInaccessibleDirectories(t *testing.T) {
 	var backup bytes.Buffer
 	w := newStreamWriter(&backup)
 	noErrors(t, w.writeMagic(Info{}),
-		w.writeHeader(&treecopy.Entry{Path: ".", Kind: tar.TypeDir, Mode: 0o700}, nil),
-		w.writeHeader(&treecopy.Entry{Path: "locked", Kind: tar.TypeDir}, nil),
-		w.writeHeader(&treecopy.Entry{Path: "locked/file", Kind: tar.TypeReg}, nil))
-	w.files = 3
+		w.WriteHeader(&treecopy.Entry{Path: ".", Kind: tar.TypeDir, Mode: 0o700}, nil),
+		w.WriteHeader(&treecopy.Entry{Path: "locked", Kind: tar.TypeDir}, nil),
+		w.WriteHeader(&treecopy.Entry{Path: "locked/file", Kind: tar.TypeReg}, nil))
 	_, err := w.writeTrailer()
 	noErrors(t, err)
 	forEachVolumeKind(t, func(t *testing.T, m *Manager, v cluster.Volume) {

@@ -31,11 +31,11 @@ type sparseContent struct {
 // isSparse reports whether the entry is a sparse file. It rejects formats other than GNU 1.0, which
 // this package never writes.
 func isSparse(h *tar.Header) (bool, error) {
-	if h.PAXRecords[paxSparsePrefix+"major"] == "1" && h.PAXRecords[paxSparsePrefix+"minor"] == "0" && h.Typeflag == tar.TypeReg {
+	if h.PAXRecords[treecopy.PAXSparsePrefix+"major"] == "1" && h.PAXRecords[treecopy.PAXSparsePrefix+"minor"] == "0" && h.Typeflag == tar.TypeReg {
 		return true, nil
 	}
 	for key := range h.PAXRecords {
-		if strings.HasPrefix(key, paxSparsePrefix) {
+		if strings.HasPrefix(key, treecopy.PAXSparsePrefix) {
 			return false, errSparseMap
 		}
 	}

@@ -41,8 +41,7 @@ func streamOf(t testing.TB, entries ...*treecopy.Entry) *bytes.Buffer {
 	w := newStreamWriter(&stream)
 	err := w.writeMagic(Info{})
 	for _, f := range entries {
-		w.files++
-		err = errors.Join(err, w.writeHeader(f, nil))
+		err = errors.Join(err, w.WriteHeader(f, nil))
 	}
 	if _, endErr := w.writeTrailer(); errors.Join(err, endErr) != nil {
 		t.Fatal(err, endErr)
@@ -173,7 +172,7 @@ func FuzzSparseMap(f *testing.F) {
 		{{Length: 1 << 62}},
 	} {
 		var headers bytes.Buffer
-		if err := newStreamWriter(&headers).writeHeader(&treecopy.Entry{Path: "a", Kind: tar.TypeReg, Size: 1 << 20}, extents); err != nil {
+		if err := newStreamWriter(&headers).WriteHeader(&treecopy.Entry{Path: "a", Kind: tar.TypeReg, Size: 1 << 20}, extents); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(headers.Bytes())

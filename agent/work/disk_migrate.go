@@ -165,10 +165,13 @@ func chooseMigrationSource(line []cluster.PreviousAlloc, noData map[cluster.ID]b
 }
 
 // serveSnapshot archives the sticky directories of a finished allocation. One that never started
-// has no data.
+// has no data. With the parameter exact, the archive keeps holes and hard links.
 func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	rec := run.record()
+	exact, err := boolParam(r.URL.Query(), "exact", false)
 	switch {
+	case err != nil:
+		return err
 	case !rec.isDone():
 		return cluster.Errorf(cluster.CodeRejected, "snapshot allocation %s: its tasks are still running; read files with GET /v1/client/fs/cat/%[1]s", run.id)
 	case !rec.hasDiskData():
@@ -176,7 +179,8 @@ func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Re
 	}
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	w.Header().Set("Content-Type", "application/x-tar")
-	if err := allocfs.Pack(w, string(n.allocDir(run.id)), rec.stickyDirs()); err != nil && r.Context().Err() == nil { // the archive lacks its end marker
+	err = allocfs.Pack(w, string(n.allocDir(run.id)), rec.stickyDirs(), exact)
+	if err != nil && r.Context().Err() == nil { // the archive lacks its end marker
 		run.log.Warn("cannot send allocation data for migration", "err", err)
 	}
 	return nil
@@ -219,7 +223,7 @@ func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *clus
 	if err := errors.Join(fstree.RemoveAll(stagingDir), os.MkdirAll(dir, 0o700), os.Mkdir(stagingDir, 0o700)); err != nil {
 		return err
 	}
-	if err := allocfs.Unpack(body, stagingDir); err != nil {
+	if err := allocfs.Unpack(ctx, body, stagingDir); err != nil {
 		return err
 	}
 	return r.moveStickyDirs(rec, stagingDir)

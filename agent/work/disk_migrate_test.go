@@ -103,7 +103,7 @@ func TestDiskMigratesFromOtherNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		var whole bytes.Buffer
-		if err := allocfs.Pack(&whole, source, []string{"alloc/data", "web/local"}); err != nil {
+		if err := allocfs.Pack(&whole, source, []string{"alloc/data", "web/local"}, true); err != nil {
 			t.Fatal(err)
 		}
 		req := 0
@@ -198,25 +198,37 @@ func TestAllocSnapshot(t *testing.T) {
 		dir := string(n.node.allocDir(a.ID))
 		writeTestFile(t, dir+"/web/local/state", "state")
 		writeTestFile(t, dir+"/web/secrets/key", "secret")
-		query := func() *httptest.ResponseRecorder {
+		if err := os.Link(dir+"/web/local/state", dir+"/alloc/data/again"); err != nil {
+			t.Fatal(err)
+		}
+		query := func(params string) *httptest.ResponseRecorder {
 			resp := httptest.NewRecorder()
-			n.node.Handler().ServeHTTP(resp, httptest.NewRequest("GET", "/v1/client/allocation/"+a.ID.String()+"/snapshot", nil))
+			n.node.Handler().ServeHTTP(resp, httptest.NewRequest("GET", "/v1/client/allocation/"+a.ID.String()+"/snapshot"+params, nil))
 			return resp
 		}
-		if resp := query(); resp.Code == 200 || !strings.Contains(resp.Body.String(), "its tasks are still running") {
+		if resp := query(""); resp.Code == 200 || !strings.Contains(resp.Body.String(), "its tasks are still running") {
 			t.Errorf("running allocation: got %d %s, want a \"still running\" error", resp.Code, resp.Body)
 		}
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
-		resp := query()
+		resp := query("")
 		if resp.Code != 200 || bytes.Contains(resp.Body.Bytes(), []byte("secret")) {
 			t.Errorf("stopped allocation: got %d, %d bytes; want 200 and no secrets", resp.Code, resp.Body.Len())
 		}
-		into := t.TempDir()
-		if err := allocfs.Unpack(resp.Body, into); err != nil {
-			t.Fatal(err)
+		// Nodes up to 0.4.0 send no parameter, and would skip a hard link.
+		for params, linked := range map[string]bool{"": false, "?exact=true": true} {
+			into := t.TempDir()
+			if err := allocfs.Unpack(t.Context(), query(params).Body, into); err != nil {
+				t.Fatal(err)
+			}
+			wantFile(t, into+"/web/local/state", "state")
+			wantFile(t, into+"/alloc/data/again", "state")
+			one, _ := os.Stat(into + "/web/local/state")
+			other, _ := os.Stat(into + "/alloc/data/again")
+			if os.SameFile(one, other) != linked {
+				t.Errorf("snapshot%s: linked = %v, want %v", params, !linked, linked)
+			}
 		}
-		wantFile(t, into+"/web/local/state", "state")
 	})
 }
 

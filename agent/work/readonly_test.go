@@ -117,7 +117,7 @@ func TestMigratedDiskKeepsReadOnlyDirectories(t *testing.T) {
 		writeModuleCache(t, source+"/dropped/local/cache") // stays in the staging directory
 		chmodAll(t, 0o500, source+"/alloc/data")
 		var archive bytes.Buffer
-		if err := allocfs.Pack(&archive, source, []string{"alloc/data", "dropped/local"}); err != nil {
+		if err := allocfs.Pack(&archive, source, []string{"alloc/data", "dropped/local"}, true); err != nil {
 			t.Fatal(err)
 		}
 		w.remoteDisk = func(cluster.ID) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil }

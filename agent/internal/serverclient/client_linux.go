@@ -155,9 +155,10 @@ func (c *Client) Forebears(ctx context.Context, node, alloc cluster.ID, index ui
 	return resp.Line, resp.Index, nil
 }
 
-// Heritage streams the data that a stopped allocation leaves to its replacement.
+// Heritage streams the data that a stopped allocation leaves to its replacement. A node up to 0.4.0
+// ignores the request for holes and hard links, and sends plain files.
 func (c *Client) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error) {
-	return c.client.Stream(ctx, api.AllocSnapshot.URL(alloc.String()), api.Query{})
+	return c.client.Stream(ctx, api.AllocSnapshot.URL(alloc.String()), api.Query{Params: url.Values{"exact": {"true"}}})
 }
 
 // Report sends allocation status updates to the servers.

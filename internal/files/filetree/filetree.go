@@ -1,6 +1,7 @@
 // Package filetree packs local files into tar archives and images, and hashes them. It keeps
-// content, modes, owners, modification times and symlinks. Sockets, named pipes and device files
-// inside a directory are skipped.
+// content, modes, owners, modification times and symlinks. On Linux an archive also keeps holes and
+// hard links, which affect neither a hash nor an image. Sockets, named pipes and device files inside a
+// directory are skipped.
 package filetree
 
 import (
@@ -16,6 +17,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // Source is a local file or directory, and its place in an archive.
@@ -33,13 +36,8 @@ func Write(w io.Writer, sources []Source) error { return WriteChecked(w, sources
 // WriteChecked is Write, but calls check, unless it is nil, after the last file. If check fails, the
 // archive gets no end marker.
 func WriteChecked(w io.Writer, sources []Source, check func() error) error {
-	archive := tar.NewWriter(w)
-	err := walk(sources, func(e entry) error {
-		if err := archive.WriteHeader(e.header); err != nil {
-			return err
-		}
-		return e.copyContent(archive)
-	})
+	archive := treecopy.NewArchiveWriter(w)
+	err := Add(archive, sources)
 	if err == nil && check != nil {
 		err = check()
 	}
@@ -47,6 +45,16 @@ func WriteChecked(w io.Writer, sources []Source, check func() error) error {
 		return err
 	}
 	return archive.Close()
+}
+
+// Add writes the sources to an archive, sorted by name, and leaves it open.
+func Add(archive *treecopy.ArchiveWriter, sources []Source) error {
+	return walk(sources, func(e entry) error {
+		if e.Kind != tar.TypeReg {
+			return archive.WriteFile(&e.Entry, nil)
+		}
+		return e.read(func(file *os.File) error { return archive.WriteFile(&e.Entry, file) })
+	})
 }
 
 // Limit restricts the size of a tree. Zero fields mean no limit.
@@ -58,7 +66,7 @@ type Limit struct {
 // ErrLimit matches the error of a tree that exceeds its Limit.
 var ErrLimit = errors.New("exceeds the limit")
 
-// Summary describes a tree.
+// Summary describes a tree. Projects store its hash, so that must not change.
 type Summary struct {
 	Hash  string // hex SHA-256 of names, types, modes, link targets and content; not of times or owners
 	Bytes int64  // the total size of the regular files
@@ -71,7 +79,7 @@ func Scan(sources []Source, limit Limit) (Summary, error) {
 	var sum Summary
 	var entries []entry
 	err := walk(sources, func(e entry) error {
-		sum.Files, sum.Bytes = sum.Files+1, sum.Bytes+e.header.Size
+		sum.Files, sum.Bytes = sum.Files+1, sum.Bytes+e.Size
 		switch {
 		case limit.Files > 0 && sum.Files > limit.Files:
 			return fmt.Errorf("%s %w of %d files", e.source, ErrLimit, limit.Files)
@@ -86,9 +94,19 @@ func Scan(sources []Source, limit Limit) (Summary, error) {
 	}
 	hash := sha256.New()
 	for _, e := range entries {
-		h := e.header
-		fmt.Fprintf(hash, "%s\x00%c %o %d %s\x00", h.Name, h.Typeflag, h.Mode, h.Size, h.Linkname)
-		if err := e.copyContent(hash); err != nil {
+		name := e.Path
+		if e.Kind == tar.TypeDir {
+			name += "/"
+		}
+		fmt.Fprintf(hash, "%s\x00%c %o %d %s\x00", name, e.Kind, e.Mode, e.Size, e.Target)
+		if e.Kind != tar.TypeReg {
+			continue
+		}
+		err := e.read(func(file *os.File) error {
+			_, err := io.CopyN(hash, file, e.Size)
+			return err
+		})
+		if err != nil {
 			return Summary{}, err
 		}
 	}
@@ -105,28 +123,24 @@ func formatLimit(bytes int64) string {
 
 // entry is a file, directory or symlink of a source.
 type entry struct {
-	header *tar.Header
-	path   string
+	treecopy.Entry
+	local  string // its path on this host
 	source string // the Path of its Source
 }
 
-// copyContent writes the content of a regular file, and nothing for other entries.
-func (e entry) copyContent(w io.Writer) error {
-	if e.header.Typeflag != tar.TypeReg {
-		return nil
-	}
-	file, err := os.Open(e.path)
+// read calls use with a regular file, and fails if its size is no longer that of the entry.
+func (e entry) read(use func(*os.File) error) error {
+	file, err := os.Open(e.local)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if _, err = io.CopyN(w, file, e.header.Size); err != nil && err != io.EOF {
-		return err
+	err = use(file)
+	last := max(e.Size-1, 0)
+	if n, end := file.ReadAt(make([]byte, 2), last); last+int64(n) != e.Size && (end == nil || end == io.EOF) {
+		return fmt.Errorf("read %s: its size changed meanwhile: stop the program that writes to it", e.local)
 	}
-	if more, _ := file.Read(make([]byte, 1)); err == io.EOF || more > 0 {
-		return fmt.Errorf("read %s: its size changed meanwhile: stop the program that writes to it", e.path)
-	}
-	return nil
+	return err
 }
 
 // walk visits the entries of the sources in order, each directory before its content.
@@ -165,11 +179,11 @@ func nameElements(name string) []string {
 }
 
 func walkEntry(source, file, name string, info fs.FileInfo, visit func(entry) error) error {
-	h, err := newHeader(file, name, info)
-	if h == nil {
+	e, err := newEntry(file, name, info)
+	if e == nil {
 		return err
 	}
-	if err := visit(entry{h, file, source}); err != nil || !info.IsDir() {
+	if err := visit(entry{*e, file, source}); err != nil || !info.IsDir() {
 		return err
 	}
 	children, err := os.ReadDir(file)
@@ -188,23 +202,27 @@ func walkEntry(source, file, name string, info fs.FileInfo, visit func(entry) er
 	return nil
 }
 
-// newHeader returns the tar header of a file, or nil if its type is skipped.
-func newHeader(file, name string, info fs.FileInfo) (*tar.Header, error) {
-	h := &tar.Header{Format: tar.FormatPAX, Name: name, ModTime: info.ModTime()} // PAX keeps fractions of a second
-	h.Mode, h.Uid, h.Gid = modeAndOwner(info)
+// newEntry returns the metadata of a file, or nil if its type is skipped.
+func newEntry(file, name string, info fs.FileInfo) (*treecopy.Entry, error) {
+	e := &treecopy.Entry{Path: name, ModTime: info.ModTime()}
 	switch info.Mode().Type() {
 	case 0:
-		h.Typeflag, h.Size = tar.TypeReg, info.Size()
+		e.SetStat(info)
+		e.Kind, e.Size = tar.TypeReg, info.Size()
 	case fs.ModeDir:
-		h.Typeflag, h.Name = tar.TypeDir, name+"/"
+		e.Kind = tar.TypeDir
 	case fs.ModeSymlink:
 		target, err := os.Readlink(file)
 		if err != nil {
 			return nil, err
 		}
-		h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, filepath.ToSlash(target), 0o777 // the mode differs between systems
+		e.Kind, e.Target = tar.TypeSymlink, filepath.ToSlash(target)
 	default:
 		return nil, nil
 	}
-	return h, nil
+	e.Mode, e.UID, e.GID = modeAndOwner(info)
+	if e.Kind == tar.TypeSymlink {
+		e.Mode = 0o777 // it differs between systems
+	}
+	return e, nil
 }

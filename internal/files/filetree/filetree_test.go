@@ -83,6 +83,40 @@ func TestHashIgnoresOnlyTimesAndOwners(t *testing.T) {
 	}
 }
 
+// A different hash would restart the services of every project. This one is from version 0.4.0.
+func TestHashIsStable(t *testing.T) {
+	at := newTree(t)
+	must(t, os.Link(at("run"), at("again")), os.WriteFile(at("hole"), nil, 0o600), os.Truncate(at("hole"), 8192))
+	want := Summary{Hash: "b441a884472cb4eb1efaf971765fc69909e3e80c27abcb7dc63b6dbac5a8d7e1", Bytes: 8198, Files: 6}
+	if got, err := Scan([]Source{{at("."), "0"}}, Limit{}); err != nil || got != want {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
+// onWrite calls a function before it discards the data.
+type onWrite func()
+
+func (f onWrite) Write(p []byte) (int, error) { f(); return len(p), nil }
+
+func TestWriteFailsIfFileChangesSize(t *testing.T) {
+	for _, size := range []int64{0, 2, 4} {
+		file := newTree(t)("run")
+		err := Write(onWrite(func() { must(t, os.Truncate(file, size)) }), []Source{{file, "run"}})
+		if err == nil || !strings.Contains(err.Error(), "its size changed") {
+			t.Errorf("from 3 to %d bytes: %v", size, err)
+		}
+	}
+}
+
+func TestRepeatedSourceIsNotLinkedToItself(t *testing.T) {
+	at := newTree(t)
+	var buffer bytes.Buffer
+	must(t, os.Link(at("run"), at("again")), Write(&buffer, []Source{{at("run"), "run"}, {at("run"), "run"}}))
+	if copies := bytes.Count(buffer.Bytes(), []byte("abc")); copies != 2 {
+		t.Errorf("the archive has the content %d times, want twice", copies)
+	}
+}
+
 func TestScanStopsAtLimit(t *testing.T) {
 	sources := []Source{{newTree(t)("."), "."}}
 	if sum, err := Scan(sources, Limit{Bytes: 3, Files: 4}); err != nil || sum.Bytes != 3 || sum.Files != 4 {

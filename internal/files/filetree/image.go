@@ -7,10 +7,13 @@ import (
 	"bufio"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+
+	"github.com/cluster/cluster/internal/files/treecopy"
 )
 
 // imageConfig takes the digest of the only layer. The image has no architecture, because it holds
@@ -28,14 +31,12 @@ func WriteImage(w io.Writer, name string, sources []Source) error {
 	defer layer.Close()
 	hash := sha256.New()
 	buffered := bufio.NewWriter(io.MultiWriter(layer, hash))
-	if err := Write(buffered, sources); err != nil {
+	files := treecopy.NewArchiveWriter(buffered)
+	files.Plain = true // the image is named after the hash of its files
+	if err := Add(files, sources); err != nil {
 		return err
 	}
-	if err := buffered.Flush(); err != nil {
-		return err
-	}
-	size, err := layer.Seek(0, io.SeekCurrent)
-	if err != nil {
+	if err := errors.Join(files.Close(), buffered.Flush()); err != nil {
 		return err
 	}
 	manifest, err := json.Marshal([]map[string]any{{"Config": "config.json", "RepoTags": []string{name}, "Layers": []string{"layer.tar"}}})
@@ -49,7 +50,7 @@ func WriteImage(w io.Writer, name string, sources []Source) error {
 		content *io.SectionReader
 	}{
 		{"config.json", text(fmt.Sprintf(imageConfig, hash.Sum(nil)))},
-		{"layer.tar", io.NewSectionReader(layer, 0, size)},
+		{"layer.tar", io.NewSectionReader(layer, 0, files.Written())},
 		{"manifest.json", text(string(manifest))},
 	} {
 		if err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: file.name, Mode: 0o644, Size: file.content.Size()}); err != nil {

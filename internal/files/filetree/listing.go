@@ -82,11 +82,10 @@ func Digest(f File, content io.Reader) (string, error) {
 // digest yet.
 func List(source Source) (files []File, err error) {
 	err = walk([]Source{source}, func(e entry) (err error) {
-		h := e.header
-		f := File{Name: Name(path.Clean(h.Name)), Type: h.Typeflag, Size: h.Size, ModTime: h.ModTime.UnixNano(),
-			Attributes: Attributes{h.Mode, h.Uid, h.Gid}}
+		f := File{Name: Name(e.Path), Type: e.Kind, Size: e.Size, ModTime: e.ModTime.UnixNano(),
+			Attributes: Attributes{e.Mode, e.UID, e.GID}}
 		if f.Type != tar.TypeReg {
-			f.Digest, err = Digest(f, strings.NewReader(h.Linkname))
+			f.Digest, err = Digest(f, strings.NewReader(e.Target))
 		}
 		files = append(files, f)
 		return err

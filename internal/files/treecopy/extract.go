@@ -110,14 +110,28 @@ func NewExtractor(root *os.Root) *Extractor {
 // HasDir reports whether the archive had an entry for the directory.
 func (e *Extractor) HasDir(name string) bool { return e.dirs[name] != nil }
 
-// Extract writes one entry.
+// DropXattrs removes the extended attributes from an entry.
+func DropXattrs(h *tar.Header) {
+	maps.DeleteFunc(h.PAXRecords, func(key, _ string) bool { return strings.HasPrefix(key, PAXXattrPrefix) })
+}
+
+// Extract writes one entry. A sparse file keeps its holes.
 func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 	if err := e.makeParent(path.Dir(h.Name)); err != nil {
 		return err
 	}
 	fill := func(to *os.File) error {
-		_, err := io.CopyBuffer(&WritebackWriter{File: to}, content, e.buffer)
-		return err
+		if h.PAXRecords[PAXSparsePrefix+"major"] == "" {
+			_, err := io.CopyBuffer(&WritebackWriter{File: to}, content, e.buffer)
+			return err
+		}
+		if err := to.Truncate(0); err != nil { // old content must not show through the holes
+			return err
+		}
+		if _, err := io.CopyBuffer(fstree.SparseWriter{File: to}, content, e.buffer); err != nil {
+			return err
+		}
+		return to.Truncate(h.Size)
 	}
 	if h.Typeflag == tar.TypeReg {
 		if to := openForRewrite(e.root, h.Name); to != nil { // a task that mounts only this file sees no other

@@ -1,6 +1,7 @@
-// Package treecopy copies directory trees and extracts tar archives exactly: with sparse files,
-// links, owners, modes, times and extended attributes. It never leaves a tree, whatever symlinks
-// appear in it. Volume backups and moves build on it, and drivers populate volumes with it.
+// Package treecopy copies directory trees, and writes and extracts tar archives, exactly: with sparse
+// files, links, owners, modes, times and extended attributes. It never leaves a tree, whatever symlinks
+// appear in it. Backups, moves, uploads and the migration of ephemeral disks build on it, and drivers
+// populate volumes with it.
 package treecopy
 
 import (
