@@ -4,11 +4,8 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/datadir"
@@ -21,7 +18,7 @@ import (
 // nil if the directory could not be inspected.
 func Repair(ctx context.Context, r RepairOptions) (*RepairPlan, error) {
 	o := options{cfg: r.Config, dir: datadir.Dir(r.Config.DataDir), logger: newLogger(r.Stderr, &r.Config)}
-	lock, err := lockOutAgent(o.dir)
+	lock, err := o.dir.LockOutAgent()
 	if err != nil {
 		return nil, fmt.Errorf("repair data directory %s: %w", o.dir, err)
 	}
@@ -51,28 +48,6 @@ func Repair(ctx context.Context, r RepairOptions) (*RepairPlan, error) {
 		err = plan.Apply(time.Now())
 	}
 	return plan, err
-}
-
-// lockOutAgent takes the lock that a running agent holds. The supervisor and its tasks can keep
-// running.
-func lockOutAgent(dir datadir.Dir) (*os.File, error) {
-	if err := dir.CheckRepairable(); err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(dir.Supervisor(), 0o700); err != nil {
-		return nil, err
-	}
-	file, err := os.OpenFile(filepath.Join(dir.Supervisor(), "agent.lock"), os.O_RDONLY|os.O_CREATE, 0o600)
-	if errors.Is(err, os.ErrPermission) {
-		return nil, fmt.Errorf("%w: run this command as the agent's user, usually root", err)
-	} else if err != nil {
-		return nil, err
-	}
-	if err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		file.Close()
-		return nil, errors.New("its agent is running: stop it first, for example with `systemctl stop cluster`; tasks keep running")
-	}
-	return file, nil
 }
 
 // repairAtStart makes the repairs that need no decision, and fails if others are needed. A node that

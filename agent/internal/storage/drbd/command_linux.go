@@ -62,13 +62,24 @@ func acquire(ctx context.Context, path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
-		if !timeutil.Sleep(ctx, pollInterval) {
-			lock.Close()
-			return nil, fmt.Errorf("wait for an earlier command to exit: %w", context.Cause(ctx))
-		}
+	if err := awaitLock(ctx, lock); err != nil {
+		lock.Close()
+		return nil, err
 	}
 	return lock, nil
+}
+
+func awaitLock(ctx context.Context, lock *os.File) error {
+	for {
+		switch err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
+		case err == nil:
+			return nil
+		case err != unix.EWOULDBLOCK:
+			return &os.PathError{Op: "lock", Path: lock.Name(), Err: err}
+		case !timeutil.Sleep(ctx, pollInterval):
+			return fmt.Errorf("wait for an earlier command to exit: %w", context.Cause(ctx))
+		}
+	}
 }
 
 // runLocked is like run, once all earlier commands with that lock file have exited.
