@@ -46,8 +46,11 @@ func (d Dir) archivedPaths() []string {
 // node's key and moves the other state to the subdirectory "left". A mount point is archived in its
 // own subdirectory "left" instead. FinishLeaving can be interrupted and repeated.
 func (d Dir) FinishLeaving() error {
-	if _, err := os.Stat(d.leavingFile()); errors.Is(err, fs.ErrNotExist) {
+	switch _, err := os.Stat(d.leavingFile()); {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
+	case err != nil:
+		return fmt.Errorf("check whether the node has left its cluster: %w", err)
 	}
 	if err := d.removeArchive(); err != nil {
 		return fmt.Errorf("leave the cluster: %w", err)

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -68,5 +69,31 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 	must(dir.FinishLeaving())
 	if text, err := os.ReadFile(filepath.Join(dir.archiveDir(), "server", "file")); err != nil || string(text) != "three" {
 		t.Errorf("overwritten archive = %q, %v; want \"three\"", text, err)
+	}
+}
+
+func TestKeyIsDeletedOnlyIfNodeIsKnownToHaveLeft(t *testing.T) {
+	for _, unreadable := range []bool{false, true} {
+		dir := Dir(t.TempDir())
+		err := os.Mkdir(dir.Identity(), 0o700)
+		if unreadable {
+			err = errors.Join(err, os.Symlink("leaving", dir.leavingFile())) // stat fails with ELOOP
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = dir.FinishLeaving()
+		if _, gone := os.Stat(dir.Identity()); gone != nil || (err != nil) != unreadable {
+			t.Errorf("unreadable marker %v: error %v, stat of the identity = %v", unreadable, err, gone)
+		}
+	}
+}
+
+func TestResumedLeaveKeepsWhatItHasArchived(t *testing.T) {
+	dir := Dir(t.TempDir())
+	moved := filepath.Join(dir.archiveDir(), filepath.Base(dir.Server()))
+	err := errors.Join(dir.BeginLeaving(cluster.ID{7}, time.Now()), os.MkdirAll(moved, 0o700), dir.FinishLeaving())
+	if _, gone := os.Stat(moved); err != nil || gone != nil {
+		t.Errorf("error %v, stat of the archived Raft data = %v", err, gone)
 	}
 }

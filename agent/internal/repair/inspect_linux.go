@@ -5,6 +5,7 @@ package repair
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -248,7 +249,12 @@ func (p *planner) openOrIssueIdentity(authority *pki.Authority) (*link.Identity,
 // planNewNode plans what `cluster leave` does to the directory, which also keeps -bootstrap from
 // taking effect unnoticed.
 func (p *planner) planNewNode(o Options) {
-	if replicas, _ := os.ReadDir(replica.Dir(p.dir.Volumes())); len(replicas) > 0 && !o.Force {
+	switch replicas, err := os.ReadDir(replica.Dir(p.dir.Volumes())); {
+	case o.Force:
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		p.Blocked = fmt.Sprintf("cannot check whether the node has replicas of volumes: %v: check the disk, or add -force", err)
+		return
+	case len(replicas) > 0:
 		p.Blocked = "the node has replicas of volumes, which it cannot use under a new ID: keep its ID with -join or -snapshot; " +
 			"or check with `cluster volume status` that each volume has a current replica on another node, and add -force"
 		return

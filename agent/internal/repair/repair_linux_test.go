@@ -111,3 +111,43 @@ func TestRestoreNamesTheLostCAKey(t *testing.T) {
 		t.Errorf("error = %v, want %q in it", err, want)
 	}
 }
+
+func TestNewNodeNeedsForceIfReplicasCannotBeListed(t *testing.T) {
+	dir := newServerDir(t)
+	must(t, os.MkdirAll(dir.Volumes(), 0o700))
+	must(t, os.WriteFile(replica.Dir(dir.Volumes()), nil, 0o600))
+	if got := inspect(t, dir, Options{NewNode: true}).Blocked; !strings.Contains(got, "cannot check") {
+		t.Errorf("blocked = %q, want the error as the reason", got)
+	}
+}
+
+func TestBlockedPlanChangesNothing(t *testing.T) {
+	plan := Plan{Blocked: "no", Steps: []Step{{run: func() error { t.Error("a step ran"); return nil }}}}
+	if plan.Apply(time.Now()) == nil {
+		t.Error("a blocked plan was applied")
+	}
+}
+
+func TestSnapshotDoesNotReplaceIntactRaftData(t *testing.T) {
+	dir := newServerDir(t)
+	identity, err := link.OpenIdentity(dir.Identity())
+	must(t, err)
+	snapshot := new(backup.Archive)
+	snapshot.Authority = string(pki.PEM(identity.Authority()))
+	if got := inspect(t, dir, Options{Snapshot: snapshot, Force: true}).Blocked; !strings.Contains(got, "intact") {
+		t.Errorf("blocked = %q, want the intact data as the reason", got)
+	}
+	client := planner{Plan: new(Plan), role: pki.RoleClient}
+	must(t, client.planRestore(Options{Snapshot: snapshot}))
+	if !strings.Contains(client.Blocked, "not a server") {
+		t.Errorf("blocked = %q, want the node's role as the reason", client.Blocked)
+	}
+}
+
+func TestIntactDirectoryNeedsNoRepair(t *testing.T) {
+	dir := newServerDir(t)
+	must(t, datadir.WriteFile(dir.Format(), "1\n"))
+	if plan := inspect(t, dir, Options{}); plan.Blocked != "" || len(plan.Steps) > 0 {
+		t.Errorf("plan = %+v, want no steps", plan)
+	}
+}

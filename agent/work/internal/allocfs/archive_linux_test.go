@@ -200,3 +200,15 @@ func TestPackSkipsLinkedDirectories(t *testing.T) {
 		t.Error("the archive has a file from outside the allocation directory")
 	}
 }
+
+func TestMergeOverwritesNoFile(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(dir+"/migrated", []byte("old"), 0o600), os.WriteFile(dir+"/prepared", []byte("new"), 0o600))
+	root, err := os.OpenRoot(dir)
+	must(t, err)
+	defer root.Close()
+	must(t, Merge(root, "migrated", "prepared"))
+	if got, err := os.ReadFile(dir + "/prepared"); string(got) != "new" {
+		t.Errorf("the destination has %q, %v; want its own content", got, err)
+	}
+}

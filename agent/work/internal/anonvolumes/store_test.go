@@ -202,3 +202,17 @@ func TestDataOutlivesADamagedRecord(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestVolumeThatCannotBeScannedCountsAsWritten(t *testing.T) {
+	if !scan(filepath.Join(t.TempDir(), "unreadable"), time.Now()).isWritten("") {
+		t.Error("it would be discarded")
+	}
+}
+
+func TestWriteBeforeTheStartIsRecordedIsKept(t *testing.T) {
+	n := newTestNode(t)
+	dir, _, err := n.Acquire(request(first, 0))
+	n.must(err)
+	n.write(dir) // the allocation finishes without a call of Started
+	n.expectWritten(1)
+}
