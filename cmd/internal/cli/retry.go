@@ -2,10 +2,10 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout/transient"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -25,23 +25,12 @@ func RetryUnavailable[T any](ctx context.Context, do func() (T, error)) (T, erro
 	}
 }
 
-// ReconnectTimeout is how long a command that follows a change or a log tolerates an unreachable
-// agent.
-const ReconnectTimeout = time.Minute
-
-// The backoff range for reconnecting to an agent.
+// The limits for reconnecting to an agent; see package transient.
 const (
-	MinBackoff = 100 * time.Millisecond
-	MaxBackoff = 2 * time.Second
+	ReconnectTimeout = transient.ReconnectTimeout
+	MinBackoff       = transient.MinBackoff
+	MaxBackoff       = transient.MaxBackoff
 )
 
-// IsTransient reports whether a retry might succeed.
-func IsTransient(err error) bool {
-	switch cluster.CodeOf(err) {
-	case cluster.CodeUnavailable:
-		return true
-	case cluster.CodeInternal:
-		return !errors.As(err, new(*cluster.Error)) // not a server error: the connection broke
-	}
-	return false
-}
+// IsTransient reports whether a retry of a request might succeed; see [transient.Is].
+func IsTransient(err error) bool { return transient.Is(err) }

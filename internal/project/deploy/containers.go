@@ -6,11 +6,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -44,16 +43,10 @@ const (
 // exitNotStarted is Docker's exit code for a container that could not start.
 const exitNotStarted = 125
 
-// Number returns the number of an allocation's replica, from 1.
-func Number(a api.AllocListStub) int {
-	index, _ := strconv.Atoi(strings.TrimSuffix(a.Name[strings.LastIndexByte(a.Name, '[')+1:], "]"))
-	return index + 1
-}
-
 // NewContainer describes a task of an allocation. checks are the allocation's, and may be nil.
 func NewContainer(project string, a api.AllocListStub, service string, checks map[string]cluster.CheckStatus) Container {
 	t := a.TaskStates[service]
-	c := Container{Name: fmt.Sprintf("%s-%s-%d", project, service, Number(a)), Service: service, State: Created,
+	c := Container{Name: fmt.Sprintf("%s-%s-%d", project, service, rollout.Number(a)), Service: service, State: Created,
 		Restarts: int(t.Restarts), Node: a.NodeName, AllocID: a.ID}
 	exited := false
 	c.hookFailure = postStartFailure(t)
@@ -118,42 +111,6 @@ func (c Container) Status() string {
 		return "running (" + c.Health + ")"
 	}
 	return c.State
-}
-
-// Latest returns the allocations that stand for a job's replicas: those that run or should, and for
-// other replicas the newest one. They are sorted by replica.
-func Latest(job *cluster.Job, allocs []api.AllocListStub) (latest []api.AllocListStub) {
-	newest, running := map[string]api.AllocListStub{}, map[string]bool{}
-	slot := func(a api.AllocListStub) string {
-		if job.IsSystem() {
-			return a.TaskGroup + "/" + a.NodeID.String()
-		}
-		return a.Name
-	}
-	for _, a := range allocs {
-		running[slot(a)] = running[slot(a)] || !a.ClientStatus.Terminal()
-		if a.CreateIndex >= newest[slot(a)].CreateIndex {
-			newest[slot(a)] = a
-		}
-	}
-	for _, a := range allocs {
-		g := job.Group(a.TaskGroup)
-		if !a.ClientStatus.Terminal() || !running[slot(a)] && newest[slot(a)].ID == a.ID && g != nil && Number(a) <= g.Count {
-			latest = append(latest, a)
-		}
-	}
-	slices.SortFunc(latest, func(a, b api.AllocListStub) int {
-		return cmp.Or(Number(a)-Number(b), cmp.Compare(a.CreateIndex, b.CreateIndex))
-	})
-	return latest
-}
-
-// Current returns the allocations of the job's version that have not been stopped or replaced.
-func Current(job *cluster.Job, allocs []api.AllocListStub) []api.AllocListStub {
-	return Latest(job, slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool {
-		return a.JobVersion != job.Version || a.DesiredStatus != cluster.DesiredRun ||
-			!a.NextAllocation.IsZero() && a.ClientStatus.Terminal() || a.ClientStatus == cluster.ClientLost
-	}))
 }
 
 // withService returns the allocations of the groups that have the service's task.

@@ -1,13 +1,11 @@
 package deploy
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
-	"github.com/cluster/cluster/server/api"
 )
 
 func TestAssess(t *testing.T) {
@@ -48,29 +46,6 @@ func TestAssess(t *testing.T) {
 	}
 	if got := Assess([]Container{with(Running, "", 0, 50)}, 1, nil, map[cluster.ID]int{{}: 50}); got.Failure != "" {
 		t.Errorf("earlier restarts count: %+v", got)
-	}
-}
-
-func TestLatestHidesReplacedAndSurplusAllocations(t *testing.T) {
-	job := &cluster.Job{Version: 2, TaskGroups: []cluster.TaskGroup{{Count: 2}}}
-	var allocs []api.AllocListStub
-	add := func(index int, version uint64, status cluster.ClientStatus) {
-		allocs = append(allocs, api.AllocListStub{AllocFields: api.AllocFields{ID: cluster.ID{byte(len(allocs) + 1)}, CreateIndex: uint64(len(allocs) + 1),
-			Name: fmt.Sprintf("j.g[%d]", index), JobVersion: version, DesiredStatus: cluster.DesiredRun, ClientStatus: status}})
-	}
-	add(0, 1, cluster.ClientComplete)
-	add(1, 1, cluster.ClientRunning)
-	add(2, 1, cluster.ClientComplete)
-	add(0, 2, cluster.ClientFailed)
-	add(1, 2, cluster.ClientFailed) // beside the old one, which keeps running
-	indexes := func(list []api.AllocListStub) (all []uint64) {
-		for _, a := range list {
-			all = append(all, a.CreateIndex)
-		}
-		return all
-	}
-	if got := fmt.Sprint(indexes(Latest(job, allocs)), indexes(Current(job, allocs))); got != "[4 2] [4 5]" {
-		t.Error(got)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -136,11 +137,12 @@ func (e *Engine) awaitReplicas(ctx context.Context, s Service) ([]api.AllocListS
 		if err != nil {
 			return nil, err
 		}
-		if current := withService(s.Job, s.Name, Current(s.Job, allocs)); len(current) >= replicaCount(s.Job, s.Name) {
+		current := withService(s.Job, s.Name, rollout.Current(s.Job, allocs))
+		if len(current) >= replicaCount(s.Job, s.Name) {
 			return current, nil
 		}
 		if s.Job.Stop || q.Index != 0 && s.Job.Status == cluster.JobStatusDead {
-			return withService(s.Job, s.Name, Latest(s.Job, allocs)), nil
+			return withService(s.Job, s.Name, rollout.Latest(s.Job, allocs)), nil
 		}
 		if s.Job, _, err = e.client.Job(ctx, s.Job.ID, e.query()); err != nil {
 			return nil, err

@@ -238,6 +238,9 @@ func (c *fakeClient) StopAllocation(ctx context.Context, id cluster.ID, _ api.Qu
 
 func (c *fakeClient) Restart(ctx context.Context, _ api.Restart, a api.AllocListStub) error {
 	return c.write(ctx, "restart "+a.Name, func() error {
+		if c.findAllocLocked(a.ID).DesiredStatus != cluster.DesiredRun {
+			return cluster.Errorf(cluster.CodeRejected, "the allocation is stopping")
+		}
 		c.startLocked(c.jobs[a.JobID], c.findAllocLocked(a.ID))
 		return nil
 	})
@@ -256,7 +259,7 @@ func (c *fakeClient) SignalAllocation(ctx context.Context, id cluster.ID, _ clus
 func (c *fakeClient) Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error) {
 	return read(ctx, c, q, func() (*cluster.Allocation, error) {
 		a := c.findAllocLocked(id)
-		return &cluster.Allocation{ID: id, Job: a.job, TaskGroup: a.TaskGroup}, nil
+		return &cluster.Allocation{ID: id, Job: a.job, TaskGroup: a.TaskGroup, DesiredStatus: a.DesiredStatus}, nil
 	})
 }
 

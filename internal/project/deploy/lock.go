@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout/transient"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -154,8 +155,8 @@ func (e *Engine) awaitRecord(ctx context.Context, index uint64) (uint64, error) 
 	if err == nil || isNotFound(err) {
 		err = e.loadRecord(ctx)
 	}
-	deadline := time.Now().Add(reconnectTimeout)
-	for err != nil && isTransient(err) && time.Now().Before(deadline) && timeutil.Sleep(ctx, retryInterval) {
+	deadline := time.Now().Add(transient.ReconnectTimeout)
+	for err != nil && transient.Is(err) && time.Now().Before(deadline) && timeutil.Sleep(ctx, retryInterval) {
 		err = e.loadRecord(ctx)
 	}
 	return meta.Index, err

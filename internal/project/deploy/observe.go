@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -24,116 +25,73 @@ const (
 	healthCheckTimeout = 500 * time.Millisecond
 )
 
-// jobList is a list that belongs to a job.
-type jobList int
-
-const (
-	allocList jobList = iota
-	evalList
-	deploymentList
-)
-
-// jobWatch is a blocking query for the list in which a job's next change is expected.
+// jobWatch is a blocking query for the list in which a job's next change is expected. Watching all
+// lists would take three connections for each job of a project.
 type jobWatch struct {
-	list    jobList
+	list    rollout.List
 	index   uint64
 	timeout time.Duration
 }
 
+func newJobWatch(s *rollout.State, list rollout.List) jobWatch {
+	return jobWatch{list, s.Index[list], watchTimeout}
+}
+
+// nextWatch chooses the list to wait for. current are the allocations that count as the job's replicas.
+func nextWatch(s *rollout.State, current []api.AllocListStub) jobWatch {
+	undecided := func(a api.AllocListStub) bool { return a.DeploymentStatus == nil || a.DeploymentStatus.Healthy == nil }
+	switch {
+	case s.HasEval(cluster.EvalPending):
+		return newJobWatch(s, rollout.Evals)
+	case s.Deployment != nil && s.Deployment.Status == cluster.DeploymentRunning &&
+		len(current) > 0 && !slices.ContainsFunc(current, undecided):
+		return newJobWatch(s, rollout.Deployments)
+	}
+	return newJobWatch(s, rollout.Allocs)
+}
+
 // awaitChange returns when the job may have changed. Observing it then reports any error.
 func (e *Engine) awaitChange(ctx context.Context, id string, w jobWatch) {
-	q := e.query()
-	q.Index, q.Wait = max(w.index, 1), w.timeout
-	var err error
-	switch w.list {
-	case allocList:
-		_, _, err = e.client.JobAllocations(ctx, id, false, q)
-	case evalList:
-		_, _, err = e.client.JobEvaluations(ctx, id, q)
-	case deploymentList:
-		_, _, err = e.client.JobDeployments(ctx, id, q)
-	}
-	if err != nil {
+	read := w.list.Query(e.client, cluster.JobKey{Namespace: e.config.Namespace, ID: id})
+	if _, err := read(ctx, api.Query{Index: max(w.index, 1), Wait: w.timeout}); err != nil {
 		timeutil.Sleep(ctx, retryInterval)
 	}
 }
 
-// jobState is what the servers know about a submitted job.
-type jobState struct {
-	deployment *cluster.Deployment // of its version, if that is awaited
-	evals      []*cluster.Evaluation
-	allocs     []api.AllocListStub
-	meta       [deploymentList + 1]api.Meta
-}
-
-func (e *Engine) readJobState(ctx context.Context, j *startingJob) (s jobState, err error) {
-	if j.rollout && !j.job.IsBatch() {
-		var all []*cluster.Deployment
-		if all, s.meta[deploymentList], err = e.client.JobDeployments(ctx, j.id, e.query()); err != nil {
-			return s, err
-		}
-		if i := slices.IndexFunc(all, func(d *cluster.Deployment) bool {
-			return d.JobVersion == j.job.Version && d.JobCreateIndex == j.job.CreateIndex
-		}); i >= 0 {
-			s.deployment = all[i]
-		}
+// readJobState includes the deployment only if it is awaited. One that scaling has carried over to
+// a later version belongs to another command.
+func (e *Engine) readJobState(ctx context.Context, job *cluster.Job, awaitRollout bool) (*rollout.State, error) {
+	s, err := rollout.Read(ctx, e.client, job)
+	if err == nil && s.Deployment != nil && (!awaitRollout || s.Deployment.JobVersion != job.Version) {
+		s.Deployment = nil
 	}
-	if s.evals, s.meta[evalList], err = e.client.JobEvaluations(ctx, j.id, e.query()); err != nil {
-		return s, err
-	}
-	s.allocs, s.meta[allocList], err = e.client.JobAllocations(ctx, j.id, false, e.query())
 	return s, err
-}
-
-func (s *jobState) hasEval(status string) bool {
-	return slices.ContainsFunc(s.evals, func(e *cluster.Evaluation) bool { return e.Status == status && e.WaitUntil == 0 })
-}
-
-func (s *jobState) watch(list jobList) jobWatch {
-	return jobWatch{list, s.meta[list].Index, watchTimeout}
-}
-
-// nextWatch chooses the list to wait for. current are the allocations that count as the job's replicas.
-func (s *jobState) nextWatch(current []api.AllocListStub) jobWatch {
-	undecided := func(a api.AllocListStub) bool { return a.DeploymentStatus == nil || a.DeploymentStatus.Healthy == nil }
-	switch {
-	case s.hasEval(cluster.EvalPending):
-		return s.watch(evalList)
-	case s.deployment != nil && s.deployment.Status == cluster.DeploymentRunning &&
-		len(current) > 0 && !slices.ContainsFunc(current, undecided):
-		return s.watch(deploymentList)
-	}
-	return s.watch(allocList)
 }
 
 // observe reads the state of a submitted job, and reports what has changed.
 func (e *Engine) observe(ctx context.Context, j *startingJob) error {
-	s, err := e.readJobState(ctx, j)
-	if isNotFound(err) {
-		j.done, j.failure = true, failureRemoved
-		return nil
-	}
+	s, err := e.readJobState(ctx, j.job, j.rollout)
 	if err != nil {
 		return err
 	}
-	current := Latest(j.job, s.allocs)
+	current := slices.DeleteFunc(rollout.Latest(j.job, s.Allocs), rollout.IsStopping)
 	if j.rollout {
-		current = Current(j.job, s.allocs)
-	} else if s.hasEval(cluster.EvalBlocked) { // a replica that the servers have stopped has not completed
+		current = rollout.Current(j.job, s.Allocs)
+	} else if s.HasEval(cluster.EvalBlocked) { // a replica that the servers have stopped has not completed
 		current = slices.DeleteFunc(current, func(a api.AllocListStub) bool {
 			return a.ClientStatus == cluster.ClientComplete && a.DesiredStatus != cluster.DesiredRun
 		})
 	}
 	deploying := func(a api.AllocListStub) bool { return !a.DeploymentID.IsZero() && a.DeploymentStatus == nil }
-	if s.deployment == nil && j.rollout && !j.job.IsBatch() && slices.ContainsFunc(current, deploying) {
-		j.next = s.watch(deploymentList) // the deployment was created after it was looked for
+	if s.Deployment == nil && j.rollout && !j.job.IsBatch() && slices.ContainsFunc(current, deploying) {
+		j.next = newJobWatch(s, rollout.Deployments) // the deployment was created after it was looked for
 		return nil
 	}
-	j.next, j.done = s.nextWatch(current), !s.hasEval(cluster.EvalPending)
+	j.next, j.done = nextWatch(s, current), !s.HasEval(cluster.EvalPending)
 	unplaced := false
 	for _, service := range j.services {
 		if j.pods != "" {
-			unplaced = e.observePods(j, &s, current)
+			unplaced = e.observePods(j, s, current)
 			continue
 		}
 		replicas, wanted := withService(j.job, service, current), replicaCount(j.job, service)
@@ -142,34 +100,32 @@ func (e *Engine) observe(ctx context.Context, j *startingJob) error {
 		}
 		if wanted == 0 {
 			j.progress[service] = Progress{Started: true, Healthy: true, Completed: true}
-			j.done = j.done && len(withService(j.job, service, Latest(j.job, s.allocs))) == 0
+			j.done = j.done && len(withService(j.job, service, rollout.Latest(j.job, s.Allocs))) == 0
 			continue
 		}
-		e.reportProgress(j, service, e.assessService(ctx, j, service, replicas, wanted, s.deployment))
+		e.reportProgress(j, service, e.assessService(ctx, j, service, replicas, wanted, s.Deployment))
 		unplaced = unplaced || len(replicas) < wanted
 	}
-	if !unplaced || !s.hasEval(cluster.EvalBlocked) && !j.job.IsSystem() {
+	if !unplaced || !s.HasEval(cluster.EvalBlocked) && !j.job.IsSystem() {
 		j.blockedSince = time.Time{}
 	} else if j.blockedSince.IsZero() {
 		j.blockedSince = time.Now()
 	} else if time.Since(j.blockedSince) >= blockedTimeout {
 		j.failure = "no node can run it"
 	}
-	if unplaced && j.failure == "" && (s.deployment == nil || s.deployment.Status == cluster.DeploymentSuccessful) {
+	if unplaced && j.failure == "" && (s.Deployment == nil || s.Deployment.Status == cluster.DeploymentSuccessful) {
 		j.failure, err = e.concurrentChange(ctx, j)
 	}
 	j.done = j.done || j.failure != ""
 	return err
 }
 
-const failureRemoved = "another command has removed it"
-
 // concurrentChange returns why a job's missing replicas will never be placed, or "". Without an active
 // deployment to be canceled, the run would otherwise wait, and hold the project's lock, forever.
 func (e *Engine) concurrentChange(ctx context.Context, j *startingJob) (failure string, err error) {
 	switch job, _, err := e.client.Job(ctx, j.id, e.query()); {
 	case isNotFound(err):
-		return failureRemoved, nil
+		return "another command has removed it", nil
 	case err != nil:
 		return "", err
 	case job.Stop:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -102,7 +103,7 @@ func (p *planner) chooseAction(ctx context.Context, j *selectedJob, replaced, co
 	if err != nil && !isNotFound(err) {
 		return step, err
 	}
-	allocs, last = Latest(j.spec, allocs), cmp.Or(last, new(cluster.Deployment))
+	allocs, last = rollout.Latest(j.spec, allocs), cmp.Or(last, new(cluster.Deployment))
 	outdated := slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
 		return !a.ClientStatus.Terminal() && a.JobVersion < last.JobVersion
 	})

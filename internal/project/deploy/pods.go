@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -50,7 +51,8 @@ func NewPod(g *cluster.TaskGroup, a api.AllocListStub) (p Pod) {
 			continue
 		}
 		ready := state.State == cluster.TaskRunning && !state.Starting && !state.NotReady
-		if p.Restarts += int(state.Restarts); state.Restarts > 0 && !ready && state.State != cluster.TaskDead {
+		p.Restarts += int(state.Restarts)
+		if state.Restarts > 0 && !ready && state.State != cluster.TaskDead {
 			p.restarting = fmt.Sprintf("container %q keeps restarting", task.Name)
 			waitsToRestart = waitsToRestart || state.State != cluster.TaskRunning
 		}
@@ -92,7 +94,7 @@ func isFailedPull(e cluster.TaskEventView) bool {
 const podCrashLoopRestarts = 5
 
 // observePods updates the progress of a job, and reports whether it lacks allocations.
-func (e *Engine) observePods(j *startingJob, s *jobState, current []api.AllocListStub) (unplaced bool) {
+func (e *Engine) observePods(j *startingJob, s *rollout.State, current []api.AllocListStub) (unplaced bool) {
 	service, wanted := j.services[0], 0
 	for i := range j.job.TaskGroups {
 		wanted += j.job.TaskGroups[i].Count
@@ -101,11 +103,11 @@ func (e *Engine) observePods(j *startingJob, s *jobState, current []api.AllocLis
 		wanted = max(len(current), 1)
 	}
 	if j.job.IsTemplate() || wanted == 0 {
-		j.done = j.done && len(Latest(j.job, s.allocs)) == 0
+		j.done = j.done && len(rollout.Latest(j.job, s.Allocs)) == 0
 		return false
 	}
 	if j.rollout && j.job.IsBatch() { // those that a deadline has stopped count too
-		current = Latest(j.job, slices.DeleteFunc(slices.Clone(s.allocs), func(a api.AllocListStub) bool { return a.JobVersion != j.job.Version }))
+		current = rollout.OfVersion(j.job, s.Allocs)
 	}
 	if j.restarts[service] == nil {
 		j.restarts[service] = map[cluster.ID]int{}
@@ -125,14 +127,14 @@ func (e *Engine) observePods(j *startingJob, s *jobState, current []api.AllocLis
 		progress.Started = progress.Started && (pod.Status == PodRunning || pod.Status == PodCompleted)
 		progress.Completed = progress.Completed && pod.Status == PodCompleted
 		progress.Healthy = progress.Healthy && (pod.Status == PodCompleted || pod.IsReady() && j.pods == project.PodsReady)
-		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.hasEval(cluster.EvalPending) {
+		if pod.Status == PodFailed && a.FollowupEvalID.IsZero() && !s.HasEval(cluster.EvalPending) {
 			progress.Failure = "a pod has failed: " + cmp.Or(a.ClientDescription, "see its logs")
 		}
 		if pod.Restarts-j.restarts[service][a.ID] >= podCrashLoopRestarts && j.pods == project.PodsReady {
 			j.crashLoop = cmp.Or(j.crashLoop, pod.restarting)
 		}
 	}
-	e.reportProgress(j, service, progress.during(s.deployment))
+	e.reportProgress(j, service, progress.during(s.Deployment))
 	return !all
 }
 

@@ -5,11 +5,13 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
 func TestPodStatus(t *testing.T) {
-	g := &cluster.TaskGroup{Tasks: []cluster.Task{{Name: "main"}, {Name: "init", Lifecycle: &cluster.Lifecycle{Hook: cluster.HookPrestart}}}}
+	g := &cluster.TaskGroup{Tasks: []cluster.Task{{Name: "main", ReadinessProbe: new(cluster.Probe)},
+		{Name: "init", Lifecycle: &cluster.Lifecycle{Hook: cluster.HookPrestart}}}}
 	done, running := cluster.TaskStateView{State: cluster.TaskDead}, cluster.TaskStateView{State: cluster.TaskRunning}
 	for _, c := range []struct {
 		client     cluster.ClientStatus
@@ -31,6 +33,9 @@ func TestPodStatus(t *testing.T) {
 		a.ClientStatus, a.DesiredStatus, a.TaskStates = c.client, cluster.DesiredRun, map[string]cluster.TaskStateView{"init": c.init, "main": c.main}
 		if got := NewPod(g, a); got.Status != c.want || got.IsReady() != c.ready || got.Containers != 1 {
 			t.Errorf("got %+v, want %s and ready = %t", got, c.want, c.ready)
+		}
+		if status := rollout.StatusOf(&cluster.Job{TaskGroups: []cluster.TaskGroup{*g}}, a); (status == rollout.Ready) != c.ready {
+			t.Errorf("a pod that is %s has the status %d, want ready = %t", c.want, status, c.ready)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout/transient"
 	"github.com/cluster/cluster/internal/storage/replicastatus"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -114,7 +115,7 @@ func (a *applier) awaitGrowth(ctx context.Context, name string) error {
 	for {
 		view, _, err := a.client.Volume(ctx, a.volumeIDs[name], a.query())
 		switch {
-		case err != nil && isTransient(err):
+		case err != nil && transient.Is(err):
 		case err != nil || view.Replication == nil || !replicastatus.IsGrowing(view.CapacityBytes, view.RequestedCapacityMinBytes):
 			return err
 		case !canGrow(view.Replication):
@@ -142,7 +143,7 @@ func (a *applier) awaitProvisioned(ctx context.Context, name string, request *cl
 	for {
 		view, _, err := a.client.Volume(ctx, a.volumeIDs[name], a.query())
 		switch {
-		case err != nil && isTransient(err):
+		case err != nil && transient.Is(err):
 			a.warn(warning("cannot read volume %q, retrying: %v", name, err))
 		case err != nil:
 			return err

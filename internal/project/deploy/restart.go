@@ -11,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -82,7 +83,7 @@ func (e *Engine) restartableJob(ctx context.Context, id string) (*startingJob, e
 		return nil, err
 	}
 	j := &startingJob{id: id, services: taskNames(job)}
-	replicas := Latest(job, allocs)
+	replicas := rollout.Latest(job, allocs)
 	exited := slices.DeleteFunc(slices.Clone(replicas), func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() })
 	switch {
 	case job.Stop, len(exited) > 0 && len(exited) == len(replicas):
@@ -155,17 +156,22 @@ func (e *Engine) Restart(ctx context.Context, services []Service, o StartOptions
 	return e.startInOrder(ctx, jobs, true, o.Timeout)
 }
 
-// restartService restarts the service's running containers in place.
+// restartService restarts the service's running containers in place. It leaves out those that an
+// update is stopping, or begins to stop meanwhile.
 func (e *Engine) restartService(ctx context.Context, s Service) error {
 	allocs, err := e.Replicas(ctx, s)
 	if err != nil {
 		return err
 	}
 	for _, a := range allocs {
-		if a.ClientStatus != cluster.ClientRunning || a.TaskStates[s.Name].State == cluster.TaskDead {
+		running := a.ClientStatus == cluster.ClientRunning && a.TaskStates[s.Name].State != cluster.TaskDead
+		if !running || rollout.IsStopping(a) {
 			continue
 		}
 		if err := e.client.Restart(ctx, api.Restart{Tasks: []string{s.Name}}, a); err != nil {
+			if now, _, readErr := e.client.Allocation(ctx, a.ID, e.query()); readErr == nil && now.ServerTerminal() {
+				continue
+			}
 			return err
 		}
 		e.emit(StepDone{ContainerRestarted, NewContainer(e.config.Name, a, s.Name, nil).Name})

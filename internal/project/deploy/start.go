@@ -13,11 +13,10 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout/transient"
 )
 
 const (
-	// reconnectTimeout is how long the agent may be unreachable while services are awaited.
-	reconnectTimeout = time.Minute
 	// retryInterval is the time between two looks at a job for which no blocking query is possible.
 	retryInterval = 500 * time.Millisecond
 	// maxBlockingQueries limits the connections for waiting. Further jobs are polled.
@@ -116,7 +115,7 @@ func (e *Engine) startInOrder(ctx context.Context, jobs []*startingJob, wait boo
 			return ErrStoppedWaiting
 		case err == nil:
 			reachable = time.Now()
-		case !isTransient(err) || time.Since(reachable) > reconnectTimeout:
+		case !transient.Is(err) || time.Since(reachable) > transient.ReconnectTimeout:
 			return err
 		}
 		if !slices.ContainsFunc(jobs, func(j *startingJob) bool { return !j.done && (wait || j.job == nil || j.hasHooksPending()) }) {
@@ -234,12 +233,4 @@ func startFailures(jobs []*startingJob, wait, timedOut bool) error {
 		return nil
 	}
 	return &StartError{failures}
-}
-
-// isTransient reports whether a request failed because the agent or the leader was unreachable.
-func isTransient(err error) bool {
-	if coded, ok := errors.AsType[*cluster.Error](err); ok {
-		return coded.Code == cluster.CodeUnavailable
-	}
-	return !isVariableConflict(err)
 }

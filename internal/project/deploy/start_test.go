@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -88,6 +89,60 @@ func TestStartAndRestartFollowDependencies(t *testing.T) {
 		if restarted := slices.Index(r.events, Event(StepDone{ContainerRestarted, "shop-web-1"})); completed < 0 || restarted < completed {
 			t.Errorf("events = %v, want web to restart after migrate has completed", r.events)
 		}
+	})
+}
+
+func TestRestartLeavesOutContainersThatAnUpdateStops(t *testing.T) {
+	for _, meanwhile := range []bool{false, true} {
+		simulate(t, func(t *testing.T, f *fixture) {
+			f.write("compose.yaml", "services: {web: {image: app}}")
+			r := f.newRun()
+			f.must(r.up())
+			old := new(*f.jobs["shop-web"].allocs[0])
+			old.ID, old.CreateIndex = cluster.ID{0xff}, 1
+			stop := func() { // its container is killed, which its node reports before the allocation's end
+				old.DesiredStatus = cluster.DesiredStop
+				killed := cluster.TaskEvent{Type: cluster.EventTerminated, Details: &cluster.EventDetails{Signal: 9}}
+				if meanwhile {
+					old.TaskStates = map[string]cluster.TaskStateView{
+						"web": cluster.TaskState{State: cluster.TaskDead, Events: []cluster.TaskEvent{killed}}.View()}
+				}
+			}
+			f.commit(func() { f.jobs["shop-web"].allocs = append(f.jobs["shop-web"].allocs, old) })
+			restarts := 0
+			r.connection.onWrite = func(point string) {
+				if strings.HasPrefix(point, "before restart") {
+					restarts++
+					f.commit(stop)
+				}
+			}
+			if !meanwhile {
+				f.commit(stop)
+			}
+			f.must(r.Load(r.ctx))
+			services, err := r.Services(r.ctx, nil, false)
+			f.must(err)
+			f.must(r.Restart(r.ctx, services, StartOptions{}))
+			f.expect("shop-web.*starts=2")
+			if !meanwhile && restarts != 1 {
+				t.Errorf("%d containers were told to restart, want only the new one", restarts)
+			}
+		})
+	}
+}
+
+func TestStopFailsIfJobIsStartedAgain(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.write("compose.yaml", "services: {web: {image: app}}")
+		r := f.newRun()
+		f.must(r.up())
+		running := f.jobs["shop-web"].versions[0]
+		r.connection.onWrite = func(point string) {
+			if point == "after stop shop-web" {
+				f.commit(func() { f.storeJobLocked(running) })
+			}
+		}
+		wantErrorText(t, r.Stop(r.ctx, []string{"shop-web"}), `another command has started job "shop-web" again`)
 	})
 }
 

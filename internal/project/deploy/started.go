@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -18,21 +19,21 @@ func (e *Engine) AwaitStarted(ctx context.Context, services []Service, timeout t
 	deadline := time.Now().Add(timeout)
 	for _, s := range services {
 		for {
-			state, err := e.readJobState(ctx, &startingJob{id: s.Job.ID, job: s.Job, rollout: true})
+			state, err := e.readJobState(ctx, s.Job, true)
 			if ctx.Err() != nil {
 				return nil, ErrStoppedWaiting
 			}
-			if isNotFound(err) || err == nil && !state.isStarting(s) {
-				break
-			}
 			if err != nil {
 				return nil, err
+			}
+			if !isStarting(state, s) {
+				break
 			}
 			if !time.Now().Before(deadline) {
 				starting = append(starting, s.Name)
 				break
 			}
-			next := state.nextWatch(nil)
+			next := nextWatch(state, nil)
 			next.timeout = retryInterval
 			e.awaitChange(ctx, s.Job.ID, next)
 		}
@@ -41,9 +42,9 @@ func (e *Engine) AwaitStarted(ctx context.Context, services []Service, timeout t
 }
 
 // isStarting reports whether containers of the service are about to start, or to be replaced.
-func (s *jobState) isStarting(service Service) bool {
-	current := withService(service.Job, service.Name, Current(service.Job, s.allocs))
-	failed := s.hasEval(cluster.EvalBlocked)
+func isStarting(s *rollout.State, service Service) bool {
+	current := withService(service.Job, service.Name, rollout.Current(service.Job, s.Allocs))
+	failed := s.HasEval(cluster.EvalBlocked)
 	for _, a := range current {
 		c := NewContainer("", a, service.Name, nil)
 		if c.State == Created {
@@ -51,15 +52,12 @@ func (s *jobState) isStarting(service Service) bool {
 		}
 		failed = failed || c.State == Restarting || c.ExitCode != 0
 	}
-	stopping := func(a api.AllocListStub) bool {
-		return a.DesiredStatus != cluster.DesiredRun && !a.ClientStatus.Terminal() && a.ClientStatus != cluster.ClientUnknown
-	}
-	if s.hasEval(cluster.EvalPending) || slices.ContainsFunc(s.allocs, stopping) {
+	if s.HasEval(cluster.EvalPending) || slices.ContainsFunc(s.Allocs, rollout.IsStopping) {
 		return true
 	}
 	outdated := func(a api.AllocListStub) bool {
 		return a.JobVersion < service.Job.Version && a.ClientStatus == cluster.ClientRunning
 	}
-	return !failed && s.deployment != nil && s.deployment.Status == cluster.DeploymentRunning &&
-		(len(current) < replicaCount(service.Job, service.Name) || slices.ContainsFunc(s.allocs, outdated))
+	return !failed && s.Deployment != nil && s.Deployment.Status == cluster.DeploymentRunning &&
+		(len(current) < replicaCount(service.Job, service.Name) || slices.ContainsFunc(s.Allocs, outdated))
 }

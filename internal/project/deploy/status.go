@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -93,10 +94,10 @@ func taskNames(job *cluster.Job) (names []string) {
 	return names
 }
 
-// Replicas returns the allocations that stand for a service's replicas; see Latest.
+// Replicas returns the allocations that stand for a service's replicas; see rollout.Latest.
 func (e *Engine) Replicas(ctx context.Context, s Service) ([]api.AllocListStub, error) {
 	allocs, _, err := e.client.JobAllocations(ctx, s.Job.ID, false, e.query())
-	return withService(s.Job, s.Name, Latest(s.Job, allocs)), err
+	return withService(s.Job, s.Name, rollout.Latest(s.Job, allocs)), err
 }
 
 // ContainerStatus is a container with its image and ports. Its JSON is printed by `compose ps`.

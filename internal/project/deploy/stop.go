@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -55,14 +56,23 @@ func (e *Engine) deregister(ctx context.Context, id string, purge bool) error {
 	return nil
 }
 
-// awaitStopped returns when no allocation of the job runs on a reachable node.
+// awaitStopped returns when no allocation of a stopped job runs on a reachable node. It fails if the
+// job is started again before that.
 func (e *Engine) awaitStopped(ctx context.Context, id string) error {
-	_, err := e.awaitAllocs(ctx, id, func(allocs []api.AllocListStub) bool {
-		return !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
-			return !a.ClientStatus.Terminal() && a.ClientStatus != cluster.ClientUnknown
-		})
-	})
-	return err
+	for q := e.query(); ; {
+		allocs, meta, err := e.client.JobAllocations(ctx, id, false, q)
+		if err != nil || !slices.ContainsFunc(allocs, rollout.IsLive) {
+			return err
+		}
+		job, _, err := e.client.Job(ctx, id, e.query())
+		if err != nil && !isNotFound(err) {
+			return err
+		}
+		if err == nil && !job.Stop {
+			return cluster.Errorf(cluster.CodeRejected, "another command has started job %q again", id)
+		}
+		q.Index, q.Wait = meta.Index, watchTimeout
+	}
 }
 
 // awaitAllocs returns the job's allocations once done is true of them.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -54,7 +55,7 @@ func (l *stopLimiter) watch(ctx context.Context, jobID string) {
 			timeutil.Sleep(ctx, retryInterval)
 		}
 		for _, a := range allocs {
-			if a.DesiredStatus != cluster.DesiredRun && !a.ClientStatus.Terminal() && !stopping[a.ID] {
+			if rollout.IsStopping(a) && !stopping[a.ID] {
 				stopping[a.ID] = true
 				l.tasks.Go(func() { l.kill(ctx, a) })
 			}

@@ -17,7 +17,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -175,7 +174,7 @@ func printChecks(o *cli.Output, checks map[string]cluster.CheckStatus) {
 		check := checks[id]
 		resp := termfmt.FirstLine(check.Output)
 		if check.Status == cluster.CheckFailure {
-			resp = monitor.CheckOutput(check)
+			resp = display.CheckOutput(check)
 		}
 		row := []string{check.Service, check.Task, check.Check, check.Mode, check.Status, resp}
 		if noted {
@@ -213,7 +212,7 @@ func allocStop(app *cli.App) *cli.Command {
 				c.Out.Line("Evaluation ID: %s", resp.EvalID)
 				return nil
 			}
-			return jobwatch.Monitor(c, client, monitor.Target{Job: a.Job, EvalID: resp.EvalID, AllocID: a.ID, Until: monitor.UntilReplaced, FullIDs: c.Bool("verbose")})
+			return jobwatch.Monitor(c, client, jobwatch.Target{Job: a.Job, EvalID: resp.EvalID, AllocID: a.ID, Until: jobwatch.UntilReplaced, FullIDs: c.Bool("verbose")})
 		},
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -78,7 +79,7 @@ func (p *composeProject) runningReplicas(service string, oneOffs bool) ([]replic
 	}
 	index := p.Int("index")
 	all = slices.DeleteFunc(all, func(r replica) bool {
-		return !r.isRunning() || isOneOff(r.job) && (!oneOffs || index != 0) || index != 0 && deploy.Number(r.alloc) != index
+		return !r.isRunning() || isOneOff(r.job) && (!oneOffs || index != 0) || index != 0 && rollout.Number(r.alloc) != index
 	})
 	if len(all) == 0 {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "service %q has no such running container: see `cluster compose ps -a`", service)

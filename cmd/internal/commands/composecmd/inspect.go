@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -231,7 +232,7 @@ func listProcesses(c *cli.Context) error {
 			return fmt.Errorf("container %s: %w", r.Name, err)
 		}
 		for _, process := range table.Processes {
-			row := []string{r.Service, strconv.Itoa(deploy.Number(r.alloc))}
+			row := []string{r.Service, strconv.Itoa(rollout.Number(r.alloc))}
 			for _, title := range titles {
 				row = append(row, processValue(table.Titles, process, title))
 			}

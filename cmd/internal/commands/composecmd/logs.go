@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -64,7 +65,7 @@ func printProjectLogs(c *cli.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return deploy.Number(a) == index }) {
+		if !slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return rollout.Number(a) == index }) {
 			return cluster.Errorf(cluster.CodeNotFound, "service %q has no replica %d: see `cluster compose ps -a`", services[0].Name, index)
 		}
 	}
@@ -116,12 +117,12 @@ func (p *composeProject) logStreamers(services []deploy.Service, tail int) (stre
 	for i, s := range services {
 		l := &tasklog.JobStreamer{Client: p.client, Key: s.Job.Key(), Task: s.Name, Tail: tail, Out: p.Out, Notes: p.App.Stderr,
 			Streams: []tasklog.Stream{{Name: "stdout", To: p.App.Stdout}, {Name: "stderr", To: p.App.Stderr}}}
-		l.Selects = func(a api.AllocListStub) bool { return index == 0 || deploy.Number(a) == index }
+		l.Selects = func(a api.AllocListStub) bool { return index == 0 || rollout.Number(a) == index }
 		l.Prefix = func(a api.AllocListStub) string {
 			if p.Bool("no-log-prefix") {
 				return ""
 			}
-			return p.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.Name, deploy.Number(a)), width)) + " | "
+			return p.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.Name, rollout.Number(a)), width)) + " | "
 		}
 		streamers = append(streamers, l)
 	}

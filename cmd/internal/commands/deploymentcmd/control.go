@@ -14,7 +14,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -136,7 +135,7 @@ func deploymentFail(app *cli.App) *cli.Command {
 		if err != nil {
 			return err
 		}
-		s, err := monitor.Fetch(c.Ctx(), client, monitor.Target{Job: job, FullIDs: c.Bool("verbose")})
+		s, err := jobwatch.Fetch(c.Ctx(), client, jobwatch.Target{Job: job, FullIDs: c.Bool("verbose")})
 		if err != nil {
 			return err
 		}
@@ -271,5 +270,5 @@ func monitorDeployment(c *cli.Context, client *api.Client, d *cluster.Deployment
 	if err != nil {
 		return err
 	}
-	return jobwatch.Monitor(c, client, monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")})
+	return jobwatch.Monitor(c, client, jobwatch.Target{Job: job, EvalID: eval, Until: jobwatch.UntilPlaced, FullIDs: c.Bool("verbose")})
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -65,7 +64,7 @@ func deploymentStatus(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			return jobwatch.Monitor(c, client, monitor.Target{Job: job, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose"), WaitForPromotion: true})
+			return jobwatch.Monitor(c, client, jobwatch.Target{Job: job, Until: jobwatch.UntilPlaced, FullIDs: c.Bool("verbose"), WaitForPromotion: true})
 		},
 	})
 }

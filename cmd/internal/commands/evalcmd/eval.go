@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -87,7 +87,7 @@ func Show(c *cli.Context, client *api.Client, id cluster.ID) error {
 	})
 	if len(e.FailedTGAllocs) > 0 {
 		c.Out.Heading("Failed Placements")
-		for _, line := range monitor.PlacementFailures(e) {
+		for _, line := range jobwatch.PlacementFailures(e) {
 			c.Out.Line("%s", termfmt.OneLine(line))
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -45,14 +44,14 @@ func monitorJobChange(c *cli.Context, client *api.Client, key cluster.JobKey, ev
 	}
 	job, _, err := client.Job(c.Ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
-		return jobwatch.ReportMonitorDenied(c, monitor.Target{Job: &cluster.Job{ID: key.ID, Namespace: key.Namespace}, EvalID: eval}, err)
+		return jobwatch.ReportMonitorDenied(c, jobwatch.Target{Job: &cluster.Job{ID: key.ID, Namespace: key.Namespace}, EvalID: eval}, err)
 	}
 	if err != nil {
 		return err
 	}
-	f := monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")}
+	f := jobwatch.Target{Job: job, EvalID: eval, Until: jobwatch.UntilPlaced, FullIDs: c.Bool("verbose")}
 	if job.Stop {
-		f.Until = monitor.UntilStopped
+		f.Until = jobwatch.UntilStopped
 	}
 	return jobwatch.Monitor(c, client, f)
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -101,7 +100,7 @@ func monitorLaunch(c *cli.Context, client *api.Client, key cluster.JobKey, title
 		return nil
 	}
 	c.Out.Line("")
-	return jobwatch.Monitor(c, client, monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")})
+	return jobwatch.Monitor(c, client, jobwatch.Target{Job: job, EvalID: eval, Until: jobwatch.UntilPlaced, FullIDs: c.Bool("verbose")})
 }
 
 // printRegistered confirms the registration of a periodic or parameterized job.

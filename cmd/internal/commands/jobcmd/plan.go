@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/display"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -130,7 +130,7 @@ func printDryRun(o *cli.Output, job *cluster.Job, resp *api.JobPlanResponse) {
 	switch {
 	case len(resp.FailedTGAllocs) > 0:
 		o.Line("%s", o.Paint("33", "- WARNING: Failed to place all allocations."))
-		for _, line := range monitor.PlacementFailures(&cluster.Evaluation{Namespace: job.Namespace, FailedTGAllocs: resp.FailedTGAllocs}) {
+		for _, line := range jobwatch.PlacementFailures(&cluster.Evaluation{Namespace: job.Namespace, FailedTGAllocs: resp.FailedTGAllocs}) {
 			o.Line("  %s", line)
 		}
 		o.Line("- The job would still be accepted: unplaced allocations wait until a node can run them.")

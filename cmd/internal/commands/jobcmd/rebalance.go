@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
-	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -132,7 +132,7 @@ func rebalanceJob(c *cli.Context, client *api.Client, key cluster.JobKey) (healt
 			}
 			return healthy, nil
 		}
-		read.Index, read.Wait = meta.Index, jobwatch.BlockingQueryWait
+		read.Index, read.Wait = meta.Index, rollout.QueryWait
 	}
 }
 

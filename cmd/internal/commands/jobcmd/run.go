@@ -12,7 +12,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -97,15 +96,15 @@ func runJob(c *cli.Context, compose Compose) error {
 	job, _, err := client.Job(c.Ctx(), file.job.ID, api.Query{Namespace: file.job.Namespace})
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeForbidden:
-		return jobwatch.ReportMonitorDenied(c, monitor.Target{Job: file.job, EvalID: resp.EvalID}, err)
+		return jobwatch.ReportMonitorDenied(c, jobwatch.Target{Job: file.job, EvalID: resp.EvalID}, err)
 	case err != nil:
 		return fmt.Errorf("monitor job %q: %w; the operation continues: see `%s`", file.job.ID, err, c.JobCommand("status", file.job.Key()))
 	}
-	goal := monitor.UntilPlaced
+	goal := jobwatch.UntilPlaced
 	if job.Stop {
-		goal = monitor.UntilStopped
+		goal = jobwatch.UntilStopped
 	}
-	if err := jobwatch.Monitor(c, client, monitor.Target{Job: job, EvalID: resp.EvalID, Until: goal, FullIDs: c.Bool("verbose")}); err != nil {
+	if err := jobwatch.Monitor(c, client, jobwatch.Target{Job: job, EvalID: resp.EvalID, Until: goal, FullIDs: c.Bool("verbose")}); err != nil {
 		return err
 	}
 	for _, text := range job.ScalingFaults() { // repeat the warning: it has scrolled away, and the job looks healthy
@@ -121,7 +120,7 @@ func noteIfUnchanged(c *cli.Context, client *api.Client, key cluster.JobKey, eva
 	if err != nil || !job.IsBatch() || job.Stop || c.Bool("force-reschedule") {
 		return
 	}
-	s, err := monitor.Fetch(c.Ctx(), client, monitor.Target{Job: job, EvalID: eval})
+	s, err := jobwatch.Fetch(c.Ctx(), client, jobwatch.Target{Job: job, EvalID: eval})
 	if err == nil && s.IsUnchanged() {
 		c.Out.Line("Nothing was started: job %q has already finished and is unchanged: %s", job.ID, display.RestartHint(c, key))
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -107,7 +107,7 @@ func Show(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 	}
 	if blocked := display.BlockedEvaluation(evals); blocked != nil && !job.Stop {
 		c.Out.Heading("Placement Failure")
-		for _, line := range monitor.PlacementFailures(blocked) {
+		for _, line := range jobwatch.PlacementFailures(blocked) {
 			c.Out.Line("%s", termfmt.OneLine(line))
 		}
 	}
@@ -155,7 +155,7 @@ func isUnhealthy(a api.AllocListStub) bool {
 	case a.DesiredStatus != cluster.DesiredRun || a.ClientStatus == cluster.ClientComplete:
 		return false
 	}
-	return monitor.HasFailedOrRestarted(a) && display.AllocStatusDetail(a, false) != "" || a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
+	return jobwatch.HasFailedOrRestarted(a) && display.AllocStatusDetail(a, false) != "" || a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
 }
 
 func printJobHeader(o *cli.Output, j *cluster.Job, status string) {

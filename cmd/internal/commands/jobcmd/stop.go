@@ -11,7 +11,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -68,7 +67,7 @@ func stopJobs(c *cli.Context) error {
 			return nil
 		}
 		job.Stop = true
-		return jobwatch.Monitor(c, client, monitor.Target{Job: &job, EvalID: evals[i], Until: monitor.UntilStopped, FullIDs: c.Bool("verbose")})
+		return jobwatch.Monitor(c, client, jobwatch.Target{Job: &job, EvalID: evals[i], Until: jobwatch.UntilStopped, FullIDs: c.Bool("verbose")})
 	})
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/taskexec"
-	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/kubedeploy"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -146,7 +146,7 @@ func (s *session) logStreamers(w *kubedeploy.Workload, hasOthers bool) (streamer
 		if task != selected && !all {
 			continue
 		}
-		podName := func(a api.AllocListStub) string { return kube.PodName(w.Ref, deploy.Number(a)-1, a.ID) }
+		podName := func(a api.AllocListStub) string { return kube.PodName(w.Ref, rollout.Number(a)-1, a.ID) }
 		streamers = append(streamers, &tasklog.JobStreamer{Client: s.deployer.Client, Key: cluster.JobKey{Namespace: w.Job.Namespace, ID: last.Alloc.JobID},
 			Task: task, Tail: s.Int("tail"), Out: s.Out, Notes: s.App.Stderr,
 			Streams: []tasklog.Stream{{Name: "stdout", To: s.App.Stdout}, {Name: "stderr", To: s.App.Stdout}},

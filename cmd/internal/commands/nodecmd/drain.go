@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -18,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -191,10 +191,7 @@ func listBlockedEvals(ctx context.Context, client *api.Client, q api.Query) ([]*
 
 // monitorDrain shows the progress of a drain until it finishes.
 func monitorDrain(c *cli.Context, client *api.Client, id cluster.ID) error {
-	ctx, stop := context.WithCancel(c.Ctx())
-	wake := make(chan struct{}, 1)
-	var watchers sync.WaitGroup
-	for _, read := range []jobwatch.BlockingQuery{
+	wake, stop := rollout.Watch(c.Ctx(),
 		func(ctx context.Context, q api.Query) (api.Meta, error) {
 			_, meta, err := client.Node(ctx, id, q)
 			return meta, err
@@ -210,13 +207,10 @@ func monitorDrain(c *cli.Context, client *api.Client, id cluster.ID) error {
 			_, meta, err := listBlockedEvals(ctx, client, q)
 			return meta, err
 		},
-	} {
-		watchers.Go(func() { jobwatch.WatchQuery(ctx, wake, read) })
-	}
+	)
 	view := &drainMonitor{id: id, zone: c.Out.Now().Location(), allocMessages: map[cluster.ID]string{}, blockedMessages: map[cluster.JobKey]string{}}
-	err := monitorDrainLoop(c, ctx, client, view, wake)
+	err := monitorDrainLoop(c, c.Ctx(), client, view, wake)
 	stop()
-	watchers.Wait()
 	if c.Ctx().Err() != nil {
 		c.Out.Line("Monitoring stopped; the drain continues: see `cluster node status %s`", id.Short())
 		return &cli.ExitStatus{Status: exitcode.Interrupted}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
 	"github.com/cluster/cluster/server/api"
@@ -130,7 +129,7 @@ func (s *session) awaitServices(ids []string) error {
 		if job.Stop || job.IsTemplate() {
 			continue
 		}
-		if err := jobwatch.Monitor(s.Context, s.client, monitor.Target{Job: job, Until: monitor.UntilPlaced}); err != nil {
+		if err := jobwatch.Monitor(s.Context, s.client, jobwatch.Target{Job: job, Until: jobwatch.UntilPlaced}); err != nil {
 			return err
 		}
 	}

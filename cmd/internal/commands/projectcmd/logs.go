@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/project/deploy"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -49,7 +49,7 @@ func printLogs(s *session) error {
 	}
 	for i, v := range p.Services {
 		prefix := func(a api.AllocListStub) string {
-			label := termfmt.Pad(fmt.Sprintf("%s-%d", termfmt.OneLine(v.Name), deploy.Number(a)), width)
+			label := termfmt.Pad(fmt.Sprintf("%s-%d", termfmt.OneLine(v.Name), rollout.Number(a)), width)
 			return s.Out.Paint(tasklog.LabelColors[i%len(tasklog.LabelColors)], label) + " | "
 		}
 		if v.Drift != api.DriftRemoved && (len(names) == 0 || slices.Contains(names, v.Name)) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -195,7 +195,7 @@ func describeUnpassedChecks(checks map[string]cluster.CheckStatus, service strin
 		case check.Timestamp == 0:
 			all = append(all, fmt.Sprintf("check %q has no result yet", check.Check))
 		default:
-			all = append(all, fmt.Sprintf("check %q is failing: %s", check.Check, monitor.CheckOutput(check)))
+			all = append(all, fmt.Sprintf("check %q is failing: %s", check.Check, display.CheckOutput(check)))
 		}
 	}
 	slices.Sort(all)

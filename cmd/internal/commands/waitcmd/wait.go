@@ -8,15 +8,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -30,11 +29,10 @@ type waitTarget struct {
 	// failed means that it will not become ready without intervention.
 	failed bool
 	// recheckAfter is the delay after which to check again even without a change, or 0.
-	recheckAfter     time.Duration
-	provisionalSince time.Time
-	provisionalText  string                   // text of the pending provisional result
-	queries          []jobwatch.BlockingQuery // together they detect every relevant change
-	check            func(ctx context.Context, a *waitTarget) error
+	recheckAfter time.Duration
+	settler      jobwatch.Settler
+	queries      []rollout.Query // together they detect every relevant change
+	check        func(ctx context.Context, a *waitTarget) error
 }
 
 func (t *waitTarget) label() string { return t.Kind + "/" + t.Name }
@@ -43,21 +41,6 @@ func (t *waitTarget) label() string { return t.Kind + "/" + t.Name }
 func (t *waitTarget) setStatus(ready bool, format string, args ...any) error {
 	t.Ready, t.failed, t.Status = ready, false, fmt.Sprintf(format, args...)
 	return nil
-}
-
-// isSettled reports whether a result is final. A provisional result becomes final after it has
-// stayed unchanged for jobwatch.SettleDelay.
-func (t *waitTarget) isSettled(v monitor.Result, now time.Time) bool {
-	t.recheckAfter = 0
-	if !v.Done || !v.Provisional {
-		t.provisionalText = ""
-		return true
-	}
-	if t.provisionalText != v.Text {
-		t.provisionalSince, t.provisionalText = now, v.Text
-	}
-	t.recheckAfter = max(0, jobwatch.SettleDelay-now.Sub(t.provisionalSince))
-	return t.recheckAfter == 0
 }
 
 // Command returns `cluster wait`.
@@ -82,27 +65,22 @@ func Command(app *cli.App) *cli.Command {
 				return err
 			}
 			var all []*waitTarget
+			var queries []rollout.Query
 			for _, word := range c.Args().Slice() {
 				a, err := parseWaitTarget(c, client, word)
 				if err != nil {
 					return err
 				}
-				all = append(all, a)
+				all, queries = append(all, a), append(queries, a.queries...)
 			}
-			ctx, stop := context.WithCancel(c.Ctx())
+			ctx := c.Ctx()
 			if limit := c.Duration("timeout"); limit > 0 {
-				stop()
-				ctx, stop = context.WithTimeout(c.Ctx(), limit)
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, limit)
+				defer cancel()
 			}
-			wake := make(chan struct{}, 1)
-			var watchers sync.WaitGroup
-			defer watchers.Wait()
+			wake, stop := rollout.Watch(ctx, queries...)
 			defer stop()
-			for _, a := range all {
-				for _, read := range a.queries {
-					watchers.Go(func() { jobwatch.WatchQuery(ctx, wake, read) })
-				}
-			}
 			err = waitForAll(c, ctx, all, wake)
 			if c.Bool("json") && c.Ctx().Err() == nil {
 				return cmp.Or(c.Out.JSON(all), err)
@@ -194,19 +172,20 @@ func parseWaitTarget(c *cli.Context, client *api.Client, word string) (*waitTarg
 	switch kind {
 	case "service":
 		a.check = func(ctx context.Context, a *waitTarget) error { return checkServiceReady(ctx, client, a, q) }
-		a.queries = []jobwatch.BlockingQuery{func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.queries = []rollout.Query{func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Service(ctx, name, in(with))
 			return meta, err
 		}}
 	case "job":
+		key := cluster.JobKey{Namespace: q.Namespace, ID: name}
 		a.check = func(ctx context.Context, a *waitTarget) error { return checkJobReady(ctx, client, a, q) }
-		a.queries = append(jobwatch.JobQueries(client, monitor.Target{Job: &cluster.Job{ID: name, Namespace: q.Namespace}}), func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.queries = append(rollout.JobQueries(client, key), func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Job(ctx, name, in(with))
 			return meta, err
 		})
 	case "node":
 		a.check = func(ctx context.Context, a *waitTarget) error { return checkNodeReady(ctx, client, a) }
-		a.queries = []jobwatch.BlockingQuery{func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.queries = []rollout.Query{func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Nodes(ctx, with)
 			return meta, err
 		}}
@@ -218,7 +197,7 @@ func parseWaitTarget(c *cli.Context, client *api.Client, word string) (*waitTarg
 			}
 			return errors.Join(err, a.setStatus(err == nil, "exists"))
 		}
-		a.queries = []jobwatch.BlockingQuery{func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.queries = []rollout.Query{func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Variable(ctx, name, in(with))
 			if cluster.CodeOf(err) == cluster.CodeNotFound {
 				err = nil
@@ -270,17 +249,17 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 	job, _, err := client.Job(ctx, a.Name, q)
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound:
-		a.isSettled(monitor.Result{}, time.Now())
+		a.settler, a.recheckAfter = jobwatch.Settler{}, 0
 		return a.setStatus(false, "does not exist yet")
 	case err != nil:
 		return err
 	case job.Stop:
-		a.isSettled(monitor.Result{}, time.Now())
+		a.settler, a.recheckAfter = jobwatch.Settler{}, 0
 		return a.setStatus(false, "stopped")
 	case job.IsTemplate():
 		return fmt.Errorf("the job only launches other jobs: wait for one of those instead: `cluster job status %s` lists them", cli.ShellQuote(job.ID))
 	}
-	s, err := monitor.Fetch(ctx, client, monitor.Target{Job: job})
+	s, err := jobwatch.Fetch(ctx, client, jobwatch.Target{Job: job})
 	if err != nil {
 		return err
 	}
@@ -288,8 +267,19 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 	if s.Deployment != nil && v.Done && v.Status == exitcode.OK { // the job may have become unhealthy since its deployment succeeded
 		v = s.AllocResult()
 	}
+	if v.Done && v.Status == exitcode.OK && !job.IsBatch() {
+		reason, err := rollout.ConfirmReady(ctx, client, job, &s.State)
+		if err != nil {
+			return err
+		}
+		if reason != "" { // the diagnosis also depends on nodes and on the time
+			a.settler, a.recheckAfter = jobwatch.Settler{}, jobwatch.CheckPollInterval
+			return a.setStatus(false, "%s", reason)
+		}
+	}
+	a.recheckAfter = a.settler.Remaining(v, time.Now())
 	switch {
-	case !a.isSettled(v, time.Now()):
+	case a.recheckAfter > 0:
 		a.Ready = false
 		return nil
 	case v.Done && v.Status != exitcode.OK:

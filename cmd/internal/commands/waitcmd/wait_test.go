@@ -1,35 +1,67 @@
 package waitcmd
 
 import (
+	"context"
+	"strings"
 	"testing"
-	"time"
 
-	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli/clitest"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/server/api"
 )
 
-// A provisional result becomes final only after it has stayed unchanged for jobwatch.SettleDelay.
-func TestProvisionalResultsSettle(t *testing.T) {
-	a, begin := &waitTarget{}, time.Unix(1000, 0)
-	provisional, other := monitor.Result{Done: true, Provisional: true, Text: "failed"}, monitor.Result{Done: true, Provisional: true, Text: "no room"}
-	for _, c := range []struct {
-		v       monitor.Result
-		after   time.Duration
-		settled bool
-		again   time.Duration
+// onOutput calls a function with each write.
+type onOutput func(string)
+
+func (f onOutput) Write(p []byte) (int, error) {
+	f(string(p))
+	return len(p), nil
+}
+
+// The job becomes unhealthy after its deployment has succeeded, and recovers once wait has said so.
+func TestWaitsUntilUnhealthyJobRecovers(t *testing.T) {
+	const spec = `{"ID": "web", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "web", "Driver": "raw_exec",
+		"Config": {"command": "web"}, "ReadinessProbe": {"Type": "exec", "Command": "true"}}]}]}`
+	failProbe := func(f *clitest.Cluster, broken bool) { f.Allocs[0].TaskStates[0].NotReady = broken }
+	for name, c := range map[string]struct {
+		setBroken func(f *clitest.Cluster, broken bool)
+		want      string
 	}{
-		{monitor.Result{}, 0, true, 0},
-		{provisional, 0, false, jobwatch.SettleDelay},
-		{provisional, time.Second, false, jobwatch.SettleDelay - time.Second},
-		{other, time.Second, false, jobwatch.SettleDelay}, // a different result restarts the delay
-		{monitor.Result{}, 2 * time.Second, true, 0},
-		{other, 3 * time.Second, false, jobwatch.SettleDelay}, // so does a result that reappears
-		{other, 3*time.Second + jobwatch.SettleDelay, true, 0},
-		{other, time.Minute, true, 0},
-		{monitor.Result{Done: true, Text: "no room"}, time.Minute, true, 0},
+		"readiness probe": {failProbe, "its health checks are failing"},
+		"node": {func(f *clitest.Cluster, broken bool) {
+			f.Nodes[0].Status = map[bool]string{true: cluster.NodeStatusDown, false: cluster.NodeStatusReady}[broken]
+		}, "its node is unreachable"},
+		"server without diagnosis": {func(f *clitest.Cluster, broken bool) {
+			if broken {
+				delete(f.Handlers, api.JobWhyRead)
+			}
+			failProbe(f, broken)
+		}, "not all allocations are ready"},
 	} {
-		if settled := a.isSettled(c.v, begin.Add(c.after)); settled != c.settled || a.recheckAfter != c.again {
-			t.Errorf("%+v after %v: settled %v, recheck in %v; want %v, %v", c.v, c.after, settled, a.recheckAfter, c.settled, c.again)
-		}
+		t.Run(name, func(t *testing.T) {
+			s := clitest.NewSession(t, Command)
+			if _, err := s.Fake.Handlers[api.JobsRegister]("", nil, []byte(`{"Job": `+spec+`}`)); err != nil {
+				t.Fatal(err)
+			}
+			s.Fake.Apply("settle")
+			s.Fake.Allocs[0].TaskStates[0].StartedAt = 1
+			c.setBroken(s.Fake, true)
+			var lines []string
+			out := onOutput(func(text string) {
+				lines = append(lines, text)
+				s.Fake.Mu.Lock()
+				defer s.Fake.Mu.Unlock()
+				if len(lines) == 1 {
+					c.setBroken(s.Fake, false)
+					s.Fake.Index++
+					s.Fake.Changed.Broadcast()
+				}
+			})
+			status := s.App(out, out).Run(context.Background(), []string{"wait", "-timeout", "1m", "job/web"})
+			if status != exitcode.OK || len(lines) != 2 || !strings.Contains(lines[0], c.want) {
+				t.Errorf("status %d, output %q; want %q, and then success", status, lines, c.want)
+			}
+		})
 	}
 }

@@ -6,13 +6,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
@@ -226,10 +227,23 @@ func PrintFailingChecks(o *cli.Output, allocs []api.AllocListStub, failing map[c
 	rows := [][]string{{"Allocation", "Service", "Check", "Output"}}
 	for _, a := range allocs {
 		for _, check := range failing[a.ID] {
-			rows = append(rows, []string{termfmt.ID(a.ID, verbose), check.Service, check.Check, monitor.CheckOutput(check)})
+			rows = append(rows, []string{termfmt.ID(a.ID, verbose), check.Service, check.Check, CheckOutput(check)})
 		}
 	}
 	o.Table(rows)
+}
+
+// CheckOutput summarizes a failing check's output on one line.
+func CheckOutput(c cluster.CheckStatus) string {
+	text := termfmt.FirstLine(strings.TrimPrefix(c.Output, "nomad: "))
+	if c.StatusCode == 0 {
+		return termfmt.OrNone(text)
+	}
+	status := strings.TrimSpace(fmt.Sprintf("%d %s", c.StatusCode, http.StatusText(c.StatusCode)))
+	if text == "" || text[0] == '<' { // an HTML page adds nothing to the status
+		return "HTTP " + status
+	}
+	return fmt.Sprintf("HTTP %s: %s", status, text)
 }
 
 // notStartedReason returns what a task is waiting for, or why it failed to start. It returns "" if

@@ -10,14 +10,14 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
+	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
 // printDiagnosis prints the `job why` diagnosis after a failed change. It returns false if the
 // servers have none, or it is for another version.
-func printDiagnosis(c *cli.Context, ctx context.Context, client *api.Client, s *monitor.State) bool {
+func printDiagnosis(c *cli.Context, ctx context.Context, client *api.Client, s *State) bool {
 	d, err := Diagnose(c, ctx, client, s.Job.Key())
 	if err != nil || d.Condition != cluster.ConditionUnhealthy || d.Version != s.Job.Version {
 		return false
@@ -36,7 +36,7 @@ func Diagnose(c *cli.Context, ctx context.Context, client *api.Client, key clust
 	logged := false
 	for i := range d.Causes {
 		cause := &d.Causes[i]
-		if i >= monitor.MaxCheckQueries || cause.AllocID.IsZero() {
+		if i >= maxCheckQueries || cause.AllocID.IsZero() {
 			continue
 		}
 		if cause.Code == cluster.CauseCheckFailing {
@@ -84,7 +84,7 @@ func pointRemediesToStdout(cause *cluster.Cause) {
 
 // describeFailingChecks queries an allocation's node and describes the checks that do not pass.
 func describeFailingChecks(c *cli.Context, ctx context.Context, client *api.Client, key cluster.JobKey, alloc cluster.ID) (texts []string) {
-	ctx, stop := context.WithTimeout(ctx, monitor.CheckPollInterval)
+	ctx, stop := context.WithTimeout(ctx, CheckPollInterval)
 	defer stop()
 	checks, err := client.AllocationChecks(ctx, alloc, api.Query{Namespace: key.Namespace})
 	if err != nil {
@@ -92,7 +92,7 @@ func describeFailingChecks(c *cli.Context, ctx context.Context, client *api.Clie
 	}
 	for _, check := range checks {
 		if check.Status != cluster.CheckSuccess && check.Timestamp != 0 {
-			texts = append(texts, monitor.CheckTitle(check)+": "+monitor.CheckOutput(check))
+			texts = append(texts, checkTitle(check)+": "+display.CheckOutput(check))
 		}
 	}
 	slices.Sort(texts)

@@ -14,7 +14,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -25,7 +24,7 @@ type ProgressView struct {
 	Out    *cli.Output
 	Size   func() (cli.TerminalSize, bool)
 	Live   bool
-	last   *monitor.State
+	last   *State
 	Height int // lines in the frame on the screen
 }
 
@@ -35,9 +34,9 @@ func NewProgressView(c *cli.Context) *ProgressView {
 	return &ProgressView{Out: c.Out, Size: c.App.Terminal, Live: live && c.App.Getenv("TERM") != "dumb"}
 }
 
-func (v *ProgressView) update(s *monitor.State) {
-	s.CarryOverChecks(v.last)
-	lines := s.Changes(v.last)
+func (v *ProgressView) update(s *State) {
+	s.carryOverChecks(v.last)
+	lines := s.changes(v.last)
 	v.last = s
 	if v.Live {
 		v.redraw()
@@ -106,31 +105,31 @@ func (v *ProgressView) Wait(ctx context.Context, wake <-chan struct{}, length ti
 }
 
 // liveViewLines renders the state in at most height lines, omitting the least important ones.
-func liveViewLines(o *cli.Output, s *monitor.State, height int) []string {
+func liveViewLines(o *cli.Output, s *State, height int) []string {
 	lines := []string{o.Bold(fmt.Sprintf("Job %q, version %d", s.Job.ID, s.Job.Version))}
 	if e := s.Evaluation(); e != nil {
 		lines = append(lines, fmt.Sprintf("Evaluation %s  %s", s.FormatID(e.ID), o.Status(e.Status)))
 	}
-	if d := s.Deployment; d != nil && s.Until == monitor.UntilPlaced {
+	if d := s.Deployment; d != nil && s.Until == UntilPlaced {
 		lines = append(lines, fmt.Sprintf("Deployment %s  %s  %s", s.FormatID(d.ID), o.Status(d.Status), termfmt.Printable(d.StatusDescription)), "")
 		lines = append(lines, o.TableLines(display.DeploymentRows(o, d))...)
-		if s.NeedsPromotion() {
-			lines = append(append(lines, ""), strings.Split(s.PromotionHint(), "\n")...)
+		if s.needsPromotion() {
+			lines = append(append(lines, ""), strings.Split(s.promotionHint(), "\n")...)
 		}
-		if text := s.ManualHealthHint(); text != "" {
+		if text := s.manualHealthHint(); text != "" {
 			lines = append(lines, "", text)
 		}
 	}
-	if blocked := display.BlockedEvaluation(s.Evals); blocked != nil && s.Until == monitor.UntilPlaced {
+	if blocked := display.BlockedEvaluation(s.Evals); blocked != nil && s.Until == UntilPlaced {
 		lines = append(lines, "")
-		lines = append(lines, monitor.PlacementFailures(blocked)...)
+		lines = append(lines, PlacementFailures(blocked)...)
 	}
-	if failing := s.CheckChanges(nil); len(failing) > 0 {
+	if failing := s.checkChanges(nil); len(failing) > 0 {
 		lines = append(append(lines, ""), failing...)
 	}
 	rows := [][]string{{"Allocation", "Node", "Group", "Version", "Status", "Health", "Last Event"}}
-	shown := s.DisplayAllocs()
-	waiting := slices.ContainsFunc(shown, func(a api.AllocListStub) bool { return s.WaitReason(a) != "" })
+	shown := s.displayAllocs()
+	waiting := slices.ContainsFunc(shown, func(a api.AllocListStub) bool { return s.waitReason(a) != "" })
 	if waiting {
 		rows[0] = slices.Insert(rows[0], 6, "Waiting For")
 	}
@@ -141,7 +140,7 @@ func liveViewLines(o *cli.Output, s *monitor.State, height int) []string {
 		}
 		row := []string{s.FormatID(a.ID), a.NodeName, a.TaskGroup, fmt.Sprint(a.JobVersion), display.WithDetail(a.ClientStatus.String(), display.AllocStatusDetail(a, false)), display.HealthLabel(a), lastEvent(o, a)}
 		if waiting {
-			row = slices.Insert(row, 6, cmp.Or(s.WaitReason(a), "-"))
+			row = slices.Insert(row, 6, cmp.Or(s.waitReason(a), "-"))
 		}
 		rows = append(rows, row)
 	}

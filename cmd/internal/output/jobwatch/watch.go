@@ -1,5 +1,4 @@
 // Package jobwatch shows the progress of a job change until it ends, and explains a failure.
-// Package monitor makes its decisions.
 package jobwatch
 
 import (
@@ -9,29 +8,27 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
-	"github.com/cluster/cluster/cmd/internal/output/monitor"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
 // Timing of the job monitor.
 const (
-	SettleDelay       = 1500 * time.Millisecond // how long a provisional result must stay unchanged
-	DebounceInterval  = 100 * time.Millisecond  // minimum time between polls, to coalesce bursts of changes
-	redrawInterval    = time.Second             // between redraws of the live view when nothing changes
-	BlockingQueryWait = time.Minute             // duration of one blocking query
+	settleDelay      = 1500 * time.Millisecond // how long a provisional result must stay unchanged
+	DebounceInterval = 100 * time.Millisecond  // minimum time between polls, to coalesce bursts of changes
+	redrawInterval   = time.Second             // between redraws of the live view when nothing changes
 )
 
 // Monitor shows the progress of a job change until it finishes. The error carries the exit
 // status.
-func Monitor(c *cli.Context, client *api.Client, f monitor.Target) error {
+func Monitor(c *cli.Context, client *api.Client, f Target) error {
 	err := watchJob(c, client, f)
 	if c.Ctx().Err() != nil {
 		c.Out.Line("Monitoring stopped; the operation continues: see `%s`", c.JobCommand("status", f.Job.Key()))
@@ -44,25 +41,19 @@ func Monitor(c *cli.Context, client *api.Client, f monitor.Target) error {
 }
 
 // watchJob starts the job's blocking queries and runs monitorLoop.
-func watchJob(c *cli.Context, client *api.Client, f monitor.Target) error {
+func watchJob(c *cli.Context, client *api.Client, f Target) error {
 	f.RestartCommand = c.JobCommand("start", f.Job.Key())
-	ctx, stop := context.WithCancel(c.Ctx())
-	wake := make(chan struct{}, 1)
-	var watchers sync.WaitGroup
-	for _, read := range JobQueries(client, f) {
-		watchers.Go(func() { WatchQuery(ctx, wake, read) })
-	}
-	defer watchers.Wait()
+	wake, stop := rollout.Watch(c.Ctx(), rollout.JobQueries(client, f.Job.Key())...)
 	defer stop()
-	return monitorLoop(c, ctx, client, f, wake)
+	return monitorLoop(c, c.Ctx(), client, f, wake)
 }
 
 // ReportMonitorDenied reports that an accepted change continues although the caller may not monitor
 // it. Stopping an allocation still counts as a success, because a node operator may do that without
 // read access to the job.
-func ReportMonitorDenied(c *cli.Context, f monitor.Target, err error) error {
+func ReportMonitorDenied(c *cli.Context, f Target, err error) error {
 	err = c.ExplainError(err)
-	if f.Until == monitor.UntilReplaced {
+	if f.Until == UntilReplaced {
 		c.Out.Line("Allocation %q is stopping. Cannot monitor its job: %s", termfmt.ID(f.AllocID, f.FullIDs), termfmt.Printable(err.Error()))
 		return nil
 	}
@@ -72,12 +63,12 @@ func ReportMonitorDenied(c *cli.Context, f monitor.Target, err error) error {
 }
 
 // monitorLoop fetches and shows the state on every wakeup, and returns once the result is final.
-func monitorLoop(c *cli.Context, ctx context.Context, client *api.Client, f monitor.Target, wake <-chan struct{}) error {
+func monitorLoop(c *cli.Context, ctx context.Context, client *api.Client, f Target, wake <-chan struct{}) error {
 	show := NewProgressView(c)
-	var provisionalSince, unreachableSince time.Time
-	var provisionalText string // text of the pending provisional result
+	var unreachableSince time.Time
+	var settler Settler
 	for {
-		s, err := monitor.Fetch(ctx, client, f)
+		s, err := Fetch(ctx, client, f)
 		now := time.Now()
 		switch {
 		case err != nil && ctx.Err() != nil:
@@ -95,33 +86,27 @@ func monitorLoop(c *cli.Context, ctx context.Context, client *api.Client, f moni
 			next = cli.MaxBackoff
 		} else {
 			unreachableSince = time.Time{}
-			if !s.CarriedOver() {
+			if !s.carriedOver() {
 				show.update(s)
 			}
 			v := s.Result()
-			if v.Done && v.Provisional {
-				if provisionalSince.IsZero() || provisionalText != v.Text {
-					provisionalSince, provisionalText = now, v.Text
-				}
-				next = SettleDelay - now.Sub(provisionalSince)
-			}
-			over := v.Done && (!v.Provisional || next <= 0)
-			if over || s.CarriedOver() {
-				if scaled := s.TargetAfterScaling(ctx, client); scaled != nil {
+			unsettled := settler.Remaining(v, now)
+			over := v.Done && unsettled == 0
+			if over || s.carriedOver() {
+				if scaled := s.targetAfterScaling(ctx, client); scaled != nil {
 					show.Note(fmt.Sprintf("Job %q was scaled; now monitoring version %d", f.Job.ID, scaled.Job.Version))
-					f, show.last, provisionalSince = *scaled, nil, time.Time{}
+					f, show.last, settler = *scaled, nil, Settler{}
 					continue
 				}
 			}
 			if over {
-				v.Text += s.StartedVersions()
+				v.Text += s.startedVersions()
 				return reportResult(c, ctx, client, s, v)
 			}
-			if !v.Done {
-				provisionalSince = time.Time{}
-			}
-			if again = !provisionalSince.IsZero(); !again && s.NeedsCheckPolling() {
-				next, again = monitor.CheckPollInterval, true
+			if unsettled > 0 {
+				next, again = unsettled, true
+			} else if s.needsCheckPolling() {
+				next, again = CheckPollInterval, true
 			}
 		}
 		if err := show.Wait(ctx, wake, next, again); err != nil {
@@ -131,7 +116,7 @@ func monitorLoop(c *cli.Context, ctx context.Context, client *api.Client, f moni
 }
 
 // reportResult prints the result of a change and, for a failure, the known causes.
-func reportResult(c *cli.Context, ctx context.Context, client *api.Client, s *monitor.State, v monitor.Result) error {
+func reportResult(c *cli.Context, ctx context.Context, client *api.Client, s *State, v Result) error {
 	for i, line := range strings.Split(v.Text, "\n") {
 		if _, live := c.App.Terminal(); !live && i == 0 {
 			line = c.Out.Clock() + ": " + line
@@ -145,7 +130,7 @@ func reportResult(c *cli.Context, ctx context.Context, client *api.Client, s *mo
 	if !back && printDiagnosis(c, ctx, client, s) {
 		return &cli.ExitStatus{Status: v.Status}
 	}
-	for i, a := range s.FailedAllocs() {
+	for i, a := range s.failedAllocs() {
 		if i == 3 {
 			break
 		}
@@ -162,7 +147,7 @@ func reportResult(c *cli.Context, ctx context.Context, client *api.Client, s *mo
 
 // MonitorRollback monitors the automatic rollback to the last stable version. Even if that
 // succeeds, the command exits with status, the result of the original change.
-func MonitorRollback(c *cli.Context, ctx context.Context, client *api.Client, s *monitor.State, status int) error {
+func MonitorRollback(c *cli.Context, ctx context.Context, client *api.Client, s *State, status int) error {
 	failed := &cli.ExitStatus{Status: status}
 	q := api.Query{Namespace: s.Job.Namespace}
 	ctx, cancel := context.WithTimeout(ctx, cli.ReconnectTimeout)
@@ -179,18 +164,18 @@ func MonitorRollback(c *cli.Context, ctx context.Context, client *api.Client, s 
 				return failed
 			}
 			c.Out.Line("\nThe job is rolling back automatically, as version %d:", job.Version)
-			if err := watchJob(c, client, monitor.Target{Job: job, EvalID: evals[at].ID, Until: monitor.UntilPlaced, FullIDs: s.FullIDs}); err != nil {
+			if err := watchJob(c, client, Target{Job: job, EvalID: evals[at].ID, Until: UntilPlaced, FullIDs: s.FullIDs}); err != nil {
 				return err
 			}
 			return failed
 		}
-		q.Index, q.Wait = meta.Index, BlockingQueryWait
+		q.Index, q.Wait = meta.Index, rollout.QueryWait
 	}
 }
 
 // SuggestRollback names the latest earlier stable version, if any, and says whether it still runs.
 // Stopping and starting the job would only run the bad version again.
-func SuggestRollback(c *cli.Context, ctx context.Context, client *api.Client, s *monitor.State) {
+func SuggestRollback(c *cli.Context, ctx context.Context, client *api.Client, s *State) {
 	job := s.Job
 	versions, _, err := client.JobVersions(ctx, job.ID, api.Query{Namespace: job.Namespace})
 	if err != nil {
@@ -198,7 +183,7 @@ func SuggestRollback(c *cli.Context, ctx context.Context, client *api.Client, s 
 	}
 	for _, v := range versions { // newest first
 		if v.Stable && v.Version < job.Version {
-			c.Out.Line("\nVersion %d was stable%s. To roll back, run `%s %d`", v.Version, s.StillRunningText(v.Version), c.JobCommand("revert", job.Key()), v.Version)
+			c.Out.Line("\nVersion %d was stable%s. To roll back, run `%s %d`", v.Version, s.stillRunningText(v.Version), c.JobCommand("revert", job.Key()), v.Version)
 			return
 		}
 	}
@@ -206,7 +191,7 @@ func SuggestRollback(c *cli.Context, ctx context.Context, client *api.Client, s 
 
 // printAllocFailure prints an allocation's failing checks, and each task's recent events and last
 // lines of stderr.
-func printAllocFailure(c *cli.Context, ctx context.Context, client *api.Client, s *monitor.State, a api.AllocListStub) {
+func printAllocFailure(c *cli.Context, ctx context.Context, client *api.Client, s *State, a api.AllocListStub) {
 	c.Out.Heading(fmt.Sprintf("Allocation %q on node %q is %s", s.FormatID(a.ID), a.NodeName, a.ClientStatus))
 	if a.ClientDescription != "" {
 		c.Out.Line("%s", termfmt.Printable(a.ClientDescription))

@@ -215,7 +215,7 @@ func (s *JobStreamer) feedMerger(ctx context.Context) error {
 		}
 		if err != nil {
 			timeutil.Sleep(ctx, pause)
-			pause, q.Index = min(2*pause, cli.MaxBackoff), 0
+			pause, q.Index = reconnectBackoff.Next(pause), 0
 			continue
 		}
 		pause, q.Index, q.Wait = cli.MinBackoff, meta.Index, 2*time.Second

@@ -170,6 +170,8 @@ func (r *Reader) warnRotated(files int) {
 		r.Alloc.Name(), r.Task, termfmt.Plural(files, "file"), r.Stream)
 }
 
+var reconnectBackoff = timeutil.Backoff{Min: cli.MinBackoff, Max: cli.MaxBackoff}
+
 // follow resumes at the read position, reconnecting as needed, until the allocation is terminal and
 // the whole log is read.
 func (r *Reader) follow(ctx context.Context) error {
@@ -206,7 +208,7 @@ func (r *Reader) follow(ctx context.Context) error {
 		if !timeutil.Sleep(ctx, pause) {
 			return ctx.Err()
 		}
-		pause = min(2*pause, cli.MaxBackoff)
+		pause = reconnectBackoff.Next(pause)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/rollout/transient"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -280,16 +281,18 @@ func summarize(planned *outline, format string) string {
 }
 
 // isTransient reports whether an error has another cause than the project's files and settings, so that
-// a later run can succeed.
+// a later run can succeed. Unlike transient.Is, it also gets errors that no request has caused, and
+// accepts conflicts and server errors, because a later run makes a new plan.
 func isTransient(err error) bool {
 	if build, failed := asBuildError(err); failed {
 		return build.Transient
 	}
 	if coded, fromCluster := errors.AsType[*cluster.Error](err); fromCluster {
-		return slices.Contains([]cluster.Code{cluster.CodeUnavailable, cluster.CodeConflict, cluster.CodeInternal}, coded.Code)
+		return transient.Is(coded) || coded.Code == cluster.CodeConflict || coded.Code == cluster.CodeInternal
 	}
-	return errors.As(err, new(*deploy.StaleError)) || errors.As(err, new(*api.VariableConflict)) || errors.As(err, new(*net.OpError)) ||
-		errors.Is(err, deploy.ErrLockLost) || errors.Is(err, deploy.ErrLockTimeout) || errors.Is(err, io.ErrUnexpectedEOF)
+	return errors.As(err, new(*deploy.StaleError)) || errors.As(err, new(*api.VariableConflict)) ||
+		errors.Is(err, deploy.ErrLockLost) || errors.Is(err, deploy.ErrLockTimeout) ||
+		errors.As(err, new(*net.OpError)) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // onEvent puts the engine's progress into the report.

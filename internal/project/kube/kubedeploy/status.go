@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -67,9 +68,9 @@ func ReadWorkloads(ctx context.Context, client *api.Client, namespace string) (a
 
 func podsOf(ref kube.Ref, job *cluster.Job, allocs []api.AllocListStub) (pods []Pod) {
 	g := &job.TaskGroups[0]
-	for _, a := range deploy.Latest(job, allocs) {
+	for _, a := range rollout.Latest(job, allocs) {
 		if job.IsBatch() || !a.ClientStatus.Terminal() || a.DesiredStatus == cluster.DesiredRun {
-			pods = append(pods, Pod{deploy.NewPod(g, a), kube.PodName(ref, deploy.Number(a)-1, a.ID), ref, a, g})
+			pods = append(pods, Pod{deploy.NewPod(g, a), kube.PodName(ref, rollout.Number(a)-1, a.ID), ref, a, g})
 		}
 	}
 	return pods

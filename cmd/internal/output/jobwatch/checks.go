@@ -1,17 +1,16 @@
 // This file fetches and describes failing health checks.
 
-package monitor
+package jobwatch
 
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -21,9 +20,9 @@ const (
 	CheckPollInterval = 2 * time.Second
 	// checkGracePeriod is how long after a task starts its failing checks are not reported.
 	checkGracePeriod = 3 * time.Second
-	// MaxCheckQueries limits how many allocations are queried for check results per poll.
+	// maxCheckQueries limits how many allocations are queried for check results per poll.
 	// Allocations usually fail for the same reason.
-	MaxCheckQueries = 3
+	maxCheckQueries = 3
 )
 
 // awaitsHealth reports whether the allocation is running and the deployment still waits for it to
@@ -37,8 +36,8 @@ func (s *State) awaitsHealth(a api.AllocListStub) bool {
 // ignores errors, so that monitoring continues.
 func (s *State) fetchChecks(ctx context.Context, client *api.Client) {
 	asked := 0
-	for _, a := range slices.Backward(s.allocs) {
-		if asked == MaxCheckQueries || ctx.Err() != nil {
+	for _, a := range slices.Backward(s.Allocs) {
+		if asked == maxCheckQueries || ctx.Err() != nil {
 			return
 		}
 		if !s.awaitsHealth(a) {
@@ -60,13 +59,13 @@ func (s *State) fetchChecks(ctx context.Context, client *api.Client) {
 	}
 }
 
-// CarryOverChecks copies from the previous state the failing checks of allocations that never
+// carryOverChecks copies from the previous state the failing checks of allocations that never
 // became healthy and are no longer queried. They explain why those allocations stop.
-func (s *State) CarryOverChecks(before *State) {
+func (s *State) carryOverChecks(before *State) {
 	if before == nil {
 		return
 	}
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		healthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && *a.DeploymentStatus.Healthy
 		if texts := before.FailingChecks[a.ID]; len(texts) > 0 && !healthy && !s.awaitsHealth(a) {
 			if s.FailingChecks == nil {
@@ -92,15 +91,15 @@ func describeFailures(a api.AllocListStub, checks map[string]cluster.CheckStatus
 	for _, c := range checks {
 		verb := map[string]string{cluster.CheckFailure: "is failing", cluster.CheckWarning: "reports a warning"}[c.Status]
 		if verb != "" && !isRecovering(c) && time.Unix(c.Timestamp, 0).Sub(startedAt) >= checkGracePeriod {
-			texts = append(texts, fmt.Sprintf("%s %s: %s", CheckTitle(c), verb, CheckOutput(c)))
+			texts = append(texts, fmt.Sprintf("%s %s: %s", checkTitle(c), verb, display.CheckOutput(c)))
 		}
 	}
 	slices.Sort(texts)
 	return texts
 }
 
-// CheckTitle names a check for messages. A check without its own name is described by its service.
-func CheckTitle(c cluster.CheckStatus) string {
+// checkTitle names a check for messages. A check without its own name is described by its service.
+func checkTitle(c cluster.CheckStatus) string {
 	switch {
 	case c.IsProbe():
 		return fmt.Sprintf("the %s of task %q", strings.ReplaceAll(c.Check, "_", " "), c.Task)
@@ -119,24 +118,11 @@ func isRecovering(c cluster.CheckStatus) bool {
 		slices.Contains([]string{"nomad: tcp ok", "nomad: grpc ok", "nomad: script ok"}, c.Output))
 }
 
-// CheckOutput summarizes a failing check's output on one line.
-func CheckOutput(c cluster.CheckStatus) string {
-	text := termfmt.FirstLine(strings.TrimPrefix(c.Output, "nomad: "))
-	if c.StatusCode == 0 {
-		return termfmt.OrNone(text)
-	}
-	status := strings.TrimSpace(fmt.Sprintf("%d %s", c.StatusCode, http.StatusText(c.StatusCode)))
-	if text == "" || text[0] == '<' { // an HTML page adds nothing to the status
-		return "HTTP " + status
-	}
-	return fmt.Sprintf("HTTP %s: %s", status, text)
-}
-
-// CheckChanges returns a line for each check that is newly failing, or failing differently, since
+// checkChanges returns a line for each check that is newly failing, or failing differently, since
 // before, which may be nil.
-func (s *State) CheckChanges(before *State) []string {
+func (s *State) checkChanges(before *State) []string {
 	var lines []string
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		for _, text := range s.FailingChecks[a.ID] {
 			if before == nil || !slices.Contains(before.FailingChecks[a.ID], text) {
 				lines = append(lines, fmt.Sprintf("Allocation %q: %s", s.FormatID(a.ID), text))
@@ -146,6 +132,6 @@ func (s *State) CheckChanges(before *State) []string {
 	return lines
 }
 
-// NeedsCheckPolling reports whether check results must be polled even if the cluster state does not
+// needsCheckPolling reports whether check results must be polled even if the cluster state does not
 // change.
-func (s *State) NeedsCheckPolling() bool { return slices.ContainsFunc(s.allocs, s.awaitsHealth) }
+func (s *State) needsCheckPolling() bool { return slices.ContainsFunc(s.Allocs, s.awaitsHealth) }

@@ -1,6 +1,6 @@
 // This file handles scaling that happens during a deployment.
 
-package monitor
+package jobwatch
 
 import (
 	"fmt"
@@ -12,15 +12,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 )
 
-// rollsOut reports whether the deployment is for this version of the job, or was until scaling
-// carried it over to a later version.
-func rollsOut(d *cluster.Deployment, job *cluster.Job) bool {
-	carried := d.JobVersion > job.Version && d.JobSpecModifyIndex != 0 && d.JobSpecModifyIndex <= job.JobModifyIndex
-	return d.JobCreateIndex == job.CreateIndex && (d.JobVersion == job.Version || carried)
-}
-
-// CarriedOver reports whether scaling has moved the monitored deployment to a later version.
-func (s *State) CarriedOver() bool {
+// carriedOver reports whether scaling has moved the monitored deployment to a later version.
+func (s *State) carriedOver() bool {
 	return s.Deployment != nil && s.Deployment.JobVersion > s.Job.Version
 }
 
@@ -33,14 +26,14 @@ func (s *State) scalesOnly() bool {
 		(d.Status == cluster.DeploymentFailed || d.Status == cluster.DeploymentPaused || d.AwaitsPromotion())
 }
 
-// StartedVersions lists the job versions that a monitored scaling has started, each on a new line.
+// startedVersions lists the job versions that a monitored scaling has started, each on a new line.
 // It is empty for other changes.
-func (s *State) StartedVersions() (text string) {
+func (s *State) startedVersions() (text string) {
 	if e := s.Evaluation(); e == nil || e.TriggeredBy != cluster.TriggerJobScaling || s.inherited {
 		return ""
 	}
 	started := map[uint64]int{}
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		if a.CreateIndex > s.Job.JobModifyIndex && a.DesiredStatus == cluster.DesiredRun {
 			started[a.JobVersion]++
 		}
@@ -63,7 +56,7 @@ func (s *State) StartedVersions() (text string) {
 // of all versions.
 func (s *State) scaledResult() Result {
 	running := 0
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		switch {
 		case a.DesiredStatus != cluster.DesiredRun:
 		case a.ClientStatus == cluster.ClientPending:

@@ -1,7 +1,6 @@
-// Package monitor is the state machine of the deployment monitor. It fetches the state of a job
-// change, describes what is new, and decides whether the change has succeeded or failed. The caller
-// does the polling and printing.
-package monitor
+// This file fetches the state of a job change, and decides whether it has succeeded or failed.
+
+package jobwatch
 
 import (
 	"context"
@@ -9,10 +8,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -44,13 +45,11 @@ type Target struct {
 // FormatID formats an ID according to FullIDs.
 func (t *Target) FormatID(id cluster.ID) string { return termfmt.ID(id, t.FullIDs) }
 
-// State is a snapshot of everything known about the change. Fetch reads the fields in order, so the
-// deployment and allocations always include the effects of the evaluations.
+// State is a snapshot of everything known about the change.
 type State struct {
 	Target
-	Evals         []*cluster.Evaluation
-	Deployment    *cluster.Deployment     // of this job version; nil if there is none
-	allocs        []api.AllocListStub     // of the job, oldest first
+	rollout.State
+	startedAgain  bool                    // for UntilStopped: the job is no longer stopped
 	FailingChecks map[cluster.ID][]string // descriptions of the failing checks, by allocation
 }
 
@@ -60,6 +59,25 @@ type Result struct {
 	Provisional bool // final only if it stays unchanged for a moment: a failed allocation may be about to be replaced
 	Status      int  // the exit status
 	Text        string
+}
+
+// Settler delays a provisional result until it has stayed unchanged for settleDelay.
+type Settler struct {
+	text  string // of the provisional result that is pending, or ""
+	since time.Time
+}
+
+// Remaining returns how much longer the latest result must stay unchanged. It is 0 for one that is
+// not provisional.
+func (s *Settler) Remaining(v Result, now time.Time) time.Duration {
+	if !v.Done || !v.Provisional {
+		s.text = ""
+		return 0
+	}
+	if s.text != v.Text {
+		s.text, s.since = v.Text, now
+	}
+	return max(0, settleDelay-now.Sub(s.since))
 }
 
 // Evaluation returns the evaluation of the change, or nil if it is unknown.
@@ -109,9 +127,9 @@ func (s *State) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
 // isSwapping reports whether a running allocation is about to be replaced by one of this version.
 // That can free capacity, for example if the new one is smaller.
 func (s *State) isSwapping() bool {
-	return slices.ContainsFunc(s.allocs, func(next api.AllocListStub) bool {
+	return slices.ContainsFunc(s.Allocs, func(next api.AllocListStub) bool {
 		return next.JobVersion == s.Job.Version && next.DesiredStatus == cluster.DesiredRun && next.ClientStatus == cluster.ClientPending &&
-			slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return a.ID == next.PreviousAllocation && !a.ClientStatus.Terminal() })
+			slices.ContainsFunc(s.Allocs, func(a api.AllocListStub) bool { return a.ID == next.PreviousAllocation && !a.ClientStatus.Terminal() })
 	})
 }
 
@@ -119,15 +137,7 @@ func (s *State) isSwapping() bool {
 func (s *State) Result() Result {
 	switch s.Until {
 	case UntilStopped:
-		if e := s.Evaluation(); e != nil && e.Status == cluster.EvalPending {
-			return Result{}
-		}
-		for _, a := range s.allocs {
-			if !a.ClientStatus.Terminal() {
-				return Result{}
-			}
-		}
-		return Result{Done: true, Text: fmt.Sprintf("Job %q has stopped", s.Job.ID)}
+		return s.stoppedResult()
 	case UntilReplaced:
 		return s.replacedResult()
 	}
@@ -157,7 +167,7 @@ func (s *State) Result() Result {
 
 // isPurged reports whether nothing remains of a change that had an evaluation.
 func (s *State) isPurged() bool {
-	return !s.EvalID.IsZero() && len(s.Evals) == 0 && s.Deployment == nil && len(s.allocs) == 0
+	return !s.EvalID.IsZero() && len(s.Evals) == 0 && s.Deployment == nil && len(s.Allocs) == 0
 }
 
 // unplacedText describes the placement failures and the blocked evaluation.
@@ -169,9 +179,25 @@ func (s *State) unplacedText(e *cluster.Evaluation) string {
 	return fmt.Sprintf("Job %q could not be fully placed\n%s\nEvaluation %q waiting for additional capacity to place remainder", s.Job.ID, text, s.FormatID(e.BlockedEval))
 }
 
+// stoppedResult waits only for the allocations that are stopping if the job was started again.
+func (s *State) stoppedResult() Result {
+	e := s.Evaluation()
+	awaited := func(a api.AllocListStub) bool {
+		return !a.ClientStatus.Terminal() && (!s.startedAgain || rollout.IsStopping(a))
+	}
+	switch {
+	case e != nil && e.Status == cluster.EvalPending, slices.ContainsFunc(s.Allocs, awaited):
+		return Result{}
+	case s.startedAgain:
+		text := fmt.Sprintf("Job %q was stopped, but another command has started it again", s.Job.ID)
+		return Result{Done: true, Text: text}
+	}
+	return Result{Done: true, Text: fmt.Sprintf("Job %q has stopped", s.Job.ID)}
+}
+
 func (s *State) replacedResult() Result {
 	e := s.latestAttempt()
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		switch {
 		case a.ID != s.AllocID:
 		case !a.ClientStatus.Terminal(), e == nil && !s.EvalID.IsZero(), e != nil && e.Status == cluster.EvalPending:
@@ -194,43 +220,30 @@ func (s *State) deploymentResult() Result {
 	case cluster.DeploymentFailed, cluster.DeploymentCancelled:
 		return Result{Done: true, Status: exitcode.Failed, Text: fmt.Sprintf("Deployment %q %s: %s", s.FormatID(d.ID), d.Status, termfmt.OrNone(d.StatusDescription))}
 	}
-	if s.NeedsPromotion() && !s.WaitForPromotion {
-		return Result{Done: true, Text: s.PromotionHint()}
+	if s.needsPromotion() && !s.WaitForPromotion {
+		return Result{Done: true, Text: s.promotionHint()}
 	}
 	return Result{}
 }
 
 // AllocResult derives the result from the allocations alone. They must be complete for batch jobs,
-// and otherwise running or, with only_on_failure, complete.
+// and otherwise running or, with only_on_failure, complete. They need not be ready: without a
+// deployment, no deadline would end that wait.
 func (s *State) AllocResult() Result {
-	wanted, word := cluster.ClientRunning, "running"
-	if s.Job.IsBatch() {
-		wanted, word = cluster.ClientComplete, "complete"
-	}
-	good, completed, failed, ended := map[string]int{}, 0, 0, true
-	allocs := s.currentAllocs()
-	for _, a := range allocs {
-		switch {
-		case a.ClientStatus == wanted:
-			good[a.TaskGroup]++
-		case s.ranToCompletion(a):
-			good[a.TaskGroup]++
-			completed++
-		case a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientLost:
-			failed++
-		}
-		ended = ended && a.ClientStatus.Terminal() && (a.FollowupEvalID.IsZero() || s.isPastDeadline(s.Job.Group(a.TaskGroup)))
-	}
-	missing, total := false, 0
+	good, total, completed, failed, missing := map[string]int{}, 0, 0, 0, false
 	for i := range s.Job.TaskGroups {
 		g := &s.Job.TaskGroups[i]
-		want := g.Count
-		if s.Job.IsSystem() {
-			want = s.placedCount(g.Name)
+		t := rollout.Count(s.Job, g, s.Allocs)
+		good[g.Name] = t.Complete
+		if !s.Job.IsBatch() {
+			good[g.Name] += t.Running
 		}
-		total += want
-		missing = missing || good[g.Name] < want
+		total, completed, failed = total+t.Desired, completed+t.Complete, failed+t.Failed
+		missing = missing || good[g.Name] < t.Desired
 	}
+	ended := !slices.ContainsFunc(rollout.OfVersion(s.Job, s.Allocs), func(a api.AllocListStub) bool {
+		return !a.ClientStatus.Terminal() || !a.FollowupEvalID.IsZero() && !s.isPastDeadline(s.Job.Group(a.TaskGroup))
+	})
 	if s.IsUnchanged() && !s.hasOpenEvals() && (!missing || failed > 0) {
 		v := Result{Done: true, Text: fmt.Sprintf("Nothing was started: job %q has already completed and is unchanged: `%s` runs it again", s.Job.ID, s.RestartCommand)}
 		if missing {
@@ -238,7 +251,8 @@ func (s *State) AllocResult() Result {
 		}
 		return v
 	}
-	if completed == total && total > 0 {
+	word := "running"
+	if s.Job.IsBatch() || completed == total && total > 0 {
 		word = "complete"
 	} else if completed > 0 {
 		word = "running or complete"
@@ -278,41 +292,21 @@ func (s *State) isPastDeadline(g *cluster.TaskGroup) bool {
 	return at != 0 && slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return e.ModifyTime >= at })
 }
 
-// ranToCompletion approximates [cluster.Allocation.RanToCompletion] for an allocation of the job's
-// version.
-func (s *State) ranToCompletion(a api.AllocListStub) bool {
-	g := s.Job.Group(a.TaskGroup)
-	return a.ClientStatus == cluster.ClientComplete && a.DesiredStatus == cluster.DesiredRun && g != nil && g.IsCompletedBy(func(task string) bool {
-		return !slices.ContainsFunc(a.TaskStates[task].Events, func(e cluster.TaskEventView) bool { return cluster.ParseEventType(e.Type) == cluster.EventKilled })
-	})
-}
-
 // IsUnchanged reports whether the change started nothing because the batch job had already
 // finished.
 func (s *State) IsUnchanged() bool {
-	e, allocs := s.Evaluation(), s.currentAllocs()
+	e, allocs := s.Evaluation(), rollout.OfVersion(s.Job, s.Allocs)
 	return s.Job.IsBatch() && e != nil && len(allocs) > 0 &&
 		!slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
 			return !a.ClientStatus.Terminal() || !a.FollowupEvalID.IsZero() || a.ModifyIndex >= e.CreateIndex
 		})
 }
 
-// currentAllocs returns the allocations of this job version that have not been replaced.
-func (s *State) currentAllocs() []api.AllocListStub {
-	var list []api.AllocListStub
-	for _, a := range s.allocs {
-		if a.JobVersion == s.Job.Version && a.NextAllocation.IsZero() {
-			list = append(list, a)
-		}
-	}
-	return list
-}
-
-// StillRunningText returns a clause about the running allocations of an older version, or "" if
+// stillRunningText returns a clause about the running allocations of an older version, or "" if
 // there are none.
-func (s *State) StillRunningText(version uint64) string {
+func (s *State) stillRunningText(version uint64) string {
 	n := 0
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		if a.JobVersion == version && a.DesiredStatus == cluster.DesiredRun && a.ClientStatus == cluster.ClientRunning {
 			n++
 		}
@@ -326,26 +320,16 @@ func (s *State) StillRunningText(version uint64) string {
 	return fmt.Sprintf(", and %d of its allocations are still running", n)
 }
 
-func (s *State) placedCount(group string) int {
-	n := 0
-	for _, a := range s.currentAllocs() {
-		if a.TaskGroup == group && a.DesiredStatus == cluster.DesiredRun {
-			n++
-		}
-	}
-	return n
-}
-
 // hasOpenEvals reports whether any evaluation may still place an allocation.
 func (s *State) hasOpenEvals() bool {
 	return slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return !e.Done() })
 }
 
-// FailedAllocs returns the failed, restarted and unhealthy allocations of this job version, newest
+// failedAllocs returns the failed, restarted and unhealthy allocations of this job version, newest
 // first.
-func (s *State) FailedAllocs() []api.AllocListStub {
+func (s *State) failedAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
-	for _, a := range slices.Backward(s.allocs) {
+	for _, a := range slices.Backward(s.Allocs) {
 		unhealthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
 		if a.JobVersion == s.Job.Version && (a.ClientStatus == cluster.ClientFailed || unhealthy || hasFailedSince(a, s.Job.SubmitTime) || len(s.FailingChecks[a.ID]) > 0) {
 			list = append(list, a)
@@ -376,11 +360,11 @@ func HasFailedOrRestarted(a api.AllocListStub) bool {
 	return false
 }
 
-// DisplayAllocs returns the allocations for the live view: pending and failing ones first, then
+// displayAllocs returns the allocations for the live view: pending and failing ones first, then
 // running ones, then terminal ones of this version, each newest first.
-func (s *State) DisplayAllocs() []api.AllocListStub {
+func (s *State) displayAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		if a.JobVersion == s.Job.Version || !a.ClientStatus.Terminal() {
 			list = append(list, a)
 		}
@@ -406,32 +390,18 @@ func (s *State) DisplayAllocs() []api.AllocListStub {
 // Fetch reads the current state of the target. A purged job yields an empty state.
 func Fetch(ctx context.Context, client *api.Client, f Target) (*State, error) {
 	s := &State{Target: f}
-	q := api.Query{Namespace: f.Job.Namespace}
-	var err error
-	for _, read := range []func() error{
-		func() error { s.Evals, _, err = client.JobEvaluations(ctx, f.Job.ID, q); return err },
-		func() error { s.Deployment, _, err = client.JobDeployment(ctx, f.Job.ID, q); return err },
-		func() error { s.allocs, _, err = client.JobAllocations(ctx, f.Job.ID, false, q); return err },
-	} {
-		if err := read(); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+	if f.Until == UntilStopped {
+		job, _, err := client.Job(ctx, f.Job.ID, api.Query{Namespace: f.Job.Namespace})
+		if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 			return nil, err
 		}
+		s.startedAgain = err == nil && !job.Stop
 	}
-	if d := s.Deployment; d != nil && (d.JobVersion != f.Job.Version || d.JobCreateIndex != f.Job.CreateIndex) {
-		s.Deployment = nil
-		if d.JobVersion > f.Job.Version && d.JobCreateIndex == f.Job.CreateIndex { // the job has a newer version, possibly a rollback
-			all, _, err := client.JobDeployments(ctx, f.Job.ID, q)
-			if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
-				return nil, err
-			}
-			for _, d := range all {
-				if rollsOut(d, f.Job) && (s.Deployment == nil || d.CreateIndex > s.Deployment.CreateIndex) {
-					s.Deployment = d
-				}
-			}
-		}
+	read, err := rollout.Read(ctx, client, f.Job)
+	if err != nil {
+		return nil, err
 	}
-	slices.SortStableFunc(s.allocs, func(a, b api.AllocListStub) int { return int(a.CreateIndex) - int(b.CreateIndex) })
+	s.State = *read
 	s.fetchChecks(ctx, client)
 	return s, nil
 }

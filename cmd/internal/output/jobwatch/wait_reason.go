@@ -1,7 +1,7 @@
 // This file explains what a deployment and its allocations are waiting for, such as canary
 // promotion.
 
-package monitor
+package jobwatch
 
 import (
 	"context"
@@ -10,12 +10,13 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
-// WaitReason returns a word or two for what an allocation is waiting for in the deployment. It
+// waitReason returns a word or two for what an allocation is waiting for in the deployment. It
 // returns "" if the allocation is healthy or stopping.
-func (s *State) WaitReason(a api.AllocListStub) string {
+func (s *State) waitReason(a api.AllocListStub) string {
 	if s.Deployment == nil || !s.Deployment.Active() || a.DesiredStatus != cluster.DesiredRun || a.ClientStatus.Terminal() {
 		return ""
 	}
@@ -48,10 +49,10 @@ func (s *State) usesManualHealth(group string) bool {
 	return g != nil && g.HasManualHealth()
 }
 
-// ManualHealthHint explains how to mark allocations as healthy. It returns "" if none waits for
+// manualHealthHint explains how to mark allocations as healthy. It returns "" if none waits for
 // that.
-func (s *State) ManualHealthHint() string {
-	if !slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return s.WaitReason(a) == "manual health" }) {
+func (s *State) manualHealthHint() string {
+	if !slices.ContainsFunc(s.Allocs, func(a api.AllocListStub) bool { return s.waitReason(a) == "manual health" }) {
 		return ""
 	}
 	return fmt.Sprintf("Waiting for you to mark the running allocations as healthy: `cluster deployment health %s`", s.Deployment.ID.Short())
@@ -85,9 +86,9 @@ func (s *State) startupPhase(a api.AllocListStub) string {
 	return "start"
 }
 
-// NeedsPromotion reports whether the deployment can only continue with a manual promotion: all
+// needsPromotion reports whether the deployment can only continue with a manual promotion: all
 // canaries are healthy, and groups without canaries are done.
-func (s *State) NeedsPromotion() bool {
+func (s *State) needsPromotion() bool {
 	d := s.Deployment
 	if d.Status != cluster.DeploymentRunning || !d.AwaitsPromotion() {
 		return false
@@ -96,8 +97,8 @@ func (s *State) NeedsPromotion() bool {
 	for name, g := range d.TaskGroups {
 		automatic = automatic && (g.AutoPromote || !g.AwaitsPromotion())
 		healthy := 0
-		for _, a := range s.currentAllocs() {
-			if a.TaskGroup == name && a.DesiredStatus == cluster.DesiredRun && a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && *a.DeploymentStatus.Healthy {
+		for _, a := range rollout.Current(s.Job, s.Allocs) {
+			if a.TaskGroup == name && a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && *a.DeploymentStatus.Healthy {
 				healthy++
 			}
 		}
@@ -112,8 +113,8 @@ func (s *State) NeedsPromotion() bool {
 	return !automatic // the canaries of all groups are promoted together
 }
 
-// PromotionHint explains how to promote or abort a deployment whose canaries are healthy.
-func (s *State) PromotionHint() string {
+// promotionHint explains how to promote or abort a deployment whose canaries are healthy.
+func (s *State) promotionHint() string {
 	d, canaries := s.Deployment, 0
 	for _, g := range d.TaskGroups {
 		if g.AwaitsPromotion() {
@@ -128,10 +129,10 @@ func (s *State) PromotionHint() string {
 		"`cluster deployment promote %[4]s` rolls out version %d; `cluster deployment fail %[4]s` aborts the deployment", s.FormatID(d.ID), canaries, are, d.ID.Short(), s.Job.Version)
 }
 
-// TargetAfterScaling returns the target to monitor instead if the deployment was superseded by
+// targetAfterScaling returns the target to monitor instead if the deployment was superseded by
 // scaling, which changed only counts. Otherwise it returns nil.
-func (s *State) TargetAfterScaling(ctx context.Context, client *api.Client) *Target {
-	if s.Until != UntilPlaced || s.Deployment == nil || s.Deployment.Status != cluster.DeploymentCancelled && !s.CarriedOver() {
+func (s *State) targetAfterScaling(ctx context.Context, client *api.Client) *Target {
+	if s.Until != UntilPlaced || s.Deployment == nil || s.Deployment.Status != cluster.DeploymentCancelled && !s.carriedOver() {
 		return nil
 	}
 	job, _, err := client.Job(ctx, s.Job.ID, api.Query{Namespace: s.Job.Namespace})

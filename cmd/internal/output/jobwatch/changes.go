@@ -1,6 +1,6 @@
 // This file turns the difference between two states into log lines.
 
-package monitor
+package jobwatch
 
 import (
 	"fmt"
@@ -12,15 +12,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Changes returns log lines for what is new in s. before is nil for the first state.
-func (s *State) Changes(before *State) []string {
+// changes returns log lines for what is new in s. before is nil for the first state.
+func (s *State) changes(before *State) []string {
 	var lines []string
 	report := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	var old *cluster.Evaluation
 	known, oldDeployment := map[cluster.ID]api.AllocListStub{}, (*cluster.Deployment)(nil)
 	if before != nil {
 		old, oldDeployment = before.Evaluation(), before.Deployment
-		for _, a := range before.allocs {
+		for _, a := range before.Allocs {
 			known[a.ID] = a
 		}
 	} else if !s.EvalID.IsZero() {
@@ -31,7 +31,7 @@ func (s *State) Changes(before *State) []string {
 		report("Evaluation triggered by job %q", e.JobID)
 	}
 	lines = append(lines, s.allocChanges(known, before == nil)...)
-	lines = append(lines, s.CheckChanges(before)...)
+	lines = append(lines, s.checkChanges(before)...)
 	if e != nil {
 		was := cluster.EvalPending
 		if old != nil {
@@ -46,11 +46,11 @@ func (s *State) Changes(before *State) []string {
 		return lines
 	}
 	lines = append(lines, s.deploymentChanges(oldDeployment)...)
-	if text := s.ManualHealthHint(); text != "" && (before == nil || before.ManualHealthHint() == "") {
+	if text := s.manualHealthHint(); text != "" && (before == nil || before.manualHealthHint() == "") {
 		lines = append(lines, text)
 	}
-	if s.WaitForPromotion && s.NeedsPromotion() && (before == nil || before.Deployment == nil || !before.NeedsPromotion()) {
-		lines = append(lines, strings.Split(s.PromotionHint(), "\n")...)
+	if s.WaitForPromotion && s.needsPromotion() && (before == nil || before.Deployment == nil || !before.needsPromotion()) {
+		lines = append(lines, strings.Split(s.promotionHint(), "\n")...)
 	}
 	return lines
 }
@@ -58,7 +58,7 @@ func (s *State) Changes(before *State) []string {
 func (s *State) allocChanges(known map[cluster.ID]api.AllocListStub, first bool) []string {
 	var lines []string
 	report := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
-	for _, a := range s.allocs {
+	for _, a := range s.Allocs {
 		was, seen := known[a.ID]
 		if !seen {
 			if first && a.EvalID != s.EvalID {

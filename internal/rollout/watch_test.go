@@ -1,4 +1,4 @@
-package jobwatch
+package rollout
 
 import (
 	"context"
@@ -12,11 +12,10 @@ import (
 
 // An unreachable agent must wake the monitor even if the job is idle, so that it can report the
 // outage.
-func TestWatchQueryWakesOnUnreachableAgent(t *testing.T) {
+func TestWatchWakesOnUnreachableAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, stop := context.WithCancel(t.Context())
-		wake, reads := make(chan struct{}, 1), 0
-		go WatchQuery(ctx, wake, func(ctx context.Context, q api.Query) (api.Meta, error) {
+		reads := 0
+		wake, stop := Watch(t.Context(), func(ctx context.Context, q api.Query) (api.Meta, error) {
 			reads++
 			if reads == 1 {
 				return api.Meta{Index: 7}, nil
@@ -31,6 +30,5 @@ func TestWatchQueryWakesOnUnreachableAgent(t *testing.T) {
 			}
 		}
 		stop()
-		synctest.Wait()
 	})
 }

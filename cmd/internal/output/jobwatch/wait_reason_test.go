@@ -1,4 +1,4 @@
-package monitor
+package jobwatch
 
 import (
 	"testing"
@@ -46,11 +46,12 @@ func TestAllocWaitReason(t *testing.T) {
 		{"a canary that is not healthy", "health", "running", tries, allocStub("g", cluster.ClientRunning, now, found(false, true)), false},
 		{"after the deployment", "", "failed", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
 	} {
-		s := State{Target: Target{Job: job}, Deployment: &cluster.Deployment{Status: c.status, TaskGroups: map[string]cluster.DeploymentGroup{"g": c.group}}}
+		s := State{Target: Target{Job: job}}
+		s.Deployment = &cluster.Deployment{Status: c.status, TaskGroups: map[string]cluster.DeploymentGroup{"g": c.group}}
 		if c.failing {
 			s.FailingChecks = map[cluster.ID][]string{c.alloc.ID: {"no"}}
 		}
-		if got := s.WaitReason(c.alloc); got != c.want {
+		if got := s.waitReason(c.alloc); got != c.want {
 			t.Errorf("%s: wait reason = %q, want %q", c.name, got, c.want)
 		}
 	}

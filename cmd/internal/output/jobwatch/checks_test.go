@@ -1,4 +1,4 @@
-package monitor
+package jobwatch
 
 import (
 	"slices"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -20,7 +21,7 @@ func TestCheckTitle(t *testing.T) {
 		{cluster.CheckStatus{Check: `service: "web" check`, Service: "web"}, `the check of service "web"`},
 		{cluster.CheckStatus{Check: "health", Task: "db"}, `the image HEALTHCHECK of task "db"`},
 	} {
-		if got := CheckTitle(c.check); got != c.want {
+		if got := checkTitle(c.check); got != c.want {
 			t.Errorf("%+v is called %s, want %s", c.check, got, c.want)
 		}
 	}
@@ -46,14 +47,14 @@ func TestFailingChecksAreReportedOnce(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	now := &State{Target: Target{Job: &cluster.Job{ID: "j"}}, allocs: []api.AllocListStub{a}, FailingChecks: map[cluster.ID][]string{a.ID: got}}
-	if lines := now.CheckChanges(nil); len(lines) != 4 || !strings.HasPrefix(lines[0], `Allocation "01010000": check "path"`) {
+	now := &State{Target: Target{Job: &cluster.Job{ID: "j"}}, State: rollout.State{Allocs: []api.AllocListStub{a}}, FailingChecks: map[cluster.ID][]string{a.ID: got}}
+	if lines := now.checkChanges(nil); len(lines) != 4 || !strings.HasPrefix(lines[0], `Allocation "01010000": check "path"`) {
 		t.Errorf("got %q, want 4 lines, starting with check \"path\"", lines)
 	}
-	if lines := now.CheckChanges(now); len(lines) != 0 {
+	if lines := now.checkChanges(now); len(lines) != 0 {
 		t.Errorf("reported twice: %q", lines)
 	}
-	if list := now.FailedAllocs(); len(list) != 1 {
-		t.Errorf("missing from FailedAllocs: %v", list)
+	if list := now.failedAllocs(); len(list) != 1 {
+		t.Errorf("missing from failedAllocs: %v", list)
 	}
 }

@@ -1,0 +1,79 @@
+package rollout
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Package cluster cannot import this one, so both state the rule. This test compares them for every
+// combination of a job, an allocation's statuses, and the states of its two tasks.
+func TestStatusAgreesWithDiagnosis(t *testing.T) {
+	exit := func(last cluster.EventType) []cluster.TaskEvent {
+		return []cluster.TaskEvent{{Type: cluster.EventKilled}, {Type: cluster.EventStarted}, {Type: last}}
+	}
+	tasks := []cluster.TaskState{
+		{State: cluster.TaskPending},
+		{State: cluster.TaskPending, Restarts: 1},
+		{State: cluster.TaskRunning, Restarts: 1},
+		{State: cluster.TaskRunning, Starting: true},
+		{State: cluster.TaskRunning, NotReady: true},
+		{State: cluster.TaskDead, Failed: true},
+		{State: cluster.TaskDead, Events: exit(cluster.EventTerminated)},
+		{State: cluster.TaskDead, Events: exit(cluster.EventKilled)},
+	}
+	clientStatuses := []cluster.ClientStatus{cluster.ClientPending, cluster.ClientRunning, cluster.ClientComplete,
+		cluster.ClientFailed, cluster.ClientLost, cluster.ClientUnknown}
+	node := &cluster.Node{ID: cluster.ID{1}, Status: cluster.NodeStatusReady}
+	seen := map[Status]bool{}
+	compare := func(name string, a *cluster.Allocation) {
+		in := cluster.DiagnosisInput{Now: time.Unix(1e9, 0), Job: a.Job,
+			Allocs: []*cluster.Allocation{a}, Nodes: []*cluster.Node{node}}
+		d, status := in.Diagnose(), StatusOf(a.Job, api.StubWithoutResourcesOf(a))
+		seen[status] = true
+		if working := d.Running == 1; working != (status >= Ready) {
+			t.Fatalf("%s, %s, %s, tasks %+v: the status is %d, but %s",
+				name, a.DesiredStatus, a.ClientStatus, a.TaskStates, status, d.Text)
+		}
+	}
+	for name, job := range sampleJobs() {
+		for _, desired := range []cluster.DesiredStatus{cluster.DesiredRun, cluster.DesiredStop} {
+			for _, client := range clientStatuses {
+				for i := range len(tasks) * len(tasks) {
+					main, other := tasks[i/len(tasks)], tasks[i%len(tasks)]
+					main.Name, other.Name = "main", "other"
+					compare(name, &cluster.Allocation{ID: cluster.ID{2}, Job: job, TaskGroup: "g", NodeID: node.ID,
+						DesiredStatus: desired, ClientStatus: client, TaskStates: []cluster.TaskState{main, other}})
+				}
+			}
+		}
+	}
+	if len(seen) != int(Complete)+1 {
+		t.Errorf("statuses = %v, want all", seen)
+	}
+}
+
+func sampleJobs() map[string]*cluster.Job {
+	jobs := map[string]*cluster.Job{}
+	probe := &cluster.Probe{}
+	for _, kind := range []string{cluster.JobTypeService, cluster.JobTypeBatch, cluster.JobTypeSystem} {
+		for name, change := range map[string]func(main, other *cluster.Task){
+			"plain": func(_, _ *cluster.Task) {},
+			"probe": func(main, _ *cluster.Task) { main.ReadinessProbe = probe },
+			"prestart": func(main, other *cluster.Task) {
+				main.ReadinessProbe, other.Lifecycle = probe, &cluster.Lifecycle{Hook: cluster.HookPrestart}
+			},
+			"only_on_failure": func(main, other *cluster.Task) {
+				main.ReadinessProbe, main.RestartPolicy.OnlyOnFailure, other.RestartPolicy.OnlyOnFailure = probe, true, true
+			},
+		} {
+			tasks := []cluster.Task{{Name: "main"}, {Name: "other"}}
+			change(&tasks[0], &tasks[1])
+			jobs[kind+" "+name] = &cluster.Job{ID: "j", Type: kind,
+				TaskGroups: []cluster.TaskGroup{{Name: "g", Count: 1, Tasks: tasks}}}
+		}
+	}
+	return jobs
+}
