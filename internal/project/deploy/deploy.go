@@ -162,6 +162,15 @@ func (e *Engine) nodeName(ctx context.Context, id cluster.ID) string {
 	return id.Short()
 }
 
+// submission returns the source of a job's version, or nil if it is not kept or may not be read.
+func (e *Engine) submission(ctx context.Context, job *cluster.Job) (*api.JobSubmission, error) {
+	source, _, err := e.client.JobSubmission(ctx, job.ID, job.Version, e.query())
+	if err != nil && !isNotFound(err) && !isDenial(err) {
+		return nil, fmt.Errorf("read the source of job %q: %w", job.ID, err)
+	}
+	return source, nil
+}
+
 func isNotFound(err error) bool { return cluster.CodeOf(err) == cluster.CodeNotFound }
 
 func appendUnique[T comparable](list []T, item T) []T {

@@ -79,7 +79,11 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 	if err != nil {
 		return nil, err
 	}
-	return plan, e.planVolumeDeletion(ctx, plan, slices.Concat(r.KeepVolumes, e.volumesInUse(ctx, plan.Jobs)), anonymous)
+	inUse, err := e.volumesInUse(ctx, plan.Jobs)
+	if err != nil {
+		return nil, err
+	}
+	return plan, e.planVolumeDeletion(ctx, plan, slices.Concat(r.KeepVolumes, inUse), anonymous)
 }
 
 func (e *Engine) planVolumeDeletion(ctx context.Context, plan *project.Removal, kept, anonymous []string) error {
@@ -139,15 +143,18 @@ func deletionQuestion(plan *project.Removal, anonymous []string) string {
 }
 
 // volumesInUse returns the project's volumes that jobs other than the removed ones use, and warns of them.
-func (e *Engine) volumesInUse(ctx context.Context, removed []string) (names []string) {
+func (e *Engine) volumesInUse(ctx context.Context, removed []string) (names []string, _ error) {
 	for _, id := range slices.Sorted(maps.Keys(e.jobs)) {
 		if stub := e.jobs[id]; slices.Contains(removed, id) ||
 			stub.Meta[project.MetaProject] == "" && stub.Status == cluster.JobStatusDead {
 			continue
 		}
 		job, _, err := e.client.Job(ctx, id, e.query())
-		if err != nil {
+		if isNotFound(err) || isDenial(err) {
 			continue // DeleteVolume refuses a volume that is in use
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read job %q: %w", id, err)
 		}
 		for _, name := range volumeNames(job) {
 			if slices.Contains(e.record.Volumes, name) {
@@ -156,7 +163,7 @@ func (e *Engine) volumesInUse(ctx context.Context, removed []string) (names []st
 			}
 		}
 	}
-	return names
+	return names, nil
 }
 
 // volumeNames returns the volumes of all of a job's replicas, sorted.

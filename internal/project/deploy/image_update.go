@@ -138,7 +138,10 @@ func (e *Engine) planImageStep(ctx context.Context, plan *ImageUpdate, v *jobVer
 	if err != nil {
 		return fmt.Errorf("plan job %q: %w", id, err)
 	}
-	if v.submission, _, _ = e.client.JobSubmission(ctx, id, v.current.Version, e.query()); v.submission != nil { // nil if it is not kept
+	if v.submission, err = e.submission(ctx, v.current); err != nil {
+		return err
+	}
+	if v.submission != nil {
 		for before, after := range replaced {
 			v.submission.Source = strings.ReplaceAll(v.submission.Source, `"`+before+`"`, `"`+after+`"`)
 		}

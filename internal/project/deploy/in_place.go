@@ -84,7 +84,11 @@ func (e *Engine) isInPlace(ctx context.Context, stub api.VolumeStub) (bool, erro
 
 // registerDirectory creates a missing directory, as Docker does. It must be on this host.
 func (a *applier) registerDirectory(ctx context.Context, step project.VolumeStep) (*api.VolumeResponse, error) {
-	if step.CreateOn == a.agentNode(ctx) {
+	local, err := a.agentNode(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if step.CreateOn == local {
 		if err := os.MkdirAll(step.HostPath, 0o755); err != nil {
 			return nil, fmt.Errorf("create the source of a mount: %w", err)
 		}

@@ -161,7 +161,10 @@ func (p *planner) checkPinnedNode(ctx context.Context, requested cluster.ID) err
 			"and is down, so nothing was changed: "+
 			"start it, or restore the data on another node and pass %s", p.record.NodeName, p.config.Name, p.config.Terms.Node)
 	}
-	return nil // without permission to read the node, the plan fails instead
+	if err != nil && !isDenial(err) { // without permission to read the node, the dry run fails instead
+		return fmt.Errorf("read node %s: %w", p.record.NodeName, err)
+	}
+	return nil
 }
 
 // nodeWithData returns the node that has the group's existing volumes and host paths, or zero.
@@ -192,8 +195,12 @@ func (p *planner) findNode(ctx context.Context, jobs []*selectedJob, volumes []s
 	volumes = slices.DeleteFunc(slices.Clone(volumes), p.isShared)
 	c := api.Colocation{Groups: map[string][]string{}, Volume: cmp.Or(volumes...), KeptPorts: p.keptPorts()}
 	p.addReplication(&c, volumes)
-	if c.Prefer = p.plan.Record.WriterNodes[jobs[0].ID]; local {
-		c.Prefer = p.agentNode(ctx)
+	c.Prefer = p.plan.Record.WriterNodes[jobs[0].ID]
+	if local {
+		var err error
+		if c.Prefer, err = p.agentNode(ctx); err != nil {
+			return cluster.ID{}, err
+		}
 	}
 	var specs []*cluster.Job
 	var services []string
@@ -233,10 +240,16 @@ func (e *Engine) colocateJobs(ctx context.Context, jobs []*cluster.Job, c api.Co
 	return cluster.ID{}, cluster.ID{}, nil
 }
 
-// agentNode returns the node of the agent that the client talks to, or zero.
-func (e *Engine) agentNode(ctx context.Context) (id cluster.ID) {
-	if self, err := e.client.AgentSelf(ctx); err == nil {
-		id, _ = cluster.ParseID(self.Stats["client"]["node_id"])
+// agentNode returns the node of the agent that the client talks to. It is zero if the agent runs no
+// client, or the token may not read the agent.
+func (e *Engine) agentNode(ctx context.Context) (id cluster.ID, _ error) {
+	self, err := e.client.AgentSelf(ctx)
+	if isDenial(err) {
+		return id, nil
 	}
-	return id
+	if err != nil {
+		return id, fmt.Errorf("read the agent's node: %w", err)
+	}
+	id, _ = cluster.ParseID(self.Stats["client"]["node_id"])
+	return id, nil
 }

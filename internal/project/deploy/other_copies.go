@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -63,8 +64,11 @@ func (p *planner) checkOtherProjects(ctx context.Context) error {
 	}
 	for _, name := range p.otherProjects() {
 		stored, err := p.readVariable(ctx, project.RecordPath(name))
-		if err != nil {
+		if isDenial(err) {
 			continue // a token may read only its own project
+		}
+		if err != nil {
+			return fmt.Errorf("read the record of project %q: %w", name, err)
 		}
 		other, err := project.DecodeRecord(stored.Items[recordItem])
 		if err != nil || other.OriginKind != project.FromDirectory || other.Dir == p.request.Origin.Location {

@@ -97,14 +97,17 @@ func (e *Engine) restartableJob(ctx context.Context, id string) (*startingJob, e
 
 // resubmit starts all replicas of a job again.
 func (e *Engine) resubmit(ctx context.Context, job *cluster.Job) error {
+	source, err := e.submission(ctx, job)
+	if err != nil {
+		return err
+	}
 	if !job.Stop { // an unchanged job would not run again
 		if err := e.Stop(ctx, []string{job.ID}); err != nil {
 			return err
 		}
 	}
-	source, _, _ := e.client.JobSubmission(ctx, job.ID, job.Version, e.query()) // nil if it is not kept
 	job.Stop = false
-	_, err := e.client.RegisterJob(ctx, job, api.RegisterOptions{Submission: source})
+	_, err = e.client.RegisterJob(ctx, job, api.RegisterOptions{Submission: source})
 	return err
 }
 

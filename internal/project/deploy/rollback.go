@@ -279,7 +279,10 @@ func (p *rollbackPlanner) planVersion(ctx context.Context, target, current *clus
 	default:
 		p.warnf("job %q runs again, in its earlier version", target.ID)
 	}
-	submission, _, _ := p.client.JobSubmission(ctx, target.ID, target.Version, p.query()) // nil if it is not kept
+	submission, err := p.submission(ctx, target)
+	if err != nil {
+		return "", err
+	}
 	p.plan.versions = append(p.plan.versions, &jobVersion{next, current, submission})
 	return "", nil
 }
