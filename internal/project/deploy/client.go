@@ -15,6 +15,11 @@ import (
 type Client interface {
 	Reader
 	Writer
+	Locker
+}
+
+// Locker has the requests that take, renew and release a lock.
+type Locker interface {
 	LockVariable(ctx context.Context, v *cluster.Variable) (*cluster.Variable, error)
 	RenewVariableLock(ctx context.Context, v *cluster.Variable) error
 	UnlockVariable(ctx context.Context, v *cluster.Variable) error
@@ -53,8 +58,7 @@ type Reader interface {
 	ResolveImage(ctx context.Context, node cluster.ID, namespace, name string) (*api.ResolvedImage, error)
 }
 
-// Writer has the requests that change a project. One that is made under the lock also needs a method
-// in fencedClient.
+// Writer has the requests that change a project. Each needs a method in fencedClient.
 type Writer interface {
 	RegisterJob(ctx context.Context, job *cluster.Job, o api.RegisterOptions) (*api.JobRegisterResponse, error)
 	DeregisterJob(ctx context.Context, id string, purge bool, q api.Query) (*api.JobDeregisterResponse, error)

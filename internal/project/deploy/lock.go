@@ -39,7 +39,7 @@ var ErrLockTimeout = errors.New("another command still holds its lock, so nothin
 
 // projectLock is a lock that is held. Its methods accept nil, for a run without one.
 type projectLock struct {
-	client   Client
+	client   Locker
 	variable cluster.Variable // its path and lock ID
 	cancel   context.CancelCauseFunc
 }
@@ -83,7 +83,7 @@ func (e *Engine) withLock(ctx context.Context, change func(context.Context) erro
 			cancel()
 		}
 	})
-	e.lock, e.client = lock, fencedClient{e.config.Client, lock}
+	e.lock, e.client = lock, newFencedClient(e.config.Client, lock)
 	if err = e.Load(ctx); err == nil {
 		err = e.setHolder(ctx, e.variable, lock.token()) // a run that lost the race may have replaced it
 	}

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"reflect"
 	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // inBackground starts a change, and returns once it blocks.
@@ -67,6 +70,22 @@ func TestRunThatHasLostLockWritesNothing(t *testing.T) {
 				t.Errorf("after %s: error = %v, want ErrLockLost", last, err)
 			}
 		})
+	}
+}
+
+func TestEveryWriteIsFenced(t *testing.T) {
+	lost := &projectLock{client: &fakeClient{fakeCluster: newFakeCluster(t)}, cancel: func(error) {},
+		variable: cluster.Variable{Lock: &cluster.VariableLock{ID: "expired"}}}
+	client, writes := reflect.ValueOf(newFencedClient(nil, lost)), reflect.TypeFor[Writer]()
+	for i := range writes.NumMethod() {
+		write, args := writes.Method(i), []reflect.Value{reflect.ValueOf(t.Context())}
+		for len(args) < write.Type.NumIn() {
+			args = append(args, reflect.Zero(write.Type.In(len(args))))
+		}
+		results := client.MethodByName(write.Name).Call(args) // panics if it reaches the nil client
+		if err, _ := results[len(results)-1].Interface().(error); !errors.Is(err, ErrLockLost) {
+			t.Errorf("%s: error = %v, want ErrLockLost", write.Name, err)
+		}
 	}
 }
 
