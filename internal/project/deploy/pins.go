@@ -25,7 +25,7 @@ func (p *planner) releasePins(ctx context.Context) error {
 			}
 		}
 	}
-	return p.retranslate(ctx)
+	return p.retranslate()
 }
 
 // pinGroup chooses a node for a locality group, unless it has one or is deployed without one. It returns

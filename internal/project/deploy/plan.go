@@ -40,14 +40,56 @@ func (e *Engine) Plan(ctx context.Context, in Input, request project.Request) (*
 	}
 	p := e.newPlanner(in, &project.Plan{Basis: e.newBasis(), Request: request, Record: e.record.Clone()})
 	p.plan.Confirmations = e.checkOrigin(request.Origin, "Change", p.warn)
-	err := runSteps(ctx, p.findStoppedJobs, p.readVolumes, p.resolveStorage, p.retranslate, p.followRenames, p.retranslate,
-		p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans, p.adoptPaths, p.planDirectories, p.inspectDocker,
-		p.planMemoryLimits, p.retranslate, p.chooseNodes, p.chooseReplicaNodes, p.retranslate, p.checkFeatures, p.checkPlacements, p.planImages,
-		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups, p.planJobs)
+	if err := p.readCluster(ctx); err != nil {
+		return nil, err
+	}
+	err := p.runPhases(ctx, p.followRenames, p.decideStorage, p.decideNodes, p.planResources, p.planJobs)
 	if err != nil {
 		return nil, err
 	}
 	return p.plan, nil
+}
+
+// runPhases runs each phase on jobs that reflect the record as the earlier phases have left it. The
+// steps within a phase see one translation, so a step whose decision changes the jobs belongs in an
+// earlier phase than those that depend on that change.
+func (p *planner) runPhases(ctx context.Context, phases ...func(context.Context) error) error {
+	for _, phase := range phases {
+		if err := p.retranslate(); err != nil {
+			return err
+		}
+		if err := phase(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readCluster finds what the first translation depends on: the stopped jobs, the existing volumes
+// and their kinds of storage. It has neither a bundle nor selected jobs.
+func (p *planner) readCluster(ctx context.Context) error {
+	return runSteps(ctx, p.findStoppedJobs, p.readVolumes, p.resolveStorage)
+}
+
+// decideStorage refuses conflicts with existing jobs and volumes, and records how each path is stored
+// and each memory limit is reserved. It requires that renamed paths have their volumes. adoptPaths
+// replaces the record with the translation's, so the steps before it must not change the record.
+func (p *planner) decideStorage(ctx context.Context) error {
+	return runSteps(ctx, p.checkOwnership, p.checkStorage, p.planSharing, p.planOrphans,
+		p.adoptPaths, p.planDirectories, p.inspectDocker, p.planMemoryLimits)
+}
+
+// decideNodes chooses the nodes for new volumes and host paths. Its dry runs require the jobs' final
+// mounts and reservations.
+func (p *planner) decideNodes(ctx context.Context) error {
+	return runSteps(ctx, p.chooseNodes, p.chooseReplicaNodes)
+}
+
+// planResources checks that the jobs can run, and plans their images and volumes. It requires jobs
+// that are pinned to their nodes. The last three steps complete the steps that planVolumes adds.
+func (p *planner) planResources(ctx context.Context) error {
+	return runSteps(ctx, p.checkFeatures, p.checkPlacements, p.planImages,
+		p.planVolumes, p.checkOtherProjects, p.planTakeover, p.planReplication, p.planBackups)
 }
 
 func (e *Engine) newPlanner(in Input, plan *project.Plan) *planner {
@@ -81,7 +123,7 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 }
 
 // retranslate makes the jobs reflect the decisions so far.
-func (p *planner) retranslate(context.Context) error {
+func (p *planner) retranslate() error {
 	if p.translated == p.plan.Record.Encode() {
 		return nil
 	}

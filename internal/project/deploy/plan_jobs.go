@@ -15,11 +15,22 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
+// planJobs is the last phase of a plan. It requires the steps for volumes, and the images' references.
+// Each of its own phases changes the text of jobs that are submitted anyway.
 func (p *planner) planJobs(ctx context.Context) error {
-	err := runSteps(ctx, p.retranslate, p.chooseActions, p.planFeatureLevels, p.retranslate, p.planAutoRevert, p.retranslate,
-		p.planAnonymousVolumes, p.completeJobSteps, p.planPrune)
+	err := p.runPhases(ctx, p.decideActions, p.planAutoRevert, p.finishJobs)
 	p.plan.Warnings, p.plan.Held = p.warnings, p.held
 	return err
+}
+
+// decideActions decides which jobs are submitted, and with which revisions and optional settings.
+func (p *planner) decideActions(ctx context.Context) error {
+	return runSteps(ctx, p.chooseActions, p.planFeatureLevels)
+}
+
+// finishJobs requires the jobs as they will be submitted.
+func (p *planner) finishJobs(ctx context.Context) error {
+	return runSteps(ctx, p.planAnonymousVolumes, p.completeJobSteps, p.planPrune)
 }
 
 // chooseActions compares each job with the cluster. A job whose text is unchanged, but which must
