@@ -230,7 +230,7 @@ func (c *fakeCluster) startLocked(j *fakeJob, a *fakeAlloc) {
 	c.starts[a.JobID]++
 	c.appendToVolumesLocked(a, "rows", "+row")
 	switch {
-	case a.group().Tasks[0].Config["image"] == "crash":
+	case a.group().Tasks[0].Config["image"] == "crash", a.job.Meta["fate"] == "crash":
 		c.exitLocked(a, cluster.ClientFailed)
 		j.deployments[0].Status = cluster.DeploymentFailed
 	case a.job.IsBatch():

@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/project/projectdir"
+	"github.com/cluster/cluster/internal/rollout/rollouttest"
 )
 
 const projectName = "shop"
@@ -36,6 +37,12 @@ type fixture struct {
 // simulate runs a test in fake time.
 func simulate(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) { test(t, &fixture{newFakeCluster(t), t.TempDir()}) })
+}
+
+func TestFakeSchedulesLikeRealCluster(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		rollouttest.Play(t, &fakeClient{fakeCluster: f.fakeCluster}, func() { time.Sleep(time.Second) })
+	})
 }
 
 // write writes pairs of file names and contents.

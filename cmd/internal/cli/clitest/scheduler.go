@@ -244,7 +244,7 @@ func (f *Cluster) deregister(key cluster.JobKey, purge bool) (any, error) {
 		}
 	}
 	stopped := *job
-	stopped.Stop, stopped.Status = true, cluster.JobStatusDead
+	stopped.Stop, stopped.Status, stopped.Version = true, cluster.JobStatusDead, job.Version+1
 	f.Jobs[key] = append(f.Jobs[key], &stopped)
 	if purge {
 		delete(f.Jobs, key)
