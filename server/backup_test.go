@@ -196,13 +196,34 @@ func TestNewerBackupRestoresOverOlder(t *testing.T) {
 }
 
 func TestForeignBackupRejectedByNonEmptyCluster(t *testing.T) {
-	s, other := startServer(t, t.TempDir()), startServer(t, t.TempDir())
+	other := startServer(t, t.TempDir())
 	file, err := other.Backup(other.Snapshot(), "9.8.7", "correct horse")
-	s.must(err)
-	s.register(newJob("web", 1, 100))
-	err = s.Restore(t.Context(), "", file, "correct horse")
-	if err == nil || !strings.Contains(err.Error(), "it belongs to cluster "+other.config.Identity.Cluster().String()) || !strings.Contains(err.Error(), `which already has the job "web"`) {
-		t.Errorf("got %v, want an error that names the other cluster and the job web", err)
+	other.must(err)
+	apply := func(s *testServer, c state.Command) {
+		_, err := s.Apply(t.Context(), c)
+		s.must(err)
+	}
+	for want, fill := range map[string]func(*testServer){
+		`the job "web"`: func(s *testServer) { s.register(newJob("web", 1, 100)) },
+		"variables":     func(s *testServer) { s.putVariable("shop/db", "hunter2") },
+		"other nodes": func(s *testServer) {
+			apply(s, &state.SetMeta{Key: metakey.MemberPrefix + cluster.ID{7}.String(), Value: []byte("{}")})
+		},
+		`the volume "data"`: func(s *testServer) {
+			s.registerNode(cluster.ID{7}, 1)
+			apply(s, &state.UpsertVolume{Volume: &cluster.Volume{ID: cluster.ID{8}, Namespace: cluster.DefaultNamespace,
+				Name: "data", NodeID: cluster.ID{7}, State: cluster.VolumeReady}})
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			s := startServer(t, t.TempDir())
+			fill(s)
+			err := s.Restore(t.Context(), "", file, "correct horse")
+			if err == nil || !strings.Contains(err.Error(), "it belongs to cluster "+other.config.Identity.Cluster().String()) ||
+				!strings.Contains(err.Error(), "which already has "+want) {
+				t.Errorf("got %v, want an error that names the other cluster and %s", err, want)
+			}
+		})
 	}
 }
 

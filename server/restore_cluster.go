@@ -105,6 +105,9 @@ func (bm *backupManager) existingData() string {
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
 		return fmt.Sprintf("the job %q", job.ID)
 	}
+	for v := range sn.Volumes(cluster.AllNamespaces) {
+		return fmt.Sprintf("the volume %q", v.Name)
+	}
 	for range sn.Metas(metakey.VariablePrefix) {
 		return "variables"
 	}
