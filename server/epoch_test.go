@@ -615,7 +615,7 @@ func shortID(n byte) cluster.ID { return cluster.ID{n} }
 func TestMoveStateAsideIsResumable(t *testing.T) {
 	dir := t.TempDir()
 	purpose := &epochTransition{Epoch: 1 << 32, Aside: oldEpochPrefix + "0-now"}
-	for _, name := range []string{logFileName, raftstore.SnapshotDir, oldEpochPrefix + "0-before", oldEpochPrefix + "0-now"} {
+	for _, name := range []string{logFileName, raftstore.SnapshotDir, oldEpochPrefix + "0-before", oldEpochPrefix + "0-now", "other"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -630,8 +630,8 @@ func TestMoveStateAsideIsResumable(t *testing.T) {
 	}
 	left, _ := filepath.Glob(filepath.Join(dir, "*"))
 	kept, _ := filepath.Glob(filepath.Join(dir, purpose.Aside, "*"))
-	if len(left) != 1 || len(kept) != 2 {
-		t.Errorf("left %q, kept %q; want 1 and 2 entries", left, kept)
+	if len(left) != 2 || len(kept) != 2 {
+		t.Errorf("left %q, kept %q; want 2 entries each", left, kept)
 	}
 }
 
