@@ -15,7 +15,6 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
-	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
 )
@@ -23,7 +22,7 @@ import (
 // ClusterConfig configures [RunCluster].
 type ClusterConfig struct {
 	Schedule config.Backup
-	Server   *server.Server
+	Server   SnapshotServer
 	Version  string // of this binary, recorded in each backup
 	Logger   *slog.Logger
 	Tracker  *Tracker // receives the status; may be nil

@@ -225,6 +225,11 @@ func (o *Operations) startBackup(env *operationEnv, v cluster.Volume, maxPause t
 
 // startRestore restores one of the backups that serveList returns.
 func (o *Operations) startRestore(env *operationEnv, v cluster.Volume, name string, req api.StoredBackupRestoreRequest) (*operation, error) {
+	// It would get the move's claim, for which the servers skip the checks of a restore.
+	if v.Share != nil && v.ClassMove.Active() {
+		return nil, cluster.Errorf(cluster.CodeRejected,
+			"restore volume %q: it is being moved to another class: try again when that is done", v.Name)
+	}
 	return o.start(v, api.VolumeOperation{Restore: true, Backup: name, Started: time.Now()}, func(op *operation) (string, error) {
 		at, err := env.plan(env.ctx, v).open()
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -17,8 +18,8 @@ const ConnectRemedy = "allow the tunnel's UDP port (4649 by default) between the
 
 func convertToReplicated(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, newID func() cluster.ID) error {
 	switch holder := sn.Node(v.Holder()); {
-	case v.State != cluster.VolumeReady || v.Move != nil:
-		return rejected("it is being created or moved: try again when that is done")
+	case volumestatus.Operation(v) != volumestatus.Idle:
+		return rejected("it is %s: try again when that is done", volumestatus.Operation(v))
 	case v.Lost(holder):
 		return rejected("%s: try again when the volume is available", v.LostReason(holder))
 	case !strings.Contains(v.HostPath, v.ID.String()):

@@ -76,3 +76,44 @@ func TestMoveToAShareNeedsAUniqueName(t *testing.T) {
 	w.AddLocal("logs", nodeB)
 	expectError(t, Edit(w.Snapshot(), w.Volume("logs")).BeginMove("nas", cluster.ID{}, w.NewID(), w.Now), "must be unique")
 }
+
+// The final report makes the leader remove the old directory.
+func TestOnlyAValidFinalReportGivesUpTheSource(t *testing.T) {
+	for name, test := range map[string]struct {
+		change         func(*Change, *api.ClassMoveReport)
+		class, removed string
+	}{
+		"valid":            {func(*Change, *api.ClassMoveReport) {}, "other", "data"},
+		"registered share": {func(c *Change, _ *api.ClassMoveReport) { c.Sharing.Directory = "" }, "other", "nothing"},
+		"another move":     {func(_ *Change, r *api.ClassMoveReport) { r.ID = cluster.ID{9} }, "nas", "nothing"},
+		"another node":     {func(c *Change, _ *api.ClassMoveReport) { c.NodeID = nodeB }, "nas", "nothing"},
+		"live copy":        {func(_ *Change, r *api.ClassMoveReport) { r.Done = cluster.MoveCopying }, "nas", "nothing"},
+		"class has moved": {func(c *Change, _ *api.ClassMoveReport) {
+			c.ClassMove.Share = &cluster.Share{Type: cluster.ShareNFS, Server: "former", Path: "/export"}
+		}, "nas", "nothing"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.putClass("other", "other")
+			w.Must(w.beginMove("other"))
+			w.Must(w.report(api.ClassMoveReport{Done: cluster.MoveCopying}))
+			w.grant(nodeA, cluster.ClaimMaintenance, 0)
+			c, removed := Edit(w.Snapshot(), w.data()), "nothing"
+			report := api.ClassMoveReport{ID: c.ClassMove.ID, Done: cluster.MoveFinal}
+			test.change(c, &report)
+			err := c.AdvanceMove(nodeA, report)
+			if err == nil && c.ClassMove != nil && !c.ClassMove.Active() { // a failed change is discarded
+				removed = c.ClassMove.Directory
+			}
+			if c.Class != test.class || removed != test.removed {
+				t.Errorf("class %q, removes %q (error: %v); want %q and %q", c.Class, removed, err, test.class, test.removed)
+			}
+		})
+	}
+}
+
+func TestIncompleteVolumeIsNotMoved(t *testing.T) {
+	w := newWorld(t)
+	w.Must(w.edit(func(c *Change) error { c.Sharing.Incomplete = true; return nil }))
+	expectError(t, w.beginMove(cluster.ClassLocal), "not ready")
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
@@ -105,8 +106,8 @@ func checkRecover(sn *state.Snapshot, req RecoverRequest) (err error) {
 		_, _, err = planReplacement(sn, v, req.NodeID, newID())
 	case v.Lost(sn.Node(v.Holder())):
 		err = cluster.Errorf(cluster.CodeRejected, "%s: add -lost to abandon its data and restore it", v.LostReason(sn.Node(v.Holder())))
-	case v.State != cluster.VolumeReady || v.Move != nil:
-		err = cluster.Errorf(cluster.CodeRejected, "it is being created, moved or deleted: try again when that is done")
+	case volumestatus.Operation(v) != volumestatus.Idle:
+		err = cluster.Errorf(cluster.CodeRejected, "it is %s: try again when that is done", volumestatus.Operation(v))
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/storage/shares"
@@ -17,8 +18,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// The time between attempts of a call to a node doubles from minShareRetryDelay to maxShareRetryDelay.
-const minShareRetryDelay, maxShareRetryDelay = time.Second, 30 * time.Second
+// shareBackoff is the time between attempts of a call to a node.
+var shareBackoff = timeutil.Backoff{Min: time.Second, Max: 30 * time.Second}
 
 // shareCall identifies something that the leader has a node do once.
 type shareCall struct {
@@ -139,7 +140,7 @@ func callsFor(round *shares.Round, v *cluster.Volume) (calls []shareCall) {
 
 // retryCall repeats a call until it succeeds or ctx is done.
 func (l *shareLoop) retryCall(ctx context.Context, call shareCall) {
-	for delay := minShareRetryDelay; ctx.Err() == nil; delay = min(2*delay, maxShareRetryDelay) {
+	for delay := shareBackoff.Min; ctx.Err() == nil; delay = shareBackoff.Next(delay) {
 		v := l.core.Snapshot().Volume(call.volume)
 		if v == nil {
 			return
