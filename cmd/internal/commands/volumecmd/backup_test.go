@@ -23,7 +23,6 @@ type volumeFixture struct {
 	t       *testing.T
 	session *clitest.Session
 	content map[string][]byte // archives by volume ID
-	moving  map[string]int    // polls until the move finishes
 	notes   int
 	cut     bool   // abort archive downloads
 	failure error  // the node's error in an aborted download or a restore
@@ -32,7 +31,7 @@ type volumeFixture struct {
 
 func newVolumeFixture(t *testing.T) *volumeFixture {
 	s := clitest.NewSession(t, Command)
-	c := &volumeFixture{t: t, session: s, content: map[string][]byte{}, moving: map[string]int{}}
+	c := &volumeFixture{t: t, session: s, content: map[string][]byte{}}
 	s.Fake.Server.Config.Handler = c
 	return c
 }

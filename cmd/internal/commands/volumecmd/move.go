@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
-	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -80,48 +78,36 @@ func moveToNode(c *cli.Context, client *api.Client, v *cluster.Volume, to cluste
 		return nil, err
 	case resp.Volume.Replication != nil:
 		return awaitReplicatedMove(c, client, resp.Volume, to)
-	case resp.Volume.Move != nil && !c.Bool("detach"):
-		return monitorMove(c, client, resp.Volume)
 	}
-	return resp.Volume, nil
+	return followVolume(c, client, resp.Volume, func(v *cluster.Volume) (operationStatus, error) {
+		if v.Move == nil {
+			return operationStatus{done: true}, checkMoved(c, client, v, to)
+		}
+		copied, err := client.VolumeProgress(c.Ctx(), v.ID)
+		fault := copied.Fault + oldNodeHint(copied.Fault)
+		if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound { // not found: the move has just ended
+			fault = fmt.Sprintf("node %s is unreachable", resolve.NodeName(c, client, to))
+		}
+		return moveStatus(v, copied, fault), nil
+	})
 }
 
-// movePollInterval is the time between progress queries during a move.
-const movePollInterval = 500 * time.Millisecond
-
-// monitorMove waits for a move to finish and reports any errors that delay it.
-func monitorMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
-	to, from, lastProblem := v.Move.To, v.Move.From, ""
-	progress := transfer.NewProgressBar(c, "copied")
-	defer progress.Clear()
-	for {
-		now, _, err := client.Volume(c.Ctx(), v.ID, api.Query{})
-		switch {
-		case c.Ctx().Err() != nil:
-			progress.Clear()
-			c.Out.Warn("the move continues in the background; to cancel it, run `cluster volume move %s -to %s`", v.Name, resolve.NodeName(c, client, from))
-			return nil, c.Ctx().Err()
-		case err != nil:
-			return nil, err
-		case now.Move == nil && now.NodeID == to:
-			return now.Volume, nil
-		case now.Move == nil:
-			return nil, fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, resolve.NodeName(c, client, now.NodeID))
-		}
-		p, err := client.VolumeProgress(c.Ctx(), v.ID)
-		problem := p.Fault + oldNodeHint(p.Fault)
-		if err != nil {
-			problem = fmt.Sprintf("node %s is unreachable", resolve.NodeName(c, client, to))
-		}
-		if problem != "" && problem != lastProblem {
-			progress.Clear()
-			c.Out.Warn("%s: retrying; to cancel the move, run `cluster volume move %s -to %s`", problem, v.Name, resolve.NodeName(c, client, from))
-		}
-		lastProblem = problem
-		progress.Update(p.Bytes, p.Doing)
-		select {
-		case <-time.After(movePollInterval):
-		case <-c.Ctx().Done():
-		}
+// checkMoved returns an error if a move has ended with the volume on another node.
+func checkMoved(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) error {
+	if v.NodeID == to {
+		return nil
 	}
+	return fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s",
+		v.Name, resolve.NodeName(c, client, v.NodeID))
+}
+
+// moveStatus describes a move to a node or a class that is copying. fault is what delays it, or "".
+func moveStatus(v *cluster.Volume, copied cluster.VolumeProgress, fault string) operationStatus {
+	cancel := volumeCommand("move -cancel", v)
+	status := operationStatus{copied: copied}
+	status.continues = fmt.Sprintf("the move continues in the background; to cancel it, run `%s`", cancel)
+	if fault != "" {
+		status.warnings = []string{fmt.Sprintf("%s: retrying; to cancel the move, run `%s`", fault, cancel)}
+	}
+	return status
 }

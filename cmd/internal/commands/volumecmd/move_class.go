@@ -12,9 +12,8 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
-	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/internal/storage/sharestatus"
-	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -172,11 +171,9 @@ func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class st
 	if move := resp.Volume.ClassMove; move.Active() && move.Share != nil && moveWarnings[move.Share.Type] != "" {
 		c.Out.Warn("%s", moveWarnings[move.Share.Type])
 	}
-	if specfile.PrintWarnings(c, resp.Warnings); c.Bool("detach") {
-		return resp.Volume, nil
-	}
-	if v, err = followClassMove(c, client, resp.Volume); err != nil {
-		return nil, err
+	specfile.PrintWarnings(c, resp.Warnings)
+	if v, err = followClassMove(c, client, resp.Volume); err != nil || c.Bool("detach") {
+		return v, err
 	}
 	if v.StorageClass() != class {
 		return nil, fmt.Errorf("move volume %q: the move was canceled, so the volume stays %s: %s",
@@ -186,47 +183,26 @@ func copyToClass(c *cli.Context, client *api.Client, v *cluster.Volume, class st
 }
 
 // followClassMove waits until a move is done or canceled, and its unused copy is removed or cannot be.
-// It prints the progress and what delays it.
 func followClassMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
-	progress := transfer.NewProgressBar(c, "copied")
-	defer progress.Clear()
-	cancel, lastPhase, lastFault := volumeCommand("move -cancel", v), cluster.ClassMovePhase(""), ""
-	for first := true; v.ClassMove != nil; first = false {
-		move, fault := v.ClassMove, v.ClassMove.Fault
+	return followVolume(c, client, v, func(v *cluster.Volume) (status operationStatus, _ error) {
+		move := v.ClassMove
+		if move == nil {
+			return operationStatus{done: true}, nil
+		}
+		fault := move.Fault
 		if isNodeDown(c, client, v.NodeID) {
 			fault = "node " + resolve.NodeName(c, client, v.NodeID) + " is down"
 		}
-		switch {
-		case fault != "" && !move.Active():
-			progress.Clear()
-			c.Out.Warn("the unused directory %s in class %s is not removed yet, which is retried: %s", move.Directory, move.Class, fault)
-			return v, nil
-		case fault != "" && fault != lastFault:
-			progress.Clear()
-			c.Out.Warn("%s: retrying; to cancel the move, run `%s`", fault, cancel)
-		case move.Active() && move.Phase != lastPhase && !c.WantsStructured():
-			progress.Clear()
-			c.Out.Line("%s: volume %q is %s", c.Out.Clock(), v.Name, sharestatus.Move(move))
-			lastPhase = move.Phase
+		if move.Active() {
+			copied, _ := client.VolumeProgress(c.Ctx(), v.ID) // only for display
+			status = moveStatus(v, copied, fault)
+			status.phase = fmt.Sprintf("volume %q is %s", v.Name, sharestatus.Move(move))
+		} else if fault != "" {
+			const warning = "the unused directory %s in class %s is not removed yet, which is retried: %s"
+			status.done, status.warnings = true, []string{fmt.Sprintf(warning, move.Directory, move.Class, fault)}
 		}
-		if lastFault = fault; move.Active() {
-			if p, err := client.VolumeProgress(c.Ctx(), v.ID); err == nil {
-				progress.Update(p.Bytes, p.Doing)
-			}
-		}
-		if !first {
-			timeutil.Sleep(c.Ctx(), movePollInterval)
-		}
-		now, err := rereadVolume(c, client, v.ID)
-		if err != nil {
-			if progress.Clear(); cluster.CodeOf(err) != cluster.CodeNotFound && move.Active() {
-				c.Out.Warn("the move continues in the background; to cancel it, run `%s`", cancel)
-			}
-			return nil, err
-		}
-		v = now
-	}
-	return v, nil
+		return status, nil
+	})
 }
 
 // volumeCommand returns a command line that names the volume.
@@ -240,22 +216,22 @@ func volumeCommand(verb string, v *cluster.Volume) string {
 // cancelMove cancels a move to another class or node, or a conversion.
 func cancelMove(c *cli.Context, client *api.Client, v *cluster.Volume) (err error) {
 	var resp *api.VolumeResponse
-	switch r := v.Replication; {
-	case v.ClassMove.Active():
+	switch volumestatus.Operation(v) {
+	case volumestatus.MovingToClass:
 		if resp, err = client.CancelClassMove(c.Ctx(), v.ID); err != nil {
 			return err
 		}
 		if resp.Volume.StorageClass() != v.StorageClass() {
 			return fmt.Errorf("cancel move of volume %q: the move had finished, so it is in class %s", v.Name, resp.Volume.StorageClass())
 		}
-		if v = resp.Volume; !c.Bool("detach") {
-			v, err = followClassMove(c, client, v)
+		v, err = followClassMove(c, client, resp.Volume)
+	case volumestatus.Converting:
+		replicas := 1
+		if v.Replication.Conversion == cluster.ConvertToLocal {
+			replicas = 2
 		}
-	case r != nil && r.Conversion == cluster.ConvertToLocal:
-		v, err = convertVolume(c, client, v, 2, 0)
-	case r != nil && r.Conversion != "":
-		v, err = convertVolume(c, client, v, 1, 0)
-	case v.Move != nil, r != nil && !r.MoveTo.IsZero():
+		v, err = convertVolume(c, client, v, replicas, 0)
+	case volumestatus.MovingToNode:
 		v, err = moveToNode(c, client, v, v.Holder())
 	default:
 		return printOutcome(c, v, "Volume %q is not being moved: it is %s", v.Name, placeOf(c, client, v))

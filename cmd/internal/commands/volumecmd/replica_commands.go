@@ -61,8 +61,8 @@ func awaitReplicatedMove(c *cli.Context, client *api.Client, v *cluster.Volume, 
 		r := v.Replication
 		return r.MoveTo != to && r.Target.IsZero() && (r.Primary != to || replicastatus.Provisioned(v))
 	})
-	if err == nil && v.NodeID != to && !c.Bool("detach") {
-		return nil, fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, resolve.NodeName(c, client, v.NodeID))
+	if err == nil && !c.Bool("detach") {
+		err = checkMoved(c, client, v, to)
 	}
 	return v, err
 }

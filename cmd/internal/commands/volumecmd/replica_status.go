@@ -11,7 +11,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/internal/storage/replicastatus"
-	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -73,46 +72,27 @@ func isNodeDown(c *cli.Context, client *api.Client, id cluster.ID) bool {
 	return cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && !node.Alive()
 }
 
-// followReplicas waits until done reports true or the volume is local, unless -detach is set. It prints
-// the progress and what delays it, and fails on a permanent fault.
-func followReplicas(c *cli.Context, client *api.Client, v *cluster.Volume, done func(*cluster.Volume) bool) (*cluster.Volume, error) {
-	lastSummary, warned := "", map[string]bool{}
-	for first := true; v.Replication != nil && !done(v) && !c.Bool("detach"); first = false {
-		if summary, condition := replicastatus.Summary(v.Replication); summary != lastSummary &&
-			condition == cluster.ConditionChanging && !c.WantsStructured() {
-			c.Out.Line("%s: volume %q is %s", c.Out.Clock(), v.Name, summary)
-			lastSummary = summary
+// followReplicas waits until done reports true or the volume is local. It fails on a permanent fault.
+func followReplicas(c *cli.Context, client *api.Client, response *cluster.Volume,
+	done func(*cluster.Volume) bool) (*cluster.Volume, error) {
+	return followVolume(c, client, response, func(v *cluster.Volume) (status operationStatus, err error) {
+		if v.Replication == nil || done(v) {
+			return operationStatus{done: true}, nil
 		}
-		if !first { // the response to the request may have faults that it has remedied
-			if err := reportObstacles(c, client, v, warned); err != nil {
-				return nil, err
-			}
-			timeutil.Sleep(c.Ctx(), movePollInterval)
+		status.continues = fmt.Sprintf("the operation continues in the background: "+
+			"`cluster volume status %s` shows its progress", v.ID.Short())
+		if summary, condition := replicastatus.Summary(v.Replication); condition == cluster.ConditionChanging {
+			status.phase = fmt.Sprintf("volume %q is %s", v.Name, summary)
 		}
-		now, err := rereadVolume(c, client, v.ID)
-		if err != nil {
-			if cluster.CodeOf(err) != cluster.CodeNotFound {
-				c.Out.Warn("the operation continues in the background: `cluster volume status %s` shows its progress", v.ID.Short())
-			}
-			return nil, err
+		if v != response { // the response to the request may have faults that it has remedied
+			status.warnings, err = replicaObstacles(c, client, v)
 		}
-		v = now
-	}
-	return v, nil
-}
-
-// rereadVolume reads a volume, and outlasts an election.
-func rereadVolume(c *cli.Context, client *api.Client, id cluster.ID) (*cluster.Volume, error) {
-	return cli.RetryUnavailable(c.Ctx(), func() (*cluster.Volume, error) {
-		view, _, err := client.Volume(c.Ctx(), id, api.Query{})
-		if err != nil {
-			return nil, err
-		}
-		return view.Volume, nil
+		return status, err
 	})
 }
 
-func reportObstacles(c *cli.Context, client *api.Client, v *cluster.Volume, warned map[string]bool) error {
+// replicaObstacles returns what delays the volume's replicas, and an error for a permanent fault.
+func replicaObstacles(c *cli.Context, client *api.Client, v *cluster.Volume) (warnings []string, _ error) {
 	for _, replica := range v.Replication.Replicas {
 		if v.Replication.Replacement != nil && replica.NodeID != v.Replication.Primary {
 			continue // it is about to be replaced
@@ -121,17 +101,17 @@ func reportObstacles(c *cli.Context, client *api.Client, v *cluster.Volume, warn
 		if isNodeDown(c, client, replica.NodeID) {
 			fault = "it is down"
 		} else if replica.Status.Permanent && v.Replication.Conversion == "" { // the leader cancels a conversion
-			return fmt.Errorf("volume %q cannot proceed on node %s: %s", v.Name, resolve.NodeName(c, client, replica.NodeID), fault)
+			node := resolve.NodeName(c, client, replica.NodeID)
+			return warnings, fmt.Errorf("volume %q cannot proceed on node %s: %s", v.Name, node, fault)
 		}
-		if key := replica.NodeID.String() + fault; fault != "" && !warned[key] {
-			warned[key] = true
-			c.Out.Warn("waiting for node %s: %s", resolve.NodeName(c, client, replica.NodeID), fault)
+		if fault != "" {
+			warnings = append(warnings, "waiting for node "+resolve.NodeName(c, client, replica.NodeID)+": "+fault)
 		}
 	}
-	return nil
+	return warnings, nil
 }
 
-// printOutcome prints the volume after followReplicas.
+// printOutcome prints the volume after followVolume.
 func printOutcome(c *cli.Context, v *cluster.Volume, format string, args ...any) error {
 	switch {
 	case c.WantsStructured():

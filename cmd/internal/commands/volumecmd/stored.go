@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/cmd/internal/transfer"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -85,7 +83,7 @@ func backUpOnNode(c *cli.Context) error {
 	warnUnpausedWriters(c, v)
 	op, err := client.StartStoredBackup(c.Ctx(), v.ID, c.Duration("max-pause"))
 	if err == nil {
-		op, err = awaitVolumeOperation(c, client, v, op, "copied")
+		op, err = followStored(c, client, v, op, "copied")
 	}
 	if err != nil {
 		return err
@@ -97,40 +95,22 @@ func backUpOnNode(c *cli.Context) error {
 	return nil
 }
 
-// awaitVolumeOperation polls an operation until it has finished, and returns its error, if any.
-func awaitVolumeOperation(c *cli.Context, client *api.Client, v *cluster.Volume, op *api.VolumeOperation, label string) (*api.VolumeOperation, error) {
-	progress := transfer.NewProgressBar(c, label)
-	defer progress.Clear()
-	for op.Running() {
-		progress.Update(op.Bytes, map[bool]string{true: "verifying"}[op.Verifying])
-		select {
-		case <-time.After(movePollInterval):
-		case <-c.Ctx().Done():
+// followStored waits until a stored backup or restore has finished, and returns its error, if any.
+func followStored(c *cli.Context, client *api.Client, v *cluster.Volume, started *api.VolumeOperation,
+	label string) (*api.VolumeOperation, error) {
+	read := func() (*api.VolumeOperation, error) {
+		if started.VolumeID.IsZero() { // the volume's node runs it, not the leader
+			return client.VolumeOperation(c.Ctx(), v.ID)
 		}
-		now, err := pollOperation(c, client, v, op)
-		switch {
-		case c.Ctx().Err() != nil:
-			progress.Clear()
-			c.Out.Warn("the node continues in the background")
-			return nil, c.Ctx().Err()
-		case err != nil:
-			return nil, fmt.Errorf("wait for the node, which may still finish: %w", err)
-		case now == nil || !now.Started.Equal(op.Started):
-			return nil, errors.New("the result is unknown, because an agent has restarted, the leader has changed, " +
+		return client.VolumeRecovery(c.Ctx(), v.Namespace, v.ID)
+	}
+	return follow(c, label, started, read, func(op *api.VolumeOperation) (status operationStatus, _ error) {
+		if op == nil || !op.Started.Equal(started.Started) {
+			return status, errors.New("the result is unknown, because an agent has restarted, the leader has changed, " +
 				"or another operation has begun: run the command again")
 		}
-		op = now
-	}
-	if err := op.Err(); err != nil {
-		return nil, err
-	}
-	return op, nil
-}
-
-// pollOperation asks the agent that runs the operation: the volume's node, or the leader.
-func pollOperation(c *cli.Context, client *api.Client, v *cluster.Volume, op *api.VolumeOperation) (*api.VolumeOperation, error) {
-	if op.VolumeID.IsZero() {
-		return client.VolumeOperation(c.Ctx(), v.ID)
-	}
-	return client.VolumeRecovery(c.Ctx(), v.Namespace, v.ID)
+		status.done, status.continues = !op.Running(), "the node continues in the background, unless it has failed"
+		status.copied = cluster.VolumeProgress{Bytes: op.Bytes, Doing: map[bool]string{true: "verifying"}[op.Verifying]}
+		return status, op.Err()
+	})
 }

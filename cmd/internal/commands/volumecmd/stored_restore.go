@@ -62,7 +62,7 @@ func restoreStored(c *cli.Context) error {
 		op, err = client.RestoreStoredBackup(c.Ctx(), target.ID, b.Name, req.StoredBackupRestoreRequest)
 	}
 	if err == nil {
-		op, err = awaitVolumeOperation(c, client, target.Volume, op, "read")
+		op, err = followStored(c, client, target.Volume, op, "read")
 	} else if c.Ctx().Err() != nil {
 		c.Out.Warn("if the restore has started, it continues in the background")
 	}

@@ -1,0 +1,142 @@
+package volumecmd
+
+import (
+	"context"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/server/api"
+)
+
+// runningOperation is an operation whose request is answered while it runs, and that has finished
+// when the command next reads its state.
+type runningOperation struct {
+	*volumeFixture
+	command, success string
+	requests         int
+	readErrors       []func() error // of the reads after the request, in order
+}
+
+// serve handles the operation's request and the route that has its state.
+func (op *runningOperation) serve(request, read api.Route, running, finished any) {
+	handlers := op.session.Fake.Handlers
+	handlers[request] = func(string, url.Values, []byte) (any, error) {
+		op.requests++
+		handlers[read] = func(string, url.Values, []byte) (any, error) {
+			if len(op.readErrors) == 0 {
+				return finished, nil
+			}
+			next := op.readErrors[0]
+			op.readErrors = op.readErrors[1:]
+			return nil, next()
+		}
+		return running, nil
+	}
+}
+
+func (op *runningOperation) serveVolume(request api.Route, running, finished cluster.Volume) {
+	op.serve(request, api.VolumeRead, api.VolumeResponse{Volume: &running}, api.VolumeView{Volume: &finished})
+}
+
+// forEachOperation runs a test for each kind of operation that a command follows.
+func forEachOperation(t *testing.T, test func(*testing.T, *runningOperation)) {
+	started := api.VolumeOperation{Started: time.Unix(1, 0), Backup: "nightly"}
+	finished := api.VolumeOperation{Started: started.Started, Finished: time.Unix(2, 0), Backup: "nightly"}
+	for name, prepare := range map[string]func(*testing.T) *runningOperation{
+		"move to a node": func(t *testing.T) *runningOperation {
+			c, v, _, _ := newLostVolume(t)
+			op := &runningOperation{volumeFixture: c, command: "volume move db -to n2", success: "is on node n2"}
+			moving, moved := *v, *v
+			moved.NodeID = c.session.Fake.NodeID(1)
+			moving.Move = &cluster.VolumeMove{From: v.NodeID, To: moved.NodeID}
+			op.serveVolume(api.VolumeMove, moving, moved)
+			return op
+		},
+		"move to a class": func(t *testing.T) *runningOperation {
+			c, v := newShared(t)
+			op := &runningOperation{volumeFixture: c, command: "volume move db -class local", success: "is in class local"}
+			moving, moved := *v, *v
+			moving.ClassMove = &cluster.ClassMove{Class: cluster.ClassLocal, Phase: cluster.MoveCopying}
+			moved.Class, moved.Share, moved.Sharing = "", nil, nil
+			op.serveVolume(api.VolumeClassMove, moving, moved)
+			return op
+		},
+		"promote a replica": func(t *testing.T) *runningOperation {
+			c, v := newReplicated(t)
+			op := &runningOperation{volumeFixture: c, command: "volume promote -yes -node n1 db", success: "with the replica"}
+			pending := *v
+			pending.State = cluster.VolumePending
+			op.serveVolume(api.VolumePromote, pending, *v)
+			return op
+		},
+		"stored backup": func(t *testing.T) *runningOperation {
+			c, _, _, _ := newLostVolume(t)
+			op := &runningOperation{volumeFixture: c, command: "volume backup -stored db", success: "saved and verified"}
+			op.serve(api.StoredBackupCreate, api.StoredBackupsList, started, api.StoredBackups{Operation: &finished})
+			return op
+		},
+		"stored restore": func(t *testing.T) *runningOperation {
+			c, v := newReplacement(t, nil)
+			op := &runningOperation{volumeFixture: c, command: "volume restore -stored db", success: "Restored volume"}
+			onLeader := started
+			onLeader.VolumeID = v.ID
+			op.serve(api.VolumeRecover, api.VolumeRecoveryRead, onLeader, finished)
+			return op
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, prepare(t))
+		})
+	}
+}
+
+func TestOperationIsFollowedThroughAnOutageAndRequestedOnce(t *testing.T) {
+	forEachOperation(t, func(t *testing.T, op *runningOperation) {
+		op.readErrors = append(op.readErrors, func() error {
+			return cluster.Errorf(cluster.CodeUnavailable, "node n1 was lost during the request")
+		})
+		op.wantLine(exitcode.OK, op.success, op.command)
+		if op.requests != 1 || len(op.readErrors) > 0 {
+			t.Errorf("%d requests and %d unused errors, want 1 and 0", op.requests, len(op.readErrors))
+		}
+	})
+}
+
+func TestCommandThatStopsFollowingSaysThatTheOperationContinues(t *testing.T) {
+	for name, code := range map[string]cluster.Code{"interrupt": cluster.CodeUnavailable, "error": cluster.CodeForbidden} {
+		t.Run(name, func(t *testing.T) {
+			forEachOperation(t, func(t *testing.T, op *runningOperation) {
+				ctx, interrupt := context.WithCancel(t.Context())
+				defer interrupt()
+				op.session.Context = ctx
+				op.readErrors = append(op.readErrors, func() error {
+					if name == "interrupt" {
+						interrupt()
+					}
+					return cluster.Errorf(code, "injected error")
+				})
+				out, status := op.session.Run(strings.Fields(op.command)...)
+				if status == exitcode.OK || !strings.Contains(out, "continues in the background") {
+					t.Errorf("status %d, want a failure and a note that the operation continues:\n%s", status, out)
+				}
+			})
+		})
+	}
+}
+
+func TestCanceledMoveToANodeFails(t *testing.T) {
+	c, v, _, _ := newLostVolume(t)
+	op, moving := &runningOperation{volumeFixture: c}, *v
+	moving.Move = &cluster.VolumeMove{From: v.NodeID, To: c.session.Fake.NodeID(1)}
+	op.serveVolume(api.VolumeMove, moving, *v)
+	c.session.Fake.Handlers[api.VolumeProgress] = func(string, url.Values, []byte) (any, error) {
+		return cluster.VolumeProgress{Fault: "disk full"}, nil
+	}
+	c.wantLine(exitcode.Error, "disk full: retrying; to cancel the move, run `cluster volume move -cancel db`", "volume move db -to n2")
+	c.wantLine(exitcode.Error, "canceled: the volume stays on node n1", "volume move db -to n2")
+}
