@@ -40,25 +40,25 @@ func entryOf(v *cluster.Volume, id cluster.ID) (entry *cluster.Replica, retired 
 	return entry, false
 }
 
-// isListed reports whether the record has the replica in its pair. The caller holds mu.
-func (c *controller) isListed() bool {
+// isListedLocked reports whether the record has the replica in its pair.
+func (c *controller) isListedLocked() bool {
 	entry, retired := entryOf(c.record, c.id)
 	return entry != nil && !retired
 }
 
-// isOld reports whether the replica is an old copy, or being deleted. The caller holds mu.
-func (c *controller) isOld() bool {
-	return !c.isListed() && (c.heard || c.meta.Unlisted || c.meta.Deleting)
+// isOldLocked reports whether the replica is an old copy, or being deleted.
+func (c *controller) isOldLocked() bool {
+	return !c.isListedLocked() && (c.heard || c.meta.Unlisted || c.meta.Deleting)
 }
 
-// serving returns the controller that decides on access to a volume, or nil if the volume is local or
-// unknown. The caller holds mu.
-func (m *Manager) serving(id cluster.ID) (found *controller) {
+// servingLocked returns the controller that decides on access to a volume, or nil if the volume is local or
+// unknown.
+func (m *Manager) servingLocked(id cluster.ID) (found *controller) {
 	_, notLocal := m.local.Volume(id)
 	for _, c := range m.controllers {
 		switch {
 		case c.volumeID != id:
-		case !c.isOld():
+		case !c.isOldLocked():
 			return c
 		case c.meta.LocalCopy != "", notLocal != nil && c.record != nil && c.record.NodeID == m.Self:
 			found = c
@@ -67,8 +67,8 @@ func (m *Manager) serving(id cluster.ID) (found *controller) {
 	return found
 }
 
-// describe returns the newest known settings of the volume. The caller holds mu.
-func (c *controller) describe() cluster.Volume {
+// describeLocked returns the newest known settings of the volume.
+func (c *controller) describeLocked() cluster.Volume {
 	v := c.meta.Volume
 	if c.record != nil {
 		v = *c.record
@@ -87,8 +87,8 @@ func (m *Manager) Volumes() (all []cluster.Volume) {
 	defer m.mu.Unlock()
 	seen := map[cluster.ID]bool{}
 	for _, other := range m.controllers {
-		if c := m.serving(other.volumeID); c != nil && !seen[c.volumeID] {
-			all, seen[c.volumeID] = append(all, c.describe()), true
+		if c := m.servingLocked(other.volumeID); c != nil && !seen[c.volumeID] {
+			all, seen[c.volumeID] = append(all, c.describeLocked()), true
 		}
 	}
 	return all
@@ -160,22 +160,21 @@ func (m *Manager) Copies() (all []cluster.Volume) {
 func (m *Manager) Use(id cluster.ID, poststop bool, cancel context.CancelCauseFunc) (store *volume.Manager, release func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch c := m.serving(id); {
-	case c == nil, poststop && c.awaitsImport():
-		return m.local, m.addLease(&lease{id, false, cancel}), nil
+	switch c := m.servingLocked(id); {
+	case c == nil, poststop && c.awaitsImportLocked():
+		return m.local, m.addLeaseLocked(&lease{id, false, cancel}), nil
 	case c.access.obstacle == "" && c.deleted == nil, poststop && c.access.store != nil:
-		return c.access.store, c.addGuardedLease(cancel), nil
+		return c.access.store, c.addGuardedLeaseLocked(cancel), nil
 	default:
 		code := cluster.CodeUnavailable
 		if poststop && !c.access.suspended { // its allocation would never finish
 			code = cluster.CodeRejected
 		}
-		return nil, nil, cluster.Errorf(code, "open volume %q: %s", c.describe().Name, cmp.Or(c.access.obstacle, beingDeleted))
+		return nil, nil, cluster.Errorf(code, "open volume %q: %s", c.describeLocked().Name, cmp.Or(c.access.obstacle, beingDeleted))
 	}
 }
 
-// addLease requires that the caller holds mu.
-func (m *Manager) addLease(l *lease) (release func()) {
+func (m *Manager) addLeaseLocked(l *lease) (release func()) {
 	m.leases[l] = true
 	return func() {
 		m.mu.Lock()
@@ -184,9 +183,15 @@ func (m *Manager) addLease(l *lease) (release func()) {
 	}
 }
 
-// addGuardedLease adds a lease on the replicated file system. The caller holds mu.
-func (c *controller) addGuardedLease(cancel context.CancelCauseFunc) (release func()) {
-	remove, stopGuard := c.addLease(&lease{c.volumeID, true, cancel}), c.startGuard()
+// addGuardedLeaseLocked adds a lease on the replicated file system.
+func (c *controller) addGuardedLeaseLocked(cancel context.CancelCauseFunc) (release func()) {
+	remove := c.addLeaseLocked(&lease{c.volumeID, true, cancel})
+	stopGuard, err := c.resource.StartGuard(c.SupervisorPID)
+	if err != nil {
+		c.log.Warn("cannot start a guard process; a crashed agent may be unable to exit while the volume is suspended",
+			"err", err)
+		return remove
+	}
 	return func() {
 		remove()
 		stopGuard()

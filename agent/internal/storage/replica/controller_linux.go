@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// idleInterval is the time between passes without an event.
+	// idleInterval is the time between reconciliations without an event.
 	idleInterval = 30 * time.Second
 	// busyInterval applies while the replicas are not in sync or are being compared, or the disk is busy.
 	busyInterval = 3 * time.Second
@@ -30,7 +30,8 @@ const (
 type controller struct {
 	*Manager
 	id, volumeID cluster.ID
-	resource     drbd.Resource
+	resource     resource
+	name         string // of the resource
 	log          *slog.Logger
 	wake         chan struct{}
 	reports      chan report // holds the newest status that sendReports has not seen
@@ -47,7 +48,7 @@ type controller struct {
 
 	status        drbd.Status
 	stall         diskStall
-	nextPass      time.Time
+	reconcileAt   time.Time
 	retries       retries
 	fsJob         *job // on the replicated file system
 	storageJob    *job
@@ -55,8 +56,8 @@ type controller struct {
 	mounted       mountState
 	formatted     bool  // see arbiter.Local
 	extended      int64 // the result of drbd.Resource.Extend, until DRBD uses it
-	requested     int64 // the requested size in the last pass
-	peerResponded bool  // drbd.Resource.AwaitPeer has returned just before this pass
+	requested     int64 // the requested size in the last reconciliation
+	peerResponded bool  // drbd.Resource.AwaitPeer has returned just before this reconciliation
 	purged        bool
 	refilledAt    time.Time
 	suspendedAt   time.Time
@@ -64,10 +65,10 @@ type controller struct {
 	resyncBytes   int64     // the total of the current resynchronization
 }
 
-// addController requires that the caller holds mu.
-func (m *Manager) addController(id cluster.ID, v *cluster.Volume) *controller {
+func (m *Manager) addControllerLocked(id cluster.ID, v *cluster.Volume) *controller {
+	r := drbd.ResourceOf(id, v.Replication.Minor)
 	m.controllers[id] = &controller{
-		Manager: m, id: id, volumeID: v.ID, resource: drbd.ResourceOf(id, v.Replication.Minor), log: m.Logger.With("volume", v.Name),
+		Manager: m, id: id, volumeID: v.ID, resource: m.newResource(r), name: r.Name, log: m.Logger.With("volume", v.Name),
 		wake: make(chan struct{}, 1), reports: make(chan report, 1), retries: retries{},
 		access: access{obstacle: awaitsServers, suspended: true},
 	}
@@ -81,33 +82,33 @@ func (c *controller) run(ctx context.Context) {
 	defer cancel()
 	c.jobs.Go(func() { c.sendReports(ctx) })
 	for ctx.Err() == nil && !c.retire() {
-		c.nextPass = time.Now().Add(idleInterval)
-		err := c.pass(ctx)
+		c.reconcileAt = time.Now().Add(idleInterval)
+		err := c.reconcile(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		c.noteResult(opPass, err)
+		c.noteResult(opReconcile, err)
 		if err != nil {
-			c.passWithin(busyInterval)
+			c.reconcileWithin(busyInterval)
 		}
 		c.publishStatus()
 		select {
 		case <-ctx.Done():
 		case <-c.wake:
-		case <-time.After(time.Until(c.nextPass)):
+		case <-time.After(time.Until(c.reconcileAt)):
 		}
 	}
 }
 
-// passWithin makes the next pass start after that delay at the latest.
-func (c *controller) passWithin(delay time.Duration) {
-	if at := time.Now().Add(delay); at.Before(c.nextPass) {
-		c.nextPass = at
+// reconcileWithin makes the next reconciliation start after that delay at the latest.
+func (c *controller) reconcileWithin(delay time.Duration) {
+	if at := time.Now().Add(delay); at.Before(c.reconcileAt) {
+		c.reconcileAt = at
 	}
 }
 
-// pass takes at most one step. It reads the record before it observes the replica.
-func (c *controller) pass(ctx context.Context) error {
+// reconcile takes at most one step. It reads the record before it observes the replica.
+func (c *controller) reconcile(ctx context.Context) error {
 	c.mu.Lock()
 	v, heard, deleted := c.record, c.heard, c.deleted
 	c.mu.Unlock()
@@ -116,7 +117,7 @@ func (c *controller) pass(ctx context.Context) error {
 	c.collectJobs()
 	entry, retired := entryOf(v, c.id)
 	if entry != nil && !retired {
-		if err := drbd.Setup(ctx, c.Dir); err != nil {
+		if err := c.resource.Setup(ctx, c.Dir); err != nil {
 			return err
 		}
 	}
@@ -132,9 +133,9 @@ func (c *controller) pass(ctx context.Context) error {
 		c.serveOffline(ctx)
 		return nil
 	case entry == nil || retired:
-		return c.passUnlisted(ctx, v, retired)
+		return c.reconcileUnlisted(ctx, v, retired)
 	}
-	return c.passListed(ctx, v, entry)
+	return c.reconcileListed(ctx, v, entry)
 }
 
 func (c *controller) observe(ctx context.Context) error {
@@ -169,7 +170,7 @@ func (c *controller) observe(ctx context.Context) error {
 		c.resource.ClearSplitBrain()
 	}
 	if status.Disk != "" && (!status.InSync() || status.Activity != drbd.Idle || status.DiskBusy) {
-		c.passWithin(busyInterval)
+		c.reconcileWithin(busyInterval)
 	}
 	return nil
 }
@@ -178,7 +179,7 @@ func (c *controller) observe(ctx context.Context) error {
 func (c *controller) localState() (local arbiter.Local, storageErr error) {
 	if c.status.Disk == "" {
 		var size int64
-		if size, storageErr = c.storage().Check(); storageErr == nil {
+		if size, storageErr = c.resource.CheckStorage(c.storage()); storageErr == nil {
 			storageErr = c.save(func(m *metadata) { m.StorageBytes = size })
 		}
 	}
@@ -205,8 +206,8 @@ func (c *controller) saveRecord(v *cluster.Volume, entry *cluster.Replica) error
 	return err
 }
 
-// passListed handles one of the record's replicas.
-func (c *controller) passListed(ctx context.Context, v *cluster.Volume, entry *cluster.Replica) error {
+// reconcileListed handles one of the record's replicas.
+func (c *controller) reconcileListed(ctx context.Context, v *cluster.Volume, entry *cluster.Replica) error {
 	if err := c.saveRecord(v, entry); err != nil {
 		return err
 	}
@@ -222,7 +223,7 @@ func (c *controller) passListed(ctx context.Context, v *cluster.Volume, entry *c
 	c.retries.settle(step, c.status.InSync())
 	if step != (arbiter.Step{}) {
 		if acted := c.take(ctx, v, local, step); acted {
-			c.passWithin(0)
+			c.reconcileWithin(0)
 			return nil
 		}
 	}
@@ -243,14 +244,15 @@ func (c *controller) admit(r *cluster.Replication, usable bool) {
 	ready := c.mounted.store != nil && c.meta.LocalCopy == ""
 	a := access{obstacle: obstacleOf(r, c.Self, c.status.DRBDState, usable, ready)}
 	if c.status.Primary && r.Primary == c.Self && c.meta.LocalCopy == "" {
-		if a.suspended = c.status.Suspended; !a.suspended {
+		a.suspended = c.status.Suspended
+		if !a.suspended {
 			a.store = c.mounted.store
 		}
 	}
 	c.setAccess(a)
 	if c.status.Primary && !r.Target.IsZero() {
 		c.cancelLeases(beingMoved) // the tasks have to wait for the switchover, so a backup must not delay it
-		c.passWithin(usersInterval)
+		c.reconcileWithin(usersInterval)
 	}
 }
 
@@ -260,7 +262,8 @@ func (c *controller) serveOffline(ctx context.Context) {
 	a := access{obstacle: awaitsServers, suspended: c.status.Primary}
 	if v := c.meta.Volume; c.status.Primary && !c.status.Suspended && c.resource.IsMounted(drbd.MountPoint(v.ID)) &&
 		v.Replication.Formatted && v.Replication.Conversion == "" && c.meta.LocalCopy == "" {
-		if c.open(ctx, &v); c.mounted.store != nil {
+		c.open(ctx, &v)
+		if c.mounted.store != nil {
 			a = access{store: c.mounted.store}
 		}
 	}
@@ -271,8 +274,9 @@ func (c *controller) serveOffline(ctx context.Context) {
 func (c *controller) maintain(ctx context.Context, v *cluster.Volume, usable bool) {
 	r := v.Replication
 	if c.status.Connection != cluster.ConnectionConnected && !c.status.Suspended {
-		link, err := c.link(ctx, r)                                                                         // the peer may be waiting for this node's address
-		if err == nil && c.status.Connection == cluster.ConnectionConnecting && !c.resource.HasLink(link) { // an address has changed
+		link, err := c.link(ctx, r) // the peer may be waiting for this node's address
+		addressChanged := err == nil && c.status.Connection == cluster.ConnectionConnecting && !c.resource.HasLink(link)
+		if addressChanged {
 			c.attempt(operation(arbiter.Disconnect), func() error { return c.resource.Disconnect(ctx) })
 		}
 	}
@@ -283,7 +287,8 @@ func (c *controller) maintain(ctx context.Context, v *cluster.Volume, usable boo
 	if c.exiting.Load() != nil {
 		return
 	}
-	if c.status.Disk != "" && c.status.Disk != cluster.DiskDetached && !c.status.Primary { // on a primary, it can wait for suspended writes
+	// On a primary, the command can wait for suspended writes.
+	if c.status.Disk != "" && c.status.Disk != cluster.DiskDetached && !c.status.Primary {
 		c.noteResult(opSetRate, c.resource.SetResyncRate(ctx, c.ResyncRate))
 	}
 	c.growStorage(ctx, v)
@@ -294,7 +299,8 @@ func (c *controller) maintain(ctx context.Context, v *cluster.Volume, usable boo
 	if !usable {
 		return
 	}
-	if c.open(ctx, v); c.mounted.store != nil {
+	c.open(ctx, v)
+	if c.mounted.store != nil {
 		c.export(ctx, r)
 		c.growFilesystem(ctx, r)
 	}

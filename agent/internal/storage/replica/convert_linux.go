@@ -21,9 +21,9 @@ const (
 	exported  localCopy = "exported"  // a verified copy
 )
 
-// awaitsImport reports whether the original is not being copied yet. The caller holds mu.
-func (c *controller) awaitsImport() bool {
-	return c.isListed() && c.record.Replication.Conversion == cluster.ConvertToReplicated && c.meta.LocalCopy == "" &&
+// awaitsImportLocked reports whether the original is not being copied yet.
+func (c *controller) awaitsImportLocked() bool {
+	return c.isListedLocked() && c.record.Replication.Conversion == cluster.ConvertToReplicated && c.meta.LocalCopy == "" &&
 		(c.meta.Volume.Replication == nil || !c.meta.Volume.Replication.Formatted)
 }
 
@@ -47,10 +47,10 @@ func (c *controller) export(ctx context.Context, r *cluster.Replication) {
 		return
 	}
 	if c.inUse() {
-		c.passWithin(usersInterval)
+		c.reconcileWithin(usersInterval)
 		return
 	}
-	if c.meta.LocalCopy == "" { // the next pass checks for users again
+	if c.meta.LocalCopy == "" { // the next reconciliation checks for users again
 		c.attempt(opSave, func() error { return c.save(func(m *metadata) { m.LocalCopy = exporting }) })
 		return
 	}

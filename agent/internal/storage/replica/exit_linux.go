@@ -90,24 +90,23 @@ const envGuard = "CLUSTER_REPLICA_GUARD"
 // guardScript waits until the agent is a zombie, and then runs the agent's binary, descriptor 3.
 const guardScript = `while sleep 5 && read -r stat </proc/$PPID/stat; do case $stat in *") Z "*) exec /proc/self/fd/3 agent -dev; esac; done`
 
-// startGuard covers an agent that crashes or is killed while it uses the replicated file system.
-func (c *controller) startGuard() (stop func()) {
-	cmd := exec.Command("/bin/sh", "-c", guardScript)
+// StartGuard covers an agent that crashes or is killed while it uses the replicated file system.
+func (r kernelResource) StartGuard(supervisorPID int) (stop func(), err error) {
 	binary, err := os.Open("/proc/self/exe")
-	if err == nil {
-		defer binary.Close()
-		cmd.ExtraFiles, cmd.SysProcAttr = []*os.File{binary}, &syscall.SysProcAttr{Setpgid: true}
-		cmd.Env = []string{fmt.Sprintf("%s=%d %d %s %d", envGuard, os.Getpid(), c.SupervisorPID, c.resource.Name, c.resource.Minor)}
-		err = cmd.Start()
-	}
 	if err != nil {
-		c.log.Warn("cannot start a guard process; a crashed agent may be unable to exit while the volume is suspended", "err", err)
-		return func() {}
+		return nil, err
+	}
+	defer binary.Close()
+	cmd := exec.Command("/bin/sh", "-c", guardScript)
+	cmd.ExtraFiles, cmd.SysProcAttr = []*os.File{binary}, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Env = []string{fmt.Sprintf("%s=%d %d %s %d", envGuard, os.Getpid(), supervisorPID, r.Name, r.Minor)}
+	if err := cmd.Start(); err != nil {
+		return nil, err
 	}
 	return func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
-	}
+	}, nil
 }
 
 // RunGuard reports false unless this process is a guard. A guard fences its suspended resource if

@@ -42,8 +42,11 @@ func (c *controller) format(ctx context.Context, v *cluster.Volume) error {
 		capacity = min(wantedCapacity(v), c.status.SizeBytes)
 	}
 	if converting {
-		if err := c.save(func(m *metadata) { m.LocalCopy = importing }); err != nil || c.inUse() { // a poststop task was admitted
+		if err := c.save(func(m *metadata) { m.LocalCopy = importing }); err != nil {
 			return err
+		}
+		if c.inUse() { // a poststop task was admitted
+			return nil
 		}
 	}
 	c.startJob(ctx, &c.fsJob, operation(arbiter.Format), func(ctx context.Context) error {
@@ -87,7 +90,7 @@ func (c *controller) mount(ctx context.Context) (store *volume.Manager, err erro
 		return nil, err
 	}
 	err = c.withLease(ctx, func(ctx context.Context) (err error) {
-		if store, err = c.local.OpenMounted(dir); err != nil {
+		if store, err = c.resource.OpenStore(c.local, dir); err != nil {
 			return err
 		}
 		if err = store.RecoverRestores(ctx, c.volumeID, c.dir()); err == nil {
@@ -124,7 +127,8 @@ func (c *controller) open(ctx context.Context, v *cluster.Volume) {
 // applySettings writes only if something has changed, so that a full volume can fail over.
 func (c *controller) applySettings(store *volume.Manager, v *cluster.Volume) error {
 	want := settingsOf(v)
-	if want.NodeID = c.Self; len(store.Damaged()) > 0 {
+	want.NodeID = c.Self
+	if len(store.Damaged()) > 0 {
 		return store.Rebuild(v.ID, &want, c.Self)
 	}
 	have, err := store.Volume(v.ID)

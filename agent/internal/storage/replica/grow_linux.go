@@ -105,7 +105,7 @@ func (c *controller) resize(ctx context.Context, r *cluster.Replication) {
 		if err := c.resource.Resize(ctx, onlyFiles(r)); err != nil {
 			return err
 		}
-		if moved, err := storage.Check(); err != nil || moved != size {
+		if moved, err := c.resource.CheckStorage(storage); err != nil || moved != size {
 			return err
 		}
 		return c.save(func(m *metadata) { m.StorageBytes = size })

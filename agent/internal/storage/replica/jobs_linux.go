@@ -45,7 +45,8 @@ func (c *controller) collectJobs() {
 		if j == nil || len(j.result) == 0 {
 			continue
 		}
-		if *slot = nil; j.abandoned {
+		*slot = nil
+		if j.abandoned {
 			continue
 		}
 		err := <-j.result
@@ -53,7 +54,8 @@ func (c *controller) collectJobs() {
 			err = j.then()
 		}
 		c.retries.note(j.op, time.Now())
-		if c.noteResult(j.op, err); err == nil {
+		c.noteResult(j.op, err)
+		if err == nil {
 			delete(c.retries, j.op)
 		}
 	}
@@ -64,7 +66,7 @@ func (c *controller) withLease(ctx context.Context, run func(context.Context) er
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	c.mu.Lock()
-	release := c.addGuardedLease(cancel)
+	release := c.addGuardedLeaseLocked(cancel)
 	c.mu.Unlock()
 	defer release()
 	if err := context.Cause(ctx); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -32,11 +33,18 @@ type Tunnel interface {
 	PeerAddress(node cluster.ID) (netip.Addr, bool)
 }
 
+// Servers is the part of *api.Client that a Manager uses.
+type Servers interface {
+	SelfReplicas(ctx context.Context, node cluster.ID, known []cluster.ID, q api.Query) ([]*cluster.Volume, api.Meta, error)
+	ProposeReplicaChange(ctx context.Context, node, volume cluster.ID, change arbiter.Change) (*cluster.Volume, error)
+	ReportReplicaStatus(ctx context.Context, node, volume, replica cluster.ID, status cluster.ReplicaStatus) error
+}
+
 // Config configures a Manager.
 type Config struct {
 	Self            cluster.ID
 	Dir             string // see [Dir]
-	API             *api.Client
+	API             Servers
 	Tunnel          Tunnel
 	ResyncRate      int64         // bytes per second, for each volume
 	CompareInterval time.Duration // 0 disables scheduled comparisons
@@ -49,11 +57,12 @@ type Config struct {
 // Manager implements [work.Replicas]. It is safe for concurrent use.
 type Manager struct {
 	Config
-	host    work.ReplicaHost
-	local   *volume.Manager // the node's local volumes
-	space   reportedSpace
-	group   sync.WaitGroup
-	exiting atomic.Pointer[time.Time] // since when the agent is exiting
+	newResource func(drbd.Resource) resource
+	host        work.ReplicaHost
+	local       *volume.Manager // the node's local volumes
+	space       reportedSpace
+	group       sync.WaitGroup
+	exiting     atomic.Pointer[time.Time] // since when the agent is exiting
 
 	mu          sync.Mutex // guards the fields below, and the shared fields of controllers
 	controllers map[cluster.ID]*controller
@@ -72,7 +81,8 @@ const (
 
 // New returns a Manager, to be passed to [work.Open].
 func New(c Config) *Manager {
-	return &Manager{Config: c, controllers: map[cluster.ID]*controller{}, leases: map[*lease]bool{}}
+	return &Manager{Config: c, controllers: map[cluster.ID]*controller{}, leases: map[*lease]bool{},
+		newResource: func(r drbd.Resource) resource { return kernelResource{r} }}
 }
 
 // Open loads the replicas on the disk.
@@ -90,7 +100,7 @@ func (m *Manager) Open(host work.ReplicaHost, local *volume.Manager) {
 			m.Logger.Error("cannot read a replica's state; it is rebuilt if the cluster lists the replica", "path", dir, "err", err)
 			continue
 		}
-		m.addController(id, &meta.Volume).meta = meta
+		m.addControllerLocked(id, &meta.Volume).meta = meta
 	}
 	if len(entries) > 0 {
 		m.interrupt = func() {} // start begins to watch
@@ -143,7 +153,8 @@ func (m *Manager) watch(ctx context.Context) {
 			refresh()
 			return
 		}
-		if index = meta.Index; err != nil || refreshed.Err() != nil {
+		index = meta.Index
+		if err != nil || refreshed.Err() != nil {
 			index = 0
 			timeutil.Sleep(refreshed, retryDelay)
 		}
@@ -168,12 +179,13 @@ func (m *Manager) distribute(volumes []*cluster.Volume) int {
 	defer m.mu.Unlock()
 	byID := map[cluster.ID]*cluster.Volume{}
 	for _, v := range volumes {
-		if byID[v.ID] = v; v.Replication == nil {
+		byID[v.ID] = v
+		if v.Replication == nil {
 			continue
 		}
 		for _, r := range slices.Concat(v.Replication.Replicas, v.Replication.Retired) {
 			if ctx := m.runCtx; ctx != nil && r.NodeID == m.Self && m.controllers[r.ID] == nil {
-				c := m.addController(r.ID, v)
+				c := m.addControllerLocked(r.ID, v)
 				m.group.Go(func() { c.run(ctx) })
 			}
 		}
@@ -212,7 +224,7 @@ func (m *Manager) watchKernel(ctx context.Context) {
 		if !drbd.Owned(m.Dir) {
 			continue
 		}
-		err := drbd.Watch(ctx, func(resource string) { m.wakeIf(func(c *controller) bool { return c.resource.Name == resource }) })
+		err := drbd.Watch(ctx, func(resource string) { m.wakeIf(func(c *controller) bool { return c.name == resource }) })
 		m.Logger.Debug("the stream of DRBD events has ended", "err", err)
 		m.wakeIf(func(*controller) bool { return true })
 	}

@@ -67,7 +67,8 @@ func (c *controller) storage() drbd.Storage {
 // save changes the metadata durably. It touches the disk only if edit changes something.
 func (c *controller) save(edit func(*metadata)) error {
 	next := c.meta
-	if edit(&next); reflect.DeepEqual(next, c.meta) {
+	edit(&next)
+	if reflect.DeepEqual(next, c.meta) {
 		return nil
 	}
 	text, err := json.Marshal(next)

@@ -15,13 +15,14 @@ import (
 	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
-// passUnlisted handles a replica that is retired, or that the record does not have. v may be nil.
-func (c *controller) passUnlisted(ctx context.Context, v *cluster.Volume, retired bool) error {
+// reconcileUnlisted handles a replica that is retired, or that the record does not have. v may be nil.
+func (c *controller) reconcileUnlisted(ctx context.Context, v *cluster.Volume, retired bool) error {
 	if localIsCurrent(c.meta, v, c.Self) {
-		if c.abandonFilesystem(beingConverted); c.fsJob != nil { // an export must not replace a volume that is in use
+		c.abandonFilesystem(beingConverted)
+		if c.fsJob != nil { // an export must not replace a volume that is in use
 			return c.stop(ctx)
 		}
-		c.passWithin(0)
+		c.reconcileWithin(0)
 		return c.save(func(m *metadata) { m.LocalCopy, m.Deleting = "", true })
 	}
 	c.closeStore(unlistedObstacle(c.storage().Path))
@@ -36,7 +37,7 @@ func (c *controller) passUnlisted(ctx context.Context, v *cluster.Volume, retire
 	}
 	if v == nil || v.Replication == nil {
 		if c.status.Primary && !c.status.Suspended && c.host.InUse(c.meta.Volume) { // they stop gracefully
-			c.passWithin(busyInterval)
+			c.reconcileWithin(busyInterval)
 			return nil
 		}
 		return c.stop(ctx)
@@ -46,7 +47,8 @@ func (c *controller) passUnlisted(ctx context.Context, v *cluster.Volume, retire
 		local.Exists = true // the rest of it is deleted like an intact replica
 	}
 	step := arbiter.Decide(v.Replication, c.id, local)
-	if c.retries.settle(step, false); step != (arbiter.Step{}) {
+	c.retries.settle(step, false)
+	if step != (arbiter.Step{}) {
 		c.take(ctx, v, local, step)
 	}
 	return nil
@@ -83,8 +85,11 @@ func (c *controller) purge(ctx context.Context) error {
 		if c.meta.Volume.Replication != nil {
 			c.noteResult(opSave, c.save(func(m *metadata) { m.Deleting = true })) // it must work on a full disk
 		}
-		if err := c.stop(ctx); err != nil || c.fsJob != nil || c.storageJob != nil {
+		if err := c.stop(ctx); err != nil {
 			return err
+		}
+		if c.fsJob != nil || c.storageJob != nil { // its end wakes the loop
+			return nil
 		}
 		if err := c.removeFiles(); err != nil {
 			return err
@@ -93,16 +98,16 @@ func (c *controller) purge(ctx context.Context) error {
 		c.setMetadata(metadata{})
 		c.purged, c.retries = true, retries{}
 		c.log.Info("deleted replica")
-		c.passWithin(0)
+		c.reconcileWithin(0)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.confirmDeletion()
+	c.confirmDeletionLocked()
 	return nil
 }
 
-// confirmDeletion makes Delete return. The caller holds mu.
-func (c *controller) confirmDeletion() {
+// confirmDeletionLocked makes Delete return.
+func (c *controller) confirmDeletionLocked() {
 	select {
 	case <-c.deleted:
 	default:
@@ -131,7 +136,7 @@ func (c *controller) retire() bool {
 	if entry, _ := entryOf(c.record, c.id); entry != nil || c.meta.Volume.Replication != nil || c.status.Disk != "" {
 		return false
 	}
-	c.confirmDeletion()
+	c.confirmDeletionLocked()
 	delete(c.controllers, c.id)
 	c.interrupt()
 	return true

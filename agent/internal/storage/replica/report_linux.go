@@ -38,7 +38,8 @@ func (c *controller) currentStatus() cluster.ReplicaStatus {
 	if saved := c.meta.Volume.Replication; saved != nil && saved.Revision == c.meta.Compared.Revision {
 		s.VerifiedAt, s.MismatchBytes = c.meta.Compared.At, c.meta.Compared.MismatchBytes
 	}
-	if c.resyncBytes = max(c.resyncBytes, s.OutOfSyncBytes, 1); s.Resyncing {
+	if s.Resyncing {
+		c.resyncBytes = max(c.resyncBytes, s.OutOfSyncBytes, 1)
 		s.ResyncPercent = int(min(99, 100-100*s.OutOfSyncBytes/c.resyncBytes))
 	} else {
 		c.resyncBytes = 0
@@ -87,7 +88,7 @@ func (c *controller) sendReports(ctx context.Context) {
 		}
 		c.mu.Lock()
 		entry, _ := entryOf(c.record, c.id)
-		s, outdated := next.status, next.requested != requestedBytes(c.record) // the new record starts another pass
+		s, outdated := next.status, next.requested != requestedBytes(c.record) // the new record wakes the loop
 		c.mu.Unlock()
 		if entry == nil || outdated || !needsReport(entry.Status, s, time.Since(sentAt)) {
 			continue
@@ -99,7 +100,8 @@ func (c *controller) sendReports(ctx context.Context) {
 		request, cancel := context.WithTimeout(ctx, requestTimeout)
 		err := c.API.ReportReplicaStatus(request, c.Self, c.volumeID, c.id, s)
 		cancel()
-		if sent, sentAt = s, time.Now(); err != nil {
+		sent, sentAt = s, time.Now()
+		if err != nil {
 			timeutil.Sleep(ctx, retryDelay)
 			signal(c.wake)
 		}

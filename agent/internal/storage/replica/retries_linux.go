@@ -11,13 +11,14 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 // operation is a step of the arbiter, or other work that can fail. It starts the text of a fault.
 type operation string
 
 const (
-	opPass           operation = "manage replica"
+	opReconcile      operation = "manage replica"
 	opSave           operation = "update settings"
 	opCheckDisk      operation = "prepare rebuild"
 	opSetRate        operation = "set resync rate"
@@ -60,18 +61,18 @@ func (all retries) of(op operation) *retry {
 
 // note records an attempt. What ends a suspension or completes a failover is never delayed for long.
 func (all retries) note(op operation, now time.Time) {
-	first, limit := 100*time.Millisecond, 30*time.Second
+	backoff := timeutil.Backoff{Min: 100 * time.Millisecond, Max: 30 * time.Second}
 	switch arbiter.Action(op) {
 	case arbiter.Attach:
-		first, limit = 2*time.Second, 5*time.Minute
+		backoff = timeutil.Backoff{Min: 2 * time.Second, Max: 5 * time.Minute}
 	case arbiter.Format, arbiter.Action(opExport): // each attempt can copy the whole volume
-		first, limit = 2*time.Second, 10*time.Minute
+		backoff = timeutil.Backoff{Min: 2 * time.Second, Max: 10 * time.Minute}
 	case arbiter.Disconnect, arbiter.Grant, arbiter.Revoke, arbiter.Resume, arbiter.Promote, arbiter.Demote, arbiter.Fence:
-		limit = 2 * time.Second
+		backoff.Max = 2 * time.Second
 	}
 	r := all.of(op)
-	r.due = now.Add(min(first<<min(r.count, 16), limit))
 	r.count++
+	r.due = now.Add(backoff.Delay(r.count))
 }
 
 // settle forgets the errors of steps that are no longer needed, and resets their delays once the pair
@@ -95,7 +96,7 @@ func (all retries) settle(step arbiter.Step, inSync bool) {
 func (all retries) fault(now time.Time) error {
 	maps.DeleteFunc(all, func(_ operation, r *retry) bool { return !r.due.IsZero() && now.Sub(r.due) > quietPeriod })
 	for _, op := range slices.Sorted(maps.Keys(all)) {
-		if err := all[op].err; err != nil && op == opPass {
+		if err := all[op].err; err != nil && op == opReconcile {
 			return err
 		} else if err != nil {
 			return fmt.Errorf("%s: %w", op, err)
@@ -104,11 +105,11 @@ func (all retries) fault(now time.Time) error {
 	return nil
 }
 
-// isDue reports whether an operation may run now, and otherwise schedules a pass for it.
+// isDue reports whether an operation may run now, and otherwise schedules a reconciliation for it.
 func (c *controller) isDue(op operation) bool {
 	wait := time.Until(c.retries.of(op).due)
 	if wait > 0 {
-		c.passWithin(wait)
+		c.reconcileWithin(wait)
 	}
 	return wait <= 0
 }
@@ -119,7 +120,7 @@ func (c *controller) attempt(op operation, run func() error) {
 		return
 	}
 	err := run()
-	c.passWithin(0)
+	c.reconcileWithin(0)
 	if c.fsJob == nil || c.fsJob.op != op { // otherwise the job has the result
 		c.retries.note(op, time.Now())
 		c.noteResult(op, err)

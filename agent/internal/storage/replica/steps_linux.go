@@ -26,7 +26,8 @@ func (c *controller) take(ctx context.Context, v *cluster.Volume, local arbiter.
 	}
 	claim := upcomingClaim(v.Replication, c.id, local, step)
 	if claim == arbiter.Replace { // I/O stays suspended until its revision is saved
-		if c.attempt(opCheckDisk, c.checkWritable); c.retries.of(opCheckDisk).err != nil {
+		c.attempt(opCheckDisk, c.checkWritable)
+		if c.retries.of(opCheckDisk).err != nil {
 			return false
 		}
 	}
@@ -79,7 +80,7 @@ func (c *controller) postpone(op operation, err error) {
 		c.Refresh()
 	}
 	c.retries.of(op).due = time.Now().Add(delay)
-	c.passWithin(delay)
+	c.reconcileWithin(delay)
 }
 
 // isReady checks an action's preconditions, so that no change is proposed in vain.
@@ -89,16 +90,17 @@ func (c *controller) isReady(ctx context.Context, v *cluster.Volume, local arbit
 		return v.State != cluster.VolumeUnavailable && !awaitsPredecessor(v.Replication, c.id) // unavailable: it is being deleted
 	case arbiter.Connect:
 		link, err := c.link(ctx, v.Replication)
-		if c.retries.of(operation(action)).err = nil; !link.Local.IsValid() { // an absent peer is no fault of this replica
+		c.retries.of(operation(action)).err = nil
+		if !link.Local.IsValid() { // an absent peer is no fault of this replica
 			c.retries.of(operation(action)).err = err
 		}
 		if _, peer := v.Replication.Pair(c.id); peer != nil && !peer.NodeDown { // gossip will soon bring its address
-			c.passWithin(retryDelay)
+			c.reconcileWithin(retryDelay)
 		}
 		return err == nil
 	case arbiter.Format:
 		if local.InUse && c.fsJob == nil {
-			c.passWithin(usersInterval)
+			c.reconcileWithin(usersInterval)
 		}
 		return !local.InUse && c.fsJob == nil && c.exiting.Load() == nil
 	case arbiter.Demote:
