@@ -18,8 +18,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// maxMoveRetryDelay limits the time between attempts, each of which copies everything again.
-const maxMoveRetryDelay = 5 * time.Minute
+// moveBackoff is the time between attempts, each of which copies everything again.
+var moveBackoff = timeutil.Backoff{Min: time.Second, Max: 5 * time.Minute}
 
 // mover runs one move.
 type mover struct {
@@ -57,10 +57,11 @@ func (c *controller) syncMover(ctx context.Context, background func(func())) {
 func (m *mover) targetMountPoint() string { return m.mountPoint() + "-move" }
 
 func (m *mover) run(ctx context.Context) {
-	for delay := time.Second; ctx.Err() == nil; delay = min(2*delay, maxMoveRetryDelay) {
+	for delay := moveBackoff.Min; ctx.Err() == nil; delay = moveBackoff.Next(delay) {
 		err := m.attempt(ctx)
 		m.slot.run(context.WithoutCancel(ctx), time.Second, request{Action: actionUnmount, MountPoint: m.targetMountPoint(), Force: err != nil})
-		if m.host.Publish(); err == nil || ctx.Err() != nil {
+		m.host.Publish()
+		if err == nil || ctx.Err() != nil {
 			return
 		}
 		m.log.Warn("cannot move a volume to another class", "err", err)
