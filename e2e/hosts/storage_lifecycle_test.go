@@ -11,7 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -160,7 +160,7 @@ func (l *lifecycle) compareAndRebuild() {
 	l.run(v.secondary, "dd if=/dev/urandom of=%s bs=4K seek=16000 count=1 oflag=direct conv=notrunc,fsync", v.imageOn(v.secondary))
 	l.refused("4.0 KiB differ", "volume compare data")
 	l.cli("volume rebuild -node %s data", v.secondary.name)
-	if last := replicastatus.LastComparison(l.awaitInSync("data").Replication); last.VerifiedAt != 0 {
+	if last := volumestatus.LastComparison(l.awaitInSync("data").Replication); last.VerifiedAt != 0 {
 		l.t.Fatalf("the new replica was not compared, but the status is %+v", last)
 	}
 	l.cli("volume compare data")

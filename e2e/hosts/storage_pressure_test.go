@@ -17,7 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -57,7 +57,7 @@ func (w *workload) writeUnderPressure(duration time.Duration, fileMiB int) {
 	w.t.Helper()
 	w.cli("volume create -name data -capacity %dMiB", fileMiB+64)
 	primary, secondary := w.awaitPair()
-	r := w.awaitReplication("the mount", func(r *cluster.Replication) bool { return replicastatus.PrimaryStatus(r).MountPath != "" })
+	r := w.awaitReplication("the mount", func(r *cluster.Replication) bool { return volumestatus.PrimaryStatus(r).MountPath != "" })
 	// An emulated agent without memory misses heartbeats, and a failover would end the writes. The agents
 	// are not in the data path, so both are paused.
 	w.run(secondary, "agent pause")
@@ -68,7 +68,7 @@ func (w *workload) writeUnderPressure(duration time.Duration, fileMiB int) {
 		own, peer := w.replicaEndpoints(g)
 		w.run(g, "drbdsetup net-options ipv4:%s ipv4:%s --ping-timeout=300 --ko-count=0", own, peer)
 	}
-	w.applyPressure(primary, secondary, replicastatus.PrimaryStatus(r).MountPath, duration, fileMiB)
+	w.applyPressure(primary, secondary, volumestatus.PrimaryStatus(r).MountPath, duration, fileMiB)
 	w.run(primary, "agent resume")
 	w.awaitReplication("the primary's node", func(r *cluster.Replication) bool { return !r.On(primary.id).NodeDown })
 	w.run(secondary, "agent resume")

@@ -25,7 +25,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -214,7 +214,7 @@ func (w *workload) awaitPair() (primary, secondary *guest) {
 	w.t.Helper()
 	w.awaitNodes()
 	r := w.awaitReplication("replicas in sync", func(r *cluster.Replication) bool {
-		_, condition := replicastatus.Summary(r)
+		_, condition := volumestatus.Summary(r)
 		return condition == cluster.ConditionHealthy
 	})
 	primary = w.find(func(g *guest) bool { return g.id == r.Primary })

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -91,15 +91,15 @@ type volumeHosts struct {
 func (c volumeSteps) awaitInSync(name string) volumeHosts {
 	c.t.Helper()
 	v := c.awaitVolume(name, "in sync", func(v *cluster.Volume) bool {
-		if v.Replication == nil || !replicastatus.Provisioned(v) || len(v.Replication.Stored()) != 2 {
+		if v.Replication == nil || !volumestatus.Provisioned(v) || len(v.Replication.Stored()) != 2 {
 			return false
 		}
-		_, condition := replicastatus.Summary(v.Replication)
+		_, condition := volumestatus.Summary(v.Replication)
 		return condition == cluster.ConditionHealthy
 	})
 	r := v.Replication
 	return volumeHosts{
-		Volume: v, path: replicastatus.PrimaryStatus(r).MountPath,
+		Volume: v, path: volumestatus.PrimaryStatus(r).MountPath,
 		primary:   c.find(func(g *guest) bool { return g.id == r.Primary }),
 		secondary: c.find(func(g *guest) bool { return g.id == r.Secondary().NodeID }),
 		spare:     c.find(func(g *guest) bool { return r.On(g.id) == nil }),

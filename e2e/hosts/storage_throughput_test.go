@@ -16,7 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/internal/vm"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 )
 
 var throughputRounds = flag.Int("throughput.rounds", 0, "how often TestStorageThroughput measures each setup")
@@ -49,7 +49,7 @@ func TestStorageThroughput(t *testing.T) {
 		{"by hand: device, LAN", "/run/handmade/lan"},
 		{"by hand: device, WireGuard", "/run/handmade/tunnel"},
 		{"by hand: loop, WireGuard", "/run/handmade/loop"},
-		{"replicated volume", replicastatus.PrimaryStatus(r).MountPath},
+		{"replicated volume", volumestatus.PrimaryStatus(r).MountPath},
 	}
 
 	var report strings.Builder

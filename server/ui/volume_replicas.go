@@ -7,7 +7,7 @@ import (
 	"context"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -19,7 +19,7 @@ type replicaSection struct {
 }
 
 type replicaRow struct {
-	replicastatus.Row
+	volumestatus.Row
 	Node string
 }
 
@@ -29,12 +29,12 @@ func (pr *pageRequest) describeReplicas(ctx context.Context, v *cluster.Volume) 
 	for _, n := range nodes {
 		names[n.ID], alive[n.ID] = n.Name, n.Status == cluster.NodeStatusReady
 	}
-	last := replicastatus.LastComparison(v.Replication)
-	s := &replicaSection{Size: replicastatus.Capacity(v), Usage: replicastatus.Usage(v.Replication), ComparedAt: last.VerifiedAt}
+	last := volumestatus.LastComparison(v.Replication)
+	s := &replicaSection{Size: volumestatus.Capacity(v), Usage: volumestatus.Usage(v.Replication), ComparedAt: last.VerifiedAt}
 	if last.MismatchBytes > 0 {
 		s.Mismatch = formatSize(last.MismatchBytes)
 	}
-	for _, row := range replicastatus.Rows(v.Replication, func(node cluster.ID) bool { return err == nil && !alive[node] }) {
+	for _, row := range volumestatus.Rows(v.Replication, func(node cluster.ID) bool { return err == nil && !alive[node] }) {
 		s.Rows = append(s.Rows, replicaRow{row, cmp.Or(names[row.NodeID], row.NodeID.Short())})
 	}
 	return s

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/storage/sharestatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -38,7 +38,7 @@ func (pr *pageRequest) describeShare(ctx context.Context, v *cluster.Volume, fai
 		Failover: v.Failover, Incomplete: v.Sharing.Incomplete}
 	for _, claim := range v.Sharing.Claims {
 		node, _, err := pr.Node(ctx, claim.NodeID, api.Query{Stale: true}) // fails if the user may not read nodes
-		row := claimRow{ShareClaim: claim, Expiry: sharestatus.Expiry(v, claim), Risk: sharestatus.ReleaseRisk(claim)}
+		row := claimRow{ShareClaim: claim, Expiry: volumestatus.Expiry(v, claim), Risk: volumestatus.ReleaseRisk(claim)}
 		row.Down = cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && !node.Alive()
 		row.Releasable = row.Down || err != nil
 		s.Claims, s.MayRelease = append(s.Claims, row), s.MayRelease || row.Releasable

@@ -11,8 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
-	"github.com/cluster/cluster/internal/storage/sharestatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -48,13 +47,13 @@ type volumeSummary struct {
 	BackupSize      string
 }
 
-// summarizeVolume takes the result of sharestatus.FailingNodes as failing.
+// summarizeVolume takes the result of volumestatus.FailingNodes as failing.
 func summarizeVolume(s api.VolumeStub, node string, failing []*cluster.Node) volumeSummary {
 	v := volumeSummary{Address: volumeURL(s.ID), Name: s.Name, Namespace: s.Namespace, NodeID: s.NodeID, Node: cmp.Or(node, s.NodeID.Short())}
 	if v.Class = s.StorageClass(); s.Share != nil {
-		v.Share, v.Holders = s.Share.String(), sharestatus.Holders(s.Sharing)
+		v.Share, v.Holders = s.Share.String(), volumestatus.Holders(s.Sharing)
 	}
-	switch unreachable := sharestatus.Unreachable(s.ID, failing); {
+	switch unreachable := volumestatus.Unreachable(s.ID, failing); {
 	case s.NodeLost && s.Share != nil:
 		v.State, v.Condition = "Unavailable: its share is unreachable", cluster.ConditionUnhealthy
 	case unreachable != "":
@@ -66,7 +65,7 @@ func summarizeVolume(s api.VolumeStub, node string, failing []*cluster.Node) vol
 	case s.ClassMove.Active():
 		v.State, v.Condition = "Moving to class "+s.ClassMove.Class, cluster.ConditionChanging
 	case s.Replication != nil:
-		v.State, v.Condition = replicastatus.Summary(s.Replication)
+		v.State, v.Condition = volumestatus.Summary(s.Replication)
 		v.State = "Replicated: " + v.State
 	case s.State == cluster.VolumeReady:
 		v.State, v.Condition = "Ready", cluster.ConditionHealthy
@@ -106,7 +105,7 @@ func showVolumes(v *pageRequest) error {
 	p, names := volumeListPage{All: len(stubs), Find: v.filterText()}, v.volumeNodeNames(ctx)
 	var failing []*cluster.Node
 	if slices.ContainsFunc(stubs, func(s api.VolumeStub) bool { return s.Share != nil }) {
-		failing = sharestatus.FailingNodes(ctx, v.Client)
+		failing = volumestatus.FailingNodes(ctx, v.Client)
 	}
 	for _, s := range stubs {
 		row, nodes := summarizeVolume(s, names[s.NodeID], failing), names[s.NodeID]
@@ -187,13 +186,13 @@ func showVolume(v *pageRequest) error {
 		Backup: view.Backup, Replication: view.Replication, Class: view.Class, Share: view.Share, Sharing: view.Sharing, ClassMove: view.ClassMove}
 	var failing []*cluster.Node
 	if view.Share != nil {
-		failing = sharestatus.FailingNodes(ctx, v.Client)
+		failing = volumestatus.FailingNodes(ctx, v.Client)
 	}
 	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID], failing), ID: id, Path: view.HostPath, Created: view.CreateTime,
 		NodeLost: view.NodeLost, Moving: view.Move != nil || view.ClassMove.Active(), Policy: view.BackupSchedule,
 		ClassMove: view.ClassMove, MoveFailure: view.ConversionFailure}
 	if view.ClassMove != nil {
-		p.MoveStatus = sharestatus.Move(view.ClassMove)
+		p.MoveStatus = volumestatus.Move(view.ClassMove)
 	}
 	if view.Share != nil {
 		if p.Sharing = v.describeShare(ctx, view.Volume, failing); p.Sharing.blocksFailover(view.Volume) {

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/rollout/transient"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
@@ -37,7 +37,7 @@ func (p *planner) planReplication(ctx context.Context) error {
 		have := currentReplication(stub, v.Replication)
 		minSize := have.Size
 		if have.Replicated() && stub.CapacityBytes > 0 { // a growth that no replica has made can be withdrawn
-			minSize = replicastatus.ReachedCapacity(stub.Replication, stub.CapacityBytes)
+			minSize = volumestatus.ReachedCapacity(stub.Replication, stub.CapacityBytes)
 		}
 		if v.Replication.Replicated() && v.Replication.Size < minSize {
 			p.warn(warning("volume %q is larger than x-cluster.size, and keeps its size: a replicated volume cannot shrink", v.Name))
@@ -47,7 +47,7 @@ func (p *planner) planReplication(ctx context.Context) error {
 				"set x-cluster.cross_datacenter to true or false", v.Name))
 		}
 		step.Replication = project.ChangeReplication(have, *v.Replication, minSize)
-		if step.Replication == nil && have.Replicated() && replicastatus.IsGrowing(stub.CapacityBytes, have.Size) {
+		if step.Replication == nil && have.Replicated() && volumestatus.IsGrowing(stub.CapacityBytes, have.Size) {
 			p.warn(notGrownWarning(v.Name))
 		}
 		if secondary := p.secondaries[step.Name]; step.Replication != nil && !secondary.IsZero() {
@@ -116,7 +116,7 @@ func (a *applier) awaitGrowth(ctx context.Context, name string) error {
 		view, _, err := a.client.Volume(ctx, a.volumeIDs[name], a.query())
 		switch {
 		case err != nil && transient.Is(err):
-		case err != nil || view.Replication == nil || !replicastatus.IsGrowing(view.CapacityBytes, view.RequestedCapacityMinBytes):
+		case err != nil || view.Replication == nil || !volumestatus.IsGrowing(view.CapacityBytes, view.RequestedCapacityMinBytes):
 			return err
 		case !canGrow(view.Replication):
 			a.warn(notGrownWarning(name))
@@ -129,7 +129,7 @@ func (a *applier) awaitGrowth(ctx context.Context, name string) error {
 }
 
 func canGrow(r *cluster.Replication) bool {
-	_, condition := replicastatus.Summary(r)
+	_, condition := volumestatus.Summary(r)
 	return condition == cluster.ConditionHealthy &&
 		!slices.ContainsFunc(r.Replicas, func(replica cluster.Replica) bool { return replica.Status.Fault != "" })
 }
@@ -147,8 +147,8 @@ func (a *applier) awaitProvisioned(ctx context.Context, name string, request *cl
 			a.warn(warning("cannot read volume %q, retrying: %v", name, err))
 		case err != nil:
 			return err
-		case replicastatus.Provisioned(view.Volume):
-			return replicastatus.CheckConverted(request, view.Volume)
+		case volumestatus.Provisioned(view.Volume):
+			return volumestatus.CheckConverted(request, view.Volume)
 		default:
 			if err := a.checkReplicas(ctx, view.Volume); err != nil {
 				return err

@@ -1,4 +1,5 @@
-// Package volumestatus derives the state of a volume of any kind from its record.
+// Package volumestatus derives and describes the state of local, replicated and shared volumes, for the
+// servers, the CLI, the deployment engine and the web UI.
 package volumestatus
 
 import "github.com/cluster/cluster/cluster"

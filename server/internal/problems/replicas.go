@@ -11,7 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/hosthealth"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
 	"github.com/cluster/cluster/server/state"
@@ -270,7 +270,7 @@ func (f *finder) formerReplica(v *cluster.Volume) (cluster.VolumeCopy, bool) {
 // findMismatch ignores a comparison that predates a replica's last resynchronization.
 func (f *finder) findMismatch(v *cluster.Volume) {
 	r := v.Replication
-	last := replicastatus.LastComparison(r)
+	last := volumestatus.LastComparison(r)
 	if last.MismatchBytes == 0 || !r.Redundant() || last.VerifiedAt < max(r.Replicas[0].Since, r.Replicas[1].Since) {
 		return
 	}
@@ -285,9 +285,9 @@ func (f *finder) findMismatch(v *cluster.Volume) {
 // of inodes, which its node gossips.
 func (f *finder) findFullReplica(v *cluster.Volume) {
 	const grow = "grow it with `cluster volume create -capacity` or the size in its Compose file"
-	status := replicastatus.PrimaryStatus(v.Replication)
+	status := volumestatus.PrimaryStatus(v.Replication)
 	level := hosthealth.DiskSpace(uint64(status.FreeBytes), uint64(status.UsedBytes+status.FreeBytes), false)
-	p := replicaProblem(api.ProblemDiskFilling, v, "is nearly full", replicastatus.Usage(v.Replication), "Delete data, or "+grow)
+	p := replicaProblem(api.ProblemDiskFilling, v, "is nearly full", volumestatus.Usage(v.Replication), "Delete data, or "+grow)
 	for _, fault := range f.Members[v.Holder()].Faults {
 		inodes := hosthealth.Warning
 		if fault.Critical {

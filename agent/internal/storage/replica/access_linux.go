@@ -170,7 +170,8 @@ func (m *Manager) Use(id cluster.ID, poststop bool, cancel context.CancelCauseFu
 		if poststop && !c.access.suspended { // its allocation would never finish
 			code = cluster.CodeRejected
 		}
-		return nil, nil, cluster.Errorf(code, "open volume %q: %s", c.describeLocked().Name, cmp.Or(c.access.obstacle, beingDeleted))
+		reason := cmp.Or(c.access.obstacle, beingDeleted)
+		return nil, nil, cluster.Errorf(code, "open volume %q: %s", c.describeLocked().Name, reason)
 	}
 }
 

@@ -3,7 +3,8 @@ package replica
 import "testing"
 
 func TestComparisonIsNotReportedForReplacedReplica(t *testing.T) {
-	c := &controller{resource: &fakeDRBD{world: new(world)}, meta: metadata{Volume: *healthyVolume(), Compared: comparison{At: 7, MismatchBytes: 4096}}}
+	c := &controller{resource: &fakeDRBD{world: new(world)},
+		meta: metadata{Volume: *healthyVolume(), Compared: comparison{At: 7, MismatchBytes: 4096}}}
 	if s := c.currentStatus(); s.VerifiedAt != 7 || s.MismatchBytes != 4096 {
 		t.Errorf("before the rebuild: %+v", s)
 	}

@@ -264,7 +264,8 @@ func (w *world) SelfReplicas(ctx context.Context, _ cluster.ID, _ []cluster.ID, 
 	return all, meta, err
 }
 
-func (w *world) ProposeReplicaChange(_ context.Context, _, _ cluster.ID, change arbiter.Change) (v *cluster.Volume, _ error) {
+func (w *world) ProposeReplicaChange(_ context.Context, _, _ cluster.ID, change arbiter.Change) (
+	v *cluster.Volume, _ error) {
 	err := w.call("propose "+string(change.Kind), func() (err error) {
 		next := cloneVolume(w.record)
 		if next == nil || next.Replication == nil {

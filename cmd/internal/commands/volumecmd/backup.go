@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/transfer"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -391,5 +391,5 @@ func createRestoreVolume(c *cli.Context, client *api.Client, name string, origin
 	if err != nil {
 		return nil, err
 	}
-	return followReplicas(c, client, resp.Volume, replicastatus.Provisioned)
+	return followReplicas(c, client, resp.Volume, volumestatus.Provisioned)
 }

@@ -137,6 +137,7 @@ func TestCanceledMoveToANodeFails(t *testing.T) {
 	c.session.Fake.Handlers[api.VolumeProgress] = func(string, url.Values, []byte) (any, error) {
 		return cluster.VolumeProgress{Fault: "disk full"}, nil
 	}
-	c.wantLine(exitcode.Error, "disk full: retrying; to cancel the move, run `cluster volume move -cancel db`", "volume move db -to n2")
+	c.wantLine(exitcode.Error, "disk full: retrying; to cancel the move, run `cluster volume move -cancel db`",
+		"volume move db -to n2")
 	c.wantLine(exitcode.Error, "canceled: the volume stays on node n1", "volume move db -to n2")
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
-	"github.com/cluster/cluster/internal/storage/sharestatus"
 	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
@@ -196,7 +195,7 @@ func followClassMove(c *cli.Context, client *api.Client, v *cluster.Volume) (*cl
 		if move.Active() {
 			copied, _ := client.VolumeProgress(c.Ctx(), v.ID) // only for display
 			status = moveStatus(v, copied, fault)
-			status.phase = fmt.Sprintf("volume %q is %s", v.Name, sharestatus.Move(move))
+			status.phase = fmt.Sprintf("volume %q is %s", v.Name, volumestatus.Move(move))
 		} else if fault != "" {
 			const warning = "the unused directory %s in class %s is not removed yet, which is retried: %s"
 			status.done, status.warnings = true, []string{fmt.Sprintf(warning, move.Directory, move.Class, fault)}

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
-	"github.com/cluster/cluster/internal/storage/sharestatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -75,7 +75,7 @@ func chooseClaim(v *cluster.Volume, node string) (none cluster.ShareClaim, _ err
 }
 
 func confirmRelease(c *cli.Context, client *api.Client, claim cluster.ShareClaim) error {
-	risk, question := sharestatus.ReleaseRisk(claim), "Is node "+claim.NodeName+" powered off?"
+	risk, question := volumestatus.ReleaseRisk(claim), "Is node "+claim.NodeName+" powered off?"
 	if c.Bool("force") {
 		question = "Release the claim of node " + claim.NodeName + "?"
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/cli/specfile"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,13 +24,13 @@ func replicaCommandFlags(flags ...cli.Flag) []cli.Flag {
 // awaitReplicatedCreate waits for a creation, growth or conversion.
 func awaitReplicatedCreate(c *cli.Context, client *api.Client, request *cluster.ReplicationSpec, v *cluster.Volume) (*cluster.Volume, error) {
 	v, err := followReplicas(c, client, v, func(v *cluster.Volume) bool {
-		return replicastatus.CheckConverted(request, v) != nil ||
-			replicastatus.Provisioned(v) && replicastatus.PrimaryStatus(v.Replication).CapacityBytes >= v.RequestedCapacityMinBytes
+		return volumestatus.CheckConverted(request, v) != nil ||
+			volumestatus.Provisioned(v) && volumestatus.PrimaryStatus(v.Replication).CapacityBytes >= v.RequestedCapacityMinBytes
 	})
 	if err == nil {
-		err = replicastatus.CheckConverted(request, v)
+		err = volumestatus.CheckConverted(request, v)
 	}
-	if err == nil && v.Replication != nil && replicastatus.PrimaryStatus(v.Replication).Resyncing {
+	if err == nil && v.Replication != nil && volumestatus.PrimaryStatus(v.Replication).Resyncing {
 		c.Out.Warn("the volume cannot fail over until it is synchronized: `cluster volume status %s` shows the progress", v.ID.Short())
 	}
 	return v, err
@@ -59,7 +59,7 @@ func replicaNodes(c *cli.Context, client *api.Client, r *cluster.Replication) st
 func awaitReplicatedMove(c *cli.Context, client *api.Client, v *cluster.Volume, to cluster.ID) (*cluster.Volume, error) {
 	v, err := followReplicas(c, client, v, func(v *cluster.Volume) bool {
 		r := v.Replication
-		return r.MoveTo != to && r.Target.IsZero() && (r.Primary != to || replicastatus.Provisioned(v))
+		return r.MoveTo != to && r.Target.IsZero() && (r.Primary != to || volumestatus.Provisioned(v))
 	})
 	if err == nil && !c.Bool("detach") {
 		err = checkMoved(c, client, v, to)
@@ -120,7 +120,7 @@ func promoteReplica(c *cli.Context) error {
 		return err
 	}
 	specfile.PrintWarnings(c, resp.Warnings)
-	if v, err = followReplicas(c, client, resp.Volume, replicastatus.Provisioned); err != nil {
+	if v, err = followReplicas(c, client, resp.Volume, volumestatus.Provisioned); err != nil {
 		return err
 	}
 	return printOutcome(c, v, "Volume %q continues with the replica on node %s", v.Name, name)

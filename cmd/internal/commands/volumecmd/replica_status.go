@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -19,19 +19,19 @@ func stateLabel(v api.VolumeStub) string {
 	if v.Replication == nil || v.State == cluster.VolumeUnavailable {
 		return string(v.State)
 	}
-	summary, _ := replicastatus.Summary(v.Replication)
+	summary, _ := volumestatus.Summary(v.Replication)
 	return fmt.Sprintf("%s (%s)", v.State, summary)
 }
 
 func replicationPairs(c *cli.Context, v *api.VolumeView) []cli.Pair {
-	summary, _ := replicastatus.Summary(v.Replication)
-	capacity, compared := replicastatus.Capacity(v.Volume), "never"
+	summary, _ := volumestatus.Summary(v.Replication)
+	capacity, compared := volumestatus.Capacity(v.Volume), "never"
 	if v.NodeLost {
 		summary = "no current replica is available"
-	} else if usage := replicastatus.Usage(v.Replication); usage != "" {
+	} else if usage := volumestatus.Usage(v.Replication); usage != "" {
 		capacity += " (" + usage + ")"
 	}
-	if last := replicastatus.LastComparison(v.Replication); last.MismatchBytes > 0 {
+	if last := volumestatus.LastComparison(v.Replication); last.MismatchBytes > 0 {
 		compared = c.Out.Timestamp(last.VerifiedAt) + ": " + termfmt.Bytes(last.MismatchBytes) + " differ"
 	} else if last.VerifiedAt > 0 {
 		compared = c.Out.Timestamp(last.VerifiedAt) + ": identical"
@@ -50,7 +50,7 @@ func replicationPairs(c *cli.Context, v *api.VolumeView) []cli.Pair {
 func showReplicas(c *cli.Context, client *api.Client, r *cluster.Replication) {
 	table := [][]string{{"Node", "Role", "State", "Status", "Storage"}}
 	var faults []string
-	for _, row := range replicastatus.Rows(r, func(node cluster.ID) bool { return isNodeDown(c, client, node) }) {
+	for _, row := range volumestatus.Rows(r, func(node cluster.ID) bool { return isNodeDown(c, client, node) }) {
 		node := resolve.NodeName(c, client, row.NodeID)
 		if table = append(table, []string{node, row.Role, row.State, row.Status, row.Storage}); row.Fault != "" {
 			faults = append(faults, "Node "+node+": "+row.Fault)
@@ -61,7 +61,7 @@ func showReplicas(c *cli.Context, client *api.Client, r *cluster.Replication) {
 	for _, fault := range faults {
 		c.Out.Line("%s", fault)
 	}
-	if _, condition := replicastatus.Summary(r); condition == cluster.ConditionUnhealthy {
+	if _, condition := volumestatus.Summary(r); condition == cluster.ConditionUnhealthy {
 		c.Out.Line("If this lasts, `cluster problems` shows the cause and what to do.")
 	}
 }
@@ -81,7 +81,7 @@ func followReplicas(c *cli.Context, client *api.Client, response *cluster.Volume
 		}
 		status.continues = fmt.Sprintf("the operation continues in the background: "+
 			"`cluster volume status %s` shows its progress", v.ID.Short())
-		if summary, condition := replicastatus.Summary(v.Replication); condition == cluster.ConditionChanging {
+		if summary, condition := volumestatus.Summary(v.Replication); condition == cluster.ConditionChanging {
 			status.phase = fmt.Sprintf("volume %q is %s", v.Name, summary)
 		}
 		if v != response { // the response to the request may have faults that it has remedied

@@ -11,14 +11,14 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/storage/sharestatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
 // placeOf returns a phrase such as "on node db1" or "in nfs://nas/export/default-db-8d3c1f7a".
 func placeOf(c *cli.Context, client *api.Client, v *cluster.Volume) string {
 	if v.Share != nil {
-		return "in " + sharestatus.Location(v)
+		return "in " + volumestatus.Location(v)
 	}
 	return "on node " + resolve.NodeName(c, client, v.Holder())
 }
@@ -40,7 +40,7 @@ func storagePairs(c *cli.Context, client *api.Client, v *cluster.Volume) []cli.P
 }
 
 func classMovePair(c *cli.Context, client *api.Client, v *cluster.Volume) cli.Pair {
-	text := sharestatus.Move(v.ClassMove)
+	text := volumestatus.Move(v.ClassMove)
 	if v.ClassMove.Active() {
 		if p, err := client.VolumeProgress(c.Ctx(), v.ID); err == nil {
 			text += ", " + termfmt.Bytes(p.Bytes) + " so far"
@@ -63,7 +63,7 @@ func showSharing(c *cli.Context, client *api.Client, v *cluster.Volume) {
 		} else if cluster.CodeOf(err) == cluster.CodeNotFound {
 			status = "removed"
 		}
-		rows = append(rows, []string{claim.NodeName, status, string(claim.Mode), c.Out.Ago(claim.Since), sharestatus.Expiry(v, claim)})
+		rows = append(rows, []string{claim.NodeName, status, string(claim.Mode), c.Out.Ago(claim.Since), volumestatus.Expiry(v, claim)})
 		if _, expires := v.ReleaseAfter(claim); !expires && isNodeDown(c, client, claim.NodeID) {
 			stuck = append(stuck, claim)
 		}
@@ -78,7 +78,7 @@ func showSharing(c *cli.Context, client *api.Client, v *cluster.Volume) {
 			claim.NodeName, v.ReleaseCommand(claim))
 	}
 	rows = [][]string{{"Node", "Since", "Error"}}
-	for _, node := range sharestatus.FailingNodes(c.Ctx(), client) {
+	for _, node := range volumestatus.FailingNodes(c.Ctx(), client) {
 		if failure := v.ShareFailure(node); failure != nil {
 			rows = append(rows, []string{node.Name, c.Out.Ago(failure.Since * 1e9), failure.Cause})
 		}
@@ -97,7 +97,7 @@ func listedNodes(v api.VolumeStub, nodeName func(cluster.ID) string) string {
 	if v.Sharing == nil {
 		return nodeName(v.NodeID)
 	}
-	return sharestatus.Holders(v.Sharing)
+	return volumestatus.Holders(v.Sharing)
 }
 
 // listedClass is the Class column of the volume list. A registered share has its location there.
@@ -108,13 +108,13 @@ func listedClass(v api.VolumeStub) string {
 	return v.StorageClass()
 }
 
-// listedState is the State column of the volume list. failing is the result of sharestatus.FailingNodes.
+// listedState is the State column of the volume list. failing is the result of volumestatus.FailingNodes.
 func listedState(v api.VolumeStub, failing []*cluster.Node) string {
 	var notes []string
 	if v.ClassMove.Active() {
 		notes = append(notes, "moving to "+v.ClassMove.Class)
 	}
-	if nodes := sharestatus.Unreachable(v.ID, failing); nodes != "" {
+	if nodes := volumestatus.Unreachable(v.ID, failing); nodes != "" {
 		notes = append(notes, "unreachable from "+nodes)
 	}
 	if len(notes) == 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
-	"github.com/cluster/cluster/internal/storage/sharestatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -76,7 +76,7 @@ func listVolumes(c *cli.Context) error {
 	}
 	var failing []*cluster.Node
 	if slices.ContainsFunc(list, func(v api.VolumeStub) bool { return v.Share != nil }) {
-		failing = sharestatus.FailingNodes(c.Ctx(), client)
+		failing = volumestatus.FailingNodes(c.Ctx(), client)
 	}
 	rows := [][]string{{"ID", "Name", "Namespace", "Node", "State", "Backup", "Class"}}
 	for _, v := range list {
@@ -228,9 +228,9 @@ func sharedDataFate(v *api.VolumeView, forced bool) string {
 	case v.Sharing.Directory == "":
 		return fmt.Sprintf(". The files in %s were not deleted", v.Share)
 	case forced:
-		return ". Its directory " + sharestatus.Location(v.Volume) + " was not deleted: remove it on the file server"
+		return ". Its directory " + volumestatus.Location(v.Volume) + " was not deleted: remove it on the file server"
 	}
-	return " and its directory " + sharestatus.Location(v.Volume)
+	return " and its directory " + volumestatus.Location(v.Volume)
 }
 
 func claimList(app *cli.App) *cli.Command {

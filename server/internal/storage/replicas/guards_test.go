@@ -96,7 +96,8 @@ func TestRequestThatWouldDiscardCurrentDataIsRefused(t *testing.T) {
 func TestRestoredConversionIsNotCanceled(t *testing.T) {
 	l := newLeader(t)
 	l.editRecord(func(r *cluster.Replication) { // the nodes may have committed it since
-		r.Conversion, r.On(a).State, r.On(a).Status = cluster.ConvertToReplicated, cluster.ReplicaUnreported, cluster.ReplicaStatus{}
+		r.Conversion, r.On(a).State = cluster.ConvertToReplicated, cluster.ReplicaUnreported
+		r.On(a).Status = cluster.ReplicaStatus{}
 	})
 	l.after(time.Hour, "data ab")
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/state"
 )
@@ -188,7 +188,7 @@ func Reconfigure(sn *state.Snapshot, v, want *cluster.Volume, now time.Time, new
 // grow requests a larger size, or withdraws a growth that no replica has made. If one reports that it
 // has after all, derive raises the request again.
 func grow(sn *state.Snapshot, v *cluster.Volume, size int64) error {
-	more, reached := size-v.RequestedCapacityMinBytes, max(minCapacity, replicastatus.ReachedCapacity(v.Replication, v.CapacityBytes))
+	more, reached := size-v.RequestedCapacityMinBytes, max(minCapacity, volumestatus.ReachedCapacity(v.Replication, v.CapacityBytes))
 	switch {
 	case size == 0 || more == 0:
 		return nil

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/internal/storage/backups"
 	"github.com/cluster/cluster/server/internal/storage/replicas"
@@ -110,7 +110,7 @@ func (m *Manager) provisionReplicated(ctx context.Context, want *cluster.Volume,
 	}
 	done, err := m.awaitReady(ctx, id, provisionWait)
 	if err == nil {
-		err = replicastatus.CheckConverted(want.ReplicationSpec, done.Volume)
+		err = volumestatus.CheckConverted(want.ReplicationSpec, done.Volume)
 	}
 	if err != nil {
 		return Result{}, err

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
-	"github.com/cluster/cluster/internal/storage/replicastatus"
+	"github.com/cluster/cluster/internal/storage/volumestatus"
 	"github.com/cluster/cluster/server/internal/storage/replicas/replicastest"
 	"github.com/cluster/cluster/server/state"
 )
@@ -207,7 +207,7 @@ func TestReplicatedLifecycle(t *testing.T) {
 			c.fail("data", nodeA, cluster.OperationExport+": the disk is full")
 			c.lead()
 			c.Expect("data ab")
-			checkError(t, replicastatus.CheckConverted(&cluster.ReplicationSpec{Replicas: 1}, c.Volume("data")), "the disk is full")
+			checkError(t, volumestatus.CheckConverted(&cluster.ReplicationSpec{Replicas: 1}, c.Volume("data")), "the disk is full")
 		},
 		"to local": func(t *testing.T, c *replicatedCluster) {
 			c.provision("data", 1, 0, "")

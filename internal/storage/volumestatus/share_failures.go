@@ -1,6 +1,6 @@
 // This file finds the nodes that cannot reach a share.
 
-package sharestatus
+package volumestatus
 
 import (
 	"context"

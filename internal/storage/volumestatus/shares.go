@@ -1,6 +1,6 @@
-// Package sharestatus describes shared volumes and moves between storage classes, for the CLI and the
-// web UI.
-package sharestatus
+// This file describes shared volumes, and moves between storage classes.
+
+package volumestatus
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package replicastatus
+package volumestatus
 
 import (
 	"slices"

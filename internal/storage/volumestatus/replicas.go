@@ -1,5 +1,6 @@
-// Package replicastatus describes replicated volumes for the CLI, the deployment engine and the web UI.
-package replicastatus
+// This file describes replicated volumes.
+
+package volumestatus
 
 import (
 	"cmp"
