@@ -4,8 +4,6 @@ package api
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -121,9 +119,9 @@ func (c *Client) awaitAllocation(ctx context.Context, id cluster.ID, done func(*
 			return nil
 		case a.ClientStatus.Terminal() || a.ServerTerminal():
 			if why := a.Details().ClientDescription; why != "" {
-				return fmt.Errorf("it is %s (%s)", a.ClientStatus, why)
+				return cluster.Errorf(cluster.CodeRejected, "it is %s (%s)", a.ClientStatus, why)
 			}
-			return fmt.Errorf("it is %s", a.ClientStatus)
+			return cluster.Errorf(cluster.CodeRejected, "it is %s", a.ClientStatus)
 		}
 		q.Index = meta.Index
 	}
@@ -139,7 +137,7 @@ func (c *Client) awaitReplacement(ctx context.Context, old AllocListStub, eval c
 		}
 		if e.Done() {
 			if lacking, none := e.FailedTGAllocs[old.TaskGroup]; none {
-				return fmt.Errorf("its replacement cannot be placed: %s", strings.Join(lacking.Reasons(old.Namespace), ", "))
+				return cluster.Errorf(cluster.CodeRejected, "its replacement cannot be placed: %s", strings.Join(lacking.Reasons(old.Namespace), ", "))
 			}
 			break
 		}
@@ -159,7 +157,7 @@ func (c *Client) awaitReplacement(ctx context.Context, old AllocListStub, eval c
 			return c.awaitAllocation(ctx, next, func(a *cluster.Allocation) bool { return a.ClientStatus == cluster.ClientRunning })
 		}
 		if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return !e.Done() }) { // its node is ineligible, or the count was lowered
-			return errors.New("no replacement is scheduled: see `cluster job why`")
+			return cluster.Errorf(cluster.CodeRejected, "no replacement is scheduled: see `cluster job why`")
 		}
 		q.Index = meta.Index
 	}
