@@ -109,15 +109,15 @@ func Count(job *cluster.Job, g *cluster.TaskGroup, allocs []api.AllocListStub) T
 
 // ConfirmReady returns why a service or system job whose allocations all run is not ready, or "".
 // It reads the job's diagnosis, because only that covers service checks and the state of nodes.
-// Earlier crashes do not count, although the diagnosis reports them for some minutes.
+// Earlier crashes and failed checks do not count, although the diagnosis reports them for some
+// minutes.
 func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *State) (reason string, _ error) {
 	d, _, err := client.JobWhy(ctx, job.ID, api.Query{Namespace: job.Namespace})
-	failsChecks := func(c cluster.Cause) bool { return c.Code == cluster.CauseCheckFailing }
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound: // servers of release 0.1.0 have no diagnosis
 	case err != nil:
 		return "", err
-	case d.Running < d.Wanted || slices.ContainsFunc(d.Causes, failsChecks):
+	case d.Running < d.Wanted || slices.ContainsFunc(OfVersion(job, s.Allocs), failsHealthcheck):
 		return d.Text, nil
 	}
 	for i := range job.TaskGroups {
@@ -126,4 +126,23 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 		}
 	}
 	return "", nil
+}
+
+// failsHealthcheck reports whether the HEALTHCHECK of a running container fails now.
+func failsHealthcheck(a api.AllocListStub) bool {
+	for _, t := range a.TaskStates {
+		failing := false
+		for _, e := range t.Events {
+			switch kind := cluster.ParseEventType(e.Type); {
+			case kind == cluster.EventStarted:
+				failing = false
+			case kind == cluster.EventHookMessage && e.Facts != nil && e.Facts.Cause != "":
+				failing = e.Facts.Cause == cluster.CauseCheckFailing || failing && e.Facts.Cause != cluster.CauseNone
+			}
+		}
+		if failing && t.State == cluster.TaskRunning && a.ClientStatus == cluster.ClientRunning && !IsStopping(a) {
+			return true
+		}
+	}
+	return false
 }

@@ -1,6 +1,9 @@
 package rollout
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -52,6 +55,42 @@ func TestStatusAgreesWithDiagnosis(t *testing.T) {
 	}
 	if len(seen) != int(Complete)+1 {
 		t.Errorf("statuses = %v, want all", seen)
+	}
+}
+
+func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	event := func(kind cluster.EventType, cause cluster.CauseCode) cluster.TaskEvent {
+		return cluster.TaskEvent{Type: kind, Time: now.UnixNano(), Details: &cluster.EventDetails{Cause: cause}}
+	}
+	started, restarted := event(cluster.EventStarted, ""), event(cluster.EventRestartSignaled, cluster.CauseCheckFailing)
+	fails, passes := event(cluster.EventHookMessage, cluster.CauseCheckFailing), event(cluster.EventHookMessage, cluster.CauseNone)
+	for name, c := range map[string]struct {
+		events []cluster.TaskEvent
+		ready  bool
+	}{
+		"restarted twice by a check": {[]cluster.TaskEvent{started, restarted, started, restarted, started}, true},
+		"HEALTHCHECK fails":          {[]cluster.TaskEvent{started, fails}, false},
+		"HEALTHCHECK passes again":   {[]cluster.TaskEvent{started, fails, passes}, true},
+		"restarted since":            {[]cluster.TaskEvent{started, fails, started}, true},
+	} {
+		job, node := sampleJobs()["service plain"], &cluster.Node{ID: cluster.ID{1}, Status: cluster.NodeStatusReady}
+		a := &cluster.Allocation{ID: cluster.ID{2}, Job: job, TaskGroup: "g", NodeID: node.ID,
+			DesiredStatus: cluster.DesiredRun, ClientStatus: cluster.ClientRunning,
+			TaskStates: []cluster.TaskState{{Name: "main", State: cluster.TaskRunning, Events: c.events}}}
+		in := cluster.DiagnosisInput{Now: now, Job: job, Allocs: []*cluster.Allocation{a}, Nodes: []*cluster.Node{node}}
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			json.NewEncoder(w).Encode(in.Diagnose())
+		}))
+		defer server.Close()
+		client, err := api.New(api.Config{Address: server.URL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		reason, err := ConfirmReady(t.Context(), client, job, &State{Allocs: []api.AllocListStub{api.StubWithoutResourcesOf(a)}})
+		if err != nil || (reason == "") != c.ready {
+			t.Errorf("%s: %q, %v; want ready = %v", name, reason, err, c.ready)
+		}
 	}
 }
 
