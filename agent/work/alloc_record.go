@@ -544,6 +544,9 @@ func (r allocRecord) withEvent(i int, kind cluster.EventType, text string, now i
 // its failure and recovery are also recorded as task events.
 func (r allocRecord) withCheckEvent(c allocCheck, result string, now int64) allocRecord {
 	failed, fails := r.Checks[c.id] == cluster.CheckFailure, result == cluster.CheckFailure
+	if c.serviceBit == noService && failed && result == cluster.CheckPending {
+		return r // it has not recovered yet
+	}
 	next := r.withCheckResult(c.id, result)
 	if c.serviceBit != noService || result == cluster.CheckPending || failed == fails {
 		return next

@@ -257,6 +257,8 @@ func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 			}
 		}
 		reported(cluster.HealthcheckFails, cluster.CauseCheckFailing, "The image's HEALTHCHECK is failing")
+		setResult(cluster.CheckPending, nil) // the engine reports it as starting again
+		sleep(10 * time.Second)
 		setResult(cluster.CheckSuccess, nil)
 		sleep(10 * time.Second)
 		reported(cluster.HealthcheckPasses, cluster.CauseNone, "The image's HEALTHCHECK is passing again")

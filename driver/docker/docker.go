@@ -641,6 +641,9 @@ func convertHealth(h *container.Health) (c driver.Health) {
 	}
 	c.Status = map[container.HealthStatus]string{container.Starting: cluster.CheckPending, container.Healthy: cluster.CheckSuccess,
 		container.Unhealthy: cluster.CheckFailure}[h.Status]
+	if h.Status == container.Unhealthy && h.FailingStreak == 0 { // a pause leaves this until the next probe
+		c.Status = cluster.CheckPending
+	}
 	if len(h.Log) > 0 {
 		last := h.Log[len(h.Log)-1]
 		if c.Output = strings.TrimSpace(last.Output); c.Output == "" {

@@ -6,6 +6,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/moby/moby/client"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/drivertest"
 	"github.com/cluster/cluster/internal/testhost"
@@ -334,4 +336,16 @@ func TestConformance(t *testing.T) {
 		Command:  setProbeCommand,
 		Terminal: func(task *driver.Task) { task.Config["tty"] = true },
 	})
+}
+
+func TestPausedContainerIsNotUnhealthy(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
+	task := probeTask(t, d, "serve")
+	task.Config["healthchecks"] = map[string]any{"test": []any{"CMD", task.Config["command"], "exit", "0"}, "interval": "1h"}
+	if err := errors.Join(d.Start(t.Context(), task, nil), d.Freeze(t.Context(), task.ID, true), d.Freeze(t.Context(), task.ID, false)); err != nil {
+		t.Fatal(err)
+	}
+	if health, err := d.Examine(t.Context(), task.ID); err != nil || health.Status != cluster.CheckPending {
+		t.Errorf("health = %+v, %v; want it pending until the next probe", health, err)
+	}
 }

@@ -23,7 +23,8 @@ func TestConvertHealth(t *testing.T) {
 		"disabled":        {&container.Health{Status: container.NoHealthcheck}, driver.Health{}},
 		"not checked yet": {&container.Health{Status: container.Starting}, driver.Health{Status: "pending"}},
 		"well":            {&container.Health{Status: container.Healthy, Log: log("fine\n", 0)}, driver.Health{Status: "success", Output: "fine"}},
-		"silent":          {&container.Health{Status: container.Unhealthy, Log: log("", 7)}, driver.Health{Status: "failure", Output: "exited with status 7"}},
+		"paused":          {&container.Health{Status: container.Unhealthy}, driver.Health{Status: "pending"}},
+		"silent":          {&container.Health{Status: container.Unhealthy, FailingStreak: 3, Log: log("", 7)}, driver.Health{Status: "failure", Output: "exited with status 7"}},
 	} {
 		if got := convertHealth(c.health); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
