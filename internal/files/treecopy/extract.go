@@ -4,6 +4,7 @@ package treecopy
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/fstree"
@@ -153,8 +155,29 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 		if h.Typeflag == tar.TypeDir {
 			return e.Mkdir(h)
 		}
-		return e.Create(h, fill)
+		err = e.Create(h, fill)
+		if h.Typeflag == tar.TypeLink && (errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EXDEV)) {
+			return e.copyInsteadOfLink(*h)
+		}
+		return err
 	}, path.Dir(h.Name))
+}
+
+// copyInsteadOfLink is for file systems without hard links, such as some SMB shares.
+func (e *Extractor) copyInsteadOfLink(h tar.Header) error {
+	if info, err := e.root.Lstat(h.Linkname); err != nil || !info.Mode().IsRegular() {
+		return cmp.Or(err, fmt.Errorf("link %.200q: its target is not a regular file", h.Name))
+	}
+	from, err := e.root.Open(h.Linkname)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	h.Typeflag, h.Linkname = tar.TypeReg, ""
+	return e.Create(&h, func(to *os.File) error {
+		_, err := io.Copy(to, from)
+		return err
+	})
 }
 
 // makeParent creates a directory that has no entry of its own, and those above it.
