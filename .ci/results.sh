@@ -60,9 +60,7 @@ print_status() {
 	printf '  %-18s %-6s %-21s %s\n' STAGE TIER TIME RESULT
 	while read -r name tier _; do
 		read -r time result <<<"$(last_result "$name")"
-		if [ -z "$result" ] && has_passed "$name-all"; then
-			result="ok in $name-all"
-		elif ! has_passed "$name"; then
+		if ! has_passed "$name"; then
 			missing=$((missing + 1))
 		elif failures=$(grep -c FAILED "$results/$name"); then
 			result+=", after $failures failed"

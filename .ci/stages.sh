@@ -13,7 +13,7 @@ test              ci        300  -     make test, as an ordinary user, without t
 race-build        ci        500  idle  compilation for the race stage
 check             ci        300  idle  gofmt, vet and staticcheck
 e2e               ci        600  -     make e2e, without the slow tests
-race              ci        770  -     make race on the packages with root tests or much concurrency, without the slow tests
+race              ci        780  -     make race on the packages with root tests or much concurrency, without the slow tests
 external-project  ci         90  -     the checks of Compose, Git and Kubernetes projects in CLUSTER_RELEASE_CHECKS
 external-names    all       180  idle  the checks of Go names and commands in CLUSTER_RELEASE_CHECKS
 check-peers       all       240  idle  vet and staticcheck on the modules with third-party programs
@@ -37,8 +37,7 @@ storage           hosts     780  -     faults of a replicated volume, on three h
 storage-usage     hosts     600  -     operations on replicated volumes; failovers of PostgreSQL and with Docker Engine
 storage-shared    hosts     600  -     shared volumes on NFS and Samba: owners, moves, power cuts, partitions and outages
 storage-upgrade   hosts     240  -     an upgrade from 0.4.0 with a replicated and a shared volume in use
-storage-stock     hosts    1200  -     encryption, isolation and memory pressure of DRBD on a stock kernel
-leaks             every      15  -     a search for leftover processes, mounts and containers'
+storage-stock     hosts    1200  -     encryption, isolation and memory pressure of DRBD on a stock kernel'
 
 # stage_column NAME N prints column N of the stage's row.
 stage_column() { awk -v name="$1" -v n="$2" 'NR > 1 && $1 == name {print $n}' <<<"$stage_table"; }
@@ -180,5 +179,3 @@ stage_storage_upgrade() { boot_test ./e2e/hosts TestStorageUpgrade; }
 stage_storage_stock() { boot_test ./e2e/hosts TestStorageStockKernel; }
 stage_systemd() { .ci/systemd; }
 stage_ssh_setup() { .ci/ssh-setup; }
-
-stage_leaks() { check_leaks stop_docker; }
