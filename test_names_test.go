@@ -3,6 +3,7 @@
 package cluster_test
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -63,6 +64,15 @@ func TestRunPatternsMatchTests(t *testing.T) {
 			if !slices.ContainsFunc(names[groups[0]], regexp.MustCompile(alternative).MatchString) {
 				t.Errorf("%s: -run %s matches no test in %s", file, alternative, groups[0])
 			}
+		}
+	})
+}
+
+func TestListedGuardTestsExist(t *testing.T) {
+	all := slices.Concat(slices.Collect(maps.Values(testFunctions(t)))...)
+	findInFiles(t, `\b(Test[A-Z]\w+)`, []string{"docs/concepts/data-guards.md"}, func(file string, groups []string) {
+		if !slices.Contains(all, groups[0]) {
+			t.Errorf("%s: there is no test %s", file, groups[0])
 		}
 	})
 }
