@@ -26,11 +26,7 @@ func allocStatus(app *cli.App, name string) *cli.Command {
 		Name: name, Short: "show an allocation's status, tasks and events", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Example: "cluster alloc status 8d3c1f7a\ncluster alloc status -job web", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(), byJobFlag(),
 			&cli.BoolFlag{Name: "short", Usage: "show only the summary and task states"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := resolveAllocOrJob(c, client, c.Args().First(), "")
 			if err != nil {
 				return err
@@ -190,11 +186,7 @@ func allocStop(app *cli.App) *cli.Command {
 		Name: "stop", Short: "stop an allocation and schedule a replacement", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Example: "cluster alloc stop 8d3c1f7a",
 		Flags:   []cli.Flag{cli.DetachFlag(), cli.VerboseFlag(), cli.NoShutdownDelayFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			a, err := resolve.Allocation(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -223,11 +215,7 @@ func allocRestart(app *cli.App) *cli.Command {
 		Example: "cluster alloc restart 8d3c1f7a\ncluster alloc restart 8d3c1f7a web",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "all-tasks", Usage: "also restart tasks that have exited"},
 			&cli.StringFlag{Name: "task", Usage: "restart only `TASK`"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			a, err := resolve.Allocation(c, client, c.Args().First())
 			if err != nil {
 				return err

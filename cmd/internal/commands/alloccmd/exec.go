@@ -21,11 +21,7 @@ func allocExec(app *cli.App, name string) *cli.Command {
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "in a container, run as `USER[:GROUP]`, by name or ID; also needs the right to change the job"},
 			byJobFlag(),
 		}, taskexec.Flags()...),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := resolveAllocOrJob(c, client, c.Args().First(), c.String("task"))
 			if err != nil {
 				return err

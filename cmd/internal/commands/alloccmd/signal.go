@@ -22,11 +22,7 @@ func allocSignal(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "s", Value: "SIGKILL", Usage: "signal `NAME`, with or without the SIG prefix (default: SIGKILL)"},
 			&cli.StringFlag{Name: "task", Usage: "signal only task `NAME`"}, cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			a, err := resolve.Allocation(c, client, c.Args().First())
 			if err != nil {
 				return err
@@ -54,11 +50,7 @@ func allocChecks(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "checks", Short: "show an allocation's latest health check results", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Example: "cluster alloc checks 8d3c1f7a\ncluster alloc checks -job web", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(), byJobFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := resolveAllocOrJob(c, client, c.Args().First(), "")
 			if err != nil {
 				return err

@@ -62,11 +62,7 @@ func findJobDeployment(c *cli.Context, client *api.Client) (*cluster.Deployment,
 func deploymentAction(app *cli.App, v cli.Spec, find func(*cli.Context, *api.Client) (*cluster.Deployment, error), do func(*cli.Context, *api.Client, *cluster.Deployment) error) *cli.Command {
 	v.MinArgs, v.MaxArgs = 1, 1
 	v.Flags = append(v.Flags, &cli.BoolFlag{Name: "json", Usage: "print the API response as JSON and do not wait"}, cli.VerboseFlag())
-	v.Run = func(c *cli.Context) error {
-		client, err := c.Client()
-		if err != nil {
-			return err
-		}
+	v.RunWithClient = func(c *cli.Context, client *api.Client) error {
 		d, err := find(c, client)
 		if err != nil {
 			return err

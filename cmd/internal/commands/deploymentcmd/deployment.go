@@ -17,11 +17,7 @@ func deploymentList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list deployments", Example: "cluster deployment list",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			q := api.Query{Reverse: true}
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.DeploysList.Path, q)

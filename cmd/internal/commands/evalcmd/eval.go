@@ -20,11 +20,7 @@ func evalList(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(),
 			&cli.StringFlag{Name: "job", Usage: "show only evaluations of job `ID`"},
 			&cli.StringFlag{Name: "status", Usage: "show only evaluations with `STATUS`"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			q := api.Query{Reverse: true, Params: map[string][]string{}}
 			for _, name := range []string{"job", "status"} {
 				if v := c.String(name); v != "" {
@@ -52,11 +48,7 @@ func evalStatus(app *cli.App, name string) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: name, Short: "show an evaluation and its placement failures", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Example: "cluster eval status 5e1d2c3b", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := resolve.EvalID(c, client, c.Args().First())
 			if err != nil {
 				return err

@@ -24,11 +24,7 @@ func jobAction(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "group", Usage: "run in group `NAME`, if several define the action"},
 			&cli.StringFlag{Name: "task", Usage: "run in task `NAME`, if several define the action"},
 		}, taskexec.Flags()...),
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.String("job") == "" {
 				return errors.New("run `cluster job action`: -job ID is required")
 			}

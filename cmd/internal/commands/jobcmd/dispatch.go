@@ -138,11 +138,7 @@ func jobForce(app *cli.App) *cli.Command {
 		Long:    "The schedule is not affected. prohibit_overlap does not apply to a forced launch.",
 		Example: "cluster job periodic force nightly\ncluster job periodic force -detach nightly",
 		Flags:   []cli.Flag{cli.DetachFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			key, err := resolve.Job(c, client, c.Args().First())
 			if err != nil {
 				return err

@@ -31,15 +31,11 @@ func jobRebalance(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "plan", Usage: "only show which allocations would move, and why"},
 			&cli.BoolFlag{Name: "detach", Usage: "return immediately, rebalancing all jobs at once"},
 			cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: rebalance,
+		RunWithClient: rebalance,
 	})
 }
 
-func rebalance(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func rebalance(c *cli.Context, client *api.Client) error {
 	q, names := api.Query{}, []string{}
 	for _, input := range c.Args().Slice() {
 		key, err := resolve.Job(c, client, input)

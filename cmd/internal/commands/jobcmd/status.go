@@ -27,11 +27,7 @@ func jobStatus(app *cli.App, name string) *cli.Command {
 			&cli.BoolFlag{Name: "short", Usage: "show only the summary"},
 			&cli.BoolFlag{Name: "evals", Usage: "also show evaluations"},
 			&cli.BoolFlag{Name: "all-allocs", Usage: "include allocations of an earlier job with the same ID"}},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.NArg() == 0 {
 				return List(c, client)
 			}
@@ -189,15 +185,11 @@ func jobInspect(app *cli.App, name string) *cli.Command {
 			&cli.BoolFlag{Name: "hcl", Usage: "print the submitted job file"},
 			&cli.BoolFlag{Name: "with-vars", Usage: "with -hcl: append the values of its variables as comments"},
 			&cli.StringFlag{Name: "version", Usage: "inspect version `N` (default: the latest)"}},
-		Run: inspectJob,
+		RunWithClient: inspectJob,
 	})
 }
 
-func inspectJob(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func inspectJob(c *cli.Context, client *api.Client) error {
 	key, err := resolve.Job(c, client, c.Args().First())
 	if err != nil {
 		return err

@@ -23,11 +23,7 @@ func jobWhy(app *cli.App) *cli.Command {
 			"Exit status: 0 healthy or deploying, 1 error, 2 unhealthy.",
 		Example: "cluster job why web\ncluster job why -json web",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			key, err := resolveOwningJob(c, client, c.Args().First())
 			if err != nil {
 				return err

@@ -36,11 +36,7 @@ func anonymousDelete(app *cli.App) *cli.Command {
 		Name: "delete", Short: "delete an anonymous volume and its data", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Long:    "The volume must not be in use, and its node must be up.",
 		Example: "cluster volume anonymous delete 8d3c1f7a",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			all, _, err := client.AnonymousVolumes(c.Ctx(), api.Query{Namespace: resolve.LookupNamespace(c)})
 			if err != nil {
 				return err

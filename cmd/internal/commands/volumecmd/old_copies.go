@@ -129,11 +129,7 @@ func volumeAdopt(app *cli.App) *cli.Command {
 			"`cluster volume list` shows its ID. While another volume has its name, adopt it under a new one with -name.",
 		Example: "cluster volume adopt 8d3c1f7a\ncluster volume adopt -name postgres-old 8d3c1f7a",
 		Flags:   []cli.Flag{&cli.StringFlag{Name: "name", Usage: "a new `NAME` for the volume"}, oldCopyNodeFlag(), cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			old, err := oldCopyByID(c, client, c.Args().First())
 			if err != nil {
 				return err

@@ -242,11 +242,7 @@ func claimList(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "group", Usage: "show only claims of `GROUP`"},
 			&cli.StringFlag{Name: "volume-name", Usage: "show only claims on volumes named `NAME`"},
 			cli.VerboseFlag(), cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			q := api.Query{Params: url.Values{}}
 			for parameter, flag := range map[string]string{"job_id": "job", "task_group": "group", "volume_name": "volume-name"} {
 				if c.IsSet(flag) {
@@ -298,11 +294,7 @@ func claimDelete(app *cli.App) *cli.Command {
 			"data. Without the claim, it can start on any volume with the same name, which may be empty. The\n" +
 			"existing data stays on the old volume.",
 		Example: "cluster volume claim delete 8d3c1f7a",
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := resolve.ID(c, "claim", c.Args().First(), []string{"ID", "Job ID", "Task Group", "Volume"}, func(prefix string) ([]resolve.PrefixMatch, error) {
 				list, _, err := client.VolumeClaims(c.Ctx(), api.Query{Prefix: prefix, Namespace: resolve.LookupNamespace(c)})
 				found := make([]resolve.PrefixMatch, len(list))

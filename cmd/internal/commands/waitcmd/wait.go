@@ -59,11 +59,7 @@ func Command(app *cli.App) *cli.Command {
 			&cli.DurationFlag{Name: "timeout", Usage: "give up after `DURATION`, such as 5m (default: wait indefinitely)"},
 			&cli.BoolFlag{Name: "json", Usage: "print only the final result, as JSON"},
 		},
-		Run: func(c *cli.Context) error {
-			client, err := c.Client()
-			if err != nil {
-				return err
-			}
+		RunWithClient: func(c *cli.Context, client *api.Client) (err error) {
 			var all []*waitTarget
 			var queries []rollout.Query
 			for _, word := range c.Args().Slice() {
