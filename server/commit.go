@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/internal/rafttransport"
 	"github.com/cluster/cluster/server/state"
@@ -160,10 +161,7 @@ func (c *committer) verifyLeader() verifyResult {
 		if c.raft.State() != raft.Leader || c.raft.CurrentTerm() != term {
 			break
 		}
-		select {
-		case c.heartbeatNow <- struct{}{}:
-		default:
-		}
+		wakeup.Send(c.heartbeatNow)
 		servers := c.raft.GetConfiguration().Configuration().Servers
 		for recheck := time.After(ackRecheckInterval); recheck != nil; {
 			ok, changed := c.acks.HasQuorum(c.self, servers, round, term)

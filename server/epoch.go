@@ -23,6 +23,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
@@ -94,10 +95,7 @@ type epochStore struct {
 // before the restart.
 func openEpochStore(c *Config) (e *epochStore, recovered bool, err error) {
 	e = &epochStore{dir: c.Dir, changed: make(chan struct{}, 1)}
-	text, err := os.ReadFile(filepath.Join(c.Dir, epochFileName))
-	if err == nil {
-		err = json.Unmarshal(text, &e.file)
-	}
+	err = atomicfile.ReadJSON(filepath.Join(c.Dir, epochFileName), &e.file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, false, fmt.Errorf("read epoch in %s: %w: %s", c.Dir, err, link.AdviceRepair)
 	}
@@ -123,10 +121,7 @@ func openEpochStore(c *Config) (e *epochStore, recovered bool, err error) {
 
 // write replaces the epoch file, on disk and in memory.
 func (e *epochStore) write(next epochFile) error {
-	text, err := json.Marshal(next)
-	if err == nil {
-		err = atomicfile.WriteConcurrent(filepath.Join(e.dir, epochFileName), text, atomicfile.SyncFile)
-	}
+	err := atomicfile.WriteJSONConcurrent(filepath.Join(e.dir, epochFileName), next, atomicfile.SyncFile)
 	if err != nil {
 		return fmt.Errorf("write epoch: %w", err)
 	}
@@ -171,10 +166,7 @@ func (e *epochStore) scheduleTransition(transition *epochTransition) error {
 }
 
 func (e *epochStore) notify() {
-	select {
-	case e.changed <- struct{}{}:
-	default: // a signal is already pending
-	}
+	wakeup.Send(e.changed)
 }
 
 // isSuperseded reports whether a newer epoch has invalidated this server's copy.

@@ -325,9 +325,7 @@ func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenR
 
 // createJoinToken implements [Server.MakeToken].
 func (ca *caManager) createJoinToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error) {
-	if r.TTL == 0 {
-		r.TTL = defaultTokenTTL
-	}
+	r.TTL = cmp.Or(r.TTL, defaultTokenTTL)
 	role := pki.Role(r.Role)
 	switch {
 	case role != pki.RoleServer && role != pki.RoleClient && !(r.Rotate && r.Role == api.RoleAll):

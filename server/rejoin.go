@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -128,10 +129,7 @@ func (s *Server) RejoinHandler() (pattern string, handler http.Handler) {
 				return
 			}
 		}
-		select {
-		case s.autopilot.rejoined <- struct{}{}:
-		default:
-		}
+		wakeup.Send(s.autopilot.rejoined)
 		w.WriteHeader(http.StatusNoContent)
 	})
 }

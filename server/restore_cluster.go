@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/backup"
 	"github.com/cluster/cluster/server/internal/metakey"
 	"github.com/cluster/cluster/server/internal/raftstore"
@@ -56,10 +57,7 @@ func (bm *backupManager) restoreForeignBackup(archive *backup.Archive, passphras
 		return err
 	}
 	bm.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", archive.Index)
-	select {
-	case bm.restart <- struct{}{}:
-	default: // a restart is already pending
-	}
+	wakeup.Send(bm.restart)
 	return nil
 }
 

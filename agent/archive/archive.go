@@ -91,10 +91,7 @@ func Split(location string) (dir, name string) {
 		return s3Scheme + dir, name
 	}
 	dir, name = path.Split(location)
-	if dir == "" {
-		dir = "."
-	}
-	return dir, name
+	return cmp.Or(dir, "."), name
 }
 
 // Close closes idle connections.

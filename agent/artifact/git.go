@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -222,10 +223,7 @@ func (g *gitRunner) output(ctx context.Context, args ...string) (string, error) 
 // fetch fetches a branch, tag or commit, or HEAD if ref is empty. It returns the commit's local
 // name.
 func (g *gitRunner) fetch(ctx context.Context, ref string) (commit string, err error) {
-	want := ref
-	if want == "" {
-		want = "HEAD"
-	}
+	want := cmp.Or(ref, "HEAD")
 	err = g.run(ctx, "fetch", "--quiet", "--no-tags", "--depth=1", "origin", want)
 	if err != nil && strings.Contains(err.Error(), "dumb http") { // the dumb protocol does not support shallow fetches
 		err = g.run(ctx, "fetch", "--quiet", "--no-tags", "origin", want)

@@ -3,6 +3,7 @@
 package certificate
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/json"
@@ -70,9 +71,7 @@ func classifyError(err error, attempt *orderAttempt, settings *ACME) orderFailur
 			t.transient, t.accountWide = true, t.retryAfter > 0
 		case e.StatusCode == http.StatusTooManyRequests, problemType(e) == "rateLimited":
 			t.accountWide = account
-			if t.retryAfter == 0 {
-				t.retryAfter = time.Hour
-			}
+			t.retryAfter = cmp.Or(t.retryAfter, time.Hour)
 		case e.ProblemType == "": // real ACME errors always have a type
 			t.text = fmt.Sprintf("%s returned status %d, %.100q, which is not an ACME response: correct authority in the acme block", settings.Authority, e.StatusCode, strings.TrimSpace(e.Detail))
 			t.transient = true

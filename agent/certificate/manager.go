@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Settings are the operator's certificate settings. Given lists the custom certificates.
@@ -130,7 +131,7 @@ func (m *Manager) SetNames(names []string) {
 	m.wanted = wanted
 	m.mu.Unlock()
 	if !same {
-		notify(m.wake)
+		wakeup.Send(m.wake)
 	}
 }
 
@@ -161,7 +162,7 @@ func (m *Manager) RequestOnDemand(names []string) {
 			break
 		}
 		m.onDemand = append(m.onDemand, name)
-		notify(m.wake)
+		wakeup.Send(m.wake)
 	}
 }
 
@@ -257,14 +258,6 @@ func (m *Manager) State() []cluster.CertificateStatus {
 	return m.status
 }
 
-// notify signals c without blocking.
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 const (
 	// filePollInterval is how often custom certificate files are checked for changes.
 	filePollInterval = 3 * time.Second
@@ -355,7 +348,7 @@ func (m *Manager) release(name string) {
 	m.mu.Lock()
 	delete(m.busy, name)
 	m.mu.Unlock()
-	notify(m.wake)
+	wakeup.Send(m.wake)
 }
 
 // process issues or orders the certificate for a name, or updates its status if it has no issuer.
@@ -476,7 +469,7 @@ func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []r
 	}
 	m.certificates, m.challenges, m.ordering, m.onDemandDomains, m.status = certificates, challenges, ordering, signed, status
 	m.validating = validating
-	notify(m.changed)
+	wakeup.Send(m.changed)
 }
 
 func equalStatus(a, b cluster.CertificateStatus) bool { return a.Like(b) && a.Node == b.Node }

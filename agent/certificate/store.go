@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // storeWarnDelay is how long the servers may be unavailable before a warning is logged.
@@ -45,7 +46,7 @@ func (m *Manager) watchStore(ctx context.Context) {
 		m.mu.Unlock()
 		if first {
 			since = time.Now()
-			notify(m.wake)
+			wakeup.Send(m.wake)
 		}
 		if !warned && time.Since(since) > storeWarnDelay { // the servers may not know a node that is still starting
 			warned = true
@@ -88,7 +89,7 @@ func (m *Manager) replaceLocked(records map[string]*cachedRecord) {
 	m.records = records
 	close(m.recordsChanged)
 	m.recordsChanged = make(chan struct{})
-	notify(m.wake)
+	wakeup.Send(m.wake)
 }
 
 // write stores a record and adds it to the cache.

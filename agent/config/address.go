@@ -48,9 +48,7 @@ func isTemplate(text string) bool { return strings.Contains(text, "{{") }
 func checkTemplate(key, text string) error {
 	funcs := template.FuncMap{}
 	for _, some := range []template.FuncMap{sockaddr.SourceFuncs, sockaddr.SortFuncs, sockaddr.FilterFuncs, sockaddr.HelperFuncs} {
-		for name, f := range some {
-			funcs[name] = f
-		}
+		maps.Copy(funcs, some)
 	}
 	if _, err := template.New(key).Funcs(funcs).Parse(text); err != nil {
 		return fmt.Errorf("%s is %.40q: %s: expected an address or a template such as {{ GetInterfaceIP \"eth0\" }}", key, text, strings.TrimPrefix(err.Error(), "template: "))

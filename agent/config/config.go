@@ -10,6 +10,7 @@ package config
 //go:generate go run ./reference
 
 import (
+	"cmp"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -536,9 +537,7 @@ func (c *Agent) SerfAddress() string { return c.listenAddress(c.Addresses.Serf, 
 func (c *Agent) DNSAddress() string { return c.listenAddress(c.Addresses.DNS, c.Ports.DNS) }
 
 func (c *Agent) listenAddress(host string, port int) string {
-	if host == "" {
-		host = c.Bind
-	}
+	host = cmp.Or(host, c.Bind)
 	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 

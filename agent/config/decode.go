@@ -3,6 +3,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -241,9 +242,7 @@ func (d *configDecoder) decodeMap(v value, path string, target reflect.Value) er
 		if old, ok := entry.Interface().(map[string]any); ok && entry.Kind() == reflect.Interface && i.value.kind == bodyValue {
 			// merge free-form blocks that have the same name
 			joined := maps.Clone(old)
-			for k, v := range toAny(i.value).(map[string]any) {
-				joined[k] = v
-			}
+			maps.Copy(joined, toAny(i.value).(map[string]any))
 			entry.Set(reflect.ValueOf(joined))
 		} else if err := d.decode(i.value, joinPath(path, i.key), entry); err != nil {
 			return err
@@ -335,9 +334,7 @@ func decodeScalar(v value, path string, target reflect.Value) error {
 }
 
 func kindError(v value, path, want string) error {
-	if path == "" {
-		path = "the file"
-	}
+	path = cmp.Or(path, "the file")
 	if v.text != "" {
 		return errorAt(v.pos, "%s is %.40q: expected %s", path, v.text, want)
 	}

@@ -4,6 +4,7 @@ package dns
 
 import (
 	"container/list"
+	"slices"
 	"time"
 
 	"github.com/miekg/dns"
@@ -96,12 +97,9 @@ func cacheTTL(m *dns.Msg) time.Duration {
 // CNAME.
 func hasRequestedType(m *dns.Msg) bool {
 	qtype := m.Question[0].Qtype
-	for _, r := range m.Answer {
-		if r.Header().Rrtype == qtype || qtype == dns.TypeANY {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(m.Answer, func(r dns.RR) bool {
+		return r.Header().Rrtype == qtype || qtype == dns.TypeANY
+	})
 }
 
 // minTTL returns the lowest TTL of the records, capped at limit.

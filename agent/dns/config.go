@@ -3,6 +3,7 @@
 package dns
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"time"
@@ -68,12 +69,8 @@ const (
 )
 
 func (c *Config) setDefaults() {
-	if c.Zone == "" {
-		c.Zone = Zone
-	}
-	if c.TTL == 0 {
-		c.TTL = time.Second
-	}
+	c.Zone = cmp.Or(c.Zone, Zone)
+	c.TTL = cmp.Or(c.TTL, time.Second)
 	c.TTL = min(max(c.TTL, 0), maxTTL)
 	if c.Upstreams == nil {
 		c.Upstreams = func() []string { return nil }

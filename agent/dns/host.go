@@ -5,6 +5,7 @@ package dns
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,12 +61,7 @@ func (h *hostInfo) isLocalClient(a netip.Addr) bool {
 	if addrs.own[a] {
 		return true
 	}
-	for _, network := range addrs.networks {
-		if network.Contains(a) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(addrs.networks, func(network netip.Prefix) bool { return network.Contains(a) })
 }
 
 // readHostAddrs reads the addresses of all interfaces.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -51,7 +52,7 @@ func (g *Gossip) scheduleFetchLocked(id cluster.ID, want pendingFetch, after tim
 	if !ok {
 		want.due = due
 		g.pending[id] = &want
-		notify(g.fetchCh)
+		wakeup.Send(g.fetchCh)
 		return
 	}
 	if want.version.compare(n.version) > 0 {
@@ -67,7 +68,7 @@ func (g *Gossip) scheduleFetchLocked(id cluster.ID, want pendingFetch, after tim
 			}
 		}
 	}
-	notify(g.fetchCh)
+	wakeup.Send(g.fetchCh)
 }
 
 // handleMessage processes a broadcast message.
@@ -243,7 +244,7 @@ func (g *Gossip) handleOwnParts(verified, unknown []recordPart) {
 			g.addConflictLocked(fmt.Sprintf("node %s re-registered elsewhere (registration %d, local %d): other nodes now ignore this copy", p.node, p.version.registration, g.config.Registration))
 		case p.version.registration == g.config.Registration && p.version.edition >= g.edition:
 			g.edition = p.version.edition
-			notify(g.republishCh)
+			wakeup.Send(g.republishCh)
 		}
 	}
 	g.mu.Unlock()
@@ -280,7 +281,7 @@ func (g *Gossip) mergeParts(id cluster.ID, verified, unknown []recordPart, annou
 			g.notifyViewLocked()
 		}
 		if stateChanged {
-			notify(g.saveCh)
+			wakeup.Send(g.saveCh)
 		}
 		relay = g.updatePendingLocked(id, e.rec, announcer)
 	}
@@ -492,7 +493,7 @@ func (g *Gossip) runFetch(ctx context.Context, source cluster.ID, items []fetchI
 	if err != nil {
 		g.log.Debug("fetch records", "peer", source, "err", err)
 	}
-	notify(g.fetchCh)
+	wakeup.Send(g.fetchCh)
 }
 
 func (g *Gossip) fetchAll(ctx context.Context, source cluster.ID, items []fetchItem) error {

@@ -411,11 +411,3 @@ func (g *Gossip) count(add func(*Stats)) {
 	defer g.mu.Unlock()
 	add(&g.stats)
 }
-
-// notify signals a channel with a buffer of one, without blocking.
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

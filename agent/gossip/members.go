@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Member is an immutable description of a node in gossip.
@@ -280,18 +281,18 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	stateChanged := g.updateStateLocked(e)
 	duplicate := id == g.config.ID && at != g.addr // the result of DuplicateHints may have changed
 	if duplicate {
-		notify(g.duplicateCh)
+		wakeup.Send(g.duplicateCh)
 	}
 	if stateChanged || duplicate || e.address() != before {
 		g.notifyViewLocked()
-		notify(g.saveCh)
+		wakeup.Send(g.saveCh)
 	}
 	state := e.state
 	g.mu.Unlock()
 	if stateChanged {
 		g.logState(id, state)
 	}
-	notify(g.fetchCh) // the available fetch sources changed
+	wakeup.Send(g.fetchCh) // the available fetch sources changed
 }
 
 // DuplicateHints returns the hints of live nodes that use this node's ID at another address. They
@@ -335,7 +336,7 @@ func (g *Gossip) Forget(id cluster.ID) bool {
 		g.dropLocked(e)
 		g.notifyViewLocked()
 	}
-	notify(g.saveCh)
+	wakeup.Send(g.saveCh)
 	return true
 }
 
@@ -404,7 +405,7 @@ func (g *Gossip) reap(now time.Time) {
 			delete(g.savedAddrs, id)
 			g.dropLocked(e)
 			g.notifyViewLocked()
-			notify(g.saveCh)
+			wakeup.Send(g.saveCh)
 			continue
 		}
 		if len(e.addrs) > 1 && e.addrs[1].alive && now.Sub(e.addrs[0].since) > conflictDelay && now.Sub(e.addrs[1].since) > conflictDelay {

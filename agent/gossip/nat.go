@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // This file implements NAT traversal for gossip. A node behind NAT can reach other nodes but is
@@ -173,7 +175,7 @@ func (r *natRoutes) updatePeer(name string, at netip.AddrPort, run version, aliv
 	}
 	if known := r.peers[name]; known == nil || known.run != run { // a restarted member has lost its mappings
 		r.peers[name] = &keepaliveState{at: at, run: run}
-		notify(r.wakeCh)
+		wakeup.Send(r.wakeCh)
 	}
 }
 
@@ -327,7 +329,7 @@ func (r *natRoutes) handleObserved(n natPacket) {
 	}
 	now, is := r.observedAddrLocked()
 	r.mu.Unlock()
-	notify(r.wakeCh)
+	wakeup.Send(r.wakeCh)
 	if was != is || before.Addr() != now.Addr() {
 		r.onNATChange()
 	}

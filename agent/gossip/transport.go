@@ -3,11 +3,14 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -187,10 +190,7 @@ var errBehindNAT = errors.New("the node is behind NAT and accepts no inbound con
 func (t *transportShim) Shutdown() error {
 	t.mu.Lock()
 	t.closed = true
-	open := make([]*limitedConn, 0, len(t.open))
-	for s := range t.open {
-		open = append(open, s)
-	}
+	open := slices.Collect(maps.Keys(t.open))
 	t.mu.Unlock()
 	for _, s := range open {
 		s.Close()
@@ -330,9 +330,7 @@ func (t *netTransport) backOff() bool {
 // FinalAdvertiseAddr returns the given address and port, with the bound ones as defaults.
 func (t *netTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	bound := t.tcp.Addr().(*net.TCPAddr)
-	if port == 0 {
-		port = bound.Port
-	}
+	port = cmp.Or(port, bound.Port)
 	if ip == "" {
 		if bound.IP.IsUnspecified() {
 			return nil, 0, fmt.Errorf("advertise gossip: bound to all addresses: set advertise.serf to an address that other nodes can reach")

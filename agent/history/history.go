@@ -6,6 +6,7 @@
 package history
 
 import (
+	"maps"
 	"math"
 	"slices"
 )
@@ -186,11 +187,7 @@ func (s *Store[Owner, Name]) Forget(owner Owner) {
 
 // Owners returns all owners that have series, in no particular order.
 func (s *Store[Owner, Name]) Owners() []Owner {
-	all := make([]Owner, 0, len(s.owners))
-	for owner := range s.owners {
-		all = append(all, owner)
-	}
-	return all
+	return slices.Collect(maps.Keys(s.owners))
 }
 
 // Read calls each for every series of the owner, in insertion order. The values run from the oldest

@@ -4,6 +4,7 @@
 package ingress
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -72,9 +73,7 @@ func (p *process) basicAuth(m route.BasicAuth, next http.Handler) (http.Handler,
 	if parseErr != nil {
 		p.Log.Warn("basicauth user rejected: the password is not in a supported hash format") // err is not logged, because it contains the password
 	}
-	if m.Realm == "" {
-		m.Realm = "cluster"
-	}
+	m.Realm = cmp.Or(m.Realm, "cluster")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name, password, ok := r.BasicAuth()
 		if !ok || !p.authCache.match(users, text, name, password) {
@@ -161,10 +160,7 @@ const maxRateLimitClients = 100_000 // clients tracked per rate limiter
 // take consumes one of the client's tokens and returns 0, or returns the time until a token is
 // available.
 func (l *rateLimiter) take(source string, now time.Time) (wait time.Duration) {
-	period := l.Period
-	if period == 0 {
-		period = time.Second
-	}
+	period := cmp.Or(l.Period, time.Second)
 	interval := period / time.Duration(l.Average)
 	l.mu.Lock()
 	defer l.mu.Unlock()

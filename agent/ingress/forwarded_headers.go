@@ -10,6 +10,7 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -37,12 +38,7 @@ var schemes = map[bool][]string{false: {"http"}, true: {"https"}}
 
 // containsAddr reports whether any of the prefixes contains a.
 func containsAddr(all []netip.Prefix, a netip.Addr) bool {
-	for _, p := range all {
-		if p.Contains(a) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // setForwardedHeaders sets the forwarding headers on r and returns the client's address.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -44,10 +45,7 @@ func addPending[K comparable](n *pendingSet, all map[K]time.Time, key K) {
 		return
 	}
 	all[key] = time.Now()
-	select {
-	case n.updated <- struct{}{}:
-	default:
-	}
+	wakeup.Send(n.updated)
 }
 
 // expireLocked removes expired entries. The caller must hold mu.

@@ -3,6 +3,7 @@
 package ingress
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"net/http"
@@ -42,8 +43,6 @@ var sameSites = map[string]http.SameSite{"none": http.SameSiteNoneMode, "lax": h
 func (s *backendSet) setStickyCookie(h http.Header, e *backend) {
 	sticky := s.Sticky
 	c := http.Cookie{Name: sticky.Cookie, Value: e.cookieValue, Path: sticky.Path, Domain: sticky.Domain, MaxAge: sticky.MaxAge, Secure: sticky.Secure, HttpOnly: sticky.HTTPOnly, SameSite: sameSites[strings.ToLower(sticky.SameSite)]}
-	if c.Path == "" {
-		c.Path = "/"
-	}
+	c.Path = cmp.Or(c.Path, "/")
 	h.Add("Set-Cookie", c.String())
 }

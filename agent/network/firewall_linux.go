@@ -17,13 +17,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/internal/firewall"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // SetReplication sets whether the host's firewalls must accept volume replication from the tunnel.
 // Run applies it while a network exists.
 func (n *Networks) SetReplication(enabled bool) {
 	if n.replication.Swap(enabled) != enabled {
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // listLinksLocked returns all host interfaces.
@@ -127,7 +128,7 @@ func (n *Networks) checkSentinel() bool {
 	defer n.mu.Unlock()
 	if n.sentinelSysctl != "" && readSysctl(n.sentinelSysctl) != "1" {
 		n.sentinelSysctl = ""
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 	return n.sentinelSysctl != ""
 }

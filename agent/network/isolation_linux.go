@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // isolationTable is the nftables table that isolates named networks. It exists only while a local
@@ -49,7 +50,7 @@ func (n *Networks) SetPeers(peers Peers) {
 	n.isolation.peers = &peers
 	if err := n.syncNamedNetworksLocked(); err != nil {
 		n.config.Log.Warn("cannot update the members of named networks; the previous rules stay in effect", "err", err)
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 }
 

@@ -24,6 +24,8 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/files/atomicfile"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // CheckSupport returns an error if this host does not support bridge networking. The result is cached.
@@ -97,9 +99,7 @@ type Networks struct {
 // Open loads the networks that previous agents created. It does not change the host's
 // configuration.
 func Open(config Config) (*Networks, error) {
-	if config.Prefix == "" {
-		config.Prefix = "cl-"
-	}
+	config.Prefix = cmp.Or(config.Prefix, "cl-")
 	if len(config.Prefix) > 7 {
 		return nil, fmt.Errorf("open networks: the interface prefix %q is longer than 7 bytes", config.Prefix)
 	}
@@ -132,7 +132,7 @@ func Open(config Config) (*Networks, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
-	switch err := loadJSON(n.statePath(sysctlsFile), &n.changedSysctls); {
+	switch err := atomicfile.ReadJSON(n.statePath(sysctlsFile), &n.changedSysctls); {
 	case err == nil:
 		n.hostModified = true
 	case !errors.Is(err, fs.ErrNotExist):
@@ -150,14 +150,7 @@ func (n *Networks) statePath(name string) string { return filepath.Join(n.config
 func (n *Networks) namespacePath(r networkRecord) string { return n.statePath(r.Alloc.String()) }
 
 // wake notifies Run that a network or proxy was added or removed.
-func (n *Networks) wake() { notify(n.wakeCh) }
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (n *Networks) wake() { wakeup.Send(n.wakeCh) }
 
 // Assign sets this node's subnet. Join blocks until it has been called. Existing networks keep
 // their addresses.
@@ -252,7 +245,7 @@ func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 		return r, errors.Join(err, n.leaveLocked(r))
 	}
 	if n.listenPending { // an exiting agent may still have the port
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 	return r, nil
 }
@@ -383,7 +376,7 @@ func (n *Networks) activateLocked(r networkRecord) error {
 	n.syncExposedLocked()
 	if err := n.syncUpstreamProxiesLocked(); err != nil { // an exiting agent may still have the port
 		n.config.Log.Warn("upstreams are not reachable yet", "alloc", r.Alloc, "err", err)
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 	return err
 }

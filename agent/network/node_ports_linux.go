@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // nodePortTable is the nftables table for node ports. It exists only while there are any, and stays in
@@ -47,7 +48,7 @@ func (n *Networks) SetNodePorts(ports []NodePort) {
 	n.nodePorts.wanted = append([]NodePort{}, ports...)
 	if err := n.syncNodePortsLocked(); err != nil {
 		n.config.Log.Warn("cannot update node ports; the previous backends stay in effect", "err", err)
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 }
 

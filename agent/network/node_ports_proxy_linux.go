@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // proxiedLoopbacks are the addresses on which the agent proxies node ports. Its listeners also keep other
@@ -56,7 +57,7 @@ func (n *Networks) syncNodePortProxiesLocked() {
 				f, err := newPortProxy(at, proxyTarget{})
 				if errors.Is(err, unix.EADDRINUSE) && !n.listenPending { // an exiting agent may still have the port
 					n.listenPending = true
-					notify(n.reconcileCh)
+					wakeup.Send(n.reconcileCh)
 				}
 				if err != nil {
 					continue

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/firewall"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // policyTable is the nftables table that enforces network policy between allocations. It exists
@@ -32,7 +33,7 @@ func (n *Networks) SetPolicy(calls *cluster.NetworkPolicy) {
 	n.wantedPolicy, n.policyKnown = calls, true
 	if err := n.syncPolicyLocked(); err != nil {
 		n.config.Log.Warn("cannot update network policy; the previous rules stay in effect", "err", err)
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // serviceTable is the nftables table for service virtual IPs. It is separate from the NAT table, so
@@ -35,7 +37,7 @@ func (n *Networks) SetServices(all []ServiceVIP) {
 	}
 	if err := n.syncServicesLocked(); err != nil {
 		n.config.Log.Warn("cannot update service virtual IPs; the previous backends stay in effect", "err", err)
-		notify(n.reconcileCh)
+		wakeup.Send(n.reconcileCh)
 	}
 }
 

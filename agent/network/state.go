@@ -3,7 +3,6 @@
 package network
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -32,7 +31,7 @@ func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
 			continue
 		}
 		r := networkRecord{}
-		if loadJSON(filepath.Join(dir, entry.Name()), &r) != nil {
+		if atomicfile.ReadJSON(filepath.Join(dir, entry.Name()), &r) != nil {
 			r = networkRecord{}
 		}
 		r.Alloc = id
@@ -41,20 +40,8 @@ func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
 	return all, nil
 }
 
-func loadJSON(path string, into any) error {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(text, into)
-}
-
 // saveJSON replaces a file atomically. It does not fsync, because the state that the file describes
 // does not survive a reboot either.
 func saveJSON(path string, value any) error {
-	text, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, text, atomicfile.NoSync)
+	return atomicfile.WriteJSON(path, value, atomicfile.NoSync)
 }

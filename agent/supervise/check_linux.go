@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -34,9 +35,7 @@ func Check(spec Spec) error {
 			return &TaskError{"start", spec.ID, err}
 		}
 	}
-	if spec.Dir == "" {
-		spec.Dir = "/"
-	}
+	spec.Dir = cmp.Or(spec.Dir, "/")
 	cred, path, err := resolveCommand(spec, spec.Env)
 	if err == nil {
 		t := newExecCheck(spec, cred)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/internal/container/apparmor"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // envSocket passes the agent the descriptor number of its connection to the supervisor.
@@ -273,10 +274,7 @@ func (c *Client) readLoop() {
 		}
 		if r.ID == 0 && r.Status != nil {
 			c.exitQueue = append(c.exitQueue, *r.Status)
-			select {
-			case c.wake <- struct{}{}:
-			default:
-			}
+			wakeup.Send(c.wake)
 		}
 		c.mu.Unlock()
 	}

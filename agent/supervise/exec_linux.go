@@ -3,11 +3,14 @@
 package supervise
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -53,9 +56,7 @@ func (s *supervisor) startExec(sess *session, q request) error {
 	if err != nil {
 		return err
 	}
-	if spec.Dir == "" {
-		spec.Dir = "/"
-	}
+	spec.Dir = cmp.Or(spec.Dir, "/")
 	if err := s.fence.checkTask(spec.ID); err != nil {
 		return err
 	}
@@ -243,10 +244,7 @@ func (s *supervisor) cancelExec(sess *session, id uint64) error {
 func (s *supervisor) cancelAllExecs(sess *session) {
 	s.mu.Lock()
 	sess.closed = true
-	var all []uint64
-	for id := range sess.execs {
-		all = append(all, id)
-	}
+	all := slices.Collect(maps.Keys(sess.execs))
 	s.mu.Unlock()
 	for _, id := range all {
 		if err := s.cancelExec(sess, id); err != nil {

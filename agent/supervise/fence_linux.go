@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // fencePollInterval is the time between checks for new containers of an expired allocation. A hung
@@ -127,10 +128,7 @@ func (f *fence) apply(g fenceUpdate, now time.Duration) (expired []string, err e
 		err = f.saveLocked()
 		f.written = g.Sent
 	}
-	select {
-	case f.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(f.changed)
 	return expired, err
 }
 
@@ -177,10 +175,7 @@ func (f *fence) expireAllocs(allocs []string) {
 		a.Expired, a.Containers = true, a.Containers || !known
 		f.allocs[id] = a
 		_ = f.saveLocked() // the caller expires them again
-		select {
-		case f.changed <- struct{}{}:
-		default:
-		}
+		wakeup.Send(f.changed)
 	}
 }
 
@@ -222,10 +217,8 @@ func (f *fence) write(allocs map[string]fenceEntry) error {
 		}
 		return nil
 	}
-	b, err := json.Marshal(fenceFile{Version: recordVersion, Boot: f.boot, Allocs: allocs})
-	if err == nil {
-		err = atomicfile.Write(f.path, b, atomicfile.NoSync) // a host crash also ends the tasks
-	}
+	file := fenceFile{Version: recordVersion, Boot: f.boot, Allocs: allocs}
+	err := atomicfile.WriteJSON(f.path, file, atomicfile.NoSync) // a host crash also ends the tasks
 	if err != nil {
 		return fmt.Errorf("write fence: %w", err)
 	}
@@ -336,10 +329,7 @@ func newBoottimeTimer() (*boottimeTimer, error) {
 			if _, err := a.file.Read(count[:]); err != nil {
 				return
 			}
-			select {
-			case a.ticks <- struct{}{}:
-			default:
-			}
+			wakeup.Send(a.ticks)
 		}
 	})
 	return a, nil

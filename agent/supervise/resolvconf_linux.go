@@ -10,15 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // noteNameFiles starts nameFilesLoop if the task has its own hosts and resolv.conf.
 func (s *supervisor) noteNameFiles(v container.Isolation) {
 	if v.HasDNSFiles() {
-		select {
-		case s.hasNameFiles <- struct{}{}:
-		default:
-		}
+		wakeup.Send(s.hasNameFiles)
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/internal/files/bootid"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // The loop receives handledSignals. discardedSignals would needlessly kill the supervisor. They are
@@ -368,10 +369,7 @@ func (s *supervisor) close() error {
 }
 
 func (s *supervisor) notifyTasksChanged() {
-	select {
-	case s.tasksChanged <- struct{}{}:
-	default:
-	}
+	wakeup.Send(s.tasksChanged)
 }
 
 func (s *supervisor) goTracked(f func()) { s.group.Go(f) }

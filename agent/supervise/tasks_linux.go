@@ -3,6 +3,7 @@
 package supervise
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,9 +122,7 @@ func (s *supervisor) startTask(spec Spec, stdio [3]string) (Status, error) {
 	defer s.reexecMu.RUnlock()
 	env := spec.Env
 	spec.Env = nil
-	if spec.Dir == "" {
-		spec.Dir = "/"
-	}
+	spec.Dir = cmp.Or(spec.Dir, "/")
 	fresh := newTask(taskRecord{Version: recordVersion, Spec: spec, Boot: s.bootID, StartedAt: time.Now().UTC()})
 	if s.cgroups != nil {
 		fresh.rec.Cgroup, fresh.rec.Unified = fileName(spec.ID), s.cgroups.UnifiedParent()

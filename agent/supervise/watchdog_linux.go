@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -195,21 +196,14 @@ func (w *watchdog) expireAll() (running bool) {
 }
 
 func (w *watchdog) signal() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(w.changed)
 }
 
 func (w *watchdog) saveLocked(now time.Duration) {
 	state := w.state
 	state.Volumes, w.written = maps.Clone(state.Volumes), now
 	err := w.writes.Replace(fenceSaveTimeout, func() error {
-		text, err := json.Marshal(state)
-		if err != nil {
-			return err
-		}
-		return atomicfile.Write(w.path, text, atomicfile.NoSync) // it applies only to this boot
+		return atomicfile.WriteJSON(w.path, state, atomicfile.NoSync) // it applies only to this boot
 	})
 	if err != nil && !errors.Is(err, diskio.ErrStalled) {
 		w.log.Error("cannot save the watchdog's state; a restart of the supervisor can reset the host", "err", err)

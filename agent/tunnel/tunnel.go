@@ -3,6 +3,7 @@
 package tunnel
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
@@ -73,9 +74,7 @@ type Tunnel struct {
 
 // New returns a tunnel that does nothing until [Tunnel.SetSubnet] and Run are called.
 func New(config Config) *Tunnel {
-	if config.Linger == 0 {
-		config.Linger = 5 * time.Minute
-	}
+	config.Linger = cmp.Or(config.Linger, 5*time.Minute)
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}

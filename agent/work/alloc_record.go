@@ -270,15 +270,15 @@ func (r allocRecord) withNewAttempt(i int, now int64) allocRecord {
 	})
 }
 
-// withSetupBlocked adds an event to each pending task that explains why it cannot start, unless
+// withPendingEvent adds an event to each pending task that explains why it cannot start, unless
 // that is already its last event.
-func (r allocRecord) withSetupBlocked(reason string, now int64) allocRecord {
+func (r allocRecord) withPendingEvent(kind cluster.EventType, reason string, now int64) allocRecord {
 	details := cluster.EventDetails{Message: reason}
 	return r.editTasks(func(_ int, t *taskRecord) {
 		n := len(t.Events)
 		isRepeat := n > 0 && t.Events[n-1].Details != nil && *t.Events[n-1].Details == details
 		if t.State == cluster.TaskPending && !isRepeat {
-			t.addEvent(now, cluster.EventSetupFailure, &details)
+			t.addEvent(now, kind, &details)
 		}
 	})
 }

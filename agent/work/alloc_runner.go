@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // allocRunner runs one allocation. All decisions are made in its loop (run). Slow operations run in
@@ -171,10 +172,7 @@ func (r *allocRunner) run(ctx context.Context) {
 
 // wakeUp makes the loop advance. It does not block.
 func (r *allocRunner) wakeUp() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Send(r.wake)
 }
 
 // post sends fn to the loop and reports whether it will run.
@@ -224,13 +222,15 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 			continue
 		}
 		if r.saveErr != nil && !r.desiredState().Stop {
-			r.setRecord(r.rec.withSetupBlocked(describeJournalError(r.saveErr)+": the task starts once the journal is writable", now()), persistNone)
+			reason := describeJournalError(r.saveErr) + ": the task starts once the journal is writable"
+			r.setRecord(r.rec.withPendingEvent(cluster.EventSetupFailure, reason, now()), persistNone)
 		}
 		if blocker := r.node.volumeBlocker(r.rec); blocker != "" && r.rec.hasPendingTask() && !r.desiredState().Stop {
-			r.setRecord(r.rec.withWaitingEvent(blocker, now()), persistNone)
+			r.setRecord(r.rec.withPendingEvent(cluster.EventDriver, blocker, now()), persistNone)
 		}
 		if r.node.awaitsPreempted(r.rec.Alloc) && r.node.volumeBlocker(r.rec) == "" && !r.desiredState().Stop {
-			r.setRecord(r.rec.withWaitingEvent("starts once the allocations that it preempted have stopped", now()), persistNone)
+			reason := "starts once the allocations that it preempted have stopped"
+			r.setRecord(r.rec.withPendingEvent(cluster.EventDriver, reason, now()), persistNone)
 		}
 		until := earlier(earlier(s.Until, r.healthAt), earlier(nextChange, forceAt))
 		if r.saveErr != nil && r.saving == nil {

@@ -3,6 +3,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -147,33 +148,15 @@ func (c Config) withDefaults() (Config, error) {
 	if _, err := cluster.ParsePorts(c.ReservedPorts); err != nil {
 		return c, err
 	}
-	if c.Datacenter == "" {
-		c.Datacenter = cluster.DefaultDatacenter
-	}
-	if c.NodePool == "" {
-		c.NodePool = cluster.DefaultNodePool
-	}
-	if c.MinDynamicPort == 0 {
-		c.MinDynamicPort = 20000
-	}
-	if c.MaxDynamicPort == 0 {
-		c.MaxDynamicPort = 32000
-	}
-	if c.Heartbeat == 0 {
-		c.Heartbeat = time.Second
-	}
-	if c.MaxKillTimeout == 0 {
-		c.MaxKillTimeout = 30 * time.Second
-	}
-	if c.GCInterval == 0 {
-		c.GCInterval = time.Minute
-	}
-	if c.GCMaxAllocs == 0 {
-		c.GCMaxAllocs = 50
-	}
-	if c.GCDiskUsage == 0 {
-		c.GCDiskUsage = 80
-	}
+	c.Datacenter = cmp.Or(c.Datacenter, cluster.DefaultDatacenter)
+	c.NodePool = cmp.Or(c.NodePool, cluster.DefaultNodePool)
+	c.MinDynamicPort = cmp.Or(c.MinDynamicPort, 20000)
+	c.MaxDynamicPort = cmp.Or(c.MaxDynamicPort, 32000)
+	c.Heartbeat = cmp.Or(c.Heartbeat, time.Second)
+	c.MaxKillTimeout = cmp.Or(c.MaxKillTimeout, 30*time.Second)
+	c.GCInterval = cmp.Or(c.GCInterval, time.Minute)
+	c.GCMaxAllocs = cmp.Or(c.GCMaxAllocs, 50)
+	c.GCDiskUsage = cmp.Or(c.GCDiskUsage, 80)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

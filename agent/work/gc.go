@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // gcLoop runs garbage collection periodically and on triggerGC. It has its own goroutine because a
@@ -32,10 +33,7 @@ func (n *Node) gcLoop(ctx context.Context) {
 
 // triggerGC wakes gcLoop.
 func (n *Node) triggerGC() {
-	select {
-	case n.gcTrigger <- struct{}{}:
-	default:
-	}
+	wakeup.Send(n.gcTrigger)
 }
 
 // gc removes finished allocations: those that the servers no longer list, and then the oldest while

@@ -3,6 +3,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -269,10 +270,7 @@ func (n *Node) fileTree(run *allocRunner) allocfs.Tree { return allocfs.Tree(n.a
 
 // requestPath returns the path parameter, which is required if the default otherwise is "".
 func (n *Node) requestPath(run *allocRunner, q url.Values, fallback string) (string, error) {
-	name := q.Get("path")
-	if name == "" {
-		name = fallback
-	}
+	name := cmp.Or(q.Get("path"), fallback)
 	if name == "" {
 		return "", cluster.Errorf(cluster.CodeInvalid, "parameter path is required")
 	}

@@ -38,6 +38,7 @@ import (
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Node is a client node, which runs allocations. Create it with Open and start it with Run. ID,
@@ -309,10 +310,7 @@ func (n *Node) Self() *cluster.Node { return n.self.Load() }
 
 // notifyEndpoints signals that Endpoints may have changed.
 func (n *Node) notifyEndpoints() {
-	select {
-	case n.endpointsChanged <- struct{}{}:
-	default:
-	}
+	wakeup.Send(n.endpointsChanged)
 }
 
 // ID returns the node's ID.
@@ -510,10 +508,7 @@ func (n *Node) updateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
 }
 
 func (n *Node) wakeHeartbeatLoop() {
-	select {
-	case n.selfChanged <- struct{}{}:
-	default:
-	}
+	wakeup.Send(n.selfChanged)
 }
 
 // heartbeatLoop registers the node and sends heartbeats. It closes registered after the first

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -30,10 +29,7 @@ func allowancesFile(dir string) string { return filepath.Join(dir, "allowances.j
 // loadAllowances publishes the stored allowances.
 func (n *Node) loadAllowances() {
 	var all allowances
-	text, err := os.ReadFile(allowancesFile(n.config.Dir))
-	if err == nil {
-		err = json.Unmarshal(text, &all)
-	}
+	err := atomicfile.ReadJSON(allowancesFile(n.config.Dir), &all)
 	if err == nil {
 		n.publishAllowances(all)
 	} else if !errors.Is(err, fs.ErrNotExist) {

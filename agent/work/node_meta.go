@@ -3,12 +3,10 @@
 package work
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
-	"os"
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
@@ -20,10 +18,7 @@ func metaFile(dir string) string { return filepath.Join(dir, "meta.json") }
 // readMeta combines the configured node metadata with the dynamic metadata set through the API.
 func readMeta(c Config) (cluster.NodeMeta, error) {
 	var dynamic map[string]*string
-	text, err := os.ReadFile(metaFile(c.Dir))
-	if err == nil {
-		err = json.Unmarshal(text, &dynamic)
-	}
+	err := atomicfile.ReadJSON(metaFile(c.Dir), &dynamic)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
@@ -45,10 +40,7 @@ func (n *Node) serveMeta(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	text, err := json.Marshal(next.Dynamic)
-	if err == nil {
-		err = atomicfile.Write(metaFile(n.config.Dir), text, atomicfile.SyncAll)
-	}
+	err = atomicfile.WriteJSON(metaFile(n.config.Dir), next.Dynamic, atomicfile.SyncAll)
 	if err != nil {
 		return fmt.Errorf("write node metadata: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // ServiceTask is a container task of a service or system job that has started. It may have
@@ -48,8 +49,5 @@ func (n *Node) ServiceTasks() (all []ServiceTask) {
 func (n *Node) TaskStarted() <-chan struct{} { return n.taskStarted }
 
 func (n *Node) notifyTaskStarted() {
-	select {
-	case n.taskStarted <- struct{}{}:
-	default:
-	}
+	wakeup.Send(n.taskStarted)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // statusReporter sends allocation status updates to the servers in batches. An update is the whole
@@ -65,10 +66,7 @@ func (r *statusReporter) enqueue(u cluster.AllocUpdate, urgent bool) {
 }
 
 func (r *statusReporter) notify() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Send(r.wake)
 }
 
 // takeBatch removes and returns the oldest updates.

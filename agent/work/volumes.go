@@ -205,19 +205,6 @@ func (n *Node) volumeBlocker(own allocRecord) string {
 	return ""
 }
 
-// withWaitingEvent adds an event to each pending task that says what it waits for, unless that is
-// already its last event.
-func (r allocRecord) withWaitingEvent(what string, now int64) allocRecord {
-	details := cluster.EventDetails{Message: what}
-	return r.editTasks(func(_ int, t *taskRecord) {
-		n := len(t.Events)
-		isRepeat := n > 0 && t.Events[n-1].Details != nil && *t.Events[n-1].Details == details
-		if t.State == cluster.TaskPending && !isRepeat {
-			t.addEvent(now, cluster.EventDriver, &details)
-		}
-	})
-}
-
 // holdsVolumes reports whether a task of the allocation may have started.
 func (r allocRecord) holdsVolumes() bool {
 	return slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.StartedAt != 0 || !r.Standby && t.Stage == stageStarting })

@@ -4,7 +4,6 @@ package builtin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -41,12 +40,9 @@ func (d *Driver) namedVolumeDir(name string) (string, error) {
 }
 
 func (d *Driver) loadUnmigrated() (names map[string]string, err error) {
-	text, err := os.ReadFile(filepath.Join(d.volumesRoot(), unmigratedFile))
+	err = atomicfile.ReadJSON(filepath.Join(d.volumesRoot(), unmigratedFile), &names)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &names)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the list of unmigrated volumes: %w", err)
@@ -58,10 +54,7 @@ func (d *Driver) loadUnmigrated() (names map[string]string, err error) {
 // request them are rejected.
 func (d *Driver) SetEngineVolumes(names map[string]string) error {
 	file := filepath.Join(d.volumesRoot(), unmigratedFile)
-	text, err := json.Marshal(names)
-	if err == nil {
-		err = atomicfile.Write(file, text, atomicfile.NoSync)
-	}
+	err := atomicfile.WriteJSON(file, names, atomicfile.NoSync)
 	if err != nil {
 		return fmt.Errorf("write the list of unmigrated volumes: %w", err)
 	}

@@ -4,6 +4,7 @@
 package container
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -194,9 +195,7 @@ func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, er
 		return p, err
 	}
 	name, group, grouped := strings.Cut(name, ":")
-	if name == "" {
-		name = "0"
-	}
+	name = cmp.Or(name, "0")
 	p.home = "/"
 	if u, found := userdb.FindUser(string(passwd), name); found {
 		name, p.uid, p.gid, p.home = u.Name, u.Uid, u.Gid, u.Home

@@ -196,10 +196,7 @@ func isPopulated(t *cluster.Task, source string) bool {
 		files = append(files, t.Templates[i].DestPath)
 	}
 	for i := range t.Artifacts {
-		dir := t.Artifacts[i].RelativeDest
-		if dir == "" {
-			dir = "local"
-		}
+		dir := cmp.Or(t.Artifacts[i].RelativeDest, "local")
 		files = append(files, dir)
 		if dir = taskRelativePath(dir); source == dir || strings.HasPrefix(source, dir+"/") {
 			return true

@@ -4,6 +4,7 @@
 package docker
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -135,12 +136,8 @@ func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*
 	}
 	for _, device := range c.Devices {
 		mapping := container.DeviceMapping{PathOnHost: device.HostPath, PathInContainer: device.ContainerPath, CgroupPermissions: device.Permissions}
-		if mapping.PathInContainer == "" {
-			mapping.PathInContainer = mapping.PathOnHost
-		}
-		if mapping.CgroupPermissions == "" {
-			mapping.CgroupPermissions = "rwm"
-		}
+		mapping.PathInContainer = cmp.Or(mapping.PathInContainer, mapping.PathOnHost)
+		mapping.CgroupPermissions = cmp.Or(mapping.CgroupPermissions, "rwm")
 		host.Devices = append(host.Devices, mapping)
 	}
 	for _, path := range t.Devices {
@@ -209,10 +206,7 @@ func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resource
 		if c.CPUHardLimit && d.config.CoreMHz <= 0 {
 			return driver.Invalidf("config of task %q: option \"cpu_hard_limit\": this node's CPU frequency is unknown", t.Name)
 		}
-		period := c.CPUPeriod
-		if period == 0 {
-			period = 100000
-		}
+		period := cmp.Or(c.CPUPeriod, 100000)
 		if period < 1000 || period > 1000000 {
 			return driver.Invalidf("config of task %q: option \"cpu_cfs_period\" must be from 1000 to 1000000 (µs), not %d", t.Name, period)
 		}
@@ -312,9 +306,7 @@ func portBindings(t driver.Task, c taskConfig) (network.PortSet, network.PortMap
 		if err != nil {
 			return nil, nil, driver.Invalidf("config of task %q: option \"port_map\": %w", t.Name, err)
 		}
-		if inside == 0 {
-			inside = port.To
-		}
+		inside = cmp.Or(inside, port.To)
 		if inside <= 0 {
 			inside = port.Value
 		}
@@ -347,9 +339,6 @@ func portLabels(t driver.Task) []string {
 }
 
 func errUnknownPort(label string, known []string) error {
-	list := strings.Join(known, ", ")
-	if list == "" {
-		list = "none"
-	}
+	list := cmp.Or(strings.Join(known, ", "), "none")
 	return fmt.Errorf("the group's network has no port %q (defined ports: %s)", label, list)
 }

@@ -118,9 +118,7 @@ var (
 // New returns a driver. It does not contact the engine, which may start later, so errors concern
 // only the Config.
 func New(c Config) (*Driver, error) {
-	if c.CallTimeout == 0 {
-		c.CallTimeout = 30 * time.Second
-	}
+	c.CallTimeout = cmp.Or(c.CallTimeout, 30*time.Second)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -131,9 +129,7 @@ func New(c Config) (*Driver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open docker driver: %w", err)
 	}
-	if idleTimeout == 0 {
-		idleTimeout = 2 * time.Minute
-	}
+	idleTimeout = cmp.Or(idleTimeout, 2*time.Minute)
 	pulled, err := openPulledImages(c.Dir, time.Now())
 	if err != nil {
 		c.Logger.Warn("cannot read the list of pulled images; they will not be garbage collected", "err", err)

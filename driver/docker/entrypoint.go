@@ -52,10 +52,7 @@ const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 // commandCandidates returns the paths at which a container's command may be, or nil if its config
 // does not determine them. searched is the PATH, if it was used.
 func commandCandidates(command string, c *container.Config) (candidates []string, searched string) {
-	dir := c.WorkingDir
-	if dir == "" {
-		dir = "/"
-	}
+	dir := cmp.Or(c.WorkingDir, "/")
 	switch {
 	case path.IsAbs(command):
 		return []string{command}, ""

@@ -4,7 +4,6 @@ package docker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -111,13 +110,10 @@ func openPulledImages(dir string, now time.Time) (*pulledImages, error) {
 
 // load reads one file into its map. On error, the map is unchanged.
 func (p *pulledImages) load(name string, into *map[string]string) error {
-	content, err := os.ReadFile(filepath.Join(p.dir, name))
+	var all map[string]string
+	err := atomicfile.ReadJSON(filepath.Join(p.dir, name), &all)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
-	}
-	var all map[string]string
-	if err == nil {
-		err = json.Unmarshal(content, &all)
 	}
 	if err == nil && all != nil {
 		*into = all
@@ -127,10 +123,7 @@ func (p *pulledImages) load(name string, into *map[string]string) error {
 
 func (p *pulledImages) save(name string, all map[string]string) error {
 	path := filepath.Join(p.dir, name)
-	content, err := json.Marshal(all)
-	if err == nil {
-		err = atomicfile.Write(path, content, atomicfile.NoSync)
-	}
+	err := atomicfile.WriteJSON(path, all, atomicfile.NoSync)
 	return wrap(err, "write pulled images")
 }
 

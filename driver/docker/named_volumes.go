@@ -5,7 +5,6 @@ package docker
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -43,13 +42,10 @@ type volumeNames struct {
 
 func openVolumeNames(path string) (*volumeNames, error) {
 	v := &volumeNames{path: path, names: map[string]bool{}}
-	text, err := os.ReadFile(path)
+	var names []string
+	err := atomicfile.ReadJSON(path, &names)
 	if errors.Is(err, os.ErrNotExist) {
 		return v, nil
-	}
-	var names []string
-	if err == nil {
-		err = json.Unmarshal(text, &names)
 	}
 	for _, name := range names {
 		v.names[name] = true
@@ -76,10 +72,7 @@ func (v *volumeNames) update(present bool, names ...string) error {
 	if maps.Equal(next, v.names) {
 		return nil
 	}
-	text, err := json.Marshal(slices.Sorted(maps.Keys(next)))
-	if err == nil {
-		err = atomicfile.Write(v.path, text, atomicfile.NoSync)
-	}
+	err := atomicfile.WriteJSON(v.path, slices.Sorted(maps.Keys(next)), atomicfile.NoSync)
 	if err == nil {
 		v.names = next
 	}

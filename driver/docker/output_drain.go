@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -115,7 +117,7 @@ func (o *outputDrain) size() int {
 }
 
 func (o *outputDrain) add(data []byte, err error) {
-	defer wake(o.readable)
+	defer wakeup.Send(o.readable)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.buffer.Write(data)
@@ -130,19 +132,12 @@ func (o *outputDrain) Read(p []byte) (int, error) {
 		err := o.err
 		o.mu.Unlock()
 		if n > 0 || len(p) == 0 {
-			wake(o.writable)
+			wakeup.Send(o.writable)
 			return n, nil
 		}
 		if err != nil {
 			return 0, err
 		}
 		<-o.readable
-	}
-}
-
-func wake(waiter chan<- struct{}) {
-	select {
-	case waiter <- struct{}{}:
-	default:
 	}
 }

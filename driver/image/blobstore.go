@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -90,10 +89,7 @@ func (s *BlobStore) Has(namespace string, p cluster.ImagePart) int64 {
 }
 
 func readUploadState(path string) (n uploadState, err error) {
-	text, err := os.ReadFile(path + ".note")
-	if err == nil {
-		err = json.Unmarshal(text, &n)
-	}
+	err = atomicfile.ReadJSON(path+".note", &n)
 	return n, err
 }
 
@@ -156,10 +152,7 @@ func (s *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePa
 		return 0, err
 	}
 	note.Have, note.Packed = have, note.Packed+int64(len(chunk))
-	text, err := json.Marshal(note)
-	if err == nil {
-		err = atomicfile.Write(path+".note", text, atomicfile.NoSync)
-	}
+	err = atomicfile.WriteJSON(path+".note", note, atomicfile.NoSync)
 	return have, err
 }
 

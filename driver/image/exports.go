@@ -4,7 +4,6 @@ package image
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -102,10 +101,7 @@ func (e *Exports) path(id string) string {
 }
 
 func (e *Exports) read(id string) (one exportedImage, err error) {
-	content, err := os.ReadFile(e.path(id))
-	if err == nil {
-		err = json.Unmarshal(content, &one)
-	}
+	err = atomicfile.ReadJSON(e.path(id), &one)
 	if err == nil && one.Shared == nil {
 		err = fmt.Errorf("%s does not describe the image", e.path(id))
 	}
@@ -118,10 +114,7 @@ func (e exportedImage) summary() exportedImage {
 }
 
 func (e *Exports) write(id string, one exportedImage) error {
-	content, err := json.Marshal(one)
-	if err == nil {
-		err = atomicfile.Write(e.path(id), content, atomicfile.NoSync)
-	}
+	err := atomicfile.WriteJSON(e.path(id), one, atomicfile.NoSync)
 	if err == nil {
 		e.images[id] = one.summary()
 	}

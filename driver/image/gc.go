@@ -5,7 +5,6 @@ package image
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -188,10 +187,7 @@ func (s *Store) syncLayers() error {
 		return fmt.Errorf("sync layers to disk: %w", err)
 	}
 	for chain, meta := range unsynced {
-		content, err := json.Marshal(meta)
-		if err == nil {
-			err = atomicfile.Write(filepath.Join(s.dir, layersDir, chain, "layer"), content, atomicfile.NoSync)
-		}
+		err := atomicfile.WriteJSON(filepath.Join(s.dir, layersDir, chain, "layer"), meta, atomicfile.NoSync)
 		if err != nil && !errors.Is(err, os.ErrNotExist) { // a layer may be removed concurrently
 			return err
 		}

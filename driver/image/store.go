@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/bootid"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Settings configures a [Store].
@@ -137,10 +138,7 @@ func (s *Store) load() error {
 	for _, entry := range entries {
 		var r imageRecord
 		path := filepath.Join(s.dir, imagesDir, entry.Name())
-		content, err := os.ReadFile(path)
-		if err == nil {
-			err = json.Unmarshal(content, &r)
-		}
+		err := atomicfile.ReadJSON(path, &r)
 		for _, chain := range r.Chain {
 			if _, known := complete[chain]; !known {
 				complete[chain] = s.isComplete(chain)
@@ -180,10 +178,7 @@ type layerMeta struct {
 }
 
 func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
-	content, err := os.ReadFile(filepath.Join(s.dir, layersDir, chain, "layer"))
-	if err == nil {
-		err = json.Unmarshal(content, &n)
-	}
+	err = atomicfile.ReadJSON(filepath.Join(s.dir, layersDir, chain, "layer"), &n)
 	return n, err
 }
 
@@ -354,10 +349,7 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 		s.refs.Names[name] = id.String()
 	}
 	s.refs.Used[id.String()] = time.Now()
-	select {
-	case s.syncNeeded <- struct{}{}:
-	default:
-	}
+	wakeup.Send(s.syncNeeded)
 	return s.saveLocked()
 }
 

@@ -3,6 +3,7 @@
 package rawexec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -177,9 +178,7 @@ var (
 
 // New returns a driver. It does not call Processes yet.
 func New(c Config) *Driver {
-	if c.Name == "" {
-		c.Name = "raw_exec"
-	}
+	c.Name = cmp.Or(c.Name, "raw_exec")
 	d := &Driver{config: c, environ: map[string]string{}, waiters: map[string]*exitWaiter{}}
 	denied := slices.Concat(agentEnv, c.DeniedEnv)
 	for _, variable := range c.Environ {
@@ -311,9 +310,7 @@ func (d *Driver) StopSignal(context.Context, string) (string, error) { return st
 
 // Signal implements driver.Driver; "" is SIGINT.
 func (d *Driver) Signal(ctx context.Context, id, name string) error {
-	if name == "" {
-		name = stopSignal
-	}
+	name = cmp.Or(name, stopSignal)
 	signal, err := cluster.SignalNumber(name)
 	if err != nil {
 		return driver.Invalidf("signal task %s: %w", id, err)

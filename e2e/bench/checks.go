@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,9 +65,7 @@ func (b *bench) measureChecks(ctx context.Context, a *agent, kind, port string) 
 	if err != nil {
 		return err
 	}
-	if kind == "" {
-		kind = "no"
-	}
+	kind = cmp.Or(kind, "no")
 	fmt.Printf("checks: %d tasks with %s check each second: %s\n", idleTasks, kind, to.since(from))
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"debug/elf"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -53,11 +54,7 @@ func sizes(program string, modules []string) error {
 			sums[moduleOf(s.Name, modules)] += int64(s.Size)
 		}
 	}
-	names := make([]string, 0, len(sums))
-	for name := range sums {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int { return int(sums[b] - sums[a]) })
+	names := slices.SortedFunc(maps.Keys(sums), func(a, b string) int { return int(sums[b] - sums[a]) })
 	for _, name := range names[:min(16, len(names))] {
 		fmt.Printf("  %7.2f MB  %s\n", megabytes(sums[name]), name)
 	}

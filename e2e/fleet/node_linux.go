@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,9 +88,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 	if err := n.Boot(); err != nil {
 		return err
 	}
-	if role == "" {
-		role = n.Role
-	}
+	role = cmp.Or(role, n.Role)
 	file := filepath.Join(n.Dir, "base.hcl")
 	if err := os.WriteFile(file, []byte(baseConfig), 0o644); err != nil {
 		return err

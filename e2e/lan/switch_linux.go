@@ -13,6 +13,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -161,10 +163,7 @@ func (q *delayQueue) send(l delayedFrame) {
 	l.seq = q.lastSeq
 	heap.Push(&q.frames, l)
 	if q.frames[0].seq == l.seq {
-		select {
-		case q.wake <- struct{}{}:
-		default:
-		}
+		wakeup.Send(q.wake)
 	}
 }
 

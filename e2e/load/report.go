@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // Report holds the outcomes of the requests sent so far.
@@ -78,10 +80,7 @@ func (r *recorder) write(file string) error {
 
 // Read reads the report that a generator writes.
 func Read(file string) (r Report, err error) {
-	text, err := os.ReadFile(file)
-	if err == nil {
-		err = json.Unmarshal(text, &r)
-	}
+	err = atomicfile.ReadJSON(file, &r)
 	return r, err
 }
 

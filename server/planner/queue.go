@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
@@ -52,10 +53,7 @@ func newEvalQueue() *evalQueue {
 }
 
 func (q *evalQueue) wake() {
-	select {
-	case q.wakeup <- struct{}{}:
-	default:
-	}
+	wakeup.Send(q.wakeup)
 }
 
 func (q *evalQueue) finish(result commitResult) {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/scheduler/scaling"
 	"github.com/cluster/cluster/server/state"
 )
@@ -173,10 +174,7 @@ func (a *autoscaler) release(g *scaledGroup) {
 	a.mu.Lock()
 	g.busy, g.published = false, g.lastResult
 	a.mu.Unlock()
-	select {
-	case a.done <- struct{}{}:
-	default:
-	}
+	wakeup.Send(a.done)
 }
 
 // evaluateGroup collects a group's metrics and acts on the scaling decision.

@@ -131,9 +131,7 @@ func (pr *pageRequest) render(name string, l pageInfo, page any) error {
 		if token, _, err := pr.Token(ctx, "self", api.Query{Stale: true}); err == nil {
 			f.User = token.Name
 		}
-		if f.User == "" {
-			f.User = "Signed in"
-		}
+		f.User = cmp.Or(f.User, "Signed in")
 	}
 	pr.write(cmp.Or(l.status, http.StatusOK), name, f)
 	return nil

@@ -186,9 +186,7 @@ func (a aclHandler) writePolicy(r *request) (writeResult, error) {
 	if err := r.decode("policy", &p); err != nil {
 		return writeResult{}, err
 	}
-	if p.Name == "" {
-		p.Name = r.arg
-	}
+	p.Name = cmp.Or(p.Name, r.arg)
 	if p.Name != r.arg {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write policy %.128q: the path has %.128q; use the same name", p.Name, r.arg)
 	}

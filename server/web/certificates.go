@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -55,10 +54,7 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 	if err := requireIngress(r.caller, sn); err != nil {
 		return readResult{}, err
 	}
-	epoch := h.Core.Leadership().Epoch
-	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
-		r.index = 0
-	}
+	epoch := h.reconcileEpoch(r)
 	return readResult{[]state.Key{state.MetasKey(metakey.CertificatePrefix)}, func(meta api.Meta) (any, error) {
 		records, sealed := certrecords.Records(sn)
 		for i := range records {
@@ -124,7 +120,7 @@ func (h *apiHandler) shareCertificate(r *request) (writeResult, error) {
 	if before == nil && value == nil {
 		return writeResult{value: noBody{}}, nil
 	}
-	result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{{Key: key, Old: before, New: value}}})
+	result, err := h.applySwap(r, state.MetaSwap{Key: key, Old: before, New: value})
 	return writeResult{noBody{}, result.Index}, err
 }
 
@@ -165,7 +161,7 @@ func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 			return writeResult{}, fmt.Errorf("renew certificate %q: %w", name, err)
 		}
 		next = append(append(next, '\n'), secret...)
-		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{{Key: key, Old: before, New: next}}})
+		result, err := h.applySwap(r, state.MetaSwap{Key: key, Old: before, New: next})
 		return writeResult{noBody{}, result.Index}, err
 	})
 }

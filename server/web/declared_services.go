@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"slices"
-	"strconv"
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
@@ -21,10 +20,7 @@ func (h *apiHandler) declaredServiceEndpoints() map[api.Route]endpoint {
 	cache := new(declaredServicesCache)
 	return map[api.Route]endpoint{
 		api.SelfDeclaredServices: {read: func(r *request, sn *state.Snapshot) (readResult, error) {
-			epoch := h.Core.Leadership().Epoch
-			if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
-				r.index = 0
-			}
+			epoch := h.reconcileEpoch(r)
 			return readResult{declaredServicesKeys(), func(api.Meta) (any, error) {
 				response, err := cache.get(sn, epoch)
 				if response.Digest == r.query.Get("digest") {

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -260,10 +259,7 @@ func (h *apiHandler) deleteNamespaceImages(ctx context.Context, namespace string
 
 // readOwnImages returns the images that the calling node must store.
 func (h *apiHandler) readOwnImages(r *request, sn *state.Snapshot) (readResult, error) {
-	epoch := h.Core.Leadership().Epoch
-	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
-		r.index = 0
-	}
+	epoch := h.reconcileEpoch(r)
 	return readResult{[]state.Key{state.ImagesKey()}, func(meta api.Meta) (any, error) {
 		response := api.SelfImagesResponse{Epoch: epoch, Index: meta.Index, Images: []cluster.PushedImage{}}
 		for image := range sn.Images(cluster.AllNamespaces) {

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -66,7 +65,7 @@ func (h *apiHandler) writeNetwork(r *request) (writeResult, error) {
 		if err != nil || len(swaps) == 0 {
 			return writeResult{index: sn.Index()}, err
 		}
-		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
+		result, err := h.applySwap(r, swaps...)
 		return writeResult{index: result.Index}, err
 	})
 }

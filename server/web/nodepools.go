@@ -3,6 +3,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -113,9 +114,7 @@ func (h *apiHandler) writeNodePool(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	p := req.NodePool
-	if p.Name == "" {
-		p.Name = r.arg
-	}
+	p.Name = cmp.Or(p.Name, r.arg)
 	if r.arg != "" && p.Name != r.arg {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %.128q: the path has %.128q; use the same name", p.Name, r.arg)
 	}

@@ -275,10 +275,7 @@ func (h *apiHandler) resumesAssignments(r *request) bool {
 // The node is up to date as of the request's index, so only later changes are sent in full. An
 // index from another epoch is ignored: a newer stop may have a lower index and would never be sent.
 func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, error) {
-	epoch := h.Core.Leadership().Epoch
-	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
-		r.index = 0
-	}
+	epoch := h.reconcileEpoch(r)
 	return readResult{[]state.Key{state.NodeAllocsKey(r.caller.Node), state.NodeKey(r.caller.Node)}, func(meta api.Meta) (any, error) {
 		response := api.SelfAllocsResponse{Epoch: epoch, Index: meta.Index, IDs: []cluster.ID{}}
 		if node := sn.Node(r.caller.Node); node != nil {
@@ -326,3 +323,13 @@ func (h *apiHandler) reportAllocs(r *request) (writeResult, error) {
 // maxReport limits an allocation report, in bytes. It fits a thousand allocations with full event
 // histories.
 const maxReport = 16 * api.MaxBody
+
+// reconcileEpoch returns the current epoch. If the node specifies another, its index belongs to a
+// different history, so the request's index is reset and the read does not block.
+func (h *apiHandler) reconcileEpoch(r *request) uint64 {
+	epoch := h.Core.Leadership().Epoch
+	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
+		r.index = 0
+	}
+	return epoch
+}

@@ -148,10 +148,7 @@ func (h *apiHandler) writeQuota(r *request) (writeResult, error) {
 	if err := r.decode("quota", &req); err != nil {
 		return writeResult{}, err
 	}
-	name := req.Name
-	if name == "" {
-		name = r.arg
-	}
+	name := cmp.Or(req.Name, r.arg)
 	if r.arg != "" && name != r.arg {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write quota %.128q: the path has %.128q; use the same name", name, r.arg)
 	}
@@ -215,9 +212,9 @@ func (h *apiHandler) deleteQuota(r *request) (writeResult, error) {
 	})
 }
 
-// applySwap commits one metadata swap.
-func (h *apiHandler) applySwap(r *request, swap state.MetaSwap) (state.Result, error) {
-	return h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{swap}})
+// applySwap commits metadata swaps in one log entry.
+func (h *apiHandler) applySwap(r *request, swaps ...state.MetaSwap) (state.Result, error) {
+	return h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
 }
 
 // resultWithWarnings returns a write result whose body has the warnings, if any.

@@ -4,6 +4,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -85,10 +86,7 @@ func (w *responseWriter) deadline(timeout time.Duration) time.Time {
 
 // statusCode returns the response's status.
 func (w *responseWriter) statusCode() int {
-	if w.status == 0 {
-		return http.StatusOK
-	}
-	return w.status
+	return cmp.Or(w.status, http.StatusOK)
 }
 
 var bufferPool = sync.Pool{New: func() any { return new(bytes.Buffer) }}

@@ -5,7 +5,6 @@ package web
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -31,10 +30,7 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 	if err := requireIngress(r.caller, sn); err != nil {
 		return readResult{}, err
 	}
-	epoch := h.Core.Leadership().Epoch
-	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
-		r.index = 0
-	}
+	epoch := h.reconcileEpoch(r)
 	return readResult{append(routes.WatchKeys(), state.AutoscalingKey()), func(meta api.Meta) (any, error) {
 		config, err := sn.Autoscaling()
 		if err != nil {

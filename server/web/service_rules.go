@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -71,10 +70,7 @@ func (c *upstreamCache) get(sn *state.Snapshot, term context.Context) (calls []c
 // readOwnServiceRules returns the network policy for the calling node. Job upstreams are included,
 // and wake the query, only if a rule denies something.
 func (h *apiHandler) readOwnServiceRules(r *request, sn *state.Snapshot) (readResult, error) {
-	epoch := h.Core.Leadership().Epoch
-	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
-		r.index = 0
-	}
+	epoch := h.reconcileEpoch(r)
 	rules, err := sn.ServiceRules()
 	if err != nil {
 		return readResult{}, err

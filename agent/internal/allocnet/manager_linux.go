@@ -4,7 +4,6 @@ package allocnet
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,6 +28,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -149,12 +149,9 @@ func Open(c Config) (*Manager, error) {
 
 // loadSubnet returns the cached subnet, or the zero value if there is none.
 func (m *Manager) loadSubnet() (have cluster.Subnet, err error) {
-	text, err := os.ReadFile(m.file)
+	err = atomicfile.ReadJSON(m.file, &have)
 	if os.IsNotExist(err) {
 		return have, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &have)
 	}
 	return have, err
 }
@@ -182,10 +179,7 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, er
 	}
 	m.indexAddresses()
 	m.indexAttached()
-	select {
-	case m.joined <- struct{}{}:
-	default:
-	}
+	wakeup.Send(m.joined)
 	m.listenDNS()
 	select {
 	case <-m.servicesReady: // a task may call a service as soon as it starts
@@ -340,11 +334,7 @@ func (m *Manager) ensureSubnet(ctx context.Context) error {
 
 // saveSubnet caches a subnet and starts to use it.
 func (m *Manager) saveSubnet(assigned cluster.Subnet) error {
-	text, err := json.Marshal(assigned)
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.WriteConcurrent(m.file, text, atomicfile.SyncFile); err != nil {
+	if err := atomicfile.WriteJSONConcurrent(m.file, assigned, atomicfile.SyncFile); err != nil {
 		return err
 	}
 	m.useSubnet(assigned)

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // announceDelay is how long a new member waits if its networks have members on other nodes. It covers a
@@ -50,10 +51,7 @@ func (m *Manager) indexAttached() {
 
 // announce has the node's gossip record published again.
 func (m *Manager) announce() {
-	select {
-	case m.recordChanged <- struct{}{}:
-	default:
-	}
+	wakeup.Send(m.recordChanged)
 }
 
 // isAttached reports whether the allocation has joined its named networks.

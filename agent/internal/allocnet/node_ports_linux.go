@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/netaliases"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // listenerScanInterval is the time between searches for host processes that listen on a node port. A port
@@ -55,10 +56,7 @@ func (s *listenerScan) isTaken(port cluster.TransportPort) bool {
 // The caller holds servicesMu.
 func (m *Manager) syncNodePortsLocked(all []netaliases.NodePort) {
 	if !m.hasNodePorts.Swap(len(all) > 0) && len(all) > 0 {
-		select {
-		case m.nodePortsAdded <- struct{}{}:
-		default:
-		}
+		wakeup.Send(m.nodePortsAdded)
 	}
 	refused := map[cluster.TransportPort]string{}
 	var free []cluster.TransportPort

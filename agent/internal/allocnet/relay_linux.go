@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -52,10 +53,7 @@ func relayAllocID(node cluster.ID) cluster.ID { return cluster.IDFrom([16]byte(n
 
 // WakeRelay makes RunRelay check now whether the node must join the overlay. It does not block.
 func (o *Overlay) WakeRelay() {
-	select {
-	case o.wakeRelay <- struct{}{}:
-	default:
-	}
+	wakeup.Send(o.wakeRelay)
 }
 
 // RunRelay makes this node a relay while one is needed, until ctx is done. It joins a network like

@@ -3,6 +3,7 @@
 package allocnet
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -18,10 +19,7 @@ import (
 // this node reach a service. m may be nil.
 func Register(mux *http.ServeMux, self cluster.ID, m *Manager) {
 	mux.HandleFunc("GET /v1/client/service/{service}", func(w http.ResponseWriter, request *http.Request) {
-		namespace := request.URL.Query().Get("namespace")
-		if namespace == "" {
-			namespace = cluster.DefaultNamespace
-		}
+		namespace := cmp.Or(request.URL.Query().Get("namespace"), cluster.DefaultNamespace)
 		found, ok := m.lookupService(namespace, request.PathValue("service"))
 		if !ok {
 			web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "find service on node %s: no service with that name is known to its allocations", self))

@@ -11,6 +11,7 @@ import (
 	"os"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/diskio"
 )
 
@@ -32,13 +33,10 @@ type serviceIPAllocator struct {
 // again, mostly as before.
 func newServiceIPAllocator(file string, log *slog.Logger) *serviceIPAllocator {
 	s := &serviceIPAllocator{file: file, log: log, assigned: map[cluster.ServiceName]netip.Addr{}}
-	text, err := os.ReadFile(file)
+	saved := map[string]map[string]netip.Addr{} // by namespace and name
+	err := atomicfile.ReadJSON(file, &saved)
 	if os.IsNotExist(err) {
 		return s
-	}
-	saved := map[string]map[string]netip.Addr{} // by namespace and name
-	if err == nil {
-		err = json.Unmarshal(text, &saved)
 	}
 	if err != nil {
 		log.Warn("cannot read the services' virtual IPs; assigning new ones", "err", err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/fstree"
 )
 
@@ -147,13 +148,10 @@ func (d Dir) CheckBootstrap(bootstrap bool) error {
 // leftError returns an error that explains how to continue if the node has left a cluster, and
 // otherwise nil.
 func (d Dir) leftError() error {
-	text, err := os.ReadFile(d.LeftFile())
+	var marker leftMarker
+	err := atomicfile.ReadJSON(d.LeftFile(), &marker)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	var marker leftMarker
-	if err == nil {
-		err = json.Unmarshal(text, &marker)
 	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", d.LeftFile(), err)

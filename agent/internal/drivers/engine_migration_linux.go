@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/builtin"
 	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -84,13 +85,10 @@ func unchangedError(from, to string, err error) error {
 // resume handles the migration of a previous agent, and rolls it back unless it was committed. It
 // returns the engine to use, or "" if there was no migration.
 func (mg *migrator) resume(ctx context.Context) (string, error) {
-	text, err := os.ReadFile(mg.file)
+	var m migrationState
+	err := atomicfile.ReadJSON(mg.file, &m)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
-	}
-	var m migrationState
-	if err == nil {
-		err = json.Unmarshal(text, &m)
 	}
 	if err != nil {
 		return "", fmt.Errorf("read the progress of the container volume migration: %w", err)
@@ -263,13 +261,10 @@ func (mg *migrator) saveState(m migrationState) error {
 func (mg *migrator) finish() error {
 	ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
 	defer cancel()
-	text, err := os.ReadFile(mg.file)
+	var m migrationState
+	err := atomicfile.ReadJSON(mg.file, &m)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	var m migrationState
-	if err == nil {
-		err = json.Unmarshal(text, &m)
 	}
 	if err != nil || !m.Whole {
 		return err

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/text/bytesize"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Config lists what a Monitor watches.
@@ -55,10 +56,7 @@ func (m *Monitor) Run(ctx context.Context, c Config) error {
 			m.mu.Lock()
 			m.faults = next
 			m.mu.Unlock()
-			select {
-			case c.Changed <- struct{}{}:
-			default:
-			}
+			wakeup.Send(c.Changed)
 		}
 		select {
 		case <-ticker.C:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -55,10 +56,7 @@ func (w *Watcher) Run(ctx context.Context, checks []Check, changed chan<- struct
 					delay = retryInterval
 				}
 				if seen, confirmed = seen.update(found, time.Now()); ctx.Err() == nil && w.set(i, confirmed) {
-					select {
-					case changed <- struct{}{}:
-					default:
-					}
+					wakeup.Send(changed)
 				}
 			}
 		})

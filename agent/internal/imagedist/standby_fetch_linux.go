@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/hosthealth"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -67,10 +68,7 @@ func (s *Standby) assign(images []api.StandbyImage) {
 		next[one] = p
 	}
 	s.fetches, s.assignedAt = next, time.Now()
-	select {
-	case s.assigned <- struct{}{}:
-	default:
-	}
+	wakeup.Send(s.assigned)
 }
 
 // earliestFetch returns the assigned image that is due first, or false if there is none.

@@ -4,12 +4,10 @@ package ingressctl
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,10 +85,7 @@ func (s *certificateStore) Read(ctx context.Context, index uint64) ([]cluster.Ce
 
 // loadCache returns the cached records, and false if there is no usable cache.
 func (s *certificateStore) loadCache() (records []cluster.CertificateRecord, ok bool) {
-	text, err := os.ReadFile(s.file)
-	if err == nil {
-		err = json.Unmarshal(text, &records)
-	}
+	err := atomicfile.ReadJSON(s.file, &records)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Warn("cannot read cached certificates; they are served once a server responds", "err", err)
 	}
@@ -101,10 +96,7 @@ func (s *certificateStore) loadCache() (records []cluster.CertificateRecord, ok 
 func (s *certificateStore) saveCache(records []cluster.CertificateRecord) {
 	records = slices.DeleteFunc(slices.Clone(records), func(r cluster.CertificateRecord) bool { return len(r.Secret) == 0 })
 	slices.SortFunc(records, func(a, b cluster.CertificateRecord) int { return strings.Compare(a.Key, b.Key) })
-	text, err := json.Marshal(records)
-	if err == nil {
-		err = atomicfile.WriteConcurrent(s.file, text, atomicfile.SyncFile)
-	}
+	err := atomicfile.WriteJSONConcurrent(s.file, records, atomicfile.SyncFile)
 	if err != nil {
 		s.log.Warn("cannot cache certificates for use while no server is reachable", "err", err)
 	}

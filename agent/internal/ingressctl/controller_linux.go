@@ -35,6 +35,7 @@ import (
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -335,10 +336,7 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 			timeutil.Sleep(ctx, 5*batchDelay) // rate limit: unauthenticated clients can request any name
 			continue
 		}
-		select {
-		case exited <- struct{}{}:
-		default: // already signaled
-		}
+		wakeup.Send(exited)
 		timeutil.Sleep(ctx, retryDelay)
 	}
 }

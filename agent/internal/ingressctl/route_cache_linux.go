@@ -5,10 +5,8 @@ package ingressctl
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -21,10 +19,7 @@ func (c *Controller) routeCachePath() string { return filepath.Join(c.cfg.Dir, "
 // loadRouteCache reports whether there is a usable cache.
 func (c *Controller) loadRouteCache() bool {
 	var services []api.IdleService
-	text, err := os.ReadFile(c.routeCachePath())
-	if err == nil {
-		err = json.Unmarshal(text, &services)
-	}
+	err := atomicfile.ReadJSON(c.routeCachePath(), &services)
 	if err == nil {
 		c.setIdleServices(services)
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -34,11 +29,7 @@ func (c *Controller) loadRouteCache() bool {
 }
 
 func (c *Controller) saveRouteCache(services []api.IdleService) error {
-	text, err := json.Marshal(services)
-	if err != nil {
-		return err
-	}
-	return atomicfile.WriteConcurrent(c.routeCachePath(), text, atomicfile.SyncFile)
+	return atomicfile.WriteJSONConcurrent(c.routeCachePath(), services, atomicfile.SyncFile)
 }
 
 // awaitIdleServices returns when the routes without backends are known, or ctx is done. A table without

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -100,10 +101,7 @@ func (c *Controller) setIdleServices(all []api.IdleService) {
 	c.mu.Lock()
 	c.idle.offers = offers
 	c.mu.Unlock()
-	select {
-	case c.idle.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(c.idle.changed)
 }
 
 // offers returns the services that external clients can request, including idle ones.

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // virtualIPPollInterval is how often the proxy is checked for readiness to hold the virtual IP.
@@ -59,10 +60,7 @@ func (c *Controller) runVirtualIP(ctx context.Context) error {
 			ready.Store(err == nil && isServing(state))
 			if now := c.VirtualIP(); now != gossiped {
 				gossiped = now
-				select {
-				case c.cfg.Changed <- struct{}{}:
-				default:
-				}
+				wakeup.Send(c.cfg.Changed)
 			}
 			select {
 			case <-ticker.C:

@@ -5,7 +5,6 @@ package jobservices
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"net/url"
 	"os"
@@ -16,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -61,10 +61,7 @@ type Watcher struct {
 func New(c Config) *Watcher {
 	w := &Watcher{cfg: c, needed: make(chan struct{}), waiting: make(chan struct{}, 1), unsaved: make(chan struct{}, 1), finished: make(chan struct{})}
 	w.start = sync.OnceFunc(func() { close(w.needed) })
-	text, err := os.ReadFile(c.File)
-	if err == nil {
-		err = json.Unmarshal(text, &w.current)
-	}
+	err := atomicfile.ReadJSON(c.File, &w.current)
 	if err != nil && !os.IsNotExist(err) {
 		w.current = api.SelfDeclaredServicesResponse{}
 		c.Logger.Warn("cannot read the cached service names; fetching them from the servers", "err", err)
@@ -112,7 +109,7 @@ func (w *Watcher) Scope(jobIndex uint64) (scope *cluster.ServiceScope, settled b
 		scope = w.current.Scope
 	}
 	if scope != nil && w.savedIndex < jobIndex { // the next agent needs it for the same job
-		signal(w.unsaved)
+		wakeup.Send(w.unsaved)
 	}
 	failed := !w.failedAt.IsZero() && (scope != nil || time.Since(w.failedAt) < awaitBackoff)
 	return scope, failed || w.index >= max(jobIndex, 1)
@@ -165,7 +162,7 @@ func (w *Watcher) set(resp api.SelfDeclaredServicesResponse) {
 	if !changed {
 		return
 	}
-	signal(w.unsaved)
+	wakeup.Send(w.unsaved)
 	if apply != nil {
 		apply()
 	}
@@ -183,10 +180,7 @@ func (w *Watcher) saveLoop(ctx context.Context) {
 		current := w.current
 		w.savedIndex = current.Index
 		w.mu.Unlock()
-		text, err := json.Marshal(current)
-		if err == nil {
-			err = atomicfile.WriteConcurrent(w.cfg.File, text, atomicfile.SyncFile)
-		}
+		err := atomicfile.WriteJSONConcurrent(w.cfg.File, current, atomicfile.SyncFile)
 		if err != nil {
 			w.cfg.Logger.Warn("cannot cache service names for use while no server is reachable", "err", err)
 		}
@@ -204,7 +198,7 @@ func (w *Watcher) Await(ctx context.Context, jobIndex uint64) {
 		if done {
 			return
 		}
-		signal(w.waiting)
+		wakeup.Send(w.waiting)
 		select {
 		case <-finished:
 		case <-timeout:
@@ -215,13 +209,5 @@ func (w *Watcher) Await(ctx context.Context, jobIndex uint64) {
 		case <-ctx.Done():
 			return
 		}
-	}
-}
-
-// signal puts a token into a channel with a buffer of one, unless it has one.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

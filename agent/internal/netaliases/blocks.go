@@ -3,6 +3,7 @@
 package netaliases
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -34,10 +35,7 @@ func (m aliasMember) rank() int {
 
 // hostname returns the first label of the member's name below a headless alias.
 func (m aliasMember) hostname() string {
-	if m.Hostname != "" {
-		return m.Hostname
-	}
-	return m.Alloc.Short()
+	return cmp.Or(m.Hostname, m.Alloc.Short())
 }
 
 // target returns the member's port for a port of the alias, or 0 if it has none.

@@ -6,6 +6,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Subscribe opens a netlink connection that receives the notifications of the groups.
@@ -32,10 +34,7 @@ func Watch(c *netlink.Conn, isRelevant func(netlink.Message) bool, changed chan<
 			return
 		}
 		if lost || slices.ContainsFunc(messages, isRelevant) {
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
+			wakeup.Send(changed)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -90,10 +91,7 @@ func (m *Monitor) publish(before, current inboundState) {
 	if len(lines) == 0 {
 		m.cfg.Logger.Info("this node is reachable again")
 	}
-	select {
-	case m.cfg.Changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(m.cfg.Changed)
 }
 
 // probeRound requests a probe from one node, and from several only if that fails, because each probe

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -89,10 +90,7 @@ func (m *Monitor) detectNAT() {
 		}
 	}
 	m.cfg.Logger.Info(fmt.Sprintf("this node is behind NAT, with the public address %s; other nodes reach it through the servers", address))
-	select {
-	case m.cfg.Changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(m.cfg.Changed)
 }
 
 // keepReverseConn keeps one idle reverse connection open to a server until ctx is done.

@@ -3,6 +3,7 @@
 package reachability
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/cluster/cluster/agent/config"
@@ -28,9 +29,7 @@ func nodeWarnings(r cluster.Record, gossipAddr string) []string {
 		name = r.Node.Short()
 	}
 	_, gossip := config.SplitAddress(gossipAddr)
-	if gossip == "" {
-		gossip = "4648"
-	}
+	gossip = cmp.Or(gossip, "4648")
 	switch {
 	case r.Unreached: // this implies the other problem: a firewall that blocks one port usually blocks all
 		_, port := config.SplitAddress(r.RPC)

@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
@@ -369,10 +370,7 @@ func fileDigest(path string) (string, error) {
 }
 
 func readState(path string) (state upgradeState, err error) {
-	text, err := os.ReadFile(path)
-	if err == nil {
-		err = json.Unmarshal(text, &state)
-	}
+	err = atomicfile.ReadJSON(path, &state)
 	return state, err
 }
 

@@ -3,6 +3,7 @@
 package grants
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -91,8 +92,6 @@ func bindCommand(namespace, job string) string {
 	if namespace != cluster.DefaultNamespace {
 		command += " -namespace " + cli.ShellQuote(namespace)
 	}
-	if job == "" {
-		job = "JOB"
-	}
+	job = cmp.Or(job, "JOB")
 	return command + " -job " + cli.ShellQuote(job) + " NAME FILE"
 }

@@ -23,6 +23,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -304,10 +305,7 @@ func (n *simulatedNode) markHealthy(now int64) {
 
 func (n *simulatedNode) queueLocked(allocs ...simulatedAlloc) {
 	n.unsent = append(n.unsent, allocs...)
-	select {
-	case n.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Send(n.wake)
 }
 
 func (n *simulatedNode) reportAllocs(ctx context.Context) {

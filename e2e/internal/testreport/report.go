@@ -4,6 +4,7 @@ package testreport
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -102,9 +103,7 @@ func (r *Report) Read(run io.Reader) error {
 
 func (r *Report) addLocked(e event) {
 	id := testID{strings.TrimPrefix(strings.TrimPrefix(e.Package, module), "/"), e.Test}
-	if id.pkg == "" {
-		id.pkg = "."
-	}
+	id.pkg = cmp.Or(id.pkg, ".")
 	switch e.Action {
 	case "build-output":
 		fmt.Fprint(r.progress, e.Output)

@@ -4,6 +4,7 @@ package buildjob
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -38,11 +39,7 @@ func (p Placement) Choose() (architecture string, preferred cluster.ID, err erro
 	if len(able) == 0 {
 		return "", preferred, p.noNodeError()
 	}
-	var existing []string
-	for name := range count {
-		existing = append(existing, name)
-	}
-	slices.Sort(existing)
+	existing := slices.Sorted(maps.Keys(count))
 	if architecture = p.Architecture; architecture == "" {
 		for _, name := range existing {
 			if count[name] > count[architecture] {

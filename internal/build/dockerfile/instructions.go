@@ -3,6 +3,7 @@
 package dockerfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path"
@@ -227,9 +228,7 @@ func (s *stagePlanner) expose(c *instructions.ExposeCommand) error {
 // parsePorts parses PORT[-PORT][/PROTOCOL]. As in Docker, a host address or port before it is ignored.
 func parsePorts(text string) (first, last int, protocol string, err error) {
 	numbers, protocol, _ := strings.Cut(strings.ToLower(text[strings.LastIndex(text, ":")+1:]), "/")
-	if protocol == "" {
-		protocol = "tcp"
-	}
+	protocol = cmp.Or(protocol, "tcp")
 	low, high, isRange := strings.Cut(numbers, "-")
 	if !isRange {
 		high = low

@@ -4,7 +4,6 @@ package raftstore
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc64"
@@ -19,6 +18,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/cluster/cluster/internal/files/atomicfile"
 )
 
 // Damage is the result of Inspect.
@@ -79,10 +80,7 @@ func isDamage(err error) bool {
 // writing.
 func checkSnapshot(dir string) error {
 	var meta struct{ CRC []byte }
-	text, err := os.ReadFile(filepath.Join(dir, "meta.json"))
-	if err == nil {
-		err = json.Unmarshal(text, &meta)
-	}
+	err := atomicfile.ReadJSON(filepath.Join(dir, "meta.json"), &meta)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -16,6 +17,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // LogStore is the Raft log store and stable store, in one bbolt file. If the file cannot be
@@ -125,12 +128,8 @@ func isInitializedLog(path string, readOnly *bolt.Options) bool {
 // IsUnwritable reports whether the error comes from a disk that cannot be written but may still be
 // readable.
 func IsUnwritable(err error) bool {
-	for _, cause := range []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, ErrStalled} {
-		if errors.Is(err, cause) {
-			return true
-		}
-	}
-	return false
+	causes := []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, ErrStalled}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
 // DiskAdvice returns the remedy for a failed disk write, for use in messages.
@@ -148,10 +147,7 @@ func (l *LogStore) recordWrite(err error) {
 		writeErr = &err
 	}
 	if before := l.writeErr.Swap(writeErr); (before == nil) != (writeErr == nil) {
-		select {
-		case l.healthChanged <- struct{}{}:
-		default:
-		}
+		wakeup.Send(l.healthChanged)
 	}
 }
 

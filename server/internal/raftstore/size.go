@@ -6,6 +6,8 @@ import (
 	"errors"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // MinLogLimit is the size of all entries above which the log is trimmed. The file takes two to
@@ -22,10 +24,7 @@ func (l *LogStore) Oversized() <-chan struct{} { return l.oversized }
 // AddSize adds to the estimated size of the log.
 func (l *LogStore) AddSize(bytes int64) {
 	if l.size.Add(bytes) > MinLogLimit {
-		select {
-		case l.oversized <- struct{}{}:
-		default:
-		}
+		wakeup.Send(l.oversized)
 	}
 }
 

@@ -125,9 +125,7 @@ func openCgroups(proc, name string, inside bool, create int) (*Manager, string) 
 	}
 	if !tracked {
 		c.Close()
-		if c.reason == "" {
-			c.reason = "no cgroups are mounted"
-		}
+		c.reason = cmp.Or(c.reason, "no cgroups are mounted")
 		return nil, c.reason
 	}
 	c.setCPUWeight(runtime.NumCPU())

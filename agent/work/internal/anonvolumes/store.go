@@ -9,7 +9,6 @@ package anonvolumes
 import (
 	"cmp"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -71,10 +70,7 @@ func Open(config Config) (s *Store, problems []error) {
 			continue
 		}
 		v := new(volume)
-		text, err := os.ReadFile(filepath.Join(s.dir(id), recordFile))
-		if err == nil {
-			err = json.Unmarshal(text, v)
-		}
+		err = atomicfile.ReadJSON(filepath.Join(s.dir(id), recordFile), v)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("read the record of %s: %w", s.dir(id), err))
 			continue
@@ -170,10 +166,7 @@ func (s *Store) create(want cluster.AnonymousVolume) (*volume, error) {
 func (s *Store) update(v *volume, edit func(*volume)) error {
 	next := *v
 	edit(&next)
-	text, err := json.Marshal(&next)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(s.dir(v.ID), recordFile), text, atomicfile.SyncAll)
-	}
+	err := atomicfile.WriteJSON(filepath.Join(s.dir(v.ID), recordFile), &next, atomicfile.SyncAll)
 	if err == nil {
 		*v = next
 	}

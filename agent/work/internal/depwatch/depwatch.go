@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Results holds the servers' results for the lookups of a node's tasks.
@@ -152,10 +153,7 @@ func (s *Subscription) RefusalReason() string {
 // restartQueryLocked cancels the query in flight and wakes run. The caller holds the mutex.
 func (w *Watcher) restartQueryLocked() {
 	w.cancelQuery()
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(w.changed)
 }
 
 // Run queries the servers until ctx is done.

@@ -4,6 +4,7 @@ package fingerprint
 
 import (
 	"bufio"
+	"cmp"
 	"maps"
 	"net"
 	"net/netip"
@@ -79,9 +80,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 		},
 		Drivers: map[string]cluster.DriverState{},
 	}
-	if n.Name == "" {
-		n.Name = hostname
-	}
+	n.Name = cmp.Or(n.Name, hostname)
 	set := func(key, value string) {
 		if value != "" {
 			n.Attributes[key] = value

@@ -4,7 +4,6 @@ package nodevolumes
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -167,12 +166,9 @@ func (m *Manager) ThawAll() {
 
 // loadFrozen reads frozenFile.
 func (m *Manager) loadFrozen() (all []frozenTask) {
-	text, err := os.ReadFile(filepath.Join(m.stateDir, frozenFile))
+	err := atomicfile.ReadJSON(filepath.Join(m.stateDir, frozenFile), &all)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &all)
 	}
 	if err != nil {
 		m.log.Error("tasks that were paused for a backup may still be paused; restart them", "err", err)
@@ -189,9 +185,5 @@ func (m *Manager) saveFrozen(all []frozenTask) error {
 		}
 		return nil
 	}
-	text, err := json.Marshal(all)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(list, text, atomicfile.SyncAll)
+	return atomicfile.WriteJSON(list, all, atomicfile.SyncAll)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // Migrator reaches the servers and other nodes for a move. work.VolumeMigrator states its contract.
@@ -47,10 +48,7 @@ func newVolumeMigrations() volumeMigrations {
 }
 
 func (m *volumeMigrations) notify() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Send(m.wake)
 }
 
 func (m *volumeMigrations) source(id cluster.ID) *volume.SyncSender {

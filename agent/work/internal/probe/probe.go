@@ -3,6 +3,7 @@ package probe
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -65,13 +66,8 @@ func probeHTTP(ctx context.Context, c cluster.Check, address string) (code int, 
 }
 
 func requestHTTP(ctx context.Context, client *http.Client, c cluster.Check, address string) (code int, output string, err error) {
-	scheme, method := c.Protocol, c.Method
-	if scheme == "" {
-		scheme = "http"
-	}
-	if method == "" {
-		method = http.MethodGet
-	}
+	scheme := cmp.Or(c.Protocol, "http")
+	method := cmp.Or(c.Method, http.MethodGet)
 	path := c.Path
 	if !strings.HasPrefix(path, "/") {
 		path = "/" + path

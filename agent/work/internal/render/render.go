@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -304,9 +305,7 @@ func (r *Renderer) renderTemplate(ctx context.Context, root *os.Root, k *Result,
 		if err != nil {
 			return driver.Invalidf("render %s: env = true requires NAME=VALUE lines: %w", what, err)
 		}
-		for name, value := range variables {
-			k.Given.Files[name] = value
-		}
+		maps.Copy(k.Given.Files, variables)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package clitest
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -249,22 +250,14 @@ func (f *Cluster) routes() map[api.Route]func(string, url.Values, []byte) (any, 
 }
 
 func (f *Cluster) key(id string, q url.Values) cluster.JobKey {
-	namespace := q.Get("namespace")
-	if namespace == "" {
-		namespace = cluster.DefaultNamespace
-	}
+	namespace := cmp.Or(q.Get("namespace"), cluster.DefaultNamespace)
 	return cluster.JobKey{Namespace: namespace, ID: id}
 }
 
 func (f *Cluster) keys() []cluster.JobKey {
-	var keys []cluster.JobKey
-	for key := range f.Jobs {
-		keys = append(keys, key)
-	}
-	slices.SortFunc(keys, func(a, b cluster.JobKey) int {
+	return slices.SortedFunc(maps.Keys(f.Jobs), func(a, b cluster.JobKey) int {
 		return strings.Compare(a.Namespace+"\x00"+a.ID, b.Namespace+"\x00"+b.ID)
 	})
-	return keys
 }
 
 func (f *Cluster) newest(key cluster.JobKey) *cluster.Job { return f.Jobs[key][len(f.Jobs[key])-1] }

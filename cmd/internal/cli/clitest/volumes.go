@@ -40,9 +40,7 @@ func (f *Cluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) 
 			return nil, err
 		}
 		v.ID, v.NodeID, v.State, v.CreateTime = f.id(0x70), home.ID, cluster.VolumeReady, Now.UnixNano()
-		if v.HostPath == "" {
-			v.HostPath = "/volumes/" + v.Name
-		}
+		v.HostPath = cmp.Or(v.HostPath, "/volumes/"+v.Name)
 		f.Volumes = append(f.Volumes, v)
 		return api.VolumeResponse{Volume: v}, nil
 	}

@@ -2,6 +2,7 @@ package agentcmd
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"strings"
 
@@ -74,9 +75,7 @@ func applyFlags(c *config.Agent, flags *urfave.Context) error {
 		c.AdvertiseAt(flags.String("advertise"))
 	}
 	meta := map[string]string{}
-	for key, value := range c.Client.Meta {
-		meta[key] = value
-	}
+	maps.Copy(meta, c.Client.Meta)
 	for _, text := range flags.StringSlice("meta") {
 		key, value, found := strings.Cut(text, "=")
 		if !found || strings.TrimSpace(key) == "" {

@@ -206,12 +206,18 @@ func (p *composeProject) withStopTimeout(run func() error) error {
 	return run()
 }
 
+// findProjectToChange returns a deployed project, if it may be changed from this directory.
+func findProjectToChange(c *cli.Context) (*composeProject, error) {
+	p, err := findProject(c, true)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.checkDirectory("Change")
+}
+
 // findProjectJobs returns a deployed project and the jobs that the arguments select, at least one.
 func findProjectJobs(c *cli.Context) (*composeProject, []string, error) {
-	p, err := findProject(c, true)
-	if err == nil {
-		err = p.checkDirectory("Change")
-	}
+	p, err := findProjectToChange(c)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -280,10 +286,7 @@ func composeRestart(app *cli.App) *cli.Command {
 }
 
 func restartServices(c *cli.Context) error {
-	p, err := findProject(c, true)
-	if err == nil {
-		err = p.checkDirectory("Change")
-	}
+	p, err := findProjectToChange(c)
 	if err != nil {
 		return err
 	}

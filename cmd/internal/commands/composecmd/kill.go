@@ -33,10 +33,7 @@ func killContainers(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("read flag --signal: %w", err)
 	}
-	p, err := findProject(c, true)
-	if err == nil {
-		err = p.checkDirectory("Change")
-	}
+	p, err := findProjectToChange(c)
 	if err != nil {
 		return err
 	}

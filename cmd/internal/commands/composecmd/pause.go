@@ -38,10 +38,7 @@ func composeUnpause(app *cli.App) *cli.Command {
 }
 
 func setPaused(c *cli.Context, frozen bool, outcome string) error {
-	p, err := findProject(c, true)
-	if err == nil {
-		err = p.checkDirectory("Change")
-	}
+	p, err := findProjectToChange(c)
 	if err != nil {
 		return err
 	}

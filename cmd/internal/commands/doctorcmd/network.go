@@ -27,15 +27,11 @@ func doctorNetwork(app *cli.App) *cli.Command {
 			"other node. A node without bridge allocations is not changed and only reports what it supports.\n\n" +
 			"Exit status: 1 if a required check fails.",
 		Example: "cluster doctor network\ncluster doctor network -verbose n1", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), &cli.BoolFlag{Name: "verbose", Usage: "also print the checks that pass"}},
-		Run: checkNetworks,
+		RunWithClient: checkNetworks,
 	})
 }
 
-func checkNetworks(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func checkNetworks(c *cli.Context, client *api.Client) error {
 	nodes, err := nodesToCheck(c, client)
 	if err != nil {
 		return err

@@ -32,7 +32,7 @@ func imagePush(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "arch", Usage: "select architecture `ARCH`, such as arm64, from a multi-platform archive"},
 			&cli.BoolFlag{Name: "detach", Usage: "do not wait for replication to a second node"},
 			cli.JSONFlag(), cli.TemplateFlag()},
-		Run: pushImage,
+		RunWithClient: pushImage,
 	})
 }
 
@@ -42,11 +42,7 @@ type imagePushOutput struct {
 	Size, Sent int64 // uncompressed bytes
 }
 
-func pushImage(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func pushImage(c *cli.Context, client *api.Client) error {
 	namespace := c.Namespace(cluster.DefaultNamespace)
 	push := transfer.NewImagePusher(c, client, namespace)
 	stored, err := push.Push(c.Args().First(), c.String("file"), c.String("arch"))

@@ -13,16 +13,12 @@ func ingressHandover(app *cli.App) *cli.Command {
 		Long: "Deploy PROJECT within 24 hours, and then remove the host name from the project that has it now.\n" +
 			"The name is served throughout. PROJECT need not exist yet; -namespace is its namespace. To cancel\n" +
 			"a handover, name the project that has the host name.",
-		Example: "cluster ingress handover shop.example.org shop-v2",
-		Run:     handOverHost,
+		Example:       "cluster ingress handover shop.example.org shop-v2",
+		RunWithClient: handOverHost,
 	})
 }
 
-func handOverHost(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func handOverHost(c *cli.Context, client *api.Client) error {
 	h, err := client.HandOverHost(c.Ctx(), api.HandoverRequest{Host: c.Args().Get(0), Project: c.Args().Get(1)}, api.Query{})
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ func ingressStatus(app *cli.App) *cli.Command {
 			"request that no backend answered. Invalid or ineffective tags are listed below the tables, with\n" +
 			"a suggested fix.",
 		Example: "cluster ingress status\ncluster ingress status shop -verbose\ncluster ingress status -json", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), &cli.BoolFlag{Name: "verbose", Usage: "also list the backends and their request counts"}},
-		Run: showIngress,
+		RunWithClient: showIngress,
 	})
 }
 
@@ -36,11 +36,7 @@ type ingressNode struct {
 	State    route.IngressState `json:",omitzero"`
 }
 
-func showIngress(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func showIngress(c *cli.Context, client *api.Client) error {
 	nodes, _, err := client.Nodes(c.Ctx(), api.Query{Filter: fmt.Sprintf("%q in Attributes", cluster.AttributeIngress)})
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@
 package namespacecmd
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -197,10 +198,7 @@ func namespaceRestrictions(n *api.NamespaceUsage) []cli.Pair {
 		add("Network Modes", r.EnabledNetworkModes, r.DisabledNetworkModes)
 	}
 	if r := n.NodePoolConfiguration; r != nil {
-		pool := r.Default
-		if pool == "" {
-			pool = cluster.DefaultNodePool
-		}
+		pool := cmp.Or(r.Default, cluster.DefaultNodePool)
 		all = append(all, cli.Pair{Key: "Default Pool", Value: pool})
 		if r.Allowed != nil && len(r.Allowed) == 0 {
 			all = append(all, cli.Pair{Key: "Node Pools", Value: pool})

@@ -3,6 +3,7 @@
 package operatorcmd
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -18,17 +19,13 @@ import (
 func operatorAPI(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "api", Short: "send a request to the HTTP API and print the raw response", Args: "PATH [BODY-FILE|-]", MinArgs: 1, MaxArgs: 2,
-		Example: "cluster operator api /v1/jobs\ncluster operator api -X PUT /v1/jobs job.json",
-		Flags:   []cli.Flag{&cli.StringFlag{Name: "X", Usage: "HTTP `METHOD`: GET, PUT or DELETE (default: GET, or PUT with a body)"}},
-		Run:     callAPI,
+		Example:       "cluster operator api /v1/jobs\ncluster operator api -X PUT /v1/jobs job.json",
+		Flags:         []cli.Flag{&cli.StringFlag{Name: "X", Usage: "HTTP `METHOD`: GET, PUT or DELETE (default: GET, or PUT with a body)"}},
+		RunWithClient: callAPI,
 	})
 }
 
-func callAPI(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func callAPI(c *cli.Context, client *api.Client) error {
 	target, err := url.Parse(c.Args().First())
 	if err != nil || target.IsAbs() {
 		return fmt.Errorf("read path %q: expected a path such as /v1/jobs?prefix=web", cli.TruncateInput(c.Args().First()))
@@ -73,14 +70,9 @@ func callAPI(c *cli.Context) error {
 func requestBody(c *cli.Context) (string, io.Reader, error) {
 	method := strings.ToUpper(c.String("X"))
 	if c.NArg() < 2 {
-		if method == "" {
-			method = http.MethodGet
-		}
-		return method, nil, nil
+		return cmp.Or(method, http.MethodGet), nil, nil
 	}
-	if method == "" {
-		method = http.MethodPut
-	}
+	method = cmp.Or(method, http.MethodPut)
 	if c.Args().Get(1) == "-" {
 		return method, c.Stdin(), nil
 	}

@@ -24,17 +24,13 @@ func serviceInfo(app *cli.App) *cli.Command {
 		Name: "info", Short: "show a service's endpoints, and why allocations are excluded", Args: "NAME", MinArgs: 1, MaxArgs: 1,
 		Long: "-json prints the endpoints in the format that service discovery clients read. With -instances,\n" +
 			"it prints all allocations of the service and why some receive no traffic.",
-		Example: "cluster service info web\ncluster service info -instances -json web",
-		Flags:   []cli.Flag{&cli.BoolFlag{Name: "instances", Usage: "with -json or -t: print all allocations and why some receive no traffic"}, cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run:     showService,
+		Example:       "cluster service info web\ncluster service info -instances -json web",
+		Flags:         []cli.Flag{&cli.BoolFlag{Name: "instances", Usage: "with -json or -t: print all allocations and why some receive no traffic"}, cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
+		RunWithClient: showService,
 	})
 }
 
-func showService(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func showService(c *cli.Context, client *api.Client) error {
 	name := c.Args().First()
 	if c.WantsStructured() && !c.Bool("instances") {
 		return c.PrintAPIObject(client, api.ServiceRead.URL(name), api.Query{})

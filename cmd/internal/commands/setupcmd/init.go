@@ -3,6 +3,7 @@
 package setupcmd
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -183,8 +184,5 @@ func saveAndTestLogin(c *cli.Context, login link.Login) (*cluster.ACLToken, erro
 func loginName() string {
 	hostname, _ := os.Hostname() // on error, the name is generic
 	name := regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,31}`).FindString(hostname)
-	if name == "" {
-		name = "admin"
-	}
-	return strings.ToLower(name + "-" + rand.Text()[:4])
+	return strings.ToLower(cmp.Or(name, "admin") + "-" + rand.Text()[:4])
 }

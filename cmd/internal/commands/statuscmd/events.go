@@ -36,15 +36,11 @@ func Events(app *cli.App) *cli.Command {
 			&cli.StringSliceFlag{Name: "topic", Usage: "show only events of `TOPIC`, such as Node or Service:NAME (repeatable)"},
 			&cli.BoolFlag{Name: "json", Usage: "print one JSON object per line, in the format of /v1/event/stream"},
 		},
-		Run: showEvents,
+		RunWithClient: showEvents,
 	})
 }
 
-func showEvents(c *cli.Context) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func showEvents(c *cli.Context, client *api.Client) error {
 	q := api.EventsQuery{Topics: c.StringSlice("topic"), Namespace: resolve.LookupNamespace(c), End: !c.Bool("f"), Since: c.Duration("since")}
 	if q.Since < 0 {
 		return fmt.Errorf("read flag -since %s: expected a positive duration, such as 10m", q.Since)

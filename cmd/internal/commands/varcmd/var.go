@@ -2,6 +2,7 @@
 package varcmd
 
 import (
+	"cmp"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -54,9 +55,7 @@ func outputFormat(c *cli.Context, formats ...string) (string, error) {
 
 // showVariable prints the variable in format, or in fallback if format is empty.
 func showVariable(c *cli.Context, v *cluster.Variable, format, fallback string) error {
-	if format == "" {
-		format = fallback
-	}
+	format = cmp.Or(format, fallback)
 	switch format {
 	case "none":
 		return nil

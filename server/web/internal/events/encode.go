@@ -4,6 +4,7 @@ package events
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
 	"reflect"
@@ -290,9 +291,7 @@ func (l Lookup) metaEvent(batch *state.EventBatch, c state.Change, metaKey state
 		return nil
 	}
 	field := map[acl.ObjectKind]string{acl.KindToken: "AccessorID", acl.KindRole: "ID", acl.KindBindingRule: "ID"}[kind]
-	if field == "" {
-		field = "Name"
-	}
+	field = cmp.Or(field, "Name")
 	return &Event{Topic: topic, kind: upsertOrDeleteType(topic, c), key: id, Capability: api.ManageAccess, Global: true, payload: map[string]any{field: id, "ModifyIndex": batch.Index}}
 }
 
