@@ -67,15 +67,24 @@ var (
 	typeName   = regexp.MustCompile(`\w[\w./-]*`)
 )
 
-// explains reports whether a change only replaces aliases with their targets. That excludes the
-// declaration of a type that moved to another package: apidiff has not compared its members.
+// movedPackages updates the paths of internal packages whose types are in released signatures. Other
+// programs cannot name those types, so only their members must stay the same.
+var movedPackages = strings.NewReplacer(
+	modulePath+"/internal/arbiter.", modulePath+"/internal/storage/arbiter.",
+	modulePath+"/internal/attach.", modulePath+"/internal/container/attach.",
+	modulePath+"/internal/filetree.", modulePath+"/internal/files/filetree.",
+)
+
+// explains reports whether a change only replaces aliases with their targets, or follows a moved
+// internal package. That excludes the declaration of a type that moved to another package: apidiff has
+// not compared its members.
 func (a typeAliases) explains(change string) bool {
 	parts := typeChange.FindStringSubmatch(change)
 	if parts == nil {
 		return false
 	}
 	pkg, name, from, to := modulePath+parts[1], parts[2], parts[3], parts[4]
-	return name != from && a.resolve(pkg, from) == a.resolve(pkg, to)
+	return name != from && a.resolve(pkg, movedPackages.Replace(from)) == a.resolve(pkg, to)
 }
 
 // resolve qualifies the names in a type expression of a package, and replaces aliases.
@@ -93,6 +102,7 @@ func (a typeAliases) resolve(pkg, expression string) string {
 
 func TestAliasesExplainOnlyRenamedTypes(t *testing.T) {
 	aliases := typeAliases{modulePath + "/a.Old": "b.Moved", "b.Moved": "b.New"}
+	const old, moved = modulePath + "/internal/arbiter.Change", modulePath + "/internal/storage/arbiter."
 	for change, want := range map[string]bool{
 		"./a.F: changed from func(...Old) int to func(...b.New) int": true,
 		"./c.T.Field: changed from []b.Moved to []b.New":             true,
@@ -100,7 +110,9 @@ func TestAliasesExplainOnlyRenamedTypes(t *testing.T) {
 		"./a.F: changed from func(Old) to func(*b.New)":              false,
 		"./c.F: changed from func(Old) to func(b.New)":               false,
 		"./a.Old: changed from Old to b.New":                         false,
-		"./a.Old: removed":                                           false,
+		"./a.T.F: changed from " + old + " to " + moved + "Change":   true,
+		"./a.T.F: changed from " + old + " to " + moved + "Other":    false,
+		"./a.Old: removed": false,
 	} {
 		if got := aliases.explains(change); got != want {
 			t.Errorf("%s: got %t, want %t", change, got, want)
