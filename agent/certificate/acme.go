@@ -67,7 +67,8 @@ func (m *Manager) order(ctx context.Context, w certRequest) {
 		}
 		f.setStatus(w, found.problem, time.Time{})
 	})
-	if m.postponeOnError(w.name, err); err != nil {
+	if err != nil {
+		m.postponeOnError(w.name, err)
 		return
 	}
 	m.Logger.Info("ordering certificate", "name", w.name)
@@ -152,13 +153,10 @@ func (m *Manager) recordOrderResult(ctx context.Context, attempt *orderAttempt, 
 	}
 }
 
-// postponeOnError postpones the name briefly if writing its record failed.
+// postponeOnError postpones the name briefly if writing its record failed. After a conflict, write
+// has waited already.
 func (m *Manager) postponeOnError(name string, err error) {
-	switch {
-	case err == nil:
-	case cluster.CodeOf(err) == cluster.CodeConflict: // another node wrote first; its record arrives soon
-		m.postpone(name, time.Second)
-	default:
+	if err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
 		m.Logger.Debug("certificate order is waiting for the servers", "name", name, "err", err)
 		m.postpone(name, 5*time.Second+mathrand.N(5*time.Second))
 	}

@@ -66,7 +66,11 @@ func (tc *testCluster) answerChallenge(name, kind, token string) string {
 
 // start starts another ingress node that wants the given names.
 func (tc *testCluster) start(wanted ...string) *Manager {
-	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: tc.store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
+	return tc.startWithStore(tc.store, wanted...)
+}
+
+func (tc *testCluster) startWithStore(store Store, wanted ...string) *Manager {
+	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
 	m.exchange = tc.exchange
 	m.SetNames(wanted)
 	ctx, cancel := context.WithCancel(tc.Context())

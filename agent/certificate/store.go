@@ -92,9 +92,18 @@ func (m *Manager) replaceLocked(records map[string]*cachedRecord) {
 	wakeup.Send(m.wake)
 }
 
-// write stores a record and adds it to the cache.
+// conflictWait is the longest wait for the record of a node that wrote first.
+const conflictWait = time.Second
+
+// write stores a record and adds it to the cache. Before it returns a conflict, it waits for the
+// other node's record, so that the name stays pending and the next plan can see that record.
 func (m *Manager) write(ctx context.Context, record cluster.CertificateRecord) (*cachedRecord, error) {
 	index, err := m.Store.Write(ctx, record)
+	if cluster.CodeOf(err) == cluster.CodeConflict {
+		waitCtx, cancel := context.WithTimeout(ctx, conflictWait)
+		defer cancel()
+		_, _ = m.waitForChange(waitCtx, record.Key, record.Index)
+	}
 	if err != nil {
 		return nil, err
 	}
