@@ -18,17 +18,18 @@ const (
 )
 
 // Operation returns the volume's operation in progress. The removal of the copy that a move has left
-// does not count, and neither does the maintenance of replicas.
+// does not count, and neither does the maintenance of replicas. Deleting is reliable only for a stored
+// record: the API also reports a volume as unavailable while its node is down.
 func Operation(v *cluster.Volume) Activity {
 	switch r := v.Replication; {
-	case v.State == cluster.VolumeUnavailable:
-		return Deleting
 	case v.ClassMove.Active():
 		return MovingToClass
 	case r != nil && r.Conversion != "":
 		return Converting
 	case v.Move != nil, r != nil && !r.MoveTo.IsZero():
 		return MovingToNode
+	case v.State == cluster.VolumeUnavailable:
+		return Deleting
 	case v.State == cluster.VolumePending:
 		return Creating
 	}

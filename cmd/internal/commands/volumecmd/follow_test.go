@@ -141,3 +141,21 @@ func TestCanceledMoveToANodeFails(t *testing.T) {
 		"volume move db -to n2")
 	c.wantLine(exitcode.Error, "canceled: the volume stays on node n1", "volume move db -to n2")
 }
+
+// The API reports a volume as unavailable while its node is down.
+func TestMoveOfALostVolumeCanBeCanceled(t *testing.T) {
+	for route, start := range map[api.Route]func(*cluster.Volume){
+		api.VolumeMove:      func(v *cluster.Volume) { v.Move = &cluster.VolumeMove{From: v.NodeID, To: cluster.ID{9}} },
+		api.VolumeClassMove: func(v *cluster.Volume) { v.ClassMove = &cluster.ClassMove{Phase: cluster.MoveCopying} },
+	} {
+		c, v, _, _ := newLostVolume(t)
+		v.State = cluster.VolumeUnavailable
+		op := &runningOperation{volumeFixture: c}
+		op.serveVolume(route, *v, *v)
+		start(v)
+		c.wantLine(exitcode.OK, "Canceled the move", "volume move -cancel db")
+		if op.requests != 1 {
+			t.Errorf("%s got %d requests, want 1", route.Path, op.requests)
+		}
+	}
+}

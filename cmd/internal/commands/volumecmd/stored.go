@@ -109,7 +109,7 @@ func followStored(c *cli.Context, client *api.Client, v *cluster.Volume, started
 			return status, errors.New("the result is unknown, because an agent has restarted, the leader has changed, " +
 				"or another operation has begun: run the command again")
 		}
-		status.done, status.continues = !op.Running(), "the node continues in the background, unless it has failed"
+		status.done, status.continues = !op.Running(), "the operation continues in the background, unless it has failed"
 		status.copied = cluster.VolumeProgress{Bytes: op.Bytes, Doing: map[bool]string{true: "verifying"}[op.Verifying]}
 		return status, op.Err()
 	})
