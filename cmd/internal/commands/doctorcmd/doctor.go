@@ -216,7 +216,8 @@ func gatherBackupSchedules(ctx context.Context, client *api.Client, in *doctorch
 	for _, v := range in.Volumes {
 		if v.Backup != nil && now.Sub(time.Unix(0, v.Backup.At)) > doctorchecks.MaxBackupAge {
 			view, _, err := client.Volume(ctx, v.ID, api.Query{Namespace: v.Namespace, Stale: true})
-			in.Scheduled[v.ID] = err == nil && view.BackupSchedule != ""
+			in.Scheduled[v.ID] = err == nil && view.BackupSchedule != "" && !view.NodeLost &&
+				(view.BackupPolicy == nil || !view.BackupPolicy.Off)
 		}
 	}
 }

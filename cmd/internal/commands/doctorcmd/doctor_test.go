@@ -106,4 +106,17 @@ func TestDoctorJudgesBackupsByTheirSchedule(t *testing.T) {
 	if !strings.Contains(out, "manual") || !strings.Contains(out, "hourly") || strings.Contains(out, "monthly") || strings.Contains(out, "cluster state") {
 		t.Errorf("want only the backups of manual and hourly reported as old:\n%s", out)
 	}
+	for name, view := range map[string]api.VolumeView{
+		"its policy is off": {Volume: &cluster.Volume{BackupPolicy: &cluster.BackupPolicy{Off: true}}, BackupSchedule: "off"},
+		"its node is down":  {Volume: new(cluster.Volume), BackupSchedule: "every 720h", NodeLost: true},
+	} {
+		respond(api.VolumeRead, view)
+		if out, _ := s.Run("doctor"); !strings.Contains(out, "monthly") {
+			t.Errorf("want an old backup reported if %s:\n%s", name, out)
+		}
+	}
+	respond(api.ProblemsList, api.ProblemList{Problems: []api.Problem{{Code: api.ProblemBackupFailed}}})
+	if out, _ := s.Run("doctor"); !strings.Contains(out, "cluster state") {
+		t.Errorf("want the cluster state reported while its backups fail:\n%s", out)
+	}
 }

@@ -129,7 +129,9 @@ const MaxBackupAge = 8 * day
 
 // isBackupOld judges the newest backup of a volume or, for the zero ID, of the cluster state.
 func (in Input) isBackupOld(volume cluster.ID, at time.Time) bool {
-	isOverdue := func(p api.Problem) bool { return p.Code == api.ProblemBackupOverdue && p.VolumeID == volume }
+	isOverdue := func(p api.Problem) bool { // the servers report a failure instead of the delay
+		return (p.Code == api.ProblemBackupOverdue || p.Code == api.ProblemBackupFailed) && p.VolumeID == volume
+	}
 	return slices.ContainsFunc(in.Problems, isOverdue) || !in.Scheduled[volume] && in.Now.Sub(at) > MaxBackupAge
 }
 
