@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/cluster/cluster/internal/text/oneline"
 	"github.com/cluster/cluster/server/api"
@@ -92,7 +93,11 @@ func (g *gitRunner) describe(ctx context.Context, commit string) (api.GitCommit,
 	if len(fields) < 4 || !isFullHash(fields[0]) {
 		return api.GitCommit{}, fmt.Errorf("read the commit: git printed %.100q", text)
 	}
-	described := api.GitCommit{Hash: fields[0], Author: oneline.Clean(fields[2], maxAuthorLength), Subject: oneline.Clean(fields[3], maxSubjectLength)}
+	clean := func(text string, characters int) string {
+		return fmt.Sprintf("%.*s", characters, oneline.Clean(text, utf8.UTFMax*characters))
+	}
+	described := api.GitCommit{Hash: fields[0], Author: clean(fields[2], maxAuthorLength),
+		Subject: clean(fields[3], maxSubjectLength)}
 	if seconds, err := strconv.ParseUint(fields[1], 10, 36); err == nil { // JSON has no years beyond 9999
 		described.Time = time.Unix(int64(seconds), 0).UTC()
 	}

@@ -263,7 +263,8 @@ func TestCheckOutKeepsLinksWithoutFollowingThem(t *testing.T) {
 		t.Fatal(err)
 	}
 	commit := checkout.Commit
-	if !strings.HasPrefix(commit.Subject, "<b> [2J éé") || utf8.RuneCountInString(commit.Subject) > maxSubjectLength || commit.Author != "a" {
+	if !strings.HasPrefix(commit.Subject, "<b> [2J "+strings.Repeat("é", 150)) ||
+		utf8.RuneCountInString(commit.Subject) > maxSubjectLength || commit.Author != "a" {
 		t.Errorf("commit = %+v", commit)
 	}
 	for name, want := range links {
