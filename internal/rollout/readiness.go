@@ -128,7 +128,8 @@ func ConfirmReady(ctx context.Context, client *api.Client, job *cluster.Job, s *
 	return "", nil
 }
 
-// failsHealthcheck reports whether the HEALTHCHECK of a running container fails now.
+// failsHealthcheck reports whether the HEALTHCHECK of a running container fails now. Nodes of
+// release 0.2.0 send only the message, without a cause.
 func failsHealthcheck(a api.AllocListStub) bool {
 	for _, t := range a.TaskStates {
 		failing := false
@@ -136,8 +137,11 @@ func failsHealthcheck(a api.AllocListStub) bool {
 			switch kind := cluster.ParseEventType(e.Type); {
 			case kind == cluster.EventStarted:
 				failing = false
-			case kind == cluster.EventHookMessage && e.Facts != nil && e.Facts.Cause != "":
-				failing = e.Facts.Cause == cluster.CauseCheckFailing || failing && e.Facts.Cause != cluster.CauseNone
+			case kind != cluster.EventHookMessage || e.Facts == nil:
+			case e.Facts.Cause == cluster.CauseCheckFailing, e.Facts.Message == cluster.HealthcheckFails:
+				failing = true
+			case e.Facts.Cause == cluster.CauseNone, e.Facts.Message == cluster.HealthcheckPasses:
+				failing = false
 			}
 		}
 		if failing && t.State == cluster.TaskRunning && a.ClientStatus == cluster.ClientRunning && !IsStopping(a) {

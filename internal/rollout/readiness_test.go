@@ -65,6 +65,11 @@ func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
 	}
 	started, restarted := event(cluster.EventStarted, ""), event(cluster.EventRestartSignaled, cluster.CauseCheckFailing)
 	fails, passes := event(cluster.EventHookMessage, cluster.CauseCheckFailing), event(cluster.EventHookMessage, cluster.CauseNone)
+	withoutCause := func(message string) cluster.TaskEvent { // from a node of release 0.2.0
+		e := event(cluster.EventHookMessage, "")
+		e.Details.Message = message
+		return e
+	}
 	for name, c := range map[string]struct {
 		events []cluster.TaskEvent
 		ready  bool
@@ -72,6 +77,8 @@ func TestOnlyCurrentCheckFailuresDelayReadiness(t *testing.T) {
 		"restarted twice by a check": {[]cluster.TaskEvent{started, restarted, started, restarted, started}, true},
 		"HEALTHCHECK fails":          {[]cluster.TaskEvent{started, fails}, false},
 		"HEALTHCHECK passes again":   {[]cluster.TaskEvent{started, fails, passes}, true},
+		"fails on an old node":       {[]cluster.TaskEvent{started, withoutCause(cluster.HealthcheckFails)}, false},
+		"passes on an old node":      {[]cluster.TaskEvent{started, fails, withoutCause(cluster.HealthcheckPasses)}, true},
 		"restarted since":            {[]cluster.TaskEvent{started, fails, started}, true},
 	} {
 		job, node := sampleJobs()["service plain"], &cluster.Node{ID: cluster.ID{1}, Status: cluster.NodeStatusReady}

@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/rollout/transient"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -55,12 +56,7 @@ func JobQueries(client Client, job cluster.JobKey) []Query {
 func Watch(ctx context.Context, queries ...Query) (wake <-chan struct{}, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	changed := make(chan struct{}, 1)
-	notify := func() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	}
+	notify := func() { wakeup.Send(changed) }
 	var watchers sync.WaitGroup
 	for _, read := range queries {
 		watchers.Go(func() { repeat(ctx, read, notify) })
