@@ -4,7 +4,6 @@ package treecopy
 
 import (
 	"archive/tar"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,13 +126,7 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 			_, err := io.CopyBuffer(&WritebackWriter{File: to}, content, e.buffer)
 			return err
 		}
-		if err := to.Truncate(0); err != nil { // old content must not show through the holes
-			return err
-		}
-		if _, err := io.CopyBuffer(fstree.SparseWriter{File: to}, content, e.buffer); err != nil {
-			return err
-		}
-		return to.Truncate(h.Size)
+		return e.writeSparse(to, content, h.Size)
 	}
 	if h.Typeflag == tar.TypeReg {
 		if to := openForRewrite(e.root, h.Name); to != nil { // a task that mounts only this file sees no other
@@ -163,21 +156,29 @@ func (e *Extractor) Extract(h *tar.Header, content io.Reader) error {
 	}, path.Dir(h.Name))
 }
 
+// writeSparse replaces a file's content, and leaves holes for its zeros.
+func (e *Extractor) writeSparse(to *os.File, content io.Reader, size int64) error {
+	if err := to.Truncate(0); err != nil { // old content must not show through the holes
+		return err
+	}
+	if _, err := io.CopyBuffer(fstree.SparseWriter{File: to}, content, e.buffer); err != nil {
+		return err
+	}
+	return to.Truncate(size)
+}
+
 // copyInsteadOfLink is for file systems without hard links, such as some SMB shares.
 func (e *Extractor) copyInsteadOfLink(h tar.Header) error {
-	if info, err := e.root.Lstat(h.Linkname); err != nil || !info.Mode().IsRegular() {
-		return cmp.Or(err, fmt.Errorf("link %.200q: its target is not a regular file", h.Name))
-	}
-	from, err := e.root.Open(h.Linkname)
+	target, from, err := OpenEntry(e.root, h.Linkname)
 	if err != nil {
 		return err
 	}
 	defer from.Close()
+	if target.Kind != tar.TypeReg {
+		return fmt.Errorf("link %.200q: its target is not a regular file", h.Name)
+	}
 	h.Typeflag, h.Linkname = tar.TypeReg, ""
-	return e.Create(&h, func(to *os.File) error {
-		_, err := io.Copy(to, from)
-		return err
-	})
+	return e.Create(&h, func(to *os.File) error { return e.writeSparse(to, from, target.Size) })
 }
 
 // makeParent creates a directory that has no entry of its own, and those above it.
