@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -263,13 +262,16 @@ func (r *allocRunner) moveStickyDirs(rec allocRecord, from string) error {
 	}
 	for _, dir := range rec.stickyDirs() {
 		source := filepath.Join(from, dir)
-		var info fs.FileInfo
+		var found bool
 		err := fstree.WithAccess(root, func() (err error) {
-			info, err = root.Lstat(source)
+			found, err = allocfs.HasDir(root, source)
 			return err
 		}, source)
-		if err != nil || !info.IsDir() {
-			continue // a new task, or a symlink, which could lead elsewhere
+		if err != nil {
+			return err
+		}
+		if !found {
+			continue // a new task
 		}
 		if err := allocfs.Merge(root, source, filepath.Join(r.id.String(), dir)); err != nil {
 			return err

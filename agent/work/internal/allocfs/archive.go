@@ -31,7 +31,11 @@ func Pack(to io.Writer, dir string, dirs []string, exact bool) error {
 	defer root.Close()
 	var sources []filetree.Source
 	for _, name := range dirs {
-		if info, err := root.Lstat(name); err == nil && info.IsDir() { // a symlink could lead elsewhere
+		found, err := HasDir(root, name)
+		if err != nil {
+			return err
+		}
+		if found {
 			sources = append(sources, filetree.Source{Path: filepath.Join(dir, name), Name: name})
 		}
 	}

@@ -201,6 +201,16 @@ func TestPackSkipsLinkedDirectories(t *testing.T) {
 	}
 }
 
+// The receiver would take an archive without the directory for the whole disk.
+func TestPackFailsIfADirectoryCannotBeRead(t *testing.T) {
+	var stream bytes.Buffer
+	must(t, Pack(&stream, t.TempDir(), []string{"missing/local"}, true))
+	unreadable := strings.Repeat("x", 300) // unlike permissions, its length stops root too
+	if err := Pack(&stream, t.TempDir(), []string{unreadable + "/local"}, true); err == nil {
+		t.Error("the directory was skipped without an error")
+	}
+}
+
 func TestMergeOverwritesNoFile(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/migrated", []byte("old"), 0o600), os.WriteFile(dir+"/prepared", []byte("new"), 0o600))

@@ -207,3 +207,17 @@ func Merge(root *os.Root, from, to string) error {
 		return err
 	}, from, to)
 }
+
+// HasDir reports whether root has the directory. It follows no symlink, which could lead elsewhere.
+func HasDir(root *os.Root, name string) (bool, error) {
+	if parent := filepath.Dir(name); parent != name {
+		if found, err := HasDir(root, parent); !found {
+			return false, err
+		}
+	}
+	info, err := root.Lstat(name)
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && info.IsDir(), err
+}

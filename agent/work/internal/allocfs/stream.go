@@ -163,7 +163,7 @@ func copyStream(ctx context.Context, from Source, to *frameWriter, follow bool) 
 		if !timeutil.Sleep(ctx, pause) {
 			return nil
 		}
-		pause = min(pause*2, maxPollInterval)
+		pause = timeutil.Backoff{Max: maxPollInterval}.Next(pause)
 	}
 	return nil
 }
