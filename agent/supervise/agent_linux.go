@@ -18,7 +18,6 @@ import (
 )
 
 const (
-
 	// stableUptime is how long an agent must run for the restart backoff to reset.
 	stableUptime = 10 * time.Second
 

@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// metadataRoom is what the fake's storage has beyond its capacity.
-const metadataRoom = 4 << 20
+// metadataBytes is what the fake's storage has beyond its capacity.
+const metadataBytes = 4 << 20
 
 // fakeDRBD is a resource and its peer. Its storage is a real file, and its file system a directory that
 // Create and MakeFilesystem empty. Like DRBD, it destroys data without asking. world.mu guards its fields.
@@ -150,8 +150,8 @@ func (r *fakeDRBD) Verification() (drbd.Verification, bool) {
 func (r *fakeDRBD) EndVerify() error { return r.do("end verify", func() { r.verification = nil }) }
 
 func (r *fakeDRBD) Create(_ context.Context, s drbd.Storage, capacity, _ int64) (int64, error) {
-	return capacity + metadataRoom, r.world.call("create", func() error {
-		r.disk, r.storageBytes = cluster.DiskInconsistent, capacity+metadataRoom
+	return capacity + metadataBytes, r.world.call("create", func() error {
+		r.disk, r.storageBytes = cluster.DiskInconsistent, capacity+metadataBytes
 		return errors.Join(r.erase(), os.WriteFile(s.Path, nil, 0o600))
 	})
 }
@@ -167,16 +167,16 @@ func (r *fakeDRBD) CheckStorage(s drbd.Storage) (int64, error) {
 func (r *fakeDRBD) Attach(context.Context, drbd.Storage, int64) error {
 	return r.do("attach", func() {
 		r.status.Disk, r.status.Connection = r.disk, cluster.ConnectionStandAlone
-		r.status.SizeBytes = r.storageBytes - metadataRoom
+		r.status.SizeBytes = r.storageBytes - metadataBytes
 	})
 }
 
 func (r *fakeDRBD) Extend(_ drbd.Storage, capacity int64) (int64, error) {
-	return capacity + metadataRoom, r.do("extend", func() { r.storageBytes = capacity + metadataRoom })
+	return capacity + metadataBytes, r.do("extend", func() { r.storageBytes = capacity + metadataBytes })
 }
 
 func (r *fakeDRBD) Resize(_ context.Context, clean bool) error {
-	return r.do(fmt.Sprint("resize clean=", clean), func() { r.status.SizeBytes = r.storageBytes - metadataRoom })
+	return r.do(fmt.Sprint("resize clean=", clean), func() { r.status.SizeBytes = r.storageBytes - metadataBytes })
 }
 
 func (r *fakeDRBD) MakeFilesystem(context.Context, int64) error { return r.world.call("mkfs", r.erase) }

@@ -5,6 +5,8 @@ package replica
 import (
 	"context"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // job is an operation in the background.
@@ -27,7 +29,7 @@ func (c *controller) startJob(ctx context.Context, slot **job, op operation, run
 	c.jobs.Go(func() {
 		defer cancel()
 		j.result <- run(ctx)
-		signal(c.wake)
+		wakeup.Send(c.wake)
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -193,7 +194,7 @@ func (m *Manager) distribute(volumes []*cluster.Volume) int {
 	for _, c := range m.controllers {
 		if v := byID[c.volumeID]; !precedes(v, c.record) {
 			c.record, c.heard = v, true
-			signal(c.wake)
+			wakeup.Send(c.wake)
 		}
 	}
 	return len(m.controllers)
@@ -235,14 +236,7 @@ func (m *Manager) wakeIf(match func(*controller) bool) {
 	defer m.mu.Unlock()
 	for _, c := range m.controllers {
 		if match(c) {
-			signal(c.wake)
+			wakeup.Send(c.wake)
 		}
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

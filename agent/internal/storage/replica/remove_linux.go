@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/storage/drbd"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/storage/arbiter"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // reconcileUnlisted handles a replica that is retired, or that the record does not have. v may be nil.
@@ -156,7 +157,7 @@ func (m *Manager) Delete(id cluster.ID) error {
 			c.deleted = make(chan struct{})
 		}
 		pending = append(pending, c.deleted)
-		signal(c.wake)
+		wakeup.Send(c.wake)
 	}
 	m.mu.Unlock()
 	timeout := time.After(deleteTimeout)

@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 // report is a status, with the requested size that its faults refer to.
@@ -94,7 +95,7 @@ func (c *controller) sendReports(ctx context.Context) {
 			continue
 		}
 		if s == sent && time.Since(sentAt) < retryDelay { // the record that has it is on its way
-			time.AfterFunc(retryDelay, func() { signal(c.wake) })
+			time.AfterFunc(retryDelay, func() { wakeup.Send(c.wake) })
 			continue
 		}
 		request, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -103,7 +104,7 @@ func (c *controller) sendReports(ctx context.Context) {
 		sent, sentAt = s, time.Now()
 		if err != nil {
 			timeutil.Sleep(ctx, retryDelay)
-			signal(c.wake)
+			wakeup.Send(c.wake)
 		}
 	}
 }

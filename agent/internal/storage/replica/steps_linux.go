@@ -91,7 +91,7 @@ func (c *controller) isReady(ctx context.Context, v *cluster.Volume, local arbit
 	case arbiter.Connect:
 		link, err := c.link(ctx, v.Replication)
 		c.retries.of(operation(action)).err = nil
-		if !link.Local.IsValid() { // an absent peer is no fault of this replica
+		if !link.Local.IsValid() { // an absent peer is not a fault of this replica
 			c.retries.of(operation(action)).err = err
 		}
 		if _, peer := v.Replication.Pair(c.id); peer != nil && !peer.NodeDown { // gossip will soon bring its address

@@ -20,6 +20,7 @@ import (
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -88,12 +89,7 @@ func (m *Manager) newController(id cluster.ID) *controller {
 
 func (c *controller) mountPoint() string { return filepath.Join(c.mountDir, c.id.String()) }
 
-func (c *controller) signal() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *controller) signal() { wakeup.Send(c.wake) }
 
 // takeTurn waits for c.turn.
 func (c *controller) takeTurn(ctx context.Context) (done func(), err error) {
