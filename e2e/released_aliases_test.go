@@ -4,6 +4,7 @@
 package e2e
 
 import (
+	"encoding"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -11,6 +12,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/files/filetree"
+	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
 const modulePath = "github.com/cluster/cluster"
@@ -73,6 +78,25 @@ var movedPackages = strings.NewReplacer(
 	modulePath+"/internal/arbiter.", modulePath+"/internal/storage/arbiter.",
 	modulePath+"/internal/attach.", modulePath+"/internal/container/attach.",
 	modulePath+"/internal/filetree.", modulePath+"/internal/files/filetree.",
+)
+
+// apidiff does not compare the members of those types, so the compiler does. Package attach has
+// its own check.
+var (
+	_ = arbiter.Change{Kind: arbiter.Kind(""), Replica: cluster.ID{}, Epoch: uint64(0), Generation: uint64(0),
+		Saved: new(cluster.Replication)}
+	_ = filetree.File{Name: "", Type: byte(0), Size: int64(0), ModTime: int64(0), Digest: string(""),
+		Attributes: filetree.Attributes{Mode: int64(0), UID: int(0), GID: int(0)}}
+	_ = filetree.Patch{Remove: []filetree.Name{}, Copy: []filetree.Name{},
+		Attributes: map[filetree.Name]filetree.Attributes{}}
+
+	_ interface{ IsDir() bool }   = filetree.File{}
+	_ interface{ IsEmpty() bool } = filetree.Patch{}
+	_ interface {
+		encoding.TextMarshaler
+		encoding.TextUnmarshaler
+		Dir() filetree.Name
+	} = new(filetree.Name)
 )
 
 // explains reports whether a change only replaces aliases with their targets, or follows a moved
