@@ -15,7 +15,11 @@ run_stage() {
 	set -e
 	[ ! -e "$run/$stage.skipped" ] || result=$(cat "$run/$stage.skipped")
 	[ "$status" = 0 ] || result=FAILED
-	record_result "$stage" "$result"
+	if [ "$result" = ok ]; then
+		touch "$run/$stage.passed" # finish_stages records it, after the check for leaks
+	else
+		record_result "$stage" "$result"
+	fi
 	cpu=$(($(cpu_seconds) - cpu))s
 	[ "$(stage_column "$stage" 4)" != idle ] || cpu=idle
 	stage_row "$stage" $((SECONDS - start)) "$(stage_column "$stage" 3)" $cpu "$result" | tee -a "$run/stages"
