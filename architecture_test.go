@@ -26,7 +26,7 @@ type layer struct {
 
 // layers lists them from the bottom to the top. docs/concepts/architecture.md has the picture.
 var layers = []layer{
-	{"foundation", "cluster internal/execstream internal/files internal/hosthealth internal/policy internal/text internal/timeutil", ""},
+	{"foundation", "cluster internal/execstream internal/files internal/hosthealth internal/lists internal/policy internal/text internal/timeutil", ""},
 
 	{"jobspec", "jobspec", ""},
 	{"scheduler", "scheduler", ""},
