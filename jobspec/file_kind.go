@@ -4,8 +4,10 @@ package jobspec
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 )
@@ -55,16 +57,9 @@ func Kind(text []byte) string {
 		return KindYAML
 	}
 	if match := yamlKey.FindIndex(text); match != nil && match[0] == 0 {
-		return kindOr(kindOfNames(topLevelNames(yamlKey, text)), KindYAML)
+		return cmp.Or(kindOfNames(topLevelNames(yamlKey, text)), KindYAML)
 	}
 	return kindOfHCL(topLevelNames(hclKey, text))
-}
-
-func kindOr(kind, fallback string) string {
-	if kind == "" {
-		return fallback
-	}
-	return kind
 }
 
 // skipPreamble removes leading whitespace, comments and YAML document markers.
@@ -95,11 +90,8 @@ func kindOfObject(text []byte) string {
 	if findTooDeep(text) >= 0 || json.Unmarshal(text, &object) != nil {
 		return ""
 	}
-	var all []string
-	for name := range object {
-		all = append(all, name)
-	}
-	return kindOr(kindOfNames(all), kindOfHCL(all))
+	all := slices.Collect(maps.Keys(object))
+	return cmp.Or(kindOfNames(all), kindOfHCL(all))
 }
 
 // kindOfNames guesses the kind of a YAML or JSON file from its top-level keys.
@@ -146,9 +138,7 @@ func wrongKindMessage(text []byte, wanted string) string {
 		return ""
 	}
 	advice := wrongKindAdvice[kind]
-	if advice == "" {
-		advice = "`cluster job init` writes an example job file"
-	}
+	advice = cmp.Or(advice, "`cluster job init` writes an example job file")
 	if wanted != KindJob {
 		advice = "expected lines such as name = \"value\""
 	}

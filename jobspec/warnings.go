@@ -174,10 +174,5 @@ func isPolicy(step string) bool {
 // isInherited reports whether a path element is a block that tasks can inherit.
 func isInherited(step string) bool {
 	word, _, _ := strings.Cut(step, " ")
-	for _, f := range cluster.Fields(taskType) {
-		if f.Inherit && f.HCL == word {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(cluster.Fields(taskType), func(f cluster.Field) bool { return f.Inherit && f.HCL == word })
 }

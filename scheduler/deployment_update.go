@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // This file implements the user operations on a deployment: promote, pause, resume, fail and
@@ -71,13 +72,9 @@ func noCanariesReason(d *cluster.Deployment, groups []string) string {
 
 // healthyCanaries counts the group's running, healthy canaries.
 func healthyCanaries(d *cluster.Deployment, allocs []*cluster.Allocation, group string) int {
-	n := 0
-	for _, a := range allocs {
-		if a.TaskGroup == group && a.DeploymentID == d.ID && a.Canary() && (a.Health == cluster.HealthHealthy && countsAsRunning(a) || a.RanToCompletion()) {
-			n++
-		}
-	}
-	return n
+	return lists.Count(allocs, func(a *cluster.Allocation) bool {
+		return a.TaskGroup == group && a.DeploymentID == d.ID && a.Canary() && (a.Health == cluster.HealthHealthy && countsAsRunning(a) || a.RanToCompletion())
+	})
 }
 
 // Pause stops a deployment from starting new steps until Resume. Its deadlines are suspended.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // This file migrates allocations off draining nodes.
@@ -205,13 +206,7 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 // first, because they serve no traffic.
 func (p *planner) drainMoves(w *groupState) []placementRequest {
 	slices.SortStableFunc(w.leaving, func(a, b placementRequest) int {
-		switch first, second := healthy(a.previous), healthy(b.previous); {
-		case first == second:
-			return 0
-		case second:
-			return -1
-		}
-		return 1
+		return lists.CompareBool(healthy(a.previous), healthy(b.previous))
 	})
 	if len(w.leaving) == 0 {
 		return nil

@@ -3,6 +3,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/fnv"
 	"net/netip"
@@ -40,12 +41,8 @@ const (
 
 func dynamicRange(n *cluster.Node) (first, last int) {
 	first, last = n.NodeResources.MinDynamicPort, n.NodeResources.MaxDynamicPort
-	if first == 0 {
-		first = minDynamicPort
-	}
-	if last == 0 {
-		last = maxDynamicPort
-	}
+	first = cmp.Or(first, minDynamicPort)
+	last = cmp.Or(last, maxDynamicPort)
 	return first, last
 }
 

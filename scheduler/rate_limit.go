@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // This file rate limits what the cluster does automatically, per job and hour, so that no network
@@ -21,13 +22,9 @@ const maxAutoReverts = 5
 
 // countAutoReverts counts the automatic rollbacks among the deployments within rateLimitWindow.
 func countAutoReverts(deployments []*cluster.Deployment, now time.Time) int {
-	n := 0
-	for _, d := range deployments {
-		if d.RollbackVersion() != nil && now.Sub(time.Unix(0, d.ModifyTime)) < rateLimitWindow {
-			n++
-		}
-	}
-	return n
+	return lists.Count(deployments, func(d *cluster.Deployment) bool {
+		return d.RollbackVersion() != nil && now.Sub(time.Unix(0, d.ModifyTime)) < rateLimitWindow
+	})
 }
 
 const (
@@ -87,12 +84,9 @@ func (p *planner) isThrottled(s *slot) bool {
 		// the allocation is lost, so nothing may wait for it.
 		return p.isEvalPending(followupID) && !p.isDisconnectTimeout(followupID)
 	}
-	moves := 0
-	for _, a := range p.in.Allocs {
-		if a.TaskGroup == lost.TaskGroup && a.Index == lost.Index && a.ClientStatus == cluster.ClientLost && p.in.Now.Sub(time.Unix(0, a.ModifyTime)) < rateLimitWindow {
-			moves++
-		}
-	}
+	moves := lists.Count(p.in.Allocs, func(a *cluster.Allocation) bool {
+		return a.TaskGroup == lost.TaskGroup && a.Index == lost.Index && a.ClientStatus == cluster.ClientLost && p.in.Now.Sub(time.Unix(0, a.ModifyTime)) < rateLimitWindow
+	})
 	if moves < lostReplacementBurst {
 		return false
 	}

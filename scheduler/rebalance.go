@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -220,15 +221,7 @@ func (p *planner) sourceNodes(r *ranker, at map[int][]*slot) []int {
 		}
 	}
 	slices.SortFunc(homes, func(a, b int) int {
-		switch {
-		case r.peers[a] != r.peers[b]:
-			return int(r.peers[b] - r.peers[a])
-		case p.nodeLoad(a) > p.nodeLoad(b):
-			return -1
-		case p.nodeLoad(a) < p.nodeLoad(b):
-			return 1
-		}
-		return a - b
+		return cmp.Or(cmp.Compare(r.peers[b], r.peers[a]), cmp.Compare(p.nodeLoad(b), p.nodeLoad(a)), a-b)
 	})
 	return homes[:min(len(homes), maxSourceNodes)]
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // keptReschedules is the minimum number of reschedule events that an allocation keeps. A policy
@@ -42,12 +43,9 @@ func reschedulePolicy(j *cluster.Job, g *cluster.TaskGroup) *cluster.RescheduleP
 // is not replaced.
 func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []cluster.RescheduleEvent) (time.Duration, bool) {
 	if !policy.Unlimited {
-		recent := 0
-		for _, e := range events {
-			if failed.Sub(time.Unix(0, e.RescheduleTime)) < policy.Interval {
-				recent++
-			}
-		}
+		recent := lists.Count(events, func(e cluster.RescheduleEvent) bool {
+			return failed.Sub(time.Unix(0, e.RescheduleTime)) < policy.Interval
+		})
 		if recent >= policy.Attempts {
 			return 0, false
 		}

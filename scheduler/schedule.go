@@ -3,6 +3,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"sync"
@@ -346,9 +347,7 @@ func (p *planner) blocked(eval cluster.Evaluation) cluster.Evaluation {
 	eval.StatusDescription = blockedDescription
 	eval.FailedTGAllocs = p.plan.Eval.FailedTGAllocs
 	eval.QueuedAllocations = p.plan.Eval.QueuedAllocations
-	if eval.SnapshotIndex == 0 {
-		eval.SnapshotIndex = p.in.SnapshotIndex
-	}
+	eval.SnapshotIndex = cmp.Or(eval.SnapshotIndex, p.in.SnapshotIndex)
 	return eval
 }
 

@@ -6,6 +6,8 @@ package project
 import (
 	"cmp"
 	"slices"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // NodeGroup is a set of jobs that must run on one node, because of their BoundVolumes or host paths.
@@ -126,11 +128,7 @@ func (b *Bundle) RerunCause(completed *Job, starting []*Job) string {
 func WithDependencies(ids []string, dependsOn map[string][]string) []string {
 	all := slices.Clone(ids)
 	for i := 0; i < len(all); i++ {
-		for _, dependency := range dependsOn[all[i]] {
-			if !slices.Contains(all, dependency) {
-				all = append(all, dependency)
-			}
-		}
+		all = lists.AppendUnique(all, dependsOn[all[i]]...)
 	}
 	return all
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Locality is what a job uses on one particular host. It is zero for a job that can run anywhere.
@@ -72,9 +73,7 @@ func LocalityGroups(jobs []*Job) []NodeGroup {
 			}
 			return joins
 		})
-		if !slices.Contains(merged.Jobs, j) {
-			merged.Jobs = append(merged.Jobs, j)
-		}
+		merged.Jobs = lists.AppendUnique(merged.Jobs, j)
 		groups = append(groups, merged)
 	}
 	return groups

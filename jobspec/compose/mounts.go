@@ -12,6 +12,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/hclblock"
 )
 
@@ -170,9 +171,7 @@ func (t *taskBuilder) addVolume(v *Volume) {
 	if t.result.Volumes[v.Name] == nil {
 		t.result.Volumes[v.Name] = v
 	}
-	if !slices.Contains(t.job.Volumes, v.Name) {
-		t.job.Volumes = append(t.job.Volumes, v.Name)
-	}
+	t.job.Volumes = lists.AppendUnique(t.job.Volumes, v.Name)
 }
 
 // mountVolume adds a volume_mount block. The group requests write access unless all are readOnly.
@@ -210,9 +209,7 @@ const filesDir = "local/files"
 // ship mounts a copy of a local file or directory read-only.
 func (t *taskBuilder) ship(source, target string) {
 	file := ShippedFile{Path: source, Name: uniqueSlug(source, 48)}
-	if !slices.Contains(t.job.Files, file) {
-		t.job.Files = append(t.job.Files, file)
-	}
+	t.job.Files = lists.AppendUnique(t.job.Files, file)
 	t.shipsTo = append(t.shipsTo, t.task)
 	t.bind(filesDir+"/"+file.Name, target, "ro")
 }

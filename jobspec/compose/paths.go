@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // isRelative reports whether a source is relative to the project directory.
@@ -215,9 +217,7 @@ func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
 	}
 	if holdsData && !holdsNoData(source) && !t.isGlobal() {
 		t.result.Record.Paths[source] = Path{Storage: OnHost}
-		if !slices.Contains(t.job.HostPaths, source) {
-			t.job.HostPaths = append(t.job.HostPaths, source)
-		}
+		t.job.HostPaths = lists.AppendUnique(t.job.HostPaths, source)
 	} else if !belongsToHost(source) && !t.isGlobal() && t.serviceExtension(t.service).node == "" {
 		t.readPaths = append(t.readPaths, readPath{at, source})
 	}

@@ -3,10 +3,10 @@ package main
 import (
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/jobspec/reference/manual"
 )
 
@@ -47,9 +47,7 @@ func (w *pageWriter) visit(n blockType) {
 			continue
 		}
 		known := w.parents[inner] != nil
-		if !slices.Contains(w.parents[inner], n.block) {
-			w.parents[inner] = append(w.parents[inner], n.block)
-		}
+		w.parents[inner] = lists.AppendUnique(w.parents[inner], n.block)
 		if !known {
 			w.visit(blockType{inner, f.DisplayName()})
 		}

@@ -3,6 +3,7 @@
 package template
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -50,12 +51,8 @@ type callSite struct {
 func parseTemplate(t Template) (*parsedTemplate, error) {
 	text := strings.TrimPrefix(t.Text, "\ufeff") // a byte-order mark would break most configuration files
 	left, right := t.Left, t.Right
-	if left == "" {
-		left = "{{"
-	}
-	if right == "" {
-		right = "}}"
-	}
+	left = cmp.Or(left, "{{")
+	right = cmp.Or(right, "}}")
 	blocks, err := checkText(text, left)
 	if err != nil {
 		return nil, err

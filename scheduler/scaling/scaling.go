@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Input holds everything that a decision depends on.
@@ -343,12 +344,7 @@ func (in *Input) byThreshold(i int, o *recommendation, past *History) {
 	}
 	seen = append(seen, Sample{in.Now, o.value})
 	past.Seen[i] = seen
-	times := 0
-	for _, one := range seen {
-		if within(one.Value) {
-			times++
-		}
-	}
+	times := lists.Count(seen, func(one Sample) bool { return within(one.Value) })
 	samples := max(int(o.check.Window/in.Rules.Interval), 1) // can be fewer than the trigger
 	o.low, o.high = in.Count, in.Count
 	if !within(o.value) || times < min(s.Trigger, samples) {

@@ -14,6 +14,8 @@ import (
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Resolver returns the configuration of an image. The planner does not modify it.
@@ -333,13 +335,9 @@ func (s *stagePlanner) source(name, platform string) (Source, error) {
 		return Source{}, fmt.Errorf("%.200q is neither an earlier stage nor an image name: %w", name, err)
 	}
 	full := reference.TagNameOnly(ref).String()
-	if !slices.Contains(s.plan.Images, full) {
-		s.plan.Images = append(s.plan.Images, full)
-	}
+	s.plan.Images = lists.AppendUnique(s.plan.Images, full)
 	image := Source{Image: full, Platform: platform}
-	if !slices.Contains(s.plan.Pulls, image) {
-		s.plan.Pulls = append(s.plan.Pulls, image)
-	}
+	s.plan.Pulls = lists.AppendUnique(s.plan.Pulls, image)
 	return image, nil
 }
 

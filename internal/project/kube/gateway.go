@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
@@ -179,7 +180,7 @@ func servedHosts(hostnames field, listeners []Listener) (hosts []string, plain m
 			default:
 				continue
 			}
-			found, plain[host] = appendNew(found, []string{host}), plain[host] || !l.TLS
+			found, plain[host] = lists.AppendUnique(found, host), plain[host] || !l.TLS
 		}
 		hosts = append(hosts, found...)
 		return len(found) > 0

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 const hookAnnotation = "helm.sh/hook"
@@ -43,13 +45,10 @@ func (o *Object) isTest() bool {
 	return len(hooks) > 0 && !slices.ContainsFunc(hooks, func(hook string) bool { return !strings.HasPrefix(hook, "test") })
 }
 
-func (o *Object) phases() (phases []Phase) {
-	for _, p := range []Phase{PreInstall, PreUpgrade, PostInstall, PostUpgrade} {
-		if slices.Contains(o.hooks(), string(p)) {
-			phases = append(phases, p)
-		}
-	}
-	return phases
+func (o *Object) phases() []Phase {
+	return lists.Filter([]Phase{PreInstall, PreUpgrade, PostInstall, PostUpgrade}, func(p Phase) bool {
+		return slices.Contains(o.hooks(), string(p))
+	})
 }
 
 // Wave orders the workloads of one phase. It is Argo CD's sync wave, or else a Helm hook's weight.
@@ -63,12 +62,10 @@ func (o *Object) Wave() int {
 }
 
 // DueHooks returns the hooks that must run before, or else after, the other workloads, in Helm's order.
-func DueHooks(objects []*Object, pre bool) (due []*Object) {
-	for _, o := range objects {
-		if o.Applied && slices.ContainsFunc(o.Due, func(p Phase) bool { return p.IsPre() == pre }) {
-			due = append(due, o)
-		}
-	}
+func DueHooks(objects []*Object, pre bool) []*Object {
+	due := lists.Filter(objects, func(o *Object) bool {
+		return o.Applied && slices.ContainsFunc(o.Due, func(p Phase) bool { return p.IsPre() == pre })
+	})
 	slices.SortStableFunc(due, func(a, b *Object) int { return cmp.Or(cmp.Compare(a.Wave(), b.Wave()), cmp.Compare(a.Name, b.Name)) })
 	return due
 }

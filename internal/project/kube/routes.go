@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/text/hclblock"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
@@ -240,7 +241,7 @@ func (t *translator) register(r route, o *Object, s *service) {
 	if len(hosts) == 0 {
 		hosts = []string{"*"}
 	}
-	t.result.Endpoints[o.Ref] = appendNew(t.result.Endpoints[o.Ref], hosts)
+	t.result.Endpoints[o.Ref] = lists.AppendUnique(t.result.Endpoints[o.Ref], hosts...)
 	r.name = fmt.Sprintf("%s-%s-%d", dnsLabel(o.Name, 40), shortHash(t.Namespace+"/"+o.Ref.String()), t.routeCounts[o.Ref])
 	r.object, r.uses, r.blocked = o, append(slices.Clone(r.uses), o.Ref), r.blocked || s == nil
 	switch {
@@ -250,15 +251,6 @@ func (t *translator) register(r route, o *Object, s *service) {
 	default:
 		t.routes[s.ref.Name] = append(t.routes[s.ref.Name], &r)
 	}
-}
-
-func appendNew(list, more []string) []string {
-	for _, item := range more {
-		if !slices.Contains(list, item) {
-			list = append(list, item)
-		}
-	}
-	return list
 }
 
 // ingressRoutes registers a service for each port that routes lead to.
@@ -274,7 +266,7 @@ func (b *jobBuilder) ingressRoutes() {
 			if port == 0 {
 				continue
 			}
-			byPort[port], b.job.Hosts = append(byPort[port], r), appendNew(b.job.Hosts, r.hosts)
+			byPort[port], b.job.Hosts = append(byPort[port], r), lists.AppendUnique(b.job.Hosts, r.hosts...)
 			for _, other := range b.unserved {
 				if !denied[other] && !r.blocked && r.priority < other.priority && r.overlaps(other) {
 					// The job follows the route in any case, because an earlier version may deny it.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/labelselector"
 	"github.com/cluster/cluster/internal/text/lazy"
 )
@@ -47,13 +48,8 @@ func (t *translator) service(name string) *service {
 	return nil
 }
 
-func (t *translator) selectWorkloads(s labelselector.Selector) (selected []*workload) {
-	for _, w := range t.workloads {
-		if s.Matches(w.labels) {
-			selected = append(selected, w)
-		}
-	}
-	return selected
+func (t *translator) selectWorkloads(s labelselector.Selector) []*workload {
+	return lists.Filter(t.workloads, func(w *workload) bool { return s.Matches(w.labels) })
 }
 
 func (t *translator) readService(root field) {

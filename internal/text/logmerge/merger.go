@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
 const (
@@ -63,10 +65,7 @@ func (m *Merger) Add(chunk Chunk) error {
 }
 
 func (m *Merger) notify() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Send(m.wake)
 }
 
 // Close makes Run flush the buffer and return. Add must not be called afterwards.

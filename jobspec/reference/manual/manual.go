@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -51,10 +52,7 @@ func collect(comments map[string]string, named *ast.TypeSpec, doc *ast.CommentGr
 	}
 	comments[named.Name.Name] = oneLine(doc.Text())
 	for _, field := range structType.Fields.List {
-		text := field.Doc.Text()
-		if text == "" {
-			text = field.Comment.Text()
-		}
+		text := cmp.Or(field.Doc.Text(), field.Comment.Text())
 		for _, name := range field.Names {
 			comments[named.Name.Name+"."+name.Name] = oneLine(text)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
 )
@@ -106,11 +107,7 @@ type applier struct {
 
 func (a applier) count(stage Stage, wave int) (count int) {
 	for _, n := range a.plan.Namespaces {
-		for _, b := range n.Batches {
-			if b.Stage == stage && b.Wave == wave {
-				count++
-			}
-		}
+		count += lists.Count(n.Batches, func(b *Batch) bool { return b.Stage == stage && b.Wave == wave })
 	}
 	return count
 }

@@ -5,9 +5,9 @@ package kubedeploy
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
@@ -86,5 +86,5 @@ func (w *Workload) Desired() int {
 
 // Count returns the number of the pods that match.
 func (w *Workload) Count(matches func(Pod) bool) int {
-	return len(slices.DeleteFunc(slices.Clone(w.Pods), func(p Pod) bool { return !matches(p) }))
+	return lists.Count(w.Pods, matches)
 }
