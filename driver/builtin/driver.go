@@ -29,6 +29,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/container/apparmor"
 	"github.com/cluster/cluster/internal/container/attach"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Config configures a [Driver].
@@ -369,9 +370,7 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 			return driver.Exit{}, fmt.Errorf("exec in task %q: %w", t.Name, err)
 		}
 	}
-	for name, value := range e.Env {
-		c.Config.Env = append(c.Config.Env, name+"="+value)
-	}
+	c.Config.Env = append(c.Config.Env, lists.KeyValues(e.Env)...)
 	env := buildEnv(c, found, containerHostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
 	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(e.WorkDir, c.Config.WorkingDir, found.Config.WorkingDir, "/"),
 		User: user, Cores: cluster.ParseCoreList(c.Host.CpusetCpus), OOMScoreAdj: c.Host.OomScoreAdj}, e)

@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -26,6 +25,7 @@ import (
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/container/apparmor"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // checkSupported rejects options that require Docker Engine, and suggests alternatives.
@@ -171,11 +171,7 @@ func buildEnv(c docker.Container, img image.Image, hostname string, terminal boo
 			delete(all, name)
 		}
 	}
-	var lines []string
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		lines = append(lines, name+"="+all[name])
-	}
-	return lines
+	return lists.KeyValues(all)
 }
 
 // Scratch implements driver.ScratchDirProvider.

@@ -125,9 +125,7 @@ func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*
 	if t.LogConfig.Disabled || o.DisableLogCollection {
 		host.LogConfig = container.LogConfig{Type: "none"}
 	}
-	if c.OOMScoreAdj != 0 {
-		host.OomScoreAdj = c.OOMScoreAdj
-	}
+	host.OomScoreAdj = cmp.Or(c.OOMScoreAdj, host.OomScoreAdj)
 	if c.Init {
 		host.Init = &c.Init
 	}

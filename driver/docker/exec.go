@@ -21,6 +21,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 )
 
@@ -61,7 +62,7 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 	var attached client.ExecAttachResult
 	err = d.engine.call(ctx, func(ctx context.Context) (err error) {
 		created, err = d.engine.api().ExecCreate(ctx, id, client.ExecCreateOptions{
-			AttachStdin: e.Stdin != nil, AttachStdout: true, AttachStderr: true, Env: append(envList(e.Env), mark), Cmd: e.Command,
+			AttachStdin: e.Stdin != nil, AttachStdout: true, AttachStderr: true, Env: append(lists.KeyValues(e.Env), mark), Cmd: e.Command,
 			TTY: e.Terminal != nil, User: user, WorkingDir: e.WorkDir,
 		})
 		if err == nil {
@@ -97,13 +98,6 @@ func (d *Driver) ExecAs(ctx context.Context, t driver.Task, user string, e drive
 		err = errors.Join(streamErr, filter.flush())
 	}
 	return exit, wrap(err, "exec in task %q", t.Name)
-}
-
-func envList(env map[string]string) (list []string) {
-	for name, value := range env {
-		list = append(list, name+"="+value)
-	}
-	return list
 }
 
 // copyStreams copies the command's input and output until the output ends or ctx is canceled.

@@ -218,11 +218,7 @@ func (c *logCopier) add(m logMessage) error {
 // save persists the cursor with the current file positions.
 func (c *logCopier) save() error {
 	c.cursor.Stdout.End, c.cursor.Stderr.End = c.stdout.Position(), c.stderr.Position()
-	content, err := json.Marshal(c.cursor)
-	if err != nil {
-		return fmt.Errorf("save cursor: %w", err)
-	}
-	if err := atomicfile.Write(c.path, content, atomicfile.NoSync); err != nil {
+	if err := atomicfile.WriteJSON(c.path, c.cursor, atomicfile.NoSync); err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
 	c.unsaved, c.savedAt = 0, time.Now()

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -121,9 +122,7 @@ func mountTargets(host *container.HostConfig) []string {
 	for _, m := range host.Mounts {
 		all = append(all, m.Target)
 	}
-	for target := range host.Tmpfs {
-		all = append(all, target)
-	}
+	all = slices.AppendSeq(all, maps.Keys(host.Tmpfs))
 	for _, bind := range host.Binds {
 		if _, target, err := splitVolume(bind); err == nil {
 			all = append(all, target)

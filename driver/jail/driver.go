@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/rawexec"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // The driver names used in jobs.
@@ -161,7 +162,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 	if err != nil {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: %w", t.Name, err)
 	}
-	p := rawexec.Process{ID: t.ID, Command: resolveCommand(t, e.Command[0]), Args: e.Command[1:], Env: envList(env), Dir: cmp.Or(c.WorkDir, "/"), User: ids, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}
+	p := rawexec.Process{ID: t.ID, Command: resolveCommand(t, e.Command[0]), Args: e.Command[1:], Env: lists.KeyValues(env), Dir: cmp.Or(c.WorkDir, "/"), User: ids, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}
 	exit, err := executor.Run(ctx, p, e)
 	return exit, wrapTaskError("exec in", t, err)
 }

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Options is the node's `plugin "exec" { config { … } }` block, or that of exec2, java or qemu. The
@@ -255,7 +255,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 		return rawexec.Process{}, err
 	}
 	p := rawexec.Process{
-		ID: t.ID, Command: resolveCommand(t, c.Command), Args: c.Args, Env: envList(buildEnv(t)), Dir: cmp.Or(c.WorkDir, "/"), User: d.user(t),
+		ID: t.ID, Command: resolveCommand(t, c.Command), Args: c.Args, Env: lists.KeyValues(buildEnv(t)), Dir: cmp.Or(c.WorkDir, "/"), User: d.user(t),
 		CPUShares: t.Resources.CPU, Cores: t.Cores, MemoryLimit: int64(t.Resources.MemoryMB) << 20, OOMScoreAdj: c.OOMScoreAdj, PidsLimit: container.DefaultPidsLimit(),
 		Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Volumes: t.Volumes, Network: t.Network,
 	}
@@ -403,12 +403,4 @@ func buildEnv(t driver.Task) map[string]string {
 		env[name] = value
 	}
 	return env
-}
-
-func envList(env map[string]string) []string {
-	var all []string
-	for _, name := range slices.Sorted(maps.Keys(env)) {
-		all = append(all, name+"="+env[name])
-	}
-	return all
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // agentEnv lists the agent's variables that tasks never inherit, as patterns with "*".
@@ -147,7 +148,7 @@ func (d *Driver) buildProcess(t driver.Task) (Process, error) {
 	p := Process{
 		ID: t.ID, Command: command, Args: c.Args, Dir: dir, User: t.User,
 		CPUShares: t.Resources.CPU, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj,
-		Stdout: OutputOf(t, "stdout"), Stderr: OutputOf(t, "stderr"), Env: envList(env), Volumes: t.Volumes, Network: t.Network,
+		Stdout: OutputOf(t, "stdout"), Stderr: OutputOf(t, "stderr"), Env: lists.KeyValues(env), Volumes: t.Volumes, Network: t.Network,
 	}
 	if d.config.Options.HardLimits {
 		p.MemoryLimit = int64(t.Resources.MemoryMB) << 20
@@ -185,16 +186,7 @@ func (d *Driver) buildExecProcess(t driver.Task, command []string, terminal bool
 	if reason != "" {
 		return Process{}, driver.Invalidf("exec %q in task %q: %s", command[0], t.Name, reason)
 	}
-	return Process{ID: t.ID, Command: program, Args: command[1:], Env: envList(env), Dir: cmp.Or(c.WorkDir, taskDir), User: t.User, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}, nil
-}
-
-// envList returns the variables as "KEY=value" strings, sorted by name.
-func envList(env map[string]string) []string {
-	var all []string
-	for _, name := range slices.Sorted(maps.Keys(env)) {
-		all = append(all, name+"="+env[name])
-	}
-	return all
+	return Process{ID: t.ID, Command: program, Args: command[1:], Env: lists.KeyValues(env), Dir: cmp.Or(c.WorkDir, taskDir), User: t.User, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}, nil
 }
 
 // buildEnv merges the task's environment over the inherited one, which it can reference, as in PATH
