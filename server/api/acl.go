@@ -61,7 +61,7 @@ type TradeAnswer struct{ Token *cluster.ACLToken }
 
 // BootstrapAccess creates the first management token. secret is a UUID, or "" to generate one.
 func (c *Client) BootstrapAccess(ctx context.Context, secret string) (*cluster.ACLToken, error) {
-	return put[cluster.ACLToken](ctx, c, ACLBootstrap.Path, BootstrapRequest{secret})
+	return put[cluster.ACLToken](ctx, c, ACLBootstrap.Path, Query{}, BootstrapRequest{secret})
 }
 
 // Policies lists the policies that the caller may see, without their rules.
@@ -81,14 +81,12 @@ func (c *Client) Policy(ctx context.Context, name string, q Query) (*cluster.ACL
 
 // WritePolicy creates or replaces a policy.
 func (c *Client) WritePolicy(ctx context.Context, p *cluster.ACLPolicy) error {
-	_, err := c.Put(ctx, ACLPolicyWrite.URL(p.Name), Query{}, p, nil)
-	return err
+	return c.write(ctx, ACLPolicyWrite.URL(p.Name), Query{}, p)
 }
 
 // DeletePolicy deletes a policy. Its tokens lose its permissions.
 func (c *Client) DeletePolicy(ctx context.Context, name string) error {
-	_, err := c.Delete(ctx, ACLPolicyDelete.URL(name), Query{}, nil)
-	return err
+	return c.remove(ctx, ACLPolicyDelete.URL(name), Query{})
 }
 
 // Tokens lists tokens without their secrets.
@@ -103,18 +101,17 @@ func (c *Client) Token(ctx context.Context, accessor string, q Query) (*cluster.
 
 // CreateToken creates a token and returns it with its secret.
 func (c *Client) CreateToken(ctx context.Context, t *cluster.ACLToken) (*cluster.ACLToken, error) {
-	return put[cluster.ACLToken](ctx, c, ACLTokenCreate.Path, t)
+	return put[cluster.ACLToken](ctx, c, ACLTokenCreate.Path, Query{}, t)
 }
 
 // WriteToken updates a token's name and permissions.
 func (c *Client) WriteToken(ctx context.Context, t *cluster.ACLToken) (*cluster.ACLToken, error) {
-	return put[cluster.ACLToken](ctx, c, ACLTokenWrite.URL(t.AccessorID), t)
+	return put[cluster.ACLToken](ctx, c, ACLTokenWrite.URL(t.AccessorID), Query{}, t)
 }
 
 // DeleteToken revokes a token, effective from the next request.
 func (c *Client) DeleteToken(ctx context.Context, accessor string) error {
-	_, err := c.Delete(ctx, ACLTokenDelete.URL(accessor), Query{}, nil)
-	return err
+	return c.remove(ctx, ACLTokenDelete.URL(accessor), Query{})
 }
 
 // Roles lists the roles that the caller may see.
@@ -138,31 +135,23 @@ func (c *Client) WriteRole(ctx context.Context, r *cluster.ACLRole) (*cluster.AC
 	if r.ID != "" {
 		path = ACLRoleWrite.URL(r.ID)
 	}
-	return put[cluster.ACLRole](ctx, c, path, r)
+	return put[cluster.ACLRole](ctx, c, path, Query{}, r)
 }
 
 // DeleteRole deletes a role. Its tokens lose its permissions.
 func (c *Client) DeleteRole(ctx context.Context, id string) error {
-	_, err := c.Delete(ctx, ACLRoleDelete.URL(id), Query{}, nil)
-	return err
-}
-
-// put sends a write and decodes the response.
-func put[T any](ctx context.Context, c *Client, path string, in any) (*T, error) {
-	out := new(T)
-	_, err := c.Put(ctx, path, Query{}, in, out)
-	return out, err
+	return c.remove(ctx, ACLRoleDelete.URL(id), Query{})
 }
 
 // MakeOneTime creates a token that can be exchanged once, within ten minutes, for the caller's
 // token.
 func (c *Client) MakeOneTime(ctx context.Context) (*OneTimeToken, error) {
-	response, err := put[OneTimeAnswer](ctx, c, ACLOneTimeCreate.Path, nil)
+	response, err := put[OneTimeAnswer](ctx, c, ACLOneTimeCreate.Path, Query{}, nil)
 	return &response.OneTimeToken, err
 }
 
 // ExchangeOneTimeToken exchanges a one-time secret for the ACL token.
 func (c *Client) ExchangeOneTimeToken(ctx context.Context, secret string) (*cluster.ACLToken, error) {
-	response, err := put[TradeAnswer](ctx, c, ACLOneTimeTrade.Path, TradeRequest{secret})
+	response, err := put[TradeAnswer](ctx, c, ACLOneTimeTrade.Path, Query{}, TradeRequest{secret})
 	return response.Token, err
 }

@@ -45,6 +45,5 @@ func (c *Client) MayVariable(ctx context.Context, needs Capability, namespace, p
 
 // SetAccess sets whether the cluster requires authentication.
 func (c *Client) SetAccess(ctx context.Context, access Access) error {
-	_, err := c.Put(ctx, AccessWrite.Path, Query{}, access, nil)
-	return err
+	return c.write(ctx, AccessWrite.Path, Query{}, access)
 }

@@ -90,13 +90,12 @@ func (c *Client) AuthMethod(ctx context.Context, name string, q Query) (*cluster
 
 // WriteAuthMethod creates or replaces an auth method.
 func (c *Client) WriteAuthMethod(ctx context.Context, m *cluster.ACLAuthMethod) (*cluster.ACLAuthMethod, error) {
-	return put[cluster.ACLAuthMethod](ctx, c, ACLMethodCreate.Path, m)
+	return put[cluster.ACLAuthMethod](ctx, c, ACLMethodCreate.Path, Query{}, m)
 }
 
 // DeleteAuthMethod deletes an auth method and its binding rules. Tokens that it issued stay valid.
 func (c *Client) DeleteAuthMethod(ctx context.Context, name string) error {
-	_, err := c.Delete(ctx, ACLMethodDelete.URL(name), Query{}, nil)
-	return err
+	return c.remove(ctx, ACLMethodDelete.URL(name), Query{})
 }
 
 // BindingRules lists binding rules.
@@ -115,26 +114,25 @@ func (c *Client) WriteBindingRule(ctx context.Context, r *cluster.ACLBindingRule
 	if r.ID != "" {
 		path = ACLRuleWrite.URL(r.ID)
 	}
-	return put[cluster.ACLBindingRule](ctx, c, path, r)
+	return put[cluster.ACLBindingRule](ctx, c, path, Query{}, r)
 }
 
 // DeleteBindingRule deletes a binding rule.
 func (c *Client) DeleteBindingRule(ctx context.Context, id string) error {
-	_, err := c.Delete(ctx, ACLRuleDelete.URL(id), Query{}, nil)
-	return err
+	return c.remove(ctx, ACLRuleDelete.URL(id), Query{})
 }
 
 // Login exchanges a provider's JWT for an ACL token.
 func (c *Client) Login(ctx context.Context, request LoginRequest) (*cluster.ACLToken, error) {
-	return put[cluster.ACLToken](ctx, c, ACLLogin.Path, request)
+	return put[cluster.ACLToken](ctx, c, ACLLogin.Path, Query{}, request)
 }
 
 // AuthURL starts an OIDC login and returns the provider's URL.
 func (c *Client) AuthURL(ctx context.Context, request AuthURLRequest) (*AuthURLResponse, error) {
-	return put[AuthURLResponse](ctx, c, ACLAuthURL.Path, request)
+	return put[AuthURLResponse](ctx, c, ACLAuthURL.Path, Query{}, request)
 }
 
 // CompleteAuth finishes an OIDC login and returns the ACL token.
 func (c *Client) CompleteAuth(ctx context.Context, request CompleteAuthRequest) (*cluster.ACLToken, error) {
-	return put[cluster.ACLToken](ctx, c, ACLCompleteAuth.Path, request)
+	return put[cluster.ACLToken](ctx, c, ACLCompleteAuth.Path, Query{}, request)
 }

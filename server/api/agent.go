@@ -141,6 +141,5 @@ func (c *Client) MetricsText(ctx context.Context) (io.ReadCloser, error) {
 
 // CollectGarbage garbage collects all terminal objects now.
 func (c *Client) CollectGarbage(ctx context.Context) error {
-	_, err := c.Put(ctx, SystemGC.Path, Query{}, nil, nil)
-	return err
+	return c.write(ctx, SystemGC.Path, Query{}, nil)
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"strconv"
@@ -150,21 +151,17 @@ func (c *Client) Allocation(ctx context.Context, id cluster.ID, q Query) (*clust
 
 // StopAllocation stops an allocation. The scheduler then replaces it.
 func (c *Client) StopAllocation(ctx context.Context, id cluster.ID, q Query) (*AllocStopResponse, error) {
-	var out AllocStopResponse
-	_, err := c.Put(ctx, AllocStop.URL(id.String()), q, nil, &out)
-	return &out, err
+	return put[AllocStopResponse](ctx, c, AllocStop.URL(id.String()), q, nil)
 }
 
 // RestartAllocation restarts an allocation's tasks in place.
 func (c *Client) RestartAllocation(ctx context.Context, id cluster.ID, req cluster.AllocRestartRequest, q Query) error {
-	_, err := c.Put(ctx, AllocRestart.URL(id.String()), q, req, nil)
-	return err
+	return c.write(ctx, AllocRestart.URL(id.String()), q, req)
 }
 
 // SignalAllocation sends a signal to an allocation's tasks.
 func (c *Client) SignalAllocation(ctx context.Context, id cluster.ID, req cluster.AllocSignalRequest, q Query) error {
-	_, err := c.Put(ctx, AllocSignal.URL(id.String()), q, req, nil)
-	return err
+	return c.write(ctx, AllocSignal.URL(id.String()), q, req)
 }
 
 // AllocationServices lists an allocation's service registrations.
@@ -211,12 +208,8 @@ type LogOptions struct {
 
 // Logs reads a task's output. The caller closes the Frames; cancelling ctx ends them too.
 func (c *Client) Logs(ctx context.Context, id cluster.ID, o LogOptions, q Query) (*Frames, error) {
-	if o.Type == "" {
-		o.Type = "stdout"
-	}
-	if o.Origin == "" {
-		o.Origin = "start"
-	}
+	o.Type = cmp.Or(o.Type, "stdout")
+	o.Origin = cmp.Or(o.Origin, "start")
 	q = q.with("task", o.Task).with("type", o.Type).with("origin", o.Origin).
 		with("offset", strconv.FormatInt(o.Offset, 10)).with("follow", strconv.FormatBool(o.Follow))
 	if o.Follow && o.Origin == "end" && o.Offset == 0 {
@@ -225,9 +218,7 @@ func (c *Client) Logs(ctx context.Context, id cluster.ID, o LogOptions, q Query)
 	if o.File != "" {
 		q = q.with("file", o.File)
 	}
-	if o.Timestamps {
-		q = q.with("timestamps", "true")
-	}
+	q = q.withFlag("timestamps", o.Timestamps)
 	if o.Since > 0 {
 		q = q.with("since", strconv.FormatInt(o.Since, 10))
 	}

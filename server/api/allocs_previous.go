@@ -21,7 +21,5 @@ type SelfPreviousAllocsResponse struct {
 // PreviousAllocs returns the previous allocations of an allocation on the calling node. It blocks until
 // the job's allocations change after q.Index.
 func (c *Client) PreviousAllocs(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfPreviousAllocsResponse, error) {
-	out := new(SelfPreviousAllocsResponse)
-	_, err := c.Put(ctx, SelfPreviousAllocs.URL(node.String()), q, SelfPreviousAllocsRequest{Alloc: alloc}, out)
-	return out, err
+	return put[SelfPreviousAllocsResponse](ctx, c, SelfPreviousAllocs.URL(node.String()), q, SelfPreviousAllocsRequest{Alloc: alloc})
 }

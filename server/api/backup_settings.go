@@ -170,7 +170,6 @@ type BackupPolicyResponse struct {
 }
 
 func (c *Client) putPolicy(ctx context.Context, url string, req BackupPolicyRequest) ([]string, error) {
-	var out BackupPolicyResponse
-	_, err := c.Put(ctx, url, Query{}, req, &out)
+	out, err := put[BackupPolicyResponse](ctx, c, url, Query{}, req)
 	return out.Warnings, explainMissingRoute(err, featureBackupPolicies)
 }

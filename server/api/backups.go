@@ -130,8 +130,7 @@ func (c *Client) NoteBackup(ctx context.Context, kept KeptBackup, own bool) erro
 	if own {
 		path = SnapshotNoteOwn.Path
 	}
-	_, err := c.Put(ctx, path, Query{}, kept, nil)
-	return err
+	return c.write(ctx, path, Query{}, kept)
 }
 
 func passphraseHeader(passphrase string) http.Header {

@@ -4,6 +4,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -43,9 +44,7 @@ type Client struct {
 
 // New returns a client. It does not connect.
 func New(c Config) (*Client, error) {
-	if c.Address == "" {
-		c.Address = DefaultAddress
-	}
+	c.Address = cmp.Or(c.Address, DefaultAddress)
 	base, err := url.Parse(c.Address)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read address %q: %w", c.Address, err)
@@ -171,9 +170,7 @@ func (c *Client) sendWith(ctx context.Context, method, path string, q Query, bod
 }
 
 func (c *Client) requestURL(path string, q Query) string {
-	if q.Namespace == "" {
-		q.Namespace = c.config.Namespace
-	}
+	q.Namespace = cmp.Or(q.Namespace, c.config.Namespace)
 	values := q.values()
 	if c.config.Region != "" {
 		values.Set("region", c.config.Region)
@@ -221,4 +218,23 @@ func read[T any](ctx context.Context, c *Client, path string, q Query) (T, Meta,
 	var out T
 	meta, err := c.Get(ctx, path, q, &out)
 	return out, meta, err
+}
+
+// put sends a write and decodes the response. The result is never nil, even after an error.
+func put[T any](ctx context.Context, c *Client, path string, q Query, in any) (*T, error) {
+	out := new(T)
+	_, err := c.Put(ctx, path, q, in, out)
+	return out, err
+}
+
+// write is Put for callers that need no response.
+func (c *Client) write(ctx context.Context, path string, q Query, in any) error {
+	_, err := c.Put(ctx, path, q, in, nil)
+	return err
+}
+
+// remove is Delete for callers that need no response.
+func (c *Client) remove(ctx context.Context, path string, q Query) error {
+	_, err := c.Delete(ctx, path, q, nil)
+	return err
 }

@@ -74,7 +74,5 @@ func (c *Client) SetDeploymentHealth(ctx context.Context, id cluster.ID, healthy
 }
 
 func (c *Client) updateDeployment(ctx context.Context, route Route, id cluster.ID, q Query, body any) (*DeploymentUpdateResponse, error) {
-	var out DeploymentUpdateResponse
-	_, err := c.Put(ctx, route.URL(id.String()), q, body, &out)
-	return &out, err
+	return put[DeploymentUpdateResponse](ctx, c, route.URL(id.String()), q, body)
 }

@@ -37,10 +37,7 @@ func (v *ClusterView) Voters() map[cluster.ID]bool {
 
 // Title returns the server's name and address for messages.
 func (s *ServerView) Title() string {
-	name := s.Name
-	if name == "" {
-		name = s.ID.Short()
-	}
+	name := cmp.Or(s.Name, s.ID.Short())
 	if s.Address == "" {
 		return name
 	}

@@ -32,9 +32,7 @@ type NodeDrainRequest struct {
 // DrainNode starts, updates or cancels a node's drain.
 func (c *Client) DrainNode(ctx context.Context, id cluster.ID, req NodeDrainRequest) (*NodeUpdateResponse, error) {
 	req.NodeID = id
-	var out NodeUpdateResponse
-	_, err := c.Put(ctx, NodeDrain.URL(id.String()), Query{}, req, &out)
-	return &out, err
+	return put[NodeUpdateResponse](ctx, c, NodeDrain.URL(id.String()), Query{}, req)
 }
 
 // PreviewDrain lists the moves that a drain would cause. A move without a ToID has the reason
@@ -46,16 +44,12 @@ func (c *Client) PreviewDrain(ctx context.Context, id cluster.ID) ([]cluster.Mov
 
 // EvaluateNode creates evaluations for the jobs that affect a node.
 func (c *Client) EvaluateNode(ctx context.Context, id cluster.ID) (*NodeUpdateResponse, error) {
-	var out NodeUpdateResponse
-	_, err := c.Put(ctx, NodeEvaluate.URL(id.String()), Query{}, nil, &out)
-	return &out, err
+	return put[NodeUpdateResponse](ctx, c, NodeEvaluate.URL(id.String()), Query{}, nil)
 }
 
 // PurgeNode removes a node that is down from the state.
 func (c *Client) PurgeNode(ctx context.Context, id cluster.ID) (*NodeUpdateResponse, error) {
-	var out NodeUpdateResponse
-	_, err := c.Put(ctx, NodePurge.URL(id.String()), Query{}, nil, &out)
-	return &out, err
+	return put[NodeUpdateResponse](ctx, c, NodePurge.URL(id.String()), Query{}, nil)
 }
 
 // Drained reports whether the calling node is draining, or has been drained and is still ineligible.

@@ -44,13 +44,11 @@ func (c *Client) Servers(ctx context.Context) ([]string, error) {
 
 // AddServers makes the agent reconnect through the servers at these RPC addresses.
 func (c *Client) AddServers(ctx context.Context, addresses []string) error {
-	_, err := c.Put(ctx, AgentServersWrite.Path, Query{Params: url.Values{"address": addresses}}, nil, nil)
-	return err
+	return c.write(ctx, AgentServersWrite.Path, Query{Params: url.Values{"address": addresses}}, nil)
 }
 
 // ForceLeave removes a failed server, given by name or ID, from Raft. prune also revokes its
 // membership.
 func (c *Client) ForceLeave(ctx context.Context, server string, prune bool) error {
-	_, err := c.Put(ctx, AgentForceLeave.Path, Query{}.with("node", server).with("prune", strconv.FormatBool(prune)), nil, nil)
-	return err
+	return c.write(ctx, AgentForceLeave.Path, Query{}.with("node", server).with("prune", strconv.FormatBool(prune)), nil)
 }

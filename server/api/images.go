@@ -104,9 +104,7 @@ func (c *Client) ReadImagePart(ctx context.Context, image *cluster.PushedImage, 
 // PushImage records an image, or reports its missing parts. Upload those with PushImagePart and
 // call it again.
 func (c *Client) PushImage(ctx context.Context, namespace string, req ImagePushRequest) (*ImagePushResponse, error) {
-	var out ImagePushResponse
-	_, err := c.Put(ctx, ImagePush.URL(req.Image.Name), Query{Namespace: namespace}, req, &out)
-	return &out, err
+	return put[ImagePushResponse](ctx, c, ImagePush.URL(req.Image.Name), Query{Namespace: namespace}, req)
 }
 
 // PushImagePart uploads a part's content from the given offset as zstd frames, and returns how many
@@ -120,12 +118,8 @@ func (c *Client) PushImagePart(ctx context.Context, namespace string, node clust
 // DeleteImage removes a pushed image. Running tasks continue, but no new task can use it. An image
 // that a job uses requires force.
 func (c *Client) DeleteImage(ctx context.Context, namespace, name string, force bool) error {
-	q := Query{Namespace: namespace}
-	if force {
-		q = q.with("force", "true")
-	}
-	_, err := c.Delete(ctx, ImageDelete.URL(name), q, nil)
-	return err
+	q := Query{Namespace: namespace}.withFlag("force", force)
+	return c.remove(ctx, ImageDelete.URL(name), q)
 }
 
 // OwnImages returns the images that the calling node must store. It blocks until they may have
@@ -137,8 +131,7 @@ func (c *Client) OwnImages(ctx context.Context, node cluster.ID, q Query) (*Self
 
 // NoteImage reports whether the calling node has a complete copy of an image.
 func (c *Client) NoteImage(ctx context.Context, node cluster.ID, req SelfImageRequest) error {
-	_, err := c.Put(ctx, SelfImageNote.URL(node.String()), Query{}, req, nil)
-	return err
+	return c.write(ctx, SelfImageNote.URL(node.String()), Query{}, req)
 }
 
 // ImageFor resolves a fully qualified image name for the calling node's tasks. It returns nil if no

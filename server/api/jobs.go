@@ -189,9 +189,7 @@ func (c *Client) RegisterJob(ctx context.Context, job *cluster.Job, o RegisterOp
 	if o.CheckIndex != nil {
 		req.EnforceIndex, req.JobModifyIndex = true, *o.CheckIndex
 	}
-	var out JobRegisterResponse
-	_, err = c.Put(ctx, JobsRegister.Path, Query{Namespace: job.Namespace}, req, &out)
-	return &out, err
+	return put[JobRegisterResponse](ctx, c, JobsRegister.Path, Query{Namespace: job.Namespace}, req)
 }
 
 // DeregisterJob stops a job. With purge, it is removed once it has stopped.
@@ -214,16 +212,12 @@ func (c *Client) ValidateJob(ctx context.Context, job *cluster.Job) (*JobValidat
 	if err != nil {
 		return nil, err
 	}
-	var out JobValidateResponse
-	_, err = c.Put(ctx, JobValidate.Path, Query{Namespace: job.Namespace}, JobValidateRequest{Job: text}, &out)
-	return &out, err
+	return put[JobValidateResponse](ctx, c, JobValidate.Path, Query{Namespace: job.Namespace}, JobValidateRequest{Job: text})
 }
 
 // ParseJob parses a job file on the server, where functions that read files are not available.
 func (c *Client) ParseJob(ctx context.Context, req JobParseRequest) (*cluster.Job, error) {
-	var out cluster.Job
-	_, err := c.Put(ctx, JobsParse.Path, Query{}, req, &out)
-	return &out, err
+	return put[cluster.Job](ctx, c, JobsParse.Path, Query{}, req)
 }
 
 // JobDiffs returns a job's versions, newest first, with the diff of each from its predecessor, or

@@ -89,35 +89,27 @@ type JobEvaluateRequest struct {
 
 // RevertJob registers an older version of a job as its newest.
 func (c *Client) RevertJob(ctx context.Context, req JobRevertRequest, q Query) (*JobRegisterResponse, error) {
-	var out JobRegisterResponse
-	_, err := c.Put(ctx, JobRevert.URL(req.JobID), q, req, &out)
-	return &out, err
+	return put[JobRegisterResponse](ctx, c, JobRevert.URL(req.JobID), q, req)
 }
 
 // MarkStable sets whether a job version is stable.
 func (c *Client) MarkStable(ctx context.Context, req JobStableRequest, q Query) error {
-	_, err := c.Put(ctx, JobStable.URL(req.JobID), q, req, nil)
-	return err
+	return c.write(ctx, JobStable.URL(req.JobID), q, req)
 }
 
 // TagJob tags a job version, which exempts it from garbage collection.
 func (c *Client) TagJob(ctx context.Context, id, name string, req JobTagRequest, q Query) (*JobTagResponse, error) {
-	var out JobTagResponse
-	_, err := c.Put(ctx, JobTag.URL(id, name), q, req, &out)
-	return &out, err
+	return put[JobTagResponse](ctx, c, JobTag.URL(id, name), q, req)
 }
 
 // UntagJob removes a version tag.
 func (c *Client) UntagJob(ctx context.Context, id, name string, q Query) error {
-	_, err := c.Delete(ctx, JobUntag.URL(id, name), q, nil)
-	return err
+	return c.remove(ctx, JobUntag.URL(id, name), q)
 }
 
 // ScaleJob changes a group's count.
 func (c *Client) ScaleJob(ctx context.Context, id string, req JobScaleRequest, q Query) (*JobRegisterResponse, error) {
-	var out JobRegisterResponse
-	_, err := c.Put(ctx, JobScale.URL(id), q, req, &out)
-	return &out, err
+	return put[JobRegisterResponse](ctx, c, JobScale.URL(id), q, req)
 }
 
 // JobScaling returns the scaling status of a job's groups.
@@ -130,7 +122,5 @@ func (c *Client) JobScaling(ctx context.Context, id string, q Query) (*JobScalin
 func (c *Client) EvaluateJob(ctx context.Context, id string, force bool, q Query) (*JobRegisterResponse, error) {
 	req := JobEvaluateRequest{JobID: id}
 	req.EvalOptions.ForceReschedule = force
-	var out JobRegisterResponse
-	_, err := c.Put(ctx, JobEvaluate.URL(id), q, req, &out)
-	return &out, err
+	return put[JobRegisterResponse](ctx, c, JobEvaluate.URL(id), q, req)
 }

@@ -50,14 +50,10 @@ func (c *Client) DispatchJob(ctx context.Context, id string, req JobDispatchRequ
 	if token != "" {
 		q = q.with("idempotency_token", token)
 	}
-	var out JobDispatchResponse
-	_, err := c.Put(ctx, JobDispatch.URL(id), q, req, &out)
-	return &out, err
+	return put[JobDispatchResponse](ctx, c, JobDispatch.URL(id), q, req)
 }
 
 // ForceJob launches a periodic job now.
 func (c *Client) ForceJob(ctx context.Context, id string, q Query) (*PeriodicForceResponse, error) {
-	var out PeriodicForceResponse
-	_, err := c.Put(ctx, JobPeriodicForce.URL(id), q, nil, &out)
-	return &out, err
+	return put[PeriodicForceResponse](ctx, c, JobPeriodicForce.URL(id), q, nil)
 }

@@ -104,9 +104,7 @@ type SelfKeyringResponse struct {
 
 // MakeJoinToken creates a join token.
 func (c *Client) MakeJoinToken(ctx context.Context, req JoinTokenRequest) (*JoinToken, error) {
-	var out JoinToken
-	_, err := c.Put(ctx, JoinTokenMake.Path, Query{}, req, &out)
-	return &out, err
+	return put[JoinToken](ctx, c, JoinTokenMake.Path, Query{}, req)
 }
 
 // TrustedNodes lists the cluster's members.
@@ -116,15 +114,13 @@ func (c *Client) TrustedNodes(ctx context.Context, q Query) ([]Trusted, Meta, er
 
 // RemoveTrusted removes a member. It can no longer connect or renew its certificate.
 func (c *Client) RemoveTrusted(ctx context.Context, node cluster.ID) error {
-	_, err := c.Delete(ctx, TrustedRemove.URL(node.String()), Query{}, nil)
-	return err
+	return c.remove(ctx, TrustedRemove.URL(node.String()), Query{})
 }
 
 // ForceRemoveTrusted is like RemoveTrusted, but also removes a node that has the only current replica
 // of a volume.
 func (c *Client) ForceRemoveTrusted(ctx context.Context, node cluster.ID) error {
-	_, err := c.Delete(ctx, TrustedRemove.URL(node.String()), Query{}.with("force", "true"), nil)
-	return err
+	return c.remove(ctx, TrustedRemove.URL(node.String()), Query{}.with("force", "true"))
 }
 
 // Keyring returns the gossip keyring without its secrets.
@@ -135,29 +131,24 @@ func (c *Client) Keyring(ctx context.Context) (*KeyringView, error) {
 
 // RotateKeyring starts a rotation of the gossip key.
 func (c *Client) RotateKeyring(ctx context.Context) (*KeyringView, error) {
-	var out KeyringView
-	_, err := c.Put(ctx, KeyringRotate.Path, Query{}, nil, &out)
-	return &out, err
+	return put[KeyringView](ctx, c, KeyringRotate.Path, Query{}, nil)
 }
 
 // RenewSelf gets a new certificate (PEM) for the calling node's public key (DER).
 func (c *Client) RenewSelf(ctx context.Context, node cluster.ID, key []byte) ([]byte, error) {
-	var out SelfRenewResponse
-	_, err := c.Put(ctx, SelfRenew.URL(node.String()), Query{}, SelfRenewRequest{Key: key}, &out)
+	out, err := put[SelfRenewResponse](ctx, c, SelfRenew.URL(node.String()), Query{}, SelfRenewRequest{Key: key})
 	return []byte(out.Certificate), err
 }
 
 // IssueAPICert gets a certificate (DER) for the API of the calling node and its public key (DER).
 func (c *Client) IssueAPICert(ctx context.Context, node cluster.ID, key []byte) ([]byte, error) {
-	var out SelfSiteResponse
-	_, err := c.Put(ctx, SelfSite.URL(node.String()), Query{}, SelfSiteRequest{Key: key}, &out)
+	out, err := put[SelfSiteResponse](ctx, c, SelfSite.URL(node.String()), Query{}, SelfSiteRequest{Key: key})
 	return out.Certificate, err
 }
 
 // SealFor has the leader encrypt the CA key for the calling server.
 func (c *Client) SealFor(ctx context.Context, node cluster.ID, key []byte) error {
-	_, err := c.Put(ctx, SelfSeal.URL(node.String()), Query{}, SelfSealRequest{Key: key}, nil)
-	return err
+	return c.write(ctx, SelfSeal.URL(node.String()), Query{}, SelfSealRequest{Key: key})
 }
 
 // OwnKeyring returns the gossip keyring for the calling node, which has version held. It supports

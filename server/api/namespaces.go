@@ -113,8 +113,7 @@ func (c *Client) putRules(ctx context.Context, path string, spec any) (warnings 
 
 // DeleteNamespace deletes an empty namespace.
 func (c *Client) DeleteNamespace(ctx context.Context, name string) error {
-	_, err := c.Delete(ctx, NamespaceDelete.URL(name), Query{}, nil)
-	return err
+	return c.remove(ctx, NamespaceDelete.URL(name), Query{})
 }
 
 // Quotas lists the quotas.
@@ -140,6 +139,5 @@ func (c *Client) PutQuota(ctx context.Context, name string, spec any) (warnings 
 
 // DeleteQuota deletes a quota that no namespace uses.
 func (c *Client) DeleteQuota(ctx context.Context, name string) error {
-	_, err := c.Delete(ctx, QuotaDelete.URL(name), Query{}, nil)
-	return err
+	return c.remove(ctx, QuotaDelete.URL(name), Query{})
 }

@@ -39,8 +39,7 @@ func (c *Client) Network(ctx context.Context) (NetworkView, error) {
 
 // SetNetwork changes the address range. It fails while any allocation has a bridge network.
 func (c *Client) SetNetwork(ctx context.Context, to cluster.AddressRange) error {
-	_, err := c.Put(ctx, NetworkWrite.Path, Query{}, to, nil)
-	return err
+	return c.write(ctx, NetworkWrite.Path, Query{}, to)
 }
 
 // Subnet returns the calling node's subnet, and assigns one if needed. It is idempotent.

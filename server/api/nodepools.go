@@ -39,14 +39,12 @@ func (c *Client) NodePool(ctx context.Context, name string, q Query) (*cluster.N
 
 // PutNodePool creates or changes a node pool; spec is a cluster.NodePool, or JSON of one.
 func (c *Client) PutNodePool(ctx context.Context, name string, spec any) error {
-	_, err := c.Put(ctx, NodePoolWrite.URL(name), Query{}, spec, nil)
-	return err
+	return c.write(ctx, NodePoolWrite.URL(name), Query{}, spec)
 }
 
 // DeleteNodePool deletes an empty node pool.
 func (c *Client) DeleteNodePool(ctx context.Context, name string) error {
-	_, err := c.Delete(ctx, NodePoolDelete.URL(name), Query{}, nil)
-	return err
+	return c.remove(ctx, NodePoolDelete.URL(name), Query{})
 }
 
 // NodePoolJobs lists the jobs of a node pool.

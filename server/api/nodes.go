@@ -131,9 +131,7 @@ func (c *Client) SetNodeEligibility(ctx context.Context, id cluster.ID, eligible
 	if eligible {
 		req.Eligibility = cluster.NodeEligible
 	}
-	var out NodeUpdateResponse
-	_, err := c.Put(ctx, NodeEligibility.URL(id.String()), Query{}, req, &out)
-	return &out, err
+	return put[NodeUpdateResponse](ctx, c, NodeEligibility.URL(id.String()), Query{}, req)
 }
 
 // NodeStats returns a node's current resource usage.
@@ -156,9 +154,7 @@ func (c *Client) NodeMeta(ctx context.Context, id cluster.ID) (*cluster.NodeMeta
 
 // ApplyNodeMeta updates a node's metadata and returns the result. A nil value deletes its key.
 func (c *Client) ApplyNodeMeta(ctx context.Context, id cluster.ID, change map[string]*string) (*cluster.NodeMeta, error) {
-	var out cluster.NodeMeta
-	_, err := c.Put(ctx, NodeMetaApply.Path, Query{}.with("node_id", id.String()), cluster.NodeMetaRequest{NodeID: id.String(), Meta: change}, &out)
-	return &out, err
+	return put[cluster.NodeMeta](ctx, c, NodeMetaApply.Path, Query{}.with("node_id", id.String()), cluster.NodeMetaRequest{NodeID: id.String(), Meta: change})
 }
 
 // SelfRegisterRequest registers a node, at its start and whenever its description changes.
@@ -185,9 +181,7 @@ type SelfReportRequest struct{ Allocs []cluster.AllocUpdate }
 
 // RegisterSelf registers the calling node.
 func (c *Client) RegisterSelf(ctx context.Context, node *cluster.Node) (*SelfRegisterResponse, error) {
-	var out SelfRegisterResponse
-	_, err := c.Put(ctx, SelfRegister.URL(node.ID.String()), Query{}, SelfRegisterRequest{Node: node}, &out)
-	return &out, err
+	return put[SelfRegisterResponse](ctx, c, SelfRegister.URL(node.ID.String()), Query{}, SelfRegisterRequest{Node: node})
 }
 
 // OwnAllocations returns the calling node's allocations. It blocks until servers change one after
@@ -200,6 +194,5 @@ func (c *Client) OwnAllocations(ctx context.Context, node cluster.ID, q Query) (
 
 // Report sends the calling node's allocation updates. It returns once they are committed.
 func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error {
-	_, err := c.Put(ctx, SelfReport.URL(node.String()), Query{}, SelfReportRequest{Allocs: updates}, nil)
-	return err
+	return c.write(ctx, SelfReport.URL(node.String()), Query{}, SelfReportRequest{Allocs: updates})
 }

@@ -106,22 +106,16 @@ func (c *Client) Channels(ctx context.Context, q Query) ([]Channel, error) {
 
 // PutChannel creates a notification channel. Without replace, it fails if the name exists.
 func (c *Client) PutChannel(ctx context.Context, name string, channel ChannelRequest, replace bool) error {
-	q := Query{}
-	if replace {
-		q = q.with("replace", "true")
-	}
-	_, err := c.Put(ctx, ChannelWrite.URL(name), q, channel, nil)
-	return err
+	q := Query{}.withFlag("replace", replace)
+	return c.write(ctx, ChannelWrite.URL(name), q, channel)
 }
 
 // DeleteChannel deletes a notification channel and its undelivered messages.
 func (c *Client) DeleteChannel(ctx context.Context, name string) error {
-	_, err := c.Delete(ctx, ChannelDelete.URL(name), Query{}, nil)
-	return err
+	return c.remove(ctx, ChannelDelete.URL(name), Query{})
 }
 
 // TestChannel sends a test message, and returns when the receiver has accepted it.
 func (c *Client) TestChannel(ctx context.Context, name string) error {
-	_, err := c.Put(ctx, ChannelTest.URL(name), Query{}, nil, nil)
-	return err
+	return c.write(ctx, ChannelTest.URL(name), Query{}, nil)
 }

@@ -128,8 +128,7 @@ func (c *Client) RaftConfiguration(ctx context.Context, q Query) (*RaftServers, 
 
 // RemoveRaftPeer removes a server from the Raft configuration.
 func (c *Client) RemoveRaftPeer(ctx context.Context, id cluster.ID) error {
-	_, err := c.Delete(ctx, RaftPeerRemove.Path, Query{}.with("id", id.String()), nil)
-	return err
+	return c.remove(ctx, RaftPeerRemove.Path, Query{}.with("id", id.String()))
 }
 
 // TransferLeadership makes another server the leader. If id is "", the leader chooses.
@@ -138,9 +137,7 @@ func (c *Client) TransferLeadership(ctx context.Context, id string) (*TransferRe
 	if id != "" {
 		q = q.with("id", id)
 	}
-	var out TransferResponse
-	_, err := c.Put(ctx, RaftTransfer.Path, q, nil, &out)
-	return &out, err
+	return put[TransferResponse](ctx, c, RaftTransfer.Path, q, nil)
 }
 
 // ClusterView returns the agent's view of the cluster. It needs no server.
@@ -151,13 +148,10 @@ func (c *Client) ClusterView(ctx context.Context) (*ClusterView, error) {
 
 // Recover recovers the cluster from one server's state. That server restarts after it responds.
 func (c *Client) Recover(ctx context.Context, req RecoverRequest) (*RecoverResponse, error) {
-	var out RecoverResponse
-	_, err := c.Put(ctx, RecoverBegin.Path, Query{}, req, &out)
-	return &out, err
+	return put[RecoverResponse](ctx, c, RecoverBegin.Path, Query{}, req)
 }
 
 // Leave makes the agent leave the cluster permanently. It returns before the agent exits.
 func (c *Client) Leave(ctx context.Context, req LeaveRequest) error {
-	_, err := c.Put(ctx, AgentLeave.Path, Query{}, req, nil)
-	return err
+	return c.write(ctx, AgentLeave.Path, Query{}, req)
 }

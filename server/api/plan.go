@@ -125,7 +125,5 @@ func (c *Client) PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*Job
 	if err != nil {
 		return nil, err
 	}
-	var out JobPlanResponse
-	_, err = c.Put(ctx, JobPlan.URL(job.ID), Query{Namespace: job.Namespace}, JobPlanRequest{Job: text, Diff: diff}, &out)
-	return &out, err
+	return put[JobPlanResponse](ctx, c, JobPlan.URL(job.ID), Query{Namespace: job.Namespace}, JobPlanRequest{Job: text, Diff: diff})
 }

@@ -3,6 +3,7 @@
 package api
 
 import (
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -57,9 +58,7 @@ type Meta struct {
 // values encodes the query as URL parameters.
 func (q Query) values() url.Values {
 	v := url.Values{}
-	for key, values := range q.Params {
-		v[key] = values
-	}
+	maps.Copy(v, q.Params)
 	set := func(key, value string) {
 		if value != "" {
 			v.Set(key, value)
@@ -93,9 +92,7 @@ func (q Query) with(key, value string) Query {
 		return q
 	}
 	params := url.Values{}
-	for k, v := range q.Params {
-		params[k] = v
-	}
+	maps.Copy(params, q.Params)
 	params.Set(key, value)
 	q.Params = params
 	return q
@@ -147,4 +144,12 @@ func codeOf(status int, h http.Header) cluster.Code {
 		return cluster.CodeUnavailable
 	}
 	return cluster.CodeInternal
+}
+
+// withFlag returns the query with the parameter set to "true" if on is set, and unchanged otherwise.
+func (q Query) withFlag(key string, on bool) Query {
+	if !on {
+		return q
+	}
+	return q.with(key, "true")
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"maps"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -25,9 +26,7 @@ type Rebalancing struct {
 func (c *Client) Moves(ctx context.Context, jobs []string, q Query) (*Rebalancing, error) {
 	if len(jobs) > 0 {
 		params := map[string][]string{"job": jobs}
-		for key, values := range q.Params {
-			params[key] = values
-		}
+		maps.Copy(params, q.Params)
 		q.Params = params
 	}
 	out, _, err := read[*Rebalancing](ctx, c, JobsMoves.Path, q)
@@ -36,7 +35,5 @@ func (c *Client) Moves(ctx context.Context, jobs []string, q Query) (*Rebalancin
 
 // RebalanceJob starts rebalancing a job, and returns its first evaluation.
 func (c *Client) RebalanceJob(ctx context.Context, id string, q Query) (*JobRegisterResponse, error) {
-	var out JobRegisterResponse
-	_, err := c.Put(ctx, JobRebalance.URL(id), q, nil, &out)
-	return &out, err
+	return put[JobRegisterResponse](ctx, c, JobRebalance.URL(id), q, nil)
 }

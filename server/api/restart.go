@@ -3,6 +3,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -36,10 +37,7 @@ func (r *Restart) Choose(stubs []AllocListStub) []AllocListStub {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b AllocListStub) int {
-		if d := strings.Compare(a.TaskGroup, b.TaskGroup); d != 0 {
-			return d
-		}
-		return int(a.CreateIndex) - int(b.CreateIndex)
+		return cmp.Or(strings.Compare(a.TaskGroup, b.TaskGroup), int(a.CreateIndex)-int(b.CreateIndex))
 	})
 	return list
 }

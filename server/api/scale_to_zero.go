@@ -55,6 +55,5 @@ func (c *Client) IdleServices(ctx context.Context, node cluster.ID, q Query) (*S
 
 // Wake scales the group up if its count is zero. Several nodes may call it concurrently.
 func (c *Client) Wake(ctx context.Context, node cluster.ID, group SelfWakeRequest) error {
-	_, err := c.Put(ctx, SelfWake.URL(node.String()), Query{}, group, nil)
-	return err
+	return c.write(ctx, SelfWake.URL(node.String()), Query{}, group)
 }

@@ -34,8 +34,7 @@ func (c *Client) Autoscaling(ctx context.Context) (cluster.AutoscalingConfig, er
 // config.ModifyIndex is outdated.
 func (c *Client) PutAutoscaling(ctx context.Context, config cluster.AutoscalingConfig) error {
 	q := Query{Params: map[string][]string{"cas": {strconv.FormatUint(config.ModifyIndex, 10)}}}
-	_, err := c.Put(ctx, AutoscalingWrite.Path, q, config, nil)
-	return err
+	return c.write(ctx, AutoscalingWrite.Path, q, config)
 }
 
 // AutoscalerStatuses lists the autoscaler's latest status of each group, in one namespace or all ("*").

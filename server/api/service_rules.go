@@ -45,8 +45,7 @@ func (c *Client) PutServiceRule(ctx context.Context, rule cluster.ServiceRule) (
 // DeleteServiceRule removes the rule with the same source and destination, whatever its action.
 func (c *Client) DeleteServiceRule(ctx context.Context, rule cluster.ServiceRule) error {
 	q := Query{Namespace: rule.Namespace, Params: url.Values{"source": {rule.Source}, "source_namespace": {rule.SourceNamespace}, "destination": {rule.Destination}}}
-	_, err := c.Delete(ctx, ServiceRuleDelete.Path, q, nil)
-	return err
+	return c.remove(ctx, ServiceRuleDelete.Path, q)
 }
 
 // FollowServiceRules returns the rules that the calling node must enforce. It blocks until they

@@ -87,8 +87,7 @@ func (c *Client) Service(ctx context.Context, name string, q Query) ([]cluster.S
 // DeleteService removes the registration with the ID from service discovery, until its job is updated.
 // The allocation keeps running.
 func (c *Client) DeleteService(ctx context.Context, name, id string, q Query) error {
-	_, err := c.Delete(ctx, ServiceDelete.URL(name, id), q, nil)
-	return err
+	return c.remove(ctx, ServiceDelete.URL(name, id), q)
 }
 
 // ServiceInstances lists a service's current and pending instances, with the reason why any
@@ -112,14 +111,10 @@ func (c *Client) ServiceWithin(ctx context.Context, node cluster.ID, namespace, 
 
 // Search finds objects by ID prefix.
 func (c *Client) Search(ctx context.Context, req SearchRequest, q Query) (*SearchResponse, error) {
-	var out SearchResponse
-	_, err := c.Put(ctx, SearchPrefix.Path, q, req, &out)
-	return &out, err
+	return put[SearchResponse](ctx, c, SearchPrefix.Path, q, req)
 }
 
 // SearchFuzzy finds objects whose names contain text.
 func (c *Client) SearchFuzzy(ctx context.Context, text string, q Query) (*FuzzySearchResponse, error) {
-	var out FuzzySearchResponse
-	_, err := c.Put(ctx, SearchFuzzy.Path, q, SearchRequest{Text: text}, &out)
-	return &out, err
+	return put[FuzzySearchResponse](ctx, c, SearchFuzzy.Path, q, SearchRequest{Text: text})
 }

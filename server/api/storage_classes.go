@@ -67,10 +67,7 @@ func (c *Client) StorageClasses(ctx context.Context, q Query) ([]StorageClass, M
 
 // PutStorageClass stores a class if its test passes on at least one node, and returns the results.
 func (c *Client) PutStorageClass(ctx context.Context, name string, config StorageClassConfig, replace bool) (results []ShareTestResult, err error) {
-	q := Query{}
-	if replace {
-		q = q.with("replace", "true")
-	}
+	q := Query{}.withFlag("replace", replace)
 	_, err = c.Put(ctx, StorageClassWrite.URL(name), q, config, &results)
 	return results, needsSharedVolumes(err)
 }

@@ -23,9 +23,7 @@ type SelfLookupsResponse struct {
 // Lookups resolves the lookups of the calling node's tasks. If every task has earlier results, it
 // blocks until one changes after q.Index. Pass that index's epoch in the epoch parameter.
 func (c *Client) Lookups(ctx context.Context, node cluster.ID, q Query, tasks []cluster.TaskLookups) (*SelfLookupsResponse, error) {
-	out := new(SelfLookupsResponse)
-	_, err := c.Put(ctx, SelfLookups.URL(node.String()), q, SelfLookupsRequest{Tasks: tasks}, out)
-	return out, err
+	return put[SelfLookupsResponse](ctx, c, SelfLookups.URL(node.String()), q, SelfLookupsRequest{Tasks: tasks})
 }
 
 // SelfRestartSlot grants a restart slot to an allocation of the calling node.
@@ -44,7 +42,5 @@ type SelfRestartSlotResponse struct {
 // RestartSlot requests a restart slot for an allocation of the calling node. It blocks until the job's
 // allocations change after q.Index.
 func (c *Client) RestartSlot(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfRestartSlotResponse, error) {
-	out := new(SelfRestartSlotResponse)
-	_, err := c.Put(ctx, SelfRestartSlot.URL(node.String()), q, SelfRestartSlotRequest{Alloc: alloc}, out)
-	return out, err
+	return put[SelfRestartSlotResponse](ctx, c, SelfRestartSlot.URL(node.String()), q, SelfRestartSlotRequest{Alloc: alloc})
 }

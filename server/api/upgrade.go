@@ -74,6 +74,5 @@ func (c *Client) UploadBinary(ctx context.Context, node cluster.ID, program []by
 
 // InstallBinary makes the node run the uploaded binary. It returns before the node restarts.
 func (c *Client) InstallBinary(ctx context.Context, node cluster.ID, req ProgramInstallRequest) error {
-	_, err := c.Put(ctx, ProgramInstall.Path, Query{}.with("node_id", node.String()), req, nil)
-	return err
+	return c.write(ctx, ProgramInstall.Path, Query{}.with("node_id", node.String()), req)
 }

@@ -47,8 +47,7 @@ func (c *Client) RootKeys(ctx context.Context) ([]RootKey, error) {
 
 // RotateRootKey activates a new key, with which existing variables are also re-encrypted.
 func (c *Client) RotateRootKey(ctx context.Context) (*RootKey, error) {
-	var out RootKeyResponse
-	_, err := c.Put(ctx, RootKeyRotate.Path, Query{}, nil, &out)
+	out, err := put[RootKeyResponse](ctx, c, RootKeyRotate.Path, Query{}, nil)
 	return out.Key, err
 }
 

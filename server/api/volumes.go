@@ -139,20 +139,14 @@ func (c *Client) RegisterVolume(ctx context.Context, v *cluster.Volume) (*Volume
 }
 
 func (c *Client) putVolume(ctx context.Context, route Route, v *cluster.Volume) (*VolumeResponse, error) {
-	out := new(VolumeResponse)
-	_, err := c.Put(ctx, route.Path, Query{Namespace: v.Namespace}, VolumeRequest{Volume: v}, out)
-	return out, err
+	return put[VolumeResponse](ctx, c, route.Path, Query{Namespace: v.Namespace}, VolumeRequest{Volume: v})
 }
 
 // DeleteVolume deletes a volume and its data. With force, it is removed from the state without
 // contacting its node, and the data stays.
 func (c *Client) DeleteVolume(ctx context.Context, id cluster.ID, force bool) error {
-	q := Query{}
-	if force {
-		q = q.with("force", "true")
-	}
-	_, err := c.Delete(ctx, VolumeDelete.URL(id.String()), q, nil)
-	return err
+	q := Query{}.withFlag("force", force)
+	return c.remove(ctx, VolumeDelete.URL(id.String()), q)
 }
 
 // VolumeClaims lists the claims that bind allocations to volumes.
@@ -163,6 +157,5 @@ func (c *Client) VolumeClaims(ctx context.Context, q Query) ([]cluster.VolumeCla
 // DeleteVolumeClaim releases a claim, so that the next allocation may use any volume with that
 // name.
 func (c *Client) DeleteVolumeClaim(ctx context.Context, id cluster.ID) error {
-	_, err := c.Delete(ctx, VolumeClaimDelete.URL(id.String()), Query{}, nil)
-	return err
+	return c.remove(ctx, VolumeClaimDelete.URL(id.String()), Query{})
 }

@@ -30,6 +30,5 @@ func (c *Client) AnonymousVolumes(ctx context.Context, q Query) ([]AnonymousVolu
 
 // DeleteAnonymousVolume deletes an anonymous volume with its data. Its node refuses while it is in use.
 func (c *Client) DeleteAnonymousVolume(ctx context.Context, namespace string, id cluster.ID) error {
-	_, err := c.Delete(ctx, AnonymousVolumeDelete.URL(id.String()), Query{Namespace: namespace}, nil)
-	return err
+	return c.remove(ctx, AnonymousVolumeDelete.URL(id.String()), Query{Namespace: namespace})
 }

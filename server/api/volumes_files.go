@@ -31,8 +31,7 @@ var (
 func (c *Client) CopyToVolume(ctx context.Context, namespace string, id cluster.ID, archive io.Reader) error {
 	body := &detachableReader{reader: archive}
 	defer body.detach()
-	_, err := c.Put(ctx, VolumeFilesWrite.URL(id.String()), Query{Namespace: namespace}, body, nil)
-	return err
+	return c.write(ctx, VolumeFilesWrite.URL(id.String()), Query{Namespace: namespace}, body)
 }
 
 // HeldLock identifies a variable's lock that the sender of an upload to a volume holds. Servers after

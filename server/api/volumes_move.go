@@ -55,15 +55,13 @@ func (c *Client) NoteVolumeBackupOn(ctx context.Context, id cluster.ID, b cluste
 	if hostname != "" {
 		q = q.with("hostname", hostname)
 	}
-	_, err := c.Put(ctx, VolumeNote.URL(id.String()), q, b, nil)
-	return err
+	return c.write(ctx, VolumeNote.URL(id.String()), q, b)
 }
 
 // SelfVolume sends the calling node's report about a volume, and returns the current volume, or nil
 // if it does not exist.
 func (c *Client) SelfVolume(ctx context.Context, node cluster.ID, req SelfVolumeRequest) (*cluster.Volume, error) {
-	var out VolumeResponse
-	_, err := c.Put(ctx, SelfVolume.URL(node.String()), Query{}, req, &out)
+	out, err := put[VolumeResponse](ctx, c, SelfVolume.URL(node.String()), Query{}, req)
 	return out.Volume, err
 }
 
@@ -71,9 +69,6 @@ func (c *Client) SelfVolume(ctx context.Context, node cluster.ID, req SelfVolume
 // last, the volume's tasks must have stopped, or it fails with CodeConflict; afterwards no task can
 // start on the source.
 func (c *Client) FollowVolume(ctx context.Context, node, id cluster.ID, copied string, last bool) (io.ReadCloser, error) {
-	q := Query{}.with("volume", id.String()).with("has", copied)
-	if last {
-		q = q.with("last", "true")
-	}
+	q := Query{}.with("volume", id.String()).with("has", copied).withFlag("last", last)
 	return c.Stream(ctx, VolumeFollow.URL(node.String()), q)
 }

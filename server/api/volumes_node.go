@@ -60,10 +60,7 @@ func (c *Client) FillVolume(ctx context.Context, id cluster.ID, from io.Reader, 
 // RestoreVolume is like FillVolume, and also returns a warning about files that the node did not
 // restore, or "".
 func (c *Client) RestoreVolume(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (warning string, err error) {
-	q := Query{}
-	if replace {
-		q = q.with("replace", "true")
-	}
+	q := Query{}.withFlag("replace", replace)
 	body := &detachableReader{reader: from}
 	defer body.detach()
 	var result struct{ Warning string }
@@ -106,6 +103,5 @@ func (c *Client) MakeVolume(ctx context.Context, node cluster.ID, v cluster.Volu
 // RemoveVolume has the node delete a volume and its data; a registered directory is kept. It fails
 // while a task uses the volume. A missing volume is not an error.
 func (c *Client) RemoveVolume(ctx context.Context, node, id cluster.ID) error {
-	_, err := c.Delete(ctx, NodeVolumeRemove.URL(id.String()), Query{}.with("node_id", node.String()), nil)
-	return err
+	return c.remove(ctx, NodeVolumeRemove.URL(id.String()), Query{}.with("node_id", node.String()))
 }

@@ -38,8 +38,7 @@ func (c *Client) VolumeBackups(ctx context.Context, id cluster.ID) (*StoredBacku
 // RecoverVolume has the leader restore one of the backups that VolumeBackups lists. It waits a few
 // seconds for the result; if the operation still runs then, poll VolumeRecovery.
 func (c *Client) RecoverVolume(ctx context.Context, id cluster.ID, req VolumeRecoverRequest) (*VolumeOperation, error) {
-	out := new(VolumeOperation)
-	_, err := c.Put(ctx, VolumeRecover.URL(id.String()), Query{}, req, out)
+	out, err := put[VolumeOperation](ctx, c, VolumeRecover.URL(id.String()), Query{}, req)
 	return out, explainMissingRoute(err, "restores through other nodes")
 }
 

@@ -19,12 +19,7 @@ var (
 // with the same settings on another node. No task can open that volume before FillVolume succeeds.
 // With a zero node the servers choose one.
 func (c *Client) ReplaceVolume(ctx context.Context, id, node cluster.ID) (*VolumeResponse, error) {
-	q, out := Query{}, new(VolumeResponse)
-	if !node.IsZero() {
-		q = q.with("node_id", node.String())
-	}
-	_, err := c.Put(ctx, VolumeReplace.URL(id.String()), q, nil, out)
-	return out, err
+	return c.changeVolume(ctx, VolumeReplace, id, node)
 }
 
 // OldVolumeCopies lists the data that live nodes still have of volumes that no longer exist.
@@ -34,15 +29,12 @@ func (c *Client) OldVolumeCopies(ctx context.Context, q Query) ([]cluster.Volume
 
 // DeleteVolumeCopy deletes an old copy from its node. A registered directory keeps its content.
 func (c *Client) DeleteVolumeCopy(ctx context.Context, old cluster.VolumeCopy) error {
-	_, err := c.Delete(ctx, VolumeCopyDelete.URL(old.ID.String()), copyQuery(old), nil)
-	return err
+	return c.remove(ctx, VolumeCopyDelete.URL(old.ID.String()), copyQuery(old))
 }
 
 // AdoptVolumeCopy makes an old copy a volume again. An empty name keeps the one that it had.
 func (c *Client) AdoptVolumeCopy(ctx context.Context, old cluster.VolumeCopy, name string) (*VolumeResponse, error) {
-	out := new(VolumeResponse)
-	_, err := c.Put(ctx, VolumeCopyAdopt.URL(old.ID.String()), copyQuery(old).with("name", name), nil, out)
-	return out, err
+	return put[VolumeResponse](ctx, c, VolumeCopyAdopt.URL(old.ID.String()), copyQuery(old).with("name", name), nil)
 }
 
 func copyQuery(old cluster.VolumeCopy) Query {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/storage/arbiter"
 )
 
@@ -73,24 +74,18 @@ func (c *Client) changeVolume(ctx context.Context, route Route, id, node cluster
 // SelfReplicas lists the volumes in which the calling node has a replica or a retired one, and those
 // of known that exist, replicated or not. It blocks like other reads, and must not be stale.
 func (c *Client) SelfReplicas(ctx context.Context, node cluster.ID, known []cluster.ID, q Query) ([]*cluster.Volume, Meta, error) {
-	ids := make([]string, len(known))
-	for i, id := range known {
-		ids[i] = id.String()
-	}
-	return read[[]*cluster.Volume](ctx, c, SelfReplicas.URL(node.String()), q.with("volumes", strings.Join(ids, ",")))
+	return read[[]*cluster.Volume](ctx, c, SelfReplicas.URL(node.String()), q.with("volumes", strings.Join(lists.Strings(known), ",")))
 }
 
 // ProposeReplicaChange returns the volume exactly as the change left it. The error has CodeConflict
 // if the generation has advanced, even by an earlier attempt of the same request.
 func (c *Client) ProposeReplicaChange(ctx context.Context, node, volume cluster.ID, change arbiter.Change) (*cluster.Volume, error) {
-	var out VolumeResponse
-	_, err := c.Put(ctx, SelfReplicaChange.URL(node.String()), Query{}, ReplicaChangeRequest{volume, change}, &out)
+	out, err := put[VolumeResponse](ctx, c, SelfReplicaChange.URL(node.String()), Query{}, ReplicaChangeRequest{volume, change})
 	return out.Volume, err
 }
 
 // ReportReplicaStatus stores the status of one of the calling node's replicas. The error has
 // CodeNotFound if the volume does not have that replica.
 func (c *Client) ReportReplicaStatus(ctx context.Context, node, volume, replica cluster.ID, status cluster.ReplicaStatus) error {
-	_, err := c.Put(ctx, SelfReplicaStatus.URL(node.String()), Query{}, ReplicaStatusRequest{volume, replica, status}, nil)
-	return err
+	return c.write(ctx, SelfReplicaStatus.URL(node.String()), Query{}, ReplicaStatusRequest{volume, replica, status})
 }

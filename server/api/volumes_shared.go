@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // ErrNoSharedVolumes is the error for servers of a release without shared volumes and storage classes.
@@ -58,18 +59,14 @@ type ShareRequest struct {
 
 // RegisterShare makes the whole of v.Share a volume, or updates that volume. Its files are never deleted.
 func (c *Client) RegisterShare(ctx context.Context, v *cluster.Volume, credentials *ShareCredentials) (*VolumeResponse, error) {
-	out := new(VolumeResponse)
-	_, err := c.Put(ctx, ShareRegister.Path, Query{Namespace: v.Namespace}, ShareRequest{v, credentials}, out)
+	out, err := put[VolumeResponse](ctx, c, ShareRegister.Path, Query{Namespace: v.Namespace}, ShareRequest{v, credentials})
 	return out, needsSharedVolumes(err)
 }
 
 // ReleaseVolume releases a node's claim on a shared volume, and marks its writers as lost. The caller
 // vouches that the node cannot write any more.
 func (c *Client) ReleaseVolume(ctx context.Context, id, node cluster.ID, force bool) (*VolumeResponse, error) {
-	q := Query{}.with("node_id", node.String())
-	if force {
-		q = q.with("force", "true")
-	}
+	q := Query{}.with("node_id", node.String()).withFlag("force", force)
 	return c.changeSharedVolume(ctx, VolumeRelease, id, q)
 }
 
@@ -96,8 +93,7 @@ func (c *Client) CancelClassMove(ctx context.Context, id cluster.ID) (*VolumeRes
 }
 
 func (c *Client) changeSharedVolume(ctx context.Context, route Route, id cluster.ID, q Query) (*VolumeResponse, error) {
-	out := new(VolumeResponse)
-	_, err := c.Put(ctx, route.URL(id.String()), q, nil, out)
+	out, err := put[VolumeResponse](ctx, c, route.URL(id.String()), q, nil)
 	return out, needsSharedVolumes(err)
 }
 
@@ -162,11 +158,7 @@ func (c *Client) SelfShare(ctx context.Context, node cluster.ID, req SelfShareRe
 // SelfShares lists the shared or moving volumes that have the calling node as their node or among
 // their claims, and those of known that are still shared or moving. It blocks like other reads.
 func (c *Client) SelfShares(ctx context.Context, node cluster.ID, known []cluster.ID, q Query) ([]*cluster.Volume, Meta, error) {
-	ids := make([]string, len(known))
-	for i, id := range known {
-		ids[i] = id.String()
-	}
-	return read[[]*cluster.Volume](ctx, c, SelfShares.URL(node.String()), q.with("volumes", strings.Join(ids, ",")))
+	return read[[]*cluster.Volume](ctx, c, SelfShares.URL(node.String()), q.with("volumes", strings.Join(lists.Strings(known), ",")))
 }
 
 // FindSelfShare returns the shared volume that an allocation of the calling node requests, or nil.

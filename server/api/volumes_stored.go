@@ -113,8 +113,7 @@ func (c *Client) StartStoredBackup(ctx context.Context, id cluster.ID, maxPause 
 // RestoreStoredBackup has the volume's node restore one of the volume's backups. It fails while the
 // volume is in use, and waits like CreateStoredBackup.
 func (c *Client) RestoreStoredBackup(ctx context.Context, id cluster.ID, backup string, req StoredBackupRestoreRequest) (*VolumeOperation, error) {
-	out := new(VolumeOperation)
-	_, err := c.Put(ctx, StoredBackupRestore.URL(id.String()), Query{}.with("backup", backup), req, out)
+	out, err := put[VolumeOperation](ctx, c, StoredBackupRestore.URL(id.String()), Query{}.with("backup", backup), req)
 	return out, explainMissingRoute(err, "stored backups")
 }
 
