@@ -74,10 +74,7 @@ type aclChange struct {
 
 // applyChange applies c once per request ID, however often the request is retried.
 func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
-	done, err := a.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, before := a.cachedResult(r); before {
-			return writeResult{index: result.Index}, nil
-		}
+	done, err := a.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		swaps, err := c.prepare(sn)
 		if err != nil {
 			return writeResult{}, err

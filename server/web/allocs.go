@@ -17,8 +17,8 @@ import (
 func (h *apiHandler) allocEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.AllocsList:        {read: listAllocs},
-		api.AllocRead:         {read: readAlloc, run: aboutNamespace},
-		api.AllocServicesList: {read: listAllocServices},
+		api.AllocRead:         {read: withPathID("alloc", readAlloc), run: aboutNamespace},
+		api.AllocServicesList: {read: withPathID("alloc", listAllocServices)},
 		api.AllocStop:         {write: h.stopAlloc, audit: "stop allocation", run: aboutJob},
 
 		api.AllocChecks:        {node: h.nodeOfAlloc, run: aboutJob},
@@ -105,22 +105,14 @@ func (r *request) ageCursor(createIndex uint64, id cluster.ID) cursor {
 	return cursor{index: createIndex, id: id.String()}
 }
 
-func readAlloc(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("alloc")
-	if err != nil {
-		return readResult{}, err
-	}
+func readAlloc(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	if alloc := sn.Alloc(id); alloc != nil {
 		return staticResult(api.AllocViewOf(alloc, sn.Node(alloc.NodeID)), state.AllocKey(id)), nil
 	}
 	return notFoundResult("alloc", state.AllocKey(id)), nil
 }
 
-func listAllocServices(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("alloc")
-	if err != nil {
-		return readResult{}, err
-	}
+func listAllocServices(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	alloc := sn.Alloc(id)
 	if alloc == nil {
 		return notFoundResult("alloc", state.AllocKey(id)), nil

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"maps"
 	"net/http"
 	"strings"
 
@@ -115,11 +116,9 @@ func (c Caller) setForwardHeaders(header http.Header) {
 // stripInternalHeaders removes the headers between nodes. It keeps the backup passphrase, which has
 // the same prefix but comes from the caller.
 func stripInternalHeaders(header http.Header) {
-	for name := range header {
-		if strings.HasPrefix(name, internalHeaderPrefix) && name != api.HeaderPassphrase {
-			delete(header, name)
-		}
-	}
+	maps.DeleteFunc(header, func(name string, _ []string) bool {
+		return strings.HasPrefix(name, internalHeaderPrefix) && name != api.HeaderPassphrase
+	})
 }
 
 // internalPathPrefix starts the paths that only nodes and servers may call.

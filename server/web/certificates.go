@@ -146,23 +146,19 @@ func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
 func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 	name := strings.ToLower(strings.TrimSuffix(r.arg, "."))
 	r.auditObject("", name)
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, again := h.cachedResult(r); again {
-			return writeResult{noBody{}, result.Index}, nil
-		}
+	return h.swapOnce(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		key := metakey.CertificatePrefix + cluster.CertificateNameKey + name
 		before := sn.Meta(key)
 		if before == nil {
-			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
+			return nil, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
 		}
 		text, secret, _ := bytes.Cut(before, []byte("\n"))
 		next, err := markForRenewal(text)
 		if err != nil {
-			return writeResult{}, fmt.Errorf("renew certificate %q: %w", name, err)
+			return nil, fmt.Errorf("renew certificate %q: %w", name, err)
 		}
 		next = append(append(next, '\n'), secret...)
-		result, err := h.applySwap(r, state.MetaSwap{Key: key, Old: before, New: next})
-		return writeResult{noBody{}, result.Index}, err
+		return []state.MetaSwap{{Key: key, Old: before, New: next}}, nil
 	})
 }
 

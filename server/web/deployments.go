@@ -14,8 +14,8 @@ import (
 func (h *apiHandler) deploymentEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.DeploysList:      {read: listDeployments},
-		api.DeployRead:       {read: readDeployment},
-		api.DeployAllocsList: {read: listDeploymentAllocs},
+		api.DeployRead:       {read: withPathID("deployment", readDeployment)},
+		api.DeployAllocsList: {read: withPathID("deployment", listDeploymentAllocs)},
 		api.DeployPromote:    {write: h.promoteDeployment, audit: "promote deployment"},
 		api.DeployFail:       {write: h.failDeployment, audit: "fail deployment", run: aboutJob},
 		api.DeployPause:      {write: h.pauseDeployment, audit: "pause deployment"},
@@ -41,22 +41,14 @@ func listDeployments(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.TableKey(state.Deployments)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-func readDeployment(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("deployment")
-	if err != nil {
-		return readResult{}, err
-	}
+func readDeployment(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	if d := sn.Deployment(id); d != nil {
 		return staticResult(deploymentView(d), state.DeploymentKey(id)), nil
 	}
 	return notFoundResult("deployment", state.DeploymentKey(id)), nil
 }
 
-func listDeploymentAllocs(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("deployment")
-	if err != nil {
-		return readResult{}, err
-	}
+func listDeploymentAllocs(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	keys := []state.Key{state.DeploymentKey(id)}
 	if d := sn.Deployment(id); d != nil {
 		keys = append(keys, state.JobAllocsKey(d.Namespace, d.JobID))

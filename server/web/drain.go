@@ -19,7 +19,7 @@ import (
 
 func (h *apiHandler) drainEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.NodeLeaving:  {read: h.previewDrain},
+		api.NodeLeaving:  {read: withPathID("node", h.previewDrain)},
 		api.NodeDrain:    {write: h.drainNode, audit: "drain node"},
 		api.NodeEvaluate: {write: h.evaluateNode, audit: "evaluate node"},
 		api.NodePurge:    {write: h.purgeNode, audit: "purge node"},
@@ -67,11 +67,7 @@ func nodeUpdateResult(result state.Result, evals []cluster.Evaluation) writeResu
 
 // previewDrain lists the allocations that a drain would move, and their destinations. Each job is
 // planned separately, so some may not fit in a real drain if capacity is tight.
-func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("node")
-	if err != nil {
-		return readResult{}, err
-	}
+func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	node := sn.Node(id)
 	if node == nil {
 		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "node not found")

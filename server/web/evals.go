@@ -16,8 +16,8 @@ func (h *apiHandler) evalEndpoints() map[api.Route]endpoint {
 		api.EvalsList:      {read: listEvals},
 		api.EvalsDelete:    {write: h.deleteEvals, audit: "delete evaluations"},
 		api.EvalsCount:     {read: countEvals},
-		api.EvalRead:       {read: readEval},
-		api.EvalAllocsList: {read: listEvalAllocs},
+		api.EvalRead:       {read: withPathID("eval", readEval)},
+		api.EvalAllocsList: {read: withPathID("eval", listEvalAllocs)},
 	}
 }
 
@@ -53,11 +53,7 @@ func countEvals(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-func readEval(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("eval")
-	if err != nil {
-		return readResult{}, err
-	}
+func readEval(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	related, err := r.boolParam("related")
 	if err != nil {
 		return readResult{}, err
@@ -94,11 +90,7 @@ func relatedEvals(sn *state.Snapshot, eval *cluster.Evaluation) []*cluster.Evalu
 	return slices.DeleteFunc(all, func(e *cluster.Evaluation) bool { return e.ID == eval.ID || !family[e.ID] })
 }
 
-func listEvalAllocs(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("eval")
-	if err != nil {
-		return readResult{}, err
-	}
+func listEvalAllocs(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	keys := []state.Key{state.EvalKey(id)}
 	if eval := sn.Eval(id); eval != nil {
 		keys = append(keys, state.JobAllocsKey(eval.Namespace, eval.JobID))

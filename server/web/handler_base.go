@@ -45,6 +45,16 @@ func (h *handlerBase) retryOnConflict(decide func(*state.Snapshot) (writeResult,
 	return done, err
 }
 
+// writeOnce is retryOnConflict for a write whose repetition is answered with only the first index.
+func (h *handlerBase) writeOnce(r *request, write func(*state.Snapshot) (writeResult, error)) (writeResult, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, repeated := h.cachedResult(r); repeated {
+			return writeResult{index: result.Index}, nil
+		}
+		return write(sn)
+	})
+}
+
 // swapOnce commits the swaps that decide returns for the newest state, once per request.
 func (h *handlerBase) swapOnce(r *request, decide func(*state.Snapshot) ([]state.MetaSwap, error)) (writeResult, error) {
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {

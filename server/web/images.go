@@ -216,10 +216,7 @@ func (h *apiHandler) deleteImage(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, before := h.cachedResult(r); before {
-			return writeResult{index: result.Index}, nil
-		}
+	return h.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		swap := sn.DropImage(r.namespace, r.arg)
 		if swap.Old == nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "remove image: %.400q was not pushed to namespace %q: `cluster image list` shows the pushed images", r.arg, r.namespace)

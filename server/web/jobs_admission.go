@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
@@ -28,12 +29,7 @@ func (p TaskProblems) All() cluster.Problems { return slices.Concat(p.Wrong, p.L
 // distinctProblems concatenates the problems and removes duplicates.
 func distinctProblems(all ...cluster.Problems) cluster.Problems {
 	var list cluster.Problems
-	for _, problem := range slices.Concat(all...) {
-		if !slices.Contains(list, problem) {
-			list = append(list, problem)
-		}
-	}
-	return list
+	return lists.AppendUnique(list, slices.Concat(all...)...)
 }
 
 // checkTasks validates the job's driver configuration, signals and templates, and collects

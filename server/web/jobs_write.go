@@ -182,9 +182,7 @@ func (r *request) resolveJobScope(job *cluster.Job, namespace, region string) er
 	if requested := r.query.Get("namespace"); requested != "" {
 		namespace = requested
 	}
-	if namespace != "" {
-		job.Namespace = namespace
-	}
+	job.Namespace = cmp.Or(namespace, job.Namespace)
 	if job.Namespace == cluster.AllNamespaces {
 		return cluster.Errorf(cluster.CodeInvalid, "read namespace: a job must be in a single namespace, not %q", cluster.AllNamespaces)
 	}

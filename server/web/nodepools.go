@@ -159,10 +159,7 @@ func (h *apiHandler) writeNodePool(r *request) (writeResult, error) {
 }
 
 func (h *apiHandler) deleteNodePool(r *request) (writeResult, error) {
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, before := h.cachedResult(r); before {
-			return writeResult{index: result.Index}, nil
-		}
+	return h.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		switch {
 		case builtinPools[r.arg] != "":
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: built-in node pools cannot be deleted", r.arg)

@@ -20,7 +20,7 @@ func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.NodesList:          {read: listNodes, run: aboutCluster},
 		api.NodesLoads:         {read: listLoads},
-		api.NodeRead:           {read: readNode, run: aboutCluster},
+		api.NodeRead:           {read: withPathID("node", readNode), run: aboutCluster},
 		api.NodeAllocsList:     {read: listNodeAllocs},
 		api.NodeEligibility:    {write: h.setEligibility, audit: "set eligibility of node"},
 		api.NodeStats:          {node: h.nodeOfQuery},
@@ -90,11 +90,7 @@ func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
 	return stub
 }
 
-func readNode(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("node")
-	if err != nil {
-		return readResult{}, err
-	}
+func readNode(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	if n := sn.Node(id); n != nil {
 		return staticResult(withCreatedVolumes(r, sn, api.ViewOf(n)), state.NodeKey(id), state.TableKey(state.Volumes)), nil
 	}
@@ -183,13 +179,9 @@ func (h *handlerBase) nodeOfQuery(r *request) (cluster.ID, error) {
 
 // nodeOfVolume returns the node that holds the data of the requested volume.
 func (h *handlerBase) nodeOfVolume(r *request) (cluster.ID, error) {
-	id, err := r.pathID("volume")
+	v, err := h.requestedVolume(r)
 	if err != nil {
 		return cluster.ID{}, err
-	}
-	v := h.Core.Snapshot().Volume(id)
-	if v == nil {
-		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 	}
 	if v.State != cluster.VolumeReady {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "volume %q is %s: `cluster volume status %s` shows details", v.Name, v.State, v.Name)

@@ -191,10 +191,7 @@ func (h *apiHandler) writeQuota(r *request) (writeResult, error) {
 }
 
 func (h *apiHandler) deleteQuota(r *request) (writeResult, error) {
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, before := h.cachedResult(r); before {
-			return writeResult{index: result.Index}, nil
-		}
+	return h.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		quota, err := sn.Quota(r.arg)
 		if err != nil {
 			return writeResult{}, err

@@ -161,6 +161,17 @@ func (r *request) pathID(what string) (cluster.ID, error) {
 	return id, nil
 }
 
+// withPathID returns a handler that passes the ID in the path to read. noun is as for pathID.
+func withPathID(noun string, read func(*request, *state.Snapshot, cluster.ID) (readResult, error)) func(*request, *state.Snapshot) (readResult, error) {
+	return func(r *request, sn *state.Snapshot) (readResult, error) {
+		id, err := r.pathID(noun)
+		if err != nil {
+			return readResult{}, err
+		}
+		return read(r, sn, id)
+	}
+}
+
 // checkNamespace rejects the wildcard on routes that need a single namespace, and an unknown
 // namespace where needsNamespace says so.
 func (h *handlerBase) checkNamespace(r *request) error {

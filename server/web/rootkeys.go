@@ -49,10 +49,7 @@ func (h *apiHandler) rotateRootKey(r *request) (writeResult, error) {
 	if r.query.Get("publish_time") != "" {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "rotate key: the new key is used immediately: omit publish_time")
 	}
-	done, err := h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, again := h.cachedResult(r); again {
-			return writeResult{index: result.Index}, nil
-		}
+	done, err := h.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		_, swap, err := h.variables.keys.Rotate(sn, time.Now().UnixNano())
 		if err != nil {
 			return writeResult{}, err

@@ -31,10 +31,7 @@ func (h *apiHandler) writeAutoscaling(r *request) (writeResult, error) {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "update autoscaling configuration: %w", err)
 		}
 	}
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, before := h.cachedResult(r); before {
-			return writeResult{index: result.Index}, nil
-		}
+	return h.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		old, err := sn.Autoscaling()
 		if err != nil {
 			return writeResult{}, err

@@ -163,10 +163,7 @@ func (h *apiHandler) deleteServiceRule(r *request) (writeResult, error) {
 	if err := h.prepareServiceRule(r, &rule); err != nil {
 		return writeResult{}, err
 	}
-	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
-		if result, before := h.cachedResult(r); before {
-			return writeResult{index: result.Index}, nil
-		}
+	return h.writeOnce(r, func(sn *state.Snapshot) (writeResult, error) {
 		rules, err := sn.ServiceRules()
 		if err != nil {
 			return writeResult{}, err

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
@@ -197,12 +198,7 @@ func (h *apiHandler) writeVariable(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	locking := []string{}
-	for _, what := range []string{"lock-acquire", "lock-renew", "lock-release"} {
-		if r.query.Has(what) {
-			locking = append(locking, what)
-		}
-	}
+	locking := lists.Filter([]string{"lock-acquire", "lock-renew", "lock-release"}, r.query.Has)
 	if len(locking) > 1 || len(locking) == 1 && check != nil {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write variable: lock-acquire, lock-renew, lock-release and cas are mutually exclusive")
 	}

@@ -36,11 +36,11 @@ func (h *storageHandler) volumeEndpoints() map[api.Route]endpoint {
 		api.VolumeCreate:      {write: h.createVolume, audit: "create volume", run: aboutNamespace},
 		api.VolumePut:         {write: h.createVolume, audit: "create volume"},
 		api.VolumeRegister:    {write: h.registerVolume, audit: "register volume", run: aboutNamespace},
-		api.VolumeRead:        {read: readVolume, run: aboutNamespace},
+		api.VolumeRead:        {read: withPathID("volume", readVolume), run: aboutNamespace},
 		api.VolumeDelete:      {write: h.deleteVolume, audit: "delete volume"},
 		api.VolumeClaimsList:  {read: listVolumeClaims},
 		api.VolumeClaimDelete: {write: h.deleteVolumeClaim, audit: "delete claim on volume"},
-		api.VolumeReplace:     {write: h.replaceVolume, audit: "replace lost volume"},
+		api.VolumeReplace:     {write: h.withVolume(h.replaceVolume), audit: "replace lost volume"},
 		api.VolumeCopiesList:  {read: listOldCopies},
 		api.VolumeCopyDelete:  {write: h.deleteOldCopy, audit: "delete old copy of volume"},
 		api.VolumeCopyAdopt:   {write: h.adoptOldCopy, audit: "adopt old copy of volume"},
@@ -95,11 +95,7 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{keys, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
-	id, err := r.pathID("volume")
-	if err != nil {
-		return readResult{}, err
-	}
+func readVolume(r *request, sn *state.Snapshot, id cluster.ID) (readResult, error) {
 	v := sn.Volume(id)
 	if v == nil {
 		return notFoundResult("volume", state.VolumeKey(id)), nil
@@ -211,8 +207,19 @@ func volumeResult(result volumes.Result, err error) (writeResult, error) {
 	return writeResult{value: response, index: result.Index}, err
 }
 
+// withVolume returns a handler that passes the volume in the path to write.
+func (h *storageHandler) withVolume(write func(*request, *cluster.Volume) (writeResult, error)) func(*request) (writeResult, error) {
+	return func(r *request) (writeResult, error) {
+		v, err := h.requestedVolume(r)
+		if err != nil {
+			return writeResult{}, err
+		}
+		return write(r, v)
+	}
+}
+
 // requestedVolume returns the volume that the path names.
-func (h *storageHandler) requestedVolume(r *request) (*cluster.Volume, error) {
+func (h *handlerBase) requestedVolume(r *request) (*cluster.Volume, error) {
 	id, err := r.pathID("volume")
 	if err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 
 func (h *storageHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.VolumeMove:     {write: h.moveVolume, audit: "move volume"},
+		api.VolumeMove:     {write: h.withVolume(h.moveVolume), audit: "move volume"},
 		api.VolumeNote:     {write: h.reportBackup, unaudited: true},
 		api.VolumeProgress: {node: h.nodeOfMoveTarget, run: aboutVolume},
 		api.VolumeFollow:   {node: h.nodeOfMoveSource},
@@ -20,11 +20,7 @@ func (h *storageHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func (h *storageHandler) moveVolume(r *request) (writeResult, error) {
-	v, err := h.requestedVolume(r)
-	if err != nil {
-		return writeResult{}, err
-	}
+func (h *storageHandler) moveVolume(r *request, v *cluster.Volume) (writeResult, error) {
 	to, err := cluster.ParseID(r.query.Get("node_id"))
 	if err != nil || to.IsZero() {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "move volume %q: specify the destination with ?node_id=", v.Name)
@@ -33,11 +29,7 @@ func (h *storageHandler) moveVolume(r *request) (writeResult, error) {
 	return volumeResult(h.volumes.Move(r.Context(), v, to))
 }
 
-func (h *storageHandler) replaceVolume(r *request) (writeResult, error) {
-	lost, err := h.requestedVolume(r)
-	if err != nil {
-		return writeResult{}, err
-	}
+func (h *storageHandler) replaceVolume(r *request, lost *cluster.Volume) (writeResult, error) {
 	r.auditObject(lost.Namespace, lost.Name)
 	for _, needs := range []api.Capability{api.CreateVolume, api.WriteVolume} {
 		if err := h.requireCapability(r, needs, acl.Resource{Namespace: lost.Namespace}); err != nil {

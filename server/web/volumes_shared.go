@@ -20,9 +20,9 @@ func (h *storageHandler) sharedVolumeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ClassVolumeCreate: {write: h.createVolume, audit: "create volume", run: aboutNamespace},
 		api.ShareRegister:     {write: h.registerShare, audit: "register volume", run: aboutNamespace},
-		api.VolumeRelease:     {write: h.releaseVolume, audit: "release claim on volume"},
-		api.VolumeCheck:       {write: h.checkSharedVolume, unaudited: true},
-		api.VolumeClassMove:   {write: h.moveVolumeToClass, audit: "move volume"},
+		api.VolumeRelease:     {write: h.withVolume(h.releaseVolume), audit: "release claim on volume"},
+		api.VolumeCheck:       {write: h.withVolume(h.checkSharedVolume), unaudited: true},
+		api.VolumeClassMove:   {write: h.withVolume(h.moveVolumeToClass), audit: "move volume"},
 		api.SelfShares:        {read: listOwnShares},
 		api.SelfShare:         {write: h.serveOwnShare},
 		api.NodeShare:         {node: h.nodeOfQuery},
@@ -49,11 +49,7 @@ func (h *storageHandler) registerShare(r *request) (writeResult, error) {
 	return volumeResult(h.volumes.ProvisionShared(r.Context(), v, req.Credentials, func() { r.auditAction("update volume") }))
 }
 
-func (h *storageHandler) releaseVolume(r *request) (writeResult, error) {
-	v, err := h.requestedVolume(r)
-	if err != nil {
-		return writeResult{}, err
-	}
+func (h *storageHandler) releaseVolume(r *request, v *cluster.Volume) (writeResult, error) {
 	node, err := r.optionalNodeID()
 	if err != nil || node.IsZero() {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "release volume %q: specify the claim's node with ?node_id=", v.Name)
@@ -70,11 +66,7 @@ func (h *storageHandler) releaseVolume(r *request) (writeResult, error) {
 	return volumeResult(done, err)
 }
 
-func (h *storageHandler) checkSharedVolume(r *request) (writeResult, error) {
-	v, err := h.requestedVolume(r)
-	if err != nil {
-		return writeResult{}, err
-	}
+func (h *storageHandler) checkSharedVolume(r *request, v *cluster.Volume) (writeResult, error) {
 	results, err := h.volumes.CheckShared(r.Context(), v)
 	if err != nil {
 		err = fmt.Errorf("check volume %q: %w", v.Name, err)
@@ -82,11 +74,7 @@ func (h *storageHandler) checkSharedVolume(r *request) (writeResult, error) {
 	return writeResult{value: results}, err
 }
 
-func (h *storageHandler) moveVolumeToClass(r *request) (writeResult, error) {
-	v, err := h.requestedVolume(r)
-	if err != nil {
-		return writeResult{}, err
-	}
+func (h *storageHandler) moveVolumeToClass(r *request, v *cluster.Volume) (writeResult, error) {
 	r.auditObject(v.Namespace, v.Name)
 	node, nodeErr := r.optionalNodeID()
 	cancel, cancelErr := r.boolParam("cancel")
@@ -94,6 +82,7 @@ func (h *storageHandler) moveVolumeToClass(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	var done volumes.Result
+	var err error
 	switch class := r.query.Get("class"); {
 	case cancel:
 		done, err = h.volumes.EditShared(r.Context(), v.ID, r.requestID(), func(c *shares.Change) error { c.CancelMove(); return nil })

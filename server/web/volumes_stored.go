@@ -16,7 +16,7 @@ import (
 func (h *storageHandler) storedBackupEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumeBackupsList:   {read: h.listVolumeBackups},
-		api.VolumeRecover:       {write: h.recoverVolume, audit: "restore volume"},
+		api.VolumeRecover:       {write: h.withVolume(h.recoverVolume), audit: "restore volume"},
 		api.VolumeRecoveryRead:  {read: h.readVolumeRecovery},
 		api.NodeArchiveTest:     {node: h.nodeOfQuery},
 		api.NodeArchiveList:     {node: h.nodeOfQuery},
@@ -58,11 +58,7 @@ func (h *storageHandler) listVolumeBackups(r *request, sn *state.Snapshot) (read
 	}}, nil
 }
 
-func (h *storageHandler) recoverVolume(r *request) (writeResult, error) {
-	v, err := h.requestedVolume(r)
-	if err != nil {
-		return writeResult{}, err
-	}
+func (h *storageHandler) recoverVolume(r *request, v *cluster.Volume) (writeResult, error) {
 	req := volumes.RecoverRequest{Volume: v, Client: h.archiveClient(r), MaySubmit: r.maySubmit}
 	if r.decode("restore", &req.VolumeRecoverRequest) != nil { // the decoder's error may quote the identity
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, `read request: expected {"Backup": "…", "Lost": true, "Identity": "…"}`)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -65,9 +66,7 @@ func unmetRequirements(g *cluster.TaskGroup, requirements []cluster.Requirement,
 		if excluded[i] == len(nodes) {
 			problem.Code, problem.Subject = cluster.ProblemUnrunnable, reasons[i].Detail+"; "+reasons[i].Remedy
 		}
-		if !slices.Contains(unmet, problem) {
-			unmet = append(unmet, problem)
-		}
+		unmet = lists.AppendUnique(unmet, problem)
 	}
 	return unmet
 }

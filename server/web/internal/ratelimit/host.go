@@ -3,6 +3,7 @@
 package ratelimit
 
 import (
+	"maps"
 	"net/netip"
 	"sync"
 	"time"
@@ -81,11 +82,9 @@ func (l *HostLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
 	v := l.hosts[host]
 	if v == nil {
 		if len(l.hosts) >= maxHosts {
-			for other, v := range l.hosts {
-				if now.Sub(v.updated) > hostBurst/hostRate*time.Second {
-					delete(l.hosts, other)
-				}
-			}
+			maps.DeleteFunc(l.hosts, func(_ netip.Addr, v *hostState) bool {
+				return now.Sub(v.updated) > hostBurst/hostRate*time.Second
+			})
 		}
 		if len(l.hosts) >= maxHosts {
 			clear(l.hosts) // the total limit still applies
