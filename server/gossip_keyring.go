@@ -204,10 +204,5 @@ func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
 
 // Holds records the keyring version that a node reports. It must be called on the leader.
 func (s *Server) Holds(node cluster.ID, version uint64) {
-	s.ca.recordKeyringVersion(node, version)
-}
-
-// recordKeyringVersion implements [Server.Holds].
-func (ca *caManager) recordKeyringVersion(node cluster.ID, version uint64) {
-	ca.keyringAcks.record(node, version)
+	s.ca.keyringAcks.record(node, version)
 }

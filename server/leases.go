@@ -4,6 +4,7 @@ package server
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
@@ -128,11 +129,9 @@ const registrationGrace = time.Minute
 func (l *leaseTable) prune(known func(cluster.ID) bool, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for id, r := range l.seen {
-		if !known(id) && now.Sub(r.at) > registrationGrace {
-			delete(l.seen, id)
-		}
-	}
+	maps.DeleteFunc(l.seen, func(id cluster.ID, r leaseRenewal) bool {
+		return !known(id) && now.Sub(r.at) > registrationGrace
+	})
 }
 
 // leadershipCache caches the last successful leadership verification.

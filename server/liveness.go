@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -281,11 +282,7 @@ func (lt *livenessTracker) markAllDown(ctx context.Context, lost []lostNode) err
 
 // warnOnce logs the message once for each node, and again if the condition clears and recurs.
 func (lt *livenessTracker) warnOnce(warned map[cluster.ID]bool, nodes []cluster.ID, message string) {
-	for id := range warned {
-		if !slices.Contains(nodes, id) {
-			delete(warned, id)
-		}
-	}
+	maps.DeleteFunc(warned, func(id cluster.ID, _ bool) bool { return !slices.Contains(nodes, id) })
 	for _, id := range nodes {
 		if !warned[id] {
 			warned[id] = true

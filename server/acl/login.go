@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-bexpr"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -311,9 +312,7 @@ func applyBindingRule(sn *state.Snapshot, t *cluster.ACLToken, rule *cluster.ACL
 		if policy == nil {
 			return fmt.Errorf("policy %.200q not found", name)
 		}
-		if !slices.Contains(t.Policies, name) {
-			t.Policies = append(t.Policies, name)
-		}
+		t.Policies = lists.AppendUnique(t.Policies, name)
 	case cluster.ACLBindRole:
 		role, err := RoleNamed(sn, name)
 		if err == nil && role == nil {

@@ -3,6 +3,7 @@
 package acl
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -64,9 +65,7 @@ func readObject[T any](sn *state.Snapshot, key string, indexes func(*T) (created
 	}
 	created, modified := indexes(value)
 	*modified = sn.KeyIndex(state.MetaKey(key))
-	if *created == 0 {
-		*created = *modified
-	}
+	*created = cmp.Or(*created, *modified)
 	return value, nil
 }
 

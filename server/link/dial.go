@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"time"
@@ -271,9 +272,7 @@ func (d *Dialer) Forward(id cluster.ID, w http.ResponseWriter, r *http.Request) 
 	if code := cluster.Code(response.Header.Get(cluster.HeaderError)); response.StatusCode == http.StatusInternalServerError {
 		response.StatusCode = code.Status() // agents up to 0.2.0 send refusals with status 500
 	}
-	for name, values := range response.Header {
-		w.Header()[name] = values
-	}
+	maps.Copy(w.Header(), response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
 		return proxyUpgrade(r.Context(), w, response)
 	}

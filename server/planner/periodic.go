@@ -5,6 +5,7 @@ package planner
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -114,11 +115,7 @@ func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 			next = Earlier(next, s.next)
 		}
 	}
-	for key := range c {
-		if !seen[key] {
-			delete(c, key)
-		}
-	}
+	maps.DeleteFunc(c, func(key cluster.JobKey, _ cachedSchedule) bool { return !seen[key] })
 	return due, next
 }
 

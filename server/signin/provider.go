@@ -21,6 +21,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // algorithms are the accepted signature algorithms. All are asymmetric.
@@ -280,11 +281,7 @@ type Attempt struct {
 func (p *Provider) oauthConfig(metadata *providerMetadata, a Attempt) *oauth2.Config {
 	c := p.method.Config
 	config := &oauth2.Config{ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret, Endpoint: metadata.Endpoint(), RedirectURL: a.RedirectURI, Scopes: []string{oidc.ScopeOpenID}}
-	for _, scope := range c.OIDCScopes {
-		if !slices.Contains(config.Scopes, scope) {
-			config.Scopes = append(config.Scopes, scope)
-		}
-	}
+	config.Scopes = lists.AppendUnique(config.Scopes, c.OIDCScopes...)
 	return config
 }
 

@@ -3,6 +3,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -160,10 +161,7 @@ func (s *Store) Subscribe(index uint64) *Subscription {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	at, _ := slices.BinarySearchFunc(f.batches, index, func(n *EventBatch, index uint64) int {
-		if n.Index < index {
-			return -1
-		}
-		return 1
+		return cmp.Compare(n.Index, index)
 	})
 	l := f.listenLocked(at)
 	if index <= f.evictedIndex {

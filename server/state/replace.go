@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -93,12 +94,9 @@ func (w *writer) switchTo(next *writer, keep []string) {
 		next.allocs.next, next.allocs.epoch = w.allocs.next, w.allocs.epoch
 	}
 	stays := func(key string) bool {
-		for _, k := range keep {
-			if key == k || strings.HasSuffix(k, "/") && strings.HasPrefix(key, k) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(keep, func(k string) bool {
+			return key == k || strings.HasSuffix(k, "/") && strings.HasPrefix(key, k)
+		})
 	}
 	var gone []string
 	for key := range next.meta.All() {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -135,9 +136,7 @@ func showAlloc(v *pageRequest) error {
 	wg.Go(func() { p.Log = v.logTail(a, q) })
 	wg.Wait()
 	p.Charts = allocCharts(a, coreMHz, history)
-	for _, check := range checks {
-		p.Checks = append(p.Checks, check)
-	}
+	p.Checks = slices.AppendSeq(p.Checks, maps.Values(checks))
 	slices.SortFunc(p.Checks, func(a, b cluster.CheckStatus) int {
 		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.Check, b.Check))
 	})

@@ -4,6 +4,7 @@ package ui
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -83,13 +85,7 @@ func showFiles(v *pageRequest) error {
 		p.Parent = fileURL(a, "files", path.Dir(p.Path))
 	}
 	slices.SortStableFunc(entries, func(a, b cluster.FileEntry) int {
-		if a.IsDir != b.IsDir {
-			if a.IsDir {
-				return -1
-			}
-			return 1
-		}
-		return strings.Compare(a.Name, b.Name)
+		return cmp.Or(lists.CompareBool(b.IsDir, a.IsDir), strings.Compare(a.Name, b.Name))
 	})
 	p.All = len(entries)
 	entries, p.Prev, p.Next = paginate(entries, filesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)

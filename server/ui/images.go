@@ -61,11 +61,7 @@ func showImages(v *pageRequest) error {
 		return cmp.Or(strings.Compare(a.Repository(), b.Repository()), strings.Compare(a.Namespace, b.Namespace), cmp.Compare(b.PushTime, a.PushTime))
 	})
 	images, p.Prev, p.Next = paginate(images, imagesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
-	nodes, _, _ := v.Nodes(ctx, api.Query{Stale: true}) // without them, holders are shown by ID
-	names := map[cluster.ID]string{}
-	for _, n := range nodes {
-		names[n.ID] = n.Name
-	}
+	names := v.nodeNamesByID(ctx) // without them, holders are shown by ID
 	maySubmit := map[string]bool{}
 	for i := range images {
 		row := newImageRow(&images[i], names)

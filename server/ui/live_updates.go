@@ -4,6 +4,7 @@ package ui
 
 import (
 	"bytes"
+	"cmp"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -29,10 +30,7 @@ func streamChanges(v *pageRequest) error {
 	if namespace := query.Get("namespace"); namespace != "" {
 		q.Set("namespace", namespace)
 	}
-	from := v.Header.Get("Last-Event-ID")
-	if from == "" {
-		from = query.Get("index")
-	}
+	from := cmp.Or(v.Header.Get("Last-Event-ID"), query.Get("index"))
 	if index, err := strconv.ParseUint(from, 10, 64); err == nil && index > 0 {
 		q.Set("index", strconv.FormatUint(index+1, 10))
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -89,15 +90,7 @@ func problemURL(p api.Problem, nodes []api.NodeListStub) string {
 
 // summarize sorts the issues and sets the headline.
 func (p *overviewPage) summarize() {
-	slices.SortStableFunc(p.Issues, func(a, b issue) int {
-		switch {
-		case a.Severe == b.Severe:
-			return 0
-		case a.Severe:
-			return -1
-		}
-		return 1
-	})
+	slices.SortStableFunc(p.Issues, func(a, b issue) int { return lists.CompareBool(b.Severe, a.Severe) })
 	n := len(p.Issues) + p.Unlisted + p.Hidden
 	for _, one := range p.Issues {
 		n += len(one.Effects)

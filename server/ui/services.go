@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -154,7 +155,6 @@ func showService(v *pageRequest) error {
 		return cluster.Errorf(cluster.CodeNotFound, "Service %q does not exist in namespace %q, or you do not have permission to see it.", key.ID, key.Namespace)
 	}
 	p := servicePage{Namespace: key.Namespace, Name: key.ID, All: len(instances)}
-	behind := 0
 	for _, e := range endpoints {
 		p.Tags = append(p.Tags, e.Tags...)
 	}
@@ -163,24 +163,14 @@ func showService(v *pageRequest) error {
 	if may, _ := v.May(ctx, api.ReadNode, "", ""); may && cluster.HasIngressTags(p.Tags) {
 		p.IngressURL = "/ui/ingress?find=" + url.QueryEscape(key.ID)
 	}
-	for _, i := range instances {
-		if i.Behind {
-			behind++
-		}
-	}
+	behind := lists.Count(instances, func(i cluster.ServiceInstanceStatus) bool { return i.Behind })
 	p.State, p.Condition = serviceHealth(behind, len(instances))
 	p.DNSName = key.ID + ".cluster.internal"
 	if key.Namespace != cluster.DefaultNamespace {
 		p.DNSName = key.ID + "." + key.Namespace + ".ns.cluster.internal"
 	}
 	slices.SortStableFunc(instances, func(a, b cluster.ServiceInstanceStatus) int { // those that receive no traffic first
-		switch {
-		case a.Behind == b.Behind:
-			return 0
-		case b.Behind:
-			return -1
-		}
-		return 1
+		return lists.CompareBool(a.Behind, b.Behind)
 	})
 	instances, p.Prev, p.Next = paginate(instances, instancesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
 	p.Instances = v.serviceInstanceRows(ctx, instances)

@@ -66,7 +66,6 @@ type signInPage struct {
 	To      string // the page to return to
 	Error   string
 	Methods []api.AuthMethodStub // identity providers
-	Known   bool                 // the connection identifies the user, who lacks the page's permissions
 }
 
 func showSignIn(v *pageRequest) error {

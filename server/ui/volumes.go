@@ -78,8 +78,8 @@ func summarizeVolume(s api.VolumeStub, node string, failing []*cluster.Node) vol
 	return v
 }
 
-// volumeNodeNames returns the node names by ID, or none if the user may not read nodes.
-func (pr *pageRequest) volumeNodeNames(ctx context.Context) map[cluster.ID]string {
+// nodeNamesByID returns the node names by ID, or none if the user may not read nodes.
+func (pr *pageRequest) nodeNamesByID(ctx context.Context) map[cluster.ID]string {
 	nodes, _, _ := pr.Nodes(ctx, api.Query{Stale: true})
 	names := map[cluster.ID]string{}
 	for _, n := range nodes {
@@ -102,7 +102,7 @@ func showVolumes(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	p, names := volumeListPage{All: len(stubs), Find: v.filterText()}, v.volumeNodeNames(ctx)
+	p, names := volumeListPage{All: len(stubs), Find: v.filterText()}, v.nodeNamesByID(ctx)
 	var failing []*cluster.Node
 	if slices.ContainsFunc(stubs, func(s api.VolumeStub) bool { return s.Share != nil }) {
 		failing = volumestatus.FailingNodes(ctx, v.Client)
@@ -188,7 +188,7 @@ func showVolume(v *pageRequest) error {
 	if view.Share != nil {
 		failing = volumestatus.FailingNodes(ctx, v.Client)
 	}
-	p := volumePage{volumeSummary: summarizeVolume(stub, v.volumeNodeNames(ctx)[stub.NodeID], failing), ID: id, Path: view.HostPath, Created: view.CreateTime,
+	p := volumePage{volumeSummary: summarizeVolume(stub, v.nodeNamesByID(ctx)[stub.NodeID], failing), ID: id, Path: view.HostPath, Created: view.CreateTime,
 		NodeLost: view.NodeLost, Moving: view.Move != nil || view.ClassMove.Active(), Policy: view.BackupSchedule,
 		ClassMove: view.ClassMove, MoveFailure: view.ConversionFailure}
 	if view.ClassMove != nil {

@@ -4,6 +4,7 @@ package vars
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -117,9 +118,7 @@ func decodeRecord(sn *state.Snapshot, key string, text []byte) (*Record, error) 
 	if r.ModifyIndex == 0 {
 		r.ModifyIndex = sn.KeyIndex(state.MetaKey(key))
 	}
-	if r.CreateIndex == 0 {
-		r.CreateIndex = r.ModifyIndex
-	}
+	r.CreateIndex = cmp.Or(r.CreateIndex, r.ModifyIndex)
 	return r, nil
 }
 

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -29,10 +30,7 @@ var smtpPorts = map[string]string{"smtp": "587", "smtps": "465", "smtp+insecure"
 
 // formatEmail returns the message with its headers.
 func formatEmail(from *mail.Address, to []*mail.Address, m api.Notification) []byte {
-	var recipients []string
-	for _, address := range to {
-		recipients = append(recipients, address.String())
-	}
+	recipients := lists.Strings(to)
 	var b bytes.Buffer
 	for _, header := range [][2]string{
 		{"From", from.String()},
