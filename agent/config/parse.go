@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
+
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // position is a line in a configuration file.
@@ -67,13 +69,10 @@ const maxConfigDepth = 32
 // the scanner keeps all tokens in memory before nesting can be checked.
 const maxConfigSymbols = 250_000
 
-func countSymbols(text []byte) (n int) {
-	for _, c := range text {
-		if c < unicode.MaxASCII && c != ' ' && !unicode.IsLetter(rune(c)) && !unicode.IsDigit(rune(c)) {
-			n++
-		}
-	}
-	return n
+func countSymbols(text []byte) int {
+	return lists.Count(text, func(c byte) bool {
+		return c < unicode.MaxASCII && c != ' ' && !unicode.IsLetter(rune(c)) && !unicode.IsDigit(rune(c))
+	})
 }
 
 // parseConfig parses an agent configuration file. The language is HCL 1, which includes JSON: a

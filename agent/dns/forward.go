@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net"
 	"net/netip"
@@ -212,11 +213,7 @@ func (f *forwarder) recordResult(upstream string, err error, now time.Time) {
 	var timeout net.Error
 	if errors.As(err, &timeout) { // no response; a refusal only concerns the name
 		f.backoffUntil[upstream] = now.Add(upstreamBackoff)
-		for other, until := range f.backoffUntil {
-			if now.After(until) {
-				delete(f.backoffUntil, other)
-			}
-		}
+		maps.DeleteFunc(f.backoffUntil, func(_ string, until time.Time) bool { return now.After(until) })
 	} else {
 		delete(f.backoffUntil, upstream)
 	}

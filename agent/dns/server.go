@@ -202,12 +202,9 @@ func closeAll(packets []net.PacketConn) error {
 func (s *Server) ownAddrFunc(host *hostInfo) func(netip.AddrPort) bool {
 	return func(upstream netip.AddrPort) bool {
 		to := upstream.Addr().Unmap()
-		for _, at := range s.listenAddrs() {
-			if at.Port() == upstream.Port() && (at.Addr() == to || at.Addr().IsUnspecified() && (to.IsUnspecified() || host.isOwn(to))) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(s.listenAddrs(), func(at netip.AddrPort) bool {
+			return at.Port() == upstream.Port() && (at.Addr() == to || at.Addr().IsUnspecified() && (to.IsUnspecified() || host.isOwn(to)))
+		})
 	}
 }
 

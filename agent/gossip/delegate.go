@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 
 	"github.com/hashicorp/memberlist"
@@ -55,5 +54,3 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 
 // maxAddrsPerMember limits the addresses at which one ID can be reported alive.
 const maxAddrsPerMember = 16
-
-func udpAddress(at netip.AddrPort) net.Addr { return net.UDPAddrFromAddrPort(at) }

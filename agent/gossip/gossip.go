@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -398,10 +399,7 @@ func (g *Gossip) Stats() Stats {
 func (g *Gossip) Conflicts() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all := make([]string, 0, len(g.conflicts))
-	for text := range g.conflicts {
-		all = append(all, text)
-	}
+	all := slices.AppendSeq([]string{}, maps.Keys(g.conflicts))
 	slices.Sort(all)
 	return all
 }

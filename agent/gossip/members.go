@@ -9,11 +9,13 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 )
 
@@ -81,13 +83,7 @@ func (s *memberState) updateAddr(p memberAddr) {
 	s.addrs = slices.DeleteFunc(s.addrs, func(old memberAddr) bool { return old.at == p.at })
 	s.addrs = append(s.addrs, p)
 	slices.SortStableFunc(s.addrs, func(a, b memberAddr) int {
-		if order := compareBool(b.alive, a.alive); order != 0 {
-			return order
-		}
-		if order := b.run.compare(a.run); order != 0 {
-			return order
-		}
-		return b.since.Compare(a.since)
+		return cmp.Or(lists.CompareBool(b.alive, a.alive), b.run.compare(a.run), b.since.Compare(a.since))
 	})
 	keep := 1
 	for keep < len(s.addrs) && s.addrs[keep].alive {
@@ -464,7 +460,7 @@ func (g *Gossip) Ping(id cluster.ID) (time.Duration, error) {
 	var last error
 	for range 3 {
 		start := time.Now()
-		_, err := ml.Ping(nameOf(id, at), udpAddress(at))
+		_, err := ml.Ping(nameOf(id, at), net.UDPAddrFromAddrPort(at))
 		if err == nil {
 			return time.Since(start), nil
 		}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/cluster/cluster/internal/timeutil"
 )
 
 const (
@@ -145,9 +147,7 @@ func (m *overloadMonitor) run(ctx context.Context, readCPUTimes func() cpuTimes)
 			m.mu.Unlock()
 		}
 		previous = times
-		select {
-		case <-time.After(lagInterval):
-		case <-ctx.Done():
+		if !timeutil.Sleep(ctx, lagInterval) {
 			return
 		}
 	}

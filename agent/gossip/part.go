@@ -10,6 +10,7 @@ import (
 	"errors"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Inline is the maximum size of a part that is guaranteed to fit into one packet together with its
@@ -59,21 +60,11 @@ func (p recordPart) compare(o recordPart) int {
 		p.version.compare(o.version),
 		bytes.Compare(p.vector[:], o.vector[:]),
 		cmp.Compare(p.count, o.count),
-		compareBool(p.left, o.left),
+		lists.CompareBool(p.left, o.left),
 		bytes.Compare(p.certificate[:], o.certificate[:]),
 		bytes.Compare(p.hash[:], o.hash[:]),
 		bytes.Compare(p.signature, o.signature),
 	)
-}
-
-func compareBool(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case b:
-		return -1
-	}
-	return 1
 }
 
 // digest returns the hash that the node signs.

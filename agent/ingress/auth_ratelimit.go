@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/netip"
 	"runtime"
@@ -99,9 +100,7 @@ var hopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Authenticate", "Pro
 func isAllowed(m route.AllowFrom, client netip.Addr) bool { return containsAddr(m.Ranges, client) }
 
 func allowFrom(m route.AllowFrom, next http.Handler) http.Handler {
-	if m.Status == 0 {
-		m.Status = http.StatusForbidden
-	}
+	m.Status = cmp.Or(m.Status, http.StatusForbidden)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client := stateOf(r).client
 		if m.Depth > 0 { // the last address is the direct peer
@@ -172,11 +171,7 @@ func (l *rateLimiter) take(source string, now time.Time) (wait time.Duration) {
 		return wait
 	}
 	if len(l.refilledAt) >= maxRateLimitClients {
-		for key, at := range l.refilledAt {
-			if at.Before(now) {
-				delete(l.refilledAt, key)
-			}
-		}
+		maps.DeleteFunc(l.refilledAt, func(_ string, at time.Time) bool { return at.Before(now) })
 		if len(l.refilledAt) >= maxRateLimitClients {
 			clear(l.refilledAt)
 		}

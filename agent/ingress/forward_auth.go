@@ -6,6 +6,7 @@ package ingress
 import (
 	"crypto/tls"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -79,9 +80,7 @@ func (a *forwardAuthHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if to, err := resp.Location(); err == nil && !a.PreserveLocationHeader {
 			resp.Header.Set("Location", to.String())
 		}
-		for name, values := range resp.Header {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), resp.Header)
 		w.WriteHeader(resp.StatusCode)
 		io.Copy(w, io.LimitReader(resp.Body, maxForwardAuthBody))
 		return

@@ -5,6 +5,7 @@ package ingress
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -51,26 +52,15 @@ func addPending[K comparable](n *pendingSet, all map[K]time.Time, key K) {
 // expireLocked removes expired entries. The caller must hold mu.
 func (p *pendingSet) expireLocked() {
 	old := time.Now().Add(-pendingTTL)
-	for name, at := range p.names {
-		if at.Before(old) {
-			delete(p.names, name)
-		}
-	}
-	for g, at := range p.groups {
-		if at.Before(old) {
-			delete(p.groups, g)
-		}
-	}
+	maps.DeleteFunc(p.names, func(_ string, at time.Time) bool { return at.Before(old) })
+	maps.DeleteFunc(p.groups, func(_ route.Group, at time.Time) bool { return at.Before(old) })
 }
 
 func (p *pendingSet) snapshot() Pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.expireLocked()
-	var all Pending
-	for name := range p.names {
-		all.Names = append(all.Names, name)
-	}
+	all := Pending{Names: slices.Collect(maps.Keys(p.names))}
 	for g := range p.groups {
 		all.Groups = append(all.Groups, g)
 	}

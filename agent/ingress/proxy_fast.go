@@ -4,6 +4,7 @@ package ingress
 
 import (
 	"io"
+	"maps"
 	"net/http"
 	"net/textproto"
 	"strings"
@@ -36,9 +37,7 @@ func (t proxyTransport) serveFastPath(w http.ResponseWriter, r *http.Request) {
 	v.fastPath = true
 	v.on1xx = func(status int, h http.Header) {
 		into := w.Header()
-		for name, values := range h {
-			into[name] = values
-		}
+		maps.Copy(into, h)
 		w.WriteHeader(status)
 		for name := range h {
 			delete(into, name)

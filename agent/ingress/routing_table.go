@@ -3,6 +3,7 @@
 package ingress
 
 import (
+	"maps"
 	"net/http"
 	"net/netip"
 	"reflect"
@@ -114,11 +115,7 @@ func (p *process) compileRoutes(next route.Table, t *routingTable) {
 		}
 		t.routes[r.Name] = l
 	}
-	for name := range p.routeStats {
-		if t.routes[name] == nil {
-			delete(p.routeStats, name)
-		}
-	}
+	maps.DeleteFunc(p.routeStats, func(name string, _ *requestStats) bool { return t.routes[name] == nil })
 	pruneLimiters(p.rateLimiters, t)
 	pruneLimiters(p.inflightLimiters, t)
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/internal/rawfd"
 )
 
 // userTimeoutControl returns a net.Dialer.Control function that calls setUserTimeout.
@@ -22,13 +24,9 @@ func userTimeoutControl(timeout time.Duration) func(network, address string, c s
 // peer's receive window stays closed, for that long. The kernel treats both cases alike. Keepalive
 // probes also continue until this timeout, regardless of their count.
 func setUserTimeout(c syscall.RawConn, timeout time.Duration) error {
-	var err error
-	if failed := c.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
-	}); failed != nil {
-		return failed
-	}
-	return err
+	return rawfd.Control(c, func(fd int) error {
+		return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
+	})
 }
 
 // hasUnsentData reports whether the kernel holds data that the peer has had no buffer space for.

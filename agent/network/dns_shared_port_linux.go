@@ -109,8 +109,5 @@ func (s *SharedDNSPort) write(addresses []netip.Addr) error {
 	for _, a := range addresses {
 		elements[elementKey{familySet(setDNSAddrs, a), addrBytes(a)}] = elementValue{}
 	}
-	if err := t.forEachBatch(diffKeys(elements, nil), elements, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return t.commit(conn, elements)
 }

@@ -108,10 +108,7 @@ func (t *fixedAddressTable) write(want map[elementKey]elementValue, subnets []me
 		t.addRule(conn, forward, v4.match(), v4.source(reg1), matchEqual(s.member.AsSlice()...),
 			v4.destination(reg1), applyMask(net.CIDRMask(s.subnet.Bits(), 32)...), matchEqual(s.subnet.Addr().AsSlice()...), verdictExpr(expr.VerdictDrop, ""))
 	}
-	if err := t.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return t.commit(conn, want)
 }
 
 // translate rewrites a connection's source or destination to the IPv4 address in reg1.

@@ -80,10 +80,7 @@ func (t *groupPolicyTable) write(want *groupPolicies) error {
 			t.addRule(conn, ingress, matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, link), verdictExpr(expr.VerdictGoto, t.addIngressChain(conn, link, p).Name))
 		}
 	}
-	if err := t.forEachBatch(diffKeys(want.elements, nil), want.elements, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return t.commit(conn, want.elements)
 }
 
 func (t *groupPolicyTable) addEgressChain(conn *nftables.Conn, link string, p allocPolicy) *nftables.Chain {

@@ -132,10 +132,7 @@ func (t *isolationTable) write(want map[elementKey]elementValue) error {
 		}
 	}
 	t.addRules(conn)
-	if err := t.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return t.commit(conn, want)
 }
 
 func (t *isolationTable) addRules(conn *nftables.Conn) {

@@ -172,6 +172,14 @@ func (t *nftTable) forEachBatch(at []elementKey, of map[elementKey]elementValue,
 	return nil
 }
 
+// commit adds the elements to their sets, and sends everything that is queued on conn.
+func (t *nftTable) commit(conn *nftables.Conn, elements map[elementKey]elementValue) error {
+	if err := t.forEachBatch(diffKeys(elements, nil), elements, conn.SetAddElements); err != nil {
+		return err
+	}
+	return conn.Flush()
+}
+
 // update atomically applies the difference between two sets of elements.
 func (t *nftTable) update(have, want map[elementKey]elementValue) (err error) {
 	gone, added := diffKeys(have, want), diffKeys(want, have)

@@ -173,10 +173,7 @@ func (t *nodePortTable) write(want map[elementKey]elementValue, restricted []Nod
 		t.addSourceRules(conn, subnet)
 		t.addClientChecks(conn, restricted, subnet)
 	}
-	if err := t.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return t.commit(conn, want)
 }
 
 // addBalancingRules picks the backend of new connections to the node's addresses, or holds them if the port

@@ -103,10 +103,7 @@ func (p *policyTable) write(want map[elementKey]elementValue) error {
 		}
 	}
 	p.addRules(conn)
-	if err := p.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return p.commit(conn, want)
 }
 
 func (p *policyTable) addRules(conn *nftables.Conn) {

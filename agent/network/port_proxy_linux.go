@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/rawfd"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/internal/policy/netrule"
 )
@@ -280,13 +281,7 @@ func enablePktInfo(c *net.UDPConn, ipv6 bool) error {
 	if ipv6 {
 		level, option = unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO
 	}
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var opErr error
-	err = raw.Control(func(fd uintptr) { opErr = unix.SetsockoptInt(int(fd), level, option, 1) })
-	return errors.Join(err, opErr)
+	return rawfd.Do(c, func(fd int) error { return unix.SetsockoptInt(fd, level, option, 1) })
 }
 
 // replyPktInfo converts a received control message into one that sends the reply from the address

@@ -5,6 +5,7 @@ package network
 import (
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -83,10 +84,7 @@ func addrBytes(a netip.Addr) string { return string(a.AsSlice()) }
 
 // sortedByCreation returns the records, oldest first.
 func sortedByCreation(records map[cluster.ID]networkRecord) []networkRecord {
-	var all []networkRecord
-	for _, r := range records {
-		all = append(all, r)
-	}
+	all := slices.Collect(maps.Values(records))
 	slices.SortFunc(all, func(a, b networkRecord) int { return cmp.Or(cmp.Compare(a.Since, b.Since), a.Alloc.Compare(b.Alloc)) })
 	return all
 }

@@ -121,10 +121,7 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 		}
 	}
 	s.addRules(conn)
-	if err := s.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return s.commit(conn, want)
 }
 
 // pause makes connections to these addresses wait for noBackendGracePeriod instead of being
@@ -154,10 +151,7 @@ func (s *serviceTable) addExpiring(set string, addresses []netip.Addr) error {
 	for _, a := range addresses {
 		elements[elementKey{familySet(set, a), addrBytes(a)}] = elementValue{}
 	}
-	if err := s.forEachBatch(diffKeys(elements, nil), elements, conn.SetAddElements); err != nil {
-		return err
-	}
-	return conn.Flush()
+	return s.commit(conn, elements)
 }
 
 func (s *serviceTable) addRules(conn *nftables.Conn) {

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/rawfd"
 	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/files/diskio"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -340,12 +341,8 @@ func (t *boottimeTimer) set(at time.Duration) {
 	if t == nil {
 		return
 	}
-	raw, err := t.file.SyscallConn()
-	if err != nil {
-		return
-	}
 	when := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
-	raw.Control(func(fd uintptr) { unix.TimerfdSettime(int(fd), unix.TFD_TIMER_ABSTIME, &when, nil) })
+	rawfd.Do(t.file, func(fd int) error { return unix.TimerfdSettime(fd, unix.TFD_TIMER_ABSTIME, &when, nil) })
 }
 
 func (t *boottimeTimer) fired() <-chan struct{} {

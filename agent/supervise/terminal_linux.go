@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/rawfd"
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
@@ -24,7 +25,7 @@ func openTerminal(pid int) (master, slave *os.File, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("create terminal: %w", err)
 	}
-	err = withFD(master, func(fd int) error {
+	err = rawfd.Do(master, func(fd int) error {
 		if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
 			return err
 		}
@@ -93,28 +94,16 @@ func openIdleStdin() (int, error) {
 
 // resizeTerminal sets the terminal's size, which notifies the process in it.
 func resizeTerminal(master *os.File, size cluster.TerminalSize) {
-	_ = withFD(master, func(fd int) error { // fails harmlessly if it is closed
+	_ = rawfd.Do(master, func(fd int) error { // fails harmlessly if it is closed
 		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: clampUint16(size.Height), Col: clampUint16(size.Width)})
 	})
 }
 
 func clampUint16(n int) uint16 { return uint16(min(max(n, 0), 1<<16-1)) }
 
-func withFD(f *os.File, do func(fd int) error) error {
-	raw, err := f.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var result error
-	if err := raw.Control(func(fd uintptr) { result = do(int(fd)) }); err != nil {
-		return err
-	}
-	return result
-}
-
 // readBuffered reads what a non-blocking terminal or pipe holds now, regardless of its deadline.
 func readBuffered(f *os.File, buffer []byte) (n int, err error) {
-	err = withFD(f, func(fd int) (err error) {
+	err = rawfd.Do(f, func(fd int) (err error) {
 		n, err = unix.Read(fd, buffer)
 		return err
 	})

@@ -4,6 +4,7 @@ package tunnel
 
 import (
 	"cmp"
+	"maps"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -53,10 +54,6 @@ func (w handshakeWatchdog) resets(have deviceState, peers []peer, lifetime time.
 		}
 		w[p.key], wanted[p.key] = a, true
 	}
-	for key := range w {
-		if !wanted[key] {
-			delete(w, key)
-		}
-	}
+	maps.DeleteFunc(w, func(key cluster.TunnelKey, _ handshakeState) bool { return !wanted[key] })
 	return all
 }

@@ -57,12 +57,10 @@ func (kernelDevice) close() {}
 func wgConfig(c deviceChange) wgtypes.Config {
 	var config wgtypes.Config
 	if !c.key.IsZero() {
-		key := wgtypes.Key(c.key)
-		config.PrivateKey = &key
+		config.PrivateKey = new(wgtypes.Key(c.key))
 	}
 	if c.port != 0 {
-		port := int(c.port)
-		config.ListenPort = &port
+		config.ListenPort = new(int(c.port))
 	}
 	for _, p := range c.peers {
 		next := wgtypes.PeerConfig{PublicKey: wgtypes.Key(p.key), Remove: p.remove, ReplaceAllowedIPs: p.allowed != nil}

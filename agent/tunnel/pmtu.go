@@ -2,6 +2,7 @@ package tunnel
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -76,11 +77,7 @@ func (all pathTable) syncPeers(peers []peer, routed map[netip.Prefix]int) {
 			all[p.key] = &pathState{mtu: mtuOf(p.subnet, routed)}
 		}
 	}
-	for key := range all {
-		if !wanted[key] {
-			delete(all, key)
-		}
-	}
+	maps.DeleteFunc(all, func(key cluster.TunnelKey, _ *pathState) bool { return !wanted[key] })
 }
 
 // mtuOf returns the MTU for a subnet, given the MTUs of the routes.

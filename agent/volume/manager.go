@@ -16,6 +16,7 @@
 package volume
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -363,13 +364,8 @@ func (m volumeMeta) checkUsable() error {
 
 // Volume returns the volume with the ID, or an error with CodeNotFound.
 func (m *Manager) Volume(id cluster.ID) (cluster.Volume, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	r, ok := m.volumes[id]
-	if !ok {
-		return cluster.Volume{}, cluster.Errorf(cluster.CodeNotFound, "volume %s not found on this node", id)
-	}
-	return r.Volume, nil
+	r, err := m.lookup(id)
+	return r.Volume, err
 }
 
 // Find looks up a volume by namespace and name, for a task that is starting. If the volume exists
@@ -466,10 +462,7 @@ func (m *Manager) All() []cluster.Volume {
 		all = append(all, r.Volume)
 	}
 	slices.SortFunc(all, func(a, b cluster.Volume) int {
-		if order := strings.Compare(a.Name, b.Name); order != 0 {
-			return order
-		}
-		return a.ID.Compare(b.ID)
+		return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
 	return all
 }

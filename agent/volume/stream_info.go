@@ -6,11 +6,11 @@ package volume
 import (
 	"archive/tar"
 	"bytes"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // paxAccessModes is the PAX key of the volume's access modes, separated by spaces.
@@ -37,9 +37,7 @@ func (i Info) records() map[string]string {
 	records := map[string]string{"comment": streamMagic, paxTotalSize: strconv.FormatInt(i.Size, 10)}
 	var modes []string
 	for _, c := range i.Capabilities {
-		if !slices.Contains(modes, c.AccessMode) {
-			modes = append(modes, c.AccessMode)
-		}
+		modes = lists.AppendUnique(modes, c.AccessMode)
 	}
 	if len(modes) > 0 {
 		records[paxAccessModes] = strings.Join(modes, " ")

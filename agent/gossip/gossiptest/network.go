@@ -6,10 +6,12 @@ package gossiptest
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -83,10 +85,7 @@ func (n *Network) CutOneWay(from, to netip.AddrPort) {
 // Isolate cuts an address off from all currently open transports.
 func (n *Network) Isolate(a netip.AddrPort) {
 	n.mu.Lock()
-	all := make([]netip.AddrPort, 0, len(n.nodes))
-	for b := range n.nodes {
-		all = append(all, b)
-	}
+	all := slices.Collect(maps.Keys(n.nodes))
 	n.mu.Unlock()
 	for _, b := range all {
 		if b != a {

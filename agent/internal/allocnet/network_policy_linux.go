@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"net/url"
 	"os"
@@ -177,9 +178,5 @@ func (enforcer *policyEnforcer) addStarting(alloc cluster.ID, endpoints []cluste
 func (enforcer *policyEnforcer) forget(isGone func(cluster.ID) bool) {
 	enforcer.mu.Lock()
 	defer enforcer.mu.Unlock()
-	for id := range enforcer.starting {
-		if isGone(id) {
-			delete(enforcer.starting, id)
-		}
-	}
+	maps.DeleteFunc(enforcer.starting, func(id cluster.ID, _ []cluster.Endpoint) bool { return isGone(id) })
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -203,11 +204,7 @@ func certDNSNames(c *config.Agent, advertised ...string) []string {
 		if _, err := netip.ParseAddr(name); err == nil || name == "" {
 			continue
 		}
-		for _, variant := range []string{name, short} {
-			if !slices.Contains(names, variant) {
-				names = append(names, variant)
-			}
-		}
+		names = lists.AppendUnique(names, name, short)
 	}
 	return names
 }

@@ -11,6 +11,8 @@ import (
 	"os"
 	"syscall"
 	"time"
+
+	"github.com/cluster/cluster/agent/internal/rawfd"
 )
 
 // maxSocketPath is the kernel's limit for the path of a Unix socket, in bytes.
@@ -45,9 +47,7 @@ func Listen(network, address string) (net.Listener, error) {
 	var config net.ListenConfig
 	if network == "unix" {
 		config.Control = func(_, _ string, socket syscall.RawConn) error {
-			var sockErr error
-			err := socket.Control(func(fd uintptr) { sockErr = syscall.Fchmod(int(fd), 0o600) })
-			return errors.Join(err, sockErr)
+			return rawfd.Control(socket, func(fd int) error { return syscall.Fchmod(fd, 0o600) })
 		}
 	}
 	return config.Listen(context.Background(), network, address)

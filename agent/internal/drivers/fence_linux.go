@@ -10,6 +10,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // fence implements work.Fence with the supervisor, which stops allocations whose lease has expired.
@@ -38,9 +39,5 @@ func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster
 
 // Unguard tells the supervisor that allocations have finished.
 func (f fence) Unguard(ctx context.Context, allocs []cluster.ID) error {
-	texts := make([]string, len(allocs))
-	for i, id := range allocs {
-		texts[i] = id.String()
-	}
-	return f.client.Unguard(ctx, texts)
+	return f.client.Unguard(ctx, lists.Strings(allocs))
 }

@@ -34,6 +34,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
@@ -265,11 +266,7 @@ func hasOverlayBackend(catalog *cluster.Catalog, members []cluster.Member) bool 
 		if m.Tunnel == nil {
 			continue
 		}
-		for _, p := range m.Tunnel.Subnet.Range.Prefixes() {
-			if !slices.Contains(ranges, p) {
-				ranges = append(ranges, p)
-			}
-		}
+		ranges = lists.AppendUnique(ranges, m.Tunnel.Subnet.Range.Prefixes()...)
 	}
 	if len(ranges) == 0 {
 		return false

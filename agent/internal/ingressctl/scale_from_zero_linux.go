@@ -5,6 +5,7 @@ package ingressctl
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/url"
 	"reflect"
 	"slices"
@@ -128,9 +129,5 @@ func (c *Controller) wake(ctx context.Context, groups []route.Group, lastWake ma
 			}
 		})
 	}
-	for g, at := range lastWake {
-		if time.Since(at) >= wakeInterval {
-			delete(lastWake, g)
-		}
-	}
+	maps.DeleteFunc(lastWake, func(_ route.Group, at time.Time) bool { return time.Since(at) >= wakeInterval })
 }

@@ -18,6 +18,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Input is what a node knows about named networks.
@@ -289,9 +290,7 @@ func (n *network) sourceAddresses(members []netip.Addr) (all []netip.Addr) {
 		if i := slices.IndexFunc(n.fixed, func(m fixedMember) bool { return m.actual == address }); i >= 0 {
 			address = n.fixed[i].fixed
 		}
-		if !slices.Contains(all, address) {
-			all = append(all, address)
-		}
+		all = lists.AppendUnique(all, address)
 	}
 	return all
 }

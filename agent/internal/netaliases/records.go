@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // Records are the DNS records of a name. Names are lowercase and have no final dot.
@@ -151,9 +152,7 @@ func dashed(a netip.Addr) string { return strings.ReplaceAll(a.String(), ".", "-
 // gives a headless alias without ports records with port 0.
 func (a *alias) services(name string, keep func(cluster.PublishedPort) bool) (all []Service) {
 	add := func(s Service) {
-		if !slices.Contains(all, s) {
-			all = append(all, s)
-		}
+		all = lists.AppendUnique(all, s)
 	}
 	if !a.headless {
 		for _, p := range a.ports {

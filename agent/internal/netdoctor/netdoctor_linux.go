@@ -23,9 +23,11 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/agent/internal/rawfd"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
 )
@@ -150,7 +152,7 @@ func (d *Doctor) checkLive(ctx context.Context, res *results) {
 			res.skip(name, "no test allocation is available")
 		}
 	} else {
-		res.pass(stepAllocation, "a test allocation has %s", addressList(pair.caller.Addresses))
+		res.pass(stepAllocation, "a test allocation has %s", joinStrings(pair.caller.Addresses))
 		d.checkRules(res, n.NftablesError())
 		pair.checkNeighbours(ctx, res)
 		pair.checkPorts(ctx, res)
@@ -172,24 +174,15 @@ func (d *Doctor) checkRules(res *results, missing error) {
 
 // conflictingRoutes returns the host routes that overlap the cluster's address range, except for
 // the node's own subnet and default routes.
-func conflictingRoutes(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefix) {
-	for _, route := range allocnet.RoutesOutside(routes, subnet.Prefixes()) {
-		if !cluster.IsDefaultRoute(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps) {
-			all = append(all, route)
-		}
-	}
-	return all
+func conflictingRoutes(routes []netip.Prefix, subnet cluster.Subnet) []netip.Prefix {
+	return lists.Filter(allocnet.RoutesOutside(routes, subnet.Prefixes()), func(route netip.Prefix) bool {
+		return !cluster.IsDefaultRoute(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps)
+	})
 }
 
 func joinStrings[T fmt.Stringer](all []T) string {
-	texts := make([]string, len(all))
-	for i, item := range all {
-		texts[i] = item.String()
-	}
-	return strings.Join(texts, ", ")
+	return strings.Join(lists.Strings(all), ", ")
 }
-
-func addressList(all []netip.Addr) string { return joinStrings(all) }
 
 // probePair is a pair of test allocations on one host.
 type probePair struct {
@@ -549,9 +542,7 @@ func (d *Doctor) obstacles() ([]string, error) {
 // checkPortFree returns an error if the UDP port could not be bound once the host has the address.
 func checkPortFree(address string) error {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		var sockErr error
-		err := c.Control(func(fd uintptr) { sockErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
-		return errors.Join(err, sockErr)
+		return rawfd.Control(c, func(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
 	}}
 	conn, err := config.ListenPacket(context.Background(), "udp4", address)
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -7,12 +7,12 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
@@ -74,9 +74,7 @@ func (c Config) rpcAddresses() []string {
 		c.Logger.Debug("cannot read cached server addresses", "err", err)
 	}
 	for _, server := range cached {
-		if !slices.Contains(all, server.Address) {
-			all = append(all, server.Address)
-		}
+		all = lists.AppendUnique(all, server.Address)
 	}
 	return all
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/internal/jobservices"
+	"github.com/cluster/cluster/agent/internal/rawfd"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -118,7 +119,5 @@ func (s *Server) SocketsFor(address string) (net.Listener, []net.PacketConn) {
 
 // setReusePort sets SO_REUSEPORT. It can be used as net.ListenConfig.Control.
 func setReusePort(_, _ string, c syscall.RawConn) error {
-	var sockErr error
-	err := c.Control(func(fd uintptr) { sockErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
-	return errors.Join(err, sockErr)
+	return rawfd.Control(c, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
 }

@@ -333,16 +333,10 @@ func (d *Directory) Update(view *gossip.View) {
 			next.addrs[m.ID] = savedPeer{RPC: record.RPC, Gossip: gossipAddr}
 		}
 	}
-	for id := range d.decoded {
-		if !known[id] {
-			delete(d.decoded, id)
-		}
-	}
-	for id := range next.addrs {
-		if !known[id] && d.removed != nil && d.removed(id) {
-			delete(next.addrs, id)
-		}
-	}
+	maps.DeleteFunc(d.decoded, func(id cluster.ID, _ decodedRecord) bool { return !known[id] })
+	maps.DeleteFunc(next.addrs, func(id cluster.ID, _ savedPeer) bool {
+		return !known[id] && d.removed != nil && d.removed(id)
+	})
 	next.catalog, next.duplicateNames = cluster.NewCatalog(next.members), duplicateMemberNames(next.members)
 	for _, text := range next.duplicateNames {
 		if d.warnDuplicates && !slices.Contains(before.duplicateNames, text) {

@@ -24,10 +24,7 @@ func Warnings(members []cluster.Member, gossipAddr func(cluster.ID) string) []st
 
 // nodeWarnings describes a node's connectivity problem, if any, and the remedy.
 func nodeWarnings(r cluster.Record, gossipAddr string) []string {
-	name := r.Name
-	if name == "" {
-		name = r.Node.Short()
-	}
+	name := cmp.Or(r.Name, r.Node.Short())
 	_, gossip := config.SplitAddress(gossipAddr)
 	gossip = cmp.Or(gossip, "4648")
 	switch {
