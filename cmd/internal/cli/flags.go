@@ -66,3 +66,10 @@ func (c *Context) RejectFlags(instead string, names ...string) error {
 	}
 	return nil
 }
+
+// ApplyFlag replaces a setting with value if the flag is given.
+func ApplyFlag[T any](c *Context, flag string, setting *T, value T) {
+	if c.IsSet(flag) {
+		*setting = value
+	}
+}

@@ -46,15 +46,6 @@ func (o *Output) WarnJob(list []string) {
 // ShellQuote quotes a word for a POSIX shell.
 func ShellQuote(word string) string { return cluster.ShellWord(word) }
 
-// ToStrings returns the String of each element.
-func ToStrings[T fmt.Stringer](list []T) []string {
-	all := make([]string, len(list))
-	for i, one := range list {
-		all[i] = one.String()
-	}
-	return all
-}
-
 // Footnotes prints lines below a table, if there are any.
 func (o *Output) Footnotes(lines []string) {
 	if len(lines) > 0 {

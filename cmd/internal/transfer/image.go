@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -172,12 +173,7 @@ func (p *ImagePusher) WaitForReplicas(stored *cluster.PushedImage) *cluster.Push
 	start := time.Now()
 	var index uint64
 	for p.Ctx().Err() == nil {
-		whole := 0
-		for _, h := range stored.Holders {
-			if h.Whole {
-				whole++
-			}
-		}
+		whole := lists.Count(stored.Holders, func(h cluster.ImageHolder) bool { return h.Whole })
 		if whole >= cluster.ImageCopies || whole == len(stored.Holders) && time.Since(start) > assignTimeout || time.Since(start) > timeout {
 			return stored
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/url"
+	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/scheduler"
@@ -45,12 +46,7 @@ func (f *Cluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) 
 		return api.VolumeResponse{Volume: v}, nil
 	}
 	at := func(id string) int {
-		for i, v := range f.Volumes {
-			if v.ID.String() == id {
-				return i
-			}
-		}
-		return -1
+		return slices.IndexFunc(f.Volumes, func(v *cluster.Volume) bool { return v.ID.String() == id })
 	}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.VolumeCreate: put, api.ClassVolumeCreate: put, api.VolumeRegister: put,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/jobspec"
 )
 
@@ -72,7 +73,7 @@ func RefuseUnknownKeys(unknown []cluster.UnknownKey) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	return cluster.Errorf(cluster.CodeInvalid, "%s\nNothing was changed: correct or remove each unknown key.", strings.Join(cli.ToStrings(unknown), "\n"))
+	return cluster.Errorf(cluster.CodeInvalid, "%s\nNothing was changed: correct or remove each unknown key.", strings.Join(lists.Strings(unknown), "\n"))
 }
 
 // IsJSONObject reports whether a file starts like a JSON object, in any supported encoding.

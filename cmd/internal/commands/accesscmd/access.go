@@ -21,8 +21,8 @@ func accessClose(app *cli.App) *cli.Command {
 			"New clusters require authentication. Clusters created with version 0.1.0 do not until you\n" +
 			"run this command.",
 		Example: "cluster access close",
-		Run: func(c *cli.Context) error {
-			return setAccess(c, true, "Authentication is required: root and the group \"cluster\" have full access on servers; all other users need a token")
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
+			return setAccess(c, client, true, "Authentication is required: root and the group \"cluster\" have full access on servers; all other users need a token")
 		},
 	})
 }
@@ -34,17 +34,13 @@ func accessOpen(app *cli.App) *cli.Command {
 			"That includes running jobs, and therefore root access to all nodes. Existing tokens keep\n" +
 			"working.",
 		Example: "cluster access open",
-		Run: func(c *cli.Context) error {
-			return setAccess(c, false, "Authentication is not required: every user and task on a node has nearly full access")
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
+			return setAccess(c, client, false, "Authentication is not required: every user and task on a node has nearly full access")
 		},
 	})
 }
 
-func setAccess(c *cli.Context, closed bool, done string) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func setAccess(c *cli.Context, client *api.Client, closed bool, done string) error {
 	if err := client.SetAccess(c.Ctx(), api.Access{Closed: closed}); err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func accessAdd(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(),
 			&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""},
 			cli.TTLFlag("ttl", "expire after `DURATION`, such as 12h, 90d or 2w (default: never)")},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			if c.String("may") == "" {
 				return cluster.Errorf(cluster.CodeInvalid, "add access for %q: -may is required, such as -may \"read logs\": `cluster access add -h` lists the permissions", cli.TruncateInput(name))
@@ -42,10 +42,6 @@ func accessAdd(app *cli.App) *cli.Command {
 				return cluster.Errorf(cluster.CodeInvalid, "add access for %q: the token would expire immediately: omit -ttl for a token that never expires", cli.TruncateInput(name))
 			}
 			g, err := grantFromFlags(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

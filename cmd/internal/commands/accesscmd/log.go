@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -58,10 +59,7 @@ func accessLog(app *cli.App) *cli.Command {
 					return err
 				case err != nil: // the agent is restarting, or a leader election is in progress
 					notes = nil
-					select {
-					case <-time.After(cli.MaxBackoff):
-					case <-c.Ctx().Done():
-					}
+					timeutil.Sleep(c.Ctx(), cli.MaxBackoff)
 				default:
 					notes, meta = next, newer
 				}

@@ -39,7 +39,7 @@ func accessPipeline(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "branch", Usage: "allow only CI jobs of `BRANCH` (default: all branches and tags)"},
 			&cli.StringFlag{Name: "at", Usage: "CI `PROVIDER`: github, gitlab or the URL of a self-managed GitLab (default: by the URL in -project, or github)"},
 			&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.String("project") == "" || c.String("may") == "" {
 				return cluster.Errorf(cluster.CodeInvalid, "add pipeline %q: -project and -may are required, such as -project acme/shop -may \"deploy web\"", cli.TruncateInput(c.Args().First()))
 			}
@@ -54,10 +54,6 @@ func accessPipeline(app *cli.App) *cli.Command {
 			id := c.String("project-id")
 			if strings.Trim(id, "0123456789") != "" {
 				return cluster.Errorf(cluster.CodeInvalid, "read flag -project-id %q: expected a number: GitLab shows it in the project's settings, and for GitHub run `gh api repos/%s --jq .id`", cli.TruncateInput(id), project)
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			g.needsRemote = true
 			login, err := prepareGrant(c, client, g)

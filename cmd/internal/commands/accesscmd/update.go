@@ -19,19 +19,15 @@ func accessUpdate(app *cli.App) *cli.Command {
 		Long: "The user keeps their login, and the new permissions apply from the next request. Without\n" +
 			"-namespace, they apply in the same namespace as before. `cluster access add -h` lists the\n" +
 			"permissions.",
-		Example: "cluster access update deputy -may \"read logs,restart web,scale web\"",
-		Flags:   []cli.Flag{&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""}},
-		Run:     updateAccess,
+		Example:       "cluster access update deputy -may \"read logs,restart web,scale web\"",
+		Flags:         []cli.Flag{&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""}},
+		RunWithClient: updateAccess,
 	})
 }
 
-func updateAccess(c *cli.Context) error {
+func updateAccess(c *cli.Context, client *api.Client) error {
 	if c.String("may") == "" {
 		return cluster.Errorf(cluster.CodeInvalid, "update access for %q: -may is required, such as -may \"read logs\"", cli.TruncateInput(c.Args().First()))
-	}
-	client, err := c.Client()
-	if err != nil {
-		return err
 	}
 	one, all, err := findGrantee(c, client, c.Args().First())
 	if err != nil {

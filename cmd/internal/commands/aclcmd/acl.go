@@ -26,7 +26,7 @@ func aclBootstrap(app *cli.App) *cli.Command {
 			"to server/acl-bootstrap-reset in the leader's data directory.",
 		Example: "cluster acl bootstrap\ncluster acl bootstrap - < secret",
 		Flags:   []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			secret := ""
 			if name := c.Args().First(); name != "" {
 				text, err := cli.ReadText(c, name)
@@ -34,10 +34,6 @@ func aclBootstrap(app *cli.App) *cli.Command {
 					return fmt.Errorf("read secret: %w", err)
 				}
 				secret = strings.TrimSpace(text)
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			first := grants.HasNoTokens(c, client)
 			token, err := client.BootstrapAccess(c.Ctx(), secret)
@@ -75,14 +71,10 @@ func policyApply(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "job", Usage: "bind the policy to the tasks of job `ID`"},
 			&cli.StringFlag{Name: "group", Usage: "with -job: bind it only to `GROUP`"},
 			&cli.StringFlag{Name: "task", Usage: "with -group: bind it only to `TASK`"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			rules, err := cli.ReadText(c, c.Args().Get(1))
 			if err != nil {
 				return fmt.Errorf("read rules: %w", err)
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			policy := &cluster.ACLPolicy{Name: c.Args().First(), Description: c.String("description"), Rules: rules}
 			if job := (cluster.JobACL{JobID: c.String("job"), Group: c.String("group"), Task: c.String("task")}); job != (cluster.JobACL{}) {

@@ -83,12 +83,8 @@ func applyMethodFlags(c *cli.Context, m *cluster.ACLAuthMethod) (*cluster.ACLAut
 			*field = c.String(name)
 		}
 	}
-	if c.IsSet("max-token-ttl") {
-		m.MaxTokenTTL = cluster.Lifetime(c.TTL("max-token-ttl"))
-	}
-	if c.IsSet("default") {
-		m.Default = c.Bool("default")
-	}
+	cli.ApplyFlag(c, "max-token-ttl", &m.MaxTokenTTL, cluster.Lifetime(c.TTL("max-token-ttl")))
+	cli.ApplyFlag(c, "default", &m.Default, c.Bool("default"))
 	return m, nil
 }
 

@@ -69,12 +69,8 @@ func roleCreate(app *cli.App) *cli.Command {
 
 // applyRoleFlags updates r from the flags. Policies are added to the existing ones.
 func applyRoleFlags(c *cli.Context, r *cluster.ACLRole) *cluster.ACLRole {
-	if c.IsSet("name") {
-		r.Name = c.String("name")
-	}
-	if c.IsSet("description") {
-		r.Description = c.String("description")
-	}
+	cli.ApplyFlag(c, "name", &r.Name, c.String("name"))
+	cli.ApplyFlag(c, "description", &r.Description, c.String("description"))
 	for _, name := range c.StringSlice("policy") {
 		if link := (cluster.ACLPolicyLink{Name: name}); !slices.Contains(r.Policies, link) {
 			r.Policies = append(r.Policies, link)

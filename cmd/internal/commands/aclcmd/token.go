@@ -44,13 +44,9 @@ func tokenCreate(app *cli.App) *cli.Command {
 		Long:    "Pass the token's Secret ID to other commands with -token or CLUSTER_TOKEN.",
 		Example: "cluster acl token create -name deputy -policy reader -ttl 8h\ncluster acl token create -type management -t '{{.SecretID}}'",
 		Flags:   append(tokenFlags(), cli.TTLFlag("ttl", "expire after `DURATION`, such as 8h or 90d (default: never)")),
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.String("type") != cluster.ACLTokenManagement && len(c.StringSlice("policy"))+len(roleLinksFromFlags(c)) == 0 {
 				return cluster.Errorf(cluster.CodeInvalid, "create token: specify -policy NAME, -role-name NAME or -type management, or use `cluster access add` to create a policy and a token together")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			token := &cluster.ACLToken{Name: c.String("name"), Type: cluster.ACLTokenClient, Policies: c.StringSlice("policy"), Roles: roleLinksFromFlags(c),
 				Global: c.Bool("global"), ExpirationTTL: cluster.Lifetime(c.TTL("ttl"))}
@@ -155,9 +151,7 @@ func tokenUpdate(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if c.IsSet("name") {
-				t.Name = c.String("name")
-			}
+			cli.ApplyFlag(c, "name", &t.Name, c.String("name"))
 			if kind := c.String("type"); kind != "" && kind != t.Type {
 				t.Type, t.Policies, t.Roles = kind, nil, nil
 			}

@@ -36,21 +36,17 @@ func allocFS(app *cli.App) *cli.Command {
 			&cli.GenericFlag{Name: "n", Value: &cli.LineCountValue{DefaultCount: tasklog.DefaultTailLines}, Usage: "same as -tail `N`"},
 			&cli.StringFlag{Name: "c", Usage: "start with the last `N` bytes"},
 			byJobFlag()},
-		Run: showFiles,
+		RunWithClient: showFiles,
 	})
 }
 
-func showFiles(c *cli.Context) error {
+func showFiles(c *cli.Context, client *api.Client) error {
 	args, how := c.Args().Slice(), ""
 	if slices.Contains(fsOperations, args[0]) && len(args) > 1 {
 		how, args = args[0], args[1:]
 	}
 	if len(args) > 2 {
 		return cluster.Errorf(cluster.CodeInvalid, "read files: expected an ID and one path, got %d paths", len(args)-1)
-	}
-	client, err := c.Client()
-	if err != nil {
-		return err
 	}
 	id, err := resolveAllocOrJob(c, client, args[0], "")
 	if err != nil {

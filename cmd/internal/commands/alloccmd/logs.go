@@ -39,16 +39,12 @@ func allocLogs(app *cli.App, name string) *cli.Command {
 			&cli.StringFlag{Name: "task", Usage: "show task `NAME`, if the allocation has several"},
 			&cli.StringFlag{Name: "job", Usage: "use a running allocation of job `ID`"},
 		}, tasklog.TimeFlags()...),
-		Run: printLogs,
+		RunWithClient: printLogs,
 	})
 }
 
-func printLogs(c *cli.Context) error {
+func printLogs(c *cli.Context, client *api.Client) error {
 	times, err := tasklog.RangeFromFlags(c)
-	if err != nil {
-		return err
-	}
-	client, err := c.Client()
 	if err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ func PortForward(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "job", Usage: "SERVICE is a job; its unhealthy allocations are also used if it has no others"},
 			&cli.StringFlag{Name: "group", Usage: "use only the allocations of group `NAME`"},
 			cli.JSONFlag(), cli.TemplateFlag()},
-		Run: forwardPorts,
+		RunWithClient: forwardPorts,
 	})
 }
 
@@ -131,7 +131,7 @@ func listenForPorts(c *cli.Context, specs []portSpec, addresses []netip.Addr, op
 	return ports, nil
 }
 
-func forwardPorts(c *cli.Context) error {
+func forwardPorts(c *cli.Context, client *api.Client) error {
 	var specs []portSpec
 	for _, text := range c.Args().Tail() {
 		spec, err := parsePortSpec(text)
@@ -141,10 +141,6 @@ func forwardPorts(c *cli.Context) error {
 		specs = append(specs, spec)
 	}
 	addresses, optional, err := listenAddresses(c)
-	if err != nil {
-		return err
-	}
-	client, err := c.Client()
 	if err != nil {
 		return err
 	}

@@ -23,15 +23,11 @@ func Command(app *cli.App) *cli.Command {
 		cli.ParentCommand("policy", "manage backup schedules and retention", policySet(app), policyList(app), policyRemove(app)))
 }
 
-// withClient runs a command that needs an API client.
-func withClient(run func(*cli.Context, *api.Client) error) func(*cli.Context) error {
-	return func(c *cli.Context) error {
+// refuseEmptyName runs a command unless its first argument is an empty string.
+func refuseEmptyName(run func(*cli.Context, *api.Client) error) func(*cli.Context, *api.Client) error {
+	return func(c *cli.Context, client *api.Client) error {
 		if c.NArg() > 0 && c.Args().First() == "" { // the request would match no route, as on an old server
 			return errors.New("read arguments: the name is empty")
-		}
-		client, err := c.Client()
-		if err != nil {
-			return err
 		}
 		return run(c, client)
 	}
@@ -54,7 +50,7 @@ func destinationAdd(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "env-file", Usage: "read the S3 settings from NAME=VALUE lines in `FILE`, or - for standard input"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace all settings of an existing destination"},
 		}, agekeys.RecipientFlags()...),
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			d, err := readDestination(c)
 			if err != nil {
 				return err
@@ -125,7 +121,7 @@ func destinationList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list backup destinations", Example: "cluster backup destination list",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			all, err := client.Destinations(c.Ctx())
 			switch {
 			case err != nil:
@@ -152,7 +148,7 @@ func destinationTest(app *cli.App) *cli.Command {
 		Long: "A bucket is tested by the leader and by the nodes that back up to it, and a directory by all nodes.\n" +
 			"The exit status is 1 if any of them fails.",
 		Example: "cluster backup destination test offsite", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			results, err := client.TestDestination(c.Ctx(), c.Args().First())
 			if err != nil {
 				return err
@@ -177,7 +173,7 @@ func destinationRemove(app *cli.App) *cli.Command {
 		Name: "remove", Short: "remove a backup destination, and keep its files", Args: "NAME", MinArgs: 1, MaxArgs: 1,
 		Long: "A destination that a policy names cannot be removed.", Example: "cluster backup destination remove offsite",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove it even if it has the newest backup of a volume"}},
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			if err := client.DeleteDestination(c.Ctx(), c.Args().First(), c.Bool("force")); err != nil {
 				return err
 			}

@@ -43,7 +43,7 @@ func policySet(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "off", Usage: "make no scheduled backups of -volume"},
 			&cli.StringFlag{Name: "passphrase-file",
 				Usage: "encrypt snapshots with the first line of `FILE` (" + cli.EnvPassphrase + "; default: the stored passphrase)"}),
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			p := cluster.BackupPolicy{Off: c.Bool("off"), Destination: c.String("destination"), Interval: c.Duration("interval"),
 				Cron: c.String("cron"), TimeZone: c.String("time-zone"), Keep: c.Int("keep"), KeepFor: c.Duration("keep-for"),
 				MaxPause: c.Duration("max-pause")}
@@ -68,7 +68,7 @@ func policyRemove(app *cli.App) *cli.Command {
 		Name: "remove", Short: "remove a backup policy, and keep its backups", Flags: subjectFlags(),
 		Long:    "A volume without its own policy follows its node's backup block, or the default for all volumes.",
 		Example: "cluster backup policy remove -volume postgres\ncluster backup policy remove -snapshots",
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			subject, err := writePolicy(c, client, nil)
 			if err == nil {
 				c.Out.Line("Removed the backup policy for %s. Existing backups were not deleted", subject)
@@ -130,7 +130,7 @@ func policyList(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "list", Short: "list backup policies", Long: "`cluster volume status` shows which policy applies to a volume.",
 		Example: "cluster backup policy list", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: withClient(func(c *cli.Context, client *api.Client) error {
+		RunWithClient: refuseEmptyName(func(c *cli.Context, client *api.Client) error {
 			q := api.Query{Namespace: c.Namespace(cluster.AllNamespaces)}
 			settings, err := client.BackupSettings(c.Ctx(), q)
 			if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 )
@@ -138,7 +139,7 @@ func (p *composeProject) selectJobs() (ids []string, err error) {
 		if p.NArg() > 0 && p.Command.Name != startCommandName && s.Job.Group(s.Name) == nil && !slices.Contains(p.Args().Slice(), owner) {
 			return nil, fmt.Errorf("select service %q: it shares the network of %q, and starts and stops with it: name that service", s.Name, owner)
 		}
-		ids = appendUnique(ids, s.Job.ID)
+		ids = lists.AppendUnique(ids, s.Job.ID)
 	}
 	return ids, err
 }
@@ -311,7 +312,7 @@ func restartServices(c *cli.Context) error {
 	}
 	var ids []string
 	for _, s := range services {
-		ids = appendUnique(ids, s.Job.ID)
+		ids = lists.AppendUnique(ids, s.Job.ID)
 	}
 	if err := p.withStopTimeout(func() error { return p.engine.Stop(c.Ctx(), ids) }); err != nil {
 		return err

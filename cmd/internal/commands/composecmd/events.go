@@ -4,7 +4,6 @@ package composecmd
 
 import (
 	"encoding/json"
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
 )
@@ -96,10 +96,7 @@ func (p *composeProject) printContainerEvent(e deploy.ContainerEvent) error {
 	if p.Bool("json") {
 		return json.NewEncoder(p.App.Stdout).Encode(e)
 	}
-	var attributes []string
-	for _, key := range slices.Sorted(maps.Keys(e.Attributes)) {
-		attributes = append(attributes, key+"="+e.Attributes[key])
-	}
+	attributes := lists.KeyValues(e.Attributes)
 	p.Out.Line("%s container %s %s (%s)", e.Time.Format("2006-01-02 15:04:05.000000"), e.Action, e.AllocID, strings.Join(attributes, ", "))
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"text/template"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 func formatFlag() cli.Flag {
@@ -92,7 +93,7 @@ func printDistinct[T any](c *cli.Context, rows []T, value func(T) string) {
 	var lines []string
 	for _, row := range rows {
 		if text := value(row); text != "" {
-			lines = appendUnique(lines, text)
+			lines = lists.AppendUnique(lines, text)
 		}
 	}
 	printLines(c, lines)

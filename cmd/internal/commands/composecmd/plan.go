@@ -4,7 +4,6 @@ package composecmd
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -130,9 +130,7 @@ func (p *composeProject) printHostPaths(plan *project.Plan) {
 		if len(j.HostPaths) > 0 {
 			services = append(services, j.Services...)
 		}
-		for _, source := range j.HostPaths {
-			paths = appendUnique(paths, source)
-		}
+		paths = lists.AppendUnique(paths, j.HostPaths...)
 	}
 	if len(paths) == 0 {
 		return
@@ -150,11 +148,4 @@ func (p *composeProject) warnOfOrphans(ids []string) {
 		names = append(names, project.ServiceName(p.name, id))
 	}
 	p.Out.Warn("project %q still has services that are no longer in its files: %s. Remove them with --remove-orphans", p.name, strings.Join(names, ", "))
-}
-
-func appendUnique(list []string, item string) []string {
-	if slices.Contains(list, item) {
-		return list
-	}
-	return append(list, item)
 }

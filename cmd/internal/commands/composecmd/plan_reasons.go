@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 )
 
 // newSettings has the job fields that version 0.3.0 did not write, and the Compose keys that they apply.
@@ -33,13 +34,13 @@ func newlyAppliedKeys(diff *cluster.JobDiff) (keys []string) {
 		for _, f := range fields {
 			for _, s := range newSettings {
 				if (f.Old == "" || f.Old == "false") && f.New != "" && strings.Contains(f.Name, s.field) && strings.HasSuffix(f.New, s.value) {
-					keys = appendUnique(keys, s.key)
+					keys = lists.AppendUnique(keys, s.key)
 				}
 			}
 		}
 		for _, o := range objects {
 			if key := newBlocks[o.Name]; key != "" && o.Type == cluster.DiffAdded {
-				keys = appendUnique(keys, key)
+				keys = lists.AppendUnique(keys, key)
 			}
 			visit(o.Fields, o.Objects)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/server/api"
@@ -145,7 +146,7 @@ func (p *composeProject) printContainers(containers []deploy.ContainerStatus) {
 	var moving []string
 	for _, c := range containers {
 		if len(c.Publishers) > 0 && c.Movable {
-			moving = appendUnique(moving, c.Service)
+			moving = lists.AppendUnique(moving, c.Service)
 		}
 		image, _, _ := strings.Cut(c.Image, "@")
 		ports := formatPorts(c.Publishers, maxPortsShown)
@@ -189,11 +190,11 @@ func composeList(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "filter", Usage: "with `name=PATTERN`, list only projects whose name matches the regular expression"},
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "no effect: stopped projects are always listed", Hidden: true},
 			formatFlag(), cli.JSONFlag(), cli.TemplateFlag()),
-		Run: listProjects,
+		RunWithClient: listProjects,
 	})
 }
 
-func listProjects(c *cli.Context) error {
+func listProjects(c *cli.Context, client *api.Client) error {
 	format, err := parseListFormat(c.String("format"))
 	if err != nil {
 		return err
@@ -202,10 +203,6 @@ func listProjects(c *cli.Context) error {
 	pattern, err := regexp.Compile(text)
 	if err != nil || !isName {
 		return fmt.Errorf("read flag --filter %q: expected name=PATTERN, with a regular expression", cli.TruncateInput(c.String("filter")))
-	}
-	client, err := c.Client()
-	if err != nil {
-		return err
 	}
 	jobs, _, err := client.Jobs(c.Ctx(), api.Query{Params: map[string][]string{"meta": {"true"}}})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 )
@@ -106,7 +107,7 @@ func (p *composeProject) attachToPlan(plan *project.Plan, failure error) error {
 	})
 	var ids []string
 	for _, s := range services {
-		ids = appendUnique(ids, s.Job.ID)
+		ids = lists.AppendUnique(ids, s.Job.ID)
 	}
 	var first *deploy.Container
 	if failure == nil {

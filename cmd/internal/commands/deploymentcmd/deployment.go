@@ -41,13 +41,9 @@ func deploymentStatus(app *cli.App) *cli.Command {
 		Example: "cluster deployment status 9b8c7d6e\ncluster deployment status -monitor web",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(), &cli.BoolFlag{Name: "monitor", Usage: "monitor the deployment until it finishes, showing what each allocation is waiting for"},
 			&cli.StringFlag{Name: "wait", Usage: "accepted for compatibility; changes are shown immediately", Hidden: true}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.Bool("monitor") && c.WantsStructured() {
 				return errors.New("show deployment: -monitor cannot be combined with -json or -t")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			d, err := findDeployment(c, client)
 			if err != nil {

@@ -33,7 +33,7 @@ func imagePrune(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "force", Aliases: []string{"f", "yes", "y"}, Usage: "no effect", Hidden: true}, // for scripts written for Docker
 			&cli.BoolFlag{Name: "af", Aliases: []string{"fa"}, Usage: "same as -all", Hidden: true},
 			cli.JSONFlag(), cli.TemplateFlag()},
-		Run: pruneImages,
+		RunWithClient: pruneImages,
 	})
 }
 
@@ -43,9 +43,9 @@ func imageUsage(app *cli.App) *cli.Command {
 		Long: "Stored is the compressed layers of pushed and built images, and Unreferenced those of replaced and\n" +
 			"removed images. Unpacked is the images of tasks and the base images of builds. The images of Docker\n" +
 			"Engine are not included. To free space, run `cluster image prune`.",
-		Example: "cluster image usage\ncluster image usage -node worker-1 -json",
-		Flags:   []cli.Flag{&cli.StringFlag{Name: "node", Usage: "show only `NODE`"}, cli.JSONFlag(), cli.TemplateFlag()},
-		Run:     showImageUsage,
+		Example:       "cluster image usage\ncluster image usage -node worker-1 -json",
+		Flags:         []cli.Flag{&cli.StringFlag{Name: "node", Usage: "show only `NODE`"}, cli.JSONFlag(), cli.TemplateFlag()},
+		RunWithClient: showImageUsage,
 	})
 }
 
@@ -71,11 +71,7 @@ type imagePruneOutput struct {
 const maxParallelImageNodes = 16
 
 // onImageNodes calls request concurrently for the node of -node, or else for all nodes that are up.
-func onImageNodes(c *cli.Context, request func(*api.Client, *imageNodeOutput) error) ([]imageNodeOutput, error) {
-	client, err := c.Client()
-	if err != nil {
-		return nil, err
-	}
+func onImageNodes(c *cli.Context, client *api.Client, request func(*imageNodeOutput) error) ([]imageNodeOutput, error) {
 	nodes, _, err := client.Nodes(c.Ctx(), api.Query{})
 	if err != nil {
 		return nil, err
@@ -96,7 +92,7 @@ func onImageNodes(c *cli.Context, request func(*api.Client, *imageNodeOutput) er
 			result := imageNodeOutput{NodeID: n.ID, NodeName: n.Name}
 			if n.Status == cluster.NodeStatusDown && !c.IsSet("node") {
 				result.Error = "the node is down"
-			} else if err := request(client, &result); err != nil {
+			} else if err := request(&result); err != nil {
 				result = imageNodeOutput{NodeID: n.ID, NodeName: n.Name, Error: err.Error(), err: err}
 			}
 			results[i] = result
@@ -127,8 +123,8 @@ func reportImageNodeErrors(c *cli.Context, action string, nodes []imageNodeOutpu
 	return nil
 }
 
-func pruneImages(c *cli.Context) error {
-	nodes, err := onImageNodes(c, func(client *api.Client, n *imageNodeOutput) error {
+func pruneImages(c *cli.Context, client *api.Client) error {
+	nodes, err := onImageNodes(c, client, func(n *imageNodeOutput) error {
 		response, err := client.PruneImages(c.Ctx(), n.NodeID, c.Bool("all") || c.Bool("af"))
 		n.ImagePruneResponse = &response
 		return err
@@ -151,8 +147,8 @@ func pruneImages(c *cli.Context) error {
 	return errors.Join(err, reportImageNodeErrors(c, "prune images", nodes))
 }
 
-func showImageUsage(c *cli.Context) error {
-	nodes, err := onImageNodes(c, func(client *api.Client, n *imageNodeOutput) error {
+func showImageUsage(c *cli.Context, client *api.Client) error {
+	nodes, err := onImageNodes(c, client, func(n *imageNodeOutput) error {
 		usage, err := client.ImageUsage(c.Ctx(), n.NodeID)
 		n.ImageUsage = &usage
 		return err

@@ -35,7 +35,7 @@ func imageSave(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "output", Aliases: []string{"o", "file"}, Usage: "write the archive to `FILE`, like the second argument"},
 			cli.JSONFlag(), cli.TemplateFlag()},
-		Run: saveImage,
+		RunWithClient: saveImage,
 	})
 }
 
@@ -45,12 +45,8 @@ type imageSaveOutput struct {
 	File string
 }
 
-func saveImage(c *cli.Context) error {
+func saveImage(c *cli.Context, client *api.Client) error {
 	file, err := imageOutput(c)
-	if err != nil {
-		return err
-	}
-	client, err := c.Client()
 	if err != nil {
 		return err
 	}

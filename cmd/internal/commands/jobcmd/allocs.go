@@ -5,6 +5,7 @@ package jobcmd
 import (
 	"strconv"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/server/api"
@@ -16,11 +17,7 @@ func jobAllocs(app *cli.App) *cli.Command {
 		Example: "cluster job allocs web\ncluster job allocs -all -json web",
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "include allocations of an earlier job with the same ID"}},
-		Run: func(c *cli.Context) error {
-			client, key, err := jobFromArg(c)
-			if err != nil {
-				return err
-			}
+		RunWithClient: withJob(func(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 			q := api.Query{Namespace: key.Namespace}
 			if c.WantsStructured() {
 				q.Params = map[string][]string{"all": {strconv.FormatBool(c.Bool("all"))}}
@@ -42,7 +39,7 @@ func jobAllocs(app *cli.App) *cli.Command {
 			display.PrintAllocations(c.Out, allocs, failing, c.Bool("verbose"))
 			display.PrintFailingChecks(c.Out, allocs, failing, c.Bool("verbose"))
 			return nil
-		},
+		}),
 	})
 }
 
@@ -53,15 +50,11 @@ func jobDeployments(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag(),
 			&cli.BoolFlag{Name: "latest", Usage: "show only the latest deployment, in detail"},
 			&cli.BoolFlag{Name: "all", Usage: "include deployments of an earlier job with the same ID"}},
-		Run: listJobDeployments,
+		RunWithClient: withJob(listJobDeployments),
 	})
 }
 
-func listJobDeployments(c *cli.Context) error {
-	client, key, err := jobFromArg(c)
-	if err != nil {
-		return err
-	}
+func listJobDeployments(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 	q := api.Query{Namespace: key.Namespace}
 	switch {
 	case c.WantsStructured() && c.Bool("latest"):

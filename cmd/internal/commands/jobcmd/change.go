@@ -4,6 +4,7 @@
 package jobcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,14 +21,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// jobFromArg returns an API client and the job in the first argument.
-func jobFromArg(c *cli.Context) (*api.Client, cluster.JobKey, error) {
-	client, err := c.Client()
-	if err != nil {
-		return nil, cluster.JobKey{}, err
+// withJob returns the action of a command whose first argument is a job.
+func withJob(run func(*cli.Context, *api.Client, cluster.JobKey) error) func(*cli.Context, *api.Client) error {
+	return func(c *cli.Context, client *api.Client) error {
+		key, err := resolve.Job(c, client, c.Args().First())
+		if err != nil {
+			return err
+		}
+		return run(c, client, key)
 	}
-	key, err := resolve.Job(c, client, c.Args().First())
-	return client, key, err
 }
 
 // monitorJobChange monitors a change until the job reaches its desired state. With -detach it only
@@ -65,11 +67,7 @@ func jobRevert(app *cli.App) *cli.Command {
 			"continues).",
 		Example: "cluster job revert web 3\ncluster job revert web golden",
 		Flags:   []cli.Flag{cli.DetachFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, key, err := jobFromArg(c)
-			if err != nil {
-				return err
-			}
+		RunWithClient: withJob(func(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 			q := api.Query{Namespace: key.Namespace}
 			versions, _, err := client.JobVersions(c.Ctx(), key.ID, q)
 			if err != nil {
@@ -84,7 +82,7 @@ func jobRevert(app *cli.App) *cli.Command {
 				return err
 			}
 			return monitorJobChange(c, client, key, resp.EvalID)
-		},
+		}),
 	})
 }
 
@@ -125,15 +123,11 @@ func jobScale(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{cli.DetachFlag(), cli.VerboseFlag(),
 			&cli.StringFlag{Name: "check-index", Usage: "scale only if the job's modify index is `N`"},
 			&cli.StringFlag{Name: "message", Usage: "record `TEXT` in the scaling event"}},
-		Run: scaleJob,
+		RunWithClient: withJob(scaleJob),
 	})
 }
 
-func scaleJob(c *cli.Context) error {
-	client, key, err := jobFromArg(c)
-	if err != nil {
-		return err
-	}
+func scaleJob(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 	q := api.Query{Namespace: key.Namespace}
 	job, _, err := client.Job(c.Ctx(), key.ID, q)
 	if err != nil {
@@ -157,9 +151,7 @@ func scaleJob(c *cli.Context) error {
 		return fmt.Errorf("read count %q: expected a number of allocations, 0 or more", cli.TruncateInput(words[len(words)-1]))
 	}
 	req := api.JobScaleRequest{Count: &count, Target: map[string]string{"Group": group}, Message: c.String("message")}
-	if req.Message == "" {
-		req.Message = "submitted using the command line"
-	}
+	req.Message = cmp.Or(req.Message, "submitted using the command line")
 	index, err := checkIndex(c)
 	if err != nil {
 		return err
@@ -188,11 +180,7 @@ func jobScalingEvents(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "scaling-events", Short: "list a job's scaling events", Args: "ID", MinArgs: 1, MaxArgs: 1,
 		Example: "cluster job scaling-events web", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag(), cli.VerboseFlag()},
-		Run: func(c *cli.Context) error {
-			client, key, err := jobFromArg(c)
-			if err != nil {
-				return err
-			}
+		RunWithClient: withJob(func(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 			q := api.Query{Namespace: key.Namespace}
 			if c.WantsStructured() {
 				return c.PrintAPIObject(client, api.JobScaleState.URL(key.ID), q)
@@ -203,7 +191,7 @@ func jobScalingEvents(app *cli.App) *cli.Command {
 			}
 			printScalingEvents(c.Out, scaling, c.Bool("verbose"))
 			return nil
-		},
+		}),
 	})
 }
 
@@ -240,17 +228,13 @@ func jobEval(app *cli.App) *cli.Command {
 		Example: "cluster job eval web\ncluster job eval -force-reschedule web",
 		Flags: []cli.Flag{cli.DetachFlag(), cli.VerboseFlag(),
 			&cli.BoolFlag{Name: "force-reschedule", Usage: "reschedule permanently failed allocations"}},
-		Run: func(c *cli.Context) error {
-			client, key, err := jobFromArg(c)
-			if err != nil {
-				return err
-			}
+		RunWithClient: withJob(func(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 			resp, err := client.EvaluateJob(c.Ctx(), key.ID, c.Bool("force-reschedule"), api.Query{Namespace: key.Namespace})
 			if err != nil {
 				return err
 			}
 			return monitorJobChange(c, client, key, resp.EvalID)
-		},
+		}),
 	})
 }
 
@@ -264,17 +248,14 @@ func jobTagApply(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the tag (required)"},
 			&cli.StringFlag{Name: "description", Usage: "description `TEXT` of the tag"},
 			&cli.StringFlag{Name: "version", Usage: "tag version `N` (default: the latest)"}},
-		Run: func(c *cli.Context) error {
-			client, key, err := jobFromArg(c)
-			if err != nil {
-				return err
-			}
+		RunWithClient: withJob(func(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 			if c.String("name") == "" {
 				return errors.New("tag version: -name NAME is required")
 			}
 			req := api.JobTagRequest{Latest: true, Description: c.String("description")}
 			if text := c.String("version"); text != "" {
 				req.Latest = false
+				var err error
 				if req.Version, err = strconv.ParseUint(text, 10, 64); err != nil {
 					return fmt.Errorf("read flag -version %q: expected a number", cli.TruncateInput(text))
 				}
@@ -288,7 +269,7 @@ func jobTagApply(app *cli.App) *cli.Command {
 			}
 			c.Out.Line("%s of job %q is now tagged %q. To roll back to it, run `%s %s`", which, key.ID, c.String("name"), c.JobCommand("revert", key), cli.ShellQuote(c.String("name")))
 			return nil
-		},
+		}),
 	})
 }
 
@@ -298,11 +279,7 @@ func jobTagUnset(app *cli.App) *cli.Command {
 		Long:    "The version is then garbage collected once there are enough newer versions.",
 		Example: "cluster job tag unset -name golden web",
 		Flags:   []cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the tag (required)"}},
-		Run: func(c *cli.Context) error {
-			client, key, err := jobFromArg(c)
-			if err != nil {
-				return err
-			}
+		RunWithClient: withJob(func(c *cli.Context, client *api.Client, key cluster.JobKey) error {
 			name := c.String("name")
 			if name == "" {
 				return errors.New("unset tag: -name NAME is required")
@@ -312,6 +289,6 @@ func jobTagUnset(app *cli.App) *cli.Command {
 			}
 			c.Out.Line("Job %q no longer has the tag %q", key.ID, name)
 			return nil
-		},
+		}),
 	})
 }

@@ -35,11 +35,11 @@ func jobDispatch(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "id-prefix-template", Usage: "add the prefix `TEXT` to the generated part of the job ID"},
 			&cli.StringFlag{Name: "priority", Usage: "dispatch with priority `N`, from 1 to 100 (default: the job's priority)"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait for the job to complete (the default)"}},
-		Run: dispatchJob,
+		RunWithClient: dispatchJob,
 	})
 }
 
-func dispatchJob(c *cli.Context) error {
+func dispatchJob(c *cli.Context, client *api.Client) error {
 	req := api.JobDispatchRequest{Meta: map[string]string{}, IdPrefixTemplate: c.String("id-prefix-template")}
 	for _, text := range c.StringSlice("meta") {
 		key, value, found := strings.Cut(text, "=")
@@ -64,10 +64,6 @@ func dispatchJob(c *cli.Context) error {
 		if len(req.Payload) > cluster.MaxPayload {
 			return fmt.Errorf("read payload %s: exceeds the limit of %d KB: store it where the task can download it, and dispatch its location", cli.TruncateInput(name), cluster.MaxPayload>>10)
 		}
-	}
-	client, err := c.Client()
-	if err != nil {
-		return err
 	}
 	key, err := resolve.Job(c, client, c.Args().First())
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -185,7 +186,7 @@ func (f *jobFile) readJSON(name string, text []byte) error {
 	}
 	f.job = job
 	refused, _ := job.CheckSupported()
-	f.refused, f.warnings = cli.ToStrings(refused), cli.ToStrings(slices.Concat(job.Warnings(), cluster.UnknownFields(text), f.check(job)))
+	f.refused, f.warnings = lists.Strings(refused), lists.Strings(slices.Concat(job.Warnings(), cluster.UnknownFields(text), f.check(job)))
 	return job.Validate().Err()
 }
 
@@ -230,6 +231,6 @@ func (f *jobFile) readHCL(c *cli.Context, name string, text []byte) error {
 		f.submission.Variables = jobspec.MergeVariableFiles(config.VariableFiles)
 	}
 	f.hasNamespace, f.locate = result.Placed, result.Where
-	f.job, f.refused, f.warnings = result.Job, cli.ToStrings(result.Refused), cli.ToStrings(result.Warnings)
+	f.job, f.refused, f.warnings = result.Job, lists.Strings(result.Refused), lists.Strings(result.Warnings)
 	return nil
 }

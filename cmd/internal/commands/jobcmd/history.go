@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
 	"github.com/cluster/cluster/server/api"
@@ -26,11 +27,11 @@ func jobHistory(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "diff-tag", Usage: "with -p: compare with the version tagged `NAME`"},
 			&cli.StringFlag{Name: "version", Usage: "show only version `N`, a number or a tag"},
 			&cli.BoolFlag{Name: "full", Usage: "print the full versions as JSON, like -json"}},
-		Run: showHistory,
+		RunWithClient: showHistory,
 	})
 }
 
-func showHistory(c *cli.Context) error {
+func showHistory(c *cli.Context, client *api.Client) error {
 	against := c.String("diff-version") + c.String("diff-tag")
 	switch {
 	case c.String("diff-version") != "" && c.String("diff-tag") != "":
@@ -40,7 +41,7 @@ func showHistory(c *cli.Context) error {
 	case c.Bool("p") && c.Bool("full"):
 		return errors.New("list versions: -p cannot be combined with -full")
 	}
-	client, key, err := jobFromArg(c)
+	key, err := resolve.Job(c, client, c.Args().First())
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/tasklog"
+	"github.com/cluster/cluster/server/api"
 )
 
 func jobLogs(app *cli.App) *cli.Command {
@@ -27,12 +28,8 @@ func jobLogs(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "stdout", Usage: "show only standard output"},
 			&cli.BoolFlag{Name: "stderr", Usage: "show only standard error"},
 		}, tasklog.TimeFlags()...),
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			times, err := tasklog.RangeFromFlags(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

@@ -14,8 +14,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
+	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -37,7 +39,7 @@ func jobRestart(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "on-error", Value: "ask", Usage: "`ask|fail` when an allocation fails to restart (default: ask, or fail without a terminal)"},
 			&cli.BoolFlag{Name: "reschedule", Usage: "stop and replace the allocations instead of restarting them in place"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not prompt, and continue after errors"}},
-		Run: restartJob,
+		RunWithClient: restartJob,
 	})
 }
 
@@ -93,12 +95,12 @@ func parseBatchSize(text string) (func(total int) int, error) {
 	}, nil
 }
 
-func restartJob(c *cli.Context) error {
+func restartJob(c *cli.Context, client *api.Client) error {
 	r, err := restartOptionsFromFlags(c)
 	if err != nil {
 		return err
 	}
-	client, key, err := jobFromArg(c)
+	key, err := resolve.Job(c, client, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -217,9 +219,7 @@ func waitBetweenBatches(c *cli.Context, r restartOptions) error {
 	if r.batchWait > 0 {
 		c.Out.Line("%s: Waiting %s before the next batch", c.Out.Clock(), r.batchWait)
 	}
-	select {
-	case <-time.After(r.batchWait):
-	case <-c.Ctx().Done():
+	if !timeutil.Sleep(c.Ctx(), r.batchWait) {
 		return &cli.ExitStatus{Status: exitcode.Interrupted}
 	}
 	return nil

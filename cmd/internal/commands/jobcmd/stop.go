@@ -27,17 +27,17 @@ func jobStop(app *cli.App, name string) *cli.Command {
 			&cli.StringFlag{Name: "eval-priority", Usage: "evaluation priority `N`, from 1 to 100 (default: the job's priority)"},
 			cli.NoShutdownDelayFlag(),
 			&cli.BoolFlag{Name: "global", Usage: "stop the job in all regions (no effect: there is only one region)"}},
-		Run: stopJobs,
+		RunWithClient: stopJobs,
 	})
 }
 
 // stopJobs stops the jobs in the arguments. If any is not found, none is stopped.
-func stopJobs(c *cli.Context) error {
+func stopJobs(c *cli.Context, client *api.Client) error {
 	q, err := stopQuery(c)
 	if err != nil {
 		return err
 	}
-	client, jobs, err := jobsFromArgs(c)
+	jobs, err := jobsFromArgs(c, client)
 	if err != nil {
 		return err
 	}
@@ -105,25 +105,21 @@ func stopQuery(c *cli.Context) (api.Query, error) {
 	return q, nil
 }
 
-// jobsFromArgs returns an API client and the jobs in the arguments.
-func jobsFromArgs(c *cli.Context) (*api.Client, []*cluster.Job, error) {
-	client, err := c.Client()
-	if err != nil {
-		return nil, nil, err
-	}
+// jobsFromArgs returns the jobs in the arguments.
+func jobsFromArgs(c *cli.Context, client *api.Client) ([]*cluster.Job, error) {
 	var jobs []*cluster.Job
 	for _, input := range c.Args().Slice() {
 		key, err := resolve.Job(c, client, input)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		job, _, err := client.Job(c.Ctx(), key.ID, api.Query{Namespace: key.Namespace})
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		jobs = append(jobs, job)
 	}
-	return client, jobs, nil
+	return jobs, nil
 }
 
 // monitorEach monitors the jobs in order and then returns the first failure. An interrupt ends it
@@ -154,15 +150,15 @@ func jobStart(app *cli.App) *cli.Command {
 		Long: "The jobs start with their last specification, and the command monitors them until they are\n" +
 			"running. A purged job no longer exists: submit its file with `cluster job run`.\n\n" +
 			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the jobs continue).",
-		Example: "cluster job start web\ncluster job start -detach web worker",
-		Flags:   []cli.Flag{cli.DetachFlag(), cli.VerboseFlag()},
-		Run:     startJobs,
+		Example:       "cluster job start web\ncluster job start -detach web worker",
+		Flags:         []cli.Flag{cli.DetachFlag(), cli.VerboseFlag()},
+		RunWithClient: startJobs,
 	})
 }
 
 // startJobs registers stopped jobs again. If any is not stopped, none is started.
-func startJobs(c *cli.Context) error {
-	client, jobs, err := jobsFromArgs(c)
+func startJobs(c *cli.Context, client *api.Client) error {
+	jobs, err := jobsFromArgs(c, client)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project/kube"
 	"github.com/cluster/cluster/internal/project/kube/manifest"
 	"github.com/cluster/cluster/internal/timeutil"
@@ -137,9 +138,7 @@ func (s *session) printTables(items []item, withNamespace bool) {
 	}
 	var kinds []kube.Kind
 	for _, i := range items {
-		if !slices.Contains(kinds, i.Kind) {
-			kinds = append(kinds, i.Kind)
-		}
+		kinds = lists.AppendUnique(kinds, i.Kind)
 	}
 	for n, kind := range kinds {
 		rows := [][]string{nil}

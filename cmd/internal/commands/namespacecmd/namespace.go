@@ -68,12 +68,8 @@ func applyNamespace(c *cli.Context, client *api.Client, name string) error {
 	if err != nil {
 		return err
 	}
-	if c.IsSet("description") {
-		ns.Description = c.String("description")
-	}
-	if c.IsSet("quota") {
-		ns.Quota = c.String("quota")
-	}
+	cli.ApplyFlag(c, "description", &ns.Description, c.String("description"))
+	cli.ApplyFlag(c, "quota", &ns.Quota, c.String("quota"))
 	if hasLimitFlags(c) {
 		if ns.Quota != "" && ns.Quota != name {
 			return fmt.Errorf("set limits of namespace %q: it uses quota %q, which may be shared: change that quota with `cluster quota apply`, or give the namespace its own with -quota %[1]s", name, ns.Quota)

@@ -41,19 +41,19 @@ func nodeAllow(app *cli.App) *cli.Command {
 		Long: "Each node stores the permissions, and needs no restart. Nodes that join later do not get them. An\n" +
 			"explicit allow_privileged, allow_caps or volumes setting in a node's configuration takes precedence.\n" +
 			"Every token that can submit jobs to the namespace gets this access to the hosts.",
-		Example: "cluster node allow -cap net_admin -read-only-path /srv/media\ncluster node allow -namespace home -node box-2 -privileged",
-		Flags:   permissionFlags(),
-		Run:     func(c *cli.Context) error { return changeAllowance(c, true) },
+		Example:       "cluster node allow -cap net_admin -read-only-path /srv/media\ncluster node allow -namespace home -node box-2 -privileged",
+		Flags:         permissionFlags(),
+		RunWithClient: func(c *cli.Context, client *api.Client) error { return changeAllowance(c, client, true) },
 	})
 }
 
 func nodeDisallow(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "disallow", Short: "revoke permissions that `node allow` has given a namespace",
-		Long:    "Running containers keep their access until they stop, and then cannot start again.",
-		Example: "cluster node disallow -cap net_admin\ncluster node disallow -namespace home -all",
-		Flags:   append(permissionFlags(), &cli.BoolFlag{Name: "all", Usage: "all permissions of the namespace"}),
-		Run:     func(c *cli.Context) error { return changeAllowance(c, false) },
+		Long:          "Running containers keep their access until they stop, and then cannot start again.",
+		Example:       "cluster node disallow -cap net_admin\ncluster node disallow -namespace home -all",
+		Flags:         append(permissionFlags(), &cli.BoolFlag{Name: "all", Usage: "all permissions of the namespace"}),
+		RunWithClient: func(c *cli.Context, client *api.Client) error { return changeAllowance(c, client, false) },
 	})
 }
 
@@ -116,7 +116,7 @@ func allowancesOf(n *cluster.Node) map[string]containerpolicy.Allowance {
 }
 
 // changeAllowance fails if no node has added the permissions, or if any node still has removed ones.
-func changeAllowance(c *cli.Context, add bool) error {
+func changeAllowance(c *cli.Context, client *api.Client, add bool) error {
 	change, err := readPermissionFlags(c)
 	if err != nil {
 		return err
@@ -125,10 +125,6 @@ func changeAllowance(c *cli.Context, add bool) error {
 		return errors.New("-all and single permissions contradict each other: omit one")
 	} else if !all && len(change) == 0 {
 		return errors.New("no permission is specified: pass -privileged, -cap, -path, -read-only-path or -macvlan")
-	}
-	client, err := c.Client()
-	if err != nil {
-		return err
 	}
 	nodes, err := containerNodes(c, client)
 	if err != nil {

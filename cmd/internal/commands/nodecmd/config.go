@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/server/api"
 )
 
 func nodeConfig(app *cli.App) *cli.Command {
@@ -20,14 +21,10 @@ func nodeConfig(app *cli.App) *cli.Command {
 			cli.JSONFlag(), cli.TemplateFlag(),
 		},
 		LocalAgent: true,
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			update := c.Bool("update-servers")
 			if update == c.Bool("servers") || update != c.Args().Present() {
 				return errors.New("specify either -servers, or -update-servers with the servers' addresses")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			if update {
 				if err := client.AddServers(c.Ctx(), c.Args().Slice()); err != nil {

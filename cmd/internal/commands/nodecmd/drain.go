@@ -17,6 +17,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/output/display"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -45,13 +46,9 @@ func nodeEligibility(app *cli.App) *cli.Command {
 		Flags: []cli.Flag{selfFlag(),
 			&cli.BoolFlag{Name: "enable", Usage: "mark the node as eligible for new allocations"},
 			&cli.BoolFlag{Name: "disable", Usage: "mark the node as ineligible for new allocations (cordon)"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if c.Bool("enable") == c.Bool("disable") {
 				return errors.New("set eligibility: specify either -enable or -disable")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			id, err := targetNode(c, client)
 			if err != nil {
@@ -92,12 +89,8 @@ func nodeDrain(app *cli.App, name string) *cli.Command {
 			&cli.StringFlag{Name: "m", Usage: "record the message `TEXT` with the drain"},
 			&cli.StringSliceFlag{Name: "meta", KeepSpace: true, Usage: "record `KEY=VALUE` with the drain (repeatable)"},
 			&cli.BoolFlag{Name: "yes", Usage: "accepted for compatibility; the command never prompts"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			req, err := drainRequest(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}
@@ -337,12 +330,7 @@ func (m *drainMonitor) result() ([]string, error) {
 	if last := m.node.LastDrain; last == nil || last.Status != cluster.DrainStatusComplete {
 		return nil, fmt.Errorf("monitor drain of node %s: the node is not draining: the drain was canceled or never started", m.id.Short())
 	}
-	stay := 0
-	for _, a := range m.allocs {
-		if a.Occupies() {
-			stay++
-		}
-	}
+	stay := lists.Count(m.allocs, (*cluster.Allocation).Occupies)
 	complete := fmt.Sprintf("Node %q drain complete", m.id.Short())
 	if m.jobsHidden {
 		return []string{complete}, nil

@@ -59,7 +59,7 @@ func nodeMetaApply(app *cli.App) *cli.Command {
 		Example: "cluster node meta apply -node-id box-2 rack=7 disk=ssd\ncluster node meta apply -unset rack,disk",
 		Flags: []cli.Flag{nodeIDFlag(),
 			&cli.StringFlag{Name: "unset", Usage: "remove the comma-separated `KEYS`"}, cli.JSONFlag()},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			change := map[string]*string{}
 			for _, word := range c.Args().Slice() {
 				key, value, given := strings.Cut(word, "=")
@@ -75,10 +75,6 @@ func nodeMetaApply(app *cli.App) *cli.Command {
 			}
 			if len(change) == 0 {
 				return errors.New("set node metadata: specify KEY=VALUE or -unset KEY")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			id, err := metaNode(c, client, c.String("node-id"))
 			if err != nil {

@@ -45,16 +45,12 @@ func notifyAdd(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "receiver-ca", Usage: "verify the receiver with the CA certificate `FILE`"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace all settings of an existing channel, and keep its undelivered messages"},
 		},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			name := c.Args().First()
 			if name == "" { // the request would match no route, as on an old server
 				return errors.New("add notification channel: the name is empty")
 			}
 			channel, err := readChannel(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

@@ -87,21 +87,11 @@ func autopilotSetConfig(app *cli.App) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if c.IsSet("cleanup-dead-servers") {
-				config.CleanupDeadServers = c.Bool("cleanup-dead-servers")
-			}
-			if c.IsSet("min-quorum") {
-				config.MinQuorum = c.Uint("min-quorum")
-			}
-			if c.IsSet("last-contact-threshold") {
-				config.LastContactThreshold = api.TextDuration(c.Duration("last-contact-threshold"))
-			}
-			if c.IsSet("max-trailing-logs") {
-				config.MaxTrailingLogs = c.Uint64("max-trailing-logs")
-			}
-			if c.IsSet("server-stabilization-time") {
-				config.ServerStabilizationTime = api.TextDuration(c.Duration("server-stabilization-time"))
-			}
+			cli.ApplyFlag(c, "cleanup-dead-servers", &config.CleanupDeadServers, c.Bool("cleanup-dead-servers"))
+			cli.ApplyFlag(c, "min-quorum", &config.MinQuorum, c.Uint("min-quorum"))
+			cli.ApplyFlag(c, "last-contact-threshold", &config.LastContactThreshold, api.TextDuration(c.Duration("last-contact-threshold")))
+			cli.ApplyFlag(c, "max-trailing-logs", &config.MaxTrailingLogs, c.Uint64("max-trailing-logs"))
+			cli.ApplyFlag(c, "server-stabilization-time", &config.ServerStabilizationTime, api.TextDuration(c.Duration("server-stabilization-time")))
 			updated, err := client.SetAutopilotConfig(c.Ctx(), *config)
 			if err != nil {
 				return err

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,8 +25,8 @@ func autoscalingOn(app *cli.App) *cli.Command {
 			"lists them.",
 		Example: "cluster operator autoscaling on -dry-run\ncluster operator autoscaling on",
 		Flags:   []cli.Flag{&cli.BoolFlag{Name: "dry-run", Usage: "record scaling decisions as events without applying them"}},
-		Run: func(c *cli.Context) error {
-			return updateAutoscaling(c, func(config *cluster.AutoscalingConfig) string {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
+			return updateAutoscaling(c, client, func(config *cluster.AutoscalingConfig) string {
 				config.Enabled, config.DryRun = true, c.Bool("dry-run")
 				if config.DryRun {
 					return "Autoscaling is on as a dry run: `cluster job scaling-events ID` lists what it would do"
@@ -39,8 +40,8 @@ func autoscalingOn(app *cli.App) *cli.Command {
 func autoscalingOff(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "off", Short: "disable autoscaling", Long: "All groups keep their current counts.", Example: "cluster operator autoscaling off",
-		Run: func(c *cli.Context) error {
-			return updateAutoscaling(c, func(config *cluster.AutoscalingConfig) string {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
+			return updateAutoscaling(c, client, func(config *cluster.AutoscalingConfig) string {
 				config.Enabled, config.DryRun = false, false
 				return "Autoscaling is off: all groups keep their current counts"
 			})
@@ -58,20 +59,14 @@ func autoscalingSet(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "prometheus", Usage: "Prometheus `URL` for checks with source = \"prometheus\"; an empty value removes it"},
 			&cli.StringSliceFlag{Name: "allow", KeepSpace: true, Usage: "allow checks with source = \"url\" to query `URL` and paths below it (repeatable)"},
 			&cli.StringSliceFlag{Name: "forbid", KeepSpace: true, Usage: "remove `URL` from the allowed list (repeatable)"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			if !c.IsSet("prometheus") && !c.IsSet("allow") && !c.IsSet("forbid") {
 				return errors.New("configure autoscaling: specify -prometheus, -allow or -forbid with a URL")
 			}
-			return updateAutoscaling(c, func(config *cluster.AutoscalingConfig) string {
-				if c.IsSet("prometheus") {
-					config.Prometheus = c.String("prometheus")
-				}
+			return updateAutoscaling(c, client, func(config *cluster.AutoscalingConfig) string {
+				cli.ApplyFlag(c, "prometheus", &config.Prometheus, c.String("prometheus"))
 				config.URLs = slices.DeleteFunc(config.URLs, func(url string) bool { return slices.Contains(c.StringSlice("forbid"), url) })
-				for _, url := range c.StringSlice("allow") {
-					if !slices.Contains(config.URLs, url) {
-						config.URLs = append(config.URLs, url)
-					}
-				}
+				config.URLs = lists.AppendUnique(config.URLs, c.StringSlice("allow")...)
 				return "Allowed metric sources: " + formatMetricSources(*config)
 			})
 		},
@@ -92,11 +87,7 @@ func formatMetricSources(config cluster.AutoscalingConfig) string {
 
 // updateAutoscaling applies change to the configuration, saves it and prints the message that
 // change returns.
-func updateAutoscaling(c *cli.Context, change func(*cluster.AutoscalingConfig) string) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func updateAutoscaling(c *cli.Context, client *api.Client, change func(*cluster.AutoscalingConfig) string) error {
 	config, err := client.Autoscaling(c.Ctx())
 	if err != nil {
 		return err

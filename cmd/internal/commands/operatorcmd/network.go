@@ -3,6 +3,7 @@
 package operatorcmd
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 
@@ -29,10 +30,7 @@ func networkStatus(app *cli.App) *cli.Command {
 			c.Out.Pairs([]cli.Pair{{Key: "Address Range", Value: view.AddressRange.String()}})
 			rows := [][]string{{"Node ID", "Node Name", "IPv4", "IPv6"}}
 			for _, n := range view.Nodes {
-				name := n.NodeName
-				if name == "" {
-					name = "(removed)"
-				}
+				name := cmp.Or(n.NodeName, "(removed)")
 				rows = append(rows, []string{n.NodeID.Short(), name, formatPrefix(n.IPv4), formatPrefix(n.IPv6)})
 			}
 			if len(rows) > 1 {
@@ -59,12 +57,8 @@ func networkSet(app *cli.App) *cli.Command {
 			"while such a job is running, so set it first.\n\n" +
 			"Specify an IPv4 prefix, an IPv6 prefix or both. An address family that you omit is disabled.",
 		Example: "cluster operator network set 10.200.0.0/16\ncluster operator network set 10.200.0.0/16 fd12:3456:789a::/48",
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			to, err := parseRange(c.Args().Slice())
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

@@ -92,9 +92,7 @@ func repairOptions(c *cli.Context) (o agent.RepairOptions, err error) {
 	if _, err := o.Config.Load(paths); err != nil { // the agent prints the warnings
 		return o, err
 	}
-	if c.IsSet("data-dir") {
-		o.Config.DataDir = c.String("data-dir")
-	}
+	cli.ApplyFlag(c, "data-dir", &o.Config.DataDir, c.String("data-dir"))
 	err = o.Config.Finish()
 	return o, err
 }

@@ -62,12 +62,8 @@ func schedulerSetConfig(app *cli.App) *cli.Command {
 				return err
 			}
 			check := settings.ModifyIndex
-			if c.IsSet("check-index") {
-				check = c.Uint64("check-index")
-			}
-			if c.IsSet("scheduler-algorithm") {
-				settings.SchedulerAlgorithm = c.String("scheduler-algorithm")
-			}
+			cli.ApplyFlag(c, "check-index", &check, c.Uint64("check-index"))
+			cli.ApplyFlag(c, "scheduler-algorithm", &settings.SchedulerAlgorithm, c.String("scheduler-algorithm"))
 			preempt := &settings.PreemptionConfig
 			for flag, to := range map[string]*bool{
 				"memory-oversubscription": &settings.MemoryOversubscriptionEnabled, "reject-job-registration": &settings.RejectJobRegistration,

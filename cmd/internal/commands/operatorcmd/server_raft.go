@@ -100,14 +100,10 @@ func raftRemove(app *cli.App) *cli.Command {
 			"a running server, use `cluster leave`.",
 		Example: "cluster operator raft remove-peer -peer-id 6f1cd9a2-3b4e-4c6d-8a7b-0c1d2e3f4a5b",
 		Flags:   []cli.Flag{&cli.StringFlag{Name: "peer-id", Usage: "`ID` of the server"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			id, err := cluster.ParseID(c.String("peer-id"))
 			if err != nil {
 				return errors.New("remove server: specify its full ID with -peer-id: see `cluster operator raft list-peers`")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			if err := client.RemoveRaftPeer(c.Ctx(), id); err != nil {
 				return err

@@ -36,7 +36,7 @@ func printLogs(s *session) error {
 		return err
 	}
 	tail, names := -1, s.Args().Tail()
-	setIf(s, "tail", &tail, int(s.Uint("tail")))
+	cli.ApplyFlag(s.Context, "tail", &tail, int(s.Uint("tail")))
 	for _, name := range names {
 		if !slices.ContainsFunc(p.Services, func(v api.ProjectService) bool { return v.Name == name }) {
 			return cluster.Errorf(cluster.CodeNotFound, "project %q has no service %q: see `%s`", s.name, cli.TruncateInput(name), s.command("status"))

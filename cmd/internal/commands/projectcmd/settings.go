@@ -121,30 +121,24 @@ func (s *session) optInNames(flag string) []string {
 	return strings.FieldsFunc(strings.Join(s.StringSlice(flag), ","), func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// setIf replaces a setting if its flag is given.
-func setIf[T any](s *session, flag string, setting *T, value T) {
-	if s.IsSet(flag) {
-		*setting = value
-	}
-}
-
 func (s *session) applyFlags(r *api.ProjectWriteRequest) error {
 	settings, images := &r.Settings, &r.Settings.Images
-	setIf(s, "format", &settings.Format, api.ProjectFormat(s.String("format")))
-	setIf(s, "file", &settings.Files, nonEmpty(s.StringSlice("file")))
-	setIf(s, "profile", &settings.Profiles, nonEmpty(s.StringSlice("profile")))
-	setIf(s, "prune", &settings.Prune, s.Bool("prune"))
-	setIf(s, "rollback-stateful", &settings.RollBackStateful, s.Bool("rollback-stateful"))
-	setIf(s, "timeout", &settings.Timeout, s.Duration("timeout"))
+	cli.ApplyFlag(s.Context, "format", &settings.Format, api.ProjectFormat(s.String("format")))
+	cli.ApplyFlag(s.Context, "file", &settings.Files, nonEmpty(s.StringSlice("file")))
+	cli.ApplyFlag(s.Context, "profile", &settings.Profiles, nonEmpty(s.StringSlice("profile")))
+	cli.ApplyFlag(s.Context, "prune", &settings.Prune, s.Bool("prune"))
+	cli.ApplyFlag(s.Context, "rollback-stateful", &settings.RollBackStateful, s.Bool("rollback-stateful"))
+	cli.ApplyFlag(s.Context, "timeout", &settings.Timeout, s.Duration("timeout"))
 	for _, name := range s.optInNames("allow") {
 		settings.Allow = append(settings.Allow, api.ProjectOptIn(name))
 	}
-	if setIf(s, "image-updates", &images.Mode, api.ImageUpdateMode(s.String("image-updates"))); images.Mode == "off" {
+	cli.ApplyFlag(s.Context, "image-updates", &images.Mode, api.ImageUpdateMode(s.String("image-updates")))
+	if images.Mode == "off" {
 		images.Mode = ""
 	}
-	setIf(s, "image-interval", &images.Interval, s.Duration("image-interval"))
-	setIf(s, "image-window", &images.Window, s.String("image-window"))
-	setIf(s, "image-min-age", &images.MinAge, s.Duration("image-min-age"))
+	cli.ApplyFlag(s.Context, "image-interval", &images.Interval, s.Duration("image-interval"))
+	cli.ApplyFlag(s.Context, "image-window", &images.Window, s.String("image-window"))
+	cli.ApplyFlag(s.Context, "image-min-age", &images.MinAge, s.Duration("image-min-age"))
 	if err := s.applyVersionFlags(images); err != nil {
 		return err
 	}
@@ -187,10 +181,10 @@ func (s *session) applyVersionFlags(images *api.ImageUpdatePolicy) error {
 
 func (s *session) applyGitFlags(r *api.ProjectWriteRequest) (err error) {
 	git := r.Settings.Git
-	setIf(s, "ref", &git.Ref, s.String("ref"))
-	setIf(s, "path", &git.Path, s.String("path"))
-	setIf(s, "interval", &git.Interval, s.Duration("interval"))
-	setIf(s, "host-key", &git.HostKey, s.String("host-key"))
+	cli.ApplyFlag(s.Context, "ref", &git.Ref, s.String("ref"))
+	cli.ApplyFlag(s.Context, "path", &git.Path, s.String("path"))
+	cli.ApplyFlag(s.Context, "interval", &git.Interval, s.Duration("interval"))
+	cli.ApplyFlag(s.Context, "host-key", &git.HostKey, s.String("host-key"))
 	if s.IsSet("git-ca") {
 		if git.CACert, err = s.readOptional("CA certificate", "git-ca", "@"); err != nil {
 			return err

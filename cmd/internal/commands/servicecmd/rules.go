@@ -23,7 +23,9 @@ func serviceAllow(app *cli.App) *cli.Command {
 		Long: serviceRulesHelp + "Use this command to make exceptions to a `cluster service deny` rule with '*'.",
 		Example: "cluster service allow web api\ncluster service allow shop/web api\n" +
 			"cluster service allow monitor '*'",
-		Run: func(c *cli.Context) error { return writeServiceRule(c, cluster.CallsAllowed) },
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
+			return writeServiceRule(c, client, cluster.CallsAllowed)
+		},
 	})
 }
 
@@ -34,7 +36,9 @@ func serviceDeny(app *cli.App) *cli.Command {
 			"allocations with `mode = \"bridge\"`, because connections from the host network cannot be\n" +
 			"attributed to a service.",
 		Example: "cluster service deny web db\ncluster service deny '*' db",
-		Run:     func(c *cli.Context) error { return writeServiceRule(c, cluster.CallsDenied) },
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
+			return writeServiceRule(c, client, cluster.CallsDenied)
+		},
 	})
 }
 
@@ -53,15 +57,11 @@ func serviceRule(c *cli.Context, action string) (cluster.ServiceRule, error) {
 	return rule, nil
 }
 
-func writeServiceRule(c *cli.Context, action string) error {
+func writeServiceRule(c *cli.Context, client *api.Client, action string) error {
 	rule, err := serviceRule(c, action)
 	if err == nil {
 		err = rule.Check()
 	}
-	if err != nil {
-		return err
-	}
-	client, err := c.Client()
 	if err != nil {
 		return err
 	}
@@ -131,12 +131,8 @@ func serviceRuleDelete(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "delete", Short: "delete a network policy rule", Args: "SOURCE DESTINATION", MinArgs: 2, MaxArgs: -1,
 		Example: "cluster service rule delete web db\ncluster service rule delete '*' db",
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			rule, err := serviceRule(c, "")
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/cli/resolve"
 	"github.com/cluster/cluster/cmd/internal/commands/setupcmd/sshsetup"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -28,12 +28,12 @@ func NodeAdd(app *cli.App) *cli.Command {
 			"Three servers tolerate the loss of one. No host is changed unless all pass their checks.\n\n" + setupHelp,
 		Example: "cluster node add -server root@second root@third\ncluster node add -binary dist -name garage pi@192.168.1.40\n" +
 			"cluster node add -config ingress.hcl -advertise eth1 ubuntu@web1 ubuntu@web2",
-		Flags: append([]cli.Flag{&cli.BoolFlag{Name: "server", Usage: "join as servers, with remote access to their API"}}, setupFlags()...),
-		Run:   addNodes,
+		Flags:         append([]cli.Flag{&cli.BoolFlag{Name: "server", Usage: "join as servers, with remote access to their API"}}, setupFlags()...),
+		RunWithClient: addNodes,
 	})
 }
 
-func addNodes(c *cli.Context) error {
+func addNodes(c *cli.Context, client *api.Client) error {
 	destinations, err := nodeAddDestinations(c)
 	if err != nil {
 		return err
@@ -43,10 +43,6 @@ func addNodes(c *cli.Context) error {
 		return err
 	}
 	cfg, err := setupConfig(c)
-	if err != nil {
-		return err
-	}
-	client, err := c.Client()
 	if err != nil {
 		return err
 	}
@@ -97,9 +93,7 @@ func nodeAddDestinations(c *cli.Context) (all []sshsetup.Destination, err error)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.Contains(all, to) {
-			all = append(all, to)
-		}
+		all = lists.AppendUnique(all, to)
 	}
 	if len(all) > 1 && c.IsSet("name") {
 		return nil, errors.New("read flag -name: it names one node: add the hosts one at a time")

@@ -28,7 +28,7 @@ func Monitor(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "server-id", Usage: "stream the logs of the server with this `ID` or name, or of the leader with leader"},
 			&cli.BoolFlag{Name: "json", Usage: "print log messages as JSON"},
 		},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			node := c.String("node-id")
 			if c.NArg() == 1 {
 				if node != "" {
@@ -38,10 +38,6 @@ func Monitor(app *cli.App) *cli.Command {
 			}
 			if node != "" && c.String("server-id") != "" {
 				return errors.New("stream logs: -node-id cannot be combined with -server-id")
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			q := api.MonitorQuery{Server: c.String("server-id"), Level: c.String("log-level"), JSON: c.Bool("json")}
 			if node != "" {

@@ -77,14 +77,10 @@ func Top(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "once", Usage: "print the table once, even in a terminal"},
 			&cli.BoolFlag{Name: "json", Usage: "print the usage once as JSON"},
 		},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			order, ok := topOrders[c.String("sort")]
 			if !ok {
 				return fmt.Errorf("read flag -sort %q: expected cpu, memory, disk, network or name", cli.TruncateInput(c.String("sort")))
-			}
-			client, err := c.Client()
-			if err != nil {
-				return err
 			}
 			w := &usageSampler{client: client, namespace: c.Namespace(""), order: order}
 			if c.NArg() == 1 {

@@ -26,14 +26,10 @@ func Command(app *cli.App) *cli.Command {
 }
 
 // withClass runs a command whose first argument is the name of a class.
-func withClass(run func(c *cli.Context, client *api.Client, name string) error) func(*cli.Context) error {
-	return func(c *cli.Context) error {
+func withClass(run func(c *cli.Context, client *api.Client, name string) error) func(*cli.Context, *api.Client) error {
+	return func(c *cli.Context, client *api.Client) error {
 		if c.Args().First() == "" { // the request would match no route, as on an old server
 			return errors.New("read arguments: the name is empty")
-		}
-		client, err := c.Client()
-		if err != nil {
-			return err
 		}
 		return run(c, client, c.Args().First())
 	}
@@ -50,7 +46,7 @@ func classAdd(app *cli.App) *cli.Command {
 		Flags: append(shareflags.Flags(), shareflags.FailoverFlag(string(cluster.FailoverFenced)),
 			&cli.BoolFlag{Name: "default", Usage: "make it the default class"},
 			&cli.BoolFlag{Name: "replace", Usage: "replace all settings of an existing class, including its credentials"}),
-		Run: withClass(addClass),
+		RunWithClient: withClass(addClass),
 	})
 }
 
@@ -157,7 +153,7 @@ func classTest(app *cli.App) *cli.Command {
 		Name: "test", Short: "have the nodes mount a class's share and write to it", Args: "NAME", MinArgs: 1, MaxArgs: 1,
 		Long:    "Up to 32 nodes create and remove a directory. The exit status is 1 if any of them fails.",
 		Example: "cluster storage class test nas", Flags: []cli.Flag{cli.JSONFlag(), cli.TemplateFlag()},
-		Run: withClass(func(c *cli.Context, client *api.Client, name string) error {
+		RunWithClient: withClass(func(c *cli.Context, client *api.Client, name string) error {
 			results, err := client.TestStorageClass(c.Ctx(), name)
 			if err != nil {
 				return err
@@ -180,7 +176,7 @@ func classDefault(app *cli.App) *cli.Command {
 		Long:    "Existing volumes stay in their class: see `cluster volume move -class`.",
 		Example: "cluster storage class default nas\ncluster storage class default -capacity 10GB replicated\ncluster storage class default local",
 		Flags:   []cli.Flag{&cli.StringFlag{Name: "capacity", Usage: "for the class replicated, the `SIZE` of volumes that request none, such as 10GB"}},
-		Run: withClass(func(c *cli.Context, client *api.Client, name string) error {
+		RunWithClient: withClass(func(c *cli.Context, client *api.Client, name string) error {
 			capacity, ok := bytesize.Parse(strings.ToUpper(strings.TrimSpace(cmp.Or(c.String("capacity"), "0"))))
 			if !ok {
 				return fmt.Errorf("read flag -capacity: expected a number and a unit, such as 10GB, got %q", cli.TruncateInput(c.String("capacity")))
@@ -202,7 +198,7 @@ func classRemove(app *cli.App) *cli.Command {
 	return app.NewCommand(cli.Spec{
 		Name: "remove", Short: "remove a storage class, and keep the files in its share", Args: "NAME", MinArgs: 1, MaxArgs: 1,
 		Long: "A class that is the default or has volumes cannot be removed.", Example: "cluster storage class remove nas",
-		Run: withClass(func(c *cli.Context, client *api.Client, name string) error {
+		RunWithClient: withClass(func(c *cli.Context, client *api.Client, name string) error {
 			if err := client.DeleteStorageClass(c.Ctx(), name); err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/binaries"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -222,10 +223,8 @@ func awaitUpgrade(c *cli.Context, client *api.Client, n *upgradeTarget, timeout 
 	last := errors.New("it has not reported its status yet")
 	goal := uint64(0)
 	for c.App.Now().Before(until) {
-		select {
-		case <-c.Ctx().Done():
+		if !timeutil.Sleep(c.Ctx(), 250*time.Millisecond) {
 			return nil, c.Ctx().Err()
-		case <-time.After(250 * time.Millisecond):
 		}
 		program, err := client.Binary(c.Ctx(), n.ID)
 		if err != nil { // the agent that this command uses also restarts

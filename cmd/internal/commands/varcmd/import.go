@@ -235,7 +235,7 @@ func varImport(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "merge", Usage: "keep existing items that are not in the file"},
 			&cli.BoolFlag{Name: "force", Usage: "overwrite existing variables that have different items"},
 			&cli.BoolFlag{Name: "skip", Usage: "skip items that cannot be stored"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			raw, shown, err := cli.ReadFileUpTo(c, c.Args().First(), maxImportFile)
 			if err != nil {
 				return fmt.Errorf("import variables: %w", err)
@@ -248,17 +248,13 @@ func varImport(app *cli.App) *cli.Command {
 			if err != nil {
 				return fmt.Errorf("import %s: %w", shown, err)
 			}
-			return importVariables(c, f)
+			return importVariables(c, client, f)
 		},
 	})
 }
 
 // importVariables prints the planned changes and stores the variables, unless that would lose data.
-func importVariables(c *cli.Context, f importSet) error {
-	client, err := c.Client()
-	if err != nil {
-		return err
-	}
+func importVariables(c *cli.Context, client *api.Client, f importSet) error {
 	rows, lost := [][]string{{"Path", "Items", "Status"}}, []string{}
 	same := map[*cluster.Variable]bool{}
 	for _, v := range f.variables {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -32,12 +33,8 @@ func varLock(app *cli.App) *cli.Command {
 			&cli.IntFlag{Name: "max-retry", Usage: "try `N` times while no server is reachable (default: 5)", Value: 5},
 			&cli.BoolFlag{Name: "shell", Usage: "run the command in a shell, even if it has several arguments"},
 			&cli.BoolFlag{Name: "verbose", Usage: "print a message while waiting for the lock"}},
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			v, command, err := lockArguments(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}
@@ -114,9 +111,7 @@ func acquireLock(c *cli.Context, client *api.Client, v *cluster.Variable) (*clus
 				return nil, err
 			}
 		}
-		select {
-		case <-time.After(lockRetryInterval):
-		case <-c.Ctx().Done():
+		if !timeutil.Sleep(c.Ctx(), lockRetryInterval) {
 			return nil, c.Ctx().Err()
 		}
 	}

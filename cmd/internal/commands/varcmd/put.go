@@ -39,7 +39,7 @@ func varPut(app *cli.App) *cli.Command {
 			&cli.BoolFlag{Name: "raw", Usage: "with KEY=@FILE, also keep a byte-order mark and the line ending of a single line"},
 			&cli.StringFlag{Name: "in", Usage: "input `FORMAT`: hcl or json (default: detected from the content)"},
 			&cli.BoolFlag{Name: "verbose", Usage: "accepted for compatibility", Hidden: true}),
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			format, err := outputFormat(c, "none", "table", "hcl", "json")
 			if err != nil {
 				return err
@@ -48,10 +48,6 @@ func varPut(app *cli.App) *cli.Command {
 				return errors.New("read flags: specify only one of -merge, -force and -check-index")
 			}
 			v, err := variableToPut(c)
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

@@ -96,12 +96,8 @@ func varGet(app *cli.App) *cli.Command {
 		Long:    "With -item, only the raw value is printed.",
 		Example: "cluster var get shop/db\ncluster var get -item password shop/db\ncluster var get -out json shop/db",
 		Flags:   append(variableFormatFlags("table, hcl or json (default: table)"), &cli.StringFlag{Name: "item", Usage: "print only the value of item `KEY`"}),
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			format, err := outputFormat(c, "table", "hcl", "json")
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}
@@ -149,12 +145,8 @@ func varList(app *cli.App) *cli.Command {
 			&cli.StringFlag{Name: "filter", Usage: "show only variables that match the filter `EXPRESSION`"},
 			&cli.IntFlag{Name: "per-page", Usage: "show at most `N` results per page"},
 			&cli.StringFlag{Name: "page-token", Usage: "start at the page `TOKEN` printed with the previous page"}),
-		Run: func(c *cli.Context) error {
+		RunWithClient: func(c *cli.Context, client *api.Client) error {
 			format, err := outputFormat(c, "table", "terse", "json")
-			if err != nil {
-				return err
-			}
-			client, err := c.Client()
 			if err != nil {
 				return err
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/cli/exitcode"
 	"github.com/cluster/cluster/cmd/internal/output/jobwatch"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/internal/timeutil"
 	"github.com/cluster/cluster/server/api"
@@ -211,12 +212,7 @@ func checkServiceReady(ctx context.Context, client *api.Client, a *waitTarget, q
 	if err != nil {
 		return err
 	}
-	passing := 0
-	for _, s := range list {
-		if s.Passing {
-			passing++
-		}
-	}
+	passing := lists.Count(list, func(s cluster.ServiceRegistration) bool { return s.Passing })
 	if len(list) == 0 {
 		if suggestion := suggestService(ctx, client, a.Name, q); suggestion != "" {
 			return a.setStatus(false, "no running allocations; did you mean service %q?", suggestion)

@@ -3,6 +3,7 @@
 package termfmt
 
 import (
+	"cmp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -13,10 +14,7 @@ const None = "<none>"
 
 // OrNone returns text, or None if it is empty.
 func OrNone(text string) string {
-	if text == "" {
-		return None
-	}
-	return text
+	return cmp.Or(text, None)
 }
 
 // Printable removes control characters from untrusted text, except newlines and tabs.

@@ -3,6 +3,7 @@
 package termfmt
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -34,10 +35,7 @@ func Duration(d time.Duration) string {
 			d -= n * u.size
 		}
 	}
-	if text == "" {
-		return "0s"
-	}
-	return text
+	return cmp.Or(text, "0s")
 }
 
 // Megabytes formats an amount of memory or disk space given in MiB.

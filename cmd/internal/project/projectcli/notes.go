@@ -3,10 +3,10 @@
 package projectcli
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -18,9 +18,7 @@ func JobNote(j project.JobStep, reasons ...string) string {
 	}
 	notes = append(notes, reasons...)
 	add := func(text string) {
-		if !slices.Contains(notes, text) {
-			notes = append(notes, text)
-		}
+		notes = lists.AppendUnique(notes, text)
 	}
 	for _, g := range j.Groups {
 		switch {

@@ -6,11 +6,11 @@ package projectrun
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 
 	"github.com/cluster/cluster/cmd/internal/cli"
+	"github.com/cluster/cluster/internal/files/atomicfile"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/server/api"
 )
@@ -33,11 +33,7 @@ func runTask(c *cli.Context) error {
 		return fmt.Errorf("hide the run's token from the project's files: %w", err)
 	}
 	var spec api.ProjectRunSpec
-	text, err := os.ReadFile(c.String("spec"))
-	if err == nil {
-		err = json.Unmarshal(text, &spec)
-	}
-	if err != nil {
+	if err := atomicfile.ReadJSON(c.String("spec"), &spec); err != nil {
 		return fmt.Errorf("read the run's specification: %w", err)
 	}
 	client, err := c.Client()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cluster/cluster/cmd/internal/project/imagebuild"
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/composefile"
 	"github.com/cluster/cluster/internal/project/deploy"
@@ -30,9 +31,7 @@ func (r *run) openCompose(ctx context.Context, files *sourceFiles) (deployment, 
 		o.Dir = filepath.Dir(o.Files[0])
 	}
 	o.Environ = []string{"PWD=" + o.Dir}
-	for name, value := range r.values {
-		o.Environ = append(o.Environ, name+"="+value)
-	}
+	o.Environ = append(o.Environ, lists.KeyValues(r.values)...)
 	loaded, err := composefile.Load(ctx, o)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cmd/internal/project/projectcli"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/deploy"
 	"github.com/cluster/cluster/internal/project/kube"
@@ -91,11 +92,7 @@ func (m *manifests) plan(ctx context.Context) (_ *outline, err error) {
 		if err := m.checkVolumeOptIns(b.Plan); err != nil {
 			return nil, err
 		}
-		for _, step := range volumeSteps(b.Plan) {
-			if !slices.Contains(o.steps, step) {
-				o.steps = append(o.steps, step)
-			}
-		}
+		o.steps = lists.AppendUnique(o.steps, volumeSteps(b.Plan)...)
 		for _, j := range b.Plan.Jobs {
 			jobs[j.ID] = jobStep(j)
 		}

@@ -15,9 +15,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/cli"
 	"github.com/cluster/cluster/cmd/internal/output/termfmt"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/syncjob"
 	"github.com/cluster/cluster/internal/timeutil"
+	"github.com/cluster/cluster/internal/timeutil/wakeup"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -70,10 +72,7 @@ func (r *reporter) update(change func(*api.ProjectRunReportRequest)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	change(&r.report)
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(r.changed)
 }
 
 func (r *reporter) setMessage(text string) {
@@ -205,7 +204,7 @@ func jsonSize(value any) int {
 // diffs and unchanged objects go first.
 func fit(report api.ProjectRunReportRequest) api.ProjectRunReportRequest {
 	detail := &report.Detail
-	slices.SortStableFunc(detail.Problems, func(a, b api.SourceProblem) int { return rank(b.Fatal) - rank(a.Fatal) })
+	slices.SortStableFunc(detail.Problems, func(a, b api.SourceProblem) int { return lists.CompareBool(b.Fatal, a.Fatal) })
 	detail.Problems, report.OutOfSync = firstWithin(detail.Problems, maxProblemBytes), firstWithin(report.OutOfSync, maxSentenceBytes)
 	report.Reverted, report.Kept = firstWithin(report.Reverted, maxSentenceBytes), firstWithin(report.Kept, maxSentenceBytes)
 	report.Confirmations = firstWithin(report.Confirmations, 2*maxSentenceBytes)
@@ -230,13 +229,6 @@ func fit(report api.ProjectRunReportRequest) api.ProjectRunReportRequest {
 		detail.Plan = firstWithin(slices.DeleteFunc(detail.Plan, func(s api.PlanStep) bool { return s.Action == string(project.ActionNone) }), room)
 	}
 	return report
-}
-
-func rank(fatal bool) int {
-	if fatal {
-		return 1
-	}
-	return 0
 }
 
 // firstWithin returns the first elements whose JSON has at most limit bytes.

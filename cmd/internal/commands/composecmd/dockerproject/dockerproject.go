@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -84,9 +85,7 @@ func (e Engine) Inspect(ctx context.Context, name string, volumes []string) (d p
 		}
 		c.RestartsAlways = found.Container.HostConfig.RestartPolicy.IsAlways()
 		d.Containers = append(d.Containers, c)
-		for _, volume := range c.Volumes {
-			volumes = append(volumes, volume)
-		}
+		volumes = slices.AppendSeq(volumes, maps.Values(c.Volumes))
 	}
 	slices.SortFunc(d.Containers, func(a, b project.DockerContainer) int { return strings.Compare(a.Name, b.Name) })
 	listed, err := api.VolumeList(ctx, client.VolumeListOptions{})
