@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
@@ -25,7 +26,7 @@ func (p *planner) planBackups(ctx context.Context) error {
 			}
 			continue
 		}
-		if p.plan.Record.BackupPolicies = appendUnique(p.plan.Record.BackupPolicies, step.Name); have.Equal(want) {
+		if p.plan.Record.BackupPolicies = lists.AppendUnique(p.plan.Record.BackupPolicies, step.Name); have.Equal(want) {
 			continue
 		}
 		current, err := settings()

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -59,7 +60,7 @@ func (a *applier) buildImages(ctx context.Context) error {
 		built, err := a.in.Builder.Build(ctx, source.Service, a.plan.ImageNode)
 		maps.Copy(all, built)
 		for _, reference := range slices.Sorted(maps.Values(built)) {
-			a.record.Pushed = appendUnique(a.record.Pushed, reference)
+			a.record.Pushed = lists.AppendUnique(a.record.Pushed, reference)
 		}
 		if err := cmp.Or(err, a.saveRecord(ctx)); err != nil {
 			return err

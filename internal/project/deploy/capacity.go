@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
 )
@@ -182,10 +183,10 @@ func (p *planner) demandConstraints(d demand) []cluster.Constraint {
 func capacityProblem(job *cluster.Job, demands []demand, failures map[string]cluster.AllocMetric) (_ project.Problem, found bool) {
 	var all, unplaced, resources []string
 	for i, d := range demands {
-		all = appendUnique(all, d.job.Services[0])
+		all = lists.AppendUnique(all, d.job.Services[0])
 		for _, r := range failures[job.TaskGroups[i].Name].Exhausted() {
 			if r.Code == cluster.PlacementExhausted {
-				unplaced, resources = appendUnique(unplaced, d.job.Services[0]), appendUnique(resources, r.Detail)
+				unplaced, resources = lists.AppendUnique(unplaced, d.job.Services[0]), lists.AppendUnique(resources, r.Detail)
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
@@ -165,6 +166,6 @@ func (t *translation) reportExplained(problems []project.Problem) error {
 
 // warn also keeps the warning for the plan.
 func (t *translation) warn(p project.Problem) {
-	t.warnings = appendUnique(t.warnings, p)
+	t.warnings = lists.AppendUnique(t.warnings, p)
 	t.Engine.warn(p)
 }

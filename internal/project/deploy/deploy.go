@@ -172,10 +172,3 @@ func (e *Engine) submission(ctx context.Context, job *cluster.Job) (*api.JobSubm
 }
 
 func isNotFound(err error) bool { return cluster.CodeOf(err) == cluster.CodeNotFound }
-
-func appendUnique[T comparable](list []T, item T) []T {
-	if slices.Contains(list, item) {
-		return list
-	}
-	return append(list, item)
-}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
@@ -69,7 +70,7 @@ func (e *Engine) PlanDown(ctx context.Context, r DownRequest) (*project.Removal,
 	}
 	for _, id := range slices.Concat(e.record.WithSecrets, slices.Sorted(maps.Keys(e.record.Routes))) {
 		if _, exists := e.jobs[id]; !exists && len(r.Jobs) == 0 {
-			plan.Collected, plan.JobIndexes[id] = appendUnique(plan.Collected, id), 0
+			plan.Collected, plan.JobIndexes[id] = lists.AppendUnique(plan.Collected, id), 0
 		}
 	}
 	if !r.Volumes {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
@@ -173,7 +174,7 @@ func (e *Engine) findWrittenVolumes(ctx context.Context, plan *ImageUpdate, jobs
 			}
 		}
 		if unsaved {
-			plan.Unsaved = appendUnique(plan.Unsaved, job.ID)
+			plan.Unsaved = lists.AppendUnique(plan.Unsaved, job.ID)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(written)) {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
 	"github.com/cluster/cluster/server/api"
@@ -55,7 +56,7 @@ func (p *planner) missingVolumes(jobs []*selectedJob) (missing []string) {
 	for _, j := range jobs {
 		for _, name := range j.BoundVolumes() {
 			if p.isMissing(name) {
-				missing = appendUnique(missing, name)
+				missing = lists.AppendUnique(missing, name)
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/internal/files/fstree"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/projectdir"
 )
@@ -87,7 +88,7 @@ func (p *planner) checkOtherProjects(ctx context.Context) error {
 func (e *Engine) otherProjects() (names []string) {
 	for _, job := range e.jobs {
 		if name := job.Meta[project.MetaProject]; name != "" && name != e.config.Name {
-			names = appendUnique(names, name)
+			names = lists.AppendUnique(names, name)
 		}
 	}
 	slices.Sort(names)

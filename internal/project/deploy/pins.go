@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 )
 
@@ -112,7 +113,7 @@ func (p *planner) deployedNodes(ctx context.Context, group project.NodeGroup, se
 		}
 		for _, a := range allocs {
 			if a.DesiredStatus == cluster.DesiredRun && !a.ClientStatus.Terminal() {
-				nodes = appendUnique(nodes, a.NodeID)
+				nodes = lists.AppendUnique(nodes, a.NodeID)
 			}
 		}
 	}
@@ -155,7 +156,7 @@ func (p *planner) warnOfSeparatedPeers(jobs []*selectedJob, running []cluster.ID
 	var services, shared []string
 	for _, j := range jobs {
 		if len(j.Locality.Peers) > 0 {
-			services, shared = appendUnique(services, j.Locality.Service), appendUnique(shared, j.Locality.Shared())
+			services, shared = lists.AppendUnique(services, j.Locality.Service), lists.AppendUnique(shared, j.Locality.Shared())
 		}
 	}
 	if len(running) > 1 && len(services) > 1 {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/policy/containerpolicy"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
@@ -172,7 +173,7 @@ func placementProblems(j *selectedJob, keptPorts map[string][]int, note string) 
 	for i := range j.spec.TaskGroups { // a system job has no failure if no node is eligible
 		g := &j.spec.TaskGroups[i]
 		if j.spec.IsSystem() && !j.spec.IsTemplate() && g.Count > 0 && j.dryRun.Annotations.DesiredTGUpdates[g.Name] == (cluster.DesiredUpdates{}) {
-			unplaceable = appendUnique(unplaceable, g.Name)
+			unplaceable = lists.AppendUnique(unplaceable, g.Name)
 		}
 	}
 	explained := false

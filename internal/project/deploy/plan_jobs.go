@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
@@ -185,11 +186,11 @@ func describeStep(j *selectedJob, action project.Action, restart project.Restart
 			Replaced: destructive && (action == project.ActionRestart || action == project.ActionUpdate)})
 	}
 	for _, placement := range j.dryRun.Placements {
-		step.Nodes = appendUnique(step.Nodes, placement.NodeName)
+		step.Nodes = lists.AppendUnique(step.Nodes, placement.NodeName)
 	}
 	if !changed || action == project.ActionRestart || len(step.Nodes) == 0 {
 		for _, a := range allocs {
-			step.Nodes = appendUnique(step.Nodes, a.NodeName)
+			step.Nodes = lists.AppendUnique(step.Nodes, a.NodeName)
 		}
 	}
 	return step
@@ -237,7 +238,7 @@ func (p *planner) completeJobSteps(ctx context.Context) error {
 			record.DependsOn[j.ID] = append(record.DependsOn[j.ID], p.bundle.Job(d.Service).ID)
 		}
 		if len(j.Items) > 0 {
-			record.WithSecrets = appendUnique(record.WithSecrets, j.ID)
+			record.WithSecrets = lists.AppendUnique(record.WithSecrets, j.ID)
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
@@ -133,7 +134,7 @@ func (e *Engine) replaceExited(ctx context.Context, job *cluster.Job, exited []a
 func (e *Engine) Restart(ctx context.Context, services []Service, o StartOptions) error {
 	var ids []string
 	for _, s := range services {
-		ids = appendUnique(ids, s.Job.ID)
+		ids = lists.AppendUnique(ids, s.Job.ID)
 	}
 	jobs, err := e.restartableJobs(ctx, ids, o.Condition)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/project/colocate"
 	"github.com/cluster/cluster/server/api"
@@ -197,7 +198,7 @@ func (e *Engine) ChangedData(ctx context.Context, ids []string) (stateful, volum
 			continue
 		}
 		for _, writer := range e.record.DataWriters(jobs[id], jobs) {
-			stateful, volumes = appendUnique(stateful, id), append(volumes, project.WrittenVolumes(writer)...)
+			stateful, volumes = lists.AppendUnique(stateful, id), append(volumes, project.WrittenVolumes(writer)...)
 		}
 	}
 	slices.Sort(volumes)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/internal/rollout"
 	"github.com/cluster/cluster/server/api"
@@ -88,7 +89,7 @@ func (e *Engine) Services(ctx context.Context, names []string, oneOffs bool) (al
 func taskNames(job *cluster.Job) (names []string) {
 	for i := range job.TaskGroups {
 		for _, task := range job.TaskGroups[i].Tasks {
-			names = appendUnique(names, task.Name)
+			names = lists.AppendUnique(names, task.Name)
 		}
 	}
 	return names

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/internal/lists"
 	"github.com/cluster/cluster/internal/project"
 	"github.com/cluster/cluster/server/api"
 )
@@ -109,7 +110,7 @@ func (p *planner) planVolumes(ctx context.Context) (err error) {
 			step.CreateOn, step.NodeName = node, p.nodeName(ctx, node)
 		}
 		if step.IsNew() && !v.External {
-			p.plan.Record.Volumes = appendUnique(p.plan.Record.Volumes, v.Name)
+			p.plan.Record.Volumes = lists.AppendUnique(p.plan.Record.Volumes, v.Name)
 		}
 		if step.IsNew() && v.Directory != nil {
 			step.HostPath = v.Directory.Path
