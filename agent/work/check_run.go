@@ -65,12 +65,17 @@ func (r *allocRunner) runCheck(ctx context.Context, rec *allocRecord, c allocChe
 // the record.
 func (r *allocRunner) runAndRecord(ctx context.Context, c allocCheck, runner checks.Runner,
 	apply func(allocRecord, cluster.CheckStatus) allocRecord) {
+	probe := runner.Probe
+	runner.Probe = func(ctx context.Context) (string, int, string) {
+		if paused, active := r.countPausedTasks(c); paused > 0 && active == 0 { // a command or TCP check could pass
+			return cluster.CheckFailure, 0, "nomad: a user has paused the task"
+		}
+		return probe(ctx)
+	}
 	runner.Tasks = func(since time.Time) (int64, bool) {
-		rec, volumes := r.record(), r.node.volumes
-		tasks, started := rec.tasksOfCheck(c)
-		return started, volumes.WasPausedSince(r.id, since) || slices.ContainsFunc(tasks, func(i int) bool {
-			return volumes.IsFrozenByUser(taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt))
-		})
+		_, started := r.record().tasksOfCheck(c)
+		paused, _ := r.countPausedTasks(c)
+		return started, paused > 0 || r.node.volumes.WasPausedSince(r.id, since)
 	}
 	runner.Report = func(report checks.Report) {
 		if !report.Ignored {
@@ -91,6 +96,20 @@ func (r *allocRunner) runAndRecord(ctx context.Context, c allocCheck, runner che
 		}
 	}
 	runner.Run(ctx)
+}
+
+// countPausedTasks returns how many of the checked tasks a user has paused, and how many others run.
+func (r *allocRunner) countPausedTasks(c allocCheck) (paused, active int) {
+	rec := r.record()
+	tasks, _ := rec.tasksOfCheck(c)
+	for _, i := range tasks {
+		if t := &rec.Tasks[i]; r.node.volumes.IsFrozenByUser(taskID(r.id, t.Name, t.Attempt)) {
+			paused++
+		} else if t.Stage == stageRunning {
+			active++
+		}
+	}
+	return paused, active
 }
 
 // editForCheck changes the record, unless the check with this context has been stopped.

@@ -114,11 +114,11 @@ func testChecksExcusePausedTask(t *testing.T, edit func(*cluster.TaskGroup), byU
 		err = n.node.volumes.FreezeForUser(t.Context(), "fake", taskID(id, "a", 1))
 	} else {
 		resume, err = n.node.volumes.Freeze(t.Context(), v)
+		exitCode.Store(2) // a user's pause also fails the checks that would pass
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	exitCode.Store(2)
 	sleep(time.Minute)
 	expect("during the pause", 0, cluster.HealthUnknown)
 	exitCode.Store(0)
