@@ -43,7 +43,7 @@ func (h *apiHandler) allocEndpoints() map[api.Route]endpoint {
 		api.AllocContainerPath: {node: h.nodeOfAlloc},
 		api.AllocProcesses:     {node: h.nodeOfAlloc},
 		api.AllocFreeze:        {node: h.nodeOfAlloc, audit: "pause or resume task of allocation"},
-		api.AllocFrozen:        {node: h.nodeOfAlloc},
+		api.AllocFrozen:        {node: h.nodeOfAlloc, run: aboutJob},
 	}
 }
 

@@ -41,6 +41,7 @@ type Reader interface {
 
 	Allocation(ctx context.Context, id cluster.ID, q api.Query) (*cluster.Allocation, api.Meta, error)
 	AllocationChecks(ctx context.Context, id cluster.ID, q api.Query) (map[string]cluster.CheckStatus, error)
+	FrozenTasks(ctx context.Context, alloc cluster.ID, q api.Query) ([]string, error)
 
 	NamespaceUsage(ctx context.Context, name string, q api.Query) (*api.NamespaceUsage, api.Meta, error)
 	AgentSelf(ctx context.Context) (*api.Agent, error)

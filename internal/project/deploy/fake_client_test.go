@@ -27,12 +27,14 @@ import (
 // fakeClient implements Client, Uploader and Builder.
 type fakeClient struct {
 	*fakeCluster
-	dir        string                  // has a directory with the file "source" for each service that is built
-	onWrite    func(point string)      // called before and after each write; may be nil
-	forbidden  func(write string) bool // may be nil
-	deployOnly bool                    // the token lacks operator:write
-	volumeErr  error                   // of reading a volume
-	unreadable string                  // the path of a variable
+	dir        string                         // has a directory with the file "source" for each service that is built
+	onWrite    func(point string)             // called before and after each write; may be nil
+	forbidden  func(write string) bool        // may be nil
+	deployOnly bool                           // the token lacks operator:write
+	volumeErr  error                          // of reading a volume
+	unreadable string                         // the path of a variable
+	checks     map[string]cluster.CheckStatus // of every allocation
+	paused     []string                       // tasks
 	offline    atomic.Bool
 	reads      atomic.Int64
 }
@@ -264,7 +266,11 @@ func (c *fakeClient) Allocation(ctx context.Context, id cluster.ID, q api.Query)
 }
 
 func (c *fakeClient) AllocationChecks(ctx context.Context, _ cluster.ID, _ api.Query) (map[string]cluster.CheckStatus, error) {
-	return nil, c.reach(ctx)
+	return c.checks, c.reach(ctx)
+}
+
+func (c *fakeClient) FrozenTasks(ctx context.Context, _ cluster.ID, _ api.Query) ([]string, error) {
+	return c.paused, c.reach(ctx)
 }
 
 // AgentSelf describes the agent of node b.

@@ -156,7 +156,22 @@ func (e *Engine) assessService(ctx context.Context, j *startingJob, service stri
 	}
 	progress := Assess(containers, wanted, deployment, j.restarts[service])
 	progress.Healthy = progress.Healthy && known
+	progress.Failure = cmp.Or(progress.Failure, e.pauseFailure(ctx, containers))
 	return progress
+}
+
+// pauseFailure names a container that cannot become healthy because a user has paused it, or is "".
+func (e *Engine) pauseFailure(ctx context.Context, containers []Container) string {
+	for _, c := range containers {
+		if c.Health != Starting {
+			continue
+		}
+		paused, _ := e.client.FrozenTasks(ctx, c.AllocID, e.query()) // the next poll asks again
+		if slices.Contains(paused, c.Service) {
+			return c.Name + " is paused: resume it with `cluster compose unpause`"
+		}
+	}
+	return ""
 }
 
 // longWait returns what a pending task has been waiting for unusually long, or "".

@@ -224,3 +224,17 @@ func TestAwaitExitIgnoresEarlierRuns(t *testing.T) {
 		f.expect("shop-tests.*starts=2", "!alloc shop-tests")
 	})
 }
+
+// A paused container counts as starting, but never becomes healthy by itself.
+func TestUpDoesNotWaitForPausedContainer(t *testing.T) {
+	simulate(t, func(t *testing.T, f *fixture) {
+		f.deployShop()
+		r := f.newRun()
+		r.connection.paused = []string{"web"}
+		r.connection.checks = map[string]cluster.CheckStatus{
+			"1": {Task: "web", Check: cluster.ContainerCheckName, Status: cluster.CheckPending}}
+		if err := wantError[*StartError](t, r.up()); !strings.Contains(err.Error(), "web-1 is paused") {
+			t.Errorf("error = %v, want it to name the paused container", err)
+		}
+	})
+}
